@@ -11,12 +11,9 @@ import (
 
 // The interfaces and addresses are made by hand here. test/routed has the real saru.
 func TestRouterPrefersFitSpeaker(t *testing.T) {
-	need.Root(t)
+	need.Packages(t, "bird2", "frr")
 	for _, daemon := range []RoutingDaemon{BIRD, FRR} {
 		t.Run(string(daemon), func(t *testing.T) {
-			if !daemon.Installed() {
-				t.Skipf("needs %s: make deps", daemon)
-			}
 			t.Parallel()
 			must := func(_ any, err error) {
 				t.Helper()

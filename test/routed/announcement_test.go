@@ -33,7 +33,7 @@ func TestRouterFollowsDrainDeadSaruAndPowerCut(t *testing.T) {
 }
 
 func TestDrainsLoseNoDatagram(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{Rate: 300}, func(s *scene) {
 		s.withoutLoss(func() {
 			for i, others := range []string{"d2 d3", "d1 d3", "d1 d2"} {
@@ -55,7 +55,7 @@ func (s *scene) drainAndUndrain(d *Director, others string) {
 }
 
 func TestDeadSaruBecomesLastResort(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
 			began := time.Now()
@@ -79,7 +79,7 @@ func TestDeadSaruBecomesLastResort(t *testing.T) {
 }
 
 func TestRestartWithinHoldChangesNoRoute(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.withoutRouteChange(func() {
@@ -97,7 +97,7 @@ func TestRestartWithinHoldChangesNoRoute(t *testing.T) {
 }
 
 func TestDrainedDirectorsServeWhileNoneIsFit(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.command(s.d1, "drain")
@@ -114,7 +114,7 @@ func TestDrainedDirectorsServeWhileNoneIsFit(t *testing.T) {
 }
 
 func TestStoppedSaruWithdrawsItsRoutes(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.must(s.d1.Saru.Terminate(waitTimeout))
@@ -129,7 +129,7 @@ func TestStoppedSaruWithdrawsItsRoutes(t *testing.T) {
 }
 
 func TestWithoutLastResortUnfitDirectorsWithdraw(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{RouteKeys: "last_resort = false"}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.command(s.d1, "drain")
@@ -145,7 +145,7 @@ func TestWithoutLastResortUnfitDirectorsWithdraw(t *testing.T) {
 }
 
 func TestRoutesFollowReloadOfAddresses(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{Addresses: []string{Address4, Address6, Network4}}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.Addresses = []string{Address4, Address6, Network6}
@@ -162,7 +162,7 @@ func TestRoutesFollowReloadOfAddresses(t *testing.T) {
 }
 
 func TestRestartedRoutingDaemonKeepsRanks(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.must(s.d1.Speaker.Kill())
 		s.awaitServedBy("d2 d3")
@@ -177,7 +177,7 @@ func TestRestartedRoutingDaemonKeepsRanks(t *testing.T) {
 
 // FRR 8.4 confuses the two interfaces, unless saru changes them in a certain order.
 func TestRanksSurviveChangesOfLastResort(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		awaitLastResort := func(want bool) {
 			s.must(s.Await(func() error {

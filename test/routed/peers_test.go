@@ -24,29 +24,26 @@ func checkRanksAndPowerCut(s *scene) {
 
 // The directors still reach each other by IPv4, which [cluster] requires.
 func TestAddressesAndSessionsOfIPv6Alone(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{Addresses: []string{Address6, Network6}}, checkRanksAndPowerCut)
 }
 
 func TestUnnumberedPeers(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{Peers: Unnumbered}, checkRanksAndPowerCut)
 }
 
 // With iBGP the path cannot be longer, so at BIRD the origin alone ranks the routes.
 func TestInternalPeers(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{Peers: Internal}, checkRanksAndPowerCut)
 }
 
 // FRR would send an address's metric as the MED, and routers share flows only between equal ones.
 func TestDirectorsWithDifferentDaemonsShareTheClients(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	for router, first := range map[lab.RoutingDaemon]lab.RoutingDaemon{lab.BIRD: lab.FRR, lab.FRR: lab.BIRD} {
 		t.Run(string(router), func(t *testing.T) {
-			if !first.Installed() {
-				t.Skipf("needs %s; run 'make deps'", first)
-			}
 			s := newScene(t, Config{Daemon: router, DaemonOfFirst: first})
 			s.awaitServedBy(all)
 			s.drainAndUndrain(s.d1, "d2 d3")
@@ -56,7 +53,7 @@ func TestDirectorsWithDifferentDaemonsShareTheClients(t *testing.T) {
 
 // BIRD ignores GRACEFUL_SHUTDOWN, so there the longer path alone outweighs the detour.
 func TestFitDirectorBehindOtherRoutersIsPreferred(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{Peers: Tiers, Addresses: []string{Address4}}, func(s *scene) {
 		s.awaitServedBy("d1")
 		spine, farLeaf := s.Lab.Clients[1], s.Lab.Clients[2]

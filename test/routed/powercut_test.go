@@ -25,18 +25,18 @@ func (s *scene) checkPowerCut(least time.Duration) {
 }
 
 func TestBFDFindsPowerCut(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{BFD: 300 * time.Millisecond}, func(s *scene) { s.checkPowerCut(300 * time.Millisecond) })
 }
 
 func TestHoldTimeFindsPowerCutWithoutBFD(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	withEachDaemon(t, Config{HoldTime: 6 * time.Second}, func(s *scene) { s.checkPowerCut(3 * time.Second) })
 }
 
 // This is why the snippets advise against graceful restart.
 func TestGracefulRestartKeepsRouteOfDeadDirector(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
 	const restartTime = 10 * time.Second
 	newScene(t, Config{Daemon: lab.BIRD, BFD: 300 * time.Millisecond, GracefulRestart: restartTime}).checkPowerCut(restartTime - time.Second)
 }

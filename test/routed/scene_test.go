@@ -39,12 +39,9 @@ func withEachDaemon(t *testing.T, c Config, test func(*scene)) {
 
 // newScene returns when all directors serve, or with Tiers the nearer one.
 func newScene(t *testing.T, c Config) *scene {
-	need.Root(t)
+	need.Packages(t, "bird2", "frr")
 	need.Target(t, "test-routed")
 	need.RealTime(t, "addresses expire, and BFD gives up, in real time")
-	if !c.Daemon.Installed() {
-		t.Skipf("needs %s; run 'make deps'", c.Daemon)
-	}
 	t.Parallel()
 	s := &scene{t: t}
 	c.Saru = builtSaru(t)
@@ -73,12 +70,10 @@ func newScene(t *testing.T, c Config) *scene {
 }
 
 func builtSaru(t *testing.T) string {
+	need.Prepared(t, "build")
 	path, err := filepath.Abs("../../bin/saru")
-	if err == nil {
-		_, err = os.Stat(path)
-	}
 	if err != nil {
-		t.Fatalf("%v; run 'make build' first", err)
+		t.Fatal(err)
 	}
 	return path
 }
