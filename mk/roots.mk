@@ -5,3 +5,32 @@ root-bookworm-lvs: IN_ROOT = keepalived heartbeat ldirectord net-tools
 root-bookworm-bird: IN_ROOT = bird2
 root-%:
 	@test/debian-root.sh $* $(IN_ROOT)
+
+# All packages. rpmbuild runs in a throwaway root, which has no network for Go's modules.
+.PHONY: packages-for-tests
+packages-for-tests: build root-bookworm root-trixie
+	rm -rf out/test-packages
+	test/in-debian.sh bookworm rpm make dist GO=go DIST=out/test-packages LEVEL=1
+
+# The Debian package, uncompressed because an emulated director unpacks it.
+.PHONY: package-for-guides
+package-for-guides: root-bookworm root-bookworm-lvs root-bookworm-bird
+	rm -rf out/test-guides
+	$(MAKE) deb DIST=out/test-guides LEVEL=0
+
+# The next two targets keep what one test has made, for tests that cannot make it in their own
+# place. Both tests also run by their declarations, and then keep nothing.
+
+# The files that installing the package adds to each root.
+.PHONY: layers-for-guides
+layers-for-guides: package-for-guides
+	SARU_TEST_PREPARED=$< $(GO) test -count=1 -run '^TestPackageInstallsInDirectorsRoots$$' ./test/firsthour \
+		-layers '$(CURDIR)/out/test-guides/layers'
+
+# What three directors with all daemons answer, for the browser. A guest is too slow for that.
+.PHONY: console-recording
+console-recording: build fetch-6.1
+	rm -rf out/console/recording
+	SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 1h -run '^TestConsoleShowsRealSyncdAndCheckd$$' \
+		-exec '$(CURDIR)/bin/lab run --smp 1 --kernel 6.1 --timeout 1h --out $(CURDIR)/out/console/recording --env SARU_TEST_PREPARED=build --' \
+		./test/console -record /lab/out

@@ -9,7 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 type jsonObject = map[string]any
@@ -22,6 +25,17 @@ type browser struct {
 	answers    *bufio.Reader
 	session    string
 	lastCallID int
+	// recording is the folder with the answers of a cluster that had all daemons.
+	recording string
+	// screenshots is the folder for this release of Debian, whose Chromium may differ from another's.
+	screenshots string
+}
+
+// needBrowser declares what a test with a browser needs, before the test builds its site.
+func needBrowser(t *testing.T) {
+	need.Packages(t, "chromium")
+	need.Prepared(t, "console-recording")
+	need.RealTime(t, "a browser follows real daemons")
 }
 
 func (s *site) startBrowser() *browser {
@@ -44,6 +58,10 @@ func (s *site) startBrowser() *browser {
 		from.Close()
 	})
 	b := &browser{site: s, to: to, from: from, answers: bufio.NewReader(from)}
+	b.recording = recordingDir(s.T)
+	release, _, _ := strings.Cut(strings.TrimSpace(readFile(s.T, "/etc/debian_version")), ".")
+	b.screenshots = filepath.Join(outDir, "debian-"+release)
+	s.must(os.MkdirAll(b.screenshots, 0o755))
 	target := b.call("Target.createTarget", jsonObject{"url": "about:blank"}).TargetID
 	b.session = b.call("Target.attachToTarget", jsonObject{"targetId": target, "flatten": true}).SessionID
 	b.call("Runtime.enable", jsonObject{})
@@ -132,6 +150,6 @@ func (b *browser) screenshot(name, scheme string, width int) {
 		b.Errorf("%s: the page is wider than %d pixels", name, width)
 	}
 	resize(b.eval("document.documentElement.scrollHeight"))
-	b.must(os.WriteFile(filepath.Join(b.outDir, name+".png"), b.call("Page.captureScreenshot", jsonObject{}).Data, 0o644))
+	b.must(os.WriteFile(filepath.Join(b.screenshots, name+".png"), b.call("Page.captureScreenshot", jsonObject{}).Data, 0o644))
 	resize(700)
 }

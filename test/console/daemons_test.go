@@ -1,7 +1,9 @@
 package console
 
 import (
+	"cmp"
 	"errors"
+	"flag"
 	"fmt"
 	"math"
 	"net"
@@ -15,6 +17,7 @@ import (
 
 	"saru/internal/control"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 const checkdServices = `
@@ -34,12 +37,17 @@ check = "port"
 
 const ipvsShareConfig = "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'"
 
-// The console shows a real syncd and checkd. Their answers are saved for the other tests.
+var recordFlag = flag.String("record", "", "the `folder` that keeps the daemons' answers")
+
+// The console shows a real syncd and checkd. "make console-recording" keeps their answers for the
+// other tests.
 func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
+	need.IPVS(t, need.CountedClock)
 	s := newSite(t, lab.Topology{Directors: 3, RealServers: 3, Clients: 1})
 	if !lab.HasIPVS() {
 		t.Fatal(lab.ErrNoIPVS)
 	}
+	recording := cmp.Or(*recordFlag, t.TempDir())
 	startServer := func(r *lab.Node) {
 		s.must(r.Sysctl("net.ipv4.conf.all.arp_ignore", "1"))
 		s.must(r.Sysctl("net.ipv4.conf.all.arp_announce", "2"))
@@ -82,13 +90,13 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	for _, port := range []string{"9645", "9646", "9647"} {
 		metrics += s.get("http://127.0.0.1:"+port+"/metrics", "")
 	}
-	s.must(os.WriteFile(filepath.Join(s.outDir, "metrics"), []byte(metrics), 0o644))
+	s.must(os.WriteFile(filepath.Join(recording, "metrics"), []byte(metrics), 0o644))
 	for _, resource := range []string{"syncd/status", "syncd/conns", "checkd/status"} {
 		daemon, route, _ := strings.Cut(resource, "/")
 		body, err := control.NewClient(socketPath(d1, daemon)).Do(t.Context(), http.MethodGet, "/"+route, nil)
 		s.must(err)
-		s.must(os.MkdirAll(filepath.Join(s.outDir, daemon), 0o755))
-		f, err := os.Create(filepath.Join(s.outDir, resource))
+		s.must(os.MkdirAll(filepath.Join(recording, daemon), 0o755))
+		f, err := os.Create(filepath.Join(recording, resource))
 		s.must(err)
 		_, err = f.ReadFrom(body)
 		s.must(errors.Join(err, f.Close(), body.Close()))
@@ -99,18 +107,18 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	lastSaru := s.startSaru(s.Directors[2], "d3", ipvsShareConfig)
 	s.awaitScreen("status", "3 of 3 directors serve.*syncd +synced.*checkd +running.*servers +3 of 3 up")
 	s.sendRequests(36 * time.Second)
-	if status := s.recordScene("healthy", address, token); !strings.HasPrefix(status, "healthy") {
+	if status := s.recordScene(filepath.Join(recording, "healthy"), address, token); !strings.HasPrefix(status, "healthy") {
 		t.Errorf("with all daemons and servers:\n%s", status)
 	}
 
 	s.must(errors.Join(lastSaru.Kill(), checkds[2].Kill(), syncds[2].Kill()))
 	s.awaitScreen("events", "! d3 unreachable; its 33 % went to d1 and d2")
 	s.sendRequests(12 * time.Second)
-	s.recordScene("director-down", address, token)
+	s.recordScene(filepath.Join(recording, "director-down"), address, token)
 
 	s.must(checkds[0].Kill())
 	s.awaitScreen("status", "checkd +gone")
-	s.recordScene("checkd-gone", address, token)
+	s.recordScene(filepath.Join(recording, "checkd-gone"), address, token)
 }
 
 // awaitScreen waits until a command of saru on the first director prints a pattern. It asks
@@ -144,10 +152,9 @@ func (s *site) sendRequests(duration time.Duration) {
 	}))
 }
 
-// recordScene saves all answers of the console, for a browser outside the guest. It also saves
-// and returns the output of 'saru status'.
-func (s *site) recordScene(name, address, token string) (status string) {
-	dir := filepath.Join(s.outDir, name)
+// recordScene saves all answers of the console in dir, for a browser outside the guest. It also
+// saves and returns the output of 'saru status'.
+func (s *site) recordScene(dir, address, token string) (status string) {
 	s.must(os.MkdirAll(dir, 0o755))
 	for _, panel := range []string{"cluster", "changes", "mirror", "services"} {
 		s.must(os.WriteFile(filepath.Join(dir, panel), []byte(s.get(address+"api/"+panel, token)), 0o644))

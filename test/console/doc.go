@@ -4,5 +4,6 @@
 //
 // The browser controls three real directors in network namespaces. syncd and checkd need IPVS,
 // which only a guest has, and a guest is too slow for a browser. So the console is first
-// tested beside them in a guest, and the browser gets their saved answers.
+// tested beside them in a guest. "make console-recording" saves their answers, and the browser
+// gets those.
 package console

@@ -14,6 +14,7 @@ import (
 	"saru/internal/metrics"
 	saru "saru/internal/saru/api"
 	syncd "saru/internal/syncd/api"
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -60,6 +61,7 @@ func dashboardQueries(t *testing.T) (all []query) {
 
 // Every metric in the reference's table of what to watch has an alert or a panel.
 func TestDocumentedMetricsAreWatched(t *testing.T) {
+	need.Target(t, "test-console")
 	_, table, _ := strings.Cut(readFile(t, "../../docs/reference.md"), "| metric | when to look |")
 	if table, _, _ = strings.Cut(table, "\n\n"); table == "" {
 		t.Fatal("the reference has no such table")
@@ -74,7 +76,7 @@ func TestDocumentedMetricsAreWatched(t *testing.T) {
 
 // allSeries returns the series of the guest's daemons, and those that need other settings.
 func allSeries(t *testing.T) []string {
-	all := strings.Split(readFile(t, filepath.Join(outDir(t), "metrics")), "\n")
+	all := strings.Split(readFile(t, filepath.Join(recordingDir(t), "metrics")), "\n")
 	for prefix, st := range map[string]interface{ Scrape(*metrics.Sink) }{"saru": &saru.Status{}, "syncd": &syncd.Status{}} {
 		released.FillFields(st)
 		all = append(all, released.Metrics(t, metrics.Handler(prefix, func(s *metrics.Sink) error { st.Scrape(s); return nil }))...)
@@ -84,6 +86,7 @@ func allSeries(t *testing.T) []string {
 
 // Alerts and panels use only metrics, labels and label values that exist.
 func TestWatchedMetricsExist(t *testing.T) {
+	need.Target(t, "test-console")
 	series := map[string]string{}
 	for _, line := range allSeries(t) {
 		series[metricName.FindString(line)] += line
@@ -95,7 +98,7 @@ func TestWatchedMetricsExist(t *testing.T) {
 	for _, use := range uses {
 		// These labels come from prometheus.yml.
 		have := `job= job!="witness" kind!~"director_drained|frozen" instance= rank= cluster="$cluster"`
-		need := func(list, suffix string) {
+		requireLabels := func(list, suffix string) {
 			for label := range strings.SplitSeq(list, ", ") {
 				if !strings.Contains(have, label+suffix) {
 					t.Errorf("no series has %s: %s", label, use)
@@ -106,16 +109,18 @@ func TestWatchedMetricsExist(t *testing.T) {
 			if have += series[m[1]]; series[m[1]] == "" {
 				t.Errorf("no daemon has %s", m[1])
 			}
-			need(m[2], "")
+			requireLabels(m[2], "")
 		}
 		for _, m := range labelUse.FindAllStringSubmatch(use, -1) {
-			need(m[1]+m[2]+m[3], "=")
+			requireLabels(m[1]+m[2]+m[3], "=")
 		}
 	}
 }
 
 func TestPromtoolAcceptsMetricsAlertsAndQueries(t *testing.T) {
-	mustRun(t, readFile(t, filepath.Join(outDir(t), "metrics")), "promtool", "check", "metrics")
+	need.Packages(t, "prometheus")
+	need.Target(t, "test-console")
+	mustRun(t, readFile(t, filepath.Join(recordingDir(t), "metrics")), "promtool", "check", "metrics")
 	mustRun(t, "", "promtool", "check", "config", monitoringDir+"prometheus.yml")
 	mustRun(t, "", "promtool", "test", "rules", "testdata/alerts_test.yml")
 	rules := "groups:\n- name: dashboard\n  rules:\n"
@@ -126,7 +131,10 @@ func TestPromtoolAcceptsMetricsAlertsAndQueries(t *testing.T) {
 }
 
 func TestIcingaReadsTheExample(t *testing.T) {
-	path := filepath.Join(outDir(t), "icinga2.conf")
+	need.Packages(t, "icinga2-bin")
+	need.Long(t)
+	need.Target(t, "test-console")
+	path := filepath.Join(t.TempDir(), "icinga2.conf")
 	host := `object Host "d1" { check_command = "saru"; vars.saru = true }`
 	if err := os.WriteFile(path, []byte(readFile(t, monitoringDir+"icinga2.conf")+host), 0o644); err != nil {
 		t.Fatal(err)
@@ -139,7 +147,10 @@ func TestIcingaReadsTheExample(t *testing.T) {
 
 // With saru-notify.conf, systemd finds none of the unit's restrictions left.
 func TestDropInLiftsTheSandbox(t *testing.T) {
-	dir := outDir(t)
+	need.Packages(t, "systemd")
+	need.Long(t)
+	need.Target(t, "test-console")
+	dir := t.TempDir()
 	assess := func(unit string) string {
 		path := filepath.Join(dir, "assessed.service")
 		if err := os.WriteFile(path, []byte(unit), 0o644); err != nil {

@@ -46,6 +46,7 @@ func (b *browser) search(field, text string) {
 
 // The test visits every part of the console, by keyboard alone.
 func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
+	needBrowser(t)
 	s := newSite(t, lab.Topology{Directors: 3})
 	var last *lab.Process
 	for _, d := range s.Directors {
@@ -79,7 +80,7 @@ func (b *browser) checkSyncdAndCheckdPanels() {
 	b.awaitText("#mirror", "not used.*runs no syncd")
 	b.awaitText("#services", "not used.*runs no checkd")
 	for _, daemon := range []string{"syncd", "checkd"} {
-		b.serve(b.Directors[0].Node, "unix", socketPath(b.Directors[0], "recorded-"+daemon), http.FileServer(http.Dir(filepath.Join(b.outDir, daemon))))
+		b.serve(b.Directors[0].Node, "unix", socketPath(b.Directors[0], "recorded-"+daemon), http.FileServer(http.Dir(filepath.Join(b.recording, daemon))))
 	}
 	b.awaitText("#mirror", `In the mirror\s+4.*synced.*d2.*up`)
 	b.search("Service, server or state", "none such")

@@ -16,6 +16,7 @@ import (
 // Chromium is too slow for a guest, and this machine may lack IPVS. So the page gets the answers
 // that TestConsoleShowsRealSyncdAndCheckd recorded from three directors with all daemons.
 func TestPageShowsClusterWithAllDaemons(t *testing.T) {
+	needBrowser(t)
 	s := newSite(t, lab.Topology{Directors: 1})
 	b := s.startBrowser()
 
@@ -45,7 +46,7 @@ func (b *browser) openScene(name string, port int) {
 	mux := http.NewServeMux()
 	mux.Handle("/", http.FileServer(http.Dir("../../internal/console/page")))
 	mux.HandleFunc("/api/{panel}", func(w http.ResponseWriter, r *http.Request) {
-		answer, _ := os.ReadFile(filepath.Join(b.outDir, name, r.PathValue("panel")))
+		answer, _ := os.ReadFile(filepath.Join(b.recording, name, r.PathValue("panel")))
 		if !json.Valid(answer) {
 			w.WriteHeader(http.StatusBadGateway)
 		}
@@ -55,7 +56,7 @@ func (b *browser) openScene(name string, port int) {
 	b.serve(b.Directors[0].Node, "tcp4", address, mux)
 	b.call("Page.navigate", jsonObject{"url": "http://" + address})
 
-	status, err := os.ReadFile(filepath.Join(b.outDir, name, "status.txt"))
+	status, err := os.ReadFile(filepath.Join(b.recording, name, "status.txt"))
 	b.must(err)
 	verdict, _, _ := strings.Cut(string(status), "\nDIRECTOR")
 	// The page has no colon after the level and no mark before a problem, and its own form of times.

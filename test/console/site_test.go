@@ -14,27 +14,31 @@ import (
 
 	"saru/internal/seal"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // A site is a lab whose first director runs the console.
 type site struct {
 	*testing.T
 	*lab.Lab
-	// outDir is the folder for the daemons' saved answers and for screenshots.
-	outDir string
 }
 
-// outDir returns the folder that "make test-console" names, or skips the test.
-func outDir(t *testing.T) string {
-	dir := os.Getenv("SARU_CONSOLE_OUT")
-	if dir == "" {
-		t.Skip("run make test-console")
-	}
-	return dir
+// outDir has the screenshots and the recording.
+const outDir = "../../out/console"
+
+// recordingDir returns the folder with the answers that TestConsoleShowsRealSyncdAndCheckd has saved.
+func recordingDir(t *testing.T) string {
+	need.Long(t)
+	need.Prepared(t, "console-recording")
+	return filepath.Join(outDir, "recording")
 }
 
 func newSite(t *testing.T, topology lab.Topology) *site {
-	s := &site{T: t, outDir: outDir(t)}
+	need.Root(t)
+	need.Long(t)
+	need.Prepared(t, "build")
+	need.Target(t, "test-console")
+	s := &site{T: t}
 	var err error
 	s.Lab, err = lab.New(t.Context(), topology, t.TempDir())
 	s.must(err)

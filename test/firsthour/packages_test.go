@@ -1,6 +1,7 @@
 package firsthour
 
 import (
+	"flag"
 	"fmt"
 	"runtime"
 	"strings"
@@ -10,11 +11,20 @@ import (
 	"saru/test/released"
 )
 
-// distDir returns the folder with the result of "make dist".
-func distDir(t *testing.T) string { return requirePrepared(t, "test-packages", "out/test-packages") }
+// distDir returns the folder with the result of "make dist". The minimal roots exist by then.
+func distDir(t *testing.T) string {
+	need.Long(t)
+	need.Root(t)
+	need.Prepared(t, "packages-for-tests")
+	need.Target(t, "test-packages")
+	return repoPath(t, "out/test-packages")
+}
 
-// layerOfV020 is the layer of the root "bookworm" in which the package of 0.2.0 is installed.
-const layerOfV020 = "bookworm@0.2.0"
+// packagedReleases are the releases that have a Debian package.
+var packagedReleases = []released.Release{released.V020}
+
+// layerOf names the layer of the root "bookworm" in which a release's package is installed.
+func layerOf(r released.Release) string { return "bookworm@" + r.Version }
 
 // debianRoot returns the folder of a root, or of the root below a layer.
 func debianRoot(t *testing.T, name string) string {
@@ -24,6 +34,7 @@ func debianRoot(t *testing.T, name string) string {
 
 // unshareArgs returns the arguments of unshare that run a command in a copy of a Debian root.
 func unshareArgs(t *testing.T, root, shared string, command ...string) []string {
+	need.NetworkNamespaces(t)
 	return append([]string{
 		"--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child",
 		repoPath(t, "test/firsthour/testdata/root.sh"), root, t.TempDir(), shared,
@@ -31,36 +42,43 @@ func unshareArgs(t *testing.T, root, shared string, command ...string) []string 
 }
 
 func TestDebianPackageInstallsUpgradesAndPurges(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
-	shared := t.TempDir()
-	sh(t, repoPath(t, "."), `cp "$1"/saru_*_$3.deb "$2/new.deb"
-		cp "$4"/saru_*.deb "$2/old.deb"
-		cp test/firsthour/testdata/lifecycle.sh "$2"`, distDir(t), shared, runtime.GOARCH, released.DebianPackages(t, released.V020))
-	for _, suite := range []string{"bookworm", "trixie"} {
-		t.Run(suite, func(t *testing.T) {
-			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, suite), shared, "./lifecycle.sh")...)
-		})
+	dist := distDir(t)
+	for _, old := range packagedReleases {
+		shared := t.TempDir()
+		sh(t, repoPath(t, "."), `cp "$1"/saru_*_$3.deb "$2/new.deb"
+			cp "$4"/saru_*.deb "$2/old.deb"
+			cp test/firsthour/testdata/lifecycle.sh "$2"`, dist, shared, runtime.GOARCH, released.DebianPackages(t, old))
+		for _, suite := range []string{"bookworm", "trixie"} {
+			t.Run(old.Version+"/"+suite, func(t *testing.T) {
+				sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, suite), shared, "./lifecycle.sh")...)
+			})
+		}
 	}
 }
 
 // apt and DKMS keep the old module unless a changed source has a higher version.
 func TestModulePackageUpgradesReleasedOne(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
-	sh(t, t.TempDir(), `version() { dpkg-deb --field "$1"/*-dkms_*.deb Version; }
-		dpkg-deb --extract "$1"/*-dkms_*.deb old
-		dpkg-deb --extract "$2"/*-dkms_*.deb new
-		diff -rq old/usr/src new/usr/src || dpkg --compare-versions "$(version "$1")" lt "$(version "$2")"`,
-		released.DebianPackages(t, released.V020), distDir(t))
+	dist := distDir(t)
+	for _, old := range packagedReleases {
+		t.Run(old.Version, func(t *testing.T) {
+			sh(t, t.TempDir(), `version() { dpkg-deb --field "$1"/*-dkms_*.deb Version; }
+				dpkg-deb --extract "$1"/*-dkms_*.deb old
+				dpkg-deb --extract "$2"/*-dkms_*.deb new
+				diff -rq old/usr/src new/usr/src || dpkg --compare-versions "$(version "$1")" lt "$(version "$2")"`,
+				released.DebianPackages(t, old), dist)
+		})
+	}
 }
 
 func TestPackagesPassLintian(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
+	need.Packages(t, "lintian")
 	t.Log(sh(t, distDir(t), `lintian --allow-root --fail-on error ./*.deb`))
 }
 
 // All formats have the same files, and static programs for the right processor.
 func TestAllPackageFormatsHaveSameFiles(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
+	need.Packages(t, "rpm", "file")
+	dist := distDir(t)
 	for _, arch := range [][]string{{"amd64", "x86_64", "x86-64"}, {"arm64", "aarch64", "aarch64"}} {
 		sh(t, t.TempDir(), `mkdir deb rpm tar
 			dpkg-deb --extract "$4"/saru_*_$1.deb deb
@@ -74,9 +92,9 @@ func TestAllPackageFormatsHaveSameFiles(t *testing.T) {
 			diff <(list deb) <(list tar)
 			for docs in {deb/usr,rpm/usr,tar/usr/local}/share/doc/saru; do grep 'GPL-2.0-only OR Apache-2.0' $docs/NOTICE; done
 			for p in {deb/usr,rpm/usr,tar/usr/local}/sbin/{saru,syncd,checkd}; do file $p | grep "$3.*statically"; done`,
-			append(arch, distDir(t))...)
+			append(arch, dist)...)
 	}
-	if out := sh(t, distDir(t), "sha256sum --check SHA256SUMS"); strings.Count(out, ": OK") != 7 {
+	if out := sh(t, dist, "sha256sum --check SHA256SUMS"); strings.Count(out, ": OK") != 7 {
 		t.Errorf("want three formats for two processors, and the module:\n%s", out)
 	}
 }
@@ -91,19 +109,40 @@ func joinSteps(all []step) string {
 }
 
 func TestTarballInstallsAsDocumented(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
 	commands := joinSteps(readSteps(t, "docs/installing.md", "From a tarball")) + "systemd-analyze verify --man=no saru.service; saru version"
 	sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, "trixie"), distDir(t), "sh", "-ec", commands)...)
 }
 
-// The clone has only what is committed. The test is root already, and installs below DESTDIR.
+// runInClone runs a page's commands, and then a last one, in a new clone of the repository. The
+// clone has only what is committed, and shares the downloads in .cache. The test is root already.
+func runInClone(t *testing.T, steps []step, last string) string {
+	need.Long(t)
+	need.Root(t)
+	// This keeps a plain "go test" from running commands that install packages.
+	need.Prepared(t, "build")
+	need.Programs(t, "git", "make")
+	need.Files(t, repoPath(t, ".git"))
+	need.Target(t, "test-packages")
+	const prelude = `git clone --quiet "file://$1" saru
+		cd saru
+		mkdir -p "$1/.cache"
+		ln -s "$1/.cache" .cache
+		sudo() { "$@"; }
+		unset MAKEFLAGS ONLY SHARD ARGS OUT
+		export DESTDIR=$PWD/../root LEVEL=0 TESTS=./internal/seal
+`
+	return sh(t, t.TempDir(), prelude+joinSteps(steps)+last, repoPath(t, "."))
+}
+
 func TestCloneBuildsAndInstallsAsDocumented(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
-	distDir(t)
-	const prelude = `sudo() { "$@"; }; unset MAKEFLAGS; export URL=file://$1 DESTDIR=$PWD/root LEVEL=0` + "\n"
-	sh(t, t.TempDir(), prelude+joinSteps(readSteps(t, "docs/installing.md", "From the source"))+"root/usr/local/sbin/saru version", repoPath(t, "."))
-	out := sh(t, t.TempDir(), prelude+joinSteps(readSteps(t, "README.md", "Try and build"))+"ls out/dist/saru_*.deb", repoPath(t, "."))
-	if !strings.Contains(out, "connections survived") {
+	runInClone(t, readSteps(t, "docs/installing.md", "From the source"), "$DESTDIR/usr/local/sbin/saru version")
+}
+
+// TESTS limits the suites to one small package.
+func TestREADMECommandsWorkInClone(t *testing.T) {
+	need.RealTime(t, "make try runs real daemons")
+	out := runInClone(t, readSteps(t, "README.md", "Try and test"), "ls out/dist/saru_*.deb")
+	if !strings.Contains(out, "100 of 100 connections survived") {
 		t.Error(out)
 	}
 }
@@ -112,18 +151,32 @@ func TestCloneBuildsAndInstallsAsDocumented(t *testing.T) {
 // minutes.
 const installCommand = "apt install ./saru_*.deb"
 
+var layersFlag = flag.String("layers", "", "the `folder` that keeps the layers of the directors' roots")
+
 // The files that the installation changes become a layer of the directors' roots.
-func TestInstallForGuides(t *testing.T) {
-	shared := requirePrepared(t, "test-guides", "out/test-guides")
-	for _, layer := range []string{"bookworm", "bookworm-lvs", "bookworm-bird", layerOfV020} {
+// "make layers-for-guides" keeps them for the tests of the guides.
+func TestPackageInstallsInDirectorsRoots(t *testing.T) {
+	need.Long(t)
+	need.Root(t)
+	need.Prepared(t, "package-for-guides")
+	need.Target(t, "test-guides")
+	packageDirs := map[string]string{}
+	for _, root := range []string{"bookworm", "bookworm-lvs", "bookworm-bird"} {
+		packageDirs[root] = repoPath(t, "out/test-guides")
+	}
+	for _, r := range packagedReleases {
+		packageDirs[layerOf(r)] = released.DebianPackages(t, r)
+	}
+	const commands = `touch /tmp/began; ` + installCommand + `; mkdir layer
+		find /etc /usr /var/lib/dpkg -cnewer /tmp/began | tar -c --no-recursion -T - | tar -xC layer`
+	for layer, packageDir := range packageDirs {
 		t.Run(layer, func(t *testing.T) {
-			commands := `touch /tmp/began; ` + installCommand + `; mkdir -p "/root/$0"
-				find /etc /usr /var/lib/dpkg -cnewer /tmp/began | tar -c --no-recursion -T - | tar -xC "/root/$0"`
-			if layer == layerOfV020 {
-				sh(t, shared, `mkdir -p released; cp "$1"/saru_*.deb released`, released.DebianPackages(t, released.V020))
-				commands = "cd released; " + commands
+			shared := t.TempDir()
+			sh(t, shared, `cp "$1"/saru_*.deb .`, packageDir)
+			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, layer), shared, "sh", "-ec", commands)...)
+			if *layersFlag != "" {
+				sh(t, shared, `mkdir -p "$1"; mv -T layer "$1/$2"`, *layersFlag, layer)
 			}
-			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, layer), shared, "sh", "-ec", commands, layer)...)
 		})
 	}
 }

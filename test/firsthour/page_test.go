@@ -66,7 +66,7 @@ func parseBlock(host, file, body string) (all []step) {
 
 // testedSections has the sections whose commands the tests run, by page.
 var testedSections = map[string][]string{
-	"README.md":                {"Try and build", "A cluster of three"},
+	"README.md":                {"Try and test", "A cluster of three"},
 	"docs/installing.md":       {"From the source", "From a tarball", "Upgrading", "Removing"},
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance"},
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},

@@ -33,18 +33,22 @@ type host struct {
 
 func newSite(t *testing.T, page string) *site {
 	need.Guest(t, need.CountedClock)
-	need.OnlyTarget(t, "test-guides")
-	packages := requirePrepared(t, "test-guides", "out/test-guides")
+	need.FreshGuest(t)
+	need.Long(t)
+	need.Prepared(t, "layers-for-guides")
+	need.Target(t, "test-guides")
 	limitClockLeaps(t)
 	s := &site{t, page, t.TempDir(), map[string]*host{}}
 	// At random addresses the emulator would translate every program again at each start.
 	sh(t, s.home, `echo 0 >/proc/sys/kernel/randomize_va_space
 		modprobe -a tun ip_vs
 		cp "$1"/saru_*.deb "$2" .
-		echo 127.0.0.1 localhost >hosts
-		mkdir .ssh && cd .ssh && ssh-keygen -q -t ed25519 -N '' -f id_ed25519
+		echo 127.0.0.1 localhost >hosts`, repoPath(t, "out/test-guides"), repoPath(t, "test/firsthour/testdata/director.sh"))
+	// The directors' root has ssh, and the machine may not.
+	const makeKey = `mkdir .ssh && cd .ssh && ssh-keygen -q -t ed25519 -N '' -f id_ed25519
 		cp id_ed25519.pub authorized_keys
-		echo "* $(<id_ed25519.pub)" >known_hosts`, packages, repoPath(t, "test/firsthour/testdata/director.sh"))
+		echo "* $(cat id_ed25519.pub)" >known_hosts`
+	sh(t, "/", `unshare "$@"`, unshareArgs(t, debianRoot(t, "bookworm"), s.home, "sh", "-ec", makeKey)...)
 	s.addHost("switch")
 	s.mustRun("switch", "ip link add eth0 up type bridge; ip link add eth1 up type bridge")
 	return s
@@ -79,7 +83,7 @@ func (s *site) addHost(name string, addresses ...string) {
 // bootDirectors boots hosts as directors. Each runs systemd in its own copy of a Debian root.
 func (s *site) bootDirectors(root string, names ...string) {
 	const inCgroup = `echo $$ >"$(mktemp -d /sys/fs/cgroup/XXXXXX)/cgroup.procs" && exec nsenter "$@"`
-	root = repoPath(s.T, "out/test-guides/"+root) + ":" + debianRoot(s.T, root)
+	root = repoPath(s.T, "out/test-guides/layers/"+root) + ":" + debianRoot(s.T, root)
 	for _, name := range names {
 		h := s.hosts[name]
 		cmd := exec.Command("sh", slices.Concat([]string{"-c", inCgroup, "sh"}, h.nsenterArgs, []string{"unshare", "--cgroup"}, unshareArgs(s.T, root, s.home, "./director.sh", name))...)
@@ -140,7 +144,7 @@ func (s *site) repeatUntil(host, command, wantOutput string) {
 func (s *site) runSections(titles ...string) {
 	for _, st := range readSteps(s.T, s.page, titles...) {
 		if st.command == installCommand {
-			// TestInstallForGuides has run this command.
+			// TestPackageInstallsInDirectorsRoots has run this command.
 			continue
 		}
 		began := time.Now()

@@ -10,11 +10,15 @@ import (
 // testdata/target.sh has the cases. They run under the systemd of each Debian release, with
 // the installed units and stand-ins for the daemons.
 func TestTargetControlsTheDaemonsOfADirector(t *testing.T) {
-	need.OnlyTarget(t, "test-packages")
+	need.Long(t)
+	need.Root(t)
+	need.Prepared(t, "root-bookworm")
+	need.Prepared(t, "root-trixie")
+	need.Target(t, "test-packages")
 	for _, suite := range []string{"bookworm", "trixie"} {
 		t.Run(suite, func(t *testing.T) {
 			t.Parallel()
-			root := requirePrepared(t, "test-packages", ".cache/roots/"+suite)
+			root := debianRoot(t, suite)
 			shared := t.TempDir()
 			sh(t, repoPath(t, "."), `mkdir "$1/bin" "$1/released"
 				for daemon in saru syncd checkd; do

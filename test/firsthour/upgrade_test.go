@@ -8,15 +8,17 @@ import (
 	"saru/test/released"
 )
 
-func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
+func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) { testRollingUpgrade(t, released.V020) }
+
+func testRollingUpgrade(t *testing.T, old released.Release) {
 	directors := []string{"d1", "d2"}
-	s, _ := newDirectRoutingSite(t, "docs/installing.md", layerOfV020, directors...)
+	s, _ := newDirectRoutingSite(t, "docs/installing.md", layerOf(old), directors...)
 	s.mustRun("d1", "saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 --peers 10.9.0.3 --start")
 	s.mustRun("d1", "saru init --export | ssh 10.9.0.3 saru init --import --start")
 	s.repeatUntil("d1", "saru health", "2 of 2 directors serve")
 	before := s.awaitConnsTo(vip, "r1", "r2")
 	for _, d := range directors {
-		s.runStep(step{host: d, command: "saru version", wantOutput: released.V020.Commit})
+		s.runStep(step{host: d, command: "saru version", wantOutput: old.Commit})
 		// dpkg would ask about the scripts that director.sh has put aside.
 		s.mustRun(d, "mv /etc/init.d.aside/{saru,syncd,checkd} /etc/init.d")
 	}
@@ -30,7 +32,7 @@ func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
 			[ /proc/$(systemctl show -P MainPID $daemon)/exe -ef /usr/sbin/$daemon ]
 			[ $(systemctl show -P NRestarts $daemon) = 0 ]
 		done`)
-		if out := s.runStep(step{host: d, command: "saru version"}); strings.Contains(out, released.V020.Commit) {
+		if out := s.runStep(step{host: d, command: "saru version"}); strings.Contains(out, old.Commit) {
 			t.Fatalf("%s still has %s", d, out)
 		}
 	}
