@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"fmt"
 	"testing"
 
 	"saru/test/released"
@@ -9,4 +10,22 @@ import (
 // Directors of this version and of each release are one cluster.
 func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
 	released.RunMixedVersionTest(t, "sim,released")
+}
+
+// The heartbeats' exported fields are compared in internal/saru. These are the others.
+func TestReleasedHeartbeatsKeepTheirAppendedFields(t *testing.T) {
+	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
+		var all []string
+		for i, plain := range released.OpenDatagrams(t, r.Version+"/heartbeats", "heartbeat") {
+			m, err := Decode(plain)
+			if err != nil {
+				t.Fatalf("datagram %d: %v", i+1, err)
+			}
+			h := m.(*Heartbeat)
+			all = append(all, fmt.Sprintf("%02d has more flags %#x, the standing %d %d %d, and the addressless shapes %x %x %x",
+				i+1, h.moreFlags, h.standing.reachesPingNode, h.standing.clientRecency, h.standing.ownedSeconds,
+				h.addressless.current, h.addressless.base, h.addressless.next))
+		}
+		released.CheckOffered(t, r.Version+"/contents", all)
+	})
 }

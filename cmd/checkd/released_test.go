@@ -44,11 +44,15 @@ func TestReleasedMetricsStillExist(t *testing.T) {
 	released.CheckOffered(t, "metrics", released.Series(string(text)))
 }
 
-// A checkd of 0.2.0 left this file. It owned the marks 1 to 3, an operator had drained
+// A released checkd left this file. It owned the marks 1 to 3, an operator had drained
 // server 1 of mark 1 and forced server 3 of mark 2 down, and maintenance_dir named web_2.
 func TestReleasedStateFileIsStillRead(t *testing.T) {
+	released.Since(released.V020).ForEach(t, testReleasedStateFile)
+}
+
+func testReleasedStateFile(t *testing.T, r released.Release) {
 	d := newDirector(t)
-	state, err := os.ReadFile("testdata/released/0.2.0/checkd.state.json")
+	state, err := os.ReadFile("testdata/released/" + r.Version + "/checkd.state.json")
 	d.must(err)
 	d.write("c.state.json", string(state))
 	d.write("maintenance/web_2", "")

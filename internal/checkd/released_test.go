@@ -14,6 +14,7 @@ func TestReleasedFieldsStillExistInJSON(t *testing.T) {
 	for name, v := range map[string]any{
 		"status": api.Status{}, "explain": api.ServerExplanation{}, "reload": api.Configuration{}, "selection": api.ServerSelection{},
 		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": savedState{},
+		"reload's answer": api.ReloadResponse{}, "summary": api.Summary{}, "request for a summary": api.SummaryRequest{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
 	}

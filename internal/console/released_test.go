@@ -5,11 +5,13 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
 	"saru/internal/control"
 	"saru/internal/saru/api"
+	"saru/internal/saru/changes"
 	"saru/test/released"
 )
 
@@ -34,7 +36,12 @@ func TestReleasedFields(t *testing.T) {
 	c := &Console{Checkd: control.NewClient(t.TempDir() + "/none")}
 	// Without a daemon the result still has its type.
 	services, _ := c.getServices(httptest.NewRequest(http.MethodGet, "/", nil))
-	released.CheckOffered(t, "fields", released.JSONFields(t, "services", services))
+	released.CheckOffered(t, "fields", slices.Concat(
+		released.JSONFields(t, "services", services),
+		released.JSONFields(t, "changes", []changes.Change{}),
+		// The embedded status has its own list.
+		slices.DeleteFunc(released.JSONFields(t, "cluster", clusterView{}), func(line string) bool { return strings.HasPrefix(line, "cluster.directors[]") }),
+	))
 }
 
 // Each command of the page sends saru the same request as in the releases.

@@ -1,6 +1,8 @@
 package gossip
 
 import (
+	"encoding/json"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -22,6 +24,19 @@ func TestReleasedMetadataOf020IsUnderstood(t *testing.T) {
 	if got := g.Members()["d2"]; got != want {
 		t.Errorf("it is taken for %+v, want %+v", got, want)
 	}
+}
+
+// A member of 0.3.0 sent this metadata, with every field set. Its share is 1.
+func TestReleasedMetadataOf030IsUnderstood(t *testing.T) {
+	text := []byte(released.Lines(t, "0.3.0/member")[0])
+	g := newOfflineNode()
+	g.ownMeta.ShareID = 1
+	g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: text}})
+	var sent metadata
+	if err := json.Unmarshal(text, &sent); err != nil {
+		t.Fatal(err)
+	}
+	released.CheckOffered(t, "0.3.0/contents", append(released.FieldValues("peer", g.Members()["d2"]), fmt.Sprint("share ", sent.ShareID)))
 }
 
 // The metadata in this test is that of a member of release 0.1.0.

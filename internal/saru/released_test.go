@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
 	"saru/internal/metrics"
@@ -23,6 +24,7 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
+	"saru/internal/saru/verdict"
 	"saru/membership"
 	"saru/test/released"
 )
@@ -32,6 +34,7 @@ func TestReleasedFields(t *testing.T) {
 	for name, v := range map[string]any{
 		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.FlowExplanation{}, "buckets": api.BucketTable{}, "weight": api.SetWeightRequest{}, "ownership": ownership.Report{},
 		"cluster": api.ClusterStatus{}, "move": api.MoveRequest{}, "director's event": api.Event{},
+		"forget": api.ForgetRequest{}, "reload": control.ReloadResult{}, "director's report": verdict.Report{}, "director's addresses": addressReport{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
 	}
@@ -54,8 +57,21 @@ func TestReleasedRoutes(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := newProcess(cfg, testOptions())
-	h := p.newRouter(p.shares[0], newRunningShare(p.shares[0])).handler()
+	router := p.newRouter(p.shares[0], newRunningShare(p.shares[0]))
+	h := router.handler()
 	released.CheckRoutes(t, "routes", h)
+
+	// Without a share in mode routed, /fit says so. By the answer to GET /reload, 'saru push'
+	// knows that the daemon has POST /reload.
+	fit, reload := httptest.NewRecorder(), httptest.NewRecorder()
+	router.metricsHandler().ServeHTTP(fit, httptest.NewRequest(http.MethodGet, "/fit", nil))
+	if fit.Code != http.StatusNotFound || !strings.Contains(fit.Body.String(), "routed") {
+		t.Errorf("GET /fit: %d %s", fit.Code, fit.Body)
+	}
+	h.ServeHTTP(reload, httptest.NewRequest(http.MethodGet, "/reload", nil))
+	if reload.Code != http.StatusMethodNotAllowed || reload.Header().Get("Allow") != http.MethodPost {
+		t.Errorf("GET /reload: %d %v", reload.Code, reload.Header())
+	}
 
 	// These two do not refuse a wrong method, but they refuse a bad body before they act.
 	for _, path := range []string{"/move", "/directors/d2/drain"} {
@@ -132,9 +148,15 @@ func TestReleasedHeartbeat(t *testing.T) {
 
 // The test data has one datagram of each size that a director of 0.2.0 sent to another: in
 // mode auto with an automatic lease and a drain, and then in mode single with a move.
+// That of 0.3.0 has one for each type, state and set of flags. Its directors also had a failing
+// tracker, resources and a witness, and their LAN was split.
 func TestReleasedMessages(t *testing.T) {
+	released.Since(released.V020).ForEach(t, testReleasedMessages)
+}
+
+func testReleasedMessages(t *testing.T, r released.Release) {
 	var all []string
-	for i, plain := range released.OpenDatagrams(t, "0.2.0/messages", transport.HeartbeatKeyPurpose) {
+	for i, plain := range released.OpenDatagrams(t, r.Version+"/messages", transport.HeartbeatKeyPurpose) {
 		m, err := membership.Decode(plain)
 		if err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
@@ -143,13 +165,27 @@ func TestReleasedMessages(t *testing.T) {
 		name := strings.Replace(fmt.Sprintf("%02d %T", i+1, m), "Challenge", "Probe", 1)
 		all = append(all, released.FieldValues(name, m)...)
 	}
-	released.CheckOffered(t, "0.2.0/contents", all)
+	released.CheckOffered(t, r.Version+"/contents", all)
 }
 
-func TestReleasedGossip(t *testing.T) {
+func TestReleasedGossip(t *testing.T) { released.Since(released.V020).ForEach(t, testReleasedGossip) }
+
+func testReleasedGossip(t *testing.T, r released.Release) {
 	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
 	rs := newRunningShare(newTestProcess(&settings.Share{ClusterName: "web", NodeName: "d2", BindAddr: to, Keys: released.Keyring(t), Lease: time.Second}).shares[0])
-	released.CheckAnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
+	released.CheckAnswersPing(t, r.Version+"/ping", from, to, func() (io.Closer, error) {
 		return gossip.Open(slog.New(slog.DiscardHandler), rs.gossipConfig(), nil)
 	})
+}
+
+// A director that crashed while it started has left this marker, which withholds the next run's route.
+func TestReleasedStartMarkerIsFound(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "saru.sock")
+	if err := os.WriteFile(socket+".route-1-starting", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	m := routedMode{share: newRunningShare(newTestProcess(&settings.Share{ID: 1, ControlSocket: socket}).shares[0])}
+	if m.markStart() {
+		t.Errorf("the marker is now %s", m.startMarkerPath())
+	}
 }

@@ -1,16 +1,15 @@
 package setup
 
 import (
-	"os"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // keepalived 2 gives a command that begins with "</" to a shell, but quotes all later words.
 func TestWordsAfterARedirectionAreNoShellCode(t *testing.T) {
-	if _, err := os.Stat("/bin/bash"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "/bin/bash")
 	command, remarks := convertCheck(t, `script "</dev/null printf [%s] 'a b' $0 ; echo c"`)
 	if got, _ := runCommandLine(t, command); got != "[a b][$0][;][echo][c]" || !strings.Contains(remarks, "TO DO: the words after") {
 		t.Errorf("%s prints %q\n%s", command, got, remarks)

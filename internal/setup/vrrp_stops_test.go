@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // writeCheckScript writes a script that prints its name. Without a PATH, a wrong conversion cannot
@@ -41,10 +43,8 @@ func TestCheckScriptFailsInsteadOfStoppingKeepalived(t *testing.T) {
 }
 
 func TestScriptThatStopsKeepalivedKeepsItsShellAndItsStatus(t *testing.T) {
+	need.Programs(t, "/bin/bash")
 	for _, shell := range []string{"/bin/sh", "/bin/bash", "/usr/bin/env bash", "/bin/bash -e"} {
-		if _, err := os.Stat("/bin/bash"); err != nil {
-			t.Skip(err)
-		}
 		path := writeCheckScript(t, "#!"+shell, "echo ${BASH_VERSION:+bash} \"$1\"\n[ -n \"$1\" ] || pkill keepalived\n[ a = b ]\nexit 3")
 		command, _ := convertCheck(t, `script "`+path+` 'a $b'"`)
 		want, wantStatus := runCommandLine(t, path+" 'a $b'")

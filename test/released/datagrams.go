@@ -1,14 +1,19 @@
 package released
 
 import (
+	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"io"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"saru/internal/seal"
 	"saru/test/testnet"
@@ -94,5 +99,42 @@ func CheckAnswersPing(t *testing.T, list string, from, to netip.AddrPort, open f
 	})
 	if err != nil {
 		t.Errorf("the ping in %s/%s gets no answer: %v", listDir, list, err)
+	}
+}
+
+// ReplayFrames calls open in a namespace with the interfaces eth0 and eth1, and then broadcasts
+// the captured frames in a list to eth1.
+func ReplayFrames(t *testing.T, list string, etherType uint16, open func() error) {
+	t.Helper()
+	ns, lan := testnet.NewNamespace(t), testnet.NewNamespace(t)
+	for _, device := range []string{"eth0", "eth1"} {
+		testnet.AddVeth(t, testnet.Handle(t, ns), device, lan, device)
+		testnet.LinkUp(t, testnet.Handle(t, ns), device)
+		testnet.LinkUp(t, testnet.Handle(t, lan), device)
+	}
+	if err := testnet.Within(ns, open); err != nil {
+		t.Fatal(err)
+	}
+	frames := Datagrams(t, list)
+	err := testnet.Within(lan, func() error {
+		port, err := net.InterfaceByName("eth1")
+		if err != nil {
+			return err
+		}
+		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd)
+		header := binary.BigEndian.AppendUint16(append(bytes.Repeat([]byte{0xff}, 6), port.HardwareAddr...), etherType)
+		for _, frame := range frames {
+			if err := unix.Sendto(fd, slices.Concat(header, frame), 0, &unix.SockaddrLinklayer{Ifindex: port.Index}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -31,7 +31,8 @@ func TestExportedAPIStaysCompatible(t *testing.T) {
 	}
 	today := t.TempDir()
 	writeInterfaces(repoRoot(t), today, nil)
-	for _, r := range releases {
+	ForEach(t, func(t *testing.T, r Release) {
+		LongUnlessNewest(t, r)
 		old := cachedDir(t, r.Commit+"-apidiff-"+apidiffVersion, func(dir string) { writeInterfaces(checkout(t, r), dir, releaseEnv) })
 		folders, err := os.ReadDir(old)
 		if err != nil || len(folders) == 0 {
@@ -45,7 +46,7 @@ func TestExportedAPIStaysCompatible(t *testing.T) {
 				}
 			}
 		}
-	}
+	})
 }
 
 // qualifiedType matches a type of another package in apidiff's output.

@@ -115,20 +115,28 @@ func ConfigDefaults(t *testing.T, f any) (all []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var sections map[string]map[string]any
+	var sections map[string]any
 	if err := toml.Unmarshal(text, &sections); err != nil {
 		t.Fatal(err)
 	}
-	for section, keys := range sections {
-		for key, value := range keys {
-			line, err := toml.Marshal(map[string]any{key: value})
-			if err != nil {
-				t.Fatal(err)
-			}
-			all = append(all, fmt.Sprintf("%s.%s", section, line[:len(line)-1]))
-		}
-	}
+	all = describeTable(t, "", sections)
 	slices.Sort(all)
+	return all
+}
+
+func describeTable(t *testing.T, prefix string, table map[string]any) (all []string) {
+	t.Helper()
+	for key, value := range table {
+		if inner, is := value.(map[string]any); is {
+			all = append(all, describeTable(t, prefix+key+".", inner)...)
+			continue
+		}
+		line, err := toml.Marshal(map[string]any{key: value})
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, prefix+strings.TrimSpace(string(line)))
+	}
 	return all
 }
 

@@ -6,8 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // A Release is a commit whose interfaces all later versions keep.
@@ -17,15 +20,42 @@ type Release struct{ Version, Commit string }
 var (
 	V010 = Release{"0.1.0", "78f6e5f"}
 	V020 = Release{"0.2.0", "ab61ca1"}
+	V030 = Release{"0.3.0", "3ea2e26"}
 
-	releases = []Release{V010, V020}
+	releases = List{V010, V020, V030}
 )
+
+// Before reports whether r is older than another release.
+func (r Release) Before(other Release) bool {
+	return slices.Index(releases, r) < slices.Index(releases, other)
+}
+
+// A List has releases, the oldest first.
+type List []Release
+
+// Since returns a release and all later ones. It is for something that older releases do not have.
+func Since(oldest Release) List { return releases[slices.Index(releases, oldest):] }
 
 // ForEach runs a subtest for each release, the oldest first. Each is named after its version.
 func ForEach(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
-	for _, r := range releases {
+	releases.ForEach(t, test)
+}
+
+// ForEach runs a subtest for each release of the list.
+func (l List) ForEach(t *testing.T, test func(*testing.T, Release)) {
+	t.Helper()
+	for _, r := range l {
 		t.Run(r.Version, func(t *testing.T) { test(t, r) })
+	}
+}
+
+// LongUnlessNewest leaves the subtest of an older release to "make test-long". Expensive tests
+// call it, so that "make test" does not get slower with each release.
+func LongUnlessNewest(t *testing.T, r Release) {
+	t.Helper()
+	if r != releases[len(releases)-1] {
+		need.LongCase(t)
 	}
 }
 
@@ -33,9 +63,7 @@ func ForEach(t *testing.T, test func(*testing.T, Release)) {
 // a copy without that history.
 func checkout(t *testing.T, r Release) string {
 	t.Helper()
-	if out, err := exec.Command("git", "cat-file", "-e", r.Commit).CombinedOutput(); err != nil {
-		t.Skipf("commit %s is not in this copy's history: %v %s", r.Commit, err, out)
-	}
+	need.Commit(t, r.Commit)
 	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
 	runCommand(t, repoRoot(t), nil, "git", "archive", "-o", archive, r.Commit)
 	runCommand(t, dir, nil, "tar", "-xf", archive)
@@ -121,12 +149,23 @@ func Binaries(t *testing.T, r Release) Programs {
 func DebianPackages(t *testing.T, r Release) string {
 	t.Helper()
 	return cachedDir(t, r.Commit+"-deb", func(dir string) {
-		version := r.Version
-		if r == V020 {
-			// Its builds took their number from a tag, and there was none.
-			count := runCommand(t, repoRoot(t), nil, "git", "rev-list", "--count", r.Commit)
-			version = "0.0.0+" + strings.TrimSpace(count) + ".g" + r.Commit
-		}
-		runCommand(t, checkout(t, r), []string{"MAKEFLAGS="}, "make", "deb", "LEVEL=0", "VERSION="+version, "DIST="+dir)
+		source := checkout(t, r)
+		runCommand(t, source, []string{"MAKEFLAGS="}, "make", "deb", "LEVEL=0", "VERSION="+buildVersion(t, r), "DIST="+dir)
 	})
+}
+
+// buildVersion returns what a build in a clone of the release's commit calls itself.
+func buildVersion(t *testing.T, r Release) string {
+	t.Helper()
+	git := func(args ...string) string { return strings.TrimSpace(runCommand(t, repoRoot(t), nil, "git", args...)) }
+	if r == V020 {
+		// Its builds took their number from a tag, and there was none.
+		return "0.0.0+" + git("rev-list", "--count", r.Commit) + ".g" + r.Commit
+	}
+	// This is the rule of packaging/dist/version.sh.
+	numbered := git("log", "-1", "--format=%H", r.Commit, "--", "internal/buildinfo/VERSION")
+	if count := git("rev-list", "--count", numbered+".."+r.Commit); count != "0" {
+		return r.Version + "+" + count + ".g" + r.Commit
+	}
+	return r.Version
 }

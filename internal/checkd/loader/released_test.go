@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pelletier/go-toml/v2"
 
@@ -20,10 +21,11 @@ func TestReleasedKeysStillExist(t *testing.T) {
 }
 
 // loadWith loads a small configuration, in which the keys of a line of TOML replace others.
+// In the line, "; " stands for a line break.
 func loadWith(t *testing.T, line string) *LoadedConfig {
 	t.Helper()
 	var file, change map[string]any
-	for text, to := range map[string]*map[string]any{line: &change, `
+	for text, to := range map[string]*map[string]any{strings.ReplaceAll(line, "; ", "\n"): &change, `
 		check.c = { connect = {} }
 		service = { listen = "10.9.0.100:80", servers = "10.9.0.21", check = "c" }
 		alert = { run = "/bin/true" }`: &file} {
@@ -65,6 +67,14 @@ func TestReleasedDefaultsAreUnchanged(t *testing.T) {
 		if got := settingsText(t, loadWith(t, line)); got != want {
 			t.Errorf("%s is not the default any more:\n%s, and without it\n%s", line, got, want)
 		}
+	}
+}
+
+// The section [dns] is valid only beside a server that is resolved.
+func TestReleasedDefaultsOfDNSAreUnchanged(t *testing.T) {
+	got := loadWith(t, `service.servers = "web.example.com resolve=all"`).Settings.DNS
+	if got.Interval != 5*time.Second || got.Hold != 30*time.Second || !got.DetectRotation {
+		t.Errorf("the defaults are now %+v", got)
 	}
 }
 

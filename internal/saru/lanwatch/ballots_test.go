@@ -1,13 +1,9 @@
 package lanwatch
 
 import (
-	"encoding/json"
-	"slices"
 	"strconv"
 	"testing"
 	"time"
-
-	"saru/test/released"
 )
 
 func TestLANFloodsOnlyAfterAllDirectorsAgree(t *testing.T) {
@@ -59,22 +55,5 @@ func TestNumberOfStoredFloodVotesIsBounded(t *testing.T) {
 	}
 	if p.add(0, floodVote{From: "0", ReceivesAllVotes: true}); len(p.voteByDirector) != maxFloodVotes || !p.voteByDirector["0"].ReceivesAllVotes {
 		t.Errorf("%d ballots, the first is %+v", len(p.voteByDirector), p.voteByDirector["0"])
-	}
-}
-
-// A director of 0.2.0 in mode auto sent these, for flooding and against it.
-func TestReleasedFloodVoteFormatIsStillRead(t *testing.T) {
-	var got []floodVote
-	for _, plain := range released.OpenDatagrams(t, "0.2.0/ballots", FloodVoteKeyPurpose) {
-		var b floodVote
-		if err := json.Unmarshal(plain, &b); err != nil {
-			t.Fatal(err)
-		}
-		got = append(got, b)
-	}
-	for _, yes := range []bool{false, true} {
-		if want := (floodVote{ShareID: 1, From: "d1", ReceivesAllVotes: yes}); !slices.Contains(got, want) {
-			t.Errorf("the ballots are read as %+v, without %+v", got, want)
-		}
 	}
 }

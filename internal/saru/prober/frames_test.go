@@ -1,11 +1,9 @@
 package prober
 
 import (
-	"fmt"
 	"testing"
 
 	"saru/internal/gossip"
-	"saru/test/released"
 )
 
 func TestReportFrameMustEchoCurrentChallenge(t *testing.T) {
@@ -34,15 +32,4 @@ func TestReportsThatGossipDropsAreRequestedInFrames(t *testing.T) {
 			t.Errorf("%s: gossip delivers the reports: %v, want %v", name, got, want)
 		}
 	}
-}
-
-// A director of 0.2.0 sent these frames while a firewall blocked its peer's gossip.
-func TestReleasedReportFramesAreRead(t *testing.T) {
-	var all []string
-	for i, plain := range released.OpenDatagrams(t, "0.2.0/letters", reportFrameKeyPurpose) {
-		box := reportExchange{shareID: 1, ownName: "d2", lastFrameByDirector: map[string]reportFrame{}}
-		box.receive(0, plain, map[string]*bucketHistory{"d1": {}})
-		all = append(all, released.FieldValues(fmt.Sprint(i+1), box.lastFrameByDirector["d1"])...)
-	}
-	released.CheckOffered(t, "0.2.0/contents", all)
 }

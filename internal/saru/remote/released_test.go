@@ -10,13 +10,15 @@ import (
 	"saru/test/released"
 )
 
-// The test data has one frame for each kind of request that a director of 0.2.0 makes. The
+// The test data has one frame for each kind of request that a release's director makes. The
 // frames are not sealed, since the seal differs for each connection. Each request is still
 // handled and answered as it was.
-func TestReleasedRequests(t *testing.T) {
+func TestReleasedRequests(t *testing.T) { released.Since(released.V020).ForEach(t, replayRequests) }
+
+func replayRequests(t *testing.T, release released.Release) {
 	synctest.Test(t, func(t *testing.T) {
 		var all []string
-		for i, frame := range released.Lines(t, "0.2.0/requests") {
+		for i, frame := range released.Lines(t, release.Version+"/requests") {
 			d := newTestDirector(t, nil)
 			d.Handle = func(_ context.Context, r *Request) ([]byte, error) {
 				all = append(all, released.FieldValues(fmt.Sprint(i+1), r)...)
@@ -40,7 +42,7 @@ func TestReleasedRequests(t *testing.T) {
 			conn.Close()
 			d.serving.Wait()
 		}
-		released.CheckOffered(t, "0.2.0/contents", all)
+		released.CheckOffered(t, release.Version+"/contents", all)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 
 	"saru/internal/metrics"
+	"saru/internal/ownership"
 	"saru/internal/syncd/api"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
@@ -31,5 +32,15 @@ func TestReleasedMetricsAndRoutes(t *testing.T) {
 			released.Metrics(t, metrics.Handler("syncd", func(s *metrics.Sink) error { st.Scrape(s); return nil }))...,
 		))
 		released.CheckRoutes(t, "routes", n.Handler())
+	})
+}
+
+// A released syncd has left this file, and its successor starts while saru is dead.
+func TestReleasedRoutedFileIsRead(t *testing.T) {
+	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
+		var tracker ownership.Tracker
+		file := routedFile{path: "testdata/released/" + r.Version + "/syncd.routed.json"}
+		must(t, file.load(&tracker))
+		released.CheckOffered(t, r.Version+"/contents", released.FieldValues("shares", tracker.RoutedShares()))
 	})
 }

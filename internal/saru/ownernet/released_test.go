@@ -1,0 +1,23 @@
+package ownernet
+
+import (
+	"fmt"
+	"testing"
+
+	"saru/test/released"
+)
+
+// An owner was killed, and left this file. The next run must find all that it has to remove.
+func TestReleasedStateFileIsRead(t *testing.T) {
+	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
+		entries, err := loadEntries(stateFileOf("testdata/released/" + r.Version + "/saru.sock"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var all []string
+		for i, e := range entries {
+			all = append(all, fmt.Sprintf("%d %T %v", i+1, e, e))
+		}
+		released.CheckOffered(t, r.Version+"/contents", all)
+	})
+}
