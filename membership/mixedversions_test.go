@@ -3,22 +3,40 @@
 package membership
 
 import (
+	"net/netip"
 	"testing"
 	"time"
+
+	"saru/test/released"
 )
 
-func TestMixedVersions(t *testing.T) {
-	for name, r := range map[string]*release{"0.1.0": release010, "0.2.0": release020} {
-		t.Run("drains and deaths beside "+name, func(t *testing.T) { testDrainsAndDeaths(t, r) })
-		t.Run("a split LAN beside "+name, func(t *testing.T) { testSplitLAN(t, r) })
-		t.Run("a death beside a cut and "+name, func(t *testing.T) { testDeathBesideACut(t, r) })
-		t.Run("other addresses beside "+name, func(t *testing.T) { testAddressesBesideRelease(t, r) })
+func TestMixedVersions(t *testing.T) { released.ForEach(t, testBesideRelease) }
+
+func testBesideRelease(t *testing.T, version released.Release) {
+	released.LongUnlessNewest(t, version)
+	r := simReleases[version]
+	if r == nil {
+		t.Fatalf("add the core of %s to simReleases", version.Version)
 	}
-	t.Run("short leases beside 0.1.0", testReleaseJoinsShortLeases)
-	t.Run("trackers beside both", testTrackersBesideReleases)
-	t.Run("a change of division beside 0.1.0", testChangeBeside010)
-	t.Run("a change of division beside 0.2.0", testChangeBeside020)
-	t.Run("a split in mode single beside 0.2.0", testSplitInSingleModeBeside020)
+	run := func(name string, test func(*testing.T, *release)) { t.Run(name, func(t *testing.T) { test(t, r) }) }
+	run("drains and deaths", testDrainsAndDeaths)
+	run("a split LAN", testSplitLAN)
+	run("a death beside a cut", testDeathBesideACut)
+	run("trackers", testTrackersBesideRelease)
+	if version == released.V010 {
+		t.Run("short leases", testReleaseJoinsShortLeases)
+		t.Run("a change of division", testChangeBeside010)
+	} else {
+		run("a change of division", testChangeBesideRelease)
+		run("a split in mode single", testSplitInSingleModeBesideRelease)
+	}
+	if version.Before(released.V030) {
+		run("other addresses", testAddressesWaitBesideRelease)
+	} else {
+		run("other addresses", testAddressesChangeBesideRelease)
+		run("the release's trackers", testTrackersOfRelease)
+		run("the standing after a split", testStandingBesideRelease)
+	}
 }
 
 // testDrainsAndDeaths runs clusters in which half of the nodes are of a release. The directors
@@ -70,7 +88,16 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 func testSplitLAN(t *testing.T, r *release) {
 	for side := 1; side < 0b111; side++ {
 		w := newWorld(uint64(side), 3, faults{splitLAN: true}, 0)
-		w.nodes[0].release = r
+		old := w.nodes[0]
+		old.release = r
+		var survey func()
+		survey = func() {
+			old.report(func(c reportingCore, now time.Duration) {
+				c.SetLANEvidence(now, old.lanEvidence, netip.MustParseAddr("10.9.0.1"))
+			})
+			w.after(w.interval, survey)
+		}
+		w.after(time.Second, survey)
 		w.after(0, w.monitor)
 		w.settle(t, 6*time.Second)
 		before := w.bucketCounts()
@@ -176,15 +203,15 @@ func testChangeBeside010(t *testing.T) {
 	}
 }
 
-// testChangeBeside020 checks that a node of 0.2.0 takes part in a change of division, so that
-// no flow is refused.
-func testChangeBeside020(t *testing.T) {
+// testChangeBesideRelease checks that a node of 0.2.0 or later takes part in a change of
+// division, so that no flow is refused.
+func testChangeBesideRelease(t *testing.T, r *release) {
 	for name, f := range quorums {
 		for _, older := range []int{0, 2} {
 			w := settledWorld(t, 3, f)
 			n := w.nodes[older]
 			n.kill()
-			n.release = release020
+			n.release = r
 			n.start()
 			w.settle(t, 3*time.Second)
 			w.longestFlowGap = 0
@@ -201,9 +228,9 @@ func testChangeBeside020(t *testing.T) {
 	}
 }
 
-// testAddressesBesideRelease checks that a change of addresses waits beside a director of a
-// release. A director that starts with other addresses stays out, and holds up no move.
-func testAddressesBesideRelease(t *testing.T, r *release) {
+// testAddressesWaitBesideRelease checks that a change of addresses waits beside a director before
+// 0.3.0. A director that starts with other addresses stays out, and holds up no move.
+func testAddressesWaitBesideRelease(t *testing.T, r *release) {
 	w := settledWorld(t, 3, faults{changingAddresses: true})
 	a, b, older := w.nodes[0], w.nodes[1], w.nodes[2]
 	older.kill()
@@ -222,4 +249,29 @@ func testAddressesBesideRelease(t *testing.T, r *release) {
 	a.call(func(c *Core, now time.Duration) { c.Drain(now, true) })
 	w.settle(t, 5*time.Second)
 	w.wantBucketCounts(t, "after a drain", 0, 0, 16)
+}
+
+// testAddressesChangeBesideRelease checks that a released director goes on serving while the
+// others take another list of addresses, and then starts with that list itself.
+func testAddressesChangeBesideRelease(t *testing.T, r *release) {
+	w := settledWorld(t, 3, faults{changingAddresses: true})
+	older := w.nodes[2]
+	restart := func() {
+		older.kill()
+		older.release = r
+		older.start()
+		w.settle(t, 5*time.Second)
+	}
+	restart()
+	for _, n := range w.nodes[:2] {
+		before := n.core.cfg.Shape
+		n.reloadAddresses(1)
+		if w.settle(t, 3*time.Second); n.core.cfg.Shape == before {
+			t.Errorf("the change on %s waits for %q", n.name, n.core.NodeWithFixedAddresses())
+		}
+		w.wantEvenShares(t, "with differing addresses")
+	}
+	w.addresses[older.index] = 1
+	restart()
+	w.wantEvenShares(t, "with the new addresses")
 }

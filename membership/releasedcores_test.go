@@ -3,10 +3,13 @@
 package membership
 
 import (
+	"net/netip"
 	"time"
 
+	"saru/test/released"
 	v010 "saru/test/released/v010/membership"
 	v020 "saru/test/released/v020/membership"
+	v030 "saru/test/released/v030/membership"
 )
 
 // A core010 is a Core of version 0.1.0.
@@ -106,6 +109,82 @@ func (c *core020) Division() Division {
 	d := c.Core.Division()
 	return Division{Shape: d.Shape, Next: d.Next, UnderWay: d.UnderWay, Rigid: d.Rigid, Cut: d.Cut}
 }
+
+// A core030 is a Core of version 0.3.0.
+type core030 struct {
+	*v030.Core
+	decoder v030.Decoder
+}
+
+var release030 = &release{
+	changesDivision: true,
+	newCore: func(cfg Config, now time.Duration) simCore {
+		old := v030.Config{
+			Node: cfg.Node, Incarnation: cfg.Incarnation, Host: cfg.Host, Cluster: cfg.Cluster, Share: cfg.Share, Shape: cfg.Shape,
+			Buckets: cfg.Buckets, Lease: cfg.Lease, Interval: cfg.Interval, Arm: cfg.Arm, Settle: cfg.Settle, Weight: cfg.Weight,
+			Witness: cfg.Witness, Frames: cfg.Frames, BarrierWait: cfg.BarrierWait, LeaveWithin: cfg.LeaveWithin,
+			Base: cfg.Base, Single: cfg.Single, Preference: v030.Preference{Order: cfg.Preference.Order, Failback: cfg.Preference.Failback}, Linger: cfg.Linger, Hysteresis: cfg.Hysteresis,
+			Adaptive: cfg.Adaptive, TrustPing: cfg.TrustPing, CalmAfter: cfg.CalmAfter, TrustAfter: cfg.TrustAfter,
+			HasOwnNetwork: cfg.HasOwnNetwork, FailbackDelay: cfg.FailbackDelay, LingerMax: cfg.LingerMax,
+			MACs:        v030.MACs{Clients: cfg.MACs.Clients, Inside: cfg.MACs.Inside},
+			Addressless: v030.Addressless{Shape: cfg.Addressless.Shape, Base: cfg.Addressless.Base},
+		}
+		for _, v := range cfg.Voters {
+			old.Voters = append(old.Voters, v030.NodeID(v))
+		}
+		return &core030{Core: v030.New(old, now)}
+	},
+}
+
+func (c *core030) Actions() (as []Action) {
+	for _, a := range c.Core.Actions() {
+		as = append(as, Action{
+			Kind: Kind(a.Kind), N: a.N, To: NodeID(a.To), Message: releasedMessage{encoder: a.Message},
+			Open: a.Open, Rest: a.Rest, Gained: a.Gained, Back: a.Back, Lease: a.Lease, Stage: a.Stage,
+		})
+	}
+	return as
+}
+
+func (c *core030) receiveBytes(now time.Duration, frame bool, b []byte) {
+	m, err := c.decoder.Decode(b)
+	if err != nil {
+		panic(err)
+	}
+	if frame {
+		c.NoteFrame(now, m)
+	}
+	c.Receive(now, m)
+}
+
+func (c *core030) Division() Division {
+	d := c.Core.Division()
+	return Division{
+		Shape: d.Shape, Next: d.Next, UnderWay: d.UnderWay, Rigid: d.Rigid, Cut: d.Cut,
+		AddresslessShape: d.AddresslessShape, AddresslessNext: d.AddresslessNext,
+	}
+}
+
+func (c *core030) SetLANEvidence(now time.Duration, e LANEvidence, clientHost netip.Addr) {
+	c.Core.SetLANEvidence(now, v030.LANEvidence(e), clientHost)
+}
+
+// A reportingCore takes the inputs that are new in version 0.3.0.
+type reportingCore interface {
+	SetLANEvidence(now time.Duration, e LANEvidence, clientHost netip.Addr)
+	SetTrackerResults(now time.Duration, failed int, withdraw bool)
+	NoteClientPackets(now time.Duration)
+}
+
+// report gives n such an input, unless its version lacks them.
+func (n *simNode) report(f func(c reportingCore, now time.Duration)) {
+	if c, ok := n.activeCore().(reportingCore); ok {
+		n.input(n.run, func() { f(c, n.localTime()) })
+	}
+}
+
+// simReleases has the code of each release.
+var simReleases = map[released.Release]*release{released.V010: release010, released.V020: release020, released.V030: release030}
 
 // A releasedMessage is a message that a release encodes.
 type releasedMessage struct {

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// testSplitInSingleModeBeside020 has a director that announces no standing. Wherever it is, and whichever
-// side has the clients, one owner remains at once.
-func testSplitInSingleModeBeside020(t *testing.T) {
+// testSplitInSingleModeBesideRelease has a released director. One of 0.2.0 announces no standing.
+// Wherever it is, and whichever side has the clients, one owner remains at once.
+func testSplitInSingleModeBesideRelease(t *testing.T, r *release) {
 	for variant := range 36 {
 		directors := 2 + variant%2
 		w := splitWorld(uint64(variant), directors, "d0", false)
-		w.nodes[variant/2%directors].release = release020
+		w.nodes[variant/2%directors].release = r
 		w.run(4 * time.Second)
 		lone, reached := w.nodes[variant/6%directors], w.nodes[variant/18]
 		for _, n := range w.nodes {
@@ -31,5 +31,23 @@ func testSplitInSingleModeBeside020(t *testing.T) {
 		if w.longestOverlap > overlapBound {
 			t.Errorf("variant %d: two accepted for %v after the split had healed", variant, w.longestOverlap)
 		}
+	}
+}
+
+// testStandingBesideRelease checks that the director which had the clients during a split stays the
+// owner, whichever of the two runs the release.
+func testStandingBesideRelease(t *testing.T, r *release) {
+	for variant := range 4 {
+		w := splitWorld(uint64(variant), 2, "d0", false)
+		w.nodes[variant%2].release = r
+		w.run(4 * time.Second)
+		reached := w.nodes[variant/2]
+		w.setCut(w.nodes[0], w.nodes[1], true)
+		w.recordFaultChange()
+		for range 6 {
+			w.run(w.now + time.Second)
+			reached.report(reportingCore.NoteClientPackets)
+		}
+		w.healAndWantOwner(t, reached)
 	}
 }

@@ -2,22 +2,51 @@
 
 package membership
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
-// d0 is of a release that knows no trackers, and is the master whenever d1 is not fit.
-func testTrackersBesideRelease(t *testing.T, r *release, f faults, steps string) {
+// settledBesideRelease returns a pair in which d0 is of a release.
+func settledBesideRelease(t *testing.T, r *release, f faults) *world {
 	w := newWorld(1, 2, f, 0)
 	w.nodes[0].release = r
 	w.after(0, w.monitor)
 	w.settle(t, 20*simLease)
-	w.runFitnessSteps(t, steps)
+	return w
 }
 
-func testTrackersBesideReleases(t *testing.T) {
-	for _, r := range []*release{release010, release020} {
-		testTrackersBesideRelease(t, r, faults{}, "fail d1 d0, pass d1 d0+d1, close d1 d0, pass d1 d0+d1, close d1 d0, kill d0 -, pass d1 d1")
-	}
-	// The release ignores the delay.
+// The released director is the master whenever d1 is not fit. Before 0.3.0 it knows no trackers.
+func testTrackersBesideRelease(t *testing.T, r *release) {
+	settledBesideRelease(t, r, faults{}).runFitnessSteps(t, "fail d1 d0, pass d1 d0+d1, close d1 d0, pass d1 d0+d1, close d1 d0, kill d0 -, pass d1 d1")
 	single := faults{single: true, preference: &Preference{[]string{"d1"}, true}, failbackDelay: simFailbackDelay}
-	testTrackersBesideRelease(t, release020, single, "fail d1 d0, pass d1 d1, close d1 d0, pass d1 d1")
+	switch r {
+	case release010:
+		// It has no mode single.
+	case release020:
+		// It ignores the delay.
+		settledBesideRelease(t, r, single).runFitnessSteps(t, "fail d1 d0, pass d1 d1, close d1 d0, pass d1 d1")
+	default:
+		w := settledBesideRelease(t, r, single)
+		w.settle(t, simFailbackDelay)
+		w.runFitnessSteps(t, "fail d1 d0, pass d1 d0")
+		w.settle(t, simFailbackDelay)
+		w.runFitnessSteps(t, "wait d1 d1")
+	}
+}
+
+// The director with fewer failing trackers serves, whichever version counts them.
+func testTrackersOfRelease(t *testing.T, r *release) {
+	w := settledBesideRelease(t, r, faults{single: true, preference: &Preference{[]string{"d0"}, true}})
+	for _, step := range []struct {
+		failed [2]int
+		owner  string
+	}{{[2]int{1, 0}, "d1"}, {[2]int{1, 2}, "d0"}, {[2]int{3, 2}, "d1"}, {[2]int{0, 0}, "d0"}} {
+		for i, n := range w.nodes {
+			n.report(func(c reportingCore, now time.Duration) { c.SetTrackerResults(now, step.failed[i], false) })
+		}
+		if w.settle(t, 10*time.Second); w.servingNames() != step.owner {
+			t.Fatalf("with %v failing trackers %s serves, want %s", step.failed, w.servingNames(), step.owner)
+		}
+	}
 }

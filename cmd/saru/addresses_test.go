@@ -251,7 +251,7 @@ func TestAddressesThatCannotBeAppliedAreReportedUntilUndone(t *testing.T) {
 	}
 }
 
-// Beside a released director a reload waits, until that director is restarted with the new list.
+// Beside a director before 0.3.0 a reload waits, until that director is restarted with the new list.
 func TestAddressChangeWaitsBesideOlderRelease(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
@@ -267,7 +267,12 @@ func TestAddressChangeWaitsBesideOlderRelease(t *testing.T) {
 		startReleased()
 		const more = `["` + vip4 + `", "10.9.0.101"]`
 		l.reloadAddresses(d1, more)
-		d1.awaitExit("health", 1, "d2 runs an older version, which cannot serve beside other addresses")
+		if r.Before(released.V030) {
+			d1.awaitExit("health", 1, "d2 runs an older version, which cannot serve beside other addresses")
+		} else {
+			d1.awaitExit("health", 1, "10.9.0.101")
+			d1.awaitStatusText("10.9.0.100, 10.9.0.101 on eth0")
+		}
 		l.awaitAnswers(2, vip4)
 		d2.signal(syscall.SIGTERM)
 		d2.wait()

@@ -303,6 +303,7 @@ func TestGrayFailureMovesShareWhenMasterRunsOlderRelease(t *testing.T) {
 }
 
 func testGrayFailureBesideReleased(t *testing.T, r released.Release) {
+	released.LongUnlessNewest(t, r)
 	t.Parallel()
 	saru := released.Binaries(t, r).Saru
 	s := newGraySite(t, graySiteOptions{directors: 3, noProbePorts: true})

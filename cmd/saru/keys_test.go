@@ -137,14 +137,19 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	d1.awaitStatusText("10.9.0.3 runs with another key")
 }
 
-// The released saru needs a restart in each round, and a reload here notices if it was forgotten.
+// The released saru is restarted in each round, as 0.2.0 must be. A reload here notices if that
+// was forgotten.
 func TestKeyChangesBesideRelease(t *testing.T) {
 	need.Long(t)
+	released.Since(released.V020).ForEach(t, testKeyChangesBesideRelease)
+}
+
+func testKeyChangesBesideRelease(t *testing.T, r released.Release) {
 	l, old := newKeyLab(t, 2)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	next, seed := seal.NewKey(), "seed "+old
 	startRelease := func() {
-		d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, released.Binaries(t, released.V020).Saru)
+		d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, released.Binaries(t, r).Saru)
 		l.awaitBuckets("both share", l.sharedBy(2))
 		d1.awaitGossip("d2")
 	}

@@ -120,10 +120,8 @@ func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
 func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	released.ForEach(t, func(t *testing.T, r released.Release) {
-		if r == released.V010 {
-			t.Skip("it has no mode single")
-		}
+	// Version 0.1.0 has no mode single.
+	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
 		old, l := released.Binaries(t, r).Saru, newRoutedLab(t, 2, "")
 		d1, d2 := l.nodes[0], l.nodes[1]
 		d2.editOwnConfig(routedShareKeys, singleShareKeys)
@@ -133,5 +131,25 @@ func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
 		d1.awaitRoutes(routedVIP, routedVIP)
 		d1.awaitRoutedProblem("d2 is foreign")
 		d2.awaitRouted("still serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 && len(st.Members) == 2 })
+	})
+}
+
+// A routed director of each version knows of the other's route, and can drain it.
+func TestRoutedClusterHasDirectorsOfTwoVersions(t *testing.T) {
+	need.Long(t)
+	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
+		l := newRoutedLab(t, 2, "")
+		d1, d2 := l.nodes[0], l.nodes[1]
+		d1.start()
+		d2.startRelease(r)
+		for from, to := range map[*node]*node{d1: d2, d2: d1} {
+			from.awaitHeadline("healthy: 2 of 2")
+			from.awaitGossip(to.name)
+			l.must(from.command("drain", to.name))
+			to.awaitRoutes("", routedVIP)
+			from.awaitStatusText("1 of 2 directors serve")
+			l.must(from.command("undrain", to.name))
+			to.awaitRoutes(routedVIP, routedVIP)
+		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"saru/internal/seal"
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -310,6 +311,7 @@ touch /run/validated; exec %[1]s "$@"`, l.login()))
 }
 
 func TestPushNamesDirectorOfOlderRelease(t *testing.T) {
+	need.Long(t)
 	l, d1, d2, _ := newPushLab(t)
 	l.install(d2, "saru", `exec `+released.Binaries(t, released.V020).Saru+` "$@"`)
 	l.edit(d1, "[share]", "# edited\n[share]")

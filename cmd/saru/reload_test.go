@@ -148,6 +148,7 @@ func TestReloadEndsTheWaitForAMistypedAddress(t *testing.T) {
 
 // After an upgrade of the package, the old daemon runs until it is restarted.
 func TestReloadSignalsAReleasedSaru(t *testing.T) {
+	need.Long(t)
 	old, n := released.Binaries(t, released.V020).Saru, newLab(t, 1, "").nodes[0]
 	n.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
 	n.awaitBuckets("it serves", n.sharedBy(1))
@@ -161,6 +162,7 @@ func TestReloadSignalsAReleasedSaru(t *testing.T) {
 
 // A saru of 0.2.0 that waits for its interface answers unknown routes with the reason of its wait.
 func TestReloadSignalsAReleasedSaruThatWaits(t *testing.T) {
+	need.Long(t)
 	old, n := released.Binaries(t, released.V020).Saru, newLab(t, 1, "").nodes[0]
 	n.editOwnConfig(`"eth0"`, `"eth9"`)
 	n.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)

@@ -110,7 +110,11 @@ func TestResourceStopThatTimesOutIsRepeated(t *testing.T) {
 func TestResourcesDoNotOverlapBesideAReleasedDirector(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
-	old := released.Binaries(t, released.V020).Saru
+	released.Since(released.V020).ForEach(t, testResourcesBesideRelease)
+}
+
+func testResourcesBesideRelease(t *testing.T, r released.Release) {
+	old := released.Binaries(t, r).Saru
 	l := newUnitLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	startOld := func() { d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old) }

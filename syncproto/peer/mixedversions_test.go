@@ -12,10 +12,13 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
+	"saru/test/released"
 	seal010 "saru/test/released/v010/seal"
 	v010 "saru/test/released/v010/syncproto/peer"
 	seal020 "saru/test/released/v020/seal"
 	v020 "saru/test/released/v020/syncproto/peer"
+	seal030 "saru/test/released/v030/seal"
+	v030 "saru/test/released/v030/syncproto/peer"
 )
 
 // anySession is a Session of any version.
@@ -69,8 +72,19 @@ func newMirror(t *testing.T, network *peertest.Network, i int, version string) *
 			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
 			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
 		})
-	default:
+	case "0.3.0":
+		keys, err := seal030.ParseKeyring([]byte(keyA))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.anySession = v030.NewSession(v030.Config{
+			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
+			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
+		})
+	case "today":
 		m.anySession = NewSession(cfg)
+	default:
+		t.Fatalf("add the session of %s here", version)
 	}
 	return m
 }
@@ -91,8 +105,10 @@ func (m *mirror) addConnections(n int, client string, announce bool) {
 
 // A joiner gets the whole table from a node of the other version. Then each gets the other's
 // announcements, although a third of all datagrams is lost.
-func TestMixedVersions(t *testing.T) {
-	for _, versions := range [][2]string{{"0.1.0", "today"}, {"today", "0.1.0"}, {"0.2.0", "today"}, {"today", "0.2.0"}} {
+func TestMixedVersions(t *testing.T) { released.ForEach(t, testMirrorBesideRelease) }
+
+func testMirrorBesideRelease(t *testing.T, r released.Release) {
+	for _, versions := range [][2]string{{r.Version, "today"}, {"today", r.Version}} {
 		synctest.Test(t, func(t *testing.T) {
 			network := peertest.New(1)
 			first, second := newMirror(t, network, 1, versions[0]), newMirror(t, network, 2, versions[1])

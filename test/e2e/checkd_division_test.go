@@ -22,6 +22,10 @@ import (
 // they are not in use. The checkd of 0.2.0 keeps them. No director may ask for another division.
 func TestDivisionStaysWhileNATServersFailAndReturn(t *testing.T) {
 	need.Long(t)
+	released.Since(released.V020).ForEach(t, testDivisionWhileNATServersFail)
+}
+
+func testDivisionWhileNATServersFail(t *testing.T, r released.Release) {
 	agrees := func(st api.Status) error {
 		if st.Share.DivisionBlockedReason != "" {
 			return errors.New(st.Share.DivisionBlockedReason)
@@ -74,11 +78,11 @@ fallback = "10.9.0.23:8083"`, healthPort))
 	}
 
 	m.setHealthy("r1", "r2")
-	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, released.V020).Checkd, d2: current} {
+	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, r).Checkd, d2: current} {
 		start(d, checkd, "2 up")
 		f.startDaemon(d, "syncd", "")
 	}
-	unchanged("beside 0.2.0, with an idle fallback", "[1 1]")
+	unchanged("beside the release, with an idle fallback", "[1 1]")
 	m.setHealthy()
 	unchanged("all servers have failed", "[1]")
 

@@ -17,12 +17,16 @@ import (
 	"saru/test/released"
 )
 
-// The checkds of version 0.2.0 are upgraded one after another. Orders and verdicts pass
+// The checkds of a release are upgraded one after another. Orders and verdicts pass
 // between the versions, each alert goes out once, and each version's command line works with the
 // other's daemon. The check has an interface, which only version 0.2.0 counts in the digest.
 func TestCheckdVersionsCooperateDuringRollingUpgrade(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)
+	released.Since(released.V020).ForEach(t, testCheckdRollingUpgrade)
+}
+
+func testCheckdRollingUpgrade(t *testing.T, r released.Release) {
 	f := newCheckedSite(t, "checkd-upgrade", 3)
 	f.startServers()
 	alerts := f.writeFile("alerts", "")
@@ -62,7 +66,7 @@ listen = "10.9.0.100:%d"
 scheduler = "rr"
 check = "web"
 servers = "10.9.0.21-23"`, lab.Interface, alert, echoPort)+f.clusterSection())
-	old, current := released.Binaries(t, released.V020).Checkd, f.checkd
+	old, current := released.Binaries(t, r).Checkd, f.checkd
 	f.checkd = old
 	for _, d := range f.lab.Directors {
 		f.startChecker(d, "checkd", config)
@@ -79,7 +83,7 @@ servers = "10.9.0.21-23"`, lab.Interface, alert, echoPort)+f.clusterSection())
 	f.awaitCheckdStatus(d1, "2 up")
 	f.awaitAllWeights(echoPort, "[0 1 1]")
 	oneGroup()
-	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); err != nil || !strings.Contains(out, "its checkd is version 0.2.0") {
+	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); err != nil || strings.Contains(out, "its checkd is version 0.2.0") != (r == released.V020) {
 		t.Errorf("drain --wait beside the released directors: %s, %v", out, err)
 	}
 	f.runOn(d1.Node, old, "enable", "10.9.0.21")

@@ -2,17 +2,21 @@ package released
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 var internalImport = regexp.MustCompile(`"saru/(internal/[\w/]+)"`)
 
 // RunMixedVersionTest runs TestMixedVersions of the package that is being tested, with each release's
-// code of that package compiled beside it. tags are the build tags of that test.
+// code of that package compiled beside it. tags are the build tags of that test. In the short form
+// its long cases are left out.
 //
 // The copies exist only for the compiler. Version 0.2.0 of saru/membership is
 // saru/test/released/v020/membership, and that of saru/internal/seal is
@@ -37,7 +41,8 @@ func RunMixedVersionTest(t *testing.T, tags string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := runCommand(t, here, nil, "go", "test", "-vet=off", "-count=1", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
+	short := fmt.Sprint("-short=", !need.LongForm(t))
+	out := runCommand(t, here, nil, "go", "test", short, "-vet=off", "-count=1", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
 	if !strings.Contains(out, "--- PASS: TestMixedVersions ") {
 		t.Errorf("TestMixedVersions did not run:\n%s", out)
 	}

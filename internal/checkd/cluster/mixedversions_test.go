@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,8 +16,11 @@ import (
 	"saru/internal/checkd/settings"
 	"saru/internal/seal"
 	"saru/internal/task"
+	"saru/test/released"
 	v020 "saru/test/released/v020/checkd/cluster"
 	settings020 "saru/test/released/v020/checkd/settings"
+	v030 "saru/test/released/v030/checkd/cluster"
+	settings030 "saru/test/released/v030/checkd/settings"
 )
 
 // startReleased starts a director of version 0.2.0.
@@ -59,9 +63,88 @@ func (s *site) addLoopbackService() (checks []*health.TargetCheck) {
 	return checks
 }
 
+func TestMixedVersions(t *testing.T) {
+	t.Run(released.V020.Version, testBeside020)
+	t.Run(released.V030.Version, testBeside030)
+}
+
+// start030 starts a director of version 0.3.0, which has three connections to every server.
+func (s *site) start030(c settings030.Cluster) (n *v030.Node) {
+	checks := checker.NewScheduler(func(r checker.Result) { n.ReportResult(r) })
+	count := func(context.Context, health.Selector) v030.ConnCount { return v030.ConnCount{Connections: 3} }
+	n, err := v030.Open(s.Context(), v030.Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: onLoopback{checks}, CountConns: count})
+	must(s, err)
+	n.Configure(&s.config, nil)
+	ended := make(chan error, 1)
+	go func() { ended <- errors.Join(task.Run(s.Context(), nil, n, checks), n.Close()) }()
+	s.Cleanup(func() { must(s, <-ended) })
+	return n
+}
+
+// A director of version 0.3.0 and one of today's share verdicts, orders, notes and their counts
+// of connections in both directions, and agree on a reload.
+func testBeside030(t *testing.T) {
+	released.LongUnlessNewest(t, released.V030)
+	s := newSite(t)
+	s.bindChecks("lo")
+	s.writeKeys(seal.NewKey())
+	s.addDirectors(1)
+	today, server := s.nodes[0], health.Selector{Server: s.config.Probes[1].Target}
+	// The drain comes before the other joins, so only repair brings it there.
+	must(t, today.Drain(server))
+	old := s.start030(settings030.Cluster{Listen: fmt.Sprint("127.0.9.2:", s.port), Peers: []string{"127.0.9.1"}, KeyFile: s.keyFile})
+	s.await(today.tickFinished, "the peers", func() bool { return len(today.Status().Peers) == 1 && len(old.Status().Peers) == 1 })
+	expect := func(weights ...uint32) {
+		t.Helper()
+		s.expectWeights(weights...)
+		<-old.Ready()
+		s.await(old.TableChanged(), fmt.Sprint(weights, " on the released director"), func() bool {
+			return slices.EqualFunc(old.Table()[0].Rows, weights, func(r health.Row, w uint32) bool { return r.Weight == w })
+		})
+	}
+	expect(1, 0)
+	must(t, old.EnableServers(health.Selector{}))
+	expect(1, 1)
+	s.servers[0].Close()
+	expect(0, 1)
+	s.serve(0, atListenerAddress(s.config.Probes[0]).Target.String())
+	expect(1, 1)
+	must(t, old.ForceVerdict(server, health.Down))
+	expect(1, 0)
+	must(t, today.ForceVerdict(server, health.Unknown))
+	expect(1, 1)
+
+	theirs, ours := today.CountConnsOnPeers(t.Context(), []health.Selector{server}), old.CountConnsOnPeers(t.Context(), []health.Selector{server})
+	if len(theirs) != 1 || theirs[0].Connections != 3 || len(ours) != 1 || ours[0].Connections != 7 {
+		t.Errorf("the released director has the connections %+v, and sees %+v", theirs, ours)
+	}
+	old.SetNote("theirs", 1)
+	today.SetNote("ours", 2)
+	s.await(today.tickFinished, "the notes", func() bool { return today.Note("theirs").Count == 1 && old.Note("ours").Count == 2 })
+
+	next := s.config
+	next.Services = slices.Clone(next.Services)
+	next.Services[0].Servers = slices.Clone(next.Services[0].Servers)
+	next.Services[0].Servers[1].Weight = 5
+	reloaded := make(chan struct{})
+	go func() { old.AgreeOnReload(t.Context(), &next); old.Configure(&next, nil); close(reloaded) }()
+	s.await(today.ConfigRereadRequests(), "the released director's proposal", func() bool { return today.IsProposedByPeer(&next) })
+	today.AgreeOnReload(t.Context(), &next)
+	today.Configure(&next, nil)
+	<-reloaded
+	expect(1, 5)
+
+	for _, dropped := range []map[string]uint64{old.Status().DropsByReason, today.Status().DropsByReason} {
+		if dropped["version"]+dropped["malformed"]+dropped["forged"]+dropped["unknown_key"]+dropped["bad_record"] > 0 {
+			t.Errorf("dropped: %v", dropped)
+		}
+	}
+}
+
 // A director of version 0.2.0 finds two of today's through gossip. They share verdicts,
 // orders and notes in both directions, and agree on a reload.
-func TestMixedVersions(t *testing.T) {
+func testBeside020(t *testing.T) {
+	released.LongUnlessNewest(t, released.V020)
 	s := newSite(t)
 	// For version 0.2.0 the interface is a part of the checks' IDs.
 	s.bindChecks("lo")

@@ -4,13 +4,16 @@ package core
 
 import (
 	"bytes"
+	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
 	"time"
 
 	"saru/health"
+	"saru/test/released"
 	v020 "saru/test/released/v020/checkd/cluster/core"
+	v030 "saru/test/released/v030/checkd/cluster/core"
 )
 
 // downgrade replaces d's Core by one of version 0.2.0, which reaches all servers that are not dead.
@@ -69,7 +72,106 @@ func (w *world) downgrade(d *director) (stop func()) {
 	return func() { running = false }
 }
 
+// downgradeTo030 replaces d's Core by one of version 0.3.0.
+func (w *world) downgradeTo030(d *director) (old *v030.Core) {
+	d.Core = nil
+	call := func(in time.Duration, do func(now time.Time)) { w.after(in, func() { do(w.clock(d)) }) }
+	check := func(p *health.TargetCheck, requested bool) {
+		r := v030.CheckResult{CheckID: p.ID, Status: health.Up, StartedAt: w.clock(d), WasRunOnDemand: requested, DidServerAnswer: true}
+		if w.dead[p.Target] || d.misses != nil && d.misses(p.Target) {
+			r.Status = health.Down
+		}
+		call(time.Millisecond, func(now time.Time) { old.ReportResult(&r, now) })
+	}
+	old = v030.New(v030.Options{
+		Name: d.addr.String(), Addr: d.addr, Incarnation: w.Uint64() | 1,
+		Send:        func(to netip.AddrPort, b []byte) { w.transmit(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
+		RunCheckNow: func(p *health.TargetCheck) { check(p, true) },
+	}, w.clock(d))
+	var all []netip.AddrPort
+	for _, other := range w.directors {
+		all = append(all, other.addr)
+	}
+	old.SetPeerAddrs(all)
+	old.Configure(d.config, v030.IdentifyConfig(d.config), nil, w.clock(d))
+
+	w.onDatagram = func(from, to *director, datagram []byte) {
+		if to == d {
+			call(time.Millisecond, func(now time.Time) { old.Receive(from.addr, datagram, now) })
+		}
+	}
+	var tick, round func(now time.Time)
+	tick = func(now time.Time) {
+		old.Tick(now)
+		old.TakeEvents()
+		call(10*time.Millisecond, tick)
+	}
+	round = func(time.Time) {
+		for _, duty := range old.ScheduledChecks() {
+			check(duty.TargetCheck, false)
+		}
+		call(connectCheck.Interval, round)
+	}
+	call(0, tick)
+	call(w.randomDuration(connectCheck.Interval), round)
+	return old
+}
+
 func TestMixedVersions(t *testing.T) {
+	t.Run(released.V020.Version, testBeside020)
+	t.Run(released.V030.Version, testBeside030)
+}
+
+// Directors of both versions vote together, and share orders and the addresses of names.
+func testBeside030(t *testing.T) {
+	released.LongUnlessNewest(t, released.V030)
+	w := newWorld(t, 1, 2, boundFarm(1, 3))
+	today, other := w.directors[0], w.directors[1]
+	old := w.downgradeTo030(other)
+	expect := func(todays, olds string) {
+		t.Helper()
+		weights := func(table health.Table) string {
+			var all []uint32
+			for _, row := range table[0].Rows {
+				all = append(all, row.Weight)
+			}
+			return fmt.Sprint(all)
+		}
+		w.runUntil(10*second, todays+" here, and "+olds+" on the released director", func() bool {
+			return weights(today.kernel) == todays && weights(old.Table(w.clock(other))) == olds
+		})
+	}
+	w.run(5 * second)
+	other.misses = onlyServer(server(0, 0))
+	expect("[1 1 1]", "[0 1 1]")
+	other.misses, today.misses = nil, onlyServer(server(0, 1))
+	expect("[1 0 1]", "[1 1 1]")
+	// One director alone would keep the last server, so this shows a common vote.
+	today.misses = nil
+	for i := range 3 {
+		w.dead[server(0, i)] = true
+	}
+	expect("[0 0 0]", "[0 0 0]")
+	clear(w.dead)
+	expect("[1 1 1]", "[1 1 1]")
+
+	if err := old.BeginMaintenance(server(0, 2), w.clock(other)); err != nil {
+		t.Fatal(err)
+	}
+	expect("[1 1 0]", "[1 1 0]")
+	today.EndMaintenance(server(0, 2), w.clock(today))
+	expect("[1 1 1]", "[1 1 1]")
+
+	const name = "web.example.com (A)"
+	today.SetDNSNames([]string{name}, func() {})
+	old.SetDNSNames([]string{name}, func() {})
+	today.WriteEndpoints(name, []string{"192.0.2.7:80,0,0,"}, nil, w.clock(today))
+	old.WriteEndpoints(name, []string{"192.0.2.8:80,0,0,"}, nil, w.clock(other))
+	w.runUntil(5*second, "both have both endpoints", func() bool { return len(today.Endpoints(name)) == 2 && len(old.Endpoints(name)) == 2 })
+}
+
+func testBeside020(t *testing.T) {
+	released.LongUnlessNewest(t, released.V020)
 	t.Run("a server that most directors miss does not flap", testOwnersAgainstTheMajority)
 	t.Run("a director that comes and goes changes no table", testReleasedDirectorComesAndGoes)
 	t.Run("directors vote together although only one hears it", testReleasedDirectorHeardByOne)
@@ -80,9 +182,9 @@ func TestMixedVersions(t *testing.T) {
 func testOwnersAgainstTheMajority(t *testing.T) {
 	monitor := *connectCheck
 	monitor.Kind, monitor.Protocol = "program", &health.Program{Load: true}
-	for released := 1; released <= 2; released++ {
+	for older := 1; older <= 2; older++ {
 		w := newWorld(t, 1, 5, farm(40, 3, &monitor))
-		for _, d := range w.directors[5-released:] {
+		for _, d := range w.directors[5-older:] {
 			w.downgrade(d)
 		}
 		w.run(3 * second)
@@ -91,7 +193,7 @@ func testOwnersAgainstTheMajority(t *testing.T) {
 		}
 		w.run(15 * second)
 		w.onTable = func(d *director) {
-			t.Fatalf("beside %d of version 0.2.0, the table of %s still changes", released, d.Name)
+			t.Fatalf("beside %d of version 0.2.0, the table of %s still changes", older, d.Name)
 		}
 		w.run(20 * second)
 		if slices.ContainsFunc(w.directors[0].kernel, func(e health.Entry) bool { return e.Rows[0].Weight > 0 }) {
