@@ -6,6 +6,10 @@ root-bookworm-bird: IN_ROOT = bird2
 root-%:
 	@test/debian-root.sh $* $(IN_ROOT)
 
+# A minimal root, and the layer with the lab's tools that test/in-debian.sh puts on it.
+tools-%:
+	@test/in-debian.sh $* ''
+
 # All packages. rpmbuild runs in a throwaway root, which has no network for Go's modules.
 .PHONY: packages-for-tests
 packages-for-tests: build root-bookworm root-trixie
