@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"saru/partition"
-	"saru/test/need"
 )
 
 var quorums = map[string]faults{
@@ -78,7 +77,6 @@ func TestDeathDuringDivisionChangeCausesNoLongerGap(t *testing.T) {
 // A director that stalls at any step may come back with a division that the others have given
 // up. That costs them no bucket.
 func TestStallDuringDivisionChangeCostsOthersNoBucket(t *testing.T) {
-	need.Target(t, "sim")
 	first, n := seedRange(t, 36)
 	for seed := first; seed < first+n; seed++ {
 		w := newWorld(seed, 3, faults{changingServices: true, adaptive: seed%4 != 0, majority: seed%3 == 0, skew: time.Millisecond}, 0)

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"saru/test/need"
 )
 
 // profiles are the kinds of random worlds, by the names that -sim.profile takes. A name may
@@ -175,7 +173,6 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 }
 
 func TestSimulation(t *testing.T) {
-	need.Target(t, "sim")
 	first, n := seedRange(t, 3)
 	s := search{
 		test: "TestSimulation",

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"saru/test/need"
 )
 
 var ownerSeeds = flag.Uint64("owner.seeds", 24, "how many random clusters in mode single to simulate")
@@ -98,7 +96,6 @@ var (
 )
 
 func TestSingleModeSimulation(t *testing.T) {
-	need.Target(t, "sim")
 	for seed := range *ownerSeeds {
 		r := rand.New(rand.NewPCG(seed, 0))
 		w := newOwnerWorld(ownerSite{
