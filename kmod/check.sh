@@ -34,6 +34,9 @@ for version in 5.10 6.0 6.13 6.18 7.3; do
 done
 for series in ${*:-6.1 6.12}; do
 	kdir=$("$here/headers.sh" "$series")
+	# Debian's headers name their compiler, which is not the default of other distributions.
+	compiler=$(grep -os 'gcc-[0-9][0-9]*' "$kdir/.kernelvariables" | head -n 1)
+	[ -z "$compiler" ] || command -v "$compiler" >/dev/null || "$here/../test/install.sh" "$compiler"
 	build=$cache/$series
 	mkdir -p "$build"
 	cp "$here"/*.c "$here"/*.h "$here/Kbuild" "$build/"

@@ -28,17 +28,17 @@ case $series in
 	;;
 esac
 
-# A fresh machine has no package lists.
-apt-cache show linux-headers-amd64 >/dev/null 2>&1 || apt-get update -q >&2
+# These kernels are Debian 12's, whichever distribution the machine has.
+bookworm() { "$root/test/debian-apt.sh" bookworm "$@"; }
 
 # depends PACKAGE PREFIX - the first package that it depends on with a prefix
 depends() {
-	apt-cache depends --important "$1" | sed -n "s/^ *Depends: \($2.*\)/\1/p" | head -n 1
+	bookworm apt-cache depends --important "$1" | sed -n "s/^ *Depends: \($2.*\)/\1/p" | head -n 1
 }
 
 # listed - the headers of the series that the lists have, the oldest first
 listed() {
-	apt-cache pkgnames "linux-headers-${series%-oldest}." | grep '[0-9b]-amd64$' | sort -V
+	bookworm apt-cache pkgnames "linux-headers-${series%-oldest}." | grep '[0-9b]-amd64$' | sort -V
 }
 
 dir=$cache/headers-$series
@@ -57,7 +57,7 @@ else
 	headers=$(listed | head -n 1)
 fi
 if [ -z "$headers" ]; then
-	echo "headers.sh: kernel series $series: apt has no headers, add a Debian 12 source with them or run apt-get update" >&2
+	echo "headers.sh: kernel series $series: apt has no headers of it in Debian 12; see whether apt reaches a Debian mirror" >&2
 	exit 1
 fi
 kdir=$dir/usr/src/$headers
@@ -67,7 +67,7 @@ if [ ! -e "$kdir/.unpacked" ]; then
 	chmod 755 "$tmp"
 	(
 		cd "$tmp"
-		apt-get -o APT::Sandbox::User=root -q download "$headers" \
+		bookworm apt-get -o APT::Sandbox::User=root -q download "$headers" \
 			"$(depends "$headers" 'linux-headers-.*-common')" \
 			"$(depends "$headers" linux-kbuild-)"
 	) >&2

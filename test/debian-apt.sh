@@ -1,7 +1,8 @@
 #!/bin/sh
-# Runs a command whose apt sees one Debian suite of the machine's mirror, and nothing else.
-# The package lists are kept in .cache/apt/SUITE, and are fetched again after a day.
-# The machine's own sources and lists are not touched.
+# Runs a command whose apt sees one Debian suite, and nothing else. It works on every
+# distribution with apt, and uses the machine's Debian mirror if there is one.
+# The package lists are kept in apt/SUITE below $SARU_LAB_CACHE or .cache, and are fetched
+# again after a day. The machine's own sources and keys are not touched.
 # Usage: test/debian-apt.sh SUITE COMMAND [ARGUMENT...]
 # Example: test/debian-apt.sh bullseye apt-get download linux-kbuild-5.10
 set -eu
@@ -11,14 +12,36 @@ if [ $# -lt 2 ]; then
 fi
 suite=$1
 shift
-state=$(realpath -m "$(dirname "$0")/../.cache/apt/$suite")
+state=$(realpath -m "${SARU_LAB_CACHE:-$(dirname "$0")/../.cache}/apt/$suite")
+keyring=usr/share/keyrings/debian-archive-keyring.gpg
 
-# shellcheck disable=SC2016 # apt's syntax
-mirror() { apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1; }
+# mirror LABEL PATH - the machine's source with that label, or else that path of Debian's own mirror
+mirror() {
+	# shellcheck disable=SC2016 # apt's syntax
+	apt-get indextargets --format '$(REPO_URI)' "Label: $1" | grep -m 1 -v '^cdrom:' || echo "http://deb.debian.org/$2"
+}
+
+# Ubuntu has Debian's keys in a package, which its own keys vouch for.
+link_keys() {
+	root=
+	if [ ! -e "/$keyring" ]; then
+		root=$state/keyring
+		rm -rf "$root"
+		mkdir "$root"
+		(cd "$root" && apt-get -o APT::Sandbox::User=root -qq download debian-archive-keyring && dpkg -x ./*.deb .)
+	fi
+	ln -sf "$root/$keyring" "$state/keys/debian.gpg"
+}
 
 update() {
-	[ -n "$(mirror)" ] || apt-get update -qq
-	echo "deb [arch=amd64 signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(mirror) $suite main" >"$state/sources.list"
+	# A fresh machine has no package lists, and so knows neither its mirror nor the keys' package.
+	[ -n "$(apt-get indextargets)" ] || [ "$(id -u)" != 0 ] || apt-get update -qq || true
+	link_keys
+	echo "deb [arch=amd64] $(mirror Debian debian) $suite main" >"$state/sources.list"
+	if [ "$suite" = bookworm ]; then
+		# Linux 6.12 and the newest 6.1 are there.
+		echo "deb [arch=amd64] $(mirror Debian-Security debian-security) $suite-security main" >>"$state/sources.list"
+	fi
 	: >"$state/status"
 	# The machine's settings for proxies stay in force, since apt reads them after this file.
 	cat >"$state/apt.conf" <<-END
@@ -26,6 +49,8 @@ update() {
 		Dir::Etc::SourceParts "$state/empty";
 		Dir::Etc::Preferences "$state/empty/preferences";
 		Dir::Etc::PreferencesParts "$state/empty";
+		Dir::Etc::Trusted "$state/empty/trusted.gpg";
+		Dir::Etc::TrustedParts "$state/keys";
 		Dir::State "$state";
 		Dir::State::status "$state/status";
 		Dir::Cache "$state/cache";
@@ -33,15 +58,21 @@ update() {
 		APT::Sandbox::User "root";
 		Acquire::Languages "none";
 	END
-	# The second file removes the machine's hooks, which would act on the machine's state.
-	printf '#clear APT::Update;\n#clear DPkg;\n' >"$state/no-hooks.conf"
-	APT_CONFIG=$state/apt.conf apt-get -c "$state/no-hooks.conf" --error-on=any -qq update
+	# The second file removes the machine's hooks, which would act on the machine's state,
+	# and the indexes that only its desktop reads.
+	printf '#clear %s;\n' APT::Update DPkg Acquire::IndexTargets::deb::DEP-11 Acquire::IndexTargets::deb::CNF >"$state/no-hooks.conf"
+	APT_CONFIG=$state/apt.conf apt-get -c "$state/no-hooks.conf" -o APT::Update::Error-Mode=any -qq update
 	touch "$state/updated"
 }
 
-mkdir -p "$state/lists/partial" "$state/cache" "$state/empty"
+# apt.conf has absolute paths, so a checkout that was moved needs a new one.
+is_fresh() {
+	[ -n "$(find "$state" -maxdepth 1 -name updated -mtime 0)" ] && grep -qF "\"$state/keys\"" "$state/apt.conf"
+}
+
+mkdir -p "$state/lists/partial" "$state/cache" "$state/empty" "$state/keys"
 (
 	flock 9
-	[ -n "$(find "$state" -maxdepth 1 -name updated -mtime 0)" ] || update >&2
+	is_fresh || update >&2
 ) 9>"$state/lock"
 APT_CONFIG=$state/apt.conf exec "$@"

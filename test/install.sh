@@ -1,7 +1,12 @@
 #!/bin/sh
 # Installs the named Debian packages that are missing, without letting them
 # start services: tests start what they need, where they need it.
+# SIGTERM ends a download at once, but lets dpkg finish what it has begun.
 set -eu
+if ! command -v apt-get >/dev/null; then
+	echo "this machine has no apt-get to install $*; use Debian or Ubuntu" >&2
+	exit 2
+fi
 missing=
 for p in "$@"; do
 	dpkg-query -W -f '${db:Status-Status}\n' "$p" 2>/dev/null | grep -qx installed || missing="$missing $p"
@@ -12,13 +17,34 @@ if [ "$(id -u)" != 0 ]; then
 	exit 2
 fi
 echo "installing:$missing" >&2
+
+# The shell runs no EXIT trap when a signal ends it, and the policy must not stay.
+child=
+trap '[ -z "$child" ] || kill "$child" 2>/dev/null; exit 1' HUP INT TERM
+interruptible() {
+	"$@" &
+	child=$!
+	status=0
+	wait "$child" || status=$?
+	child=
+	return $status
+}
+
+# Otherwise one run could remove the policy while another still installs.
+exec 9</var/lib/dpkg
+interruptible flock 9
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
+	trap 'rm -f "$policy"' EXIT
 	printf '#!/bin/sh\nexit 101\n' >"$policy"
 	chmod 755 "$policy"
-	trap 'rm -f "$policy"' EXIT
 fi
-export DEBIAN_FRONTEND=noninteractive
-apt-get update -qq >&2
-# shellcheck disable=SC2086 # a list of names
-apt-get install -y -qq --no-install-recommends $missing >&2
+# Ubuntu's needrestart would restart the services whose libraries are upgraded.
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+# A source that fails may have none of these packages.
+interruptible apt-get update -qq >&2 9<&- || true
+# A machine that has just booted may be installing its updates.
+install="apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 $missing"
+# shellcheck disable=SC2086 # a command with its arguments
+interruptible $install --download-only >&2 9<&-
+$install >&2 9<&-

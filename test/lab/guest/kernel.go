@@ -6,21 +6,20 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// debianSuites names the Debian suite of each kernel series. An empty name stands for the
-// machine's own sources, which are those of Debian 12 with its security updates.
+// debianSuites names the Debian suite of each kernel series.
 var debianSuites = map[string]string{
 	"5.10": "bullseye",
-	"6.1":  "",
-	"6.12": "",
+	"6.1":  "bookworm",
+	"6.12": "bookworm",
 	"6.18": "trixie-backports",
 	"7":    "trixie-backports",
 }
@@ -33,6 +32,12 @@ const debugSuffix = "-debug"
 // newest 7.x that Debian offers.
 func Kernels() []string { return slices.SortedFunc(maps.Keys(debianSuites), compareVersions) }
 
+// These errors say why a machine can have no guests.
+var (
+	ErrNotAMD64 = errors.New("the lab runs on amd64 only, and this is " + runtime.GOARCH)
+	ErrNoApt    = errors.New("this machine has no apt-get; use Debian or Ubuntu")
+)
+
 // Image is an unpacked kernel package.
 type Image struct {
 	// Release is what uname -r prints.
@@ -43,10 +48,12 @@ type Image struct {
 	Modules string
 }
 
+const envCache = "SARU_LAB_CACHE"
+
 // CacheDir is where kernels are kept: $SARU_LAB_CACHE, else .cache/lab at the
 // root of the Go module around the working directory, else in the user's cache.
 func CacheDir() (string, error) {
-	if dir := os.Getenv("SARU_LAB_CACHE"); dir != "" {
+	if dir := os.Getenv(envCache); dir != "" {
 		return filepath.Abs(dir)
 	}
 	if root, err := moduleRoot(); err == nil {
@@ -82,12 +89,26 @@ func moduleRoot() (string, error) {
 // have been built. It is safe to call from several processes at once; an
 // interrupted download leaves nothing that looks complete.
 func Fetch(ctx context.Context, series string) (Image, error) {
+	return FetchWithProgress(ctx, series, func(Progress) {})
+}
+
+// Progress describes a slow step of a fetch or an installation.
+type Progress struct {
+	// Step is a phrase for a person, such as "Downloading Linux 6.1".
+	Step string
+	// Done and Total count the bytes of a download. They are 0 in other steps.
+	Done, Total int64
+}
+
+// FetchWithProgress is Fetch, and calls report at each step and during the download. The calls
+// do not overlap. There is none if the kernel is in the cache.
+func FetchWithProgress(ctx context.Context, series string, report func(Progress)) (Image, error) {
 	plain, debug := strings.CutSuffix(series, debugSuffix)
 	if _, ok := debianSuites[plain]; !ok {
 		return Image{}, fmt.Errorf("kernel %q: unknown, choose one of %s", series, strings.Join(Kernels(), ", "))
 	}
 	if runtime.GOARCH != "amd64" {
-		return Image{}, fmt.Errorf("kernel %s: the lab runs on amd64 only, this is %s", series, runtime.GOARCH)
+		return Image{}, ErrNotAMD64
 	}
 	cache, err := CacheDir()
 	if err != nil {
@@ -96,7 +117,7 @@ func Fetch(ctx context.Context, series string) (Image, error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return Image{}, fmt.Errorf("cache folder: %w", err)
 	}
-	unlock, err := lockFile(filepath.Join(cache, "lock-"+series))
+	unlock, err := lockFile(ctx, filepath.Join(cache, "lock-"+series))
 	if err != nil {
 		return Image{}, err
 	}
@@ -110,7 +131,7 @@ func Fetch(ctx context.Context, series string) (Image, error) {
 	if debug {
 		return Image{}, fmt.Errorf("kernel %s: build it with test/lab/debug-kernel.sh %s: %w", series, plain, err)
 	}
-	if err := fetchInto(ctx, plain, cache, dir); err != nil {
+	if err := fetchInto(ctx, plain, cache, dir, report); err != nil {
 		return Image{}, fmt.Errorf("fetch kernel %s: %w", series, err)
 	}
 	return openImage(dir)
@@ -134,10 +155,14 @@ func openImage(dir string) (Image, error) {
 }
 
 // fetchInto downloads the kernel of a series and unpacks it as dir.
-func fetchInto(ctx context.Context, series, cache, dir string) error {
-	if err := InstallPrograms(ctx, "depmod", "xz"); err != nil {
+func fetchInto(ctx context.Context, series, cache, dir string, report func(Progress)) error {
+	if findProgram("apt-get") == "" {
+		return ErrNoApt
+	}
+	if err := installPrograms(ctx, report, "depmod", "xz"); err != nil {
 		return err
 	}
+	report(Progress{Step: "Reading Debian's package lists"})
 	source := aptSource{debianSuites[series]}
 	release, packages, err := source.findKernel(ctx, series)
 	if err != nil {
@@ -148,15 +173,13 @@ func fetchInto(ctx context.Context, series, cache, dir string) error {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	// Without the option apt warns that its own user cannot write here.
-	download := append([]string{"-o", "APT::Sandbox::User=root", "-q", "download"}, packages...)
-	if _, err := source.run(ctx, tmp, "apt-get", download...); err != nil {
+	debs, err := source.download(ctx, tmp, packages, func(done, total int64) {
+		report(Progress{Step: "Downloading Linux " + series, Done: done, Total: total})
+	})
+	if err != nil {
 		return err
 	}
-	debs, err := filepath.Glob(filepath.Join(tmp, "*.deb"))
-	if err != nil || len(debs) != len(packages) {
-		return fmt.Errorf("apt-get download %s left %d packages (%v)", strings.Join(packages, " "), len(debs), err)
-	}
+	report(Progress{Step: "Unpacking Linux " + series})
 	root := filepath.Join(tmp, "root")
 	for _, deb := range debs {
 		if err := runCommand(ctx, tmp, "dpkg", "-x", deb, root); err != nil {
@@ -167,7 +190,7 @@ func fetchInto(ctx context.Context, series, cache, dir string) error {
 		return err
 	}
 	// Installing the package would make modules.dep, but it is only unpacked.
-	if err := runCommand(ctx, tmp, "depmod", "-b", root, release); err != nil {
+	if err := runCommand(ctx, tmp, findProgram("depmod"), "-b", root, release); err != nil {
 		return err
 	}
 	if err := os.Chmod(root, 0o755); err != nil {
@@ -197,93 +220,25 @@ func arrangeImage(root, release string) error {
 	return os.Rename(filepath.Join(root, "lib", "modules", release, "vmlinuz.unsigned"), kernel)
 }
 
-// toolPackages names the Debian package of each program that the lab may need.
-var toolPackages = map[string]string{
-	"qemu-system-x86_64": "qemu-system-x86",
-	"depmod":             "kmod",
-	"modprobe":           "kmod",
-	"xz":                 "xz-utils",
-	"ip":                 "iproute2",
-	"tc":                 "iproute2",
-	"bridge":             "iproute2",
-	"ipvsadm":            "ipvsadm",
-	"nft":                "nftables",
-	"nginx":              "nginx-light",
-	"wrk":                "wrk",
-	"curl":               "curl",
-	"ping":               "iputils-ping",
-	"tcpdump":            "tcpdump",
-	"busybox":            "busybox-static",
-}
-
-// InstallPrograms installs with apt-get those of the programs that are missing.
-func InstallPrograms(ctx context.Context, programs ...string) error {
-	var missing []string
-	for _, p := range programs {
-		if hasProgram(p) {
-			continue
-		}
-		pkg, ok := toolPackages[p]
-		if !ok {
-			return fmt.Errorf("program %s: not installed, and the lab knows no package for it", p)
-		}
-		if !slices.Contains(missing, pkg) {
-			missing = append(missing, pkg)
-		}
-	}
-	if len(missing) == 0 {
-		return nil
-	}
-	install := append([]string{"-q", "-y", "--no-install-recommends", "install"}, missing...)
-	if runCommand(ctx, "", "apt-get", install...) == nil {
-		return nil
-	}
-	if err := runCommand(ctx, "", "apt-get", "-q", "update"); err != nil {
-		return err
-	}
-	return runCommand(ctx, "", "apt-get", install...)
-}
-
-// hasProgram searches PATH, and the sbin folders that an unprivileged PATH lacks.
-func hasProgram(name string) bool {
-	if _, err := exec.LookPath(name); err == nil {
-		return true
-	}
-	for _, dir := range []string{"/usr/sbin", "/sbin"} {
-		if _, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
-			return true
-		}
-	}
-	return false
-}
-
-// runCommand runs a program. If it fails, the error has the end of its output.
-func runCommand(ctx context.Context, dir, name string, args ...string) error {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C")
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, lastLines(out, 5))
-	}
-	return nil
-}
-
-// lastLines returns the end of a text, for an error message.
-func lastLines(text []byte, n int) string {
-	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	return strings.Join(lines[max(0, len(lines)-n):], "\n")
-}
-
-// lockFile takes an exclusive lock that ends with the process.
-func lockFile(name string) (unlock func(), err error) {
+// lockFile takes an exclusive lock that ends with the process. It polls, because a context
+// cannot interrupt flock(2).
+func lockFile(ctx context.Context, name string) (unlock func(), err error) {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR|unix.O_CLOEXEC, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("lock %s: %w", name, err)
+	for {
+		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if err == nil {
+			return func() { f.Close() }, nil
+		}
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			time.Sleep(50 * time.Millisecond)
+			err = ctx.Err()
+		}
+		if err != nil {
+			f.Close()
+			return nil, fmt.Errorf("lock %s: %w", name, err)
+		}
 	}
-	return func() { f.Close() }, nil
 }

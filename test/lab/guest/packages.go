@@ -1,67 +1,94 @@
 package guest
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
-// aptSource is a place where apt looks for packages.
-type aptSource struct {
-	// suite is a suite of the machine's Debian mirror, or empty for the machine's own sources.
-	suite string
-}
+// aptSource is a suite of Debian. The machine's own sources may be those of any distribution.
+type aptSource struct{ suite string }
 
 // run runs one of apt's programs in dir and returns its standard output.
-func (s aptSource) run(ctx context.Context, dir, program string, args ...string) (string, error) {
-	argv := append([]string{program}, args...)
-	if s.suite != "" {
-		root, err := moduleRoot()
-		if err != nil {
-			return "", fmt.Errorf("find test/debian-apt.sh: %w", err)
-		}
-		argv = append([]string{filepath.Join(root, "test", "debian-apt.sh"), s.suite}, argv...)
-	}
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
+func (s aptSource) run(ctx context.Context, dir string, argv ...string) (string, error) {
+	script, err := findScript("debian-apt.sh")
 	if err != nil {
-		return "", fmt.Errorf("%s: %w: %s", strings.Join(argv, " "), err, lastLines(stderr.Bytes(), 5))
+		return "", err
 	}
-	return string(out), nil
+	cmd := newCommand(ctx, dir, script, append([]string{s.suite}, argv...)...)
+	if os.Getenv(envCache) != "" {
+		// A relative path would mean another folder in dir.
+		cache, err := CacheDir()
+		if err != nil {
+			return "", err
+		}
+		cmd.Env = append(cmd.Env, envCache+"="+cache)
+	}
+	return readOutput(cmd)
 }
 
 // findKernel returns the release of a series that the lab boots, and its packages.
 func (s aptSource) findKernel(ctx context.Context, series string) (release string, packages []string, err error) {
-	// A fresh machine has no package lists.
-	for _, update := range []bool{false, true} {
-		if update {
-			if _, err := s.run(ctx, "", "apt-get", "-q", "update"); err != nil {
-				return "", nil, err
-			}
-		}
-		names, err := s.run(ctx, "", "apt-cache", "pkgnames", "linux-")
-		if err != nil {
-			return "", nil, err
-		}
-		if release, packages = chooseKernel(series, strings.Fields(names)); release != "" {
-			return release, packages, nil
+	names, err := s.run(ctx, "", "apt-cache", "pkgnames", "linux-")
+	if err != nil {
+		return "", nil, err
+	}
+	if release, packages = chooseKernel(series, strings.Fields(names)); release == "" {
+		return "", nil, fmt.Errorf("the suite %s has no Linux %s", s.suite, series)
+	}
+	return release, packages, nil
+}
+
+// download fetches packages into the empty folder dir, and returns their files. Meanwhile it
+// reports how many of their bytes have arrived.
+func (s aptSource) download(ctx context.Context, dir string, packages []string, report func(done, total int64)) ([]string, error) {
+	command := append([]string{"apt-get", "-q", "download"}, packages...)
+	uris, err := s.run(ctx, dir, append(command, "--print-uris")...)
+	if err != nil {
+		return nil, err
+	}
+	var files []string
+	var total int64
+	for line := range strings.Lines(uris) {
+		var uri, name string
+		var size int64
+		if _, err := fmt.Sscan(line, &uri, &name, &size); err == nil {
+			files = append(files, filepath.Join(dir, name))
+			total += size
 		}
 	}
-	if s.suite == "" {
-		return "", nil, fmt.Errorf("apt has no Linux %s, add a Debian 12 source with it", series)
+	if len(files) != len(packages) {
+		return nil, fmt.Errorf("apt-get names %d files for %s", len(files), strings.Join(packages, " "))
 	}
-	return "", nil, fmt.Errorf("the suite %s has no Linux %s", s.suite, series)
+	ended := make(chan error)
+	go func() {
+		_, err := s.run(ctx, dir, command...)
+		ended <- err
+	}()
+	for tick := time.Tick(200 * time.Millisecond); ; {
+		report(sumSizes(files), total)
+		select {
+		case err := <-ended:
+			return files, err
+		case <-tick:
+		}
+	}
+}
+
+// sumSizes counts a file that does not exist yet as empty.
+func sumSizes(files []string) (sum int64) {
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil {
+			sum += info.Size()
+		}
+	}
+	return sum
 }
 
 // kernelPackage matches the packages that can hold a kernel, and captures the release.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"time"
 )
@@ -113,6 +114,18 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
+// Prepare installs the emulator and fetches a kernel, unless the machine has them. Run does so
+// too, but without a report of its progress.
+func Prepare(ctx context.Context, series string, report func(Progress)) (Image, error) {
+	if runtime.GOARCH != "amd64" {
+		return Image{}, ErrNotAMD64
+	}
+	if err := installPrograms(ctx, report, "qemu-system-x86_64", "modprobe", "xz"); err != nil {
+		return Image{}, err
+	}
+	return FetchWithProgress(ctx, series, report)
+}
+
 // Run boots a guest, runs argv in it, and returns the exit status, or 128 + the number of the
 // signal that ended it. argv[0] must be an absolute path. When ctx ends the program gets
 // SIGTERM, and after stopGrace the guest is killed.
@@ -127,10 +140,7 @@ func Run(ctx context.Context, c Config, argv ...string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := InstallPrograms(ctx, "qemu-system-x86_64", "modprobe", "xz"); err != nil {
-		return 0, err
-	}
-	img, err := Fetch(ctx, c.Kernel)
+	img, err := Prepare(ctx, c.Kernel, func(Progress) {})
 	if err != nil {
 		return 0, err
 	}

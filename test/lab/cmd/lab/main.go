@@ -104,7 +104,13 @@ func fetchKernel(ctx context.Context, args []string) (int, error) {
 	if err := flags.Parse(args); err != nil {
 		return exitUsage, nil
 	}
-	img, err := guest.Fetch(ctx, series)
+	var step string
+	img, err := guest.FetchWithProgress(ctx, series, func(p guest.Progress) {
+		if p.Step != step {
+			step = p.Step
+			fmt.Fprintln(os.Stderr, step, "...")
+		}
+	})
 	if err != nil {
 		return 1, err
 	}
