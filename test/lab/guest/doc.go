@@ -4,7 +4,7 @@
 // The guest sees the machine's whole file system, read-only below a RAM
 // overlay, so any program of the machine runs in it by its usual path, and
 // nothing that it writes reaches the machine, except below the one folder that
-// Config.Out names.
+// Config.Out names. Only /run and /dev are the guest's own; see HostPath.
 //
 // What must hold:
 //
@@ -27,5 +27,5 @@
 //
 // The guest sends a hello, and the host answers with the job as JSON. Then come the program's
 // output ('1' standard output, '2' standard error) and at last its exit status ('x'). The host
-// may send signals for the program ('s') meanwhile.
+// may send standard input ('0') and signals ('s') for the program meanwhile.
 package guest

@@ -15,6 +15,9 @@ const (
 	frameHello frameKind = 'h'
 	// frameJob comes from the host, and carries a job as JSON.
 	frameJob frameKind = 'j'
+	// frameStdin comes from the host, and carries the program's standard input. An empty one
+	// ends the input.
+	frameStdin frameKind = '0'
 	// frameStdout carries the program's standard output.
 	frameStdout frameKind = '1'
 	// frameStderr carries the program's standard error.
@@ -41,6 +44,8 @@ type job struct {
 	Modules string
 	// Out is set if the host shares a writable folder.
 	Out bool
+	// Stdin is set if the host sends standard input.
+	Stdin bool
 }
 
 // An exitReport describes how the program ended.

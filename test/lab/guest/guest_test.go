@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 func TestLongOutputSurvivesFraming(t *testing.T) {
@@ -131,14 +133,11 @@ func TestRelativePathAndUnknownKernelAreRefused(t *testing.T) {
 	}
 }
 
-// TestGuestReportsExitPanicAndCancellation boots three guests one after another.
+// TestGuestReportsExitPanicAndCancellation boots four guests one after another.
 func TestGuestReportsExitPanicAndCancellation(t *testing.T) {
-	if testing.Short() {
-		t.Skip("boots guests, which takes minutes")
-	}
-	if os.Geteuid() != 0 {
-		t.Skip("sharing the whole file system needs root")
-	}
+	need.Long(t)
+	need.Root(t)
+	need.Programs(t, "qemu-system-x86_64")
 	t.Run("output and status", func(t *testing.T) {
 		out := t.TempDir()
 		var stdout, stderr bytes.Buffer
@@ -153,6 +152,22 @@ func TestGuestReportsExitPanicAndCancellation(t *testing.T) {
 		}
 		if release, err := os.ReadFile(filepath.Join(out, "release")); err != nil || !bytes.HasPrefix(release, []byte("6.1.")) {
 			t.Errorf("the guest left %q, %v", release, err)
+		}
+	})
+	t.Run("input, and a folder below /run", func(t *testing.T) {
+		dir, err := os.MkdirTemp("/run", "saru test")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer os.RemoveAll(dir)
+		if err := os.WriteFile(filepath.Join(dir, "shout"), []byte("#!/bin/sh\nls; tr a-z A-Z\n"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		var stdout bytes.Buffer
+		c := Config{Dir: dir, Stdin: strings.NewReader("hello"), Stdout: &stdout, Timeout: 5 * time.Minute}
+		code, err := Run(t.Context(), c, filepath.Join(dir, "shout"))
+		if err != nil || code != 0 || stdout.String() != "shout\nHELLO" {
+			t.Errorf("exit %d, %v, output %q", code, err, &stdout)
 		}
 	})
 	t.Run("panic", func(t *testing.T) {

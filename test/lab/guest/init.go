@@ -27,6 +27,19 @@ const (
 // environment as SARU_LAB_OUT too.
 const OutDir = "/lab/out"
 
+// hostRoot shows the machine's file system without the guest's own mounts.
+const hostRoot = "/lab/host"
+
+// HostPath returns the path by which a guest reaches a file of the host. It differs from the
+// given one only below /run and /dev, which the guest has for itself. Run applies it to the
+// program and to its working directory.
+func HostPath(path string) string {
+	if strings.HasPrefix(path+"/", "/run/") || strings.HasPrefix(path, "/dev/") {
+		return hostRoot + path
+	}
+	return path
+}
+
 // EnvKernel names the variable that gives programs in a guest the kernel series.
 const EnvKernel = "SARU_LAB_KERNEL"
 
@@ -165,6 +178,7 @@ func enterRoot() error {
 func mountSystem() error {
 	const restricted = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	err := mountAll([]mountPoint{
+		{"/", hostRoot, "", unix.MS_BIND, ""},
 		{"proc", "/proc", "proc", restricted, ""},
 		{"sysfs", "/sys", "sysfs", restricted, ""},
 		{"devtmpfs", "/dev", "devtmpfs", unix.MS_NOSUID, "mode=755"},
@@ -288,16 +302,17 @@ func runJob(j job, port io.Reader, out *frameWriter) exitReport {
 	if err != nil {
 		return exitReport{Code: 127, Error: err.Error()}
 	}
-	null, err := os.Open("/dev/null")
+	stdin, input, err := openInput(j)
 	if err != nil {
 		return exitReport{Code: 127, Error: err.Error()}
 	}
-	pid, err := startProgram(j, null, stdout, stderr)
+	pid, err := startProgram(j, stdin, stdout, stderr)
 	if err != nil {
 		return exitReport{Code: 127, Error: fmt.Sprintf("start %s: %v", j.Argv[0], err)}
 	}
+	stdin.Close()
 	// The goroutine ends only with the guest, because the port never reports an end of file.
-	go forwardSignals(port, pid)
+	go forwardFrames(port, pid, input)
 	code := reapUntilExit(pid)
 	// Leftover processes would keep the pipes open. Pid -1 means all but this process.
 	_ = unix.Kill(-1, unix.SIGKILL)
@@ -341,6 +356,15 @@ func modprobe(module string) ([]byte, error) {
 	return cmd.CombinedOutput()
 }
 
+// openInput returns the program's standard input, and the end that feeds it if the job has input.
+func openInput(j job) (stdin, input *os.File, err error) {
+	if j.Stdin {
+		return os.Pipe()
+	}
+	stdin, err = os.Open(os.DevNull)
+	return stdin, nil, err
+}
+
 // outputPipe returns the end that a program writes to, and a function that
 // closes it and waits until all that was written has been passed on.
 func outputPipe(to io.Writer) (w *os.File, finish func(), err error) {
@@ -372,15 +396,21 @@ func startProgram(j job, stdin, stdout, stderr *os.File) (int, error) {
 	})
 }
 
-// forwardSignals hands signals from the host to the program's process group.
-func forwardSignals(port io.Reader, pid int) {
+// forwardFrames hands input from the host to the program, and signals to its process group.
+func forwardFrames(port io.Reader, pid int, input *os.File) {
 	for {
 		kind, payload, err := readFrame(port)
 		if err != nil {
 			return
 		}
-		if kind == frameSignal && len(payload) == 1 {
+		// Errors mean that the program has ended, or has closed its input.
+		switch {
+		case kind == frameSignal && len(payload) == 1:
 			_ = unix.Kill(-pid, unix.Signal(payload[0]))
+		case kind == frameStdin && len(payload) == 0:
+			_ = input.Close()
+		case kind == frameStdin:
+			_, _ = input.Write(payload)
 		}
 	}
 }

@@ -42,11 +42,11 @@ func (m *machine) qemuArgs() []string {
 	if m.hasDebugKernel() {
 		parameters += debugParameters
 	}
-	if os.Getenv(EnvAccel) == Cluster {
+	if m.Accel == Cluster {
 		parameters += clusterParameters
 	}
 	portArgs := []string{"-device", "virtio-serial-pci", "-device", "virtserialport,chardev=lab,name=" + portName}
-	if os.Getenv(EnvAccel) == Dedicated {
+	if m.Accel == Dedicated {
 		// Such a guest may suspend. Linux 7.3 then takes the host's end of a virtio port for
 		// closed, and blocks every write. A UART is slower, but has no such state.
 		portArgs = []string{"-serial", "chardev:lab"}
@@ -60,12 +60,12 @@ func (m *machine) qemuArgs() []string {
 		"-kernel", m.image.Kernel, "-initrd", m.tempPath("initramfs"),
 		"-append", strings.TrimSpace(parameters + " " + m.Append),
 		"-serial", "file:" + m.Console,
-		"-chardev", "socket,id=lab,server=off,path=" + m.tempPath("port"),
+		"-chardev", "socket,id=lab,server=off,path=" + strings.ReplaceAll(m.tempPath("port"), ",", ",,"),
 		"-virtfs", "local,path=/,mount_tag=" + rootTag +
 			",security_model=none,readonly=on,multidevs=remap",
 	}
 	args = append(args, portArgs...)
-	args = append(args, acceleratorArgs(os.Getenv(EnvAccel))...)
+	args = append(args, acceleratorArgs(m.Accel)...)
 	if m.Out != "" {
 		args = append(args, "-virtfs", "local,path="+m.Out+",mount_tag="+outTag+
 			",security_model=none,multidevs=remap")
@@ -144,7 +144,7 @@ func (m *machine) run(ctx context.Context) (int, error) {
 	defer stop()
 	// A debug kernel may be built again, or lack a PVH entry point. A guest of the kind
 	// Dedicated may suspend, and does not wake up if it was started at that entry point.
-	if !m.hasDebugKernel() && os.Getenv(EnvAccel) != Dedicated {
+	if !m.hasDebugKernel() && m.Accel != Dedicated {
 		kernel, err := unpackKernel(ctx, m.image.Kernel)
 		if err != nil {
 			return 0, err

@@ -33,12 +33,19 @@ type Config struct {
 	Env []string
 	// Append has more kernel parameters, such as "ip_vs.conn_tab_bits=16".
 	Append string
+	// Accel is a way to run the processors, such as CountedClock. The default is $SARU_LAB_ACCEL.
+	Accel string
+	// KillAtOnce ends the guest as soon as the context ends, without a SIGTERM for the program.
+	KillAtOnce bool
 
 	// Init is the program for the guest's first process. It must call IsInit and Init before
 	// anything else. If it is missing or dynamically linked, the command lab is built and used
 	// instead.
 	Init string
 
+	// Stdin is the program's input. By default it is empty. Run does not wait for a Read that
+	// blocks, so the caller should close such a reader afterwards.
+	Stdin io.Reader
 	// Stdout and Stderr receive the program's output. By default it is discarded.
 	Stdout, Stderr io.Writer
 	// Console is the file for the kernel's console. The default is a temporary file.
@@ -87,6 +94,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Timeout == 0 {
 		c.Timeout = 15 * time.Minute
+	}
+	if c.Accel == "" {
+		c.Accel = os.Getenv(EnvAccel)
 	}
 	if c.Stdout == nil {
 		c.Stdout = io.Discard

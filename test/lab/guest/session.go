@@ -5,8 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
-	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -44,15 +45,28 @@ func (s *session) serve(ctx context.Context, listener *net.UnixListener) (code i
 	s.stage = "booting"
 	s.out = &frameWriter{w: conn}
 	defer context.AfterFunc(ctx, func() {
+		if s.KillAtOnce {
+			conn.Close()
+			return
+		}
+		_ = conn.SetDeadline(time.Now().Add(stopGrace))
 		_ = s.out.write(frameSignal, []byte{byte(unix.SIGTERM)})
-		_ = conn.SetReadDeadline(time.Now().Add(stopGrace))
 	})()
 	if err := s.sendJob(conn); err != nil {
 		return 0, err
 	}
 	boot.Stop()
 	s.stage = "running " + s.argv[0]
+	if s.Stdin != nil {
+		go s.relayInput()
+	}
 	return s.relayOutput(conn)
+}
+
+// relayInput ignores errors: a failed read ends the input, and relayOutput reports a broken channel.
+func (s *session) relayInput() {
+	_, _ = io.Copy(streamWriter{frameStdin, s.out}, s.Stdin)
+	_ = s.out.write(frameStdin, nil)
 }
 
 // sendJob waits for the guest's hello, and answers with the job.
@@ -69,8 +83,9 @@ func (s *session) sendJob(conn net.Conn) error {
 		"HOME=/root",
 		EnvKernel + "=" + s.Kernel,
 	}
-	argv := s.argv
-	switch os.Getenv(EnvAccel) {
+	argv := slices.Clone(s.argv)
+	argv[0] = HostPath(argv[0])
+	switch s.Accel {
 	case Cluster:
 		env = append(env, clusterEnv)
 	case Dedicated:
@@ -81,8 +96,8 @@ func (s *session) sendJob(conn net.Conn) error {
 		env = append(env, "SARU_LAB_OUT="+OutDir)
 	}
 	text, err := json.Marshal(job{
-		Argv: argv, Dir: s.Dir, Env: append(env, s.Env...),
-		Release: s.image.Release, Modules: s.image.Modules, Out: s.Out != "",
+		Argv: argv, Dir: HostPath(s.Dir), Env: append(env, s.Env...),
+		Release: s.image.Release, Modules: HostPath(s.image.Modules), Out: s.Out != "", Stdin: s.Stdin != nil,
 	})
 	if err != nil {
 		return err
