@@ -2,9 +2,12 @@
 
 ##@ Try
 
+# Without VARIANT it is the first of these that the machine can run: native, on its own
+# IPVS; emulated; alone, which is saru without IPVS.
 .PHONY: try try-programs
-try: try-programs ## cut one of three directors under 100 connections; see the gap and who survives (as root)
-	@bin/try
+try: try-programs ## cut one of three directors under 100 connections; see the gap and who survives (as root; VARIANT=native|emulated|alone)
+	@bin/try -variant $(or $(VARIANT),auto)
 
 try-programs: toolchain
-	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try
+	@echo "Building saru, syncd and checkd; the first time takes a few minutes ..."
+	@$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try

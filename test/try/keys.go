@@ -1,22 +1,17 @@
 package main
 
-// An order asks to switch a director's power, or its drain, to the opposite.
-type order struct {
-	director int
-	drain    bool
-}
-
 // pressKey applies a key to the view, and returns the order that the key completes, if any.
 func (v *view) pressKey(key byte) (o order, ok bool) {
-	o = order{director: int(key) - '1', drain: v.asksForDrain}
+	o = order{Director: int(key) - '1', Drain: v.asksForDrain}
 	v.asksForDrain = false
 	switch {
 	case key == 's' || key == 'S':
-		v.showsStatus, v.status = !v.showsStatus, ""
-	case !v.started:
+		v.showsStatus = !v.showsStatus
+		v.staleStatusCount = v.StatusCount
+	case !v.Started:
 	case key == 'd' || key == 'D':
-		v.asksForDrain = !o.drain
-	case o.director >= 0 && o.director < len(v.directors):
+		v.asksForDrain = !o.Drain
+	case o.Director >= 0 && o.Director < len(v.Directors):
 		return o, true
 	}
 	return order{}, false
@@ -42,16 +37,16 @@ func (f *escapeFilter) isKey(b byte) bool {
 
 // chooseAction returns what an order means now, or the reason why it is not carried out.
 func chooseAction(directors []director, o order) (a action, refusal string) {
-	switch d := directors[o.director]; {
-	case d.state == off && o.drain:
-		return "", d.name + " has no power; restore it first."
-	case d.state == off:
+	switch d := directors[o.Director]; {
+	case d.State == off && o.Drain:
+		return "", d.Name + " has no power; restore it first."
+	case d.State == off:
 		return restore, ""
-	case d.state == drained && o.drain:
+	case d.State == drained && o.Drain:
 		return undrain, ""
-	case d.state == serving && countServing(directors) == 1:
-		return "", d.name + " is the last director that serves; bring another back first."
-	case o.drain:
+	case d.State == serving && countServing(directors) == 1:
+		return "", d.Name + " is the last director that serves; bring another back first."
+	case o.Drain:
 		return drain, ""
 	}
 	return cut, ""
@@ -59,7 +54,7 @@ func chooseAction(directors []director, o order) (a action, refusal string) {
 
 func countServing(directors []director) (n int) {
 	for _, d := range directors {
-		if d.state == serving {
+		if d.State == serving {
 			n++
 		}
 	}

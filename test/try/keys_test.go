@@ -34,7 +34,7 @@ func TestKeysBecomeOrders(t *testing.T) {
 
 func TestKeysGiveNoOrdersDuringTheStart(t *testing.T) {
 	v := exampleView()
-	v.started = false
+	v.Started = false
 	if o, ok := v.pressKey('1'); ok {
 		t.Errorf("got %v", o)
 	}

@@ -26,26 +26,26 @@ const (
 
 // A result is what the client measured during one change.
 type result struct {
-	director string
-	action   action
-	// final is false while the other numbers can still change.
-	final bool
-	// gap is for how long attempts went unanswered. It is 0 if all were answered.
-	gap time.Duration
-	// open counts the connections at the start of the change, and survived those of them that
+	Director string
+	Action   action
+	// Final is false while the other numbers can still change.
+	Final bool
+	// Gap is for how long attempts went unanswered. It is 0 if all were answered.
+	Gap time.Duration
+	// Open counts the connections at the start of the change, and Survived those of them that
 	// got an answer to a request which was sent after its end.
-	open, survived int
-	// longestWait is the longest wait for an answer on one of those connections. It includes
+	Open, Survived int
+	// LongestWait is the longest wait for an answer on one of those connections. It includes
 	// TCP's retransmission timer.
-	longestWait time.Duration
+	LongestWait time.Duration
 }
 
 // totals are the client's connections at one moment, and the results so far.
 type totals struct {
-	open, lost int
-	// byNode counts the open connections by the name of their director and of their real server.
-	byNode  map[string]int
-	results []result
+	Open, Lost int
+	// ByNode counts the open connections by the name of their director and of their real server.
+	ByNode  map[string]int
+	Results []result
 }
 
 // A ledger sums up the client's observations. It reads no clock, and is safe for concurrent use.
@@ -90,7 +90,7 @@ func (l *ledger) recordAnswer(port uint16, server string, sent, answered time.Ti
 	}
 	c.lastAnswered = sent
 	if m := l.current; m != nil && m.watched[port] != nil {
-		m.longestWait = max(m.longestWait, answered.Sub(sent))
+		m.LongestWait = max(m.LongestWait, answered.Sub(sent))
 	}
 }
 
@@ -151,10 +151,10 @@ func (m *measurement) isComplete(now time.Time) bool {
 
 func (m *measurement) finalResult() result {
 	r := m.result
-	r.final, r.survived, r.gap = true, len(m.watched), m.gapEnd.Sub(m.gapStart)
-	if m.action == cut && m.gapStart.After(m.ended) {
+	r.Final, r.Survived, r.Gap = true, len(m.watched), m.gapEnd.Sub(m.gapStart)
+	if m.Action == cut && m.gapStart.After(m.ended) {
 		// The gap began with the cut, although the next attempts happened to go to other directors.
-		r.gap = m.gapEnd.Sub(m.ended)
+		r.Gap = m.gapEnd.Sub(m.ended)
 	}
 	return r
 }
@@ -163,7 +163,7 @@ func (l *ledger) beginChange(director string, a action, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.current = &measurement{
-		result: result{director: director, action: a, open: len(l.connections)},
+		result: result{Director: director, Action: a, Open: len(l.connections)},
 		began:  now, watched: maps.Clone(l.connections),
 	}
 }
@@ -184,13 +184,13 @@ func (l *ledger) isMeasuring() bool {
 func (l *ledger) totals() totals {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := totals{open: len(l.connections), lost: l.lost, byNode: map[string]int{}, results: slices.Clone(l.results)}
+	t := totals{Open: len(l.connections), Lost: l.lost, ByNode: map[string]int{}, Results: slices.Clone(l.results)}
 	for _, c := range l.connections {
-		t.byNode[c.server]++
-		t.byNode[c.director]++
+		t.ByNode[c.server]++
+		t.ByNode[c.director]++
 	}
 	if l.current != nil {
-		t.results = append(t.results, l.current.result)
+		t.Results = append(t.Results, l.current.result)
 	}
 	return t
 }

@@ -13,7 +13,7 @@ func reportAttempts(l *ledger, from, to int, isLost func(ms int) bool) result {
 	for ms := from; ms < to; ms += 4 {
 		l.recordAttempt(at(ms), isLost == nil || !isLost(ms))
 	}
-	results := l.totals().results
+	results := l.totals().Results
 	return results[len(results)-1]
 }
 
@@ -28,7 +28,7 @@ func TestGapIsTheOutageOfOneDirectorsAttempts(t *testing.T) {
 			// The attempt at 500 ms fails before the change, and so is no part of it.
 			return ms == 500 || ms >= 1000 && ms < 1000+outage && random.IntN(3) == 0
 		})
-		if off := outage - int(r.gap.Milliseconds()); !r.final || off < -4 || off > 80 {
+		if off := outage - int(r.Gap.Milliseconds()); !r.Final || off < -4 || off > 80 {
 			t.Errorf("seed %d: an outage of %d ms gives %+v", seed, outage, r)
 		}
 	}
@@ -48,7 +48,7 @@ func TestGapBeginsAtTheCutOrAtTheFirstUnansweredAttempt(t *testing.T) {
 		l := newLedger()
 		l.beginChange("d2", c.action, at(0))
 		l.endChange(at(0))
-		if r := reportAttempts(l, 0, 2000, func(ms int) bool { return ms >= c.from && ms < c.to }); !r.final || r.gap != c.want {
+		if r := reportAttempts(l, 0, 2000, func(ms int) bool { return ms >= c.from && ms < c.to }); !r.Final || r.Gap != c.want {
 			t.Errorf("%+v: got %+v", c, r)
 		}
 	}
@@ -67,15 +67,15 @@ func TestConnectionSurvivesOnlyByAnAnswerAfterTheChange(t *testing.T) {
 	l.recordAnswer(1, "r2", at(500), at(1400))
 	// This request may have passed the director before the cut.
 	l.recordAnswer(2, "r1", at(105), at(115))
-	if r := reportAttempts(l, 100, 5000, nil); r.final {
+	if r := reportAttempts(l, 100, 5000, nil); r.Final {
 		t.Fatalf("a connection is still silent, but the result is %+v", r)
 	}
 	l.recordLoss(2)
-	want := result{director: "d2", action: cut, final: true, open: 3, survived: 1, longestWait: 620 * time.Millisecond}
+	want := result{Director: "d2", Action: cut, Final: true, Open: 3, Survived: 1, LongestWait: 620 * time.Millisecond}
 	if r := reportAttempts(l, 5000, 5004, nil); r != want {
 		t.Errorf("got %+v, want %+v", r, want)
 	}
-	if got := l.totals(); got.open != 2 || got.lost != 2 {
+	if got := l.totals(); got.Open != 2 || got.Lost != 2 {
 		t.Errorf("got %+v, want 2 open and 2 lost", got)
 	}
 }
@@ -83,7 +83,7 @@ func TestConnectionSurvivesOnlyByAnAnswerAfterTheChange(t *testing.T) {
 func TestResultWaitsForTheEndOfTheAction(t *testing.T) {
 	l := newLedger()
 	l.beginChange("d2", restore, at(0))
-	if r := reportAttempts(l, 0, 9000, nil); r.final {
+	if r := reportAttempts(l, 0, 9000, nil); r.Final {
 		t.Errorf("the director still boots, but the result is %+v", r)
 	}
 }

@@ -1,18 +1,28 @@
 // Try runs three directors and a client in network namespaces, cuts a director's power, and
 // shows what the client measures. See "make try".
 //
-// On a kernel with IPVS the directors run saru, syncd and checkd in front of two real servers.
-// On another they run only saru, and answer the client themselves.
+// The directors run saru, syncd and checkd in front of two real servers. If this machine's kernel
+// cannot do that, they run in an emulator. If no emulator can be installed either, they run only
+// saru, and answer the client themselves.
+//
+//	on the host                      on the host, or in the emulator
+//	+--------------+    requests    +----------+     directors, real servers
+//	| player       | -------------> | scenario | --> and the client
+//	| screen, keys | <------------- |          |
+//	+--------------+    reports     +----------+
 //
 // What must hold:
 //
 //   - Every number comes from the client's sockets or from frames on the LAN. The daemons'
 //     status only decides when the next step may begin.
 //   - The gap is measured with new connections, so no retransmission timer adds to it.
-//   - The only files are in one temporary folder, and the namespaces end with this process.
+//   - The daemons run with the files of "saru init", unchanged, also in the emulator.
+//   - Apart from the emulator and its kernel, the only files are in one temporary folder. The
+//     namespaces and the emulator end with this process.
 //
-// clients.go, attempts.go and capture.go measure, ledger.go sums up, and screen.go renders.
-// scenario.go decides what happens to the directors, and site.go does it.
+// clients.go, attempts.go and capture.go measure, and ledger.go sums up. scenario.go follows the
+// orders, and site.go carries them out. variant.go decides where that happens. player.go gives
+// the orders, and terminal.go with screen.go, or else lines.go, shows the reports.
 package main
 
 import (
@@ -22,16 +32,25 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"runtime/debug"
+	"path/filepath"
 	"syscall"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"saru/test/lab"
+	"saru/test/lab/guest"
 )
 
+const errorPrefix = "try: "
+
 func main() {
+	if guest.IsInit() {
+		guest.Init()
+	}
 	bin := flag.String("bin", "bin", "folder with saru, syncd and checkd")
+	wanted := auto
+	flag.Var(&wanted, "variant", "`name`: native (this kernel's IPVS), emulated, alone (saru without IPVS), or auto (the first that works)")
 	serve := flag.String("serve", "", "only answer clients, with this `name`; try starts its servers so")
+	isGuest := flag.Bool("guest", false, "only run the directors; try starts itself so in the emulator")
 	flag.Parse()
 	var err error
 	switch {
@@ -39,82 +58,74 @@ func main() {
 		err = fmt.Errorf("unexpected argument %q; see 'try -help'", flag.Arg(0))
 	case *serve != "":
 		err = runServer(*serve)
+	case *isGuest:
+		err = serveHost(*bin)
 	default:
-		err = run(*bin)
+		err = run(*bin, wanted)
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "try:", err)
+		fmt.Fprintf(os.Stderr, "%s%v\n", errorPrefix, err)
 		os.Exit(1)
 	}
 }
 
-func run(bin string) (err error) {
-	// Without a handler each of these signals would end the process before it has cleaned up.
-	ctx, stop := signal.NotifyContext(context.Background(),
-		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE)
-	defer stop()
-	site, err := newSite(bin)
+func run(bin string, wanted variant) error {
+	if err := lab.CheckRoot(); err != nil {
+		return errors.New("network namespaces need root; run 'sudo make try'")
+	}
+	bin, err := findPrograms(bin)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, site.close()) }()
+	// Without a handler each of these signals would end the process before it has cleaned up.
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
+	defer stop()
+	// SIGPIPE must not end anything, since pipes to other programs raise it too. A write to a
+	// reader that has left then fails with EPIPE.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
-	s := newScenario(ctx, site)
+	p := newPlayer()
+	tasks := newTaskGroup(ctx)
+	tasks.start(func(ctx context.Context) error { return p.runVariant(ctx, bin, wanted) })
 	if isInteractive() {
-		s.tasks.start(s.playByKeys)
-		s.tasks.start(s.refreshStatus)
-		s.tasks.start(s.showOnTerminal)
-	} else {
-		s.tasks.start(s.playAndPrint)
+		tasks.start(p.cutAfterCountdown)
+		tasks.start(p.refreshStatus)
+		tasks.start(p.showOnTerminal)
+		return awaitEnd(tasks, p)
 	}
-	return s.tasks.wait()
+	tasks.start(p.playAndPrint)
+	if err := awaitEnd(tasks, p); err != nil && !errors.Is(err, errReaderLeft) {
+		return err
+	}
+	if ctx.Err() != nil {
+		// A script must not take this for a power cut that all connections have survived.
+		return errors.New("interrupted")
+	}
+	return nil
 }
 
-// A taskGroup runs goroutines until the first of them returns, or a context ends.
-type taskGroup struct {
-	ctx    context.Context
-	cancel context.CancelFunc
-	group  errgroup.Group
+// findPrograms returns the real path of the folder with the daemons.
+func findPrograms(bin string) (string, error) {
+	for _, name := range allDaemons {
+		if _, err := os.Stat(filepath.Join(bin, name)); err != nil {
+			return "", fmt.Errorf("%w; 'make try' builds it", err)
+		}
+	}
+	bin, err := filepath.Abs(bin)
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(bin)
 }
 
-func newTaskGroup(ctx context.Context) *taskGroup {
-	g := new(taskGroup)
-	g.ctx, g.cancel = context.WithCancel(ctx)
-	return g
-}
-
-func (g *taskGroup) start(task func(context.Context) error) {
-	g.group.Go(func() error {
-		defer g.cancel()
-		return catchPanic(func() error {
-			// An error after the end only says that the task was interrupted.
-			if err := task(g.ctx); g.ctx.Err() == nil {
-				return err
-			}
-			return nil
-		})()
+// awaitEnd waits for the tasks. An installation is not interrupted, so it explains a slow end.
+func awaitEnd(tasks *taskGroup, p *player) error {
+	<-tasks.ctx.Done()
+	notice := time.AfterFunc(2*time.Second, func() {
+		if v := p.view(); len(v.Directors) == 0 && v.progress.Step != "" {
+			fmt.Fprintf(os.Stderr, "Waiting for this step to end: %s ...\n", v.progress.Step)
+		}
 	})
-}
-
-// catchPanic makes f return a panic as an error, so that even a bug restores the terminal.
-func catchPanic(f func() error) func() error {
-	return func() (err error) {
-		defer func() {
-			if p := recover(); p != nil {
-				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-			}
-		}()
-		return f()
-	}
-}
-
-func (g *taskGroup) wait() error { return g.group.Wait() }
-
-// sleep returns the context's error if it ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
+	defer notice.Stop()
+	return tasks.wait()
 }

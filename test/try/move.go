@@ -14,18 +14,19 @@ const stillTime = 2 * time.Second
 type moveWatcher struct {
 	director string
 	action   action
+	hasIPVS  bool
 
 	last      totals
 	changedAt time.Time
 }
 
-func (w *moveWatcher) isOver(v view, now time.Time) bool {
-	if w.changedAt.IsZero() || v.lost != w.last.lost || !maps.Equal(v.byNode, w.last.byNode) {
-		w.last, w.changedAt = v.totals, now
+func (w *moveWatcher) isOver(r report, now time.Time) bool {
+	if w.changedAt.IsZero() || r.Lost != w.last.Lost || !maps.Equal(r.ByNode, w.last.ByNode) {
+		w.last, w.changedAt = r.totals, now
 	}
-	n := v.byNode[w.director]
+	n := r.ByNode[w.director]
 	// Without IPVS no connection can move, and all replacements may go to the other directors.
-	moved := n > 0 || !v.hasIPVS
+	moved := n > 0 || !w.hasIPVS
 	if w.action == drain {
 		moved = n == 0
 	}

@@ -4,16 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 )
 
 const (
-	// firstVictim is the index of the director that is cut without a key.
-	firstVictim = 1
-	// countdownSeconds is the time before that cut.
-	countdownSeconds = 4
+	// reportInterval is how often the scenario looks for news to report, and for the end of a wait.
+	reportInterval = 50 * time.Millisecond
+	// queuedOrders is how many orders may wait. A key that is held down must not queue minutes of changes.
+	queuedOrders = 3
 )
 
 // A scenario starts the site and the client, and changes one director at a time.
@@ -21,44 +22,91 @@ type scenario struct {
 	site   *site
 	ledger *ledger
 	tasks  *taskGroup
-	// orders has the keys that were typed while an earlier change was being measured.
+	// orders has the orders that came while an earlier change was being measured.
 	orders chan order
+	// statusWanted has an element while a request for the status is waiting.
+	statusWanted chan struct{}
 
 	mu sync.Mutex
-	// state is the view without its totals.
-	state view
+	// state is the report without its totals.
+	state report
+}
+
+// runScenario runs the directors on this kernel until ctx ends or something fails. The calls
+// of publish do not overlap.
+func runScenario(ctx context.Context, bin string, v variant, requests <-chan request, publish func(report)) (err error) {
+	site, err := newSite(bin, v)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, site.close()) }()
+
+	s := newScenario(ctx, site)
+	s.tasks.start(s.followOrders)
+	s.tasks.start(s.answerStatusRequests)
+	s.tasks.start(func(ctx context.Context) error { return s.queueRequests(ctx, requests) })
+	s.tasks.start(func(ctx context.Context) error { return s.publishReports(ctx, publish) })
+	return s.tasks.wait()
 }
 
 func newScenario(ctx context.Context, site *site) *scenario {
-	s := &scenario{site: site, ledger: newLedger(), tasks: newTaskGroup(ctx), orders: make(chan order, 3)}
-	s.state = view{hasIPVS: site.hasIPVS, dir: site.Dir}
+	s := &scenario{
+		site: site, ledger: newLedger(), tasks: newTaskGroup(ctx),
+		orders: make(chan order, queuedOrders), statusWanted: make(chan struct{}, 1),
+	}
+	s.state.Dir = site.Dir
 	for _, d := range site.Directors {
-		s.state.directors = append(s.state.directors, director{d.Name, starting})
+		s.state.Directors = append(s.state.Directors, director{d.Name, starting})
 	}
 	for _, r := range site.RealServers {
-		s.state.servers = append(s.state.servers, r.Name)
+		s.state.Servers = append(s.state.Servers, r.Name)
 	}
 	return s
 }
 
-func (s *scenario) update(change func(*view)) {
+func (s *scenario) queueRequests(ctx context.Context, requests <-chan request) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case r := <-requests:
+			if r.Order != nil {
+				offer(s.orders, *r.Order)
+			} else {
+				offer(s.statusWanted, struct{}{})
+			}
+		}
+	}
+}
+
+func (s *scenario) publishReports(ctx context.Context, publish func(report)) error {
+	var last report
+	for sleep(ctx, reportInterval) == nil {
+		if r := s.report(); !reflect.DeepEqual(r, last) {
+			publish(r)
+			last = r
+		}
+	}
+	return nil
+}
+
+func (s *scenario) update(change func(*report)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.state)
 }
 
-func (s *scenario) view() view {
+func (s *scenario) report() report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v := s.state
-	v.directors, v.totals = slices.Clone(v.directors), s.ledger.totals()
-	return v
+	r := s.state
+	r.Directors = slices.Clone(r.Directors)
+	r.totals = s.ledger.totals()
+	return r
 }
 
-func (s *scenario) setNotice(notice string) { s.update(func(v *view) { v.notice = notice }) }
-
 func (s *scenario) setState(index int, state directorState) {
-	s.update(func(v *view) { v.directors[index].state = state })
+	s.update(func(r *report) { r.Directors[index].State = state })
 }
 
 // start returns when all connections are open, and the director of each is known.
@@ -85,25 +133,13 @@ func (s *scenario) start(ctx context.Context) error {
 	for i := range s.site.Directors {
 		s.setState(i, serving)
 	}
-	s.update(func(v *view) { v.started = true })
+	s.update(func(r *report) { r.Started = true })
 	return nil
 }
 
-// playByKeys cuts a director unless a key comes first, and then follows the keys.
-func (s *scenario) playByKeys(ctx context.Context) error {
+func (s *scenario) followOrders(ctx context.Context) error {
 	if err := s.start(ctx); err != nil {
 		return err
-	}
-	for left := countdownSeconds; left > 0 && len(s.orders) == 0; left-- {
-		s.setNotice(fmt.Sprintf("%v loses its power in %d s.", s.site.Directors[firstVictim], left))
-		if err := sleep(ctx, time.Second); err != nil {
-			return err
-		}
-	}
-	if len(s.orders) == 0 {
-		if err := s.carryOut(ctx, order{director: firstVictim}); err != nil {
-			return err
-		}
 	}
 	for {
 		select {
@@ -113,42 +149,23 @@ func (s *scenario) playByKeys(ctx context.Context) error {
 			if err := s.carryOut(ctx, o); err != nil {
 				return err
 			}
+			s.update(func(r *report) { r.OrdersDone++ })
 		}
 	}
-}
-
-// playAndPrint cuts a director and restores it, and prints lines for a pipe or a log.
-func (s *scenario) playAndPrint(ctx context.Context) error {
-	fmt.Print(formatPlain(describeSite(s.view())))
-	if err := s.start(ctx); err != nil {
-		return err
-	}
-	fmt.Println(describeShares(s.view()))
-	for range 2 {
-		if err := s.carryOut(ctx, order{director: firstVictim}); err != nil {
-			return err
-		}
-		v := s.view()
-		r := v.results[len(v.results)-1]
-		fmt.Printf("%s\n  The longest wait on an open connection, with TCP's retransmission timer, was %s.\n%s\n",
-			describeResult(r), formatMilliseconds(r.longestWait), describeShares(v))
-	}
-	fmt.Println(gapLegend)
-	return nil
 }
 
 // carryOut makes a change, and returns when the client has measured it.
 func (s *scenario) carryOut(ctx context.Context, o order) error {
-	a, refusal := chooseAction(s.view().directors, o)
-	s.setNotice(refusal)
+	a, refusal := chooseAction(s.report().Directors, o)
+	s.update(func(r *report) { r.Refusal = refusal })
 	if refusal != "" {
 		return nil
 	}
-	s.ledger.beginChange(s.site.Directors[o.director].Name, a, time.Now())
-	if err := s.apply(ctx, o.director, a); err != nil {
+	s.ledger.beginChange(s.site.Directors[o.Director].Name, a, time.Now())
+	if err := s.apply(ctx, o.Director, a); err != nil {
 		return err
 	}
-	err := s.await(ctx, "the clients are not answered again", func(v view) bool { return v.results[len(v.results)-1].final })
+	err := s.await(ctx, "the clients are not answered again", func(r report) bool { return r.Results[len(r.Results)-1].Final })
 	if err != nil {
 		return err
 	}
@@ -183,7 +200,7 @@ func (s *scenario) apply(ctx context.Context, index int, a action) (err error) {
 	if err != nil {
 		return err
 	}
-	want := fmt.Sprintf("%d of 3 directors serve", countServing(s.view().directors)+1)
+	want := fmt.Sprintf("%d of 3 directors serve", countServing(s.report().Directors)+1)
 	if err := s.site.awaitStatus(ctx, d, want); err != nil {
 		return err
 	}
@@ -193,8 +210,8 @@ func (s *scenario) apply(ctx context.Context, index int, a action) (err error) {
 
 // awaitMove ends a planned change once the open connections have reached their new directors.
 func (s *scenario) awaitMove(ctx context.Context, director string, a action) error {
-	w := moveWatcher{director: director, action: a}
-	if err := s.await(ctx, "the connections have not moved", func(v view) bool { return w.isOver(v, time.Now()) }); err != nil {
+	w := moveWatcher{director: director, action: a, hasIPVS: s.site.hasIPVS()}
+	if err := s.await(ctx, "the connections have not moved", func(r report) bool { return w.isOver(r, time.Now()) }); err != nil {
 		return err
 	}
 	s.ledger.endChange(time.Now())
@@ -202,41 +219,44 @@ func (s *scenario) awaitMove(ctx context.Context, director string, a action) err
 }
 
 func (s *scenario) awaitAllOpen(ctx context.Context) error {
-	return s.await(ctx, "not all connections are open", func(v view) bool {
+	return s.await(ctx, "not all connections are open", func(r report) bool {
 		sum := 0
-		for _, d := range v.directors {
-			sum += v.byNode[d.name]
+		for _, d := range r.Directors {
+			sum += r.ByNode[d.Name]
 		}
 		return sum == connectionCount
 	})
 }
 
-func (s *scenario) await(ctx context.Context, failure string, isDone func(view) bool) error {
-	for deadline := time.Now().Add(waitTimeout); !isDone(s.view()); {
+func (s *scenario) await(ctx context.Context, failure string, isDone func(report) bool) error {
+	for deadline := time.Now().Add(waitTimeout); !isDone(s.report()); {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("after %v %s:\n%s", waitTimeout, failure, s.readStatus(ctx))
 		}
-		if err := errors.Join(s.site.checkProcesses(), sleep(ctx, 100*time.Millisecond)); err != nil {
+		if err := errors.Join(s.site.checkProcesses(), sleep(ctx, reportInterval)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// refreshStatus runs "saru status" each second while the screen shows it.
-func (s *scenario) refreshStatus(ctx context.Context) error {
-	for last := (time.Time{}); sleep(ctx, redrawInterval) == nil; {
-		if v := s.view(); v.showsStatus && (v.status == "" || time.Since(last) > time.Second) {
+func (s *scenario) answerStatusRequests(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.statusWanted:
 			status := s.readStatus(ctx)
-			s.update(func(v *view) { v.status = status })
-			last = time.Now()
+			s.update(func(r *report) {
+				r.Status = status
+				r.StatusCount++
+			})
 		}
 	}
-	return nil
 }
 
 func (s *scenario) readStatus(ctx context.Context) string {
-	i := max(0, slices.IndexFunc(s.view().directors, func(d director) bool { return d.state == serving }))
+	i := max(0, slices.IndexFunc(s.report().Directors, func(d director) bool { return d.State == serving }))
 	// After a failure out has the reason.
 	out, _ := s.site.runSaru(ctx, s.site.Directors[i], "status")
 	return fmt.Sprintf("%v# saru status\n%s", s.site.Directors[i], out)

@@ -6,39 +6,30 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"saru/test/lab/guest"
 )
 
 // A view is all that the screen shows.
 type view struct {
-	totals
-	hasIPVS   bool
-	dir       string
-	directors []director
-	servers   []string
-	// started is set once all connections have been open.
-	started bool
-	// notice is a countdown or a refusal, and takes the headline's place.
-	notice string
+	report
+	variant variant
+	// obstacles say why the better variants do not run.
+	obstacles []obstacle
+	// progress is what is being done before the scenario has started.
+	progress guest.Progress
+	// elapsed is the real time since the program's start, and changeElapsed that since the start
+	// of the latest change.
+	elapsed, changeElapsed time.Duration
+	// countdown announces the first cut.
+	countdown string
 	// asksForDrain is set between the key d and the director's number.
 	asksForDrain bool
-	// While showsStatus is set, the screen shows status, the output of "saru status".
+	// While showsStatus is set, the screen shows the output of "saru status".
 	showsStatus bool
-	status      string
+	// staleStatusCount is the StatusCount of the output that was there before the key s.
+	staleStatusCount int
 }
-
-type director struct {
-	name  string
-	state directorState
-}
-
-type directorState string
-
-const (
-	starting directorState = "starts"
-	serving  directorState = "serves"
-	drained  directorState = "drained"
-	off      directorState = "no power"
-)
 
 // A style has the parameters of the terminal's SGR sequence.
 type style string
@@ -60,7 +51,8 @@ type rank int
 const (
 	rankHeadline rank = iota
 	rankKeys
-	rankWarning
+	rankCaveat
+	rankObstacle
 	rankDirectors
 	rankDetail
 	rankHistory
@@ -90,14 +82,11 @@ const waitLegend = "Longest wait: on an open connection, with TCP's retransmissi
 // its rows whatever happens.
 func layOut(v view) []line {
 	if v.showsStatus {
-		var lines []line
-		for text := range strings.Lines(v.status) {
-			lines = append(lines, newLine(rankDetail, plain, strings.TrimRight(text, "\n")))
-		}
-		return append(lines, emptyLine, newLine(rankDetail, faint, "Configurations and logs, until you quit: "+v.dir), listKeys(v))
+		return layOutStatus(v)
 	}
 	return slices.Concat(
-		describeSite(v),
+		[]line{newLine(rankDetail, plain, describeSite(v))},
+		listWarnings(v),
 		[]line{emptyLine, chooseHeadline(v), emptyLine},
 		listDirectors(v),
 		[]line{emptyLine},
@@ -106,74 +95,123 @@ func layOut(v view) []line {
 	)
 }
 
-func describeSite(v view) []line {
-	if v.hasIPVS {
-		return []line{newLine(rankDetail, plain, "Three directors share "+service+", with IPVS, saru, syncd and checkd.")}
+func layOutStatus(v view) []line {
+	status := v.Status
+	if v.StatusCount == v.staleStatusCount {
+		status = "Waiting for 'saru status' ..."
 	}
-	return []line{
-		newLine(rankDetail, plain, "Three directors share "+service+", with saru alone, and answer themselves."),
-		newLine(rankWarning, yellow, "This kernel has no IPVS, so a connection ends when its director changes."),
-		newLine(rankWarning, yellow, "'make demo' boots a kernel with IPVS, on which the connections survive."),
+	var lines []line
+	for text := range strings.Lines(status) {
+		lines = append(lines, newLine(rankDetail, plain, strings.TrimRight(text, "\n")))
 	}
+	files := "Configurations and logs, until you quit: " + v.Dir
+	if v.variant == emulated {
+		files = "The configurations and logs are inside the emulator."
+	}
+	return append(lines, emptyLine, newLine(rankDetail, faint, files), listKeys(v))
+}
+
+func describeSite(v view) string {
+	if v.variant == alone {
+		return "Three directors share " + service + ", with saru alone, and answer themselves."
+	}
+	return "Three directors share " + service + ", with IPVS, saru, syncd and checkd."
+}
+
+// describeCaveat says what the reader of this variant's figures must know, if anything.
+func describeCaveat(v view) string {
+	switch {
+	case v.variant == emulated && !v.Started:
+		return "The directors run in an emulator, whose start can take a minute or two."
+	case v.variant == emulated:
+		return "Emulated: gaps and waits are by the emulator's clock, which counts instructions."
+	case v.variant == alone:
+		return "Without IPVS a connection ends on its director, and no other can take it over."
+	}
+	return ""
+}
+
+func listWarnings(v view) (lines []line) {
+	for _, o := range v.obstacles {
+		lines = append(lines, newLine(rankObstacle, yellow, o.summary))
+	}
+	if caveat := describeCaveat(v); caveat != "" {
+		lines = append(lines, newLine(rankCaveat, yellow, caveat))
+	}
+	return lines
 }
 
 func chooseHeadline(v view) line {
 	switch {
-	case v.notice != "":
-		return newLine(rankHeadline, bold, v.notice)
-	case len(v.results) == 0:
-		return newLine(rankHeadline, bold, "Starting the cluster that 'saru init' sets up ...")
+	case !v.Started:
+		return newLine(rankHeadline, bold, describeProgress(v))
+	case v.countdown != "" || v.Refusal != "" || len(v.Results) == 0:
+		return newLine(rankHeadline, bold, cmp.Or(v.countdown, v.Refusal, "All connections are open."))
 	}
-	r := v.results[len(v.results)-1]
-	if r.final && r.survived == r.open {
+	r := v.Results[len(v.Results)-1]
+	switch {
+	case !r.Final:
+		return newLine(rankHeadline, bold, fmt.Sprintf("%s (%s)", describeResult(r), formatSeconds(v.changeElapsed)))
+	case r.Survived == r.Open:
 		return newLine(rankHeadline, green, describeResult(r))
 	}
 	return newLine(rankHeadline, bold, describeResult(r))
 }
 
+func describeProgress(v view) string {
+	text := cmp.Or(v.progress.Step, "Examining this machine")
+	if v.progress.Total > 0 {
+		text += fmt.Sprintf(": %d of %d MB", v.progress.Done/1e6, v.progress.Total/1e6)
+	}
+	return fmt.Sprintf("%s ... (%s)", text, formatSeconds(v.elapsed))
+}
+
 func describeResult(r result) string {
-	if !r.final {
+	if !r.Final {
 		doing := map[action]string{cut: "Cutting the power of", restore: "Booting", drain: "Draining", undrain: "Undraining"}
-		return fmt.Sprintf("%s %s, and measuring ...", doing[r.action], r.director)
+		return fmt.Sprintf("%s %s, and measuring ...", doing[r.Action], r.Director)
 	}
 	gap := "no gap"
-	if r.gap > 0 {
-		gap = "gap " + formatMilliseconds(r.gap)
+	if r.Gap > 0 {
+		gap = "gap " + formatMilliseconds(r.Gap)
 	}
-	return fmt.Sprintf("%s %s: %s, %d of %d connections survived.", r.director, r.action, gap, r.survived, r.open)
+	return fmt.Sprintf("%s %s: %s, %d of %d connections survived.", r.Director, r.Action, gap, r.Survived, r.Open)
 }
 
 func listDirectors(v view) []line {
 	lines := []line{newLine(rankDirectors, faint, "DIRECTOR  STATE     OPEN CONNECTIONS")}
-	for _, d := range v.directors {
-		n := v.byNode[d.name]
+	for _, d := range v.Directors {
+		n := v.ByNode[d.Name]
 		lines = append(lines, line{rankDirectors, []span{
-			{plain, fmt.Sprintf("%-10s", d.name)},
-			{map[directorState]style{off: red, drained: yellow}[d.state], fmt.Sprintf("%-10s", d.state)},
+			{plain, fmt.Sprintf("%-10s", d.Name)},
+			{map[directorState]style{off: red, drained: yellow}[d.State], fmt.Sprintf("%-10s", d.State)},
 			{plain, fmt.Sprintf("%3d  ", n)},
 			{solid, strings.Repeat("#", (n+1)/2)},
 		}})
 	}
-	sum := fmt.Sprintf("%-20s%3d  ", "all", v.open)
-	if len(v.servers) > 0 {
-		sum += "to real servers " + formatCounts(v, v.servers) + "; "
+	for len(lines) <= directorCount {
+		lines = append(lines, emptyLine)
 	}
-	return append(lines, newLine(rankDetail, plain, sum+fmt.Sprintf("%d lost so far", v.lost)))
+	sum := fmt.Sprintf("%-20s%3d  ", "all", v.Open)
+	if len(v.Servers) > 0 {
+		sum += "to real servers " + formatCounts(v, v.Servers) + "; "
+	}
+	return append(lines, newLine(rankDetail, plain, sum+fmt.Sprintf("%d lost so far", v.Lost)))
 }
 
 func listResults(v view) []line {
 	const columns = "%-20s%-10s%-14s%s"
 	lines := []line{newLine(rankHistory, faint, fmt.Sprintf(columns, "CHANGE", "GAP", "SURVIVED", "LONGEST WAIT"))}
-	for _, r := range v.results {
-		if !r.final {
+	for _, r := range v.Results {
+		if !r.Final {
 			continue
 		}
 		gap := "none"
-		if r.gap > 0 {
-			gap = formatMilliseconds(r.gap)
+		if r.Gap > 0 {
+			gap = formatMilliseconds(r.Gap)
 		}
 		lines = append(lines, newLine(rankHistory, plain, fmt.Sprintf(columns,
-			r.director+" "+string(r.action), gap, fmt.Sprintf("%d of %d", r.survived, r.open), formatMilliseconds(r.longestWait))))
+			r.Director+" "+string(r.Action), gap, fmt.Sprintf("%d of %d", r.Survived, r.Open), formatMilliseconds(r.LongestWait))))
 	}
 	for len(lines) < keptChanges+2 {
 		lines = append(lines, emptyLine)
@@ -186,7 +224,7 @@ func listKeys(v view) line {
 	switch {
 	case v.asksForDrain:
 		keys = [][2]string{keys[0], {"1 2 3", "which director to drain or undrain"}, {"d", "none"}}
-	case !v.started:
+	case !v.Started:
 		keys = [][2]string{keys[0], keys[3]}
 	}
 	if v.showsStatus && !v.asksForDrain {
@@ -202,12 +240,12 @@ func listKeys(v view) line {
 // describeShares is the table of directors in one line.
 func describeShares(v view) string {
 	var names []string
-	for _, d := range v.directors {
-		names = append(names, d.name)
+	for _, d := range v.Directors {
+		names = append(names, d.Name)
 	}
-	text := fmt.Sprintf("%d connections are open: %s", v.open, formatCounts(v, names))
-	if len(v.servers) > 0 {
-		text += "; real servers " + formatCounts(v, v.servers)
+	text := fmt.Sprintf("%d connections are open: %s", v.Open, formatCounts(v, names))
+	if len(v.Servers) > 0 {
+		text += "; real servers " + formatCounts(v, v.Servers)
 	}
 	return text + "."
 }
@@ -215,7 +253,7 @@ func describeShares(v view) string {
 func formatCounts(v view, nodes []string) string {
 	var parts []string
 	for _, name := range nodes {
-		parts = append(parts, fmt.Sprintf("%s: %d", name, v.byNode[name]))
+		parts = append(parts, fmt.Sprintf("%s: %d", name, v.ByNode[name]))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -225,13 +263,33 @@ func formatMilliseconds(d time.Duration) string {
 	return fmt.Sprintf("%d ms", (d + time.Millisecond - 1).Milliseconds())
 }
 
-func formatPlain(lines []line) string {
+func formatSeconds(d time.Duration) string { return fmt.Sprintf("%d s", d/time.Second) }
+
+// formatObstacle returns the summary, and the cause indented below it.
+func formatObstacle(o obstacle) string {
+	if o.cause == nil {
+		return o.summary + "\n"
+	}
+	return o.summary + "\n  " + strings.ReplaceAll(o.cause.Error(), "\n", "\n  ") + "\n"
+}
+
+// formatSummary returns what stays on the terminal after the screen is gone.
+func formatSummary(v view) string {
 	var b strings.Builder
-	for _, l := range lines {
-		for _, s := range l.spans {
-			b.WriteString(s.text)
+	for _, o := range v.obstacles {
+		b.WriteString(formatObstacle(o))
+	}
+	if !v.Started {
+		return b.String()
+	}
+	fmt.Fprintln(&b, describeSite(v))
+	if caveat := describeCaveat(v); caveat != "" {
+		fmt.Fprintln(&b, caveat)
+	}
+	for _, r := range v.Results {
+		if r.Final {
+			fmt.Fprintln(&b, describeResult(r))
 		}
-		b.WriteByte('\n')
 	}
 	return b.String()
 }

@@ -1,36 +1,49 @@
 package main
 
 import (
+	"io"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"saru/test/lab/guest"
 )
 
 func exampleView() view {
-	return view{
-		hasIPVS: true, started: true, servers: []string{"r1", "r2"},
-		directors: []director{{"d1", serving}, {"d2", off}, {"d3", serving}},
+	return view{variant: native, report: report{
+		Started: true, Servers: []string{"r1", "r2"},
+		Directors: []director{{"d1", serving}, {"d2", off}, {"d3", serving}},
 		totals: totals{
-			open: 100, byNode: map[string]int{"d1": 53, "d3": 47, "r1": 51, "r2": 49},
-			results: []result{{"d2", cut, true, 304 * time.Millisecond, 100, 100, 620 * time.Millisecond}},
+			Open: 100, ByNode: map[string]int{"d1": 53, "d3": 47, "r1": 51, "r2": 49},
+			Results: []result{{"d2", cut, true, 304 * time.Millisecond, 100, 100, 620 * time.Millisecond}},
 		},
-	}
+	}}
 }
 
 // fullestViews have the longest texts and the most lines.
 func fullestViews() (views []view) {
-	for _, hasIPVS := range []bool{true, false} {
+	noNamespaces := *explainFailedStart(errNoNamespaces)
+	for _, c := range []view{
+		{variant: native},
+		{variant: emulated, obstacles: []obstacle{noNamespaces}},
+		{variant: alone, obstacles: []obstacle{noNamespaces, explainMissingEmulator(guest.ErrNotAMD64)}},
+		{variant: alone, obstacles: []obstacle{noNamespaces, explainMissingEmulator(guest.ErrNoApt)}},
+		{variant: alone, obstacles: []obstacle{noNamespaces, explainMissingEmulator(io.EOF)}},
+	} {
 		v := exampleView()
-		v.hasIPVS, v.lost, v.byNode["d1"] = hasIPVS, 99999, 100
-		v.results = slices.Repeat([]result{{"d2", cut, true, time.Minute, 100, 100, silenceLimit}}, keptChanges)
+		v.variant, v.obstacles = c.variant, c.obstacles
+		v.Lost, v.ByNode["d1"] = 99999, 100
+		v.Results = slices.Repeat([]result{{"d2", cut, true, time.Minute, 100, 100, silenceLimit}}, keptChanges)
 		views = append(views, v)
-		v.results, v.asksForDrain = append(v.results, result{director: "d1", action: drain}), true
+		v.Results, v.asksForDrain = append(v.Results, result{Director: "d1", Action: drain}), true
 		views = append(views, v)
 	}
 	return views
 }
+
+func formatScreen(v view) string { return strings.Join(render(layOut(v), 80, 24, false), "\n") }
 
 func TestScreenAfterPowerCut(t *testing.T) {
 	const want = `Three directors share 10.9.0.100:80, with IPVS, saru, syncd and checkd.
@@ -53,7 +66,7 @@ Gap: how long new connections, one every 4 ms, went unanswered.
 Longest wait: on an open connection, with TCP's retransmission timer.
 
 [q] quit  [1 2 3] cut or restore  [d] drain or undrain  [s] saru status`
-	got := strings.Join(render(layOut(exampleView()), 80, 24, false), "\n")
+	got := formatScreen(exampleView())
 	if got = regexp.MustCompile(`(?m) +$`).ReplaceAllString(got, ""); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
@@ -65,7 +78,7 @@ func TestScreenFits80By24AndStandsStill(t *testing.T) {
 		if cutOff := render(layOut(v), 80, 24, false); !slices.Equal(cutOff, rows) {
 			t.Errorf("this does not fit:\n%s", strings.Join(rows, "\n"))
 		}
-		v.totals = totals{}
+		v.report = report{}
 		if atStart := len(layOut(v)); atStart != len(rows) {
 			t.Errorf("the screen grows from %d to %d rows", atStart, len(rows))
 		}
@@ -75,7 +88,7 @@ func TestScreenFits80By24AndStandsStill(t *testing.T) {
 func TestSmallScreenKeepsWhatMatters(t *testing.T) {
 	colors := regexp.MustCompile("\x1b\\[[0-9;]*m")
 	v := exampleView()
-	v.hasIPVS = false
+	v.variant, v.obstacles = emulated, []obstacle{{summary: "This kernel has no IPVS."}}
 	for height := 1; height <= 25; height++ {
 		for width := 1; width <= 81; width++ {
 			rows := render(layOut(v), width, height, true)
@@ -85,7 +98,7 @@ func TestSmallScreenKeepsWhatMatters(t *testing.T) {
 			}
 		}
 		screen := strings.Join(render(layOut(v), 80, height, false), "\n")
-		for text, neededRows := range map[string]int{"gap 304 ms": 1, "[q] quit": 2, "no IPVS": 3, "'make demo'": 4, "d3        serves": 8} {
+		for text, neededRows := range map[string]int{"gap 304 ms": 1, "[q] quit": 2, "Emulated": 3, "no IPVS": 4, "d3        serves": 8} {
 			if height >= neededRows && !strings.Contains(screen, text) {
 				t.Errorf("%d rows lack %q:\n%s", height, text, screen)
 			}
@@ -95,8 +108,29 @@ func TestSmallScreenKeepsWhatMatters(t *testing.T) {
 
 func TestUnfinishedResultShowsNoNumbers(t *testing.T) {
 	v := exampleView()
-	v.results[0].final = false
-	if screen := formatPlain(layOut(v)); strings.Contains(screen, "of 100") || !strings.Contains(screen, "Cutting the power of d2") {
+	v.Results[0].Final = false
+	if screen := formatScreen(v); strings.Contains(screen, "of 100") || !strings.Contains(screen, "Cutting the power of d2") {
+		t.Errorf("got\n%s", screen)
+	}
+}
+
+func TestDownloadShowsItsProgress(t *testing.T) {
+	v := view{variant: emulated, elapsed: 7500 * time.Millisecond}
+	v.progress = guest.Progress{Step: "Downloading Linux 6.1", Done: 12_300_000, Total: 70_100_000}
+	if screen := formatScreen(v); !strings.Contains(screen, "\nDownloading Linux 6.1: 12 of 70 MB ... (7 s)\n") {
+		t.Errorf("got\n%s", screen)
+	}
+}
+
+func TestStatusPageShowsNoOutputOfAnEarlierVisit(t *testing.T) {
+	v := exampleView()
+	v.Status, v.StatusCount = "3 of 3 directors serve", 1
+	v.pressKey('s')
+	if screen := formatScreen(v); strings.Contains(screen, "3 of 3") {
+		t.Errorf("got\n%s", screen)
+	}
+	v.Status, v.StatusCount = "2 of 3 directors serve", 2
+	if screen := formatScreen(v); !strings.Contains(screen, "2 of 3") {
 		t.Errorf("got\n%s", screen)
 	}
 }

@@ -19,51 +19,62 @@ const (
 	servers = "10.9.0.21,10.9.0.22"
 )
 
-// waitTimeout bounds every wait for the cluster. An emulated machine needs much of it.
-const waitTimeout = 3 * time.Minute
+const directorCount = 3
+
+// waitTimeout bounds every wait for the cluster, on the clock of the machine that runs it.
+const waitTimeout = time.Minute
+
+var errNoNamespaces = errors.New("cannot build a network of namespaces")
 
 // A site is the machines and their programs.
 type site struct {
 	*lab.Lab
 	binDir  string
-	hasIPVS bool
+	variant variant
 	// processes has the programs that should be running, by the name of their node.
 	processes map[string][]*lab.Process
 }
 
-func newSite(bin string) (s *site, err error) {
-	if err := lab.CheckRoot(); err != nil {
-		return nil, errors.New("network namespaces need root; run 'sudo make try'")
-	}
-	s = &site{hasIPVS: lab.HasIPVS(), processes: map[string][]*lab.Process{}}
-	if s.binDir, err = filepath.Abs(bin); err != nil {
-		return nil, err
-	}
-	for _, name := range s.daemons() {
-		if _, err := os.Stat(filepath.Join(s.binDir, name)); err != nil {
-			return nil, fmt.Errorf("%w; 'make try' builds it", err)
-		}
-	}
+func newSite(bin string, v variant) (s *site, err error) {
+	s = &site{binDir: reachFromNodes(bin), variant: v, processes: map[string][]*lab.Process{}}
 	dir, err := os.MkdirTemp("", "saru-try")
 	if err != nil {
 		return nil, err
 	}
-	topology := lab.Topology{Directors: 3, Clients: 1}
-	if s.hasIPVS {
+	topology := lab.Topology{Directors: directorCount, Clients: 1}
+	if s.hasIPVS() {
 		topology.RealServers = 2
 	}
-	if s.Lab, err = lab.New(context.Background(), topology, dir); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
+	if s.Lab, err = lab.New(context.Background(), topology, reachFromNodes(dir)); err != nil {
+		return nil, errors.Join(fmt.Errorf("%w: %w", errNoNamespaces, err), os.RemoveAll(dir))
 	}
 	return s, nil
 }
 
-func (s *site) close() error { return errors.Join(s.Close(), os.RemoveAll(s.Dir)) }
+// reachFromNodes returns a path to a file of this machine that also works on the nodes, each of
+// which has a /run of its own.
+func reachFromNodes(path string) string {
+	if strings.HasPrefix(path+"/", "/run/") {
+		return fmt.Sprintf("/proc/%d/root%s", os.Getpid(), path)
+	}
+	return path
+}
 
-// daemons lists a director's daemons in the order of their start.
+func (s *site) close() error {
+	if err := errors.Join(s.Close(), os.RemoveAll(s.Dir)); err != nil {
+		return fmt.Errorf("%w: %w", errCleanUp, err)
+	}
+	return nil
+}
+
+func (s *site) hasIPVS() bool { return s.variant != alone }
+
+// allDaemons has a director's daemons in the order of their start.
+var allDaemons = []string{"checkd", "syncd", "saru"}
+
 func (s *site) daemons() []string {
-	if s.hasIPVS {
-		return []string{"checkd", "syncd", "saru"}
+	if s.hasIPVS() {
+		return allDaemons
 	}
 	return []string{"saru"}
 }
@@ -76,11 +87,17 @@ func (s *site) start(ctx context.Context) error {
 		}
 	}
 	args := []string{"init", "--address", service, "--peers", peers}
-	if s.hasIPVS {
+	if s.hasIPVS() {
 		args = append(args, "--servers", servers)
 	}
 	if _, err := s.runSaru(ctx, s.Directors[0], args...); err != nil {
 		return err
+	}
+	if s.variant == native {
+		// A daemon would wait for a kernel feature that is missing, and "saru check" names it.
+		if _, err := s.runSaru(ctx, s.Directors[0], "check", "--verbose=false"); err != nil {
+			return err
+		}
 	}
 	for _, d := range s.Directors {
 		if err := s.startDirector(d); err != nil {
@@ -94,7 +111,7 @@ func (s *site) startDirector(d *lab.Director) error {
 	if err := d.SetHostname(d.Name); err != nil {
 		return err
 	}
-	if !s.hasIPVS {
+	if !s.hasIPVS() {
 		if err := s.startServer(d.Node); err != nil {
 			return err
 		}

@@ -34,20 +34,14 @@ func isInteractive() bool {
 
 // showOnTerminal draws the screen and reads keys until the user quits. It leaves the terminal as
 // it was, with the results printed below the command.
-func (s *scenario) showOnTerminal(ctx context.Context) (err error) {
+func (p *player) showOnTerminal(ctx context.Context) (err error) {
 	restoreTerminal, err := prepareTerminal()
 	if err != nil {
 		return fmt.Errorf("terminal: %w", err)
 	}
 	defer func() {
 		restoreTerminal()
-		v := s.view()
-		fmt.Print(formatPlain(describeSite(v)))
-		for _, r := range v.results {
-			if r.final {
-				fmt.Println(describeResult(r))
-			}
-		}
+		fmt.Print(formatSummary(p.view()))
 	}()
 	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, unix.SIGWINCH)
@@ -62,7 +56,7 @@ func (s *scenario) showOnTerminal(ctx context.Context) (err error) {
 		default:
 		}
 		width, height := readTerminalSize()
-		if rows := render(layOut(s.view()), width, height, os.Getenv("NO_COLOR") == ""); !slices.Equal(rows, shown) {
+		if rows := render(layOut(p.view()), width, height, os.Getenv("NO_COLOR") == ""); !slices.Equal(rows, shown) {
 			if _, err := os.Stdout.WriteString(formatFrame(rows, height)); err != nil {
 				return err
 			}
@@ -79,22 +73,10 @@ func (s *scenario) showOnTerminal(ctx context.Context) (err error) {
 			if key == 'q' || key == 'Q' || key == controlD {
 				return nil
 			}
-			s.pressKey(key)
+			p.pressKey(key)
 		}
 	}
 	return nil
-}
-
-func (s *scenario) pressKey(key byte) {
-	s.update(func(v *view) {
-		if o, ok := v.pressKey(key); ok {
-			select {
-			case s.orders <- o:
-			default:
-				// A key that is held down must not queue minutes of changes.
-			}
-		}
-	})
 }
 
 // prepareTerminal makes keys arrive at once and without an echo.

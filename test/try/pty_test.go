@@ -1,4 +1,4 @@
-package firsthour
+package main_test
 
 import (
 	"fmt"
