@@ -32,6 +32,8 @@ for version in 5.10 6.0 6.13 6.18 7.3; do
 		exit 1
 	fi
 done
+# W=1 runs kernel-doc, for which a minimal system's Perl is not enough.
+perl -MPod::Usage -e '' 2>/dev/null || "$here/../test/install.sh" perl
 for series in ${*:-6.1 6.12}; do
 	kdir=$("$here/headers.sh" "$series")
 	# Debian's headers name their compiler, which is not the default of other distributions.

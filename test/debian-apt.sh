@@ -49,7 +49,6 @@ update() {
 		Dir::Etc::SourceParts "$state/empty";
 		Dir::Etc::Preferences "$state/empty/preferences";
 		Dir::Etc::PreferencesParts "$state/empty";
-		Dir::Etc::Trusted "$state/empty/trusted.gpg";
 		Dir::Etc::TrustedParts "$state/keys";
 		Dir::State "$state";
 		Dir::State::status "$state/status";
