@@ -24,7 +24,13 @@ func (n *node) checkInitStops(flags, pattern string) {
 	}
 }
 
-func TestInitStopsAtWrongInterface(t *testing.T) {
+// checkInitGoesOn requires that a run in a new folder writes saru.toml, and has a task with the pattern.
+func (n *node) checkInitGoesOn(flags, pattern string) {
+	n.Helper()
+	n.withoutFiles().checkOutput("init "+flags, 0, `(?s)wrote +\S+saru.toml.*TO DO: `+strings.ReplaceAll(pattern, ".*", `[^\n]*`))
+}
+
+func TestInitNamesWrongInterface(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 1, "")
 	d := l.nodes[0].withoutFiles()
@@ -33,8 +39,9 @@ func TestInitStopsAtWrongInterface(t *testing.T) {
 	l.run(d.ns, "ip link add mv0 link eth0 up type macvlan")
 	const flags = "--target local --peers 10.9.0.3 "
 	const cause = "10.9.0.100 is in the network 10.9.0.0/24 of eth0"
-	d.checkInitStops(flags+"--address 10.9.0.100:80 --interface eth1", cause+".*--ignore interface")
-	d.checkInitStops(flags+"--address 10.9.0.100:80 --interface eth1 --ignore key --dry_run", cause)
+	d.checkInitGoesOn(flags+"--address 10.9.0.100:80 --interface eth1", cause+".*--interface.*--force")
+	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --ignore key --dry_run", 0, "TO DO: "+cause)
+	d.checkInitStops(flags+"--address 10.9.0.100:80 --interface eth1 --force", cause+".*--ignore interface")
 	d.checkInitStops(flags+"--ignore all", "name interface, key or both")
 	d.checkOutput("init "+flags+"--address 203.0.113.7:80 --interface eth1 --dry_run", 0, "203.0.113.7")
 	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface mv0 --mode forward --dry_run", 0, "mv0")
@@ -46,7 +53,7 @@ func TestInitStopsAtWrongInterface(t *testing.T) {
 	l.nodes[0].withoutFiles().checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --dry_run", 0, "eth1")
 }
 
-func TestInitStopsAtWrongKey(t *testing.T) {
+func TestInitNamesWrongKey(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 2, "")
 	l.editConfig("[share]", "[share]\nmac = '02:73:0a:09:00:64'")
@@ -54,9 +61,9 @@ func TestInitStopsAtWrongKey(t *testing.T) {
 	d1.start()
 	l.awaitBuckets("one serves", l.sharedBy(1))
 	const flags = "--target local --peers 10.9.0.2 --address 10.9.0.100:80 "
-	const remedy = `.*saru init --export \| ssh 10.9.0.3 saru init --import.*--ignore key`
-	d2.checkInitStops(flags+"--name lab --mode forward", "10.9.0.2 runs with another key"+remedy)
-	d2.checkInitStops(flags, "10.9.0.2 runs with another cluster.name"+remedy)
+	const remedy = `.*saru init --export \| ssh 10.9.0.3 saru init --import --force`
+	d2.checkInitStops(flags+"--name lab --mode forward --force", "10.9.0.2 runs with another key"+remedy+".*--ignore key")
+	d2.checkInitGoesOn(flags+"--mode forward", "10.9.0.2 runs with another cluster.name"+remedy)
 
 	withKey := l.nodes[1].withoutFiles()
 	l.must(os.Mkdir(filepath.Dir(withKey.conf), 0o755))
@@ -64,7 +71,7 @@ func TestInitStopsAtWrongKey(t *testing.T) {
 	withKey.checkOutput("init "+flags+"--name lab --dry_run", 0, `\[share\]`)
 
 	l.must(d1.sh("nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; }; add rule inet fw in tcp dport 7946 drop'"))
-	d2.checkInitStops(flags+"--name lab", "another key sends heartbeats"+remedy)
+	d2.checkInitStops(flags+"--name lab --force", "another key sends heartbeats"+remedy)
 	l.must(d1.sh("nft delete table inet fw"))
 	d2.checkOutput("init "+flags+"--name lab --ignore key", 0, "wrote")
 	d2.checkOutput("check", 0, "WARNING +10.9.0.2 runs with another key")

@@ -23,15 +23,19 @@ init asks for what the options leave open. Commas separate the values of a
 list. With --start it ends with a test of the virtual addresses, which takes up
 to 30 s and does not change the exit status.
 
-An existing key is kept. If another file exists with different content, init
-writes nothing and exits with status 2. So it does, unless --ignore is given,
-if a virtual address lies in the network of another interface, or if the other
-directors run with another key.
+An existing key is kept, and so are the files that an earlier version wrote for
+the same options. If another file exists with different content, init writes
+nothing and exits with status 2.
 
 --force replaces such files, removes those of daemons that are no longer wanted,
 and keeps the old ones as NAME.old. This director keeps its node, bind, listen,
 weight and metrics address. With --import it also reloads the running daemons;
 changing their key needs --ignore key.
+
+Unless --ignore is given, init adds a TO DO if a virtual address lies in the
+network of another interface, or if the other directors run with another key.
+With --force it stops there instead. With another key, --start only enables the
+daemons.
 
 --from takes over a keepalived.conf, an ha.cf with its haresources, an
 ldirectord.cf or a mon.cf; the other options overrule it. Notes with TO DO need
@@ -63,7 +67,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
 	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
-	flags.Var(&c.Ignore, "ignore", `go on although the "interface" or the "key" seems wrong`)
+	flags.Var(&c.Ignore, "ignore", `take the "interface" or the "key" as right, although it seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations; check and write nothing")
 	flags.BoolVar(&c.StartDaemons, "start", false, "enable and start the daemons with systemctl, if the check passes")
 	flags.BoolVar(&c.Force, "force", false, "replace files that differ, and keep them as NAME.old; with --import also reload the daemons")

@@ -27,12 +27,14 @@ type Command struct {
 	Export, Import, DryRun, StartDaemons bool
 	// Force replaces files that differ.
 	Force bool
-	// Ignore names the likely mistakes at which the command does not stop.
+	// Ignore names the likely mistakes that the command does not look for.
 	Ignore ListFlag
 
 	In  io.Reader
 	Out io.Writer
 
+	// dialog is nil unless In is a terminal.
+	dialog *Dialog
 	// serverSetups and firstService are for the last lines of a new cluster's first run.
 	serverSetups []serverSetup
 	firstService virtualAddr
@@ -83,6 +85,9 @@ func (c *Command) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if isTerminal(c.In) {
+		c.dialog = &Dialog{In: bufio.NewReader(c.In), Out: c.Out}
+	}
 	files, remarks, err := c.makeFiles(ctx, m)
 	if err != nil {
 		return err
@@ -94,9 +99,13 @@ func (c *Command) configure(ctx context.Context) error {
 		}
 		files = update.Files
 	}
+	var mistakes likelyMistakes
 	cfg, err := files.Check(ctx, m, c.configDir())
 	if err == nil {
-		err = c.refuseMistakes(ctx, files, cfg)
+		mistakes = c.findMistakes(ctx, files, cfg)
+	}
+	if err == nil && c.Force {
+		err = mistakes.refuse()
 	}
 	if err != nil {
 		if c.Import {
@@ -104,6 +113,14 @@ func (c *Command) configure(ctx context.Context) error {
 			c.printLabelled("note", remarks...)
 		}
 		return err
+	}
+	if c.isAutoByDefault(m, files) {
+		if reason := findFloodReason(mistakes, cfg); reason != "" {
+			c.Request = c.withModeFlood(reason)
+			if files, remarks, err = c.makeFiles(ctx, m); err != nil {
+				return err
+			}
+		}
 	}
 	var written []string
 	if c.Import {
@@ -130,7 +147,7 @@ func (c *Command) configure(ctx context.Context) error {
 	if err := c.liftSandbox(ctx, files); err != nil {
 		return err
 	}
-	c.printLabelled("note", remarks...)
+	c.printLabelled("note", append(remarks, c.listTasks(mistakes)...)...)
 	for _, name := range []string{checkdFileName, syncdFileName} {
 		if path := filepath.Join(c.configDir(), name); files[name] == nil && !c.Force && m.hasFile(path) {
 			c.printLabelled("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
@@ -145,7 +162,7 @@ func (c *Command) configure(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.checkAndStart(ctx, files.Daemons())
+	return c.checkAndStart(ctx, files.Daemons(), mistakes)
 }
 
 func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
@@ -156,11 +173,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 		}
 		return files, m.compareWithOwnConfig(ctx, files, c.configDir()), nil
 	}
-	var d *Dialog
-	if isTerminal(c.In) {
-		d = &Dialog{In: bufio.NewReader(c.In), Out: c.Out}
-	}
-	p, files, err := c.planFiles(ctx, m, d)
+	p, files, err := c.planFiles(ctx, m)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -170,6 +183,11 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	}
 	if len(p.virtualAddrs) > 0 {
 		c.firstService = p.virtualAddrs[0]
+	}
+	if !c.Force && !c.DryRun {
+		if earlier := c.findEarlierFiles(ctx, m, files); earlier != nil {
+			return earlier, []string{"the files are what an earlier init wrote for these flags, so they stay; --force adds today's settings"}, nil
+		}
 	}
 	return files, p.sortedRemarks(), nil
 }

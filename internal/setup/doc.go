@@ -14,6 +14,8 @@
 //
 //   - All directors get the same files, and a second run makes the same files again.
 //   - Without --force no existing file is changed. If one is in the way, nothing is written.
+//   - A line that gave a working cluster in a release still succeeds. A likely mistake in it becomes
+//     a task (mistakes.go), and the files that it wrote then are not in the way (earlier.go).
 //   - An Update keeps what belongs to one machine (ownKeys), and a copy of each file that it replaces.
 //   - A file appears whole, and only after its daemon's own loader has accepted it.
 //   - The key never appears in a command's arguments or on a terminal.

@@ -10,33 +10,67 @@ import (
 	"saru/internal/seal"
 )
 
-// This file is for a further director, on which the operator has put the cluster's key and runs
-// init with the first director's flags. With those flags 0.2.0 wrote mode flood and no path check.
+// This file is for a further director, on which the operator runs init with the first director's
+// flags, and puts the cluster's key before or afterwards. With those flags 0.2.0 wrote mode flood
+// and no path check.
+
+// These are the values of Request.floodReason.
+const (
+	floodLikeOthers = "as on the running directors"
+	floodAsIn020    = "which these flags have always given, so the switch must flood frames to an unknown MAC; if it does not, add --mode auto --force"
+)
+
+// withModeFlood returns r with the defaults of 0.2.0.
+func (r Request) withModeFlood(reason string) Request {
+	r.floodReason, r.omitsPathCheck = reason, true
+	return r
+}
+
+// renderRequest describes the cluster of a request, and returns its files.
+func (c *Command) renderRequest(ctx context.Context, m *Machine, r Request) (*clusterSpec, Files, error) {
+	p, err := planCluster(ctx, m, r, c.dialog, c.configDir())
+	if err != nil {
+		return nil, nil, err
+	}
+	files, err := p.render(c.configDir())
+	return p, files, err
+}
 
 // planFiles describes the cluster and returns its files, which fit the directors that run already.
-func (c *Command) planFiles(ctx context.Context, m *Machine, d *Dialog) (*clusterSpec, Files, error) {
-	plan := func(r Request) (*clusterSpec, Files, error) {
-		p, err := planCluster(ctx, m, r, d, c.configDir())
-		if err != nil {
-			return nil, nil, err
-		}
-		files, err := p.render(c.configDir())
+func (c *Command) planFiles(ctx context.Context, m *Machine) (*clusterSpec, Files, error) {
+	p, files, err := c.renderRequest(ctx, m, c.Request)
+	if err != nil || !c.isAutoByDefault(m, files) || !m.hasFile(filepath.Join(c.configDir(), keyFileName)) {
 		return p, files, err
 	}
-	r := c.Request
-	p, files, err := plan(r)
-	if err != nil || r.Mode != "" || p.Mode != settings.ModeAuto.String() {
-		return p, files, err
-	}
-	_, hasOwnFile := readPresentMode(m, c.configDir())
-	if hasOwnFile || !m.hasFile(filepath.Join(c.configDir(), keyFileName)) {
-		return p, files, nil
-	}
-	if r.joinsOlderCluster = c.hearsFloodingDirector(ctx, m, files); r.joinsOlderCluster {
-		return plan(r)
+	if c.hearsFloodingDirector(ctx, m, files) {
+		return c.renderRequest(ctx, m, c.withModeFlood(floodLikeOthers))
 	}
 	p.addRemarkf(saruFileName, "the key was here already, and the mode is auto; if the other directors' files name no mode, add --mode flood --force")
 	return p, files, nil
+}
+
+// isAutoByDefault reports whether the files have mode auto, although neither a flag nor a present
+// file asks for it.
+func (c *Command) isAutoByDefault(m *Machine, files Files) bool {
+	mode, _ := readMode(files[saruFileName])
+	_, hasOwnFile := readPresentMode(m, c.configDir())
+	return !c.Import && c.Mode == "" && mode == settings.ModeAuto.String() && !hasOwnFile
+}
+
+// findFloodReason returns why a line with such mistakes needs mode flood instead of auto, or "".
+func findFloodReason(mistakes likelyMistakes, cfg *settings.Config) string {
+	if mistakes.wrongKey != "" {
+		i := slices.IndexFunc(cfg.Shares, (*settings.Share).HasAddresses)
+		if i >= 0 && preflight.HearsFloodingDirectorWithAnyKey(cfg.Shares[i]) {
+			return floodLikeOthers
+		}
+		return ""
+	}
+	// Version 0.3.0 refused the line, so all directors that it has set up are in mode flood.
+	if mistakes.wrongInterface != "" {
+		return floodAsIn020
+	}
+	return ""
 }
 
 // hearsFloodingDirector listens with the folder's key. The later steps report what is wrong with

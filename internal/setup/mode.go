@@ -39,8 +39,8 @@ func (p *clusterSpec) chooseLANMode(m *Machine, dir string) {
 	if p.Mode != "" {
 		return
 	}
-	if p.joinsOlderCluster {
-		p.addRemarkf(saruFileName, "the mode is flood, as on the running directors; like the init of 0.2.0, this one adds no path check")
+	if p.floodReason != "" {
+		p.addRemarkf(saruFileName, "the mode is flood, %s; like the init of 0.2.0, this one adds no path check", p.floodReason)
 		return
 	}
 	const needsFlooding = "the mode is flood, so the switch must flood frames to an unknown MAC to all directors"
@@ -70,6 +70,11 @@ func (p *clusterSpec) chooseLANMode(m *Machine, dir string) {
 func readPresentMode(m *Machine, dir string) (mode string, isPresent bool) {
 	// Files.Write reports a file that cannot be read.
 	text, _ := m.Files.ReadFile(filepath.Join(dir, saruFileName))
+	return readMode(text)
+}
+
+// readMode is readPresentMode for the text of a file.
+func readMode(text []byte) (mode string, hasShare bool) {
 	type share struct{ Mode string }
 	var one struct{ Share *share }
 	var several struct{ Share []share }

@@ -16,7 +16,7 @@ import (
 
 // addPathCheck makes checkd test that the real servers answer for the virtual addresses.
 func (p *clusterSpec) addPathCheck() {
-	if p.Target == targetLocal || p.joinsOlderCluster {
+	if p.Target == targetLocal || p.omitsPathCheck {
 		return
 	}
 	for _, service := range p.services {

@@ -5,10 +5,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
+	"strings"
 	"testing"
+
+	"github.com/vishvananda/netns"
 
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/loader"
+	"saru/internal/config"
 	"saru/internal/inherit"
 	"saru/internal/saru/settings"
 	mirror "saru/internal/syncd/settings"
@@ -29,12 +34,18 @@ func readReleased(t *testing.T, r released.Release, name string) Files {
 	return files
 }
 
-// Each daemon reads the files of a release as that version did. The shape covers the key, too.
-func TestReleasedConfigurations(t *testing.T) {
-	released.Since(released.V020).ForEach(t, testReleasedConfigurations)
+// installReleased copies such a folder and the key into a new one.
+func installReleased(t *testing.T, r released.Release, name string) (dir string, files Files) {
+	dir, files = t.TempDir(), readReleased(t, r, name)
+	for file, text := range files {
+		files[file] = bytes.ReplaceAll(text, []byte("/etc/saru"), []byte(dir))
+		must(t, os.WriteFile(filepath.Join(dir, file), files[file], 0o600))
+	}
+	return dir, files
 }
 
-func testReleasedConfigurations(t *testing.T, r released.Release) {
+// newReleasedMachine returns a namespace like the machine on which the files were made.
+func newReleasedMachine(t *testing.T) netns.NsHandle {
 	ns := testnet.NewNamespace(t)
 	h := testnet.Handle(t, ns)
 	for i, address := range []string{"10.9.0.2/24", "192.168.6.2/24"} {
@@ -42,15 +53,22 @@ func testReleasedConfigurations(t *testing.T, r released.Release) {
 		testnet.AddVeth(t, h, device, testnet.NewNamespace(t), "port")
 		testnet.LinkUp(t, h, device, address)
 	}
+	return ns
+}
+
+// Each daemon reads the files of a release as that version did. The shape covers the key, too.
+func TestReleasedConfigurations(t *testing.T) {
+	released.Since(released.V020).ForEach(t, testReleasedConfigurations)
+}
+
+func testReleasedConfigurations(t *testing.T, r released.Release) {
+	ns := newReleasedMachine(t)
 	var all []string
 	paths, err := filepath.Glob(filepath.Join(releasedDir(r), "*", saruFileName))
 	must(t, err)
 	for _, path := range paths {
 		name := filepath.Base(filepath.Dir(path))
-		dir, files := t.TempDir(), readReleased(t, r, name)
-		for file, text := range files {
-			must(t, os.WriteFile(filepath.Join(dir, file), bytes.ReplaceAll(text, []byte("/etc/saru"), []byte(dir)), 0o600))
-		}
+		dir, files := installReleased(t, r, name)
 		note := func(what string, v any) { all = append(all, released.FieldValues(name+": "+what, v)...) }
 		must(t, testnet.Within(ns, func() error {
 			cfg, err := settings.ReadAndRequirePrerequisites(filepath.Join(dir, saruFileName))
@@ -100,5 +118,43 @@ func testReleasedExport(t *testing.T, r released.Release) {
 		if !bytes.Equal(got[name], want) {
 			t.Errorf("%s is imported as %q, want %q", name, got[name], want)
 		}
+	}
+}
+
+// Configuration management runs the same line again and again, also after an upgrade.
+func TestReleasedFilesAreKeptByTheSameLine(t *testing.T) {
+	t.Parallel()
+	address, peer := ListFlag{"10.9.0.100:80"}, ListFlag{"10.9.0.3"}
+	requests := map[string]Request{
+		"direct": {VirtualAddrs: address, Servers: ListFlag{"10.9.0.21", "10.9.0.22"}, Peers: ListFlag{"10.9.0.3", "10.9.0.4"}},
+		"nat":    {VirtualAddrs: address, Servers: ListFlag{"192.168.6.21", "192.168.6.22"}, Peers: peer, NATGateway: "192.168.6.1"},
+	}
+	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
+		for name, request := range requests {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				ns := newReleasedMachine(t)
+				dir, want := installReleased(t, r, name)
+				run := func() error {
+					c := Command{Request: request, ConfigPath: filepath.Join(dir, saruFileName), Ignore: ListFlag{mistakeKey}, Out: new(bytes.Buffer)}
+					return testnet.Within(ns, func() error { return c.Run(t.Context()) })
+				}
+				must(t, run())
+				request.Servers = request.Servers[:1]
+				if err := run(); config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), "--force") {
+					t.Errorf("a line with other servers gives %v", err)
+				}
+				if got, err := ReadFiles(dir); err != nil || !reflect.DeepEqual(got, want) {
+					t.Errorf("the files are now %s, %v", got, err)
+				}
+			})
+		}
+	})
+}
+
+// Version 0.2.0 took the address alone, in mode flood. That serves clients unless init makes the services.
+func TestAddressWithAMisplacedPortOrProtocolIsStillTaken(t *testing.T) {
+	for _, text := range []string{"10.9.0.100/24:80", "10.9.0.100/udp", "10.9.0.100/TCP"} {
+		checkNewCluster(t, newMachine(nil), requestFor(text, ""), `addresses = ["10.9.0.100"]`, "!error", "!mode =", "TO DO: of "+text+" only the address is taken")
 	}
 }

@@ -25,8 +25,10 @@ type Request struct {
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
 
-	// joinsOlderCluster means that directors run in mode flood, although no flag asks for it.
-	joinsOlderCluster bool
+	// floodReason says why the mode is flood, as in 0.2.0, although no flag asks for it.
+	floodReason string
+	// omitsPathCheck leaves the path check out, as 0.2.0 did.
+	omitsPathCheck bool
 }
 
 // A ListFlag is a flag's values. Commas or spaces separate them, and the flag may repeat.
@@ -67,6 +69,9 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 			}
 			return nil, blame(config.Invalidf("name the virtual address, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf")), askAddress)
 		}
+	}
+	if !asksForService {
+		r.trimMisplacedSuffixes(s)
 	}
 	if err := s.applyAddressFlag(r.VirtualAddrs); err != nil {
 		return nil, blame(err, askAddress)

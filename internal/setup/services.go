@@ -21,6 +21,30 @@ var (
 	serversFlagLocation  = checks.FileLine{File: "--servers"}
 )
 
+// trimMisplacedSuffixes keeps values of --address such as 10.9.0.100/24:80 and 10.9.0.100/udp
+// working where they did in 0.2.0, which took the address alone. --servers has always needed a port.
+func (r *Request) trimMisplacedSuffixes(s *importedConfig) {
+	if len(r.Servers) > 0 || r.isRouted() {
+		return
+	}
+	r.VirtualAddrs = slices.Clone(r.VirtualAddrs)
+	for i, text := range r.VirtualAddrs {
+		host, rest, _ := strings.Cut(text, "/")
+		if _, err := netip.ParseAddr(host); err != nil || !lengthAndPortPattern.MatchString(rest) && !isProtocolName(rest) {
+			continue
+		}
+		r.VirtualAddrs[i] = host
+		s.addTaskf(checks.FileLine{File: "--address"}, "of %s only the address is taken; to name a port, write it as in 10.9.0.100:80 or 10.9.0.100:53/udp, and add --force", text)
+		if r.Mode == "" {
+			*r = r.withModeFlood(floodAsIn020)
+		}
+	}
+}
+
+func isProtocolName(text string) bool {
+	return slices.Contains([]string{protocolTCP, "udp", "sctp"}, strings.ToLower(text))
+}
+
 // applyAddressFlag replaces the virtual addresses by those of --address, if there are any.
 func (s *importedConfig) applyAddressFlag(texts []string) error {
 	if len(texts) == 0 {
@@ -33,7 +57,7 @@ func (s *importedConfig) applyAddressFlag(texts []string) error {
 		if at, err := netip.ParseAddrPort(endpoint); err == nil {
 			hasPort = at.Port() != 0
 		}
-		switch isProtocol := slices.Contains([]string{protocolTCP, "udp", "sctp"}, strings.ToLower(rest)); {
+		switch isProtocol := isProtocolName(rest); {
 		case lengthAndPortPattern.MatchString(rest), hasPort && hasSlash && rest != "" && strings.Trim(rest, "0123456789") == "":
 			return config.Invalidf("--address %q: give either a prefix length or a port, as in 10.9.7.0/24 or 10.9.0.100:80", text)
 		case hasPort && hasSlash && !isProtocol:

@@ -15,6 +15,9 @@ import (
 // startCommand starts the daemons whose files this director has, now and at every boot.
 const startCommand = "systemctl enable --now saru.target"
 
+// enableCommand makes the daemons start at every boot, but not now.
+const enableCommand = "systemctl enable saru.target"
+
 // StartDaemons runs startCommand.
 func StartDaemons(ctx context.Context) error {
 	words := strings.Fields(startCommand)
@@ -26,7 +29,7 @@ func StartDaemons(ctx context.Context) error {
 
 // checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
 // Without --start a failed check is no error: the old software may still have the address.
-func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
+func (c *Command) checkAndStart(ctx context.Context, daemons []string, mistakes likelyMistakes) error {
 	cfg, err := settings.ReadAndRequirePrerequisites(c.ConfigPath)
 	if err != nil {
 		return err
@@ -41,6 +44,10 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	if report.Print(c.Out); report.Err != nil && c.StartDaemons {
 		return fmt.Errorf("nothing was started: %w", report.Err)
 	}
+	if mistakes.wrongKey != "" {
+		// The next steps would start this director, or give its key to the others.
+		return c.postponeStart(ctx)
+	}
 	if c.isConversion() && c.StartDaemons && slices.Contains(daemons, "checkd") {
 		if err := c.runPathChecks(ctx); err != nil {
 			return fmt.Errorf("nothing was started: %w", err)
@@ -54,6 +61,22 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 		c.printLabelled("started", strings.Join(daemons, ", "))
 	}
 	c.printNextSteps(ctx, cfg)
+	return nil
+}
+
+// postponeStart keeps a director with another key than the others' stopped. It would take all
+// clients whenever they are gone for some seconds, and not share them afterwards. With --start the
+// daemons are still enabled, so that the director is complete once the operator has started them.
+func (c *Command) postponeStart(ctx context.Context) error {
+	if !c.StartDaemons {
+		c.printLabelled("BEFORE A START", "take the files or the key of the running directors; see the TO DO")
+		return nil
+	}
+	words := strings.Fields(enableCommand)
+	if out, err := exec.CommandContext(ctx, words[0], words[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", enableCommand, err, strings.TrimSpace(string(out)))
+	}
+	c.printLabelled("NOT STARTED", "the daemons are enabled, but this director does not fit the running ones; see the TO DO, or add --ignore key if those are another cluster's")
 	return nil
 }
 

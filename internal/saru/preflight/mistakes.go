@@ -57,9 +57,9 @@ func describeDirectorsBehindRouter(ctx context.Context, s *settings.Share) strin
 const foreignFrameWait = 600 * time.Millisecond
 
 // DescribeWrongKey returns the cause and the remedy if directors of the share run, and none has
-// this director's key and cluster.name. Otherwise it returns "".
+// this director's key and cluster.name. Otherwise it returns "". The remedy ends with a command.
 func DescribeWrongKey(ctx context.Context, s *settings.Share) string {
-	const takeFiles = "if that director serves, take its files by running there: saru init --export | ssh %v saru init --import"
+	const takeFiles = "if that director serves, take its files by running there: saru init --export | ssh %v saru init --import --force"
 	found, hasOwnPeer := foreign.FindDirectors(ctx, s, s.JoinAddrs, nil, nil)
 	switch {
 	case hasOwnPeer:
@@ -101,7 +101,15 @@ func hearsOnlyForeignFrames(s *settings.Share) bool {
 
 // HearsFloodingDirector reports whether a director with the share's key runs in mode flood. Only
 // that mode sends heartbeats to the shared MAC.
-func HearsFloodingDirector(s *settings.Share) bool {
+func HearsFloodingDirector(s *settings.Share) bool { return hearsHeartbeatsAtSharedMAC(s, false) }
+
+// HearsFloodingDirectorWithAnyKey is HearsFloodingDirector for a machine that lacks the cluster's key.
+// Any host can send such frames, so the result may only choose a default.
+func HearsFloodingDirectorWithAnyKey(s *settings.Share) bool {
+	return hearsHeartbeatsAtSharedMAC(s, true)
+}
+
+func hearsHeartbeatsAtSharedMAC(s *settings.Share, acceptsAnyKey bool) bool {
 	ifi, err := net.InterfaceByName(s.Interface)
 	if err != nil || !s.HasAddresses() || !s.Mode.UsesSharedMAC() {
 		return false
@@ -116,7 +124,8 @@ func HearsFloodingDirector(s *settings.Share) bool {
 	isHeard := false
 	for end := time.Now().Add(floodTestDuration); !isHeard && time.Now().Before(end); {
 		time.Sleep(floodTestInterval)
-		frames.ReadWaitingFrames(func([]byte) { isHeard = true })
+		refused := frames.ReadWaitingFrames(func([]byte) { isHeard = true })
+		isHeard = isHeard || acceptsAnyKey && refused > 0
 	}
 	return isHeard
 }
