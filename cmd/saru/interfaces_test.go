@@ -251,12 +251,14 @@ func TestAddressOnTheWrongFurtherInterfaceIsReported(t *testing.T) {
 // The filter on eth0 also sees the frames of the interfaces that are stacked on it.
 func TestFurtherInterfaceStackedOnTheFirst(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
+	need.Kernel(t, need.CountedClock) // Not every machine's kernel has VLAN interfaces.
 	for _, kind := range []string{"vlan id 6", "macvlan"} {
 		for _, backend := range []string{"nftables", "bpf"} {
 			t.Run(kind+" "+backend, func(t *testing.T) {
 				need.LinkType(t, strings.Fields(kind)[0])
-				t.Parallel()
+				if !emulated {
+					t.Parallel()
+				}
 				l := newRouterLab(t, fmt.Sprintf("backend = %q", backend))
 				d1, d2 := l.nodes[0], l.nodes[1]
 				stack := func(ns netns.NsHandle, addr string) {
