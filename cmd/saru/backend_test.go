@@ -141,8 +141,9 @@ func TestRemovedBPFProgramIsRestored(t *testing.T) {
 // Another tool's program takes the first place, and its verdict skips saru's. The other
 // director serves all clients meanwhile, and status names the cause.
 func TestShareMovesWhenForeignTCProgramBypassesFilter(t *testing.T) {
-	need.Linux(t, 6, 6) // That version brought TCX.
 	need.Long(t)
+	need.Kernel(t, need.CountedClock)
+	need.Linux(t, 6, 6) // That version brought TCX.
 	s := newGraySite(t, graySiteOptions{shareKeys: "backend = 'bpf'"})
 	accept, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}})
 	s.must(err)
