@@ -87,6 +87,10 @@ func cachedDir(t *testing.T, name string, fill func(dir string)) string {
 	}
 	defer os.RemoveAll(tmp)
 	fill(tmp)
+	// "make check" reads what "sudo make test" has built.
+	if err := os.Chmod(tmp, 0o755); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.Rename(tmp, cache); err != nil && !errors.Is(err, fs.ErrExist) {
 		t.Fatal(err)
 	}
