@@ -48,7 +48,7 @@ export GOTOOLCHAIN = auto
 
 # After "sudo make try" the user must still be able to run "make check" and "make deb".
 ifeq ($(shell id -u):$(SUDO_UID),0:$(shell stat -c %u .))
-$(shell install -d -o $(SUDO_UID) -g $(SUDO_GID) bin out .cache .cache/released)
+$(shell for dir in bin out .cache .cache/released; do [ -e $$dir ] || install -d -o $(SUDO_UID) -g $(SUDO_GID) $$dir; done)
 endif
 
 .PHONY: help

@@ -25,4 +25,5 @@ check:
 	./check.sh $(KERNELS)
 
 test:
-	$(MAKE) -C .. kmod-test KERNELS='$(KERNELS)' $(if $(TIMEOUT),LAB_TIMEOUT=$(TIMEOUT))
+	$(MAKE) -C .. kmod-test KERNELS='$(KERNELS)' $(if $(TIMEOUT),LAB_TIMEOUT=$(TIMEOUT)) \
+		$(if $(LOADS),TESTS=./ipvs/usersync ARGS=-usync.loads=$(LOADS))

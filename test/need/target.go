@@ -105,9 +105,6 @@ func BuildTag(t testing.TB, tag string, isSet bool) {
 // virtual time never declares it. The reason is one line.
 func RealTime(t testing.TB, reason string) { setAttr(t, RealTimeAttr, reason) }
 
-// OnlyTarget is being replaced by Long with Target, and by Measurement.
-func OnlyTarget(_ testing.TB, _ string, _ ...Kind) {}
-
 func setAttr(t testing.TB, key, value string) {
 	if t, ok := t.(*testing.T); ok { // Benchmarks share fixtures, but the suite does not run them.
 		t.Attr(key, value)

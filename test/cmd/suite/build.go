@@ -24,6 +24,8 @@ type testPackage struct {
 	tests []string
 	// needs has the declarations of each test, by name.
 	needs map[string]needs
+	// checksLeaks is set if TestMain looks for leaks, which it does only if all tests pass.
+	checksLeaks bool
 	// binaries has the path of the tests' binary for each build tag, which may be empty.
 	binaries map[string]string
 }

@@ -81,8 +81,8 @@ func parseFlags() (*suite, error) {
 	listFlag(&s.env, "env", "`list` of variables K=V for the tests")
 	listFlag(&s.testArgs, "args", "`list` of flags for the tests")
 	flag.StringVar(&s.kernelParameters, "append", "", "further `parameters` of the guests' kernels")
-	bin := flag.String("bin", "bin", "`folder` with the program lab")
-	out := flag.String("out", "out", "`folder` for the tests' binaries and the files that guests leave")
+	bin := flag.String("bin", "bin", "`folder` with the program lab, and for the tests' binaries")
+	out := flag.String("out", "out", "`folder` for the files that guests leave")
 	flag.Parse()
 
 	pattern, err := regexp.Compile(*only)
@@ -128,6 +128,8 @@ func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
 		return nil
 	case len(plan) == 0:
 		return fmt.Errorf("make %s has no test that TESTS and ONLY select; PLAN=1 lists a target's tests", s.target)
+	case len(jobs) == 0 && s.only.String() != "":
+		return errors.New("the tests that ONLY selects are in another shard; leave SHARD out")
 	case len(jobs) == 0:
 		fmt.Fprintf(w, "this shard is empty, since the tests make only %d parts\n", len(plan))
 		return nil
@@ -142,18 +144,16 @@ func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
 }
 
 // runWithRecord runs those of a shard's jobs that have not passed for this tree.
-func (s *suite) runWithRecord(ctx context.Context, jobs, plan []job) error {
-	tree := os.DirFS(plan[0].pkg.Module.Dir)
+func (s *suite) runWithRecord(ctx context.Context, jobs, plan []job) (err error) {
+	module := plan[0].pkg.Module.Dir
+	out, _ := filepath.Rel(module, s.outDir) // Both are absolute.
 	settings := slices.Concat([]string{runtime.Version(), s.kernelParameters}, s.testEnv(), s.testArgs)
-	name, err := hashTree(tree, settings)
+	s.record, err = openRecord(s.recordDir, func() (string, error) { return hashTree(os.DirFS(module), out, settings) })
+	if err == nil && !s.resume {
+		err = s.record.forget(jobs)
+	}
 	if err != nil {
 		return err
-	}
-	if s.record, err = openRecord(filepath.Join(s.recordDir, name+".json")); err != nil {
-		return err
-	}
-	if !s.resume {
-		s.record.forget(jobs)
 	}
 	before := s.record.sumUp(jobs)
 	s.report.printProgress("%d of %d tests have passed for this tree, by %s\n", before.outcomes[pass], before.runs, s.record.path)
@@ -162,8 +162,8 @@ func (s *suite) runWithRecord(ctx context.Context, jobs, plan []job) error {
 	if err := s.prepare(ctx, left); err != nil {
 		return err
 	}
-	if built, err := hashTree(tree, settings); err != nil || built != name {
-		return errors.Join(errors.New("the tree has changed while its tests were built; start again"), err)
+	if err := s.record.checkTree(); err != nil {
+		return err
 	}
 	results := s.runAndRetry(ctx, left)
 	err = s.report.printRecordedSummary(results, s.record, jobs, plan)
@@ -188,6 +188,11 @@ func (s *suite) runAndRetry(ctx context.Context, jobs []job) []*result {
 
 // binaryDir returns the folder of the tests' binaries. They stay, so that the next run links only
 // those that have changed. Each user has a folder, since "make check" follows "sudo make test".
+// The long tests have their own, so that other targets can run meanwhile.
 func (s *suite) binaryDir() string {
-	return filepath.Join(s.outDir, "tests-"+strconv.Itoa(os.Geteuid()))
+	name := "tests-" + strconv.Itoa(os.Geteuid())
+	if s.target == targetLong {
+		name += "-long"
+	}
+	return filepath.Join(s.binDir, name)
 }

@@ -54,7 +54,9 @@ func (s *selection) groupTests(p *testPackage) (jobs []job) {
 			if !s.only.MatchString(key.nameRun(test)) {
 				continue
 			}
-			key.ownGuest = at.isGuest() && (n.freshGuest || at.kind == need.Dedicated)
+			// The lab reads a debug kernel's findings when its guest ends.
+			isDebugKernel := seriesOf(at.kernel) != at.kernel
+			key.ownGuest = at.isGuest() && (n.freshGuest || at.kind == need.Dedicated || isDebugKernel)
 			i := slices.IndexFunc(jobs, func(other job) bool { return other.jobKey == key })
 			if i < 0 || at.kind == need.Dedicated {
 				i = len(jobs)

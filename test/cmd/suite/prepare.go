@@ -14,7 +14,8 @@ import (
 // prepare installs, fetches and builds what the jobs need, and nothing for other jobs. All of
 // that ends before the first test begins, so no compiler competes with tests in real time.
 func (s *suite) prepare(ctx context.Context, jobs []job) error {
-	if len(jobs) == 0 || s.target == targetCheck {
+	needsOnlyGo := s.target == targetCheck || isMeasuring(s.target) && !slices.ContainsFunc(jobs, job.needsLab)
+	if len(jobs) == 0 || needsOnlyGo {
 		return buildTests(ctx, jobs, s.binaryDir())
 	}
 	var kernels []string
@@ -48,6 +49,14 @@ func (s *suite) prepare(ctx context.Context, jobs []job) error {
 		return err
 	}
 	return s.runMake(ctx, s.prepared...)
+}
+
+// needsLab reports whether a test of the job needs root or prepared files.
+func (j job) needsLab() bool {
+	return slices.ContainsFunc(j.tests, func(test string) bool {
+		n := j.pkg.needs[test]
+		return n.root || len(n.prepared) > 0
+	})
 }
 
 // buildRoots builds the jobs' Debian roots, or finds them in the cache.

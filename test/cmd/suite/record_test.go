@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -15,7 +16,7 @@ import (
 // runRecorded runs some tests of the sample package with a record in dir, and returns the output.
 func runRecorded(ctx context.Context, dir, tests string, resume bool) (string, error) {
 	var out strings.Builder
-	s := suite{selection: *newSelection(targetCheck, "Test("+tests+")$"), outDir: dir, recordDir: dir, resume: resume}
+	s := suite{selection: *newSelection(targetCheck, "Test("+tests+")$"), binDir: dir, outDir: dir, recordDir: dir, resume: resume}
 	s.report.verbose = true
 	s.findStall = func(_, _ time.Time) string { return "" }
 	err := s.run(ctx, &out, []string{"./testdata/sample"})
@@ -36,6 +37,7 @@ func TestRecordResumesWithWhatHasNotPassed(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}()
+	// The package looks for leaks, so a pass counts only after its process has ended well.
 	const tests = "Early|Blocks|Undeclared|Skips"
 	for _, step := range []struct {
 		name, tests string
@@ -44,13 +46,16 @@ func TestRecordResumesWithWhatHasNotPassed(t *testing.T) {
 		// wantRun has the tests that got a result, and wantRow the last row of the table.
 		wantRun, wantRow string
 	}{
-		{"an interrupt", tests, interrupted, true, false, "Early", "4 1 0 0 3"},
-		{"a failure", tests, t.Context(), true, false, "Blocks Undeclared Skips", "4 2 1 1 0"},
+		{"an interrupt", tests, interrupted, true, false, "Early", "4 0 0 0 4"},
+		{"a failure", tests, t.Context(), true, false, "Early Blocks Undeclared Skips Early Blocks", "4 2 1 1 0"},
 		{"its repair", tests, t.Context(), true, true, "Undeclared Skips", "4 3 0 1 0"},
 		{"nothing left", "Early|Blocks", t.Context(), true, true, "", "2 2 0 0 0"},
 		{"without resuming", "Early", t.Context(), false, true, "Early", "1 1 0 0 0"},
 		{"a process that fails at its end", "Leaks|Passes", t.Context(), true, false, "Leaks Passes", "2 0 2 0 0"},
-		{"the same again", "Leaks|Passes", t.Context(), true, false, "Leaks Passes", "2 0 2 0 0"},
+		{"a leak beside a failure", "Leaks|Broken", t.Context(), true, false, "Broken Leaks Leaks", "2 0 2 0 0"},
+		{"a case that skips", "CaseSkips", t.Context(), true, true, "CaseSkips", "1 1 0 0 0"},
+		{"that case again", "CaseSkips", t.Context(), true, true, "CaseSkips", "1 1 0 0 0"},
+		{"the leak again", "Leaks|Passes", t.Context(), true, false, "Leaks Passes", "2 0 2 0 0"},
 	} {
 		out, err := runRecorded(step.ctx, dir, step.tests, step.resume)
 		var run []string
@@ -65,16 +70,34 @@ func TestRecordResumesWithWhatHasNotPassed(t *testing.T) {
 }
 
 func TestHalfALineCostsTheRecordOnlyThatLine(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "record")
+	dir := t.TempDir()
+	path := filepath.Join(dir, "tree.json")
 	if err := os.WriteFile(path, []byte(`{"run":"a","outcome":"pass"}`+"\n"+`{"run":"b","outc`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := appendEntry(path, entry{Run: "c", Outcome: pass}); err != nil {
+	if err := appendEntries(path, entry{Run: "c", Outcome: pass}); err != nil {
 		t.Fatal(err)
 	}
-	r, err := openRecord(path)
+	r, err := openRecord(dir, func() (string, error) { return "tree", nil })
 	if err != nil || r.lookUp("a").Outcome != pass || r.lookUp("b").Outcome != "" || r.lookUp("c").Outcome != pass {
 		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
+func TestNothingIsRecordedAfterTheTreeHasChanged(t *testing.T) {
+	dir, tree := t.TempDir(), "old"
+	nameTree := func() (string, error) { return tree, nil }
+	r, err := openRecord(dir, nameTree)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := jobKey{pkg: &testPackage{}}
+	for _, tree = range []string{"old", "new", "old"} {
+		r.add(&result{job: job{key, []string{fmt.Sprint("Test", len(r.latest))}}, outcome: pass})
+	}
+	stored, err := openRecord(dir, nameTree)
+	if err != nil || r.err == nil || len(stored.latest) != 1 || stored.lookUp(key.nameRun("Test0")).Outcome != pass {
+		t.Errorf("stored %v, with the errors %v and %v", stored.latest, r.err, err)
 	}
 }
 
@@ -83,7 +106,7 @@ func TestOnlySourcesAndSettingsChangeTheTreesName(t *testing.T) {
 	name := func(change fstest.MapFS, settings ...string) string {
 		changed := maps.Clone(tree)
 		maps.Copy(changed, change)
-		name, err := hashTree(changed, settings)
+		name, err := hashTree(changed, "a/results", settings)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +114,7 @@ func TestOnlySourcesAndSettingsChangeTheTreesName(t *testing.T) {
 	}
 	for file, want := range map[string]bool{
 		"a/a.go": true, "a/new.go": true, "go.mod": true, "Makefile": true, "README.md": true, "a/testdata/.hidden": true, "a/bin/b.go": true,
-		"log": false, "nohup.out": false, "bin/saru": false, "out/x": false, ".cache/passed/x": false, ".git/index": false, "a/.a.go.swp": false,
+		"a/results/x": false, "log": false, "nohup.out": false, "bin/saru": false, "out/x": false, ".cache/passed/x": false, ".git/index": false, "a/.a.go.swp": false,
 	} {
 		if got := name(fstest.MapFS{file: {Data: []byte("x")}}) != name(nil); got != want {
 			t.Errorf("%s changes the name: %t", file, got)

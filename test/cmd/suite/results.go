@@ -86,6 +86,8 @@ type process struct {
 	results      []*result
 	// left has, after the end, the tests that have no result.
 	left []string
+	// isComplete is set if all tests have a result, and the process has ended without an error.
+	isComplete bool
 	// output has the lines that belong to no test.
 	output []string
 }
@@ -197,14 +199,29 @@ func (p *process) handleExit(err error) {
 		}
 	}
 	p.left = slices.DeleteFunc(slices.Clone(p.job.tests), func(test string) bool { return p.findResult(test) != nil })
-	isComplete := err == nil && len(p.left) == 0
-	if isComplete || slices.ContainsFunc(p.results, (*result).failed) || p.isInterrupted() {
+	p.isComplete = err == nil && len(p.left) == 0
+	if p.isComplete || slices.ContainsFunc(p.results, (*result).failed) || p.isInterrupted() {
 		return
 	}
 	r := p.beginTest("", p.job.tests)
 	r.output = append(p.output, fmt.Sprintf("%d tests did not start\n", len(p.left)))
 	p.left = nil
 	p.endTest(r, fail)
+}
+
+// takeBackUncheckedPasses lets the tests that passed run again if another test or an interrupt has
+// kept the process from looking for their leaks.
+func (p *process) takeBackUncheckedPasses() {
+	hasFailedByItself := p.findResult("") != nil
+	if !p.job.pkg.checksLeaks || p.isComplete || hasFailedByItself {
+		return
+	}
+	for _, r := range p.results {
+		if r.outcome == pass {
+			p.left = append(p.left, r.test)
+		}
+	}
+	p.results = slices.DeleteFunc(p.results, func(r *result) bool { return r.outcome == pass })
 }
 
 // skipReason returns the message with which a test skipped. Package testing prints

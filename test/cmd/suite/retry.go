@@ -57,7 +57,7 @@ func (s *suite) retryFailures(ctx context.Context, results []*result) {
 		}
 		if r.test != "" {
 			// The record has the last retry, which may have skipped, and lacks the reason.
-			s.record.add(r)
+			s.recordResults(r)
 		}
 	}
 }

@@ -56,10 +56,17 @@ func (s *suite) runBatch(ctx context.Context, b batch) (all []*result) {
 	for len(b) > 0 && ctx.Err() == nil {
 		processes, cpu := s.execute(ctx, b)
 		s.report.batchEnded(processes, cpu)
-		for _, p := range processes {
-			all = append(all, p.results...)
-		}
 		last := processes[len(processes)-1]
+		if s.record != nil {
+			// The record is trusted later, so it gets only passes that are complete.
+			last.takeBackUncheckedPasses()
+		}
+		var results []*result
+		for _, p := range processes {
+			results = append(results, p.results...)
+		}
+		s.recordResults(results...)
+		all = append(all, results...)
 		b = b[len(processes):]
 		if len(last.left) > 0 {
 			b = slices.Concat(batch{{last.job.jobKey, last.left}}, b)
@@ -82,7 +89,7 @@ func (s *suite) execute(ctx context.Context, b batch) (processes []*process, cpu
 
 	lines := bufio.NewReader(output)
 	for _, j := range b {
-		p := &process{job: j, began: time.Now(), onResult: s.handleResult, interrupt: ctx.Done()}
+		p := &process{job: j, began: time.Now(), onResult: s.report.testEnded, interrupt: ctx.Done()}
 		processes = append(processes, p)
 		hasNext, err := p.readOutput(lines)
 		if hasNext {
@@ -98,10 +105,14 @@ func (s *suite) execute(ctx context.Context, b batch) (processes []*process, cpu
 	return processes, cpu
 }
 
-// handleResult passes a result on as soon as it is known.
-func (s *suite) handleResult(r *result) {
-	s.record.add(r)
-	s.report.testEnded(r)
+// recordResults adds results to the record, if there is one.
+func (s *suite) recordResults(results ...*result) {
+	if s.record == nil {
+		return
+	}
+	if err := s.record.add(results...); err != nil {
+		s.report.printProgress("%v\n", err)
+	}
 }
 
 // readOutput reads the output of one process, and reports whether that of another follows.

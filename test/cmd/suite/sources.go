@@ -62,6 +62,9 @@ func (s *sourceIndex) readTests(p *testPackage) error {
 				}
 			}
 		}
+		if main := s.packages[part.path]["TestMain"]; main != nil {
+			p.checksLeaks = slices.ContainsFunc(main.calls, func(c call) bool { return c.pkg == "go.uber.org/goleak" })
+		}
 		for _, test := range tests {
 			n, err := s.collectNeeds(s.packages[part.path][test])
 			if err != nil {

@@ -11,14 +11,15 @@ import (
 
 // hashTree returns a name for the contents of a source tree, together with the settings that
 // change what its tests do. It needs no git, and changes that are not committed count.
-func hashTree(tree fs.FS, settings []string) (string, error) {
+// out is the folder for the guests' files, which may be in the tree.
+func hashTree(tree fs.FS, out string, settings []string) (string, error) {
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%q\n", settings)
 	err := fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil || name == ".":
 			return err
-		case !isSource(name, entry) && entry.IsDir():
+		case entry.IsDir() && (name == out || !isSource(name, entry)):
 			return fs.SkipDir
 		case !isSource(name, entry) || !entry.Type().IsRegular():
 			return nil

@@ -8,16 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"saru/test/need"
 )
 
-var leaked bool
-
-func TestMain(m *testing.M) {
-	if m.Run() != 0 || leaked {
-		os.Exit(1)
-	}
-}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func failOnce(t *testing.T) {
 	if os.Mkdir(filepath.Join(os.Getenv("SAMPLE_STATE"), "failed"), 0o700) == nil {
@@ -54,6 +50,7 @@ func TestVirtualAndReal(t *testing.T) { bubble(t); declare(t) }
 func TestGuestInAMethod(t *testing.T) { fixture{}.boot(t) }
 func TestPanics(t *testing.T)         { panic("boom") }
 func TestExits(t *testing.T)          { os.Exit(3) }
-func TestLeaks(t *testing.T)          { declare(t); leaked = true }
+func TestLeaks(t *testing.T)          { declare(t); go time.Sleep(time.Hour) }
 func TestSkips(t *testing.T)          { t.Skip("no IPVS") }
+func TestCaseSkips(t *testing.T)      { t.Run("case", TestSkips) }
 func TestPasses(t *testing.T)         {}
