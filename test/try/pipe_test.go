@@ -119,6 +119,21 @@ func TestSIGPIPEFromAnotherPipeEndsNothing(t *testing.T) {
 	checkLines(t, cmd, rest, 0, `of 100 connections survived`)
 }
 
+// Each node has a /run of its own, which hides the machine's.
+func TestTryWorksInACheckoutBelowRun(t *testing.T) {
+	cmd := newTryCommand(t, "-variant", "alone")
+	dir, err := os.MkdirTemp("/run", "saru checkout")
+	must(t, err)
+	defer os.RemoveAll(dir)
+	for _, name := range daemons {
+		must(t, os.Symlink(builtPath(t, name), filepath.Join(dir, name)))
+	}
+	cmd.Args = append(cmd.Args, "-bin", dir)
+	cmd.Env = append(cmd.Env, "TMPDIR="+dir)
+	out, _ := cmd.CombinedOutput()
+	checkLines(t, cmd, out, 0, `of 100 connections survived`)
+}
+
 func TestTryFailsWhenItIsInterruptedBeforeTheResult(t *testing.T) {
 	cmd := newTryCommand(t, "-variant", "alone")
 	var stderr strings.Builder

@@ -37,6 +37,12 @@ type site struct {
 
 func newSite(bin string, v variant) (s *site, err error) {
 	s = &site{binDir: reachFromNodes(bin), variant: v, processes: map[string][]*lab.Process{}}
+	if isHiddenFromNodes(os.TempDir()) {
+		// The programs on the nodes inherit the variable.
+		if err := os.Unsetenv("TMPDIR"); err != nil {
+			return nil, err
+		}
+	}
 	dir, err := os.MkdirTemp("", "saru-try")
 	if err != nil {
 		return nil, err
@@ -45,19 +51,21 @@ func newSite(bin string, v variant) (s *site, err error) {
 	if s.hasIPVS() {
 		topology.RealServers = 2
 	}
-	if s.Lab, err = lab.New(context.Background(), topology, reachFromNodes(dir)); err != nil {
+	if s.Lab, err = lab.New(context.Background(), topology, dir); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", errNoNamespaces, err), os.RemoveAll(dir))
 	}
 	return s, nil
 }
 
-// reachFromNodes returns a path to a file of this machine that also works on the nodes, each of
-// which has a /run of its own.
-func reachFromNodes(path string) string {
-	if strings.HasPrefix(path+"/", "/run/") {
-		return fmt.Sprintf("/proc/%d/root%s", os.Getpid(), path)
+// isHiddenFromNodes reports whether a path is below /run, which each node has for itself.
+func isHiddenFromNodes(path string) bool { return strings.HasPrefix(path+"/", "/run/") }
+
+// reachFromNodes returns a path by which the nodes can run the programs of a folder.
+func reachFromNodes(dir string) string {
+	if isHiddenFromNodes(dir) {
+		return fmt.Sprintf("/proc/%d/root%s", os.Getpid(), dir)
 	}
-	return path
+	return dir
 }
 
 func (s *site) close() error {
