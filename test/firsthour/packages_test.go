@@ -21,7 +21,7 @@ func distDir(t *testing.T) string {
 }
 
 // packagedReleases are the releases that have a Debian package.
-var packagedReleases = []released.Release{released.V020}
+var packagedReleases = released.Since(released.V020)
 
 // layerOf names the layer of the root "bookworm" in which a release's package is installed.
 func layerOf(r released.Release) string { return "bookworm@" + r.Version }

@@ -10,6 +10,8 @@ import (
 
 func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) { testRollingUpgrade(t, released.V020) }
 
+func TestRollingUpgradeFromV030LosesNoConnection(t *testing.T) { testRollingUpgrade(t, released.V030) }
+
 func testRollingUpgrade(t *testing.T, old released.Release) {
 	directors := []string{"d1", "d2"}
 	s, _ := newDirectRoutingSite(t, "docs/installing.md", layerOf(old), directors...)
