@@ -29,10 +29,10 @@ type systemd struct {
 // unit names paths such as /usr/sbin and /etc/saru.
 func newSystemd(t *testing.T) *systemd {
 	t.Helper()
-	need.Guest(t, need.SingleCPU)
+	need.Guest(t, need.CountedClock)
 	need.FreshGuest(t)
 	need.Packages(t, "systemd")
-	need.RealTime(t, "systemd waits for a real daemon")
+	testnet.LimitClockLeaps(t)
 	const manager = "/lib/systemd/systemd"
 	s := &systemd{t: t, units: t.TempDir()}
 	for _, name := range []string{"basic.target", "sysinit.target", "shutdown.target", "network-online.target", "default.target"} {

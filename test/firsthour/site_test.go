@@ -37,7 +37,7 @@ func newSite(t *testing.T, page string) *site {
 	need.Long(t)
 	need.Prepared(t, "layers-for-guides")
 	need.Target(t, "test-guides")
-	limitClockLeaps(t)
+	testnet.LimitClockLeaps(t)
 	s := &site{t, page, t.TempDir(), map[string]*host{}}
 	// At random addresses the emulator would translate every program again at each start.
 	sh(t, s.home, `echo 0 >/proc/sys/kernel/randomize_va_space
@@ -52,16 +52,6 @@ func newSite(t *testing.T, page string) *site {
 	s.addHost("switch")
 	s.mustRun("switch", "ip link add eth0 up type bridge; ip link add eth1 up type bridge")
 	return s
-}
-
-// limitClockLeaps runs a frequent timer until the test ends. The guest's clock counts
-// instructions, and leaps to the next timer whenever the guest waits for a file.
-func limitClockLeaps(t *testing.T) {
-	go func() {
-		for t.Context().Err() == nil {
-			time.Sleep(time.Millisecond)
-		}
-	}()
 }
 
 // addHost makes a host with addresses on eth0 and eth1. An empty address leaves its interface
