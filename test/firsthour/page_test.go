@@ -104,16 +104,6 @@ func repoPath(t *testing.T, path string) string {
 	return abs
 }
 
-// requirePrepared skips the test unless the make target has prepared the path. It returns the
-// absolute path.
-func requirePrepared(t *testing.T, target, path string) string {
-	t.Helper()
-	if _, err := os.Stat(repoPath(t, path)); err != nil || testing.Short() {
-		t.Skipf("run 'make %s'", target)
-	}
-	return repoPath(t, path)
-}
-
 // sh runs a script in dir, and returns its output.
 func sh(t *testing.T, dir, script string, args ...string) string {
 	t.Helper()
