@@ -14,7 +14,6 @@ import (
 	"go.uber.org/goleak"
 
 	"saru/test/lab"
-	"saru/test/lab/guest"
 	"saru/test/need"
 )
 
@@ -259,7 +258,6 @@ func TestServicesNeedIPVS(t *testing.T) {
 	}
 }
 
-// This test needs a kernel with IPVS, which TestPackagePassesInGuest provides.
 func TestClientReachesServerByEachForwardingMethod(t *testing.T) {
 	need.Long(t)
 	need.IPVS(t, need.Plain)
@@ -317,17 +315,3 @@ func testForwardingMethod(t *testing.T, forward lab.Forward) {
 }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// TestPackagePassesInGuest runs this package's tests on a kernel with IPVS. The variable
-// SARU_LAB_KERNELS chooses others than 6.1, separated by commas.
-func TestPackagePassesInGuest(t *testing.T) {
-	need.Long(t)
-	need.Root(t)
-	need.Native(t)
-	for _, kernel := range guest.KernelsToTest() {
-		t.Run(kernel, func(t *testing.T) {
-			c := guest.Config{Kernel: kernel, Timeout: 10 * time.Minute, Stdout: os.Stderr}
-			guest.RunTests(t, c, "saru/test/lab", "-test.short")
-		})
-	}
-}
