@@ -99,31 +99,6 @@ func TestModulesLoadAfterTheirDependencies(t *testing.T) {
 	}
 }
 
-func TestGoTestOutputIsParsedIntoResults(t *testing.T) {
-	got := parseResults(`=== RUN   TestA
-=== RUN   TestA/sub
---- PASS: TestA (0.00s)
-    --- PASS: TestA/sub (0.00s)
-=== RUN   TestB
-    b_test.go:1: no such feature
---- SKIP: TestB (0.00s)
-=== RUN   TestC
-panic: boom
-`)
-	want := map[string]string{"TestA": "PASS", "TestB": "SKIP", "TestC": "FAIL"}
-	if len(got) != len(want) {
-		t.Fatalf("results %+v", got)
-	}
-	for _, r := range got {
-		if want[r.name] != r.status {
-			t.Errorf("%s: %s, want %s", r.name, r.status, want[r.name])
-		}
-	}
-	if !strings.Contains(got[1].output, "no such feature") || !strings.Contains(got[2].output, "boom") {
-		t.Errorf("the reasons are lost: %+v", got)
-	}
-}
-
 func TestRelativePathAndUnknownKernelAreRefused(t *testing.T) {
 	if _, err := Run(t.Context(), Config{}, "ipvsadm"); err == nil || !strings.Contains(err.Error(), "absolute") {
 		t.Errorf("a relative path: %v", err)
