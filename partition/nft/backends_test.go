@@ -9,6 +9,7 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // filter has the methods that the tests need of every backend.
@@ -50,6 +51,10 @@ var commonTests = []func(*testing.T){
 	TestLeaseExpiresCountingFromArm, TestConfirmOfExpiredOrUnarmedHeartbeatIsRejected,
 	TestVerdictsMatchReferenceInEachStageOfPlanChange, TestUnchangedServiceLosesNoPacketDuringPlanChange, TestPlanChangeKeepsConnections,
 }
+
+// declareCommonTests repeats that some of those tests have long forms, since the suite does not
+// follow function values.
+func declareCommonTests(t *testing.T) { need.LongForm(t) }
 
 // runTests runs tests with this backend, each as a subtest of its own name.
 func (open backend) runTests(t *testing.T, tests ...func(*testing.T)) {

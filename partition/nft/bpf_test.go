@@ -36,6 +36,7 @@ func usesBPF(d *director) bool {
 func TestBPFBackendPassesCommonTests(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
+	declareCommonTests(t)
 	backend(openTC).runTests(t, commonTests...)
 	backend(openTC).runTests(t, TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated, TestReplanClosesBucketsAndUsesNewPlan, TestArmAndConfirmDoNotAllocate, TestHeadersOutsideLinearPartOfSkbAreRead, TestFramesAreForwardedToOwner, TestDeadDirectorsKernelKeepsForwarding)
 	backend(openTC).runTests(t, TestNATVerdictsMatchReferenceDuringPlanChange, TestForwardingReachesOwnersDuringPlanChange, TestApplyDoesNotWaitForPrepare, TestResetReplanAndCloseWaitForPrepare)
@@ -44,6 +45,7 @@ func TestBPFBackendPassesCommonTests(t *testing.T) {
 func TestXDPBackendPassesCommonTests(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
+	declareCommonTests(t)
 	backend(openXDP).runTests(t, TestVerdictsMatchReferenceForGeneratedPackets, TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated, TestOldOwnerDropsFlowsThatNewOwnerOpened, TestBucketCountersSurviveMoves, TestReplanClosesBucketsAndUsesNewPlan, TestVerdictsMatchReferenceInEachStageOfPlanChange, TestUnchangedServiceLosesNoPacketDuringPlanChange)
 }
 

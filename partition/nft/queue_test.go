@@ -66,6 +66,7 @@ func (j *runningQueueFilter) Close() error {
 func TestQueueBackendPassesCommonTests(t *testing.T) {
 	need.Kernel(t, need.Cluster)
 	need.NFQueue(t)
+	declareCommonTests(t)
 	backend(openQueues).runTests(t, commonTests...)
 	backend(openQueues).runTests(t, TestFramesAreForwardedToOwner, TestInetOrNetdevTableAloneAdmitsNothing, TestFlushedRulesetAdmitsNothingUntilReset)
 }
