@@ -89,7 +89,7 @@ func (l *linePrinter) printActivity(v view) error {
 		step = describeResult(result{Director: v.Directors[firstVictim].Name, Action: cut})
 		text = fmt.Sprintf("%s (%s)", step, formatSeconds(v.elapsed))
 	}
-	if v.variant == emulated && !v.Started && !l.hasAnnouncedEmulator {
+	if v.variant == emulated && !v.Started && step != "" && !l.hasAnnouncedEmulator {
 		fmt.Println(describeCaveat(v))
 		l.hasAnnouncedEmulator = true
 	}
