@@ -45,6 +45,7 @@ update() {
 	: >"$state/status"
 	# The machine's settings for proxies stay in force, since apt reads them after this file.
 	cat >"$state/apt.conf" <<-END
+		Dir::Etc::Main "$state/last.conf";
 		Dir::Etc::SourceList "$state/sources.list";
 		Dir::Etc::SourceParts "$state/empty";
 		Dir::Etc::Preferences "$state/empty/preferences";
@@ -57,16 +58,19 @@ update() {
 		APT::Sandbox::User "root";
 		Acquire::Languages "none";
 	END
-	# The second file removes the machine's hooks, which would act on the machine's state,
-	# and the indexes that only its desktop reads.
-	printf '#clear %s;\n' APT::Update DPkg Acquire::IndexTargets::deb::DEP-11 Acquire::IndexTargets::deb::CNF >"$state/no-hooks.conf"
-	APT_CONFIG=$state/apt.conf apt-get -c "$state/no-hooks.conf" -o APT::Update::Error-Mode=any -qq update
+	# apt reads the second file last. It removes the machine's hooks, which would act on the machine's
+	# state, its own release, and the indexes that only its desktop reads.
+	{
+		[ ! -e /etc/apt/apt.conf ] || echo '#include "/etc/apt/apt.conf";'
+		printf '#clear %s;\n' APT::Update DPkg APT::Default-Release Acquire::IndexTargets::deb::DEP-11 Acquire::IndexTargets::deb::CNF
+	} >"$state/last.conf"
+	APT_CONFIG=$state/apt.conf apt-get -o APT::Update::Error-Mode=any -qq update
 	touch "$state/updated"
 }
 
 # apt.conf has absolute paths, so a checkout that was moved needs a new one.
 is_fresh() {
-	[ -n "$(find "$state" -maxdepth 1 -name updated -mtime 0)" ] && grep -qF "\"$state/keys\"" "$state/apt.conf"
+	[ -n "$(find "$state" -maxdepth 1 -name updated -mtime 0)" ] && grep -qF "\"$state/last.conf\"" "$state/apt.conf"
 }
 
 mkdir -p "$state/lists/partial" "$state/cache" "$state/empty" "$state/keys"

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the named Debian packages that are missing, without letting them
-# start services: tests start what they need, where they need it.
+# start or enable services: tests start what they need, where they need it.
 # SIGTERM ends a download at once, but lets dpkg finish what it has begun.
 set -eu
 if ! command -v apt-get >/dev/null; then
@@ -47,4 +47,8 @@ interruptible apt-get update -qq >&2 9<&- || true
 install="apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 $missing"
 # shellcheck disable=SC2086 # a command with its arguments
 interruptible $install --download-only >&2 9<&-
+# The policy does not keep a package from enabling its service for the next boot.
+list_enabled() { ls -d /etc/systemd/system/multi-user.target.wants/* 2>/dev/null || true; }
+enabled=$(list_enabled)
 $install >&2 9<&-
+list_enabled | grep -vxF "$enabled" | xargs -r rm
