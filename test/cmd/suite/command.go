@@ -34,7 +34,10 @@ func (s *suite) command(ctx context.Context, b batch) *exec.Cmd {
 	if first.place.isGuest() {
 		cmd.Env = append(cmd.Env, "SARU_LAB_ACCEL="+string(first.place.kind))
 	}
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	// A signal ends a test without its clean-up, so the daemons that it has started must get one too.
+	// In a group of its own the test also cannot see a ^C before the suite does.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = time.Minute
 	return cmd
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -65,6 +66,9 @@ func TestRecordResumesWithWhatHasNotPassed(t *testing.T) {
 		hasRow := strings.Contains(strings.Join(strings.Fields(out), " "), " all "+step.wantRow+" ")
 		if (err == nil) != step.ok || strings.Join(run, " ") != step.wantRun || !hasRow {
 			t.Fatalf("%s: want %q and the row %q, got %q and %v:\n%s", step.name, step.wantRun, step.wantRow, run, err, out)
+		}
+		if err := exec.Command("flock", "--wait", "20", dir, "true").Run(); err != nil {
+			t.Fatalf("%s has left a test's child running: %v", step.name, err)
 		}
 	}
 }

@@ -11,9 +11,6 @@ import (
 	"saru/test/need"
 )
 
-// interruptDelay is how much later than a test's process the suite may learn of a ^C.
-const interruptDelay = 100 * time.Millisecond
-
 // An event is one line of cmd/test2json.
 type event struct{ Action, Test, Output, Key, Value string }
 
@@ -174,16 +171,11 @@ func (p *process) endTest(r *result, outcome string) {
 	p.onResult(r)
 }
 
-// isInterrupted reports whether the suite is interrupted. A ^C reaches all processes at once,
-// so it waits for the suite's own signal.
 func (p *process) isInterrupted() bool {
-	if p.interrupt == nil {
-		return false
-	}
 	select {
 	case <-p.interrupt:
 		return true
-	case <-time.After(interruptDelay):
+	default:
 		return false
 	}
 }

@@ -3,6 +3,7 @@ package sample
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -30,11 +31,9 @@ func (fixture) boot(t *testing.T) { need.Guest(t, need.Plain) }
 
 func (fixture) shorten(t *testing.T) { need.LongForm(t) }
 
-// blockOnce waits for a signal in the first process that calls it.
+// blockOnce waits for a signal, in the first process that calls it. Its child holds a lock meanwhile.
 func blockOnce() {
-	if os.Mkdir(filepath.Join(os.Getenv("SAMPLE_STATE"), "blocked"), 0o700) == nil {
-		time.Sleep(time.Hour)
-	}
+	exec.Command("flock", os.Getenv("SAMPLE_STATE"), "sh", "-c", `mkdir "$SAMPLE_STATE/blocked" && sleep 300`).Run()
 }
 
 func TestEarly(t *testing.T)          {}
