@@ -42,6 +42,10 @@ import (
 
 const errorPrefix = "try: "
 
+// unattendedTimeout ends a run without a terminal. All other limits go by the emulator's clock,
+// which stands still if its guest hangs.
+const unattendedTimeout = time.Hour
+
 func main() {
 	if guest.IsInit() {
 		guest.Init()
@@ -94,6 +98,12 @@ func run(bin string, wanted variant) error {
 		return awaitEnd(tasks, p)
 	}
 	tasks.start(p.playAndPrint)
+	tasks.start(func(ctx context.Context) error {
+		if err := sleep(ctx, unattendedTimeout); err != nil {
+			return err
+		}
+		return fmt.Errorf("no result after %v", unattendedTimeout)
+	})
 	if err := awaitEnd(tasks, p); err != nil && !errors.Is(err, errReaderLeft) {
 		return err
 	}
