@@ -13,7 +13,7 @@ import (
 // A new division closes the share beside a director of 0.1.0, but not beside one of 0.2.0, nor
 // after the upgrade. A released director can still join afterwards.
 func TestDivisionChangesWhenPeerRunsOlderRelease(t *testing.T) {
-	need.IPVS(t, need.Cluster)
+	need.IPVS(t, need.CountedClock)
 	need.Long(t)
 	released.ForEach(t, testDivisionBesideReleased)
 }
