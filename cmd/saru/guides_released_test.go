@@ -45,23 +45,15 @@ func TestGuidesOfReleasesStillWork(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		runsRelease := os.Getenv("RELEASE") != ""
-		if runsRelease {
+		if os.Getenv("RELEASE") != "" {
 			bin = filepath.Dir(released.Binaries(t, r).Saru)
 		}
 		site := newGuideSite(t, g.hosts, "", bin)
 		for _, s := range g.steps {
-			if successor, isLost := lostPhrases[s.output]; isLost && !runsRelease {
-				s.output = successor
-			}
 			site.take(s)
 		}
 	})
 }
-
-// lostPhrases has what a guide tells scripts to wait for, and 0.3.0 no longer prints. Each is a
-// known break of compatibility. Its value is the phrase of the same step in the guides of 0.3.0.
-var lostPhrases = map[string]string{"all 256 buckets have an acceptor": "of 2 directors serve"}
 
 // This is the part that needs no IPVS: the first "saru init" of each page, as a dry run.
 func TestReleasedGuidesBeginWithAnInitThatSucceeds(t *testing.T) {

@@ -43,7 +43,7 @@ changes are those of this director, or of DIRECTOR, a name or an address.`,
 				return &api.ClusterScreen{ClusterStatus: c, IsVerbose: verbose}, err
 			}
 			st, err := t.Status(ctx, t.name)
-			screen := &api.StatusScreen{Status: st, IsVerbose: verbose}
+			screen := &api.StatusScreen{Status: st, IsVerbose: verbose, IsForScript: !cli.IsTerminal(cmd.OutOrStdout())}
 			if err == nil && !asJSON && !verbose {
 				// If this fails, the screen makes do with the few events in the status.
 				_, _ = history.Update(ctx)

@@ -26,6 +26,8 @@ type StatusScreen struct {
 	Changes []changes.Change `json:"-"`
 	// IsVerbose adds the details of the protocol.
 	IsVerbose bool `json:"-"`
+	// IsForScript adds the phrase that the guides of 0.2.0 tell scripts to wait for.
+	IsForScript bool `json:"-"`
 }
 
 // Print writes the verdict, the directors, the daemons and the last changes. Only the first line
@@ -41,12 +43,24 @@ func (s *StatusScreen) Print(w io.Writer) error {
 	s.addDirectors(&p)
 	p.addLine("")
 	s.addOverview(&p)
+	if s.IsForScript && s.hasOneAcceptorForEachBucket() {
+		p.addField("buckets", "all %d buckets have an acceptor", s.Share.TotalBuckets)
+	}
 	if s.IsVerbose {
 		s.addProtocolDetails(&p, now)
 	} else {
 		s.addLastChanges(&p, now)
 	}
 	return p.writeTo(w)
+}
+
+// hasOneAcceptorForEachBucket looks at the first share.
+func (st *Status) hasOneAcceptorForEachBucket() bool {
+	open := 0
+	for _, m := range st.Members {
+		open += m.OpenBuckets
+	}
+	return open > 0 && open == st.Share.TotalBuckets && st.BucketOverlap == nil && !st.Share.IsRouted()
 }
 
 // A ProblemText is a problem as the status and the console show it.

@@ -56,6 +56,27 @@ func loseMember(st *Status, i int, state string) {
 	m.State, m.OpenBuckets, m.SinceLastHeardMS = state, 0, 95_000
 }
 
+// The guides of 0.2.0 tell scripts to wait for this phrase before they stop the old director.
+func TestScriptsLearnWhenAllBucketsHaveAnAcceptor(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		change func(*StatusScreen)
+		want   bool
+	}{
+		{"all serve", func(*StatusScreen) {}, true},
+		{"one serves all", func(s *StatusScreen) { loseMember(s.Status, 1, "gone") }, true},
+		{"a gap", func(s *StatusScreen) { s.Members[1].OpenBuckets-- }, false},
+		{"an overlap", func(s *StatusScreen) { s.BucketOverlap = &BucketOverlapStatus{OverlappingBuckets: 1} }, false},
+		{"a terminal", func(s *StatusScreen) { s.IsForScript = false }, false},
+	} {
+		s := &StatusScreen{Status: newClusterStatus(2, "d%d", "10.9.0.%d"), IsForScript: true}
+		c.change(s)
+		if text := printScreen(t, s); strings.Contains(text, "all 256 buckets have an acceptor") != c.want {
+			t.Errorf("%s:\n%s", c.name, text)
+		}
+	}
+}
+
 func addShares(st *Status, count int) {
 	st.Shares = []ShareSummary{st.ShareSummary()}
 	for id := 2; id <= count; id++ {
@@ -219,7 +240,7 @@ func TestTextOfOtherMachinesStaysText(t *testing.T) {
 func TestScreensAddNothingToJSON(t *testing.T) {
 	st := newTroubledStatus()
 	cluster := newClusterScreen(st, true)
-	for screen, plain := range map[any]any{&StatusScreen{st, []changes.Change{{}}, true}: st, cluster: cluster.ClusterStatus} {
+	for screen, plain := range map[any]any{&StatusScreen{Status: st, Changes: []changes.Change{{}}, IsVerbose: true}: st, cluster: cluster.ClusterStatus} {
 		got, err := json.Marshal(screen)
 		if want, _ := json.Marshal(plain); err != nil || string(got) != string(want) {
 			t.Errorf("%v: got\n%s\nwant\n%s", err, got, want)
