@@ -91,5 +91,5 @@ module_exit(usync_exit);
 MODULE_LICENSE("GPL");
 MODULE_AUTHOR("the saru authors");
 MODULE_DESCRIPTION("IPVS connections to and from user space over generic netlink");
-MODULE_VERSION("2");
+MODULE_VERSION("3");
 MODULE_ALIAS_GENL_FAMILY(IPVS_SYNC_NAME);
