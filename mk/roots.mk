@@ -19,7 +19,7 @@ packages-for-tests: build root-bookworm root-trixie
 # The Debian package, uncompressed because an emulated director unpacks it.
 .PHONY: package-for-guides
 package-for-guides: root-bookworm root-bookworm-lvs root-bookworm-bird
-	rm -rf out/test-guides
+	rm -f out/test-guides/*.deb
 	$(MAKE) deb DIST=out/test-guides LEVEL=0
 
 # The next two targets keep what one test has made, for tests that cannot make it in their own
@@ -28,6 +28,7 @@ package-for-guides: root-bookworm root-bookworm-lvs root-bookworm-bird
 # The files that installing the package adds to each root.
 .PHONY: layers-for-guides
 layers-for-guides: package-for-guides
+	rm -rf out/test-guides/layers
 	SARU_TEST_PREPARED=$< $(GO) test -count=1 -run '^TestPackageInstallsInDirectorsRoots$$' ./test/firsthour \
 		-layers '$(CURDIR)/out/test-guides/layers'
 

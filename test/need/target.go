@@ -88,7 +88,7 @@ func Prepared(t testing.TB, target string) {
 	case !isInSuite:
 		t.Skipf("needs the files of make %s; run it by make test or make test-long", target)
 	case !slices.Contains(strings.Fields(prepared), target):
-		t.Fatalf("the suite has not made %s: declare that in the test or in a function that it calls, not in a method", target)
+		t.Fatalf("make %s has failed, or the suite has missed this declaration because it is in a method", target)
 	}
 }
 

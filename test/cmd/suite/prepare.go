@@ -18,16 +18,15 @@ func (s *suite) prepare(ctx context.Context, jobs []job) error {
 	if len(jobs) == 0 || needsOnlyGo {
 		return buildTests(ctx, jobs, s.binaryDir())
 	}
-	var kernels []string
+	var kernels, targets []string
 	for _, j := range jobs {
 		if j.place.isGuest() {
 			kernels = append(kernels, j.place.kernel)
 		}
 		for _, test := range j.tests {
-			s.prepared = append(s.prepared, j.pkg.needs[test].prepared...)
+			targets = append(targets, j.pkg.needs[test].prepared...)
 		}
 	}
-	s.prepared = sortedSet(s.prepared)
 
 	// Downloads mostly wait, so the compiler works beside them.
 	steps, stepsCtx := errgroup.WithContext(ctx)
@@ -45,10 +44,23 @@ func (s *suite) prepare(ctx context.Context, jobs []job) error {
 		}
 		return buildTests(stepsCtx, jobs, s.binaryDir())
 	})
-	if err := steps.Wait(); err != nil || len(s.prepared) == 0 {
+	if err := steps.Wait(); err != nil {
 		return err
 	}
-	return s.runMake(ctx, s.prepared...)
+	s.makeTargets(ctx, sortedSet(targets))
+	return context.Cause(ctx)
+}
+
+// makeTargets makes the targets that tests have named with need.Prepared. If one fails, only the
+// tests that need it do.
+func (s *suite) makeTargets(ctx context.Context, targets []string) {
+	for _, target := range targets {
+		if err := s.runMake(ctx, target); err != nil {
+			s.report.printProgress("%v\n", err)
+		} else {
+			s.prepared = append(s.prepared, target)
+		}
+	}
 }
 
 // needsLab reports whether a test of the job needs root or prepared files.
