@@ -61,7 +61,7 @@ func TestInitNamesWrongKey(t *testing.T) {
 	d1.start()
 	l.awaitBuckets("one serves", l.sharedBy(1))
 	const flags = "--target local --peers 10.9.0.2 --address 10.9.0.100:80 "
-	const remedy = `.*saru init --export \| ssh 10.9.0.3 saru init --import --force`
+	const remedy = `.*saru init --export \| ssh 10.9.0.3 'systemctl stop saru.target; saru init --import --force'`
 	d2.checkInitStops(flags+"--name lab --mode forward --force", "10.9.0.2 runs with another key"+remedy+".*--ignore key")
 	d2.checkInitGoesOn(flags+"--mode forward", "10.9.0.2 runs with another cluster.name"+remedy)
 

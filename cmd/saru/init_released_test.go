@@ -3,7 +3,6 @@ package main
 import (
 	"net"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -49,20 +48,11 @@ func TestInitBesideARunningDirectorSucceedsBeforeTheKeyIsCopied(t *testing.T) {
 		t.Run("the task is done", func(t *testing.T) {
 			released.LongUnlessNewest(t, r)
 			l, d1, d2 := newPair(t, r)
-			l.expect(d2, "saru"+flags+" --start >/run/out", 0)
-			out := wrappedLinePattern.ReplaceAllString(l.read(d2, "/run/out"), " ")
-			if calls := l.read(d2, "/run/systemctl"); calls != "enable saru.target\n" || !strings.Contains(out, "NOT STARTED") {
-				t.Fatalf("with its own key the director must not start; systemctl got %q, and init said:\n%s", calls, out)
+			task := l.findAdvice(d2, "saru"+flags+" --start", "(?s)TO DO: .*?"+importCommandPattern+".*NOT STARTED")
+			if calls := l.read(d2, "/run/systemctl"); calls != "enable saru.target\n" {
+				t.Fatalf("with its own key the director must not start; systemctl got %q", calls)
 			}
-			task := regexp.MustCompile(`TO DO: .*running there: (saru init .*--start)`).FindStringSubmatch(out)
-			if task == nil {
-				t.Fatalf("there is no task with a command:\n%s", out)
-			}
-			// The test of a request would wait for the daemon, which this systemctl does not start.
-			l.install(d2, "../bin/systemctl", `echo "$@" >>/run/systemctl; exit 1`)
-			l.expect(d1, task[1], 1, `^wrote +/etc/saru/cluster.key`, "systemctl enable --now saru.target")
-			l.startDaemons(d2)
-			d2.backend = ""
+			l.runImportCommand(d1, d2, task)
 			l.awaitBuckets("both serve", l.sharedBy(2))
 		})
 	})

@@ -35,7 +35,7 @@ changing their key needs --ignore key.
 Unless --ignore is given, init adds a TO DO if a virtual address lies in the
 network of another interface, or if the other directors run with another key.
 With --force it stops there instead. With another key, --start only enables the
-daemons.
+daemons. A director that serves already gets only a warning about the key.
 
 --from takes over a keepalived.conf, an ha.cf with its haresources, an
 ldirectord.cf or a mon.cf; the other options overrule it. Notes with TO DO need

@@ -35,19 +35,21 @@ func (c *Command) findMistakes(ctx context.Context, files Files, cfg *settings.C
 		}
 	}
 	if !slices.Contains(c.Ignore, mistakeKey) {
-		found.wrongKey = c.describeWrongKey(ctx, files, cfg.Shares[0])
+		if keys := c.surveyKeys(ctx, files, cfg.Shares[0]); !keys.IsServing {
+			found.wrongKey = keys.DescribeWrongKey(c.StartDaemons)
+		}
 	}
 	return found
 }
 
-// describeWrongKey looks only at the first share, since all shares have one key.
-func (c *Command) describeWrongKey(ctx context.Context, files Files, first *settings.Share) string {
+// surveyKeys looks only at the first share, since all shares have one key.
+func (c *Command) surveyKeys(ctx context.Context, files Files, first *settings.Share) preflight.KeySurvey {
 	key := files[keyFileName]
 	if key == nil {
 		have, err := ReadFiles(c.configDir())
 		if err != nil {
 			// A dry run works without the right to read the key, and Files.Write reports the error.
-			return ""
+			return preflight.KeySurvey{}
 		}
 		key = have[keyFileName]
 	}
@@ -57,10 +59,10 @@ func (c *Command) describeWrongKey(ctx context.Context, files Files, first *sett
 		var err error
 		if first.Keys, err = seal.ParseKeyring(key); err != nil {
 			// Files.Write reports the error.
-			return ""
+			return preflight.KeySurvey{}
 		}
 	}
-	return preflight.DescribeWrongKey(ctx, first)
+	return preflight.SurveyKeys(ctx, first)
 }
 
 // refuse returns an error for the first mistake, or nil if there is none.
@@ -86,12 +88,7 @@ func (c *Command) listTasks(m likelyMistakes) (tasks []string) {
 			saruFileName, taskPrefix, m.wrongInterface, how))
 	}
 	if m.wrongKey != "" {
-		// The text ends with the command that imports the other director's files.
-		task := keyFileName + ": " + taskPrefix + m.wrongKey
-		if c.StartDaemons {
-			task += " --start"
-		}
-		tasks = append(tasks, task)
+		tasks = append(tasks, keyFileName+": "+taskPrefix+m.wrongKey)
 	}
 	return tasks
 }

@@ -30,7 +30,7 @@ import (
 func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, configured []health.Service, isVerbose bool) error {
 	s := cfg.Shares[0]
 	l.Detailf("node", "gossip %v, heartbeats UDP port %d, lease %v", s.BindAddr, s.BindAddr.Port()+1, s.Lease)
-	warnings := []string{DescribeWrongKey(ctx, s)}
+	warnings := []string{SurveyKeys(ctx, s).DescribeWrongKey(false)}
 	for _, share := range cfg.Shares {
 		warnings = append(append(warnings, share.Warnings()...), DescribeWrongInterface(ctx, share), describeDirectorsBehindRouter(ctx, share))
 		listShare(l, share)

@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
+	"saru/internal/control"
+	"saru/internal/saru/api"
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/ifcheck"
 	"saru/internal/saru/lanwatch"
@@ -52,24 +55,72 @@ func describeDirectorsBehindRouter(ctx context.Context, s *settings.Share) strin
 		behind, behind.choose("is", "are"), s.Interface, s.Mode, settings.AdviceForSeveralSubnets)
 }
 
-// foreignFrameWait is how long DescribeWrongKey listens for heartbeats. Several arrive in that time,
+// foreignFrameWait is how long SurveyKeys listens for heartbeats. Several arrive in that time,
 // unless the lease is many seconds long.
 const foreignFrameWait = 600 * time.Millisecond
 
-// DescribeWrongKey returns the cause and the remedy if directors of the share run, and none has
-// this director's key and cluster.name. Otherwise it returns "". The remedy ends with a command.
-func DescribeWrongKey(ctx context.Context, s *settings.Share) string {
-	const takeFiles = "if that director serves, take its files by running there: saru init --export | ssh %v saru init --import --force"
+// A KeySurvey says with which key the other directors of a share run.
+type KeySurvey struct {
+	// WrongKeyCause is set if directors run, and none has this director's key and cluster.name.
+	WrongKeyCause string
+	// HasOwnPeer means that another director runs with this director's key and cluster.name.
+	HasOwnPeer bool
+	// IsServing means that this director's saru serves with that key and name, so that the mistake
+	// is the other director's. It is set only together with WrongKeyCause.
+	IsServing bool
+
+	// isRunning means that this director's saru answers. It is set only together with WrongKeyCause.
+	isRunning bool
+	ownAddr   netip.Addr
+}
+
+// SurveyKeys asks the other directors of the share. If none fits, it also asks this director's saru.
+func SurveyKeys(ctx context.Context, s *settings.Share) KeySurvey {
 	found, hasOwnPeer := foreign.FindDirectors(ctx, s, s.JoinAddrs, nil, nil)
+	k := KeySurvey{HasOwnPeer: hasOwnPeer, ownAddr: s.BindAddr.Addr()}
 	switch {
 	case hasOwnPeer:
-		return ""
+		return k
 	case len(found) > 0:
-		return fmt.Sprintf("%s; "+takeFiles, foreign.Describe(found[:1]), s.BindAddr.Addr())
+		k.WrongKeyCause = foreign.Describe(found[:1])
 	case hearsOnlyForeignFrames(s):
-		return fmt.Sprintf("a director with another key sends heartbeats to the shared MAC %v; "+takeFiles, s.SharedMAC, s.BindAddr.Addr())
+		k.WrongKeyCause = fmt.Sprintf("a director with another key sends heartbeats to the shared MAC %v", s.SharedMAC)
+	default:
+		return k
 	}
-	return ""
+	// A saru that does not answer counts as stopped.
+	if st, err := (api.Client{LocalDaemon: control.NewClient(s.File.Control.Socket)}).Status(ctx, ""); err == nil {
+		k.isRunning = true
+		k.IsServing = isServingAs(st, s)
+	}
+	return k
+}
+
+// isServingAs reports whether st is that of a director that serves with the key and cluster.name of s.
+func isServingAs(st *api.Status, s *settings.Share) bool {
+	// Releases before 0.3 do not report their keys.
+	hasSameKey := st.Keys == nil || slices.Contains(s.Keys.Fingerprints().Opens, st.Keys.Seals)
+	isServing := st.State == "ready" || st.Share.OpenBuckets > 0
+	return isServing && hasSameKey && st.Cluster == s.ClusterName
+}
+
+// DescribeWrongKey returns the cause and the remedy, or "" if there is no WrongKeyCause. The remedy
+// starts the daemons if wantsStart is set, or if saru runs now.
+func (k KeySurvey) DescribeWrongKey(wantsStart bool) string {
+	if k.WrongKeyCause == "" {
+		return ""
+	}
+	if k.IsServing {
+		return k.WrongKeyCause + "; this director serves, so give its files to the other one, and restart the daemons there"
+	}
+	flags := "--import --force"
+	if wantsStart || k.isRunning {
+		flags += " --start"
+	}
+	// A reboot may start the daemons before the operator gets to the command, and running daemons
+	// take no other cluster's key or name.
+	return fmt.Sprintf("%s; if that director serves, take its files by running there: saru init --export | ssh %v 'systemctl stop saru.target; saru init %s'",
+		k.WrongKeyCause, k.ownAddr, flags)
 }
 
 // hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. It listens at
