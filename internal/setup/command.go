@@ -38,6 +38,8 @@ type Command struct {
 	// serverSetups and firstService are for the last lines of a new cluster's first run.
 	serverSetups []serverSetup
 	firstService virtualAddr
+	// trimmedAddrs has the values of --address of which only the address is taken.
+	trimmedAddrs []string
 }
 
 // Run exports this director's files, or makes or imports them. Depending on the flags it then
@@ -88,21 +90,14 @@ func (c *Command) configure(ctx context.Context) error {
 	if isTerminal(c.In) {
 		c.dialog = &Dialog{In: bufio.NewReader(c.In), Out: c.Out}
 	}
-	files, remarks, err := c.makeFiles(ctx, m)
+	files, remarks, update, err := c.makeFilesAndUpdate(ctx, m)
 	if err != nil {
 		return err
-	}
-	var update *Update
-	if c.Force {
-		if update, err = c.planUpdate(files); err != nil {
-			return err
-		}
-		files = update.Files
 	}
 	var mistakes likelyMistakes
 	cfg, err := files.Check(ctx, m, c.configDir())
 	if err == nil {
-		mistakes = c.findMistakes(ctx, files, cfg)
+		mistakes = c.findMistakes(ctx, m, files, cfg)
 	}
 	if err == nil && c.Force {
 		err = mistakes.refuse()
@@ -117,7 +112,7 @@ func (c *Command) configure(ctx context.Context) error {
 	if c.isAutoByDefault(m, files) {
 		if reason := findFloodReason(mistakes, cfg); reason != "" {
 			c.Request = c.withModeFlood(reason)
-			if files, remarks, err = c.makeFiles(ctx, m); err != nil {
+			if files, remarks, update, err = c.makeFilesAndUpdate(ctx, m); err != nil {
 				return err
 			}
 		}
@@ -147,7 +142,8 @@ func (c *Command) configure(ctx context.Context) error {
 	if err := c.liftSandbox(ctx, files); err != nil {
 		return err
 	}
-	c.printLabelled("note", append(remarks, c.listTasks(mistakes)...)...)
+	tasks := c.listTasks(mistakes, c.chooseCorrectionFlags(ctx, m, files, mistakes))
+	c.printLabelled("note", append(remarks, tasks...)...)
 	for _, name := range []string{checkdFileName, syncdFileName} {
 		if path := filepath.Join(c.configDir(), name); files[name] == nil && !c.Force && m.hasFile(path) {
 			c.printLabelled("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
@@ -165,6 +161,19 @@ func (c *Command) configure(ctx context.Context) error {
 	return c.checkAndStart(ctx, files.Daemons(), mistakes)
 }
 
+// makeFilesAndUpdate returns an update only with --force.
+func (c *Command) makeFilesAndUpdate(ctx context.Context, m *Machine) (Files, []string, *Update, error) {
+	files, remarks, err := c.makeFiles(ctx, m)
+	if err != nil || !c.Force {
+		return files, remarks, nil, err
+	}
+	update, err := c.planUpdate(files)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	return update.Files, remarks, update, nil
+}
+
 func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
 	if c.Import {
 		files, err := Import(c.In)
@@ -177,6 +186,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	if err != nil {
 		return nil, nil, err
 	}
+	c.trimmedAddrs = p.trimmedAddrs
 	// The dialog may have chosen a conversion. Its real servers are set up already.
 	if c.ConvertFrom = p.ConvertFrom; len(p.Servers) > 0 {
 		c.serverSetups = p.listServerSetups()

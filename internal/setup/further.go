@@ -17,7 +17,7 @@ import (
 // These are the values of Request.floodReason.
 const (
 	floodLikeOthers = "as on the running directors"
-	floodAsIn020    = "which these flags have always given, so the switch must flood frames to an unknown MAC; if it does not, add --mode auto --force"
+	floodAsIn020    = "which these flags gave in 0.2.0, so the switch must flood frames to an unknown MAC; if it does not, add --mode auto --force"
 )
 
 // withModeFlood returns r with the defaults of 0.2.0.
@@ -66,11 +66,27 @@ func findFloodReason(mistakes likelyMistakes, cfg *settings.Config) string {
 		}
 		return ""
 	}
-	// Version 0.3.0 refused the line, so all directors that it has set up are in mode flood.
-	if mistakes.wrongInterface != "" {
+	if mistakes.invitesFlood {
 		return floodAsIn020
 	}
 	return ""
+}
+
+// chooseCorrectionFlags returns the flags with which a corrected line replaces files by those that
+// it gives on a new director. --force alone would keep a mode flood that only the mistake has caused.
+func (c *Command) chooseCorrectionFlags(ctx context.Context, m *Machine, files Files, mistakes likelyMistakes) string {
+	if mode, _ := readMode(files[saruFileName]); mode != "" || c.Import || !mistakes.invitesFlood {
+		return "--force"
+	}
+	r := c.Request
+	r.floodReason = ""
+	r.ignoresPresentMode = true
+	// Without files there is no mode, and --force alone is safe.
+	_, fresh, _ := c.renderRequest(ctx, m, r)
+	if mode, _ := readMode(fresh[saruFileName]); mode == settings.ModeAuto.String() {
+		return "--mode auto --force"
+	}
+	return "--force"
 }
 
 // hearsFloodingDirector listens with the folder's key. The later steps report what is wrong with

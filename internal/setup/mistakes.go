@@ -24,22 +24,47 @@ const (
 // --force stops at one, because it would replace files that may work.
 type likelyMistakes struct {
 	wrongInterface, wrongKey string
+	// newWrongInterface is a wrong interface that --force would bring into a present saru.toml.
+	newWrongInterface string
+	// invitesFlood means that the line has a mistake at which 0.3.0 stopped, and that no running
+	// director shows the cluster's mode. The other directors may then be from 0.2.0.
+	invitesFlood bool
 }
 
 // findMistakes finds out whether the files name the wrong interface, and whether the other
 // directors run with another key. cfg is the result of Files.Check, and has a throwaway key.
-func (c *Command) findMistakes(ctx context.Context, files Files, cfg *settings.Config) (found likelyMistakes) {
-	for _, s := range cfg.Shares {
-		if found.wrongInterface == "" && !slices.Contains(c.Ignore, mistakeInterface) {
-			found.wrongInterface = preflight.DescribeWrongInterface(ctx, s)
-		}
+func (c *Command) findMistakes(ctx context.Context, m *Machine, files Files, cfg *settings.Config) (found likelyMistakes) {
+	if !slices.Contains(c.Ignore, mistakeInterface) {
+		found.wrongInterface = describeWrongInterface(ctx, cfg, nil)
 	}
-	if !slices.Contains(c.Ignore, mistakeKey) {
-		if keys := c.surveyKeys(ctx, files, cfg.Shares[0]); !keys.IsServing {
-			found.wrongKey = keys.DescribeWrongKey(c.StartDaemons)
+	if found.wrongInterface != "" && c.Force && m.hasFile(c.ConfigPath) {
+		var accepted []*settings.Share
+		// A broken file vouches for no address.
+		if present, err := settings.Read(c.ConfigPath); err == nil {
+			accepted = present.Shares
 		}
+		found.newWrongInterface = describeWrongInterface(ctx, cfg, accepted)
 	}
+	isLineOf020 := found.wrongInterface != "" || len(c.trimmedAddrs) > 0
+	ignoresKey := slices.Contains(c.Ignore, mistakeKey)
+	if ignoresKey && !isLineOf020 {
+		return found
+	}
+	keys := c.surveyKeys(ctx, files, cfg.Shares[0])
+	if !ignoresKey && !keys.IsServing {
+		found.wrongKey = keys.DescribeWrongKey(c.StartDaemons)
+	}
+	found.invitesFlood = isLineOf020 && !keys.HasOwnPeer && found.wrongKey == ""
 	return found
+}
+
+func describeWrongInterface(ctx context.Context, cfg *settings.Config, accepted []*settings.Share) string {
+	for _, s := range cfg.Shares {
+		if text := preflight.DescribeWrongInterface(ctx, s, accepted...); text != "" {
+			return text
+		}
+	}
+	return ""
 }
 
 // surveyKeys looks only at the first share, since all shares have one key.
@@ -65,11 +90,11 @@ func (c *Command) surveyKeys(ctx context.Context, files Files, first *settings.S
 	return preflight.SurveyKeys(ctx, first)
 }
 
-// refuse returns an error for the first mistake, or nil if there is none.
+// refuse returns an error for the first mistake at which --force stops, or nil if there is none.
 func (m likelyMistakes) refuse() error {
 	const format = "nothing was written: %s (to go on anyway, add --ignore %s)"
-	if m.wrongInterface != "" {
-		return config.Invalidf(format, m.wrongInterface, mistakeInterface)
+	if m.newWrongInterface != "" {
+		return config.Invalidf(format, m.newWrongInterface, mistakeInterface)
 	}
 	if m.wrongKey != "" {
 		return config.Invalidf(format, m.wrongKey, mistakeKey)
@@ -77,10 +102,14 @@ func (m likelyMistakes) refuse() error {
 	return nil
 }
 
-// listTasks returns a remark for each mistake.
-func (c *Command) listTasks(m likelyMistakes) (tasks []string) {
+// listTasks returns a remark for each mistake. flags is what the corrected line needs besides.
+func (c *Command) listTasks(m likelyMistakes, flags string) (tasks []string) {
+	for _, text := range c.trimmedAddrs {
+		tasks = append(tasks, fmt.Sprintf("--address: %sof %s only the address is taken; to name a port, write it as in 10.9.0.100:80 or 10.9.0.100:53/udp, and add %s",
+			taskPrefix, text, flags))
+	}
 	if m.wrongInterface != "" {
-		how := "run init again with that --interface, and with --force"
+		how := "run init again with that --interface, and with " + flags
 		if c.Import {
 			how = "edit this file"
 		}

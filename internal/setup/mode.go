@@ -44,7 +44,10 @@ func (p *clusterSpec) chooseLANMode(m *Machine, dir string) {
 		return
 	}
 	const needsFlooding = "the mode is flood, so the switch must flood frames to an unknown MAC to all directors"
-	present, isPresent := readPresentMode(m, dir)
+	present, isPresent := "", false
+	if !p.ignoresPresentMode {
+		present, isPresent = readPresentMode(m, dir)
+	}
 	switch mode := cmp.Or(present, settings.ModeFlood.String()); {
 	case isPresent && mode == settings.ModeFlood.String():
 		// A director in another mode than the running ones would stay out.

@@ -154,7 +154,19 @@ func TestReleasedFilesAreKeptByTheSameLine(t *testing.T) {
 
 // Version 0.2.0 took the address alone, in mode flood. That serves clients unless init makes the services.
 func TestAddressWithAMisplacedPortOrProtocolIsStillTaken(t *testing.T) {
+	t.Parallel()
+	ns := newReleasedMachine(t)
 	for _, text := range []string{"10.9.0.100/24:80", "10.9.0.100/udp", "10.9.0.100/TCP"} {
-		checkNewCluster(t, newMachine(nil), requestFor(text, ""), `addresses = ["10.9.0.100"]`, "!error", "!mode =", "TO DO: of "+text+" only the address is taken")
+		var out bytes.Buffer
+		// Without a peer nobody is asked for its mode.
+		r := Request{VirtualAddrs: ListFlag{text}, Peers: ListFlag{"10.9.0.2"}}
+		c := Command{Request: r, ConfigPath: filepath.Join(t.TempDir(), saruFileName), DryRun: true, Out: &out}
+		must(t, testnet.Within(ns, func() error { return c.Run(t.Context()) }))
+		got := strings.Join(strings.Fields(out.String()), " ")
+		for _, want := range []string{`addresses = ["10.9.0.100"]`, "TO DO: of " + text + " only the address is taken"} {
+			if !strings.Contains(got, want) || strings.Contains(got, "mode =") {
+				t.Errorf("want %q and no mode in:\n%s", want, &out)
+			}
+		}
 	}
 }

@@ -29,6 +29,8 @@ type Request struct {
 	floodReason string
 	// omitsPathCheck leaves the path check out, as 0.2.0 did.
 	omitsPathCheck bool
+	// ignoresPresentMode chooses the mode as on a director without files.
+	ignoresPresentMode bool
 }
 
 // A ListFlag is a flag's values. Commas or spaces separate them, and the flag may repeat.

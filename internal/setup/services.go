@@ -34,10 +34,7 @@ func (r *Request) trimMisplacedSuffixes(s *importedConfig) {
 			continue
 		}
 		r.VirtualAddrs[i] = host
-		s.addTaskf(checks.FileLine{File: "--address"}, "of %s only the address is taken; to name a port, write it as in 10.9.0.100:80 or 10.9.0.100:53/udp, and add --force", text)
-		if r.Mode == "" {
-			*r = r.withModeFlood(floodAsIn020)
-		}
+		s.trimmedAddrs = append(s.trimmedAddrs, text)
 	}
 }
 

@@ -39,6 +39,9 @@ type importedConfig struct {
 	services []health.Service
 	// checkdRemarks are the remarks of checkd's readers on the old configuration.
 	checkdRemarks []string
+
+	// trimmedAddrs has the values of --address of which only the address is taken.
+	trimmedAddrs []string
 }
 
 // A virtualAddr is an address that the directors share.

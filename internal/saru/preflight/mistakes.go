@@ -22,11 +22,25 @@ import (
 
 // DescribeWrongInterface returns the cause and the remedy if a shared address belongs to another
 // interface than the configured one, and otherwise "".
-func DescribeWrongInterface(ctx context.Context, s *settings.Share) string {
+// It passes over the addresses that a share among accepted has on the same interface.
+func DescribeWrongInterface(ctx context.Context, s *settings.Share, accepted ...*settings.Share) string {
+	type placement struct {
+		device string
+		vip    netip.Prefix
+	}
+	isAccepted := map[placement]bool{}
+	for _, share := range accepted {
+		for _, p := range addressesByLAN(share) {
+			for _, vip := range p.vips {
+				isAccepted[placement{p.device, vip}] = true
+			}
+		}
+	}
 	for _, p := range addressesByLAN(s) {
+		vips := slices.DeleteFunc(slices.Clone(p.vips), func(vip netip.Prefix) bool { return isAccepted[placement{p.device, vip}] })
 		checker := ifcheck.Checker{Device: p.device}
 		// Other checks report a missing interface.
-		if m, _ := checker.FindMismatch(ctx, p.vips); m != nil {
+		if m, _ := checker.FindMismatch(ctx, vips); m != nil {
 			return fmt.Sprintf("%v is in the network %v of %s, so its packets do not arrive on %s; name %[3]s as the interface",
 				m.Addr, m.Network, m.OtherDevice, p.device)
 		}
