@@ -33,9 +33,24 @@ interruptible() {
 # Otherwise one run could remove the policy while another still installs.
 exec 9</var/lib/dpkg
 interruptible flock 9
+
+# The policy does not keep a package from enabling its service for the next boot.
+list_installed() { dpkg-query -W -f '${db:Status-Status} ${binary:Package}\n' | sed -n '/^\(not-installed\|config-files\) /!s/.* //p'; }
+before=$(list_installed)
+disable_new_services() {
+	for file in $(list_installed | grep -vxF "$before" | xargs -r dpkg-query -L); do
+		case $file in
+		/etc/init.d/*) update-rc.d "${file##*/}" disable >/dev/null 2>&1 || true ;;
+		*/systemd/system/*.service) rm -f "/etc/systemd/system/multi-user.target.wants/${file##*/}" ;;
+		esac
+	done
+}
+
 policy=/usr/sbin/policy-rc.d
-if [ ! -e "$policy" ]; then
-	trap 'rm -f "$policy"' EXIT
+if [ -e "$policy" ]; then
+	trap disable_new_services EXIT
+else
+	trap 'rm -f "$policy"; disable_new_services' EXIT
 	printf '#!/bin/sh\nexit 101\n' >"$policy"
 	chmod 755 "$policy"
 fi
@@ -47,8 +62,4 @@ interruptible apt-get update -qq >&2 9<&- || true
 install="apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 $missing"
 # shellcheck disable=SC2086 # a command with its arguments
 interruptible $install --download-only >&2 9<&-
-# The policy does not keep a package from enabling its service for the next boot.
-list_enabled() { ls -d /etc/systemd/system/multi-user.target.wants/* 2>/dev/null || true; }
-enabled=$(list_enabled)
 $install >&2 9<&-
-list_enabled | grep -vxF "$enabled" | xargs -r rm
