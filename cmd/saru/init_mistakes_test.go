@@ -41,10 +41,7 @@ func TestInitNamesWrongInterface(t *testing.T) {
 	const cause = "10.9.0.100 is in the network 10.9.0.0/24 of eth0"
 	d.checkInitGoesOn(flags+"--address 10.9.0.100:80 --interface eth1", cause+".*--interface.*--force")
 	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --ignore key --dry_run", 0, "TO DO: "+cause)
-	present := l.nodes[0].withoutFiles()
-	l.must(os.Mkdir(filepath.Dir(present.conf), 0o755))
-	l.must(os.WriteFile(present.conf, nil, 0o644))
-	present.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --force", 2, "nothing was written: "+cause+".*--ignore interface")
+	d.checkInitStops(flags+"--address 10.9.0.100:80 --interface eth1 --force", cause+".*--ignore interface")
 	d.checkInitStops(flags+"--ignore all", "name interface, key or both")
 	d.checkOutput("init "+flags+"--address 203.0.113.7:80 --interface eth1 --dry_run", 0, "203.0.113.7")
 	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface mv0 --mode forward --dry_run", 0, "mv0")

@@ -80,9 +80,9 @@ func TestInitForceStopsOnlyAtANewWrongInterface(t *testing.T) {
 	flags = l.findAdvice(d2, routedInit, `(--force) adds today's settings`)
 	l.expect(d2, routedInit+" "+flags, 0, `^wrote +/etc/saru/saru.toml`, "on eth0; mode flood")
 
-	// Without a file there is nothing to lose, and the line gives what it gives without --force.
+	// Scripts of 0.3.0 rely on this status.
 	l.must(os.RemoveAll(l.path(d2, "/etc/saru")))
-	l.expect(d2, routedInit+" --force", 0, "TO DO: 192.168.6.100 is in the network", "on eth0; mode flood")
+	l.expect(d2, routedInit+" --force", 2, "nothing was written: 192.168.6.100 is in the network")
 }
 
 func TestInitKeepsModeAutoBesideDirectorsThatDoNotFlood(t *testing.T) {
@@ -133,10 +133,18 @@ func TestInitGivesAServingDirectorNoKeyTask(t *testing.T) {
 	// --force takes the lab's lease out of the file.
 	for _, flags := range []string{" --force --start", " --start"} {
 		l.expect(d1, plainInit+flags+" >/run/out", 1, "systemctl enable --now saru.target")
-		l.expect(d1, "cat /run/out; ! grep -E 'TO DO|NOT STARTED|--import' /run/out", 0, "WARNING +10.9.0.3 runs with another key; this director serves")
+		l.expect(d1, "cat /run/out; ! grep -E 'TO DO|NOT STARTED|10.9.0.2 .systemctl' /run/out", 0, "WARNING +10.9.0.3 runs with another key; this director serves")
 	}
 	// The daemon does not serve the cluster that these flags describe.
 	l.expectNoChange(d1, plainInit+" --name other --force", 2, "--ignore key")
+	l.expect(d1, plainInit+" --name other --dry_run >/run/out; cat /run/out; ! grep 'systemctl' /run/out", 0, "TO DO")
+}
+
+func TestRemedyOfAServingDirectorBringsItsKeyToAStrayOne(t *testing.T) {
+	l, d1, d2, _ := newStrayDirectorLab(t)
+	remedy := l.findAdvice(d1, "saru check", `decide whose files are right, and run there: (saru init --export .*')`)
+	l.runImportCommand(d1, d2, strings.Replace(remedy, "OTHER", "10.9.0.3", 1))
+	l.awaitBuckets("both serve", l.sharedBy(2))
 }
 
 func TestInitTaskLeadsToTheFilesOfTheCorrectLine(t *testing.T) {
@@ -148,6 +156,7 @@ func TestInitTaskLeadsToTheFilesOfTheCorrectLine(t *testing.T) {
 	} {
 		l.must(os.RemoveAll(l.path(d1, "/etc/saru")))
 		flags := l.findAdvice(d1, mistake, pattern)
+		l.findAdvice(d1, mistake, `--mode auto --force (\(all directors need the same mode\))`)
 		if again := l.findAdvice(d1, mistake, pattern); again != flags {
 			t.Errorf("%s advises %q, and then %q", mistake, flags, again)
 		}

@@ -34,8 +34,8 @@ changing their key needs --ignore key.
 
 Unless --ignore is given, init adds a TO DO if a virtual address lies in the
 network of another interface, or if the other directors run with another key.
---force stops at such a key, and at such an address if saru.toml exists and does
-not have it on that interface yet. With another key, --start only enables the
+--force stops at such a key, and at such an address unless saru.toml has it on
+that interface already. With another key, --start only enables the
 daemons. A director that serves already gets only a warning about the key.
 
 --from takes over a keepalived.conf, an ha.cf with its haresources, an

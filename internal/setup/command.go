@@ -97,7 +97,7 @@ func (c *Command) configure(ctx context.Context) error {
 	var mistakes likelyMistakes
 	cfg, err := files.Check(ctx, m, c.configDir())
 	if err == nil {
-		mistakes = c.findMistakes(ctx, m, files, cfg)
+		mistakes = c.findMistakes(ctx, files, cfg)
 	}
 	if err == nil && c.Force {
 		err = mistakes.refuse()

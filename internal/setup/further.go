@@ -84,7 +84,7 @@ func (c *Command) chooseCorrectionFlags(ctx context.Context, m *Machine, files F
 	// Without files there is no mode, and --force alone is safe.
 	_, fresh, _ := c.renderRequest(ctx, m, r)
 	if mode, _ := readMode(fresh[saruFileName]); mode == settings.ModeAuto.String() {
-		return "--mode auto --force"
+		return "--mode auto --force (all directors need the same mode)"
 	}
 	return "--force"
 }

@@ -24,7 +24,7 @@ const (
 // --force stops at one, because it would replace files that may work.
 type likelyMistakes struct {
 	wrongInterface, wrongKey string
-	// newWrongInterface is a wrong interface that --force would bring into a present saru.toml.
+	// newWrongInterface is a wrong interface that --force would write, and that saru.toml does not have yet.
 	newWrongInterface string
 	// invitesFlood means that the line has a mistake at which 0.3.0 stopped, and that no running
 	// director shows the cluster's mode. The other directors may then be from 0.2.0.
@@ -33,13 +33,13 @@ type likelyMistakes struct {
 
 // findMistakes finds out whether the files name the wrong interface, and whether the other
 // directors run with another key. cfg is the result of Files.Check, and has a throwaway key.
-func (c *Command) findMistakes(ctx context.Context, m *Machine, files Files, cfg *settings.Config) (found likelyMistakes) {
+func (c *Command) findMistakes(ctx context.Context, files Files, cfg *settings.Config) (found likelyMistakes) {
 	if !slices.Contains(c.Ignore, mistakeInterface) {
 		found.wrongInterface = describeWrongInterface(ctx, cfg, nil)
 	}
-	if found.wrongInterface != "" && c.Force && m.hasFile(c.ConfigPath) {
+	if found.wrongInterface != "" && c.Force {
 		var accepted []*settings.Share
-		// A broken file vouches for no address.
+		// A missing or broken file vouches for no address.
 		if present, err := settings.Read(c.ConfigPath); err == nil {
 			accepted = present.Shares
 		}

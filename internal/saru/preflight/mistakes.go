@@ -79,13 +79,14 @@ type KeySurvey struct {
 	WrongKeyCause string
 	// HasOwnPeer means that another director runs with this director's key and cluster.name.
 	HasOwnPeer bool
-	// IsServing means that this director's saru serves with that key and name, so that the mistake
-	// is the other director's. It is set only together with WrongKeyCause.
+	// IsServing means that this director's saru serves with that key and name.
+	// It is set only together with WrongKeyCause.
 	IsServing bool
 
-	// isRunning means that this director's saru answers. It is set only together with WrongKeyCause.
-	isRunning bool
-	ownAddr   netip.Addr
+	// isRunning means that this director's saru answers, and hasClients that it serves with any key.
+	// They are set only together with WrongKeyCause.
+	isRunning, hasClients bool
+	ownAddr               netip.Addr
 }
 
 // SurveyKeys asks the other directors of the share. If none fits, it also asks this director's saru.
@@ -105,17 +106,17 @@ func SurveyKeys(ctx context.Context, s *settings.Share) KeySurvey {
 	// A saru that does not answer counts as stopped.
 	if st, err := (api.Client{LocalDaemon: control.NewClient(s.File.Control.Socket)}).Status(ctx, ""); err == nil {
 		k.isRunning = true
-		k.IsServing = isServingAs(st, s)
+		k.hasClients = st.State == "ready" || st.Share.OpenBuckets > 0
+		k.IsServing = k.hasClients && hasKeyAndName(st, s)
 	}
 	return k
 }
 
-// isServingAs reports whether st is that of a director that serves with the key and cluster.name of s.
-func isServingAs(st *api.Status, s *settings.Share) bool {
+// hasKeyAndName reports whether st is that of a director with the key and cluster.name of s.
+func hasKeyAndName(st *api.Status, s *settings.Share) bool {
 	// Releases before 0.3 do not report their keys.
 	hasSameKey := st.Keys == nil || slices.Contains(s.Keys.Fingerprints().Opens, st.Keys.Seals)
-	isServing := st.State == "ready" || st.Share.OpenBuckets > 0
-	return isServing && hasSameKey && st.Cluster == s.ClusterName
+	return hasSameKey && st.Cluster == s.ClusterName
 }
 
 // DescribeWrongKey returns the cause and the remedy, or "" if there is no WrongKeyCause. The remedy
@@ -124,17 +125,21 @@ func (k KeySurvey) DescribeWrongKey(wantsStart bool) string {
 	if k.WrongKeyCause == "" {
 		return ""
 	}
+	// A reboot may start the daemons before the operator gets to the command, and running daemons
+	// take no other cluster's key or name.
+	const copyFiles = "saru init --export | ssh %v 'systemctl stop saru.target; saru init %s'"
 	if k.IsServing {
-		return k.WrongKeyCause + "; this director serves, so give its files to the other one, and restart the daemons there"
+		// That proves nothing: a stray director takes all clients while the right one reboots.
+		return fmt.Sprintf("%s; this director serves; decide whose files are right, and run there: "+copyFiles, k.WrongKeyCause, "OTHER", "--import --force --start")
+	}
+	if k.hasClients {
+		return k.WrongKeyCause + "; saru serves here with another key or cluster.name than these files have, so use the running daemon's"
 	}
 	flags := "--import --force"
 	if wantsStart || k.isRunning {
 		flags += " --start"
 	}
-	// A reboot may start the daemons before the operator gets to the command, and running daemons
-	// take no other cluster's key or name.
-	return fmt.Sprintf("%s; if that director serves, take its files by running there: saru init --export | ssh %v 'systemctl stop saru.target; saru init %s'",
-		k.WrongKeyCause, k.ownAddr, flags)
+	return fmt.Sprintf("%s; if that director's files are the right ones, take them by running there: "+copyFiles, k.WrongKeyCause, k.ownAddr, flags)
 }
 
 // hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. It listens at
