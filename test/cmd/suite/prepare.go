@@ -18,6 +18,7 @@ func (s *suite) prepare(ctx context.Context, jobs []job) error {
 	if len(jobs) == 0 || needsOnlyGo {
 		return buildTests(ctx, jobs, s.binaryDir())
 	}
+	s.report.printProgress("installing and building what the tests need, which takes minutes the first time\n")
 	var kernels, targets []string
 	for _, j := range jobs {
 		if j.place.isGuest() {

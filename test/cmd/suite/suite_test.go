@@ -41,7 +41,7 @@ func TestSummaryAndRetriesMatchEachKindOfFailure(t *testing.T) {
 		{"VirtualAndReal", "late", false, 0, "divide it"},
 		{"GuestInAMethod", "late", false, 0, "no target gives it one"},
 		{"FormInAMethod", "late", false, 0, "no target runs it"},
-		{"LongCase", "", true, 0, "1 cases of the tests that ran to make test-long.*1 passed, 0 failed, 0 skipped"},
+		{"LongCase", "", true, 0, "subtests of make test-long: 1.*1 passed, 0 failed, 0 skipped"},
 		{"Panics|Exits|Passes", "late", false, 0, "boom.*exit status 3.*1 passed, 2 failed"},
 		{"Leaks", "late", false, 0, "exit status 1"},
 		{"Skips", "", false, 0, "\n0 ran"},

@@ -43,10 +43,10 @@ func (r *reporter) printSummary(results []*result, otherTests map[string]int) er
 
 	var others []string
 	for _, target := range slices.Sorted(maps.Keys(otherTests)) {
-		others = append(others, fmt.Sprintf("%6d tests to make %s\n", otherTests[target], target))
+		others = append(others, fmt.Sprintf("  tests of make %s: %d\n", target, otherTests[target]))
 	}
 	if n := counts[leftToLong]; n > 0 {
-		others = append(others, fmt.Sprintf("%6d cases of the tests that ran to make %s\n", n, targetLong))
+		others = append(others, fmt.Sprintf("  subtests of make %s: %d\n", targetLong, n))
 	}
 	r.printList("not run, because they belong to another target", others)
 
