@@ -81,7 +81,7 @@ generated: ## rewrite the committed files that follow from the code, such as the
 
 .PHONY: clean
 clean: ## remove what was built, and the lab's output; keep .cache
-	rm -rf bin out
+	@rm -rf bin out 2>/dev/null || { echo "a target that ran as root has left files; run 'sudo make clean'" >&2; exit 1; }
 
 ##@ Check a change
 
@@ -89,9 +89,10 @@ clean: ## remove what was built, and the lab's output; keep .cache
 check: suite ## unit and simulation tests; needs no root, packages or emulator (TESTS=./ipvs, ONLY=TestName)
 	@$(SUITE) $(TESTS)
 
+# gofumpt would also search the Debian roots in .cache.
 .PHONY: lint
 lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
-	@bad=$$($(GO) run $(GOFUMPT) -l .); test -z "$$bad" || { echo "gofumpt would change:"; echo "$$bad"; exit 1; }
+	@bad=$$($(GO) run $(GOFUMPT) -l $(filter-out bin/ out/ $(OUT)/,$(wildcard */))) || exit; test -z "$$bad" || { echo "gofumpt would change:"; echo "$$bad"; exit 1; }
 	$(GO) vet ./...
 	$(GO) vet -tags mutants ./membership
 	$(GO) run $(STATICCHECK) ./...
