@@ -36,8 +36,9 @@ interruptible flock 9
 
 # The policy does not keep a package from enabling its service for the next boot.
 list_installed() { dpkg-query -W -f '${db:Status-Status} ${binary:Package}\n' | sed -n '/^\(not-installed\|config-files\) /!s/.* //p'; }
-before=$(list_installed)
+before=
 disable_new_services() {
+	[ -n "$before" ] || return 0
 	for file in $(list_installed | grep -vxF "$before" | xargs -r dpkg-query -L); do
 		case $file in
 		/etc/init.d/*) update-rc.d "${file##*/}" disable >/dev/null 2>&1 || true ;;
@@ -62,4 +63,5 @@ interruptible apt-get update -qq >&2 9<&- || true
 install="apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 $missing"
 # shellcheck disable=SC2086 # a command with its arguments
 interruptible $install --download-only >&2 9<&-
+before=$(list_installed)
 $install >&2 9<&-
