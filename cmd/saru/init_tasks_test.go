@@ -142,7 +142,7 @@ func TestInitGivesAServingDirectorNoKeyTask(t *testing.T) {
 
 func TestRemedyOfAServingDirectorBringsItsKeyToAStrayOne(t *testing.T) {
 	l, d1, d2, _ := newStrayDirectorLab(t)
-	remedy := l.findAdvice(d1, "saru check", `decide whose files are right, and run there: (saru init --export .*')`)
+	remedy := l.findAdvice(d1, "saru check", `OTHER is the director with the wrong ones.*Run on the right one: (saru init --export .*')`)
 	l.runImportCommand(d1, d2, strings.Replace(remedy, "OTHER", "10.9.0.3", 1))
 	l.awaitBuckets("both serve", l.sharedBy(2))
 }

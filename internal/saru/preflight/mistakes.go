@@ -130,10 +130,11 @@ func (k KeySurvey) DescribeWrongKey(wantsStart bool) string {
 	const copyFiles = "saru init --export | ssh %v 'systemctl stop saru.target; saru init %s'"
 	if k.IsServing {
 		// That proves nothing: a stray director takes all clients while the right one reboots.
-		return fmt.Sprintf("%s; this director serves; decide whose files are right, and run there: "+copyFiles, k.WrongKeyCause, "OTHER", "--import --force --start")
+		const choose = "%s; this director serves; decide whose files are right. OTHER is the director with the wrong ones, and loses its connections. Run on the right one: "
+		return fmt.Sprintf(choose+copyFiles, k.WrongKeyCause, "OTHER", "--import --force --start")
 	}
 	if k.hasClients {
-		return k.WrongKeyCause + "; saru serves here with another key or cluster.name than these files have, so use the running daemon's"
+		return k.WrongKeyCause + "; saru serves here with another key or cluster.name than these files have, so restore the files or flags that it was started with"
 	}
 	flags := "--import --force"
 	if wantsStart || k.isRunning {
