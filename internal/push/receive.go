@@ -219,23 +219,14 @@ func (r *receiver) compareReferences(own []setup.Reference) error {
 // requireRightInterfaces refuses an interface that seems wrong, unless the operator has accepted
 // that before, on the source or on this director.
 func (r *receiver) requireRightInterfaces(ctx context.Context, cfg *settings.Config) error {
-	text := describeWrongInterface(ctx, cfg)
+	text := preflight.DescribeWrongInterface(ctx, cfg.Shares)
 	if text == "" || r.request.HasWrongInterface {
 		return nil
 	}
-	if present, err := settings.Read(r.configPath); err == nil && describeWrongInterface(ctx, present) != "" {
+	if present, err := settings.Read(r.configPath); err == nil && preflight.DescribeWrongInterface(ctx, present.Shares) != "" {
 		return nil
 	}
 	return fmt.Errorf("%s; a push needs the same interfaces on all directors", text)
-}
-
-func describeWrongInterface(ctx context.Context, cfg *settings.Config) string {
-	for _, s := range cfg.Shares {
-		if text := preflight.DescribeWrongInterface(ctx, s); text != "" {
-			return text
-		}
-	}
-	return ""
 }
 
 // write validates again, because the director may have changed since the first step.

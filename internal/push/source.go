@@ -12,6 +12,7 @@ import (
 
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/internal/setup"
 )
@@ -61,7 +62,7 @@ func readSource(ctx context.Context, configPath string) (*source, error) {
 	s := &source{
 		config: cfg,
 		addr:   first.BindAddr.Addr().String(),
-		offer:  request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: describeWrongInterface(ctx, cfg) != ""},
+		offer:  request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: preflight.DescribeWrongInterface(ctx, cfg.Shares) != ""},
 	}
 	pushes.addPush(s.addr, time.Now())
 	s.offer.History = pushes

@@ -66,7 +66,7 @@ func findFloodReason(mistakes likelyMistakes, cfg *settings.Config) string {
 		}
 		return ""
 	}
-	if mistakes.invitesFlood {
+	if mistakes.mayJoinOldCluster {
 		return floodAsIn020
 	}
 	return ""
@@ -75,7 +75,7 @@ func findFloodReason(mistakes likelyMistakes, cfg *settings.Config) string {
 // chooseCorrectionFlags returns the flags with which a corrected line replaces files by those that
 // it gives on a new director. --force alone would keep a mode flood that only the mistake has caused.
 func (c *Command) chooseCorrectionFlags(ctx context.Context, m *Machine, files Files, mistakes likelyMistakes) string {
-	if mode, _ := readMode(files[saruFileName]); mode != "" || c.Import || !mistakes.invitesFlood {
+	if mode, _ := readMode(files[saruFileName]); mode != "" || c.Import || !mistakes.mayJoinOldCluster {
 		return "--force"
 	}
 	r := c.Request

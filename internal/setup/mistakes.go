@@ -26,16 +26,16 @@ type likelyMistakes struct {
 	wrongInterface, wrongKey string
 	// newWrongInterface is a wrong interface that --force would write, and that saru.toml does not have yet.
 	newWrongInterface string
-	// invitesFlood means that the line has a mistake at which 0.3.0 stopped, and that no running
+	// mayJoinOldCluster means that the line has a mistake at which 0.3.0 stopped, and that no running
 	// director shows the cluster's mode. The other directors may then be from 0.2.0.
-	invitesFlood bool
+	mayJoinOldCluster bool
 }
 
 // findMistakes finds out whether the files name the wrong interface, and whether the other
 // directors run with another key. cfg is the result of Files.Check, and has a throwaway key.
 func (c *Command) findMistakes(ctx context.Context, files Files, cfg *settings.Config) (found likelyMistakes) {
 	if !slices.Contains(c.Ignore, mistakeInterface) {
-		found.wrongInterface = describeWrongInterface(ctx, cfg, nil)
+		found.wrongInterface = preflight.DescribeWrongInterface(ctx, cfg.Shares)
 	}
 	if found.wrongInterface != "" && c.Force {
 		var accepted []*settings.Share
@@ -43,7 +43,7 @@ func (c *Command) findMistakes(ctx context.Context, files Files, cfg *settings.C
 		if present, err := settings.Read(c.ConfigPath); err == nil {
 			accepted = present.Shares
 		}
-		found.newWrongInterface = describeWrongInterface(ctx, cfg, accepted)
+		found.newWrongInterface = preflight.DescribeWrongInterface(ctx, cfg.Shares, accepted...)
 	}
 	isLineOf020 := found.wrongInterface != "" || len(c.trimmedAddrs) > 0
 	ignoresKey := slices.Contains(c.Ignore, mistakeKey)
@@ -54,17 +54,8 @@ func (c *Command) findMistakes(ctx context.Context, files Files, cfg *settings.C
 	if !ignoresKey && !keys.IsServing {
 		found.wrongKey = keys.DescribeWrongKey(c.StartDaemons)
 	}
-	found.invitesFlood = isLineOf020 && !keys.HasOwnPeer && found.wrongKey == ""
+	found.mayJoinOldCluster = isLineOf020 && !keys.HasOwnPeer && found.wrongKey == ""
 	return found
-}
-
-func describeWrongInterface(ctx context.Context, cfg *settings.Config, accepted []*settings.Share) string {
-	for _, s := range cfg.Shares {
-		if text := preflight.DescribeWrongInterface(ctx, s, accepted...); text != "" {
-			return text
-		}
-	}
-	return ""
 }
 
 // surveyKeys looks only at the first share, since all shares have one key.

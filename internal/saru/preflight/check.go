@@ -32,7 +32,8 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 	l.Detailf("node", "gossip %v, heartbeats UDP port %d, lease %v", s.BindAddr, s.BindAddr.Port()+1, s.Lease)
 	warnings := []string{SurveyKeys(ctx, s).DescribeWrongKey(false)}
 	for _, share := range cfg.Shares {
-		warnings = append(append(warnings, share.Warnings()...), DescribeWrongInterface(ctx, share), describeDirectorsBehindRouter(ctx, share))
+		warnings = append(warnings, share.Warnings()...)
+		warnings = append(warnings, DescribeWrongInterface(ctx, []*settings.Share{share}), describeDirectorsBehindRouter(ctx, share))
 		listShare(l, share)
 	}
 	for _, text := range warnings {

@@ -20,10 +20,10 @@ import (
 // This file finds mistakes with which saru starts, and serves nobody. The operator may know
 // better, so 'saru check' only warns, and 'saru init' can be told to go on.
 
-// DescribeWrongInterface returns the cause and the remedy if a shared address belongs to another
-// interface than the configured one, and otherwise "".
+// DescribeWrongInterface returns the cause and the remedy for the first address of the shares that
+// belongs to another interface than the configured one, or "" if there is none.
 // It passes over the addresses that a share among accepted has on the same interface.
-func DescribeWrongInterface(ctx context.Context, s *settings.Share, accepted ...*settings.Share) string {
+func DescribeWrongInterface(ctx context.Context, shares []*settings.Share, accepted ...*settings.Share) string {
 	type placement struct {
 		device string
 		vip    netip.Prefix
@@ -36,13 +36,15 @@ func DescribeWrongInterface(ctx context.Context, s *settings.Share, accepted ...
 			}
 		}
 	}
-	for _, p := range addressesByLAN(s) {
-		vips := slices.DeleteFunc(slices.Clone(p.vips), func(vip netip.Prefix) bool { return isAccepted[placement{p.device, vip}] })
-		checker := ifcheck.Checker{Device: p.device}
-		// Other checks report a missing interface.
-		if m, _ := checker.FindMismatch(ctx, vips); m != nil {
-			return fmt.Sprintf("%v is in the network %v of %s, so its packets do not arrive on %s; name %[3]s as the interface",
-				m.Addr, m.Network, m.OtherDevice, p.device)
+	for _, s := range shares {
+		for _, p := range addressesByLAN(s) {
+			vips := slices.DeleteFunc(slices.Clone(p.vips), func(vip netip.Prefix) bool { return isAccepted[placement{p.device, vip}] })
+			checker := ifcheck.Checker{Device: p.device}
+			// Other checks report a missing interface.
+			if m, _ := checker.FindMismatch(ctx, vips); m != nil {
+				return fmt.Sprintf("%v is in the network %v of %s, so its packets do not arrive on %s; name %[3]s as the interface",
+					m.Addr, m.Network, m.OtherDevice, p.device)
+			}
 		}
 	}
 	return ""
