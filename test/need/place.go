@@ -87,10 +87,6 @@ func WithoutBTF(t testing.TB) {
 // the suite runs several packages in one guest, one after another.
 func FreshGuest(testing.TB) {}
 
-// AllCPUs declares that the test's guest needs all processors of the machine, so
-// that the suite runs nothing beside it. It has no effect on CountedClock.
-func AllCPUs(testing.TB) {}
-
 // EveryKernel declares that "make test-long" runs the test on every supported kernel,
 // and not only on those that get all tests.
 func EveryKernel(testing.TB) {}

@@ -15,7 +15,7 @@ import (
 // needs is what a test and its fixtures declare with package need. Most fields have the
 // names of its functions.
 type needs struct {
-	root, realTime, allCPUs           bool
+	root, realTime                    bool
 	slow, long, longForm, measurement bool
 	// virtualTime is set if the test calls synctest.Test.
 	virtualTime bool
@@ -78,8 +78,6 @@ func (n *needs) addDeclaration(name string, args []ast.Expr) (err error) {
 		n.root = true
 	case "RealTime":
 		n.realTime = true
-	case "AllCPUs":
-		n.allCPUs = true
 	case "Slow":
 		n.slow = true
 	case "Long":

@@ -49,8 +49,7 @@ func (s *selection) groupTests(p *testPackage) (jobs []job) {
 	for _, test := range p.tests {
 		n := p.needs[test]
 		for _, at := range s.places(n) {
-			needsAllCPUs := n.allCPUs && at.isGuest() && at.kind != need.CountedClock
-			key := jobKey{place: at, pkg: p, buildTag: n.buildTag, alone: needsAllCPUs || isMeasuring(s.target)}
+			key := jobKey{place: at, pkg: p, buildTag: n.buildTag, alone: isMeasuring(s.target)}
 			if !s.only.MatchString(key.nameRun(test)) {
 				continue
 			}

@@ -15,7 +15,7 @@ import (
 )
 
 // runJobs runs jobs on the machine and in guests, each kind in order and up to its limit.
-// Jobs that need all processors follow, one at a time.
+// Measurements follow, one at a time.
 func (s *suite) runJobs(ctx context.Context, jobs []job) (all []*result) {
 	batches := formBatches(jobs)
 	var mu sync.Mutex

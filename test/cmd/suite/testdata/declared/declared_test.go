@@ -18,11 +18,11 @@ func TestLong(t *testing.T)     { need.Long(t) }
 func TestCases(t *testing.T)    { t.Run("case", func(t *testing.T) { need.LongCase(t) }) }
 func TestKernel(t *testing.T)   { need.Kernel(t, need.Plain); need.Target(t, "bound", need.Cluster) }
 func TestNative(t *testing.T)   { need.Kernel(t, need.Plain); need.Native(t) }
-func TestFixture(t *testing.T)  { t.Run("subtest", newSite); need.AllCPUs(t) }
+func TestFixture(t *testing.T)  { t.Run("subtest", newSite) }
 func TestForm(t *testing.T)     { newSite(t); need.LongForm(t) }
 func TestCore(t *testing.T)     { newSite(t); need.EveryKernel(t); need.Long(t) }
 func TestModule(t *testing.T)   { newSite(t); need.OurModule(t) }
-func TestOverride(t *testing.T) { newSite(t); need.Guest(t, need.Cluster); need.AllCPUs(t) }
+func TestOverride(t *testing.T) { newSite(t); need.Guest(t, need.Cluster) }
 func TestOwn1(t *testing.T)     { need.Guest(t, need.Dedicated) }
 func TestOwn2(t *testing.T)     { need.Guest(t, need.Dedicated) }
 func TestRouter(t *testing.T)   { need.Packages(t, "frr", "bird2") }
