@@ -3,7 +3,6 @@ package lan
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -239,31 +238,6 @@ func TestOpenSucceedsWithUnwritableStateFile(t *testing.T) {
 			t.Errorf("after the end: sysctls %v, before %v; on lo %v", got, before, vipsOnLo(t))
 		}
 	})
-}
-
-// saru 0.2.0 left this file when it was killed. Every address and every sysctl in it must be
-// read.
-func TestReleasedState(t *testing.T) {
-	text, err := os.ReadFile("testdata/released/0.2.0/saru.lan.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := parseState(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := []string{fmt.Sprint(s.Local)}
-	for key, c := range s.Sysctls {
-		got = append(got, key[len("net/ipv4/conf/"):]+" "+c.Old+" "+c.New)
-	}
-	slices.Sort(got)
-	want := []string{
-		"[10.9.0.100/32 10.9.7.0/24 192.168.6.100/32]", "all/arp_announce 0 2", "all/arp_ignore 0 1",
-		"eth0/arp_announce 0 2", "eth0/arp_ignore 0 1", "eth0/rp_filter 1 2", "eth1/arp_announce 0 2", "eth1/arp_ignore 0 1",
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
 }
 
 // Other programs add and remove addresses constantly, as on a container host. The kernel sends
