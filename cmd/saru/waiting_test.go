@@ -99,6 +99,7 @@ const (
 )
 
 func TestShareWaitsForLateNetwork(t *testing.T) {
+	need.Root(t)
 	const v4, v6 = `"10.9.0.100"`, `"2001:db8::100"`
 	const ipv6 = "sysctl -q net.ipv6.conf."
 	for _, c := range []lateResource{
