@@ -26,7 +26,7 @@ func TestPlanFollowsDeclarations(t *testing.T) {
 		{targetLong, "^[a-z]", "debian12[Mail]x debian12[Router] debian13[Mail]x debian13[Router] native[Long Cases] without-btf/debian12[NoBTF]"},
 		{targetLong, "^(5.10|6.12)/", "5.10/icount[Core] 6.12/icount[Core Module]"},
 		{targetLong, "^6.1/", "6.1/cluster[Kernel] 6.1/icount/debian12[Peer] 6.1/icount[Form Core] 6.1/plain[Kernel]"},
-		{targetLong, "^7/", "7/cluster[Kernel] 7/cluster[Override] 7/icount/debian13[Peer] 7/icount[Fixture Form Core] 7/own[Own1] 7/own[Own2] 7/plain[Kernel]"},
+		{targetLong, "^7/", "7/cluster[Kernel Override] 7/icount/debian13[Peer] 7/icount[Fixture Form Core] 7/own[Own1] 7/own[Own2] 7/plain[Kernel]"},
 		{targetKernels, "^6.1/icount ", "6.1/icount[Fixture Form Core Module]"},
 		{"bound", "", "6.1/cluster[Kernel] 7/cluster[Kernel] native[Kernel]"},
 		{"bench-rate", "^7", "7/icount[Figures]alone"},
