@@ -7,7 +7,8 @@ func TestRoutedDirectorThatHearsNoHeartbeatsIsNamed(t *testing.T) {
 	l := newRoutedLab(t, 2, "")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startReady()
-	const rule = "ip rule %s to %s ipproto udp dport 7947 blackhole"
+	// 17 is UDP. ip knows the name only where /etc/protocols is installed.
+	const rule = "ip rule %s to %s ipproto 17 dport 7947 blackhole"
 	l.script(l.switchNS, rule, "add", d2.addr)
 	d1.awaitRoutedProblem("d2: does not hear this node")
 	d2.awaitRouteState("ready", "")
