@@ -90,6 +90,9 @@ type Config struct {
 	// lets Preference.Order name directors by address. It must not block.
 	AddrOf func(NodeID) string
 
+	// HasLocalConns is set if the connections end at the directors themselves, and so cannot
+	// follow a bucket. With Single no bucket lingers then.
+	HasLocalConns bool
 	// Linger is the shortest time for which this node goes on admitting the established flows
 	// of a bucket that it has handed over.
 	Linger time.Duration

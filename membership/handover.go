@@ -192,6 +192,13 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 	return s
 }
 
+// lingersAfterRelease reports whether this node goes on admitting the established flows of a
+// bucket that it hands over (rule S5). A single owner's local connections gain nothing by that,
+// because their packets go to the new owner alone.
+func (c *Core) lingersAfterRelease() bool {
+	return (!c.cfg.Single || !c.cfg.HasLocalConns) && !c.hasBug(bugSkipsLinger)
+}
+
 // endLingering stops admitting the established flows of buckets that were handed over (rule
 // S5). That happens after Config.Linger if the taker serves and has this node's connections,
 // and after Config.LingerMax in any case.

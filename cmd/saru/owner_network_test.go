@@ -148,3 +148,33 @@ func TestRouteThatKernelRefusesIsReportedUntilItWorks(t *testing.T) {
 		return ""
 	})
 }
+
+// A script for BACKUP may call the virtual address, to make its database follow the new owner.
+func TestFormerOwnersScriptFindsNoVirtualAddress(t *testing.T) {
+	l := newOwnerNetworkLab(t, 2)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	seenByScript := filepath.Join(l.dir, "seen")
+	d1.editOwnConfig("[timing]", fmt.Sprintf("[notify]\nbackup = \"sh -c '(%s) >%s.new; mv %[2]s.new %[2]s'\"\n[timing]", showNetworkCommand, seenByScript))
+	d1.start()
+	l.checkOwner(d1)
+	d2.start()
+	l.eventually("d2 stands by", func() string {
+		if st, err := d2.status(); err != nil || st.State != "ready" {
+			return fmt.Sprint(st.State, err)
+		}
+		return ""
+	})
+	l.must(os.RemoveAll(seenByScript))
+
+	l.must(d1.command("move", "1", "d2"))
+	var seen []byte
+	l.eventually("the script has run", func() (complaint string) {
+		if seen, _ = os.ReadFile(seenByScript); seen == nil {
+			return "no file"
+		}
+		return ""
+	})
+	if complaint := compareOwnerNetwork(string(seen), false); complaint != "" {
+		t.Error(complaint)
+	}
+}

@@ -151,6 +151,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), hasLAN && !isOnInterface(s.BindAddr.Addr(), s.Interface)
 	e.isSingleMode = s.ElectsOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
+	e.coreConfig.HasLocalConns = !s.UsesIPVS
 	e.coreConfig.FailbackDelay, e.coreConfig.AddrOf = s.FailbackDelay, e.directorAddrLookup(s.BindAddr.Addr())
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)
 	e.coreConfig.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeaseFilter != nil)
