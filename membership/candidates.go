@@ -23,7 +23,12 @@ type candidate struct {
 	// canGainBuckets is set if the director could get the votes to open a further bucket. Under
 	// quorum lan a director that does not hear all others cannot (rule M5).
 	canGainBuckets bool
+	// reachesPingNode is set if at least one ping node answers the director.
+	reachesPingNode bool
 
+	// replacesOutage is set if the director reaches fewer ping nodes than others, and ranks as
+	// degraded all the same, because none of those serves clients.
+	replacesOutage bool
 	// isFallback is set if the director gets buckets only because no fitter director can open
 	// further ones.
 	isFallback bool
@@ -82,6 +87,7 @@ func (c *Core) rankDirectors() []candidate {
 			Seat: c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
 			failedTrackers: c.health.trackers.failedCount, delaysFailback: c.delaysFailback(),
 			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn,
+			reachesPingNode: c.health.reachablePingNodes > 0,
 		})
 	}
 	for _, p := range c.peers {
@@ -93,6 +99,7 @@ func (c *Core) rankDirectors() []candidate {
 				Seat: c.seatFor(p.id, p.incarnation, p.heartbeat.Weight), name: p.heartbeat.Name, rank: r,
 				failedTrackers: p.heartbeat.failedTrackers(), delaysFailback: p.heartbeat.moreFlags&moreFlagDelaysFailback != 0,
 				hasOpenBuckets: !p.heartbeat.Open.Empty(), missesSomeDirectors: p.hasFlag(FlagCut), canGainBuckets: c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
+				reachesPingNode: p.heartbeat.Reach > 0,
 			})
 		}
 	}
@@ -115,13 +122,47 @@ func (c *Core) rankDirectors() []candidate {
 	return cs
 }
 
+// promoteReplacementsForOutage ranks the directors that miss some ping nodes as degraded, if all
+// fitter directors have an outage. Their weights then decide, as among any degraded directors.
+//
+// A director that reaches no ping node stays behind. It may be unable to send, and its own
+// unanswered probes would then be the only evidence of the outage.
+//
+// The promoted directors move to the end of cs. Releases up to 0.3.0 do not count them as
+// candidates, and all versions must choose the same master.
+func promoteReplacementsForOutage(cs []candidate) {
+	hasOutage := false
+	for i := range cs {
+		if cs[i].rank > rankDegraded {
+			continue
+		}
+		if cs[i].servesClients() {
+			return
+		}
+		hasOutage = true
+	}
+	if !hasOutage {
+		return
+	}
+	for i := range cs {
+		if s := &cs[i]; s.rank == rankFewerPingNodes && s.reachesPingNode && s.servesClients() {
+			s.rank = rankDegraded
+			s.replacesOutage = true
+		}
+	}
+	slices.SortStableFunc(cs, func(a, b candidate) int {
+		return penaltyUnless(!a.replacesOutage) - penaltyUnless(!b.replacesOutage)
+	})
+}
+
 // chooseCandidates returns the directors that the next assignment includes, most senior first
 // (rule M1). These are the fittest directors, and the degraded ones that still wait for their
 // turn to hand over (rule M4). If none of the fittest can open further buckets, directors that
 // can are added as fallbacks. A fallback serves the unserved buckets until a fitter director
-// can take them.
+// can take them. Replacements for directors with an outage come last.
 func (c *Core) chooseCandidates() []candidate {
 	cs := c.rankDirectors()
+	promoteReplacementsForOutage(cs)
 	// best is the best rank among the directors that can gain buckets, or among all if none
 	// can.
 	best, anyCanGain := rankUnfit, false

@@ -23,6 +23,7 @@ func testBesideRelease(t *testing.T, version released.Release) {
 	run("a split LAN", testSplitLAN)
 	run("a death beside a cut", testDeathBesideACut)
 	run("trackers", testTrackersBesideRelease)
+	run("an outage beside a missed ping node", testOutageAndPingLossBesideRelease)
 	if version == released.V010 {
 		t.Run("short leases", testReleaseJoinsShortLeases)
 		t.Run("a change of division", testChangeBeside010)

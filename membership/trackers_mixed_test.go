@@ -50,3 +50,28 @@ func testTrackersOfRelease(t *testing.T, r *release) {
 		}
 	}
 }
+
+// Releases up to 0.3.0 rank an outage above fewer ping nodes. All versions must still agree on
+// the master: two would answer each other's assignments for ever, and none would leave the share
+// where it is.
+func testOutageAndPingLossBesideRelease(t *testing.T, r *release) {
+	for released := range 2 {
+		for _, isOutageFirst := range []bool{false, true} {
+			w := newWorld(1, 2, faults{single: r != release010, preference: &Preference{[]string{"d0"}, true}}, 0)
+			w.nodes[released].release = r
+			w.after(0, w.monitor)
+			w.settle(t, 20*simLease)
+			w.outageBesidePingLoss(t, 1, isOutageFirst)
+			today := w.nodes[1-released].core
+			epoch := today.assignment.current.Epoch
+			w.settle(t, 5*time.Second)
+			if today.Master() != "d0" || today.assignment.current.Epoch != epoch {
+				t.Errorf("d%d released, outage first %v: the master is %s, and the epoch went from %v to %v",
+					released, isOutageFirst, today.Master(), epoch, today.assignment.current.Epoch)
+			}
+			if counts := w.bucketCounts(); released == 1 && counts[1] < counts[0] {
+				t.Errorf("outage first %v: the buckets are %v, want them on the released d1", isOutageFirst, counts)
+			}
+		}
+	}
+}
