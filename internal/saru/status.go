@@ -122,6 +122,10 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 		if m.Name == "" {
 			ms.Name = m.Node.String()
 		}
+		// In mode single a director of weight 1 advertises 2. Gossip has the operator's choice.
+		if m.Weight == 2 && g.Weight == 1 {
+			ms.Weight = 1
+		}
 		if i == 0 {
 			ms.Addr, ms.Version = rs.startSettings.BindAddr.Addr().String(), rs.process.Version
 		}

@@ -107,9 +107,19 @@ func (e *Engine) advertiseFitness(now time.Duration) {
 	if fit.IsOnTrial {
 		e.trialWeight = uint16(min(int(e.weight), weightForTrial(e.core.Snapshot(now).Members[1:], e.coreConfig.Buckets)))
 	}
-	weight, degraded := fit.AdvertisedWeight(e.weight, e.trialWeight, fit.IsOnTrial && e.hasHealthyPeer(now))
+	weight, degraded := fit.AdvertisedWeight(e.servingWeight(), e.trialWeight, fit.IsOnTrial && e.hasHealthyPeer(now))
 	e.core.SetWeight(now, weight)
 	e.core.SetDegraded(now, degraded)
+}
+
+// servingWeight returns the weight that this director advertises while it has no outage. A degraded
+// director of weight 1 counts as serving nobody. In mode single the weight divides nothing, so
+// the director can advertise more.
+func (e *Engine) servingWeight() uint16 {
+	if e.isSingleMode {
+		return max(e.weight, 2)
+	}
+	return e.weight
 }
 
 func (e *Engine) hasHealthyPeer(now time.Duration) bool {

@@ -157,6 +157,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.coreConfig.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeaseFilter != nil)
 	e.coreConfig.TrustPing = s.TrustPing
 	e.weight = e.coreConfig.Weight
+	e.coreConfig.Weight = e.servingWeight()
 	e.core = membership.New(e.coreConfig, e.now())
 	// A crashed run may have left the resources running, so the first heartbeat claims them.
 	e.claimsResources = len(s.Notify.ResourceScripts) > 0

@@ -29,6 +29,8 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*StateReport, erro
 			}
 		}
 		e.fillCounters(st, &snap)
+		// The status shows the operator's weight, which servingWeight may have raised.
+		snap.Members[0].Weight = min(snap.Members[0].Weight, int(e.weight))
 		fit := e.faults.Fitness()
 		if snap.State == membership.Joining {
 			snap.Why = cmp.Or(e.firstJoinHoldReason(), fit.JoinDelayReason, e.pendingTrackerReason(), e.addressComparison.holdReason(), snap.Why)
