@@ -52,7 +52,9 @@ type scenario struct {
 	// calls has, for each address, the names of the nodes that call it.
 	calls map[string]string
 	// prepare has a shell script for c1 or r1.
-	prepare       map[string]string
+	prepare map[string]string
+	// atBoot is a shell script for each director.
+	atBoot        string
 	tracksProcess bool
 	// comparesAllRoles compares every call of the role scripts instead of the last. The steps must
 	// leave no race between the directors.
@@ -95,25 +97,34 @@ func (s step) String() string {
 	return text
 }
 
-// compare runs the steps under keepalived and under saru, and ends at the first difference.
-func compare(t *testing.T, sc scenario, steps ...step) {
+// findSaru declares what every comparison needs, and returns the path of the program.
+func findSaru(t *testing.T) string {
 	need.Root(t)
-	need.RealTime(t, "the timers of VRRP and of the lease")
 	need.Target(t, "test-differential")
 	need.Prepared(t, "build")
 	need.Programs(t, "keepalived")
 	program, err := filepath.Abs("../../bin/saru")
 	must(t, err)
 	must(t, lab.Preload(program))
-	t.Parallel()
+	return program
+}
 
-	converted := &saru{program: program}
-	var candidate product = converted
+// newSites returns the site of keepalived and that of the candidate, with no daemon started.
+func newSites(t *testing.T, topology lab.Topology, sc *scenario, candidate product) [2]*site {
 	if *keepalivedTwice {
 		candidate = keepalived{"second-"}
 	}
-	labs := newLabs(t)
-	sites := [2]*site{newSite(t, labs[0], &sc, keepalived{"first-"}), newSite(t, labs[1], &sc, candidate)}
+	labs := newLabs(t, topology)
+	return [2]*site{newSite(t, labs[0], sc, keepalived{"first-"}), newSite(t, labs[1], sc, candidate)}
+}
+
+// compare runs the steps under keepalived and under saru, and ends at the first difference.
+func compare(t *testing.T, sc scenario, steps ...step) {
+	need.RealTime(t, "the timers of VRRP and of the lease")
+	converted := &saru{program: findSaru(t)}
+	t.Parallel()
+
+	sites := newSites(t, twoNetworks, &sc, converted)
 	var owners observation
 	for i, step := range steps {
 		t.Logf("step %d: %v", i+1, step)

@@ -14,8 +14,18 @@
 //
 //   - keepalived is the only source of expected values. A step says no more than whether
 //     keepalived moves an address, so that a case cannot pass because its event did nothing.
-//   - No step judges speed. It waits until the sites agree and have been steady for a while.
+//   - No step of these cases judges speed. It waits until the sites agree and have been steady for a while.
 //   - The sites may differ only where a note of "saru init" says so.
+//
+// TestCostOfRandomEvents compares what happens on the way to that state. Each seed gives one
+// event (incidents_test.go), which gets two new sites with a router:
+//
+//	c3 ── 10.8.0.0/24 ── c2, the default router ── 10.9.0.0/24 ── c1, d1, d2
+//
+// c1 and c3 send requests at a fixed rate (requests_test.go), and the role scripts keep a
+// journal. cost_test.go runs an event, and judge_test.go has the rules and the table. Chance must
+// not tell the sites apart: both get the event at the same moment, with the same pauses of the
+// daemon, and a lossy link loses the same requests.
 //
 // The flag -keepalived.twice runs keepalived in saru's place, which tests the cases themselves.
 package differential

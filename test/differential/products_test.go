@@ -73,7 +73,12 @@ func (p *saru) install(s *site) {
 		command += " --peers " + d2.Addr.String()
 	}
 	p.initOutput = checklist.Unwrap(s.run(d1.Node, command))
-	s.t.Logf("saru init:\n%s\n%s", p.initOutput, s.run(d1.Node, "grep -v -e '^#' -e '^$' saru.toml"))
+	file := s.run(d1.Node, "grep -v -e '^#' -e '^$' saru.toml")
+	s.t.Cleanup(func() {
+		if s.t.Failed() {
+			s.t.Logf("saru init:\n%s\n%s", p.initOutput, file)
+		}
+	})
 	export := filepath.Join(d1.Dir, "export")
 	s.run(d1.Node, p.commandLine(d1, "init")+" --export | cat >"+export)
 	s.run(d2.Node, "cat "+export+" | "+p.commandLine(d2, "init")+" --import")

@@ -28,7 +28,7 @@ const (
 // by a rename, so that an observer never reads half of it.
 var scripts = map[string]string{
 	"check":  `test ! -e ` + siteDir + `/broken`,
-	"role":   `cd ` + siteDir + ` && echo "$2" >>"all.role.$1" && echo "$2" >new.$$ && mv new.$$ "ran.role.$1"`,
+	"role":   `cd ` + siteDir + ` && echo "$(date +%s%N) $2" >>journal && echo "$2" >>"all.role.$1" && echo "$2" >new.$$ && mv new.$$ "ran.role.$1"`,
 	"notify": `cd ` + siteDir + ` && echo "$3" >>"all.notify.$2" && echo "$1 $3" >new.$$ && mv new.$$ "ran.notify.$2"`,
 }
 
@@ -53,23 +53,26 @@ type director struct {
 	launcher []string
 	// stopServer closes the listener, which would keep the namespace alive after a power cut.
 	stopServer func()
+	// stopLoad ends a congestion or an overload.
+	stopLoad func()
+}
+
+// twoNetworks is the topology in the package's comment.
+var twoNetworks = lab.Topology{
+	Directors: 2, Clients: 1, RealServers: 1, IPv6: true,
+	// The lab puts this address on r1, so no case may use it.
+	VIP:      netip.MustParseAddr("10.9.0.250"),
+	Networks: []lab.Network{{Interface: "eth1", Subnet: netip.MustParsePrefix("10.9.1.0/24"), HasRealServers: true}},
 }
 
 // newLabs builds the networks of both sites. Building and removing them mostly waits for the
 // kernel, for seconds on a loaded machine, so those waits run side by side.
-func newLabs(t *testing.T) (labs [2]*lab.Lab) {
+func newLabs(t *testing.T, topology lab.Topology) (labs [2]*lab.Lab) {
 	var errs [2]error
 	var wg sync.WaitGroup
 	for i := range labs {
 		dir := t.TempDir()
-		wg.Go(func() {
-			labs[i], errs[i] = lab.New(t.Context(), lab.Topology{
-				Directors: 2, Clients: 1, RealServers: 1, IPv6: true,
-				// The lab puts this address on r1, so no case may use it.
-				VIP:      netip.MustParseAddr("10.9.0.250"),
-				Networks: []lab.Network{{Interface: "eth1", Subnet: netip.MustParsePrefix("10.9.1.0/24"), HasRealServers: true}},
-			}, dir)
-		})
+		wg.Go(func() { labs[i], errs[i] = lab.New(t.Context(), topology, dir) })
 	}
 	wg.Wait()
 	t.Cleanup(func() {
@@ -107,8 +110,10 @@ func newSite(t *testing.T, l *lab.Lab, sc *scenario, p product) *site {
 		}
 	})
 	// r1 leaves the clients' LAN, so that only a director can carry packets between them.
-	s.run(l.RealServers[0], "ip link set eth0 down; ip address flush dev lo scope global")
-	s.answerWithName(l.RealServers[0])
+	for _, r := range l.RealServers {
+		s.run(r, "ip link set eth0 down; ip address flush dev lo scope global")
+		s.answerWithName(r)
+	}
 	for name, script := range sc.prepare {
 		s.run(s.node(name), script)
 	}
@@ -192,9 +197,13 @@ func (d *director) prepare() {
 	for name, text := range scripts {
 		script += fmt.Sprintf("printf '#!/bin/sh\\n%%s\\n' '%s' >%s; chmod 755 %[2]s\n", text, name)
 	}
-	d.site.run(d.Node, script)
+	d.site.run(d.Node, script+"ln -s "+d.journalPath()+" journal\n"+d.site.scenario.atBoot)
 	d.stopServer = d.site.answerWithName(d.Node)
 }
+
+// journalPath is the file with the time and the role of each call of the script "role". It
+// survives power cuts.
+func (d *director) journalPath() string { return filepath.Join(d.Dir, "journal") }
 
 // writeFile writes the director's keepalived.conf, and returns its path.
 func (d *director) writeFile(text string) string {

@@ -1,0 +1,318 @@
+package differential
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/test/lab"
+	"saru/test/need"
+)
+
+const defaultCostEvents = 26
+
+var (
+	costFirst    = flag.Uint64("cost.first", 1, "the seed of the first event whose cost is compared")
+	costEvents   = flag.Uint64("cost.events", defaultCostEvents, "the number of events whose cost is compared")
+	costList     = flag.String("cost.list", "", "seeds separated by commas, in place of -cost.first and -cost.events")
+	costParallel = flag.Int("cost.parallel", 12, "the number of events that run side by side")
+)
+
+const (
+	// afterStart and afterRepair exceed the 10 s after which saru counts a director as fit again.
+	afterStart, afterRepair = 12 * time.Second, 15 * time.Second
+	// quietTime is how long nothing may have happened when a measurement ends.
+	quietTime = 6 * time.Second
+	// quietBeforeFailback replaces quietTime if the sites have different owners.
+	quietBeforeFailback = 30 * time.Second
+	// quietPatience ends a measurement whose site never becomes quiet.
+	quietPatience = time.Minute
+
+	// stallLimit is the delay of this process that spoils a measurement, whatever its result.
+	stallLimit  = 150 * time.Millisecond
+	maxAttempts = 3
+)
+
+// withRouter has the client on the LAN, the router, and the client behind the router.
+var withRouter = lab.Topology{Directors: 2, Clients: 3}
+
+// TestCostOfRandomEvents does not declare need.RealTime, because it repeats single events itself.
+func TestCostOfRandomEvents(t *testing.T) {
+	need.Long(t)
+	need.Programs(t, "nft", "tc")
+	need.KernelOptions(t, "NET_SCH_TBF", "NETFILTER_EGRESS", "NFT_HASH", "NFT_NUMGEN")
+	program := findSaru(t)
+	avoidStalls(t)
+
+	seeds := listCostSeeds(t)
+	results := make([]result, len(seeds))
+	slots := make(chan struct{}, *costParallel)
+	var wg sync.WaitGroup
+	for i, seed := range seeds {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			results[i] = compareCost(t, program, chooseIncident(seed))
+		})
+		// Sites that start at the same moment would delay each other.
+		time.Sleep(time.Second)
+	}
+	wg.Wait()
+	t.Log("\n" + formatResults(results))
+}
+
+// avoidStalls lets the clients, and the programs that this process starts, run before other work.
+// saru takes a real-time class by itself, so a busy machine would otherwise handicap keepalived.
+func avoidStalls(t *testing.T) {
+	// A goroutine that starts a program blocks one of Go's processors until the program runs.
+	const processors, niceness = 8, -10
+	before := runtime.GOMAXPROCS(max(processors, runtime.GOMAXPROCS(0)))
+	t.Cleanup(func() { runtime.GOMAXPROCS(before) })
+	threads, err := os.ReadDir("/proc/self/task")
+	must(t, err)
+	for _, thread := range threads {
+		if id, err := strconv.Atoi(thread.Name()); err == nil {
+			// If this is refused, the run only sees more stalls.
+			_ = unix.Setpriority(unix.PRIO_PROCESS, id, niceness)
+		}
+	}
+}
+
+func listCostSeeds(t *testing.T) (seeds []uint64) {
+	for field := range strings.FieldsFuncSeq(*costList, func(r rune) bool { return r == ',' }) {
+		seed, err := strconv.ParseUint(field, 10, 64)
+		must(t, err)
+		seeds = append(seeds, seed)
+	}
+	if len(seeds) == 0 {
+		for i := range *costEvents {
+			seeds = append(seeds, *costFirst+i)
+		}
+	}
+	return seeds
+}
+
+// compareCost measures an incident, and again if the machine stalled. A stall can help either
+// program, so it also spoils a pass. The last attempt counts in any case.
+func compareCost(t *testing.T, program string, in incident) result {
+	r := result{incident: in}
+	for attempt, isSpoiled := 1, true; isSpoiled; attempt++ {
+		isSpoiled = false
+		t.Run(fmt.Sprint("seed", in.seed), func(t *testing.T) {
+			m := measure(t, program, in)
+			problems := m.judge(in)
+			if m.stall >= stallLimit {
+				isSpoiled = attempt < maxAttempts
+				r.stalls = append(r.stalls, stalledAttempt{m.stall, problems, isSpoiled})
+			}
+			if isSpoiled {
+				return
+			}
+			r.measurement = &m
+			t.Logf("%v\nkeepalived:%v\nsaru:%v", in, m.keepalived, m.saru)
+			for _, problem := range problems {
+				t.Error(problem)
+			}
+		})
+	}
+	return r
+}
+
+// measure runs the incident on two new sites.
+func measure(t *testing.T, program string, in incident) measurement {
+	sites := newSites(t, withRouter, &in.scenario, &saru{program: program})
+	onBoth := func(f func(s *site)) {
+		var wg sync.WaitGroup
+		for _, s := range sites {
+			wg.Go(func() { f(s) })
+		}
+		wg.Wait()
+		if t.Failed() {
+			t.FailNow()
+		}
+	}
+	onBoth(func(s *site) {
+		s.connectRouter()
+		s.startPair()
+	})
+
+	// keepalived sends an advert when it becomes master, and then one in each second.
+	calls := sites[0].directors[0].listScripts()
+	lastMaster := calls[len(calls)-1].at
+	began := lastMaster.Add(time.Since(lastMaster).Truncate(time.Second) + 3*time.Second + in.phase)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var background sync.WaitGroup
+	stopBackground := func() { cancel(); background.Wait() }
+	defer stopBackground()
+	var stall time.Duration
+	background.Go(func() { stall = measureLongestStall(ctx) })
+	meters := map[*site]*meter{}
+	for _, s := range sites {
+		m := &meter{site: s, began: began}
+		meters[s] = m
+		for i, name := range [2]string{"c1", "c3"} {
+			background.Go(func() {
+				if err := m.clients[i].run(ctx, s.node(name), began.Add(-time.Second)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+
+	victim := 1
+	if in.onOwner {
+		victim = 0
+	}
+	time.Sleep(time.Until(began))
+	onBoth(func(s *site) { in.begin.apply(s.directors[victim]) })
+	time.Sleep(time.Until(began.Add(in.length)))
+	onBoth(func(s *site) { in.end.apply(s.directors[victim]) })
+	time.Sleep(afterRepair)
+	isRestless := !meters[sites[1]].awaitQuiet(sites[0])
+	stopBackground()
+	return measurement{meters[sites[0]].readCost(), meters[sites[1]].readCost(), isRestless, stall}
+}
+
+// connectRouter makes c2 a router, and moves c3 behind it.
+func (s *site) connectRouter() {
+	router, far := s.node("c2"), s.node("c3")
+	must(s.t, far.Do(func() error {
+		namespace, err := os.Open("/proc/thread-self/ns/net")
+		if err != nil {
+			return err
+		}
+		defer namespace.Close()
+		attrs := netlink.NewLinkAttrs()
+		attrs.Name = "eth1"
+		return router.Do(func() error {
+			return netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "eth1", PeerNamespace: netlink.NsFd(namespace.Fd())})
+		})
+	}))
+	must(s.t, router.Sysctl("net.ipv4.ip_forward", "1"))
+	s.run(router, "ip address add 10.8.0.1/24 dev eth1; ip link set eth1 up")
+	s.run(far, "ip link set eth0 down; ip address add 10.8.0.11/24 dev eth1; ip link set eth1 up; ip route add default via 10.8.0.1")
+}
+
+// startPair returns when d1 is the owner, and d2 has been its standby for a while.
+func (s *site) startPair() {
+	d1, d2 := s.directors[0], s.directors[1]
+	began := time.Now()
+	await := func(what string, isReached func() bool) {
+		for ; !isReached(); time.Sleep(lookInterval) {
+			if time.Since(began) > patience {
+				s.t.Fatalf("%v: waited %v for %s; scripts: %v", s.product, patience, what, s.listScripts())
+			}
+		}
+	}
+	start.apply(d1)
+	await("d1 to become master", func() bool { return d1.findLastRole() == "master" })
+	start.apply(d2)
+	time.Sleep(time.Until(began.Add(afterStart)))
+	await("d2 to be the backup", func() bool { return d1.findLastRole() == "master" && d2.findLastRole() == "backup" })
+}
+
+// listMasters names the directors whose last script was that for MASTER.
+func (s *site) listMasters() (names []string) {
+	for _, d := range s.directors {
+		if d.findLastRole() == "master" {
+			names = append(names, d.Name)
+		}
+	}
+	return names
+}
+
+// A scriptCall is a line of a director's journal.
+type scriptCall struct {
+	at       time.Time
+	director int
+	role     string
+}
+
+func (d *director) listScripts() (calls []scriptCall) {
+	text, err := os.ReadFile(d.journalPath())
+	if !errors.Is(err, os.ErrNotExist) {
+		must(d.site.t, err)
+	}
+	for line := range strings.Lines(string(text)) {
+		call := scriptCall{director: d.index}
+		var nanoseconds int64
+		_, err := fmt.Sscan(line, &nanoseconds, &call.role)
+		must(d.site.t, err)
+		call.at = time.Unix(0, nanoseconds)
+		calls = append(calls, call)
+	}
+	return calls
+}
+
+func (d *director) findLastRole() string {
+	if calls := d.listScripts(); len(calls) > 0 {
+		return calls[len(calls)-1].role
+	}
+	return ""
+}
+
+// listScripts returns the calls on both directors in order.
+func (s *site) listScripts() []scriptCall {
+	calls := append(s.directors[0].listScripts(), s.directors[1].listScripts()...)
+	slices.SortStableFunc(calls, func(a, b scriptCall) int { return a.at.Compare(b.at) })
+	return calls
+}
+
+// A meter records what an incident costs on one site.
+type meter struct {
+	site    *site
+	began   time.Time
+	clients [2]client
+}
+
+func (m *meter) readCost() (c cost) {
+	for i := range m.clients {
+		for _, sent := range m.clients[i].listLost() {
+			c.lost[i] = append(c.lost[i], sent.Sub(m.began))
+		}
+	}
+	for _, call := range m.site.listScripts() {
+		if at := call.at.Sub(m.began); at > -time.Second {
+			c.scripts = append(c.scripts, script{at, call.director, call.role})
+		}
+	}
+	c.masters = m.site.listMasters()
+	return c
+}
+
+// awaitQuiet reports whether the site has stopped losing requests and running scripts. It waits
+// longer while its owner is not that of the other site, so that a late failback counts too.
+func (m *meter) awaitQuiet(other *site) bool {
+	for deadline := time.Now().Add(quietPatience); time.Now().Before(deadline); time.Sleep(time.Second) {
+		quiet := time.Since(m.began) - m.readCost().findEnd()
+		if quiet >= quietBeforeFailback || quiet >= quietTime && slices.Equal(m.site.listMasters(), other.listMasters()) {
+			return true
+		}
+	}
+	return false
+}
+
+// measureLongestStall returns the longest delay of a timer until ctx ends.
+func measureLongestStall(ctx context.Context) (longest time.Duration) {
+	const interval = 25 * time.Millisecond
+	for last := time.Now(); ctx.Err() == nil; {
+		time.Sleep(interval)
+		now := time.Now()
+		longest = max(longest, now.Sub(last)-interval)
+		last = now
+	}
+	return longest
+}
