@@ -19,6 +19,8 @@ const (
 	restartDelay = time.Second
 	// rebootTime lets the others take a director's share before it is back.
 	rebootTime = 2 * time.Second
+	// stallTime is a pause such as a snapshot or a live migration causes.
+	stallTime = time.Second
 	// rejoinTime lets a restarted director serve again before the next one stops.
 	rejoinTime = 3 * time.Second
 )
@@ -65,7 +67,7 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 	case move:
 		return command(untouched, "move", "1", s.clusterAddr(d).String())()
 	case drain:
-		return either(command(d, "drain"), command(d, "undrain"))
+		return either(func() error { return command(d, d.drainArguments(ctx)...)() }, command(d, "undrain"))
 	case freeze:
 		return either(command(untouched, "freeze"), command(untouched, "unfreeze"))
 
@@ -77,6 +79,9 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return errors.Join(err, d.reloadDaemons(step.Daemon))
 	case editedChecks:
 		addr := s.serverAddrs()[0]
+		if s.config.IsConverted {
+			addr += fmt.Sprintf(":%d", servicePort)
+		}
 		err := edit("checkd.toml", func(text string) string { return strings.ReplaceAll(text, "'"+addr+"'", "'"+addr+" weight=2'") })
 		return errors.Join(err, d.reloadDaemons("checkd"))
 	case editedShare:
@@ -96,7 +101,7 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return either(func() error { return os.WriteFile(path, []byte("1\n"), 0o644) }, func() error { return os.Remove(path) })
 	case groupLinkDown:
 		set := func(change func(netlink.Link) error) func() error {
-			link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: groupNetwork.Interface}}
+			link := linkNamed(groupNetwork.Interface)
 			return func() error { return d.Do(func() error { return change(link) }) }
 		}
 		return either(set(netlink.LinkSetDown), set(netlink.LinkSetUp))
@@ -128,6 +133,12 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		}
 		d.hung = d.takeProcess("saru")
 		return d.hung.Suspend()
+	case shortStall:
+		stalled := d.takeProcess("saru")
+		defer d.setProcess("saru", stalled)
+		err := stalled.Suspend()
+		time.Sleep(stallTime)
+		return errors.Join(err, stalled.Resume())
 
 	case killBIRD:
 		return either(d.bird.Kill, func() error { return s.startBIRD(ctx, d) })
@@ -158,6 +169,17 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 			far = append(far, s.directors[directorOf[role]].Node)
 		}
 		return either(func() error { return s.lab.Split(far...) }, s.lab.Heal)
+	case deaf, mute, lossy:
+		if step.IsRepair {
+			return s.runOnSwitch(ctx, "nft", "delete table netdev port")
+		}
+		return s.runOnSwitch(ctx, "nft", dropRules(step.Kind, d.Name))
+	case congested:
+		return either(func() error { return s.congest(ctx, d) }, func() error { return s.endCongestion(ctx, d) })
+	case lostAddress:
+		return s.setOwnAddress(d, step.IsRepair)
+	case lostRoute:
+		return s.setDefaultRoute(d.Node, step.IsRepair)
 
 	case blockClients:
 		return block(d.Node, firewall("input", fmt.Sprintf("meta l4proto { tcp, udp } th dport %d", servicePort)))
@@ -224,8 +246,8 @@ func (s *site) cutPower(d *director) (err error) {
 	if server := s.localServer(d); server != nil {
 		server.stop()
 	}
-	if s.resources != nil {
-		err = errors.Join(err, s.resources.recordStop(d.Name))
+	if s.scripts != nil {
+		err = errors.Join(err, s.scripts.recordPowerOff(d.Name))
 	}
 	return errors.Join(err, d.PowerCut())
 }
@@ -234,7 +256,7 @@ func (s *site) boot(ctx context.Context, d *director, startsServer bool) error {
 	if err := d.Boot(); err != nil {
 		return err
 	}
-	if err := d.prepareMachine(); err != nil {
+	if err := s.prepareDirector(d); err != nil {
 		return err
 	}
 	if server := s.localServer(d); server != nil && startsServer {

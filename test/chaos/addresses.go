@@ -28,9 +28,13 @@ var (
 
 // setAddresses returns a saru.toml whose share has secondVIP, or lacks it.
 func (s *site) setAddresses(text string, hasSecondVIP bool) string {
-	addrs := []string{s.lab.Topology.VIP.String()}
+	var prefixLength string
+	if s.config.IsConverted {
+		prefixLength = "/24"
+	}
+	addrs := []string{s.lab.Topology.VIP.String() + prefixLength}
 	if hasSecondVIP {
-		addrs = append(addrs, secondVIP.String())
+		addrs = append(addrs, secondVIP.String()+prefixLength)
 	}
 	if s.config.HasGroup {
 		addrs = append(addrs, fmt.Sprintf("%v/24 dev %s", groupVIP, groupNetwork.Interface))
@@ -73,12 +77,21 @@ func (s *site) finishAddressChange() (err error) {
 	return err
 }
 
+// describeMisplaced returns "" if a healthy cluster has its addresses, routes, roles and resources
+// on the right directors only.
+func (s *site) describeMisplaced(latest sample) string {
+	if wrong := s.describeMisplacedAddresses(latest); wrong != "" || s.scripts == nil {
+		return wrong
+	}
+	return s.scripts.describeWrongMaster(latest)
+}
+
 // describeMisplacedAddresses returns "" if a healthy cluster has its addresses and routes on the
 // right directors, and on no others. latest shows who owns the share.
 func (s *site) describeMisplacedAddresses(latest sample) string {
 	for i, d := range s.directors {
 		isOwner := latest.buckets[i].count() == numBuckets
-		isVIPLocal, hasGroup := isOwner || !s.config.HasGroup, isOwner && s.config.HasGroup
+		isVIPLocal, hasGroup := isOwner || !s.config.HasGroup && !s.config.IsConverted, isOwner && s.config.HasGroup
 		want := map[netip.Addr]bool{s.lab.Topology.VIP: isVIPLocal, secondVIP: isVIPLocal && s.hasSecondVIP, groupVIP: hasGroup}
 		err := d.Do(func() error {
 			addrs, err := netlink.AddrList(nil, unix.AF_INET)
@@ -90,8 +103,12 @@ func (s *site) describeMisplacedAddresses(latest sample) string {
 					return fmt.Errorf("has %v: %v", vip, has)
 				}
 			}
-			// Without a route the call fails.
-			routes, _ := netlink.RouteGet(groupRouteTarget.AsSlice())
+			// Without a route the calls fail.
+			routes, _ := netlink.RouteGet(s.clients[0].Addr.AsSlice())
+			if len(routes) == 0 || !routes[0].Src.Equal(d.Addr.AsSlice()) {
+				return fmt.Errorf("does not send from its own address: %v", routes)
+			}
+			routes, _ = netlink.RouteGet(groupRouteTarget.AsSlice())
 			if has := len(routes) > 0 && routes[0].Src.Equal(groupVIP.AsSlice()); has != hasGroup {
 				return fmt.Errorf("has the owner's route: %v", has)
 			}
@@ -108,7 +125,7 @@ func (s *site) describeMisplacedAddresses(latest sample) string {
 	}
 	// IPVS has no service on secondVIP, so only the directors' own servers answer there.
 	if s.hasSecondVIP && s.config.Variant == Native {
-		if err := s.lab.Clients[0].Do(connectToSecondVIP); err != nil {
+		if err := s.clients[0].Do(connectToSecondVIP); err != nil {
 			return err.Error()
 		}
 	}

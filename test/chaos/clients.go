@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -14,8 +15,8 @@ import (
 	"saru/test/lab"
 )
 
-// A client does all its work at ticks, on non-blocking sockets. So it wakes only four times a
-// second, which matters in an emulator, and with dozens of sites on one machine.
+// A client does its work at ticks, on non-blocking sockets. So it wakes seldom, which matters in
+// an emulator, and with dozens of sites on one machine.
 const (
 	tickInterval = 250 * time.Millisecond
 	// attemptTicks is the time that a new flow has. It ends before TCP repeats a SYN.
@@ -25,6 +26,11 @@ const (
 	pingTicks = 4
 	// renewTicks is the time after which a client replaces one flow, so that flows of all ages exist.
 	renewTicks = 16
+	// nativePauses divides the time between two ticks. A client opens a UDP flow after each pause,
+	// which shows gaps that are shorter than a tick. A guest is too slow for that.
+	nativePauses = 5
+	// numberSize is the length of a datagram, which is its number in the ledger.
+	numberSize = 4
 
 	heldTCPFlows = 9
 	heldUDPFlows = 3
@@ -81,8 +87,11 @@ type socket struct {
 
 // A client opens new flows all the time, and holds some of them.
 type client struct {
-	node    *lab.Node
+	node *lab.Node
+	// addr differs from the node's if the client is behind the router.
+	addr    netip.Addr
 	service netip.AddrPort
+	ledger  *ledger
 	isLocal bool
 	clock   func() time.Duration
 
@@ -100,14 +109,30 @@ func (c *client) run(ctx context.Context) error {
 	return c.node.Do(func() error {
 		defer c.closeAll()
 		for tick := 0; ctx.Err() == nil; tick++ {
-			if err := c.tick(tick); err != nil {
+			if err := errors.Join(c.tick(tick), c.awaitTick()); err != nil {
 				return fmt.Errorf("client %s: %w", c.node, err)
 			}
-			// Unlike time.Sleep, this wakes only the client's own thread. An early end does no harm.
-			_ = unix.Nanosleep(&unix.Timespec{Nsec: int64(tickInterval)}, nil)
 		}
 		return nil
 	})
+}
+
+// awaitTick waits for the next tick. Natively it opens UDP flows meanwhile.
+func (c *client) awaitTick() (err error) {
+	pauses := 1
+	if c.isLocal {
+		pauses = nativePauses
+	}
+	for i := range pauses {
+		if i > 0 {
+			c.mu.Lock()
+			err = errors.Join(err, c.open(true))
+			c.mu.Unlock()
+		}
+		// Unlike time.Sleep, this wakes only the client's own thread. An early end does no harm.
+		_ = unix.Nanosleep(&unix.Timespec{Nsec: int64(tickInterval) / int64(pauses)}, nil)
+	}
+	return err
 }
 
 func (c *client) tick(tick int) error {
@@ -143,7 +168,7 @@ func (c *client) open(isUDP bool) error {
 	}
 	c.nextPort++
 	s := &socket{fd: fd, flow: flow{
-		client: netip.AddrPortFrom(c.node.Addr, c.nextPort), isUDP: isUDP, isLocal: c.isLocal, server: -1, opened: c.clock(),
+		client: netip.AddrPortFrom(c.addr, c.nextPort), isUDP: isUDP, isLocal: c.isLocal, server: -1, opened: c.clock(),
 	}}
 	c.opening = append(c.opening, s)
 	// A close resets the connection, so that no kernel keeps it for minutes.
@@ -157,7 +182,7 @@ func (c *client) open(isUDP bool) error {
 	// A failure shows at the first read, as an error or as silence.
 	_ = unix.Connect(fd, &unix.SockaddrInet4{Addr: c.service.Addr().As4(), Port: int(c.service.Port())})
 	if isUDP {
-		_ = s.send()
+		_ = c.send(s)
 	}
 	return nil
 }
@@ -216,7 +241,7 @@ func (c *client) exchange(s *socket) {
 		if s.waitingSince == 0 {
 			s.waitingSince = c.clock()
 		}
-		err = s.send()
+		err = c.send(s)
 	}
 	// For UDP an ICMP error is the loss of one datagram, and not of the flow.
 	if err != nil && !errors.Is(err, unix.EAGAIN) && !s.isUDP {
@@ -276,7 +301,14 @@ func (s *socket) receive() (server int, err error) {
 	return int(answer[0]), err
 }
 
-func (s *socket) send() error { return unix.Send(s.fd, []byte{0}, unix.MSG_NOSIGNAL) }
+// send sends a byte by TCP, or a numbered datagram.
+func (c *client) send(s *socket) error {
+	request := []byte{0}
+	if s.isUDP {
+		request = binary.BigEndian.AppendUint32(nil, c.ledger.nextNumber())
+	}
+	return unix.Send(s.fd, request, unix.MSG_NOSIGNAL)
+}
 
 func (s *socket) close() {
 	if !s.isClosed() {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -80,6 +81,16 @@ func (d *director) runSaru(ctx context.Context, args ...string) (string, error) 
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	return d.Run(ctx, d.command("saru", args...)...)
+}
+
+// drainArguments returns a drain that does not wait for the local connections, which our clients
+// never end. Releases up to 0.3.0 lack the flag, and do not wait.
+func (d *director) drainArguments(ctx context.Context) []string {
+	// A saru that cannot print its help fails the drain too.
+	if help, _ := d.runSaru(ctx, "drain", "--help"); strings.Contains(help, "--wait") {
+		return []string{"drain", "--wait", "1s"}
+	}
+	return []string{"drain"}
 }
 
 // process returns a daemon that should answer, or nil.

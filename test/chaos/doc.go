@@ -1,14 +1,16 @@
 // Package chaos runs the whole product under random operator actions, mistakes and failures,
-// and judges it from outside: by what clients get, and by the exit status of 'saru health'.
+// and judges it from outside: by what clients and servers get, by the scripts that run, and by the
+// exit status of 'saru health'.
 //
 //	seed ── NewPlan ──> steps ── expectations ──> what must hold after each step
 //	                      │                                   │
 //	                 site.perform                        judgeStep ──> a violation
 //	                      │                                   │
-//	           three real directors ── clients, watcher ──> observations
+//	             the real directors ── clients, watcher ──> observations
 //
-// The plan (plan.go, kinds.go), the model (model.go, routed.go) and the judge (judge.go) are pure. The site
-// (site.go, actions.go, router.go) is a network of package lab, with the files that 'saru init' writes.
+// The plan (plan.go, pair.go, kinds.go), the model (model.go, routed.go) and the judge (judge.go,
+// outage.go) are pure. The site (site.go, actions.go, lan.go, router.go) is a network of package lab,
+// with the files that 'saru init' writes.
 //
 // A plan consists of episodes. An episode begins in a healthy cluster, has one or two events,
 // repairs them in any order, and ends when the cluster is healthy again.

@@ -18,6 +18,11 @@ const (
 	silenceLimit = 15 * time.Second
 	// mirrorLag is the age below which a connection counts as one of the newest.
 	mirrorLag = 250 * time.Millisecond
+	// handoverGap bounds the time for which a planned move fails new flows. It takes a few
+	// milliseconds, but the machine may stall for this long without the runner counting it.
+	handoverGap = 150 * time.Millisecond
+	// failoverMargin is what a failover may take beyond the lease, with such a stall.
+	failoverMargin = 350 * time.Millisecond
 	// stepLimit ends a step in which things never stay as expected for holdTime.
 	stepLimit = 3 * time.Minute
 
@@ -34,6 +39,8 @@ const (
 	checkQuiet       = "not quiet"
 	checkRecovery    = "no recovery"
 	checkResources   = "resources overlap"
+	checkAcceptors   = "two acceptors"
+	checkScripts     = "needless script"
 	checkUnfit       = "unfit director serves"
 	checkAction      = "action failed"
 	checkDaemons     = "daemon ended"
@@ -50,6 +57,12 @@ func violationf(check, format string, args ...any) *violation {
 type bucketSet [numBuckets / 8]byte
 
 func (s bucketSet) has(bucket int) bool { return s[bucket/8]&(1<<(bucket%8)) != 0 }
+
+func (s *bucketSet) add(other bucketSet) {
+	for i, b := range other {
+		s[i] |= b
+	}
+}
 
 func (s bucketSet) count() (n int) {
 	for _, b := range s {
@@ -73,6 +86,11 @@ type sample struct {
 	problems [numDirectors]string
 }
 
+// findOwner returns the director that has all buckets, or -1.
+func (s sample) findOwner() int {
+	return slices.IndexFunc(s.buckets[:], func(set bucketSet) bool { return set.count() == numBuckets })
+}
+
 // describeShare says what a director serves, and returns "" if that is nothing.
 func (s sample) describeShare(d int) string {
 	switch n := s.buckets[d].count(); {
@@ -91,24 +109,41 @@ type observations struct {
 	began, acted time.Duration
 	// stepBegan has the start of each step so far.
 	stepBegan []time.Duration
-	// wasUnserved is set if nobody could serve before the step.
-	wasUnserved bool
+	// isPair is set if the last director and the last role do not exist.
+	isPair bool
+	// lease is as the directors report it.
+	lease time.Duration
+	// forwarder is the index of the director that passed all packets on when the step began, or nil.
+	forwarder *int
 	// directorOf maps roles to directors, and serverOf the indexes of lossAllowance.onServer to servers.
 	directorOf, serverOf [numDirectors]int
 
 	// failures has the new flows that failed. lastFailure also covers earlier steps.
 	failures    []flow
 	lastFailure time.Duration
+	// lastServed is when the last new flow that got an answer was opened.
+	lastServed time.Duration
+	// duplicates has the datagrams that were accepted twice.
+	duplicates []duplicate
+	// scriptRuns has the runs of the role's script, and of the resource's start and stop.
+	scriptRuns []scriptRun
 	// lost has the established flows that ended, and silent those that wait for an answer.
 	lost, silent []flow
-	// samples begins with the episode.
+	// samples begins just before the episode.
 	samples []sample
-	// runningResources counts the directors that run the resource. It is 1 in a site without one.
-	runningResources int
-	// bucketOf returns a flow's bucket, or -1. It is called only if a director is on trial.
+	// bucketOf returns a flow's bucket, or -1. It may have to ask a director.
 	bucketOf func(flow) int
-	// describeMisplacedAddresses examines the directors of a cluster that seems to have recovered.
-	describeMisplacedAddresses func(sample) string
+	// describeMisplaced examines the addresses, routes, roles and resources of a cluster that seems
+	// to have recovered.
+	describeMisplaced func(sample) string
+}
+
+// directors returns the director of each role that the site has.
+func (o *observations) directors() []int {
+	if o.isPair {
+		return o.directorOf[:2]
+	}
+	return o.directorOf[:]
 }
 
 // judgeStep returns the first violation. Without one, pending says why the step cannot end
@@ -116,7 +151,10 @@ type observations struct {
 func judgeStep(e expectation, o observations) (pending string, v *violation) {
 	j := judge{expectation: e, observations: o}
 	j.findTrials()
-	for _, check := range []func() *violation{j.checkNewClients, j.checkConnections, j.checkHealth, j.checkUnfitDirectors, j.checkRecovery} {
+	checks := []func() *violation{
+		j.checkAcceptors, j.checkNewClients, j.checkScripts, j.checkConnections, j.checkHealth, j.checkUnfitDirectors, j.checkRecovery,
+	}
+	for _, check := range checks {
 		if v := check(); v != nil {
 			return "", v
 		}
@@ -138,12 +176,10 @@ type judge struct {
 
 func (j *judge) findTrials() {
 	for _, s := range j.samples {
-		for role, d := range j.directorOf {
+		for role, d := range j.directors() {
 			if n := s.buckets[d].count(); j.mayBeOnTrial[role] && n > 0 && n <= maxTrialBuckets {
 				j.lastTrial = s.at
-				for i, b := range s.buckets[d] {
-					j.trialBuckets[i] |= b
-				}
+				j.trialBuckets.add(s.buckets[d])
 			}
 		}
 	}
@@ -157,32 +193,27 @@ func (j *judge) isInTrialBucket(f flow) bool {
 	return bucket >= 0 && j.trialBuckets.has(bucket)
 }
 
-func (j *judge) checkNewClients() *violation {
-	if !j.canServe {
-		return nil
-	}
-	failures := slices.DeleteFunc(slices.Clone(j.failures), func(f flow) bool {
-		return j.ignoresAction && f.opened < j.acted || j.isInTrialBucket(f)
-	})
-	if len(failures) == 0 {
-		return nil
-	}
-	if j.isQuiet {
-		return violationf(checkQuiet, "a new client failed: %v", failures[0])
-	}
-	if j.isSeamless {
-		return violationf(checkServed, "a new client failed, although all directors could serve it: %v", failures[0])
-	}
-	start := failures[0].opened
-	if j.wasUnserved {
-		start = max(start, j.acted)
-	}
-	for _, f := range failures {
-		if f.opened > start+j.outageLimit && j.now-f.opened > graceTime {
-			return violationf(checkServed, "new clients have failed since %s, and one still did %s later: %v", seconds(start), seconds(f.opened-start), f)
+// checkAcceptors allows two acceptors only for a moment after a split has healed.
+func (j *judge) checkAcceptors() *violation {
+	for _, d := range j.duplicates {
+		// The directors need one heartbeat to hear each other, and another to give way.
+		if !j.healsSplit || d.at > j.acted+j.lease/3+handoverGap {
+			return violationf(checkAcceptors, "%v", d)
 		}
-		if j.now-f.opened < holdTime+attemptTimeout {
-			j.pending = "new clients fail"
+	}
+	return nil
+}
+
+func (j *judge) checkScripts() *violation {
+	for _, run := range j.scriptRuns {
+		role := slices.Index(j.directors(), run.director)
+		switch {
+		case j.sparesOwner && role == 0:
+			return violationf(checkScripts, "%v, although nothing has happened to that owner", run)
+		case j.sparesOwner && run.takesOver():
+			return violationf(checkScripts, "%v, although the owner has no fault", run)
+		case j.isDeaf[role] && run.takesOver():
+			return violationf(checkScripts, "%v, although it hears nothing", run)
 		}
 	}
 	return nil
@@ -201,8 +232,7 @@ func (o *observations) isExcused(l lossAllowance, f flow) bool {
 }
 
 func (j *judge) checkConnections() *violation {
-	// Without IPVS a connection cannot follow its bucket to a director on trial.
-	isExcused := func(f flow) bool { return j.isExcused(j.mayLose, f) || f.isLocal && j.isInTrialBucket(f) }
+	isExcused := func(f flow) bool { return j.isExcused(j.mayLose, f) }
 	for _, f := range j.lost {
 		switch {
 		case isExcused(f):
@@ -221,7 +251,9 @@ func (j *judge) checkConnections() *violation {
 		if j.now-f.waitingSince > 2*outage+silenceLimit {
 			return violationf(checkConnections, "no answer since %s: %v", seconds(f.waitingSince), f)
 		}
-		j.pending = "a connection gets no answer"
+		if !j.outage.isLasting {
+			j.pending = "a connection gets no answer"
+		}
 	}
 	return nil
 }
@@ -231,7 +263,7 @@ func (j *judge) checkHealth() *violation {
 		if s.at < j.began {
 			continue
 		}
-		for role, d := range j.directorOf {
+		for role, d := range j.directors() {
 			level := s.health[d]
 			if j.isQuiet && level != 0 {
 				return violationf(checkQuiet, "d%d reported health %d at %s in a cluster without a fault: %s", d+1, level, seconds(s.at), s.problems[d])
@@ -257,8 +289,10 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	switch {
 	case level == 0 && j.mustWarn:
 		return "redundancy is not intact", j.acted + healthLimit
-	case level == 0 && len(j.failures) > 0 && j.lastFailure > at-holdTime && j.failures[0].opened < at:
+	case level == 0 && j.haveClientsKeptFailing(at):
 		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit
+	case level == 1 && !j.canServe && !j.isIsolated[role] && j.haveClientsKeptFailing(at):
+		return "clients are not served", max(j.acted, j.failures[0].opened) + healthLimit
 	case level >= 2 && !j.isIsolated[role]:
 		// The clients of a director on trial fail, even if none of ours is among them.
 		if failed := max(j.lastFailure, j.lastTrial); at > failed+holdTime {
@@ -268,10 +302,23 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	return "", 0
 }
 
+// haveClientsKeptFailing reports whether new flows failed before a time, and so many around it
+// that neither a handover nor a full queue explains them.
+func (j *judge) haveClientsKeptFailing(at time.Duration) bool {
+	const minFailures = 8
+	recent := 0
+	for _, f := range j.failures {
+		if (f.opened - at).Abs() < holdTime {
+			recent++
+		}
+	}
+	return recent >= minFailures && j.failures[0].opened < at
+}
+
 // checkUnfitDirectors waits until the directors that must give way serve nothing.
 func (j *judge) checkUnfitDirectors() *violation {
 	for _, s := range j.samples {
-		for role, d := range j.directorOf {
+		for role, d := range j.directors() {
 			switch share := s.describeShare(d); {
 			case !j.mustGiveWay[role] || share == "":
 			case s.at > j.acted+healthLimit+j.giveWayDelay:
@@ -289,12 +336,9 @@ func (j *judge) checkRecovery() *violation {
 	if j.recoveryLimit == 0 {
 		return nil
 	}
-	lacks := describeUnsettled(j.samples, j.acted)
-	if lacks == "" && j.runningResources != 1 {
-		lacks = fmt.Sprintf("%d directors run the resource", j.runningResources)
-	}
+	lacks := describeUnsettled(j.samples, j.acted, len(j.directors()))
 	if lacks == "" {
-		lacks = j.describeMisplacedAddresses(j.samples[len(j.samples)-1])
+		lacks = j.describeMisplaced(j.samples[len(j.samples)-1])
 	}
 	if lacks == "" {
 		return nil
@@ -311,13 +355,13 @@ const settledSamples = 3
 
 // describeUnsettled returns "" if the latest samples, all taken after since, show health 0 and
 // one lasting director for each bucket, or a route over all directors.
-func describeUnsettled(samples []sample, since time.Duration) string {
+func describeUnsettled(samples []sample, since time.Duration, directors int) string {
 	if len(samples) < settledSamples || samples[len(samples)-settledSamples].at < since {
 		return "too few samples were taken"
 	}
 	latest := samples[len(samples)-1]
 	for _, s := range samples[len(samples)-settledSamples:] {
-		for d, level := range s.health {
+		for d, level := range s.health[:directors] {
 			if level != 0 {
 				return fmt.Sprintf("d%d reports health %d", d+1, level)
 			}
@@ -334,7 +378,7 @@ func describeUnsettled(samples []sample, since time.Duration) string {
 	}
 	var counts []int
 	sum := 0
-	for _, set := range latest.buckets {
+	for _, set := range latest.buckets[:directors] {
 		counts, sum = append(counts, set.count()), sum+set.count()
 	}
 	if hasOneOwner := slices.Max(counts) == numBuckets; sum != numBuckets || !hasOneOwner && slices.Min(counts) < numBuckets/4 {

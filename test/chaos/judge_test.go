@@ -11,8 +11,9 @@ func observeFor(length time.Duration, level int) observations {
 	const began = time.Minute
 	o := observations{
 		began: began, acted: began, now: began + length, stepBegan: []time.Duration{began},
-		directorOf: [numDirectors]int{0, 1, 2}, serverOf: [numDirectors]int{0, 1, 2}, runningResources: 1,
-		bucketOf: func(f flow) int { return 7 }, describeMisplacedAddresses: func(sample) string { return "" },
+		directorOf: [numDirectors]int{0, 1, 2}, serverOf: [numDirectors]int{0, 1, 2},
+		lease: 300 * time.Millisecond, lastServed: began + length,
+		bucketOf: func(f flow) int { return 7 }, describeMisplaced: func(sample) string { return "" },
 	}
 	for at := began; at <= o.now; at += pollInterval {
 		s := sample{at: at, health: [numDirectors]int{level, level, level}}
@@ -29,6 +30,15 @@ func failing(o observations, seconds ...time.Duration) observations {
 	for _, s := range seconds {
 		o.lastFailure = o.began + s*time.Second
 		o.failures = append(o.failures, flow{server: -1, opened: o.lastFailure, failure: "no answer"})
+	}
+	return o
+}
+
+// failingFor adds new flows that fail as often as clients open them, from the step's start on.
+func failingFor(o observations, outage time.Duration) observations {
+	for at := o.began; at < o.began+outage; at += tickInterval / nativePauses {
+		o.lastFailure = at
+		o.failures = append(o.failures, flow{server: -1, opened: at, failure: "no answer"})
 	}
 	return o
 }
@@ -54,20 +64,21 @@ func routedOver(o observations, isNextHop ...bool) observations {
 
 func TestJudgeNamesTheFailedCheck(t *testing.T) {
 	const long = 20 * time.Second
-	faulty := expectation{canServe: true, outageLimit: outageLimit, mustWarn: true}
+	faulty := expectation{canServe: true, outage: outageAllowance{limit: detectionLimit}, mustWarn: true}
 	onTrial, serverDied, powerWasCut := faulty, faulty, faulty
 	onTrial.mayBeOnTrial[0] = true
 	serverDied.mayLose.onServer[1] = true
 	powerWasCut.mayLose.newestAtSteps = []int{0}
-	repaired := expectation{canServe: true, outageLimit: outageLimit, recoveryLimit: recoveryLimit}
+	repaired := expectation{canServe: true, handovers: 2, recoveryLimit: recoveryLimit}
 	isQuiet := repaired
 	isQuiet.isQuiet = true
 	unfit, seamless := faulty, faulty
-	unfit.mustGiveWay[0], seamless.isSeamless = true, true
+	unfit.mustGiveWay[0] = true
+	seamless.outage = outageAllowance{}
 	saruIsDead := unfit
 	saruIsDead.giveWayDelay = routeHold
 	misplaced := observeFor(recoveryLimit+time.Second, 0)
-	misplaced.describeMisplacedAddresses = func(sample) string { return "d2 has the owner's route" }
+	misplaced.describeMisplaced = func(sample) string { return "d2 has the owner's route" }
 	silent := observeFor(long, 1)
 	silent.silent = []flow{{waitingSince: silent.began}}
 
@@ -114,6 +125,94 @@ func TestJudgeNamesTheFailedCheck(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// The model and the judge together must reject what the invariants forbid, and no more.
+func TestStepsAreJudgedByTheInvariants(t *testing.T) {
+	const long, ms = 20 * time.Second, time.Millisecond
+	flood := Config{Variant: Native, Mode: "flood", Forwarding: "local"}
+	single := Config{Variant: Native, Mode: "single", Forwarding: "local", Failback: true}
+	converted := single
+	converted.IsConverted = true
+	// All failed flows are in bucket 7, which the director of role 1 has.
+	const owner, exposed = 0, 1
+	warned := observeFor(long, 1)
+	outageOf := func(d time.Duration) observations { return failingFor(warned, d) }
+	with := func(o observations, change func(*observations)) observations {
+		change(&o)
+		return o
+	}
+	longLease := func(o *observations) { o.lease = 3 * time.Second }
+	forwardedByFirst := func(o *observations) { o.forwarder = new(0) }
+	nobodyServed := func(o *observations) { o.lastServed = o.began }
+	running := func(director int, action string) observations {
+		return with(warned, func(o *observations) { o.scriptRuns = []scriptRun{{director, action}} })
+	}
+	acceptedTwice := func(after time.Duration) observations {
+		return with(observeFor(long, 0), func(o *observations) { o.duplicates = []duplicate{{at: o.began + after}} })
+	}
+	event := func(k Kind, role int) []Step { return []Step{{Kind: k, Target: role}} }
+	repair := func(k Kind, role int) []Step {
+		return append(event(k, role), Step{Kind: k, Target: role, IsRepair: true})
+	}
+
+	const passes = ""
+	for name, c := range map[string]struct {
+		config Config
+		steps  []Step
+		o      observations
+		want   string
+	}{
+		"a moment's gap at a drain":          {flood, event(drain, exposed), outageOf(10 * ms), passes},
+		"half a second's gap at a drain":     {flood, event(drain, exposed), outageOf(500 * ms), checkServed},
+		"a gap at a director's return":       {flood, repair(powerCut, exposed), outageOf(500 * ms), checkServed},
+		"a failover in one lease":            {flood, event(powerCut, exposed), outageOf(400 * ms), passes},
+		"a failover in four leases":          {flood, event(powerCut, exposed), outageOf(1200 * ms), checkServed},
+		"a failover in a long lease":         {flood, event(powerCut, exposed), with(outageOf(3100*ms), longLease), passes},
+		"a director without a route serves":  {flood, event(lostRoute, exposed), outageOf(4 * time.Second), checkUnfit},
+		"an untouched director's clients":    {flood, event(deadLocalServer, 0), outageOf(time.Second), checkServed},
+		"the clients behind a dead master":   {flood, event(powerCut, 0), with(outageOf(600*ms), forwardedByFirst), passes},
+		"a lossy director's clients":         {flood, event(lossy, exposed), outageOf(long), passes},
+		"the clients beside a lossy one":     {flood, event(lossy, 0), outageOf(long), checkServed},
+		"nobody beside a lossy director":     {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
+		"a warning while nobody is served":   {flood, event(allServersDead, 0), outageOf(long), checkHealth},
+		"an alarm while nobody is served":    {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},
+		"a request beside a mute standby":    {single, event(mute, 1), outageOf(ms), checkServed},
+		"a connection at a standby's return": {single, repair(powerCut, 1), losing(warned, flow{server: owner}), checkConnections},
+		"a connection at a return":           {flood, repair(powerCut, 1), losing(warned, flow{server: 0}), checkConnections},
+		"a crashed standby's script":         {converted, event(powerCut, 1), running(1, "BACKUP"), passes},
+		"the owner's script beside it":       {converted, event(powerCut, 1), running(owner, "FAULT"), checkScripts},
+		"a congested standby is MASTER":      {converted, event(congested, 1), running(1, "MASTER"), checkScripts},
+		"a short stall promotes the standby": {converted, event(shortStall, owner), running(1, "MASTER"), checkScripts},
+		"a deaf owner is MASTER again":       {converted, event(deaf, owner), running(owner, "MASTER"), checkScripts},
+		"two acceptors during a fault":       {flood, event(hang, 0), acceptedTwice(0), checkAcceptors},
+		"two acceptors as a split heals":     {flood, repair(deadUplink, 0), acceptedTwice(50 * ms), passes},
+		"two acceptors after that":           {flood, repair(deadUplink, 0), acceptedTwice(time.Second), checkAcceptors},
+	} {
+		all := expectations(Plan{Config: c.config, Steps: c.steps})
+		got := passes
+		if _, v := judgeStep(all[len(all)-1], c.o); v != nil {
+			got = v.check
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestResourcesMayOverlapOnlyAfterTheOwnersSuddenEvent(t *testing.T) {
+	c := Config{Variant: Native, Mode: "single", Forwarding: "local", HasResources: true}
+	for step, want := range map[Step]bool{
+		{Kind: hang}:                  true,
+		{Kind: hang, Target: 1}:       false,
+		{Kind: silentLink, Target: 1}: false,
+		{Kind: powerCut}:              false,
+		{Kind: stop, Daemon: "saru"}:  false,
+	} {
+		if got := expectations(Plan{Config: c, Steps: []Step{step}})[0].mayOverlapResources; got != want {
+			t.Errorf("%+v: got %v, want %v", step, got, want)
 		}
 	}
 }

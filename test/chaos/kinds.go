@@ -16,6 +16,7 @@ const (
 	flushIPVS     Kind = "flush-ipvs"
 	flushNftables Kind = "flush-nftables"
 	rehash        Kind = "rehash"
+	shortStall    Kind = "short-stall"
 )
 
 // These kinds last until their repair.
@@ -47,6 +48,13 @@ const (
 	trackerDegrades  Kind = "tracker-degrades"
 	trackerCloses    Kind = "tracker-closes"
 	groupLinkDown    Kind = "second-interface-down"
+	// These act on a director's link to the clients' LAN, which keeps its carrier.
+	deaf        Kind = "deaf"
+	mute        Kind = "mute"
+	congested   Kind = "congested"
+	lossy       Kind = "lossy"
+	lostAddress Kind = "lost-own-address"
+	lostRoute   Kind = "lost-default-route"
 	// One director adds or removes an address. The repair makes the others follow, or undoes that.
 	finishedAddressChange Kind = "address-change"
 	undoneAddressChange   Kind = "undone-address-change"
@@ -80,6 +88,7 @@ type kindInfo struct {
 
 func withIPVS(c Config) bool    { return c.Variant == Guest }
 func withoutIPVS(c Config) bool { return c.Variant == Native }
+func isNoPair(c Config) bool    { return !c.IsPair }
 func isSingle(c Config) bool    { return c.Mode == "single" }
 
 var kindInfos = []kindInfo{
@@ -105,7 +114,7 @@ var kindInfos = []kindInfo{
 	{kind: powerCut, weight: 4, hasRepair: true},
 	{kind: noCarrier, weight: 2, hasRepair: true},
 	{kind: silentLink, weight: 2, hasRepair: true, minWatch: 6 * time.Second},
-	{kind: deadUplink, target: onTwoDirectors, weight: 2, hasRepair: true, minWatch: 8 * time.Second},
+	{kind: deadUplink, target: onTwoDirectors, weight: 2, hasRepair: true, minWatch: 8 * time.Second, fits: isNoPair},
 	// A routed director's probe through IPVS does not pass its own input chain.
 	{kind: blockClients, weight: 2, hasRepair: true, fits: func(c Config) bool { return isOnLAN(c) || withoutIPVS(c) }},
 	{kind: blockGossip, weight: 3, hasRepair: true, minWatch: 12 * time.Second},
@@ -124,6 +133,14 @@ var kindInfos = []kindInfo{
 	{kind: groupLinkDown, hasRepair: true, fits: func(c Config) bool { return c.HasGroup }},
 	{kind: finishedAddressChange, hasRepair: true},
 	{kind: undoneAddressChange, hasRepair: true},
+	// These have no weight, because chooseTroubleEpisode chooses them.
+	{kind: deaf, hasRepair: true, minWatch: 14 * time.Second, fits: isOnLAN},
+	{kind: mute, hasRepair: true, minWatch: 14 * time.Second, fits: isOnLAN},
+	{kind: congested, hasRepair: true, minWatch: 20 * time.Second, fits: isOnLAN},
+	{kind: lossy, hasRepair: true, minWatch: 14 * time.Second, fits: isOnLAN},
+	{kind: shortStall, minWatch: 6 * time.Second, fits: isOnLAN},
+	{kind: lostAddress, hasRepair: true, minWatch: 8 * time.Second, fits: isOnLAN},
+	{kind: lostRoute, hasRepair: true, minWatch: 8 * time.Second, fits: isOnLAN},
 }
 
 func (k Kind) info() kindInfo {

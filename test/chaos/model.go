@@ -8,8 +8,14 @@ import (
 )
 
 const (
-	// outageLimit is 5 s plus the default interval of checkd's checks and of saru's probes.
-	outageLimit = 5*time.Second + time.Second
+	// detectionLimit bounds an outage that only probes or health checks can find. It is 5 s plus
+	// the default interval of both.
+	detectionLimit = 5*time.Second + time.Second
+	// oneWayLimit bounds the outage of a deaf or mute director's clients, unless the lease is longer.
+	oneWayLimit = 5 * time.Second
+	// splitLimit bounds the outage when the clients' LAN splits while the directors hear each other.
+	// The manual says "about two seconds".
+	splitLimit = 3 * time.Second
 	// healthLimit is the time that 'saru health' has to become true.
 	healthLimit = 10 * time.Second
 	// recoveryLimit bounds the time from the last repair to a healthy cluster. A degraded director
@@ -23,19 +29,22 @@ const (
 type expectation struct {
 	// canServe is set if some director can serve new clients.
 	canServe bool
-	// outageLimit bounds the time from the first new client that fails to the last.
-	outageLimit time.Duration
-	// ignoresAction is set if the action begins with a power cut or has several restarts, whose
-	// outages are not the step's subject.
-	ignoresAction bool
+	outage   outageAllowance
+	// handovers is how often the step may move clients as planned. Each time new flows may fail
+	// for a moment.
+	handovers int
 	// mustWarn is set if redundancy is not intact, so that no director may report health 0.
 	mustWarn bool
 	// addressesDiffer is set while only some directors have secondVIP, whose clients then fail.
 	addressesDiffer bool
 	// isQuiet is set if the cluster has no fault, and the step gives no reason to move anything.
 	isQuiet bool
-	// isSeamless is set if no new client may fail, although the cluster may report a problem.
-	isSeamless bool
+	// sparesOwner is set in mode single while the episode has given the share no reason to move.
+	sparesOwner bool
+	// isDeaf marks the directors that hear nothing, and so must not become MASTER.
+	isDeaf [numDirectors]bool
+	// healsSplit is set if directors that may both have served meet again.
+	healsSplit bool
 	// mustGiveWay marks the directors that must soon have no buckets, or in mode routed be no next
 	// hop. They have healthLimit and giveWayDelay for that.
 	mustGiveWay  [numDirectors]bool
@@ -53,13 +62,44 @@ type expectation struct {
 	mayLose             lossAllowance
 }
 
+// An outageAllowance says which new flows may fail at a step, and for how long. The zero value
+// allows none.
+type outageAllowance struct {
+	// limit bounds the time from the first new flow that fails to the last.
+	limit time.Duration
+	// lastsLease raises the limit to about one lease.
+	lastsLease bool
+	// isLasting is set while a bad link drops some of a director's packets.
+	isLasting bool
+	// beginsAfterAction is set if the outage has begun before, and counts from the action's end.
+	beginsAfterAction bool
+	// roles lists the directors whose clients may fail. If it is empty, all clients may.
+	roles []int
+}
+
+func (a outageAllowance) isNone() bool { return a.limit == 0 && !a.lastsLease && !a.isLasting }
+
+func (a outageAllowance) String() string {
+	clients := "all"
+	if len(a.roles) > 0 {
+		clients = "its clients"
+	}
+	switch {
+	case a.isLasting:
+		return "some of its clients fail"
+	case a.limit > 0:
+		return fmt.Sprintf("%s served in %v", clients, a.limit)
+	}
+	return clients + " served in a lease"
+}
+
 // A lossAllowance lists the established connections that may be lost. It only grows within an
 // episode, because a client may notice a loss some steps later.
 type lossAllowance struct {
 	all bool
 	// onServer is indexed by real server, or by a director's role in the native variant.
 	onServer [numDirectors]bool
-	// udp allows a UDP flow to get another real server.
+	// udp allows a UDP flow to get another server.
 	udp bool
 	// newestAtSteps lists the steps whose newest connections may not have been mirrored yet.
 	newestAtSteps []int
@@ -75,10 +115,12 @@ func (e expectation) String() string {
 		}
 	}
 	add(e.isQuiet, "nothing happens")
-	add(e.isSeamless, "no client fails")
+	add(e.canServe && !e.isQuiet && e.outage.isNone() && e.handovers == 0, "no client fails")
+	add(e.canServe && e.outage.isNone() && e.handovers > 0, "no gap")
+	add(e.sparesOwner && !e.isQuiet, "the owner stays")
 	add(slices.Contains(e.mustGiveWay[:], true), "gives its share away")
-	add(e.canServe && !e.isQuiet && !e.isSeamless, fmt.Sprintf("served in %v", e.outageLimit))
-	add(!e.canServe, "may be unserved")
+	add(e.canServe && !e.outage.isNone(), e.outage.String())
+	add(!e.canServe, "health 2 while clients fail")
 	add(e.mustWarn, "health not 0")
 	add(e.recoveryLimit > 0 && !e.isQuiet, fmt.Sprintf("health 0 in %v", e.recoveryLimit))
 	l := e.mayLose
@@ -93,13 +135,23 @@ func (s Step) endsSaru() bool {
 	case restart, crash, stop, kill:
 		return s.Daemon == "saru"
 	}
-	return s.Kind == hang || s.Kind == powerCut || s.Kind == bootWithNoServer || s.staysOut()
+	return s.Kind == hang || s.Kind == shortStall || s.Kind == powerCut || s.Kind == bootWithNoServer || s.staysOut()
 }
 
 func (s Step) staysOut() bool { return s.Kind == otherKey || s.Kind == editedShare }
 
 func (s Step) cutsOff() bool {
 	return s.Kind == noCarrier || s.Kind == silentLink || s.Kind == deadUplink
+}
+
+func (s Step) isOneWay() bool { return s.Kind == deaf || s.Kind == mute }
+
+// dropsSomePackets reports whether the director's link works, but badly.
+func (s Step) dropsSomePackets() bool { return s.Kind == congested || s.Kind == lossy }
+
+// harmsLink reports whether the other directors may cease to hear the director, or it them.
+func (s Step) harmsLink() bool {
+	return s.cutsOff() || s.isOneWay() || s.dropsSomePackets() || s.Kind == lostAddress
 }
 
 // failsClients reports whether the director keeps its heartbeats, and its clients get nothing.
@@ -109,7 +161,8 @@ func (s Step) failsClients() bool {
 
 // takesShare reports whether the event's directors lose their clients to the others.
 func (s Step) takesShare() bool {
-	return s.endsSaru() || s.cutsOff() || s.failsClients() || s.makesUnfit() || s.Kind == drain || s.Kind == flushIPVS || s.Kind == flushNftables
+	return s.endsSaru() || s.harmsLink() || s.failsClients() || s.makesUnfit() ||
+		s.Kind == drain || s.Kind == flushIPVS || s.Kind == flushNftables || s.Kind == lostRoute
 }
 
 // makesUnfit reports whether the director must give its share away, although it could serve.
@@ -130,9 +183,12 @@ func (s Step) movesAnyClient() bool {
 
 func (s Step) endsSyncd() bool { return s.Daemon == "syncd" && (s.Kind == stop || s.Kind == kill) }
 
+// endsCheckd reports whether a director's checkd is gone, so that it may give its clients away.
+func (s Step) endsCheckd() bool { return s.Daemon == "checkd" && s.Kind != refusedReload }
+
 // isSudden reports whether the event gives saru no time to hand anything over.
 func (s Step) isSudden() bool {
-	return s.cutsOff() || s.endsSaru() && s.Kind != restart && s.Kind != stop && !s.staysOut()
+	return s.harmsLink() || s.endsSaru() && s.Kind != restart && s.Kind != stop && !s.staysOut()
 }
 
 // An episode is the model's state since the cluster was last healthy.
@@ -150,6 +206,7 @@ func expectations(p Plan) []expectation {
 	var all []expectation
 	ep := episode{config: p.Config}
 	for i, s := range p.Steps {
+		couldServe := ep.canServe()
 		ep.record(s)
 		switch {
 		case isRouted(p.Config):
@@ -159,7 +216,7 @@ func expectations(p Plan) []expectation {
 		default:
 			ep.allowIPVSLosses(i, s)
 		}
-		all = append(all, ep.expect(s))
+		all = append(all, ep.expect(s, couldServe))
 		if len(ep.faults) == 0 {
 			ep = episode{config: p.Config}
 		}
@@ -182,30 +239,64 @@ func (ep *episode) hasFault(k Kind) bool {
 	return slices.ContainsFunc(ep.faults, func(f Step) bool { return f.Kind == k })
 }
 
-// allowLocalLosses is for directors that are their own servers. A connection then ends whenever
-// its client moves to another director, also in a drain.
+// mayMoveShare reports whether the event may take clients from some director.
+func (ep *episode) mayMoveShare(event Step) bool {
+	if event.Kind == shortStall && ep.config.IsConverted {
+		// keepalived would have waited for three adverts.
+		return false
+	}
+	return event.movesClients() || event.endsCheckd() || event.Kind == allServersDead
+}
+
+// sparesOwner reports whether the episode has so far troubled only standbys, if anybody.
+func (ep *episode) sparesOwner() bool {
+	return isSingle(ep.config) && !slices.ContainsFunc(ep.events, func(event Step) bool {
+		isOnStandbys := len(event.roles()) > 0 && !slices.Contains(event.roles(), 0)
+		// Standbys that hear each other behind a dead uplink are a split LAN, of which both halves serve.
+		splitsLAN := event.Kind == deadUplink && !ep.config.HasOwnNetwork
+		return ep.mayMoveShare(event) && (!isOnStandbys || event.Kind == move || splitsLAN)
+	})
+}
+
+// allowLocalLosses is for directors that are their own servers, so that no connection can move.
 func (ep *episode) allowLocalLosses(s Step) {
-	if s.movesAnyClient() || s.Kind == allServersDead {
+	if s.Kind == allServersDead {
 		ep.mayLose.all = true
 	}
-	if !s.takesShare() {
+	if !ep.mayMoveShare(s) || ep.sparesOwner() {
 		return
 	}
+	if isSingle(ep.config) {
+		ep.allowOwnersLosses(s)
+		return
+	}
+	// A TCP connection stays with its director in a planned move, but a UDP flow follows its bucket.
+	staysReachable := s.Kind == drain || s.Kind == trackerDegrades
+	for _, role := range s.roles() {
+		ep.mayLose.onServer[role] = ep.mayLose.onServer[role] || s.takesShare() && !staysReachable
+	}
+	returns := s.IsRepair || !s.Kind.info().hasRepair || s.dropsSomePackets() || s.failsClients()
+	ep.mayLose.udp = ep.mayLose.udp || returns || staysReachable || s.movesAnyClient()
+	if s.Kind == restartAll {
+		ep.mayLose.all = true
+	}
+}
+
+// allowOwnersLosses allows the connections of a director that loses the share in mode single.
+func (ep *episode) allowOwnersLosses(s Step) {
 	for _, role := range s.roles() {
 		ep.mayLose.onServer[role] = true
 	}
-	// A director that returns takes clients from the others, except in mode single without failback.
-	// There is no failback either to a director that knows that its server is dead.
-	isKnownDead := isSingle(ep.config) && !ep.config.HasResources
-	returns := s.IsRepair || !s.Kind.info().hasRepair || s.Kind == bootWithNoServer && !isKnownDead
-	if returns && (!isSingle(ep.config) || ep.config.Failback) {
+	// There is no failback to a director that knows that its server is dead.
+	returns := s.IsRepair || !s.Kind.info().hasRepair || s.dropsSomePackets() || s.Kind == bootWithNoServer && ep.config.hasPrograms()
+	if s.movesAnyClient() || returns && ep.config.Failback {
 		ep.mayLose.all = true
 	}
 }
 
 // allowIPVSLosses allows the connections of failed servers, and the mirror's documented limits.
 func (ep *episode) allowIPVSLosses(i int, s Step) {
-	if s.IsRepair {
+	if s.IsRepair || ep.sparesOwner() && s.movesClients() {
 		return
 	}
 	switch {
@@ -216,71 +307,161 @@ func (ep *episode) allowIPVSLosses(i int, s Step) {
 	case s.Kind == flushIPVS:
 		// See "An incomplete IPVS table" in docs/internals/saru.md.
 		ep.mayLose.udp = true
-	case s.Kind == powerCut || s.cutsOff():
+	case s.Kind == powerCut || s.cutsOff() || s.isOneWay() || s.Kind == lostAddress:
 		// The mirror is some milliseconds behind the kernel.
 		ep.mayLose.newestAtSteps = append(ep.mayLose.newestAtSteps, i)
+	case s.dropsSomePackets():
+		// The mirror's messages are late or lost too, so it is further behind.
+		ep.mayLose.sinceSteps = []int{i}
+		return
 	case s.endsSyncd():
 		ep.syncdEndedAt = append(ep.syncdEndedAt, i)
 	}
 	// A director without syncd neither sends nor gets new connections. That harms only clients
 	// that another event moves.
-	if slices.ContainsFunc(ep.events, Step.movesClients) {
+	if slices.ContainsFunc(ep.events, Step.movesClients) && !ep.sparesOwner() {
 		ep.mayLose.sinceSteps = ep.syncdEndedAt
 	}
 }
 
-func (ep *episode) expect(s Step) expectation {
-	e := expectation{canServe: ep.canServe(), outageLimit: outageLimit, mayLose: ep.mayLose}
-	e.ignoresAction = s.Kind == bootWithNoServer && !s.IsRepair || s.Kind == restartAll
+// expect returns what must hold after s. couldServe is the result of canServe before the step.
+func (ep *episode) expect(s Step, couldServe bool) expectation {
+	e := expectation{canServe: ep.canServe(), sparesOwner: ep.sparesOwner(), mayLose: ep.mayLose}
+	e.outage = ep.allowOutage(s, couldServe)
+	e.handovers = ep.countHandovers(s)
+	e.healsSplit = s.IsRepair && (s.cutsOff() || s.isOneWay()) && !e.sparesOwner
 	recovery := recoveryLimit
-	failing := 0
 	for _, event := range ep.events {
-		e.mayOverlapResources = e.mayOverlapResources || event.isSudden()
-		if event.failsClients() && (event.Target == 0 || !ep.isKnownOnStandby(event)) {
-			failing++
-		}
-		if event.failsClients() || event.cutsOff() || event.Kind == allServersDead {
+		e.mayOverlapResources = e.mayOverlapResources || ep.leavesResourcesRunning(event)
+		if ep.failsProbes(event) {
 			recovery = trialRecoveryLimit
 			for _, role := range event.roles() {
 				e.mayBeOnTrial[role] = !isSingle(ep.config)
 			}
 		}
 	}
-	if isSingle(ep.config) {
-		// A standby's firewall is tested only by taking over, so each such director costs an outage.
-		e.outageLimit *= time.Duration(max(1, failing))
-	}
 	for _, f := range ep.faults {
 		e.mustWarn = e.mustWarn || ep.mustBeReported(f)
 		e.addressesDiffer = e.addressesDiffer || f.changesAddresses()
 		for _, role := range f.roles() {
-			e.isIsolated[role] = e.isIsolated[role] || f.cutsOff() || f.staysOut()
-			// Under 'saru freeze' a degraded director keeps its share.
-			e.mustGiveWay[role] = f.makesUnfit() && (f.Kind != trackerDegrades || !ep.hasFault(freeze))
+			e.isIsolated[role] = e.isIsolated[role] || f.harmsLink() || f.staysOut()
+			e.isDeaf[role] = f.Kind == deaf || f.Kind == silentLink || f.Kind == noCarrier
+			e.mustGiveWay[role] = ep.mustGiveWay(f)
 		}
 	}
-	e.isSeamless = len(ep.events) == 1 && s.changesAddresses()
 	if len(ep.faults) == 0 {
 		e.recoveryLimit = recovery
 		e.isQuiet = s.Kind == quiet || s.Kind == reload
 	}
 	if isRouted(ep.config) {
-		ep.adaptToRouted(&e)
+		ep.adaptToRouted(s, &e)
 	}
 	return e
 }
 
-// canServe reports whether new clients can be served. One director is always untouched.
-func (ep *episode) canServe() bool {
-	deadServers := 0
+// allowOutage returns the new flows that may fail at a step, apart from those of its handovers.
+func (ep *episode) allowOutage(s Step, couldServe bool) outageAllowance {
+	switch {
+	case !couldServe:
+		return outageAllowance{limit: detectionLimit, beginsAfterAction: true}
+	case s.Kind.info().target == onServer && !s.IsRepair:
+		return outageAllowance{limit: detectionLimit}
+	case ep.sparesOwner() || !ep.mayMoveShare(s):
+		return outageAllowance{}
+	}
+	if n := ep.countUntriedStandbys(); n > 0 {
+		// Such a standby is tested only by taking over, so each one costs an outage.
+		if s.failsClients() && ep.isKnownOnStandby(s) {
+			n++
+		}
+		return outageAllowance{limit: time.Duration(n) * detectionLimit, beginsAfterAction: s.Kind == bootWithNoServer}
+	}
+	a := outageAllowance{roles: s.roles()}
+	switch {
+	case s.IsRepair && s.dropsSomePackets():
+		return outageAllowance{roles: s.roles(), lastsLease: true, beginsAfterAction: true}
+	case s.IsRepair:
+	case s.dropsSomePackets():
+		a.isLasting = true
+	case s.isOneWay():
+		a.limit = oneWayLimit
+		a.lastsLease = true
+	case (s.Kind == silentLink || s.Kind == deadUplink) && ep.config.HasOwnNetwork:
+		a.limit = splitLimit
+		a.lastsLease = true
+	case s.Kind == lostRoute && !ep.config.sendsAnswers():
+	case s.Kind == lostAddress, s.Kind == lostRoute, s.Kind == flushIPVS, s.failsClients() && s.Kind != bootWithNoServer:
+		a.limit = detectionLimit
+	case s.isSudden(), s.Kind == flushNftables, s.Kind == groupLinkDown, s.Kind == trackerCloses:
+		a.lastsLease = true
+	}
+	return a
+}
+
+// countUntriedStandbys counts the directors in mode single that would fail their clients, and
+// cannot know that while they stand by.
+func (ep *episode) countUntriedStandbys() (n int) {
 	for _, f := range ep.faults {
+		if isSingle(ep.config) && f.failsClients() && !ep.isKnownOnStandby(f) {
+			n++
+		}
+	}
+	return n
+}
+
+// countHandovers returns how many planned moves the step may cause.
+func (ep *episode) countHandovers(s Step) int {
+	// A director leaves and returns, or its clients go to two others.
+	const perDirector = 2
+	switch {
+	case ep.sparesOwner() || !slices.ContainsFunc(ep.events, ep.mayMoveShare):
+		return 0
+	case s.Kind == restartAll:
+		return perDirector * numDirectors
+	}
+	return perDirector
+}
+
+// leavesResourcesRunning reports whether the event may keep an owner from stopping its resources
+// before another director starts them. A power cut ends them.
+func (ep *episode) leavesResourcesRunning(event Step) bool {
+	return event.isSudden() && !ep.sparesOwner() && event.Kind != powerCut && event.Kind != bootWithNoServer
+}
+
+// failsProbes reports whether the event may make the probes find its directors at fault.
+func (ep *episode) failsProbes(event Step) bool {
+	staysInTouch := ep.config.HasOwnNetwork && event.harmsLink()
+	return event.failsClients() || event.dropsSomePackets() || staysInTouch || event.Kind == allServersDead
+}
+
+// mustGiveWay reports whether the directors of the fault f must soon have no buckets.
+func (ep *episode) mustGiveWay(f Step) bool {
+	switch f.Kind {
+	case trackerDegrades:
+		// Under 'saru freeze' a degraded director keeps its share.
+		return !ep.hasFault(freeze)
+	case lostRoute:
+		return ep.config.sendsAnswers()
+	case deaf, mute:
+		return !ep.failsProbes(f)
+	}
+	return f.makesUnfit() || f.Kind == lostAddress
+}
+
+// canServe reports whether new clients can be served.
+func (ep *episode) canServe() bool {
+	deadServers, lostDirectors := 0, 0
+	for _, f := range ep.faults {
+		if f.takesShare() {
+			lostDirectors += len(f.roles())
+		}
 		if f.Kind.info().target == onServer {
 			deadServers++
 		}
 	}
 	// Under 'saru freeze' failed probes move no share.
-	isHeldByFreeze := ep.hasFault(freeze) && slices.ContainsFunc(ep.faults, Step.failsClients)
-	return deadServers < numServers && !ep.hasFault(allServersDead) && !isHeldByFreeze
+	isHeldByFreeze := ep.hasFault(freeze) && slices.ContainsFunc(ep.faults, Step.failsClients) && !ep.sparesOwner()
+	return deadServers < numServers && lostDirectors < ep.config.countDirectors() && !ep.hasFault(allServersDead) && !isHeldByFreeze
 }
 
 // mustBeReported reports whether the fault f rules out health 0.
@@ -289,6 +470,11 @@ func (ep *episode) mustBeReported(f Step) bool {
 	case f.Kind == reloadWeight:
 		// Every director can still serve.
 		return false
+	case f.dropsSomePackets():
+		// The judge asks for a warning only if clients go on failing.
+		return false
+	case f.Kind == lostRoute:
+		return ep.config.sendsAnswers()
 	case f.Kind == killBIRD:
 		// saru can tell only by missing packets, and chance would explain that with two clients.
 		return false
@@ -300,7 +486,7 @@ func (ep *episode) mustBeReported(f Step) bool {
 }
 
 // isKnownOnStandby reports whether a standby in mode single can tell that the event would fail its
-// clients. Beside resources it needs another director that has listened without them.
+// clients. Beside programs it needs a director that has listened without them.
 func (ep *episode) isKnownOnStandby(f Step) bool {
-	return (f.Kind == deadLocalServer || f.Kind == bootWithNoServer) && (!ep.config.HasResources || f == ep.events[0])
+	return (f.Kind == deadLocalServer || f.Kind == bootWithNoServer) && (!ep.config.hasPrograms() || f == ep.events[0])
 }

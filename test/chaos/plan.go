@@ -19,6 +19,7 @@ const (
 )
 
 const (
+	// numDirectors is the most directors of a site. A pair leaves the last entry of each array unused.
 	numDirectors = 3
 	numServers   = 2
 	// minSteps is the length at which a plan gets no further episode.
@@ -40,7 +41,24 @@ type Config struct {
 	HasGroup bool
 	// StartsWithSecondVIP makes a change of the addresses remove one, instead of adding it.
 	StartsWithSecondVIP bool
+	// IsPair gives the site two directors instead of three.
+	IsPair bool
+	// IsConverted takes the files from a keepalived.conf with a notify script. It needs mode single.
+	IsConverted bool
 }
+
+func (c Config) countDirectors() int {
+	if c.IsPair {
+		return 2
+	}
+	return numDirectors
+}
+
+// sendsAnswers reports whether the answers to clients leave from the directors.
+func (c Config) sendsAnswers() bool { return c.Forwarding == "local" || c.Forwarding == "nat" }
+
+// hasPrograms reports whether the directors run programs that might start their servers.
+func (c Config) hasPrograms() bool { return c.HasResources || c.IsConverted }
 
 func (c Config) String() string {
 	words := []string{c.Mode, c.Forwarding}
@@ -48,6 +66,8 @@ func (c Config) String() string {
 		isSet bool
 		word  string
 	}{
+		{c.IsPair, "pair"},
+		{c.IsConverted, "converted"},
 		{c.HasOwnNetwork, "own-network"},
 		{c.HasPreference, "prefer"},
 		{c.Failback, "failback"},
@@ -138,6 +158,8 @@ func NewPlan(variant Variant, seed uint64) Plan {
 	p := Plan{Seed: seed, Config: chooseConfig(r, variant)}
 	if seed >= FirstRoutedSeed {
 		p.Config = chooseRoutedConfig(r, variant)
+	} else if isPairSeed(seed) {
+		return newPairPlan(r, variant, seed)
 	}
 	quietEpisode := r.IntN(3)
 	for episode := 0; len(p.Steps) < minSteps || episode <= quietEpisode; episode++ {
@@ -158,16 +180,21 @@ func NewPlan(variant Variant, seed uint64) Plan {
 	}
 	p.Config.HasGroup, p.Config.StartsWithSecondVIP = isSingle(p.Config) && r.IntN(3) > 0, r.IntN(2) == 0
 	p.Steps = append(p.Steps, chooseWatchTimes(r, chooseLastEpisode(r, p.Config))...)
+	if isOnLAN(p.Config) {
+		p.Steps = append(p.Steps, chooseWatchTimes(r, chooseTroubleEpisode(r, p.Config))...)
+	}
 	return p
 }
 
 func chooseWatchTimes(r *rand.Rand, steps []Step) []Step {
 	for i := range steps {
 		s := &steps[i]
+		// An episode may have asked for a time already.
+		minWatch := max(s.Watch, s.Kind.info().minWatch)
 		// Most steps end as soon as all is as it should be. Some go on beyond every deadline.
 		s.Watch = choose(r, 3*time.Second, 3*time.Second, 3*time.Second, 3*time.Second, 6*time.Second, 14*time.Second)
 		if !s.IsRepair {
-			s.Watch = max(s.Watch, s.Kind.info().minWatch)
+			s.Watch = max(s.Watch, minWatch)
 		}
 	}
 	return steps
@@ -181,11 +208,24 @@ func chooseLastEpisode(r *rand.Rand, c Config) []Step {
 		kinds = append(kinds, groupLinkDown, groupLinkDown)
 	}
 	// Role 0 is the owner in mode single.
-	steps := []Step{{Kind: choose(r, kinds...), Target: choose(r, 0, 0, 1, 2)}}
-	if r.IntN(3) > 0 {
+	steps := []Step{{Kind: choose(r, kinds...), Target: choose(r, 0, 0, 1, c.countDirectors()-1)}}
+	if r.IntN(3) > 0 && !c.IsPair {
 		steps = append(steps, chooseEventBeside(r, c, steps[0]))
 	}
 	return appendRepairs(r, steps)
+}
+
+// chooseTroubleEpisode returns an episode in which one director is alive and works badly. With IPVS
+// it may instead have one director without syncd, and then another without checkd.
+func chooseTroubleEpisode(r *rand.Rand, c Config) []Step {
+	if withIPVS(c) && r.IntN(5) == 0 {
+		// The second director could go on serving, and the first lacks the connections since its step.
+		noSyncd := Step{Kind: kill, Daemon: "syncd", Target: 1, Watch: 12 * time.Second}
+		noCheckd := Step{Kind: stop, Daemon: "checkd", Watch: 20 * time.Second}
+		return appendRepairs(r, []Step{noSyncd, noCheckd})
+	}
+	kind := choose(r, deaf, deaf, mute, mute, congested, congested, lossy, shortStall, shortStall, lostAddress, lostRoute)
+	return appendRepairs(r, []Step{{Kind: kind, Target: r.IntN(c.countDirectors())}})
 }
 
 func choose[T any](r *rand.Rand, options ...T) T { return options[r.IntN(len(options))] }
@@ -227,7 +267,7 @@ func hasEventBeside(c Config, first Step) bool {
 // chooseEventBeside returns an event that may happen before first is repaired.
 func chooseEventBeside(r *rand.Rand, c Config, first Step) Step {
 	for {
-		if second := chooseEvent(r, c); canOverlap(first, second) {
+		if second := chooseEvent(r, c); canOverlap(c, first, second) {
 			return second
 		}
 	}
@@ -257,11 +297,11 @@ func chooseEvent(r *rand.Rand, c Config) Step {
 	case info.target == onServer:
 		s.Target = r.IntN(numServers)
 	case info.kind == move:
-		s.Target = choose(r, 1, 2)
+		s.Target = choose(r, 1, c.countDirectors()-1)
 	case isSingle(c):
-		s.Target = choose(r, 0, 0, 0, 1, 2)
+		s.Target = choose(r, 0, 0, 0, 1, c.countDirectors()-1)
 	default:
-		s.Target = r.IntN(numDirectors)
+		s.Target = r.IntN(c.countDirectors())
 	}
 	if info.target == onDaemon {
 		s.Daemon = choose(r, c.daemons()...)
@@ -289,7 +329,7 @@ func likelyFollowers(c Config, first Step) []Step {
 
 // canOverlap reports whether second may happen before first is repaired. It leaves one director
 // untouched, which the model relies on, and keeps a repair from undoing the other event.
-func canOverlap(first, second Step) bool {
+func canOverlap(c Config, first, second Step) bool {
 	a, b := first.Kind.info().target, second.Kind.info().target
 	if a == onServer && b == onServer {
 		return first.Target != second.Target
@@ -309,5 +349,5 @@ func canOverlap(first, second Step) bool {
 	}
 	touched := slices.Concat(first.roles(), second.roles())
 	slices.Sort(touched)
-	return len(touched) < numDirectors && len(slices.Compact(slices.Clone(touched))) == len(touched)
+	return len(touched) < c.countDirectors() && len(slices.Compact(slices.Clone(touched))) == len(touched)
 }

@@ -35,7 +35,7 @@ func TestSeedsOnLANKeepTheirSteps(t *testing.T) {
 			fmt.Fprintln(digest, p.Config, p.Steps)
 		}
 	})
-	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "4f5e67e2c5c8663e"; got != want {
+	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "c85fb3e2377b8827"; got != want {
 		t.Errorf("the plans have the digest %s, want %s; make new choices last, or give them seeds of their own", got, want)
 	}
 }
@@ -44,13 +44,19 @@ func TestPlansCoverEveryKindOfStepAndSite(t *testing.T) {
 	seen := map[string]bool{}
 	forEachPlan(func(p Plan) {
 		seen[p.Config.Mode+" "+p.Config.Forwarding] = true
+		if p.Config.IsPair {
+			seen["pair "+p.Config.Mode] = true
+		}
+		if p.Config.IsConverted {
+			seen["converted "+p.Config.Forwarding] = true
+		}
 		for _, s := range p.Steps {
 			seen[string(s.Kind)] = true
 		}
 	})
-	want := []string{"flood nat", "single nat", "routed local", "routed tun", "routed gue"}
+	want := []string{"flood nat", "single nat", "routed local", "routed tun", "routed gue", "converted local", "converted dr"}
 	for _, mode := range []string{"flood", "forward", "auto", "single"} {
-		want = append(want, mode+" local", mode+" dr", mode+" tun")
+		want = append(want, mode+" local", mode+" dr", mode+" tun", "pair "+mode)
 	}
 	for _, info := range kindInfos {
 		want = append(want, string(info.kind))
@@ -66,7 +72,7 @@ func TestPlansCoverEveryKindOfStepAndSite(t *testing.T) {
 	}
 }
 
-func TestPlanRepairsEveryFaultAndLeavesOneDirectorUntouched(t *testing.T) {
+func TestPlanRepairsEveryFaultAndLeavesOneSaruRunning(t *testing.T) {
 	forEachPlan(func(p Plan) {
 		var faults []Step
 		touched := map[int]bool{}
@@ -75,11 +81,16 @@ func TestPlanRepairsEveryFaultAndLeavesOneDirectorUntouched(t *testing.T) {
 				t.Fatalf("the site cannot have %s:\n%v", s.Kind, p)
 			}
 			for _, role := range s.roles() {
-				touched[role] = true
+				if role >= p.Config.countDirectors() {
+					t.Fatalf("the site lacks the director of %s:\n%v", s.Kind, p)
+				}
+				if !p.Config.IsPair || s.endsSaru() || s.harmsLink() {
+					touched[role] = true
+				}
 			}
 			i := slices.IndexFunc(faults, func(f Step) bool { return f.Kind == s.Kind && f.Target == s.Target })
 			switch {
-			case s.IsRepair != (i >= 0), len(touched) == numDirectors:
+			case s.IsRepair != (i >= 0), len(touched) == p.Config.countDirectors():
 				t.Fatalf("%s does not fit the steps before it:\n%v", s.Kind, p)
 			case s.IsRepair:
 				faults = slices.Delete(faults, i, i+1)
@@ -90,7 +101,7 @@ func TestPlanRepairsEveryFaultAndLeavesOneDirectorUntouched(t *testing.T) {
 				clear(touched)
 			}
 		}
-		if len(faults) > 0 || len(p.Steps) < minSteps || len(p.Steps) > minSteps+10 {
+		if len(faults) > 0 || len(p.Steps) < minSteps || len(p.Steps) > minSteps+14 {
 			t.Fatalf("the plan ends with a fault, or has a wrong length:\n%v", p)
 		}
 	})
@@ -104,7 +115,7 @@ func TestExpectationsAreConsistent(t *testing.T) {
 		for i, e := range all {
 			s := p.Steps[i]
 			hasReasonForLoss = hasReasonForLoss || s.Kind.info().target == onServer || s.Kind == allServersDead || s.endsSyncd() ||
-				s.Kind == powerCut || s.Kind == flushIPVS || s.cutsOff() || p.Config.Variant == Native && s.movesClients() ||
+				s.Kind == powerCut || s.Kind == flushIPVS || s.harmsLink() || p.Config.Variant == Native && s.movesClients() ||
 				p.Config.Variant == Native && isRouted(p.Config) && s.movesRoutedClients()
 			isOver := e.recoveryLimit > 0
 			for rule, isBroken := range map[string]bool{
@@ -112,8 +123,9 @@ func TestExpectationsAreConsistent(t *testing.T) {
 				"the last step ends its episode":                  i == len(all)-1 && !isOver,
 				"a quiet step follows a healthy cluster":          e.isQuiet && (!isOver || i > 0 && all[i-1].recoveryLimit == 0),
 				"a step of the kind quiet is quiet":               s.Kind == quiet && !e.isQuiet,
-				"some director knows the cluster":                 !slices.Contains(e.isIsolated[:], false),
+				"some director knows the cluster":                 !slices.Contains(e.isIsolated[:p.Config.countDirectors()], false),
 				"a director that is gone rules out health 0":      s.endsSaru() && s.Kind.info().hasRepair && !s.IsRepair && s.Kind != bootWithNoServer && !e.mustWarn,
+				"a spared owner serves without a gap":             e.sparesOwner && e.canServe && s.Kind.info().target != onServer && (e.handovers > 0 || !e.outage.isNone()),
 				"no connection may be lost without a reason":      !hasReasonForLoss && !reflect.DeepEqual(e.mayLose, lossAllowance{}),
 				"with IPVS only dead servers end all connections": p.Config.Variant == Guest && e.mayLose.all && !slices.ContainsFunc(p.Steps[:i+1], func(s Step) bool { return s.Kind == allServersDead }),
 			} {

@@ -25,6 +25,9 @@ func (r *run) report(ctx context.Context, v *violation) string {
 	}
 	fmt.Fprintf(&b, "FAILED in step %d, %s: %s\n", len(r.stepLines), v.check, v.detail)
 	r.writeTimeline(&b)
+	for _, run := range r.scriptRuns {
+		fmt.Fprintf(&b, "  in this step %v\n", run)
+	}
 	for _, d := range r.site.directors {
 		if d.process("saru") == nil {
 			fmt.Fprintf(&b, "  %s: no saru runs\n", d)
@@ -54,7 +57,7 @@ func (r *run) writeTimeline(b *strings.Builder) {
 	var stretches []stretch
 	for _, s := range r.watcher.samplesSince(r.episodeBegan - pollInterval) {
 		next := stretch{from: s.at, until: r.clock()}
-		for d, level := range s.health {
+		for d, level := range s.health[:len(r.site.directors)] {
 			next.health += strings.Replace(fmt.Sprint(level, " "), fmt.Sprint(noHealth), "-", 1)
 			if !s.isRouted {
 				next.buckets += fmt.Sprint(s.buckets[d].count(), " ")

@@ -16,6 +16,8 @@ const (
 	routeHold = 10 * time.Second
 	// bfdInterval lets BFD outlast a stall that the harness does not yet count as one.
 	bfdInterval = 300 * time.Millisecond
+	// bfdTimeout is what a lease is on a LAN: the time after which a silent director counts as dead.
+	bfdTimeout = 3 * bfdInterval
 )
 
 func isRouted(c Config) bool { return c.Mode == "routed" }
@@ -66,10 +68,23 @@ func (ep *episode) allowRoutedLosses(i int, s Step) {
 }
 
 // adaptToRouted replaces what e says of buckets by what must hold for the routes.
-func (ep *episode) adaptToRouted(e *expectation) {
+func (ep *episode) adaptToRouted(s Step, e *expectation) {
 	e.mayBeOnTrial = [numDirectors]bool{}
 	e.recoveryLimit = min(e.recoveryLimit, recoveryLimit)
-	e.isSeamless = len(ep.events) == 1 && ep.events[0].keepsForwarding()
+	e.healsSplit = false
+	// The router may give any flow to another director when a next hop comes or goes.
+	e.outage.roles = nil
+	e.handovers = max(e.handovers, 1)
+	switch {
+	case e.outage.beginsAfterAction:
+	case s.keepsForwarding():
+		e.outage = outageAllowance{}
+	case s.Kind == killBIRD && !s.IsRepair:
+		e.outage.lastsLease = true
+	}
+	if len(ep.events) == 1 && s.keepsForwarding() {
+		e.handovers = 0
+	}
 	for _, f := range ep.faults {
 		for _, role := range f.roles() {
 			e.mustGiveWay[role] = f.withdrawsRoute()

@@ -45,12 +45,15 @@ type run struct {
 	// episodeBegan is when the last episode began, and directorOf maps its roles to directors.
 	episodeBegan time.Duration
 	directorOf   [numDirectors]int
-	// untouched is a director that no event of the episode acts on.
+	// untouched is a director that no event of the episode acts on. If there is none, it is one
+	// whose saru keeps running.
 	untouched *director
 	// stepBegan and stepLines have an entry for each step that has begun.
 	stepBegan []time.Duration
 	stepLines []string
 	buckets   map[flow]int
+	// scriptRuns has the runs since the step began.
+	scriptRuns []scriptRun
 }
 
 // Run carries out a plan with the programs in binDir, until its end or the first failed check.
@@ -61,7 +64,7 @@ func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := &run{plan: plan, progress: progress, start: time.Now(), buckets: map[flow]int{}}
-	r.site, err = newSite(ctx, plan.Config, plan.backend(), binDir, dir)
+	r.site, err = newSite(ctx, plan.Config, plan.backend(), binDir, dir, r.clock)
 	if r.site != nil {
 		defer func() { err = errors.Join(err, r.site.close()) }()
 	}
@@ -84,8 +87,11 @@ func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer)
 		err = r.site.checkBackends(ctx)
 	}
 	if v == nil && err == nil {
-		for _, node := range r.site.lab.Clients {
-			c := &client{node: node, service: r.site.service(), isLocal: plan.Config.Variant == Native, clock: r.clock}
+		for _, node := range r.site.clients {
+			c := &client{
+				node: node, addr: r.site.clientAddr(node), service: r.site.service(),
+				isLocal: plan.Config.Variant == Native, ledger: r.site.ledger, clock: r.clock,
+			}
 			r.clients = append(r.clients, c)
 			background.Go(func() error { return c.run(ctx) })
 		}
@@ -121,7 +127,15 @@ func (r *run) awaitStart(ctx context.Context) (*violation, error) {
 		if err := r.awaitSample(ctx); err != nil {
 			return nil, err
 		}
-		lacks := describeUnsettled(r.watcher.samplesSince(0), 0)
+		// At a common start any director may be MASTER for a moment.
+		if _, err := r.checkResources(expectation{}); err != nil {
+			return nil, err
+		}
+		samples := r.watcher.samplesSince(0)
+		lacks := describeUnsettled(samples, 0, len(r.site.directors))
+		if lacks == "" && r.site.scripts != nil {
+			lacks = r.site.scripts.describeWrongMaster(samples[len(samples)-1])
+		}
 		if lacks == "" {
 			return nil, nil
 		}
@@ -159,12 +173,13 @@ func (r *run) beginEpisode(steps []Step) {
 	r.episodeBegan = r.clock()
 	owner := 0
 	for _, s := range samples {
-		if d := slices.IndexFunc(s.buckets[:], func(set bucketSet) bool { return set.count() == numBuckets }); d >= 0 && isSingle(r.plan.Config) {
+		if d := s.findOwner(); d >= 0 && isSingle(r.plan.Config) {
 			owner = d
 		}
 	}
-	for role := range r.directorOf {
-		r.directorOf[role] = (owner + role) % numDirectors
+	r.untouched = r.site.directors[owner]
+	for role := range r.site.directors {
+		r.directorOf[role] = (owner + role) % len(r.site.directors)
 		if !slices.ContainsFunc(steps, func(s Step) bool { return slices.Contains(s.roles(), role) }) {
 			r.untouched = r.site.directors[r.directorOf[role]]
 		}
@@ -176,11 +191,16 @@ func (r *run) performStep(ctx context.Context, step Step, before, e expectation)
 	for role, d := range r.directorOf {
 		names[role] = r.site.directors[d].Name
 	}
+	lease, forwarder, err := r.site.readLeaseAndForwarder(ctx, r.untouched)
+	if err != nil {
+		return nil, err
+	}
+	r.scriptRuns = nil
 	began := r.clock()
 	r.stepBegan = append(r.stepBegan, began)
 	r.stepLines = append(r.stepLines, step.describe(names))
 	fmt.Fprintf(r.progress, "%s seed %d at %s: %s\n", r.plan.Config.Variant, r.plan.Seed, seconds(began), step.describe(names))
-	err := r.site.perform(ctx, step, r.directorOf, r.untouched)
+	err = r.site.perform(ctx, step, r.directorOf, r.untouched)
 	// A drain or a move may be refused beside another fault, but never in a healthy cluster.
 	if errors.Is(err, errRefused) && before.recoveryLimit == 0 && !step.IsRepair && step.Kind != freeze {
 		r.stepLines[len(r.stepLines)-1] += " (refused)"
@@ -188,13 +208,14 @@ func (r *run) performStep(ctx context.Context, step Step, before, e expectation)
 		return violationf(checkAction, "%v", err), ctx.Err()
 	}
 	o := observations{
-		began: began, acted: r.clock(), stepBegan: r.stepBegan, wasUnserved: !before.canServe,
+		began: began, acted: r.clock(), stepBegan: r.stepBegan,
+		isPair: r.plan.Config.IsPair, lease: lease, forwarder: forwarder,
 		directorOf: r.directorOf, serverOf: [numDirectors]int{0, 1, 2},
-		bucketOf:                   func(f flow) int { return r.findBucket(ctx, f) },
-		describeMisplacedAddresses: r.site.describeMisplacedAddresses,
+		bucketOf:          func(f flow) int { return r.findBucket(ctx, f) },
+		describeMisplaced: r.site.describeMisplaced,
 	}
 	if r.plan.Config.Variant == Native {
-		o.serverOf = r.directorOf
+		copy(o.serverOf[:], o.directors())
 	}
 	if v, err := r.watchStep(ctx, step, e, o); v != nil || err != nil || !e.isQuiet {
 		return v, err
@@ -254,7 +275,7 @@ func (r *run) sampleByCommand(ctx context.Context, latest sample) sample {
 // observe brings o up to date.
 func (r *run) observe(e expectation, o *observations, confirmations []sample) {
 	o.now = r.clock()
-	o.samples = append(r.watcher.samplesSince(r.episodeBegan), confirmations...)
+	o.samples = append(r.watcher.samplesSince(r.episodeBegan-2*pollInterval), confirmations...)
 	slices.SortFunc(o.samples, func(a, b sample) int { return int(a.at - b.at) })
 	o.failures, o.lost, o.silent = nil, nil, nil
 	for _, c := range r.clients {
@@ -262,6 +283,7 @@ func (r *run) observe(e expectation, o *observations, confirmations []sample) {
 		attempts, lost := c.history()
 		for _, f := range attempts {
 			if f.failure == "" {
+				o.lastServed = max(o.lastServed, f.opened)
 				continue
 			}
 			o.lastFailure = max(o.lastFailure, f.opened)
@@ -276,10 +298,8 @@ func (r *run) observe(e expectation, o *observations, confirmations []sample) {
 		}
 	}
 	slices.SortFunc(o.failures, func(a, b flow) int { return int(a.opened - b.opened) })
-	o.runningResources = 1
-	if r.site.resources != nil {
-		o.runningResources = len(r.site.resources.running)
-	}
+	o.duplicates = r.site.ledger.duplicatesSince(o.began)
+	o.scriptRuns = r.scriptRuns
 }
 
 func (r *run) clientHistory() (attempts, lost []flow) {
@@ -310,14 +330,16 @@ func (r *run) checkDaemons() *violation {
 	return nil
 }
 
+// checkResources reads what the programs have logged since its last call.
 func (r *run) checkResources(e expectation) (*violation, error) {
-	if r.site.resources == nil {
+	if r.site.scripts == nil {
 		return nil, nil
 	}
-	overlap, err := r.site.resources.readNewLines()
+	runs, overlap, err := r.site.scripts.readNewLines()
 	if err != nil {
-		return nil, fmt.Errorf("the resource's log: %w", err)
+		return nil, fmt.Errorf("the scripts' log: %w", err)
 	}
+	r.scriptRuns = append(r.scriptRuns, runs...)
 	if len(overlap) > 0 && !e.mayOverlapResources {
 		return violationf(checkResources, "%s ran the resource at the same time", strings.Join(overlap, " and ")), nil
 	}

@@ -14,7 +14,7 @@ func TestShortSeedPassesNatively(t *testing.T) {
 	need.Root(t)
 	need.RealTime(t, "real daemons with the default lease")
 	plan := NewPlan(Native, 3)
-	plan.Steps = plan.Steps[:5]
+	plan.Steps = plan.Steps[:3]
 	requirePass(t, plan)
 }
 

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -16,8 +17,9 @@ import (
 
 // A server answers each new connection, each byte and each datagram with its own index.
 type server struct {
-	node  *lab.Node
-	index byte
+	node   *lab.Node
+	index  byte
+	ledger *ledger
 	// udpAddr is the address that clients' datagrams have when they arrive, and so the source
 	// of the answers. The node need not have it yet.
 	udpAddr netip.AddrPort
@@ -93,10 +95,13 @@ func (s *server) answerConnection(ctx context.Context, conn *net.TCPConn) {
 }
 
 func (s *server) answerDatagrams(conn net.PacketConn) {
-	for request := make([]byte, 1); ; {
-		_, from, err := conn.ReadFrom(request)
+	for request := make([]byte, numberSize); ; {
+		n, from, err := conn.ReadFrom(request)
 		if err != nil {
 			return
+		}
+		if n == numberSize {
+			s.ledger.recordArrival(binary.BigEndian.Uint32(request), int(s.index))
 		}
 		// The client counts an answer that cannot be sent.
 		_, _ = conn.WriteTo([]byte{s.index}, from)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
@@ -28,7 +29,7 @@ var (
 	insideGateway = netip.MustParseAddr("10.9.2.1")
 )
 
-// A site is three directors with their servers and clients.
+// A site is two or three directors with their servers and clients.
 type site struct {
 	config    Config
 	backend   lab.Backend
@@ -36,16 +37,26 @@ type site struct {
 	directors []*director
 	// servers are the real servers, or in the native variant the directors' own.
 	servers []*server
-	// resources is nil in a site without resources.
-	resources *resourceLog
+	clients []*lab.Node
+	// router is the LAN's default router. It is nil in a routed site, whose router is the lab's.
+	router *lab.Node
+	ledger *ledger
+	// copy runs while a director's port is congested.
+	copy bulkCopy
+	// scripts is nil in a site without programs in [notify].
+	scripts *scriptLog
 	// hasSecondVIP is set if secondVIP is in the list that all directors last had in common.
 	hasSecondVIP bool
 }
 
 // newSite makes the network and the files, and starts servers and daemons. The caller must close
 // a site that is not nil, also after an error.
-func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir string) (*site, error) {
-	topology := lab.Topology{Directors: numDirectors, Clients: numClients, Routed: isRouted(c)}
+func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir string, clock func() time.Duration) (*site, error) {
+	topology := lab.Topology{Directors: c.countDirectors(), Clients: numClients, Routed: isRouted(c)}
+	if isOnLAN(c) {
+		// One more host becomes the default router.
+		topology.Clients++
+	}
 	if c.Variant == Guest {
 		topology.RealServers = numServers
 		if err := preload(c, binDir); err != nil {
@@ -65,11 +76,20 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 	if err != nil {
 		return nil, err
 	}
-	s := &site{config: c, backend: backend, lab: l, hasSecondVIP: c.StartsWithSecondVIP}
+	s := &site{config: c, backend: backend, lab: l, clients: l.Clients[:numClients], ledger: &ledger{clock: clock}, hasSecondVIP: c.StartsWithSecondVIP}
+	if c.hasPrograms() {
+		s.scripts = &scriptLog{path: filepath.Join(l.Dir, "scripts.log"), active: map[int]bool{}}
+	}
+	if isOnLAN(c) {
+		s.router = l.Clients[numClients]
+		if err := s.setUpRouter(); err != nil {
+			return s, fmt.Errorf("router: %w", err)
+		}
+	}
 	for _, d := range l.Directors {
 		s.directors = append(s.directors, &director{Node: d.Node, binDir: binDir, daemons: c.daemons(), running: map[string]*lab.Process{}})
 	}
-	if err := s.forEachDirector((*director).prepareMachine); err != nil {
+	if err := s.forEachDirector(s.prepareDirector); err != nil {
 		return s, err
 	}
 	if err := s.startServers(); err != nil {
@@ -86,6 +106,11 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 	return s, s.forEachDirector(func(d *director) error { return errors.Join(s.startBIRD(ctx, d), d.startDaemons(ctx)) })
 }
 
+// prepareDirector sets up a machine that has just booted.
+func (s *site) prepareDirector(d *director) error {
+	return errors.Join(d.prepareMachine(), s.setDefaultRoute(d.Node, true))
+}
+
 // preload reads programs and modules that a step would otherwise be the first to need.
 // A counted clock leaps ahead while the guest waits for a file.
 func preload(c Config, binDir string) error {
@@ -99,7 +124,7 @@ func preload(c Config, binDir string) error {
 	if err := lab.Preload(programs...); err != nil {
 		return err
 	}
-	script := "modprobe ip_vs_wlc && ipvsadm -L && sleep 0 && rm -f '' && nft --check '" + firewall("output", "rt ip nexthop 10.9.0.21") + "'"
+	script := "modprobe --all ip_vs_wlc sch_tbf nft_numgen && ipvsadm -L && tc qdisc show && sleep 0 && rm -f '' && nft --check '" + firewall("output", "rt ip nexthop 10.9.0.21") + "'"
 	if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
 		return fmt.Errorf("preload: %w: %s", err, out)
 	}
@@ -107,6 +132,7 @@ func preload(c Config, binDir string) error {
 }
 
 func (s *site) close() error {
+	s.copy.stop()
 	for _, server := range s.servers {
 		server.stop()
 	}
@@ -151,7 +177,7 @@ func (s *site) startServers() error {
 		}
 	}
 	for i, node := range nodes {
-		server := &server{node: node, index: byte(i), udpAddr: s.service()}
+		server := &server{node: node, index: byte(i), ledger: s.ledger, udpAddr: s.service()}
 		var err error
 		switch s.config.Forwarding {
 		case "tun":
@@ -161,6 +187,9 @@ func (s *site) startServers() error {
 		case "nat":
 			server.udpAddr = netip.AddrPortFrom(insideNetwork.AddrOf(node), servicePort)
 			err = errors.Join(s.setServerVIP(node, netlink.AddrDel), node.Do(routeThroughInsideGateway))
+		}
+		if !s.config.sendsAnswers() {
+			err = errors.Join(err, s.setDefaultRoute(node, true))
 		}
 		if err != nil {
 			return err
@@ -176,7 +205,7 @@ func (s *site) startServers() error {
 // routeThroughInsideGateway takes a real server off the clients' LAN.
 func routeThroughInsideGateway() error {
 	return errors.Join(
-		netlink.LinkSetDown(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: lab.Interface}}),
+		netlink.LinkSetDown(linkNamed(lab.Interface)),
 		netlink.RouteAdd(&netlink.Route{Gw: insideGateway.AsSlice()}),
 	)
 }
@@ -192,16 +221,34 @@ func (s *site) setServerVIP(r *lab.Node, change func(netlink.Link, *netlink.Addr
 	})
 }
 
-// writeConfigs follows docs/guide-new.md: 'saru init' on d1, and an import on the others.
-func (s *site) writeConfigs(ctx context.Context) error {
-	first, others := s.directors[0], s.directors[1:]
-	peers := s.clusterAddr(others[0]).String() + "," + s.clusterAddr(others[1]).String()
-	args := []string{"init", "--address", s.service().String(), "--peers", peers, "--mode", s.config.Mode}
+// initArguments returns the arguments of 'saru init' on d1, as in docs/guide-new.md or
+// docs/guide-keepalived.md.
+func (s *site) initArguments() ([]string, error) {
+	var peers []string
+	for _, d := range s.directors[1:] {
+		peers = append(peers, s.clusterAddr(d).String())
+	}
+	args := []string{"init", "--peers", strings.Join(peers, ",")}
+	if s.config.IsConverted {
+		path, err := s.writeKeepalivedConf(s.directors[0])
+		return append(args, "--from", path), err
+	}
+	args = append(args, "--address", s.service().String(), "--mode", s.config.Mode)
 	if s.config.Variant == Guest {
 		args = append(args, "--servers", strings.Join(s.serverAddrs(), ","))
 	}
 	if s.config.Forwarding == "nat" {
 		args = append(args, "--gateway", insideGateway.String())
+	}
+	return args, nil
+}
+
+// writeConfigs runs 'saru init' on d1, and an import on the others.
+func (s *site) writeConfigs(ctx context.Context) error {
+	first := s.directors[0]
+	args, err := s.initArguments()
+	if err != nil {
+		return err
 	}
 	if _, err := first.runSaru(ctx, args...); err != nil {
 		return err
@@ -226,7 +273,7 @@ func (s *site) writeConfigs(ctx context.Context) error {
 // addresses, trackers, and the options of mode single.
 func (s *site) editConfigs(d *director) error {
 	c := s.config
-	if c.Variant == Guest {
+	if c.Variant == Guest && !c.IsConverted {
 		err := d.editFile("checkd.toml", func(text string) string {
 			const header = "[[service]]\n"
 			if method, isTunnel := map[string]string{"tun": "'tun'", "gue": "'gue:6080'"}[c.Forwarding]; isTunnel {
@@ -240,16 +287,19 @@ func (s *site) editConfigs(d *director) error {
 		}
 	}
 	err := d.editFile("saru.toml", func(text string) string {
+		if c.IsConverted && withoutIPVS(c) {
+			// The guide ends with this edit.
+			text = setKey(text, "share", "probe_ports", fmt.Sprintf("[%d]", servicePort))
+		}
 		return s.setAddresses(setBackend(text, s.backend), s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
 	})
-	if err != nil || !isSingle(c) {
+	if err != nil || !isSingle(c) || c.IsConverted {
 		return err
 	}
 	var notify string
 	if c.HasResources {
-		s.resources = &resourceLog{path: filepath.Join(s.lab.Dir, "resource.log")}
 		script := filepath.Join(s.lab.Dir, "resource")
-		if err := os.WriteFile(script, []byte(s.resources.script()), 0o755); err != nil {
+		if err := os.WriteFile(script, []byte(s.scripts.resourceScript()), 0o755); err != nil {
 			return err
 		}
 		notify = fmt.Sprintf("\n[notify]\nresources = [%q]\n", script)
@@ -257,7 +307,7 @@ func (s *site) editConfigs(d *director) error {
 	return d.editFile("saru.toml", func(text string) string {
 		text = setKey(text, "share", "failback", fmt.Sprint(c.Failback))
 		if c.HasPreference {
-			text = setKey(text, "share", "prefer", `["d1", "d2", "d3"]`)
+			text = setKey(text, "share", "prefer", "['"+strings.Join([]string{"d1", "d2", "d3"}[:len(s.directors)], "', '")+"']")
 		}
 		return text + notify
 	})

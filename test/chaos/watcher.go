@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -143,6 +144,23 @@ func readBuckets(ctx context.Context, saru *lab.Process) (set bucketSet) {
 		copy(set[:], bitmap)
 	}
 	return set
+}
+
+// readLeaseAndForwarder returns a director's lease, and the index of the director that passes
+// all packets on to the others, if there is one.
+func (s *site) readLeaseAndForwarder(ctx context.Context, d *director) (lease time.Duration, forwarder *int, err error) {
+	if isRouted(s.config) {
+		return bfdTimeout, nil, nil
+	}
+	var st api.Status
+	if err := querySaru(ctx, d.process("saru"), "/status", &st); err != nil {
+		return 0, nil, fmt.Errorf("status of %s: %w", d, err)
+	}
+	name, _, _ := strings.Cut(st.Master, "@")
+	if master := slices.IndexFunc(s.directors, func(d *director) bool { return d.Name == name }); cmp.Or(st.Share.ModeInUse, st.Share.Mode) == "forward" {
+		forwarder = &master
+	}
+	return time.Duration(st.Share.LeaseMS * float64(time.Millisecond)), forwarder, nil
 }
 
 // findBucket returns the bucket of a flow, or -1.

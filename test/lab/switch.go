@@ -201,6 +201,10 @@ func (l *Lab) setFarNodes(far map[string]bool) error {
 	})
 }
 
+// DoOnSwitch runs f on a new thread inside the switch, where each port has its node's name. A
+// program that f starts runs there too.
+func (l *Lab) DoOnSwitch(f func() error) error { return l.switchNS.do(f) }
+
 // FDBEntry is an address that the switch learned.
 type FDBEntry struct {
 	MAC net.HardwareAddr
