@@ -61,6 +61,14 @@ func NewReconciler(report func(Object, Outcome), objects ...Object) *Reconciler 
 	return r
 }
 
+// Subscribe returns a channel that gets a value when the kernel reports a change of links or
+// addresses. It must be called before Run.
+func (r *Reconciler) Subscribe() <-chan struct{} {
+	changes := make(chan struct{}, 1)
+	r.wakeChannels = append(r.wakeChannels, changes)
+	return changes
+}
+
 // Ready is closed once the Reconciler has subscribed to the kernel's changes.
 func (r *Reconciler) Ready() <-chan struct{} { return r.ready }
 

@@ -127,6 +127,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result c
 	rs.process.trackers.Configure(req.config.Trackers)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
+	sh.hostNetwork.wasReloaded.Store(true)
 	rs.addresses.request(next)
 	for _, c := range settings.ChangedKeys(&previous.File, &next.File) {
 		if slices.Contains(restartKeys, c.Key) {

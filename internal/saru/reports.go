@@ -119,7 +119,7 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status) (*verdic
 	}
 	own := &verdict.Report{
 		State: st.State, StateReason: st.StateReason, Problems: st.ListOwnProblems(), Missing: rs.share.findMissingNodes(st),
-		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(),
+		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(), DefaultRoutes: rs.share.hostNetwork.listDefaultRoutes(),
 	}
 	own.Problems = append(own.Problems, verdict.FindMissingVoters(rs.listVoters(), st.VerdictInput().Members)...)
 	if rs.routed != nil {
@@ -203,6 +203,7 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, estab
 func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) *verdict.Share {
 	s, x, now := st.VerdictInput(), &rs.reports, time.Now()
 	s.Members[0].Report = own
+	s.Members[0].LacksBindAddr = rs.share.hostNetwork.lacksBindAddr.Load()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	s.HasJustStarted = x.startedAt.IsZero() || now.Sub(x.startedAt) < firstHeartbeatsTime
@@ -211,6 +212,7 @@ func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) 
 		var known bool
 		m.Report, known = x.inbox.Report(now, m.Name)
 		m.IsReportUnknown = !known
+		m.LacksBindAddr = rs.prober.LacksBindAddr(m.Name)
 	}
 	x.recent.Mark(now, s)
 	return s

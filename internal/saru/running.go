@@ -166,7 +166,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
 			Settings: rs.loadCurrentSettings, CommonVIPs: rs.findCommonVIPs, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure,
-			OwnerEngine: rs.engine, ServerStarter: rs.notifier,
+			LacksBindAddr: rs.share.hostNetwork.lacksBindAddr.Load, OwnerEngine: rs.engine, ServerStarter: rs.notifier,
 		})
 	}
 	rs.remoteServer.Share, rs.remoteServer.Handle = s, rs.handleRemoteRequest

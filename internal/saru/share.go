@@ -50,6 +50,8 @@ type share struct {
 	// routed is set once a share in mode routed is open. Such a share never restarts.
 	routed atomic.Pointer[routedMode]
 
+	hostNetwork hostNetwork
+
 	rosterMu sync.Mutex
 	roster   verdict.Roster
 

@@ -54,7 +54,7 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		task.Func{Name: "state to gossip", Do: rs.publishStateByGossip},
 		task.Func{Name: "other directors' requests", Do: rs.serveRemoteRequests},
 		task.Func{Name: "gossip check", Do: func(ctx context.Context) error {
-			return rs.lanWatcher.WatchGossip(ctx, rs.startSettings.BindAddr.Port())
+			return rs.lanWatcher.WatchGossip(ctx, rs.startSettings.BindAddr.Port(), rs.lacksGossipForLostAddr)
 		}},
 		task.Func{Name: "reports", Do: rs.exchangeReports},
 		task.Func{Name: "reload", Do: rs.handleReloads},
@@ -64,7 +64,9 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
 	if s := rs.startSettings; s.HasShare() {
+		changes := rs.reconciler.Subscribe()
 		all = append(all,
+			task.Func{Name: "the host's network", Do: func(ctx context.Context) error { return rs.watchHostNetwork(ctx, changes) }},
 			task.Func{Name: "checkd", Do: rs.checkdMonitor.Run},
 			task.Func{Name: "foreign directors", Do: func(ctx context.Context) error {
 				return foreign.Watch(ctx, rs.log, rs.loadCurrentSettings, rs.loadJoinAddrs, rs.engine)

@@ -77,6 +77,8 @@ const (
 	SourceAddresses                            // A reloaded share.addresses is not in force yet, or lacks others' addresses.
 	SourceGossip                               // A member's heartbeats arrive, and its gossip does not.
 	SourcePing                                 // A ping node does not reply.
+	SourceOwnAddress                           // The director has lost an address of its own.
+	SourceDefaultRoute                         // The director lacks a default route that another has.
 	SourceKernelState                          // Kernel state that the share needs cannot be restored.
 	SourceIPVS                                 // IPVS has no service or no real server for the share.
 	SourceServices                             // A service of the share has no working real server, or is missing here.

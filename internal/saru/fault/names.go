@@ -14,6 +14,8 @@ var nameBySource = [sourceCount]string{
 	SourceAddresses:          "addresses",
 	SourceGossip:             "gossip",
 	SourcePing:               "ping",
+	SourceOwnAddress:         "own_address",
+	SourceDefaultRoute:       "default_route",
 	SourceKernelState:        "kernel_state",
 	SourceIPVS:               "ipvs",
 	SourceServices:           "services",

@@ -52,15 +52,16 @@ func (c *gossipCheck) findFault(peers []membership.MemberInfo, gossiped map[stri
 func joinNames(names []string) string { return strings.Join(slices.Sorted(slices.Values(names)), ", ") }
 
 // WatchGossip reports the members that are lastingly absent from gossip, until ctx ends. port
-// is the gossip's.
-func (w *Watcher) WatchGossip(ctx context.Context, port uint16) error {
+// is the gossip's. isExplained reports whether another fault explains a member's absence.
+func (w *Watcher) WatchGossip(ctx context.Context, port uint16, isExplained func(name string) bool) error {
 	check, wasActive := gossipCheck{port: port}, false
 	for task.AwaitNextPeriod(ctx, time.Second) {
 		snap, err := w.Engine.Snapshot(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
-		if f := check.findFault(snap.Members[1:], w.Gossip.Members()); f.IsActive() || wasActive {
+		peers := slices.DeleteFunc(snap.Members[1:], func(m membership.MemberInfo) bool { return isExplained(m.Name) })
+		if f := check.findFault(peers, w.Gossip.Members()); f.IsActive() || wasActive {
 			wasActive = f.IsActive()
 			w.Engine.SetFault(ctx, f)
 		}

@@ -13,5 +13,6 @@
 //     reload takes nothing away.
 //   - Only what saru has added is removed. Each entry is written to the state file first, so the
 //     next start removes what a crash has left.
+//   - An own address that comes back becomes the primary one again: see Registry.AddAgain.
 //   - An entry that two shares list stays until neither needs it.
 package ownernet

@@ -47,6 +47,31 @@ func (r *Registry) AddedAddrs() map[netip.Addr]bool {
 	return addrsOf(r.added)
 }
 
+// AddAgain deletes and adds those of addrs that saru has put on device, and returns their number. They
+// then follow the interface's other addresses, so the kernel prefers those as sources.
+func (r *Registry) AddAgain(device string, addrs []netip.Addr) (count int, err error) {
+	if len(addrs) == 0 {
+		return 0, nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return 0, fmt.Errorf("open a netlink socket: %w", err)
+	}
+	defer h.Close()
+	// The primary address comes last, so that the kernel promotes no other virtual one in its place.
+	for _, e := range slices.Backward(r.added) {
+		if a, is := e.(iproute.Address); is && a.Device == device && slices.Contains(addrs, a.Prefix.Addr()) {
+			if err := errors.Join(a.Delete(h), a.Add(h)); err != nil {
+				return count, fmt.Errorf("move %s: %w", describe(e), err)
+			}
+			count++
+		}
+	}
+	return count, nil
+}
+
 // An outcome is the result of Registry.set.
 type outcome struct {
 	// restored describes the entries that had been added before, and were missing.

@@ -51,6 +51,8 @@ type Config struct {
 	FilterStats func() (nft.Stats, error)
 	// Diagnose is called only while probes fail.
 	Diagnose func(context.Context) Diagnosis
+	// LacksBindAddr reports whether this director has lost the address of cluster.bind. It may be nil.
+	LacksBindAddr func() bool
 	// OwnerEngine and ServerStarter are used in mode single.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
@@ -134,6 +136,8 @@ type Monitor struct {
 	// lastSeenBySourceAddr has the source addresses of all directors' probes, each with the
 	// time when it was last reported.
 	lastSeenBySourceAddr map[netip.Addr]time.Duration
+	// directorsWithoutBindAddr names the directors that have lost the address of cluster.bind.
+	directorsWithoutBindAddr []string
 	// statusByDirector has the result for each director.
 	statusByDirector map[string]api.ProbeStatus
 	// failureLoggedByDirector has the directors whose present failure was logged.
@@ -230,6 +234,7 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	}
 	reportSets := m.exchangeReports(ctx)
 	m.recordSourceAddrs(reportSets)
+	m.recordLostBindAddrs(reportSets)
 	assessments, own := m.assessAllDirectors(reportSets)
 	m.reportServiceFaults(ctx)
 	m.reportWrongInterface(ctx)

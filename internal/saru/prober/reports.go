@@ -12,6 +12,10 @@ import (
 	"saru/internal/saru/probe"
 )
 
+// letterLacksBindAddr is among the causeLetters of a director that has lost the address of
+// cluster.bind. It has no gossip then, and only the frames of frames.go can tell the others why.
+const letterLacksBindAddr = "b"
+
 // A reportSet is all that one director publishes about its probes. It is encoded as three
 // fields separated by spaces, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
 type reportSet struct {
@@ -56,6 +60,9 @@ func (s reportSet) reportForPath(path int) string {
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
 	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters + m.singleModeBreaker.Notice().Text()}
+	if m.cfg.LacksBindAddr != nil && m.cfg.LacksBindAddr() {
+		set.causeLetters += letterLacksBindAddr
+	}
 	for i, p := range m.paths {
 		if !p.canProbe() {
 			continue
@@ -139,4 +146,26 @@ func (m *Monitor) ProbeSourceAddrs() []netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.SortedFunc(maps.Keys(m.lastSeenBySourceAddr), netip.Addr.Compare)
+}
+
+func (m *Monitor) recordLostBindAddrs(reportSets map[string]reportSet) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.directorsWithoutBindAddr = nil
+	for name, set := range reportSets {
+		if strings.Contains(set.causeLetters, letterLacksBindAddr) {
+			m.directorsWithoutBindAddr = append(m.directorsWithoutBindAddr, name)
+		}
+	}
+}
+
+// LacksBindAddr reports whether a director says that it has lost the address of cluster.bind. It may
+// be called on nil.
+func (m *Monitor) LacksBindAddr(name string) bool {
+	if m == nil {
+		return false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Contains(m.directorsWithoutBindAddr, name)
 }

@@ -15,16 +15,18 @@ func (s *Share) isExplainedByDaemons(m *Member, p Problem) bool {
 	lacks := func(o *Member, daemon string) bool {
 		return o.Report != nil && !slices.Contains(o.Report.Daemons, daemon)
 	}
+	// syncd and checkd use the address of cluster.bind too.
+	isBindAddrLost := m.LacksBindAddr || hasOther(func(o *Member) bool { return o.LacksBindAddr })
 	switch p.Kind {
 	case fault.SourceCheckdPeers.String():
-		return hasOther(func(o *Member) bool { return o.hasFault(fault.SourceCheckdState) || lacks(o, "checkd") })
+		return isBindAddrLost || hasOther(func(o *Member) bool { return o.hasFault(fault.SourceCheckdState) || lacks(o, "checkd") })
 	case fault.SourceSyncdPeers.String():
 		hasNoSyncd := func(o *Member) bool { return o.hasFault(fault.SourceSyncd) || lacks(o, "syncd") }
 		// Nothing else explains the silence of a syncd that works.
 		isUnheardButWorks := func(o *Member) bool {
 			return o.Report != nil && !hasNoSyncd(o) && slices.Contains(splitWords(p.Cause), o.Name)
 		}
-		return (hasOther(hasNoSyncd) || len(s.listMissingNodes()) > 0) && !hasOther(isUnheardButWorks)
+		return (isBindAddrLost || hasOther(hasNoSyncd) || len(s.listMissingNodes()) > 0) && !hasOther(isUnheardButWorks)
 	case fault.SourceCheckdFiles.String():
 		// findDifferences also names the directors, if their reports show the difference.
 		return len(describeValues(CheckdSettingName, s.listReportingDirectors())) > 1

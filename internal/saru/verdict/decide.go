@@ -68,6 +68,8 @@ type Member struct {
 	// Report is nil if the member runs a release that makes none, or if IsReportUnknown.
 	Report          *Report
 	IsReportUnknown bool
+	// LacksBindAddr means that the member has lost the address of cluster.bind, by which reports travel.
+	LacksBindAddr bool
 	// isReportOnItsWay means that the report has been unknown only for moments.
 	isReportOnItsWay bool
 }

@@ -100,7 +100,17 @@ func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
 // problem explains that.
 func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 	self := &s.Members[0]
-	if !m.IsReportUnknown || self.hasFault(fault.SourceGossip) || m.State == stateForeign || m.State == stateUnheard {
+	if m.IsReportUnknown && m.LacksBindAddr {
+		p = Problem{
+			Kind: fault.SourceOwnAddress.String(), Level: Degraded, Effect: effectLessRedundancy,
+			Cause: "it has lost its own address, which is that of cluster.bind", Remedy: "look at its DHCP client and its network configuration",
+		}
+		if m.OpenBuckets > 0 {
+			p.Effect = "clients may get nothing through " + m.Name
+		}
+		return p, true
+	}
+	if !m.IsReportUnknown || self.LacksBindAddr || self.hasFault(fault.SourceGossip) || m.State == stateForeign || m.State == stateUnheard {
 		return p, false
 	}
 	if m.isReportOnItsWay {
@@ -174,6 +184,10 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 		}
 		return p, true
 	case stateDegraded:
+		if m.IsReportUnknown && m.LacksBindAddr {
+			// findReportProblem names the cause.
+			return p, false
+		}
 		if reason == stateDegraded {
 			// The director gives no other reason once its faults are over.
 			p.Cause, reason = "is recovering from a fault, and soon takes clients again", ""

@@ -42,6 +42,8 @@ type Report struct {
 	Settings []Setting `json:"settings,omitempty"`
 	// Daemons names the other daemons that belong on this director, whether they run or not.
 	Daemons []string `json:"daemons,omitempty"`
+	// DefaultRoutes names the address families in which the director has a default route.
+	DefaultRoutes []string `json:"default_routes,omitempty"`
 	// Route is set in mode routed.
 	Route *Route `json:"route,omitempty"`
 }
@@ -149,6 +151,7 @@ func (r *Report) Normalize() {
 		r.Route.State, r.Route.Clients = limitText(r.Route.State, maxNameBytes), min(max(r.Route.Clients, 0), maxClientsInReport)
 	}
 	r.Missing, r.Settings, r.Daemons = limitList(r.Missing), limitList(r.Settings), limitList(r.Daemons)
+	r.DefaultRoutes = limitList(r.DefaultRoutes)
 	for i := range r.Missing {
 		n := &r.Missing[i]
 		n.Name, n.Addr, n.State = limitText(n.Name, maxNameBytes), limitText(n.Addr, maxNameBytes), limitText(n.State, maxNameBytes)

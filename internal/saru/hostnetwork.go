@@ -1,0 +1,160 @@
+package saru
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/config"
+	"saru/internal/eventlog"
+	"saru/internal/netif"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/hostnet"
+	"saru/internal/task"
+	"saru/membership"
+)
+
+const (
+	// hostNetworkInterval is how often the host's network is read while no link or address changes.
+	hostNetworkInterval = time.Second
+	// minHostNetworkPause is the least time between two readings, however much changes.
+	minHostNetworkPause = 50 * time.Millisecond
+)
+
+// hostNetwork is what a share knows of this machine's own addresses and default routes. It outlasts
+// a restart of the share, since a recreated interface comes without them.
+type hostNetwork struct {
+	// Only watchHostNetwork uses the watchers.
+	addresses hostnet.AddressWatcher
+	routes    hostnet.RouteWatcher
+
+	wasReloaded   atomic.Bool
+	lacksBindAddr atomic.Bool
+	// defaultRoutes names the families for this director's report.
+	defaultRoutes atomic.Pointer[[]string]
+}
+
+func (h *hostNetwork) listDefaultRoutes() []string {
+	if names := h.defaultRoutes.Load(); names != nil {
+		return slices.Clone(*names)
+	}
+	return nil
+}
+
+// watchHostNetwork reports the loss of an own address or a default route, until ctx ends. changes
+// gets a value when a link or an address has changed.
+func (rs *runningShare) watchHostNetwork(ctx context.Context, changes <-chan struct{}) error {
+	reported := map[fault.Source]fault.Fault{}
+	for {
+		faults, err := rs.checkHostNetwork(ctx)
+		if err != nil && ctx.Err() == nil {
+			rs.log.Debug("cannot read the host's network", "err", err)
+		}
+		// New faults come first, so that the director is not fit for a moment in between.
+		for _, isActive := range []bool{true, false} {
+			for _, f := range faults {
+				if f.IsActive() == isActive && f != reported[f.Source] {
+					reported[f.Source] = f
+					rs.engine.SetFault(ctx, f)
+				}
+			}
+		}
+		if !task.Pause(ctx, minHostNetworkPause) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changes:
+		case <-time.After(task.UntilNextPeriod(hostNetworkInterval)):
+		}
+	}
+}
+
+// checkHostNetwork returns the faults of the own addresses and of the default routes.
+func (rs *runningShare) checkHostNetwork(ctx context.Context) ([]fault.Fault, error) {
+	h, s, now := &rs.share.hostNetwork, rs.loadCurrentSettings(), time.Now()
+	shares := rs.share.acceptedConfig.Load().Shares
+	interfaces, err := hostnet.ReadInterfaces(s, shares)
+	if err != nil {
+		return nil, err
+	}
+	snap, err := rs.engine.Snapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if h.wasReloaded.Swap(false) {
+		h.addresses.ForgetLost(s, interfaces)
+		h.routes.Expect(nil)
+	}
+	lost := h.addresses.Update(s, interfaces)
+	rs.putVIPsBehindOwnAddrs(interfaces)
+	h.lacksBindAddr.Store(isAddrGone(s.BindAddr.Addr()))
+
+	if !snap.Assigned.Empty() && (s.OwnerNetwork != nil || rs.notifier.MayStartServer()) {
+		h.routes.MayHaveRoleRoutes = true
+	}
+	own := h.routes.Update(now, s)
+	h.defaultRoutes.Store(&own)
+	if others, isKnown := rs.listOthersDefaultRoutes(snap.Members[1:]); isKnown {
+		h.routes.Expect(others)
+	}
+	routeFault := fault.Fault{Source: fault.SourceDefaultRoute}
+	// A route goes with its address and its link, whose faults name the cause.
+	if len(lost) == 0 && !slices.ContainsFunc(interfaces, func(in hostnet.Interface) bool { return !in.IsUp }) {
+		routeFault = h.routes.FindFault(now, s, shares)
+	}
+	return []fault.Fault{hostnet.DescribeLostAddrs(s, lost, h.lacksBindAddr.Load(), h.routes.HasLostRoute()), routeFault}, nil
+}
+
+// listOthersDefaultRoutes returns the families in which other directors have default routes. isKnown
+// is false if there is no report of any.
+func (rs *runningShare) listOthersDefaultRoutes(peers []membership.MemberInfo) (families []string, isKnown bool) {
+	for _, m := range peers {
+		if r := rs.reports.reportOf(m.Name); r != nil && m.Heard && m.Role == "director" {
+			families = append(families, r.DefaultRoutes...)
+			isKnown = true
+		}
+	}
+	return families, isKnown
+}
+
+// putVIPsBehindOwnAddrs makes an own address that has come back the primary one again.
+func (rs *runningShare) putVIPsBehindOwnAddrs(interfaces []hostnet.Interface) {
+	if rs.ownerNetwork == nil {
+		return
+	}
+	for _, in := range interfaces {
+		moved, err := rs.process.ownerNetworks.AddAgain(in.Name, rs.share.hostNetwork.addresses.FindMisplacedVIPs(in))
+		if err != nil {
+			rs.log.Debug("cannot make the own address the primary one", "interface", in.Name, "err", err)
+		}
+		if moved > 0 {
+			rs.log.Info("made the own address the primary one again", "interface", in.Name)
+			rs.events.Note(eventlog.KindKernelState, "made the own address of %s the primary one again", in.Name)
+			// The kernel has deleted the routes that have a virtual address as their source.
+			rs.ownerNetwork.Update()
+		}
+	}
+}
+
+// isAddrGone reports whether no interface has an address.
+func isAddrGone(a netip.Addr) bool {
+	// This spares the usual case a list of all addresses.
+	if routes, _ := netlink.RouteGet(a.AsSlice()); len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
+		return false
+	}
+	_, err := netif.FirstOwnAddr("cluster.bind", []netip.Addr{a})
+	return config.IsNotReady(err)
+}
+
+// lacksGossipForLostAddr reports whether gossip with a member fails because it, or this node, has
+// lost the address of cluster.bind.
+func (rs *runningShare) lacksGossipForLostAddr(name string) bool {
+	return rs.share.hostNetwork.lacksBindAddr.Load() || rs.prober.LacksBindAddr(name)
+}
