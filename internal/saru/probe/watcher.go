@@ -54,6 +54,8 @@ type Cluster struct {
 	ExpectsSYNACK bool
 	// IsPathUnproven means that the path may carry no probes at all, so they are sent one by one.
 	IsPathUnproven bool
+	// HasSingleOwner means that one director at a time has all buckets.
+	HasSingleOwner bool
 }
 
 // A Director describes one director of the share to a Scheduler.
@@ -158,7 +160,7 @@ func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 	for _, name := range watched {
 		r := w.recordByDirector[name]
 		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
-		w.forgetOldResults(now, r, d)
+		w.forgetOldResults(now, r, d, &c)
 		if r.hasBuckets = d.HasBuckets; !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || w.budget.available(now) < minBatchBudget {
 			continue
 		}
@@ -183,11 +185,17 @@ func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 }
 
 // forgetOldResults makes a director's View unknown if no probe has had an outcome for long.
-func (w *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Director) {
+func (w *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Director, c *Cluster) {
 	lifetime := roundsUntilViewExpires * w.roundInterval
-	// Forget the old result before a director without buckets gets some back as a trial,
-	// however long a round of probes is.
-	if !d.HasBuckets {
+	switch {
+	case d.HasBuckets:
+	case c.HasSingleOwner && !c.IsPathUnproven:
+		// A former owner may be repaired and get the share back at any moment. On an unproven path
+		// the owner lacks buckets too, during the pauses between the probes.
+		lifetime = 0
+	default:
+		// Forget the old result before a director without buckets gets some back as a trial,
+		// however long a round of probes is.
 		lifetime = delayBeforeTrial - time.Second
 	}
 	if now-r.lastOutcomeAt >= lifetime && r.awaited == 0 {

@@ -223,6 +223,7 @@ func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHisto
 	p.scheduler.NoteReports(now, reports)
 	sends := p.canProbe() && (p.isUsable || now >= p.testProbesPausedUntil)
 	p.cluster = probe.Cluster{ExpectsSYNACK: len(p.targets) > 0 && p.targets[0].expectsSYNACK, IsPathUnproven: !p.isUsable}
+	p.cluster.HasSingleOwner = p.settings != nil && p.settings.Mode.HasSingleOwner()
 	for _, t := range p.targets {
 		p.cluster.Services = append(p.cluster.Services, probe.Service{Addr: t.addr, PinsProbesToOneServer: t.pinsProbesToOneServer, ServersID: t.serversID})
 	}
