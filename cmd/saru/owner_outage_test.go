@@ -3,8 +3,11 @@ package main
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/probe"
+	"saru/internal/saru/verdict"
 )
 
 // awaitStatus waits until n's status satisfies ok.
@@ -36,4 +39,71 @@ func TestDegradedStandbyOfWeightOneReplacesDeadServer(t *testing.T) {
 	l.awaitServedBy(d1)
 	servers.stop(0)
 	l.awaitServedBy(d2)
+}
+
+// awaitLevel waits until n's verdict has a level.
+func (n *node) awaitLevel(want verdict.Level) {
+	n.Helper()
+	n.awaitStatus(fmt.Sprint("the verdict is ", want), func(st *api.Status) bool { return st.Verdict != nil && st.Verdict.Level == want })
+}
+
+// harmlessRoleScript could start a server, as far as saru knows, and does not.
+const harmlessRoleScript = "[notify]\nkeepalived = '/bin/true'"
+
+func TestLastDirectorWithRoleScriptReportsDeadServer(t *testing.T) {
+	l := newOwnerLab(t, 2, "probe_ports = [80]", harmlessRoleScript)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	servers := l.startNameServers("tcp4", ":80")
+	defer servers.close()
+	l.startInOrder()
+	d1.awaitLevel(verdict.Healthy)
+	l.stopCleanly(d2)
+	d1.awaitLevel(verdict.Degraded)
+	servers.stop(0)
+	d1.awaitLevel(verdict.NotServed)
+	servers.start(l.lab, d1, 0, "tcp4", ":80")
+	d1.awaitLevel(verdict.Degraded)
+}
+
+func TestRoleScriptDoesNotHideDeadServerOfStandby(t *testing.T) {
+	l := newOwnerLab(t, 2, "probe_ports = [80]", harmlessRoleScript)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	servers := l.startNameServers("tcp4", ":80")
+	defer servers.close()
+	l.startInOrder()
+	d1.awaitLevel(verdict.Healthy)
+	// The standby's server must outlast its script for BACKUP by some seconds.
+	l.checkShareStaysAt(d1, 5*time.Second)
+	servers.stop(1)
+	d1.awaitLevel(verdict.Degraded)
+	servers.start(l.lab, d2, 1, "tcp4", ":80")
+	d1.awaitLevel(verdict.Healthy)
+
+	l.stopCleanly(d1)
+	l.awaitServedBy(d2)
+	servers.stop(0)
+	d1.start()
+	l.checkShareStaysAt(d2, 10*time.Second)
+}
+
+// The standby's last probes through d1 were refused, and say nothing about its next term.
+func TestRepairedOwnerIsNotReportedAsFailingAfterFailback(t *testing.T) {
+	l := newOwnerLab(t, 2, "probe_ports = [80]", harmlessRoleScript)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	servers := l.startNameServers("tcp4", ":80")
+	defer servers.close()
+	l.startInOrder()
+	d1.awaitLevel(verdict.Healthy)
+	servers.stop(0)
+	l.awaitServedBy(d2)
+	l.checkShareStaysAt(d2, 2*time.Second)
+	servers.start(l.lab, d1, 0, "tcp4", ":80")
+	d2.awaitStatus("probes are answered through d1", func(st *api.Status) bool {
+		for _, p := range st.Verdict.Problems {
+			if p.Level == verdict.NotServed && p.Kind == verdict.KindClientsUnanswered {
+				t.Fatalf("after the repair: %+v", p)
+			}
+		}
+		return st.Share.Owner == "d1" && st.Members[1].ProbeStatus.Result == probe.ViewServing.String()
+	})
 }

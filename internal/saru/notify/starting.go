@@ -16,9 +16,15 @@ func (n *Notifier) MayStartServer() bool {
 	return len(n.config().ResourceScripts) > 0 || n.hasMasterProgram()
 }
 
-// RunsNoServer reports whether no server here can have been started by a program: the resources
-// are stopped, and there is no role's script, whose server could outlast the role.
-func (n *Notifier) RunsNoServer() bool { return n.areResourcesStopped.Load() && !n.hasMasterProgram() }
+// RunsNoServer reports whether no server here can have been started by a program since saru's
+// start. The resources must be stopped. A server that a role's script has started could outlast the
+// role, so with such a script this director must not have been MASTER yet.
+func (n *Notifier) RunsNoServer() bool {
+	if n.hasMasterProgram() && (n.hasBeenMaster.Load() || n.IsStarting()) {
+		return false
+	}
+	return n.areResourcesStopped.Load()
+}
 
 func (n *Notifier) hasMasterProgram() bool {
 	c := n.config()

@@ -11,7 +11,8 @@ const (
 	OwnerFit OwnerState = iota
 	// OwnerServerDown means that the director's own server does not listen.
 	OwnerServerDown
-	// OwnerFailed means that probes failed through the director when it had the share.
+	// OwnerFailed means that probes failed through the director when it had the share, or that its
+	// programs did not make its server listen.
 	OwnerFailed
 	// OwnerUnproven means that the director stands by again after OwnerFailed, although nothing
 	// has shown that it was repaired.
@@ -196,5 +197,12 @@ func (b *SingleModeBreaker) hasTurnCome(now time.Duration) bool {
 func (b *SingleModeBreaker) Notice() OwnerNotice {
 	n := b.evidence.ownNotice
 	n.State, n.AnsweredPaths = b.state, b.evidence.answeredPaths
+	n.ProgramsStartServer = b.evidence.programsStartServer
 	return n
+}
+
+// HasFailedWithoutListener reports whether the server that this director needs did not listen when
+// it last entered OwnerFailed.
+func (b *SingleModeBreaker) HasFailedWithoutListener() bool {
+	return b.failedWithoutListener && b.evidence.needsListener && !b.evidence.servesWithoutListener
 }

@@ -86,3 +86,61 @@ func TestStandbyWithResourcesNeedNotListenBesideFailedOwner(t *testing.T) {
 		}
 	}
 }
+
+// Nobody probes the last director.
+func TestOwnerWithProgramsFailsWithoutListener(t *testing.T) {
+	var b SingleModeBreaker
+	var now time.Duration
+	for _, step := range []struct {
+		duration time.Duration
+		in       SingleModeInput
+		want     OwnerState
+	}{
+		{10 * time.Second, SingleModeInput{Listener: Listening}, OwnerFit},
+		{time.Minute, SingleModeInput{Listener: NotListening, IsStartingServer: true}, OwnerFit},
+		{5 * time.Second, SingleModeInput{Listener: NotListening}, OwnerFit},
+		{5 * time.Second, SingleModeInput{Listener: NotListening}, OwnerFailed},
+		{time.Hour, SingleModeInput{Listener: NotListening}, OwnerFailed},
+		{10 * time.Second, SingleModeInput{Listener: Listening}, OwnerFit},
+		{1500 * time.Millisecond, SingleModeInput{Listener: NotListening}, OwnerFit},
+	} {
+		step.in.MayStartServer = true
+		if got, _ := runOwner(&b, &now, step.duration, "d1", ViewUnknown, step.in); got != step.want {
+			t.Fatalf("after %v, with %+v: %v, want %v", now, step.in, got, step.want)
+		}
+	}
+}
+
+func TestStandbyMustGoOnListeningUnlessProgramsStartTheServer(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		owner SingleModeDirector
+		want  OwnerState
+	}{
+		{"a working owner", SingleModeDirector{IsHealthy: true}, OwnerServerDown},
+		{"a failed owner", SingleModeDirector{HasOutage: true, Notice: OwnerNotice{State: OwnerFailed}}, OwnerFit},
+		{"programs have started the owner's", SingleModeDirector{IsHealthy: true, Notice: ParseOwnerNotice("LWP")}, OwnerFit},
+	} {
+		var b SingleModeBreaker
+		var now time.Duration
+		in := SingleModeInput{Listener: Listening, MayStartServer: true, AreProgramsStopped: true}
+		runOwner(&b, &now, 10*time.Second, "d2", ViewServing, in)
+		c.owner.Name, c.owner.HasShare = "d2", true
+		in.Name, in.Listener, in.Directors = "d1", NotListening, []SingleModeDirector{{Name: "d1"}, c.owner}
+		if got, _ := b.Update(now, in); got != c.want {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestOwnerTellsThatProgramsStartedItsServer(t *testing.T) {
+	for listenerAsStandby, want := range map[ListenerState]bool{NotListening: true, Listening: false} {
+		var b SingleModeBreaker
+		var now time.Duration
+		runOwner(&b, &now, 10*time.Second, "d2", ViewServing, SingleModeInput{Listener: listenerAsStandby, MayStartServer: true})
+		runOwner(&b, &now, 10*time.Second, "d1", ViewServing, SingleModeInput{Listener: Listening, MayStartServer: true})
+		if got := ParseOwnerNotice(b.Notice().Text()).ProgramsStartServer; got != want {
+			t.Errorf("the listener had the state %d on the standby: %t, want %t", listenerAsStandby, got, want)
+		}
+	}
+}

@@ -115,6 +115,14 @@ type ownerEvidence struct {
 	// last stopped. peerListensWithoutPrograms means the same of another director. The programs do
 	// not start the server then, so a standby must listen too.
 	listensWithoutPrograms, peerListensWithoutPrograms bool
+	// hasListenedWithoutPrograms means that listensWithoutPrograms was ever set.
+	hasListenedWithoutPrograms bool
+	// lackedListenerAsStandby means that nothing listened here when this director last stood by.
+	lackedListenerAsStandby bool
+	// programsStartServer means that some director's server began to listen as that director got
+	// the share. This outranks a server that listens without the programs, which may have been
+	// started by hand or be left over from an earlier run of saru.
+	programsStartServer bool
 	// programsRanAt is when AreProgramsStopped was last false.
 	programsRanAt time.Duration
 }
@@ -125,6 +133,7 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 		e.programsRanAt = now
 	} else if now-e.programsRanAt >= serverEndsWithin {
 		e.listensWithoutPrograms = in.Listener == Listening
+		e.hasListenedWithoutPrograms = e.hasListenedWithoutPrograms || e.listensWithoutPrograms
 	}
 	e.readDirectors(in)
 	if e.owner.Name != previous.Name {
@@ -144,6 +153,14 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 		e.result = ownerUndecided
 	} else if e.doProbesMissOutage() {
 		e.result = ownerNotProbed
+	} else if e.result == ownerNotProbed && e.isOwner && e.hasLostListener(now, in) {
+		// The programs have had their time to start the server. The last director has no prober.
+		e.result = ownerUnanswered
+	}
+	if !e.isOwner {
+		e.lackedListenerAsStandby = in.Listener == NotListening
+	} else if e.lackedListenerAsStandby && in.MayStartServer && in.Listener == Listening && now < e.judgeOwnerFrom {
+		e.programsStartServer = true
 	}
 	// A move for one path is worth it only if the next owner may be answered on all.
 	if e.result != ownerUnanswered && (e.result != ownerPartlyAnswered || !e.hasFitStandby) || !e.isOwner {
@@ -185,6 +202,7 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
 			e.peerListensWithoutPrograms = true
 		}
+		e.programsStartServer = e.programsStartServer || d.Notice.ProgramsStartServer
 		e.answeredPaths |= d.Notice.AnsweredPaths
 	}
 }
@@ -237,6 +255,23 @@ func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResu
 // has learnt that the owner has a listener.
 func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) bool {
 	needsListener := e.needsListener || now < noticesArriveWithin && !e.isOwner
-	mayStartServer := in.MayStartServer && !e.peerListensWithoutPrograms
+	mayStartServer := in.MayStartServer && !e.runsServerWithoutPrograms()
 	return in.Listener == NotListening && needsListener && !mayStartServer && !e.servesWithoutListener
+}
+
+// runsServerWithoutPrograms reports whether the server is known to run without the share, so that
+// the programs would not start it. This director's own past counts only beside an owner that
+// has not failed. Otherwise its programs are worth a try.
+func (e *ownerEvidence) runsServerWithoutPrograms() bool {
+	if e.programsStartServer {
+		return false
+	}
+	hasWorkingOwner := e.owner.Name != "" && !e.isOwner && !e.owner.HasOutage
+	return e.peerListensWithoutPrograms || e.hasListenedWithoutPrograms && hasWorkingOwner
+}
+
+// hasLostListener reports whether this director has lacked a listener that it needs, for longer
+// than a restart of the server takes.
+func (e *ownerEvidence) hasLostListener(now time.Duration, in *SingleModeInput) bool {
+	return in.Listener == NotListening && e.needsListener && !e.servesWithoutListener && now-e.lastListenedAt >= ownerMayNotListenFor
 }

@@ -8,8 +8,10 @@ type OwnerNotice struct {
 	State            OwnerState
 	IsListening      bool
 	IsStartingServer bool
-	// ListensWithoutPrograms means that the server listened while the resources were stopped.
+	// ListensWithoutPrograms means that the server listened while no program had started it.
 	ListensWithoutPrograms bool
+	// ProgramsStartServer means that some director's server began to listen as it got the share.
+	ProgramsStartServer bool
 	// AnsweredPaths has bit i set if a probe was ever answered on path i.
 	AnsweredPaths uint8
 }
@@ -19,7 +21,8 @@ type OwnerNotice struct {
 //	D, F, U  the state: server down, failed, unproven
 //	L        a server listens
 //	S        a server is being started
-//	W        a server listens without the resources
+//	W        a server listens without the programs
+//	P        the programs start the server
 //	0 to 7   a path that was answered
 //
 // Other characters are ignored, so a notice can share a field with small letters.
@@ -40,6 +43,7 @@ func (n OwnerNotice) Text() string {
 	add(n.IsListening, 'L')
 	add(n.IsStartingServer, 'S')
 	add(n.ListensWithoutPrograms, 'W')
+	add(n.ProgramsStartServer, 'P')
 	for i := range pathDigits {
 		add(n.AnsweredPaths>>i&1 != 0, pathDigits[i])
 	}
@@ -57,6 +61,7 @@ func ParseOwnerNotice(text string) (n OwnerNotice) {
 		}
 		n.IsListening, n.IsStartingServer = n.IsListening || c == 'L', n.IsStartingServer || c == 'S'
 		n.ListensWithoutPrograms = n.ListensWithoutPrograms || c == 'W'
+		n.ProgramsStartServer = n.ProgramsStartServer || c == 'P'
 	}
 	return n
 }

@@ -121,17 +121,30 @@ func (m *Monitor) faultForOwnerState(state probe.OwnerState) fault.Fault {
 	}
 	switch state {
 	case probe.OwnerServerDown:
-		var ports []string
-		for _, port := range m.settings.ProbePorts {
-			ports = append(ports, fmt.Sprint(port))
-		}
-		f.Source, f.Impact, f.FailsClients = fault.SourceListener, "clients that reach it are refused", true
-		f.Message, f.Remedy = "no server listens on its TCP port "+fault.List(ports, len(ports)), "start the server on that director"
+		f.Source = fault.SourceListener
+		describeMissingListener(&f, m.settings.ProbePorts)
 	case probe.OwnerFailed:
 		f.Message, f.Remedy = "clients get nothing through it", "look at "+suspects
+		if m.singleModeBreaker.HasFailedWithoutListener() {
+			describeMissingListener(&f, m.settings.ProbePorts)
+		}
 	case probe.OwnerUnproven:
 		f.Effect, f.Impact, f.Message = fault.EffectWarn, "a failover may not work", "clients got nothing through it when it last had the share"
 		f.Remedy = "look at " + suspects + ", then try it with 'saru move'"
 	}
 	return f
+}
+
+// describeMissingListener makes f say that no server listens on any of the ports.
+func describeMissingListener(f *fault.Fault, ports []uint16) {
+	f.Impact, f.FailsClients = "clients that reach it are refused", true
+	f.Message, f.Remedy = "no server listens on its TCP port "+listPorts(ports), "start the server on that director"
+}
+
+func listPorts(ports []uint16) string {
+	var texts []string
+	for _, port := range ports {
+		texts = append(texts, fmt.Sprint(port))
+	}
+	return fault.List(texts, len(texts))
 }
