@@ -86,7 +86,7 @@ func (c *Core) rankDirectors() []candidate {
 		cs = append(cs, candidate{
 			Seat: c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
 			failedTrackers: c.health.trackers.failedCount, delaysFailback: c.delaysFailback(),
-			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn,
+			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.isCut() || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.isCut(),
 			reachesPingNode: c.health.reachablePingNodes > 0,
 		})
 	}

@@ -38,6 +38,8 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 			return Unknown
 		case p.incarnation != s.Inc:
 			return WasRestarted
+		case p.hasLeft && p.hasFlag(FlagAside) && p.hasPoorLink():
+			return IsDeaf
 		case p.hasLeft && p.hasFlag(FlagAside):
 			return WasSlow
 		case p.hasLeft:

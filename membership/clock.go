@@ -75,10 +75,15 @@ func (c *Core) countMissedTicks(late bool) {
 }
 
 // expireSilentPeers marks the peers as unheard that have been silent for too long by the
-// listening clock (rule H8).
+// listening clock (rule H8), unless this node's own link may be the cause (rule H10).
 func (c *Core) expireSilentPeers() {
 	for _, p := range c.peers {
-		if p.isHeard && c.silentFor(p) > c.silenceTimeout(p) {
+		if !p.isHeard || c.silentFor(p) <= c.silenceTimeout(p) {
+			continue
+		}
+		if c.mayBeOwnFault(p, 0) {
+			c.stepAsideIfDeaf(p)
+		} else {
 			p.isHeard = false
 		}
 	}

@@ -68,6 +68,9 @@ type Config struct {
 	// HasOwnNetwork is set if heartbeats also travel on another network than the clients' LAN.
 	// The caller must then call NoteUnicastFrame, and heed NeedsLANEvidence.
 	HasOwnNetwork bool
+	// ChecksLink lets a director under quorum lan find out whose link is at fault when heartbeats
+	// go unanswered. The caller must then perform the action CheckLink.
+	ChecksLink bool
 	// MACs are announced to the peers.
 	MACs MACs
 
@@ -178,6 +181,9 @@ const (
 	// Ping asks the caller to ping the ping nodes now, and to report each reply with
 	// Pinged(N).
 	Ping
+	// CheckLink asks the caller to send a request to a host on the clients' LAN, such as an ARP
+	// request to the router, and to report each reply with NoteLinkReply.
+	CheckLink
 )
 
 // An Action is a step for the caller to perform. Its Message is valid until the next input.

@@ -40,6 +40,7 @@ type Core struct {
 	join      joinState
 	probation probationState
 	health    healthState
+	link      linkState
 	lanSplit  lanSplitState
 	operator  operatorState
 
@@ -103,6 +104,7 @@ func New(cfg Config, now time.Duration) *Core {
 		adaptiveLease: newAdaptiveLeaseState(&cfg, now),
 		join:          joinState{listeningBeganAt: now, cloneHeardAt: longAgo, addressConflictAt: longAgo},
 		health:        healthState{lastSharedMACFrameAt: now},
+		link:          newLinkState(),
 		lease:         leaseState{holdsBucketsSince: now},
 		assignment:    assignmentState{seniority: noSeniority},
 		// Tokens begin at a random value, so that a late BarrierDone of an earlier run matches
@@ -191,6 +193,7 @@ func (c *Core) Tick(now time.Duration) {
 
 	// Find out which peers are alive, and how fit this node is.
 	c.countMissedTicks(late)
+	c.evaluateLink(late)
 	c.expireSilentPeers()
 	c.chooseLeaseLength()
 	c.challengePeers()
@@ -210,6 +213,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.finishJoining()
 	c.takeDueSteps()
 	c.sendHeartbeat()
+	c.checkLinkIfDue()
 
 	c.reportStateChanges()
 	c.reportMasterChange()

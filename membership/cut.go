@@ -12,11 +12,18 @@ import (
 // such a director needs the grants of all listed nodes (rule H6). Under quorum majority it must
 // hear the master.
 
+// isCut reports whether this node announces that it neither leads nor gains buckets (rule M5).
+func (c *Core) isCut() bool { return c.health.missesSomeDirectors.isOn || c.hasWorseLinkThanPeer() }
+
+// hasGivenWay reports whether p, which may be nil, has blamed its own link for a lack of contact.
+// The other directors then need not announce a cut, which would leave the share without a master.
+func (p *peer) hasGivenWay() bool { return p != nil && p.hasPoorLink() && p.hasFlag(FlagCut) }
+
 // hearsAllDirectors reports whether this node has two-way contact with every director that it
-// or a peer hears.
+// or a peer hears, except those that have given way.
 func (c *Core) hearsAllDirectors() bool {
 	for _, p := range c.peers {
-		if !c.isLiveDirector(p) {
+		if !c.isLiveDirector(p) || p.hasGivenWay() {
 			continue
 		}
 		if c.isDeafForWholeLease(p) {
@@ -24,7 +31,7 @@ func (c *Core) hearsAllDirectors() bool {
 		}
 		for _, e := range p.heartbeat.Heard {
 			q := c.peer(e.Node)
-			if e.Node == c.id || c.isVoteUnneeded(e) {
+			if e.Node == c.id || c.isVoteUnneeded(e) || q.hasGivenWay() {
 				continue
 			}
 			if q == nil || !q.isHeard || c.isDeafForWholeLease(q) {

@@ -261,7 +261,7 @@ func (c *Core) canCompleteDivisionChange() bool {
 			}
 		}
 	}
-	return c.hearsAllDirectors() && c.hasQuorum()
+	return c.hearsAllDirectors() && c.hasQuorum() && !c.hasAnyPoorLink()
 }
 
 // advanceDivisionBarriers has the connections synchronised with each serving director, once in

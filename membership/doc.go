@@ -49,6 +49,7 @@
 //	heartbeat.go, quorum.go         claiming buckets, and counting the votes (rules H)
 //	holder.go, conflict.go          opening and closing buckets, also after a split (H)
 //	clock.go, probation.go          stalls and slow machines (H7, H8)
+//	link.go, lateacks.go            directors with a bad link, and their peers (H10, H11)
 //	adaptive.go, adaptive_lan.go    short leases for punctual machines (B)
 //	receive.go, peer.go, proof.go   the other nodes, and the defence against replays
 //	voter.go                        promises (V)

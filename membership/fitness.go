@@ -9,6 +9,10 @@ const (
 	impairedRecoveryDelay = 10 * time.Second
 )
 
+// loneSenderLeaseWaits is for how many lease waits the frames of an only peer must be missing before
+// that counts against this node. That peer's link may lose a few frames in a row by chance.
+const loneSenderLeaseWaits = 3
+
 // healthState holds what decides this node's fitness.
 type healthState struct {
 	linkDown bool
@@ -121,11 +125,15 @@ func (c *Core) reachesFewerPingNodes() bool {
 // another director does. The clients' packets do not arrive here either then, unless the LAN is
 // split and the clients are on this node's side.
 func (c *Core) areSharedMACFramesLost() bool {
-	if !c.cfg.Frames || c.now-max(c.health.lastSharedMACFrameAt, c.clock.ticksOnTimeSince) <= c.maxLeaseWait {
+	missingFor := c.now - max(c.health.lastSharedMACFrameAt, c.clock.ticksOnTimeSince)
+	if !c.cfg.Frames || missingFor <= c.maxLeaseWait {
+		return false
+	}
+	if c.checksLink() && c.countVerifiedPeers() == 1 && missingFor <= loneSenderLeaseWaits*c.maxLeaseWait {
 		return false
 	}
 	for _, p := range c.peers {
-		if p.isHeardDirector() && p.hasFlag(FlagFrames) && c.hasFreshEcho(p) && !(p.areFramesMissing && c.hearsClientsSide()) {
+		if p.isHeardDirector() && p.hasFlag(FlagFrames) && !p.hasGivenWay() && c.hasFreshEcho(p) && !(p.areFramesMissing && c.hearsClientsSide()) {
 			return true
 		}
 	}

@@ -59,7 +59,7 @@ func (c *Core) wantedBuckets() partition.Set {
 	}
 	want := c.assignment.ownedBuckets.Union(c.handover.incomingBuckets).Union(c.master.vacancyProbeBuckets)
 	want = want.Minus(c.kernel.openBuckets).Minus(c.kernel.bucketsToClose).Minus(c.claims.withdrawnBuckets)
-	if want.Empty() || !c.hasQuorum() || c.health.missesSomeDirectors.isOn && !c.usesMajorityQuorum() {
+	if want.Empty() || !c.hasQuorum() || c.isCut() && !c.usesMajorityQuorum() {
 		// A claim that cannot be granted would only block other directors.
 		return partition.Set{}
 	}
@@ -142,7 +142,8 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	for _, p := range c.peers {
 		// A peer that left stays listed for as long as other nodes must wait for the nodes that
 		// it listed (rule H6).
-		if (p.isHeard || !c.usesMajorityQuorum() && c.hasJustLeft(p)) && c.isVerifiedAlive(p) && len(heard) < MaxNodes-1 {
+		isListed := p.isHeard && !c.link.isDeaf || !c.usesMajorityQuorum() && c.hasJustLeft(p)
+		if isListed && c.isVerifiedAlive(p) && len(heard) < MaxNodes-1 {
 			heard = append(heard, Echo{p.id, p.incarnation, p.heartbeat.N})
 		}
 	}
@@ -167,7 +168,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.probation.absenceHeartbeatsLeft > 0, FlagAside)
 	set(c.isDegraded(), FlagDegraded)
 	set(c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn, FlagIneligible)
-	set(c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, FlagCut)
+	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
 	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.cfg.Interval && c.health.lastSharedMACFrameAt > c.startedAt && !c.mayBeCutOff(), FlagFrames)
 	return f
 }
@@ -191,6 +192,15 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	}
 	if c.cfg.Witness || c.cfg.Addressless.Shape != 0 {
 		f |= moreFlagAddressless
+	}
+	if c.checksLink() {
+		f |= moreFlagChecksLink
+	}
+	if c.HasPoorLink() {
+		f |= moreFlagPoorLink
+	}
+	if c.checksLink() && c.mayTakeOverSoon() {
+		f |= moreFlagMissesPeer
 	}
 	return f
 }
@@ -325,6 +335,7 @@ func (c *Core) handleAck(a *Ack) bool {
 	c.stats.Acks++
 	if p := c.peer(a.From); p != nil {
 		c.recordLivenessProof(p, a.Inc)
+		c.recordAck(p, s, a)
 		if p.longestVerifiedLease > c.cfg.Lease {
 			p.listeningTimes.ackedHeartbeatSentAt = max(p.listeningTimes.ackedHeartbeatSentAt, s.sentAtListeningTime)
 		}

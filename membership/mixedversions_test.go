@@ -22,6 +22,7 @@ func testBesideRelease(t *testing.T, version released.Release) {
 	run("drains and deaths", testDrainsAndDeaths)
 	run("a split LAN", testSplitLAN)
 	run("a death beside a cut", testDeathBesideACut)
+	run("a bad link", testBadLinkBesideRelease)
 	run("trackers", testTrackersBesideRelease)
 	run("an outage beside a missed ping node", testOutageAndPingLossBesideRelease)
 	if version == released.V010 {
@@ -80,6 +81,34 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 				w.settle(t, 5*time.Second)
 				w.wantEvenShares(t, "after a death")
 			}
+		}
+	}
+}
+
+// testBadLinkBesideRelease gives either director of a mixed pair a bad link, or cuts one way between
+// them. The release gives no notice of a takeover, so this version must wait for all its acks.
+func testBadLinkBesideRelease(t *testing.T, r *release) {
+	faultByName := map[string]func(w *world, n *simNode){
+		"one-way cut": func(w *world, n *simNode) { w.loseFrom(1-n.index, n.index) },
+		"mute":        func(_ *world, n *simNode) { n.outbound.loss = 1 },
+		"congested": func(w *world, n *simNode) {
+			n.inbound = linkFault{delay: w.randomDuration(simArm, 2*simLease), since: w.now, fillTime: 2 * time.Second}
+		},
+	}
+	for name, begin := range faultByName {
+		for seed := range uint64(4) {
+			w := newWorld(seed, 2, faults{router: true, cuts: true}, 0)
+			w.nodes[0].release = r
+			w.settle(t, 6*time.Second)
+			sick := w.nodes[seed%2]
+			begin(w, sick)
+			if both := w.runMeasuringOverlap(4 * time.Second); both > 0 {
+				t.Errorf("%s at %s: both accept for %v", name, sick.name, both)
+			}
+			w.heal()
+			sick.inbound, sick.outbound = linkFault{}, linkFault{}
+			w.settle(t, 15*time.Second)
+			w.wantEvenShares(t, "after the repair")
 		}
 	}
 }

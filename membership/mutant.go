@@ -134,4 +134,11 @@ const (
 	// bugChangesDivisionWithoutSync means that a director changes its division without the others'
 	// connections.
 	bugChangesDivisionWithoutSync
+	// bugIgnoresOwnLink means that a director takes a silent peer for dead although no host answers.
+	bugIgnoresOwnLink
+	// bugIgnoresTakeoverNotice means that a holder does without the ack of a peer that is taking over.
+	bugIgnoresTakeoverNotice
+	// bugKeepsUnbackedLease means that a holder uses up a lease that it renewed without a peer's
+	// ack, although that peer has since given notice.
+	bugKeepsUnbackedLease
 )

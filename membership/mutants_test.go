@@ -52,7 +52,7 @@ var mutantCases = []struct {
 	{"a deaf director's grant is awaited", bugWaitsForDeafVoter, []string{"lasting"}},
 	{"a freeze keeps the share at the last resort", bugFreezeKeepsBucketsOnDrained, []string{"frozen split"}},
 	{"a lease that was shortened still counts", bugUsesOldLongLease, []string{"shortened"}},
-	{"a lone director that stalls is taken for deaf", bugTakesStalledDirectorForDeaf, []string{"sleepy"}},
+	{"a lone director that stalls is taken for deaf", bugTakesStalledDirectorForDeaf, []string{"lone stall"}},
 	{"an owner that hangs answers ARP", bugOwnsWithoutLease, []string{"single"}},
 	{"a shorter lease counts at once", bugAnnouncesShortLeaseTooEarly, []string{"shortening"}},
 	{"a short split counts", bugReplacesSilentPeersTooSoon, []string{"brief split"}},
@@ -66,6 +66,9 @@ var mutantCases = []struct {
 	{"a switch without settling", bugSwitchesDivisionWithoutDelay, []string{"services"}},
 	{"voters forget a switch", bugForgetsDivisionConsent, []string{"fickle"}},
 	{"a new division without the connections", bugChangesDivisionWithoutSync, []string{"services"}},
+	{"a deaf director takes over", bugIgnoresOwnLink, []string{"turns deaf"}},
+	{"the notice of a takeover is ignored", bugIgnoresTakeoverNotice, []string{"one way"}},
+	{"a lease without an ack is used up", bugKeepsUnbackedLease, []string{"one way"}},
 }
 
 // bugFullLeaseAtWrite is a mutant of the simulated kernel, and not of the Core. The lease

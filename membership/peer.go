@@ -46,6 +46,7 @@ type peer struct {
 	// lease may return to that length at any time.
 	longestLease time.Duration
 	liveness     livenessState
+	acks         ackState
 
 	// heardSince is since when the peer has been heard without a break.
 	heardSince  time.Duration
@@ -103,6 +104,8 @@ type listeningTimes struct {
 	// ackedHeartbeatSentAt is when this node sent the newest heartbeat that the peer has acked.
 	// It is recorded only if the peer has a longer lease, which makes its echoes rare.
 	ackedHeartbeatSentAt time.Duration
+	// lateEchoAt is when a late echo last showed that the peer still hears this node.
+	lateEchoAt time.Duration
 	// lastListedAnyNodeAt is when the peer last listed any node as heard, or was first heard.
 	lastListedAnyNodeAt time.Duration
 	// ownSendingUnprovenAt is when the peer was last heard while no other node or ping node
@@ -184,7 +187,7 @@ func (c *Core) addPeer(id NodeID) *peer {
 	p := &peer{
 		id: id, echoedHeartbeatSentAt: longAgo, fetchSentAt: longAgo, fetchAnsweredAt: longAgo, cloneHeardAt: longAgo,
 		liveness:       livenessState{lastProofAt: longAgo, challengedAt: longAgo, unknownVersionHeardAt: longAgo},
-		listeningTimes: listeningTimes{ownSendingUnprovenAt: c.listeningTime(), unverifiedSince: -1},
+		listeningTimes: listeningTimes{ownSendingUnprovenAt: c.listeningTime(), unverifiedSince: -1, lateEchoAt: longAgo},
 	}
 	i, _ := slices.BinarySearchFunc(c.peers, id, func(p *peer, id NodeID) int { return cmp.Compare(p.id, id) })
 	c.peers = slices.Insert(c.peers, i, p)
@@ -209,10 +212,10 @@ func (c *Core) isDeaf(p *peer) bool {
 }
 
 // isDeafForWholeLease reports whether p has confirmed none of the heartbeats that this node
-// sent during the last lease. Such a peer is given no buckets. Stalls of this node do not
-// count, as it sent nothing then.
+// sent during the last lease, and no older ones during that time. Such a peer is given no
+// buckets. Stalls of this node do not count, as it sent nothing then.
 func (c *Core) isDeafForWholeLease(p *peer) bool {
-	return c.listeningTime()-p.listeningTimes.echoedHeartbeatSentAt > c.cfg.Lease
+	return c.listeningTime()-p.listeningTimes.echoedHeartbeatSentAt > c.cfg.Lease && !c.hearsWithDelay(p, c.cfg.Lease)
 }
 
 // hasFreshEcho reports whether p is heard and lists a recent heartbeat of this node, so that

@@ -64,10 +64,10 @@ func (c *Core) wouldDelayPeers() bool {
 }
 
 // isIsolated reports whether this node's interface is unusable, and no path brings it
-// heartbeats. The node may still be heard: an interface that was added to a bridge sends, but
-// receives nothing.
+// heartbeats, or whether it is deaf (rule H10). The node may still be heard: an interface that was
+// added to a bridge sends, but receives nothing.
 func (c *Core) isIsolated() bool {
-	return c.health.linkDown && !slices.ContainsFunc(c.peers, func(p *peer) bool { return c.now-p.lastHeardAt < p.longestVerifiedLease/3 })
+	return c.link.isDeaf || c.health.linkDown && !slices.ContainsFunc(c.peers, func(p *peer) bool { return c.now-p.lastHeardAt < p.longestVerifiedLease/3 })
 }
 
 // announceAbsenceIfIsolated tells the peers not to wait for this node's acks, if it is joining

@@ -86,7 +86,7 @@ func (t *bucketTally) countedAtLeast(n int) partition.Set { return t.bucketsByMi
 
 // countLANVotes applies rule H6. Keeping a bucket needs the ack of every peer that is heard
 // and not suspected. Gaining one needs the grant of every peer, and of every node that a peer
-// lists.
+// lists. Rule H11 makes the exceptions for late and lost acks.
 func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 	v := voteResult{quorumAnswered: true, bucketsToKeep: s.openBuckets, bucketsToGain: s.wantedBuckets}
 	mayGain := !s.wantedBuckets.Empty() || s.requestedShape.isSet()
@@ -115,11 +115,15 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 			break
 		}
 		replayed := c.isReplay(p)
-		if !justLeft && !s.isAckedBy(p.id) {
-			if !c.canRenewWithoutDeafPeer(p, s) && !c.isSuspectedDead(p) && c.isVerifiedAlive(p) {
+		switch {
+		case justLeft, s.isAckedBy(p.id):
+		case c.hasLateAck(p, s):
+			v.bucketsToGain = v.bucketsToGain.Intersect(p.acks.lateGrants)
+		default:
+			if !c.canRenewWithoutDeafPeer(p, s) && !c.isSuspectedDead(p) && c.isVerifiedAlive(p) && !c.canRenewWithoutAck(p, s) {
 				v.quorumAnswered = false
 			}
-			if mayGain && !c.isConfirmedDeaf(p) && !replayed {
+			if mayGain && !c.isConfirmedDeaf(p) && !replayed && !c.canGainWithoutAck(p) {
 				mayGain = false
 			}
 		}
@@ -127,7 +131,9 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 			if !mayGain {
 				break
 			}
-			if e.Node != c.id && !replayed && !s.isAckedBy(e.Node) && !c.isVoteUnneeded(e) && !(justLeft && c.hasHeardEchoedHeartbeat(e)) {
+			listed := c.peer(e.Node)
+			isSettled := s.isAckedBy(e.Node) || c.hasLateAck(listed, s) || c.canGainWithoutAck(listed)
+			if e.Node != c.id && !replayed && !isSettled && !c.isVoteUnneeded(e) && !(justLeft && c.hasHeardEchoedHeartbeat(e)) {
 				mayGain = false
 			}
 		}

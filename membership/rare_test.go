@@ -10,6 +10,9 @@ import (
 var rareScenarios = map[string]func(*testing.T, uint64, mutant) *world{
 	"all drain":    allDirectorsDrain,
 	"both reach":   oneWayCutWithPingNode,
+	"one way":      oneWayCutWithRouter,
+	"turns deaf":   standbyTurnsDeaf,
+	"lone stall":   loneDirectorStallsWhileTwoJoin,
 	"frozen split": splitDuringFreeze,
 	"granted late": grantIsConfirmedLate,
 	"under replay": newcomerHearsReplays,
@@ -28,6 +31,25 @@ var rareScenarios = map[string]func(*testing.T, uint64, mutant) *world{
 	"twins":        clonesAreCutApart,
 	"two claim":    votesSplit,
 	"unheard":      unheardGiverLeaves,
+}
+
+// loneDirectorStallsWhileTwoJoin lets a director that serves alone stall at about the time at which
+// two newcomers begin to send. It has listed nobody, like a deaf one, but its lease is alive.
+func loneDirectorStallsWhileTwoJoin(t *testing.T, seed uint64, mut mutant) *world {
+	w := newWorld(seed, 3, faults{skew: time.Millisecond}, mut)
+	w.after(0, w.monitor)
+	w.settle(t, 3*time.Second)
+	for _, n := range w.nodes[1:] {
+		n.kill()
+	}
+	w.settle(t, 2*time.Second)
+	for _, n := range w.nodes[1:] {
+		n.start()
+	}
+	w.run(w.now + LeaseWait(simLease) + w.randomDuration(-simInterval, simInterval))
+	w.nodes[0].stalledUntil = w.now + 3*simLease
+	w.run(w.now + 2*time.Second)
+	return w
 }
 
 // pingNodeFailsForAll runs a world with long leases, in which the only ping node fails. Each

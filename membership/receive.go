@@ -29,6 +29,7 @@ func (c *Core) Receive(now time.Duration, m Message) {
 		c.handleMessageWithOwnName(m)
 		return
 	}
+	c.endDeafness()
 	fences, isNew := c.stats.Fences, true
 	switch m := m.(type) {
 	case *Heartbeat:
@@ -122,7 +123,7 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 	}
 	if p.hasLeft {
 		c.grantClaims(hb, partition.Set{})
-	} else if echoed != nil && c.now-echoed.sentAt <= c.cfg.Lease/2 {
+	} else if echoed != nil && (c.now-echoed.sentAt <= c.cfg.Lease/2 || c.hearsWithDelay(p, c.cfg.Lease/2)) {
 		// A peer that does not hear this node gets no promise. It would not learn of the
 		// promise, and a deaf node's claims must not keep a bucket from the others.
 		c.answerHeartbeat(hb)
@@ -184,8 +185,10 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	if firstHeard {
 		p.heardSince, p.echoedHeartbeatSentAt, p.listeningTimes.echoedHeartbeatSentAt = c.now, longAgo, c.listeningTime()
 		p.takeoverBarrier, p.lingerBarrier = syncBarrier{}, syncBarrier{}
+		p.acks = ackState{arrivedAt: longAgo}
 	}
 	if echoed != nil {
+		c.recordLateEcho(p, echoed)
 		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.sentAt)
 		p.listeningTimes.echoedHeartbeatSentAt = max(p.listeningTimes.echoedHeartbeatSentAt, echoed.sentAtListeningTime)
 	}

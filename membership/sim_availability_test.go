@@ -189,6 +189,7 @@ func (w *world) canAnyServe() bool {
 // any protocol, or a rule that prevents an overlap:
 //   - It does not run, has been asked to leave, or is a witness.
 //   - Clients do not reach it, because it has no carrier or receives no frames.
+//   - Nothing that it sends arrives, and the router has shown it that.
 //   - It was started or resumed so recently that it must listen first, or it has seen an
 //     address conflict since.
 //   - It has no quorum (H5), or does not hear all nodes whose acks it needs (H6).
@@ -196,6 +197,8 @@ func (n *simNode) canServe() bool {
 	w := n.w
 	switch {
 	case !n.isRunning() || n.leaving || n.witness || n.noCarrier || n.hearsNothing() || !n.receivesFrames():
+		return false
+	case n.mute && w.faults.router:
 		return false
 	case n.isStarting() || w.now < n.conflictUntil && n.core.state == Joining:
 		return false

@@ -105,6 +105,8 @@ func (n *simNode) perform(run int, a simAction) {
 		n.performApply(run, a.action)
 	case Ping:
 		n.performPing(run, a.n)
+	case CheckLink:
+		n.performLinkCheck(run)
 	case Enter:
 		n.performEnter(run, a.action)
 	case Barrier:

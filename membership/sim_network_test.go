@@ -37,6 +37,11 @@ func (w *world) deliver(path int, from, to *simNode, b []byte) {
 			d = w.randomDuration(0, time.Second)
 		}
 	}
+	lag, isLost := w.passLinks(from.outbound, to.inbound)
+	if isLost {
+		return
+	}
+	d += lag
 	w.after(d, func() {
 		if !to.up {
 			return
@@ -54,6 +59,7 @@ func (w *world) deliver(path int, from, to *simNode, b []byte) {
 		if w.now < to.stalledUntil && len(to.inbox) > to.socketCapacity() && w.chance(0.7) {
 			return // the socket's buffer is full
 		}
+		to.noteArrival()
 		to.receive(path, b)
 	})
 }

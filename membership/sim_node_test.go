@@ -65,6 +65,12 @@ type simNode struct {
 	deaf bool
 	// mute is set while nothing that the node sends arrives.
 	mute bool
+	// inbound and outbound are the faults of the node's own link.
+	inbound, outbound linkFault
+	// lastReceivedAt is when a message last arrived, and starvedUntil when one last ended a long pause.
+	lastReceivedAt, starvedUntil time.Duration
+	// linkChecks counts the actions CheckLink.
+	linkChecks int
 	// conflictUntil is until when an address conflict may keep the node from joining.
 	conflictUntil time.Duration
 	// pingNodes is the number of ping nodes that answer the node.
@@ -126,7 +132,7 @@ func (n *simNode) start() {
 	clear(k.armedUntil)
 	cfg := Config{
 		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: uint64(n.index) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
-		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true, HasOwnNetwork: n.w.faults.splitLAN,
+		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true, HasOwnNetwork: n.w.faults.splitLAN, ChecksLink: true,
 		// These timeouts are short enough to expire within a world.
 		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second,
 		Voters: n.w.configuredVoters(), bugs: inject(n.w.mutant),

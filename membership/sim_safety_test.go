@@ -46,7 +46,7 @@ func (w *world) checkLinger(n *simNode, gone partition.Set) {
 // isOverlapExcused reports whether a and b may both begin to admit a bucket now. They may if
 // the LAN is split between them, or if one of them receives nothing, not even from clients.
 func (w *world) isOverlapExcused(a, b *simNode) bool {
-	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() {
+	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
 		return true
 	}
 	if !w.maySplit() {
@@ -98,7 +98,10 @@ func (w *world) isOneWayOverlapExcused(a, b *simNode) bool {
 // mayOverlapContinue reports whether an excused overlap of a and b may continue. Only direct
 // contact resolves a conflict; a path through other nodes does not.
 func (w *world) mayOverlapContinue(a, b *simNode) bool {
-	return w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || w.maySplit() && !(w.hears(b.index, a.index, w.lease) && w.hears(a.index, b.index, w.lease))
+	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
+		return true
+	}
+	return w.maySplit() && !(w.hears(b.index, a.index, w.lease) && w.hears(a.index, b.index, w.lease))
 }
 
 // cloneHasTwoVotes reports whether two machines use one voter's name and do not hear each

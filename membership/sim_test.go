@@ -114,6 +114,8 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 		nodes = 2
 	}
 	nodes = cmp.Or(*simNodes, f.nodes, nodes)
+	// Half of the worlds of each size have a router.
+	f.router = (seed+seed/4)%2 == 0
 	w := newWorld(seed, nodes, f, mut)
 	// With longer leases everything takes longer.
 	long := max(1, w.lease/simLease)

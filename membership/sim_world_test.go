@@ -89,6 +89,8 @@ type faults struct {
 	onlyCutsAndExits bool
 	// pings gives the directors ping nodes.
 	pings bool
+	// router puts a host on the LAN that answers the directors' checks of their links.
+	router bool
 	// voters is how many nodes vote, witnesses first. 0 means all.
 	voters int
 	// mixedLeases gives the nodes leases of different lengths.

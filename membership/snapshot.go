@@ -102,7 +102,7 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
-		if p.isHeardDirector() && c.isVerifiedAlive(p) {
+		if p.isHeardDirector() && c.isVerifiedAlive(p) && !c.link.isDeaf {
 			s.Have++
 		}
 	}
@@ -120,7 +120,8 @@ func roleName(witness bool) string {
 }
 
 func (c *Core) memberInfo(p *peer) MemberInfo {
-	m := MemberInfo{Node: p.id, Heard: p.isHeard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p)}
+	// A deaf node takes no peer for dead, but knows nothing about them either.
+	m := MemberInfo{Node: p.id, Heard: p.isHeard && !c.link.isDeaf, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p)}
 	if p.hasHeartbeat {
 		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
 		m.Open, m.Rest, m.MACs = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len(), p.heartbeat.MACs
@@ -128,7 +129,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.LAN, m.AreFramesMissing, m.IsAcrossSplit = p.heartbeat.LAN, p.areFramesMissing, c.isAcrossSplit(p)
 	}
 	m.State, m.Why = c.describePeer(p)
-	if !p.isHeard && !p.isForeign() {
+	if !m.Heard && !p.isForeign() {
 		m.Open, m.Rest = 0, 0
 	}
 	return m
@@ -142,11 +143,13 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		return "foreign", "speaks another version of the protocol; one of the two must be upgraded"
 	case p.isForeign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
+	case p.hasLeft && p.hasFlag(FlagAside) && p.hasPoorLink():
+		return p.heartbeat.State.String(), reasonHearsNobody
 	case p.hasLeft && p.hasFlag(FlagAside):
 		return p.heartbeat.State.String(), "was too slow and is on probation, or its interface is unusable"
 	case p.hasLeft:
 		return Left.String(), ""
-	case !p.isHeard:
+	case !p.isHeard, c.link.isDeaf:
 		return "unreachable", "no heartbeat for longer than its lease"
 	case c.isReplay(p):
 		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"
@@ -160,6 +163,8 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		state = p.heartbeat.State.String()
 	}
 	switch {
+	case p.hasGivenWay() && why == "":
+		why = reasonPoorLink
 	// One late heartbeat is enough for isDeaf, and is no fault.
 	case c.isDeafForWholeLease(p):
 		why = "does not hear this node"
@@ -171,6 +176,9 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 	return state, why
 }
 
+// reasonPoorLink explains the state of a director that has given way (rule H10).
+const reasonPoorLink = "its link loses or delays packets: it keeps its share and takes nothing more"
+
 // stateReason returns the reason why this node is not ready or lacks its full part of the
 // buckets, or "".
 func (c *Core) stateReason() string {
@@ -179,6 +187,8 @@ func (c *Core) stateReason() string {
 		return "leaving"
 	case c.health.linkDown:
 		return reasonLinkDown
+	case c.link.isDeaf:
+		return reasonHearsNobody
 	case c.lanSplit.cutOff.isOn, c.health.missesSharedMACFrames && c.mayBeCutOff():
 		return reasonCutOffFromClients
 	case c.health.missesSharedMACFrames:
@@ -187,6 +197,8 @@ func (c *Core) stateReason() string {
 		return "closing its buckets: " + c.reporting.fenceReason
 	case c.state == Ready && c.health.noQuorum.isOn:
 		return "hears no majority of the voters, or is not heard by one"
+	case c.state == Ready && c.hasWorseLinkThanPeer():
+		return reasonPoorLink
 	case c.state == Ready && c.health.missesSomeDirectors.isOn && !c.usesMajorityQuorum():
 		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
 	case c.state == Ready && c.health.fewerPingNodes.isOn:

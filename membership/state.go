@@ -56,7 +56,7 @@ func (s State) isActive() bool { return s == Ready || s == Draining }
 
 // finishJoining ends the state Joining once all conditions are met (H7, SetGate).
 func (c *Core) finishJoining() {
-	if c.state != Joining || c.operator.leaveRequested || c.health.linkDown || c.kernel.mustCloseAll || !c.isFilterKnownClosed() {
+	if c.state != Joining || c.operator.leaveRequested || c.health.linkDown || c.link.isDeaf || c.kernel.mustCloseAll || !c.isFilterKnownClosed() {
 		return
 	}
 	hasListened := c.listeningTime()-c.join.listeningBeganAt > c.maxLeaseWait

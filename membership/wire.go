@@ -172,8 +172,8 @@ const (
 	// FlagAside means that the sender has closed everything, and that nobody need wait for its
 	// acks.
 	FlagAside
-	// FlagCut means that the sender lacks two-way contact with some director, and so can gain
-	// nothing.
+	// FlagCut means that the sender lacks two-way contact with some director, or has a poor link,
+	// and so can gain nothing.
 	FlagCut
 	// FlagPin means that a Pin follows the echoes.
 	FlagPin
@@ -212,6 +212,14 @@ const (
 	// moreMaskFailedTrackers covers the number of the sender's trackers that fail.
 	moreMaskFailedTrackers = 7 << failedTrackersShift
 	failedTrackersShift    = 12
+	// moreFlagChecksLink means that the sender follows the rules H10 and H11, and so sets the next
+	// two flags.
+	moreFlagChecksLink = 1 << 11
+	// moreFlagPoorLink means that the sender's own link loses or delays packets.
+	moreFlagPoorLink = 1 << 10
+	// moreFlagMissesPeer means that the sender misses some director's heartbeats, and will soon
+	// take that director for dead.
+	moreFlagMissesPeer = 1 << 9
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has

@@ -1,0 +1,145 @@
+package membership
+
+import (
+	"slices"
+	"time"
+
+	"saru/partition"
+)
+
+// Under quorum lan a holder needs the acks of all peers, so one bad link would close every
+// director. With Config.ChecksLink a holder does without a timely ack while the peer shows no sign
+// of a takeover (rule H11). It needs one of two things instead:
+//
+//   - a late ack, which counts for the newest heartbeat;
+//   - an answer of a third director or another host, which shows that its own link works.
+//
+// Such a lease can outlast the peer's promise. So a peer gives notice before it takes a director
+// for dead, and the holder then closes as early as if it had waited for each ack.
+
+// ackState records a peer's acks.
+type ackState struct {
+	// newestSeq is the number of the newest heartbeat that the peer has acked.
+	newestSeq uint64
+	// arrivedAt is when that ack arrived.
+	arrivedAt time.Duration
+	// refusesOpenBuckets is set if that ack refused a bucket that was open.
+	refusesOpenBuckets bool
+
+	// lateAckCountsFor is the number of the heartbeat for which the peer's last late ack counts.
+	lateAckCountsFor uint64
+	// lateGrants are the buckets that this late ack granted, and that this node has claimed ever
+	// since.
+	lateGrants partition.Set
+
+	// isLeaseUnbacked is set if the lease was last renewed without a timely ack of the peer,
+	// although the peer was heard.
+	isLeaseUnbacked bool
+}
+
+// checksLink reports whether p follows the rules H10 and H11. Versions up to 0.3.0 do not.
+func (p *peer) checksLink() bool { return p.heartbeat.moreFlags&moreFlagChecksLink != 0 }
+
+// recordAck records p's ack a of the heartbeat s.
+func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
+	c.link.lastAckAt = c.now
+	if s.seq <= p.acks.newestSeq {
+		return
+	}
+	p.acks.newestSeq = s.seq
+	p.acks.arrivedAt = c.now
+	p.acks.refusesOpenBuckets = false
+	if !a.Refused.Empty() {
+		refused := a.Refused.Intersect(s.openBuckets)
+		p.acks.refusesOpenBuckets = !refused.Empty()
+	}
+	if c.now-s.sentAt >= c.confirmWindow(s) {
+		c.recordLateAck(p, s, a)
+	}
+}
+
+// recordLateAck lets p's late ack a of the heartbeat s count for the newest heartbeat. After a stall
+// of this node the ack may have waited in the socket, and shows nothing about the present.
+func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
+	newest := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
+	hasStalled := c.isTickLate(c.now) || c.clock.ticksOnTimeSince > s.sentAt
+	if hasStalled || newest.activeShapes != s.activeShapes {
+		return
+	}
+	p.acks.lateAckCountsFor = newest.seq
+	p.acks.lateGrants = a.Granted
+	for b := range a.Granted.All() {
+		if c.claims.lastUnclaimedInHeartbeat[b] > s.seq {
+			p.acks.lateGrants.Remove(b)
+		}
+	}
+}
+
+// isLeavingBucketsAlone reports whether p's newest messages show that p still counts this node as
+// a member, and will give notice before that ends.
+func (c *Core) isLeavingBucketsAlone(p *peer) bool {
+	if !c.checksLink() || !p.checksLink() || p.acks.refusesOpenBuckets || c.wasLeaseRecentlyShort() {
+		return false
+	}
+	hasGivenNotice := p.heartbeat.moreFlags&moreFlagMissesPeer != 0
+	listsThisNode := slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool { return e.Node == c.id && e.Inc == c.cfg.Incarnation })
+	return listsThisNode && !hasGivenNotice || c.hasBug(bugIgnoresTakeoverNotice)
+}
+
+// hasLateAck reports whether a late ack of p counts for s. p may be nil.
+func (c *Core) hasLateAck(p *peer, s *sentHeartbeat) bool {
+	return p != nil && p.isHeard && p.acks.lateAckCountsFor == s.seq && c.isLeavingBucketsAlone(p)
+}
+
+// canRenewWithoutAck reports whether s may renew the lease although p has not acked it, because
+// this node's own link has worked since p's acks stopped.
+func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
+	overdueAt := p.acks.arrivedAt + c.cfg.Interval*3/2
+	if s.sentAt < overdueAt || !c.isLeavingBucketsAlone(p) {
+		return false
+	}
+	askedAt := c.link.answeredRequestAt
+	hasHostAnswered := askedAt >= overdueAt && s.sentAt-askedAt <= c.deafTimeout()
+	return len(s.acks) > 0 || hasHostAnswered
+}
+
+// canGainWithoutAck reports whether this node may open buckets without the grant of p, which may be
+// nil. A peer that has given way claims nothing, and will need this node's grant when it does again.
+func (c *Core) canGainWithoutAck(p *peer) bool {
+	return p.hasGivenWay() && p.isHeard && c.isLeavingBucketsAlone(p)
+}
+
+// recordUnbackedRenewal notes the peers without whose ack s has just renewed the lease.
+func (c *Core) recordUnbackedRenewal(s *sentHeartbeat) {
+	for _, p := range c.peers {
+		p.acks.isLeaseUnbacked = p.isHeardDirector() && !s.isAckedBy(p.id) && !c.isSuspectedDead(p) && c.isLeavingBucketsAlone(p)
+	}
+}
+
+// leaseBackedSince returns the time from which this node counts how long it has held its buckets
+// without a renewal. That is the start of the lease, unless a peer has given notice whose ack the
+// lease lacks. The count then begins when that peer last heard this node. A node that nobody
+// answers counts from the last answer, because the peers that it suspects may be taking over.
+func (c *Core) leaseBackedSince() time.Duration {
+	since := min(c.lease.startedAt, c.unansweredSince())
+	for _, p := range c.peers {
+		if p.acks.isLeaseUnbacked && p.isHeardDirector() && !c.isLeavingBucketsAlone(p) && !c.isHeardByNodeOtherThan(p) && !c.hasBug(bugKeepsUnbackedLease) {
+			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt))
+		}
+	}
+	return max(since, c.lease.holdsBucketsSince)
+}
+
+// recordLateEcho notes that p still hears this node, if its heartbeat names a newer one of this
+// node than before, but an old one by now.
+func (c *Core) recordLateEcho(p *peer, echoed *sentHeartbeat) {
+	if c.checksLink() && echoed.sentAt > p.echoedHeartbeatSentAt && c.now-echoed.sentAt > c.deafTimeout() {
+		p.listeningTimes.lateEchoAt = c.listeningTime()
+	}
+}
+
+// hearsWithDelay reports whether a late echo has shown within the given time that p hears this
+// node.
+func (c *Core) hearsWithDelay(p *peer, within time.Duration) bool {
+	return c.listeningTime()-p.listeningTimes.lateEchoAt <= within
+}

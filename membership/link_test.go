@@ -1,0 +1,166 @@
+package membership
+
+import (
+	"testing"
+	"time"
+)
+
+// pairWithRouter returns a settled pair in mode single, with its owner and its standby. The seed
+// shifts the present moment against the ticks.
+func pairWithRouter(t *testing.T, seed uint64, mut mutant) (w *world, owner, standby *simNode) {
+	t.Helper()
+	w = newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, mut)
+	w.after(0, w.monitor)
+	w.settle(t, w.randomDuration(4*time.Second, 5*time.Second))
+	if w.nodes[0].kernel.open.Empty() {
+		return w, w.nodes[1], w.nodes[0]
+	}
+	return w, w.nodes[0], w.nodes[1]
+}
+
+// oneWayCutWithRouter stops the owner's messages to the standby, while both reach the router. The
+// standby takes over, and the owner must have closed by then.
+func oneWayCutWithRouter(t *testing.T, seed uint64, mut mutant) *world {
+	w, owner, standby := pairWithRouter(t, seed, mut)
+	w.loseFrom(owner.index, standby.index)
+	if both := w.runMeasuringOverlap(3 * time.Second); both > 0 {
+		w.fail("both accept for %v", both)
+	}
+	w.checkAllServed()
+	return w
+}
+
+// standbyTurnsDeaf is a world of TestOneDirectorsTroubleCostsOnlyItsOwnClients, for the mutants.
+func standbyTurnsDeaf(_ *testing.T, seed uint64, mut mutant) *world {
+	return simulateTrouble(seed, troubles["deaf"], mut)
+}
+
+func TestOneWayCutWithRouterMakesNoSecondAcceptor(t *testing.T) {
+	for seed := range uint64(20) {
+		if w := oneWayCutWithRouter(t, seed, 0); len(w.failures) > 0 {
+			t.Errorf("seed %d: %v", seed, w.failures)
+		}
+	}
+}
+
+// This is the overlap that rule H11 adds: the owner has renewed its lease without an ack, and its
+// daemon dies before the standby's notice can make it close.
+func TestUnbackedLeaseOverlapsForLessThanALease(t *testing.T) {
+	var longest time.Duration
+	for seed := range uint64(30) {
+		w, owner, standby := pairWithRouter(t, seed, 0)
+		w.loseFrom(owner.index, standby.index)
+		w.run(w.now + w.randomDuration(0, simLease))
+		owner.kill()
+		longest = max(longest, w.runMeasuringOverlap(2*time.Second))
+	}
+	if longest > simLease/2 {
+		t.Errorf("both accept for %v", longest)
+	}
+}
+
+// A director that is cut off in both directions closes before its peer takes over.
+func TestCutOffOwnerClosesBeforeTakeover(t *testing.T) {
+	for seed := range uint64(20) {
+		w, owner, _ := pairWithRouter(t, seed, 0)
+		owner.inbound.loss, owner.outbound.loss = 1, 1
+		if both := w.runMeasuringOverlap(2 * time.Second); both > 0 {
+			t.Errorf("seed %d: both accept for %v", seed, both)
+		}
+		w.checkAllServed()
+		if len(w.failures) > 0 || owner.core.Why() != reasonHearsNobody {
+			t.Errorf("seed %d: %v; the former owner says %q", seed, w.failures, owner.core.Why())
+		}
+	}
+}
+
+func TestRouterDoesNotDelayFailover(t *testing.T) {
+	for name, routerDiesBefore := range map[string]time.Duration{"answering": 0, "dead for two seconds": 2 * time.Second} {
+		for seed := range uint64(10) {
+			w, owner, _ := pairWithRouter(t, seed, 0)
+			w.faults.router = routerDiesBefore == 0
+			w.settle(t, routerDiesBefore)
+			owner.kill()
+			w.run(w.now + LeaseWait(simLease) + 15*time.Millisecond)
+			if w.checkAllServed(); len(w.failures) > 0 {
+				t.Errorf("router %s, seed %d: %v", name, seed, w.failures)
+			}
+		}
+	}
+}
+
+// The last director needs no router, however long it is alone.
+func TestLoneDirectorServesWithoutRouter(t *testing.T) {
+	w, owner, standby := pairWithRouter(t, 1, 0)
+	standby.kill()
+	w.settle(t, time.Second)
+	w.faults.router = false
+	if gap := w.runMeasuringGaps(5 * time.Second); gap > 0 || owner.core.stats.Fences > 0 {
+		t.Errorf("unserved for %v, after %d fences", gap, owner.core.stats.Fences)
+	}
+}
+
+// If the owner and every known host die together, the standby cannot tell that from its own
+// deafness. It takes over once any host answers.
+func TestStandbyTakesOverWhenRouterReturns(t *testing.T) {
+	w, owner, standby := pairWithRouter(t, 1, 0)
+	w.faults.router = false
+	owner.kill()
+	if w.run(w.now + 20*time.Second); !standby.kernel.open.Empty() {
+		t.Fatal("the standby took over although it heard nobody")
+	}
+	w.faults.router = true
+	w.settle(t, deafLinkCheckInterval+(linkRecoveryLeases+1)*simLease)
+}
+
+func TestPairRecoversFromOutageOfWholeLAN(t *testing.T) {
+	for seed := range uint64(10) {
+		w, _, _ := pairWithRouter(t, seed, 0)
+		for _, n := range w.nodes {
+			n.inbound.loss = 1
+		}
+		w.run(w.now + w.randomDuration(time.Second, 5*time.Second))
+		for _, n := range w.nodes {
+			n.inbound.loss = 0
+		}
+		if gap := w.runMeasuringGaps(3 * time.Second); gap > time.Second || len(w.failures) > 0 {
+			t.Errorf("seed %d: unserved for %v; %v", seed, gap, w.failures)
+		}
+	}
+}
+
+// Clients may fill the owner's own port. A move would only take that load along.
+func TestCongestedOwnerKeepsShare(t *testing.T) {
+	for seed := range uint64(20) {
+		w, owner, standby := pairWithRouter(t, seed, 0)
+		queue := linkFault{delay: w.randomDuration(simArm, 3*simLease), since: w.now, fillTime: 2 * time.Second}
+		if seed%2 == 0 {
+			owner.inbound = queue
+		} else {
+			owner.outbound = queue
+		}
+		if gap := w.runMeasuringGaps(10 * time.Second); gap > 0 || !standby.kernel.open.Empty() || len(w.failures) > 0 {
+			t.Errorf("seed %d: unserved for %v, and the standby has %q; %v", seed, gap, standby.kernel.open, w.failures)
+		}
+	}
+}
+
+// Switches that inspect ARP disable a port that sends too many requests.
+func TestLinkChecksAreRare(t *testing.T) {
+	w, owner, standby := pairWithRouter(t, 1, 0)
+	checkRate := func(when string, atLeast, atMost int) {
+		t.Helper()
+		const seconds = 10
+		owner.linkChecks = 0
+		w.run(w.now + seconds*time.Second)
+		if got := owner.linkChecks; got < atLeast || got > atMost {
+			t.Errorf("%s: %d requests in %d seconds, want %d to %d", when, got, seconds, atLeast, atMost)
+		}
+	}
+	checkRate("in a steady pair", 9, 10)
+	w.loseFrom(owner.index, standby.index)
+	checkRate("beside a peer that never answers", 90, 102)
+	standby.kill()
+	w.run(w.now + time.Second)
+	checkRate("alone", 0, 0)
+}

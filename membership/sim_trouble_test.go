@@ -1,0 +1,226 @@
+package membership
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"saru/partition"
+)
+
+// This file checks that a further director never lowers availability. One director has trouble,
+// and the others must not lose a moment of service for any bucket of theirs. Only a planned move
+// between two of them may leave its usual gap.
+
+// A linkFault is what one direction of a director's own link does to all of its packets.
+type linkFault struct {
+	// loss is the probability that a packet is lost.
+	loss float64
+	// delay is the time in a full queue, which fills from the time since on. It takes as long to
+	// fill as fillTime says.
+	delay, since, fillTime time.Duration
+}
+
+// passLinks returns the time that a packet spends on the given links, or that it is lost.
+func (w *world) passLinks(links ...linkFault) (lag time.Duration, isLost bool) {
+	for _, l := range links {
+		if w.chance(l.loss) {
+			return 0, true
+		}
+		if age := w.now - l.since; age < l.fillTime {
+			lag += time.Duration(float64(l.delay) * float64(age) / float64(l.fillTime))
+		} else {
+			lag += l.delay
+		}
+	}
+	return lag, false
+}
+
+// performLinkCheck performs the action CheckLink. A cut between two directors does not affect their
+// paths to the router.
+func (n *simNode) performLinkCheck(run int) {
+	w := n.w
+	n.linkChecks++
+	if !w.faults.router || n.deaf || n.mute || n.noCarrier || w.chance(w.faults.drop) {
+		return
+	}
+	lag, isLost := w.passLinks(n.outbound, n.inbound)
+	if isLost {
+		return
+	}
+	w.after(lag+w.randomDuration(100*time.Microsecond, 5*time.Millisecond), func() {
+		n.input(run, func() { n.core.NoteLinkReply(n.localTime()) })
+	})
+}
+
+// isStarved reports whether a fault of n's link has kept all heartbeats from it for half a lease,
+// until a moment ago at least. No client has reached it either ("Known limits" in
+// docs/internals/protocol.md).
+func (n *simNode) isStarved() bool {
+	w := n.w
+	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > w.lease/2 || w.now-n.starvedUntil < overlapBound)
+}
+
+// noteArrival records that a message has reached n.
+func (n *simNode) noteArrival() {
+	if n.w.now-n.lastReceivedAt > n.w.lease/2 {
+		n.starvedUntil = n.w.now
+	}
+	n.lastReceivedAt = n.w.now
+}
+
+// A trouble is one way in which a director can be unwell.
+type trouble struct {
+	begin func(n *simNode)
+	// losesClients is set if the others must take the director's buckets.
+	losesClients bool
+	// seemsWellAtTimes is set if nothing shows the trouble between its attacks. The director may
+	// then rightly be given buckets, whose clients become its own.
+	seemsWellAtTimes bool
+}
+
+var troubles = map[string]trouble{
+	"deaf":            {losesClients: true, begin: func(n *simNode) { n.inbound.loss = 1 }},
+	"mute":            {losesClients: true, begin: func(n *simNode) { n.outbound.loss = 1 }},
+	"congested in":    {begin: func(n *simNode) { n.inbound = n.w.randomQueue() }},
+	"congested out":   {begin: func(n *simNode) { n.outbound = n.w.randomQueue() }},
+	"congested both":  {begin: func(n *simNode) { n.inbound, n.outbound = n.w.randomQueue(), n.w.randomQueue() }},
+	"lossy in":        {seemsWellAtTimes: true, begin: func(n *simNode) { n.inbound.loss = n.w.randomLoss() }},
+	"lossy out":       {seemsWellAtTimes: true, begin: func(n *simNode) { n.outbound.loss = n.w.randomLoss() }},
+	"lossy both":      {seemsWellAtTimes: true, begin: func(n *simNode) { n.inbound.loss, n.outbound.loss = n.w.randomLoss(), n.w.randomLoss() }},
+	"stalls at times": {seemsWellAtTimes: true, begin: func(n *simNode) { n.stallUntil(n.w.now + troubleDuration) }},
+}
+
+// randomQueue returns a queue of up to three leases. Half of the queues are full at once, and half
+// drop some packets.
+func (w *world) randomQueue() linkFault {
+	l := linkFault{delay: w.randomDuration(w.interval, 3*w.lease), since: w.now}
+	if w.chance(0.5) {
+		l.fillTime = w.randomDuration(0, 2*time.Second)
+	}
+	if w.chance(0.5) {
+		l.loss = w.Float64() * 0.2
+	}
+	return l
+}
+
+func (w *world) randomLoss() float64 { return 0.05 + w.Float64()*0.45 }
+
+// stallUntil stalls n's daemon at random, for up to two leases at a time.
+func (n *simNode) stallUntil(end time.Duration) {
+	w := n.w
+	if w.now >= end {
+		return
+	}
+	stall := w.randomDuration(0, 2*w.lease)
+	n.stalledUntil = w.now + stall
+	w.after(stall+w.randomDuration(0, 3*w.lease), func() { n.stallUntil(end) })
+}
+
+const (
+	troubleDuration = 8 * time.Second
+	// troubleTakeoverTime is the time within which the others must serve the clients of a deaf or
+	// mute director.
+	troubleTakeoverTime = 2 * simLease
+	// troubleRecoveryTime is the time within which a repaired director must take part again.
+	troubleRecoveryTime = 4 * time.Second
+)
+
+// simulateTrouble runs a world in which one director has the trouble. In mode single that director
+// is a standby, unless the trouble must cost it its clients.
+func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
+	f := faults{router: true, single: (seed+seed/4)%2 == 0, preference: &Preference{}, syncedTicks: seed/8%2 == 1, skew: time.Millisecond}
+	w := newWorld(seed, 2+int(seed%4), f, mut)
+	w.after(0, w.monitor)
+	w.run(w.randomDuration(6*time.Second, 7*time.Second))
+	sick := w.nodes[w.IntN(len(w.nodes))]
+	if f.single && !kind.losesClients && !sick.kernel.open.Empty() {
+		sick = w.nodes[(sick.index+1)%len(w.nodes)]
+	}
+	watch := troubleWatch{world: w, sick: sick, kind: kind, beganAt: w.now, othersBuckets: w.allBuckets.Minus(sick.kernel.open)}
+	kind.begin(sick)
+	w.logf(sick, "has trouble: in %+v, out %+v", sick.inbound, sick.outbound)
+	for w.now < watch.beganAt+troubleDuration && len(w.failures) == 0 {
+		w.run(w.now + 2*time.Millisecond)
+		watch.check()
+	}
+	if len(w.failures) > 0 {
+		return w
+	}
+	w.logf(sick, "is repaired")
+	sick.inbound, sick.outbound = linkFault{}, linkFault{}
+	w.run(w.now + troubleRecoveryTime + sick.core.probation.length)
+	w.checkAllServed()
+	if sick.core.State() != Ready || sick.core.isCut() {
+		w.fail("%s is %v after its repair: %s", sick.name, sick.core.State(), sick.core.Why())
+	}
+	return w
+}
+
+// A troubleWatch checks the healthy directors while another has trouble.
+type troubleWatch struct {
+	*world
+	sick    *simNode
+	kind    trouble
+	beganAt time.Duration
+	// othersBuckets are the buckets that the healthy directors had when the trouble began.
+	othersBuckets partition.Set
+	// lastServedAt is when a healthy director last accepted each bucket.
+	lastServedAt [simBuckets]time.Duration
+	// lastLedAt is when a director last was the master that could answer ARP.
+	lastLedAt time.Duration
+}
+
+func (t *troubleWatch) check() {
+	healthy := slices.DeleteFunc(slices.Clone(t.nodes), func(n *simNode) bool { return n == t.sick })
+	var served, handedOver partition.Set
+	for _, n := range healthy {
+		handedOver = handedOver.Union(n.core.handover.lingeringBuckets)
+		served = served.Union(n.kernel.admittedBuckets(t.now))
+		if n.core.stats.Fences > 0 {
+			t.fail("%s is healthy, and had to close: %s", n.name, n.core.reporting.fenceReason)
+		}
+	}
+	if t.kind.seemsWellAtTimes && !t.faults.single {
+		t.othersBuckets = t.othersBuckets.Minus(t.sick.kernel.established.Intersect(handedOver))
+	}
+	for b := range t.othersBuckets.All() {
+		if served.Has(b) {
+			t.lastServedAt[b] = t.now
+		} else if isMoving := !t.faults.single && handedOver.Has(b); !isMoving || t.now-t.lastServedAt[b] > gapBound {
+			t.fail("no healthy director accepts bucket %d", b)
+			return
+		}
+	}
+	if t.now-t.beganAt < troubleTakeoverTime {
+		t.lastLedAt = t.now
+		return
+	}
+	if t.kind.losesClients && (served != t.allBuckets || !t.sick.kernel.open.Empty()) {
+		t.fail("%s still has %s, and the others lack %s", t.sick.name, t.sick.kernel.open, t.allBuckets.Minus(served))
+	}
+	leaders := t.nodes
+	if t.kind.losesClients {
+		leaders = healthy
+	}
+	if slices.ContainsFunc(leaders, func(n *simNode) bool { return n.core.IsMaster() }) {
+		t.lastLedAt = t.now
+	}
+	if t.now-t.lastLedAt > t.maxOutage() {
+		t.fail("no director has been the master for %v", t.now-t.lastLedAt)
+	}
+}
+
+func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {
+	first, n := seedRange(t, 3)
+	s := search{
+		test: t.Name(),
+		run:  func(name string, seed uint64) *world { return simulateTrouble(seed, troubles[name], 0) },
+	}
+	for seed := first; seed < first+n; seed++ {
+		for _, name := range selectedProfiles(troubles) {
+			s.jobs = append(s.jobs, simJob{name, seed})
+		}
+	}
+	s.runAll(t)
+}
