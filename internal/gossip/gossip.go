@@ -171,7 +171,7 @@ func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	if ev.Event == memberlist.NodeJoin {
 		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest})
+	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest, m.LANHost})
 	g.listener.Discovered(ctx, n.Name, at)
 }
 
@@ -227,6 +227,9 @@ func (g *Node) NotifyConflict(existing, other *memberlist.Node) {
 
 // SetWeight announces this node's weight.
 func (g *Node) SetWeight(weight int) { g.updateMetadata(func(m *metadata) { m.Weight = weight }) }
+
+// SetLANHost announces a host on the clients' LAN that answers this node, or none.
+func (g *Node) SetLANHost(a netip.Addr) { g.updateMetadata(func(m *metadata) { m.LANHost = a }) }
 
 // SetFloodedTraffic announces how many bytes this node has received at the shared MAC, to
 // which switches flood the clients' frames.

@@ -31,6 +31,8 @@ type Peer struct {
 	// ReportDigest changes whenever the member's report of its faults does. It is empty if the
 	// member makes no reports.
 	ReportDigest string
+	// LANHost is a host on the clients' LAN that answers the member, if no router does.
+	LANHost netip.Addr
 }
 
 // metadata is a member's metadata on the wire. Peer explains the fields.
@@ -52,7 +54,8 @@ type metadata struct {
 	AcceptsRequests bool `json:"req,omitempty"`
 	RunsResources   bool `json:"res,omitempty"`
 
-	ReportDigest string `json:"rep,omitempty"`
+	ReportDigest string     `json:"rep,omitempty"`
+	LANHost      netip.Addr `json:"host,omitzero"`
 	// ShareID is 0 from checkd, and from versions up to 0.2.0.
 	ShareID int `json:"share,omitempty"`
 }

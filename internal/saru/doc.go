@@ -29,6 +29,7 @@
 //	5  engine     drives membership.Core: heartbeats, the lease, the bucket sets
 //	   prober     probes the other directors as a client would
 //	   lanwatch   detects faults of the LAN, tries whether it floods, pings the ping nodes
+//	   linkcheck  asks the router or another host whether this director's own link works
 //
 //	4  foreign    finds listed directors with another key, and keeps this one out beside them
 //

@@ -94,6 +94,7 @@ func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareA
 	// would look foreign.
 	case time.Since(rs.startedAt) >= rs.startSettings.Lease:
 		rs.lanWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
+		rs.engine.DefendVIPs(mac)
 	}
 }
 

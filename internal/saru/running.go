@@ -16,6 +16,7 @@ import (
 	"saru/internal/metrics"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/linkcheck"
 	"saru/internal/saru/local"
 	"saru/internal/saru/notify"
 	"saru/internal/saru/ownernet"
@@ -84,6 +85,7 @@ type runningShare struct {
 	modeHooks    modeHooks
 	prober       *prober.Monitor
 	splitWatcher *lanwatch.SplitWatcher
+	linkChecker  *linkcheck.Checker
 	// clientLANs has a LAN for each of the share's interfaces, beginning with share.interface.
 	clientLANs []*lan.LAN
 	// ownerMACs is nil unless the share has further interfaces.
@@ -166,7 +168,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
 			Settings: rs.loadCurrentSettings, CommonVIPs: rs.findCommonVIPs, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure,
-			LacksBindAddr: rs.share.hostNetwork.lacksBindAddr.Load, OwnerEngine: rs.engine, ServerStarter: rs.notifier,
+			LacksBindAddr: rs.share.hostNetwork.lacksBindAddr.Load, HasPoorLink: rs.engine.HasPoorLink, OwnerEngine: rs.engine, ServerStarter: rs.notifier,
 		})
 	}
 	rs.remoteServer.Share, rs.remoteServer.Handle = s, rs.handleRemoteRequest
@@ -222,6 +224,9 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 	if err := rs.openEthernetHeartbeatPath(); err != nil {
 		return err
 	}
+	if rs.linkChecker, err = rs.openLinkChecker(); err != nil {
+		return err
+	}
 	rs.filter, err = openFilter(rs.log, &rs.events, rs.loadCurrentSettings())
 	if errors.Is(err, bpf.ErrXDP) {
 		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
@@ -254,6 +259,9 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend, rs.ownerNetwork)
 	if rs.startSettings.OnlyElects() || rs.routed != nil && rs.startSettings.ElectsOwner() {
 		c.Filter = emptyFilter{rs.ownerNetwork}
+	}
+	if rs.linkChecker != nil {
+		c.LinkChecker = rs.linkChecker
 	}
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
@@ -300,6 +308,9 @@ func (rs *runningShare) close() error {
 	}
 	if rs.engine != nil {
 		errs = append(errs, rs.engine.Close())
+	}
+	if rs.linkChecker != nil {
+		errs = append(errs, rs.linkChecker.Close())
 	}
 	if rs.metricsServer != nil {
 		errs = append(errs, rs.metricsServer.Close())

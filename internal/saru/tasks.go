@@ -106,6 +106,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	}
 	all = append(all, rs.tasksForWatchingIPVS(rs.engine.SetFault)...)
 	add("interfaces", rs.awaitRestartRequest)
+	add("link check", rs.linkChecker.Run)
 	add("LAN split check", rs.splitWatcher.Run)
 	if s.Mode.NeedsOneLAN() {
 		add("subnet check", func(ctx context.Context) error { return rs.lanWatcher.WatchSubnets(ctx, s.Interface, s.Mode) })

@@ -44,6 +44,9 @@ type Engine struct {
 	isSingleMode  bool
 	// isRouted means that no packet depends on the buckets or the lease.
 	isRouted bool
+	// linkChecker may be nil. isDirectorMAC is hasPeerWithMAC, whose method value would allocate.
+	linkChecker   LinkChecker
+	isDirectorMAC func(mac [6]byte) bool
 
 	// These are the callbacks of Config. Each may be nil.
 
@@ -73,6 +76,7 @@ type Engine struct {
 	planSwitched      chan struct{}
 	lanEvidenceNeeded chan struct{}
 	isMaster          atomic.Bool
+	hasPoorLink       atomic.Bool
 	// turnCount counts the turns of the engine's own goroutine.
 	turnCount atomic.Uint64
 	// backupTakeoverDeadline is when the backup threads take over if the engine has not run

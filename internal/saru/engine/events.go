@@ -50,6 +50,7 @@ func (e *Engine) publishCoreChanges() {
 			e.onOpenBucketsChanged(e.holdings)
 		}
 	}
+	e.hasPoorLink.Store(e.core.HasPoorLink())
 	e.publishNeedForLANEvidence()
 	if n := e.core.PunctualPeers(); n != e.punctualPeerCount && e.onPunctualPeersChanged != nil {
 		e.punctualPeerCount = n

@@ -36,7 +36,7 @@ func newEnginePair(t testing.TB) *enginePair {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &p.filters[i], []*transport.Path{udp})
+		e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &p.filters[i], []*transport.Path{udp}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

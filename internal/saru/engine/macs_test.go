@@ -16,7 +16,7 @@ import (
 // frame has come from it.
 func TestDirectorIsKnownByMACsInItsHeartbeats(t *testing.T) {
 	s := &settings.Share{ClusterName: "test", NodeName: "a", Keys: sarutest.Keys(t), Weight: 100, ID: 1, BucketCount: 256, Lease: time.Second}
-	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), nil, nil)
+	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), nil, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,8 +23,8 @@ import (
 	"saru/membership"
 )
 
-// A Config holds what New needs to build an Engine. The caller closes Filter and
-// HeartbeatPaths.
+// A Config holds what New needs to build an Engine. The caller closes Filter,
+// HeartbeatPaths and LinkChecker.
 type Config struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
@@ -32,6 +32,8 @@ type Config struct {
 	// Filter is nil on a node without a share.
 	Filter         Filter
 	HeartbeatPaths []*transport.Path
+	// LinkChecker is nil on a node without a LAN.
+	LinkChecker LinkChecker
 	// UseRealtimePriority makes Run give the whole process real-time priority.
 	UseRealtimePriority bool
 	// HoldsFirstJoin keeps the director out until HoldFirstJoin lets it join.
@@ -55,7 +57,7 @@ type Config struct {
 // New returns an Engine. When leave ends, the engine gives the share away and stops.
 func New(leave context.Context, c Config) (*Engine, error) {
 	s := c.Settings
-	e, err := newEngine(c.Log, s, leave, c.Filter, c.HeartbeatPaths)
+	e, err := newEngine(c.Log, s, leave, c.Filter, c.HeartbeatPaths, c.LinkChecker)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +106,7 @@ func (e *Engine) newApplierAccess() applierEngineAccess {
 }
 
 // newEngine returns an Engine without its helpers.
-func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filter Filter, paths []*transport.Path) (*Engine, error) {
+func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filter Filter, paths []*transport.Path, link LinkChecker) (*Engine, error) {
 	fd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("eventfd: %w", err)
@@ -112,6 +114,9 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	fds := []int{fd}
 	for _, p := range paths {
 		fds = append(fds, p.FD)
+	}
+	if link != nil {
+		fds = append(fds, link.FDs()...)
 	}
 	w, err := newPoller(fds...)
 	if err != nil {
@@ -128,6 +133,8 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	for _, id := range s.AllShareIDs {
 		e.allShareIDs = append(e.allShareIDs, uint16(id))
 	}
+	e.linkChecker = link
+	e.isDirectorMAC = e.hasPeerWithMAC
 	e.seedAddrs = listSeedAddrs(s)
 	shape, hasLAN := s.Shape(), s.HasAddresses() && !s.Mode.IsRouted()
 	e.isRouted = s.Mode.IsRouted()
@@ -156,6 +163,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)
 	e.coreConfig.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeaseFilter != nil)
 	e.coreConfig.TrustPing = s.TrustPing
+	e.coreConfig.ChecksLink = link != nil
 	e.weight = e.coreConfig.Weight
 	e.coreConfig.Weight = e.servingWeight()
 	e.core = membership.New(e.coreConfig, e.now())

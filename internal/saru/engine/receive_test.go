@@ -51,7 +51,7 @@ func FuzzReceive(f *testing.F) {
 	}
 	p := &transport.Path{FD: pair[0], Sealer: sealer}
 	// All inputs share one engine, because creating one takes long.
-	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &sarutest.StubFilter{}, []*transport.Path{p})
+	e, err := newEngine(slog.New(slog.DiscardHandler), s, context.Background(), &sarutest.StubFilter{}, []*transport.Path{p}, nil)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -55,7 +55,7 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 				copy(to[:], own)
 				e, err := newEngine(slog.New(slog.DiscardHandler), &settings.Share{
 					ClusterName: "test", NodeName: "a", Keys: keys, ID: id, AllShareIDs: ids, BucketCount: 256, Lease: time.Second,
-				}, context.Background(), &sarutest.StubFilter{}, []*transport.Path{p})
+				}, context.Background(), &sarutest.StubFilter{}, []*transport.Path{p}, nil)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -87,6 +87,7 @@ func (e *Engine) advanceShutdown() (gone bool) {
 func (e *Engine) takeTurn() {
 	e.runQueuedCalls()
 	e.drainSockets()
+	e.readLinkReply()
 	e.runTimers()
 	e.endFirstJoinHoldIfDue(e.now())
 	e.holdJoinForAddressComparison(e.now())
@@ -176,6 +177,8 @@ func (e *Engine) performActions() {
 			if e.onPingNeeded != nil {
 				e.onPingNeeded(a.N)
 			}
+		case membership.CheckLink:
+			e.linkChecker.Ask()
 		case membership.AnnounceHalfOpen:
 			if e.syncdBarriers != nil {
 				e.syncdBarriers.AnnounceHalfOpenConns()

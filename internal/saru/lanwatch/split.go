@@ -65,7 +65,8 @@ func (w *SplitWatcher) NoteClientHost(a netip.Addr) {
 	}
 }
 
-func (w *SplitWatcher) listClientHosts() []netip.Addr {
+// ListClientHosts returns the hosts that have asked for a virtual address, the latest first.
+func (w *SplitWatcher) ListClientHosts() []netip.Addr {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.clientHosts.all()
@@ -107,7 +108,7 @@ func (w *SplitWatcher) surveyUntilSplitEnds(ctx context.Context) error {
 	evidence, start := membership.HearsNobody, time.Now()
 	for step := 0; ; step++ {
 		var clientHost netip.Addr
-		if own := w.listClientHosts(); len(own) > 0 {
+		if own := w.ListClientHosts(); len(own) > 0 {
 			// The hosts take turns, since a heartbeat names only one.
 			clientHost = own[step%len(own)]
 		}
@@ -163,7 +164,7 @@ func (s *splitSurvey) askHosts(now time.Duration, members []membership.MemberInf
 	if len(neighbours) > 0 {
 		s.neighbours = neighbours
 	}
-	s.tally.clientSide, s.tally.pingNodes = slices.Concat(routers, s.watcher.listClientHosts(), s.peersClientHosts.all()), pingNodes
+	s.tally.clientSide, s.tally.pingNodes = slices.Concat(routers, s.watcher.ListClientHosts(), s.peersClientHosts.all()), pingNodes
 	if members[0].LAN.Evidence == membership.HearsAllDirectors {
 		// Such a LAN may drop the heartbeats' frames for good, so its hosts are left in peace.
 		return

@@ -53,6 +53,8 @@ type Config struct {
 	Diagnose func(context.Context) Diagnosis
 	// LacksBindAddr reports whether this director has lost the address of cluster.bind. It may be nil.
 	LacksBindAddr func() bool
+	// HasPoorLink reports whether this director's own link loses or delays packets. It may be nil.
+	HasPoorLink func() bool
 	// OwnerEngine and ServerStarter are used in mode single.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter

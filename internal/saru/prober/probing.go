@@ -51,12 +51,14 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	if failed && m.readOpenBuckets(ctx) != nil {
 		return false // The call fails only when ctx has ended.
 	}
+	// A director with a poor link must not blame the others for the probes that it loses.
+	isLossOwnFault := m.cfg.HasPoorLink != nil && m.cfg.HasPoorLink()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, a := range attempts {
 		o := probe.OutcomeInconclusive
 		// A probe counts only if its bucket did not move meanwhile.
-		if h := m.bucketHistoryByDirector[a.ToDirector]; h != nil && h.openNow.Has(a.bucket) {
+		if h := m.bucketHistoryByDirector[a.ToDirector]; h != nil && h.openNow.Has(a.bucket) && (replies[i].WasReceived || !isLossOwnFault) {
 			o = a.path.classifyReply(a.Attempt, replies[i], h)
 		}
 		if a.path.isUsable {

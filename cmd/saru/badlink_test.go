@@ -1,0 +1,199 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"saru/test/need"
+)
+
+// badLinkTime is for how long a link stays bad. The queue of a congested one takes 2 s to fill.
+const badLinkTime = 5 * time.Second
+
+// A badLinkSite is a pair with the default lease and no ping node, and a client that sends numbered
+// datagrams. d1 starts first, so it is the master, and the owner in mode single.
+type badLinkSite struct {
+	*lab
+	// neighbour is a host on the LAN, which may be the directors' router.
+	neighbour netns.NsHandle
+}
+
+// newBadLinkSite builds the site. router is the directors' default router, or is empty.
+func newBadLinkSite(t *testing.T, mode, router string) *badLinkSite {
+	s := &badLinkSite{lab: newLab(t, 2, "")}
+	s.editConfig("[share]", fmt.Sprintf("[share]\nmode = %q", mode))
+	s.neighbour = s.newNS()
+	s.plug(s.neighbour, "br0", "neighbour", "10.9.0.254")
+	s.run(s.neighbour, "ip address add fe80::254/64 dev eth0 nodad")
+	for _, n := range s.nodes {
+		s.run(n.ns, "ip address add fe80::d:"+n.name[1:]+"/64 dev eth0 nodad")
+		if router != "" {
+			s.run(n.ns, "ip route add default via "+router+" dev eth0")
+		}
+	}
+	return s
+}
+
+// start starts both directors, and returns a function that stops the client. The client has found d1
+// before d2 starts, so d2 never hears it ask.
+func (s *badLinkSite) start() (stopClient func()) {
+	s.nodes[0].start()
+	s.awaitBuckets("d1 serves", func(open map[string]int) bool { return open["d1"] == 256 })
+	stopClient = s.startTraffic()
+	s.nodes[1].start()
+	s.awaitSettledPair()
+	// Gossip may have to name a host first, and a host is asked once a second.
+	time.Sleep(3 * time.Second)
+	return stopClient
+}
+
+func (s *badLinkSite) awaitSettledPair() {
+	s.Helper()
+	s.eventually("both directors are ready", func() string {
+		for _, n := range s.nodes {
+			if st, err := n.status(); err != nil || st.State != "ready" || st.StateReason != "" {
+				return fmt.Sprintf("%s: %v, %+v", n.name, err, st)
+			}
+		}
+		return ""
+	})
+}
+
+// dropAtPort drops a percentage of the frames at n's switch port. The hook is the port's, so egress
+// is the way to n.
+func (s *badLinkSite) dropAtPort(n *node, hook string, percent int) {
+	s.Helper()
+	s.run(s.switchNS, fmt.Sprintf("nft add table netdev bad ; add chain netdev bad %[1]s { type filter hook %[1]s device %[2]s priority 0 ; } ; "+
+		"add rule netdev bad %[1]s numgen random mod 100 <= %[3]d drop", hook, n.name, percent-1))
+}
+
+// congest fills a queue of 350 ms on the way to n, until the returned function is called.
+func (s *badLinkSite) congest(n *node) (stop func()) {
+	s.Helper()
+	s.run(s.switchNS, "tc qdisc add dev "+n.name+" root tbf rate 4mbit burst 16k latency 350ms")
+	var c net.PacketConn
+	s.must(inNamespace(s.neighbour, func() (err error) {
+		c, err = net.ListenPacket("udp4", ":0")
+		return err
+	}))
+	ctx, cancel := context.WithTimeout(s.Context(), 2*badLinkTime)
+	s.goUntilCleanup(cancel, func() {
+		defer c.Close()
+		to, began := &net.UDPAddr{IP: net.ParseIP(n.addr), Port: 9}, time.Now()
+		for sent := 0; ctx.Err() == nil; sent++ {
+			// The queue drops some datagrams, which is the purpose.
+			_, _ = c.WriteTo(make([]byte, 1200), to)
+			time.Sleep(time.Until(began.Add(time.Duration(sent) * 2 * time.Millisecond)))
+		}
+	})
+	return func() {
+		cancel()
+		s.run(s.switchNS, "tc qdisc del dev "+n.name+" root")
+	}
+}
+
+// breakLink gives n's link the named fault, and returns the repair.
+func (s *badLinkSite) breakLink(n *node, fault string) (repair func()) {
+	switch fault {
+	case "congested":
+		return s.congest(n)
+	case "deaf":
+		s.dropAtPort(n, "egress", 100)
+	case "mute":
+		s.dropAtPort(n, "ingress", 100)
+	case "lossy":
+		s.dropAtPort(n, "egress", 35)
+		s.dropAtPort(n, "ingress", 35)
+	}
+	return func() { s.run(s.switchNS, "nft delete table netdev bad") }
+}
+
+// watchHealthy checks for badLinkTime that n keeps the buckets that it has.
+func (s *badLinkSite) watchHealthy(n *node) {
+	s.Helper()
+	before, err := n.status()
+	s.must(err)
+	for end := time.Now().Add(badLinkTime); time.Now().Before(end); time.Sleep(pace.pollInterval) {
+		st, err := n.status()
+		s.must(err)
+		if st.Share.OpenBuckets < before.Share.OpenBuckets || st.ProtocolStats.Fences > before.ProtocolStats.Fences {
+			s.Fatalf("%s has no fault, but has %d of its %d buckets, and is %s: %s", n.name, st.Share.OpenBuckets, before.Share.OpenBuckets, st.State, st.StateReason)
+		}
+	}
+}
+
+func TestBadLinkCostsOnlyItsOwnClients(t *testing.T) {
+	for _, c := range []struct {
+		mode, fault, router string
+		// sick is the index of the director with the bad link.
+		sick    int
+		isShort bool
+	}{
+		{"single", "deaf", "10.9.0.254", 1, true},
+		{"single", "congested", "10.9.0.254", 1, true},
+		{"single", "lossy", "10.9.0.254", 1, false},
+		{"single", "mute", "10.9.0.254", 1, true},
+		{"single", "deaf", "fe80::254", 1, false},
+		{"single", "deaf", "", 1, true},
+		{"single", "deaf", "10.9.0.254", 0, false},
+		{"single", "mute", "10.9.0.254", 0, false},
+		{"flood", "deaf", "10.9.0.254", 0, true},
+		{"flood", "mute", "10.9.0.254", 1, false},
+		{"flood", "congested", "10.9.0.254", 0, false},
+		{"flood", "lossy", "10.9.0.254", 1, false},
+		{"forward", "deaf", "10.9.0.254", 0, false},
+		{"forward", "deaf", "", 1, false},
+		{"forward", "congested", "10.9.0.254", 0, false},
+	} {
+		t.Run(fmt.Sprintf("%s, d%d %s, router %q", c.mode, c.sick+1, c.fault, c.router), func(t *testing.T) {
+			if !c.isShort {
+				need.LongCase(t)
+			}
+			need.Native(t)
+			t.Parallel()
+			s := newBadLinkSite(t, c.mode, c.router)
+			sick, healthy := s.nodes[c.sick], s.nodes[1-c.sick]
+			stopClient := s.start()
+			defer stopClient()
+			began := time.Now()
+			repair := s.breakLink(sick, c.fault)
+			s.watchHealthy(healthy)
+			switch {
+			case c.mode == "single" && c.sick == 1:
+				s.checkSeamless(c.fault, began)
+			case c.fault == "deaf" || c.fault == "mute":
+				s.checkFailoverGap(c.fault, began)
+			}
+			repair()
+			// The probes that the sick director has lost must not count against the other one now.
+			if c.mode == "single" {
+				s.watchHealthy(healthy)
+			}
+			s.awaitSettledPair()
+			stopClient()
+			s.checkNoDuplicates()
+		})
+	}
+}
+
+// A director that has never heard anybody takes itself for the only one, and announces the address.
+// The owner must win the clients back.
+func TestOwnerDefendsAddressAgainstDirectorThatStartsDeaf(t *testing.T) {
+	need.Native(t)
+	s := newBadLinkSite(t, "single", "10.9.0.254")
+	owner, deaf := s.nodes[0], s.nodes[1]
+	owner.start()
+	s.awaitBuckets("d1 serves", s.sharedBy(1))
+	defer s.startTraffic()()
+	s.breakLink(deaf, "deaf")
+	began := time.Now()
+	deaf.start()
+	s.awaitBuckets("d2 claims the share too", func(open map[string]int) bool { return open["d2"] == 256 })
+	s.watchHealthy(owner)
+	s.checkSeamless("a deaf start", began)
+}

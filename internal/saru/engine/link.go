@@ -1,0 +1,55 @@
+package engine
+
+import (
+	"bytes"
+	"net"
+	"time"
+)
+
+// A LinkChecker sends the requests that show whether this director's own link works (rule H10 of
+// docs/internals/protocol.md). *linkcheck.Checker is one. Its methods run in the engine's turn, so
+// that load cannot delay a reply on which the lease depends.
+type LinkChecker interface {
+	// FDs returns the descriptors that are readable when ReadReply has work.
+	FDs() []int
+	Ask()
+	// ReadReply reports whether a host has answered that is no director.
+	ReadReply(isDirector func(mac [6]byte) bool) bool
+}
+
+func (e *Engine) readLinkReply() {
+	if e.linkChecker != nil && e.linkChecker.ReadReply(e.isDirectorMAC) {
+		e.core.NoteLinkReply(e.now())
+		e.performActions()
+	}
+}
+
+// HasPoorLink reports whether this director's own link loses or delays packets. It never blocks.
+func (e *Engine) HasPoorLink() bool { return e.hasPoorLink.Load() }
+
+// hasPeerWithMAC reports whether some node's frames have come from mac.
+func (e *Engine) hasPeerWithMAC(mac [6]byte) bool {
+	for _, peer := range e.addrsByPeer {
+		if peer.mac == mac {
+			return true
+		}
+	}
+	return false
+}
+
+// DefendVIPs announces the virtual addresses again if this director answers for them, and a
+// director that it hears has claimed one with mac. Such a director has been deaf since its start,
+// and would draw the clients away. Directors that hear each other cannot both answer for long, so
+// two never go on defending in turns. DefendVIPs never blocks.
+func (e *Engine) DefendVIPs(mac net.HardwareAddr) {
+	e.tryQueueCall(func(now time.Duration) {
+		if !e.AnswersForVIPs() || e.onVIPsTaken == nil {
+			return
+		}
+		for _, m := range e.core.Snapshot(now).Members[1:] {
+			if m.Heard && bytes.Equal(m.MACs.Clients[:], mac) {
+				e.onVIPsTaken()
+			}
+		}
+	})
+}

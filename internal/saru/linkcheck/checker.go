@@ -1,0 +1,145 @@
+package linkcheck
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/nl"
+	"saru/internal/task"
+)
+
+const (
+	// listLifetime is for how long the list of hosts is used while they answer.
+	listLifetime = 10 * time.Second
+	// minListInterval is the least time between two listings.
+	minListInterval = 500 * time.Millisecond
+	// maxReadsPerCall bounds the messages that one call of ReadReply takes.
+	maxReadsPerCall = 16
+)
+
+// A Config says where a Checker finds its hosts. Its functions are called by Run.
+type Config struct {
+	Device string
+	// FindHosts returns the hosts that may be asked, the best first. None is a director's address or
+	// a virtual one.
+	FindHosts func() (routers, others []netip.Addr)
+	// IsVirtual reports whether an address of the interface is a virtual one.
+	IsVirtual func(netip.Addr) bool
+	// OnHostChanged is called with the host that answers, or with the invalid address if that is a
+	// router. On a LAN without a router, a standby may learn of a host in no other way.
+	OnHostChanged func(netip.Addr)
+}
+
+// A Checker sends the requests for one share. The engine calls Ask and ReadReply in its turns.
+type Checker struct {
+	config  Config
+	sockets *sockets
+	// list is replaced as a whole, so that the engine never waits for a lock.
+	list        atomic.Pointer[hostList]
+	listNeeded  chan struct{}
+	currentHost atomic.Pointer[netip.Addr]
+
+	// Only the engine uses these fields.
+	chooser   chooser
+	targetBuf [1 + extraHosts]target
+}
+
+type hostList struct {
+	hosts    []netip.Addr
+	ownIPv4  [4]byte
+	listedAt time.Time
+}
+
+// Open returns a Checker that knows no hosts until Run is called.
+func Open(c Config) (*Checker, error) {
+	ifi, err := nl.InterfaceByName(c.Device)
+	if err != nil {
+		return nil, fmt.Errorf("check the link of %s: %w", c.Device, err)
+	}
+	s, err := openSockets(ifi)
+	if err != nil {
+		return nil, fmt.Errorf("check the link of %s: %w", c.Device, err)
+	}
+	checker := &Checker{config: c, sockets: s, listNeeded: make(chan struct{}, 1)}
+	checker.list.Store(&hostList{})
+	checker.currentHost.Store(&netip.Addr{})
+	return checker, nil
+}
+
+// FDs returns the descriptors that are readable when ReadReply has work.
+func (c *Checker) FDs() []int { return c.sockets.listFDs() }
+
+// Ask sends a request.
+func (c *Checker) Ask() {
+	now, list := time.Now(), c.list.Load()
+	if !c.chooser.isAnswered || now.Sub(list.listedAt) > listLifetime {
+		task.Wake(c.listNeeded)
+	}
+	for _, to := range c.chooser.appendTargets(c.targetBuf[:0], now, list.hosts) {
+		c.sockets.send(to, list.ownIPv4)
+	}
+}
+
+// ReadReply reads what has arrived, and reports whether a host has answered.
+func (c *Checker) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered bool) {
+	for range maxReadsPerCall {
+		from, ok := c.sockets.receive()
+		if !ok {
+			break
+		}
+		if from.addr.IsValid() && !isDirector(from.mac) && c.chooser.noteReply(time.Now(), from, c.list.Load().hosts) {
+			isAnswered = true
+		}
+	}
+	if isAnswered && *c.currentHost.Load() != c.chooser.current.addr {
+		host := c.chooser.current.addr
+		c.currentHost.Store(&host)
+		task.Wake(c.listNeeded)
+	}
+	return isAnswered
+}
+
+// Run lists the hosts whenever that is needed, until ctx ends.
+func (c *Checker) Run(ctx context.Context) error {
+	var announced netip.Addr
+	for {
+		routers, others := c.config.FindHosts()
+		c.list.Store(&hostList{hosts: slices.Concat(routers, others), ownIPv4: c.findOwnIPv4(), listedAt: time.Now()})
+		host := *c.currentHost.Load()
+		if slices.Contains(routers, host) {
+			host = netip.Addr{}
+		}
+		if host != announced {
+			announced = host
+			c.config.OnHostChanged(host)
+		}
+		if !task.Pause(ctx, minListInterval) || !task.Await(ctx, c.listNeeded) {
+			return nil
+		}
+	}
+}
+
+// findOwnIPv4 returns the source for ARP requests, which is 0.0.0.0 if the interface has no address
+// of its own. A virtual address would draw the host's traffic to this director.
+func (c *Checker) findOwnIPv4() (own [4]byte) {
+	conn, err := nl.Dial()
+	if err != nil {
+		return own
+	}
+	defer conn.Close()
+	// After an error the list is empty, and a probe serves as well.
+	addrs, _ := conn.Addrs(c.sockets.ifindex)
+	for _, p := range addrs {
+		if a := p.Addr(); a.Is4() && !c.config.IsVirtual(a) {
+			return a.As4()
+		}
+	}
+	return own
+}
+
+// Close closes the sockets. Call it after the engine has stopped.
+func (c *Checker) Close() error { return c.sockets.close() }
