@@ -102,7 +102,8 @@ func (c *Core) linkCheckTimeout() time.Duration { return c.cfg.Interval * 7 / 4 
 // is late, so that this node may have sent the request late as well.
 func (c *Core) evaluateLink(late bool) {
 	l := &c.link
-	if !c.checksLink() {
+	// A lost carrier needs no evidence, and must not count against the link when it is back.
+	if !c.checksLink() || c.health.linkDown {
 		*l = newLinkState()
 		return
 	}
@@ -157,7 +158,7 @@ func (c *Core) checkLinkIfDue() {
 	interval := c.linkCheckInterval()
 	l.previousTickAt = c.now
 	l.tickSeqs = [2]uint64{c.lease.lastSentSeq, l.tickSeqs[0]}
-	if !c.checksLink() || l.isPending || c.now-l.askedAt < max(interval, c.linkCheckTimeout()) {
+	if !c.checksLink() || c.health.linkDown || l.isPending || c.now-l.askedAt < max(interval, c.linkCheckTimeout()) {
 		return
 	}
 	if !slices.ContainsFunc(c.peers, (*peer).isHeardDirector) {

@@ -70,6 +70,8 @@ type MemberInfo struct {
 	FailedTrackers int
 	// RefusesBuckets is set if the node is leaving, or a tracker has withdrawn it.
 	RefusesBuckets bool
+	// HasPoorLink is set if the node finds that its own link loses or delays packets.
+	HasPoorLink bool
 	// Resources is a peer's claim on the resources.
 	Resources ResourceClaim
 	// MACs is what the node's heartbeats announce.
@@ -98,7 +100,7 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
 		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
-		FailedTrackers: int(c.health.trackers.failedCount), RefusesBuckets: c.refusesBuckets(),
+		FailedTrackers: int(c.health.trackers.failedCount), RefusesBuckets: c.refusesBuckets(), HasPoorLink: c.HasPoorLink(),
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
@@ -126,6 +128,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
 		m.Open, m.Rest, m.MACs = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len(), p.heartbeat.MACs
 		m.FailedTrackers, m.RefusesBuckets = int(p.heartbeat.failedTrackers()), p.hasFlag(FlagGoing)
+		m.HasPoorLink = p.hasPoorLink()
 		m.LAN, m.AreFramesMissing, m.IsAcrossSplit = p.heartbeat.LAN, p.areFramesMissing, c.isAcrossSplit(p)
 	}
 	m.State, m.Why = c.describePeer(p)

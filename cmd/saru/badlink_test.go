@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 )
 
@@ -81,7 +84,7 @@ func (s *badLinkSite) congest(n *node) (stop func()) {
 		c, err = net.ListenPacket("udp4", ":0")
 		return err
 	}))
-	ctx, cancel := context.WithTimeout(s.Context(), 2*badLinkTime)
+	ctx, cancel := context.WithTimeout(s.Context(), badLinkTime+pace.timeout)
 	s.goUntilCleanup(cancel, func() {
 		defer c.Close()
 		to, began := &net.UDPAddr{IP: net.ParseIP(n.addr), Port: 9}, time.Now()
@@ -127,6 +130,24 @@ func (s *badLinkSite) watchHealthy(n *node) {
 	}
 }
 
+// awaitBlame waits until the verdict of the healthy director blames the link of the sick one, and
+// neither a firewall nor itself.
+func (s *badLinkSite) awaitBlame(healthy, sick *node) {
+	s.Helper()
+	s.eventually("the verdict blames "+sick.name, func() string {
+		st, err := healthy.status()
+		s.must(err)
+		isBlamed := slices.ContainsFunc(st.Members, func(m api.MemberStatus) bool { return m.Name == sick.name && m.HasPoorLink })
+		isMisled := slices.ContainsFunc(st.Verdict.Problems, func(p verdict.Problem) bool {
+			return p.Kind == verdict.KindReportUnknown || slices.Contains(p.Directors, healthy.name)
+		})
+		if !isBlamed || isMisled || st.Verdict.Level == verdict.Healthy {
+			return fmt.Sprintf("%+v", st.Verdict)
+		}
+		return ""
+	})
+}
+
 func TestBadLinkCostsOnlyItsOwnClients(t *testing.T) {
 	for _, c := range []struct {
 		mode, fault, router string
@@ -169,6 +190,9 @@ func TestBadLinkCostsOnlyItsOwnClients(t *testing.T) {
 			case c.fault == "deaf" || c.fault == "mute":
 				s.checkFailoverGap(c.fault, began)
 			}
+			if c.fault == "deaf" || c.fault == "congested" {
+				s.awaitBlame(healthy, sick)
+			}
 			repair()
 			// The probes that the sick director has lost must not count against the other one now.
 			if c.mode == "single" {
@@ -196,4 +220,37 @@ func TestOwnerDefendsAddressAgainstDirectorThatStartsDeaf(t *testing.T) {
 	s.awaitBuckets("d2 claims the share too", func(open map[string]int) bool { return open["d2"] == 256 })
 	s.watchHealthy(owner)
 	s.checkSeamless("a deaf start", began)
+}
+
+// The owner's heartbeats stop reaching the standby, while both reach the router. So the standby takes
+// over, although the owner has renewed its lease without an ack.
+func TestOneWayCutBesideRouterMakesNoSecondAcceptor(t *testing.T) {
+	need.Native(t)
+	s := newBadLinkSite(t, "flood", "10.9.0.254")
+	stopClient := s.start()
+	defer stopClient()
+	began := time.Now()
+	s.dropAtSwitch("egress", "ether saddr "+s.nodes[0].macOf("eth0"), s.nodes[1])
+	s.awaitBuckets("d2 has all", func(open map[string]int) bool { return open["d2"] == 256 && open["d1"] == 0 })
+	s.watchHealthy(s.nodes[1])
+	s.checkFailoverGap("a cut in one direction", began)
+	stopClient()
+	s.checkNoDuplicates()
+}
+
+// The router's answers must not stretch the lease of a director whose own link has failed.
+func TestMuteDirectorBesideRouterKeepsLeaseBound(t *testing.T) {
+	need.Native(t)
+	need.Long(t)
+	s := newBadLinkSite(t, "flood", "10.9.0.254")
+	stopClient := s.start()
+	defer stopClient()
+	v := s.nodes[1].asVictim()
+	v.beginFailure()
+	s.breakLink(v.node, "mute")
+	s.awaitBuckets("d1 has all", func(open map[string]int) bool { return open["d1"] == 256 && open["d2"] == 0 })
+	time.Sleep(2 * pace.lease)
+	v.checkLeaseBound("a mute director")
+	stopClient()
+	s.checkNoDuplicates()
 }

@@ -105,6 +105,8 @@ type MemberStatus struct {
 	Version          string  `json:"version,omitempty"`
 	// MakesNoReports is true for a member of a release before 0.3, which expects no other node.
 	MakesNoReports bool `json:"no_reports,omitempty"`
+	// HasPoorLink is true if the member finds that its own link loses or delays packets.
+	HasPoorLink bool `json:"poor_link,omitempty"`
 
 	// Route is set in mode routed, once the member's report has arrived.
 	Route *verdict.Route `json:"route,omitempty"`

@@ -66,7 +66,7 @@ func (st *Status) VerdictInput() *verdict.Share {
 		p := &m.ProbeStatus
 		s.Members = append(s.Members, verdict.Member{
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason, OpenBuckets: m.OpenBuckets,
-			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)),
+			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)), HasPoorLink: m.HasPoorLink,
 			Probes: verdict.ProbeResult{
 				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
 				IsSilentAlone: isAnyReached && p.Result == probe.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,

@@ -60,7 +60,9 @@ func (w *Watcher) WatchGossip(ctx context.Context, port uint16, isExplained func
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
-		peers := slices.DeleteFunc(snap.Members[1:], func(m membership.MemberInfo) bool { return isExplained(m.Name) })
+		peers := slices.DeleteFunc(snap.Members[1:], func(m membership.MemberInfo) bool {
+			return isExplained(m.Name) || m.HasPoorLink || snap.Members[0].HasPoorLink
+		})
 		if f := check.findFault(peers, w.Gossip.Members()); f.IsActive() || wasActive {
 			wasActive = f.IsActive()
 			w.Engine.SetFault(ctx, f)

@@ -70,6 +70,8 @@ type Member struct {
 	IsReportUnknown bool
 	// LacksBindAddr means that the member has lost the address of cluster.bind, by which reports travel.
 	LacksBindAddr bool
+	// HasPoorLink means that the member's own link loses or delays packets, reports among them.
+	HasPoorLink bool
 	// isReportOnItsWay means that the report has been unknown only for moments.
 	isReportOnItsWay bool
 }

@@ -110,6 +110,9 @@ func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 		}
 		return p, true
 	}
+	if self.hasNamedPoorLink() || m.hasNamedPoorLink() {
+		return p, false
+	}
 	if !m.IsReportUnknown || self.LacksBindAddr || self.hasFault(fault.SourceGossip) || m.State == stateForeign || m.State == stateUnheard {
 		return p, false
 	}
@@ -122,6 +125,10 @@ func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 		Remedy: "open the port of cluster.bind between the directors, for TCP and UDP",
 	}, true
 }
+
+// hasNamedPoorLink reports whether the member has a poor link, and findStateProblem has a reason to
+// report for it.
+func (m *Member) hasNamedPoorLink() bool { return m.HasPoorLink && m.StateReason != "" }
 
 // hasFault reports whether the member has a fault of that source.
 func (m *Member) hasFault(source fault.Source) bool {
