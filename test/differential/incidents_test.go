@@ -50,8 +50,8 @@ var incidentKinds = []incidentKind{
 	{"mute", anyLength(filterPort("mute", map[direction]string{outbound: "drop"}), clearPort), true},
 	{"congested", chooseCongestion, false},
 	{"lossy", chooseLoss, false},
-	{"short stall", chooseStall(300*time.Millisecond, 3*time.Second), false},
-	{"long stall", chooseStall(3*time.Second, 10*time.Second), false},
+	{"short stall", chooseShortStall, false},
+	{"long stall", chooseStall(4*time.Second, 10*time.Second), false},
 	{"overload", chooseOverload, false},
 	{"lost address", chooseLostAddress, false},
 	{"lost route", anyLength(shellEvent("delete the route of", "ip route delete default"), shellEvent("add the route of", addRoute)), true},
@@ -161,6 +161,11 @@ func chooseStall(least, most time.Duration) func(*rand.Rand) trouble {
 	return func(random *rand.Rand) trouble {
 		return trouble{failure: failure{suspend, resume}, length: between(random, least, most)}
 	}
+}
+
+// chooseShortStall puts half of the stalls near the end of keepalived's tolerance.
+func chooseShortStall(random *rand.Rand) trouble {
+	return chooseStall(pick(random, 300*time.Millisecond, 2500*time.Millisecond), 3*time.Second)(random)
 }
 
 // chooseOverload lets the daemon run only for moments between random pauses, as on a machine that
