@@ -2,10 +2,12 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/verdict"
 )
@@ -106,4 +108,33 @@ func TestRepairedOwnerIsNotReportedAsFailingAfterFailback(t *testing.T) {
 		}
 		return st.Share.Owner == "d1" && st.Members[1].ProbeStatus.Result == probe.ViewServing.String()
 	})
+}
+
+// Without probe_ports, as after a conversion, the share stays where it is.
+func TestDeadServerWithoutProbePortsIsNotHealthy(t *testing.T) {
+	l := newOwnerLab(t, 2, "", "")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	servers := l.startNameServers("tcp4", ":80")
+	defer servers.close()
+	// Another program's port must not hide the loss.
+	defer l.startNameServers("tcp4", ":2222").close()
+	l.startInOrder()
+	d2.awaitLevel(verdict.Healthy)
+	l.checkShareStaysAt(d1, 5*time.Second)
+	servers.stop(0)
+	d2.awaitLevel(verdict.Degraded)
+	l.checkShareStaysAt(d1, 3*time.Second)
+
+	// A new run of saru learns from d2 that a server is missing.
+	l.stopCleanly(d1)
+	d2.awaitStatus("d2 has the share", func(st *api.Status) bool { return st.Share.Owner == "d2" })
+	for _, n := range l.nodes {
+		l.must(n.sh("echo 0 >/proc/sys/net/ipv4/ip_forward"))
+	}
+	d1.start()
+	d1.awaitStatus("the missing server is a problem", func(st *api.Status) bool {
+		return st.Verdict != nil && slices.ContainsFunc(st.Verdict.Problems, func(p verdict.Problem) bool { return p.Kind == fault.SourceListener.String() })
+	})
+	servers.start(l.lab, d1, 0, "tcp4", ":80")
+	d2.awaitLevel(verdict.Healthy)
 }

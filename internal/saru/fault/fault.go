@@ -86,7 +86,7 @@ const (
 	SourceRealServers                          // Real servers are down, drained or set up wrongly.
 	SourceRoutedServices                       // Services break a rule of mode routed. The subject is the rule.
 	SourceProbes                               // The other directors' probes fail through this director.
-	SourceListener                             // The director's own server does not listen, in mode single.
+	SourceListener                             // The director's own server does not listen.
 	SourceCheckd                               // Only this director's checkd cannot reach the real servers.
 	SourceCheckdState                          // The table in IPVS is stale, because checkd is gone or cannot write it.
 	SourceCheckdHealth                         // checkd reports a problem of its own.

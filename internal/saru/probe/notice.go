@@ -12,6 +12,8 @@ type OwnerNotice struct {
 	ListensWithoutPrograms bool
 	// ProgramsStartServer means that some director's server began to listen as it got the share.
 	ProgramsStartServer bool
+	// HadUnnamedServer is ServerWatch.HasServedClients. It is sent in all modes.
+	HadUnnamedServer bool
 	// AnsweredPaths has bit i set if a probe was ever answered on path i.
 	AnsweredPaths uint8
 }
@@ -23,6 +25,7 @@ type OwnerNotice struct {
 //	S        a server is being started
 //	W        a server listens without the programs
 //	P        the programs start the server
+//	H        a server that share.probe_ports does not name has had clients
 //	0 to 7   a path that was answered
 //
 // Other characters are ignored, so a notice can share a field with small letters.
@@ -44,6 +47,7 @@ func (n OwnerNotice) Text() string {
 	add(n.IsStartingServer, 'S')
 	add(n.ListensWithoutPrograms, 'W')
 	add(n.ProgramsStartServer, 'P')
+	add(n.HadUnnamedServer, 'H')
 	for i := range pathDigits {
 		add(n.AnsweredPaths>>i&1 != 0, pathDigits[i])
 	}
@@ -62,6 +66,7 @@ func ParseOwnerNotice(text string) (n OwnerNotice) {
 		n.IsListening, n.IsStartingServer = n.IsListening || c == 'L', n.IsStartingServer || c == 'S'
 		n.ListensWithoutPrograms = n.ListensWithoutPrograms || c == 'W'
 		n.ProgramsStartServer = n.ProgramsStartServer || c == 'P'
+		n.HadUnnamedServer = n.HadUnnamedServer || c == 'H'
 	}
 	return n
 }

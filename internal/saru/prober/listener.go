@@ -27,17 +27,26 @@ func findListener(s *settings.Share) probe.ListenerState {
 	if len(s.ProbePorts) == 0 {
 		return probe.ListenerUnknown
 	}
-	listeners, err := listTCPListeners()
+	ports, err := listPortsOfVIPs(s)
 	if err != nil {
 		return probe.ListenerUnknown
 	}
-	for _, l := range listeners {
-		isVIP := slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(l.Addr()) })
-		if (isVIP || l.Addr().IsUnspecified()) && slices.Contains(s.ProbePorts, l.Port()) {
-			return probe.Listening
-		}
+	if slices.ContainsFunc(ports, func(port uint16) bool { return slices.Contains(s.ProbePorts, port) }) {
+		return probe.Listening
 	}
 	return probe.NotListening
+}
+
+// listPortsOfVIPs returns the TCP ports on which a server listens for a virtual address.
+func listPortsOfVIPs(s *settings.Share) (ports []uint16, err error) {
+	listeners, err := listTCPListeners()
+	for _, l := range listeners {
+		isVIP := slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(l.Addr()) })
+		if isVIP || l.Addr().IsUnspecified() {
+			ports = append(ports, l.Port())
+		}
+	}
+	return ports, err
 }
 
 // listTCPListeners returns the addresses of the listening TCP sockets. The kernel keeps those in

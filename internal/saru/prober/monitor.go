@@ -55,7 +55,7 @@ type Config struct {
 	LacksBindAddr func() bool
 	// HasPoorLink reports whether this director's own link loses or delays packets. It may be nil.
 	HasPoorLink func() bool
-	// OwnerEngine and ServerStarter are used in mode single.
+	// OwnerEngine is used only in mode single.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
 }
@@ -105,6 +105,8 @@ type Monitor struct {
 	breaker probe.CircuitBreaker
 	// singleModeBreaker replaces breaker in mode single.
 	singleModeBreaker probe.SingleModeBreaker
+	// serverWatch looks after the director's own server while share.probe_ports is empty.
+	serverWatch serverWatchState
 	// serviceFaults turns the results for single services into faults.
 	serviceFaults serviceFaultTracker
 	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
@@ -240,6 +242,7 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	assessments, own := m.assessAllDirectors(reportSets)
 	m.reportServiceFaults(ctx)
 	m.reportWrongInterface(ctx)
+	m.reportMissingServer(ctx, reportSets)
 	switch failing := m.updateStatuses(assessments, reportSets); {
 	case !failing:
 		m.causeLetters = ""

@@ -59,7 +59,9 @@ func (s reportSet) reportForPath(path int) string {
 
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
-	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters + m.singleModeBreaker.Notice().Text()}
+	notice := m.singleModeBreaker.Notice()
+	notice.HadUnnamedServer = m.serverWatch.HasServedClients()
+	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters + notice.Text()}
 	if m.cfg.LacksBindAddr != nil && m.cfg.LacksBindAddr() {
 		set.causeLetters += letterLacksBindAddr
 	}
