@@ -9,7 +9,7 @@ const (
 	announcements  = "a new owner announces its addresses four times in 0.3 s and then at doubling intervals, which needs no setting"
 	refreshes      = "an owner announces its addresses every 30 s; if a switch forgets them sooner, call arping from a timer"
 	pacedAnnounces = "saru does not space its announcements by a setting; check that your switches take a burst of them"
-	slowFailover   = "a silent owner loses its addresses after 0.3 s; if it should have longer, raise `timing.lease`"
+	becomesLease   = "[`timing.lease`](single.md#how-long-a-silent-owner-keeps-the-share) in mode single, up to 10 s; a note in the other modes"
 	dropsPackets   = "the owner accepts packets for its addresses, which keepalived dropped; if it must not, drop them in your firewall"
 	roleMail       = "no mail is sent when a director's role changes; send it from `notify.run` in saru.toml"
 	noPriorities   = "saru has no changing priority to report; `notify.run` in saru.toml is called when a director is degraded"
@@ -84,7 +84,7 @@ var keepalivedSections = []section{
 		namedIf(IfStrict, "vrrp_strict", dropsPackets),
 		taskIf(IfRolesMailed, "smtp_alert smtp_alert_vrrp", roleMail),
 		namedIf(IfAboveZero, "vrrp_startup_delay vrrp_delay_after_boot", "saru starts without this wait; if the network needs it, add `ExecStartPre=sleep` to saru.service"),
-		namedIf(IfNotThree, "vrrp_down_timer_adverts", slowFailover),
+		converted("vrrp_down_timer_adverts", becomesLease),
 		harmless(`vrrp_garp_master_delay vrrp_garp_master_repeat vrrp_garp_lower_prio_delay vrrp_garp_lower_prio_repeat vrrp_min_garp`, announcements),
 		namedIf(IfBelowThirty, "vrrp_garp_master_refresh", refreshes),
 		harmless("vrrp_garp_master_refresh_repeat", "it only qualifies `vrrp_garp_master_refresh`"),
@@ -112,6 +112,7 @@ var keepalivedSections = []section{
 		converted("virtual_routes[] virtual_rules[]", "`share.routes` and `share.rules`"),
 		converted("state priority", "`share.prefer`"),
 		converted("preempt nopreempt preempt_delay", "`share.failback` and `share.failback_delay`"),
+		converted("advert_int down_timer_adverts", becomesLease),
 		converted("unicast_peer[] unicast_src_ip", "`cluster.join`"),
 		converted("lvs_sync_daemon_interface virtual_router_id", "`[legacy]` in syncd.toml, if there is a sync daemon"),
 		harmless("authentication{} auth_hmac{}", "the cluster's key protects all messages"),
@@ -120,8 +121,6 @@ var keepalivedSections = []section{
 			owner_ignore_adverts timer_expired_backup thread_timer_expired kernel_rx_buf_size vmac_xmit_base`, tunesProtocol),
 		harmless("accept", "the owner always accepts packets for its addresses"),
 		harmless("debug linkbeat_use_polling", tunesProcess),
-		namedIf(IfAboveOne, "advert_int", slowFailover),
-		namedIf(IfNotThree, "down_timer_adverts", slowFailover),
 		named("use_vmac use_vmac_addr", "the addresses get the owner's own MAC and stay on the parent interface; update static ARP entries, and rules that name the VMAC interface"),
 		named("use_ipvlan", "the addresses stay on the parent interface; update rules that name the ipvlan interface"),
 		task("no_accept", dropsPackets),

@@ -54,9 +54,7 @@ const (
 	IfOn            Condition = "unless it is off"
 	IfOff           Condition = "if it is off"
 	IfAboveZero     Condition = "if above 0"
-	IfAboveOne      Condition = "if above 1"
 	IfBelowThirty   Condition = "if from 1 to 29"
-	IfNotThree      Condition = "unless it is 3"
 	IfNotEmpty      Condition = "unless it is empty"
 	IfStrict        Condition = "unless all instances turn it off"
 	IfRolesMailed   Condition = "if mail about roles is sent"
@@ -65,7 +63,6 @@ const (
 	IfServices      Condition = "if the file has virtual servers"
 	IfOldHTTP       Condition = "unless it is 1.1"
 	IfSyncOptions   Condition = "with `ttl` or `maxlen`"
-	IfAboveLease    Condition = "if above 0.3 s"
 	IfNotNone       Condition = "unless it is `none`"
 	IfNotIPFail     Condition = "unless it starts ipfail, which `cluster.ping` replaces, or ccm"
 )

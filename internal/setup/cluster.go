@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"saru/internal/config"
 	"saru/internal/input"
@@ -26,6 +27,8 @@ type clusterSpec struct {
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
+	// lease is the tolerance that a conversion keeps, or 0.
+	lease time.Duration
 }
 
 // A natInsideSpec describes the real servers' side of a share under LVS-NAT: the address that
@@ -93,6 +96,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		return nil, err
 	}
 	p.chooseLANMode(m, dir)
+	p.chooseLease()
 	return p, nil
 }
 
@@ -203,8 +207,8 @@ func (p *clusterSpec) chooseLocalOrIPVSTarget() {
 			p.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
 		}
 	}
-	// A converted group fails over for the same reasons as before, and needs no further one.
-	if p.Target == targetLocal && len(p.shares[0].probePorts()) == 0 && !p.isLocalOnOwner() {
+	lacksProbePorts := slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return len(s.addrs) > 0 && len(s.probePorts()) == 0 })
+	if p.Target == targetLocal && lacksProbePorts {
 		p.addRemarkf(saruFileName, "set share.probe_ports, so that a director whose server fails gives its share away")
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // addedKeyPattern matches the keys of saru.toml that init writes, and that an earlier release's
 // init did not write. Add each new one here.
-var addedKeyPattern = regexp.MustCompile(`^saru\.toml (share(\.\d+)?\.backend|timing\.reset_delay|control\.expect)$`)
+var addedKeyPattern = regexp.MustCompile(`^saru\.toml (share(\.\d+)?\.backend|timing\.(reset_delay|lease)|control\.expect)$`)
 
 // inheritedKeys maps the keys that 0.2.0 wrote for syncd and checkd to those of saru.toml from
 // which the daemons now take them.

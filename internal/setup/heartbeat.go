@@ -27,6 +27,7 @@ type haConfigReader struct {
 	ucastDevices       []string
 	ucastHostsByDevice map[string][]string
 	noFailback         bool
+	deadtime           silenceTolerance
 	// firstPingLine is zero if there is no ping node.
 	firstPingLine checks.FileLine
 	runsIPFail    bool
@@ -41,9 +42,11 @@ func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name stri
 	if err != nil {
 		return config.Invalidf("--from: %w", err)
 	}
+	h.deadtime = silenceTolerance{checks.FileLine{File: name}, "heartbeat", defaultDeadtime}
 	if h.readDirectives(name, text); s.Err() != nil {
 		return s.Err()
 	}
+	s.silenceTolerances = []silenceTolerance{h.deadtime}
 	if len(h.nodes) == 0 {
 		h.addRemarkf(name, "it names no node; check that the file is complete")
 	}
@@ -86,7 +89,6 @@ func (h *haConfigReader) readDirectives(name string, text []byte) {
 		case k.Treatment == keywords.Converted:
 			h.convertDirective(at, directive, args)
 		case k.Condition == keywords.IfNotNone && strings.EqualFold(args[0], "none"):
-		case k.Condition == keywords.IfAboveLease && isWithinLease(args[0]):
 		case k.Condition == keywords.IfOn && isOff(args[0]):
 		case k.Condition == keywords.IfNotIPFail && namesProgram(args, "ipfail"):
 			h.runsIPFail = true
@@ -109,13 +111,24 @@ func (h *haConfigReader) addKeywordNote(at checks.FileLine, name string, k keywo
 	}
 }
 
-// isWithinLease reports whether a time of ha.cf is no longer than saru's takeover.
-func isWithinLease(value string) bool {
-	if !strings.HasSuffix(value, "s") {
-		value += "s"
+// defaultDeadtime is that of heartbeat 3.0.6.
+const defaultDeadtime = 30 * time.Second
+
+// haTimeUnits turns the long names of heartbeat's units into those of time.ParseDuration.
+var haTimeUnits = strings.NewReplacer("sec", "s", "min", "m", "hr", "h")
+
+// readDeadtime takes a time of ha.cf, whose default unit is the second.
+func (h *haConfigReader) readDeadtime(at checks.FileLine, value string) {
+	text := haTimeUnits.Replace(value)
+	if strings.Trim(text, "0123456789.") == "" {
+		text += "s"
 	}
-	d, err := time.ParseDuration(value)
-	return err == nil && d <= 300*time.Millisecond
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 {
+		h.Remarkf(at, "deadtime: %q is not a time such as 10 or 1500ms, and is ignored", value)
+		return
+	}
+	h.deadtime.at, h.deadtime.duration = at, d
 }
 
 func isOff(value string) bool {
@@ -159,6 +172,8 @@ func (h *haConfigReader) convertDirective(at checks.FileLine, directive string, 
 		if !isOff(value) {
 			h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", fromKernelTable)
 		}
+	case "deadtime":
+		h.readDeadtime(at, value)
 	case "include":
 		h.include(at, args[0])
 	}

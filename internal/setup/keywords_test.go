@@ -25,7 +25,7 @@ func TestLostStatementsGetOneNoteAndOthersNone(t *testing.T) {
 		for _, c := range []struct{ globals, instance, want string }{
 			{"", "use_vmac front0", "k:9: use_vmac is not taken"},
 			{"", "no_accept", "k:9: TO DO: no_accept is not taken"},
-			{"", "advert_int 5", "k:9: advert_int"},
+			{"", "advert_int soon", "k:9: advert_int"},
 			{"", "garp_master_refresh 5", "k:9: garp_master_refresh"},
 			{"", "track_bfd {|peer|}", "k:9: TO DO: track_bfd"},
 			{"", "nopremt", "k:9: nopremt is not taken: keepalived does not know it either"},

@@ -152,6 +152,42 @@ func TestReleasedFilesAreKeptByTheSameLine(t *testing.T) {
 	})
 }
 
+// The init of 0.3.0 wrote no lease for a conversion.
+func TestReleasedConversionIsKeptByTheSameLine(t *testing.T) {
+	t.Parallel()
+	const source = `vrrp_script alive {
+script /bin/true
+interval 2
+fall 2
+}
+vrrp_instance VI_1 {
+state MASTER
+interface eth0
+virtual_ipaddress {
+10.9.0.100/24
+192.168.6.1/24 dev eth1
+}
+virtual_routes {
+10.9.7.0/24 via 10.9.0.1
+}
+track_script {
+alive
+}
+notify_master /bin/true
+}
+`
+	from := filepath.Join(t.TempDir(), "keepalived.conf")
+	must(t, os.WriteFile(from, []byte(source), 0o600))
+	ns := newReleasedMachine(t)
+	dir, want := installReleased(t, released.V030, "standby")
+	r := Request{ConvertFrom: from, Peers: ListFlag{"10.9.0.3"}}
+	c := Command{Request: r, ConfigPath: filepath.Join(dir, saruFileName), Ignore: ListFlag{mistakeKey}, Out: new(bytes.Buffer)}
+	must(t, testnet.Within(ns, func() error { return c.Run(t.Context()) }))
+	if got, err := ReadFiles(dir); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("the files are now %s, %v", got, err)
+	}
+}
+
 // Version 0.2.0 took the address alone, in mode flood. That serves clients unless init makes the services.
 func TestAddressWithAMisplacedPortOrProtocolIsStillTaken(t *testing.T) {
 	t.Parallel()

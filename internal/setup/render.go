@@ -71,11 +71,14 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 
 func (p *clusterSpec) renderTiming(t *tomlWriter) {
 	needsLease := !p.isRouted() || slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return len(s.preferred) > 0 })
-	if p.isRouted() && needsLease && p.Target != targetLocal {
+	if p.isRouted() && needsLease && p.Target != targetLocal && p.lease == 0 {
 		return
 	}
 	t.writeSectionHeader("[timing]")
-	if !needsLease {
+	if p.lease > 0 {
+		t.WriteString("# A silent owner keeps its share this long, as before. A shorter lease fails over sooner.\n")
+		t.writeKey("lease", p.lease.String())
+	} else if !needsLease {
 		t.writeKey("lease", settings.AdvisedRoutedLease.String())
 	}
 	if p.Target == targetLocal {

@@ -33,6 +33,8 @@ type importedConfig struct {
 	// groups have all virtualAddrs, unless the source moves no addresses itself.
 	groups           []*failoverGroup
 	singleOwnerNeeds []singleOwnerNeed
+	// silenceTolerances is empty if the source moves no addresses itself.
+	silenceTolerances []silenceTolerance
 
 	checkdConfig *checks.File
 	// services are the validated services of checkdConfig.

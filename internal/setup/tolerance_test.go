@@ -36,13 +36,11 @@ func TestNotesSayWhatKeepalivedDoesWithAMistake(t *testing.T) {
 	}
 }
 
-func TestHeartbeatSkipsRepeatedSlashesAndNeedsNoLongerLease(t *testing.T) {
-	for deadtime, wantsNote := range map[string]bool{"200ms": false, "0.3": false, "500ms": true, "10": true} {
-		disk := fakeDisk{"/etc/ha.d/ha.cf": "node walter wendy\nbcast eth0\ndeadtime " + deadtime + "\n", "/etc/ha.d/haresources": "walter IPaddr::10.9.0.110//8//eth0:10\n"}
-		files, notes, err := GenerateFiles(t.Context(), newMachine(disk), Request{ConvertFrom: "/etc/ha.d/ha.cf"}, nil, "/")
-		must(t, err)
-		if file := string(files[saruFileName]); !strings.Contains(file, "10.9.0.110/8 label eth0:10") || strings.Contains(strings.Join(notes, "\n"), "deadtime") != wantsNote {
-			t.Errorf("%s: %s\n%s", deadtime, notes, file)
-		}
+func TestHeartbeatSkipsRepeatedSlashes(t *testing.T) {
+	disk := fakeDisk{"/etc/ha.d/ha.cf": "node walter wendy\nbcast eth0\n", "/etc/ha.d/haresources": "walter IPaddr::10.9.0.110//8//eth0:10\n"}
+	files, _, err := GenerateFiles(t.Context(), newMachine(disk), Request{ConvertFrom: "/etc/ha.d/ha.cf"}, nil, "/")
+	must(t, err)
+	if file := string(files[saruFileName]); !strings.Contains(file, "10.9.0.110/8 label eth0:10") {
+		t.Error(file)
 	}
 }

@@ -70,6 +70,7 @@ func (c *vrrpConverter) convertGroup(from *keepalived.Group) {
 	leader := findLeadingInstance(from)
 	c.convertPreference(leader, g)
 	c.convertTrackers(from.Trackers, links, leader, g)
+	c.noteVRRPTolerance(g, from.Instances)
 	c.addGroup(g)
 }
 

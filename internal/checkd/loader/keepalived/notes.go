@@ -125,12 +125,8 @@ func (w *keywordWalker) holds(c keywords.Condition, n *statement) bool {
 		return n.isOff()
 	case keywords.IfAboveZero:
 		return number > 0
-	case keywords.IfAboveOne:
-		return number > 1
 	case keywords.IfBelowThirty:
 		return number > 0 && number < 30
-	case keywords.IfNotThree:
-		return number != 3
 	case keywords.IfNotEmpty:
 		return !n.isEmpty()
 	case keywords.IfStrict:

@@ -47,7 +47,21 @@ type Instance struct {
 	NoPreempt    bool
 	PreemptDelay time.Duration
 
+	advertInterval   time.Duration
+	downTimerAdverts int
+	isVersion3       bool
+
 	Addresses, ExcludedAddresses, Routes, Rules []Line
+}
+
+// MasterDownInterval returns how long a backup of that priority waits for an advert before it becomes
+// MASTER. The skew is a part of a second in RFC 3768, and a part of the advert interval in RFC 5798.
+func (in *Instance) MasterDownInterval(priority int) time.Duration {
+	fullSkew := time.Second
+	if in.isVersion3 {
+		fullSkew = in.advertInterval
+	}
+	return time.Duration(in.downTimerAdverts)*in.advertInterval + fullSkew*time.Duration(256-priority)/256
 }
 
 // A Line is one line of a block such as virtual_ipaddress.
@@ -151,7 +165,16 @@ func (r *groupReader) readInstance(n *statement) *Instance {
 		in.Priority = OwnerPriority
 	}
 	r.readPreemption(n, in)
+	r.readAdvertTiming(n, in)
 	return in
+}
+
+// readAdvertTiming reads the statements on which MasterDownInterval depends.
+func (r *groupReader) readAdvertTiming(n *statement, in *Instance) {
+	in.advertInterval = cmp.Or(r.readDelay(n.lastChild("advert_int")), time.Second)
+	in.downTimerAdverts = r.readInt(cmp.Or(n.lastChild("down_timer_adverts"), r.globalByName["vrrp_down_timer_adverts"]), 0, 1, 100, 3)
+	isIPv6 := len(in.Addresses) > 0 && strings.Contains(in.Addresses[0].Words[0], ":")
+	in.isVersion3 = isIPv6 || cmp.Or(n.lastChild("version"), r.globalByName["vrrp_version"]).arg(0) == "3"
 }
 
 // readPreemption follows vrrp_complete_instance in keepalived's vrrp.c.

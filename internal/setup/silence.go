@@ -1,0 +1,69 @@
+package setup
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"saru/internal/checkd/loader/keepalived"
+	checks "saru/internal/checkd/settings"
+	"saru/internal/saru/settings"
+	"saru/membership"
+)
+
+// This file turns the old program's tolerance for a silent owner into timing.lease. A stall that
+// moved nothing before, as at a snapshot, must not promote the standby's database now.
+
+// A silenceTolerance is how long the old program waited for a silent owner.
+type silenceTolerance struct {
+	at checks.FileLine
+	// source names who waited, as in "vrrp_instance VI_1" or "heartbeat".
+	source   string
+	duration time.Duration
+}
+
+// skewPriority stands for the standby's priority, on which keepalived's skew depends. One file does
+// not show that priority, and the files of a pair must give the same lease.
+//
+// With advert_int 1 this value gives a lease of 3.4 s. That outlasts every stall which a standby of
+// priority 100 was sure to tolerate (2.6 s), and ends within a second of its earliest takeover.
+const skewPriority = 154
+
+// noteVRRPTolerance records the tolerance of a group. A sync group moves only when all of its
+// instances have timed out.
+func (s *importedConfig) noteVRRPTolerance(g *failoverGroup, instances []*keepalived.Instance) {
+	var longest time.Duration
+	for _, in := range instances {
+		longest = max(longest, in.MasterDownInterval(skewPriority).Round(10*time.Millisecond))
+	}
+	s.silenceTolerances = append(s.silenceTolerances, silenceTolerance{g.at, g.name, longest})
+}
+
+// chooseLease keeps the old program's tolerance where one director is elected, and otherwise names
+// the difference. All shares have one lease, so the longest tolerance counts.
+func (p *clusterSpec) chooseLease() {
+	if len(p.silenceTolerances) == 0 {
+		return
+	}
+	byDuration := func(a, b silenceTolerance) int { return cmp.Compare(a.duration, b.duration) }
+	longest := slices.MaxFunc(p.silenceTolerances, byDuration)
+	defaultLease := time.Duration(settings.DefaultFile().Timing.Lease)
+	if longest.duration <= defaultLease {
+		return
+	}
+	if !p.electsOwner() {
+		p.Remarkf(longest.at, "%s waited %v for a silent director, and saru waits only for timing.lease; raise that if the machines stall", longest.source, longest.duration)
+		return
+	}
+	p.lease = min(longest.duration, membership.MaxLease)
+	if p.lease < longest.duration {
+		p.Remarkf(longest.at, "%s waited %v for a silent owner, but timing.lease is %v, its upper limit, so a longer stall now moves the share; for a quicker failover and start, lower it",
+			longest.source, longest.duration, p.lease)
+	} else {
+		p.Remarkf(longest.at, "timing.lease is %v, as long as %s waited for a silent owner; for a quicker failover and start, lower it or remove it, which gives %v",
+			p.lease, longest.source, defaultLease)
+	}
+	if shortest := slices.MinFunc(p.silenceTolerances, byDuration); shortest.duration < p.lease {
+		p.Remarkf(shortest.at, "%s failed over after %v, and now does after %v, because all shares have one timing.lease", shortest.source, shortest.duration, p.lease)
+	}
+}
