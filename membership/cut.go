@@ -15,9 +15,14 @@ import (
 // isCut reports whether this node announces that it neither leads nor gains buckets (rule M5).
 func (c *Core) isCut() bool { return c.health.missesSomeDirectors.isOn || c.hasWorseLinkThanPeer() }
 
-// hasGivenWay reports whether p, which may be nil, has blamed its own link for a lack of contact.
-// The other directors then need not announce a cut, which would leave the share without a master.
-func (p *peer) hasGivenWay() bool { return p != nil && p.hasPoorLink() && p.hasFlag(FlagCut) }
+// hasGivenWay reports whether the sender blames its own link for a lack of contact. The other
+// directors then need not announce a cut, which would leave the share without a master.
+func (h *Heartbeat) hasGivenWay() bool {
+	return h.Flags&FlagCut != 0 && h.moreFlags&moreFlagPoorLink != 0
+}
+
+// hasGivenWay reports whether p, which may be nil, has given way.
+func (p *peer) hasGivenWay() bool { return p != nil && p.heartbeat.hasGivenWay() }
 
 // hearsAllDirectors reports whether this node has two-way contact with every director that it
 // or a peer hears, except those that have given way.

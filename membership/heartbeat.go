@@ -287,6 +287,9 @@ func (c *Core) recordSentHeartbeat(hb *Heartbeat, consent Consent) *sentHeartbea
 	heard := append(c.outbox.lastHeartbeat.Heard[:0], hb.Heard...)
 	c.outbox.lastHeartbeat = *hb
 	c.outbox.lastHeartbeat.Heard = heard
+	if hb.hasGivenWay() {
+		c.link.lastGaveWayAt = c.now
+	}
 	if hb.Flags&FlagLeave != 0 {
 		c.operator.leaveHeartbeatsSent++
 	}

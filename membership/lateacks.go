@@ -23,6 +23,8 @@ type ackState struct {
 	newestSeq uint64
 	// arrivedAt is when that ack arrived.
 	arrivedAt time.Duration
+	// lastInTimeAt is when an ack last arrived in time for its heartbeat.
+	lastInTimeAt time.Duration
 	// refusesOpenBuckets is set if that ack refused a bucket that was open.
 	refusesOpenBuckets bool
 
@@ -31,6 +33,8 @@ type ackState struct {
 	// lateGrants are the buckets that this late ack granted, and that this node has claimed ever
 	// since.
 	lateGrants partition.Set
+	// lateGrantsExpireAt is when the peer's promise of these buckets may end.
+	lateGrantsExpireAt time.Duration
 
 	// isLeaseUnbacked is set if the lease was last renewed without a timely ack of the peer,
 	// although the peer was heard.
@@ -53,7 +57,9 @@ func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
 		refused := a.Refused.Intersect(s.openBuckets)
 		p.acks.refusesOpenBuckets = !refused.Empty()
 	}
-	if c.now-s.sentAt >= c.confirmWindow(s) {
+	if c.now-s.sentAt < c.confirmWindow(s) {
+		p.acks.lastInTimeAt = c.now
+	} else {
 		c.recordLateAck(p, s, a)
 	}
 }
@@ -68,6 +74,7 @@ func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 	}
 	p.acks.lateAckCountsFor = newest.seq
 	p.acks.lateGrants = a.Granted
+	p.acks.lateGrantsExpireAt = s.sentAt + c.cfg.Lease
 	for b := range a.Granted.All() {
 		if c.claims.lastUnclaimedInHeartbeat[b] > s.seq {
 			p.acks.lateGrants.Remove(b)
@@ -91,10 +98,19 @@ func (c *Core) hasLateAck(p *peer, s *sentHeartbeat) bool {
 	return p != nil && p.isHeard && p.acks.lateAckCountsFor == s.seq && c.isLeavingBucketsAlone(p)
 }
 
+// validLateGrants returns the buckets that p's last late ack allows this node to open. Two directors
+// could otherwise each open a bucket with the other's old grant.
+func (c *Core) validLateGrants(p *peer) partition.Set {
+	if c.now >= p.acks.lateGrantsExpireAt {
+		return partition.Set{}
+	}
+	return p.acks.lateGrants
+}
+
 // canRenewWithoutAck reports whether s may renew the lease although p has not acked it, because
-// this node's own link has worked since p's acks stopped.
+// this node's own link has worked since p's last timely ack.
 func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
-	overdueAt := p.acks.arrivedAt + c.cfg.Interval*3/2
+	overdueAt := p.acks.lastInTimeAt + c.cfg.Interval*3/2
 	if s.sentAt < overdueAt || !c.isLeavingBucketsAlone(p) {
 		return false
 	}
@@ -105,8 +121,10 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 
 // canGainWithoutAck reports whether this node may open buckets without the grant of p, which may be
 // nil. A peer that has given way claims nothing, and will need this node's grant when it does again.
+// That holds only if the peer cannot take this node for one that has given way, by an old heartbeat.
 func (c *Core) canGainWithoutAck(p *peer) bool {
-	return p.hasGivenWay() && p.isHeard && c.isLeavingBucketsAlone(p)
+	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval && !c.hasBug(bugBothTakeOtherForGivenWay)
+	return p.hasGivenWay() && p.isHeard && !hasGivenWayLately && c.isLeavingBucketsAlone(p)
 }
 
 // recordUnbackedRenewal notes the peers without whose ack s has just renewed the lease.

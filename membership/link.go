@@ -57,6 +57,8 @@ type linkState struct {
 	// missesRepeatedly is set by the second such miss, until the link has recovered.
 	missesRepeatedly bool
 	isDeaf           bool
+	// lastGaveWayAt is when a heartbeat last said that this node has given way.
+	lastGaveWayAt time.Duration
 
 	// lastAckAt is when an ack of any peer last arrived.
 	lastAckAt time.Duration
@@ -69,7 +71,7 @@ type linkState struct {
 }
 
 func newLinkState() linkState {
-	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo}
+	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo}
 }
 
 // checksLink reports whether the rules H10 and H11 apply. Quorum majority needs neither.

@@ -30,6 +30,28 @@ func oneWayCutWithRouter(t *testing.T, seed uint64, mut mutant) *world {
 	return w
 }
 
+// rivalClaimsBehindQueues gives two directors assignments that contradict each other, while the
+// messages of both take longer than a lease.
+func rivalClaimsBehindQueues(t *testing.T, seed uint64, mut mutant) *world {
+	w := newWorld(seed, 2, faults{router: true, queues: true, rogueMaster: true, skew: time.Millisecond}, mut)
+	w.after(0, w.monitor)
+	w.settle(t, 3*time.Second)
+	for _, n := range w.nodes {
+		n.outbound = linkFault{delay: w.randomDuration(simLease, 2*simLease), since: w.now, fillTime: 4 * simLease}
+	}
+	w.runRogueMaster(w.now+5*time.Second, Epoch{})
+	w.run(w.now + 5*time.Second)
+	return w
+}
+
+func TestRivalClaimsBehindQueuesMakeNoSecondAcceptor(t *testing.T) {
+	for seed := range uint64(3) {
+		if w := rivalClaimsBehindQueues(t, seed, 0); len(w.failures) > 0 {
+			t.Errorf("seed %d: %v", seed, w.failures)
+		}
+	}
+}
+
 // standbyTurnsDeaf is a world of TestOneDirectorsTroubleCostsOnlyItsOwnClients, for the mutants.
 func standbyTurnsDeaf(_ *testing.T, seed uint64, mut mutant) *world {
 	return simulateTrouble(seed, troubles["deaf"], mut)

@@ -141,4 +141,7 @@ const (
 	// bugKeepsUnbackedLease means that a holder uses up a lease that it renewed without a peer's
 	// ack, although that peer has since given notice.
 	bugKeepsUnbackedLease
+	// bugBothTakeOtherForGivenWay means that two directors which give way in turns each do without
+	// the other's grant.
+	bugBothTakeOtherForGivenWay
 )

@@ -69,6 +69,7 @@ var mutantCases = []struct {
 	{"a deaf director takes over", bugIgnoresOwnLink, []string{"turns deaf"}},
 	{"the notice of a takeover is ignored", bugIgnoresTakeoverNotice, []string{"one way"}},
 	{"a lease without an ack is used up", bugKeepsUnbackedLease, []string{"one way"}},
+	{"two directors give way in turns", bugBothTakeOtherForGivenWay, []string{"both queue"}},
 }
 
 // bugFullLeaseAtWrite is a mutant of the simulated kernel, and not of the Core. The lease

@@ -118,7 +118,7 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 		switch {
 		case justLeft, s.isAckedBy(p.id):
 		case c.hasLateAck(p, s):
-			v.bucketsToGain = v.bucketsToGain.Intersect(p.acks.lateGrants)
+			v.bucketsToGain = v.bucketsToGain.Intersect(c.validLateGrants(p))
 		default:
 			if !c.canRenewWithoutDeafPeer(p, s) && !c.isSuspectedDead(p) && c.isVerifiedAlive(p) && !c.canRenewWithoutAck(p, s) {
 				v.quorumAnswered = false

@@ -13,6 +13,7 @@ var rareScenarios = map[string]func(*testing.T, uint64, mutant) *world{
 	"one way":      oneWayCutWithRouter,
 	"turns deaf":   standbyTurnsDeaf,
 	"lone stall":   loneDirectorStallsWhileTwoJoin,
+	"both queue":   rivalClaimsBehindQueues,
 	"frozen split": splitDuringFreeze,
 	"granted late": grantIsConfirmedLate,
 	"under replay": newcomerHearsReplays,

@@ -185,7 +185,7 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	if firstHeard {
 		p.heardSince, p.echoedHeartbeatSentAt, p.listeningTimes.echoedHeartbeatSentAt = c.now, longAgo, c.listeningTime()
 		p.takeoverBarrier, p.lingerBarrier = syncBarrier{}, syncBarrier{}
-		p.acks = ackState{arrivedAt: longAgo}
+		p.acks = ackState{arrivedAt: longAgo, lastInTimeAt: longAgo}
 	}
 	if echoed != nil {
 		c.recordLateEcho(p, echoed)

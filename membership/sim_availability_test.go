@@ -57,7 +57,7 @@ func (w *world) setFaultPeriod(on bool) {
 // hasBoundedGaps reports whether all faults begin and end at an instant, so that each gap has
 // one cause and a bound.
 func (f *faults) hasBoundedGaps() bool {
-	return f.drop+f.delay == 0 && !f.stalls && !f.slowFilter && !f.rogueMaster && !f.freezeMachines && !f.voterRestarts && f.load == nil && !f.plannedOnly && !f.changingServices
+	return f.drop+f.delay == 0 && !f.queues && !f.stalls && !f.slowFilter && !f.rogueMaster && !f.freezeMachines && !f.voterRestarts && f.load == nil && !f.plannedOnly && !f.changingServices
 }
 
 // recordFaultChange is called when a fault begins or ends.

@@ -113,6 +113,8 @@ func (w *world) setCut(a, b *simNode, on bool) {
 // cutAtRandom causes the kind of cut that the world's faults ask for, and heals it later.
 func (w *world) cutAtRandom(n *simNode) {
 	switch {
+	case w.faults.queues:
+		w.fillQueueForAWhile(n)
 	case w.faults.splitLAN && (!w.faults.cuts || w.chance(0.6)):
 		w.splitLANAtRandom()
 	case w.faults.halves:

@@ -305,7 +305,7 @@ func (n *simNode) checkEvents() {
 			n.reportedOpen = n.reportedOpen.Minus(e.Buckets)
 		case Overlapped:
 			// With replays or delays the report may rest on old heartbeats.
-			if n.w.excusedOverlaps == 0 && !n.w.faults.replays && n.w.faults.delay == 0 {
+			if n.w.excusedOverlaps == 0 && !n.w.faults.replays && n.w.faults.delay == 0 && !n.w.faults.queues {
 				n.w.fail("%s raises a false alarm: %v", n.name, e)
 			}
 		}

@@ -49,6 +49,9 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
 		return true
 	}
+	if w.isTakenForDeaf(a, b) {
+		return true
+	}
 	if !w.maySplit() {
 		return false
 	}
@@ -99,6 +102,9 @@ func (w *world) isOneWayOverlapExcused(a, b *simNode) bool {
 // contact resolves a conflict; a path through other nodes does not.
 func (w *world) mayOverlapContinue(a, b *simNode) bool {
 	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
+		return true
+	}
+	if w.isTakenForDeaf(a, b) || w.isTakenForDeaf(b, a) {
 		return true
 	}
 	return w.maySplit() && !(w.hears(b.index, a.index, w.lease) && w.hears(a.index, b.index, w.lease))

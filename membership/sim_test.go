@@ -14,6 +14,7 @@ var profiles = map[string]faults{
 	"lossy":    {drop: 0.1, dup: 0.05, delay: 0.02, skew: time.Millisecond, stalls: true, kills: true, slowFilter: true, flush: true, drain: true},
 	"calm":     {kills: true, drain: true, moves: true, skew: time.Millisecond},
 	"cuts":     {drop: 0.05, dup: 0.05, delay: 0.02, stalls: true, kills: true, cuts: true, drain: true, moves: true},
+	"queues":   {queues: true, kills: true, stalls: true, drain: true, moves: true, rogueMaster: true, skew: time.Millisecond},
 	"halves":   {cuts: true, halves: true},
 	"poison":   {cuts: true, loseFrames: true, kills: true},
 	"uplink":   {splitLAN: true, kills: true, stalls: true, drain: true, moves: true, drop: 0.02, delay: 0.02, skew: time.Millisecond},
@@ -74,6 +75,7 @@ var profiles = map[string]faults{
 	"dmaster":  {changingServices: true, faultsInChanges: true, kills: true, cuts: true, rogueMaster: true, majority: true, witnesses: 2, delay: 0.1, skew: time.Millisecond},
 	"dlan":     {changingServices: true, faultsInChanges: true, kills: true, cuts: true, drop: 0.02, delay: 0.02},
 	"dauto":    {changingServices: true, faultsInChanges: true, adaptive: true, stalls: true, nodes: 3, skew: 5 * time.Millisecond},
+	"dqueues":  {changingServices: true, queues: true, kills: true, drain: true, skew: time.Millisecond},
 	"dhalves":  {changingServices: true, cuts: true, halves: true},
 	"dsingle":  {changingServices: true, faultsInChanges: true, kills: true, single: true, adaptive: true, drain: true, skew: time.Millisecond},
 
@@ -84,6 +86,7 @@ var profiles = map[string]faults{
 	"single":   {single: true, drop: 0.05, dup: 0.05, delay: 0.02, skew: time.Millisecond, stalls: true, kills: true, slowFilter: true, flush: true, drain: true, moves: true},
 	"splanned": {single: true, plannedOnly: true, drain: true, moves: true, skew: 9 * time.Millisecond},
 	"slasting": {single: true, lasting: true, cuts: true, drain: true, moves: true},
+	"squeues":  {single: true, queues: true, kills: true, drain: true, moves: true, drop: 0.02, skew: time.Millisecond},
 	"shalves":  {single: true, cuts: true, halves: true},
 	"smixed":   {single: true, mixedVersions: true, cuts: true, kills: true, drop: 0.02, delay: 0.02, drain: true, moves: true},
 	"msingle":  {single: true, lasting: true, majority: true, witnesses: 1, drain: true, moves: true, skew: time.Millisecond},

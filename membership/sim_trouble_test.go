@@ -58,7 +58,7 @@ func (n *simNode) performLinkCheck(run int) {
 // docs/internals/protocol.md).
 func (n *simNode) isStarved() bool {
 	w := n.w
-	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > w.lease/2 || w.now-n.starvedUntil < overlapBound)
+	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > w.lease/2 || w.now-n.starvedUntil < w.interval+overlapBound-simInterval)
 }
 
 // noteArrival records that a message has reached n.
@@ -88,7 +88,7 @@ var troubles = map[string]trouble{
 	"lossy in":        {seemsWellAtTimes: true, begin: func(n *simNode) { n.inbound.loss = n.w.randomLoss() }},
 	"lossy out":       {seemsWellAtTimes: true, begin: func(n *simNode) { n.outbound.loss = n.w.randomLoss() }},
 	"lossy both":      {seemsWellAtTimes: true, begin: func(n *simNode) { n.inbound.loss, n.outbound.loss = n.w.randomLoss(), n.w.randomLoss() }},
-	"stalls at times": {seemsWellAtTimes: true, begin: func(n *simNode) { n.stallUntil(n.w.now + troubleDuration) }},
+	"stalls at times": {seemsWellAtTimes: true, begin: func(n *simNode) { n.stallUntil(n.w.now + troubleLeases*n.w.lease) }},
 }
 
 // randomQueue returns a queue of up to three leases. Half of the queues are full at once, and half
@@ -102,6 +102,36 @@ func (w *world) randomQueue() linkFault {
 		l.loss = w.Float64() * 0.2
 	}
 	return l
+}
+
+// fillQueueForAWhile congests one direction of n's link. The queue fills so slowly that no director
+// is silent for long, so it excuses no overlap.
+func (w *world) fillQueueForAWhile(n *simNode) {
+	link := &n.inbound
+	if w.chance(0.5) {
+		link = &n.outbound
+	}
+	if *link != (linkFault{}) {
+		return
+	}
+	*link = linkFault{delay: w.randomDuration(w.interval, 2*w.lease), since: w.now, fillTime: 4 * w.lease}
+	w.logf(n, "has queues: in %v, out %v", n.inbound.delay, n.outbound.delay)
+	w.after(w.randomDuration(w.lease, 9*w.lease), func() { *link = linkFault{} })
+}
+
+// isTakenForDeaf reports whether the queues make a round trip between two directors so long that
+// the taker finds that the holder hears nobody, or has found that within the last round trips. The
+// holder was alone before ("Known limits" in docs/internals/protocol.md).
+func (w *world) isTakenForDeaf(taker, holder *simNode) bool {
+	if !w.faults.queues {
+		return false
+	}
+	roundTrip := taker.outbound.delay + holder.inbound.delay + holder.outbound.delay + taker.inbound.delay
+	until := &w.takenForDeafUntil[taker.index][holder.index]
+	if p := taker.core.peer(holder.id()); p != nil && roundTrip > w.lease && taker.core.hearsNobody(p) {
+		*until = w.now + 2*roundTrip
+	}
+	return w.now < *until
 }
 
 func (w *world) randomLoss() float64 { return 0.05 + w.Float64()*0.45 }
@@ -118,12 +148,10 @@ func (n *simNode) stallUntil(end time.Duration) {
 }
 
 const (
-	troubleDuration = 8 * time.Second
-	// troubleTakeoverTime is the time within which the others must serve the clients of a deaf or
-	// mute director.
-	troubleTakeoverTime = 2 * simLease
-	// troubleRecoveryTime is the time within which a repaired director must take part again.
-	troubleRecoveryTime = 4 * time.Second
+	// troubleLeases is for how many leases a trouble lasts.
+	troubleLeases = 25
+	// troubleRecoveryLeases is within how many leases a repaired director must take part again.
+	troubleRecoveryLeases = 12
 )
 
 // simulateTrouble runs a world in which one director has the trouble. In mode single that director
@@ -131,8 +159,12 @@ const (
 func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
 	f := faults{router: true, single: (seed+seed/4)%2 == 0, preference: &Preference{}, syncedTicks: seed/8%2 == 1, skew: time.Millisecond}
 	w := newWorld(seed, 2+int(seed%4), f, mut)
+	if seed%5 == 4 {
+		// This is about the lease of a converted pair.
+		w.lease, w.interval, w.arm = 10*simLease, 10*simInterval, 10*simArm
+	}
 	w.after(0, w.monitor)
-	w.run(w.randomDuration(6*time.Second, 7*time.Second))
+	w.run(w.randomDuration(20*w.lease, 24*w.lease))
 	sick := w.nodes[w.IntN(len(w.nodes))]
 	if f.single && !kind.losesClients && !sick.kernel.open.Empty() {
 		sick = w.nodes[(sick.index+1)%len(w.nodes)]
@@ -140,8 +172,8 @@ func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
 	watch := troubleWatch{world: w, sick: sick, kind: kind, beganAt: w.now, othersBuckets: w.allBuckets.Minus(sick.kernel.open)}
 	kind.begin(sick)
 	w.logf(sick, "has trouble: in %+v, out %+v", sick.inbound, sick.outbound)
-	for w.now < watch.beganAt+troubleDuration && len(w.failures) == 0 {
-		w.run(w.now + 2*time.Millisecond)
+	for w.now < watch.beganAt+troubleLeases*w.lease && len(w.failures) == 0 {
+		w.run(w.now + w.lease/150)
 		watch.check()
 	}
 	if len(w.failures) > 0 {
@@ -149,7 +181,7 @@ func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
 	}
 	w.logf(sick, "is repaired")
 	sick.inbound, sick.outbound = linkFault{}, linkFault{}
-	w.run(w.now + troubleRecoveryTime + sick.core.probation.length)
+	w.run(w.now + troubleRecoveryLeases*w.lease + sick.core.probation.length)
 	w.checkAllServed()
 	if sick.core.State() != Ready || sick.core.isCut() {
 		w.fail("%s is %v after its repair: %s", sick.name, sick.core.State(), sick.core.Why())
@@ -192,7 +224,8 @@ func (t *troubleWatch) check() {
 			return
 		}
 	}
-	if t.now-t.beganAt < troubleTakeoverTime {
+	// The others have a lease and a half to take the clients of a deaf or mute director.
+	if t.now-t.beganAt < t.lease*3/2 {
 		t.lastLedAt = t.now
 		return
 	}

@@ -89,6 +89,8 @@ type faults struct {
 	onlyCutsAndExits bool
 	// pings gives the directors ping nodes.
 	pings bool
+	// queues delays all packets of one director or another for a while, and loses none.
+	queues bool
 	// router puts a host on the LAN that answers the directors' checks of their links.
 	router bool
 	// voters is how many nodes vote, witnesses first. 0 means all.
@@ -153,6 +155,8 @@ type world struct {
 	heardOverlapSince [maxSimNodes][maxSimNodes]time.Duration
 	// overlapSince is since when two directors have admitted the same bucket, for any reason.
 	overlapSince [maxSimNodes][maxSimNodes]time.Duration
+	// takenForDeafUntil[taker][holder] is until when isTakenForDeaf excuses an overlap.
+	takenForDeafUntil [maxSimNodes][maxSimNodes]time.Duration
 	// longestOverlap is the longest time for which two directors that heard each other
 	// admitted the same bucket.
 	longestOverlap time.Duration
