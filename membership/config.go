@@ -94,7 +94,8 @@ type Config struct {
 	AddrOf func(NodeID) string
 
 	// HasLocalConns is set if the connections end at the directors themselves, and so cannot
-	// follow a bucket. With Single no bucket lingers then.
+	// follow a bucket. With Single no bucket lingers then. Otherwise a bucket lingers until the
+	// caller ends that with EndUnusedLingering, whatever LingerMax is.
 	HasLocalConns bool
 	// Linger is the shortest time for which this node goes on admitting the established flows
 	// of a bucket that it has handed over.

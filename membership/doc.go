@@ -58,6 +58,7 @@
 //	trackers.go                     directors whose trackers fail (M8)
 //	cut.go, cut_majority.go         directors that do not hear each other (M5, M6)
 //	handover.go                     planned moves, with a diagram (S)
+//	localconns.go                   lingering for local connections (S7)
 //	resources.go                    the claim on the resources
 //	division.go, division_vote.go   changing the division without a gap, with a diagram (R)
 //	wire.go, decode.go, sets.go     the messages; macs.go has the directors' MACs

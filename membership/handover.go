@@ -100,6 +100,12 @@ func (c *Core) advanceTakeoverBarriers() {
 				c.handover.incomingBuckets, missing = c.handover.incomingBuckets.Union(need), missing.Minus(need)
 				continue
 			}
+			if c.cfg.HasLocalConns {
+				// There are no connections to fetch.
+				p.takeoverBarrier.buckets, missing = need, missing.Minus(need)
+				c.endTakeoverBarrier(p)
+				continue
+			}
 			c.startBarrier(p, &p.takeoverBarrier, need, false)
 		}
 		if p.takeoverBarrier.token != 0 {
@@ -157,12 +163,18 @@ func (c *Core) endLingerBarrier(p *peer) {
 
 // fullySyncedBuckets returns the buckets whose established flows this node admits, and for
 // which it has all connections. It omits buckets that it has handed over, whose newer
-// connections are unknown here (rule S2).
+// connections are unknown here (rule S2), unless the connections are local.
 func (c *Core) fullySyncedBuckets() partition.Set {
 	if c.hasBug(bugLingeringIsReady) {
 		return c.kernel.establishedBuckets
 	}
-	return c.kernel.establishedBuckets.Intersect(c.kernel.openBuckets.Union(c.handover.incomingBuckets))
+	announced := c.kernel.openBuckets.Union(c.handover.incomingBuckets)
+	if c.cfg.HasLocalConns {
+		// The peers must know where this node lingers, so that they leave its connections alone
+		// (rule S7). For a bucket that is assigned here, they would take that for readiness.
+		announced = announced.Union(c.handover.lingeringBuckets.Minus(c.assignment.ownedBuckets))
+	}
+	return c.kernel.establishedBuckets.Intersect(announced)
 }
 
 // bucketsToRelease returns the open buckets that their next owner is ready for (rule S2). A
@@ -177,6 +189,10 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 	}
 	for _, p := range c.peers {
 		if !p.isHeardDirector() || c.isDeaf(p) || !p.heartbeat.State.isActive() {
+			continue
+		}
+		if epoch, _ := c.currentEpoch(); c.cfg.HasLocalConns && p.heartbeat.Epoch != epoch {
+			// p may only be lingering on buckets that it does not know to be its own again.
 			continue
 		}
 		// A bucket that p has open too is in conflict after a split, and p lacks its connections.
@@ -210,6 +226,10 @@ func (c *Core) endLingering() {
 	}
 	c.handover.lingeringBuckets = c.handover.lingeringBuckets.Minus(open)
 	if c.handover.lingeringBuckets.Empty() {
+		return
+	}
+	if c.cfg.HasLocalConns {
+		c.endLingeringBeforeLeave()
 		return
 	}
 	var due partition.Set

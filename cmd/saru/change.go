@@ -3,7 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
+	"math"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -13,22 +16,29 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/route"
+	"saru/internal/task"
 	"saru/partition"
 )
 
 func drainCommand(f *cli.Flags) *cobra.Command {
-	return &cobra.Command{
+	var maxWait time.Duration
+	drain := &cobra.Command{
 		Use: "drain [DIRECTOR]", Args: acceptAtMostOneDirector,
 		Short: "Move a director's clients to the others, for maintenance",
 		Long: `Move a director's clients to the other directors, and wait until they have
 moved. Connections go on if syncd runs. The drain lasts until 'saru undrain'
 or a restart of that director's saru.
 
+With target "local" in modes flood, forward and auto, the director keeps its TCP
+connections until they end or timing.keep_connections is over. The command waits
+for that too, and shows how many are left.
+
 DIRECTOR is a name or an address; the default is this director. If moves are
 frozen or no other director is ready, the command fails, and the clients move
 as soon as they can. For a real server use 'checkd drain'.`,
 		Example: `  saru drain
-  saru drain d2`,
+  saru drain d2
+  saru drain --wait 1m`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
@@ -36,8 +46,15 @@ as soon as they can. For a real server use 'checkd drain'.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), max(engine.DrainTimeout, route.MaxDrainTime)+cli.RequestTimeout)
 			defer cancel()
-			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), t.describeDrainProgress)
+			done := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), t.describeDrainProgress)
 			err = t.SendCommand(ctx, t.name, "drain", struct{}{})
+			var kept api.KeptConns
+			if err == nil {
+				if !cmd.Flags().Changed("wait") {
+					maxWait = math.MaxInt64
+				}
+				kept, err = t.awaitKeptConns(cmd.Context(), cmd.ErrOrStderr(), maxWait)
+			}
 			done()
 			undo := "saru undrain"
 			if t.name != "" {
@@ -48,9 +65,54 @@ as soon as they can. For a real server use 'checkd drain'.`,
 			} else if err != nil {
 				return err
 			}
-			return printResult(cmd, fmt.Sprintf("%v is drained until '%s' or a restart", t, undo))
+			result := fmt.Sprintf("%v is drained until '%s' or a restart", t, undo)
+			if kept.Conns > 0 {
+				result += "; " + kept.String()
+			}
+			return printResult(cmd, result)
 		},
 	}
+	drain.Flags().DurationVar(&maxWait, "wait", 0, "wait at most this `time` for the connections that the director keeps")
+	return drain
+}
+
+// These are the times between two queries of the kept connections, and between two lines about
+// them where no terminal shows the progress.
+const keptConnsPollInterval, keptConnsLineInterval = 500 * time.Millisecond, 10 * time.Second
+
+// awaitKeptConns waits until a drained director keeps no local connections, or for maxWait. It
+// returns those that remain.
+func (t targetDirector) awaitKeptConns(ctx context.Context, progress io.Writer, maxWait time.Duration) (kept api.KeptConns, _ error) {
+	start := time.Now()
+	answeredAt, printedAt, printedConns := start, time.Time{}, 0
+	for pause := time.Duration(0); task.Pause(ctx, pause); pause = keptConnsPollInterval {
+		st, err := t.queryStatus(ctx)
+		if err != nil && time.Since(answeredAt) < cli.RequestTimeout {
+			continue
+		} else if err != nil {
+			return kept, fmt.Errorf("the clients have moved, but %v does not say whether it still has connections: %w", t, err)
+		}
+		answeredAt = time.Now()
+		wasKeeping := kept.Buckets > 0
+		kept = st.Kept()
+		if wasKeeping && kept.OpenBuckets > 0 {
+			return kept, fmt.Errorf("%v serves clients again: the drain was cancelled, or no other director is left", t)
+		}
+		if kept.Buckets == 0 || time.Since(start) >= maxWait {
+			return kept, nil
+		}
+		if !cli.IsTerminal(progress) && kept.Conns != printedConns && time.Since(printedAt) >= keptConnsLineInterval {
+			fmt.Fprintf(progress, "draining %s: %v\n", printable.Text(st.Node), kept)
+			printedAt, printedConns = time.Now(), kept.Conns
+		}
+	}
+	return kept, ctx.Err()
+}
+
+func (t targetDirector) queryStatus(ctx context.Context) (*api.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	return t.Status(ctx, t.name)
 }
 
 func (t targetDirector) describeDrainProgress(ctx context.Context) string {

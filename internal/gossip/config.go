@@ -38,6 +38,7 @@ type Config struct {
 	Weight          int
 	MAC, InsideMAC  string
 	AcceptsRequests bool
+	KeepsConns      bool
 	// ShareID is the id of saru's share, or 0. Members of other shares are ignored.
 	ShareID int
 }
@@ -49,6 +50,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 		ownMeta: metadata{
 			Role: s.Role, HeartbeatPort: s.Bind.Port() + 1, State: stateJoining, Version: s.Version,
 			Weight: s.Weight, MAC: s.MAC, InsideMAC: s.InsideMAC, AcceptsRequests: s.AcceptsRequests, ShareID: s.ShareID,
+			KeepsConns: s.KeepsConns,
 		},
 		peersByName: map[string]Peer{}, knownAddrByName: map[string]netip.AddrPort{}, joinsInProgress: map[string]bool{},
 	}

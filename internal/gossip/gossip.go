@@ -171,7 +171,7 @@ func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	if ev.Event == memberlist.NodeJoin {
 		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest, m.LANHost})
+	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest, m.LANHost, m.KeepsConns})
 	g.listener.Discovered(ctx, n.Name, at)
 }
 

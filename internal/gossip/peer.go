@@ -33,6 +33,9 @@ type Peer struct {
 	ReportDigest string
 	// LANHost is a host on the clients' LAN that answers the member, if no router does.
 	LANHost netip.Addr
+	// KeepsConns is set if the member keeps its local connections when buckets move, and leaves
+	// those of others alone. Versions up to 0.3.0 do neither.
+	KeepsConns bool
 }
 
 // metadata is a member's metadata on the wire. Peer explains the fields.
@@ -53,6 +56,7 @@ type metadata struct {
 
 	AcceptsRequests bool `json:"req,omitempty"`
 	RunsResources   bool `json:"res,omitempty"`
+	KeepsConns      bool `json:"keep,omitempty"`
 
 	ReportDigest string     `json:"rep,omitempty"`
 	LANHost      netip.Addr `json:"host,omitzero"`

@@ -24,7 +24,7 @@ var harmlessKeysByTable = map[string]string{
 	"share.route":  "hold linger last_resort",
 	"share.notify": harmlessNotifyKeys,
 	"notify":       harmlessNotifyKeys,
-	"timing":       "profile lease max_lease trust_ping delay reset_delay",
+	"timing":       "profile lease max_lease trust_ping delay reset_delay keep_connections",
 	"track":        "name min_count max_count full_command match file interface interval timeout rise fall user invert effect shares",
 
 	"sync":   "node interface group peers key_file max_delay",

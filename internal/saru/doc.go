@@ -55,6 +55,7 @@
 //
 //	0  fault      the table of faults, and the fitness that follows from it; no I/O
 //	   probe      the rules of probes; no I/O
+//	   hostconns  lists this machine's TCP connections
 //
 // The packages gossip and eventlog, which checkd uses too, are in internal.
 //
@@ -73,6 +74,7 @@
 //	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
 //	election.go   stands in for the filter of a share without an address
 //	lan.go        announces the VIPs while this director is the master, or the owner
+//	localconns.go counts the local connections in each bucket, which a move must not end
 //	lansplit.go   connects the search for clients during a split of the LAN
 //	mode*.go      bring the clients' frames to the directors that serve them
 //	repair*.go    restore kernel state that another program changed

@@ -176,7 +176,11 @@ func (m *forwardMode) routesFor(own membership.Holding, others []membership.Hold
 			directors = append(directors, forward.Director{MAC: mac, Open: h.Open, Rest: h.Rest})
 		}
 	}
-	return forward.RoutesOf(own.Open, own.Rest, directors)
+	routes := forward.RoutesOf(own.Open, own.Rest, directors)
+	if m.share.startSettings.KeepsLocalConns() {
+		routes.AlsoRest = forward.AlsoRestOf(routes, directors)
+	}
+	return routes
 }
 
 // wrapPlanLoader returns a PlanLoader that loads each new plan into the forwarding rules as

@@ -54,6 +54,8 @@ var applyFuncByKey = map[string]applyFunc{
 	"share.notify": applyNothing, "notify": applyNothing, "track": applyNothing,
 	// routedMode reads this section from the accepted configuration.
 	"share.route": applyNothing,
+	// localConnSource reads this key from the accepted configuration.
+	"timing.keep_connections": applyNothing,
 }
 
 func applyNothing(context.Context, *runningShare, *settings.Share) error { return nil }

@@ -263,6 +263,9 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	if rs.linkChecker != nil {
 		c.LinkChecker = rs.linkChecker
 	}
+	if rs.startSettings.KeepsLocalConns() {
+		c.LocalConns = &localConnSource{share: rs}
+	}
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
 	c.OnPingNeeded = func(n uint64) { rs.pinger.PingNow(n) }
@@ -277,6 +280,7 @@ func (rs *runningShare) gossipConfig() gossip.Config {
 		Name: s.NodeName, Cluster: s.ClusterName, Role: s.Role(), Version: rs.process.Version, Weight: s.Weight, AcceptsRequests: true, ShareID: s.ID,
 		Bind: s.BindAddr, BindSettingName: "cluster.bind", Seeds: s.JoinAddrs,
 		Keys: s.Keys, KeyPurpose: settings.GossipKeyPurpose, PingInterval: s.GossipInterval(),
+		KeepsConns: s.KeepsLocalConns(),
 	}
 	if s.RealServerSide != nil {
 		c.InsideMAC = s.RealServerSide.OwnMAC.String()

@@ -59,6 +59,7 @@ struct lan {
 	__u64 fragment_interval;      /* a second, divided by the limit */
 	__u32 pass;                   /* see nft.Companion */
 	bool forwards;                /* mode forward: shared_mac is the interface's own */
+	bool local;                   /* see nft.Config.Local */
 };
 
 CONSTANT struct lan lan;
@@ -186,6 +187,8 @@ INLINE enum fate judge_in_motion(const struct packet *p)
 	struct flow key = p->flow; /* Linux 6.1 takes no key in the argument of a global function */
 	__u64 *until;
 
+	if (lan.local) /* The host knows its own connections. */
+		return (p->flow.proto == IPPROTO_TCP ? p->class == REST : p->quote.proto == IPPROTO_TCP) ? ACCEPTED : FOREIGN;
 	if (p->flow.proto != IPPROTO_TCP && p->flow.proto != IPPROTO_SCTP)
 		return FOREIGN;
 	if (p->class == OPEN) {

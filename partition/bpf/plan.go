@@ -59,7 +59,8 @@ type (
 		FragmentInterval           time.Duration
 		AcceptTag                  [4]byte
 		IsForwardMode              bool
-		_                          [3]byte
+		IsLocal                    bool
+		_                          [2]byte
 	}
 )
 
@@ -77,6 +78,7 @@ const (
 func lanConstants(cfg *nft.Config, insideIfindex int, pass [4]byte) cLAN {
 	l := cLAN{FragmentInterval: time.Second / time.Duration(cmp.Or(cfg.Fragments, nft.DefaultFragments))}
 	l.AcceptTag, l.IsForwardMode = pass, cfg.Own
+	l.IsLocal = cfg.Local
 	copy(l.SharedMAC[:], cfg.MAC)
 	l.SecondSharedMAC = l.SharedMAC
 	copy(l.SecondSharedMAC[:], cfg.Flooded)

@@ -137,3 +137,19 @@ func RoutesOf(open, rest partition.Set, others []Director) nft.Routes {
 	}
 	return r
 }
+
+// AlsoRestOf returns the value of r.AlsoRest for directors that keep their local connections
+// (nft.Config.Local): each bucket's directors that admit its established flows, and to which
+// r.Rest does not send them.
+func AlsoRestOf(r nft.Routes, others []Director) map[int][]nft.MAC {
+	also := map[int][]nft.MAC{}
+	for _, o := range others {
+		moving := o.Rest.Minus(o.Open)
+		for b := range moving.All() {
+			if r.Rest[b] != o.MAC {
+				also[b] = append(also[b], o.MAC)
+			}
+		}
+	}
+	return also
+}

@@ -43,7 +43,7 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 		for i := range t.families {
 			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
-		t.chains = slices.Concat(t.chains, t.movingBucketChains(), []chain{t.ownedBucketChain()}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
+		t.chains = slices.Concat(t.chains, t.movingBucketChains(cfg), []chain{t.ownedBucketChain()}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
 	}
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))

@@ -70,6 +70,12 @@ type Config struct {
 	// drop all SCTP. TCP needs no such chain, because this host's resets are dropped instead.
 	Backstop bool
 
+	// Local is set if the connections end at the directors, and stay there when their bucket
+	// moves. Each host then knows its own connections. So a moving bucket admits all TCP packets
+	// but SYNs, and the ICMP errors about TCP, and nothing else. Settle also covers the resets of
+	// a container behind a translated port. A Forwarder heeds Routes.AlsoRest.
+	Local bool
+
 	// ResetDelay holds back the host's resets of each unknown TCP connection for this long
 	// after the first, in all buckets. IPVS may have lost the connection a moment ago, and
 	// there is then time to restore it or to call Settle. The client gets its reset when it

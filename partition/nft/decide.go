@@ -209,8 +209,11 @@ const (
 // established flows. The bucket's other director admits any packet that opens a flow, and then
 // owns that flow, so these chains drop the flow's later packets. This holds even for a
 // retransmitted SYN of one of our flows, since the other director has scheduled it again.
-func (t *table) movingBucketChains() []chain {
+func (t *table) movingBucketChains(cfg *Config) []chain {
 	record := chain{name: chainRecordSuperseded}
+	if cfg.Local {
+		return []chain{t.localMovingBucketChain(), record}
+	}
 	c := chain{name: chainMovingBucket}
 	for _, f := range t.families {
 		for _, p := range []struct {
@@ -227,4 +230,29 @@ func (t *table) movingBucketChains() []chain {
 	}
 	c.rules = append(c.rules, jump(chainRecordSuperseded), drop())
 	return []chain{c, record}
+}
+
+// localMovingBucketChain returns the chain "moving" for Config.Local. It records no flows: the
+// bucket may come here and leave again, and a record would then hide a connection of this host.
+// The ICMP errors let the host's connections learn their path's MTU.
+func (t *table) localMovingBucketChain() chain {
+	c := chain{name: chainMovingBucket, rules: []exprs{rule(matchL4Proto(unix.IPPROTO_TCP), matchTCPSyn(false), goTo(chainOwnedBucket))}}
+	for _, f := range t.families {
+		for _, isError := range f.matchErrorsAboutTCP() {
+			c.rules = append(c.rules, rule(f.matchFamily(), isError, goTo(chainOwnedBucket)))
+		}
+	}
+	c.rules = append(c.rules, drop())
+	return c
+}
+
+// matchErrorsAboutTCP returns a match for each kind of ICMP error that quotes a TCP packet.
+func (f *ipFamily) matchErrorsAboutTCP() (matches []exprs) {
+	for i := range f.quoteLayouts {
+		l := &f.quoteLayouts[i]
+		for _, kind := range partition.ICMPErrors(f.is4) {
+			matches = append(matches, rule(matchL4Proto(f.icmpProto), matchTransportBytes(0, kind), l.matchICMPQuote, matchProto(l, partition.TCP)))
+		}
+	}
+	return matches
 }

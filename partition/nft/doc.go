@@ -65,6 +65,9 @@
 // is given away also stays in the set settling until it leaves rest. While a bucket settles,
 // this host resets none of its unknown connections.
 //
+// With Config.Local the set superseded stays empty, and the chain mute is in the postrouting
+// hook. A bucket may then be moving for hours, on several directors at once.
+//
 // # The tags
 //
 // A chain of family inet may set the packet type only in prerouting, which a frame for

@@ -76,6 +76,10 @@ type Routes struct {
 	Open map[int]MAC
 	// Rest maps a bucket to the director that gets its established flows.
 	Rest map[int]MAC
+	// AlsoRest maps a bucket to the further directors that get its TCP connections' packets,
+	// because they may have some of the connections. It needs Config.Local, and only the first
+	// 15 directors count.
+	AlsoRest map[int][]MAC
 	// Held has the buckets in which this director itself admits some flows. Their frames go on
 	// to its Filter, whether or not a copy is forwarded.
 	Held partition.Set
@@ -84,7 +88,8 @@ type Routes struct {
 }
 
 func (r *Routes) equal(s *Routes) bool {
-	return maps.Equal(r.Open, s.Open) && maps.Equal(r.Rest, s.Rest) && r.Held == s.Held && slices.Equal(r.All, s.All)
+	return maps.Equal(r.Open, s.Open) && maps.Equal(r.Rest, s.Rest) && maps.EqualFunc(r.AlsoRest, s.AlsoRest, slices.Equal) &&
+		r.Held == s.Held && slices.Equal(r.All, s.All)
 }
 
 // OpenForwarder installs a table that forwards nothing yet, and replaces one that a crash

@@ -26,6 +26,10 @@ type forwarderTable struct {
 	// RoutesTTL. fallbackMACByHash, named "heirs" in the kernel, then picks a peer by a hash.
 	openRoutes, restRoutes, foreignBuckets, peerMACByIndex, peerMACs, liveness, fallbackMACByHash *nftables.Set
 
+	// alsoRestRoutes maps a bucket and an index to a MAC of Routes.AlsoRest. It is nil without
+	// Config.Local.
+	alsoRestRoutes *nftables.Set
+
 	// routeKeySets is nil except during a change of the plan. It maps openRoutes and
 	// restRoutes each to a set that has their entries as keys of bucket and MAC. With that set
 	// a rule can test whether a frame's first copy already went to a bucket's director.
@@ -35,6 +39,10 @@ type forwarderTable struct {
 const (
 	// A MAC takes this register and the next.
 	macReg = unix.NFT_REG32_14
+
+	// maxAlsoRestRoutes limits the copies for Routes.AlsoRest, which one rule sends. It is enough
+	// for sixteen directors.
+	maxAlsoRestRoutes = 15
 
 	// forwarderPriority makes the Forwarder run before the Filter.
 	forwarderPriority = ingressPriority - 1
@@ -74,6 +82,10 @@ func (f *forwarderTable) addRouteSets() {
 	f.foreignBuckets, f.peerMACs = t.newSet("foreign", nftables.TypeMark), t.newSet("directors", nftables.TypeEtherAddr)
 	f.fallbackMACByHash, f.liveness = f.newMACMap("heirs", nftables.TypeMark), t.newSet("live", nftables.TypeMark)
 	f.liveness.HasTimeout = true
+	if f.cfg.Local {
+		f.alsoRestRoutes = f.newMACMap("also_rest", nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeMark))
+		f.alsoRestRoutes.Concatenation = true
+	}
 	if t.change.Differs() {
 		f.routeKeySets = map[*nftables.Set]*nftables.Set{}
 		for _, m := range []*nftables.Set{f.openRoutes, f.restRoutes} {
@@ -85,6 +97,9 @@ func (f *forwarderTable) addRouteSets() {
 		// A set without a size resizes itself, and cannot be read reliably meanwhile.
 		// There is room for the old and the new elements of one transaction.
 		s.Size = uint32(2 * max(t.divider.Buckets, MaxPeers+1))
+	}
+	if f.alsoRestRoutes != nil {
+		f.alsoRestRoutes.Size *= maxAlsoRestRoutes
 	}
 }
 
@@ -142,11 +157,13 @@ func (f *forwarderTable) familyChains(v *vipFamily, cfg *Config, send exprs) []c
 	for k, p := range t.change.Pairs {
 		b := t.computeBuckets(v.ipFamily, &v.packetLayout, p)
 		chains = append(chains,
-			chain{name: t.flowChainName("tcp", k, v.ipFamily), rules: connections(matchTCPSyn, b)},
+			chain{name: t.flowChainName("tcp", k, v.ipFamily), rules: append(f.alsoRestRules(matchTCPSyn(false), b), connections(matchTCPSyn, b)...)},
 			chain{name: t.flowChainName("udp", k, v.ipFamily), rules: datagrams(matchBothPorts(p), b)},
 			chain{name: t.flowChainName("sctp", k, v.ipFamily), rules: connections(matchSCTPInit, b)})
 	}
-	chains = append(chains, t.icmpChains(v, accept(), func(b bucketExprs) []exprs { return datagrams(nil, b) })...)
+	chains = append(chains, t.icmpChains(v, accept(), func(b bucketExprs) []exprs {
+		return append(f.alsoRestRules(nil, b), datagrams(nil, b)...)
+	})...)
 	services := t.serviceDispatchRules(v, &v.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
 	})
@@ -202,6 +219,24 @@ func (f *forwarderTable) routeRules(m *nftables.Set, match exprs, b bucketExprs,
 	}
 }
 
+// alsoRestRules returns the rule that sends matching frames to the directors of Routes.AlsoRest,
+// or nil without Config.Local. The rule ends at the first index that the map lacks. Only services
+// in IPVS change their division, so the old plan's bucket is enough.
+func (f *forwarderTable) alsoRestRules(match exprs, b bucketExprs) []exprs {
+	if f.alsoRestRoutes == nil {
+		return nil
+	}
+	r := rule(match, b.underOldPlan)
+	for i := range uint32(maxAlsoRestRoutes) {
+		r = append(r, immediate(bucketReg+1, nativeUint32(i)...), lookupValue(f.alsoRestRoutes, bucketReg, macReg))
+		if i == 0 {
+			r = append(r, immediate(keyReg, f.cfg.MAC...), writeMAC(keyReg, 6), immediate(unix.NFT_REG_1, nativeUint32(f.ifindex)...))
+		}
+		r = append(r, writeMAC(macReg, 0), &expr.Dup{RegDev: unix.NFT_REG_1, IsRegDevSet: true})
+	}
+	return []exprs{r}
+}
+
 // passToFilterRules returns the rules for a frame that goes on to the Filter. The frame's
 // source MAC is ours if a copy of it was sent.
 func (f *forwarderTable) passToFilterRules() []exprs {
@@ -230,7 +265,11 @@ func (f *forwarderTable) newMACMap(name string, key nftables.SetDatatype) *nftab
 
 // routeSets returns the sets that hold the Routes.
 func (f *forwarderTable) routeSets() []*nftables.Set {
-	return slices.AppendSeq([]*nftables.Set{f.openRoutes, f.restRoutes, f.foreignBuckets, f.peerMACByIndex, f.peerMACs, f.fallbackMACByHash}, maps.Values(f.routeKeySets))
+	sets := []*nftables.Set{f.openRoutes, f.restRoutes, f.foreignBuckets, f.peerMACByIndex, f.peerMACs, f.fallbackMACByHash}
+	if f.alsoRestRoutes != nil {
+		sets = append(sets, f.alsoRestRoutes)
+	}
+	return slices.AppendSeq(sets, maps.Values(f.routeKeySets))
 }
 
 // variableSets returns the sets that Forwarder.Set rewrites, with their elements for the
@@ -256,6 +295,10 @@ func (f *forwarderTable) routeElements(r Routes) map[*nftables.Set][]nftables.Se
 			if mac, ok := route[b]; ok {
 				elements[m] = append(elements[m], nftables.SetElement{Key: nativeUint32(uint32(b)), Val: bytes.Clone(mac[:])})
 			}
+		}
+		for i, mac := range r.AlsoRest[b][:min(len(r.AlsoRest[b]), maxAlsoRestRoutes)] {
+			key := append(nativeUint32(uint32(b)), nativeUint32(uint32(i))...)
+			elements[f.alsoRestRoutes] = append(elements[f.alsoRestRoutes], nftables.SetElement{Key: key, Val: bytes.Clone(mac[:])})
 		}
 		if !r.Held.Has(b) {
 			elements[f.foreignBuckets] = append(elements[f.foreignBuckets], nftables.SetElement{Key: nativeUint32(uint32(b))})

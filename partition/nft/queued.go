@@ -81,7 +81,7 @@ func (t *table) buildNFQueueChains(cfg *Config, s filterSecrets, native bool) {
 		}})
 	}
 	all = append(all, cfg.copyToFurtherInterfaces(ingress)...)
-	t.chains = append(append(all, ingress, input, judged, muted, dropResetBaseChain(goTo(muted.name))), t.leaseRenewalChains(cfg, s)...)
+	t.chains = append(append(all, ingress, input, judged, muted, dropResetBaseChain(cfg, goTo(muted.name))), t.leaseRenewalChains(cfg, s)...)
 	if cfg.Backstop {
 		backstop.rules = append(backstop.rules, t.exemptProbesFromDelayRules()...)
 		t.chains = append(t.chains, backstop)

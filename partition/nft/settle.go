@@ -35,14 +35,21 @@ func (t *table) dropResetChains(cfg *Config) []chain {
 		muted.rules = append(muted.rules, f.vipRules(goTo("mute_"+f.name))...)
 		chains = append(chains, t.dropWhileSettlingChains("mute", f, partition.TCP)...)
 	}
-	return append(chains, muted, dropResetBaseChain(goTo(muted.name)))
+	return append(chains, muted, dropResetBaseChain(cfg, goTo(muted.name)))
 }
 
 // dropResetBaseChain returns the output hook's chain "mute", which applies action to resets of
 // unknown connections. It has only one rule, because the packets that IPVS forwards to real
 // servers pass the output hook, too (net/netfilter/ipvs/ip_vs_xmit.c).
-func dropResetBaseChain(action exprs) chain {
-	return chain{name: "mute", hook: nftables.ChainHookOutput, priority: afterIPVSPriority, rules: []exprs{
+//
+// With Config.Local the chain is in the postrouting hook, behind the translation of the source
+// address. It then also sees the resets of a container that has a published port.
+func dropResetBaseChain(cfg *Config, action exprs) chain {
+	hook := nftables.ChainHookOutput
+	if cfg.Local {
+		hook = nftables.ChainHookPostrouting
+	}
+	return chain{name: "mute", hook: hook, priority: afterIPVSPriority, rules: []exprs{
 		rule(matchL4Proto(unix.IPPROTO_TCP), matchUnknownConnReset(), action),
 	}}
 }

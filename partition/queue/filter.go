@@ -53,7 +53,7 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 		share: newShareState(divider), tablePlan: divider.Plan, allBuckets: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
 		queues: nft.Queues{First: uint16(firstQueueNumber + queuesPerShare*cfg.ShareID), N: uint16(min(runtime.NumCPU(), maxQueues))},
 	}
-	cfg.Queues = &f.queues
+	cfg.Queues, f.share.isLocal = &f.queues, cfg.Local
 	if f.table, err = nft.Open(cfg); err != nil {
 		return nil, err
 	}

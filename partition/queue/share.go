@@ -16,6 +16,8 @@ import (
 type shareState struct {
 	counters  packetCounters
 	createdAt time.Time
+	// isLocal is nft.Config.Local.
+	isLocal bool
 
 	mu              sync.RWMutex
 	change          *partition.Change
@@ -108,6 +110,8 @@ func (v *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Ve
 	case d.Class == partition.Open && open:
 		count.openingOurs.Add(1)
 		return true
+	case v.isLocal && rest && !open:
+		return shouldAcceptInLocalMove(p, d, count)
 	case d.Class == partition.Open:
 		count.openingForeign.Add(1)
 		if rest && p.Opens && v.supersededFlows.add(flowOf(p), v.batchStartedAt) {
@@ -124,6 +128,16 @@ func (v *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Ve
 		return false
 	}
 	return true
+}
+
+// shouldAcceptInLocalMove decides a packet of a moving bucket under nft.Config.Local.
+func shouldAcceptInLocalMove(p *partition.Packet, d partition.Verdict, count *bucketPacketCounters) bool {
+	if d.Class == partition.Rest {
+		count.establishedOurs.Add(1)
+		return p.Proto == partition.TCP
+	}
+	count.openingForeign.Add(1)
+	return d.Quoted && p.Quote.Proto == partition.TCP
 }
 
 // An unknownConnDecider keeps unknown connections in settling buckets from being reset. It drops

@@ -25,10 +25,10 @@ func (w *moveWatcher) isOver(r report, now time.Time) bool {
 		w.last, w.changedAt = r.totals, now
 	}
 	n := r.ByNode[w.director]
-	// Without IPVS no connection can move, and all replacements may go to the other directors.
-	moved := n > 0 || !w.hasIPVS
+	moved := n > 0
 	if w.action == drain {
 		moved = n == 0
 	}
-	return moved && now.Sub(w.changedAt) >= stillTime
+	// Without IPVS the connections stay with their directors.
+	return (moved || !w.hasIPVS) && now.Sub(w.changedAt) >= stillTime
 }

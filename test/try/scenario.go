@@ -184,7 +184,8 @@ func (s *scenario) apply(ctx context.Context, index int, a action) (err error) {
 		s.setState(index, off)
 		return s.site.cutPower(d)
 	case drain:
-		if _, err := s.site.runSaru(ctx, d, "drain"); err != nil {
+		// Without IPVS the director keeps its connections, which our client never ends.
+		if _, err := s.site.runSaru(ctx, d, "drain", "--wait", "0s"); err != nil {
 			return err
 		}
 		s.setState(index, drained)

@@ -128,6 +128,8 @@ func (st *Status) DrainProgress() string {
 		return fmt.Sprintf("%d packets a second still come", packets)
 	case st.IsOnlyRouted():
 		return "waiting whether more packets come"
+	case open == 0 && st.Kept().Conns > 0:
+		return st.Kept().String()
 	case open == 0:
 		return "serving old connections until the others have them"
 	case st.PlannedMovesFrozen:

@@ -22,6 +22,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	s.Gauge("members_heard", "Directors heard, this one included.", float64(st.Quorum.VotersHeard))
 	s.Gauge("share_buckets", "Buckets open here.", float64(st.Share.OpenBuckets))
 	s.Gauge("share_buckets_all", "Total number of buckets in the share.", float64(st.Share.TotalBuckets))
+	s.Gauge("kept_connections", "Local connections that this director keeps although their buckets have moved.", float64(st.Share.KeptConns))
 	s.Gauge("lease_seconds", "Length of the lease.", st.Share.LeaseMS/1000)
 	s.Gauge("lease_left_seconds", "Time until the lease expires unless it is renewed.", st.Share.LeaseLeftMS/1000)
 	s.Counter("accepted_packets_total", "Packets accepted by this director.", st.Filter.AcceptedPackets)

@@ -194,6 +194,9 @@ func (st *Status) addOverview(p *page) {
 				p.addField("resets", "%s", g.text())
 			}
 		}
+		if s.Share.KeptConns > 0 {
+			p.addField("kept", "from before a move, %v", s.Share.kept())
+		}
 		if f := &s.Filter; f.BackendReason != "" {
 			p.addField("backend", "auto, using %s: %s", f.Backend, f.BackendReason)
 		}

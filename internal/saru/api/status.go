@@ -170,6 +170,13 @@ type ShareStatus struct {
 	OpenBucketFraction float64 `json:"fraction"`
 	LeaseMS            float64 `json:"lease_ms"`
 	LeaseLeftMS        float64 `json:"lease_left_ms"`
+
+	// KeptBuckets counts the buckets that have gone to other directors, and in which this one
+	// keeps its local connections. KeptConns counts those connections, and KeptLeftMS is the time
+	// until timing.keep_connections ends the last of them.
+	KeptBuckets int     `json:"kept_buckets"`
+	KeptConns   int     `json:"kept_connections"`
+	KeptLeftMS  float64 `json:"kept_left_ms"`
 }
 
 // ServiceStatus describes a service whose division differs from the share's default.

@@ -22,6 +22,9 @@ type bucketApplier struct {
 	// suppressesTCPResets is set if IPVS serves the share. The filter then drops the host's
 	// TCP resets in moving buckets, whose connections may still arrive from syncd.
 	suppressesTCPResets bool
+	// localResets is nil unless the directors keep their local connections. It then decides alone
+	// where resets are suppressed.
+	localResets *localResetSuppression
 	applierEngineAccess
 	requests    chan bucketChange
 	queuedCalls chan func()

@@ -62,6 +62,7 @@
 //	calls.go    the queue, and the inputs from gossip, ping and the LAN
 //	faults.go   this director's faults and their effects; selfcheck.go detects some
 //	drain.go    'saru drain'
+//	keep.go     keeps local connections after a move; keep_resets.go leaves those of others alone
 //	single.go   'saru move', and who answers ARP
 //	plan.go     changes the share's plan, with the share open or closed
 //	repair.go   replaces a filter that another program changed

@@ -33,7 +33,8 @@ var (
 var errNoOtherDirectorServes = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
 
 // Drain gives the share away, and returns when no packet is admitted here, not even of
-// established flows. probed has the probes' results by director: Drain refuses if all
+// established flows. It does not wait for the local connections that this director keeps, which
+// may take hours: the status counts those. probed has the probes' results by director: Drain refuses if all
 // takers fail.
 func (e *Engine) Drain(ctx context.Context, probed map[string]api.ProbeStatus) error {
 	if err := e.beginDrain(ctx, probed); err != nil {
@@ -51,8 +52,13 @@ func (e *Engine) AwaitDrain(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		var snap membership.Snapshot
-		draining := false
-		if err := e.WithCore(ctx, func(c *membership.Core, now time.Duration) { snap, draining = c.Snapshot(now), c.Draining() }); err != nil {
+		var draining, onlyKeepsConns bool
+		err := e.WithCore(ctx, func(c *membership.Core, now time.Duration) {
+			snap, draining = c.Snapshot(now), c.Draining()
+			kept, releasedAt := c.Lingering()
+			onlyKeepsConns = e.keeper != nil && kept == snap.Rest && now-releasedAt > unusedLingerTime
+		})
+		if err != nil {
 			return context.Cause(ctx)
 		}
 		blocked := whyDrainIsBlocked(&snap)
@@ -60,7 +66,7 @@ func (e *Engine) AwaitDrain(ctx context.Context) error {
 			unblocked = time.Now()
 		}
 		switch {
-		case snap.Open.Empty() && snap.Rest.Empty():
+		case snap.Open.Empty() && (snap.Rest.Empty() || onlyKeepsConns):
 			return nil
 		// The state would not show this: a director that had to close still drains.
 		case !draining:

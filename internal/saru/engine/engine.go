@@ -63,6 +63,8 @@ type Engine struct {
 	// shortLeaseFilter is the same filter if that supports short leases, and otherwise nil.
 	shortLeaseFilter ShortLeaseFilter
 	applier          *bucketApplier
+	// keeper is nil unless this director keeps its local connections when buckets move.
+	keeper *connKeeper
 	// syncdBarriers is nil unless IPVS serves the share. Without IPVS a moving bucket has no
 	// connections that syncd must copy first.
 	syncdBarriers *local.BarrierClient

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"saru/internal/eventlog"
+	"saru/internal/task"
 	"saru/membership"
 )
 
@@ -44,12 +45,7 @@ func (e *Engine) publishCoreChanges() {
 	if (e.updateAnswersForVIPs() || hasStateChanged && e.AnswersForVIPs()) && e.onVIPsTaken != nil {
 		e.onVIPsTaken()
 	}
-	if e.onOpenBucketsChanged != nil {
-		e.holdings, e.lastHoldings = e.core.AppendHoldings(e.lastHoldings[:0]), e.holdings
-		if !slices.Equal(e.holdings, e.lastHoldings) {
-			e.onOpenBucketsChanged(e.holdings)
-		}
-	}
+	e.publishHoldings()
 	e.hasPoorLink.Store(e.core.HasPoorLink())
 	e.publishNeedForLANEvidence()
 	if n := e.core.PunctualPeers(); n != e.punctualPeerCount && e.onPunctualPeersChanged != nil {
@@ -74,4 +70,22 @@ func (e *Engine) publishCoreChanges() {
 		e.events.Add(event)
 	}
 	e.logConditionIfChanged(condition)
+}
+
+// publishHoldings passes on the directors' buckets if they have changed.
+func (e *Engine) publishHoldings() {
+	if e.onOpenBucketsChanged == nil && e.keeper == nil {
+		return
+	}
+	e.holdings, e.lastHoldings = e.core.AppendHoldings(e.lastHoldings[:0]), e.holdings
+	if slices.Equal(e.holdings, e.lastHoldings) {
+		return
+	}
+	if e.onOpenBucketsChanged != nil {
+		e.onOpenBucketsChanged(e.holdings)
+	}
+	if e.keeper != nil {
+		e.applier.localResets.setMovingBuckets(membership.MovingBuckets(e.holdings))
+		task.Wake(e.keeper.wake)
+	}
 }

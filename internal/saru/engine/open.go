@@ -38,6 +38,8 @@ type Config struct {
 	UseRealtimePriority bool
 	// HoldsFirstJoin keeps the director out until HoldFirstJoin lets it join.
 	HoldsFirstJoin bool
+	// LocalConns must be set if Settings.KeepsLocalConns, and needs Filter.
+	LocalConns LocalConns
 
 	// The callbacks are optional. They run in the engine's turn, and must not block.
 	//
@@ -68,6 +70,10 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.UsesIPVS, e.newApplierAccess())
 	}
+	if c.LocalConns != nil {
+		e.keeper = &connKeeper{engine: e, conns: c.LocalConns, wake: make(chan struct{}, 1)}
+		e.applier.localResets = &localResetSuppression{changed: make(chan struct{}, 1)}
+	}
 	// In mode routed no connection moves with a bucket.
 	if s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() {
 		e.syncdBarriers = local.NewBarrierClient(c.Log, s.SyncdSocket, func(ctx context.Context, token uint64) {
@@ -92,6 +98,9 @@ func (e *Engine) HelperTasks() []task.Task {
 	}
 	if e.applier != nil {
 		all = append(all, e.applier)
+	}
+	if e.keeper != nil {
+		all = append(all, task.Func{Name: "kept connections", Do: e.keeper.run}, task.Func{Name: "resets of kept connections", Do: e.applier.followMovingBuckets})
 	}
 	if e.applier != nil && e.applier.suppressesTCPResets {
 		all = append(all, task.Func{Name: "resets without services", Do: e.suppressResetsWithoutServices})
@@ -158,7 +167,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), hasLAN && !isOnInterface(s.BindAddr.Addr(), s.Interface)
 	e.isSingleMode = s.ElectsOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
-	e.coreConfig.HasLocalConns = !s.UsesIPVS
+	e.coreConfig.HasLocalConns = e.isSingleMode && !s.UsesIPVS || s.KeepsLocalConns()
 	e.coreConfig.FailbackDelay, e.coreConfig.AddrOf = s.FailbackDelay, e.directorAddrLookup(s.BindAddr.Addr())
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)
 	e.coreConfig.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeaseFilter != nil)

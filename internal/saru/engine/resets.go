@@ -65,6 +65,12 @@ func (a *bucketApplier) suppressResetsInOpenBuckets() error {
 // reset from here. The filter remembers only a limited number of them, and misses those whose
 // first packet did not arrive here.
 func (a *bucketApplier) suppressResets(r bucketChange) {
+	if a.localResets != nil {
+		if a.suppressLocalResets(r.establishedFlowBuckets.Minus(r.newFlowBuckets)) != nil {
+			task.Wake(a.localResets.changed)
+		}
+		return
+	}
 	var moved, takenOver partition.Set
 	if a.suppressesTCPResets {
 		moved = r.establishedFlowBuckets.Minus(a.admitted.forEstablishedFlows).Minus(r.gainedBuckets).Union(r.gainedBuckets.Intersect(a.admitted.forEstablishedFlows))

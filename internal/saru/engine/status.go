@@ -56,6 +56,9 @@ func (e *Engine) fillCounters(st *api.Status, snap *membership.Snapshot) {
 		st.HeartbeatPaths = append(st.HeartbeatPaths, api.HeartbeatPathStatus{Name: p.Name, MessagesSent: p.MessagesSent, SendFailures: p.SendFailures, MessagesReceived: p.MessagesReceived, MessagesRefused: p.MessagesRefused})
 	}
 	st.ProtocolStats, st.LANFaults = snap.Stats, e.faults.Warnings()
+	if e.keeper != nil {
+		e.keeper.fillStatus(&st.Share)
+	}
 	if e.applier != nil {
 		st.Filter.TimesReplaced = e.applier.filterReplacements
 	}

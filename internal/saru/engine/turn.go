@@ -220,6 +220,10 @@ func (e *Engine) requestBucketChange(a membership.Action) {
 		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
 		return
 	}
+	if e.keeper != nil {
+		// The applier must know where peers linger before it admits their packets.
+		e.publishHoldings()
+	}
 	e.applier.requestChange(bucketChange{a.Open, a.Rest, a.Gained})
 }
 

@@ -136,6 +136,9 @@ const (
 // viewRules are the thresholds that depend on the cluster.
 type viewRules struct {
 	expectsSYNACK bool
+	// lacksACKProbes is set if the closed port is probed by SYNs alone, because the director
+	// resets unknown connections in none of its buckets. That can last for long with local servers.
+	lacksACKProbes bool
 	// failuresForNoRealServer is 0 if no number of failures shows that the director reaches no real
 	// server.
 	failuresForNoRealServer int
@@ -366,8 +369,9 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 		r.synsResetByDirector = max(0, r.synsResetByDirector-1)
 	}
 	expectsReply := r.rules.expectsSYNACK || r.hasClosedPortReplied
+	ignoresACKProbes := r.ackTimeouts >= 2 || r.rules.lacksACKProbes
 	switch {
-	case r.consecutiveTimeouts >= timeoutsForSilentView && r.ackTimeouts >= 2 && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration && !r.firewallDropsACKProbes && expectsReply:
+	case r.consecutiveTimeouts >= timeoutsForSilentView && ignoresACKProbes && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration && !r.firewallDropsACKProbes && expectsReply:
 		r.view = ViewSilent
 	case r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0 && (r.firewallDropsACKProbes || r.ackTimeouts == 0 || !expectsReply):
 		r.view = r.viewAfterFailedSYNs(now)

@@ -165,6 +165,7 @@ func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 			continue
 		}
 		r.rules = w.rulesFor(name, c)
+		r.rules.lacksACKProbes = !c.ExpectsSYNACK && !d.ResetsUnknownConns
 		b := w.planBatch(now, r, d, c)
 		probes := b.probes[:min(len(b.probes), max(b.needed, w.budget.spare(now)), w.budget.available(now))]
 		w.budget.spend(now, len(probes))

@@ -120,7 +120,7 @@ func (p *probePath) recordOutcome(now time.Duration, a probe.Attempt, o probe.Ou
 // bucketsForACKProbes returns the buckets in which a director resets an ACK probe.
 func (p *probePath) bucketsForACKProbes(h *bucketHistory) partition.Set {
 	if p.directorsAreServers() {
-		return h.bucketsOpenForAtLeast(minBucketOpenSeconds)
+		return h.bucketsOpenForAtLeast(minBucketOpenSeconds).Minus(h.recentlyMovingBuckets())
 	}
 	return h.bucketsOpenForAtLeast(minBucketOpenSecondsForACK)
 }

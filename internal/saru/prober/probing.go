@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/saru/probe"
+	"saru/membership"
 	"saru/partition"
 )
 
@@ -103,6 +104,8 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 		for _, h := range m.bucketHistoryByDirector {
 			h.openPerSecond = append(h.openPerSecond, h.openNow)
 			h.openPerSecond = h.openPerSecond[max(0, len(h.openPerSecond)-minBucketOpenSecondsForACK):]
+			copy(h.movingPerSecond[1:], h.movingPerSecond[:])
+			h.movingPerSecond[0] = h.movingNow
 		}
 	}
 	var servers realServerLister
@@ -128,7 +131,7 @@ func (m *Monitor) readOpenBuckets(ctx context.Context) error {
 		return err
 	}
 	m.neighbours.mayHaveLostLAN.Store(m.sendsProbes.Load() && mayHaveLostLAN)
-	present := map[string]bool{}
+	present, moving := map[string]bool{}, membership.MovingBuckets(all)
 	for _, a := range all {
 		mac, heard := macs[a.Name]
 		if !heard {
@@ -139,6 +142,7 @@ func (m *Monitor) readOpenBuckets(ctx context.Context) error {
 			m.bucketHistoryByDirector[a.Name] = &bucketHistory{}
 		}
 		m.bucketHistoryByDirector[a.Name].openNow, m.bucketHistoryByDirector[a.Name].directorMAC = a.Open, mac
+		m.bucketHistoryByDirector[a.Name].movingNow = moving
 	}
 	maps.DeleteFunc(m.bucketHistoryByDirector, func(name string, _ *bucketHistory) bool { return !present[name] })
 	return nil
@@ -150,6 +154,10 @@ type bucketHistory struct {
 	// openPerSecond has one set for each second, the latest last, and at most
 	// minBucketOpenSecondsForACK of them.
 	openPerSecond []partition.Set
+	// movingNow has the buckets in which any director admits only established flows, and
+	// movingPerSecond has them for the last seconds, the latest first.
+	movingNow       partition.Set
+	movingPerSecond [4]partition.Set
 	// directorMAC is the source of the director's frames.
 	directorMAC [6]byte
 }
@@ -162,6 +170,16 @@ func (h *bucketHistory) bucketsOpenForAtLeast(seconds int) (s partition.Set) {
 	s = h.openNow
 	for _, b := range h.openPerSecond[len(h.openPerSecond)-seconds:] {
 		s = s.Intersect(b)
+	}
+	return s
+}
+
+// recentlyMovingBuckets returns the buckets in which directors with local servers may suppress
+// their resets. They do so until two seconds after a move has ended.
+func (h *bucketHistory) recentlyMovingBuckets() partition.Set {
+	s := h.movingNow
+	for _, moving := range h.movingPerSecond {
+		s = s.Union(moving)
 	}
 	return s
 }

@@ -98,6 +98,7 @@ type TimingSection struct {
 	TrustPing       bool            `toml:"trust_ping"`
 	MaxWaitForSyncd config.Duration `toml:"delay"`
 	TCPResetDelay   config.Duration `toml:"reset_delay"`
+	KeepConnsFor    config.Duration `toml:"keep_connections"`
 }
 
 // A ControlSection holds the keys of the section [control] of saru.toml.
@@ -143,6 +144,7 @@ func DefaultFile() File {
 		Route: defaultRouteSection(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.MaxWaitForSyncd = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
+	f.Timing.KeepConnsFor = config.Duration(defaultKeepConnsFor)
 	f.Timing.MaxLease = config.Duration(defaultLease)
 	f.Control.Socket, f.Control.MetricsAddr, f.Control.SyncdSocket = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
 	f.Control.CheckdSocket = "/run/saru/checkd.sock"

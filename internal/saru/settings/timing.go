@@ -16,6 +16,11 @@ const (
 	minLease         = fastProfileLease
 	maxLease         = 10 * time.Second
 
+	// defaultKeepConnsFor and maxKeepConnsFor are for timing.keep_connections. The default lets
+	// most sessions of a proxy end, and is still a time that an operator can wait for a drain.
+	defaultKeepConnsFor = 15 * time.Minute
+	maxKeepConnsFor     = 7 * 24 * time.Hour
+
 	// maxTimerDelayJiffies is by how many jiffies a kernel's timer may be late. Nodes that
 	// wait for a lease to end allow for that delay, and assume that every kernel has at least
 	// assumedHZ.
@@ -51,7 +56,16 @@ func (f *File) validateTiming(s *Share) error {
 	if s.TCPResetDelay != 0 && s.TCPResetDelay < minTCPResetDelay || s.TCPResetDelay > time.Minute {
 		return config.Invalidf("timing.reset_delay = %q: use \"0s\", or %q to \"1m\"", s.TCPResetDelay, minTCPResetDelay)
 	}
+	if keep := f.Timing.KeepConnsFor.Std(); keep < 0 || keep > maxKeepConnsFor {
+		return config.Invalidf("timing.keep_connections = %q: use \"0s\" to \"168h\"", keep)
+	}
 	return nil
+}
+
+// KeepsLocalConns reports whether the directors answer clients themselves, and keep their
+// connections when buckets move. That needs a mode in which packets can reach several directors.
+func (s *Share) KeepsLocalConns() bool {
+	return !s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() && !s.Mode.HasSingleOwner()
 }
 
 // TickInterval returns the time between two heartbeats, which is a sixth of the lease.

@@ -1,0 +1,11 @@
+// Package hostconns lists the TCP connections that other hosts have with this machine.
+//
+//	sockets.go     those with a socket in this network namespace
+//	translated.go  those whose destination is translated, as for a container's published port
+//	dump.go        reads a netlink dump piece by piece
+//
+// What must hold:
+//
+//   - The memory does not grow with the number of connections.
+//   - A connection is listed for as long as it needs the other host's packets to deliver data.
+package hostconns

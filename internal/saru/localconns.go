@@ -1,0 +1,55 @@
+package saru
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+
+	"saru/internal/saru/hostconns"
+	"saru/internal/saru/settings"
+	"saru/partition"
+)
+
+// A localConnSource implements engine.LocalConns. Only one goroutine uses it.
+type localConnSource struct {
+	share *runningShare
+	// divider was built from settings.
+	divider  *partition.Divider
+	settings *settings.Share
+}
+
+func (l *localConnSource) CountByBucket() ([]int, error) {
+	if s := l.share.loadCurrentSettings(); s != l.settings {
+		divider, err := partition.NewDivider(s.Plan())
+		if err != nil {
+			return nil, fmt.Errorf("the share's plan: %w", err)
+		}
+		l.divider, l.settings = divider, s
+	}
+	counts := make([]int, l.settings.BucketCount)
+	err := hostconns.Visit(func(client, service netip.AddrPort) {
+		// A program on this director that calls a virtual address passes no filter.
+		if !l.divider.IsVIP(service.Addr()) || l.divider.IsVIP(client.Addr()) {
+			return
+		}
+		p := partition.Packet{Proto: partition.TCP, Src: client.Addr(), SrcPort: client.Port(), Dst: service.Addr(), DstPort: service.Port()}
+		counts[l.divider.Decide(&p).Bucket]++
+	})
+	return counts, err
+}
+
+// KeepTime returns timing.keep_connections as of the last reload. It returns 0 beside a director
+// of an earlier release, which would reset the connections or forward none of their packets.
+func (l *localConnSource) KeepTime() time.Duration {
+	rs := l.share
+	for _, m := range rs.gossip.Members() {
+		if m.Name != rs.startSettings.NodeName && m.Role == rs.startSettings.Role() && !m.KeepsConns {
+			return 0
+		}
+	}
+	s := rs.share.acceptedConfig.Load().Share(rs.share.id)
+	if s == nil {
+		s = rs.startSettings
+	}
+	return s.File.Timing.KeepConnsFor.Std()
+}

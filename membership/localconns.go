@@ -1,0 +1,58 @@
+package membership
+
+import (
+	"time"
+
+	"saru/partition"
+)
+
+// This file lets a bucket linger for as long as connections that end at this director use it
+// (rule S7). The caller looks for those connections.
+
+// Lingering returns the buckets that this node has handed over and whose established flows it
+// still admits, and when it released the last of them.
+func (c *Core) Lingering() (buckets partition.Set, lastReleasedAt time.Duration) {
+	buckets = c.handover.lingeringBuckets.Minus(c.kernel.openBuckets)
+	for b := range buckets.All() {
+		lastReleasedAt = max(lastReleasedAt, c.handover.releasedAtByBucket[b])
+	}
+	return buckets, lastReleasedAt
+}
+
+// EndUnusedLingering ends the lingering of the buckets that are not in use, and of those that
+// were released more than limit ago. The caller began to look for the buckets in use at
+// searchedAt. Each bucket lingers for Config.Linger in any case, because a handshake may have no
+// socket yet. EndUnusedLingering is for Config.HasLocalConns, and returns the buckets that it
+// ended although they are in use.
+func (c *Core) EndUnusedLingering(now, searchedAt time.Duration, inUse partition.Set, limit time.Duration) (expired partition.Set) {
+	c.beginInput(now)
+	lingering, _ := c.Lingering()
+	for b := range lingering.All() {
+		age := searchedAt - c.handover.releasedAtByBucket[b]
+		if age < c.cfg.Linger || inUse.Has(b) && age < limit {
+			continue
+		}
+		c.handover.lingeringBuckets.Remove(b)
+		if inUse.Has(b) {
+			expired.Add(b)
+		}
+	}
+	c.finishInput()
+	return expired
+}
+
+// endLingeringBeforeLeave gives up the local connections after half of Config.LeaveWithin. The
+// other half is for the rest of the daemon's stop, which a service manager limits.
+func (c *Core) endLingeringBeforeLeave() {
+	if c.operator.leaveRequested && c.now-c.operator.leaveRequestedAt >= c.cfg.LeaveWithin/2 {
+		c.handover.lingeringBuckets = partition.Set{}
+	}
+}
+
+// MovingBuckets returns the buckets in which one of the directors admits only established flows.
+func MovingBuckets(all []Holding) (s partition.Set) {
+	for i := range all {
+		s = s.Union(all[i].Rest.Minus(all[i].Open))
+	}
+	return s
+}
