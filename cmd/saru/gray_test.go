@@ -52,7 +52,7 @@ var (
 		repair: func(s *graySite, bad *node) {
 			s.servers.start(s.lab, bad, slices.Index(s.nodes, bad), s.addrs.network, ":80")
 		},
-		wantStatus: "are refused there",
+		wantStatus: "no server listens on its TCP port 80",
 	}
 	noReturnRoute = grayFault{
 		inject:     func(s *graySite, bad *node) { s.run(bad.ns, "ip rule add from 10.9.0.100 prohibit pref 10") },

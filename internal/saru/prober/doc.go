@@ -33,6 +33,8 @@
 //
 // In mode single, single.go applies the owner's rules, with the evidence of listener.go and firewall.go.
 //
+// In the active modes, ownserver.go keeps a director out until its own server listens.
+//
 // In mode routed each director probes only itself: self.go, with the sockets of stack.go.
 //
 // forwarding.go has a check of its own: whether the master forwards this director's packets.

@@ -55,7 +55,7 @@ type Config struct {
 	LacksBindAddr func() bool
 	// HasPoorLink reports whether this director's own link loses or delays packets. It may be nil.
 	HasPoorLink func() bool
-	// OwnerEngine is used only in mode single.
+	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
 }
@@ -107,6 +107,8 @@ type Monitor struct {
 	singleModeBreaker probe.SingleModeBreaker
 	// serverWatch looks after the director's own server while share.probe_ports is empty.
 	serverWatch serverWatchState
+	// ownServerGate keeps this director out while its server does not listen, in the active modes.
+	ownServerGate ownServerGate
 	// serviceFaults turns the results for single services into faults.
 	serviceFaults serviceFaultTracker
 	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
@@ -251,6 +253,13 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	}
 	if m.settings.Mode.HasSingleOwner() {
 		return assessInterval, m.updateOwnerState(ctx, reportSets)
+	}
+	if err := m.updateOwnServerGate(ctx, reportSets); err != nil {
+		return 0, err
+	}
+	if m.ownServerGate.isClosed && m.allowance == probe.NoShare {
+		// A trial has to wait for the server.
+		return assessInterval, nil
 	}
 	// Remember the path on which this director failed. It regains its buckets only once probes
 	// succeed on that same path.

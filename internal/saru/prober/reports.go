@@ -22,12 +22,15 @@ type reportSet struct {
 	// reportByPath has a probe.Report.Text for each probePath, or "" where the director does not
 	// probe.
 	reportByPath []string
-	// causeLetters has the letter of each known cause that the director has found. In mode
-	// single the text of its probe.OwnerNotice follows.
+	// causeLetters has the letter of each known cause that the director has found. The
+	// text of its probe.OwnerNotice follows.
 	causeLetters string
 	// lastSeenBySourceAddr has the source address of the director's probes, one for each family.
 	sourceAddrs []netip.Addr
 }
+
+// isEmpty reports whether nothing is known of the director.
+func (s reportSet) isEmpty() bool { return s.causeLetters == "" && len(s.sourceAddrs) == 0 }
 
 func (s reportSet) text() string {
 	var from []string
@@ -59,7 +62,10 @@ func (s reportSet) reportForPath(path int) string {
 
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
-	notice := m.singleModeBreaker.Notice()
+	notice := m.ownServerGate.notice
+	if m.cfg.Settings().Mode.HasSingleOwner() {
+		notice = m.singleModeBreaker.Notice()
+	}
 	notice.HadUnnamedServer = m.serverWatch.HasServedClients()
 	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters + notice.Text()}
 	if m.cfg.LacksBindAddr != nil && m.cfg.LacksBindAddr() {

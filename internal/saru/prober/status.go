@@ -67,12 +67,14 @@ func (m *Monitor) Status() (found map[string]api.ProbeStatus, probes map[string]
 	return maps.Clone(m.statusByDirector), maps.Clone(m.outcomeCounts)
 }
 
-// HasFailingDirector reports whether clients get nothing through some director.
+// HasFailingDirector reports whether clients get nothing through some director, for a reason that may
+// lie in the LAN. A refusal by a director's own server shows that the clients' frames arrive.
 func (m *Monitor) HasFailingDirector() bool {
+	usesIPVS := m.cfg.Settings().UsesIPVS
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.statusByDirector {
-		if s.IsUnanswered() {
+		if s.IsUnanswered() && (usesIPVS || s.Result != probe.ViewRefusing.String()) {
 			return true
 		}
 	}

@@ -1,0 +1,94 @@
+package prober
+
+import (
+	"context"
+	"time"
+
+	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
+)
+
+// noticeLifetime is how long a notice may take to arrive, after a start or a lapse of gossip.
+const noticeLifetime = 5 * time.Second
+
+// An ownServerGate keeps a director from taking clients in the active modes while its own server does
+// not listen. Whether a director with clients fails them is left to the probes, since clients may
+// also be served without a listener, as by DNAT to a container. For the same reason the gate closes
+// only while another director's server listens. The zero value is open.
+type ownServerGate struct {
+	isClosed bool
+	// notice is what this director tells the others.
+	notice                     probe.OwnerNotice
+	hasListened, hasHadBuckets bool
+	// peerListensUntil is the time until which another director's server counts as listening.
+	peerListensUntil time.Duration
+}
+
+// An ownServerInput is all that an ownServerGate decides by.
+type ownServerInput struct {
+	listener   probe.ListenerState
+	hasBuckets bool
+	// mayStartServer means that a program of the operator may start the server when buckets come.
+	mayStartServer bool
+	// peers has the notices that have arrived, and lacksNotices means that some or all have not.
+	peers        []probe.OwnerNotice
+	lacksNotices bool
+}
+
+func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
+	isListening := in.listener == probe.Listening
+	g.hasListened = g.hasListened || isListening
+	g.hasHadBuckets = g.hasHadBuckets || in.hasBuckets
+	g.notice.IsListening = isListening
+	if isListening && !(in.mayStartServer && g.hasHadBuckets) {
+		g.notice.ListensWithoutPrograms = true
+	}
+	for _, peer := range in.peers {
+		if peer.IsListening && (peer.ListensWithoutPrograms || !in.mayStartServer) {
+			g.peerListensUntil = now + noticeLifetime
+		}
+	}
+	switch {
+	case in.listener != probe.NotListening:
+		g.isClosed = false
+	case now < g.peerListensUntil:
+		g.isClosed = g.isClosed || !in.hasBuckets || !g.hasListened
+	default:
+		// A starting director could get buckets before it has learnt that the others listen.
+		g.isClosed = now < noticeLifetime && in.lacksNotices && !in.hasBuckets
+	}
+}
+
+// updateOwnServerGate reports a fault while the gate is closed.
+func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string]reportSet) error {
+	if m.settings.UsesIPVS || len(m.settings.ProbePorts) == 0 && !m.ownServerGate.isClosed {
+		return nil
+	}
+	snap, err := m.cfg.OwnerEngine.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	in := ownServerInput{listener: findListener(m.settings), hasBuckets: !snap.Open.Empty(), mayStartServer: m.cfg.ServerStarter.MayStartServer()}
+	for name, set := range reportSets {
+		switch {
+		case name == m.ownName:
+		case set.isEmpty():
+			in.lacksNotices = true
+		default:
+			in.peers = append(in.peers, probe.ParseOwnerNotice(set.causeLetters))
+		}
+	}
+	in.lacksNotices = in.lacksNotices || len(in.peers) == 0
+	wasClosed := m.ownServerGate.isClosed
+	m.ownServerGate.update(m.now(), in)
+	m.ownServerGate.isClosed = m.ownServerGate.isClosed && m.mayGiveShareAway.Load()
+	switch isClosed := m.ownServerGate.isClosed; {
+	case isClosed && !wasClosed:
+		f := fault.Fault{Source: fault.SourceListener, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage}
+		describeMissingListener(&f, m.settings.ProbePorts)
+		m.cfg.Engine.SetFault(ctx, f)
+	case wasClosed && !isClosed:
+		m.cfg.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceListener})
+	}
+	return nil
+}
