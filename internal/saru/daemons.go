@@ -2,11 +2,14 @@ package saru
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/api"
 	"saru/internal/saru/local"
 	"saru/internal/saru/settings"
+	"saru/membership"
 )
 
 // openDaemonMonitors creates the monitors of this director's syncd and checkd.
@@ -46,12 +49,25 @@ func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherD
 	if err != nil {
 		return others // The share is stopping.
 	}
+	isIdle := rs.routed == nil && snap.Open.Empty() && snap.Assigned.Empty()
 	for _, m := range snap.Members[1:] {
-		if m.Heard && m.Role == "director" && m.State != "left" && m.State != "foreign" {
-			others.Count++
+		if !m.Heard || m.Role != "director" || m.State == "left" || m.State == "foreign" {
+			continue
+		}
+		others.Count++
+		if isIdle && m.Open > 0 && m.State == membership.Ready.String() && rs.reports.mayHaveSyncd(m.Name) {
+			others.Givers = append(others.Givers, m.Name)
 		}
 	}
 	return others
+}
+
+// mayHaveSyncd is false for a director that is known to do without syncd, or whose release cannot tell.
+func (x *reportExchange) mayHaveSyncd(name string) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	r, isKnown := x.inbox.Report(time.Now(), name)
+	return !isKnown || r != nil && slices.Contains(r.Daemons, "syncd")
 }
 
 // describeDaemons returns the state of syncd, checkd and the share's real servers for the status.

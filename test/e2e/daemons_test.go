@@ -18,9 +18,13 @@ import (
 
 // startDefaultPair starts two directors with all three daemons and the default timing.
 func startDefaultPair(t *testing.T, name, shareConfig string) (f *checkedSite, config string) {
+	return startDefaultDirectors(t, name, 2, shareConfig)
+}
+
+func startDefaultDirectors(t *testing.T, name string, count int, shareConfig string) (f *checkedSite, config string) {
 	need.Long(t)
 	options := siteOptions{manualStart: true, modules: []string{"ip_vs_rr"}, ownLease: 300 * time.Millisecond, shareConfig: shareConfig}
-	f = asCheckedSite(newSite(t, lab.Topology{Name: name, Directors: 2, RealServers: 2, Clients: 1}, options))
+	f = asCheckedSite(newSite(t, lab.Topology{Name: name, Directors: count, RealServers: 2, Clients: 1}, options))
 	f.startServers()
 	config = f.writeFile("checkd.toml", fmt.Sprintf(`
 check.web = { connect = {}, port = 80 }
@@ -35,7 +39,7 @@ servers = "10.9.0.21-22"`, echoPort)+f.clusterSection())
 		f.startDaemon(d, "syncd", "")
 		f.startDaemon(d, "saru", `expect = ["syncd", "checkd"]`)
 	}
-	whoServes := "2 of 2 directors serve"
+	whoServes := fmt.Sprintf("%d of %[1]d directors serve", count)
 	if strings.Contains(shareConfig, "single") {
 		whoServes = "d1 has share 1; standby: d2"
 	}

@@ -27,6 +27,7 @@ type director struct {
 	now            time.Time
 	table          fault.Table
 	otherDirectors int
+	givers         []string
 	syncd          *SyncdMonitor
 	checkd         *CheckdMonitor
 }
@@ -43,7 +44,7 @@ func newDirector(t *testing.T) *director {
 
 func (d *director) restartSaru() {
 	d.table = fault.Table{}
-	d.syncd = NewSyncdMonitor(d.config, time.Minute, func(context.Context) OtherDirectors { return OtherDirectors{Count: d.otherDirectors} })
+	d.syncd = NewSyncdMonitor(d.config, time.Minute, func(context.Context) OtherDirectors { return OtherDirectors{Count: d.otherDirectors, Givers: d.givers} })
 	d.checkd = NewCheckdMonitor(d.config, func() bool { return !d.syncd.IsMirrorBroken() })
 }
 

@@ -6,7 +6,9 @@
 //   - saru works without syncd. A missing syncd delays the start by timing.delay at most.
 //   - A daemon that is expected and does not answer is a fault. One that restarts is none.
 //   - A stale table in IPVS degrades the director, unless moving the share would lose
-//     connections. A missing syncd only warns.
+//     connections.
+//   - A director that lacks the others' connections is degraded only while it has no buckets. One
+//     with buckets keeps them, since nobody else has its connections.
 //   - A real server that fails for all directors degrades none.
 //   - A fact that all directors know has the same words on each.
 //

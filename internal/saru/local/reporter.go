@@ -84,6 +84,11 @@ func (r *reporter) update(ctx context.Context, now time.Time, findings []finding
 	r.foundAt, r.reported = foundAt, reported
 }
 
+// degradesBy reports whether the fault of a source is reported, and degrades the director.
+func (r *reporter) degradesBy(source fault.Source) bool {
+	return r.reported[faultKey{source: source}].Effect == fault.EffectDegrade
+}
+
 func (c *Config) listIPVSAddrs() []netip.Prefix {
 	if c.IPVSAddrs == nil {
 		return nil

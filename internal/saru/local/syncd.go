@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,9 @@ import (
 // coldStartSyncWait is how long a starting director waits for syncd to read the kernel's
 // connection table, even if no other director serves.
 const coldStartSyncWait = 2 * time.Second
+
+// degradationSpreadTime is how long it may take until a fault shows in the heartbeats.
+const degradationSpreadTime = 2 * time.Second
 
 // A SyncdMonitor is the task that polls the local syncd, and reports what syncd knows as
 // faults. It keeps this director from joining the cluster until syncd has copied the other
@@ -36,6 +40,8 @@ type SyncdMonitor struct {
 	// Only Run uses these fields.
 	reporter reporter
 	wasGone  bool
+	// lastUndegradedAt is when missing connections last did not degrade the director.
+	lastUndegradedAt time.Time
 	// lastAnswer is nil while syncd is gone or has never answered.
 	lastAnswer *syncdStatus
 }
@@ -44,6 +50,9 @@ type SyncdMonitor struct {
 type OtherDirectors struct {
 	// Count is how many of them saru hears.
 	Count int
+	// Givers names those that are ready, have clients, and should have a syncd. It is empty while this
+	// director has buckets, and in mode routed.
+	Givers []string
 	// MayHaveStaleTables is true if the checkd of some director does not answer.
 	MayHaveStaleTables bool
 	// MayBeInOtherClusters is true in mode routed, where flows also move to directors that saru
@@ -81,8 +90,8 @@ func (m *SyncdMonitor) RestartKeys() []string {
 	return nil
 }
 
-// IsMirrorBroken reports whether syncd is gone, or hears the syncd of none of the other
-// directors. It is false on a director that never had a syncd.
+// IsMirrorBroken reports whether syncd is gone, or does not hear the syncd of some other
+// director, which could be the one to take the share. It is false on a director that never had a syncd.
 func (m *SyncdMonitor) IsMirrorBroken() bool { return m.isMirrorBroken.Load() }
 
 // Run polls until ctx ends.
@@ -136,11 +145,11 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	var findings []finding
 	var restartKeys []string
 	isMirrorBroken := isGone
+	others := m.describeOthers(ctx)
 	if last := m.lastAnswer; last != nil {
 		restartKeys = last.RestartKeys
-		others := m.describeOthers(ctx)
 		findings = findSyncdFaults(last, m.config.listIPVSAddrs(), others)
-		isMirrorBroken = others.Count > 0 && last.countLivePeers() == 0 && last.Legacy == nil
+		isMirrorBroken = last.missesDirector(others)
 	} else if isGone {
 		text = api.SyncdGoneMessage
 		findings = []finding{{Fault: fault.Fault{
@@ -150,7 +159,22 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	m.statusText.Store(&text)
 	m.restartKeys.Store(&restartKeys)
 	m.isMirrorBroken.Store(isMirrorBroken)
+	// A director without buckets has no connections to lose, so it can leave the clients to those
+	// that have theirs. It still takes over if they fail.
+	lacksConns := m.lacksConnsOfGivers(others)
+	for i, f := range findings {
+		if lacksConns && (f.Source == fault.SourceSyncdPeers || isGone) {
+			findings[i].Effect = fault.EffectDegrade
+		}
+	}
 	m.reporter.update(ctx, now, findings)
+	if !m.reporter.degradesBy(fault.SourceSyncd) && !m.reporter.degradesBy(fault.SourceSyncdPeers) || m.lastUndegradedAt.IsZero() {
+		m.lastUndegradedAt = now
+	}
+	// A starting director must not get buckets before those faults count.
+	if lacksConns && now.Sub(m.lastUndegradedAt) < degradationSpreadTime {
+		rule = max(rule, fault.JoinIfAlone)
+	}
 
 	// This is reported even if nothing has changed, because the engine decides on joining at
 	// that moment.
@@ -160,6 +184,20 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	}
 	m.config.SetFault(ctx, gate)
 	return rule
+}
+
+// lacksConnsOfGivers reports whether the clients that this director could take now would lose their
+// connections.
+func (m *SyncdMonitor) lacksConnsOfGivers(others OtherDirectors) bool {
+	if len(others.Givers) == 0 || len(m.config.listIPVSAddrs()) == 0 || !m.IsExpected() {
+		return false
+	}
+	last := m.lastAnswer
+	if last == nil {
+		return true
+	}
+	// The count comes first, because syncd may know the directors by other names.
+	return last.missesDirector(others) && slices.ContainsFunc(others.Givers, func(name string) bool { return !last.hearsPeer(name) })
 }
 
 // decideJoinRule returns whether the director may join, and the text for 'saru status'.

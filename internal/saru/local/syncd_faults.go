@@ -53,6 +53,17 @@ func (st *syncdStatus) countLivePeers() (n int) {
 	return n
 }
 
+func (st *syncdStatus) hearsPeer(name string) bool {
+	return slices.ContainsFunc(st.Peers, func(p syncdPeer) bool { return p.Name == name && p.isLive() })
+}
+
+// missesDirector reports whether syncd hears fewer directors than saru. Those that run the kernel's
+// sync daemon are no peers, so beside them only a silent peer counts.
+func (st *syncdStatus) missesDirector(others OtherDirectors) bool {
+	live := st.countLivePeers()
+	return live < others.Count && (st.Legacy == nil || live < len(st.Peers))
+}
+
 // findSyncdFaults words syncd's status as faults. A silent peer counts only if syncd hears
 // fewer directors than saru, because otherwise the whole director is missing, or was removed.
 // In mode routed each one counts.
@@ -99,7 +110,7 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 	case len(behind) > 0:
 		warn(fault.SourceSyncd, "syncd lags behind "+fault.List(behind, len(behind)), "see 'syncd status', and look for packet loss or overload")
 	}
-	if st.countLivePeers() < others.Count && (st.Legacy == nil || len(silent) > 0) || others.MayBeInOtherClusters && len(silent) > 0 {
+	if st.missesDirector(others) || others.MayBeInOtherClusters && len(silent) > 0 {
 		who := "some director"
 		if len(silent) > 0 {
 			who = fault.List(silent, len(silent))
