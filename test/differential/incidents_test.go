@@ -76,7 +76,8 @@ func chooseIncident(seed uint64) incident {
 	in.phase = between(random, 50*time.Millisecond, 950*time.Millisecond)
 	in.trouble = in.kind.choose(random)
 
-	var top string
+	// Without a name, keepalived asks DNS for one at each start, and waits 5 s for no answer.
+	top := block("global_defs", "router_id director")
 	var lines []string
 	in.file = pick(random, "preempt", "preempt", "nopreempt", "unicast")
 	switch in.file {
@@ -89,7 +90,7 @@ func chooseIncident(seed uint64) incident {
 	}
 	if in.kind.name == "server dies" || random.IntN(4) == 0 {
 		in.file += " with a check"
-		top = block("vrrp_script check", "script "+siteDir+"/check", "interval 1", "timeout 10")
+		top += block("vrrp_script check", "script "+siteDir+"/check", "interval 1", "timeout 10")
 		lines = append(lines, block("track_script", "check"))
 	}
 	in.scenario = pair(top, append(lines, "advert_int 1")...)
