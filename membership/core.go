@@ -214,6 +214,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.takeDueSteps()
 	c.sendHeartbeat()
 	c.checkLinkIfDue()
+	c.wakeWhenLeaveRepeatIsDue()
 
 	c.reportStateChanges()
 	c.reportMasterChange()
@@ -248,10 +249,11 @@ func (c *Core) newHeader() Header {
 func (c *Core) finishInput() {
 	c.finishJoining()
 	c.takeDueSteps()
-	if (c.needsImmediateHeartbeat() || c.isClaimRetryDue()) && c.outbox.heartbeatsSinceTick < c.extraHeartbeatLimit() {
+	if (c.needsImmediateHeartbeat() || c.isClaimRetryDue() || c.isLeaveRepeatDue()) && c.outbox.heartbeatsSinceTick < c.extraHeartbeatLimit() {
 		c.outbox.heartbeatsSinceTick++
 		c.sendHeartbeat()
 	}
+	c.wakeWhenLeaveRepeatIsDue()
 	c.reportStateChanges()
 }
 

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -178,5 +179,17 @@ func TestHandedOverBucketsAreNotAnnouncedAsSynced(t *testing.T) {
 	var hb Heartbeat
 	if c.composeHeartbeat(&hb); !hb.Rest.Empty() {
 		t.Errorf("%s says that it is ready for %s", n.name, hb.Rest)
+	}
+}
+
+// The operator's script for a stop runs after the leave, so a long lease must not prolong that.
+func TestLeaveDoesNotWaitForTicks(t *testing.T) {
+	w := newWorld(1, 2, faults{single: true, preference: &Preference{}}, 0)
+	w.lease, w.interval, w.arm = 10*simLease, 10*simInterval, 10*simArm
+	w.settle(t, 20*time.Second)
+	standby := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.kernel.open.Empty() })]
+	standby.call(func(c *Core, now time.Duration) { c.Leave(now) })
+	if w.run(w.now + leaveHeartbeatCount*simInterval); !standby.core.HasLeft() {
+		t.Errorf("only %d heartbeats have announced the leave", standby.core.operator.leaveHeartbeatsSent)
 	}
 }

@@ -165,6 +165,26 @@ func (c *Core) Leave(now time.Duration) {
 // announced the leave.
 func (c *Core) HasLeft() bool { return c.operator.leaveHeartbeatsSent >= leaveHeartbeatCount }
 
+// maxLeaveRepeatInterval bounds the time between the heartbeats that announce a leave. Ticks may be
+// seconds apart, and the daemon's stop waits for the last of these heartbeats.
+const maxLeaveRepeatInterval = 50 * time.Millisecond
+
+// leaveRepeatAt returns when a leave is announced again unless a tick does that first, or never.
+func (c *Core) leaveRepeatAt() time.Duration {
+	if c.operator.leaveHeartbeatsSent == 0 || c.HasLeft() || c.cfg.Interval <= maxLeaveRepeatInterval {
+		return never
+	}
+	return c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize].sentAt + maxLeaveRepeatInterval
+}
+
+func (c *Core) isLeaveRepeatDue() bool { return c.now >= c.leaveRepeatAt() }
+
+func (c *Core) wakeWhenLeaveRepeatIsDue() {
+	if at := c.leaveRepeatAt(); at > c.now {
+		c.requestWake(at)
+	}
+}
+
 // SetLink sets whether the LAN has a carrier. Without one everything is closed until it returns
 // (rule H7).
 func (c *Core) SetLink(now time.Duration, up bool) {
