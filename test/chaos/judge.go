@@ -296,10 +296,18 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	case level >= 2 && !j.isIsolated[role]:
 		// The clients of a director on trial fail, even if none of ours is among them.
 		if failed := max(j.lastFailure, j.lastTrial); at > failed+holdTime {
-			return "all clients are served", max(j.acted, failed) + healthLimit
+			return "all clients are served", max(j.acted, failed) + healthLimit + j.repairDelay()
 		}
 	}
 	return "", 0
+}
+
+// repairDelay returns the further time that an alarm may last after clients have failed for long.
+func (j *judge) repairDelay() time.Duration {
+	if j.outage.beginsAfterAction {
+		return reportDelay
+	}
+	return 0
 }
 
 // haveClientsKeptFailing reports whether new flows failed before a time, and so many around it

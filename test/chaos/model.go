@@ -18,6 +18,8 @@ const (
 	splitLimit = 3 * time.Second
 	// healthLimit is the time that 'saru health' has to become true.
 	healthLimit = 10 * time.Second
+	// reportDelay is the time that a director's problem takes to reach the others.
+	reportDelay = 3 * time.Second
 	// recoveryLimit bounds the time from the last repair to a healthy cluster. A degraded director
 	// recovers 10 s after its reason has ended.
 	recoveryLimit = 40 * time.Second
@@ -41,6 +43,9 @@ type expectation struct {
 	isQuiet bool
 	// sparesOwner is set in mode single while the episode has given the share no reason to move.
 	sparesOwner bool
+	// mayNeedMove is set after a repair on the switch, which a former owner in mode single cannot
+	// see. The operator then tries that director with 'saru move'.
+	mayNeedMove bool
 	// isDeaf marks the directors that hear nothing, and so must not become MASTER.
 	isDeaf [numDirectors]bool
 	// healsSplit is set if directors that may both have served meet again.
@@ -330,6 +335,10 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	e.outage = ep.allowOutage(s, couldServe)
 	e.handovers = ep.countHandovers(s)
 	e.healsSplit = s.IsRepair && (s.cutsOff() || s.isOneWay()) && !e.sparesOwner
+	if isSingle(ep.config) && s.IsRepair && !e.sparesOwner && (s.isOneWay() || s.dropsSomePackets()) && ep.failsProbes(s) {
+		e.mayNeedMove = true
+		e.mayLose.all = e.mayLose.all || withoutIPVS(ep.config)
+	}
 	recovery := recoveryLimit
 	for _, event := range ep.events {
 		e.mayOverlapResources = e.mayOverlapResources || ep.leavesResourcesRunning(event)

@@ -243,9 +243,15 @@ func (r *run) watchStep(ctx context.Context, step Step, e expectation, o observa
 		pending, v = judgeStep(e, o)
 		return pending, v, nil
 	}
+	nextMove := o.acted + recoveryLimit
 	for {
 		if err := r.awaitSample(ctx); err != nil {
 			return nil, err
+		}
+		if e.mayNeedMove && r.clock() > nextMove {
+			// saru refuses the move while the director is still degraded.
+			e.mayNeedMove = r.site.perform(ctx, Step{Kind: move, Target: step.Target}, r.directorOf, r.untouched) != nil
+			nextMove = r.clock() + holdTime
 		}
 		pending, v, err := judge()
 		latest := r.watcher.samplesSince(o.acted + step.Watch - pollInterval/2)
