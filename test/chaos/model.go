@@ -11,6 +11,8 @@ const (
 	// detectionLimit bounds an outage that only probes or health checks can find. It is 5 s plus
 	// the default interval of both.
 	detectionLimit = 5*time.Second + time.Second
+	// serverStartTime is the time that saru gives a new owner's programs to start the server.
+	serverStartTime = 6 * time.Second
 	// oneWayLimit bounds the outage of a deaf or mute director's clients, unless the lease is longer.
 	oneWayLimit = 5 * time.Second
 	// splitLimit bounds the outage when the clients' LAN splits while the directors hear each other.
@@ -78,6 +80,8 @@ type outageAllowance struct {
 	isLasting bool
 	// beginsAfterAction is set if the outage has begun before, and counts from the action's end.
 	beginsAfterAction bool
+	// followsPowerCut is set if the action is a reboot, whose own failover comes before the outage.
+	followsPowerCut bool
 	// roles lists the directors whose clients may fail. If it is empty, all clients may.
 	roles []int
 }
@@ -383,7 +387,11 @@ func (ep *episode) allowOutage(s Step, couldServe bool) outageAllowance {
 		if s.failsClients() && ep.isKnownOnStandby(s) {
 			n++
 		}
-		return outageAllowance{limit: time.Duration(n) * detectionLimit, beginsAfterAction: s.Kind == bootWithNoServer}
+		each := detectionLimit
+		if ep.config.hasPrograms() {
+			each += serverStartTime
+		}
+		return outageAllowance{limit: time.Duration(n) * each, followsPowerCut: s.Kind == bootWithNoServer && !s.IsRepair}
 	}
 	a := outageAllowance{roles: s.roles()}
 	switch {
@@ -489,13 +497,16 @@ func (ep *episode) mustBeReported(f Step) bool {
 		return false
 	case f.failsClients() && isSingle(ep.config):
 		// Nobody probes a standby. Only the episode's first event is sure to meet the owner.
-		return ep.isKnownOnStandby(f) || f.Target == 0 && f == ep.events[0]
+		// After a boot it stands by.
+		return ep.isKnownOnStandby(f) || f.Target == 0 && f == ep.events[0] && f.Kind != bootWithNoServer
 	}
 	return true
 }
 
 // isKnownOnStandby reports whether a standby in mode single can tell that the event would fail its
-// clients. Beside programs it needs a director that has listened without them.
+// clients. Beside programs it needs a director that has listened without them. A resource ends
+// when it is stopped, but a server that a script for MASTER has started may stay.
 func (ep *episode) isKnownOnStandby(f Step) bool {
-	return (f.Kind == deadLocalServer || f.Kind == bootWithNoServer) && (!ep.config.hasPrograms() || f == ep.events[0])
+	isServerDead := f.Kind == deadLocalServer || f.Kind == bootWithNoServer
+	return isServerDead && !ep.config.IsConverted && (!ep.config.HasResources || f == ep.events[0])
 }

@@ -18,8 +18,14 @@ func (j *judge) checkNewClients() *violation {
 	if unserved := j.now - max(j.lastServed, j.acted); j.outage.isLasting && unserved > detectionLimit+attemptTimeout {
 		return violationf(checkServed, "no new client has been served for %s", seconds(unserved))
 	}
+	var judgedFrom time.Duration
+	if j.outage.beginsAfterAction {
+		judgedFrom = j.acted
+	} else if j.outage.followsPowerCut {
+		judgedFrom = max(j.acted, j.began+j.lease+failoverMargin)
+	}
 	failures := slices.DeleteFunc(slices.Clone(j.failures), func(f flow) bool {
-		return j.outage.beginsAfterAction && f.opened < j.acted || j.isInTrialBucket(f)
+		return f.opened < judgedFrom || j.isInTrialBucket(f)
 	})
 	if n := len(failures); n > 0 && j.now-failures[n-1].opened < holdTime+attemptTimeout && !j.outage.isLasting {
 		j.pending = "new clients fail"
