@@ -14,7 +14,16 @@ func TestShortSeedPassesNatively(t *testing.T) {
 	need.Root(t)
 	need.RealTime(t, "real daemons with the default lease")
 	plan := NewPlan(Native, 3)
-	plan.Steps = plan.Steps[:3]
+	plan.Steps = plan.Steps[:5]
+	requirePass(t, plan)
+}
+
+// In this part of the seed the standby of a converted pair is deaf, and then hears again.
+func TestShortSeedPassesForPair(t *testing.T) {
+	need.Root(t)
+	need.RealTime(t, "real daemons with the lease of a conversion")
+	plan := NewPlan(Native, 4)
+	plan.Steps = plan.Steps[:2]
 	requirePass(t, plan)
 }
 
