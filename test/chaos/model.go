@@ -286,7 +286,8 @@ func (ep *episode) allowLocalLosses(s Step) {
 	}
 	returns := s.IsRepair || !s.Kind.info().hasRepair || s.dropsSomePackets() || s.failsClients()
 	ep.mayLose.udp = ep.mayLose.udp || returns || staysReachable || s.movesAnyClient()
-	if s.Kind == restartAll {
+	// A director without its rules may reset the connections that others keep in its buckets.
+	if s.Kind == restartAll || s.Kind == flushNftables {
 		ep.mayLose.all = true
 	}
 }
