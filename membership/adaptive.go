@@ -220,10 +220,5 @@ func (c *Core) bucketsLostAfterShortLease(hb *Heartbeat) (s partition.Set) {
 	if !c.wasLeaseRecentlyShort() || hb.Flags&FlagPaused != 0 || c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen() {
 		return s
 	}
-	for b := range hb.Open.All() {
-		if c.voter.promiseByBucket[b].holder == c.id {
-			s.Add(b)
-		}
-	}
-	return s
+	return c.bucketsPromisedToSelf(hb.Open)
 }

@@ -38,7 +38,7 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 			return Unknown
 		case p.incarnation != s.Inc:
 			return WasRestarted
-		case p.hasLeft && p.hasFlag(FlagAside) && p.hasPoorLink():
+		case p.hasLeft && p.hasFlag(FlagAside) && p.hearsNothing():
 			return IsDeaf
 		case p.hasLeft && p.hasFlag(FlagAside):
 			return WasSlow

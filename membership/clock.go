@@ -82,7 +82,7 @@ func (c *Core) expireSilentPeers() {
 			continue
 		}
 		if c.mayBeOwnFault(p, 0) {
-			c.stepAsideIfDeaf(p)
+			c.detectSilentLink(p)
 		} else {
 			p.isHeard = false
 		}

@@ -31,7 +31,7 @@ func (c *Core) resolveConflicts() {
 	}
 	var won, lost partition.Set
 	for _, p := range c.peers {
-		if !p.isHeardDirector() || !c.hasFreshEcho(p) || p.hasFlag(FlagPaused) {
+		if !p.isHeardDirector() || !c.hasFreshEcho(p) && !c.hasWorseLinkThan(p) || p.hasFlag(FlagPaused) {
 			continue
 		}
 		both := c.kernel.openBuckets.Intersect(p.heartbeat.Open)
@@ -81,7 +81,7 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 		return both
 	}
 	var win, lose partition.Set
-	switch d := cmp.Or(c.compareStandings(c.id, p.id), c.compareDegradation(p)); {
+	switch d := cmp.Or(c.compareLinks(p), c.compareStandings(c.id, p.id), c.compareDegradation(p)); {
 	case d > 0:
 		return both
 	case d < 0:

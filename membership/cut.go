@@ -13,7 +13,7 @@ import (
 // hear the master.
 
 // isCut reports whether this node announces that it neither leads nor gains buckets (rule M5).
-func (c *Core) isCut() bool { return c.health.missesSomeDirectors.isOn || c.hasWorseLinkThanPeer() }
+func (c *Core) isCut() bool { return c.health.missesSomeDirectors.isOn || c.mustGiveWay() }
 
 // hasGivenWay reports whether the sender blames its own link for a lack of contact. The other
 // directors then need not announce a cut, which would leave the share without a master.

@@ -188,7 +188,7 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 		return surplus
 	}
 	for _, p := range c.peers {
-		if !p.isHeardDirector() || c.isDeaf(p) || !p.heartbeat.State.isActive() {
+		if !p.isHeardDirector() || c.isDeaf(p) && !c.canGainLate(p) || !p.heartbeat.State.isActive() {
 			continue
 		}
 		if epoch, _ := c.currentEpoch(); c.cfg.HasLocalConns && p.heartbeat.Epoch != epoch {

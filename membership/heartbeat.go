@@ -142,7 +142,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	for _, p := range c.peers {
 		// A peer that left stays listed for as long as other nodes must wait for the nodes that
 		// it listed (rule H6).
-		isListed := p.isHeard && !c.link.isDeaf || !c.usesMajorityQuorum() && c.hasJustLeft(p)
+		isListed := p.isHeard && !c.link.hearsNothing || !c.usesMajorityQuorum() && c.hasJustLeft(p)
 		if isListed && c.isVerifiedAlive(p) && len(heard) < MaxNodes-1 {
 			heard = append(heard, Echo{p.id, p.incarnation, p.heartbeat.N})
 		}
@@ -198,6 +198,9 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	}
 	if c.HasPoorLink() {
 		f |= moreFlagPoorLink
+	}
+	if c.link.hearsNothing {
+		f |= moreFlagHearsNothing
 	}
 	if c.checksLink() && c.mayTakeOverSoon() {
 		f |= moreFlagMissesPeer

@@ -83,14 +83,14 @@ func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 }
 
 // isLeavingBucketsAlone reports whether p's newest messages show that p still counts this node as
-// a member, and will give notice before that ends.
+// a member or hears nothing, and will give notice before it takes over.
 func (c *Core) isLeavingBucketsAlone(p *peer) bool {
 	if !c.checksLink() || !p.checksLink() || p.acks.refusesOpenBuckets || c.wasLeaseRecentlyShort() {
 		return false
 	}
 	hasGivenNotice := p.heartbeat.moreFlags&moreFlagMissesPeer != 0
 	listsThisNode := slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool { return e.Node == c.id && e.Inc == c.cfg.Incarnation })
-	return listsThisNode && !hasGivenNotice || c.hasBug(bugIgnoresTakeoverNotice)
+	return (listsThisNode || p.hearsNothing()) && !hasGivenNotice || c.hasBug(bugIgnoresTakeoverNotice)
 }
 
 // hasLateAck reports whether a late ack of p counts for s. p may be nil.
@@ -108,7 +108,7 @@ func (c *Core) validLateGrants(p *peer) partition.Set {
 }
 
 // canRenewWithoutAck reports whether s may renew the lease although p has not acked it, because
-// this node's own link has worked since p's last timely ack.
+// this node's own link has worked since p's last timely ack, or p blames its own.
 func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	overdueAt := p.acks.lastInTimeAt + c.cfg.Interval*3/2
 	if s.sentAt < overdueAt || !c.isLeavingBucketsAlone(p) {
@@ -116,7 +116,7 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	}
 	askedAt := c.link.answeredRequestAt
 	hasHostAnswered := askedAt >= overdueAt && s.sentAt-askedAt <= c.deafTimeout()
-	return len(s.acks) > 0 || hasHostAnswered
+	return len(s.acks) > 0 || hasHostAnswered || p.hasGivenWay()
 }
 
 // canGainWithoutAck reports whether this node may open buckets without the grant of p, which may be
@@ -125,6 +125,12 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 func (c *Core) canGainWithoutAck(p *peer) bool {
 	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval && !c.hasBug(bugBothTakeOtherForGivenWay)
 	return p.hasGivenWay() && p.isHeard && !hasGivenWayLately && c.isLeavingBucketsAlone(p)
+}
+
+// canGainLate reports whether p knows of its poor link, is still the best director for some buckets,
+// and gets late acks soon enough to open them.
+func (c *Core) canGainLate(p *peer) bool {
+	return p.hasPoorLink() && !p.hasGivenWay() && c.now-p.echoedHeartbeatSentAt < c.cfg.Lease && c.hearsWithDelay(p, c.deafTimeout())
 }
 
 // recordUnbackedRenewal notes the peers without whose ack s has just renewed the lease.
@@ -136,10 +142,9 @@ func (c *Core) recordUnbackedRenewal(s *sentHeartbeat) {
 
 // leaseBackedSince returns the time from which this node counts how long it has held its buckets
 // without a renewal. That is the start of the lease, unless a peer has given notice whose ack the
-// lease lacks. The count then begins when that peer last heard this node. A node that nobody
-// answers counts from the last answer, because the peers that it suspects may be taking over.
+// lease lacks. The count then begins when that peer last heard this node.
 func (c *Core) leaseBackedSince() time.Duration {
-	since := min(c.lease.startedAt, c.unansweredSince())
+	since := c.lease.startedAt
 	for _, p := range c.peers {
 		if p.acks.isLeaseUnbacked && p.isHeardDirector() && !c.isLeavingBucketsAlone(p) && !c.isHeardByNodeOtherThan(p) && !c.hasBug(bugKeepsUnbackedLease) {
 			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt))

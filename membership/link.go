@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -9,11 +10,12 @@ import (
 // fault. With Config.ChecksLink each therefore asks another host on its LAN, usually the router
 // (rule H10). What the answers say about its own link decides what a director may conclude:
 //
-//	good  Hosts answer in time. A silent peer is dead.
-//	poor  Requests go unanswered, and so do heartbeats. A silent peer gets more time, and this
-//	      node leaves the lead and further buckets to a peer with a good link.
-//	deaf  Nothing has arrived for a lease wait. This node closes everything and steps aside, and
-//	      takes no peer for dead.
+//	good     Hosts answer in time. A silent peer is dead.
+//	poor     Requests go unanswered, and so do heartbeats. A silent peer gets more time, and this
+//	         node leaves the lead and further buckets to a peer with a good link.
+//	silent   Nothing has arrived for a lease wait. Peers that hear this may take its buckets. It
+//	         keeps them open itself, since the peers may be dead and the router merely slow.
+//	deaf     Nothing has arrived for much longer. This node closes everything and steps aside.
 //
 // If no host answers while the peers do, there is no evidence, and the link counts as good.
 // lateacks.go has the other half: how a holder keeps its buckets beside a peer with a bad link.
@@ -31,6 +33,11 @@ const (
 	minPoorLinkSilence = 3 * time.Second
 	// minLinkMissMemory is for how long at least an unanswered request counts against the link.
 	minLinkMissMemory = 10 * time.Second
+	// minPoorLinkCheckInterval limits the requests on a poor link, however short the lease is.
+	minPoorLinkCheckInterval = 85 * time.Millisecond
+	// hostMissMemory is for how long a request that only the host left unanswered marks it as
+	// unreliable.
+	hostMissMemory = time.Minute
 	// linkRecoveryLeases is for how many leases all heartbeats must be acked in time before a poor
 	// link counts as good again. A silent peer counts as dead after as long without a miss.
 	linkRecoveryLeases = 3
@@ -51,12 +58,15 @@ type linkState struct {
 	hostsAnswer bool
 	// hostMisses counts the requests in a row that went unanswered although peers answered.
 	hostMisses int
+	// lastHostMissAt is when that last happened.
+	lastHostMissAt time.Duration
 
 	// lastMissAt is when a request last went unanswered while acks were missing too.
 	lastMissAt time.Duration
 	// missesRepeatedly is set by the second such miss, until the link has recovered.
 	missesRepeatedly bool
-	isDeaf           bool
+	// hearsNothing is set while the link is silent, and isDeaf once that has lasted.
+	hearsNothing, isDeaf bool
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
 	lastGaveWayAt time.Duration
 
@@ -71,7 +81,14 @@ type linkState struct {
 }
 
 func newLinkState() linkState {
-	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo}
+	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo}
+}
+
+func (l *linkState) forgetEvidence() {
+	askedAt, gaveWayAt := l.askedAt, l.lastGaveWayAt
+	*l = newLinkState()
+	l.askedAt = askedAt
+	l.lastGaveWayAt = gaveWayAt
 }
 
 // checksLink reports whether the rules H10 and H11 apply. Quorum majority needs neither.
@@ -104,9 +121,9 @@ func (c *Core) linkCheckTimeout() time.Duration { return c.cfg.Interval * 7 / 4 
 // is late, so that this node may have sent the request late as well.
 func (c *Core) evaluateLink(late bool) {
 	l := &c.link
-	// A lost carrier needs no evidence, and must not count against the link when it is back.
-	if !c.checksLink() || c.health.linkDown {
-		*l = newLinkState()
+	// A node without peers asks nobody, so its evidence would go stale.
+	if !c.checksLink() || !slices.ContainsFunc(c.peers, (*peer).isHeardDirector) {
+		l.forgetEvidence()
 		return
 	}
 	if late {
@@ -120,7 +137,8 @@ func (c *Core) evaluateLink(late bool) {
 		c.countUnansweredRequest()
 	}
 	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
-	if hasRecovered || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
+	// A lost carrier must not count against the link when it is back.
+	if hasRecovered || c.health.linkDown || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
 		l.missesRepeatedly = false
 		l.lastMissAt = longAgo
 	}
@@ -146,6 +164,7 @@ func (c *Core) countUnansweredRequest() {
 	}
 	if hadContact {
 		l.hostMisses++
+		l.lastHostMissAt = c.now
 		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly
 		return
 	}
@@ -160,7 +179,7 @@ func (c *Core) checkLinkIfDue() {
 	interval := c.linkCheckInterval()
 	l.previousTickAt = c.now
 	l.tickSeqs = [2]uint64{c.lease.lastSentSeq, l.tickSeqs[0]}
-	if !c.checksLink() || c.health.linkDown || l.isPending || c.now-l.askedAt < max(interval, c.linkCheckTimeout()) {
+	if !c.checksLink() || l.isPending || c.now-l.askedAt < max(interval, c.linkCheckTimeout()) {
 		return
 	}
 	if !slices.ContainsFunc(c.peers, (*peer).isHeardDirector) {
@@ -174,19 +193,27 @@ func (c *Core) checkLinkIfDue() {
 // linkCheckInterval returns the time from the last request to the next.
 func (c *Core) linkCheckInterval() time.Duration {
 	l := &c.link
-	isUnanswered := l.lastAckAt < l.previousTickAt
-	if c.join.firstHeartbeatSentAt == 0 {
-		isUnanswered = !c.hasJustHeardPeerOtherThan(nil)
-	}
 	switch {
 	case l.isDeaf:
 		return deafLinkCheckInterval
-	case !l.hostsAnswer:
+	case !l.hostsAnswer, l.hostMisses == 0 && !c.isUnanswered():
 		return routineLinkCheckInterval
-	case isUnanswered, l.hostMisses > 0:
-		return 0
+	case l.missesRepeatedly:
+		return minPoorLinkCheckInterval
 	}
-	return routineLinkCheckInterval
+	return 0
+}
+
+// isUnanswered reports whether the peers have failed to answer since the last tick, and none of them
+// has explained that.
+func (c *Core) isUnanswered() bool {
+	if c.join.firstHeartbeatSentAt == 0 {
+		return !c.hasJustHeardPeerOtherThan(nil)
+	}
+	return c.link.lastAckAt < c.link.previousTickAt && slices.ContainsFunc(c.peers, func(p *peer) bool {
+		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p)
+		return p.isHeardDirector() && (!isExplained || c.isHeartbeatOverdue(p))
+	})
 }
 
 // hasJustHeardPeerOtherThan reports whether a heartbeat has arrived within two ticks from another
@@ -201,22 +228,40 @@ func (c *Core) hasJustHeardPeerOtherThan(p *peer) bool {
 // until the next answer, because routers drop a request now and then.
 func (c *Core) HasPoorLink() bool {
 	l := &c.link
-	return l.isDeaf || l.hostsAnswer && (l.missesRepeatedly || c.unansweredSince() != never)
+	isStillUnanswered := l.lastMissAt > max(l.lastAckAt, l.lastReplyAt)
+	return l.hearsNothing || l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered)
 }
 
 // hasPoorLink reports whether p has announced a poor link.
 func (p *peer) hasPoorLink() bool { return p.heartbeat.moreFlags&moreFlagPoorLink != 0 }
+
+// hearsNothing reports whether p has announced a silent link.
+func (p *peer) hearsNothing() bool { return p.heartbeat.moreFlags&moreFlagHearsNothing != 0 }
 
 // hasAnyPoorLink reports whether the link of this node or of a heard director is poor.
 func (c *Core) hasAnyPoorLink() bool {
 	return c.HasPoorLink() || slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && p.hasPoorLink() })
 }
 
-// hasWorseLinkThanPeer reports whether this node has a poor link, and some director that can lead
-// has not. If all links are poor, none of the directors gives way.
-func (c *Core) hasWorseLinkThanPeer() bool {
+// hasWorseLinkThan reports whether this node has a poor link, and p has not.
+func (c *Core) hasWorseLinkThan(p *peer) bool {
+	return c.HasPoorLink() && p.checksLink() && !p.hasPoorLink()
+}
+
+// compareLinks is positive if only p has a poor link, and negative if only this node has.
+func (c *Core) compareLinks(p *peer) int {
+	if !c.checksLink() || !p.checksLink() {
+		return 0
+	}
+	return cmp.Compare(p.heartbeat.moreFlags&moreFlagPoorLink, c.outbox.lastHeartbeat.moreFlags&moreFlagPoorLink)
+}
+
+// mustGiveWay reports whether this node has a worse link than some director that is as fit, and can
+// lead. If all links are poor, none of the directors gives way.
+func (c *Core) mustGiveWay() bool {
 	return c.HasPoorLink() && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		return p.isHeardDirector() && p.checksLink() && p.heartbeat.State.isActive() && !p.hasPoorLink() && !p.hasFlag(FlagCut) && !p.hasFlag(FlagGoing)
+		isAsFit := p.heartbeat.State == Ready && !p.hasFlag(FlagGoing) && (!p.hasFlag(FlagDegraded) || c.isDegraded())
+		return p.isHeardDirector() && c.hasWorseLinkThan(p) && !p.hasFlag(FlagCut) && (isAsFit || c.link.hearsNothing)
 	})
 }
 
@@ -235,10 +280,10 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	switch {
 	case !l.hostsAnswer, c.mayTimeOutAfterShortLease(p), c.hasBug(bugIgnoresOwnLink):
 		return false
-	case l.isDeaf, !hasJustHeardOthers && !c.hasHeardHostSince(p):
+	case l.hearsNothing, !hasJustHeardOthers && !c.hasHeardHostSince(p):
 		return true
 	case l.missesRepeatedly:
-		return sinceMiss < linkRecoveryLeases*c.cfg.Lease && silence < max(minPoorLinkSilence, 2*c.silenceTimeout(p))
+		return sinceMiss < linkRecoveryLeases*c.cfg.Lease && silence < c.poorLinkSilenceTimeout(p)
 	}
 	return sinceMiss < c.cfg.Lease && silence < minPoorLinkSilence
 }
@@ -252,23 +297,39 @@ func (c *Core) mayTakeOverSoon() bool {
 	})
 }
 
-// unansweredSince returns when a peer or a host last answered this node, if a request has gone
-// unanswered since. Otherwise it returns never.
-func (c *Core) unansweredSince() time.Duration {
-	l := &c.link
-	if at := max(l.lastAckAt, l.lastReplyAt); l.lastMissAt > at && slices.ContainsFunc(c.peers, (*peer).isHeardDirector) {
-		return at
+// poorLinkSilenceTimeout returns how long a node with a poor link waits for p at most. The misses of
+// an unreliable host must not double a long lease.
+func (c *Core) poorLinkSilenceTimeout(p *peer) time.Duration {
+	if c.now-c.link.lastHostMissAt < hostMissMemory {
+		return minPoorLinkSilence
 	}
-	return never
+	return c.deafnessTimeout(p)
 }
 
-// stepAsideIfDeaf closes everything if p has been silent for too long, and no host has answered
-// either.
-func (c *Core) stepAsideIfDeaf(p *peer) {
+// deafnessTimeout returns for how long p and all hosts must be silent before this node steps aside.
+// A router that is slow, or limits its answers, is never silent for so long.
+func (c *Core) deafnessTimeout(p *peer) time.Duration {
+	return max(minPoorLinkSilence, 2*c.silenceTimeout(p))
+}
+
+// detectSilentLink is called while p has been silent for too long, and is not taken for dead. It
+// finds out whether all other peers and the hosts are silent too.
+func (c *Core) detectSilentLink(p *peer) {
 	l := &c.link
-	areHostsSilent := !c.hasHeardHostSince(p) || c.now-l.lastReplyAt > c.silenceTimeout(p)
-	arePeersSilent := !slices.ContainsFunc(c.peers, func(q *peer) bool { return q.isHeard && c.silentFor(q) <= c.silenceTimeout(q) })
-	if l.isDeaf || !areHostsSilent || !arePeersSilent || l.lastMissAt < p.lastHeardAt {
+	silence := c.silentFor(p)
+	for _, q := range c.peers {
+		if q.isHeard {
+			silence = min(silence, c.silentFor(q))
+		}
+	}
+	if c.hasHeardHostSince(p) {
+		silence = min(silence, c.now-l.lastReplyAt)
+	}
+	if silence <= c.silenceTimeout(p) || l.askedAt < p.lastHeardAt {
+		return
+	}
+	l.hearsNothing = true
+	if l.isDeaf || silence <= c.deafnessTimeout(p) {
 		return
 	}
 	l.isDeaf = true
@@ -277,9 +338,16 @@ func (c *Core) stepAsideIfDeaf(p *peer) {
 	}
 }
 
+// hasOfferedBuckets reports whether p says that it hears nothing, so that its buckets serve no
+// client. That means nothing to a node whose own link is in doubt, as after a pause of the whole LAN.
+func (c *Core) hasOfferedBuckets(p *peer) bool {
+	return p.hearsNothing() && c.checksLink() && !c.HasPoorLink()
+}
+
 // endDeafness is called whenever something arrives. The peers of a node that was deaf get their
 // whole time to be heard again.
 func (c *Core) endDeafness() {
+	c.link.hearsNothing = false
 	if !c.link.isDeaf {
 		return
 	}

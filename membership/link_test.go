@@ -81,13 +81,13 @@ func TestUnbackedLeaseOverlapsForLessThanALease(t *testing.T) {
 	}
 }
 
-// A director that is cut off in both directions closes before its peer takes over.
-func TestCutOffOwnerClosesBeforeTakeover(t *testing.T) {
+// An owner that hears nobody must not stay the primary of a database for long.
+func TestCutOffOwnerStepsAside(t *testing.T) {
 	for seed := range uint64(20) {
 		w, owner, _ := pairWithRouter(t, seed, 0)
 		owner.inbound.loss, owner.outbound.loss = 1, 1
-		if both := w.runMeasuringOverlap(2 * time.Second); both > 0 {
-			t.Errorf("seed %d: both accept for %v", seed, both)
+		if w.run(w.now + minPoorLinkSilence + simLease); !owner.kernel.open.Empty() {
+			t.Errorf("seed %d: the owner still has the share", seed)
 		}
 		w.checkAllServed()
 		if len(w.failures) > 0 || owner.core.Why() != reasonHearsNobody {
@@ -141,7 +141,7 @@ func TestPairRecoversFromOutageOfWholeLAN(t *testing.T) {
 		for _, n := range w.nodes {
 			n.inbound.loss = 1
 		}
-		w.run(w.now + w.randomDuration(time.Second, 5*time.Second))
+		w.run(w.now + w.randomDuration(time.Second, 8*time.Second))
 		for _, n := range w.nodes {
 			n.inbound.loss = 0
 		}

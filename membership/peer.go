@@ -268,6 +268,9 @@ func (c *Core) pingsShowPeerDeaf(p *peer) bool {
 // hearsNobody reports whether p receives nothing at all. Then it serves no clients
 // either, as their frames take the same path as heartbeats.
 func (c *Core) hearsNobody(p *peer) bool {
+	if p.isHeard && c.hasOfferedBuckets(p) {
+		return true
+	}
 	return p.isHeard && len(p.heartbeat.Heard) == 0 && c.isDeaf(p) && c.isHeardByNodeOtherThan(p) &&
 		c.listeningTime()-p.listeningTimes.ownSendingUnprovenAt > c.deafTimeout() && !c.leaveExplainsEmptyHeardList(p)
 }
@@ -298,7 +301,9 @@ func (c *Core) leaveExplainsEmptyHeardList(p *peer) bool {
 // lease without p's ack. A peer that did not hear this node when it was last heard is never
 // suspected: it may be taking over.
 func (c *Core) isSuspectedDead(p *peer) bool {
-	return c.isHeartbeatOverdue(p) && p.lastHeardAt-p.echoedHeartbeatSentAt <= c.deafTimeout()
+	heardInTime := p.lastHeardAt-p.echoedHeartbeatSentAt <= c.deafTimeout()
+	heardLate := p.listeningTimes.lastHeardAt-p.listeningTimes.lateEchoAt <= c.deafTimeout() && c.isLeavingBucketsAlone(p)
+	return c.isHeartbeatOverdue(p) && (heardInTime || heardLate)
 }
 
 // isHeartbeatOverdue reports whether a heartbeat of p is missing.

@@ -121,7 +121,7 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 		c.adoptPin(hb.Pin)
 		c.verifyListedPeers(hb)
 	}
-	if p.hasLeft {
+	if p.hasLeft || c.hasOfferedBuckets(p) {
 		c.grantClaims(hb, partition.Set{})
 	} else if echoed != nil && (c.now-echoed.sentAt <= c.cfg.Lease/2 || c.hearsWithDelay(p, c.cfg.Lease/2)) {
 		// A peer that does not hear this node gets no promise. It would not learn of the

@@ -53,17 +53,17 @@ func (n *simNode) performLinkCheck(run int) {
 	})
 }
 
-// isStarved reports whether a fault of n's link has kept all heartbeats from it for half a lease,
-// until a moment ago at least. No client has reached it either ("Known limits" in
-// docs/internals/protocol.md).
+// isStarved reports whether a fault of n's link has kept all heartbeats from it for two ticks, until
+// less than a lease ago. n has then renewed its lease alone ("Known limits" in docs/internals/protocol.md).
+// What waits in its queue was sent before a takeover, and so is not accepted twice.
 func (n *simNode) isStarved() bool {
 	w := n.w
-	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > w.lease/2 || w.now-n.starvedUntil < w.interval+overlapBound-simInterval)
+	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > 2*w.interval || w.now-n.starvedUntil < w.lease+n.inbound.delay)
 }
 
 // noteArrival records that a message has reached n.
 func (n *simNode) noteArrival() {
-	if n.w.now-n.lastReceivedAt > n.w.lease/2 {
+	if n.w.now-n.lastReceivedAt > 2*n.w.interval {
 		n.starvedUntil = n.w.now
 	}
 	n.lastReceivedAt = n.w.now
@@ -229,7 +229,8 @@ func (t *troubleWatch) check() {
 		t.lastLedAt = t.now
 		return
 	}
-	if t.kind.losesClients && (served != t.allBuckets || !t.sick.kernel.open.Empty()) {
+	mustHaveClosed := t.now-t.beganAt > max(minPoorLinkSilence, 2*t.lease)+t.lease
+	if t.kind.losesClients && (served != t.allBuckets || mustHaveClosed && !t.sick.kernel.open.Empty()) {
 		t.fail("%s still has %s, and the others lack %s", t.sick.name, t.sick.kernel.open, t.allBuckets.Minus(served))
 	}
 	leaders := t.nodes

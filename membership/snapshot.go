@@ -146,7 +146,7 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		return "foreign", "speaks another version of the protocol; one of the two must be upgraded"
 	case p.isForeign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
-	case p.hasLeft && p.hasFlag(FlagAside) && p.hasPoorLink():
+	case p.hasLeft && p.hasFlag(FlagAside) && p.hearsNothing():
 		return p.heartbeat.State.String(), reasonHearsNobody
 	case p.hasLeft && p.hasFlag(FlagAside):
 		return p.heartbeat.State.String(), "was too slow and is on probation, or its interface is unusable"
@@ -166,6 +166,8 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		state = p.heartbeat.State.String()
 	}
 	switch {
+	case c.hasOfferedBuckets(p):
+		why = reasonHearsNobody
 	case p.hasGivenWay() && why == "":
 		why = reasonPoorLink
 	// One late heartbeat is enough for isDeaf, and is no fault.
@@ -190,7 +192,7 @@ func (c *Core) stateReason() string {
 		return "leaving"
 	case c.health.linkDown:
 		return reasonLinkDown
-	case c.link.isDeaf:
+	case c.link.hearsNothing:
 		return reasonHearsNobody
 	case c.lanSplit.cutOff.isOn, c.health.missesSharedMACFrames && c.mayBeCutOff():
 		return reasonCutOffFromClients
@@ -200,7 +202,7 @@ func (c *Core) stateReason() string {
 		return "closing its buckets: " + c.reporting.fenceReason
 	case c.state == Ready && c.health.noQuorum.isOn:
 		return "hears no majority of the voters, or is not heard by one"
-	case c.state == Ready && c.hasWorseLinkThanPeer():
+	case c.state == Ready && c.mustGiveWay():
 		return reasonPoorLink
 	case c.state == Ready && c.health.missesSomeDirectors.isOn && !c.usesMajorityQuorum():
 		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"

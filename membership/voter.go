@@ -104,12 +104,26 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 		}
 		ack.Granted, ack.Consent = c.grantClaims(hb, claims)
 		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostAfterShortLease(hb))
+		if !ack.Refused.Empty() && c.hasWorseLinkThan(c.peer(hb.From)) {
+			// This node loses such a conflict, and a refusal would close the winner too.
+			ack.Refused = ack.Refused.Minus(c.bucketsPromisedToSelf(hb.Open))
+		}
 		if c.mayHaveMissedDivisionSwitch(hb) {
 			ack.Refused = ack.Refused.Minus(hb.Open)
 		}
 		c.stats.Refused += uint64(ack.Refused.Len())
 	}
 	c.send(hb.From, ack)
+}
+
+// bucketsPromisedToSelf returns those of the buckets that this node's ledger reserves for itself.
+func (c *Core) bucketsPromisedToSelf(buckets partition.Set) (s partition.Set) {
+	for b := range buckets.All() {
+		if c.voter.promiseByBucket[b].holder == c.id {
+			s.Add(b)
+		}
+	}
+	return s
 }
 
 // majoritySize returns how many voters are a majority.

@@ -213,13 +213,15 @@ const (
 	moreMaskFailedTrackers = 7 << failedTrackersShift
 	failedTrackersShift    = 12
 	// moreFlagChecksLink means that the sender follows the rules H10 and H11, and so sets the next
-	// two flags.
+	// three flags.
 	moreFlagChecksLink = 1 << 11
 	// moreFlagPoorLink means that the sender's own link loses or delays packets.
 	moreFlagPoorLink = 1 << 10
 	// moreFlagMissesPeer means that the sender misses some director's heartbeats, and will soon
 	// take that director for dead.
 	moreFlagMissesPeer = 1 << 9
+	// moreFlagHearsNothing means that nothing has reached the sender for a lease wait.
+	moreFlagHearsNothing = 1 << 8
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has

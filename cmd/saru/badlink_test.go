@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -253,4 +255,26 @@ func TestMuteDirectorBesideRouterKeepsLeaseBound(t *testing.T) {
 	v.checkLeaseBound("a mute director")
 	stopClient()
 	s.checkNoDuplicates()
+}
+
+// Switches that inspect ARP count the requests of all shares together.
+func TestSharesOnOneInterfaceAskTheRouterOnce(t *testing.T) {
+	need.Native(t)
+	need.Long(t)
+	s := newBadLinkSite(t, "single", "10.9.0.254")
+	s.editConfig("[share]", "[[share]]\nid = 2\nmode = 'single'\naddresses = ['10.9.0.102']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]\nid = 1")
+	defer s.start()()
+	owner, standby := s.nodes[0], s.nodes[1]
+	s.run(s.neighbour, "nft add table arp count ; add chain arp count in { type filter hook input priority 0 ; } ; "+
+		"add rule arp count in arp saddr ip "+standby.addr+" arp daddr ip 10.9.0.254 counter")
+	s.breakLink(standby, "deaf")
+	began := time.Now()
+	time.Sleep(2 * time.Second)
+	counted := regexp.MustCompile(`packets (\d+)`).FindStringSubmatch(s.run(s.neighbour, "nft list table arp count"))
+	requests, err := strconv.Atoi(counted[1])
+	s.must(err)
+	if rate := float64(requests) / time.Since(began).Seconds(); rate < 1 || rate >= 15 {
+		t.Errorf("%.1f requests a second", rate)
+	}
+	s.watchHealthy(owner)
 }

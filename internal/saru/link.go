@@ -12,7 +12,7 @@ import (
 // gossip and the watcher of splits, which are opened later.
 func (rs *runningShare) openLinkChecker() (*linkcheck.Checker, error) {
 	return linkcheck.Open(linkcheck.Config{
-		Device: rs.startSettings.Interface, FindHosts: rs.findHostsForLinkCheck, IsVirtual: rs.isVirtualAddress,
+		Device: rs.startSettings.Interface, Requests: &rs.process.linkRequests, FindHosts: rs.findHostsForLinkCheck, IsVirtual: rs.isVirtualAddress,
 		OnHostChanged: func(a netip.Addr) { rs.gossip.SetLANHost(a) },
 	})
 }

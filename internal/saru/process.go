@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/linkcheck"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/route"
@@ -64,6 +65,8 @@ type process struct {
 	lanChanges *lan.Changes
 	// routeInterfaces holds the interfaces that the routed shares have in common.
 	routeInterfaces route.Interfaces
+	// linkRequests lets the shares on one interface check its link together.
+	linkRequests linkcheck.Requests
 	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
 	ownerNetworks *ownernet.Registry
 }

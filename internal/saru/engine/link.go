@@ -12,7 +12,8 @@ import (
 type LinkChecker interface {
 	// FDs returns the descriptors that are readable when ReadReply has work.
 	FDs() []int
-	Ask()
+	// Ask reports whether a reply has just been read that counts for this request.
+	Ask() bool
 	// ReadReply reports whether a host has answered that is no director.
 	ReadReply(isDirector func(mac [6]byte) bool) bool
 }

@@ -178,7 +178,9 @@ func (e *Engine) performActions() {
 				e.onPingNeeded(a.N)
 			}
 		case membership.CheckLink:
-			e.linkChecker.Ask()
+			if e.linkChecker.Ask() {
+				e.pendingCoreCalls = append(e.pendingCoreCalls, e.core.NoteLinkReply)
+			}
 		case membership.AnnounceHalfOpen:
 			if e.syncdBarriers != nil {
 				e.syncdBarriers.AnnounceHalfOpenConns()

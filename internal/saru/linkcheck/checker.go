@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,13 +18,36 @@ const (
 	listLifetime = 10 * time.Second
 	// minListInterval is the least time between two listings.
 	minListInterval = 500 * time.Millisecond
+	// sharedRequestTime is for how long one share's request also serves the others on its interface.
+	// Their ticks fall together, and each of them receives every reply.
+	sharedRequestTime = 10 * time.Millisecond
 	// maxReadsPerCall bounds the messages that one call of ReadReply takes.
 	maxReadsPerCall = 16
 )
 
+// Requests lets the Checkers of one process avoid sending the same request. The zero value is ready.
+type Requests struct {
+	mu sync.Mutex
+	// lastSentAtByInterface has the time of the last request in Unix nanoseconds, by interface index.
+	lastSentAtByInterface map[int]*atomic.Int64
+}
+
+func (r *Requests) lastSentAtOn(ifindex int) *atomic.Int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lastSentAtByInterface == nil {
+		r.lastSentAtByInterface = map[int]*atomic.Int64{}
+	}
+	if r.lastSentAtByInterface[ifindex] == nil {
+		r.lastSentAtByInterface[ifindex] = new(atomic.Int64)
+	}
+	return r.lastSentAtByInterface[ifindex]
+}
+
 // A Config says where a Checker finds its hosts. Its functions are called by Run.
 type Config struct {
-	Device string
+	Device   string
+	Requests *Requests
 	// FindHosts returns the hosts that may be asked, the best first. None is a director's address or
 	// a virtual one.
 	FindHosts func() (routers, others []netip.Addr)
@@ -38,6 +62,8 @@ type Config struct {
 type Checker struct {
 	config  Config
 	sockets *sockets
+	// lastSentAt is common to the shares on this interface.
+	lastSentAt *atomic.Int64
 	// list is replaced as a whole, so that the engine never waits for a lock.
 	list        atomic.Pointer[hostList]
 	listNeeded  chan struct{}
@@ -64,7 +90,7 @@ func Open(c Config) (*Checker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("check the link of %s: %w", c.Device, err)
 	}
-	checker := &Checker{config: c, sockets: s, listNeeded: make(chan struct{}, 1)}
+	checker := &Checker{config: c, sockets: s, lastSentAt: c.Requests.lastSentAtOn(ifi.Index), listNeeded: make(chan struct{}, 1)}
 	checker.list.Store(&hostList{})
 	checker.currentHost.Store(&netip.Addr{})
 	return checker, nil
@@ -73,15 +99,23 @@ func Open(c Config) (*Checker, error) {
 // FDs returns the descriptors that are readable when ReadReply has work.
 func (c *Checker) FDs() []int { return c.sockets.listFDs() }
 
-// Ask sends a request.
-func (c *Checker) Ask() {
+// Ask sends a request, unless another share has just done so. It reports whether the reply to that
+// request has been read already.
+func (c *Checker) Ask() (isAnswered bool) {
 	now, list := time.Now(), c.list.Load()
 	if !c.chooser.isAnswered || now.Sub(list.listedAt) > listLifetime {
 		task.Wake(c.listNeeded)
 	}
+	last := c.lastSentAt.Load()
+	age := time.Duration(now.UnixNano() - last)
+	if age >= 0 && age < sharedRequestTime || !c.lastSentAt.CompareAndSwap(last, now.UnixNano()) {
+		c.chooser.isAnswered = now.Sub(c.chooser.lastReplyAt) < sharedRequestTime
+		return c.chooser.isAnswered
+	}
 	for _, to := range c.chooser.appendTargets(c.targetBuf[:0], now, list.hosts) {
 		c.sockets.send(to, list.ownIPv4)
 	}
+	return false
 }
 
 // ReadReply reads what has arrived, and reports whether a host has answered.

@@ -7,7 +7,7 @@
 //
 //   - No director's answer counts, because a director's death must not look like a broken link.
 //   - One host gets each request. Up to three more are asked once a second after a failure, which
-//     keeps a share below the rate at which switches that inspect ARP disable a port.
+//     keeps an interface below the rate at which switches that inspect ARP disable a port.
 //   - Ask and ReadReply never block. With IPv4 they do not allocate.
 //
 // Replies are not authenticated. A forged one makes a director trust its link, as it does on a LAN

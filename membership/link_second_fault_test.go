@@ -1,0 +1,296 @@
+package membership
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// These tests give the rules H10 and H11 a second fault to deal with, such as a weak router.
+
+// A linkPair is a settled pair in mode single, with a router.
+type linkPair struct {
+	*world
+	owner, standby *simNode
+}
+
+func newLinkPair(t *testing.T, seed uint64, lease time.Duration, checksLink bool) linkPair {
+	t.Helper()
+	w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, 0)
+	w.lease, w.interval, w.arm = lease, lease/6, lease/3
+	w.run(time.Second)
+	for _, n := range w.nodes {
+		n.core.cfg.ChecksLink = checksLink
+	}
+	w.settle(t, 10*lease+w.randomDuration(4*time.Second, 5*time.Second))
+	if w.nodes[0].kernel.open.Empty() {
+		return linkPair{w, w.nodes[1], w.nodes[0]}
+	}
+	return linkPair{w, w.nodes[0], w.nodes[1]}
+}
+
+// replaceRouter installs a router whose answer to each request is decided by answer.
+func (p linkPair) replaceRouter(answer func(n *simNode) (lag time.Duration, isAnswered bool)) {
+	p.faults.router = false
+	for _, n := range p.nodes {
+		seen := n.linkChecks
+		var poll func()
+		poll = func() {
+			for ; seen < n.linkChecks; seen++ {
+				if lag, isAnswered := answer(n); isAnswered {
+					run := n.run
+					p.after(lag, func() { n.input(run, func() { n.core.NoteLinkReply(n.localTime()) }) })
+				}
+			}
+			p.after(time.Millisecond, poll)
+		}
+		poll()
+	}
+}
+
+// limitRouter makes the router answer each director at most once in the given time.
+func (p linkPair) limitRouter(every time.Duration) {
+	var answeredAt [2]time.Duration
+	p.replaceRouter(func(n *simNode) (time.Duration, bool) {
+		if p.now-answeredAt[n.index] < every {
+			return 0, false
+		}
+		answeredAt[n.index] = p.now
+		return time.Millisecond, true
+	})
+}
+
+// checkNoWorse compares the cost of an event with and without the link check.
+func checkNoWorse(t *testing.T, lease time.Duration, cost func(p linkPair) time.Duration) {
+	t.Helper()
+	const seeds, margin = 8, 20 * time.Millisecond
+	var longestWith, longestWithout time.Duration
+	worse := 0
+	for seed := range uint64(seeds) {
+		measure := func(checksLink bool) time.Duration {
+			p := newLinkPair(t, seed, lease, checksLink)
+			d := cost(p)
+			if len(p.failures) > 0 {
+				t.Fatalf("seed %d: %v", seed, p.failures)
+			}
+			return d
+		}
+		with, without := measure(true), measure(false)
+		longestWith, longestWithout = max(longestWith, with), max(longestWithout, without)
+		if with > without+margin+lease/6 {
+			worse++
+		}
+	}
+	result := fmt.Sprintf("worse on %d of %d seeds: up to %v with the link check, %v without", worse, seeds, longestWith, longestWithout)
+	if worse > 0 {
+		t.Fatal(result)
+	}
+	t.Log(result)
+}
+
+func TestDeathBesideWeakRouter(t *testing.T) {
+	for name, weaken := range map[string]func(p linkPair){
+		"two answers a second": func(p linkPair) { p.limitRouter(500 * time.Millisecond) },
+		"answers after 170 ms": func(p linkPair) {
+			p.replaceRouter(func(*simNode) (time.Duration, bool) { return 170 * time.Millisecond, true })
+		},
+		"drops a third": func(p linkPair) {
+			p.replaceRouter(func(*simNode) (time.Duration, bool) { return time.Millisecond, !p.chance(0.33) })
+		},
+	} {
+		t.Run(name+", the standby dies", func(t *testing.T) {
+			checkNoWorse(t, simLease, func(p linkPair) time.Duration {
+				weaken(p)
+				p.run(p.now + 5*time.Second)
+				p.standby.kill()
+				return p.runMeasuringGaps(5 * time.Second)
+			})
+		})
+		// The standby cannot tell a weak router from a poor link, so it waits as long as VRRP does.
+		t.Run(name+", the owner dies", func(t *testing.T) {
+			for seed := range uint64(5) {
+				p := newLinkPair(t, seed, simLease, true)
+				weaken(p)
+				p.run(p.now + 5*time.Second)
+				p.owner.kill()
+				if took := p.runUntilStandbyServes(time.Minute); took > minPoorLinkSilence+simLease {
+					t.Errorf("seed %d: the failover takes %v", seed, took)
+				}
+			}
+		})
+	}
+}
+
+// The router has been gone for a minute when the standby starts, and dies again.
+func TestRouterThatDiedLongAgoIsNoEvidence(t *testing.T) {
+	checkNoWorse(t, simLease, func(p linkPair) time.Duration {
+		p.standby.kill()
+		p.run(p.now + 2*time.Second)
+		p.faults.router = false
+		p.run(p.now + time.Minute)
+		p.standby.start()
+		p.run(p.now + time.Second)
+		p.standby.kill()
+		return p.runMeasuringGaps(time.Minute)
+	})
+}
+
+// "Known limits" allows an outage only if the router and the peer fail within two seconds, or
+// one lease and a half.
+func TestStandbysDeathSoonAfterRoutersCostsNothing(t *testing.T) {
+	for lease, later := range map[time.Duration]time.Duration{simLease: 2 * time.Second, 3 * time.Second: 4500 * time.Millisecond} {
+		t.Run(lease.String(), func(t *testing.T) {
+			checkNoWorse(t, lease, func(p linkPair) time.Duration {
+				p.faults.router = false
+				p.run(p.now + later)
+				p.standby.kill()
+				return p.runMeasuringGaps(time.Minute)
+			})
+		})
+	}
+}
+
+// runUntilStandbyServes returns how long it takes until the standby has everything.
+func (p linkPair) runUntilStandbyServes(limit time.Duration) time.Duration {
+	began := p.now
+	for p.now-began < limit && p.standby.kernel.admittedBuckets(p.now) != p.allBuckets {
+		p.run(p.now + 5*time.Millisecond)
+	}
+	return p.now - began
+}
+
+func TestUnfitOwnerHandsOverToCongestedStandby(t *testing.T) {
+	for name, begin := range map[string]func(c *Core, now time.Duration){
+		"degraded": func(c *Core, now time.Duration) { c.SetDegraded(now, true) },
+		"tracker":  func(c *Core, now time.Duration) { c.SetTrackerResults(now, 1, false) },
+		"drain":    func(c *Core, now time.Duration) { c.Drain(now, true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(3) {
+				p := newLinkPair(t, seed, simLease, true)
+				p.standby.inbound = linkFault{delay: 120 * time.Millisecond}
+				p.run(p.now + 10*time.Second)
+				p.owner.call(begin)
+				if took := p.runUntilStandbyServes(time.Minute); took > DefaultHysteresis+5*time.Second {
+					t.Errorf("seed %d: the standby serves after %v", seed, took)
+				}
+			}
+		})
+	}
+}
+
+// The operator replugs the cable of a deaf standby, which does not cure it.
+func TestRepluggedDeafStandbyStaysOut(t *testing.T) {
+	for seed := range uint64(10) {
+		p := newLinkPair(t, seed, simLease, true)
+		p.standby.inbound.loss = 1
+		p.settle(t, 5*time.Second)
+		p.standby.call(func(c *Core, now time.Duration) { c.SetLink(now, false) })
+		p.settle(t, time.Second)
+		p.standby.call(func(c *Core, now time.Duration) { c.SetLink(now, true) })
+		p.standby.deaf = true
+		if gap := p.runMeasuringGaps(30 * time.Second); gap > 0 || !p.standby.kernel.open.Empty() {
+			t.Errorf("seed %d: unserved for %v; the deaf standby has %q; %v", seed, gap, p.standby.kernel.open, p.failures)
+		}
+	}
+}
+
+// The switch forwards nothing for a second, and no carrier is lost.
+func TestPauseOfWholeLANMovesNothing(t *testing.T) {
+	pause := func(p linkPair) {
+		p.owner.inbound.loss, p.standby.inbound.loss = 1, 1
+		p.run(p.now + time.Second)
+		p.owner.inbound.loss, p.standby.inbound.loss = 0, 0
+	}
+	t.Run("gap afterwards", func(t *testing.T) {
+		checkNoWorse(t, simLease, func(p linkPair) time.Duration {
+			pause(p)
+			return p.runMeasuringGaps(5 * time.Second)
+		})
+	})
+	t.Run("owner afterwards", func(t *testing.T) {
+		moves := map[bool]int{}
+		for _, checksLink := range []bool{true, false} {
+			for seed := range uint64(20) {
+				p := newLinkPair(t, seed, simLease, checksLink)
+				pause(p)
+				if p.run(p.now + 10*time.Second); p.owner.kernel.open.Empty() {
+					moves[checksLink]++
+				}
+			}
+		}
+		if moves[true] > moves[false] {
+			t.Errorf("the share moved on %d of 20 seeds with the link check, and on %d without", moves[true], moves[false])
+		}
+	})
+}
+
+// Clients fill the owner's port.
+func TestCongestedOwnerWithSecondFault(t *testing.T) {
+	congest := func(p linkPair, queue time.Duration) {
+		p.owner.inbound = linkFault{delay: queue, since: p.now, fillTime: 2 * time.Second}
+		p.run(p.now + 5*time.Second)
+	}
+	// The packets in the queue were sent before the standby took over, so it has accepted none of them.
+	t.Run("stops sending", func(t *testing.T) {
+		var longest time.Duration
+		for seed := range uint64(10) {
+			p := newLinkPair(t, seed, simLease, true)
+			congest(p, 3*simLease)
+			p.owner.outbound.loss = 1
+			longest = max(longest, p.runMeasuringOverlap(3*time.Second))
+		}
+		if longest > 3*simLease {
+			t.Errorf("both accept for %v", longest)
+		}
+	})
+	t.Run("standby dies", func(t *testing.T) {
+		var longest time.Duration
+		for seed := range uint64(10) {
+			p := newLinkPair(t, seed, simLease, true)
+			congest(p, 350*time.Millisecond)
+			p.standby.kill()
+			longest = max(longest, p.runMeasuringGaps(5*time.Second))
+		}
+		if longest > 0 {
+			t.Errorf("unserved for %v", longest)
+		}
+	})
+}
+
+// Switches that inspect ARP commonly disable a port at fifteen frames a second.
+func TestLinkChecksAreRareAtShortLeases(t *testing.T) {
+	for _, lease := range []time.Duration{60 * time.Millisecond, 150 * time.Millisecond} {
+		p := newLinkPair(t, 1, lease, true)
+		p.standby.kill()
+		p.standby.inbound.loss = 1
+		p.standby.start()
+		p.run(p.now + 2*time.Second)
+		p.owner.linkChecks = 0
+		if p.run(p.now + time.Second); p.owner.linkChecks >= 15 {
+			t.Errorf("lease %v: the healthy owner sends %d requests a second", lease, p.owner.linkChecks)
+		}
+	}
+}
+
+func TestStopBesideCongestedStandbyLeavesGapOfLessThanALease(t *testing.T) {
+	for seed := range uint64(5) {
+		p := newLinkPair(t, seed, simLease, true)
+		p.standby.inbound = linkFault{delay: 120 * time.Millisecond}
+		p.run(p.now + 10*time.Second)
+		p.owner.call(func(c *Core, now time.Duration) { c.Leave(now) })
+		if gap := p.runMeasuringGaps(5 * time.Second); gap > simLease {
+			t.Errorf("seed %d: unserved for %v", seed, gap)
+		}
+	}
+}
+
+func TestSurvivorBesideRateLimitingRouterKeepsServing(t *testing.T) {
+	p := newLinkPair(t, 1, simLease, true)
+	p.limitRouter(500 * time.Millisecond)
+	p.standby.kill()
+	p.run(p.now + 20*time.Second)
+	if gap := p.runMeasuringGaps(10 * time.Second); gap > 0 || p.owner.core.stats.Fences > 0 {
+		t.Errorf("unserved for %v of 10 s, after %d fences", gap, p.owner.core.stats.Fences)
+	}
+}
