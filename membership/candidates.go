@@ -23,6 +23,8 @@ type candidate struct {
 	// canGainBuckets is set if the director could get the votes to open a further bucket. Under
 	// quorum lan a director that does not hear all others cannot (rule M5).
 	canGainBuckets bool
+	// lacksConnections is set if the connections of a bucket would end when the director gains it.
+	lacksConnections bool
 	// reachesPingNode is set if at least one ping node answers the director.
 	reachesPingNode bool
 
@@ -87,7 +89,7 @@ func (c *Core) rankDirectors() []candidate {
 			Seat: c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
 			failedTrackers: c.health.trackers.failedCount, delaysFailback: c.delaysFailback(),
 			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.isCut() || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.isCut(),
-			reachesPingNode: c.health.reachablePingNodes > 0,
+			reachesPingNode: c.health.reachablePingNodes > 0, lacksConnections: c.health.lacksConnections,
 		})
 	}
 	for _, p := range c.peers {
@@ -99,7 +101,7 @@ func (c *Core) rankDirectors() []candidate {
 				Seat: c.seatFor(p.id, p.incarnation, p.heartbeat.Weight), name: p.heartbeat.Name, rank: r,
 				failedTrackers: p.heartbeat.failedTrackers(), delaysFailback: p.heartbeat.moreFlags&moreFlagDelaysFailback != 0,
 				hasOpenBuckets: !p.heartbeat.Open.Empty(), missesSomeDirectors: p.hasFlag(FlagCut), canGainBuckets: c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
-				reachesPingNode: p.heartbeat.Reach > 0,
+				reachesPingNode: p.heartbeat.Reach > 0, lacksConnections: p.heartbeat.moreFlags&moreFlagLacksConnections != 0,
 			})
 		}
 	}

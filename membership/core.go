@@ -126,6 +126,7 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	h, was := &next.health, &c.health
 	h.reachablePingNodes, h.lastPingReplyAt, h.fewerPingNodes = was.reachablePingNodes, was.lastPingReplyAt, was.fewerPingNodes
 	h.degradeRequested, h.degraded, h.trackers = was.degradeRequested, was.degraded, was.trackers
+	h.lacksConnections = was.lacksConnections
 	next.operator = operatorState{drainRequested: c.operator.drainRequested, freezeToggleCount: c.operator.freezeToggleCount, pin: c.operator.pin}
 	next.SetResourceClaim(now, c.claimsResources())
 	next.reporting.lastReported.freezeToggleCount = c.reporting.lastReported.freezeToggleCount

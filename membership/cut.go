@@ -97,17 +97,32 @@ func (c *Core) strandedBuckets(cs []candidate) partition.Set {
 	return idle
 }
 
+// mayGetMoreBuckets reports whether s can get the votes to open further buckets, and no other
+// candidate would keep their connections better.
+func (s *candidate) mayGetMoreBuckets(cs []candidate) bool {
+	if !s.lacksConnections {
+		return s.canGainBuckets
+	}
+	return s.canGainBuckets && !slices.ContainsFunc(cs, func(o candidate) bool {
+		return o.canGainBuckets && !o.lacksConnections && o.rank <= s.rank && o.failedTrackers <= s.failedTrackers && o.servesClients()
+	})
+}
+
+func allMayGetMoreBuckets(cs []candidate) bool {
+	return !slices.ContainsFunc(cs, func(s candidate) bool { return !s.mayGetMoreBuckets(cs) })
+}
+
 // redirectToDirectorsThatCanGain corrects the proposed owners, so that buckets move only to
-// directors that can get the votes to open them, in equal parts. prev has the previous owners.
+// directors that may get more, in equal parts. prev has the previous owners.
 func (c *Core) redirectToDirectorsThatCanGain(owners, prev []string, cs []candidate) []string {
-	// load counts the buckets of each director that can gain.
+	// load counts the buckets of each director that may get more.
 	load := map[string]int{}
 	for i := range cs {
-		if cs[i].canGainBuckets {
+		if cs[i].mayGetMoreBuckets(cs) && !cs[i].isPassedOver(cs) {
 			load[cs[i].Node.String()] = 0
 		}
 	}
-	if c.master.isUnevenAfterCut = false; len(load) == len(cs) || len(load) == 0 {
+	if c.master.isUnevenAfterCut = false; len(load) == 0 || allMayGetMoreBuckets(cs) {
 		return owners
 	}
 	for _, o := range owners {
@@ -125,7 +140,7 @@ func (c *Core) redirectToDirectorsThatCanGain(owners, prev []string, cs []candid
 		switch {
 		case able, o == prevOwner && !stranded.Has(b):
 			continue
-		case !stranded.Has(b) && slices.ContainsFunc(cs, func(s candidate) bool { return s.Node.String() == prevOwner }):
+		case !stranded.Has(b) && slices.ContainsFunc(cs, func(s candidate) bool { return s.Node.String() == prevOwner && !s.isPassedOver(cs) }):
 			owners[b] = prevOwner
 		default:
 			owners[b] = leastLoadedDirector(load, cs)
@@ -152,7 +167,7 @@ func leastLoadedDirector(load map[string]int, cs []candidate) (to string) {
 // out again. That is so once all directors have been able to open further buckets for
 // Config.Hysteresis.
 func (c *Core) isRebalanceDue(cs []candidate) bool {
-	if !c.master.isUnevenAfterCut || slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGainBuckets }) {
+	if !c.master.isUnevenAfterCut || !allMayGetMoreBuckets(cs) {
 		c.master.unevenLastNeededAt = c.now
 	}
 	return c.master.isUnevenAfterCut && c.now-c.master.unevenLastNeededAt > c.cfg.Hysteresis

@@ -373,3 +373,29 @@ func TestUnfitDirectorTakesOnlyBucketsNoOtherCanOpen(t *testing.T) {
 		w.wantBucketCounts(t, "when all hear each other again", 8, 8, 0, 0)
 	}
 }
+
+// d1 has lost its syncd, so the connections of any bucket that it gains would end.
+func TestDirectorWithoutConnectionsKeepsItsBucketsAndGainsNone(t *testing.T) {
+	for name, giveUp := range map[string]func(n *simNode){
+		"death":   (*simNode).kill,
+		"drain":   func(n *simNode) { n.w.setDrain(n.index, true) },
+		"tracker": func(n *simNode) { n.call(func(c *Core, now time.Duration) { c.SetTrackerResults(now, 1, false) }) },
+	} {
+		w := settledWorld(t, 3, faults{})
+		setLacksConnections := func(on bool) {
+			w.nodes[1].call(func(c *Core, now time.Duration) { c.SetLacksConnections(now, on) })
+		}
+		own := w.bucketCounts()[1]
+		setLacksConnections(true)
+		w.settle(t, time.Second)
+		giveUp(w.nodes[0])
+		w.settle(t, 2*DefaultHysteresis)
+		w.wantBucketCounts(t, "after a "+name, 0, own, simBuckets-own)
+		setLacksConnections(false)
+		w.settle(t, 2*DefaultHysteresis)
+		w.wantBucketCounts(t, "when syncd is back after a "+name, 0, 8, 8)
+		setLacksConnections(true)
+		w.nodes[2].kill()
+		w.settle(t, 2*DefaultHysteresis)
+	}
+}

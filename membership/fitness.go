@@ -28,6 +28,8 @@ type healthState struct {
 	// degradeRequested is set while the caller reports, with SetDegraded, that this node
 	// serves worse than a healthy one.
 	degradeRequested bool
+	// lacksConnections is the value of SetLacksConnections.
+	lacksConnections bool
 	// degraded follows degradeRequested, with Config.Hysteresis.
 	degraded debouncer
 	trackers trackerState

@@ -199,6 +199,9 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.HasPoorLink() {
 		f |= moreFlagPoorLink
 	}
+	if c.health.lacksConnections {
+		f |= moreFlagLacksConnections
+	}
 	if c.link.hearsNothing {
 		f |= moreFlagHearsNothing
 	}

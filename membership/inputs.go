@@ -105,6 +105,13 @@ func (c *Core) SetReach(now time.Duration, nodes int) {
 // SetDegraded sets whether this node would serve worse than a healthy one.
 func (c *Core) SetDegraded(now time.Duration, on bool) { c.now, c.health.degradeRequested = now, on }
 
+// SetLacksConnections sets whether this node has stopped getting the other directors' connections.
+// It then keeps its buckets, and gets further ones only if no other director can take them.
+func (c *Core) SetLacksConnections(now time.Duration, on bool) {
+	c.now = now
+	c.health.lacksConnections = on
+}
+
 // SetWeight changes this node's weight.
 func (c *Core) SetWeight(now time.Duration, w uint16) { c.now, c.cfg.Weight = now, w }
 

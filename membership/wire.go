@@ -222,6 +222,8 @@ const (
 	moreFlagMissesPeer = 1 << 9
 	// moreFlagHearsNothing means that nothing has reached the sender for a lease wait.
 	moreFlagHearsNothing = 1 << 8
+	// moreFlagLacksConnections means that the sender gets no copies of the others' connections.
+	moreFlagLacksConnections = 1 << 7
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has

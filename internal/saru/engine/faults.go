@@ -110,6 +110,8 @@ func (e *Engine) advertiseFitness(now time.Duration) {
 	weight, degraded := fit.AdvertisedWeight(e.servingWeight(), e.trialWeight, fit.IsOnTrial && e.hasHealthyPeer(now))
 	e.core.SetWeight(now, weight)
 	e.core.SetDegraded(now, degraded)
+	// In mode routed no connection moves with a bucket.
+	e.core.SetLacksConnections(now, e.syncdBarriers != nil && e.faults.Get(fault.SourceSyncd, "").IsActive())
 }
 
 // servingWeight returns the weight that this director advertises while it has no outage. A degraded
