@@ -202,6 +202,9 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.health.lacksConnections {
 		f |= moreFlagLacksConnections
 	}
+	if c.hasLostHosts() {
+		f |= moreFlagLostHosts
+	}
 	if c.link.hearsNothing {
 		f |= moreFlagHearsNothing
 	}

@@ -58,7 +58,9 @@ type linkState struct {
 	hostsAnswer bool
 	// hostMisses counts the requests in a row that went unanswered although peers answered.
 	hostMisses int
-	// lastHostMissAt is when that last happened.
+	// hostsLostAt is the last tick at which so many were unanswered that the hosts counted as silent.
+	hostsLostAt time.Duration
+	// lastHostMissAt is when such a request last went unanswered.
 	lastHostMissAt time.Duration
 
 	// lastMissAt is when a request last went unanswered while acks were missing too.
@@ -81,7 +83,7 @@ type linkState struct {
 }
 
 func newLinkState() linkState {
-	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo}
+	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo}
 }
 
 func (l *linkState) forgetEvidence() {
@@ -135,6 +137,9 @@ func (c *Core) evaluateLink(late bool) {
 	if l.isPending && c.now-l.askedAt >= c.linkCheckTimeout() {
 		l.isPending = false
 		c.countUnansweredRequest()
+	}
+	if l.hostMisses >= hostsSilentAfterMisses {
+		l.hostsLostAt = c.now
 	}
 	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
 	// A lost carrier must not count against the link when it is back.
@@ -229,7 +234,28 @@ func (c *Core) hasJustHeardPeerOtherThan(p *peer) bool {
 func (c *Core) HasPoorLink() bool {
 	l := &c.link
 	isStillUnanswered := l.lastMissAt > max(l.lastAckAt, l.lastReplyAt)
-	return l.hearsNothing || l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered)
+	return l.hearsNothing || l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered) || c.hasLostClientsLAN()
+}
+
+// hasLostClientsLAN reports whether the hosts have stopped answering while frames between the
+// directors are missing too. A network of the directors' own still carries the acks then.
+func (c *Core) hasLostClientsLAN() bool {
+	return c.link.hostMisses >= hostsSilentAfterMisses && slices.ContainsFunc(c.peers, func(p *peer) bool {
+		return p.isHeardDirector() && (p.areFramesMissing || p.heartbeat.LAN.Evidence.showsSplit())
+	})
+}
+
+// hasLostHosts reports whether the hosts that used to answer are silent, or were within the last
+// lease. They may answer a moment before the first heartbeat crosses a healed split.
+func (c *Core) hasLostHosts() bool { return c.now-c.link.hostsLostAt < c.cfg.Lease }
+
+// compareHosts is positive if only p has lost its hosts, and negative if only this node has. After a
+// split, the side that kept the router has served the clients.
+func (c *Core) compareHosts(p *peer) int {
+	if !c.checksLink() || !p.checksLink() {
+		return 0
+	}
+	return cmp.Compare(p.heartbeat.moreFlags&moreFlagLostHosts, c.outbox.lastHeartbeat.moreFlags&moreFlagLostHosts)
 }
 
 // hasPoorLink reports whether p has announced a poor link.

@@ -186,3 +186,29 @@ func TestLinkChecksAreRare(t *testing.T) {
 	w.run(w.now + time.Second)
 	checkRate("alone", 0, 0)
 }
+
+// Two directors behind a dead uplink have had no clients, although they are the larger side.
+func TestSideWithRouterKeepsItsBucketsAfterSplit(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newWorld(seed, 3, faults{router: true, cuts: true}, 0)
+		w.after(0, w.monitor)
+		w.settle(t, w.randomDuration(5*time.Second, 6*time.Second))
+		serving := w.nodes[seed%3]
+		setSplit := func(on bool) {
+			for _, n := range w.nodes {
+				w.setCut(serving, n, on)
+				n.missesRouter = on && n != serving
+			}
+		}
+		setSplit(true)
+		w.settle(t, 5*time.Second)
+		events := serving.collectEvents()
+		setSplit(false)
+		w.settle(t, 5*time.Second)
+		for _, e := range eventsOfKind(*events, Closed) {
+			if e.Why != reasonHandedOver {
+				t.Errorf("seed %d: %v", seed, e)
+			}
+		}
+	}
+}

@@ -41,7 +41,7 @@ func (w *world) passLinks(links ...linkFault) (lag time.Duration, isLost bool) {
 func (n *simNode) performLinkCheck(run int) {
 	w := n.w
 	n.linkChecks++
-	if !w.faults.router || n.deaf || n.mute || n.noCarrier || w.chance(w.faults.drop) {
+	if !w.faults.router || n.missesRouter || n.deaf || n.mute || n.noCarrier || w.chance(w.faults.drop) {
 		return
 	}
 	lag, isLost := w.passLinks(n.outbound, n.inbound)

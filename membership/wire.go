@@ -212,8 +212,8 @@ const (
 	// moreMaskFailedTrackers covers the number of the sender's trackers that fail.
 	moreMaskFailedTrackers = 7 << failedTrackersShift
 	failedTrackersShift    = 12
-	// moreFlagChecksLink means that the sender follows the rules H10 and H11, and so sets the next
-	// three flags.
+	// moreFlagChecksLink means that the sender follows the rules H10 and H11, and so sets the
+	// flags about its link.
 	moreFlagChecksLink = 1 << 11
 	// moreFlagPoorLink means that the sender's own link loses or delays packets.
 	moreFlagPoorLink = 1 << 10
@@ -224,6 +224,8 @@ const (
 	moreFlagHearsNothing = 1 << 8
 	// moreFlagLacksConnections means that the sender gets no copies of the others' connections.
 	moreFlagLacksConnections = 1 << 7
+	// moreFlagLostHosts means that the hosts on the sender's LAN have stopped answering it.
+	moreFlagLostHosts = 1 << 6
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has

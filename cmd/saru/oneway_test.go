@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 )
 
@@ -32,6 +33,34 @@ func TestDirectorThatCannotSendIsTheOneThatGivesWay(t *testing.T) {
 				}
 			}
 			s.eventually("all clients are still served", s.findUnservedClient)
+		})
+	}
+}
+
+// With a network of their own the directors stay in touch. The standby's lost probes must not make
+// the owner seem to fail, and its fault must show.
+func TestStandbyWithOneWayLinkIsBlamedBesideClusterNetwork(t *testing.T) {
+	need.Long(t)
+	for name, hook := range map[string]string{"deaf": "egress", "mute": "ingress"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSplitSite(t, splitSiteOptions{mode: "single", directors: 2})
+			owner, standby := s.nodes[0], s.nodes[1]
+			for _, n := range s.nodes {
+				s.run(n.ns, "ip route add default via 10.9.0.1")
+			}
+			s.start()
+			owner.awaitHeadline("healthy")
+			time.Sleep(3 * time.Second)
+			s.dropAtSwitch(hook, "", standby)
+			owner.awaitHeadline("degraded")
+			for end := time.Now().Add(12 * time.Second); time.Now().Before(end); time.Sleep(pace.pollInterval) {
+				st, err := owner.status()
+				s.must(err)
+				if st.Verdict.Level != verdict.Degraded || st.Share.OpenBuckets == 0 {
+					t.Fatalf("the owner has %d buckets, and says %+v", st.Share.OpenBuckets, st.Verdict)
+				}
+			}
 		})
 	}
 }
