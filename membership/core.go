@@ -164,7 +164,8 @@ func (c *Core) maxHoldWithoutRenewal() time.Duration {
 	if c.usesMajorityQuorum() || c.hasBug(bugClosesAfterShortStall) {
 		return c.cfg.Lease / 2
 	}
-	return c.cfg.Lease - c.cfg.Interval
+	// The margin keeps this close before the lapse of the lease, which would fence the node.
+	return c.cfg.Lease - min(c.cfg.Interval, c.cfg.Lease/100+2*maxTimerLateness)
 }
 
 // deafTimeout returns for how long a peer may fail to confirm this node's heartbeats before it

@@ -306,7 +306,7 @@ func (c *Core) recordSentHeartbeat(hb *Heartbeat, consent Consent) *sentHeartbea
 }
 
 // tryStartHeartbeats reports whether this node may send heartbeats, and records when it first
-// may. While others serve, a newcomer sends none until it may vote (rule V3) and has passed
+// may. While others serve or are about to, a newcomer sends none until it may vote (rule V3) and has passed
 // probation (rule H7). Peers would otherwise wait for its vote, and a move would leave a gap. A
 // node also sends none while a clone serves under its name.
 func (c *Core) tryStartHeartbeats() bool {
@@ -314,7 +314,7 @@ func (c *Core) tryStartHeartbeats() bool {
 		return false
 	}
 	if c.join.firstHeartbeatSentAt == 0 {
-		if c.now-c.startedAt <= 2*c.cfg.Interval || c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isFirstOwnerClaiming()) || c.wouldDelayPeers() {
+		if c.now-c.startedAt <= 2*c.cfg.Interval || c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isAnyPeerAboutToServe()) || c.wouldDelayPeers() {
 			return false
 		}
 		c.join.firstHeartbeatSentAt = c.now

@@ -245,13 +245,6 @@ func (c *Core) electionReason(from, to NodeID) string {
 	}
 }
 
-// isFirstOwnerClaiming reports whether a peer is about to open the share in mode single. At a
-// cold start a preferred director then takes the share over at once, and must not have to wait
-// for a newcomer's vote.
-func (c *Core) isFirstOwnerClaiming() bool {
-	return c.cfg.Single && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeard && !p.heartbeat.Want.Empty() })
-}
-
 // OwnsUntil returns the time until which this node may announce the virtual addresses on the
 // LAN, or 0. No other director can open the share before then, unless a later input makes
 // OwnsUntil return 0 first.

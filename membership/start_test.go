@@ -202,3 +202,28 @@ func TestSendOnlyInterfaceDoesNotCloseHealthyPeer(t *testing.T) {
 		}
 	}
 }
+
+// The restarted owner may not vote for a lease wait. The standby must not have to wait for that.
+func TestQuickRestartOfOwnerDoesNotDelayTakeover(t *testing.T) {
+	for seed := range uint64(5) {
+		p := newLinkPair(t, seed, 10*simLease, true)
+		p.owner.kill()
+		p.after(p.lease/3, p.owner.start)
+		if took := p.runUntilStandbyServes(time.Minute); took > LeaseWait(p.lease)*101/100+gapBound {
+			t.Errorf("seed %d: the takeover needs %v", seed, took)
+		}
+	}
+}
+
+// A conversion promises that a stall of four fifths of its long lease runs no script.
+func TestOwnerKeepsShareThroughStallOfFourFifthsOfLongLease(t *testing.T) {
+	for seed := range uint64(20) {
+		p := newLinkPair(t, seed, 3400*time.Millisecond, true)
+		events := p.owner.collectEvents()
+		p.owner.stalledUntil = p.now + p.lease*4/5*99/100
+		p.settle(t, 3*p.lease)
+		if closed := eventsOfKind(*events, Closed); len(closed) > 0 {
+			t.Errorf("seed %d: %v", seed, closed)
+		}
+	}
+}
