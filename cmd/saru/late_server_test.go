@@ -75,3 +75,22 @@ func TestServerThatEndsIsNotBlamedOnFlooding(t *testing.T) {
 	l.stopCleanly(d1)
 	l.awaitBuckets("d2 has all", servedWithout(d1))
 }
+
+// No other director is left to probe the last one.
+func TestLastDirectorReportsItsDeadServer(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	l := newLab(t, 1, "")
+	l.editConfig("[timing]", "mode = 'auto'\nprobe_ports = [80]\n[timing]")
+	d1 := l.nodes[0]
+	servers := l.startNameServers("tcp4", ":80")
+	defer servers.close()
+	l.start()
+	d1.awaitHeadline("healthy")
+	// The listener is looked at twice a second.
+	time.Sleep(time.Second)
+	servers.stop(0)
+	d1.awaitVerdict(verdict.NotServed, "server_not_listening d1")
+	servers.start(l, d1, 0, "tcp4", ":80")
+	d1.awaitVerdict(verdict.Healthy)
+}

@@ -11,6 +11,9 @@ import (
 // noticeLifetime is how long a notice may take to arrive, after a start or a lapse of gossip.
 const noticeLifetime = 5 * time.Second
 
+// serverRestartTime is for how long a server may be gone without an alarm, as in a restart.
+const serverRestartTime = 2 * time.Second
+
 // An ownServerGate keeps a director from taking clients in the active modes while its own server does
 // not listen. Whether a director with clients fails them is left to the probes, since clients may
 // also be served without a listener, as by DNAT to a container. For the same reason the gate closes
@@ -20,6 +23,10 @@ type ownServerGate struct {
 	// notice is what this director tells the others.
 	notice                     probe.OwnerNotice
 	hasListened, hasHadBuckets bool
+	// isLastServerDown means that this director has clients, its server has ended, and no other director
+	// is left to probe it. lastListenedAt is when that server was last seen.
+	isLastServerDown bool
+	lastListenedAt   time.Duration
 	// peerListensUntil is the time until which another director's server counts as listening.
 	peerListensUntil time.Duration
 }
@@ -39,6 +46,11 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 	isListening := in.listener == probe.Listening
 	g.hasListened = g.hasListened || isListening
 	g.hasHadBuckets = g.hasHadBuckets || in.hasBuckets
+	if isListening {
+		g.lastListenedAt = now
+	}
+	hasEnded := in.listener == probe.NotListening && g.hasListened && now-g.lastListenedAt >= serverRestartTime
+	g.isLastServerDown = hasEnded && in.hasBuckets && len(in.peers) == 0
 	g.notice.IsListening = isListening
 	if isListening && !(in.mayStartServer && g.hasHadBuckets) {
 		g.notice.ListensWithoutPrograms = true
@@ -59,9 +71,9 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 	}
 }
 
-// updateOwnServerGate reports a fault while the gate is closed.
+// updateOwnServerGate reports a fault while the gate is closed, or the last server is down.
 func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string]reportSet) error {
-	if m.settings.UsesIPVS || len(m.settings.ProbePorts) == 0 && !m.ownServerGate.isClosed {
+	if m.settings.UsesIPVS || len(m.settings.ProbePorts) == 0 && !m.ownServerGate.isClosed && !m.ownServerGate.isLastServerDown {
 		return nil
 	}
 	snap, err := m.cfg.OwnerEngine.Snapshot(ctx)
@@ -79,16 +91,26 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 		}
 	}
 	in.lacksNotices = in.lacksNotices || len(in.peers) == 0
-	wasClosed := m.ownServerGate.isClosed
+	before := m.ownServerGate.describeFault(m.settings.ProbePorts)
 	m.ownServerGate.update(m.now(), in)
 	m.ownServerGate.isClosed = m.ownServerGate.isClosed && m.mayGiveShareAway.Load()
-	switch isClosed := m.ownServerGate.isClosed; {
-	case isClosed && !wasClosed:
-		f := fault.Fault{Source: fault.SourceListener, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage}
-		describeMissingListener(&f, m.settings.ProbePorts)
+	if f := m.ownServerGate.describeFault(m.settings.ProbePorts); f.Effect != before.Effect || f.IsActive() != before.IsActive() {
 		m.cfg.Engine.SetFault(ctx, f)
-	case wasClosed && !isClosed:
-		m.cfg.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceListener})
 	}
 	return nil
+}
+
+// describeFault returns the gate's fault, which has no message if there is none.
+func (g *ownServerGate) describeFault(ports []uint16) fault.Fault {
+	f := fault.Fault{Source: fault.SourceListener}
+	switch {
+	case g.isClosed:
+		f.Effect, f.DegradeKind = fault.EffectDegrade, fault.DegradeAsOutage
+	case g.isLastServerDown:
+		f.Effect = fault.EffectWarn
+	default:
+		return f
+	}
+	describeMissingListener(&f, ports)
+	return f
 }
