@@ -79,8 +79,10 @@ type measurement struct {
 
 // hasOwnerFailed reports whether the owner's service really failed. keepalived's site is the
 // evidence: the incident hit its owner, and a client lost a request or the standby took over.
+// An owner without its own address has failed too: its own connections, such as a proxy's, then
+// leave from the virtual address, which the clients of this test do not notice.
 func (m measurement) hasOwnerFailed(in incident) bool {
-	return in.onOwner && (m.keepalived.countLost() > 0 || m.keepalived.countPromotions(1) > 0)
+	return in.onOwner && (in.kind.name == "lost address" || m.keepalived.countLost() > 0 || m.keepalived.countPromotions(1) > 0)
 }
 
 // judge returns the ways in which saru was worse than keepalived.
