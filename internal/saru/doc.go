@@ -36,6 +36,7 @@
 //	3  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   services   reads IPVS, and changes the share's division as it requires
 //	   ownernet   gives the owner its addresses, routes and rules, with share.local = "owner"
+//	   hostnet    finds a lost own address or default route
 //	   ifcheck    finds a virtual address that belongs to another interface
 //	   addrlist   compares this director's addresses with those of the others; no I/O
 //	   route      says how fit the director is, by addresses that a routing daemon exports
