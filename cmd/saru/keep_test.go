@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/released"
 )
@@ -170,6 +171,46 @@ func TestConnectionsThatAreNoLongerKeptAreReset(t *testing.T) {
 	}
 }
 
+// A director that cannot answer its clients must not keep them from their reset.
+func TestConnectionsOfDirectorThatCannotAnswerAreReset(t *testing.T) {
+	need.Long(t)
+	for name, damage := range map[string]string{
+		"firewall":      "nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i tcp dport 8080 drop'",
+		"default route": "ip route del default; ip -6 route del default",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
+			l.serveOnAllInGo()
+			l.client = l.newNS()
+			l.linkNamespaces(l.host, l.client, "10.77.0", "2001:db8:77:")
+			for _, n := range l.nodes {
+				l.must(n.sh(addDefaultRoute4 + "; " + addDefaultRoute6))
+			}
+			d1, d2 := l.startAndHold()
+			d1.awaitVerdict(verdict.Healthy)
+			l.must(d1.sh(damage))
+			d2.awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
+			time.Sleep(pastLingering)
+			l.checkHeldAreReset()
+		})
+	}
+}
+
+// A proxy that stops gently refuses new connections, and finishes the others.
+func TestConnectionsAreKeptWhileNewOnesAreRefused(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
+	l.serveOnAllInGo()
+	d1, d2 := l.startAndHold()
+	d1.awaitVerdict(verdict.Healthy)
+	l.must(d1.sh("nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i tcp dport 8080 tcp flags == syn reject with tcp reset'"))
+	d2.awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
+	time.Sleep(pastLingering)
+	l.checkHeld("/")
+}
+
 func TestUndrainEndsTheWaitForKeptConnections(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -193,12 +234,7 @@ func TestContainersConnectionsSurvivePlannedMoves(t *testing.T) {
 	t.Parallel()
 	l := newKeepLab(t, 2, "flood", "")
 	for _, n := range l.nodes {
-		container := l.newNS()
-		l.serveInGo(container, n.name)
-		l.linkNamespaces(n.ns, container, "172.17.0", "fd00:17:")
-		l.must(n.sh(`nft 'add table inet docker; add chain inet docker ports { type nat hook prerouting priority -100; }
-			add rule inet docker ports tcp dport 8080 dnat ip to 172.17.0.2
-			add rule inet docker ports tcp dport 8080 dnat ip6 to fd00:17::2'`))
+		l.serveInContainer(n)
 	}
 	d1, d2 := l.startAndHold()
 	l.hold(d1, d2)

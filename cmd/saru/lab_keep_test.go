@@ -230,3 +230,13 @@ func (l *keepLab) linkNamespaces(router, host netns.NsHandle, prefix4, prefix6 s
 	l.run(host, "ip route add default via "+prefix4+".1")
 	l.run(host, "ip route add default via "+prefix6+":1")
 }
+
+// serveInContainer makes n answer on keptPort by DNAT, without a listener of its own.
+func (l *keepLab) serveInContainer(n *node) {
+	container := l.newNS()
+	l.serveInGo(container, n.name)
+	l.linkNamespaces(n.ns, container, "172.17.0", "fd00:17:")
+	l.must(n.sh(`nft 'add table inet docker; add chain inet docker ports { type nat hook prerouting priority -100; }
+		add rule inet docker ports tcp dport 8080 dnat ip to 172.17.0.2
+		add rule inet docker ports tcp dport 8080 dnat ip6 to fd00:17::2'`))
+}

@@ -35,6 +35,8 @@ type hostNetwork struct {
 
 	wasReloaded   atomic.Bool
 	lacksBindAddr atomic.Bool
+	// failsClients means that a lost address or route keeps answers from some clients.
+	failsClients atomic.Bool
 	// defaultRoutes names the families for this director's report.
 	defaultRoutes atomic.Pointer[[]string]
 }
@@ -109,7 +111,9 @@ func (rs *runningShare) checkHostNetwork(ctx context.Context) ([]fault.Fault, er
 	if len(lost) == 0 && !slices.ContainsFunc(interfaces, func(in hostnet.Interface) bool { return !in.IsUp }) {
 		routeFault = h.routes.FindFault(now, s, shares)
 	}
-	return []fault.Fault{hostnet.DescribeLostAddrs(s, lost, h.lacksBindAddr.Load(), h.routes.HasLostRoute()), routeFault}, nil
+	addressFault := hostnet.DescribeLostAddrs(s, lost, h.lacksBindAddr.Load(), h.routes.HasLostRoute())
+	h.failsClients.Store(addressFault.FailsClients || routeFault.FailsClients)
+	return []fault.Fault{addressFault, routeFault}, nil
 }
 
 // listOthersDefaultRoutes returns the families in which other directors have default routes. isKnown

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/internal/saru/hostconns"
+	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
 	"saru/partition"
 )
@@ -39,9 +40,13 @@ func (l *localConnSource) CountByBucket() ([]int, error) {
 }
 
 // KeepTime returns timing.keep_connections as of the last reload. It returns 0 beside a director
-// of an earlier release, which would reset the connections or forward none of their packets.
+// of an earlier release, which would reset the connections or forward none of their packets. It
+// also returns 0 while this director cannot answer, because only a reset helps its clients then.
 func (l *localConnSource) KeepTime() time.Duration {
 	rs := l.share
+	if rs.isUnableToAnswer() {
+		return 0
+	}
 	for _, m := range rs.gossip.Members() {
 		if m.Name != rs.startSettings.NodeName && m.Role == rs.startSettings.Role() && !m.KeepsConns {
 			return 0
@@ -52,4 +57,12 @@ func (l *localConnSource) KeepTime() time.Duration {
 		s = rs.startSettings
 	}
 	return s.File.Timing.KeepConnsFor.Std()
+}
+
+// isUnableToAnswer reports whether packets get lost between the clients and this director's server.
+// A refusal does not count: a proxy that stops gently still finishes its connections.
+func (rs *runningShare) isUnableToAnswer() bool {
+	probed, _ := rs.prober.Status()
+	own := probed[rs.startSettings.NodeName]
+	return own.IsAtFault && own.Result == probe.ViewSilent.String() || rs.share.hostNetwork.failsClients.Load()
 }
