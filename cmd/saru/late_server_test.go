@@ -1,9 +1,14 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/verdict"
 	"saru/test/need"
 )
@@ -74,6 +79,47 @@ func TestServerThatEndsIsNotBlamedOnFlooding(t *testing.T) {
 	// The last director serves whatever its server does.
 	l.stopCleanly(d1)
 	l.awaitBuckets("d2 has all", servedWithout(d1))
+}
+
+// The servers run in containers, so no director ever has a listener.
+func TestStartWithoutAnyListenerIsNoFault(t *testing.T) {
+	t.Parallel()
+	l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
+	faultMark := filepath.Join(l.dir, "fault")
+	l.editConfig("[timing]", "[notify]\nfault = 'touch "+faultMark+"'\n[timing]")
+	isOfListener := func(p verdict.Problem) bool { return p.Kind == fault.SourceListener.String() }
+	for _, n := range l.nodes {
+		l.serveInContainer(n)
+		n.start()
+		n.awaitStatus("has buckets", func(st *api.Status) bool {
+			if st.Verdict != nil && slices.ContainsFunc(st.Verdict.Problems, isOfListener) {
+				t.Errorf("the verdict of %s has %q", n.name, st.Verdict.ProblemTexts())
+			}
+			return st.Share.OpenBuckets > 0
+		})
+	}
+	if _, err := os.Stat(faultMark); err == nil {
+		t.Error("the script for FAULT has run")
+	}
+}
+
+func TestLastDirectorReportsServerThatNeverListened(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	l.serveInGo(d1.ns, d1.name)
+	d1.start()
+	l.awaitBuckets("d1 serves", l.sharedBy(1))
+	d2.start()
+	d1.awaitVerdict(verdict.Degraded, "server_not_listening d2")
+	time.Sleep(pastLingering)
+	l.stopCleanly(d1)
+	l.awaitBuckets("d2 has all", servedWithout(d1))
+	time.Sleep(2 * pastLingering)
+	if st, err := d2.status(); err != nil || st.Verdict.Level != verdict.NotServed {
+		t.Errorf("every client is refused, and the verdict is %v: %q", st.Verdict.Level, st.Verdict.ProblemTexts())
+	}
 }
 
 // No other director is left to probe the last one.

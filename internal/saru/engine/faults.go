@@ -31,11 +31,10 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	if f.Effect == fault.EffectDegrade || previous.Effect == fault.EffectDegrade {
 		e.advertiseFitness(now)
 	}
-	// The core may not join the cluster before syncd was polled once, so the join rule is
-	// passed on only with syncd's state. That is reported after every poll, so the join rules
-	// of other faults take effect within a second.
-	if f.Source == fault.SourceSyncdState {
-		e.wasSyncdPolled = true
+	// The core may not join the cluster before syncd was polled once. Its state is reported after
+	// every poll, so the join rules of other faults end within a second.
+	e.wasSyncdPolled = e.wasSyncdPolled || f.Source == fault.SourceSyncdState
+	if f.Source == fault.SourceSyncdState || f.JoinRule > previous.JoinRule {
 		e.updateJoinGate(now)
 	}
 }

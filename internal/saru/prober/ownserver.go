@@ -20,6 +20,10 @@ const serverRestartTime = 2 * time.Second
 // only while another director's server listens. The zero value is open.
 type ownServerGate struct {
 	isClosed bool
+	// awaitsNotices means that a starting director does not know yet whether the others listen.
+	awaitsNotices bool
+	// reported is the fault in effect.
+	reported fault.Fault
 	// notice is what this director tells the others.
 	notice                     probe.OwnerNotice
 	hasListened, hasHadBuckets bool
@@ -66,14 +70,15 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 	case now < g.peerListensUntil:
 		g.isClosed = g.isClosed || !in.hasBuckets || !g.hasListened
 	default:
-		// A starting director could get buckets before it has learnt that the others listen.
-		g.isClosed = now < noticeLifetime && in.lacksNotices && !in.hasBuckets
+		// The last director has no prober, so only the gate can tell that its clients are refused.
+		g.isClosed = g.isClosed && in.hasBuckets
 	}
+	g.awaitsNotices = in.listener == probe.NotListening && now < noticeLifetime && in.lacksNotices && !in.hasBuckets
 }
 
-// updateOwnServerGate reports a fault while the gate is closed, or the last server is down.
+// updateOwnServerGate updates the gate, and reports its fault.
 func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string]reportSet) error {
-	if m.settings.UsesIPVS || len(m.settings.ProbePorts) == 0 && !m.ownServerGate.isClosed && !m.ownServerGate.isLastServerDown {
+	if m.settings.UsesIPVS || len(m.settings.ProbePorts) == 0 && !m.ownServerGate.reported.IsActive() {
 		return nil
 	}
 	snap, err := m.cfg.OwnerEngine.Snapshot(ctx)
@@ -91,10 +96,13 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 		}
 	}
 	in.lacksNotices = in.lacksNotices || len(in.peers) == 0
-	before := m.ownServerGate.describeFault(m.settings.ProbePorts)
-	m.ownServerGate.update(m.now(), in)
-	m.ownServerGate.isClosed = m.ownServerGate.isClosed && m.mayGiveShareAway.Load()
-	if f := m.ownServerGate.describeFault(m.settings.ProbePorts); f.Effect != before.Effect || f.IsActive() != before.IsActive() {
+	g := &m.ownServerGate
+	g.update(m.now(), in)
+	if !m.mayGiveShareAway.Load() {
+		g.isClosed, g.awaitsNotices = false, false
+	}
+	if f := g.describeFault(m.settings.ProbePorts); f != g.reported {
+		g.reported = f
 		m.cfg.Engine.SetFault(ctx, f)
 	}
 	return nil
@@ -108,6 +116,11 @@ func (g *ownServerGate) describeFault(ports []uint16) fault.Fault {
 		f.Effect, f.DegradeKind = fault.EffectDegrade, fault.DegradeAsOutage
 	case g.isLastServerDown:
 		f.Effect = fault.EffectWarn
+	case g.awaitsNotices:
+		// This is no outage, since the directors may all serve without a listener.
+		f.JoinRule, f.Message = fault.JoinIfAlone, "waiting to learn whether the other directors' servers listen"
+		f.IsHiddenFromStatus = true
+		return f
 	default:
 		return f
 	}
