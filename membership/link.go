@@ -291,6 +291,13 @@ func (c *Core) mustGiveWay() bool {
 	})
 }
 
+// hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node although the
+// hosts do. Such a peer has been deaf since its start, or is a replay. A peer that has answered
+// speaks for itself.
+func (c *Core) hostsShowPeerDeaf(p *peer) bool {
+	return p != nil && !c.isVerifiedAlive(p) && c.link.hostsAnswer && !c.HasPoorLink()
+}
+
 // hasHeardHostSince reports whether a host has answered since p's heartbeat became overdue.
 func (c *Core) hasHeardHostSince(p *peer) bool {
 	return c.link.lastReplyAt > p.lastHeardAt+c.cfg.Interval*3/2

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -292,5 +293,26 @@ func TestSurvivorBesideRateLimitingRouterKeepsServing(t *testing.T) {
 	p.run(p.now + 20*time.Second)
 	if gap := p.runMeasuringGaps(10 * time.Second); gap > 0 || p.owner.core.stats.Fences > 0 {
 		t.Errorf("unserved for %v of 10 s, after %d fences", gap, p.owner.core.stats.Fences)
+	}
+}
+
+// A director that starts deaf knows nobody, and claims everything. It has never answered the healthy
+// one, which must go on leading, and must also serve after a restart of its own.
+func TestHealthyDirectorIgnoresPeerThatStartedDeaf(t *testing.T) {
+	for seed := range uint64(6) {
+		w := newWorld(seed, 2+int(seed%2), faults{router: true, cuts: true, single: seed > 3, preference: &Preference{}}, 0)
+		w.settle(t, 5*time.Second)
+		deaf, healthy := w.nodes[0], w.nodes[1:]
+		w.deafen(deaf.index)
+		w.settle(t, 5*time.Second)
+		for _, n := range w.nodes[:2] {
+			n.kill()
+			n.start()
+			w.run(w.now + 3*time.Second)
+			hasMaster := slices.ContainsFunc(healthy, func(n *simNode) bool { return n.core.IsMaster() })
+			if gap := w.runMeasuringGaps(2 * time.Second); gap > 0 || !hasMaster {
+				t.Errorf("seed %d, after the restart of %s: unserved for %v; a healthy master: %v", seed, n.name, gap, hasMaster)
+			}
+		}
 	}
 }

@@ -240,7 +240,7 @@ func (c *Core) wakeWhenPeerTurnsDeaf() {
 // isHeardByNodeOtherThan reports whether a node other than p hears this node. If so, and p does not
 // hear this node, then the fault is p's. p may be nil.
 func (c *Core) isHeardByNodeOtherThan(p *peer) bool {
-	if c.pingsShowPeerDeaf(p) {
+	if c.pingsShowPeerDeaf(p) || c.hostsShowPeerDeaf(p) {
 		return true
 	}
 	for _, q := range c.peers {
