@@ -313,6 +313,9 @@ func TestHealthyDirectorIgnoresPeerThatStartedDeaf(t *testing.T) {
 			if gap := w.runMeasuringGaps(2 * time.Second); gap > 0 || !hasMaster {
 				t.Errorf("seed %d, after the restart of %s: unserved for %v; a healthy master: %v", seed, n.name, gap, hasMaster)
 			}
+			if slices.ContainsFunc(healthy[0].core.AppendHoldings(nil), func(h Holding) bool { return h.Name == deaf.name }) {
+				t.Errorf("seed %d: packets would be forwarded to the deaf director", seed)
+			}
 		}
 	}
 }

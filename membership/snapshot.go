@@ -182,7 +182,7 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 }
 
 // reasonPoorLink explains the state of a director that has given way (rule H10).
-const reasonPoorLink = "its link loses or delays packets: it keeps its share and takes nothing more"
+const reasonPoorLink = "its link loses or delays packets, so it takes no more clients"
 
 // stateReason returns the reason why this node is not ready or lacks its full part of the
 // buckets, or "".
@@ -320,11 +320,12 @@ type Holding struct {
 	Rest partition.Set
 }
 
-// AppendHoldings appends this node's Holding, and then that of each heard director.
+// AppendHoldings appends this node's Holding, and then that of each heard director. It leaves out
+// those that are deaf or have never answered, since no packet may be passed on to them.
 func (c *Core) AppendHoldings(all []Holding) []Holding {
 	all = append(all, Holding{c.cfg.Node, c.kernel.openBuckets, c.kernel.establishedBuckets})
 	for _, p := range c.peers {
-		if p.isHeardDirector() && p.hasHeartbeat {
+		if c.isLiveDirector(p) && c.isVerifiedAlive(p) {
 			all = append(all, Holding{p.heartbeat.Name, p.heartbeat.Open, p.heartbeat.Rest})
 		}
 	}

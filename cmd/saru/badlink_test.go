@@ -141,7 +141,7 @@ func (s *badLinkSite) awaitBlame(healthy, sick *node) {
 		s.must(err)
 		isBlamed := slices.ContainsFunc(st.Members, func(m api.MemberStatus) bool { return m.Name == sick.name && m.HasPoorLink })
 		isMisled := slices.ContainsFunc(st.Verdict.Problems, func(p verdict.Problem) bool {
-			return p.Kind == verdict.KindReportUnknown || slices.Contains(p.Directors, healthy.name)
+			return p.Kind == verdict.KindReportUnknown || p.Remedy == "" || slices.Contains(p.Directors, healthy.name)
 		})
 		if !isBlamed || isMisled || st.Verdict.Level == verdict.Healthy {
 			return fmt.Sprintf("%+v", st.Verdict)

@@ -83,8 +83,12 @@ func (c *arpCheck) findFault(responder string) fault.Fault {
 }
 
 // describeARPResponder names the other director that should answer ARP for the virtual
-// addresses, as in "the master d1". It returns "" if no other director should.
+// addresses, as in "the master d1". It returns "" if no other director should, or if this director's
+// own link may lose the answer.
 func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
+	if s.Members[0].HasPoorLink {
+		return ""
+	}
 	for _, m := range s.Members[1:] {
 		switch {
 		case m.Open == 0 || !m.Heard || m.IsAcrossSplit:

@@ -99,7 +99,8 @@ func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault 
 // come back.
 func (c *ForwardingCheck) isProbeLost(snap *membership.Snapshot) bool {
 	i := slices.IndexFunc(snap.Members, func(m membership.MemberInfo) bool { return m.Name == snap.Master })
-	if i <= 0 || snap.Open.Empty() || !c.IsWanted() {
+	// A probe that this director's own link loses shows nothing about the master.
+	if i <= 0 || snap.Open.Empty() || snap.Members[0].HasPoorLink || !c.IsWanted() {
 		return false
 	}
 	// Masters of versions up to 0.2.0 announce no MAC, and do not forward these probes.

@@ -99,6 +99,12 @@ func Decide(s *Share) *Verdict {
 	v := &Verdict{Missing: s.listMissingNodes()}
 	v.ServingDirectors, v.ExpectedDirectors = s.countDirectors(v.Missing)
 	first, second := describeMissingNodes(v.Missing), s.findDirectorProblems(len(v.Missing) > 0)
+	if s.Members[0].hasNamedPoorLink() {
+		// The others may be well, so their remedies would mislead.
+		for i := range first {
+			first[i].Remedy = ""
+		}
+	}
 	if v.ServingDirectors == 0 {
 		// This director's own fault may be why it hears nobody.
 		first, second = second, first

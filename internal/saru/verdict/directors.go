@@ -179,10 +179,14 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 		reason = cmp.Or(r.StateReason, reason)
 	}
 	p = Problem{Kind: KindDirectorNotReady, Level: Degraded, Effect: effectLessRedundancy, Cause: "is " + m.State}
+	if m.hasNamedPoorLink() {
+		p.Remedy = "look at its network card, its cable, its switch port and the traffic there"
+	}
 	switch m.State {
 	case stateReady:
 		return Problem{
-			Kind: KindDirectorCutOff, Level: Degraded, Effect: "a failover may not work", Cause: reason, Remedy: "look at the network and the firewalls between the directors",
+			Kind: KindDirectorCutOff, Level: Degraded, Effect: "a failover may not work", Cause: reason,
+			Remedy: cmp.Or(p.Remedy, "look at the network and the firewalls between the directors"),
 		}, reason != ""
 	case stateDraining:
 		p.Kind, p.Cause, p.Remedy = KindDirectorDrained, "is drained", fmt.Sprintf("run 'saru undrain %s' when the work is done", m.Name)
