@@ -117,7 +117,8 @@ func TestDeadServerWithoutProbePortsIsNotHealthy(t *testing.T) {
 	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
 	// Another program's port must not hide the loss.
-	defer l.startNameServers("tcp4", ":2222").close()
+	others := l.startNameServers("tcp4", ":2222")
+	defer others.close()
 	l.startInOrder()
 	d2.awaitLevel(verdict.Healthy)
 	l.checkShareStaysAt(d1, 5*time.Second)
@@ -125,7 +126,8 @@ func TestDeadServerWithoutProbePortsIsNotHealthy(t *testing.T) {
 	d2.awaitLevel(verdict.Degraded)
 	l.checkShareStaysAt(d1, 3*time.Second)
 
-	// A new run of saru learns from d2 that a server is missing.
+	// A new run of saru learns from d2 that a server is missing, if no other port could be it.
+	others.stop(0)
 	l.stopCleanly(d1)
 	d2.awaitStatus("d2 has the share", func(st *api.Status) bool { return st.Share.Owner == "d2" })
 	for _, n := range l.nodes {

@@ -97,13 +97,13 @@ func (w *RouteWatcher) FindFault(now time.Time, s *settings.Share, all []*settin
 	var missing []string
 	for i, family := range families {
 		state := w.states[i]
-		if state.isMissing && state.isExpected && now.Sub(state.seenAt) >= routeReplacementTime && !family.mayHaveOtherRoute(all) {
+		// A director that never had the route may have only clients that need none.
+		if state.isOwn && state.isMissing && state.isExpected && now.Sub(state.seenAt) >= routeReplacementTime && !family.mayHaveOtherRoute(all) {
 			missing = append(missing, family.name)
-			// A director that never had the route may have only clients that need none.
-			f.FailsClients = f.FailsClients || state.isOwn
 		}
 	}
 	if len(missing) > 0 {
+		f.FailsClients = true
 		f.Impact = "clients behind a router get no answer from it"
 		f.Message = "it has no default route for " + strings.Join(missing, " and ") + ", unlike another director"
 		f.Remedy = "add the route there, and compare the directors' network configurations"

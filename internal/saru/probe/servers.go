@@ -91,7 +91,8 @@ func (w *ServerWatch) Update(now time.Duration, in ServerWatchInput) (isMissing 
 	if class < w.expected {
 		return true, w.expectedPorts
 	}
-	return in.PeerHadServer && class < usualServer, nil
+	// A server on any other port may be the one that clients use.
+	return in.PeerHadServer && class == noServer, nil
 }
 
 // HasServedClients reports whether this director has had clients and a usual server at one time.

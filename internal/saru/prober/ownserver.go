@@ -1,8 +1,13 @@
 package prober
 
 import (
+	"bytes"
 	"context"
+	"os"
+	"slices"
 	"time"
+
+	"github.com/google/nftables"
 
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
@@ -14,13 +19,17 @@ const noticeLifetime = 5 * time.Second
 // serverRestartTime is for how long a server may be gone without an alarm, as in a restart.
 const serverRestartTime = 2 * time.Second
 
+// lateServerTime is how long a starting director waits for its server, if it may also serve by DNAT.
+const lateServerTime = 30 * time.Second
+
 // An ownServerGate keeps a director from taking clients in the active modes while its own server does
 // not listen. Whether a director with clients fails them is left to the probes, since clients may
 // also be served without a listener, as by DNAT to a container. For the same reason the gate closes
 // only while another director's server listens. The zero value is open.
 type ownServerGate struct {
 	isClosed bool
-	// awaitsNotices means that a starting director does not know yet whether the others listen.
+	// awaitsNotices means that a starting director does not know yet whether the others listen, or
+	// whether it needs a listener itself.
 	awaitsNotices bool
 	// reported is the fault in effect.
 	reported fault.Fault
@@ -41,6 +50,8 @@ type ownServerInput struct {
 	hasBuckets bool
 	// mayStartServer means that a program of the operator may start the server when buckets come.
 	mayStartServer bool
+	// mayUseDNAT means that the director may serve clients without any listener.
+	mayUseDNAT bool
 	// peers has the notices that have arrived, and lacksNotices means that some or all have not.
 	peers        []probe.OwnerNotice
 	lacksNotices bool
@@ -65,7 +76,7 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 		}
 	}
 	switch {
-	case in.listener != probe.NotListening:
+	case in.listener != probe.NotListening, in.mayUseDNAT:
 		g.isClosed = false
 	case now < g.peerListensUntil:
 		g.isClosed = g.isClosed || !in.hasBuckets || !g.hasListened
@@ -73,7 +84,8 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 		// The last director has no prober, so only the gate can tell that its clients are refused.
 		g.isClosed = g.isClosed && in.hasBuckets
 	}
-	g.awaitsNotices = in.listener == probe.NotListening && now < noticeLifetime && in.lacksNotices && !in.hasBuckets
+	mayBeLate := in.mayUseDNAT && now < g.peerListensUntil && now < lateServerTime
+	g.awaitsNotices = in.listener == probe.NotListening && !in.hasBuckets && (now < noticeLifetime && in.lacksNotices || mayBeLate)
 }
 
 // updateOwnServerGate updates the gate, and reports its fault.
@@ -97,6 +109,7 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 	}
 	in.lacksNotices = in.lacksNotices || len(in.peers) == 0
 	g := &m.ownServerGate
+	in.mayUseDNAT = in.listener == probe.NotListening && !g.hasListened && hasNATRules()
 	g.update(m.now(), in)
 	if !m.mayGiveShareAway.Load() {
 		g.isClosed, g.awaitsNotices = false, false
@@ -106,6 +119,20 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 		m.cfg.Engine.SetFault(ctx, f)
 	}
 	return nil
+}
+
+// hasNATRules reports whether nftables or iptables may translate the destination of incoming packets.
+func hasNATRules() bool {
+	for _, path := range []string{"/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"} {
+		// The file is missing without iptables-legacy.
+		if names, _ := os.ReadFile(path); bytes.Contains(names, []byte("nat")) {
+			return true
+		}
+	}
+	chains, err := new(nftables.Conn).ListChains()
+	return err != nil || slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
+		return c.Type == nftables.ChainTypeNAT && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookPrerouting
+	})
 }
 
 // describeFault returns the gate's fault, which has no message if there is none.
@@ -118,7 +145,7 @@ func (g *ownServerGate) describeFault(ports []uint16) fault.Fault {
 		f.Effect = fault.EffectWarn
 	case g.awaitsNotices:
 		// This is no outage, since the directors may all serve without a listener.
-		f.JoinRule, f.Message = fault.JoinIfAlone, "waiting to learn whether the other directors' servers listen"
+		f.JoinRule, f.Message = fault.JoinIfAlone, "waiting to learn whether its server listens, like those of the other directors"
 		f.IsHiddenFromStatus = true
 		return f
 	default:
