@@ -147,7 +147,9 @@ func (c *Core) leaseBackedSince() time.Duration {
 	since := c.lease.startedAt
 	for _, p := range c.peers {
 		if p.acks.isLeaseUnbacked && p.isHeardDirector() && !c.isLeavingBucketsAlone(p) && !c.isHeardByNodeOtherThan(p) && !c.hasBug(bugKeepsUnbackedLease) {
-			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt))
+			// The ack may have been under way for long, so a whole interval is kept in reserve.
+			reserve := c.maxHoldWithoutRenewal() - (c.cfg.Lease - c.cfg.Interval)
+			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt)-reserve)
 		}
 	}
 	return max(since, c.lease.holdsBucketsSince)

@@ -58,7 +58,7 @@ type linkState struct {
 	hostsAnswer bool
 	// hostMisses counts the requests in a row that went unanswered although peers answered.
 	hostMisses int
-	// hostsLostAt is the last tick at which so many were unanswered that the hosts counted as silent.
+	// hostsLostAt is the last tick at which no host was known to answer.
 	hostsLostAt time.Duration
 	// lastHostMissAt is when such a request last went unanswered.
 	lastHostMissAt time.Duration
@@ -84,13 +84,6 @@ type linkState struct {
 
 func newLinkState() linkState {
 	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo}
-}
-
-func (l *linkState) forgetEvidence() {
-	askedAt, gaveWayAt := l.askedAt, l.lastGaveWayAt
-	*l = newLinkState()
-	l.askedAt = askedAt
-	l.lastGaveWayAt = gaveWayAt
 }
 
 // checksLink reports whether the rules H10 and H11 apply. Quorum majority needs neither.
@@ -123,9 +116,8 @@ func (c *Core) linkCheckTimeout() time.Duration { return c.cfg.Interval * 7 / 4 
 // is late, so that this node may have sent the request late as well.
 func (c *Core) evaluateLink(late bool) {
 	l := &c.link
-	// A node without peers asks nobody, so its evidence would go stale.
-	if !c.checksLink() || !slices.ContainsFunc(c.peers, (*peer).isHeardDirector) {
-		l.forgetEvidence()
+	if !c.checksLink() {
+		*l = newLinkState()
 		return
 	}
 	if late {
@@ -138,16 +130,19 @@ func (c *Core) evaluateLink(late bool) {
 		l.isPending = false
 		c.countUnansweredRequest()
 	}
-	if l.hostMisses >= hostsSilentAfterMisses {
+	if !l.hostsAnswer {
 		l.hostsLostAt = c.now
 	}
 	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
-	// A lost carrier must not count against the link when it is back.
-	if hasRecovered || c.health.linkDown || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
+	// A lost carrier must not count against the link when it is back, and a peer's death not at all.
+	if hasRecovered || c.health.linkDown || c.isAlone() || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
 		l.missesRepeatedly = false
 		l.lastMissAt = longAgo
 	}
 }
+
+// isAlone reports whether this node hears no other director.
+func (c *Core) isAlone() bool { return !slices.ContainsFunc(c.peers, (*peer).isHeardDirector) }
 
 // wasAcked reports whether any peer has acked the heartbeat with the number seq.
 func (c *Core) wasAcked(seq uint64) bool {
@@ -156,7 +151,7 @@ func (c *Core) wasAcked(seq uint64) bool {
 }
 
 // countUnansweredRequest blames the hosts for an unanswered request if the peers have been in
-// steady contact, and otherwise this node's link.
+// steady contact or there are none, and otherwise this node's link.
 func (c *Core) countUnansweredRequest() {
 	l := &c.link
 	if !l.hostsAnswer {
@@ -167,7 +162,7 @@ func (c *Core) countUnansweredRequest() {
 		// A node that sends no heartbeats gets no acks.
 		hadContact = c.hasJustHeardPeerOtherThan(nil)
 	}
-	if hadContact {
+	if hadContact || c.isAlone() {
 		l.hostMisses++
 		l.lastHostMissAt = c.now
 		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly
@@ -178,16 +173,13 @@ func (c *Core) countUnansweredRequest() {
 }
 
 // checkLinkIfDue asks the caller for a request beside the heartbeat of this tick. Requests are rare
-// while peers answer, and a node without peers sends none.
+// unless peers fail to answer.
 func (c *Core) checkLinkIfDue() {
 	l := &c.link
 	interval := c.linkCheckInterval()
 	l.previousTickAt = c.now
 	l.tickSeqs = [2]uint64{c.lease.lastSentSeq, l.tickSeqs[0]}
 	if !c.checksLink() || l.isPending || c.now-l.askedAt < max(interval, c.linkCheckTimeout()) {
-		return
-	}
-	if !slices.ContainsFunc(c.peers, (*peer).isHeardDirector) {
 		return
 	}
 	l.askedAt = c.now
@@ -213,7 +205,7 @@ func (c *Core) linkCheckInterval() time.Duration {
 // has explained that.
 func (c *Core) isUnanswered() bool {
 	if c.join.firstHeartbeatSentAt == 0 {
-		return !c.hasJustHeardPeerOtherThan(nil)
+		return !c.isAlone() && !c.hasJustHeardPeerOtherThan(nil)
 	}
 	return c.link.lastAckAt < c.link.previousTickAt && slices.ContainsFunc(c.peers, func(p *peer) bool {
 		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p)
@@ -245,7 +237,7 @@ func (c *Core) hasLostClientsLAN() bool {
 	})
 }
 
-// hasLostHosts reports whether the hosts that used to answer are silent, or were within the last
+// hasLostHosts reports whether no host answers, or none did at some time within the last
 // lease. They may answer a moment before the first heartbeat crosses a healed split.
 func (c *Core) hasLostHosts() bool { return c.now-c.link.hostsLostAt < c.cfg.Lease }
 
@@ -291,11 +283,17 @@ func (c *Core) mustGiveWay() bool {
 	})
 }
 
-// hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node although the
-// hosts do. Such a peer has been deaf since its start, or is a replay. A peer that has answered
-// speaks for itself.
+// losesConflictByLink reports whether this node's link makes it lose every conflict with p. In mode
+// single the standings come before the hosts.
+func (c *Core) losesConflictByLink(p *peer) bool {
+	return c.hasWorseLinkThan(p) || cmp.Or(c.compareLinks(p), c.compareStandings(c.id, p.id), c.compareHosts(p)) < 0 && c.compareHosts(p) < 0
+}
+
+// hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node, and hears no
+// host although this node does. Such a peer has been deaf since its start. If p hears hosts, only the
+// way between the two is broken, and p may be serving clients.
 func (c *Core) hostsShowPeerDeaf(p *peer) bool {
-	return p != nil && !c.isVerifiedAlive(p) && c.link.hostsAnswer && !c.HasPoorLink()
+	return p != nil && !c.isVerifiedAlive(p) && p.heartbeat.moreFlags&moreFlagLostHosts != 0 && c.link.hostsAnswer && !c.HasPoorLink()
 }
 
 // hasHeardHostSince reports whether a host has answered since p's heartbeat became overdue.

@@ -319,3 +319,87 @@ func TestHealthyDirectorIgnoresPeerThatStartedDeaf(t *testing.T) {
 		}
 	}
 }
+
+// The owner is well, and the standby hears it. Only the standby's messages do not arrive.
+func TestStandbyThatIsNotHeardStaysOut(t *testing.T) {
+	for seed := range uint64(3) {
+		p := newLinkPair(t, seed, simLease, true)
+		p.standby.kill()
+		p.run(p.now + 2*time.Second)
+		p.loseFrom(p.standby.index, p.owner.index)
+		p.standby.start()
+		if both := p.runMeasuringOverlap(5 * time.Second); both > 0 {
+			t.Errorf("seed %d: both accept for %v", seed, both)
+		}
+	}
+}
+
+// The notice arrives a second before the takeover, so no known limit applies.
+func TestOneWayCutWithLongLeaseAndQueueMakesNoSecondAcceptor(t *testing.T) {
+	for _, delay := range []time.Duration{0, 120 * time.Millisecond, 200 * time.Millisecond, 350 * time.Millisecond} {
+		var both time.Duration
+		for seed := range uint64(4) {
+			p := newLinkPair(t, seed, 3*time.Second, true)
+			p.standby.outbound = linkFault{delay: delay}
+			p.run(p.now + 10*time.Second + p.randomDuration(0, time.Second))
+			p.loseFrom(p.owner.index, p.standby.index)
+			both = max(both, p.runMeasuringOverlap(8*time.Second))
+		}
+		if both > 0 {
+			t.Errorf("queue %v: both accept for %v", delay, both)
+		}
+	}
+}
+
+func TestRepairOfDirectorThatStartedDeafClosesNothingElsewhere(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		lost := 0
+		for seed := range uint64(6) {
+			w := newWorld(seed, 2, faults{router: true, cuts: true}, 0)
+			w.settle(t, 5*time.Second)
+			deaf, healthy := w.nodes[seed%2], w.nodes[1-seed%2]
+			deaf.kill()
+			deaf.inbound.loss = 1
+			deaf.start()
+			w.run(w.now + 5*time.Second)
+			if restart {
+				healthy.kill()
+				healthy.start()
+				w.run(w.now + 5*time.Second)
+			}
+			events := healthy.collectEvents()
+			deaf.inbound.loss = 0
+			w.run(w.now + 5*time.Second)
+			for _, e := range eventsOfKind(*events, Closed) {
+				if e.Why != reasonHandedOver {
+					lost++
+					t.Logf("seed %d: %v", seed, e)
+					break
+				}
+			}
+		}
+		if lost > 0 {
+			t.Errorf("restart %v: the healthy director closes on %d of 6 seeds", restart, lost)
+		}
+	}
+}
+
+func TestEndOfOwnersShortDeafnessLeavesOneAcceptor(t *testing.T) {
+	for _, d := range []time.Duration{400 * time.Millisecond, time.Second, 2500 * time.Millisecond} {
+		var both, gap time.Duration
+		for seed := range uint64(8) {
+			p := newLinkPair(t, seed, simLease, true)
+			p.owner.inbound.loss = 1
+			p.run(p.now + d)
+			p.owner.inbound.loss = 0
+			if seed%2 == 0 {
+				both = max(both, p.runMeasuringOverlap(3*time.Second))
+			} else {
+				gap = max(gap, p.runMeasuringGaps(3*time.Second))
+			}
+		}
+		if both > overlapBound || gap > gapBound {
+			t.Errorf("deaf %v: both %v gap %v", d, both, gap)
+		}
+	}
+}

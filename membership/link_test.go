@@ -184,7 +184,7 @@ func TestLinkChecksAreRare(t *testing.T) {
 	checkRate("beside a peer that never answers", 90, 102)
 	standby.kill()
 	w.run(w.now + time.Second)
-	checkRate("alone", 0, 0)
+	checkRate("alone", 9, 10)
 }
 
 // Two directors behind a dead uplink have had no clients, although they are the larger side.

@@ -104,7 +104,7 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 		}
 		ack.Granted, ack.Consent = c.grantClaims(hb, claims)
 		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostAfterShortLease(hb))
-		if !ack.Refused.Empty() && c.hasWorseLinkThan(c.peer(hb.From)) {
+		if p := c.peer(hb.From); !ack.Refused.Empty() && c.losesConflictByLink(p) {
 			// This node loses such a conflict, and a refusal would close the winner too.
 			ack.Refused = ack.Refused.Minus(c.bucketsPromisedToSelf(hb.Open))
 		}

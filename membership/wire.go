@@ -224,7 +224,7 @@ const (
 	moreFlagHearsNothing = 1 << 8
 	// moreFlagLacksConnections means that the sender gets no copies of the others' connections.
 	moreFlagLacksConnections = 1 << 7
-	// moreFlagLostHosts means that the hosts on the sender's LAN have stopped answering it.
+	// moreFlagLostHosts means that no host on the sender's LAN answers it.
 	moreFlagLostHosts = 1 << 6
 )
 
