@@ -190,7 +190,7 @@ func TestLinkChecksAreRare(t *testing.T) {
 // Two directors behind a dead uplink have had no clients, although they are the larger side.
 func TestSideWithRouterKeepsItsBucketsAfterSplit(t *testing.T) {
 	for seed := range uint64(10) {
-		w := newWorld(seed, 3, faults{router: true, cuts: true}, 0)
+		w := newWorld(seed, 3, faults{router: true, cuts: true, syncedTicks: true}, 0)
 		w.after(0, w.monitor)
 		w.settle(t, w.randomDuration(5*time.Second, 6*time.Second))
 		serving := w.nodes[seed%3]
@@ -203,7 +203,12 @@ func TestSideWithRouterKeepsItsBucketsAfterSplit(t *testing.T) {
 		setSplit(true)
 		w.settle(t, 5*time.Second)
 		events := serving.collectEvents()
+		// One director's heartbeats cross a tick before the other's, whose buckets it refuses.
+		last := w.nodes[(seed+1)%3]
 		setSplit(false)
+		w.setCut(serving, last, true)
+		w.run(w.now - w.now%simInterval + simInterval*3/2)
+		w.setCut(serving, last, false)
 		w.settle(t, 5*time.Second)
 		for _, e := range eventsOfKind(*events, Closed) {
 			if e.Why != reasonHandedOver {
