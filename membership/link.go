@@ -324,7 +324,7 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 func (c *Core) mayTakeOverSoon() bool {
 	notice := 3 * c.cfg.Interval
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
-		return p.isHeardDirector() && c.silentFor(p)+notice > LeaseWait(c.cfg.Lease) && !c.mayBeOwnFault(p, notice)
+		return p.isHeardDirector() && c.silentFor(p)+notice > LeaseWait(max(p.longestLease, c.cfg.Lease)) && !c.mayBeOwnFault(p, notice)
 	})
 }
 
@@ -347,16 +347,17 @@ func (c *Core) deafnessTimeout(p *peer) time.Duration {
 // finds out whether all other peers and the hosts are silent too.
 func (c *Core) detectSilentLink(p *peer) {
 	l := &c.link
-	silence := c.silentFor(p)
+	silence, timeout := c.silentFor(p), c.silenceTimeout(p)
 	for _, q := range c.peers {
 		if q.isHeard {
 			silence = min(silence, c.silentFor(q))
+			timeout = max(timeout, c.silenceTimeout(q))
 		}
 	}
 	if c.hasHeardHostSince(p) {
 		silence = min(silence, c.now-l.lastReplyAt)
 	}
-	if silence <= c.silenceTimeout(p) || l.askedAt < p.lastHeardAt {
+	if silence <= timeout || l.askedAt < p.lastHeardAt {
 		return
 	}
 	l.hearsNothing = true

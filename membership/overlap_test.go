@@ -11,7 +11,9 @@ import (
 // or is one of them and hears the other.
 func (w *world) checkOverlapReported(a, b *simNode, both bool) {
 	since := &w.overlapSince[a.index][b.index]
-	if !both {
+	// No client reaches a director that has rightly said that it hears nothing.
+	isSilent := func(n *simNode) bool { return n.hearsNothing() && n.core.link.hearsNothing }
+	if !both || isSilent(a) || isSilent(b) {
 		*since = w.now
 	}
 	if !w.boundsGaps || w.now-max(*since, w.lastFaultAt) <= 5*w.maxOutage()/2 {

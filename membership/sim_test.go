@@ -219,7 +219,8 @@ var regressionSeeds = map[string][]uint64{
 	// A director is deaf during a second fault.
 	"lasting": {94, 275, 299},
 	// A director is deaf during a second fault, and the leases differ.
-	"lleases": {235, 917},
+	// In 21 and 47 the link's rules went by the shortest lease.
+	"lleases": {21, 47, 235, 917},
 	// A lone director stalls while two others join.
 	"sleepy": {26},
 	// A taker lacks the connections.
