@@ -122,7 +122,8 @@ func (c *Core) redirectToDirectorsThatCanGain(owners, prev []string, cs []candid
 			load[cs[i].Node.String()] = 0
 		}
 	}
-	if c.master.isUnevenAfterCut = false; len(load) == 0 || allMayGetMoreBuckets(cs) {
+	c.master.isUnevenAfterCut = false
+	if len(load) == 0 || allMayGetMoreBuckets(cs) {
 		return owners
 	}
 	for _, o := range owners {

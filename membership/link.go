@@ -286,7 +286,11 @@ func (c *Core) mustGiveWay() bool {
 // losesConflictByLink reports whether this node's link makes it lose every conflict with p. In mode
 // single the standings come before the hosts.
 func (c *Core) losesConflictByLink(p *peer) bool {
-	return c.hasWorseLinkThan(p) || cmp.Or(c.compareLinks(p), c.compareStandings(c.id, p.id), c.compareHosts(p)) < 0 && c.compareHosts(p) < 0
+	if c.hasWorseLinkThan(p) {
+		return true
+	}
+	winsByEarlierRule := cmp.Or(c.compareLinks(p), c.compareStandings(c.id, p.id)) > 0
+	return c.compareHosts(p) < 0 && !winsByEarlierRule
 }
 
 // hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node, and hears no
