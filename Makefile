@@ -77,7 +77,7 @@ demo: deps build ## three directors, six power cuts, every flow must live (KERNE
 .PHONY: generated
 generated: ## rewrite the committed files that follow from the code, such as the manual pages
 	$(GO) test -run '^TestManualPage' ./cmd/saru ./cmd/syncd ./cmd/checkd -update
-	$(GO) test -run '^TestWordList' ./internal/report -update
+	$(GO) test -run '^TestWordList' ./internal/command/report -update
 
 .PHONY: clean
 clean: ## remove what was built, and the lab's output; keep .cache

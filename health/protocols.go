@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"saru/internal/hexbytes"
-	"saru/internal/perlre"
+	"saru/internal/base/hexbytes"
+	"saru/internal/base/perlre"
 )
 
 // A Protocol holds the parameters of one kind of check: it is a pointer to one of the structs

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // An Op is what a Change does: it adds, sets or deletes a virtual service or a real server.

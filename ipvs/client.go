@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // A Client talks to the kernel's IPVS over generic netlink, in the network

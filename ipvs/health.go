@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 const (

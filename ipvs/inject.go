@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/rawsys"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/kernel/rawsys"
 	"saru/syncproto/kernelsync"
 )
 

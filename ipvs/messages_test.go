@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/syncproto/kernelsync"
 )
 

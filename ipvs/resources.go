@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/desired"
-	"saru/internal/task"
 )
 
 // newReconciler returns the task that restores the tap's sysctls, interface, sync threads and

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // sysctlDir is where IPVS's sysctls of this network namespace are. sysctlKeyDir is the

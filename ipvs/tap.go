@@ -22,7 +22,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/config"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/syncproto/kernelsync"
 )
 

@@ -3,7 +3,7 @@ package membership
 import (
 	"time"
 
-	"saru/internal/bytereader"
+	"saru/internal/base/bytereader"
 	"saru/partition"
 )
 

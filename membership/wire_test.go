@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"saru/internal/bytereader"
+	"saru/internal/base/bytereader"
 	"saru/partition"
 )
 

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
 )
 
 // WithVIPs returns a plan for other virtual addresses, which divides the addresses that both have

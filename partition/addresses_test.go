@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
 )
 
 // randomVIPs returns addresses and networks within 10.9.0.0/28 that do not overlap.

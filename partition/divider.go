@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
 )
 
 // An Endpoint is the protocol, address and port of a service. Port 0 stands for all ports.

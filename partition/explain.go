@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 // An Explanation states which bucket a flow falls into, and why. All directors with the same

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/checkd/api"
-	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 )
 
 // requestTimeout bounds a request to the daemon. It is long, because the daemon may have to

@@ -22,8 +22,8 @@ import (
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/writer"
-	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/daemon/cli"
 	"saru/test/fixture/writertest"
 	"saru/test/testnet"
 )

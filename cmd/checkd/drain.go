@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/base/task"
 	"saru/internal/checkd/api"
 	"saru/internal/config"
-	"saru/internal/task"
 )
 
 func (d remoteDaemon) drainCommand() (c *cobra.Command) {

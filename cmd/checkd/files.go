@@ -10,15 +10,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/health"
+	"saru/internal/base/input"
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/writer"
-	"saru/internal/checklist"
-	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/inherit"
-	"saru/internal/input"
+	"saru/internal/daemon/checklist"
+	"saru/internal/daemon/cli"
+	"saru/internal/interdaemon/inherit"
 )
 
 func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {

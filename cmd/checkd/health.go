@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/checkd/api"
-	"saru/internal/cli"
-	"saru/internal/control"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 )
 
 func (d remoteDaemon) healthCommand() *cobra.Command {

@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
+	"saru/internal/base/input"
+	"saru/internal/base/task"
 	"saru/internal/checkd/api"
-	"saru/internal/control"
-	"saru/internal/input"
-	"saru/internal/task"
+	"saru/internal/daemon/control"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/checkd/loader"
-	"saru/internal/cli"
+	"saru/internal/daemon/cli"
 )
 
 const ldirectordActions = "start|stop|restart|try-restart|reload|force-reload|status"

@@ -16,10 +16,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/buildinfo"
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
-	"saru/internal/cli"
+	"saru/internal/daemon/buildinfo"
+	"saru/internal/daemon/cli"
 )
 
 // version is set by the linker, or else by init.

@@ -10,7 +10,7 @@ import (
 
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
-	"saru/internal/cli"
+	"saru/internal/daemon/cli"
 )
 
 func TestFileCommandsGiveExpectedOutputAndExitStatus(t *testing.T) {

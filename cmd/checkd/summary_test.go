@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/checkd/api"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/test/testnet"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/internal/base/task"
 	"saru/internal/seal"
-	"saru/internal/task"
 )
 
 // A bystander is a host on the directors' LAN that has many addresses and no key. It also acts

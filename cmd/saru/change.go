@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
+	"saru/internal/base/printable"
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/printable"
+	"saru/internal/daemon/cli"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/route"
-	"saru/internal/task"
 	"saru/partition"
 )
 

@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/checklist"
-	"saru/internal/cli"
+	"saru/internal/base/printable"
 	"saru/internal/config"
-	"saru/internal/firewall"
-	"saru/internal/printable"
+	"saru/internal/daemon/checklist"
+	"saru/internal/daemon/cli"
+	"saru/internal/saru/firewall"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 )

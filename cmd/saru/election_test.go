@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/seal"
 	"saru/test/need"
 )

@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
-	"saru/internal/control"
-	"saru/internal/eventlog"
-	"saru/internal/printable"
+	"saru/internal/base/printable"
+	"saru/internal/base/task"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/changes"
-	"saru/internal/task"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
+	"saru/internal/daemon/cli"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 )

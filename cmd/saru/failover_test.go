@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"saru/internal/cli"
+	"saru/internal/daemon/cli"
 )
 
 // The tests run this binary as saru itself, in network namespaces joined by a bridge. The

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	checkdapi "saru/internal/checkd/api"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/test/need"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/daemon/cli"
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 )

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"saru/internal/checkd/cluster/core"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/test/need"
 	"saru/test/released"

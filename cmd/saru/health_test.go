@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/cli"
-	"saru/internal/control"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 )
 

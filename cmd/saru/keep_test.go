@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/test/need"

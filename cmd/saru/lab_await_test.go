@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 )
 

@@ -19,7 +19,7 @@ import (
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
 	"saru/internal/config"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd"
 	syncdapi "saru/internal/syncd/api"
 	mirror "saru/internal/syncd/settings"

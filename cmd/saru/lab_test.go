@@ -20,8 +20,8 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/cli"
-	"saru/internal/control"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/test/datagrams"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/buildinfo"
-	"saru/internal/cli"
+	"saru/internal/daemon/buildinfo"
+	"saru/internal/daemon/cli"
 	"saru/internal/saru"
 	"saru/internal/saru/settings"
 )

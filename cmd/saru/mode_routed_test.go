@@ -12,8 +12,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/control"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
 	"saru/test/need"
 	"saru/test/testnet"

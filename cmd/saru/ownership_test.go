@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/control"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 	"saru/partition"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sock"
+	"saru/internal/kernel/sock"
 )
 
 // padCable puts a cable between a director and the switch that pads short frames to 60

@@ -3,9 +3,9 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
-	"saru/internal/push"
-	"saru/internal/remote"
+	"saru/internal/command/push"
+	"saru/internal/command/ssh"
+	"saru/internal/daemon/cli"
 )
 
 func pushCommand(f *cli.Flags) *cobra.Command {
@@ -42,7 +42,7 @@ The exit status is 0 only if every director has accepted the files.`,
 	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director; then test the virtual address")
 	flags.BoolVar(&c.DryRun, "dry_run", false, "validate on all directors, and change nothing")
 	flags.BoolVar(&c.Force, "force", false, "also replace files from a push that this director has missed")
-	flags.StringVar(&c.SSH, "ssh", remote.DefaultCommand, remote.FlagHelp)
+	flags.StringVar(&c.SSH, "ssh", ssh.DefaultCommand, ssh.FlagHelp)
 	flags.BoolVar(&isReceiver, "receive", false, "take one step of another director's push")
 	flags.Lookup("receive").Hidden = true
 	return cmd

@@ -3,9 +3,9 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
-	"saru/internal/rekey"
-	"saru/internal/remote"
+	"saru/internal/command/rekey"
+	"saru/internal/command/ssh"
+	"saru/internal/daemon/cli"
 )
 
 func rekeyCommand(f *cli.Flags) *cobra.Command {
@@ -23,7 +23,7 @@ command again, on any node.`,
 		Example: `  saru rekey
   saru rekey --ssh 'ssh -p 2222 admin@{} sudo'`,
 	}
-	ssh := cmd.Flags().String("ssh", remote.DefaultCommand, remote.FlagHelp)
+	ssh := cmd.Flags().String("ssh", ssh.DefaultCommand, ssh.FlagHelp)
 	isStep := cmd.Flags().Bool(rekey.StepFlag, false, "take one step of another node's rekey")
 	cmd.Flags().Lookup(rekey.StepFlag).Hidden = true
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

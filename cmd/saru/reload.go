@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
+	"saru/internal/command/reload"
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/reload"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 )
 
 func reloadCommand(f *cli.Flags) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/control"
-	"saru/internal/inherit"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/inherit"
 	"saru/test/need"
 	"saru/test/released"
 )

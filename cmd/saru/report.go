@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
-	"saru/internal/report"
+	"saru/internal/command/report"
+	"saru/internal/daemon/cli"
 )
 
 func reportCommand(f *cli.Flags) *cobra.Command {

@@ -18,7 +18,7 @@ import (
 
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/test/fixture/writertest"
 	"saru/test/need"
 	"saru/test/testnet"

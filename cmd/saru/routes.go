@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
+	"saru/internal/command/bgpconf"
 	"saru/internal/config"
-	"saru/internal/saru/bgpconf"
+	"saru/internal/daemon/cli"
 )
 
 // routesCommand returns 'saru routes'.

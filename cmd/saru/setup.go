@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
+	"saru/internal/command/setup"
+	"saru/internal/daemon/cli"
 	"saru/internal/seal"
-	"saru/internal/setup"
 )
 
 func initCommand(f *cli.Flags) *cobra.Command {

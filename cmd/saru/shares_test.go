@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
 )
 

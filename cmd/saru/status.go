@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
-	"saru/internal/console"
-	"saru/internal/control"
+	"saru/internal/command/console"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/control"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 )

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/checklist"
-	"saru/internal/cli"
-	"saru/internal/control"
+	"saru/internal/daemon/checklist"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/preflight"
 	"saru/internal/syncd/settings"

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/buildinfo"
-	"saru/internal/cli"
 	"saru/internal/config"
-	"saru/internal/control"
+	"saru/internal/daemon/buildinfo"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd"
 	"saru/internal/syncd/settings"
 )

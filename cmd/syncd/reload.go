@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
-	"saru/internal/control"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 )
 
 func reloadCommand(f *cli.Flags) *cobra.Command {

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd"
 	"saru/internal/syncd/settings"
 	"saru/test/testnet"

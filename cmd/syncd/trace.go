@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/cli"
+	"saru/internal/daemon/cli"
 	"saru/internal/syncd/api"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"saru/health"
-	"saru/internal/checkspec"
-	"saru/internal/clientpath"
+	"saru/internal/check/checkspec"
+	"saru/internal/check/clientpath"
 )
 
 // A protocolFunc talks to the server in the protocol of one kind of check. It returns nil if

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/hexbytes"
+	"saru/internal/base/hexbytes"
 )
 
 // The waits between two copies of a datagram are SIP's T1 and T2 (RFC 3261, section

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkspec"
+	"saru/internal/base/input"
+	"saru/internal/check/checkspec"
 	"saru/internal/config"
-	"saru/internal/input"
 )
 
 // A fileCache holds a value that was read from some files.

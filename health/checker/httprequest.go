@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"saru/internal/checkspec"
+	"saru/internal/check/checkspec"
 )
 
 const proxyAuthorizationHeader = "Proxy-Authorization"

@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"saru/health"
-	"saru/internal/checkspec"
+	"saru/internal/check/checkspec"
 	"saru/test/need"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/clientpath"
+	"saru/internal/check/clientpath"
 )
 
 // A pathCheckError is a server's fault that a path check has found. Its text must reach the

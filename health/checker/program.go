@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 func (s *session) checkProgram(p *health.Program) error {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/perlre"
-	"saru/internal/printable"
+	"saru/internal/base/perlre"
+	"saru/internal/base/printable"
 )
 
 // An Outcome is what a run found out about the server.

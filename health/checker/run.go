@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/shortage"
+	"saru/internal/check/shortage"
 )
 
 // Run runs a check of one target once. If ctx ends first, the result is Inconclusive.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"saru/health"
-	"saru/internal/checkspec"
-	"saru/internal/hexbytes"
+	"saru/internal/base/hexbytes"
+	"saru/internal/check/checkspec"
 )
 
 // secretEncodings returns the forms in which a secret may come back in an error.

@@ -10,7 +10,7 @@ import (
 	"github.com/dlclark/regexp2/v2"
 
 	"saru/health"
-	"saru/internal/shortage"
+	"saru/internal/check/shortage"
 )
 
 // A machineState has what the runs of one Scheduler know about this machine and its network.

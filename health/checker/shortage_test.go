@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/shortage"
+	"saru/internal/check/shortage"
 	"saru/test/need"
 	"saru/test/testnet"
 )

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
-	"saru/internal/shortage"
+	"saru/internal/check/shortage"
 )
 
 // A socket is a non-blocking socket that the runtime's poller does not know yet.

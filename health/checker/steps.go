@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"saru/health"
-	"saru/internal/hexbytes"
+	"saru/internal/base/hexbytes"
 )
 
 // maxStepAnswerBytes is in bytes. It is small because an unfinished line is matched again

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/input"
+	"saru/internal/base/input"
 )
 
 // certificateCacheMaxAge is how soon a renewed certificate file takes effect.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/eventlog"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 )
 
 // Reading a real server from IPVS costs about a third as much as a connect check. So each

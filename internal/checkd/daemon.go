@@ -9,16 +9,16 @@ import (
 	"time"
 
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/alert"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/writer"
-	"saru/internal/control"
-	"saru/internal/metrics"
-	"saru/internal/natports"
-	"saru/internal/task"
-	"saru/internal/web"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/metrics"
+	"saru/internal/daemon/web"
+	"saru/internal/interdaemon/natports"
 )
 
 // Options configure Run.

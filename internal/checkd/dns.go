@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/base/task"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
-	"saru/internal/eventlog"
-	"saru/internal/task"
+	"saru/internal/daemon/eventlog"
 )
 
 const (

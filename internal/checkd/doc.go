@@ -69,8 +69,8 @@
 // Four more places switch on the type. Their defaults suit a dialogue over TCP without
 // secret files:
 //
-//	it does not use TCP             UsesTCP in internal/checkspec
-//	it takes secrets from files     fillProtocol in internal/checkspec
+//	it does not use TCP             UsesTCP in internal/check/checkspec
+//	it takes secrets from files     fillProtocol in internal/check/checkspec
 //	it has a usual port             standardPortByCheckKind in settings/check.go
 //	some of its keys need others    reportIneffectiveKeys in settings/effect.go
 //

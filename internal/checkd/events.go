@@ -6,9 +6,9 @@ import (
 	"log/slog"
 
 	"saru/health"
+	"saru/internal/base/printable"
 	"saru/internal/checkd/cluster"
-	"saru/internal/eventlog"
-	"saru/internal/printable"
+	"saru/internal/daemon/eventlog"
 )
 
 // These are the kinds of events, besides eventlog.KindSettings and eventlog.KindKernelState.

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"saru/health"
+	"saru/internal/base/task"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
-	"saru/internal/task"
 )
 
 // explainServers describes the selected servers. It audits their services first, to get current

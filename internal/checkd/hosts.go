@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
-	"saru/internal/eventlog"
-	"saru/internal/task"
+	"saru/internal/daemon/eventlog"
 )
 
 const (

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/base/task"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/writer"
-	"saru/internal/eventlog"
-	"saru/internal/natports"
-	"saru/internal/task"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/interdaemon/natports"
 )
 
 // A tableKeeper keeps the cluster's table in the kernel. It is a task.

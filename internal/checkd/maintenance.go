@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/input"
-	"saru/internal/task"
+	"saru/internal/base/input"
+	"saru/internal/base/task"
 )
 
 // A maintenanceWatcher drains a server while a file in maintenance_dir is named after it.

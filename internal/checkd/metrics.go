@@ -3,10 +3,10 @@ package checkd
 import (
 	"time"
 
+	"saru/internal/base/task"
+	"saru/internal/check/shortage"
 	"saru/internal/checkd/api"
-	"saru/internal/metrics"
-	"saru/internal/shortage"
-	"saru/internal/task"
+	"saru/internal/daemon/metrics"
 )
 
 // maxServersWithOwnMetrics is the largest number of real servers that get series of their own.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"saru/health"
+	"saru/internal/check/clientpath"
 	"saru/internal/checkd/api"
-	"saru/internal/clientpath"
 )
 
 func isPathCheck(p *health.TargetCheck) bool {

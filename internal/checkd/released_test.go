@@ -5,7 +5,7 @@ import (
 
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/test/released"
 )
 

@@ -12,13 +12,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/settings"
-	"saru/internal/eventlog"
-	"saru/internal/inherit"
-	"saru/internal/input"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/interdaemon/inherit"
 )
 
 // fileWatchInterval is how often the daemon looks at ldirectord.cf and maintenance_dir.

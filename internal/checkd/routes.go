@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"saru/health"
+	"saru/internal/base/task"
 	"saru/internal/checkd/api"
-	"saru/internal/control"
-	"saru/internal/task"
+	"saru/internal/daemon/control"
 )
 
 // routes returns the control socket's handler, which package api describes.

@@ -12,8 +12,8 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/check/clientpath"
 	"saru/internal/checkd/settings"
-	"saru/internal/clientpath"
 )
 
 // RunChecksOnce runs each check once and prints the results, for "checkd check --probe". It

@@ -10,8 +10,8 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/check/shortage"
 	"saru/internal/checkd/preflight"
-	"saru/internal/shortage"
 )
 
 // A shortageTracker counts the runs of checks that were inconclusive because this director ran

@@ -10,12 +10,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/inherit"
-	"saru/internal/input"
+	"saru/internal/interdaemon/inherit"
 )
 
 const (

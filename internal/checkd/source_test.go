@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/loader"
-	"saru/internal/inherit"
-	"saru/internal/input"
+	"saru/internal/interdaemon/inherit"
 )
 
 // ldirectord's callback exists to copy the file to the other director. If that copy were

@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"saru/health"
+	"saru/internal/base/input"
 	"saru/internal/checkd/cluster"
-	"saru/internal/eventlog"
-	"saru/internal/input"
+	"saru/internal/daemon/eventlog"
 )
 
 // A savedState is the content of the state file, which lets a restarted checkd continue. Its

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/base/printable"
+	"saru/internal/check/clientpath"
 	"saru/internal/checkd/api"
-	"saru/internal/clientpath"
-	"saru/internal/control"
-	"saru/internal/printable"
-	"saru/internal/unmatched"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/unmatched"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"syscall"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 )
 
 // BadInputStatus is the exit status for bad input of any kind: flags, configuration, a key

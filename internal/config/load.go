@@ -12,8 +12,8 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"saru/internal/input"
-	"saru/internal/printable"
+	"saru/internal/base/input"
+	"saru/internal/base/printable"
 )
 
 // Load reads the TOML file path into the struct that v points to, whose

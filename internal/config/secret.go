@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"unicode"
 
-	"saru/internal/input"
+	"saru/internal/base/input"
 )
 
 // secretKeys are the keys of requests and commands, in all daemons.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2/unstable"
 
-	"saru/internal/input"
+	"saru/internal/base/input"
 )
 
 // A keyScanner compares the keys of TOML with a Go type in one pass, before the decoder runs. It

@@ -3,7 +3,7 @@ package config
 import (
 	"bytes"
 
-	"saru/internal/input"
+	"saru/internal/base/input"
 )
 
 // A tomlShape is what a pass over the bytes of TOML shows. The pass needs no memory, so it comes

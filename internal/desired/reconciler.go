@@ -12,7 +12,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 const (

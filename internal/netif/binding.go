@@ -9,10 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/desired"
-	"saru/internal/nl"
-	"saru/internal/task"
+	"saru/internal/kernel/nl"
 )
 
 // A Binding keeps a set of sockets S open on the interface and address that a Spec describes,

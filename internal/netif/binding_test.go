@@ -8,7 +8,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"saru/internal/sock"
+	"saru/internal/kernel/sock"
 	"saru/test/need"
 	"saru/test/testnet"
 )

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/limit"
 	"saru/internal/config"
-	"saru/internal/limit"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // A Spec describes the interface on which sockets should be opened: by its name, or by the

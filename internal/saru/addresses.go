@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/prefix"
-	"saru/internal/printable"
+	"saru/internal/base/prefix"
+	"saru/internal/base/printable"
 	"saru/internal/saru/addrlist"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/preflight"

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
+	"saru/internal/base/task"
 	"saru/internal/saru/addrlist"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 // This file has what a director needs to know of directors that have other addresses. Heartbeats

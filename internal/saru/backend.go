@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"

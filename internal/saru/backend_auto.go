@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/partition"

@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/nft"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/remote"
 )
 

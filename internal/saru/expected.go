@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/route"
 	"saru/membership"

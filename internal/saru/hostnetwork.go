@@ -10,12 +10,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/netif"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/hostnet"
-	"saru/internal/task"
 	"saru/membership"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"saru/internal/config"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
 )

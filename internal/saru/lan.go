@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/partition"
 	"saru/partition/lan"
 	"saru/partition/nft"

@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/sock"
 	"saru/internal/saru/settings"
-	"saru/internal/sock"
 	"saru/test/need"
 	"saru/test/testnet"
 )

@@ -1,11 +1,11 @@
 package saru
 
 import (
+	"saru/internal/base/task"
 	"saru/internal/desired"
 	"saru/internal/saru/api"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition/lan"
 )

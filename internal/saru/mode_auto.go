@@ -1,9 +1,9 @@
 package saru
 
 import (
+	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/lanwatch"
-	"saru/internal/task"
 	"saru/partition/lan"
 )
 

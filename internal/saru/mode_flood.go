@@ -3,9 +3,9 @@ package saru
 import (
 	"context"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 // floodMode implements mode flood. The switches deliver every frame to all directors, so the

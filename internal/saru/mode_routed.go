@@ -10,14 +10,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/printable"
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/printable"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/guard"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/route"
-	"saru/internal/task"
 )
 
 const (

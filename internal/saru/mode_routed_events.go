@@ -3,10 +3,10 @@ package saru
 import (
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/route"
-	"saru/internal/task"
 )
 
 // newRouteEvent returns the event for a change of a director's state. isPastStart means that a

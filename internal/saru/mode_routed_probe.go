@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 // A selfProbeState is what this director's probes of itself have shown.

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
-	"saru/internal/task"
 	"saru/membership"
 )
 

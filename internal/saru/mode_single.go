@@ -6,10 +6,10 @@ import (
 	"net"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/saru/api"
 	"saru/internal/saru/services"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/forward"

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/remote"
-	"saru/internal/task"
 	"saru/membership"
 )
 

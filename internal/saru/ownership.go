@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/ownership"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"

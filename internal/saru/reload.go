@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/input"
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/eventlog"
-	"saru/internal/input"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/settings"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 // This file collects what a reload has done, for POST /reload and for the status.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/printable"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/desired"
-	"saru/internal/eventlog"
-	"saru/internal/printable"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/transport"

@@ -12,8 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/limit"
 	"saru/internal/desired"
-	"saru/internal/limit"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/faultlog"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/verdict"
-	"saru/internal/task"
 )
 
 const (

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/metrics"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/metrics"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"

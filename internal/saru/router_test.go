@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/settings"
 )
 

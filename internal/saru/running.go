@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/gossip"
+	"saru/internal/daemon/metrics"
 	"saru/internal/desired"
-	"saru/internal/eventlog"
-	"saru/internal/gossip"
-	"saru/internal/metrics"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/linkcheck"

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/web"
 	"saru/internal/saru/addrlist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/saru/verdict"
-	"saru/internal/web"
 )
 
 // restartRetryInterval is the time between two attempts to restart a share.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/settings"

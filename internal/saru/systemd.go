@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/task"
 	"saru/membership"
 )
 

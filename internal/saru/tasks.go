@@ -6,13 +6,13 @@ import (
 	"net/netip"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/membership"
 )
 

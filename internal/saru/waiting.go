@@ -10,15 +10,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/eventlog"
-	"saru/internal/metrics"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/metrics"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/partition"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 )

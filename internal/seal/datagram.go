@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 )
 
 const (

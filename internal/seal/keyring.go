@@ -17,8 +17,8 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"saru/internal/base/input"
 	"saru/internal/config"
-	"saru/internal/input"
 )
 
 const (

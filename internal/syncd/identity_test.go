@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd/api"
 	"saru/test/testnet"
 )

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checklist"
-	"saru/internal/cli"
+	"saru/internal/daemon/checklist"
+	"saru/internal/daemon/cli"
 	"saru/internal/syncd/preflight"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"

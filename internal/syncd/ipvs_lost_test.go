@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
 	"saru/partition"
 	"saru/test/fixture/syncdtest"

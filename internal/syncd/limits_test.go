@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/metrics"
+	"saru/internal/base/task"
+	"saru/internal/daemon/metrics"
 	"saru/internal/seal"
-	"saru/internal/task"
 	"saru/test/testnet"
 )
 

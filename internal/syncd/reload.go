@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/base/input"
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/inherit"
-	"saru/internal/input"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/settings"
-	"saru/internal/task"
 	"saru/syncproto/peer"
 )
 

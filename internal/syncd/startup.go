@@ -9,12 +9,12 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/netif"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/settings"
-	"saru/internal/task"
 	"saru/syncproto/peer"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
+	"saru/internal/base/task"
 	"saru/internal/syncd/engine"
-	"saru/internal/task"
 )
 
 const systemdStateStopping = sd.SdNotifyStopping

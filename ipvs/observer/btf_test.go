@@ -13,7 +13,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/test/need"
 )
 

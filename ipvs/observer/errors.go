@@ -7,7 +7,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 )
 
 // ErrUnavailable means that this kernel or process cannot run the programs. The error that

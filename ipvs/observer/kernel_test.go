@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/ipvs/usersync"
 	"saru/test/need"
 	"saru/test/testnet"

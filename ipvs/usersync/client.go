@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // ErrNotLoaded is wrapped by errors that mean that the module is not loaded.

@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"saru/conntable"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/test/need"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // appendNested appends a nested attribute whose content fn appends.

@@ -3,7 +3,7 @@ package usersync
 import (
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // Send sends any request and returns its error, for tests of the module's

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // A Handler receives a Listener's events, on the goroutine of its Run.

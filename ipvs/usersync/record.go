@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // A Kind classifies an event.

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // readBufferSize holds the largest message that the kernel sends at once: 32 KiB of

@@ -9,7 +9,7 @@ import (
 	"github.com/mdlayher/genetlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // A Watcher notices when the module is loaded or unloaded. Open it before Dial, so

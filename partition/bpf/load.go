@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
-	"saru/internal/rawsys"
+	"saru/internal/base/limit"
+	"saru/internal/kernel/rawsys"
 	"saru/partition"
 	"saru/partition/nft"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
-	"saru/internal/rawsys"
+	"saru/internal/kernel/nl"
+	"saru/internal/kernel/rawsys"
 )
 
 // A Fence is a tc program that marks frames for a share's virtual addresses as

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 )
 
 // answerRequests answers the requests on one socket until ctx ends.

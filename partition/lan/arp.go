@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sock"
+	"saru/internal/kernel/sock"
 )
 
 // arpFrameLen is the length of an ARP frame on Ethernet (RFC 826). The offsets below count

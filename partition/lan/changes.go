@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/claimfilter"
+	"saru/internal/kernel/claimfilter"
 )
 
 // Changes records the addresses and routes of lo, the sysctls, and the nftables tables that a

@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // vipsOnLo returns all virtual addresses and networks on lo.

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"saru/internal/claimfilter"
 	"saru/internal/desired"
+	"saru/internal/kernel/claimfilter"
 )
 
 // This file keeps the claim filter in step with the open LANs.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"saru/internal/desired"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 	"saru/test/testnet"
 )
 

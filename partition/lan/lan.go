@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sysctl"
 )
 
 // A Config names an interface and the virtual addresses that the directors share on it.

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 	"saru/test/need"
 	"saru/test/testnet"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
-	"saru/internal/vrf"
+	"saru/internal/base/limit"
+	"saru/internal/kernel/vrf"
 )
 
 // LinkUp is the state of a working interface.

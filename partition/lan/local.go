@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // ourAddrLabel marks the IPv4 addresses that we added to lo. IPv6 addresses cannot have a label,

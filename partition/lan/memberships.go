@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/desired"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // A LAN's sockets hold two kinds of membership for the interface: the shared MAC, and the

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sock"
+	"saru/internal/kernel/sock"
 )
 
 // This is the layout of a neighbour discovery message on Ethernet (RFC 4861 sections 4.3 and

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
-	"saru/internal/nl"
+	"saru/internal/base/limit"
+	"saru/internal/kernel/nl"
 )
 
 // maxRouteQueries is about the number of routes that one comparison asks for. A query costs as

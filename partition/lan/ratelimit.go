@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 )
 
 // Any host can send requests, and an answer costs some 40 µs in the real-time class.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/test/need"
 )
 

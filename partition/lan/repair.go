@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/internal/desired"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // This file makes a LAN a desired.Object, whose state is its addresses, sysctls and

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/claimfilter"
-	"saru/internal/sock"
+	"saru/internal/kernel/claimfilter"
+	"saru/internal/kernel/sock"
 )
 
 // A requestRepeater lets a director resolve its neighbours where it has only a virtual address.

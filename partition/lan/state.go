@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // An undoState lists the sysctls that were changed and the addresses that were added to lo,

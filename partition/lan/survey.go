@@ -11,8 +11,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
-	"saru/internal/sock"
+	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sock"
 )
 
 // maxSightingsPerSocket bounds the frames that one call of Survey.Read takes from a socket.

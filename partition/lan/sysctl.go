@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // A sysctlSetting is a sysctl and the value that it must have.

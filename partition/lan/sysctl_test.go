@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"saru/internal/desired"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // A strict reverse path filter is loose while the LAN is open, even if another program makes

@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
 )
 
 // A vipList has the virtual addresses in their order, and indexed for the lookup of each request.

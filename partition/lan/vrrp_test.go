@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"saru/internal/desired"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/sysctl"
 )
 
 // With use_vmac, keepalived has the addresses on an interface of its own. The kernel answers for

@@ -10,7 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 	"saru/partition"
 )
 

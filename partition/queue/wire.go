@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // These constants describe the messages of nfnetlink_queue (linux/netfilter/nfnetlink.h and

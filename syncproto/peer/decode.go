@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/bytereader"
+	"saru/internal/base/bytereader"
 )
 
 // A recordContext holds the header fields that apply to all records of a message.

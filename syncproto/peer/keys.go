@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/seal"
-	"saru/internal/task"
 )
 
 // keyCheckTimeout bounds CheckNextKeys. It is long enough for several heartbeats of each peer.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/bytereader"
+	"saru/internal/base/bytereader"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/limit"
+	"saru/internal/base/limit"
+	"saru/internal/base/task"
 	"saru/internal/seal"
-	"saru/internal/task"
 )
 
 // acceptRetryPause is the pause after a failed accept.

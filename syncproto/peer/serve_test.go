@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/syncproto/peer/peertest"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 	"saru/internal/seal"
 )
 

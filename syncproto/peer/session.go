@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/seal"
-	"saru/internal/task"
 )
 
 // Times of the protocol.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
+	"saru/internal/kernel/sock"
 	"saru/internal/netif"
-	"saru/internal/sock"
 )
 
 // expiredDeadline is a deadline that interrupts a blocked call.

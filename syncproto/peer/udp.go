@@ -9,8 +9,8 @@ import (
 	"net/netip"
 	"sync"
 
+	"saru/internal/kernel/sock"
 	"saru/internal/netif"
-	"saru/internal/sock"
 )
 
 // DefaultGroup is the default multicast group, and DefaultGroup6 an example for

@@ -16,9 +16,9 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/control"
-	"saru/internal/eventlog"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
 	"saru/test/lab"
 )

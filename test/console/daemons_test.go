@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/test/lab"
 	"saru/test/need"
 )

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	saru "saru/internal/saru/api"
 	syncd "saru/internal/syncd/api"
 	"saru/test/need"

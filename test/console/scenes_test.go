@@ -44,7 +44,7 @@ func TestPageShowsClusterWithAllDaemons(t *testing.T) {
 func (b *browser) openScene(name string, port int) {
 	b.Helper()
 	mux := http.NewServeMux()
-	mux.Handle("/", http.FileServer(http.Dir("../../internal/console/page")))
+	mux.Handle("/", http.FileServer(http.Dir("../../internal/command/console/page")))
 	mux.HandleFunc("/api/{panel}", func(w http.ResponseWriter, r *http.Request) {
 		answer, _ := os.ReadFile(filepath.Join(b.recording, name, r.PathValue("panel")))
 		if !json.Valid(answer) {

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"saru/internal/control"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
 	"saru/test/traffic"
 )
 

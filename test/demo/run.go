@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/seal"
 	"saru/test/lab"
 	"saru/test/traffic"

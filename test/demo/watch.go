@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/test/lab"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checklist"
+	"saru/internal/daemon/checklist"
 	"saru/test/testnet"
 )
 

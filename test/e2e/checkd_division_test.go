@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"

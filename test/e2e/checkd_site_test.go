@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/checkd/api"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/ipvs"
 	"saru/test/lab"
 )

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/checkd/api"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/test/lab"
 	"saru/test/need"
 	"saru/test/released"

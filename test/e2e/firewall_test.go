@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/command/setup"
 	"saru/internal/saru/settings"
-	"saru/internal/setup"
 	"saru/test/lab"
 	"saru/test/need"
 )

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"testing"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"

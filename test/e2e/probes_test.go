@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/test/lab"
 )

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 	"saru/test/lab"
 	"saru/test/need"
 )

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/seal"
 	syncdapi "saru/internal/syncd/api"

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/test/lab"

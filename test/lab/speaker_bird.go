@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"saru/internal/saru/bgpconf"
+	"saru/internal/command/bgpconf"
 )
 
 const birdProgram = "/usr/sbin/bird"

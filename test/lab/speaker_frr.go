@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/saru/bgpconf"
+	"saru/internal/command/bgpconf"
 )
 
 const frrPrograms = "/usr/lib/frr/"

@@ -167,7 +167,7 @@ func buildVersion(t *testing.T, r Release) string {
 		return "0.0.0+" + git("rev-list", "--count", r.Commit) + ".g" + r.Commit
 	}
 	// This is the rule of packaging/dist/version.sh.
-	numbered := git("log", "-1", "--format=%H", r.Commit, "--", "internal/buildinfo/VERSION")
+	numbered := git("log", "-1", "--format=%H", r.Commit, "--", "internal/daemon/buildinfo/VERSION")
 	if count := git("rev-list", "--count", numbered+".."+r.Commit); count != "0" {
 		return r.Version + "+" + count + ".g" + r.Commit
 	}

@@ -22,7 +22,7 @@ func versionAfter(t *testing.T, dir, commands string) string {
 	}
 	const prelude = `set -e
 		commit() { git add -A; git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m a; }
-		number() { mkdir -p internal/buildinfo; echo $1 >internal/buildinfo/VERSION; }
+		number() { mkdir -p internal/daemon/buildinfo; echo $1 >internal/daemon/buildinfo/VERSION; }
 		`
 	cmd := exec.Command("sh", "-c", prelude+commands+`; "$0"`, script)
 	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
@@ -108,7 +108,7 @@ func TestBuildWithOldGoNamesRequiredVersion(t *testing.T) {
 }
 
 func TestChangelogBeginsWithTheCurrentVersion(t *testing.T) {
-	number, err := os.ReadFile(filepath.Join(root, "internal/buildinfo/VERSION"))
+	number, err := os.ReadFile(filepath.Join(root, "internal/daemon/buildinfo/VERSION"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 // A mailMessage is a mail and its envelope.

@@ -13,7 +13,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/settings"
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 // runProgram runs an alert's program. A program that ran and failed is not repeated, because

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
-	"saru/internal/task"
 )
 
 const (

@@ -15,9 +15,9 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/settings"
-	"saru/internal/task"
 	"saru/test/need"
 	"saru/test/testnet"
 )

@@ -12,10 +12,10 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/settings"
 	"saru/internal/seal"
-	"saru/internal/task"
 	"saru/test/need"
 	"saru/test/testnet"
 )

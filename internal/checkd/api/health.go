@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 // A HealthLevel is the exit status of 'checkd health'. It means the same as that of

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/seal"
 )
 

@@ -8,7 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 // A textWriter aligns columns. Its arguments cannot break a line or steer a terminal, although

@@ -7,9 +7,9 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/names"
-	"saru/internal/task"
 )
 
 // Package core describes these types.

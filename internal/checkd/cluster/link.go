@@ -10,11 +10,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/config"
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 	"saru/internal/seal"
-	"saru/internal/task"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/settings"
 	"saru/internal/seal"
-	"saru/internal/task"
 	"saru/test/released"
 	v020 "saru/test/released/v020/checkd/cluster"
 	settings020 "saru/test/released/v020/checkd/settings"

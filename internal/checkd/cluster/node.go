@@ -13,10 +13,10 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/task"
 )
 
 // A Checker runs checks and passes the results to Node.ReportResult. *checker.Scheduler is one.

@@ -20,11 +20,11 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 	"saru/internal/seal"
-	"saru/internal/task"
 	"saru/test/need"
 	"saru/test/testnet"
 )

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/base/task"
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/seal"
-	"saru/internal/task"
 )
 
 // Configure switches to a configuration. adopted has the weights that the servers have in the

@@ -7,7 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/settings"
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/seal"
 )
 

@@ -1,6 +1,6 @@
 package loader
 
-import "saru/internal/inherit"
+import "saru/internal/interdaemon/inherit"
 
 // Inherit fills in the keys of [cluster] that the file leaves open, if saru.toml expects checkd.
 // "peers = []" is not open: it keeps checkd alone. A file in another program's format has no

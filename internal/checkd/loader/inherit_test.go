@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 )
 
 func TestCheckdInheritsFromSaru(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"saru/internal/input"
+	"saru/internal/base/input"
 )
 
 // repeatNumbered repeats a text, with the round's number in place of each "%".

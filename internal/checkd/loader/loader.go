@@ -9,14 +9,14 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/loader/ldirectord"
 	"saru/internal/checkd/loader/mon"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/inherit"
-	"saru/internal/input"
+	"saru/internal/interdaemon/inherit"
 )
 
 // A Loader reads configurations. All its I/O goes through Files and Resolver, except

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 const (

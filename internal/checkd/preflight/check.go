@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/check/checkspec"
+	"saru/internal/check/shortage"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
-	"saru/internal/checklist"
-	"saru/internal/checkspec"
 	"saru/internal/config"
-	"saru/internal/shortage"
+	"saru/internal/daemon/checklist"
 	"saru/ipvs"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/settings"
-	"saru/internal/checklist"
+	"saru/internal/daemon/checklist"
 )
 
 func TestSysctlAdviceWarnsOnceForEachSysctl(t *testing.T) {

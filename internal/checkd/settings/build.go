@@ -15,7 +15,7 @@ import (
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/names"
 	"saru/internal/config"
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 )
 
 // Settings are a validated configuration with its defaults filled in.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/checkspec"
+	"saru/internal/base/perlre"
+	"saru/internal/check/checkspec"
 	"saru/internal/config"
-	"saru/internal/perlre"
 )
 
 // noCheckName stands where the name of a check is expected and none is wanted.

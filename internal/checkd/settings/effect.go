@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"saru/health"
-	"saru/internal/checkspec"
+	"saru/internal/check/checkspec"
 )
 
 // An ineffectiveKeyReport reports the keys of one check that would have no effect. Keys that

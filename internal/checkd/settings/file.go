@@ -7,7 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/config"
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 )
 
 // A File is a configuration as it is written. Zero values stand for the defaults.

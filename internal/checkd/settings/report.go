@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/input"
+	"saru/internal/base/printable"
 	"saru/internal/config"
-	"saru/internal/input"
-	"saru/internal/printable"
 )
 
 // A FileLine is a line of a file, or with line 0 the whole file.

@@ -11,7 +11,7 @@ import (
 
 	"saru/conntable"
 	"saru/health"
-	"saru/internal/natports"
+	"saru/internal/interdaemon/natports"
 	"saru/ipvs"
 )
 

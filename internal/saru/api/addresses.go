@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 // IsConfigured reports whether the node can be given the share, unlike a witness or a mere member.

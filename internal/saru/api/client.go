@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/internal/config"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/membership"
 )
 

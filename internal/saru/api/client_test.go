@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/control"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 )
 
 func TestResolveMemberByNameOrAddress(t *testing.T) {

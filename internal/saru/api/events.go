@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/changes"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 )
 
 // GuardStatus counts what became of this director's resets of connections that it did not know,

@@ -5,7 +5,7 @@ import (
 	"io"
 	"slices"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/changes"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 const (

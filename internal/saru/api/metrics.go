@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 )
 
 // Scrape writes the status as metrics.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/metrics"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/metrics"
 )
 
 // healthyStatus returns the status of a director in a healthy cluster of two.

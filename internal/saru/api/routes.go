@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"
 	"saru/membership"

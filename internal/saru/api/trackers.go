@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 )
 
 // The values of TrackerStatus.State.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 )
 
 // An Event is an entry of an event log, with the director and the share that recorded it.

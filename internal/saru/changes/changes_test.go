@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 )
 
 // The files in testdata are the output of 'saru events --all --json' of three real directors.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 )
 
 // A script builds the logs of a cluster.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/membership"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/membership"
 )
 

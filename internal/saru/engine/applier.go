@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/membership"
 	"saru/partition"
 )

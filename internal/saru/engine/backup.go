@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 // backupTurnsPerTick is how often a backup thread runs the engine's loop in one configured

@@ -1,6 +1,6 @@
 package engine
 
-import "saru/internal/eventlog"
+import "saru/internal/daemon/eventlog"
 
 // This file tells the event log what the state does not, so that package notify can derive the
 // role FAULT.

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/rawsys"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/kernel/rawsys"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/local"
 	"saru/internal/saru/transport"

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"slices"
 
-	"saru/internal/eventlog"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/membership"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 	"saru/membership"
 )

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"

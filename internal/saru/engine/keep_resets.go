@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/partition"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/nl"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/kernel/nl"
 	"saru/membership"
 )
 

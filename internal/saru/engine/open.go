@@ -13,13 +13,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/eventlog"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/local"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
-	"saru/internal/task"
 	"saru/membership"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/membership"
 	"saru/partition"
 )

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 )
 
 // A poller waits until one of several descriptors is readable. It hands an epoll

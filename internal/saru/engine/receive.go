@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/membership"

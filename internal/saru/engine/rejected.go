@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 	"saru/internal/saru/api"
 )
 

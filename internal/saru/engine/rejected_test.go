@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 )
 
 func TestRejectedPeersAreListedOnceAndExpire(t *testing.T) {

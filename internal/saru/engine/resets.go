@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition"
 )

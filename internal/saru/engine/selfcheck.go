@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 )
 
 const (

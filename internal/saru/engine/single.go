@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/task"
 	"saru/membership"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/internal/saru/local"
 	"saru/internal/saru/transport"
 	"saru/membership"

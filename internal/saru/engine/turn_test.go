@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/membership"
 	"saru/partition"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/verdict"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/settings"
 	"saru/partition/lan"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
-	"saru/internal/rawsys"
+	"saru/internal/kernel/nl"
+	"saru/internal/kernel/rawsys"
 )
 
 // dumpBufferSize is the most that the kernel sends in one piece of a dump.

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 // These are from linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and

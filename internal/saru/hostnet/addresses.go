@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/iproute"
+	"saru/internal/kernel/iproute"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )

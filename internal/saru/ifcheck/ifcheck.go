@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/partition/lan"
 )
 

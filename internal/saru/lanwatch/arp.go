@@ -10,8 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition/lan"
 )

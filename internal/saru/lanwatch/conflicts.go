@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
-	"saru/internal/task"
 )
 
 const (

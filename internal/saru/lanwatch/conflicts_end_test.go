@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/gossip"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/gossip"
 )
 
 // A lookupEngine knows one director, once it is heard.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/gossip"
+	"saru/internal/base/task"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/membership"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 	"saru/membership"
 )
 

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
-	"saru/internal/task"
 	"saru/membership"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"saru/internal/iproute"
+	"saru/internal/kernel/iproute"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/test/released"

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition/lan"
 )

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"saru/internal/gossip"
+	"saru/internal/base/task"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/partition/nft"
 )
 

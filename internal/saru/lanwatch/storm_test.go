@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 )
 
 // A director that gets fewer bytes than a peer in several windows in a row has a fault. A

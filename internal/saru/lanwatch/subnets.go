@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/ifcheck"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 const subnetCheckInterval = 3 * time.Second

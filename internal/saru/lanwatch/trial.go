@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/nl"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
-	"saru/internal/task"
 	"saru/membership"
 )
 

@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/gossip"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/membership"
 )
 

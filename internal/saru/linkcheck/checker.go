@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/nl"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/kernel/nl"
 )
 
 const (

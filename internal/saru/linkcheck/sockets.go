@@ -8,8 +8,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/rawsys"
-	"saru/internal/sock"
+	"saru/internal/kernel/rawsys"
+	"saru/internal/kernel/sock"
 )
 
 // These are offsets in an ARP frame on Ethernet (RFC 826).

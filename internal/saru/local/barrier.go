@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/control"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
 	"saru/membership"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 )
 
 // Calls that arrive while syncd is busy with an announcement cause one more request, not one

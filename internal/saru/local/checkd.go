@@ -6,13 +6,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/limit"
+	"saru/internal/base/task"
 	checkdapi "saru/internal/checkd/api"
-	"saru/internal/control"
-	"saru/internal/eventlog"
-	"saru/internal/limit"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 )
 
 const (

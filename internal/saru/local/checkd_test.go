@@ -6,7 +6,7 @@ import (
 	"time"
 
 	checkdapi "saru/internal/checkd/api"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 )
 
 func TestMissingCheckdDegradesButRestartDoesNot(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	checkdapi "saru/internal/checkd/api"
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 )
 
 // A SyncdPoll is the result of the last poll of syncd.

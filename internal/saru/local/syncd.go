@@ -6,12 +6,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/control"
-	"saru/internal/eventlog"
-	"saru/internal/limit"
+	"saru/internal/base/limit"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 )
 
 // coldStartSyncWait is how long a starting director waits for syncd to read the kernel's

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/limit"
+	"saru/internal/base/limit"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/test/fixture/sarutest"

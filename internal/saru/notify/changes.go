@@ -3,7 +3,7 @@ package notify
 import (
 	"strings"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/membership"
 )

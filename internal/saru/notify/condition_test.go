@@ -3,7 +3,7 @@ package notify
 import (
 	"testing"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 )
 
 func TestRoleOfStandbyFollowsStateAndCondition(t *testing.T) {

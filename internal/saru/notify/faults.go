@@ -3,7 +3,7 @@ package notify
 import (
 	"fmt"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 )
 

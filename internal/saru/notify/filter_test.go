@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 )
 
 func TestResourcesKeepRunningWhileFilterIsReplaced(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 )

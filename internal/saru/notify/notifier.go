@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/program"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/membership"
 )
 

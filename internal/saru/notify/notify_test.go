@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/program"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/program"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/settings"
 	lists "saru/test/released"
 )

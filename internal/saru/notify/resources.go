@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 // A start or stop that failed is retried. The delay doubles from minRetryDelay to

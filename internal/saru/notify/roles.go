@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 // maxDetachedScripts bounds the scripts that run without a timeout. Further ones get one.

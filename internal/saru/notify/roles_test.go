@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/settings"
 )
 

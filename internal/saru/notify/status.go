@@ -3,7 +3,7 @@ package notify
 import (
 	"regexp"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 // A resourceStatus is what a resource script's "status" has shown.

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 const (

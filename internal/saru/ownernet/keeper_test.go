@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/iproute"
+	"saru/internal/kernel/iproute"
 	"saru/internal/saru/settings"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/iproute"
-	"saru/internal/nl"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/iproute"
+	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sysctl"
 )
 
 // A Registry knows the entries that all shares of a process have added to the kernel. It is safe

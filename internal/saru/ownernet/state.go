@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/iproute"
-	"saru/internal/sysctl"
+	"saru/internal/kernel/iproute"
+	"saru/internal/kernel/sysctl"
 )
 
 // stateFileOf returns the state file of the saru process with the given control.socket.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"saru/internal/checklist"
+	"saru/internal/daemon/checklist"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
 	"saru/partition/nft"

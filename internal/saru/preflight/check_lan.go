@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checklist"
+	"saru/internal/daemon/checklist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/checklist"
 	"saru/internal/config"
+	"saru/internal/daemon/checklist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"

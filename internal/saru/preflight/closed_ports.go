@@ -11,8 +11,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/checklist"
-	"saru/internal/firewall"
+	"saru/internal/daemon/checklist"
+	"saru/internal/saru/firewall"
 	"saru/internal/saru/settings"
 )
 

@@ -17,7 +17,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
-	"saru/internal/firewall"
+	"saru/internal/saru/firewall"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 )

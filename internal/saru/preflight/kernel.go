@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/claimfilter"
 	"saru/internal/config"
+	"saru/internal/kernel/claimfilter"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 	"saru/partition/bpf"

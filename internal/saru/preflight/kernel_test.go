@@ -3,8 +3,8 @@ package preflight
 import (
 	"testing"
 
+	"saru/internal/base/limit"
 	"saru/internal/config"
-	"saru/internal/limit"
 	"saru/internal/saru/settings"
 	"saru/partition/forward"
 	"saru/test/fixture/sarutest"

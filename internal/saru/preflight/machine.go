@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/ifcheck"

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/checklist"
 	"saru/internal/config"
-	"saru/internal/firewall"
+	"saru/internal/daemon/checklist"
+	"saru/internal/saru/firewall"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"saru/health"
-	"saru/internal/checklist"
 	"saru/internal/config"
+	"saru/internal/daemon/checklist"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/ipvs"

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
+	"saru/internal/kernel/vrf"
 	"saru/internal/saru/settings"
-	"saru/internal/vrf"
 )
 
 // requireNotHiddenByVRF returns an error if a VRF keeps the interface's packets from the addresses

@@ -13,11 +13,11 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
+	"saru/internal/kernel/sock"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
-	"saru/internal/sock"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/lan"

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"time"
 
-	"saru/internal/gossip"
-	"saru/internal/nl"
+	"saru/internal/daemon/gossip"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"

@@ -3,7 +3,7 @@ package prober
 import (
 	"testing"
 
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 )
 
 func TestReportFrameMustEchoCurrentChallenge(t *testing.T) {

@@ -12,8 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/eventlog"
-	"saru/internal/gossip"
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/ifcheck"
@@ -21,7 +22,6 @@ import (
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
-	"saru/internal/task"
 	"saru/membership"
 	"saru/partition/nft"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/probe"
-	"saru/internal/task"
 )
 
 const (

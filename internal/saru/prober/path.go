@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/nl"
-	"saru/internal/prefix"
+	"saru/internal/base/prefix"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sock"
+	"saru/internal/kernel/sock"
 )
 
 // A Request is one probe.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
-	"saru/internal/sysctl"
 )
 
 // serverWatchInterval is how often the listeners are read where share.probe_ports names none.

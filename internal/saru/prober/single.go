@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 	"saru/membership"

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/sock"
+	"saru/internal/kernel/sock"
 )
 
 // An ownStack has the raw sockets by which a probeBatch sends through this host's IP layer.

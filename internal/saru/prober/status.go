@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"saru/internal/eventlog"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
 )

@@ -14,7 +14,7 @@ import (
 	links "github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 )
 
 const (

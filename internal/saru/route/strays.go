@@ -5,7 +5,7 @@ import (
 
 	links "github.com/vishvananda/netlink"
 
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/settings"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/ipvs"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/gossip"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"

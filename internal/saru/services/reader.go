@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/natports"
+	"saru/internal/interdaemon/natports"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 )

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
-	"saru/internal/task"
 	"saru/ipvs"
 )
 

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 	"saru/ipvs"
 )
 

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/base/task"
+	"saru/internal/interdaemon/unmatched"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
-	"saru/internal/unmatched"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 
 	"saru/health"
 	"saru/internal/config"
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 const (

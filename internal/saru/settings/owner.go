@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"saru/internal/config"
-	"saru/internal/iproute"
+	"saru/internal/kernel/iproute"
 )
 
 // The values of share.local, which says on which directors the virtual addresses are local.

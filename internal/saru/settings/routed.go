@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/internal/config"
-	"saru/internal/nl"
+	"saru/internal/kernel/nl"
 	"saru/partition"
 )
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 )
 
 const (

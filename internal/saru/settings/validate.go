@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"saru/internal/config"
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/partition"

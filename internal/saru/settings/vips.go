@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/printable"
 	"saru/internal/config"
-	"saru/internal/printable"
 	"saru/partition/lan"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/settings"
 )
 

@@ -8,9 +8,9 @@ import (
 	"regexp"
 	"time"
 
+	"saru/internal/base/input"
+	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/input"
-	"saru/internal/task"
 )
 
 const (

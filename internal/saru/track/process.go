@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/program"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/settings"
 )
 

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/internal/task"
 )
 
 // A Set holds all trackers of a process. It is safe for concurrent use.

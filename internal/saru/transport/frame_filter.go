@@ -6,9 +6,9 @@ import (
 
 	"golang.org/x/net/bpf"
 
+	"saru/internal/kernel/sock"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
-	"saru/internal/sock"
 	"saru/membership"
 )
 

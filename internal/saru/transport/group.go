@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/limit"
 	"saru/internal/desired"
-	"saru/internal/limit"
 )
 
 // A MulticastMembership is a path's multicast membership, as a desired.Object. The kernel ends the

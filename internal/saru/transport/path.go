@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
+	"saru/internal/kernel/sock"
 	"saru/internal/seal"
-	"saru/internal/sock"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/fixture/sarutest"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 	"saru/internal/saru/fault"
 )
 

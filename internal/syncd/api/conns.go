@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 	"saru/internal/syncd/source"
 	"saru/ipvs"
 )

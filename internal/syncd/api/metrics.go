@@ -1,7 +1,7 @@
 package api
 
 import (
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/syncproto/peer"
 )
 

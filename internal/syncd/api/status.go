@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"time"
 
+	"saru/internal/kernel/tablesize"
 	"saru/internal/seal"
-	"saru/internal/tablesize"
 	"saru/syncproto/peer"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/syncproto/peer"
 )
 

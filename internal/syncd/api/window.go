@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 )
 
 // WindowStatus shows how long a busy director gathers updates before it sends them.

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/desired"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/ipvs/firstpacket"
 )
 

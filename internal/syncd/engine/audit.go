@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
+	"saru/internal/base/task"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/ipvs"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 // A cpuLimiter is a token bucket for one goroutine's CPU time. It fills at coreFraction, up to

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
-	"saru/internal/rawsys"
+	"saru/internal/interdaemon/ownership"
+	"saru/internal/kernel/rawsys"
 	"saru/internal/seal"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/deferral"

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/syncproto/peer"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 )
 
 // A busy director has left out millions of closed connections, and hardly any of them is only

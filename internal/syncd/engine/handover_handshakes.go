@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
+	"saru/internal/base/task"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/syncproto/kernelsync"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"saru/conntable"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd/api"
 	"saru/syncproto/peer"
 )

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
 )

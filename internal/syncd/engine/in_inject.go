@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/syncd/api"
-	"saru/internal/task"
 )
 
 const (

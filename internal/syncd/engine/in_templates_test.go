@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
+	"saru/internal/interdaemon/ownership"
 	"saru/partition"
 )
 

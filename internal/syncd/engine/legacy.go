@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
-	"saru/internal/metrics"
+	"saru/internal/base/task"
+	"saru/internal/daemon/metrics"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/settings"
-	"saru/internal/task"
 	"saru/syncproto/legacy"
 )
 

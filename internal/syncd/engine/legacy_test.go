@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
 	"saru/syncproto/legacy"

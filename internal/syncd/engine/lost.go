@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
+	"saru/internal/base/task"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 )
 
 // An entry that leaves the kernel's table before its deadline has either ended or

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/syncd/api"
-	"saru/internal/task"
 )
 
 // Every packet restarts a connection's timeout, and the kernel reports an active

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/ipvs/usersync"
 )
 

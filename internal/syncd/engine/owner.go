@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/control"
-	"saru/internal/ownership"
-	"saru/internal/task"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 )
 
 // ownershipPollInterval is how often syncd asks saru which buckets it serves.

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/control"
-	"saru/internal/ownership"
+	"saru/internal/base/task"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/partition"
 	"saru/syncproto/peer/peertest"
 	"saru/test/testnet"

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"saru/conntable"
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 // maxRefreshesPerBatch bounds the refreshes taken at once, so that they do not delay urgent

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/syncproto/peer"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"saru/internal/metrics"
-	"saru/internal/ownership"
+	"saru/internal/daemon/metrics"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/api"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 // Behind routers that spread flows, a connection's next packet may reach any director, and none

@@ -7,8 +7,8 @@ import (
 	"os"
 	"slices"
 
-	"saru/internal/input"
-	"saru/internal/ownership"
+	"saru/internal/base/input"
+	"saru/internal/interdaemon/ownership"
 )
 
 // maxRoutedFileSize is more than the most addresses that saru can report take, in bytes.

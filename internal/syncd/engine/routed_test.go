@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/control"
-	"saru/internal/ownership"
+	"saru/internal/daemon/control"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/partition"

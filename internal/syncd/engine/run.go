@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/seal"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/syncproto/peer"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/syncd/source"
-	"saru/internal/task"
 	"saru/syncproto/peer"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
 	"saru/partition"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 )
 
 // digestMatchTimeout is how long a starting node, after it has fetched the peers' mirrors,

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/ownership"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
 	"saru/test/fixture/sourcetest"
 )

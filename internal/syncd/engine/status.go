@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/internal/syncd/api"
 	"saru/internal/syncd/source"
 )

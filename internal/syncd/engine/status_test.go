@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
 )

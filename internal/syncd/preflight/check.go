@@ -5,12 +5,12 @@ package preflight
 import (
 	"fmt"
 
-	"saru/internal/checklist"
 	"saru/internal/config"
-	"saru/internal/inherit"
+	"saru/internal/daemon/checklist"
+	"saru/internal/interdaemon/inherit"
+	"saru/internal/kernel/tablesize"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
-	"saru/internal/tablesize"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/checklist"
 	"saru/internal/config"
+	"saru/internal/daemon/checklist"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
 	"saru/ipvs"

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/inherit"
-	"saru/internal/metrics"
+	"saru/internal/daemon/metrics"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/seal"
 	"saru/internal/syncd/source"
 	"saru/syncproto/legacy"

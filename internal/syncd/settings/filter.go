@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"saru/conntable"
+	"saru/internal/base/prefix"
 	"saru/internal/config"
-	"saru/internal/prefix"
 	"saru/internal/syncd/source"
 )
 

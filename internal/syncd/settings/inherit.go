@@ -3,7 +3,7 @@ package settings
 import (
 	"net/netip"
 
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 )
 
 // inheritFrom returns the values of saru.toml, or nil if syncd takes nothing from that file.

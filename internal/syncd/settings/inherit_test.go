@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/checklist"
 	"saru/internal/config"
-	"saru/internal/inherit"
+	"saru/internal/daemon/checklist"
+	"saru/internal/interdaemon/inherit"
 )
 
 func TestSyncdInheritsFromSaru(t *testing.T) {

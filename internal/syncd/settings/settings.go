@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/internal/config"
-	"saru/internal/inherit"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/internal/syncd/source"

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/ipvs"
 	"saru/ipvs/observer"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/ipvs"
 	"saru/ipvs/observer"
 	"saru/ipvs/usersync"

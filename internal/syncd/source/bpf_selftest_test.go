@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/rawsys"
+	"saru/internal/kernel/rawsys"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 	"saru/test/fixture/syncdtest"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
 )

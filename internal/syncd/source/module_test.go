@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/task"
+	"saru/internal/base/task"
 	"saru/ipvs/usersync"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
-	"saru/internal/tablesize"
+	"saru/internal/kernel/tablesize"
 	"saru/ipvs"
 	"saru/syncproto/peer"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
 	syncdapi "saru/internal/syncd/api"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"saru/conntable"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/seal"
 	"saru/ipvs/usersync"
 	"saru/test/lab"

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/conntable"
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/seal"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/source"

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/control"
+	"saru/internal/daemon/control"
 	"saru/internal/syncd/api"
 	"saru/test/lab"
 )

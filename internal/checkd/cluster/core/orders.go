@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 // maxOrders bounds the stored orders, including the cancelled ones.

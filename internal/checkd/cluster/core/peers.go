@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 const (

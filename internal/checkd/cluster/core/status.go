@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 const maxEvents = 1 << 16

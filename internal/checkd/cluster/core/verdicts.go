@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/printable"
+	"saru/internal/base/printable"
 )
 
 // A verdict's value is a byte of these flags, then the cause.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"saru/internal/bytereader"
+	"saru/internal/base/bytereader"
 )
 
 // The errors of Parse.

@@ -3,8 +3,8 @@ package keepalived
 import (
 	"slices"
 
+	"saru/internal/checkd/loader/keywords"
 	"saru/internal/checkd/settings"
-	"saru/internal/keywords"
 )
 
 var (

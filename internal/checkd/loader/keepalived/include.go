@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/input"
 )
 
 // Files gives access to included files.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"saru/internal/keywords"
+	"saru/internal/checkd/loader/keywords"
 )
 
 // A keywordWalker compares the statements of a file with the table of keywords. Its remarks omit

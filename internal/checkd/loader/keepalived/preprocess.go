@@ -8,9 +8,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
-	"saru/internal/input"
 )
 
 var continuedDefinitionPattern = regexp.MustCompile(`^(@\S+\s+)?\$\w+=.*\\$`)

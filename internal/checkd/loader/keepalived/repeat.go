@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"saru/internal/base/input"
 	"saru/internal/checkd/settings"
-	"saru/internal/input"
 )
 
 // A repetition is the start of a line that repeats the rest of it: ~SEQ, ~SEQx or ~LST. See

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/input"
+	"saru/internal/checkd/loader/keywords"
 	"saru/internal/checkd/settings"
-	"saru/internal/input"
-	"saru/internal/keywords"
 )
 
 // A statement is a statement with its block. A nil node stands for a missing statement.

@@ -1,0 +1,140 @@
+package clientpath
+
+import (
+	"context"
+	"time"
+
+	"saru/internal/base/task"
+)
+
+// evidence is a bit set of the kinds of answers that one run of a path check has received.
+type evidence uint32
+
+const (
+	// The first four are answers for the virtual address: a SYN-ACK, a reset, an echo reply,
+	// and an ICMP error about a UDP datagram.
+	sawSYNACKFromVIP evidence = 1 << iota
+	sawResetFromVIP
+	sawEchoReplyFromVIP
+	sawUDPRejectedAtVIP
+
+	// sawAnswerFromServerAddr means that the server answers at its own address.
+	sawAnswerFromServerAddr
+	// sawAnswerThroughTunnel means that the server answers at its own address through the tunnel.
+	sawAnswerThroughTunnel
+	// sawTunnelRejected means that the server rejects the tunnel with an ICMP error.
+	sawTunnelRejected
+	// sawNeighbourReplyForVIP means that the server answers ARP or a solicitation for the virtual
+	// address.
+	sawNeighbourReplyForVIP
+	// sawARPProbeReplyForVIP means that the server also answers an ARP probe for the virtual address,
+	// which a proxy does not.
+	sawARPProbeReplyForVIP
+
+	sawTCPAnswerFromVIP = sawSYNACKFromVIP | sawResetFromVIP
+	sawAnyAnswerFromVIP = sawTCPAnswerFromVIP | sawEchoReplyFromVIP
+)
+
+// recordAnswer turns an answer into evidence. A packet socket calls it.
+func (r *checkRun) recordAnswer(a answer) {
+	var e evidence
+	switch toVirtual := a.probedAddr == r.Service.Addr.Addr(); {
+	case a.kind == answerARPRequest:
+		r.prober.lastARPRequestTimes.Store(a.answerKey, time.Now())
+	case a.kind == answerNeighbourReply:
+		if e = sawNeighbourReplyForVIP; r.isARPRateLimited() {
+			r.prober.arpLimiter.scheduleRechecks(a.answerKey)
+		}
+	case a.kind == answerARPProbeReply:
+		e = sawNeighbourReplyForVIP | sawARPProbeReplyForVIP
+	case a.kind == answerICMPErrorForUDP && toVirtual:
+		e = sawUDPRejectedAtVIP
+	case a.kind == answerICMPErrorForTunnel && a.probedAddr == r.serverAddr() && r.Tunnel != nil:
+		e = sawTunnelRejected
+	case a.kind == answerEchoReply && a.echoedToken == ^r.randomToken:
+		e = sawAnswerThroughTunnel | sawAnswerFromServerAddr
+	case a.echoedToken != r.randomToken:
+	case !toVirtual:
+		e = sawAnswerFromServerAddr
+	case a.kind == answerSYNACK:
+		e = sawSYNACKFromVIP
+	case a.kind == answerTCPReset:
+		e = sawResetFromVIP
+	case a.kind == answerEchoReply:
+		e = sawEchoReplyFromVIP
+	}
+	r.seenEvidence.Or(uint32(e))
+	task.Wake(r.answerArrived)
+}
+
+// hasSeen reports whether the run has seen any part of e.
+func (r *checkRun) hasSeen(e evidence) bool { return evidence(r.seenEvidence.Load())&e != 0 }
+
+// awaitEvidence waits for any part of e, and reports whether it came.
+func (r *checkRun) awaitEvidence(ctx context.Context, e evidence, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	for !r.hasSeen(e) {
+		select {
+		case <-r.answerArrived:
+		case <-ctx.Done():
+			return false
+		case <-timer.C:
+			for _, socket := range r.socketsByEtherType {
+				socket.deliverQueuedAnswers()
+			}
+			return r.hasSeen(e)
+		}
+	}
+	return true
+}
+
+// vipClaimFault returns the way in which the server claims the virtual address, if it does.
+func (r *checkRun) vipClaimFault() Fault {
+	switch {
+	case r.hasSeen(sawARPProbeReplyForVIP), !r.sendsNeighbourQuery && r.isARPRateLimited() && r.prober.arpLimiter.serverClaimsVIP(r.vipClaimKey()):
+		return AnswersARPForVIP
+	case r.hasSeen(sawNeighbourReplyForVIP) && r.Service.Addr.Addr().Is6():
+		return AnswersSolicitationsForVIP
+	case r.prober.hasRecentARPRequest(r.vipClaimKey(), arpFaultHoldIntervals*r.Check.Interval):
+		return SendsARPFromVIP
+	}
+	return ""
+}
+
+// diagnose derives the server's fault from the answers received, or returns "" for a healthy
+// server. A server that answers ARP for the virtual address is reported first, since it draws
+// away the other servers' clients. That is harmless on a LAN that only leads to the servers,
+// because no client asks for the address there.
+func (r *checkRun) diagnose() Fault {
+	if fault := r.vipClaimFault(); fault != "" && !r.addressOnClientsLAN().IsValid() {
+		return fault
+	}
+	is4 := r.Service.Addr.Addr().Is4()
+	switch {
+	case r.hasSeen(sawSYNACKFromVIP) && r.testsServicePort("tcp"):
+		return ""
+	case r.hasSeen(sawResetFromVIP) && r.testsServicePort("tcp"), r.hasSeen(sawUDPRejectedAtVIP):
+		return NotListening
+	case r.hasSeen(sawAnyAnswerFromVIP) && r.testsServicePort("tcp"):
+		return PortFiltered
+	case r.hasSeen(sawAnyAnswerFromVIP):
+		return ""
+	case r.hasSeen(sawAnswerThroughTunnel):
+		return LacksVirtualAddress
+	case r.hasSeen(sawTunnelRejected):
+		return LacksTunnel
+	case !r.hasSeen(sawAnswerFromServerAddr) && r.testsServicePort("tcp"):
+		return NoAnswer
+	case !r.hasSeen(sawAnswerFromServerAddr):
+		// The server's firewall may admit nothing but the service, and UDP need not answer.
+		return ""
+	case r.Tunnel != nil && is4:
+		return NoAnswerThroughTunnel4
+	case r.Tunnel != nil:
+		return NoAnswerThroughTunnel6
+	case !r.isServerOnLink():
+		return BehindRouter
+	}
+	return LacksVirtualAddress
+}

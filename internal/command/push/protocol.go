@@ -1,0 +1,70 @@
+package push
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"saru/internal/command/setup"
+)
+
+// A step is one part of a push; see the package comment.
+type step string
+
+const (
+	stepValidate step = "validate"
+	stepWrite    step = "write"
+	stepReload   step = "reload"
+	stepStart    step = "start"
+)
+
+// A request asks a director for one step. Running is set for the reload, and the other fields
+// behind Step for validate and write.
+type request struct {
+	Step  step        `json:"step"`
+	Files setup.Files `json:"files,omitempty"`
+	// Keys, References and HasWrongInterface describe the source.
+	Keys              setup.KeyDigest   `json:"keys,omitzero"`
+	References        []setup.Reference `json:"references,omitempty"`
+	HasWrongInterface bool              `json:"wrong_interface,omitempty"`
+	WillStart         bool              `json:"start,omitempty"`
+	// History is the source's, with this push. OverwritesNewer is --force.
+	History         history `json:"history,omitempty"`
+	OverwritesNewer bool    `json:"force,omitempty"`
+	// Running is the field of the director's reply to the write.
+	Running []string `json:"running,omitempty"`
+
+	// isForSource keeps the source from overwriting a newer edit with what it has read.
+	isForSource bool
+}
+
+// A reply is a director's answer to a request.
+type reply struct {
+	// Refusal says why the step failed. The other fields may be set even then.
+	Refusal string `json:"refusal,omitempty"`
+	// HasNewerFiles is true if the reason is a push that the source has missed.
+	HasNewerFiles bool `json:"newer,omitempty"`
+	// Addr is the director's address in the cluster, whatever name ssh has for it.
+	Addr      string `json:"address,omitempty"`
+	IsWitness bool   `json:"witness,omitempty"`
+	// Written and Removed name files, and KeptSettings keys.
+	Written      []string `json:"written,omitempty"`
+	Removed      []string `json:"removed,omitempty"`
+	KeptSettings []string `json:"kept,omitempty"`
+	// Running names the daemons that run. Stopped names those that have a file and do not.
+	Running []string `json:"running,omitempty"`
+	Stopped []string `json:"stopped,omitempty"`
+	// Notes are clauses for the director's line.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// replyPrefix sets the reply apart from what a login prints.
+const replyPrefix = "saru-push-reply "
+
+func parseReply(output string) (r reply, _ error) {
+	_, text, _ := strings.Cut(output, replyPrefix)
+	if json.NewDecoder(strings.NewReader(text)).Decode(&r) != nil {
+		return reply{}, errors.New("saru gave no answer there; see that --ssh runs a command on the director, and passes standard input and output")
+	}
+	return r, nil
+}

@@ -1,0 +1,281 @@
+package push
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"saru/internal/base/input"
+	"saru/internal/base/printable"
+	"saru/internal/command/reload"
+	"saru/internal/command/setup"
+	"saru/internal/config"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
+)
+
+// Receive takes one step of another director's push. configPath is the absolute path of saru.toml.
+// A refusal is a part of the reply, and no error.
+func Receive(ctx context.Context, configPath string, in io.Reader, out io.Writer) error {
+	text, err := input.ReadAll(in, "the input", input.MaxExportSize)
+	if err != nil {
+		return config.Invalidf("%w", err)
+	}
+	var req request
+	if json.Unmarshal(text, &req) != nil || len(req.Files) != len(req.Files.Names()) {
+		return config.Invalidf("the input is not a whole request of 'saru push'")
+	}
+	fmt.Fprint(out, replyPrefix)
+	return json.NewEncoder(out).Encode(takeStep(ctx, configPath, req))
+}
+
+func takeStep(ctx context.Context, configPath string, req request) reply {
+	r := receiver{configPath: configPath, dir: filepath.Dir(configPath), request: req}
+	var err error
+	switch req.Step {
+	case stepValidate:
+		_, err = r.validate(ctx)
+	case stepWrite:
+		err = r.write(ctx)
+	case stepReload:
+		err = r.reload(ctx)
+	case stepStart:
+		err = setup.StartDaemons(ctx)
+	default:
+		err = fmt.Errorf("its saru does not know the step %.20q; upgrade it", req.Step)
+	}
+	if err != nil {
+		r.reply.Refusal = strings.TrimPrefix(err.Error(), "nothing was written: ")
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		r.reply.Refusal += "; log in as root, or add sudo as in --ssh 'ssh admin@{} sudo'"
+	}
+	return r.reply
+}
+
+// A receiver is one step on one director.
+type receiver struct {
+	configPath, dir string
+	request         request
+	reply           reply
+}
+
+// validate fills in the reply. The update is nil for a witness.
+func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
+	if r.request.Files["saru.toml"] == nil {
+		return nil, errors.New("the request has no saru.toml")
+	}
+	u, err := setup.PlanUpdate(r.dir, r.request.Files)
+	if errors.Is(err, setup.ErrWitness) {
+		return nil, r.describeWitness()
+	} else if err != nil {
+		return nil, err
+	}
+	if r.request.isForSource && len(u.Added)+len(u.Replaced)+len(u.Removed) > 0 {
+		return nil, errors.New("its files were edited during the push")
+	}
+	if err := r.requireSameKeys(u); err != nil {
+		return nil, err
+	}
+	u.Running = setup.FindRunningDaemons(r.configPath)
+	if err := requireCurrentDaemon(ctx, u.Running); err != nil {
+		return nil, err
+	}
+	m, err := setup.InspectMachine()
+	if err != nil {
+		return nil, err
+	}
+	cfg, err := u.Files.Check(ctx, m, r.dir)
+	if err != nil {
+		return nil, err
+	}
+	references, err := u.Files.ListReferences(ctx, m, r.dir, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.compareReferences(references); err != nil {
+		return nil, err
+	}
+	if err := r.requireRightInterfaces(ctx, cfg); err != nil {
+		return nil, err
+	}
+	if err := r.requireNoNewerFiles(u); err != nil {
+		return nil, err
+	}
+	r.reply.Addr = cfg.Shares[0].BindAddr.Addr().String()
+	r.reply.Written, r.reply.Removed, r.reply.KeptSettings = slices.Concat(u.Added, u.Replaced), u.Removed, u.KeptSettings
+	r.reply.Running = u.Running.Names()
+	r.reply.Stopped = slices.DeleteFunc(u.Files.Daemons(), func(name string) bool { return slices.Contains(r.reply.Running, name) })
+	r.reply.Notes = append(r.reply.Notes, u.ListTasks(ctx, m)...)
+	return u, nil
+}
+
+// describeWitness names the settings that a witness must have in common with the directors, if
+// they differ.
+func (r *receiver) describeWitness() error {
+	own, err := settings.Read(r.configPath)
+	if err != nil {
+		return err
+	}
+	r.reply.IsWitness, r.reply.Addr = true, own.Shares[0].BindAddr.Addr().String()
+	var offered struct{ Cluster settings.ClusterSection }
+	config.Peek(r.request.Files["saru.toml"], &offered)
+	addIfDifferent := func(key string, own, offered []string) {
+		if !slices.Equal(slices.Sorted(slices.Values(own)), slices.Sorted(slices.Values(offered))) {
+			r.reply.Notes = append(r.reply.Notes, fmt.Sprintf("its %s differs: edit it there, and run 'saru reload'", key))
+		}
+	}
+	addOwnEntry := func(join []string) []string {
+		return slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(join), r.reply.Addr))))
+	}
+	addIfDifferent("cluster.join", addOwnEntry(own.File.Cluster.JoinAddrs), addOwnEntry(offered.Cluster.JoinAddrs))
+	addIfDifferent("cluster.voters", own.File.Cluster.Voters, offered.Cluster.Voters)
+	return nil
+}
+
+// requireSameKeys refuses a director that has other keys than the source, whether it runs or not:
+// a mistyped address may lead to a director of another cluster.
+func (r *receiver) requireSameKeys(u *setup.Update) error {
+	switch u.CompareKeys() {
+	case setup.KeyRotates:
+		return errors.New("it is in another round of a change of the key; finish that change first, as with 'saru rekey'")
+	case setup.KeyIsUnrelated:
+		return fmt.Errorf("it has another key, so it may belong to another cluster; if it belongs to this one, copy the file %s from this director to it, and restart the daemons there", u.Files.KeyPath())
+	}
+	keys, err := u.Files.LoadKeys(r.dir)
+	if _, statErr := os.Stat(u.Files.KeyPath()); err != nil && errors.Is(statErr, fs.ErrNotExist) {
+		// The loader's advice, to make a new key, would be wrong here.
+		return fmt.Errorf("it lacks %s, which cluster.key_file names; a push copies only cluster.key, so copy that file first", u.Files.KeyPath())
+	}
+	if err == nil && !setup.DigestKeys(keys).Equal(r.request.Keys) {
+		return fmt.Errorf("its %s has other keys; a push copies only cluster.key, so copy that file first, or finish the change of the key", u.Files.KeyPath())
+	}
+	return err
+}
+
+// requireNoNewerFiles refuses to replace files from a push that the source has missed, as it does
+// while it is down.
+func (r *receiver) requireNoNewerFiles(u *setup.Update) error {
+	missed := readHistory(r.dir).listMissedBy(r.request.History)
+	differing := slices.Concat(u.Replaced, u.Removed)
+	if len(missed) == 0 || len(differing) == 0 || r.request.OverwritesNewer {
+		return nil
+	}
+	r.reply.HasNewerFiles = true
+	return fmt.Errorf("it has another %s, and a push from %s that this director has missed", strings.Join(differing, " and "), strings.Join(missed, " and "))
+}
+
+// requireCurrentDaemon refuses a director whose package was upgraded without a restart. Its saru may
+// not know the keys that the new program accepts.
+func requireCurrentDaemon(ctx context.Context, running setup.RunningDaemons) error {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	for _, d := range running {
+		// A GET reloads nothing: a daemon that has the route refuses the method.
+		if d.Name == "saru" && control.IsUnknownRoute(control.NewClient(d.Socket).Get(ctx, "/reload", new(struct{}))) {
+			return errors.New("its running saru is 0.2.0 or older; finish the upgrade there with 'systemctl restart saru.target'")
+		}
+	}
+	return nil
+}
+
+// compareReferences refuses a director that lacks a file which the source has. A file that both
+// lack is only named, since a reload accepts that too.
+func (r *receiver) compareReferences(own []setup.Reference) error {
+	var missing, different []string
+	for _, ref := range own {
+		source := setup.Reference{IsMissing: true, Digest: ref.Digest}
+		if i, isKnown := slices.BinarySearchFunc(r.request.References, ref.Path, func(s setup.Reference, path string) int { return strings.Compare(s.Path, path) }); isKnown {
+			source = r.request.References[i]
+		}
+		switch {
+		case ref.IsMissing && source.IsMissing:
+			r.reply.Notes = append(r.reply.Notes, ref.DescribeMissing())
+		case ref.IsMissing:
+			missing = append(missing, ref.Name())
+		case ref.Digest != source.Digest:
+			different = append(different, ref.Name())
+		}
+	}
+	r.reply.Notes = printable.Abbreviate(r.reply.Notes)
+	switch {
+	case len(missing) > 0:
+		return fmt.Errorf("it lacks %s, which the configuration names; a push copies no such files, so copy them first", strings.Join(printable.Abbreviate(missing), ", "))
+	case len(different) > 0:
+		return fmt.Errorf("its %s differs; a push does not copy that file, so copy it first", strings.Join(different, ", "))
+	}
+	return nil
+}
+
+// requireRightInterfaces refuses an interface that seems wrong, unless the operator has accepted
+// that before, on the source or on this director.
+func (r *receiver) requireRightInterfaces(ctx context.Context, cfg *settings.Config) error {
+	text := preflight.DescribeWrongInterface(ctx, cfg.Shares)
+	if text == "" || r.request.HasWrongInterface {
+		return nil
+	}
+	if present, err := settings.Read(r.configPath); err == nil && preflight.DescribeWrongInterface(ctx, present.Shares) != "" {
+		return nil
+	}
+	return fmt.Errorf("%s; a push needs the same interfaces on all directors", text)
+}
+
+// write validates again, because the director may have changed since the first step.
+func (r *receiver) write(ctx context.Context) error {
+	u, err := r.validate(ctx)
+	if u == nil {
+		return err
+	}
+	if err := u.Apply(); err != nil {
+		r.reply.Written, r.reply.Removed = nil, nil
+		return err
+	}
+	// The history follows the files, so that a crash cannot make old files count as new.
+	if err := r.request.History.write(r.dir); err != nil {
+		return err
+	}
+	notes, err := u.InstallDropIn(ctx)
+	if r.reply.Notes = append(r.reply.Notes, notes...); err != nil {
+		return err
+	}
+	if !r.request.WillStart || slices.Contains(r.reply.Running, "saru") {
+		return nil
+	}
+	cfg, err := settings.ReadAndRequirePrerequisites(r.configPath)
+	if err == nil {
+		err = preflight.Check(ctx, io.Discard, cfg)
+	}
+	if err != nil {
+		return fmt.Errorf("it cannot start: %w; 'saru check' there has more", err)
+	}
+	return nil
+}
+
+// reload notes what each daemon has changed, and names those without a change together.
+func (r *receiver) reload(ctx context.Context) error {
+	outcomes, err := setup.ReloadDaemons(ctx, r.configPath, r.request.Running)
+	var unchanged []string
+	for _, o := range outcomes {
+		switch {
+		case o.State == reload.NotRunning:
+			// The source names the stopped daemons.
+		case o.State == reload.Reloaded && len(o.Changes)+len(o.Pending)+len(o.RestartKeys) == 0:
+			unchanged = append(unchanged, o.Daemon)
+		case err == nil || o.Reason == "" || !strings.Contains(err.Error(), o.Reason):
+			r.reply.Notes = append(r.reply.Notes, o.Daemon+" "+o.Text())
+		}
+	}
+	if len(unchanged) > 0 {
+		r.reply.Notes = append(r.reply.Notes, strings.Join(unchanged, ", ")+" reloaded")
+	}
+	return err
+}

@@ -1,0 +1,103 @@
+package push
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	checks "saru/internal/checkd/settings"
+	"saru/internal/command/setup"
+	"saru/internal/config"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
+)
+
+// A source is the director that pushes.
+type source struct {
+	addr string
+	// peers has the other addresses of cluster.join, each once.
+	peers []string
+	// offer lacks only the step.
+	offer request
+	// config is that of saru.
+	config *settings.Config
+}
+
+// readSource reads and validates this director's files.
+func readSource(ctx context.Context, configPath string) (*source, error) {
+	dir := filepath.Dir(configPath)
+	// A push that arrives in between must not leave old files with a new history.
+	pushes := readHistory(dir)
+	files, err := setup.ReadFiles(dir)
+	switch {
+	case err != nil:
+		return nil, err
+	case files["saru.toml"] == nil:
+		return nil, config.Invalidf("%s does not exist; push from a director that has the files, or run 'saru init'", configPath)
+	case files.IsWitness():
+		return nil, config.Invalidf("this node is a witness, whose file fits no director; push from a director")
+	}
+	m, err := setup.InspectMachine()
+	if err != nil {
+		return nil, err
+	}
+	cfg, err := files.Check(ctx, m, dir)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := files.LoadKeys(dir)
+	if err != nil {
+		return nil, err
+	}
+	references, err := files.ListReferences(ctx, m, dir, cfg)
+	if err != nil {
+		return nil, err
+	}
+	first := cfg.Shares[0]
+	s := &source{
+		config: cfg,
+		addr:   first.BindAddr.Addr().String(),
+		offer:  request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: preflight.DescribeWrongInterface(ctx, cfg.Shares) != ""},
+	}
+	pushes.addPush(s.addr, time.Now())
+	s.offer.History = pushes
+	for _, at := range first.JoinAddrs {
+		if peer := at.Addr().String(); peer != s.addr && !slices.Contains(s.peers, peer) {
+			s.peers = append(s.peers, peer)
+		}
+	}
+	return s, requireOwnAddressInLists(files, cfg)
+}
+
+// requireOwnAddressInLists refuses a list of directors that names only the others. That is valid
+// here, but with a copy of it the others would lose this director.
+func requireOwnAddressInLists(files setup.Files, cfg *settings.Config) error {
+	local, err := net.InterfaceAddrs()
+	if err != nil {
+		return err
+	}
+	mayBeOwn := func(entry string) bool {
+		addr, err := netip.ParseAddr(entry)
+		if at, portErr := netip.ParseAddrPort(entry); portErr == nil {
+			addr, err = at.Addr(), nil
+		}
+		return err != nil || slices.ContainsFunc(local, func(a net.Addr) bool { return strings.HasPrefix(a.String(), addr.WithZone("").String()+"/") })
+	}
+	var syncd struct{ Sync struct{ Peers []string } }
+	var checkd struct{ Cluster checks.Cluster }
+	config.Peek(files["syncd.toml"], &syncd)
+	config.Peek(files["checkd.toml"], &checkd)
+	check := func(key string, entries []string) error {
+		if len(entries) == 0 || slices.ContainsFunc(entries, mayBeOwn) {
+			return nil
+		}
+		return config.Invalidf("%s lacks this director, so the others would lose it; add its own address", key)
+	}
+	return errors.Join(check("cluster.join in saru.toml", cfg.File.Cluster.JoinAddrs),
+		check("sync.peers in syncd.toml", syncd.Sync.Peers), check("cluster.peers in checkd.toml", checkd.Cluster.Peers))
+}

@@ -1,0 +1,109 @@
+package reload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"saru/internal/checkd/loader"
+	"saru/internal/config"
+	"saru/internal/interdaemon/inherit"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	mirror "saru/internal/syncd/settings"
+)
+
+// A daemon is one of the director's three programs.
+type daemon struct {
+	name, socket string
+	// isExpected is true if the daemon has a file in the folder, or control.expect names it.
+	// Another one may still run, with a file elsewhere.
+	isExpected bool
+}
+
+// A Socket is where one of the director's daemons answers, if it runs.
+type Socket struct{ Daemon, Path string }
+
+// ListSockets validates the files as All does, and returns the sockets that All would ask.
+func ListSockets(ctx context.Context, configPath string) (all []Socket, _ error) {
+	plan, err := Prepare(ctx, configPath)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range plan.daemons {
+		all = append(all, Socket{d.name, d.socket})
+	}
+	return all, nil
+}
+
+// A Plan is a reload whose files are valid.
+type Plan struct {
+	// daemons are in the order of their reloads.
+	daemons []daemon
+	// warning says how the files disagree, or is empty.
+	warning string
+}
+
+// PrintWarning prints a line if the files do not match each other.
+func (p *Plan) PrintWarning(w io.Writer) {
+	if p.warning != "" {
+		fmt.Fprintln(w, "WARNING:", p.warning)
+	}
+}
+
+// Prepare validates saru's file at configPath and the other daemons' files beside it, as the
+// daemons will.
+func Prepare(ctx context.Context, configPath string) (*Plan, error) {
+	invalid := func(path string, err error) error {
+		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+		if !strings.Contains(reason, filepath.Dir(path)+"/") {
+			reason = path + ": " + reason
+		}
+		return config.Invalidf("nothing was reloaded: %s", reason)
+	}
+	cfg, err := settings.Read(configPath)
+	if err != nil {
+		return nil, invalid(configPath, err)
+	}
+	plan := new(Plan)
+	first := cfg.Shares[0]
+	saru := daemon{"saru", cfg.ControlSocket, exists(configPath)}
+	syncd := daemon{"syncd", first.SyncdSocket, first.ExpectsDaemon("syncd")}
+	checkd := daemon{"checkd", cfg.File.Control.CheckdSocket, first.ExpectsDaemon("checkd")}
+	if path := filepath.Join(filepath.Dir(configPath), "syncd.toml"); exists(path) {
+		s, err := mirror.Load(path)
+		if err != nil {
+			return nil, invalid(path, err)
+		}
+		syncd.socket, syncd.isExpected = s.ControlSocket, true
+	}
+	if path := filepath.Join(filepath.Dir(configPath), "checkd.toml"); exists(path) {
+		// Without a host name, no @ condition of keepalived.conf matches.
+		host, _ := os.Hostname()
+		host, _, _ = strings.Cut(host, ".")
+		l := loader.Loader{KeepalivedID: host, Files: loader.OSFiles{}, Resolver: net.DefaultResolver, SkipDNSServers: true}
+		conf, err := l.Load(ctx, path)
+		if err == nil {
+			err = conf.Inherit(inherit.Read(path))
+		}
+		if err != nil {
+			return nil, invalid(path, err)
+		}
+		checkd.socket, checkd.isExpected = conf.SocketPath, true
+		plan.warning = services.DescribeUnmatched(cfg, conf.Services)
+	}
+	plan.daemons = []daemon{saru, syncd, checkd}
+	return plan, nil
+}
+
+// exists counts a dangling symbolic link as a file, so that reading it reports an error.
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}

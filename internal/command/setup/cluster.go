@@ -1,0 +1,221 @@
+package setup
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/base/input"
+	"saru/internal/config"
+)
+
+const targetLocal = "local"
+
+// A clusterSpec describes the cluster that the files configure.
+type clusterSpec struct {
+	*importedConfig
+	Request
+	// ownAddrs are the machine's addresses that are not virtual.
+	ownAddrs []interfaceAddr
+	// These have the addresses of virtualAddrs and of services, which may be thousands.
+	virtualAddrSet, serviceAddrSet map[netip.Addr]bool
+	// interfacesWithoutMAC cannot be a share.interface.
+	interfacesWithoutMAC []string
+	hasInterface         func(name string) bool
+
+	directors, pingNodes []netip.Addr
+	shares               []*shareSpec
+	// lease is the tolerance that a conversion keeps, or 0.
+	lease time.Duration
+}
+
+// A natInsideSpec describes the real servers' side of a share under LVS-NAT: the address that
+// the servers use as their gateway, and the servers' networks.
+type natInsideSpec struct {
+	virtualAddr
+	networks []netip.Prefix
+}
+
+// GenerateFiles returns the configurations for the folder dir, and remarks on them.
+func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Files, []string, error) {
+	p, err := planCluster(ctx, m, r, d, dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	files, err := p.render(dir)
+	return files, p.sortedRemarks(), err
+}
+
+// planCluster describes the cluster. It repeats the questions whose answers were wrong.
+func planCluster(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (*clusterSpec, error) {
+	for {
+		if p, err := planFromAnswers(ctx, m, r, d, dir); ctx.Err() != nil || !d.forgetWrongAnswers(err) {
+			return p, err
+		}
+	}
+}
+
+func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (*clusterSpec, error) {
+	s, err := r.fillMissingSettings(ctx, m, d)
+	if err != nil {
+		return nil, err
+	}
+	p := &clusterSpec{importedConfig: s, Request: r, virtualAddrSet: map[netip.Addr]bool{}, serviceAddrSet: map[netip.Addr]bool{}}
+	for _, v := range s.virtualAddrs {
+		p.virtualAddrSet[v.Addr] = true
+	}
+	for _, service := range s.services {
+		p.serviceAddrSet[service.ID.Addr.Addr()] = true
+	}
+	p.interfacesWithoutMAC, p.hasInterface = m.interfacesWithoutMAC, m.hasInterface
+	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
+	// They are not its own.
+	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
+	p.takeOverLocalServices()
+	p.inspectServiceScripts(m)
+	p.chooseMode()
+	if err := p.buildShares(d); err != nil {
+		return nil, err
+	}
+	if err := p.findDirectors(ctx, m); err != nil {
+		return nil, err
+	}
+	if p.pingNodes, err = resolveHosts(ctx, m, s.pingHosts); err != nil {
+		return nil, config.Invalidf("ping node: %w", err)
+	}
+	p.chooseLocalOrIPVSTarget()
+	p.removeDirectorSpecificCheckSources()
+	p.addPathCheck()
+	p.noteServersOffLAN()
+	p.noteStandbyAsRealServer()
+	p.remarkOnResources()
+	p.remarkOnUnusedLinks()
+	if err := p.choosePreferredDirectors(); err != nil {
+		return nil, err
+	}
+	p.chooseLANMode(m, dir)
+	p.chooseLease()
+	return p, nil
+}
+
+func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool { return p.virtualAddrSet[a] }
+
+func (p *clusterSpec) hasService(a netip.Addr) bool {
+	return len(p.services) > 0 && p.serviceAddrSet[a]
+}
+
+// findDirectors resolves the peers, and adds this director unless it is among them.
+func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error) {
+	if p.directors, err = resolveHosts(ctx, m, p.Peers); err != nil {
+		return blame(config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err), askPeers)
+	}
+	if i := slices.IndexFunc(p.directors, p.isVirtualAddr); i >= 0 {
+		return blame(config.Invalidf("%v is named both as a virtual address and as a director; give the clients an address that no machine has", p.directors[i]), askAddress, askPeers)
+	}
+	if !slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(p.directors, a.Addr()) }) {
+		own, found := p.chooseOwnAddress()
+		switch {
+		case found:
+		case p.isRouted():
+			if own, err = p.findSourceTowardsPeers(m); err != nil {
+				return blame(err, askAddress, askPeers)
+			}
+		default:
+			return blame(config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device), askAddress, askPeers)
+		}
+		p.directors = append(p.directors, own)
+	}
+	slices.SortFunc(p.directors, netip.Addr.Compare)
+	return nil
+}
+
+// chooseOwnAddress returns the address at which the peers reach this director. It prefers the
+// peers' network to the clients'.
+func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
+	for _, peer := range p.directors {
+		if a, found := longestPrefixMatch(p.ownAddrs, peer); found {
+			return a.Addr(), true
+		}
+	}
+	if p.isRouted() {
+		return netip.Addr{}, false
+	}
+	// An interface with virtual addresses may have no address of its own.
+	devices := []string{p.shares[0].device}
+	for _, g := range p.groups {
+		devices = append(devices, g.device)
+	}
+	for _, device := range devices {
+		for _, a := range p.ownAddrs {
+			if a.device == device && a.Addr().Is4() {
+				return a.Addr(), true
+			}
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// resolveHosts returns the hosts' IPv4 addresses. It skips the machine's own name, which
+// Debian resolves to 127.0.1.1.
+func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.Addr, err error) {
+	const maxHosts = 1000
+	var distinct []string
+	for _, host := range hosts {
+		if distinct = appendUnique(distinct, host); len(distinct) > maxHosts {
+			return nil, config.Invalidf("more than %s hosts are named", input.FormatCount(maxHosts))
+		}
+	}
+	for _, host := range distinct {
+		a, err := netip.ParseAddr(host)
+		if err != nil {
+			if strings.EqualFold(shortHostName(host), m.KeepalivedID) {
+				continue
+			}
+			if found, _ := m.Resolver.LookupNetIP(ctx, "ip4", host); len(found) > 0 {
+				a = found[0].Unmap()
+			}
+		}
+		if !a.Is4() || !a.IsGlobalUnicast() {
+			return nil, config.Invalidf("%q is not the IPv4 address or the name of a host", host)
+		}
+		all = appendUnique(all, a)
+	}
+	return all, nil
+}
+
+// removeDirectorSpecificCheckSources removes the source addresses with which checks would fail on all other directors.
+func (p *clusterSpec) removeDirectorSpecificCheckSources() {
+	for _, c := range p.checkdConfig.Checks {
+		// A list or a network works on all directors, and does not parse here.
+		source, _ := netip.ParseAddr(strings.Join(c.Source, ","))
+		if len(p.directors) > 1 && slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == source }) {
+			c.Source = nil
+			p.Remarkf(c.KeyLine("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
+		}
+	}
+}
+
+func (p *clusterSpec) chooseLocalOrIPVSTarget() {
+	if len(p.services) > 0 && p.Target == targetLocal {
+		p.addRemarkf(p.ConvertFrom, "its services are not taken: with --target local the directors answer clients themselves")
+	}
+	if len(p.services) == 0 && p.Target == "" {
+		p.Target = targetLocal
+		if !p.isLocalOnOwner() {
+			p.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+		}
+	}
+	lacksProbePorts := slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return len(s.addrs) > 0 && len(s.probePorts()) == 0 })
+	if p.Target == targetLocal && lacksProbePorts {
+		p.addRemarkf(saruFileName, "set share.probe_ports, so that a director whose server fails gives its share away")
+	}
+}
+
+func appendUnique[T comparable](list []T, v T) []T {
+	if slices.Contains(list, v) {
+		return list
+	}
+	return append(list, v)
+}

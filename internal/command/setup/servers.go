@@ -1,0 +1,97 @@
+package setup
+
+import (
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"saru/health"
+	"saru/internal/base/printable"
+	"saru/internal/check/clientpath"
+)
+
+// A serverSetup has the shell commands that some real servers need.
+type serverSetup struct {
+	servers  []string
+	commands []string
+}
+
+func joinAbbreviated(items []string) string { return strings.Join(printable.Abbreviate(items), ", ") }
+
+// listServerSetups returns the real servers' commands. Servers that need the same share an entry.
+func (p *clusterSpec) listServerSetups() (all []serverSetup) {
+	if p.Target == targetLocal {
+		return nil
+	}
+	var servers []netip.Addr
+	commandsByServer := map[netip.Addr][]string{}
+	for _, service := range p.services {
+		for _, server := range service.Servers {
+			a := server.Addr.Addr()
+			// saru itself gives a director the address.
+			if p.isDirector(a) || a.IsLoopback() {
+				continue
+			}
+			for _, command := range p.listServerCommands(service.ID, server.Real) {
+				if commandsByServer[a] == nil {
+					servers = append(servers, a)
+				}
+				commandsByServer[a] = appendUnique(commandsByServer[a], command)
+			}
+		}
+	}
+	for _, a := range servers {
+		i := slices.IndexFunc(all, func(s serverSetup) bool { return slices.Equal(s.commands, commandsByServer[a]) })
+		if i < 0 {
+			i, all = len(all), append(all, serverSetup{commands: commandsByServer[a]})
+		}
+		all[i].servers = append(all[i].servers, a.String())
+	}
+	return all
+}
+
+func (p *clusterSpec) listServerCommands(id health.ServiceID, server health.Real) []string {
+	if server.Forward != health.NAT {
+		var tunnel *health.Tunnel
+		if server.Forward == health.Tunneling {
+			tunnel = &server.Tunnel
+		}
+		return clientpath.ServerSetupCommands(id.Addr.Addr(), server.Addr.Addr(), tunnel)
+	}
+	gateway, err := netip.ParseAddr(p.NATGateway)
+	if err != nil {
+		return nil
+	}
+	// With clients on the servers' own LAN, replies would not pass the gateway.
+	lan, _ := longestPrefixMatch(p.ownAddrs, gateway)
+	if lan.IsValid() && lan.Contains(id.Addr.Addr()) {
+		family := ""
+		if gateway.Is6() {
+			family = " -6"
+		}
+		const table = 81
+		return []string{
+			fmt.Sprintf("ip%s route replace default via %v table %d", family, gateway, table),
+			fmt.Sprintf("ip%s rule add from %v table %d", family, server.Addr.Addr(), table),
+		}
+	}
+	return []string{fmt.Sprintf("ip route replace default via %v", gateway)}
+}
+
+func printServerSetups(w io.Writer, all []serverSetup) {
+	if len(all) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nOn the real servers run this, and add it to their network configuration:")
+	for _, s := range all {
+		fmt.Fprintln(w)
+		for _, line := range printable.WrapAtSpaces("on "+joinAbbreviated(s.servers), 75) {
+			fmt.Fprintln(w, "  #", line)
+		}
+		for _, command := range s.commands {
+			fmt.Fprintln(w, " ", command)
+		}
+	}
+}

@@ -1,0 +1,70 @@
+package setup
+
+import (
+	"bytes"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"saru/internal/base/input"
+	"saru/internal/checkd/loader/keepalived"
+)
+
+const byteOrderMark = "\ufeff"
+
+// bashSyntaxPattern matches the common syntax of bash that dash lacks, outside comments.
+var bashSyntaxPattern = regexp.MustCompile(`(?m)^[^#\n]*(\[\[\s|\[\s[^]\n]*\s==\s|<<<|\w=\()|^\s*(function\s+\w|source\s|declare\s|let\s)`)
+
+// needsInterpreterLine reports whether this machine's keepalived leaves a script without "#!" to
+// the kernel, which refuses it. Old versions, and builds with libmagic, give it to /bin/sh. The
+// two messages of its notify.c tell them apart.
+func needsInterpreterLine() bool {
+	binary, _ := input.ReadStart(findProgramFile("keepalived").path, 16<<20)
+	return bytes.Contains(binary, []byte("Error exec-ing command '%s', error")) && !bytes.Contains(binary, []byte("add a #! shebang"))
+}
+
+func isShBash() bool {
+	path, _ := filepath.EvalSymlinks("/bin/sh")
+	return filepath.Base(path) == "bash"
+}
+
+// checkStart adds a task for a script that cannot work as it is saved. It reports false if
+// keepalived could not even start the script. That counted as a success there, while here it
+// would fail, and could keep all directors from serving.
+func (c *vrrpConverter) checkStart(command keepalived.Command, what string) bool {
+	p := c.machine.findProgram(command.Words[0])
+	if !p.isExecutable || p.text == "" {
+		return true
+	}
+	firstLine, _, _ := strings.Cut(p.text, "\n")
+	rest, hasLine := strings.CutPrefix(firstLine, "#!")
+	// For the kernel a CR is part of a word.
+	words := strings.FieldsFunc(rest, func(c rune) bool { return c == ' ' || c == '\t' })
+	hasLine = hasLine && len(words) > 0
+
+	var flaw, remedy string
+	starts := hasLine && c.machine.findProgram(filepath.Join("/", words[0])).isExecutable || !hasLine && !c.machine.needsInterpreterLine()
+	switch {
+	case strings.HasPrefix(p.text, byteOrderMark):
+		flaw, remedy = "begins with a byte order mark", "save it without one"
+	case strings.HasSuffix(firstLine, "\r"):
+		flaw, remedy = "has CR LF line ends", "save it with LF"
+	case hasLine && (!starts || filepath.Base(words[0]) == "env" && len(words) == 2 && words[1][0] != '-' && !c.machine.findProgram(words[1]).isExecutable):
+		flaw, remedy = "names an interpreter that is missing here", "install that, or correct the first line"
+	case hasLine:
+		return true
+	case !starts:
+		flaw, remedy = "has no valid #! line", "begin it with one, such as #!/bin/bash,"
+	case !c.machine.isShBash && bashSyntaxPattern.MatchString(p.text):
+		flaw, remedy = "has no valid #! line, and uses syntax of bash that /bin/sh lacks here", "begin it with #!/bin/bash"
+	default:
+		c.Remarkf(command.At, "%s has no valid #! line, so /bin/sh runs it; many builds of keepalived never ran such a script", p.path)
+		return true
+	}
+	if starts {
+		c.addTaskf(command.At, "%s %s, so it may always fail; %s", p.path, flaw, remedy)
+	} else {
+		c.addTaskf(command.At, "%s is not taken: %s %s, so keepalived cannot run it here either; to run it, %s and convert again", what, p.path, flaw, remedy)
+	}
+	return starts
+}

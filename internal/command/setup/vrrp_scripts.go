@@ -1,0 +1,230 @@
+package setup
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"saru/health"
+	"saru/internal/checkd/loader/keepalived"
+	checks "saru/internal/checkd/settings"
+	"saru/internal/daemon/program"
+	"saru/internal/saru/settings"
+)
+
+// defaultScriptUser runs keepalived's scripts if it exists and the file names no user.
+const defaultScriptUser = "keepalived_script"
+
+// convertNotifications reports whether it has left out a script that needs a repair.
+func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failoverGroup) (awaitsRepair bool) {
+	for _, n := range from.Notifications {
+		user, ok := c.findScriptUser(n.Command, n.Keyword)
+		if !ok {
+			continue
+		}
+		if !c.checkStart(n.Command, n.Keyword) {
+			awaitsRepair = true
+			continue
+		}
+		if !c.machine.findProgram(n.Words[0]).isExecutable {
+			c.addTaskf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", program.NameForLog(n.Words[0]))
+		}
+		scripts := c.readScripts(n.At, n.Words)
+		priority := 0
+		if i := slices.IndexFunc(from.Instances, func(in *keepalived.Instance) bool { return in.Name == n.Owner }); i >= 0 && !n.IsOfSyncGroup {
+			if priority = from.Instances[i].HealthyPriority; n.Keyword == "notify" && mayReadPriority(scripts[0], n.Words) {
+				c.Remarkf(n.At, "the priority, keepalived's fourth argument, is now always %d, also on the other directors; if the script needs another there, change it in [share.notify]", priority)
+			}
+			if priority == keepalived.OwnerPriority && (n.Keyword == "notify" || n.Keyword == "notify_backup") {
+				c.Remarkf(n.At, "this script now runs for BACKUP at each start, which keepalived left out at priority 255")
+			}
+		}
+		c.remarkOnUseOfKeepalived(n.At, scripts, "; to give the addresses away, call 'saru drain'")
+		c.remarkOnShellSyntax(n.Command)
+		g.scripts = append(g.scripts, roleScript{n.At, n.Keyword, formatCommand(n.Words), user, n.Owner, n.IsOfSyncGroup, priority})
+	}
+	return awaitsRepair
+}
+
+var laterArgumentPattern = regexp.MustCompile(`\$\{?[4-9@*]|\bshift\b`)
+
+// mayReadPriority reports false if a notify command runs a shell script that does not look at its
+// last argument.
+func mayReadPriority(script scriptText, words []string) bool {
+	_, _, isShellScript := findShell(script, words)
+	return script.path == "" || !isShellScript || laterArgumentPattern.MatchString(script.text)
+}
+
+// convertCheckCommand returns the command and the user for a vrrp_script.
+func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, user string, ok bool) {
+	at, words := t.Script.At, t.Script.Words
+	if user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name); !ok || !c.checkStart(t.Script, "vrrp_script "+t.Name) {
+		return "", "", false
+	}
+	// This is the one word that keepalived gives to a shell unquoted. It needs bash's /dev/tcp.
+	if line := words[0]; strings.HasPrefix(line, "</") {
+		if len(words) > 1 {
+			line += " " + joinWords(words[1:])
+			c.addTaskf(at, `the words after the redirection are a program and its arguments, as under keepalived 2, so the check may always fail; remove them, or write "bash -c '...'"`)
+		}
+		return joinWords([]string{"/bin/bash", "-c", line}), user, true
+	}
+	c.remarkOnShellSyntax(t.Script)
+	if p := c.machine.findProgram(words[0]); !p.isExecutable {
+		// A failing tracker could keep all directors from serving, and another one may have the program.
+		if p.text != "" || p.isBinary {
+			c.addTaskf(at, "%s is not executable, so the tracker has no effect, as under keepalived; to use it, run 'chmod +x' on all directors, and convert again", p.path)
+		} else {
+			c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", program.NameForLog(words[0]))
+		}
+		status := "0"
+		if t.IsReversed {
+			status = "1"
+		}
+		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)}), user, true
+	}
+	scripts := c.readScripts(at, words)
+	if replaced, ok := replaceStopsOfKeepalived(scripts, words, t.Weight != 0); ok && !t.IsReversed {
+		c.Remarkf(at, "%s stops keepalived to force a failover; saru lets it fail in that place instead, and goes on running it; "+
+			"so the director returns without an operator once the script passes, and to keep it from taking the addresses back, set share.failback = false", scripts[0].path)
+		c.stopsKeepalived[t.Name] = true
+		return joinWords(replaced), user, true
+	}
+	c.remarkOnUseOfKeepalived(at, scripts, "; to force a failover, exit with status 1")
+	return formatCommand(words), user, true
+}
+
+// findScriptUser returns the user of a command, or "" for root. It reports false, with a remark,
+// if keepalived refused to run the command.
+func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) (user string, ok bool) {
+	if user = command.User; user == "" && (c.vrrp.HasScriptSecurity || c.machine.lookUpUser(defaultScriptUser) == nil) {
+		user = defaultScriptUser
+	}
+	if user == "root" || user == "root:root" {
+		user = ""
+	}
+	if text := strings.Join(command.Words, " "); !utf8.ValidString(text) || strings.Contains(text, "\x00") {
+		c.addTaskf(command.At, "%s is not taken: its command has bytes that TOML cannot hold; move it into a script", what)
+		return "", false
+	}
+	if err := c.machine.lookUpUser(user); err != nil {
+		cause, remedy := err.Error(), "add that user and convert again"
+		if command.User == "" {
+			remedy = "set script_user, which enable_script_security asks for, and convert again"
+		} else if strings.ContainsAny(command.Words[0], "“”„‘’") {
+			cause, remedy = "its quotes are typographic", "use plain quotes and convert again"
+		} else if strings.HasPrefix(what, "notify") {
+			// The word may have been meant as an argument, such as a password.
+			cause = "its user or group is unknown"
+			remedy += ", or move the word after the command into its quotes if it is an argument"
+		}
+		c.Remarkf(command.At, "%s is not taken: %s, so keepalived did not run it here either; to run it, %s", what, cause, remedy)
+		return "", false
+	}
+	if p := c.machine.findProgram(command.Words[0]); c.vrrp.HasScriptSecurity && user == "" && p.isOpenToOthers {
+		c.Remarkf(command.At, "%s is not taken: users other than root can change %s, so keepalived did not run it either", what, p.path)
+		return "", false
+	}
+	return user, true
+}
+
+// formatCommand returns a command line of saru.toml that gives the program just these words.
+func formatCommand(words []string) string {
+	if _, err := settings.SplitCommandLine(joinWords(words)); err != nil {
+		// saru refuses a word such as "|", even in quotes.
+		words = []string{"/bin/sh", "-c", "exec " + joinWords(words)}
+	}
+	return joinWords(words)
+}
+
+var shellOperatorPattern = regexp.MustCompile("^(\\|\\|?|&&?|;|[12&]?>.*|<|\\$\\(.*|`.*)$")
+
+func (c *vrrpConverter) remarkOnShellSyntax(command keepalived.Command) {
+	if i := slices.IndexFunc(command.Words, shellOperatorPattern.MatchString); i > 0 && !slices.Contains(command.Words[:i], "-c") {
+		c.Remarkf(command.At, `no shell reads this command, as under keepalived 2, so its operators are plain arguments; keepalived 1 used a shell, and for that write "sh -c '...'"`)
+	}
+}
+
+// A scriptText is the text of a script, or of a command line if path is "".
+type scriptText struct{ path, text string }
+
+const interpreters = `(ba|da|z|k)?sh|python[0-9.]*|perl|ruby|php|node`
+
+var (
+	interpreterPattern = regexp.MustCompile(`^(` + interpreters + `)$`)
+	launcherPattern    = regexp.MustCompile(`^(` + interpreters + `|sudo|env|timeout|nohup|flock)$`)
+)
+
+// readScripts returns the first script that a command runs, if there is one, and then its own line.
+func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) []scriptText {
+	ownLine := scriptText{text: strings.Join(words, " ")}
+	names := words[:1]
+	if launcherPattern.MatchString(filepath.Base(words[0])) {
+		// The script may stand inside a line for a shell.
+		names = strings.FieldsFunc(ownLine.text, func(c rune) bool { return strings.ContainsRune(" \t;&|()", c) })
+	}
+	previous := ""
+	for i, name := range names {
+		// An interpreter's script need not be executable. Any other such path is a mere argument.
+		isInterpreted := interpreterPattern.MatchString(filepath.Base(previous))
+		if !strings.HasPrefix(name, "-") {
+			previous = name
+		}
+		if i > 0 && !filepath.IsAbs(name) {
+			continue
+		}
+		switch p := c.machine.findProgram(name); {
+		case p.isBinary, !p.isExecutable && !isInterpreted:
+		case p.text == "":
+			c.Remarkf(at, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(name))
+		default:
+			if i > 0 && strings.HasSuffix(names[i-1], "sh") && strings.Contains(p.text, "\r\n") {
+				c.addTaskf(at, "%s has CR LF line ends, so it may always fail; save it with LF", p.path)
+			}
+			return []scriptText{{p.path, p.text}, ownLine}
+		}
+	}
+	return []scriptText{ownLine}
+}
+
+// keepalivedUsePattern matches what controls keepalived, looks for it, or reads its files. A
+// script that merely lives in /etc/keepalived, or logs under that name, goes on working.
+var keepalivedUsePattern = regexp.MustCompile(`\b(systemctl|service|rc-service|supervisorctl|monit|docker|kill|killall|pkill|pidof|pgrep|ps|journalctl)\b.*[\s"'=]keepalived(\.service)?([\s"'` + "`" + `;|&),]|$)` +
+	`|(init\.d|rc\.d|s?bin)/keepalived([^\w.-]|$)|keepalived\.(pid|conf|data|stats|json)\b|\bvrrp\.pid\b|=["']?keepalived(\.service)?["']?\s*$`)
+
+// findUseOfKeepalived returns the number of the first line that needs keepalived to run, or 0.
+func (s scriptText) findUseOfKeepalived() int {
+	return 1 + slices.IndexFunc(strings.Split(s.text, "\n"), func(line string) bool {
+		line = strings.TrimSpace(line)
+		return !strings.HasPrefix(line, "#") && keepalivedUsePattern.MatchString(line)
+	})
+}
+
+func (c *vrrpConverter) remarkOnUseOfKeepalived(at checks.FileLine, scripts []scriptText, advice string) {
+	for _, s := range scripts {
+		switch line := s.findUseOfKeepalived(); {
+		case line == 0:
+		case s.path == "":
+			c.addTaskf(at, "this command uses keepalived, which will not run, so change it%s", advice)
+		default:
+			c.addTaskf(at, "%s:%d uses keepalived, which will not run, so change the script%s", s.path, line, advice)
+		}
+	}
+}
+
+// inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
+func (p *clusterSpec) inspectServiceScripts(m *Machine) {
+	c := &vrrpConverter{importedConfig: p.importedConfig, machine: m}
+	for _, service := range c.checkdConfig.Services {
+		for _, alert := range service.Alerts {
+			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
+				if !c.machine.findProgram(words[0]).isExecutable {
+					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(words[0]))
+				}
+				c.remarkOnUseOfKeepalived(alert.Start, c.readScripts(alert.Start, words), "; to give the addresses away, call 'saru drain'")
+			}
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package gossip
+
+import (
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"saru/internal/base/task"
+)
+
+const (
+	// idlePingIntervalFactor is the time between pings while the cluster is idle, in units of
+	// Config.PingInterval.
+	idlePingIntervalFactor = 10
+	// fastPingsAfterFailure is how many pings are sent at the full rate after one has failed.
+	// memberlist uses them to spread the suspicion that a member is dead, and that member's
+	// denial.
+	fastPingsAfterFailure = 10
+)
+
+// A pingPacer slows memberlist's pings while heartbeats show that all members are alive. A
+// running memberlist cannot change its ping interval, which also sets the time to detect a
+// failure. But one goroutine sends all pings and calls the PingDelegate (probeNode in
+// memberlist's state.go), so the pingPacer pauses that goroutine.
+type pingPacer struct {
+	idlePause time.Duration
+	// mayPausePings reports whether pings may pause. Call recheckIdle when its result may have become
+	// false.
+	isIdle           func() bool
+	shutdown         <-chan struct{}
+	recheckRequested chan struct{}
+	// fastPingsLeft counts the pings that are still due at the full rate. Only the pinging
+	// goroutine uses it.
+	fastPingsLeft int
+}
+
+func newPingPacer(interval time.Duration, isIdle func() bool, ended <-chan struct{}) *pingPacer {
+	return &pingPacer{idlePause: idlePingIntervalFactor * interval, isIdle: isIdle, shutdown: ended, recheckRequested: make(chan struct{}, 1)}
+}
+
+// installIn installs p in the configuration of a memberlist.
+func (p *pingPacer) installIn(c *memberlist.Config) {
+	c.Ping = p
+	// memberlist calls this function whenever a UDP ping has failed.
+	c.DisableTcpPingsForNode = func(string) bool {
+		p.fastPingsLeft = fastPingsAfterFailure
+		return false
+	}
+}
+
+// recheckIdle ends the current pause between pings, unless mayPausePings still returns true. It never
+// blocks.
+func (p *pingPacer) recheckIdle() {
+	task.Wake(p.recheckRequested)
+}
+
+// AckPayload implements memberlist.PingDelegate.
+func (p *pingPacer) AckPayload() []byte { return nil }
+
+// NotifyPingComplete is called by memberlist after an answered ping. It blocks while the
+// cluster is idle, at most for idlePause, and so delays the next ping.
+func (p *pingPacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {
+	if p.fastPingsLeft > 0 {
+		p.fastPingsLeft--
+		return
+	}
+	for over := time.After(task.UntilNextPeriod(p.idlePause)); p.isIdle(); {
+		select {
+		case <-p.recheckRequested:
+		case <-over:
+			return
+		case <-p.shutdown:
+			return
+		}
+	}
+}
+
+// SetPunctualPeerCount sets the number of other members whose heartbeats arrive on time. Pings are rare
+// while all members are punctual. SetPunctualPeerCount never blocks.
+func (g *Node) SetPunctualPeerCount(members int) {
+	g.punctualPeerCount.Store(int64(members))
+	g.pacer.recheckIdle()
+}
+
+// mayPausePings reports whether heartbeats show that all members are alive, and pings have no new
+// metadata to carry.
+func (g *Node) mayPausePings() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.peersByName) > 0 && int(g.punctualPeerCount.Load()) == len(g.peersByName) && !g.isAnnouncing
+}

@@ -1,0 +1,65 @@
+// Package addrset converts between networks and the elements of an interval set of nftables.
+package addrset
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+)
+
+// A Range is the addresses from first to last, inclusive.
+type Range struct{ first, last netip.Addr }
+
+func rangeOf(p netip.Prefix) Range {
+	last := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < 8*len(last); bit++ {
+		last[bit/8] |= 0x80 >> (bit % 8)
+	}
+	a, _ := netip.AddrFromSlice(last)
+	return Range{p.Masked().Addr(), a}
+}
+
+// mergeRanges sorts ranges of one family, and joins those that overlap or touch, since the
+// kernel refuses overlaps. It modifies its argument.
+func mergeRanges(all []Range) (merged []Range) {
+	slices.SortFunc(all, func(a, b Range) int { return a.first.Compare(b.first) })
+	for _, r := range all {
+		n := len(merged) - 1
+		switch {
+		case n < 0 || merged[n].last.Less(r.first.Prev()):
+			merged = append(merged, r)
+		case merged[n].last.Less(r.last):
+			merged[n].last = r.last
+		}
+	}
+	return merged
+}
+
+// OfFamily returns the merged ranges of the IPv4 or the IPv6 networks.
+func OfFamily(networks []netip.Prefix, is4 bool) (all []Range) {
+	for _, p := range networks {
+		if p.Addr().Is4() == is4 {
+			all = append(all, rangeOf(p))
+		}
+	}
+	return mergeRanges(all)
+}
+
+// Contains reports whether one of the merged ranges contains a.
+func Contains(merged []Range, a netip.Addr) bool {
+	i, _ := slices.BinarySearchFunc(merged, a, func(r Range, a netip.Addr) int { return r.last.Compare(a) })
+	return i < len(merged) && !a.Less(merged[i].first)
+}
+
+// ToElements returns merged ranges as the elements of an interval set. An interval ends before
+// its second element, and has none if it reaches the highest address.
+func ToElements(merged []Range) (all []nftables.SetElement) {
+	for _, r := range merged {
+		all = append(all, nftables.SetElement{Key: r.first.AsSlice()})
+		if end := r.last.Next(); end.IsValid() {
+			all = append(all, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
+		}
+	}
+	return all
+}

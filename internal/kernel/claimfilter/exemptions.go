@@ -1,0 +1,33 @@
+package claimfilter
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"saru/internal/kernel/addrset"
+)
+
+// maxExemptions limits the exemptions of one family. Further addresses stay filtered.
+const maxExemptions = 16384
+
+// An exemption lets the kernel claim one address on one interface. It is the key of a set: the
+// interface's index in host byte order, and then the address.
+type exemption = []byte
+
+// findExemptions returns, in order, an exemption for each address within exemptable that an
+// interface other than lo has.
+func findExemptions(all []netlink.Addr, exemptable []addrset.Range) (found []exemption) {
+	for _, a := range all {
+		addr, _ := netip.AddrFromSlice(a.IP)
+		if addr = addr.Unmap(); a.LinkIndex != loopbackIndex && addrset.Contains(exemptable, addr) && len(found) < maxExemptions {
+			found = append(found, append(binary.NativeEndian.AppendUint32(nil, uint32(a.LinkIndex)), addr.AsSlice()...))
+		}
+	}
+	// An interface may have an address twice, with different prefix lengths.
+	slices.SortFunc(found, bytes.Compare)
+	return slices.CompactFunc(found, bytes.Equal)
+}
