@@ -171,8 +171,8 @@ type connAttrs struct {
 	endMarkerLifetime uint16
 }
 
-func (m connAttrs) hash(seed uint64) uint64 {
-	return mixHash(mixHash(seed^(uint64(m.flags)<<32|uint64(m.fwmark)), uint64(m.versionNode)<<16|uint64(m.state)), uint64(m.timeout))
+func (a connAttrs) hash(seed uint64) uint64 {
+	return mixHash(mixHash(seed^(uint64(a.flags)<<32|uint64(a.fwmark)), uint64(a.versionNode)<<16|uint64(a.state)), uint64(a.timeout))
 }
 
 func attrsOf(r *Record, v Version) connAttrs {
@@ -207,13 +207,13 @@ func (s *shard) lookupKeyOf(k *Key) (p lookupKey) {
 	return p
 }
 
-func (p *lookupKey) setService(id uint32, seed uint64) {
-	p.serviceID = id
-	client := uint64(uint32(p.clientLow))
-	if p.familyBit == bitClientIPv6 {
-		seed, client = mixHash(seed, p.clientHigh), p.clientLow
+func (k *lookupKey) setService(id uint32, seed uint64) {
+	k.serviceID = id
+	client := uint64(uint32(k.clientLow))
+	if k.familyBit == bitClientIPv6 {
+		seed, client = mixHash(seed, k.clientHigh), k.clientLow
 	}
-	p.indexHash = indexHashOf(seed, client, id, p.clientPort)
+	k.indexHash = indexHashOf(seed, client, id, k.clientPort)
 }
 
 func serviceOf(k *Key) service {
@@ -354,10 +354,10 @@ type extraFields struct {
 
 func (r *Record) hasExtraFields() bool { return r.Seq != nil || r.PEName != "" || r.PEData != nil }
 
-// matches reports whether r has the same extra fields as x.
-func (x *extraFields) matches(r *Record) bool {
-	return x.peName == r.PEName && slices.Equal(x.peData, r.PEData) &&
-		(x.seq == nil) == (r.Seq == nil) && (x.seq == nil || *x.seq == *r.Seq)
+// matches reports whether r has the same extra fields as f.
+func (f *extraFields) matches(r *Record) bool {
+	return f.peName == r.PEName && slices.Equal(f.peData, r.PEData) &&
+		(f.seq == nil) == (r.Seq == nil) && (f.seq == nil || *f.seq == *r.Seq)
 }
 
 // setExtraFields stores r's sequence numbers and persistence data for entry id, or removes the

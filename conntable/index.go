@@ -23,25 +23,25 @@ type hashIndex struct {
 	entryCount          uint32
 }
 
-func (x *hashIndex) init() {
-	x.bucketSegments = append(x.bucketSegments, new([bucketsPerSegment]uint32))
-	x.bucketCount, x.bucketsAtRoundStart = 1, 1
+func (i *hashIndex) init() {
+	i.bucketSegments = append(i.bucketSegments, new([bucketsPerSegment]uint32))
+	i.bucketCount, i.bucketsAtRoundStart = 1, 1
 }
 
 // chainHeadOf returns the head of the chain in which an entry of this hash belongs.
-func (x *hashIndex) chainHeadOf(hash uint64) *uint32 { return x.bucketAt(x.bucketOf(hash)) }
+func (i *hashIndex) chainHeadOf(hash uint64) *uint32 { return i.bucketAt(i.bucketOf(hash)) }
 
-func (x *hashIndex) bucketAt(b uint32) *uint32 {
-	return &x.bucketSegments[b>>bucketSegmentBits][b&(bucketsPerSegment-1)]
+func (i *hashIndex) bucketAt(b uint32) *uint32 {
+	return &i.bucketSegments[b>>bucketSegmentBits][b&(bucketsPerSegment-1)]
 }
 
 // bucketOf returns the number of the bucket for hash. The buckets below
 // bucketCount-bucketsAtRoundStart have already been split by one more bit of the hash in this
 // round; the others have not.
-func (x *hashIndex) bucketOf(hash uint64) uint32 {
-	b := uint32(hash) & (2*x.bucketsAtRoundStart - 1)
-	if b >= x.bucketCount {
-		b -= x.bucketsAtRoundStart
+func (i *hashIndex) bucketOf(hash uint64) uint32 {
+	b := uint32(hash) & (2*i.bucketsAtRoundStart - 1)
+	if b >= i.bucketCount {
+		b -= i.bucketsAtRoundStart
 	}
 	return b
 }

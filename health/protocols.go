@@ -294,8 +294,8 @@ type Mailbox struct {
 	StartTLS     bool   `toml:"starttls,omitempty" json:",omitzero"`
 }
 
-func (p *Mailbox) Validate() error {
-	return cmp.Or(validateOneLine("user", p.User), validateOneLine("password", p.Password), p.TLS.validate())
+func (m *Mailbox) Validate() error {
+	return cmp.Or(validateOneLine("user", m.User), validateOneLine("password", m.Password), m.TLS.validate())
 }
 
 // FTP logs in, anonymously by default, and retrieves Path if there is one.
@@ -339,8 +339,8 @@ type DNS struct {
 	TCP    bool   `toml:"tcp,omitempty" json:",omitzero"`
 }
 
-func (p *DNS) Validate() error {
-	return cmp.Or(validateOneOf("type", p.Type, "A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"), validatePattern("expect", p.Expect))
+func (d *DNS) Validate() error {
+	return cmp.Or(validateOneOf("type", d.Type, "A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"), validatePattern("expect", d.Expect))
 }
 
 // SQL logs in to MySQL, PostgreSQL or Oracle. A Query must return a row.
@@ -355,7 +355,7 @@ type SQL struct {
 	PasswordFile string `toml:"password_file,omitempty" json:",omitzero"`
 }
 
-func (p *SQL) Validate() error { return cmp.Or(validateRequired("user", p.User), p.TLS.validate()) }
+func (s *SQL) Validate() error { return cmp.Or(validateRequired("user", s.User), s.TLS.validate()) }
 
 // RADIUS passes if an Access-Request is accepted.
 type RADIUS struct {
@@ -367,11 +367,11 @@ type RADIUS struct {
 	SecretFile   string `toml:"secret_file,omitempty" json:",omitzero"`
 }
 
-func (p *RADIUS) Validate() error {
-	if len(p.User) > 253 || len(p.Password) > 128 { // RFC 2865, sections 5.1 and 5.2
+func (r *RADIUS) Validate() error {
+	if len(r.User) > 253 || len(r.Password) > 128 { // RFC 2865, sections 5.1 and 5.2
 		return errors.New("use at most 253 bytes for user and 128 for password")
 	}
-	return cmp.Or(validateRequired("user", p.User), validateRequired("secret", p.Secret+p.SecretFile))
+	return cmp.Or(validateRequired("user", r.User), validateRequired("secret", r.Secret+r.SecretFile))
 }
 
 // SIP passes if OPTIONS is answered with an accepted code.

@@ -331,14 +331,14 @@ func newArrivalSocket(local netip.AddrPort, injector int) (arrivalSocket, error)
 	return arrivalSocket(fd), nil
 }
 
-func (w arrivalSocket) takeCount() (n int) {
+func (s arrivalSocket) takeCount() (n int) {
 	var first [1]byte
 	for {
-		if _, err := rawsys.Read(int(w), first[:]); err != nil {
+		if _, err := rawsys.Read(int(s), first[:]); err != nil {
 			return n
 		}
 		n++
 	}
 }
 
-func (w arrivalSocket) close() error { return unix.Close(int(w)) }
+func (s arrivalSocket) close() error { return unix.Close(int(s)) }

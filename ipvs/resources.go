@@ -51,9 +51,9 @@ const sysctlPrefix = "net.ipv4.vs."
 
 func (sysctlResource) String() string { return "sysctls" }
 
-func (k sysctlResource) Wanted() desired.State {
+func (sr sysctlResource) Wanted() desired.State {
 	want := desired.State{}
-	for _, s := range k.cfg.requiredSysctls() {
+	for _, s := range sr.cfg.requiredSysctls() {
 		want[sysctlPrefix+s.Name] = s.Value
 	}
 	// The refresh period is compared with a fixed text and not a number, because
@@ -62,9 +62,9 @@ func (k sysctlResource) Wanted() desired.State {
 	return want
 }
 
-func (k sysctlResource) Found() (desired.State, error) {
-	found := k.Wanted()
-	return found, k.forEachSetting(func(s sysctlValue) error {
+func (sr sysctlResource) Found() (desired.State, error) {
+	found := sr.Wanted()
+	return found, sr.forEachSetting(func(s sysctlValue) error {
 		now, err := readSysctl(s.Name)
 		if err == nil && !s.isSatisfiedBy(now) {
 			found[sysctlPrefix+s.Name] = now
@@ -73,14 +73,14 @@ func (k sysctlResource) Found() (desired.State, error) {
 	})
 }
 
-func (k sysctlResource) Restore() error { return k.forEachSetting(sysctlValue.apply) }
+func (sr sysctlResource) Restore() error { return sr.forEachSetting(sysctlValue.apply) }
 
 // forEachSetting calls f with every wanted setting. A sysctl that the kernel lacks is no error.
-func (k sysctlResource) forEachSetting(f func(sysctlValue) error) (failed error) {
-	k.refreshPeriodMu.Lock()
-	defer k.refreshPeriodMu.Unlock()
-	for _, s := range k.cfg.requiredSysctls() {
-		if r := k.refreshPeriod.Load(); s.Name == sysctlRefreshPeriod && r != 0 {
+func (sr sysctlResource) forEachSetting(f func(sysctlValue) error) (failed error) {
+	sr.refreshPeriodMu.Lock()
+	defer sr.refreshPeriodMu.Unlock()
+	for _, s := range sr.cfg.requiredSysctls() {
+		if r := sr.refreshPeriod.Load(); s.Name == sysctlRefreshPeriod && r != 0 {
 			s.Value = formatSeconds(time.Duration(r))
 		}
 		if err := f(s); failed == nil && !errors.Is(err, fs.ErrNotExist) {
@@ -104,88 +104,88 @@ func (syncThreadsResource) String() string { return "interface and sync threads"
 
 func threadName(d Daemon) string { return d.Role.String() + " sync thread" }
 
-func (k syncThreadsResource) tunAddrStateKey() string {
-	return fmt.Sprintf("%v on %s", tunAddr, k.cfg.Interface)
+func (r syncThreadsResource) tunAddrStateKey() string {
+	return fmt.Sprintf("%v on %s", tunAddr, r.cfg.Interface)
 }
 
 func describeLinkState(up bool, mtu, queue int) string {
 	return fmt.Sprintf("%s with MTU %d and queue %d", map[bool]string{true: "up", false: "down"}[up], mtu, queue)
 }
 
-func (k syncThreadsResource) Wanted() desired.State {
-	want := desired.State{k.cfg.Interface: describeLinkState(true, tunMTU, tunQueueLen), k.tunAddrStateKey(): addrStateSet}
-	for _, d := range k.cfg.syncThreads() {
-		if d.Role == Backup || !k.cfg.InjectOnly {
+func (r syncThreadsResource) Wanted() desired.State {
+	want := desired.State{r.cfg.Interface: describeLinkState(true, tunMTU, tunQueueLen), r.tunAddrStateKey(): addrStateSet}
+	for _, d := range r.cfg.syncThreads() {
+		if d.Role == Backup || !r.cfg.InjectOnly {
 			want[threadName(d)] = threadStateRunning
 		}
 	}
 	return want
 }
 
-func (k syncThreadsResource) Found() (desired.State, error) {
+func (r syncThreadsResource) Found() (desired.State, error) {
 	found := desired.State{}
-	daemons, err := k.client.Daemons()
+	daemons, err := r.client.Daemons()
 	for _, d := range daemons {
-		if k.cfg.isOwnThread(d) {
+		if r.cfg.isOwnThread(d) {
 			found[threadName(d)] = threadStateRunning
 		}
 	}
-	if err != nil || nameOfTUN(k.tun.Load()) != k.cfg.Interface {
+	if err != nil || nameOfTUN(r.tun.Load()) != r.cfg.Interface {
 		return found, err
 	}
-	link, err := k.linkConn.Link(k.cfg.Interface)
+	link, err := r.linkConn.Link(r.cfg.Interface)
 	if err != nil {
 		return nil, err
 	}
-	found[k.cfg.Interface] = describeLinkState(link.Up, link.MTU, link.TxQueueLen)
-	addrs, err := k.linkConn.Addrs(link.Index)
+	found[r.cfg.Interface] = describeLinkState(link.Up, link.MTU, link.TxQueueLen)
+	addrs, err := r.linkConn.Addrs(link.Index)
 	for _, a := range addrs {
 		if a.Addr() == tunAddr {
-			found[k.tunAddrStateKey()] = addrStateSet
+			found[r.tunAddrStateKey()] = addrStateSet
 		}
 	}
 	return found, err
 }
 
-func (k syncThreadsResource) Restore() error {
-	threads := k.cfg.syncThreads()
+func (r syncThreadsResource) Restore() error {
+	threads := r.cfg.syncThreads()
 	backup, master := threads[0], threads[1]
-	err := k.restoreTUN()
-	if err == nil && !k.cfg.InjectOnly {
-		err = k.restoreThread(master)
+	err := r.restoreTUN()
+	if err == nil && !r.cfg.InjectOnly {
+		err = r.restoreThread(master)
 	}
-	return cmp.Or(k.restoreThread(backup), err)
+	return cmp.Or(r.restoreThread(backup), err)
 }
 
 // restoreTUN sets the interface up. It creates it again if it was deleted or renamed.
-func (k syncThreadsResource) restoreTUN() error {
-	if nameOfTUN(k.tun.Load()) != k.cfg.Interface {
-		if _, err := k.stopDaemons(Master); err != nil {
+func (r syncThreadsResource) restoreTUN() error {
+	if nameOfTUN(r.tun.Load()) != r.cfg.Interface {
+		if _, err := r.stopDaemons(Master); err != nil {
 			return err
 		}
-		tun, err := openTUN(k.cfg.Interface)
+		tun, err := openTUN(r.cfg.Interface)
 		if err != nil {
 			return err
 		}
-		err = removeTUN(k.tun.Swap(tun))
-		task.Wake(k.tunReplaced)
+		err = removeTUN(r.tun.Swap(tun))
+		task.Wake(r.tunReplaced)
 		if err != nil {
 			return err
 		}
 	}
-	return setupTUN(k.cfg.Interface)
+	return setupTUN(r.cfg.Interface)
 }
 
 // restoreThread starts a sync thread unless it runs. It leaves a foreign one alone.
-func (k syncThreadsResource) restoreThread(want Daemon) error {
-	daemons, err := k.client.Daemons()
+func (r syncThreadsResource) restoreThread(want Daemon) error {
+	daemons, err := r.client.Daemons()
 	switch i := slices.IndexFunc(daemons, func(d Daemon) bool { return d.Role == want.Role }); {
 	case err != nil:
 		return err
 	case i < 0:
-		return k.client.StartDaemon(want)
-	case !k.cfg.isOwnThread(daemons[i]):
-		return errors.New(k.cfg.foreignThreadMessage(daemons[i]))
+		return r.client.StartDaemon(want)
+	case !r.cfg.isOwnThread(daemons[i]):
+		return errors.New(r.cfg.foreignThreadMessage(daemons[i]))
 	}
 	return nil
 }
@@ -193,15 +193,15 @@ func (k syncThreadsResource) restoreThread(want Daemon) error {
 // guardResource is the desired state of the guard's nftables table.
 type guardResource struct{ *Tap }
 
-func (k guardResource) String() string { return "nftables table " + k.cfg.Interface }
+func (r guardResource) String() string { return "nftables table " + r.cfg.Interface }
 
-func (k guardResource) Wanted() desired.State { return desired.State{k.String(): "complete"} }
+func (r guardResource) Wanted() desired.State { return desired.State{r.String(): "complete"} }
 
-func (k guardResource) Found() (desired.State, error) {
-	if ok, err := k.guard.isIntact(); !ok {
+func (r guardResource) Found() (desired.State, error) {
+	if ok, err := r.guard.isIntact(); !ok {
 		return nil, err
 	}
-	return k.Wanted(), nil
+	return r.Wanted(), nil
 }
 
-func (k guardResource) Restore() error { return k.installGuard() }
+func (r guardResource) Restore() error { return r.installGuard() }

@@ -39,7 +39,7 @@ type candidate struct {
 }
 
 // servesClients is false for a director with an outage, which announces the least weight.
-func (s *candidate) servesClients() bool { return s.rank == rankHealthy || s.Weight > 1 }
+func (c *candidate) servesClients() bool { return c.rank == rankHealthy || c.Weight > 1 }
 
 // A fitnessRank says how fit a director is to serve, and lower is better. The directors of the
 // best rank get the buckets, so the last remaining director serves even if it is in poor

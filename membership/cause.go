@@ -24,7 +24,7 @@ var causeText = [numCauses]string{
 	"had to close its share", "reaches fewer ping nodes or voters than others", "is degraded", "was too slow",
 }
 
-func (w Cause) String() string { return causeText[min(w, numCauses)%numCauses] }
+func (c Cause) String() string { return causeText[min(c, numCauses)%numCauses] }
 
 // causeOfLostSeat returns why the director s is no longer in the assignment, as this node sees
 // it.

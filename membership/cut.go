@@ -97,14 +97,14 @@ func (c *Core) strandedBuckets(cs []candidate) partition.Set {
 	return idle
 }
 
-// mayGetMoreBuckets reports whether s can get the votes to open further buckets, and no other
+// mayGetMoreBuckets reports whether c can get the votes to open further buckets, and no other
 // candidate would keep their connections better.
-func (s *candidate) mayGetMoreBuckets(cs []candidate) bool {
-	if !s.lacksConnections {
-		return s.canGainBuckets
+func (c *candidate) mayGetMoreBuckets(cs []candidate) bool {
+	if !c.lacksConnections {
+		return c.canGainBuckets
 	}
-	return s.canGainBuckets && !slices.ContainsFunc(cs, func(o candidate) bool {
-		return o.canGainBuckets && !o.lacksConnections && o.rank <= s.rank && o.failedTrackers <= s.failedTrackers && o.servesClients()
+	return c.canGainBuckets && !slices.ContainsFunc(cs, func(o candidate) bool {
+		return o.canGainBuckets && !o.lacksConnections && o.rank <= c.rank && o.failedTrackers <= c.failedTrackers && o.servesClients()
 	})
 }
 

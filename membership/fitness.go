@@ -48,16 +48,16 @@ type debouncer struct {
 	conditionChangedAt time.Duration
 }
 
-func (l *debouncer) update(now time.Duration, condition bool, onDelay, offDelay time.Duration) {
+func (d *debouncer) update(now time.Duration, condition bool, onDelay, offDelay time.Duration) {
 	delay := offDelay
 	if condition {
 		delay = onDelay
 	}
 	switch {
-	case condition == l.isOn:
-		l.conditionChangedAt = now
-	case now-l.conditionChangedAt >= delay:
-		l.isOn, l.conditionChangedAt = condition, now
+	case condition == d.isOn:
+		d.conditionChangedAt = now
+	case now-d.conditionChangedAt >= delay:
+		d.isOn, d.conditionChangedAt = condition, now
 	}
 }
 

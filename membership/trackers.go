@@ -93,12 +93,12 @@ func (c *Core) closeIfWithdrawn() {
 	}
 }
 
-// isPassedOver reports whether another candidate can serve the clients of s, and has fewer
+// isPassedOver reports whether another candidate can serve the clients of c, and has fewer
 // failed trackers. Such a director keeps its seat, so that versions without trackers agree on
 // the master.
-func (s *candidate) isPassedOver(cs []candidate) bool {
-	return s.failedTrackers > 0 && slices.ContainsFunc(cs, func(o candidate) bool {
-		return o.failedTrackers < s.failedTrackers && o.servesClients() && o.canGainBuckets && !o.isFallback
+func (c *candidate) isPassedOver(cs []candidate) bool {
+	return c.failedTrackers > 0 && slices.ContainsFunc(cs, func(o candidate) bool {
+		return o.failedTrackers < c.failedTrackers && o.servesClients() && o.canGainBuckets && !o.isFallback
 	})
 }
 

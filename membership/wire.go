@@ -534,8 +534,8 @@ func (f *Fetch) Append(b []byte) []byte {
 }
 
 // Append implements Message.
-func (p *Challenge) Append(b []byte) []byte {
-	return binary.BigEndian.AppendUint64(p.append(b, TypeChallenge), uint64(p.To))
+func (c *Challenge) Append(b []byte) []byte {
+	return binary.BigEndian.AppendUint64(c.append(b, TypeChallenge), uint64(c.To))
 }
 
 // Append implements Message.

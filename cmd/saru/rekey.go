@@ -23,14 +23,14 @@ command again, on any node.`,
 		Example: `  saru rekey
   saru rekey --ssh 'ssh -p 2222 admin@{} sudo'`,
 	}
-	ssh := cmd.Flags().String("ssh", ssh.DefaultCommand, ssh.FlagHelp)
+	sshCommand := cmd.Flags().String("ssh", ssh.DefaultCommand, ssh.FlagHelp)
 	isStep := cmd.Flags().Bool(rekey.StepFlag, false, "take one step of another node's rekey")
 	cmd.Flags().Lookup(rekey.StepFlag).Hidden = true
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *isStep {
 			return rekey.ServeStep(cmd.Context(), f.ConfigPath, cmd.InOrStdin(), cmd.OutOrStdout())
 		}
-		return rekey.Run(cmd.Context(), f.ConfigPath, *ssh, cmd.OutOrStdout())
+		return rekey.Run(cmd.Context(), f.ConfigPath, *sshCommand, cmd.OutOrStdout())
 	}
 	return cmd
 }

@@ -66,49 +66,49 @@ func newDNSUpdater(d *daemon) *dnsUpdater {
 
 // prefetchNewNames looks up the names that are new in a configuration. A server that is in use
 // and now comes from a name then keeps its verdict and its weight.
-func (f *dnsUpdater) prefetchNewNames(ctx context.Context, s *settings.Settings) {
-	saved := f.daemon.state.get().EndpointsByDNSName
+func (u *dnsUpdater) prefetchNewNames(ctx context.Context, s *settings.Settings) {
+	saved := u.daemon.state.get().EndpointsByDNSName
 	unknown := slices.DeleteFunc(slices.Clone(s.DNSQueries), func(q names.Query) bool { return len(saved[q.String()]) > 0 })
 	ctx, cancel := context.WithTimeout(ctx, firstLookupTimeout)
 	defer cancel()
-	answers := names.NewResolver(f.daemon.Loader.Resolver, s.DNS.Servers).LookupAll(ctx, unknown)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.prefetchedAnswers = answers
+	answers := names.NewResolver(u.daemon.Loader.Resolver, s.DNS.Servers).LookupAll(ctx, unknown)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.prefetchedAnswers = answers
 }
 
 // configure fills in the servers of a loaded configuration, and hands it to the tableKeeper.
 // After an error nothing has changed. The caller holds reloader.mu.
-func (f *dnsUpdater) configure(conf *loader.LoadedConfig) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (u *dnsUpdater) configure(conf *loader.LoadedConfig) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	next, endpoints := map[names.Query]*dnsNameState{}, map[names.Query][]names.Endpoint{}
 	for _, q := range conf.DNSQueries {
-		if next[q] = f.stateByName[q]; next[q] == nil {
-			next[q] = f.newNameStateLocked(conf.Settings, q)
+		if next[q] = u.stateByName[q]; next[q] == nil {
+			next[q] = u.newNameStateLocked(conf.Settings, q)
 		}
 		endpoints[q] = next[q].endpoints
 	}
-	conf.Settings = conf.WithDNSServers(endpoints, f.daemon.tableKeeper.kernelServerLister())
-	if err := f.daemon.tableKeeper.configure(&conf.Config); err != nil {
+	conf.Settings = conf.WithDNSServers(endpoints, u.daemon.tableKeeper.kernelServerLister())
+	if err := u.daemon.tableKeeper.configure(&conf.Config); err != nil {
 		return err
 	}
-	f.stateByName, f.settings, f.prefetchedAnswers = next, conf.Settings, nil
-	f.daemon.node.SetDNSNames(conf.DNSQueries, func() { task.Wake(f.endpointsChanged) })
-	f.saveEndpointsLocked()
-	task.Wake(f.endpointsChanged)
-	task.Wake(f.configReloaded)
+	u.stateByName, u.settings, u.prefetchedAnswers = next, conf.Settings, nil
+	u.daemon.node.SetDNSNames(conf.DNSQueries, func() { task.Wake(u.endpointsChanged) })
+	u.saveEndpointsLocked()
+	task.Wake(u.endpointsChanged)
+	task.Wake(u.configReloaded)
 	return nil
 }
 
 // newNameStateLocked returns the state for a name that is new in the configuration. It begins
 // with the endpoints in the state file, or else with the prefetched answer.
-func (f *dnsUpdater) newNameStateLocked(s *settings.Settings, q names.Query) *dnsNameState {
+func (u *dnsUpdater) newNameStateLocked(s *settings.Settings, q names.Query) *dnsNameState {
 	n := new(dnsNameState)
-	if a, asked := f.prefetchedAnswers[q]; asked {
-		n.endpoints = slices.Clone(f.filterAnswerLocked(s, q, n, a).Endpoints)
+	if a, asked := u.prefetchedAnswers[q]; asked {
+		n.endpoints = slices.Clone(u.filterAnswerLocked(s, q, n, a).Endpoints)
 	}
-	for _, text := range f.daemon.state.get().EndpointsByDNSName[q.String()] {
+	for _, text := range u.daemon.state.get().EndpointsByDNSName[q.String()] {
 		if e, valid := q.ParseEndpoint(text); valid {
 			n.endpoints = append(n.endpoints, e)
 		}
@@ -118,24 +118,24 @@ func (f *dnsUpdater) newNameStateLocked(s *settings.Settings, q names.Query) *dn
 	return n
 }
 
-func (f *dnsUpdater) saveEndpointsLocked() {
+func (u *dnsUpdater) saveEndpointsLocked() {
 	saved := map[string][]string{}
-	for q, n := range f.stateByName {
+	for q, n := range u.stateByName {
 		saved[q.String()] = names.ToStrings(n.endpoints)
 	}
-	if !maps.EqualFunc(saved, f.daemon.state.get().EndpointsByDNSName, slices.Equal) {
-		f.daemon.state.update(func(s *savedState) { s.EndpointsByDNSName = saved })
+	if !maps.EqualFunc(saved, u.daemon.state.get().EndpointsByDNSName, slices.Equal) {
+		u.daemon.state.update(func(s *savedState) { s.EndpointsByDNSName = saved })
 	}
 }
 
 // runUpdates rebuilds the configuration whenever the endpoints that the directors share
 // change. It already runs before the first table is written, because a starting director
 // accepts the peers' verdicts only on servers that it has.
-func (f *dnsUpdater) runUpdates(ctx context.Context) error {
-	for task.Await(ctx, f.endpointsChanged) && task.Pause(ctx, endpointBatchDelay) {
+func (u *dnsUpdater) runUpdates(ctx context.Context) error {
+	for task.Await(ctx, u.endpointsChanged) && task.Pause(ctx, endpointBatchDelay) {
 		start := time.Now()
-		if !f.applySharedEndpoints() && task.Pause(ctx, time.Second) {
-			task.Wake(f.endpointsChanged)
+		if !u.applySharedEndpoints() && task.Pause(ctx, time.Second) {
+			task.Wake(u.endpointsChanged)
 			continue
 		}
 		task.Pause(ctx, min(dnsUpdatePauseFactor*time.Since(start), maxDNSUpdatePause))
@@ -146,15 +146,15 @@ func (f *dnsUpdater) runUpdates(ctx context.Context) error {
 // applySharedEndpoints replaces the servers from DNS by the endpoints that the directors
 // share. It is not a reload: it reads no file, and the configuration's digest stays. It
 // reports false if the kernel could not be read.
-func (f *dnsUpdater) applySharedEndpoints() bool {
-	d := f.daemon
+func (u *dnsUpdater) applySharedEndpoints() bool {
+	d := u.daemon
 	d.reloader.mu.Lock()
 	defer d.reloader.mu.Unlock()
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	endpoints, differs := map[names.Query][]names.Endpoint{}, false
-	for q, n := range f.stateByName {
-		endpoints[q] = f.sharedEndpointsLocked(q, n)
+	for q, n := range u.stateByName {
+		endpoints[q] = u.sharedEndpointsLocked(q, n)
 		differs = differs || !slices.Equal(endpoints[q], n.endpoints)
 	}
 	if !differs {
@@ -171,30 +171,30 @@ func (f *dnsUpdater) applySharedEndpoints() bool {
 	d.alerts.UpdateServers(next.Settings)
 	d.reloader.activeConfig.Store(&next)
 	for _, q := range next.DNSQueries {
-		f.logEndpointDifference(q, "now has", endpoints[q], f.stateByName[q].endpoints)
-		f.logEndpointDifference(q, "no longer has", f.stateByName[q].endpoints, endpoints[q])
-		f.stateByName[q].endpoints = endpoints[q]
+		u.logEndpointDifference(q, "now has", endpoints[q], u.stateByName[q].endpoints)
+		u.logEndpointDifference(q, "no longer has", u.stateByName[q].endpoints, endpoints[q])
+		u.stateByName[q].endpoints = endpoints[q]
 	}
-	f.saveEndpointsLocked()
+	u.saveEndpointsLocked()
 	return true
 }
 
 // sharedEndpointsLocked returns the shared endpoints of a name. If the directors turn out to
 // have none, this director's last endpoints stay, and become the shared ones.
-func (f *dnsUpdater) sharedEndpointsLocked(q names.Query, n *dnsNameState) []names.Endpoint {
-	if shared := f.daemon.node.Endpoints(q); len(shared) > 0 {
+func (u *dnsUpdater) sharedEndpointsLocked(q names.Query, n *dnsNameState) []names.Endpoint {
+	if shared := u.daemon.node.Endpoints(q); len(shared) > 0 {
 		return slices.SortedFunc(maps.Keys(shared), names.Endpoint.Compare)
 	}
 	select {
-	case <-f.daemon.node.Ready():
-		f.daemon.node.RestoreEndpoints(q, n.endpoints)
+	case <-u.daemon.node.Ready():
+		u.daemon.node.RestoreEndpoints(q, n.endpoints)
 	default:
 	}
 	return n.endpoints
 }
 
 // logEndpointDifference names the endpoints that are in a but not in b.
-func (f *dnsUpdater) logEndpointDifference(q names.Query, verb string, a, b []names.Endpoint) {
+func (u *dnsUpdater) logEndpointDifference(q names.Query, verb string, a, b []names.Endpoint) {
 	var list []string
 	for _, e := range a {
 		if _, inBoth := slices.BinarySearchFunc(b, e, names.Endpoint.Compare); !inBoth {
@@ -202,24 +202,24 @@ func (f *dnsUpdater) logEndpointDifference(q names.Query, verb string, a, b []na
 		}
 	}
 	if list != nil {
-		f.daemon.events.info(eventKindService, "%v %s %s", q, verb, abridgeList(list))
+		u.daemon.events.info(eventKindService, "%v %s %s", q, verb, abridgeList(list))
 	}
 }
 
 // runLookups looks up each name once in each interval. A slow name delays only itself.
-func (f *dnsUpdater) runLookups(ctx context.Context) error {
+func (u *dnsUpdater) runLookups(ctx context.Context) error {
 	var lookups sync.WaitGroup
 	defer lookups.Wait()
 	slots := make(chan struct{}, names.MaxConcurrentLookups)
 	for {
-		idle, o, hasNames := f.claimNamesForLookup()
-		resolver := names.NewResolver(f.daemon.Loader.Resolver, o.Servers)
+		idle, o, hasNames := u.claimNamesForLookup()
+		resolver := names.NewResolver(u.daemon.Loader.Resolver, o.Servers)
 		for q, n := range idle {
 			lookups.Go(func() {
 				slots <- struct{}{}
 				a := resolver.Lookup(ctx, q)
 				if <-slots; ctx.Err() == nil {
-					f.handleAnswer(q, n, a, o)
+					u.handleAnswer(q, n, a, o)
 				}
 			})
 		}
@@ -231,48 +231,48 @@ func (f *dnsUpdater) runLookups(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-next:
-		case <-f.configReloaded:
+		case <-u.configReloaded:
 			// The first answer for a new name must be shared before the second arrives.
-			f.applySharedEndpoints()
+			u.applySharedEndpoints()
 		}
 	}
 }
 
 // claimNamesForLookup returns the names that are not being looked up, and marks them as being looked
 // up. hasNames is false if the configuration has no names at all.
-func (f *dnsUpdater) claimNamesForLookup() (idle map[names.Query]*dnsNameState, o names.Options, hasNames bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (u *dnsUpdater) claimNamesForLookup() (idle map[names.Query]*dnsNameState, o names.Options, hasNames bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	idle = map[names.Query]*dnsNameState{}
-	for q, n := range f.stateByName {
+	for q, n := range u.stateByName {
 		if !n.isLookupRunning {
 			n.isLookupRunning, idle[q] = true, n
 		}
 	}
-	return idle, f.settings.DNS, len(f.stateByName) > 0
+	return idle, u.settings.DNS, len(u.stateByName) > 0
 }
 
-func (f *dnsUpdater) handleAnswer(q names.Query, n *dnsNameState, a names.Answer, o names.Options) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if n.isLookupRunning = false; f.stateByName[q] != n {
+func (u *dnsUpdater) handleAnswer(q names.Query, n *dnsNameState, a names.Answer, o names.Options) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if n.isLookupRunning = false; u.stateByName[q] != n {
 		return // A reload has removed the name.
 	}
-	a = f.filterAnswerLocked(f.settings, q, n, a)
-	confirm, withdraw := n.tracker.Observe(a, f.daemon.node.Endpoints(q), o, time.Now())
-	f.daemon.node.WriteEndpoints(q, confirm, withdraw)
+	a = u.filterAnswerLocked(u.settings, q, n, a)
+	confirm, withdraw := n.tracker.Observe(a, u.daemon.node.Endpoints(q), o, time.Now())
+	u.daemon.node.WriteEndpoints(q, confirm, withdraw)
 }
 
 // filterAnswerLocked returns the usable part of an answer, and records its problems for the
 // status.
-func (f *dnsUpdater) filterAnswerLocked(s *settings.Settings, q names.Query, n *dnsNameState, a names.Answer) names.Answer {
+func (u *dnsUpdater) filterAnswerLocked(s *settings.Settings, q names.Query, n *dnsNameState, a names.Answer) names.Answer {
 	a, n.unusableEndpointReasons = s.FilterDNSAnswer(q, a)
 	switch {
 	case a.Err != nil && n.failingSince.IsZero():
 		n.failingSince = time.Now()
-		f.daemon.events.warn(eventlog.KindSettings, "cannot resolve %v: %v", q, a.Err)
+		u.daemon.events.warn(eventlog.KindSettings, "cannot resolve %v: %v", q, a.Err)
 	case a.Err == nil && !n.failingSince.IsZero():
-		f.daemon.events.info(eventlog.KindSettings, "%v resolves again", q)
+		u.daemon.events.info(eventlog.KindSettings, "%v resolves again", q)
 	}
 	if a.Err != nil {
 		n.lastError = a.Err.Error()
@@ -285,9 +285,9 @@ func (f *dnsUpdater) filterAnswerLocked(s *settings.Settings, q names.Query, n *
 // serversOf lists the servers that a service has in the active configuration. A service whose
 // DNS name has never resolved took its servers from the kernel, and thus keeps even those that
 // have lost their weight since.
-func (l *activeConfig) serversOf(id health.ServiceID) (all []netip.AddrPort) {
-	i := slices.IndexFunc(l.Services, func(s health.Service) bool { return s.ID == id })
-	for _, server := range l.Services[i].Servers {
+func (c *activeConfig) serversOf(id health.ServiceID) (all []netip.AddrPort) {
+	i := slices.IndexFunc(c.Services, func(s health.Service) bool { return s.ID == id })
+	for _, server := range c.Services[i].Servers {
 		all = append(all, server.Addr)
 	}
 	return all

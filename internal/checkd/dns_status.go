@@ -17,8 +17,8 @@ import (
 const maxDNSProblemsInStatus = 20
 
 // addToStatus adds the DNS names with resolve=, and their problems, to a status.
-func (f *dnsUpdater) addToStatus(st *api.Status) {
-	s := f.daemon.reloader.activeConfig.Load().Settings
+func (u *dnsUpdater) addToStatus(st *api.Status) {
+	s := u.daemon.reloader.activeConfig.Load().Settings
 	servers := map[names.Query]int{}
 	for _, all := range s.DNSSourcesByServer {
 		for i, found := range all {
@@ -28,12 +28,12 @@ func (f *dnsUpdater) addToStatus(st *api.Status) {
 			}
 		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	var problems []string
 	leftOut := slices.Clone(s.UnusableEndpointReasons)
 	for _, q := range s.DNSQueries {
-		n := f.stateByName[q]
+		n := u.stateByName[q]
 		// A name is missing while a reload is under way.
 		if n == nil {
 			continue

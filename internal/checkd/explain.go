@@ -46,7 +46,7 @@ var serverStateByWeightReason = map[health.Reason]string{
 	health.Drained: api.ServerDrained,
 }
 
-func (e *serviceDescriber) describeService(s *serviceSnapshot) api.Service {
+func (d *serviceDescriber) describeService(s *serviceSnapshot) api.Service {
 	v := api.Service{
 		ID: s.ID.Label(), Name: s.Name, Scheduler: s.Scheduler, Up: s.wantedEntry.Up(), Error: s.kernelError,
 		Servers: make([]api.Server, 0, len(s.wantedEntry.Rows)),
@@ -55,10 +55,10 @@ func (e *serviceDescriber) describeService(s *serviceSnapshot) api.Service {
 		r := s.describeServer(row.Real, cmp.Or(serverStateByWeightReason[row.Reason], api.ServerUp), string(row.Reason))
 		if i, ok := slices.BinarySearchFunc(s.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) }); ok {
 			r.ConfiguredWeight = s.Servers[i].Weight * s.Scale()
-			r.DNSName = firstDNSName(e.reloader.activeConfig.Load().DNSSourcesByServer[health.Member{Service: s.ID, Server: row.Addr}])
-			e.addChecks(&r, s.Servers[i].Probes)
-			e.addPathCheckRemedy(&r, s.Servers[i].Probes)
-			r.StateCause = cmp.Or(e.causeOtherThanChecks(s.ID, &r), r.StateCause) + s.drainCaveat(&r)
+			r.DNSName = firstDNSName(d.reloader.activeConfig.Load().DNSSourcesByServer[health.Member{Service: s.ID, Server: row.Addr}])
+			d.addChecks(&r, s.Servers[i].Probes)
+			d.addPathCheckRemedy(&r, s.Servers[i].Probes)
+			r.StateCause = cmp.Or(d.causeOtherThanChecks(s.ID, &r), r.StateCause) + s.drainCaveat(&r)
 		} else {
 			r.ConfiguredWeight = s.Fallback.Weight
 		}
@@ -87,9 +87,9 @@ func (s *serviceSnapshot) describeServer(r health.Real, state, reason string) ap
 	}
 }
 
-func (e *serviceDescriber) addChecks(r *api.Server, checks []*health.TargetCheck) {
+func (d *serviceDescriber) addChecks(r *api.Server, checks []*health.TargetCheck) {
 	for _, p := range checks {
-		v := e.node.CheckStatus(p.ID)
+		v := d.node.CheckStatus(p.ID)
 		if v.Since.After(r.LastVerdictAt) {
 			r.LastVerdictAt = v.Since
 		}
@@ -98,10 +98,10 @@ func (e *serviceDescriber) addChecks(r *api.Server, checks []*health.TargetCheck
 		} else if r.State == api.ServerUp && v.LocalFailureCause != "" {
 			r.StateCause = cmp.Or(r.StateCause, "check "+p.Check.Name+" fails here alone: "+v.LocalFailureCause)
 		}
-		if e.withChecks {
+		if d.withChecks {
 			r.Checks = append(r.Checks, api.Check{
 				Name: p.Check.Name, Kind: p.Check.Kind, Target: p.Target, Verdict: v.Status.String(),
-				VerdictSince: v.Since, FailureCause: v.Cause, CheckingDirectors: v.Voters, RecentResults: e.checkResults.lastResults(p.ID),
+				VerdictSince: v.Since, FailureCause: v.Cause, CheckingDirectors: v.Voters, RecentResults: d.checkResults.lastResults(p.ID),
 			})
 		}
 	}
@@ -123,8 +123,8 @@ func (s *serviceSnapshot) drainCaveat(r *api.Server) string {
 }
 
 // causeOtherThanChecks names the cause of a server's state if that is not its checks, or returns "".
-func (e *serviceDescriber) causeOtherThanChecks(id health.ServiceID, r *api.Server) string {
-	switch orders := e.node.OrdersFor(health.Member{Service: id, Server: r.Address}); {
+func (d *serviceDescriber) causeOtherThanChecks(id health.ServiceID, r *api.Server) string {
+	switch orders := d.node.OrdersFor(health.Member{Service: id, Server: r.Address}); {
 	case orders.IsDrainedByFile:
 		return "by a file in maintenance_dir"
 	case orders.IsDrained:

@@ -76,9 +76,9 @@ func (w *hostWatcher) lookUpHosts(ctx context.Context, hosts []settings.Host) {
 	w.addressChangeByHost = moves
 }
 
-func (m addressChange) describe(h settings.Host) string {
+func (c addressChange) describe(h settings.Host) string {
 	return fmt.Sprintf("%v is still in use for %s, which has had the address %v since %s; run 'checkd reload', or give a real server resolve=all",
-		h.Addr, h.Name, m.newAddr, m.since.Local().Format(time.DateTime))
+		h.Addr, h.Name, c.newAddr, c.since.Local().Format(time.DateTime))
 }
 
 // addToStatus adds the names that have moved to the problems of a status.

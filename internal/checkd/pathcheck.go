@@ -17,7 +17,7 @@ func isPathCheck(p *health.TargetCheck) bool {
 // addPathCheckRemedy sets the cause and the remedy of a server that fails a path check. While
 // another check fails too, the server is probably just down, so they are set only if the
 // server claims the virtual address on the LAN.
-func (e *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.TargetCheck) {
+func (d *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.TargetCheck) {
 	if !slices.ContainsFunc(checks, isPathCheck) {
 		return
 	}
@@ -25,7 +25,7 @@ func (e *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.Ta
 	var cause string
 	otherFails := false
 	for _, p := range checks {
-		switch v := e.node.CheckStatus(p.ID); {
+		switch v := d.node.CheckStatus(p.ID); {
 		case v.Status != health.Down:
 		case !isPathCheck(p):
 			otherFails = true
@@ -33,7 +33,7 @@ func (e *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.Ta
 			failed, cause = p, v.Cause
 			// A verdict keeps its first cause, but a server may have rebooted or been half
 			// repaired since.
-			if last := e.checkResults.lastResults(p.ID); len(last) > 0 {
+			if last := d.checkResults.lastResults(p.ID); len(last) > 0 {
 				if latest := last[len(last)-1]; latest.Time.After(v.Since) && clientpath.Remedy(p, latest.Error) != nil {
 					cause = latest.Error
 				}

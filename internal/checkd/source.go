@@ -111,17 +111,17 @@ type loadObserver struct {
 	hasResolverFailed bool
 }
 
-func (w *loadObserver) ReadFile(name string) ([]byte, error) {
-	w.stamps[name] = readFileStamp(name)
-	text, err := w.Files.ReadFile(name)
-	w.digests[name] = sha256.Sum256(text)
+func (o *loadObserver) ReadFile(name string) ([]byte, error) {
+	o.stamps[name] = readFileStamp(name)
+	text, err := o.Files.ReadFile(name)
+	o.digests[name] = sha256.Sum256(text)
 	return text, err
 }
 
-func (w *loadObserver) LookupNetIP(ctx context.Context, network, name string) ([]netip.Addr, error) {
-	addrs, err := w.resolver.LookupNetIP(ctx, network, name)
+func (o *loadObserver) LookupNetIP(ctx context.Context, network, name string) ([]netip.Addr, error) {
+	addrs, err := o.resolver.LookupNetIP(ctx, network, name)
 	if dns, is := errors.AsType[*net.DNSError](err); is && !dns.IsNotFound {
-		w.hasResolverFailed = true
+		o.hasResolverFailed = true
 	}
 	return addrs, err
 }

@@ -18,8 +18,8 @@ const minDuration = time.Millisecond
 // A durationError is text that could not be parsed as a Duration.
 type durationError string
 
-func (n durationError) Error() string {
-	return fmt.Sprintf("%q is not a duration such as \"300ms\"", string(n))
+func (e durationError) Error() string {
+	return fmt.Sprintf("%q is not a duration such as \"300ms\"", string(e))
 }
 
 // UnmarshalText accepts the syntax of time.ParseDuration.

@@ -47,8 +47,8 @@ type Location struct {
 }
 
 // Interface returns the interface in the form that socket options take.
-func (p Location) Interface() *net.Interface {
-	return &net.Interface{Index: p.Index, MTU: p.MTU, Name: p.Name}
+func (l Location) Interface() *net.Interface {
+	return &net.Interface{Index: l.Index, MTU: l.MTU, Name: l.Name}
 }
 
 // ErrNoInterface says that no interface has the wanted name.

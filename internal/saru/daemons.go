@@ -63,10 +63,10 @@ func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherD
 }
 
 // mayHaveSyncd is false for a director that is known to do without syncd, or whose release cannot tell.
-func (x *reportExchange) mayHaveSyncd(name string) bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	r, isKnown := x.inbox.Report(time.Now(), name)
+func (e *reportExchange) mayHaveSyncd(name string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	r, isKnown := e.inbox.Report(time.Now(), name)
 	return !isKnown || r != nil && slices.Contains(r.Daemons, "syncd")
 }
 

@@ -35,36 +35,36 @@ type watchedInterface struct {
 	restartRequests chan<- error
 }
 
-func (l *watchedInterface) String() string { return "interface " + l.device }
+func (i *watchedInterface) String() string { return "interface " + i.device }
 
-func (l *watchedInterface) Wanted() desired.State { return desired.State{l.String(): lan.LinkUp} }
+func (i *watchedInterface) Wanted() desired.State { return desired.State{i.String(): lan.LinkUp} }
 
-func (l *watchedInterface) Found() (desired.State, error) {
-	state, err := l.lan.Link()
-	if l.isUnused() && !l.needsRestart(state) {
+func (i *watchedInterface) Found() (desired.State, error) {
+	state, err := i.lan.Link()
+	if i.isUnused() && !i.needsRestart(state) {
 		state = lan.LinkUp
 	}
-	return desired.State{l.String(): state}, err
+	return desired.State{i.String(): state}, err
 }
 
 // isUnused reports whether a reload has taken the last address from a further interface.
-func (l *watchedInterface) isUnused() bool { return l.isOptional && len(l.lan.VIPs()) == 0 }
+func (i *watchedInterface) isUnused() bool { return i.isOptional && len(i.lan.VIPs()) == 0 }
 
 // needsRestart reports whether a restart of the share ends that state of the link. The filter has
 // hooks on an unused interface too, and only a restart lets it do without them.
-func (l *watchedInterface) needsRestart(state string) bool {
-	return state == lan.LinkReplaced || state == lan.LinkNewMAC || state == lan.LinkGone && l.isUnused()
+func (i *watchedInterface) needsRestart(state string) bool {
+	return state == lan.LinkReplaced || state == lan.LinkNewMAC || state == lan.LinkGone && i.isUnused()
 }
 
-func (l *watchedInterface) Restore() error {
-	if state, err := l.lan.Link(); err != nil || !l.needsRestart(state) {
+func (i *watchedInterface) Restore() error {
+	if state, err := i.lan.Link(); err != nil || !i.needsRestart(state) {
 		return err
 	}
-	if _, err := l.revalidateSettings(); err != nil {
+	if _, err := i.revalidateSettings(); err != nil {
 		return fmt.Errorf("cannot restart the share on it yet: %w", err)
 	}
 	select {
-	case l.restartRequests <- transport.ErrInterfaceRecreated:
+	case i.restartRequests <- transport.ErrInterfaceRecreated:
 	default: // A restart is pending already.
 	}
 	return nil
@@ -184,34 +184,34 @@ type strayVIPCheck struct {
 	isLocalOnOwner bool
 }
 
-func (m *strayVIPCheck) String() string { return "virtual addresses of " + m.lan.String() }
+func (s *strayVIPCheck) String() string { return "virtual addresses of " + s.lan.String() }
 
-func (m *strayVIPCheck) Wanted() desired.State {
+func (s *strayVIPCheck) Wanted() desired.State {
 	want, place := desired.State{}, "on lo only"
-	if m.isLocalOnOwner {
+	if s.isLocalOnOwner {
 		place = "added by saru only"
 	}
-	for _, v := range m.lan.VIPs() {
+	for _, v := range s.lan.VIPs() {
 		want[settings.VIPText(v)] = place
 	}
 	return want
 }
 
-func (m *strayVIPCheck) Found() (desired.State, error) {
-	found := m.Wanted()
-	all, err := m.process.findStrayVIPs(m.lan)
+func (s *strayVIPCheck) Found() (desired.State, error) {
+	found := s.Wanted()
+	all, err := s.process.findStrayVIPs(s.lan)
 	for _, a := range all {
-		found[a.String()] = "on " + m.lan.Device()
+		found[a.String()] = "on " + s.lan.Device()
 	}
 	return found, err
 }
 
-func (m *strayVIPCheck) Restore() error {
-	addrs, err := m.lan.Addrs()
-	advice := preflight.DescribeStrayVIPHarm(m.isLocalOnOwner)
+func (s *strayVIPCheck) Restore() error {
+	addrs, err := s.lan.Addrs()
+	advice := preflight.DescribeStrayVIPHarm(s.isLocalOnOwner)
 	for _, a := range addrs {
-		if slices.Contains(m.lan.VIPs(), netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
-			advice += "; " + preflight.AdviceToRemoveAddress(a, m.lan.Device())
+		if slices.Contains(s.lan.VIPs(), netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
+			advice += "; " + preflight.AdviceToRemoveAddress(a, s.lan.Device())
 		}
 	}
 	return errors.Join(errors.New(advice), err)

@@ -168,18 +168,18 @@ func (rs *runningShare) fetchReport(ctx context.Context, name string) {
 }
 
 // reportOf returns another director's report, or nil if none is known.
-func (x *reportExchange) reportOf(name string) *verdict.Report {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	r, _ := x.inbox.Report(time.Now(), name)
+func (e *reportExchange) reportOf(name string) *verdict.Report {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	r, _ := e.inbox.Report(time.Now(), name)
 	return r
 }
 
 // encodedOwnReport returns the answer to another director's GET /report.
-func (x *reportExchange) encodedOwnReport() []byte {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.encodedOwn
+func (e *reportExchange) encodedOwnReport() []byte {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.encodedOwn
 }
 
 // decideVerdict returns the verdict on the share as of st. establishedBuckets counts the buckets

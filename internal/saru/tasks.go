@@ -173,9 +173,9 @@ type cancelOnExitTask struct {
 	cancelOtherTasks context.CancelFunc
 }
 
-func (s cancelOnExitTask) Run(ctx context.Context) error {
-	defer s.cancelOtherTasks()
-	return s.Task.Run(ctx)
+func (t cancelOnExitTask) Run(ctx context.Context) error {
+	defer t.cancelOtherTasks()
+	return t.Task.Run(ctx)
 }
 
 // publishStateByGossip gossips this node's state, for the other members' status.

@@ -37,10 +37,10 @@ type directionCipher struct {
 	seq   uint64
 }
 
-func (h *directionCipher) nextNonce() []byte {
-	h.seq++
-	binary.BigEndian.PutUint64(h.nonce[nonceSize-8:], h.seq)
-	return h.nonce[:]
+func (c *directionCipher) nextNonce() []byte {
+	c.seq++
+	binary.BigEndian.PutUint64(c.nonce[nonceSize-8:], c.seq)
+	return c.nonce[:]
 }
 
 // Client opens a Stream as the side that connected. The caller sets deadlines.

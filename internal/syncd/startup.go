@@ -31,13 +31,13 @@ type startupHandler struct {
 	reloadCalls chan reloadCall
 }
 
-func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+func (h *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if req.Method == http.MethodPost && req.URL.Path == "/reload" {
-		r.serveReload(w, req)
+		h.serveReload(w, req)
 		return
 	}
 	for {
-		switch engine, st := r.engineHandler.Load(), r.waitingStatus.Load(); {
+		switch engine, st := h.engineHandler.Load(), h.waitingStatus.Load(); {
 		case engine != nil:
 			(*engine).ServeHTTP(w, req)
 		case st != nil && req.Method == http.MethodGet && req.URL.Path == "/status":
@@ -54,12 +54,12 @@ func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-func (r *startupHandler) serveReload(w http.ResponseWriter, req *http.Request) {
+func (h *startupHandler) serveReload(w http.ResponseWriter, req *http.Request) {
 	var result control.ReloadResult
 	refusal := make(chan error, 1)
 	answer := func(res control.ReloadResult, err error) { result = res; refusal <- err }
 	select {
-	case r.reloadCalls <- reloadCall{control.AsksToGuardKeys(req), answer}:
+	case h.reloadCalls <- reloadCall{control.AsksToGuardKeys(req), answer}:
 		err := <-refusal
 		control.WriteReloadResult(w, result, err)
 	case <-req.Context().Done():
@@ -72,7 +72,7 @@ func (r *startupHandler) serveReload(w http.ResponseWriter, req *http.Request) {
 // would hear no peer and call itself synced.
 //
 // A reload replaces *s meanwhile, so that correcting a mistyped interface or address needs no restart.
-func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (netif.Location, error) {
+func (h *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (netif.Location, error) {
 	for start, last := time.Now(), ""; ; {
 		place, err := s.LocateInterface()
 		if !config.IsNotReady(err) {
@@ -83,7 +83,7 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 			log.Warn("waiting for the network", "why", err)
 			last = why
 		}
-		r.waitingStatus.Store(&api.Status{
+		h.waitingStatus.Store(&api.Status{
 			Node: s.Node, Source: "none", WaitingFor: err.Error(), DegradedReason: why, UptimeSeconds: time.Since(start).Seconds(),
 			Keys: s.Keys.Fingerprints(), Limitations: []string{}, Peers: []peer.PeerStatus{}, RecordsByOutcome: map[string]uint64{},
 		})
@@ -94,7 +94,7 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 			return place, ctx.Err()
 		case <-o.ReloadSignals:
 			_, _ = reloadBeforeStart(log, o.ConfigPath, s) // It logs a refusal.
-		case call := <-r.reloadCalls:
+		case call := <-h.reloadCalls:
 			call.answer(reloadBeforeStart(log, o.ConfigPath, s))
 		case <-time.After(networkPollInterval):
 		}

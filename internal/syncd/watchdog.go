@@ -47,8 +47,8 @@ type sendQueueSample struct {
 
 // isStuckSince reports whether updates have waited for half of limit without any
 // being sent.
-func (p *sendQueueSample) isStuckSince(before *sendQueueSample, limit time.Duration) bool {
-	return limit > 0 && p.updatesWaiting > 0 && p.updatesSent == before.updatesSent && before.updatesWaiting > 0 && p.takenAt.Sub(before.takenAt) > limit/2
+func (s *sendQueueSample) isStuckSince(before *sendQueueSample, limit time.Duration) bool {
+	return limit > 0 && s.updatesWaiting > 0 && s.updatesSent == before.updatesSent && before.updatesWaiting > 0 && s.takenAt.Sub(before.takenAt) > limit/2
 }
 
 func notifySystemd(log *slog.Logger, state string) {

@@ -134,23 +134,23 @@ func (o *Observer) listNextChunk(s *dumpChunk) error {
 
 // advance records the outcome of one run of the BPF program "list". It returns an error if the
 // Dump would never end.
-func (s *dumpChunk) advance(result listResult, next tableCursor) error {
-	from := s.nextCursor
-	s.result, s.nextCursor = result, next
+func (c *dumpChunk) advance(result listResult, next tableCursor) error {
+	from := c.nextCursor
+	c.result, c.nextCursor = result, next
 	if result == listTableResizing {
-		if s.resizePolls++; s.resizePolls > int(resizeTimeout/resizePollInterval) {
+		if c.resizePolls++; c.resizePolls > int(resizeTimeout/resizePollInterval) {
 			return fmt.Errorf("the kernel has been resizing the table for more than %v", resizeTimeout)
 		}
 		return nil
 	}
-	s.resizePolls = 0
+	c.resizePolls = 0
 	if next.Generation != from.Generation && from != (tableCursor{}) {
-		s.resizeRestarts++
+		c.resizeRestarts++
 	}
 	switch {
 	case result == listDone:
-	case s.resizeRestarts > maxDumpRestarts:
-		return fmt.Errorf("the kernel resized the table %d times meanwhile", s.resizeRestarts)
+	case c.resizeRestarts > maxDumpRestarts:
+		return fmt.Errorf("the kernel resized the table %d times meanwhile", c.resizeRestarts)
 	case next == from:
 		return fmt.Errorf("cannot read beyond entry %d of bucket %d", from.EntriesPassed, from.Bucket)
 	}

@@ -59,18 +59,18 @@ type interfaceAttachment struct {
 }
 
 // attach puts the programs in place. It replaces earlier ones without a gap.
-func (p *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
-	device := p.device.Attrs()
-	err := p.tcx.setProgram(programs[admitProgram], func(prog *ebpf.Program) (link.Link, error) {
-		if p.runsAfterRelabeler {
+func (a *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
+	device := a.device.Attrs()
+	err := a.tcx.setProgram(programs[admitProgram], func(prog *ebpf.Program) (link.Link, error) {
+		if a.runsAfterRelabeler {
 			return nil, ebpf.ErrNotSupported
 		}
 		return link.AttachTCX(link.TCXOptions{Program: prog, Interface: device.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})
 	})
 	// Kernels before Linux 6.6 have no tcx.
 	if errors.Is(err, ebpf.ErrNotSupported) {
-		if err = p.clsact.Attach(programs[admitProgram].FD()); err == nil {
-			p.clsactID, err = p.clsact.AttachedProgramID()
+		if err = a.clsact.Attach(programs[admitProgram].FD()); err == nil {
+			a.clsactID, err = a.clsact.AttachedProgramID()
 		}
 	}
 	if err != nil {
@@ -80,7 +80,7 @@ func (p *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
 		return nil
 	}
 	// Never in generic mode, which is slower than tc alone.
-	if err := p.xdp.setProgram(programs[xdpDropProgram], func(prog *ebpf.Program) (link.Link, error) {
+	if err := a.xdp.setProgram(programs[xdpDropProgram], func(prog *ebpf.Program) (link.Link, error) {
 		return link.AttachXDP(link.XDPOptions{Program: prog, Interface: device.Index, Flags: link.XDPDriverMode})
 	}); err != nil {
 		return fmt.Errorf("%w to %s: %s", ErrXDP, device.Name, explainXDPError(err, device.MTU))
@@ -101,35 +101,35 @@ func explainXDPError(err error, mtu int) string {
 }
 
 // isIntact reports whether the programs are where attach put them.
-func (p *interfaceAttachment) isIntact() (bool, error) {
-	if p.clsactID != 0 {
-		if id, err := p.clsact.AttachedProgramID(); id != p.clsactID {
+func (a *interfaceAttachment) isIntact() (bool, error) {
+	if a.clsactID != 0 {
+		if id, err := a.clsact.AttachedProgramID(); id != a.clsactID {
 			return false, err
 		}
 	}
-	if ok, err := p.tcx.isIntact(); !ok {
+	if ok, err := a.tcx.isIntact(); !ok {
 		return false, err
 	}
-	return p.xdp.isIntact()
+	return a.xdp.isIntact()
 }
 
 // isPrecededByOtherTool reports whether another tool's program may run before ours. ours is
 // the most programs that saru may have attached. It only counts the tcx programs, because
 // reading their names needs CAP_SYS_ADMIN. The result is a hint, so an error yields false.
-func (p *interfaceAttachment) isPrecededByOtherTool(ours int) bool {
-	if p.clsactID != 0 {
-		if is, _ := p.clsact.IsPrecededByForeignFilter(); is {
+func (a *interfaceAttachment) isPrecededByOtherTool(ours int) bool {
+	if a.clsactID != 0 {
+		if is, _ := a.clsact.IsPrecededByForeignFilter(); is {
 			return true
 		}
 		// Our program is in clsact, and every tcx program runs before it.
 		ours--
 	}
-	tcx, err := link.QueryPrograms(link.QueryOptions{Target: p.device.Attrs().Index, Attach: ebpf.AttachTCXIngress})
-	return err == nil && len(tcx.Programs) > max(ours, 0) && tcx.Programs[0].ID != p.tcx.programID
+	tcx, err := link.QueryPrograms(link.QueryOptions{Target: a.device.Attrs().Index, Attach: ebpf.AttachTCXIngress})
+	return err == nil && len(tcx.Programs) > max(ours, 0) && tcx.Programs[0].ID != a.tcx.programID
 }
 
-func (p *interfaceAttachment) detach() error {
-	return errors.Join(p.xdp.close(), p.tcx.close(), p.clsact.Detach())
+func (a *interfaceAttachment) detach() error {
+	return errors.Join(a.xdp.close(), a.tcx.close(), a.clsact.Detach())
 }
 
 // A programLink attaches a program through a BPF link, which ends with the process. The zero
@@ -141,46 +141,46 @@ type programLink struct {
 
 // setProgram attaches prog. It updates the existing link if it can, because many drivers take
 // the interface down for a new XDP link.
-func (h *programLink) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
+func (l *programLink) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
 	info, err := prog.Info()
 	if err != nil {
 		return err
 	}
 	id, _ := info.ID()
 	// Record the program before it is attached, so that no other share takes it for another tool's.
-	linkedPrograms.Store(linkedProgram{h, id}, true)
-	if h.link == nil || h.link.Update(prog) != nil {
+	linkedPrograms.Store(linkedProgram{l, id}, true)
+	if l.link == nil || l.link.Update(prog) != nil {
 		fresh, err := attach(prog)
 		if err != nil {
-			linkedPrograms.Delete(linkedProgram{h, id})
+			linkedPrograms.Delete(linkedProgram{l, id})
 			return err
 		}
 		// Any old link has been detached by another program.
-		h.close()
-		h.link = fresh
+		l.close()
+		l.link = fresh
 	}
-	linkedPrograms.Delete(linkedProgram{h, h.programID})
-	h.programID = id
+	linkedPrograms.Delete(linkedProgram{l, l.programID})
+	l.programID = id
 	return nil
 }
 
-func (h *programLink) isIntact() (bool, error) {
-	if h.link == nil {
+func (l *programLink) isIntact() (bool, error) {
+	if l.link == nil {
 		return true, nil
 	}
-	info, err := h.link.Info()
+	info, err := l.link.Info()
 	if err != nil {
 		return false, fmt.Errorf("bpf: read a link: %w", err)
 	}
 	attached := info.TCX() != nil && info.TCX().Ifindex != 0 || info.XDP() != nil && info.XDP().Ifindex != 0
-	return attached && info.Program == h.programID, nil
+	return attached && info.Program == l.programID, nil
 }
 
-func (h *programLink) close() error {
-	if h.link == nil {
+func (l *programLink) close() error {
+	if l.link == nil {
 		return nil
 	}
-	defer linkedPrograms.Delete(linkedProgram{h, h.programID})
+	defer linkedPrograms.Delete(linkedProgram{l, l.programID})
 	// Close alone leaves the link attached while a forked child has the descriptor.
-	return errors.Join(h.link.Detach(), h.link.Close())
+	return errors.Join(l.link.Detach(), l.link.Close())
 }

@@ -128,9 +128,9 @@ func mapIntoMemory[T any](s *persistentMaps, name string) (content *T, err error
 }
 
 // addPacketTotalsTo adds the program's counters to st.
-func (s *persistentMaps) addPacketTotalsTo(st *nft.Stats) error {
+func (p *persistentMaps) addPacketTotalsTo(st *nft.Stats) error {
 	var perCPU []packetTotals
-	if err := s.byName["totals"].Lookup(uint32(0), &perCPU); err != nil {
+	if err := p.byName["totals"].Lookup(uint32(0), &perCPU); err != nil {
 		return fmt.Errorf("bpf: read the counters: %w", err)
 	}
 	for _, t := range perCPU {
@@ -151,8 +151,8 @@ func (s *persistentMaps) addPacketTotalsTo(st *nft.Stats) error {
 	return nil
 }
 
-func (s *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {
-	m := s.byName["buckets"]
+func (p *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {
+	m := p.byName["buckets"]
 	all := make([]nft.BucketStats, m.MaxEntries())
 	// nft.BucketStats has the layout of struct bucket_counts.
 	var perCPU []nft.BucketStats
@@ -170,11 +170,11 @@ func (s *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {
 	return all, nil
 }
 
-func (s *persistentMaps) close() (err error) {
-	for _, b := range s.mappings {
+func (p *persistentMaps) close() (err error) {
+	for _, b := range p.mappings {
 		err = errors.Join(err, unix.Munmap(b))
 	}
-	for _, m := range s.byName {
+	for _, m := range p.byName {
 		err = errors.Join(err, m.Close())
 	}
 	return err

@@ -18,10 +18,10 @@ type wordRange struct {
 // comparisons with 1,024 addresses. The registers hold the address's 32-bit words: one for IPv4
 // and four for IPv6. Prefixes of the other family are ignored. emitMatch returns the jumps that are
 // taken if the address is in a prefix, and if it is not. One of them is always taken.
-func (p *bpfAssembler) emitMatch(prefixes []netip.Prefix, registers ...byte) (hits, misses []int) {
-	s := addressSearch{bpfAssembler: p, registers: registers}
+func (a *bpfAssembler) emitMatch(prefixes []netip.Prefix, registers ...byte) (hits, misses []int) {
+	s := addressSearch{bpfAssembler: a, registers: registers}
 	if prefixes = sortDisjoint(prefixes, 32*len(registers)); len(prefixes) == 0 {
-		return nil, []int{p.emitJump(opJump, 0, 0)}
+		return nil, []int{a.emitJump(opJump, 0, 0)}
 	}
 	s.emitSearch(0, groupByWord(prefixes, 0))
 	return s.hits, s.misses

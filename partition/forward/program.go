@@ -56,23 +56,23 @@ const (
 	tcActionNextFilter  = -1        // TC_ACT_UNSPEC
 )
 
-func (p *bpfAssembler) instructionCount() int { return len(p.bytecode) / insnSize }
+func (a *bpfAssembler) instructionCount() int { return len(a.bytecode) / insnSize }
 
-func (p *bpfAssembler) emit(op, dst, src byte, off int16, imm int32) {
-	p.bytecode = append(p.bytecode, op, dst|src<<4)
-	p.bytecode = binary.NativeEndian.AppendUint16(p.bytecode, uint16(off))
-	p.bytecode = binary.NativeEndian.AppendUint32(p.bytecode, uint32(imm))
+func (a *bpfAssembler) emit(op, dst, src byte, off int16, imm int32) {
+	a.bytecode = append(a.bytecode, op, dst|src<<4)
+	a.bytecode = binary.NativeEndian.AppendUint16(a.bytecode, uint16(off))
+	a.bytecode = binary.NativeEndian.AppendUint32(a.bytecode, uint32(imm))
 }
 
 // emitJump emits a jump whose target patchJump sets later, and returns its index.
-func (p *bpfAssembler) emitJump(op, register byte, value uint32) int {
-	p.emit(op, register, 0, 0, int32(value))
-	return p.instructionCount() - 1
+func (a *bpfAssembler) emitJump(op, register byte, value uint32) int {
+	a.emit(op, register, 0, 0, int32(value))
+	return a.instructionCount() - 1
 }
 
 // patchJump sets the target of the jump at index from.
-func (p *bpfAssembler) patchJump(from, to int) {
-	binary.NativeEndian.PutUint16(p.bytecode[from*insnSize+2:], uint16(int16(to-from-1)))
+func (a *bpfAssembler) patchJump(from, to int) {
+	binary.NativeEndian.PutUint16(a.bytecode[from*insnSize+2:], uint16(int16(to-from-1)))
 }
 
 // assembleFence returns the program that marks packets for vips as PACKET_OTHERHOST.
@@ -84,45 +84,45 @@ func assembleFence(vips []netip.Prefix) []byte {
 
 // emitMarkVIPs emits the instructions that mark packets for vips as PACKET_OTHERHOST. They
 // take the context in r1, and leave it in r6.
-func (p *bpfAssembler) emitMarkVIPs(vips []netip.Prefix) {
-	p.emit(opMovReg, r6, r1, 0, 0)
-	p.emit(opLoadMem, r0, r6, skbProtocolOffset, 0)
+func (a *bpfAssembler) emitMarkVIPs(vips []netip.Prefix) {
+	a.emit(opMovReg, r6, r1, 0, 0)
+	a.emit(opLoadMem, r0, r6, skbProtocolOffset, 0)
 	var markJumps, leaveJumps []int
 	for _, is4 := range []bool{true, false} {
 		ether, offset, registers := uint16(unix.ETH_P_IPV6), 24, []byte{r7, r8, r9, r0}
 		if is4 {
 			ether, offset, registers = unix.ETH_P_IP, 16, []byte{r0}
 		}
-		otherFamilyJump := p.emitJump(opJumpIfNotEqual, r0, uint32(binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, ether))))
+		otherFamilyJump := a.emitJump(opJumpIfNotEqual, r0, uint32(binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, ether))))
 		for i, r := range registers {
-			p.emit(opLoadPacket, 0, 0, 0, int32(networkHeaderOffset+offset+4*i))
+			a.emit(opLoadPacket, 0, 0, 0, int32(networkHeaderOffset+offset+4*i))
 			if r != r0 {
-				p.emit(opMovReg, r, r0, 0, 0)
+				a.emit(opMovReg, r, r0, 0, 0)
 			}
 		}
-		hits, misses := p.emitMatch(vips, registers...)
+		hits, misses := a.emitMatch(vips, registers...)
 		markJumps, leaveJumps = append(markJumps, hits...), append(leaveJumps, misses...)
-		p.patchJump(otherFamilyJump, p.instructionCount())
+		a.patchJump(otherFamilyJump, a.instructionCount())
 	}
 	// The verifier refuses unreachable instructions, so without addresses the mark must be left out.
 	if len(markJumps) > 0 {
-		leaveJumps = append(leaveJumps, p.emitJump(opJump, 0, 0))
+		leaveJumps = append(leaveJumps, a.emitJump(opJump, 0, 0))
 		for _, at := range markJumps {
-			p.patchJump(at, p.instructionCount())
+			a.patchJump(at, a.instructionCount())
 		}
-		p.emit(opMovReg, r1, r6, 0, 0)
-		p.emit(opMovImm, r2, 0, 0, unix.PACKET_OTHERHOST)
-		p.emit(opCall, 0, 0, 0, helperSkbChangeType)
+		a.emit(opMovReg, r1, r6, 0, 0)
+		a.emit(opMovImm, r2, 0, 0, unix.PACKET_OTHERHOST)
+		a.emit(opCall, 0, 0, 0, helperSkbChangeType)
 	}
 	for _, at := range leaveJumps {
-		p.patchJump(at, p.instructionCount())
+		a.patchJump(at, a.instructionCount())
 	}
 }
 
 // finish emits the instructions that pass the packet to the next filter, and returns the
 // program.
-func (p *bpfAssembler) finish() []byte {
-	p.emit(opMovImm, r0, 0, 0, tcActionNextFilter)
-	p.emit(opExit, 0, 0, 0, 0)
-	return p.bytecode
+func (a *bpfAssembler) finish() []byte {
+	a.emit(opMovImm, r0, 0, 0, tcActionNextFilter)
+	a.emit(opExit, 0, 0, 0, 0)
+	return a.bytecode
 }

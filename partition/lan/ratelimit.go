@@ -49,17 +49,17 @@ func newSenderLimiter() *senderLimiter {
 
 // allow waits until the rate limit permits the next message, and reports whether to answer
 // this frame.
-func (c *senderLimiter) allow(ctx context.Context, frame []byte) bool {
-	if c.perSenderLimiter.Allow(senderKey(frame), time.Now()) {
-		return c.totalLimiter.Wait(ctx)
+func (l *senderLimiter) allow(ctx context.Context, frame []byte) bool {
+	if l.perSenderLimiter.Allow(senderKey(frame), time.Now()) {
+		return l.totalLimiter.Wait(ctx)
 	}
-	c.discardLimiter.Wait(ctx)
+	l.discardLimiter.Wait(ctx)
 	return false
 }
 
 // delayedCount returns how many messages had to wait or were refused.
-func (c *senderLimiter) delayedCount() uint64 {
-	return c.totalLimiter.Delayed() + c.perSenderLimiter.Refused()
+func (l *senderLimiter) delayedCount() uint64 {
+	return l.totalLimiter.Delayed() + l.perSenderLimiter.Refused()
 }
 
 // senderKey returns a frame's source MAC, encoded as an IP address because limit.SenderLimiter

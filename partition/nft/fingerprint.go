@@ -88,89 +88,89 @@ type tamperDetector struct {
 	sawTooFewMembers bool
 }
 
-func (in *tamperDetector) open() (err error) {
-	if in.conn, err = netlink.Dial(unix.NETLINK_NETFILTER, nil); err != nil {
+func (td *tamperDetector) open() (err error) {
+	if td.conn, err = netlink.Dial(unix.NETLINK_NETFILTER, nil); err != nil {
 		return fmt.Errorf("nft: open a netlink socket: %w", err)
 	}
 	return nil
 }
 
-func (in *tamperDetector) close() error {
-	if in.conn == nil {
+func (td *tamperDetector) close() error {
+	if td.conn == nil {
 		return nil
 	}
-	return in.conn.Close()
+	return td.conn.Close()
 }
 
 var errTableChanged = fmt.Errorf("another program changed it: %w", ErrGone)
 
 // recordFingerprint takes the fingerprint of a table that was just written. sets and counters
 // are how many of each the inet table has. The netdev table has none.
-func (in *tamperDetector) recordFingerprint(t *table, sets, counters int) (err error) {
-	in.recordedFingerprint = fingerprint{}
+func (td *tamperDetector) recordFingerprint(t *table, sets, counters int) (err error) {
+	td.recordedFingerprint = fingerprint{}
 	members := map[tablePart]int{setListPart(t.Table): sets, counterListPart(t.Table): counters}
 	for kt, chains := range t.kernelTables {
-		err = cmp.Or(err, in.recordPart(kt, tableFlagsPart(kt)))
+		err = cmp.Or(err, td.recordPart(kt, tableFlagsPart(kt)))
 		for _, p := range []tablePart{setListPart(kt), counterListPart(kt)} {
-			err = cmp.Or(err, in.recordListing(kt, p, members[p]))
+			err = cmp.Or(err, td.recordListing(kt, p, members[p]))
 		}
 		// The kernel's count may be too low (see fingerprint.matches), so compute it.
-		flags := in.recordedFingerprint[tableFlagsPart(kt)]
-		flags.memberCount = len(chains) + in.recordedFingerprint[setListPart(kt)].memberCount + in.recordedFingerprint[counterListPart(kt)].memberCount
-		in.recordedFingerprint[tableFlagsPart(kt)] = flags
-		err = cmp.Or(err, in.recordChains(kt, chains))
+		flags := td.recordedFingerprint[tableFlagsPart(kt)]
+		flags.memberCount = len(chains) + td.recordedFingerprint[setListPart(kt)].memberCount + td.recordedFingerprint[counterListPart(kt)].memberCount
+		td.recordedFingerprint[tableFlagsPart(kt)] = flags
+		err = cmp.Or(err, td.recordChains(kt, chains))
 	}
 	return err
 }
 
 // recordChains adds the digests of new chains' hooks and rules to the fingerprint.
-func (in *tamperDetector) recordChains(t *nftables.Table, chains []chain) (err error) {
+func (td *tamperDetector) recordChains(t *nftables.Table, chains []chain) (err error) {
 	for _, c := range chains {
 		if c.hook != nil {
-			err = cmp.Or(err, in.recordPart(t, chainHookPart(t, c)))
+			err = cmp.Or(err, td.recordPart(t, chainHookPart(t, c)))
 		}
 	}
-	return cmp.Or(err, in.recordRules(t, chains))
+	return cmp.Or(err, td.recordRules(t, chains))
 }
 
-func (in *tamperDetector) recordPart(t *nftables.Table, p tablePart) (err error) {
-	in.recordedFingerprint[p], err = in.readDigestUntil(t, p, func(partDigest) bool { return true })
+func (td *tamperDetector) recordPart(t *nftables.Table, p tablePart) (err error) {
+	td.recordedFingerprint[p], err = td.readDigestUntil(t, p, func(partDigest) bool { return true })
 	return err
 }
 
 // recordListing adds the digest of a list of rules, sets or counters to the fingerprint, and
 // fails unless the list has exactly n members. Another program's transaction can corrupt a
 // listing; see maxReadAttempts.
-func (in *tamperDetector) recordListing(t *nftables.Table, p tablePart, n int) (err error) {
-	in.recordedFingerprint[p], err = in.readDigestUntil(t, p, func(d partDigest) bool { return d.memberCount == n })
+func (td *tamperDetector) recordListing(t *nftables.Table, p tablePart, n int) (err error) {
+	td.recordedFingerprint[p], err = td.readDigestUntil(t, p, func(d partDigest) bool { return d.memberCount == n })
 	return err
 }
 
 // recordRules adds the digests of the chains' rules to the fingerprint. Call it right after
 // writing those rules.
-func (in *tamperDetector) recordRules(t *nftables.Table, chains []chain) error {
+func (td *tamperDetector) recordRules(t *nftables.Table, chains []chain) error {
 	for _, c := range chains {
-		if err := in.recordListing(t, chainRulesPart(t, c), len(c.rules)); err != nil {
+		if err := td.recordListing(t, chainRulesPart(t, c), len(c.rules)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (in *tamperDetector) forgetChains(t *nftables.Table, chains []chain) {
+func (td *tamperDetector) forgetChains(t *nftables.Table, chains []chain) {
 	for _, c := range chains {
-		delete(in.recordedFingerprint, chainHookPart(t, c))
-		delete(in.recordedFingerprint, chainRulesPart(t, c))
+		delete(td.recordedFingerprint, chainHookPart(t, c))
+		delete(td.recordedFingerprint, chainRulesPart(t, c))
 	}
 }
 
 // adjustExpectedCounts adds to the expected numbers of a table's chains and sets. The
 // arguments may be negative.
-func (in *tamperDetector) adjustExpectedCounts(t *nftables.Table, chains, sets int) {
+func (td *tamperDetector) adjustExpectedCounts(t *nftables.Table, chains, sets int) {
 	for p, n := range map[tablePart]int{tableFlagsPart(t): chains + sets, setListPart(t): sets} {
-		d := in.recordedFingerprint[p]
+		d := td.recordedFingerprint[p]
 		d.memberCount += n
-		in.recordedFingerprint[p] = d
+		td.recordedFingerprint[p] = d
 	}
 }
 
@@ -180,13 +180,13 @@ func (in *tamperDetector) adjustExpectedCounts(t *nftables.Table, chains, sets i
 // Without a transaction only the hooks on interfaces are read. They change when their
 // interface is deleted: Linux 6.1 drops the chain, and 6.12.113 keeps it without a hook
 // (nft_netdev_event in net/netfilter/nft_chain_filter.c).
-func (in *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, err error) {
-	transaction = transaction || in.sawTooFewMembers
+func (td *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, err error) {
+	transaction = transaction || td.sawTooFewMembers
 	undercounted := false
 	for kt, chains := range t.kernelTables {
 		check := func(p tablePart) (d partDigest) {
 			if err == nil {
-				d, err = in.readDigestUntil(kt, p, func(d partDigest) bool { return in.recordedFingerprint.matches(p, d) })
+				d, err = td.readDigestUntil(kt, p, func(d partDigest) bool { return td.recordedFingerprint.matches(p, d) })
 			}
 			return d
 		}
@@ -198,7 +198,7 @@ func (in *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, er
 		if !transaction {
 			continue
 		}
-		if flags := tableFlagsPart(kt); check(flags).memberCount < in.recordedFingerprint[flags].memberCount {
+		if flags := tableFlagsPart(kt); check(flags).memberCount < td.recordedFingerprint[flags].memberCount {
 			undercounted = true
 		}
 		check(setListPart(kt))
@@ -209,7 +209,7 @@ func (in *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, er
 			}
 		}
 	}
-	in.sawTooFewMembers = undercounted
+	td.sawTooFewMembers = undercounted
 	if err != nil && !errors.Is(err, errTableChanged) && !errors.Is(err, unix.ENOENT) {
 		return false, fmt.Errorf("nft: read table %s: %w", t.Name, err)
 	}
@@ -217,16 +217,16 @@ func (in *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, er
 }
 
 // readDigestUntil reads a part until it is as expected, at most maxReadAttempts times.
-func (in *tamperDetector) readDigestUntil(t *nftables.Table, p tablePart, expected func(partDigest) bool) (d partDigest, err error) {
+func (td *tamperDetector) readDigestUntil(t *nftables.Table, p tablePart, expected func(partDigest) bool) (d partDigest, err error) {
 	for range maxReadAttempts {
-		if d, err = in.readDigest(t, p); err == nil && expected(d) {
+		if d, err = td.readDigest(t, p); err == nil && expected(d) {
 			return d, nil
 		}
 	}
 	return partDigest{}, cmp.Or(err, errTableChanged)
 }
 
-func (in *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDigest, err error) {
+func (td *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDigest, err error) {
 	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.request, Flags: netlink.Request}
 	names := netlink.NewAttributeEncoder()
 	// NFTA_TABLE_NAME has the same value as NFTA_CHAIN_TABLE, NFTA_RULE_TABLE and their like.
@@ -245,7 +245,7 @@ func (in *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDige
 		return d, err
 	}
 	nfgenmsg := []byte{byte(p.family), unix.NFNETLINK_V0, 0, 0}
-	answers, err := in.conn.Execute(netlink.Message{Header: header, Data: append(nfgenmsg, body...)})
+	answers, err := td.conn.Execute(netlink.Message{Header: header, Data: append(nfgenmsg, body...)})
 	if err != nil {
 		return d, err
 	}

@@ -82,13 +82,13 @@ func (t *table) addRealServerNetworkSet(f *vipFamily) {
 }
 
 // matchFromRealServer matches packets whose source is a real server.
-func (f *vipFamily) matchFromRealServer() exprs {
-	return rule(f.matchFamily(), exprs{loadPayload(networkHeader, keyReg, f.packetLayout.clientAddrOffset, f.packetLayout.addrLen), inSet(f.realServerNetworks, keyReg)})
+func (v *vipFamily) matchFromRealServer() exprs {
+	return rule(v.matchFamily(), exprs{loadPayload(networkHeader, keyReg, v.packetLayout.clientAddrOffset, v.packetLayout.addrLen), inSet(v.realServerNetworks, keyReg)})
 }
 
 // matchToRealServer matches packets whose destination is a real server.
-func (f *vipFamily) matchToRealServer() exprs {
-	return exprs{loadPayload(networkHeader, keyReg, f.packetLayout.vipOffset, f.packetLayout.addrLen), inSet(f.realServerNetworks, keyReg)}
+func (v *vipFamily) matchToRealServer() exprs {
+	return exprs{loadPayload(networkHeader, keyReg, v.packetLayout.vipOffset, v.packetLayout.addrLen), inSet(v.realServerNetworks, keyReg)}
 }
 
 // lvsNATChains returns the chains of LVS-NAT. base is the ingress chain of the LAN interface,

@@ -255,24 +255,24 @@ func (t *table) addAddressSet(name string, f *ipFamily, prefixes []netip.Prefix,
 }
 
 // vipRules returns rules that apply action to the packets for a virtual address.
-func (s *vipFamily) vipRules(action exprs) (rules []exprs) {
-	for _, a := range s.inlineVIPs {
-		rules = append(rules, rule(s.matchFamily(), matchBytes(networkHeader, s.packetLayout.vipOffset, expr.CmpOpEq, a.AsSlice()...), action))
+func (v *vipFamily) vipRules(action exprs) (rules []exprs) {
+	for _, a := range v.inlineVIPs {
+		rules = append(rules, rule(v.matchFamily(), matchBytes(networkHeader, v.packetLayout.vipOffset, expr.CmpOpEq, a.AsSlice()...), action))
 	}
-	if s.vipSet != nil {
-		rules = append(rules, rule(s.matchFamily(),
-			exprs{loadPayload(networkHeader, keyReg, s.packetLayout.vipOffset, s.packetLayout.addrLen), inSet(s.vipSet, keyReg)}, action))
+	if v.vipSet != nil {
+		rules = append(rules, rule(v.matchFamily(),
+			exprs{loadPayload(networkHeader, keyReg, v.packetLayout.vipOffset, v.packetLayout.addrLen), inSet(v.vipSet, keyReg)}, action))
 	}
 	return rules
 }
 
 // reversed returns the family for packets from a virtual address, with source and destination
 // exchanged.
-func (s vipFamily) reversed() *vipFamily {
-	f := *s.ipFamily
+func (v vipFamily) reversed() *vipFamily {
+	f := *v.ipFamily
 	f.packetLayout = f.packetLayout.reversed()
-	s.ipFamily = &f
-	return &s
+	v.ipFamily = &f
+	return &v
 }
 
 // lastAddr returns the last address of a network.

@@ -72,50 +72,50 @@ type bucketDecider struct {
 	batchStartedAt time.Time
 }
 
-func (v *bucketDecider) lock(now time.Time) {
-	v.mu.RLock()
-	v.batchStartedAt = now
+func (b *bucketDecider) lock(now time.Time) {
+	b.mu.RLock()
+	b.batchStartedAt = now
 }
 
-func (v *bucketDecider) unlock() { v.mu.RUnlock() }
+func (b *bucketDecider) unlock() { b.mu.RUnlock() }
 
-func (v *bucketDecider) decide(p *partition.Packet) partition.Verdict {
-	return v.change.Decide(p, v.stage, &v.appliedBuckets.Open, &v.appliedBuckets.Rest)
+func (b *bucketDecider) decide(p *partition.Packet) partition.Verdict {
+	return b.change.Decide(p, b.stage, &b.appliedBuckets.Open, &b.appliedBuckets.Rest)
 }
 
 // shouldAccept reports whether to accept a packet, and counts it. It decides as the rules of
 // partition/nft do, also in moving buckets.
-func (v *bucketDecider) shouldAccept(q *queuedPacket) bool {
+func (b *bucketDecider) shouldAccept(q *queuedPacket) bool {
 	p, err := partition.ParseHead(q.copiedBytes, q.totalLen)
 	if err != nil {
-		v.counters.malformedPackets.Add(1)
+		b.counters.malformedPackets.Add(1)
 		return false
 	}
-	d := v.decide(&p)
+	d := b.decide(&p)
 	switch d.Class {
 	case partition.Open, partition.Rest:
-		return v.shouldAcceptInBucket(&p, d)
+		return b.shouldAcceptInBucket(&p, d)
 	case partition.Neighbour:
-		v.counters.neighbourDiscoveryPackets.Add(1)
+		b.counters.neighbourDiscoveryPackets.Add(1)
 	default:
-		v.counters.malformedPackets.Add(1)
+		b.counters.malformedPackets.Add(1)
 	}
 	return false
 }
 
-func (v *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Verdict) bool {
+func (b *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Verdict) bool {
 	open, rest := d.Holding == partition.Ours, d.Holding != partition.Foreign
-	count := &v.counters.byBucket[d.Bucket]
+	count := &b.counters.byBucket[d.Bucket]
 	switch {
 	case d.Class == partition.Open && open:
 		count.openingOurs.Add(1)
 		return true
-	case v.isLocal && rest && !open:
+	case b.isLocal && rest && !open:
 		return shouldAcceptInLocalMove(p, d, count)
 	case d.Class == partition.Open:
 		count.openingForeign.Add(1)
-		if rest && p.Opens && v.supersededFlows.add(flowOf(p), v.batchStartedAt) {
-			v.counters.supersedingOpens.Add(1)
+		if rest && p.Opens && b.supersededFlows.add(flowOf(p), b.batchStartedAt) {
+			b.counters.supersedingOpens.Add(1)
 		}
 		return false
 	case !rest:
@@ -123,8 +123,8 @@ func (v *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Ve
 		return false
 	}
 	count.establishedOurs.Add(1)
-	if !open && v.supersededFlows.has(flowOf(p), v.batchStartedAt) {
-		v.counters.supersededFlowDrops.Add(1)
+	if !open && b.supersededFlows.has(flowOf(p), b.batchStartedAt) {
+		b.counters.supersededFlowDrops.Add(1)
 		return false
 	}
 	return true
@@ -144,7 +144,7 @@ func shouldAcceptInLocalMove(p *partition.Packet, d partition.Verdict, count *bu
 // this host's TCP resets, and the SCTP packets that IPVS did not take.
 type unknownConnDecider struct{ bucketDecider }
 
-func (b *unknownConnDecider) shouldAccept(q *queuedPacket) bool {
+func (u *unknownConnDecider) shouldAccept(q *queuedPacket) bool {
 	p, err := partition.ParseHead(q.copiedBytes, q.totalLen)
 	if err != nil {
 		// Only packets that a bucketDecider has accepted, and this host's answers to them,
@@ -152,12 +152,12 @@ func (b *unknownConnDecider) shouldAccept(q *queuedPacket) bool {
 		return true
 	}
 	// A packet from a VIP is this host's reset, so turn it into the client's direction.
-	if !b.change.From.IsVIP(p.Dst) {
+	if !u.change.From.IsVIP(p.Dst) {
 		p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
 	}
-	d := b.decide(&p)
-	if d.Class == partition.Rest && (d.Concerned || b.isSettling(d.Bucket, b.batchStartedAt)) {
-		b.counters.resetsSuppressed.Add(1)
+	d := u.decide(&p)
+	if d.Class == partition.Rest && (d.Concerned || u.isSettling(d.Bucket, u.batchStartedAt)) {
+		u.counters.resetsSuppressed.Add(1)
 		return false
 	}
 	return true

@@ -100,38 +100,38 @@ func setFlags(r *conntable.Record, flags uint16) {
 // readAddrSuffix reads an address of which only the last bytes are sent. The rest is taken
 // from before, the previous group's address. shared, from addrSame to addrDiffers, gives how
 // many bytes are sent.
-func (c *reader) readAddrSuffix(before netip.Addr, shared uint8) netip.Addr {
+func (r *reader) readAddrSuffix(before netip.Addr, shared uint8) netip.Addr {
 	if shared == addrSame {
 		return before
 	}
 	if before.Is4() {
 		a := before.As4()
-		c.overwriteSuffix(a[:], shared)
+		r.overwriteSuffix(a[:], shared)
 		return netip.AddrFrom4(a)
 	}
 	a := before.As16()
-	c.overwriteSuffix(a[:], shared)
+	r.overwriteSuffix(a[:], shared)
 	return netip.AddrFrom16(a)
 }
 
-func (c *reader) overwriteSuffix(a []byte, shared uint8) {
+func (r *reader) overwriteSuffix(a []byte, shared uint8) {
 	switch shared {
 	case addrLastByteDiffers:
 		a = a[len(a)-1:]
 	case addrLastTwoBytesDiffer:
 		a = a[len(a)-2:]
 	}
-	copy(a, c.Bytes(len(a)))
+	copy(a, r.Bytes(len(a)))
 }
 
-func (m *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Record) {
+func (rc *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Record) {
 	r.Seq, r.PEName, r.PEData = nil, "", nil
-	r.Remaining = max(0, r.Timeout-m.messageAge)
+	r.Remaining = max(0, r.Timeout-rc.messageAge)
 	a := c.readAddr(layout&layoutIPv6 != 0)
 	r.Client = netip.AddrPortFrom(a, c.Uint16())
-	r.Version = conntable.Version{Clock: m.clock, Node: m.sender}
+	r.Version = conntable.Version{Clock: rc.clock, Node: rc.sender}
 	if layout&layoutHasClockOffset != 0 {
-		r.Version.Clock = c.readClockOffset(m.clock)
+		r.Version.Clock = c.readClockOffset(rc.clock)
 	}
 	if layout&layoutHasNode != 0 {
 		r.Version.Node = conntable.NodeID(c.Uint32())
@@ -139,7 +139,7 @@ func (m *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Recor
 	if layout&layoutHasRemaining != 0 {
 		// The remaining time cannot exceed the timeout.
 		left := time.Duration(c.Uvarint(maxRemainingMillis)) * time.Millisecond
-		r.Remaining = max(0, min(left, r.Timeout)-m.messageAge)
+		r.Remaining = max(0, min(left, r.Timeout)-rc.messageAge)
 	}
 	if layout&layoutHasExtras != 0 {
 		decodeExtras(c, r)
@@ -180,24 +180,24 @@ func newReader(message []byte) *reader { return &reader{bytereader.New(message)}
 // readClockOffset reads a record's version, which is sent as its difference to the message's
 // clock in the shortest form of a signed varint. It returns the version, and fails if that is
 // negative or above conntable.MaxClock.
-func (c *reader) readClockOffset(clock uint64) uint64 {
-	u := c.Uvarint(math.MaxUint64)
+func (r *reader) readClockOffset(clock uint64) uint64 {
+	u := r.Uvarint(math.MaxUint64)
 	v := int64(clock) + (int64(u>>1) ^ -int64(u&1))
 	if v < 0 || v > conntable.MaxClock {
-		c.Fail()
+		r.Fail()
 		return 0
 	}
 	return uint64(v)
 }
 
-func (c *reader) readAddr(v6 bool) netip.Addr {
+func (r *reader) readAddr(v6 bool) netip.Addr {
 	if v6 {
-		if p := c.Bytes(16); p != nil {
+		if p := r.Bytes(16); p != nil {
 			return netip.AddrFrom16([16]byte(p))
 		}
 		return netip.Addr{}
 	}
-	if p := c.Bytes(4); p != nil {
+	if p := r.Bytes(4); p != nil {
 		return netip.AddrFrom4([4]byte(p))
 	}
 	return netip.Addr{}

@@ -256,23 +256,23 @@ type nack struct {
 	ranges []seqRange
 }
 
-func (m *nack) append(b []byte, node conntable.NodeID) []byte {
-	b = append(appendHeader(b, typeNACK, node), m.bootID[:]...)
-	n := min(len(m.ranges), maxNACKRanges)
+func (msg *nack) append(b []byte, node conntable.NodeID) []byte {
+	b = append(appendHeader(b, typeNACK, node), msg.bootID[:]...)
+	n := min(len(msg.ranges), maxNACKRanges)
 	b = append(b, 0, byte(n), 0, 0)
-	for _, r := range m.ranges[:n] {
+	for _, r := range msg.ranges[:n] {
 		b = binary.BigEndian.AppendUint64(b, r.from)
 		b = binary.BigEndian.AppendUint32(b, uint32(min(r.to-r.from+1, 1<<32-1)))
 	}
 	return b
 }
 
-// parse reads the body of a NACK into m. It reuses the memory of m.ranges.
-func (m *nack) parse(c *reader) error {
-	copy(m.bootID[:], c.Bytes(8))
+// parse reads the body of a NACK into msg. It reuses the memory of msg.ranges.
+func (msg *nack) parse(c *reader) error {
+	copy(msg.bootID[:], c.Bytes(8))
 	n := int(c.Uint16())
 	c.Uint16()
-	m.ranges = m.ranges[:0]
+	msg.ranges = msg.ranges[:0]
 	if c.Failed() || n == 0 || n > maxNACKRanges {
 		return errMalformed
 	}
@@ -281,7 +281,7 @@ func (m *nack) parse(c *reader) error {
 		if c.Failed() || from == 0 || many == 0 || from > conntable.MaxClock {
 			return errMalformed
 		}
-		m.ranges = append(m.ranges, seqRange{from, from + uint64(many) - 1})
+		msg.ranges = append(msg.ranges, seqRange{from, from + uint64(many) - 1})
 	}
 	return nil
 }

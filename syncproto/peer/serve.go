@@ -105,21 +105,21 @@ var errTooManyStreams = errors.New("as many streams as there may be are served a
 
 // serve authenticates a connection, and serves it if a slot is free. release frees its place among
 // the unauthenticated connections.
-func (v *streamServer) serve(conn net.Conn, release func()) error {
-	st, first, err := v.session.authenticate(conn)
+func (s *streamServer) serve(conn net.Conn, release func()) error {
+	st, first, err := s.session.authenticate(conn)
 	release()
 	if err != nil {
 		return err
 	}
 	select {
-	case v.streamSemaphore <- struct{}{}:
+	case s.streamSemaphore <- struct{}{}:
 	default:
 		// Too many streams are being served. The peer will try again.
 		return errTooManyStreams
 	}
-	v.session.streamsServed.Add(1)
-	defer func() { v.session.streamsServed.Add(-1); <-v.streamSemaphore }()
-	return v.session.serveStream(st, first)
+	s.session.streamsServed.Add(1)
+	defer func() { s.session.streamsServed.Add(-1); <-s.streamSemaphore }()
+	return s.session.serveStream(st, first)
 }
 
 // authenticate opens a stream and reads its first frame, which only a peer can have sealed.

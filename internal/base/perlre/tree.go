@@ -130,19 +130,19 @@ func (t *syntaxTree) translate(backtracking bool) string {
 	return w.String()
 }
 
-func (w *translator) writeAlternatives(branches [][]*node, after continuation) {
+func (t *translator) writeAlternatives(branches [][]*node, after continuation) {
 	for i, branch := range branches {
-		w.WriteString(ifElse(i > 0, "|", ""))
+		t.WriteString(ifElse(i > 0, "|", ""))
 		for j, n := range branch {
 			switch rest := branch[j+1:]; {
-			case w.forBacktrackingEngine:
-				w.writeNodeWithQuantifier(n, followedByUnknown)
+			case t.forBacktrackingEngine:
+				t.writeNodeWithQuantifier(n, followedByUnknown)
 			case after == followedByCharacter || slices.ContainsFunc(rest, (*node).alwaysConsumesInput):
-				w.writeNodeWithQuantifier(n, followedByCharacter)
+				t.writeNodeWithQuantifier(n, followedByCharacter)
 			case len(rest) == 0 && (n.quantifier == "" || n.quantifier == "?"):
-				w.writeNodeWithQuantifier(n, after)
+				t.writeNodeWithQuantifier(n, after)
 			default:
-				w.writeNodeWithQuantifier(n, followedByUnknown)
+				t.writeNodeWithQuantifier(n, followedByUnknown)
 			}
 		}
 	}
@@ -152,26 +152,26 @@ func (w *translator) writeAlternatives(branches [][]*node, after continuation) {
 // regexp2 would otherwise merge (?>a+){2} into a{2,}, and let it backtrack.
 const atomicGroupOpening = "(?<atomic>(?>"
 
-func (w *translator) writeNodeWithQuantifier(n *node, after continuation) {
+func (t *translator) writeNodeWithQuantifier(n *node, after continuation) {
 	if n.quantifier == "" {
-		w.writeNode(n, after)
+		t.writeNode(n, after)
 		return
 	}
-	w.WriteString(ifElse(n.isPossessive, atomicGroupOpening+"(?:", "(?:"))
-	w.writeNode(n, after)
-	w.WriteString(")" + n.quantifier + ifElse(n.isLazy, "?", "") + ifElse(n.isPossessive, "))", ""))
+	t.WriteString(ifElse(n.isPossessive, atomicGroupOpening+"(?:", "(?:"))
+	t.writeNode(n, after)
+	t.WriteString(")" + n.quantifier + ifElse(n.isLazy, "?", "") + ifElse(n.isPossessive, "))", ""))
 }
 
 const asciiWordBoundaryPattern = `(?<=\w)(?!\w)|(?<!\w)(?=\w)`
 
-func (w *translator) writeNode(n *node, after continuation) {
+func (t *translator) writeNode(n *node, after continuation) {
 	text := n.engineSyntax
 	switch n.kind {
 	case kindASCIILiteral, kindCharacterSet, kindAssertion:
 	case kindLineBreak:
 		text = ifElse(after == followedByPatternEnd, text, `(?>\r\n|`+text+`)`)
 	case kindWordBoundary:
-		if w.forBacktrackingEngine && w.isUnicode { // regexp2's own \b counts all letters of Unicode
+		if t.forBacktrackingEngine && t.isUnicode { // regexp2's own \b counts all letters of Unicode
 			text = ifElse(text == `\b`, "(?=", "(?!") + asciiWordBoundaryPattern + ")"
 		}
 	// In Perl no line starts after a final line end.
@@ -184,23 +184,23 @@ func (w *translator) writeNode(n *node, after continuation) {
 	case kindBackreference:
 		text = fmt.Sprintf(text, n.referencedGroup)
 	case kindNonCapturingGroup, kindCaptureGroup, kindConditional:
-		w.writeGroupOpening(n)
-		w.writeAlternatives(n.alternatives, after)
+		t.writeGroupOpening(n)
+		t.writeAlternatives(n.alternatives, after)
 		text = ifElse(n.kind == kindConditional && len(n.alternatives) == 1, "|)", ifElse(n.engineSyntax == "(?>", "))", ")"))
 	}
-	w.WriteString(text)
+	t.WriteString(text)
 }
 
-func (w *translator) writeGroupOpening(n *node) {
+func (t *translator) writeGroupOpening(n *node) {
 	switch {
 	case n.condition != nil:
-		w.WriteString("(?")
-		w.writeNode(n.condition, followedByUnknown)
+		t.WriteString("(?")
+		t.writeNode(n.condition, followedByUnknown)
 	case n.kind == kindConditional:
-		w.WriteString("(?(" + n.referencedGroup + ")")
+		t.WriteString("(?(" + n.referencedGroup + ")")
 	case n.engineSyntax == "(?>":
-		w.WriteString(atomicGroupOpening)
+		t.WriteString(atomicGroupOpening)
 	default:
-		w.WriteString(ifElse(n.kind == kindCaptureGroup && w.needsCaptures, "(", n.engineSyntax))
+		t.WriteString(ifElse(n.kind == kindCaptureGroup && t.needsCaptures, "(", n.engineSyntax))
 	}
 }

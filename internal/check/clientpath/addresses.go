@@ -58,9 +58,9 @@ func (c *addressCache) get() (localAddrs, error) {
 // bestSourceFor returns the source address for a check of a server on the given interface: the
 // one to which the server can most likely answer from the virtual address. It returns the zero
 // address if there is none of that family.
-func (all localAddrs) bestSourceFor(virtual netip.Addr, link int) (best netip.Addr) {
+func (l localAddrs) bestSourceFor(virtual netip.Addr, link int) (best netip.Addr) {
 	bestRank := 0
-	for _, a := range all {
+	for _, a := range l {
 		rank := 0
 		switch {
 		case a.Addr().Is4() != virtual.Is4() || a.Addr() == virtual:
@@ -83,8 +83,8 @@ func (all localAddrs) bestSourceFor(virtual netip.Addr, link int) (best netip.Ad
 
 // addrOnOtherLAN returns this director's address in the network of the virtual address, if that
 // network is not on the given link. Otherwise it returns the zero address.
-func (all localAddrs) addrOnOtherLAN(virtual netip.Addr, link int) (found netip.Addr) {
-	for _, a := range all {
+func (l localAddrs) addrOnOtherLAN(virtual netip.Addr, link int) (found netip.Addr) {
+	for _, a := range l {
 		switch {
 		case !a.Contains(virtual):
 		case a.linkIndex == link:

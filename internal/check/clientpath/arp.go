@@ -49,34 +49,34 @@ type arpQueryState struct {
 	rechecksLeft    int
 }
 
-func (p *arpQueryState) isCoolingDown(now time.Time) bool {
-	return now.Sub(p.lastCompletedAt) < arpCooldownIntervals*p.checkInterval
+func (s *arpQueryState) isCoolingDown(now time.Time) bool {
+	return now.Sub(s.lastCompletedAt) < arpCooldownIntervals*s.checkInterval
 }
 
 // tryStartQuery reports whether a check may send an ARP query now. Such a check must call
 // finishQuery. If it may not, known reports whether another check has a recent result.
-func (s *arpRateLimiter) tryStartQuery(claim answerKey, interval time.Duration, now time.Time) (granted, known bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.queryStates[claim]
+func (l *arpRateLimiter) tryStartQuery(claim answerKey, interval time.Duration, now time.Time) (granted, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.queryStates[claim]
 	if p == nil {
-		if p = new(arpQueryState); s.queryStates == nil {
-			s.queryStates = map[answerKey]*arpQueryState{}
+		if p = new(arpQueryState); l.queryStates == nil {
+			l.queryStates = map[answerKey]*arpQueryState{}
 		}
-		s.queryStates[claim] = p
+		l.queryStates[claim] = p
 	}
 	if expires := now.Add(arpWatchIntervals*interval + arpRecheckGap); expires.After(p.expiresAt) {
 		p.expiresAt = expires
 	}
 	p.checkInterval = interval
-	s.expireAndAdvanceCycle(now)
+	l.expireAndAdvanceCycle(now)
 	switch {
 	case p.isQueryRunning:
 		return false, false
-	case !p.wasQueriedInCycle && !p.isCoolingDown(now) && now.Sub(s.lastQueryAt) >= minARPQueryGap:
-		s.lastQueryAt, p.wasQueriedInCycle = now, true
-	case p.rechecksLeft > 0 && now.Sub(s.lastRecheckAt) >= arpRecheckGap:
-		s.lastRecheckAt = now
+	case !p.wasQueriedInCycle && !p.isCoolingDown(now) && now.Sub(l.lastQueryAt) >= minARPQueryGap:
+		l.lastQueryAt, p.wasQueriedInCycle = now, true
+	case p.rechecksLeft > 0 && now.Sub(l.lastRecheckAt) >= arpRecheckGap:
+		l.lastRecheckAt = now
 	default:
 		return false, p.isCoolingDown(now)
 	}
@@ -87,21 +87,21 @@ func (s *arpRateLimiter) tryStartQuery(claim answerKey, interval time.Duration, 
 // expireAndAdvanceCycle forgets the servers that no check asks about any more, and begins the
 // next cycle when all others have had their query. A server that claims the virtual address is
 // remembered for an hour longer, so that checks with long intervals do not clear the fault.
-func (s *arpRateLimiter) expireAndAdvanceCycle(now time.Time) {
-	if now.Sub(s.lastExpiryScanAt) < minARPQueryGap {
+func (l *arpRateLimiter) expireAndAdvanceCycle(now time.Time) {
+	if now.Sub(l.lastExpiryScanAt) < minARPQueryGap {
 		return
 	}
-	s.lastExpiryScanAt = now
+	l.lastExpiryScanAt = now
 	complete := true
-	for claim, p := range s.queryStates {
+	for claim, p := range l.queryStates {
 		if overdue := now.Sub(p.expiresAt); overdue <= 0 {
 			complete = complete && (p.wasQueriedInCycle || p.isCoolingDown(now))
 		} else if !p.isQueryRunning && (!p.serverClaimsVIP || overdue > time.Hour) {
-			delete(s.queryStates, claim)
+			delete(l.queryStates, claim)
 		}
 	}
 	if complete {
-		for _, p := range s.queryStates {
+		for _, p := range l.queryStates {
 			p.wasQueriedInCycle = false
 		}
 	}
@@ -109,9 +109,9 @@ func (s *arpRateLimiter) expireAndAdvanceCycle(now time.Time) {
 
 // waitToStartQuery waits until a check may send its ARP query, or until another check has the
 // result. It is for a check that runs only once, and so cannot leave the query to a later run.
-func (s *arpRateLimiter) waitToStartQuery(ctx context.Context, claim answerKey, interval time.Duration) (granted bool) {
+func (l *arpRateLimiter) waitToStartQuery(ctx context.Context, claim answerKey, interval time.Duration) (granted bool) {
 	for {
-		if granted, known := s.tryStartQuery(claim, interval, time.Now()); granted || known {
+		if granted, known := l.tryStartQuery(claim, interval, time.Now()); granted || known {
 			return granted
 		}
 		select {
@@ -124,10 +124,10 @@ func (s *arpRateLimiter) waitToStartQuery(ctx context.Context, claim answerKey, 
 
 // finishQuery records whether the server answered an ARP query for the virtual address. If the
 // query was not completed, the previous result stays in force.
-func (s *arpRateLimiter) finishQuery(claim answerKey, completed, claims bool, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.queryStates[claim]
+func (l *arpRateLimiter) finishQuery(claim answerKey, completed, claims bool, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.queryStates[claim]
 	if p.isQueryRunning = false; completed {
 		p.lastCompletedAt, p.serverClaimsVIP = now, claims
 	}
@@ -135,19 +135,19 @@ func (s *arpRateLimiter) finishQuery(claim answerKey, completed, claims bool, no
 
 // scheduleRechecks gives a server extra ARP queries. It is called when the server answers ARP
 // for the virtual address, even if the answer came too late for its check.
-func (s *arpRateLimiter) scheduleRechecks(claim answerKey) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p := s.queryStates[claim]; p != nil {
+func (l *arpRateLimiter) scheduleRechecks(claim answerKey) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p := l.queryStates[claim]; p != nil {
 		p.rechecksLeft = maxARPRechecks
 	}
 }
 
 // serverClaimsVIP reports whether the server answered its last ARP query for the virtual
 // address.
-func (s *arpRateLimiter) serverClaimsVIP(claim answerKey) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.queryStates[claim]
+func (l *arpRateLimiter) serverClaimsVIP(claim answerKey) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.queryStates[claim]
 	return p != nil && p.serverClaimsVIP
 }

@@ -14,18 +14,18 @@ type Monitor struct {
 }
 
 // ReadBaseline reads the counters, so that earlier failures are not taken for new ones.
-func (w *Monitor) ReadBaseline() {
+func (m *Monitor) ReadBaseline() {
 	now := time.Now()
-	w.neighbourTableOverflowedSince(false, now)
-	w.neighbourTableOverflowedSince(true, now)
-	w.ForkFailedSince(now)
-	w.OOMKilledSince(now)
+	m.neighbourTableOverflowedSince(false, now)
+	m.neighbourTableOverflowedSince(true, now)
+	m.ForkFailedSince(now)
+	m.OOMKilledSince(now)
 }
 
 // ForkFailedSince reports whether the limit on tasks has stopped a fork in this process's
 // cgroup (Documentation/admin-guide/cgroup-v2.rst, pids.events).
-func (w *Monitor) ForkFailedSince(t time.Time) bool {
-	return w.refusedForks.grewSince(t, func() (n int, recent bool) {
+func (m *Monitor) ForkFailedSince(t time.Time) bool {
+	return m.refusedForks.grewSince(t, func() (n int, recent bool) {
 		groups, _ := os.ReadFile("/proc/self/cgroup")
 		for line := range strings.Lines(string(groups)) {
 			if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && (f[1] == "" || f[1] == "pids") {
@@ -37,8 +37,8 @@ func (w *Monitor) ForkFailedSince(t time.Time) bool {
 }
 
 // OOMKilledSince reports whether the kernel has killed a process for lack of memory.
-func (w *Monitor) OOMKilledSince(t time.Time) bool {
-	return w.oomKills.grewSince(t, func() (int, bool) { return readNumberFromFile("/proc/vmstat", "oom_kill "), false })
+func (m *Monitor) OOMKilledSince(t time.Time) bool {
+	return m.oomKills.grewSince(t, func() (int, bool) { return readNumberFromFile("/proc/vmstat", "oom_kill "), false })
 }
 
 // A kernelCounter follows a counter of the kernel, which it reads only on demand.

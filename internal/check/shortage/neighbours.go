@@ -71,10 +71,10 @@ func (t neighbourTable) isNearLimit(entries int) bool {
 	return t.maxEntries > 0 && entries > t.maxEntries-t.maxEntries/4
 }
 
-func (w *Monitor) neighbourTableOverflowedSince(ipv6 bool, t time.Time) bool {
-	overflows := &w.neighbourOverflows4
+func (m *Monitor) neighbourTableOverflowedSince(ipv6 bool, t time.Time) bool {
+	overflows := &m.neighbourOverflows4
 	if ipv6 {
-		overflows = &w.neighbourOverflows6
+		overflows = &m.neighbourOverflows6
 	}
 	return overflows.grewSince(t, func() (int, bool) {
 		table, _ := readNeighbourTable(ipv6)
@@ -93,12 +93,12 @@ type Flow struct {
 // why the flow's packets since start did not leave, and otherwise "". The table must have
 // overflowed, and the next hop must not have had an entry all the time. A next hop with an
 // entry was sent the packets, or was asked for its address and did not answer.
-func (w *Monitor) FindNeighbourTableShortage(f Flow, start time.Time) string {
-	if !w.neighbourTableOverflowedSince(false, start) && !w.neighbourTableOverflowedSince(true, start) {
+func (m *Monitor) FindNeighbourTableShortage(f Flow, start time.Time) string {
+	if !m.neighbourTableOverflowedSince(false, start) && !m.neighbourTableOverflowedSince(true, start) {
 		return ""
 	}
 	link, hop, err := nextHop(f)
-	if err != nil || !w.neighbourTableOverflowedSince(hop.Is6(), start) {
+	if err != nil || !m.neighbourTableOverflowedSince(hop.Is6(), start) {
 		return ""
 	}
 	entry, err := readNeighbour(link, hop)

@@ -55,9 +55,9 @@ type subjectTracker struct {
 	subjectsToReport []*alertSubject
 }
 
-func (w *subjectTracker) setSubjects(config *health.Config) {
-	old := w.subjects
-	*w = subjectTracker{subjects: map[health.Member]*alertSubject{}, firstRowByService: map[health.ServiceID]*health.Row{}}
+func (t *subjectTracker) setSubjects(config *health.Config) {
+	old := t.subjects
+	*t = subjectTracker{subjects: map[health.Member]*alertSubject{}, firstRowByService: map[health.ServiceID]*health.Row{}}
 	add := func(s *health.Service, server netip.AddrPort, checks []*health.TargetCheck) {
 		m := health.Member{Service: s.ID, Server: server}
 		x := old[m]
@@ -65,7 +65,7 @@ func (w *subjectTracker) setSubjects(config *health.Config) {
 			x = &alertSubject{Member: m}
 		}
 		x.serviceName, x.checks, x.mayNeedAlert = s.Name, checks, true
-		w.subjects[m], w.subjectsToReport = x, append(w.subjectsToReport, x)
+		t.subjects[m], t.subjectsToReport = x, append(t.subjectsToReport, x)
 	}
 	add(new(health.Service), netip.AddrPort{}, nil)
 	for i := range config.Services {
@@ -77,17 +77,17 @@ func (w *subjectTracker) setSubjects(config *health.Config) {
 	}
 }
 
-func (w *subjectTracker) observeTable(table health.Table, now time.Time) {
+func (t *subjectTracker) observeTable(table health.Table, now time.Time) {
 	for i := range table {
 		e := &table[i]
 		// A service that has lost its last server is down. One that never had any is not reported.
-		if x := w.subjects[health.Member{Service: e.ID}]; len(e.Rows) == 0 && x != nil && x.status == health.Up {
-			w.setStatus(x.Member, health.Down, health.NoQuorum, now)
+		if x := t.subjects[health.Member{Service: e.ID}]; len(e.Rows) == 0 && x != nil && x.status == health.Up {
+			t.setStatus(x.Member, health.Down, health.NoQuorum, now)
 		}
-		if len(e.Rows) == 0 || w.firstRowByService[e.ID] == &e.Rows[0] {
+		if len(e.Rows) == 0 || t.firstRowByService[e.ID] == &e.Rows[0] {
 			continue
 		}
-		w.firstRowByService[e.ID] = &e.Rows[0]
+		t.firstRowByService[e.ID] = &e.Rows[0]
 		anyUp, unchecked := false, false
 		for _, row := range e.Rows {
 			status := alertStatusForReason(row.Reason)
@@ -95,26 +95,26 @@ func (w *subjectTracker) observeTable(table health.Table, now time.Time) {
 			if row.Reason == health.Standby {
 				status = row.Status
 			}
-			w.setStatus(health.Member{Service: e.ID, Server: row.Addr}, status, row.Reason, now)
+			t.setStatus(health.Member{Service: e.ID, Server: row.Addr}, status, row.Reason, now)
 			anyUp = anyUp || status == health.Up
 			unchecked = unchecked || row.Reason == health.Unchecked || row.Reason == health.Adopted
 		}
 		if e.Quorate && anyUp {
-			w.setStatus(health.Member{Service: e.ID}, health.Up, "", now)
+			t.setStatus(health.Member{Service: e.ID}, health.Up, "", now)
 		} else if !unchecked {
-			w.setStatus(health.Member{Service: e.ID}, health.Down, health.NoQuorum, now)
+			t.setStatus(health.Member{Service: e.ID}, health.Down, health.NoQuorum, now)
 		}
 	}
 }
 
 // observeCheckingProblem marks this director as down while its checks do not work, and as up
 // when problem is "". problem comes from Cluster.CheckingProblem.
-func (w *subjectTracker) observeCheckingProblem(problem string, now time.Time) {
+func (t *subjectTracker) observeCheckingProblem(problem string, now time.Time) {
 	status := health.Up
 	if problem != "" {
 		status = health.Down
 	}
-	w.setStatus(health.Member{}, status, health.Reason(problem), now)
+	t.setStatus(health.Member{}, status, health.Reason(problem), now)
 }
 
 // alertStatusForReason returns the status that alerts report for a reason. It is Unknown for a
@@ -131,8 +131,8 @@ func alertStatusForReason(r health.Reason) health.Status {
 	return health.Unknown
 }
 
-func (w *subjectTracker) setStatus(m health.Member, status health.Status, reason health.Reason, now time.Time) {
-	x := w.subjects[m]
+func (t *subjectTracker) setStatus(m health.Member, status health.Status, reason health.Reason, now time.Time) {
+	x := t.subjects[m]
 	// The member is a fallback, or a reload is under way.
 	if x == nil {
 		return
@@ -142,6 +142,6 @@ func (w *subjectTracker) setStatus(m health.Member, status health.Status, reason
 	}
 	x.status, x.statusChangedAt, x.previousChangeAt = status, now, x.statusChangedAt
 	if !x.mayNeedAlert {
-		x.mayNeedAlert, w.subjectsToReport = true, append(w.subjectsToReport, x)
+		x.mayNeedAlert, t.subjectsToReport = true, append(t.subjectsToReport, x)
 	}
 }

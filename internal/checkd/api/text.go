@@ -19,13 +19,13 @@ func newTextWriter(w io.Writer) textWriter {
 	return textWriter{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
 }
 
-func (p textWriter) printLine(format string, args ...any) {
+func (w textWriter) printLine(format string, args ...any) {
 	for i, a := range args {
 		if text, is := a.(string); is {
 			args[i] = printable.Line(text, '?')
 		}
 	}
-	fmt.Fprintf(p, format+"\n", args...)
+	fmt.Fprintf(w, format+"\n", args...)
 }
 
 func formatTime(t time.Time) string { return t.Local().Format(time.DateTime) }

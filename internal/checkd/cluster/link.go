@@ -71,60 +71,60 @@ func openPeerTransport(n *Node, at *resolvedSettings) (*peerTransport, error) {
 
 // growSocketBuffers ignores errors. Smaller buffers only lose datagrams, and lost records are
 // fetched again when the checksums differ.
-func (l *peerTransport) growSocketBuffers() {
-	_ = l.rawConn.Control(func(fd uintptr) {
+func (t *peerTransport) growSocketBuffers() {
+	_ = t.rawConn.Control(func(fd uintptr) {
 		for _, option := range []int{unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE} {
 			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, socketBufferSize)
 		}
 	})
 }
 
-func (l *peerTransport) close() error { return errors.Join(l.gossip.Close(), l.conn.Close()) }
+func (t *peerTransport) close() error { return errors.Join(t.gossip.Close(), t.conn.Close()) }
 
-func (l *peerTransport) updateKeysAndSeeds(at *resolvedSettings) {
-	if l.keys.Replace(at.keys) {
-		l.node.options.Log.Info("the keys have changed", "keys", l.keys.Fingerprints())
+func (t *peerTransport) updateKeysAndSeeds(at *resolvedSettings) {
+	if t.keys.Replace(at.keys) {
+		t.node.options.Log.Info("the keys have changed", "keys", t.keys.Fingerprints())
 	}
-	l.gossip.SetSeeds(at.seeds)
+	t.gossip.SetSeeds(at.seeds)
 }
 
 // send runs under the Node's lock. It uses the system call directly, because package net would
 // wait for room in the socket's buffer.
-func (l *peerTransport) send(to netip.AddrPort, datagram []byte) {
-	l.sendBuffer, _ = l.sealer.Seal(l.sendBuffer[:0], datagram)
+func (t *peerTransport) send(to netip.AddrPort, datagram []byte) {
+	t.sendBuffer, _ = t.sealer.Seal(t.sendBuffer[:0], datagram)
 	var sendErr error
-	err := l.rawConn.Control(func(fd uintptr) {
-		sendErr = unix.Sendto(int(fd), l.sendBuffer, 0, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
+	err := t.rawConn.Control(func(fd uintptr) {
+		sendErr = unix.Sendto(int(fd), t.sendBuffer, 0, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
 	})
 	if err != nil || sendErr != nil {
-		l.node.core.CountDrop("send_failed")
+		t.node.core.CountDrop("send_failed")
 	}
 }
 
-func (l *peerTransport) receiveDatagrams(ctx context.Context) error {
-	defer context.AfterFunc(ctx, func() { _ = l.conn.SetReadDeadline(time.Unix(1, 0)) })()
+func (t *peerTransport) receiveDatagrams(ctx context.Context) error {
+	defer context.AfterFunc(ctx, func() { _ = t.conn.SetReadDeadline(time.Unix(1, 0)) })()
 	sealed, plain := make([]byte, core.MaxDatagramSize+seal.Overhead), make([]byte, 0, core.MaxDatagramSize)
 	for ctx.Err() == nil {
-		size, from, err := l.conn.ReadFromUDPAddrPort(sealed)
+		size, from, err := t.conn.ReadFromUDPAddrPort(sealed)
 		// Reading fails when ctx has ended, or when memory is short for a moment.
 		if err != nil {
 			task.Pause(ctx, 10*time.Millisecond)
 			continue
 		}
-		datagram, _, _, err := l.opener.OpenFrom(plain, sealed[:size], from.Addr())
-		if now := l.node.lock(); err != nil {
-			l.node.core.CountDrop(dropReasonByError[err])
+		datagram, _, _, err := t.opener.OpenFrom(plain, sealed[:size], from.Addr())
+		if now := t.node.lock(); err != nil {
+			t.node.core.CountDrop(dropReasonByError[err])
 		} else {
-			l.node.core.Receive(from, datagram, now)
+			t.node.core.Receive(from, datagram, now)
 		}
-		l.node.unlock()
+		t.node.unlock()
 	}
 	return nil
 }
 
 // Discovered implements gossip.Listener.
-func (l *peerTransport) Discovered(_ context.Context, _ string, at netip.AddrPort) {
-	l.node.addPeerAddr(at)
+func (t *peerTransport) Discovered(_ context.Context, _ string, at netip.AddrPort) {
+	t.node.addPeerAddr(at)
 }
 
 // NameConflict implements gossip.Listener. Names that are addresses do not conflict.

@@ -62,8 +62,8 @@ type dnsExpansion struct {
 
 // replacePlaceholders gives a service the servers of its pools. Of two servers with one
 // address, one that is written in the file comes first, and then that of the earlier line.
-func (x *dnsExpansion) replacePlaceholders(s *health.Service) {
-	pools := x.dnsPoolsByService[s.ID]
+func (d *dnsExpansion) replacePlaceholders(s *health.Service) {
+	pools := d.dnsPoolsByService[s.ID]
 	s.Servers = slices.DeleteFunc(slices.Clone(s.Servers), func(r health.Server) bool {
 		return slices.ContainsFunc(pools, func(p *dnsPool) bool { return p.placeholderAddr == r.Addr.Addr() })
 	})
@@ -72,23 +72,23 @@ func (x *dnsExpansion) replacePlaceholders(s *health.Service) {
 		taken[r.Addr] = true
 	}
 	for _, p := range pools {
-		x.addEndpoints(s, p, x.usableEndpoints(p, x.endpoints[p.query]), taken)
+		d.addEndpoints(s, p, d.usableEndpoints(p, d.endpoints[p.query]), taken)
 	}
-	unanswered := slices.IndexFunc(pools, func(p *dnsPool) bool { return len(x.endpoints[p.query]) == 0 })
-	if len(s.Servers) == 0 && unanswered >= 0 && x.serversInKernel != nil {
+	unanswered := slices.IndexFunc(pools, func(p *dnsPool) bool { return len(d.endpoints[p.query]) == 0 })
+	if len(s.Servers) == 0 && unanswered >= 0 && d.serversInKernel != nil {
 		var kept []names.Endpoint
-		for _, addr := range x.serversInKernel(s.ID) {
+		for _, addr := range d.serversInKernel(s.ID) {
 			if s.Fallback == nil || s.Fallback.Addr != addr {
 				kept = append(kept, names.Endpoint{Addr: addr})
 			}
 		}
-		x.addEndpoints(s, pools[unanswered], kept, taken)
+		d.addEndpoints(s, pools[unanswered], kept, taken)
 	}
 	slices.SortFunc(s.Servers, func(a, b health.Server) int { return a.Addr.Compare(b.Addr) })
 }
 
-func (x *dnsExpansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
-	added, most, tier := 0, x.serverLimit(p), uint16(0)
+func (d *dnsExpansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
+	added, most, tier := 0, d.serverLimit(p), uint16(0)
 	for i, e := range endpoints {
 		if i > 0 && e.Priority != endpoints[i-1].Priority {
 			tier++
@@ -98,17 +98,17 @@ func (x *dnsExpansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []n
 			// In RFC 2782 weight 0 is the smallest share. In IPVS it would be none.
 			line += fmt.Sprint(" weight=", max(e.Weight, 1))
 		}
-		for _, server := range x.appendServers(nil, p.definedAt, line, p.defaults, s.ID, p.checkPort) {
+		for _, server := range d.appendServers(nil, p.definedAt, line, p.defaults, s.ID, p.checkPort) {
 			if !taken[server.Addr] {
 				if added++; added > most {
-					x.reportTooManyServers(p)
+					d.reportTooManyServers(p)
 					return
 				}
 				server.Tier = tier
 				taken[server.Addr], s.Servers = true, append(s.Servers, server)
 			}
 			m := health.Member{Service: s.ID, Server: server.Addr}
-			x.sources[m] = append(x.sources[m], DNSSource{p.query, e.Target})
+			d.sources[m] = append(d.sources[m], DNSSource{p.query, e.Target})
 		}
 	}
 }

@@ -17,11 +17,11 @@ type FileLine struct {
 	Line int
 }
 
-func (p FileLine) String() string {
-	if p.Line == 0 {
-		return p.File
+func (l FileLine) String() string {
+	if l.Line == 0 {
+		return l.File
 	}
-	return fmt.Sprintf("%s:%d", p.File, p.Line)
+	return fmt.Sprintf("%s:%d", l.File, l.Line)
 }
 
 // A SectionOrigin records where a section and its values were written.

@@ -22,8 +22,8 @@ type kernelMapping[Ours, Kernel comparable] []struct {
 	kernel Kernel
 }
 
-func (d kernelMapping[Ours, Kernel]) toKernel(v Ours) (none Kernel) {
-	for _, pair := range d {
+func (m kernelMapping[Ours, Kernel]) toKernel(v Ours) (none Kernel) {
+	for _, pair := range m {
 		if pair.ours == v {
 			return pair.kernel
 		}
@@ -31,8 +31,8 @@ func (d kernelMapping[Ours, Kernel]) toKernel(v Ours) (none Kernel) {
 	return none
 }
 
-func (d kernelMapping[Ours, Kernel]) fromKernel(v Kernel) (none Ours) {
-	for _, pair := range d {
+func (m kernelMapping[Ours, Kernel]) fromKernel(v Kernel) (none Ours) {
+	for _, pair := range m {
 		if pair.kernel == v {
 			return pair.ours
 		}

@@ -49,7 +49,7 @@ type director struct {
 // A run is the state of a Command after its flags and files were accepted.
 type run struct {
 	*Command
-	ssh       *ssh.SSH
+	ssh       *ssh.Client
 	source    *source
 	directors []*director
 }
@@ -84,7 +84,7 @@ func (c *Command) Run(ctx context.Context) (err error) {
 		}
 	}
 	if len(r.directors) > 1 {
-		if r.ssh, err = ssh.ParseSSH(c.SSH); err != nil {
+		if r.ssh, err = ssh.NewClient(c.SSH); err != nil {
 			return err
 		}
 		defer r.ssh.Close()

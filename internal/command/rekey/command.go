@@ -22,12 +22,12 @@ const pauseBetweenRounds = time.Second
 // Run changes the key on this node and on all others of its cluster.join, which it reaches by
 // sshCommand. It reports its progress to out.
 func Run(ctx context.Context, configPath, sshCommand string, out io.Writer) error {
-	ssh, err := ssh.ParseSSH(sshCommand)
+	client, err := ssh.NewClient(sshCommand)
 	if err != nil {
 		return err
 	}
-	defer ssh.Close()
-	nodes, err := listNodes(configPath, ssh)
+	defer client.Close()
+	nodes, err := listNodes(configPath, client)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func Run(ctx context.Context, configPath, sshCommand string, out io.Writer) erro
 }
 
 // listNodes returns this node, and the others of its cluster.join.
-func listNodes(configPath string, ssh *ssh.SSH) ([]node, error) {
+func listNodes(configPath string, client *ssh.Client) ([]node, error) {
 	configPath, err := filepath.Abs(configPath)
 	if err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func listNodes(configPath string, ssh *ssh.SSH) ([]node, error) {
 	nodes, listed := []node{local}, []netip.Addr{s.BindAddr.Addr()}
 	for _, at := range s.JoinAddrs {
 		if !slices.Contains(listed, at.Addr()) {
-			nodes, listed = append(nodes, remoteNode{ssh, at.Addr().String(), configPath}), append(listed, at.Addr())
+			nodes, listed = append(nodes, remoteNode{client, at.Addr().String(), configPath}), append(listed, at.Addr())
 		}
 	}
 	return nodes, nil

@@ -26,7 +26,7 @@ const (
 
 // A remoteNode is another machine.
 type remoteNode struct {
-	ssh              *ssh.SSH
+	ssh              *ssh.Client
 	host, configPath string
 }
 

@@ -70,20 +70,20 @@ func (o *Outcome) Text() string {
 type Outcomes []Outcome
 
 // Print prints a line for each daemon.
-func (all Outcomes) Print(w io.Writer) {
-	for i := range all {
-		fmt.Fprintf(w, "%-7s %s\n", all[i].Daemon, printable.Line(all[i].Text(), '?'))
+func (outcomes Outcomes) Print(w io.Writer) {
+	for i := range outcomes {
+		fmt.Fprintf(w, "%-7s %s\n", outcomes[i].Daemon, printable.Line(outcomes[i].Text(), '?'))
 	}
 }
 
 // IsAnyRunning reports whether any daemon runs.
-func (all Outcomes) IsAnyRunning() bool {
-	return slices.ContainsFunc(all, func(o Outcome) bool { return o.State != NotRunning })
+func (outcomes Outcomes) IsAnyRunning() bool {
+	return slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.State != NotRunning })
 }
 
 // Err returns the first refusal, as bad input, or else the first failure.
-func (all Outcomes) Err() (err error) {
-	for _, o := range all {
+func (outcomes Outcomes) Err() (err error) {
+	for _, o := range outcomes {
 		if o.State == Refused {
 			return config.Invalidf("%s refused the reload: %s", o.Daemon, o.Reason)
 		}

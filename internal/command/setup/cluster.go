@@ -100,55 +100,55 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	return p, nil
 }
 
-func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool { return p.virtualAddrSet[a] }
+func (cs *clusterSpec) isVirtualAddr(a netip.Addr) bool { return cs.virtualAddrSet[a] }
 
-func (p *clusterSpec) hasService(a netip.Addr) bool {
-	return len(p.services) > 0 && p.serviceAddrSet[a]
+func (cs *clusterSpec) hasService(a netip.Addr) bool {
+	return len(cs.services) > 0 && cs.serviceAddrSet[a]
 }
 
 // findDirectors resolves the peers, and adds this director unless it is among them.
-func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error) {
-	if p.directors, err = resolveHosts(ctx, m, p.Peers); err != nil {
+func (cs *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error) {
+	if cs.directors, err = resolveHosts(ctx, m, cs.Peers); err != nil {
 		return blame(config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err), askPeers)
 	}
-	if i := slices.IndexFunc(p.directors, p.isVirtualAddr); i >= 0 {
-		return blame(config.Invalidf("%v is named both as a virtual address and as a director; give the clients an address that no machine has", p.directors[i]), askAddress, askPeers)
+	if i := slices.IndexFunc(cs.directors, cs.isVirtualAddr); i >= 0 {
+		return blame(config.Invalidf("%v is named both as a virtual address and as a director; give the clients an address that no machine has", cs.directors[i]), askAddress, askPeers)
 	}
-	if !slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(p.directors, a.Addr()) }) {
-		own, found := p.chooseOwnAddress()
+	if !slices.ContainsFunc(cs.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(cs.directors, a.Addr()) }) {
+		own, found := cs.chooseOwnAddress()
 		switch {
 		case found:
-		case p.isRouted():
-			if own, err = p.findSourceTowardsPeers(m); err != nil {
+		case cs.isRouted():
+			if own, err = cs.findSourceTowardsPeers(m); err != nil {
 				return blame(err, askAddress, askPeers)
 			}
 		default:
-			return blame(config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device), askAddress, askPeers)
+			return blame(config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", cs.shares[0].device), askAddress, askPeers)
 		}
-		p.directors = append(p.directors, own)
+		cs.directors = append(cs.directors, own)
 	}
-	slices.SortFunc(p.directors, netip.Addr.Compare)
+	slices.SortFunc(cs.directors, netip.Addr.Compare)
 	return nil
 }
 
 // chooseOwnAddress returns the address at which the peers reach this director. It prefers the
 // peers' network to the clients'.
-func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
-	for _, peer := range p.directors {
-		if a, found := longestPrefixMatch(p.ownAddrs, peer); found {
+func (cs *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
+	for _, peer := range cs.directors {
+		if a, found := longestPrefixMatch(cs.ownAddrs, peer); found {
 			return a.Addr(), true
 		}
 	}
-	if p.isRouted() {
+	if cs.isRouted() {
 		return netip.Addr{}, false
 	}
 	// An interface with virtual addresses may have no address of its own.
-	devices := []string{p.shares[0].device}
-	for _, g := range p.groups {
+	devices := []string{cs.shares[0].device}
+	for _, g := range cs.groups {
 		devices = append(devices, g.device)
 	}
 	for _, device := range devices {
-		for _, a := range p.ownAddrs {
+		for _, a := range cs.ownAddrs {
 			if a.device == device && a.Addr().Is4() {
 				return a.Addr(), true
 			}
@@ -186,30 +186,30 @@ func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.
 }
 
 // removeDirectorSpecificCheckSources removes the source addresses with which checks would fail on all other directors.
-func (p *clusterSpec) removeDirectorSpecificCheckSources() {
-	for _, c := range p.checkdConfig.Checks {
+func (cs *clusterSpec) removeDirectorSpecificCheckSources() {
+	for _, c := range cs.checkdConfig.Checks {
 		// A list or a network works on all directors, and does not parse here.
 		source, _ := netip.ParseAddr(strings.Join(c.Source, ","))
-		if len(p.directors) > 1 && slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == source }) {
+		if len(cs.directors) > 1 && slices.ContainsFunc(cs.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == source }) {
 			c.Source = nil
-			p.Remarkf(c.KeyLine("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
+			cs.Remarkf(c.KeyLine("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
 		}
 	}
 }
 
-func (p *clusterSpec) chooseLocalOrIPVSTarget() {
-	if len(p.services) > 0 && p.Target == targetLocal {
-		p.addRemarkf(p.ConvertFrom, "its services are not taken: with --target local the directors answer clients themselves")
+func (cs *clusterSpec) chooseLocalOrIPVSTarget() {
+	if len(cs.services) > 0 && cs.Target == targetLocal {
+		cs.addRemarkf(cs.ConvertFrom, "its services are not taken: with --target local the directors answer clients themselves")
 	}
-	if len(p.services) == 0 && p.Target == "" {
-		p.Target = targetLocal
-		if !p.isLocalOnOwner() {
-			p.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+	if len(cs.services) == 0 && cs.Target == "" {
+		cs.Target = targetLocal
+		if !cs.isLocalOnOwner() {
+			cs.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
 		}
 	}
-	lacksProbePorts := slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return len(s.addrs) > 0 && len(s.probePorts()) == 0 })
-	if p.Target == targetLocal && lacksProbePorts {
-		p.addRemarkf(saruFileName, "set share.probe_ports, so that a director whose server fails gives its share away")
+	lacksProbePorts := slices.ContainsFunc(cs.shares, func(s *shareSpec) bool { return len(s.addrs) > 0 && len(s.probePorts()) == 0 })
+	if cs.Target == targetLocal && lacksProbePorts {
+		cs.addRemarkf(saruFileName, "set share.probe_ports, so that a director whose server fails gives its share away")
 	}
 }
 

@@ -39,8 +39,8 @@ func FindRunningDaemons(configPath string) (running RunningDaemons) {
 }
 
 // Names returns the daemons' names.
-func (all RunningDaemons) Names() (names []string) {
-	for _, d := range all {
+func (r RunningDaemons) Names() (names []string) {
+	for _, d := range r {
 		names = append(names, d.Name)
 	}
 	return names

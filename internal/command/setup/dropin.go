@@ -30,13 +30,13 @@ const dropInRequest = "# The programs below ran outside a sandbox, so 'saru init
 
 // needsDropIn reports whether the shares run programs of the old setup, or watch files, that may
 // not work in the sandbox of saru.service.
-func (p *clusterSpec) needsDropIn() bool {
+func (cs *clusterSpec) needsDropIn() bool {
 	scriptNeedsIt := func(c roleScript) bool {
 		words, err := settings.SplitCommandLine(c.command)
 		return err != nil || !worksInSandbox(words, c.user)
 	}
-	return slices.ContainsFunc(p.shares, func(s *shareSpec) bool {
-		return len(s.resources) > 0 || p.electsOwner() && slices.ContainsFunc(s.scripts, scriptNeedsIt) ||
+	return slices.ContainsFunc(cs.shares, func(s *shareSpec) bool {
+		return len(s.resources) > 0 || cs.electsOwner() && slices.ContainsFunc(s.scripts, scriptNeedsIt) ||
 			slices.ContainsFunc(s.trackers, func(t trackerSpec) bool { return t.needsDropIn })
 	})
 }

@@ -87,11 +87,11 @@ type singleOwnerNeed struct {
 
 // needSingleOwner makes mode single the default. If --mode names another one, the loss becomes
 // a remark. chooseMode finds the needs that the groups' fields show.
-func (s *importedConfig) needSingleOwner(at checks.FileLine, reason, loss string, args ...any) {
-	s.singleOwnerNeeds = append(s.singleOwnerNeeds, singleOwnerNeed{at, reason, fmt.Sprintf(loss, args...)})
+func (ic *importedConfig) needSingleOwner(at checks.FileLine, reason, loss string, args ...any) {
+	ic.singleOwnerNeeds = append(ic.singleOwnerNeeds, singleOwnerNeed{at, reason, fmt.Sprintf(loss, args...)})
 }
 
 // addGroup adds a group, and its addresses to the virtual addresses.
-func (s *importedConfig) addGroup(g *failoverGroup) {
-	s.groups, s.virtualAddrs = append(s.groups, g), append(s.virtualAddrs, g.addrs...)
+func (ic *importedConfig) addGroup(g *failoverGroup) {
+	ic.groups, ic.virtualAddrs = append(ic.groups, g), append(ic.virtualAddrs, g.addrs...)
 }

@@ -36,17 +36,17 @@ type haConfigReader struct {
 	serviceReport checks.Report
 }
 
-func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name string) error {
-	h := &haConfigReader{importedConfig: s, machine: m, configDir: filepath.Dir(name), ucastHostsByDevice: map[string][]string{}}
+func (ic *importedConfig) readHAConfig(ctx context.Context, m *Machine, name string) error {
+	h := &haConfigReader{importedConfig: ic, machine: m, configDir: filepath.Dir(name), ucastHostsByDevice: map[string][]string{}}
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
 		return config.Invalidf("--from: %w", err)
 	}
 	h.deadtime = silenceTolerance{checks.FileLine{File: name}, "heartbeat", defaultDeadtime}
-	if h.readDirectives(name, text); s.Err() != nil {
-		return s.Err()
+	if h.readDirectives(name, text); ic.Err() != nil {
+		return ic.Err()
 	}
-	s.silenceTolerances = []silenceTolerance{h.deadtime}
+	ic.silenceTolerances = []silenceTolerance{h.deadtime}
 	if len(h.nodes) == 0 {
 		h.addRemarkf(name, "it names no node; check that the file is complete")
 	}
@@ -54,27 +54,27 @@ func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name stri
 	if len(h.pingHosts) > 0 && !h.runsIPFail {
 		h.Remarkf(h.firstPingLine, "without ipfail ping nodes moved nothing; now a director that reaches fewer of them than another gives its share away")
 	}
-	s.addrsFile = filepath.Join(h.configDir, "haresources")
-	if text, err = m.Files.ReadFile(s.addrsFile); err != nil {
+	ic.addrsFile = filepath.Join(h.configDir, "haresources")
+	if text, err = m.Files.ReadFile(ic.addrsFile); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			return config.Invalidf("%w", err)
 		}
 		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernelTable)
 	}
-	for at, words := range h.splitStatements(s.addrsFile, text) {
+	for at, words := range h.splitStatements(ic.addrsFile, text) {
 		h.readResourceLine(at, words[0], words[1:])
 	}
 	// ldirectord often runs on both directors, and is no resource then.
-	if len(s.checkdConfig.Services) == 0 {
+	if len(ic.checkdConfig.Services) == 0 {
 		if name, text, found := h.readFirstFile(checks.FileLine{File: name}, filepath.Join(h.configDir, "ldirectord.cf")); found {
 			ldirectord.Read(h.checkdConfig, name, text, &h.serviceReport)
 		}
 	}
-	if s.HasExceededLimit() {
-		return s.Err()
+	if ic.HasExceededLimit() {
+		return ic.Err()
 	}
-	s.checkdConfig.ReplacesVRRP = true
-	return s.buildServices(ctx, m, &h.serviceReport)
+	ic.checkdConfig.ReplacesVRRP = true
+	return ic.buildServices(ctx, m, &h.serviceReport)
 }
 
 func (h *haConfigReader) readDirectives(name string, text []byte) {
@@ -206,17 +206,17 @@ func (h *haConfigReader) choosePeers() {
 
 // remarkOnUnusedLinks names the interfaces over which only heartbeat talked. Often that is a
 // direct cable, which kept the pair from splitting when a switch failed.
-func (p *clusterSpec) remarkOnUnusedLinks() {
+func (cs *clusterSpec) remarkOnUnusedLinks() {
 	isUsed := map[string]bool{}
-	for _, s := range p.shares {
+	for _, s := range cs.shares {
 		isUsed[s.device] = true
 	}
-	for _, a := range p.ownAddrs {
-		isUsed[a.device] = isUsed[a.device] || slices.Contains(p.directors, a.Addr())
+	for _, a := range cs.ownAddrs {
+		isUsed[a.device] = isUsed[a.device] || slices.Contains(cs.directors, a.Addr())
 	}
-	for _, link := range p.heartbeatLinks {
+	for _, link := range cs.heartbeatLinks {
 		if !isUsed[link.text] {
-			p.Remarkf(link.at, "the directors no longer talk over %s; if they should, name their addresses there with --peers", link.text)
+			cs.Remarkf(link.at, "the directors no longer talk over %s; if they should, name their addresses there with --peers", link.text)
 		}
 	}
 }

@@ -22,27 +22,27 @@ func serversBehindNAT(services ...health.Service) (all []netip.Addr) {
 }
 
 // findNATInside returns the real servers' gateway and networks, or nil without LVS-NAT.
-func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
-	servers := serversBehindNAT(p.services...)
-	if p.NATGateway == "" && len(servers) > 0 {
-		if p.NATGateway = p.guessNATGateway(servers); p.NATGateway == "" {
-			p.NATGateway = d.ask(askGateway, `Default gateway of the real servers, which the directors will share, or "none"`, "")
+func (cs *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
+	servers := serversBehindNAT(cs.services...)
+	if cs.NATGateway == "" && len(servers) > 0 {
+		if cs.NATGateway = cs.guessNATGateway(servers); cs.NATGateway == "" {
+			cs.NATGateway = d.ask(askGateway, `Default gateway of the real servers, which the directors will share, or "none"`, "")
 		}
-		if p.NATGateway == "" {
+		if cs.NATGateway == "" {
 			return nil, blame(config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0]), askGateway)
 		}
 	}
-	if p.NATGateway == "" || p.NATGateway == valueNone {
+	if cs.NATGateway == "" || cs.NATGateway == valueNone {
 		return nil, nil
 	}
-	gateway, lan, err := p.findGatewayLAN()
+	gateway, lan, err := cs.findGatewayLAN()
 	if err != nil {
 		return nil, blame(err, askGateway)
 	}
 	in := &natInsideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
 	// If clients share the gateway's LAN, only the real servers' own addresses count as the
 	// inside network, not the whole LAN.
-	wholeLAN := !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
+	wholeLAN := !slices.ContainsFunc(cs.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
 	if wholeLAN {
 		in.networks = append(in.networks, lan.Masked())
 	}
@@ -56,35 +56,35 @@ func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 }
 
 // findGatewayLAN returns the address of --gateway, and this director's own address on its LAN.
-func (p *clusterSpec) findGatewayLAN() (netip.Addr, interfaceAddr, error) {
+func (cs *clusterSpec) findGatewayLAN() (netip.Addr, interfaceAddr, error) {
 	// An invalid address is in no network, and is refused below.
-	gateway, _ := netip.ParseAddr(p.NATGateway)
-	p.ownAddrs = slices.DeleteFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == gateway })
-	lan, found := longestPrefixMatch(p.ownAddrs, gateway)
+	gateway, _ := netip.ParseAddr(cs.NATGateway)
+	cs.ownAddrs = slices.DeleteFunc(cs.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == gateway })
+	lan, found := longestPrefixMatch(cs.ownAddrs, gateway)
 	if !found {
-		return gateway, lan, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.NATGateway)
+		return gateway, lan, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", cs.NATGateway)
 	}
 	return gateway, lan, nil
 }
 
 // addGatewayAddress makes the address of --gateway move with the services that use NAT. Where
 // only the owner has the addresses, the gateway is one more address of the share.
-func (p *clusterSpec) addGatewayAddress() error {
-	if a, _ := netip.ParseAddr(p.NATGateway); p.NATGateway == "" || p.NATGateway == valueNone || p.isVirtualAddr(a) {
+func (cs *clusterSpec) addGatewayAddress() error {
+	if a, _ := netip.ParseAddr(cs.NATGateway); cs.NATGateway == "" || cs.NATGateway == valueNone || cs.isVirtualAddr(a) {
 		return nil
 	}
-	gateway, lan, err := p.findGatewayLAN()
+	gateway, lan, err := cs.findGatewayLAN()
 	if err != nil {
 		return err
 	}
-	s := append(p.findSharesWithNAT(), p.shares[0])[0]
+	s := append(cs.findSharesWithNAT(), cs.shares[0])[0]
 	s.addrs = append(s.addrs, virtualAddr{Addr: gateway, device: lan.device, prefixLen: lan.Bits()})
 	return nil
 }
 
-func (p *clusterSpec) findSharesWithNAT() (users []*shareSpec) {
-	for _, service := range p.services {
-		for _, s := range p.shares {
+func (cs *clusterSpec) findSharesWithNAT() (users []*shareSpec) {
+	for _, service := range cs.services {
+		for _, s := range cs.shares {
 			if s.hasAddr(service.ID.Addr.Addr()) && len(serversBehindNAT(service)) > 0 {
 				users = appendUnique(users, s)
 			}
@@ -95,11 +95,11 @@ func (p *clusterSpec) findSharesWithNAT() (users []*shareSpec) {
 
 // guessNATGateway returns the virtual address on the servers' LAN that has no service. It returns
 // "" unless there is exactly one.
-func (p *clusterSpec) guessNATGateway(servers []netip.Addr) string {
+func (cs *clusterSpec) guessNATGateway(servers []netip.Addr) string {
 	var candidates []netip.Addr
-	for _, v := range p.virtualAddrs {
-		lan, _ := longestPrefixMatch(p.ownAddrs, v.Addr)
-		if len(candidates) < 2 && lan.IsValid() && !p.hasService(v.Addr) && slices.ContainsFunc(servers, lan.Contains) {
+	for _, v := range cs.virtualAddrs {
+		lan, _ := longestPrefixMatch(cs.ownAddrs, v.Addr)
+		if len(candidates) < 2 && lan.IsValid() && !cs.hasService(v.Addr) && slices.ContainsFunc(servers, lan.Contains) {
 			candidates = appendUnique(candidates, v.Addr)
 		}
 	}
@@ -111,14 +111,14 @@ func (p *clusterSpec) guessNATGateway(servers []netip.Addr) string {
 
 // attachNATInside assigns the real servers' gateway and networks to the share whose services
 // use NAT.
-func (p *clusterSpec) attachNATInside(in *natInsideSpec) error {
+func (cs *clusterSpec) attachNATInside(in *natInsideSpec) error {
 	if in == nil {
 		return nil
 	}
-	switch users := p.findSharesWithNAT(); len(users) {
+	switch users := cs.findSharesWithNAT(); len(users) {
 	// Services with a firewall mark have no address.
 	case 0:
-		p.shares[0].natInside = in
+		cs.shares[0].natInside = in
 	case 1:
 		users[0].natInside = in
 	default:

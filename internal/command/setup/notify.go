@@ -15,15 +15,15 @@ const notifySectionHeader = "[share.notify]"
 // start, so scripts that did not overlap there do not overlap here.
 const detachScriptsAfter = "5s"
 
-func (p *clusterSpec) remarkOnResources() {
-	for _, g := range p.groups {
+func (cs *clusterSpec) remarkOnResources() {
+	for _, g := range cs.groups {
 		if mustNotRunTwice(g.resources) {
-			p.addTaskf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
+			cs.addTaskf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
 		}
 	}
 }
 
-func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
+func (cs *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 	if len(s.resources)+len(s.scripts) == 0 {
 		return
 	}
@@ -47,7 +47,7 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 		if !isForOneRole {
 			key = "keepalived"
 		}
-		if !p.electsOwner() {
+		if !cs.electsOwner() {
 			key = "#" + key
 		}
 		t.writeKey(key, combineScripts(scripts, user))

@@ -15,29 +15,29 @@ import (
 )
 
 // addPathCheck makes checkd test that the real servers answer for the virtual addresses.
-func (p *clusterSpec) addPathCheck() {
-	if p.Target == targetLocal || p.omitsPathCheck {
+func (cs *clusterSpec) addPathCheck() {
+	if cs.Target == targetLocal || cs.omitsPathCheck {
 		return
 	}
-	for _, service := range p.services {
+	for _, service := range cs.services {
 		for _, server := range service.Servers {
 			// The server's IPVS would take the check's packets, and its saru may answer ARP.
-			if server.Forward != health.NAT && len(p.directors) > 1 && p.isDirector(server.Addr.Addr()) {
-				p.addRemarkf(checkdFileName, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
+			if server.Forward != health.NAT && len(cs.directors) > 1 && cs.isDirector(server.Addr.Addr()) {
+				cs.addRemarkf(checkdFileName, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
 				return
 			}
 		}
 	}
-	if p.checkdConfig.AddPathCheck() && p.isConversion() {
-		p.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
+	if cs.checkdConfig.AddPathCheck() && cs.isConversion() {
+		cs.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
 }
 
 // isDirector reports whether a is any address of this director, or the address by which
 // another director joins.
-func (p *clusterSpec) isDirector(a netip.Addr) bool {
-	return slices.Contains(p.directors, a) || p.isOwnAddr(a)
+func (cs *clusterSpec) isDirector(a netip.Addr) bool {
+	return slices.Contains(cs.directors, a) || cs.isOwnAddr(a)
 }
 
 func (r *Request) isConversion() bool { return r.ConvertFrom != "" && r.ConvertFrom != valueNone }

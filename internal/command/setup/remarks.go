@@ -15,24 +15,24 @@ import (
 const taskPrefix = keywords.TaskPrefix
 
 // addTaskf adds a remark about something without which the service is not the same as before.
-func (s *importedConfig) addTaskf(at checks.FileLine, format string, args ...any) {
-	s.Remarkf(at, taskPrefix+format, args...)
+func (ic *importedConfig) addTaskf(at checks.FileLine, format string, args ...any) {
+	ic.Remarkf(at, taskPrefix+format, args...)
 }
 
-func (s *importedConfig) addRemarkf(file, format string, args ...any) {
-	s.Remarkf(checks.FileLine{File: file}, format, args...)
+func (ic *importedConfig) addRemarkf(file, format string, args ...any) {
+	ic.Remarkf(checks.FileLine{File: file}, format, args...)
 }
 
 var remarkPlacePattern = regexp.MustCompile(`^(.*?)(?::(\d+))?: `)
 
 // sortedRemarks returns the remarks in the order of the files, but with the tasks last.
-func (s *importedConfig) sortedRemarks() []string {
+func (ic *importedConfig) sortedRemarks() []string {
 	type placedRemark struct {
 		taskCount, line int
 		file, text      string
 	}
 	var remarks []placedRemark
-	for _, text := range slices.Concat(s.checkdRemarks, s.Remarks()) {
+	for _, text := range slices.Concat(ic.checkdRemarks, ic.Remarks()) {
 		r := placedRemark{taskCount: min(1, strings.Count(text, ": "+taskPrefix)), text: text}
 		if m := remarkPlacePattern.FindStringSubmatch(text); m != nil {
 			// A remark on a whole file has no line, and comes first.
@@ -53,9 +53,9 @@ func (s *importedConfig) sortedRemarks() []string {
 
 // listTasks returns the first tasks, each after a line break. They explain an error that keeps the
 // remarks from being printed.
-func (s *importedConfig) listTasks() (text string) {
+func (ic *importedConfig) listTasks() (text string) {
 	const most = 5
-	tasks := slices.DeleteFunc(s.sortedRemarks(), func(remark string) bool { return !strings.Contains(remark, ": "+taskPrefix) })
+	tasks := slices.DeleteFunc(ic.sortedRemarks(), func(remark string) bool { return !strings.Contains(remark, ": "+taskPrefix) })
 	for _, task := range tasks[:min(len(tasks), most)] {
 		text += "\n" + strings.Replace(task, taskPrefix, "", 1)
 	}

@@ -16,52 +16,52 @@ import (
 	"saru/internal/saru/settings"
 )
 
-func (p *clusterSpec) render(dir string) (files Files, err error) {
-	files = Files{saruFileName: p.renderSaruTOML(filepath.Join(dir, keyFileName))}
-	if p.Target == targetLocal {
-		if p.syncDaemon.Interface != "" {
-			p.addRemarkf(saruFileName, "the IPVS sync daemon is not taken, because the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+func (cs *clusterSpec) render(dir string) (files Files, err error) {
+	files = Files{saruFileName: cs.renderSaruTOML(filepath.Join(dir, keyFileName))}
+	if cs.Target == targetLocal {
+		if cs.syncDaemon.Interface != "" {
+			cs.addRemarkf(saruFileName, "the IPVS sync daemon is not taken, because the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
 		}
 		return files, nil
 	}
-	if files[syncdFileName], err = p.renderSyncdTOML(); err != nil || len(p.services) == 0 {
+	if files[syncdFileName], err = cs.renderSyncdTOML(); err != nil || len(cs.services) == 0 {
 		return files, err
 	}
-	files[checkdFileName], err = p.renderCheckdTOML()
+	files[checkdFileName], err = cs.renderCheckdTOML()
 	return files, err
 }
 
-func (p *clusterSpec) renderSaruTOML(key string) []byte {
+func (cs *clusterSpec) renderSaruTOML(key string) []byte {
 	t := newTOMLWriter(saruFileName)
-	if p.needsDropIn() {
+	if cs.needsDropIn() {
 		t.WriteString(dropInRequest)
 	}
 	t.writeSectionHeader("[cluster]")
-	t.writeKey("name", p.ClusterName)
+	t.writeKey("name", cs.ClusterName)
 	t.writeKey("bind", settings.BindAuto)
-	t.writeKey("join", toStrings(p.directors))
+	t.writeKey("join", toStrings(cs.directors))
 	t.writeKey("key_file", key)
-	t.writeKey("ping", toStrings(p.pingNodes))
-	for i, s := range p.shares {
-		if len(p.shares) == 1 {
+	t.writeKey("ping", toStrings(cs.pingNodes))
+	for i, s := range cs.shares {
+		if len(cs.shares) == 1 {
 			t.writeSectionHeader("[share]")
 		} else {
 			t.writeSectionHeader("[[share]]")
 			t.writeKey("id", i+1)
 		}
-		p.renderShare(t, s)
-		p.renderNotifySection(t, s)
+		cs.renderShare(t, s)
+		cs.renderNotifySection(t, s)
 	}
-	p.renderTrackers(t)
-	p.renderTiming(t)
-	if p.Target != targetLocal {
+	cs.renderTrackers(t)
+	cs.renderTiming(t)
+	if cs.Target != targetLocal {
 		daemons := []string{"syncd"}
-		if len(p.services) > 0 {
+		if len(cs.services) > 0 {
 			daemons = append(daemons, "checkd")
 		}
 		t.writeSectionHeader("[control]")
 		t.writeKey("expect", daemons)
-		if addrs := p.listUnmatchedAddrs(); len(addrs) > 0 {
+		if addrs := cs.listUnmatchedAddrs(); len(addrs) > 0 {
 			t.WriteString("# These have no service, or a service but no share. saru reports any other such address.\n")
 			t.writeList("unmatched", addrs)
 		}
@@ -69,45 +69,45 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 	return t.Bytes()
 }
 
-func (p *clusterSpec) renderTiming(t *tomlWriter) {
-	needsLease := !p.isRouted() || slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return len(s.preferred) > 0 })
-	if p.isRouted() && needsLease && p.Target != targetLocal && p.lease == 0 {
+func (cs *clusterSpec) renderTiming(t *tomlWriter) {
+	needsLease := !cs.isRouted() || slices.ContainsFunc(cs.shares, func(s *shareSpec) bool { return len(s.preferred) > 0 })
+	if cs.isRouted() && needsLease && cs.Target != targetLocal && cs.lease == 0 {
 		return
 	}
 	t.writeSectionHeader("[timing]")
-	if p.lease > 0 {
+	if cs.lease > 0 {
 		t.WriteString("# A silent owner keeps its share this long, as before. A shorter lease fails over sooner.\n")
-		t.writeKey("lease", p.lease.String())
+		t.writeKey("lease", cs.lease.String())
 	} else if !needsLease {
 		t.writeKey("lease", settings.AdvisedRoutedLease.String())
 	}
-	if p.Target == targetLocal {
+	if cs.Target == targetLocal {
 		// Without IPVS there are no connections to wait for.
 		t.writeKey("delay", "0s")
-	} else if !p.isRouted() {
+	} else if !cs.isRouted() {
 		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
 	}
 }
 
-func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
-	if p.isRouted() {
-		p.renderRoutedShare(t, s)
+func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
+	if cs.isRouted() {
+		cs.renderRoutedShare(t, s)
 		return
 	}
-	if p.isLocalOnOwner() {
+	if cs.isLocalOnOwner() {
 		t.writeList("addresses", s.formatOwnerAddrs())
 		t.writeKey("interface", s.device)
-		t.writeKey("mode", p.Mode)
+		t.writeKey("mode", cs.Mode)
 		t.writeKey("local", settings.LocalOnOwner)
 		t.writeTexts("routes", s.routes)
 		t.writeTexts("rules", s.rules)
 	} else {
 		t.writeList("addresses", toStrings(s.distinctAddrs()))
 		t.writeKey("interface", s.device)
-		t.writeKey("mac", p.deriveMAC(s.addrs[0].Addr))
-		t.writeKey("mode", p.Mode)
+		t.writeKey("mac", cs.deriveMAC(s.addrs[0].Addr))
+		t.writeKey("mode", cs.Mode)
 	}
-	if p.isSingle() {
+	if cs.isSingle() {
 		t.writeKey("prefer", s.preferred)
 		if t.writeKey("failback", !s.noFailback); s.failbackDelay > 0 && !s.noFailback {
 			t.writeKey("failback_delay", s.failbackDelay.String())
@@ -116,9 +116,9 @@ func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	if len(s.addrs) > 0 {
 		t.writeKey("backend", settings.BackendAuto)
 	}
-	if t.writeKey("target", p.Target); p.Target == targetLocal {
+	if t.writeKey("target", cs.Target); cs.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
-	} else if !p.isSingle() {
+	} else if !cs.isSingle() {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
 		t.writeKey("gather", settings.GatherMarks.String())
 	}
@@ -126,7 +126,7 @@ func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeSectionHeader("[share.inside]")
 		t.writeKey("interface", in.device)
 		t.writeKey("address", in.String())
-		t.writeKey("mac", p.deriveMAC(in.Addr))
+		t.writeKey("mac", cs.deriveMAC(in.Addr))
 		t.writeKey("networks", toStrings(in.networks))
 	}
 }
@@ -150,10 +150,10 @@ func (s *shareSpec) formatOwnerAddrs() (all []string) {
 const trackSectionHeader = "[[track]]"
 
 // renderTrackers writes each tracker once, with the shares that have it.
-func (p *clusterSpec) renderTrackers(t *tomlWriter) {
+func (cs *clusterSpec) renderTrackers(t *tomlWriter) {
 	var trackers []trackerSpec
 	sharesOf := map[trackerSpec][]int{}
-	for i, s := range p.shares {
+	for i, s := range cs.shares {
 		for _, tracker := range s.trackers {
 			if sharesOf[tracker] == nil {
 				trackers = append(trackers, tracker)
@@ -170,7 +170,7 @@ func (p *clusterSpec) renderTrackers(t *tomlWriter) {
 		isTaken[name] = true
 		t.writeSectionHeader(trackSectionHeader)
 		t.writeKey("name", name)
-		if t.WriteString(tracker.keys); len(sharesOf[tracker]) < len(p.shares) {
+		if t.WriteString(tracker.keys); len(sharesOf[tracker]) < len(cs.shares) {
 			t.writeKey("shares", sharesOf[tracker])
 		}
 	}
@@ -178,8 +178,8 @@ func (p *clusterSpec) renderTrackers(t *tomlWriter) {
 
 // deriveMAC derives a locally administered MAC from an address, so that two clusters on one
 // LAN differ. It returns "" in the modes without a shared MAC.
-func (p *clusterSpec) deriveMAC(a netip.Addr) string {
-	if p.Mode == settings.ModeForward.String() || p.Mode == settings.ModeSingle.String() {
+func (cs *clusterSpec) deriveMAC(a netip.Addr) string {
+	if cs.Mode == settings.ModeForward.String() || cs.Mode == settings.ModeSingle.String() {
 		return ""
 	}
 	mac := net.HardwareAddr{0x02, 's', 0, 0, 0, 0}
@@ -192,25 +192,25 @@ func (p *clusterSpec) deriveMAC(a netip.Addr) string {
 // inheritanceComment stands in the files of the daemons that control.expect names.
 const inheritanceComment = "# The directors and the key are those of saru.toml.\n"
 
-func (p *clusterSpec) renderSyncdTOML() ([]byte, error) {
+func (cs *clusterSpec) renderSyncdTOML() ([]byte, error) {
 	t := newTOMLWriter(syncdFileName)
 	t.WriteString(inheritanceComment)
-	if old := p.syncDaemon; old.Interface != "" {
+	if old := cs.syncDaemon; old.Interface != "" {
 		id, err := strconv.ParseUint(cmp.Or(old.ID, "0"), 10, 8)
 		if err != nil {
-			return nil, config.Invalidf("%s: the sync daemon's ID %q is not a number from 0 to 255", p.ConvertFrom, old.ID)
+			return nil, config.Invalidf("%s: the sync daemon's ID %q is not a number from 0 to 255", cs.ConvertFrom, old.ID)
 		}
 		t.writeSectionHeader("[legacy]")
 		t.writeKey("interface", old.Interface)
 		t.writeKey("group", net.JoinHostPort(cmp.Or(old.MulticastGroup, "224.0.0.81"), cmp.Or(old.Port, "8848")))
 		t.writeKey("syncid", id)
-		p.addRemarkf(syncdFileName, "[legacy] exchanges connections with the old directors, without a key; remove it when all run syncd")
+		cs.addRemarkf(syncdFileName, "[legacy] exchanges connections with the old directors, without a key; remove it when all run syncd")
 	}
 	return t.Bytes(), nil
 }
 
-func (p *clusterSpec) renderCheckdTOML() ([]byte, error) {
-	body, err := p.checkdConfig.EncodeTOML(nil)
+func (cs *clusterSpec) renderCheckdTOML() ([]byte, error) {
+	body, err := cs.checkdConfig.EncodeTOML(nil)
 	return slices.Concat(newTOMLWriter(checkdFileName).Bytes(), []byte(inheritanceComment), body), err
 }
 

@@ -17,8 +17,8 @@ import (
 func (r *Request) isRouted() bool { return r.Mode == settings.ModeRouted.String() }
 
 // electsOwner reports whether one director at a time has the role MASTER because it gets the clients.
-func (p *clusterSpec) electsOwner() bool {
-	return p.isSingle() || p.isRouted() && len(p.PreferredDirectors) > 0
+func (cs *clusterSpec) electsOwner() bool {
+	return cs.isSingle() || cs.isRouted() && len(cs.PreferredDirectors) > 0
 }
 
 // applyModeFlags validates --mode, on which the other flags depend. It turns --routed into the
@@ -47,106 +47,106 @@ func (r *Request) applyModeFlags() error {
 
 // routedPrefix returns the network that --address names by its first address, or else v alone.
 // In an old configuration a prefix length describes the LAN.
-func (p *clusterSpec) routedPrefix(v virtualAddr) netip.Prefix {
-	if len(p.VirtualAddrs) > 0 && v.prefixLen > 0 && v.network().Addr() == v.Addr {
+func (cs *clusterSpec) routedPrefix(v virtualAddr) netip.Prefix {
+	if len(cs.VirtualAddrs) > 0 && v.prefixLen > 0 && v.network().Addr() == v.Addr {
 		return v.network()
 	}
 	return netip.PrefixFrom(v.Addr, v.BitLen())
 }
 
-func (p *clusterSpec) isInRoutedNetwork(a netip.Addr) bool {
-	return p.isRouted() && slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return p.routedPrefix(v).Contains(a) })
+func (cs *clusterSpec) isInRoutedNetwork(a netip.Addr) bool {
+	return cs.isRouted() && slices.ContainsFunc(cs.virtualAddrs, func(v virtualAddr) bool { return cs.routedPrefix(v).Contains(a) })
 }
 
 // buildRoutedShare puts all addresses into one share, since none belongs to an interface.
-func (p *clusterSpec) buildRoutedShare() error {
-	if servers := serversBehindNAT(p.services...); len(servers) > 0 {
+func (cs *clusterSpec) buildRoutedShare() error {
+	if servers := serversBehindNAT(cs.services...); len(servers) > 0 {
 		return config.Invalidf("%v is behind NAT, which does not work in mode routed; reach the real servers by tunnel, or use another mode", servers[0])
 	}
 	s := &shareSpec{failoverGroup: failoverGroup{device: "this director"}}
 	var onLAN []netip.Addr
-	for _, v := range p.virtualAddrs {
+	for _, v := range cs.virtualAddrs {
 		if v.IsLinkLocalUnicast() {
-			p.addTaskf(v.at, "%v is not taken: no router forwards to a link-local address; if hosts use it, point them at another one", v.Addr)
+			cs.addTaskf(v.at, "%v is not taken: no router forwards to a link-local address; if hosts use it, point them at another one", v.Addr)
 			continue
 		}
-		if _, found := longestPrefixMatch(p.ownAddrs, v.Addr); found {
+		if _, found := longestPrefixMatch(cs.ownAddrs, v.Addr); found {
 			onLAN = append(onLAN, v.Addr)
 		}
 		s.addrs = append(s.addrs, v)
 	}
-	if len(s.addrs) == 0 && len(p.VirtualAddrs) > 0 {
+	if len(s.addrs) == 0 && len(cs.VirtualAddrs) > 0 {
 		return config.Invalidf("no router forwards to a link-local address; name another one with --address")
 	}
 	if len(s.addrs) == 0 {
-		return config.Invalidf("%s has no virtual address that can be routed; name one with --address", p.ConvertFrom)
+		return config.Invalidf("%s has no virtual address that can be routed; name one with --address", cs.ConvertFrom)
 	}
 	if len(onLAN) > 0 {
-		p.addRemarkf(saruFileName, "%v is in a network of this director, whose hosts ask for it by ARP and use no route; unless a cloud routes it, take an address outside, or another mode", onLAN[0])
+		cs.addRemarkf(saruFileName, "%v is in a network of this director, whose hosts ask for it by ARP and use no route; unless a cloud routes it, take an address outside, or another mode", onLAN[0])
 	}
-	p.shares = []*shareSpec{s}
-	for _, g := range p.groups {
-		p.attachGroup(g)
+	cs.shares = []*shareSpec{s}
+	for _, g := range cs.groups {
+		cs.attachGroup(g)
 	}
-	p.remarkOnFloatingAddress(s)
-	p.remarkOnRoutedServices()
+	cs.remarkOnFloatingAddress(s)
+	cs.remarkOnRoutedServices()
 	return nil
 }
 
 // remarkOnFloatingAddress says what is left to do for the program that moves an address.
-func (p *clusterSpec) remarkOnFloatingAddress(s *shareSpec) {
+func (cs *clusterSpec) remarkOnFloatingAddress(s *shareSpec) {
 	i := slices.IndexFunc(s.scripts, func(c roleScript) bool { return c.keyword == "notify_master" })
 	switch {
-	case !p.electsOwner() && len(s.scripts) > 0:
-		p.Remarkf(s.scripts[0].at, "if a script moves a floating address, add --prefer with the directors; the scripts are then taken")
-	case !p.electsOwner():
+	case !cs.electsOwner() && len(s.scripts) > 0:
+		cs.Remarkf(s.scripts[0].at, "if a script moves a floating address, add --prefer with the directors; the scripts are then taken")
+	case !cs.electsOwner():
 	case i >= 0:
-		p.Remarkf(s.scripts[i].at, `the elected director runs it again each minute, in case another's call came later; if that does harm, set share.notify.repeat = "0s"`)
+		cs.Remarkf(s.scripts[i].at, `the elected director runs it again each minute, in case another's call came later; if that does harm, set share.notify.repeat = "0s"`)
 	default:
-		p.addRemarkf(saruFileName, taskPrefix+"set notify.master to the program that moves the floating address; see guide-routed.md")
+		cs.addRemarkf(saruFileName, taskPrefix+"set notify.master to the program that moves the floating address; see guide-routed.md")
 	}
 }
 
 // remarkOnRoutedServices names what must change in converted services.
-func (p *clusterSpec) remarkOnRoutedServices() {
-	if p.Target == targetLocal {
+func (cs *clusterSpec) remarkOnRoutedServices() {
+	if cs.Target == targetLocal {
 		return
 	}
 	defaults := settings.Share{HashedField: partition.SrcPort}
-	for _, v := range p.shares[0].addrs {
-		defaults.VIPs = append(defaults.VIPs, p.routedPrefix(v))
+	for _, v := range cs.shares[0].addrs {
+		defaults.VIPs = append(defaults.VIPs, cs.routedPrefix(v))
 	}
-	for _, f := range services.CheckRoutedRules(&defaults, services.FromConfigured(p.services), services.SloppyMode{}) {
+	for _, f := range services.CheckRoutedRules(&defaults, services.FromConfigured(cs.services), services.SloppyMode{}) {
 		if f.IsActive() {
-			p.addRemarkf(checkdFileName, taskPrefix+"%s: %s", f.Impact, f.Text())
+			cs.addRemarkf(checkdFileName, taskPrefix+"%s: %s", f.Impact, f.Text())
 		}
 	}
-	if slices.ContainsFunc(p.services, func(s health.Service) bool {
+	if slices.ContainsFunc(cs.services, func(s health.Service) bool {
 		return slices.ContainsFunc(s.Servers, func(r health.Server) bool { return r.Forward == health.DirectRouting })
 	}) {
-		p.addRemarkf(checkdFileName, `direct routing needs every director on the real servers' LAN; otherwise set forward = "tun"`)
+		cs.addRemarkf(checkdFileName, `direct routing needs every director on the real servers' LAN; otherwise set forward = "tun"`)
 	}
 }
 
-func (p *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
+func (cs *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
 	var prefixes []netip.Prefix
 	for _, v := range s.distinctAddrs() {
-		prefixes = append(prefixes, p.routedPrefix(v))
+		prefixes = append(prefixes, cs.routedPrefix(v))
 	}
 	t.writeList("addresses", settings.VIPTexts(prefixes))
-	t.writeKey("mode", p.Mode)
+	t.writeKey("mode", cs.Mode)
 	t.writeKey("prefer", s.preferred)
-	if t.writeKey("target", p.Target); p.Target == targetLocal {
+	if t.writeKey("target", cs.Target); cs.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	}
 }
 
 // findSourceTowardsPeers returns the address from which this director reaches another.
-func (p *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, error) {
+func (cs *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, error) {
 	err := config.Invalidf("this director has no route to the others; add one, or name all directors with --peers, this one too")
-	for _, peer := range p.directors {
+	for _, peer := range cs.directors {
 		switch a := m.findSource(peer); {
-		case p.isVirtualAddr(a):
+		case cs.isVirtualAddr(a):
 			err = config.Invalidf("this director reaches the others from %v, which is named as a virtual address; give clients another one, or name all directors with --peers, this one too", a)
 		case a.Is4():
 			return a, nil

@@ -21,20 +21,20 @@ type serverSetup struct {
 func joinAbbreviated(items []string) string { return strings.Join(printable.Abbreviate(items), ", ") }
 
 // listServerSetups returns the real servers' commands. Servers that need the same share an entry.
-func (p *clusterSpec) listServerSetups() (all []serverSetup) {
-	if p.Target == targetLocal {
+func (cs *clusterSpec) listServerSetups() (all []serverSetup) {
+	if cs.Target == targetLocal {
 		return nil
 	}
 	var servers []netip.Addr
 	commandsByServer := map[netip.Addr][]string{}
-	for _, service := range p.services {
+	for _, service := range cs.services {
 		for _, server := range service.Servers {
 			a := server.Addr.Addr()
 			// saru itself gives a director the address.
-			if p.isDirector(a) || a.IsLoopback() {
+			if cs.isDirector(a) || a.IsLoopback() {
 				continue
 			}
-			for _, command := range p.listServerCommands(service.ID, server.Real) {
+			for _, command := range cs.listServerCommands(service.ID, server.Real) {
 				if commandsByServer[a] == nil {
 					servers = append(servers, a)
 				}
@@ -52,7 +52,7 @@ func (p *clusterSpec) listServerSetups() (all []serverSetup) {
 	return all
 }
 
-func (p *clusterSpec) listServerCommands(id health.ServiceID, server health.Real) []string {
+func (cs *clusterSpec) listServerCommands(id health.ServiceID, server health.Real) []string {
 	if server.Forward != health.NAT {
 		var tunnel *health.Tunnel
 		if server.Forward == health.Tunneling {
@@ -60,12 +60,12 @@ func (p *clusterSpec) listServerCommands(id health.ServiceID, server health.Real
 		}
 		return clientpath.ServerSetupCommands(id.Addr.Addr(), server.Addr.Addr(), tunnel)
 	}
-	gateway, err := netip.ParseAddr(p.NATGateway)
+	gateway, err := netip.ParseAddr(cs.NATGateway)
 	if err != nil {
 		return nil
 	}
 	// With clients on the servers' own LAN, replies would not pass the gateway.
-	lan, _ := longestPrefixMatch(p.ownAddrs, gateway)
+	lan, _ := longestPrefixMatch(cs.ownAddrs, gateway)
 	if lan.IsValid() && lan.Contains(id.Addr.Addr()) {
 		family := ""
 		if gateway.Is6() {

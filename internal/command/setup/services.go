@@ -43,11 +43,11 @@ func isProtocolName(text string) bool {
 }
 
 // applyAddressFlag replaces the virtual addresses by those of --address, if there are any.
-func (s *importedConfig) applyAddressFlag(texts []string) error {
+func (ic *importedConfig) applyAddressFlag(texts []string) error {
 	if len(texts) == 0 {
 		return nil
 	}
-	s.virtualAddrs = nil
+	ic.virtualAddrs = nil
 	for _, text := range texts {
 		endpoint, rest, hasSlash := strings.Cut(text, "/")
 		protocol, hasPort := "", false
@@ -64,45 +64,45 @@ func (s *importedConfig) applyAddressFlag(texts []string) error {
 		case isProtocol:
 			text, protocol = endpoint, strings.TrimPrefix(strings.ToLower(rest), protocolTCP)
 		}
-		if s.addVirtualAddr(checks.FileLine{File: "--address"}, text, ""); protocol != "" {
-			s.virtualAddrs[len(s.virtualAddrs)-1].otherProtocol = protocol
+		if ic.addVirtualAddr(checks.FileLine{File: "--address"}, text, ""); protocol != "" {
+			ic.virtualAddrs[len(ic.virtualAddrs)-1].otherProtocol = protocol
 		}
 	}
-	s.replaceGroupAddrs()
-	return s.Err()
+	ic.replaceGroupAddrs()
+	return ic.Err()
 }
 
 // applyServersFlag gives the real servers of --servers to all virtual addresses.
-func (s *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *Request) error {
+func (ic *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *Request) error {
 	if len(r.Servers) == 0 {
 		return nil
 	}
-	if len(s.services) > 0 || r.Target == targetLocal {
+	if len(ic.services) > 0 || r.Target == targetLocal {
 		return config.Invalidf("--servers goes neither with --target local nor with the services of --from; leave one out")
 	}
-	if i := slices.IndexFunc(s.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 {
-		return blame(config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtualAddrs[i].Addr, 80)), askAddress)
+	if i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 {
+		return blame(config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(ic.virtualAddrs[i].Addr, 80)), askAddress)
 	}
-	s.checkdConfig.Services = nil
-	hasBothFamilies := slices.ContainsFunc(s.virtualAddrs, func(v virtualAddr) bool { return v.Is6() != s.virtualAddrs[0].Is6() })
-	for _, v := range s.virtualAddrs {
+	ic.checkdConfig.Services = nil
+	hasBothFamilies := slices.ContainsFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.Is6() != ic.virtualAddrs[0].Is6() })
+	for _, v := range ic.virtualAddrs {
 		servers := checks.StringList(slices.Clone(r.Servers))
 		if own := selectFamily(servers, v.Is6()); hasBothFamilies && len(own) > 0 {
 			servers = own
 		}
-		i := slices.IndexFunc(s.checkdConfig.Services, func(service *checks.Service) bool {
+		i := slices.IndexFunc(ic.checkdConfig.Services, func(service *checks.Service) bool {
 			return service.Protocol == v.otherProtocol && slices.Equal(service.Servers, servers)
 		})
 		if i < 0 {
-			i, s.checkdConfig.Services = len(s.checkdConfig.Services), append(s.checkdConfig.Services, s.newService(r, v.otherProtocol, servers))
+			i, ic.checkdConfig.Services = len(ic.checkdConfig.Services), append(ic.checkdConfig.Services, ic.newService(r, v.otherProtocol, servers))
 		}
-		service := s.checkdConfig.Services[i]
+		service := ic.checkdConfig.Services[i]
 		service.Listen = appendUnique(service.Listen, netip.AddrPortFrom(v.Addr, v.port).String())
 	}
-	if err := s.buildServices(ctx, m, new(checks.Report)); err != nil {
+	if err := ic.buildServices(ctx, m, new(checks.Report)); err != nil {
 		return blame(err, askServers)
 	}
-	s.explainIgnoredPorts(r)
+	ic.explainIgnoredPorts(r)
 	return nil
 }
 
@@ -117,16 +117,16 @@ func selectFamily(servers checks.StringList, is6 bool) checks.StringList {
 	})
 }
 
-func (s *importedConfig) newService(r *Request, otherProtocol string, servers checks.StringList) *checks.Service {
+func (ic *importedConfig) newService(r *Request, otherProtocol string, servers checks.StringList) *checks.Service {
 	service := &checks.Service{SectionOrigin: checks.SectionOrigin{Start: serversFlagLocation}, Protocol: otherProtocol, Servers: servers}
 	switch otherProtocol {
 	case "":
-		service.CheckNames = s.addConnectCheck()
+		service.CheckNames = ic.addConnectCheck()
 	case "udp":
-		service.CheckNames = checks.StringList{s.checkdConfig.AddCheck(&checks.Check{UDP: new(health.UDP)})}
-		s.addRemarkf(checkdFileName, "the udp check fails only at a closed port; give it a request and a reply, or use a dns check; see checks-protocols.md")
+		service.CheckNames = checks.StringList{ic.checkdConfig.AddCheck(&checks.Check{UDP: new(health.UDP)})}
+		ic.addRemarkf(checkdFileName, "the udp check fails only at a closed port; give it a request and a reply, or use a dns check; see checks-protocols.md")
 	default:
-		s.addRemarkf(checkdFileName, "no check speaks %s; add one that tests the servers' program; see checks-protocols.md", strings.ToUpper(otherProtocol))
+		ic.addRemarkf(checkdFileName, "no check speaks %s; add one that tests the servers' program; see checks-protocols.md", strings.ToUpper(otherProtocol))
 	}
 	if r.NATGateway != "" && r.NATGateway != valueNone {
 		service.ForwardingMethod = "nat"
@@ -139,8 +139,8 @@ func (s *importedConfig) newService(r *Request, otherProtocol string, servers ch
 
 // explainIgnoredPorts replaces checkd's remarks on servers with another port than their service's.
 // Whoever types such a port expects clients to go there.
-func (s *importedConfig) explainIgnoredPorts(r *Request) {
-	s.checkdRemarks = slices.DeleteFunc(s.checkdRemarks, func(text string) bool { return strings.Contains(text, "only NAT changes ports") })
+func (ic *importedConfig) explainIgnoredPorts(r *Request) {
+	ic.checkdRemarks = slices.DeleteFunc(ic.checkdRemarks, func(text string) bool { return strings.Contains(text, "only NAT changes ports") })
 	remedy := "or use NAT, with --gateway"
 	if r.isRouted() {
 		remedy = "since mode routed has no NAT"
@@ -148,35 +148,35 @@ func (s *importedConfig) explainIgnoredPorts(r *Request) {
 	for _, text := range r.Servers {
 		// buildServices has accepted the port.
 		hosts, port, _ := checks.SplitPort(text)
-		i := slices.IndexFunc(s.virtualAddrs, func(v virtualAddr) bool { return v.port != port })
-		if port != 0 && i >= 0 && len(serversBehindNAT(s.services...)) == 0 {
-			s.addTaskf(serversFlagLocation, "%s gets clients on port %d, and only its check goes to %d, because only NAT changes ports; make it listen on %[2]d, %[4]s",
-				hosts, s.virtualAddrs[i].port, port, remedy)
+		i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port != port })
+		if port != 0 && i >= 0 && len(serversBehindNAT(ic.services...)) == 0 {
+			ic.addTaskf(serversFlagLocation, "%s gets clients on port %d, and only its check goes to %d, because only NAT changes ports; make it listen on %[2]d, %[4]s",
+				hosts, ic.virtualAddrs[i].port, port, remedy)
 		}
 	}
 }
 
 // noteServersOffLAN adds a task if direct routing cannot reach a real server.
-func (p *clusterSpec) noteServersOffLAN() {
-	if p.Target == targetLocal || p.isRouted() {
+func (cs *clusterSpec) noteServersOffLAN() {
+	if cs.Target == targetLocal || cs.isRouted() {
 		return
 	}
 	var far []string
 	isListed := map[netip.Addr]bool{}
-	for _, service := range p.services {
+	for _, service := range cs.services {
 		for _, server := range service.Servers {
 			a := server.Addr.Addr()
-			if _, isNear := longestPrefixMatch(p.ownAddrs, a); server.Forward != health.DirectRouting || isNear || isListed[a] || !a.IsGlobalUnicast() {
+			if _, isNear := longestPrefixMatch(cs.ownAddrs, a); server.Forward != health.DirectRouting || isNear || isListed[a] || !a.IsGlobalUnicast() {
 				continue
 			}
 			// While the old program runs, a virtual address may be all that leads to a network.
-			if !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr == a || v.prefixLen > 0 && v.network().Contains(a) }) {
+			if !slices.ContainsFunc(cs.virtualAddrs, func(v virtualAddr) bool { return v.Addr == a || v.prefixLen > 0 && v.network().Contains(a) }) {
 				isListed[a], far = true, append(far, a.String())
 			}
 		}
 	}
 	if len(far) > 0 {
-		p.addRemarkf(checkdFileName, taskPrefix+`direct routing cannot reach %s: this director has no address in that network; correct the address, or set forward = "tun" for a server behind a router`,
+		cs.addRemarkf(checkdFileName, taskPrefix+`direct routing cannot reach %s: this director has no address in that network; correct the address, or set forward = "tun" for a server behind a router`,
 			joinAbbreviated(far))
 	}
 }

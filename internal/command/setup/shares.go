@@ -50,35 +50,35 @@ func (s *shareSpec) probePorts() (ports []int) {
 
 // isLocalOnOwner reports whether only a share's owner has its addresses, as under keepalived and
 // heartbeat.
-func (p *clusterSpec) isLocalOnOwner() bool { return p.isSingle() && len(p.groups) > 0 }
+func (cs *clusterSpec) isLocalOnOwner() bool { return cs.isSingle() && len(cs.groups) > 0 }
 
-func (p *clusterSpec) buildShares(d *Dialog) error {
-	for _, service := range p.services {
-		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtualAddr(a) && !p.isInRoutedNetwork(a) {
-			p.addRemarkf(saruFileName, "%v has a service but is no virtual address; add it if the directors share it", a)
+func (cs *clusterSpec) buildShares(d *Dialog) error {
+	for _, service := range cs.services {
+		if a := service.ID.Addr.Addr(); a.IsValid() && !cs.isVirtualAddr(a) && !cs.isInRoutedNetwork(a) {
+			cs.addRemarkf(saruFileName, "%v has a service but is no virtual address; add it if the directors share it", a)
 		}
 	}
 	switch {
-	case p.isLocalOnOwner():
-		return p.buildSharesByGroup(d)
-	case p.isRouted():
-		return p.buildRoutedShare()
+	case cs.isLocalOnOwner():
+		return cs.buildSharesByGroup(d)
+	case cs.isRouted():
+		return cs.buildRoutedShare()
 	}
-	return p.buildSharesByInterface(d)
+	return cs.buildSharesByInterface(d)
 }
 
 // listUnmatchedAddrs returns control.unmatched, so that a converted installation with a gateway, or
 // with a service at an address that saru does not manage, is healthy.
-func (p *clusterSpec) listUnmatchedAddrs() []string {
-	if len(p.services) == 0 {
+func (cs *clusterSpec) listUnmatchedAddrs() []string {
+	if len(cs.services) == 0 {
 		return nil
 	}
 	var vips, known []netip.Prefix
 	single := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
-	for _, s := range p.shares {
+	for _, s := range cs.shares {
 		for _, v := range s.distinctAddrs() {
-			if p.isRouted() {
-				vips = append(vips, p.routedPrefix(v))
+			if cs.isRouted() {
+				vips = append(vips, cs.routedPrefix(v))
 			} else {
 				vips = append(vips, single(v.Addr))
 			}
@@ -87,22 +87,22 @@ func (p *clusterSpec) listUnmatchedAddrs() []string {
 			known = append(known, single(s.natInside.Addr))
 		}
 	}
-	for _, a := range p.directors {
+	for _, a := range cs.directors {
 		known = append(known, single(a))
 	}
-	ids := unmatched.ListIDs(p.services)
+	ids := unmatched.ListIDs(cs.services)
 	return append(settings.VIPTexts(unmatched.FindAddrsWithoutService(vips, nil, ids)), toStrings(unmatched.FindUnknownAddrs(append(known, vips...), ids))...)
 }
 
 // findDevice returns the interface of a virtual address.
-func (p *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
-	ownAddr, _ := longestPrefixMatch(p.ownAddrs, v.Addr)
-	if device := cmp.Or(p.Interface, v.device, ownAddr.device); device != "" {
+func (cs *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
+	ownAddr, _ := longestPrefixMatch(cs.ownAddrs, v.Addr)
+	if device := cmp.Or(cs.Interface, v.device, ownAddr.device); device != "" {
 		return device, nil
 	}
 	q := interfaceQuestion(v)
 	switch device := d.ask(q, "Interface on which clients reach "+v.String()+"; leave empty to correct the address", ""); {
-	case p.hasInterface(device):
+	case cs.hasInterface(device):
 		return device, nil
 	case device != "":
 		return "", blame(config.Invalidf("this machine has no interface %q; 'ip -br address' lists them", device), q)
@@ -110,90 +110,90 @@ func (p *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
 	return "", blame(config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface; if routers spread it over the directors, use --routed", v.Addr), askAddress, q)
 }
 
-func (p *clusterSpec) buildSharesByInterface(d *Dialog) error {
-	in, err := p.findNATInside(d)
+func (cs *clusterSpec) buildSharesByInterface(d *Dialog) error {
+	in, err := cs.findNATInside(d)
 	if err != nil {
 		return err
 	}
-	for _, v := range p.virtualAddrs {
+	for _, v := range cs.virtualAddrs {
 		if in != nil && v.Addr == in.Addr {
 			continue
 		}
 		if v.IsLinkLocalUnicast() {
-			p.addTaskf(v.at, "%v is not taken: only mode single shares a link-local address; if hosts use it, point them at another one", v.Addr)
+			cs.addTaskf(v.at, "%v is not taken: only mode single shares a link-local address; if hosts use it, point them at another one", v.Addr)
 			continue
 		}
 		if v.options != "" {
-			p.Remarkf(v.at, "the address is on lo of all directors, without a label or other options; to keep them, use --mode single")
+			cs.Remarkf(v.at, "the address is on lo of all directors, without a label or other options; to keep them, use --mode single")
 		}
-		if p.lacksRouteTo(v) {
-			p.addTaskf(v.at, "a virtual address brings no route to %v; give each director that route, or an address of its own there", v.network())
+		if cs.lacksRouteTo(v) {
+			cs.addTaskf(v.at, "a virtual address brings no route to %v; give each director that route, or an address of its own there", v.network())
 		}
-		if v.device, err = p.findDevice(v, d); err != nil {
+		if v.device, err = cs.findDevice(v, d); err != nil {
 			return err
 		}
-		i := slices.IndexFunc(p.shares, func(s *shareSpec) bool { return s.device == v.device })
+		i := slices.IndexFunc(cs.shares, func(s *shareSpec) bool { return s.device == v.device })
 		if i < 0 {
-			i, p.shares = len(p.shares), append(p.shares, &shareSpec{failoverGroup: failoverGroup{device: v.device}})
+			i, cs.shares = len(cs.shares), append(cs.shares, &shareSpec{failoverGroup: failoverGroup{device: v.device}})
 		}
-		p.shares[i].addrs = append(p.shares[i].addrs, v)
+		cs.shares[i].addrs = append(cs.shares[i].addrs, v)
 	}
 	switch {
-	case len(p.shares) == 0 && in != nil:
+	case len(cs.shares) == 0 && in != nil:
 		return config.Invalidf("the real servers' gateway is the only virtual address; name the clients' with --address")
-	case len(p.shares) == 0:
-		return config.Invalidf("%s has no virtual address; name it with --address, or use --mode single", p.ConvertFrom)
+	case len(cs.shares) == 0:
+		return config.Invalidf("%s has no virtual address; name it with --address, or use --mode single", cs.ConvertFrom)
 	}
-	if err := p.attachNATInside(in); err != nil {
+	if err := cs.attachNATInside(in); err != nil {
 		return err
 	}
-	for _, g := range p.groups {
-		p.attachGroup(g)
+	for _, g := range cs.groups {
+		cs.attachGroup(g)
 	}
 	return nil
 }
 
 // lacksRouteTo reports whether the directors reach the network of v only through v itself.
-func (p *clusterSpec) lacksRouteTo(v virtualAddr) bool {
-	_, found := longestPrefixMatch(p.ownAddrs, v.Addr)
+func (cs *clusterSpec) lacksRouteTo(v virtualAddr) bool {
+	_, found := longestPrefixMatch(cs.ownAddrs, v.Addr)
 	return !found && v.prefixLen > 0 && v.prefixLen < v.BitLen()
 }
 
 // attachGroup gives a group's trackers to all shares that have one of its addresses, and its
 // programs to the first of these.
-func (p *clusterSpec) attachGroup(g *failoverGroup) {
-	shares := slices.DeleteFunc(slices.Clone(p.shares), func(s *shareSpec) bool {
+func (cs *clusterSpec) attachGroup(g *failoverGroup) {
+	shares := slices.DeleteFunc(slices.Clone(cs.shares), func(s *shareSpec) bool {
 		return !slices.ContainsFunc(g.addrs, func(v virtualAddr) bool {
 			return s.hasAddr(v.Addr) || s.natInside != nil && s.natInside.Addr == v.Addr
 		})
 	})
 	if len(shares) == 0 {
-		shares = p.shares[:1]
+		shares = cs.shares[:1]
 	}
 	for _, s := range shares {
 		if len(g.trackers) > 0 && slices.ContainsFunc(s.addrs, func(v virtualAddr) bool { return !containsAddr(g.addrs, v.Addr) }) {
-			p.Remarkf(g.at, "the trackers of %s now count for all addresses on %s; to keep them apart, use --mode single", g.name, s.device)
+			cs.Remarkf(g.at, "the trackers of %s now count for all addresses on %s; to keep them apart, use --mode single", g.name, s.device)
 		}
 		s.trackers = append(s.trackers, g.trackers...)
 	}
 	first := shares[0]
 	if len(first.resources) > 0 && len(g.resources) > 0 {
-		p.Remarkf(g.at, "this line's resources now follow an earlier line's; to run them on another director, use --mode single")
+		cs.Remarkf(g.at, "this line's resources now follow an earlier line's; to run them on another director, use --mode single")
 	}
 	first.resources, first.scripts = append(first.resources, g.resources...), append(first.scripts, g.scripts...)
 }
 
-func (p *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
+func (cs *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
 	type place struct {
 		group  *failoverGroup
 		device string
 	}
 	placeOf := map[netip.Addr]place{}
-	for _, g := range p.groups {
+	for _, g := range cs.groups {
 		s := &shareSpec{failoverGroup: *g}
 		s.addrs = nil
 		for _, v := range g.addrs {
-			if v.device, err = p.findDevice(v, d); err != nil {
+			if v.device, err = cs.findDevice(v, d); err != nil {
 				return err
 			}
 			switch first, isKnown := placeOf[v.Addr]; {
@@ -202,30 +202,30 @@ func (p *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
 			case first.group == g && v.Is6() && v.IsLinkLocalUnicast():
 				// Each interface of a share may have the same link-local address.
 			case first.device != v.device:
-				p.addTaskf(v.at, "%v is not taken on %s, because %s has it already and saru takes an address once; use another one here", v.Addr, v.device, first.device)
+				cs.addTaskf(v.at, "%v is not taken on %s, because %s has it already and saru takes an address once; use another one here", v.Addr, v.device, first.device)
 				continue
 			case first.group != g:
-				p.Remarkf(v.at, "%v stays with %s, which has it too: an address has one owner", v.Addr, first.group.name)
+				cs.Remarkf(v.at, "%v stays with %s, which has it too: an address has one owner", v.Addr, first.group.name)
 				continue
 			}
 			s.addrs = append(s.addrs, v)
 		}
 		// The share's interface need not be the one that carried the old program's heartbeats.
-		if i := slices.IndexFunc(s.addrs, func(v virtualAddr) bool { return !slices.Contains(p.interfacesWithoutMAC, v.device) }); i >= 0 {
+		if i := slices.IndexFunc(s.addrs, func(v virtualAddr) bool { return !slices.Contains(cs.interfacesWithoutMAC, v.device) }); i >= 0 {
 			s.device = s.addrs[i].device
-		} else if s.device = cmp.Or(p.Interface, s.device); s.device == "" && len(p.ownAddrs) > 0 {
-			s.device = p.ownAddrs[0].device
+		} else if s.device = cmp.Or(cs.Interface, s.device); s.device == "" && len(cs.ownAddrs) > 0 {
+			s.device = cs.ownAddrs[0].device
 		}
-		p.shares = append(p.shares, s)
+		cs.shares = append(cs.shares, s)
 	}
-	if err := p.addGatewayAddress(); err != nil {
+	if err := cs.addGatewayAddress(); err != nil {
 		return err
 	}
-	return p.mergeSurplusShares()
+	return cs.mergeSurplusShares()
 }
 
 // mergeSurplusShares merges shares that have the same owner until there are few enough.
-func (p *clusterSpec) mergeSurplusShares() error {
+func (cs *clusterSpec) mergeSurplusShares() error {
 	sameOwner := func(a, b *shareSpec) bool {
 		return slices.Equal(a.preferred, b.preferred) && a.ownRank == b.ownRank && a.noFailback == b.noFailback && a.failbackDelay == b.failbackDelay
 	}
@@ -233,17 +233,17 @@ func (p *clusterSpec) mergeSurplusShares() error {
 	sameDevice := func(a, b *shareSpec) bool { return sameTrackers(a, b) && a.device == b.device }
 	// The merges that change least come first.
 	for _, fit := range []func(a, b *shareSpec) bool{sameDevice, sameTrackers, sameOwner} {
-		for i := len(p.shares) - 1; i > 0 && len(p.shares) > settings.MaxShares; i-- {
-			from := p.shares[i]
-			if j := slices.IndexFunc(p.shares[:i], func(to *shareSpec) bool { return fit(to, from) }); j >= 0 {
-				p.Remarkf(from.at, "this now moves and fails together with %s, because a cluster has at most %d shares", p.shares[j].name, settings.MaxShares)
-				p.shares[j].absorb(&from.failoverGroup)
-				p.shares = slices.Delete(p.shares, i, i+1)
+		for i := len(cs.shares) - 1; i > 0 && len(cs.shares) > settings.MaxShares; i-- {
+			from := cs.shares[i]
+			if j := slices.IndexFunc(cs.shares[:i], func(to *shareSpec) bool { return fit(to, from) }); j >= 0 {
+				cs.Remarkf(from.at, "this now moves and fails together with %s, because a cluster has at most %d shares", cs.shares[j].name, settings.MaxShares)
+				cs.shares[j].absorb(&from.failoverGroup)
+				cs.shares = slices.Delete(cs.shares, i, i+1)
 			}
 		}
 	}
-	if len(p.shares) > settings.MaxShares {
-		return config.Invalidf("%s has more than %d groups that choose their director differently; divide it between two clusters", p.ConvertFrom, settings.MaxShares)
+	if len(cs.shares) > settings.MaxShares {
+		return config.Invalidf("%s has more than %d groups that choose their director differently; divide it between two clusters", cs.ConvertFrom, settings.MaxShares)
 	}
 	return nil
 }
@@ -256,27 +256,27 @@ func (g *failoverGroup) absorb(from *failoverGroup) {
 
 // replaceGroupAddrs makes the groups have just the addresses of --address. An address that the
 // old configuration has too keeps its group and its options. The first group gets the others.
-func (s *importedConfig) replaceGroupAddrs() {
-	if len(s.groups) == 0 {
+func (ic *importedConfig) replaceGroupAddrs() {
+	if len(ic.groups) == 0 {
 		return
 	}
-	kept := make([][]virtualAddr, len(s.groups))
-	for i, v := range s.virtualAddrs {
-		n := slices.IndexFunc(s.groups, func(g *failoverGroup) bool { return containsAddr(g.addrs, v.Addr) })
+	kept := make([][]virtualAddr, len(ic.groups))
+	for i, v := range ic.virtualAddrs {
+		n := slices.IndexFunc(ic.groups, func(g *failoverGroup) bool { return containsAddr(g.addrs, v.Addr) })
 		if n >= 0 {
-			addrs, port, protocol := s.groups[n].addrs, v.port, v.otherProtocol
+			addrs, port, protocol := ic.groups[n].addrs, v.port, v.otherProtocol
 			v = addrs[slices.IndexFunc(addrs, func(old virtualAddr) bool { return old.Addr == v.Addr })]
 			v.port, v.otherProtocol = port, protocol
 		}
-		s.virtualAddrs[i], kept[max(n, 0)] = v, append(kept[max(n, 0)], v)
+		ic.virtualAddrs[i], kept[max(n, 0)] = v, append(kept[max(n, 0)], v)
 	}
 	var groups []*failoverGroup
-	for i, g := range s.groups {
+	for i, g := range ic.groups {
 		if len(g.addrs) > 0 && len(kept[i]) == 0 {
-			s.Remarkf(g.at, "%s is left out, because --address names none of its addresses", g.name)
+			ic.Remarkf(g.at, "%s is left out, because --address names none of its addresses", g.name)
 			continue
 		}
 		g.addrs, groups = kept[i], append(groups, g)
 	}
-	s.groups = groups
+	ic.groups = groups
 }

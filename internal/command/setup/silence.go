@@ -31,39 +31,39 @@ const skewPriority = 154
 
 // noteVRRPTolerance records the tolerance of a group. A sync group moves only when all of its
 // instances have timed out.
-func (s *importedConfig) noteVRRPTolerance(g *failoverGroup, instances []*keepalived.Instance) {
+func (ic *importedConfig) noteVRRPTolerance(g *failoverGroup, instances []*keepalived.Instance) {
 	var longest time.Duration
 	for _, in := range instances {
 		longest = max(longest, in.MasterDownInterval(skewPriority).Round(10*time.Millisecond))
 	}
-	s.silenceTolerances = append(s.silenceTolerances, silenceTolerance{g.at, g.name, longest})
+	ic.silenceTolerances = append(ic.silenceTolerances, silenceTolerance{g.at, g.name, longest})
 }
 
 // chooseLease keeps the old program's tolerance where one director is elected, and otherwise names
 // the difference. All shares have one lease, so the longest tolerance counts.
-func (p *clusterSpec) chooseLease() {
-	if len(p.silenceTolerances) == 0 {
+func (cs *clusterSpec) chooseLease() {
+	if len(cs.silenceTolerances) == 0 {
 		return
 	}
 	byDuration := func(a, b silenceTolerance) int { return cmp.Compare(a.duration, b.duration) }
-	longest := slices.MaxFunc(p.silenceTolerances, byDuration)
+	longest := slices.MaxFunc(cs.silenceTolerances, byDuration)
 	defaultLease := time.Duration(settings.DefaultFile().Timing.Lease)
 	if longest.duration <= defaultLease {
 		return
 	}
-	if !p.electsOwner() {
-		p.Remarkf(longest.at, "%s waited %v for a silent director, and saru waits only for timing.lease; raise that if the machines stall", longest.source, longest.duration)
+	if !cs.electsOwner() {
+		cs.Remarkf(longest.at, "%s waited %v for a silent director, and saru waits only for timing.lease; raise that if the machines stall", longest.source, longest.duration)
 		return
 	}
-	p.lease = min(longest.duration, membership.MaxLease)
-	if p.lease < longest.duration {
-		p.Remarkf(longest.at, "%s waited %v for a silent owner, but timing.lease is %v, its upper limit, so a longer stall now moves the share; for a quicker failover and start, lower it",
-			longest.source, longest.duration, p.lease)
+	cs.lease = min(longest.duration, membership.MaxLease)
+	if cs.lease < longest.duration {
+		cs.Remarkf(longest.at, "%s waited %v for a silent owner, but timing.lease is %v, its upper limit, so a longer stall now moves the share; for a quicker failover and start, lower it",
+			longest.source, longest.duration, cs.lease)
 	} else {
-		p.Remarkf(longest.at, "timing.lease is %v, as long as %s waited for a silent owner; for a quicker failover and start, lower it or remove it, which gives %v",
-			p.lease, longest.source, defaultLease)
+		cs.Remarkf(longest.at, "timing.lease is %v, as long as %s waited for a silent owner; for a quicker failover and start, lower it or remove it, which gives %v",
+			cs.lease, longest.source, defaultLease)
 	}
-	if shortest := slices.MinFunc(p.silenceTolerances, byDuration); shortest.duration < p.lease {
-		p.Remarkf(shortest.at, "%s failed over after %v, and now does after %v, because all shares have one timing.lease", shortest.source, shortest.duration, p.lease)
+	if shortest := slices.MinFunc(cs.silenceTolerances, byDuration); shortest.duration < cs.lease {
+		cs.Remarkf(shortest.at, "%s failed over after %v, and now does after %v, because all shares have one timing.lease", shortest.source, shortest.duration, cs.lease)
 	}
 }

@@ -94,7 +94,7 @@ func (m *Machine) importConfig(ctx context.Context, from string) (*importedConfi
 }
 
 // readFile reads any file that checkd reads. Only keepalived's have VRRP instances.
-func (s *importedConfig) readFile(ctx context.Context, m *Machine, name string) error {
+func (ic *importedConfig) readFile(ctx context.Context, m *Machine, name string) error {
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
 		return config.Invalidf("--from: %w; name a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or %q", err, fromKernelTable)
@@ -105,50 +105,50 @@ func (s *importedConfig) readFile(ctx context.Context, m *Machine, name string) 
 	if err != nil {
 		return err
 	}
-	s.checkdConfig, s.services, s.checkdRemarks = r.File, r.Services, r.Remarks
-	s.convertVRRP(m, keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &s.Report))
+	ic.checkdConfig, ic.services, ic.checkdRemarks = r.File, r.Services, r.Remarks
+	ic.convertVRRP(m, keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &ic.Report))
 	return nil
 }
 
 // addVirtualAddr adds a virtual address. The text may end with a port or with a prefix length.
-func (s *importedConfig) addVirtualAddr(at checks.FileLine, text, device string) {
+func (ic *importedConfig) addVirtualAddr(at checks.FileLine, text, device string) {
 	host, rest, _ := strings.Cut(text, "/")
 	length, _, _ := strings.Cut(rest, "/")
 	// haresources may have an interface in place of the length.
 	bits, _ := strconv.Atoi(length)
 	if a, err := netip.ParseAddrPort(text); err == nil {
-		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a.Addr(), device: device, port: a.Port(), at: at})
+		ic.virtualAddrs = append(ic.virtualAddrs, virtualAddr{Addr: a.Addr(), device: device, port: a.Port(), at: at})
 	} else if a, err := netip.ParseAddr(host); err == nil {
-		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a, device: device, prefixLen: bits, at: at})
+		ic.virtualAddrs = append(ic.virtualAddrs, virtualAddr{Addr: a, device: device, prefixLen: bits, at: at})
 	} else {
-		s.Errorf(at, "%q is not an IP address such as 10.9.0.100", text)
+		ic.Errorf(at, "%q is not an IP address such as 10.9.0.100", text)
 	}
 }
 
-func (s *importedConfig) readKernelIPVSTable(ctx context.Context, m *Machine) (err error) {
-	if s.checkdConfig.Services, err = m.readIPVSTable(); err != nil {
+func (ic *importedConfig) readKernelIPVSTable(ctx context.Context, m *Machine) (err error) {
+	if ic.checkdConfig.Services, err = m.readIPVSTable(); err != nil {
 		return fmt.Errorf("read the IPVS table: %w", err)
 	}
-	for _, service := range s.checkdConfig.Services {
+	for _, service := range ic.checkdConfig.Services {
 		if service.Protocol == "tcp" && !strings.HasSuffix(service.Listen[0], ":0") {
-			service.CheckNames = s.addConnectCheck()
+			service.CheckNames = ic.addConnectCheck()
 		}
 	}
-	s.Remarkf(ipvsTableLocation, "a table has no health checks: TCP servers get a connect check, others none")
-	s.Remarkf(ipvsTableLocation, "a server that is down now may be missing or have weight 0; look at %s", checkdFileName)
-	return s.buildServices(ctx, m, new(checks.Report))
+	ic.Remarkf(ipvsTableLocation, "a table has no health checks: TCP servers get a connect check, others none")
+	ic.Remarkf(ipvsTableLocation, "a server that is down now may be missing or have weight 0; look at %s", checkdFileName)
+	return ic.buildServices(ctx, m, new(checks.Report))
 }
 
-func (s *importedConfig) addConnectCheck() checks.StringList {
-	return checks.StringList{s.checkdConfig.AddCheck(&checks.Check{Connect: new(health.Plain)})}
+func (ic *importedConfig) addConnectCheck() checks.StringList {
+	return checks.StringList{ic.checkdConfig.AddCheck(&checks.Check{Connect: new(health.Plain)})}
 }
 
-// buildServices validates s.checkdConfig, and sets s.services. report has the errors and remarks
+// buildServices validates ic.checkdConfig, and sets ic.services. report has the errors and remarks
 // from reading the files.
-func (s *importedConfig) buildServices(ctx context.Context, m *Machine, report *checks.Report) error {
-	built, err := s.checkdConfig.Build(ctx, m.Resolver, report)
+func (ic *importedConfig) buildServices(ctx context.Context, m *Machine, report *checks.Report) error {
+	built, err := ic.checkdConfig.Build(ctx, m.Resolver, report)
 	if err == nil {
-		s.services, s.checkdRemarks = built.Services, report.Remarks()
+		ic.services, ic.checkdRemarks = built.Services, report.Remarks()
 	}
 	return err
 }

@@ -28,9 +28,9 @@ type vrrpConverter struct {
 	hasMaster                       bool
 }
 
-func (s *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
-	c := &vrrpConverter{importedConfig: s, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
-	s.peers, s.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
+func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
+	c := &vrrpConverter{importedConfig: ic, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
+	ic.peers, ic.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
 	lines, parts := 0, 0
 	for _, from := range vrrp.Groups {
 		leader := findLeadingInstance(from)
@@ -44,7 +44,7 @@ func (s *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 			}
 		}
 		if lines > maxNetworkLines || parts > maxVRRPParts {
-			s.Errorf(from.At, "the file has more than %d addresses, routes and rules, or more than %d instances, trackers and scripts; divide it between clusters", maxNetworkLines, maxVRRPParts)
+			ic.Errorf(from.At, "the file has more than %d addresses, routes and rules, or more than %d instances, trackers and scripts; divide it between clusters", maxNetworkLines, maxVRRPParts)
 			return
 		}
 	}

@@ -215,8 +215,8 @@ func (c *vrrpConverter) remarkOnUseOfKeepalived(at checks.FileLine, scripts []sc
 }
 
 // inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
-func (p *clusterSpec) inspectServiceScripts(m *Machine) {
-	c := &vrrpConverter{importedConfig: p.importedConfig, machine: m}
+func (cs *clusterSpec) inspectServiceScripts(m *Machine) {
+	c := &vrrpConverter{importedConfig: cs.importedConfig, machine: m}
 	for _, service := range c.checkdConfig.Services {
 		for _, alert := range service.Alerts {
 			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {

@@ -31,8 +31,8 @@ const (
 	maxOutput = 1 << 20
 )
 
-// An SSH is the operator's command that reaches other nodes. It is not safe for concurrent use.
-type SSH struct {
+// An Client is the operator's command that reaches other nodes. It is not safe for concurrent use.
+type Client struct {
 	// login is the program with its options, and destination is the word with the placeholder.
 	login       []string
 	destination string
@@ -44,11 +44,11 @@ type SSH struct {
 	hosts     []string
 }
 
-// ParseSSH reads the value of --ssh. Its words are split as in a shell, and nothing is expanded.
+// NewClient reads the value of --ssh. Its words are split as in a shell, and nothing is expanded.
 // The program gets the host, in place of "{}" or else behind its other arguments, and then one
 // argument with the remote shell's command line. Words behind "{}", such as sudo, run on the node.
 // The caller must call Close.
-func ParseSSH(command string) (*SSH, error) {
+func NewClient(command string) (*Client, error) {
 	const example = `write it like --ssh 'ssh -p 2222 admin@{} sudo'`
 	words, err := settings.SplitCommandLine(command)
 	if err != nil {
@@ -62,7 +62,7 @@ func ParseSSH(command string) (*SSH, error) {
 		words = append(words, hostPlaceholder)
 	}
 	at := slices.IndexFunc(words, hasPlaceholder)
-	s := &SSH{login: words[:at], destination: words[at], remotePrefix: words[at+1:]}
+	s := &Client{login: words[:at], destination: words[at], remotePrefix: words[at+1:]}
 	switch {
 	case at == 0:
 		return nil, config.Invalidf("--ssh %q names no program; %s", command, example)
@@ -90,7 +90,7 @@ func CheckHost(host string) error {
 // Run runs saru with the arguments on a host, and returns its standard output as printable text,
 // also after a failure. The output may begin with what the remote shell's startup files print. If
 // the command or ssh ends with a status other than 0, the error is an *Error.
-func (s *SSH) Run(ctx context.Context, host string, stdin []byte, args ...string) (string, error) {
+func (s *Client) Run(ctx context.Context, host string, stdin []byte, args ...string) (string, error) {
 	if err := CheckHost(host); err != nil {
 		return "", err
 	}
@@ -112,7 +112,7 @@ func (s *SSH) Run(ctx context.Context, host string, stdin []byte, args ...string
 }
 
 // command returns the call of the operator's program for a host.
-func (s *SSH) command(ctx context.Context, host string, options []string, remote ...string) *exec.Cmd {
+func (s *Client) command(ctx context.Context, host string, options []string, remote ...string) *exec.Cmd {
 	destination := strings.ReplaceAll(s.destination, hostPlaceholder, host)
 	args := slices.Concat(s.login[1:], s.openSSHOptions(host), options, []string{destination}, remote)
 	cmd := exec.CommandContext(ctx, s.login[0], args...)
@@ -125,7 +125,7 @@ func (s *SSH) command(ctx context.Context, host string, options []string, remote
 // openSSHOptions returns options that end the wait for a dead host, and that share one connection
 // between all commands, so that a password is asked once. They follow the operator's options,
 // because ssh takes the first value of each. Other programs get none.
-func (s *SSH) openSSHOptions(host string) []string {
+func (s *Client) openSSHOptions(host string) []string {
 	if filepath.Base(s.login[0]) != "ssh" {
 		return nil
 	}
@@ -143,12 +143,12 @@ func (s *SSH) openSSHOptions(host string) []string {
 	return append(options, "-oControlMaster=auto", "-oControlPersist=120", "-oControlPath="+s.socketPath(host))
 }
 
-func (s *SSH) socketPath(host string) string {
+func (s *Client) socketPath(host string) string {
 	return filepath.Join(s.socketDir, strconv.Itoa(slices.Index(s.hosts, host)))
 }
 
 // Close ends the shared connections.
-func (s *SSH) Close() {
+func (s *Client) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	for _, host := range s.hosts {
@@ -164,7 +164,7 @@ func (s *SSH) Close() {
 // remoteCommandLine returns the text for the node's login shell, which need not be a Bourne shell.
 // An ordinary user's PATH lacks the folders of saru, and sudo's may lack /usr/local/sbin, so the
 // script finds the program itself.
-func (s *SSH) remoteCommandLine(args []string) string {
+func (s *Client) remoteCommandLine(args []string) string {
 	script := fmt.Sprintf(`PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; saru=$(command -v saru) || exit %d; exec %s "$saru" %s`,
 		statusNotFound, QuoteWords(s.remotePrefix...), QuoteWords(args...))
 	return QuoteWords("sh", "-c", script)

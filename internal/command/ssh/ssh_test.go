@@ -27,7 +27,7 @@ const fakeLogin = `while [ $# -gt 1 ]; do printf '<%s>' "$1"; shift; done; exec 
 
 func run(t *testing.T, command, host string, args ...string) (string, error) {
 	t.Helper()
-	s, err := ParseSSH(command)
+	s, err := NewClient(command)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestOperatorsOptionsComeBeforeOurs(t *testing.T) {
 func TestBadCommandsAndHostsAreRefused(t *testing.T) {
 	installPrograms(t, map[string]string{"login": "echo ran"})
 	for _, command := range []string{"", " ", "{}", "login 'open", "login -l admin sudo", "login {} {}", "login {} -p 22", "no-such-program"} {
-		if _, err := ParseSSH(command); config.ExitStatus(err) != config.BadInputStatus {
+		if _, err := NewClient(command); config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("--ssh %q: %v", command, err)
 		}
 	}

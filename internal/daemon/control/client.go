@@ -101,7 +101,7 @@ type statusError struct {
 	body   string
 }
 
-func (r *statusError) Error() string { return r.body }
+func (e *statusError) Error() string { return e.body }
 
 // IsUnknownRoute reports whether err says that the daemon lacks the route, as an older release
 // may.

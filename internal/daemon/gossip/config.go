@@ -92,13 +92,13 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	return g, nil
 }
 
-func (g *Node) setDelegates(c *memberlist.Config) {
-	c.Delegate, c.Events, c.Conflict, c.Alive = g, g, g, g
+func (node *Node) setDelegates(c *memberlist.Config) {
+	c.Delegate, c.Events, c.Conflict, c.Alive = node, node, node, node
 }
 
 // SetSeeds replaces Config.Seeds.
-func (g *Node) SetSeeds(join []netip.AddrPort) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.seeds = slices.DeleteFunc(slices.Clone(join), func(a netip.AddrPort) bool { return a == g.bindAddr })
+func (node *Node) SetSeeds(join []netip.AddrPort) {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	node.seeds = slices.DeleteFunc(slices.Clone(join), func(a netip.AddrPort) bool { return a == node.bindAddr })
 }

@@ -78,27 +78,27 @@ type Node struct {
 }
 
 // Ready returns a channel that is closed once Run has begun to look for members.
-func (g *Node) Ready() <-chan struct{} { return g.ready }
+func (node *Node) Ready() <-chan struct{} { return node.ready }
 
-func (g *Node) String() string { return "gossip" }
+func (node *Node) String() string { return "gossip" }
 
 // Run contacts missing members until ctx ends, and passes members' addresses to the
 // listener.
-func (g *Node) Run(ctx context.Context) error {
+func (node *Node) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	close(g.ready)
+	close(node.ready)
 	for ctx.Err() == nil {
-		for _, at := range g.reserveAddrsToJoin() {
+		for _, at := range node.reserveAddrsToJoin() {
 			// A join may block on a dead node's address. Events, other joins and the shutdown
 			// must not wait for such joins one after another.
-			wg.Go(func() { g.joinAddr(at) })
+			wg.Go(func() { node.joinAddr(at) })
 		}
 		select {
 		case <-ctx.Done():
-		case <-g.eventsQueued:
-			for _, ev := range g.takeQueuedEvents() {
-				g.handleEvent(ctx, ev)
+		case <-node.eventsQueued:
+			for _, ev := range node.takeQueuedEvents() {
+				node.handleEvent(ctx, ev)
 			}
 		case <-time.After(task.UntilNextPeriod(rejoinInterval)):
 		}
@@ -109,15 +109,15 @@ func (g *Node) Run(ctx context.Context) error {
 // reserveAddrsToJoin returns the addresses of the seeds and former members that are not
 // members now. It marks each as being joined, and does not return it again until joinAddr has
 // finished with it.
-func (g *Node) reserveAddrsToJoin() []string {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (node *Node) reserveAddrsToJoin() []string {
+	node.mu.Lock()
+	defer node.mu.Unlock()
 	var out []string
-	for _, a := range slices.Concat(g.seeds, mapValues(g.knownAddrByName)) {
+	for _, a := range slices.Concat(node.seeds, mapValues(node.knownAddrByName)) {
 		at := netip.AddrPortFrom(a.Addr(), a.Port()+1)
-		there := slices.ContainsFunc(mapValues(g.peersByName), func(p Peer) bool { return p.Addr == at })
-		if text := a.String(); !there && !g.joinsInProgress[text] {
-			g.joinsInProgress[text] = true
+		there := slices.ContainsFunc(mapValues(node.peersByName), func(p Peer) bool { return p.Addr == at })
+		if text := a.String(); !there && !node.joinsInProgress[text] {
+			node.joinsInProgress[text] = true
 			out = append(out, text)
 		}
 	}
@@ -125,15 +125,15 @@ func (g *Node) reserveAddrsToJoin() []string {
 }
 
 // isKnownAddr reports whether a is the address of a seed, a member or a former member.
-func (g *Node) isKnownAddr(a netip.Addr) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, s := range g.seeds {
+func (node *Node) isKnownAddr(a netip.Addr) bool {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	for _, s := range node.seeds {
 		if s.Addr() == a {
 			return true
 		}
 	}
-	for _, e := range g.knownAddrByName {
+	for _, e := range node.knownAddrByName {
 		if e.Addr() == a {
 			return true
 		}
@@ -141,51 +141,51 @@ func (g *Node) isKnownAddr(a netip.Addr) bool {
 	return false
 }
 
-func (g *Node) joinAddr(at string) {
-	if _, err := g.list.Join([]string{at}); err != nil {
-		g.log.Debug("join", "missing", at, "err", err)
+func (node *Node) joinAddr(at string) {
+	if _, err := node.list.Join([]string{at}); err != nil {
+		node.log.Debug("join", "missing", at, "err", err)
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	delete(g.joinsInProgress, at)
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	delete(node.joinsInProgress, at)
 }
 
 func mapValues[K comparable, V any](m map[K]V) []V { return slices.Collect(maps.Values(m)) }
 
-func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
+func (node *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	n := ev.Node
-	if n.Name == g.name || len(n.Name) > maxNameLen {
+	if n.Name == node.name || len(n.Name) > maxNameLen {
 		return
 	}
 	if ev.Event == memberlist.NodeLeave {
-		g.removeMember(n.Name)
+		node.removeMember(n.Name)
 		return
 	}
 	addr, _ := netip.AddrFromSlice(n.Addr)
 	var m metadata
 	if err := json.Unmarshal(n.Meta, &m); err != nil || m.HeartbeatPort == 0 || !addr.Unmap().Is4() {
-		g.log.Warn("gossip: cannot read a member's metadata", "member", n.Name, "addr", addr, "err", err)
+		node.log.Warn("gossip: cannot read a member's metadata", "member", n.Name, "addr", addr, "err", err)
 		return
 	}
 	at := netip.AddrPortFrom(addr.Unmap(), m.HeartbeatPort)
 	if ev.Event == memberlist.NodeJoin {
-		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
+		node.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest, m.LANHost, m.KeepsConns})
-	g.listener.Discovered(ctx, n.Name, at)
+	node.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest, m.LANHost, m.KeepsConns})
+	node.listener.Discovered(ctx, n.Name, at)
 }
 
 // removeMember removes a member. Run keeps contacting it unless its metadata announced a
 // leave. memberlist itself reports a leave and a failure alike.
-func (g *Node) removeMember(name string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	left := g.peersByName[name].State == stateLeft
-	delete(g.peersByName, name)
+func (node *Node) removeMember(name string) {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	left := node.peersByName[name].State == stateLeft
+	delete(node.peersByName, name)
 	if left {
-		delete(g.knownAddrByName, name)
+		delete(node.knownAddrByName, name)
 	}
-	g.log.Info("gossip: member gone", "member", name, "left", left)
+	node.log.Info("gossip: member gone", "member", name, "left", left)
 }
 
 // maxKnownAddrs bounds the members, present and former, whose addresses are remembered.
@@ -193,96 +193,96 @@ const maxKnownAddrs = 4 * maxMembers
 
 // updateMember records a member's metadata and gossip address. A full table evicts former
 // members.
-func (g *Node) updateMember(name string, at netip.AddrPort, p Peer) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.peersByName[name] = p
-	_, known := g.knownAddrByName[name]
-	if !known && len(g.knownAddrByName) >= maxKnownAddrs {
-		maps.DeleteFunc(g.knownAddrByName, func(name string, _ netip.AddrPort) bool { _, there := g.peersByName[name]; return !there })
+func (node *Node) updateMember(name string, at netip.AddrPort, p Peer) {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	node.peersByName[name] = p
+	_, known := node.knownAddrByName[name]
+	if !known && len(node.knownAddrByName) >= maxKnownAddrs {
+		maps.DeleteFunc(node.knownAddrByName, func(name string, _ netip.AddrPort) bool { _, there := node.peersByName[name]; return !there })
 	}
-	if known || len(g.knownAddrByName) < maxKnownAddrs {
-		g.knownAddrByName[name] = at
+	if known || len(node.knownAddrByName) < maxKnownAddrs {
+		node.knownAddrByName[name] = at
 	}
 }
 
 // Members returns the other members, by name.
-func (g *Node) Members() map[string]Peer {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return maps.Clone(g.peersByName)
+func (node *Node) Members() map[string]Peer {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	return maps.Clone(node.peersByName)
 }
 
 // SetState announces this node's state.
-func (g *Node) SetState(state string) { g.updateMetadata(func(m *metadata) { m.State = state }) }
+func (node *Node) SetState(state string) { node.updateMetadata(func(m *metadata) { m.State = state }) }
 
 // NotifyConflict implements memberlist.ConflictDelegate, which is called for two machines with
 // one name. A clone of this node sends no heartbeats while this node serves, so only gossip
 // can report it.
-func (g *Node) NotifyConflict(existing, other *memberlist.Node) {
-	if a, ok := netip.AddrFromSlice(other.Addr); ok && existing.Name == g.name {
-		g.listener.NameConflict(netip.AddrPortFrom(a.Unmap(), other.Port))
+func (node *Node) NotifyConflict(existing, other *memberlist.Node) {
+	if a, ok := netip.AddrFromSlice(other.Addr); ok && existing.Name == node.name {
+		node.listener.NameConflict(netip.AddrPortFrom(a.Unmap(), other.Port))
 	}
 }
 
 // SetWeight announces this node's weight.
-func (g *Node) SetWeight(weight int) { g.updateMetadata(func(m *metadata) { m.Weight = weight }) }
+func (node *Node) SetWeight(weight int) { node.updateMetadata(func(m *metadata) { m.Weight = weight }) }
 
 // SetLANHost announces a host on the clients' LAN that answers this node, or none.
-func (g *Node) SetLANHost(a netip.Addr) { g.updateMetadata(func(m *metadata) { m.LANHost = a }) }
+func (node *Node) SetLANHost(a netip.Addr) { node.updateMetadata(func(m *metadata) { m.LANHost = a }) }
 
 // SetFloodedTraffic announces how many bytes this node has received at the shared MAC, to
 // which switches flood the clients' frames.
-func (g *Node) SetFloodedTraffic(f FloodedTraffic) {
-	g.updateMetadata(func(m *metadata) { m.FloodedTraffic = f })
+func (node *Node) SetFloodedTraffic(f FloodedTraffic) {
+	node.updateMetadata(func(m *metadata) { m.FloodedTraffic = f })
 }
 
 // SetProbeResults announces, in encoded form, whether the test packets that this node sent
 // through other directors were answered.
-func (g *Node) SetProbeResults(text string) {
-	g.updateMetadata(func(m *metadata) { m.ProbeResults = text })
+func (node *Node) SetProbeResults(text string) {
+	node.updateMetadata(func(m *metadata) { m.ProbeResults = text })
 }
 
 // SetReportDigest announces the digest of this node's report. It does not wait until gossip has
 // sent the change.
-func (g *Node) SetReportDigest(digest string) {
-	g.updateMetadataWithin(time.Nanosecond, func(m *metadata) { m.ReportDigest = digest })
+func (node *Node) SetReportDigest(digest string) {
+	node.updateMetadataWithin(time.Nanosecond, func(m *metadata) { m.ReportDigest = digest })
 }
 
 // SetRunsResources announces whether this node runs the resources: the operator's programs
 // from the section [notify], which run on only one director.
-func (g *Node) SetRunsResources(running bool) {
-	g.updateMetadata(func(m *metadata) { m.RunsResources = running })
+func (node *Node) SetRunsResources(running bool) {
+	node.updateMetadata(func(m *metadata) { m.RunsResources = running })
 }
 
 // MembersRunningResources returns the names of the other members that have announced with
 // SetRunsResources that they run the operator's programs.
-func (g *Node) MembersRunningResources() []string {
-	return g.memberNames(func(p Peer) bool { return p.RunsResources })
+func (node *Node) MembersRunningResources() []string {
+	return node.memberNames(func(p Peer) bool { return p.RunsResources })
 }
 
 // RateLimitDrops returns how many connections and datagrams the limits have closed or dropped.
-func (g *Node) RateLimitDrops() (connections, datagrams uint64) {
-	return g.transport.connLimit.Evicted(), g.transport.droppedDatagrams()
+func (node *Node) RateLimitDrops() (connections, datagrams uint64) {
+	return node.transport.connLimit.Evicted(), node.transport.droppedDatagrams()
 }
 
 // SetWantedShape announces the shape that this node's services require: the hash of how they
 // divide packets into buckets. It does not wait until gossip has sent the change, because the
 // caller must go on to load that division into the kernel.
-func (g *Node) SetWantedShape(shape string) {
+func (node *Node) SetWantedShape(shape string) {
 	// A timeout of 0 would wait for ever.
-	g.updateMetadataWithin(time.Nanosecond, func(m *metadata) { m.WantedShape = shape })
+	node.updateMetadataWithin(time.Nanosecond, func(m *metadata) { m.WantedShape = shape })
 }
 
 // DirectorsNotWantingShape returns the names of the directors that have not announced this
 // shape with SetWantedShape.
-func (g *Node) DirectorsNotWantingShape(shape string) []string {
-	return g.memberNames(func(p Peer) bool { return p.Role == "director" && p.WantedShape != shape })
+func (node *Node) DirectorsNotWantingShape(shape string) []string {
+	return node.memberNames(func(p Peer) bool { return p.Role == "director" && p.WantedShape != shape })
 }
 
 // memberNames returns the sorted names of the other members that match.
-func (g *Node) memberNames(match func(Peer) bool) (names []string) {
-	for _, p := range g.Members() {
+func (node *Node) memberNames(match func(Peer) bool) (names []string) {
+	for _, p := range node.Members() {
 		if match(p) {
 			names = append(names, p.Name)
 		}
@@ -293,54 +293,56 @@ func (g *Node) memberNames(match func(Peer) bool) (names []string) {
 
 // updateMetadata changes this node's metadata, and waits up to a second until gossip has sent
 // the change.
-func (g *Node) updateMetadata(change func(m *metadata)) { g.updateMetadataWithin(time.Second, change) }
+func (node *Node) updateMetadata(change func(m *metadata)) {
+	node.updateMetadataWithin(time.Second, change)
+}
 
 // updateMetadataWithin is like updateMetadata, but waits for the given time. memberlist's
 // UpdateNode reads the metadata first and numbers it later, without a lock, so concurrent
 // calls could let older metadata win. Therefore only one caller at a time calls UpdateNode,
 // and repeats the call until nothing has changed meanwhile.
-func (g *Node) updateMetadataWithin(wait time.Duration, change func(m *metadata)) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	was := g.ownMeta
-	if change(&g.ownMeta); g.ownMeta == was {
+func (node *Node) updateMetadataWithin(wait time.Duration, change func(m *metadata)) {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	was := node.ownMeta
+	if change(&node.ownMeta); node.ownMeta == was {
 		return
 	}
-	g.metaChanged = true
-	for g.metaChanged && !g.isAnnouncing {
-		g.metaChanged, g.isAnnouncing = false, true
-		g.mu.Unlock()
-		g.pacer.recheckIdle()
-		if err := g.list.UpdateNode(wait); err != nil {
-			g.log.Debug("gossip: new metadata is not sent yet", "err", err)
+	node.metaChanged = true
+	for node.metaChanged && !node.isAnnouncing {
+		node.metaChanged, node.isAnnouncing = false, true
+		node.mu.Unlock()
+		node.pacer.recheckIdle()
+		if err := node.list.UpdateNode(wait); err != nil {
+			node.log.Debug("gossip: new metadata is not sent yet", "err", err)
 		}
-		g.mu.Lock()
-		g.isAnnouncing = false
+		node.mu.Lock()
+		node.isAnnouncing = false
 	}
 }
 
 // Close leaves the cluster and ends memberlist's goroutines.
-func (g *Node) Close() error {
-	defer g.stopFollowingKeys()
-	g.SetState(stateLeft)
-	if err := g.list.Leave(500 * time.Millisecond); err != nil {
-		g.log.Debug("gossip: leave", "err", err)
+func (node *Node) Close() error {
+	defer node.stopFollowingKeys()
+	node.SetState(stateLeft)
+	if err := node.list.Leave(500 * time.Millisecond); err != nil {
+		node.log.Debug("gossip: leave", "err", err)
 	}
-	if err := g.list.Shutdown(); err != nil {
+	if err := node.list.Shutdown(); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
 	return nil
 }
 
 // NodeMeta implements memberlist.Delegate.
-func (g *Node) NodeMeta(limit int) []byte {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	b, err := json.Marshal(g.ownMeta)
+func (node *Node) NodeMeta(limit int) []byte {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	b, err := json.Marshal(node.ownMeta)
 	// The probe results name members, and may be too long. They are dropped, as the other
 	// fields are indispensable.
 	if len(b) > limit {
-		short := g.ownMeta
+		short := node.ownMeta
 		short.ProbeResults = ""
 		b, err = json.Marshal(short)
 	}
@@ -352,50 +354,50 @@ func (g *Node) NodeMeta(limit int) []byte {
 
 // NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement
 // memberlist.Delegate; gossip carries nothing but metadata.
-func (g *Node) NotifyMsg([]byte) {}
+func (node *Node) NotifyMsg([]byte) {}
 
 // GetBroadcasts returns no messages.
-func (g *Node) GetBroadcasts(int, int) [][]byte { return nil }
+func (node *Node) GetBroadcasts(int, int) [][]byte { return nil }
 
 // LocalState returns no state.
-func (g *Node) LocalState(bool) []byte { return nil }
+func (node *Node) LocalState(bool) []byte { return nil }
 
 // MergeRemoteState does nothing.
-func (g *Node) MergeRemoteState([]byte, bool) {}
+func (node *Node) MergeRemoteState([]byte, bool) {}
 
 // NotifyJoin, NotifyLeave and NotifyUpdate implement memberlist.EventDelegate. They are called
 // under memberlist's lock, so they only queue the event. A full queue drops it. The member's
 // address is then still learned from its heartbeats.
-func (g *Node) NotifyJoin(n *memberlist.Node) { g.queueEvent(memberlist.NodeJoin, n) }
+func (node *Node) NotifyJoin(n *memberlist.Node) { node.queueEvent(memberlist.NodeJoin, n) }
 
 // NotifyLeave queues a leave.
-func (g *Node) NotifyLeave(n *memberlist.Node) { g.queueEvent(memberlist.NodeLeave, n) }
+func (node *Node) NotifyLeave(n *memberlist.Node) { node.queueEvent(memberlist.NodeLeave, n) }
 
 // NotifyUpdate queues a change of metadata.
-func (g *Node) NotifyUpdate(n *memberlist.Node) { g.queueEvent(memberlist.NodeUpdate, n) }
+func (node *Node) NotifyUpdate(n *memberlist.Node) { node.queueEvent(memberlist.NodeUpdate, n) }
 
 // maxQueuedEvents leaves room for a join, an update and a leave of every member.
 const maxQueuedEvents = 3 * maxKnownAddrs
 
 // queueEvent hands an event to Run. It replaces a queued update of the same member by a newer one.
-func (g *Node) queueEvent(t memberlist.NodeEventType, n *memberlist.Node) {
+func (node *Node) queueEvent(t memberlist.NodeEventType, n *memberlist.Node) {
 	copied := *n
 	copied.Meta = bytes.Clone(n.Meta)
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	node.mu.Lock()
+	defer node.mu.Unlock()
 	if t == memberlist.NodeUpdate {
-		g.queuedEvents = slices.DeleteFunc(g.queuedEvents, func(ev memberlist.NodeEvent) bool { return ev.Event == t && ev.Node.Name == n.Name })
+		node.queuedEvents = slices.DeleteFunc(node.queuedEvents, func(ev memberlist.NodeEvent) bool { return ev.Event == t && ev.Node.Name == n.Name })
 	}
-	if len(g.queuedEvents) < maxQueuedEvents {
-		g.queuedEvents = append(g.queuedEvents, memberlist.NodeEvent{Event: t, Node: &copied})
+	if len(node.queuedEvents) < maxQueuedEvents {
+		node.queuedEvents = append(node.queuedEvents, memberlist.NodeEvent{Event: t, Node: &copied})
 	}
-	task.Wake(g.eventsQueued)
+	task.Wake(node.eventsQueued)
 }
 
-func (g *Node) takeQueuedEvents() (all []memberlist.NodeEvent) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	all, g.queuedEvents = g.queuedEvents, nil
+func (node *Node) takeQueuedEvents() (all []memberlist.NodeEvent) {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	all, node.queuedEvents = node.queuedEvents, nil
 	return all
 }
 

@@ -39,8 +39,8 @@ func installKeys(ring *memberlist.Keyring, keys [][]byte) (err error) {
 // CheckNextKeys returns an error if replacing Config.Keys by next would cut this node off from a
 // member. It asks the members themselves, so it sees a reload that one has just finished, and works
 // with all releases. A member that does not answer is no obstacle. It takes at most two seconds.
-func (g *Node) CheckNextKeys(ctx context.Context, next *seal.Keyring) error {
-	if next.OnlyAddsKeysTo(g.keys) {
+func (node *Node) CheckNextKeys(ctx context.Context, next *seal.Keyring) error {
+	if next.OnlyAddsKeysTo(node.keys) {
 		return nil
 	}
 	var (
@@ -48,12 +48,12 @@ func (g *Node) CheckNextKeys(ctx context.Context, next *seal.Keyring) error {
 		mu     sync.Mutex
 		lost   []string
 	)
-	for name, at := range g.memberAddrs() {
+	for name, at := range node.memberAddrs() {
 		identifyWith := func(keys *seal.Keyring) Identity {
-			return Identify(ctx, g.bindAddr.Addr(), at, g.clusterName, keys, g.keyPurpose)
+			return Identify(ctx, node.bindAddr.Addr(), at, node.clusterName, keys, node.keyPurpose)
 		}
 		asking.Go(func() {
-			if identifyWith(next) == OtherKey && identifyWith(g.keys) != OtherKey {
+			if identifyWith(next) == OtherKey && identifyWith(node.keys) != OtherKey {
 				mu.Lock()
 				defer mu.Unlock()
 				lost = append(lost, name)
@@ -68,12 +68,12 @@ func (g *Node) CheckNextKeys(ctx context.Context, next *seal.Keyring) error {
 }
 
 // memberAddrs returns the gossip addresses of the other members, by name.
-func (g *Node) memberAddrs() map[string]netip.AddrPort {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (node *Node) memberAddrs() map[string]netip.AddrPort {
+	node.mu.Lock()
+	defer node.mu.Unlock()
 	addrs := map[string]netip.AddrPort{}
-	for name, at := range g.knownAddrByName {
-		if _, isMember := g.peersByName[name]; isMember {
+	for name, at := range node.knownAddrByName {
+		if _, isMember := node.peersByName[name]; isMember {
 			addrs[name] = at
 		}
 	}

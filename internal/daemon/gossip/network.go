@@ -89,54 +89,54 @@ func openTransport(bind netip.AddrPort, known func(netip.Addr) bool) (*limitedTr
 }
 
 // acceptConns accepts connections until Shutdown.
-func (n *limitedTransport) acceptConns() {
-	for n.acceptLimit.Wait(n.ctx) {
-		c, err := n.tcp.Accept()
+func (t *limitedTransport) acceptConns() {
+	for t.acceptLimit.Wait(t.ctx) {
+		c, err := t.tcp.Accept()
 		// Either Shutdown was called, or the process is out of descriptors for a moment.
 		if err != nil {
-			task.Pause(n.ctx, 100*time.Millisecond)
+			task.Pause(t.ctx, 100*time.Millisecond)
 			continue
 		}
 		at, _ := netip.ParseAddrPort(c.RemoteAddr().String())
 		from := limit.ConnOrigin{From: at.Addr().Unmap()}
-		from.IsUnknownHost = !n.isKnownAddr(from.From)
-		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, releaseSlot: n.connLimit.Admit(from, c)}
-		n.tasks.Go(func() { n.routeConn(g) })
+		from.IsUnknownHost = !t.isKnownAddr(from.From)
+		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, releaseSlot: t.connLimit.Admit(from, c)}
+		t.tasks.Go(func() { t.routeConn(g) })
 	}
 }
 
 // readDatagrams hands datagrams to memberlist until Shutdown.
-func (n *limitedTransport) readDatagrams() {
+func (t *limitedTransport) readDatagrams() {
 	buf := make([]byte, 64<<10)
-	for n.ctx.Err() == nil {
-		size, from, err := n.udp.ReadFromUDPAddrPort(buf)
+	for t.ctx.Err() == nil {
+		size, from, err := t.udp.ReadFromUDPAddrPort(buf)
 		// Either Shutdown was called, or the kernel is out of memory for a moment.
 		if err != nil {
-			task.Pause(n.ctx, 10*time.Millisecond)
+			task.Pause(t.ctx, 10*time.Millisecond)
 			continue
 		}
-		if size == 0 || !n.allowDatagram(from.Addr().Unmap()) {
+		if size == 0 || !t.allowDatagram(from.Addr().Unmap()) {
 			continue
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:size]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
 		select {
-		case n.packets <- p:
-		case <-n.ctx.Done():
+		case t.packets <- p:
+		case <-t.ctx.Done():
 		}
 	}
 }
 
 // allowDatagram reports whether a datagram from an address is within the rate limits.
-func (n *limitedTransport) allowDatagram(from netip.Addr) bool {
-	if n.isKnownAddr(from) {
-		return n.memberDatagramLimit.Allow(from, time.Now())
+func (t *limitedTransport) allowDatagram(from netip.Addr) bool {
+	if t.isKnownAddr(from) {
+		return t.memberDatagramLimit.Allow(from, time.Now())
 	}
-	return n.unknownDatagramLimit.Allow()
+	return t.unknownDatagramLimit.Allow()
 }
 
 // droppedDatagrams returns how many datagrams the rate limits have dropped.
-func (n *limitedTransport) droppedDatagrams() uint64 {
-	return n.unknownDatagramLimit.Delayed() + n.memberDatagramLimit.Refused()
+func (t *limitedTransport) droppedDatagrams() uint64 {
+	return t.unknownDatagramLimit.Delayed() + t.memberDatagramLimit.Refused()
 }
 
 // A limitedConn is a connection with a limit on the bytes read. Close frees its slot in the
@@ -174,35 +174,35 @@ func (c *limitedConn) Close() error {
 
 // FinalAdvertiseAddr, WriteTo, PacketCh, DialTimeout, StreamCh and Shutdown
 // implement memberlist.Transport.
-func (n *limitedTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	return n.bindAddr.Addr().AsSlice(), int(n.bindAddr.Port()), nil
+func (t *limitedTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return t.bindAddr.Addr().AsSlice(), int(t.bindAddr.Port()), nil
 }
 
 // WriteTo sends a datagram.
-func (n *limitedTransport) WriteTo(b []byte, to string) (time.Time, error) {
+func (t *limitedTransport) WriteTo(b []byte, to string) (time.Time, error) {
 	at, err := netip.ParseAddrPort(to)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("gossip to %q: %w", to, err)
 	}
-	_, err = n.udp.WriteToUDPAddrPort(b, at)
+	_, err = t.udp.WriteToUDPAddrPort(b, at)
 	return time.Now(), err
 }
 
 // PacketCh delivers received datagrams.
-func (n *limitedTransport) PacketCh() <-chan *memberlist.Packet { return n.packets }
+func (t *limitedTransport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
 // DialTimeout connects to a member.
-func (n *limitedTransport) DialTimeout(to string, within time.Duration) (net.Conn, error) {
+func (t *limitedTransport) DialTimeout(to string, within time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", to, within)
 }
 
 // StreamCh delivers accepted connections.
-func (n *limitedTransport) StreamCh() <-chan net.Conn { return n.gossipConns }
+func (t *limitedTransport) StreamCh() <-chan net.Conn { return t.gossipConns }
 
 // Shutdown closes the port.
-func (n *limitedTransport) Shutdown() error {
-	n.cancel()
-	err := errors.Join(n.tcp.Close(), n.udp.Close())
-	n.tasks.Wait()
+func (t *limitedTransport) Shutdown() error {
+	t.cancel()
+	err := errors.Join(t.tcp.Close(), t.udp.Close())
+	t.tasks.Wait()
 	return err
 }

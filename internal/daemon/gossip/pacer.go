@@ -77,15 +77,15 @@ func (p *pingPacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) 
 
 // SetPunctualPeerCount sets the number of other members whose heartbeats arrive on time. Pings are rare
 // while all members are punctual. SetPunctualPeerCount never blocks.
-func (g *Node) SetPunctualPeerCount(members int) {
-	g.punctualPeerCount.Store(int64(members))
-	g.pacer.recheckIdle()
+func (node *Node) SetPunctualPeerCount(members int) {
+	node.punctualPeerCount.Store(int64(members))
+	node.pacer.recheckIdle()
 }
 
 // mayPausePings reports whether heartbeats show that all members are alive, and pings have no new
 // metadata to carry.
-func (g *Node) mayPausePings() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.peersByName) > 0 && int(g.punctualPeerCount.Load()) == len(g.peersByName) && !g.isAnnouncing
+func (node *Node) mayPausePings() bool {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	return len(node.peersByName) > 0 && int(node.punctualPeerCount.Load()) == len(node.peersByName) && !node.isAnnouncing
 }

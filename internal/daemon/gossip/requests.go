@@ -21,21 +21,21 @@ const (
 // RequestConns delivers the connections on which other directors send requests. They arrive at
 // the gossip's port too. The receiver closes them. Until it calls a connection's method
 // MarkAuthenticated, that connection may be closed to make room for newer ones.
-func (g *Node) RequestConns() <-chan net.Conn { return g.transport.requestConns }
+func (node *Node) RequestConns() <-chan net.Conn { return node.transport.requestConns }
 
 // Dial connects to a member for a request.
-func (g *Node) Dial(ctx context.Context, name string) (net.Conn, error) {
-	g.mu.Lock()
-	p, there := g.peersByName[name]
-	at := g.knownAddrByName[name]
-	g.mu.Unlock()
+func (node *Node) Dial(ctx context.Context, name string) (net.Conn, error) {
+	node.mu.Lock()
+	p, there := node.peersByName[name]
+	at := node.knownAddrByName[name]
+	node.mu.Unlock()
 	switch {
 	case !there:
-		return nil, fmt.Errorf("%s is unreachable: its machine, its network or its saru is down, or port %d is blocked", name, g.bindAddr.Port())
+		return nil, fmt.Errorf("%s is unreachable: its machine, its network or its saru is down, or port %d is blocked", name, node.bindAddr.Port())
 	case !p.AcceptsRequests:
 		return nil, fmt.Errorf("%s runs saru %s, which takes no requests from other directors; run the command there, or upgrade it", name, p.Version)
 	}
-	d := net.Dialer{Timeout: connectTimeout, LocalAddr: &net.TCPAddr{IP: g.bindAddr.Addr().AsSlice()}}
+	d := net.Dialer{Timeout: connectTimeout, LocalAddr: &net.TCPAddr{IP: node.bindAddr.Addr().AsSlice()}}
 	c, err := d.DialContext(ctx, "tcp", at.String())
 	if err != nil {
 		// A *net.OpError would repeat the address, so it is unwrapped.
@@ -45,8 +45,8 @@ func (g *Node) Dial(ctx context.Context, name string) (net.Conn, error) {
 }
 
 // routeConn hands a connection to memberlist or to RequestConns, by its first byte.
-func (n *limitedTransport) routeConn(c *limitedConn) {
-	ctx, cancel := context.WithTimeout(n.ctx, connectTimeout)
+func (t *limitedTransport) routeConn(c *limitedConn) {
+	ctx, cancel := context.WithTimeout(t.ctx, connectTimeout)
 	defer cancel()
 	stopClosing := context.AfterFunc(ctx, func() { c.Close() })
 	first := make([]byte, 1)
@@ -54,9 +54,9 @@ func (n *limitedTransport) routeConn(c *limitedConn) {
 		c.Close()
 		return
 	}
-	to := n.requestConns
+	to := t.requestConns
 	if c.peeked = first; first[0] == memberlistFirstByte {
-		to = n.gossipConns
+		to = t.gossipConns
 	}
 	select {
 	case to <- c:

@@ -57,9 +57,9 @@ func NewReport(p partition.Plan, set partition.Set) *Report {
 }
 
 // OmitKnownPlan leaves out the plan if its ID is in the comma-separated list known.
-func (t *Report) OmitKnownPlan(known string) {
-	if t.PlanID != "" && slices.Contains(strings.Split(known, ","), t.PlanID) {
-		t.Plan = partition.Plan{}
+func (r *Report) OmitKnownPlan(known string) {
+	if r.PlanID != "" && slices.Contains(strings.Split(known, ","), r.PlanID) {
+		r.Plan = partition.Plan{}
 	}
 }
 
@@ -121,17 +121,17 @@ const maxShares = 64
 // Update stores saru's report of time now. It retains t's plans, so the caller must
 // not change them. A share that is new, or differs in more than its services,
 // starts without history. An invalid report changes nothing.
-func (f *Tracker) Update(now time.Time, t *Report) error {
+func (tracker *Tracker) Update(now time.Time, t *Report) error {
 	if len(t.OtherShares) >= maxShares {
 		return fmt.Errorf("ownership: %d shares are more than %d", len(t.OtherShares)+1, maxShares)
 	}
 	if err := checkRoutedShares(t.RoutedShares); err != nil {
 		return err
 	}
-	f.updateMu.Lock()
-	defer f.updateMu.Unlock()
-	// Only Update changes f.shares, so it may read them without f.mu.
-	last := f.shares
+	tracker.updateMu.Lock()
+	defer tracker.updateMu.Unlock()
+	// Only Update changes tracker.shares, so it may read them without tracker.mu.
+	last := tracker.shares
 	reported := make([]*share, 0, 1+len(t.OtherShares))
 	for i := range 1 + len(t.OtherShares) {
 		one := t
@@ -149,7 +149,7 @@ func (f *Tracker) Update(now time.Time, t *Report) error {
 	}
 	// Reports come four times a second, and usually only their buckets differ.
 	same := slices.EqualFunc(reported, last, func(a, b *share) bool { return a.divider == b.divider })
-	f.updateRouted(now, t.RoutedShares, reported, !same)
+	tracker.updateRouted(now, t.RoutedShares, reported, !same)
 	var byVIP prefix.Map[*share]
 	if !same {
 		for _, s := range slices.Backward(reported) {
@@ -158,29 +158,29 @@ func (f *Tracker) Update(now time.Time, t *Report) error {
 			}
 		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 	for _, s := range reported {
-		s.noteBucketChanges(f.previousShare(now, s), now)
+		s.noteBucketChanges(tracker.previousShare(now, s), now)
 	}
 	if same {
 		for i, s := range reported {
 			*last[i] = *s
 		}
 	} else {
-		f.shares, f.shareByVIP = reported, byVIP
+		tracker.shares, tracker.shareByVIP = reported, byVIP
 	}
-	f.lastReportAt = now
+	tracker.lastReportAt = now
 	return nil
 }
 
 // KnownPlanIDs returns the IDs of the plans in the last report, separated by commas. The next
 // request names them, so that saru need not send those plans again.
-func (f *Tracker) KnownPlanIDs() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (tracker *Tracker) KnownPlanIDs() string {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 	var ids []string
-	for _, s := range f.shares {
+	for _, s := range tracker.shares {
 		if s.planID != "" {
 			ids = append(ids, s.planID)
 		}
@@ -234,9 +234,9 @@ func isSameExceptServices(a, b *partition.Plan) bool {
 
 // previousShare returns next as it was last reported, or nil if the share is new or that
 // report has expired.
-func (f *Tracker) previousShare(now time.Time, next *share) *share {
-	for _, s := range f.shares {
-		if (s.planHash == next.planHash || isSameExceptServices(&s.plan, &next.plan)) && now.Sub(f.lastReportAt) <= MaxReportAge {
+func (tracker *Tracker) previousShare(now time.Time, next *share) *share {
+	for _, s := range tracker.shares {
+		if (s.planHash == next.planHash || isSameExceptServices(&s.plan, &next.plan)) && now.Sub(tracker.lastReportAt) <= MaxReportAge {
 			return s
 		}
 	}
@@ -278,10 +278,10 @@ func (s *share) notePlanChange(before *share, now time.Time) {
 
 // OwnerOf returns the owner of the connection k at time now, and a time since which it has
 // surely been the owner.
-func (f *Tracker) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s := f.shareOf(now, k.Virtual.Addr())
+func (tracker *Tracker) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	s := tracker.shareOf(now, k.Virtual.Addr())
 	if s == nil {
 		return OwnerUnknown, time.Time{}
 	}
@@ -306,37 +306,37 @@ func (f *Tracker) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
 
 // IsProbe reports whether k is one director's probe of another, which is not mirrored.
 // Probes stay in the kernel after saru stops, so even a stale report counts.
-func (f *Tracker) IsProbe(k *conntable.Key) bool {
+func (tracker *Tracker) IsProbe(k *conntable.Key) bool {
 	if k.Protocol != partition.TCP || k.Template {
 		return false
 	}
-	if s := f.routedShareOf(k.Virtual.Addr()); s != nil {
+	if s := tracker.routedShareOf(k.Virtual.Addr()); s != nil {
 		return slices.Contains(s.ProbeSources, k.Client.Addr())
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s, _ := f.shareByVIP.Get(k.Virtual.Addr())
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	s, _ := tracker.shareByVIP.Get(k.Virtual.Addr())
 	return s != nil && slices.Contains(s.probeSources, k.Client.Addr())
 }
 
 // shareOf returns the share that has the virtual address, or nil if no current report has one.
-func (f *Tracker) shareOf(now time.Time, virtual netip.Addr) *share {
-	if now.Sub(f.lastReportAt) > MaxReportAge {
+func (tracker *Tracker) shareOf(now time.Time, virtual netip.Addr) *share {
+	if now.Sub(tracker.lastReportAt) > MaxReportAge {
 		return nil
 	}
-	s, _ := f.shareByVIP.Get(virtual)
+	s, _ := tracker.shareByVIP.Get(virtual)
 	return s
 }
 
 // ShareCount returns how many shares saru reports at time now.
-func (f *Tracker) ShareCount(now time.Time) int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if now.Sub(f.lastReportAt) > MaxReportAge {
+func (tracker *Tracker) ShareCount(now time.Time) int {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	if now.Sub(tracker.lastReportAt) > MaxReportAge {
 		return 0
 	}
-	if set := f.routed.Load(); set != nil {
-		return len(f.shares) + set.reportedCount
+	if set := tracker.routed.Load(); set != nil {
+		return len(tracker.shares) + set.reportedCount
 	}
-	return len(f.shares)
+	return len(tracker.shares)
 }

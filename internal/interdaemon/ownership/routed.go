@@ -68,8 +68,8 @@ func Combine(reports []*Report, knownPlans string) *Report {
 	return &all
 }
 
-// hasBuckets reports whether t describes a share with buckets, and not only routed shares.
-func (t *Report) hasBuckets() bool { return len(t.RoutedShares) == 0 || t.ServedBucketsHex != "" }
+// hasBuckets reports whether r describes a share with buckets, and not only routed shares.
+func (r *Report) hasBuckets() bool { return len(r.RoutedShares) == 0 || r.ServedBucketsHex != "" }
 
 // A routedSet holds the addresses that are known to be routed. It is never changed once made.
 type routedSet struct {
@@ -129,25 +129,25 @@ func newRoutedSet(reported []RoutedShare, withBuckets []*share, earlier []Routed
 	return set
 }
 
-// updateRouted takes the routed shares of a valid report. The caller holds f.updateMu.
-func (f *Tracker) updateRouted(now time.Time, reported []RoutedShare, withBuckets []*share, bucketSharesChanged bool) {
-	switch last := f.routed.Load(); {
+// updateRouted takes the routed shares of a valid report. The caller holds tracker.updateMu.
+func (tracker *Tracker) updateRouted(now time.Time, reported []RoutedShare, withBuckets []*share, bucketSharesChanged bool) {
+	switch last := tracker.routed.Load(); {
 	case last == nil && len(reported) == 0:
 	case last == nil:
-		f.routed.Store(newRoutedSet(reported, nil, nil))
+		tracker.routed.Store(newRoutedSet(reported, nil, nil))
 	case bucketSharesChanged || !slices.EqualFunc(reported, last.shares[:last.reportedCount], RoutedShare.Equal):
-		f.routed.Store(newRoutedSet(reported, withBuckets, last.shares))
-		f.sameSharesSince = now
-	case now.Sub(f.lastReportAt) > MaxReportAge:
-		f.sameSharesSince = now
-	case len(last.shares) > last.reportedCount && now.Sub(f.sameSharesSince) >= forgetRoutedAfter:
-		f.routed.Store(newRoutedSet(reported, nil, nil))
+		tracker.routed.Store(newRoutedSet(reported, withBuckets, last.shares))
+		tracker.sameSharesSince = now
+	case now.Sub(tracker.lastReportAt) > MaxReportAge:
+		tracker.sameSharesSince = now
+	case len(last.shares) > last.reportedCount && now.Sub(tracker.sameSharesSince) >= forgetRoutedAfter:
+		tracker.routed.Store(newRoutedSet(reported, nil, nil))
 	}
 }
 
 // routedShareOf returns the routed share that has the virtual address, or nil.
-func (f *Tracker) routedShareOf(virtual netip.Addr) *RoutedShare {
-	set := f.routed.Load()
+func (tracker *Tracker) routedShareOf(virtual netip.Addr) *RoutedShare {
+	set := tracker.routed.Load()
 	if set == nil {
 		return nil
 	}
@@ -158,25 +158,27 @@ func (f *Tracker) routedShareOf(virtual netip.Addr) *RoutedShare {
 // IsRouted reports whether the virtual address belongs to a routed share. That does not expire
 // with saru's report, because a director without saru still forwards. It ends when saru
 // reports the address in a share with buckets, or has reported without it for forgetRoutedAfter.
-func (f *Tracker) IsRouted(virtual netip.Addr) bool { return f.routedShareOf(virtual) != nil }
+func (tracker *Tracker) IsRouted(virtual netip.Addr) bool {
+	return tracker.routedShareOf(virtual) != nil
+}
 
 // HasRoutedShare reports whether IsRouted is true for any address.
-func (f *Tracker) HasRoutedShare() bool { return len(f.RoutedShares()) > 0 }
+func (tracker *Tracker) HasRoutedShare() bool { return len(tracker.RoutedShares()) > 0 }
 
 // RoutedShares returns the shares for whose addresses IsRouted is true. The caller must not
 // change them.
-func (f *Tracker) RoutedShares() []RoutedShare {
-	if set := f.routed.Load(); set != nil {
+func (tracker *Tracker) RoutedShares() []RoutedShare {
+	if set := tracker.routed.Load(); set != nil {
 		return set.shares
 	}
 	return nil
 }
 
 // RestoreRoutedShares takes the result of RoutedShares from an earlier run. Call it before Update.
-func (f *Tracker) RestoreRoutedShares(shares []RoutedShare) error {
+func (tracker *Tracker) RestoreRoutedShares(shares []RoutedShare) error {
 	if err := checkRoutedShares(shares); err != nil {
 		return err
 	}
-	f.routed.Store(newRoutedSet(nil, nil, shares))
+	tracker.routed.Store(newRoutedSet(nil, nil, shares))
 	return nil
 }

@@ -11,8 +11,8 @@ import (
 )
 
 // Text describes the conflict and its remedy.
-func (s AddressConflict) Text() string {
-	cause, remedy := describeConflicts([]AddressConflict{s})
+func (c AddressConflict) Text() string {
+	cause, remedy := describeConflicts([]AddressConflict{c})
 	return cause + ": " + remedy
 }
 

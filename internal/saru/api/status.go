@@ -306,12 +306,12 @@ type RejectedPeer struct {
 }
 
 // Text names the sender, the reason for the rejection and the remedy.
-func (f *RejectedPeer) Text() string {
-	who := f.SourceAddr
-	if f.Name != "" {
-		who = f.Name + " at " + f.SourceAddr
+func (p *RejectedPeer) Text() string {
+	who := p.SourceAddr
+	if p.Name != "" {
+		who = p.Name + " at " + p.SourceAddr
 	}
-	return who + " " + f.RejectionReason
+	return who + " " + p.RejectionReason
 }
 
 // A SetWeightRequest is the body of POST /weight.

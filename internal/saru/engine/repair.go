@@ -30,33 +30,33 @@ const intactState = "intact"
 
 var errChangedByOtherProgram = errors.New("it differs from the table that saru wrote")
 
-func (t *RepairableFilter) String() string { return "the table " + t.tableName }
+func (f *RepairableFilter) String() string { return "the table " + f.tableName }
 
 // Alarm implements desired.SelfWatchingObject. It fires when a heartbeat finds the filter gone.
-func (t *RepairableFilter) Alarm() <-chan struct{} { return t.applier.verifyRequests }
+func (f *RepairableFilter) Alarm() <-chan struct{} { return f.applier.verifyRequests }
 
 // Wanted implements desired.Object.
-func (t *RepairableFilter) Wanted() desired.State { return desired.State{t.String(): intactState} }
+func (f *RepairableFilter) Wanted() desired.State { return desired.State{f.String(): intactState} }
 
 // Found implements desired.Object.
-func (t *RepairableFilter) Found() (desired.State, error) {
+func (f *RepairableFilter) Found() (desired.State, error) {
 	const unread = "cannot read the nftables table; trying again each second"
-	found := t.Wanted()
+	found := f.Wanted()
 	// Verify reads all rules, which is slow. It runs outside the applier's goroutine, so that
 	// it cannot delay the takeover of a dead director's buckets.
-	same, err := t.applier.filter.Verify()
-	return found, t.applier.runBetweenChanges(t.ctx, func() error {
+	same, err := f.applier.filter.Verify()
+	return found, f.applier.runBetweenChanges(f.ctx, func() error {
 		// The applier may have replaced the filter meanwhile, so verify it again.
 		if !same && err == nil {
-			same, err = t.applier.filter.Verify()
+			same, err = f.applier.filter.Verify()
 		}
 		if err != nil {
-			t.applier.logOnce(t.applier.log.Warn, unread, err)
+			f.applier.logOnce(f.applier.log.Warn, unread, err)
 			return err
 		}
-		delete(t.applier.loggedErrors, unread)
+		delete(f.applier.loggedErrors, unread)
 		if !same {
-			found[t.String()] = "gone or changed"
+			found[f.String()] = "gone or changed"
 		}
 		return nil
 	})
@@ -64,13 +64,13 @@ func (t *RepairableFilter) Found() (desired.State, error) {
 
 // Restore implements desired.Object. The new filter admits nothing until the protocol opens
 // its buckets again.
-func (t *RepairableFilter) Restore() error {
-	return t.applier.runBetweenChanges(t.ctx, func() error {
-		if _, err := t.applier.replaceFilter(errChangedByOtherProgram); err != nil {
+func (f *RepairableFilter) Restore() error {
+	return f.applier.runBetweenChanges(f.ctx, func() error {
+		if _, err := f.applier.replaceFilter(errChangedByOtherProgram); err != nil {
 			return err
 		}
-		t.applier.queueCall(t.ctx, func(c *membership.Core, now time.Duration) {
-			t.applier.filterReplacements++
+		f.applier.queueCall(f.ctx, func(c *membership.Core, now time.Duration) {
+			f.applier.filterReplacements++
 			c.NoteTableReplaced(now)
 		})
 		return nil

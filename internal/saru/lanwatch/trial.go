@@ -61,14 +61,14 @@ type FloodDetector struct {
 }
 
 // IsLANFlooding reports whether clients should send to the shared MAC. It never blocks.
-func (t *FloodDetector) IsLANFlooding() bool {
-	mode, _ := t.ModeInUse()
+func (d *FloodDetector) IsLANFlooding() bool {
+	mode, _ := d.ModeInUse()
 	return mode == settings.ModeFlood.String()
 }
 
 // ModeInUse returns the mode in use, and the reason if it is forward.
-func (t *FloodDetector) ModeInUse() (mode, why string) {
-	switch why := t.noFloodingReason.Load(); {
+func (d *FloodDetector) ModeInUse() (mode, why string) {
+	switch why := d.noFloodingReason.Load(); {
 	case why == nil:
 		return settings.ModeForward.String(), reasonFloodingUnconfirmed
 	case *why != "":
@@ -79,8 +79,8 @@ func (t *FloodDetector) ModeInUse() (mode, why string) {
 
 // Run sends and counts votes until ctx ends. Its socket also makes the interface
 // receive the clients' frames to the shared MAC.
-func (t *FloodDetector) Run(ctx context.Context) (err error) {
-	s := t.Settings
+func (d *FloodDetector) Run(ctx context.Context) (err error) {
+	s := d.Settings
 	conn, err := openFloodVoteConn(s)
 	// The interface existed a moment ago, so an error means that it is being recreated.
 	if err != nil {
@@ -91,19 +91,19 @@ func (t *FloodDetector) Run(ctx context.Context) (err error) {
 	conn.SkipsFramesToOwnMAC = true
 	counter := floodVoteCounter{voteLifetime: 3*floodVoteInterval + s.Lease, voteByDirector: map[string]floodVote{}}
 	for start := time.Now(); ; {
-		snap, err := t.Engine.Snapshot(ctx)
+		snap, err := d.Engine.Snapshot(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
 		now := time.Since(start)
 		if n := receiveFloodVotes(conn, s.ID, now, &counter); n > 0 {
-			t.Engine.CountDroppedMessages(ctx, errBadFloodVote, n)
+			d.Engine.CountDroppedMessages(ctx, errBadFloodVote, n)
 		}
-		yes, whyNot := counter.tally(now, otherDirectors(&snap), t.AreProbesFailing())
+		yes, whyNot := counter.tally(now, otherDirectors(&snap), d.AreProbesFailing())
 		// A ballot always marshals.
 		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes})
 		conn.Send(plain, nil)
-		t.publishResult(whyNot)
+		d.publishResult(whyNot)
 		if !task.Pause(ctx, floodVoteInterval) {
 			return nil
 		}
@@ -128,19 +128,19 @@ func otherDirectors(s *membership.Snapshot) (names []string) {
 	return names
 }
 
-func (t *FloodDetector) publishResult(whyNot string) {
-	flooded := t.IsLANFlooding()
-	t.noFloodingReason.Store(&whyNot)
-	if t.IsLANFlooding() == flooded {
+func (d *FloodDetector) publishResult(whyNot string) {
+	flooded := d.IsLANFlooding()
+	d.noFloodingReason.Store(&whyNot)
+	if d.IsLANFlooding() == flooded {
 		return
 	}
-	t.OnResultChanged()
+	d.OnResultChanged()
 	text := "using mode flood: flooded frames reach all directors"
 	if flooded {
 		text = "using mode forward: " + whyNot
 	}
-	t.Log.Info(text)
-	t.Events.Note(eventlog.KindLAN, "%s", text)
+	d.Log.Info(text)
+	d.Events.Note(eventlog.KindLAN, "%s", text)
 }
 
 // receiveFloodVotes reads the waiting frames, and adds the votes for one share to counter. It

@@ -77,8 +77,8 @@ func CheckAddresses(s *settings.Share) error {
 }
 
 // listObstacles returns the result of each check of the LAN, which is nil if it has passed.
-func (p *lanAddresses) listObstacles(s *settings.Share) []error {
-	return []error{requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress(s), p.requireNotHiddenByVRF(s)}
+func (l *lanAddresses) listObstacles(s *settings.Share) []error {
+	return []error{requireInterfaceUp(l.device), l.requireIPv6(), l.requireNotMachinesOwnAddress(s), l.requireNotHiddenByVRF(s)}
 }
 
 // requireInterfaceUp returns an error if an interface exists and is down. A carrier is not
@@ -92,18 +92,18 @@ func requireInterfaceUp(device string) error {
 }
 
 // requireIPv6 returns an error if an address needs IPv6, and the LAN interface or lo lacks it.
-func (p *lanAddresses) requireIPv6() error {
+func (l *lanAddresses) requireIPv6() error {
 	const sysctls = "/proc/sys/net/ipv6/conf/"
-	i := slices.IndexFunc(p.vips, func(v netip.Prefix) bool { return v.Addr().Is6() })
+	i := slices.IndexFunc(l.vips, func(v netip.Prefix) bool { return v.Addr().Is6() })
 	if i < 0 {
 		return nil
 	}
 	if _, err := os.Stat(sysctls); errors.Is(err, fs.ErrNotExist) {
-		return config.NotReadyf("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", p.configKey, settings.VIPText(p.vips[i]))
+		return config.NotReadyf("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", l.configKey, settings.VIPText(l.vips[i]))
 	}
-	for _, device := range []string{"lo", p.device} {
+	for _, device := range []string{"lo", l.device} {
 		if b, err := os.ReadFile(sysctls + device + "/disable_ipv6"); err == nil && strings.TrimSpace(string(b)) != "0" {
-			return config.NotReadyf("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", p.configKey, settings.VIPText(p.vips[i]), device)
+			return config.NotReadyf("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", l.configKey, settings.VIPText(l.vips[i]), device)
 		}
 	}
 	return nil
@@ -112,12 +112,12 @@ func (p *lanAddresses) requireIPv6() error {
 // requireNotMachinesOwnAddress returns an error if a shared address is the machine's own. saru
 // would announce that address at the shared MAC, and the neighbours could no longer reach the
 // machine.
-func (p *lanAddresses) requireNotMachinesOwnAddress(s *settings.Share) error {
-	all, err := findStrayVIPs(s, p.vips)
+func (l *lanAddresses) requireNotMachinesOwnAddress(s *settings.Share) error {
+	all, err := findStrayVIPs(s, l.vips)
 	for _, a := range all {
 		if a.interfaceHasOnlyVIPs {
 			return config.NotReadyf("%s has %v, which is this machine's own address on %s; %s; otherwise share another address, or give %[3]s another one and %[5]s",
-				p.configKey, a.prefix.Addr(), a.device, adviceToLeaveAddresses("it"), AdviceToRemoveAddress(a.prefix, a.device))
+				l.configKey, a.prefix.Addr(), a.device, adviceToLeaveAddresses("it"), AdviceToRemoveAddress(a.prefix, a.device))
 		}
 	}
 	return err

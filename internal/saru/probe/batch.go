@@ -35,12 +35,12 @@ func (b *batch) addSYNs(count int, nextService func() int) {
 func (b *batch) addSYNsTo(service, count int) { b.addSYNs(count, func() int { return service }) }
 
 // planBatch returns the next probes for a director.
-func (w *Scheduler) planBatch(now time.Duration, r *peerRecord, d Director, c Cluster) (b batch) {
+func (sc *Scheduler) planBatch(now time.Duration, r *peerRecord, d Director, c Cluster) (b batch) {
 	if !c.ExpectsSYNACK || c.IsPathUnproven {
 		// Bursts would show nothing at a closed port, and a router may log each probe.
 		a := Attempt{Kind: ACKProbe, ServiceIndex: r.lastAnsweredService}
 		if !d.ResetsUnknownConns || r.batchesSent%2 == 1 {
-			a = Attempt{Kind: SYNProbe, ServiceIndex: r.nextInTurn(w.allServices())}
+			a = Attempt{Kind: SYNProbe, ServiceIndex: r.nextInTurn(sc.allServices())}
 		}
 		return batch{[]Attempt{a}, 1}
 	}
@@ -48,21 +48,21 @@ func (w *Scheduler) planBatch(now time.Duration, r *peerRecord, d Director, c Cl
 		b.probes = append(b.probes, Attempt{Kind: ACKProbe, ServiceIndex: r.lastAnsweredService})
 	}
 	if r.consecutiveFailedSYNs > 0 {
-		w.planAfterFailure(now, r, &b)
+		sc.planAfterFailure(now, r, &b)
 		// While real servers are dead, failures go on and on. They must not use up the reserve.
-		if w.reported.HasScatteredFailures {
+		if sc.reported.HasScatteredFailures {
 			b.needed = min(b.needed, minBatchBudget-1)
 		}
 	} else {
-		w.planWhileAnswered(now, r, &b)
+		sc.planWhileAnswered(now, r, &b)
 	}
 	return b
 }
 
 // planWhileAnswered adds a SYN for the service that is next in turn, and more for a service that
 // may be failing or recovering. A service that may fail is never probed alone.
-func (w *Scheduler) planWhileAnswered(now time.Duration, r *peerRecord, b *batch) {
-	likely, next := w.likelyServices(r), r.nextInTurn(w.allServices())
+func (sc *Scheduler) planWhileAnswered(now time.Duration, r *peerRecord, b *batch) {
+	likely, next := sc.likelyServices(r), r.nextInTurn(sc.allServices())
 	addExtra := func(service, count int) {
 		b.addSYNsTo(service, count)
 		for i := len(b.probes) - count; i < len(b.probes); i++ {
@@ -74,30 +74,30 @@ func (w *Scheduler) planWhileAnswered(now time.Duration, r *peerRecord, b *batch
 	}
 	addExtra(next, 1)
 	b.needed = len(b.probes)
-	if service, ok := w.findUndecidedService(r); ok {
+	if service, ok := sc.findUndecidedService(r); ok {
 		count := smallBatchSize
 		if s := &r.services[service]; s.isFailing && s.acceptedRun() > smallBatchSize+acceptedRunForHope {
 			// The service has very likely recovered, and health should say so soon.
 			count = burstSize
 		}
 		addExtra(service, count)
-	} else if w.needsComparison(now) {
-		b.addSYNsTo(likely.firstFrom(r.lastAnsweredService), max(1, smallBatchSize/len(w.recordByDirector)))
-	} else if service, ok := w.findServiceToRecheck(r); ok && service != next {
+	} else if sc.needsComparison(now) {
+		b.addSYNsTo(likely.firstFrom(r.lastAnsweredService), max(1, smallBatchSize/len(sc.recordByDirector)))
+	} else if service, ok := sc.findServiceToRecheck(r); ok && service != next {
 		addExtra(service, 1)
 	}
 }
 
 // planAfterFailure adds SYNs that search for any service that works through the director.
-func (w *Scheduler) planAfterFailure(now time.Duration, r *peerRecord, b *batch) {
-	likely, untried := w.likelyServices(r), r.untried
+func (sc *Scheduler) planAfterFailure(now time.Duration, r *peerRecord, b *batch) {
+	likely, untried := sc.likelyServices(r), r.untried
 	nextLikely := func() int {
 		r.nextLikelyService = likely.firstFrom(r.nextLikelyService + 1)
 		return r.nextLikelyService
 	}
 	nextOther := func() int {
 		if untried == 0 {
-			return r.nextInTurn(w.allServices())
+			return r.nextInTurn(sc.allServices())
 		}
 		service := r.nextInTurn(untried)
 		untried &^= 1 << service
@@ -108,14 +108,14 @@ func (w *Scheduler) planAfterFailure(now time.Duration, r *peerRecord, b *batch)
 		b.addSYNs(smallBatchSize, nextLikely)
 	case !r.hasFailedEverywhere() && !r.view.isFinal():
 		b.addSYNs(burstSize/3, nextLikely)
-		b.addSYNs(max(burstSize-burstSize/3, (len(w.services)+burstsToTryAll-1)/burstsToTryAll), nextOther)
+		b.addSYNs(max(burstSize-burstSize/3, (len(sc.services)+burstsToTryAll-1)/burstsToTryAll), nextOther)
 	default:
 		b.addSYNs(1, nextLikely)
-		if len(w.services) > 1 {
+		if len(sc.services) > 1 {
 			b.addSYNs(1, nextOther)
 		}
 		b.needed = len(b.probes)
-		if w.IsHurried(now) || w.reported.HasScatteredFailures || r.awaitsMoreFailures() {
+		if sc.IsHurried(now) || sc.reported.HasScatteredFailures || r.awaitsMoreFailures() {
 			b.addSYNs(smallBatchSize-1, nextLikely)
 		}
 		return
@@ -125,19 +125,19 @@ func (w *Scheduler) planAfterFailure(now time.Duration, r *peerRecord, b *batch)
 
 // likelyServices returns the services that are most likely to accept a connection through a
 // director. The set is never empty.
-func (w *Scheduler) likelyServices(r *peerRecord) ServiceSet {
+func (sc *Scheduler) likelyServices(r *peerRecord) ServiceSet {
 	own := r.servicesWhere(func(s *serviceRecord) bool { return s.wasLastAccepted && !s.isFailing })
-	for _, set := range []ServiceSet{own, w.reported.Answered &^ w.reported.Failing, w.reported.Answered, w.everAnswered} {
+	for _, set := range []ServiceSet{own, sc.reported.Answered &^ sc.reported.Failing, sc.reported.Answered, sc.everAnswered} {
 		if set != 0 {
 			return set
 		}
 	}
-	return w.allServices()
+	return sc.allServices()
 }
 
 // findUndecidedService returns a service that may have begun to fail, or to recover. It stays
 // with one service until that is decided, so that the first result comes soon.
-func (w *Scheduler) findUndecidedService(r *peerRecord) (service int, ok bool) {
+func (sc *Scheduler) findUndecidedService(r *peerRecord) (service int, ok bool) {
 	undecided := r.servicesWhere((*serviceRecord).isUndecided)
 	if undecided == 0 {
 		return 0, false
@@ -148,9 +148,9 @@ func (w *Scheduler) findUndecidedService(r *peerRecord) (service int, ok bool) {
 
 // findServiceToRecheck returns the least recently tried service among those that fail through
 // any director. Otherwise a change there would be noticed only at the service's turn.
-func (w *Scheduler) findServiceToRecheck(r *peerRecord) (service int, ok bool) {
+func (sc *Scheduler) findServiceToRecheck(r *peerRecord) (service int, ok bool) {
 	// The results of a service that is both answered and failing may be outdated, so it goes first.
-	for _, set := range []ServiceSet{w.reported.Failing & w.reported.Answered, w.reported.Failing} {
+	for _, set := range []ServiceSet{sc.reported.Failing & sc.reported.Answered, sc.reported.Failing} {
 		for i := range r.services {
 			if last := r.services[i].lastBatch; set.Has(i) && last < r.batchesSent-1 && (!ok || last < r.services[service].lastBatch) {
 				service, ok = i, true

@@ -53,7 +53,7 @@ type SingleModeInput struct {
 }
 
 // ProbeInterval returns the usual time between two probes of one director.
-func (w *Scheduler) ProbeInterval() time.Duration { return w.roundInterval }
+func (sc *Scheduler) ProbeInterval() time.Duration { return sc.roundInterval }
 
 // An ownerResult sums up the probes through the owner, on all paths that count.
 type ownerResult uint8

@@ -104,8 +104,8 @@ func (s *serviceRecord) acceptedRun() int { return bits.TrailingZeros64(s.histor
 
 // forgetPartialFailure discards the failures of a service whose real servers have changed, since a
 // health check has probably taken the dead one out. A service that accepts nothing keeps its result.
-func (w *Scheduler) forgetPartialFailure(service int) {
-	for _, r := range w.recordByDirector {
+func (sc *Scheduler) forgetPartialFailure(service int) {
+	for _, r := range sc.recordByDirector {
 		if s := &r.services[service]; s.isAnswered() || !s.isFailing {
 			s.recover()
 			r.scatter = 0
@@ -115,14 +115,14 @@ func (w *Scheduler) forgetPartialFailure(service int) {
 
 // clearRecoveredService ends the failure of a service if enough connections were accepted in a
 // row. The runs through all directors add up, so that a larger cluster does not take longer.
-func (w *Scheduler) clearRecoveredService(service int) {
+func (sc *Scheduler) clearRecoveredService(service int) {
 	total := 0
-	for _, r := range w.recordByDirector {
+	for _, r := range sc.recordByDirector {
 		if s := &r.services[service]; s.isFailing {
 			total += s.acceptedRun()
 		}
 	}
-	for _, r := range w.recordByDirector {
+	for _, r := range sc.recordByDirector {
 		if s := &r.services[service]; s.isFailing && total >= acceptedRunToRecover && s.acceptedRun() >= acceptedRunForHope {
 			s.recover()
 			r.scatter = 0

@@ -141,38 +141,38 @@ const minBatchBudget = 3
 
 // DueProbes returns the probes that are due. The caller must pass the outcome of each to
 // RecordOutcome, soon after ReplyTimeout at the latest. Call DueProbes about every 100 ms.
-func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
+func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 	if len(c.Services) == 0 {
 		c.Services = make([]Service, max(1, c.ServiceCount))
 	}
-	w.setServices(c.Services)
-	watched := DirectorsProbedBy(w.ownName, c.Directors)
-	maps.DeleteFunc(w.recordByDirector, func(name string, _ *peerRecord) bool { return !slices.Contains(watched, name) })
+	sc.setServices(c.Services)
+	watched := DirectorsProbedBy(sc.ownName, c.Directors)
+	maps.DeleteFunc(sc.recordByDirector, func(name string, _ *peerRecord) bool { return !slices.Contains(watched, name) })
 	for _, name := range watched {
-		if w.recordByDirector[name] == nil {
-			w.recordByDirector[name] = &peerRecord{nextProbeAt: now, lastOutcomeAt: now, services: make([]serviceRecord, len(w.services))}
+		if sc.recordByDirector[name] == nil {
+			sc.recordByDirector[name] = &peerRecord{nextProbeAt: now, lastOutcomeAt: now, services: make([]serviceRecord, len(sc.services))}
 		}
 	}
 	// If the budget does not allow all probes, the most overdue go first.
 	slices.SortStableFunc(watched, func(a, b string) int {
-		return cmp.Compare(w.recordByDirector[a].nextProbeAt, w.recordByDirector[b].nextProbeAt)
+		return cmp.Compare(sc.recordByDirector[a].nextProbeAt, sc.recordByDirector[b].nextProbeAt)
 	})
 	for _, name := range watched {
-		r := w.recordByDirector[name]
+		r := sc.recordByDirector[name]
 		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
-		w.forgetOldResults(now, r, d, &c)
-		if r.hasBuckets = d.HasBuckets; !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || w.budget.available(now) < minBatchBudget {
+		sc.forgetOldResults(now, r, d, &c)
+		if r.hasBuckets = d.HasBuckets; !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || sc.budget.available(now) < minBatchBudget {
 			continue
 		}
-		r.rules = w.rulesFor(name, c)
+		r.rules = sc.rulesFor(name, c)
 		r.rules.lacksACKProbes = !c.ExpectsSYNACK && !d.ResetsUnknownConns
-		b := w.planBatch(now, r, d, c)
-		probes := b.probes[:min(len(b.probes), max(b.needed, w.budget.spare(now)), w.budget.available(now))]
-		w.budget.spend(now, len(probes))
+		b := sc.planBatch(now, r, d, c)
+		probes := b.probes[:min(len(b.probes), max(b.needed, sc.budget.spare(now)), sc.budget.available(now))]
+		sc.budget.spend(now, len(probes))
 		r.batchesSent++
 		r.awaited, r.batchSentAt = len(probes), now
 		// A director that watches many others probes each of them less often.
-		r.nextProbeAt = now + w.roundInterval*time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
+		r.nextProbeAt = now + sc.roundInterval*time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
 		for _, a := range probes {
 			if a.ToDirector = name; a.Kind == ACKProbe {
 				r.ackSentAt = now
@@ -186,8 +186,8 @@ func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 }
 
 // forgetOldResults makes a director's View unknown if no probe has had an outcome for long.
-func (w *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Director, c *Cluster) {
-	lifetime := roundsUntilViewExpires * w.roundInterval
+func (sc *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Director, c *Cluster) {
+	lifetime := roundsUntilViewExpires * sc.roundInterval
 	switch {
 	case d.HasBuckets:
 	case c.HasSingleOwner && !c.IsPathUnproven:
@@ -201,20 +201,20 @@ func (w *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Directo
 	}
 	if now-r.lastOutcomeAt >= lifetime && r.awaited == 0 {
 		*r = peerRecord{
-			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: make([]serviceRecord, len(w.services)),
+			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: make([]serviceRecord, len(sc.services)),
 			firewallDropsACKProbes: r.firewallDropsACKProbes, hasClosedPortReplied: r.hasClosedPortReplied,
 		}
 	}
 }
 
 // setServices adopts a list of services. Those that were in the old list keep their results.
-func (w *Scheduler) setServices(services []Service) {
-	old := w.services
-	w.services = services
+func (sc *Scheduler) setServices(services []Service) {
+	old := sc.services
+	sc.services = services
 	if slices.EqualFunc(old, services, func(a, b Service) bool { return a.Addr == b.Addr }) {
 		for i := range services {
 			if services[i].ServersID != old[i].ServersID {
-				w.forgetPartialFailure(i)
+				sc.forgetPartialFailure(i)
 			}
 		}
 		return
@@ -222,12 +222,12 @@ func (w *Scheduler) setServices(services []Service) {
 	oldIndex, everAnswered := make([]int, len(services)), ServiceSet(0)
 	for i, s := range services {
 		oldIndex[i] = slices.IndexFunc(old, func(o Service) bool { return o.Addr == s.Addr })
-		if oldIndex[i] >= 0 && w.everAnswered.Has(oldIndex[i]) {
+		if oldIndex[i] >= 0 && sc.everAnswered.Has(oldIndex[i]) {
 			everAnswered |= 1 << i
 		}
 	}
-	w.listID, w.everAnswered, w.reported = listIDOf(services), everAnswered, ServiceResults{}
-	for _, r := range w.recordByDirector {
+	sc.listID, sc.everAnswered, sc.reported = listIDOf(services), everAnswered, ServiceResults{}
+	for _, r := range sc.recordByDirector {
 		records := make([]serviceRecord, len(services))
 		for i, from := range oldIndex {
 			if from >= 0 {
@@ -235,15 +235,15 @@ func (w *Scheduler) setServices(services []Service) {
 			}
 		}
 		// The outcomes of a batch that is under way are dropped, since its indexes are outdated.
-		r.services, r.untried, r.lastAnsweredService, r.awaited, r.results = records, w.allServices(), 0, 0, nil
+		r.services, r.untried, r.lastAnsweredService, r.awaited, r.results = records, sc.allServices(), 0, 0, nil
 	}
 }
 
-func (w *Scheduler) allServices() ServiceSet { return firstServices(len(w.services)) }
+func (sc *Scheduler) allServices() ServiceSet { return firstServices(len(sc.services)) }
 
 // pinningServices returns the services that give all of this director's probes to one real server.
-func (w *Scheduler) pinningServices() (set ServiceSet) {
-	for i, s := range w.services {
+func (sc *Scheduler) pinningServices() (set ServiceSet) {
+	for i, s := range sc.services {
 		if s.PinsProbesToOneServer {
 			set |= 1 << i
 		}
@@ -252,21 +252,21 @@ func (w *Scheduler) pinningServices() (set ServiceSet) {
 }
 
 // rulesFor returns the thresholds for the View of the director called name.
-func (w *Scheduler) rulesFor(name string, c Cluster) viewRules {
+func (sc *Scheduler) rulesFor(name string, c Cluster) viewRules {
 	rules := viewRules{
 		expectsSYNACK: c.ExpectsSYNACK, failuresForNoRealServer: failuresForNoRealServerView, durationForNoRealServer: minFailureDuration,
-		doubtAfterRecovery: doubtfulRoundsAfterRecovery * w.roundInterval, doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * w.roundInterval,
+		doubtAfterRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval, doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval,
 	}
-	if w.hasSlowProber {
-		rules.durationForNoRealServer, rules.doubtAfterServerRecovery = minFailureDurationBesideSlowProber, doubtfulRoundsBesideSlowProber*w.roundInterval
+	if sc.hasSlowProber {
+		rules.durationForNoRealServer, rules.doubtAfterServerRecovery = minFailureDurationBesideSlowProber, doubtfulRoundsBesideSlowProber*sc.roundInterval
 	}
-	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool { return d.SendsReports && d.Name != name && d.Name != w.ownName })
-	switch working := cmp.Or(w.reported.Answered, w.allServices()); {
-	case !c.ExpectsSYNACK, isOnlyProber && working&^w.pinningServices() == 0:
+	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool { return d.SendsReports && d.Name != name && d.Name != sc.ownName })
+	switch working := cmp.Or(sc.reported.Answered, sc.allServices()); {
+	case !c.ExpectsSYNACK, isOnlyProber && working&^sc.pinningServices() == 0:
 		// In the second case this director's own address may lead to a dead real server, and
 		// nobody can compare that with the same address through another director.
 		rules.failuresForNoRealServer = 0
-	case w.reported.HasScatteredFailures:
+	case sc.reported.HasScatteredFailures:
 		rules.failuresForNoRealServer = failuresBesideDeadServers
 	}
 	return rules
@@ -276,66 +276,66 @@ func (w *Scheduler) rulesFor(name string, c Cluster) viewRules {
 // worse or begins to recover, all directors are probed more often for a while. Otherwise, if all
 // failed at once, an outdated ViewServing of one would put the blame on the director that was
 // probed first.
-func (w *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
-	w.reported, w.hasSlowProber = ServiceResults{ListID: w.listID}, false
+func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
+	sc.reported, sc.hasSlowProber = ServiceResults{ListID: sc.listID}, false
 	for by, report := range reports {
 		for of, v := range report.ViewByDirector {
-			if v >= ViewDoubtful && v != w.reports[by].ViewByDirector[of] {
-				w.hurryUntil = now + hurryDuration
+			if v >= ViewDoubtful && v != sc.reports[by].ViewByDirector[of] {
+				sc.hurryUntil = now + hurryDuration
 			}
 		}
 		results := report.Services
-		w.hasSlowProber = w.hasSlowProber || results.ListID == 0 && len(report.ViewByDirector) > 0
-		w.reported.HasScatteredFailures = w.reported.HasScatteredFailures || results.HasScatteredFailures
-		if results.ListID == w.listID {
-			w.reported.Answered |= results.Answered & w.allServices()
-			w.reported.Failing |= results.Failing & w.allServices()
+		sc.hasSlowProber = sc.hasSlowProber || results.ListID == 0 && len(report.ViewByDirector) > 0
+		sc.reported.HasScatteredFailures = sc.reported.HasScatteredFailures || results.HasScatteredFailures
+		if results.ListID == sc.listID {
+			sc.reported.Answered |= results.Answered & sc.allServices()
+			sc.reported.Failing |= results.Failing & sc.allServices()
 		}
 	}
-	w.reports = reports
-	w.everAnswered |= w.reported.Answered
-	for _, r := range w.recordByDirector {
-		w.bringNextBatchForward(now, r)
+	sc.reports = reports
+	sc.everAnswered |= sc.reported.Answered
+	for _, r := range sc.recordByDirector {
+		sc.bringNextBatchForward(now, r)
 	}
 }
 
 // IsHurried reports whether a View has changed lately, so that a director may be about to be found
 // at fault.
-func (w *Scheduler) IsHurried(now time.Duration) bool { return now < w.hurryUntil }
+func (sc *Scheduler) IsHurried(now time.Duration) bool { return now < sc.hurryUntil }
 
 // needsComparison reports whether more probes should show if a failure is common to all directors.
 // They are not needed once some real servers are known to be dead.
-func (w *Scheduler) needsComparison(now time.Duration) bool {
-	return w.IsHurried(now) && !w.reported.HasScatteredFailures
+func (sc *Scheduler) needsComparison(now time.Duration) bool {
+	return sc.IsHurried(now) && !sc.reported.HasScatteredFailures
 }
 
 // ServiceResults returns the union of all directors' results for the services, and the services
 // that were ever answered.
-func (w *Scheduler) ServiceResults() (services []Service, results ServiceResults, everAnswered ServiceSet) {
-	return w.services, w.reported, w.everAnswered
+func (sc *Scheduler) ServiceResults() (services []Service, results ServiceResults, everAnswered ServiceSet) {
+	return sc.services, sc.reported, sc.everAnswered
 }
 
 // bringNextBatchForward shortens the wait for a director's next batch while results are needed.
-func (w *Scheduler) bringNextBatchForward(now time.Duration, r *peerRecord) {
+func (sc *Scheduler) bringNextBatchForward(now time.Duration, r *peerRecord) {
 	// After inconclusive probes, more of the same would not help.
 	if r.awaited > 0 || r.lastOutcomeAt < r.batchSentAt {
 		return
 	}
-	wantsMore := w.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
+	wantsMore := sc.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
 	if r.consecutiveFailedSYNs > 0 {
-		wantsMore = w.IsHurried(now) || w.reported.HasScatteredFailures
+		wantsMore = sc.IsHurried(now) || sc.reported.HasScatteredFailures
 	}
 	switch {
-	case r.needsQuickRetry(), r.rules.expectsSYNACK && wantsMore && w.budget.spare(now) > smallBatchSize:
+	case r.needsQuickRetry(), r.rules.expectsSYNACK && wantsMore && sc.budget.spare(now) > smallBatchSize:
 		r.nextProbeAt = min(r.nextProbeAt, max(now, r.batchSentAt+MinReplyTimeout))
-	case w.IsHurried(now):
+	case sc.IsHurried(now):
 		r.nextProbeAt = min(r.nextProbeAt, r.lastOutcomeAt+time.Second)
 	}
 }
 
 // RecordOutcome records the outcome of a probe.
-func (w *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
-	r := w.recordByDirector[a.ToDirector]
+func (sc *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
+	r := sc.recordByDirector[a.ToDirector]
 	if r == nil || r.awaited == 0 || a.ServiceIndex >= len(r.services) {
 		// The director is not watched any more, or the services have changed.
 		return
@@ -344,50 +344,50 @@ func (w *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
 	if r.awaited--; r.awaited == 0 {
 		r.addBatch(now, r.results)
 		for _, p := range r.results {
-			w.clearRecoveredService(p.ServiceIndex)
+			sc.clearRecoveredService(p.ServiceIndex)
 		}
 		r.results = r.results[:0]
-		w.bringNextBatchForward(now, r)
+		sc.bringNextBatchForward(now, r)
 	}
 }
 
 // NextDueAt returns the earliest time at which DueProbes returns a probe, if nothing else
 // changes.
-func (w *Scheduler) NextDueAt() time.Duration {
+func (sc *Scheduler) NextDueAt() time.Duration {
 	next := time.Duration(math.MaxInt64)
-	for _, r := range w.recordByDirector {
+	for _, r := range sc.recordByDirector {
 		if r.hasBuckets && r.awaited == 0 {
 			next = min(next, r.nextProbeAt)
 		}
 	}
-	return max(next, w.budget.availableAt(minBatchBudget))
+	return max(next, sc.budget.availableAt(minBatchBudget))
 }
 
 // Report returns this director's probe results. The caller sets LANReach, HasReducedShare and
 // RouterID.
-func (w *Scheduler) Report(now time.Duration) Report {
-	r := Report{ViewByDirector: map[string]View{}, Services: ServiceResults{ListID: w.listID}}
-	for name, record := range w.recordByDirector {
+func (sc *Scheduler) Report(now time.Duration) Report {
+	r := Report{ViewByDirector: map[string]View{}, Services: ServiceResults{ListID: sc.listID}}
+	for name, record := range sc.recordByDirector {
 		v := record.reportedView(now)
-		if v == ViewServing && w.isUnfitForComparison(now, record) {
+		if v == ViewServing && sc.isUnfitForComparison(now, record) {
 			v = ViewDoubtful
 		}
 		if v != ViewUnknown {
 			r.ViewByDirector[name] = v
 		}
 		r.WasACKProbeAnswered = r.WasACKProbeAnswered || record.ackAnsweredAt != 0 && now-record.ackAnsweredAt < ackAnswerLifetime
-		if record.hasBuckets && !w.reports[name].HasReducedShare {
-			w.addServiceResults(&r.Services, record)
+		if record.hasBuckets && !sc.reports[name].HasReducedShare {
+			sc.addServiceResults(&r.Services, record)
 		}
 	}
 	return r
 }
 
 // addServiceResults adds what the probes through one director show about the services.
-func (w *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
+func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
 	if r.hasFailedEverywhere() && (r.view == ViewUnclear || r.view == ViewNoRealServer) {
 		// The clients that are hashed like this director fail, whoever is to blame.
-		results.Failing |= w.pinningServices()
+		results.Failing |= sc.pinningServices()
 	}
 	if !r.view.isFinal() {
 		results.Answered |= r.servicesWhere((*serviceRecord).isAnswered)
@@ -399,13 +399,13 @@ func (w *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
 // isUnfitForComparison reports whether a director that serves only a part of its connections must
 // not be the evidence against one that seems to reach no real server. The probers of that director
 // may not have heard of the dead real servers yet, or not have found the few that are back.
-func (w *Scheduler) isUnfitForComparison(now time.Duration, r *peerRecord) bool {
-	hasJustRecovered := now < r.reportDoubtfulUntil+doubtfulRoundsAfterPartialRecovery*w.roundInterval
-	return r.scatter >= scatterForDoubt && (w.IsHurried(now) || hasJustRecovered) && w.isAnyViewReported(ViewNoRealServer)
+func (sc *Scheduler) isUnfitForComparison(now time.Duration, r *peerRecord) bool {
+	hasJustRecovered := now < r.reportDoubtfulUntil+doubtfulRoundsAfterPartialRecovery*sc.roundInterval
+	return r.scatter >= scatterForDoubt && (sc.IsHurried(now) || hasJustRecovered) && sc.isAnyViewReported(ViewNoRealServer)
 }
 
-func (w *Scheduler) isAnyViewReported(view View) bool {
-	for _, r := range w.reports {
+func (sc *Scheduler) isAnyViewReported(view View) bool {
+	for _, r := range sc.reports {
 		for _, v := range r.ViewByDirector {
 			if v == view {
 				return true
@@ -416,4 +416,4 @@ func (w *Scheduler) isAnyViewReported(view View) bool {
 }
 
 // ForgetResults discards the results of all probes so far.
-func (w *Scheduler) ForgetResults() { clear(w.recordByDirector) }
+func (sc *Scheduler) ForgetResults() { clear(sc.recordByDirector) }

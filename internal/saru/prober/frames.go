@@ -59,29 +59,29 @@ type reportExchange struct {
 }
 
 // receive keeps a frame if it is from a director of this share.
-func (x *reportExchange) receive(now time.Duration, plain []byte, heard map[string]*bucketHistory) {
+func (e *reportExchange) receive(now time.Duration, plain []byte, heard map[string]*bucketHistory) {
 	frame := reportFrame{receivedAt: now}
-	if json.Unmarshal(plain, &frame) == nil && frame.Share == x.shareID && heard[frame.From] != nil {
-		x.lastFrameByDirector[frame.From] = frame
+	if json.Unmarshal(plain, &frame) == nil && frame.Share == e.shareID && heard[frame.From] != nil {
+		e.lastFrameByDirector[frame.From] = frame
 	}
 }
 
 // reportsFrom returns the probe reports in a director's last frame. ok is false unless that
 // frame echoes this director's challenge.
-func (x *reportExchange) reportsFrom(from string) (text string, ok bool) {
-	frame := x.lastFrameByDirector[from]
-	return frame.Bulletin, frame.Answers == x.challenge
+func (e *reportExchange) reportsFrom(from string) (text string, ok bool) {
+	frame := e.lastFrameByDirector[from]
+	return frame.Bulletin, frame.Answers == e.challenge
 }
 
 // frameFor returns the frame to send to a director. It asks for that director's reports if
 // gossip does not deliver them, and answers its request, if any. It returns nil if neither is
 // needed.
-func (x *reportExchange) frameFor(to string, gossips bool, own string) []byte {
-	frame := reportFrame{Share: x.shareID, From: x.ownName, Answers: x.lastFrameByDirector[to].Asks, Bulletin: own}
+func (e *reportExchange) frameFor(to string, gossips bool, own string) []byte {
+	frame := reportFrame{Share: e.shareID, From: e.ownName, Answers: e.lastFrameByDirector[to].Asks, Bulletin: own}
 	if !gossips {
-		frame.Asks = x.challenge
+		frame.Asks = e.challenge
 	}
-	if to == x.ownName || frame.Asks == "" && frame.Answers == "" {
+	if to == e.ownName || frame.Asks == "" && frame.Answers == "" {
 		return nil
 	}
 	// Strings and a number always marshal.

@@ -58,17 +58,17 @@ func Send(device string, requests []Request, timeout time.Duration) (replies []R
 }
 
 // run sends the probes of an open batch, awaits their replies, and aborts their connections.
-func (a *probeBatch) run(timeout time.Duration) ([]Reply, error) {
-	for i := range a.requests {
-		a.sendProbe(i)
+func (b *probeBatch) run(timeout time.Duration) ([]Reply, error) {
+	for i := range b.requests {
+		b.sendProbe(i)
 	}
-	err := a.awaitReplies(time.Now().Add(timeout))
-	for i := range a.requests {
-		if a.requests[i].IsSYN && a.replies[i].WasProbeSent {
-			a.sendReset(i)
+	err := b.awaitReplies(time.Now().Add(timeout))
+	for i := range b.requests {
+		if b.requests[i].IsSYN && b.replies[i].WasProbeSent {
+			b.sendReset(i)
 		}
 	}
-	return a.replies, err
+	return b.replies, err
 }
 
 // A probeBatch is the state of one call of Send.
@@ -88,13 +88,13 @@ type probeBatch struct {
 // replyCaptureSize covers the headers of a reply.
 const replyCaptureSize = 160
 
-func (a *probeBatch) open(device string) error {
+func (b *probeBatch) open(device string) error {
 	for _, is4 := range []bool{true, false} {
-		for _, q := range a.requests {
+		for _, q := range b.requests {
 			if q.From.Addr().Is4() != is4 {
 				continue
 			}
-			if err := a.listen(device, q.From.Addr()); err != nil {
+			if err := b.listen(device, q.From.Addr()); err != nil {
 				return err
 			}
 			break
@@ -104,15 +104,15 @@ func (a *probeBatch) open(device string) error {
 }
 
 // listen opens a socket for segments to one address.
-func (a *probeBatch) listen(device string, to netip.Addr) error {
-	if a.stack != nil {
-		return a.listenOnAllInterfaces(to)
+func (b *probeBatch) listen(device string, to netip.Addr) error {
+	if b.stack != nil {
+		return b.listenOnAllInterfaces(to)
 	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return err
 	}
-	a.fds = append(a.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
+	b.fds = append(b.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
 	ifr, err := unix.NewIfreq(device)
 	if err != nil {
 		return err
@@ -120,21 +120,21 @@ func (a *probeBatch) listen(device string, to netip.Addr) error {
 	if err := unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, ifr); err != nil {
 		return err
 	}
-	a.linkAddr = unix.SockaddrLinklayer{Ifindex: int(ifr.Uint32()), Halen: 6}
+	b.linkAddr = unix.SockaddrLinklayer{Ifindex: int(ifr.Uint32()), Halen: 6}
 	proto := uint16(etherTypeIPv6)
 	if to.Is4() {
 		proto = etherTypeIPv4
 	}
 	err = errors.Join(
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.linkAddr.Ifindex), tcpFilterFor(to, ethernetHeaderSize)...)...),
+		sock.AttachFilter(fd, append(sock.DropOtherVLANs(b.linkAddr.Ifindex), tcpFilterFor(to, ethernetHeaderSize)...)...),
 		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: a.linkAddr.Ifindex}))
+		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: b.linkAddr.Ifindex}))
 	if err != nil {
 		return err
 	}
 	name, err := unix.Getsockname(fd)
 	if at, ok := name.(*unix.SockaddrLinklayer); ok && at.Halen == 6 {
-		a.ownMAC = [6]byte(at.Addr[:6])
+		b.ownMAC = [6]byte(at.Addr[:6])
 		return nil
 	}
 	return errors.Join(err, errNotEthernet)
@@ -160,65 +160,65 @@ func tcpFilterFor(to netip.Addr, ipStart uint32) []bpf.Instruction {
 	}
 }
 
-func (a *probeBatch) sendProbe(i int) {
+func (b *probeBatch) sendProbe(i int) {
 	var numbers [8]byte
 	rand.Read(numbers[:])
-	q := &a.requests[i]
-	s := segment{srcMAC: a.ownMAC, dstMAC: q.DestinationMAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
+	q := &b.requests[i]
+	s := segment{srcMAC: b.ownMAC, dstMAC: q.DestinationMAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
 	if !q.IsSYN {
 		s.flags, s.ack = flagACK, binary.BigEndian.Uint32(numbers[4:])
 	}
-	a.sentSegments[i] = s
-	a.replies[i].WasProbeSent = a.writeSegment(&s) == nil
+	b.sentSegments[i] = s
+	b.replies[i].WasProbeSent = b.writeSegment(&s) == nil
 }
 
-func (a *probeBatch) writeSegment(s *segment) error {
-	copy(a.linkAddr.Addr[:], s.dstMAC[:])
+func (b *probeBatch) writeSegment(s *segment) error {
+	copy(b.linkAddr.Addr[:], s.dstMAC[:])
 	frame := s.appendFrame(make([]byte, 0, ethernetHeaderSize+ipv6HeaderSize+tcpHeaderSize))
-	if a.stack != nil {
-		return a.stack.send(s.dst.Addr(), frame[ethernetHeaderSize:])
+	if b.stack != nil {
+		return b.stack.send(s.dst.Addr(), frame[ethernetHeaderSize:])
 	}
-	return unix.Sendto(int(a.fds[0].Fd), frame, 0, &a.linkAddr)
+	return unix.Sendto(int(b.fds[0].Fd), frame, 0, &b.linkAddr)
 }
 
 // sendReset aborts the connection that a SYN opened. Even without a reply it may be half-open
 // at the real server.
-func (a *probeBatch) sendReset(i int) {
-	s := a.sentSegments[i]
+func (b *probeBatch) sendReset(i int) {
+	s := b.sentSegments[i]
 	s.seq++
-	if a.requests[i].PassesIPVS && a.replies[i].IsSYNACK {
+	if b.requests[i].PassesIPVS && b.replies[i].IsSYNACK {
 		// IPVS ignores a reset in state SYN_RECV, and would count an active connection for a minute.
 		// After a FIN the reset closes the entry (tcp_states in ip_vs_proto_tcp.c). The real server
 		// ignores a FIN without ACK. Other entries stay, as a client's would, so that
 		// least-connection scheduling does not prefer a dead real server.
 		s.flags = flagFIN
-		_ = a.writeSegment(&s) // At worst the entry stays for that minute.
+		_ = b.writeSegment(&s) // At worst the entry stays for that minute.
 	}
 	s.flags = flagRST
 	// If this fails, the real server forgets the connection after a minute.
-	_ = a.writeSegment(&s)
+	_ = b.writeSegment(&s)
 }
 
 // awaitReplies reads replies until all have arrived or the time is up. Replies that are queued
 // in the sockets still count, however late this process is.
-func (a *probeBatch) awaitReplies(until time.Time) error {
+func (b *probeBatch) awaitReplies(until time.Time) error {
 	for {
-		a.readQueuedReplies()
+		b.readQueuedReplies()
 		left := time.Until(until)
-		if left <= 0 || a.hasAllReplies() {
+		if left <= 0 || b.hasAllReplies() {
 			return nil
 		}
-		if _, err := unix.Poll(a.fds, int(left.Milliseconds())+1); err != nil && !errors.Is(err, unix.EINTR) {
+		if _, err := unix.Poll(b.fds, int(left.Milliseconds())+1); err != nil && !errors.Is(err, unix.EINTR) {
 			return err
 		}
 	}
 }
 
-func (a *probeBatch) readQueuedReplies() {
-	for _, fd := range a.fds {
+func (b *probeBatch) readQueuedReplies() {
+	for _, fd := range b.fds {
 		// The limit keeps a flood from holding up the caller.
 		for range 1024 {
-			n, err := a.receive(int(fd.Fd))
+			n, err := b.receive(int(fd.Fd))
 			if errors.Is(err, unix.ENETDOWN) {
 				// The kernel reports this error only once.
 				continue
@@ -226,52 +226,52 @@ func (a *probeBatch) readQueuedReplies() {
 			if err != nil {
 				break
 			}
-			if s, ok := parseFrame(a.buf[:n]); ok {
-				a.matchReply(&s)
+			if s, ok := parseFrame(b.buf[:n]); ok {
+				b.matchReply(&s)
 			}
 		}
 	}
 }
 
-// receive reads one frame into a.buf.
-func (a *probeBatch) receive(fd int) (n int, err error) {
-	if a.stack != nil {
-		return receiveAsFrame(fd, a.buf[:])
+// receive reads one frame into b.buf.
+func (b *probeBatch) receive(fd int) (n int, err error) {
+	if b.stack != nil {
+		return receiveAsFrame(fd, b.buf[:])
 	}
-	n, _, err = unix.Recvfrom(fd, a.buf[:], unix.MSG_DONTWAIT)
+	n, _, err = unix.Recvfrom(fd, b.buf[:], unix.MSG_DONTWAIT)
 	return n, err
 }
 
 // matchReply matches a segment to its probe by the sequence numbers, which an off-path host
 // does not know. The source may differ: under LVS-NAT a real server on the same LAN
 // answers from its own address and port.
-func (a *probeBatch) matchReply(s *segment) {
-	for i := range a.sentSegments {
-		q := &a.sentSegments[i]
-		if s.dst != q.src || a.replies[i].WasReceived {
+func (b *probeBatch) matchReply(s *segment) {
+	for i := range b.sentSegments {
+		q := &b.sentSegments[i]
+		if s.dst != q.src || b.replies[i].WasReceived {
 			continue
 		}
 		accepts := q.flags == flagSYN && s.flags&(flagSYN|flagACK) == flagSYN|flagACK && s.ack == q.seq+1
 		resets := s.flags&flagRST != 0 && (q.flags == flagSYN && s.ack == q.seq+1 || q.flags == flagACK && s.seq == q.ack)
 		if accepts || resets {
-			a.replies[i] = Reply{WasProbeSent: true, WasReceived: true, IsSYNACK: accepts, SourceMAC: s.srcMAC, TTL: s.ttl}
+			b.replies[i] = Reply{WasProbeSent: true, WasReceived: true, IsSYNACK: accepts, SourceMAC: s.srcMAC, TTL: s.ttl}
 			return
 		}
 	}
 }
 
-func (a *probeBatch) hasAllReplies() bool {
-	for i := range a.replies {
-		if a.replies[i].WasProbeSent && !a.replies[i].WasReceived {
+func (b *probeBatch) hasAllReplies() bool {
+	for i := range b.replies {
+		if b.replies[i].WasProbeSent && !b.replies[i].WasReceived {
 			return false
 		}
 	}
 	return true
 }
 
-func (a *probeBatch) close() error {
+func (b *probeBatch) close() error {
 	var errs []error
-	for _, fd := range a.fds {
+	for _, fd := range b.fds {
 		errs = append(errs, unix.Close(int(fd.Fd)))
 	}
 	return errors.Join(errs...)

@@ -21,21 +21,21 @@ func familyAndEtherTypeOf(a netip.Addr) (family int, etherType uint16) {
 
 // listenOnAllInterfaces opens the sockets for probes from one address. The routers may return a
 // reply by any interface, also by one without Ethernet headers.
-func (a *probeBatch) listenOnAllInterfaces(to netip.Addr) error {
+func (b *probeBatch) listenOnAllInterfaces(to netip.Addr) error {
 	family, etherType := familyAndEtherTypeOf(to)
 	raw, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
 	if err != nil {
 		return err
 	}
-	if a.stack.fdByFamily == nil {
-		a.stack.fdByFamily = map[int]int{}
+	if b.stack.fdByFamily == nil {
+		b.stack.fdByFamily = map[int]int{}
 	}
-	a.stack.fdByFamily[family] = raw
+	b.stack.fdByFamily[family] = raw
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return err
 	}
-	a.fds = append(a.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
+	b.fds = append(b.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
 	if err := sock.AttachFilter(fd, tcpFilterFor(to, 0)...); err != nil {
 		return err
 	}

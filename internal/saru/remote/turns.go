@@ -27,12 +27,12 @@ type queryQueue struct {
 
 // Do calls ask once a slot for r's receiver is free. A command does not wait, since the
 // receiver limits commands itself.
-func (t *QueryLimiter) Do(ctx context.Context, r *Request, ask func() ([]byte, error)) ([]byte, error) {
+func (l *QueryLimiter) Do(ctx context.Context, r *Request, ask func() ([]byte, error)) ([]byte, error) {
 	if r.IsCommand() {
 		return ask()
 	}
-	q := t.adjustQueueLength(r.To, 1)
-	defer t.adjustQueueLength(r.To, -1)
+	q := l.adjustQueueLength(r.To, 1)
+	defer l.adjustQueueLength(r.To, -1)
 	select {
 	case q.slots <- struct{}{}:
 		defer func() { <-q.slots }()
@@ -44,19 +44,19 @@ func (t *QueryLimiter) Do(ctx context.Context, r *Request, ask func() ([]byte, e
 
 // adjustQueueLength adds by to the length of a director's queue, and returns the queue. An empty
 // queue is deleted.
-func (t *QueryLimiter) adjustQueueLength(director string, by int) *queryQueue {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.queueByDirector == nil {
-		t.queueByDirector = map[string]*queryQueue{}
+func (l *QueryLimiter) adjustQueueLength(director string, by int) *queryQueue {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.queueByDirector == nil {
+		l.queueByDirector = map[string]*queryQueue{}
 	}
-	q := t.queueByDirector[director]
+	q := l.queueByDirector[director]
 	if q == nil {
 		q = &queryQueue{slots: make(chan struct{}, maxConcurrentQueries)}
-		t.queueByDirector[director] = q
+		l.queueByDirector[director] = q
 	}
 	if q.length += by; q.length == 0 {
-		delete(t.queueByDirector, director)
+		delete(l.queueByDirector, director)
 	}
 	return q
 }

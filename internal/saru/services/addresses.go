@@ -13,34 +13,34 @@ var ErrDivisionChanging = errors.New("the share's division is changing")
 // keep the division: the updater then finds out whether the new addresses need another.
 //
 // On a nil DivisionUpdater it only calls change.
-func (r *DivisionUpdater) ChangeAddresses(ctx context.Context, change func() error) error {
-	if r == nil {
+func (u *DivisionUpdater) ChangeAddresses(ctx context.Context, change func() error) error {
+	if u == nil {
 		return change()
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.protocol == nil || r.unconfirmedDivision != nil {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.protocol == nil || u.unconfirmedDivision != nil {
 		return ErrDivisionChanging
 	}
-	if free, err := r.protocol.WithdrawPreparedPlan(ctx, r.activeDivision.shape); !free {
+	if free, err := u.protocol.WithdrawPreparedPlan(ctx, u.activeDivision.shape); !free {
 		return errors.Join(ErrDivisionChanging, err)
 	}
 	err := change()
-	r.activeDivision = newDerivedDivision(r.activeDivision.services, r.currentSettings.Load())
-	r.desiredDivision, r.isPreparedOffered = derivedDivision{}, false
+	u.activeDivision = newDerivedDivision(u.activeDivision.services, u.currentSettings.Load())
+	u.desiredDivision, u.isPreparedOffered = derivedDivision{}, false
 	return err
 }
 
 // findDivisionToJoin returns the other directors' division, applied to this director's addresses,
 // if this director must take it in order to join (rule A4 of docs/internals/protocol.md).
-func (r *DivisionUpdater) findDivisionToJoin(ctx context.Context, all []VirtualService) (derivedDivision, bool) {
-	if r.FindDivisionToJoin == nil {
+func (u *DivisionUpdater) findDivisionToJoin(ctx context.Context, all []VirtualService) (derivedDivision, bool) {
+	if u.FindDivisionToJoin == nil {
 		return derivedDivision{}, false
 	}
-	d, ok := r.FindDivisionToJoin(ctx)
+	d, ok := u.FindDivisionToJoin(ctx)
 	if !ok {
 		return derivedDivision{}, false
 	}
-	theirs := newDerivedDivision(all, r.activeDivision.settings.WithDivision(d))
+	theirs := newDerivedDivision(all, u.activeDivision.settings.WithDivision(d))
 	return theirs, theirs.shape != 0
 }

@@ -24,41 +24,41 @@ func newDerivedDivision(all []VirtualService, s *settings.Share) derivedDivision
 
 // SetGather applies a reloaded value of share.gather. The division is then derived again, as
 // if the services had changed.
-func (r *DivisionUpdater) SetGather(g settings.Gather) { r.reloadedGather.Store(&g) }
+func (u *DivisionUpdater) SetGather(g settings.Gather) { u.reloadedGather.Store(&g) }
 
 // updateDesiredDivision derives the division from the services. It skips unchanged services:
 // there may be thousands, and they are read each second.
 //
 // If IPVS has none of the share's services, the division stays. The table is usually about to
 // be filled again, and changing the division now would delay the change back by seconds.
-func (r *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
-	share := new(*r.activeDivision.settings)
-	if g := r.reloadedGather.Load(); g != nil {
+func (u *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
+	share := new(*u.activeDivision.settings)
+	if g := u.reloadedGather.Load(); g != nil {
 		share.Gather = *g
 	}
 	if !slices.ContainsFunc(all, func(v VirtualService) bool { return IsServiceOfVIPs(share.VIPs, v.Service) }) {
-		all = r.activeDivision.services
+		all = u.activeDivision.services
 	}
 	same := func(a, b VirtualService) bool {
 		return a.Service == b.Service && slices.Equal(a.RealServerPorts, b.RealServerPorts)
 	}
-	if last := r.desiredDivision.settings; last != nil && last.Gather == share.Gather && slices.EqualFunc(all, r.desiredDivision.services, same) {
+	if last := u.desiredDivision.settings; last != nil && last.Gather == share.Gather && slices.EqualFunc(all, u.desiredDivision.services, same) {
 		return
 	}
 	next := DeriveSettings(share, all)
-	r.desiredDivision = newDerivedDivision(all, next)
-	if r.desiredDivision.shape == r.activeDivision.shape {
-		r.activeDivision.services, r.activeCoversDesired = all, true
-		if r.activeDivision.settings.HasInheritedDivision() {
+	u.desiredDivision = newDerivedDivision(all, next)
+	if u.desiredDivision.shape == u.activeDivision.shape {
+		u.activeDivision.services, u.activeCoversDesired = all, true
+		if u.activeDivision.settings.HasInheritedDivision() {
 			// The new addresses need no other division.
-			r.activeDivision = r.desiredDivision
-			r.currentSettings.Store(next)
+			u.activeDivision = u.desiredDivision
+			u.currentSettings.Store(next)
 		}
 		return
 	}
-	all = withEarlierRealServerPorts(all, r.activeDivision.services)
-	if r.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).AddresslessShape() == r.activeDivision.shape; r.activeCoversDesired {
-		r.activeDivision.services = all
+	all = withEarlierRealServerPorts(all, u.activeDivision.services)
+	if u.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).AddresslessShape() == u.activeDivision.shape; u.activeCoversDesired {
+		u.activeDivision.services = all
 	}
 }
 
@@ -69,17 +69,17 @@ func (r *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
 // only ports have gone. A director that starts meanwhile knows these ports only if checkd is
 // its health checker. Otherwise it asks for the shape without them. Then all directors give the
 // ports up, as the newcomer could not join otherwise.
-func (r *DivisionUpdater) wantedDivision() derivedDivision {
-	if !r.activeCoversDesired || r.desiredDivision.shape == r.activeDivision.shape {
-		return r.desiredDivision
+func (u *DivisionUpdater) wantedDivision() derivedDivision {
+	if !u.activeCoversDesired || u.desiredDivision.shape == u.activeDivision.shape {
+		return u.desiredDivision
 	}
-	notAsked := r.directorsNotWantingShape(settings.ShapeText(r.desiredDivision.fullShape))
-	for _, name := range r.directorsNotWantingShape(settings.ShapeText(r.activeDivision.fullShape)) {
+	notAsked := u.directorsNotWantingShape(settings.ShapeText(u.desiredDivision.fullShape))
+	for _, name := range u.directorsNotWantingShape(settings.ShapeText(u.activeDivision.fullShape)) {
 		if !slices.Contains(notAsked, name) {
-			return r.desiredDivision
+			return u.desiredDivision
 		}
 	}
-	return r.activeDivision
+	return u.activeDivision
 }
 
 // withEarlierRealServerPorts returns a copy of all in which each service also has the real

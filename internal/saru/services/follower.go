@@ -140,27 +140,27 @@ func NewDivisionUpdater(log *slog.Logger, current *atomic.Pointer[settings.Share
 }
 
 // logServices logs how services are divided, or only the first ones if there are many.
-func (r *DivisionUpdater) logServices(services []partition.Service) {
+func (u *DivisionUpdater) logServices(services []partition.Service) {
 	for i, s := range services {
 		if i == maxServicesLogged {
-			r.log.Info("more services have their own division; 'saru status --verbose' lists them", "services", len(services)-i)
+			u.log.Info("more services have their own division; 'saru status --verbose' lists them", "services", len(services)-i)
 			break
 		}
-		r.log.Info("service has its own division", "service", s.String(), "by", s.Division.String(), "why", s.Why)
+		u.log.Info("service has its own division", "service", s.String(), "by", s.Division.String(), "why", s.Why)
 	}
 }
 
 // Run keeps the division in line with the services in IPVS until ctx ends. changed returns a
 // channel that is closed when the services change: pass Reader.Changed.
-func (r *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *gossip.Node, k PlanLoader, changed func() <-chan struct{}) error {
-	r.mu.Lock()
-	r.protocol, r.announceWantedShape, r.directorsNotWantingShape, r.planLoader = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
-	r.mu.Unlock()
+func (u *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *gossip.Node, k PlanLoader, changed func() <-chan struct{}) error {
+	u.mu.Lock()
+	u.protocol, u.announceWantedShape, u.directorsNotWantingShape, u.planLoader = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
+	u.mu.Unlock()
 	tick := time.NewTicker(ReadInterval)
 	defer tick.Stop()
 	for {
 		edited := changed()
-		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
+		if err := u.reconcile(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
 		select {
@@ -175,174 +175,174 @@ func (r *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *
 
 // reconcile adopts a change that the protocol has completed, reads the services, and takes the
 // next step towards the division that they require.
-func (r *DivisionUpdater) reconcile(ctx context.Context) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	state, err := r.protocol.PlanChangeState(ctx)
+func (u *DivisionUpdater) reconcile(ctx context.Context) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	state, err := u.protocol.PlanChangeState(ctx)
 	if err != nil {
 		return err
 	}
 	if state.UnderWay {
-		r.isChanging.Store(true)
+		u.isChanging.Store(true)
 	}
-	if state.AddresslessShape != r.activeDivision.shape && r.preparedDivision != nil {
-		r.adoptDivision(*r.preparedDivision)
-	} else if r.isPreparedOffered && state.Next == 0 {
+	if state.AddresslessShape != u.activeDivision.shape && u.preparedDivision != nil {
+		u.adoptDivision(*u.preparedDivision)
+	} else if u.isPreparedOffered && state.Next == 0 {
 		// The change was reverted. Back off, because each try refuses some flows.
-		r.recordFailure(r.preparedDivision.shape, errChangeReverted)
+		u.recordFailure(u.preparedDivision.shape, errChangeReverted)
 	}
-	r.isPreparedOffered = state.Next != 0
-	if r.protocol.IsShuttingDown() {
+	u.isPreparedOffered = state.Next != 0
+	if u.protocol.IsShuttingDown() {
 		// The share is being given away, so its division no longer matters.
 		return nil
 	}
-	if r.unconfirmedDivision != nil {
-		return r.closeShareAndChangeDivision(ctx, *r.unconfirmedDivision)
+	if u.unconfirmedDivision != nil {
+		return u.closeShareAndChangeDivision(ctx, *u.unconfirmedDivision)
 	}
-	all, err := r.readServices()
+	all, err := u.readServices()
 	if err != nil {
-		r.setBlockedReason(readErrorText(err))
+		u.setBlockedReason(readErrorText(err))
 		// The division stays until the services can be read.
-		return r.prepareDivision(ctx, state, r.activeDivision)
+		return u.prepareDivision(ctx, state, u.activeDivision)
 	}
-	r.updateDesiredDivision(all)
-	wantedDivision := r.wantedDivision()
+	u.updateDesiredDivision(all)
+	wantedDivision := u.wantedDivision()
 	wanted := wantedDivision.shape
-	r.announceWantedShape(settings.ShapeText(wantedDivision.fullShape))
-	if theirs, ok := r.findDivisionToJoin(ctx, all); ok && state.Rigid == "" {
-		return r.prepareDivision(ctx, state, theirs)
+	u.announceWantedShape(settings.ShapeText(wantedDivision.fullShape))
+	if theirs, ok := u.findDivisionToJoin(ctx, all); ok && state.Rigid == "" {
+		return u.prepareDivision(ctx, state, theirs)
 	}
-	frozen, err := r.protocol.ArePlannedMovesFrozen(ctx)
+	frozen, err := u.protocol.ArePlannedMovesFrozen(ctx)
 	if err != nil {
 		return err
 	}
-	withOtherAddresses, err := r.protocol.DirectorsWithOtherAddresses(ctx)
+	withOtherAddresses, err := u.protocol.DirectorsWithOtherAddresses(ctx)
 	if err != nil {
 		return err
 	}
-	why := r.findBlockedReason(wantedDivision, slices.Sorted(maps.Keys(withOtherAddresses)), frozen, state.Cut && state.Rigid == "")
-	r.setBlockedReason(why)
+	why := u.findBlockedReason(wantedDivision, slices.Sorted(maps.Keys(withOtherAddresses)), frozen, state.Cut && state.Rigid == "")
+	u.setBlockedReason(why)
 	switch {
-	case wanted != r.activeDivision.shape && state.Rigid == "" && r.recentFailure(wanted) == nil:
+	case wanted != u.activeDivision.shape && state.Rigid == "" && u.recentFailure(wanted) == nil:
 		// The protocol itself waits for the other directors.
-		return r.prepareDivision(ctx, state, r.desiredDivision)
-	case wanted == r.activeDivision.shape || why != "" || r.preparedDivision != nil:
-		return r.prepareDivision(ctx, state, r.activeDivision)
+		return u.prepareDivision(ctx, state, u.desiredDivision)
+	case wanted == u.activeDivision.shape || why != "" || u.preparedDivision != nil:
+		return u.prepareDivision(ctx, state, u.activeDivision)
 	}
-	r.log.Warn("closing the share to change its division; upgrade the older node to avoid that", "node", state.Rigid)
-	return r.closeShareAndChangeDivision(ctx, r.desiredDivision)
+	u.log.Warn("closing the share to change its division; upgrade the older node to avoid that", "node", state.Rigid)
+	return u.closeShareAndChangeDivision(ctx, u.desiredDivision)
 }
 
 // prepareDivision loads next into the kernel in addition to the current division, and tells
 // the protocol that this director can switch to it. If next is the current division, the
 // kernel drops any other.
-func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.Division, next derivedDivision) error {
-	stays := next.shape == r.activeDivision.shape
-	if stays && r.preparedDivision == nil || state.AddresslessNext == next.shape {
+func (u *DivisionUpdater) prepareDivision(ctx context.Context, state membership.Division, next derivedDivision) error {
+	stays := next.shape == u.activeDivision.shape
+	if stays && u.preparedDivision == nil || state.AddresslessNext == next.shape {
 		return nil
 	}
-	if free, err := r.protocol.WithdrawPreparedPlan(ctx, r.activeDivision.shape); !free {
+	if free, err := u.protocol.WithdrawPreparedPlan(ctx, u.activeDivision.shape); !free {
 		return err
 	}
-	if r.isPreparedOffered = false; r.recentFailure(next.shape) != nil {
+	if u.isPreparedOffered = false; u.recentFailure(next.shape) != nil {
 		return nil
 	}
-	r.preparedDivision = &next
-	if err := r.planLoader.PreparePlan(ctx, r.activeDivision.settings.Plan(), next.settings.Plan()); err != nil {
+	u.preparedDivision = &next
+	if err := u.planLoader.PreparePlan(ctx, u.activeDivision.settings.Plan(), next.settings.Plan()); err != nil {
 		if ctx.Err() == nil {
-			r.recordFailure(next.shape, err)
+			u.recordFailure(next.shape, err)
 		}
 		return nil
 	}
-	r.isChanging.Store(false)
+	u.isChanging.Store(false)
 	if stays {
-		r.preparedDivision, r.cleanupFailure = nil, failedChange{}
+		u.preparedDivision, u.cleanupFailure = nil, failedChange{}
 		return nil
 	}
-	r.isPreparedOffered = true
-	return r.protocol.OfferPreparedPlan(ctx, next.fullShape, next.shape)
+	u.isPreparedOffered = true
+	return u.protocol.OfferPreparedPlan(ctx, next.fullShape, next.shape)
 }
 
 // closeShareAndChangeDivision closes all buckets, replaces the filter's table and rejoins the
 // cluster. Version 0.1.0 cannot switch divisions while it serves, so all nodes do this
 // while any node runs that release (rule R8 of docs/internals/protocol.md).
-func (r *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next derivedDivision) error {
-	if err := r.protocol.CloseForPlanChange(ctx); err != nil {
+func (u *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next derivedDivision) error {
+	if err := u.protocol.CloseForPlanChange(ctx); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
-		r.recordFailure(next.shape, fmt.Errorf("the share did not close: %w", err))
-		return r.protocol.ReopenWithOldPlan(ctx)
+		u.recordFailure(next.shape, fmt.Errorf("the share did not close: %w", err))
+		return u.protocol.ReopenWithOldPlan(ctx)
 	}
-	firstTry := r.unconfirmedDivision == nil
-	r.unconfirmedDivision = nil
-	switch err := r.planLoader.ReplacePlan(next.settings.Plan()); {
+	firstTry := u.unconfirmedDivision == nil
+	u.unconfirmedDivision = nil
+	switch err := u.planLoader.ReplacePlan(next.settings.Plan()); {
 	case errors.Is(err, nft.ErrUnknown):
 		// Whichever division the kernel has, the share stays closed until it is known.
-		if r.unconfirmedDivision = &next; firstTry {
-			r.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
+		if u.unconfirmedDivision = &next; firstTry {
+			u.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
 		}
 		return nil
 	case err != nil:
-		r.recordFailure(next.shape, err)
-		return r.protocol.ReopenWithOldPlan(ctx)
+		u.recordFailure(next.shape, err)
+		return u.protocol.ReopenWithOldPlan(ctx)
 	}
-	r.adoptDivision(next)
-	return r.protocol.RejoinWithNewPlan(ctx, next.fullShape, next.shape)
+	u.adoptDivision(next)
+	return u.protocol.RejoinWithNewPlan(ctx, next.fullShape, next.shape)
 }
 
 // adoptDivision publishes the division that the kernel has changed to.
-func (r *DivisionUpdater) adoptDivision(next derivedDivision) {
-	r.activeDivision, r.desiredDivision, r.activeCoversDesired, r.changeFailure = next, next, true, failedChange{}
+func (u *DivisionUpdater) adoptDivision(next derivedDivision) {
+	u.activeDivision, u.desiredDivision, u.activeCoversDesired, u.changeFailure = next, next, true, failedChange{}
 	if next.settings.HasInheritedDivision() {
 		// This is the other directors' division, and the services may require another.
-		r.desiredDivision = derivedDivision{}
+		u.desiredDivision = derivedDivision{}
 	}
-	r.currentSettings.Store(next.settings)
-	r.logServices(next.settings.ServiceDivisions)
-	r.log.Info("changed the share's division to fit the virtual services", "services", len(next.settings.ServiceDivisions))
+	u.currentSettings.Store(next.settings)
+	u.logServices(next.settings.ServiceDivisions)
+	u.log.Info("changed the share's division to fit the virtual services", "services", len(next.settings.ServiceDivisions))
 }
 
 // recordFailure records that a change failed, and when to try again.
-func (r *DivisionUpdater) recordFailure(shape uint64, err error) {
-	last, wait := &r.changeFailure, minRetryDelay
-	if shape == r.activeDivision.shape {
-		last = &r.cleanupFailure
+func (u *DivisionUpdater) recordFailure(shape uint64, err error) {
+	last, wait := &u.changeFailure, minRetryDelay
+	if shape == u.activeDivision.shape {
+		last = &u.cleanupFailure
 	}
 	if last.shape == shape {
 		wait = min(2*last.retryDelay, maxRetryDelay)
 	}
 	err = fmt.Errorf("cannot apply the division that the virtual services require: %w; retrying in %v", err, wait)
 	*last = failedChange{shape, time.Now().Add(wait), wait, err}
-	r.setBlockedReason(err.Error())
+	u.setBlockedReason(err.Error())
 }
 
 // recentFailure returns the kernel's last error for a shape, until a retry is due.
-func (r *DivisionUpdater) recentFailure(shape uint64) error {
-	return cmp.Or(r.changeFailure.errorUntilRetry(shape), r.cleanupFailure.errorUntilRetry(shape))
+func (u *DivisionUpdater) recentFailure(shape uint64) error {
+	return cmp.Or(u.changeFailure.errorUntilRetry(shape), u.cleanupFailure.errorUntilRetry(shape))
 }
 
 func readErrorText(err error) string { return "cannot read the virtual services: " + err.Error() }
 
 // findBlockedReason explains why the directors cannot switch to the division next, or returns "".
 // cut means that not all nodes hear each other.
-func (r *DivisionUpdater) findBlockedReason(next derivedDivision, withOtherAddresses []string, frozen, cut bool) string {
+func (u *DivisionUpdater) findBlockedReason(next derivedDivision, withOtherAddresses []string, frozen, cut bool) string {
 	wanted := next.shape
-	if err := r.recentFailure(wanted); err != nil {
+	if err := u.recentFailure(wanted); err != nil {
 		return err.Error()
 	}
 	// The gossiped hash covers the addresses, so it says nothing of such a director's services.
-	differs := slices.DeleteFunc(r.directorsNotWantingShape(settings.ShapeText(next.fullShape)), func(name string) bool { return slices.Contains(withOtherAddresses, name) })
-	if wanted == r.activeDivision.shape {
+	differs := slices.DeleteFunc(u.directorsNotWantingShape(settings.ShapeText(next.fullShape)), func(name string) bool { return slices.Contains(withOtherAddresses, name) })
+	if wanted == u.activeDivision.shape {
 		// A director that is starting has announced no shape yet. It holds up a change, but
 		// does not ask for one.
-		announced := r.directorsNotWantingShape("")
+		announced := u.directorsNotWantingShape("")
 		differs = slices.DeleteFunc(differs, func(name string) bool { return !slices.Contains(announced, name) })
 	}
 	switch {
 	case len(differs) > 0:
 		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services and share.gather on all directors"
-	case wanted == r.activeDivision.shape:
+	case wanted == u.activeDivision.shape:
 	case len(withOtherAddresses) > 0:
 		return "the virtual services require another division, which waits for " + strings.Join(withOtherAddresses, ", ") + "; give all directors the same share.addresses and services, and reload them"
 	case frozen:
@@ -354,22 +354,22 @@ func (r *DivisionUpdater) findBlockedReason(next derivedDivision, withOtherAddre
 }
 
 // setBlockedReason records why the division cannot change, and logs the reason if it is new.
-func (r *DivisionUpdater) setBlockedReason(why string) {
-	if why != "" && why != r.BlockedReason() {
-		r.log.Warn("keeping the share's division", "why", why)
+func (u *DivisionUpdater) setBlockedReason(why string) {
+	if why != "" && why != u.BlockedReason() {
+		u.log.Warn("keeping the share's division", "why", why)
 	}
-	r.blockedReason.Store(&why)
+	u.blockedReason.Store(&why)
 }
 
 // IsChanging reports whether the kernel still serves established flows by two divisions. It may
 // be called on nil.
-func (r *DivisionUpdater) IsChanging() bool { return r != nil && r.isChanging.Load() }
+func (u *DivisionUpdater) IsChanging() bool { return u != nil && u.isChanging.Load() }
 
 // BlockedReason explains why the division cannot be changed as the services require, or
 // returns "". It may be called on a nil DivisionUpdater.
-func (r *DivisionUpdater) BlockedReason() string {
-	if r == nil || r.blockedReason.Load() == nil {
+func (u *DivisionUpdater) BlockedReason() string {
+	if u == nil || u.blockedReason.Load() == nil {
 		return ""
 	}
-	return *r.blockedReason.Load()
+	return *u.blockedReason.Load()
 }

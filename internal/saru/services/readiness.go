@@ -32,9 +32,9 @@ const (
 
 // Fault returns the fault of a director whose IPVS is in this state. It has no message if
 // IPVS is ready. hasCheckd is true if checkd is the program that fills IPVS.
-func (f Readiness) Fault(hasCheckd bool) fault.Fault {
+func (r Readiness) Fault(hasCheckd bool) fault.Fault {
 	is := fault.Fault{Source: fault.SourceIPVS}
-	switch f {
+	switch r {
 	case NoRealServers:
 		is.JoinRule, is.Message = fault.JoinIfAlone, "waiting for a real server in IPVS"
 		if hasCheckd {

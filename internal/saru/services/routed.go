@@ -29,8 +29,8 @@ type RoutedService struct {
 
 // addNATServer records a real server under LVS-NAT. One that runs on the director itself does not
 // count, since its replies pass no router.
-func (v *RoutedService) addNATServer(a netip.Addr) {
-	v.HasServerBehindNAT = v.HasServerBehindNAT || !a.IsLoopback() && a != v.Addr.Addr()
+func (s *RoutedService) addNATServer(a netip.Addr) {
+	s.HasServerBehindNAT = s.HasServerBehindNAT || !a.IsLoopback() && a != s.Addr.Addr()
 }
 
 // FromConfigured returns checkd's services as IPVS has them while all their real servers are up.

@@ -65,14 +65,14 @@ type procIPVSFile struct {
 }
 
 // digest returns a checksum of the table, without weights and counts of connections.
-func (t *procIPVSFile) digest() (sum uint32, err error) {
-	f, err := os.Open(t.path)
+func (i *procIPVSFile) digest() (sum uint32, err error) {
+	f, err := os.Open(i.path)
 	if err != nil {
 		return 0, err
 	}
-	t.buf.Reset()
-	_, err = t.buf.ReadFrom(f)
-	for line := range bytes.Lines(t.buf.Bytes()) {
+	i.buf.Reset()
+	_, err = i.buf.ReadFrom(f)
+	for line := range bytes.Lines(i.buf.Bytes()) {
 		// A real server's line looks like "  -> 0A090015:1F54  Masq  1  20  3".
 		if bytes.HasPrefix(line, []byte("  ->")) {
 			line = bytes.TrimRight(line, "0123456789 \n")

@@ -30,22 +30,22 @@ func NewMulticastMembership(p *Path, bind netip.Addr) *MulticastMembership {
 	return &MulticastMembership{p, bind, index}
 }
 
-func (g *MulticastMembership) String() string { return "heartbeats' multicast group" }
+func (m *MulticastMembership) String() string { return "heartbeats' multicast group" }
 
 // stateJoined is the desired state of the membership.
 const stateJoined = "joined"
 
 // Wanted implements desired.Object.
-func (g *MulticastMembership) Wanted() desired.State { return desired.State{g.String(): stateJoined} }
+func (m *MulticastMembership) Wanted() desired.State { return desired.State{m.String(): stateJoined} }
 
 // Found implements desired.Object.
-func (g *MulticastMembership) Found() (desired.State, error) {
-	index, err := interfaceIndexOfAddr(g.bindAddr)
+func (m *MulticastMembership) Found() (desired.State, error) {
+	index, err := interfaceIndexOfAddr(m.bindAddr)
 	if err != nil {
 		return nil, err
 	}
-	if index != 0 && index == g.ifindex && !g.hasLeftGroup() {
-		return desired.State{g.String(): stateJoined}, nil
+	if index != 0 && index == m.ifindex && !m.hasLeftGroup() {
+		return desired.State{m.String(): stateJoined}, nil
 	}
 	return nil, nil
 }
@@ -53,27 +53,27 @@ func (g *MulticastMembership) Found() (desired.State, error) {
 // hasLeftGroup reports whether the interface has left the group. An interface that returns
 // from another network namespace has its old index, but no memberships. The kernel marks the
 // route to a group as local while the interface is a member.
-func (g *MulticastMembership) hasLeftGroup() bool {
+func (m *MulticastMembership) hasLeftGroup() bool {
 	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
-	routes, err := netlink.RouteGetWithOptions(g.groupAddr.Addr[:], &netlink.RouteGetOptions{OifIndex: g.ifindex})
+	routes, err := netlink.RouteGetWithOptions(m.groupAddr.Addr[:], &netlink.RouteGetOptions{OifIndex: m.ifindex})
 	return err == nil && len(routes) > 0 && uint32(routes[0].Flags)&local == 0
 }
 
 // Restore implements desired.Object.
-func (g *MulticastMembership) Restore() error {
-	index, err := interfaceIndexOfAddr(g.bindAddr)
+func (m *MulticastMembership) Restore() error {
+	index, err := interfaceIndexOfAddr(m.bindAddr)
 	if err != nil || index == 0 {
 		return err
 	}
 	// A socket can have only a few memberships, and it keeps that of a deleted interface.
-	if g.ifindex != 0 {
-		_ = unix.SetsockoptIPMreqn(g.FD, unix.IPPROTO_IP, unix.IP_DROP_MEMBERSHIP, &unix.IPMreqn{Multiaddr: g.groupAddr.Addr, Ifindex: int32(g.ifindex)})
-		g.ifindex = 0
+	if m.ifindex != 0 {
+		_ = unix.SetsockoptIPMreqn(m.FD, unix.IPPROTO_IP, unix.IP_DROP_MEMBERSHIP, &unix.IPMreqn{Multiaddr: m.groupAddr.Addr, Ifindex: int32(m.ifindex)})
+		m.ifindex = 0
 	}
-	if err := g.joinGroup(g.bindAddr); err != nil && !errors.Is(err, unix.EADDRINUSE) {
-		return fmt.Errorf("join %v: %w", net.IP(g.groupAddr.Addr[:]), err)
+	if err := m.joinGroup(m.bindAddr); err != nil && !errors.Is(err, unix.EADDRINUSE) {
+		return fmt.Errorf("join %v: %w", net.IP(m.groupAddr.Addr[:]), err)
 	}
-	g.ifindex = index
+	m.ifindex = index
 	return nil
 }
 

@@ -28,11 +28,11 @@ type Query struct {
 	Owner string
 }
 
-// Values returns f as the query of GET /conns.
-func (f Query) Values() url.Values {
+// Values returns q as the query of GET /conns.
+func (q Query) Values() url.Values {
 	v := url.Values{}
 	for k, s := range map[string]string{
-		"proto": f.Protocol, "client": f.Client, "virtual": f.Virtual, "dest": f.Dest, "state": f.State, "owner": f.Owner,
+		"proto": q.Protocol, "client": q.Client, "virtual": q.Virtual, "dest": q.Dest, "state": q.State, "owner": q.Owner,
 	} {
 		if s != "" {
 			v.Set(k, s)
@@ -81,10 +81,10 @@ func ParseQuery(v url.Values) (*Matcher, error) {
 }
 
 // Matches reports whether the query selects r, on the node self.
-func (p *Matcher) Matches(r *conntable.Record, self conntable.NodeID) bool {
-	return (p.proto < 0 || p.proto == int(r.Protocol)) && p.matchesClient(r.Client) && p.matchesVirtual(r.Virtual) && p.matchesDest(r.Dest) &&
-		(p.state == "" || strings.EqualFold(p.state, ipvs.StateName(r.Protocol, r.Template, r.State))) &&
-		(!p.onlyOwned || isOwnedBy(r, self)) && (!p.onlyForeign || !isOwnedBy(r, self))
+func (m *Matcher) Matches(r *conntable.Record, self conntable.NodeID) bool {
+	return (m.proto < 0 || m.proto == int(r.Protocol)) && m.matchesClient(r.Client) && m.matchesVirtual(r.Virtual) && m.matchesDest(r.Dest) &&
+		(m.state == "" || strings.EqualFold(m.state, ipvs.StateName(r.Protocol, r.Template, r.State))) &&
+		(!m.onlyOwned || isOwnedBy(r, self)) && (!m.onlyForeign || !isOwnedBy(r, self))
 }
 
 func parseProtocol(s string) (int, error) {

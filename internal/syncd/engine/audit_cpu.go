@@ -32,28 +32,28 @@ func newCPULimiter(rate float64, burst time.Duration, cpu func() time.Duration) 
 }
 
 // startMeasuring begins to measure the calling thread.
-func (p *cpuLimiter) startMeasuring() { p.accountedAt, p.accountedCPU = time.Now(), p.readCPUTime() }
+func (l *cpuLimiter) startMeasuring() { l.accountedAt, l.accountedCPU = time.Now(), l.readCPUTime() }
 
 // updateBudget adds to the budget for the time since its last call, and subtracts the CPU time
 // that the thread has used meanwhile.
-func (p *cpuLimiter) updateBudget() {
-	now, cpu := time.Now(), p.readCPUTime()
-	used := cpu - p.accountedCPU
-	p.totalUsed += used
-	p.budget = min(p.burst, p.budget+time.Duration(p.coreFraction*float64(now.Sub(p.accountedAt)))) - used
-	p.accountedAt, p.accountedCPU = now, cpu
+func (l *cpuLimiter) updateBudget() {
+	now, cpu := time.Now(), l.readCPUTime()
+	used := cpu - l.accountedCPU
+	l.totalUsed += used
+	l.budget = min(l.burst, l.budget+time.Duration(l.coreFraction*float64(now.Sub(l.accountedAt)))) - used
+	l.accountedAt, l.accountedCPU = now, cpu
 }
 
 // waitForBudget waits until the budget reaches d, or burst if that is less. It returns false
 // if ctx ended.
-func (p *cpuLimiter) waitForBudget(ctx context.Context, d time.Duration) bool {
-	p.updateBudget()
-	d = min(d, p.burst)
-	for p.budget < d {
-		if !task.Pause(ctx, time.Duration(float64(d-p.budget)/p.coreFraction)+1) {
+func (l *cpuLimiter) waitForBudget(ctx context.Context, d time.Duration) bool {
+	l.updateBudget()
+	d = min(d, l.burst)
+	for l.budget < d {
+		if !task.Pause(ctx, time.Duration(float64(d-l.budget)/l.coreFraction)+1) {
 			return false
 		}
-		p.updateBudget()
+		l.updateBudget()
 	}
 	return ctx.Err() == nil
 }

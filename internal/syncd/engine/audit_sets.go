@@ -29,16 +29,16 @@ func newBloomFilter(n int) *bloomFilter {
 	return &bloomFilter{seed: maphash.MakeSeed(), bits: make([]uint64, words), bitIndexMask: words*64 - 1}
 }
 
-func (s *bloomFilter) add(k *conntable.Key) {
-	for h, i := maphash.Comparable(s.seed, *k), 0; i < bloomHashCount; i++ {
-		s.bits[h&s.bitIndexMask/64] |= 1 << (h % 64)
+func (f *bloomFilter) add(k *conntable.Key) {
+	for h, i := maphash.Comparable(f.seed, *k), 0; i < bloomHashCount; i++ {
+		f.bits[h&f.bitIndexMask/64] |= 1 << (h % 64)
 		h = rehash(h)
 	}
 }
 
-func (s *bloomFilter) has(k *conntable.Key) bool {
-	for h, i := maphash.Comparable(s.seed, *k), 0; i < bloomHashCount; i++ {
-		if s.bits[h&s.bitIndexMask/64]&(1<<(h%64)) == 0 {
+func (f *bloomFilter) has(k *conntable.Key) bool {
+	for h, i := maphash.Comparable(f.seed, *k), 0; i < bloomHashCount; i++ {
+		if f.bits[h&f.bitIndexMask/64]&(1<<(h%64)) == 0 {
 			return false
 		}
 		h = rehash(h)

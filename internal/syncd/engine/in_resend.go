@@ -36,16 +36,16 @@ type recentInjection struct {
 	serverChanged bool
 }
 
-func (l *injectionRing) add(k conntable.Key, moved bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.addLocked(&k, moved)
+func (r *injectionRing) add(k conntable.Key, moved bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.addLocked(&k, moved)
 }
 
 // addAll adds the connections of one injection, which appendForKernel has made.
-func (l *injectionRing) addAll(conns []conntable.Connection) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (r *injectionRing) addAll(conns []conntable.Connection) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for i := range conns {
 		// Only a persistence engine's data makes the mirror's key differ from the kernel's.
 		k := &conns[i].Key
@@ -53,21 +53,21 @@ func (l *injectionRing) addAll(conns []conntable.Connection) {
 			key := source.MirrorKey(&conns[i])
 			k = &key
 		}
-		l.addLocked(k, i > 0 && isSameConn(&conns[i-1], &conns[i]))
+		r.addLocked(k, i > 0 && isSameConn(&conns[i-1], &conns[i]))
 	}
 }
 
-func (l *injectionRing) addLocked(k *conntable.Key, moved bool) {
-	t := &l.ring[l.totalAdded%injectionRingSize]
+func (r *injectionRing) addLocked(k *conntable.Key, moved bool) {
+	t := &r.ring[r.totalAdded%injectionRingSize]
 	t.key, t.serverChanged = *k, moved
-	l.totalAdded++
+	r.totalAdded++
 }
 
 // lostDatagramCount returns how many lost datagrams requeueLostInjections has handled.
-func (l *injectionRing) lostDatagramCount() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.handledLostDatagrams
+func (r *injectionRing) lostDatagramCount() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.handledLostDatagrams
 }
 
 // requeueLostInjections queues the recent injections again if the kernel lost a datagram. The

@@ -150,32 +150,32 @@ type serviceAllowlist struct {
 // allows reports whether c's service and real server are configured here. Ports are
 // not compared, because FTP data connections and templates do not have the
 // service's port.
-func (k *serviceAllowlist) allows(now *source.Services, c *conntable.Connection) bool {
+func (a *serviceAllowlist) allows(now *source.Services, c *conntable.Connection) bool {
 	if now == nil {
 		return false
 	}
-	if now != k.builtFrom {
-		k.rebuild(now)
+	if now != a.builtFrom {
+		a.rebuild(now)
 	}
-	if _, ok := k.realServerAddrs[c.Dest.Addr()]; !ok {
+	if _, ok := a.realServerAddrs[c.Dest.Addr()]; !ok {
 		return false
 	}
-	if _, ok := k.vips[c.Virtual.Addr()]; ok {
+	if _, ok := a.vips[c.Virtual.Addr()]; ok {
 		return true
 	}
 	mark := source.MarkOf(c)
-	_, ok := k.fwmarks[mark]
+	_, ok := a.fwmarks[mark]
 	return ok && mark != 0
 }
 
-func (k *serviceAllowlist) rebuild(now *source.Services) {
-	*k = serviceAllowlist{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
+func (a *serviceAllowlist) rebuild(now *source.Services) {
+	*a = serviceAllowlist{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
 	for t := range now.Targets {
-		k.realServerAddrs[t.Dest.Addr()] = struct{}{}
+		a.realServerAddrs[t.Dest.Addr()] = struct{}{}
 		if t.FWMark != 0 {
-			k.fwmarks[t.FWMark] = struct{}{}
+			a.fwmarks[t.FWMark] = struct{}{}
 		} else {
-			k.vips[t.Virtual.Addr()] = struct{}{}
+			a.vips[t.Virtual.Addr()] = struct{}{}
 		}
 	}
 }

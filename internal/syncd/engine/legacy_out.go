@@ -94,24 +94,24 @@ type legacyResender struct {
 
 // appendNextBatch walks on through the mirror, and appends the next few connections that are
 // due for repetition to conns. Between two passes it appends none.
-func (w *legacyResender) appendNextBatch(conns []conntable.Connection) []conntable.Connection {
+func (l *legacyResender) appendNextBatch(conns []conntable.Connection) []conntable.Connection {
 	now := time.Now()
-	if !w.isPassRunning {
-		if now.Before(w.nextPassAt) {
+	if !l.isPassRunning {
+		if now.Before(l.nextPassAt) {
 			return conns
 		}
-		w.isPassRunning, w.nextPassAt, w.cursor = true, now.Add(w.bridge.ResendInterval), conntable.Cursor{}
+		l.isPassRunning, l.nextPassAt, l.cursor = true, now.Add(l.bridge.ResendInterval), conntable.Cursor{}
 	}
-	n := w.bridge.engine.mirror.Walk(&w.cursor, nil, w.recordBuf[:])
+	n := l.bridge.engine.mirror.Walk(&l.cursor, nil, l.recordBuf[:])
 	if n == 0 {
-		w.isPassRunning = false
-		w.bridge.resendPasses.Add(1)
+		l.isPassRunning = false
+		l.bridge.resendPasses.Add(1)
 		return conns
 	}
-	for i := range w.recordBuf[:n] {
-		if r := &w.recordBuf[i]; w.bridge.shouldResend(r) {
+	for i := range l.recordBuf[:n] {
+		if r := &l.recordBuf[i]; l.bridge.shouldResend(r) {
 			conns = append(conns, connForLegacy(r))
-			w.bridge.connsResent.Add(1)
+			l.bridge.connsResent.Add(1)
 		}
 	}
 	return conns

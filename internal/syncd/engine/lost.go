@@ -113,20 +113,20 @@ func (e *Engine) handleKernelExpiry(r *conntable.Record) {
 }
 
 // countAndLastAddedAt returns how many expiries wait, and when the last one came.
-func (x *pendingExpiries) countAndLastAddedAt() (waiting int, last time.Time) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return len(x.queue), x.lastAddedAt
+func (e *pendingExpiries) countAndLastAddedAt() (waiting int, last time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.queue), e.lastAddedAt
 }
 
 // dequeue removes and returns the oldest n expiries, and the real servers of those that found
 // no room.
-func (x *pendingExpiries) dequeue(n int) (first []earlyExpiry, overflow map[source.Target]bool) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	first, overflow = x.queue[:n:n], x.overflowedServers
-	if x.queue, x.overflowedServers = x.queue[n:], map[source.Target]bool{}; len(x.queue) == 0 {
-		x.queue = nil
+func (e *pendingExpiries) dequeue(n int) (first []earlyExpiry, overflow map[source.Target]bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	first, overflow = e.queue[:n:n], e.overflowedServers
+	if e.queue, e.overflowedServers = e.queue[n:], map[source.Target]bool{}; len(e.queue) == 0 {
+		e.queue = nil
 	}
 	return first, overflow
 }

@@ -84,16 +84,16 @@ type reassertLimiter struct {
 }
 
 // allow records k, and reports whether reassertLocal may announce it now.
-func (i *reassertLimiter) allow(k *conntable.Key) bool {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if now := time.Now(); now.Sub(i.periodStart) >= reassertPeriod {
-		i.periodStart, i.keys = now, map[conntable.Key]struct{}{}
+func (l *reassertLimiter) allow(k *conntable.Key) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now := time.Now(); now.Sub(l.periodStart) >= reassertPeriod {
+		l.periodStart, l.keys = now, map[conntable.Key]struct{}{}
 	}
-	if _, had := i.keys[*k]; had || len(i.keys) >= maxReassertions {
+	if _, had := l.keys[*k]; had || len(l.keys) >= maxReassertions {
 		return false
 	}
-	i.keys[*k] = struct{}{}
+	l.keys[*k] = struct{}{}
 	return true
 }
 

@@ -35,7 +35,7 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 
 // serviceOf returns r's service: that of its mark, of its port, of FTP, or of all ports
 // (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_service_find).
-func (x *targetIndex) serviceOf(r *conntable.Record) (source.Target, bool) {
+func (i *targetIndex) serviceOf(r *conntable.Record) (source.Target, bool) {
 	on := func(port uint16) source.Target {
 		return source.Target{Virtual: withPort(r.Virtual, port), Protocol: r.Protocol}
 	}
@@ -44,7 +44,7 @@ func (x *targetIndex) serviceOf(r *conntable.Record) (source.Target, bool) {
 		candidates[2] = on(source.PortFTP)
 	}
 	for _, service := range candidates {
-		if _, ok := x.services[service]; ok {
+		if _, ok := i.services[service]; ok {
 			return service, true
 		}
 	}
@@ -54,10 +54,10 @@ func (x *targetIndex) serviceOf(r *conntable.Record) (source.Target, bool) {
 // findInService returns r's real server in a service, and whether it has r's real port or port 0
 // (ip_vs_ctl.c, ip_vs_find_dest). The entries of a persistent service on many ports have the
 // client's port instead of the server's, so for those the address is enough.
-func (x *targetIndex) findInService(service source.Target, r *conntable.Record) (t source.Target, exact, ok bool) {
+func (i *targetIndex) findInService(service source.Target, r *conntable.Record) (t source.Target, exact, ok bool) {
 	anyPort := withDest(service, withPort(r.Dest, 0))
 	for _, t := range [...]source.Target{withDest(service, r.Dest), anyPort} {
-		if _, ok := x.targets[t]; ok {
+		if _, ok := i.targets[t]; ok {
 			return t, true, true
 		}
 	}
@@ -65,14 +65,14 @@ func (x *targetIndex) findInService(service source.Target, r *conntable.Record) 
 	if onOwnPort || r.Dest.Port() != r.Virtual.Port() && service.Virtual.Port() != source.PortFTP {
 		return source.Target{}, false, false
 	}
-	t, ok = x.targetsByServerAddr[anyPort]
+	t, ok = i.targetsByServerAddr[anyPort]
 	return t, false, ok
 }
 
 // targetOf returns r's real server.
-func (x *targetIndex) targetOf(r *conntable.Record) (t source.Target, exact, ok bool) {
-	if service, ok := x.serviceOf(r); ok {
-		return x.findInService(service, r)
+func (i *targetIndex) targetOf(r *conntable.Record) (t source.Target, exact, ok bool) {
+	if service, ok := i.serviceOf(r); ok {
+		return i.findInService(service, r)
 	}
 	return source.Target{}, false, false
 }

@@ -54,11 +54,11 @@ func newStartupScan() *startupScan {
 }
 
 // warnings returns a warning while the table is still being read.
-func (f *startupScan) warnings() []string {
-	if f.isTableRead.Load() {
+func (s *startupScan) warnings() []string {
+	if s.isTableRead.Load() {
 		return nil
 	}
-	return []string{fmt.Sprintf("the kernel's table is still being read, as long as it is: %d entries so far; not synced before that is done", f.entriesRead.Load())}
+	return []string{fmt.Sprintf("the kernel's table is still being read, as long as it is: %d entries so far; not synced before that is done", s.entriesRead.Load())}
 }
 
 // scanKernel runs the startup scan. Found entries get versions older than any
@@ -132,20 +132,20 @@ func (e *Engine) mergeFoundEntry(k *source.Entry) {
 	e.addFoundEntry(k, q)
 }
 
-func (f *startupScan) noteFoundKey(k *conntable.Key) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.foundKeyHashes == nil {
-		f.foundKeyHashes = map[uint64]struct{}{}
+func (s *startupScan) noteFoundKey(k *conntable.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.foundKeyHashes == nil {
+		s.foundKeyHashes = map[uint64]struct{}{}
 	}
 	// If two keys have the same hash, the second may be missed. The chance is one in 2^64.
-	f.foundKeyHashes[maphash.Comparable(f.seed, *k)] = struct{}{}
+	s.foundKeyHashes[maphash.Comparable(s.seed, *k)] = struct{}{}
 }
 
-func (f *startupScan) noteOutdatedKey(k *conntable.Key) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.outdatedKeys = append(f.outdatedKeys, *k)
+func (s *startupScan) noteOutdatedKey(k *conntable.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.outdatedKeys = append(s.outdatedKeys, *k)
 }
 
 // mustWaitForScan reports whether r's injection must wait for the end of the startup scan,

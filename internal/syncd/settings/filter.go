@@ -110,29 +110,29 @@ type portAndProtocol struct {
 	forPortlessTemplates bool
 }
 
-func (s *patternIndex) add(m servicePattern) {
-	if s.fwmarks == nil {
-		s.fwmarks, s.portsByPrefix = map[uint32]bool{}, map[netip.Prefix]map[portAndProtocol]bool{}
+func (i *patternIndex) add(m servicePattern) {
+	if i.fwmarks == nil {
+		i.fwmarks, i.portsByPrefix = map[uint32]bool{}, map[netip.Prefix]map[portAndProtocol]bool{}
 	}
-	s.patterns = append(s.patterns, m)
+	i.patterns = append(i.patterns, m)
 	if m.fwmark != 0 {
-		s.fwmarks[m.fwmark] = true
+		i.fwmarks[m.fwmark] = true
 		return
 	}
-	if s.portsByPrefix[m.prefix] == nil {
-		s.portsByPrefix[m.prefix] = map[portAndProtocol]bool{}
-		s.portsByAddr.Set(m.prefix, s.portsByPrefix[m.prefix])
+	if i.portsByPrefix[m.prefix] == nil {
+		i.portsByPrefix[m.prefix] = map[portAndProtocol]bool{}
+		i.portsByAddr.Set(m.prefix, i.portsByPrefix[m.prefix])
 	}
-	s.portsByPrefix[m.prefix][portAndProtocol{port: m.port, protocol: m.protocol}] = true
-	s.portsByPrefix[m.prefix][portAndProtocol{protocol: m.protocol, forPortlessTemplates: true}] = true
+	i.portsByPrefix[m.prefix][portAndProtocol{port: m.port, protocol: m.protocol}] = true
+	i.portsByPrefix[m.prefix][portAndProtocol{protocol: m.protocol, forPortlessTemplates: true}] = true
 }
 
-func (s *patternIndex) matches(c *conntable.Connection) bool {
-	if s.fwmarks[source.MarkOf(c)] {
+func (i *patternIndex) matches(c *conntable.Connection) bool {
+	if i.fwmarks[source.MarkOf(c)] {
 		return true
 	}
 	port := c.Virtual.Port()
-	return s.portsByAddr.ContainsFunc(c.Virtual.Addr(), func(in map[portAndProtocol]bool) bool {
+	return i.portsByAddr.ContainsFunc(c.Virtual.Addr(), func(in map[portAndProtocol]bool) bool {
 		for _, protocol := range [...]int{-1, int(c.Protocol)} {
 			if in[portAndProtocol{protocol: protocol}] || in[portAndProtocol{port: port, protocol: protocol}] ||
 				c.Template && port == 0 && in[portAndProtocol{protocol: protocol, forPortlessTemplates: true}] {
@@ -158,18 +158,18 @@ func (f *Filter) String() string {
 	return strings.Join(s, ", ")
 }
 
-func (m *servicePattern) String() string {
-	s := m.prefix.String()
+func (p *servicePattern) String() string {
+	s := p.prefix.String()
 	switch {
-	case m.fwmark != 0:
-		return fmt.Sprintf("fwmark %d", m.fwmark)
-	case m.port != 0:
-		s = netip.AddrPortFrom(m.prefix.Addr(), m.port).String()
-	case m.prefix.IsSingleIP():
-		s = m.prefix.Addr().String()
+	case p.fwmark != 0:
+		return fmt.Sprintf("fwmark %d", p.fwmark)
+	case p.port != 0:
+		s = netip.AddrPortFrom(p.prefix.Addr(), p.port).String()
+	case p.prefix.IsSingleIP():
+		s = p.prefix.Addr().String()
 	}
-	if m.protocol >= 0 {
-		s += "/" + strings.ToLower(source.ProtocolName(uint8(m.protocol)))
+	if p.protocol >= 0 {
+		s += "/" + strings.ToLower(source.ProtocolName(uint8(p.protocol)))
 	}
 	return s
 }

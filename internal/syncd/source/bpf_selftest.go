@@ -111,10 +111,10 @@ type selfTest struct {
 // observeEvent reports whether the event r belongs to the test entry, and so decides the test.
 // The entry's end passes the test only if the entry had no packet, because a packet must have
 // been reported before.
-func (p *selfTest) observeEvent(r *usersync.Record) (decided bool) {
-	if r.Key != p.entry.Key || r.Dest != p.entry.Dest {
+func (t *selfTest) observeEvent(r *usersync.Record) (decided bool) {
+	if r.Key != t.entry.Key || r.Dest != t.entry.Dest {
 		return false
 	}
-	p.passed = p.passed || r.Kind != usersync.KindExpired || r.Packets == 0
+	t.passed = t.passed || r.Kind != usersync.KindExpired || r.Packets == 0
 	return true
 }

@@ -84,14 +84,14 @@ type portIndex struct {
 
 // addService records a service. Of several real servers with one address only the first counts,
 // because the entries do not distinguish them.
-func (x *portIndex) addService(s *ipvs.Service, dests []ipvs.Dest) {
-	if x.serversByService == nil {
-		x.serversByService = map[serviceID]map[netip.Addr]multiportServer{}
+func (i *portIndex) addService(s *ipvs.Service, dests []ipvs.Dest) {
+	if i.serversByService == nil {
+		i.serversByService = map[serviceID]map[netip.Addr]multiportServer{}
 	}
 	id := serviceIDOf(s)
 	ftp := s.FWMark == 0 && s.Protocol == TCP && s.Addr.Port() == PortFTP
 	if s.Flags&ipvs.ServicePersistent == 0 || s.FWMark == 0 && s.Addr.Port() != 0 && !ftp {
-		x.serversByService[id] = nil
+		i.serversByService[id] = nil
 		return
 	}
 	servers := make(map[netip.Addr]multiportServer, len(dests))
@@ -100,34 +100,34 @@ func (x *portIndex) addService(s *ipvs.Service, dests []ipvs.Dest) {
 			servers[d.Addr.Addr()] = multiportServer{d.Addr.Port(), d.Forward}
 		}
 	}
-	x.serversByService[id], x.hasMultiport = servers, true
+	i.serversByService[id], i.hasMultiport = servers, true
 	if ftp && len(servers) > 1 && !hashesClientAddress(s) {
-		x.ftpServices = append(x.ftpServices, id)
+		i.ftpServices = append(i.ftpServices, id)
 	}
 }
 
 // findMultiportServer returns c's real server, if c belongs to a persistent service on many
 // ports. It tries the services in the order of ip_vs_service_find.
-func (x *portIndex) findMultiportServer(c *conntable.Connection) (server multiportServer, ok bool) {
+func (i *portIndex) findMultiportServer(c *conntable.Connection) (server multiportServer, ok bool) {
 	var (
 		servers map[netip.Addr]multiportServer
 		found   bool
 	)
 	id, port := serviceID{virtual: c.Virtual, protocol: c.Protocol}, c.Virtual.Port()
 	if c.FWMark != 0 {
-		servers, found = x.serversByService[serviceID{fwmark: c.FWMark, ipv6: c.Client.Addr().Is6()}]
+		servers, found = i.serversByService[serviceID{fwmark: c.FWMark, ipv6: c.Client.Addr().Is6()}]
 	}
 	if !found {
-		if servers, found = x.serversByService[id]; found && port != 0 {
+		if servers, found = i.serversByService[id]; found && port != 0 {
 			return server, false // A connection to its service's port has the server's port.
 		}
 	}
 	// The kernel takes this step for port 0 only if no port is privileged.
 	if !found && MayBelongToFTP(c) {
-		servers, found = x.serversByService[id.withPort(PortFTP)]
+		servers, found = i.serversByService[id.withPort(PortFTP)]
 	}
 	if !found {
-		servers = x.serversByService[id.withPort(0)]
+		servers = i.serversByService[id.withPort(0)]
 	}
 	server, ok = servers[c.Dest.Addr()]
 	return server, ok
@@ -140,11 +140,11 @@ func isTunnelled(c *conntable.Connection) bool {
 // bindingPort returns the real server's configured port, which an injected record needs so
 // that the kernel's backup sync thread links the entry c to that server. needed is false if
 // c's own port will do.
-func (x *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bool) {
-	if !x.hasMultiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
+func (i *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bool) {
+	if !i.hasMultiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
 		return 0, false
 	}
-	server, ok := x.findMultiportServer(c)
+	server, ok := i.findMultiportServer(c)
 	return server.port, ok && server.port != 0 && server.port != c.Dest.Port()
 }
 
@@ -154,9 +154,9 @@ func (x *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bo
 // replaces that entry for an active record, but ignores an inactive one whose port
 // differs (ip_vs_sync.c, ip_vs_proc_conn). So an inactive connection is sent in both
 // forms, and the kernel ignores one of them.
-func (x *portIndex) appendForBackupThread(out []conntable.Connection, c *conntable.Connection) []conntable.Connection {
+func (i *portIndex) appendForBackupThread(out []conntable.Connection, c *conntable.Connection) []conntable.Connection {
 	out = append(out, *c)
-	port, needed := x.bindingPort(c)
+	port, needed := i.bindingPort(c)
 	if !needed {
 		return out
 	}
@@ -170,11 +170,11 @@ func (x *portIndex) appendForBackupThread(out []conntable.Connection, c *conntab
 // restorePort gives a tunnelled connection that was read from the kernel the port that the
 // client chose, where appendForBackupThread had put the real server's configured port.
 // ToMirrorForm does the same for templates.
-func (x *portIndex) restorePort(c *conntable.Connection) {
-	if !x.hasMultiport || !isTunnelled(c) || c.Dest.Port() == c.Virtual.Port() {
+func (i *portIndex) restorePort(c *conntable.Connection) {
+	if !i.hasMultiport || !isTunnelled(c) || c.Dest.Port() == c.Virtual.Port() {
 		return
 	}
-	if _, ok := x.findMultiportServer(c); ok {
+	if _, ok := i.findMultiportServer(c); ok {
 		c.Dest = netip.AddrPortFrom(c.Dest.Addr(), c.Virtual.Port())
 	}
 }
@@ -196,10 +196,10 @@ func hashesClientAddress(s *ipvs.Service) bool {
 // unboundFTPServices returns the addresses of the FTP services whose injected templates the
 // kernel cannot link to their real server. That is so unless a service on port 0 of the same
 // address has the same real servers.
-func (x *portIndex) unboundFTPServices() (addresses []string) {
-	for _, id := range x.ftpServices {
-		beside := x.serversByService[id.withPort(0)]
-		for server := range x.serversByService[id] {
+func (i *portIndex) unboundFTPServices() (addresses []string) {
+	for _, id := range i.ftpServices {
+		beside := i.serversByService[id.withPort(0)]
+		for server := range i.serversByService[id] {
 			if _, ok := beside[server]; !ok {
 				addresses = append(addresses, id.virtual.String())
 				break
@@ -210,8 +210,8 @@ func (x *portIndex) unboundFTPServices() (addresses []string) {
 }
 
 // ftpWarnings returns the operator's warning about unboundFTPServices, if there are any.
-func (x *portIndex) ftpWarnings() []string {
-	addresses := x.unboundFTPServices()
+func (i *portIndex) ftpWarnings() []string {
+	addresses := i.unboundFTPServices()
 	if len(addresses) == 0 || noPortIsPrivileged() {
 		return nil
 	}

@@ -71,9 +71,9 @@ type serviceLister struct {
 	client *ipvs.Client
 }
 
-func (k serviceLister) Services() (Services, error) {
+func (l serviceLister) Services() (Services, error) {
 	out := Services{Targets: map[Target]struct{}{}, EntryCountsByTarget: map[Target]EntryCounts{}, ports: new(portIndex)}
-	err := k.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
+	err := l.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.ports.addService(s, dests)
 		out.addPersistence(s)
 		out.ItemsForPeers = appendServiceItems(out.ItemsForPeers, s, dests)
@@ -92,7 +92,7 @@ func (k serviceLister) Services() (Services, error) {
 	// while the defence is at work, and 3 if it always is (ip_vs_ctl.c, update_defense_level).
 	drops := readSysctl("drop_entry")
 	out.FlushesDeletedServers, out.DropsRandomEntries = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
-	info, err := k.client.Info()
+	info, err := l.client.Info()
 	out.HashBuckets, out.MaxHashBuckets = int(info.TableSize), tablesize.MaxBuckets(info)
 	return out, err
 }
@@ -103,13 +103,13 @@ func readSysctl(name string) string {
 	return strings.TrimSpace(string(text))
 }
 
-func (k serviceLister) forEachService(fn func(*ipvs.Service, []ipvs.Dest)) error {
-	services, err := k.client.Services()
+func (l serviceLister) forEachService(fn func(*ipvs.Service, []ipvs.Dest)) error {
+	services, err := l.client.Services()
 	if err != nil {
 		return err
 	}
 	for i := range services {
-		dests, err := k.client.Dests(services[i])
+		dests, err := l.client.Dests(services[i])
 		if err != nil {
 			return fmt.Errorf("service %v: %w", services[i].Addr, err)
 		}

@@ -423,20 +423,20 @@ type noSource struct{ reason string }
 
 var errNoSource = errors.New("no source of connections is open")
 
-func (a noSource) Inject([]conntable.Connection) error { return errNoSource }
+func (s noSource) Inject([]conntable.Connection) error { return errNoSource }
 
-func (a noSource) Delete(conntable.Connection) error { return errNoSource }
+func (s noSource) Delete(conntable.Connection) error { return errNoSource }
 
 // AwaitProcessed returns at once, because nothing is in flight.
-func (a noSource) AwaitProcessed(context.Context) error { return nil }
+func (s noSource) AwaitProcessed(context.Context) error { return nil }
 
-func (a noSource) LostDatagramCount() uint64 { return 0 }
+func (s noSource) LostDatagramCount() uint64 { return 0 }
 
-func (a noSource) ForEachEntry(func() error, func(*Entry)) error { return errNoSource }
+func (s noSource) ForEachEntry(func() error, func(*Entry)) error { return errNoSource }
 
-func (a noSource) Services() (Services, error) { return Services{}, errNoSource }
+func (s noSource) Services() (Services, error) { return Services{}, errNoSource }
 
-func (a noSource) Stats() Stats { return Stats{Source: "none", DegradedReason: a.reason} }
+func (s noSource) Stats() Stats { return Stats{Source: "none", DegradedReason: s.reason} }
 
 // ExplainBPFError adds a remedy to an error that keeps syncd from using source = "bpf".
 func ExplainBPFError(err error) error {

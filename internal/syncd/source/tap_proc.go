@@ -53,17 +53,17 @@ type serviceIndex struct {
 	timeouts                 ipvs.Timeouts
 }
 
-func (k serviceLister) indexServices() (*serviceIndex, error) {
+func (l serviceLister) indexServices() (*serviceIndex, error) {
 	out := &serviceIndex{
 		forwardByTarget: map[Target]uint32{}, fwmarkByServer: map[netip.AddrPort]uint32{}, forwardByAddr: map[netip.Addr]uint32{},
 		persistTimeouts: map[conntable.Key]time.Duration{}, hasPersistenceEngine: map[conntable.Key]bool{},
 		persistentFWMarkByServer: map[netip.Addr]uint32{},
 	}
 	var err error
-	if out.timeouts, err = k.client.Timeouts(); err != nil {
+	if out.timeouts, err = l.client.Timeouts(); err != nil {
 		return nil, err
 	}
-	err = k.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
+	err = l.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.addPersistence(s)
 		out.ports.addService(s, dests)
 		for i := range dests {
@@ -82,16 +82,16 @@ func (k serviceLister) indexServices() (*serviceIndex, error) {
 }
 
 // addPersistence records a service's persistence settings.
-func (k *serviceIndex) addPersistence(s *ipvs.Service) {
+func (i *serviceIndex) addPersistence(s *ipvs.Service) {
 	if s.PEName != "" {
-		k.hasPersistenceEngine[templateKeyOf(s)] = true
+		i.hasPersistenceEngine[templateKeyOf(s)] = true
 	}
 	if s.Flags&ipvs.ServicePersistent != 0 {
 		// FTP and port 0 of one address share their templates. A template has the
 		// timeout of the service that the client used first. Take the longer one, so
 		// that no client loses its real server.
 		key := templateKeyOf(s)
-		k.persistTimeouts[key] = max(k.persistTimeouts[key], time.Duration(s.Timeout)*time.Second)
+		i.persistTimeouts[key] = max(i.persistTimeouts[key], time.Duration(s.Timeout)*time.Second)
 	}
 }
 
@@ -117,8 +117,8 @@ func templateKeyOf(s *ipvs.Service) conntable.Key {
 
 // isPETemplate reports whether c is a persistence engine's template. For these, /proc shows
 // either the engine's data or the entry's origin, never both.
-func (k *serviceIndex) isPETemplate(c *conntable.Connection) bool {
-	return k.hasPersistenceEngine[keyWithoutClient(&c.Key)]
+func (i *serviceIndex) isPETemplate(c *conntable.Connection) bool {
+	return i.hasPersistenceEngine[keyWithoutClient(&c.Key)]
 }
 
 // keyWithoutClient returns k without its client, which gives the key that all templates of a
@@ -128,11 +128,11 @@ func keyWithoutClient(k *conntable.Key) conntable.Key {
 }
 
 // fillMissingFields sets c's forwarding method, timeout and mark.
-func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
-	fwd, ok := k.forwardByTarget[Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}]
+func (i *serviceIndex) fillMissingFields(c *conntable.Connection) {
+	fwd, ok := i.forwardByTarget[Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}]
 	if !ok {
-		c.FWMark = k.markOf(c)
-		fwd, ok = k.forwardByAddr[c.Dest.Addr()]
+		c.FWMark = i.markOf(c)
+		fwd, ok = i.forwardByAddr[c.Dest.Addr()]
 	}
 	// The virtual address of a fwmark template is the mark.
 	if a := c.Virtual.Addr(); c.Template && c.Protocol == 0 {
@@ -143,7 +143,7 @@ func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 			c.FWMark = binary.BigEndian.Uint32(b[:])
 		}
 	}
-	if server, multiport := k.ports.findMultiportServer(c); multiport {
+	if server, multiport := i.ports.findMultiportServer(c); multiport {
 		fwd, ok = server.forwardMethod, true
 	}
 	if !ok {
@@ -154,9 +154,9 @@ func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 	switch {
 	case c.Template:
 		c.Flags |= conntable.FlagTemplate
-		c.Timeout = k.persistTimeouts[keyWithoutClient(&c.Key)]
+		c.Timeout = i.persistTimeouts[keyWithoutClient(&c.Key)]
 	default:
-		c.Timeout = stateTimeout(k.timeouts, c.Protocol, c.State)
+		c.Timeout = stateTimeout(i.timeouts, c.Protocol, c.State)
 	}
 	if !CountsAsActive(c) {
 		c.Flags |= conntable.FlagInactive
@@ -166,16 +166,16 @@ func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 // markOf returns the mark of the fwmark service that has c's real server. It
 // returns 0 if there is none, or if c may belong to a service on all ports or to FTP.
 // A real server's port 0 stands for the port that the client used.
-func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {
-	if _, multiport := k.ports.findMultiportServer(c); multiport || c.Template {
+func (i *serviceIndex) markOf(c *conntable.Connection) uint32 {
+	if _, multiport := i.ports.findMultiportServer(c); multiport || c.Template {
 		return 0
 	}
-	if mark := k.fwmarkByServer[c.Dest]; mark != 0 {
+	if mark := i.fwmarkByServer[c.Dest]; mark != 0 {
 		return mark
 	}
 	anyPort := netip.AddrPortFrom(c.Dest.Addr(), 0)
-	if _, ok := k.forwardByTarget[Target{Virtual: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol, Dest: anyPort}]; ok || c.Dest.Port() != c.Virtual.Port() {
+	if _, ok := i.forwardByTarget[Target{Virtual: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol, Dest: anyPort}]; ok || c.Dest.Port() != c.Virtual.Port() {
 		return 0
 	}
-	return cmp.Or(k.fwmarkByServer[anyPort], k.persistentFWMarkByServer[c.Dest.Addr()])
+	return cmp.Or(i.fwmarkByServer[anyPort], i.persistentFWMarkByServer[c.Dest.Addr()])
 }

@@ -83,22 +83,22 @@ type Persistence struct {
 }
 
 // addPersistence records s if it is persistent by the client's address.
-func (all *Services) addPersistence(s *ipvs.Service) {
+func (services *Services) addPersistence(s *ipvs.Service) {
 	if s.Flags&ipvs.ServicePersistent == 0 || s.PEName != "" {
 		return
 	}
-	if all.PersistenceByKey == nil {
-		all.PersistenceByKey = map[conntable.Key]Persistence{}
+	if services.PersistenceByKey == nil {
+		services.PersistenceByKey = map[conntable.Key]Persistence{}
 	}
 	// FTP and port 0 of one address share their templates.
 	key := templateKeyOf(s)
 	bits, _ := persistenceMaskBits(s)
-	all.PersistenceByKey[key] = Persistence{max(all.PersistenceByKey[key].Timeout, time.Duration(s.Timeout)*time.Second), bits}
+	services.PersistenceByKey[key] = Persistence{max(services.PersistenceByKey[key].Timeout, time.Duration(s.Timeout)*time.Second), bits}
 }
 
 // TemplateFor returns the key of the template that the connection c was scheduled by, and
 // its service's timeout. It reports false if c has no persistent service.
-func (all *Services) TemplateFor(c *conntable.Connection) (conntable.Key, time.Duration, bool) {
+func (services *Services) TemplateFor(c *conntable.Connection) (conntable.Key, time.Duration, bool) {
 	candidates := [...]ipvs.Service{
 		{FWMark: c.FWMark, Family: unix.AF_INET},
 		{Addr: c.Virtual, Protocol: c.Protocol},
@@ -109,7 +109,7 @@ func (all *Services) TemplateFor(c *conntable.Connection) (conntable.Key, time.D
 	}
 	for i := range candidates {
 		key := templateKeyOf(&candidates[i])
-		p, ok := all.PersistenceByKey[key]
+		p, ok := services.PersistenceByKey[key]
 		if !ok {
 			continue
 		}

@@ -25,20 +25,20 @@ type isolationGuard struct {
 
 // isBlockingFailure reports whether the check failed while no peer was heard, and has not
 // failed again since the network was seen to work.
-func (c *isolationGuard) isBlockingFailure() bool {
-	return !c.aloneSince.IsZero() && !c.isFailureConfirmed
+func (g *isolationGuard) isBlockingFailure() bool {
+	return !g.aloneSince.IsZero() && !g.isFailureConfirmed
 }
 
-// isFailureHeldBack reports whether p fails here, but its server stays up because this
+// isFailureHeldBack reports whether s fails here, but its server stays up because this
 // director may have lost its own network.
-func (p *checkState) isFailureHeldBack() bool {
-	return p.openPoll != nil && p.isolationGuard.isBlockingFailure()
+func (s *checkState) isFailureHeldBack() bool {
+	return s.openPoll != nil && s.isolationGuard.isBlockingFailure()
 }
 
 // isFailureHeldTooLong reports whether a failure has been held back for longer than a working
 // network would need to confirm it.
-func (p *checkState) isFailureHeldTooLong(now time.Time) bool {
-	return p.isFailureHeldBack() && now.Sub(p.isolationGuard.aloneSince) > p.pollTimeout()+p.Check.Interval
+func (s *checkState) isFailureHeldTooLong(now time.Time) bool {
+	return s.isFailureHeldBack() && now.Sub(s.isolationGuard.aloneSince) > s.pollTimeout()+s.Check.Interval
 }
 
 // SetGateway sets a check whose passing shows that this director's network works, or nil.

@@ -49,17 +49,17 @@ func (c *Core) addLoadGauge(p *checkState, weight uint32, old map[Key]*loadGauge
 	c.loadGaugesByKey[g.recordKey], p.loadGauges = g, append(p.loadGauges, g)
 }
 
-// markPeerUnableToReadLoad records that a peer cannot get the server's load from the check p.
+// markPeerUnableToReadLoad records that a peer cannot get the server's load from the check s.
 // For a while, another director is then chosen to publish that load.
-func (p *checkState) markPeerUnableToReadLoad(from *peer, now time.Time) {
-	if len(p.loadGauges) == 0 {
+func (s *checkState) markPeerUnableToReadLoad(from *peer, now time.Time) {
+	if len(s.loadGauges) == 0 {
 		return
 	}
-	maps.DeleteFunc(p.peersUnableToReadLoad, func(_ netip.AddrPort, until time.Time) bool { return now.After(until) })
-	if p.peersUnableToReadLoad == nil {
-		p.peersUnableToReadLoad = map[netip.AddrPort]time.Time{}
+	maps.DeleteFunc(s.peersUnableToReadLoad, func(_ netip.AddrPort, until time.Time) bool { return now.After(until) })
+	if s.peersUnableToReadLoad == nil {
+		s.peersUnableToReadLoad = map[netip.AddrPort]time.Time{}
 	}
-	p.peersUnableToReadLoad[from.addr] = now.Add(p.Check.Interval + p.pollTimeout())
+	s.peersUnableToReadLoad[from.addr] = now.Add(s.Check.Interval + s.pollTimeout())
 }
 
 // measureLoad reads the server's load from the output of a check that passed, and publishes it
@@ -128,11 +128,11 @@ type AgentFlags map[string]byte
 // agentKey returns the key of an agent check in AgentFlags: the agent's address and the text
 // that is sent to it. The flags thus outlast a change of the check's other settings. The text
 // is hashed, because it may hold a password.
-func (p *checkState) agentKey() string {
-	if agent, is := p.Check.Protocol.(*health.Agent); is {
-		return fmt.Sprintf("%v %x", p.Target, hash64([]byte(agent.Send)))
+func (s *checkState) agentKey() string {
+	if agent, is := s.Check.Protocol.(*health.Agent); is {
+		return fmt.Sprintf("%v %x", s.Target, hash64([]byte(agent.Send)))
 	}
-	return hex.EncodeToString(p.ID[:])
+	return hex.EncodeToString(s.ID[:])
 }
 
 // AgentFlags returns the flags that are in force.

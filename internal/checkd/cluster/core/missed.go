@@ -26,7 +26,7 @@ func (c *Core) setFailingOnlyHere(p *checkState, missed bool) {
 	}
 }
 
-func (p *checkState) isFailingOnlyHere() bool { return p.failsOnlyHere }
+func (s *checkState) isFailingOnlyHere() bool { return s.failsOnlyHere }
 
 func (c *Core) hasCheckWhere(server *health.Server, holds func(*checkState) bool) bool {
 	return slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return holds(c.checksByID[p.ID]) })

@@ -36,11 +36,11 @@ type poll struct {
 	answersByPeer map[netip.AddrPort]Ballot
 }
 
-func (v *poll) isOpen() bool { return v.check.openPoll == v }
+func (p *poll) isOpen() bool { return p.check.openPoll == p }
 
 // pollTimeout is how long a poll waits for the peers' answers. A peer may have to finish a run
 // of the check that is under way and then make a new one, and datagrams may be lost.
-func (p *checkState) pollTimeout() time.Duration { return 2*p.Check.Timeout + peerTimeout }
+func (s *checkState) pollTimeout() time.Duration { return 2*s.Check.Timeout + peerTimeout }
 
 // openPollIfNeeded asks the peers to vote if this director's results contradict the verdict,
 // or if the verdict is a failure that no second director has confirmed yet.
@@ -213,6 +213,6 @@ func (c *Core) hasServerUpByMajority(s *serviceState) bool {
 
 // resetPolls closes the check's open poll, and clears the count of lost polls and the wait
 // that they caused.
-func (p *checkState) resetPolls() {
-	p.openPoll, p.consecutiveLostPolls, p.nextPollAt = nil, 0, time.Time{}
+func (s *checkState) resetPolls() {
+	s.openPoll, s.consecutiveLostPolls, s.nextPollAt = nil, 0, time.Time{}
 }

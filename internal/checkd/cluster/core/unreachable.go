@@ -40,12 +40,12 @@ type inquiry struct {
 func isRoundSince(round, first uint32) bool { return first != 0 && int32(round-first) >= 0 }
 
 // isUpForGroup reports whether the group has declared the check up.
-func (p *checkState) isUpForGroup() bool { return p.verdictStatus() == health.Up && !p.isLoopback }
+func (s *checkState) isUpForGroup() bool { return s.verdictStatus() == health.Up && !s.isLoopback }
 
-func (p *checkState) hasJustFailed() bool { return p.lastResult == health.Down }
+func (s *checkState) hasJustFailed() bool { return s.lastResult == health.Down }
 
-func (p *checkState) inquiryInterval() time.Duration {
-	return max(p.Check.Interval/inquiriesPerInterval, heartbeatInterval)
+func (s *checkState) inquiryInterval() time.Duration {
+	return max(s.Check.Interval/inquiriesPerInterval, heartbeatInterval)
 }
 
 // holdsForEveryServer reports whether servers are up, and each of their addresses has a check

@@ -96,26 +96,26 @@ type dependentServer struct {
 	server  *health.Server
 }
 
-func (u dependentServer) member() health.Member {
-	return health.Member{Service: u.service.ID, Server: u.server.Addr}
+func (s dependentServer) member() health.Member {
+	return health.Member{Service: s.service.ID, Server: s.server.Addr}
 }
 
-func (p *checkState) verdictKey() Key { return Key{Kind: kindVerdict, ID: p.sharedID} }
+func (s *checkState) verdictKey() Key { return Key{Kind: kindVerdict, ID: s.sharedID} }
 
 // IsLoopbackCheck reports whether a check tests a different machine on each director, as a check of
 // 127.0.0.1 does. Each director then has its own verdict and load.
 func IsLoopbackCheck(p *health.TargetCheck) bool { return p.Target.Addr().IsLoopback() }
 
-// isUnrunnable reports whether this director cannot run p, for lack of a program, a file or
-// descriptors. The director then abstains from polls on p.
-func (p *checkState) isUnrunnable() bool { return p.inconclusiveRuns >= maxInconclusiveRuns }
+// isUnrunnable reports whether this director cannot run s, for lack of a program, a file or
+// descriptors. The director then abstains from polls on s.
+func (s *checkState) isUnrunnable() bool { return s.inconclusiveRuns >= maxInconclusiveRuns }
 
-func (p *checkState) verdictStatus() health.Status { return p.tracker.Verdict().Status }
+func (s *checkState) verdictStatus() health.Status { return s.tracker.Verdict().Status }
 
 func (c *Core) hasUnconfirmedFailure(p *checkState) bool { return c.unconfirmedFailures[p.ID] > 0 }
 
-func (p *checkState) isAgent() bool {
-	_, is := p.Check.Protocol.(*health.Agent)
+func (s *checkState) isAgent() bool {
+	_, is := s.Check.Protocol.(*health.Agent)
 	return is
 }
 

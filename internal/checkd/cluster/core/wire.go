@@ -131,15 +131,15 @@ type Ballot struct {
 }
 
 // AppendQuestion appends the ballot to b as a question.
-func (v Ballot) AppendQuestion(b []byte) []byte { return v.appendAs(b, itemTypePollQuestion) }
+func (ballot Ballot) AppendQuestion(b []byte) []byte { return ballot.appendAs(b, itemTypePollQuestion) }
 
 // AppendAnswer appends the ballot to b as an answer.
-func (v Ballot) AppendAnswer(b []byte) []byte { return v.appendAs(b, itemTypePollAnswer) }
+func (ballot Ballot) AppendAnswer(b []byte) []byte { return ballot.appendAs(b, itemTypePollAnswer) }
 
-func (v Ballot) appendAs(b []byte, itemType byte) []byte {
+func (ballot Ballot) appendAs(b []byte, itemType byte) []byte {
 	b, body := beginItem(b, itemType)
-	b = bigEndian.AppendUint32(append(b, v.Probe[:]...), v.Round)
-	return endItem(append(b, packFlags(v.Passed, v.CannotRunCheck)), body)
+	b = bigEndian.AppendUint32(append(b, ballot.Probe[:]...), ballot.Round)
+	return endItem(append(b, packFlags(ballot.Passed, ballot.CannotRunCheck)), body)
 }
 
 // A PullRequest asks a peer for the records that this director may lack. It carries the checksums of
@@ -175,9 +175,9 @@ type ConnCountItem struct {
 }
 
 // Append appends the item to b.
-func (n ConnCountItem) Append(b []byte) []byte {
+func (i ConnCountItem) Append(b []byte) []byte {
 	b, body := beginItem(b, itemTypeConnCount)
-	return endItem(append(bigEndian.AppendUint32(bigEndian.AppendUint32(b, n.Round), n.Connections), packFlags(n.HasWeight)), body)
+	return endItem(append(bigEndian.AppendUint32(bigEndian.AppendUint32(b, i.Round), i.Connections), packFlags(i.HasWeight)), body)
 }
 
 // packFlags packs up to eight bits, the first into the lowest.

@@ -171,8 +171,8 @@ func hasScripts(n *statement) bool {
 }
 
 // peekChild returns the last child with the name, and does not mark it as used.
-func (n *statement) peekChild(name string) *statement {
-	for _, child := range slices.Backward(n.children) {
+func (s *statement) peekChild(name string) *statement {
+	for _, child := range slices.Backward(s.children) {
 		if child.name == name {
 			return child
 		}
@@ -180,24 +180,24 @@ func (n *statement) peekChild(name string) *statement {
 	return nil
 }
 
-func (n *statement) isOff() bool { return slices.Contains([]string{"off", "false", "no"}, n.arg(0)) }
+func (s *statement) isOff() bool { return slices.Contains([]string{"off", "false", "no"}, s.arg(0)) }
 
-func (n *statement) isEmpty() bool { return n == nil || len(n.children)+len(n.args) == 0 }
+func (s *statement) isEmpty() bool { return s == nil || len(s.children)+len(s.args) == 0 }
 
 // tableName returns the name that the table of keywords has for this block.
-func (n *statement) tableName() string {
-	if n.parent == nil {
+func (s *statement) tableName() string {
+	if s.parent == nil {
 		return keywords.KeepalivedConf
 	}
-	return n.name
+	return s.name
 }
 
 // shapeOf returns what keepalived expects behind a keyword in this block.
-func (n *statement) shapeOf(keyword string) keywords.Shape {
-	k, _ := keywords.Find(n.tableName(), keyword)
+func (s *statement) shapeOf(keyword string) keywords.Shape {
+	k, _ := keywords.Find(s.tableName(), keyword)
 	return k.Shape
 }
 
-func (n *statement) isList() bool {
-	return n.parent != nil && n.parent.shapeOf(n.name) == keywords.List
+func (s *statement) isList() bool {
+	return s.parent != nil && s.parent.shapeOf(s.name) == keywords.List
 }

@@ -28,11 +28,11 @@ type statement struct {
 }
 
 // childrenNamed returns the children with one of the names, and marks them as used.
-func (n *statement) childrenNamed(names ...string) (found []*statement) {
-	if n == nil {
+func (s *statement) childrenNamed(names ...string) (found []*statement) {
+	if s == nil {
 		return nil
 	}
-	for _, child := range n.children {
+	for _, child := range s.children {
 		if slices.Contains(names, child.name) {
 			child.isUsed, found = true, append(found, child)
 		}
@@ -41,25 +41,25 @@ func (n *statement) childrenNamed(names ...string) (found []*statement) {
 }
 
 // lastChild returns the last child with one of the names.
-func (n *statement) lastChild(names ...string) *statement {
+func (s *statement) lastChild(names ...string) *statement {
 	const smallBlock = 32
-	if n == nil || len(n.children) <= smallBlock {
-		return n.searchLastChild(names)
+	if s == nil || len(s.children) <= smallBlock {
+		return s.searchLastChild(names)
 	}
 	key := strings.Join(names, " ")
-	last, known := n.lastChildByNames[key]
+	last, known := s.lastChildByNames[key]
 	if !known {
-		if n.lastChildByNames == nil {
-			n.lastChildByNames = map[string]*statement{}
+		if s.lastChildByNames == nil {
+			s.lastChildByNames = map[string]*statement{}
 		}
-		last = n.searchLastChild(names)
-		n.lastChildByNames[key] = last
+		last = s.searchLastChild(names)
+		s.lastChildByNames[key] = last
 	}
 	return last
 }
 
-func (n *statement) searchLastChild(names []string) *statement {
-	if found := n.childrenNamed(names...); len(found) > 0 {
+func (s *statement) searchLastChild(names []string) *statement {
+	if found := s.childrenNamed(names...); len(found) > 0 {
 		return found[len(found)-1]
 	}
 	return nil
@@ -67,8 +67,8 @@ func (n *statement) searchLastChild(names []string) *statement {
 
 // firstChild returns the first child with the name, and marks it as used. It is for the
 // statements whose repetitions keepalived ignores.
-func (n *statement) firstChild(name string) *statement {
-	for _, child := range n.children {
+func (s *statement) firstChild(name string) *statement {
+	for _, child := range s.children {
 		if child.name == name {
 			child.isUsed = true
 			return child
@@ -77,22 +77,22 @@ func (n *statement) firstChild(name string) *statement {
 	return nil
 }
 
-// findInherited returns the last statement with one of the names in n, or else in the nearest
+// findInherited returns the last statement with one of the names in s, or else in the nearest
 // enclosing block that has one. It does not search the top level.
-func (n *statement) findInherited(names ...string) (innermost *statement) {
-	for ; n.parent != nil; n = n.parent {
-		if found := n.lastChild(names...); innermost == nil {
+func (s *statement) findInherited(names ...string) (innermost *statement) {
+	for ; s.parent != nil; s = s.parent {
+		if found := s.lastChild(names...); innermost == nil {
 			innermost = found
 		}
 	}
 	return innermost
 }
 
-func (n *statement) arg(i int) string {
-	if n == nil || i >= len(n.args) {
+func (s *statement) arg(i int) string {
+	if s == nil || i >= len(s.args) {
 		return ""
 	}
-	return n.args[i]
+	return s.args[i]
 }
 
 // A treeBuilder assembles lines into nested statements.

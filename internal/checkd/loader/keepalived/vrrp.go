@@ -82,9 +82,9 @@ func withoutPrefixLength(text string) string {
 }
 
 // argAfter returns the argument that follows the given one, or "".
-func (n *statement) argAfter(name string) string {
-	if i := slices.Index(n.args, name); i >= 0 {
-		return n.arg(i + 1)
+func (s *statement) argAfter(name string) string {
+	if i := slices.Index(s.args, name); i >= 0 {
+		return s.arg(i + 1)
 	}
 	return ""
 }
