@@ -67,7 +67,9 @@ func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
 		b.results = make([]Result, len(recs))
 	}
 	b.keyHashes, b.indicesByShard = b.keyHashes[:len(recs)], b.indicesByShard[:len(recs)]
-	b.lookupKeys, b.prefetchIDs, b.results = b.lookupKeys[:len(recs)], b.prefetchIDs[:len(recs)], b.results[:len(recs)]
+	b.lookupKeys = b.lookupKeys[:len(recs)]
+	b.prefetchIDs = b.prefetchIDs[:len(recs)]
+	b.results = b.results[:len(recs)]
 	var next [shardCount]int32
 	for i := range recs {
 		b.keyHashes[i] = keyHash(&recs[i].Key)

@@ -312,7 +312,9 @@ func (s *shard) readKey(e *entry, k *Key) {
 	}
 	k.Client = netip.AddrPortFrom(client, e.clientPort)
 	sv := s.services.at(e.serviceID)
-	k.Virtual, k.Protocol, k.Template = sv.virtual.toAddrPort(), sv.protocol, sv.isTemplate
+	k.Virtual = sv.virtual.toAddrPort()
+	k.Protocol = sv.protocol
+	k.Template = sv.isTemplate
 }
 
 func (s *shard) keyOf(e *entry) (k Key) {
@@ -333,13 +335,23 @@ func (s *shard) readRecord(id uint32, r *Record, now time.Duration) bool {
 	m := s.attrs.at(e.attrsID)
 	s.readKey(e, &r.Key)
 	r.Dest = s.dests.at(e.destID).toAddrPort()
-	r.State, r.Flags, r.FWMark, r.Timeout = m.state, m.flags, m.fwmark, m.timeout
+	r.State = m.state
+	r.Flags = m.flags
+	r.FWMark = m.fwmark
+	r.Timeout = m.timeout
 	r.Version = Version{e.versionClock, m.versionNode}
-	r.Remaining, r.Deleted, r.Cookie, r.Moved = until-now, e.isDeleted(), e.cookie, false
-	r.Seq, r.PEName, r.PEData = nil, "", nil
+	r.Remaining = until - now
+	r.Deleted = e.isDeleted()
+	r.Cookie = e.cookie
+	r.Moved = false
+	r.Seq = nil
+	r.PEName = ""
+	r.PEData = nil
 	if e.flagBits&bitHasExtraFields != 0 {
 		x := s.extraFieldsByID[id]
-		r.Seq, r.PEName, r.PEData = x.seq, x.peName, x.peData
+		r.Seq = x.seq
+		r.PEName = x.peName
+		r.PEData = x.peData
 	}
 	return true
 }

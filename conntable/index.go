@@ -89,6 +89,8 @@ func (s *shard) splitBucket() {
 			link = &e.chainNext
 			continue
 		}
-		*link, e.chainNext, *to = e.chainNext, *to, id
+		*link = e.chainNext
+		e.chainNext = *to
+		*to = id
 	}
 }

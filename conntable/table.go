@@ -203,7 +203,8 @@ func (t *Table) CompareAndApply(seen Version, r *Record, q Queue) Result {
 	}
 	// Several updates may share a version, so compare the state too.
 	var has Prev
-	if s.readPrev(id, r, now.tableAge, &has); has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
+	s.readPrev(id, r, now.tableAge, &has)
+	if has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
 		return Result{Outcome: Stale}
 	}
 	return s.applyOne(t, at, hash, &p, r, &merge{queues: q, now: now})
@@ -392,7 +393,9 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 		return Result{Outcome: Late}
 	}
 	r.Version, r.Deleted = v, true
-	r.Seq, r.PEName, r.PEData = nil, "", nil
+	r.Seq = nil
+	r.PEName = ""
+	r.PEData = nil
 	// Version plus timeout must equal the entry's deadline. Timeouts are whole
 	// seconds on the wire.
 	r.Timeout = r.Remaining + time.Second - 1
@@ -447,7 +450,9 @@ func (s *shard) readPrev(id uint32, r *Record, now time.Duration, prev *Prev) {
 	e := s.entries.at(id)
 	m := s.attrs.at(e.attrsID)
 	prev.Version, prev.Remaining = Version{e.versionClock, m.versionNode}, e.expiresAt(now)-now
-	prev.State, prev.Deleted, prev.SameTo = m.state, e.isDeleted(), *s.dests.at(e.destID) == endpointOf(r.Dest)
+	prev.State = m.state
+	prev.Deleted = e.isDeleted()
+	prev.SameTo = *s.dests.at(e.destID) == endpointOf(r.Dest)
 }
 
 // updateEntry overwrites entry id, whose state is prev, with the newer record r.

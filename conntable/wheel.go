@@ -45,7 +45,9 @@ func (w *timerWheel) ensureDueBy(entries *arena[entry], id uint32, deadline time
 func (w *timerWheel) add(entries *arena[entry], id uint32, deadline time.Duration) {
 	slot := min(max(deadlineSecond(deadline), w.lastProcessedSecond+1), w.lastProcessedSecond+wheelSlots) & (wheelSlots - 1)
 	e := entries.at(id)
-	e.wheelSlot, e.wheelPrev, e.wheelNext = uint16(slot), 0, w.firstEntryBySlot[slot]
+	e.wheelSlot = uint16(slot)
+	e.wheelPrev = 0
+	e.wheelNext = w.firstEntryBySlot[slot]
 	if e.wheelNext != 0 {
 		entries.at(e.wheelNext).wheelPrev = id
 	}

@@ -101,7 +101,8 @@ func (s *Service) failuresStillInUse(st *State, lone LoneVerdicts, now time.Time
 		if 2*leaving > total {
 			nextLeaveAt = laterOf(nextLeaveAt, x.takeOutAt.Add(GuardWindow))
 		}
-		if x.takeOutAt = nextLeaveAt; nextLeaveAt.After(now) {
+		x.takeOutAt = nextLeaveAt
+		if nextLeaveAt.After(now) {
 			return suspects[i:]
 		}
 	}

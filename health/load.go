@@ -144,7 +144,8 @@ func parsePercent(s string) (float64, bool) {
 // recordRequestedWeight records the weight that the server asks for, and moves the damped weight
 // towards it if a step is due.
 func (d *Damper) recordRequestedWeight(percent float64, now time.Time) {
-	if d.requestedZeroWeight = percent == 0; d.requestedZeroWeight {
+	d.requestedZeroWeight = percent == 0
+	if d.requestedZeroWeight {
 		return
 	}
 	if d.weightPercent == 0 {

@@ -193,7 +193,8 @@ func validateHeaders(lines *[]string, http2 bool) error {
 	}
 	for i, line := range *lines {
 		name, value, hasColon := strings.Cut(line, ":")
-		if name = strings.TrimSpace(name); !hasColon || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(strings.TrimSpace(value)) {
+		name = strings.TrimSpace(name)
+		if !hasColon || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(strings.TrimSpace(value)) {
 			return fmt.Errorf(`headers: write entry %d as "Name: value", on one line`, i+1)
 		}
 		switch strings.ToLower(name) {

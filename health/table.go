@@ -99,9 +99,13 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 	for i := range e.Rows {
 		switch row, server := &e.Rows[i], &s.Servers[i]; {
 		case fallBack && row.Weight > 0:
-			row.Weight, row.Reason, row.Absent = 0, NoQuorum, server.Removable()
+			row.Weight = 0
+			row.Reason = NoQuorum
+			row.Absent = server.Removable()
 		case failOpen && row.Reason == Failed && st.mayFailOpen(Member{s.ID, server.Addr}, server.Probes, hasUnchecked):
-			row.Weight, row.Reason, row.Absent = server.Weight*s.Scale(), FailedOpen, false
+			row.Weight = server.Weight * s.Scale()
+			row.Reason = FailedOpen
+			row.Absent = false
 		}
 	}
 	if s.Fallback != nil {
@@ -175,7 +179,8 @@ func (s *Service) effectiveWeight(configured uint32, load Load, up time.Duration
 	if s.ByLoad && load.Percent > 0 && load.Percent < percent {
 		percent, reason = max(load.Percent, minWeightPercent), Loaded
 	}
-	if up = max(up, 0); up < s.SlowStart {
+	up = max(up, 0)
+	if up < s.SlowStart {
 		// Coarse steps keep the directors' tables equal although their clocks differ a little.
 		const steps = (fullWeightPercent - minWeightPercent) / maxWeightStep
 		if ramp := minWeightPercent + maxWeightStep*uint32(steps*up/s.SlowStart); ramp < percent {
@@ -188,7 +193,9 @@ func (s *Service) effectiveWeight(configured uint32, load Load, up time.Duration
 func (e *Entry) addFallbackRow(fallback Real, inUse bool) {
 	row := Row{Real: fallback, Reason: FallenBack, Configured: fallback.Weight}
 	if !inUse {
-		row.Weight, row.Reason, row.Absent = 0, Standby, fallback.Forward != NAT
+		row.Weight = 0
+		row.Reason = Standby
+		row.Absent = fallback.Forward != NAT
 	}
 	i, isServer := e.findRow(row.Addr)
 	switch {
@@ -214,7 +221,8 @@ func (s *Service) disableUnneededBackups(rows []Row, quorum int64) {
 	}
 	hashes := s.Scheduler == "sh" || s.Scheduler == "mh"
 	for _, last := range slices.Sorted(maps.Keys(usable)) {
-		if quorum -= usable[last]; quorum > 0 {
+		quorum -= usable[last]
+		if quorum > 0 {
 			continue
 		}
 		for i, server := range s.Servers {
@@ -222,7 +230,8 @@ func (s *Service) disableUnneededBackups(rows []Row, quorum int64) {
 			// backup is absent, whatever its verdict. With other schedulers a drained backup
 			// stays, and keeps its connections.
 			if row := &rows[i]; server.Tier > last && (row.Reason != Drained || hashes) {
-				if row.Absent = true; row.Weight > 0 {
+				row.Absent = true
+				if row.Weight > 0 {
 					row.Weight, row.Reason = 0, Standby
 				}
 			}

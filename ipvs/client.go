@@ -97,7 +97,9 @@ func (c *Client) Info() (Info, error) {
 		switch ad.Type() {
 		case infoAttrVersion:
 			v := ad.Uint32()
-			info.Major, info.Minor, info.Patch = uint8(v>>16), uint8(v>>8), uint8(v)
+			info.Major = uint8(v >> 16)
+			info.Minor = uint8(v >> 8)
+			info.Patch = uint8(v)
 		case infoAttrTableSize:
 			info.TableSize = ad.Uint32()
 		}

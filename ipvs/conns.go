@@ -140,7 +140,8 @@ func (u *UnreadableError) Error() string {
 }
 
 func (u *UnreadableError) add(e *Entry, err error) {
-	if u.Lines++; u.First == nil {
+	u.Lines++
+	if u.First == nil {
 		u.First = err
 	}
 	if e.Virtual.IsValid() && len(u.Keys) < maxUnreadableKeys {

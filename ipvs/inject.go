@@ -160,7 +160,8 @@ func (in *injector) sendMessage(conns []conntable.Connection) (int, error) {
 
 // waitForRoom waits until the backup thread has room for n more bytes.
 func (in *injector) waitForRoom(n int) error {
-	if in.uncheckedBytes += n; in.uncheckedBytes < maxUncheckedBytes && in.stuckReason.Load() == nil {
+	in.uncheckedBytes += n
+	if in.uncheckedBytes < maxUncheckedBytes && in.stuckReason.Load() == nil {
 		return nil
 	}
 	if err := in.waitUntilQueueAtMost(context.Background(), backupQueueHighWater); err != nil {

@@ -391,7 +391,9 @@ func (t *Tap) Stats() Stats {
 	t.mu.Lock()
 	s := Stats{Captured: t.captureCounts}
 	t.mu.Unlock()
-	s.Injected, s.Deleted, s.Unencodable = t.injectedRecords.Load(), t.injectedDeletions.Load(), t.unencodableConns.Load()
+	s.Injected = t.injectedRecords.Load()
+	s.Deleted = t.injectedDeletions.Load()
+	s.Unencodable = t.unencodableConns.Load()
 	s.Guarded, s.Refresh = t.isGuardInstalled.Load(), time.Duration(t.refreshPeriod.Load())
 	_, s.BeatDelay = t.beats.lastReport()
 	s.InjectDrops = t.Lost()

@@ -80,7 +80,8 @@ func (c *Core) isOnlySilentPeer(p *peer) bool {
 		if !c.mayRenewLeaseOf(q, p) {
 			continue
 		}
-		if alone = q.isHeard && q.echoedHeartbeatSentAt > p.lastHeardAt+p.heartbeat.Lease/2; !alone {
+		alone = q.isHeard && q.echoedHeartbeatSentAt > p.lastHeardAt+p.heartbeat.Lease/2
+		if !alone {
 			break
 		}
 	}

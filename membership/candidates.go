@@ -192,7 +192,8 @@ func (c *Core) chooseCandidates() []candidate {
 			degradedIsHandingOver = true
 			continue
 		}
-		if s.isFallback = s.rank > fittest; s.rank <= best && (!s.isFallback || needsSpares || s.Since != noSeniority) {
+		s.isFallback = s.rank > fittest
+		if s.rank <= best && (!s.isFallback || needsSpares || s.Since != noSeniority) {
 			out = append(out, s)
 		}
 	}
@@ -205,7 +206,9 @@ func (c *Core) chooseCandidates() []candidate {
 // directors that can are added as fallbacks.
 func (c *Core) candidatesUnderFreeze() []candidate {
 	cs := c.rankDirectors()
-	best, anySeated, seatedCanGain := rankUnfit, false, false
+	best := rankUnfit
+	anySeated := false
+	seatedCanGain := false
 	for i := range cs {
 		member := cs[i].Since != noSeniority
 		anySeated = anySeated || member

@@ -29,7 +29,9 @@ func (c Cause) String() string { return causeText[min(c, numCauses)%numCauses] }
 // causeOfLostSeat returns why the director s is no longer in the assignment, as this node sees
 // it.
 func (c *Core) causeOfLostSeat(s *Seat) Cause {
-	state, flags, inc := c.state, c.heartbeatFlags(), c.cfg.Incarnation
+	state := c.state
+	flags := c.heartbeatFlags()
+	inc := c.cfg.Incarnation
 	failedTrackers := c.health.trackers.failedCount
 	if s.Node != c.id {
 		p := c.peer(s.Node)
@@ -49,7 +51,9 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 		case c.isDeafForWholeLease(p):
 			return IsDeaf
 		}
-		state, flags, inc = p.heartbeat.State, p.heartbeat.Flags, p.incarnation
+		state = p.heartbeat.State
+		flags = p.heartbeat.Flags
+		inc = p.incarnation
 		failedTrackers = p.heartbeat.failedTrackers()
 	}
 	switch {

@@ -39,7 +39,8 @@ func (c *Core) isTickLate(now time.Duration) bool {
 // is late.
 func (c *Core) recordTick() (late bool) {
 	gap := c.now - c.clock.lastTickAt
-	if late = c.isTickLate(c.now); late {
+	late = c.isTickLate(c.now)
+	if late {
 		c.stats.LateTicks++
 		c.clock.totalStallTime += gap - c.Interval()
 		c.clock.ticksOnTimeSince = c.now
@@ -68,7 +69,8 @@ func (c *Core) countMissedTicks(late bool) {
 		if !p.isHeard {
 			continue
 		}
-		if p.missedTicks++; late {
+		p.missedTicks++
+		if late {
 			p.missedTicks = 0
 		}
 	}

@@ -124,8 +124,12 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	next := New(cfg, now)
 	next.join.hasSyncedConnections, next.join.mayStartWithoutConnections = c.join.hasSyncedConnections, c.join.mayStartWithoutConnections
 	h, was := &next.health, &c.health
-	h.reachablePingNodes, h.lastPingReplyAt, h.fewerPingNodes = was.reachablePingNodes, was.lastPingReplyAt, was.fewerPingNodes
-	h.degradeRequested, h.degraded, h.trackers = was.degradeRequested, was.degraded, was.trackers
+	h.reachablePingNodes = was.reachablePingNodes
+	h.lastPingReplyAt = was.lastPingReplyAt
+	h.fewerPingNodes = was.fewerPingNodes
+	h.degradeRequested = was.degradeRequested
+	h.degraded = was.degraded
+	h.trackers = was.trackers
 	h.lacksConnections = was.lacksConnections
 	next.operator = operatorState{drainRequested: c.operator.drainRequested, freezeToggleCount: c.operator.freezeToggleCount, pin: c.operator.pin}
 	next.SetResourceClaim(now, c.claimsResources())

@@ -50,12 +50,14 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	h := Header{Share: r.Uint16(), Cluster: r.Uint32(), From: NodeID(r.Uint64()), Inc: r.Uint64()}
 	switch Type(b[0]) {
 	case TypeChallenge:
-		if d.challenge = (Challenge{h, NodeID(r.Uint64())}); r.Failed() {
+		d.challenge = (Challenge{h, NodeID(r.Uint64())})
+		if r.Failed() {
 			return nil, ErrTruncated
 		}
 		return &d.challenge, nil
 	case TypeProof:
-		if d.proof = (Proof{h, NodeID(r.Uint64()), r.Uint64()}); r.Failed() {
+		d.proof = (Proof{h, NodeID(r.Uint64()), r.Uint64()})
+		if r.Failed() {
 			return nil, ErrTruncated
 		}
 		return &d.proof, nil
@@ -95,7 +97,8 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	hb := &d.heartbeat
 	hb.Longer = r.Uint8()
 	hb.Freeze = r.Uint32()
-	if hb.Words, ok = r.readSetWords(); !ok || hb.State > Left || hb.Lease > MaxLease {
+	hb.Words, ok = r.readSetWords()
+	if !ok || hb.State > Left || hb.Lease > MaxLease {
 		return false
 	}
 	hb.Open = r.readBucketSet(hb.Words, &partition.Set{})
@@ -108,17 +111,20 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if r.Failed() {
 		return false
 	}
-	if hb.Name, ok = d.internName(h.From, name); !ok {
+	hb.Name, ok = d.internName(h.From, name)
+	if !ok {
 		return false
 	}
-	if n = int(r.Uint8()); n > MaxNodes {
+	n = int(r.Uint8())
+	if n > MaxNodes {
 		return false
 	}
 	for i := range n {
 		d.voterBuf[i] = NodeID(r.Uint64())
 	}
 	hb.Voters = d.voterBuf[:n]
-	if n = int(r.Uint8()); n > MaxNodes {
+	n = int(r.Uint8())
+	if n > MaxNodes {
 		return false
 	}
 	for i := range n {
@@ -168,7 +174,8 @@ func (d *Decoder) internName(id NodeID, name []byte) (string, bool) {
 
 func (d *Decoder) decodeAck(h Header, r *messageReader) (ok bool) {
 	d.ack = Ack{Header: h, To: NodeID(r.Uint64()), ToInc: r.Uint64(), N: r.Uint64(), Epoch: r.readEpoch(), Hash: r.Uint64()}
-	if d.ack.Words, ok = r.readSetWords(); ok {
+	d.ack.Words, ok = r.readSetWords()
+	if ok {
 		d.ack.Granted = r.readBucketSet(d.ack.Words, &partition.Set{})
 		d.ack.Refused = r.readBucketSet(d.ack.Words, &d.ack.Granted)
 	}

@@ -110,7 +110,8 @@ func (c *Core) Withdraw(now time.Duration) bool {
 func (c *Core) Entered(now time.Duration, token uint64) {
 	c.beginInput(now)
 	if d := &c.division; token != 0 && token == d.pendingStageToken {
-		if d.pendingStageToken = 0; d.step == StepAble {
+		d.pendingStageToken = 0
+		if d.step == StepAble {
 			c.setDivisionStep(StepBoth)
 		}
 	}
@@ -166,7 +167,10 @@ func (c *Core) advanceDivisionChange() {
 
 func (c *Core) setDivisionStep(to Step) {
 	if d := &c.division; d.step != to {
-		d.step, d.firstHeartbeatOfStep, d.maySwitchAt, d.barriersStarted = to, c.lease.lastSentSeq+1, 0, false
+		d.step = to
+		d.firstHeartbeatOfStep = c.lease.lastSentSeq + 1
+		d.maySwitchAt = 0
+		d.barriersStarted = false
 	}
 }
 
@@ -175,7 +179,9 @@ func (c *Core) setDivisionStep(to Step) {
 func (c *Core) requestDivisionStage(stage partition.Stage, why string) {
 	d := &c.division
 	c.handover.lastActionToken++
-	d.requestedStage, d.stageRequestedAt, d.pendingStageToken = stage, c.now, c.handover.lastActionToken
+	d.requestedStage = stage
+	d.stageRequestedAt = c.now
+	d.pendingStageToken = c.handover.lastActionToken
 	c.sendPendingStageRequest()
 	c.addAction(Action{Kind: AnnounceHalfOpen})
 	c.addEvent(Event{Kind: Divided, Is: stage.String(), Why: why})
@@ -191,11 +197,15 @@ func (c *Core) sendPendingStageRequest() {
 // directors have loaded it and have each other's connections (rules R1, R2).
 func (c *Core) activateNextDivision() {
 	d := &c.division
-	least, most, punctual := StepAble, StepSettled, true
+	least := StepAble
+	most := StepSettled
+	punctual := true
 	for _, p := range c.peers {
 		if c.takesPartInDivisionChange(p) {
 			step := c.divisionStepOf(p)
-			least, most, punctual = min(least, step), max(most, step), punctual && p.missedTicks < suspectAfterMissedTicks
+			least = min(least, step)
+			most = max(most, step)
+			punctual = punctual && p.missedTicks < suspectAfterMissedTicks
 		}
 	}
 	// Once others use both divisions, they refuse some flows until this node follows.
@@ -357,7 +367,9 @@ func (c *Core) chooseDivisionToKeep() Step {
 // kernel has the next division whether or not the Enter succeeds.
 func (c *Core) switchDivision() {
 	next := c.division.nextShape
-	c.cfg.Shape, c.cfg.Addressless.Shape, c.division = next.full, next.addressless, divisionState{}
+	c.cfg.Shape = next.full
+	c.cfg.Addressless.Shape = next.addressless
+	c.division = divisionState{}
 	c.requestDivisionStage(partition.Switched, "")
 }
 
@@ -385,13 +397,16 @@ func (c *Core) finishDivisionChange() {
 // must want the same division.
 func (c *Core) changeDivisionWhileClosed() {
 	d := &c.division
-	anyServes, serversHaveNext, allWantNext := false, true, c.hasQuorum()
+	anyServes := false
+	serversHaveNext := true
+	allWantNext := c.hasQuorum()
 	for _, p := range c.peers {
 		if !c.isLiveDirector(p) {
 			continue
 		}
 		has := p.heartbeat.activeShapes().has(d.nextShape)
-		if allWantNext = allWantNext && (has || p.heartbeat.nextShape().matches(d.nextShape)); p.mayAdmitPackets() {
+		allWantNext = allWantNext && (has || p.heartbeat.nextShape().matches(d.nextShape))
+		if p.mayAdmitPackets() {
 			anyServes, serversHaveNext = true, serversHaveNext && has
 		}
 	}

@@ -86,7 +86,8 @@ func (c *Core) updateFitness() {
 	}
 	c.health.missesSomeDirectors.update(c.now, c.join.firstHeartbeatSentAt != 0 && !c.hearsAllDirectors() && !c.hasBug(bugIgnoresNetworkCuts), cutDelay, healDelay)
 	c.compareLANEvidence()
-	switch c.health.missesSharedMACFrames = c.areSharedMACFramesLost(); {
+	c.health.missesSharedMACFrames = c.areSharedMACFramesLost()
+	switch {
 	case c.lanSplit.cutOff.isOn:
 		c.stayClosed(reasonCutOffFromClients)
 	case c.health.missesSharedMACFrames:

@@ -239,7 +239,9 @@ func (c *Core) needsImmediateHeartbeat() bool {
 func (c *Core) sendHeartbeat() {
 	hb := &c.outbox.heartbeatBuffers[(c.lease.lastSentSeq+1)%messageBuffersPerType]
 	c.composeHeartbeat(hb)
-	c.lease.lastSentSeq, c.claims.retryAt, c.division.mustRepeatSwitchRequest = hb.N, 0, false
+	c.lease.lastSentSeq = hb.N
+	c.claims.retryAt = 0
+	c.division.mustRepeatSwitchRequest = false
 	consent := c.voteOnOwnClaims(hb)
 	s := c.recordSentHeartbeat(hb, consent)
 	if !c.tryStartHeartbeats() {

@@ -90,7 +90,9 @@ func (c *Core) BarrierDone(now time.Duration, token uint64) {
 // means that it has all the cluster's connections. cold means that it may start without them
 // if no other node serves.
 func (c *Core) SetGate(now time.Duration, full, cold bool) {
-	c.now, c.join.hasSyncedConnections, c.join.mayStartWithoutConnections = now, full, cold
+	c.now = now
+	c.join.hasSyncedConnections = full
+	c.join.mayStartWithoutConnections = cold
 }
 
 // PingOK records that a ping node answered, which shows that this node can send.

@@ -62,7 +62,8 @@ func (l *LANReport) append(b []byte) []byte {
 func (r *messageReader) readLANReport() LANReport {
 	l := LANReport{Evidence: LANEvidence(r.Uint8()), IsCutOff: r.Uint8()&1 != 0}
 	var host [16]byte
-	if copy(host[:], r.Bytes(len(host))); host != [16]byte{} {
+	copy(host[:], r.Bytes(len(host)))
+	if host != [16]byte{} {
 		l.ClientHost = netip.AddrFrom16(host).Unmap()
 	}
 	return l
@@ -104,7 +105,8 @@ func (c *Core) NeedsLANEvidence() bool { return c.lanSplit.report.Evidence != No
 // SetLANEvidence sets the Evidence and the ClientHost of this node's LANReport. It does nothing
 // unless NeedsLANEvidence is true.
 func (c *Core) SetLANEvidence(now time.Duration, e LANEvidence, clientHost netip.Addr) {
-	if c.now = now; c.NeedsLANEvidence() {
+	c.now = now
+	if c.NeedsLANEvidence() {
 		c.lanSplit.report.Evidence, c.lanSplit.report.ClientHost = max(e, HearsNobody), clientHost
 	}
 }
@@ -133,7 +135,9 @@ func (c *Core) compareLANEvidence() {
 		return
 	}
 	if !c.NeedsLANEvidence() {
-		s.report.Evidence, s.beganAt, s.cutOff.conditionChangedAt = HearsNobody, c.now, c.now
+		s.report.Evidence = HearsNobody
+		s.beganAt = c.now
+		s.cutOff.conditionChangedAt = c.now
 	}
 	own, other := s.report.Evidence, NoFramesMissing
 	for _, p := range c.peers {

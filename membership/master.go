@@ -105,7 +105,9 @@ func (c *Core) collectAssignmentParts(a *Assignment) *Assignment {
 	case partial == nil || partial.Epoch != a.Epoch || partial.Hash != a.Hash:
 		whole := *a
 		whole.First, whole.Owner = 0, make([]uint8, a.Buckets)
-		partial, c.assignment.partlyReceived, c.assignment.partlyReceivedBuckets = &whole, &whole, partition.Set{}
+		partial = &whole
+		c.assignment.partlyReceived = &whole
+		c.assignment.partlyReceivedBuckets = partition.Set{}
 	}
 	copy(partial.Owner[a.First:], a.Owner)
 	for i := range a.Owner {
@@ -120,7 +122,8 @@ func (c *Core) collectAssignmentParts(a *Assignment) *Assignment {
 
 // adoptAssignment makes a the current assignment if its epoch is higher (rule M3).
 func (c *Core) adoptAssignment(a *Assignment) {
-	if a = c.collectAssignmentParts(a); a == nil {
+	a = c.collectAssignmentParts(a)
+	if a == nil {
 		return
 	}
 	own, hash := c.currentEpoch()
@@ -135,7 +138,9 @@ func (c *Core) adoptAssignment(a *Assignment) {
 		return
 	}
 	before := c.assignment.current
-	c.assignment.current, c.assignment.adoptedAt, c.master.vacancyProbeBuckets = a, c.now, partition.Set{}
+	c.assignment.current = a
+	c.assignment.adoptedAt = c.now
+	c.master.vacancyProbeBuckets = partition.Set{}
 	c.assignment.ownedBuckets = a.Owned(c.id, c.cfg.Incarnation)
 	c.assignment.seniority = c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
 	c.reportMoves(before)

@@ -63,7 +63,8 @@ func (c *Core) reportOverlap() {
 	if w.wasReported && !twice.Empty() {
 		return
 	}
-	if w.buckets = w.buckets.Intersect(twice); w.buckets.Empty() {
+	w.buckets = w.buckets.Intersect(twice)
+	if w.buckets.Empty() {
 		*w = overlapTracker{buckets: twice}
 		return
 	}
@@ -71,7 +72,8 @@ func (c *Core) reportOverlap() {
 	for hb := range c.latestDirectorHeartbeats {
 		lease = max(lease, hb.Lease)
 	}
-	if w.duration += c.Interval(); w.duration > 2*LeaseWait(lease) {
+	w.duration += c.Interval()
+	if w.duration > 2*LeaseWait(lease) {
 		w.wasReported = true
 		c.addEvent(Event{Kind: Overlapped, Buckets: twice, Why: c.reportedOverlap().String()})
 	}

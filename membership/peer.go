@@ -144,7 +144,9 @@ func (p *peer) storeHeartbeat(hb *Heartbeat) {
 	if hb.Inc != p.heartbeat.Inc {
 		p.longestLease = 0
 	}
-	p.heartbeat, p.hasHeartbeat, p.longestLease = *hb, true, max(p.longestLease, hb.Lease)
+	p.heartbeat = *hb
+	p.hasHeartbeat = true
+	p.longestLease = max(p.longestLease, hb.Lease)
 	p.heartbeat.Heard = append(p.echoBuf[:0], hb.Heard...)
 	p.wasDrainedEmpty = hb.State == Draining && (p.wasDrainedEmpty || hb.Open.Empty())
 	p.heartbeat.Voters = append(p.votersBuf[:0], hb.Voters...)

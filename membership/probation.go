@@ -82,7 +82,8 @@ func (c *Core) announceAbsenceIfIsolated() {
 // heartbeats until tryStartHeartbeats allows them again.
 func (c *Core) countAbsenceHeartbeat() {
 	if c.probation.absenceHeartbeatsLeft > 0 {
-		if c.probation.absenceHeartbeatsLeft--; c.probation.absenceHeartbeatsLeft == 0 {
+		c.probation.absenceHeartbeatsLeft--
+		if c.probation.absenceHeartbeatsLeft == 0 {
 			c.join.firstHeartbeatSentAt = 0
 		}
 	}

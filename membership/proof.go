@@ -35,7 +35,8 @@ func (c *Core) isVerifiedAlive(p *peer) bool {
 // recordLivenessProof records that p's run inc is alive: a message of that run has named this
 // node's random incarnation, which no replay could.
 func (c *Core) recordLivenessProof(p *peer, inc uint64) {
-	if p.liveness.lastProofAt = c.now; c.now-p.cloneHeardAt < conflictingNodeTimeout && c.isVerifiedAlive(p) && !c.hasBug(bugLastCloneWins) {
+	p.liveness.lastProofAt = c.now
+	if c.now-p.cloneHeardAt < conflictingNodeTimeout && c.isVerifiedAlive(p) && !c.hasBug(bugLastCloneWins) {
 		// Two machines answer under p's name. The one that was heard first counts.
 		return
 	}
@@ -53,7 +54,9 @@ func (c *Core) verifyListedPeers(hb *Heartbeat) {
 	for _, e := range hb.Heard {
 		p := c.peer(e.Node)
 		if p != nil && p.isHeard && !c.isVerifiedAlive(p) && p.heartbeat.Inc == e.Inc && p.heartbeat.N >= e.N {
-			p.liveness.verifiedIncarnation, p.listeningTimes.unverifiedSince, p.liveness.onlyReplaysHeard = e.Inc, -1, false
+			p.liveness.verifiedIncarnation = e.Inc
+			p.listeningTimes.unverifiedSince = -1
+			p.liveness.onlyReplaysHeard = false
 		}
 	}
 }

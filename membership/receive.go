@@ -71,7 +71,10 @@ func (c *Core) NoteUnknownVersion(now time.Duration, m Message) {
 	}
 	c.stats.ForeignVersion++
 	if p := c.addPeer(h.From); p != nil && !c.challengeIfOtherIncarnation(p, h.Inc) {
-		p.incompatibility, p.foreignMayHoldBuckets, p.lastHeardAt, p.isHeard = versionMismatch, true, now, false
+		p.incompatibility = versionMismatch
+		p.foreignMayHoldBuckets = true
+		p.lastHeardAt = now
+		p.isHeard = false
 		p.liveness.unknownVersionHeardAt = now
 	}
 }
@@ -140,7 +143,9 @@ func (c *Core) handleForeignHeartbeat(p *peer, hb *Heartbeat) {
 		return
 	}
 	p.storeHeartbeat(hb)
-	p.incompatibility, p.lastHeardAt, p.isHeard = shapeMismatch, c.now, false
+	p.incompatibility = shapeMismatch
+	p.lastHeardAt = c.now
+	p.isHeard = false
 	p.foreignMayHoldBuckets = hb.State != Joining || !hb.Open.Empty()
 	c.challengeIfUnverified(p)
 }
@@ -183,7 +188,9 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 		p.listeningTimes.lastListedAnyNodeAt = c.listeningTime()
 	}
 	if firstHeard {
-		p.heardSince, p.echoedHeartbeatSentAt, p.listeningTimes.echoedHeartbeatSentAt = c.now, longAgo, c.listeningTime()
+		p.heardSince = c.now
+		p.echoedHeartbeatSentAt = longAgo
+		p.listeningTimes.echoedHeartbeatSentAt = c.listeningTime()
 		p.takeoverBarrier, p.lingerBarrier = syncBarrier{}, syncBarrier{}
 		p.acks = ackState{arrivedAt: longAgo, lastInTimeAt: longAgo}
 	}
@@ -194,7 +201,9 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	}
 	p.storeHeartbeat(hb)
 	p.incarnation, p.incompatibility = hb.Inc, noMismatch
-	p.lastHeardAt, p.listeningTimes.lastHeardAt, p.missedTicks = c.now, c.listeningTime(), 0
+	p.lastHeardAt = c.now
+	p.listeningTimes.lastHeardAt = c.listeningTime()
+	p.missedTicks = 0
 	p.hasLeft = p.hasFlag(FlagLeave) || p.hasFlag(FlagAside)
 	p.isHeard = !p.hasLeft
 	p.syncedBuckets = p.syncedBuckets.Intersect(hb.Open)

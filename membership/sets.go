@@ -114,7 +114,8 @@ func (r *messageReader) readRiceCodedSet(words, k int) (s partition.Set) {
 	for range count {
 		gap, low := 0, 0
 		for bit() == 1 {
-			if gap++; gap<<k >= words*64 {
+			gap++
+			if gap<<k >= words*64 {
 				r.malformed = true
 				return partition.Set{}
 			}
@@ -122,7 +123,8 @@ func (r *messageReader) readRiceCodedSet(words, k int) (s partition.Set) {
 		for range k {
 			low = low<<1 | bit()
 		}
-		if b += 1 + gap<<k + low; r.Failed() || b >= words*64 {
+		b += 1 + gap<<k + low
+		if r.Failed() || b >= words*64 {
 			r.malformed = true
 			return partition.Set{}
 		}
@@ -135,7 +137,8 @@ func (r *messageReader) readRiceCodedSet(words, k int) (s partition.Set) {
 // lowestBuckets returns the n lowest buckets of s.
 func lowestBuckets(s *partition.Set, n int) (l partition.Set) {
 	for b := range s.All() {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			break
 		}
 		l.Add(b)

@@ -109,7 +109,9 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 		}
 	}
 	if c.usesMajorityQuorum() {
-		s.Policy, s.Have, s.Need = "majority", c.countVotersInContact(), c.majoritySize()
+		s.Policy = "majority"
+		s.Have = c.countVotersInContact()
+		s.Need = c.majoritySize()
 	}
 	return s
 }
@@ -125,11 +127,17 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 	// A deaf node takes no peer for dead, but knows nothing about them either.
 	m := MemberInfo{Node: p.id, Heard: p.isHeard && !c.link.isDeaf, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p)}
 	if p.hasHeartbeat {
-		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
-		m.Open, m.Rest, m.MACs = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len(), p.heartbeat.MACs
+		m.Name = p.heartbeat.Name
+		m.Role = roleName(p.hasFlag(FlagWitness))
+		m.Weight = int(p.heartbeat.Weight)
+		m.Open = p.heartbeat.Open.Len()
+		m.Rest = p.heartbeat.Rest.Len()
+		m.MACs = p.heartbeat.MACs
 		m.FailedTrackers, m.RefusesBuckets = int(p.heartbeat.failedTrackers()), p.hasFlag(FlagGoing)
 		m.HasPoorLink = p.hasPoorLink()
-		m.LAN, m.AreFramesMissing, m.IsAcrossSplit = p.heartbeat.LAN, p.areFramesMissing, c.isAcrossSplit(p)
+		m.LAN = p.heartbeat.LAN
+		m.AreFramesMissing = p.areFramesMissing
+		m.IsAcrossSplit = c.isAcrossSplit(p)
 	}
 	m.State, m.Why = c.describePeer(p)
 	if !m.Heard && !p.isForeign() {

@@ -44,7 +44,8 @@ func (c *Core) SetVoters(now time.Duration, voters []NodeID) error {
 		}
 	}
 	old, hadQuorum := c.cfg.Voters, c.hasQuorum()
-	if c.cfg.Voters = voters; hadQuorum && !c.hasQuorum() {
+	c.cfg.Voters = voters
+	if hadQuorum && !c.hasQuorum() {
 		c.cfg.Voters = old
 		return errors.New("no majority of these voters is heard; start the missing ones first")
 	}

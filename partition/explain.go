@@ -56,7 +56,9 @@ func (d *Divider) Explain(f Flow) (Explanation, error) {
 	decision := d.Decide(&p)
 	e := Explanation{Flow: f.String(), Bucket: decision.Bucket, Capture: f.Capture()}
 	if decision.Division == ByAddress {
-		e.Service, e.Sense, e.Method = "none", SrcAddr.String(), ByHash.String()
+		e.Service = "none"
+		e.Sense = SrcAddr.String()
+		e.Method = ByHash.String()
 		e.Rule = "no ports: src-addr by hash"
 		e.Why = fmt.Sprintf("protocol %d has no ports, so the source address alone decides; "+
 			"an ICMP error that quotes a flow goes with that flow", f.Proto)

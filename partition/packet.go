@@ -173,24 +173,28 @@ func (p *Packet) parseTransport(b []byte) {
 	case TCP:
 		const flags, syn, ack = 13, 0x02, 0x10
 		// The nftables rules load the flags as part of four bytes, so 16 bytes are needed.
-		if p.Short = len(b) < 16; !p.Short {
+		p.Short = len(b) < 16
+		if !p.Short {
 			p.parsePorts(b)
 			p.Opens = b[flags]&(syn|ack) == syn
 		}
 	case UDP:
-		if p.Short = len(b) < 4; !p.Short {
+		p.Short = len(b) < 4
+		if !p.Short {
 			p.parsePorts(b)
 		}
 	case SCTP:
 		const chunk = 12
-		if p.Short = len(b) <= chunk; !p.Short {
+		p.Short = len(b) <= chunk
+		if !p.Short {
 			p.parsePorts(b)
 			p.Opens = b[chunk] == sctpChunkInit
 		}
 	case protoICMP, protoICMPv6:
 		// The quote follows an ICMP header of this length.
 		const icmpHeaderLen = 8
-		if p.Short = len(b) < 1; p.Short {
+		p.Short = len(b) < 1
+		if p.Short {
 			return
 		}
 		p.ICMP = b[0]

@@ -49,7 +49,8 @@ direct routing and behind tunnels answer for the virtual address.`,
 		var list checklist.List
 		inherit.ListOrigins(&list, r.Origins)
 		err = preflight.CompareWithKernel(&list, r.Settings)
-		if list.PrintAll(c.OutOrStdout()); *probe {
+		list.PrintAll(c.OutOrStdout())
+		if *probe {
 			err = errors.Join(err, checkd.RunChecksOnce(c.Context(), c.OutOrStdout(), r.Settings))
 		}
 		return err

@@ -66,7 +66,10 @@ no other service.`,
 			hangup := make(chan os.Signal, 1)
 			signal.Notify(hangup, syscall.SIGHUP)
 			defer signal.Stop(hangup)
-			o.ConfigPath, o.SocketPath, o.Version, o.ReloadSignals = f.ConfigPath, f.ControlSocket, version, hangup
+			o.ConfigPath = f.ConfigPath
+			o.SocketPath = f.ControlSocket
+			o.Version = version
+			o.ReloadSignals = hangup
 			// The heap only grows during the start. Collecting it as usual takes a quarter of
 			// the time.
 			usual := debug.SetGCPercent(5000)

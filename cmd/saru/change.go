@@ -84,7 +84,9 @@ const keptConnsPollInterval, keptConnsLineInterval = 500 * time.Millisecond, 10 
 // returns those that remain.
 func (t targetDirector) awaitKeptConns(ctx context.Context, progress io.Writer, maxWait time.Duration) (kept api.KeptConns, _ error) {
 	start := time.Now()
-	answeredAt, printedAt, printedConns := start, time.Time{}, 0
+	answeredAt := start
+	printedAt := time.Time{}
+	printedConns := 0
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = keptConnsPollInterval {
 		st, err := t.queryStatus(ctx)
 		if err != nil && time.Since(answeredAt) < cli.RequestTimeout {

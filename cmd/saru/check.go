@@ -50,7 +50,8 @@ checkd count for it only if control.expect names them; else they get warnings.`,
 			for _, problem := range r.Problems() {
 				checklist.PrintWrapped(cmd.ErrOrStderr(), "PROBLEM", printable.Shorten(problem))
 			}
-			if r.Print(cmd.OutOrStdout()); r.Err != nil {
+			r.Print(cmd.OutOrStdout())
+			if r.Err != nil {
 				return cli.ExitError(config.ExitStatus(r.Err))
 			}
 			return nil

@@ -102,7 +102,8 @@ func pollEvents(cmd *cobra.Command, follow, outlivesDaemon bool, fetch func(cont
 			break
 		}
 		wasDown := down
-		if down = err != nil && pause > 0; down {
+		down = err != nil && pause > 0
+		if down {
 			if !outlivesDaemon && errors.Is(err, control.ErrNotRunning) {
 				return errors.New("the daemon has stopped")
 			}

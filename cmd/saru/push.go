@@ -34,7 +34,9 @@ The exit status is 0 only if every director has accepted the files.`,
 			if isReceiver {
 				return push.Receive(cmd.Context(), f.ConfigPath, cmd.InOrStdin(), cmd.OutOrStdout())
 			}
-			c.ConfigPath, c.Hosts, c.Out = f.ConfigPath, hosts, cmd.OutOrStdout()
+			c.ConfigPath = f.ConfigPath
+			c.Hosts = hosts
+			c.Out = cmd.OutOrStdout()
 			return c.Run(cmd.Context())
 		},
 	}

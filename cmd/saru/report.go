@@ -39,7 +39,8 @@ broken, and its head lists what is missing.`,
 			var text bytes.Buffer
 			done := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), func(context.Context) string { return "gathering the report" })
 			err := report.Write(cmd.Context(), &text, report.Options{ConfigPath: f.ConfigPath, Version: version, ToolDirs: dirs})
-			if done(); err == nil {
+			done()
+			if err == nil {
 				_, err = text.WriteTo(cmd.OutOrStdout())
 			}
 			return err

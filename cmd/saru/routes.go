@@ -45,7 +45,8 @@ loop.`,
 			var ownAS uint32
 			if cmd.Flags().Changed("as") {
 				var ok bool
-				if ownAS, ok = parseASNumber(as); !ok {
+				ownAS, ok = parseASNumber(as)
+				if !ok {
 					return config.Invalidf("--as %q: give the directors' AS number, from 1 to %d, such as 65001", as, uint32(math.MaxUint32-1))
 				}
 			}

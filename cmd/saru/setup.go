@@ -51,7 +51,9 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
   saru init --export | ssh 10.9.0.3 saru init --import --start`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Ctrl-C must end a prompt.
-			c.ConfigPath, c.In, c.Out = f.ConfigPath, cmd.InOrStdin(), cmd.OutOrStdout()
+			c.ConfigPath = f.ConfigPath
+			c.In = cmd.InOrStdin()
+			c.Out = cmd.OutOrStdout()
 			return c.Run(cmd.Context())
 		},
 	}

@@ -207,7 +207,9 @@ func (c *closedPortTracker) markClosedLocked(p *health.TargetCheck, refusal sysc
 		port.lastTestedAt = now
 		h.countICMPError(now)
 	}
-	port.lastICMPError, port.icmpErrorCount, port.expiresAt = refusal, port.icmpErrorCount+1, latestNextRunTime(p.Check, now)
+	port.lastICMPError = refusal
+	port.icmpErrorCount = port.icmpErrorCount + 1
+	port.expiresAt = latestNextRunTime(p.Check, now)
 }
 
 func (c *closedPortTracker) deleteExpiredLocked(now time.Time) {

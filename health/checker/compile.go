@@ -36,20 +36,23 @@ func compileCheck(c *health.Check) *compiledCheck {
 	cc.openConn = cc.openSocket
 	filled, hasSecretFiles, err := checkspec.WithDummySecrets(c)
 	if err == nil {
-		if cc.runProtocol = cc.compileProtocol(filled); cc.runProtocol == nil {
+		cc.runProtocol = cc.compileProtocol(filled)
+		if cc.runProtocol == nil {
 			err = fmt.Errorf("unknown kind of check %q", c.Kind)
 		}
 	}
 	if err != nil {
 		return &compiledCheck{runProtocol: func(*session) error { return localError{err} }}
 	}
-	if cc.clientSpeaksFirst = clientSpeaksFirst(c); checkspec.AllowsPlainConnects(c) {
+	cc.clientSpeaksFirst = clientSpeaksFirst(c)
+	if checkspec.AllowsPlainConnects(c) {
 		cc.connectsBetweenFullChecks = c.Connects
 	}
 	if c.ProxyProtocol != "" {
 		cc.openConn = withProxyHeader(cc.openConn)
 	}
-	if cc.secretsToRedact = sortLongestFirst(cc.secretsToRedact); hasSecretFiles {
+	cc.secretsToRedact = sortLongestFirst(cc.secretsToRedact)
+	if hasSecretFiles {
 		// Hiding the dummy secrets would garble the name of a file that is missing.
 		cc.secretsToRedact = nil
 		cc.runProtocol = withSecretFiles(cc, c)
@@ -69,7 +72,9 @@ func (cc *compiledCheck) compileProtocol(c *health.Check) protocolFunc {
 	case *health.Ping:
 		return bindProtocolParameters(p, (*session).checkPing)
 	case *health.TCP:
-		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), guessSecretsInSteps([]health.Step{{Send: p.Send}})
+		cc.expectPattern = compilePattern(p.Expect)
+		cc.tls = newTLSSettings(p.TLS)
+		cc.secretsToRedact = guessSecretsInSteps([]health.Step{{Send: p.Send}})
 		if p.Steps == nil {
 			return bindProtocolParameters(p, (*session).checkTCP)
 		}
@@ -79,7 +84,9 @@ func (cc *compiledCheck) compileProtocol(c *health.Check) protocolFunc {
 		cc.expectPattern = compilePattern(p.Expect)
 		return bindProtocolParameters(p, (*session).checkUDP)
 	case *health.HTTP:
-		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), secretsOfHTTPCheck(p)
+		cc.expectPattern = compilePattern(p.Expect)
+		cc.tls = newTLSSettings(p.TLS)
+		cc.secretsToRedact = secretsOfHTTPCheck(p)
 		if p.HTTP2 {
 			cc.tls.ALPN = alpnHTTP2
 		}
@@ -98,10 +105,14 @@ func (cc *compiledCheck) compileProtocol(c *health.Check) protocolFunc {
 		}
 		return bindProtocolParameters(p, (*session).checkIMAP)
 	case *health.FTP:
-		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), secretEncodings(p.Password)
+		cc.expectPattern = compilePattern(p.Expect)
+		cc.tls = newTLSSettings(p.TLS)
+		cc.secretsToRedact = secretEncodings(p.Password)
 		return bindProtocolParameters(p, (*session).checkFTP)
 	case *health.LDAP:
-		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), secretEncodings(p.Password)
+		cc.expectPattern = compilePattern(p.Expect)
+		cc.tls = newTLSSettings(p.TLS)
+		cc.secretsToRedact = secretEncodings(p.Password)
 		return bindProtocolParameters(p, (*session).checkLDAP)
 	case *health.DNS:
 		cc.expectPattern = compilePattern(p.Expect)

@@ -97,7 +97,9 @@ type dialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // deadlines of their own, so its connections are closed at the deadline. Drivers also
 // dial from goroutines of their own, so it does not change the session.
 func (s *session) newDriverDialer(deadline time.Time) dialFunc {
-	ctx, tc, open := s.contextWithDeadline(deadline), s.Probe, s.openConn
+	ctx := s.contextWithDeadline(deadline)
+	tc := s.Probe
+	open := s.openConn
 	return func(_ context.Context, _, address string) (net.Conn, error) {
 		var port uint16
 		if _, err := fmt.Sscan(address[strings.LastIndex(address, ":")+1:], &port); err != nil {

@@ -87,7 +87,8 @@ func (s *session) retrieveFile(control *textStream, path string, config *tls.Con
 		return badReplyError(reply)
 	}
 	data, err := s.dialPort("tcp", port)
-	if s.currentStep = "RETR"; err != nil {
+	s.currentStep = "RETR"
+	if err != nil {
 		return err
 	}
 	if err := control.requireReply("RETR "+path, "1"); err != nil {

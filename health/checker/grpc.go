@@ -61,7 +61,8 @@ func (s *session) checkGRPC(c *grpcCheck) error {
 		return err
 	}
 	response, err := s.roundTripHTTP2(conn, c.request, at)
-	switch s.currentStep = "gRPC"; {
+	s.currentStep = "gRPC"
+	switch {
 	case err != nil:
 		return err
 	case response.StatusCode != http.StatusOK:

@@ -87,7 +87,8 @@ func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 // none. Such a host includes the port, unless that is the scheme's default (RFC 9110, section
 // 7.2) or the server is known to pass only without it.
 func (s *session) urlAtTarget(at pageURL) pageURL {
-	if at.port = s.Probe.Target.Port(); at.host == "" {
+	at.port = s.Probe.Target.Port()
+	if at.host == "" {
 		at.host = urlHost(s.Probe.Target.Addr())
 		if s.hostHeaderNeedsPort(at) && s.history.workingHostHeaderForm != hostHeaderWithoutPort {
 			at.host += ":" + strconv.Itoa(int(at.port))
@@ -142,7 +143,8 @@ func (s *session) checkHTTP(c *httpCheck) error {
 		return err
 	}
 	step := s.currentStep
-	if s.history.workingHostHeaderForm = hostHeaderWithoutPort; s.fetchAndVerifyPage(c) == nil {
+	s.history.workingHostHeaderForm = hostHeaderWithoutPort
+	if s.fetchAndVerifyPage(c) == nil {
 		return nil
 	}
 	s.history.workingHostHeaderForm, s.currentStep = hostHeaderFormUnknown, step
@@ -189,7 +191,8 @@ func (s *session) followRedirects(c *httpCheck, handshake tlsHandshakeFunc) erro
 func (s *session) fetch(c *httpCheck, request *httpRequest, at pageURL, handshake tlsHandshakeFunc) (*http.Response, net.Conn, error) {
 	secure, target := at.scheme == "https", at.path
 	if c.targetIsProxy {
-		if at.port = s.Probe.Target.Port(); !secure {
+		at.port = s.Probe.Target.Port()
+		if !secure {
 			target = at.String()
 		}
 	}

@@ -110,6 +110,8 @@ func (f *http2FrameFilter) readFrameHeader() error {
 		_, err := io.CopyN(io.Discard, f.Conn, int64(length))
 		return err
 	}
-	f.hasSeenSettings, f.unreadHeader, f.unreadPayloadBytes = true, h, length
+	f.hasSeenSettings = true
+	f.unreadHeader = h
+	f.unreadPayloadBytes = length
 	return nil
 }

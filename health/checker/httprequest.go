@@ -53,7 +53,9 @@ func newHTTPRequest(method string, headers http.Header, body string) *httpReques
 // afterRedirect returns the request that follows a redirect (RFC 9110, section 15.4). A
 // request that leaves TLS loses the operator's headers and body, since they may be secret.
 func (r *httpRequest) afterRedirect(code int, leavesTLS bool) *httpRequest {
-	method, headers, body := r.Method, r.Header.Clone(), r.body
+	method := r.Method
+	headers := r.Header.Clone()
+	body := r.body
 	if code == http.StatusSeeOther && method != http.MethodHead || code <= http.StatusFound && method == http.MethodPost {
 		method, body = http.MethodGet, ""
 		headers.Del("Content-Type")

@@ -46,7 +46,8 @@ func (r *simpleResponse) parse(text []byte) bool {
 	}
 	length := -1
 	for {
-		if line, text, ok = cutPrintableLine(text); !ok {
+		line, text, ok = cutPrintableLine(text)
+		if !ok {
 			return false
 		} else if len(line) == 0 {
 			break

@@ -117,7 +117,8 @@ func (c *lazyPollConn) Close() error {
 	if c.closed {
 		return net.ErrClosed
 	}
-	if c.closed = true; c.polledConn.File == nil {
+	c.closed = true
+	if c.polledConn.File == nil {
 		c.close()
 		return nil
 	}

@@ -19,8 +19,12 @@ import (
 func (s *session) checkMySQL(p *health.SQL) (err error) {
 	transport := &databaseConn{serverGreeting: make([]byte, 0, maxMySQLGreetingBytes)}
 	c := mysql.NewConfig()
-	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), transport.wrapDialer(s.newDriverDialer(s.deadline))
-	c.User, c.Passwd, c.DBName = p.User, p.Password, p.Database
+	c.Net = "tcp"
+	c.Addr = s.Probe.Target.String()
+	c.DialFunc = transport.wrapDialer(s.newDriverDialer(s.deadline))
+	c.User = p.User
+	c.Passwd = p.Password
+	c.DBName = p.Database
 	c.Logger, c.AllowFallbackToPlaintext = &mysql.NopLogger{}, p.TLS == nil
 	if c.TLS, err = s.tlsConfig(""); err != nil {
 		return err

@@ -72,7 +72,9 @@ func (s *session) postgresConfig(p *health.SQL) (*pgconn.Config, error) {
 	}
 	c := defaults.Copy()
 	c.Host, c.Port = s.Probe.Target.Addr().String(), s.Probe.Target.Port()
-	c.User, c.Password, c.Database = p.User, p.Password, p.Database
+	c.User = p.User
+	c.Password = p.Password
+	c.Database = p.Database
 	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxBytesReadPerConn
 	if p.TLS == nil {
 		c.Fallbacks = []*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port}}

@@ -164,7 +164,8 @@ func (s *session) classifyError(err error) (Outcome, string) {
 	_, remembered := errors.AsType[cachedICMPError](err)
 	refused := remembered || isBadReply(err) || isPathCheckError(err) || errors.Is(err, syscall.ECONNREFUSED)
 	timedOut := isTimeout(err) || s.Duration >= s.timeout && !refused && !isLocalError(err)
-	if s.Shortage = s.findLocalResourceShortage(err, timedOut); s.Shortage != "" {
+	s.Shortage = s.findLocalResourceShortage(err, timedOut)
+	if s.Shortage != "" {
 		return Inconclusive, shortage.Cause(s.Shortage)
 	}
 	outcome, cause := Failed, describeError(err)

@@ -275,7 +275,8 @@ type programLimiter struct {
 func (p *programLimiter) resize(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n = max(n, 1); n != cap(p.allSlots) {
+	n = max(n, 1)
+	if n != cap(p.allSlots) {
 		p.allSlots, p.slowProgramSlots = make(chan struct{}, n), make(chan struct{}, max(n/2, 1))
 	}
 }

@@ -97,7 +97,8 @@ func guessSecretsInSteps(steps []health.Step) (secrets []string) {
 		// The configuration was validated, so this cannot fail.
 		binary, _ := hexbytes.Parse(step.SendHex)
 		text := step.Send + string(binary)
-		if words = append(words, guessSecretsInText(text)...); prompted {
+		words = append(words, guessSecretsInText(text)...)
+		if prompted {
 			words = append(words, splitIntoLongWords(strings.TrimSpace(text))...)
 		}
 		prompted = prompted && text == "" || passwordPromptPattern.MatchString(step.Expect)

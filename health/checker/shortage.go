@@ -130,12 +130,15 @@ func (s *session) timeLostToOverload() time.Duration {
 // until the server has had its full time. So a healthy server passes and a hanging one fails,
 // however long the machine stays busy.
 func (s *session) isTimeoutDueToOverload(unanswered bool) bool {
-	h, timeout, lost := s.history, s.Probe.Check.Timeout, s.timeLostToOverload()
+	h := s.history
+	timeout := s.Probe.Check.Timeout
+	lost := s.timeLostToOverload()
 	// Without a Scheduler there is no next run.
 	if h.machine == nil {
 		return false
 	}
-	if s.synUnanswered = unanswered; unanswered {
+	s.synUnanswered = unanswered
+	if unanswered {
 		// The kernel completes a handshake however late this process is. Only a pause of the
 		// whole machine can explain an unanswered SYN, and that hardly happens in two runs in
 		// a row.

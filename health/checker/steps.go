@@ -55,7 +55,8 @@ func (s *session) checkDialogue(c *dialogueCheck) error {
 	}
 	a := dialogueAnswer{conn: conn}
 	for _, step := range c.steps {
-		if s.currentStep = step.name; len(step.bytesToSend) > 0 {
+		s.currentStep = step.name
+		if len(step.bytesToSend) > 0 {
 			// The rest of the last answer must not pass for the next one.
 			a.data = a.data[:0]
 			if _, err := conn.Write(step.bytesToSend); err != nil {

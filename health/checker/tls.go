@@ -35,7 +35,8 @@ func (t *tlsSettings) currentConfig() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if config = config.Clone(); t.Verify && t.CA == "" {
+	config = config.Clone()
+	if t.Verify && t.CA == "" {
 		config.RootCAs, err = systemCACache.get(certificateCacheMaxAge, readSystemCAs)
 	}
 	return config, err
@@ -63,7 +64,8 @@ func (t *tlsSettings) loadConfig() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("ca_file: %w", err)
 		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(text) {
+		c.RootCAs = x509.NewCertPool()
+		if !c.RootCAs.AppendCertsFromPEM(text) {
 			return nil, fmt.Errorf("ca_file %s holds no certificate in PEM form", t.CA)
 		}
 	}

@@ -84,7 +84,8 @@ func (u *dnsUpdater) configure(conf *loader.LoadedConfig) error {
 	defer u.mu.Unlock()
 	next, endpoints := map[names.Query]*dnsNameState{}, map[names.Query][]names.Endpoint{}
 	for _, q := range conf.DNSQueries {
-		if next[q] = u.stateByName[q]; next[q] == nil {
+		next[q] = u.stateByName[q]
+		if next[q] == nil {
 			next[q] = u.newNameStateLocked(conf.Settings, q)
 		}
 		endpoints[q] = next[q].endpoints
@@ -93,7 +94,9 @@ func (u *dnsUpdater) configure(conf *loader.LoadedConfig) error {
 	if err := u.daemon.tableKeeper.configure(&conf.Config); err != nil {
 		return err
 	}
-	u.stateByName, u.settings, u.prefetchedAnswers = next, conf.Settings, nil
+	u.stateByName = next
+	u.settings = conf.Settings
+	u.prefetchedAnswers = nil
 	u.daemon.node.SetDNSNames(conf.DNSQueries, func() { task.Wake(u.endpointsChanged) })
 	u.saveEndpointsLocked()
 	task.Wake(u.endpointsChanged)
@@ -218,7 +221,8 @@ func (u *dnsUpdater) runLookups(ctx context.Context) error {
 			lookups.Go(func() {
 				slots <- struct{}{}
 				a := resolver.Lookup(ctx, q)
-				if <-slots; ctx.Err() == nil {
+				<-slots
+				if ctx.Err() == nil {
 					u.handleAnswer(q, n, a, o)
 				}
 			})
@@ -255,7 +259,8 @@ func (u *dnsUpdater) claimNamesForLookup() (idle map[names.Query]*dnsNameState, 
 func (u *dnsUpdater) handleAnswer(q names.Query, n *dnsNameState, a names.Answer, o names.Options) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if n.isLookupRunning = false; u.stateByName[q] != n {
+	n.isLookupRunning = false
+	if u.stateByName[q] != n {
 		return // A reload has removed the name.
 	}
 	a = u.filterAnswerLocked(u.settings, q, n, a)
@@ -277,7 +282,9 @@ func (u *dnsUpdater) filterAnswerLocked(s *settings.Settings, q names.Query, n *
 	if a.Err != nil {
 		n.lastError = a.Err.Error()
 	} else {
-		n.lastAnswerAt, n.failingSince, n.lastError = time.Now(), time.Time{}, ""
+		n.lastAnswerAt = time.Now()
+		n.failingSince = time.Time{}
+		n.lastError = ""
 	}
 	return a
 }

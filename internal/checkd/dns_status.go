@@ -75,7 +75,8 @@ func serversForName(s *settings.Settings, name string, port uint16) (all []netip
 			if !names.EqualHostNames(found.Query.Name, name) && (found.Target == "" || !names.EqualHostNames(found.Target, name)) {
 				continue
 			}
-			switch followed = true; {
+			followed = true
+			switch {
 			case names.EqualHostNames(found.Target, name), !found.Query.SRV:
 				all = append(all, netip.AddrPortFrom(m.Server.Addr(), port))
 			case port == 0 || port == m.Server.Port():

@@ -62,10 +62,12 @@ func (w *hostWatcher) lookUpHosts(ctx context.Context, hosts []settings.Host) {
 			continue
 		}
 		if a.Err == nil {
-			if m.answersWithoutOldAddr++; m.answersWithoutOldAddr == 1 {
+			m.answersWithoutOldAddr++
+			if m.answersWithoutOldAddr == 1 {
 				m.since = time.Now()
 			}
-			if m.newAddr = a.Endpoints[0].Addr.Addr(); m.answersWithoutOldAddr == answersToConfirmAddressChange {
+			m.newAddr = a.Endpoints[0].Addr.Addr()
+			if m.answersWithoutOldAddr == answersToConfirmAddressChange {
 				w.daemon.events.warn(eventlog.KindSettings, "%s", m.describe(h))
 			}
 		}

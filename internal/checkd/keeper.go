@@ -82,7 +82,9 @@ func (k *tableKeeper) configure(c *health.Config) error {
 		return err
 	}
 	running := k.table != nil
-	k.config, k.table, k.kernelErrorByService = c, nil, map[health.ServiceID]string{}
+	k.config = c
+	k.table = nil
+	k.kernelErrorByService = map[health.ServiceID]string{}
 	configured := map[health.ServiceID]bool{}
 	for i := range c.Services {
 		configured[c.Services[i].ID] = true
@@ -148,7 +150,8 @@ func (k *tableKeeper) writeChanges() {
 
 func (k *tableKeeper) writeChangesLocked() {
 	old := k.table
-	if k.table = k.node.Table(); k.table == nil {
+	k.table = k.node.Table()
+	if k.table == nil {
 		k.table = health.Table{}
 	}
 	var changed []int

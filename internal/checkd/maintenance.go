@@ -128,7 +128,10 @@ func (m *maintenanceWatcher) updateDrains(wanted []health.Selector) (err error) 
 			resolved[name] = f.servers
 		}
 		m.daemon.state.update(func(s *savedState) {
-			s.MaintenanceServers, s.MaintenanceByFile, s.HasFileMarkers, s.Orders = wanted, resolved, true, m.daemon.node.Orders()
+			s.MaintenanceServers = wanted
+			s.MaintenanceByFile = resolved
+			s.HasFileMarkers = true
+			s.Orders = m.daemon.node.Orders()
 		})
 	}
 	return err

@@ -64,7 +64,8 @@ func (p *pathCheckProblems) add(s *api.Service) {
 		if !isPathCheckProblem(&r) {
 			continue
 		}
-		if p.failedServerCount++; p.failedServerCount == 1 {
+		p.failedServerCount++
+		if p.failedServerCount == 1 {
 			p.firstMessage = fmt.Sprintf("%s: %v fails the path check: %s; 'checkd explain %[2]v' has the remedy", s.ID, r.Address.Addr(), r.StateCause)
 		}
 	}

@@ -234,7 +234,8 @@ func (r *reloader) recordOutcome(err error) error {
 	if errors.Is(err, errLoadSuperseded) || errors.Is(err, input.ErrStopped) {
 		return err
 	}
-	if r.peerReloadRetry = nil; err == nil {
+	r.peerReloadRetry = nil
+	if err == nil {
 		r.acceptedReloads.Add(1)
 		return nil
 	}

@@ -63,5 +63,7 @@ func (r *resultLog) lastResults(id health.TargetCheckID) (last []api.CheckResult
 func (r *resultLog) fillCounters(c *api.Counters) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c.ChecksPassed, c.ChecksFailed, c.ChecksInconclusive = r.runCountByOutcome[checker.Passed], r.runCountByOutcome[checker.Failed], r.runCountByOutcome[checker.Inconclusive]
+	c.ChecksPassed = r.runCountByOutcome[checker.Passed]
+	c.ChecksFailed = r.runCountByOutcome[checker.Failed]
+	c.ChecksInconclusive = r.runCountByOutcome[checker.Inconclusive]
 }

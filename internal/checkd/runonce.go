@@ -63,7 +63,9 @@ func missingPathChecks(c *health.Config) (checks []*health.TargetCheck) {
 }
 
 func printExtraPathCheckResults(out io.Writer, results []checker.Result) {
-	passed, failed, obstacles := 0, 0, []string(nil)
+	passed := 0
+	failed := 0
+	obstacles := []string(nil)
 	for _, r := range results {
 		switch {
 		case r.Outcome == checker.Passed:

@@ -101,7 +101,9 @@ func (s *shortageTracker) stats(kind string, now time.Time) (runs uint64, presen
 // routes is slow on a router, so the answer is cached for twenty times as long as it took.
 func (s *shortageTracker) neighbourWarnings() []string {
 	s.mu.Lock()
-	warnings, servers, start := s.cachedNeighbourWarnings, s.servers, time.Now()
+	warnings := s.cachedNeighbourWarnings
+	servers := s.servers
+	start := time.Now()
 	current := start.Before(s.warningsExpireAt)
 	s.mu.Unlock()
 	if current {

@@ -50,7 +50,9 @@ func (s *configSource) load(ctx context.Context) (*loader.LoadedConfig, error) {
 	defer cancel()
 	l, path := s.loader, s.path
 	w := &loadObserver{Files: l.Files, resolver: l.Resolver, stamps: map[string]fileStamp{s.watchedPath: readFileStamp(s.watchedPath)}, digests: map[string]fileDigest{}}
-	l.Files, l.Resolver, l.SkipDNSServers = w, w, true
+	l.Files = w
+	l.Resolver = w
+	l.SkipDNSServers = true
 	conf, err := input.UntilStopped(ctx, func() (*loader.LoadedConfig, error) { return l.Load(resolving, path) })
 	if errors.Is(err, input.ErrStopped) {
 		// The reader may still write to w.
@@ -60,7 +62,9 @@ func (s *configSource) load(ctx context.Context) (*loader.LoadedConfig, error) {
 		s.watchedPath = conf.LdirectordPath
 		err = conf.Inherit(s.saruFile)
 	}
-	s.loadedStamp, s.loadedDigest, s.retryAt = w.stamps[s.watchedPath], w.digests[s.watchedPath], time.Time{}
+	s.loadedStamp = w.stamps[s.watchedPath]
+	s.loadedDigest = w.digests[s.watchedPath]
+	s.retryAt = time.Time{}
 	if err != nil && w.hasResolverFailed {
 		s.retryAt = time.Now().Add(resolveRetryInterval)
 		return nil, config.NotReadyf("%v", err)

@@ -57,7 +57,9 @@ func (k *tableKeeper) snapshot() tableSnapshot {
 }
 
 func (d *daemon) status(withServices bool) *api.Status {
-	snap, shared, alerts := d.tableKeeper.snapshot(), d.node.Status(), d.alerts.Stats()
+	snap := d.tableKeeper.snapshot()
+	shared := d.node.Status()
+	alerts := d.alerts.Stats()
 	st := &api.Status{
 		Node: shared.Node, PID: os.Getpid(), StartedAt: d.startedAt, UnreachableServersProblem: shared.UnreachableServersProblem,
 		Configuration: d.reloader.activeConfig.Load().status, Counters: snap.counters,
@@ -86,7 +88,8 @@ func (d *daemon) status(withServices bool) *api.Status {
 	for _, s := range snap.services {
 		v := e.describeService(&s)
 		paths.add(&v)
-		if st.Totals.Add(&v); withServices {
+		st.Totals.Add(&v)
+		if withServices {
 			st.Services = append(st.Services, v)
 		}
 	}

@@ -44,7 +44,9 @@ func (d *daemon) serveSummary(w http.ResponseWriter, r *http.Request) {
 // summarize sums up the daemon, and the services that the request selects. It reads the rows of
 // the table once, and describes none.
 func (d *daemon) summarize(request api.SummaryRequest) *api.Summary {
-	snap, shared, reach := d.tableKeeper.snapshot(), d.node.Status(), d.node.Reachability()
+	snap := d.tableKeeper.snapshot()
+	shared := d.node.Status()
+	reach := d.node.Reachability()
 	s := &api.Summary{
 		ConfigDigest: shared.ConfigDigest, OwnsAllServices: snap.foreignServiceCount == 0, KernelError: snap.tableError,
 		UnreachableServersProblem: shared.UnreachableServersProblem, MissedServers: api.SampleAddrs(reach.MissedServers),
@@ -167,7 +169,8 @@ func (t *serverTally) selectSampleIfFailing(s *api.Summary, service *serviceSnap
 // check has taken their path, or could not connect to their port. Servers beyond
 // maxExaminedServers are taken to be like the last one examined.
 func (t *serverTally) turnsClientsAway(service *serviceSnapshot, row *health.Row) bool {
-	if t.examinedInUse++; t.examinedInUse > maxExaminedServers {
+	t.examinedInUse++
+	if t.examinedInUse > maxExaminedServers {
 		return t.lastTurnedAway
 	}
 	t.lastTurnedAway = slices.ContainsFunc(service.checksOf(row), func(p *health.TargetCheck) bool {
@@ -213,22 +216,27 @@ func (t *serverTally) addService(service *serviceSnapshot) {
 // addIfMisconfigured adds a failed server if the path check has the cause, and reports whether
 // it did.
 func (t *serverTally) addIfMisconfigured(service *serviceSnapshot, row *health.Row, state string) bool {
-	if t.examined++; t.examined > maxExaminedServers {
+	t.examined++
+	if t.examined > maxExaminedServers {
 		return false
 	}
 	server := api.Server{State: state}
-	if t.describer.addPathCheckRemedy(&server, service.checksOf(row)); !isPathCheckProblem(&server) {
+	t.describer.addPathCheckRemedy(&server, service.checksOf(row))
+	if !isPathCheckProblem(&server) {
 		return false
 	}
 	addr := row.Addr.Addr()
-	if t.misconfigured = append(t.misconfigured, addr); len(t.misconfigured) == 1 || addr.Less(t.firstMisconfigured) {
+	t.misconfigured = append(t.misconfigured, addr)
+	if len(t.misconfigured) == 1 || addr.Less(t.firstMisconfigured) {
 		t.firstMisconfigured, t.firstCause = addr, server.StateCause
 	}
 	return true
 }
 
 func (t *serverTally) fillSummary(s *api.Summary) {
-	s.DownServers, s.DrainedServers, s.MisconfiguredServers = api.SampleAddrs(t.down), api.SampleAddrs(t.drained), api.SampleAddrs(t.misconfigured)
+	s.DownServers = api.SampleAddrs(t.down)
+	s.DrainedServers = api.SampleAddrs(t.drained)
+	s.MisconfiguredServers = api.SampleAddrs(t.misconfigured)
 	s.PathCheckCause, s.ServerCount = t.firstCause, len(t.isUpByAddr)
 	for _, isUp := range t.isUpByAddr {
 		if isUp {

@@ -13,7 +13,8 @@ import (
 // listKeys returns the dotted names of all keys and sections of the struct type t. The user
 // chooses the names of a map's sections; entry is used in their place.
 func listKeys(t reflect.Type, entry string) (all []string) {
-	if t = elementType(t); t.Kind() != reflect.Struct {
+	t = elementType(t)
+	if t.Kind() != reflect.Struct {
 		return nil
 	}
 	for f := range t.Fields() {
@@ -108,7 +109,8 @@ func locateAssignment(name string, text []byte, key string, n int64) string {
 	pattern, row := regexp.MustCompile(`(?i)^[^#\n]*\b`+last+`\s*=\s*`+number+`\b`), 0
 	for line := range bytes.Lines(text) {
 		// The pattern is slow, so it gets only the lines that may match.
-		if row++; bytes.Contains(line, []byte(number)) && pattern.Match(line) {
+		row++
+		if bytes.Contains(line, []byte(number)) && pattern.Match(line) {
 			return fmt.Sprintf("%s:%d", name, row)
 		}
 	}
@@ -227,13 +229,15 @@ func findUnitlessDuration(v reflect.Value, at string) (key string, n int64) {
 			break
 		}
 		for i := range v.Len() {
-			if key, n = findUnitlessDuration(v.Index(i), at); key != "" {
+			key, n = findUnitlessDuration(v.Index(i), at)
+			if key != "" {
 				return key, n
 			}
 		}
 	case reflect.Map:
 		for name, entry := range v.Seq2() {
-			if key, n = findUnitlessDuration(entry, at+"."+name.String()); key != "" {
+			key, n = findUnitlessDuration(entry, at+"."+name.String())
+			if key != "" {
 				return key, n
 			}
 		}
@@ -246,7 +250,8 @@ func findUnitlessDuration(v reflect.Value, at string) (key string, n int64) {
 			if name == "" {
 				continue
 			}
-			if key, n = findUnitlessDuration(v.Field(i), strings.TrimPrefix(at+"."+name, ".")); key != "" {
+			key, n = findUnitlessDuration(v.Field(i), strings.TrimPrefix(at+"."+name, "."))
+			if key != "" {
 				return key, n
 			}
 		}

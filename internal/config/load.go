@@ -84,7 +84,8 @@ func Parse(name, text string, v any) error {
 	}
 	n := 0
 	for line := range bytes.Lines(b) {
-		if n++; !utf8.Valid(line) {
+		n++
+		if !utf8.Valid(line) {
 			return Invalidf("%s:%d: a character of this line is not UTF-8; save the file in that encoding", name, n)
 		}
 	}

@@ -58,7 +58,8 @@ func (s *keyScanner) planStatement(root *scannedKey, n *unstable.Node) {
 	}
 	parts.Next()
 	offset, hasName := parts.Node().Raw.Offset, true
-	if mapName = s.openMap; mapName == "" && root.goType.Kind() == reflect.Struct {
+	mapName = s.openMap
+	if mapName == "" && root.goType.Kind() == reflect.Struct {
 		first := strings.ToLower(string(parts.Node().Data))
 		if t := s.fieldsOf(root.goType)[first]; t != nil && t.Kind() == reflect.Map {
 			mapName, hasName = first, parts.Next()
@@ -76,7 +77,9 @@ func (s *keyScanner) planStatement(root *scannedKey, n *unstable.Node) {
 		s.current = s.sectionsByName[name]
 		batch = s.current.batch
 	case n.Kind == unstable.Table && !s.hasMapHeader[mapName]:
-		s.hasMapHeader[mapName], s.openMap, batch = true, mapName, allBatches
+		s.hasMapHeader[mapName] = true
+		s.openMap = mapName
+		batch = allBatches
 	case n.Kind == unstable.KeyValue:
 		s.isMixed = true
 	}

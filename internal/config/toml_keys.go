@@ -44,18 +44,22 @@ type scannedKey struct {
 
 func scanKeys(text []byte, t reflect.Type) *keyScanner {
 	s := &keyScanner{fieldTypes: map[reflect.Type]map[string]reflect.Type{}}
-	s.sectionsByName, s.hasMapHeader, s.current = map[[2]string]*plannedSection{}, map[string]bool{}, &s.rest
+	s.sectionsByName = map[[2]string]*plannedSection{}
+	s.hasMapHeader = map[string]bool{}
+	s.current = &s.rest
 	s.parser.Reset(text)
 	root := &scannedKey{goType: elementType(t)}
 	for table := root; !s.hasStopped() && s.parser.NextExpression(); {
 		n := s.parser.Expression()
-		switch s.planStatement(root, n); n.Kind {
+		s.planStatement(root, n)
+		switch n.Kind {
 		case unstable.KeyValue:
 			s.scanAssignment(table, n)
 		case unstable.Table:
 			table = s.walkKey(root, n, "]")
 		case unstable.ArrayTable:
-			if table = s.walkKey(root, n, "]]"); table != nil {
+			table = s.walkKey(root, n, "]]")
+			if table != nil {
 				s.forgetChildren(table)
 			}
 		}
@@ -66,7 +70,8 @@ func scanKeys(text []byte, t reflect.Type) *keyScanner {
 // HasArray reports whether a key at the top of a TOML text is an array, or an array of tables.
 // It does not look behind a syntax error.
 func HasArray(text []byte, key string) bool {
-	if text = NormalizeText(text); checkTOMLLimits("", text) != nil {
+	text = NormalizeText(text)
+	if checkTOMLLimits("", text) != nil {
 		return false
 	}
 	var p unstable.Parser
@@ -102,7 +107,8 @@ func (s *keyScanner) forgetChildren(k *scannedKey) {
 func (s *keyScanner) walkKey(table *scannedKey, n *unstable.Node, ending string) *scannedKey {
 	var last unstable.Range
 	for parts := n.Key(); parts.Next(); {
-		if last = parts.Node().Raw; table != nil {
+		last = parts.Node().Raw
+		if table != nil {
 			table = s.childOf(table, string(parts.Node().Data))
 		}
 	}
@@ -127,7 +133,8 @@ func (s *keyScanner) childOf(table *scannedKey, name string) *scannedKey {
 	case reflect.Map:
 		child.goType = elementType(table.goType.Elem())
 	case reflect.Struct:
-		if child.goType = s.fieldsOf(table.goType)[lower]; child.goType == nil {
+		child.goType = s.fieldsOf(table.goType)[lower]
+		if child.goType == nil {
 			return nil
 		}
 	}

@@ -27,7 +27,8 @@ func measureTOML(text []byte) (s tomlShape, offset int) {
 		case ' ', '\t':
 			continue
 		case '\n':
-			if s.dots = 0; s.depth == 0 {
+			s.dots = 0
+			if s.depth == 0 {
 				s.statementStart, isStartOfStatement = offset+1, true
 			}
 			continue
@@ -36,7 +37,8 @@ func measureTOML(text []byte) (s tomlShape, offset int) {
 		case '"', '\'':
 			offset += lengthOfString(text[offset:]) - 1
 		case '[', '{':
-			if s.depth++; c == '{' || isStartOfStatement {
+			s.depth++
+			if c == '{' || isStartOfStatement {
 				s.sections++
 			} else if s.depth > 1 {
 				s.values++
@@ -48,7 +50,8 @@ func measureTOML(text []byte) (s tomlShape, offset int) {
 		case '.':
 			s.values, s.dots = s.values+1, s.dots+1
 		}
-		if isStartOfStatement = false; s.depth+s.dots > input.MaxDepth || s.values > input.MaxValues || s.sections > input.MaxSections {
+		isStartOfStatement = false
+		if s.depth+s.dots > input.MaxDepth || s.values > input.MaxValues || s.sections > input.MaxSections {
 			break
 		}
 	}

@@ -91,7 +91,9 @@ func (b *Binding[S]) Problem() string {
 func (b *Binding[S]) WithSockets(ctx context.Context, f func(S) error) error {
 	for ctx.Err() == nil {
 		b.mu.Lock()
-		s, ok, changed := b.sockets, b.isOpen, b.socketsReplaced
+		s := b.sockets
+		ok := b.isOpen
+		changed := b.socketsReplaced
 		b.mu.Unlock()
 		if ok {
 			if err := f(s); !errors.Is(err, net.ErrClosed) {
@@ -190,7 +192,10 @@ func (b *Binding[S]) Restore() error {
 		return err
 	}
 	close(b.socketsReplaced)
-	b.sockets, b.isOpen, b.location, b.socketsReplaced = s, true, place, make(chan struct{})
+	b.sockets = s
+	b.isOpen = true
+	b.location = place
+	b.socketsReplaced = make(chan struct{})
 	return b.problem
 }
 

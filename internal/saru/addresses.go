@@ -84,13 +84,16 @@ func (rs *runningShare) applyReloadedAddresses(ctx context.Context) error {
 		}
 		f, retryAfter := rs.tryAddressChange(ctx, next)
 		rs.addresses.lastAttempt.Store(&addressAttempt{next, f, retryAfter})
-		if retry = nil; retryAfter > 0 {
+		retry = nil
+		if retryAfter > 0 {
 			retry = time.After(retryAfter)
 		}
 		// The other shares and directors may be about to follow.
 		mayPass := f.IsActive() && retryAfter == addressComparisonInterval && time.Since(reloadedAt) < addrlist.SettleTime
 		if f.Message != reported && !mayPass && ctx.Err() == nil {
-			f.Source, f.Effect, f.Impact = fault.SourceAddresses, fault.EffectWarn, "the reloaded share.addresses is not in force"
+			f.Source = fault.SourceAddresses
+			f.Effect = fault.EffectWarn
+			f.Impact = "the reloaded share.addresses is not in force"
 			reported = f.Message
 			rs.engine.SetFault(ctx, f)
 		}

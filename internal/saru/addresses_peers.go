@@ -135,14 +135,18 @@ func (rs *runningShare) compareAddresses(ctx context.Context) error {
 // stays valid for as long as its director's list does.
 func (rs *runningShare) compareAddressesOnce(ctx context.Context, listIDByDirector map[string]uint64, differsFor time.Duration) {
 	c := &rs.addresses
-	reports, directors, compared := map[string]addressReport{}, map[string]addrlist.Director{}, map[string]uint64{}
+	reports := map[string]addressReport{}
+	directors := map[string]addrlist.Director{}
+	compared := map[string]uint64{}
 	for name, listID := range listIDByDirector {
 		r, ok := rs.fetchAddressReport(ctx, name)
 		if !ok {
 			r = c.reportByDirector[name] // Only this goroutine writes the map.
 		}
 		if r.ListID == listID {
-			reports[name], directors[name], compared[name] = addressReport{Director: r.Director, ListID: listID}, r.Director, listID
+			reports[name] = addressReport{Director: r.Director, ListID: listID}
+			directors[name] = r.Director
+			compared[name] = listID
 		}
 	}
 	c.mu.Lock()

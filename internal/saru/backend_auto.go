@@ -182,7 +182,8 @@ func (a *autoBackend) Reset() error {
 	defer a.planMu.Unlock()
 	if !a.isChangingBackend() {
 		err := a.choice.Load().Reset()
-		if a.noteFailure(err); !a.isChangingBackend() {
+		a.noteFailure(err)
+		if !a.isChangingBackend() {
 			return err
 		}
 	}
@@ -218,7 +219,9 @@ func (a *autoBackend) Prepare(from, to partition.Plan) error {
 	stage := a.holdStage()
 	err := a.choice.Load().Prepare(from, to)
 	if err == nil {
-		a.cfg.Plan, a.nextPlan, stage = from, &to, partition.Prepared
+		a.cfg.Plan = from
+		a.nextPlan = &to
+		stage = partition.Prepared
 	}
 	a.noteFailure(err)
 	a.releaseStage(stage)

@@ -80,7 +80,9 @@ func (rs *runningShare) watchHostNetwork(ctx context.Context, changes <-chan str
 
 // checkHostNetwork returns the faults of the own addresses and of the default routes.
 func (rs *runningShare) checkHostNetwork(ctx context.Context) ([]fault.Fault, error) {
-	h, s, now := &rs.share.hostNetwork, rs.loadCurrentSettings(), time.Now()
+	h := &rs.share.hostNetwork
+	s := rs.loadCurrentSettings()
+	now := time.Now()
 	shares := rs.share.acceptedConfig.Load().Shares
 	interfaces, err := hostnet.ReadInterfaces(s, shares)
 	if err != nil {

@@ -32,7 +32,8 @@ func (p *process) reloadKeys(ctx context.Context, cfg *settings.Config, guardsKe
 		}
 	}
 	p.hasUnappliedKeys.Store(leavesKeysUnapplied)
-	if hasChanged = p.keys.Replace(next); hasChanged {
+	hasChanged = p.keys.Replace(next)
+	if hasChanged {
 		p.logKeyChange()
 	}
 	for _, s := range cfg.Shares {

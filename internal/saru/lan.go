@@ -182,7 +182,8 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 				}
 			}
 		}
-		switch repeatsLeft--; {
+		repeatsLeft--
+		switch {
 		case repeatsLeft >= 0:
 			pause = vipAnnounceRepeatInterval
 		case rs.modeHooks.announcesVIPsWithBackoff:

@@ -29,7 +29,9 @@ import (
 // unfiltered.
 func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *route.Interfaces, all []*settings.Share) {
 	var filters, forwarders, counters []string
-	fences, programs, latePrograms := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	fences := map[string]bool{}
+	programs := map[string]bool{}
+	latePrograms := map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
 	serves := false
 	for _, s := range all {

@@ -180,13 +180,16 @@ func (m *routedMode) keepRoute(ctx context.Context) error {
 func (m *routedMode) updateRoute(ctx context.Context) error {
 	m.updateMu.Lock()
 	defer m.updateMu.Unlock()
-	rs, old, s := m.share, m.current.Load(), m.loadSettings()
+	rs := m.share
+	old := m.current.Load()
+	s := m.loadSettings()
 	facts, err := m.gatherFacts(ctx, old, s)
 	if err != nil {
 		return err
 	}
 	now, next := time.Now(), *old
-	if next.Decision = route.Decide(facts); next.Decision == old.Decision && now.Sub(m.appliedAt) < route.RenewalInterval(len(rs.loadVIPs()), s.Hold) {
+	next.Decision = route.Decide(facts)
+	if next.Decision == old.Decision && now.Sub(m.appliedAt) < route.RenewalInterval(len(rs.loadVIPs()), s.Hold) {
 		return nil
 	}
 	m.appliedAt = now
@@ -266,7 +269,8 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	}
 	f.IsSyncdCutOff = m.cutOff.Judge(now, hearsNoPeer, others.mirroring > 0)
 	// A start needs no delay and no better director, because no flow has to move away.
-	if f.StartObstacle = fit.FirstJoinHoldReason; f.StartObstacle == "" && (others.ready+others.unreported > 0 || f.IsSyncdCutOff) {
+	f.StartObstacle = fit.FirstJoinHoldReason
+	if f.StartObstacle == "" && (others.ready+others.unreported > 0 || f.IsSyncdCutOff) {
 		f.StartObstacle = route.ReasonCutOff
 	}
 	return f, nil

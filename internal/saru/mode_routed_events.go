@@ -28,7 +28,8 @@ func (m *routedMode) announceStateChange(old, next *routeState, isPastStart bool
 	e := newRouteEvent(rs.startSettings.NodeName, old.State, next.State, next.Reason, isPastStart)
 	e.Text += "; " + describeRoute(next)
 	task.Wake(rs.reports.renewalRequests)
-	if rs.events.Add(e); e.IsTrouble {
+	rs.events.Add(e)
+	if e.IsTrouble {
 		rs.log.Warn(e.Text, "kind", e.Kind)
 	} else {
 		rs.log.Info(e.Text, "kind", e.Kind)
@@ -66,7 +67,8 @@ func (l *peerRouteLog) update(events *eventlog.Log, others []api.MemberStatus) {
 		}
 		old, isKnown := (*l)[m.Name]
 		state := route.State(m.Route.State)
-		if next[m.Name] = (peerRoute{state, old.wasReady || state == route.Ready}); isKnown && state != old.state {
+		next[m.Name] = (peerRoute{state, old.wasReady || state == route.Ready})
+		if isKnown && state != old.state {
 			events.Add(newRouteEvent(m.Name, old.state, state, m.StateReason, old.wasReady))
 		}
 	}

@@ -50,7 +50,8 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 			}
 		}
 		f := describeSelfProbeFault(state.FailingTarget, rs.startSettings.UsesIPVS)
-		switch state.failure = ""; {
+		state.failure = ""
+		switch {
 		case mode == settings.ProbeAndReportOnly:
 			state.IsDecided = true
 		case !f.IsActive():
@@ -77,8 +78,11 @@ func describeSelfProbeFault(target netip.AddrPort, usesIPVS bool) fault.Fault {
 	if !target.IsValid() {
 		return f
 	}
-	f.FailsClients, f.Impact, f.Message = true, "its clients may get nothing", "its own connections to "+target.String()+" are not answered"
-	if f.Remedy = "start the server, or correct share.probe_ports"; usesIPVS {
+	f.FailsClients = true
+	f.Impact = "its clients may get nothing"
+	f.Message = "its own connections to " + target.String() + " are not answered"
+	f.Remedy = "start the server, or correct share.probe_ports"
+	if usesIPVS {
 		f.Remedy = "look at the tunnel to the real servers, and at firewalls on the way there and back"
 	}
 	return f

@@ -37,7 +37,8 @@ func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
 	counts, wasReplaced, err := m.counter.Read(m.share.loadVIPs())
-	if now = time.Now(); wasReplaced {
+	now = time.Now()
+	if wasReplaced {
 		m.uncountedAt = now
 	}
 	m.traffic.Add(now, &counts)
@@ -72,7 +73,8 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 			f.Remedy = "look at its routing daemon's sessions, and at the routers' limit on equal paths"
 		case finding == route.DrainedWithPackets:
 			f.Impact, f.Message = "work on this director would disturb clients", "it is drained, and still gets packets"
-			if f.Remedy = "check the routing daemon's export with 'saru routes', and the routers' choice of paths"; others.ready == 0 {
+			f.Remedy = "check the routing daemon's export with 'saru routes', and the routers' choice of paths"
+			if others.ready == 0 {
 				f.Remedy = "make another director ready"
 			}
 		}
@@ -107,8 +109,10 @@ func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
 		if !isPresent || r == nil || r.Route == nil {
 			continue
 		}
-		if o.clients += r.Route.Clients; r.Route.IsPreferred {
-			if o.ready++; r.Route.SyncdHearsPeer {
+		o.clients += r.Route.Clients
+		if r.Route.IsPreferred {
+			o.ready++
+			if r.Route.SyncdHearsPeer {
 				o.mirroring++
 			}
 		} else if r.Route.IsLastResort {
@@ -185,11 +189,14 @@ func (rs *runningShare) addRouteStatus(st *api.Status) {
 				// There a reason would mean that the director is cut off.
 				st.StateReason = ""
 			}
-			m.Route, m.State, m.StateReason = &st.Share.Route.Route, st.State, st.StateReason
+			m.Route = &st.Share.Route.Route
+			m.State = st.State
+			m.StateReason = st.StateReason
 		} else if r := rs.reports.reportOf(m.Name); i > 0 && r != nil && r.Route != nil && m.State != "left" && m.State != "unreachable" {
 			// Only the protocol knows that a ready director does not hear this one, and gives that as the reason.
 			isReadyInBoth := m.State == membership.Ready.String() && r.State == m.State
-			if m.Route = r.Route; m.State != "foreign" && m.State != "unheard" && !isReadyInBoth {
+			m.Route = r.Route
+			if m.State != "foreign" && m.State != "unheard" && !isReadyInBoth {
 				m.State, m.StateReason = r.State, r.StateReason
 			}
 		}
@@ -198,7 +205,11 @@ func (rs *runningShare) addRouteStatus(st *api.Status) {
 		}
 	}
 	if !rs.startSettings.ElectsOwner() {
-		st.Share.TotalBuckets, st.Share.OpenBuckets, st.Share.AssignedBuckets, st.Share.OpenBucketFraction, st.BucketOverlap = 0, 0, 0, 0, nil
+		st.Share.TotalBuckets = 0
+		st.Share.OpenBuckets = 0
+		st.Share.AssignedBuckets = 0
+		st.Share.OpenBucketFraction = 0
+		st.BucketOverlap = nil
 	}
 }
 
@@ -219,7 +230,8 @@ func (rt *requestRouter) serveFit(w http.ResponseWriter, r *http.Request) {
 		}
 		name := state.State
 		if !state.isPreferred(time.Now()) {
-			if status = http.StatusServiceUnavailable; name == route.Ready {
+			status = http.StatusServiceUnavailable
+			if name == route.Ready {
 				name = route.Degraded
 			}
 		}

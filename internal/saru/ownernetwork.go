@@ -13,7 +13,8 @@ import (
 // the owner of a share. The process must hold the control socket.
 func (p *process) openOwnerNetworkRegistry(controlSocket string) {
 	registry, removed, err := ownernet.OpenRegistry(controlSocket)
-	if p.ownerNetworks = registry; len(removed) > 0 {
+	p.ownerNetworks = registry
+	if len(removed) > 0 {
 		p.Log.Info("removed what an earlier run had as the owner", "entries", len(removed), "first", removed[0])
 	}
 	if err != nil {

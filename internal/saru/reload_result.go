@@ -85,7 +85,9 @@ func (p *process) collectReloadAnswers(ctx context.Context, answers <-chan reloa
 			a.Pending = []string{fmt.Sprintf("share %d is busy, and reads the file afterwards", sh.id)}
 		}
 		if len(p.shares) > 1 {
-			a.Changes, a.RestartKeys, a.Pending = nameShare(sh.id, a.Changes), nameShare(sh.id, a.RestartKeys), nameShare(sh.id, a.Pending)
+			a.Changes = nameShare(sh.id, a.Changes)
+			a.RestartKeys = nameShare(sh.id, a.RestartKeys)
+			a.Pending = nameShare(sh.id, a.Pending)
 		}
 		all.Add(a.ReloadResult)
 		all.err = cmp.Or(all.err, a.err)

@@ -201,7 +201,9 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, estab
 
 // gatherVerdictInput returns what st shows of the share, with all members' reports.
 func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) *verdict.Share {
-	s, x, now := st.VerdictInput(), &rs.reports, time.Now()
+	s := st.VerdictInput()
+	x := &rs.reports
+	now := time.Now()
 	s.Members[0].Report = own
 	s.Members[0].LacksBindAddr = rs.share.hostNetwork.lacksBindAddr.Load()
 	x.mu.Lock()

@@ -79,7 +79,9 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	if err != nil {
 		return nil, nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
-	st.State, st.StateReason, st.Master = snap.State.String(), snap.Why, snap.Master
+	st.State = snap.State.String()
+	st.StateReason = snap.Why
+	st.Master = snap.Master
 	st.PlannedMovesFrozen, st.BucketOverlap = snap.Frozen, api.NewBucketOverlapStatus(snap.Overlap)
 	st.Epoch = uint64(snap.Epoch.Term)<<32 | uint64(snap.Epoch.Counter)
 	st.Share.OpenBuckets, st.Share.AssignedBuckets = snap.Open.Len(), snap.Assigned.Len()
@@ -160,7 +162,9 @@ func (rs *runningShare) addFilterStatus(st *api.Status) {
 	}
 	if auto, is := rs.filter.(*autoBackend); is {
 		choice := auto.choice.Load()
-		st.Filter.Backend, st.Filter.BackendReason, st.Filter.XDP = choice.name, choice.why, choice.usesXDP
+		st.Filter.Backend = choice.name
+		st.Filter.BackendReason = choice.why
+		st.Filter.XDP = choice.usesXDP
 	}
 	f, err := rs.filter.Stats()
 	if err != nil {
@@ -168,8 +172,15 @@ func (rs *runningShare) addFilterStatus(st *api.Status) {
 		return
 	}
 	o := &st.Filter
-	o.AcceptedPackets, o.DroppedPackets, o.PacketsDroppedWithoutLease, o.PacketsToOwnMAC, o.PacketsDroppedWithoutReset = f.Accepted, f.Dropped(), f.Lapsed, f.Own, f.Silenced
-	o.QueuedPackets, o.QueueOverrunPackets, o.QueueFlushedPackets, o.FloodedBytes = f.Waiting, f.Overruns, f.Flushed, f.Bytes
+	o.AcceptedPackets = f.Accepted
+	o.DroppedPackets = f.Dropped()
+	o.PacketsDroppedWithoutLease = f.Lapsed
+	o.PacketsToOwnMAC = f.Own
+	o.PacketsDroppedWithoutReset = f.Silenced
+	o.QueuedPackets = f.Waiting
+	o.QueueOverrunPackets = f.Overruns
+	o.QueueFlushedPackets = f.Flushed
+	o.FloodedBytes = f.Bytes
 	o.UnmatchedNATRepliesDropped, o.RateLimitedFragments = f.Leaks, f.Flood
 	o.BucketsSuppressingResets, o.IsIntact = f.Settling.Len(), f.Intact
 	if len(rs.clientLANs) > 1 {
@@ -197,7 +208,9 @@ func listSpeciallyDividedServices(s *settings.Share) []api.ServiceStatus {
 // addOwnerStatus adds to st which director owns the share in mode single, and the preference
 // list and pin that decide it. st.Members must be filled in already.
 func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
-	st.Share.PreferredOwners, st.Share.Failback, st.Share.PinnedOwner = snap.Preference.Order, &snap.Preference.Failback, snap.Pinned
+	st.Share.PreferredOwners = snap.Preference.Order
+	st.Share.Failback = &snap.Preference.Failback
+	st.Share.PinnedOwner = snap.Pinned
 	st.Share.DelayedFailback, st.Share.FailbackDelayLeftMS = snap.DelayedFailback, api.Milliseconds(snap.FailbackDelayLeft)
 	for _, m := range st.Members {
 		if m.OpenBuckets > 0 && m.State != "foreign" {

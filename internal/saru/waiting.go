@@ -172,8 +172,13 @@ func (ws *waitingShare) status(context.Context) (*api.Status, error) {
 		Name: s.NodeName, Addr: s.BindAddr.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: ws.share.process.Version,
 	}}
 	// Programs that read the JSON expect lists and objects here, not null.
-	st.AddressConflicts, st.RejectedPeers, st.LANFaults, st.Share.Services = []api.AddressConflict{}, []api.RejectedPeer{}, []string{}, []api.ServiceStatus{}
-	st.HitCountByLimit, st.ProbeCountByOutcome, st.Engine.DroppedMessagesByReason = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
+	st.AddressConflicts = []api.AddressConflict{}
+	st.RejectedPeers = []api.RejectedPeer{}
+	st.LANFaults = []string{}
+	st.Share.Services = []api.ServiceStatus{}
+	st.HitCountByLimit = map[string]uint64{}
+	st.ProbeCountByOutcome = map[string]uint64{}
+	st.Engine.DroppedMessagesByReason = map[string]uint64{}
 	st.Members[0].ProbeStatus.ProbingDirectors = []string{}
 	st.RecentEvents, _ = ws.events.EventsAfter(0, maxEventsInStatus)
 	return st, nil

@@ -40,7 +40,8 @@ func (w *witnessRecorder) record(members []api.MemberStatus, missing []verdict.M
 	}
 	err := inherit.WriteWitnesses(w.path, next)
 	hadFailed := w.hasFailed
-	if w.hasFailed = err != nil; err == nil {
+	w.hasFailed = err != nil
+	if err == nil {
 		w.written = next
 	} else if hadFailed {
 		return nil

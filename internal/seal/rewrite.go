@@ -27,7 +27,8 @@ func RewriteKeyFile(content []byte, newKey string, fingerprints []string) ([]byt
 	}
 	var out []byte
 	for line := range strings.Lines(string(config.NormalizeText(content))) {
-		if line = strings.TrimSpace(line); strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "#") {
 			out = fmt.Appendln(out, line)
 		}
 	}

@@ -101,11 +101,16 @@ func (r *reloader) reload(ctx context.Context, guardsKeys bool) (result control.
 		if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) {
 			applied = append(applied, "sync.peers")
 		}
-		r.current.UDP.Peers, r.current.UDP.OwnAddrs, r.current.InheritedDirectors = s.UDP.Peers, s.UDP.OwnAddrs, s.InheritedDirectors
+		r.current.UDP.Peers = s.UDP.Peers
+		r.current.UDP.OwnAddrs = s.UDP.OwnAddrs
+		r.current.InheritedDirectors = s.InheritedDirectors
 	}
-	r.current.Filter, r.current.LogLevel, r.current.Keys = s.Filter, s.LogLevel, s.Keys
+	r.current.Filter = s.Filter
+	r.current.LogLevel = s.LogLevel
+	r.current.Keys = s.Keys
 	result.RestartKeys = settings.KeysNeedingRestart(r.current, s)
-	if r.engine.SetRestartKeys(result.RestartKeys); len(result.RestartKeys) > 0 {
+	r.engine.SetRestartKeys(result.RestartKeys)
+	if len(result.RestartKeys) > 0 {
 		r.log.Warn("reload: these changes need a restart of syncd", "keys", result.RestartKeys)
 	}
 	r.log.Info("reload: the configuration was read again", "changed", applied)

@@ -138,7 +138,8 @@ func (c *dumpChunk) advance(result listResult, next tableCursor) error {
 	from := c.nextCursor
 	c.result, c.nextCursor = result, next
 	if result == listTableResizing {
-		if c.resizePolls++; c.resizePolls > int(resizeTimeout/resizePollInterval) {
+		c.resizePolls++
+		if c.resizePolls > int(resizeTimeout/resizePollInterval) {
 			return fmt.Errorf("the kernel has been resizing the table for more than %v", resizeTimeout)
 		}
 		return nil

@@ -61,17 +61,24 @@ func (d *decoder) decode(b []byte) (*usersync.Record, int, error) {
 	}
 
 	r := &d.record
-	r.Kind, r.Stamp, r.Cookie = usersync.Kind(in.kind), in.stamp, uint64(in.cookie)
+	r.Kind = usersync.Kind(in.kind)
+	r.Stamp = in.stamp
+	r.Cookie = uint64(in.cookie)
 	r.Brief = in.brief != 0
 	r.Protocol, r.Template = in.protocol, in.flags&conntable.FlagTemplate != 0
 	r.Client = decodeAddrPort(in.af, &in.caddr, in.cport)
 	r.Virtual = decodeAddrPort(in.af, &in.vaddr, in.vport)
 	r.Dest, r.Bound = decodeAddrPort(in.daf, &in.daddr, in.dport), in.bound != 0
-	r.State, r.Flags, r.FWMark, r.Packets = in.state, in.flags, in.fwmark, in.packets
+	r.State = in.state
+	r.Flags = in.flags
+	r.FWMark = in.fwmark
+	r.Packets = in.packets
 	r.Timeout = max(time.Second, d.jiffiesToDuration(in.timeout).Truncate(time.Second))
 	r.Remaining = d.jiffiesToDuration(in.remaining)
 
-	r.Seq, r.PEName, r.PEData = nil, "", nil
+	r.Seq = nil
+	r.PEName = ""
+	r.PEData = nil
 	if in.flags&conntable.FlagSeqMask != 0 {
 		d.seq = conntable.SeqPair{In: in.inSeq, Out: in.outSeq}
 		r.Seq = &d.seq

@@ -108,7 +108,8 @@ func (r *ring) hasRecord() bool {
 func (r *ring) progress() (written, read uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if read = r.readPos.Load(); r.data == nil {
+	read = r.readPos.Load()
+	if r.data == nil {
 		return read, read
 	}
 	return ringPositionIn(r.producerPages).Load(), read

@@ -24,7 +24,8 @@ func (l *Listener) SetWindow(window time.Duration) error {
 	if err := l.observer.setWindow(window, 1); err != nil {
 		return err
 	}
-	if l.window.Store(int64(window)); window == 0 {
+	l.window.Store(int64(window))
+	if window == 0 {
 		// The kernel does not signal events while earlier ones are unread.
 		l.interruptWait()
 	}

@@ -341,7 +341,9 @@ func (f *Filter) Stats() (nft.Stats, error) {
 	f.bucketsMu.Lock()
 	held := f.maps.shared.loadBuckets()
 	f.bucketsMu.Unlock()
-	s.Open, s.Rest, s.OwnSender = held.Open, held.Rest, f.maps.shared.lastOwnMACSender(f.lease.now())
+	s.Open = held.Open
+	s.Rest = held.Rest
+	s.OwnSender = f.maps.shared.lastOwnMACSender(f.lease.now())
 	f.lease.fillStats(&s)
 	if s.Intact {
 		s.Intact, err = f.isIntactLocked()
@@ -386,6 +388,8 @@ func (f *Filter) removePrograms() (err error) {
 	if f.netlinkHandle != nil {
 		f.netlinkHandle.Close()
 	}
-	f.maps, f.attachmentByInterface, f.netlinkHandle = nil, nil, nil
+	f.maps = nil
+	f.attachmentByInterface = nil
+	f.netlinkHandle = nil
 	return err
 }

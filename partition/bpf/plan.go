@@ -110,7 +110,9 @@ type mapEntries map[cEndpoint]any
 // planMaps returns the contents of the maps in plan.h, by name.
 func planMaps(c *partition.Change) map[string]mapEntries {
 	d := c.From
-	services, networks, replies := mapEntries{}, mapEntries{}, mapEntries{}
+	services := mapEntries{}
+	networks := mapEntries{}
+	replies := mapEntries{}
 	for _, level := range []map[partition.Endpoint]int{c.Exact, c.AnyPort} {
 		for e, i := range level {
 			services[hashMapKey(e.Proto, e.Addr, e.Port)] = encodePair(c.Pairs[i])

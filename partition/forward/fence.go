@@ -160,7 +160,9 @@ func loadProgramWithLog(code, log []byte) (fd int, errno unix.Errno) {
 	}
 	copy(attr.name[:], "saru_fence")
 	if len(log) > 0 {
-		attr.logLevel, attr.logSize, attr.log = 1, uint32(len(log)), uint64(uintptr(unsafe.Pointer(&log[0])))
+		attr.logLevel = 1
+		attr.logSize = uint32(len(log))
+		attr.log = uint64(uintptr(unsafe.Pointer(&log[0])))
 	}
 	r, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_LOAD, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr))
 	runtime.KeepAlive(code)

@@ -20,7 +20,8 @@ type wordRange struct {
 // taken if the address is in a prefix, and if it is not. One of them is always taken.
 func (a *bpfAssembler) emitMatch(prefixes []netip.Prefix, registers ...byte) (hits, misses []int) {
 	s := addressSearch{bpfAssembler: a, registers: registers}
-	if prefixes = sortDisjoint(prefixes, 32*len(registers)); len(prefixes) == 0 {
+	prefixes = sortDisjoint(prefixes, 32*len(registers))
+	if len(prefixes) == 0 {
 		return nil, []int{a.emitJump(opJump, 0, 0)}
 	}
 	s.emitSearch(0, groupByWord(prefixes, 0))

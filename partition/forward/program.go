@@ -89,9 +89,13 @@ func (a *bpfAssembler) emitMarkVIPs(vips []netip.Prefix) {
 	a.emit(opLoadMem, r0, r6, skbProtocolOffset, 0)
 	var markJumps, leaveJumps []int
 	for _, is4 := range []bool{true, false} {
-		ether, offset, registers := uint16(unix.ETH_P_IPV6), 24, []byte{r7, r8, r9, r0}
+		ether := uint16(unix.ETH_P_IPV6)
+		offset := 24
+		registers := []byte{r7, r8, r9, r0}
 		if is4 {
-			ether, offset, registers = unix.ETH_P_IP, 16, []byte{r0}
+			ether = unix.ETH_P_IP
+			offset = 16
+			registers = []byte{r0}
 		}
 		otherFamilyJump := a.emitJump(opJumpIfNotEqual, r0, uint32(binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, ether))))
 		for i, r := range registers {

@@ -124,7 +124,9 @@ func (l *LAN) answerND(frame []byte) error {
 	to := p.mac
 	switch {
 	case p.src == unspecifiedIPv6: // duplicate address detection (RFC 4862 section 5.4.3)
-		reply.flags, reply.dst, to = reply.flags&^ndFlagSolicited, allNodesGroup, multicastMAC(allNodesGroup)
+		reply.flags = reply.flags &^ ndFlagSolicited
+		reply.dst = allNodesGroup
+		to = multicastMAC(allNodesGroup)
 	case !isUnicast(to):
 		to = [6]byte(frame[6:])
 	}

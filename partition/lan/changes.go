@@ -67,7 +67,8 @@ func OpenChanges(file string, others ...string) (*Changes, error) {
 		merged = append(merged, o)
 	}
 	if len(s.Sysctls)+len(s.Local) > 0 && len(merged) > 0 {
-		if s.save(); s.saveErr != nil {
+		s.save()
+		if s.saveErr != nil {
 			// Keep the other files, since their content could not be saved.
 			merged = nil
 		}

@@ -174,7 +174,8 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if l.repeater, err = openRequestRepeater(l); err != nil {
 		return nil, fmt.Errorf("lan: watch the requests on %s: %w", cfg.Interface, err)
 	}
-	if l.changes = cfg.Changes; l.changes != nil {
+	l.changes = cfg.Changes
+	if l.changes != nil {
 		return l, l.changes.addLAN(l)
 	}
 	if l.changes, err = OpenChanges(cfg.State); err != nil {

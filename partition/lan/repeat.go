@@ -134,13 +134,15 @@ func (r *requestRepeater) bind(receives bool) error {
 func (r *requestRepeater) repeat(frame []byte) error {
 	l, own := r.lan, [6]byte(r.lan.ownMAC)
 	if p, err := parseARP(frame); err == nil && p.op == arpOpRequest && p.senderMAC == own {
-		if p.senderIP = r.chooseSender(p.targetIP); p.senderIP.IsValid() {
+		p.senderIP = r.chooseSender(p.targetIP)
+		if p.senderIP.IsValid() {
 			return l.send(l.arpSocket, p.appendFrame, [6]byte(frame))
 		}
 	} else if p, err := parseND(frame); err == nil && p.icmpType == neighbourAdvertisement {
 		r.recordNeighbour(&p, [6]byte(frame[6:]))
 	} else if err == nil && p.src == claimfilter.StandInSource(own) {
-		if p.src = r.chooseSender(p.target); p.src.IsValid() {
+		p.src = r.chooseSender(p.target)
+		if p.src.IsValid() {
 			if len(r.solicitedAt) == maxSolicited {
 				clear(r.solicitedAt)
 			}

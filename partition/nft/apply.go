@@ -151,7 +151,9 @@ func (f *Filter) recordPendingBuckets(d Desired) {
 func (f *Filter) recordAppliedBuckets(d Desired) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	f.appliedBuckets, f.expectedBuckets, f.verifiedGeneration = d, d, 0
+	f.appliedBuckets = d
+	f.expectedBuckets = d
+	f.verifiedGeneration = 0
 	f.isStateUnknown.Store(false)
 }
 

@@ -71,7 +71,10 @@ func (c bpfCompanion) Gone() bool {
 // buildBPFCompanionChains makes the chains of a Companion.
 func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 	// The BPF program holds the buckets, so the table needs no sets for them.
-	t.openVerdicts, t.restVerdicts, t.openBuckets, t.restBuckets = nil, nil, nil, nil
+	t.openVerdicts = nil
+	t.restVerdicts = nil
+	t.openBuckets = nil
+	t.restBuckets = nil
 	t.chains = append(t.settleChains(cfg), t.dropUntaggedChain(cfg, s))
 	switch {
 	case cfg.Own:
@@ -104,7 +107,9 @@ func (t *table) dropUntaggedChain(cfg *Config, s filterSecrets) chain {
 // admits. A packet for a VIP is already PACKET_HOST, and keeps its accept tag for
 // dropUntaggedChain.
 func (t *table) insideAdmissionChains(in *Inside, s filterSecrets) (ingress, gate chain) {
-	hook, device, hasTag := inetIngressHook, in.Interface, matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...)
+	hook := inetIngressHook
+	device := in.Interface
+	hasTag := matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...)
 	ingress = chain{name: "ingress_inside", hook: &hook, priority: ingressPriority, device: device, rules: []exprs{
 		rule(hasTag, matchNotOtherHost(), accept()),
 		rule(hasTag, setPriorityVia(unix.NFT_REG_1, s.fragmentTag), accept()),

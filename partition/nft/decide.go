@@ -152,7 +152,10 @@ func (t *table) serviceDispatchRules(f *vipFamily, l *headerLayout, protos []uin
 			continue
 		}
 		m := t.newSet(fmt.Sprintf("%s_%s_%s", level.what, f.name, t.nameSuffix(len(t.constantSets))), nftables.MustConcatSetType(level.types...))
-		m.IsMap, m.DataType, m.Concatenation, m.Constant = true, nftables.TypeVerdict, true, true
+		m.IsMap = true
+		m.DataType = nftables.TypeVerdict
+		m.Concatenation = true
+		m.Constant = true
 		t.constantSets = append(t.constantSets, setWithElements{m, elements})
 		rules = append(rules, rule(level.key, exprs{verdictMap(m, protoReg)}))
 	}

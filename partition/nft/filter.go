@@ -190,7 +190,9 @@ func (f *Filter) resetLocked() error {
 		f.replacedTableCounts[i] += f.currentTableCounts[i]
 	}
 	f.currentTableCounts, f.verifiedGeneration = counterValues{}, 0
-	f.appliedBuckets, f.expectedBuckets, f.pendingBuckets = Desired{}, Desired{}, Desired{}
+	f.appliedBuckets = Desired{}
+	f.expectedBuckets = Desired{}
+	f.pendingBuckets = Desired{}
 	clear(f.settlingUntil)
 	f.isStateUnknown.Store(false)
 	return nil

@@ -211,7 +211,9 @@ func (f *Forwarder) setRoutesLocked(r Routes) error {
 		f.isKernelInSync = false
 		return fmt.Errorf("nft: table %s: %w", f.table.Name, err)
 	}
-	f.routes, f.isKernelInSync, f.livenessRenewedAt = r, true, time.Now()
+	f.routes = r
+	f.isKernelInSync = true
+	f.livenessRenewedAt = time.Now()
 	return nil
 }
 

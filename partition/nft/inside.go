@@ -214,7 +214,10 @@ func (t *table) replyDispatchRule(name string, l *headerLayout, chainName func(p
 		return nil
 	}
 	m := t.newSet(name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
-	m.IsMap, m.DataType, m.Concatenation, m.Constant = true, nftables.TypeVerdict, true, true
+	m.IsMap = true
+	m.DataType = nftables.TypeVerdict
+	m.Concatenation = true
+	m.Constant = true
 	t.constantSets = append(t.constantSets, setWithElements{m, elements})
 	return exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePortOffset, 2), verdictMap(m, protoReg)}
 }

@@ -24,7 +24,9 @@ func (c *Config) interfaces() []string {
 func (c *Config) copyToFurtherInterfaces(original chain) (copies []chain) {
 	for i, device := range c.FurtherInterfaces {
 		dup := original
-		dup.name, dup.device, dup.rules = fmt.Sprintf("%s_%d", original.name, i+2), device, slices.Clone(original.rules)
+		dup.name = fmt.Sprintf("%s_%d", original.name, i+2)
+		dup.device = device
+		dup.rules = slices.Clone(original.rules)
 		copies = append(copies, dup)
 	}
 	return copies

@@ -214,7 +214,9 @@ func (f *Filter) readStats() (Stats, error) {
 	if err != nil {
 		return s, f.wrapError("read buckets", err)
 	}
-	s.Open, s.Rest, s.Bytes = d.Open, d.Rest, f.totalBytesLocked()
+	s.Open = d.Open
+	s.Rest = d.Rest
+	s.Bytes = f.totalBytesLocked()
 	for _, b := range f.bucketStatsLocked() {
 		s.Foreign += b.OpenForeign + b.RestForeign
 	}

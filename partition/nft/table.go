@@ -164,7 +164,9 @@ func (t *table) newSet(name string, key nftables.SetDatatype) *nftables.Set {
 
 func (t *table) newDynamicSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
 	s := t.newSet(name, key)
-	s.Dynamic, s.HasTimeout, s.Size = true, true, size
+	s.Dynamic = true
+	s.HasTimeout = true
+	s.Size = size
 	return s
 }
 
@@ -173,7 +175,10 @@ func (t *table) newDynamicSet(name string, key nftables.SetDatatype, size uint32
 // net/netfilter/nft_set_hash.c).
 func (t *table) newBucketMap(name string, buckets int) *nftables.Set {
 	s := t.newSet(name, nftables.TypeMark)
-	s.IsMap, s.DataType, s.Counter, s.Size = true, nftables.TypeVerdict, true, uint32(buckets)
+	s.IsMap = true
+	s.DataType = nftables.TypeVerdict
+	s.Counter = true
+	s.Size = uint32(buckets)
 	return s
 }
 
@@ -189,7 +194,10 @@ func (t *table) addRangeToBucketMap(name string, key nftables.SetDatatype) *nfta
 		return nil
 	}
 	s := t.newSet(name, key)
-	s.IsMap, s.DataType, s.Interval, s.Constant = true, nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeMark), true, true
+	s.IsMap = true
+	s.DataType = nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeMark)
+	s.Interval = true
+	s.Constant = true
 	var elements []nftables.SetElement
 	for b := range t.divider.Buckets {
 		start := binary.BigEndian.AppendUint32(nil, uint32(t.divider.BlockStart(b, int(key.Bytes)*8)))[4-key.Bytes:]
@@ -398,7 +406,11 @@ func (ch *chain) enqueueDeclare(c *nftables.Conn, t *nftables.Table) {
 	nc := &nftables.Chain{Name: ch.name, Table: t}
 	if ch.hook != nil {
 		policy := nftables.ChainPolicyAccept
-		nc.Type, nc.Hooknum, nc.Priority, nc.Device, nc.Policy = cmp.Or(ch.chainType, nftables.ChainTypeFilter), ch.hook, &ch.priority, ch.device, &policy
+		nc.Type = cmp.Or(ch.chainType, nftables.ChainTypeFilter)
+		nc.Hooknum = ch.hook
+		nc.Priority = &ch.priority
+		nc.Device = ch.device
+		nc.Policy = &policy
 	}
 	c.AddChain(nc)
 }

@@ -153,7 +153,8 @@ func (u *unknownConnDecider) shouldAccept(q *queuedPacket) bool {
 	}
 	// A packet from a VIP is this host's reset, so turn it into the client's direction.
 	if !u.change.From.IsVIP(p.Dst) {
-		p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
+		p.Src, p.Dst = p.Dst, p.Src
+		p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
 	}
 	d := u.decide(&p)
 	if d.Class == partition.Rest && (d.Concerned || u.isSettling(d.Bucket, u.batchStartedAt)) {

@@ -51,7 +51,9 @@ func AppendMessage(dst []byte, syncID uint8, max int, conns []conntable.Connecti
 // recordLen returns the length of c's record, or an error if c cannot be encoded.
 func recordLen(c *conntable.Connection) (int, error) {
 	n := RecordSize4
-	client, virtual, dest := c.Client.Addr(), c.Virtual.Addr(), c.Dest.Addr()
+	client := c.Client.Addr()
+	virtual := c.Virtual.Addr()
+	dest := c.Dest.Addr()
 	switch {
 	case client.Is4() && virtual.Is4() && dest.Is4():
 	case client.Is6() && virtual.Is6() && dest.Is6():

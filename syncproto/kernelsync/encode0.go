@@ -40,7 +40,9 @@ func AppendMessage0(dst []byte, syncID uint8, max int, conns []conntable.Connect
 }
 
 func recordLenV0(c *conntable.Connection) (int, error) {
-	client, virtual, dest := c.Client.Addr(), c.Virtual.Addr(), c.Dest.Addr()
+	client := c.Client.Addr()
+	virtual := c.Virtual.Addr()
+	dest := c.Dest.Addr()
 	switch {
 	case !client.Is4() || !virtual.Is4() || !dest.Is4():
 		return 0, fmt.Errorf("%w: addresses %v, %v and %v are not IPv4", ErrVersion0, client, virtual, dest)

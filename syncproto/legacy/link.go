@@ -187,7 +187,10 @@ func (l *Link) Stats() Stats {
 	l.statsMu.Lock()
 	st := l.receiveStats
 	l.statsMu.Unlock()
-	st.Told, st.Sent, st.Untold, st.Failed = l.recordsSent.Load(), l.datagramsSent.Load(), l.unencodableRecords.Load(), l.sendFailures.Load()
+	st.Told = l.recordsSent.Load()
+	st.Sent = l.datagramsSent.Load()
+	st.Untold = l.unencodableRecords.Load()
+	st.Failed = l.sendFailures.Load()
 	if l.binding != nil {
 		st.Down = l.binding.Problem()
 	}

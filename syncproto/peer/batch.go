@@ -57,7 +57,9 @@ func (b *batchEncoder) assignGroups(d *dropCounters) {
 		b.groupHashSlots = make([]int32, size)
 	}
 	clear(b.groupHashSlots)
-	b.groups, b.groupOfRecord, b.ranges = b.groups[:0], b.groupOfRecord[:0], b.ranges[:0]
+	b.groups = b.groups[:0]
+	b.groupOfRecord = b.groupOfRecord[:0]
+	b.ranges = b.ranges[:0]
 	var g recordGroup
 	for i := range b.recs {
 		if !groupOf(&b.recs[i], b.headerClock, b.ownID, &g) {
@@ -110,7 +112,9 @@ func (b *batchEncoder) sortByGroup() {
 	at := int32(0)
 	for i := range b.ranges {
 		r := &b.ranges[i]
-		r.from, r.to, place[r.group] = at, at+r.to, at
+		r.from = at
+		r.to = at + r.to
+		place[r.group] = at
 		at = r.to
 	}
 	b.indicesByGroup = b.indicesByGroup[:at]

@@ -11,7 +11,8 @@ func (s *Session) LivePeerCounts() (live, synced int) {
 		if !p.isUp(now) {
 			continue
 		}
-		if live++; p.synced {
+		live++
+		if p.synced {
 			synced++
 		}
 	}

@@ -125,7 +125,9 @@ func (r *reader) overwriteSuffix(a []byte, shared uint8) {
 }
 
 func (rc *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Record) {
-	r.Seq, r.PEName, r.PEData = nil, "", nil
+	r.Seq = nil
+	r.PEName = ""
+	r.PEData = nil
 	r.Remaining = max(0, r.Timeout-rc.messageAge)
 	a := c.readAddr(layout&layoutIPv6 != 0)
 	r.Client = netip.AddrPortFrom(a, c.Uint16())

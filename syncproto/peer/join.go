@@ -89,7 +89,9 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 		// as lost. A resumed pull may not.
 		p.pull.isPartial = p.pull.isPartial && p.pull.canResume()
 		s.streamsBeingRead++
-		t, st, same := p.pullTarget(), p.pull.progress, s.findReturnedWithTableOfLocked(p)
+		t := p.pullTarget()
+		st := p.pull.progress
+		same := s.findReturnedWithTableOfLocked(p)
 		s.tasks.Go(func() error { s.runPull(ctx, t, st, same); return nil })
 	}
 	return next
@@ -271,7 +273,8 @@ func (s *Session) MatchesSyncedPeers() bool {
 		if !p.isUp(now) || !p.synced {
 			continue
 		}
-		if n++; p.digestsEqual == nil || !*p.digestsEqual {
+		n++
+		if p.digestsEqual == nil || !*p.digestsEqual {
 			return false
 		}
 	}

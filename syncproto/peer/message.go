@@ -110,7 +110,9 @@ func (h *recordsHeader) append(b []byte, node conntable.NodeID) []byte {
 }
 
 func (h *recordsHeader) parse(m *header, c *reader) error {
-	h.clock, h.sequence, h.age = c.Uint64(), c.Uvarint(conntable.MaxClock), time.Duration(m.age)*messageAgeUnit
+	h.clock = c.Uint64()
+	h.sequence = c.Uvarint(conntable.MaxClock)
+	h.age = time.Duration(m.age) * messageAgeUnit
 	if c.Failed() || h.sequence == 0 || h.clock > conntable.MaxClock {
 		return errMalformed
 	}
@@ -212,7 +214,8 @@ func (h *heartbeat) parse(c *reader) (name []byte, err error) {
 		h.highestSeq > conntable.MaxClock || h.lowestResendableSeq > h.highestSeq+1 {
 		return nil, errMalformed
 	}
-	if h.parseFieldsAfterName(c); c.Failed() {
+	h.parseFieldsAfterName(c)
+	if c.Failed() {
 		return nil, errMalformed
 	}
 	return name, nil
@@ -233,7 +236,8 @@ func (h *heartbeat) parseFieldsAfterName(c *reader) {
 	}
 	for range paths {
 		p := pathReport{node: conntable.NodeID(c.Uint32()), largestDatagram: c.Uint16(), needsUnicast: c.Uint8()&pathFlagUnicast != 0}
-		if c.Uint8(); !c.Failed() {
+		c.Uint8()
+		if !c.Failed() {
 			h.pathReports = append(h.pathReports, p)
 		}
 	}

@@ -104,12 +104,21 @@ func (p *peerState) stateName(now time.Time) string {
 // resetForNewRun resets p for a new run of the peer.
 func (p *peerState) resetForNewRun(boot seal.BootID, hb *heartbeat, now time.Time) {
 	p.bootID, p.incarnation = boot, hb.incarnation
-	p.firstHeardAt, p.path.lastMulticastAt, p.announceOffer, p.verified = now, now, announceOfferUnknown, false
+	p.firstHeardAt = now
+	p.path.lastMulticastAt = now
+	p.announceOffer = announceOfferUnknown
+	p.verified = false
 	p.gaps.reset(hb.highestSeq)
 	p.gapSince, p.lastReturn = time.Time{}, peerReturn{}
 	p.pull.restart(now)
-	p.digests, p.digestsEqual, p.comparedHorizon, p.digestMismatches, p.excusedMismatches = digestHistory{}, nil, 0, 0, 0
-	p.repair.notBefore, p.repair.backoff, p.repair.done = time.Time{}, 0, false
+	p.digests = digestHistory{}
+	p.digestsEqual = nil
+	p.comparedHorizon = 0
+	p.digestMismatches = 0
+	p.excusedMismatches = 0
+	p.repair.notBefore = time.Time{}
+	p.repair.backoff = 0
+	p.repair.done = false
 	p.services = peerServices{isFetching: p.services.isFetching, list: p.services.list}
 }
 

@@ -192,7 +192,9 @@ func (r *bulkReader) readFrame(h *header, c *reader) error {
 // readBegin reads the reply's first frame. A resumed pull keeps the sequence number and
 // total of its first attempt.
 func (r *bulkReader) readBegin(c *reader) {
-	highest, clock, total := c.Uint64(), c.Uint64(), c.Uint32()
+	highest := c.Uint64()
+	clock := c.Uint64()
+	total := c.Uint32()
 	r.session.cfg.Clock.Observe(clock)
 	if r.progress.resumeCursor == nil {
 		r.progress.highestSeq, r.progress.expectedRecords = highest, total

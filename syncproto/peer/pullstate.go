@@ -112,7 +112,9 @@ func (p *peerPull) wasRefused() bool {
 // restart requests a pull from the beginning, even if one is running.
 func (p *peerPull) restart(now time.Time) {
 	p.transition(eventPullRestarted)
-	p.progress, p.isPartial, p.done = pullProgress{}, false, false
+	p.progress = pullProgress{}
+	p.isPartial = false
+	p.done = false
 	p.notBefore, p.consecutiveFailures = now, 0
 }
 
@@ -124,7 +126,9 @@ func (p *peerPull) backOff(now time.Time) {
 	if now.Sub(p.lastSuccessAt) < pullPauseResetAfter {
 		pause = min(max(2*p.pauseAfterSuccess, minPauseBetweenPulls), maxPauseBetweenPulls)
 	}
-	p.lastSuccessAt, p.pauseAfterSuccess, p.notBefore = now, pause, now.Add(pause)
+	p.lastSuccessAt = now
+	p.pauseAfterSuccess = pause
+	p.notBefore = now.Add(pause)
 }
 
 // A tableCopyState records whether a joining node still needs a peer's table. It outlasts the

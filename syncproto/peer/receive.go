@@ -102,7 +102,8 @@ func (d *deliveryBuffer) add(r *conntable.Record) {
 	// append would copy the record twice.
 	n := len(d.recs)
 	d.recs = d.recs[:n+1]
-	if d.recs[n] = *r; n+1 == maxDeliveryBatch {
+	d.recs[n] = *r
+	if n+1 == maxDeliveryBatch {
 		d.flush()
 	}
 }
@@ -171,12 +172,18 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 	if !wasUp {
 		s.log.Info("peer heard", "peer", p.name, "addr", from)
 	}
-	p.addr, p.tcpPort, p.lastHeardAt = from, hb.tcpPort, now
-	p.synced, p.connections, p.lowestResendableSeq = hb.flags&flagSynced != 0, hb.connections, hb.lowestResendableSeq
+	p.addr = from
+	p.tcpPort = hb.tcpPort
+	p.lastHeardAt = now
+	p.synced = hb.flags&flagSynced != 0
+	p.connections = hb.connections
+	p.lowestResendableSeq = hb.lowestResendableSeq
 	if p.synced && p.tableCopy == peerTableNotSynced {
 		p.tableCopy = peerTableNeeded
 	}
-	p.version, p.streamsServed, p.recordsPerSecond = hb.version, hb.streamsServed, hb.recordsPerSecond
+	p.version = hb.version
+	p.streamsServed = hb.streamsServed
+	p.recordsPerSecond = hb.recordsPerSecond
 	s.skipPullIfOfferedLocked(p, hb)
 	s.notePathReportLocked(p, hb, wasUp, now)
 	p.noteGap(p.gaps.noteSentUpTo(hb.highestSeq), now)

@@ -52,10 +52,12 @@ func (s *Session) noteReturnLocked(p *peerState, hb *heartbeat, wasUp bool, now 
 	if wasUp || !p.synced || !s.synced.Load() {
 		return
 	}
-	if s.advanceRejoinLocked(now); !r.isRejoining && now.Sub(r.lastReturnAt) > peerTimeout {
+	s.advanceRejoinLocked(now)
+	if !r.isRejoining && now.Sub(r.lastReturnAt) > peerTimeout {
 		r.kept, r.returned = 0, 0
 		for _, q := range s.peers {
-			if q.lastReturn = (peerReturn{}); q != p && q.isUp(now) {
+			q.lastReturn = (peerReturn{})
+			if q != p && q.isUp(now) {
 				r.kept++
 			}
 		}
@@ -98,7 +100,8 @@ func (s *Session) advanceRejoinLocked(now time.Time) {
 		if !p.lastReturn.isPending || !p.isUp(now) {
 			continue
 		}
-		if live++; !p.hasRecordsOfSilence() {
+		live++
+		if !p.hasRecordsOfSilence() {
 			return
 		}
 		hasTable = hasTable || p.isEqualSinceReturn() || p.repair.completed > p.lastReturn.repairs
@@ -142,7 +145,9 @@ func (s *Session) cancelPullsOfReturnedLocked(same []*peerState, began time.Time
 	}
 	for _, p := range same {
 		if r := &p.lastReturn; r.isPending && !r.hasRecords && r.at.Before(began) && p.synced && p.pull.state == pullDue {
-			p.pull.done, p.pull.isPartial, p.pull.progress = true, false, pullProgress{}
+			p.pull.done = true
+			p.pull.isPartial = false
+			p.pull.progress = pullProgress{}
 			p.pull.transition(eventPullCancelled)
 			p.gaps.forgetGapsUpTo(r.highestSeq)
 			p.clearGapTimersIfComplete()

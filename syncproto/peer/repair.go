@@ -99,7 +99,9 @@ func (s *Session) compareDigestsLocked(p *peerState) {
 		if p.pull.done && p.synced {
 			p.tableCopy = peerTableCopied
 		}
-		p.digestMismatches, p.excusedMismatches, p.repair.backoff = 0, 0, 0
+		p.digestMismatches = 0
+		p.excusedMismatches = 0
+		p.repair.backoff = 0
 		if !p.repair.notBefore.IsZero() {
 			p.repair.notBefore = earlier(p.repair.notBefore, time.Now().Add(minRepairInterval))
 		}
@@ -108,7 +110,8 @@ func (s *Session) compareDigestsLocked(p *peerState) {
 	if again {
 		return
 	}
-	if p.digestMismatches++; p.digestMismatches >= mismatchesBeforeRepair && p.synced && s.hasJoined() {
+	p.digestMismatches++
+	if p.digestMismatches >= mismatchesBeforeRepair && p.synced && s.hasJoined() {
 		s.wake()
 	}
 }

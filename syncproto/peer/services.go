@@ -208,7 +208,9 @@ func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 	v := &p.services
 	switch {
 	case v.digest == 0 || s.ownServices.digest == 0 || v.digest == s.ownServices.digest:
-		v.differsSince, v.differences, v.comparedDigests = time.Time{}, nil, [2]uint64{}
+		v.differsSince = time.Time{}
+		v.differences = nil
+		v.comparedDigests = [2]uint64{}
 		return
 	case v.differsSince.IsZero():
 		v.differsSince = now
@@ -398,7 +400,8 @@ func (s *Session) sendServices(st *seal.Stream) error {
 	s.mu.Unlock()
 	b := appendHeader(nil, typeServiceList, s.ownID)
 	for name, value := range items {
-		if b = appendServiceItem(b, name, value); len(b) < serviceFrameSize {
+		b = appendServiceItem(b, name, value)
+		if len(b) < serviceFrameSize {
 			continue
 		}
 		if err := st.Write(b); err != nil {

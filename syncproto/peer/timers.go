@@ -90,15 +90,22 @@ func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 		s.mu.Unlock()
 		return due
 	}
-	wantHeartbeats, question, answers, paths := s.wantPeerHeartbeats, s.nextQuestionLocked(now), s.takeAnswersLocked(), s.pathReportsLocked(now)
-	s.lastHeartbeatAt, s.heartbeatRequested, s.wantPeerHeartbeats = now, false, false
+	wantHeartbeats := s.wantPeerHeartbeats
+	question := s.nextQuestionLocked(now)
+	answers := s.takeAnswersLocked()
+	paths := s.pathReportsLocked(now)
+	s.lastHeartbeatAt = now
+	s.heartbeatRequested = false
+	s.wantPeerHeartbeats = false
 	horizon, digest := s.ownDigestSums[0].horizon, s.ownDigestSums[0].sum
 	s.mu.Unlock()
 
 	// Read the highest sequence number after the question, so that it covers all records sent
 	// before the question was asked.
 	s.ringMu.Lock()
-	highest, lowest, sent := s.resendRing.highestSeq, s.resendRing.lowestSeq(), s.recordsSent
+	highest := s.resendRing.highestSeq
+	lowest := s.resendRing.lowestSeq()
+	sent := s.recordsSent
 	s.ringMu.Unlock()
 	s.seqAtLastHeartbeat = highest
 	hb := heartbeat{
@@ -150,7 +157,8 @@ func (s *Session) sendNACKs(now time.Time) (next time.Time) {
 		next = earlier(next, p.nextNACKAt)
 		m := nack{bootID: p.bootID}
 		for _, g := range p.gaps.missing {
-			if g.from = max(g.from, p.lowestResendableSeq); g.from <= g.to && len(m.ranges) < maxNACKRanges {
+			g.from = max(g.from, p.lowestResendableSeq)
+			if g.from <= g.to && len(m.ranges) < maxNACKRanges {
 				m.ranges = append(m.ranges, g)
 			}
 		}

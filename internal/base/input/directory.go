@@ -44,7 +44,8 @@ func Glob(pattern string) ([]string, error) {
 		var next []string
 		for _, dir := range matches {
 			names, err := listCandidates(dir, part)
-			if searched += max(len(names), 1); errors.Is(err, ErrRefused) || searched > MaxDirEntries+strings.Count(pattern, "/") {
+			searched += max(len(names), 1)
+			if errors.Is(err, ErrRefused) || searched > MaxDirEntries+strings.Count(pattern, "/") {
 				return nil, refusal(fmt.Sprintf("the wildcards search more than %s files; use a narrower pattern", FormatCount(MaxDirEntries)))
 			}
 			for _, name := range names {

@@ -67,7 +67,8 @@ func FormatCount(n int) string {
 func CheckLines(name string, text []byte) error {
 	n := 0
 	for line := range bytes.Lines(text) {
-		if n++; n > MaxLines {
+		n++
+		if n > MaxLines {
 			return refusal(fmt.Sprintf("%s has more than %s lines; is it the right file?", name, FormatCount(MaxLines)))
 		}
 		if len(bytes.TrimSuffix(line, []byte("\n"))) > MaxLineSize {

@@ -148,7 +148,8 @@ func (p *parser) parseClassRange() string {
 	if !p.consumePrefix("-") {
 		return members
 	}
-	if p.skipClassBlanks(); first < 0 || strings.HasPrefix(p.unparsed, "]") {
+	p.skipClassBlanks()
+	if first < 0 || strings.HasPrefix(p.unparsed, "]") {
 		return members + p.formatRune('-')
 	}
 	last, more := p.parseClassMember()
@@ -169,10 +170,11 @@ func (p *parser) parseClassMember() (c rune, members string) {
 	}
 	if !p.consumePrefix(`\`) {
 		c = p.nextRune()
-	} else if members = p.parseClassEscape(); members != "" {
-		return -1, members
-	} else {
-		c = p.parseCharacterEscape()
+		return c, p.formatRune(c)
 	}
+	if members := p.parseClassEscape(); members != "" {
+		return -1, members
+	}
+	c = p.parseCharacterEscape()
 	return c, p.formatRune(c)
 }

@@ -164,7 +164,8 @@ func (p *parser) parseQuantifier(n *node) {
 		p.fail("the quantifier %s has a leading zero", m[0])
 	}
 	p.skipComments()
-	if n.isPossessive = p.consumePrefix("+"); !n.isPossessive {
+	n.isPossessive = p.consumePrefix("+")
+	if !n.isPossessive {
 		// U is PCRE's flag, which keepalived's option "ungreedy" sets.
 		n.isLazy = p.consumePrefix("?") != p.hasFlag("U")
 	}
@@ -196,7 +197,8 @@ func (p *parser) parseGroup() *node {
 		p.parseGroupOpening(n)
 	}
 	// In Perl, modifiers outlast a conditional.
-	if p.parseGroupBody(n); n.kind != kindConditional {
+	p.parseGroupBody(n)
+	if n.kind != kindConditional {
 		p.flags = outerFlags
 	}
 	return n
@@ -219,7 +221,9 @@ func (p *parser) parseGroupOpening(n *node) {
 	} else if m := p.consumeToken(namedGroupOpeningToken); m != nil {
 		n.kind, p.groupNames = kindCaptureGroup, append(p.groupNames, m[1]+m[2])
 	} else if m := p.consumeToken(groupConditionToken); m != nil {
-		n.kind, n.referencedGroup, p.groupReferences = kindConditional, m[1]+m[2]+m[3], append(p.groupReferences, n)
+		n.kind = kindConditional
+		n.referencedGroup = m[1] + m[2] + m[3]
+		p.groupReferences = append(p.groupReferences, n)
 	} else if m := p.consumeToken(lookaroundConditionToken); m != nil {
 		n.kind, n.condition = kindConditional, &node{kind: kindNonCapturingGroup, engineSyntax: "(" + m[1]}
 		outerFlags := p.flags
@@ -233,11 +237,13 @@ func (p *parser) parseGroupOpening(n *node) {
 }
 
 func (p *parser) parseGroupBody(n *node) {
-	if p.groupDepth++; p.groupDepth > maxGroupDepth {
+	p.groupDepth++
+	if p.groupDepth > maxGroupDepth {
 		p.fail("groups nest too deeply")
 	}
 	n.alternatives = p.parseAlternatives()
-	if p.groupDepth--; !p.consumePrefix(")") {
+	p.groupDepth--
+	if !p.consumePrefix(")") {
 		p.fail("missing closing )")
 	}
 }
@@ -254,7 +260,8 @@ func (p *parser) newBackreference(target string) *node {
 func (p *parser) resolveGroupNumber(n *node) {
 	number, err := strconv.Atoi(n.referencedGroup)
 	if errors.Is(err, strconv.ErrSyntax) {
-		if number = slices.Index(p.groupNames, n.referencedGroup) + 1; slices.Contains(p.groupNames[number:], n.referencedGroup) {
+		number = slices.Index(p.groupNames, n.referencedGroup) + 1
+		if slices.Contains(p.groupNames[number:], n.referencedGroup) {
 			p.fail("several groups are named %s", n.referencedGroup)
 		}
 	}

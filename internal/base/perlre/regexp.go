@@ -89,7 +89,8 @@ func compile(source string, unicode bool) (*Regexp, error) {
 		re.encodeNonASCII = appendUTF8WithLatin1Fallback
 	case re.linearEngine == nil || !matchesSameAsBytesAndUTF8(t.alternatives):
 		re.encodeNonASCII = appendBytesAsRunes
-		if re.utf8MayAddMatches, re.utf8MayRemoveMatches = utf8EffectOnMatches(t.alternatives); re.utf8MayAddMatches || re.utf8MayRemoveMatches {
+		re.utf8MayAddMatches, re.utf8MayRemoveMatches = utf8EffectOnMatches(t.alternatives)
+		if re.utf8MayAddMatches || re.utf8MayRemoveMatches {
 			re.utf8Variant = sync.OnceValues(func() (*Regexp, error) { return compile(source, true) })
 		}
 	}

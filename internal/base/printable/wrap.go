@@ -12,8 +12,11 @@ func Wrap(text string, width int) (lines []string) {
 	for _, whole := range WrapAtSpaces(text, width) {
 		line, used := "", 0
 		for _, c := range whole {
-			if used += runeColumns(c); used > width && line != "" {
-				lines, line, used = append(lines, line), "", runeColumns(c)
+			used += runeColumns(c)
+			if used > width && line != "" {
+				lines = append(lines, line)
+				line = ""
+				used = runeColumns(c)
 			}
 			line += string(c)
 		}

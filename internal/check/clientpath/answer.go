@@ -64,7 +64,8 @@ func parseAnswer(etherType uint16, sender mac, b []byte) (answer, bool) {
 		return a, true
 	}
 	p, ok := parseIP(b)
-	switch b = p.payload; {
+	b = p.payload
+	switch {
 	case !ok:
 	case p.protocol == unix.IPPROTO_TCP && len(b) >= tcpHeaderSize:
 		a := answer{answerKey: answerKey{localPort: bigEndian.Uint16(b[2:])}, kind: answerSYNACK, probedAddr: p.from, echoedToken: bigEndian.Uint32(b[8:]) - 1}

@@ -60,7 +60,8 @@ func (l *arpRateLimiter) tryStartQuery(claim answerKey, interval time.Duration, 
 	defer l.mu.Unlock()
 	p := l.queryStates[claim]
 	if p == nil {
-		if p = new(arpQueryState); l.queryStates == nil {
+		p = new(arpQueryState)
+		if l.queryStates == nil {
 			l.queryStates = map[answerKey]*arpQueryState{}
 		}
 		l.queryStates[claim] = p
@@ -128,7 +129,8 @@ func (l *arpRateLimiter) finishQuery(claim answerKey, completed, claims bool, no
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.queryStates[claim]
-	if p.isQueryRunning = false; completed {
+	p.isQueryRunning = false
+	if completed {
 		p.lastCompletedAt, p.serverClaimsVIP = now, claims
 	}
 }

@@ -42,7 +42,8 @@ func (r *checkRun) recordAnswer(a answer) {
 	case a.kind == answerARPRequest:
 		r.prober.lastARPRequestTimes.Store(a.answerKey, time.Now())
 	case a.kind == answerNeighbourReply:
-		if e = sawNeighbourReplyForVIP; r.isARPRateLimited() {
+		e = sawNeighbourReplyForVIP
+		if r.isARPRateLimited() {
 			r.prober.arpLimiter.scheduleRechecks(a.answerKey)
 		}
 	case a.kind == answerARPProbeReply:

@@ -41,7 +41,8 @@ type Prober struct {
 func (p *Prober) acquireSocket(etherType uint16) (socket *packetSocket, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if socket = p.socketsByEtherType[etherType]; socket == nil {
+	socket = p.socketsByEtherType[etherType]
+	if socket == nil {
 		if socket, err = openPacketSocket(etherType); err != nil {
 			return nil, nil, err
 		}

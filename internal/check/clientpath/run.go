@@ -87,7 +87,8 @@ func (p *Prober) Run(ctx context.Context, probe *health.TargetCheck, watch bool)
 	} else if err != nil {
 		return "", err
 	}
-	if r.sendsNeighbourQuery = r.canQueryNeighbour(); r.sendsNeighbourQuery {
+	r.sendsNeighbourQuery = r.canQueryNeighbour()
+	if r.sendsNeighbourQuery {
 		if err := r.listenForVIPClaims(ctx, watch); err != nil {
 			return "", err
 		}
@@ -99,7 +100,8 @@ func (p *Prober) Run(ctx context.Context, probe *health.TargetCheck, watch bool)
 		} else {
 			r.sendsNeighbourQuery = p.arpLimiter.waitToStartQuery(ctx, r.vipClaimKey(), probe.Check.Interval)
 		}
-		if deadline = deadline.Add(time.Since(start)); r.sendsNeighbourQuery {
+		deadline = deadline.Add(time.Since(start))
+		if r.sendsNeighbourQuery {
 			defer func() {
 				p.arpLimiter.finishQuery(r.vipClaimKey(), err == nil, r.hasSeen(sawARPProbeReplyForVIP), time.Now())
 			}()
@@ -181,7 +183,8 @@ func (r *checkRun) chooseSourceAddr() (netip.Addr, error) {
 		return source, nil
 	}
 	all, err := r.prober.localAddrCache.get()
-	if source = all.bestSourceFor(virtual, r.route.link.Index); err == nil && !source.IsValid() {
+	source = all.bestSourceFor(virtual, r.route.link.Index)
+	if err == nil && !source.IsValid() {
 		err = fmt.Errorf("%s has no address from which to reach %v; add one, or give the check a source", r.route.link.Name, virtual)
 	}
 	return source, err
@@ -279,7 +282,8 @@ func (r *checkRun) sendRound(round int) error {
 	echo := r.flowToVIP
 	echo.hopLimit = 1
 	if round > 0 && r.testsServicePort("tcp") {
-		if r.flowToVIP.hopLimit = 2; r.hasSeen(sawEchoReplyFromVIP) {
+		r.flowToVIP.hopLimit = 2
+		if r.hasSeen(sawEchoReplyFromVIP) {
 			r.flowToVIP.hopLimit = defaultHopLimit
 		}
 	}
@@ -367,7 +371,9 @@ func (r *checkRun) awaitSignsOfFault(ctx context.Context, roundTrip, limit time.
 		datagram := r.flowToVIP
 		// An ARP reply for the virtual address may turn out to be harmless, so only the ICMP
 		// error ends this wait.
-		datagram.hopLimit, faulty, grace = defaultHopLimit, sawUDPRejectedAtVIP, udpErrorGrace
+		datagram.hopLimit = defaultHopLimit
+		faulty = sawUDPRejectedAtVIP
+		grace = udpErrorGrace
 		if err := r.forwardToServer(datagram.udpPacket(nil, true)); err != nil {
 			return err
 		}

@@ -87,10 +87,14 @@ func answerBPFFilter(etherType uint16) []bpf.Instruction {
 		return []bpf.Instruction{pass}
 	}
 	var loadHeaderSize bpf.Instruction = bpf.LoadMemShift{Off: 0}
-	protocolAt, icmp, types := uint32(9), uint32(unix.IPPROTO_ICMP), []uint32{icmp4EchoReply, icmp4Unreachable}
+	protocolAt := uint32(9)
+	icmp := uint32(unix.IPPROTO_ICMP)
+	types := []uint32{icmp4EchoReply, icmp4Unreachable}
 	if etherType == unix.ETH_P_IPV6 {
 		loadHeaderSize = bpf.LoadConstant{Dst: bpf.RegX, Val: ip6HeaderSize}
-		protocolAt, icmp, types = 6, unix.IPPROTO_ICMPV6, []uint32{icmp6EchoReply, icmp6Unreachable, icmp6BadParameter, icmp6Advertisement}
+		protocolAt = 6
+		icmp = unix.IPPROTO_ICMPV6
+		types = []uint32{icmp6EchoReply, icmp6Unreachable, icmp6BadParameter, icmp6Advertisement}
 	}
 	program := []bpf.Instruction{
 		loadHeaderSize,

@@ -57,18 +57,24 @@ func (a *alert) virtualAddress() string {
 // own arguments come last. mon's manual also names -l, but mon does not pass it, and irc.alert
 // would misread the arguments behind it.
 func (a *alert) monArgsAndEnv(output string) (args, env []string) {
-	service, group, host := cmp.Or(a.virtualAddress(), a.eventName), cmp.Or(a.serviceName, "checkd"), "localhost"
+	service := cmp.Or(a.virtualAddress(), a.eventName)
+	group := cmp.Or(a.serviceName, "checkd")
+	host := "localhost"
 	if addr := cmp.Or(a.Member.Server, a.Service.Addr); addr.IsValid() {
 		host = addr.Addr().String()
 	}
 	args = []string{a.Command[0], "-s", service, "-g", group, "-h", host, "-t", formatUnixTime(a.statusChangedAt)}
-	kind, retval, opstatus := "startup", "0", "1"
+	kind := "startup"
+	retval := "0"
+	opstatus := "1"
 	failed, passed := a.previousChangeAt, a.statusChangedAt
 	switch {
 	case a.status == health.Up:
 		kind, args = "up", append(args, "-u")
 	case a.status == health.Down, a.eventName == settings.EventStop:
-		kind, retval, opstatus = "failure", "1", "0"
+		kind = "failure"
+		retval = "1"
+		opstatus = "0"
 		failed, passed = passed, failed
 	}
 	summary, _, _ := strings.Cut(output, "\n")

@@ -111,7 +111,9 @@ type schedule struct {
 
 func (s *schedule) configure(set *settings.Settings) {
 	oldLanes := s.queuesByName
-	s.rulesByService, s.queuesByName, s.allRules = map[health.ServiceID][]*rule{}, map[string]*deliveryQueue{}, nil
+	s.rulesByService = map[health.ServiceID][]*rule{}
+	s.queuesByName = map[string]*deliveryQueue{}
+	s.allRules = nil
 	byName := map[string]*rule{}
 	for i := range set.Alerts {
 		a := &set.Alerts[i]
@@ -158,7 +160,8 @@ func (s *schedule) takeDueBatches(now time.Time) map[*deliveryQueue][]alert {
 			if r.queue.isDelivering || now.Before(r.queue.pausedUntil) || len(batches[r.queue]) == maxAlertsPerBatch {
 				x.mayNeedAlert = true
 			} else if a, at, owed := s.nextAlert(r, x); owed {
-				if x.mayNeedAlert = true; !now.Before(at) && !now.Before(s.sendTimeHere(&a, at)) {
+				x.mayNeedAlert = true
+				if !now.Before(at) && !now.Before(s.sendTimeHere(&a, at)) {
 					batches[r.queue] = append(batches[r.queue], a)
 				}
 			}

@@ -112,7 +112,8 @@ func (s *Sender) Run(ctx context.Context) error {
 		for l, batch := range s.dueBatches(set, set != configured) {
 			deliveries.Go(func() { s.deliverBatch(ctx, l, batch) })
 		}
-		if configured = set; loads != announced && s.isSendingDaemonAlerts.CompareAndSwap(false, true) {
+		configured = set
+		if loads != announced && s.isSendingDaemonAlerts.CompareAndSwap(false, true) {
 			alerts := s.alertsForDaemonEvent(event)
 			announced, event = loads, settings.EventReload
 			deliveries.Go(func() { s.deliverDaemonAlerts(ctx, alerts) })
@@ -196,7 +197,8 @@ func (s *Sender) deliverBatch(ctx context.Context, l *deliveryQueue, batch []ale
 func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 	// An alert whose event the rule does not want counts as delivered without being sent. A
 	// rule for recoveries alone thus still records the outages, and the other way round.
-	if alerts = slices.DeleteFunc(slices.Clone(alerts), func(a alert) bool { return !a.wantsEvent(a.eventName) }); len(alerts) == 0 {
+	alerts = slices.DeleteFunc(slices.Clone(alerts), func(a alert) bool { return !a.wantsEvent(a.eventName) })
+	if len(alerts) == 0 {
 		return true
 	}
 	s.deliverySlots <- struct{}{}

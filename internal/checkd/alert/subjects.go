@@ -64,7 +64,9 @@ func (t *subjectTracker) setSubjects(config *health.Config) {
 		if x == nil {
 			x = &alertSubject{Member: m}
 		}
-		x.serviceName, x.checks, x.mayNeedAlert = s.Name, checks, true
+		x.serviceName = s.Name
+		x.checks = checks
+		x.mayNeedAlert = true
 		t.subjects[m], t.subjectsToReport = x, append(t.subjectsToReport, x)
 	}
 	add(new(health.Service), netip.AddrPort{}, nil)
@@ -137,10 +139,13 @@ func (t *subjectTracker) setStatus(m health.Member, status health.Status, reason
 	if x == nil {
 		return
 	}
-	if x.reason = reason; status == x.status {
+	x.reason = reason
+	if status == x.status {
 		return
 	}
-	x.status, x.statusChangedAt, x.previousChangeAt = status, now, x.statusChangedAt
+	x.status = status
+	x.previousChangeAt = x.statusChangedAt
+	x.statusChangedAt = now
 	if !x.mayNeedAlert {
 		x.mayNeedAlert, t.subjectsToReport = true, append(t.subjectsToReport, x)
 	}

@@ -97,7 +97,8 @@ type Sample struct {
 
 // Add counts one more thing. name is called only if the name is kept.
 func (s *Sample) Add(name func() string) {
-	if s.Count++; len(s.Names) < maxSampleSize {
+	s.Count++
+	if len(s.Names) < maxSampleSize {
 		s.Names = append(s.Names, name())
 	}
 }

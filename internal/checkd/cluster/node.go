@@ -175,7 +175,9 @@ func (n *Node) dispatchChanges(changes core.Changes) {
 }
 
 func (n *Node) logPeerChanges() {
-	log, old, st := n.options.Log, n.lastLoggedStatus, n.Status()
+	log := n.options.Log
+	old := n.lastLoggedStatus
+	st := n.Status()
 	n.lastLoggedStatus = st
 	for _, p := range st.Peers {
 		switch {

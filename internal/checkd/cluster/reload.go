@@ -140,7 +140,8 @@ func (n *Node) followWitnesses(ctx context.Context) error {
 		if !next.inherited.MayHaveWitnesses() {
 			return
 		}
-		if next.seeds = inheritedSeeds(next.inherited, next.gossipAddr.Port()); !slices.Equal(next.seeds, n.settings.seeds) {
+		next.seeds = inheritedSeeds(next.inherited, next.gossipAddr.Port())
+		if !slices.Equal(next.seeds, n.settings.seeds) {
 			n.transport.gossip.SetSeeds(next.seeds)
 			n.applySettings(&next)
 		}

@@ -42,7 +42,8 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 		return nil, err
 	}
 	at.gossipAddr, at.seeds, err = s.ResolveAddrs(ctx)
-	if at.inherited = s.InheritedDirectors; at.inherited != nil {
+	at.inherited = s.InheritedDirectors
+	if at.inherited != nil {
 		at.seeds = inheritedSeeds(at.inherited, at.gossipAddr.Port())
 	}
 	return at, err

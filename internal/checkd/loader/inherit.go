@@ -19,7 +19,9 @@ func (c *LoadedConfig) Inherit(saru *inherit.File) (err error) {
 	}
 	key := inherit.Choose("key", inherit.At(own.KeyFile, "cluster.key_file", path), v.KeyFileOrigin(), c.Cluster.KeyFile)
 	node := inherit.Choose("name", inherit.At(own.Node, "cluster.node", path), v.NodeOrigin(), "")
-	c.Cluster.KeyFile, c.Cluster.Node, c.Cluster.GuardsKeys = key.Value, node.Value, v != nil
+	c.Cluster.KeyFile = key.Value
+	c.Cluster.Node = node.Value
+	c.Cluster.GuardsKeys = v != nil
 	if own.Peers == nil && v != nil && !v.IsAlone {
 		c.Cluster.InheritedDirectors = v
 	}

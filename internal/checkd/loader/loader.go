@@ -163,7 +163,8 @@ func detectFormat(name string, text []byte) string {
 		return FormatTOML
 	}
 	for _, line := range settings.Lines(name, text) {
-		if line = strings.TrimLeftFunc(line, settings.IsBlank); len(line) < len("watch") || line[0] == '#' {
+		line = strings.TrimLeftFunc(line, settings.IsBlank)
+		if len(line) < len("watch") || line[0] == '#' {
 			continue
 		}
 		for _, s := range formatSignatures {
@@ -189,7 +190,8 @@ func (l *Loader) resolveNames(ctx context.Context, r *LoadedConfig) {
 		for _, q := range r.DNSQueries {
 			a, leftOut := r.FilterDNSAnswer(q, answers[q])
 			r.Remarks = append(r.Remarks, leftOut...)
-			if endpoints[q] = a.Endpoints; a.Err != nil {
+			endpoints[q] = a.Endpoints
+			if a.Err != nil {
 				r.Remarks = append(r.Remarks, fmt.Sprintf("cannot resolve %v: %v; checkd keeps asking while it runs", q, a.Err))
 			}
 		}

@@ -134,7 +134,8 @@ func (s *lookupSession) lookupHost(ctx context.Context, q Query, name string) (a
 		return nil, err
 	}
 	for _, addr := range addrs {
-		if addr = addr.Unmap(); q.acceptsAddr(addr) {
+		addr = addr.Unmap()
+		if q.acceptsAddr(addr) {
 			all = append(all, Endpoint{Addr: netip.AddrPortFrom(addr, 0)})
 		}
 	}

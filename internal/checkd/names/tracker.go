@@ -63,7 +63,8 @@ func (t *EndpointTracker) Observe(a Answer, shared map[Endpoint]time.Time, o Opt
 	for _, e := range a.Endpoints {
 		present[e] = true
 	}
-	if t.detectRotation(a.Endpoints, o); t.IsRotating() {
+	t.detectRotation(a.Endpoints, o)
+	if t.IsRotating() {
 		for _, s := range t.lastSightingByAddr {
 			if _, isShared := shared[s.Endpoint]; isShared {
 				present[s.Endpoint] = true
@@ -82,7 +83,8 @@ func (t *EndpointTracker) Observe(a Answer, shared map[Endpoint]time.Time, o Opt
 		if present[e] || slices.Contains(a.UnresolvedTargets, e.Target) {
 			continue
 		}
-		if misses[e] = t.absencesByEndpoint[e] + 1; misses[e] > int(o.Hold/o.Interval) && now.Sub(confirmed) >= o.Hold {
+		misses[e] = t.absencesByEndpoint[e] + 1
+		if misses[e] > int(o.Hold/o.Interval) && now.Sub(confirmed) >= o.Hold {
 			withdraw = append(withdraw, e)
 		}
 	}

@@ -94,7 +94,8 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 		b.checks[name] = b.buildCheck(name, f.Checks[name])
 	}
 	for _, s := range f.Services {
-		if b.addServices(s); b.HasExceededLimit() {
+		b.addServices(s)
+		if b.HasExceededLimit() {
 			return nil, r.Err()
 		}
 	}
@@ -118,7 +119,9 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 
 func (b *builder) buildGlobals(f *File) {
 	s := &b.result
-	s.MaintenanceDir, s.Cluster, s.Mail = f.MaintenanceDir, f.Cluster, f.Mail
+	s.MaintenanceDir = f.MaintenanceDir
+	s.Cluster = f.Cluster
+	s.Mail = f.Mail
 	s.MaxPrograms = cmp.Or(int(f.MaxPrograms), 32)
 	s.Cluster.KeyFile = cmp.Or(s.Cluster.KeyFile, "/etc/saru/cluster.key")
 	s.SocketPath, s.MetricsAddr = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetricsAddr)
@@ -173,7 +176,8 @@ func (b *builder) reportIfError(at FileLine, err error) bool {
 
 // reserveEntries counts n more entries, and reports whether they are within the limit.
 func (b *builder) reserveEntries(at FileLine, n int) bool {
-	if b.entryCount += n; b.entryCount > maxConfigEntries {
+	b.entryCount += n
+	if b.entryCount > maxConfigEntries {
 		b.RefuseAtLimit(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxConfigEntries)
 	}
 	return b.entryCount <= maxConfigEntries

@@ -115,7 +115,8 @@ func (p *dnsPool) parse(line string) (followed bool, err error) {
 			followed, p.query.SRV = true, value == "srv"
 		case "max":
 			n, _ := ParseCount(value)
-			if p.maxServers = int(n); n < 1 || n > names.MaxEndpoints {
+			p.maxServers = int(n)
+			if n < 1 || n > names.MaxEndpoints {
 				return false, fmt.Errorf("%s: use 1 to %d", word, names.MaxEndpoints)
 			}
 		default:
@@ -136,7 +137,9 @@ func (p *dnsPool) parse(line string) (followed bool, err error) {
 	case p.query.SRV && port != 0:
 		err = fmt.Errorf("%s: SRV records have their own ports; remove the port", words[0])
 	}
-	p.query.Name, p.port, p.maxServers = strings.ToLower(name), port, cmp.Or(p.maxServers, defaultMaxServers)
+	p.query.Name = strings.ToLower(name)
+	p.port = port
+	p.maxServers = cmp.Or(p.maxServers, defaultMaxServers)
 	return true, err
 }
 

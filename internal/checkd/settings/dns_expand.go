@@ -29,7 +29,9 @@ func (s *Settings) WithDNSServers(endpoints map[names.Query][]names.Endpoint, in
 		return s
 	}
 	x := dnsExpansion{builder: *s.builder, endpoints: endpoints, serversInKernel: inKernel, sources: map[health.Member][]DNSSource{}}
-	x.Report, x.targetChecks, x.result.Probes = new(Report), maps.Clone(x.targetChecks), nil
+	x.Report = new(Report)
+	x.targetChecks = maps.Clone(x.targetChecks)
+	x.result.Probes = nil
 
 	out := *s
 	out.Template = &s.builder.result.Config
@@ -88,7 +90,9 @@ func (d *dnsExpansion) replacePlaceholders(s *health.Service) {
 }
 
 func (d *dnsExpansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
-	added, most, tier := 0, d.serverLimit(p), uint16(0)
+	added := 0
+	most := d.serverLimit(p)
+	tier := uint16(0)
 	for i, e := range endpoints {
 		if i > 0 && e.Priority != endpoints[i-1].Priority {
 			tier++
@@ -100,7 +104,8 @@ func (d *dnsExpansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []n
 		}
 		for _, server := range d.appendServers(nil, p.definedAt, line, p.defaults, s.ID, p.checkPort) {
 			if !taken[server.Addr] {
-				if added++; added > most {
+				added++
+				if added > most {
 					d.reportTooManyServers(p)
 					return
 				}

@@ -22,7 +22,8 @@ func (s *Settings) FilterDNSAnswer(q names.Query, a names.Answer) (_ names.Answe
 	for _, p := range s.builder.poolsByName[q] {
 		servers := map[netip.AddrPort]bool{}
 		for _, e := range b.usableEndpoints(p, a.Endpoints) {
-			if servers[e.Addr] = true; len(servers) > p.maxServers {
+			servers[e.Addr] = true
+			if len(servers) > p.maxServers {
 				b.reportTooManyServers(p)
 				break
 			}
@@ -76,7 +77,8 @@ func (b *builder) usableEndpoints(p *dnsPool, endpoints []names.Endpoint) (all [
 // of such a server may well pass, because they do not go where its clients would.
 func (b *builder) whyUnusable(p *dnsPool, addr netip.AddrPort, nat bool) string {
 	port, target := p.service.Addr.Port(), p.service
-	if target.Addr = netip.AddrPortFrom(addr.Addr(), port); nat {
+	target.Addr = netip.AddrPortFrom(addr.Addr(), port)
+	if nat {
 		target.Addr = netip.AddrPortFrom(addr.Addr(), cmp.Or(p.port, addr.Port(), port))
 	}
 	_, isVirtual := b.definedAtByService[target]

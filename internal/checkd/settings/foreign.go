@@ -18,7 +18,8 @@ func Lines(name string, text []byte) iter.Seq2[FileLine, string] {
 	return func(yield func(FileLine, string) bool) {
 		at := FileLine{File: name}
 		for line := range strings.Lines(string(config.NormalizeText(text))) {
-			if at.Line++; !yield(at, strings.TrimRightFunc(line, IsBlank)) {
+			at.Line++
+			if !yield(at, strings.TrimRightFunc(line, IsBlank)) {
 				return
 			}
 		}
@@ -73,7 +74,9 @@ func (f *File) AddCheck(c *Check) string {
 // others only name their differences.
 func (s *Service) AddServer(at FileLine, server Server) {
 	if len(s.Servers) == 0 {
-		s.ForwardingMethod, s.CheckNames, s.Quiesce = server.ForwardingMethod, server.Checks, &server.Quiesce
+		s.ForwardingMethod = server.ForwardingMethod
+		s.CheckNames = server.Checks
+		s.Quiesce = &server.Quiesce
 	}
 	words := []string{server.Address}
 	option := func(differs bool, name string, value any) {
@@ -104,7 +107,8 @@ func (r *Report) RemarkOnShellSyntax(at FileLine, command string) {
 
 // SetFallback sets the fallback. Call it after AddServer.
 func (s *Service) SetFallback(at FileLine, address, forward string) {
-	if s.Fallback = address; forward != s.ForwardingMethod {
+	s.Fallback = address
+	if forward != s.ForwardingMethod {
 		s.Fallback += " forward=" + forward
 	}
 	s.RecordKeyLine("fallback", at)

@@ -87,7 +87,9 @@ func (s *Service) addCheckToNonNATServers(name string) (added bool) {
 		s.CheckNames, added = with(inherited), true
 	}
 	for i, line := range s.Servers {
-		forward, checks, words := s.ForwardingMethod, inherited, []string(nil)
+		forward := s.ForwardingMethod
+		checks := inherited
+		words := []string(nil)
 		for _, word := range strings.Fields(line) {
 			if list, is := strings.CutPrefix(word, "check="); is {
 				checks = strings.Split(list, ",")

@@ -73,7 +73,8 @@ func (r *Report) IncompleteErr() error { return r.incompleteErr }
 // RefuseAtLimit records that a limit is exceeded. Err then returns only this error, because the
 // others may come from reading only a part of the file.
 func (r *Report) RefuseAtLimit(at FileLine, format string, args ...any) {
-	if r.Errorf(at, format, args...); r.limitError == "" {
+	r.Errorf(at, format, args...)
+	if r.limitError == "" {
 		r.limitError = printable.Line(printable.Shorten(fmt.Sprintf("%v: %s", at, fmt.Sprintf(format, args...))), '?')
 	}
 }
@@ -98,7 +99,8 @@ func (r *Report) CheckSectionCount(at FileLine, count int) bool {
 // CountValues counts the values that one use of a group or a list stands for, and reports whether
 // reading may go on.
 func (r *Report) CountValues(at FileLine, n int) bool {
-	if r.values += n; r.values > input.MaxValues {
+	r.values += n
+	if r.values > input.MaxValues {
 		r.RefuseAtLimit(at, "groups and lists stand for more than %s values in all; use smaller ones", input.FormatCount(input.MaxValues))
 	}
 	return !r.HasExceededLimit()

@@ -41,7 +41,8 @@ func (s Server) parse(line string) (Server, error) {
 		case "check":
 			s.Checks = strings.Split(value, ",")
 		case "quiesce":
-			if s.Quiesce = value == "true"; !s.Quiesce && value != "false" {
+			s.Quiesce = value == "true"
+			if !s.Quiesce && value != "false" {
 				err = fmt.Errorf("%q is not true or false", value)
 			}
 		default:

@@ -97,7 +97,8 @@ func (b *builder) buildVirtual(f *Service, id health.ServiceID) health.Virtual {
 		b.Remarkf(f.KeyLine("scheduler"), "Linux has no scheduler %q; it needs a module ip_vs_%s", v.Scheduler, v.Scheduler)
 	}
 	for _, name := range f.SchedulerFlags {
-		if v.Flags |= schedulerFlags[name]; schedulerFlags[name] == 0 {
+		v.Flags |= schedulerFlags[name]
+		if schedulerFlags[name] == 0 {
 			b.Errorf(f.KeyLine("flags"), "unknown scheduler flag %q; use sh-port, sh-fallback, mh-port, mh-fallback, or flag-1 to flag-3", name)
 		}
 	}

@@ -113,7 +113,8 @@ func (l *tomlLocator) scan(text []byte) {
 			continue
 		}
 		parent, key, at := l.walkKey("", n)
-		if table = parent + "/" + key; n.Kind == unstable.ArrayTable {
+		table = parent + "/" + key
+		if n.Kind == unstable.ArrayTable {
 			l.arrayLengths[table]++
 			table = indexedPath(table, l.arrayLengths[table]-1)
 		}

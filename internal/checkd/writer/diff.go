@@ -226,7 +226,8 @@ func (e *serviceEdit) keepLeavingServer(s Server, now time.Time) {
 		s.LeavingSince = now
 	}
 	real := s.Real
-	if real.Weight = 0; e.rules.Scheduler == "mh" && s.lastNonzeroWeight != 0 {
+	real.Weight = 0
+	if e.rules.Scheduler == "mh" && s.lastNonzeroWeight != 0 {
 		e.reinsertServer(&s, real)
 	}
 	e.setServer(&s, real)
@@ -236,7 +237,9 @@ func (e *serviceEdit) keepLeavingServer(s Server, now time.Time) {
 func (e *serviceEdit) addServer(s *Server, real health.Real) {
 	e.addChange(ipvs.AddDest, real)
 	e.lastInsertionOrder++
-	s.Real, s.insertionOrder, s.lastNonzeroWeight = real, e.lastInsertionOrder, int64(real.Weight)
+	s.Real = real
+	s.insertionOrder = e.lastInsertionOrder
+	s.lastNonzeroWeight = int64(real.Weight)
 }
 
 func (e *serviceEdit) setServer(s *Server, real health.Real) {
@@ -244,7 +247,8 @@ func (e *serviceEdit) setServer(s *Server, real health.Real) {
 		return
 	}
 	e.addChange(ipvs.SetDest, real)
-	if s.Real = real; real.Weight > 0 {
+	s.Real = real
+	if real.Weight > 0 {
 		s.lastNonzeroWeight, s.flows = int64(real.Weight), unknownFlows
 	}
 }

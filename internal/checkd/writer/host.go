@@ -70,7 +70,8 @@ func (System) Flows() (map[Flow]bool, error) {
 			to := health.ServiceID{Protocol: protocolMapping.fromKernel(uint8(e.Protocol)), Addr: e.Virtual, IPv6: e.Virtual.Addr().Is6()}
 			found[Flow{to, e.Dest.Addr()}] = true
 		}
-		if read++; read == maxScannedEntries {
+		read++
+		if read == maxScannedEntries {
 			return errScanLimitReached
 		}
 		return nil
@@ -103,7 +104,8 @@ func (s *expirySysctl) wasOn() bool {
 // set sets the sysctl, and reports whether it has that value now. purpose is used in the
 // error.
 func (s *expirySysctl) set(on bool, purpose string) bool {
-	if s.wasOn(); s.isOnNow == on {
+	s.wasOn()
+	if s.isOnNow == on {
 		return true
 	}
 	if err := s.host.SetSysctl(SysctlExpireConnections, on); err != nil {

@@ -99,7 +99,9 @@ func (w *Writer) ReadServers(id health.ServiceID, now time.Time) error {
 		s := fromDest(d)
 		s.insertionOrder, s.lastNonzeroWeight = len(dests)-i, int64(d.Weight)
 		if before := old.findServer(d.Addr); d.Weight == 0 && before != nil && before.Weight == 0 {
-			s.LeavingSince, s.lastNonzeroWeight, s.flows = before.LeavingSince, before.lastNonzeroWeight, before.flows
+			s.LeavingSince = before.LeavingSince
+			s.lastNonzeroWeight = before.lastNonzeroWeight
+			s.flows = before.flows
 		} else if d.Weight == 0 {
 			s.lastNonzeroWeight = -1
 		}
@@ -124,7 +126,8 @@ func (w *Writer) scanForFlows(servers []Server) {
 	}
 	for i := range servers {
 		if s := &servers[i]; s.Weight == 0 && s.flows == unknownFlows {
-			if s.flows = noFlows; s.ActiveConns+s.InactiveConns > 0 && hasFlows(s.Addr.Addr()) {
+			s.flows = noFlows
+			if s.ActiveConns+s.InactiveConns > 0 && hasFlows(s.Addr.Addr()) {
 				s.flows = someFlows
 			}
 		}
@@ -149,7 +152,8 @@ func (w *Writer) serversWithFwmarkFlows() (map[netip.Addr]bool, error) {
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	have, c := w.services[want.ID], diffConditions{now, w.expiresTemplates, !now.Before(w.connFlushEndsAt)}
 	e := diff(w.changeBuffer[:0], have, want, c)
-	if w.changeBuffer = e.changes; len(e.changes) == 0 {
+	w.changeBuffer = e.changes
+	if len(e.changes) == 0 {
 		w.services[want.ID] = e.resultingService
 		return 0, nil
 	}
@@ -163,7 +167,8 @@ func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if made = len(e.changes) - len(refused); len(refused) == 0 {
+	made = len(e.changes) - len(refused)
+	if len(refused) == 0 {
 		w.services[want.ID] = e.resultingService
 		return made, nil
 	}

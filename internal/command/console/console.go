@@ -76,7 +76,8 @@ func parseListenAddress(typed string) (string, error) {
 		at = ":" + at
 	}
 	host, port, err := net.SplitHostPort(at)
-	if host = cmp.Or(host, "127.0.0.1"); err != nil || !isLoopback(host) || strings.Trim(port, "0123456789") != "" {
+	host = cmp.Or(host, "127.0.0.1")
+	if err != nil || !isLoopback(host) || strings.Trim(port, "0123456789") != "" {
 		return "", config.Invalidf("--listen %q: use a port, or a loopback address with a port; reach it from elsewhere with 'ssh -L'", typed)
 	}
 	return net.JoinHostPort(host, port), nil

@@ -166,7 +166,8 @@ func (r *run) writeAll(ctx context.Context) bool {
 				continue
 			}
 			d.plan = r.ask(ctx, d, stepWrite)
-			if d.hasNewFiles = d.failure == "" || len(d.plan.Written) > 0; d.failure != "" {
+			d.hasNewFiles = d.failure == "" || len(d.plan.Written) > 0
+			if d.failure != "" {
 				return false
 			}
 		}
@@ -201,7 +202,8 @@ func (r *run) ask(ctx context.Context, d *director, s step) (answer reply) {
 		req = r.source.offer
 	}
 	var err error
-	switch req.Step = s; {
+	req.Step = s
+	switch {
 	case ctx.Err() != nil:
 		err = errors.New("interrupted")
 	case d.isLocal:

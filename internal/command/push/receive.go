@@ -112,7 +112,9 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 		return nil, err
 	}
 	r.reply.Addr = cfg.Shares[0].BindAddr.Addr().String()
-	r.reply.Written, r.reply.Removed, r.reply.KeptSettings = slices.Concat(u.Added, u.Replaced), u.Removed, u.KeptSettings
+	r.reply.Written = slices.Concat(u.Added, u.Replaced)
+	r.reply.Removed = u.Removed
+	r.reply.KeptSettings = u.KeptSettings
 	r.reply.Running = u.Running.Names()
 	r.reply.Stopped = slices.DeleteFunc(u.Files.Daemons(), func(name string) bool { return slices.Contains(r.reply.Running, name) })
 	r.reply.Notes = append(r.reply.Notes, u.ListTasks(ctx, m)...)
@@ -244,7 +246,8 @@ func (r *receiver) write(ctx context.Context) error {
 		return err
 	}
 	notes, err := u.InstallDropIn(ctx)
-	if r.reply.Notes = append(r.reply.Notes, notes...); err != nil {
+	r.reply.Notes = append(r.reply.Notes, notes...)
+	if err != nil {
 		return err
 	}
 	if !r.request.WillStart || slices.Contains(r.reply.Running, "saru") {

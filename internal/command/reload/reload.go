@@ -113,7 +113,8 @@ func (p *Plan) Apply(ctx context.Context) (all Outcomes) {
 		} else {
 			o = d.reload(ctx)
 		}
-		if o.Daemon = d.name; d.isExpected || o.State != NotRunning && o.State != Skipped {
+		o.Daemon = d.name
+		if d.isExpected || o.State != NotRunning && o.State != Skipped {
 			all = append(all, o)
 		}
 	}

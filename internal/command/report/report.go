@@ -143,7 +143,8 @@ func gatherParts(ctx context.Context, parts []part, timeout time.Duration) []res
 
 // cutText returns whole lines of at most maxPartSize bytes, and says if that is not all.
 func cutText(text string) string {
-	if text = strings.TrimRight(text, "\n"); text == "" {
+	text = strings.TrimRight(text, "\n")
+	if text == "" {
 		return ""
 	}
 	if len(text) <= maxPartSize {

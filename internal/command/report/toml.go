@@ -48,7 +48,8 @@ type piece struct {
 // the inside of a string.
 func parseTOML(path string, text []byte) *tomlFile {
 	f := &tomlFile{path: path}
-	if text = config.NormalizeText(text); !config.IsWithinLimits(text) {
+	text = config.NormalizeText(text)
+	if !config.IsWithinLimits(text) {
 		f.err = errors.New("exceeds the limits of a configuration, and is left out")
 		return f
 	}
@@ -103,7 +104,8 @@ func (f *tomlFile) addKey(table []string, n *unstable.Node) []string {
 		if len(path) == 1 && strings.EqualFold(path[0], "check") && isHarmlessValue(key) {
 			f.names = append(f.names, key)
 		}
-		if f.addPiece(piece{text: key, filter: (*wordFilter).filterKey}); !keys.IsLast() {
+		f.addPiece(piece{text: key, filter: (*wordFilter).filterKey})
+		if !keys.IsLast() {
 			f.add(".")
 		}
 		if len(path) < maxPathLen {
@@ -158,7 +160,8 @@ func (f *tomlFile) addValue(path []string, n *unstable.Node) {
 func (f *tomlFile) addList(opening, closing string, n *unstable.Node, addChild func(*unstable.Node)) {
 	f.add(opening)
 	for children := n.Children(); children.Next(); {
-		if addChild(children.Node()); !children.IsLast() {
+		addChild(children.Node())
+		if !children.IsLast() {
 			f.add(", ")
 		}
 	}
@@ -183,7 +186,8 @@ func (f *tomlFile) teach(words *wordFilter) {
 
 func (f *tomlFile) format(words *wordFilter) string {
 	var b strings.Builder
-	if b.WriteString("# " + words.filterText(f.path)); f.isConverted {
+	b.WriteString("# " + words.filterText(f.path))
+	if f.isConverted {
 		b.WriteString(", as 'checkd import' converts it")
 	}
 	b.WriteString("\n")

@@ -28,7 +28,8 @@ type limitedOutput struct {
 
 func (o *limitedOutput) Write(b []byte) (int, error) {
 	room := maxOutputSize - len(o.text)
-	if o.text = append(o.text, b[:min(len(b), room)]...); len(b) > room {
+	o.text = append(o.text, b[:min(len(b), room)]...)
+	if len(b) > room {
 		o.stop(errTooLarge)
 	}
 	return len(b), nil
@@ -49,7 +50,8 @@ func (o Options) runToolWith(ctx context.Context, mergesErrors bool, args []stri
 	defer stop(nil)
 	stdout, stderr := &limitedOutput{stop: stop}, &limitedOutput{stop: stop}
 	cmd := exec.CommandContext(ctx, path, args[1:]...)
-	if cmd.Stdout, cmd.Stderr = stdout, stderr; mergesErrors {
+	cmd.Stdout, cmd.Stderr = stdout, stderr
+	if mergesErrors {
 		cmd.Stderr = stdout
 	}
 	// The filter knows English words only.

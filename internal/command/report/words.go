@@ -220,11 +220,15 @@ func (f *wordFilter) filterText(text string) string {
 
 func (f *wordFilter) filterLine(line string) string {
 	var b strings.Builder
-	places, end, isHiding := wordPattern.FindAllStringIndex(line, -1), 0, false
+	places := wordPattern.FindAllStringIndex(line, -1)
+	end := 0
+	isHiding := false
 	wordAt := func(i int) string { return line[places[i][0]:places[i][1]] }
 	endsDeniedPair := func(i int) bool { return i > 0 && i < len(places) && f.denied[joinPair(wordAt(i-1), wordAt(i))] }
 	for i, place := range places {
-		gap, word, wasHiding := line[end:place[0]], wordAt(i), isHiding
+		gap := line[end:place[0]]
+		word := wordAt(i)
+		wasHiding := isHiding
 		end, isHiding = place[1], !f.isHarmlessWord(word) || endsDeniedPair(i) || endsDeniedPair(i+1)
 		switch key := attributePattern.FindString(word); {
 		case !isHiding:

@@ -163,7 +163,8 @@ func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.
 	const maxHosts = 1000
 	var distinct []string
 	for _, host := range hosts {
-		if distinct = appendUnique(distinct, host); len(distinct) > maxHosts {
+		distinct = appendUnique(distinct, host)
+		if len(distinct) > maxHosts {
 			return nil, config.Invalidf("more than %s hosts are named", input.FormatCount(maxHosts))
 		}
 	}

@@ -188,7 +188,8 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	}
 	c.trimmedAddrs = p.trimmedAddrs
 	// The dialog may have chosen a conversion. Its real servers are set up already.
-	if c.ConvertFrom = p.ConvertFrom; len(p.Servers) > 0 {
+	c.ConvertFrom = p.ConvertFrom
+	if len(p.Servers) > 0 {
 		c.serverSetups = p.listServerSetups()
 	}
 	if len(p.virtualAddrs) > 0 {

@@ -52,7 +52,8 @@ func (d *Dialog) ask(q question, text, suggestion string) string {
 	if answer, isKnown := d.answers[q]; isKnown {
 		return answer
 	}
-	if suggestion = cmp.Or(d.doubtedAnswers[q], suggestion); suggestion != "" {
+	suggestion = cmp.Or(d.doubtedAnswers[q], suggestion)
+	if suggestion != "" {
 		text += " [" + suggestion + "]"
 	}
 	fmt.Fprintf(d.Out, "%s: ", text)
@@ -109,7 +110,8 @@ func (d *Dialog) forgetWrongAnswers(err error) bool {
 	if len(forgotten) == 0 {
 		return false
 	}
-	if d.doubtedAnswers = nil; len(forgotten) > 1 {
+	d.doubtedAnswers = nil
+	if len(forgotten) > 1 {
 		d.doubtedAnswers = forgotten
 	}
 	for _, line := range printable.WrapAtSpaces(printable.Text(err.Error()), 77) {

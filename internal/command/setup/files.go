@@ -80,7 +80,8 @@ func (f Files) Write(ctx context.Context, m *Machine, dir string) (written []str
 		return nil, err
 	}
 	if f[keyFileName] == nil {
-		if f[keyFileName] = have[keyFileName]; f[keyFileName] == nil {
+		f[keyFileName] = have[keyFileName]
+		if f[keyFileName] == nil {
 			f[keyFileName] = []byte(seal.NewKey() + "\n")
 		}
 	}

@@ -71,7 +71,8 @@ func (c *Command) reloadAfterUpdate(ctx context.Context, u *Update) (isDone bool
 		return !c.StartDaemons, nil
 	}
 	outcomes, err := ReloadDaemons(ctx, c.ConfigPath, running)
-	if outcomes.Print(c.Out); err != nil {
+	outcomes.Print(c.Out)
+	if err != nil {
 		// Status 2 would say that nothing was changed.
 		return true, fmt.Errorf("%v; the new files stay in place, so remove the cause and run 'saru reload', or move the files NAME%s back", err, OldSuffix)
 	}

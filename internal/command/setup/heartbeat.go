@@ -43,7 +43,8 @@ func (ic *importedConfig) readHAConfig(ctx context.Context, m *Machine, name str
 		return config.Invalidf("--from: %w", err)
 	}
 	h.deadtime = silenceTolerance{checks.FileLine{File: name}, "heartbeat", defaultDeadtime}
-	if h.readDirectives(name, text); ic.Err() != nil {
+	h.readDirectives(name, text)
+	if ic.Err() != nil {
 		return ic.Err()
 	}
 	ic.silenceTolerances = []silenceTolerance{h.deadtime}
@@ -154,7 +155,8 @@ func (h *haConfigReader) convertDirective(at checks.FileLine, directive string, 
 		h.ucastHostsByDevice[args[0]] = append(h.ucastHostsByDevice[args[0]], args[1:]...)
 	case "ping", "ping_group":
 		if directive == "ping_group" {
-			if args = args[1:]; len(args) > 1 {
+			args = args[1:]
+			if len(args) > 1 {
 				h.Remarkf(at, "ping_group counted as one ping node; now each host counts, so a director that misses one of them gives its share away")
 			}
 		}

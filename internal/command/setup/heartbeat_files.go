@@ -32,7 +32,9 @@ func (h *haConfigReader) readNamedFile(at checks.FileLine, name string) ([]byte,
 		return nil, err
 	}
 	c := &h.counts
-	c.files, c.bytes, c.lines = c.files+1, c.bytes+len(text), c.lines+bytes.Count(text, []byte("\n"))
+	c.files = c.files + 1
+	c.bytes = c.bytes + len(text)
+	c.lines = c.lines + bytes.Count(text, []byte("\n"))
 	switch {
 	case errors.Is(err, input.ErrRefused):
 		h.RefuseAtLimit(at, "%v", err)
@@ -73,7 +75,8 @@ func (h *haConfigReader) splitStatements(name string, text []byte) iter.Seq2[che
 			line, _, _ = strings.Cut(line, "#")
 			line, continued := strings.CutSuffix(strings.TrimSpace(line), `\`)
 			for word := range strings.FieldsFuncSeq(line, checks.IsBlank) {
-				if h.counts.words++; h.counts.words > maxHAWords {
+				h.counts.words++
+				if h.counts.words > maxHAWords {
 					h.RefuseAtLimit(start, "ha.cf and haresources have more than %s words; are they the right files?", input.FormatCount(maxHAWords))
 					return
 				}

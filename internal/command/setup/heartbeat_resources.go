@@ -118,12 +118,14 @@ func (h *haConfigReader) parseAddrResource(at checks.FileLine, text string) (v v
 			return v, false
 		default:
 			var hasLabel bool
-			if v.device, _, hasLabel = strings.Cut(part, ":"); hasLabel && a.Is4() {
+			v.device, _, hasLabel = strings.Cut(part, ":")
+			if hasLabel && a.Is4() {
 				options = append(options, "label", part)
 			}
 		}
 	}
-	if v.options = strings.Join(options, " "); v.prefixLen == 0 {
+	v.options = strings.Join(options, " ")
+	if v.prefixLen == 0 {
 		others := slices.DeleteFunc(slices.Clone(h.machine.addresses), func(own interfaceAddr) bool { return own.Addr() == a })
 		if lan, found := longestPrefixMatch(others, a); found {
 			v.prefixLen = lan.Bits()

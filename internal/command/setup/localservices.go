@@ -36,7 +36,9 @@ func (cs *clusterSpec) takeOverLocalServices() {
 	cs.Remarkf(at, "the only real server, %v, is this director itself, so each director now answers with its own; "+
 		"a probe of the port replaces the server's checks, and moves the address if it fails; the virtual server's scripts and mail are not taken; to keep IPVS, use --target ipvs",
 		cs.services[0].Servers[0].Addr.Addr())
-	cs.services, cs.checkdConfig.Services, cs.Target = nil, nil, targetLocal
+	cs.services = nil
+	cs.checkdConfig.Services = nil
+	cs.Target = targetLocal
 }
 
 // isLocalService reports whether this director's own server would get all of a service's clients

@@ -68,7 +68,9 @@ func InspectMachine() (*Machine, error) {
 		}
 		return programs[name]
 	}
-	m.runsKeepalived, m.needsInterpreterLine, m.isShBash = isKeepalivedRunning(), sync.OnceValue(needsInterpreterLine), isShBash()
+	m.runsKeepalived = isKeepalivedRunning()
+	m.needsInterpreterLine = sync.OnceValue(needsInterpreterLine)
+	m.isShBash = isShBash()
 	for _, ifi := range interfaces {
 		if len(ifi.HardwareAddr) == 0 {
 			m.interfacesWithoutMAC = append(m.interfacesWithoutMAC, ifi.Name)

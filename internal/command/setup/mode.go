@@ -15,7 +15,8 @@ func (cs *clusterSpec) isSingle() bool { return cs.Mode == settings.ModeSingle.S
 // chooseMode chooses mode single if the old configuration needs one director at a time. If
 // --mode names another mode, it says what is lost.
 func (cs *clusterSpec) chooseMode() {
-	if cs.findSingleOwnerNeeds(); cs.isSingle() {
+	cs.findSingleOwnerNeeds()
+	if cs.isSingle() {
 		return
 	}
 	if len(cs.singleOwnerNeeds) > 0 && cs.Mode == "" {

@@ -25,7 +25,8 @@ func serversBehindNAT(services ...health.Service) (all []netip.Addr) {
 func (cs *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	servers := serversBehindNAT(cs.services...)
 	if cs.NATGateway == "" && len(servers) > 0 {
-		if cs.NATGateway = cs.guessNATGateway(servers); cs.NATGateway == "" {
+		cs.NATGateway = cs.guessNATGateway(servers)
+		if cs.NATGateway == "" {
 			cs.NATGateway = d.ask(askGateway, `Default gateway of the real servers, which the directors will share, or "none"`, "")
 		}
 		if cs.NATGateway == "" {

@@ -52,7 +52,8 @@ func (cs *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 		}
 		t.writeKey(key, combineScripts(scripts, user))
 		if !isForOneRole {
-			if t.writeKey("instance", scripts[0].instance); scripts[0].isSyncGroup {
+			t.writeKey("instance", scripts[0].instance)
+			if scripts[0].isSyncGroup {
 				t.writeKey("group", true)
 			} else {
 				t.writeKey("priority", scripts[0].priority)

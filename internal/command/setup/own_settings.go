@@ -71,7 +71,8 @@ func (f Files) keepOwnSettings(present Files) (kept []string, err error) {
 			if reflect.DeepEqual(value, offered[key]) {
 				continue
 			}
-			if f[file] = setValue(f[file], present[file], k.section, k.name, value); f[file] == nil {
+			f[file] = setValue(f[file], present[file], k.section, k.name, value)
+			if f[file] == nil {
 				return nil, config.Invalidf("%s: %s differs between the directors, and cannot be kept as it is written; put it on a line of its own below [%s]", file, key, k.section)
 			}
 			if file != saruFileName {
@@ -151,7 +152,8 @@ func setValue(text, present []byte, section, name string, value any) []byte {
 	key := section + "." + name
 	want, _ := readValues(text)
 	var assignment string
-	if delete(want, key); value != nil {
+	delete(want, key)
+	if value != nil {
 		encoded, err := toml.Marshal(map[string]any{name: value})
 		if err != nil {
 			return nil

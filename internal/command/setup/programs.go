@@ -29,8 +29,10 @@ const maxScriptSize = 256 << 10
 
 // findProgramFile looks for a program as a daemon would, which runs in the root folder.
 func findProgramFile(name string) (p programFile) {
-	if p.path = filepath.Join("/", name); !strings.Contains(name, "/") {
-		if p.path, _ = exec.LookPath(name); p.path == "" {
+	p.path = filepath.Join("/", name)
+	if !strings.Contains(name, "/") {
+		p.path, _ = exec.LookPath(name)
+		if p.path == "" {
 			// The PATH of a user other than root may lack this folder.
 			p.path = filepath.Join("/usr/sbin", name)
 		}
@@ -47,7 +49,8 @@ func findProgramFile(name string) (p programFile) {
 	defer f.Close()
 	// What could not be read is reported as not seen.
 	text, _ := io.ReadAll(io.LimitReader(f, maxScriptSize))
-	if p.isBinary = bytes.IndexByte(text, 0) >= 0; !p.isBinary {
+	p.isBinary = bytes.IndexByte(text, 0) >= 0
+	if !p.isBinary {
 		p.text = string(text)
 	}
 	return p

@@ -109,14 +109,16 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	}
 	if cs.isSingle() {
 		t.writeKey("prefer", s.preferred)
-		if t.writeKey("failback", !s.noFailback); s.failbackDelay > 0 && !s.noFailback {
+		t.writeKey("failback", !s.noFailback)
+		if s.failbackDelay > 0 && !s.noFailback {
 			t.writeKey("failback_delay", s.failbackDelay.String())
 		}
 	}
 	if len(s.addrs) > 0 {
 		t.writeKey("backend", settings.BackendAuto)
 	}
-	if t.writeKey("target", cs.Target); cs.Target == targetLocal {
+	t.writeKey("target", cs.Target)
+	if cs.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	} else if !cs.isSingle() {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
@@ -170,7 +172,8 @@ func (cs *clusterSpec) renderTrackers(t *tomlWriter) {
 		isTaken[name] = true
 		t.writeSectionHeader(trackSectionHeader)
 		t.writeKey("name", name)
-		if t.WriteString(tracker.keys); len(sharesOf[tracker]) < len(cs.shares) {
+		t.WriteString(tracker.keys)
+		if len(sharesOf[tracker]) < len(cs.shares) {
 			t.writeKey("shares", sharesOf[tracker])
 		}
 	}

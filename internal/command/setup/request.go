@@ -55,7 +55,8 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	}
 	likely := ""
 	if r.ConvertFrom == "" && len(r.VirtualAddrs) == 0 {
-		if likely = m.findExistingConfig(); likely != "" {
+		likely = m.findExistingConfig()
+		if likely != "" {
 			r.ConvertFrom = d.ask(askFrom, `Configuration to take over, or "none"`, likely)
 		}
 	}
@@ -65,7 +66,8 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	}
 	asksForService := len(s.virtualAddrs)+len(s.groups)+len(r.VirtualAddrs) == 0
 	if asksForService {
-		if d.askList(askAddress, &r.VirtualAddrs, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.VirtualAddrs) == 0 {
+		d.askList(askAddress, &r.VirtualAddrs, "Virtual addresses with ports, such as 10.9.0.100:80")
+		if len(r.VirtualAddrs) == 0 {
 			if r.ConvertFrom != "" && r.ConvertFrom != valueNone {
 				return nil, blame(config.Invalidf("%s has no virtual address; name it with --address%s", cmp.Or(s.addrsFile, r.ConvertFrom), s.listTasks()), askAddress)
 			}
@@ -79,7 +81,8 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 		return nil, blame(err, askAddress)
 	}
 	if asksForService && len(s.services) == 0 && r.Target != targetLocal {
-		if d.askList(askServers, &r.Servers, "Real servers; leave empty if the directors answer clients themselves"); len(r.Servers) == 0 {
+		d.askList(askServers, &r.Servers, "Real servers; leave empty if the directors answer clients themselves")
+		if len(r.Servers) == 0 {
 			if d.cannotAsk() {
 				return nil, config.Invalidf("name the real servers with --servers, or use --target local")
 			}
@@ -92,7 +95,8 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	if len(r.Peers) == 0 {
 		r.Peers = s.peers
 	}
-	if d.askList(askPeers, &r.Peers, "Addresses of the other directors"); len(r.Peers) == 0 {
+	d.askList(askPeers, &r.Peers, "Addresses of the other directors")
+	if len(r.Peers) == 0 {
 		return nil, blame(config.Invalidf("name the other directors by IPv4, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address"), askPeers)
 	}
 	if len(r.VirtualAddrs) == 0 && len(s.virtualAddrs) > maxNetworkLines {

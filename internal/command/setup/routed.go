@@ -24,7 +24,8 @@ func (cs *clusterSpec) electsOwner() bool {
 // applyModeFlags validates --mode, on which the other flags depend. It turns --routed into the
 // mode, and refuses the flags of a LAN with it.
 func (r *Request) applyModeFlags() error {
-	if r.Mode = strings.ToLower(strings.TrimSpace(r.Mode)); r.Mode != "" {
+	r.Mode = strings.ToLower(strings.TrimSpace(r.Mode))
+	if r.Mode != "" {
 		if _, err := settings.ParseMode(r.Mode); err != nil {
 			return err
 		}
@@ -136,7 +137,8 @@ func (cs *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
 	t.writeList("addresses", settings.VIPTexts(prefixes))
 	t.writeKey("mode", cs.Mode)
 	t.writeKey("prefer", s.preferred)
-	if t.writeKey("target", cs.Target); cs.Target == targetLocal {
+	t.writeKey("target", cs.Target)
+	if cs.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	}
 }

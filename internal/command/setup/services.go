@@ -64,7 +64,8 @@ func (ic *importedConfig) applyAddressFlag(texts []string) error {
 		case isProtocol:
 			text, protocol = endpoint, strings.TrimPrefix(strings.ToLower(rest), protocolTCP)
 		}
-		if ic.addVirtualAddr(checks.FileLine{File: "--address"}, text, ""); protocol != "" {
+		ic.addVirtualAddr(checks.FileLine{File: "--address"}, text, "")
+		if protocol != "" {
 			ic.virtualAddrs[len(ic.virtualAddrs)-1].otherProtocol = protocol
 		}
 	}

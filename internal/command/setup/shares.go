@@ -213,8 +213,11 @@ func (cs *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
 		// The share's interface need not be the one that carried the old program's heartbeats.
 		if i := slices.IndexFunc(s.addrs, func(v virtualAddr) bool { return !slices.Contains(cs.interfacesWithoutMAC, v.device) }); i >= 0 {
 			s.device = s.addrs[i].device
-		} else if s.device = cmp.Or(cs.Interface, s.device); s.device == "" && len(cs.ownAddrs) > 0 {
-			s.device = cs.ownAddrs[0].device
+		} else {
+			s.device = cmp.Or(cs.Interface, s.device)
+			if s.device == "" && len(cs.ownAddrs) > 0 {
+				s.device = cs.ownAddrs[0].device
+			}
 		}
 		cs.shares = append(cs.shares, s)
 	}
@@ -250,8 +253,12 @@ func (cs *clusterSpec) mergeSurplusShares() error {
 
 // absorb adds all that moves with another group.
 func (g *failoverGroup) absorb(from *failoverGroup) {
-	g.addrs, g.routes, g.rules = append(g.addrs, from.addrs...), append(g.routes, from.routes...), append(g.rules, from.rules...)
-	g.trackers, g.scripts, g.resources = append(g.trackers, from.trackers...), append(g.scripts, from.scripts...), append(g.resources, from.resources...)
+	g.addrs = append(g.addrs, from.addrs...)
+	g.routes = append(g.routes, from.routes...)
+	g.rules = append(g.rules, from.rules...)
+	g.trackers = append(g.trackers, from.trackers...)
+	g.scripts = append(g.scripts, from.scripts...)
+	g.resources = append(g.resources, from.resources...)
 }
 
 // replaceGroupAddrs makes the groups have just the addresses of --address. An address that the
@@ -264,7 +271,9 @@ func (ic *importedConfig) replaceGroupAddrs() {
 	for i, v := range ic.virtualAddrs {
 		n := slices.IndexFunc(ic.groups, func(g *failoverGroup) bool { return containsAddr(g.addrs, v.Addr) })
 		if n >= 0 {
-			addrs, port, protocol := ic.groups[n].addrs, v.port, v.otherProtocol
+			addrs := ic.groups[n].addrs
+			port := v.port
+			protocol := v.otherProtocol
 			v = addrs[slices.IndexFunc(addrs, func(old virtualAddr) bool { return old.Addr == v.Addr })]
 			v.port, v.otherProtocol = port, protocol
 		}

@@ -105,7 +105,9 @@ func (ic *importedConfig) readFile(ctx context.Context, m *Machine, name string)
 	if err != nil {
 		return err
 	}
-	ic.checkdConfig, ic.services, ic.checkdRemarks = r.File, r.Services, r.Remarks
+	ic.checkdConfig = r.File
+	ic.services = r.Services
+	ic.checkdRemarks = r.Remarks
 	ic.convertVRRP(m, keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &ic.Report))
 	return nil
 }

@@ -41,7 +41,8 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string, mistakes 
 	if !c.StartDaemons {
 		c.printLabelled("BEFORE A START", report.Problems()...)
 	}
-	if report.Print(c.Out); report.Err != nil && c.StartDaemons {
+	report.Print(c.Out)
+	if report.Err != nil && c.StartDaemons {
 		return fmt.Errorf("nothing was started: %w", report.Err)
 	}
 	if mistakes.wrongKey != "" {

@@ -44,7 +44,8 @@ func (c *vrrpConverter) convertNetwork(in *keepalived.Instance, g *failoverGroup
 		if route.Scope == unix.RT_SCOPE_LINK && !slices.Contains(line.Words, "scope") {
 			text += " scope global"
 		}
-		if g.routes = append(g.routes, locatedText{line.At, text}); isTracked && len(route.NextHops) == 1 && route.NextHops[0].Device != "" {
+		g.routes = append(g.routes, locatedText{line.At, text})
+		if isTracked && len(route.NextHops) == 1 && route.NextHops[0].Device != "" {
 			watch(route.NextHops[0].Device)
 		}
 	}

@@ -34,7 +34,8 @@ func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failover
 		scripts := c.readScripts(n.At, n.Words)
 		priority := 0
 		if i := slices.IndexFunc(from.Instances, func(in *keepalived.Instance) bool { return in.Name == n.Owner }); i >= 0 && !n.IsOfSyncGroup {
-			if priority = from.Instances[i].HealthyPriority; n.Keyword == "notify" && mayReadPriority(scripts[0], n.Words) {
+			priority = from.Instances[i].HealthyPriority
+			if n.Keyword == "notify" && mayReadPriority(scripts[0], n.Words) {
 				c.Remarkf(n.At, "the priority, keepalived's fourth argument, is now always %d, also on the other directors; if the script needs another there, change it in [share.notify]", priority)
 			}
 			if priority == keepalived.OwnerPriority && (n.Keyword == "notify" || n.Keyword == "notify_backup") {
@@ -60,7 +61,8 @@ func mayReadPriority(script scriptText, words []string) bool {
 // convertCheckCommand returns the command and the user for a vrrp_script.
 func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, user string, ok bool) {
 	at, words := t.Script.At, t.Script.Words
-	if user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name); !ok || !c.checkStart(t.Script, "vrrp_script "+t.Name) {
+	user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name)
+	if !ok || !c.checkStart(t.Script, "vrrp_script "+t.Name) {
 		return "", "", false
 	}
 	// This is the one word that keepalived gives to a shell unquoted. It needs bash's /dev/tcp.
@@ -99,7 +101,8 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 // findScriptUser returns the user of a command, or "" for root. It reports false, with a remark,
 // if keepalived refused to run the command.
 func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) (user string, ok bool) {
-	if user = command.User; user == "" && (c.vrrp.HasScriptSecurity || c.machine.lookUpUser(defaultScriptUser) == nil) {
+	user = command.User
+	if user == "" && (c.vrrp.HasScriptSecurity || c.machine.lookUpUser(defaultScriptUser) == nil) {
 		user = defaultScriptUser
 	}
 	if user == "root" || user == "root:root" {

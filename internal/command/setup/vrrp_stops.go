@@ -83,7 +83,8 @@ func (s scriptText) findStops() (stops []string, endsInStop bool) {
 	var rest []string
 	isArgument := false
 	for line := range strings.Lines(s.text) {
-		if line = strings.TrimSpace(line); blockEndPattern.MatchString(line) {
+		line = strings.TrimSpace(line)
+		if blockEndPattern.MatchString(line) {
 			continue
 		}
 		m := keepalivedStopPattern.FindStringSubmatch(line)

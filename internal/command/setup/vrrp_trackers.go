@@ -44,7 +44,8 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 		needsDropIn := t.Kind == keepalived.TrackScript && !worksInSandbox(t.Script.Words, t.Script.User) || hiddenPathPattern.MatchString(t.Path)
 		spec := trackerSpec{toTrackerName(t.Name), keys.String(), needsDropIn}
 		if !slices.Contains(g.trackers, spec) {
-			if g.trackers = append(g.trackers, spec); t.Weight != 0 {
+			g.trackers = append(g.trackers, spec)
+			if t.Weight != 0 {
 				weighted = append(weighted, t)
 			}
 		}
@@ -119,7 +120,8 @@ func (c *vrrpConverter) writeScript(keys *tomlWriter, t *keepalived.Tracker) boo
 	t.Script.User = user
 	keys.writeKey("command", command)
 	keys.writeKey("user", user)
-	if keys.writeKey("interval", t.Interval.String()); t.Timeout != t.Interval {
+	keys.writeKey("interval", t.Interval.String())
+	if t.Timeout != t.Interval {
 		keys.writeKey("timeout", t.Timeout.String())
 	}
 	writeRiseAndFall(keys, t.Rise, t.Fall)
@@ -148,7 +150,8 @@ func (c *vrrpConverter) writeProcess(keys *tomlWriter, t *keepalived.Tracker) bo
 		c.addTaskf(t.At, "track_process %s is not taken: saru cannot match its command line; write a [[track]] for it", t.Name)
 		return false
 	}
-	if keys.writeKey("process", name); t.IsFullCommand {
+	keys.writeKey("process", name)
+	if t.IsFullCommand {
 		keys.writeKey("full_command", true)
 		keys.writeKey("match", t.Match)
 	}

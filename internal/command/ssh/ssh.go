@@ -31,7 +31,7 @@ const (
 	maxOutput = 1 << 20
 )
 
-// An Client is the operator's command that reaches other nodes. It is not safe for concurrent use.
+// A Client is the operator's command that reaches other nodes. It is not safe for concurrent use.
 type Client struct {
 	// login is the program with its options, and destination is the word with the placeholder.
 	login       []string
@@ -90,13 +90,15 @@ func CheckHost(host string) error {
 // Run runs saru with the arguments on a host, and returns its standard output as printable text,
 // also after a failure. The output may begin with what the remote shell's startup files print. If
 // the command or ssh ends with a status other than 0, the error is an *Error.
-func (s *Client) Run(ctx context.Context, host string, stdin []byte, args ...string) (string, error) {
+func (c *Client) Run(ctx context.Context, host string, stdin []byte, args ...string) (string, error) {
 	if err := CheckHost(host); err != nil {
 		return "", err
 	}
-	cmd := s.command(ctx, host, nil, s.remoteCommandLine(args))
+	cmd := c.command(ctx, host, nil, c.remoteCommandLine(args))
 	var stdout, stderr boundedBuffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(stdin), &stdout, &stderr
+	cmd.Stdin = bytes.NewReader(stdin)
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
 	var exit *exec.ExitError
 	switch {
@@ -112,10 +114,10 @@ func (s *Client) Run(ctx context.Context, host string, stdin []byte, args ...str
 }
 
 // command returns the call of the operator's program for a host.
-func (s *Client) command(ctx context.Context, host string, options []string, remote ...string) *exec.Cmd {
-	destination := strings.ReplaceAll(s.destination, hostPlaceholder, host)
-	args := slices.Concat(s.login[1:], s.openSSHOptions(host), options, []string{destination}, remote)
-	cmd := exec.CommandContext(ctx, s.login[0], args...)
+func (c *Client) command(ctx context.Context, host string, options []string, remote ...string) *exec.Cmd {
+	destination := strings.ReplaceAll(c.destination, hostPlaceholder, host)
+	args := slices.Concat(c.login[1:], c.openSSHOptions(host), options, []string{destination}, remote)
+	cmd := exec.CommandContext(ctx, c.login[0], args...)
 	// SIGTERM lets ssh restore the terminal, if it is asking for a password.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 2 * time.Second
@@ -125,48 +127,48 @@ func (s *Client) command(ctx context.Context, host string, options []string, rem
 // openSSHOptions returns options that end the wait for a dead host, and that share one connection
 // between all commands, so that a password is asked once. They follow the operator's options,
 // because ssh takes the first value of each. Other programs get none.
-func (s *Client) openSSHOptions(host string) []string {
-	if filepath.Base(s.login[0]) != "ssh" {
+func (c *Client) openSSHOptions(host string) []string {
+	if filepath.Base(c.login[0]) != "ssh" {
 		return nil
 	}
 	options := []string{"-T", "-oConnectTimeout=20", "-oServerAliveInterval=10"}
-	if s.socketDir == "" {
+	if c.socketDir == "" {
 		// $TMPDIR may be too long for a socket. Without the folder each command logs in by itself.
 		var err error
-		if s.socketDir, err = os.MkdirTemp("/tmp", "saru-ssh"); err != nil {
+		if c.socketDir, err = os.MkdirTemp("/tmp", "saru-ssh"); err != nil {
 			return options
 		}
 	}
-	if !slices.Contains(s.hosts, host) {
-		s.hosts = append(s.hosts, host)
+	if !slices.Contains(c.hosts, host) {
+		c.hosts = append(c.hosts, host)
 	}
-	return append(options, "-oControlMaster=auto", "-oControlPersist=120", "-oControlPath="+s.socketPath(host))
+	return append(options, "-oControlMaster=auto", "-oControlPersist=120", "-oControlPath="+c.socketPath(host))
 }
 
-func (s *Client) socketPath(host string) string {
-	return filepath.Join(s.socketDir, strconv.Itoa(slices.Index(s.hosts, host)))
+func (c *Client) socketPath(host string) string {
+	return filepath.Join(c.socketDir, strconv.Itoa(slices.Index(c.hosts, host)))
 }
 
 // Close ends the shared connections.
-func (s *Client) Close() {
+func (c *Client) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	for _, host := range s.hosts {
-		if _, err := os.Stat(s.socketPath(host)); err == nil {
+	for _, host := range c.hosts {
+		if _, err := os.Stat(c.socketPath(host)); err == nil {
 			// After a failure the connection ends by ControlPersist.
-			s.command(ctx, host, []string{"-Oexit"}).Run()
+			c.command(ctx, host, []string{"-Oexit"}).Run()
 		}
 	}
-	os.RemoveAll(s.socketDir)
-	s.socketDir, s.hosts = "", nil
+	os.RemoveAll(c.socketDir)
+	c.socketDir, c.hosts = "", nil
 }
 
 // remoteCommandLine returns the text for the node's login shell, which need not be a Bourne shell.
 // An ordinary user's PATH lacks the folders of saru, and sudo's may lack /usr/local/sbin, so the
 // script finds the program itself.
-func (s *Client) remoteCommandLine(args []string) string {
+func (c *Client) remoteCommandLine(args []string) string {
 	script := fmt.Sprintf(`PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; saru=$(command -v saru) || exit %d; exec %s "$saru" %s`,
-		statusNotFound, QuoteWords(s.remotePrefix...), QuoteWords(args...))
+		statusNotFound, QuoteWords(c.remotePrefix...), QuoteWords(args...))
 	return QuoteWords("sh", "-c", script)
 }
 

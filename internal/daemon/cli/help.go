@@ -62,7 +62,8 @@ func Synopsis(c *cobra.Command) string {
 // DescribeFlag returns a flag as one types it, and its help with its default.
 func DescribeFlag(f *pflag.Flag) (form, help string) {
 	value, help := pflag.UnquoteUsage(f)
-	if form = "--" + f.Name; f.Shorthand != "" {
+	form = "--" + f.Name
+	if f.Shorthand != "" {
 		form = "-" + f.Shorthand + ", " + form
 	}
 	if value != "" {
@@ -100,7 +101,9 @@ func formatHelp(c *cobra.Command) string {
 	for _, flags := range []*pflag.FlagSet{c.LocalFlags(), c.InheritedFlags()} {
 		flags.VisitAll(func(f *pflag.Flag) {
 			if form, help := DescribeFlag(f); !f.Hidden {
-				forms, helps, width = append(forms, form), append(helps, help), max(width, len(form))
+				forms = append(forms, form)
+				helps = append(helps, help)
+				width = max(width, len(form))
 			}
 		})
 	}

@@ -46,7 +46,8 @@ func ArgsAsInUse(cmd *cobra.Command, args []string) error {
 func ArgumentErrorf(cmd *cobra.Command, format string, args ...any) error {
 	remedy := fmt.Sprintf("write '%s'", Synopsis(cmd))
 	for line := range strings.Lines(cmd.Example) {
-		if line = strings.TrimSpace(line); strings.HasPrefix(line, cmd.CommandPath()+" ") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, cmd.CommandPath()+" ") {
 			line, _, _ = strings.Cut(line, " >")
 			remedy += fmt.Sprintf(", as in '%s'", line)
 			break

@@ -79,7 +79,8 @@ func (s terminalSize) renderFrame(text string) string {
 	var lines []string
 	wrap := true
 	for line := range strings.Lines(text) {
-		if wrap = wrap && line != "\n"; !wrap {
+		wrap = wrap && line != "\n"
+		if !wrap {
 			lines = append(lines, s.truncateLine(line))
 			continue
 		}

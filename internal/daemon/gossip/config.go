@@ -62,7 +62,9 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	// With these values and saru's default lease, memberlist was measured to declare a crashed
 	// member dead in about half a second. A cluster with slower heartbeats can afford slower
 	// gossip too.
-	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = s.PingInterval, s.PingInterval/2, 3
+	c.ProbeInterval = s.PingInterval
+	c.ProbeTimeout = s.PingInterval / 2
+	c.SuspicionMult = 3
 	// Compression allocates 64 kB for each ping. Peers may still compress.
 	c.EnableCompression = false
 	c.TCPTimeout = 2 * time.Second
@@ -74,7 +76,10 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
-	c.Keyring, g.keys, g.keyPurpose, g.clusterName = ring, s.Keys, s.KeyPurpose, s.Cluster
+	c.Keyring = ring
+	g.keys = s.Keys
+	g.keyPurpose = s.KeyPurpose
+	g.clusterName = s.Cluster
 	if g.transport, err = openTransport(s.Bind, g.isKnownAddr); err != nil {
 		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindSettingName, s.Bind, err)
 	}
@@ -93,7 +98,10 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 }
 
 func (node *Node) setDelegates(c *memberlist.Config) {
-	c.Delegate, c.Events, c.Conflict, c.Alive = node, node, node, node
+	c.Delegate = node
+	c.Events = node
+	c.Conflict = node
+	c.Alive = node
 }
 
 // SetSeeds replaces Config.Seeds.

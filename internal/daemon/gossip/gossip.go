@@ -305,7 +305,8 @@ func (node *Node) updateMetadataWithin(wait time.Duration, change func(m *metada
 	node.mu.Lock()
 	defer node.mu.Unlock()
 	was := node.ownMeta
-	if change(&node.ownMeta); node.ownMeta == was {
+	change(&node.ownMeta)
+	if node.ownMeta == was {
 		return
 	}
 	node.metaChanged = true

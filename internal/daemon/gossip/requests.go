@@ -55,7 +55,8 @@ func (t *limitedTransport) routeConn(c *limitedConn) {
 		return
 	}
 	to := t.requestConns
-	if c.peeked = first; first[0] == memberlistFirstByte {
+	c.peeked = first
+	if first[0] == memberlistFirstByte {
 		to = t.gossipConns
 	}
 	select {

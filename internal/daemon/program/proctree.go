@@ -93,7 +93,8 @@ func timeInRunQueue(pid int) time.Duration {
 		_, _ = fmt.Sscan(string(text), &running, &waiting)
 		text, _ = os.ReadFile("/proc/" + pid + "/task/" + pid + "/children")
 		for child := range strings.FieldsSeq(string(text)) {
-			if budget--; budget > 0 {
+			budget--
+			if budget > 0 {
 				children = max(children, visit(child))
 			}
 		}

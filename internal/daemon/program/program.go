@@ -125,7 +125,10 @@ func (c Command) start() (*process, error) {
 		return nil, err
 	}
 	defer p.output.writeEnd.Close()
-	p.Env, p.Stdout, p.Stderr, p.WaitDelay = c.environment(), p.output.writeEnd, p.output.writeEnd, pipeCloseTimeout
+	p.Env = c.environment()
+	p.Stdout = p.output.writeEnd
+	p.Stderr = p.output.writeEnd
+	p.WaitDelay = pipeCloseTimeout
 	if c.SeparateStderr {
 		if p.stderr, err = newOutputBuffer(); err != nil {
 			return nil, err

@@ -173,7 +173,9 @@ func (keys *saruKeys) validate() (*Values, error) {
 		return nil, errors.New(`cluster.bind is not set: give the address that the others reach this node at, or "auto" for its entry in cluster.join`)
 	case c.Bind == "":
 		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
-		v.Nodes, v.OwnAddrs, v.IsAlone = []netip.Addr{loopback}, []netip.Addr{loopback}, true
+		v.Nodes = []netip.Addr{loopback}
+		v.OwnAddrs = []netip.Addr{loopback}
+		v.IsAlone = true
 	default:
 		own, err := v.addNode("cluster.bind", c.Bind)
 		if err != nil {

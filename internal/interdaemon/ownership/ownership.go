@@ -224,7 +224,10 @@ func isSamePlan(a, b partition.Plan) bool {
 	if !slices.Equal(a.VIPs, b.VIPs) || !slices.Equal(a.Services, b.Services) {
 		return false
 	}
-	a.VIPs, a.Services, b.VIPs, b.Services = nil, nil, nil, nil
+	a.VIPs = nil
+	a.Services = nil
+	b.VIPs = nil
+	b.Services = nil
 	return reflect.DeepEqual(a, b)
 }
 
@@ -265,7 +268,8 @@ func (s *share) noteBucketChanges(before *share, now time.Time) {
 // notePlanChange records the time if the share's services differ from those in before. Only
 // one earlier divider is kept, so the time of an older change is applied to all buckets.
 func (s *share) notePlanChange(before *share, now time.Time) {
-	if s.prevDivider, s.planChangedAt = before.prevDivider, before.planChangedAt; s.planHash == before.planHash {
+	s.prevDivider, s.planChangedAt = before.prevDivider, before.planChangedAt
+	if s.planHash == before.planHash {
 		return
 	}
 	for b, at := range s.bucketChangedAt {

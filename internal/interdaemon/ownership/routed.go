@@ -117,7 +117,8 @@ func newRoutedSet(reported []RoutedShare, withBuckets []*share, earlier []Routed
 	}
 	for _, s := range earlier {
 		s.Addresses = slices.DeleteFunc(slices.Clone(s.Addresses), isNamed)
-		if room -= len(s.Addresses); len(s.Addresses) > 0 && room >= 0 {
+		room -= len(s.Addresses)
+		if len(s.Addresses) > 0 && room >= 0 {
 			set.shares = append(set.shares, s)
 		}
 	}

@@ -23,7 +23,8 @@ type exemption = []byte
 func findExemptions(all []netlink.Addr, exemptable []addrset.Range) (found []exemption) {
 	for _, a := range all {
 		addr, _ := netip.AddrFromSlice(a.IP)
-		if addr = addr.Unmap(); a.LinkIndex != loopbackIndex && addrset.Contains(exemptable, addr) && len(found) < maxExemptions {
+		addr = addr.Unmap()
+		if a.LinkIndex != loopbackIndex && addrset.Contains(exemptable, addr) && len(found) < maxExemptions {
 			found = append(found, append(binary.NativeEndian.AppendUint32(nil, uint32(a.LinkIndex)), addr.AsSlice()...))
 		}
 	}

@@ -83,7 +83,10 @@ func (f *Filter) Close() (err error) {
 // The kernel may claim an address of exemptable on an interface that has it.
 func (f *Filter) Set(vips, exemptable []netip.Prefix, lans []Interface) error {
 	if !slices.Equal(vips, f.vips) || !slices.Equal(exemptable, f.exemptable) || !slices.Equal(lans, f.lans) {
-		f.vips, f.exemptable, f.lans, f.isOutdated = slices.Clone(vips), slices.Clone(exemptable), slices.Clone(lans), true
+		f.vips = slices.Clone(vips)
+		f.exemptable = slices.Clone(exemptable)
+		f.lans = slices.Clone(lans)
+		f.isOutdated = true
 	}
 	if !f.isOutdated {
 		return nil

@@ -47,10 +47,14 @@ type layout struct {
 }
 
 func newLayout(is4 bool, name string) layout {
-	family, keyType, hook := nftables.TableFamilyIPv6, nftables.TypeIP6Addr, nftables.ChainHookOutput
+	family := nftables.TableFamilyIPv6
+	keyType := nftables.TypeIP6Addr
+	hook := nftables.ChainHookOutput
 	if is4 {
 		const arpOutputHook = 1 // NF_ARP_OUT
-		family, keyType, hook = nftables.TableFamilyARP, nftables.TypeIPAddr, nftables.ChainHookRef(arpOutputHook)
+		family = nftables.TableFamilyARP
+		keyType = nftables.TypeIPAddr
+		hook = nftables.ChainHookRef(arpOutputHook)
 	}
 	return layout{
 		is4: is4, table: nftable.New(family, name),

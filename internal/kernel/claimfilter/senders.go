@@ -55,7 +55,8 @@ func chooseSenders(is4 bool, own []ownAddr, lans []Interface) (rules []senderRul
 			rule := senderRule{ifindex: lan.Index, sender: StandInSource(lan.MAC)}
 			for _, a := range own {
 				if a.ifindex == lan.Index {
-					if rule.sender = a.addr; a.addr.IsLinkLocalUnicast() {
+					rule.sender = a.addr
+					if a.addr.IsLinkLocalUnicast() {
 						break
 					}
 				}

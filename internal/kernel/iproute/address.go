@@ -28,7 +28,8 @@ type Address struct {
 func ParseAddress(text string) (a Address, err error) {
 	r := newWordReader(text)
 	ok := false
-	if a.Prefix, ok = parsePrefix(r.readValue()); !ok {
+	a.Prefix, ok = parsePrefix(r.readValue())
+	if !ok {
 		return a, errors.New("it must begin with an address, such as 10.9.0.100/24")
 	}
 	is4 := a.Prefix.Addr().Is4()

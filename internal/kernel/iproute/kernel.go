@@ -112,7 +112,9 @@ func (rt Route) toNetlink() (*netlink.Route, error) {
 			info.Flags = unix.RTNH_F_ONLINK
 		}
 		if len(rt.NextHops) == 1 {
-			route.LinkIndex, route.Gw, route.Flags = info.LinkIndex, info.Gw, info.Flags
+			route.LinkIndex = info.LinkIndex
+			route.Gw = info.Gw
+			route.Flags = info.Flags
 		} else {
 			route.MultiPath = append(route.MultiPath, info)
 		}
@@ -128,9 +130,16 @@ func (rule Rule) Delete(h *netlink.Handle) error { return ignoreAbsence(h.RuleDe
 
 func (rule Rule) toNetlink() *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Protocol, r.Priority = unix.AF_INET, Protocol, int(rule.Priority)
-	r.Src, r.Dst, r.IifName, r.OifName = toIPNet(rule.From), toIPNet(rule.To), rule.InputDevice, rule.OutputDevice
-	r.Invert, r.Type, r.Table = rule.IsInverted, rule.Action, int(rule.Table)
+	r.Family = unix.AF_INET
+	r.Protocol = Protocol
+	r.Priority = int(rule.Priority)
+	r.Src = toIPNet(rule.From)
+	r.Dst = toIPNet(rule.To)
+	r.IifName = rule.InputDevice
+	r.OifName = rule.OutputDevice
+	r.Invert = rule.IsInverted
+	r.Type = rule.Action
+	r.Table = int(rule.Table)
 	if rule.IsIPv6 {
 		r.Family = unix.AF_INET6
 	}

@@ -115,7 +115,9 @@ func (p *routeParser) takeTypeOrDestination(word string) bool {
 	if p.hasDestination || !isNetwork && !slices.Contains([]string{"default", "default6", "all", "any"}, word) {
 		return false
 	}
-	p.route.Destination, p.hasDestination, p.isIPv6 = network.Masked(), true, p.isIPv6 || word == "default6"
+	p.route.Destination = network.Masked()
+	p.hasDestination = true
+	p.isIPv6 = p.isIPv6 || word == "default6"
 	return true
 }
 

@@ -71,7 +71,8 @@ func ParseRule(text string) (rule Rule, err error) {
 
 func (r *wordReader) readMark() (mark, mask uint32) {
 	markText, maskText, hasMask := strings.Cut(r.readValue(), "/")
-	if mark, mask = r.parseNumber(markText, math.MaxUint32), math.MaxUint32; hasMask {
+	mark, mask = r.parseNumber(markText, math.MaxUint32), math.MaxUint32
+	if hasMask {
 		mask = r.parseNumber(maskText, math.MaxUint32)
 	}
 	return mark, mask

@@ -88,7 +88,8 @@ func (t *Table) Update(c *nftables.Conn, want Content) error {
 
 func (t *Table) queueRulesAndElements(c *nftables.Conn, want Content) (err error) {
 	for _, s := range want.Sets {
-		if s.Table = t.Table; !s.Dynamic {
+		s.Table = t.Table
+		if !s.Dynamic {
 			c.FlushSet(s.Set)
 			err = cmp.Or(err, c.SetAddElements(s.Set, s.Elements))
 		}
@@ -104,7 +105,9 @@ func (t *Table) queueRulesAndElements(c *nftables.Conn, want Content) (err error
 }
 
 func (t *Table) commit(c *nftables.Conn, want Content, queueErr error) error {
-	t.content, t.written, t.checkedGeneration = want, nil, 0
+	t.content = want
+	t.written = nil
+	t.checkedGeneration = 0
 	if err := cmp.Or(queueErr, c.Flush()); err != nil {
 		return fmt.Errorf("write the nftables table %s: %w", t.Name, err)
 	}

@@ -35,7 +35,9 @@ func newMessages(n int) messages {
 	m := messages{make([]mmsghdr, n), make([]unix.Iovec, n), make([]unix.RawSockaddrInet6, n)}
 	for i := range m.headers {
 		h := &m.headers[i].header
-		h.Name, h.Namelen, h.Iov = (*byte)(unsafe.Pointer(&m.addrs[i])), unix.SizeofSockaddrInet6, &m.buffers[i]
+		h.Name = (*byte)(unsafe.Pointer(&m.addrs[i]))
+		h.Namelen = unix.SizeofSockaddrInet6
+		h.Iov = &m.buffers[i]
 		h.SetIovlen(1)
 	}
 	return m

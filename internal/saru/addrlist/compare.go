@@ -76,7 +76,9 @@ func findReasonToGiveWay(ownName string, own List, others map[string]Director) f
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		d := others[name]
 		if text, since := d.FindInOtherShare(name, own.VIPs); text != "" && since.Before(own.Since) {
-			f.Impact, f.Message, f.Remedy = ownName+" leaves the share to the others", text, "give "+name+" the same shares, and reload it"
+			f.Impact = ownName + " leaves the share to the others"
+			f.Message = text
+			f.Remedy = "give " + name + " the same shares, and reload it"
 			return f
 		}
 		// A director that gives way has no clients, and must not keep out one that restarts.

@@ -63,7 +63,8 @@ func (c *ClusterScreen) Print(w io.Writer) error {
 				continue
 			}
 			shown = append(shown, problem)
-			if local.addProblem(&p, problem, now); d.Status != local {
+			local.addProblem(&p, problem, now)
+			if d.Status != local {
 				p.addParagraph("  seen by ", local.shortenNamesIn(d.Name))
 			}
 		}

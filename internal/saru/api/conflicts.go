@@ -35,7 +35,9 @@ func describeConflicts(ofHost []AddressConflict) (cause, remedy string) {
 	var addrs []string
 	var director, hostAddr string
 	for _, c := range ofHost {
-		addrs, director, hostAddr = append(addrs, c.Addr), cmp.Or(director, c.Director), cmp.Or(hostAddr, c.HostAddr)
+		addrs = append(addrs, c.Addr)
+		director = cmp.Or(director, c.Director)
+		hostAddr = cmp.Or(hostAddr, c.HostAddr)
 	}
 	slices.Sort(addrs)
 	claimed, host := fault.List(addrs, len(addrs)), ofHost[0].MAC

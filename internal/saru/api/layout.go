@@ -51,7 +51,8 @@ func (p *page) addTable(head []string, rows []tableRow) {
 			if widths[i] == 0 {
 				continue
 			}
-			if cell = makePrintable(cell); cell != "" {
+			cell = makePrintable(cell)
+			if cell != "" {
 				line += strings.Repeat(" ", start-printable.CountColumns(line))
 				if printable.CountColumns(cell) > widths[i] {
 					p.addParagraph(line, cell)
@@ -91,7 +92,9 @@ func fitColumns(head []string, rows []tableRow) (_ []int, hasShrunk bool) {
 		choices[i] = slices.Compact(choices[i])
 	}
 	for {
-		widths, total, widest := make([]int, len(head)), -columnGap, -1
+		widths := make([]int, len(head))
+		total := -columnGap
+		widest := -1
 		for i, c := range choices {
 			if len(c) == 0 {
 				continue

@@ -62,10 +62,14 @@ func listRoutedServers(members []MemberStatus) []bool {
 // countRoutesAsBuckets gives each director that serves one bucket of as many. The verdict's rules
 // about who has clients then hold for routes too.
 func (st *Status) countRoutesAsBuckets(s *verdict.Share) {
-	s.IsRouted, s.HasSingleOwner, s.TotalBuckets, s.OverlappingBuckets = true, false, 0, 0
+	s.IsRouted = true
+	s.HasSingleOwner = false
+	s.TotalBuckets = 0
+	s.OverlappingBuckets = 0
 	s.LacksElectedDirector = len(st.Share.PreferredOwners) > 0 && st.Share.Owner == ""
 	for i, serves := range listRoutedServers(st.Members) {
-		if s.Members[i].OpenBuckets = 0; serves {
+		s.Members[i].OpenBuckets = 0
+		if serves {
 			s.Members[i].OpenBuckets, s.TotalBuckets = 1, s.TotalBuckets+1
 		}
 	}
@@ -95,7 +99,8 @@ func (r *RouteStatus) text() string {
 	default:
 		text += "not announced"
 	}
-	if text += fmt.Sprintf("; %d packets/s", r.PacketsPerSecond); r.Probe != "" {
+	text += fmt.Sprintf("; %d packets/s", r.PacketsPerSecond)
+	if r.Probe != "" {
 		text += "; its own probes are " + r.Probe
 	}
 	return text
@@ -116,7 +121,8 @@ func (n *Node) addRoute(share *ShareSummary) {
 			n.State = r.State
 		}
 	}
-	if n.Route, n.ClientPercent = describeAnnouncement(n.member.Route), ""; all > 0 {
+	n.Route, n.ClientPercent = describeAnnouncement(n.member.Route), ""
+	if all > 0 {
 		n.ClientPercent = changes.FormatPercent(int(own), int(all))
 	}
 }

@@ -101,7 +101,8 @@ func (st *Status) addDirectors(p *page) {
 	nodesByShare := make([][]Node, len(shares))
 	head := []string{"DIRECTOR", "ADDRESS", "STATE"}
 	for i := range shares {
-		if nodesByShare[i] = st.ListNodes(&shares[i]); len(shares) == 1 && shares[0].Share.IsRouted() {
+		nodesByShare[i] = st.ListNodes(&shares[i])
+		if len(shares) == 1 && shares[0].Share.IsRouted() {
 			head = append(head, "ROUTE", "PACKETS/S")
 		} else if len(shares) == 1 {
 			head = append(head, "CLIENTS")
@@ -142,7 +143,8 @@ func (st *Status) addDirectors(p *page) {
 		row.cells = append(row.cells, weight, probes)
 		rows = append(rows, row)
 	}
-	if head = append(head, "WEIGHT", "PROBES"); !fitsPage(head, rows) {
+	head = append(head, "WEIGHT", "PROBES")
+	if !fitsPage(head, rows) {
 		// IPv6 addresses leave no room for the other columns.
 		for i := range rows {
 			if row := &rows[i]; row.cells[1] != "" {
@@ -245,7 +247,8 @@ func (s *StatusScreen) addLastChanges(p *page, now time.Time) {
 
 // formatTime returns the time of day, after the date unless that is today.
 func formatTime(t, now time.Time) string {
-	if t = t.Local(); t.Format(time.DateOnly) == now.Local().Format(time.DateOnly) {
+	t = t.Local()
+	if t.Format(time.DateOnly) == now.Local().Format(time.DateOnly) {
 		return t.Format(time.TimeOnly)
 	}
 	return t.Format(time.DateTime)

@@ -81,7 +81,9 @@ func (st *Status) VerdictInput() *verdict.Share {
 		s.Members = []verdict.Member{{Name: st.Node}}
 	}
 	self := &s.Members[0]
-	self.State, self.StateReason, self.IsWitness = st.State, cmp.Or(st.StateReason, self.StateReason), st.Role == "witness"
+	self.State = st.State
+	self.StateReason = cmp.Or(st.StateReason, self.StateReason)
+	self.IsWitness = st.Role == "witness"
 	return s
 }
 

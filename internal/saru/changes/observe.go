@@ -176,7 +176,9 @@ func (r *logReader) readState(e *Event) {
 		o.previous, o.failsProbes = previous, r.failsProbes[subject]
 		r.statesBySubject[subject] = append(r.statesBySubject[subject], o)
 	}
-	o.cause, o.detail, o.isJoining = max(o.cause, c), cmp.Or(detail, o.detail), e.NewValue == "joining"
+	o.cause = max(o.cause, c)
+	o.detail = cmp.Or(detail, o.detail)
+	o.isJoining = e.NewValue == "joining"
 	o.isProven = o.isProven || e.Kind == eventlog.KindClientService && c == causeRecovered
 	if own := r.stateAt(r.id.director, e.Time); c == causeUnreachable && own != nil {
 		o.isViewOfIsolated = own.cause == causeCannotServe && isWithin(sameChange, own.beganAt, e.Time)
@@ -344,7 +346,9 @@ func (o *observation) isRecent(e *Event) bool {
 
 // readNote reads the events that are neither states nor moves.
 func (r *logReader) readNote(e *Event) {
-	self, text, isTrouble := r.id.director, e.Text, e.IsTrouble
+	self := r.id.director
+	text := e.Text
+	isTrouble := e.IsTrouble
 	if e.Kind == eventlog.KindProblem {
 		r.readProblem(e)
 	}

@@ -63,7 +63,9 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.events, e.onVIPsTaken, e.onOpenBucketsChanged = c.Events, c.OnVIPsTaken, c.OnOpenBucketsChanged
+	e.events = c.Events
+	e.onVIPsTaken = c.OnVIPsTaken
+	e.onOpenBucketsChanged = c.OnOpenBucketsChanged
 	e.onPingNeeded, e.onPunctualPeersChanged = c.OnPingNeeded, c.OnPunctualPeersChanged
 	e.wantsRealtime = c.UseRealtimePriority
 	e.firstJoin = firstJoinHold{isPossible: c.HoldsFirstJoin, isOn: c.HoldsFirstJoin}

@@ -110,7 +110,9 @@ func (e *Engine) endPlanChangeClosure(now time.Duration) {
 func (e *Engine) replaceCore(now time.Duration, shape, addressless uint64) {
 	own := e.core.Snapshot(now)
 	e.heartbeatNumberOffset += own.N
-	e.coreConfig.Incarnation, e.coreConfig.Shape, e.coreConfig.Addressless.Shape = newIncarnation(), shape, addressless
+	e.coreConfig.Incarnation = newIncarnation()
+	e.coreConfig.Shape = shape
+	e.coreConfig.Addressless.Shape = addressless
 	// The weight may have changed since the start.
 	e.coreConfig.Weight = uint16(own.Members[0].Weight)
 	e.core = e.core.Successor(e.coreConfig, now)

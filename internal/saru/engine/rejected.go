@@ -75,7 +75,8 @@ func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name, why 
 func (l *rejectedSenderList) recent(now time.Duration) []api.RejectedPeer {
 	out := []api.RejectedPeer{}
 	for _, o := range l.entries {
-		if o.SecondsSinceLastSeen = (now - o.lastSeenAt).Seconds(); now-o.lastSeenAt <= rejectedSenderLifetime {
+		o.SecondsSinceLastSeen = (now - o.lastSeenAt).Seconds()
+		if now-o.lastSeenAt <= rejectedSenderLifetime {
 			out = append(out, o.RejectedPeer)
 		}
 	}

@@ -60,7 +60,9 @@ func (s *selfCheck) detectFaults(now time.Duration, c selfCheckCounters) []fault
 	report := func(source fault.Source, isActive bool, impact, message, remedy string) fault.Fault {
 		f := fault.Fault{Source: source, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent}
 		if isActive {
-			f.Impact, f.Message, f.Remedy = impact, message, remedy
+			f.Impact = impact
+			f.Message = message
+			f.Remedy = remedy
 		}
 		return f
 	}

@@ -35,7 +35,8 @@ func (e *Engine) Run(ctx context.Context) error {
 	defer stopLeave()
 	close(e.ready)
 	e.withTurnLock(func() {
-		if e.nextTickAt = e.now(); e.realtimeRefusalReason != "" {
+		e.nextTickAt = e.now()
+		if e.realtimeRefusalReason != "" {
 			e.core.KeepLongLease()
 		}
 	})

@@ -152,7 +152,8 @@ func (p *trackedProblem) makeEvent() eventlog.Event {
 		Time: p.changedAt.Round(0), Kind: eventlog.KindProblem, Fault: p.kind(), OldValue: p.recorded.Cause, NewValue: p.current.Cause,
 		Effect: p.current.Effect, IsDegrading: p.current.IsDegrading || p.current.Cause == "" && p.recorded.IsDegrading, IsTrouble: p.current.Cause != "",
 	}
-	if e.Text = "resolved: " + e.OldValue; e.IsTrouble {
+	e.Text = "resolved: " + e.OldValue
+	if e.IsTrouble {
 		e.Text = e.NewValue + "; " + e.Effect
 	}
 	return e

@@ -103,14 +103,17 @@ type lister struct {
 }
 
 func (l *lister) add(o Opening) {
-	o.Ports, o.From, o.To = mergePorts(o.Ports), mergeNetworks(o.From), mergeNetworks(o.To)
+	o.Ports = mergePorts(o.Ports)
+	o.From = mergeNetworks(o.From)
+	o.To = mergeNetworks(o.To)
 	l.openings = append(l.openings, o)
 }
 
 // addBetweenNodes opens a daemon's ports for its peers, which also send to the group if that is
 // valid. The own address is among the peers, so that one set of rules fits all nodes.
 func (l *lister) addBetweenNodes(daemon string, ports []Ports, peers []netip.Prefix, group netip.Addr) {
-	if peers = slices.DeleteFunc(peers, func(p netip.Prefix) bool { return p.Addr().IsLoopback() }); len(peers) == 0 {
+	peers = slices.DeleteFunc(peers, func(p netip.Prefix) bool { return p.Addr().IsLoopback() })
+	if len(peers) == 0 {
 		return
 	}
 	l.usesMulticast = l.usesMulticast || group.IsValid()
@@ -157,7 +160,8 @@ func (l *lister) addSaru() {
 	var ports []Ports
 	var group netip.Addr
 	for _, s := range l.Saru.Shares {
-		if ports = append(ports, gossipPorts(s.BindAddr.Port())...); !s.Mode.IsRouted() {
+		ports = append(ports, gossipPorts(s.BindAddr.Port())...)
+		if !s.Mode.IsRouted() {
 			group = transport.MulticastGroupOf(membership.ClusterID(s.ClusterName))
 		}
 	}
@@ -357,7 +361,9 @@ func (l *lister) addRouters() {
 	o := Opening{Purpose: "BGP and BFD", Ports: []Ports{onePort(tcp, bgpPort), onePort(udp, bfdPort)}}
 	o.Hook, o.From = Input, neighbours
 	l.add(o)
-	o.Hook, o.From, o.To = Output, nil, neighbours
+	o.Hook = Output
+	o.From = nil
+	o.To = neighbours
 	l.add(o)
 }
 

@@ -96,7 +96,8 @@ func (r *rule) formatNft() string {
 	if r.protocol == icmpv6 {
 		field = "icmpv6 type"
 	}
-	if w.add(field, formatNftSet(ports)); len(ports) == 0 {
+	w.add(field, formatNftSet(ports))
+	if len(ports) == 0 {
 		// nft knows these names even without /etc/protocols.
 		w.add("meta l4proto", strings.Replace(r.protocol, icmpv6, "icmpv6", 1))
 	}

@@ -171,7 +171,9 @@ type rule struct {
 // split returns the rules of o for a family. There are none if o has only the other family.
 func (o Opening) split(f family) (rules []rule) {
 	r := rule{Opening: o, family: f}
-	r.From, r.To, r.Ports = f.filter(o.From), f.filter(o.To), nil
+	r.From = f.filter(o.From)
+	r.To = f.filter(o.To)
+	r.Ports = nil
 	if len(r.From) == 0 && len(o.From) > 0 || len(r.To) == 0 && len(o.To) > 0 {
 		return nil
 	}

@@ -46,10 +46,12 @@ func (r *simpleRule) formatUfw() string {
 	if r.ports.First != 0 {
 		ports = r.ports.formatRange(":")
 	}
-	if w.add("from", cmp.Or(r.from, "any")); r.HasSourcePorts {
+	w.add("from", cmp.Or(r.from, "any"))
+	if r.HasSourcePorts {
 		w.add("port", ports)
 	}
-	if w.add("to", cmp.Or(r.to, "any")); !r.HasSourcePorts {
+	w.add("to", cmp.Or(r.to, "any"))
+	if !r.HasSourcePorts {
 		w.add("port", ports)
 	}
 	return w.String()

@@ -61,7 +61,8 @@ func (c *floodVoteCounter) tally(now time.Duration, others []string, clientsFail
 		c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
 		c.vetoUntil = now + c.lastVetoDuration
 	}
-	if yes, whyNot = c.findReasonAgainstFlooding(now, others, clientsFail); whyNot != "" {
+	yes, whyNot = c.findReasonAgainstFlooding(now, others, clientsFail)
+	if whyNot != "" {
 		c.lastReasonAgainstAt = now
 	} else if now-c.lastReasonAgainstAt < floodAgreementDuration {
 		whyNot = reasonFloodingUnconfirmed

@@ -24,7 +24,8 @@ type hostList [maxClientHosts]netip.Addr
 // add makes a the newest host, and reports whether it is new in the list.
 func (l *hostList) add(a netip.Addr) (isNew bool) {
 	i := slices.Index(l[:], a)
-	if isNew = i < 0; isNew {
+	isNew = i < 0
+	if isNew {
 		i = len(l) - 1
 	}
 	copy(l[1:], l[:i])
@@ -96,11 +97,15 @@ func (t *evidenceTally) findEvidence(now time.Duration, peers []membership.Membe
 func describeSplit(members []membership.MemberInfo, device string) (f fault.Fault, isTie bool) {
 	own := members[0].LAN
 	var across []string
-	ours, theirs, anyServes := own.Evidence, membership.NoFramesMissing, false
+	ours := own.Evidence
+	theirs := membership.NoFramesMissing
+	anyServes := false
 	for _, m := range members[1:] {
 		switch {
 		case m.IsAcrossSplit:
-			across, theirs, anyServes = append(across, m.Name), max(theirs, m.LAN.Evidence), anyServes || !m.LAN.IsCutOff
+			across = append(across, m.Name)
+			theirs = max(theirs, m.LAN.Evidence)
+			anyServes = anyServes || !m.LAN.IsCutOff
 		case m.Heard && !m.AreFramesMissing && m.LAN.Evidence <= membership.HearsClients:
 			ours = max(ours, m.LAN.Evidence)
 		}

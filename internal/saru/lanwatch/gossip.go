@@ -34,7 +34,8 @@ func (c *gossipCheck) findFault(peers []membership.MemberInfo, gossiped map[stri
 		if _, inGossip := gossiped[m.Name]; inGossip || !m.Heard || m.State == "unreachable" {
 			continue
 		}
-		if rounds[m.Name] = c.missingRoundsByName[m.Name] + 1; rounds[m.Name] > missingGossipRoundsForFault {
+		rounds[m.Name] = c.missingRoundsByName[m.Name] + 1
+		if rounds[m.Name] > missingGossipRoundsForFault {
 			missing = append(missing, m.Name)
 		}
 	}

@@ -303,7 +303,9 @@ func (p *Pinger) sendUrgentPings(ctx context.Context) error {
 // send sends the newest round's token and a suffix to all nodes.
 func (p *Pinger) send(suffix []byte) error {
 	p.mu.Lock()
-	q, conn, nodes := p.recentRounds[0], p.conn, p.pingNodes
+	q := p.recentRounds[0]
+	conn := p.conn
+	nodes := p.pingNodes
 	p.mu.Unlock()
 	m := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: icmpEchoID(), Seq: int(q.seq), Data: append(q.token[:], suffix...)}}
 	b, err := m.Marshal(nil)

@@ -51,7 +51,8 @@ func (c *stormControlCheck) compareByteCounts(own gossip.FloodedTraffic, peers m
 		c.lowTrafficWindows, c.faultMessage = 0, ""
 		return ""
 	}
-	if c.lowTrafficWindows++; c.lowTrafficWindows == lowTrafficWindowsForFault {
+	c.lowTrafficWindows++
+	if c.lowTrafficWindows == lowTrafficWindowsForFault {
 		// The message keeps its first figure, because each new text would count as a new problem.
 		c.faultMessage = fmt.Sprintf("it receives only %d %% of the flooded traffic that %s receives", own.Bytes*100/most, by)
 	}

@@ -46,7 +46,8 @@ func (w *Watcher) WatchSubnets(ctx context.Context, device string, mode settings
 			}
 		}
 		f := fault.Fault{Source: fault.SourceSubnets}
-		if suspects = behind; len(names) > 0 {
+		suspects = behind
+		if len(names) > 0 {
 			f.Impact, f.Remedy = "most clients may get nothing", settings.AdviceForSeveralSubnets
 			f.Message = fmt.Sprintf("a router is between %s and %s, and mode %s needs all directors on one LAN", device, joinNames(names), mode)
 		}

@@ -72,7 +72,9 @@ func (w *Watcher) WatchFlooding(ctx context.Context) error {
 		case !missing:
 			since = time.Now()
 		case time.Since(since) >= noFloodingFaultDelay:
-			f.Impact, f.Message, f.Remedy = "clients may get nothing", noFloodingMessage, noFloodingRemedy
+			f.Impact = "clients may get nothing"
+			f.Message = noFloodingMessage
+			f.Remedy = noFloodingRemedy
 		}
 		w.Engine.SetFault(ctx, f)
 	}

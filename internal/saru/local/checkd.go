@@ -132,7 +132,9 @@ func (m *CheckdMonitor) handlePoll(ctx context.Context, start, now time.Time, s 
 	if isGone {
 		stale.Message, stale.Remedy = "checkd does not answer", m.remedyForAbsence()
 	} else if m.isStarting {
-		stale.Message, stale.Remedy, stale.delay = "checkd has not finished its start", "see checkd's log if this lasts", maxCheckdStartTime
+		stale.Message = "checkd has not finished its start"
+		stale.Remedy = "see checkd's log if this lasts"
+		stale.delay = maxCheckdStartTime
 	}
 	// A stale table harms clients only if a server fails, but a move without syncd ends
 	// connections for certain. A share that has left stays away, for the same reason.

@@ -18,7 +18,9 @@ const unsharedServiceDelay = 3 * time.Second
 // findKernelError returns the finding of a checkd that cannot write the share's services.
 func findKernelError(s *checkdapi.Summary) (f finding) {
 	if s.KernelError != "" {
-		f.Message, f.Remedy, f.delay = "checkd cannot update IPVS: "+s.KernelError, "see 'checkd status' and the kernel's log", retryDelay
+		f.Message = "checkd cannot update IPVS: " + s.KernelError
+		f.Remedy = "see 'checkd status' and the kernel's log"
+		f.delay = retryDelay
 	}
 	return f
 }
@@ -86,7 +88,9 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	}
 	switch {
 	case s.ReachesNoServer:
-		unreachable.DegradeKind, unreachable.FailsClients, unreachable.Impact = fault.DegradeAsOutage, true, "its clients get no answer"
+		unreachable.DegradeKind = fault.DegradeAsOutage
+		unreachable.FailsClients = true
+		unreachable.Impact = "its clients get no answer"
 		unreachable.Message = "it reaches no real server, although other directors do"
 	case s.UnreachableServersProblem != "":
 		unreachable.Message = "checkd: " + s.UnreachableServersProblem

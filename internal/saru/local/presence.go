@@ -60,7 +60,8 @@ func (p *presence) IsExpected() bool {
 func (p *presence) Reload(isConfigured bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isConfigured = isConfigured; p.failedPolls == 0 {
+	p.isConfigured = isConfigured
+	if p.failedPolls == 0 {
 		return
 	}
 	p.wasSeen = false
@@ -79,10 +80,14 @@ func (p *presence) recordPoll(start, now time.Time, isAnswered bool) {
 				p.log.Warn("cannot note that a daemon runs; saru will not miss it after a restart", "daemon", p.name, "err", err)
 			}
 		}
-		p.wasSeen, p.hasAnswered, p.failedPolls, p.isSilent = true, true, 0, false
+		p.wasSeen = true
+		p.hasAnswered = true
+		p.failedPolls = 0
+		p.isSilent = false
 		return
 	}
-	if p.failedPolls++; p.failedPolls == 1 {
+	p.failedPolls++
+	if p.failedPolls == 1 {
 		p.silentSince = start
 	}
 	timeout := firstAnswerTimeout

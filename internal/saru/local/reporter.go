@@ -72,7 +72,8 @@ func (r *reporter) update(ctx context.Context, now time.Time, findings []finding
 		if now.Sub(since) < f.delay && !r.reported[key].IsActive() {
 			continue
 		}
-		if reported[key] = f.Fault; r.reported[key] != f.Fault {
+		reported[key] = f.Fault
+		if r.reported[key] != f.Fault {
 			r.setFault(ctx, f.Fault)
 		}
 	}

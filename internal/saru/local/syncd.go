@@ -128,7 +128,10 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	m.recordPoll(start, now, st != nil)
 	poll := SyncdPoll{EndedAt: now, IsDelayOver: uptime >= m.maxWaitForSyncd}
 	if st != nil {
-		poll.IsAnswered, poll.IsSynced, poll.HearsNoPeer, poll.HearsPeer = true, st.Synced, st.HearsNoPeer, st.countLivePeers() > 0
+		poll.IsAnswered = true
+		poll.IsSynced = st.Synced
+		poll.HearsNoPeer = st.HearsNoPeer
+		poll.HearsPeer = st.countLivePeers() > 0
 	}
 	m.lastPoll.Store(&poll)
 	isGone := m.isGone()
@@ -209,7 +212,8 @@ func (m *SyncdMonitor) decideJoinRule(st *syncdStatus, uptime time.Duration) (ru
 		}
 		return rule, "no syncd answers"
 	case !st.Synced:
-		if rule = fault.JoinIfAlone; uptime < coldStartSyncWait {
+		rule = fault.JoinIfAlone
+		if uptime < coldStartSyncWait {
 			rule = fault.JoinNever
 		}
 		return rule, "syncd is not synced yet" + api.ReasonSuffix(st.Degraded)

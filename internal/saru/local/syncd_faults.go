@@ -119,7 +119,8 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 			"start it, or check the firewall, the key and the directors that 'syncd check' lists; "+seeFirewallRules+" for its port")
 	}
 	// A stale table may still have services that the operator has removed.
-	if slices.Sort(lacked); len(lacked) > 0 && !others.MayHaveStaleTables {
+	slices.Sort(lacked)
+	if len(lacked) > 0 && !others.MayHaveStaleTables {
 		lacked = slices.Compact(lacked)
 		all = append(all, finding{Fault: fault.Fault{
 			Source: fault.SourceServices, Subject: "lacked", Effect: fault.EffectDegrade, FailsClients: true,

@@ -100,14 +100,18 @@ func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 			c.eventName = "taken"
 		}
 		t.openBuckets, t.hasBucketZero = t.openBuckets+e.BucketCount, t.hasBucketZero || hasFirst
-		t.bucketsAssignedReason, t.bucketsRemovedReason, t.isChangingDivision = "", "", false
+		t.bucketsAssignedReason = ""
+		t.bucketsRemovedReason = ""
+		t.isChangingDivision = false
 	case membership.Closed.String():
 		t.openBuckets, t.hasBucketZero = t.openBuckets-e.BucketCount, t.hasBucketZero && !hasFirst
 		c.eventName, c.reason = t.applyBucketsClosed(e)
 	case membership.MasterChanged.String():
 		// A joining director briefly knows no master, which is no change.
 		if e.Node != "" && e.Node != t.master {
-			t.master, c.eventName, c.affectedMember = e.Node, "master", e.Node
+			t.master = e.Node
+			c.eventName = "master"
+			c.affectedMember = e.Node
 		}
 	case membership.StateChanged.String():
 		c.eventName, c.affectedMember = t.applyStateChange(e), e.Node

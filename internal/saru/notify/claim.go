@@ -42,7 +42,8 @@ func (g *resourceGroup) waitUntilSoleClaimant(ctx context.Context) bool {
 			g.setClaimsResources(true)
 			return true
 		}
-		if slices.Sort(claimants); overdue {
+		slices.Sort(claimants)
+		if overdue {
 			g.setFault("resources", waitError{fmt.Errorf("waiting for %s to stop them; see 'saru status %s'", strings.Join(claimants, " and "), claimants[0])})
 		}
 		time.Sleep(pause)

@@ -60,7 +60,9 @@ func describeFailure(key string, err error) (impact, remedy string) {
 func (n *Notifier) setStartFailed(resource string) {
 	f := fault.Fault{Source: fault.SourceResourceScripts, Effect: fault.EffectDegrade}
 	if resource != "" {
-		f.Impact, f.Message, f.Remedy = "clients would miss a resource here", "resource "+resource+" did not start", "repair it, then reload saru"
+		f.Impact = "clients would miss a resource here"
+		f.Message = "resource " + resource + " did not start"
+		f.Remedy = "repair it, then reload saru"
 	}
 	n.cluster.SetFault(f)
 }

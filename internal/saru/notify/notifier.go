@@ -166,12 +166,14 @@ func (n *Notifier) followEvents(ctx context.Context) {
 				// That director may have been cut off rather than dead, and have taken the role.
 				task.Wake(n.rivalSignal)
 			}
-			if seq = e.Seq; c.role() != latest.role() {
+			seq = e.Seq
+			if c.role() != latest.role() {
 				latest = c
 			}
 			switch {
 			case e.Kind == eventlog.KindDivisionChange || e.Kind == eventlog.KindPacketFilter && hold == nil:
-				if holdCause = e.Kind; hold == nil {
+				holdCause = e.Kind
+				if hold == nil {
 					hold = time.After(reopenGracePeriod)
 				}
 			case e.Kind == membership.Opened.String(), holdCause == eventlog.KindPacketFilter && t.mayLoseBucketsBy(&e):

@@ -28,7 +28,8 @@ func (s *repeatSchedule) noteRival(now time.Time, timeout time.Duration) {
 // recordRun records a run that lasted from began to ended, and returns the pause before the next.
 func (s *repeatSchedule) recordRun(began, ended time.Time, hasFailed bool, interval time.Duration) time.Duration {
 	pause := interval
-	if s.retryDelay = min(max(2*s.retryDelay, firstRetryDelay), interval); hasFailed {
+	s.retryDelay = min(max(2*s.retryDelay, firstRetryDelay), interval)
+	if hasFailed {
 		pause = s.retryDelay
 	} else {
 		s.retryDelay = 0

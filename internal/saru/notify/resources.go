@@ -49,11 +49,13 @@ func (n *Notifier) manageResources(ctx context.Context) {
 	for pause := minRetryDelay; ; {
 		var retry <-chan time.Time
 		err := g.applyRole(ctx, c)
-		if n.setFault("resources", err); err != nil {
+		n.setFault("resources", err)
+		if err != nil {
 			retry, pause = time.After(pause), min(2*pause, maxRetryDelay)
 		}
 		if err != nil && !exitDeadline.IsZero() && c.role() != roleMaster {
-			if pause = minRetryDelay; !isUnfinished(err) {
+			pause = minRetryDelay
+			if !isUnfinished(err) {
 				failedStops++
 			}
 			if failedStops == maxFailedStopsAtExit || time.Now().After(exitDeadline) {
@@ -65,7 +67,9 @@ func (n *Notifier) manageResources(ctx context.Context) {
 		select {
 		case <-retry:
 		case <-stopping:
-			stopping, exitDeadline, pause = nil, time.Now().Add(maxWaitAtExit), minRetryDelay
+			stopping = nil
+			exitDeadline = time.Now().Add(maxWaitAtExit)
+			pause = minRetryDelay
 		case <-n.reloadSignal:
 			pause = minRetryDelay
 			n.setStartFailed("")
@@ -125,7 +129,8 @@ func (g *resourceGroup) setScripts(ctx context.Context, c statusChange, scripts 
 // would interrupt the service. In other modes a resource that fails everywhere would pile all
 // clients on one director.
 func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
-	if g.isSoleClaimant = g.isSoleClaimant || g.waitUntilSoleClaimant(ctx); !g.isSoleClaimant {
+	g.isSoleClaimant = g.isSoleClaimant || g.waitUntilSoleClaimant(ctx)
+	if !g.isSoleClaimant {
 		return nil
 	}
 	for ; g.scriptsStarted < len(g.scripts); g.scriptsStarted++ {

@@ -132,7 +132,9 @@ func (r *roleRunner) runScript(ctx context.Context, key string, c statusChange, 
 		return
 	}
 	r.detachedSlots <- struct{}{}
-	command, turn, ended := r.buildCommand(c, args, more...), r.turn, make(chan struct{})
+	command := r.buildCommand(c, args, more...)
+	turn := r.turn
+	ended := make(chan struct{})
 	command.Timeout = 0
 	// A script that never ends must not excuse a missing server for ever.
 	endStarting := sync.OnceFunc(r.markStarting())

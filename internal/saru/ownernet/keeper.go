@@ -46,7 +46,8 @@ func (k *Keeper) SetOwner(isOwner bool) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.releaseAt = (time.Time{}); k.isOwner != isOwner {
+	k.releaseAt = (time.Time{})
+	if k.isOwner != isOwner {
 		k.isOwner = isOwner
 		k.updateLocked()
 	}

@@ -85,7 +85,8 @@ type outcome struct {
 func (r *Registry) set(share int, entries []iproute.Entry) (o outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.wantedByShare[share] = entries; len(entries)+len(r.added) == 0 {
+	r.wantedByShare[share] = entries
+	if len(entries)+len(r.added) == 0 {
 		return o
 	}
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)

@@ -73,7 +73,8 @@ func listShare(l *checklist.List, s *settings.Share) {
 		return
 	}
 	label := fmt.Sprint("share ", s.ID)
-	if l.Notef(label, "%s", describeShare(s)); s.HasAddresses() && !s.Mode.IsRouted() {
+	l.Notef(label, "%s", describeShare(s))
+	if s.HasAddresses() && !s.Mode.IsRouted() {
 		mac := s.MAC
 		if s.Mode.UsesSharedMAC() {
 			mac = s.SharedMAC
@@ -158,7 +159,9 @@ func strayVIPsError(all []strayVIP, isLocalOnOwner bool) error {
 	for _, a := range all {
 		addrs = append(addrs, a.prefix.Addr())
 	}
-	first, pronoun, harm := all[0], addrs.choose("it", "them"), "which then gets all clients"
+	first := all[0]
+	pronoun := addrs.choose("it", "them")
+	harm := "which then gets all clients"
 	if isLocalOnOwner {
 		harm = "which keeps " + pronoun + " as a standby"
 	}
@@ -193,7 +196,8 @@ func listKeyLifetime(l *checklist.List, cfg *settings.Config) {
 	if !slices.Contains(s.JoinAddrs, s.BindAddr) {
 		nodes++
 	}
-	if nodes = max(nodes, len(s.Voters)); nodes > 1 {
+	nodes = max(nodes, len(s.Voters))
+	if nodes > 1 {
 		add, days := l.Detailf, cfg.GossipKeyLifetimeDays(nodes)
 		if days < 365 {
 			add = l.Notef

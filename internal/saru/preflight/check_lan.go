@@ -97,10 +97,14 @@ func exchangeFloodTestFrames(s *settings.Share) (h floodTestResult, err error) {
 // listFloodTestResult tests whether frames to the shared MAC arrive, or broadcasts in the modes
 // that need only those. served means that a running director already answers ARP with the shared MAC.
 func listFloodTestResult(l *checklist.List, s *settings.Share, served bool) {
-	label, what, add := "flooding", fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC), l.Notef
+	label := "flooding"
+	what := fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC)
+	add := l.Notef
 	if s.Mode.UsesOwnMAC() {
 		// Every LAN on which ARP works carries them.
-		label, what, add = "broadcasts", "broadcast frames", l.Detailf
+		label = "broadcasts"
+		what = "broadcast frames"
+		add = l.Detailf
 	}
 	h, err := exchangeFloodTestFrames(s)
 	names := slices.Sorted(maps.Keys(h.directorsHeard))

@@ -28,7 +28,8 @@ func checkRoutedServices(l *checklist.List, cfg *settings.Config, configured []h
 	// A share on a LAN does not start in sloppy mode.
 	isSloppyAdvised := !sloppy.TCP
 	for _, s := range cfg.Shares {
-		if isSloppyAdvised = isSloppyAdvised && (!s.UsesIPVS || isChecked(s) && services.GainsFromSloppyTCP(s, all)); !isChecked(s) {
+		isSloppyAdvised = isSloppyAdvised && (!s.UsesIPVS || isChecked(s) && services.GainsFromSloppyTCP(s, all))
+		if !isChecked(s) {
 			continue
 		}
 		for _, f := range services.CheckRoutedRules(s, all, sloppy) {

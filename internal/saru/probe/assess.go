@@ -117,7 +117,8 @@ func combineViews(name string, reports map[string]Report) Assessment {
 		// only the reporters' own views of other directors count.
 		comparers = a.Reporters
 	}
-	if a.WorkingPeer = findServingPeer(name, comparers, reports); a.WorkingPeer == "" && reports[name].LANReach == HearsNoLANHost {
+	a.WorkingPeer = findServingPeer(name, comparers, reports)
+	if a.WorkingPeer == "" && reports[name].LANReach == HearsNoLANHost {
 		i := slices.IndexFunc(a.Reporters, func(who string) bool { return reports[who].LANReach == HearsLANHosts && !reports[who].HasReducedShare })
 		if i >= 0 {
 			a.WorkingPeer = a.Reporters[i]

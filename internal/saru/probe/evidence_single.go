@@ -143,7 +143,8 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 	e.result = e.sumUpProbes(in.ReportsByPath)
 	if e.owner.Notice.IsStartingServer {
 		// A server that answers already does not depend on the program.
-		if e.judgeOwnerFrom = now + viewDelay; e.result != ownerAnswered {
+		e.judgeOwnerFrom = now + viewDelay
+		if e.result != ownerAnswered {
 			e.judgeOwnerFrom += serverWarmUpTime
 		}
 	} else if e.owner.Name != previous.Name || e.owner.Notice.IsListening && !previous.Notice.IsListening {
@@ -187,7 +188,9 @@ func (e *ownerEvidence) doProbesMissOutage() bool {
 func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 	e.ownNotice = OwnerNotice{IsListening: in.Listener == Listening, IsStartingServer: in.IsStartingServer, ListensWithoutPrograms: e.listensWithoutPrograms}
 	e.peerListensWithoutPrograms = false
-	e.owner, e.isOwner, e.hasFitStandby = SingleModeDirector{}, false, false
+	e.owner = SingleModeDirector{}
+	e.isOwner = false
+	e.hasFitStandby = false
 	for _, d := range in.Directors {
 		isSelf := d.Name == in.Name
 		if isSelf {

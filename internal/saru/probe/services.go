@@ -97,7 +97,11 @@ func (s *serviceRecord) addAcceptance() {
 	}
 }
 
-func (s *serviceRecord) recover() { s.history, s.score, s.isFailing = 0, 0, false }
+func (s *serviceRecord) recover() {
+	s.history = 0
+	s.score = 0
+	s.isFailing = false
+}
 
 // acceptedRun returns how many of the last connections were accepted in a row.
 func (s *serviceRecord) acceptedRun() int { return bits.TrailingZeros64(s.history) }

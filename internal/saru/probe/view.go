@@ -233,7 +233,9 @@ func (r *peerRecord) addBatch(now time.Duration, results []result) {
 		return
 	}
 	if r.consecutiveFailedSYNs == 0 {
-		r.firstFailedSYNSentAt, r.untried, r.synsResetByServer = r.batchSentAt, firstServices(len(r.services)), 0
+		r.firstFailedSYNSentAt = r.batchSentAt
+		r.untried = firstServices(len(r.services))
+		r.synsResetByServer = 0
 	}
 	for _, p := range results {
 		if p.Kind == SYNProbe && !p.isExtra {
@@ -260,12 +262,14 @@ func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
 			continue
 		}
 		s := &r.services[p.ServiceIndex]
-		switch s.wasLastAccepted = p.outcome == OutcomeAccepted; {
+		s.wasLastAccepted = p.outcome == OutcomeAccepted
+		switch {
 		case s.wasLastAccepted:
 			s.addAcceptance()
 			r.scatter = max(0, r.scatter-1)
 		case wasAnyAccepted:
-			if s.addFailure(); worked.Has(p.ServiceIndex) {
+			s.addFailure()
+			if worked.Has(p.ServiceIndex) {
 				r.scatter = min(r.scatter+failureWeight, maxScatter)
 			}
 		case isFirstFailure && !p.isExtra:
@@ -300,9 +304,13 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 		r.addTimeout(now, a)
 		return
 	}
-	r.consecutiveTimeouts, r.synTimeouts, r.lastAnsweredService = 0, 0, a.ServiceIndex
+	r.consecutiveTimeouts = 0
+	r.synTimeouts = 0
+	r.lastAnsweredService = a.ServiceIndex
 	if a.Kind == ACKProbe {
-		r.ackTimeouts, r.firewallDropsACKProbes, r.ackAnsweredAt = 0, false, now
+		r.ackTimeouts = 0
+		r.firewallDropsACKProbes = false
+		r.ackAnsweredAt = now
 		// The director is back, but whether it serves is not known yet.
 		if r.view == ViewSilent {
 			r.view = ViewUnknown
@@ -311,7 +319,9 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	}
 	if o == OutcomeAccepted {
 		r.firewallDropsACKProbes = r.firewallDropsACKProbes || r.ackTimeouts >= 2
-		r.consecutiveFailedSYNs, r.synsResetByDirector, r.hasClosedPortReplied = 0, 0, !r.rules.expectsSYNACK
+		r.consecutiveFailedSYNs = 0
+		r.synsResetByDirector = 0
+		r.hasClosedPortReplied = !r.rules.expectsSYNACK
 		r.view = ViewServing
 		return
 	}
@@ -319,7 +329,10 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	if o != ResetByDirector {
 		r.synsResetByServer++
 		r.synsResetByDirector = 0
-	} else if r.synsResetByDirector++; r.synsResetByDirector == 1 {
+	} else {
+		r.synsResetByDirector++
+	}
+	if r.synsResetByDirector == 1 {
 		r.firstResetSYNSentAt = r.batchSentAt
 	}
 	switch {
@@ -356,7 +369,8 @@ func (r *peerRecord) awaitsMoreFailures() bool {
 // addTimeout records that a probe got no reply. An unanswered SYN may be a real server's
 // fault. So the director counts as ViewSilent only if it does not reset ACK probes either.
 func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
-	if r.consecutiveTimeouts++; r.consecutiveTimeouts == 1 {
+	r.consecutiveTimeouts++
+	if r.consecutiveTimeouts == 1 {
 		r.firstTimeoutSentAt = r.batchSentAt
 	}
 	if a.Kind == ACKProbe {

@@ -161,7 +161,8 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		r := sc.recordByDirector[name]
 		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
 		sc.forgetOldResults(now, r, d, &c)
-		if r.hasBuckets = d.HasBuckets; !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || sc.budget.available(now) < minBatchBudget {
+		r.hasBuckets = d.HasBuckets
+		if !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || sc.budget.available(now) < minBatchBudget {
 			continue
 		}
 		r.rules = sc.rulesFor(name, c)
@@ -174,7 +175,8 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		// A director that watches many others probes each of them less often.
 		r.nextProbeAt = now + sc.roundInterval*time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
 		for _, a := range probes {
-			if a.ToDirector = name; a.Kind == ACKProbe {
+			a.ToDirector = name
+			if a.Kind == ACKProbe {
 				r.ackSentAt = now
 			} else {
 				r.services[a.ServiceIndex].lastBatch = r.batchesSent
@@ -226,7 +228,9 @@ func (sc *Scheduler) setServices(services []Service) {
 			everAnswered |= 1 << i
 		}
 	}
-	sc.listID, sc.everAnswered, sc.reported = listIDOf(services), everAnswered, ServiceResults{}
+	sc.listID = listIDOf(services)
+	sc.everAnswered = everAnswered
+	sc.reported = ServiceResults{}
 	for _, r := range sc.recordByDirector {
 		records := make([]serviceRecord, len(services))
 		for i, from := range oldIndex {
@@ -235,7 +239,11 @@ func (sc *Scheduler) setServices(services []Service) {
 			}
 		}
 		// The outcomes of a batch that is under way are dropped, since its indexes are outdated.
-		r.services, r.untried, r.lastAnsweredService, r.awaited, r.results = records, sc.allServices(), 0, 0, nil
+		r.services = records
+		r.untried = sc.allServices()
+		r.lastAnsweredService = 0
+		r.awaited = 0
+		r.results = nil
 	}
 }
 
@@ -341,7 +349,8 @@ func (sc *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
 		return
 	}
 	r.results = append(r.results, result{a, o})
-	if r.awaited--; r.awaited == 0 {
+	r.awaited--
+	if r.awaited == 0 {
 		r.addBatch(now, r.results)
 		for _, p := range r.results {
 			sc.clearRecoveredService(p.ServiceIndex)

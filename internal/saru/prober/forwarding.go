@@ -133,7 +133,8 @@ func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set) (s segme
 		return s, false
 	}
 	p := probePath{is4: is4, divider: c.divider}
-	if p.sourceAddr = p.findSourceAddr(c.settings); !p.sourceAddr.IsValid() {
+	p.sourceAddr = p.findSourceAddr(c.settings)
+	if !p.sourceAddr.IsValid() {
 		return s, false
 	}
 	to := netip.AddrPortFrom(c.vips[i].Addr(), discardPort)
@@ -161,7 +162,8 @@ func sendAndAwaitReturn(device string, s segment, timeout time.Duration) (isBack
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: s.ack, SkipTrue: 1},
 		bpf.RetConstant{Val: replyCaptureSize},
 		bpf.RetConstant{Val: 0})
-	if s.srcMAC = b.ownMAC; err != nil {
+	s.srcMAC = b.ownMAC
+	if err != nil {
 		return false, err
 	}
 	if err := b.writeSegment(&s); err != nil {

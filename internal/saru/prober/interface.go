@@ -97,7 +97,8 @@ func describeMismatch(device string, m *ifcheck.Mismatch, hasRouter func(is4 boo
 	// An interface without a network may be a second one on the same LAN whose question went
 	// unanswered, and a router that passes no probes on may still route the address to it.
 	f.FailsClients = m.HasOwnNetwork && !hasRouter(m.Addr.Is4())
-	if f.Impact = "clients on " + m.OtherDevice + " may get nothing"; f.FailsClients {
+	f.Impact = "clients on " + m.OtherDevice + " may get nothing"
+	if f.FailsClients {
 		f.Impact = "clients on " + m.OtherDevice + " get nothing"
 	}
 	return f

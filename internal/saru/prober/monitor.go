@@ -170,7 +170,9 @@ func NewMonitor(cfg Config) *Monitor {
 // makePaths makes the paths for probing the addresses common, without any results. Directors
 // report on paths and services by position, so all must probe the same addresses.
 func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
-	m.paths, m.commonVIPs, m.faultyPathIndex = nil, common, 0
+	m.paths = nil
+	m.commonVIPs = common
+	m.faultyPathIndex = 0
 	// Without a common address the paths stay, and only say why they send nothing.
 	ofFamilies := common
 	if len(common) == 0 {
@@ -290,7 +292,8 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		}
 		p.dropReportsOnOtherRouters(reports)
 		wasUsable := p.isUsable
-		if p.updateCluster(m.now(), m.bucketHistoryByDirector, reports); !p.isUsable {
+		p.updateCluster(m.now(), m.bucketHistoryByDirector, reports)
+		if !p.isUsable {
 			continue
 		}
 		if !wasUsable {

@@ -112,7 +112,8 @@ func (p *probePath) recordOutcome(now time.Duration, a probe.Attempt, o probe.Ou
 	if p.isUsable {
 		return
 	}
-	if p.testProbesSent++; p.testProbesSent%routerTestProbeCount == 0 {
+	p.testProbesSent++
+	if p.testProbesSent%routerTestProbeCount == 0 {
 		p.testProbesPausedUntil = now + routerTestPause
 	}
 }
@@ -137,21 +138,25 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		p.divider, _ = partition.NewDivider(s.Plan())
 	}
 	if !probing {
-		p.sourceAddr, p.disabledReason, p.targetsRefreshedAt = netip.Addr{}, "share.probe = \"off\"", 0
+		p.sourceAddr = netip.Addr{}
+		p.disabledReason = "share.probe = \"off\""
+		p.targetsRefreshedAt = 0
 		return
 	}
 	if p.targetsRefreshedAt != 0 && now-p.targetsRefreshedAt < targetRefreshInterval {
 		return
 	}
 	p.targetsRefreshedAt = now
-	if p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""; !p.sourceAddr.IsValid() {
+	p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""
+	if !p.sourceAddr.IsValid() {
 		p.disabledReason = "no address of its own on " + s.Interface
 	}
 	// The servers or the firewall may admit the clients of another interface's addresses only there.
 	// A link-local address is a gateway's, which offers no service and which no router reaches.
 	vips := slices.DeleteFunc(s.VIPsOn(s.Interface), settings.IsLinkLocalVIP)
 	if p.commonVIPs != nil && len(vips) > 0 {
-		if vips = prefix.Intersect(vips, *p.commonVIPs); len(vips) == 0 {
+		vips = prefix.Intersect(vips, *p.commonVIPs)
+		if len(vips) == 0 {
 			p.targets, p.disabledReason = nil, "it knows of no virtual address that all directors have"
 			return
 		}
@@ -181,7 +186,8 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 			return
 		}
 	}
-	if p.targets = p.selectTargets(vips, all, s.ProbePorts); len(p.targets) == 0 {
+	p.targets = p.selectTargets(vips, all, s.ProbePorts)
+	if len(p.targets) == 0 {
 		p.disabledReason = "every port of the virtual addresses may be persistent in IPVS, or have a limit of connections"
 	}
 }

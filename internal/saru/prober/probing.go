@@ -112,7 +112,8 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 	defer servers.close()
 	for _, p := range m.paths {
 		p.listRealServers = servers.list
-		if p.setRouter(m.neighbours.routerMAC(p.is4)); p.isViaRouter && p.routerMAC == [6]byte{} {
+		p.setRouter(m.neighbours.routerMAC(p.is4))
+		if p.isViaRouter && p.routerMAC == [6]byte{} {
 			continue
 		}
 		was := p.disabledReason

@@ -11,11 +11,15 @@ import (
 // setRouter sets the MAC of the default router, which is zero while it is unknown. Another router
 // than before must first show that it passes probes on.
 func (p *probePath) setRouter(mac [6]byte) {
-	if p.routerMAC = mac; !p.isViaRouter || mac == [6]byte{} {
+	p.routerMAC = mac
+	if !p.isViaRouter || mac == [6]byte{} {
 		return
 	}
 	if id := uint16(crc32.ChecksumIEEE(mac[:])%0xffff) + 1; id != p.routerID {
-		p.routerID, p.isUsable, p.testProbesSent, p.testProbesPausedUntil = id, false, 0, 0
+		p.routerID = id
+		p.isUsable = false
+		p.testProbesSent = 0
+		p.testProbesPausedUntil = 0
 		p.scheduler.ForgetResults()
 	}
 }

@@ -98,12 +98,17 @@ func parseFrame(b []byte) (s segment, ok bool) {
 		if size < ipv4HeaderSize || ip[9] != partition.TCP || binary.BigEndian.Uint16(ip[6:])&0x3fff != 0 {
 			return s, false
 		}
-		s.ttl, src, dst = ip[8], netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
+		s.ttl = ip[8]
+		src = netip.AddrFrom4([4]byte(ip[12:]))
+		dst = netip.AddrFrom4([4]byte(ip[16:]))
 	case etherTypeIPv6:
-		if size = ipv6HeaderSize; len(ip) < size || ip[6] != partition.TCP {
+		size = ipv6HeaderSize
+		if len(ip) < size || ip[6] != partition.TCP {
 			return s, false
 		}
-		s.ttl, src, dst = ip[7], netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
+		s.ttl = ip[7]
+		src = netip.AddrFrom16([16]byte(ip[8:]))
+		dst = netip.AddrFrom16([16]byte(ip[24:]))
 	default:
 		return s, false
 	}
@@ -113,6 +118,8 @@ func parseFrame(b []byte) (s segment, ok bool) {
 	tcp := ip[size:]
 	s.src = netip.AddrPortFrom(src, binary.BigEndian.Uint16(tcp))
 	s.dst = netip.AddrPortFrom(dst, binary.BigEndian.Uint16(tcp[2:]))
-	s.seq, s.ack, s.flags = binary.BigEndian.Uint32(tcp[4:]), binary.BigEndian.Uint32(tcp[8:]), tcp[13]&0x3f
+	s.seq = binary.BigEndian.Uint32(tcp[4:])
+	s.ack = binary.BigEndian.Uint32(tcp[8:])
+	s.flags = tcp[13] & 0x3f
 	return s, true
 }

@@ -35,7 +35,9 @@ func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]re
 	}
 	state, mustNotFailBack := m.singleModeBreaker.Update(m.now(), in)
 	if !m.mayGiveShareAway.Load() {
-		m.singleModeBreaker, state, mustNotFailBack = probe.SingleModeBreaker{}, probe.OwnerFit, false
+		m.singleModeBreaker = probe.SingleModeBreaker{}
+		state = probe.OwnerFit
+		mustNotFailBack = false
 	}
 	if mustNotFailBack {
 		if err := m.cfg.OwnerEngine.PreventFailback(ctx); err != nil {
@@ -81,7 +83,8 @@ func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[stri
 		}),
 	}
 	for i, p := range m.paths {
-		if in.ProbeInterval = p.scheduler.ProbeInterval(); p.isUsable {
+		in.ProbeInterval = p.scheduler.ProbeInterval()
+		if p.isUsable {
 			in.ReportsByPath[i] = p.reportByDirector
 		}
 	}
@@ -129,7 +132,9 @@ func (m *Monitor) faultForOwnerState(state probe.OwnerState) fault.Fault {
 			describeMissingListener(&f, m.settings.ProbePorts)
 		}
 	case probe.OwnerUnproven:
-		f.Effect, f.Impact, f.Message = fault.EffectWarn, "a failover may not work", "clients got nothing through it when it last had the share"
+		f.Effect = fault.EffectWarn
+		f.Impact = "a failover may not work"
+		f.Message = "clients got nothing through it when it last had the share"
 		f.Remedy = "look at " + suspects + ", then try it with 'saru move'"
 	}
 	return f

@@ -55,7 +55,8 @@ func (l *QueryLimiter) adjustQueueLength(director string, by int) *queryQueue {
 		q = &queryQueue{slots: make(chan struct{}, maxConcurrentQueries)}
 		l.queueByDirector[director] = q
 	}
-	if q.length += by; q.length == 0 {
+	q.length += by
+	if q.length == 0 {
 		delete(l.queueByDirector, director)
 	}
 	return q

@@ -221,7 +221,8 @@ func (in *Interfaces) newUpdate(c kernelConn, id int, vips []netip.Prefix) *upda
 // network needs its own, to precede the broadcast route that the kernel adds for it.
 func listLocalPrefixes(vips []netip.Prefix) (all []netip.Prefix) {
 	for _, p := range vips {
-		if all = append(all, p); p.Addr().Is4() && p.Bits() < 31 {
+		all = append(all, p)
+		if p.Addr().Is4() && p.Bits() < 31 {
 			all = append(all, netip.PrefixFrom(lastAddrOf(p), 32))
 		}
 	}
@@ -267,7 +268,8 @@ func (u *update) removeAddresses(d *device, keepsOwn bool) {
 		if u.others[p] && !u.own[p] || keepsOwn && u.own[p] || !u.succeeded(u.conn.deleteAddress(d.name, d.index, p)) {
 			continue
 		}
-		if u.removed = append(u.removed, fmt.Sprintf("%v on %s", p, d.name)); !u.own[p] && !u.former[p] {
+		u.removed = append(u.removed, fmt.Sprintf("%v on %s", p, d.name))
+		if !u.own[p] && !u.former[p] {
 			u.noteRepair("%v was added to %s", p, d.name)
 		}
 	}

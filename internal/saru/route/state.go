@@ -128,7 +128,10 @@ func Decide(f Facts) Decision {
 
 	// unsure keeps a preferred route until it expires, and creates none.
 	unsure := func(state State, reason string) {
-		if d.State, d.Reason, d.Preferred = state, reason, Leave; f.HasPreferredRoute {
+		d.State = state
+		d.Reason = reason
+		d.Preferred = Leave
+		if f.HasPreferredRoute {
 			d.State = Ready
 		}
 	}

@@ -49,7 +49,9 @@ func (t *Traffic) Add(now time.Time, counts *Counts) {
 			n -= t.counts[i]
 		}
 		if n > 0 {
-			t.Packets, t.LastPacketAt, t.lastSeenByGroup[i] = t.Packets+n, now, now
+			t.Packets = t.Packets + n
+			t.LastPacketAt = now
+			t.lastSeenByGroup[i] = now
 		}
 	}
 	t.counts = *counts

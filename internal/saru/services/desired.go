@@ -57,7 +57,8 @@ func (u *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
 		return
 	}
 	all = withEarlierRealServerPorts(all, u.activeDivision.services)
-	if u.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).AddresslessShape() == u.activeDivision.shape; u.activeCoversDesired {
+	u.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).AddresslessShape() == u.activeDivision.shape
+	if u.activeCoversDesired {
 		u.activeDivision.services = all
 	}
 }

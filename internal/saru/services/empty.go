@@ -57,7 +57,8 @@ func (s *emptyServiceScanner) scan(all []ipvs.Service) (empty []string, err erro
 	for i, rows := 0, 0; i < len(all) && len(s.emptyScansByName) > 0; i++ {
 		name := serviceLabel(all[i])
 		if n := s.emptyScansByName[name]; n > 0 {
-			if counts[name] = n; rows < maxRowsPerScan {
+			counts[name] = n
+			if rows < maxRowsPerScan {
 				rows += read(all[i])
 			}
 		}
@@ -100,8 +101,11 @@ func emptyServicesFault(names []string, count int, hasCheckd bool) fault.Fault {
 	if count == 0 {
 		return f
 	}
-	f.FailsClients, f.Impact, f.Message = true, "clients of "+fault.List(names, count)+" get no answer", "no real server is up"
-	if f.Remedy = "check the real servers, and the program that fills IPVS"; hasCheckd {
+	f.FailsClients = true
+	f.Impact = "clients of " + fault.List(names, count) + " get no answer"
+	f.Message = "no real server is up"
+	f.Remedy = "check the real servers, and the program that fills IPVS"
+	if hasCheckd {
 		f.Remedy = "'checkd status' shows why"
 	}
 	return f
@@ -126,7 +130,8 @@ func WatchEmptyServices(ctx context.Context, log *slog.Logger, vips func() []net
 			if err == nil {
 				names, err = scanner.scan(all)
 			}
-			if count = len(names); err != nil {
+			count = len(names)
+			if err != nil {
 				// The DivisionUpdater gets the same error, and logs it as a warning.
 				log.Debug("cannot read the real servers in IPVS", "err", err)
 				continue

@@ -154,7 +154,10 @@ func (u *DivisionUpdater) logServices(services []partition.Service) {
 // channel that is closed when the services change: pass Reader.Changed.
 func (u *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *gossip.Node, k PlanLoader, changed func() <-chan struct{}) error {
 	u.mu.Lock()
-	u.protocol, u.announceWantedShape, u.directorsNotWantingShape, u.planLoader = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
+	u.protocol = p
+	u.announceWantedShape = peers.SetWantedShape
+	u.directorsNotWantingShape = peers.DirectorsNotWantingShape
+	u.planLoader = k
 	u.mu.Unlock()
 	tick := time.NewTicker(ReadInterval)
 	defer tick.Stop()
@@ -244,7 +247,8 @@ func (u *DivisionUpdater) prepareDivision(ctx context.Context, state membership.
 	if free, err := u.protocol.WithdrawPreparedPlan(ctx, u.activeDivision.shape); !free {
 		return err
 	}
-	if u.isPreparedOffered = false; u.recentFailure(next.shape) != nil {
+	u.isPreparedOffered = false
+	if u.recentFailure(next.shape) != nil {
 		return nil
 	}
 	u.preparedDivision = &next
@@ -279,7 +283,8 @@ func (u *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next 
 	switch err := u.planLoader.ReplacePlan(next.settings.Plan()); {
 	case errors.Is(err, nft.ErrUnknown):
 		// Whichever division the kernel has, the share stays closed until it is known.
-		if u.unconfirmedDivision = &next; firstTry {
+		u.unconfirmedDivision = &next
+		if firstTry {
 			u.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
 		}
 		return nil
@@ -293,7 +298,10 @@ func (u *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next 
 
 // adoptDivision publishes the division that the kernel has changed to.
 func (u *DivisionUpdater) adoptDivision(next derivedDivision) {
-	u.activeDivision, u.desiredDivision, u.activeCoversDesired, u.changeFailure = next, next, true, failedChange{}
+	u.activeDivision = next
+	u.desiredDivision = next
+	u.activeCoversDesired = true
+	u.changeFailure = failedChange{}
 	if next.settings.HasInheritedDivision() {
 		// This is the other directors' division, and the services may require another.
 		u.desiredDivision = derivedDivision{}

@@ -55,7 +55,8 @@ func (l *serviceLister) listServices(withPorts bool) (all []VirtualService, err 
 		services, err := l.ipvs.Services()
 		all = make([]VirtualService, len(services))
 		for i := 0; i < len(all) && err == nil; i++ {
-			if all[i].Service = services[i]; withPorts {
+			all[i].Service = services[i]
+			if withPorts {
 				all[i].RealServerPorts, err = l.natRealServerPorts(services[i])
 			}
 		}

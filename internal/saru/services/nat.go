@@ -64,7 +64,8 @@ func alignNATReplyDivisions(s *settings.Share, all []VirtualService) {
 		}
 		for _, p := range replies[i] {
 			was, known := ports[p]
-			if ports[p] = byService[i]; known && was != byService[i] {
+			ports[p] = byService[i]
+			if known && was != byService[i] {
 				worklist = append(worklist, users[p]...)
 			}
 		}

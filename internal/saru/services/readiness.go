@@ -41,7 +41,10 @@ func (r Readiness) Fault(hasCheckd bool) fault.Fault {
 			is.Message, is.Remedy = "waiting for checkd's first checks, or for a real server that passes them", seeCheckd
 		}
 	case NoServices:
-		is.Effect, is.DegradeKind, is.JoinRule, is.FailsClients = fault.EffectDegrade, fault.DegradeAsOutage, fault.JoinNever, true
+		is.Effect = fault.EffectDegrade
+		is.DegradeKind = fault.DegradeAsOutage
+		is.JoinRule = fault.JoinNever
+		is.FailsClients = true
 		is.Impact, is.Message = "it cannot serve clients", "waiting for virtual services in IPVS: it has none for share.addresses"
 		is.Remedy = `start checkd, keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`
 		if hasCheckd {
@@ -123,7 +126,8 @@ func WatchReadiness(ctx context.Context, log *slog.Logger, vips func() []netip.P
 		// A table that has services at the start gets one more reading before it is reported.
 		isLoading := r.readiness == NoServices && r.serviceCount > 0 && isFirst
 		if f := r.readiness.Fault(checkd.IsExpected()); f != last && !isLoading {
-			if last = f; f.IsActive() {
+			last = f
+			if f.IsActive() {
 				log.Warn(f.Text())
 			}
 			report(ctx, f)

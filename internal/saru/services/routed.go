@@ -122,8 +122,11 @@ func CheckRoutedRules(s *settings.Share, all []RoutedService, sloppy SloppyMode)
 		}
 		slices.Sort(names)
 		f := fault.Fault{Source: fault.SourceRoutedServices, Subject: rule.name}
-		if names = slices.Compact(names); len(names) > 0 {
-			f.Impact, f.Message, f.Remedy = fmt.Sprintf(rule.impact, fault.List(names, len(names))), rule.cause, rule.remedy
+		names = slices.Compact(names)
+		if len(names) > 0 {
+			f.Impact = fmt.Sprintf(rule.impact, fault.List(names, len(names)))
+			f.Message = rule.cause
+			f.Remedy = rule.remedy
 			// The verdict shows it. A warning would lack the services' names.
 			f.IsHiddenFromStatus = true
 		}

@@ -46,7 +46,8 @@ func DescribeUnmatched(cfg *settings.Config, configured []health.Service) string
 	for _, a := range unmatched.DropOwnAddrs(unmatched.FindUnknownAddrs(append(vips, cfg.ListOtherKnownAddrs()...), ids)) {
 		unknown = append(unknown, a.String())
 	}
-	if add(unknown, "is in no share", "are in no share"); len(clauses) == 0 {
+	add(unknown, "is in no share", "are in no share")
+	if len(clauses) == 0 {
 		return ""
 	}
 	return strings.Join(clauses, "; ") + "; compare share.addresses with listen in checkd.toml, or name what is intended in control.unmatched"
@@ -74,11 +75,13 @@ func (m *missingServiceFinder) update(now time.Time, vips, accepted []netip.Pref
 		if !isOld {
 			since = now
 		}
-		if missingSince[v] = since; now.Sub(since) >= missingServiceDelay {
+		missingSince[v] = since
+		if now.Sub(since) >= missingServiceDelay {
 			names = append(names, settings.VIPText(v))
 		}
 	}
-	if m.missingSince = missingSince; len(names) > 0 {
+	m.missingSince = missingSince
+	if len(names) > 0 {
 		// Clients are not known to fail, because a server on the director may answer them.
 		list := fault.List(names, len(names))
 		f.Impact, f.Message = "clients of "+list+" reach no real server", "IPVS has no service for "+list

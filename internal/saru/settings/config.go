@@ -109,7 +109,9 @@ func (c *Config) addShare(section ShareSection) error {
 	if err != nil {
 		return fmt.Errorf("share %d: %w", section.ID, err)
 	}
-	s.indexInConfig, s.Keys, s.HashSeed = len(c.Shares), c.Shares[0].Keys, c.Shares[0].HashSeed
+	s.indexInConfig = len(c.Shares)
+	s.Keys = c.Shares[0].Keys
+	s.HashSeed = c.Shares[0].HashSeed
 	if err := s.assignOwnPortsAndSocket(); err != nil {
 		return err
 	}
@@ -147,7 +149,9 @@ func (c *Config) ShareAtSamePosition(old *Share) (*Share, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.indexInConfig, s.AllShareIDs, s.Trackers = old.indexInConfig, old.AllShareIDs, trackers
+	s.indexInConfig = old.indexInConfig
+	s.AllShareIDs = old.AllShareIDs
+	s.Trackers = trackers
 	if s.indexInConfig > 0 {
 		if err := s.assignOwnPortsAndSocket(); err != nil {
 			return nil, err

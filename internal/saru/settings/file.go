@@ -137,16 +137,23 @@ const (
 // DefaultFile returns a configuration of defaults: a cluster of one.
 func DefaultFile() File {
 	var f File
-	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
+	f.Cluster.Name = "saru"
+	f.Cluster.Role = "director"
+	f.Cluster.Quorum = "lan"
+	f.Cluster.Weight = 100
 	f.Share = ShareSection{
 		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, TrafficTarget: "ipvs",
 		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,
 		Route: defaultRouteSection(),
 	}
-	f.Timing.Profile, f.Timing.Lease, f.Timing.MaxWaitForSyncd = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
+	f.Timing.Profile = "default"
+	f.Timing.Lease = LeaseDuration(defaultLease)
+	f.Timing.MaxWaitForSyncd = config.Duration(30 * time.Second)
 	f.Timing.KeepConnsFor = config.Duration(defaultKeepConnsFor)
 	f.Timing.MaxLease = config.Duration(defaultLease)
-	f.Control.Socket, f.Control.MetricsAddr, f.Control.SyncdSocket = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
+	f.Control.Socket = "/run/saru/saru.sock"
+	f.Control.MetricsAddr = "127.0.0.1:9646"
+	f.Control.SyncdSocket = "/run/saru/syncd.sock"
 	f.Control.CheckdSocket = "/run/saru/checkd.sock"
 	f.Notify.Timeout, f.Notify.Repeat = config.Duration(defaultNotifyTimeout), new(config.Duration(defaultNotifyRepeat))
 	return f
@@ -191,10 +198,18 @@ func readFile(path string) (File, error) {
 
 // fillDefaults sets unset keys to their defaults.
 func (s *ShareSection) fillDefaults(d *ShareSection) {
-	s.ID, s.BucketCount, s.MaxFragmentsPerSecond = cmp.Or(s.ID, d.ID), cmp.Or(s.BucketCount, d.BucketCount), cmp.Or(s.MaxFragmentsPerSecond, d.MaxFragmentsPerSecond)
-	s.HashedField, s.BucketMethod, s.Mode = cmp.Or(s.HashedField, d.HashedField), cmp.Or(s.BucketMethod, d.BucketMethod), cmp.Or(s.Mode, d.Mode)
-	s.Backend, s.TrafficTarget, s.ProbeMode = cmp.Or(s.Backend, d.Backend), cmp.Or(s.TrafficTarget, d.TrafficTarget), cmp.Or(s.ProbeMode, d.ProbeMode)
-	s.Failback, s.Gather, s.LocalOn = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather), cmp.Or(s.LocalOn, d.LocalOn)
+	s.ID = cmp.Or(s.ID, d.ID)
+	s.BucketCount = cmp.Or(s.BucketCount, d.BucketCount)
+	s.MaxFragmentsPerSecond = cmp.Or(s.MaxFragmentsPerSecond, d.MaxFragmentsPerSecond)
+	s.HashedField = cmp.Or(s.HashedField, d.HashedField)
+	s.BucketMethod = cmp.Or(s.BucketMethod, d.BucketMethod)
+	s.Mode = cmp.Or(s.Mode, d.Mode)
+	s.Backend = cmp.Or(s.Backend, d.Backend)
+	s.TrafficTarget = cmp.Or(s.TrafficTarget, d.TrafficTarget)
+	s.ProbeMode = cmp.Or(s.ProbeMode, d.ProbeMode)
+	s.Failback = cmp.Or(s.Failback, d.Failback)
+	s.Gather = cmp.Or(s.Gather, d.Gather)
+	s.LocalOn = cmp.Or(s.LocalOn, d.LocalOn)
 	s.Route.fillDefaults()
 }
 

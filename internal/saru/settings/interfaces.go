@@ -96,7 +96,8 @@ func (f *File) validateElectingShare(s *Share) error {
 		return config.Invalidf("share.probe_ports = %v: the share has no address to probe; remove the key, and watch the server with [[track]]", s.ProbePorts)
 	}
 	s.UsesIPVS = false
-	if s.Interface = f.Share.Interface; s.Interface == "" {
+	s.Interface = f.Share.Interface
+	if s.Interface == "" {
 		return nil
 	}
 	if err := checkInterfaceName("share.interface", s.Interface); err != nil {

@@ -91,10 +91,12 @@ func (s *Share) MayUseBPF() bool { return s.Backend == BackendBPF || s.Backend =
 
 // validateBackend validates share.backend and share.xdp.
 func (f *File) validateBackend(s *Share) error {
-	if s.Backend = f.Share.Backend; !s.MayUseBPF() && s.Backend != BackendNftables && s.Backend != BackendNfqueue {
+	s.Backend = f.Share.Backend
+	if !s.MayUseBPF() && s.Backend != BackendNftables && s.Backend != BackendNfqueue {
 		return config.Invalidf("share.backend = %q: no such value; use %q, %q, %q or %q", s.Backend, BackendAuto, BackendNftables, BackendBPF, BackendNfqueue)
 	}
-	if s.UsesXDP = f.Share.XDP; s.UsesXDP && !s.MayUseBPF() {
+	s.UsesXDP = f.Share.XDP
+	if s.UsesXDP && !s.MayUseBPF() {
 		return config.Invalidf("share.xdp = true: only with backend %q or %q; set one, or remove the key", BackendBPF, BackendAuto)
 	}
 	return nil
@@ -180,7 +182,8 @@ func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 		}
 		s.SharedMAC, err = parseSharedMAC("share.mac", text, ifi)
 	}
-	if s.MAC = s.SharedMAC; s.Mode.UsesOwnMAC() {
+	s.MAC = s.SharedMAC
+	if s.Mode.UsesOwnMAC() {
 		s.MAC = ifi.HardwareAddr
 	}
 	return err

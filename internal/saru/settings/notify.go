@@ -149,7 +149,8 @@ func parseResource(word string) ([]string, error) {
 		return nil, errors.New(`name one script, with arguments as in "script::one::two"`)
 	}
 	if name := args[0]; !filepath.IsAbs(name) {
-		if args[0] = "/etc/ha.d/resource.d/" + name; !fileExists(args[0]) {
+		args[0] = "/etc/ha.d/resource.d/" + name
+		if !fileExists(args[0]) {
 			args[0] = "/etc/init.d/" + name
 		}
 	}

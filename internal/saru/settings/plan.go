@@ -94,7 +94,9 @@ func (s *Share) ShapeWithoutServices() uint64 { return s.WithoutServices().Shape
 // WithoutServices returns a copy of s without what was derived from IPVS.
 func (s *Share) WithoutServices() *Share {
 	base := *s
-	base.ServiceDivisions, base.NATReplyPorts, base.inherited = nil, nil, nil
+	base.ServiceDivisions = nil
+	base.NATReplyPorts = nil
+	base.inherited = nil
 	return &base
 }
 
@@ -123,7 +125,9 @@ func (s *Share) FilterConfig() nft.Config {
 		c.ResetDelay = s.TCPResetDelay
 	}
 	if s.Mode.RewritesDestinationMAC() {
-		c.MAC, c.Relabeled, c.FurtherInterfaces = s.SharedMAC, true, s.FurtherInterfaces()
+		c.MAC = s.SharedMAC
+		c.Relabeled = true
+		c.FurtherInterfaces = s.FurtherInterfaces()
 	} else if s.Mode.UsesOwnMAC() && s.Mode.UsesSharedMAC() {
 		c.Flooded = s.SharedMAC
 	}

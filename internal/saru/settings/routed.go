@@ -59,7 +59,9 @@ func (r RouteSection) route() Route {
 
 func (r *RouteSection) fillDefaults() {
 	d := defaultRouteSection()
-	r.Hold, r.Linger, r.LastResort = cmp.Or(r.Hold, d.Hold), cmp.Or(r.Linger, d.Linger), cmp.Or(r.LastResort, d.LastResort)
+	r.Hold = cmp.Or(r.Hold, d.Hold)
+	r.Linger = cmp.Or(r.Linger, d.Linger)
+	r.LastResort = cmp.Or(r.LastResort, d.LastResort)
 }
 
 // ElectsOwner reports whether one director at a time is the share's owner. In mode routed the

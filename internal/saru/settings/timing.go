@@ -150,11 +150,13 @@ func (l LeaseDuration) String() string {
 // validateLease validates timing.lease, and the keys that go with "auto".
 func (f *File) validateLease(s *Share) error {
 	t := &f.Timing
-	if s.TrustPing = t.TrustPing; t.TrustPing && (t.Lease != autoLease || len(f.Cluster.PingNodes) == 0 || len(s.Voters) > 0) {
+	s.TrustPing = t.TrustPing
+	if t.TrustPing && (t.Lease != autoLease || len(f.Cluster.PingNodes) == 0 || len(s.Voters) > 0) {
 		return config.Invalidf("timing.trust_ping = true: it needs timing.lease = \"auto\", cluster.ping and quorum \"lan\"; set these, or remove the key")
 	}
 	if t.Lease != autoLease {
-		if s.Lease = time.Duration(t.Lease); t.MaxLease.Std() != defaultLease {
+		s.Lease = time.Duration(t.Lease)
+		if t.MaxLease.Std() != defaultLease {
 			return config.Invalidf("timing.max_lease = %q: only with timing.lease = \"auto\"; set that, or remove the key", t.MaxLease)
 		}
 		return nil

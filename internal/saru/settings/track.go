@@ -157,7 +157,8 @@ func (s *TrackSection) validate() (t Tracker, err error) {
 	if _, err := program.LookupCredential(s.User); err != nil {
 		return t, fmt.Errorf("user: %w; add it, or name another", err)
 	}
-	if t.Name = s.Name; t.Name == "" {
+	t.Name = s.Name
+	if t.Name == "" {
 		t.Name = filepath.Base(program.NameForLog(t.Subject))
 	}
 	return t, config.CheckName("name", t.Name, MaxTrackerName)

@@ -37,7 +37,8 @@ func (f *File) validateCluster(s *Share) (err error) {
 	if err = config.CheckName("cluster.name", s.ClusterName, membership.MaxName); err != nil {
 		return err
 	}
-	if s.NodeName = f.Cluster.NodeName; s.NodeName == "" {
+	s.NodeName = f.Cluster.NodeName
+	if s.NodeName == "" {
 		if s.NodeName, err = os.Hostname(); err != nil {
 			return fmt.Errorf("host name: %w", err)
 		}
@@ -183,7 +184,8 @@ func (f *File) validateShare(s *Share) (err error) {
 	default:
 		return config.Invalidf("share.target = %q: no such value; use \"ipvs\" or \"local\"", f.Share.TrafficTarget)
 	}
-	if s.MaxFragmentsPerSecond = f.Share.MaxFragmentsPerSecond; s.MaxFragmentsPerSecond < 1 || s.MaxFragmentsPerSecond > maxFragments {
+	s.MaxFragmentsPerSecond = f.Share.MaxFragmentsPerSecond
+	if s.MaxFragmentsPerSecond < 1 || s.MaxFragmentsPerSecond > maxFragments {
 		return config.Invalidf("share.fragments = %d: use 1 to %d a second", s.MaxFragmentsPerSecond, maxFragments)
 	}
 	if err := f.validateProbe(s); err != nil {

@@ -41,7 +41,9 @@ func checkFile(ctx context.Context, path string, box sandbox) result {
 			r.obstacle = obstacle{fmt.Sprintf("cannot read its file: %v", err), "make it a file that root owns or that all may read"}
 		}
 	case nonZeroPattern.Match(config.NormalizeText(text)):
-		r.passed, r.detail, r.remedy = false, path+" holds a number other than 0", "write 0 into the file when the director may serve again"
+		r.passed = false
+		r.detail = path + " holds a number other than 0"
+		r.remedy = "write 0 into the file when the director may serve again"
 	default:
 		r.detail = path + " holds 0, or no number"
 	}

@@ -53,7 +53,8 @@ func (c *processCheck) check(ctx context.Context) result {
 		if err != nil {
 			return result{detail: fmt.Sprintf("the processes cannot be listed: %v", err)}
 		}
-		if count, c.knownPIDs = len(pids), nil; t.MaxCount == math.MaxInt && count >= t.MinCount {
+		count, c.knownPIDs = len(pids), nil
+		if t.MaxCount == math.MaxInt && count >= t.MinCount {
 			c.knownPIDs = pids[:t.MinCount]
 		}
 	}

@@ -50,7 +50,8 @@ func repeatCheck(ctx context.Context, t *settings.Tracker, check check, report f
 	}()
 	for {
 		var r result
-		if r, overdue = checkOnce(ctx, t, check, overdue); ctx.Err() != nil {
+		r, overdue = checkOnce(ctx, t, check, overdue)
+		if ctx.Err() != nil {
 			return
 		}
 		r.passed = r.passed != t.Invert

@@ -72,7 +72,8 @@ func (s *Set) Configure(configs []settings.Tracker) {
 		next = append(next, t)
 	}
 	for _, t := range s.trackers {
-		if t.isRemoved = !slices.Contains(next, t); t.isRemoved && t.stop != nil {
+		t.isRemoved = !slices.Contains(next, t)
+		if t.isRemoved && t.stop != nil {
 			t.stop()
 		}
 	}

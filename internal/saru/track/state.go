@@ -48,10 +48,14 @@ func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bo
 		s.contraryResults = 0
 		return false
 	}
-	if s.contraryResults++; s.hasResult && s.contraryResults < needed {
+	s.contraryResults++
+	if s.hasResult && s.contraryResults < needed {
 		return false
 	}
-	s.hasResult, s.isFailing, s.since, s.contraryResults = true, !r.passed, now, 0
+	s.hasResult = true
+	s.isFailing = !r.passed
+	s.since = now
+	s.contraryResults = 0
 	return true
 }
 
@@ -60,7 +64,9 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 	f := fault.Fault{Source: fault.SourceTracker, Subject: t.Name}
 	switch {
 	case !s.hasResult:
-		f.Message, f.JoinRule, f.IsHiddenFromStatus = "waiting for the first result of tracker "+t.Name, fault.JoinNever, true
+		f.Message = "waiting for the first result of tracker " + t.Name
+		f.JoinRule = fault.JoinNever
+		f.IsHiddenFromStatus = true
 		all = append(all, f)
 	case s.isFailing:
 		f.Effect, f.DegradeKind = fault.EffectDegrade, fault.DegradeByTracker

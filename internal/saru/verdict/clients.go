@@ -96,7 +96,9 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		case m.isMissing() || failsThroughAll && m.OpenBuckets > 0:
 			continue
 		case m.Probes.IsAtFault && m.OpenBuckets > 0:
-			p.Level, p.Effect, p.Remedy = NotServed, formatClientsPart(m.OpenBuckets, total)+" get nothing through "+m.Name, "look at its firewall, its links and "+servers
+			p.Level = NotServed
+			p.Effect = formatClientsPart(m.OpenBuckets, total) + " get nothing through " + m.Name
+			p.Remedy = "look at its firewall, its links and " + servers
 		case fails && m.OpenBuckets > 0:
 			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, "look at the firewalls, the links and "+servers
 		case fails:

@@ -189,7 +189,9 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 			Remedy: cmp.Or(p.Remedy, "look at the network and the firewalls between the directors"),
 		}, reason != ""
 	case stateDraining:
-		p.Kind, p.Cause, p.Remedy = KindDirectorDrained, "is drained", fmt.Sprintf("run 'saru undrain %s' when the work is done", m.Name)
+		p.Kind = KindDirectorDrained
+		p.Cause = "is drained"
+		p.Remedy = fmt.Sprintf("run 'saru undrain %s' when the work is done", m.Name)
 		if m.OpenBuckets > 0 {
 			p.Cause = "is draining"
 		}

@@ -60,7 +60,9 @@ func (c *RecentChanges) Mark(now time.Time, s *Share) {
 		}
 		states[m.Name] = state
 	}
-	c.stateByMember, c.changedAtBySetting, s.changingSettings = states, changedAt, nil
+	c.stateByMember = states
+	c.changedAtBySetting = changedAt
+	s.changingSettings = nil
 	for name := range changedAt {
 		s.changingSettings = append(s.changingSettings, name)
 	}

@@ -134,8 +134,13 @@ func (r *Report) Normalize() {
 	r.State, r.StateReason = limitText(r.State, maxNameBytes), limitText(r.StateReason, maxTextBytes)
 	for i := range r.Problems {
 		p := &r.Problems[i]
-		p.Kind, p.Level, p.Directors, p.Share = limitText(p.Kind, maxNameBytes), min(max(p.Level, Degraded), NotServed), nil, 0
-		p.Effect, p.Cause, p.Remedy = limitText(p.Effect, maxTextBytes), limitText(p.Cause, maxTextBytes), limitText(p.Remedy, maxTextBytes)
+		p.Kind = limitText(p.Kind, maxNameBytes)
+		p.Level = min(max(p.Level, Degraded), NotServed)
+		p.Directors = nil
+		p.Share = 0
+		p.Effect = limitText(p.Effect, maxTextBytes)
+		p.Cause = limitText(p.Cause, maxTextBytes)
+		p.Remedy = limitText(p.Remedy, maxTextBytes)
 	}
 	sortWorstFirst(r.Problems)
 	if more := len(r.Problems) - maxProblemsInReport; more > 0 {
@@ -150,15 +155,21 @@ func (r *Report) Normalize() {
 	if r.Route != nil {
 		r.Route.State, r.Route.Clients = limitText(r.Route.State, maxNameBytes), min(max(r.Route.Clients, 0), maxClientsInReport)
 	}
-	r.Missing, r.Settings, r.Daemons = limitList(r.Missing), limitList(r.Settings), limitList(r.Daemons)
+	r.Missing = limitList(r.Missing)
+	r.Settings = limitList(r.Settings)
+	r.Daemons = limitList(r.Daemons)
 	r.DefaultRoutes = limitList(r.DefaultRoutes)
 	for i := range r.Missing {
 		n := &r.Missing[i]
-		n.Name, n.Addr, n.State = limitText(n.Name, maxNameBytes), limitText(n.Addr, maxNameBytes), limitText(n.State, maxNameBytes)
+		n.Name = limitText(n.Name, maxNameBytes)
+		n.Addr = limitText(n.Addr, maxNameBytes)
+		n.State = limitText(n.State, maxNameBytes)
 	}
 	for i := range r.Settings {
 		s := &r.Settings[i]
-		s.Name, s.Value, s.Digest = limitText(s.Name, maxNameBytes), limitText(s.Value, maxShownValueBytes), limitText(s.Digest, maxNameBytes)
+		s.Name = limitText(s.Name, maxNameBytes)
+		s.Value = limitText(s.Value, maxShownValueBytes)
+		s.Digest = limitText(s.Digest, maxNameBytes)
 	}
 	for i, name := range r.Daemons {
 		r.Daemons[i] = limitText(name, maxNameBytes)

@@ -121,7 +121,9 @@ func (a *audit) runPass(ctx context.Context) {
 	e := a.engine
 	start, used := time.Now(), a.cpuLimiter.totalUsed
 	a.pauseBeforePass = start.Sub(cmp.Or(a.tableReadDoneAt, start))
-	a.passStartClock, a.kernelEntriesRead, a.entriesWithoutServer = e.clock.Now(), 0, 0
+	a.passStartClock = e.clock.Now()
+	a.kernelEntriesRead = 0
+	a.entriesWithoutServer = 0
 	a.keysInKernel = newBloomFilter(e.mirror.Len() + e.mirror.Tombstones())
 	sourceName := e.kernel.Stats().Source
 	a.passStartedAt, a.sourceReportsExpiries = start, source.ReportsFirstPackets(sourceName)
@@ -164,7 +166,9 @@ func (a *audit) recordPass(start time.Time, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := &a.counts
-	c.LastPassSeconds, c.KernelEntries, c.EntriesWithoutServer = time.Since(start).Seconds(), a.kernelEntriesRead, a.entriesWithoutServer
+	c.LastPassSeconds = time.Since(start).Seconds()
+	c.KernelEntries = a.kernelEntriesRead
+	c.EntriesWithoutServer = a.entriesWithoutServer
 	c.CPUFraction = a.cpuLimiter.totalUsed.Seconds() / max(1, time.Since(a.engine.startedAt).Seconds())
 	c.Passes, c.LastError = c.Passes+1, ""
 	if err != nil {
@@ -188,7 +192,8 @@ func (a *audit) Counts() api.AuditCounts {
 
 // compareEntry compares one kernel entry with the mirror.
 func (a *audit) compareEntry(k *source.Entry) {
-	if a.kernelEntriesRead++; a.kernelEntriesRead%auditEntriesPerYield == 0 {
+	a.kernelEntriesRead++
+	if a.kernelEntriesRead%auditEntriesPerYield == 0 {
 		a.yieldCPU()
 	}
 	source.ToMirrorForm(&k.Connection)
@@ -324,7 +329,10 @@ func (a *audit) wasUsedAfter(k *source.Entry, r *conntable.Record) bool {
 func (a *audit) announceEntry(k *source.Entry, r *conntable.Record) {
 	update := *r
 	update.Version = a.engine.backdatedVersion(r.Version, a.chunkStartVersion.Clock, k.Timeout, k.Remaining)
-	update.Deleted, update.Dest, update.State, update.Remaining = false, k.Dest, k.State, k.Remaining
+	update.Deleted = false
+	update.Dest = k.Dest
+	update.State = k.State
+	update.Remaining = k.Remaining
 	// The kernel may have another entry with this key by now.
 	update.Cookie = 0
 	update.Timeout = ceilToSeconds(k.Remaining + time.Duration(a.chunkStartVersion.Clock-min(update.Version.Clock, a.chunkStartVersion.Clock))*time.Microsecond)
@@ -508,7 +516,10 @@ func (a *audit) renewTemplate(k *source.Entry, r *conntable.Record) {
 		return
 	}
 	seen := t.Version
-	t.Version, t.Timeout, t.Remaining, t.Cookie = e.clock.Next(), timeout, timeout, 0
+	t.Version = e.clock.Next()
+	t.Timeout = timeout
+	t.Remaining = timeout
+	t.Cookie = 0
 	t.Flags |= conntable.FlagRestored // The local kernel needs the new deadline too.
 	if e.announceIfUnchanged(seen, &t) {
 		e.refreshesSent.Add(1)

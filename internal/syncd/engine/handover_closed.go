@@ -103,7 +103,9 @@ func (a *closedConnAnnouncement) awaitNextChunk(ctx context.Context) error {
 	if a.announcedInStep >= closedConnsPerStep {
 		peers, _ := e.peerSession.LivePeerCounts()
 		a.wait(time.Duration(a.announcedInStep*peers)*time.Second/closedConnsPerSecond - time.Since(a.stepBeganAt))
-		a.stepBeganAt, a.announcedInStep, a.isPastFirstStep = time.Now(), 0, true
+		a.stepBeganAt = time.Now()
+		a.announcedInStep = 0
+		a.isPastFirstStep = true
 	}
 	// These records have past versions. A long run of them would make the digests differ again
 	// and again, and the peers would fetch the whole table.

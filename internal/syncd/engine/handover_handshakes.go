@@ -110,7 +110,9 @@ func (e *Engine) scanHandshakes(ctx context.Context) (announced int, err error) 
 	number := h.scansStarted.Add(1)
 	announced, err = e.readHandshakes(ctx)
 	if ctx.Err() == nil {
-		h.lastAnnouncedCount, h.lastErr, h.lastScanNumber = announced, err, number
+		h.lastAnnouncedCount = announced
+		h.lastErr = err
+		h.lastScanNumber = number
 	}
 	return announced, err
 }

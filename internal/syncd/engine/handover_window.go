@@ -39,7 +39,9 @@ func (e *Engine) watchJoiningPeers(ctx context.Context) error {
 		}
 		// The peers that this node finds at its own start have not joined.
 		joins := wasSynced && (synced > lastSynced || live > synced && time.Since(changedAt) < maxJoinPause)
-		lastLive, lastSynced, wasSynced = live, synced, e.synced.Load()
+		lastLive = live
+		lastSynced = synced
+		wasSynced = e.synced.Load()
 		if joins {
 			e.announceEverything()
 		}

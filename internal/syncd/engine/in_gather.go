@@ -34,7 +34,8 @@ func (g *injectionGatherer) gather(q *refQueue) {
 	if now.Sub(g.countingSince) > frequentInjectionsPeriod {
 		g.injections, g.countingSince = 0, now
 	}
-	if g.injections++; g.injections > frequentInjections {
+	g.injections++
+	if g.injections > frequentInjections {
 		g.gatherUntil = now.Add(injectionGatherPeriod)
 	}
 	rest := injectionGatherTime - now.Sub(g.lastInjectionAt)

@@ -100,7 +100,9 @@ func (l *legacyResender) appendNextBatch(conns []conntable.Connection) []conntab
 		if now.Before(l.nextPassAt) {
 			return conns
 		}
-		l.isPassRunning, l.nextPassAt, l.cursor = true, now.Add(l.bridge.ResendInterval), conntable.Cursor{}
+		l.isPassRunning = true
+		l.nextPassAt = now.Add(l.bridge.ResendInterval)
+		l.cursor = conntable.Cursor{}
 	}
 	n := l.bridge.engine.mirror.Walk(&l.cursor, nil, l.recordBuf[:])
 	if n == 0 {

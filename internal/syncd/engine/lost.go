@@ -102,7 +102,8 @@ func (e *Engine) handleKernelExpiry(r *conntable.Record) {
 	x := &e.pendingExpiries
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.lastAddedAt = time.Now(); len(x.queue) < maxPendingExpiries {
+	x.lastAddedAt = time.Now()
+	if len(x.queue) < maxPendingExpiries {
 		x.queue = append(x.queue, earlyExpiry{r.Key, r.Version})
 	} else if s := e.realServers.Load(); s != nil {
 		if t, _, ok := s.present.targetOf(r); ok {
@@ -125,7 +126,8 @@ func (e *pendingExpiries) dequeue(n int) (first []earlyExpiry, overflow map[sour
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	first, overflow = e.queue[:n:n], e.overflowedServers
-	if e.queue, e.overflowedServers = e.queue[n:], map[source.Target]bool{}; len(e.queue) == 0 {
+	e.queue, e.overflowedServers = e.queue[n:], map[source.Target]bool{}
+	if len(e.queue) == 0 {
 		e.queue = nil
 	}
 	return first, overflow

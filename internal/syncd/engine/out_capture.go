@@ -59,7 +59,10 @@ func (e *Engine) HandleCapturedBatch(conns []conntable.Connection) {
 
 // fillRecord fills r with a deep copy of the kernel's report c, at version v.
 func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
-	r.Connection, r.Version, r.Remaining, r.Deleted = *c, v, c.Timeout, false
+	r.Connection = *c
+	r.Version = v
+	r.Remaining = c.Timeout
+	r.Deleted = false
 	r.Flags &= conntable.FlagBackupMask
 	if r.Seq != nil {
 		r.Seq = &conntable.SeqPair{In: c.Seq.In, Out: c.Seq.Out}

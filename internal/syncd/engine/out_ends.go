@@ -45,7 +45,9 @@ func (e *Engine) reannounceEnd(r *conntable.Record, end conntable.Version) {
 		return
 	}
 	tombstone := conntable.Record{Connection: r.Connection, Remaining: r.Remaining, Deleted: true}
-	tombstone.Seq, tombstone.PEName, tombstone.PEData = nil, "", nil
+	tombstone.Seq = nil
+	tombstone.PEName = ""
+	tombstone.PEData = nil
 	tombstone.Version = conntable.Version{Clock: end.Clock + 1, Node: e.selfID}
 	// Peers compute the deadline as version plus timeout, so choose the timeout that gives r's
 	// deadline.

@@ -33,7 +33,9 @@ func (h *heldConns) add(k *usersync.Record) {
 		h.slots, h.slotByCookie = make([]heldConn, maxHeldConns), map[uint64]uint32{}
 	}
 	c := &h.slots[h.next%maxHeldConns]
-	c.event, c.firstStamp, c.isRemoved = *k, k.Stamp, false
+	c.event = *k
+	c.firstStamp = k.Stamp
+	c.isRemoved = false
 	h.slotByCookie[k.Cookie] = h.next % maxHeldConns
 	h.next++
 }

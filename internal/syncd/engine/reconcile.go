@@ -60,7 +60,8 @@ func (e *Engine) confirmMissingByDump(k source.TableDumper, missing []conntable.
 		gone[key] = true
 	}
 	err := k.Dump(func(r *usersync.Record) error {
-		if source.ToMirrorForm(&r.Connection); gone[r.Key] {
+		source.ToMirrorForm(&r.Connection)
+		if gone[r.Key] {
 			delete(gone, r.Key)
 			e.reconcileEntry(r, false, out)
 		}

@@ -95,7 +95,9 @@ func (e *Engine) updateFromScan(k *source.Entry, found, mirrored *conntable.Reco
 	if mirrored.State == k.State || !e.isMirrored(&k.Connection) {
 		return
 	}
-	mirrored.State, mirrored.Remaining, mirrored.Timeout = k.State, k.Remaining, max(k.Timeout, k.Remaining)
+	mirrored.State = k.State
+	mirrored.Remaining = k.Remaining
+	mirrored.Timeout = max(k.Timeout, k.Remaining)
 	e.announceSuperseding(mirrored.Version, mirrored)
 }
 

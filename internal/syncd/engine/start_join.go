@@ -62,7 +62,8 @@ func (e *Engine) awaitMatchingDigests(ctx context.Context) bool {
 				timeout.Reset(digestMatchTimeout)
 				continue
 			}
-			if differ = e.peerSession.DifferingPeers(); len(differ) > 0 {
+			differ = e.peerSession.DifferingPeers()
+			if len(differ) > 0 {
 				e.log.Warn("synced, although tables differ; repairs go on", "peers", differ)
 			}
 			return true

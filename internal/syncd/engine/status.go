@@ -35,7 +35,10 @@ func (e *Engine) Status() api.Status {
 		RecordsByOutcome: map[string]uint64{}, DropsByReason: map[string]uint64{},
 	}
 	o := e.mirror.CountOwned(e.selfID)
-	st.Connections.Owned, st.Connections.OwnedActive, st.Connections.OwnedInactive, st.Connections.OwnedTemplates = o.Active+o.Inactive+o.Templates, o.Active, o.Inactive, o.Templates
+	st.Connections.Owned = o.Active + o.Inactive + o.Templates
+	st.Connections.OwnedActive = o.Active
+	st.Connections.OwnedInactive = o.Inactive
+	st.Connections.OwnedTemplates = o.Templates
 	if e.legacyBridge != nil {
 		st.Legacy = e.legacyBridge.Status()
 	}
@@ -70,7 +73,9 @@ func (e *Engine) Status() api.Status {
 	st.Kernel.RecordsWithoutServer, st.Audit = e.recordsWithoutServer.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.ConflictsSkipped = e.templateReplacer.conflictCounts()
 	st.Sent.Datagrams, st.Sent.Records = e.peerSession.Sent()
-	st.Sent.RefreshesSuppressed, st.Sent.RefreshesSent, st.Sent.HalfOpenConns = e.refreshesSuppressed.Load(), e.refreshesSent.Load(), e.handshakesAnnounced.Load()
+	st.Sent.RefreshesSuppressed = e.refreshesSuppressed.Load()
+	st.Sent.RefreshesSent = e.refreshesSent.Load()
+	st.Sent.HalfOpenConns = e.handshakesAnnounced.Load()
 	st.Sent.RefreshScanSeconds = refreshRoundTime(e.mirrorSize()).Seconds()
 	for o := range e.mergeOutcomes {
 		st.RecordsByOutcome[conntable.Outcome(o).String()] = e.mergeOutcomes[o].Load()

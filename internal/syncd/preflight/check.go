@@ -56,7 +56,8 @@ func Check(l *checklist.List, s *settings.Settings, isThorough bool) error {
 	}
 	for _, d := range daemons {
 		// syncd's own threads use its tap and lo.
-		if add = l.Notef; d.Interface == "syncd0" || d.Interface == "lo" {
+		add = l.Notef
+		if d.Interface == "syncd0" || d.Interface == "lo" {
 			add = l.Detailf
 		}
 		add("sync threads", "%v on %s, sync ID %d: syncd's own if it runs, else in its way", d.Role, d.Interface, d.SyncID)

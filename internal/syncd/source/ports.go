@@ -118,7 +118,8 @@ func (i *portIndex) findMultiportServer(c *conntable.Connection) (server multipo
 		servers, found = i.serversByService[serviceID{fwmark: c.FWMark, ipv6: c.Client.Addr().Is6()}]
 	}
 	if !found {
-		if servers, found = i.serversByService[id]; found && port != 0 {
+		servers, found = i.serversByService[id]
+		if found && port != 0 {
 			return server, false // A connection to its service's port has the server's port.
 		}
 	}

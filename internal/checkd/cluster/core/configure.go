@@ -141,7 +141,9 @@ func (c *Core) indexServices(services []health.Service) {
 	oldGauges := c.loadGaugesByKey
 	c.loadGaugesByKey, c.servicesByQuorumKey = map[Key]*loadGauge{}, map[Key]*serviceState{}
 	c.slowStartServicesByNote = map[string][]*serviceState{}
-	c.services, c.staleServices, c.table = nil, nil, make(health.Table, len(services))
+	c.services = nil
+	c.staleServices = nil
+	c.table = make(health.Table, len(services))
 	for i := range services {
 		s := &serviceState{Service: &services[i], tableEntry: &c.table[i]}
 		s.tableEntry.Virtual = s.Virtual
@@ -163,7 +165,8 @@ func (c *Core) indexServices(services []health.Service) {
 			for _, configured := range server.Probes {
 				p := c.checksByID[configured.ID]
 				s.hasLoopbackCheck = s.hasLoopbackCheck || p.isLoopback
-				if p.dependentServers = append(p.dependentServers, dependentServer{s, server}); p.Check.ReportsLoad() {
+				p.dependentServers = append(p.dependentServers, dependentServer{s, server})
+				if p.Check.ReportsLoad() {
 					c.addLoadGauge(p, server.Weight, oldGauges)
 				}
 			}

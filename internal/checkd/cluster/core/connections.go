@@ -115,7 +115,9 @@ func (c *Core) queueCountRequest(from *peer, w ConnCountRequestItem) {
 	case len(c.countRequests) == maxQueuedCountRequests:
 		c.CountDrop("requests_full")
 	default:
-		c.countRequests, c.changesSinceTick.HasCountRequests, c.needsTick = append(c.countRequests, r), true, true
+		c.countRequests = append(c.countRequests, r)
+		c.changesSinceTick.HasCountRequests = true
+		c.needsTick = true
 	}
 }
 

@@ -168,12 +168,15 @@ func (c *Core) Tick(now time.Time) (changes Changes, wait time.Duration) {
 	c.recomputeEntries(now)
 	wait = c.lastHeartbeatAt.Add(heartbeatInterval).Sub(now)
 	for _, p := range c.peers {
-		if c.sendRequestedBuckets(p, now); len(p.requestedBuckets) > 0 {
+		c.sendRequestedBuckets(p, now)
+		if len(p.requestedBuckets) > 0 {
 			wait = min(wait, recordBatchInterval)
 		}
 		c.sendPendingDatagram(p, now)
 	}
-	changes, c.changesSinceTick, c.needsTick = c.changesSinceTick, Changes{}, false
+	changes = c.changesSinceTick
+	c.changesSinceTick = Changes{}
+	c.needsTick = false
 	return changes, wait
 }
 
@@ -237,7 +240,8 @@ func (c *Core) finishStartupIfDue(now time.Time) {
 			fetched = fetched && (p.syncedPages[page] || page < configScopedPageCount && !c.hasSameConfig(p))
 		}
 	}
-	if c.isStartupDone = fetched || now.Sub(c.startedAt) >= timeout; c.isStartupDone {
+	c.isStartupDone = fetched || now.Sub(c.startedAt) >= timeout
+	if c.isStartupDone {
 		c.changesSinceTick.TableChanged = true
 		c.invalidateHysteresisEntries()
 		for _, p := range c.checks {

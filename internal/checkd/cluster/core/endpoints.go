@@ -54,7 +54,8 @@ func (c *Core) SetDNSNames(names []string, changed func()) {
 	c.endpoints = endpointSets{map[string]endpointSet{}, changed}
 	for _, name := range names {
 		id := dnsNameID(name)
-		if c.endpoints.byNameID[id] = old[id]; old[id] == nil {
+		c.endpoints.byNameID[id] = old[id]
+		if old[id] == nil {
 			c.endpoints.byNameID[id] = endpointSet{}
 		}
 	}
@@ -77,7 +78,8 @@ func (c *Core) applyEndpointRecord(r *record) bool {
 	if set == nil || !known && len(set) >= maxEndpointsPerName || r.Key != recordKey(kindEndpoint, id+r.value[dnsNameIDSize+1:]) {
 		return false
 	}
-	if set[r.Key] = present; present != was {
+	set[r.Key] = present
+	if present != was {
 		c.endpoints.onChange()
 	}
 	return true

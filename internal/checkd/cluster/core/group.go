@@ -48,10 +48,14 @@ func (c *Core) isAlone() bool { return !slices.ContainsFunc(c.peers, c.isInGroup
 func (c *Core) updateGroup() {
 	c.adaptToPeerVersions()
 	group := append(slices.DeleteFunc(slices.Clone(c.peers), func(p *peer) bool { return !c.isInGroup(p) }), c.self)
-	if c.voters = slices.DeleteFunc(slices.Clone(group), func(p *peer) bool { return p.CannotReachServers }); len(c.voters) == 0 {
+	c.voters = slices.DeleteFunc(slices.Clone(group), func(p *peer) bool { return p.CannotReachServers })
+	if len(c.voters) == 0 {
 		c.voters = group
 	}
-	c.isReachabilityStale, c.changesSinceTick.PeersChanged, c.changesSinceTick.ScheduleChanged, c.needsTick = true, true, true, true
+	c.isReachabilityStale = true
+	c.changesSinceTick.PeersChanged = true
+	c.changesSinceTick.ScheduleChanged = true
+	c.needsTick = true
 	// A new voter must get its full time to answer the open polls.
 	for _, v := range c.openPolls {
 		v.deadline = c.lastHeartbeatAt.Add(v.check.pollTimeout())

@@ -33,7 +33,8 @@ func IdentifyConfig(config *health.Config) ConfigIdentity {
 	if config.Template != nil {
 		ids = computeSharedIDs(config.Template.Probes)
 	}
-	if id.digestWithoutSources = id.digestWithSources; len(ids) > 0 {
+	id.digestWithoutSources = id.digestWithSources
+	if len(ids) > 0 {
 		id.digestWithoutSources = computeDigest(config, ids)
 	}
 	return id
@@ -157,7 +158,8 @@ func (c *Core) adaptToPeerVersions() {
 		return
 	}
 	c.usesOlderReleaseIDs = exact
-	if c.self.Config = c.currentDigest(c.configIdentity); c.self.PendingConfig != 0 {
+	c.self.Config = c.currentDigest(c.configIdentity)
+	if c.self.PendingConfig != 0 {
 		c.self.PendingConfig = c.reloadDigest(c.pendingReload.next)
 	}
 	c.rekeyChecks()

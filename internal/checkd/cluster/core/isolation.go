@@ -43,7 +43,9 @@ func (s *checkState) isFailureHeldTooLong(now time.Time) bool {
 
 // SetGateway sets a check whose passing shows that this director's network works, or nil.
 func (c *Core) SetGateway(p *health.TargetCheck) {
-	c.gatewayCheck, c.changesSinceTick.ScheduleChanged, c.needsTick = p, true, true
+	c.gatewayCheck = p
+	c.changesSinceTick.ScheduleChanged = true
+	c.needsTick = true
 }
 
 // advanceIsolationGuard updates the guard of a failing check, and reports whether this
@@ -54,7 +56,8 @@ func (c *Core) advanceIsolationGuard(p *checkState, now time.Time) bool {
 	case guard.aloneSince.IsZero() && len(c.peers) == 0 && (len(c.candidatePeerAddrs) > 0 || c.gatewayCheck != nil):
 		guard.aloneSince = now
 	case guard.isBlockingFailure() && guard.networkSeenAt.IsZero() && (len(c.peers) > 0 || c.lastNetworkAnswerAt.After(guard.aloneSince)):
-		if guard.networkSeenAt = now; p.openPoll != nil {
+		guard.networkSeenAt = now
+		if p.openPoll != nil {
 			c.RunCheckNow(p.TargetCheck)
 		}
 	}

@@ -112,7 +112,8 @@ func (c *Core) adoptLoad(g *loadGauge, b [loadRecordSize]byte, since time.Time) 
 	}
 	for _, u := range g.check.dependentServers {
 		c.state.Loads[u.member()] = c.combinedLoad(u.server)
-		if c.invalidateEntry(u.service); flagsChanged {
+		c.invalidateEntry(u.service)
+		if flagsChanged {
 			u.service.recordReadmissionCause(since)
 		}
 	}

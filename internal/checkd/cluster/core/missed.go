@@ -41,7 +41,9 @@ func (c *Core) updateServerReachability() {
 		}
 		s.hasLocallyFailingCheck = false
 	}
-	up, missed, alone := 0, 0, c.isAlone()
+	up := 0
+	missed := 0
+	alone := c.isAlone()
 	for _, p := range c.checks {
 		// Without a group, no peer contradicts this director any more.
 		if alone && (p.consecutiveLostPolls > 0 || p.failsOnlyHere) {
@@ -80,7 +82,8 @@ func (c *Core) describeUnreachableServers(s *serviceState) string {
 		if c.hasCheckWhere(&s.Servers[i], func(p *checkState) bool { return p.verdictStatus() == health.Down }) {
 			continue
 		}
-		if up++; c.hasCheckWhere(&s.Servers[i], (*checkState).isFailingOnlyHere) {
+		up++
+		if c.hasCheckWhere(&s.Servers[i], (*checkState).isFailingOnlyHere) {
 			missed++
 		}
 	}
@@ -111,7 +114,8 @@ func (c *Core) avoidLocallyFailingServers(s *serviceState, e *health.Entry) {
 			continue
 		}
 		_, forced := c.state.Orders(health.Member{Service: s.ID, Server: row.Addr})
-		switch total += uint64(row.Weight); {
+		total += uint64(row.Weight)
+		switch {
 		case forced != health.Up && c.hasCheckWhere(&s.Servers[at], (*checkState).isFailingOnlyHere):
 			missed = append(missed, row)
 		case !c.hasCheckWhere(&s.Servers[at], func(p *checkState) bool { return p.lastResult == health.Down }):

@@ -86,7 +86,8 @@ func (s *serviceState) recordReadmissionCause(at time.Time) {
 func (c *Core) shareSlowStartTimes(s *serviceState, now time.Time) {
 	at, changed := cmp.Or(s.readmissionCauseAt, now), s.hasNewReadmissionNote
 	s.readmissionCauseAt, s.hasNewReadmissionNote = time.Time{}, false
-	if s.UpdateReadmissions(&c.state, now); s.SlowStart == 0 || s.hasLoopbackCheck {
+	s.UpdateReadmissions(&c.state, now)
+	if s.SlowStart == 0 || s.hasLoopbackCheck {
 		return
 	}
 	for i := range s.Servers {

@@ -192,7 +192,9 @@ func (c *Core) queueItem(p *peer, item []byte, now time.Time) {
 		// This only reserves room for the header, which sendPendingDatagram fills in.
 		p.pendingDatagram = Header{}.Append(p.pendingDatagram)
 	}
-	p.pendingDatagram, c.itemBuffer, c.needsTick = append(p.pendingDatagram, item...), item, true
+	p.pendingDatagram = append(p.pendingDatagram, item...)
+	c.itemBuffer = item
+	c.needsTick = true
 }
 
 func (c *Core) sendPendingDatagram(p *peer, now time.Time) {

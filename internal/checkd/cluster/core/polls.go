@@ -55,10 +55,12 @@ func (c *Core) openPollIfNeeded(p *checkState, now time.Time) {
 	}
 	c.lastRequestNumber++
 	v := &poll{p, c.lastRequestNumber, p.localStatus == health.Up, now.Add(p.pollTimeout()), map[netip.AddrPort]Ballot{}}
-	if p.openPoll = v; len(c.voters) > 1 {
+	p.openPoll = v
+	if len(c.voters) > 1 {
 		c.counters.PollsOpened++
 	}
-	if c.tallyPoll(v, now); v.isOpen() {
+	c.tallyPoll(v, now)
+	if v.isOpen() {
 		c.openPolls = append(c.openPolls, v)
 		c.sendPollQuestions(v, now)
 	}
@@ -78,7 +80,8 @@ func (c *Core) sendPollQuestions(v *poll, now time.Time) {
 func (c *Core) advancePolls(now time.Time) {
 	c.openPolls = slices.DeleteFunc(c.openPolls, func(v *poll) bool { return !v.isOpen() })
 	for _, v := range c.openPolls {
-		if c.tallyPoll(v, now); v.isOpen() && c.random.IntN(len(c.openPolls)) < maxPollResendsPerHeartbeat {
+		c.tallyPoll(v, now)
+		if v.isOpen() && c.random.IntN(len(c.openPolls)) < maxPollResendsPerHeartbeat {
 			c.sendPollQuestions(v, now)
 		}
 	}
@@ -106,7 +109,8 @@ func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 		if !agrees || !recent {
 			c.RunCheckNow(p.TargetCheck)
 		}
-		if b.Passed = p.lastResult == health.Up; recent {
+		b.Passed = p.lastResult == health.Up
+		if recent {
 			c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
 		}
 	}
@@ -117,7 +121,8 @@ func (c *Core) handlePollAnswer(from *peer, b Ballot, now time.Time) {
 	if p == nil {
 		return
 	}
-	if c.handleInquiryAnswer(p, b, now); p.openPoll != nil && p.openPoll.round == b.Round {
+	c.handleInquiryAnswer(p, b, now)
+	if p.openPoll != nil && p.openPoll.round == b.Round {
 		p.openPoll.answersByPeer[from.addr] = b
 		c.tallyPoll(p.openPoll, now)
 	}
@@ -154,7 +159,8 @@ func (c *Core) tallyPoll(v *poll, now time.Time) {
 		// The poll is lost, and the verdict stays. If this director keeps being outvoted on a
 		// failure, the check counts as failing here alone.
 		p.openPoll = nil
-		if p.consecutiveLostPolls++; p.consecutiveLostPolls >= maxLostPolls {
+		p.consecutiveLostPolls++
+		if p.consecutiveLostPolls >= maxLostPolls {
 			p.nextPollAt = now.Add(lostPollBackoff)
 			c.setFailingOnlyHere(p, !v.proposesUp && p.verdictStatus() == health.Up)
 		}
@@ -214,5 +220,7 @@ func (c *Core) hasServerUpByMajority(s *serviceState) bool {
 // resetPolls closes the check's open poll, and clears the count of lost polls and the wait
 // that they caused.
 func (s *checkState) resetPolls() {
-	s.openPoll, s.consecutiveLostPolls, s.nextPollAt = nil, 0, time.Time{}
+	s.openPoll = nil
+	s.consecutiveLostPolls = 0
+	s.nextPollAt = time.Time{}
 }

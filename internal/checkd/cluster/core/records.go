@@ -139,7 +139,8 @@ func (c *Core) pullDifferingPages(now time.Time) {
 		pull := PullRequest{Page: uint8(page), Sums: c.store.bucketChecksums[page]}
 		first := c.random.IntN(len(sources))
 		c.queueItem(sources[first], pull.Append(c.itemBuffer[:0]), now)
-		if pulled.count++; pulled.count > 2 && len(sources) > 1 {
+		pulled.count++
+		if pulled.count > 2 && len(sources) > 1 {
 			c.queueItem(sources[(first+1)%len(sources)], pull.Append(c.itemBuffer[:0]), now)
 		}
 	}

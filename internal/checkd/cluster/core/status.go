@@ -96,7 +96,9 @@ type PeerStatus struct {
 func (c *Core) Status() Status {
 	digest := func(p *peer) string { return fmt.Sprintf("%016x", p.Config) }
 	st := Status{Node: c.Name, ConfigDigest: digest(c.self), UnreachableServersProblem: c.unreachableServersProblem, CheckCount: len(c.checks), Peers: []PeerStatus{}, Counters: c.counters}
-	st.DropsByReason, st.UnrunnableChecksProblem, st.LocalFailuresProblem = maps.Clone(st.DropsByReason), c.describeUnrunnableChecks(), c.describeChecksFailingOnlyHere()
+	st.DropsByReason = maps.Clone(st.DropsByReason)
+	st.UnrunnableChecksProblem = c.describeUnrunnableChecks()
+	st.LocalFailuresProblem = c.describeChecksFailingOnlyHere()
 	st.ChecksRunHere, st.SilentPeers = len(c.checks), c.SilentPeerAddrs()
 	st.HeldBackFailures, _ = c.countChecks((*checkState).isFailureHeldBack)
 	for _, p := range c.peers {
@@ -141,7 +143,8 @@ func (c *Core) CheckStatus(id health.TargetCheckID) CheckStatus {
 	for _, voter := range c.voters {
 		st.Voters = append(st.Voters, voter.Name)
 	}
-	if slices.Sort(st.Voters); p.isLoopback {
+	slices.Sort(st.Voters)
+	if p.isLoopback {
 		st.Voters = []string{c.Name}
 	}
 	if p.failsOnlyHere {

@@ -41,7 +41,9 @@ func (c *Core) Table(now time.Time) health.Table {
 
 func (c *Core) invalidateEntry(s *serviceState) {
 	if !s.isEntryStale {
-		s.isEntryStale, c.staleServices, c.needsTick = true, append(c.staleServices, s), true
+		s.isEntryStale = true
+		c.staleServices = append(c.staleServices, s)
+		c.needsTick = true
 	}
 }
 

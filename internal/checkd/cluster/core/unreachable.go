@@ -95,7 +95,8 @@ func (c *Core) askPeersAbout(p *checkState, now time.Time) {
 		return
 	}
 	c.lastRequestNumber++
-	if q.askedAt = now; q.firstRound == 0 {
+	q.askedAt = now
+	if q.firstRound == 0 {
 		q.firstRound = c.lastRequestNumber
 	}
 	if q.firstFreshRound == 0 && now.Sub(q.failingSince) >= p.Check.Interval+answerAgeMargin {
@@ -116,7 +117,8 @@ func (c *Core) handleInquiryAnswer(p *checkState, b Ballot, now time.Time) {
 	case !b.Passed:
 		q.isRefuted = true
 	case isRoundSince(b.Round, q.firstFreshRound):
-		if q.lastPassAt = now; q.firstPassAt.IsZero() {
+		q.lastPassAt = now
+		if q.firstPassAt.IsZero() {
 			q.firstPassAt = now
 			c.RunCheckNow(p.TargetCheck)
 		}

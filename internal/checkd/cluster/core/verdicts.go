@@ -132,8 +132,12 @@ func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 	}
 	if r.Status != health.Unknown {
 		p.inconclusiveRuns = 0
-	} else if p.inconclusiveRuns, p.inconclusiveCause = p.inconclusiveRuns+1, r.Cause; p.isUnrunnable() {
-		c.requestProblemWarning(now)
+	} else {
+		p.inconclusiveRuns++
+		p.inconclusiveCause = r.Cause
+		if p.isUnrunnable() {
+			c.requestProblemWarning(now)
+		}
 	}
 	if !r.WasRunOnDemand && (p.isUnrunnable() || p.isLoopback || r.Status == health.Down && len(p.loadGauges) > 0) {
 		c.announceNoResult(p, now)
@@ -164,10 +168,15 @@ func (c *Core) announceNoResult(p *checkState, now time.Time) {
 func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	passed := r.Status == health.Up
 	if r.Status != p.lastResult {
-		p.isolationGuard, p.inquiry, p.consecutivePasses = isolationGuard{}, inquiry{}, 0
+		p.isolationGuard = isolationGuard{}
+		p.inquiry = inquiry{}
+		p.consecutivePasses = 0
 		p.resetPolls()
 	}
-	if p.lastResult, p.lastResultAt, p.didServerAnswer = r.Status, now, r.DidServerAnswer; !passed || !p.failsOnlyHere {
+	p.lastResult = r.Status
+	p.lastResultAt = now
+	p.didServerAnswer = r.DidServerAnswer
+	if !passed || !p.failsOnlyHere {
 		p.lastCause = r.Cause
 	}
 	if passed {
@@ -179,7 +188,8 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	if !passed {
 		c.recordFailureInGuard(p, r.StartedAt, now)
 	}
-	if p.localStatus = p.tracker.Observe(p.Check, passed, now); p.localStatus != r.Status {
+	p.localStatus = p.tracker.Observe(p.Check, passed, now)
+	if p.localStatus != r.Status {
 		p.localStatus = health.Unknown
 	}
 	if !passed {
@@ -248,13 +258,16 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown})
 		p.resetPolls()
 		p.inquiry = inquiry{}
-		p.localStatus, p.failsOnlyHere, c.isReachabilityStale = health.Unknown, false, true
+		p.localStatus = health.Unknown
+		p.failsOnlyHere = false
+		c.isReachabilityStale = true
 	}
 	p.tracker.Adopt(p.Check, v)
 
 	// A server that already had traffic needs no slow start. The directors' kernels may differ
 	// on that, so all follow the flag that the deciding director has set.
-	if v.First = false; v.Status == health.Up && flags&verdictFlagHadTraffic != 0 {
+	v.First = false
+	if v.Status == health.Up && flags&verdictFlagHadTraffic != 0 {
 		v.Since = time.Time{}
 	}
 	c.state.Verdicts[p.ID] = v

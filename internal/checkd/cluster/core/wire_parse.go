@@ -93,7 +93,9 @@ func (r *wireReader) readID() (id [16]byte) {
 func (r *wireReader) readText() string { return string(r.LengthPrefixedBytes()) }
 
 func (r *wireReader) readBallot() Ballot {
-	id, round, flags := r.readID(), r.Uint32(), r.Uint8()
+	id := r.readID()
+	round := r.Uint32()
+	flags := r.Uint8()
 	return Ballot{id, round, flags&1 != 0, flags&2 != 0}
 }
 

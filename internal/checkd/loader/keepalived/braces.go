@@ -25,7 +25,8 @@ func parseFile(name string, text []byte, id string, files Files, report *setting
 		t := &treeBuilder{Report: report, openBlock: root}
 		t.followsKeepalived = followsKeepalived
 		p := preprocessor{treeBuilder: t, configID: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-		if p.processFile(name, text, 0); p.HasExceededLimit() {
+		p.processFile(name, text, 0)
+		if p.HasExceededLimit() {
 			break
 		}
 		if t.openBlock != root {
@@ -81,7 +82,8 @@ func (t *treeBuilder) addLineAsKeepalived(at settings.FileLine, words []word) {
 // alloc_value_block.
 func (t *treeBuilder) addPartAsKeepalived(at settings.FileLine, words []word) {
 	if t.awaitsBrace {
-		if t.awaitsBrace = false; words[0] == openingBrace {
+		t.awaitsBrace = false
+		if words[0] == openingBrace {
 			return
 		}
 		t.Remarkf(t.openBlock.at, `%s lacks its "{"; the following lines are its content, as in keepalived`, t.openBlock.name)
@@ -93,7 +95,8 @@ func (t *treeBuilder) addPartAsKeepalived(at settings.FileLine, words []word) {
 		t.Remarkf(at, "this %q belongs to no block and is ignored, as in keepalived; check the braces above", words[0].text)
 	default:
 		t.awaitsBrace = !t.openBlock.isList() && t.openBlock.shapeOf(words[0].text) != keywords.Line
-		if t.addLine(at, words); t.awaitsBrace {
+		t.addLine(at, words)
+		if t.awaitsBrace {
 			t.addLine(at, []word{openingBrace})
 		}
 	}

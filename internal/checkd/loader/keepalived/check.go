@@ -143,7 +143,8 @@ func (r *reader) readHTTP(url *statement, tls *health.TLS) *health.HTTP {
 	}
 	for _, n := range url.childrenNamed("regex_options") {
 		for _, option := range n.args {
-			if p.Expect = regexFlags[option] + p.Expect; regexFlags[option] == "" {
+			p.Expect = regexFlags[option] + p.Expect
+			if regexFlags[option] == "" {
 				r.Remarkf(n.at, "regex option %s is not taken", option)
 			}
 		}

@@ -53,10 +53,12 @@ func (p *preprocessor) include(at settings.FileLine, keyword, pattern string, de
 		if len(patterns) == 1 {
 			pattern = one
 		}
-		if p.includeCount += max(len(found), 1); p.includeCount > input.MaxIncludes {
+		p.includeCount += max(len(found), 1)
+		if p.includeCount > input.MaxIncludes {
 			p.refuseExpansion(at, input.FormatCount(input.MaxIncludes)+" included files")
 		}
-		if names = append(names, found...); p.HasExceededLimit() {
+		names = append(names, found...)
+		if p.HasExceededLimit() {
 			return
 		}
 	}
@@ -135,7 +137,8 @@ func expandBraces(pattern string) (all []string) {
 			alternatives, from = append(alternatives, pattern[from:i]), i+1
 		case c == '}':
 			for _, one := range append(alternatives, pattern[from:i]) {
-				if all = append(all, expandBraces(pattern[:start]+one+pattern[i+1:])...); len(all) > maxAlternatives {
+				all = append(all, expandBraces(pattern[:start]+one+pattern[i+1:])...)
+				if len(all) > maxAlternatives {
 					break
 				}
 			}

@@ -48,7 +48,8 @@ func (p *preprocessor) processText(from settings.FileLine, name string, text []b
 	var pending []string
 	var start settings.FileLine
 	for at, line := range settings.Lines(name, text) {
-		if line = p.ToUTF8(at, strings.TrimFunc(cutComment(line), settings.IsBlank)); line == "" {
+		line = p.ToUTF8(at, strings.TrimFunc(cutComment(line), settings.IsBlank))
+		if line == "" {
 			continue
 		}
 		if pending == nil {
@@ -61,7 +62,8 @@ func (p *preprocessor) processText(from settings.FileLine, name string, text []b
 		if pending != nil {
 			line = strings.Join(append(pending, line), "\n")
 		}
-		if p.processLine(start, line, depth); p.HasExceededLimit() {
+		p.processLine(start, line, depth)
+		if p.HasExceededLimit() {
 			return
 		}
 		pending = nil
@@ -92,14 +94,16 @@ func countPlainWords(text []byte) (count int) {
 
 // countBytes, countLines and checkDepth report whether all limits are still kept.
 func (p *preprocessor) countBytes(at settings.FileLine, n int) bool {
-	if p.byteCount += n; p.byteCount > input.MaxExpandedSize {
+	p.byteCount += n
+	if p.byteCount > input.MaxExpandedSize {
 		p.refuseExpansion(at, input.FormatSize(input.MaxExpandedSize))
 	}
 	return !p.HasExceededLimit()
 }
 
 func (p *preprocessor) countLines(at settings.FileLine, n int) bool {
-	if p.lineCount += n; p.lineCount > input.MaxLines {
+	p.lineCount += n
+	if p.lineCount > input.MaxLines {
 		p.refuseExpansion(at, input.FormatCount(input.MaxLines)+" lines")
 	}
 	return !p.HasExceededLimit()
@@ -117,7 +121,8 @@ func (p *preprocessor) refuseExpansion(at settings.FileLine, limit string) {
 }
 
 func (p *preprocessor) processLine(at settings.FileLine, line string, depth int) {
-	if line = strings.TrimSpace(line); !p.checkDepth(at, depth) || line == "" {
+	line = strings.TrimSpace(line)
+	if !p.checkDepth(at, depth) || line == "" {
 		return
 	}
 	if line[0] == '@' {

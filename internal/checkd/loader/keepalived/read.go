@@ -37,7 +37,8 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 		r.readMail()
 	}
 	for _, n := range services {
-		if r.readService(n); r.HasExceededLimit() {
+		r.readService(n)
+		if r.HasExceededLimit() {
 			return
 		}
 	}

@@ -31,7 +31,8 @@ func (p *preprocessor) repeatLine(at settings.FileLine, line string, depth int) 
 	keyword, args, _ := strings.Cut(head, "(")
 	var r repetition
 	var err error
-	switch keyword = strings.TrimSpace(keyword); {
+	keyword = strings.TrimSpace(keyword)
+	switch {
 	case isClosed && (keyword == "~SEQ" || keyword == "~SEQx"):
 		variable, numbers, _ := strings.Cut(args, ",")
 		r, err = parseSequence(strings.TrimSpace(variable), p.substituteFully(at, numbers+")"), keyword == "~SEQx")
@@ -44,17 +45,20 @@ func (p *preprocessor) repeatLine(at settings.FileLine, line string, depth int) 
 		p.Errorf(at, "%v", err)
 		return
 	}
-	if p.repetitionCount += r.count; p.repetitionCount > input.MaxRepetitions {
+	p.repetitionCount += r.count
+	if p.repetitionCount > input.MaxRepetitions {
 		p.RefuseAtLimit(at, "~SEQ and ~LST make more than %s repetitions; use shorter ones", input.FormatCount(input.MaxRepetitions))
 		return
 	}
 	for values := range r.rounds {
 		for i, name := range r.variables {
-			if p.parameters[name] = ""; i < len(values) {
+			p.parameters[name] = ""
+			if i < len(values) {
 				p.parameters[name] = values[i]
 			}
 		}
-		if p.processLine(at, rest, depth+1); !p.countBytes(at, len(rest)+len(r.variables)) {
+		p.processLine(at, rest, depth+1)
+		if !p.countBytes(at, len(rest)+len(r.variables)) {
 			return
 		}
 	}
@@ -66,13 +70,17 @@ func parseSequence(variable, numbers string, isHex bool) (repetition, error) {
 	for text := range strings.SplitSeq(strings.TrimSuffix(numbers, ")"), ",") {
 		// The differences of numbers with 62 bits do not overflow.
 		v, err := strconv.ParseInt(strings.TrimSpace(text), 0, 62)
-		if n = append(n, v); err != nil || len(n) > 3 {
+		n = append(n, v)
+		if err != nil || len(n) > 3 {
 			return repetition{}, errBadSequence
 		}
 	}
-	start, step, end := n[0], int64(1), n[len(n)-1]
+	start := n[0]
+	step := int64(1)
+	end := n[len(n)-1]
 	if len(n) == 1 {
-		if start = 1; end < 0 {
+		start = 1
+		if end < 0 {
 			start = -1
 		}
 	}
@@ -102,18 +110,23 @@ func parseList(args string) (repetition, error) {
 		var set, between string
 		if inner, is := strings.CutPrefix(strings.TrimSpace(args), "{"); !is {
 			set, args, more = strings.Cut(args, ",")
-		} else if set, args, is = strings.Cut(inner, "}"); is {
-			between, args, more = strings.Cut(args, ",")
 		} else {
-			return repetition{}, errBadList
+			var isClosed bool
+			set, args, isClosed = strings.Cut(inner, "}")
+			if !isClosed {
+				return repetition{}, errBadList
+			}
+			between, args, more = strings.Cut(args, ",")
 		}
 		words := strings.Split(set, ",")
 		for i := range words {
-			if words[i] = strings.TrimSpace(words[i]); strings.ContainsAny(words[i], " \t}") {
+			words[i] = strings.TrimSpace(words[i])
+			if strings.ContainsAny(words[i], " \t}") {
 				return repetition{}, errBadList
 			}
 		}
-		if sets = append(sets, words); strings.TrimSpace(between) != "" || len(words) > len(sets[0]) {
+		sets = append(sets, words)
+		if strings.TrimSpace(between) != "" || len(words) > len(sets[0]) {
 			return repetition{}, errBadList
 		}
 	}

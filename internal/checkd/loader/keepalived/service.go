@@ -48,7 +48,9 @@ func (r *reader) readService(n *statement) {
 	}
 	if len(otherMarks) > 0 {
 		other := *s
-		other.Listen, other.Marks, other.IPv6 = nil, otherMarks, !s.IPv6
+		other.Listen = nil
+		other.Marks = otherMarks
+		other.IPv6 = !s.IPv6
 		r.file.Services = append(r.file.Services, &other)
 	}
 }
@@ -108,7 +110,8 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 		group.isUsed, members = true, group.children
 	}
 	for _, m := range members {
-		switch m.isUsed = true; {
+		m.isUsed = true
+		switch {
 		case m.name != "fwmark":
 			s.Listen = append(s.Listen, joinHostPort(prefixAsRange(m.name), m.arg(0)))
 			s.RecordKeyLine("listen", m.at)

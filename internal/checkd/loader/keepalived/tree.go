@@ -111,7 +111,8 @@ type treeBuilder struct {
 
 // countWords reports whether all limits are still kept with n more words.
 func (t *treeBuilder) countWords(at settings.FileLine, n int) bool {
-	if t.wordCount += n; t.wordCount > input.MaxWords {
+	t.wordCount += n
+	if t.wordCount > input.MaxWords {
 		t.RefuseAtLimit(at, "the configuration has more than %s words; use groups, or divide the services among directors", input.FormatCount(input.MaxWords))
 	}
 	return !t.HasExceededLimit()
@@ -123,7 +124,8 @@ func (t *treeBuilder) countStatement(n *statement) {
 		t.serviceCount++
 		t.CheckSectionCount(n.at, t.serviceCount)
 	} else if _, isKnown := keywords.Find(n.parent.tableName(), n.name); !isKnown && !n.parent.isList() {
-		if t.unknownCount++; t.unknownCount > input.MaxUnknownKeywords {
+		t.unknownCount++
+		if t.unknownCount > input.MaxUnknownKeywords {
 			t.RefuseAtLimit(n.at, "the configuration has more than %s unknown keywords; is it the right file?", input.FormatCount(input.MaxUnknownKeywords))
 		}
 	}
@@ -135,7 +137,8 @@ func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
 		switch siblings := t.openBlock.children; {
 		case w == word{text: "{"} && len(siblings) > 0 && !siblings[len(siblings)-1].hasBlock:
 			t.openBlock, current = siblings[len(siblings)-1], nil
-			if t.openBlock.hasBlock = true; t.openBlock.depth >= input.MaxDepth {
+			t.openBlock.hasBlock = true
+			if t.openBlock.depth >= input.MaxDepth {
 				t.RefuseAtLimit(at, `blocks are nested more than %d deep; a "}" may be missing above`, input.MaxDepth)
 				return
 			}

@@ -51,14 +51,16 @@ func (r *groupReader) readNotifications(n *statement) (all []Notification) {
 // readCommand returns the command in the first argument of n, and the other arguments. keepalived
 // splits the line, and then splits that argument again.
 func (r *groupReader) readCommand(n *statement) (c Command, rest []string) {
-	if c.At = n.at; strings.TrimSpace(cutComment(n.line)) == n.name && r.remarkOnMissingValue(n) {
+	c.At = n.at
+	if strings.TrimSpace(cutComment(n.line)) == n.name && r.remarkOnMissingValue(n) {
 		return Command{}, nil
 	}
 	if user := r.globalByName["script_user"]; user != nil {
 		c.User = joinUserAndGroup(user.args)
 	}
 	words := splitQuoted(n.line)
-	if words = words[slices.Index(words, n.name)+1:]; slices.Contains(words, "}") {
+	words = words[slices.Index(words, n.name)+1:]
+	if slices.Contains(words, "}") {
 		words = words[:slices.Index(words, "}")]
 	}
 	if len(words) > 0 {
@@ -90,7 +92,9 @@ func splitQuoted(text string) (words []string) {
 			if escape == "" {
 				return nil
 			}
-			word, isInWord, i = append(word, unescape(escape[1:])...), true, i+len(escape)-1
+			word = append(word, unescape(escape[1:])...)
+			isInWord = true
+			i = i + len(escape) - 1
 		case quote != 0 && c == quote:
 			quote = 0
 		case quote == 0 && (c == '"' || c == '\''):
@@ -98,7 +102,9 @@ func splitQuoted(text string) (words []string) {
 		case quote != 0 || c != ' ' && c != '\t':
 			word, isInWord = append(word, c), true
 		case isInWord:
-			words, word, isInWord = append(words, string(word)), nil, false
+			words = append(words, string(word))
+			word = nil
+			isInWord = false
 		}
 	}
 	if quote != 0 {

@@ -109,7 +109,8 @@ func (r *groupReader) readGroups() (groups []*Group) {
 		}
 		isDefined[id] = true
 		g := &Group{At: n.at, Name: n.arg(0), IsSyncGroup: n.name == "vrrp_sync_group", Trackers: r.readTrackers(n)}
-		if g.Notifications = r.readNotifications(n); !g.IsSyncGroup {
+		g.Notifications = r.readNotifications(n)
+		if !g.IsSyncGroup {
 			g.Instances, instances = []*Instance{r.readInstance(n)}, append(instances, g)
 			continue
 		}
@@ -151,7 +152,8 @@ func (r *groupReader) readInstance(n *statement) *Instance {
 	for _, state := range n.childrenNamed("state") {
 		switch word := state.arg(0); {
 		case word != "MASTER" && word != "BACKUP":
-			if in.State = cmp.Or(in.State, "BACKUP"); !r.remarkOnMissingValue(state) {
+			in.State = cmp.Or(in.State, "BACKUP")
+			if !r.remarkOnMissingValue(state) {
 				r.Remarkf(state.at, "state %q is unknown, and counts as BACKUP, as in keepalived", word)
 			}
 		case in.State != "MASTER":
@@ -185,7 +187,8 @@ func (r *groupReader) readPreemption(n *statement, in *Instance) {
 	}
 	startsAsMaster := in.State == "MASTER" && !isStrict || in.Priority == OwnerPriority
 	if flag := n.lastChild("preempt", "nopreempt"); flag != nil && flag.name == "nopreempt" {
-		if in.NoPreempt = !startsAsMaster; startsAsMaster {
+		in.NoPreempt = !startsAsMaster
+		if startsAsMaster {
 			r.Remarkf(flag.at, "nopreempt is not taken: keepalived ignored it too, on a director that starts as MASTER; to keep an address where it is, set share.failback = false")
 		}
 	}

@@ -87,7 +87,8 @@ func (r *groupReader) readScript(n *statement, t *Tracker) {
 	t.Kind = TrackScript
 	if script := n.lastChild("script"); script != nil {
 		var rest []string
-		if t.Script, rest = r.readCommand(script); len(rest) > 0 {
+		t.Script, rest = r.readCommand(script)
+		if len(rest) > 0 {
 			r.Remarkf(script.at, "script runs without the words after the first, as under keepalived; to pass them, put the whole command in quotes")
 		}
 		if user := n.lastChild("user"); user.arg(0) != "" {
@@ -101,7 +102,9 @@ func (r *groupReader) readScript(n *statement, t *Tracker) {
 }
 
 func (r *groupReader) readProcess(n *statement, t *Tracker) {
-	t.Kind, t.MinCount, t.MaxCount = TrackProcess, 1, math.MaxInt
+	t.Kind = TrackProcess
+	t.MinCount = 1
+	t.MaxCount = math.MaxInt
 	if process := n.firstChild("process"); process != nil {
 		t.Process = process.args
 	}
@@ -127,7 +130,9 @@ func (r *groupReader) readProcess(n *statement, t *Tracker) {
 }
 
 func (r *groupReader) readFile(n *statement, t *Tracker) {
-	t.Kind, t.Weight, t.Path = TrackFile, 1, n.firstChild("file").arg(0)
+	t.Kind = TrackFile
+	t.Weight = 1
+	t.Path = n.firstChild("file").arg(0)
 	if initial := n.lastChild("init_file"); initial != nil {
 		t.Overwrites = slices.Contains(initial.args, "overwrite")
 		if i := slices.IndexFunc(initial.args, func(word string) bool { return word != "overwrite" }); i >= 0 {
@@ -170,7 +175,8 @@ func (r *groupReader) readTrackers(n *statement) (all []Tracker) {
 func (g *Group) markIgnoredWeights(syncGroupKeepsWeights bool) {
 	because := "its instance is in a sync group"
 	if syncGroupKeepsWeights {
-		if because = "the priority is 255"; g.Instances[0].Priority != OwnerPriority {
+		because = "the priority is 255"
+		if g.Instances[0].Priority != OwnerPriority {
 			return
 		}
 	}

@@ -76,7 +76,8 @@ func cutComment(line string) string {
 // quote for a letter.
 func splitWords(words []word, line string) (_ []word, ok bool) {
 	for ok = true; ; {
-		if line = strings.TrimLeftFunc(line, settings.IsBlank); line == "" {
+		line = strings.TrimLeftFunc(line, settings.IsBlank)
+		if line == "" {
 			return words, ok
 		}
 		w, rest, isClosed := nextWord(line)

@@ -100,10 +100,13 @@ func (c *checkBuilder) interval() time.Duration {
 // timeout returns the timeout for a kind of check. As in ldirectord's ld_setup, checktimeout
 // and negotiatetimeout each stand in for the other if that is missing.
 func (c *checkBuilder) timeout(kind string) time.Duration {
-	name, other, standard := "negotiatetimeout", "checktimeout", 30*time.Second
+	name := "negotiatetimeout"
+	other := "checktimeout"
+	standard := 30 * time.Second
 	switch kind {
 	case "connect", "ping", "program", "ldap", "ldaps", "radius":
-		name, other, standard = other, name, 5*time.Second
+		name, other = other, name
+		standard = 5 * time.Second
 	}
 	return cmp.Or(c.readSeconds(cmp.Or(c.directives[name], c.directives[other], c.globalDirectives[name], c.globalDirectives[other]), 1), standard)
 }
@@ -117,7 +120,8 @@ func (c *checkBuilder) protocol(e requestReceive) (kind string, p health.Protoco
 	case "external", "external-perl":
 		return "program", &health.Program{Run: cmp.Or(c.directives["checkcommand"].value, "/bin/true"), Convention: health.Ldirectord}
 	}
-	switch p = c.negotiateProtocol(e); c.service {
+	p = c.negotiateProtocol(e)
+	switch c.service {
 	case "simpletcp":
 		return cmp.Or(c.transport, "tcp"), p
 	case "mysql", "pgsql", "oracle", "radius":

@@ -32,7 +32,8 @@ func (r *reader) readService(v *virtualSection) {
 	}
 	port := r.readListen(v, s)
 	if r.isYes(v.directives["ops"]) {
-		if s.OnePacket = s.Protocol == "udp"; !s.OnePacket {
+		s.OnePacket = s.Protocol == "udp"
+		if !s.OnePacket {
 			r.Remarkf(v.directives["ops"].at, "ops has no effect without protocol=udp")
 		}
 	}
@@ -138,7 +139,8 @@ func (r *reader) readRealServer(d directive, e requestReceive) (_ settings.Serve
 		words = []string{""}
 	}
 	words = r.dropSkippedText(d, words)
-	if s.ForwardingMethod, ok = r.readForwardingMethod(d, words[0]); !ok {
+	s.ForwardingMethod, ok = r.readForwardingMethod(d, words[0])
+	if !ok {
 		return s, e, false
 	}
 	for i, word := range words[1:] {

@@ -65,7 +65,8 @@ func (r *reader) splitIntoSections(name string, text []byte) {
 			open = &virtualSection{virtualDirective: d, directives: section{}}
 			r.virtuals = append(r.virtuals, open)
 		case slices.Contains(globalDirectives, d.name), slices.Contains(globalOrVirtualDirectives, d.name) && (open == nil || !indented):
-			if r.globalDirectives[d.name] = d; !indented {
+			r.globalDirectives[d.name] = d
+			if !indented {
 				open = nil
 			}
 		case d.name == "timeout" || d.name == "connecttimeout":
@@ -215,7 +216,8 @@ func (r *reader) isYes(d directive) bool { return r.readChoice(d, "yes", "no") =
 // splitList splits a value at commas.
 func splitList(value string) (all []string) {
 	for item := range strings.SplitSeq(value, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			all = append(all, item)
 		}
 	}

@@ -64,7 +64,9 @@ func (r *reader) realServerForCall(call line) *realServer {
 	}
 	// The call that adds the server decides its weight and its method.
 	if m.Address == "" || call.keyword == "upalert" {
-		m.Address, m.Weight, m.ForwardingMethod = key.server, weight, forward
+		m.Address = key.server
+		m.Weight = weight
+		m.ForwardingMethod = forward
 	}
 	return m
 }

@@ -49,7 +49,8 @@ func (r *reader) readGlobal(l line) {
 	switch l.keyword {
 	case "basedir", "mondir", "alertdir":
 		first, _, several := strings.Cut(l.text, ":")
-		if r.dirByKeyword[l.keyword] = strings.TrimSpace(first); several {
+		r.dirByKeyword[l.keyword] = strings.TrimSpace(first)
+		if several {
 			r.Remarkf(l.at, "%s: only the first directory is taken; check the programs' paths", l.keyword)
 		}
 	case "maxprocs":
@@ -61,7 +62,8 @@ func (r *reader) readGlobal(l line) {
 
 // absoluteCommand puts the directory that dir names before a command's program.
 func (r *reader) absoluteCommand(dir, text string) string {
-	if dir = r.dirByKeyword[dir]; !path.IsAbs(dir) {
+	dir = r.dirByKeyword[dir]
+	if !path.IsAbs(dir) {
 		dir = path.Join(r.dirByKeyword["basedir"], dir)
 	}
 	if text == "" || path.IsAbs(text) {
@@ -153,7 +155,8 @@ func (r *reader) addChecks(s *service, m monitor, server string, fall int) (name
 	if server == "" || m.program.Convention == health.Keepalived {
 		addresses = []string{""}
 	} else if slices.Contains(m.hosts, host) {
-		if addresses = []string{""}; len(m.hosts) > 1 {
+		addresses = []string{""}
+		if len(m.hosts) > 1 {
 			r.Remarkf(s.at, "each real server follows its own check; in mon any host of %s takes all of them out", s.hostGroup)
 		}
 	}

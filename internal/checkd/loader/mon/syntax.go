@@ -46,14 +46,16 @@ func (r *reader) logicalLines(name string, text []byte) (all []line) {
 	var joined strings.Builder
 	var start settings.FileLine
 	for at, s := range settings.Lines(name, text) {
-		if s = strings.TrimLeftFunc(s, settings.IsBlank); strings.HasPrefix(s, "#") {
+		s = strings.TrimLeftFunc(s, settings.IsBlank)
+		if strings.HasPrefix(s, "#") {
 			continue
 		}
 		if joined.Len() == 0 {
 			start = at
 		}
 		s, more := strings.CutSuffix(r.ToUTF8(at, s), `\`)
-		if joined.WriteString(s); more {
+		joined.WriteString(s)
+		if more {
 			continue
 		}
 		keyword, rest := firstWord(joined.String())
@@ -96,7 +98,10 @@ func (r *reader) parseSections(lines []line) (all []*service) {
 			r.readGlobal(line{l.at, variable[1], variable[2]})
 		case l.keyword == "hostgroup" || l.keyword == "watch":
 			name, hosts := firstWord(l.text)
-			if section, group, s = l.keyword, name, nil; name == "" {
+			section = l.keyword
+			group = name
+			s = nil
+			if name == "" {
 				r.Errorf(l.at, "%s has no name", l.keyword)
 			} else if section == "hostgroup" {
 				r.hostsByGroup[group] = strings.Fields(hosts)
