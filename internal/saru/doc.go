@@ -88,6 +88,7 @@
 //	router.go     passes a request to the shares that it is for
 //	control.go    serves commands; status.go, explain.go and ownership.go serve queries
 //	reports.go    exchanges the directors' reports, for the verdict; expected.go adds what should be there
+//	verdict.go    gathers the verdict's input from the status and the reports
 //	directors.go  passes requests on to other directors, and answers theirs
 //
 // # Where to add

@@ -30,16 +30,15 @@ func (sh *share) expectListedNodes(s *settings.Share) {
 	sh.roster.SetListed(addrs)
 }
 
-// findMissingNodes returns the expected nodes that st does not show as heard.
-func (sh *share) findMissingNodes(st *api.Status) []verdict.MissingNode {
+// findMissingNodes returns the expected nodes that are not heard. peers lists the other members.
+func (sh *share) findMissingNodes(peers []verdict.Member, rejectedPeers []api.RejectedPeer) []verdict.MissingNode {
 	var rejected []string
-	for _, p := range st.RejectedPeers {
+	for _, p := range rejectedPeers {
 		rejected = append(rejected, p.SourceAddr)
 	}
-	members := st.VerdictInput().Members[1:]
 	sh.rosterMu.Lock()
 	defer sh.rosterMu.Unlock()
-	return sh.roster.FindMissing(time.Now(), members, rejected)
+	return sh.roster.FindMissing(time.Now(), peers, rejected)
 }
 
 // isForgotten reports whether m is absent, and the operator has removed it.

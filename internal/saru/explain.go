@@ -68,7 +68,8 @@ func (rs *runningShare) explainRoutedFlow(ctx context.Context, f partition.Flow)
 	if err != nil {
 		return nil, err
 	}
-	directors, forwards := st.ListRoutedDirectors(), st.Share.Route.State != string(route.Waiting)
+	directors, forwards := listRouterTargets(st.Members), st.Share.Route.State != string(route.Waiting)
+	slices.Sort(directors)
 	return &api.FlowExplanation{
 		Explanation: partition.Explanation{Flow: division.Flow, Capture: division.Capture}, NewFlowAcceptors: directors, EstablishedFlowAcceptors: directors,
 		TcpdumpCommand: fmt.Sprintf("tcpdump -ni any '%s'", division.Capture),

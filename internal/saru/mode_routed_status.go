@@ -213,6 +213,38 @@ func (rs *runningShare) addRouteStatus(st *api.Status) {
 	}
 }
 
+// listRouterTargets names the directors to which the routers should send clients. They choose the
+// preferred routes, or else those of last resort.
+func listRouterTargets(members []api.MemberStatus) []string {
+	preferred, lastResorts := []string{}, []string{}
+	for _, m := range members {
+		switch {
+		case m.State == "left" || m.State == "unreachable" || m.Role == "witness":
+		case m.Route == nil && m.State == "ready":
+			// Until a director's report has arrived, its heartbeats are the best guess.
+			preferred = append(preferred, m.Name)
+		case m.Route != nil && m.Route.IsPreferred:
+			preferred = append(preferred, m.Name)
+		case m.Route != nil && m.Route.IsLastResort:
+			lastResorts = append(lastResorts, m.Name)
+		}
+	}
+	if len(preferred) == 0 {
+		return lastResorts
+	}
+	return preferred
+}
+
+// addRoutesToVerdictInput tells the verdict which directors have clients.
+func addRoutesToVerdictInput(s *verdict.Share, st *api.Status) {
+	s.IsRouted = true
+	s.LacksElectedDirector = len(st.Share.PreferredOwners) > 0 && st.Share.Owner == ""
+	targets := listRouterTargets(st.Members)
+	for i := range s.Members {
+		s.Members[i].HasBestRoute = slices.Contains(targets, s.Members[i].Name)
+	}
+}
+
 // serveFit answers GET /fit at the metrics port, for a balancer in front of the directors. The
 // status is 200 if each routed share that the port answers for has its preferred route, or the one
 // that ?share= names. It waits for nothing, and ends with the route's lifetime if the engine hangs.

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/faultlog"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/verdict"
@@ -61,16 +63,19 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 			fetches.Go(func() { rs.fetchReport(ctx, name) })
 		}
 		st, _, err := rs.protocolStatus(ctx)
-		var own *verdict.Report
-		if err == nil {
-			own, err = rs.makeReport(ctx, st)
-		}
 		if err != nil {
 			return nil // The engine fails to answer only when ctx has ended.
 		}
+		s := newVerdictInput(st)
+		own, err := rs.makeReport(ctx, st, s, nil)
+		if err != nil {
+			return nil
+		}
 		rs.publishReport(st, own)
 		routes.update(&rs.events, st.Members[1:])
-		v := rs.recordProblems(&recorder, st, own)
+		rs.addReports(s, own)
+		v := verdict.Decide(s)
+		rs.logFaultEvents(recorder.Update(time.Now(), s, v))
 		if err := witnesses.record(st.Members, v.Missing); err != nil {
 			rs.log.Warn("cannot write the list of witnesses, so syncd and checkd will miss them", "err", err)
 		}
@@ -83,19 +88,15 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	}
 }
 
-// recordProblems adds an event when a fault of any director has begun or ended. It returns the
-// share's verdict.
-func (rs *runningShare) recordProblems(recorder *faultlog.Recorder, st *api.Status, own *verdict.Report) *verdict.Verdict {
-	s := rs.gatherVerdictInput(st, own)
-	v := verdict.Decide(s)
-	for _, e := range recorder.Update(time.Now(), s, v) {
+// logFaultEvents records the beginnings and ends of all directors' faults.
+func (rs *runningShare) logFaultEvents(events []eventlog.Event) {
+	for _, e := range events {
 		// The detectors log the beginning of this director's faults, but not their end.
-		if !e.IsTrouble && slices.Contains(e.Nodes, st.Node) {
+		if !e.IsTrouble && slices.Contains(e.Nodes, rs.startSettings.NodeName) {
 			rs.log.Info("a fault is over", "fault", e.OldValue)
 		}
 		rs.events.Add(e)
 	}
-	return v
 }
 
 // publishReport stores this director's report for the others, and gossips its digest.
@@ -111,17 +112,27 @@ func (rs *runningShare) publishReport(st *api.Status, own *verdict.Report) {
 	rs.gossip.SetReportDigest(digest)
 }
 
-// makeReport returns this director's report as of st.
-func (rs *runningShare) makeReport(ctx context.Context, st *api.Status) (*verdict.Report, error) {
-	faults, err := rs.engine.Faults(ctx)
+// makeReport polls the faults that st and s show, and returns this director's report. filter is nil
+// unless the filter was read.
+func (rs *runningShare) makeReport(ctx context.Context, st *api.Status, s *verdict.Share, filter *fault.FilterReading) (*verdict.Report, error) {
+	// Among routes, only an election depends on punctual heartbeats.
+	needsPunctuality := !s.IsRouted || rs.startSettings.ElectsOwner()
+	readings := fault.Readings{
+		ReloadError: st.ReloadError, DivisionBlockedReason: st.Share.DivisionBlockedReason, MetricsListenError: st.MetricsListenError,
+		AddressConflicts: st.AddressConflicts, UnheardVoters: s.ListUnheardVoters(rs.listVoters()),
+		LacksRealtimePriority: needsPunctuality && !st.Engine.HasRealtimePriority, Filter: filter,
+	}
+	for _, p := range st.RejectedPeers {
+		readings.RejectedPeers = append(readings.RejectedPeers, p.Text())
+	}
+	faults, err := rs.engine.SetPolledFaults(ctx, readings.Faults())
 	if err != nil {
 		return nil, err
 	}
 	own := &verdict.Report{
-		State: st.State, StateReason: st.StateReason, Problems: st.ListOwnProblems(), Missing: rs.share.findMissingNodes(st),
+		State: st.State, StateReason: st.StateReason, Missing: rs.share.findMissingNodes(s.Members[1:], st.RejectedPeers),
 		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(), DefaultRoutes: rs.share.hostNetwork.listDefaultRoutes(),
 	}
-	own.Problems = append(own.Problems, verdict.FindMissingVoters(rs.listVoters(), st.VerdictInput().Members)...)
 	if rs.routed != nil {
 		own.Route = rs.routed.reportRoute(st.Share.Route.Route)
 	}
@@ -180,42 +191,4 @@ func (e *reportExchange) encodedOwnReport() []byte {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.encodedOwn
-}
-
-// decideVerdict returns the verdict on the share as of st. establishedBuckets counts the buckets
-// in which some member serves established flows.
-func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, establishedBuckets int) (*verdict.Verdict, error) {
-	own, err := rs.makeReport(ctx, st)
-	if err != nil {
-		return nil, err
-	}
-	own.Problems = append(own.Problems, st.ListFilterProblems()...)
-	s, x := rs.gatherVerdictInput(st, own), &rs.reports
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	// In a planned move the old director keeps a bucket's established flows until the new one
-	// has opened the bucket.
-	s.IsMoving = establishedBuckets >= s.TotalBuckets && (s.HasJustStarted || time.Since(x.allBucketsOpenAt) < maxMoveGap)
-	return verdict.Decide(s), nil
-}
-
-// gatherVerdictInput returns what st shows of the share, with all members' reports.
-func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) *verdict.Share {
-	s := st.VerdictInput()
-	x := &rs.reports
-	now := time.Now()
-	s.Members[0].Report = own
-	s.Members[0].LacksBindAddr = rs.share.hostNetwork.lacksBindAddr.Load()
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	s.HasJustStarted = x.startedAt.IsZero() || now.Sub(x.startedAt) < firstHeartbeatsTime
-	for i := 1; i < len(s.Members); i++ {
-		m := &s.Members[i]
-		var known bool
-		m.Report, known = x.inbox.Report(now, m.Name)
-		m.IsReportUnknown = !known
-		m.LacksBindAddr = rs.prober.LacksBindAddr(m.Name)
-	}
-	x.recent.Mark(now, s)
-	return s
 }

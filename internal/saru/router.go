@@ -172,6 +172,7 @@ func (rt *requestRouter) addShareSummaries(ctx context.Context, st *api.Status) 
 		if err := sh.controlClient().Get(ctx, "/status", &other); err != nil {
 			addresses := settings.VIPTexts(sh.settings().VIPs)
 			other = api.Status{Node: st.Node, State: api.StateUnknown, StateReason: err.Error(), Share: api.ShareStatus{ID: sh.id, VIPs: addresses}}
+			other.Verdict = decideWithoutEngine(&other, "no answer")
 		}
 		st.Shares = append(st.Shares, other.ShareSummary())
 		st.Notify.AddFaults(sh.id, other.Notify)

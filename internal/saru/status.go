@@ -10,6 +10,7 @@ import (
 	"saru/internal/daemon/gossip"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
@@ -58,11 +59,11 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	st.Daemons = rs.describeDaemons()
 	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
 	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
-	establishedBuckets := 0
-	for _, m := range snap.Members {
-		establishedBuckets += m.Rest
+	var filter *fault.FilterReading
+	if rs.filter != nil {
+		filter = &fault.FilterReading{Error: st.Filter.ReadError, IsIntact: st.Filter.IsIntact, HasLapsedLease: st.Share.OpenBuckets > 0 && st.Share.LeaseLeftMS == 0}
 	}
-	st.Verdict, err = rs.decideVerdict(ctx, st, establishedBuckets)
+	st.Verdict, err = rs.decideVerdict(ctx, st, snap, filter)
 	return st, err
 }
 

@@ -181,6 +181,7 @@ func (ws *waitingShare) status(context.Context) (*api.Status, error) {
 	st.Engine.DroppedMessagesByReason = map[string]uint64{}
 	st.Members[0].ProbeStatus.ProbingDirectors = []string{}
 	st.RecentEvents, _ = ws.events.EventsAfter(0, maxEventsInStatus)
+	st.Verdict = decideWithoutEngine(st, "waiting to start")
 	return st, nil
 }
 

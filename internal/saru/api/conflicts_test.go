@@ -15,7 +15,7 @@ func TestConflictsOfOneHostAreOneProblemWithRemedyForRealServers(t *testing.T) {
 		{Addr: "10.9.0.100", MAC: "02:00:00:00:00:07"},
 		{Addr: "10.9.0.102", MAC: "02:00:00:00:00:07", HasEnded: true},
 	}
-	all := st.ListOwnProblems()
+	all := st.ClusterVerdict().Problems
 	if len(all) != 2 {
 		t.Fatalf("%+v", all)
 	}

@@ -7,6 +7,7 @@
 //
 //   - Released JSON fields and metric names stay.
 //   - Text, health and metrics come from the same Status, so they agree.
+//   - The daemon decides the verdict. Only released.go makes one, for daemons that send none.
 //   - Nothing here asks the kernel, and only Client asks the daemon.
 //   - A director that does not answer is named, and does not hide the other answers.
 package api

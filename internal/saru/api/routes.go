@@ -42,39 +42,6 @@ func ProtocolStateFor(routeState string) string {
 	return routeState
 }
 
-// isHeard reports whether the member runs, as far as this director can tell.
-func (m *MemberStatus) isHeard() bool { return m.State != "left" && m.State != "unreachable" }
-
-// listRoutedServers reports for each member whether the routers should send it clients: they
-// choose the preferred routes, or else those of last resort.
-func listRoutedServers(members []MemberStatus) []bool {
-	isPreferred := func(m MemberStatus) bool {
-		// Until a director's report has arrived, its heartbeats are the best guess.
-		return m.isHeard() && m.Role != "witness" && (m.Route == nil && m.State == "ready" || m.Route != nil && m.Route.IsPreferred)
-	}
-	isAnyPreferred, serves := slices.ContainsFunc(members, isPreferred), make([]bool, len(members))
-	for i, m := range members {
-		serves[i] = isPreferred(m) || !isAnyPreferred && m.isHeard() && m.Route != nil && m.Route.IsLastResort
-	}
-	return serves
-}
-
-// countRoutesAsBuckets gives each director that serves one bucket of as many. The verdict's rules
-// about who has clients then hold for routes too.
-func (st *Status) countRoutesAsBuckets(s *verdict.Share) {
-	s.IsRouted = true
-	s.HasSingleOwner = false
-	s.TotalBuckets = 0
-	s.OverlappingBuckets = 0
-	s.LacksElectedDirector = len(st.Share.PreferredOwners) > 0 && st.Share.Owner == ""
-	for i, serves := range listRoutedServers(st.Members) {
-		s.Members[i].OpenBuckets = 0
-		if serves {
-			s.Members[i].OpenBuckets, s.TotalBuckets = 1, s.TotalBuckets+1
-		}
-	}
-}
-
 // describeAnnouncement names the better of the routes that a director announces.
 func describeAnnouncement(r *verdict.Route) string {
 	switch {
@@ -169,16 +136,4 @@ here      %s is %s
 show      %s
 `, e.Flow, joinDirectors(e.NewFlowAcceptors), e.LocalDirector.Node, e.LocalDirector.Route.text(), e.TcpdumpCommand)
 	return err
-}
-
-// ListRoutedDirectors names the directors to which the routers should send clients.
-func (st *Status) ListRoutedDirectors() []string {
-	names := []string{}
-	for i, serves := range listRoutedServers(st.Members) {
-		if serves {
-			names = append(names, st.Members[i].Name)
-		}
-	}
-	slices.Sort(names)
-	return names
 }

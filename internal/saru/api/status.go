@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"
 	"saru/membership"
@@ -81,6 +82,9 @@ type Status struct {
 
 // StateWaiting is the state of a share that cannot start yet.
 const StateWaiting = "waiting"
+
+// StateUnknown is the state of a further share that does not answer.
+const StateUnknown = "unknown"
 
 // SyncdGoneMessage is Status.SyncdStatus after syncd has stopped answering.
 const SyncdGoneMessage = "no syncd answers any more: connections are not mirrored"
@@ -281,20 +285,8 @@ func countOpenBuckets(members []MemberStatus) (n int) {
 	return n
 }
 
-// An AddressConflict is a host that claims a virtual address, such as an old keepalived or a
-// misconfigured server.
-type AddressConflict struct {
-	Addr       string    `json:"addr"`
-	MAC        string    `json:"mac"`
-	LastSeenAt time.Time `json:"last"`
-
-	// HostAddr is the host's own address, if the kernel's neighbour table has one for the MAC.
-	HostAddr string `json:"host,omitempty"`
-	// Director is set if the MAC belongs to a director of this cluster.
-	Director string `json:"director,omitempty"`
-	// HasEnded means that the host no longer claims the address. It stays listed for a while.
-	HasEnded bool `json:"ended,omitempty"`
-}
+// An AddressConflict is a host that claims a virtual address.
+type AddressConflict = fault.AddressConflict
 
 // A RejectedPeer is a sender whose heartbeats are rejected.
 type RejectedPeer struct {
@@ -380,4 +372,10 @@ func NewBucketOverlapStatus(o membership.Overlap) *BucketOverlapStatus {
 type MoveRequest struct {
 	ShareID    int    `json:"share"`
 	ToDirector string `json:"director"`
+}
+
+// A ForgetRequest is the body of POST /forget. It names a missing node by either field, or both.
+type ForgetRequest struct {
+	Name string `json:"name"`
+	Addr string `json:"addr"`
 }

@@ -83,6 +83,15 @@ func (e *Engine) Faults(ctx context.Context) ([]fault.Fault, error) {
 	return queryEngine(ctx, e, func(time.Duration) []fault.Fault { return e.faults.All() })
 }
 
+// SetPolledFaults replaces the faults of the polled sources, and returns all active faults as of the
+// same turn. Polled faults only warn, so nothing else follows from them.
+func (e *Engine) SetPolledFaults(ctx context.Context, polled []fault.Fault) ([]fault.Fault, error) {
+	return queryEngine(ctx, e, func(time.Duration) []fault.Fault {
+		e.faults.ReplacePolled(polled)
+		return e.faults.All()
+	})
+}
+
 // SetWeight sets the weight that the operator asks for.
 func (e *Engine) SetWeight(ctx context.Context, weight int) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) {

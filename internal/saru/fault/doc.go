@@ -1,15 +1,39 @@
 // Package fault holds the table of a director's faults for one share, and derives the
 // director's fitness from it. It has no sockets, no clock and no goroutines.
 //
-//	detector ──Engine.SetFault──► Table ──Table.Fitness──► membership.Core
-//	                                └────────────────────► status, events, the verdict of all directors
+// # A fault's path
 //
-// What must hold:
+// The files are in internal/saru. The example is a share for which IPVS has no service.
 //
-//   - Every detector reports through the one setter. Nothing else makes a director degraded.
+//	a detector finds the fault                 services/readiness.go  WatchReadiness
+//	  │ or a value of the status shows it      fault/polled.go        Readings.Faults
+//	the engine takes it                        engine/faults.go       SetFault, SetPolledFaults
+//	  │
+//	the table holds it                         fault/table.go         Table.Set, Table.ReplacePolled
+//	  ├─► does the director stay fit?          fault/fitness.go       Table.Fitness
+//	  │   if not, its heartbeats say so        engine/faults.go       advertiseFitness
+//	each second it goes into the report        reports.go             makeReport
+//	  │ as a problem                           verdict/report.go      Report.AddFaults
+//	gossip spreads the report's digest         reports.go             publishReport
+//	  │
+//	the other directors fetch the report       reports.go             fetchReport
+//	  │                                        verdict/inbox.go       Inbox.Add
+//	each adds heartbeats and probes            verdict.go             newVerdictInput, addReports
+//	  │
+//	and decides on the share                   verdict/decide.go      Decide
+//	  ├─► has a fault begun or ended?          faultlog/recorder.go   Recorder.Update
+//	  │   'saru events' shows that
+//	GET /status has the verdict on all shares  router.go              addShareSummaries
+//	  │
+//	'saru health' prints it                    api/health.go          Status.Health
+//
+// # What must hold
+//
+//   - All that a director reports of itself comes from the table. Nothing else makes it degraded.
+//     Package verdict adds only what follows from comparing directors, such as a missing one.
 //   - Table.Fitness is a pure function of the table.
-//   - The table has at most one fault for each source and subject. Subjects come from the
-//     configuration, never from the network, so the table is bounded.
+//   - A detector has at most one fault for each subject. Subjects come from the configuration,
+//     never from the network, and the lists in [Readings] have limits. So the table is bounded.
 //
 // # Adding a reason to give a share away
 //
@@ -35,6 +59,5 @@
 //     what only the cluster can know, such as who reaches the most ping nodes. The engine
 //     sets it to one heartbeat interval, so that it adds almost nothing.
 //
-// The operator's weight, a drain and a freeze are orders, not faults. Address conflicts and
-// rejected peers are faults of other hosts, and the status has separate lists of them.
+// The operator's weight, a drain and a freeze are orders, not faults.
 package fault

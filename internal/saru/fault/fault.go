@@ -37,7 +37,7 @@ type Fault struct {
 	// The verdict leaves such a fault out too, unless it has an Impact.
 	IsHiddenFromStatus bool
 
-	// BeganAt is when the fault began. Table.Set fills it in.
+	// BeganAt is when the fault began. Table.Set fills it in. A polled fault has none.
 	BeganAt time.Time
 }
 
@@ -67,8 +67,17 @@ type Source uint8
 // These are the sources of faults, in the order in which the status lists their warnings.
 // Among faults of one DegradeKind, an earlier source also counts as the more important. The
 // numbers are not stored or sent. Each source has a name in names.go.
+//
+// Those before SourceARP, and SourceFilter, are polled: see Readings.
 const (
-	SourceARP                Source = iota + 1 // Requests for a virtual address get no reply.
+	SourceReload             Source = iota + 1 // The last reload was refused.
+	SourceAddressConflict                      // Another host claims a virtual address.
+	SourceRejectedPeer                         // A sender's heartbeats are rejected.
+	SourceDivision                             // The division cannot follow the services in IPVS.
+	SourceMetrics                              // The port of the metrics cannot be opened.
+	SourceRealtimePriority                     // The daemon has no real-time priority.
+	SourceVoters                               // Nodes of cluster.voters are not heard.
+	SourceARP                                  // Requests for a virtual address get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
 	SourceLANSplit                             // The clients' LAN is split between the directors.
@@ -108,9 +117,13 @@ const (
 	SourceForeignCluster                       // This director stays out, because a foreign cluster serves the share.
 	SourceRouters                              // The clients' packets do not follow this director's route, in mode routed.
 	SourceLateTicks                            // The daemon gets too little processor time.
+	SourceFilter                               // A reading of the filter shows that it may drop clients' packets.
 
 	sourceCount
 )
+
+// isPolled reports whether the faults of s come from Readings instead of a detector's own task.
+func (s Source) isPolled() bool { return s < SourceARP || s == SourceFilter }
 
 // An Effect is what a fault does to a director's share.
 type Effect uint8

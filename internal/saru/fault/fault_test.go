@@ -202,3 +202,22 @@ func TestTextJoinsMessageAndRemedy(t *testing.T) {
 		}
 	}
 }
+
+func TestPolledFaultsReplaceOnlyEachOtherAndLeaveFitnessAlone(t *testing.T) {
+	var table Table
+	table.Set(time.Now(), noServers)
+	before := table.Fitness()
+	table.ReplacePolled((&Readings{ReloadError: "bad key"}).Faults())
+	table.ReplacePolled((&Readings{RejectedPeers: []string{"b", "a"}, Filter: &FilterReading{}}).Faults())
+	var got []string
+	for _, f := range table.All() {
+		got = append(got, f.Source.String()+": "+f.Message)
+	}
+	want := []string{"peer_rejected: b", "peer_rejected: a", "ipvs: no servers", "filter: another program changed the packet filter"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if table.Fitness() != before || len(table.Warnings()) > 0 || !table.Get(SourceIPVS, "").IsActive() {
+		t.Errorf("fitness %+v, warnings %q", table.Fitness(), table.Warnings())
+	}
+}

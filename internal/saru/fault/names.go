@@ -5,6 +5,13 @@ import "slices"
 // nameBySource has the names under which faults appear as problems of the verdict. Scripts and
 // alert rules rely on them, so a name never changes.
 var nameBySource = [sourceCount]string{
+	SourceReload:             "reload_refused",
+	SourceAddressConflict:    "address_conflict",
+	SourceRejectedPeer:       "peer_rejected",
+	SourceDivision:           "division_blocked",
+	SourceMetrics:            "metrics",
+	SourceRealtimePriority:   "no_realtime_priority",
+	SourceVoters:             "voter_missing",
 	SourceARP:                "arp",
 	SourceStormControl:       "storm_control",
 	SourceFlooding:           "flooding",
@@ -45,6 +52,7 @@ var nameBySource = [sourceCount]string{
 	SourceForeignCluster:     "foreign_cluster",
 	SourceRouters:            "routers",
 	SourceLateTicks:          "late_ticks",
+	SourceFilter:             "filter",
 }
 
 func (s Source) String() string {
@@ -54,5 +62,8 @@ func (s Source) String() string {
 	return nameBySource[s]
 }
 
-// IsSourceName reports whether a problem of that kind is a fault.
-func IsSourceName(kind string) bool { return kind != "" && slices.Contains(nameBySource[:], kind) }
+// IsDetectorName reports whether a problem of that kind is a fault whose source is not polled.
+func IsDetectorName(kind string) bool {
+	i := slices.Index(nameBySource[:], kind)
+	return i > 0 && !Source(i).isPolled()
+}

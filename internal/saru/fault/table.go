@@ -51,6 +51,12 @@ func (t *Table) Set(now time.Time, f Fault) (previous Fault) {
 	return previous
 }
 
+// ReplacePolled replaces all faults of the polled sources. Those of one source keep their order.
+func (t *Table) ReplacePolled(polled []Fault) {
+	t.faults = append(slices.DeleteFunc(t.faults, func(f Fault) bool { return f.Source.isPolled() }), polled...)
+	slices.SortStableFunc(t.faults, func(a, b Fault) int { return cmp.Compare(a.Source, b.Source) })
+}
+
 // Get returns the fault of a source and subject, or the zero Fault.
 func (t *Table) Get(source Source, subject string) Fault {
 	if i, found := t.search(source, subject); found {

@@ -137,7 +137,7 @@ func isPresent(state string) bool {
 // isRecordedKind selects the faults. The other problems, and failing probes, have events of
 // their own.
 func isRecordedKind(kind string) bool {
-	return fault.IsSourceName(kind) && kind != fault.SourceProbes.String()
+	return fault.IsDetectorName(kind) && kind != fault.SourceProbes.String()
 }
 
 func isSameText(a, b verdict.Problem) bool {

@@ -15,7 +15,7 @@ import (
 	"saru/internal/base/printable"
 	"saru/internal/daemon/checklist"
 	"saru/internal/kernel/tablesize"
-	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -255,7 +255,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string) (ser
 			l.Notef("addresses", "%v: answered by %v; is that a director of this cluster?", a, mac)
 		default:
 			l.Warnf("addresses", "%v: answered by %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients; %s",
-				a, mac, a.choose("address", "addresses"), api.AdviseRealServer(a[0]))
+				a, mac, a.choose("address", "addresses"), fault.AdviseRealServer(a[0]))
 		}
 	}
 	return served

@@ -23,14 +23,14 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 	switch p.Kind {
 	case KindDirectorMissing:
 		return isForeign && slices.ContainsFunc(missing, func(n MissingNode) bool { return n.Label() == p.Directors[0] && cause.namesAddrsOf(n.Addr) })
-	case KindPeerRejected:
+	case fault.SourceRejectedPeer.String():
 		return isForeign && cause.namesAddrsOf(p.Cause)
 	case fault.SourceProbedServices.String():
 		return cause.hasSource(fault.SourceServices) && cause.namesAddrsOf(p.Cause)
 	case KindClientsUnanswered:
 		// A problem that fails clients stays, because the summary begins with its effect.
 		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)
-	case KindFilter:
+	case fault.SourceFilter.String():
 		return cause.hasSource(fault.SourceFilterReplacements) && cause.hasDirectorsOf(p)
 	}
 	return false

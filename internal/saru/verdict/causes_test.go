@@ -20,7 +20,7 @@ func TestConsequencesOfListedProblemAreLeftOut(t *testing.T) {
 		return func(s *Share) {
 			for _, m := range s.Members {
 				m.Report.Missing = []MissingNode{{Addr: missingAddr, State: NodeNeverHeard}}
-				m.Report.Problems = []Problem{{Kind: KindPeerRejected, Level: Degraded, Cause: missingAddr + " has another key"}}
+				m.Report.Problems = []Problem{{Kind: fault.SourceRejectedPeer.String(), Level: Degraded, Cause: missingAddr + " has another key"}}
 				m.Report.AddFaults([]fault.Fault{{Source: fault.SourceForeignDirector, Message: "10.9.0.50, 10.9.0.51 and 10.9.0.52 run with another key"}})
 			}
 		}
@@ -103,7 +103,7 @@ func TestDifferingCheckdCountsAlthoughReportsAgree(t *testing.T) {
 func TestHostsWithoutKeyCannotDisplaceFaultsFromReport(t *testing.T) {
 	m := healthyShare().Members[0]
 	for i := range 16 {
-		for _, kind := range []string{KindAddressConflict, KindPeerRejected} {
+		for _, kind := range []string{fault.SourceAddressConflict.String(), fault.SourceRejectedPeer.String()} {
 			m.Report.Problems = append(m.Report.Problems, Problem{Kind: kind, Level: Degraded, Cause: fmt.Sprint("host ", i)})
 		}
 	}

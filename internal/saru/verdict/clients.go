@@ -36,13 +36,16 @@ func (s *Share) findClientProblems() (all []Problem) {
 		// Another cluster serves the clients, and only its directors can tell how well.
 		return nil
 	}
-	if open, total := s.countBuckets(); open < total && s.IsMoving {
+	open, total := s.countBuckets()
+	isAnyServing := len(s.listServingMembers()) > 0
+	switch {
+	case open < total && s.IsMoving:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "new connections may wait for a moment", Cause: "clients are moving between directors"})
-	} else if open == 0 && s.OnlyElects {
+	case !isAnyServing && s.OnlyElects:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: "the owner's programs run nowhere", Cause: "no director has the share"})
-	} else if open == 0 {
+	case !isAnyServing:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
-	} else if open < total {
+	case open < total:
 		all = append(all, Problem{
 			Kind: KindClientsUnassigned, Level: NotServed, Effect: formatClientsPart(total-open, total) + " get nothing", Cause: "no director has taken them over",
 		})
@@ -93,13 +96,13 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	for _, m := range s.sortMembersByName() {
 		p := Problem{Kind: KindClientsUnanswered, Level: Degraded, Directors: []string{m.Name}, Cause: m.Probes.Failure, Since: m.Probes.Since}
 		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
-		case m.isMissing() || failsThroughAll && m.OpenBuckets > 0:
+		case m.isMissing() || failsThroughAll && m.hasClients():
 			continue
-		case m.Probes.IsAtFault && m.OpenBuckets > 0:
+		case m.Probes.IsAtFault && m.hasClients():
 			p.Level = NotServed
 			p.Effect = formatClientsPart(m.OpenBuckets, total) + " get nothing through " + m.Name
 			p.Remedy = "look at its firewall, its links and " + servers
-		case fails && m.OpenBuckets > 0:
+		case fails && m.hasClients():
 			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, "look at the firewalls, the links and "+servers
 		case fails:
 			p.Effect, p.Remedy = "clients would get nothing through "+m.Name, "look at its firewall, its links and "+servers
@@ -136,7 +139,7 @@ func formatClientsPart(part, whole int) string {
 }
 
 func (s *Share) listServingMembers() []Member {
-	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return m.OpenBuckets == 0 })
+	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return !m.hasClients() })
 }
 
 // sortMembersByName returns the members in an order that is the same on all directors.
@@ -167,13 +170,13 @@ func (s *Share) describeWhoServes(v *Verdict) string {
 	}
 	var standbys []string
 	for _, m := range s.sortMembersByName() {
-		if !m.IsWitness && m.State == stateReady && m.OpenBuckets == 0 {
+		if !m.IsWitness && m.State == stateReady && !m.hasClients() {
 			standbys = append(standbys, m.Name)
 		}
 	}
 	// Release 0.2.0 lists a standby whether or not its server runs, and scripts wait for that.
 	for _, m := range s.sortMembersByName() {
-		if m.State == stateDegraded && m.OpenBuckets == 0 && m.hasFault(fault.SourceListener) {
+		if m.State == stateDegraded && !m.hasClients() && m.hasFault(fault.SourceListener) {
 			standbys = append(standbys, m.Name+" (server down)")
 		}
 	}

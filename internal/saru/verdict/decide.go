@@ -32,8 +32,7 @@ type Share struct {
 	// themselves.
 	HasSingleOwner, UsesIPVS bool
 	IsFrozen                 bool
-	// IsRouted means that routers divide the clients. Each director that they should use then has
-	// one bucket.
+	// IsRouted means that routers divide the clients. The share and its members then have no buckets.
 	IsRouted bool
 	// LacksElectedDirector means that a routed share should elect a director, and has none.
 	LacksElectedDirector bool
@@ -63,7 +62,9 @@ type Member struct {
 	State, StateReason string
 	SinceLastHeard     time.Duration
 	OpenBuckets        int
-	Probes             ProbeResult
+	// HasBestRoute means that the routers should send the member clients, in mode routed.
+	HasBestRoute bool
+	Probes       ProbeResult
 
 	// Report is nil if the member runs a release that makes none, or if IsReportUnknown.
 	Report          *Report
@@ -77,6 +78,8 @@ type Member struct {
 }
 
 func (m *Member) isMissing() bool { return m.State == stateLeft || m.State == stateUnreachable }
+
+func (m *Member) hasClients() bool { return m.OpenBuckets > 0 || m.HasBestRoute }
 
 // A ProbeResult states whether the other directors' probes are answered through a director.
 type ProbeResult struct {

@@ -60,19 +60,12 @@ func describeMissingNodes(missing []MissingNode) (all []Problem) {
 	return all
 }
 
-// FindMissingVoters returns a problem if some names of cluster.voters are not among the members
-// that are heard. The quorum's own count would not do, since it drops with each late heartbeat.
-func FindMissingVoters(voters []string, members []Member) []Problem {
-	missing := slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(name string) bool {
-		return slices.ContainsFunc(members, func(m Member) bool { return m.Name == name && !m.isMissing() })
+// ListUnheardVoters returns the names of cluster.voters that are not among the members that are
+// heard. The quorum's own count would not do, since it drops with each late heartbeat.
+func (s *Share) ListUnheardVoters(voters []string) []string {
+	return slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(name string) bool {
+		return slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name == name && !m.isMissing() })
 	})
-	if len(missing) == 0 {
-		return nil
-	}
-	return []Problem{{
-		Kind: KindVoterMissing, Level: Degraded, Effect: "the quorum survives fewer failures",
-		Cause: "cluster.voters names nodes that are not heard: " + strings.Join(missing, ", "), Remedy: "start them, or correct that list on all nodes",
-	}}
 }
 
 // findDirectorProblems returns the problems of the members that are heard.
@@ -105,7 +98,7 @@ func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 			Kind: fault.SourceOwnAddress.String(), Level: Degraded, Effect: effectLessRedundancy,
 			Cause: "it has lost its own address, which is that of cluster.bind", Remedy: "look at its DHCP client and its network configuration",
 		}
-		if m.OpenBuckets > 0 {
+		if m.hasClients() {
 			p.Effect = "clients may get nothing through " + m.Name
 		}
 		return p, true
@@ -147,12 +140,12 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 		case p.Kind == fault.SourceProbes.String() && m.Probes.IsAtFault:
 			// findProbeProblems describes the same failure.
 			continue
-		case p.Kind == fault.SourceTracker.String() && m.OpenBuckets > 0 && m.State == stateDegraded:
+		case p.Kind == fault.SourceTracker.String() && m.hasClients() && m.State == stateDegraded:
 			p.Effect = "clients stay with a director that may fail them"
 		case p.Level == NotServed && p.IsDegrading && m.Report.State == stateJoining && m.State == stateReady:
 			// The director has joined, so it no longer waits. Its next report is on the way.
 			continue
-		case p.Level == NotServed && (m.OpenBuckets == 0 || p.IsDegrading && m.hasRecoveredSinceReport()):
+		case p.Level == NotServed && (!m.hasClients() || p.IsDegrading && m.hasRecoveredSinceReport()):
 			p.Level, p.Effect = Degraded, effectLessRedundancy
 		}
 		all = append(all, p)
@@ -166,7 +159,7 @@ func (m *Member) hasRecoveredSinceReport() bool {
 }
 
 // kindsCausedByMissingNode lists the problems that every director has while a node is missing.
-var kindsCausedByMissingNode = []string{KindVoterMissing, fault.SourceCheckdPeers.String()}
+var kindsCausedByMissingNode = []string{fault.SourceVoters.String(), fault.SourceCheckdPeers.String()}
 
 // findStateProblem returns the problem of a member that is not simply ready, unless its faults
 // explain that.
@@ -192,7 +185,7 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 		p.Kind = KindDirectorDrained
 		p.Cause = "is drained"
 		p.Remedy = fmt.Sprintf("run 'saru undrain %s' when the work is done", m.Name)
-		if m.OpenBuckets > 0 {
+		if m.hasClients() {
 			p.Cause = "is draining"
 		}
 		return p, true

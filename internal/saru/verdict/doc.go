@@ -8,6 +8,8 @@
 //	Roster ──────────┘                              ├─► Decide ──► Combine ──► Verdict
 //	heartbeats and probes ──────────────────────────┘   a share    all shares
 //
+// The comment of package fault follows a fault along this path, file by file.
+//
 // What must hold:
 //
 //   - The level is Healthy only if there is no [Problem]. A director that is expected and not

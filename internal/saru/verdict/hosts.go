@@ -28,7 +28,7 @@ func describeEachHostAlike(all []Problem) []Problem {
 
 // findClaimingMAC returns the MAC that an address conflict names, or "".
 func (p *Problem) findClaimingMAC() string {
-	if p.Kind == KindAddressConflict {
+	if p.hasSource(fault.SourceAddressConflict) {
 		for _, word := range splitWords(p.Cause) {
 			// An IPv6 address may look like a MAC of 8 bytes.
 			if mac, err := net.ParseMAC(word); err == nil && len(mac) == 6 {

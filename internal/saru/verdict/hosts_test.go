@@ -13,7 +13,7 @@ func TestHostThatClaimsAddressesIsOneProblem(t *testing.T) {
 	s := healthyShare()
 	for i, causes := range [][]string{{"02:00:00:00:00:07 claims 10.9.0.100"}, {fullest}, {"02:00:00:00:00:08 claims 10.9.0.100", "02:00:00:00:00:07 claims 10.9.0.101"}} {
 		for _, cause := range causes {
-			s.Members[i].Report.Problems = append(s.Members[i].Report.Problems, Problem{Kind: KindAddressConflict, Level: Degraded, Cause: cause})
+			s.Members[i].Report.Problems = append(s.Members[i].Report.Problems, Problem{Kind: fault.SourceAddressConflict.String(), Level: Degraded, Cause: cause})
 		}
 	}
 	if v := Decide(s); len(v.Problems) != 2 || v.Problems[0].LocatedCause() != "d1, d2, d3: "+fullest {

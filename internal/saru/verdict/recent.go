@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"saru/internal/saru/fault"
 )
 
 const (
@@ -74,7 +76,7 @@ func (c *RecentChanges) Mark(now time.Time, s *Share) {
 func (s *Share) foldSpreadingChange(all []Problem) []Problem {
 	reporters := s.listReportingDirectors()
 	differing := slices.DeleteFunc(slices.Clone(s.changingSettings), func(name string) bool { return len(describeValues(name, reporters)) < 2 })
-	isBlocked := func(p Problem) bool { return p.Kind == KindDivisionBlocked }
+	isBlocked := func(p Problem) bool { return p.hasSource(fault.SourceDivision) }
 	if len(differing) == 0 && slices.ContainsFunc(all, isBlocked) {
 		// The division follows the files only after all directors have read their new services.
 		differing = s.changingSettings

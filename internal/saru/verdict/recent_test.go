@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/internal/saru/fault"
 )
 
 // A timeline decides on one share at several moments.
@@ -48,7 +50,7 @@ func TestSpreadingChangeIsOneShortProblem(t *testing.T) {
 	l.expect(0, "")
 	const spreading = "a change has not reached all directors yet (checkd's configuration, share.addresses changed moments ago): ask again in a moment"
 	configure(0, "b", "b")
-	l.share.Members[0].Report.Problems = []Problem{{Kind: KindDivisionBlocked, Level: Degraded, Cause: "the share keeps its old division"}}
+	l.share.Members[0].Report.Problems = []Problem{{Kind: fault.SourceDivision.String(), Level: Degraded, Cause: "the share keeps its old division"}}
 	l.expect(1, spreading)
 	configure(1, "b", "b")
 	configure(2, "b", "b")

@@ -62,12 +62,16 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 			p.Level = NotServed
 		}
 		r.Problems = append(r.Problems, p)
-		r.IsStateExplained = r.IsStateExplained ||
-			r.State == stateDegraded && f.Effect == fault.EffectDegrade ||
-			r.State != stateReady && r.State != stateDraining && f.Effect == fault.EffectCloseShare ||
-			r.Route != nil && r.StateReason == f.Message ||
-			r.State == stateJoining && f.JoinRule != fault.JoinAlways
+		r.IsStateExplained = r.IsStateExplained || r.isStateCausedBy(f)
 	}
+}
+
+func (r *Report) isStateCausedBy(f fault.Fault) bool {
+	degrades := r.State == stateDegraded && f.Effect == fault.EffectDegrade
+	closesShare := r.State != stateReady && r.State != stateDraining && f.Effect == fault.EffectCloseShare
+	delaysJoin := r.State == stateJoining && f.JoinRule != fault.JoinAlways
+	isReasonOfRoute := r.Route != nil && r.StateReason == f.Message
+	return degrades || closesShare || delaysJoin || isReasonOfRoute
 }
 
 // describeEffect words the effect of a fault that has no Impact.
@@ -90,7 +94,8 @@ func (r *Report) KeepStartTimes(previous *Report, now time.Time) {
 		p := &r.Problems[i]
 		if j := slices.IndexFunc(previous.Problems, p.hasSameCause); j >= 0 {
 			p.Since = previous.Problems[j].Since
-		} else if p.Since.IsZero() {
+		} else if p.Since.IsZero() && !p.hasSource(fault.SourceFilter) {
+			// No published report has a fault of the filter, so its beginning is unknown.
 			p.Since = now
 		}
 	}
@@ -145,7 +150,7 @@ func (r *Report) Normalize() {
 	sortWorstFirst(r.Problems)
 	if more := len(r.Problems) - maxProblemsInReport; more > 0 {
 		// Any host on the LAN can cause these kinds, so they are the first to be cut.
-		isOfOtherHost := func(p Problem) bool { return p.Kind == KindAddressConflict || p.Kind == KindPeerRejected }
+		isOfOtherHost := func(p Problem) bool { return p.hasSource(fault.SourceAddressConflict, fault.SourceRejectedPeer) }
 		ofOtherHosts := slices.DeleteFunc(slices.Clone(r.Problems), func(p Problem) bool { return !isOfOtherHost(p) })
 		r.Problems = append(slices.DeleteFunc(r.Problems, isOfOtherHost), ofOtherHosts...)
 		r.Problems = append(r.Problems[:maxProblemsInReport-1], Problem{

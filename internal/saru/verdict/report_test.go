@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 	"unicode"
+
+	"saru/internal/saru/fault"
 )
 
 // A report is fetched once for each change, and is not trusted for long once it is outdated.
@@ -46,7 +48,7 @@ func TestReportStaysTheSameWhileItsProblemsDo(t *testing.T) {
 	var digests []string
 	for second := range int64(3) {
 		now := time.Unix(1e9+second, 0)
-		r := Report{Problems: []Problem{{Kind: KindMetrics, Cause: "in use"}}, Missing: []MissingNode{{Name: "d3", Since: now}}}
+		r := Report{Problems: []Problem{{Kind: fault.SourceMetrics.String(), Cause: "in use"}}, Missing: []MissingNode{{Name: "d3", Since: now}}}
 		r.KeepStartTimes(&previous, now)
 		_, digest := r.Encode()
 		previous, digests = r, append(digests, digest)

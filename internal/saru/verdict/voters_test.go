@@ -3,15 +3,18 @@ package verdict
 import (
 	"strings"
 	"testing"
+
+	"saru/internal/saru/fault"
 )
 
 func TestVotersThatAreNotHeardAreNamed(t *testing.T) {
 	s := healthyShare()
-	if got := FindMissingVoters([]string{"d1", "d2", "d3"}, s.Members); got != nil {
+	if got := s.ListUnheardVoters([]string{"d1", "d2", "d3"}); len(got) > 0 {
 		t.Errorf("all are heard: %+v", got)
 	}
 	lose(s, 2)
-	if got := FindMissingVoters([]string{"witness", "d1", "d3"}, s.Members); len(got) != 1 || !strings.HasSuffix(got[0].Cause, ": d3, witness") {
+	readings := fault.Readings{UnheardVoters: s.ListUnheardVoters([]string{"witness", "d1", "d3"})}
+	if got := readings.Faults(); len(got) != 1 || !strings.HasSuffix(got[0].Message, ": d3, witness") {
 		t.Errorf("two are not heard: %+v", got)
 	}
 }

@@ -1,4 +1,4 @@
-package api
+package fault
 
 import (
 	"cmp"
@@ -6,9 +6,23 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-
-	"saru/internal/saru/fault"
+	"time"
 )
+
+// An AddressConflict is a host that claims a virtual address, such as an old keepalived or a
+// misconfigured server.
+type AddressConflict struct {
+	Addr       string    `json:"addr"`
+	MAC        string    `json:"mac"`
+	LastSeenAt time.Time `json:"last"`
+
+	// HostAddr is the host's own address, if the kernel's neighbour table has one for the MAC.
+	HostAddr string `json:"host,omitempty"`
+	// Director is set if the MAC belongs to a director of this cluster.
+	Director string `json:"director,omitempty"`
+	// HasEnded means that the host no longer claims the address. It stays listed for a while.
+	HasEnded bool `json:"ended,omitempty"`
+}
 
 // Text describes the conflict and its remedy.
 func (c AddressConflict) Text() string {
@@ -40,7 +54,7 @@ func describeConflicts(ofHost []AddressConflict) (cause, remedy string) {
 		hostAddr = cmp.Or(hostAddr, c.HostAddr)
 	}
 	slices.Sort(addrs)
-	claimed, host := fault.List(addrs, len(addrs)), ofHost[0].MAC
+	claimed, host := List(addrs, len(addrs)), ofHost[0].MAC
 	if director != "" {
 		return fmt.Sprintf("%s answers for %s with its own MAC %s", director, claimed, host), "remove the address from its interface"
 	}

@@ -1,0 +1,67 @@
+package fault
+
+import "strings"
+
+// Readings holds the values that need no detector of their own, because the status has them
+// already. The daemon polls them whenever it makes a report. Their faults only warn.
+type Readings struct {
+	// ReloadError, DivisionBlockedReason and MetricsListenError are empty if all is well.
+	ReloadError, DivisionBlockedReason, MetricsListenError string
+
+	AddressConflicts []AddressConflict
+	// RejectedPeers describes each sender whose heartbeats are rejected.
+	RejectedPeers []string
+	// UnheardVoters lists the names of cluster.voters that are not heard.
+	UnheardVoters         []string
+	LacksRealtimePriority bool
+	// Filter is nil unless the filter was read, which costs too much for every second. So only this
+	// director knows of its fault. The others learn of it when this director gives up its clients.
+	Filter *FilterReading
+}
+
+// A FilterReading is what the kernel has said about the packet filter.
+type FilterReading struct {
+	Error    string
+	IsIntact bool
+	// HasLapsedLease means that buckets are open, and that the lease has run out.
+	HasLapsedLease bool
+}
+
+// Faults returns the faults that r shows, for Table.ReplacePolled.
+func (r *Readings) Faults() (all []Fault) {
+	add := func(when bool, source Source, impact, message, remedy string) {
+		if when {
+			all = append(all, Fault{Source: source, Impact: impact, Message: message, Remedy: remedy, IsHiddenFromStatus: true})
+		}
+	}
+	add(r.ReloadError != "", SourceReload, "the old configuration stays in force", "the last reload was refused: "+r.ReloadError, "correct the file and run 'saru reload'")
+	for _, ofHost := range groupLastingConflicts(r.AddressConflicts) {
+		message, remedy := describeConflicts(ofHost)
+		add(true, SourceAddressConflict, "clients may go to the wrong host", message, remedy)
+	}
+	for _, message := range r.RejectedPeers {
+		add(true, SourceRejectedPeer, "a node is kept out of the cluster", message, "")
+	}
+	add(r.DivisionBlockedReason != "", SourceDivision, "connections of one client may reach different directors", "the share keeps its old division: "+r.DivisionBlockedReason, "")
+	add(r.MetricsListenError != "", SourceMetrics, "metrics are not served yet", r.MetricsListenError, "free the port, or change control.metrics")
+	add(r.LacksRealtimePriority, SourceRealtimePriority, "high load can cause a false failover", "saru has no real-time priority", "its log says why")
+	add(len(r.UnheardVoters) > 0, SourceVoters, "the quorum survives fewer failures",
+		"cluster.voters names nodes that are not heard: "+strings.Join(r.UnheardVoters, ", "), "start them, or correct that list on all nodes")
+	message := r.Filter.describeFault()
+	add(message != "", SourceFilter, "clients may get nothing here for a moment", message, "")
+	return all
+}
+
+func (r *FilterReading) describeFault() string {
+	switch {
+	case r == nil:
+		return ""
+	case r.Error != "":
+		return "cannot read the kernel's filter: " + r.Error
+	case !r.IsIntact:
+		return "another program changed the packet filter"
+	case r.HasLapsedLease:
+		return "its lease has lapsed"
+	}
+	return ""
+}
