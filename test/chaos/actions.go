@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/internal/seal"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -57,13 +58,13 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		_, err := node.Run(ctx, "nft", rules)
 		return err
 	}
-	startDaemon := func() error { return d.startDaemon(ctx, step.Daemon) }
+	startDaemon := func() error { return d.StartAndAwait(ctx, step.Daemon) }
 
 	switch step.Kind {
 	case quiet:
 		return nil
 	case reload:
-		return d.reloadDaemons(d.daemons...)
+		return d.Reload(d.daemons...)
 	case move:
 		return command(untouched, "move", "1", s.clusterAddr(d).String())()
 	case drain:
@@ -72,20 +73,20 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return either(command(untouched, "freeze"), command(untouched, "unfreeze"))
 
 	case reloadWeight:
-		err := edit("saru.toml", func(text string) string { return setKey(text, "cluster", "weight", "200") })
-		return errors.Join(err, d.reloadDaemons("saru"))
+		err := edit("saru.toml", func(text string) string { return cluster.SetKeys(text, "cluster.weight = 200") })
+		return errors.Join(err, d.Reload("saru"))
 	case refusedReload:
 		err := edit(step.Daemon+".toml", func(text string) string { return text + "misspelt = true\n" })
-		return errors.Join(err, d.reloadDaemons(step.Daemon))
+		return errors.Join(err, d.Reload(step.Daemon))
 	case editedChecks:
 		addr := s.serverAddrs()[0]
 		if s.config.IsConverted {
 			addr += fmt.Sprintf(":%d", servicePort)
 		}
 		err := edit("checkd.toml", func(text string) string { return strings.ReplaceAll(text, "'"+addr+"'", "'"+addr+" weight=2'") })
-		return errors.Join(err, d.reloadDaemons("checkd"))
+		return errors.Join(err, d.Reload("checkd"))
 	case editedShare:
-		err := edit("saru.toml", func(text string) string { return setKey(text, "share", "buckets", "128") })
+		err := edit("saru.toml", func(text string) string { return cluster.SetKeys(text, "share.buckets = 128") })
 		return errors.Join(err, d.restartDaemons(ctx, "saru"))
 	case otherKey:
 		err := edit("cluster.key", func(string) string { return seal.NewKey() + "\n" })
@@ -97,7 +98,7 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return s.reloadAddresses(d, s.hasSecondVIP == step.IsRepair)
 
 	case trackerDegrades, trackerCloses:
-		path := d.filePath(string(step.Kind))
+		path := d.Path(string(step.Kind))
 		return either(func() error { return os.WriteFile(path, []byte("1\n"), 0o644) }, func() error { return os.Remove(path) })
 	case groupLinkDown:
 		set := func(change func(netlink.Link) error) func() error {
@@ -117,25 +118,25 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		}
 		return nil
 	case crash:
-		err := d.takeProcess(step.Daemon).Kill()
+		err := d.KillDaemon(step.Daemon)
 		time.Sleep(restartDelay)
 		return errors.Join(err, startDaemon())
 	case stop:
-		return either(func() error { return d.stopDaemon(step.Daemon) }, startDaemon)
+		return either(func() error { return d.StopDaemon(step.Daemon) }, startDaemon)
 	case kill:
-		return either(func() error { return d.takeProcess(step.Daemon).Kill() }, startDaemon)
+		return either(func() error { return d.KillDaemon(step.Daemon) }, startDaemon)
 	case hang:
 		if step.IsRepair {
 			hung := d.hung
 			d.hung = nil
-			defer d.setProcess("saru", hung)
+			defer d.SetProcess("saru", hung)
 			return hung.Resume()
 		}
-		d.hung = d.takeProcess("saru")
+		d.hung = d.TakeProcess("saru")
 		return d.hung.Suspend()
 	case shortStall:
-		stalled := d.takeProcess("saru")
-		defer d.setProcess("saru", stalled)
+		stalled := d.TakeProcess("saru")
+		defer d.SetProcess("saru", stalled)
 		err := stalled.Suspend()
 		time.Sleep(stallTime)
 		return errors.Join(err, stalled.Resume())
@@ -240,7 +241,7 @@ func (s *site) localServer(d *director) *server {
 func (s *site) cutPower(d *director) (err error) {
 	// The daemons must not notice the end of the link, nor the clients that of the server.
 	for _, daemon := range d.daemons {
-		err = errors.Join(err, d.takeProcess(daemon).Suspend())
+		err = errors.Join(err, d.TakeProcess(daemon).Suspend())
 	}
 	err = errors.Join(err, d.CutLink())
 	if server := s.localServer(d); server != nil {
@@ -264,5 +265,5 @@ func (s *site) boot(ctx context.Context, d *director, startsServer bool) error {
 			return err
 		}
 	}
-	return errors.Join(s.startBIRD(ctx, d), d.startDaemons(ctx))
+	return errors.Join(s.startBIRD(ctx, d), d.StartAndAwait(ctx, d.daemons...))
 }

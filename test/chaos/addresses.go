@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -38,29 +38,26 @@ func (s *site) setAddresses(text string, hasSecondVIP bool) string {
 	}
 	if s.config.HasGroup {
 		addrs = append(addrs, fmt.Sprintf("%v/24 dev %s", groupVIP, groupNetwork.Interface))
-		text = setKey(text, "share", "local", "'owner'")
-		text = setKey(text, "share", "routes", fmt.Sprintf("['%v via 10.9.3.200 src %v']", groupRouteTarget, groupVIP))
+		text = cluster.SetKeys(text, "share.local = 'owner'")
+		text = cluster.SetKeys(text, fmt.Sprintf("share.routes = ['%v via 10.9.3.200 src %v']", groupRouteTarget, groupVIP))
 	}
-	if s.config.Variant == Guest {
-		text = setKey(text, "control", "unmatched", fmt.Sprintf("[%q, %q]", secondVIP, groupVIP))
+	// The init of an old release writes no [control], and its daemon does not know the key.
+	if s.config.Variant == Guest && strings.Contains(text, "[control]") {
+		text = cluster.SetKeys(text, fmt.Sprintf("control.unmatched = [%q, %q]", secondVIP, groupVIP))
 	}
-	return setKey(text, "share", "addresses", "['"+strings.Join(addrs, "', '")+"']")
+	return cluster.SetKeys(text, "share.addresses = "+cluster.List(addrs))
 }
 
 // reloadAddresses edits a director's list of addresses, and reloads its saru if it has one. The
 // edit outlasts the repair of another step that has edited the file.
 func (s *site) reloadAddresses(d *director, hasSecondVIP bool) error {
 	const name = "saru.toml"
-	text, err := os.ReadFile(d.filePath(name))
-	if err != nil {
-		return err
-	}
 	if original, isEdited := d.originals[name]; isEdited {
 		d.originals[name] = s.setAddresses(original, hasSecondVIP)
 	}
-	err = os.WriteFile(d.filePath(name), []byte(s.setAddresses(string(text), hasSecondVIP)), 0o600)
+	err := d.EditFile(name, func(text string) string { return s.setAddresses(text, hasSecondVIP) })
 	// A saru that hangs gets the signal when it resumes.
-	for _, p := range []*lab.Process{d.process("saru"), d.hung} {
+	for _, p := range []*lab.Process{d.Process("saru"), d.hung} {
 		if p != nil {
 			err = errors.Join(err, unix.Kill(p.Pid(), unix.SIGHUP))
 		}

@@ -28,7 +28,7 @@ func (p Plan) backend() lab.Backend {
 func (s *site) checkBackends(ctx context.Context) error {
 	for _, d := range s.directors {
 		// Without the key the backend is nftables, and status of a release may not name it.
-		if text, err := os.ReadFile(d.filePath("saru.toml")); err != nil || !backendLine.Match(text) {
+		if text, err := os.ReadFile(d.Path("saru.toml")); err != nil || !backendLine.Match(text) {
 			return err
 		}
 		out, err := d.runSaru(ctx, "status", "--json")

@@ -37,7 +37,7 @@ vrrp_instance VI_1 {
 	const name = "keepalived.conf"
 	return filepath.Join(configDir, name), errors.Join(
 		os.WriteFile(script, []byte(s.scripts.roleScript()), 0o755),
-		os.WriteFile(d.filePath(name), []byte(text.String()), 0o644),
+		os.WriteFile(d.Path(name), []byte(text.String()), 0o644),
 	)
 }
 

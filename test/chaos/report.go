@@ -29,7 +29,7 @@ func (r *run) report(ctx context.Context, v *violation) string {
 		fmt.Fprintf(&b, "  in this step %v\n", run)
 	}
 	for _, d := range r.site.directors {
-		if d.process("saru") == nil {
+		if d.Process("saru") == nil {
 			fmt.Fprintf(&b, "  %s: no saru runs\n", d)
 			continue
 		}
@@ -104,10 +104,10 @@ func (r *run) writeTimeline(b *strings.Builder) {
 
 // saveStatus writes the status of each daemon, and saru's events, beside the logs.
 func (d *director) saveStatus(ctx context.Context) {
-	commands := [][]string{d.command("saru", "events")}
+	commands := [][]string{d.Command("saru", "events")}
 	for _, daemon := range d.daemons {
-		if d.process(daemon) != nil {
-			commands = append(commands, d.command(daemon, "status"))
+		if d.Process(daemon) != nil {
+			commands = append(commands, d.Command(daemon, "status"))
 		}
 	}
 	var text strings.Builder

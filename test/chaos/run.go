@@ -271,7 +271,7 @@ func (r *run) watchStep(ctx context.Context, step Step, e expectation, o observa
 func (r *run) sampleByCommand(ctx context.Context, latest sample) sample {
 	latest.at = r.clock()
 	for i, d := range r.site.directors {
-		if d.process("saru") != nil {
+		if d.Process("saru") != nil {
 			latest.health[i], latest.problems[i] = d.runHealth(ctx)
 		}
 	}
@@ -329,7 +329,7 @@ func (r *run) findBucket(ctx context.Context, f flow) int {
 
 func (r *run) checkDaemons() *violation {
 	for _, d := range r.site.directors {
-		if err := d.findEndedDaemon(); err != nil {
+		if err := d.CheckRunning(d.daemons...); err != nil {
 			return violationf(checkDaemons, "%v", err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
 
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -86,8 +87,10 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 			return s, fmt.Errorf("router: %w", err)
 		}
 	}
-	for _, d := range l.Directors {
-		s.directors = append(s.directors, &director{Node: d.Node, binDir: binDir, daemons: c.daemons(), running: map[string]*lab.Process{}})
+	directors := cluster.New(l.Directors, binDir)
+	for _, d := range directors {
+		d.MountPoint = configDir
+		s.directors = append(s.directors, &director{Director: d, daemons: c.daemons(), originals: map[string]string{}})
 	}
 	if err := s.forEachDirector(s.prepareDirector); err != nil {
 		return s, err
@@ -95,7 +98,7 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 	if err := s.startServers(); err != nil {
 		return s, err
 	}
-	if err := s.writeConfigs(ctx); err != nil {
+	if err := s.writeConfigs(ctx, directors); err != nil {
 		return s, err
 	}
 	if isRouted(c) {
@@ -103,7 +106,7 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 			return s, err
 		}
 	}
-	return s, s.forEachDirector(func(d *director) error { return errors.Join(s.startBIRD(ctx, d), d.startDaemons(ctx)) })
+	return s, s.forEachDirector(func(d *director) error { return errors.Join(s.startBIRD(ctx, d), d.StartAndAwait(ctx, d.daemons...)) })
 }
 
 // prepareDirector sets up a machine that has just booted.
@@ -244,7 +247,7 @@ func (s *site) initArguments() ([]string, error) {
 }
 
 // writeConfigs runs 'saru init' on d1, and an import on the others.
-func (s *site) writeConfigs(ctx context.Context) error {
+func (s *site) writeConfigs(ctx context.Context, directors cluster.Cluster) error {
 	first := s.directors[0]
 	args, err := s.initArguments()
 	if err != nil {
@@ -256,17 +259,7 @@ func (s *site) writeConfigs(ctx context.Context) error {
 	if err := s.editConfigs(first); err != nil {
 		return err
 	}
-	// The export has the key, so it stays apart from the messages that a report may quote.
-	exported, err := first.Run(ctx, append([]string{"sh", "-c", `exec "$@" 2>/dev/null`, "sh"}, first.command("saru", "init", "--export")...)...)
-	if err != nil {
-		return fmt.Errorf("saru init --export: %w", errors.Unwrap(err))
-	}
-	return s.forEachDirector(func(d *director) (err error) {
-		if d != first {
-			_, err = d.RunWith(ctx, lab.Options{Stdin: []byte(exported)}, d.command("saru", "init", "--import")...)
-		}
-		return err
-	})
+	return directors.ImportFiles(ctx)
 }
 
 // editConfigs adds what 'saru init' has no flag for: the UDP service, the tunnel, further
@@ -277,7 +270,7 @@ func (s *site) editConfigs(d *director) error {
 		err := d.editFile("checkd.toml", func(text string) string {
 			const header = "[[service]]\n"
 			if method, isTunnel := map[string]string{"tun": "'tun'", "gue": "'gue:6080'"}[c.Forwarding]; isTunnel {
-				text = setKey(text, "[service]", "forward", method)
+				text = strings.Replace(text, header, header+"forward = "+method+"\n", 1)
 			}
 			_, service, _ := strings.Cut(text, header)
 			return text + "\n" + header + "protocol = 'udp'\n" + service
@@ -289,7 +282,7 @@ func (s *site) editConfigs(d *director) error {
 	err := d.editFile("saru.toml", func(text string) string {
 		if c.IsConverted && withoutIPVS(c) {
 			// The guide ends with this edit.
-			text = setKey(text, "share", "probe_ports", fmt.Sprintf("[%d]", servicePort))
+			text = cluster.SetKeys(text, fmt.Sprintf("share.probe_ports = [%d]", servicePort))
 		}
 		return s.setAddresses(setBackend(text, s.backend), s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
 	})
@@ -305,9 +298,9 @@ func (s *site) editConfigs(d *director) error {
 		notify = fmt.Sprintf("\n[notify]\nresources = [%q]\n", script)
 	}
 	return d.editFile("saru.toml", func(text string) string {
-		text = setKey(text, "share", "failback", fmt.Sprint(c.Failback))
+		text = cluster.SetKeys(text, fmt.Sprint("share.failback = ", c.Failback))
 		if c.HasPreference {
-			text = setKey(text, "share", "prefer", "['"+strings.Join([]string{"d1", "d2", "d3"}[:len(s.directors)], "', '")+"']")
+			text = cluster.SetKeys(text, "share.prefer = "+cluster.List([]string{"d1", "d2", "d3"}[:len(s.directors)]))
 		}
 		return text + notify
 	})
@@ -316,18 +309,4 @@ func (s *site) editConfigs(d *director) error {
 // trackerSection returns a tracker that fails while configDir has a file with the kind's name.
 func trackerSection(k Kind, effect string) string {
 	return fmt.Sprintf("\n[[track]]\nname = %q\nfile = %q\neffect = %q\n", k, filepath.Join(configDir, string(k)), effect)
-}
-
-// setKey sets a key in a section of a TOML text. No other section may have that key.
-func setKey(text, section, key, value string) string {
-	var edited strings.Builder
-	for line := range strings.Lines(text) {
-		if !strings.HasPrefix(line, key+" ") {
-			edited.WriteString(line)
-		}
-		if line == "["+section+"]\n" {
-			fmt.Fprintf(&edited, "%s = %s\n", key, value)
-		}
-	}
-	return edited.String()
 }

@@ -20,6 +20,7 @@ import (
 	"saru/internal/daemon/eventlog"
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -59,10 +60,10 @@ func (w *watcher) run(ctx context.Context) {
 		}
 		for i, d := range w.site.directors {
 			s.health[i] = noHealth
-			if p := d.process("saru"); p != nil {
+			if p := d.Process("saru"); p != nil {
 				level, problems := d.pollHealth(ctx)
 				// A step may have ended the daemon meanwhile.
-				if d.process("saru") == p {
+				if d.Process("saru") == p {
 					s.health[i], s.problems[i] = level, problems
 					if !s.isRouted {
 						s.buckets[i] = readBuckets(ctx, p)
@@ -99,7 +100,7 @@ func (w *watcher) omitKeptBuckets(ctx context.Context, served [numDirectors]buck
 		return w.open
 	}
 	for i, d := range w.site.directors {
-		p := d.process("saru")
+		p := d.Process("saru")
 		if p == nil {
 			continue
 		}
@@ -177,7 +178,7 @@ func (d *director) runHealth(ctx context.Context) (level int, line string) {
 func querySaru(ctx context.Context, saru *lab.Process, path string, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	return control.NewClient(socketPath(saru)).Get(ctx, path, answer)
+	return control.NewClient(cluster.Socket(saru)).Get(ctx, path, answer)
 }
 
 // readBuckets returns the buckets that a director serves. One that does not answer serves none.
@@ -197,7 +198,7 @@ func (s *site) readLeaseAndForwarder(ctx context.Context, d *director) (lease ti
 		return bfdTimeout, nil, nil
 	}
 	var st api.Status
-	if err := querySaru(ctx, d.process("saru"), "/status", &st); err != nil {
+	if err := querySaru(ctx, d.Process("saru"), "/status", &st); err != nil {
 		return 0, nil, fmt.Errorf("status of %s: %w", d, err)
 	}
 	name, _, _ := strings.Cut(st.Master, "@")
@@ -211,7 +212,7 @@ func (s *site) readLeaseAndForwarder(ctx context.Context, d *director) (lease ti
 func (s *site) findBucket(ctx context.Context, d *director, f flow) int {
 	var explanation api.FlowExplanation
 	path := api.ExplainRequestPath(f.protocol(), f.client.String(), s.service().String())
-	if querySaru(ctx, d.process("saru"), path, &explanation) != nil {
+	if querySaru(ctx, d.Process("saru"), path, &explanation) != nil {
 		return -1
 	}
 	return explanation.Bucket

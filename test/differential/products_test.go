@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/daemon/checklist"
+	"saru/test/cluster"
 	"saru/test/testnet"
 )
 
@@ -59,7 +60,8 @@ func (keepalived) addAddress(d *director, existing, added string) {
 func (k keepalived) workerName(d *director) string { return k.workerPrefix + d.Name }
 
 type saru struct {
-	program string
+	program   string
+	directors cluster.Cluster
 	// initOutput is what "saru init --from" printed.
 	initOutput string
 }
@@ -68,31 +70,31 @@ func (*saru) String() string { return "saru" }
 
 func (p *saru) install(s *site) {
 	d1, d2 := s.directors[0], s.directors[1]
-	command := p.commandLine(d1, "init") + " --from " + d1.writeFile(s.scenario.file)
-	if !strings.Contains(s.scenario.file, "unicast_peer") {
-		command += " --peers " + d2.Addr.String()
+	p.directors = cluster.New(s.lab.Directors, filepath.Dir(p.program))
+	for _, d := range p.directors {
+		d.ConfigDir = d.Dir
 	}
-	p.initOutput = checklist.Unwrap(s.run(d1.Node, command))
+	flags := []string{"--from", d1.writeFile(s.scenario.file)}
+	if !strings.Contains(s.scenario.file, "unicast_peer") {
+		flags = append(flags, "--peers", d2.Addr.String())
+	}
+	out, err := p.directors[0].Init(s.t.Context(), flags...)
+	must(s.t, err)
+	p.initOutput = checklist.Unwrap(out)
 	file := s.run(d1.Node, "grep -v -e '^#' -e '^$' saru.toml")
 	s.t.Cleanup(func() {
 		if s.t.Failed() {
 			s.t.Logf("saru init:\n%s\n%s", p.initOutput, file)
 		}
 	})
-	export := filepath.Join(d1.Dir, "export")
-	s.run(d1.Node, p.commandLine(d1, "init")+" --export | cat >"+export)
-	s.run(d2.Node, "cat "+export+" | "+p.commandLine(d2, "init")+" --import")
+	must(s.t, p.directors.ImportFiles(s.t.Context()))
 	if s.scenario.tracksProcess {
 		d1.isolateProcesses()
 		d2.isolateProcesses()
 	}
 }
 
-func (p *saru) commandLine(d *director, verb string) string {
-	return p.program + " " + verb + " --config " + filepath.Join(d.Dir, "saru.toml")
-}
-
-func (p *saru) command(d *director) []string { return strings.Fields(p.commandLine(d, "run")) }
+func (p *saru) command(d *director) []string { return p.directors[d.index].Command("saru", "run") }
 
 func (p *saru) addAddress(d *director, existing, added string) {
 	replaceInFile(d, "saru.toml", strconv.Quote(existing), strconv.Quote(existing)+", "+strconv.Quote(added))

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,9 @@ type Options struct {
 	// Dir is the working directory. The default is the node's Dir.
 	Dir   string
 	Stdin []byte
+	// DrainTime is how long the pipes may stay open after the process has ended. The default is
+	// a second.
+	DrainTime time.Duration
 }
 
 // A Process is a program that runs in the background on a node.
@@ -101,7 +105,7 @@ func (n *Node) command(ctx context.Context, argv []string, o Options) *exec.Cmd 
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	// A grandchild that keeps the output pipe open must not block Wait.
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = cmp.Or(o.DrainTime, time.Second)
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	return cmd
 }
