@@ -308,9 +308,11 @@ func (c *Core) isSuspectedDead(p *peer) bool {
 	return c.isHeartbeatOverdue(p) && (heardInTime || heardLate)
 }
 
-// isHeartbeatOverdue reports whether a heartbeat of p is missing.
+// isHeartbeatOverdue reports whether a heartbeat of p is missing. Versions up to 0.3.0 tick six times
+// in a lease, even if this node ticks more often.
 func (c *Core) isHeartbeatOverdue(p *peer) bool {
-	return p.missedTicks >= suspectAfterMissedTicks && c.now-p.lastHeardAt > c.cfg.Interval*5/4
+	interval := max(c.cfg.Interval, c.cfg.Lease/6)
+	return p.missedTicks >= suspectAfterMissedTicks && c.now-p.lastHeardAt > interval*5/4
 }
 
 // PunctualPeers returns the number of peers whose heartbeats arrive on time. It falls within

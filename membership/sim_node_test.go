@@ -197,6 +197,9 @@ func (n *simNode) chooseLease() {
 		part = 1 << n.w.IntN(3)
 	}
 	n.lease, n.interval, n.arm = n.w.lease/part, n.w.interval/part, n.w.arm/part
+	if keepsReleasedPace := n.w.faults.mixedVersions && n.index == 1; n.w.faults.quickTicks && !keepsReleasedPace {
+		n.interval /= 2
+	}
 }
 
 func (n *simNode) kill() {

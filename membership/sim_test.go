@@ -83,13 +83,15 @@ var profiles = map[string]faults{
 	"sreloads": {changingAddresses: true, single: true, kills: true, stalls: true, drain: true, drop: 0.02, delay: 0.02, skew: time.Millisecond},
 	"dreloads": {changingAddresses: true, changingServices: true, faultsInChanges: true, kills: true, cuts: true, majority: true, witnesses: 1, drop: 0.02, delay: 0.05, skew: time.Millisecond},
 
-	"single":   {single: true, drop: 0.05, dup: 0.05, delay: 0.02, skew: time.Millisecond, stalls: true, kills: true, slowFilter: true, flush: true, drain: true, moves: true},
-	"splanned": {single: true, plannedOnly: true, drain: true, moves: true, skew: 9 * time.Millisecond},
-	"slasting": {single: true, lasting: true, cuts: true, drain: true, moves: true},
-	"squeues":  {single: true, queues: true, kills: true, drain: true, moves: true, drop: 0.02, skew: time.Millisecond},
-	"shalves":  {single: true, cuts: true, halves: true},
-	"smixed":   {single: true, mixedVersions: true, cuts: true, kills: true, drop: 0.02, delay: 0.02, drain: true, moves: true},
-	"msingle":  {single: true, lasting: true, majority: true, witnesses: 1, drain: true, moves: true, skew: time.Millisecond},
+	"single":    {single: true, drop: 0.05, dup: 0.05, delay: 0.02, skew: time.Millisecond, stalls: true, kills: true, slowFilter: true, flush: true, drain: true, moves: true},
+	"splanned":  {single: true, plannedOnly: true, drain: true, moves: true, skew: 9 * time.Millisecond},
+	"slasting":  {single: true, lasting: true, cuts: true, drain: true, moves: true},
+	"squeues":   {single: true, queues: true, kills: true, drain: true, moves: true, drop: 0.02, skew: time.Millisecond},
+	"shalves":   {single: true, cuts: true, halves: true},
+	"smixed":    {single: true, mixedVersions: true, cuts: true, kills: true, drop: 0.02, delay: 0.02, drain: true, moves: true},
+	"squick":    {single: true, quickTicks: true, queues: true, stalls: true, kills: true, drain: true, moves: true, drop: 0.02, skew: time.Millisecond},
+	"squickcut": {single: true, quickTicks: true, mixedVersions: true, lasting: true, cuts: true, drain: true},
+	"msingle":   {single: true, lasting: true, majority: true, witnesses: 1, drain: true, moves: true, skew: time.Millisecond},
 }
 
 const (

@@ -55,10 +55,11 @@ func (n *simNode) performLinkCheck(run int) {
 
 // isStarved reports whether a fault of n's link has kept all heartbeats from it for two ticks, until
 // less than a lease ago. n has then renewed its lease alone ("Known limits" in docs/internals/protocol.md).
-// What waits in its queue was sent before a takeover, and so is not accepted twice.
+// Its offer of the buckets waits in one queue, and the news of their takeover in the other. Clients'
+// frames ahead of that news were sent before the takeover, and so are not accepted twice.
 func (n *simNode) isStarved() bool {
 	w := n.w
-	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > 2*w.interval || w.now-n.starvedUntil < w.lease+n.inbound.delay)
+	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > 2*w.interval || w.now-n.starvedUntil < w.lease+n.outbound.delay+n.inbound.delay)
 }
 
 // noteArrival records that a message has reached n.
@@ -162,6 +163,7 @@ func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
 	if seed%5 == 4 {
 		// This is about the lease of a converted pair.
 		w.lease, w.interval, w.arm = 10*simLease, 10*simInterval, 10*simArm
+		w.faults.quickTicks = true
 	}
 	w.after(0, w.monitor)
 	w.run(w.randomDuration(20*w.lease, 24*w.lease))

@@ -44,6 +44,9 @@ type faults struct {
 	frequentStalls bool
 	// shortLease makes all leases 60 ms long.
 	shortLease bool
+	// quickTicks makes nodes tick twelve times in a lease, as the daemon does in a long one. With
+	// mixedVersions the second node keeps the pace of released versions.
+	quickTicks bool
 	// moves enables changes of weights, degradations, pins, and freezes of planned moves.
 	moves bool
 	// freezeMachines stops whole machines for a while, with their clocks.

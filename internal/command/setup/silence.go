@@ -25,8 +25,8 @@ type silenceTolerance struct {
 // skewPriority stands for the standby's priority, on which keepalived's skew depends. One file does
 // not show that priority, and the files of a pair must give the same lease.
 //
-// With advert_int 1 this value gives a lease of 3.4 s. That outlasts every stall which a standby of
-// priority 100 was sure to tolerate (2.6 s), and ends within a second of its earliest takeover.
+// With advert_int 1 this value gives a lease of 3.4 s. That outlasts every stall of three adverts. A
+// standby of priority 100 took over after 2.6 to 3.6 s, and the lease ends within a second of the earliest.
 const skewPriority = 154
 
 // noteVRRPTolerance records the tolerance of a group. A sync group moves only when all of its

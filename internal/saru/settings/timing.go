@@ -68,8 +68,13 @@ func (s *Share) KeepsLocalConns() bool {
 	return !s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() && !s.Mode.HasSingleOwner()
 }
 
-// TickInterval returns the time between two heartbeats, which is a sixth of the lease.
-func (s *Share) TickInterval() time.Duration { return s.Lease / 6 }
+// TickInterval returns the time between two heartbeats. It is a sixth of a short lease, and a twelfth
+// of a long one. An owner is sure to outlast only a stall of the lease less one interval, and a long
+// lease is chosen for the sake of such stalls.
+func (s *Share) TickInterval() time.Duration {
+	const calmInterval = 250 * time.Millisecond
+	return min(s.Lease/6, max(calmInterval, s.Lease/12))
+}
 
 // KernelLease is the lease that this kernel enforces. It is shorter than Lease if the
 // kernel's timers are coarser than the peers assume.
@@ -91,13 +96,10 @@ func kernelHZ() int {
 	return int(time.Second / time.Duration(tick.Nano()))
 }
 
-// GossipInterval is how often a node pings one other member.
+// GossipInterval is how often a node pings one other member. It grows more slowly than a long lease,
+// because blocked gossip must still show within seconds.
 func (s *Share) GossipInterval() time.Duration {
-	if s.Mode.IsRouted() && s.Lease > defaultLease {
-		// AdvisedRoutedLease only saves heartbeats. Blocked gossip must show as soon as on a LAN.
-		return max(defaultLease/3, s.Lease/10)
-	}
-	return s.Lease / 3
+	return min(s.Lease/3, max(defaultLease/3, s.Lease/10))
 }
 
 // TCPResetDelayAfterMove is how long unknown connections get no TCP reset in a bucket that

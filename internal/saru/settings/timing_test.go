@@ -43,6 +43,24 @@ func TestProfileAndLeaseAreValidated(t *testing.T) {
 	}
 }
 
+// keepalived's backup tolerates three adverts, so a converted owner must outlast a stall of that length
+// whenever it begins.
+func TestLongLeaseIsRenewedMoreOften(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ lease, tick, gossip time.Duration }{
+		{60 * ms, 10 * ms, 20 * ms},
+		{300 * ms, 50 * ms, 100 * ms},
+		{1200 * ms, 200 * ms, 120 * ms},
+		{2400 * ms, 250 * ms, 240 * ms},
+		{3600 * ms, 300 * ms, 360 * ms},
+	} {
+		s := &Share{Lease: c.lease}
+		if s.TickInterval() != c.tick || s.GossipInterval() != c.gossip {
+			t.Errorf("a lease of %v ticks every %v and gossips every %v, want %v and %v", c.lease, s.TickInterval(), s.GossipInterval(), c.tick, c.gossip)
+		}
+	}
+}
+
 // A kernel whose timers are coarser than the peers assume enforces a shorter lease.
 func TestCoarseTimersShortenKernelLease(t *testing.T) {
 	s := &Share{Lease: 300 * time.Millisecond}
