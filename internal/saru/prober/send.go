@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/sock"
+	"saru/internal/saru/probe"
 )
 
 // A Request is one probe.
@@ -42,9 +44,11 @@ type Reply struct {
 	TTL uint8
 }
 
+func (r Reply) isAccepted() bool { return r.IsSYNACK }
+
 // Send sends probes from an interface in the calling thread's network namespace. It returns
-// the replies in the same order, as soon as all have arrived or the time is up. All probes of
-// one family must have the same source address.
+// the replies in the same order, as soon as all have arrived or the time is up. After a SYN-ACK the
+// others get probe.MinReplyTimeout at most. All probes of one family must have the same source address.
 //
 // The replies come to this director's own address from a virtual address, which is also its
 // own. The IP layer drops such packets, so Send reads them from a packet socket.
@@ -204,6 +208,10 @@ func (b *probeBatch) sendReset(i int) {
 func (b *probeBatch) awaitReplies(until time.Time) error {
 	for {
 		b.readQueuedReplies()
+		// A long timeout allows for a machine that stalls. An accepted connection shows that none does.
+		if soon := time.Now().Add(probe.MinReplyTimeout); soon.Before(until) && slices.ContainsFunc(b.replies, Reply.isAccepted) {
+			until = soon
+		}
 		left := time.Until(until)
 		if left <= 0 || b.hasAllReplies() {
 			return nil

@@ -69,6 +69,15 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	if d := time.Since(start); d > 3*time.Second {
 		t.Errorf("it waited %v for answers that had come", d)
 	}
+	// A lost probe must not hold up the results of a batch for the whole timeout of a long lease.
+	toNobody := all[0]
+	toNobody.DestinationMAC = [6]byte{2, 5: 99}
+	toNobody.From = netip.AddrPortFrom(toNobody.From.Addr(), 40004)
+	all = append(all, toNobody)
+	start = time.Now()
+	if got := ask(); got[0] != accepted || got[len(got)-1].WasReceived || time.Since(start) >= 5*time.Second {
+		t.Errorf("with a lost probe: %+v after %v", got, time.Since(start))
+	}
 	// No connection is left, and the server has accepted none.
 	server.(*net.TCPListener).SetDeadline(time.Now().Add(300 * time.Millisecond))
 	if c, err := server.Accept(); err == nil {
