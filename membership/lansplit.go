@@ -157,7 +157,9 @@ func (c *Core) compareLANEvidence() {
 	s.report.IsCutOff = s.cutOff.isOn || c.health.linkDown
 }
 
-func (c *Core) outrankedDelay() time.Duration { return max(minOutrankedDelay, c.cfg.Lease) }
+// outrankedDelay is how long this node must be outranked before it closes. The frames have been missing
+// for half a lease by then, so with a long lease a split takes as long to act on as a silence.
+func (c *Core) outrankedDelay() time.Duration { return max(minOutrankedDelay, c.cfg.Lease/2) }
 
 // mustAwaitLANEvidence reports whether a joining node may be about to find itself cut off. It
 // would otherwise take buckets from the directors that have the clients.

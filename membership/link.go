@@ -2,6 +2,7 @@ package membership
 
 import (
 	"cmp"
+	"math/bits"
 	"slices"
 	"time"
 )
@@ -193,12 +194,25 @@ func (c *Core) linkCheckInterval() time.Duration {
 	switch {
 	case l.isDeaf:
 		return deafLinkCheckInterval
-	case !l.hostsAnswer, l.hostMisses == 0 && !c.isUnanswered():
+	case !l.hostsAnswer:
 		return routineLinkCheckInterval
+	case l.hostMisses == 0 && !c.isUnanswered():
+		return routineLinkCheckInterval + c.linkCheckJitter()
 	case l.missesRepeatedly:
 		return minPoorLinkCheckInterval
 	}
 	return 0
+}
+
+// linkCheckJitter returns a random delay for the next routine request on a poor link. A reply does not
+// name its request. So behind a queue that is a multiple of a steady interval long, each request would
+// seem to be answered in time.
+func (c *Core) linkCheckJitter() time.Duration {
+	if !c.link.missesRepeatedly {
+		return 0
+	}
+	quarters := bits.RotateLeft64(c.cfg.Incarnation, int(c.link.askedAt/time.Millisecond)) % 4
+	return time.Duration(quarters) * routineLinkCheckInterval / 4
 }
 
 // isUnanswered reports whether the peers have failed to answer since the last tick, and none of them

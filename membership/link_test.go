@@ -217,3 +217,19 @@ func TestSideWithRouterKeepsItsBucketsAfterSplit(t *testing.T) {
 		}
 	}
 }
+
+// Each reply then arrives just after a later request.
+func TestQueueAsLongAsTheRequestsIntervalKeepsTheLinkPoor(t *testing.T) {
+	for delay := routineLinkCheckInterval; delay < routineLinkCheckInterval+3*simInterval; delay += simInterval / 2 {
+		w := newWorld(1, 2, faults{router: true}, 0)
+		w.run(8 * time.Second)
+		sick := w.nodes[1]
+		sick.inbound = linkFault{delay: delay, since: w.now, fillTime: 4 * time.Second}
+		w.run(w.now + 5*time.Second)
+		for end := w.now + 3*minLinkMissMemory; w.now < end; w.run(w.now + w.lease) {
+			if !sick.core.HasPoorLink() || !w.nodes[0].core.IsMaster() {
+				t.Fatalf("behind a queue of %v the link no longer counts as poor, or nobody leads:\n%s", delay, w.traceTail(5))
+			}
+		}
+	}
+}

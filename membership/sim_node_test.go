@@ -69,6 +69,8 @@ type simNode struct {
 	inbound, outbound linkFault
 	// lastReceivedAt is when a message last arrived, and starvedUntil when one last ended a long pause.
 	lastReceivedAt, starvedUntil time.Duration
+	// olderFramesUntil is when the first frame arrives that was sent after the last takeover of its buckets.
+	olderFramesUntil time.Duration
 	// missesRouter is set while a split keeps the node from the router.
 	missesRouter bool
 	// linkChecks counts the actions CheckLink.

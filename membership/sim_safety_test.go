@@ -49,7 +49,7 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
 		return true
 	}
-	if w.isTakenForDeaf(a, b) {
+	if w.isTakenForDeaf(a, b) || b.noteTakeover() {
 		return true
 	}
 	if !w.maySplit() {
@@ -104,7 +104,7 @@ func (w *world) mayOverlapContinue(a, b *simNode) bool {
 	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
 		return true
 	}
-	if w.isTakenForDeaf(a, b) || w.isTakenForDeaf(b, a) {
+	if w.isTakenForDeaf(a, b) || w.isTakenForDeaf(b, a) || w.now < max(a.olderFramesUntil, b.olderFramesUntil) {
 		return true
 	}
 	return w.maySplit() && !(w.hears(b.index, a.index, w.lease) && w.hears(a.index, b.index, w.lease))

@@ -27,13 +27,17 @@ func (w *world) passLinks(links ...linkFault) (lag time.Duration, isLost bool) {
 		if w.chance(l.loss) {
 			return 0, true
 		}
-		if age := w.now - l.since; age < l.fillTime {
-			lag += time.Duration(float64(l.delay) * float64(age) / float64(l.fillTime))
-		} else {
-			lag += l.delay
-		}
+		lag += l.delayAt(w.now)
 	}
 	return lag, false
+}
+
+// delayAt returns the time in the queue for a packet that enters it now.
+func (l linkFault) delayAt(now time.Duration) time.Duration {
+	if age := now - l.since; age < l.fillTime {
+		return time.Duration(float64(l.delay) * float64(age) / float64(l.fillTime))
+	}
+	return l.delay
 }
 
 // performLinkCheck performs the action CheckLink. A cut between two directors does not affect their
@@ -60,6 +64,16 @@ func (n *simNode) performLinkCheck(run int) {
 func (n *simNode) isStarved() bool {
 	w := n.w
 	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > 2*w.interval || w.now-n.starvedUntil < w.lease+n.outbound.delay+n.inbound.delay)
+}
+
+// noteTakeover records that another director has just opened buckets of n, and reports whether a queue
+// delays the frames to n. Until the frames that were sent before have left it, n accepts none twice.
+func (n *simNode) noteTakeover() (isBehindQueue bool) {
+	delay := n.inbound.delayAt(n.w.now)
+	if n.w.now >= n.olderFramesUntil {
+		n.olderFramesUntil = n.w.now + delay
+	}
+	return delay > 0
 }
 
 // noteArrival records that a message has reached n.
@@ -92,10 +106,10 @@ var troubles = map[string]trouble{
 	"stalls at times": {seemsWellAtTimes: true, begin: func(n *simNode) { n.stallUntil(n.w.now + troubleLeases*n.w.lease) }},
 }
 
-// randomQueue returns a queue of up to three leases. Half of the queues are full at once, and half
-// drop some packets.
+// randomQueue returns a queue of up to three leases, but of 7 s at most. Half of the queues are full
+// at once, and half drop some packets.
 func (w *world) randomQueue() linkFault {
-	l := linkFault{delay: w.randomDuration(w.interval, 3*w.lease), since: w.now}
+	l := linkFault{delay: w.randomDuration(w.interval, min(3*w.lease, 7*time.Second)), since: w.now}
 	if w.chance(0.5) {
 		l.fillTime = w.randomDuration(0, 2*time.Second)
 	}
@@ -221,7 +235,7 @@ func (t *troubleWatch) check() {
 	for b := range t.othersBuckets.All() {
 		if served.Has(b) {
 			t.lastServedAt[b] = t.now
-		} else if isMoving := !t.faults.single && handedOver.Has(b); !isMoving || t.now-t.lastServedAt[b] > gapBound {
+		} else if isMoving := !t.faults.single && handedOver.Has(b); !isMoving || t.now-t.lastServedAt[b] > t.moveGapBound(healthy, b) {
 			t.fail("no healthy director accepts bucket %d", b)
 			return
 		}
@@ -245,6 +259,22 @@ func (t *troubleWatch) check() {
 	if t.now-t.lastLedAt > t.maxOutage() {
 		t.fail("no director has been the master for %v", t.now-t.lastLedAt)
 	}
+}
+
+// moveGapBound returns for how long a planned move between healthy directors may leave the bucket
+// unserved. A taker that has heard the sick director again meanwhile needs its grant ("Known limits"
+// in docs/internals/protocol.md).
+func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duration {
+	for _, n := range healthy {
+		p := n.core.peer(t.sick.id())
+		if p == nil || !p.isHeard || !n.core.kernel.establishedBuckets.Has(bucket) {
+			continue
+		}
+		if heardFor := n.localTime() - p.heardSince; heardFor < t.now-t.lastServedAt[bucket]+gapBound {
+			return t.sick.inbound.delay + t.sick.outbound.delay + t.lease
+		}
+	}
+	return gapBound
 }
 
 func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {

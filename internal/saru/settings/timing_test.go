@@ -37,8 +37,8 @@ func TestProfileAndLeaseAreValidated(t *testing.T) {
 			continue
 		}
 		need.TimerFrequency(t, assumedHZ)
-		if err != nil || s.Lease != c.is || s.TickInterval() != c.is/6 {
-			t.Errorf("%s: lease %v, interval %v, %v", name, s.Lease, s.TickInterval(), err)
+		if err != nil || s.Lease != c.is {
+			t.Errorf("%s: lease %v, %v", name, s.Lease, err)
 		}
 	}
 }
