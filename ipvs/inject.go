@@ -83,6 +83,8 @@ type injector struct {
 	lostDatagrams atomic.Uint64
 	// stuckReason describes why injection is stuck. It is nil while injection works.
 	stuckReason atomic.Pointer[string]
+	// isLoopbackBlocked is set if injection was last stuck because datagrams did not arrive.
+	isLoopbackBlocked atomic.Bool
 }
 
 func newInjector(port uint16, syncID uint8) (*injector, error) {
@@ -259,11 +261,12 @@ func (in *injector) countDrops(s udpSocket) {
 // abandonInFlight stops waiting for the missing datagrams, and returns an error that describes
 // why injection is stuck.
 func (in *injector) abandonInFlight(queue int64, after time.Duration) error {
+	in.isLoopbackBlocked.Store(in.datagramsInFlight != 0)
 	if in.datagramsInFlight == 0 {
 		return fmt.Errorf("inject: the backup thread leaves %d bytes unread for %v", queue, after)
 	}
 	in.datagramsInFlight = 0
-	// saru recognizes this failure by the words "did not arrive over lo".
+	// The saru of 0.3.0 recognizes this failure by the words "did not arrive over lo".
 	return fmt.Errorf("IPVS gets no connections, because datagrams to UDP %v did not arrive over lo; let the firewall accept them", in.backupAddr)
 }
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/daemon/older"
 	"saru/syncproto/kernelsync"
 )
 
@@ -150,7 +151,7 @@ func TestInjectorStaysStuckUntilDatagramsArrive(t *testing.T) {
 		}
 		for range 100 {
 			beat()
-			if why := in.stuckReason.Load(); why == nil || !strings.Contains(*why, "did not arrive") {
+			if why := in.stuckReason.Load(); why == nil || !older.SaysLoopbackBlocked(*why) || !in.isLoopbackBlocked.Load() {
 				t.Fatal("the reason was cleared too early")
 			}
 		}

@@ -100,6 +100,8 @@ type Stats struct {
 	Unencodable uint64
 	// InjectDrops counts the datagrams lost on the way to the backup thread.
 	InjectDrops uint64
+	// LoopbackBlocked reports whether injection is stuck because its datagrams do not arrive over lo.
+	LoopbackBlocked bool
 	// BeatDelay is how long the kernel took to report the last tap beat, from its packet to
 	// its record.
 	BeatDelay time.Duration
@@ -397,6 +399,7 @@ func (t *Tap) Stats() Stats {
 	s.Guarded, s.Refresh = t.isGuardInstalled.Load(), time.Duration(t.refreshPeriod.Load())
 	_, s.BeatDelay = t.beats.lastReport()
 	s.InjectDrops = t.Lost()
+	s.LoopbackBlocked = t.injector.stuckReason.Load() != nil && t.injector.isLoopbackBlocked.Load()
 	drops, err := os.ReadFile(filepath.Join("/sys/class/net", t.cfg.Interface, "statistics/tx_dropped"))
 	if err == nil {
 		s.CaptureDrops, _ = strconv.ParseUint(strings.TrimSpace(string(drops)), 10, 64)

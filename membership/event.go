@@ -94,7 +94,25 @@ type Event struct {
 	Was, Is string
 	Why     string
 	Buckets partition.Set
+	// Motive tells a program what Why tells a person. Cause and Weight belong to two of its values.
+	Motive Motive
+	Cause  Cause
+	Weight uint16
 }
+
+// A Motive classifies the reason of a move or of a change of state.
+type Motive uint8
+
+// The motives.
+const (
+	OtherMotive Motive = iota
+	LeftOut            // From has lost all its buckets, for the reason Cause.
+	TakesPart          // To was not in the last assignment.
+	Reweighted         // Node has the new weight Weight.
+	Pinned             // The operator has chosen To.
+	Leaves             // Node, which is this node, has been asked to leave.
+	Restarted          // Node has restarted since its last event.
+)
 
 // String describes the event in one line.
 func (e Event) String() string {
@@ -217,17 +235,22 @@ func (c *Core) reportStateChanges() {
 			was = c.reporting.lastReported.state.String()
 		}
 		c.reporting.lastReported.state, c.reporting.lastReported.hasState = s, true
-		c.addEvent(Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.stateReason()})
+		e := Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.stateReason()}
+		if c.operator.leaveRequested {
+			e.Motive = Leaves
+		}
+		c.addEvent(e)
 	}
 	for _, p := range c.peers {
 		is, why := c.describePeer(p)
 		if is == p.reportedState {
 			continue
 		}
+		e := Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.reportedState, Is: is, Why: why}
 		if p.incarnation != p.reportedIncarnation && p.reportedIncarnation != 0 {
-			why = "restarted"
+			e.Motive, e.Why = Restarted, "restarted"
 		}
-		c.addEvent(Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.reportedState, Is: is, Why: why})
+		c.addEvent(e)
 		p.reportedState, p.reportedIncarnation = is, p.incarnation
 	}
 	if c.operator.freezeToggleCount != c.reporting.lastReported.freezeToggleCount {
@@ -290,7 +313,8 @@ func (c *Core) reportMoves(before *Assignment) {
 		e := Event{Kind: Moved, To: c.nameOf(current.Seats[move[1]].Node), Buckets: *moves[move], Why: "nobody had it"}
 		if before != nil {
 			from := &before.Seats[move[0]]
-			e.From, e.Why = c.nameOf(from.Node), c.moveReason(before, from, &current.Seats[move[1]], *moves[move])
+			e.From = c.nameOf(from.Node)
+			c.explainMove(&e, before, from, &current.Seats[move[1]])
 		}
 		c.addEvent(e)
 	}
@@ -310,37 +334,42 @@ func (c *Core) issuerName(a *Assignment) string {
 	return "an earlier master"
 }
 
-// moveReason returns the reason why the current assignment moves buckets between two
-// seats.
-func (c *Core) moveReason(before *Assignment, from, to *Seat, moved partition.Set) string {
-	kept := c.assignment.current.findSeat(from.Node, from.Inc)
-	switch {
-	case kept == nil:
-		why := c.assignment.current.causeFor(from.Node)
-		if why == Unknown {
-			why = c.causeOfLostSeat(from)
-		}
-		return c.nameOf(from.Node) + " " + why.String()
-	case c.cfg.Single:
-		return c.electionReason(from.Node, to.Node)
-	case c.failedTrackersOf(from.Node) > c.failedTrackersOf(to.Node):
-		return c.nameOf(to.Node) + " is fitter"
-	case before.findSeat(to.Node, to.Inc) == nil:
-		return c.nameOf(to.Node) + " takes part"
-	case kept.Weight != from.Weight:
-		return fmt.Sprintf("the weight of %s is %d, was %d", c.nameOf(from.Node), kept.Weight, from.Weight)
-	}
-	if had := before.findSeat(to.Node, to.Inc); had.Weight != to.Weight {
-		return fmt.Sprintf("the weight of %s is %d, was %d", c.nameOf(to.Node), to.Weight, had.Weight)
-	}
+// explainMove sets the reason why the current assignment moves e's buckets between two seats.
+func (c *Core) explainMove(e *Event, before *Assignment, from, to *Seat) {
+	kept, had := c.assignment.current.findSeat(from.Node, from.Inc), before.findSeat(to.Node, to.Inc)
 	open := c.kernel.openBuckets
 	if p := c.peer(from.Node); p != nil {
 		open = p.heartbeat.Open
 	}
-	if moved.Minus(open) == moved {
-		return c.nameOf(from.Node) + " had not opened it"
+	switch {
+	case kept == nil:
+		e.Cause = c.assignment.current.causeFor(from.Node)
+		if e.Cause == Unknown {
+			e.Cause = c.causeOfLostSeat(from)
+		}
+		e.Motive, e.Why = LeftOut, e.From+" "+e.Cause.String()
+	case c.cfg.Single && to.Node == c.operator.pin.Node:
+		e.Motive, e.Why = Pinned, "on request"
+	case c.cfg.Single:
+		e.Why = c.electionReason(from.Node, to.Node)
+	case c.failedTrackersOf(from.Node) > c.failedTrackersOf(to.Node):
+		e.Why = e.To + " is fitter"
+	case had == nil:
+		e.Motive, e.Why = TakesPart, e.To+" takes part"
+	case kept.Weight != from.Weight:
+		e.explainByWeight(e.From, from.Weight, kept.Weight)
+	case had.Weight != to.Weight:
+		e.explainByWeight(e.To, had.Weight, to.Weight)
+	case e.Buckets.Minus(open) == e.Buckets:
+		e.Why = e.From + " had not opened it"
+	default:
+		e.Why = "to even the shares"
 	}
-	return "to even the shares"
+}
+
+func (e *Event) explainByWeight(node string, was, is uint16) {
+	e.Node, e.Weight = node, is
+	e.Motive, e.Why = Reweighted, fmt.Sprintf("the weight of %s is %d, was %d", node, is, was)
 }
 
 // nameOf returns the name of a node, or its id when none was heard.

@@ -51,6 +51,11 @@ func TestEventsExplainWhyBucketsMove(t *testing.T) {
 				if e.From != c.from || e.Why != c.why || e.To == c.from || e.To == "" || e.Epoch == (Epoch{}) {
 					t.Errorf("%s: %v", c.name, e)
 				}
+				isLeftOut := e.Motive == LeftOut && e.Why == e.From+" "+e.Cause.String()
+				isReweighted := e.Motive == Reweighted && e.Node == c.from && e.Weight == 10
+				if !isLeftOut && !isReweighted {
+					t.Errorf("%s: the typed reason is wrong: %#v", c.name, e)
+				}
 				moved = moved.Union(e.Buckets)
 			}
 			if keeps := w.nodes[1].kernel.admittedBuckets(w.now); moved != lost.Minus(keeps) {

@@ -235,14 +235,11 @@ func (c *Core) shouldChangeOwner(cs []candidate) bool {
 
 // electionReason returns why the share moves to a director from one that keeps its seat.
 func (c *Core) electionReason(from, to NodeID) string {
-	switch name := c.nameOf(to); {
-	case to == c.operator.pin.Node:
-		return "on request"
-	case c.failedTrackersOf(from) <= c.failedTrackersOf(to) && c.positionOf(to, name) < c.positionOf(from, c.nameOf(from)):
+	name := c.nameOf(to)
+	if c.failedTrackersOf(from) <= c.failedTrackersOf(to) && c.positionOf(to, name) < c.positionOf(from, c.nameOf(from)) {
 		return name + " is preferred"
-	default:
-		return name + " is fitter"
 	}
+	return name + " is fitter"
 }
 
 // OwnsUntil returns the time until which this node may announce the virtual addresses on the

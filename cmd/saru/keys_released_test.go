@@ -60,7 +60,7 @@ func TestSyncdAndCheckdWithReleasedFilesTakeAnUnrelatedKey(t *testing.T) {
 	key := d1.replaceSharedKey()
 	reload := func(d *director) {
 		d.must(d.others["syncd"].Process.Signal(syscall.SIGHUP))
-		_, err := control.NewClient(d.socket("checkd")).Reload(t.Context())
+		_, err := control.NewClient(d.socket("checkd")).Reload(t.Context(), false)
 		d.must(err)
 		d.awaitOtherDaemons("have the key", func(s *syncdapi.Status, c *checkdapi.Status) bool {
 			return s.Keys.String() == key && c.Keys.String() == key
@@ -81,7 +81,7 @@ func TestSyncdAndCheckdThatInheritRefuseAnUnrelatedKey(t *testing.T) {
 	d1, _ := startPairWithoutSaru(t, true)
 	d1.replaceSharedKey()
 	for _, daemon := range []string{"syncd", "checkd"} {
-		if _, err := control.NewClient(d1.socket(daemon)).Reload(t.Context()); !strings.Contains(fmt.Sprint(err), "cut this node off") {
+		if _, err := control.NewClient(d1.socket(daemon)).Reload(t.Context(), false); !strings.Contains(fmt.Sprint(err), "cut this node off") {
 			t.Errorf("the reload of %s gives %v", daemon, err)
 		}
 	}

@@ -214,7 +214,7 @@ func TestCheckdFollowsAPeerWhileSaruFileIsBroken(t *testing.T) {
 	d1.awaitPeers("d2")
 	d2.awaitPeers("d1")
 	for _, daemon := range []string{"syncd", "checkd"} {
-		_, err := control.NewClient(d2.socket(daemon)).Reload(t.Context())
+		_, err := control.NewClient(d2.socket(daemon)).Reload(t.Context(), false)
 		if text := fmt.Sprint(err); !strings.HasPrefix(text, d2.conf+":") || strings.Contains(text, "\n") {
 			t.Errorf("the reload of %s gives %q", daemon, text)
 		}

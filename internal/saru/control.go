@@ -3,11 +3,13 @@ package saru
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/membership"
@@ -82,7 +84,9 @@ func (rs *runningShare) setWeight(ctx context.Context, weight int) error {
 		return err
 	}
 	rs.gossip.SetWeight(weight)
-	rs.logSettingChange("the weight of this node is %d", weight)
+	text := fmt.Sprintf("the weight of this node is %d", weight)
+	rs.log.Info(text)
+	rs.events.Add(eventlog.Event{Kind: eventlog.KindSettings, Code: eventlog.CodeWeight, Weight: weight, Text: text})
 	return nil
 }
 

@@ -2,12 +2,14 @@ package saru
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync"
 
+	"saru/internal/base/printable"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/remote"
 )
@@ -75,7 +77,10 @@ func (rs *runningShare) handleRemoteRequest(ctx context.Context, r *remote.Reque
 	if r.IsCommand() {
 		command, _, _ := strings.Cut(r.Resource[1:], "?")
 		rs.log.Info("command from another director", "command", command, "from", r.From)
-		rs.events.Note(eventlog.KindOperatorCommand, "%s was requested from %.64q", command, r.From)
+		rs.events.Add(eventlog.Event{
+			Kind: eventlog.KindOperatorCommand, Code: eventlog.Code(command), Subject: fmt.Sprintf("%.64s", printable.Line(r.From, '?')),
+			Text: fmt.Sprintf("%s was requested from %.64q", command, r.From),
+		})
 	}
 	answer, err := rs.share.controlClient().Do(ctx, r.Method, r.Resource, strings.NewReader(r.Body))
 	if err != nil {

@@ -34,7 +34,7 @@ const keysChangedText = "the keys have changed"
 
 // A reloadCall is a request of POST /reload.
 type reloadCall struct {
-	// guardsKeys is true for 'saru reload'; see control.Client.ReloadAnyVersion.
+	// guardsKeys is true for 'saru reload'; see control.Client.Reload.
 	guardsKeys bool
 	// done has room for the answer.
 	done chan<- reloadAnswer

@@ -30,7 +30,7 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)
 	}
-	rs.events.Note(eventlog.KindStart, "saru %s starts", rs.process.Version)
+	rs.events.Add(eventlog.Event{Kind: eventlog.KindStart, Code: eventlog.CodeStarted, Text: "saru " + rs.process.Version + " starts"})
 	if !s.HasShare() && !s.IsWitness {
 		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}

@@ -76,10 +76,10 @@ func (r *reloader) reload(ctx context.Context, guardsKeys bool) (result control.
 	}
 	if err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
-		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
+		r.engine.SetReloadError(err.Error())
 		return result, err
 	}
-	r.engine.SetWarning("")
+	r.engine.SetReloadError("")
 	applied := []string{}
 	if s.Filter.String() != r.current.Filter.String() {
 		r.engine.SetFilter(s.Filter)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"saru/internal/daemon/older"
 	"saru/internal/syncd/settings"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
@@ -57,7 +58,12 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		put("", "[filter]\nservices = [\"web\"]\n")
 		reloadAndWantLog("the old one stays in force")
 		refused := func() bool {
-			return strings.Contains(strings.Join(a.Status().Warnings, "\n"), "the last reload was refused")
+			// A released saru finds the refusal among the warnings.
+			st := a.Status()
+			if older.FindReloadError(st.Warnings) != st.ReloadError {
+				t.Errorf("the refusal is %q, but the warnings are %q", st.ReloadError, st.Warnings)
+			}
+			return st.ReloadError != ""
 		}
 		if !refused() {
 			t.Errorf("status does not say that a reload was refused: %q", a.Status().Warnings)

@@ -251,6 +251,8 @@ type PeerStatus struct {
 	// Drift describes how the peer's services differ from ours. It is empty unless the
 	// difference has lasted for some seconds.
 	Drift []string `json:"drift,omitempty"`
+	// OnlyThere has the ServiceItem.Name of each line of Drift whose item only the peer has.
+	OnlyThere []string `json:"only_there,omitempty"`
 }
 
 func (p *peerState) status(now time.Time) PeerStatus {
@@ -270,7 +272,7 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	if p.path.hasReport && p.path.needsUnicast {
 		st.Path = "alone"
 	}
-	st.Drift = p.services.differences
+	st.Drift, st.OnlyThere = p.services.differences, p.services.onlyThere
 	if p.pull.lastErr != nil {
 		st.Error = p.pull.lastErr.Error()
 	}

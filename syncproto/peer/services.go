@@ -157,9 +157,9 @@ type peerServices struct {
 	// are equal.
 	differsSince time.Time
 	// nextFetchAt is the earliest time of the next fetch.
-	nextFetchAt time.Time
-	isFetching  bool
-	differences []string
+	nextFetchAt            time.Time
+	isFetching             bool
+	differences, onlyThere []string
 	// comparedDigests has the digests of the two lists from which differences was computed,
 	// ours first.
 	comparedDigests [2]uint64
@@ -209,22 +209,23 @@ func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 	switch {
 	case v.digest == 0 || s.ownServices.digest == 0 || v.digest == s.ownServices.digest:
 		v.differsSince = time.Time{}
-		v.differences = nil
+		v.differences, v.onlyThere = nil, nil
 		v.comparedDigests = [2]uint64{}
 		return
 	case v.differsSince.IsZero():
 		v.differsSince = now
 	case v.list.digest == v.digest:
 		if of := [2]uint64{s.ownServices.digest, v.digest}; v.comparedDigests != of {
-			v.differences, v.comparedDigests = describeDifferences(s.ownServices.items, v.list.items, p.name), of
+			v.differences, v.onlyThere = describeDifferences(s.ownServices.items, v.list.items, p.name)
+			v.comparedDigests = of
 		}
 	}
 	s.wake()
 }
 
 // describeDifferences returns one sorted line for each item in which ours and theirs differ,
-// for people to read.
-func describeDifferences(ours, theirs map[string]string, peer string) (out []string) {
+// for people to read. onlyThere names those of the items that ours lacks.
+func describeDifferences(ours, theirs map[string]string, peer string) (out, onlyThere []string) {
 	var names []string
 	for name, a := range ours {
 		if b, there := theirs[name]; !there || a != b {
@@ -237,29 +238,25 @@ func describeDifferences(ours, theirs map[string]string, peer string) (out []str
 		}
 	}
 	slices.Sort(names)
-	more := 0
-	for _, name := range names {
+	reported := names[:min(len(names), maxReportedServiceDifferences)]
+	for _, name := range reported {
 		a, here := ours[name]
 		b, there := theirs[name]
-		var line string
 		switch {
 		case !there:
-			line = fmt.Sprintf("%s: only here", name)
+			out = append(out, fmt.Sprintf("%s: only here", name))
 		case !here:
-			line = fmt.Sprintf("%s: only on %s", name, peer)
+			// The saru of 0.3.0 recognizes a service that its director lacks by these words.
+			out = append(out, fmt.Sprintf("%s: only on %s", name, peer))
+			onlyThere = append(onlyThere, name)
 		default:
-			line = fmt.Sprintf("%s: %s here, %s on %s", name, a, b, peer)
+			out = append(out, fmt.Sprintf("%s: %s here, %s on %s", name, a, b, peer))
 		}
-		if len(out) == maxReportedServiceDifferences {
-			more++
-			continue
-		}
-		out = append(out, line)
 	}
-	if more > 0 {
+	if more := len(names) - len(reported); more > 0 {
 		out = append(out, fmt.Sprintf("and %d more", more))
 	}
-	return out
+	return out, onlyThere
 }
 
 // startServicesFetches fetches the lists of peers that have differed for servicesGracePeriod,

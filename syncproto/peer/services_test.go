@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/daemon/older"
 	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
 )
@@ -62,6 +63,12 @@ func TestLastingServiceDifferencesAreReported(t *testing.T) {
 			"10.9.0.100:80/tcp to 10.9.0.21:80: weight 0, gate here, weight 5, gate on d2", "fwmark 5: only on d2",
 		}; !reflect.DeepEqual(got, want) {
 			t.Errorf("d1 says %q, want %q", got, want)
+		}
+		if here, there := b.Peers()[0].OnlyThere, a.Peers()[0].OnlyThere; here != nil || !reflect.DeepEqual(there, []string{"fwmark 5"}) {
+			t.Errorf("only d1 has %q, and only d2 has %q", here, there)
+		}
+		if got := older.FindOnlyThere(driftOf(t, a), "d2"); !reflect.DeepEqual(got, []string{"fwmark 5"}) {
+			t.Errorf("a released saru finds that only d2 has %q", got)
 		}
 		if got := driftOf(t, b); len(got) != 2 || got[1] != "fwmark 5: only here" {
 			t.Errorf("d2 says %q", got)
@@ -124,7 +131,8 @@ func TestServiceDigestIgnoresOrder(t *testing.T) {
 	for _, services := range []int{100, maxServiceItems / 9, maxServiceItems/9 + 1, 2000, 5000} {
 		a, b := newServiceList(manyItems(services, 1)), newServiceList(manyItems(services, 2))
 		if a.digest != b.digest || len(a.items) > maxServiceItems {
-			t.Errorf("%d services: digests %x and %x of %d items; differences %.3q", services, a.digest, b.digest, len(a.items), describeDifferences(a.items, b.items, "d2"))
+			differences, _ := describeDifferences(a.items, b.items, "d2")
+			t.Errorf("%d services: digests %x and %x of %d items; differences %.3q", services, a.digest, b.digest, len(a.items), differences)
 		}
 	}
 }
@@ -304,7 +312,8 @@ func FuzzServices(f *testing.F) {
 				t.Fatalf("%x came back as %x", list, again)
 			}
 			l := newServiceList(items)
-			for _, line := range describeDifferences(l.items, nil, "d2") {
+			lines, _ := describeDifferences(l.items, nil, "d2")
+			for _, line := range lines {
 				for _, c := range line {
 					if c < ' ' || c > '~' {
 						t.Fatalf("%q goes to a terminal", line)

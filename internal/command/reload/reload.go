@@ -21,6 +21,7 @@ import (
 	"saru/internal/base/printable"
 	"saru/internal/config"
 	"saru/internal/daemon/control"
+	"saru/internal/daemon/older"
 )
 
 // A State says what has become of one daemon's reload.
@@ -53,7 +54,7 @@ type Outcome struct {
 func (o *Outcome) Text() string {
 	switch o.State {
 	case Signaled:
-		return control.SignaledText
+		return older.SignaledText
 	case NotRunning:
 		return "NOT RUNNING; start it with 'systemctl start " + o.Daemon + "'"
 	case Refused:
@@ -81,17 +82,28 @@ func (outcomes Outcomes) IsAnyRunning() bool {
 	return slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.State != NotRunning })
 }
 
-// Err returns the first refusal, as bad input, or else the first failure.
-func (outcomes Outcomes) Err() (err error) {
+// Worst returns the first refusal, or else the first failure, or else the zero Outcome.
+func (outcomes Outcomes) Worst() (worst Outcome) {
 	for _, o := range outcomes {
 		if o.State == Refused {
-			return config.Invalidf("%s refused the reload: %s", o.Daemon, o.Reason)
+			return o
 		}
-		if o.State == Failed && err == nil {
-			err = fmt.Errorf("cannot reload %s: %s", o.Daemon, o.Reason)
+		if o.State == Failed && worst.State != Failed {
+			worst = o
 		}
 	}
-	return err
+	return worst
+}
+
+// Err returns the error of the worst outcome, or nil. A refusal is bad input.
+func (outcomes Outcomes) Err() error {
+	switch o := outcomes.Worst(); o.State {
+	case Refused:
+		return config.Invalidf("%s refused the reload: %s", o.Daemon, o.Reason)
+	case Failed:
+		return fmt.Errorf("cannot reload %s: %s", o.Daemon, o.Reason)
+	}
+	return nil
 }
 
 // All validates saru's file at configPath and the other daemons' files beside it, and then reloads
@@ -123,7 +135,7 @@ func (p *Plan) Apply(ctx context.Context) (all Outcomes) {
 
 func (d *daemon) reload(ctx context.Context) Outcome {
 	state := Reloaded
-	result, isSignaled, err := control.NewClient(d.socket).ReloadAnyVersion(ctx, true)
+	result, isSignaled, err := older.ReloadAnyVersion(ctx, control.NewClient(d.socket), true)
 	if isSignaled {
 		state = Signaled
 	}

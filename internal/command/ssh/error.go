@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/base/printable"
 	"saru/internal/config"
+	"saru/internal/daemon/older"
 )
 
 // These are the exit statuses of a shell that finds no such program, and of ssh's own failures.
@@ -27,8 +28,7 @@ func (e *Error) IsUnreachable() bool { return e.Status == statusUnreachable }
 
 // IsTooOld reports whether the node's saru does not know the command or one of its flags.
 func (e *Error) IsTooOld() bool {
-	return e.Status == config.BadInputStatus &&
-		(strings.Contains(e.Stderr, "unknown flag: ") || strings.Contains(e.Stderr, "is not a command or argument of"))
+	return e.Status == config.BadInputStatus && older.SaysUnknownCommand(e.Stderr)
 }
 
 // Error returns one line, without the host.

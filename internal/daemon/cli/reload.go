@@ -8,6 +8,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/control"
+	"saru/internal/daemon/older"
 )
 
 // PIDFlagHelp describes the flag --pid of the commands that reload.
@@ -31,13 +32,13 @@ func ReloadOneDaemon(cmd *cobra.Command, connect func() (*control.Client, error)
 		if err != nil {
 			return err
 		}
-		result, isSignaled, err := c.ReloadAnyVersion(cmd.Context(), false)
+		result, isSignaled, err := older.ReloadAnyVersion(cmd.Context(), c, false)
 		if err != nil {
 			return err
 		}
 		text := result.Text()
 		if isSignaled {
-			text = "the daemon " + control.SignaledText
+			text = "the daemon " + older.SignaledText
 		}
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), text)
 		return err

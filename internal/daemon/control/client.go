@@ -105,15 +105,18 @@ func (e *statusError) Error() string { return e.body }
 
 // IsUnknownRoute reports whether err says that the daemon lacks the route, as an older release
 // may.
-func IsUnknownRoute(err error) bool {
+func IsUnknownRoute(err error) bool { return HasStatus(err, http.StatusNotFound) }
+
+// HasStatus reports whether err is a daemon's response with the given HTTP status.
+func HasStatus(err error, status int) bool {
 	r, is := errors.AsType[*statusError](err)
-	return is && r.status == http.StatusNotFound
+	return is && r.status == status
 }
 
 // MarkBadRequestAsInvalid marks err as bad input (see config.Invalidf) if the daemon answered
 // with status 400. It returns other errors unchanged.
 func MarkBadRequestAsInvalid(err error) error {
-	if r, is := errors.AsType[*statusError](err); is && r.status == http.StatusBadRequest {
+	if HasStatus(err, http.StatusBadRequest) {
 		return config.Invalidf("%w", err)
 	}
 	return err

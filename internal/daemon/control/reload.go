@@ -75,19 +75,19 @@ const (
 	maxSocketReopenTime = 3 * time.Second
 )
 
-// Reload makes the daemon read its configuration, and waits for the result. A refusal is bad
-// input (see config.Invalidf).
-func (c *Client) Reload(ctx context.Context) (ReloadResult, error) {
-	return c.reload(ctx, false)
-}
-
 // guardKeysParam is the query parameter for guardsKeys.
 const guardKeysParam = "guard_keys"
 
-// AsksToGuardKeys reports whether a request has the argument guardsKeys of ReloadAnyVersion.
+// AsksToGuardKeys reports whether a request has the argument guardsKeys of Client.Reload.
 func AsksToGuardKeys(r *http.Request) bool { return r.URL.Query().Has(guardKeysParam) }
 
-func (c *Client) reload(ctx context.Context, guardsKeys bool) (r ReloadResult, err error) {
+// Reload makes the daemon read its configuration, and waits for the result. A refusal is bad
+// input (see config.Invalidf).
+//
+// With guardsKeys the daemon applies its key file, and refuses one that would cut it off from a
+// peer. Otherwise only the daemons of a director with control.expect do both, because the reloads
+// of 0.2.0 did not.
+func (c *Client) Reload(ctx context.Context, guardsKeys bool) (r ReloadResult, err error) {
 	path := "/reload"
 	if guardsKeys {
 		path += "?" + guardKeysParam
@@ -96,7 +96,7 @@ func (c *Client) reload(ctx context.Context, guardsKeys bool) (r ReloadResult, e
 	defer cancel()
 	err = c.Post(ctx, path, struct{}{}, &r)
 	if isConnectionLost(err) {
-		err = retryWhileSocketReopens(func() error { return c.Post(ctx, path, struct{}{}, &r) })
+		err = RetryWhileSocketReopens(func() error { return c.Post(ctx, path, struct{}{}, &r) })
 		r.Changes = nil
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -109,9 +109,9 @@ func isConnectionLost(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 }
 
-// retryWhileSocketReopens repeats a request until the daemon answers. saru closes its socket for a
+// RetryWhileSocketReopens repeats a request until the daemon answers. saru closes its socket for a
 // moment when a reload ends a share's wait.
-func retryWhileSocketReopens(request func() error) error {
+func RetryWhileSocketReopens(request func() error) error {
 	for start := time.Now(); time.Since(start) < maxSocketReopenTime; time.Sleep(100 * time.Millisecond) {
 		if err := request(); !errors.Is(err, ErrNotRunning) && !isConnectionLost(err) {
 			return err

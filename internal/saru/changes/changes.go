@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/older"
 )
 
 // An Event is an entry of an event log, with the director and the share that recorded it.
@@ -60,15 +61,16 @@ type Change struct {
 func Summarize(events []Event, cluster Cluster) []Change {
 	eventsByLog := map[logID][]*Event{}
 	var logs []logID
-	for i := range events {
-		if share := cluster.findShare(events[i].ShareID); share.IsRouted && !share.concernsRoutes(&events[i]) {
+	for _, e := range events {
+		older.CompleteEvent(&e.Event, e.Director)
+		if share := cluster.findShare(e.ShareID); share.IsRouted && !share.concernsRoutes(&e) {
 			continue
 		}
-		id := logID{events[i].Director, events[i].ShareID}
+		id := logID{e.Director, e.ShareID}
 		if eventsByLog[id] == nil {
 			logs = append(logs, id)
 		}
-		eventsByLog[id] = append(eventsByLog[id], &events[i])
+		eventsByLog[id] = append(eventsByLog[id], &e)
 	}
 	var all []*observation
 	for _, id := range logs {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/older"
 )
 
 // The files in testdata are the output of 'saru events --all --json' of three real directors.
@@ -80,6 +81,18 @@ d1 stopped; its 40 % went to d2 and d3`
 
 func TestEachChangeOfTheClusterIsOneLine(t *testing.T) {
 	checkTexts(t, Summarize(readRecording(t, "one-share"), oneShare), wholeCluster)
+}
+
+func TestWordsOfEventsWithTypedFieldsDoNotMatter(t *testing.T) {
+	events := readRecording(t, "one-share")
+	for i := range events {
+		e := &events[i]
+		older.CompleteEvent(&e.Event, e.Director)
+		if e.Code != "" {
+			e.Text, e.Reason = "other words", "other words"
+		}
+	}
+	checkTexts(t, Summarize(events, oneShare), wholeCluster)
 }
 
 func TestChangeOfSeveralSharesIsOneLine(t *testing.T) {

@@ -11,7 +11,8 @@
 //
 // What must hold:
 //
-//   - It needs only what all releases log, so that it works in a mixed cluster.
+//   - It decides by the typed fields of events. For the logs of earlier releases, package older
+//     fills those in.
 //   - An event of an unknown kind is shown with its own text. Only known steps of the protocol
 //     are left out, and 'saru events --verbose' has them all.
 //   - The order of two events is trusted only within one log.

@@ -2,8 +2,8 @@ package changes
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -189,7 +189,7 @@ func (r *logReader) readState(e *Event) {
 // "draining" in both, but the moves have different reasons.
 func (r *logReader) wasDrainedByOperator(drain *observation, until time.Time) bool {
 	return slices.ContainsFunc(r.events, func(e *Event) bool {
-		return e.FromNode == drain.subject && departureCause(e) == causeDrained && e.Time.After(drain.beganAt.Add(-sameMoment)) && !e.Time.After(until)
+		return e.FromNode == drain.subject && e.Code == eventlog.CodeDrained && e.Time.After(drain.beganAt.Add(-sameMoment)) && !e.Time.After(until)
 	})
 }
 
@@ -228,9 +228,9 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 		return e.Node, causeCannotServe, e.Reason, true
 	case is == "unreachable":
 		return e.Node, causeUnreachable, "", true
-	case is == "left", is == "draining" && e.Reason == "leaving":
+	case is == "left", is == "draining" && e.Code == eventlog.CodeStopped:
 		return e.Node, causeStopped, "", true
-	case e.Reason == "restarted", was == "left", was == "" && (is == "joining" || e.Node == e.Director):
+	case e.Code == eventlog.CodeStarted, was == "left", was == "" && (is == "joining" || e.Node == e.Director):
 		return e.Node, causeStarted, "", true
 	case was == "", was == "fenced" && is == "joining":
 		// The first is a newcomer's first sight of a peer, and the second is no recovery yet.
@@ -251,33 +251,23 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 	return e.Node, causeBack, "", true
 }
 
-// causeByMoveReason has the reasons for which the master takes all buckets from a director.
-var causeByMoveReason = map[string]cause{
-	membership.IsUnreachable.String(): causeUnreachable,
-	membership.IsDeaf.String():        causeUnreachable,
-	membership.HasLeft.String():       causeStopped,
-	membership.IsLeaving.String():     causeStopped,
-	membership.WasRestarted.String():  causeStopped,
-	membership.Drains.String():        causeDrained,
-	membership.HadToClose.String():    causeCannotServe,
-	membership.WasSlow.String():       causeCannotServe,
-	membership.Unknown.String():       causeCannotServe,
-	membership.ReachesLess.String():   causeDegraded,
-	membership.IsDegraded.String():    causeDegraded,
+// causeByMoveCode has the reasons for which the master takes all buckets from a director. Other
+// moves get causeNote.
+var causeByMoveCode = map[eventlog.Code]cause{
+	eventlog.CodeUnreachable: causeUnreachable,
+	eventlog.CodeStopped:     causeStopped,
+	eventlog.CodeDrained:     causeDrained,
+	eventlog.CodeCannotServe: causeCannotServe,
+	eventlog.CodeLeftOut:     causeCannotServe,
+	eventlog.CodeDegraded:    causeDegraded,
 }
-
-var (
-	weightMovePattern = regexp.MustCompile(`^the weight of (.+) is (\d+), was \d+$`)
-	weightNotePattern = regexp.MustCompile(`^the weight of this node is (\d+)`)
-	requestPattern    = regexp.MustCompile(`^(?:drain|undrain|weight) was requested from "(.+)"$`)
-)
 
 func (r *logReader) readMoves() {
 	// When a split heals, a director learns the moves of the other side, where it counted as
 	// dead, and the moves that undo them. Neither happened to its own clients.
 	var healedAt []time.Time
 	for _, e := range r.events {
-		isOwnFailure := e.Kind == membership.Moved.String() && e.FromNode == r.id.director && departureCause(e) == causeUnreachable
+		isOwnFailure := e.Kind == membership.Moved.String() && e.FromNode == r.id.director && e.Code == eventlog.CodeUnreachable
 		if e.Kind == membership.Conflicted.String() || isOwnFailure && r.findState(e, e.FromNode, cause.isDeparture) == nil {
 			healedAt = append(healedAt, e.Time)
 		}
@@ -290,16 +280,11 @@ func (r *logReader) readMoves() {
 	}
 }
 
-// departureCause returns why the giver of a move lost all its buckets, or causeNote if it did not.
-func departureCause(move *Event) cause {
-	return causeByMoveReason[strings.TrimPrefix(move.Reason, move.FromNode+" ")]
-}
-
 // explainMove returns the observation to which a move belongs.
 func (r *logReader) explainMove(e *Event) *observation {
-	if c := departureCause(e); c != causeNote {
+	if c := causeByMoveCode[e.Code]; c != causeNote {
 		// Directors that start together may each make an assignment, of which one wins.
-		if start := r.stateAt(e.FromNode, e.Time); start.isRecent(e) && start.cause == causeStarted && strings.HasSuffix(e.Reason, membership.Unknown.String()) {
+		if start := r.stateAt(e.FromNode, e.Time); start.isRecent(e) && start.cause == causeStarted && e.Code == eventlog.CodeLeftOut {
 			return start
 		}
 		o := cmp.Or(r.findState(e, e.FromNode, func(own cause) bool { return own.family() == c.family() }), r.findState(e, e.FromNode, cause.isDeparture))
@@ -311,19 +296,19 @@ func (r *logReader) explainMove(e *Event) *observation {
 		}
 		return o
 	}
-	if m := weightMovePattern.FindStringSubmatch(e.Reason); m != nil {
+	if e.Code == eventlog.CodeWeight {
 		// A director in an outage or on trial lowers its own weight.
-		if o := r.findState(e, m[1], func(c cause) bool { return c == causeDegraded || c == causeRecovered }); o.isRecent(e) || o.isOnTrial() {
+		if o := r.findState(e, e.Subject, func(c cause) bool { return c == causeDegraded || c == causeRecovered }); o.isRecent(e) || o.isOnTrial() {
 			// The first move of a trial may be due to the weight too.
 			o.isProven = o.isProven || e.ToNode == o.subject && !isWithin(sameMoment, o.beganAt, e.Time)
 			return o
 		}
-		return r.findOrAdd(e, m[1], causeWeight, m[2])
+		return r.findOrAdd(e, e.Subject, causeWeight, strconv.Itoa(e.Weight))
 	}
-	if e.Reason == "on request" {
+	if e.Code == eventlog.CodePinned {
 		return r.add(e, "", causeMove, "move requested")
 	}
-	takesPart := e.FromNode == "" || e.Reason == e.ToNode+" takes part"
+	takesPart := e.FromNode == "" || e.Code == eventlog.CodeTakesPart
 	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) && !takesPart {
 		return o
 	}
@@ -376,12 +361,12 @@ func (r *logReader) readNote(e *Event) {
 		}
 		text = "stopped serving clients: " + e.Reason
 	case eventlog.KindStart:
-		if strings.HasSuffix(text, " starts") {
+		if e.Code == eventlog.CodeStarted {
 			return
 		}
 	case eventlog.KindSettings:
-		if m := weightNotePattern.FindStringSubmatch(text); m != nil {
-			r.findOrAdd(e, self, causeWeight, m[1])
+		if e.Code == eventlog.CodeWeight {
+			r.findOrAdd(e, self, causeWeight, strconv.Itoa(e.Weight))
 			return
 		}
 	case eventlog.KindForeignHost:
@@ -390,27 +375,35 @@ func (r *logReader) readNote(e *Event) {
 		}
 		isTrouble = true
 	case eventlog.KindOperatorCommand:
-		if e.Node != "" {
-			r.findOrAdd(e, e.Node, causeForgotten, "")
+		if r.readCommand(e) {
 			return
-		}
-		if strings.HasPrefix(text, "forget was requested ") {
-			return
-		}
-		if m := requestPattern.FindStringSubmatch(text); m != nil {
-			if o := r.findOwn(e, func(c cause) bool { return c == causeDrained || c == causeUndrained || c == causeWeight }); o != nil {
-				o.requestedBy = m[1]
-				return
-			}
 		}
 	case eventlog.KindClientService, eventlog.KindKernelState, eventlog.KindLAN, eventlog.KindPacketFilter, eventlog.KindSyncd:
 		// The state that such a fault causes has the same reason. It also tells what the prober
 		// does about its own director.
-		if e.Node != "" || e.Kind == eventlog.KindClientService && strings.HasPrefix(text, self+" ") || r.findOwn(e, func(c cause) bool { return c == causeDegraded || c == causeCannotServe }) != nil {
+		if e.Node != "" || e.Code == eventlog.CodeOwnShare || r.findOwn(e, func(c cause) bool { return c == causeDegraded || c == causeCannotServe }) != nil {
 			return
 		}
 	}
 	r.findOrAdd(e, self, causeNote, strings.TrimPrefix(text, self+" ")).isTrouble = isTrouble
+}
+
+// readCommand reports whether a command is part of another change, and so needs no note.
+func (r *logReader) readCommand(e *Event) bool {
+	if e.Node != "" {
+		r.findOrAdd(e, e.Node, causeForgotten, "")
+		return true
+	}
+	switch e.Code {
+	case "forget":
+		return true
+	case "drain", "undrain", "weight":
+		if o := r.findOwn(e, func(c cause) bool { return c == causeDrained || c == causeUndrained || c == causeWeight }); o != nil {
+			o.requestedBy = e.Subject
+			return true
+		}
+	}
+	return false
 }
 
 // readProblem reads the beginning or the end of a fault. If the fault moves clients, it is part
@@ -446,11 +439,10 @@ func (r *logReader) findStateCausedBy(e *Event, subject string, c cause) *observ
 	return nil
 }
 
-// hasProblemAbout reports whether a fault soon names the host with which e's text begins.
+// hasProblemAbout reports whether a fault soon names the foreign host of e.
 func (r *logReader) hasProblemAbout(e *Event) bool {
-	host, _, _ := strings.Cut(e.Text, " ")
 	return slices.ContainsFunc(r.events, func(p *Event) bool {
-		return p.Kind == eventlog.KindProblem && isWithin(sameChange, e.Time, p.Time) && slices.Contains(strings.Fields(strings.ReplaceAll(p.NewValue, ",", " ")), host)
+		return p.Kind == eventlog.KindProblem && isWithin(sameChange, e.Time, p.Time) && slices.Contains(strings.Fields(strings.ReplaceAll(p.NewValue, ",", " ")), e.Subject)
 	})
 }
 

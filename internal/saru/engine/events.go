@@ -15,6 +15,20 @@ import (
 // itself degraded. The engine replaces it with the text of the actual fault.
 const selfDegradedReason = "degraded"
 
+var (
+	codeByMotive = map[membership.Motive]eventlog.Code{
+		membership.TakesPart: eventlog.CodeTakesPart, membership.Pinned: eventlog.CodePinned, membership.Reweighted: eventlog.CodeWeight,
+		membership.Leaves: eventlog.CodeStopped, membership.Restarted: eventlog.CodeStarted,
+	}
+	codeByCause = map[membership.Cause]eventlog.Code{
+		membership.IsUnreachable: eventlog.CodeUnreachable, membership.IsDeaf: eventlog.CodeUnreachable,
+		membership.HasLeft: eventlog.CodeStopped, membership.IsLeaving: eventlog.CodeStopped, membership.WasRestarted: eventlog.CodeStopped,
+		membership.HadToClose: eventlog.CodeCannotServe, membership.WasSlow: eventlog.CodeCannotServe,
+		membership.IsDegraded: eventlog.CodeDegraded, membership.ReachesLess: eventlog.CodeDegraded,
+		membership.Drains: eventlog.CodeDrained, membership.Unknown: eventlog.CodeLeftOut,
+	}
+)
+
 // toLogEvent converts an event of the protocol. degradedReason is why this node is degraded,
 // which the protocol does not know.
 func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
@@ -23,7 +37,13 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 	}
 	out := eventlog.Event{
 		Kind: e.Kind.String(), Node: e.Node, FromNode: e.From, ToNode: e.To, OldValue: e.Was, NewValue: e.Is, Reason: e.Why, Text: e.String(),
-		IsTrouble: e.Trouble(),
+		IsTrouble: e.Trouble(), Code: codeByMotive[e.Motive], Weight: int(e.Weight),
+	}
+	switch e.Motive {
+	case membership.LeftOut:
+		out.Code = codeByCause[e.Cause]
+	case membership.Reweighted:
+		out.Node, out.Subject = "", e.Node
 	}
 	if e.Epoch != (membership.Epoch{}) {
 		out.Epoch = e.Epoch.String()

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"net"
 	"net/netip"
@@ -122,7 +123,7 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 		return
 	}
 	e.log.Warn("rejecting heartbeats", "from", source, "name", name, "why", why)
-	e.events.Note(eventlog.KindForeignHost, "%s", peer.Text())
+	e.events.Add(eventlog.Event{Kind: eventlog.KindForeignHost, Subject: cmp.Or(peer.Name, peer.SourceAddr), Text: peer.Text()})
 }
 
 // noteAddressConflict reports to the core that a host without our key seems to serve the

@@ -1,6 +1,7 @@
 package lanwatch
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -191,7 +192,7 @@ func (w *Watcher) listConflict(addr netip.Addr, mac net.HardwareAddr) {
 	w.Engine.LookUpDirector(mac, func(name string, _ bool) {
 		s.Director = name
 		w.AddressConflicts.setDirector(s.MAC, s.Director)
-		w.Events.Note(eventlog.KindForeignHost, "%s", s.Text())
+		w.Events.Add(eventlog.Event{Kind: eventlog.KindForeignHost, Subject: cmp.Or(s.Director, s.MAC), Text: s.Text()})
 	})
 }
 

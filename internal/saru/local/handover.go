@@ -48,7 +48,7 @@ func (m *SyncdMonitor) HandOverConnections(ctx context.Context) error {
 	}
 	var g errgroup.Group
 	for _, p := range st.Peers {
-		if !p.isLive() {
+		if !isLive(&p) {
 			continue
 		}
 		g.Go(func() error {

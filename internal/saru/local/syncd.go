@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/older"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 )
@@ -119,6 +121,14 @@ func (m *SyncdMonitor) fetchStatus(ctx context.Context) (*syncdStatus, error) {
 	if err := m.client.Get(ctx, "/status", st); err != nil {
 		return nil, err
 	}
+	// Up to release 0.3.0, syncd has only sentences for these facts.
+	st.ReloadError = cmp.Or(st.ReloadError, older.FindReloadError(st.Warnings))
+	st.IsLoopbackBlocked = st.IsLoopbackBlocked || older.SaysLoopbackBlocked(st.DegradedReason)
+	for i, p := range st.Peers {
+		if p.OnlyThere == nil {
+			st.Peers[i].OnlyThere = older.FindOnlyThere(p.Drift, p.Name)
+		}
+	}
 	return st, nil
 }
 
@@ -216,9 +226,9 @@ func (m *SyncdMonitor) decideJoinRule(st *syncdStatus, uptime time.Duration) (ru
 		if uptime < coldStartSyncWait {
 			rule = fault.JoinNever
 		}
-		return rule, "syncd is not synced yet" + api.ReasonSuffix(st.Degraded)
-	case st.Degraded != "":
-		return fault.JoinAlways, "synced, and degraded: " + st.Degraded
+		return rule, "syncd is not synced yet" + api.ReasonSuffix(st.DegradedReason)
+	case st.DegradedReason != "":
+		return fault.JoinAlways, "synced, and degraded: " + st.DegradedReason
 	}
 	return fault.JoinAlways, "synced"
 }

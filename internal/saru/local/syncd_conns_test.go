@@ -5,9 +5,10 @@ import (
 	"time"
 
 	"saru/internal/saru/fault"
+	"saru/syncproto/peer"
 )
 
-var hearsOnlyD2 = &syncdStatus{Synced: true, Peers: []syncdPeer{{Name: "d2", State: "up"}, {Name: "d3", State: "silent"}}}
+var hearsOnlyD2 = &syncdStatus{Synced: true, Peers: []peer.PeerStatus{{Name: "d2", State: "up"}, {Name: "d3", State: "silent"}}}
 
 func TestStaleTableKeepsShareWhileAnyDirectorLacksSyncd(t *testing.T) {
 	d := newDirector(t)

@@ -4,12 +4,14 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"saru/syncproto/peer"
 )
 
 func TestFirewallAroundSyncdIsNamedWithBothCauses(t *testing.T) {
 	st := &syncdStatus{
-		Synced: true, Peers: []syncdPeer{{Name: "d1", State: "silent"}},
-		Degraded: "capture: inject: 1 datagrams to 224.0.0.81:8848 did not arrive over lo within 200ms; let no firewall drop them",
+		Synced: true, Peers: []peer.PeerStatus{{Name: "d1", State: "silent"}},
+		DegradedReason: "in any words", IsLoopbackBlocked: true,
 	}
 	all := findSyncdFaults(st, []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, OtherDirectors{Count: 1})
 	if len(all) != 2 {

@@ -39,7 +39,7 @@ func TestStartingDirectorWaitsForSyncd(t *testing.T) {
 	expect(time.Minute, nil, fault.Fitness{}, "no syncd answers")
 	expect(0, &syncdStatus{}, fault.Fitness{JoinRule: fault.JoinNever}, "syncd is not synced yet")
 	expect(coldStartSyncWait, &syncdStatus{}, fault.Fitness{JoinRule: fault.JoinIfAlone}, "syncd is not synced yet")
-	expect(0, &syncdStatus{Synced: true, Degraded: "capture"}, fault.Fitness{DegradedReason: "syncd: capture"}, "synced, and degraded: capture")
+	expect(0, &syncdStatus{Synced: true, DegradedReason: "capture"}, fault.Fitness{DegradedReason: "syncd: capture"}, "synced, and degraded: capture")
 	expect(0, &syncdStatus{Synced: true}, fault.Fitness{}, "synced")
 }
 
@@ -72,16 +72,15 @@ func TestLastingProblemsOfSyncdBecomeFaults(t *testing.T) {
 		{`"legacy": {"interface": "eth0"}`, 1, nil},
 		{`"peers": [{"name": "d2", "state": "up", "lag_ms": 2000}]`, 1, []string{"lags behind d2"}},
 		{`"synced": false`, 0, []string{"does not have all connections"}},
-		{`"peers": [{"name": "d2", "state": "up", "drift": ["10.9.0.100:25/tcp: only here", "10.9.0.99:80/tcp: only on d2",
-			"10.9.0.100:80/tcp to 10.9.0.21:80: only on d2", "and 3 more"]}]`, 1, nil},
-		{`"peers": [{"name": "d2", "state": "up", "drift": ["10.9.0.100:53/udp: only on d2"]}]`, 1, []string{"udp 10.9.0.100:53 get no answer"}},
+		{`"peers": [{"name": "d2", "state": "up", "only_there": ["10.9.0.99:80/tcp", "10.9.0.100:80/tcp to 10.9.0.21:80", "fwmark 5"]}]`, 1, nil},
+		{`"peers": [{"name": "d2", "state": "up", "only_there": ["10.9.0.100:53/udp"]}]`, 1, []string{"udp 10.9.0.100:53 get no answer"}},
 	} {
 		d, st := newDirector(t), &syncdStatus{Synced: true}
 		if err := json.Unmarshal([]byte("{"+c.status+"}"), st); err != nil {
 			t.Fatal(err)
 		}
 		d.otherDirectors = c.otherDirectors
-		if d.pass(2*time.Second, st, nil); !strings.Contains(c.status, "drift") {
+		if d.pass(2*time.Second, st, nil); !strings.Contains(c.status, "only_there") {
 			d.assertFaults(c.status + " for a moment")
 		}
 		d.pass(4*time.Second, st, nil)

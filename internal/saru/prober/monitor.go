@@ -328,7 +328,7 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance probe.ShareAllowan
 		level = slog.LevelWarn
 	}
 	m.log.Log(ctx, level, "this director "+text)
-	m.cfg.Events.Note(eventlog.KindClientService, "%s %s", m.ownName, text)
+	m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Code: eventlog.CodeOwnShare, Text: m.ownName + " " + text})
 	m.cfg.Engine.SetFault(ctx, faultForAllowance(allowance))
 	costly, err := m.cfg.Engine.IsTrialCostly(ctx)
 	if err == nil {

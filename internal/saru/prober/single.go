@@ -111,7 +111,7 @@ func (m *Monitor) logOwnerState(ctx context.Context, state probe.OwnerState) {
 		level, text = slog.LevelWarn, "gives its share to other directors, since clients get nothing through it"
 	}
 	m.log.Log(ctx, level, "this director "+text)
-	m.cfg.Events.Note(eventlog.KindClientService, "%s %s", m.ownName, text)
+	m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Code: eventlog.CodeOwnShare, Text: m.ownName + " " + text})
 }
 
 // faultForOwnerState returns the fault of a director in that state. For probe.OwnerFit it

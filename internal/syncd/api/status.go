@@ -18,6 +18,11 @@ type Status struct {
 	Source string `json:"source"`
 	// DegradedReason says why mirroring does not work, or is empty. saru acts on it.
 	DegradedReason string `json:"degraded,omitempty"`
+	// IsLoopbackBlocked means that the reason is the loss of the peers' records on their way over lo
+	// to IPVS. Up to release 0.3.0 it is missing, as is ReloadError.
+	IsLoopbackBlocked bool `json:"loopback_blocked,omitempty"`
+	// ReloadError is the error of the last reload, if it was refused.
+	ReloadError string `json:"reload_refused,omitempty"`
 	// WaitingFor names the interface, carrier or address that syncd waits for before it
 	// starts, or is empty.
 	WaitingFor string `json:"waiting,omitempty"`

@@ -108,9 +108,8 @@ type Engine struct {
 	listedPeers atomic.Pointer[[]netip.AddrPort]
 	// removedPeers has the addresses that a reload took out of listedPeers, or is nil.
 	removedPeers atomic.Pointer[[]netip.AddrPort]
-	// daemonWarning is a warning from outside the engine that the status shows, such as a
-	// refused reload (SetWarning).
-	daemonWarning atomic.Pointer[string]
+	// reloadError is the reason why the last reload was refused.
+	reloadError atomic.Pointer[string]
 	// restartKeys names the reloaded keys that need a restart (SetRestartKeys).
 	restartKeys atomic.Pointer[[]string]
 	// unreadableLines describes the lines of /proc that could not be parsed at the last

@@ -34,6 +34,7 @@ func (e *Engine) Status() api.Status {
 		Keys:             e.peerSession.KeyFingerprints(),
 		RecordsByOutcome: map[string]uint64{}, DropsByReason: map[string]uint64{},
 	}
+	st.IsLoopbackBlocked = k.IsLoopbackBlocked && st.DegradedReason == k.DegradedReason
 	o := e.mirror.CountOwned(e.selfID)
 	st.Connections.Owned = o.Active + o.Inactive + o.Templates
 	st.Connections.OwnedActive = o.Active
@@ -53,8 +54,10 @@ func (e *Engine) Status() api.Status {
 		st.RestartKeys = *keys
 		st.Warnings = append(st.Warnings, "syncd needs a restart for "+strings.Join(*keys, ", "))
 	}
-	if w := e.daemonWarning.Load(); w != nil && *w != "" {
-		st.Warnings = append(st.Warnings, *w)
+	if reason := e.reloadError.Load(); reason != nil && *reason != "" {
+		st.ReloadError = *reason
+		// The saru of 0.3.0 recognizes a refusal by these words.
+		st.Warnings = append(st.Warnings, "the last reload was refused, and the old configuration stays in force: "+*reason)
 	}
 	if s := e.services.Load(); s != nil {
 		st.Connections.InKernel, st.Connections.KernelHashBuckets = s.TotalConnections, s.HashBuckets
@@ -138,5 +141,5 @@ func (e *Engine) UnansweringPeersAtStart() uint64 { return e.peerSession.Unverif
 // SetRestartKeys makes Status name the reloaded keys that need a restart.
 func (e *Engine) SetRestartKeys(keys []string) { e.restartKeys.Store(&keys) }
 
-// SetWarning makes Status show the caller's warning w. An empty w removes it.
-func (e *Engine) SetWarning(w string) { e.daemonWarning.Store(&w) }
+// SetReloadError makes Status show why the last reload was refused. An empty reason removes that.
+func (e *Engine) SetReloadError(reason string) { e.reloadError.Store(&reason) }

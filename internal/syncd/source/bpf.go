@@ -138,7 +138,7 @@ func (k *bpfKernel) Stats() Stats {
 	injects, whyNot := k.tap.Healthy()
 	switch stopped := k.stopErr.Load(); {
 	case stopped != nil:
-		st.DegradedReason = "capture: " + (*stopped).Error()
+		st.DegradedReason, st.IsLoopbackBlocked = "capture: "+(*stopped).Error(), false
 	case !injects:
 		st.DegradedReason = "injection: " + whyNot
 	case !k.isRepaired():

@@ -77,6 +77,8 @@ type Stats struct {
 	Source string
 	// DegradedReason describes what is wrong with capture or injection, or is empty.
 	DegradedReason string
+	// IsLoopbackBlocked means that the reason is the loss of injected records on lo.
+	IsLoopbackBlocked bool
 	// Limitations describes, for the operator, what this source cannot mirror.
 	Limitations []string
 	// Warnings describes, for the operator, conditions that put mirroring at risk, such as a

@@ -105,7 +105,7 @@ func (k *tapKernel) Stats() Stats {
 	}
 	st.Warnings = append(st.Warnings, k.ports.Load().ftpWarnings()...)
 	if ok, why := k.tap.Healthy(); !ok {
-		st.DegradedReason = "capture: " + why
+		st.DegradedReason, st.IsLoopbackBlocked = "capture: "+why, s.LoopbackBlocked
 	}
 	return st
 }

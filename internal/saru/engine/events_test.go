@@ -1,0 +1,32 @@
+package engine
+
+import (
+	"testing"
+
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/older"
+	"saru/membership"
+)
+
+// The logs of today's directors and of released ones must tell a change alike, or it makes two
+// lines. The released sarus also still parse these sentences in today's logs.
+func TestTypedFieldsOfEventsAgreeWithTheReleasedSentences(t *testing.T) {
+	events := []membership.Event{
+		{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.TakesPart, Why: "d2 takes part"},
+		{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.Pinned, Why: "on request"},
+		{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.Reweighted, Node: "d1", Weight: 5, Why: "the weight of d1 is 5, was 9"},
+		{Kind: membership.StateChanged, Node: "d1", Motive: membership.Leaves, Why: "leaving"},
+		{Kind: membership.StateChanged, Node: "d1", Motive: membership.Restarted, Why: "restarted"},
+	}
+	for c := membership.Unknown; c == membership.Unknown || c.String() != membership.Unknown.String(); c++ {
+		events = append(events, membership.Event{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.LeftOut, Cause: c, Why: "d1 " + c.String()})
+	}
+	for _, e := range events {
+		typed := toLogEvent(&e, "")
+		parsed := eventlog.Event{Kind: typed.Kind, FromNode: typed.FromNode, ToNode: typed.ToNode, Reason: typed.Reason}
+		older.CompleteEvent(&parsed, "d1")
+		if typed.Code == "" || typed.Code != parsed.Code || typed.Subject != parsed.Subject || typed.Weight != parsed.Weight {
+			t.Errorf("the event is %+v, and its sentence gives %+v", typed, parsed)
+		}
+	}
+}
