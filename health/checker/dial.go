@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/check/checkspec"
 )
 
 // A connectFunc connects to a port of the check's target by "tcp" or "udp". The deadline also
@@ -50,7 +51,7 @@ func (s *session) dialPort(network string, port uint16) (net.Conn, error) {
 		}
 		s.mayUseUDP = true
 	}
-	s.currentStep = "connect"
+	s.currentStep = checkspec.StepConnect
 	conn, err := s.openConn(s.ctx, s.Probe, network, port, s.deadline)
 	if err != nil {
 		return nil, err

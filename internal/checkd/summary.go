@@ -6,11 +6,11 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"saru/health"
 	"saru/internal/base/printable"
+	"saru/internal/check/checkspec"
 	"saru/internal/check/clientpath"
 	"saru/internal/checkd/api"
 	"saru/internal/daemon/control"
@@ -180,7 +180,7 @@ func (t *serverTally) turnsClientsAway(service *serviceSnapshot, row *health.Row
 		case isPathCheck(p):
 			return !clientpath.Fault(v.Cause).DivertsClients()
 		default:
-			return p.Target == row.Addr && strings.HasPrefix(v.Cause, "connect:")
+			return p.Target == row.Addr && checkspec.FailedToConnect(v.Cause)
 		}
 	})
 	return t.lastTurnedAway

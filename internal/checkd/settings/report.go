@@ -50,6 +50,10 @@ func (o *SectionOrigin) elementLine(key string, i int) FileLine {
 
 // A Report collects the errors and remarks on a configuration. The zero value is ready.
 type Report struct {
+	// OmitsIgnoredPorts leaves out the remarks on servers whose port only NAT could use. It is for a
+	// caller that explains those itself.
+	OmitsIgnoredPorts bool
+
 	errors, remarks messageSet
 	// limitError is the message about the first limit that was exceeded, or "".
 	limitError       string

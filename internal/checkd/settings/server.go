@@ -147,7 +147,9 @@ func (b *builder) appendServers(all []health.Server, at FileLine, line string, d
 	port := cmp.Or(addrs[0].Port(), id.Addr.Port())
 	checkPort = cmp.Or(checkPort, port)
 	if forward != health.NAT && id.Mark == 0 && port != id.Addr.Port() {
-		b.Remarkf(at, "only NAT changes ports: the table has port %d instead of %d", id.Addr.Port(), port)
+		if !b.OmitsIgnoredPorts {
+			b.Remarkf(at, "only NAT changes ports: the table has port %d instead of %d", id.Addr.Port(), port)
+		}
 		port = id.Addr.Port()
 	}
 	if forward == health.NAT && addrs[0].Addr().IsLoopback() && port != id.Addr.Port() {

@@ -53,8 +53,12 @@ func takeStep(ctx context.Context, configPath string, req request) reply {
 	default:
 		err = fmt.Errorf("its saru does not know the step %.20q; upgrade it", req.Step)
 	}
+	if notWritten, is := errors.AsType[setup.NotWrittenError](err); is {
+		// The source says what was written where.
+		err = notWritten.Reason
+	}
 	if err != nil {
-		r.reply.Refusal = strings.TrimPrefix(err.Error(), "nothing was written: ")
+		r.reply.Refusal = err.Error()
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		r.reply.Refusal += "; log in as root, or add sudo as in --ssh 'ssh admin@{} sudo'"
@@ -273,7 +277,8 @@ func (r *receiver) reload(ctx context.Context) error {
 			// The source names the stopped daemons.
 		case o.State == reload.Reloaded && len(o.Changes)+len(o.Pending)+len(o.RestartKeys) == 0:
 			unchanged = append(unchanged, o.Daemon)
-		case err == nil || o.Reason == "" || !strings.Contains(err.Error(), o.Reason):
+		case o.Reason == "" || o.Reason != outcomes.Worst().Reason:
+			// The refusal has the reason of the worst outcome already.
 			r.reply.Notes = append(r.reply.Notes, o.Daemon+" "+o.Text())
 		}
 	}

@@ -157,7 +157,7 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) (cfg
 			cfg, err = settings.ReadAndRequirePrerequisites(path)
 		}
 		if err != nil {
-			return nil, config.Invalidf("nothing was written: %s", strings.ReplaceAll(err.Error(), stage, dir))
+			return nil, NotWrittenError{config.Invalidf("%s", strings.ReplaceAll(err.Error(), stage, dir))}
 		}
 	}
 	return cfg, nil

@@ -28,7 +28,7 @@ func (c *Command) planUpdate(files Files) (*Update, error) {
 	if change == KeyRotates {
 		cause = "the key file of another round of a change of the key; finish that change first"
 	}
-	return nil, config.Invalidf("nothing was written: this director runs with %s (to take the new key anyway, stop the daemons first, or add --ignore %s)", cause, mistakeKey)
+	return nil, NotWrittenError{config.Invalidf("this director runs with %s (to take the new key anyway, stop the daemons first, or add --ignore %s)", cause, mistakeKey)}
 }
 
 // applyUpdate prints what becomes of the old files, and returns the names of the files that it wrote.

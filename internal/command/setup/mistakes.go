@@ -83,12 +83,12 @@ func (c *Command) surveyKeys(ctx context.Context, files Files, first *settings.S
 
 // refuse returns an error for the first mistake at which --force stops, or nil if there is none.
 func (m likelyMistakes) refuse() error {
-	const format = "nothing was written: %s (to go on anyway, add --ignore %s)"
+	const format = "%s (to go on anyway, add --ignore %s)"
 	if m.newWrongInterface != "" {
-		return config.Invalidf(format, m.newWrongInterface, mistakeInterface)
+		return NotWrittenError{config.Invalidf(format, m.newWrongInterface, mistakeInterface)}
 	}
 	if m.wrongKey != "" {
-		return config.Invalidf(format, m.wrongKey, mistakeKey)
+		return NotWrittenError{config.Invalidf(format, m.wrongKey, mistakeKey)}
 	}
 	return nil
 }

@@ -29,12 +29,12 @@ func (u *Update) Apply() (err error) {
 	}
 	defer folder.Close()
 	if err := unix.Flock(int(folder.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		return fmt.Errorf("nothing was written: another command is changing %s; try again", u.dir)
+		return NotWrittenError{fmt.Errorf("another command is changing %s; try again", u.dir)}
 	}
 	if now, err := ReadFiles(u.dir); err != nil {
 		return err
 	} else if !maps.EqualFunc(now, u.present, bytes.Equal) {
-		return fmt.Errorf("nothing was written: a file in %s has changed meanwhile; try again", u.dir)
+		return NotWrittenError{fmt.Errorf("a file in %s has changed meanwhile; try again", u.dir)}
 	}
 	staged, err := u.stage()
 	defer func() {
@@ -44,7 +44,7 @@ func (u *Update) Apply() (err error) {
 		}
 	}()
 	if err != nil {
-		return fmt.Errorf("nothing was written: %w", err)
+		return NotWrittenError{err}
 	}
 	for _, s := range staged {
 		if err = os.Rename(s.temporary, s.final); err != nil {
@@ -127,3 +127,9 @@ func syncFolder(path string) {
 		folder.Close()
 	}
 }
+
+// A NotWrittenError is a refusal or failure that has left all files as they were.
+type NotWrittenError struct{ Reason error }
+
+func (e NotWrittenError) Error() string { return "nothing was written: " + e.Reason.Error() }
+func (e NotWrittenError) Unwrap() error { return e.Reason }

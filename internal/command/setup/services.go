@@ -100,7 +100,7 @@ func (ic *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *R
 		service := ic.checkdConfig.Services[i]
 		service.Listen = appendUnique(service.Listen, netip.AddrPortFrom(v.Addr, v.port).String())
 	}
-	if err := ic.buildServices(ctx, m, new(checks.Report)); err != nil {
+	if err := ic.buildServices(ctx, m, &checks.Report{OmitsIgnoredPorts: true}); err != nil {
 		return blame(err, askServers)
 	}
 	ic.explainIgnoredPorts(r)
@@ -138,10 +138,9 @@ func (ic *importedConfig) newService(r *Request, otherProtocol string, servers c
 	return service
 }
 
-// explainIgnoredPorts replaces checkd's remarks on servers with another port than their service's.
+// explainIgnoredPorts adds a task for servers with another port than their service's.
 // Whoever types such a port expects clients to go there.
 func (ic *importedConfig) explainIgnoredPorts(r *Request) {
-	ic.checkdRemarks = slices.DeleteFunc(ic.checkdRemarks, func(text string) bool { return strings.Contains(text, "only NAT changes ports") })
 	remedy := "or use NAT, with --gateway"
 	if r.isRouted() {
 		remedy = "since mode routed has no NAT"

@@ -41,9 +41,9 @@ func PlanUpdate(dir string, offered Files) (*Update, error) {
 	u := &Update{Files: maps.Clone(offered), dir: dir, present: present}
 	switch is, becomes := present.IsWitness(), offered.IsWitness(); {
 	case is && !becomes:
-		return nil, config.Invalidf("nothing was written: %w; edit %s, or move it away to make the node a director", ErrWitness, filepath.Join(dir, saruFileName))
+		return nil, NotWrittenError{config.Invalidf("%w; edit %s, or move it away to make the node a director", ErrWitness, filepath.Join(dir, saruFileName))}
 	case becomes && !is && present[saruFileName] != nil:
-		return nil, config.Invalidf("nothing was written: these are a witness's files, and this node is a director; to make it a witness, move %s away", filepath.Join(dir, saruFileName))
+		return nil, NotWrittenError{config.Invalidf("these are a witness's files, and this node is a director; to make it a witness, move %s away", filepath.Join(dir, saruFileName))}
 	}
 	if u.KeptSettings, err = u.Files.keepOwnSettings(present); err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func PlanUpdate(dir string, offered Files) (*Update, error) {
 		u.Files[keyFileName] = []byte(seal.NewKey() + "\n")
 	case key != nil:
 		if _, err := seal.ParseKeyring(key); err != nil {
-			return nil, config.Invalidf("nothing was written: the new %s: %v", keyFileName, err)
+			return nil, NotWrittenError{config.Invalidf("the new %s: %v", keyFileName, err)}
 		}
 	}
 	for _, name := range allFileNames {
