@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"saru/internal/kernel/tablesize"
 )
 
 // From Linux 7.1 on the kernel resizes the connection table. It moves the entries to a
@@ -100,7 +101,4 @@ func parseTableGeometry(text string) (shape tableGeometry) {
 // TableGrows reports whether the kernel resizes its connection table by itself, as Linux
 // 7.1 does. Info.TableSize is then the present size, 0 before the first service. The
 // table grows to 2^conn_tab_bits buckets at most.
-func TableGrows() bool {
-	_, err := os.Stat(filepath.Join(sysctlDir, "conn_lfactor"))
-	return err == nil
-}
+func TableGrows() bool { return tablesize.Grows() }

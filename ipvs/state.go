@@ -13,13 +13,6 @@ import (
 	"saru/internal/kernel/sysctl"
 )
 
-// sysctlDir is where IPVS's sysctls of this network namespace are. sysctlKeyDir is the
-// same directory as a key of package sysctl.
-const (
-	sysctlKeyDir = "net/ipv4/vs"
-	sysctlDir    = "/proc/sys/" + sysctlKeyDir
-)
-
 // A sysctlValue is the name of an IPVS sysctl and a value: the original one in a
 // savedSettings, the wanted one in Config.requiredSysctls.
 type sysctlValue struct {
@@ -67,14 +60,14 @@ func loadSavedSettings(path string, now savedSettings) (savedSettings, bool, err
 	return s, true, nil
 }
 
-// parseSavedSettings decodes the file. It rejects names outside sysctlDir, because restore
-// writes to them.
+// parseSavedSettings decodes the file. It rejects names outside the folder of IPVS, because
+// restore writes to them.
 func parseSavedSettings(b []byte) (s savedSettings, err error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, err
 	}
 	for _, v := range s.Sysctls {
-		if filepath.Dir(filepath.Join(sysctlDir, v.Name)) != sysctlDir {
+		if filepath.Dir(filepath.Join(sysctl.IPVS, v.Name))+"/" != sysctl.IPVS {
 			return s, fmt.Errorf("unexpected sysctl %q", v.Name)
 		}
 	}
@@ -92,11 +85,9 @@ func (s savedSettings) store(path string) error {
 	return nil
 }
 
-func readSysctl(name string) (string, error) { return sysctl.Read(filepath.Join(sysctlKeyDir, name)) }
+func readSysctl(name string) (string, error) { return sysctl.Read(sysctl.IPVS + name) }
 
-func writeSysctl(name, value string) error {
-	return sysctl.Write(filepath.Join(sysctlKeyDir, name), value)
-}
+func writeSysctl(name, value string) error { return sysctl.Write(sysctl.IPVS+name, value) }
 
 // apply writes the value to the sysctl, unless the present value already satisfies it.
 func (s sysctlValue) apply() error {

@@ -50,6 +50,7 @@ func FuzzSaved(f *testing.F) {
 			return
 		}
 		for _, v := range s.Sysctls {
+			const sysctlDir = "/proc/sys/net/ipv4/vs"
 			if file := filepath.Join(sysctlDir, v.Name); file == sysctlDir || strings.Contains(strings.TrimPrefix(file, sysctlDir+"/"), "/") {
 				t.Errorf("%q would be written to %s", v.Name, file)
 			}

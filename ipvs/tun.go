@@ -7,12 +7,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
+	"saru/internal/kernel/sysctl"
 )
 
 const (
@@ -99,8 +99,7 @@ func nameOfTUN(f *os.File) (name string) {
 // setupTUN gives the interface its address and brings it up; repeating it
 // changes nothing.
 func setupTUN(name string) error {
-	v6 := filepath.Join("/proc/sys/net/ipv6/conf", name, "disable_ipv6")
-	if err := os.WriteFile(v6, []byte("1\n"), 0o644); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := sysctl.Write("net/ipv6/conf/"+name+"/disable_ipv6", "1"); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("interface %q without IPv6: %w", name, err)
 	}
 	link, err := netlink.LinkByName(name)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/base/printable"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
@@ -115,8 +116,5 @@ func describeEndpoint(q names.Query, e names.Endpoint) string {
 
 func abridgeList(list []string) string {
 	const most = 8
-	if len(list) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(list[:most], ", "), len(list)-most)
-	}
-	return strings.Join(list, ", ")
+	return printable.JoinFirst(list[:min(len(list), most)], len(list))
 }

@@ -7,12 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/daemon/eventlog"
+	"saru/internal/kernel/nl"
 	"saru/internal/netif"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/hostnet"
@@ -152,7 +150,7 @@ func (rs *runningShare) putVIPsBehindOwnAddrs(interfaces []hostnet.Interface) {
 // isAddrGone reports whether no interface has an address.
 func isAddrGone(a netip.Addr) bool {
 	// This spares the usual case a list of all addresses.
-	if routes, _ := netlink.RouteGet(a.AsSlice()); len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
+	if route, _ := nl.FindRoute(a, nil); route.IsLocal {
 		return false
 	}
 	_, err := netif.FirstOwnAddr("cluster.bind", []netip.Addr{a})

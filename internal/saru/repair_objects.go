@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 
 	"saru/internal/base/limit"
 	"saru/internal/desired"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
@@ -159,14 +159,14 @@ func (r requiredSysctls) Wanted() desired.State { return r.State }
 func (r requiredSysctls) Found() (desired.State, error) {
 	found := desired.State{}
 	for key, want := range r.State {
-		b, err := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/"))
+		value, err := sysctl.Read(strings.ReplaceAll(key, ".", "/"))
 		if errors.Is(err, fs.ErrNotExist) {
-			b, err = []byte(want), nil
+			value, err = want, nil
 		}
 		if err != nil {
 			return nil, fmt.Errorf("sysctl: %w", err)
 		}
-		found[key] = strings.TrimSpace(string(b))
+		found[key] = value
 	}
 	return found, nil
 }

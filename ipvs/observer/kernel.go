@@ -1,7 +1,6 @@
 package observer
 
 import (
-	"bytes"
 	"errors"
 	"math"
 	"os"
@@ -10,6 +9,8 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sysctl"
 )
 
 // checkKernel returns the kernel's types, or names what the programs of spec lack here.
@@ -64,7 +65,7 @@ func canOpenBTF() bool {
 // CheckFtrace returns ErrStopped while ftrace is switched off. Attached programs are silent
 // for that time.
 func CheckFtrace() error {
-	if on, _ := os.ReadFile("/proc/sys/kernel/ftrace_enabled"); bytes.HasPrefix(on, []byte("0")) {
+	if sysctl.IsOff("kernel/ftrace_enabled") {
 		return ErrStopped
 	}
 	return nil

@@ -67,26 +67,14 @@ func isUnicast(mac [6]byte) bool { return mac[0]&1 == 0 && mac != [6]byte{} }
 // interface receive frames for mac. If addresses are given, it receives only packets whose
 // sender or target is one of them.
 func openARPSocket(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	// Attach the filter before bind, so that no frame bypasses it.
-	err = errors.Join(
-		growReceiveBuffer(fd),
-		attachARPFilter(fd, ifi.Index, addrs),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ARP), Ifindex: ifi.Index}),
-		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(ifi.Index, mac)))
-	if err != nil {
-		unix.Close(fd)
-		return nil, err
-	}
-	return os.NewFile(uintptr(fd), "arp "+ifi.Name), nil
+	return sock.PacketSocket{
+		Ifindex: ifi.Index, EtherType: unix.ETH_P_ARP, Filter: arpFilter(ifi.Index, addrs), ReceiveBufferBytes: receiveBufferBytes, ExtraMAC: mac[:],
+	}.OpenFile("arp " + ifi.Name)
 }
 
-// attachARPFilter restricts a packet socket to ARP packets about the addresses.
-func attachARPFilter(fd, ifindex int, addrs []netip.Prefix) error {
-	return sock.AttachFilter(fd, append(sock.DropOtherVLANs(ifindex), addressFilter(addrs, true, 28, 38)...)...)
+// arpFilter returns a socket filter that accepts ARP packets about the addresses.
+func arpFilter(ifindex int, addrs []netip.Prefix) []bpf.Instruction {
+	return append(sock.DropOtherVLANs(ifindex), addressFilter(addrs, true, 28, 38)...)
 }
 
 // maxFilterPrefixes limits the networks in one socket filter. Linux 6.1 has room for 22 IPv6

@@ -85,19 +85,12 @@ func hintForFailedAddrAdd(vip netip.Prefix) string {
 // it.
 func (c *Changes) forgetRouteUnlessOurs(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
 	have, err := nl.ListConsistently(func() ([]netlink.Route, error) {
-		return h.RouteListFiltered(familyOf(vip), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)
+		return h.RouteListFiltered(nl.FamilyOf(vip.Addr()), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)
 	})
 	if err == nil && !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.Protocol == ourRouteProtocol }) {
 		c.state.forgetVIPOnLo(vip)
 	}
 	return err
-}
-
-func familyOf(p netip.Prefix) int {
-	if p.Addr().Is4() {
-		return unix.AF_INET
-	}
-	return unix.AF_INET6
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {
@@ -142,7 +135,7 @@ func (l *LAN) hasIPv4VIPOnLo() bool { return slices.ContainsFunc(l.vipsOnLo(), i
 func localRoute(lo netlink.Link, vip netip.Prefix) *netlink.Route {
 	return &netlink.Route{
 		LinkIndex: lo.Attrs().Index, Dst: ipNet(vip), Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL,
-		Scope: unix.RT_SCOPE_HOST, Protocol: ourRouteProtocol, Family: familyOf(vip),
+		Scope: unix.RT_SCOPE_HOST, Protocol: ourRouteProtocol, Family: nl.FamilyOf(vip.Addr()),
 	}
 }
 
@@ -189,7 +182,7 @@ func listOurVIPsOnLo(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	}
 	for _, a := range addrs {
 		if a.Label == ourAddrLabel {
-			vips = append(vips, prefixOf(a.IPNet))
+			vips = append(vips, nl.PrefixOf(a.IPNet))
 		}
 	}
 	ours := &netlink.Route{LinkIndex: lo.Attrs().Index, Table: unix.RT_TABLE_LOCAL, Protocol: ourRouteProtocol}
@@ -201,7 +194,7 @@ func listOurVIPsOnLo(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	}
 	for _, r := range routes {
 		if r.Dst != nil {
-			vips = append(vips, prefixOf(r.Dst))
+			vips = append(vips, nl.PrefixOf(r.Dst))
 		}
 	}
 	return vips, nil
@@ -232,14 +225,8 @@ func HostAddrsExceptOn(devices ...string) (hosts []netip.Addr, err error) {
 	for _, a := range all {
 		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == ourAddrLabel || a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags)
 		if !virtual && !isLeftOut[a.LinkIndex] {
-			hosts = append(hosts, prefixOf(a.IPNet).Addr())
+			hosts = append(hosts, nl.PrefixOf(a.IPNet).Addr())
 		}
 	}
 	return hosts, nil
-}
-
-func prefixOf(n *net.IPNet) netip.Prefix {
-	a, _ := netip.AddrFromSlice(n.IP)
-	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(a.Unmap(), bits)
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/desired"
+	"saru/internal/kernel/sock"
 	"saru/internal/kernel/sysctl"
 )
 
@@ -47,7 +48,7 @@ func (l *LAN) wantedMemberships() desired.State {
 		want[l.membershipKey(l.cfg.MAC)] = stateMembershipJoined
 	}
 	for _, a := range l.singleIPv6VIPs() {
-		want[l.membershipKey(solicitedNodeGroup(a))] = stateMembershipJoined
+		want[l.membershipKey(sock.SolicitedNodeGroup(a))] = stateMembershipJoined
 	}
 	if l.hasIPv6VIP() {
 		want[dottedSysctlName(l.disableIPv6Sysctl())] = "0"
@@ -117,7 +118,9 @@ func (l *LAN) rejoinMACAndGroups() error {
 			return fmt.Errorf("join %s: %w", l.membershipKey(l.cfg.MAC), err)
 		}
 	}
-	if slices.ContainsFunc(l.singleIPv6VIPs(), func(a netip.Addr) bool { return found[l.membershipKey(solicitedNodeGroup(a))] != stateMembershipJoined }) {
+	if slices.ContainsFunc(l.singleIPv6VIPs(), func(a netip.Addr) bool {
+		return found[l.membershipKey(sock.SolicitedNodeGroup(a))] != stateMembershipJoined
+	}) {
 		_ = l.multicastSocket.close() // Nothing was written.
 		l.multicastSocket, err = joinSolicitedNodeGroups(&net.Interface{Index: l.ifindex, Name: l.cfg.Interface}, l.singleIPv6VIPs())
 	}
@@ -131,12 +134,8 @@ func (l *LAN) rejoinSharedMAC() error {
 	}
 	closed := raw.Control(func(fd uintptr) {
 		err = cmp.Or(
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, macMembershipRequest(l.ifindex, l.vipMAC)),
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(l.ifindex, l.vipMAC)))
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, sock.MACMembership(l.ifindex, l.vipMAC[:])),
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, sock.MACMembership(l.ifindex, l.vipMAC[:])))
 	})
 	return cmp.Or(closed, err)
-}
-
-func macMembershipRequest(ifindex int, mac [6]byte) *unix.PacketMreq {
-	return &unix.PacketMreq{Ifindex: int32(ifindex), Type: unix.PACKET_MR_UNICAST, Alen: 6, Address: [8]byte(append(mac[:], 0, 0))}
 }

@@ -121,26 +121,8 @@ func (p *ndPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 // icmpChecksum returns the checksum of a frame's ICMPv6 message, including its checksum
 // field. It is 0 for a valid message (RFC 4443 section 2.3).
 func icmpChecksum(frame []byte) uint16 {
-	sum := uint32(len(frame)-ndHeaderOffset) + unix.IPPROTO_ICMPV6
-	for i := 22; i < len(frame); i += 2 {
-		sum += uint32(frame[i]) << 8
-		if i+1 < len(frame) {
-			sum += uint32(frame[i+1])
-		}
-	}
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
-}
-
-// solicitedNodeGroup returns the group that solicitations of an address are sent to
-// (RFC 4291 section 2.7.1).
-func solicitedNodeGroup(a netip.Addr) netip.Addr {
-	g := [16]byte{0xff, 2, 11: 1, 12: 0xff}
-	b := a.As16()
-	copy(g[13:], b[13:])
-	return netip.AddrFrom16(g)
+	// The addresses of the pseudo-header begin at 22, and the message follows them.
+	return sock.Checksum(uint32(len(frame)-ndHeaderOffset)+unix.IPPROTO_ICMPV6, frame[22:])
 }
 
 // multicastMAC returns the Ethernet address of an IPv6 group (RFC 2464
@@ -153,22 +135,13 @@ func multicastMAC(group netip.Addr) [6]byte {
 // openNDSocket opens a socket for neighbour discovery messages on one interface. If addresses are
 // given, it receives only messages whose source or target is one of them.
 func openNDSocket(ifi *net.Interface, addrs ...netip.Prefix) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	// Attach the filter before bind, so that no frame bypasses it.
-	err = errors.Join(growReceiveBuffer(fd), attachNDFilter(fd, ifi.Index, addrs), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_IPV6), Ifindex: ifi.Index}))
-	if err != nil {
-		unix.Close(fd)
-		return nil, err
-	}
-	return os.NewFile(uintptr(fd), "neighbours "+ifi.Name), nil
+	return sock.PacketSocket{
+		Ifindex: ifi.Index, EtherType: unix.ETH_P_IPV6, Filter: ndFilter(ifi.Index, addrs), ReceiveBufferBytes: receiveBufferBytes,
+	}.OpenFile("neighbours " + ifi.Name)
 }
 
-// attachNDFilter restricts a packet socket to neighbour discovery messages about the
-// addresses.
-func attachNDFilter(fd, ifindex int, addrs []netip.Prefix) error {
+// ndFilter returns a socket filter that accepts neighbour discovery messages about the addresses.
+func ndFilter(ifindex int, addrs []netip.Prefix) []bpf.Instruction {
 	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadAbsolute{Off: 20, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 3},
@@ -177,7 +150,7 @@ func attachNDFilter(fd, ifindex int, addrs []netip.Prefix) error {
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: neighbourAdvertisement, SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	)
-	return sock.AttachFilter(fd, append(program, addressFilter(addrs, false, 22, ndTargetOffset)...)...)
+	return append(program, addressFilter(addrs, false, 22, ndTargetOffset)...)
 }
 
 // maxGroupsPerSocket is how many multicast groups one socket joins. The kernel charges them to
@@ -207,10 +180,10 @@ func joinSolicitedNodeGroups(ifi *net.Interface, vips []netip.Addr) (sockets gro
 		}
 		sockets = append(sockets, os.NewFile(uintptr(fd), "groups "+ifi.Name))
 		for _, a := range some {
-			mreq := &unix.IPv6Mreq{Multiaddr: solicitedNodeGroup(a).As16(), Interface: uint32(ifi.Index)}
+			mreq := &unix.IPv6Mreq{Multiaddr: sock.SolicitedNodeGroup(a).As16(), Interface: uint32(ifi.Index)}
 			err := unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP, mreq)
 			if err != nil && !errors.Is(err, unix.EADDRINUSE) { // two addresses may have one group
-				return nil, errors.Join(fmt.Errorf("join %v, the group of %v: %w; is IPv6 on there?", solicitedNodeGroup(a), a, err), sockets.close())
+				return nil, errors.Join(fmt.Errorf("join %v, the group of %v: %w; is IPv6 on there?", sock.SolicitedNodeGroup(a), a, err), sockets.close())
 			}
 		}
 	}

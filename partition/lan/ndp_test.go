@@ -17,6 +17,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sock"
 )
 
 var (
@@ -40,8 +42,8 @@ func mustDecodeHex(t testing.TB, text string) []byte {
 
 func TestNDFrameMatchesGoldenBytesAndIsValidated(t *testing.T) {
 	frame := mustDecodeHex(t, goldenSolicitation)
-	want := ndPacket{icmpType: neighbourSolicitation, src: asker6, dst: solicitedNodeGroup(vip6), target: vip6, mac: askerMAC}
-	if got := want.appendFrame(nil, multicastMAC(solicitedNodeGroup(vip6)), askerMAC); !bytes.Equal(got, frame) {
+	want := ndPacket{icmpType: neighbourSolicitation, src: asker6, dst: sock.SolicitedNodeGroup(vip6), target: vip6, mac: askerMAC}
+	if got := want.appendFrame(nil, multicastMAC(sock.SolicitedNodeGroup(vip6)), askerMAC); !bytes.Equal(got, frame) {
 		t.Errorf("got\n%x\nwant\n%x", got, frame)
 	}
 	if got, err := parseND(append(bytes.Clone(frame), 0, 0)); err != nil || got != want {
@@ -106,7 +108,7 @@ func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 		<-l.Ready()
 
 		solicit := func(src, target netip.Addr, mac [6]byte) {
-			p := ndPacket{icmpType: neighbourSolicitation, src: src, dst: solicitedNodeGroup(target), target: target, mac: mac}
+			p := ndPacket{icmpType: neighbourSolicitation, src: src, dst: sock.SolicitedNodeGroup(target), target: target, mac: mac}
 			_, err := w.Write(p.appendFrame(nil, multicastMAC(p.dst), askerMAC))
 			must(t, err)
 		}
@@ -196,7 +198,7 @@ func TestSocketFilterDropsUnrelatedND(t *testing.T) {
 // section 5.1). A receiver that does not check signatures must ignore the option.
 func signedSolicitation(t *testing.T, src, target netip.Addr) []byte {
 	const units, optionCGA = 24, 11
-	p := ndPacket{icmpType: neighbourSolicitation, src: src, dst: solicitedNodeGroup(target), target: target, mac: askerMAC}
+	p := ndPacket{icmpType: neighbourSolicitation, src: src, dst: sock.SolicitedNodeGroup(target), target: target, mac: askerMAC}
 	frame := append(p.appendFrame(nil, multicastMAC(p.dst), askerMAC), optionCGA, units)
 	frame = append(frame, make([]byte, units*8-2)...)
 	binary.BigEndian.PutUint16(frame[18:], uint16(len(frame)-ndHeaderOffset))

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sock"
 )
 
 // probeRounds is the number of requests for each address, since frames may be lost.
@@ -75,7 +76,7 @@ func (p *conflictProber) sendRequest(a netip.Addr, arp, nd *os.File) error {
 		_, err := arp.Write(q.appendFrame(nil, broadcastMAC, p.ownMAC))
 		return err
 	}
-	group := solicitedNodeGroup(a)
+	group := sock.SolicitedNodeGroup(a)
 	q := ndPacket{icmpType: neighbourSolicitation, src: unspecifiedIPv6, dst: group, target: a}
 	// Duplicate address detection sends no link-layer address option.
 	frame := q.appendFrame(nil, multicastMAC(group), p.ownMAC)[:ndOptionsOffset]

@@ -5,8 +5,6 @@ import (
 	"net/netip"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"saru/internal/base/limit"
 )
 
@@ -24,12 +22,9 @@ const (
 	maxDiscardsPerSecond = 50000
 )
 
-// growReceiveBuffer makes room for a burst in a socket's buffer. The kernel charges 1 to 2 KiB
-// for each message, so the default buffer holds about 250.
-func growReceiveBuffer(fd int) error {
-	// The kernel doubles this value.
-	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, messageBurst<<10)
-}
+// receiveBufferBytes makes room for a burst in a socket's buffer. The kernel charges 1 to 2 KiB
+// for each message, so the default buffer holds about 250. The kernel doubles this value.
+const receiveBufferBytes = messageBurst << 10
 
 // A senderLimiter rate-limits one kind of message, for each sender and in total.
 type senderLimiter struct {

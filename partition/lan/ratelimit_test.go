@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/internal/base/task"
+	"saru/internal/kernel/sock"
 	"saru/test/need"
 )
 
@@ -129,7 +130,7 @@ func TestBurstFromManyHostsIsFullyAnswered(t *testing.T) {
 			q := arpPacket{op: arpOpRequest, senderMAC: mac, senderIP: netip.AddrFrom4([4]byte{10, 9, byte(1 + i>>8), byte(i)}), targetIP: vip}
 			_, err := w.Write(q.appendFrame(nil, broadcastMAC, mac))
 			must(t, err)
-			q6 := ndPacket{icmpType: neighbourSolicitation, src: netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 14: byte(i >> 8), 15: byte(i)}), dst: solicitedNodeGroup(vip6), target: vip6, mac: mac}
+			q6 := ndPacket{icmpType: neighbourSolicitation, src: netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 14: byte(i >> 8), 15: byte(i)}), dst: sock.SolicitedNodeGroup(vip6), target: vip6, mac: mac}
 			_, err = w6.Write(q6.appendFrame(nil, multicastMAC(q6.dst), mac))
 			must(t, err)
 		}

@@ -75,16 +75,11 @@ func repeaterFilter() []bpf.Instruction {
 }
 
 func openRequestRepeater(l *LAN) (*requestRepeater, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	socket, err := sock.PacketSocket{Filter: repeaterFilter()}.OpenFile("requests " + l.cfg.Interface)
 	if err != nil {
 		return nil, err
 	}
-	err = sock.AttachFilter(fd, repeaterFilter()...)
-	if err != nil {
-		unix.Close(fd)
-		return nil, err
-	}
-	r := &requestRepeater{lan: l, socket: os.NewFile(uintptr(fd), "requests "+l.cfg.Interface), solicitedAt: map[netip.Addr]time.Time{}}
+	r := &requestRepeater{lan: l, socket: socket, solicitedAt: map[netip.Addr]time.Time{}}
 	r.senders.Store(new([]netip.Addr))
 	return r, nil
 }

@@ -102,10 +102,6 @@ const ipv4DstOffset, ipv6DstOffset = 30, 38
 // openVIPSocket opens a socket for the incoming packets to the virtual addresses. Only a socket
 // for all protocols gets them before traffic control and nftables do.
 func openVIPSocket(ifi *net.Interface, vips []netip.Prefix) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
 	ipv4 := addressFilter(vips, true, ipv4DstOffset)
 	program := slices.Concat(sock.DropTaggedFrames(), []bpf.Instruction{
 		bpf.LoadAbsolute{Off: 12, Size: 2},
@@ -114,15 +110,7 @@ func openVIPSocket(ifi *net.Interface, vips []netip.Prefix) (*os.File, error) {
 		bpf.RetConstant{Val: 0},
 		bpf.Jump{Skip: uint32(len(ipv4))},
 	}, ipv4, addressFilter(vips, false, ipv6DstOffset))
-	err = errors.Join(
-		sock.AttachFilter(fd, program...),
-		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ALL), Ifindex: ifi.Index}))
-	if err != nil {
-		unix.Close(fd)
-		return nil, err
-	}
-	return os.NewFile(uintptr(fd), "packets "+ifi.Name), nil
+	return sock.PacketSocket{Ifindex: ifi.Index, EtherType: unix.ETH_P_ALL, Filter: program, IgnoresOutgoing: true}.OpenFile("packets " + ifi.Name)
 }
 
 // Ask asks a host for its MAC. A request that cannot be sent is lost, as on the network.
@@ -131,7 +119,7 @@ func (s *Survey) Ask(host netip.Addr) {
 	case host.Is4() && s.ownIPv4.IsValid():
 		s.sendARPRequest(s.ownIPv4, host)
 	case host.Is6() && s.ownIPv6.IsValid():
-		group := solicitedNodeGroup(host)
+		group := sock.SolicitedNodeGroup(host)
 		q := ndPacket{icmpType: neighbourSolicitation, src: s.ownIPv6, dst: group, target: host, mac: s.ownMAC}
 		_, _ = s.ndSocket.Write(q.appendFrame(nil, multicastMAC(group), s.ownMAC))
 	default:

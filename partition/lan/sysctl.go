@@ -127,7 +127,7 @@ func (s *undoState) loosenRPFilter(device string) error {
 // for the interface.
 func LogsMartians(device string) bool {
 	for _, where := range []string{"all", device} {
-		if v, err := sysctl.Read(ipv4SysctlPath(where, "log_martians")); err == nil && v != "0" {
+		if sysctl.IsOn(ipv4SysctlPath(where, "log_martians")) {
 			return true
 		}
 	}

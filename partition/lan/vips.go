@@ -9,7 +9,10 @@ import (
 	"os"
 	"slices"
 
+	"golang.org/x/net/bpf"
+
 	"saru/internal/base/prefix"
+	"saru/internal/kernel/sock"
 )
 
 // A vipList has the virtual addresses in their order, and indexed for the lookup of each request.
@@ -52,7 +55,7 @@ func (l *LAN) SetVIPs(vips []netip.Prefix) error {
 }
 
 func (l *LAN) applyVIPs(vips []netip.Prefix) error {
-	if err := l.replaceSocketFilter(l.arpSocket, attachARPFilter, vips); err != nil {
+	if err := l.replaceSocketFilter(l.arpSocket, arpFilter, vips); err != nil {
 		return fmt.Errorf("lan: ARP on %s: %w", l.cfg.Interface, err)
 	}
 	if err := l.listenForIPv6(vips); err != nil {
@@ -80,7 +83,7 @@ func (l *LAN) listenForIPv6(vips []netip.Prefix) (err error) {
 	ifi := &net.Interface{Index: l.ifindex, Name: l.cfg.Interface}
 	switch {
 	case l.ndSocket != nil:
-		err = l.replaceSocketFilter(l.ndSocket, attachNDFilter, vips)
+		err = l.replaceSocketFilter(l.ndSocket, ndFilter, vips)
 	case slices.ContainsFunc(vips, isIPv6):
 		if l.ndSocket, err = openNDSocket(ifi, vips...); err == nil {
 			close(l.ndSocketOpened)
@@ -98,7 +101,7 @@ func (l *LAN) listenForIPv6(vips []netip.Prefix) (err error) {
 	return nil
 }
 
-func (l *LAN) replaceSocketFilter(socket *os.File, attach func(fd, ifindex int, addrs []netip.Prefix) error, vips []netip.Prefix) error {
+func (l *LAN) replaceSocketFilter(socket *os.File, filterFor func(ifindex int, addrs []netip.Prefix) []bpf.Instruction, vips []netip.Prefix) error {
 	raw, err := socket.SyscallConn()
 	if err != nil {
 		return err
@@ -106,7 +109,7 @@ func (l *LAN) replaceSocketFilter(socket *os.File, attach func(fd, ifindex int, 
 	closed := raw.Control(func(fd uintptr) {
 		// The kernel charges both filters to net.core.optmem_max while it replaces one, and two large
 		// ones do not fit. A packet that passes in between is compared with the addresses anyway.
-		err = cmp.Or(attach(int(fd), l.ifindex, nil), attach(int(fd), l.ifindex, vips))
+		err = cmp.Or(sock.AttachFilter(int(fd), filterFor(l.ifindex, nil)...), sock.AttachFilter(int(fd), filterFor(l.ifindex, vips)...))
 	})
 	return cmp.Or(closed, err)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/internal/kernel/sock"
 	"saru/test/need"
 )
 
@@ -59,7 +60,7 @@ func testOtherVLAN(t *testing.T, device bool) {
 	router := netip.MustParseAddr("10.9.0.1")
 	ask := arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: router, targetIP: vip}
 	claim := arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: vip, targetIP: vip}
-	solicit := ndPacket{icmpType: neighbourSolicitation, src: asker6, dst: solicitedNodeGroup(vip6), target: vip6, mac: askerMAC}
+	solicit := ndPacket{icmpType: neighbourSolicitation, src: asker6, dst: sock.SolicitedNodeGroup(vip6), target: vip6, mac: askerMAC}
 	advertise := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagOverride, src: vip6, dst: allNodesGroup, target: vip6, mac: askerMAC}
 	for _, frame := range [][]byte{
 		withVLANTag(ask.appendFrame(nil, broadcastMAC, askerMAC), other),

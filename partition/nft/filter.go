@@ -15,6 +15,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/nftable"
 	"saru/partition"
 )
 
@@ -340,10 +341,10 @@ func Tidy(base string, filters, forwarders []string) (removed []string, err erro
 		}
 		c.DelTable(t)
 		if err := c.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
-			errs = append(errs, fmt.Errorf("nft: remove table %s %s: %w", familyNames[t.Family], t.Name, err))
+			errs = append(errs, fmt.Errorf("nft: remove table %s %s: %w", nftable.FamilyName(t), t.Name, err))
 			continue
 		}
-		removed = append(removed, fmt.Sprintf("table %s %s", familyNames[t.Family], t.Name))
+		removed = append(removed, fmt.Sprintf("table %s %s", nftable.FamilyName(t), t.Name))
 	}
 	return removed, errors.Join(errs...)
 }

@@ -4,12 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
 )
 
 // An Obstacle is a rule or policy of another program that may drop a share's packets.
@@ -27,9 +28,10 @@ func (o Obstacle) String() string { return o.Where + ": " + o.What }
 // on its own. So it may report a rule that no packet reaches, and it does not see the rules of
 // iptables-legacy.
 func Obstacles(own string, nat bool) (all []Obstacle, err error) {
-	c, chains, err := listForeignChains(own)
+	c := new(nftables.Conn)
+	chains, err := nftable.ListForeignChains(c, own)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("nft: list chains: %w", err)
 	}
 	for _, ch := range chains {
 		found, err := obstaclesIn(c, ch, nat)
@@ -48,9 +50,9 @@ func Obstacles(own string, nat bool) (all []Obstacle, err error) {
 // PolicyObstacles returns only the Obstacles that are chain policies. It reads no rules, so it
 // is cheap even for a large ruleset.
 func PolicyObstacles(own string, nat bool) (all []Obstacle, err error) {
-	_, chains, err := listForeignChains(own)
+	chains, err := nftable.ListForeignChains(new(nftables.Conn), own)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("nft: list chains: %w", err)
 	}
 	for _, ch := range chains {
 		if o, is := policyObstacle(ch, nat); is {
@@ -60,60 +62,33 @@ func PolicyObstacles(own string, nat bool) (all []Obstacle, err error) {
 	return all, nil
 }
 
-// listForeignChains returns the chains of the tables whose names do not start with own, and
-// the connection that read them.
-func listForeignChains(own string) (*nftables.Conn, []*nftables.Chain, error) {
-	c, err := nftables.New()
-	if err != nil {
-		return nil, nil, fmt.Errorf("nft: %w", err)
-	}
-	chains, err := c.ListChains()
-	if err != nil {
-		return nil, nil, fmt.Errorf("nft: list chains: %w", err)
-	}
-	return c, slices.DeleteFunc(chains, func(ch *nftables.Chain) bool { return ch.Table == nil || strings.HasPrefix(ch.Table.Name, own) }), nil
-}
-
-var familyNames = map[nftables.TableFamily]string{
-	nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6",
-	nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge", nftables.TableFamilyARP: "arp",
-}
-
 func describeChain(ch *nftables.Chain) string {
-	return fmt.Sprintf("table %s %s, chain %s", familyNames[ch.Table.Family], ch.Table.Name, ch.Name)
+	return fmt.Sprintf("table %s %s, chain %s", nftable.FamilyName(ch.Table), ch.Table.Name, ch.Name)
 }
 
 // policyObstacle reports whether a chain's policy is an Obstacle, and describes it.
 func policyObstacle(ch *nftables.Chain, nat bool) (o Obstacle, is bool) {
-	if ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop || !isIPFamily(ch) {
+	if !nftable.DropsByPolicy(ch) || !nftable.HasIPFamily(ch.Table) {
 		return o, false
 	}
 	switch {
-	case hasHook(ch, nftables.ChainHookInput):
+	case nftable.HasHook(ch, nftables.ChainHookInput):
 		return Obstacle{describeChain(ch), "its policy is drop: it must accept what goes to the virtual addresses, as if this host itself served them"}, true
-	case hasHook(ch, nftables.ChainHookForward) && nat:
+	case nftable.HasHook(ch, nftables.ChainHookForward) && nat:
 		return Obstacle{describeChain(ch), "its policy is drop: it must accept what real servers send, and what goes to them"}, true
 	}
 	return o, false
-}
-
-func hasHook(ch *nftables.Chain, hook *nftables.ChainHook) bool {
-	return ch.Hooknum != nil && *ch.Hooknum == *hook
-}
-
-func isIPFamily(ch *nftables.Chain) bool {
-	return slices.Contains([]nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}, ch.Table.Family)
 }
 
 func obstaclesIn(c *nftables.Conn, ch *nftables.Chain, nat bool) (all []Obstacle, err error) {
 	if o, is := policyObstacle(ch, nat); is {
 		all = append(all, o)
 	}
-	if !isIPFamily(ch) {
+	if !nftable.HasIPFamily(ch.Table) {
 		return all, nil
 	}
 	// A chain without a hook counts as part of the forward hook, because jumps are not traced.
-	forwards := nat && (ch.Hooknum == nil || hasHook(ch, nftables.ChainHookForward))
+	forwards := nat && (ch.Hooknum == nil || nftable.HasHook(ch, nftables.ChainHookForward))
 	rules, err := c.GetRules(ch.Table, ch)
 	if err != nil {
 		return nil, err

@@ -81,4 +81,12 @@ func Abbreviate(items []string) []string {
 	return append(items[:shown:shown], fmt.Sprintf("and %d more", len(items)-shown))
 }
 
+// JoinFirst names the first of count things, as in "a, b and 7 more", or "a, b" if those are all.
+func JoinFirst(first []string, count int) string {
+	if count <= len(first) {
+		return strings.Join(first, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(first, ", "), count-len(first))
+}
+
 func isPrintableASCII(c byte) bool { return c >= ' ' && c <= '~' }

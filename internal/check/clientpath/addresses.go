@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nl"
 )
 
 // A localAddr is an address of this director, with its network and the index of its interface.
@@ -47,9 +49,8 @@ func (c *addressCache) get() (localAddrs, error) {
 		const loopback = 1
 		// So are those on the interfaces of saru's mode routed, whose IPv6 addresses are deprecated.
 		isVirtual := a.LinkIndex == loopback || a.Label == "saru-fit" || a.Label == "saru-last"
-		if addr := addrOf(a.IP); addr.IsGlobalUnicast() && a.Flags&unusable == 0 && !isVirtual {
-			bits, _ := a.Mask.Size()
-			c.list = append(c.list, localAddr{netip.PrefixFrom(addr, bits), a.LinkIndex})
+		if p := nl.PrefixOf(a.IPNet); p.Addr().IsGlobalUnicast() && a.Flags&unusable == 0 && !isVirtual {
+			c.list = append(c.list, localAddr{p, a.LinkIndex})
 		}
 	}
 	return c.list, nil

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/kernel/sock"
 )
 
 // These are the sizes of headers without options (RFC 791, 8200, 9293, 768, 792 and 826).
@@ -60,7 +61,7 @@ func (f flow) ipPacket(protocol uint8, payload []byte) []byte {
 	}
 	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, f.hopLimit, protocol, 0, 0}, from, to, payload)
 	bigEndian.PutUint16(b[2:], uint16(len(b)))
-	bigEndian.PutUint16(b[10:], checksum(b[:ip4HeaderSize]))
+	bigEndian.PutUint16(b[10:], sock.Checksum(0, b[:ip4HeaderSize]))
 	return b
 }
 
@@ -71,25 +72,12 @@ func (f flow) ipPacketWithChecksum(protocol uint8, payload []byte, offset int) [
 		pseudo = slices.Concat(f.from.Addr().AsSlice(), f.to.Addr().AsSlice(), []byte{0, protocol})
 		pseudo = bigEndian.AppendUint16(pseudo, uint16(len(payload)))
 	}
-	sum := checksum(append(pseudo, payload...))
+	sum := sock.Checksum(0, pseudo, payload)
 	if sum == 0 && protocol == unix.IPPROTO_UDP {
 		sum = 0xffff // Zero means that there is no checksum.
 	}
 	bigEndian.PutUint16(payload[offset:], sum)
 	return f.ipPacket(protocol, payload)
-}
-
-// checksum returns the Internet checksum (RFC 1071). All packets of this package have an even
-// length.
-func checksum(b []byte) uint16 {
-	var sum uint32
-	for word := range slices.Chunk(b, 2) {
-		sum += uint32(bigEndian.Uint16(word))
-	}
-	for sum>>16 != 0 {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
 }
 
 func (f flow) encodePorts() []byte {
@@ -151,7 +139,7 @@ func (f flow) encapsulate(t *health.Tunnel, inner []byte) []byte {
 		if t.Checksum != "" {
 			header = append(header, 0, 0, 0, 0)
 			header[0] = 0x80
-			bigEndian.PutUint16(header[4:], checksum(slices.Concat(header, inner)))
+			bigEndian.PutUint16(header[4:], sock.Checksum(0, header, inner))
 		}
 		return f.ipPacket(unix.IPPROTO_GRE, append(header, inner...))
 	}

@@ -1,16 +1,17 @@
 package clientpath
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nl"
 )
 
 // A route is the path on which IPVS sends packets to a server.
@@ -27,33 +28,15 @@ type route struct {
 }
 
 func findRoute(server netip.Addr) (*route, error) {
-	found, err := netlink.RouteGet(server.AsSlice())
-	if err != nil || len(found) == 0 {
+	found, err := nl.FindRoute(server, nil)
+	if err != nil {
 		return nil, fmt.Errorf("this director has no route to %v: %w", server, err)
 	}
-	link, err := netlink.LinkByIndex(found[0].LinkIndex)
+	link, err := netlink.LinkByIndex(found.LinkIndex)
 	if err != nil {
 		return nil, fmt.Errorf("read the interface to %v: %w", server, err)
 	}
-	r := &route{link: link.Attrs(), isLocal: found[0].Type == unix.RTN_LOCAL, source: addrOf(found[0].Src), nextHop: server}
-	if via, is := found[0].Via.(*netlink.Via); is {
-		r.nextHop = addrOf(via.Addr)
-	} else if found[0].Gw != nil {
-		r.nextHop = addrOf(found[0].Gw)
-	}
-	return r, nil
-}
-
-func addrOf(ip net.IP) netip.Addr {
-	addr, _ := netip.AddrFromSlice(ip)
-	return addr.Unmap()
-}
-
-func familyOf(addr netip.Addr) int {
-	if addr.Is4() {
-		return unix.AF_INET
-	}
-	return unix.AF_INET6
+	return &route{link: link.Attrs(), isLocal: found.IsLocal, source: found.Source, nextHop: cmp.Or(found.Gateway, server)}, nil
 }
 
 func (r *route) linkUsesARP() bool {
@@ -68,9 +51,11 @@ var errNextHopUnresolved = errors.New("no answer to ARP or neighbour discovery")
 // limit, so the neighbour gets its full time even if this process runs late.
 func (r *route) resolveNextHop(ctx context.Context, limit time.Duration) error {
 	for pause := time.Millisecond; r.linkUsesARP(); pause *= 2 {
-		n, err := r.readNeighbour(r.nextHop)
-		if err != nil {
-			return err
+		n, err := nl.FindNeighbour(r.link.Index, r.nextHop)
+		if errors.Is(err, unix.ENOENT) {
+			n = new(netlink.Neigh)
+		} else if err != nil {
+			return fmt.Errorf("read the neighbour table: %w", err)
 		}
 		known := len(n.HardwareAddr) == len(mac{})
 		if n.State == unix.NUD_NONE || n.State&(unix.NUD_STALE|unix.NUD_FAILED) != 0 {
@@ -111,26 +96,10 @@ func sysctlFamily(addr netip.Addr) string {
 	return "ipv6"
 }
 
-// readNeighbour returns an entry of the neighbour table, or an empty one. The library could only
-// list the whole table.
-func (r *route) readNeighbour(addr netip.Addr) (*netlink.Neigh, error) {
-	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
-	request.AddData(&netlink.Ndmsg{Family: uint8(familyOf(addr)), Index: uint32(r.link.Index)})
-	request.AddData(nl.NewRtAttr(unix.NDA_DST, addr.AsSlice()))
-	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
-	switch {
-	case err != nil && !errors.Is(err, unix.ENOENT):
-		return nil, fmt.Errorf("read the neighbour table: %w", err)
-	case len(messages) == 0:
-		return new(netlink.Neigh), nil
-	}
-	return netlink.NeighDeserialize(messages[0])
-}
-
 // deleteNeighbourEntryForVIP undoes what a server's answer for the virtual address did to this
 // director's neighbour table. Only a director that lacks the address has such an entry.
 func (r *route) deleteNeighbourEntryForVIP(virtual netip.Addr) {
-	n, err := r.readNeighbour(virtual)
+	n, err := nl.FindNeighbour(r.link.Index, virtual)
 	if err == nil && n.State&unix.NUD_PERMANENT == 0 && string(n.HardwareAddr) == string(r.nextHopMAC[:]) {
 		// If this fails, the entry expires by itself.
 		_ = netlink.NeighDel(n)
@@ -140,7 +109,7 @@ func (r *route) deleteNeighbourEntryForVIP(virtual netip.Addr) {
 // sendRouted sends a whole IP packet to the server through routing and the firewall's output
 // chain, as IPVS sends a tunnel's packets.
 func sendRouted(server netip.Addr, packet []byte) error {
-	fd, err := unix.Socket(familyOf(server), unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
+	fd, err := unix.Socket(nl.FamilyOf(server), unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
 	if err != nil {
 		return fmt.Errorf("open a raw socket: %w", err)
 	}

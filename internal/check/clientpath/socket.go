@@ -48,8 +48,7 @@ const (
 var ErrNoCapability = errors.New("a path check needs root, or CAP_NET_RAW and CAP_NET_ADMIN")
 
 func openPacketSocket(etherType uint16) (*packetSocket, error) {
-	// The socket receives nothing until it is bound, and by then it has its filter.
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	fd, err := sock.PacketSocket{EtherType: etherType, Filter: answerBPFFilter(etherType), OmitsLinkHeader: true}.Open()
 	if errors.Is(err, unix.EPERM) {
 		return nil, ErrNoCapability
 	} else if err != nil {
@@ -60,13 +59,6 @@ func openPacketSocket(etherType uint16) (*packetSocket, error) {
 	s.conn, _ = s.file.SyscallConn()
 	// If this fails, the default size is enough for a few servers.
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBufferBytes)
-	if err = sock.AttachFilter(fd, answerBPFFilter(etherType)...); err == nil {
-		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(etherType)})
-	}
-	if err != nil {
-		s.file.Close()
-		return nil, fmt.Errorf("open a packet socket: %w", err)
-	}
 	s.readerGoroutine.Go(func() {
 		for s.conn.Read(s.receive) == nil {
 		}

@@ -1,14 +1,18 @@
 package shortage
 
 import (
+	"strconv"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sysctl"
 )
 
 func readConntrackUsage() (entries, limit int) {
-	const prefix = "/proc/sys/net/netfilter/nf_conntrack_"
-	return readNumberFromFile(prefix+"count", ""), readNumberFromFile(prefix+"max", "")
+	entries, _ = strconv.Atoi(sysctl.Value("net/netfilter/nf_conntrack_count"))
+	limit, _ = strconv.Atoi(sysctl.Value("net/netfilter/nf_conntrack_max"))
+	return entries, limit
 }
 
 // ConntrackIsFull reports whether connection tracking is at its limit. Entries expire all

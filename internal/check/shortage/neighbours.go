@@ -1,17 +1,20 @@
 package shortage
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/bits"
-	"net"
 	"net/netip"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
+	rawnl "github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sock"
 )
 
 // A neighbourTable describes the table of one family, which all network namespaces share.
@@ -44,14 +47,14 @@ func addressFamily(ipv6 bool) uint8 {
 // readNeighbourTable reads the size and the counters of a family's table. It uses netlink,
 // because only the first network namespace has the files in /proc.
 func readNeighbourTable(ipv6 bool) (t neighbourTable, _ error) {
-	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
+	request := rawnl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
 	request.AddRawData([]byte{addressFamily(ipv6), 0, 0, 0})
 	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
 	// Only the first message describes the table. The others are about single interfaces.
 	if len(messages) == 0 || len(messages[0]) < neighTableMsgHeaderSize {
 		return t, errors.Join(errors.New("the kernel lists no neighbour table"), err)
 	}
-	attributes, err := nl.ParseRouteAttr(messages[0][neighTableMsgHeaderSize:])
+	attributes, err := rawnl.ParseRouteAttr(messages[0][neighTableMsgHeaderSize:])
 	for _, a := range attributes {
 		switch v := a.Value; {
 		case a.Attr.Type == neighTableAttrThresh3 && len(v) >= 4:
@@ -97,14 +100,14 @@ func (m *Monitor) FindNeighbourTableShortage(f Flow, start time.Time) string {
 	if !m.neighbourTableOverflowedSince(false, start) && !m.neighbourTableOverflowedSince(true, start) {
 		return ""
 	}
-	link, hop, err := nextHop(f)
+	link, hop, err := findNextHop(f)
 	if err != nil || !m.neighbourTableOverflowedSince(hop.Is6(), start) {
 		return ""
 	}
-	entry, err := readNeighbour(link, hop)
+	entry, err := nl.FindNeighbour(link, hop)
 	// Loopback and point-to-point links have one entry for all addresses.
 	if errors.Is(err, unix.ENOENT) && hop.Is4() {
-		entry, err = readNeighbour(link, netip.IPv4Unspecified())
+		entry, err = nl.FindNeighbour(link, netip.IPv4Unspecified())
 	}
 	switch {
 	case err != nil && !errors.Is(err, unix.ENOENT):
@@ -124,8 +127,7 @@ func couldSendNeighbourSolicitation(entry *netlink.Neigh, addr netip.Addr) bool 
 	if entry.State&(unix.NUD_INCOMPLETE|unix.NUD_FAILED) == 0 {
 		return true
 	}
-	a := addr.As16()
-	_, err := readNeighbour(entry.LinkIndex, netip.AddrFrom16([16]byte{0xff, 0x02, 11: 0x01, 0xff, a[13], a[14], a[15]}))
+	_, err := nl.FindNeighbour(entry.LinkIndex, sock.SolicitedNodeGroup(addr))
 	return err == nil
 }
 
@@ -137,40 +139,13 @@ func hasExistedFor(entry *netlink.Neigh, d time.Duration) bool {
 	return entry.State&unix.NUD_FAILED != 0 || time.Duration(entry.Updated+1)*tick >= d-d/4
 }
 
-func nextHop(f Flow) (link int, hop netip.Addr, _ error) {
+func findNextHop(f Flow) (link int, hop netip.Addr, _ error) {
 	options := netlink.RouteGetOptions{Oif: f.Interface, SrcAddr: f.Source.AsSlice(), Mark: f.Mark}
 	if f.Target.Zone() != "" {
 		options.Oif = f.Target.Zone()
 	}
-	routes, err := netlink.RouteGetWithOptions(f.Target.AsSlice(), &options)
-	if err != nil || len(routes) == 0 {
-		return 0, hop, errors.Join(unix.ENETUNREACH, err)
-	}
-	if gateway, is := gatewayOf(&routes[0]); is {
-		return routes[0].LinkIndex, gateway, nil
-	}
-	return routes[0].LinkIndex, f.Target.WithZone(""), nil
-}
-
-func gatewayOf(r *netlink.Route) (netip.Addr, bool) {
-	gateway := r.Gw
-	// This is an IPv4 route through an IPv6 router.
-	if via, is := r.Via.(*netlink.Via); is {
-		gateway = via.Addr
-	}
-	addr, is := netip.AddrFromSlice(gateway)
-	return addr.Unmap(), is
-}
-
-func readNeighbour(link int, addr netip.Addr) (*netlink.Neigh, error) {
-	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
-	request.AddData(&netlink.Ndmsg{Family: addressFamily(addr.Is6()), Index: uint32(link)})
-	request.AddData(nl.NewRtAttr(netlink.NDA_DST, addr.AsSlice()))
-	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
-	if err != nil || len(messages) == 0 {
-		return nil, errors.Join(errors.New("read a neighbour"), err)
-	}
-	return netlink.NeighDeserialize(messages[0])
+	route, err := nl.FindRoute(f.Target, &options)
+	return route.LinkIndex, cmp.Or(route.Gateway, f.Target.WithZone("")), err
 }
 
 // neighbourRemedy says how to enlarge a neighbour table. It also raises gc_thresh2, above
@@ -205,17 +180,16 @@ func countOnLinkServers(servers []netip.Addr, ipv6 bool) (n int) {
 	routes, _ := netlink.RouteList(nil, int(addressFamily(ipv6)))
 	direct := map[netip.Prefix]bool{}
 	for _, r := range routes {
-		_, indirect := gatewayOf(&r)
-		prefix := prefixOf(r.Dst, ipv6)
+		prefix := nl.PrefixOf(r.Dst)
 		// The route with the lowest metric is listed first.
 		if _, known := direct[prefix]; !known {
-			direct[prefix] = !indirect && len(r.MultiPath) == 0 && r.Type == unix.RTN_UNICAST
+			direct[prefix] = !nl.GatewayOf(&r).IsValid() && len(r.MultiPath) == 0 && r.Type == unix.RTN_UNICAST
 		}
 	}
 	neighbours, _ := netlink.NeighList(0, int(addressFamily(ipv6)))
 	for _, entry := range neighbours {
-		if addr, is := netip.AddrFromSlice(entry.IP); is && (entry.State&unix.NUD_PERMANENT != 0 || entry.Flags&unix.NTF_EXT_LEARNED != 0) {
-			direct[netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())] = false
+		if addr := nl.AddrOf(entry.IP); entry.State&unix.NUD_PERMANENT != 0 || entry.Flags&unix.NTF_EXT_LEARNED != 0 {
+			direct[netip.PrefixFrom(addr, addr.BitLen())] = false
 		}
 	}
 	var lengths [129]bool
@@ -237,20 +211,4 @@ func countOnLinkServers(servers []netip.Addr, ipv6 bool) (n int) {
 		}
 	}
 	return n
-}
-
-// prefixOf converts a route's destination. nil stands for the default route.
-func prefixOf(network *net.IPNet, ipv6 bool) netip.Prefix {
-	if network != nil {
-		addr, _ := netip.AddrFromSlice(network.IP)
-		length, _ := network.Mask.Size()
-		if !ipv6 {
-			addr = addr.Unmap()
-		}
-		return netip.PrefixFrom(addr, length)
-	}
-	if ipv6 {
-		return netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-	}
-	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }

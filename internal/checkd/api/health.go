@@ -33,11 +33,7 @@ func JudgeHealth(s *Summary, problems []string) (h Health) {
 		}
 	}
 	addSample := func(level HealthLevel, what string, sample Sample) {
-		names := strings.Join(sample.Names, ", ")
-		if more := sample.Count - len(sample.Names); more > 0 {
-			names += fmt.Sprintf(" and %d more", more)
-		}
-		add(level, sample.Count > 0, what+" "+names)
+		add(level, sample.Count > 0, what+" "+printable.JoinFirst(sample.Names, sample.Count))
 	}
 	add(NotServed, s.ReachesNoServer, "this director reaches no real server")
 	addSample(NotServed, "no real server is up for", s.EmptyServices)

@@ -5,7 +5,6 @@ package preflight
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
+	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
 )
 
@@ -156,11 +156,8 @@ func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []st
 	return advice
 }
 
-func isSysctlOff(name string) bool {
-	// Without IPVS the file is missing, and there is nothing to advise.
-	value, _ := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
-	return string(value) == "0\n"
-}
+// isSysctlOff is false without IPVS, when there is nothing to advise.
+func isSysctlOff(name string) bool { return sysctl.IsOff(sysctl.IPVS + name) }
 
 // ServerAddresses returns the real servers and the checks' targets, each once.
 func ServerAddresses(c *health.Config) []netip.Addr {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
 )
 
@@ -38,22 +38,17 @@ type Flow struct {
 // System is the Kernel and Host of the calling thread's network namespace.
 type System struct{ *ipvs.Client }
 
-const sysctlDir = "/proc/sys/net/ipv4/vs/"
-
 // IsSysctlOn reports whether a sysctl is on. One that cannot be read has its default, which is
 // off.
-func (System) IsSysctlOn(sysctl string) bool {
-	value, err := os.ReadFile(sysctlDir + sysctl)
-	return err == nil && string(value) != "0\n"
-}
+func (System) IsSysctlOn(name string) bool { return sysctl.IsOn(sysctl.IPVS + name) }
 
 // SetSysctl turns a sysctl on or off.
-func (System) SetSysctl(sysctl string, on bool) error {
+func (System) SetSysctl(name string, on bool) error {
 	value := "0"
 	if on {
 		value = "1"
 	}
-	return os.WriteFile(sysctlDir+sysctl, []byte(value), 0o644)
+	return sysctl.Write(sysctl.IPVS+name, value)
 }
 
 // maxScannedEntries limits a reading of the kernel's entries, whose cost is quadratic. They come in

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"saru/internal/kernel/sysctl"
 )
 
 // systemd applies the setting whose path is the longest (systemd.exec(5)).
@@ -17,7 +19,7 @@ func TestSystemdUnitLetsCheckdWriteTheSysctlsOfIPVS(t *testing.T) {
 			continue
 		}
 		for path := range strings.FieldsSeq(paths) {
-			if strings.HasPrefix(sysctlDir, path+"/") && len(path) > len(longest) {
+			if strings.HasPrefix(sysctl.Path(sysctl.IPVS), path+"/") && len(path) > len(longest) {
 				longest, writable = path, key == "ReadWritePaths"
 			}
 		}

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sysctl"
 )
 
 // sysctlPatterns names the settings below /proc/sys that decide about a director's packets.
@@ -144,11 +146,12 @@ func (o Options) gatherServices(ctx context.Context) (content, error) {
 func gatherSysctls(context.Context) (content, error) {
 	var b strings.Builder
 	for _, pattern := range sysctlPatterns {
-		paths, _ := filepath.Glob("/proc/sys/" + pattern) // The patterns are valid.
+		paths, _ := filepath.Glob(sysctl.Path(pattern)) // The patterns are valid.
 		for _, path := range paths {
+			key := strings.TrimPrefix(path, sysctl.Path(""))
 			// Some settings can only be written, and an interface may have gone.
-			if value, err := os.ReadFile(path); err == nil && b.Len() <= maxPartSize {
-				fmt.Fprintf(&b, "%s = %s\n", strings.TrimPrefix(path, "/proc/sys/"), strings.TrimSpace(string(value)))
+			if value, err := sysctl.Read(key); err == nil && b.Len() <= maxPartSize {
+				fmt.Fprintf(&b, "%s = %s\n", key, value)
 			}
 		}
 	}

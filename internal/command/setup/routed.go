@@ -5,10 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vishvananda/netlink"
-
 	"saru/health"
 	"saru/internal/config"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/partition"
@@ -157,10 +156,8 @@ func (cs *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, error) {
 	return netip.Addr{}, err
 }
 
-func findSourceAddr(host netip.Addr) (source netip.Addr) {
+func findSourceAddr(host netip.Addr) netip.Addr {
 	// An error means that there is no route.
-	if routes, _ := netlink.RouteGet(host.AsSlice()); len(routes) > 0 {
-		source, _ = netip.AddrFromSlice(routes[0].Src)
-	}
-	return source.Unmap()
+	route, _ := nl.FindRoute(host, nil)
+	return route.Source
 }

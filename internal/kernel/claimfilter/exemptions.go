@@ -3,12 +3,12 @@ package claimfilter
 import (
 	"bytes"
 	"encoding/binary"
-	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 
 	"saru/internal/kernel/addrset"
+	"saru/internal/kernel/nl"
 )
 
 // maxExemptions limits the exemptions of one family. Further addresses stay filtered.
@@ -22,8 +22,7 @@ type exemption = []byte
 // interface other than lo has.
 func findExemptions(all []netlink.Addr, exemptable []addrset.Range) (found []exemption) {
 	for _, a := range all {
-		addr, _ := netip.AddrFromSlice(a.IP)
-		addr = addr.Unmap()
+		addr := nl.AddrOf(a.IP)
 		if a.LinkIndex != loopbackIndex && addrset.Contains(exemptable, addr) && len(found) < maxExemptions {
 			found = append(found, append(binary.NativeEndian.AppendUint32(nil, uint32(a.LinkIndex)), addr.AsSlice()...))
 		}

@@ -97,15 +97,12 @@ func findOwnAddrs(all []netlink.Addr, is4 bool, vips []addrset.Range, lans []Int
 	var others []ownAddr
 	seen := map[ownAddr]bool{}
 	for _, a := range all {
-		addr, _ := netip.AddrFromSlice(a.IP)
-		network := cmp.Or(a.Peer, a.IPNet)
-		base, _ := netip.AddrFromSlice(network.IP)
-		bits, _ := network.Mask.Size()
-		o := ownAddr{ifindex: a.LinkIndex, subnet: netip.PrefixFrom(base.Unmap(), bits).Masked()}
-		if seen[o] || a.LinkIndex == loopbackIndex || a.Scope == unix.RT_SCOPE_HOST || a.Flags&unix.IFA_F_TENTATIVE != 0 || addrset.Contains(vips, addr.Unmap()) {
+		addr := nl.AddrOf(a.IP)
+		o := ownAddr{ifindex: a.LinkIndex, subnet: nl.PrefixOf(cmp.Or(a.Peer, a.IPNet)).Masked()}
+		if seen[o] || a.LinkIndex == loopbackIndex || a.Scope == unix.RT_SCOPE_HOST || a.Flags&unix.IFA_F_TENTATIVE != 0 || addrset.Contains(vips, addr) {
 			continue
 		}
-		seen[o], o.addr = true, addr.Unmap()
+		seen[o], o.addr = true, addr
 		if hasIndex(lans, a.LinkIndex) {
 			own = append(own, o)
 		} else if is4 {

@@ -165,10 +165,7 @@ func (c *Conn) Link(name string) (l Link, err error) {
 // RouteSourceAddr returns the source address of the route to an address.
 func (c *Conn) RouteSourceAddr(to netip.Addr) (from netip.Addr, err error) {
 	request := make([]byte, unix.SizeofRtMsg)
-	request[0], request[1] = unix.AF_INET6, byte(to.BitLen())
-	if to.Is4() {
-		request[0] = unix.AF_INET
-	}
+	request[0], request[1] = byte(FamilyOf(to)), byte(to.BitLen())
 	err = c.query(unix.RTM_GETROUTE, 0, request, func(_ []byte, attrs map[uint16][]byte) {
 		from, _ = netip.AddrFromSlice(attrs[unix.RTA_PREFSRC])
 	}, netlink.Attribute{Type: unix.RTA_DST, Data: to.AsSlice()})

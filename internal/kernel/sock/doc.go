@@ -2,5 +2,6 @@
 //
 //	multicast.go  UDP sockets for a group on one link, read and written in batches
 //	batch.go      sending to many addresses and receiving, with few system calls
-//	packet.go     filters and byte order for AF_PACKET sockets (packet(7))
+//	packet.go     AF_PACKET sockets (packet(7)) and their filters
+//	ip.go         the checksum and the addresses that a sender of raw packets computes
 package sock

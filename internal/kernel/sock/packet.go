@@ -2,12 +2,80 @@ package sock
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"net"
+	"os"
 	"unsafe"
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 )
+
+// A PacketSocket describes an AF_PACKET socket (packet(7)).
+type PacketSocket struct {
+	// Ifindex is 0 for all interfaces.
+	Ifindex int
+	// EtherType may be unix.ETH_P_ALL. With 0 nothing is received until the caller binds the socket.
+	EtherType uint16
+	// Filter is a program for AttachFilter.
+	Filter []bpf.Instruction
+	// OmitsLinkHeader makes packets begin at their network header.
+	OmitsLinkHeader bool
+	// IgnoresOutgoing hides the frames that this machine sends.
+	IgnoresOutgoing bool
+	// ReceiveBufferBytes is 0 for the default. Another size needs CAP_NET_ADMIN, and the kernel
+	// doubles it.
+	ReceiveBufferBytes int
+	// ExtraMAC, if set, is a unicast address for which the interface receives frames while the
+	// socket is open.
+	ExtraMAC net.HardwareAddr
+}
+
+// Open returns the descriptor of a socket that does not block.
+func (s PacketSocket) Open() (fd int, err error) {
+	kind := unix.SOCK_RAW
+	if s.OmitsLinkHeader {
+		kind = unix.SOCK_DGRAM
+	}
+	// The socket receives nothing until it is bound, so no frame bypasses the filter.
+	fd, err = unix.Socket(unix.AF_PACKET, kind|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return -1, err
+	}
+	err = AttachFilter(fd, s.Filter...)
+	if s.ReceiveBufferBytes > 0 {
+		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, s.ReceiveBufferBytes))
+	}
+	if s.IgnoresOutgoing {
+		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1))
+	}
+	err = errors.Join(err, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: NetworkOrder(s.EtherType), Ifindex: s.Ifindex}))
+	if s.ExtraMAC != nil {
+		err = errors.Join(err, unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, MACMembership(s.Ifindex, s.ExtraMAC)))
+	}
+	if err != nil {
+		unix.Close(fd)
+		return -1, err
+	}
+	return fd, nil
+}
+
+// OpenFile is like Open, for a socket that Go's poller serves. The name appears in errors.
+func (s PacketSocket) OpenFile(name string) (*os.File, error) {
+	fd, err := s.Open()
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), name), nil
+}
+
+// MACMembership returns the request that adds or drops a socket's ExtraMAC.
+func MACMembership(ifindex int, mac net.HardwareAddr) *unix.PacketMreq {
+	request := &unix.PacketMreq{Ifindex: int32(ifindex), Type: unix.PACKET_MR_UNICAST, Alen: 6}
+	copy(request.Address[:], mac)
+	return request
+}
 
 // AttachFilter attaches a filter program to a socket. The program returns how many bytes of a
 // packet to receive; 0 drops it.

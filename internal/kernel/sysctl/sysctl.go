@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// IPVS is the beginning of the keys of IPVS. They are missing until its module is loaded.
+const IPVS = "net/ipv4/vs/"
+
 // Path returns the file of a key.
 func Path(key string) string { return "/proc/sys/" + key }
 
@@ -19,6 +22,21 @@ func Read(key string) (string, error) {
 	b, err := os.ReadFile(Path(key))
 	return strings.TrimSpace(string(b)), err
 }
+
+// Value is like Read, but returns "" for a key that cannot be read.
+func Value(key string) string {
+	value, _ := Read(key)
+	return value
+}
+
+// IsOn reports whether a key can be read, and is not 0.
+func IsOn(key string) bool {
+	value, err := Read(key)
+	return err == nil && value != "0"
+}
+
+// IsOff reports whether a key can be read, and is 0.
+func IsOff(key string) bool { return Value(key) == "0" }
 
 // Write sets the value of a key. The error is fs.ErrNotExist if the kernel lacks the key.
 func Write(key, value string) error { return os.WriteFile(Path(key), []byte(value+"\n"), 0o644) }

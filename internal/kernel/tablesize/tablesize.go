@@ -5,15 +5,22 @@ import (
 	"fmt"
 	"os"
 
-	"saru/ipvs"
+	"saru/internal/kernel/sysctl"
 )
 
+// Grows reports whether the kernel resizes the table by itself.
+func Grows() bool {
+	_, err := os.Stat(sysctl.Path(sysctl.IPVS + "conn_lfactor"))
+	return err == nil
+}
+
 // MaxBuckets returns the most buckets that the table can have, or 0 if that cannot be read.
+// present is the number that IPVS reports now.
 // A table that the kernel resizes stops at 2^conn_tab_bits buckets, which is the fixed
 // size on older kernels (ip_vs_conn_desired_size in net/netfilter/ipvs/ip_vs_conn.c).
-func MaxBuckets(info ipvs.Info) int {
-	if !ipvs.TableGrows() {
-		return int(info.TableSize)
+func MaxBuckets(present uint32) int {
+	if !Grows() {
+		return int(present)
 	}
 	text, err := os.ReadFile("/sys/module/ip_vs/parameters/conn_tab_bits")
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/local"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -200,8 +201,9 @@ func ownMACs(s *settings.Share, paths []*transport.Path) (macs membership.MACs) 
 // hostID identifies this boot and network namespace. A daemon that starts with the
 // same id has replaced its predecessor's table.
 func hostID() uint64 {
-	// Without the boot id, only the namespace counts.
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	// Without the boot id, only the namespace counts. The hash includes the file's newline, as in
+	// every release.
+	boot, _ := os.ReadFile(sysctl.Path("kernel/random/boot_id"))
 	ns, _ := os.Readlink("/proc/self/ns/net")
 	sum := sha256.Sum256(append(boot, ns...))
 	return binary.BigEndian.Uint64(sum[:])

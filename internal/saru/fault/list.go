@@ -3,6 +3,8 @@ package fault
 import (
 	"fmt"
 	"strings"
+
+	"saru/internal/base/printable"
 )
 
 // maxListedNames is how many names a fault's text lists.
@@ -15,8 +17,7 @@ func List(names []string, count int) string {
 	case len(names) == 0:
 		return fmt.Sprint(count)
 	case count > min(len(names), maxListedNames):
-		names = names[:min(len(names), maxListedNames-1)]
-		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), count-len(names))
+		return printable.JoinFirst(names[:min(len(names), maxListedNames-1)], count)
 	case len(names) == 1:
 		return names[0]
 	}

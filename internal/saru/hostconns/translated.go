@@ -4,12 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
-	"os"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sysctl"
 )
 
 // These are from linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and
@@ -34,7 +33,7 @@ const (
 // visitTranslated visits the connections whose destination this host translates.
 func visitTranslated(visit func(client, service netip.AddrPort)) error {
 	// Without this test the request would load the modules of connection tracking.
-	if count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count"); err != nil || strings.TrimSpace(string(count)) == "0" {
+	if !sysctl.IsOn("net/netfilter/nf_conntrack_count") {
 		return nil
 	}
 	const wanted = statusSeenReply | statusDstNAT

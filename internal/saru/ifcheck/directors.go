@@ -7,8 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
-
+	"saru/internal/kernel/nl"
 	"saru/partition/lan"
 )
 
@@ -27,9 +26,9 @@ func (c *Checker) FindHostsBehindRouter(ctx context.Context, hosts []netip.Addr)
 			continue
 		}
 		// An error means that there is no route.
-		if routes, _ := netlink.RouteGet(host.AsSlice()); len(routes) > 0 && routes[0].LinkIndex == own.Index && routes[0].Gw != nil {
-			router, _ := netip.AddrFromSlice(routes[0].Gw)
-			suspects, routers = append(suspects, host), append(routers, router.Unmap())
+		route, _ := nl.FindRoute(host, nil)
+		if route.LinkIndex == own.Index && route.Gateway.BitLen() == host.BitLen() {
+			suspects, routers = append(suspects, host), append(routers, route.Gateway)
 		}
 	}
 	if len(suspects) == 0 {

@@ -65,7 +65,7 @@ func (c *Checker) FindMismatch(ctx context.Context, vips []netip.Prefix) (*Misma
 	// Asking for a tentative address would make its duplicate address detection fail. A virtual
 	// address that other software has put on an interface shows no network.
 	addrs = slices.DeleteFunc(addrs, func(a netlink.Addr) bool {
-		return a.Flags&unix.IFA_F_TENTATIVE != 0 || !isNetwork(prefixOf(a)) || anyContains(vips, prefixOf(a).Addr())
+		return a.Flags&unix.IFA_F_TENTATIVE != 0 || !isNetwork(nl.PrefixOf(a.IPNet)) || anyContains(vips, nl.PrefixOf(a.IPNet).Addr())
 	})
 	for _, v := range outside {
 		if m := c.findOnOtherLAN(ctx, own, addrs, v.Addr()); m != nil {
@@ -80,7 +80,7 @@ func (c *Checker) FindMismatch(ctx context.Context, vips []netip.Prefix) (*Misma
 func (c *Checker) findOnOtherLAN(ctx context.Context, own netlink.Link, addrs []netlink.Addr, vip netip.Addr) (m *Mismatch) {
 	var asked []int
 	for _, a := range addrs {
-		p := prefixOf(a)
+		p := nl.PrefixOf(a.IPNet)
 		if !p.Contains(vip) || slices.Contains(asked, a.LinkIndex) {
 			continue
 		}
@@ -143,10 +143,4 @@ func isNetwork(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() && !p.Is
 
 func anyContains(all []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
-func prefixOf(a netlink.Addr) netip.Prefix {
-	ip, _ := netip.AddrFromSlice(a.IP)
-	bits, _ := a.Mask.Size()
-	return netip.PrefixFrom(ip.Unmap(), bits)
 }

@@ -62,12 +62,7 @@ func openSockets(ifi *net.Interface) (*sockets, error) {
 }
 
 // openARP opens a socket for the replies to this host, so that a busy LAN does not wake the engine.
-func (s *sockets) openARP() error {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return err
-	}
-	s.arpFD = fd
+func (s *sockets) openARP() (err error) {
 	program := append(sock.DropOtherVLANs(s.ifindex),
 		bpf.LoadExtension{Num: bpf.ExtType},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_HOST, SkipTrue: 3},
@@ -76,9 +71,8 @@ func (s *sockets) openARP() error {
 		bpf.RetConstant{Val: arpFrameLen},
 		bpf.RetConstant{Val: 0},
 	)
-	return errors.Join(
-		sock.AttachFilter(fd, program...),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ARP), Ifindex: s.ifindex}))
+	s.arpFD, err = sock.PacketSocket{Ifindex: s.ifindex, EtherType: unix.ETH_P_ARP, Filter: program}.Open()
+	return err
 }
 
 // openND opens an ICMPv6 socket, for which the kernel chooses the source and checks the checksums.
@@ -113,7 +107,7 @@ func (s *sockets) send(to target, ownIPv4 [4]byte) {
 	// A solicitation to the host's group comes from the link-local address, and so never from a
 	// virtual one. Its answer always names the host's MAC.
 	host := to.addr.As16()
-	group := [16]byte{0: 0xff, 1: 0x02, 11: 0x01, 12: 0xff, 13: host[13], 14: host[14], 15: host[15]}
+	group := sock.SolicitedNodeGroup(to.addr).As16()
 	message := append(s.buf[:0], neighbourSolicitation, 0, 0, 0, 0, 0, 0, 0)
 	message = append(message, host[:]...)
 	message = append(message, ndOptionSourceMAC, 1)

@@ -289,7 +289,7 @@ func probeIPVS() (is string, err error) {
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	info, err := c.Info()
-	if slots := tablesize.MaxBuckets(info); err == nil && tablesize.IsSmall(slots) {
+	if slots := tablesize.MaxBuckets(info.TableSize); err == nil && tablesize.IsSmall(slots) {
 		return fmt.Sprintf("yes, with a hash table of only %d slots: %s", slots, tablesize.AdviseGrowth(slots)), nil
 	}
 	return "yes", err

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,23 +18,25 @@ import (
 // A kernel that schedules connections from their middle is refused, and the error names the
 // sysctl. A kernel without IPVS, or with both sysctls off, is accepted.
 func TestSloppySchedulingIsRefused(t *testing.T) {
-	dir := t.TempDir()
-	if err := requireSloppyModeOff(dir); err != nil {
+	valueByKey := map[string]string{}
+	read := func(key string) (string, error) {
+		if value, has := valueByKey[key]; has {
+			return value, nil
+		}
+		return "", os.ErrNotExist
+	}
+	if err := requireSloppyModeOff(read); err != nil {
 		t.Errorf("without IPVS: %v", err)
 	}
-	set := func(name, value string) {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(value+"\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	set := func(name, value string) { valueByKey["net/ipv4/vs/"+name] = value }
 	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
 		set("sloppy_tcp", "0")
 		set("sloppy_sctp", "0")
-		if err := requireSloppyModeOff(dir); err != nil {
+		if err := requireSloppyModeOff(read); err != nil {
 			t.Errorf("both 0: %v", err)
 		}
 		set(name, "1")
-		err := requireSloppyModeOff(dir)
+		err := requireSloppyModeOff(read)
 		if !config.IsNotReady(err) || !strings.Contains(err.Error(), "net.ipv4.vs."+name+" = 1") {
 			t.Errorf("%s = 1: %v", name, err)
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/daemon/checklist"
+	"saru/internal/kernel/nftable"
 	"saru/internal/saru/firewall"
 	"saru/internal/saru/settings"
 )
@@ -48,13 +49,10 @@ func listDaemonPorts(openings []firewall.Opening) (all []daemonPort) {
 // warnOfClosedPorts names the chains whose rules drop the daemons' own ports. If the rules cannot
 // be read, listDroppingFirewallRules says so.
 func warnOfClosedPorts(l *checklist.List, openings []firewall.Opening) {
-	c, err := nftables.New()
-	if err != nil {
-		return
-	}
-	chains, _ := c.ListChains()
+	c := new(nftables.Conn)
+	chains, _ := nftable.ListForeignChains(c, settings.TablePrefix)
 	for _, ch := range chains {
-		if !isForeignInputChain(ch) {
+		if !isIPv4InputChain(ch) {
 			continue
 		}
 		rules, _ := c.GetRules(ch.Table, ch)
@@ -65,17 +63,16 @@ func warnOfClosedPorts(l *checklist.List, openings []firewall.Opening) {
 	}
 }
 
-// isForeignInputChain reports whether ch is another program's input chain for IPv4, which the
-// daemons use.
-func isForeignInputChain(ch *nftables.Chain) bool {
-	return ch.Table != nil && ch.Hooknum != nil && *ch.Hooknum == *nftables.ChainHookInput && !strings.HasPrefix(ch.Table.Name, settings.TablePrefix) &&
-		(ch.Table.Family == nftables.TableFamilyINet || ch.Table.Family == nftables.TableFamilyIPv4)
+// isIPv4InputChain reports whether the daemons' packets, which are IPv4, pass ch on their way in.
+func isIPv4InputChain(ch *nftables.Chain) bool {
+	seesIPv4 := ch.Table.Family == nftables.TableFamilyINet || ch.Table.Family == nftables.TableFamilyIPv4
+	return seesIPv4 && nftable.HasHook(ch, nftables.ChainHookInput)
 }
 
 // findClosedPorts describes the daemons' ports that a chain's rules are certain to drop. A port
 // counts as open if any earlier rule may accept it or jump elsewhere.
 func findClosedPorts(c *nftables.Conn, ch *nftables.Chain, rules []*nftables.Rule, openings []firewall.Opening) (closed []string) {
-	if !isForeignInputChain(ch) {
+	if !isIPv4InputChain(ch) {
 		return nil
 	}
 	elementsBySet := map[string][]nftables.SetElement{}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,8 @@ import (
 	"saru/health"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
+	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/firewall"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -40,10 +41,10 @@ func PlanFirewall(ctx context.Context, cfg *settings.Config) (*firewall.Plan, er
 }
 
 func (d *daemonSet) planFirewall() *firewall.Plan {
-	// Without IPVS the file is missing, and the sysctl will start as 0.
-	conntrack, _ := os.ReadFile(ipvsSysctlDir + "/conntrack")
 	director := &firewall.Director{
-		Saru: d.saru, Syncd: d.syncd, Checkd: d.checkdEndpoints, Services: d.configuredServices(), IPVSUsesConntrack: string(conntrack) == "1\n",
+		Saru: d.saru, Syncd: d.syncd, Checkd: d.checkdEndpoints, Services: d.configuredServices(),
+		// Without IPVS the sysctl is missing, and will start as 0.
+		IPVSUsesConntrack: sysctl.Value(sysctl.IPVS+"conntrack") == "1",
 	}
 	var gaps []string
 	var err error
@@ -126,22 +127,18 @@ func readIPVSServices() (all []health.Service, _ error) {
 // and those that close a daemon's port. Other chains, such as a list of banned hosts, keep their
 // effect on clients.
 func addDroppingChains(plan *firewall.Plan) error {
-	c, err := nftables.New()
+	c := new(nftables.Conn)
+	chains, err := nftable.ListForeignChains(c, settings.TablePrefix)
 	if err != nil {
 		return err
 	}
-	chains, err := c.ListChains()
-	if err != nil {
-		return err
-	}
-	families := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}
 	hooks := map[nftables.ChainHook]firewall.Hook{*nftables.ChainHookInput: firewall.Input, *nftables.ChainHookForward: firewall.Forward, *nftables.ChainHookOutput: firewall.Output}
 	for _, ch := range chains {
-		if ch.Table == nil || ch.Hooknum == nil || families[ch.Table.Family] == "" || hooks[*ch.Hooknum] == "" || strings.HasPrefix(ch.Table.Name, settings.TablePrefix) {
+		if ch.Hooknum == nil || hooks[*ch.Hooknum] == "" || !nftable.HasIPFamily(ch.Table) {
 			continue
 		}
-		found := firewall.Chain{Family: families[ch.Table.Family], Table: ch.Table.Name, Name: ch.Name, Hook: hooks[*ch.Hooknum]}
-		if ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop {
+		found := firewall.Chain{Family: nftable.FamilyName(ch.Table), Table: ch.Table.Name, Name: ch.Name, Hook: hooks[*ch.Hooknum]}
+		if nftable.DropsByPolicy(ch) {
 			plan.DroppingChains = append(plan.DroppingChains, found)
 			continue
 		}

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"saru/internal/config"
 	"saru/internal/kernel/claimfilter"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 	"saru/partition/bpf"
@@ -113,7 +113,7 @@ func requireIPVS(s *settings.Share) error {
 		return nil
 	}
 	// In mode routed it depends on the services whether sloppy mode does harm.
-	if err := requireSloppyModeOff(ipvsSysctlDir); err != nil && !s.Mode.IsRouted() {
+	if err := requireSloppyModeOff(sysctl.Read); err != nil && !s.Mode.IsRouted() {
 		return err
 	}
 	if err := requireIPForwarding(s); err != nil {
@@ -129,17 +129,13 @@ func requireIPVS(s *settings.Share) error {
 	return c.Close()
 }
 
-// ipvsSysctlDir is the folder with the sysctls of IPVS in this network namespace.
-const ipvsSysctlDir = "/proc/sys/net/ipv4/vs"
-
 // requireSloppyModeOff refuses a kernel that schedules packets from the middle of a connection. A
 // director that does not know the connection yet would give it to another real server, whose
 // reset would end it.
-func requireSloppyModeOff(sysctls string) error {
+func requireSloppyModeOff(readSysctl func(key string) (string, error)) error {
 	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
-		// If IPVS is not loaded yet, the file is missing, and the sysctl will start as 0.
-		b, err := os.ReadFile(filepath.Join(sysctls, name))
-		if v := strings.TrimSpace(string(b)); err == nil && v != "0" {
+		// If IPVS is not loaded yet, the sysctl is missing, and will start as 0.
+		if v, err := readSysctl(sysctl.IPVS + name); err == nil && v != "0" {
 			return config.NotReadyf("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
 		}
 	}
@@ -155,11 +151,11 @@ func requireIPForwarding(s *settings.Share) error {
 	if s.RealServerSide.GatewayAddr.Is6() {
 		key = "net/ipv6/conf/all/forwarding"
 	}
-	b, err := os.ReadFile("/proc/sys/" + key)
+	value, err := sysctl.Read(key)
 	if err != nil {
 		return fmt.Errorf("share.inside: %w", err)
 	}
-	if strings.TrimSpace(string(b)) == "0" {
+	if value == "0" {
 		return config.NotReadyf("share.inside: %s = 0, so the kernel drops real servers' replies; set it to 1", strings.ReplaceAll(key, "/", "."))
 	}
 	return nil

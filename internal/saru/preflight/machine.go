@@ -9,13 +9,13 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
 	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 )
@@ -93,16 +93,16 @@ func requireInterfaceUp(device string) error {
 
 // requireIPv6 returns an error if an address needs IPv6, and the LAN interface or lo lacks it.
 func (l *lanAddresses) requireIPv6() error {
-	const sysctls = "/proc/sys/net/ipv6/conf/"
+	const sysctls = "net/ipv6/conf/"
 	i := slices.IndexFunc(l.vips, func(v netip.Prefix) bool { return v.Addr().Is6() })
 	if i < 0 {
 		return nil
 	}
-	if _, err := os.Stat(sysctls); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(sysctl.Path(sysctls)); errors.Is(err, fs.ErrNotExist) {
 		return config.NotReadyf("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", l.configKey, settings.VIPText(l.vips[i]))
 	}
 	for _, device := range []string{"lo", l.device} {
-		if b, err := os.ReadFile(sysctls + device + "/disable_ipv6"); err == nil && strings.TrimSpace(string(b)) != "0" {
+		if sysctl.IsOn(sysctls + device + "/disable_ipv6") {
 			return config.NotReadyf("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", l.configKey, settings.VIPText(l.vips[i]), device)
 		}
 	}
@@ -157,9 +157,7 @@ func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err 
 	hasOwn := map[int]bool{}
 	shared := map[netip.Prefix][]int{}
 	for _, a := range addrs {
-		ip, _ := netip.AddrFromSlice(a.IP)
-		bits, _ := a.Mask.Size()
-		p := netip.PrefixFrom(ip.Unmap(), bits)
+		p := nl.PrefixOf(a.IPNet)
 		if addedBySaru[p.Addr()] {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"saru/internal/kernel/nftable"
 	"saru/internal/saru/settings"
 )
 
@@ -50,15 +51,12 @@ func digestFirewall() (digest string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, conn.CloseLasting()) }()
-	chains, err := conn.ListChains()
+	chains, err := nftable.ListForeignChains(conn, settings.TablePrefix)
 	if err != nil {
 		return "", err
 	}
 	hash := sha256.New()
 	for _, chain := range chains {
-		if chain.Table == nil || strings.HasPrefix(chain.Table.Name, settings.TablePrefix) {
-			continue
-		}
 		if err := writeChain(hash, conn, chain); err != nil {
 			return "", fmt.Errorf("chain %s: %w", chain.Name, err)
 		}

@@ -3,7 +3,6 @@ package prober
 import (
 	"cmp"
 	"context"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -11,10 +10,9 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
-	"golang.org/x/sys/unix"
 
 	"saru/internal/base/task"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/probe"
 )
 
@@ -82,7 +80,7 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 			continue
 		}
 		index := link.Attrs().Index
-		router4, router6 := findNextHop(index, exampleClientIPv4), findNextHop(index, exampleClientIPv6)
+		router4, router6 := findRouter(index, exampleClientIPv4), findRouter(index, exampleClientIPv6)
 		hosts := slices.DeleteFunc([]netip.Addr{router4, router6}, func(a netip.Addr) bool { return !a.IsValid() })
 		if alone {
 			// Replace the list only if the kernel still knows some neighbours, because it
@@ -114,7 +112,7 @@ func FindLANHosts(device string) (routers, neighbours []netip.Addr) {
 		return nil, nil
 	}
 	index := link.Attrs().Index
-	routers = []netip.Addr{findNextHop(index, exampleClientIPv4), findNextHop(index, exampleClientIPv6)}
+	routers = []netip.Addr{findRouter(index, exampleClientIPv4), findRouter(index, exampleClientIPv6)}
 	return slices.DeleteFunc(routers, func(a netip.Addr) bool { return !a.IsValid() }), recentNeighbours(index)
 }
 
@@ -125,45 +123,24 @@ func ListNeighbourMACs(device string) map[netip.Addr]string {
 		return nil
 	}
 	macByAddr := map[netip.Addr]string{}
-	for _, e := range neighbourTable(link.Attrs().Index) {
-		macByAddr[addrOfIP(e.IP)] = e.HardwareAddr.String()
+	for _, e := range nl.ListNeighbours(link.Attrs().Index) {
+		macByAddr[nl.AddrOf(e.IP)] = e.HardwareAddr.String()
 	}
 	return macByAddr
 }
 
 // Addresses for documentation (RFC 5737, RFC 3849) stand for clients when the default route
 // is looked up. Nothing is sent to them.
-var exampleClientIPv4, exampleClientIPv6 = net.ParseIP("203.0.113.255"), net.ParseIP("2001:db8:ffff:ffff::")
+var exampleClientIPv4, exampleClientIPv6 = netip.MustParseAddr("203.0.113.255"), netip.MustParseAddr("2001:db8:ffff:ffff::")
 
-// findNextHop returns the next hop to an address, if it is on the interface with that index.
-func findNextHop(index int, to net.IP) netip.Addr {
-	routes, err := netlink.RouteGet(to)
-	if err != nil || len(routes) == 0 || routes[0].LinkIndex != index {
+// findRouter returns the gateway to an address, if the gateway has the address's family and is on
+// the interface with that index.
+func findRouter(index int, to netip.Addr) netip.Addr {
+	route, err := nl.FindRoute(to, nil)
+	if err != nil || route.LinkIndex != index || route.Gateway.Is4() != to.Is4() {
 		return netip.Addr{}
 	}
-	return addrOfIP(routes[0].Gw)
-}
-
-func addrOfIP(ip net.IP) netip.Addr {
-	a, _ := netip.AddrFromSlice(ip)
-	return a.Unmap()
-}
-
-// neighbourTable returns the kernel's entries of an interface that have a MAC. NDA_IFINDEX
-// makes the kernel leave out those of other interfaces (net/core/neighbour.c,
-// neigh_ifindex_filtered). netlink.NeighList would fetch them all.
-func neighbourTable(index int) (entries []netlink.Neigh) {
-	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
-	req.AddData(&netlink.Ndmsg{})
-	req.AddData(nl.NewRtAttr(unix.NDA_IFINDEX, nl.Uint32Attr(uint32(index))))
-	// If the dump is interrupted, the part that arrived is enough.
-	msgs, _ := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
-	for _, m := range msgs {
-		if e, err := netlink.NeighDeserialize(m); err == nil && len(e.HardwareAddr) == 6 {
-			entries = append(entries, *e)
-		}
-	}
-	return entries
+	return route.Gateway
 }
 
 // isStaticNeighbour reports whether an operator or a routing daemon made an entry. saru leaves
@@ -174,10 +151,10 @@ func isStaticNeighbour(e netlink.Neigh) bool {
 
 // recentNeighbours returns the neighbours that answered most recently.
 func recentNeighbours(index int) (addrs []netip.Addr) {
-	all := slices.DeleteFunc(neighbourTable(index), isStaticNeighbour)
+	all := slices.DeleteFunc(nl.ListNeighbours(index), isStaticNeighbour)
 	slices.SortFunc(all, func(a, b netlink.Neigh) int { return cmp.Compare(a.Confirmed, b.Confirmed) })
 	for _, e := range all[:min(len(all), maxLearntNeighbours)] {
-		addrs = append(addrs, addrOfIP(e.IP))
+		addrs = append(addrs, nl.AddrOf(e.IP))
 	}
 	return addrs
 }
@@ -189,10 +166,10 @@ func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs
 	if len(hosts) == 0 {
 		return nil, false
 	}
-	table := neighbourTable(index)
+	table := nl.ListNeighbours(index)
 	for _, a := range hosts {
 		e := netlink.Neigh{LinkIndex: index, IP: a.AsSlice(), Flags: netlink.NTF_USE}
-		if i := slices.IndexFunc(table, func(e netlink.Neigh) bool { return addrOfIP(e.IP) == a }); i >= 0 {
+		if i := slices.IndexFunc(table, func(e netlink.Neigh) bool { return nl.AddrOf(e.IP) == a }); i >= 0 {
 			if isStaticNeighbour(table[i]) {
 				continue
 			}
@@ -205,8 +182,8 @@ func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs
 	}
 	task.Pause(ctx, neighbourTimeout)
 	macs = map[netip.Addr][6]byte{}
-	for _, e := range neighbourTable(index) {
-		if a := addrOfIP(e.IP); slices.Contains(hosts, a) && (isStaticNeighbour(e) || e.State == netlink.NUD_REACHABLE) {
+	for _, e := range nl.ListNeighbours(index) {
+		if a := nl.AddrOf(e.IP); slices.Contains(hosts, a) && (isStaticNeighbour(e) || e.State == netlink.NUD_REACHABLE) {
 			macs[a], answered = [6]byte(e.HardwareAddr), answered || !isStaticNeighbour(e)
 		}
 	}

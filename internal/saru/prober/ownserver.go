@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/nftables"
 
+	"saru/internal/kernel/nftable"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/probe"
 )
@@ -129,9 +130,9 @@ func hasNATRules() bool {
 			return true
 		}
 	}
-	chains, err := new(nftables.Conn).ListChains()
+	chains, err := nftable.ListChains(new(nftables.Conn))
 	return err != nil || slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
-		return c.Type == nftables.ChainTypeNAT && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookPrerouting
+		return c.Type == nftables.ChainTypeNAT && nftable.HasHook(c, nftables.ChainHookPrerouting)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
+	"saru/internal/kernel/sock"
 	"saru/partition"
 )
 
@@ -49,7 +50,7 @@ func (s *segment) appendFrame(b []byte) []byte {
 		ip := len(b)
 		b = append(b, 0x45, 0, 0, ipv4HeaderSize+tcpHeaderSize, 0, 0, 0x40, 0, probeTTL, partition.TCP, 0, 0)
 		b = append(append(b, src...), dst...)
-		binary.BigEndian.PutUint16(b[ip+10:], checksum(0, b[ip:]))
+		binary.BigEndian.PutUint16(b[ip+10:], sock.Checksum(0, b[ip:]))
 	} else {
 		b = binary.BigEndian.AppendUint16(b, etherTypeIPv6)
 		b = append(b, 0x60, 0, 0, 0, 0, tcpHeaderSize, partition.TCP, probeTTL)
@@ -61,25 +62,8 @@ func (s *segment) appendFrame(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, s.seq)
 	b = binary.BigEndian.AppendUint32(b, s.ack)
 	b = append(b, tcpHeaderSize/4<<4, s.flags, 0xfa, 0xf0, 0, 0, 0, 0)
-	pseudo := partition.TCP + tcpHeaderSize + sumWords(src) + sumWords(dst)
-	binary.BigEndian.PutUint16(b[tcp+16:], checksum(pseudo, b[tcp:]))
+	binary.BigEndian.PutUint16(b[tcp+16:], sock.Checksum(partition.TCP+tcpHeaderSize, src, dst, b[tcp:]))
 	return b
-}
-
-func sumWords(b []byte) (n uint32) {
-	for ; len(b) >= 2; b = b[2:] {
-		n += uint32(binary.BigEndian.Uint16(b))
-	}
-	return n
-}
-
-// checksum returns the Internet checksum (RFC 1071) of an even number of bytes.
-func checksum(start uint32, b []byte) uint16 {
-	n := start + sumWords(b)
-	for n>>16 != 0 {
-		n = n>>16 + n&0xffff
-	}
-	return ^uint16(n)
 }
 
 // parseFrame parses a frame with a TCP segment. ok is false for any other frame. It does not

@@ -112,36 +112,39 @@ func (b *probeBatch) listen(device string, to netip.Addr) error {
 	if b.stack != nil {
 		return b.listenOnAllInterfaces(to)
 	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	ifindex, err := findInterfaceIndex(device)
+	if err != nil {
+		return err
+	}
+	b.linkAddr = unix.SockaddrLinklayer{Ifindex: ifindex, Halen: 6}
+	_, etherType := familyAndEtherTypeOf(to)
+	filter := append(sock.DropOtherVLANs(ifindex), tcpFilterFor(to, ethernetHeaderSize)...)
+	fd, err := sock.PacketSocket{Ifindex: ifindex, EtherType: etherType, Filter: filter, IgnoresOutgoing: true}.Open()
 	if err != nil {
 		return err
 	}
 	b.fds = append(b.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
-	ifr, err := unix.NewIfreq(device)
-	if err != nil {
-		return err
-	}
-	if err := unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, ifr); err != nil {
-		return err
-	}
-	b.linkAddr = unix.SockaddrLinklayer{Ifindex: int(ifr.Uint32()), Halen: 6}
-	proto := uint16(etherTypeIPv6)
-	if to.Is4() {
-		proto = etherTypeIPv4
-	}
-	err = errors.Join(
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(b.linkAddr.Ifindex), tcpFilterFor(to, ethernetHeaderSize)...)...),
-		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: b.linkAddr.Ifindex}))
-	if err != nil {
-		return err
-	}
 	name, err := unix.Getsockname(fd)
 	if at, ok := name.(*unix.SockaddrLinklayer); ok && at.Halen == 6 {
 		b.ownMAC = [6]byte(at.Addr[:6])
 		return nil
 	}
 	return errors.Join(err, errNotEthernet)
+}
+
+// findInterfaceIndex uses an ioctl, which unlike netlink does not wait for the kernel's lock RTNL.
+func findInterfaceIndex(device string) (int, error) {
+	request, err := unix.NewIfreq(device)
+	if err != nil {
+		return 0, err
+	}
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(fd)
+	err = unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, request)
+	return int(request.Uint32()), err
 }
 
 var errNotEthernet = errors.New("not an Ethernet interface")

@@ -31,15 +31,12 @@ func (b *probeBatch) listenOnAllInterfaces(to netip.Addr) error {
 		b.stack.fdByFamily = map[int]int{}
 	}
 	b.stack.fdByFamily[family] = raw
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	fd, err := sock.PacketSocket{EtherType: etherType, Filter: tcpFilterFor(to, 0), OmitsLinkHeader: true}.Open()
 	if err != nil {
 		return err
 	}
 	b.fds = append(b.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
-	if err := sock.AttachFilter(fd, tcpFilterFor(to, 0)...); err != nil {
-		return err
-	}
-	return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(etherType)})
+	return nil
 }
 
 func (s *ownStack) send(to netip.Addr, packet []byte) error {

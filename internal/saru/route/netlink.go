@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sysctl"
 )
 
 const (
@@ -131,13 +131,6 @@ func deleteDummy(name string) (deleted bool, err error) {
 	return true, nil
 }
 
-func familyOf(p netip.Prefix) byte {
-	if p.Addr().Is4() {
-		return unix.AF_INET
-	}
-	return unix.AF_INET6
-}
-
 // An address is what the kernel has of one address, besides its prefix.
 type address struct {
 	lifetime time.Duration
@@ -177,7 +170,7 @@ func encodeAddress(index int, p netip.Prefix, a address) []byte {
 		// section 5, rule 3). All directors have it, so it skips duplicate address detection.
 		preferred, flags = 0, unix.IFA_F_NODAD
 	}
-	body := nl.AppendAttr(addressHeader(familyOf(p), p.Bits(), index), unix.IFA_LOCAL, p.Addr().AsSlice()...)
+	body := nl.AppendAttr(addressHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), index), unix.IFA_LOCAL, p.Addr().AsSlice()...)
 	body = nl.AppendUint32(body, unix.IFA_FLAGS, flags)
 	body = nl.AppendUint32(body, unix.IFA_RT_PRIORITY, a.metric)
 	return nl.AppendUint32(body, unix.IFA_CACHEINFO, preferred, valid, 0, 0)
@@ -213,7 +206,7 @@ func (c kernelConn) setAddress(device string, index int, p netip.Prefix, a addre
 	body := encodeAddress(index, p, a)
 	_, err := c.request(unix.RTM_NEWADDR, netlink.Acknowledge|netlink.Create|netlink.Replace, body)
 	// A new interface inherits disable_ipv6 from the machine's default.
-	if errors.Is(err, unix.EACCES) && p.Addr().Is6() && os.WriteFile("/proc/sys/net/ipv6/conf/"+device+"/disable_ipv6", []byte("0"), 0) == nil {
+	if errors.Is(err, unix.EACCES) && p.Addr().Is6() && sysctl.Write("net/ipv6/conf/"+device+"/disable_ipv6", "0") == nil {
 		_, err = c.request(unix.RTM_NEWADDR, netlink.Acknowledge|netlink.Create|netlink.Replace, body)
 	}
 	if err != nil {
@@ -223,7 +216,7 @@ func (c kernelConn) setAddress(device string, index int, p netip.Prefix, a addre
 }
 
 func (c kernelConn) deleteAddress(device string, index int, p netip.Prefix) error {
-	body := nl.AppendAttr(addressHeader(familyOf(p), p.Bits(), index), unix.IFA_ADDRESS, p.Addr().AsSlice()...)
+	body := nl.AppendAttr(addressHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), index), unix.IFA_ADDRESS, p.Addr().AsSlice()...)
 	if p.Addr().Is4() {
 		// Without this the kernel deletes the first address of that network (inet_rtm_deladdr).
 		body = nl.AppendAttr(body, unix.IFA_LOCAL, p.Addr().AsSlice()...)
@@ -262,7 +255,7 @@ func (c kernelConn) listLocalRoutes() (map[netip.Prefix]bool, error) {
 // changeLocalRoute adds or deletes a local route. It is on lo, because the kernel deletes an
 // interface's routes with its last IPv4 address. A new route goes before equal ones.
 func (c kernelConn) changeLocalRoute(p netip.Prefix, add bool) error {
-	body := nl.AppendAttr(localRouteHeader(familyOf(p), p.Bits(), unix.RT_SCOPE_HOST), unix.RTA_DST, p.Addr().AsSlice()...)
+	body := nl.AppendAttr(localRouteHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), unix.RT_SCOPE_HOST), unix.RTA_DST, p.Addr().AsSlice()...)
 	body = nl.AppendUint32(body, unix.RTA_OIF, loopbackIndex)
 	if add {
 		if _, err := c.request(unix.RTM_NEWROUTE, netlink.Acknowledge|netlink.Create, body); err != nil && !errors.Is(err, unix.EEXIST) {

@@ -18,9 +18,7 @@ func FindStrayAddress(vips []netip.Prefix) (stray netip.Prefix, device string, e
 	}
 	nameByIndex, isVIP := map[int]string{}, prefixSet{}.add(vips)
 	for _, a := range addrs {
-		ip, _ := netip.AddrFromSlice(a.IP)
-		bits, _ := a.Mask.Size()
-		p := netip.PrefixFrom(ip.Unmap(), bits)
+		p := nl.PrefixOf(a.IPNet)
 		if !isVIP[p] {
 			continue
 		}

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"saru/conntable"
 	"saru/internal/base/task"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -49,11 +48,7 @@ func ReadRoutedServices() (all []RoutedService, err error) {
 
 // ReadSloppyMode reads the sysctls of this network namespace. They are off until IPVS is loaded.
 func ReadSloppyMode() SloppyMode {
-	isOn := func(name string) bool {
-		b, err := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
-		return err == nil && strings.TrimSpace(string(b)) != "0"
-	}
-	return SloppyMode{TCP: isOn("sloppy_tcp"), SCTP: isOn("sloppy_sctp")}
+	return SloppyMode{TCP: sysctl.IsOn(sysctl.IPVS + "sloppy_tcp"), SCTP: sysctl.IsOn(sysctl.IPVS + "sloppy_sctp")}
 }
 
 // WatchRoutedRules reports the services in IPVS that break a rule of mode routed, until ctx ends.

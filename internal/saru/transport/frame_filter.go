@@ -20,10 +20,10 @@ const packetTypeHost = 0
 // other shares of the largest cluster, and for some restarts.
 const maxIgnoredSenders = membership.MaxNodes * settings.MaxShares
 
-// attachFrameFilter makes a packet socket receive only frames to mac or to the interface's own
+// frameFilter returns a socket filter that accepts only frames to mac or to the interface's own
 // MAC. The socket would otherwise get other shares' frames too. The filter also drops the
 // frames that the ignored senders have sealed.
-func attachFrameFilter(fd, ifindex int, mac net.HardwareAddr, ignored []seal.BootID) error {
+func frameFilter(ifindex int, mac net.HardwareAddr, ignored []seal.BootID) []bpf.Instruction {
 	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadExtension{Num: bpf.ExtType},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: packetTypeHost, SkipTrue: 5},
@@ -46,5 +46,5 @@ func attachFrameFilter(fd, ifindex int, mac net.HardwareAddr, ignored []seal.Boo
 			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(boot[4:]), SkipTrue: 1},
 			bpf.RetConstant{Val: 0})
 	}
-	return sock.AttachFilter(fd, append(program, bpf.RetConstant{Val: 1 << 16})...)
+	return append(program, bpf.RetConstant{Val: 1 << 16})
 }

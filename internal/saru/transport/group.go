@@ -11,6 +11,7 @@ import (
 
 	"saru/internal/base/limit"
 	"saru/internal/desired"
+	"saru/internal/kernel/nl"
 )
 
 // A MulticastMembership is a path's multicast membership, as a desired.Object. The kernel ends the
@@ -79,12 +80,12 @@ func (m *MulticastMembership) Restore() error {
 
 // interfaceIndexOfAddr returns the index of the interface that has an address, 0 if none has.
 func interfaceIndexOfAddr(a netip.Addr) (index int, err error) {
-	routes, err := netlink.RouteGetWithOptions(a.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
+	route, err := nl.FindRoute(a, &netlink.RouteGetOptions{FIBMatch: true})
 	if limit.IsResourceExhausted(err) {
 		return 0, fmt.Errorf("ask for the interface of %v: %w", a, err)
 	}
-	if err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL {
+	if !route.IsLocal {
 		return 0, nil
 	}
-	return routes[0].LinkIndex, nil
+	return route.LinkIndex, nil
 }

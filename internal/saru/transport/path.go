@@ -112,25 +112,16 @@ func OpenHeartbeatFramePath(ifi *net.Interface, mac net.HardwareAddr, keys *seal
 
 // OpenFramePath is like OpenHeartbeatFramePath, for any Ethernet type and sealer.
 func OpenFramePath(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, sealer *seal.Sealer) (*Path, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	socket := sock.PacketSocket{Ifindex: ifi.Index, EtherType: etherType, Filter: frameFilter(ifi.Index, mac, nil), IgnoresOutgoing: true}
+	if mac[0]&1 == 0 {
+		socket.ExtraMAC = mac
+	}
+	fd, err := socket.Open()
 	if err != nil {
 		return nil, fmt.Errorf("heartbeat frames on %s: %w", ifi.Name, err)
 	}
 	var address [8]byte
 	copy(address[:], mac)
-	err = errors.Join(
-		attachFrameFilter(fd, ifi.Index, mac, nil),
-		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(etherType), Ifindex: ifi.Index}))
-	if mac[0]&1 == 0 {
-		err = errors.Join(err, unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &unix.PacketMreq{
-			Ifindex: int32(ifi.Index), Type: unix.PACKET_MR_UNICAST, Alen: 6, Address: address,
-		}))
-	}
-	if err != nil {
-		unix.Close(fd)
-		return nil, fmt.Errorf("heartbeat frames on %s: %w", ifi.Name, err)
-	}
 	frame := append([]byte(nil), mac...)
 	frame = append(frame, ifi.HardwareAddr...)
 	frame = binary.BigEndian.AppendUint16(frame, etherType)
@@ -256,6 +247,6 @@ func (p *Path) IgnoreSender(sender seal.BootID) {
 	// Attach the filter without ignored senders first, to make room: the kernel counts the old
 	// filter against net.core.optmem_max until it has accepted the new one. If it refuses the
 	// full filter, the other shares' frames are merely decrypted in vain.
-	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.EthernetHeader[:6], nil)
-	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.EthernetHeader[:6], p.ignoredSenders)
+	_ = sock.AttachFilter(p.FD, frameFilter(int(p.linkAddr.Ifindex), p.EthernetHeader[:6], nil)...)
+	_ = sock.AttachFilter(p.FD, frameFilter(int(p.linkAddr.Ifindex), p.EthernetHeader[:6], p.ignoredSenders)...)
 }

@@ -42,7 +42,7 @@ func Check(l *checklist.List, s *settings.Settings, isThorough bool) error {
 		return err
 	}
 	l.Detailf("IPVS", "yes, version %d.%d.%d", info.Major, info.Minor, info.Patch)
-	add, slots := l.Detailf, tablesize.MaxBuckets(info)
+	add, slots := l.Detailf, tablesize.MaxBuckets(info.TableSize)
 	if tablesize.IsSmall(slots) {
 		add = l.Warnf
 	}

@@ -3,12 +3,12 @@ package source
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
 )
 
@@ -224,7 +224,4 @@ func (i *portIndex) ftpWarnings() []string {
 
 // noPortIsPrivileged reports whether the kernel takes every port for an FTP data port,
 // and so port 0 as well. Container runtimes often set it up that way.
-func noPortIsPrivileged() bool {
-	text, err := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start")
-	return err == nil && strings.TrimSpace(string(text)) == "0"
-}
+func noPortIsPrivileged() bool { return sysctl.IsOff("net/ipv4/ip_unprivileged_port_start") }

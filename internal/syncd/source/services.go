@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"math/bits"
 	"net/netip"
-	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/kernel/tablesize"
 	"saru/ipvs"
 	"saru/syncproto/peer"
@@ -90,17 +90,12 @@ func (l serviceLister) Services() (Services, error) {
 	}
 	// An unreadable setting counts as the one that keeps more connections. drop_entry is 2
 	// while the defence is at work, and 3 if it always is (ip_vs_ctl.c, update_defense_level).
-	drops := readSysctl("drop_entry")
-	out.FlushesDeletedServers, out.DropsRandomEntries = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
+	drops := sysctl.Value(sysctl.IPVS + "drop_entry")
+	out.FlushesDeletedServers = !sysctl.IsOff(sysctl.IPVS + "expire_nodest_conn")
+	out.DropsRandomEntries = drops == "2" || drops == "3"
 	info, err := l.client.Info()
-	out.HashBuckets, out.MaxHashBuckets = int(info.TableSize), tablesize.MaxBuckets(info)
+	out.HashBuckets, out.MaxHashBuckets = int(info.TableSize), tablesize.MaxBuckets(info.TableSize)
 	return out, err
-}
-
-// readSysctl returns a setting below net.ipv4.vs, or "" if it cannot be read.
-func readSysctl(name string) string {
-	text, _ := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
-	return strings.TrimSpace(string(text))
 }
 
 func (l serviceLister) forEachService(fn func(*ipvs.Service, []ipvs.Dest)) error {

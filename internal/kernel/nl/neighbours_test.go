@@ -1,10 +1,11 @@
-package prober
+package nl_test
 
 import (
 	"os/exec"
 	"strings"
 	"testing"
 
+	"saru/internal/kernel/nl"
 	"saru/test/testnet"
 )
 
@@ -19,7 +20,7 @@ neigh add 10.8.0.1 lladdr 02:00:00:00:00:02 dev other
 		if err := ip.Run(); err != nil {
 			return err
 		}
-		if got := neighbourTable(77); len(got) != 1 || got[0].IP.String() != "10.9.0.1" {
+		if got := nl.ListNeighbours(77); len(got) != 1 || got[0].IP.String() != "10.9.0.1" {
 			t.Errorf("the neighbours of eth0 are %v, want 10.9.0.1 alone", got)
 		}
 		return nil

@@ -1,0 +1,43 @@
+package nftable
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+)
+
+// ListChains returns the chains of all programs. Each of them has its table.
+func ListChains(c *nftables.Conn) ([]*nftables.Chain, error) {
+	chains, err := c.ListChains()
+	return slices.DeleteFunc(chains, func(ch *nftables.Chain) bool { return ch.Table == nil }), err
+}
+
+// ListForeignChains returns the chains of the tables whose names do not begin with ownPrefix.
+func ListForeignChains(c *nftables.Conn, ownPrefix string) ([]*nftables.Chain, error) {
+	chains, err := ListChains(c)
+	return slices.DeleteFunc(chains, func(ch *nftables.Chain) bool { return strings.HasPrefix(ch.Table.Name, ownPrefix) }), err
+}
+
+var familyNames = map[nftables.TableFamily]string{
+	nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6",
+	nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge", nftables.TableFamilyARP: "arp",
+}
+
+// FamilyName returns the word of nft(8) for a table's family.
+func FamilyName(t *nftables.Table) string { return familyNames[t.Family] }
+
+// HasIPFamily reports whether a table's family is inet, ip or ip6.
+func HasIPFamily(t *nftables.Table) bool {
+	return t.Family == nftables.TableFamilyINet || t.Family == nftables.TableFamilyIPv4 || t.Family == nftables.TableFamilyIPv6
+}
+
+// HasHook reports whether ch is a base chain at that hook.
+func HasHook(ch *nftables.Chain, hook *nftables.ChainHook) bool {
+	return ch.Hooknum != nil && *ch.Hooknum == *hook
+}
+
+// DropsByPolicy reports whether ch drops the packets that none of its rules accepts.
+func DropsByPolicy(ch *nftables.Chain) bool {
+	return ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop
+}
