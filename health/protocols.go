@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"saru/internal/base/hexbytes"
 	"saru/internal/base/perlre"
+	"saru/internal/config"
 )
 
 // A Protocol holds the parameters of one kind of check: it is a pointer to one of the structs
@@ -92,14 +92,14 @@ func (s Step) validate() error {
 	case s.Reject != "" && s.Expect == "":
 		return errors.New("reject needs expect, which says how far to read")
 	}
-	if _, err := hexbytes.Parse(s.SendHex); err != nil {
+	if _, err := config.ParseHex(s.SendHex); err != nil {
 		return fmt.Errorf("send_hex: %w", err)
 	}
 	return cmp.Or(validateNotBothSet("send", s.Send, "send_hex", s.SendHex), validateExpectOrExpectHex(s.Expect, s.ExpectHex), validatePattern("reject", s.Reject))
 }
 
 func validateExpectOrExpectHex(text, digits string) error {
-	if _, err := hexbytes.ParsePrefix(digits); err != nil {
+	if _, err := config.ParseHexPrefix(digits); err != nil {
 		return fmt.Errorf("expect_hex: %w", err)
 	}
 	return cmp.Or(validateNotBothSet("expect", text, "expect_hex", digits), validatePattern("expect", text))

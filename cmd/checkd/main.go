@@ -18,14 +18,13 @@ import (
 
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
-	"saru/internal/daemon/buildinfo"
 	"saru/internal/daemon/cli"
 )
 
 // version is set by the linker, or else by init.
 var version string
 
-func init() { version = buildinfo.Version(version) }
+func init() { version = cli.Version(version) }
 
 const defaultConfigPath = "/etc/saru/checkd.toml"
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"saru/internal/daemon/buildinfo"
 	"saru/internal/daemon/cli"
 	"saru/internal/saru"
 	"saru/internal/saru/settings"
@@ -18,7 +17,7 @@ import (
 // version is set by the linker, or else by init.
 var version string
 
-func init() { version = buildinfo.Version(version) }
+func init() { version = cli.Version(version) }
 
 func main() { os.Exit(cli.Main(rootCommand())) }
 

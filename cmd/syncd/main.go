@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/daemon/buildinfo"
 	"saru/internal/daemon/cli"
 	"saru/internal/daemon/control"
 	"saru/internal/syncd"
@@ -24,7 +23,7 @@ import (
 // version is set by the linker, or else by init.
 var version string
 
-func init() { version = buildinfo.Version(version) }
+func init() { version = cli.Version(version) }
 
 func main() { os.Exit(cli.Main(rootCommand())) }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/health"
-	"saru/internal/base/hexbytes"
+	"saru/internal/config"
 )
 
 // The waits between two copies of a datagram are SIP's T1 and T2 (RFC 3261, section
@@ -80,6 +80,6 @@ func (s *session) sendUDPPayload(p *health.UDP, payload []byte) (net.Conn, error
 
 func (s *session) matchDatagram(p *health.UDP, answer []byte) error {
 	// The configuration was validated, so this cannot fail.
-	prefix, _ := hexbytes.ParsePrefix(p.ExpectHex)
+	prefix, _ := config.ParseHexPrefix(p.ExpectHex)
 	return cmp.Or(s.matchExpected(answer), matchPrefix(answer, prefix))
 }

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"saru/health"
-	"saru/internal/base/hexbytes"
 	"saru/internal/check/checkspec"
+	"saru/internal/config"
 )
 
 // secretEncodings returns the forms in which a secret may come back in an error.
@@ -95,7 +95,7 @@ func guessSecretsInSteps(steps []health.Step) (secrets []string) {
 	prompted := false
 	for _, step := range steps {
 		// The configuration was validated, so this cannot fail.
-		binary, _ := hexbytes.Parse(step.SendHex)
+		binary, _ := config.ParseHex(step.SendHex)
 		text := step.Send + string(binary)
 		words = append(words, guessSecretsInText(text)...)
 		if prompted {

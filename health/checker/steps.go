@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"saru/health"
-	"saru/internal/base/hexbytes"
+	"saru/internal/config"
 )
 
 // maxStepAnswerBytes is in bytes. It is small because an unfinished line is matched again
@@ -29,15 +29,15 @@ type dialogueStep struct {
 	bytesToSend []byte
 	// expectPattern and reject are nil if the step has no such pattern.
 	expectPattern, rejectPattern *health.Pattern
-	expectedPrefix               hexbytes.Prefix
+	expectedPrefix               config.HexPrefix
 }
 
 func newDialogueCheck(p *health.TCP) *dialogueCheck {
 	c := &dialogueCheck{usesTLS: p.TLS != nil}
 	for i, step := range *p.Steps {
 		// The configuration was validated, so neither parser can fail.
-		binary, _ := hexbytes.Parse(step.SendHex)
-		prefix, _ := hexbytes.ParsePrefix(step.ExpectHex)
+		binary, _ := config.ParseHex(step.SendHex)
+		prefix, _ := config.ParseHexPrefix(step.ExpectHex)
 		c.steps = append(c.steps, dialogueStep{
 			name: fmt.Sprint("step ", i+1), bytesToSend: append(binary, step.Send...),
 			expectPattern: compilePattern(step.Expect), rejectPattern: compilePattern(step.Reject), expectedPrefix: prefix,
@@ -127,7 +127,7 @@ func (a *dialogueAnswer) awaitLine(expect, reject *health.Pattern) error {
 	}
 }
 
-func (a *dialogueAnswer) awaitPrefix(prefix hexbytes.Prefix) error {
+func (a *dialogueAnswer) awaitPrefix(prefix config.HexPrefix) error {
 	for len(a.data) < prefix.Len() && !prefix.Contradicts(a.data) {
 		if err := a.readMore(); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (a *dialogueAnswer) awaitPrefix(prefix hexbytes.Prefix) error {
 	return matchPrefix(a.data, prefix)
 }
 
-func matchPrefix(data []byte, prefix hexbytes.Prefix) error {
+func matchPrefix(data []byte, prefix config.HexPrefix) error {
 	switch {
 	case len(data) >= prefix.Len() && !prefix.Contradicts(data):
 		return nil

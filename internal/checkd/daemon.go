@@ -17,7 +17,6 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/metrics"
-	"saru/internal/daemon/web"
 	"saru/internal/interdaemon/natports"
 )
 
@@ -67,7 +66,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	}
 	// The control socket comes first: its owner is the only writer of the state file.
 	socket := cmp.Or(o.SocketPath, conf.SocketPath)
-	var routes web.LateBoundHandler
+	var routes control.LateBoundHandler
 	server, err := control.Listen("checkd", socket, &routes)
 	if err != nil {
 		return err

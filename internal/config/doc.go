@@ -13,6 +13,7 @@
 //	toml_batches.go decoding thousands of named sections in linear time
 //	encoding.go     UTF-16, byte order marks and line ends
 //	values.go       durations, names, socket paths and interfaces
+//	hex.go          bytes in hexadecimal digits
 //	syntax_hint.go  remedies for lines that are not TOML
 //	key_hint.go     remedies for unknown, repeated and mistyped keys
 //	secret.go       files with secrets, and lines that errors must not quote

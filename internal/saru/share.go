@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"saru/internal/daemon/control"
-	"saru/internal/daemon/web"
 	"saru/internal/saru/addrlist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
@@ -57,8 +56,8 @@ type share struct {
 
 	// controlServer serves the control socket. It is opened anew for each waitingShare and
 	// runningShare, which sets controlHandler.
-	controlServer  *web.Server
-	controlHandler *web.LateBoundHandler
+	controlServer  *control.Server
+	controlHandler *control.LateBoundHandler
 
 	// runningMu guards the next two fields. A caller from another share holds it for reading,
 	// which keeps the runningShare from being closed during the call.
@@ -181,7 +180,7 @@ func (sh *share) open(ctx context.Context) (*runningShare, error) {
 }
 
 func (sh *share) openControlSocket() (err error) {
-	sh.controlHandler = &web.LateBoundHandler{}
+	sh.controlHandler = &control.LateBoundHandler{}
 	sh.controlServer, err = control.Listen("saru", sh.settings().ControlSocket, sh.controlHandler)
 	return err
 }

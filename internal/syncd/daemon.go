@@ -15,7 +15,6 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/metrics"
-	"saru/internal/daemon/web"
 	"saru/internal/netif"
 	"saru/internal/syncd/deferral"
 	"saru/internal/syncd/engine"
@@ -108,7 +107,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 // A daemon holds the resources that Run opened.
 type daemon struct {
 	controlHandler startupHandler
-	controlServer  *web.Server
+	controlServer  *control.Server
 	peerTransport  *peer.UDP
 	ownAddr        netip.AddrPort
 	metricsServer  *metrics.Server

@@ -7,7 +7,7 @@
 #
 # Uncommitted changes add "+dirty" to the second form.
 set -eu
-file=internal/daemon/buildinfo/VERSION
+file=internal/daemon/cli/VERSION
 number=$(cat $file)
 # An archive may have been unpacked inside another project's repository.
 if [ ! -e .git ] || ! commit=$(git rev-parse --short HEAD 2>/dev/null); then

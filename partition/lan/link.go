@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/base/limit"
-	"saru/internal/kernel/vrf"
+	"saru/internal/kernel/nl"
 )
 
 // LinkUp is the state of a working interface.
@@ -66,7 +66,7 @@ func (l *LAN) Link() (status string, err error) {
 	if l.cfg.CallerMakesVIPsLocal && link.Attrs().MasterIndex != 0 {
 		onLo = slices.DeleteFunc(slices.Clone(onLo), netip.Prefix.IsSingleIP)
 	}
-	switch name, err := vrf.FindHiding(l.netlinkHandle, link, onLo); {
+	switch name, err := nl.FindHidingVRF(l.netlinkHandle, link, onLo); {
 	case err != nil:
 		return "", err
 	case name != "":

@@ -166,8 +166,8 @@ func buildVersion(t *testing.T, r Release) string {
 		// Its builds took their number from a tag, and there was none.
 		return "0.0.0+" + git("rev-list", "--count", r.Commit) + ".g" + r.Commit
 	}
-	// This is the rule of packaging/dist/version.sh.
-	numbered := git("log", "-1", "--format=%H", r.Commit, "--", "internal/daemon/buildinfo/VERSION")
+	// This is the rule of packaging/dist/version.sh, with the path that the file had in 0.3.0.
+	numbered := git("log", "-1", "--format=%H", r.Commit, "--", "internal/buildinfo/VERSION")
 	if count := git("rev-list", "--count", numbered+".."+r.Commit); count != "0" {
 		return r.Version + "+" + count + ".g" + r.Commit
 	}

@@ -65,12 +65,11 @@ func TestEveryPackageHasAComment(t *testing.T) {
 var allowedImports = map[string][]string{
 	"internal/config":         {"internal/base/input", "internal/base/limit", "internal/base/printable"},
 	"internal/base/input":     {},
-	"internal/daemon/control": {"internal/config", "internal/daemon/web"},
+	"internal/daemon/control": {"internal/config", "internal/base/limit"},
 	"internal/base/limit":     {"internal/base/task"},
 	"internal/kernel/sock":    {},
 	"internal/seal":           {"internal/config", "internal/base/input", "internal/base/limit"},
 	"internal/base/task":      {},
-	"internal/daemon/web":     {"internal/base/limit"},
 	"health":                  {"health", "health/", "internal/"},
 	"conntable":               {"internal/"},
 	"syncproto":               {"internal/", "conntable", "syncproto/"},

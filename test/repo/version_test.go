@@ -22,7 +22,7 @@ func versionAfter(t *testing.T, dir, commands string) string {
 	}
 	const prelude = `set -e
 		commit() { git add -A; git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m a; }
-		number() { mkdir -p internal/daemon/buildinfo; echo $1 >internal/daemon/buildinfo/VERSION; }
+		number() { mkdir -p internal/daemon/cli; echo $1 >internal/daemon/cli/VERSION; }
 		`
 	cmd := exec.Command("sh", "-c", prelude+commands+`; "$0"`, script)
 	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
@@ -78,6 +78,13 @@ func forEachUpgrade(t *testing.T, check func(from, to string)) {
 	}
 }
 
+func TestMovingTheVersionFileIsNoRelease(t *testing.T) {
+	const history = "git init -q; echo 0.3.0 >VERSION; commit; commit; rm VERSION; number 0.3.0; commit"
+	if got := versionAfter(t, t.TempDir(), history); !strings.HasPrefix(got, "0.3.0+2.g") {
+		t.Errorf("two commits after 0.3.0 the version is %q", got)
+	}
+}
+
 func TestCopiesWithoutHistoryKnowTheirVersion(t *testing.T) {
 	dir := t.TempDir()
 	versionAfter(t, dir, "git init -q; number 0.3.0; commit; commit")
@@ -108,7 +115,7 @@ func TestBuildWithOldGoNamesRequiredVersion(t *testing.T) {
 }
 
 func TestChangelogBeginsWithTheCurrentVersion(t *testing.T) {
-	number, err := os.ReadFile(filepath.Join(root, "internal/daemon/buildinfo/VERSION"))
+	number, err := os.ReadFile(filepath.Join(root, "internal/daemon/cli/VERSION"))
 	if err != nil {
 		t.Fatal(err)
 	}

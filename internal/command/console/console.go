@@ -19,7 +19,6 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/control"
-	"saru/internal/daemon/web"
 	"saru/internal/saru/api"
 )
 
@@ -67,7 +66,7 @@ func (c *Console) Run(ctx context.Context, listen string, out io.Writer) error {
 	defer sampling.Wait()
 	defer cancel()
 	sampling.Go(func() { c.sampleTraffic(ctx) })
-	return web.NewServer("console", ln, c.handler(token), web.Limits{MaxConns: 64, AcceptsPerSecond: 200, RequestsPerSecond: 100, Timeout: commandTimeout}).Run(ctx)
+	return control.NewServer("console", ln, c.handler(token), control.Limits{MaxConns: 64, AcceptsPerSecond: 200, RequestsPerSecond: 100, Timeout: commandTimeout}).Run(ctx)
 }
 
 func parseListenAddress(typed string) (string, error) {

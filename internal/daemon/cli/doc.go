@@ -12,4 +12,5 @@
 //	log.go           the log on a terminal, in syslog or in the journal
 //	log_queue.go     the queue that keeps logging from blocking
 //	capabilities.go  dropping capabilities
+//	version.go       the program's version, from the file VERSION
 package cli

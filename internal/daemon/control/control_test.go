@@ -15,7 +15,6 @@ import (
 	"go.uber.org/goleak"
 
 	"saru/internal/config"
-	"saru/internal/daemon/web"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -127,7 +126,7 @@ func TestStaleSocketIsReplaced(t *testing.T) {
 func TestOnlyOneOfTwoConcurrentListensSucceeds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saru.sock")
 	for range 500 {
-		var got [2]*web.Server
+		var got [2]*Server
 		var wg sync.WaitGroup
 		for i := range got {
 			wg.Go(func() { got[i], _ = Listen("saru", path, http.NotFoundHandler()) })

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/daemon/web"
 )
 
 // maxClients bounds the connections to a daemon's socket.
@@ -22,7 +21,7 @@ const maxClients = 256
 
 // Listen creates the socket at path for the daemon called name. It replaces a stale
 // socket. A running daemon's socket, or any other file, is bad input.
-func Listen(name, path string, h http.Handler) (*web.Server, error) {
+func Listen(name, path string, h http.Handler) (*Server, error) {
 	invalid := func(err error) error {
 		return config.Invalidf("control socket %q: %v; name another with control.socket", path, err)
 	}
@@ -52,7 +51,7 @@ func Listen(name, path string, h http.Handler) (*web.Server, error) {
 		lock.Close()
 		return nil, invalid(err)
 	}
-	return web.NewServer("control socket", lockedListener{ln, lock}, h, web.Limits{MaxConns: maxClients}), nil
+	return NewServer("control socket", lockedListener{ln, lock}, h, Limits{MaxConns: maxClients}), nil
 }
 
 // lockFile locks the file at path until it is closed. The lock keeps two starting

@@ -13,14 +13,14 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/daemon/web"
+	"saru/internal/daemon/control"
 )
 
 // scrapeLimits bound the load that any user of the machine can cause by requesting metrics. A
 // scrape takes saru some milliseconds at real-time priority. Serving it from a thread of
 // normal priority would not help: under load, the whole process would wait for that thread
 // when Go collects garbage.
-var scrapeLimits = web.Limits{MaxConns: 16, AcceptsPerSecond: 200, RequestsPerSecond: 10, Timeout: 10 * time.Second}
+var scrapeLimits = control.Limits{MaxConns: 16, AcceptsPerSecond: 200, RequestsPerSecond: 10, Timeout: 10 * time.Second}
 
 // listenRetryInterval is the time between two attempts to listen on a port that another
 // program holds.
@@ -32,7 +32,7 @@ type Server struct {
 	addr    string
 	handler http.Handler
 	// httpServer is nil until the server listens.
-	httpServer atomic.Pointer[web.Server]
+	httpServer atomic.Pointer[control.Server]
 	// listenFailure is the error text of the last failed attempt to listen.
 	listenFailure atomic.Pointer[string]
 	ready         chan struct{}
@@ -70,7 +70,7 @@ func (s *Server) listen() error {
 		s.listenFailure.Store(new(err.Error()))
 		return err
 	}
-	s.httpServer.Store(web.NewServer("metrics", ln, s.handler, scrapeLimits))
+	s.httpServer.Store(control.NewServer("metrics", ln, s.handler, scrapeLimits))
 	return nil
 }
 

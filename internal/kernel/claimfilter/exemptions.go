@@ -7,7 +7,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/kernel/addrset"
+	"saru/internal/kernel/nftable"
 	"saru/internal/kernel/nl"
 )
 
@@ -20,10 +20,10 @@ type exemption = []byte
 
 // findExemptions returns, in order, an exemption for each address within exemptable that an
 // interface other than lo has.
-func findExemptions(all []netlink.Addr, exemptable []addrset.Range) (found []exemption) {
+func findExemptions(all []netlink.Addr, exemptable []nftable.Range) (found []exemption) {
 	for _, a := range all {
 		addr := nl.AddrOf(a.IP)
-		if a.LinkIndex != loopbackIndex && addrset.Contains(exemptable, addr) && len(found) < maxExemptions {
+		if a.LinkIndex != loopbackIndex && nftable.RangesContain(exemptable, addr) && len(found) < maxExemptions {
 			found = append(found, append(binary.NativeEndian.AppendUint32(nil, uint32(a.LinkIndex)), addr.AsSlice()...))
 		}
 	}

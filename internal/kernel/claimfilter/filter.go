@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/addrset"
+	"saru/internal/kernel/nftable"
 )
 
 // ErrNotSupported is wrapped by the errors of a kernel that cannot have the filter.
@@ -104,7 +104,7 @@ func (f *Filter) IsOutdated() bool {
 }
 
 func (f *Filter) updateTable(t *table) error {
-	vips := addrset.OfFamily(f.vips, t.is4)
+	vips := nftable.RangesOfFamily(f.vips, t.is4)
 	if len(vips) == 0 {
 		t.ownAddrs = nil
 		return t.update(f.nft, content{})
@@ -114,7 +114,7 @@ func (f *Filter) updateTable(t *table) error {
 		return err
 	}
 	t.ownAddrs = findOwnAddrs(all, t.is4, vips, f.lans)
-	return t.update(f.nft, content{vips, findExemptions(all, addrset.OfFamily(f.exemptable, t.is4)), chooseSenders(t.is4, t.ownAddrs, f.lans)})
+	return t.update(f.nft, content{vips, findExemptions(all, nftable.RangesOfFamily(f.exemptable, t.is4)), chooseSenders(t.is4, t.ownAddrs, f.lans)})
 }
 
 // OwnSubnets returns the subnets in which a LAN interface has an address that is not virtual.

@@ -10,7 +10,6 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/addrset"
 	"saru/internal/kernel/nftable"
 )
 
@@ -172,7 +171,7 @@ func (l *layout) describe(want content) nftable.Content {
 		exemptions = append(exemptions, nftables.SetElement{Key: key})
 	}
 	return nftable.Content{
-		Sets:   []nftable.Set{{Set: l.vipSet, Elements: addrset.ToElements(want.vips)}, {Set: l.exemptionSet, Elements: exemptions}},
+		Sets:   []nftable.Set{{Set: l.vipSet, Elements: nftable.RangeElements(want.vips)}, {Set: l.exemptionSet, Elements: exemptions}},
 		Chains: []nftable.Chain{{Chain: l.senderChain, Rules: l.senderRules(want.senders)}, {Chain: l.output, Rules: l.outputRules()}},
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/addrset"
+	"saru/internal/kernel/nftable"
 	"saru/internal/kernel/nl"
 )
 
@@ -93,13 +93,13 @@ func listAddrs(h *netlink.Handle, is4 bool) ([]netlink.Addr, error) {
 
 // findOwnAddrs returns one usable address for each subnet of each interface. For IPv6 it looks
 // only at the LANs, because a solicitation's source is always an address of its interface.
-func findOwnAddrs(all []netlink.Addr, is4 bool, vips []addrset.Range, lans []Interface) (own []ownAddr) {
+func findOwnAddrs(all []netlink.Addr, is4 bool, vips []nftable.Range, lans []Interface) (own []ownAddr) {
 	var others []ownAddr
 	seen := map[ownAddr]bool{}
 	for _, a := range all {
 		addr := nl.AddrOf(a.IP)
 		o := ownAddr{ifindex: a.LinkIndex, subnet: nl.PrefixOf(cmp.Or(a.Peer, a.IPNet)).Masked()}
-		if seen[o] || a.LinkIndex == loopbackIndex || a.Scope == unix.RT_SCOPE_HOST || a.Flags&unix.IFA_F_TENTATIVE != 0 || addrset.Contains(vips, addr) {
+		if seen[o] || a.LinkIndex == loopbackIndex || a.Scope == unix.RT_SCOPE_HOST || a.Flags&unix.IFA_F_TENTATIVE != 0 || nftable.RangesContain(vips, addr) {
 			continue
 		}
 		seen[o], o.addr = true, addr

@@ -9,12 +9,12 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/addrset"
+	"saru/internal/kernel/nftable"
 )
 
 // A content is the part of a table that changes.
 type content struct {
-	vips       []addrset.Range
+	vips       []nftable.Range
 	exemptions []exemption
 	senders    []senderRule
 }

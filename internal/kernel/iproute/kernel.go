@@ -47,7 +47,7 @@ func (a Address) Delete(h *netlink.Handle) error {
 	// With the first IPv4 address of a network the kernel deletes all others, unless this
 	// sysctl is set (__inet_del_ifa in net/ipv4/devinet.c).
 	key := "net/ipv4/conf/" + a.Device + "/promote_secondaries"
-	if sysctl.IsOff(key) && a.Prefix.Addr().Is4() && !a.Prefix.IsSingleIP() {
+	if old := sysctl.Value(key); old == "0" && a.Prefix.Addr().Is4() && !a.Prefix.IsSingleIP() {
 		if err := sysctl.Write(key, "1"); err != nil {
 			return err
 		}

@@ -1,5 +1,3 @@
-// Package nftable maintains a small nftables table: it writes the table in one transaction, and
-// notices when another program changes it.
 package nftable
 
 import (

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
-	"saru/internal/kernel/vrf"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/settings"
 )
 
@@ -36,7 +36,7 @@ func (l *lanAddresses) requireNotHiddenByVRF(s *settings.Share) error {
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", l.device, err)
 	}
-	name, err := vrf.FindHiding(h, link, onLo)
+	name, err := nl.FindHidingVRF(h, link, onLo)
 	if name != "" {
 		return config.Invalidf("%s: %s is in the VRF %s, whose packets do not reach the addresses on lo; %s, or put the rule for the table local first",
 			l.configKey, l.device, name, remedy)

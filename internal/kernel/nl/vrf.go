@@ -1,9 +1,4 @@
-// Package vrf finds out whether an interface's VRF keeps its packets from the addresses on lo.
-//
-// Those addresses are in the routing table local. By default the kernel looks there first, also
-// for a packet of a VRF. But it is usual to move that rule behind the VRFs' rule
-// (Documentation/networking/vrf.rst), and then the VRF's table routes the packet elsewhere.
-package vrf
+package nl
 
 import (
 	"errors"
@@ -13,13 +8,15 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"saru/internal/kernel/nl"
 )
 
-// FindHiding returns the name of link's VRF if one of the addresses, being on lo, is not local for
+// FindHidingVRF returns the name of link's VRF if one of the addresses, being on lo, is not local for
 // the packets that arrive on link. Otherwise it returns "".
-func FindHiding(h *netlink.Handle, link netlink.Link, onLo []netip.Prefix) (name string, err error) {
+//
+// Those addresses are in the routing table local. By default the kernel looks there first, also
+// for a packet of a VRF. But it is usual to move that rule behind the VRFs' rule
+// (Documentation/networking/vrf.rst), and then the VRF's table routes the packet elsewhere.
+func FindHidingVRF(h *netlink.Handle, link netlink.Link, onLo []netip.Prefix) (name string, err error) {
 	if link.Attrs().MasterIndex == 0 || len(onLo) == 0 {
 		return "", nil
 	}
@@ -35,7 +32,7 @@ func FindHiding(h *netlink.Handle, link netlink.Link, onLo []netip.Prefix) (name
 		if !slices.ContainsFunc(onLo, func(p netip.Prefix) bool { return p.Addr().Is4() == is4 }) {
 			continue
 		}
-		rules, err := nl.ListConsistently(func() ([]netlink.Rule, error) { return h.RuleList(family) })
+		rules, err := ListConsistently(func() ([]netlink.Rule, error) { return h.RuleList(family) })
 		if err != nil {
 			return "", fmt.Errorf("list the routing rules: %w", err)
 		}

@@ -1,4 +1,4 @@
-package hexbytes
+package config
 
 import (
 	"bytes"
@@ -7,7 +7,7 @@ import (
 )
 
 func TestPrefixMatchesDataWithWildcardDigits(t *testing.T) {
-	p, err := ParsePrefix(" 2X x0\nAbcd ")
+	p, err := ParseHexPrefix(" 2X x0\nAbcd ")
 	if err != nil || p.Len() != 4 {
 		t.Fatal(p, err)
 	}
@@ -17,7 +17,7 @@ func TestPrefixMatchesDataWithWildcardDigits(t *testing.T) {
 		}
 	}
 	for _, digits := range []string{" ", "a", "a b", "0g", "\\x0a"} {
-		if _, err := ParsePrefix(digits); err == nil {
+		if _, err := ParseHexPrefix(digits); err == nil {
 			t.Errorf("accepted %q", digits)
 		}
 	}
@@ -27,14 +27,14 @@ func FuzzParse(f *testing.F) {
 	f.Add("0d 0A", []byte("\r\n"))
 	f.Add("xX 1x", []byte{})
 	f.Fuzz(func(t *testing.T, digits string, data []byte) {
-		if again, err := Parse(fmt.Sprintf("% x", data)); err != nil || !bytes.Equal(again, data) {
+		if again, err := ParseHex(fmt.Sprintf("% x", data)); err != nil || !bytes.Equal(again, data) {
 			t.Errorf("%x gives %x, %v", data, again, err)
 		}
-		p, prefixErr := ParsePrefix(digits)
+		p, prefixErr := ParseHexPrefix(digits)
 		if prefixErr == nil {
 			p.Contradicts(data)
 		}
-		if exact, err := Parse(digits); err == nil && (prefixErr != nil || p.Len() != len(exact) || p.Contradicts(exact)) {
+		if exact, err := ParseHex(digits); err == nil && (prefixErr != nil || p.Len() != len(exact) || p.Contradicts(exact)) {
 			t.Errorf("%q does not match itself", digits)
 		}
 	})

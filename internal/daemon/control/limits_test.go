@@ -1,4 +1,4 @@
-package web_test
+package control_test
 
 import (
 	"bufio"
@@ -11,13 +11,13 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/daemon/web"
+	"saru/internal/daemon/control"
 	"saru/test/need"
 	"saru/test/testnet"
 )
 
 // startServer runs a server with the given limits until the test ends.
-func startServer(t *testing.T, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
+func startServer(t *testing.T, h http.HandlerFunc, l control.Limits) (s *control.Server, at string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -26,10 +26,10 @@ func startServer(t *testing.T, h http.HandlerFunc, l web.Limits) (s *web.Server,
 	return startServerOn(t, ln, h, l)
 }
 
-func startServerOn(t *testing.T, ln net.Listener, h http.HandlerFunc, l web.Limits) (s *web.Server, at string) {
+func startServerOn(t *testing.T, ln net.Listener, h http.HandlerFunc, l control.Limits) (s *control.Server, at string) {
 	t.Helper()
 	need.RealTime(t, "timeouts of real connections")
-	s = web.NewServer("test", ln, h, l)
+	s = control.NewServer("test", ln, h, l)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
@@ -61,7 +61,7 @@ func sendRequest(t *testing.T, at string) (net.Conn, error) {
 // However many connections stay open, the next client is served, and the server keeps no more
 // than MaxConns.
 func TestIdleConnectionsAreEvictedAtLimit(t *testing.T) {
-	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{MaxConns: 4})
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, control.Limits{MaxConns: 4})
 	var all []net.Conn
 	for i := range 40 {
 		c, err := sendRequest(t, at)
@@ -83,7 +83,7 @@ func TestIdleConnectionsAreEvictedAtLimit(t *testing.T) {
 // A connection that waits for its response is not closed to make room for another one.
 func TestBusyConnectionsAreNotEvicted(t *testing.T) {
 	asked, answer := make(chan struct{}), make(chan struct{})
-	s, at := startServer(t, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-answer }, web.Limits{MaxConns: 2})
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-answer }, control.Limits{MaxConns: 2})
 	results := make(chan error)
 	for range 2 {
 		go func() { _, err := sendRequest(t, at); results <- err }()
@@ -105,7 +105,7 @@ func TestBusyConnectionsAreNotEvicted(t *testing.T) {
 
 // Requests beyond the limit wait, whether they come on one connection or many.
 func TestRequestsOverRateLimitAreDelayed(t *testing.T) {
-	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 50, AcceptsPerSecond: 1000})
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, control.Limits{RequestsPerSecond: 50, AcceptsPerSecond: 1000})
 	start := time.Now()
 	for range 75 {
 		if _, err := sendRequest(t, at); err != nil {
@@ -123,7 +123,7 @@ func TestRequestsOverRateLimitAreDelayed(t *testing.T) {
 // Clients that send a request and hang up leave no queue behind. The next client is answered
 // as soon as if they had never come.
 func TestAbandonedRequestsDoNotDelayLaterOnes(t *testing.T) {
-	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, web.Limits{RequestsPerSecond: 5})
+	s, at := startServer(t, func(http.ResponseWriter, *http.Request) {}, control.Limits{RequestsPerSecond: 5})
 	for range 200 {
 		c, err := net.Dial("tcp", at)
 		if err != nil {
@@ -150,7 +150,7 @@ func TestServerSurvivesAcceptErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, at := startServerOn(t, &failingListener{Listener: ln, errs: []error{syscall.ENOBUFS, syscall.ENOMEM, syscall.EMFILE, syscall.EPERM, syscall.ENETDOWN}},
-		func(http.ResponseWriter, *http.Request) {}, web.Limits{})
+		func(http.ResponseWriter, *http.Request) {}, control.Limits{})
 	if _, err := sendRequest(t, at); err != nil {
 		t.Error(err)
 	}

@@ -1,5 +1,4 @@
-// Package addrset converts between networks and the elements of an interval set of nftables.
-package addrset
+package nftable
 
 import (
 	"net/netip"
@@ -8,7 +7,7 @@ import (
 	"github.com/google/nftables"
 )
 
-// A Range is the addresses from first to last, inclusive.
+// A Range is the addresses from first to last, inclusive. Interval sets consist of ranges.
 type Range struct{ first, last netip.Addr }
 
 func rangeOf(p netip.Prefix) Range {
@@ -36,8 +35,8 @@ func mergeRanges(all []Range) (merged []Range) {
 	return merged
 }
 
-// OfFamily returns the merged ranges of the IPv4 or the IPv6 networks.
-func OfFamily(networks []netip.Prefix, is4 bool) (all []Range) {
+// RangesOfFamily returns the merged ranges of the IPv4 or the IPv6 networks.
+func RangesOfFamily(networks []netip.Prefix, is4 bool) (all []Range) {
 	for _, p := range networks {
 		if p.Addr().Is4() == is4 {
 			all = append(all, rangeOf(p))
@@ -46,15 +45,15 @@ func OfFamily(networks []netip.Prefix, is4 bool) (all []Range) {
 	return mergeRanges(all)
 }
 
-// Contains reports whether one of the merged ranges contains a.
-func Contains(merged []Range, a netip.Addr) bool {
+// RangesContain reports whether one of the merged ranges contains a.
+func RangesContain(merged []Range, a netip.Addr) bool {
 	i, _ := slices.BinarySearchFunc(merged, a, func(r Range, a netip.Addr) int { return r.last.Compare(a) })
 	return i < len(merged) && !a.Less(merged[i].first)
 }
 
-// ToElements returns merged ranges as the elements of an interval set. An interval ends before
+// RangeElements returns merged ranges as the elements of an interval set. An interval ends before
 // its second element, and has none if it reaches the highest address.
-func ToElements(merged []Range) (all []nftables.SetElement) {
+func RangeElements(merged []Range) (all []nftables.SetElement) {
 	for _, r := range merged {
 		all = append(all, nftables.SetElement{Key: r.first.AsSlice()})
 		if end := r.last.Next(); end.IsValid() {

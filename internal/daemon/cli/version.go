@@ -1,8 +1,4 @@
-// Package buildinfo tells which version a program is.
-//
-// The file VERSION is the only place that has the release's number. packaging/dist/version.sh
-// reads it too, and adds the commit for the programs and packages that make builds.
-package buildinfo
+package cli
 
 import (
 	_ "embed"
@@ -10,6 +6,9 @@ import (
 	"strings"
 )
 
+// releaseNumber comes from the only file that has it. packaging/dist/version.sh reads the file
+// too, and adds the commit for the programs and packages that make builds.
+//
 //go:embed VERSION
 var releaseNumber string
 

@@ -1,8 +1,4 @@
-// Package web serves HTTP as a task of a daemon.
-//
-// What must hold: the end of the task cancels all requests, and no handler runs after
-// Run has returned. Clients cannot use up the daemon's descriptors.
-package web
+package control
 
 import (
 	"context"

@@ -1,6 +1,4 @@
-// Package hexbytes reads the bytes that a configuration gives in hexadecimal digits.
-// Spaces may stand between the bytes. Errors do not quote the digits, which may be secret.
-package hexbytes
+package config
 
 import (
 	"encoding/hex"
@@ -8,8 +6,9 @@ import (
 	"strings"
 )
 
-// Parse returns the bytes of a text such as "10 0c 0004".
-func Parse(digits string) ([]byte, error) {
+// ParseHex returns the bytes of a text such as "10 0c 0004". Its error does not quote the
+// digits, which may be secret.
+func ParseHex(digits string) ([]byte, error) {
 	var all []byte
 	groups := strings.Fields(digits)
 	for _, group := range groups {
@@ -26,16 +25,16 @@ func Parse(digits string) ([]byte, error) {
 
 var errInvalidHexDigits = errors.New(`use pairs of hexadecimal digits, such as "0d 0a"`)
 
-// A Prefix is the expected beginning of some data.
-type Prefix struct{ value, mask []byte }
+// A HexPrefix is the expected beginning of some data.
+type HexPrefix struct{ value, mask []byte }
 
-// ParsePrefix is like Parse, but the letter x stands for any digit.
-func ParsePrefix(digits string) (p Prefix, err error) {
+// ParseHexPrefix is like ParseHex, but the letter x stands for any digit.
+func ParseHexPrefix(digits string) (p HexPrefix, err error) {
 	digits = strings.ToLower(digits)
-	if p.value, err = Parse(strings.ReplaceAll(digits, "x", "0")); err != nil {
-		return Prefix{}, err
+	if p.value, err = ParseHex(strings.ReplaceAll(digits, "x", "0")); err != nil {
+		return HexPrefix{}, err
 	}
-	p.mask, err = Parse(strings.Map(func(c rune) rune {
+	p.mask, err = ParseHex(strings.Map(func(c rune) rune {
 		switch {
 		case c == 'x':
 			return '0'
@@ -48,11 +47,11 @@ func ParsePrefix(digits string) (p Prefix, err error) {
 }
 
 // Len returns the length of the prefix in bytes.
-func (p Prefix) Len() int { return len(p.value) }
+func (p HexPrefix) Len() int { return len(p.value) }
 
 // Contradicts reports whether data differs from the prefix in a byte that both have. Data that
 // is merely too short does not contradict it.
-func (p Prefix) Contradicts(data []byte) bool {
+func (p HexPrefix) Contradicts(data []byte) bool {
 	for i := range min(len(data), len(p.value)) {
 		if data[i]&p.mask[i] != p.value[i] {
 			return true

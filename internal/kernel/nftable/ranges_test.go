@@ -1,4 +1,4 @@
-package addrset
+package nftable
 
 import (
 	"math/rand/v2"
@@ -18,9 +18,9 @@ func TestRangesHoldExactlyTheirNetworks(t *testing.T) {
 			p := netip.PrefixFrom(at(random.IntN(256)), 27+random.IntN(6)).Masked()
 			networks = append(networks, p)
 		}
-		ranges := OfFamily(networks, true)
+		ranges := RangesOfFamily(networks, true)
 		for n := range 256 {
-			if want := slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(at(n)) }); Contains(ranges, at(n)) != want {
+			if want := slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(at(n)) }); RangesContain(ranges, at(n)) != want {
 				t.Fatalf("%v in %v: want %v", at(n), networks, want)
 			}
 		}

@@ -1,4 +1,4 @@
-package web_test
+package control_test
 
 import (
 	"context"
@@ -7,12 +7,8 @@ import (
 	"net/http"
 	"testing"
 
-	"go.uber.org/goleak"
-
-	"saru/internal/daemon/web"
+	"saru/internal/daemon/control"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestStopCancelsRequestsAndWaitsForHandlers(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -20,11 +16,11 @@ func TestStopCancelsRequestsAndWaitsForHandlers(t *testing.T) {
 		t.Fatal(err)
 	}
 	handling, returned := make(chan struct{}), false
-	s := web.NewServer("test", ln, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	s := control.NewServer("test", ln, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		close(handling)
 		<-r.Context().Done()
 		returned = true
-	}), web.Limits{})
+	}), control.Limits{})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
@@ -50,7 +46,7 @@ func TestRunFailsOnClosedListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := web.NewServer("test", ln, http.NotFoundHandler(), web.Limits{})
+	s := control.NewServer("test", ln, http.NotFoundHandler(), control.Limits{})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

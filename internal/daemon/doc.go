@@ -1,0 +1,10 @@
+// Package daemon groups what saru, syncd and checkd all need in order to run as programs.
+//
+//	checklist  collects and prints the findings of the command "check"
+//	cli        flags, common commands, the log, the version and the exit status
+//	control    the control socket, its client, and the HTTP server
+//	eventlog   the recent events
+//	gossip     finds the cluster's nodes, and carries messages between them
+//	metrics    serves metrics to Prometheus
+//	program    runs the operator's programs
+package daemon

@@ -1,0 +1,12 @@
+// Package kernel groups the code that talks to Linux for more than one package, apart from IPVS.
+// Look here before you open a socket, send a netlink request or read /proc/sys.
+//
+//	claimfilter  keeps the kernel's ARP and neighbour discovery from claiming virtual addresses
+//	iproute      addresses, routes and rules in the words of ip(8)
+//	nftable      small nftables tables of ours, and the chains of other programs
+//	nl           netlink: interfaces, routes, neighbours, and a codec that does not allocate
+//	rawsys       system calls that leave the Go runtime's monitor asleep, and the kernel's clocks
+//	sock         packet and multicast sockets, socket filters, and the Internet checksum
+//	sysctl       reads, writes and restores the settings in /proc/sys
+//	tablesize    how large the connection table of IPVS can become
+package kernel
