@@ -23,7 +23,7 @@ func TestPrefixMatchesDataWithWildcardDigits(t *testing.T) {
 	}
 }
 
-func FuzzParse(f *testing.F) {
+func FuzzParseHex(f *testing.F) {
 	f.Add("0d 0A", []byte("\r\n"))
 	f.Add("xX 1x", []byte{})
 	f.Fuzz(func(t *testing.T, digits string, data []byte) {

@@ -14,7 +14,8 @@ if [ ! -e .git ] || ! commit=$(git rev-parse --short HEAD 2>/dev/null); then
 	echo "$number"
 	exit
 fi
-release=$(git log -1 --format=%H -- $file)
+# A commit that only moved the file did not write the number.
+release=$(git log --follow -M100% --diff-filter=AM --format=%H -- $file | sed -n 1p)
 count=$(git rev-list --count "$release..HEAD")
 git diff --quiet HEAD && dirty= || dirty=+dirty
 # In a shallow clone the oldest commit seems to have written every file.
