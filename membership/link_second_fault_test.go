@@ -316,6 +316,9 @@ func TestHealthyDirectorIgnoresPeerThatStartedDeaf(t *testing.T) {
 			if slices.ContainsFunc(healthy[0].core.AppendHoldings(nil), func(h Holding) bool { return h.Name == deaf.name }) {
 				t.Errorf("seed %d: packets would be forwarded to the deaf director", seed)
 			}
+			if o := healthy[0].core.reportedOverlap(); !o.Buckets.Empty() {
+				t.Errorf("seed %d: no client reaches the deaf director, but %v", seed, o)
+			}
 		}
 	}
 }

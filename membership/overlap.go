@@ -24,10 +24,12 @@ func (o Overlap) String() string {
 
 // latestDirectorHeartbeats yields the newest heartbeat of this node and of each director that
 // it still hears. A possible replay counts too: mistaking a director for a replay is one cause
-// of overlaps. A director that says that it hears nothing accepts nothing either.
+// of overlaps. A director that hears nothing accepts nothing either.
 func (c *Core) latestDirectorHeartbeats(yield func(*Heartbeat) bool) {
 	for _, p := range c.peers {
-		if p.isHeardDirector() && !p.hearsNothing() && c.now-p.lastHeardAt <= p.heartbeat.Lease/2 && !yield(&p.heartbeat) {
+		isCurrent := p.isHeardDirector() && c.now-p.lastHeardAt <= p.heartbeat.Lease/2
+		isDeaf := p.hearsNothing() || c.hostsShowPeerDeaf(p)
+		if isCurrent && !isDeaf && !yield(&p.heartbeat) {
 			return
 		}
 	}

@@ -222,6 +222,11 @@ func TestOwnerDefendsAddressAgainstDirectorThatStartsDeaf(t *testing.T) {
 	s.awaitBuckets("d2 claims the share too", func(open map[string]int) bool { return open["d2"] == 256 })
 	s.watchHealthy(owner)
 	s.checkSeamless("a deaf start", began)
+	st, err := owner.status()
+	s.must(err)
+	if st.Verdict.Level != verdict.Degraded {
+		t.Errorf("all clients are served without a standby, but the verdict is %+v", st.Verdict)
+	}
 }
 
 // The owner's heartbeats stop reaching the standby, while both reach the router. So the standby takes
