@@ -150,7 +150,8 @@ func (c *Core) mayShortenLease() bool {
 	unfit := func(p *peer) bool {
 		// A newcomer must hear the long lease first, so that it can pass it on (rule V3).
 		newcomer := c.now-p.heardSince < c.cfg.Lease
-		return p.isHeard && (newcomer || !p.hasFlag(FlagAdaptive) || p.hasFlag(FlagCut) || p.lastHeardAt-p.echoedHeartbeatSentAt > c.deafTimeout())
+		lacksContact := p.hasFlag(FlagCut) || p.lastHeardAt-p.echoedHeartbeatSentAt > c.deafTimeout()
+		return p.isHeard && (newcomer || lacksContact || !p.hasFlag(FlagAdaptive))
 	}
 	if !c.state.isActive() || c.health.missesSomeDirectors.isOn || slices.ContainsFunc(c.peers, unfit) {
 		return false
@@ -217,7 +218,10 @@ func (c *Core) isClaimingWithNothingOpen() bool {
 // short lease ran out, and that this node's own ledger still reserves for itself. This node
 // must not refuse them: it has lost them, and a refusal would close them at the sender too.
 func (c *Core) bucketsLostAfterShortLease(hb *Heartbeat) (s partition.Set) {
-	if !c.wasLeaseRecentlyShort() || hb.Flags&FlagPaused != 0 || c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen() {
+	if !c.wasLeaseRecentlyShort() || hb.Flags&FlagPaused != 0 {
+		return s
+	}
+	if mayStillServe := c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen(); mayStillServe {
 		return s
 	}
 	return c.bucketsPromisedToSelf(hb.Open)

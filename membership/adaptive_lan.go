@@ -69,7 +69,8 @@ func (c *Core) mayTimeOutAfterShortLease(p *peer) bool {
 // mayRenewLeaseOf reports whether the node q was alive so recently that its acks may still be
 // renewing the short lease of p.
 func (c *Core) mayRenewLeaseOf(q, p *peer) bool {
-	return q != p && (q.isHeard || q.hasHeartbeat && !q.hasLeft && c.silentFor(q) <= c.maxLeaseWait)
+	wasHeardLately := q.hasHeartbeat && !q.hasLeft && c.silentFor(q) <= c.maxLeaseWait
+	return q != p && (q.isHeard || wasHeardLately)
 }
 
 // isOnlySilentPeer reports whether there are peers besides p, and all of them have answered

@@ -94,7 +94,8 @@ func (c *Core) DirectorsWithOtherAddresses() map[string]uint64 {
 	others := map[string]uint64{}
 	for _, p := range c.peers {
 		hb := &p.heartbeat
-		if !c.cfg.Witness && c.isLiveDirector(p) && hb.Shape != c.cfg.Shape && (c.cfg.Base == 0 || hb.Change.Base != c.cfg.Base) {
+		hasSameList := hb.Shape == c.cfg.Shape || c.cfg.Base != 0 && hb.Change.Base == c.cfg.Base
+		if !c.cfg.Witness && !hasSameList && c.isLiveDirector(p) {
 			others[c.nameOf(p.id)] = cmp.Or(hb.Change.Base, hb.Shape)
 		}
 	}

@@ -18,7 +18,8 @@ func (c *Core) appendUnreachableDirectors(cs []candidate) []candidate {
 	}
 	for _, s := range c.assignment.current.Seats {
 		p := c.peer(s.Node)
-		if s.Node == c.id || p != nil && (c.isInContact(p) || p.hasLeft && p.incarnation == s.Inc) {
+		hasLeft := p != nil && p.hasLeft && p.incarnation == s.Inc
+		if s.Node == c.id || hasLeft || p != nil && c.isInContact(p) {
 			continue
 		}
 		// Assume the best of a director that is not heard.

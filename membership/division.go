@@ -210,7 +210,8 @@ func (c *Core) activateNextDivision() {
 	}
 	// Once others use both divisions, they refuse some flows until this node follows.
 	begun := d.step == StepAble && most >= StepBoth
-	if least == StepSettled || c.findPeerWithoutDivisionChange() != nil || !begun && (c.Frozen() || !c.canCompleteDivisionChange()) {
+	mayGoOn := begun || !c.Frozen() && c.canCompleteDivisionChange()
+	if least == StepSettled || !mayGoOn || c.findPeerWithoutDivisionChange() != nil {
 		d.step, d.barriersStarted = StepPrepared, false
 		return
 	}
@@ -251,7 +252,8 @@ func (c *Core) divisionStepOf(p *peer) Step {
 // it runs release 0.1.0 or has no Config.Base. It returns nil if there is none (rule R8).
 func (c *Core) findPeerWithoutDivisionChange() *peer {
 	for _, p := range c.peers {
-		if (p.isHeard || p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout) && !p.hasFlag(FlagChange) && !c.isReplay(p) {
+		isPresent := p.isHeard || p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout
+		if isPresent && !p.hasFlag(FlagChange) && !c.isReplay(p) {
 			return p
 		}
 	}
@@ -266,7 +268,9 @@ func (c *Core) canCompleteDivisionChange() bool {
 			continue
 		}
 		for _, e := range p.heartbeat.Heard {
-			if q := c.peer(e.Node); e.Node != c.id && !c.isVoteUnneeded(e) && (q == nil || !q.isHeard && !q.isForeign()) {
+			q := c.peer(e.Node)
+			isHidden := q == nil || !q.isHeard && !q.isForeign()
+			if e.Node != c.id && isHidden && !c.isVoteUnneeded(e) {
 				return false
 			}
 		}
@@ -410,8 +414,12 @@ func (c *Core) changeDivisionWhileClosed() {
 			anyServes, serversHaveNext = true, serversHaveNext && has
 		}
 	}
+	isNextAgreed := allWantNext
+	if anyServes {
+		isNextAgreed = serversHaveNext
+	}
 	switch {
-	case (anyServes && serversHaveNext || !anyServes && allWantNext) && c.findPeerWithoutDivisionChange() == nil:
+	case isNextAgreed && c.findPeerWithoutDivisionChange() == nil:
 		c.switchDivision()
 	case d.isChangeUnderWay():
 		c.revertDivision(reasonPeerKeptOldDivision)
@@ -453,5 +461,6 @@ func (c *Core) mustYieldToDivisionOf(p *peer) bool {
 	if !c.kernel.openBuckets.Empty() || slices.ContainsFunc(c.peers, ally) {
 		return false
 	}
-	return p.heartbeat.State.isActive() && !p.hasFlag(FlagPaused) && c.hasFreshEcho(p) && (!p.heartbeat.Open.Empty() || !c.outranks(p))
+	canServe := p.heartbeat.State.isActive() && !p.hasFlag(FlagPaused) && c.hasFreshEcho(p)
+	return canServe && (!p.heartbeat.Open.Empty() || !c.outranks(p))
 }

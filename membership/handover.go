@@ -93,7 +93,10 @@ func (c *Core) advanceTakeoverBarriers() {
 		}
 		if p.takeoverBarrier.token == 0 && !missing.Empty() {
 			need := missing.Intersect(p.heartbeat.Open)
-			if need.Empty() || c.hasJustLostShare() || !c.isLiveDirector(p) || !c.hasQuorum() || !c.usesMajorityQuorum() && !c.hearsAllDirectors() {
+			if need.Empty() || c.hasJustLostShare() || !c.isLiveDirector(p) {
+				continue
+			}
+			if canGetVotes := c.hasQuorum() && (c.usesMajorityQuorum() || c.hearsAllDirectors()); !canGetVotes {
 				continue
 			}
 			if c.hasBug(bugSkipsBarrier) {

@@ -223,8 +223,10 @@ func (c *Core) needsImmediateHeartbeat() bool {
 	}
 	c.composeHeartbeat(next)
 	const urgent = FlagLeave | FlagAside | FlagGoing | FlagDegraded | FlagIneligible | FlagCut
-	if next.Open != last.Open || next.Want != last.Want || next.Rest != last.Rest || next.State != last.State || (next.Flags^last.Flags)&urgent != 0 ||
-		next.moreFlags != last.moreFlags || next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change || len(next.Heard) != len(last.Heard) {
+	bucketsDiffer := next.Open != last.Open || next.Want != last.Want || next.Rest != last.Rest
+	statesDiffer := next.State != last.State || (next.Flags^last.Flags)&urgent != 0 || next.moreFlags != last.moreFlags
+	plansDiffer := next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change
+	if bucketsDiffer || statesDiffer || plansDiffer || len(next.Heard) != len(last.Heard) {
 		return true
 	}
 	for i := range next.Heard {
@@ -316,7 +318,9 @@ func (c *Core) tryStartHeartbeats() bool {
 		return false
 	}
 	if c.join.firstHeartbeatSentAt == 0 {
-		if c.now-c.startedAt <= 2*c.cfg.Interval || c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isAnyPeerAboutToServe()) || c.wouldDelayPeers() {
+		isStillListening := c.now-c.startedAt <= 2*c.cfg.Interval
+		wouldWithholdVote := c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isAnyPeerAboutToServe())
+		if isStillListening || wouldWithholdVote || c.wouldDelayPeers() {
 			return false
 		}
 		c.join.firstHeartbeatSentAt = c.now

@@ -240,7 +240,8 @@ func (c *Core) hasJustHeardPeerOtherThan(p *peer) bool {
 func (c *Core) HasPoorLink() bool {
 	l := &c.link
 	isStillUnanswered := l.lastMissAt > max(l.lastAckAt, l.lastReplyAt)
-	return l.hearsNothing || l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered) || c.hasLostClientsLAN()
+	losesRequests := l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered)
+	return l.hearsNothing || losesRequests || c.hasLostClientsLAN()
 }
 
 // hasLostClientsLAN reports whether the hosts have stopped answering while frames between the
@@ -293,7 +294,8 @@ func (c *Core) compareLinks(p *peer) int {
 func (c *Core) mustGiveWay() bool {
 	return c.HasPoorLink() && slices.ContainsFunc(c.peers, func(p *peer) bool {
 		isAsFit := p.heartbeat.State == Ready && !p.hasFlag(FlagGoing) && (!p.hasFlag(FlagDegraded) || c.isDegraded())
-		return p.isHeardDirector() && c.hasWorseLinkThan(p) && !p.hasFlag(FlagCut) && (isAsFit || c.link.hearsNothing)
+		canLead := p.isHeardDirector() && !p.hasFlag(FlagCut)
+		return canLead && c.hasWorseLinkThan(p) && (isAsFit || c.link.hearsNothing)
 	})
 }
 

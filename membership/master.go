@@ -87,8 +87,11 @@ func (c *Core) sendAssignment(to NodeID) {
 // isForThisShare reports whether the assignment a is for this share. An assignment stays valid
 // when the division or the addresses change.
 func (c *Core) isForThisShare(a *Assignment) bool {
+	if a.Shape == c.cfg.Shape {
+		return true
+	}
 	p := c.peer(a.From)
-	return a.Shape == c.cfg.Shape || p != nil && p.incarnation == a.Inc && !p.isForeign() && c.dividesSameShare(&p.heartbeat)
+	return p != nil && p.incarnation == a.Inc && !p.isForeign() && c.dividesSameShare(&p.heartbeat)
 }
 
 // collectAssignmentParts reassembles the newest assignment from the messages that carry it. It
@@ -214,8 +217,8 @@ func (c *Core) assignIfMaster() {
 	}
 	c.expirePin(cs)
 	// A director without FlagChange adopts only assignments of its own shape (rule R8).
-	unchanged := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs) && !c.shouldChangeOwner(cs) &&
-		(c.cfg.Single || c.master.passedOverDigest == digestPassedOver(cs))
+	isCurrent := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs)
+	unchanged := isCurrent && !c.shouldChangeOwner(cs) && (c.cfg.Single || c.master.passedOverDigest == digestPassedOver(cs))
 	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) {
 		return
 	}

@@ -248,8 +248,9 @@ func (c *Core) isHeardByNodeOtherThan(p *peer) bool {
 	for _, q := range c.peers {
 		// Another run of p than the one that sends its heartbeats counts as another node.
 		other := q != p || q.liveness.verifiedIncarnation != q.heartbeat.Inc
-		if p != nil && !c.hasBug(bugTrustsOldEchoes) && c.isVerifiedAlive(p) && q != p &&
-			(q.hasLeft || c.listeningTime()-max(q.listeningTimes.echoedHeartbeatSentAt, q.listeningTimes.ackedHeartbeatSentAt) > c.deafTimeout()) {
+		confirmedAt := max(q.listeningTimes.echoedHeartbeatSentAt, q.listeningTimes.ackedHeartbeatSentAt)
+		isOutdated := q.hasLeft || c.listeningTime()-confirmedAt > c.deafTimeout()
+		if p != nil && q != p && isOutdated && c.isVerifiedAlive(p) && !c.hasBug(bugTrustsOldEchoes) {
 			// q heard this node no later than p did, so perhaps nobody hears this node now.
 			continue
 		}
@@ -263,8 +264,8 @@ func (c *Core) isHeardByNodeOtherThan(p *peer) bool {
 // pingsShowPeerDeaf reports whether the ping nodes show that p is deaf: they answer this node, but
 // not p. If they answer both, only the path between the two is broken.
 func (c *Core) pingsShowPeerDeaf(p *peer) bool {
-	return c.health.lastPingReplyAt > 0 && c.now-c.health.lastPingReplyAt <= c.deafTimeout() &&
-		(p == nil || !c.isVerifiedAlive(p) || p.heartbeat.Reach == 0 || c.hasBug(bugPingProvesDeafness))
+	isAnswered := c.health.lastPingReplyAt > 0 && c.now-c.health.lastPingReplyAt <= c.deafTimeout()
+	return isAnswered && (p == nil || !c.isVerifiedAlive(p) || p.heartbeat.Reach == 0 || c.hasBug(bugPingProvesDeafness))
 }
 
 // hearsNobody reports whether p receives nothing at all. Then it serves no clients

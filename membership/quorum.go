@@ -190,5 +190,8 @@ func (c *Core) canRenewWithoutDeafPeer(p *peer, s *sentHeartbeat) bool {
 // lists. It can if the node has left, is a witness, or hears nobody.
 func (c *Core) isVoteUnneeded(e Echo) bool {
 	p := c.peer(e.Node)
-	return p != nil && p.hasHeartbeat && p.incarnation == e.Inc && (p.hasLeft || p.hasFlag(FlagWitness) || c.hearsNobody(p) && !c.hasBug(bugWaitsForDeafVoter))
+	if p == nil || !p.hasHeartbeat || p.incarnation != e.Inc {
+		return false
+	}
+	return p.hasLeft || p.hasFlag(FlagWitness) || c.hearsNobody(p) && !c.hasBug(bugWaitsForDeafVoter)
 }

@@ -74,7 +74,12 @@ func (c *Core) grantClaims(hb *Heartbeat, claims partition.Set) (granted partiti
 func (c *Core) freeUnclaimedBuckets(id NodeID, inc, host uint64, claims partition.Set) {
 	for b := range c.promisableBucketCount() {
 		p := &c.voter.promiseByBucket[b]
-		if p.holder == id && (p.holderIncarnation == inc && !claims.Has(b) || p.holderIncarnation != inc && p.holderHost == host) {
+		if p.holder != id {
+			continue
+		}
+		isGivenUp := p.holderIncarnation == inc && !claims.Has(b)
+		isClosedByRestart := p.holderIncarnation != inc && p.holderHost == host
+		if isGivenUp || isClosedByRestart {
 			*p = promise{}
 		}
 	}
