@@ -290,7 +290,7 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	case level == 0 && j.mustWarn:
 		return "redundancy is not intact", j.acted + healthLimit
 	case level == 0 && j.haveClientsKeptFailing(at):
-		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit
+		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit + j.noticeDelay
 	case level == 1 && !j.canServe && !j.isIsolated[role] && j.haveClientsKeptFailing(at):
 		return "clients are not served", max(j.acted, j.failures[0].opened) + healthLimit
 	case level >= 2 && !j.isIsolated[role]:

@@ -20,6 +20,8 @@ const (
 	splitLimit = 3 * time.Second
 	// healthLimit is the time that 'saru health' has to become true.
 	healthLimit = 10 * time.Second
+	// lossNoticeLimit replaces it for a link that loses a part of its frames.
+	lossNoticeLimit = 30 * time.Second
 	// reportDelay is the time that a director's problem takes to reach the others.
 	reportDelay = 3 * time.Second
 	// recoveryLimit bounds the time from the last repair to a healthy cluster. A degraded director
@@ -56,6 +58,8 @@ type expectation struct {
 	// hop. They have healthLimit and giveWayDelay for that.
 	mustGiveWay  [numDirectors]bool
 	giveWayDelay time.Duration
+	// noticeDelay is added to healthLimit for failures that only statistics can show.
+	noticeDelay time.Duration
 	// recoveryLimit is 0 while a fault remains. Otherwise the step ends its episode, and the
 	// cluster must be healthy within that time.
 	recoveryLimit time.Duration
@@ -339,6 +343,9 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	e := expectation{canServe: ep.canServe(), sparesOwner: ep.sparesOwner(), mayLose: ep.mayLose}
 	e.outage = ep.allowOutage(s, couldServe)
 	e.handovers = ep.countHandovers(s)
+	if s.Kind == lossy && !s.IsRepair {
+		e.noticeDelay = lossNoticeLimit - healthLimit
+	}
 	e.healsSplit = s.IsRepair && (s.cutsOff() || s.isOneWay()) && !e.sparesOwner
 	if isSingle(ep.config) && s.IsRepair && !e.sparesOwner && (s.isOneWay() || s.dropsSomePackets()) && ep.failsProbes(s) {
 		e.mayNeedMove = true
