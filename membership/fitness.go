@@ -124,6 +124,16 @@ func (c *Core) reachesFewerPingNodes() bool {
 	return false
 }
 
+// loneSenderTimeout returns for how long the frames of an only peer must be missing. If the hosts
+// have fallen silent too, a long lease need not be waited out three times.
+func (c *Core) loneSenderTimeout() time.Duration {
+	timeout := loneSenderLeaseWaits * c.maxLeaseWait
+	if c.hasLostClientsLAN() {
+		return min(timeout, minPoorLinkSilence)
+	}
+	return timeout
+}
+
 // areSharedMACFramesLost reports whether this node receives no frames to the shared MAC while
 // another director does. The clients' packets do not arrive here either then, unless the LAN is
 // split and the clients are on this node's side.
@@ -132,7 +142,7 @@ func (c *Core) areSharedMACFramesLost() bool {
 	if !c.cfg.Frames || missingFor <= c.maxLeaseWait {
 		return false
 	}
-	if c.checksLink() && c.countVerifiedPeers() == 1 && missingFor <= loneSenderLeaseWaits*c.maxLeaseWait {
+	if c.checksLink() && c.countVerifiedPeers() == 1 && missingFor <= c.loneSenderTimeout() {
 		return false
 	}
 	for _, p := range c.peers {
