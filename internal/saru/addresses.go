@@ -3,7 +3,6 @@ package saru
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -174,35 +173,17 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	rs.addresses.isIncomplete = true
 	rs.share.recordHeldAddresses(prefix.Union(rs.share.heldAddresses.Load().VIPs, next.VIPs))
 	if len(added) > 0 {
-		if err := rs.loadVIPsIntoFilter(ctx, old, both); err != nil {
+		if err := rs.mode.setFilteredVIPs(ctx, old, both); err != nil {
 			return err
 		}
 	}
-	bothOn := func(device string) []netip.Prefix { return prefix.Union(old.VIPsOn(device), next.VIPsOn(device)) }
-	if err := rs.setVIPsOfLANs(bothOn); err != nil {
-		return errors.Join(err, rs.setVIPsOfLANs(old.VIPsOn))
-	}
-	rs.currentSettings.Store(next)
-	rs.share.startSettings.Store(rs.startSettings.WithAddressesOf(next))
-	if rs.ownerNetwork != nil {
-		rs.ownerNetwork.Update()
-	}
-	if rs.routed != nil {
-		if err := rs.routed.applyAddresses(ctx); err != nil {
-			return err
-		}
-	}
-	if err := rs.engine.SetAddresses(ctx, next); err != nil {
+	if err := rs.mode.switchAddresses(ctx, old, next); err != nil {
 		return err
 	}
-	if err := rs.setVIPsOfLANs(next.VIPsOn); err != nil {
-		return err
-	}
-	rs.requestVIPAnnouncement()
 	rs.logVIPs("added", added)
 	rs.logVIPs("removed", removed)
 	if len(removed) > 0 || wasIncomplete {
-		if err := rs.loadVIPsIntoFilter(ctx, next, next.VIPs); err != nil {
+		if err := rs.mode.setFilteredVIPs(ctx, next, next.VIPs); err != nil {
 			return err
 		}
 	}
@@ -211,30 +192,13 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	return nil
 }
 
-// loadVIPsIntoFilter makes the filter and the mode's rules apply the division of s to vips.
-func (rs *runningShare) loadVIPsIntoFilter(ctx context.Context, s *settings.Share, vips []netip.Prefix) error {
-	if rs.routed != nil {
-		return rs.routed.setGuardedAddresses(vips)
+// storeAddresses puts the addresses of next in force for all parts that read the settings.
+func (rs *runningShare) storeAddresses(next *settings.Share) {
+	rs.currentSettings.Store(next)
+	rs.share.startSettings.Store(rs.startSettings.WithAddressesOf(next))
+	if rs.ownerNetwork != nil {
+		rs.ownerNetwork.Update()
 	}
-	if rs.filter == nil {
-		return nil
-	}
-	p := s.WithAddressesOf(&settings.Share{VIPs: vips, OwnerNetwork: s.OwnerNetwork}).Plan()
-	if err := rs.planLoader().PreparePlan(ctx, p, p); err != nil {
-		return fmt.Errorf("cannot change the filter: %w", err)
-	}
-	return nil
-}
-
-func (rs *runningShare) setVIPsOfLANs(vipsOn func(device string) []netip.Prefix) error {
-	return rs.reconciler.WhilePaused(func() error {
-		for _, l := range rs.clientLANs {
-			if err := l.SetVIPs(vipsOn(l.Device())); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
 }
 
 func (rs *runningShare) logVIPs(verb string, vips []netip.Prefix) {

@@ -36,19 +36,8 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("POST /forget", func(w http.ResponseWriter, r *http.Request) { rs.share.forgetNode(w, r, &rs.events) })
 	mux.HandleFunc("/directors/{name}/{route}", rs.proxyToDirector)
 	for path, command := range map[string]func(context.Context) error{
-		"/drain": func(ctx context.Context) error {
-			if rs.routed != nil {
-				return rs.routed.drain(ctx)
-			}
-			probed, _ := rs.prober.Status()
-			return rs.engine.Drain(ctx, probed)
-		},
-		"/undrain": func(ctx context.Context) error {
-			if rs.routed != nil {
-				return rs.routed.undrain(ctx)
-			}
-			return rs.engine.SetDrained(ctx, false)
-		},
+		"/drain":   rs.mode.drain,
+		"/undrain": rs.mode.undrain,
 		"/freeze": func(ctx context.Context) error {
 			if rs.process.hasOnly(func(s *settings.Share) bool { return s.Mode.IsRouted() && !s.ElectsOwner() }) {
 				return errNothingToFreeze

@@ -20,7 +20,7 @@ func (rs *runningShare) openDaemonMonitors() {
 		c.IPVSAddrs = rs.loadVIPs
 	}
 	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
-	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.describeOtherDirectors)
+	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.mode.describeOtherDirectors)
 	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, s.ExpectsDaemon("checkd")
 	c.OtherAddrs = rs.listOtherAddrs
 	rs.checkdMonitor = local.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
@@ -43,20 +43,20 @@ func (rs *runningShare) reloadExpectedDaemons(s *settings.Share) {
 	rs.checkdMonitor.Reload(s.ExpectsDaemon("checkd"))
 }
 
-func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherDirectors {
-	others := local.OtherDirectors{MayHaveStaleTables: rs.checkdMonitor.HasSilentPeers(), MayBeInOtherClusters: rs.routed != nil}
-	snap, err := rs.engine.Snapshot(ctx)
+func (m basicMode) describeOtherDirectors(ctx context.Context) local.OtherDirectors {
+	others := local.OtherDirectors{MayHaveStaleTables: m.checkdMonitor.HasSilentPeers()}
+	snap, err := m.engine.Snapshot(ctx)
 	if err != nil {
 		return others // The share is stopping.
 	}
-	isIdle := rs.routed == nil && snap.Open.Empty() && snap.Assigned.Empty()
-	for _, m := range snap.Members[1:] {
-		if !m.Heard || m.Role != "director" || m.State == "left" || m.State == "foreign" {
+	isIdle := snap.Open.Empty() && snap.Assigned.Empty()
+	for _, peer := range snap.Members[1:] {
+		if !peer.Heard || peer.Role != "director" || peer.State == "left" || peer.State == "foreign" {
 			continue
 		}
 		others.Count++
-		if isIdle && m.Open > 0 && m.State == membership.Ready.String() && rs.reports.mayHaveSyncd(m.Name) {
-			others.Givers = append(others.Givers, m.Name)
+		if isIdle && peer.Open > 0 && peer.State == membership.Ready.String() && m.reports.mayHaveSyncd(peer.Name) {
+			others.Givers = append(others.Givers, peer.Name)
 		}
 	}
 	return others

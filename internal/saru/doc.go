@@ -14,7 +14,8 @@
 //	  share             one for each configured share: its accepted configuration and socket
 //	    waitingShare    while the machine lacks an interface, an address or IPVS
 //	    runningShare    the open parts, from a start to the next stop or restart
-//	      mode          flood, forward, auto, single or routed
+//	      mode          lanShare, routedMode, or basicMode on a node without addresses
+//	        lanMode     flood, forward, auto or single
 //
 // Each share has a control socket, and a port for metrics while it runs. A requestRouter serves
 // both. The first share has the configured ones, so its router answers for all shares.
@@ -77,7 +78,7 @@
 //	lan.go        announces the VIPs while this director is the master, or the owner
 //	localconns.go counts the local connections in each bucket, which a move must not end
 //	lansplit.go   connects the search for clients during a split of the LAN
-//	mode*.go      bring the clients' frames to the directors that serve them
+//	mode*.go      have what a LAN needs (mode_lan.go), and what routing needs (mode_routed*.go)
 //	repair*.go    restore kernel state that another program changed
 //	reload*.go    apply a changed configuration, and tell the operator what became of it
 //	witnesses.go  tells syncd and checkd which nodes are witnesses
@@ -94,9 +95,9 @@
 // # Where to add
 //
 //	a mode                       a constant and its properties in settings/mode.go;
-//	                             mode_NAME.go, which newMode in mode.go selects
-//	a fault                      see package fault; start its detector in tasks.go
-//	kernel state to repair       requiredKernelObjects in repair.go
+//	                             mode_NAME.go, which newLANShare in mode_lan.go selects
+//	a fault                      see package fault; start its detector in tasks.go, or in the mode's tasks
+//	kernel state to repair       requiredKernelObjects in repair.go, or the mode's kernelObjects
 //	a process-wide status field  api/status.go, and its text in api/screen.go;
 //	                             fill it in process.addStatus
 //	a share's status field       api/status.go; fill it in status.go

@@ -16,14 +16,8 @@ import (
 )
 
 // explainFlow returns which director accepts a flow, and why.
-func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
-	s := rs.loadCurrentSettings()
-	if !s.HasAddresses() {
-		return nil, errNoShareConfigured
-	}
-	if rs.routed != nil {
-		return rs.explainRoutedFlow(ctx, f)
-	}
+func (ls *lanShare) explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
+	s := ls.loadCurrentSettings()
 	divider, err := partition.NewDivider(s.Plan())
 	if err != nil {
 		return nil, err
@@ -35,14 +29,14 @@ func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api
 	e := &api.FlowExplanation{Explanation: division, TcpdumpCommand: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, division.Capture)}
 	e.LocalDirector.Node = s.NodeName
 	var bucket membership.BucketInfo
-	err = rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
+	err = ls.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		bucket = c.Bucket(now, e.Bucket)
 		e.LocalDirector.HasValidLease = c.Snapshot(now).LeaseLeft > 0
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
-	if counts, err := rs.filter.Buckets(); err == nil && e.Bucket < len(counts) {
+	if counts, err := ls.filter.Buckets(); err == nil && e.Bucket < len(counts) {
 		e.LocalDirector.BucketPackets = toBucketPackets(counts[e.Bucket])
 	}
 	slices.Sort(bucket.Open)
@@ -53,9 +47,9 @@ func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api
 	return e, nil
 }
 
-// explainRoutedFlow names the directors among which the routers choose.
-func (rs *runningShare) explainRoutedFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
-	divider, err := partition.NewDivider(rs.loadCurrentSettings().Plan())
+// explainFlow names the directors among which the routers choose.
+func (m *routedMode) explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
+	divider, err := partition.NewDivider(m.loadCurrentSettings().Plan())
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +58,7 @@ func (rs *runningShare) explainRoutedFlow(ctx context.Context, f partition.Flow)
 	if err != nil {
 		return nil, err
 	}
-	st, _, err := rs.protocolStatus(ctx)
+	st, _, err := m.protocolStatus(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +81,7 @@ func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	e, err := rs.explainFlow(ctx, f)
+	e, err := rs.mode.explainFlow(ctx, f)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -96,19 +90,13 @@ func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 }
 
 // bucketStatus returns each bucket's owner and packet counts.
-func (rs *runningShare) bucketStatus(ctx context.Context) (*api.BucketTable, error) {
-	if rs.routed != nil {
-		return nil, errRoutersDivide
-	}
-	if rs.filter == nil {
-		return nil, errNoShareConfigured
-	}
-	counts, err := rs.filter.Buckets()
+func (ls *lanShare) bucketStatus(ctx context.Context) (*api.BucketTable, error) {
+	counts, err := ls.filter.Buckets()
 	if err != nil {
 		return nil, err
 	}
-	b := &api.BucketTable{Node: rs.startSettings.NodeName, Buckets: make([]api.BucketStatus, len(counts))}
-	err = rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
+	b := &api.BucketTable{Node: ls.startSettings.NodeName, Buckets: make([]api.BucketStatus, len(counts))}
+	err = ls.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		s := c.Snapshot(now)
 		for i := range b.Buckets {
 			b.Buckets[i] = api.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, AdmitsNewFlows: s.Open.Has(i), AdmitsEstablishedFlows: s.Rest.Has(i), Packets: toBucketPackets(counts[i])}
@@ -117,11 +105,15 @@ func (rs *runningShare) bucketStatus(ctx context.Context) (*api.BucketTable, err
 	return b, err
 }
 
+func (*routedMode) bucketStatus(context.Context) (*api.BucketTable, error) {
+	return nil, errRoutersDivide
+}
+
 // serveBuckets answers GET /buckets.
 func (rs *runningShare) serveBuckets(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	b, err := rs.bucketStatus(ctx)
+	b, err := rs.mode.bucketStatus(ctx)
 	writeResult(w, b, err)
 }
 

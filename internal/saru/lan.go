@@ -32,47 +32,47 @@ const vipRequestTime = 600 * time.Millisecond
 
 // openedLANs returns the LANs on which the share has addresses: the real servers' LAN under
 // LVS-NAT, and the clients' LANs.
-func (rs *runningShare) openedLANs() (all []*lan.LAN) {
-	if rs.realServerLAN != nil {
-		all = append(all, rs.realServerLAN)
+func (ls *lanShare) openedLANs() (all []*lan.LAN) {
+	if ls.realServerLAN != nil {
+		all = append(all, ls.realServerLAN)
 	}
-	return append(all, rs.clientLANs...)
+	return append(all, ls.clientLANs...)
 }
 
 // openClientLANs opens a LAN on each of the share's interfaces. That of share.interface may have
 // no address.
-func (rs *runningShare) openClientLANs() (err error) {
-	s := rs.startSettings
+func (ls *lanShare) openClientLANs() (err error) {
+	s := ls.startSettings
 	for _, device := range s.Interfaces() {
-		l, err := rs.openLAN(device, s.VIPsOn(device), s.OwnMACOn(device))
+		l, err := ls.openLAN(device, s.VIPsOn(device), s.OwnMACOn(device))
 		if err != nil {
 			return err
 		}
-		rs.clientLANs = append(rs.clientLANs, l)
+		ls.clientLANs = append(ls.clientLANs, l)
 	}
-	rs.ownerMACs, err = lanwatch.OpenOwnerMACs(s)
+	ls.ownerMACs, err = lanwatch.OpenOwnerMACs(s)
 	return err
 }
 
 // openLAN adds addresses to this machine, and prepares to answer ARP and NDP for them on device.
-func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net.HardwareAddr) (*lan.LAN, error) {
-	s, in := rs.startSettings, rs.startSettings.RealServerSide
+func (ls *lanShare) openLAN(device string, addresses []netip.Prefix, mac net.HardwareAddr) (*lan.LAN, error) {
+	s, in := ls.startSettings, ls.startSettings.RealServerSide
 	c := lan.Config{
-		Interface: device, VIPs: addresses, MAC: mac, Own: rs.startSettings.Mode.UsesOwnMAC(),
+		Interface: device, VIPs: addresses, MAC: mac, Own: ls.startSettings.Mode.UsesOwnMAC(),
 		Router:      in != nil && slices.Equal(addresses, partition.Hosts(in.GatewayAddr)),
 		NoRedirects: in != nil && in.Interface == device && slices.Contains(s.Interfaces(), device),
-		Changes:     rs.process.lanChanges,
-		Answer:      func(netip.Addr) bool { return rs.engine.AnswersForVIPs() },
-		Claimed:     rs.handleForeignVIPClaim,
+		Changes:     ls.process.lanChanges,
+		Answer:      func(netip.Addr) bool { return ls.engine.AnswersForVIPs() },
+		Claimed:     ls.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
 	// The real servers' gateway stays on lo of all directors.
-	c.CallerMakesVIPsLocal = rs.ownerNetwork != nil && !c.Router
+	c.CallerMakesVIPsLocal = ls.ownerNetwork != nil && !c.Router
 	// Splits are looked for on share.interface only.
 	if !c.Router && device == s.Interface {
-		c.Answer = rs.noteClientHostAndAnswer
+		c.Answer = ls.noteClientHostAndAnswer
 	}
-	if configure := rs.modeHooks.configureLAN; configure != nil {
+	if configure := ls.modeHooks.configureLAN; configure != nil {
 		configure(&c)
 	}
 	return lan.Open(c)
@@ -80,30 +80,30 @@ func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net
 
 // noteClientHostAndAnswer remembers a host that asks for a virtual address, and reports whether
 // this director answers it.
-func (rs *runningShare) noteClientHostAndAnswer(host netip.Addr) bool {
-	rs.splitWatcher.NoteClientHost(host)
-	return rs.engine.AnswersForVIPs()
+func (ls *lanShare) noteClientHostAndAnswer(host netip.Addr) bool {
+	ls.splitWatcher.NoteClientHost(host)
+	return ls.engine.AnswersForVIPs()
 }
 
 // handleForeignVIPClaim handles another host's claim that a virtual address is at mac.
-func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
+func (ls *lanShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	switch {
-	case !rs.startSettings.Mode.UsesOwnMAC():
-		rs.lanWatcher.HandleVIPClaim(addr, mac)
+	case !ls.startSettings.Mode.UsesOwnMAC():
+		ls.lanWatcher.HandleVIPClaim(addr, mac)
 	// During the first lease the other directors' MACs are still unknown, so their claims
 	// would look foreign.
-	case time.Since(rs.startedAt) >= rs.startSettings.Lease:
-		rs.lanWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
-		rs.engine.DefendVIPs(mac)
+	case time.Since(ls.startedAt) >= ls.startSettings.Lease:
+		ls.lanWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
+		ls.engine.DefendVIPs(mac)
 	}
 }
 
 // findHostAddrs returns the neighbours' own addresses by MAC. A host with several gets its lowest
 // IPv4 address.
-func (rs *runningShare) findHostAddrs() map[string]netip.Addr {
-	shares := rs.share.acceptedConfig.Load().Shares
-	devices := rs.startSettings.Interfaces()
-	if in := rs.startSettings.RealServerSide; in != nil {
+func (ls *lanShare) findHostAddrs() map[string]netip.Addr {
+	shares := ls.share.acceptedConfig.Load().Shares
+	devices := ls.startSettings.Interfaces()
+	if in := ls.startSettings.RealServerSide; in != nil {
 		devices = append(slices.Clone(devices), in.Interface)
 	}
 	addrByMAC := map[string]netip.Addr{}
@@ -119,10 +119,10 @@ func (rs *runningShare) findHostAddrs() map[string]netip.Addr {
 }
 
 // askForVIPs sends ARP requests or solicitations for virtual addresses, each on its own LAN.
-func (rs *runningShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
+func (ls *lanShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
 	addrsByDevice := map[string][]netip.Addr{}
 	for _, a := range addrs {
-		for _, device := range rs.loadCurrentSettings().InterfacesOf(a) {
+		for _, device := range ls.loadCurrentSettings().InterfacesOf(a) {
 			addrsByDevice[device] = append(addrsByDevice[device], a)
 		}
 	}
@@ -156,13 +156,13 @@ func solicit(device string, addrs []netip.Addr) error {
 
 // requestVIPAnnouncement makes announceVIPs send a series of gratuitous ARP or neighbour
 // advertisements now. It never blocks.
-func (rs *runningShare) requestVIPAnnouncement() {
-	task.Wake(rs.announceRequests)
+func (ls *lanShare) requestVIPAnnouncement() {
+	task.Wake(ls.announceRequests)
 }
 
 // announceVIPs announces the virtual addresses on the LAN while this node answers for them. It
 // repeats a change, because a host that misses the frame keeps sending to the old MAC.
-func (rs *runningShare) announceVIPs(ctx context.Context) error {
+func (ls *lanShare) announceVIPs(ctx context.Context) error {
 	next := time.NewTimer(vipAnnounceInterval)
 	defer next.Stop()
 	repeatsLeft, pause := 0, vipAnnounceInterval
@@ -170,15 +170,15 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-rs.announceRequests:
+		case <-ls.announceRequests:
 			repeatsLeft = vipAnnounceRepeats
 		case <-next.C:
 		}
-		if rs.engine.AnswersForVIPs() {
-			rs.ownerMACs.Send()
-			for _, l := range rs.openedLANs() {
+		if ls.engine.AnswersForVIPs() {
+			ls.ownerMACs.Send()
+			for _, l := range ls.openedLANs() {
 				if err := l.Announce(); err != nil {
-					rs.log.Warn("cannot announce the virtual addresses", "on", l.String(), "err", err)
+					ls.log.Warn("cannot announce the virtual addresses", "on", l.String(), "err", err)
 				}
 			}
 		}
@@ -186,7 +186,7 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 		switch {
 		case repeatsLeft >= 0:
 			pause = vipAnnounceRepeatInterval
-		case rs.modeHooks.announcesVIPsWithBackoff:
+		case ls.modeHooks.announcesVIPsWithBackoff:
 			pause = min(2*pause, vipAnnounceInterval)
 		default:
 			pause = vipAnnounceInterval
@@ -197,40 +197,37 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 
 // warnOfFirewallAndLargeNetworks logs firewall rules that drop the share's packets, and
 // networks too large to announce.
-func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
-	if rs.filter == nil {
-		return
-	}
-	all, err := nft.Obstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
+func (ls *lanShare) warnOfFirewallAndLargeNetworks() {
+	all, err := nft.Obstacles(settings.TablePrefix, ls.startSettings.RealServerSide != nil)
 	if err != nil {
-		rs.log.Warn("cannot read the firewall rules", "err", err)
+		ls.log.Warn("cannot read the firewall rules", "err", err)
 	}
 	for _, o := range all {
-		rs.log.Warn("a firewall rule may drop the share's packets", "where", o.Where, "effect", o.What)
+		ls.log.Warn("a firewall rule may drop the share's packets", "where", o.Where, "effect", o.What)
 	}
 	// Virtual networks are always on share.interface.
-	tooLarge, err := rs.clientLANs[0].UnannouncedNetworks()
+	tooLarge, err := ls.clientLANs[0].UnannouncedNetworks()
 	if err != nil {
-		rs.log.Warn("cannot read the LAN's subnets", "err", err)
+		ls.log.Warn("cannot read the LAN's subnets", "err", err)
 	}
 	for _, v := range tooLarge {
-		rs.log.Warn("a virtual network on the LAN is too large to be announced when the master changes; "+
+		ls.log.Warn("a virtual network on the LAN is too large to be announced when the master changes; "+
 			"use a smaller one, or one outside of the LAN's subnet with a route via a single virtual address", "network", v)
 	}
 }
 
 // diagnoseProbeFailure checks this machine for common reasons why probes fail: a firewall that
 // drops by default, LAN faults, a stale virtual address, or another tool's tc program.
-func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
-	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
-	claims, _ := rs.lanWatcher.AddressConflicts.Recent(time.Now())
-	own, _ := rs.process.findStrayVIPs(rs.clientLANs[0]) // The reconciler reports the error.
-	bpfFilter := bpfFilterOf(rs.filter)
-	faults, _ := rs.engine.Faults(ctx) // It fails only when ctx has ended.
+func (ls *lanShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
+	drops, err := nft.PolicyObstacles(settings.TablePrefix, ls.startSettings.RealServerSide != nil)
+	claims, _ := ls.lanWatcher.AddressConflicts.Recent(time.Now())
+	own, _ := ls.process.findStrayVIPs(ls.clientLANs[0]) // The reconciler reports the error.
+	bpfFilter := bpfFilterOf(ls.filter)
+	faults, _ := ls.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{
 		FirewallDropsByDefault:  err == nil && len(drops) > 0,
 		Faults:                  faults,
 		HasStaleVIP:             len(own) > 0 || slices.ContainsFunc(claims, func(c api.AddressConflict) bool { return !c.HasEnded }),
-		OtherTCProgramRunsFirst: bpfFilter != nil && bpfFilter.Preceded(len(rs.startSettings.AllShareIDs)),
+		OtherTCProgramRunsFirst: bpfFilter != nil && bpfFilter.Preceded(len(ls.startSettings.AllShareIDs)),
 	}
 }

@@ -37,7 +37,7 @@ func TestHostWithVirtualIPv6AddressAnswersOnlyTheDirectorThatAsks(t *testing.T) 
 		frame := make([]byte, 256)
 		// The link may take a while to come up.
 		for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-			rs.askForVIPs(t.Context(), []netip.Addr{vip})
+			newLANShare(basicMode{rs}).askForVIPs(t.Context(), []netip.Addr{vip})
 			for n, err := unix.Read(fd, frame); err == nil; n, err = unix.Read(fd, frame) {
 				// Only an advertisement with an option names the host's MAC.
 				if n > optionOffset && frame[typeOffset] == advertisement && bytes.Equal(frame[targetOffset:optionOffset], vip.AsSlice()) {

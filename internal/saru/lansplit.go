@@ -8,15 +8,15 @@ import (
 )
 
 // newSplitWatcher returns the watcher of splits of the clients' LAN. The engine must be open.
-func (rs *runningShare) newSplitWatcher() *lanwatch.SplitWatcher {
-	s := rs.startSettings
+func (ls *lanShare) newSplitWatcher() *lanwatch.SplitWatcher {
+	s := ls.startSettings
 	return &lanwatch.SplitWatcher{
-		Log: rs.log, Engine: rs.engine, Device: s.Interface, VIPs: rs.loadVIPs, Needed: rs.engine.LANEvidenceNeeded(),
+		Log: ls.log, Engine: ls.engine, Device: s.Interface, VIPs: ls.loadVIPs, Needed: ls.engine.LANEvidenceNeeded(),
 		FindHosts: func() (routers, pingNodes, neighbours []netip.Addr) {
 			routers, neighbours = prober.FindLANHosts(s.Interface)
-			return routers, rs.share.settings().PingNodes, neighbours
+			return routers, ls.share.settings().PingNodes, neighbours
 		},
 		// Hosts on the side that was cut off have missed the announcements.
-		OnSplitEnded: rs.requestVIPAnnouncement,
+		OnSplitEnded: ls.requestVIPAnnouncement,
 	}
 }

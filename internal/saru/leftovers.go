@@ -39,7 +39,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 			continue
 		}
 		serves = true
-		if s.Mode.IsRouted() {
+		if s.HasRoutes() {
 			counters = append(counters, s.TableName())
 			continue
 		}

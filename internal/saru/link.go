@@ -10,28 +10,28 @@ import (
 
 // openLinkChecker returns the checker of this director's link to the clients' LAN. Its task needs
 // gossip and the watcher of splits, which are opened later.
-func (rs *runningShare) openLinkChecker() (*linkcheck.Checker, error) {
+func (ls *lanShare) openLinkChecker() (*linkcheck.Checker, error) {
 	return linkcheck.Open(linkcheck.Config{
-		Device: rs.startSettings.Interface, Requests: &rs.process.linkRequests, FindHosts: rs.findHostsForLinkCheck, IsVirtual: rs.isVirtualAddress,
-		OnHostChanged: func(a netip.Addr) { rs.gossip.SetLANHost(a) },
+		Device: ls.startSettings.Interface, Requests: &ls.process.linkRequests, FindHosts: ls.findHostsForLinkCheck, IsVirtual: ls.isVirtualAddress,
+		OnHostChanged: func(a netip.Addr) { ls.gossip.SetLANHost(a) },
 	})
 }
 
 // findHostsForLinkCheck returns the default routers, and the other known hosts of the clients' LAN.
-func (rs *runningShare) findHostsForLinkCheck() (routers, others []netip.Addr) {
-	routers, neighbours := prober.FindLANHosts(rs.startSettings.Interface)
+func (ls *lanShare) findHostsForLinkCheck() (routers, others []netip.Addr) {
+	routers, neighbours := prober.FindLANHosts(ls.startSettings.Interface)
 	var directors, namedByPeers []netip.Addr
-	for _, a := range rs.loadJoinAddrs() {
+	for _, a := range ls.loadJoinAddrs() {
 		directors = append(directors, a.Addr())
 	}
-	for _, p := range rs.gossip.Members() {
+	for _, p := range ls.gossip.Members() {
 		directors = append(directors, p.Addr.Addr())
 		namedByPeers = append(namedByPeers, p.LANHost)
 	}
 	isUnfit := func(a netip.Addr) bool {
-		return !a.IsValid() || slices.Contains(directors, a) || rs.isVirtualAddress(a)
+		return !a.IsValid() || slices.Contains(directors, a) || ls.isVirtualAddress(a)
 	}
-	for _, a := range slices.Concat(rs.splitWatcher.ListClientHosts(), neighbours, namedByPeers) {
+	for _, a := range slices.Concat(ls.splitWatcher.ListClientHosts(), neighbours, namedByPeers) {
 		if !isUnfit(a) && !slices.Contains(routers, a) && !slices.Contains(others, a) {
 			others = append(others, a)
 		}

@@ -1,64 +1,135 @@
 package saru
 
 import (
+	"context"
+	"net/netip"
+	"slices"
+
 	"saru/internal/base/task"
-	"saru/internal/desired"
 	"saru/internal/saru/api"
-	"saru/internal/saru/services"
+	"saru/internal/saru/engine"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/local"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
+	"saru/internal/saru/verdict"
 	"saru/membership"
-	"saru/partition/lan"
+	"saru/partition"
 )
 
-// A mode implements one value of share.mode: it brings the clients' frames to the director
-// that serves them. Each implementation has a file mode_NAME.go. Only a share with virtual
-// addresses has a mode.
+// A mode is the part of a running share that depends on how clients' packets reach the node. A
+// lanShare takes them from a LAN, and a routedMode from routers. Both embed basicMode, and
+// replace the methods in which they differ from a node without addresses.
 type mode interface {
-	// open installs the mode's rules in the kernel. It is called after the packet filter is
-	// installed, and before the virtual addresses, the engine and gossip exist.
-	open() (modeHooks, error)
-	// tasks returns the mode's tasks. It is called once, when all parts of the share are open.
+	// open installs the mode's kernel state, and fills in the mode's fields of c. The engine gives the
+	// share away when leaveCtx ends, which may be later than ctx.
+	open(ctx context.Context, c *engine.Config) (leaveCtx context.Context, err error)
+	// connect creates the parts that need the engine, gossip and the notifier.
+	connect()
+	// tasks returns the mode's tasks. It is called once, as the share begins to run.
 	tasks() []task.Task
-	// addStatus fills in the mode's own fields, after the filter's counters.
-	addStatus(st *api.Status)
-	// close removes the mode's rules. It is called after the filter is gone, even if open failed.
+	// kernelObjects lists the mode's kernel state, which saru repairs.
+	kernelObjects(ctx context.Context) []requiredKernelObject
+	// close removes the kernel state unless that is to be kept. It is called even if open was not.
 	close() error
+
+	// setFilteredVIPs makes the mode's rules cover vips, with the division of s.
+	setFilteredVIPs(ctx context.Context, s *settings.Share, vips []netip.Prefix) error
+	// switchAddresses puts the addresses of next in force. The rules cover both lists meanwhile.
+	switchAddresses(ctx context.Context, old, next *settings.Share) error
+	drain(ctx context.Context) error
+	undrain(ctx context.Context) error
+
+	// addStatus fills in the fields that need no request to the kernel, and addCounters the others.
+	// The reading is nil if the mode has no filter.
+	addStatus(st *api.Status)
+	addCounters(st *api.Status) *fault.FilterReading
+	// reportRoute returns the route for this director's report, or nil.
+	reportRoute(st *api.Status) *verdict.Route
+	describeOtherDirectors(ctx context.Context) local.OtherDirectors
+	explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error)
+	bucketStatus(ctx context.Context) (*api.BucketTable, error)
 }
 
-// modeHooks connects a mode to the other parts of its share. Every field is optional.
-type modeHooks struct {
-	// kernelRules lists the mode's kernel state. saru repairs it, and closes the share if the
-	// kernel refuses the repair.
-	kernelRules []desired.Object
-	// configureLAN adjusts the configuration of each LAN before it is opened.
-	configureLAN func(*lan.Config)
-	// onOpenBucketsChanged is called by the engine when any director opens or closes buckets.
-	// It must not block.
-	onOpenBucketsChanged func([]membership.Holding)
-	// wrapPlanLoader wraps the functions that load a new plan into the filter, so that they
-	// load it into the mode's rules too.
-	wrapPlanLoader func(services.PlanLoader) services.PlanLoader
-	// announcesVIPsWithBackoff makes the ARP announcements of the virtual addresses repeat at
-	// doubling intervals, instead of only vipAnnounceRepeats times.
-	announcesVIPsWithBackoff bool
-}
-
-// newMode returns the implementation of the mode that rs is configured with. It installs
-// nothing in the kernel yet.
+// newMode returns the mode that rs is configured with. It installs nothing in the kernel yet.
 func newMode(rs *runningShare) mode {
-	switch m := rs.startSettings.Mode; m {
-	case settings.ModeFlood:
-		return &floodMode{share: rs}
-	case settings.ModeForward:
-		return newForwardMode(rs)
-	case settings.ModeAuto:
-		return &autoMode{forwardMode: newForwardMode(rs)}
-	case settings.ModeSingle:
-		return &singleMode{share: rs}
-	case settings.ModeRouted:
-		rs.routed = newRoutedMode(rs)
-		return rs.routed
-	default:
-		panic("mode " + m.String() + " has no implementation")
+	base := basicMode{rs}
+	switch s := rs.startSettings; {
+	case s.HasLAN():
+		return newLANShare(base)
+	case s.HasRoutes():
+		return newRoutedMode(base)
+	case s.Mode.IsRouted():
+		return routeObserver{base}
+	}
+	return base
+}
+
+// basicMode is the mode of a node without addresses, such as a witness.
+type basicMode struct{ *runningShare }
+
+func (m basicMode) open(ctx context.Context, _ *engine.Config) (context.Context, error) {
+	m.openMulticastHeartbeatPath()
+	return ctx, nil
+}
+
+// openMulticastHeartbeatPath does not fail, because multicast is optional.
+func (m basicMode) openMulticastHeartbeatPath() {
+	s := m.startSettings
+	group, err := transport.OpenMulticast(s.BindAddr, transport.MulticastGroupOf(membership.ClusterID(s.ClusterName)), s.Keys)
+	if err != nil {
+		m.log.Warn("cannot join the multicast group; heartbeats use the other paths", "err", err)
+		return
+	}
+	m.heartbeatPaths = append(m.heartbeatPaths, group)
+}
+
+func (m basicMode) close() error {
+	if m.ownerNetwork == nil || m.process.KeepKernelState {
+		return nil
+	}
+	return m.ownerNetwork.Close()
+}
+
+func (m basicMode) switchAddresses(ctx context.Context, _, next *settings.Share) error {
+	m.storeAddresses(next)
+	return m.engine.SetAddresses(ctx, next)
+}
+
+func (m basicMode) drain(ctx context.Context) error {
+	probed, _ := m.prober.Status()
+	return m.engine.Drain(ctx, probed)
+}
+
+func (m basicMode) undrain(ctx context.Context) error { return m.engine.SetDrained(ctx, false) }
+
+// addStatus lets a witness learn of mode routed from the directors' reports.
+func (m basicMode) addStatus(st *api.Status) {
+	reportsRoute := func(member api.MemberStatus) bool {
+		r := m.reports.reportOf(member.Name)
+		return r != nil && r.Route != nil
+	}
+	if m.startSettings.IsWitness && slices.ContainsFunc(st.Members, reportsRoute) {
+		routeObserver{m}.addStatus(st)
 	}
 }
+
+func (basicMode) addCounters(st *api.Status) *fault.FilterReading {
+	st.Filter.Backend = "none"
+	return nil
+}
+
+func (basicMode) explainFlow(context.Context, partition.Flow) (*api.FlowExplanation, error) {
+	return nil, errNoShareConfigured
+}
+
+func (basicMode) bucketStatus(context.Context) (*api.BucketTable, error) {
+	return nil, errNoShareConfigured
+}
+
+func (basicMode) connect()                                             {}
+func (basicMode) tasks() []task.Task                                   { return nil }
+func (basicMode) kernelObjects(context.Context) []requiredKernelObject { return nil }
+func (basicMode) reportRoute(*api.Status) *verdict.Route               { return nil }
+
+func (basicMode) setFilteredVIPs(context.Context, *settings.Share, []netip.Prefix) error { return nil }

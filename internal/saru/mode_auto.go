@@ -25,9 +25,9 @@ func (m *autoMode) open() (modeHooks, error) {
 // tasks also creates the flood detector. That cannot happen in open, because the detector
 // needs the engine and the prober, which are opened later.
 func (m *autoMode) tasks() []task.Task {
-	rs := m.share
+	ls := m.share
 	m.floodDetector = &lanwatch.FloodDetector{
-		Log: rs.log, Events: &rs.events, Settings: rs.startSettings, Engine: rs.engine, AreProbesFailing: rs.prober.HasFailingDirector, OnResultChanged: rs.requestVIPAnnouncement,
+		Log: ls.log, Events: &ls.events, Settings: ls.startSettings, Engine: ls.engine, AreProbesFailing: ls.prober.HasFailingDirector, OnResultChanged: ls.requestVIPAnnouncement,
 	}
 	isForwarding := func() bool { return !m.floodDetector.IsLANFlooding() }
 	return append(m.forwardingTasks(isForwarding), task.Func{Name: "flooding trial", Do: m.floodDetector.Run})

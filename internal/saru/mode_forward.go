@@ -29,7 +29,7 @@ const peerMACRefreshInterval = time.Second
 // forwardMode implements mode forward. Its rules pass each frame on to the director that
 // serves the frame's bucket.
 type forwardMode struct {
-	share     *runningShare
+	share     *lanShare
 	forwarder *forward.Forwarder
 	// holdingsChanged wakes updateRoutes.
 	holdingsChanged chan struct{}
@@ -42,8 +42,8 @@ type forwardMode struct {
 	holdings []membership.Holding
 }
 
-func newForwardMode(rs *runningShare) *forwardMode {
-	return &forwardMode{share: rs, holdingsChanged: make(chan struct{}, 1), macByDirector: map[string]nft.MAC{}}
+func newForwardMode(ls *lanShare) *forwardMode {
+	return &forwardMode{share: ls, holdingsChanged: make(chan struct{}, 1), macByDirector: map[string]nft.MAC{}}
 }
 
 func (m *forwardMode) open() (modeHooks, error) {
@@ -62,8 +62,8 @@ func (m *forwardMode) tasks() []task.Task {
 // forwardingTasks returns the tasks that forward frames, and that test the master's forwarding
 // while isInUse returns true.
 func (m *forwardMode) forwardingTasks(isInUse func() bool) []task.Task {
-	rs := m.share
-	check := &prober.ForwardingCheck{Engine: rs.engine, Settings: rs.loadCurrentSettings, CommonVIPs: rs.findCommonVIPs, IsWanted: func() bool { return rs.prober.IsProbing() && isInUse() }}
+	ls := m.share
+	check := &prober.ForwardingCheck{Engine: ls.engine, Settings: ls.loadCurrentSettings, CommonVIPs: ls.findCommonVIPs, IsWanted: func() bool { return ls.prober.IsProbing() && isInUse() }}
 	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}, task.Func{Name: "forwarding check", Do: check.Run}}
 }
 

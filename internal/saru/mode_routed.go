@@ -13,10 +13,13 @@ import (
 	"saru/internal/base/printable"
 	"saru/internal/base/task"
 	"saru/internal/config"
+	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/guard"
+	"saru/internal/saru/local"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/route"
+	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 )
 
@@ -30,6 +33,15 @@ const (
 	maxSyncdPollAge = 1500 * time.Millisecond
 )
 
+// A routeObserver is the mode of a node without addresses among routed directors.
+type routeObserver struct{ basicMode }
+
+// open joins no multicast group, which would be of no use across routers.
+func (routeObserver) open(ctx context.Context, c *engine.Config) (context.Context, error) {
+	c.PacketsNeedNoLease = true
+	return ctx, nil
+}
+
 // routedMode implements mode routed. Routers divide the packets and syncd lets any director
 // forward any of them, so the mode has no filter and no LAN. It only says how fit this director
 // is: see package route.
@@ -41,7 +53,11 @@ const (
 //	mode_routed_probe.go   the director's probes of itself
 //	mode_routed_status.go  the status, the report, the warnings about packets, and GET /fit
 type routedMode struct {
-	share *runningShare
+	routeObserver
+	// stopRequested is closed when saru is asked to stop. The engine runs on until the director is
+	// drained, and leaveCluster is called.
+	stopRequested <-chan struct{}
+	leaveCluster  context.CancelFunc
 	// guard is nil unless needsGuard.
 	guard *guard.Guard
 	// isOpen is set once the share has a place on the process's interfaces.
@@ -88,46 +104,59 @@ type routeState struct {
 
 func (s *routeState) isPreferred(now time.Time) bool { return now.Before(s.ExpiresAt) }
 
-func newRoutedMode(rs *runningShare) *routedMode {
-	m := &routedMode{share: rs, handOverRequests: make(chan struct{}, 1)}
+func newRoutedMode(base basicMode) *routedMode {
+	m := &routedMode{routeObserver: routeObserver{base}, handOverRequests: make(chan struct{}, 1)}
 	m.selfProbe.Store(&selfProbeState{})
 	return m
 }
 
 // loadShareSettings returns the settings of the last reload, unless that has changed the mode.
 func (m *routedMode) loadShareSettings() *settings.Share {
-	if s := m.share.share.acceptedConfig.Load().Share(m.share.share.id); s != nil && s.Mode.IsRouted() {
+	if s := m.share.acceptedConfig.Load().Share(m.share.id); s != nil && s.Mode.IsRouted() {
 		return s
 	}
-	return m.share.startSettings
+	return m.startSettings
 }
 
 // loadSettings returns the values of [share.route] that are in force.
 func (m *routedMode) loadSettings() settings.Route { return m.loadShareSettings().Route }
 
-func (m *routedMode) open() (hooks modeHooks, err error) {
-	rs, s := m.share, m.share.startSettings
+func (m *routedMode) open(ctx context.Context, c *engine.Config) (context.Context, error) {
+	s := m.startSettings
+	if err := m.openKernelState(); err != nil {
+		return nil, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+	}
+	if s.ElectsOwner() {
+		c.Filter = emptyFilter{m.ownerNetwork}
+	}
+	m.stopRequested = ctx.Done()
+	ctx, m.leaveCluster = context.WithCancel(context.WithoutCancel(ctx))
+	return m.routeObserver.open(ctx, c)
+}
+
+func (m *routedMode) openKernelState() (err error) {
+	s := m.startSettings
 	if m.counter, err = route.OpenCounter(s.TableName(), s.VIPs); err != nil {
 		m.counter = nil
-		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+		return err
 	}
 	if err := m.openGuard(); err != nil {
-		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+		return err
 	}
 	m.isOpen = true
-	outcome, err := rs.process.routeInterfaces.Open(s.ID, s.VIPs, s.Route.Hold, m.markStart())
+	outcome, err := m.process.routeInterfaces.Open(s.ID, s.VIPs, s.Route.Hold, m.markStart())
 	if err != nil {
-		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+		return err
 	}
 	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
 	m.current.Store(&routeState{first, outcome, time.Now()})
-	rs.share.routed.Store(m)
-	return hooks, nil
+	m.share.routed.Store(m)
+	return nil
 }
 
 // startMarkerPath names a file that exists from a start until the director is ready.
 func (m *routedMode) startMarkerPath() string {
-	return fmt.Sprint(m.share.startSettings.ControlSocket, ".route-", m.share.share.id, "-starting")
+	return fmt.Sprint(m.startSettings.ControlSocket, ".route-", m.share.id, "-starting")
 }
 
 // markStart creates the marker, and reports whether the last run has become ready. Only then may a
@@ -141,19 +170,38 @@ func (m *routedMode) markStart() bool {
 func (m *routedMode) unmarkStart() { _ = os.Remove(m.startMarkerPath()) }
 
 func (m *routedMode) tasks() []task.Task {
-	return []task.Task{
+	all := m.tasksForWatchingIPVS(m.setIPVSFault)
+	if m.startSettings.UsesIPVS {
+		all = append(all, task.Func{Name: "rules for routed services", Do: func(ctx context.Context) error {
+			return services.WatchRoutedRules(ctx, m.log, m.loadCurrentSettings, m.engine.SetFault)
+		}})
+	}
+	return append(all,
 		task.Func{Name: "route", Do: m.keepRoute},
 		task.Func{Name: "clients' packets", Do: m.watchTraffic},
 		task.Func{Name: "handover", Do: m.handOverOnRequest},
 		task.Func{Name: "own probes", Do: m.probeSelf},
 		task.Func{Name: "stray addresses", Do: m.watchStrayAddresses},
-	}
+		task.Func{Name: "drain before a stop", Do: func(ctx context.Context) error {
+			m.drainBeforeStop(ctx)
+			<-ctx.Done()
+			return nil
+		}})
 }
 
-func (m *routedMode) close() (err error) {
+// close keeps the kernel state of a share that ends by an error, as a crash would. The same error
+// may end saru on all directors.
+func (m *routedMode) close() error {
+	if m.leaveCluster != nil {
+		m.leaveCluster()
+	}
+	if m.process.KeepKernelState || m.hasUndrainedRoute() {
+		return nil
+	}
+	err := m.basicMode.close()
 	if m.isOpen {
 		m.unmarkStart()
-		err = m.share.process.routeInterfaces.Close(m.share.share.id)
+		err = errors.Join(err, m.process.routeInterfaces.Close(m.share.id))
 	}
 	if m.counter != nil {
 		err = errors.Join(err, m.counter.Close())
@@ -163,7 +211,7 @@ func (m *routedMode) close() (err error) {
 
 // setIPVSFault passes on a report of services.WatchReadiness.
 func (m *routedMode) setIPVSFault(ctx context.Context, f fault.Fault) {
-	m.share.engine.SetFault(ctx, f)
+	m.engine.SetFault(ctx, f)
 	m.wasIPVSRead.Store(true)
 }
 
@@ -180,7 +228,6 @@ func (m *routedMode) keepRoute(ctx context.Context) error {
 func (m *routedMode) updateRoute(ctx context.Context) error {
 	m.updateMu.Lock()
 	defer m.updateMu.Unlock()
-	rs := m.share
 	old := m.current.Load()
 	s := m.loadSettings()
 	facts, err := m.gatherFacts(ctx, old, s)
@@ -189,7 +236,7 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 	}
 	now, next := time.Now(), *old
 	next.Decision = route.Decide(facts)
-	if next.Decision == old.Decision && now.Sub(m.appliedAt) < route.RenewalInterval(len(rs.loadVIPs()), s.Hold) {
+	if next.Decision == old.Decision && now.Sub(m.appliedAt) < route.RenewalInterval(len(m.loadVIPs()), s.Hold) {
 		return nil
 	}
 	m.appliedAt = now
@@ -197,14 +244,14 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 	if !hadBeenReady && next.Preferred == route.Add {
 		m.unmarkStart()
 	}
-	next.Outcome, err = rs.process.routeInterfaces.Apply(rs.share.id, rs.loadVIPs(), s.Hold, next.Decision)
+	next.Outcome, err = m.process.routeInterfaces.Apply(m.share.id, m.loadVIPs(), s.Hold, next.Decision)
 	if next.State != old.State {
 		next.since = now
 	}
 	m.current.Store(&next)
 	m.canBeProbed.Store(next.Local == route.Add && facts.Services == route.ServicesUsable)
 	m.reportKernelState(ctx, next.Repairs, err)
-	if !hadBeenReady && rs.startSettings.ElectsOwner() {
+	if !hadBeenReady && m.startSettings.ElectsOwner() {
 		m.holdElection(ctx, !m.wasReady.Load())
 	}
 	if next.State != old.State {
@@ -220,23 +267,33 @@ func (m *routedMode) holdElection(ctx context.Context, on bool) {
 	if on {
 		f.JoinRule, f.Message = fault.JoinIfAlone, "its route is not ready yet"
 	}
-	m.share.engine.SetFault(ctx, f)
+	m.engine.SetFault(ctx, f)
 }
 
-// applyAddresses makes the kernel follow a reload of share.addresses at once.
-func (m *routedMode) applyAddresses(ctx context.Context) error {
+// switchAddresses changes the routes at once, before the other directors hear of the new list.
+func (m *routedMode) switchAddresses(ctx context.Context, _, next *settings.Share) error {
+	m.storeAddresses(next)
 	m.updateMu.Lock()
 	m.appliedAt = time.Time{}
 	m.updateMu.Unlock()
-	return m.updateRoute(ctx)
+	if err := m.updateRoute(ctx); err != nil {
+		return err
+	}
+	return m.engine.SetAddresses(ctx, next)
+}
+
+// describeOtherDirectors names no director that must hand connections over, since none move with buckets.
+func (m *routedMode) describeOtherDirectors(ctx context.Context) local.OtherDirectors {
+	others := m.basicMode.describeOtherDirectors(ctx)
+	others.Givers, others.MayBeInOtherClusters = nil, true
+	return others
 }
 
 // gatherFacts collects the input of route.Decide. The caller holds m.updateMu.
 func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s settings.Route) (route.Facts, error) {
-	rs := m.share
 	// These are read first, so that the engine's answer includes their faults.
 	wasIPVSRead, probed := m.wasIPVSRead.Load(), m.selfProbe.Load()
-	fit, err := rs.engine.LocalFitness(ctx)
+	fit, err := m.engine.LocalFitness(ctx)
 	if err != nil {
 		return route.Facts{}, err
 	}
@@ -250,7 +307,7 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 		IsProbePending: !probed.IsDecided, FirstProbeFailure: probed.failure,
 	}
 	switch {
-	case !rs.startSettings.UsesIPVS:
+	case !m.startSettings.UsesIPVS:
 	case !wasIPVSRead:
 		f.Services = route.ServicesUnread
 	case fit.IPVSFault.Effect == fault.EffectDegrade:
@@ -263,7 +320,7 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	}
 	f.HasSyncdFailedLately = now.Sub(m.syncdFailedAt) < fault.Hysteresis
 	var others otherRoutes
-	hearsNoPeer := rs.syncdMonitor.LastPoll().HearsNoPeer
+	hearsNoPeer := m.syncdMonitor.LastPoll().HearsNoPeer
 	if hearsNoPeer {
 		others = m.surveyOthers(ctx)
 	}
@@ -277,7 +334,7 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 }
 
 func (m *routedMode) describeSyncd(now time.Time) route.Syncd {
-	monitor := m.share.syncdMonitor
+	monitor := m.syncdMonitor
 	switch poll := monitor.LastPoll(); {
 	case poll.EndedAt.IsZero() || poll.IsSynced && now.Sub(poll.EndedAt) > maxSyncdPollAge:
 		return route.SyncdUnasked
@@ -297,14 +354,14 @@ func (m *routedMode) describeSyncd(now time.Time) route.Syncd {
 func (m *routedMode) watchStrayAddresses(ctx context.Context) error {
 	for reported := ""; ; {
 		f := fault.Fault{Source: fault.SourceInterface}
-		stray, device, err := route.FindStrayAddress(m.share.loadVIPs())
+		stray, device, err := route.FindStrayAddress(m.loadVIPs())
 		if device != "" {
 			f.Impact, f.Message = "the routers may not follow this director's state", settings.VIPText(stray)+" is also on "+device
 			f.Remedy = preflight.AdviceToRemoveAddress(stray, device)
 		}
 		if err == nil && f.Message != reported {
 			reported = f.Message
-			m.share.engine.SetFault(ctx, f)
+			m.engine.SetFault(ctx, f)
 		}
 		if !task.AwaitNextPeriod(ctx, strayAddressInterval) {
 			return nil
@@ -314,9 +371,8 @@ func (m *routedMode) watchStrayAddresses(ctx context.Context) error {
 
 // reportKernelState logs repairs, and reports what the kernel has refused as a fault.
 func (m *routedMode) reportKernelState(ctx context.Context, repairs []string, err error) {
-	rs := m.share
 	for _, what := range printable.Abbreviate(repairs) {
-		rs.logRepair(what)
+		m.logRepair(what)
 	}
 	message := ""
 	if err != nil {
@@ -324,6 +380,6 @@ func (m *routedMode) reportKernelState(ctx context.Context, repairs []string, er
 	}
 	if message != m.kernelFault {
 		m.kernelFault = message
-		rs.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: "routes", Effect: fault.EffectDegrade, Message: message})
+		m.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: "routes", Effect: fault.EffectDegrade, Message: message})
 	}
 }

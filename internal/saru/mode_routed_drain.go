@@ -31,15 +31,15 @@ var (
 func (m *routedMode) drain(ctx context.Context) error {
 	// Flows may move at once, so their connections go first.
 	_ = m.handOver(ctx) // The last handover reports a failure that lasts.
-	lasting := m.share.share.runningCtx
-	if err := errors.Join(m.share.engine.SetDrained(lasting, true), m.updateRoute(lasting)); err != nil {
+	lasting := m.share.runningCtx
+	if err := errors.Join(m.engine.SetDrained(lasting, true), m.updateRoute(lasting)); err != nil {
 		return err
 	}
-	if err := m.finishDrain(ctx); err != nil || !m.share.startSettings.ElectsOwner() {
+	if err := m.finishDrain(ctx); err != nil || !m.startSettings.ElectsOwner() {
 		return err
 	}
 	// Without clients, the end of the packets does not show that the floating address has moved.
-	if err := m.share.engine.AwaitDrain(ctx); err != nil {
+	if err := m.engine.AwaitDrain(ctx); err != nil {
 		return fmt.Errorf("this director is still elected: %w", err)
 	}
 	return nil
@@ -47,7 +47,7 @@ func (m *routedMode) drain(ctx context.Context) error {
 
 // undrain ends a drain.
 func (m *routedMode) undrain(ctx context.Context) error {
-	return errors.Join(m.share.engine.SetDrained(ctx, false), m.updateRoute(ctx))
+	return errors.Join(m.engine.SetDrained(ctx, false), m.updateRoute(ctx))
 }
 
 // finishDrain waits for the end of the packets. Connections begin here until the routers have
@@ -97,7 +97,7 @@ func (m *routedMode) awaitLastPacket(ctx context.Context) error {
 func (m *routedMode) handOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, route.HandOverTimeout)
 	defer cancel()
-	return m.share.syncdMonitor.HandOverConnections(ctx)
+	return m.syncdMonitor.HandOverConnections(ctx)
 }
 
 // handOverOnRequest hands the connections over whenever flows move without a drain of this
@@ -110,10 +110,10 @@ func (m *routedMode) handOverOnRequest(ctx context.Context) error {
 }
 
 // drainBeforeStop waits for a request to stop saru, drains this director and withdraws its routes.
-// Then it calls leave, which stops the engine and so ends ctx.
-func (m *routedMode) drainBeforeStop(ctx context.Context, stopRequested <-chan struct{}, leave func()) {
-	defer leave()
-	if !task.Await(ctx, stopRequested) || m.share.process.KeepKernelState {
+// Then it leaves the cluster, which stops the engine and so ends ctx.
+func (m *routedMode) drainBeforeStop(ctx context.Context) {
+	defer m.leaveCluster()
+	if !task.Await(ctx, m.stopRequested) || m.process.KeepKernelState {
 		return
 	}
 	if state := m.current.Load(); !state.isPreferred(time.Now()) && !state.HasLastResort && !m.hasRecentPackets() {
@@ -123,11 +123,11 @@ func (m *routedMode) drainBeforeStop(ctx context.Context, stopRequested <-chan s
 		return
 	}
 	// The default of TimeoutStopSec is shorter than a drain with a long share.route.linger.
-	notifySystemd(m.share.log, fmt.Sprint("EXTEND_TIMEOUT_USEC=", (2*route.MaxDrainTime).Microseconds()))
+	notifySystemd(m.log, fmt.Sprint("EXTEND_TIMEOUT_USEC=", (2*route.MaxDrainTime).Microseconds()))
 	_ = m.handOver(ctx) // finishDrain reports a failure that lasts.
 	m.isStopping.Store(true)
 	// The protocol's drain moves an election, and with it a floating address.
-	err := errors.Join(m.share.engine.SetDrained(ctx, true), m.updateRoute(ctx))
+	err := errors.Join(m.engine.SetDrained(ctx, true), m.updateRoute(ctx))
 	if err == nil {
 		err = m.finishDrain(ctx)
 	}
@@ -137,7 +137,7 @@ func (m *routedMode) drainBeforeStop(ctx context.Context, stopRequested <-chan s
 		err = m.finishDrain(ctx)
 	}
 	if err != nil {
-		m.share.log.Warn("stopping before the drain is complete", "why", err)
+		m.log.Warn("stopping before the drain is complete", "why", err)
 	}
 }
 

@@ -24,15 +24,14 @@ func newRouteEvent(director string, was, is route.State, reason string, isPastSt
 
 // announceStateChange logs a change of the state, and tells the other directors.
 func (m *routedMode) announceStateChange(old, next *routeState, isPastStart bool) {
-	rs := m.share
-	e := newRouteEvent(rs.startSettings.NodeName, old.State, next.State, next.Reason, isPastStart)
+	e := newRouteEvent(m.startSettings.NodeName, old.State, next.State, next.Reason, isPastStart)
 	e.Text += "; " + describeRoute(next)
-	task.Wake(rs.reports.renewalRequests)
-	rs.events.Add(e)
+	task.Wake(m.reports.renewalRequests)
+	m.events.Add(e)
 	if e.IsTrouble {
-		rs.log.Warn(e.Text, "kind", e.Kind)
+		m.log.Warn(e.Text, "kind", e.Kind)
 	} else {
-		rs.log.Info(e.Text, "kind", e.Kind)
+		m.log.Info(e.Text, "kind", e.Kind)
 	}
 	if old.State == route.Ready && next.State != route.Drained {
 		task.Wake(m.handOverRequests)

@@ -1,9 +1,11 @@
 package saru
 
 import (
+	"context"
 	"net/netip"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/guard"
 	"saru/internal/saru/settings"
 )
@@ -12,11 +14,11 @@ import (
 
 // needsGuard reports whether a connection that this director does not know may yet arrive. With
 // target = "local" nothing mirrors connections, so a held reset would only make the client wait.
-func needsGuard(s *settings.Share) bool { return s.Mode.IsRouted() && s.HasAddresses() && s.UsesIPVS }
+func needsGuard(s *settings.Share) bool { return s.HasRoutes() && s.UsesIPVS }
 
 // openGuard must precede the routes, which bring the packets.
 func (m *routedMode) openGuard() (err error) {
-	if s := m.share.startSettings; needsGuard(s) {
+	if s := m.startSettings; needsGuard(s) {
 		m.guard, err = guard.Open(s.TableName(), s.VIPs)
 	}
 	return err
@@ -26,11 +28,17 @@ func (m *routedMode) closeGuard() error {
 	if m.guard == nil {
 		return nil
 	}
-	return m.guard.Close(m.share.process.KeepKernelState)
+	return m.guard.Close(m.process.KeepKernelState)
 }
 
-// setGuardedAddresses makes the guard follow a reload of share.addresses.
-func (m *routedMode) setGuardedAddresses(vips []netip.Prefix) error {
+func (m *routedMode) kernelObjects(context.Context) []requiredKernelObject {
+	if m.guard == nil {
+		return nil
+	}
+	return []requiredKernelObject{{Object: m.guard, effectWhileBroken: fault.EffectDegrade, faultsOnlyIfRepairRefused: true}}
+}
+
+func (m *routedMode) setFilteredVIPs(_ context.Context, _ *settings.Share, vips []netip.Prefix) error {
 	if m.guard == nil {
 		return nil
 	}

@@ -25,8 +25,7 @@ type selfProbeState struct {
 // probeSelf sends a round of probes each second while the director has something to serve, and
 // reports their fault, until ctx ends.
 func (m *routedMode) probeSelf(ctx context.Context) error {
-	rs := m.share
-	p := prober.SelfProber{Services: rs.process.serviceReader.Services}
+	p := prober.SelfProber{Services: m.process.serviceReader.Services}
 	defer p.Close()
 	var state selfProbeState
 	for reported := (fault.Fault{Source: fault.SourceProbes}); ; {
@@ -37,10 +36,10 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 		case !m.canBeProbed.Load():
 			state.SelfRecord, interval = probe.SelfRecord{}, routeDecisionInterval
 		default:
-			round, err := p.Probe(rs.loadCurrentSettings())
+			round, err := p.Probe(m.loadCurrentSettings())
 			if err != nil {
 				// A lack of sockets says nothing about the clients' path.
-				rs.log.Debug("cannot send probes", "err", err)
+				m.log.Debug("cannot send probes", "err", err)
 				state.IsDecided = true
 				break
 			}
@@ -49,7 +48,7 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 				state.sources = round.Sources
 			}
 		}
-		f := describeSelfProbeFault(state.FailingTarget, rs.startSettings.UsesIPVS)
+		f := describeSelfProbeFault(state.FailingTarget, m.startSettings.UsesIPVS)
 		state.failure = ""
 		switch {
 		case mode == settings.ProbeAndReportOnly:
@@ -63,7 +62,7 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 		}
 		if f != reported {
 			reported = f
-			rs.engine.SetFault(ctx, f)
+			m.engine.SetFault(ctx, f)
 		}
 		m.selfProbe.Store(new(state))
 		if !task.AwaitNextPeriod(ctx, interval) {

@@ -36,7 +36,7 @@ type reportedTraffic struct {
 func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
-	counts, wasReplaced, err := m.counter.Read(m.share.loadVIPs())
+	counts, wasReplaced, err := m.counter.Read(m.loadVIPs())
 	now = time.Now()
 	if wasReplaced {
 		m.uncountedAt = now
@@ -63,7 +63,7 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 		}
 		f := fault.Fault{Source: fault.SourceRouters}
 		switch finding := watch.Judge(route.Observation{
-			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.share.startSettings.ElectsOwner(),
+			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.startSettings.ElectsOwner(),
 			OtherReadyDirectors: others.ready, ClientsOfOthers: others.clients,
 		}); {
 		case err != nil:
@@ -80,7 +80,7 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 		}
 		if f != reported {
 			reported = f
-			m.share.engine.SetFault(ctx, f)
+			m.engine.SetFault(ctx, f)
 		}
 	}
 	return nil
@@ -96,12 +96,12 @@ type otherRoutes struct {
 }
 
 func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
-	snap, err := m.share.engine.Snapshot(ctx)
+	snap, err := m.engine.Snapshot(ctx)
 	if err != nil {
 		return o // The share is stopping.
 	}
 	for _, member := range snap.Members[1:] {
-		r := m.share.reports.reportOf(member.Name)
+		r := m.reports.reportOf(member.Name)
 		isPresent := member.Heard && member.State != membership.Left.String()
 		if isPresent && r == nil {
 			o.unreported++
@@ -122,14 +122,14 @@ func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
 	return o
 }
 
-// status describes this director's route.
-func (m *routedMode) status() *api.RouteStatus {
+// describeOwnRoute describes this director's route.
+func (m *routedMode) describeOwnRoute() *api.RouteStatus {
 	now, state := time.Now(), m.current.Load()
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
 	st := &api.RouteStatus{
 		Route: verdict.Route{
-			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort, SyncdHearsPeer: m.share.syncdMonitor.LastPoll().HearsPeer,
+			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort, SyncdHearsPeer: m.syncdMonitor.LastPoll().HearsPeer,
 			PacketsPerSecond: uint64(math.Ceil(m.traffic.PacketsPerSecond)), Clients: m.traffic.CountClients(now),
 		},
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
@@ -147,70 +147,72 @@ func (m *routedMode) status() *api.RouteStatus {
 }
 
 // reportRoute returns the route for this director's report. The traffic follows only large changes.
-func (m *routedMode) reportRoute(r verdict.Route) *verdict.Route {
+func (m *routedMode) reportRoute(st *api.Status) *verdict.Route {
+	r := st.Share.Route.Route
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
 	differs := func(a, b float64) bool { return math.Abs(a-b) > max(a, b)/8 }
-	if old := m.reported; time.Since(old.changedAt) >= trafficReportInterval &&
-		(differs(float64(r.PacketsPerSecond), float64(old.packetsPerSecond)) || differs(float64(r.Clients), float64(old.clients))) {
+	old := m.reported
+	hasChangedMuch := differs(float64(r.PacketsPerSecond), float64(old.packetsPerSecond)) || differs(float64(r.Clients), float64(old.clients))
+	if hasChangedMuch && time.Since(old.changedAt) >= trafficReportInterval {
 		m.reported = reportedTraffic{r.PacketsPerSecond, r.Clients, time.Now()}
 	}
 	r.PacketsPerSecond, r.Clients = m.reported.packetsPerSecond, m.reported.clients
 	return &r
 }
 
-// addStatus adds an exact count of the packets. addRouteStatus adds the rest, because a witness and
-// the reports need that too.
-func (m *routedMode) addStatus(st *api.Status) {
+// addCounters adds an exact count of the packets.
+func (m *routedMode) addCounters(st *api.Status) *fault.FilterReading {
 	_, _, _ = m.readTraffic() // watchTraffic reports an error.
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
 	st.Share.Route.Packets, st.Filter.AcceptedPackets = m.traffic.Packets, m.traffic.Packets
+	return m.basicMode.addCounters(st)
 }
 
-// isRouted reports whether the share is in mode routed. A witness learns that from the directors.
-func (rs *runningShare) isRouted(members []api.MemberStatus) bool {
-	return rs.startSettings.Mode.IsRouted() || rs.startSettings.IsWitness && slices.ContainsFunc(members, func(m api.MemberStatus) bool {
-		r := rs.reports.reportOf(m.Name)
-		return r != nil && r.Route != nil
-	})
+// addStatus also gives this director the state of its own route.
+func (m *routedMode) addStatus(st *api.Status) {
+	m.routeObserver.addStatus(st)
+	own := m.describeOwnRoute()
+	st.Share.Route = own
+	st.State, st.StateReason = api.ProtocolStateFor(own.State), own.StateReason
+	if own.State == string(route.Ready) {
+		// There a reason would mean that the director is cut off.
+		st.StateReason = ""
+	}
+	self := &st.Members[0]
+	self.Route = &own.Route
+	self.State, self.StateReason = st.State, st.StateReason
 }
 
-// addRouteStatus replaces the protocol's view of the directors by that of their routes. The
+// addStatus replaces the protocol's view of the other directors by that of their routes. The
 // protocol's states depend on the lease and the quorum, which no routed packet does.
-func (rs *runningShare) addRouteStatus(st *api.Status) {
+func (o routeObserver) addStatus(st *api.Status) {
 	st.Share.Mode = settings.ModeRouted.String()
-	for i := range st.Members {
+	for i := 1; i < len(st.Members); i++ {
 		m := &st.Members[i]
-		if i == 0 && rs.routed != nil {
-			st.Share.Route = rs.routed.status()
-			st.State, st.StateReason = api.ProtocolStateFor(st.Share.Route.State), st.Share.Route.StateReason
-			if st.Share.Route.State == string(route.Ready) {
-				// There a reason would mean that the director is cut off.
-				st.StateReason = ""
-			}
-			m.Route = &st.Share.Route.Route
-			m.State = st.State
-			m.StateReason = st.StateReason
-		} else if r := rs.reports.reportOf(m.Name); i > 0 && r != nil && r.Route != nil && m.State != "left" && m.State != "unreachable" {
-			// Only the protocol knows that a ready director does not hear this one, and gives that as the reason.
-			isReadyInBoth := m.State == membership.Ready.String() && r.State == m.State
-			m.Route = r.Route
-			if m.State != "foreign" && m.State != "unheard" && !isReadyInBoth {
-				m.State, m.StateReason = r.State, r.StateReason
-			}
+		r := o.reports.reportOf(m.Name)
+		if r == nil || r.Route == nil || m.State == "left" || m.State == "unreachable" {
+			continue
 		}
-		if !rs.startSettings.ElectsOwner() {
-			m.OpenBuckets = 0
+		m.Route = r.Route
+		// Only the protocol knows that a ready director does not hear this one, and gives that as the reason.
+		isReadyInBoth := m.State == membership.Ready.String() && r.State == m.State
+		if m.State != "foreign" && m.State != "unheard" && !isReadyInBoth {
+			m.State, m.StateReason = r.State, r.StateReason
 		}
 	}
-	if !rs.startSettings.ElectsOwner() {
-		st.Share.TotalBuckets = 0
-		st.Share.OpenBuckets = 0
-		st.Share.AssignedBuckets = 0
-		st.Share.OpenBucketFraction = 0
-		st.BucketOverlap = nil
+	if o.startSettings.ElectsOwner() {
+		return
 	}
+	for i := range st.Members {
+		st.Members[i].OpenBuckets = 0
+	}
+	st.Share.TotalBuckets = 0
+	st.Share.OpenBuckets = 0
+	st.Share.AssignedBuckets = 0
+	st.Share.OpenBucketFraction = 0
+	st.BucketOverlap = nil
 }
 
 // listRouterTargets names the directors to which the routers should send clients. They choose the
@@ -253,7 +255,7 @@ func (rt *requestRouter) serveFit(w http.ResponseWriter, r *http.Request) {
 	var lines []string
 	status := http.StatusOK
 	for _, sh := range append([]*share{rt.ownShare}, rt.otherShares...) {
-		if s := sh.settings(); !s.Mode.IsRouted() || !s.HasAddresses() || only != "" && only != strconv.Itoa(sh.id) {
+		if s := sh.settings(); !s.HasRoutes() || only != "" && only != strconv.Itoa(sh.id) {
 			continue
 		}
 		state := &routeState{Decision: route.Decision{State: route.Waiting}}

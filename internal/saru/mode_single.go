@@ -24,18 +24,18 @@ import (
 // Real servers' packets to other hosts stay outside the lease. Each reaches one director
 // only, and a former owner can still translate the replies of connections that it knows.
 type singleMode struct {
-	share *runningShare
+	share *lanShare
 	// relabelers has one entry for each interface of the share.
 	relabelers []forward.Relabeler
 }
 
 func (m *singleMode) open() (modeHooks, error) {
-	rs, s := m.share, m.share.startSettings
+	ls, s := m.share, m.share.startSettings
 	hooks := modeHooks{
-		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return rs.engine.AnswersForVIPs() } },
+		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return ls.engine.AnswersForVIPs() } },
 		// After a network split or a stall, hosts may have learnt another director's MAC. So
 		// announce again whenever buckets change hands.
-		onOpenBucketsChanged: func([]membership.Holding) { rs.requestVIPAnnouncement() },
+		onOpenBucketsChanged: func([]membership.Holding) { ls.requestVIPAnnouncement() },
 		// Nobody forwards the packets of a host that has missed an announcement.
 		announcesVIPsWithBackoff: true,
 		wrapPlanLoader:           m.wrapPlanLoader,
@@ -80,22 +80,22 @@ func (m *singleMode) tasks() []task.Task {
 // reportClientPackets tells the protocol each second whether the owner's filter has admitted
 // packets, until ctx ends. After a split, the director that had the clients keeps the share.
 func (m *singleMode) reportClientPackets(ctx context.Context) error {
-	rs := m.share
+	ls := m.share
 	var admitted uint64
 	for wasOwner := false; task.AwaitNextPeriod(ctx, time.Second); {
 		// A former owner reads once more, so that its last packets do not count when it next
 		// has the share.
-		isOwner := rs.engine.AnswersForVIPs()
+		isOwner := ls.engine.AnswersForVIPs()
 		if !isOwner && !wasOwner {
 			continue
 		}
 		wasOwner = isOwner
-		st, err := rs.filter.Stats()
+		st, err := ls.filter.Stats()
 		if err != nil {
 			// The filter is being repaired, which reports its own errors.
 			continue
 		}
-		if st.Accepted > admitted && rs.engine.WithCore(ctx, (*membership.Core).NoteClientPackets) != nil {
+		if st.Accepted > admitted && ls.engine.WithCore(ctx, (*membership.Core).NoteClientPackets) != nil {
 			break // The call fails only when ctx has ended.
 		}
 		admitted = st.Accepted
@@ -103,8 +103,8 @@ func (m *singleMode) reportClientPackets(ctx context.Context) error {
 	return nil
 }
 
-// addStatus adds nothing. runningShare.status adds the owner instead, because a witness, which
-// has no mode, must show the owner too.
+// addStatus adds nothing. runningShare.protocolStatus adds the owner instead, because a witness,
+// which has no lanMode, must show the owner too.
 func (*singleMode) addStatus(*api.Status) {}
 
 func (m *singleMode) close() error {

@@ -99,7 +99,7 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 // for any other share.
 func (sh *share) routedReport() *ownership.Report {
 	s := sh.settings()
-	if !s.Mode.IsRouted() || !s.HasAddresses() {
+	if !s.HasRoutes() {
 		return nil
 	}
 	var probeSources []netip.Addr

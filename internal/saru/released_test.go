@@ -184,7 +184,7 @@ func TestReleasedStartMarkerIsFound(t *testing.T) {
 	if err := os.WriteFile(socket+".route-1-starting", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m := routedMode{share: newRunningShare(newTestProcess(&settings.Share{ID: 1, ControlSocket: socket}).shares[0])}
+	m := newRoutedMode(basicMode{newRunningShare(newTestProcess(&settings.Share{ID: 1, ControlSocket: socket}).shares[0])})
 	if m.markStart() {
 		t.Errorf("the marker is now %s", m.startMarkerPath())
 	}

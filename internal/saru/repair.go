@@ -33,42 +33,14 @@ type requiredKernelObject struct {
 // unbind.
 func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requiredKernelObject) {
 	s := rs.startSettings
-	add := func(o desired.Object, effect fault.Effect) {
-		all = append(all, requiredKernelObject{Object: o, effectWhileBroken: effect})
-	}
-	addRules := func(o desired.Object) {
-		all = append(all, requiredKernelObject{Object: o, effectWhileBroken: fault.EffectCloseShare, faultsOnlyIfRepairRefused: true})
-	}
-	for _, l := range rs.openedLANs() {
-		isFurther := slices.Contains(s.FurtherInterfaces(), l.Device())
-		add(&watchedInterface{l.Device(), l, isFurther, rs.share.revalidateSettings, rs.restartRequests}, fault.EffectCloseShare)
-		add(l, fault.EffectDegrade)
-	}
+	carriers := s.InterfacesWithoutMAC()
 	if s.OnlyElects() && s.Interface != "" {
-		add(watchedCarrier{s.Interface, rs.loadCurrentSettings}, fault.EffectCloseShare)
+		carriers = append([]string{s.Interface}, carriers...)
 	}
-	for _, device := range s.InterfacesWithoutMAC() {
-		add(watchedCarrier{device, rs.loadCurrentSettings}, fault.EffectCloseShare)
+	for _, device := range carriers {
+		all = append(all, requiredKernelObject{Object: watchedCarrier{device, rs.loadCurrentSettings}, effectWhileBroken: fault.EffectCloseShare})
 	}
-	for _, l := range rs.clientLANs {
-		add(&strayVIPCheck{rs.process, l, s.OwnerNetwork != nil}, fault.EffectWarn)
-	}
-	if rs.filter != nil {
-		addRules(rs.engine.RepairableFilter(ctx, s.TableName()))
-		add(sysctlsRequiredBy(s), fault.EffectDegrade)
-	}
-	if rs.realServerLAN != nil {
-		add(&strayVIPCheck{rs.process, rs.realServerLAN, false}, fault.EffectWarn)
-	}
-	if renewer, ok := rs.filter.(leaseRenewer); ok {
-		add(leaseRenewalRoute{renewer}, fault.EffectCloseShare)
-	}
-	for _, rules := range rs.modeHooks.kernelRules {
-		addRules(rules)
-	}
-	if rs.routed != nil && rs.routed.guard != nil {
-		all = append(all, requiredKernelObject{Object: rs.routed.guard, effectWhileBroken: fault.EffectDegrade, faultsOnlyIfRepairRefused: true})
-	}
+	all = append(all, rs.mode.kernelObjects(ctx)...)
 	for _, p := range rs.heartbeatPaths {
 		if p.IsMulticast {
 			all = append(all, requiredKernelObject{Object: transport.NewMulticastMembership(p, s.BindAddr.Addr()), effectWhileBroken: fault.EffectWarn, isHiddenFromStatus: true})
@@ -118,15 +90,4 @@ func describeDifferences(all []string) string {
 	}
 	last := len(all) - 1
 	return strings.Join(slices.Concat(printable.Abbreviate(all[:last]), printable.Abbreviate(strings.Split(all[last], "\n"))), "; ")
-}
-
-// awaitRestartRequest returns transport.ErrInterfaceRecreated when the share must restart, or
-// nil when ctx ends.
-func (rs *runningShare) awaitRestartRequest(ctx context.Context) error {
-	select {
-	case err := <-rs.restartRequests:
-		return err
-	case <-ctx.Done():
-		return nil
-	}
 }

@@ -1,7 +1,6 @@
 package saru
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -12,8 +11,8 @@ import (
 	"time"
 
 	"saru/internal/desired"
+	"saru/internal/saru/engine"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/partition"
 	"saru/partition/lan"
 	"saru/test/fixture/sarutest"
@@ -60,15 +59,16 @@ func TestKernelQueryCostIsIndependentOfOtherInterfaces(t *testing.T) {
 			if err != nil {
 				return err
 			}
+			clientLAN := rs.mode.(*lanShare).clientLANs[0]
 			jobs := map[string]func() error{
-				"announcement": rs.clientLANs[0].Announce,
-				"repair":       rs.clientLANs[0].Restore,
+				"announcement": clientLAN.Announce,
+				"repair":       clientLAN.Restore,
 				"ARP probe":    func() error { _, err := lan.Probe(t.Context(), "eth0", nil, 0); return err },
 			}
 			for _, k := range rs.requiredKernelObjects(t.Context()) {
 				jobs[k.String()] = func() error { _, err := desired.Reconcile(k); return err }
 			}
-			testnet.Await(t, "a carrier", func() bool { is, _ := rs.clientLANs[0].Link(); return is == lan.LinkUp })
+			testnet.Await(t, "a carrier", func() bool { is, _ := clientLAN.Link(); return is == lan.LinkUp })
 			alone := map[string]uint64{}
 			for name, job := range jobs {
 				alone[name] = countAllocations(t, job)
@@ -104,10 +104,14 @@ func openKernelState(t *testing.T, mode settings.Mode) (*runningShare, error) {
 	}
 	rs := newRunningShare(newTestProcess(s).shares[0])
 	rs.process.openOwnerNetworkRegistry(t.TempDir() + "/saru.sock")
-	group, err := transport.OpenMulticast(s.BindAddr, transport.MulticastGroupOf(1), keys)
-	rs.heartbeatPaths = append(rs.heartbeatPaths, group)
-	err = errors.Join(err, rs.openFilterAndLANs())
-	if err = errors.Join(err, rs.openEngine(t.Context())); err != nil {
+	var c engine.Config
+	if _, err := rs.mode.open(t.Context(), &c); err != nil {
+		return rs, err
+	}
+	if !rs.heartbeatPaths[0].IsMulticast {
+		t.Error("the share has not joined the multicast group")
+	}
+	if err := rs.openEngine(t.Context(), c); err != nil {
 		return rs, err
 	}
 	for _, h := range rs.engine.HelperTasks() {

@@ -132,9 +132,7 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status, s *verdi
 	own := &verdict.Report{
 		State: st.State, StateReason: st.StateReason, Missing: rs.share.findMissingNodes(s.Members[1:], st.RejectedPeers),
 		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(), DefaultRoutes: rs.share.hostNetwork.listDefaultRoutes(),
-	}
-	if rs.routed != nil {
-		own.Route = rs.routed.reportRoute(st.Share.Route.Route)
+		Route: rs.mode.reportRoute(st),
 	}
 	own.AddFaults(faults)
 	own.Normalize()

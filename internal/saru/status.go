@@ -10,7 +10,6 @@ import (
 	"saru/internal/daemon/gossip"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
-	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
@@ -52,17 +51,10 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	rs.addFilterStatus(st)
-	if rs.mode != nil {
-		rs.mode.addStatus(st)
-	}
 	st.Daemons = rs.describeDaemons()
 	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
 	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
-	var filter *fault.FilterReading
-	if rs.filter != nil {
-		filter = &fault.FilterReading{Error: st.Filter.ReadError, IsIntact: st.Filter.IsIntact, HasLapsedLease: st.Share.OpenBuckets > 0 && st.Share.LeaseLeftMS == 0}
-	}
+	filter := rs.mode.addCounters(st)
 	st.Verdict, err = rs.decideVerdict(ctx, st, snap, filter)
 	return st, err
 }
@@ -92,9 +84,7 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	if s.ElectsOwner() {
 		addOwnerStatus(st, &snap.Snapshot)
 	}
-	if rs.isRouted(st.Members) {
-		rs.addRouteStatus(st)
-	}
+	rs.mode.addStatus(st)
 	st.AddressConflicts, st.AddressConflictCount = rs.lanWatcher.AddressConflicts.Recent(time.Now())
 	st.SyncdStatus = rs.syncdMonitor.Status()
 	if rs.metricsServer != nil {
@@ -156,18 +146,14 @@ func nameInGossip(gossiped map[string]gossip.Peer, id membership.NodeID) string 
 	return ""
 }
 
-func (rs *runningShare) addFilterStatus(st *api.Status) {
-	if rs.filter == nil {
-		st.Filter.Backend = "none"
-		return
-	}
-	if auto, is := rs.filter.(*autoBackend); is {
+func (ls *lanShare) addFilterStatus(st *api.Status) {
+	if auto, is := ls.filter.(*autoBackend); is {
 		choice := auto.choice.Load()
 		st.Filter.Backend = choice.name
 		st.Filter.BackendReason = choice.why
 		st.Filter.XDP = choice.usesXDP
 	}
-	f, err := rs.filter.Stats()
+	f, err := ls.filter.Stats()
 	if err != nil {
 		st.Filter.ReadError = err.Error()
 		return
@@ -184,7 +170,7 @@ func (rs *runningShare) addFilterStatus(st *api.Status) {
 	o.FloodedBytes = f.Bytes
 	o.UnmatchedNATRepliesDropped, o.RateLimitedFragments = f.Leaks, f.Flood
 	o.BucketsSuppressingResets, o.IsIntact = f.Settling.Len(), f.Intact
-	if len(rs.clientLANs) > 1 {
+	if len(ls.clientLANs) > 1 {
 		// The filter of an interface also sees its VLANs' frames, before their own relabelers do.
 		// Those are not misdirected.
 		o.PacketsToOwnMAC = 0
@@ -226,17 +212,13 @@ func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
 func (rs *runningShare) countLimitHits(e engine.LimitHitCounts) map[string]uint64 {
 	connections, requests := rs.metricsServer.LimitHitCounts()
 	streams, datagrams := rs.gossip.RateLimitDrops()
-	var messages uint64
-	for _, l := range rs.openedLANs() {
-		messages += l.Stats().Delayed
-	}
 	return map[string]uint64{
 		"metrics_connections": connections,
 		"metrics_requests":    requests,
 		"gossip_connections":  streams,
 		"gossip_datagrams":    datagrams,
 		"claimants":           rs.lanWatcher.AddressConflicts.UnlistedClaimCount(),
-		"lan_messages":        messages,
+		"lan_messages":        0, // lanShare.addCounters counts these.
 		"start_delay":         e.LateAddressConflicts,
 		"unknown_senders":     e.UnknownSenderDrops,
 		"foreigners":          e.UnreportedRejections,

@@ -17,11 +17,11 @@ func (c *fixedStatsFilter) Stats() (nft.Stats, error) { return c.stats, nil }
 
 // Every way to drop a packet shows in the status.
 func TestStatusCountsEveryKindOfDroppedPacket(t *testing.T) {
-	rs := &runningShare{filter: &fixedStatsFilter{stats: nft.Stats{
+	ls := &lanShare{filter: &fixedStatsFilter{stats: nft.Stats{
 		Foreign: 1, Superseded: 2, Lapsed: 4, Flood: 8, Pieces: 16, Malformed: 32, Broadcast: 64, Overruns: 128, Silenced: 256, Leaks: 512, Flushed: 1024,
 	}}}
 	var st api.Status
-	rs.addFilterStatus(&st)
+	ls.addFilterStatus(&st)
 	if f := st.Filter; f.DroppedPackets != 255+1024 || f.QueueFlushedPackets != 1024 || f.RateLimitedFragments != 8 || f.QueueOverrunPackets != 128 || f.PacketsDroppedWithoutReset != 256 || f.UnmatchedNATRepliesDropped != 512 {
 		t.Errorf("%+v", f)
 	}

@@ -3,10 +3,8 @@ package saru
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"time"
 
-	"saru/internal/base/prefix"
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
@@ -24,9 +22,7 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 		rs.share.clearRunningShare()
 		err = errors.Join(err, rs.close())
 	}()
-	rs.startedAt = time.Now()
 	log.Info("start", "node", s.NodeName, "cluster", s.ClusterName, "version", rs.process.Version, "share", settings.JoinVIPs(s.VIPs), "lease", s.Lease)
-	rs.warnOfFirewallAndLargeNetworks()
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)
 	}
@@ -39,7 +35,7 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 	tasksCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	rs.share.setRunningShare(tasksCtx, rs)
-	err = task.Run(tasksCtx, ready, append(rs.tasksOfEveryNode(tasksCtx, stop), rs.tasksForServingClients()...)...)
+	err = task.Run(tasksCtx, ready, append(rs.tasksOfEveryNode(tasksCtx, stop), rs.mode.tasks()...)...)
 	log.Info("stop", "err", err)
 	return err
 }
@@ -81,59 +77,13 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 	return append(all, rs.engine.HelperTasks()...)
 }
 
-// tasksForServingClients returns the additional tasks of a node that has virtual addresses.
-func (rs *runningShare) tasksForServingClients() []task.Task {
-	if rs.routed != nil {
-		return append(append(rs.tasksForWatchingIPVS(rs.routed.setIPVSFault), rs.routed.tasks()...), task.Func{Name: "drain before a stop", Do: func(ctx context.Context) error {
-			rs.routed.drainBeforeStop(ctx, rs.stopRequested, rs.leaveCluster)
-			<-ctx.Done()
-			return nil
-		}})
-	}
-	if rs.filter == nil {
-		return nil
-	}
-	s, all := rs.startSettings, []task.Task{rs.prober}
-	add := func(name string, do func(context.Context) error) { all = append(all, task.Func{Name: name, Do: do}) }
-	if queues, is := rs.filter.(task.Task); is {
-		all = append(all, queues)
-	}
-	for _, l := range rs.openedLANs() {
-		all = append(all, l)
-	}
-	if rs.divisionUpdater != nil {
-		add("services", rs.adaptDivisionToIPVS)
-	}
-	all = append(all, rs.tasksForWatchingIPVS(rs.engine.SetFault)...)
-	add("interfaces", rs.awaitRestartRequest)
-	add("link check", rs.linkChecker.Run)
-	add("LAN split check", rs.splitWatcher.Run)
-	if s.Mode.NeedsOneLAN() {
-		add("subnet check", func(ctx context.Context) error { return rs.lanWatcher.WatchSubnets(ctx, s.Interface, s.Mode) })
-	}
-	add("other directors' addresses", rs.compareAddresses)
-	add("announcements", rs.announceVIPs)
-	add("address conflicts", func(ctx context.Context) error { return rs.lanWatcher.WatchAddressConflicts(ctx, rs.askForVIPs) })
-	for _, device := range s.Interfaces() {
-		add("ARP check on "+device, func(ctx context.Context) error {
-			return rs.lanWatcher.WatchARP(ctx, device, func() []netip.Prefix {
-				return prefix.Intersect(rs.loadCurrentSettings().VIPsOn(device), rs.findCommonVIPs(ctx))
-			})
-		})
-	}
-	if rs.ownerMACs != nil {
-		add("owner's MACs", func(ctx context.Context) error { return rs.ownerMACs.Run(ctx, rs.engine.AnswersForVIPs) })
-	}
-	return append(all, rs.mode.tasks()...)
-}
-
 // tasksForWatchingIPVS returns the tasks that look for missing services and real servers.
 // setIPVSFault gets the fault of fault.SourceIPVS.
 func (rs *runningShare) tasksForWatchingIPVS(setIPVSFault func(context.Context, fault.Fault)) []task.Task {
 	if !rs.startSettings.UsesIPVS {
 		return nil
 	}
-	all := []task.Task{
+	return []task.Task{
 		task.Func{Name: "IPVS readiness", Do: func(ctx context.Context) error {
 			return services.WatchReadiness(ctx, rs.log, rs.loadVIPs, rs.checkdMonitor, setIPVSFault)
 		}},
@@ -144,27 +94,6 @@ func (rs *runningShare) tasksForWatchingIPVS(setIPVSFault func(context.Context, 
 			return services.WatchMissingServices(ctx, rs.loadVIPs, rs.share.acceptedConfig.Load, rs.process.serviceReader, rs.engine.SetFault)
 		}},
 	}
-	if !rs.startSettings.Mode.IsRouted() {
-		return all
-	}
-	return append(all, task.Func{Name: "rules for routed services", Do: func(ctx context.Context) error {
-		return services.WatchRoutedRules(ctx, rs.log, rs.loadCurrentSettings, rs.engine.SetFault)
-	}})
-}
-
-// adaptDivisionToIPVS changes how the filter and the mode's rules map packets to buckets
-// whenever the services in IPVS require it, until ctx ends.
-func (rs *runningShare) adaptDivisionToIPVS(ctx context.Context) error {
-	return rs.divisionUpdater.Run(ctx, rs.engine, rs.gossip, rs.planLoader(), rs.process.serviceReader.Changed)
-}
-
-// planLoader returns the functions that load a plan into the filter and the mode's rules.
-func (rs *runningShare) planLoader() services.PlanLoader {
-	k := services.PlanLoader{PreparePlan: rs.engine.PreparePlan, ReplacePlan: rs.filter.Replan}
-	if wrap := rs.modeHooks.wrapPlanLoader; wrap != nil {
-		k = wrap(k)
-	}
-	return k
 }
 
 // cancelOnExitTask wraps a task, and stops all other tasks when it returns.

@@ -42,8 +42,8 @@ type Engine struct {
 	shutdownCtx   context.Context
 	wantsRealtime bool
 	isSingleMode  bool
-	// isRouted means that no packet depends on the buckets or the lease.
-	isRouted bool
+	// packetsNeedNoLease is Config.PacketsNeedNoLease.
+	packetsNeedNoLease bool
 	// linkChecker may be nil. isDirectorMAC is hasPeerWithMAC, whose method value would allocate.
 	linkChecker   LinkChecker
 	isDirectorMAC func(mac [6]byte) bool

@@ -82,7 +82,7 @@ func (e *Engine) publishCoreChanges() {
 		if events[i].Trouble() {
 			level = slog.LevelWarn
 		}
-		if e.isRouted && !e.isSingleMode && (events[i].Kind != membership.StateChanged || event.Node == e.coreConfig.Node) {
+		if e.packetsNeedNoLease && !e.isSingleMode && (events[i].Kind != membership.StateChanged || event.Node == e.coreConfig.Node) {
 			// Only the other directors' presence matters then. This one's state is that of its route.
 			level = slog.LevelDebug
 		}

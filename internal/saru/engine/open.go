@@ -39,6 +39,9 @@ type Config struct {
 	UseRealtimePriority bool
 	// HoldsFirstJoin keeps the director out until HoldFirstJoin lets it join.
 	HoldsFirstJoin bool
+	// PacketsNeedNoLease means that no packet depends on the buckets or the lease. Late ticks are
+	// then no fault, and most events of the protocol are not worth a line in the log.
+	PacketsNeedNoLease bool
 	// LocalConns must be set if Settings.KeepsLocalConns, and needs Filter.
 	LocalConns LocalConns
 
@@ -68,6 +71,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	e.onVIPsTaken = c.OnVIPsTaken
 	e.onOpenBucketsChanged = c.OnOpenBucketsChanged
 	e.onPingNeeded, e.onPunctualPeersChanged = c.OnPingNeeded, c.OnPunctualPeersChanged
+	e.packetsNeedNoLease = c.PacketsNeedNoLease
 	e.wantsRealtime = c.UseRealtimePriority
 	e.firstJoin = firstJoinHold{isPossible: c.HoldsFirstJoin, isOn: c.HoldsFirstJoin}
 	if c.Filter != nil {
@@ -78,7 +82,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 		e.applier.localResets = &localResetSuppression{changed: make(chan struct{}, 1)}
 	}
 	// In mode routed no connection moves with a bucket.
-	if s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() {
+	if s.UsesIPVS && s.HasLAN() {
 		e.syncdBarriers = local.NewBarrierClient(c.Log, s.SyncdSocket, func(ctx context.Context, token uint64) {
 			e.queueCall(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
@@ -148,8 +152,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.linkChecker = link
 	e.isDirectorMAC = e.hasPeerWithMAC
 	e.seedAddrs = listSeedAddrs(s)
-	shape, hasLAN := s.Shape(), s.HasAddresses() && !s.Mode.IsRouted()
-	e.isRouted = s.Mode.IsRouted()
+	shape, hasLAN := s.Shape(), s.HasLAN()
 	if s.IsWitness {
 		// A witness has no share, and votes for any shape.
 		shape = 0

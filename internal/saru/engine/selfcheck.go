@@ -108,7 +108,7 @@ func (e *Engine) watchFitness(ctx context.Context) error {
 			}
 			for _, f := range self.detectFaults(now, counters) {
 				// Late heartbeats do not delay a routed packet.
-				if !e.isRouted || f.Source != fault.SourceLateTicks {
+				if !e.packetsNeedNoLease || f.Source != fault.SourceLateTicks {
 					e.setFault(now, f)
 				}
 			}

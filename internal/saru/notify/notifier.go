@@ -143,7 +143,7 @@ func (n *Notifier) followEvents(ctx context.Context) {
 	var (
 		t = statusTracker{
 			nodeStatus:   nodeStatus{node: n.startSettings.NodeName, state: membership.Joining.String()},
-			followsRoute: n.startSettings.Mode.IsRouted() && n.startSettings.HasAddresses() && !n.startSettings.ElectsOwner(),
+			followsRoute: n.startSettings.HasRoutes() && !n.startSettings.ElectsOwner(),
 		}
 		// latest is the last change that altered the role.
 		latest = statusChange{nodeStatus: t.nodeStatus, affectedMember: t.node, reason: "saru starts"}

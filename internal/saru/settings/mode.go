@@ -86,6 +86,12 @@ func ParseMode(text string) (Mode, error) {
 	return 0, config.Invalidf("share.mode = %q: no such value; use %s or %s", text, strings.Join(names[:last], ", "), names[last])
 }
 
+// HasLAN reports whether this node takes clients' frames from a LAN, through a filter.
+func (s *Share) HasLAN() bool { return s.HasAddresses() && !s.Mode.IsRouted() }
+
+// HasRoutes reports whether this node draws clients' packets by a route for its addresses.
+func (s *Share) HasRoutes() bool { return s.HasAddresses() && s.Mode.IsRouted() }
+
 // MayUseBPF reports whether share.backend allows the BPF program.
 func (s *Share) MayUseBPF() bool { return s.Backend == BackendBPF || s.Backend == BackendAuto }
 
@@ -192,5 +198,5 @@ func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 // DependsOnIPVSServices reports whether the filter depends on the services in IPVS. A single
 // owner divides nothing, and needs only the real servers' ports under LVS-NAT.
 func (s *Share) DependsOnIPVSServices() bool {
-	return s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
+	return s.UsesIPVS && s.HasLAN() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
 }
