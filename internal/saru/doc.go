@@ -33,6 +33,7 @@
 //	   linkcheck  asks the router or another host whether this director's own link works
 //
 //	4  foreign    finds listed directors with another key, and keeps this one out beside them
+//	   firewall   the ports and rules that the daemons need; 'saru firewall'
 //
 //	3  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   services   reads IPVS, and changes the share's division as it requires
@@ -45,7 +46,6 @@
 //	   notify     runs the operator's programs at changes
 //	   track      runs the trackers, once for all shares
 //	   remote     carries an operator's request to another director
-//	   bgpconf    the snippets of BIRD and FRR that 'saru routes' prints; no I/O
 //	   guard      holds back resets of connections whose entries may be under way, in mode routed
 //
 //	2  settings   the configuration file, validated
@@ -59,7 +59,7 @@
 //	   probe      the rules of probes; no I/O
 //	   hostconns  lists this machine's TCP connections
 //
-// The packages gossip and eventlog, which checkd uses too, are in internal.
+// The packages gossip and eventlog, which checkd uses too, are in internal/daemon.
 //
 // # From start to stop
 //
