@@ -217,6 +217,8 @@ type troubleWatch struct {
 	lastServedAt [simBuckets]time.Duration
 	// lastLedAt is when a director last was the master that could answer ARP.
 	lastLedAt time.Duration
+	// lastNoticeAt is when the sick director last gave notice of a takeover.
+	lastNoticeAt time.Duration
 }
 
 func (t *troubleWatch) check() {
@@ -232,10 +234,20 @@ func (t *troubleWatch) check() {
 	if t.kind.seemsWellAtTimes && !t.faults.single {
 		t.othersBuckets = t.othersBuckets.Minus(t.sick.kernel.established.Intersect(handedOver))
 	}
+	if t.sick.core.outbox.lastHeartbeat.moreFlags&moreFlagMissesPeer != 0 {
+		t.lastNoticeAt = t.now
+	}
+	mayBeUnlucky := t.kind.seemsWellAtTimes && t.sick.inbound.loss > 0 && t.now-t.lastNoticeAt < t.lease
 	for b := range t.othersBuckets.All() {
-		if served.Has(b) {
+		gap := t.now - t.lastServedAt[b]
+		isMoving := !t.faults.single && handedOver.Has(b)
+		switch {
+		case served.Has(b):
 			t.lastServedAt[b] = t.now
-		} else if isMoving := !t.faults.single && handedOver.Has(b); !isMoving || t.now-t.lastServedAt[b] > t.moveGapBound(healthy, b) {
+		case isMoving && gap <= t.moveGapBound(healthy, b):
+		case mayBeUnlucky && gap <= t.lease:
+			t.hasClosedByChance = true
+		default:
 			t.fail("no healthy director accepts bucket %d", b)
 			return
 		}
@@ -262,7 +274,7 @@ func (t *troubleWatch) check() {
 }
 
 // moveGapBound returns for how long a planned move between healthy directors may leave the bucket
-// unserved. A taker that has heard the sick director again meanwhile needs its grant ("Known limits"
+// unserved. A taker that has just heard the sick director again needs its grant ("Known limits"
 // in docs/internals/protocol.md).
 func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duration {
 	for _, n := range healthy {
@@ -270,7 +282,7 @@ func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duratio
 		if p == nil || !p.isHeard || !n.core.kernel.establishedBuckets.Has(bucket) {
 			continue
 		}
-		if heardFor := n.localTime() - p.heardSince; heardFor < t.now-t.lastServedAt[bucket]+gapBound {
+		if heardFor := n.localTime() - p.heardSince; heardFor < t.now-t.lastServedAt[bucket]+t.lease {
 			return t.sick.inbound.delay + t.sick.outbound.delay + t.lease
 		}
 	}
@@ -279,9 +291,15 @@ func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duratio
 
 func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {
 	first, n := seedRange(t, 3)
+	var unlucky []simJob
 	s := search{
 		test: t.Name(),
 		run:  func(name string, seed uint64) *world { return simulateTrouble(seed, troubles[name], 0) },
+		onDone: func(j simJob, w *world) {
+			if w.hasClosedByChance {
+				unlucky = append(unlucky, j)
+			}
+		},
 	}
 	for seed := first; seed < first+n; seed++ {
 		for _, name := range selectedProfiles(troubles) {
@@ -289,4 +307,10 @@ func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {
 		}
 	}
 	s.runAll(t)
+	// A lossy director may by chance hear the router and no heartbeat, which looks like a cut in one
+	// direction ("Known limits" in docs/internals/protocol.md). That must stay rare.
+	const seedsPerUnluckyWorld = 200
+	if uint64(len(unlucky)) > n/seedsPerUnluckyWorld {
+		t.Errorf("a lossy director made a healthy one close in %d worlds of %d seeds: %v", len(unlucky), n, unlucky)
+	}
 }

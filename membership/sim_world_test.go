@@ -160,6 +160,8 @@ type world struct {
 	overlapSince [maxSimNodes][maxSimNodes]time.Duration
 	// takenForDeafUntil[taker][holder] is until when isTakenForDeaf excuses an overlap.
 	takenForDeafUntil [maxSimNodes][maxSimNodes]time.Duration
+	// hasClosedByChance is set if a lossy director has made a healthy one close for a moment.
+	hasClosedByChance bool
 	// longestOverlap is the longest time for which two directors that heard each other
 	// admitted the same bucket.
 	longestOverlap time.Duration
