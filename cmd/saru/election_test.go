@@ -80,6 +80,23 @@ func TestShareWithoutAddressElectsOneDirector(t *testing.T) {
 	l.awaitRoles("MASTER", "STOP")
 }
 
+func TestDeafStandbyDoesNotDeposeElectedDirector(t *testing.T) {
+	need.Native(t)
+	l := newElectionLab(t, "")
+	l.startEach()
+	l.awaitRoles("MASTER", "BACKUP")
+	// The router is asked once a second.
+	time.Sleep(2 * time.Second)
+	s := &badLinkSite{lab: l}
+	repair := s.breakLink(l.nodes[1], "deaf")
+	s.watchHealthy(l.nodes[0])
+	if b, _ := os.ReadFile(l.dir + "/d2.role"); strings.Contains(string(b), "MASTER") {
+		t.Error("the deaf director ran the script for MASTER")
+	}
+	repair()
+	l.awaitRoles("MASTER", "BACKUP")
+}
+
 func TestShareWithoutAddressFollowsCarrierAndCrash(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -74,7 +74,7 @@
 // While a share runs:
 //
 //	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
-//	election.go   stands in for the filter of a share without an address
+//	election.go   is the mode of a share without an address
 //	lan.go        announces the VIPs while this director is the master, or the owner
 //	localconns.go counts the local connections in each bucket, which a move must not end
 //	lansplit.go   connects the search for clients during a split of the LAN

@@ -1,11 +1,71 @@
 package saru
 
 import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
 	"time"
 
+	"saru/internal/base/task"
+	"saru/internal/saru/engine"
+	"saru/internal/saru/linkcheck"
 	"saru/internal/saru/ownernet"
+	"saru/internal/saru/transport"
 	"saru/partition"
 )
+
+// An electionMode implements mode for a share that has no address, and only elects an owner.
+type electionMode struct {
+	basicMode
+	// linkChecker is nil unless cluster.bind is on an Ethernet interface.
+	linkChecker *linkcheck.Checker
+}
+
+func (m *electionMode) open(ctx context.Context, c *engine.Config) (context.Context, error) {
+	c.Filter = emptyFilter{m.ownerNetwork}
+	if err := m.checkLinkOfHeartbeats(); err != nil {
+		m.log.Debug("the link is not checked", "err", err)
+	} else {
+		c.LinkChecker = m.linkChecker
+	}
+	return m.basicMode.open(ctx, c)
+}
+
+// checkLinkOfHeartbeats opens the link check on the interface of cluster.bind. It asks nobody unless
+// the default router is there: the failure of a network for heartbeats alone must not depose every director.
+func (m *electionMode) checkLinkOfHeartbeats() error {
+	index, err := transport.FindInterfaceIndex(m.startSettings.BindAddr.Addr())
+	if err != nil {
+		return err
+	}
+	ifi, err := net.InterfaceByIndex(index)
+	if err != nil {
+		return err
+	}
+	m.linkChecker, err = m.openLinkChecker(ifi.Name, func() (routers, others []netip.Addr) {
+		routers, others = m.findHostsForLinkCheck(ifi.Name, nil)
+		if len(routers) == 0 {
+			return nil, nil
+		}
+		return routers, others
+	})
+	return err
+}
+
+func (m *electionMode) tasks() []task.Task {
+	if m.linkChecker == nil {
+		return nil
+	}
+	return []task.Task{task.Func{Name: "link check", Do: m.linkChecker.Run}}
+}
+
+func (m *electionMode) close() error {
+	if m.linkChecker == nil {
+		return m.basicMode.close()
+	}
+	return errors.Join(m.basicMode.close(), m.linkChecker.Close())
+}
 
 // An emptyFilter is the engine.Filter of a share without an address. There are no packets to
 // admit, but the owner's routes and rules follow its buckets as they do with any other filter.

@@ -8,30 +8,36 @@ import (
 	"saru/internal/saru/prober"
 )
 
-// openLinkChecker returns the checker of this director's link to the clients' LAN. Its task needs
-// gossip and the watcher of splits, which are opened later.
-func (ls *lanShare) openLinkChecker() (*linkcheck.Checker, error) {
+// openLinkChecker returns the checker of this director's link on device. Its task calls findHosts,
+// and needs gossip, which is opened later.
+func (rs *runningShare) openLinkChecker(device string, findHosts func() (routers, others []netip.Addr)) (*linkcheck.Checker, error) {
 	return linkcheck.Open(linkcheck.Config{
-		Device: ls.startSettings.Interface, Requests: &ls.process.linkRequests, FindHosts: ls.findHostsForLinkCheck, IsVirtual: ls.isVirtualAddress,
-		OnHostChanged: func(a netip.Addr) { ls.gossip.SetLANHost(a) },
+		Device: device, Requests: &rs.process.linkRequests, FindHosts: findHosts, IsVirtual: rs.isVirtualAddress,
+		OnHostChanged: func(a netip.Addr) { rs.gossip.SetLANHost(a) },
 	})
 }
 
-// findHostsForLinkCheck returns the default routers, and the other known hosts of the clients' LAN.
-func (ls *lanShare) findHostsForLinkCheck() (routers, others []netip.Addr) {
-	routers, neighbours := prober.FindLANHosts(ls.startSettings.Interface)
+// findHostsOfClientsLAN returns the hosts for the link check of a share with addresses.
+func (ls *lanShare) findHostsOfClientsLAN() (routers, others []netip.Addr) {
+	return ls.findHostsForLinkCheck(ls.startSettings.Interface, ls.splitWatcher.ListClientHosts())
+}
+
+// findHostsForLinkCheck returns the default routers on device, and the other known hosts there,
+// beginning with clients.
+func (rs *runningShare) findHostsForLinkCheck(device string, clients []netip.Addr) (routers, others []netip.Addr) {
+	routers, neighbours := prober.FindLANHosts(device)
 	var directors, namedByPeers []netip.Addr
-	for _, a := range ls.loadJoinAddrs() {
+	for _, a := range rs.loadJoinAddrs() {
 		directors = append(directors, a.Addr())
 	}
-	for _, p := range ls.gossip.Members() {
+	for _, p := range rs.gossip.Members() {
 		directors = append(directors, p.Addr.Addr())
 		namedByPeers = append(namedByPeers, p.LANHost)
 	}
 	isUnfit := func(a netip.Addr) bool {
-		return !a.IsValid() || slices.Contains(directors, a) || ls.isVirtualAddress(a)
+		return !a.IsValid() || slices.Contains(directors, a) || rs.isVirtualAddress(a)
 	}
-	for _, a := range slices.Concat(ls.splitWatcher.ListClientHosts(), neighbours, namedByPeers) {
+	for _, a := range slices.Concat(clients, neighbours, namedByPeers) {
 		if !isUnfit(a) && !slices.Contains(routers, a) && !slices.Contains(others, a) {
 			others = append(others, a)
 		}

@@ -18,8 +18,8 @@ import (
 )
 
 // A mode is the part of a running share that depends on how clients' packets reach the node. A
-// lanShare takes them from a LAN, and a routedMode from routers. Both embed basicMode, and
-// replace the methods in which they differ from a node without addresses.
+// lanShare takes them from a LAN, a routedMode from routers, and an electionMode takes none. All embed
+// basicMode, and replace the methods in which they differ from a node without a share.
 type mode interface {
 	// open installs the mode's kernel state, and fills in the mode's fields of c. The engine gives the
 	// share away when leaveCtx ends, which may be later than ctx.
@@ -59,13 +59,15 @@ func newMode(rs *runningShare) mode {
 		return newLANShare(base)
 	case s.HasRoutes():
 		return newRoutedMode(base)
+	case s.OnlyElects():
+		return &electionMode{basicMode: base}
 	case s.Mode.IsRouted():
 		return routeObserver{base}
 	}
 	return base
 }
 
-// basicMode is the mode of a node without addresses, such as a witness.
+// basicMode is the mode of a node without a share, such as a witness.
 type basicMode struct{ *runningShare }
 
 func (m basicMode) open(ctx context.Context, _ *engine.Config) (context.Context, error) {

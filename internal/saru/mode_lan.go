@@ -149,7 +149,7 @@ func (ls *lanShare) openFilterAndLANs() (err error) {
 	if err := ls.openEthernetHeartbeatPath(); err != nil {
 		return err
 	}
-	if ls.linkChecker, err = ls.openLinkChecker(); err != nil {
+	if ls.linkChecker, err = ls.openLinkChecker(s.Interface, ls.findHostsOfClientsLAN); err != nil {
 		return err
 	}
 	ls.filter, err = openFilter(ls.log, &ls.events, ls.loadCurrentSettings())

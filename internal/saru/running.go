@@ -131,9 +131,6 @@ func (rs *runningShare) openEngine(leaveCtx context.Context, c engine.Config) (e
 	c.UseRealtimePriority = true
 	// Package foreign lets the director join. It runs wherever there is a share.
 	c.HoldsFirstJoin = rs.startSettings.HasShare()
-	if rs.startSettings.OnlyElects() {
-		c.Filter = emptyFilter{rs.ownerNetwork}
-	}
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
 	c.OnPingNeeded = func(n uint64) { rs.pinger.PingNow(n) }
 	c.OnPunctualPeersChanged = func(peers int) { rs.gossip.SetPunctualPeerCount(peers) }

@@ -27,7 +27,7 @@ type MulticastMembership struct {
 // address of its interface.
 func NewMulticastMembership(p *Path, bind netip.Addr) *MulticastMembership {
 	// After an error the index is 0, and Restore joins again.
-	index, _ := interfaceIndexOfAddr(bind)
+	index, _ := FindInterfaceIndex(bind)
 	return &MulticastMembership{p, bind, index}
 }
 
@@ -41,7 +41,7 @@ func (m *MulticastMembership) Wanted() desired.State { return desired.State{m.St
 
 // Found implements desired.Object.
 func (m *MulticastMembership) Found() (desired.State, error) {
-	index, err := interfaceIndexOfAddr(m.bindAddr)
+	index, err := FindInterfaceIndex(m.bindAddr)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (m *MulticastMembership) hasLeftGroup() bool {
 
 // Restore implements desired.Object.
 func (m *MulticastMembership) Restore() error {
-	index, err := interfaceIndexOfAddr(m.bindAddr)
+	index, err := FindInterfaceIndex(m.bindAddr)
 	if err != nil || index == 0 {
 		return err
 	}
@@ -78,8 +78,8 @@ func (m *MulticastMembership) Restore() error {
 	return nil
 }
 
-// interfaceIndexOfAddr returns the index of the interface that has an address, 0 if none has.
-func interfaceIndexOfAddr(a netip.Addr) (index int, err error) {
+// FindInterfaceIndex returns the index of the interface that has an address, 0 if none has.
+func FindInterfaceIndex(a netip.Addr) (index int, err error) {
 	route, err := nl.FindRoute(a, &netlink.RouteGetOptions{FIBMatch: true})
 	if limit.IsResourceExhausted(err) {
 		return 0, fmt.Errorf("ask for the interface of %v: %w", a, err)
