@@ -112,10 +112,11 @@ func (b *probeBatch) listen(device string, to netip.Addr) error {
 	if b.stack != nil {
 		return b.listenOnAllInterfaces(to)
 	}
-	ifindex, err := findInterfaceIndex(device)
+	link, err := sock.QueryInterface(device, unix.SIOCGIFINDEX)
 	if err != nil {
 		return err
 	}
+	ifindex := int(link.Uint32())
 	b.linkAddr = unix.SockaddrLinklayer{Ifindex: ifindex, Halen: 6}
 	_, etherType := familyAndEtherTypeOf(to)
 	filter := append(sock.DropOtherVLANs(ifindex), tcpFilterFor(to, ethernetHeaderSize)...)
@@ -130,21 +131,6 @@ func (b *probeBatch) listen(device string, to netip.Addr) error {
 		return nil
 	}
 	return errors.Join(err, errNotEthernet)
-}
-
-// findInterfaceIndex uses an ioctl, which unlike netlink does not wait for the kernel's lock RTNL.
-func findInterfaceIndex(device string) (int, error) {
-	request, err := unix.NewIfreq(device)
-	if err != nil {
-		return 0, err
-	}
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return 0, err
-	}
-	defer unix.Close(fd)
-	err = unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, request)
-	return int(request.Uint32()), err
 }
 
 var errNotEthernet = errors.New("not an Ethernet interface")
@@ -262,8 +248,10 @@ func (b *probeBatch) matchReply(s *segment) {
 		if s.dst != q.src || b.replies[i].WasReceived {
 			continue
 		}
-		accepts := q.flags == flagSYN && s.flags&(flagSYN|flagACK) == flagSYN|flagACK && s.ack == q.seq+1
-		resets := s.flags&flagRST != 0 && (q.flags == flagSYN && s.ack == q.seq+1 || q.flags == flagACK && s.seq == q.ack)
+		answersSYN := q.flags == flagSYN && s.ack == q.seq+1
+		answersACK := q.flags == flagACK && s.seq == q.ack
+		accepts := answersSYN && s.flags&(flagSYN|flagACK) == flagSYN|flagACK
+		resets := (answersSYN || answersACK) && s.flags&flagRST != 0
 		if accepts || resets {
 			b.replies[i] = Reply{WasProbeSent: true, WasReceived: true, IsSYNACK: accepts, SourceMAC: s.srcMAC, TTL: s.ttl}
 			return
