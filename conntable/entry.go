@@ -368,8 +368,13 @@ func (r *Record) hasExtraFields() bool { return r.Seq != nil || r.PEName != "" |
 
 // matches reports whether r has the same extra fields as f.
 func (f *extraFields) matches(r *Record) bool {
-	return f.peName == r.PEName && slices.Equal(f.peData, r.PEData) &&
-		(f.seq == nil) == (r.Seq == nil) && (f.seq == nil || *f.seq == *r.Seq)
+	if f.peName != r.PEName || !slices.Equal(f.peData, r.PEData) {
+		return false
+	}
+	if f.seq == nil || r.Seq == nil {
+		return f.seq == nil && r.Seq == nil
+	}
+	return *f.seq == *r.Seq
 }
 
 // setExtraFields stores r's sequence numbers and persistence data for entry id, or removes the

@@ -357,8 +357,9 @@ func (s *shard) suppressRefresh(id uint32, r *Record, minTimeout time.Duration, 
 // template: the peers' kernels keep a template's timeout.
 func (s *shard) differsOnlyInDeadline(id uint32, e *entry, r *Record) bool {
 	m := s.attrs.at(e.attrsID)
-	if m.versionNode != r.Version.Node || m.deleted || r.Deleted || m.state != r.State || m.flags&^FlagRestored != r.Flags || m.fwmark != r.FWMark ||
-		m.timeout > r.Timeout || m.timeout < r.Timeout && r.Template {
+	hasSameAttrs := m.versionNode == r.Version.Node && m.state == r.State && m.flags&^FlagRestored == r.Flags && m.fwmark == r.FWMark
+	isTimeoutAllowed := m.timeout == r.Timeout || m.timeout < r.Timeout && !r.Template
+	if m.deleted || r.Deleted || !hasSameAttrs || !isTimeoutAllowed {
 		return false
 	}
 	if dest := endpointOf(r.Dest); *s.dests.at(e.destID) != dest {
@@ -389,7 +390,10 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 	now := t.readClocks()
 	p := s.lookupKeyOf(k)
 	var r Record
-	if id := s.findEntry(&p); id == 0 || !s.readRecord(id, &r, now.tableAge) || r.Deleted || seen != nil && r.Version != *seen {
+	id := s.findEntry(&p)
+	isLive := id != 0 && s.readRecord(id, &r, now.tableAge) && !r.Deleted
+	hasChanged := seen != nil && r.Version != *seen
+	if !isLive || hasChanged {
 		return Result{Outcome: Late}
 	}
 	r.Version, r.Deleted = v, true

@@ -42,9 +42,12 @@ var (
 // IsBeat reports whether c is one of the dummy connections that a Tap creates to flush and
 // test the sync threads (tap beats). Neither an audit nor a peer should see them.
 func IsBeat(c *conntable.Connection) bool {
-	return c.Protocol == kernelsync.ProtoUDP && c.Virtual.Port() == beatPort &&
-		(c.Virtual.Addr() == beatVirtualAddr && beatClientNet.Contains(c.Client.Addr()) ||
-			c.Virtual.Addr() == beatVirtualAddr6 && beatClientNet6.Contains(c.Client.Addr()))
+	if c.Protocol != kernelsync.ProtoUDP || c.Virtual.Port() != beatPort {
+		return false
+	}
+	isIPv4Beat := c.Virtual.Addr() == beatVirtualAddr && beatClientNet.Contains(c.Client.Addr())
+	isIPv6Beat := c.Virtual.Addr() == beatVirtualAddr6 && beatClientNet6.Contains(c.Client.Addr())
+	return isIPv4Beat || isIPv6Beat
 }
 
 // beatEntry returns the dummy UDP connection for tap beat number i. It runs between loopback

@@ -85,7 +85,9 @@ func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s != Switched && !c.From.dividesCommonVIPsLike(next.From) || (s == Switched || s == Both) && !c.To.dividesCommonVIPsLike(next.From) {
+	differsFromOld := s != Switched && !c.From.dividesCommonVIPsLike(next.From)
+	differsFromNew := (s == Switched || s == Both) && !c.To.dividesCommonVIPsLike(next.From)
+	if differsFromOld || differsFromNew {
 		return nil, errors.New("a change must start from the plan that rules alone")
 	}
 	return next, nil
@@ -159,7 +161,7 @@ func containsPrefix(outer, inner netip.Prefix) bool {
 // division.
 func (d *Divider) networkDivisionIndex(s Service) int {
 	for _, n := range d.Networks {
-		if (n.Proto == 0 || n.Proto == s.Proto) && (n.Port == 0 || n.Port == s.Port) && containsPrefix(n.VIP, s.VIP) {
+		if n.coversPort(s.Proto, s.Port) && containsPrefix(n.VIP, s.VIP) {
 			return n.Index
 		}
 	}

@@ -51,6 +51,11 @@ type Network struct {
 	Index int
 }
 
+// coversPort reports whether the service has a protocol and a port. Its 0 stands for all.
+func (n *Network) coversPort(proto uint8, port uint16) bool {
+	return (n.Proto == 0 || n.Proto == proto) && (n.Port == 0 || n.Port == port)
+}
+
 // NewDivider checks a plan and builds its lookup tables. An error names the invalid value and
 // the valid ones.
 func NewDivider(p Plan) (*Divider, error) {
@@ -144,7 +149,7 @@ func (d *Divider) divisionIndex(proto uint8, dst netip.AddrPort) int {
 	}
 	for i := range d.Networks {
 		n := &d.Networks[i]
-		if (n.Proto == 0 || n.Proto == proto) && (n.Port == 0 || n.Port == dst.Port()) && n.VIP.Contains(dst.Addr()) {
+		if n.coversPort(proto, dst.Port()) && n.VIP.Contains(dst.Addr()) {
 			return n.Index
 		}
 	}

@@ -103,7 +103,7 @@ func (d *Divider) findService(f Flow) (Service, bool) {
 		}
 	}
 	for _, n := range d.Networks {
-		if (n.Proto == 0 || n.Proto == f.Proto) && (n.Port == 0 || n.Port == port) && n.VIP.Contains(a) {
+		if n.coversPort(f.Proto, port) && n.VIP.Contains(a) {
 			return n.Service, true
 		}
 	}

@@ -56,7 +56,9 @@ func (r *httpRequest) afterRedirect(code int, leavesTLS bool) *httpRequest {
 	method := r.Method
 	headers := r.Header.Clone()
 	body := r.body
-	if code == http.StatusSeeOther && method != http.MethodHead || code <= http.StatusFound && method == http.MethodPost {
+	isSeeOther := code == http.StatusSeeOther && method != http.MethodHead
+	isMovedPost := code <= http.StatusFound && method == http.MethodPost
+	if isSeeOther || isMovedPost {
 		method, body = http.MethodGet, ""
 		headers.Del("Content-Type")
 	}

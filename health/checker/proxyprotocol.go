@@ -17,7 +17,8 @@ import (
 func withProxyHeader(open connectFunc) connectFunc {
 	return func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 		conn, err := open(ctx, p, network, port, deadline)
-		if err != nil || network != "tcp" || p.Check.Kind == "ftp" && port != p.Target.Port() {
+		isFTPData := p.Check.Kind == "ftp" && port != p.Target.Port()
+		if err != nil || network != "tcp" || isFTPData {
 			return conn, err
 		}
 		if _, err := conn.Write(proxyProtocolHeader(p.Check.ProxyProtocol, addrPortOf(conn.LocalAddr()), addrPortOf(conn.RemoteAddr()))); err != nil {

@@ -109,7 +109,8 @@ func (s *session) checkAgent(p *health.Agent) error {
 // a pattern the handshake is the whole check.
 func (s *session) checkTCP(p *health.TCP) error {
 	conn, err := s.dialTCP(p.TLS != nil, "")
-	if err != nil || p.TLS != nil && p.Send == "" && p.Expect == "" {
+	needsOnlyHandshake := p.TLS != nil && p.Send == "" && p.Expect == ""
+	if err != nil || needsOnlyHandshake {
 		return err
 	}
 	s.currentStep = ""

@@ -94,7 +94,8 @@ func (k kernelTypes) checkFields(programs *btf.Spec) error {
 			return err
 		}
 		name, variant, _ := strings.Cut(ours.TypeName(), "___")
-		if name == "" || membersOf(ours) == nil || slices.Contains(nonKernelStructs, name) || variant != "" && variant != table {
+		isOfOtherVariant := variant != "" && variant != table
+		if name == "" || membersOf(ours) == nil || slices.Contains(nonKernelStructs, name) || isOfOtherVariant {
 			continue
 		}
 		if err := compareStructs(name, ours, k.findStruct(name)); err != nil {

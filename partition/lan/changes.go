@@ -190,8 +190,7 @@ func (c *Changes) needsVIPOnLo(vip netip.Prefix) bool {
 
 func (c *Changes) needsSysctl(key string) bool {
 	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool {
-		return l.hasIPv4VIPOnLo() && key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") ||
-			l.hasIPv4VIPOnLo() && key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore") ||
-			slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
+		isForVIPsOnLo := key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") || key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore")
+		return isForVIPsOnLo && l.hasIPv4VIPOnLo() || slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})
 }

@@ -223,7 +223,8 @@ func HostAddrsExceptOn(devices ...string) (hosts []netip.Addr, err error) {
 	// loAddr gives these flags to our IPv6 addresses.
 	const ourIPv6Flags = unix.IFA_F_NODAD | unix.IFA_F_DEPRECATED
 	for _, a := range all {
-		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == ourAddrLabel || a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags)
+		hasOurIPv6Flags := a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags
+		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == ourAddrLabel || hasOurIPv6Flags)
 		if !virtual && !isLeftOut[a.LinkIndex] {
 			hosts = append(hosts, nl.PrefixOf(a.IPNet).Addr())
 		}

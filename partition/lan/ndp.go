@@ -68,7 +68,8 @@ func parseND(b []byte) (p ndPacket, err error) {
 		return p, errNotND
 	}
 	end := ndHeaderOffset + int(binary.BigEndian.Uint16(b[18:]))
-	if end < ndOptionsOffset || end > len(b) || b[55] != 0 || b[ndHeaderOffset] != neighbourSolicitation && b[ndHeaderOffset] != neighbourAdvertisement {
+	isND := b[ndHeaderOffset] == neighbourSolicitation || b[ndHeaderOffset] == neighbourAdvertisement
+	if !isND || end < ndOptionsOffset || end > len(b) || b[55] != 0 {
 		return p, errNotND
 	}
 	b = b[:end]
@@ -90,7 +91,7 @@ func parseND(b []byte) (p ndPacket, err error) {
 		if size == 0 || size > len(o) {
 			return p, errNotND
 		}
-		if size == 8 && (o[0] == ndOptionSourceMAC && p.icmpType == neighbourSolicitation || o[0] == ndOptionTargetMAC && p.icmpType == neighbourAdvertisement) {
+		if size == 8 && o[0] == p.macOptionType() {
 			p.mac = [6]byte(o[2:])
 		}
 		o = o[size:]
@@ -108,14 +109,18 @@ func (p *ndPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 	b = append(b, p.dst.AsSlice()...)
 	b = append(b, p.icmpType, 0, 0, 0, p.flags, 0, 0, 0)
 	b = append(b, p.target.AsSlice()...)
-	option := byte(ndOptionSourceMAC)
-	if p.icmpType == neighbourAdvertisement {
-		option = ndOptionTargetMAC
-	}
-	b = append(b, option, 1)
+	b = append(b, p.macOptionType(), 1)
 	b = append(b, p.mac[:]...)
 	binary.BigEndian.PutUint16(b[start+56:], icmpChecksum(b[start:]))
 	return b
+}
+
+// macOptionType returns the type of the option in which this kind of message names a MAC.
+func (p *ndPacket) macOptionType() byte {
+	if p.icmpType == neighbourAdvertisement {
+		return ndOptionTargetMAC
+	}
+	return ndOptionSourceMAC
 }
 
 // icmpChecksum returns the checksum of a frame's ICMPv6 message, including its checksum

@@ -95,7 +95,8 @@ func (r *requestRepeater) follow(vips, ownSubnets []netip.Prefix) error {
 		hasStandIn := slices.ContainsFunc(ownSubnets, func(own netip.Prefix) bool {
 			return isIPv4(own) == isIPv4(v) && (!onInterface || !isIPv4(v) || own.Overlaps(v))
 		})
-		if cfg.Own && v.IsSingleIP() && !hasStandIn && (onInterface || isIPv4(v)) {
+		mayBeSender := v.IsSingleIP() && (onInterface || isIPv4(v))
+		if cfg.Own && mayBeSender && !hasStandIn {
 			senders = append(senders, v.Addr())
 		}
 	}

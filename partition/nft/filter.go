@@ -336,7 +336,8 @@ func Tidy(base string, filters, forwarders []string) (removed []string, err erro
 		if forwards {
 			needed = forwarders
 		}
-		if !isOurTableName(base, name) || slices.Contains(needed, name) || t.Family != nftables.TableFamilyINet && t.Family != nftables.TableFamilyNetdev {
+		hasOurFamily := t.Family == nftables.TableFamilyINet || t.Family == nftables.TableFamilyNetdev
+		if !hasOurFamily || !isOurTableName(base, name) || slices.Contains(needed, name) {
 			continue
 		}
 		c.DelTable(t)

@@ -29,19 +29,25 @@ func (s *Session) hasJoined() bool {
 func (s *Session) chooseJoinSourceLocked(now time.Time) {
 	before := s.joinSource
 	// A source that has refused may be serving other starting nodes, so another is tried at once.
-	if p := before; p != nil && s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures &&
-		(p.pull.done || !p.pull.isIdle() && !p.pull.wasRefused()) {
-		return
+	if before != nil && s.mayBeJoinSource(before, now) {
+		isPulling := !before.pull.isIdle() && !before.pull.wasRefused()
+		if before.pull.done || isPulling {
+			return
+		}
 	}
 	s.joinSource = nil
 	for _, p := range s.peers {
-		if s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures && (s.joinSource == nil || p.compareAsPullSource(s.joinSource) < 0) {
+		if s.mayBeJoinSource(p, now) && (s.joinSource == nil || p.compareAsPullSource(s.joinSource) < 0) {
 			s.joinSource = p
 		}
 	}
 	if s.joinSource != nil && s.joinSource != before {
 		s.log.Info("joining", "from", s.joinSource.name, "connections", s.joinSource.connections)
 	}
+}
+
+func (s *Session) mayBeJoinSource(p *peerState, now time.Time) bool {
+	return s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures
 }
 
 // compareAsPullSource orders peers by how good they are to pull from, best first: verified peers,
@@ -73,7 +79,9 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 		if p.pull.state != pullDue || !p.isUp(now) || s.streamsBeingRead >= maxConcurrentStreams {
 			continue
 		}
-		if joining && s.joinSource != nil && p != s.joinSource && (p.synced || needsOnlySource && p.announceOffer == announceOfferUnused) {
+		hasOtherSource := joining && s.joinSource != nil && p != s.joinSource
+		acceptsOffer := needsOnlySource && p.announceOffer == announceOfferUnused
+		if hasOtherSource && (p.synced || acceptsOffer) {
 			// Synced peers have the same table, so the pull from joinSource is enough.
 			continue
 		}
@@ -188,7 +196,8 @@ func (s *Session) cancelRedundantPullsLocked(source *peerState) {
 	needsOnlySource := s.needsOnlyJoinSourceLocked()
 	for _, p := range s.peers {
 		acceptsOffer := needsOnlySource && !p.synced && p.announceOffer == announceOfferUnused
-		if p != source && (p.synced || acceptsOffer) && !p.pull.done && !p.pull.isRunning() {
+		isPullPending := !p.pull.done && !p.pull.isRunning()
+		if p != source && isPullPending && (p.synced || acceptsOffer) {
 			if acceptsOffer {
 				p.announceOffer = announceOfferPending
 			}
@@ -213,7 +222,9 @@ func (s *Session) finishJoin(now time.Time) bool {
 	defer s.mu.Unlock()
 	var unverified []string
 	for _, p := range s.peers {
-		if (s.isTrusted(p, now) && p.isUp(now) && !p.pull.done || s.mustWaitFor(p, now)) && p.pull.consecutiveFailures < maxPullFailures {
+		awaitsPull := s.isTrusted(p, now) && p.isUp(now) && !p.pull.done
+		hasGivenUp := p.pull.consecutiveFailures >= maxPullFailures
+		if !hasGivenUp && (awaitsPull || s.mustWaitFor(p, now)) {
 			return false
 		}
 		if !s.isTrusted(p, now) && p.isUp(now) {
@@ -241,7 +252,7 @@ func (s *Session) DifferingPeers() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.needsTableOf(p, now) && !p.repair.done && (p.digestsEqual == nil || !*p.digestsEqual) {
+		if s.needsTableOf(p, now) && !p.repair.done && !p.hasEqualDigests() {
 			names = append(names, p.name)
 		}
 	}
@@ -255,7 +266,7 @@ func (s *Session) UnpulledPeers() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.needsTableOf(p, now) && !p.pull.done && !p.repair.done && (p.digestsEqual == nil || !*p.digestsEqual) {
+		if s.needsTableOf(p, now) && !p.pull.done && !p.repair.done && !p.hasEqualDigests() {
 			names = append(names, p.name)
 		}
 	}
@@ -274,7 +285,7 @@ func (s *Session) MatchesSyncedPeers() bool {
 			continue
 		}
 		n++
-		if p.digestsEqual == nil || !*p.digestsEqual {
+		if !p.hasEqualDigests() {
 			return false
 		}
 	}

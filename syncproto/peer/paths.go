@@ -219,7 +219,9 @@ func (s *Session) broadcast(datagrams [][]byte, heartbeat bool) {
 	to := room[:0]
 	now := time.Now()
 	for _, p := range s.peers {
-		if p.isUp(now) && p.path.hasReport && p.path.needsUnicast || heartbeat && !p.isUp(now) {
+		isUp := p.isUp(now)
+		asksForUnicast := isUp && p.path.hasReport && p.path.needsUnicast
+		if asksForUnicast || heartbeat && !isUp {
 			to = append(to, p.addr)
 		}
 	}

@@ -174,7 +174,9 @@ func (s *Session) mustWaitFor(p *peerState, now time.Time) bool {
 	if !s.isTrusted(p, now) || p.tableCopy != peerTableNeeded || p.pull.done && p.synced {
 		return false
 	}
-	return p.pull.isRunning() || now.Sub(p.lastHeardAt) < silentPeerWait && (p.synced || now.Sub(s.startedAt) < maxJoinWait)
+	wasHeardLately := now.Sub(p.lastHeardAt) < silentPeerWait
+	isWorthWaiting := p.synced || now.Sub(s.startedAt) < maxJoinWait
+	return p.pull.isRunning() || wasHeardLately && isWorthWaiting
 }
 
 // noteGap schedules a NACK for newly lost datagrams, or a pull if there are too many gaps.

@@ -1,8 +1,6 @@
 package peer
 
-import (
-	"time"
-)
+import "time"
 
 // After a cut each side lacks the other's records. The larger side goes on as before, and the
 // smaller side rejoins it. A node knows that it was on the smaller side when more synced peers
@@ -85,7 +83,7 @@ func (p *peerState) hasRecordsOfSilence() bool {
 
 // isEqualSinceReturn reports whether p's digest equals ours at a horizon after its return.
 func (p *peerState) isEqualSinceReturn() bool {
-	return p.digestsEqual != nil && *p.digestsEqual && p.comparedHorizon >= p.lastReturn.clock
+	return p.hasEqualDigests() && p.comparedHorizon >= p.lastReturn.clock
 }
 
 // advanceRejoinLocked ends the rejoining once this node has the records of all peers that have

@@ -89,10 +89,11 @@ func (s *Session) signalDigestsComparedLocked() {
 
 func (s *Session) compareDigestsLocked(p *peerState) {
 	h, equal := s.ownDigestSums.compare(&p.digests)
-	if h == 0 || h < p.comparedHorizon || h == p.comparedHorizon && p.digestsEqual != nil && *p.digestsEqual == equal {
+	again := h == p.comparedHorizon
+	hasSameResult := p.digestsEqual != nil && *p.digestsEqual == equal
+	if h == 0 || h < p.comparedHorizon || again && hasSameResult {
 		return
 	}
-	again := h == p.comparedHorizon
 	p.digestsEqual, p.comparedHorizon = &equal, h
 	s.signalDigestsComparedLocked()
 	if equal {
@@ -115,6 +116,9 @@ func (s *Session) compareDigestsLocked(p *peerState) {
 		s.wake()
 	}
 }
+
+// hasEqualDigests is false before the first comparison.
+func (p *peerState) hasEqualDigests() bool { return p.digestsEqual != nil && *p.digestsEqual }
 
 // resetMismatches restarts the count of differing digests with p. It is called when this node
 // fetches from another peer with the same table as p, which may remove the difference.

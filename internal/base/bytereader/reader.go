@@ -82,7 +82,8 @@ func (r *Reader) Uint64() uint64 {
 // limit, or is not in its shortest form.
 func (r *Reader) Uvarint(limit uint64) uint64 {
 	v, n := binary.Uvarint(r.unread)
-	if r.failed || n <= 0 || v > limit || n > 1 && r.unread[n-1] == 0 {
+	isPadded := n > 1 && r.unread[n-1] == 0
+	if r.failed || n <= 0 || v > limit || isPadded {
 		r.failed = true
 		return 0
 	}

@@ -185,13 +185,16 @@ func (s *schedule) nextAlert(r *rule, x *alertSubject) (a alert, at time.Time, o
 	// contradict each other without end.
 	fits := func(n core.SharedNote) bool { return n.Count > 0 == (x.status == health.Down) }
 	reported := fits(note) && !note.WrittenAt.Before(x.statusChangedAt)
-	if shared := s.notes.Note(a.key()); !a.isSentByEachDirector() && shared.WrittenAt.After(note.WrittenAt) && (fits(shared) || !reported) {
+	shared := s.notes.Note(a.key())
+	isSharedNewer := !a.isSentByEachDirector() && shared.WrittenAt.After(note.WrittenAt)
+	if isSharedNewer && (fits(shared) || !reported) {
 		note = shared
 	}
 	switch {
 	case x.status == health.Up:
 		// A service's hook also runs at the start: it may have to add an address.
-		return a, x.statusChangedAt, note.Count > 0 || r.runsLocalHookProgram() && !x.isServer() && note.WrittenAt.IsZero()
+		isFirstRunOfHook := r.runsLocalHookProgram() && !x.isServer() && note.WrittenAt.IsZero()
+		return a, x.statusChangedAt, note.Count > 0 || isFirstRunOfHook
 	case x.status == health.Unknown:
 		return a, at, false
 	case note.Count == 0:
@@ -276,9 +279,10 @@ func (s *schedule) addRetries(batches map[*deliveryQueue][]alert, now time.Time)
 		}
 		for _, key := range slices.Sorted(maps.Keys(l.deferredByKey)) {
 			a, batch := l.deferredByKey[key], batches[l]
+			hasSameRecipients := batch == nil || slices.Equal(a.deferredRecipients, batch[0].deferredRecipients)
 			if x := s.subjects[a.Member]; x == nil || !x.statusChangedAt.Equal(a.statusChangedAt) {
 				delete(l.deferredByKey, key)
-			} else if !now.Before(a.retryAt) && len(batch) < maxAlertsPerBatch && (batch == nil || slices.Equal(a.deferredRecipients, batch[0].deferredRecipients)) {
+			} else if !now.Before(a.retryAt) && len(batch) < maxAlertsPerBatch && hasSameRecipients {
 				batches[l] = append(batch, a)
 			}
 		}

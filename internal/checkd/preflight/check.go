@@ -142,7 +142,9 @@ func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []st
 		for i := range c.Services {
 			s := &c.Services[i]
 			applies := func(r health.Server) bool {
-				return len(r.Probes) > 0 && h.applies(s, r.Removable() || s.Scheduler == "dh" || s.Persistent > 0 && !r.Quiesce)
+				wouldKeepClients := s.Persistent > 0 && !r.Quiesce
+				isDeletedAtFailure := r.Removable() || s.Scheduler == "dh" || wouldKeepClients
+				return len(r.Probes) > 0 && h.applies(s, isDeletedAtFailure)
 			}
 			if s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || !slices.ContainsFunc(s.Servers, applies) {
 				continue

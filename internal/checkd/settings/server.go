@@ -80,7 +80,8 @@ func parseForward(s string) (health.Forward, health.Tunnel, error) {
 	kind, number, _ := strings.Cut(rest, ":")
 	port, err := strconv.ParseUint(number, 10, 16)
 	gue := kind == "gue" && err == nil && port > 0
-	if (gue || rest == "gre") && (s == rest || checksum == "csum" || gue && checksum == "remcsum") {
+	isChecksumValid := s == rest || checksum == "csum" || gue && checksum == "remcsum"
+	if (gue || rest == "gre") && isChecksumValid {
 		return health.Tunneling, health.Tunnel{Type: kind, Port: uint16(port), Checksum: checksum}, nil
 	}
 	return 0, health.Tunnel{}, fmt.Errorf("unknown forwarding method %q; use dr, nat, tun, gre[+csum] or gue:PORT[+csum|+remcsum]", s)

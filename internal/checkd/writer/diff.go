@@ -211,7 +211,9 @@ func (e *serviceEdit) addAndUpdateServers(have *Service, want *health.Entry) {
 		}
 		lastRank = max(lastRank, s.insertionOrder)
 		e.resultingService.Servers = append(e.resultingService.Servers, s)
-		e.resultingService.HasPendingChanges = e.resultingService.HasPendingChanges || real.Weight == 0 && s.flows == unknownFlows && e.rules.needsFlowScan()
+		if real.Weight == 0 && s.flows == unknownFlows && e.rules.needsFlowScan() {
+			e.resultingService.HasPendingChanges = true
+		}
 	}
 	for _, f := range falls {
 		e.setServer(&e.resultingService.Servers[f.index], f.to)

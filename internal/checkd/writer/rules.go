@@ -44,7 +44,9 @@ func (r serviceRules) needsFlowScan() bool {
 // keepsClientsAtWeightZero reports whether clients go on reaching a server of weight 0, through their
 // flows or their persistence templates (ip_vs_check_template in ip_vs_conn.c).
 func (r serviceRules) keepsClientsAtWeightZero() bool {
-	return r.mayHaveFlows() && !r.needsFlowScan() || r.Persistent > 0 && !r.expiresTemplates
+	keepsFlows := r.mayHaveFlows() && !r.needsFlowScan()
+	keepsTemplates := r.Persistent > 0 && !r.expiresTemplates
+	return keepsFlows || keepsTemplates
 }
 
 // belongsInKernel reports whether a row belongs in the kernel. s is the server there, or nil.
@@ -83,8 +85,11 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 // for as long as the server has connections.
 func (r serviceRules) mayFinishConnections(s *Server, row *health.Row) bool {
 	why := row.Reason
-	works := why == "" || why == health.NoQuorum || why == health.Standby || why == health.Drained && row.Status == health.Up
-	return works && !r.keepsClientsAtWeightZero() && s.flows != someFlows && (r.Scheduler == "mh" || !r.RefusesAtWeightZero())
+	isDrainedButUp := why == health.Drained && row.Status == health.Up
+	works := why == "" || why == health.NoQuorum || why == health.Standby || isDrainedButUp
+	keepsClients := r.keepsClientsAtWeightZero() || s.flows == someFlows
+	refusesClients := r.Scheduler != "mh" && r.RefusesAtWeightZero()
+	return works && !keepsClients && !refusesClients
 }
 
 // serverForKernel returns a row's server as the kernel must get it. IPVS drops the packets of

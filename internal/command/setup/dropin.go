@@ -53,7 +53,8 @@ func worksInSandbox(words []string, user string) bool {
 	return user == "" && (isKnown || onlyConnects) && !slices.ContainsFunc(words[1:], namesFile)
 }
 
-// asksForDropIn reports whether saru.toml has the request, and still has a section with programs.
+// asksForDropIn reports whether saru.toml has the comment dropInRequest, and still has a [[track]]
+// or [share.notify] section, whose programs are the reason for it.
 func (f Files) asksForDropIn() bool {
 	hasLine := func(line string) bool { return bytes.Contains(f[saruFileName], []byte("\n"+line)) }
 	return hasLine(dropInRequest) && (hasLine(trackSectionHeader) || hasLine(notifySectionHeader))

@@ -141,7 +141,9 @@ func judgeFirstRequest(st *api.Status, services []checkdapi.Service, directors i
 func countActiveDirectors(st *api.Status) (n int) {
 	needsNoBucket := st.Share.Owner != "" || st.Share.Route != nil
 	for _, m := range st.Members {
-		if m.Name == st.Node || m.OpenBuckets > 0 || needsNoBucket && (m.State == "ready" || m.State == "degraded") {
+		isFit := m.State == "ready" || m.State == "degraded"
+		serves := m.OpenBuckets > 0 || needsNoBucket && isFit
+		if m.Name == st.Node || serves {
 			n++
 		}
 	}

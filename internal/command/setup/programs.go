@@ -66,7 +66,8 @@ func isOpenToOthers(path string) bool {
 		}
 		owner := info.Sys().(*syscall.Stat_t)
 		isWritable := info.Mode()&0o002 != 0 || info.Mode()&0o020 != 0 && owner.Gid != 0
-		if owner.Uid != 0 || isWritable && (!info.IsDir() || info.Mode()&fs.ModeSticky == 0) {
+		isStickyFolder := info.IsDir() && info.Mode()&fs.ModeSticky != 0
+		if owner.Uid != 0 || isWritable && !isStickyFolder {
 			return true
 		}
 	}

@@ -141,7 +141,8 @@ func (s *shareSpec) formatOwnerAddrs() (all []string) {
 			text += "/" + strconv.Itoa(v.prefixLen)
 		}
 		// Without further words, the first address of a network would stand for all of it.
-		if v.device != s.device || v.prefixLen > 0 && v.prefixLen < v.BitLen() && v.network().Addr() == v.Addr {
+		isFirstOfNetwork := v.prefixLen > 0 && v.prefixLen < v.BitLen() && v.network().Addr() == v.Addr
+		if v.device != s.device || isFirstOfNetwork {
 			text += " dev " + v.device
 		}
 		all = append(all, strings.TrimSpace(text+" "+v.options))

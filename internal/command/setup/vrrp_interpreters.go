@@ -43,13 +43,20 @@ func (c *vrrpConverter) checkStart(command keepalived.Command, what string) bool
 	hasLine = hasLine && len(words) > 0
 
 	var flaw, remedy string
-	starts := hasLine && c.machine.findProgram(filepath.Join("/", words[0])).isExecutable || !hasLine && !c.machine.needsInterpreterLine()
+	var starts, namesMissingProgram bool
+	if hasLine {
+		starts = c.machine.findProgram(filepath.Join("/", words[0])).isExecutable
+		usesEnv := filepath.Base(words[0]) == "env" && len(words) == 2 && words[1][0] != '-'
+		namesMissingProgram = !starts || usesEnv && !c.machine.findProgram(words[1]).isExecutable
+	} else {
+		starts = !c.machine.needsInterpreterLine()
+	}
 	switch {
 	case strings.HasPrefix(p.text, byteOrderMark):
 		flaw, remedy = "begins with a byte order mark", "save it without one"
 	case strings.HasSuffix(firstLine, "\r"):
 		flaw, remedy = "has CR LF line ends", "save it with LF"
-	case hasLine && (!starts || filepath.Base(words[0]) == "env" && len(words) == 2 && words[1][0] != '-' && !c.machine.findProgram(words[1]).isExecutable):
+	case namesMissingProgram:
 		flaw, remedy = "names an interpreter that is missing here", "install that, or correct the first line"
 	case hasLine:
 		return true

@@ -103,7 +103,7 @@ func (c *vrrpConverter) writeSubject(keys *tomlWriter, t *keepalived.Tracker, g 
 			c.Remarkf(t.At, "track_interface %s is not taken: no interface has such a name", t.Name)
 			return false
 		}
-		// A tracker of an interface that is nowhere would keep all directors from serving.
+		// If no director has the interface, the tracker fails on all of them, and none serves.
 		if !c.machine.hasInterface(device) {
 			c.addTaskf(t.At, "this machine has no interface %s, so its tracker fails; correct the name, or remove the [[track]]", device)
 		}

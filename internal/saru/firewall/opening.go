@@ -181,7 +181,9 @@ func (o Opening) split(f family) (rules []rule) {
 		return []rule{r}
 	}
 	for _, p := range o.Ports {
-		if f == ipv6 && (p.Protocol == icmp || p.Protocol == igmp) || f == ipv4 && p.Protocol == icmpv6 {
+		isOnlyIPv4 := p.Protocol == icmp || p.Protocol == igmp
+		isOnlyIPv6 := p.Protocol == icmpv6
+		if f == ipv6 && isOnlyIPv4 || f == ipv4 && isOnlyIPv6 {
 			continue
 		}
 		if p.Protocol != r.protocol {

@@ -128,7 +128,8 @@ func (w *watcher) surveyAsMember(ctx context.Context, view View, found []Directo
 	w.confirmed = w.foundAgain(found)
 	// Only one director of a cluster answers, so an answer to that director is another cluster's.
 	// Two surveys rule out a change of master during the question.
-	isAnsweredTwice := (len(found) > 0 || view.HearsForeignHeartbeats) && w.engine.AnswersForVIPs() && w.isShareAnswered(ctx) && w.engine.AnswersForVIPs()
+	suspectsOtherCluster := len(found) > 0 || view.HearsForeignHeartbeats
+	isAnsweredTwice := suspectsOtherCluster && w.engine.AnswersForVIPs() && w.isShareAnswered(ctx) && w.engine.AnswersForVIPs()
 	isConfirmed := isAnsweredTwice && w.wasAnsweredTwice
 	w.wasAnsweredTwice = isAnsweredTwice
 	switch keyFile := w.settings.File.Cluster.KeyFile; {

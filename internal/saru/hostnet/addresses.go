@@ -184,7 +184,8 @@ func DescribeLostAddrs(s *settings.Share, lost []LostAddr, lacksBindAddr, hasLos
 		f.DegradeKind = fault.DegradeAsOutage
 	}
 	// An owner's virtual addresses bring a route to their own network along.
-	f.FailsClients = s.HasAddresses() && (hasLostRoute || s.OwnerNetwork == nil && slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return hasFamily(prefixes, v.Addr().Is4()) }))
+	lacksRouteToVIPs := s.OwnerNetwork == nil && slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return hasFamily(prefixes, v.Addr().Is4()) })
+	f.FailsClients = s.HasAddresses() && (hasLostRoute || lacksRouteToVIPs)
 	f.Message = "it has lost its own address " + fault.List(names, len(names))
 	f.Remedy = "look at its DHCP client and its network configuration; if the address was removed on purpose, reload saru"
 	return f

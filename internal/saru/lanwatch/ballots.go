@@ -53,9 +53,9 @@ func (c *floodVoteCounter) add(now time.Duration, b floodVote) {
 	}
 }
 
-// tally returns this director's vote. It also returns why the LAN does not count as flooding,
-// or "". others names the directors that are heard by any path.
-func (c *floodVoteCounter) tally(now time.Duration, others []string, clientsFail bool) (yes bool, whyNot string) {
+// countVotes returns this director's vote. It also returns why the LAN does not count as
+// flooding, or "". others names the directors that are heard by any path.
+func (c *floodVoteCounter) countVotes(now time.Duration, others []string, clientsFail bool) (yes bool, whyNot string) {
 	maps.DeleteFunc(c.voteByDirector, func(_ string, b floodVote) bool { return now-b.receivedAt > c.voteLifetime })
 	if clientsFail && c.isLANFlooding {
 		c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)

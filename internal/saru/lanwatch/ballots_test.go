@@ -40,7 +40,7 @@ func TestLANFloodsOnlyAfterAllDirectorsAgree(t *testing.T) {
 			for _, b := range step.ballots {
 				p.add(now, b)
 			}
-			vote, whyNot = p.tally(now, step.others, step.clientsFail)
+			vote, whyNot = p.countVotes(now, step.others, step.clientsFail)
 		}
 		if vote != step.vote || (whyNot == "") != step.floods {
 			t.Fatalf("%s: votes %v, objection %q", step.name, vote, whyNot)

@@ -99,7 +99,7 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 		if n := receiveFloodVotes(conn, s.ID, now, &counter); n > 0 {
 			d.Engine.CountDroppedMessages(ctx, errBadFloodVote, n)
 		}
-		yes, whyNot := counter.tally(now, otherDirectors(&snap), d.AreProbesFailing())
+		yes, whyNot := counter.countVotes(now, otherDirectors(&snap), d.AreProbesFailing())
 		// A ballot always marshals.
 		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes})
 		conn.Send(plain, nil)

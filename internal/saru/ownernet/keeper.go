@@ -35,7 +35,7 @@ type Keeper struct {
 	// releaseAt is when the entries are removed unless SetOwner is called, or zero.
 	releaseAt time.Time
 	// last is the outcome of the last update.
-	last outcome
+	last setResult
 }
 
 // SetOwner adds or removes the entries, and returns when the kernel has done that. Run reports

@@ -72,8 +72,8 @@ func (r *Registry) AddAgain(device string, addrs []netip.Addr) (count int, err e
 	return count, nil
 }
 
-// An outcome is the result of Registry.set.
-type outcome struct {
+// A setResult tells what Registry.set has repaired, and what it could not add.
+type setResult struct {
 	// restored describes the entries that had been added before, and were missing.
 	restored []string
 	// addressErrs has an error for each address that is missing still.
@@ -82,7 +82,7 @@ type outcome struct {
 
 // set makes entries the ones that a share wants. It deletes the entries that no share wants any
 // more, and adds those of this share that the kernel lacks, in the order given.
-func (r *Registry) set(share int, entries []iproute.Entry) (o outcome) {
+func (r *Registry) set(share int, entries []iproute.Entry) (o setResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.wantedByShare[share] = entries
@@ -91,7 +91,7 @@ func (r *Registry) set(share int, entries []iproute.Entry) (o outcome) {
 	}
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
-		return outcome{otherErrs: []error{fmt.Errorf("open a netlink socket: %w", err)}}
+		return setResult{otherErrs: []error{fmt.Errorf("open a netlink socket: %w", err)}}
 	}
 	defer h.Close()
 	o.otherErrs = r.deleteUnwantedLocked(h)

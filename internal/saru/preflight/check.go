@@ -159,14 +159,17 @@ func strayVIPsError(all []strayVIP, isLocalOnOwner bool) error {
 	for _, a := range all {
 		addrs = append(addrs, a.prefix.Addr())
 	}
-	first := all[0]
-	pronoun := addrs.choose("it", "them")
-	harm := "which then gets all clients"
-	if isLocalOnOwner {
-		harm = "which keeps " + pronoun + " as a standby"
+	device := all[0].device
+	advice := adviceToLeaveAddresses(addrs.choose("it", "them")) + "; otherwise " + AdviceToRemoveAddress(all[0].prefix, device)
+	switch isSingle := len(addrs) == 1; {
+	case isSingle && isLocalOnOwner:
+		return fmt.Errorf("%v is on %s of this machine, which keeps it as a standby; %s", addrs, device, advice)
+	case isSingle:
+		return fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", addrs, device, advice)
+	case isLocalOnOwner:
+		return fmt.Errorf("%v are on %s of this machine, which keeps them as a standby; %s, and likewise for the others", addrs, device, advice)
 	}
-	return fmt.Errorf("%v %s on %s of this machine, %s; %s; otherwise %s%s", addrs, addrs.choose("is", "are"), first.device, harm,
-		adviceToLeaveAddresses(pronoun), AdviceToRemoveAddress(first.prefix, first.device), addrs.choose("", ", and likewise for the others"))
+	return fmt.Errorf("%v are on %s of this machine, which then gets all clients; %s, and likewise for the others", addrs, device, advice)
 }
 
 // An addressList holds the addresses of which one line says the same.

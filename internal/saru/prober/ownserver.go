@@ -86,7 +86,8 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 		g.isClosed = g.isClosed && in.hasBuckets
 	}
 	mayBeLate := in.mayUseDNAT && now < g.peerListensUntil && now < lateServerTime
-	g.awaitsNotices = in.listener == probe.NotListening && !in.hasBuckets && (now < noticeLifetime && in.lacksNotices || mayBeLate)
+	mayGetNotice := now < noticeLifetime && in.lacksNotices
+	g.awaitsNotices = in.listener == probe.NotListening && !in.hasBuckets && (mayGetNotice || mayBeLate)
 }
 
 // updateOwnServerGate updates the gate, and reports its fault.

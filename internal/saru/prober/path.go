@@ -103,7 +103,8 @@ func (p *probePath) describe() string {
 
 // canProbe reports whether this director can send probes on the path.
 func (p *probePath) canProbe() bool {
-	return p.sourceAddr.IsValid() && p.divider != nil && len(p.targets) > 0 && (!p.isViaRouter || p.routerMAC != [6]byte{})
+	lacksRouter := p.isViaRouter && p.routerMAC == [6]byte{}
+	return p.sourceAddr.IsValid() && p.divider != nil && len(p.targets) > 0 && !lacksRouter
 }
 
 // recordOutcome records the outcome of a probe.

@@ -47,7 +47,10 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		if attempts[i].path.isViaRouter && !a.WasReceived && cameBack() {
 			a.WasProbeSent = false
 		}
-		failed = failed || a.WasProbeSent && (!a.WasReceived || requests[i].IsSYN && !a.IsSYNACK && attempts[i].path.cluster.ExpectsSYNACK)
+		isRefused := requests[i].IsSYN && !a.IsSYNACK && attempts[i].path.cluster.ExpectsSYNACK
+		if a.WasProbeSent && (!a.WasReceived || isRefused) {
+			failed = true
+		}
 	}
 	if failed && m.readOpenBuckets(ctx) != nil {
 		return false // The call fails only when ctx has ended.

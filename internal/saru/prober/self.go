@@ -89,7 +89,10 @@ func (p *SelfProber) Probe(s *settings.Share) (round SelfRound, err error) {
 		r := &round.Results[i]
 		for j, reply := range replies {
 			// A real server's reset has come through the tunnel too, and checkd looks after that server.
-			r.IsAnswered = r.IsAnswered || requests[j].To.Addr().Is4() == r.Target.Addr().Is4() && reply.WasReceived && (reply.IsSYNACK || s.UsesIPVS)
+			isAnswer := reply.WasReceived && (reply.IsSYNACK || s.UsesIPVS)
+			if isAnswer && requests[j].To.Addr().Is4() == r.Target.Addr().Is4() {
+				r.IsAnswered = true
+			}
 		}
 		p.hasFailedByFamily[r.Family] = !r.IsAnswered
 	}

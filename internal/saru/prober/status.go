@@ -95,8 +95,9 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 			status.LikelyCause, status.Remedy = findCauseBeforeServers(assessment.View, status.PossibleCauses)
 		}
 		m.statusByDirector[name] = status
+		failsClients := status.IsAtFault || status.IsUnanswered() && assessment.AllDirectorsFail
 		switch {
-		case (status.IsAtFault || status.IsUnanswered() && assessment.AllDirectorsFail) && !m.failureLoggedByDirector[name]:
+		case failsClients && !m.failureLoggedByDirector[name]:
 			m.failureLoggedByDirector[name] = true
 			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.Result, "from", status.ProbingDirectors, "way", status.FailingRoute, "answered_through", cmp.Or(assessment.WorkingPeer, "-"))
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Reason: status.Result, Text: "clients get nothing through " + name + ": " + status.FailureText()})

@@ -85,7 +85,9 @@ func isPlainTCP(s ipvs.Service) bool {
 
 // mayTakeAllPorts reports whether a service may get the connections to any port of an address.
 func mayTakeAllPorts(s ipvs.Service, a netip.Addr) bool {
-	return s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0)
+	hasMarkOfFamily := s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET)
+	hasPortZero := s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0)
+	return hasMarkOfFamily || hasPortZero
 }
 
 // limitsConnections reports whether a real server of s takes only so many connections, of which

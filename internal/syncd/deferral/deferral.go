@@ -174,7 +174,9 @@ func (d *Deferral) holdIfNeeded(k Flow, id uint32) bool {
 	// Forget the announcement, because a later connection from the same client port needs its
 	// own.
 	delete(d.earlySequenceByFlow, k)
-	if announced && sequence <= d.highestConfirmedSequence || !announced && d.isAlreadyMirrored(k) || len(d.heldByFlow) >= firstpacket.MaxHeld {
+	isConfirmed := announced && sequence <= d.highestConfirmedSequence
+	isMirrored := !announced && d.isAlreadyMirrored(k)
+	if isConfirmed || isMirrored || len(d.heldByFlow) >= firstpacket.MaxHeld {
 		return false
 	}
 	h := &heldPacket{Flow: k, packetIDs: []uint32{id}, sequence: sequence, deadline: time.Now().Add(d.maxDelay)}

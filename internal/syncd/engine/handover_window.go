@@ -38,7 +38,8 @@ func (e *Engine) watchJoiningPeers(ctx context.Context) error {
 			changedAt = time.Now()
 		}
 		// The peers that this node finds at its own start have not joined.
-		joins := wasSynced && (synced > lastSynced || live > synced && time.Since(changedAt) < maxJoinPause)
+		isPeerStarting := live > synced && time.Since(changedAt) < maxJoinPause
+		joins := wasSynced && (synced > lastSynced || isPeerStarting)
 		lastLive = live
 		lastSynced = synced
 		wasSynced = e.synced.Load()

@@ -115,7 +115,11 @@ func (e *Engine) dequeueIfRedundant(r *conntable.Record, res *conntable.Result) 
 // mergeWithConflictChecks merges a record that needs extra checks: a template, a record of
 // this node that a peer sent back, or one that may conflict with the local kernel.
 func (e *Engine) mergeWithConflictChecks(r *conntable.Record) {
-	if r.Version.Node == e.selfID && (e.detectEarlierRun(r) && e.preferFoundEntry(r) || e.announceEndIfRemovedHere(r)) {
+	isOwn := r.Version.Node == e.selfID
+	if isOwn && e.detectEarlierRun(r) && e.preferFoundEntry(r) {
+		return
+	}
+	if isOwn && e.announceEndIfRemovedHere(r) {
 		return
 	}
 	var old conntable.Record

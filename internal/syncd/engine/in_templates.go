@@ -167,6 +167,9 @@ func (e *Engine) advanceTemplateReplacements() {
 // have become the owner of a template that it made itself.
 func (e *Engine) isOutdatedTemplate(c *conntable.Connection) bool {
 	var r conntable.Record
-	injected := c.Flags&conntable.FlagSync != 0
-	return e.mirror.Lookup(c.Key, &r) && !r.Deleted && !e.isFromThisRun(r.Version) && (injected || !e.isServedHere(&r)) && r.Dest != c.Dest
+	if !e.mirror.Lookup(c.Key, &r) || r.Deleted || e.isFromThisRun(r.Version) {
+		return false
+	}
+	isInjected := c.Flags&conntable.FlagSync != 0
+	return (isInjected || !e.isServedHere(&r)) && r.Dest != c.Dest
 }

@@ -125,7 +125,8 @@ func (l *legacyResender) appendNextBatch(conns []conntable.Connection) []conntab
 // it by now, and its kernel adopts the timeout that we send, which for a template is the full
 // one.
 func (b *LegacyBridge) shouldResend(r *conntable.Record) bool {
-	if r.Deleted || r.Version.Node != b.engine.selfID || isFoundVersion(r.Version) && r.Flags&conntable.FlagSync != 0 {
+	isFoundCopy := isFoundVersion(r.Version) && r.Flags&conntable.FlagSync != 0
+	if r.Deleted || r.Version.Node != b.engine.selfID || isFoundCopy {
 		return false
 	}
 	return r.Remaining > r.Timeout/2

@@ -62,7 +62,8 @@ func (e *Engine) restoreShrunkenServers(services *source.Services, urgent bool) 
 	// A loss of less than one entry in so many counts as small.
 	const fewEntries = 64
 	s, entries := e.serviceWatch.shrunken, e.mirrorSize()
-	if len(s.lostActiveByServer) == 0 || !urgent && s.lostEntries < entries/fewEntries && time.Since(s.mirrorSearchedAt) < refreshRoundTime(entries) {
+	mayWait := !urgent && s.lostEntries < entries/fewEntries && time.Since(s.mirrorSearchedAt) < refreshRoundTime(entries)
+	if len(s.lostActiveByServer) == 0 || mayWait {
 		return
 	}
 	e.serviceWatch.shrunken = shrunkenServers{lostActiveByServer: map[source.Target]bool{}, mirrorSearchedAt: time.Now()}

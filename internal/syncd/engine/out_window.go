@@ -180,7 +180,8 @@ func (e *Engine) holdOrSkip(k *usersync.Record) bool {
 // beginsConnection reports whether k is a connection's first event. A client that uses a port
 // again may get the old entry, which then returns to SYN_RECV.
 func beginsConnection(k *usersync.Record) bool {
-	return !k.Template && (k.Kind == usersync.KindNew || k.Kind == usersync.KindState && k.Protocol == source.TCP && k.State == source.TCPSynRecv)
+	returnsToSynRecv := k.Kind == usersync.KindState && k.Protocol == source.TCP && k.State == source.TCPSynRecv
+	return !k.Template && (k.Kind == usersync.KindNew || returnsToSynRecv)
 }
 
 // canHold reports whether the event k may wait in heldConns. Only TCP shows a connection's end

@@ -83,7 +83,10 @@ func (e *Engine) confirmMissingByDump(k source.TableDumper, missing []conntable.
 // belongsInKernel reports whether the kernel should have an entry for r: r is alive, not about
 // to expire, and either came from this kernel or can be injected.
 func (e *Engine) belongsInKernel(r *conntable.Record) bool {
-	return !r.Deleted && r.Remaining > negligibleTimeLeft && e.isMirrored(&r.Connection) && (e.isFromLocalKernel(r) || !e.kernelLacksServer(r) && !hasEnded(&r.Connection))
+	if r.Deleted || r.Remaining <= negligibleTimeLeft || !e.isMirrored(&r.Connection) {
+		return false
+	}
+	return e.isFromLocalKernel(r) || !e.kernelLacksServer(r) && !hasEnded(&r.Connection)
 }
 
 // reconcileAbsence handles a record r that the kernel's table lacked at the given time: it
@@ -134,6 +137,7 @@ func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *sourc
 	known := e.mirror.Lookup(k.Key, &m)
 	touched := k.Packets > 0
 	own := known && m.Version.Node == e.selfID && (touched || e.isFromLocalKernel(&m))
+	differs := m.Deleted || m.State != k.State || m.Dest != k.Dest
 	switch {
 	case touched && e.isLeftOut(&k.Connection, &m, known):
 	case !known && (touched || k.Flags&conntable.FlagSync == 0), own && hasUnmirroredChange(k, &m):
@@ -142,7 +146,7 @@ func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *sourc
 	case !known || own:
 	case touched && !e.MayOverwrite(k):
 		out.UpdatesAnnounced++
-	case reinjectAll && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
+	case differs, reinjectAll && !touched:
 		out.ConnsReinjected++
 		e.queueForKernel(&k.Key)
 	}

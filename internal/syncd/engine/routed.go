@@ -20,7 +20,8 @@ import (
 // isRouted reports whether saru has ever reported k's virtual address as routed. The template
 // of a firewall mark has no virtual address, and counts as routed if any address is.
 func (e *Engine) isRouted(k *conntable.Key) bool {
-	return e.ownership.IsRouted(k.Virtual.Addr()) || k.Template && k.Protocol == 0 && e.ownership.HasRoutedShare()
+	isTemplateOfMark := k.Template && k.Protocol == 0
+	return e.ownership.IsRouted(k.Virtual.Addr()) || isTemplateOfMark && e.ownership.HasRoutedShare()
 }
 
 // keepIfUsedLater handles a peer's record r that outranks a local update by version, although

@@ -59,9 +59,12 @@ func (e *Engine) preferFoundEntry(r *conntable.Record) bool {
 // is really older. That happens if local packets changed or extended the entry while syncd was
 // down. The found entry is copied to found.
 func (e *Engine) hasNewerFoundEntry(r, found *conntable.Record) bool {
-	return r.Version.Node != e.selfID && e.lookupFoundEntry(&r.Key, found) && r.Version.Compare(found.Version) > 0 &&
-		(r.Deleted || r.Dest != found.Dest || r.State != found.State || found.Remaining > r.Remaining+minDeadlineExtension) &&
-		e.wasFoundEntryUsedAfter(found, r)
+	if r.Version.Node == e.selfID || !e.lookupFoundEntry(&r.Key, found) || r.Version.Compare(found.Version) <= 0 {
+		return false
+	}
+	isChanged := r.Deleted || r.Dest != found.Dest || r.State != found.State
+	isExtended := found.Remaining > r.Remaining+minDeadlineExtension
+	return (isChanged || isExtended) && e.wasFoundEntryUsedAfter(found, r)
 }
 
 // wasFoundEntryUsedAfter reports whether a found entry saw a packet later than r did. An

@@ -142,7 +142,9 @@ func isTunnelled(c *conntable.Connection) bool {
 // that the kernel's backup sync thread links the entry c to that server. needed is false if
 // c's own port will do.
 func (i *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bool) {
-	if !i.hasMultiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
+	isPortlessTemplate := c.Template && c.Virtual.Port() == 0
+	mayNeedPort := i.hasMultiport && (isTunnelled(c) || isPortlessTemplate)
+	if !mayNeedPort {
 		return 0, false
 	}
 	server, ok := i.findMultiportServer(c)

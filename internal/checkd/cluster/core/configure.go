@@ -62,7 +62,8 @@ func (c *Core) trackPeerReload(old, h *Heartbeat) {
 	if h.PendingConfig != 0 && h.PendingConfig != old.PendingConfig && h.PendingConfig != c.self.Config && h.PendingConfig != c.self.PendingConfig {
 		c.changesSinceTick.ShouldRereadConfig = true
 	}
-	if (h.Config == c.self.PendingConfig || h.PendingConfig == 0 && old.PendingConfig == c.self.PendingConfig) && old.Config == c.self.Config {
+	hasEndedSameReload := h.PendingConfig == 0 && old.PendingConfig == c.self.PendingConfig
+	if old.Config == c.self.Config && (h.Config == c.self.PendingConfig || hasEndedSameReload) {
 		c.pendingReload.hasPeerSwitched = true
 	}
 }

@@ -1,8 +1,6 @@
 package core
 
-import (
-	"time"
-)
+import "time"
 
 // An endpoint's record states that a DNS name has, or no longer has, an address. Its value is
 // the name's ID, a byte that is 1 while the endpoint is present, and the endpoint's text.
@@ -75,7 +73,8 @@ func (c *Core) applyEndpointRecord(r *record) bool {
 	id, present := r.value[:dnsNameIDSize], !r.isWithdrawnEndpoint()
 	set := c.endpoints.byNameID[id]
 	was, known := set[r.Key]
-	if set == nil || !known && len(set) >= maxEndpointsPerName || r.Key != recordKey(kindEndpoint, id+r.value[dnsNameIDSize+1:]) {
+	lacksRoom := !known && len(set) >= maxEndpointsPerName
+	if set == nil || lacksRoom || r.Key != recordKey(kindEndpoint, id+r.value[dnsNameIDSize+1:]) {
 		return false
 	}
 	set[r.Key] = present

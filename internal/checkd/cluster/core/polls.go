@@ -45,8 +45,12 @@ func (s *checkState) pollTimeout() time.Duration { return 2*s.Check.Timeout + pe
 // openPollIfNeeded asks the peers to vote if this director's results contradict the verdict,
 // or if the verdict is a failure that no second director has confirmed yet.
 func (c *Core) openPollIfNeeded(p *checkState, now time.Time) {
-	confirms := c.hasUnconfirmedFailure(p) && len(c.voters) > 1 && !p.isLoopback
-	if p.localStatus == health.Unknown || p.localStatus == p.verdictStatus() && !confirms || p.openPoll != nil || now.Before(p.nextPollAt) || !c.isStartupDone {
+	isPollAllowed := c.isStartupDone && p.openPoll == nil && !now.Before(p.nextPollAt)
+	if !isPollAllowed || p.localStatus == health.Unknown {
+		return
+	}
+	needsConfirmation := c.hasUnconfirmedFailure(p) && len(c.voters) > 1 && !p.isLoopback
+	if p.localStatus == p.verdictStatus() && !needsConfirmation {
 		return
 	}
 	if p.isLoopback {
@@ -151,11 +155,16 @@ func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 func (c *Core) tallyPoll(v *poll, now time.Time) {
 	p, isVoter := v.check, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.countVotes(v, now)
-	vetoed := !v.proposesUp && c.mayOlderReleaseUndoFailure(v, now)
+	isVetoed := !v.proposesUp && c.mayOlderReleaseUndoFailure(v, now)
+	isClose := yes <= no+awaited && no <= yes+awaited
+	winsTie := yes == no && isVoter && v.proposesUp && c.doesPassWinTie(p)
+	isOutvoted := yes <= no && !winsTie
+	repeatsVerdict := p.localStatus == p.verdictStatus()
+	confirmsFailure := yes > 1 && c.hasUnconfirmedFailure(p)
 	switch {
-	case awaited > 0 && (vetoed || yes <= no+awaited && no <= yes+awaited):
+	case awaited > 0 && (isVetoed || isClose):
 		// The missing answers could still change the outcome, so the poll stays open.
-	case vetoed, yes < no, yes == no && !(isVoter && v.proposesUp && c.doesPassWinTie(p)):
+	case isVetoed, isOutvoted:
 		// The poll is lost, and the verdict stays. If this director keeps being outvoted on a
 		// failure, the check counts as failing here alone.
 		p.openPoll = nil
@@ -164,7 +173,7 @@ func (c *Core) tallyPoll(v *poll, now time.Time) {
 			p.nextPollAt = now.Add(lostPollBackoff)
 			c.setFailingOnlyHere(p, !v.proposesUp && p.verdictStatus() == health.Up)
 		}
-	case !isVoter, p.localStatus == p.verdictStatus() && (yes == 1 || !c.hasUnconfirmedFailure(p)):
+	case !isVoter, repeatsVerdict && !confirmsFailure:
 		// The poll is won, but there is nothing to write. A director that is no voter decides
 		// nothing, and an unchanged verdict is written again only when a second director first
 		// confirms a failure.
@@ -193,7 +202,10 @@ func (c *Core) mayOlderReleaseUndoFailure(v *poll, now time.Time) (hasOldOwner b
 	byScore := slices.SortedFunc(slices.Values(c.voters), func(a, b *peer) int { return cmp.Compare(b.rendezvousScore(id), a.rendezvousScore(id)) })
 	for _, owner := range byScore[:min(2, len(byScore))] {
 		answer, answered := v.answersByPeer[owner.addr]
-		if passes := answer.Passed && !answer.CannotRunCheck; owner == c.self || !passes && (answered || !now.Before(v.deadline)) {
+		passes := answer.Passed && !answer.CannotRunCheck
+		isAwaited := !answered && now.Before(v.deadline)
+		mayPass := passes || isAwaited
+		if owner == c.self || !mayPass {
 			return false
 		}
 		hasOldOwner = hasOldOwner || !owner.RunsAllChecks
@@ -206,8 +218,12 @@ func (c *Core) mayOlderReleaseUndoFailure(v *poll, now time.Time) (hasOldOwner b
 // servers then become up, and the directors that do not reach them report that they cannot
 // reach the real servers.
 func (c *Core) doesPassWinTie(p *checkState) bool {
-	needed := func(u dependentServer) bool { return !c.hasServerUpByMajority(u.service) }
-	return p.verdictStatus() == health.Unknown || c.hasUnconfirmedFailure(p) || p.consecutiveLostPolls >= maxLostPolls-1 && slices.ContainsFunc(p.dependentServers, needed)
+	if p.verdictStatus() == health.Unknown || c.hasUnconfirmedFailure(p) {
+		return true
+	}
+	isTieLasting := p.consecutiveLostPolls >= maxLostPolls-1
+	isNeeded := func(u dependentServer) bool { return !c.hasServerUpByMajority(u.service) }
+	return isTieLasting && slices.ContainsFunc(p.dependentServers, isNeeded)
 }
 
 func (c *Core) hasServerUpByMajority(s *serviceState) bool {

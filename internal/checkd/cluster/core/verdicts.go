@@ -139,7 +139,9 @@ func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 			c.requestProblemWarning(now)
 		}
 	}
-	if !r.WasRunOnDemand && (p.isUnrunnable() || p.isLoopback || r.Status == health.Down && len(p.loadGauges) > 0) {
+	lacksLoad := r.Status == health.Down && len(p.loadGauges) > 0
+	hasNoResultForPeers := p.isUnrunnable() || p.isLoopback || lacksLoad
+	if !r.WasRunOnDemand && hasNoResultForPeers {
 		c.announceNoResult(p, now)
 	}
 	if passed && c.isStartupDone {
@@ -155,9 +157,14 @@ func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 // most checks to two other directors, and begins to run the check itself on this notice. So it
 // gets no notice for agents, or for a run that merely failed.
 func (c *Core) announceNoResult(p *checkState, now time.Time) {
-	needsReader, needsOwner := len(p.loadGauges) > 0 && !p.isLoopback, !p.isAgent() && (p.isUnrunnable() || p.isLoopback)
+	needsReader := len(p.loadGauges) > 0 && !p.isLoopback
+	needsOwner := !p.isAgent() && (p.isUnrunnable() || p.isLoopback)
 	for _, to := range c.voters {
-		if to != c.self && (to.RunsAllChecks && needsReader || !to.RunsAllChecks && needsOwner) {
+		needsNotice := needsOwner
+		if to.RunsAllChecks {
+			needsNotice = needsReader
+		}
+		if to != c.self && needsNotice {
 			c.queueItem(to, Ballot{Probe: p.sharedID, CannotRunCheck: true}.AppendQuestion(c.itemBuffer[:0]), now)
 		}
 	}

@@ -93,7 +93,9 @@ func parseSequence(variable, numbers string, isHex bool) (repetition, error) {
 	if isHex {
 		base = 16
 	}
-	if variable == "" || step == 0 || start != end && (start < end) != (step > 0) || isHex && min(start, end) < 0 {
+	stepsAwayFromEnd := start != end && (start < end) != (step > 0)
+	hasNegativeHex := isHex && min(start, end) < 0
+	if variable == "" || step == 0 || stepsAwayFromEnd || hasNegativeHex {
 		return repetition{}, errBadSequence
 	}
 	count := min((end-start)/step+1, input.MaxRepetitions+1)

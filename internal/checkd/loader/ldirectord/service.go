@@ -116,7 +116,9 @@ func (r *reader) dropSkippedText(d directive, words []string) []string {
 	method := wordPattern.FindString(words[0])
 	weight := 1 + slices.IndexFunc(words[1:], func(word string) bool { return leadingDigits.FindString(word) == word })
 	skipped := words[1:max(weight, 1)]
-	if weight == 0 || method == words[0] && len(skipped) == 0 || slices.ContainsFunc(skipped, func(word string) bool { return strings.Contains(word, ":") }) {
+	skipsNothing := method == words[0] && len(skipped) == 0
+	skipsColon := slices.ContainsFunc(skipped, func(word string) bool { return strings.Contains(word, ":") })
+	if weight == 0 || skipsNothing || skipsColon {
 		return append([]string{method}, words[1:]...)
 	}
 	r.Remarkf(d.at, "%s: the text before %q is ignored, as in ldirectord", d.name, words[weight])
