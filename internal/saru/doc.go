@@ -33,7 +33,7 @@
 //	   linkcheck  asks the router or another host whether this director's own link works
 //
 //	4  foreign    finds listed directors with another key, and keeps this one out beside them
-//	   firewall   the ports and rules that the daemons need; 'saru firewall'
+//	   firewall   the ports and rules that the daemons need; 'saru check --firewall'
 //
 //	3  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   services   reads IPVS, and changes the share's division as it requires

@@ -110,7 +110,9 @@ func (ls *lanShare) findHostAddrs() map[string]netip.Addr {
 	for _, device := range devices {
 		for addr, mac := range prober.ListNeighbourMACs(device) {
 			isVirtual := slices.ContainsFunc(shares, func(s *settings.Share) bool { return s.IsVIP(addr) })
-			if known, has := addrByMAC[mac]; addr.IsGlobalUnicast() && !isVirtual && (!has || addr.Less(known)) {
+			known, has := addrByMAC[mac]
+			isLowest := !has || addr.Less(known)
+			if addr.IsGlobalUnicast() && !isVirtual && isLowest {
 				addrByMAC[mac] = addr
 			}
 		}

@@ -130,7 +130,8 @@ func isLastToServe(members []membership.MemberInfo, probed map[string]api.ProbeS
 
 // canTakeShare reports whether m may take this node's share.
 func canTakeShare(m membership.MemberInfo) bool {
-	return m.Heard && m.Role == "director" && !m.RefusesBuckets && (m.State == membership.Ready.String() || m.State == membership.Degraded.String())
+	hasJoined := m.State == membership.Ready.String() || m.State == membership.Degraded.String()
+	return m.Heard && m.Role == "director" && hasJoined && !m.RefusesBuckets
 }
 
 // StartDrained makes an engine that does not run yet start without taking a share.

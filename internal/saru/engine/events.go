@@ -62,7 +62,9 @@ func (e *Engine) publishCoreChanges() {
 	// A director that was cut off has announced its own MAC, and hosts may still send there when
 	// it is back. So they need an announcement when it returns, and when it fails.
 	hasStateChanged := slices.ContainsFunc(events, func(event membership.Event) bool { return event.Kind == membership.StateChanged })
-	if (e.updateAnswersForVIPs() || hasStateChanged && e.AnswersForVIPs()) && e.onVIPsTaken != nil {
+	hasTakenVIPs := e.updateAnswersForVIPs()
+	needsAnnouncement := hasTakenVIPs || hasStateChanged && e.AnswersForVIPs()
+	if needsAnnouncement && e.onVIPsTaken != nil {
 		e.onVIPsTaken()
 	}
 	e.publishHoldings()
@@ -82,7 +84,8 @@ func (e *Engine) publishCoreChanges() {
 		if events[i].Trouble() {
 			level = slog.LevelWarn
 		}
-		if e.packetsNeedNoLease && !e.isSingleMode && (events[i].Kind != membership.StateChanged || event.Node == e.coreConfig.Node) {
+		isStateOfPeer := events[i].Kind == membership.StateChanged && event.Node != e.coreConfig.Node
+		if e.packetsNeedNoLease && !e.isSingleMode && !isStateOfPeer {
 			// Only the other directors' presence matters then. This one's state is that of its route.
 			level = slog.LevelDebug
 		}

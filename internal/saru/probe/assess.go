@@ -108,7 +108,9 @@ func combineViews(name string, reports map[string]Report) Assessment {
 			a = Assessment{View: v, Reporters: reportersOf[v]}
 		}
 	}
-	if failingReports == 0 || failingReports < min(2, otherReporters) || a.View == ViewSilent && !ackAnswered {
+	hasTooFewReports := failingReports == 0 || failingReports < min(2, otherReporters)
+	isSilenceUnproven := a.View == ViewSilent && !ackAnswered
+	if hasTooFewReports || isSilenceUnproven {
 		return a
 	}
 	comparers := slices.Sorted(maps.Keys(reports))

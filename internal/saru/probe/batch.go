@@ -1,8 +1,6 @@
 package probe
 
-import (
-	"time"
-)
+import "time"
 
 // The probes of one director are sent in batches, and a batch is assessed as a whole. A failure
 // counts against the director only if no SYN of its batch was accepted, and against its service
@@ -152,7 +150,9 @@ func (sc *Scheduler) findServiceToRecheck(r *peerRecord) (service int, ok bool) 
 	// The results of a service that is both answered and failing may be outdated, so it goes first.
 	for _, set := range []ServiceSet{sc.reported.Failing & sc.reported.Answered, sc.reported.Failing} {
 		for i := range r.services {
-			if last := r.services[i].lastBatch; set.Has(i) && last < r.batchesSent-1 && (!ok || last < r.services[service].lastBatch) {
+			last := r.services[i].lastBatch
+			isLeastRecent := !ok || last < r.services[service].lastBatch
+			if set.Has(i) && last < r.batchesSent-1 && isLeastRecent {
 				service, ok = i, true
 			}
 		}

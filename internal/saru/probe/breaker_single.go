@@ -122,15 +122,17 @@ func (b *SingleModeBreaker) Update(now time.Duration, in SingleModeInput) (state
 		b.failedWithOtherFault = b.failedWithOtherFault || in.HasOtherFault
 	}
 	failsOften := b.previousLossAt != 0 && now-b.previousLossAt < repeatedLossWindow
-	isDoubtful := b.state == OwnerUnproven || b.state == OwnerFit && previous != OwnerFit && failsOften ||
-		previous == OwnerUnproven && b.isFailureOutdated(&in)
+	isFitAgain := b.state == OwnerFit && previous != OwnerFit
+	wasNeverProven := previous == OwnerUnproven && b.isFailureOutdated(&in)
+	isDoubtful := b.state == OwnerUnproven || wasNeverProven || isFitAgain && failsOften
 	return b.state, isDoubtful && !e.isOwner && e.owner.IsHealthy
 }
 
 func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) OwnerState {
 	e := &b.evidence
+	mayStillListen := e.isOwner && b.state != OwnerServerDown && now-e.lastListenedAt < ownerMayNotListenFor
 	switch {
-	case e.isServerDown(now, in) && (b.state == OwnerServerDown || !e.isOwner || now-e.lastListenedAt >= ownerMayNotListenFor):
+	case e.isServerDown(now, in) && !mayStillListen:
 		return OwnerServerDown
 	case b.state == OwnerServerDown:
 		return OwnerFit

@@ -164,7 +164,8 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 		e.programsStartServer = true
 	}
 	// A move for one path is worth it only if the next owner may be answered on all.
-	if e.result != ownerUnanswered && (e.result != ownerPartlyAnswered || !e.hasFitStandby) || !e.isOwner {
+	isMoveWorthwhile := e.result == ownerUnanswered || e.result == ownerPartlyAnswered && e.hasFitStandby
+	if !isMoveWorthwhile || !e.isOwner {
 		e.lastBlamelessAt = now
 	}
 	if e.result != ownerAnswered {

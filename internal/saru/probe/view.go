@@ -362,8 +362,9 @@ func (r *peerRecord) hasFailedEverywhere() bool {
 
 // awaitsMoreFailures reports whether the last SYNs failed, and more failures would change the View.
 func (r *peerRecord) awaitsMoreFailures() bool {
-	return r.consecutiveFailedSYNs > 0 && !r.view.isFinal() &&
-		(r.view != ViewUnclear || r.rules.failuresForNoRealServer > 0 || r.rules.expectsSYNACK && !r.hasFailedEverywhere())
+	mayBecomeClear := r.rules.failuresForNoRealServer > 0 || r.rules.expectsSYNACK && !r.hasFailedEverywhere()
+	mayChange := !r.view.isFinal() && (r.view != ViewUnclear || mayBecomeClear)
+	return r.consecutiveFailedSYNs > 0 && mayChange
 }
 
 // addTimeout records that a probe got no reply. An unanswered SYN may be a real server's
@@ -384,17 +385,21 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 	}
 	expectsReply := r.rules.expectsSYNACK || r.hasClosedPortReplied
 	ignoresACKProbes := r.ackTimeouts >= 2 || r.rules.lacksACKProbes
+	hasTimedOutForLong := r.consecutiveTimeouts >= timeoutsForSilentView && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration
+	isSilenceTelling := expectsReply && !r.firewallDropsACKProbes
+	mayBeFallingSilent := isSilenceTelling && r.ackTimeouts != 0
 	switch {
-	case r.consecutiveTimeouts >= timeoutsForSilentView && ignoresACKProbes && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration && !r.firewallDropsACKProbes && expectsReply:
+	case hasTimedOutForLong && ignoresACKProbes && isSilenceTelling:
 		r.view = ViewSilent
-	case r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0 && (r.firewallDropsACKProbes || r.ackTimeouts == 0 || !expectsReply):
+	case r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0 && !mayBeFallingSilent:
 		r.view = r.viewAfterFailedSYNs(now)
 	}
 }
 
 // reportedView returns the view to report.
 func (r *peerRecord) reportedView(now time.Duration) View {
-	if r.view == ViewServing && (r.consecutiveTimeouts >= failuresForDoubtfulView || r.consecutiveFailedSYNs >= failuresForDoubtfulView || now < r.reportDoubtfulUntil) {
+	hasFailedLately := r.consecutiveTimeouts >= failuresForDoubtfulView || r.consecutiveFailedSYNs >= failuresForDoubtfulView
+	if r.view == ViewServing && (hasFailedLately || now < r.reportDoubtfulUntil) {
 		return ViewDoubtful
 	}
 	return r.view

@@ -265,7 +265,8 @@ func (u *update) readDevice(name string) (d device, ok bool) {
 // removeAddresses removes the addresses that belong to no share, and the share's own unless keepsOwn.
 func (u *update) removeAddresses(d *device, keepsOwn bool) {
 	for p := range d.addresses {
-		if u.others[p] && !u.own[p] || keepsOwn && u.own[p] || !u.succeeded(u.conn.deleteAddress(d.name, d.index, p)) {
+		isKept := u.others[p] && !u.own[p] || keepsOwn && u.own[p]
+		if isKept || !u.succeeded(u.conn.deleteAddress(d.name, d.index, p)) {
 			continue
 		}
 		u.removed = append(u.removed, fmt.Sprintf("%v on %s", p, d.name))
@@ -353,7 +354,8 @@ func (u *update) updateLocalRoutes(s *shareState, action Action) {
 		}
 	}
 	for p := range found {
-		if !u.others[p] && (action == Remove || !u.own[p]) && u.succeeded(u.conn.changeLocalRoute(p, false)) {
+		isKept := u.others[p] || u.own[p] && action != Remove
+		if !isKept && u.succeeded(u.conn.changeLocalRoute(p, false)) {
 			u.removed = append(u.removed, fmt.Sprintf("the local route for %v", p))
 		}
 	}

@@ -183,7 +183,8 @@ func (d *divisionBuilder) exemptOrdinaryServices(all []ipvs.Service) {
 	own := partition.Division{Sense: d.settings.HashedField, Method: d.settings.BucketMethod}
 	for _, v := range all {
 		a := v.Addr.Addr()
-		if v.FWMark != 0 || !d.isShareVIP(a) || v.Addr.Port() == 0 || isSIP(v) || d.hasDivisionFor(divisionScope{v.Protocol, hostPrefix(v), v.Addr.Port()}) {
+		isOrdinary := v.FWMark == 0 && v.Addr.Port() != 0 && !isSIP(v)
+		if !isOrdinary || !d.isShareVIP(a) || d.hasDivisionFor(divisionScope{v.Protocol, hostPrefix(v), v.Addr.Port()}) {
 			continue
 		}
 		if covered := d.hasDivisionFor(divisionScope{v.Protocol, hostPrefix(v), 0}) || len(d.addressWideDivisions(a)) > 0; covered && d.keepsOwnDivision(v.Protocol, a) {
@@ -214,7 +215,8 @@ func (d *divisionBuilder) sortedDivisions() []partition.Service {
 func (d *divisionBuilder) widenToAddressWideNetmasks() {
 	for i := range d.divisions {
 		o := &d.divisions[i]
-		if o.Port != 0 && (o.Proto != partition.TCP || o.Port != ftpPort) && d.keepsOwnDivision(o.Proto, o.VIP.Addr()) {
+		isFTPControl := o.Proto == partition.TCP && o.Port == ftpPort
+		if o.Port != 0 && !isFTPControl && d.keepsOwnDivision(o.Proto, o.VIP.Addr()) {
 			continue
 		}
 		for _, m := range d.addressWideDivisions(o.VIP.Addr()) {

@@ -160,12 +160,10 @@ func (s *Share) quorumWarning() string {
 	if n := len(s.Voters); n == 0 || n > 2 {
 		return ""
 	}
-	harm := "all directors stop serving"
 	if s.Mode.IsRouted() {
-		harm = "no director is elected"
+		return fmt.Sprintf(`quorum "majority" with %d in cluster.voters survives no failure: no director is elected when one voter fails; use three voters; one may be a witness`, len(s.Voters))
 	}
-	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: %s when one voter fails; "+
-		"use three voters; one may be a witness", len(s.Voters), harm)
+	return fmt.Sprintf(`quorum "majority" with %d in cluster.voters survives no failure: all directors stop serving when one voter fails; use three voters; one may be a witness`, len(s.Voters))
 }
 
 // ExpectsDaemon reports whether control.expect names a daemon. A node that serves no clients

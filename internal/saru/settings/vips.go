@@ -60,8 +60,10 @@ func parseVIP(key, text string) (netip.Prefix, error) {
 	if a, aerr := netip.ParseAddr(text); aerr == nil {
 		v, err = netip.PrefixFrom(a, a.BitLen()), nil
 	}
-	switch a := v.Addr(); {
-	case err != nil || a.Zone() != "" || a.Is4In6() || a.IsMulticast() || a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast():
+	a := v.Addr()
+	isReserved := a.IsMulticast() || a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast()
+	switch {
+	case err != nil || a.Zone() != "" || a.Is4In6() || isReserved:
 		return v, config.Invalidf("%s = %q: not an address that clients can use, such as \"10.9.0.100\" or \"2001:db8::100\", or a network", key, text)
 	case v != v.Masked() && key == "share.addresses":
 		return v, config.Invalidf("%s = %q: use the network %v, or the address %v; to put it on the interface as VRRP does, set share.mode = \"single\" and share.local = \"owner\"",

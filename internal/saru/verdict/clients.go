@@ -74,15 +74,19 @@ func (s *Share) findClientProblems() (all []Problem) {
 // findProbeProblems returns a problem for each director through which probes fail, or a single
 // one if they fail through all that serve.
 func (s *Share) findProbeProblems() (all []Problem) {
-	servers := "the real servers"
+	remedyForAll := "look at the real servers"
+	remedyForOne := "look at its firewall, its links and the real servers"
+	remedyIfUnclear := "look at the firewalls, the links and the real servers"
 	if !s.UsesIPVS {
-		servers = "the server that runs there"
+		remedyForAll = "look at the server that runs there"
+		remedyForOne = "look at its firewall, its links and the server that runs there"
+		remedyIfUnclear = "look at the firewalls, the links and the server that runs there"
 	}
 	serving := s.listServingMembers()
 	_, total := s.countBuckets()
 	failsThroughAll := len(serving) > 0 && !slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered || m.Probes.IsAtFault })
 	if failsThroughAll {
-		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: serving[0].Probes.Failure, Remedy: "look at " + servers, Since: serving[0].Probes.Since}
+		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: serving[0].Probes.Failure, Remedy: remedyForAll, Since: serving[0].Probes.Since}
 		if probes := serving[0].Probes; probes.LikelyCause != "" {
 			p.Cause, p.Remedy = "probably "+probes.LikelyCause, probes.Remedy
 		} else if probes.Remedy != "" {
@@ -101,11 +105,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		case m.Probes.IsAtFault && m.hasClients():
 			p.Level = NotServed
 			p.Effect = formatClientsPart(m.OpenBuckets, total) + " get nothing through " + m.Name
-			p.Remedy = "look at its firewall, its links and " + servers
+			p.Remedy = remedyForOne
 		case fails && m.hasClients():
-			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, "look at the firewalls, the links and "+servers
+			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, remedyIfUnclear
 		case fails:
-			p.Effect, p.Remedy = "clients would get nothing through "+m.Name, "look at its firewall, its links and "+servers
+			p.Effect, p.Remedy = "clients would get nothing through "+m.Name, remedyForOne
 		case m.Probes.IsSilentAlone:
 			p.Effect, p.Cause = "clients may get nothing through "+m.Name, "nothing is answered there, not even at a closed port"
 			p.Remedy = "see whether a firewall there keeps clients out"

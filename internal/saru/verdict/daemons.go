@@ -26,7 +26,8 @@ func (s *Share) isExplainedByDaemons(m *Member, p Problem) bool {
 		isUnheardButWorks := func(o *Member) bool {
 			return o.Report != nil && !hasNoSyncd(o) && slices.Contains(splitWords(p.Cause), o.Name)
 		}
-		return (isBindAddrLost || hasOther(hasNoSyncd) || len(s.listMissingNodes()) > 0) && !hasOther(isUnheardButWorks)
+		hasOtherCause := isBindAddrLost || hasOther(hasNoSyncd) || len(s.listMissingNodes()) > 0
+		return hasOtherCause && !hasOther(isUnheardButWorks)
 	case fault.SourceCheckdFiles.String():
 		// findDifferences also names the directors, if their reports show the difference.
 		return len(describeValues(CheckdSettingName, s.listReportingDirectors())) > 1

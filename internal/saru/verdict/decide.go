@@ -128,8 +128,8 @@ func Decide(s *Share) *Verdict {
 // awaitsFirstHeartbeats reports whether this director has only just started, and has yet to hear
 // some of the others. Their clients would seem to have no director.
 func (s *Share) awaitsFirstHeartbeats(missing []MissingNode) bool {
-	return s.HasJustStarted && s.Members[0].State == stateJoining &&
-		(len(missing) > 0 || slices.ContainsFunc(s.Members, func(m Member) bool { return m.State == stateUnheard }))
+	isAnyUnheard := len(missing) > 0 || slices.ContainsFunc(s.Members, func(m Member) bool { return m.State == stateUnheard })
+	return s.HasJustStarted && s.Members[0].State == stateJoining && isAnyUnheard
 }
 
 // A ShareVerdict is the verdict on the share with an id.
@@ -194,7 +194,8 @@ func describeOtherOwners(shares []ShareVerdict) (text string) {
 func mergeAcrossDirectors(all []Problem) (merged []Problem) {
 	for _, p := range all {
 		i := slices.IndexFunc(merged, func(o Problem) bool {
-			return p.hasSameCause(o) && (p.Effect == o.Effect || p.Effect == effectLessRedundancy || o.Effect == effectLessRedundancy)
+			areEffectsCompatible := p.Effect == o.Effect || p.Effect == effectLessRedundancy || o.Effect == effectLessRedundancy
+			return p.hasSameCause(o) && areEffectsCompatible
 		})
 		if i < 0 || p.describesDirectorState() {
 			merged = append(merged, p)

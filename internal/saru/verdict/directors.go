@@ -103,10 +103,10 @@ func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 		}
 		return p, true
 	}
-	if self.hasNamedPoorLink() || m.hasNamedPoorLink() {
-		return p, false
-	}
-	if !m.IsReportUnknown || self.LacksBindAddr || self.hasFault(fault.SourceGossip) || m.State == stateForeign || m.State == stateUnheard {
+	isLinkPoor := self.hasNamedPoorLink() || m.hasNamedPoorLink()
+	cannotFetch := self.LacksBindAddr || self.hasFault(fault.SourceGossip)
+	isKeptOut := m.State == stateForeign || m.State == stateUnheard
+	if !m.IsReportUnknown || isLinkPoor || cannotFetch || isKeptOut {
 		return p, false
 	}
 	if m.isReportOnItsWay {
@@ -134,6 +134,7 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 		return nil
 	}
 	for _, p := range m.Report.Problems {
+		isOutdated := p.IsDegrading && m.hasRecoveredSinceReport()
 		switch {
 		case isAnyNodeMissing && slices.Contains(kindsCausedByMissingNode, p.Kind):
 			continue
@@ -145,7 +146,7 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 		case p.Level == NotServed && p.IsDegrading && m.Report.State == stateJoining && m.State == stateReady:
 			// The director has joined, so it no longer waits. Its next report is on the way.
 			continue
-		case p.Level == NotServed && (!m.hasClients() || p.IsDegrading && m.hasRecoveredSinceReport()):
+		case p.Level == NotServed && (!m.hasClients() || isOutdated):
 			p.Level, p.Effect = Degraded, effectLessRedundancy
 		}
 		all = append(all, p)

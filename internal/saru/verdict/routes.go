@@ -18,5 +18,6 @@ type Route struct {
 // mayGetPackets reports whether m is a living director that has not reported a lack of clients.
 // Their count spans some seconds, so sparse traffic does not make the summary flicker.
 func mayGetPackets(m Member) bool {
-	return !m.IsWitness && !m.isMissing() && (m.Report == nil || m.Report.Route == nil || m.Report.Route.Clients > 0)
+	reportsNoClients := m.Report != nil && m.Report.Route != nil && m.Report.Route.Clients <= 0
+	return !m.IsWitness && !m.isMissing() && !reportsNoClients
 }
