@@ -25,6 +25,7 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	for _, p := range m.paths {
 		for _, a := range p.scheduler.DueProbes(m.now(), p.cluster) {
 			if q, bucket, ok := p.requestFor(a, m.bucketHistoryByDirector[a.ToDirector]); ok {
+				q.Director = a.ToDirector
 				attempts, requests = append(attempts, sentProbe{a, p, bucket}), append(requests, q)
 			} else {
 				p.scheduler.RecordOutcome(m.now(), a, probe.OutcomeInconclusive)

@@ -28,6 +28,8 @@ type Request struct {
 	IsSYN bool
 	// PassesIPVS means that a SYN makes an entry in IPVS, which Send closes if the SYN is accepted.
 	PassesIPVS bool
+	// Director names the probed director.
+	Director string
 }
 
 // A Reply is the result of a Request.
@@ -44,11 +46,9 @@ type Reply struct {
 	TTL uint8
 }
 
-func (r Reply) isAccepted() bool { return r.IsSYNACK }
-
 // Send sends probes from an interface in the calling thread's network namespace. It returns
-// the replies in the same order, as soon as all have arrived or the time is up. After a SYN-ACK the
-// others get probe.MinReplyTimeout at most. All probes of one family must have the same source address.
+// the replies in the same order, as soon as all have arrived or the time is up. A director that has sent a SYN-ACK
+// gets probe.MinReplyTimeout at most. All probes of one family must have the same source address.
 //
 // The replies come to this director's own address from a virtual address, which is also its
 // own. The IP layer drops such packets, so Send reads them from a packet socket.
@@ -197,8 +197,7 @@ func (b *probeBatch) sendReset(i int) {
 func (b *probeBatch) awaitReplies(until time.Time) error {
 	for {
 		b.readQueuedReplies()
-		// A long timeout allows for a machine that stalls. An accepted connection shows that none does.
-		if soon := time.Now().Add(probe.MinReplyTimeout); soon.Before(until) && slices.ContainsFunc(b.replies, Reply.isAccepted) {
+		if soon := time.Now().Add(probe.MinReplyTimeout); soon.Before(until) && !b.mayAwaitStalledDirector() {
 			until = soon
 		}
 		left := time.Until(until)
@@ -209,6 +208,23 @@ func (b *probeBatch) awaitReplies(until time.Time) error {
 			return err
 		}
 	}
+}
+
+// mayAwaitStalledDirector reports whether a reply is missing from a director that has accepted no
+// connection. A long timeout is only for machines that stall.
+func (b *probeBatch) mayAwaitStalledDirector() bool {
+	var accepting []string
+	for i, r := range b.replies {
+		if r.IsSYNACK {
+			accepting = append(accepting, b.requests[i].Director)
+		}
+	}
+	for i, r := range b.replies {
+		if r.WasProbeSent && !r.WasReceived && !slices.Contains(accepting, b.requests[i].Director) {
+			return true
+		}
+	}
+	return false
 }
 
 func (b *probeBatch) readQueuedReplies() {

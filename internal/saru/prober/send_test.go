@@ -47,9 +47,9 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	for _, ends := range [][2]string{{"10.97.0.1", "10.97.0.100"}, {"2001:db8:97::1", "2001:db8:97::100"}} {
 		from, to := netip.MustParseAddr(ends[0]), netip.MustParseAddr(ends[1])
 		all = append(all,
-			Request{macs[1], netip.AddrPortFrom(from, 40001), netip.AddrPortFrom(to, 80), true, true},
-			Request{macs[1], netip.AddrPortFrom(from, 40002), netip.AddrPortFrom(to, 80), false, true},
-			Request{macs[1], netip.AddrPortFrom(from, 40003), netip.AddrPortFrom(to, 81), true, true})
+			Request{macs[1], netip.AddrPortFrom(from, 40001), netip.AddrPortFrom(to, 80), true, true, "d2"},
+			Request{macs[1], netip.AddrPortFrom(from, 40002), netip.AddrPortFrom(to, 80), false, true, "d2"},
+			Request{macs[1], netip.AddrPortFrom(from, 40003), netip.AddrPortFrom(to, 81), true, true, "d2"})
 	}
 	ask := func() (got []Reply) {
 		t.Helper()
@@ -77,6 +77,13 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	start = time.Now()
 	if got := ask(); got[0] != accepted || got[len(got)-1].WasReceived || time.Since(start) >= 5*time.Second {
 		t.Errorf("with a lost probe: %+v after %v", got, time.Since(start))
+	}
+	// Another director may be stalled, and gets the whole timeout.
+	all[len(all)-1].Director = "d3"
+	start = time.Now()
+	ask()
+	if time.Since(start) < 5*time.Second {
+		t.Errorf("a silent director got only %v", time.Since(start))
 	}
 	// No connection is left, and the server has accepted none.
 	server.(*net.TCPListener).SetDeadline(time.Now().Add(300 * time.Millisecond))
