@@ -102,7 +102,8 @@ func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 			l.awaitClientsStatus("all say that it is back", bad.name, isAnswered)
 			out, err = l.nodes[2].saru("events", "--verbose")
 			l.must(err)
-			for _, want := range []string{"clients get nothing through d2: connections from d1 and d3 are not answered there", "clients are answered through d2 again"} {
+			// Just after a move no ACK probes are sent, so the first event may blame the server instead.
+			for _, want := range []string{"clients get nothing through d2: connections from d1 and d3 are ", "clients are answered through d2 again"} {
 				if strings.Count(out, want) != 1 {
 					t.Errorf("%q is not among the events once:\n%s", want, out)
 				}
