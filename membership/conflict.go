@@ -53,7 +53,7 @@ func (c *Core) resolveConflicts() {
 	won = won.Minus(lost)
 	if !won.Empty() && c.now-c.lease.startedAt <= c.cfg.Lease/2 {
 		c.conflict.wonBuckets = c.conflict.wonBuckets.Union(won)
-		c.conflict.ignoreRefusalsUntil = c.now + 2*c.cfg.Interval
+		c.conflict.ignoreRefusalsUntil = c.now + 2*c.longestInterval()
 	}
 	c.conflict.wonBuckets = c.conflict.wonBuckets.Minus(lost)
 	if !lost.Empty() {

@@ -125,10 +125,10 @@ func (c *Core) reachesFewerPingNodes() bool {
 }
 
 // loneSenderTimeout returns for how long the frames of an only peer must be missing. If the hosts
-// have fallen silent too, a long lease need not be waited out three times.
+// have fallen silent at the same time, a long lease need not be waited out three times.
 func (c *Core) loneSenderTimeout() time.Duration {
 	timeout := loneSenderLeaseWaits * c.maxLeaseWait
-	if c.hasLostClientsLAN() {
+	if c.hasLostClientsLAN() && c.link.lastHostMissAt > c.health.lastSharedMACFrameAt {
 		return min(timeout, minPoorLinkSilence)
 	}
 	return timeout

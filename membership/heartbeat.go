@@ -169,7 +169,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.isDegraded(), FlagDegraded)
 	set(c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn, FlagIneligible)
 	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
-	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.cfg.Interval && c.health.lastSharedMACFrameAt > c.startedAt && !c.mayBeCutOff(), FlagFrames)
+	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.longestInterval() && c.health.lastSharedMACFrameAt > c.startedAt && !c.mayBeCutOff(), FlagFrames)
 	return f
 }
 
@@ -318,7 +318,7 @@ func (c *Core) tryStartHeartbeats() bool {
 		return false
 	}
 	if c.join.firstHeartbeatSentAt == 0 {
-		isStillListening := c.now-c.startedAt <= 2*c.cfg.Interval
+		isStillListening := c.now-c.startedAt <= 2*c.longestInterval()
 		wouldWithholdVote := c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isAnyPeerAboutToServe())
 		if isStillListening || wouldWithholdVote || c.wouldDelayPeers() {
 			return false

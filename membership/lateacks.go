@@ -148,7 +148,7 @@ func (c *Core) leaseBackedSince() time.Duration {
 	for _, p := range c.peers {
 		if p.acks.isLeaseUnbacked && p.isHeardDirector() && !c.isLeavingBucketsAlone(p) && !c.isHeardByNodeOtherThan(p) && !c.hasBug(bugKeepsUnbackedLease) {
 			// The ack may have been under way for long, so a whole interval is kept in reserve.
-			reserve := c.maxHoldWithoutRenewal() - (c.cfg.Lease - c.cfg.Interval)
+			reserve := c.maxHoldWithoutRenewal() - (c.cfg.Lease - c.longestInterval())
 			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt)-reserve)
 		}
 	}

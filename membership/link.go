@@ -231,7 +231,7 @@ func (c *Core) isUnanswered() bool {
 // peer than p, which may be nil.
 func (c *Core) hasJustHeardPeerOtherThan(p *peer) bool {
 	return slices.ContainsFunc(c.peers, func(q *peer) bool {
-		return q != p && q.isHeard && c.now-q.lastHeardAt < 2*c.cfg.Interval
+		return q != p && q.isHeard && c.now-q.lastHeardAt < 2*c.longestInterval()
 	})
 }
 

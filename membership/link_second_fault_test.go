@@ -19,6 +19,7 @@ func newLinkPair(t *testing.T, seed uint64, lease time.Duration, checksLink bool
 	t.Helper()
 	w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, 0)
 	w.lease, w.interval, w.arm = lease, lease/6, lease/3
+	w.faults.quickTicks = lease >= 10*simLease
 	w.run(time.Second)
 	for _, n := range w.nodes {
 		n.core.cfg.ChecksLink = checksLink

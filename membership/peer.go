@@ -309,12 +309,14 @@ func (c *Core) isSuspectedDead(p *peer) bool {
 	return c.isHeartbeatOverdue(p) && (heardInTime || heardLate)
 }
 
-// isHeartbeatOverdue reports whether a heartbeat of p is missing. Versions up to 0.3.0 tick six times
-// in a lease, even if this node ticks more often.
+// isHeartbeatOverdue reports whether a heartbeat of p is missing.
 func (c *Core) isHeartbeatOverdue(p *peer) bool {
-	interval := max(c.cfg.Interval, c.cfg.Lease/6)
-	return p.missedTicks >= suspectAfterMissedTicks && c.now-p.lastHeardAt > interval*5/4
+	return p.missedTicks >= suspectAfterMissedTicks && c.now-p.lastHeardAt > c.longestInterval()*5/4
 }
+
+// longestInterval returns the longest time between two heartbeats of a peer with the same lease.
+// Versions up to 0.3.0 tick six times in a lease, even if this node ticks more often.
+func (c *Core) longestInterval() time.Duration { return max(c.cfg.Interval, c.cfg.Lease/6) }
 
 // PunctualPeers returns the number of peers whose heartbeats arrive on time. It falls within
 // three ticks of a peer's death.

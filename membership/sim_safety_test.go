@@ -49,7 +49,7 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
 		return true
 	}
-	if w.isTakenForDeaf(a, b) || b.noteTakeover() {
+	if w.isTakenForDeaf(a, b) || !w.faults.queues && !w.faults.majority && b.noteTakeover() {
 		return true
 	}
 	if !w.maySplit() {

@@ -66,7 +66,7 @@ func (n *simNode) isStarved() bool {
 	return n.inbound != linkFault{} && (w.now-n.lastReceivedAt > 2*w.interval || w.now-n.starvedUntil < w.lease+n.outbound.delay+n.inbound.delay)
 }
 
-// noteTakeover records that another director has just opened buckets of n, and reports whether a queue
+// noteTakeover records that a director with a good link has just opened buckets of n, and reports whether a queue
 // delays the frames to n. Until the frames that were sent before have left it, n accepts none twice.
 func (n *simNode) noteTakeover() (isBehindQueue bool) {
 	delay := n.inbound.delayAt(n.w.now)

@@ -35,7 +35,7 @@ type Engine struct {
 	// allShareIDs lists the shares of this process, including this one.
 	allShareIDs []uint16
 	seedAddrs   []netip.AddrPort
-	// tickInterval is the configured time between two ticks. Core.Interval may be shorter.
+	// tickInterval is the configured time between two ticks. Core.Interval differs under a short lease.
 	tickInterval time.Duration
 	startedAt    time.Time
 	// shutdownCtx ends when the engine must give the share away and stop.
