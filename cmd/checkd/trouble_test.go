@@ -14,6 +14,16 @@ func (d *director) awaitProblem(of string) {
 	testnet.Await(d.T, of, func() bool { return strings.Contains(fmt.Sprint(d.status().Problems), of) })
 }
 
+// awaitRefusedReload waits until the status has the errors of a reload, and lists them as problems.
+func (d *director) awaitRefusedReload() {
+	d.Helper()
+	testnet.Await(d.T, "a refused reload", func() bool {
+		st := d.status()
+		errs := st.Configuration.ReloadErrors
+		return len(errs) > 0 && strings.Contains(fmt.Sprint(st.Problems), errs[0])
+	})
+}
+
 func (d *director) script(name, body string) {
 	d.write(name, "#!/bin/sh\n"+body+"\n")
 	d.must(os.Chmod(d.path(name), 0o700))

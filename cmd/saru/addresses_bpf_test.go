@@ -30,7 +30,7 @@ func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 	}
 	l.awaitBuckets("all share", l.sharedBy(3))
 	for _, n := range l.nodes {
-		n.awaitStatusText("auto, using flood")
+		n.await(usesMode("flood"))
 	}
 	defer l.startTraffic()()
 	time.Sleep(time.Second)

@@ -69,7 +69,7 @@ func TestClientsOfAddressThatOwnerHasLostAreNotCalledServed(t *testing.T) {
 		l.editAddresses(n, `["`+vip4+`", "10.9.0.101"]`)
 	}
 	l.startEach()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	l.awaitHealthEverywhere(0, "")
 	l.reloadAddresses(d1, `["`+vip4+`", "10.9.0.110"]`)
 	l.awaitHealthEverywhere(2, "clients of 10.9.0.101 get nothing")
@@ -93,7 +93,7 @@ func TestAddressMovesBetweenSharesWithoutTwoOwners(t *testing.T) {
 		n.editOwnConfig(fmt.Sprintf("%q", neighbour), fmt.Sprintf("%q", neighbour)+moving)
 	}
 	l.startEach()
-	d2.awaitStatusText("owner d2; prefer d2")
+	d2.await(hasElected("d2"), prefers("d2"))
 	l.awaitHealthEverywhere(0, "")
 
 	moveTo(d2, "10.9.0.101")

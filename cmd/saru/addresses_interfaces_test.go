@@ -139,7 +139,7 @@ func TestTunnelThatLostItsAddressNoLongerClosesShare(t *testing.T) {
 		n.addTunnel()
 	}
 	l.startEach()
-	l.nodes[1].awaitStatusText("d1 has share 1; standby: d2")
+	l.nodes[1].await(isServedBy("d1"), hasStandby("d2"))
 	l.awaitAnswer(l.near, vip4, d1)
 	reloadAll(onTunnel, "")
 	for _, n := range l.nodes {

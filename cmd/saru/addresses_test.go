@@ -145,7 +145,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 			checkConnections := l.holdConnections(l.host, vip4)
 
 			l.reloadAddresses(d1, more)
-			d1.awaitStatusText("10.9.0.101")
+			d1.await(hasAddresses("10.9.0.101"))
 			l.awaitHealthEverywhere(1, "share.addresses differs")
 			if need.LongForm(t) {
 				// Probes of an address that only one director has would fail by now.
@@ -203,7 +203,7 @@ func TestReloadChangesOwnersNetworkAndScriptsAddresses(t *testing.T) {
 	seenByScript := filepath.Join(l.dir, "seen")
 	d2.editOwnConfig("[timing]", fmt.Sprintf("[notify]\nmaster = \"sh -c 'echo $SARU_ADDRESSES >%s'\"\n[timing]", seenByScript))
 	l.startEach()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	l.editConfig("routes = []", `routes = ["172.29.4.0/24 via 10.9.0.9 src 10.9.0.101"]`)
 	for _, n := range l.nodes {
 		l.reloadAddresses(n, `["`+vip4+`", "10.9.0.101/24 label eth0:new"]`)

@@ -83,7 +83,7 @@ func TestLinkLocalAddressMovesWithOwner(t *testing.T) {
 	d1.start()
 	l.checkOwner(d1)
 	d2.start()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	awaitGateway(l.host, d1.macOf("eth0"))
 	awaitGateway(container, d2.macOf("box0"))
 	d1.awaitExit("health", 0, "")

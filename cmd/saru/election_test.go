@@ -73,7 +73,7 @@ func TestShareWithoutAddressElectsOneDirector(t *testing.T) {
 	l.awaitRoute(d2, true)
 	l.must(d1.command("undrain"))
 	l.awaitRoles("MASTER", "BACKUP")
-	d1.awaitStatusText("standby: d2")
+	d1.await(hasStandby("d2"))
 	l.must(d1.command("move", "1", "d2"))
 	l.awaitRoles("BACKUP", "MASTER")
 	l.stopCleanly(d2)
@@ -108,7 +108,7 @@ func TestShareWithoutAddressFollowsCarrierAndCrash(t *testing.T) {
 	}
 	l.startEach()
 	l.awaitRoles("MASTER", "BACKUP")
-	d2.awaitStatusText("healthy: d1 has share 1; standby: d2")
+	d2.await(isHealthy, isServedBy("d1"), hasStandby("d2"))
 	l.checkStaysHealthy(12 * time.Second)
 
 	l.must(d1.sh("ip link set peer0 down"))
@@ -129,7 +129,7 @@ func TestShareWithoutAddressDoesNotHideOtherSharesFromSyncd(t *testing.T) {
 	l.editConfig("[share]", "[[share]]\nmode = 'single'\nlocal = 'owner'\n[[share]]\nid = 2")
 	d := l.nodes[0]
 	d.start()
-	d.awaitStatusText("healthy: d1 has share 1")
+	d.await(isHealthy, isServedBy("d1"))
 	l.eventually("the share with an address is reported", func() string {
 		var report json.RawMessage
 		if err := control.NewClient(l.dir+"/d1.sock").Get(t.Context(), "/ownership", &report); !strings.Contains(string(report), vip4) {
@@ -148,7 +148,7 @@ func TestShareWithoutAddressKeepsDirectorWithAnotherKeyOut(t *testing.T) {
 	l.must(os.WriteFile(l.dir+"/key2", []byte(seal.NewKey()+"\n"), 0o600))
 	d1.editOwnConfig(`/key"`, `/key2"`)
 	d2.start()
-	d2.awaitStatusText("d2 has share 1")
+	d2.await(isServedBy("d2"))
 	d1.start()
 	d1.awaitStatusText("another key")
 	// This outlasts the first turn of a director that waits beside one that does not serve.

@@ -87,7 +87,7 @@ func TestFloatingAddressFollowsTheElectedDirectorWithoutLoss(t *testing.T) {
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	l.startReady()
 	l.awaitAddressAt("d1")
-	d2.awaitStatusText("owner d1")
+	d2.await(hasElected("d1"))
 	stream := l.sendStream(4)
 
 	// The former owner forwards while a slow call is under way.
@@ -144,10 +144,10 @@ func TestDrainWithoutTrafficFailsWhileTheDirectorStaysElected(t *testing.T) {
 	l := newRoutedLab(t, 2, `prefer = ["d1", "d2"]`)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startReady()
-	d1.awaitStatusText("owner d1")
+	d1.await(hasElected("d1"))
 	d2.checkOutput("drain", 0, "")
 	d1.checkOutput("drain", 1, "still elected.*no other director is ready")
 	d2.checkOutput("undrain", 0, "")
-	d2.awaitStatusText("owner d2")
+	d2.await(hasElected("d2"))
 	d1.checkOutput("drain", 0, "")
 }

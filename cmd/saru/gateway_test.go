@@ -19,7 +19,7 @@ func TestOwnerWithoutOwnIPv6AddressResolvesNeighbours(t *testing.T) {
 	l.run(d1.ns, "ip link set eth0 addrgenmode none")
 	l.run(d1.ns, "ip -6 addr flush dev eth0")
 	d1.start()
-	d1.awaitStatusText("d1 has share 1")
+	d1.await(isServedBy("d1"))
 	const host = "2001:db8:9::9"
 	// A solicitation of the host would tell the director its MAC.
 	l.run(l.host, "ip neigh replace "+vip6+" dev eth0 nud permanent lladdr "+d1.macOf("eth0"))
@@ -67,7 +67,7 @@ func TestPulledCableIsNoSplitOfTheLAN(t *testing.T) {
 	s := newSplitSite(t, splitSiteOptions{mode: "single", directors: 2})
 	d1 := s.nodes[0]
 	s.startEach()
-	d1.awaitStatusText("has share 1; standby: d")
+	d1.await(hasAnyStandby)
 	s.run(s.switchNS, "ip link set d1 down")
 	d1.awaitStatusText("interface eth0 is without a carrier")
 	s.eventually("clients are served", s.findUnservedClient)

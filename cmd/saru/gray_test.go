@@ -235,7 +235,7 @@ func TestSwitchFaultAffectingAllDirectorsMovesNoShare(t *testing.T) {
 			s.stopDropping()
 			s.awaitAllClientsServed()
 			for _, n := range s.nodes {
-				n.awaitStatusText("clients are answered through each")
+				n.await(answersClients)
 				if c := n.clientsOf(n.name); c.FailureCount > 0 {
 					t.Errorf("%s was blamed: %+v", n.name, c)
 				}
@@ -269,7 +269,7 @@ func TestStaleVIPIsReportedWithoutBlamingMaster(t *testing.T) {
 	s.awaitAllClientsServed()
 	s.run(stale.ns, "ip addr del 10.9.0.100/32 dev eth0")
 	s.run(s.neighbourNS, "ip neigh del 10.9.0.100 dev eth0")
-	master.awaitStatusText("clients are answered through each")
+	master.await(answersClients)
 	s.awaitBuckets("both serve", s.isEvenlyShared)
 	s.awaitAllClientsServed()
 }
@@ -286,7 +286,7 @@ func TestGrayFailureMovesOnlyAffectedShare(t *testing.T) {
 			return err == nil && s.isEvenlyShared(first) && st.Shares[1].Share.OpenBuckets == buckets
 		}
 	}
-	other.awaitStatusText("clients are answered through each")
+	other.await(answersClients)
 	bad.blockVIP("")
 	s.awaitBuckets("it has the first share only", has(0))
 	other.awaitStatusText("share 7: clients would get nothing through " + bad.name)

@@ -68,7 +68,7 @@ func (l *routerLab) awaitAnswer(host netns.NsHandle, vip string, n *node) {
 // checkOwner waits until n answers both hosts at all addresses, and routes between them.
 func (l *routerLab) checkOwner(n *node) {
 	l.Helper()
-	n.awaitStatusText(n.name + " has share 1")
+	n.await(isServedBy(n.name))
 	for _, vip := range []string{vip4, farVIP4} {
 		l.awaitAnswer(l.near, vip, n)
 		l.awaitAnswer(l.far, vip, n)
@@ -138,7 +138,7 @@ func TestShareOnSeveralInterfacesHasOneLease(t *testing.T) {
 			l := newRouterLab(t, fmt.Sprintf("backend = %q", backend))
 			d1, d2 := l.nodes[0], l.nodes[1]
 			l.startEach()
-			d2.awaitStatusText("d1 has share 1; standby: d2")
+			d2.await(isServedBy("d1"), hasStandby("d2"))
 			d2.awaitStatusText("10.9.0.100 on eth0; 10.9.6.1, 2001:db8:6::1 on eth1; mode single")
 			l.checkOwner(d1)
 
@@ -155,7 +155,7 @@ func TestShareOnSeveralInterfacesHasOneLease(t *testing.T) {
 			l.run(d1.ns, "tc qdisc del dev eth1 clsact")
 			l.awaitFarSideFenced(d1)
 			d1.signal(syscall.SIGCONT)
-			d2.awaitStatusText("d1 has share 1; standby: d2")
+			d2.await(isServedBy("d1"), hasStandby("d2"))
 			l.checkOwner(d1)
 			l.stopCleanly(d1)
 			l.checkNothingOn(d1, "eth1")
@@ -191,7 +191,7 @@ func TestFurtherInterfaceIsAwaitedRecreatedAndTidied(t *testing.T) {
 	// As in a sync group of keepalived, nobody has any address while all lack one link.
 	l.run(d2.ns, "ip link set eth1 down")
 	l.run(l.switchNS, "ip link set d1-far down")
-	d1.awaitStatusText("0 of 2 directors serve")
+	d1.await(directorsServe(0, 2))
 	l.run(l.switchNS, "ip link set d1-far up")
 	l.checkOwner(d1)
 
@@ -199,7 +199,7 @@ func TestFurtherInterfaceIsAwaitedRecreatedAndTidied(t *testing.T) {
 	d1.kill()
 	d1.editOwnConfig(", '10.9.6.1/24 dev eth1', '2001:db8:6::1/64 dev eth1'", "")
 	d1.start()
-	d1.awaitStatusText("d1 has share 1")
+	d1.await(isServedBy("d1"))
 	l.checkNothingOn(d1, "eth1")
 }
 
@@ -226,7 +226,7 @@ func TestAllAddressesOnAFurtherInterface(t *testing.T) {
 	l.startEach()
 	l.awaitAnswer(l.far, farVIP4, d1)
 	l.awaitAnswer(l.far, farVIP6, d1)
-	d1.awaitStatusText("healthy: d1 has share 1; standby: d2")
+	d1.await(isHealthy, isServedBy("d1"), hasStandby("d2"))
 	l.checkStaysHealthy(17 * time.Second)
 	d1.kill()
 	l.awaitAnswer(l.far, farVIP4, d2)
@@ -271,7 +271,7 @@ func TestFurtherInterfaceStackedOnTheFirst(t *testing.T) {
 				}
 				stack(l.near, "10.9.6.8")
 				l.startEach()
-				d2.awaitStatusText("d1 has share 1; standby: d2")
+				d2.await(isServedBy("d1"), hasStandby("d2"))
 				l.awaitAnswer(l.near, farVIP4, d1)
 				l.drain(d1)
 				l.awaitAnswer(l.near, farVIP4, d2)
@@ -302,7 +302,7 @@ prefer = ['d1', 'd2']`)
 	}
 	checkOwner := func(n *node) {
 		t.Helper()
-		n.awaitStatusText(n.name + " has share 1")
+		n.await(isServedBy(n.name))
 		for _, host := range []netns.NsHandle{client, third} {
 			l.eventually("a real server answers", func() string {
 				if err := inNamespace(host, func() error { _, err := fetchName("tcp4", "", vip4+":80"); return err }); err != nil {
@@ -320,7 +320,7 @@ prefer = ['d1', 'd2']`)
 	}
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startEach()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	checkOwner(d1)
 	l.run(l.switchNS, "ip link set d1-third down")
 	checkOwner(d2)
@@ -368,7 +368,7 @@ prefer = ["d2", "d1"]
 	}
 	l.checkOwner(d1)
 	checkSecondOwner(d2)
-	d1.awaitStatusText("healthy: d1 has share 1; standby: d2; clients are answered")
+	d1.await(isHealthy, isServedBy("d1"), hasStandby("d2"), answersClients)
 	l.checkStaysHealthy(17 * time.Second)
 	l.run(l.switchNS, "ip link set d2-far down")
 	checkSecondOwner(d1)

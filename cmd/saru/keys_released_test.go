@@ -98,7 +98,7 @@ func TestSIGHUPWithAReleasedFileLeavesSarusKeysAlone(t *testing.T) {
 	l.must(err)
 	checkKeysStay := func() {
 		t.Helper()
-		d1.awaitStatusText("saru needs a restart for cluster.key_file")
+		d1.await(needsRestartFor("cluster.key_file"))
 		if st, err := d1.status(); err != nil || st.ReloadError != "" || st.Keys.String() != before.Keys.String() {
 			t.Fatalf("the keys are %v, and were %v: %s %v", st.Keys, before.Keys, st.ReloadError, err)
 		}

@@ -104,7 +104,8 @@ func (l *lab) isEvenlyShared(open map[string]int) bool {
 	return l.sharedBy(len(l.nodes))(open) && !slices.ContainsFunc(l.nodes, func(n *node) bool { return open[n.name] < 256/len(l.nodes) })
 }
 
-// awaitStatusText waits until a director's status contains text.
+// awaitStatusText waits until the screen of 'saru status' contains text. It is for tests of what
+// the operator is told. Tests of behaviour use await.
 func (n *node) awaitStatusText(text string) {
 	n.Helper()
 	n.eventually(fmt.Sprintf("the status of %s has %q", n.name, text), func() string {

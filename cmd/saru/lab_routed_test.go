@@ -114,7 +114,7 @@ func (l *routedLab) startReady() {
 	l.Helper()
 	l.startEach()
 	for _, n := range l.nodes {
-		n.awaitHeadline(fmt.Sprintf("healthy: %d of %[1]d directors serve", len(l.nodes)))
+		n.await(isHealthy, directorsServe(len(l.nodes), len(l.nodes)))
 	}
 }
 
@@ -131,11 +131,6 @@ func (n *node) awaitRouted(what string, ok func(*api.Status) bool) *api.Status {
 			n.Fatalf("%s: never %s:\n%s", n.name, what, text)
 		}
 	}
-}
-
-func (n *node) awaitHeadline(prefix string) {
-	n.Helper()
-	n.awaitRouted(prefix, func(st *api.Status) bool { return strings.HasPrefix(st.ClusterVerdict().Headline(), prefix) })
 }
 
 // awaitRouteState waits for a state whose reason contains a text.

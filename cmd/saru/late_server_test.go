@@ -132,7 +132,7 @@ func TestLastDirectorReportsItsDeadServer(t *testing.T) {
 	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
 	l.start()
-	d1.awaitHeadline("healthy")
+	d1.await(isHealthy)
 	// The listener is looked at twice a second.
 	time.Sleep(time.Second)
 	servers.stop(0)

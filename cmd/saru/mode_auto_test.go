@@ -36,7 +36,7 @@ func TestAutoModeFloodsOnlyWhileFloodingReachesAllDirectors(t *testing.T) {
 	agree := func(mode string) {
 		t.Helper()
 		for _, n := range l.nodes {
-			n.awaitStatusText("auto, using " + mode)
+			n.await(usesMode(mode))
 		}
 	}
 	d1.start()

@@ -13,5 +13,5 @@ func TestRoutedDirectorThatHearsNoHeartbeatsIsNamed(t *testing.T) {
 	d1.awaitRoutedProblem("d2: does not hear this node")
 	d2.awaitRouteState("ready", "")
 	l.script(l.switchNS, rule, "del", d2.addr)
-	d1.awaitHeadline("healthy: 2 of 2 directors serve")
+	d1.await(isHealthy, directorsServe(2, 2))
 }

@@ -36,7 +36,7 @@ func TestRoutedDirectorProbesItsTunnel(t *testing.T) {
 	d1.awaitRouteState("joining", "real server")
 	d1.awaitRoutes("", vips)
 	l.script(d1.ns, "ipvsadm -a -u 192.0.2.10:53 -r 10.1.50.2 -i; ipvsadm -a -f 7 -r 10.1.50.2 -i")
-	d1.awaitHeadline("healthy: 1 of 1 directors serve")
+	d1.await(isHealthy, directorsServe(1, 1))
 
 	for addr, server := range map[string]string{
 		routedVIP: "10.1.50.2:80", "198.51.100.255": "10.1.50.2:80", "2001:db8::10": "[2001:db8:1:50::2]:80", "2001:db8:100::7": "[2001:db8:1:50::2]:80",

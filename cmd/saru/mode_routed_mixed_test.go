@@ -13,6 +13,7 @@ import (
 
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/released"
 	"saru/test/testnet"
@@ -29,7 +30,7 @@ func TestRoutedAndLANSharesRunInOneProcess(t *testing.T) {
 	d1.acceptConnections()
 	l.routeTo(d1)
 	d1.start()
-	d1.awaitHeadline("healthy")
+	d1.await(isHealthy)
 	d1.awaitRoutes(routedVIP, routedVIP)
 	for _, command := range []string{"weight 5", "freeze", "unfreeze", "drain", "undrain", "status", "status --verbose"} {
 		// The last director of a LAN has nobody to drain to.
@@ -37,7 +38,7 @@ func TestRoutedAndLANSharesRunInOneProcess(t *testing.T) {
 			t.Errorf("%s: %v\n%s", command, err, out)
 		}
 	}
-	d1.awaitHeadline("healthy")
+	d1.await(isHealthy)
 	l.must(l.connectTo(routedVIP))
 	l.must(l.connectTo("10.1.1.100"))
 	d1.signal(syscall.SIGTERM)
@@ -55,7 +56,7 @@ func TestCrashedDirectorChangesToAndFromModeRouted(t *testing.T) {
 		d1.kill()
 		l.editConfig(change[0], change[1])
 		d1.start()
-		d1.awaitHeadline("healthy")
+		d1.await(isHealthy)
 		l.must(l.connectTo(routedVIP))
 		if change[1] == singleShareKeys {
 			d1.awaitRoutes("gone", "gone")
@@ -76,7 +77,7 @@ func TestSilentPingNodeOnlyWarnsInModeRouted(t *testing.T) {
 	d1.awaitRoutedProblem("ping nodes do not reply")
 	d1.awaitRoutes(routedVIP, routedVIP)
 	l.script(l.client, "sysctl -qw net.ipv4.icmp_echo_ignore_all=0")
-	d1.awaitHeadline("healthy")
+	d1.await(isHealthy)
 }
 
 func TestNotifyFollowsRouteWithoutElection(t *testing.T) {
@@ -112,7 +113,7 @@ func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
 	isBlind.Store(true)
 	d1.awaitRouteState("degraded", "it reaches no real server")
 	d1.awaitRoutes("", routedVIP)
-	d1.awaitHeadline("not served")
+	d1.await(hasLevel(verdict.NotServed))
 	isBlind.Store(false)
 	d1.awaitRoutes(routedVIP, routedVIP)
 }
@@ -143,11 +144,11 @@ func TestRoutedClusterHasDirectorsOfTwoVersions(t *testing.T) {
 		d1.start()
 		d2.startRelease(r)
 		for from, to := range map[*node]*node{d1: d2, d2: d1} {
-			from.awaitHeadline("healthy: 2 of 2")
+			from.await(isHealthy, directorsServe(2, 2))
 			from.awaitGossip(to.name)
 			l.must(from.command("drain", to.name))
 			to.awaitRoutes("", routedVIP)
-			from.awaitStatusText("1 of 2 directors serve")
+			from.await(directorsServe(1, 2))
 			l.must(from.command("undrain", to.name))
 			to.awaitRoutes(routedVIP, routedVIP)
 		}

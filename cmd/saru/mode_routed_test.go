@@ -15,6 +15,8 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -87,7 +89,7 @@ func TestRoutedDirectorsServeAllAddressesAcrossSubnets(t *testing.T) {
 		t.Errorf("exit status %d", code)
 	}
 	d1.checkRoutedKernelIsClean()
-	l.nodes[1].awaitHeadline("degraded: 1 of 2 directors serve")
+	l.nodes[1].await(hasLevel(verdict.Degraded), directorsServe(1, 2))
 }
 
 func TestRoutedDrainReturnsAfterLastPacket(t *testing.T) {
@@ -129,13 +131,13 @@ func TestRoutedDrainReturnsAfterLastPacket(t *testing.T) {
 				t.Errorf("syncd was not asked before the route changed and after the last packet: %v, last at %v", syncd.barriers, syncd.lastBarrierAt)
 			}
 			syncd.mu.Unlock()
-			d2.awaitHeadline("degraded: 1 of 2 directors serve")
-			d2.awaitRoutedProblem("d1 is drained")
+			d2.await(hasLevel(verdict.Degraded), directorsServe(1, 2))
+			d2.await(hasProblem(verdict.KindDirectorDrained, "d1"), directorsServe(1, 2))
 
 			undrainedAt := time.Now()
 			l.must(d1.command("undrain"))
 			d1.awaitRoutes(routedVIP, lastResort)
-			d2.awaitHeadline("healthy: 2 of 2 directors serve")
+			d2.await(isHealthy, directorsServe(2, 2))
 			testnet.Await(t, "d2 hands over its connections, since flows return to d1", func() bool {
 				otherSyncd.mu.Lock()
 				defer otherSyncd.mu.Unlock()
@@ -165,7 +167,7 @@ func TestLastRoutedDirectorSaysThatPacketsStillCome(t *testing.T) {
 		t.Errorf("drain: %v: %s", err, out)
 	}
 	d1.awaitRoutes("", routedVIP)
-	d1.awaitHeadline("degraded: 1 of 1 directors serve")
+	d1.await(hasLevel(verdict.Degraded), directorsServe(1, 1))
 	d1.awaitRoutedProblem("it is drained, and still gets packets): make another director ready")
 	l.checkNothingWasLost(stream)
 	syncd.failsBarriers.Store(true)
@@ -243,7 +245,7 @@ func TestRoutedRestartChangesNoRoute(t *testing.T) {
 			if removed := listRemovals(); len(removed) > 0 {
 				t.Errorf("the restart removed %v", removed)
 			}
-			d1.awaitHeadline("healthy: 1 of 1 directors serve")
+			d1.await(isHealthy, directorsServe(1, 1))
 		})
 	}
 }
@@ -295,7 +297,7 @@ func TestRoutedStateIgnoresQuorum(t *testing.T) {
 	d1 := l.nodes[0]
 	d1.start()
 	d1.awaitRoutes(routedVIP, routedVIP)
-	d1.awaitHeadline("degraded: 1 of 3 directors serve")
+	d1.await(hasLevel(verdict.Degraded), directorsServe(1, 3))
 }
 
 func TestRoutedKernelStateIsRepaired(t *testing.T) {
@@ -455,9 +457,9 @@ func TestReadyDirectorWithoutPacketsIsNamed(t *testing.T) {
 	l.startReady()
 	l.routeTo(d1)
 	l.sendStream(200)
-	d1.awaitRoutedProblem("d2: it is ready and gets no packets, while others have many clients")
+	d1.await(hasProblem(fault.SourceRouters.String(), "d2"))
 	l.routeTo(l.nodes[1])
-	d1.awaitHeadline("healthy: 2 of 2 directors serve")
+	d1.await(isHealthy, directorsServe(2, 2))
 }
 
 func TestDirectorsThatDifferInModeAreNamed(t *testing.T) {
@@ -479,10 +481,10 @@ func TestWitnessShowsRoutesOfDirectors(t *testing.T) {
 	witness.editOwnConfig("[timing]", "role = \"witness\"\n[timing]")
 	witness.editOwnConfig("mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\"", "")
 	l.startEach()
-	d1.awaitHeadline("healthy: 2 of 2 directors serve")
-	witness.awaitHeadline("healthy: 2 of 2 directors serve")
+	d1.await(isHealthy, directorsServe(2, 2))
+	witness.await(isHealthy, directorsServe(2, 2))
 	l.must(witness.command("drain", "d1"))
-	witness.awaitHeadline("degraded: 1 of 2 directors serve")
+	witness.await(hasLevel(verdict.Degraded), directorsServe(1, 2))
 	if out, _ := witness.saru("status"); !regexp.MustCompile(`d1 +10.1.1.2 +drained +last resort`).MatchString(out) {
 		t.Errorf("the witness shows:\n%s", out)
 	}
@@ -511,7 +513,7 @@ func TestHeadlineSaysWhetherTheRoutersSendPackets(t *testing.T) {
 	l := newRoutedLab(t, 2, "")
 	l.startReady()
 	d1, d2 := l.nodes[0], l.nodes[1]
-	d2.awaitHeadline("healthy: 2 of 2 directors serve; no client's packets arrive")
+	d2.awaitStatusText("healthy: 2 of 2 directors serve; no client's packets arrive")
 	l.routeTo(d1)
 	l.sendStream(1)
 	d2.awaitRouted("sees d1's packets", func(st *api.Status) bool { return !strings.Contains(st.ClusterVerdict().Headline(), "packets") })

@@ -54,7 +54,7 @@ func (l *modeLab) setFlooding(state string, to ...*node) {
 // checkOwner waits until n has the share, and checks that it answers the client.
 func (l *modeLab) checkOwner(n *node) {
 	l.Helper()
-	n.awaitStatusText(n.name + " has share 1")
+	n.await(isServedBy(n.name))
 	l.checkServedBy(n, vip4)
 	l.checkServedBy(n, vip6)
 }
@@ -110,7 +110,7 @@ func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 			d1, d2 := l.nodes[0], l.nodes[1]
 			sysctls := l.readSysctls(d1)
 			l.startEach()
-			d1.awaitStatusText("d2 has share 1; standby: d1")
+			d1.await(isServedBy("d2"), hasStandby("d1"))
 			l.checkOwner(d2)
 			l.awaitFenced(d1)
 
@@ -121,7 +121,7 @@ func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 			l.awaitFenced(d2)
 			l.checkOwner(d1)
 			d2.signal(syscall.SIGCONT)
-			d1.awaitStatusText("d2 has share 1")
+			d1.await(isServedBy("d2"))
 			l.checkOwner(d2)
 
 			d2.kill()
@@ -133,7 +133,7 @@ func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 
 			l.run(d1.ns, "tc qdisc del dev eth0 clsact")
 			l.awaitFenced(d1)
-			d2.awaitStatusText("standby: d1")
+			d2.await(hasStandby("d1"))
 			l.must(d2.command("move", vip4, "10.9.0.2"))
 			l.checkOwner(d1)
 			d1.awaitStatusText("single, owner d1; pinned to d1; prefer d2, d1; failback true")
@@ -187,13 +187,13 @@ func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
 	l.startEach()
 	for _, n := range l.nodes {
-		n.awaitStatusText("d1 has share 1; standby: d2, d3")
+		n.await(isServedBy("d1"), hasStandby("d2"), hasStandby("d3"))
 	}
 	for i, asked := range l.nodes {
 		to := l.nodes[(i+1)%len(l.nodes)].name
 		l.must(asked.command("move", "1", to))
 		for _, n := range l.nodes {
-			n.awaitStatusText(to + " has share 1")
+			n.await(isServedBy(to))
 			n.checkOutput("events", 0, "move requested; 100 % .*to "+to)
 		}
 	}
@@ -209,7 +209,7 @@ func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 	d1.start()
 	l.checkOwner(d1)
 	d2.start()
-	d1.awaitStatusText("standby: d2")
+	d1.await(hasStandby("d2"))
 	d1.signal(syscall.SIGSTOP)
 	l.checkOwner(d2)
 	misled := func(then func()) time.Duration {
@@ -248,7 +248,7 @@ func testSingleBesideReleasedWitness(t *testing.T, r released.Release) {
 	witness.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
 	d1.start()
 	d2.start()
-	d1.awaitStatusText("d1 has share 1; standby: d2")
+	d1.await(isServedBy("d1"), hasStandby("d2"))
 	l.must(d1.command("move", "1", "d2"))
 	l.checkOwner(d2)
 	d2.kill()
@@ -264,7 +264,7 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 		"mode = 'single'\nprefer = ['d2', 'd9']\nfailback = false\n[[share]]")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.start()
-	d1.awaitStatusText("owner d1; prefer d2")
+	d1.await(hasElected("d1"), prefers("d2", "d9"))
 	d2.start()
 	d2.awaitStatusText("d1 10.9.0.2 ready 100 % 100 %")
 	d2.awaitStatusText("d2 10.9.0.3 ready 0 % 0 %")
@@ -303,13 +303,13 @@ func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startEach()
-	d1.awaitStatusText("d1 has share 1; standby: d2; clients are answered")
+	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
 	d1.blockVIP("")
 	l.checkOwner(d2)
 	d1.awaitStatusText("clients get nothing through it")
 	l.awaitClientsStatus("clients are answered through d2", "d2", isAnswered)
-	d1.awaitStatusText("standby: d1")
-	d2.awaitStatusText("owner d2; pinned to d2")
+	d1.await(hasStandby("d1"))
+	d2.await(hasElected("d2"), isPinnedTo("d2"))
 	l.checkOwner(d2)
 }
 
@@ -340,7 +340,7 @@ func TestModeChangesByDocumentedProcedure(t *testing.T) {
 		d2.start()
 		switch mode {
 		case "single":
-			d2.awaitStatusText("standby: d2")
+			d2.await(hasStandby("d2"))
 			l.checkOwner(d1)
 		case "forward":
 			l.checkServedByAll(d1.macOf("eth0"))
@@ -377,12 +377,12 @@ func TestNATGatewayMovesWithShareInSingleMode(t *testing.T) {
 		}
 	}
 	l.startEach()
-	d1.awaitStatusText("d1 has share 1; standby: d2")
+	d1.await(isServedBy("d1"), hasStandby("d2"))
 	servedBy(d1)
 	// The standby's health checks must reach the real servers.
 	l.run(d2.ns, "curl -sg -m 10 http://"+s.hostPort(fmt.Sprintf(s.serverFormat, 21), 8080)+"/")
 	l.checkNoLANFaults()
 	l.run(l.switchNS, "ip link set d1-in down")
-	d2.awaitStatusText("d2 has share 1")
+	d2.await(isServedBy("d2"))
 	servedBy(d2)
 }

@@ -50,10 +50,10 @@ func TestStandbyWithOneWayLinkIsBlamedBesideClusterNetwork(t *testing.T) {
 				s.run(n.ns, "ip route add default via 10.9.0.1")
 			}
 			s.start()
-			owner.awaitHeadline("healthy")
+			owner.await(isHealthy)
 			time.Sleep(3 * time.Second)
 			s.dropAtSwitch(hook, "", standby)
-			owner.awaitHeadline("degraded")
+			owner.await(hasLevel(verdict.Degraded))
 			for end := time.Now().Add(12 * time.Second); time.Now().Before(end); time.Sleep(pace.pollInterval) {
 				st, err := owner.status()
 				s.must(err)

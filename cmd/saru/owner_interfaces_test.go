@@ -34,7 +34,7 @@ func TestSameLinkLocalGatewayOnTwoInterfaces(t *testing.T) {
 		}
 	}
 	l.startEach()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	awaitGateways(d1)
 	d1.awaitExit("health", 0, "")
 	l.stopCleanly(d1)
@@ -75,7 +75,7 @@ func TestAddressesOnInterfacesWithoutMACMoveWithOwner(t *testing.T) {
 		})
 	}
 	l.startEach()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	d2.awaitStatusText(onLo + " on lo")
 	awaitOwner(d1, d2)
 	d1.awaitExit("health", 0, "")

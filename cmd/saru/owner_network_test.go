@@ -63,7 +63,7 @@ func TestOnlyOwnerHasAddressesRoutesAndRules(t *testing.T) {
 	d1.start()
 	l.checkOwner(d1)
 	d2.start()
-	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.await(isServedBy("d1"), hasStandby("d2"))
 	d1.awaitOwnerNetwork(true)
 	d2.awaitOwnerNetwork(false)
 	for _, to := range []string{vip4 + ":80", "[" + vip6 + "]:80"} {

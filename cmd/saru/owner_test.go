@@ -38,7 +38,7 @@ func newOwnerLab(t *testing.T, directors int, keys, sections string) *ownerLab {
 func (l *ownerLab) startInOrder() {
 	l.Helper()
 	l.nodes[0].start()
-	l.nodes[0].awaitStatusText("d1 has share 1")
+	l.nodes[0].await(isServedBy("d1"))
 	for _, n := range l.nodes[1:] {
 		n.start()
 	}
@@ -89,7 +89,7 @@ func TestSingleModeDoesNotFailBackToDeadServer(t *testing.T) {
 	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
 	l.startInOrder()
-	d1.awaitStatusText("d1 has share 1; standby: d2; clients are answered")
+	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
 	l.stopCleanly(d1)
 	l.awaitServedBy(d2)
 	servers.stop(0)
@@ -109,7 +109,7 @@ func TestSingleModeUndoesFailbackToFirewall(t *testing.T) {
 	d1, d2 := l.nodes[0], l.nodes[1]
 	defer l.startNameServers("tcp4", ":80").close()
 	l.startInOrder()
-	d1.awaitStatusText("d1 has share 1; standby: d2; clients are answered")
+	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
 	l.stopCleanly(d1)
 	l.awaitServedBy(d2)
 	d1.blockVIP("")
@@ -142,7 +142,7 @@ func TestFailedOwnerIsNotClearedByPathThatNeverWorked(t *testing.T) {
 			servers := l.startNameServers("tcp4", ":80")
 			defer servers.close()
 			l.startInOrder()
-			d1.awaitStatusText("standby: d2")
+			d1.await(hasStandby("d2"))
 			l.checkShareStaysAt(d1, 10*time.Second)
 			servers.stop(0)
 			l.awaitServedBy(d2)
@@ -158,7 +158,7 @@ func TestFailedOwnerGivesShareAwayOnceStandbyIsUndrained(t *testing.T) {
 	servers := l.startNameServers("tcp4", ":80")
 	defer servers.close()
 	l.startInOrder()
-	d1.awaitStatusText("d1 has share 1; standby: d2; clients are answered")
+	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
 	l.must(d2.command("drain"))
 	servers.stop(0)
 	l.checkShareStaysAt(d1, 70*time.Second)
@@ -180,10 +180,10 @@ esac`)
 		l.listenWhileFileExists(n, script+"."+n.name)
 	}
 	l.startInOrder()
-	d1.awaitStatusText("d1 has share 1; standby: d2; clients are answered")
+	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
 	l.must(d1.command("move", "1", "d2"))
 	l.checkShareStaysAt(d2, 20*time.Second)
-	d1.awaitStatusText("d2 has share 1; standby: d1; clients are answered")
+	d1.await(isServedBy("d2"), hasStandby("d1"), answersClients)
 }
 
 func (l *ownerLab) listenWhileFileExists(n *node, path string) {
@@ -214,11 +214,11 @@ func TestRefusedMoveKeepsEarlierPin(t *testing.T) {
 	l := newOwnerLab(t, 3, "", fmt.Sprintf("[notify]\nresources = ['%s']", script))
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	l.startInOrder()
-	d1.awaitStatusText("d1 has share 1; standby: d2, d3")
+	d1.await(isServedBy("d1"), hasStandby("d2"), hasStandby("d3"))
 	// The resource fails there, perhaps before the command has seen the share arrive.
 	_, _ = d1.saru("move", "1", "d3")
 	d3.awaitLogText("did not start")
-	d1.awaitStatusText("d1 has share 1; standby: d2")
+	d1.await(isServedBy("d1"), hasStandby("d2"))
 	l.must(d1.command("move", "1", "d2"))
 	if out, err := d1.saru("move", "1", "d3"); err == nil || !strings.Contains(out, "less fit") {
 		t.Errorf("a move to a degraded director: %v, %q", err, out)
@@ -240,17 +240,17 @@ func TestDirectorWithClientsKeepsShareWhenBlockedPortOpens(t *testing.T) {
 			l.awaitServedBy(owner)
 		}
 		l.run(l.switchNS, "ip link set "+blocked.name+" master br0")
-		owner.awaitStatusText("standby: d")
+		owner.await(hasAnyStandby)
 		l.checkShareStaysAt(owner, 5*time.Second)
 		l.awaitServedBy(owner)
 	}
 	l.run(l.switchNS, "ip link set d1 nomaster")
 	l.startInOrder()
-	d2.awaitStatusText("d2 has share 1")
+	d2.await(isServedBy("d2"))
 	serveAndUnblock(d2, d1)
 
 	// Now the owner is the one that is cut off.
 	l.run(l.switchNS, "ip link set d2 nomaster")
-	d1.awaitStatusText("d1 has share 1")
+	d1.await(isServedBy("d1"))
 	serveAndUnblock(d1, d2)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/test/need"
 	"saru/test/released"
@@ -333,8 +334,8 @@ func TestPushLeavesWitnessAloneAndExplainsRefusedReload(t *testing.T) {
 		l.edit(n, `"10.9.0.3"]`, fmt.Sprintf("\"10.9.0.3\", \"10.9.0.4\"]\nnode = %q\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']", n.name))
 	}
 	l.startDaemons(d1, d2)
-	d1.awaitStatusText("2 of")
-	d2.awaitStatusText("2 of")
+	d1.await(func(st *api.Status) bool { return st.ClusterVerdict().ServingDirectors == 2 })
+	d2.await(func(st *api.Status) bool { return st.ClusterVerdict().ServingDirectors == 2 })
 	witnessFile := l.read(w, "/etc/saru/saru.toml")
 	l.expectNoChange(d1, pushLine, 0, `^10.9.0.3  has the files already; keeps its own cluster.node`, `^10.9.0.4  a witness, which keeps its own file$`)
 	l.expectNoChange(w, pushLine, 2, "push from a director")
@@ -365,7 +366,7 @@ func TestDirectorThatCannotStartLeavesTheOthersUnchanged(t *testing.T) {
 func TestForcedImportUpdatesRunningDirector(t *testing.T) {
 	l, d1, d2, _ := newPushLab(t)
 	l.startDaemons(d2)
-	d2.awaitStatusText("10.9.0.100")
+	d2.await(hasAddresses("10.9.0.100"))
 	const copyFiles = `saru init --export | $ssh 10.9.0.3 '/usr/local/sbin/saru init --import`
 	l.edit(d1, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
 	l.edit(d1, "[timing]", "[notify]\nrun = '/usr/local/sbin/hook'\n[timing]")

@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/interdaemon/inherit"
+	"saru/internal/saru/api"
 	"saru/test/need"
 	"saru/test/released"
 )
@@ -166,7 +167,7 @@ func TestReloadSignalsAReleasedSaruThatWaits(t *testing.T) {
 	old, n := released.Binaries(t, released.V020).Saru, newLab(t, 1, "").nodes[0]
 	n.editOwnConfig(`"eth0"`, `"eth9"`)
 	n.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
-	n.awaitStatusText("waiting to start")
+	n.await(func(st *api.Status) bool { return st.State == api.StateWaiting })
 	n.editOwnConfig(`"eth9"`, `"eth0"`)
 	n.checkOutput(fmt.Sprint("reload --pid ", n.cmd.Process.Pid), 0, "SIGHUP")
 	n.awaitBuckets("it serves", n.sharedBy(1))
@@ -192,7 +193,7 @@ func TestReloadNamesTheShareOfAChange(t *testing.T) {
 	n.awaitExit("health", 0, "healthy")
 	n.editOwnConfig("[[share]]\nid = 2", "weight = 7\n[[share]]\nid = 3\n[[share]]\nid = 2\nprobe = 'off'\nbuckets = 128")
 	n.checkOutput("reload", 0, "^saru +reloaded: cluster.weight is 7, was 100; share 2: share.probe is off, was act; NEEDS A RESTART: the new share 3, share 2: share.buckets\n$")
-	n.awaitStatusText("saru needs a restart for share.buckets")
+	n.await(needsRestartFor("share.buckets"))
 }
 
 // The reloads that checkd does by itself use the saru.toml of the last reload, since the file may

@@ -63,7 +63,7 @@ func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
 		l.run(n.ns, fmt.Sprintf("nft add table ip slow ; add chain ip slow in { type filter hook input priority 0 ; } ; add rule ip slow in udp dport %d drop", settings.DefaultPort))
 	}
 	l.startEach()
-	d1.awaitStatusText("has share 1; standby: d")
+	d1.await(hasAnyStandby)
 	st, err := d1.status()
 	l.must(err)
 	giver, taker := d1.name, d2.name
@@ -98,7 +98,7 @@ func TestReloadAppliesChangedResourceScripts(t *testing.T) {
 	d1 := l.nodes[0]
 	l.editConfig("resources =", "#resources =")
 	d1.start()
-	d1.awaitStatusText("d1 has share 1")
+	d1.await(isServedBy("d1"))
 	reload := func(old, text string) {
 		l.editConfig(old, text)
 		d1.signal(syscall.SIGHUP)

@@ -1,6 +1,11 @@
 package main
 
-import "testing"
+import (
+	"slices"
+	"testing"
+
+	"saru/internal/saru/api"
+)
 
 // The share has no address, so only the scripts show who owns it.
 func TestOnlyAClosingTrackerGivesTheRoleFault(t *testing.T) {
@@ -76,8 +81,10 @@ timeout = "1m"
 shares = [2]`)
 	l.startEach()
 	d1.awaitStatusText("tracker nobody is failing: cat exits with status 1")
-	d1.awaitStatusText("tracker root is passing")
-	d2.awaitStatusText("d1 has share 1")
-	d2.awaitStatusText("10.9.0.101 on eth0; mode single, owner d2")
+	d1.await(hasTracker("root", api.TrackerPassing))
+	d2.await(isServedBy("d1"))
+	d2.await(inShare(2, func(s *api.ShareSummary) bool {
+		return s.Share.Owner == "d2" && s.Share.Interface == "eth0" && slices.Equal(s.Share.VIPs, []string{"10.9.0.101"})
+	}))
 	d2.awaitExit("health", 1, "tracker nobody fails")
 }

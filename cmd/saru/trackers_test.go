@@ -6,6 +6,9 @@ import (
 	"regexp"
 	"syscall"
 	"testing"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 )
 
 // appendTrackerConfig adds sections to the configuration of n. DIR stands for the lab's directory, and
@@ -52,7 +55,7 @@ keepalived = "sh -c 'echo $3 >DIR/NODE.role' sh"`)
 		})
 	}
 	l.startEach()
-	d1.awaitStatusText("prefer 10.9.0.3, 10.9.0.2; failback true")
+	d1.await(prefers("10.9.0.3", "10.9.0.2"), failsBack)
 	l.checkOwner(d2)
 	d1.awaitStatusText("tracker alive is passing: grep exits with status 0")
 
@@ -61,7 +64,7 @@ keepalived = "sh -c 'echo $3 >DIR/NODE.role' sh"`)
 	d1.awaitStatusText("d2: tracker alive fails: grep exits with status 1")
 	d1.awaitExit("events", 0, "tracker alive fails")
 	d1.writeTrackedFile(".health", "sick")
-	d2.awaitStatusText("d1, d2: tracker alive fails")
+	d2.await(hasProblem(fault.SourceTracker.String(), "d1", "d2"), hasTracker("alive", api.TrackerFailing))
 	l.checkOwner(d2)
 
 	d2.writeTrackedFile(".away", "1")
@@ -75,7 +78,7 @@ keepalived = "sh -c 'echo $3 >DIR/NODE.role' sh"`)
 
 	d1.writeTrackedFile(".away", "0")
 	awaitRole(d1, "MASTER")
-	d1.awaitStatusText("d1 has share 1")
+	d1.await(isServedBy("d1"))
 	d2.editOwnConfig(`effect = "close"`, "invert = true")
 	d2.editOwnConfig("grep -q well", "grep -q sick")
 	d2.signal(syscall.SIGHUP)
@@ -116,7 +119,7 @@ func TestFailbackWaitsUntilAReloadEndsTheDelay(t *testing.T) {
 	d1.start()
 	l.checkOwner(d1)
 	d2.start()
-	d1.awaitStatusText("the failback to d2 is waiting")
+	d1.await(func(st *api.Status) bool { return st.Share.DelayedFailback == "d2" })
 	d2.awaitStatusText("the failback to d2 is waiting for another ")
 	l.checkOwner(d1)
 	d2.editOwnConfig("'1h'", "'1s'")

@@ -25,7 +25,7 @@ func TestMissingDirectorDegradesClusterUntilItIsRemoved(t *testing.T) {
 	d2.editOwnConfig(`"10.9.0.4"]`, `"10.9.0.4", "10.9.0.33"]`)
 	l.start()
 	l.awaitHealthEverywhere(1, "10.9.0.33 is in cluster.join and was never heard")
-	d1.awaitStatusText("3 of 4 directors serve")
+	d1.await(directorsServe(3, 4))
 	d2.editOwnConfig(`, "10.9.0.33"`, "")
 	d2.signal(syscall.SIGHUP)
 	l.awaitHealthEverywhere(0, "3 of 3 directors serve")

@@ -40,7 +40,7 @@ func TestVRFThatHidesLoIsRefused(t *testing.T) {
 	d1.start()
 	l.checkOwner(d1)
 	d2.start()
-	d2.awaitStatusText("standby: d2")
+	d2.await(hasStandby("d2"))
 
 	l.must(d1.sh(moveLocalRuleBehindVRFs))
 	d1.awaitLANFault("eth0 is in the VRF blue")
@@ -65,9 +65,9 @@ func TestOwnerServesInVRF(t *testing.T) {
 	d1.start()
 	l.checkOwner(d1)
 	d2.start()
-	d2.awaitStatusText("standby: d2")
+	d2.await(hasStandby("d2"))
 	d1.awaitExit("health", 0, "")
 	l.stopCleanly(d1)
 	l.checkOwner(d2)
-	d2.awaitStatusText("d2 has share 1")
+	d2.await(isServedBy("d2"))
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/syncd/api"
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -110,13 +112,19 @@ func (s *systemd) property(name string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// awaitStatusText waits until syncd's status contains text.
-func (s *systemd) awaitStatusText(text string) {
+// awaitStatus waits until 'syncd status --json' meets a condition.
+func (s *systemd) awaitStatus(what string, holds func(*api.Status) bool) {
 	s.t.Helper()
-	testnet.Await(s.t, "status says "+text, func() bool {
+	testnet.Await(s.t, what, func() bool {
+		var st api.Status
 		out, err := s.command("/usr/sbin/syncd", "status", "--json").Output()
-		return err == nil && bytes.Contains(out, []byte(text))
+		return err == nil && json.Unmarshal(out, &st) == nil && holds(&st)
 	})
+}
+
+func (s *systemd) awaitSource(source string) {
+	s.t.Helper()
+	s.awaitStatus("the source is "+source, func(st *api.Status) bool { return st.Source == source })
 }
 
 // Under a real systemd the package's unit starts when syncd is ready, reloads, restarts a
@@ -159,18 +167,18 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	testnet.Await(t, "systemd is told how it is", func() bool { return strings.Contains(s.property("StatusText"), "0 of 0 peers up") })
 
 	// This systemd has its own PID namespace.
-	s.awaitStatusText(`"source": "daemon"`)
-	s.awaitStatusText("runs in a container")
+	s.awaitSource("daemon")
+	s.awaitStatus("the status explains the source", func(st *api.Status) bool { return strings.Contains(fmt.Sprint(*st), "runs in a container") })
 	if out, err := s.command("/usr/sbin/syncd", "check").CombinedOutput(); err != nil || !bytes.Contains(out, []byte("runs in a container")) {
 		t.Errorf("check: %v: %s", err, out)
 	}
 
 	configuration("[filter]\nservices = [\"web\"]\n")
 	s.systemctl(true, "reload", "syncd")
-	s.awaitStatusText("the last reload was refused")
+	s.awaitStatus("the reload is refused", func(st *api.Status) bool { return st.ReloadError != "" })
 	configuration("[filter]\nservices = [\"10.9.0.100:80\"]\n")
 	s.systemctl(true, "reload", "syncd")
-	s.awaitStatusText(`"filter": "10.9.0.100:80"`)
+	s.awaitStatus("the filter is applied", func(st *api.Status) bool { return st.Filter == "10.9.0.100:80" })
 	if now := s.property("MainPID"); now != pid {
 		t.Errorf("reload made process %s of %s", now, pid)
 	}
@@ -186,7 +194,7 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 				s.property("ActiveState"), s.property("Result"), s.property("ExecMainStatus"))
 		}
 	}
-	s.awaitStatusText(`"source": "bpf"`)
+	s.awaitSource("bpf")
 	s.systemctl(true, "stop", "syncd")
 	if out, _ := exec.Command("ipvsadm", "-L", "--daemon").CombinedOutput(); len(bytes.TrimSpace(out)) > 0 {
 		t.Errorf("sync threads are left: %s", out)
@@ -200,7 +208,7 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	configuration("[kernel]\nsource = \"daemon\"\n")
 	s.systemctl(true, "daemon-reload")
 	s.systemctl(true, "start", "syncd")
-	s.awaitStatusText(`"source": "daemon"`)
+	s.awaitSource("daemon")
 	s.systemctl(true, "stop", "syncd")
 
 	configuration("[kernel]\nlimit = 0\n")

@@ -46,10 +46,10 @@ check = "open"
 servers = ["10.9.0.21:8081", "10.9.0.22:8082"]
 fallback = "10.9.0.23:8083"`, healthPort))
 	d1, d2, current := f.lab.Directors[0], f.lab.Directors[1], f.checkd
-	start := func(d *lab.Director, checkd, says string) {
+	start := func(d *lab.Director, checkd string, isReady checkdCondition) {
 		f.checkd = checkd
 		f.startChecker(d, "checkd", config)
-		f.awaitCheckdStatus(d, says)
+		f.awaitCheckd(d, isReady)
 		f.startDaemon(d, "saru", "")
 	}
 	unchanged := func(what, weightsOfD2 string) {
@@ -79,7 +79,7 @@ fallback = "10.9.0.23:8083"`, healthPort))
 
 	m.setHealthy("r1", "r2")
 	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, r).Checkd, d2: current} {
-		start(d, checkd, "2 up")
+		start(d, checkd, hasServersUp(2))
 		f.startDaemon(d, "syncd", "")
 	}
 	unchanged("beside the release, with an idle fallback", "[1 1]")
@@ -104,11 +104,11 @@ fallback = "10.9.0.23:8083"`, healthPort))
 	f.checkd = current
 	f.stopDaemon(d1, "checkd")
 	f.startChecker(d1, "checkd", config)
-	f.awaitCheckdStatus(d1, "2 down")
+	f.awaitCheckd(d1, hasServersDown(2))
 	f.powerCut(d2)
 	f.must(d2.Boot())
 	delete(f.outOfService, d2.Name)
-	start(d2, current, "2 down")
+	start(d2, current, hasServersDown(2))
 	f.startDaemon(d2, "syncd", "")
 	unchanged("a director has booted during the outage", "[1]")
 	m.setHealthy("r1", "r2")

@@ -41,7 +41,7 @@ servers = ["10.9.0.21-22", "10.9.0.23 forward=gre"]`, echoPort, checks)+f.cluste
 		f.runOn(servers[r], "sh", "-ec", commands)
 	}
 
-	f.awaitCheckdStatus(d2, "10.9.0.23 fails the path check: lacks the tunnel")
+	f.awaitCheckd(d2, showsText("10.9.0.23 fails the path check: lacks the tunnel"))
 	f.awaitAllWeights(echoPort, "[1 1 0]")
 	repair(2, f.runOn(d1.Node, f.checkd, "check", "--probe", withoutPath)) // It only warns, so its exit status is 0.
 	f.awaitAllWeights(echoPort, "[1 1 1]")
@@ -57,7 +57,7 @@ servers = ["10.9.0.21-22", "10.9.0.23 forward=gre"]`, echoPort, checks)+f.cluste
 
 	f.runOn(servers[1], "ip", "address", "del", "10.9.0.100/32", "dev", "lo")
 	f.awaitAllWeights(echoPort, "[1 0 1]")
-	f.awaitCheckdStatus(d1, "10.9.0.22 fails the path check: lacks the virtual address")
+	f.awaitCheckd(d1, showsText("10.9.0.22 fails the path check: lacks the virtual address"))
 	talks := f.newEchoFlows()
 	talks.openFlows(f.lab.Clients[0], 6)
 	talks.awaitAllAnswered("without r2")
@@ -69,7 +69,7 @@ servers = ["10.9.0.21-22", "10.9.0.23 forward=gre"]`, echoPort, checks)+f.cluste
 
 	f.must(servers[0].Sysctl("net.ipv4.conf.all.arp_ignore", "0"))
 	f.awaitAllWeights(echoPort, "[0 1 1]")
-	f.awaitCheckdStatus(d2, "10.9.0.21 fails the path check: answers ARP")
+	f.awaitCheckd(d2, showsText("10.9.0.21 fails the path check: answers ARP"))
 	repair(0, f.runOn(d1.Node, f.checkd, "explain", "10.9.0.21"))
 	f.awaitAllWeights(echoPort, "[1 1 1]")
 	talks.openFlows(f.lab.Clients[0], 6)

@@ -84,18 +84,43 @@ func (f *checkedSite) startChecker(d *lab.Director, name, config string) *lab.Pr
 	return p
 }
 
-// awaitCheckdStatus waits until a director's "checkd status" contains a text.
-func (f *checkedSite) awaitCheckdStatus(d *lab.Director, text string) {
+// A checkdCondition is a fact that checkd's status can show.
+type checkdCondition func(*api.Status) bool
+
+// awaitCheckd waits until a director's checkd answers with a status that meets all the conditions.
+func (f *checkedSite) awaitCheckd(d *lab.Director, conditions ...checkdCondition) {
 	f.t.Helper()
-	f.eventually(d.Name+" says "+text, func() error {
+	f.eventually("the status of checkd on "+d.Name, func() error {
 		var st api.Status
-		var out strings.Builder
 		socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), api.DefaultSocket)
-		if err := errors.Join(control.NewClient(socket).Get(f.t.Context(), "/status?brief=1", &st), st.Print(&out)); err != nil || strings.Contains(out.String(), text) {
+		if err := control.NewClient(socket).Get(f.t.Context(), "/status?brief=1", &st); err != nil {
 			return err
 		}
-		return errors.New(out.String())
+		for i, holds := range conditions {
+			if !holds(&st) {
+				return fmt.Errorf("it does not meet condition %d: %+v", i+1, st)
+			}
+		}
+		return nil
 	})
+}
+
+func hasServersUp(count int) checkdCondition {
+	return func(st *api.Status) bool { return st.Totals.ServersUp == count }
+}
+
+func hasServersDown(count int) checkdCondition {
+	return func(st *api.Status) bool { return st.Totals.ServersDown == count }
+}
+
+func hasNotChangedIPVS(st *api.Status) bool { return st.Counters.KernelChanges == 0 }
+
+// showsText is for tests of what 'checkd status' tells the operator.
+func showsText(text string) checkdCondition {
+	return func(st *api.Status) bool {
+		var out strings.Builder
+		return st.Print(&out) == nil && strings.Contains(out.String(), text)
+	}
 }
 
 // dialIPVS returns a client that must be closed before its director loses power.

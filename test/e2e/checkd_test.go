@@ -156,8 +156,8 @@ func TestCheckdReplacesLdirectordAndKeepalivedWithoutLoss(t *testing.T) {
 				}
 				f.must(f.running[d.Name+" "+name].Kill())
 				f.startChecker(d, "checkd", config)
-				f.awaitCheckdStatus(d, "2 up, 1 down")
-				f.awaitCheckdStatus(d, " 0 changes")
+				f.awaitCheckd(d, hasServersUp(2), hasServersDown(1))
+				f.awaitCheckd(d, hasNotChangedIPVS)
 				talks.openFlows(f.lab.Clients[0], 4)
 				talks.awaitAllAnswered("replaced on " + d.Name)
 			}

@@ -206,7 +206,7 @@ func (o *operator) setExpireNodest(d *lab.Director, on bool) {
 // buckets.
 func (o *operator) awaitDaemons() {
 	for _, d := range o.lab.Directors {
-		o.awaitCheckdStatus(d, "")
+		o.awaitCheckd(d)
 		o.eventually(d.Name+" is synced", func() error {
 			st := o.syncdStatus(d)
 			if !st.Synced {
