@@ -20,7 +20,7 @@ func TestRouterFollowsDrainDeadSaruAndPowerCut(t *testing.T) {
 			s.command(s.d1, "drain")
 			s.awaitRoutes("d2 d3")
 			s.awaitFit(http.StatusServiceUnavailable, s.d1)
-			s.must(s.d2.Saru.Kill())
+			s.must(s.d2.Saru().Kill())
 			s.awaitServedBy("d3")
 		})
 		// The only fit director fails, so the other two are the last resort.
@@ -59,17 +59,17 @@ func TestDeadSaruBecomesLastResort(t *testing.T) {
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
 			began := time.Now()
-			s.must(s.d1.Saru.Suspend())
+			s.must(s.d1.Saru().Suspend())
 			if s.awaitServedBy("d2 d3"); time.Since(began) < hold/2 {
 				s.t.Errorf("the preferred route outlived saru by only %v", time.Since(began))
 			}
-			s.must(s.d1.Saru.Resume())
+			s.must(s.d1.Saru().Resume())
 			s.awaitServedBy(all)
 
-			s.must(s.d1.Saru.Kill())
+			s.must(s.d1.Saru().Kill())
 			s.awaitServedBy("d2 d3")
-			s.must(s.d2.Saru.Kill())
-			s.must(s.d3.Saru.Kill())
+			s.must(s.d2.Saru().Kill())
+			s.must(s.d3.Saru().Kill())
 			s.awaitServedBy(all)
 
 			s.must(s.d2.StartSaru())
@@ -83,10 +83,10 @@ func TestRestartWithinHoldChangesNoRoute(t *testing.T) {
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.withoutRouteChange(func() {
-				s.must(s.d1.Saru.Kill())
+				s.must(s.d1.Saru().Kill())
 				s.must(s.d1.StartSaru("--keep"))
 				s.awaitFit(http.StatusOK, s.d1)
-				s.must(s.d1.Saru.Terminate(waitTimeout))
+				s.must(s.d1.Saru().Terminate(waitTimeout))
 				s.must(s.d1.StartSaru())
 				// By then an address that nobody renews has expired.
 				time.Sleep(hold + 2*time.Second)
@@ -117,13 +117,13 @@ func TestStoppedSaruWithdrawsItsRoutes(t *testing.T) {
 	need.Long(t)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.withoutLoss(func() {
-			s.must(s.d1.Saru.Terminate(waitTimeout))
+			s.must(s.d1.Saru().Terminate(waitTimeout))
 			s.command(s.d2, "drain")
 			// Now the stopping director is no better than the other one.
-			s.must(s.d3.Saru.Terminate(waitTimeout))
+			s.must(s.d3.Saru().Terminate(waitTimeout))
 			s.awaitServedBy("d2")
 		})
-		s.must(s.d2.Saru.Terminate(waitTimeout))
+		s.must(s.d2.Saru().Terminate(waitTimeout))
 		s.awaitRoutes("")
 	})
 }
@@ -133,7 +133,7 @@ func TestWithoutLastResortUnfitDirectorsWithdraw(t *testing.T) {
 	withEachDaemon(t, Config{RouteKeys: "last_resort = false"}, func(s *scene) {
 		s.withoutLoss(func() {
 			s.command(s.d1, "drain")
-			s.must(s.d2.Saru.Kill())
+			s.must(s.d2.Saru().Kill())
 			s.awaitServedBy("d3")
 		})
 		s.command(s.d3, "drain")
@@ -151,7 +151,7 @@ func TestRoutesFollowReloadOfAddresses(t *testing.T) {
 			s.Addresses = []string{Address4, Address6, Network6}
 			for _, d := range s.Directors {
 				s.must(d.WriteConfig(s.Addresses))
-				s.must(d.Saru.Signal(syscall.SIGHUP))
+				s.must(d.Saru().Signal(syscall.SIGHUP))
 			}
 			s.awaitServedBy(all)
 			s.must(s.Await(func() error { return s.CheckRoute(Network4, "") }))
@@ -192,7 +192,7 @@ func TestRanksSurviveChangesOfLastResort(t *testing.T) {
 		for _, isOn := range []bool{false, true} {
 			s.RouteKeys = fmt.Sprintf("%s\nlast_resort = %t", keys, isOn)
 			s.must(s.d1.WriteConfig(s.Addresses))
-			s.must(s.d1.Saru.Signal(syscall.SIGHUP))
+			s.must(s.d1.Saru().Signal(syscall.SIGHUP))
 			awaitLastResort(isOn)
 			s.awaitServedBy(all)
 		}

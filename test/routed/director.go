@@ -2,14 +2,10 @@ package routed
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 
+	"saru/test/cluster"
 	"saru/test/datagrams"
 	"saru/test/lab"
 )
@@ -19,8 +15,7 @@ const metricsAddr = "127.0.0.1:9646"
 
 // A Director runs saru, a routing daemon, and servers that answer with its name.
 type Director struct {
-	*lab.Node
-	Saru    *lab.Process
+	*cluster.Director
 	Speaker *lab.Speaker
 
 	site    *Site
@@ -89,49 +84,16 @@ func (d *Director) closeServers() {
 	d.servers = nil
 }
 
-func (d *Director) configPath() string { return filepath.Join(d.Dir, "saru.toml") }
-
-// WriteConfig writes saru.toml with these virtual addresses. Its lease is long, since a route does
-// not depend on it, and heartbeats cost processor time.
+// WriteConfig gives saru.toml these virtual addresses, and the site's keys. Its lease is long,
+// since a route does not depend on it, and heartbeats cost processor time.
 func (d *Director) WriteConfig(addresses []string) error {
-	var join, vips []string
-	for _, other := range d.site.Directors {
-		join = append(join, strconv.Quote(other.Addr.String()))
-	}
-	for _, a := range addresses {
-		vips = append(vips, strconv.Quote(a))
-	}
-	target := "local"
-	if d.site.usesIPVS {
-		target = "ipvs"
-	}
-	return os.WriteFile(d.configPath(), fmt.Appendf(nil, `[cluster]
-name = "routed"
-node = %q
-bind = %q
-join = [%s]
-key_file = %q
-[share]
-mode = "routed"
-addresses = [%s]
-target = %q
-[share.route]
-%s
-[timing]
-lease = "2s"
-delay = "0s"
-[control]
-metrics = %q
-`, d.Name, d.Addr, strings.Join(join, ", "), d.site.keyFile, strings.Join(vips, ", "), target, d.site.RouteKeys, metricsAddr), 0o644)
+	return d.Set("saru", "share.addresses = "+cluster.List(addresses), "timing.lease = '2s'", "[share.route]\n"+d.site.RouteKeys)
 }
 
 // StartSaru starts the daemon, with further flags.
-func (d *Director) StartSaru(flags ...string) (err error) {
-	d.Saru, err = d.Start(d.site.ctx, "saru", append([]string{d.site.Saru, "--config", d.configPath(), "--log_facility", "-"}, flags...), lab.Options{})
-	return err
+func (d *Director) StartSaru(flags ...string) error {
+	return d.StartDaemon(d.site.ctx, "saru", flags...)
 }
 
-// Command runs a command of saru, and returns its output.
-func (d *Director) Command(args ...string) (string, error) {
-	return d.Run(d.site.ctx, append([]string{d.site.Saru, "--config", d.configPath()}, args...)...)
-}
+// Saru returns the running daemon.
+func (d *Director) Saru() *lab.Process { return d.Process("saru") }

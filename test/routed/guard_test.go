@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -16,7 +15,6 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/internal/saru/guard"
-	"saru/internal/seal"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -26,14 +24,14 @@ import (
 func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Target(t, "test-routed")
-	s := &scene{t: t, Site: &Site{ctx: t.Context(), keyFile: filepath.Join(t.TempDir(), "key")}}
-	s.Saru, s.usesIPVS = builtSaru(t), true
-	s.must(errors.Join(lab.Preload(s.Saru), os.WriteFile(s.keyFile, []byte(seal.NewKey()+"\n"), 0o600)))
+	s := &scene{t: t, Site: &Site{ctx: t.Context(), Config: Config{BinDir: builtDir(t)}}}
+	s.must(lab.Preload(filepath.Join(s.BinDir, "saru")))
 	l, err := lab.New(s.ctx, lab.Topology{Routed: true, Directors: 2, RealServers: 1, Clients: 1, Services: []lab.Service{{Proto: "tcp", Port: 80}}}, t.TempDir())
 	s.must(err)
 	defer func() { s.must(l.Close()) }()
-	knowing, d, vip := l.Directors[0], &Director{Node: l.Directors[1].Node, site: s.Site}, l.Topology.VIP
-	s.Directors = []*Director{d}
+	s.must(s.setUpDirectors(l.Directors[1:]))
+	knowing, d, vip := l.Directors[0], s.Directors[0], l.Topology.VIP
+	s.must(d.Set("saru", "share.target = 'ipvs'"))
 	run := func(n *lab.Node, command string) string {
 		out, err := n.Run(s.ctx, strings.Fields(command)...)
 		s.must(err)
@@ -51,7 +49,7 @@ func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 	}
 	counts := func() api.GuardStatus {
 		var st api.Status
-		out, err := d.Command("status", "--json")
+		out, err := d.RunSaru(s.ctx, "status", "--json")
 		if s.must(errors.Join(err, json.Unmarshal([]byte(out), &st))); st.Share.Route.Guard == nil {
 			t.Fatalf("the status has no guard: %s", out)
 		}
@@ -96,7 +94,7 @@ func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 	if c := counts(); c.Held < 2 || c.Sent != 1 || c.Overflowed != 0 {
 		t.Errorf("counts: %+v", c)
 	}
-	awaitOutput(s.Saru+" status --verbose --config "+d.configPath(), "held back, 1 sent after their delay")
+	awaitOutput(strings.Join(d.Command("saru", "status", "--verbose"), " "), "held back, 1 sent after their delay")
 	s.must(talk(d.Node, metricsAddr, func(c net.Conn) error {
 		_, err := io.WriteString(c, "GET /metrics HTTP/1.0\r\nHost: "+metricsAddr+"\r\n\r\n")
 		if text, _ := io.ReadAll(c); !strings.Contains(string(text), `saru_guard_resets_total{outcome="sent",share="1"} 1`) {
@@ -105,21 +103,20 @@ func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 		return err
 	}))
 
-	s.must(errors.Join(d.WriteConfig([]string{vip.String(), Network4}), d.Saru.Signal(syscall.SIGHUP)))
+	s.must(errors.Join(d.WriteConfig([]string{vip.String(), Network4}), d.Saru().Signal(syscall.SIGHUP)))
 	awaitOutput("nft list set inet saru_guard vips_ip", Network4)
-	s.must(d.Saru.Terminate(waitTimeout))
+	s.must(d.Saru().Terminate(waitTimeout))
 	if left := run(d.Node, "nft list tables"); left != "" {
 		t.Errorf("a stop has left:\n%s", left)
 	}
 
 	s.must(d.StartSaru())
 	s.awaitFit(200, d)
-	s.must(d.Saru.Kill())
+	s.must(d.Saru().Kill())
 	awaitOutput("nft list tables", "saru_guard")
-	s.usesIPVS = false
-	s.must(errors.Join(d.WriteConfig([]string{vip.String()}), d.StartSaru()))
+	s.must(errors.Join(d.Set("saru", "share.target = 'local'"), d.WriteConfig([]string{vip.String()}), d.StartSaru()))
 	s.awaitFit(200, d)
-	awaitOutput("cat "+d.Saru.Log, "left by an earlier run")
+	awaitOutput("cat "+d.Saru().Log, "left by an earlier run")
 	if left := run(d.Node, "nft list tables"); strings.Contains(left, "guard") {
 		t.Errorf("a start with local servers has left:\n%s", left)
 	}

@@ -44,7 +44,7 @@ func newScene(t *testing.T, c Config) *scene {
 	need.RealTime(t, "addresses expire, and BFD gives up, in real time")
 	t.Parallel()
 	s := &scene{t: t}
-	c.Saru = builtSaru(t)
+	c.BinDir = builtDir(t)
 	if c.BFD == 0 && c.HoldTime == 0 {
 		c.BFD = slowBFD
 	}
@@ -69,9 +69,9 @@ func newScene(t *testing.T, c Config) *scene {
 	return s
 }
 
-func builtSaru(t *testing.T) string {
+func builtDir(t *testing.T) string {
 	need.Prepared(t, "build")
-	path, err := filepath.Abs("../../bin/saru")
+	path, err := filepath.Abs("../../bin")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func (s *scene) must(err error) {
 
 func (s *scene) command(d *Director, args ...string) {
 	s.t.Helper()
-	_, err := d.Command(args...)
+	_, err := d.RunSaru(s.ctx, args...)
 	s.must(err)
 }
 
@@ -104,7 +104,7 @@ func (s *scene) command(d *Director, args ...string) {
 // it is left to run.
 func (s *scene) drainLast(d *Director) {
 	s.t.Helper()
-	p, err := d.Start(s.ctx, "drain", []string{s.Saru, "--config", d.configPath(), "drain"}, lab.Options{})
+	p, err := d.Start(s.ctx, "drain", d.Command("saru", "drain"), lab.Options{})
 	s.must(err)
 	s.awaitFit(http.StatusServiceUnavailable, d)
 	s.t.Cleanup(func() { _ = p.Kill() })

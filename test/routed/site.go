@@ -6,13 +6,11 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"saru/internal/seal"
+	"saru/test/cluster"
 	"saru/test/datagrams"
 	"saru/test/lab"
 )
@@ -32,8 +30,8 @@ const (
 
 // A Config describes a Site.
 type Config struct {
-	// Saru is the path of the program.
-	Saru   string
+	// BinDir is the folder with saru.
+	BinDir string
 	Daemon lab.RoutingDaemon
 	// DaemonOfFirst, if set, is what d1 runs instead of Daemon.
 	DaemonOfFirst lab.RoutingDaemon
@@ -56,16 +54,13 @@ type Site struct {
 	// Ledgers has one ledger for each of Address4 and Address6 that the site has.
 	Ledgers []*datagrams.Ledger
 
-	ctx     context.Context
-	stop    context.CancelFunc
-	tasks   sync.WaitGroup
-	keyFile string
+	ctx   context.Context
+	stop  context.CancelFunc
+	tasks sync.WaitGroup
 	// targets has the destination of each ledger's datagrams, and flows their sockets.
 	targets []netip.Addr
 	flows   [][]*net.UDPConn
 	router  *lab.Speaker
-	// usesIPVS is for a test that brings its own network, with real servers.
-	usesIPVS bool
 }
 
 // Start starts everything, with logs below dir, and does not wait for routes. The caller must
@@ -74,7 +69,7 @@ func Start(ctx context.Context, c Config, dir string) (_ *Site, err error) {
 	if c.Addresses == nil {
 		c.Addresses = []string{Address4, Address6, Network4, Network6}
 	}
-	s := &Site{Config: c, keyFile: filepath.Join(dir, "key")}
+	s := &Site{Config: c}
 	topology := lab.Topology{Routed: true, IPv6: true, Directors: 3, Clients: 1}
 	if c.Peers == Tiers {
 		topology.Directors, topology.Clients = 2, 1+len(tierAS)
@@ -89,8 +84,17 @@ func Start(ctx context.Context, c Config, dir string) (_ *Site, err error) {
 	return s, nil
 }
 
+// setUpDirectors runs 'saru init' for these directors. WriteConfig adds the addresses.
+func (s *Site) setUpDirectors(nodes []*lab.Director) error {
+	directors := cluster.New(nodes, s.BinDir)
+	for _, d := range directors {
+		s.Directors = append(s.Directors, &Director{Director: d, site: s})
+	}
+	return directors.SetUp(s.ctx, "--routed", "--name", "routed", "--address", Address4, "--target", "local")
+}
+
 func (s *Site) start() error {
-	if err := os.WriteFile(s.keyFile, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
+	if err := s.setUpDirectors(s.Lab.Directors); err != nil {
 		return err
 	}
 	for _, text := range []string{Address4, Address6} {
@@ -98,9 +102,6 @@ func (s *Site) start() error {
 			s.targets = append(s.targets, netip.MustParsePrefix(text).Addr())
 			s.Ledgers = append(s.Ledgers, &datagrams.Ledger{Flows: flowCount})
 		}
-	}
-	for _, d := range s.Lab.Directors {
-		s.Directors = append(s.Directors, &Director{Node: d.Node, site: s})
 	}
 	if err := s.startRouters(); err != nil {
 		return err

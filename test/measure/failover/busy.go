@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"strings"
 	"time"
+
+	"saru/internal/saru/api"
 )
 
 // A Load describes a run on busy processors.
@@ -50,7 +52,7 @@ func RunBusy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (e
 		}
 		defer server.Close()
 	}
-	before, err := c.readCounters(ctx, s.Binary)
+	before, err := c.readCounters(ctx)
 	if err != nil {
 		return err
 	}
@@ -60,7 +62,7 @@ func RunBusy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (e
 		if err := sleep(ctx, min(left, time.Minute)); err != nil {
 			return err
 		}
-		if t, err = c.readCounters(ctx, s.Binary); err != nil {
+		if t, err = c.readCounters(ctx); err != nil {
 			return err
 		}
 		t = t.since(before)
@@ -89,10 +91,10 @@ type counters struct {
 	worstTickMS float64
 }
 
-func (c *cluster) readCounters(ctx context.Context, binary string) (t counters, err error) {
-	for _, d := range c.lab.Directors {
-		st, err := saruStatus(ctx, binary, d)
-		if err != nil {
+func (c *cluster) readCounters(ctx context.Context) (t counters, err error) {
+	for _, d := range c.members {
+		var st api.Status
+		if err := d.Ask(ctx, "saru", "/status", &st); err != nil {
 			return t, err
 		}
 		t.fences += st.ProtocolStats.Fences + st.ProtocolStats.Mutes + st.ProtocolStats.LostGrants

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	labcluster "saru/test/cluster"
 	"saru/test/datagrams"
 	"saru/test/lab"
 )
@@ -29,11 +30,12 @@ const (
 // A cluster is the directors of one system, and a client that sends all the time.
 type cluster struct {
 	System
-	dir    string
-	lab    *lab.Lab
-	ledger *datagrams.Ledger
-	stop   context.CancelFunc
-	tasks  sync.WaitGroup
+	dir     string
+	lab     *lab.Lab
+	members labcluster.Cluster
+	ledger  *datagrams.Ledger
+	stop    context.CancelFunc
+	tasks   sync.WaitGroup
 
 	stopClient context.CancelFunc
 	daemons    map[string]*lab.Process
@@ -54,6 +56,7 @@ func startCluster(ctx context.Context, s System, name, dir string, rate int) (*c
 	if err != nil {
 		return nil, err
 	}
+	c.members = labcluster.New(c.lab.Directors, s.binDir)
 	ctx, c.stop = context.WithCancel(ctx)
 	for _, d := range c.lab.Directors {
 		if err := c.startDirector(ctx, d); err != nil {

@@ -32,7 +32,7 @@ const (
 // RunRouted measures power cuts in mode routed, from the first to the last lost datagram. The
 // router keeps its carrier, so only BFD or BGP's hold time shows it the failure. It makes at most
 // kills cuts with each routing daemon and interval of BFD, and prints the results to w.
-func RunRouted(ctx context.Context, w io.Writer, dir, saru string, kills int) error {
+func RunRouted(ctx context.Context, w io.Writer, dir, binDir string, kills int) error {
 	// quiet is held during a measurement, and during the starts that would disturb one.
 	var quiet sync.Mutex
 	var results []*Result
@@ -41,7 +41,7 @@ func RunRouted(ctx context.Context, w io.Writer, dir, saru string, kills int) er
 	end := time.Now().Add(routedTimeLimit)
 	for _, daemon := range []lab.RoutingDaemon{lab.BIRD, lab.FRR} {
 		for _, ms := range []time.Duration{300, 100, 50, 20, 0} {
-			c := routed.Config{Saru: saru, Daemon: daemon, BFD: ms * time.Millisecond, Addresses: []string{routed.Address4}, Rate: routedRate}
+			c := routed.Config{BinDir: binDir, Daemon: daemon, BFD: ms * time.Millisecond, Addresses: []string{routed.Address4}, Rate: routedRate}
 			r := &Result{System: fmt.Sprintf("%s, BFD 3 x %v", daemon, c.BFD)}
 			if ms == 0 {
 				c.HoldTime, r.System = shortestHoldTime, fmt.Sprintf("%s, no BFD, hold %v", daemon, shortestHoldTime)

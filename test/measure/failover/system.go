@@ -2,14 +2,11 @@ package failover
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"time"
 
-	"saru/internal/saru/api"
-	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/lab"
 )
@@ -20,6 +17,8 @@ const vip = "10.9.0.100"
 type System struct {
 	Name  string
 	start func(ctx context.Context, c *cluster, d *lab.Director) (*lab.Process, error)
+	// binDir is the folder with saru, if the system is saru.
+	binDir string
 	// directors is the size of the cluster, and active is how many of them serve at a time.
 	directors, active int
 	// settleTime is how long a director that has returned needs to be ready for the next
@@ -55,7 +54,8 @@ func Keepalived(advert string, settle time.Duration) System {
 
 // A Saru is a configuration of saru.
 type Saru struct {
-	Binary    string
+	// BinDir is the folder with saru.
+	BinDir    string
 	Directors int
 	// Lease is timing.lease. With "auto", two directors trust the client as their ping node.
 	Lease string
@@ -69,58 +69,26 @@ type Saru struct {
 // System returns s as a System to measure.
 func (s Saru) System() System {
 	start := func(ctx context.Context, c *cluster, d *lab.Director) (*lab.Process, error) {
-		key := filepath.Join(c.dir, "key")
-		if _, err := os.Stat(key); err != nil {
-			if err := os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
-				return nil, err
-			}
+		edits := []string{
+			"[cluster]\nname = 'bench'\njoin = ['10.9.0.2', '10.9.0.3']",
+			fmt.Sprintf("[share]\naddresses = [%q]\ninterface = 'eth0'\ntarget = 'local'\nbackend = %q\n%s", vip, s.Backend, s.shareConfig),
+			fmt.Sprintf("[timing]\nlease = %q\ndelay = '0s'", s.Lease),
+			"control.metrics = ''",
 		}
-		var ping, trust string
 		if s.Lease == "auto" && s.Directors == 2 {
-			ping, trust = fmt.Sprintf("ping = [%q]", c.lab.Clients[0].Addr), "trust_ping = true"
+			edits = append(edits, fmt.Sprintf("cluster.ping = [%q]", c.lab.Clients[0].Addr), "timing.trust_ping = true")
 		}
-		conf := saruConfPath(d)
-		text := fmt.Sprintf(`[cluster]
-name = "bench"
-node = %q
-bind = %q
-join = ["10.9.0.2", "10.9.0.3"]
-key_file = %q
-%s
-[share]
-addresses = [%q]
-interface = "eth0"
-target = "local"
-backend = %q
-%s
-[timing]
-lease = %q
-%s
-delay = "0s"
-[control]
-metrics = ""
-`, d.Name, d.Addr, key, ping, vip, s.Backend, s.shareConfig, s.Lease, trust)
-		if err := os.WriteFile(conf, []byte(text), 0o644); err != nil {
+		own := c.members.Of(d)
+		if err := own.WriteMinimal("saru", edits...); err != nil {
 			return nil, err
 		}
-		return d.Start(ctx, "saru", []string{s.Binary, "--config", conf, "--log_facility", "-"}, lab.Options{})
+		err := own.StartDaemon(ctx, "saru")
+		return own.Process("saru"), err
 	}
-	system := System{Name: fmt.Sprintf("saru x%d, %s, %s", s.Directors, s.Lease, s.Backend), start: start, directors: s.Directors, active: s.Directors}
+	system := System{Name: fmt.Sprintf("saru x%d, %s, %s", s.Directors, s.Lease, s.Backend), start: start, binDir: s.BinDir, directors: s.Directors, active: s.Directors}
 	// Wait until saru has chosen a lease, and measure whichever it is.
 	if s.Lease == "auto" {
 		system.settleTime = membership.DefaultCalmAfter + time.Second
 	}
 	return system
-}
-
-func saruConfPath(d *lab.Director) string { return filepath.Join(d.Dir, "saru.toml") }
-
-// saruStatus returns the status of d's saru.
-func saruStatus(ctx context.Context, binary string, d *lab.Director) (*api.Status, error) {
-	out, err := d.Run(ctx, binary, "status", "--json", "--config", saruConfPath(d))
-	if err != nil {
-		return nil, err
-	}
-	var st api.Status
-	return &st, json.Unmarshal([]byte(out), &st)
 }

@@ -30,7 +30,7 @@ func run() error {
 	routed := flag.Bool("routed", false, "instead: power cuts in mode routed, with BIRD and FRR")
 	spinners := flag.Int("spinners", 2*runtime.NumCPU(), "busy loops of -busy")
 	lease := flag.String("lease", "300ms", "timing.lease of -busy")
-	binary := flag.String("saru", "bin/saru", "the saru to measure")
+	bin := flag.String("bin", "bin", "the folder with the saru to measure")
 	out := flag.String("out", "out/failover", "folder for logs")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -38,11 +38,11 @@ func run() error {
 	if err := lab.CheckRoot(); err != nil {
 		return err
 	}
-	saru, err := filepath.Abs(*binary)
+	binDir, err := filepath.Abs(*bin)
 	if err != nil {
 		return err
 	}
-	if _, err := os.Stat(saru); err != nil {
+	if _, err := os.Stat(filepath.Join(binDir, "saru")); err != nil {
 		return fmt.Errorf("%w; run 'make build' first", err)
 	}
 	dir, err := filepath.Abs(*out)
@@ -50,12 +50,12 @@ func run() error {
 		return err
 	}
 	with := func(directors int, lease, backend string) failover.Saru {
-		return failover.Saru{Binary: saru, Directors: directors, Lease: lease, Backend: backend}
+		return failover.Saru{BinDir: binDir, Directors: directors, Lease: lease, Backend: backend}
 	}
 	fixed, auto := with(2, "300ms", "nftables"), with(3, "auto", "nftables")
 	switch {
 	case *routed:
-		return failover.RunRouted(ctx, os.Stdout, dir, saru, *kills)
+		return failover.RunRouted(ctx, os.Stdout, dir, binDir, *kills)
 	case *busy > 0:
 		// Two directors are the hard case for probes, because a single peer's probes decide.
 		s := with(2, *lease, "nftables")
