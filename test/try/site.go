@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -29,14 +29,14 @@ var errNoNamespaces = errors.New("cannot build a network of namespaces")
 // A site is the machines and their programs.
 type site struct {
 	*lab.Lab
-	binDir  string
-	variant variant
-	// processes has the programs that should be running, by the name of their node.
-	processes map[string][]*lab.Process
+	directors cluster.Cluster
+	variant   variant
+	// servers has the servers that should be running.
+	servers map[*lab.Node]*lab.Process
 }
 
 func newSite(bin string, v variant) (s *site, err error) {
-	s = &site{binDir: reachFromNodes(bin), variant: v, processes: map[string][]*lab.Process{}}
+	s = &site{variant: v, servers: map[*lab.Node]*lab.Process{}}
 	if isHiddenFromNodes(os.TempDir()) {
 		// The programs on the nodes inherit the variable.
 		if err := os.Unsetenv("TMPDIR"); err != nil {
@@ -53,6 +53,10 @@ func newSite(bin string, v variant) (s *site, err error) {
 	}
 	if s.Lab, err = lab.New(context.Background(), topology, dir); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", errNoNamespaces, err), os.RemoveAll(dir))
+	}
+	s.directors = cluster.New(s.Directors, reachFromNodes(bin))
+	for _, d := range s.directors {
+		d.ConfigDir = s.Dir
 	}
 	return s, nil
 }
@@ -125,36 +129,28 @@ func (s *site) startDirector(d *lab.Director) error {
 		}
 	}
 	for _, name := range s.daemons() {
-		if err := s.startProcess(d.Node, name, s.command(name, "run", "--log_facility", "-")); err != nil {
+		if err := s.directors.Of(d).StartDaemon(context.Background(), name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *site) startServer(n *lab.Node) error {
-	return s.startProcess(n, "server", []string{"/proc/self/exe", "-serve", n.Name})
-}
-
-func (s *site) startProcess(n *lab.Node, name string, argv []string) error {
-	p, err := n.Start(context.Background(), name, argv, lab.Options{})
-	if err == nil {
-		s.processes[n.Name] = append(s.processes[n.Name], p)
-	}
+func (s *site) startServer(n *lab.Node) (err error) {
+	s.servers[n], err = n.Start(context.Background(), "server", []string{"/proc/self/exe", "-serve", n.Name}, lab.Options{})
 	return err
 }
 
 func (s *site) cutPower(d *lab.Director) error {
-	delete(s.processes, d.Name)
+	delete(s.servers, d.Node)
+	for _, name := range s.daemons() {
+		s.directors.Of(d).TakeProcess(name)
+	}
 	return d.PowerCut()
 }
 
-func (s *site) command(program string, args ...string) []string {
-	return append([]string{filepath.Join(s.binDir, program), "--config", filepath.Join(s.Dir, program+".toml")}, args...)
-}
-
 func (s *site) runSaru(ctx context.Context, d *lab.Director, args ...string) (string, error) {
-	return d.Run(ctx, s.command("saru", args...)...)
+	return s.directors.Of(d).RunSaru(ctx, args...)
 }
 
 // awaitStatus waits until the first line of "saru status" on d contains want.
@@ -180,15 +176,14 @@ func (s *site) awaitStatus(ctx context.Context, d *lab.Director, want string) er
 // checkProcesses returns an error if a program has ended. The error quotes the end of the log,
 // because the folder is about to be removed.
 func (s *site) checkProcesses() error {
-	for node, processes := range s.processes {
-		for _, p := range processes {
-			select {
-			case <-p.Done():
-				log, err := os.ReadFile(p.Log)
-				lines := strings.Split(strings.TrimSpace(string(log)), "\n")
-				return errors.Join(fmt.Errorf("%s on %s has ended:\n%s", p.Name, node, strings.Join(lines[max(0, len(lines)-5):], "\n")), err)
-			default:
-			}
+	for node, p := range s.servers {
+		if err := cluster.CheckRunning(node, p); err != nil {
+			return err
+		}
+	}
+	for _, d := range s.directors {
+		if err := d.CheckRunning(s.daemons()...); err != nil {
+			return err
 		}
 	}
 	return nil
