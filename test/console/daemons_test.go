@@ -4,18 +4,17 @@ import (
 	"cmp"
 	"errors"
 	"flag"
-	"fmt"
 	"math"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"saru/internal/daemon/control"
+	"saru/test/cluster"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -58,12 +57,12 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	}
 	startServer(s.RealServers[0])
 	startServer(s.RealServers[1])
-	var checkds, syncds []*lab.Process
-	for _, d := range s.Directors {
-		checkds = append(checkds, s.startDaemon(d, "checkd", checkdServices+"[control]"))
-		syncds = append(syncds, s.startDaemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[control]", d.Name, s.keyFile())))
+	for _, d := range s.directors {
+		s.must(errors.Join(d.WriteFile("checkd.toml", checkdServices), d.WriteMinimal("syncd")))
+		s.startDaemon(d, "checkd")
+		s.startDaemon(d, "syncd")
 	}
-	d1 := s.Directors[0]
+	d1, d3 := s.directors[0], s.directors[2]
 	s.startSaru(d1, d1.Name, ipvsShareConfig)
 	_, address, token := s.startConsole()
 	shows := func(panel, pattern string) {
@@ -93,7 +92,7 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	s.must(os.WriteFile(filepath.Join(recording, "metrics"), []byte(metrics), 0o644))
 	for _, resource := range []string{"syncd/status", "syncd/conns", "checkd/status"} {
 		daemon, route, _ := strings.Cut(resource, "/")
-		body, err := control.NewClient(socketPath(d1, daemon)).Do(t.Context(), http.MethodGet, "/"+route, nil)
+		body, err := control.NewClient(cluster.Socket(d1.Process(daemon))).Do(t.Context(), http.MethodGet, "/"+route, nil)
 		s.must(err)
 		s.must(os.MkdirAll(filepath.Join(recording, daemon), 0o755))
 		f, err := os.Create(filepath.Join(recording, resource))
@@ -103,20 +102,20 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	}
 
 	startServer(s.RealServers[2])
-	s.startSaru(s.Directors[1], "d2", ipvsShareConfig)
-	lastSaru := s.startSaru(s.Directors[2], "d3", ipvsShareConfig)
+	s.startSaru(s.directors[1], "d2", ipvsShareConfig)
+	s.startSaru(d3, "d3", ipvsShareConfig)
 	s.awaitScreen("status", "3 of 3 directors serve.*syncd +synced.*checkd +running.*servers +3 of 3 up")
 	s.sendRequests(36 * time.Second)
 	if status := s.recordScene(filepath.Join(recording, "healthy"), address, token); !strings.HasPrefix(status, "healthy") {
 		t.Errorf("with all daemons and servers:\n%s", status)
 	}
 
-	s.must(errors.Join(lastSaru.Kill(), checkds[2].Kill(), syncds[2].Kill()))
+	s.must(errors.Join(d3.KillDaemon("saru"), d3.KillDaemon("checkd"), d3.KillDaemon("syncd")))
 	s.awaitScreen("events", "! d3 unreachable; its 33 % went to d1 and d2")
 	s.sendRequests(12 * time.Second)
 	s.recordScene(filepath.Join(recording, "director-down"), address, token)
 
-	s.must(checkds[0].Kill())
+	s.must(d1.KillDaemon("checkd"))
 	s.awaitScreen("status", "checkd +gone")
 	s.recordScene(filepath.Join(recording, "checkd-gone"), address, token)
 }
@@ -129,10 +128,7 @@ func (s *site) awaitScreen(command, pattern string) {
 }
 
 func (s *site) runSaru(args ...string) string {
-	path, err := filepath.Abs("../../bin/saru")
-	s.must(err)
-	d := s.Directors[0]
-	out, err := d.Run(s.Context(), slices.Concat([]string{path}, args, []string{"--socket", socketPath(d, "saru")})...)
+	out, err := s.directors[0].RunSaru(s.Context(), args...)
 	s.must(err)
 	return out
 }

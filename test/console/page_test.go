@@ -49,7 +49,7 @@ func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
 	needBrowser(t)
 	s := newSite(t, lab.Topology{Directors: 3})
 	var last *lab.Process
-	for _, d := range s.Directors {
+	for _, d := range s.directors {
 		s.serve(d.Node, "tcp4", ":80", http.NotFoundHandler())
 		last = s.startSaru(d, d.Name, sharesConfig)
 	}
@@ -127,7 +127,7 @@ func (b *browser) checkCommands() {
 }
 
 func (b *browser) checkDeadDirectorAndEscaping(saru *lab.Process) {
-	d3 := b.Directors[2]
+	d3 := b.directors[2]
 	b.must(saru.Kill())
 	b.awaitText(".verdict", `Degraded.*2 of 3 directors serve.*Cause\s+d3 is unreachable\s+Remedy.*Since.*ago`)
 	b.awaitText(".share tbody tr", `^d3.*unreachable`)

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/seal"
+	"saru/test/cluster"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -21,6 +21,7 @@ import (
 type site struct {
 	*testing.T
 	*lab.Lab
+	directors cluster.Cluster
 }
 
 // outDir has the screenshots and the recording.
@@ -43,7 +44,9 @@ func newSite(t *testing.T, topology lab.Topology) *site {
 	s.Lab, err = lab.New(t.Context(), topology, t.TempDir())
 	s.must(err)
 	t.Cleanup(func() { s.must(s.Close()) })
-	s.must(os.WriteFile(s.keyFile(), []byte(seal.NewKey()), 0o600))
+	binDir, err := filepath.Abs("../../bin")
+	s.must(err)
+	s.directors = cluster.New(s.Directors, binDir)
 	return s
 }
 
@@ -53,8 +56,6 @@ func (s *site) must(err error) {
 		s.Fatal(err)
 	}
 }
-
-func (s *site) keyFile() string { return filepath.Join(s.Dir, "key") }
 
 func socketPath(d *lab.Director, daemon string) string { return filepath.Join(d.Dir, daemon+".sock") }
 
@@ -73,12 +74,9 @@ func (s *site) await(pattern string, text func() string) []string {
 	}
 }
 
-// startProgram runs a command of a program with that program's configuration.
-func (s *site) startProgram(d *lab.Director, program string, args ...string) (_ *lab.Process, output func() string) {
-	path, err := filepath.Abs("../../bin/" + program)
-	s.must(err)
-	p, err := d.Start(s.Context(), program+"-"+args[0], append([]string{path, "--config", program + ".toml"}, args...), lab.Options{})
-	s.must(err)
+// followLog returns a function that reads the log of a program. A failed test prints the log.
+func (s *site) followLog(d *cluster.Director, name string) (output func() string) {
+	p := d.Process(name)
 	output = func() string {
 		text, _ := os.ReadFile(p.Log)
 		return string(text)
@@ -88,30 +86,28 @@ func (s *site) startProgram(d *lab.Director, program string, args ...string) (_ 
 			s.Logf("%s on %s:\n%s", p.Name, d.Name, output())
 		}
 	})
-	return p, output
+	return output
 }
 
-// startDaemon starts a daemon, and waits until it is ready. The last section of config must be
-// [control].
-func (s *site) startDaemon(d *lab.Director, name, config string) *lab.Process {
-	config += fmt.Sprintf("\nsocket = %q\n", socketPath(d, name))
-	s.must(os.WriteFile(filepath.Join(d.Dir, name+".toml"), []byte(config), 0o600))
-	p, output := s.startProgram(d, name, "run", "--log_facility", "-")
-	s.await("msg=ready", output)
-	return p
+// startDaemon starts a daemon, and waits until it is ready.
+func (s *site) startDaemon(d *cluster.Director, name string) *lab.Process {
+	s.must(d.StartDaemon(s.Context(), name))
+	s.await("msg=ready", s.followLog(d, name))
+	return d.Process(name)
 }
 
-func (s *site) startSaru(d *lab.Director, node, sections string) *lab.Process {
-	return s.startDaemon(d, "saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\nbind = %q\njoin = ['10.9.0.2']\nkey_file = %q\n%s\n[control]\nsyncd = %q\ncheckd = %q",
-		node, d.Addr, s.keyFile(), sections, socketPath(d, "syncd"), socketPath(d, "checkd")))
+// startSaru starts a saru that knows only the first director, so that the cluster can grow.
+func (s *site) startSaru(d *cluster.Director, node, sections string) *lab.Process {
+	s.must(d.WriteMinimal("saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\njoin = ['10.9.0.2']", node), sections))
+	return s.startDaemon(d, "saru")
 }
 
 // startConsole starts the console.
 func (s *site) startConsole(flags ...string) (p *lab.Process, address, token string) {
-	d := s.Directors[0]
-	p, output := s.startProgram(d, "saru", append([]string{"web"}, flags...)...)
-	m := s.await(`(http://\S+)#(\w+)\n`, output)
-	return p, m[1], m[2]
+	d := s.directors[0]
+	s.must(d.StartProgram(s.Context(), "web", append(d.Command("saru", "web"), flags...)...))
+	m := s.await(`(http://\S+)#(\w+)\n`, s.followLog(d, "web"))
+	return d.Process("web"), m[1], m[2]
 }
 
 // get returns the answer to a request on the first director, or the error's text.
