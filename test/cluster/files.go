@@ -12,6 +12,11 @@ import (
 	"saru/test/lab"
 )
 
+// DefaultsOnLAN is an edit for Set. It removes the keys to which 'saru init' gives another value
+// than the default in mode flood. With timing.reset_delay, a connection would survive a mirror
+// that is seconds late.
+const DefaultsOnLAN = "share.mac =\nshare.backend =\nshare.gather =\ntiming.reset_delay ="
+
 // Init runs 'saru init' with these flags, and returns what it printed.
 func (d *Director) Init(ctx context.Context, flags ...string) (string, error) {
 	return d.RunSaru(ctx, append([]string{"init"}, flags...)...)

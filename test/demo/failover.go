@@ -4,44 +4,32 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/test/lab"
+	"saru/test/cluster"
 )
-
-// stopTimeout bounds the end of a daemon after SIGTERM.
-const stopTimeout = 30 * time.Second
 
 // restartDirector is what an operator does to upgrade a director: drain it, end its
 // daemons, start them again. The director's kernel keeps its table meanwhile.
-func (r *run) restartDirector(ctx context.Context, d *lab.Director) error {
+func (r *run) restartDirector(ctx context.Context, d *cluster.Director) error {
 	name := d.Name
 	fo := Failover{Director: name, Detected: -1, TakenOver: -1, Returned: -1}
 	r.recordEvent("drain %s", name)
 	fo.Cut = time.Now()
-	if out, err := d.Run(ctx, r.bin.Saru, "drain", "--config", filepath.Join(r.dir, name, "saru.toml")); err != nil {
-		return fmt.Errorf("drain %s: %w: %s", name, err, out)
+	if _, err := d.RunSaru(ctx, "drain"); err != nil {
+		return err
 	}
 	fo.TakenOver = time.Since(fo.Cut)
 	r.report.Failovers = append(r.report.Failovers, fo)
 	r.logf("drained %s in %s", name, formatDuration(fo.TakenOver))
-	r.watcher.remove(name)
-	for _, daemon := range []string{"saru", "syncd"} {
-		r.mu.Lock()
-		p := r.daemons[name+" "+daemon]
-		r.mu.Unlock()
-		if p == nil {
-			// There is no syncd when the kernel's sync threads are used.
-			continue
-		}
-		if err := p.Terminate(stopTimeout); err != nil {
+	if err := d.StopDaemon("saru"); err != nil {
+		return err
+	}
+	if r.plan.Sync == SyncSyncd {
+		if err := d.StopDaemon("syncd"); err != nil {
 			return err
-		}
-		if p.ExitCode() != 0 {
-			return fmt.Errorf("%s of %s ended with status %d", daemon, name, p.ExitCode())
 		}
 	}
 	if err := sleep(ctx, r.plan.OffTime); err != nil {
@@ -52,7 +40,7 @@ func (r *run) restartDirector(ctx context.Context, d *lab.Director) error {
 		return err
 	}
 	r.recordEvent("%s returns", name)
-	took, err := r.watcher.await(ctx, back, pollInterval, joinTimeout, "return of "+name, r.allDirectorsServe)
+	took, err := r.awaitStatuses(ctx, back, pollInterval, joinTimeout, "return of "+name, r.allDirectorsServe)
 	if err != nil {
 		return errors.Join(err, ctx.Err())
 	}
@@ -63,7 +51,7 @@ func (r *run) restartDirector(ctx context.Context, d *lab.Director) error {
 
 // runFailovers cuts the power of one director after another.
 func (r *run) runFailovers(ctx context.Context) error {
-	directors := r.lab.Directors
+	directors := r.directors
 	for i := range r.plan.Cuts {
 		if err := sleep(ctx, r.plan.SteadyTime); err != nil {
 			return err
@@ -81,17 +69,17 @@ func (r *run) runFailovers(ctx context.Context) error {
 	return sleep(ctx, r.plan.SteadyTime)
 }
 
-func (r *run) cutAndReboot(ctx context.Context, d *lab.Director) error {
+func (r *run) cutAndReboot(ctx context.Context, d *cluster.Director) error {
 	name := d.Name
 	fo := Failover{Director: name, Detected: -1, TakenOver: -1, Returned: -1}
 	r.recordEvent("power cut %s", name)
-	r.watcher.remove(name)
+	d.TakeProcess("saru")
 	fo.Cut = time.Now()
 	// The kernel takes its time to destroy a namespace; the survivors do not
 	// wait for that.
 	var gone errgroup.Group
 	gone.Go(d.PowerCut)
-	_, err := r.watcher.await(ctx, fo.Cut, pollInterval, takeoverTimeout, "take over the share of "+name, func(seen map[string]status) bool {
+	_, err := r.awaitStatuses(ctx, fo.Cut, pollInterval, takeoverTimeout, "take over the share of "+name, func(seen map[string]status) bool {
 		for _, s := range seen {
 			if fo.Detected < 0 && !s.seesServing(name) {
 				fo.Detected = time.Since(fo.Cut)
@@ -116,7 +104,7 @@ func (r *run) cutAndReboot(ctx context.Context, d *lab.Director) error {
 		return err
 	}
 	r.recordEvent("%s returns", name)
-	took, err := r.watcher.await(ctx, boot, sampleInterval, joinTimeout, "return of "+name, r.allDirectorsServe)
+	took, err := r.awaitStatuses(ctx, boot, sampleInterval, joinTimeout, "return of "+name, r.allDirectorsServe)
 	if err != nil {
 		return err
 	}

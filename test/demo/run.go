@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/daemon/control"
-	"saru/internal/seal"
+	"saru/test/cluster"
 	"saru/test/lab"
 	"saru/test/traffic"
 )
@@ -34,27 +34,26 @@ const (
 
 // Binaries are the programs under test.
 type Binaries struct {
-	// Saru and Syncd are paths.
-	Saru, Syncd string
+	// Dir is the folder with saru and syncd.
+	Dir string
 	// Client is a command that calls ClientMain. The plan's file is appended to it.
 	Client []string
 }
 
 // A run is one demonstration in progress.
 type run struct {
-	plan    Plan
-	bin     Binaries
-	dir     string
-	out     io.Writer
-	lab     *lab.Lab
-	watcher statusWatcher
-	client  *control.Client
-	report  Report
+	plan      Plan
+	bin       Binaries
+	dir       string
+	out       io.Writer
+	lab       *lab.Lab
+	directors cluster.Cluster
+	client    *control.Client
+	report    Report
 
 	mu sync.Mutex
 	// pendingEvents are the events since the last sample.
 	pendingEvents []string
-	daemons       map[string]*lab.Process
 }
 
 // Run runs the demonstration in the lab. It writes its files below dir, and its progress to
@@ -63,7 +62,7 @@ func Run(ctx context.Context, plan Plan, bin Binaries, dir string, out io.Writer
 	if err := plan.Check(); err != nil {
 		return nil, err
 	}
-	r := &run{plan: plan, bin: bin, dir: dir, out: out, daemons: map[string]*lab.Process{}}
+	r := &run{plan: plan, bin: bin, dir: dir, out: out}
 	r.report = Report{Plan: plan, Kernel: kernelRelease(), Start: time.Now()}
 	err := r.runSteps(ctx)
 	if r.lab != nil {
@@ -89,12 +88,12 @@ func (r *run) runSteps(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, d := range r.lab.Directors {
+	for _, d := range r.directors {
 		if err := r.startDirector(ctx, d); err != nil {
 			return err
 		}
 	}
-	if _, err := r.watcher.await(ctx, time.Now(), 200*time.Millisecond, joinTimeout, "all directors at work", r.allDirectorsServe); err != nil {
+	if _, err := r.awaitStatuses(ctx, time.Now(), 200*time.Millisecond, joinTimeout, "all directors at work", r.allDirectorsServe); err != nil {
 		return err
 	}
 	r.logf("all %d directors at work", r.plan.Directors)
@@ -118,7 +117,7 @@ func (r *run) allDirectorsServe(seen map[string]status) bool {
 	return len(seen) == r.plan.Directors && allBucketsServed(seen, r.plan.Directors)
 }
 
-// buildLab makes the lab and starts the real servers.
+// buildLab makes the lab and the directors' files, and starts the real servers.
 func (r *run) buildLab(ctx context.Context) ([]traffic.File, error) {
 	www := filepath.Join(r.dir, "www")
 	if err := os.MkdirAll(www, 0o755); err != nil {
@@ -150,8 +149,8 @@ func (r *run) buildLab(ctx context.Context) ([]traffic.File, error) {
 			}
 		}
 	}
-	key := filepath.Join(r.dir, "cluster.key")
-	return files, os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600)
+	r.directors = cluster.New(r.lab.Directors, r.bin.Dir)
+	return files, r.writeFiles(ctx)
 }
 
 // startClient starts the client's process, and waits until the flows of the
@@ -241,7 +240,7 @@ func (r *run) recordTimeline(ctx context.Context) {
 			At: time.Now(), Bytes: t.Bytes, Lines: t.Lines, Short: t.Short.Done, Failed: t.Short.Failed,
 			Open: t.Open, Lost: t.Lost, Shares: map[string]int{},
 		}
-		for name, st := range r.watcher.fetchAll(ctx) {
+		for name, st := range r.fetchStatuses(ctx) {
 			s.Shares[name] = st.Share.Buckets
 		}
 		r.mu.Lock()

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/daemon/control"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -41,47 +41,19 @@ func (s status) seesServing(name string) bool {
 	return false
 }
 
-// A statusWatcher polls the status of the running directors.
-type statusWatcher struct {
-	mu sync.Mutex
-	// sockets has the control socket of each running director, by name.
-	sockets map[string]string
-}
-
-func (w *statusWatcher) add(name, socket string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.sockets == nil {
-		w.sockets = map[string]string{}
-	}
-	w.sockets[name] = socket
-}
-
-func (w *statusWatcher) remove(name string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.sockets, name)
-}
-
-// fetchAll returns the status of every director that answers.
-func (w *statusWatcher) fetchAll(ctx context.Context) map[string]status {
-	w.mu.Lock()
-	sockets := make(map[string]string, len(w.sockets))
-	for n, s := range w.sockets {
-		sockets[n] = s
-	}
-	w.mu.Unlock()
+// fetchStatuses returns the status of every director that answers.
+func (r *run) fetchStatuses(ctx context.Context) map[string]status {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	out := map[string]status{}
-	for name, socket := range sockets {
+	for _, d := range r.directors {
 		wg.Go(func() {
 			var s status
-			if control.NewClient(socket).Get(ctx, "/status", &s) == nil {
+			if d.Ask(ctx, "saru", "/status", &s) == nil {
 				mu.Lock()
-				out[name] = s
+				out[d.Name] = s
 				mu.Unlock()
 			}
 		})
@@ -90,13 +62,13 @@ func (w *statusWatcher) fetchAll(ctx context.Context) map[string]status {
 	return out
 }
 
-// await polls until ok accepts the statuses, and returns the time since start.
-func (w *statusWatcher) await(ctx context.Context, start time.Time, every, limit time.Duration, what string, ok func(map[string]status) bool) (time.Duration, error) {
+// awaitStatuses polls until ok accepts the statuses, and returns the time since start.
+func (r *run) awaitStatuses(ctx context.Context, start time.Time, every, limit time.Duration, what string, ok func(map[string]status) bool) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var last map[string]status
 	for {
-		if seen := w.fetchAll(ctx); ctx.Err() == nil {
+		if seen := r.fetchStatuses(ctx); ctx.Err() == nil {
 			last = seen
 			if ok(seen) {
 				return time.Since(start), nil
@@ -137,28 +109,28 @@ func allBucketsServed(seen map[string]status, n int) bool {
 
 // checkBackendAndSource fails unless the daemons' status names the plan's backend and source.
 func (r *run) checkBackendAndSource(ctx context.Context) error {
-	for _, d := range r.lab.Directors {
-		if err := r.checkDirector(ctx, r.configFor(d)); err != nil {
+	for _, d := range r.directors {
+		if err := r.checkDirector(ctx, d); err != nil {
 			return fmt.Errorf("%s: %w", d.Name, err)
 		}
 	}
 	return nil
 }
 
-func (r *run) checkDirector(ctx context.Context, d directorConfig) error {
+func (r *run) checkDirector(ctx context.Context, d *cluster.Director) error {
 	var saru status
-	if err := control.NewClient(d.saruSocket).Get(ctx, "/status", &saru); err != nil {
+	if err := d.Ask(ctx, "saru", "/status", &saru); err != nil {
 		return err
 	}
-	if err := lab.Backend(d.backend).CheckInUse(saru.Filter.Backend, saru.Filter.XDP); err != nil || r.plan.Sync != SyncSyncd {
+	if err := lab.Backend(r.plan.Backend).CheckInUse(saru.Filter.Backend, saru.Filter.XDP); err != nil || r.plan.Sync != SyncSyncd {
 		return err
 	}
 	var syncd struct {
 		Source string `json:"source"`
 	}
-	if err := control.NewClient(d.syncdSocket).Get(ctx, "/status", &syncd); err != nil {
+	if err := d.Ask(ctx, "syncd", "/status", &syncd); err != nil {
 		return err
 	}
-	r.logf("  %s reports backend %s and source %s", d.name, d.backend, syncd.Source)
-	return lab.CheckSourceInUse(d.source, syncd.Source)
+	r.logf("  %s reports backend %s and source %s", d.Name, r.plan.Backend, syncd.Source)
+	return lab.CheckSourceInUse(r.plan.Source, syncd.Source)
 }

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/checkd/api"
-	"saru/internal/daemon/control"
 	"saru/ipvs"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -37,13 +36,6 @@ func newCheckedSite(t *testing.T, name string, directors int) *checkedSite {
 
 func asCheckedSite(s *site) *checkedSite {
 	return &checkedSite{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}
-}
-
-func (f *checkedSite) must(err error) {
-	f.t.Helper()
-	if err != nil {
-		f.t.Fatal(err)
-	}
 }
 
 func (f *checkedSite) runOn(n *lab.Node, argv ...string) string {
@@ -66,22 +58,20 @@ func (f *checkedSite) clusterSection() string {
 	for _, d := range f.lab.Directors {
 		peers = append(peers, d.Addr)
 	}
-	list, err := json.Marshal(peers)
+	key, err := f.cluster.KeyFile()
 	f.must(err)
-	return fmt.Sprintf("\n[cluster]\npeers = %s\nkey_file = %q\n", list, filepath.Join(f.dir, "key"))
+	return fmt.Sprintf("\n[cluster]\npeers = %s\nkey_file = %q\n", cluster.List(peers), key)
 }
 
 // startChecker runs checkd, ldirectord or keepalived in the foreground. Each node has its
 // own /run, so sockets and pid files keep their default places.
 func (f *checkedSite) startChecker(d *lab.Director, name, config string) *lab.Process {
-	p, err := d.Start(f.t.Context(), name, map[string][]string{
+	f.must(f.cluster.Of(d).StartProgram(f.t.Context(), name, map[string][]string{
 		"checkd":     {f.checkd, "--config", config, "--log_facility", "-"},
 		"ldirectord": {"ldirectord", config, "start"},
 		"keepalived": {"keepalived", "--dont-fork", "--log-console", "--no-syslog", "--use-file", config},
-	}[name], lab.Options{})
-	f.must(err)
-	f.running[d.Name+" "+name] = p
-	return p
+	}[name]...))
+	return f.process(d, name)
 }
 
 // A checkdCondition is a fact that checkd's status can show.
@@ -92,8 +82,7 @@ func (f *checkedSite) awaitCheckd(d *lab.Director, conditions ...checkdCondition
 	f.t.Helper()
 	f.eventually("the status of checkd on "+d.Name, func() error {
 		var st api.Status
-		socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), api.DefaultSocket)
-		if err := control.NewClient(socket).Get(f.t.Context(), "/status?brief=1", &st); err != nil {
+		if err := f.cluster.Of(d).Ask(f.t.Context(), "checkd", "/status?brief=1", &st); err != nil {
 			return err
 		}
 		for i, holds := range conditions {

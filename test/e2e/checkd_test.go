@@ -154,7 +154,7 @@ func TestCheckdReplacesLdirectordAndKeepalivedWithoutLoss(t *testing.T) {
 				if out := f.runOn(d.Node, f.checkd, "check", config); !strings.Contains(out, "1 services to adopt") || strings.Contains(out, "\nchange") {
 					t.Error(out)
 				}
-				f.must(f.running[d.Name+" "+name].Kill())
+				f.must(f.process(d, name).Kill())
 				f.startChecker(d, "checkd", config)
 				f.awaitCheckd(d, hasServersUp(2), hasServersDown(1))
 				f.awaitCheckd(d, hasNotChangedIPVS)

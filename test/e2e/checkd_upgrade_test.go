@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/checkd/api"
-	"saru/internal/daemon/control"
 	"saru/test/lab"
 	"saru/test/need"
 	"saru/test/released"
@@ -47,8 +46,7 @@ func testCheckdRollingUpgrade(t *testing.T, r released.Release) {
 		for _, d := range f.lab.Directors {
 			f.eventually(d.Name+" has no problem", func() error {
 				var st api.Status
-				socket := fmt.Sprintf("/proc/%d/root%s", f.running[d.Name+" checkd"].Pid(), api.DefaultSocket)
-				if err := control.NewClient(socket).Get(t.Context(), "/status?brief=1", &st); err != nil || st.Problems == nil {
+				if err := f.cluster.Of(d).Ask(t.Context(), "checkd", "/status?brief=1", &st); err != nil || st.Problems == nil {
 					return err
 				}
 				return fmt.Errorf("%q", st.Problems)

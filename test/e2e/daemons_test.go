@@ -114,7 +114,7 @@ func (f *checkedSite) assertShareStays(what string, action func()) {
 }
 
 func (f *checkedSite) signalDaemon(d *lab.Director, daemon string, s unix.Signal) {
-	f.must(unix.Kill(f.running[d.Name+" "+daemon].Pid(), s))
+	f.must(unix.Kill(f.process(d, daemon).Pid(), s))
 }
 
 func TestDirectorWithoutCheckdGivesShareAway(t *testing.T) {
@@ -128,7 +128,7 @@ func TestDirectorWithoutCheckdGivesShareAway(t *testing.T) {
 	})
 	f.awaitHealth("the restart", 3*time.Second, 0)
 
-	f.must(f.running["d2 checkd"].Kill())
+	f.must(f.cluster[1].KillDaemon("checkd"))
 	f.signalNginx("r2", unix.SIGKILL)
 	f.awaitWholeShare("the end of d2's checkd", d1)
 	f.awaitHealth("both failures", 5*time.Second, 1, "d2: checkd does not answer", "10.9.0.22 is down")

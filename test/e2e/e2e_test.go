@@ -54,11 +54,10 @@ func builtBinaries(t *testing.T) demo.Binaries {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := demo.Binaries{Saru: filepath.Join(bin, "saru"), Syncd: filepath.Join(bin, "syncd"), Client: []string{self, "client"}}
-	if err := lab.Preload(b.Saru, b.Syncd, self); err != nil {
+	if err := lab.Preload(filepath.Join(bin, "saru"), filepath.Join(bin, "syncd"), self); err != nil {
 		t.Fatal(err)
 	}
-	return b
+	return demo.Binaries{Dir: bin, Client: []string{self, "client"}}
 }
 
 // Each director loses its power once, and every established flow survives.

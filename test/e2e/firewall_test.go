@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"saru/internal/command/setup"
 	"saru/internal/saru/settings"
+	"saru/test/cluster"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -37,14 +37,16 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 				siteOptions{manualStart: true, modules: []string{"ip_vs_wlc"}}))
 			f.serveEcho(echoPort)
 			d1, d2, servers := f.lab.Directors[0], f.lab.Directors[1], f.lab.RealServers
-			command := func(daemon string) string {
-				return fmt.Sprintf("%s/%s --config %s/%[2]s.toml", filepath.Dir(f.checkd), daemon, f.dir)
+			for _, d := range f.cluster {
+				d.ConfigDir = f.dir
 			}
+			saru := strings.Join(f.cluster[0].Command("saru"), " ")
 			sh := func(n *lab.Node, script string) string { return f.runOn(n, "sh", "-ec", script) }
-			out := sh(d1.Node, fmt.Sprintf("%s init --address 10.9.0.100:%d --peers 10.9.0.3 %s", command("saru"), echoPort, c.flags))
+			out := sh(d1.Node, fmt.Sprintf("%s init --address 10.9.0.100:%d --peers 10.9.0.3 %s", saru, echoPort, c.flags))
 			t.Log(out)
 			// The sync threads are the source that a firewall can disturb.
-			sh(d1.Node, fmt.Sprintf(`cd %s; sed -i 's/^backend .*//; s/^.timing./&\nlease = "3s"/' saru.toml; echo 'kernel.source = "daemon"' >>syncd.toml`, f.dir))
+			f.must(f.cluster[0].Set("saru", "share.backend =", "timing.lease = '3s'"))
+			f.must(f.cluster[0].Set("syncd", "kernel.source = 'daemon'"))
 			serverCommands := regexp.MustCompile(`(?m)^  # on .*\n(  .*\n)+`).FindString(out)
 			for _, r := range servers {
 				// The lab has set them up already.
@@ -61,17 +63,14 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 
 			start := func(d *lab.Director, format string) {
 				sh(d.Node, closeFirewallScripts[format]+"; sysctl -w net.ipv4.ip_forward=1")
-				sh(d.Node, command("saru")+" check --firewall "+format+" | "+map[string]string{"nft": "nft -f -", "iptables": "sh -e"}[format])
+				sh(d.Node, saru+" check --firewall "+format+" | "+map[string]string{"nft": "nft -f -", "iptables": "sh -e"}[format])
 				for _, daemon := range []string{"checkd", "syncd", "saru"} {
-					p, err := d.Start(t.Context(), daemon, strings.Fields(command(daemon)+" --log_facility -"), lab.Options{})
-					f.must(err)
-					f.running[d.Name+" "+daemon] = p
+					f.must(f.cluster.Of(d).StartDaemon(t.Context(), daemon))
 				}
 			}
 			awaitResult := func(d *lab.Director, pattern string) {
-				run := fmt.Sprintf("/proc/%d/root/run/saru/", f.running[d.Name+" saru"].Pid())
-				cfg := &settings.Config{ControlSocket: run + "saru.sock", Shares: []*settings.Share{{VIPs: []netip.Prefix{netip.PrefixFrom(f.lab.Topology.VIP, 32)}}}}
-				cfg.File.Control.CheckdSocket = run + "checkd.sock"
+				cfg := &settings.Config{ControlSocket: cluster.Socket(f.process(d, "saru")), Shares: []*settings.Share{{VIPs: []netip.Prefix{netip.PrefixFrom(f.lab.Topology.VIP, 32)}}}}
+				cfg.File.Control.CheckdSocket = cluster.Socket(f.process(d, "checkd"))
 				var result strings.Builder
 				setup.AwaitFirstRequest(t.Context(), &result, cfg, 1)
 				if t.Log(result.String()); !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(result.String()), " ")) {
@@ -95,16 +94,16 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 			start(d2, "iptables")
 			awaitResult(d2, "passed: connections to the virtual address are answered through")
 			f.eventually("the cluster is healthy", func() error {
-				_, err := d1.Run(t.Context(), strings.Fields(command("saru")+" health")...)
+				_, err := d1.Run(t.Context(), strings.Fields(saru+" health")...)
 				return err
 			})
-			t.Log(sh(d2.Node, command("saru")+" check"))
+			t.Log(sh(d2.Node, saru+" check"))
 
 			talks := f.newEchoFlows()
 			talks.openFlows(f.lab.Clients[0], 10)
 			talks.awaitAllAnswered("with both directors")
 			// d2 meets d1's connections in their middle.
-			sh(d1.Node, command("saru")+" drain")
+			sh(d1.Node, saru+" drain")
 			talks.awaitAllAnswered("after a drain")
 		})
 	}

@@ -32,7 +32,7 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 	d1, d2 := f.lab.Directors[0], f.lab.Directors[1]
 
 	// The taker waits for its syncd before it takes a bucket, so the move outlasts the delay.
-	syncd := f.running["d2 syncd"]
+	syncd := f.cluster[1].Process("syncd")
 	f.must(syncd.Suspend())
 	f.runOn(d1.Node, "ipvsadm", "-C")
 	fs.forEach((*flow).wake)
@@ -83,7 +83,7 @@ func TestStoppedDaemonResetsNoConnection(t *testing.T) {
 			fs.awaitMirrored()
 			fs.forEach((*flow).wake)
 			if kill {
-				f.must(f.running["d1 "+daemon].Kill())
+				f.must(f.process(d1, daemon).Kill())
 			} else {
 				f.stopDaemon(d1, daemon)
 			}

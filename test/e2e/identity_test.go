@@ -2,8 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"os"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -76,23 +74,11 @@ func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 	flows.awaitAllAnswered("two syncds have one name")
 }
 
-var nodeKeyPattern = regexp.MustCompile(`(?m)^node = .*$`)
-
 // startWithNodeName starts a daemon that has run before, with a new node name. "" selects the
 // default name.
 func (s *site) startWithNodeName(d *lab.Director, daemon, name string) {
 	s.t.Helper()
-	path := s.configPath(d, daemon)
-	conf, err := os.ReadFile(path)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	if err := os.WriteFile(path, nodeKeyPattern.ReplaceAll(conf, fmt.Appendf(nil, "node = %q", name)), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
-	program := map[string]string{"saru": s.bin.Saru, "syncd": s.bin.Syncd}[daemon]
-	s.running[d.Name+" "+daemon], err = d.Start(s.t.Context(), daemon, []string{program, "--config", path, "--log_facility", "-"}, lab.Options{})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	section := map[string]string{"saru": "cluster", "syncd": "sync"}[daemon]
+	s.must(s.cluster.Of(d).Set(daemon, fmt.Sprintf("%s.node = %q", section, name)))
+	s.startWithPresentFile(d, daemon)
 }

@@ -206,19 +206,15 @@ func (s *site) runKeepalived(d *lab.Director, head string) {
 	if err := os.WriteFile(path, []byte(conf.String()), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
-	if p := s.running[d.Name+" keepalived"]; p != nil {
+	if p := s.process(d, "keepalived"); p != nil {
 		if err := unix.Kill(p.Pid(), unix.SIGHUP); err != nil {
 			s.t.Fatal(err)
 		}
 		return
 	}
 	pid := func(what string) string { return filepath.Join(d.Dir, what+".pid") }
-	p, err := d.Start(s.t.Context(), "keepalived", []string{
+	s.must(s.cluster.Of(d).StartProgram(s.t.Context(), "keepalived",
 		"keepalived", "--dont-fork", "--log-console", "--use-file", path,
 		"--pid", pid("main"), "--vrrp_pid", pid("vrrp"), "--checkers_pid", pid("checkers"),
-	}, lab.Options{})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.running[d.Name+" keepalived"] = p
+	))
 }

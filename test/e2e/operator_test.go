@@ -225,7 +225,7 @@ func (o *operator) restartDaemon(d *lab.Director) {
 	daemon, kill, down := choose(o, o.daemonNames()...), choose(o, false, true), choose(o, 0, 15*time.Second)
 	if kill {
 		o.logAction("kill %s on %s for %v", daemon, d, down)
-		o.must(o.running[d.Name+" "+daemon].Kill())
+		o.must(o.process(d, daemon).Kill())
 	} else {
 		o.logAction("stop %s on %s for %v", daemon, d, down)
 		o.stopDaemon(d, daemon)

@@ -237,7 +237,7 @@ func (s *routedSite) testPartedSyncd() {
 func (s *routedSite) testCrashedSyncd() {
 	d1, client, services := s.lab.Directors[0], s.lab.Clients[0], s.services(ipipPort, guePort)
 	s.rotate(0)
-	s.must(s.running["d1 syncd"].Kill())
+	s.must(s.cluster[0].KillDaemon("syncd"))
 	flows := append(s.openFlows(client, "tcp", 4, services...), s.openFlows(client, "udp", 3, services...)...)
 	s.startRoutedDaemon(d1, "syncd")
 	s.await("d1 is synced", func() error {

@@ -2,13 +2,10 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,6 +15,7 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -86,7 +84,7 @@ func newRoutedSite(t *testing.T, o routedOptions) *routedSite {
 			s.serverWeights[r.Name] = 1
 		}
 	}
-	s.writeCheckdConfig()
+	s.writeConfigs()
 	_, err := s.router.StartBGP(s.ctx, o.bfd)
 	s.must(err)
 	for _, d := range s.lab.Directors {
@@ -123,14 +121,20 @@ func (s *routedSite) services(ports ...uint16) (all []netip.AddrPort) {
 	return all
 }
 
-// tomlList returns a list of addresses or strings as TOML spells it.
-func tomlList(list any) string {
-	// Such lists always have an encoding.
-	text, _ := json.Marshal(list)
-	return string(text)
+// writeConfigs runs 'saru init', and edits its files.
+func (s *routedSite) writeConfigs() {
+	s.must(s.cluster.SetUp(s.ctx, "--routed", "--name", "routed", "--address", fmt.Sprint(s.lab.Topology.VIP, ",", lab.VIP6), "--target", "ipvs"))
+	for _, d := range s.lab.Directors {
+		own := s.cluster.Of(d)
+		s.must(own.Set("saru", "share.route.linger = '1s'", fmt.Sprintf("timing.lease = %q", lease),
+			s.socketKeys(d, "saru")+"metrics = ''\nexpect = ['syncd', 'checkd']"))
+		s.must(own.Set("syncd", fmt.Sprintf("kernel.source = %q", s.sourceFor(d)), "sync.peers = "+cluster.List(own.Peers()),
+			"filter.except = "+cluster.List(s.services(unmirroredPort)), s.socketKeys(d, "syncd")+"metrics = ''"))
+	}
+	s.writeCheckdConfig()
 }
 
-// writeCheckdConfig writes the file that all directors' checkds read.
+// writeCheckdConfig writes checkd's file on all directors.
 func (s *routedSite) writeCheckdConfig() {
 	text := fmt.Sprintf("check.web = { connect = {}, port = %d, interval = '2s', timeout = '500ms', rise = 1, fall = 2 }\n", ipipPort)
 	for _, service := range s.services(s.ports...) {
@@ -152,10 +156,12 @@ func (s *routedSite) writeCheckdConfig() {
 			keys = "forward = 'tun'\nscheduler = 'mh'\nflags = ['mh-fallback']\npersistent = '5m'"
 		}
 		for _, protocol := range protocols {
-			text += fmt.Sprintf("[[service]]\nlisten = %q\nprotocol = %q\nservers = %s\ncheck = 'web'\n%s\n", service, protocol, tomlList(servers), keys)
+			text += fmt.Sprintf("[[service]]\nlisten = %q\nprotocol = %q\nservers = %s\ncheck = 'web'\n%s\n", service, protocol, cluster.List(servers), keys)
 		}
 	}
-	s.writeFile("checkd.toml", text+s.clusterSection())
+	for _, d := range s.cluster {
+		s.must(d.WriteFile("checkd.toml", text+s.clusterSection()))
+	}
 }
 
 // reloadServers makes all checkds follow serverWeights.
@@ -211,40 +217,7 @@ func (s *routedSite) startRoutedDirector(d *lab.Director) {
 
 func (s *routedSite) startRoutedDaemon(d *lab.Director, daemon string) {
 	s.t.Helper()
-	var others []netip.Addr
-	for _, other := range s.lab.Directors {
-		if other != d {
-			others = append(others, other.Addr)
-		}
-	}
-	key, saru, syncd := filepath.Join(s.dir, "key"), s.socketPath(d, "saru"), s.socketPath(d, "syncd")
-	program, config := s.checkd, filepath.Join(s.dir, "checkd.toml")
-	switch daemon {
-	case "syncd":
-		program, config = s.bin.Syncd, s.configPath(d, daemon)
-		s.must(os.WriteFile(config, fmt.Appendf(nil, `
-kernel = { source = %q }
-sync = { node = %q, peers = %s, key_file = %q }
-filter = { except = %s }
-control = { socket = %q, saru = %q, metrics = "" }
-`, s.sourceFor(d), d.Name, tomlList(others), key, tomlList(s.services(unmirroredPort)), syncd, saru), 0o600))
-	case "saru":
-		program, config = s.bin.Saru, s.configPath(d, daemon)
-		s.must(os.WriteFile(config, fmt.Appendf(nil, `
-cluster = { name = "routed", node = %q, bind = %q, join = %s, key_file = %q }
-share = { mode = "routed", addresses = %s, route = { linger = "1s" } }
-timing = { lease = %q }
-control = { socket = %q, syncd = %q, metrics = "", expect = ["syncd", "checkd"] }
-`, d.Name, d.Addr, tomlList(others), key, tomlList(s.vips()), lease, saru, syncd), 0o600))
-	}
-	p, err := d.Start(s.ctx, daemon, []string{program, "--config", config, "--log_facility", "-"}, lab.Options{})
-	s.must(err)
-	s.running[d.Name+" "+daemon] = p
-}
-
-func (s *routedSite) runSaru(d *lab.Director, command string) {
-	s.t.Helper()
-	s.runOn(d.Node, s.bin.Saru, command, "--config", s.configPath(d, "saru"))
+	s.must(s.cluster.Of(d).StartDaemon(s.ctx, daemon))
 }
 
 // await polls check until it returns nil, and fails the test after routedTimeout. It returns

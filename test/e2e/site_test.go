@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,9 +17,8 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/seal"
 	syncdapi "saru/internal/syncd/api"
-	"saru/test/demo"
+	"saru/test/cluster"
 	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
 	"saru/test/need"
@@ -53,15 +53,15 @@ type siteOptions struct {
 // A site is a lab whose directors run saru and syncd.
 type site struct {
 	siteOptions
-	t   *testing.T
-	lab *lab.Lab
-	bin demo.Binaries
+	t       *testing.T
+	lab     *lab.Lab
+	cluster cluster.Cluster
+	// bin has the programs that the next start of a daemon runs.
+	bin released.Programs
 	dir string
 	// outOfService has the names of the directors that are not expected to serve.
 	outOfService map[string]bool
 
-	// running has the processes by director and daemon, as in "d1 saru".
-	running map[string]*lab.Process
 	// backends and sources are the configured values, by director.
 	backends map[string]lab.Backend
 	sources  map[string]string
@@ -78,11 +78,14 @@ func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	s := &site{siteOptions: options, t: t, bin: builtBinaries(t), dir: dir, outOfService: map[string]bool{}, running: map[string]*lab.Process{}}
+	s := &site{siteOptions: options, t: t, dir: dir, outOfService: map[string]bool{}}
+	binDir := builtBinaries(t).Dir
+	s.bin = released.Programs{Saru: filepath.Join(binDir, "saru"), Syncd: filepath.Join(binDir, "syncd")}
 	s.backends, s.sources = map[string]lab.Backend{}, map[string]string{}
 	if s.lab, err = lab.New(t.Context(), topology, filepath.Join(dir, "nodes")); err != nil {
 		t.Fatal(err)
 	}
+	s.cluster = cluster.New(s.lab.Directors, binDir)
 	t.Cleanup(func() {
 		if t.Failed() {
 			s.logDiagnostics()
@@ -91,15 +94,19 @@ func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 			t.Error(err)
 		}
 	})
-	if err := os.WriteFile(filepath.Join(dir, "key"), []byte(seal.NewKey()+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
 	for _, d := range s.lab.Directors {
 		if !s.manualStart {
 			s.startDirector(d)
 		}
 	}
 	return s
+}
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // runInBackground runs f in a goroutine. At the test's end it calls stop and waits for f.
@@ -139,66 +146,70 @@ func (s *site) startDirector(d *lab.Director) {
 
 // configPath returns the path of a daemon's configuration file.
 func (s *site) configPath(d *lab.Director, daemon string) string {
-	return filepath.Join(s.dir, d.Name+"-"+daemon+".toml")
+	return s.cluster.Of(d).Path(daemon + ".toml")
 }
 
-// startDaemon writes a daemon's configuration, followed by extraConfig, and starts the daemon.
-func (s *site) startDaemon(d *lab.Director, daemon, extraConfig string) *lab.Process {
+// socketKeys makes a daemon use socketPath, where its state files outlast a power cut.
+func (s *site) socketKeys(d *lab.Director, daemon string) string {
+	other := map[string]string{"saru": "syncd", "syncd": "saru"}[daemon]
+	return fmt.Sprintf("[control]\nsocket = %q\n%s = %q\n", s.socketPath(d, daemon), other, s.socketPath(d, other))
+}
+
+// startDaemon writes a daemon's file, and starts the daemon. The lines of extraConfig begin in
+// [control]. The file is minimal, because the releases read it too, and because these tests are
+// about the defaults of the other keys.
+func (s *site) startDaemon(d *lab.Director, daemon, extraConfig string) {
 	s.t.Helper()
-	key, path, conf := filepath.Join(s.dir, "key"), s.bin.Syncd, ""
-	saru, syncd := s.socketPath(d, "saru"), s.socketPath(d, "syncd")
-	switch daemon {
-	case "syncd":
-		conf = fmt.Sprintf("[kernel]\nsource = %q\n[sync]\nnode = %q\ninterface = \"eth0\"\nkey_file = %q\n[control]\nsocket = %q\nsaru = %q\nmetrics = \"\"\n%s",
-			s.sourceFor(d), d.Name, key, syncd, saru, extraConfig)
-	case "saru":
-		path = s.bin.Saru
-		var join []string
-		for _, o := range s.lab.Directors {
-			if o.Name != d.Name {
-				join = append(join, fmt.Sprintf("%q", o.Addr))
-			}
-		}
-		vips := fmt.Sprintf("%q", s.lab.Topology.VIP)
+	var keys string
+	if daemon == "syncd" {
+		keys = fmt.Sprintf("kernel.source = %q", s.sourceFor(d))
+	} else {
+		vips := []netip.Addr{s.lab.Topology.VIP}
 		if s.lab.Topology.IPv6 {
-			vips += fmt.Sprintf(", %q", lab.VIP6)
+			vips = append(vips, lab.VIP6)
 		}
-		timing := ""
+		keys = fmt.Sprintf("cluster.name = %q\ntiming.lease = %q\n", s.lab.Topology.Name, cmp.Or(s.ownLease, lease))
 		if s.resetDelay != 0 { // The releases do not know the key.
-			timing = fmt.Sprintf("reset_delay = %q\n", s.resetDelay)
+			keys += fmt.Sprintf("timing.reset_delay = %q\n", s.resetDelay)
 		}
-		conf = fmt.Sprintf("[cluster]\nname = %q\nnode = %q\nbind = %q\njoin = [%s]\nkey_file = %q\n"+
-			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\n%s[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
-			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).ConfigLines()+s.shareConfig, cmp.Or(s.ownLease, lease), timing, saru, syncd, extraConfig)
+		keys += fmt.Sprintf("[share]\naddresses = %s\ninterface = 'eth0'\n%s%s", cluster.List(vips), s.backendFor(d).ConfigLines(), s.shareConfig)
 	}
-	if err := os.WriteFile(s.configPath(d, daemon), []byte(conf), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
-	p, err := d.Start(s.t.Context(), daemon, []string{path, "--config", s.configPath(d, daemon), "--log_facility", "-"}, lab.Options{})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.running[d.Name+" "+daemon] = p
-	return p
+	s.must(s.cluster.Of(d).WriteMinimal(daemon, keys, s.socketKeys(d, daemon)+"metrics = ''\n"+extraConfig))
+	s.startWithPresentFile(d, daemon)
 }
 
-// stopDaemon ends a daemon as its systemd unit does. It must exit with status 0 within 30 s of
-// SIGTERM.
+// startWithPresentFile starts the saru or the syncd that s.bin names.
+func (s *site) startWithPresentFile(d *lab.Director, daemon string) {
+	s.t.Helper()
+	own := s.cluster.Of(d)
+	own.BinDir = filepath.Dir(map[string]string{"saru": s.bin.Saru, "syncd": s.bin.Syncd}[daemon])
+	s.must(own.StartDaemon(s.t.Context(), daemon))
+}
+
+// process returns a program that runs on a director, or nil.
+func (s *site) process(d *lab.Director, name string) *lab.Process {
+	return s.cluster.Of(d).Process(name)
+}
+
 func (s *site) stopDaemon(d *lab.Director, daemon string) {
 	s.t.Helper()
-	p := s.running[d.Name+" "+daemon]
-	if err := p.Terminate(30 * time.Second); err != nil || p.ExitCode() != 0 {
-		s.t.Fatalf("%s of %s ended with %d: %v", daemon, d.Name, p.ExitCode(), err)
-	}
-	delete(s.running, d.Name+" "+daemon)
+	s.must(s.cluster.Of(d).StopDaemon(daemon))
+}
+
+// runSaru runs a command of the saru that s.bin names, and returns its output.
+func (s *site) runSaru(d *lab.Director, args ...string) string {
+	s.t.Helper()
+	own := s.cluster.Of(d)
+	own.BinDir = filepath.Dir(s.bin.Saru)
+	out, err := own.RunSaru(s.t.Context(), args...)
+	s.must(err)
+	return out
 }
 
 // drain makes a director give its share away, and waits until the others serve it.
 func (s *site) drain(d *lab.Director) {
 	s.t.Helper()
-	if out, err := d.Run(s.t.Context(), s.bin.Saru, "drain", "--config", s.configPath(d, "saru")); err != nil {
-		s.t.Fatalf("drain %s: %v: %s", d.Name, err, out)
-	}
+	s.runSaru(d, "drain")
 	s.outOfService[d.Name] = true
 	s.awaitAllBucketsServed()
 }
@@ -206,9 +217,7 @@ func (s *site) drain(d *lab.Director) {
 // undrain ends a drain, and waits until the director has buckets again.
 func (s *site) undrain(d *lab.Director) {
 	s.t.Helper()
-	if out, err := d.Run(s.t.Context(), s.bin.Saru, "undrain", "--config", s.configPath(d, "saru")); err != nil {
-		s.t.Fatalf("undrain %s: %v: %s", d.Name, err, out)
-	}
+	s.runSaru(d, "undrain")
 	delete(s.outOfService, d.Name)
 	s.awaitAllBucketsServed()
 }

@@ -41,7 +41,7 @@ func (f *checkedSite) restartSaru(d *lab.Director) {
 func TestStaleTableMovesNoClientsToDirectorWithoutSyncd(t *testing.T) {
 	f, _ := startDefaultDirectors(t, "nosyncd", 3, "")
 	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
-	f.must(f.running["d1 syncd"].Kill())
+	f.must(f.cluster[0].KillDaemon("syncd"))
 	f.awaitHealth("the dead syncd", waitTimeout, verdict.Degraded, "d1: syncd does not answer")
 	talks.openFlows(f.lab.Clients[0], 24)
 
@@ -55,7 +55,7 @@ func TestStaleTableMovesNoClientsToDirectorWithoutSyncd(t *testing.T) {
 func TestShareGoesToStandbyWithSyncd(t *testing.T) {
 	f, _ := startDefaultDirectors(t, "standby", 3, "mode = \"single\"\nprefer = [\"d1\", \"d2\", \"d3\"]")
 	d1, d2, d3, talks := f.lab.Directors[0], f.lab.Directors[1], f.lab.Directors[2], f.newEchoFlows()
-	f.must(f.running["d2 syncd"].Kill())
+	f.must(f.cluster[1].KillDaemon("syncd"))
 	f.awaitHealth("the dead syncd", waitTimeout, verdict.Degraded, "d2: syncd does not answer")
 	talks.openFlows(f.lab.Clients[0], 8)
 
@@ -79,7 +79,8 @@ func TestReturningDirectorTakesNoClientsWithoutTheirConnections(t *testing.T) {
 			d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
 			f.stopDaemon(d1, "saru")
 			f.awaitWholeShare("d1's stop", d2)
-			f.must(f.running[c.deadSyncd+" syncd"].Kill())
+			withoutSyncd := map[string]*lab.Director{"d1": d1, "d2": d2}[c.deadSyncd]
+			f.must(f.process(withoutSyncd, "syncd").Kill())
 			talks.openFlows(f.lab.Clients[0], 16)
 			// The other syncd needs some seconds to notice the silence.
 			time.Sleep(5 * time.Second)
@@ -89,7 +90,7 @@ func TestReturningDirectorTakesNoClientsWithoutTheirConnections(t *testing.T) {
 			f.awaitWholeShare("d1's return", d2)
 			talks.awaitAllAnswered("d1 is back")
 
-			f.startDaemon(map[string]*lab.Director{"d1": d1, "d2": d2}[c.deadSyncd], "syncd", "")
+			f.startDaemon(withoutSyncd, "syncd", "")
 			f.awaitState(d1, "ready")
 			f.awaitHealth("the repair", waitTimeout, verdict.Healthy)
 			talks.awaitAllAnswered("syncd is back")

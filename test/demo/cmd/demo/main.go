@@ -130,9 +130,7 @@ func (o options) runHere(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	report, err := demo.Run(ctx, o.plan(), demo.Binaries{
-		Saru: filepath.Join(bin, "saru"), Syncd: filepath.Join(bin, "syncd"), Client: []string{self, "client"},
-	}, dir, os.Stdout)
+	report, err := demo.Run(ctx, o.plan(), demo.Binaries{Dir: bin, Client: []string{self, "client"}}, dir, os.Stdout)
 	if report == nil {
 		return err
 	}
