@@ -3,13 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -27,6 +25,7 @@ import (
 	"saru/test/datagrams"
 	kernel "saru/test/lab"
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
 // emulated is true in a guest, where measured times mean little.
@@ -88,20 +87,8 @@ type node struct {
 	wasPaused bool
 }
 
-// inNamespace runs f on a thread of its own in namespace ns.
-func inNamespace(ns netns.NsHandle, f func() error) error {
-	errs := make(chan error)
-	go func() {
-		// The thread is never unlocked, so it ends with this goroutine.
-		runtime.LockOSThread()
-		if err := netns.Set(ns); err != nil {
-			errs <- err
-			return
-		}
-		errs <- f()
-	}()
-	return <-errs
-}
+// inNamespace runs a function in a namespace.
+var inNamespace = testnet.Within
 
 func (l *lab) must(err error) {
 	l.Helper()
@@ -110,60 +97,20 @@ func (l *lab) must(err error) {
 	}
 }
 
-func (l *lab) newNS() (ns netns.NsHandle) {
-	errs := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		var err error
-		ns, err = netns.New()
-		errs <- err
-	}()
-	l.must(<-errs)
-	l.Cleanup(func() { ns.Close() })
-	l.must(inNamespace(ns, func() error {
-		lo, err := netlink.LinkByName("lo")
-		if err != nil {
-			return err
-		}
-		return netlink.LinkSetUp(lo)
-	}))
+func (l *lab) newNS() netns.NsHandle {
+	ns := testnet.NewNamespace(l.T)
+	testnet.LinkUp(l.T, testnet.Handle(l.T, ns), "lo")
 	return ns
 }
 
 // plug connects ns to a bridge of the switch by a veth pair, whose ends are eth0 and port.
 func (l *lab) plug(ns netns.NsHandle, bridge, port, addr string) {
-	l.must(inNamespace(l.switchNS, func() error {
-		veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerNamespace: netlink.NsFd(ns)}
-		if err := netlink.LinkAdd(veth); err != nil {
-			return err
-		}
-		br, err := netlink.LinkByName(bridge)
-		if err != nil {
-			return err
-		}
-		return errors.Join(netlink.LinkSetMaster(veth, br), netlink.LinkSetUp(veth))
-	}))
-	l.must(inNamespace(ns, func() error {
-		eth, err := netlink.LinkByName("eth0")
-		if err != nil {
-			return err
-		}
-		a, err := netlink.ParseAddr(addr + "/24")
-		if err != nil {
-			return err
-		}
-		return errors.Join(netlink.AddrAdd(eth, a), netlink.LinkSetUp(eth))
-	}))
+	testnet.AddPort(l.T, testnet.Handle(l.T, l.switchNS), bridge, port, ns, "eth0")
+	testnet.LinkUp(l.T, testnet.Handle(l.T, ns), "eth0", addr+"/24")
 }
 
 // addBridge adds a bridge to the switch.
-func (l *lab) addBridge(name string) {
-	l.Helper()
-	l.must(inNamespace(l.switchNS, func() error {
-		br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}
-		return errors.Join(netlink.LinkAdd(br), netlink.LinkSetUp(br))
-	}))
-}
+func (l *lab) addBridge(name string) { testnet.AddBridge(l.T, testnet.Handle(l.T, l.switchNS), name) }
 
 // newLab builds a lab whose directors have not started yet. extra is appended to their
 // configurations.
@@ -449,11 +396,7 @@ func (l *lab) drain(n *node) {
 // plugInside connects ns with the bridge of the real servers, as device.
 func (l *lab) plugInside(ns netns.NsHandle, device, port, addr string) {
 	l.Helper()
-	l.must(inNamespace(l.switchNS, func() error {
-		veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: device, PeerNamespace: netlink.NsFd(ns)}
-		return netlink.LinkAdd(veth)
-	}))
-	l.run(l.switchNS, "ip link set "+port+" master br1 up")
+	testnet.AddPort(l.T, testnet.Handle(l.T, l.switchNS), "br1", port, ns, device)
 	l.run(ns, "ip addr add "+addr+"/24 dev "+device)
 	l.run(ns, "ip link set "+device+" up")
 }

@@ -19,9 +19,7 @@ type LAN struct {
 func NewLAN(t *testing.T, nodes int) *LAN {
 	t.Helper()
 	l := &LAN{t: t, bridge: NewNamespace(t)}
-	h := Handle(t, l.bridge)
-	must(t, h.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}))
-	LinkUp(t, h, "br0")
+	AddBridge(t, Handle(t, l.bridge), "br0")
 	for i := range nodes {
 		ns := NewNamespace(t)
 		LinkUp(t, Handle(t, ns), "lo")
@@ -36,13 +34,7 @@ func (l *LAN) Plug(i int) {
 	t := l.t
 	t.Helper()
 	h, port := Handle(t, l.bridge), fmt.Sprintf("port%d", i)
-	AddVeth(t, h, port, l.Nodes[i], "eth0")
-	br, err := h.LinkByName("br0")
-	must(t, err)
-	p, err := h.LinkByName(port)
-	must(t, err)
-	must(t, h.LinkSetMaster(p, br))
-	LinkUp(t, h, port)
+	AddPort(t, h, "br0", port, l.Nodes[i], "eth0")
 	n := Handle(t, l.Nodes[i])
 	LinkUp(t, n, "eth0", fmt.Sprintf("10.97.0.%d/24", i+1), fmt.Sprintf("2001:db8:97::%d/64", i+1))
 	// A bridge port forwards only after the kernel's link watch has seen the carrier.
@@ -55,6 +47,25 @@ func hasCarrier(t *testing.T, h *netlink.Handle, name string) bool {
 	link, err := h.LinkByName(name)
 	must(t, err)
 	return link.Attrs().OperState == netlink.OperUp
+}
+
+// AddBridge adds a bridge to the namespace of h, and brings it up.
+func AddBridge(t testing.TB, h *netlink.Handle, name string) {
+	t.Helper()
+	must(t, h.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}))
+	LinkUp(t, h, name)
+}
+
+// AddPort connects peerNS to a bridge in the namespace of h. The port is up, and its peer is down.
+func AddPort(t testing.TB, h *netlink.Handle, bridge, port string, peerNS Namespace, peerName string) {
+	t.Helper()
+	AddVeth(t, h, port, peerNS, peerName)
+	br, err := h.LinkByName(bridge)
+	must(t, err)
+	link, err := h.LinkByName(port)
+	must(t, err)
+	must(t, h.LinkSetMaster(link, br))
+	LinkUp(t, h, port)
 }
 
 // AddVeth makes a veth pair between the namespace of h and peerNS. Both ends are down.
