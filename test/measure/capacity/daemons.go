@@ -5,39 +5,32 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
 
-	"saru/internal/daemon/control"
 	"saru/internal/saru/settings"
-	"saru/internal/seal"
 	syncdapi "saru/internal/syncd/api"
 	"saru/ipvs"
-	"saru/test/lab"
+	"saru/test/cluster"
 )
 
 const startTimeout = 90 * time.Second
 
 // start makes the directors serve, and waits until they do.
 func (s *site) start(ctx context.Context, o Options) error {
-	key := filepath.Join(s.lab.Dir, "key")
-	if err := os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
-		return err
-	}
 	for i, d := range s.directors {
+		d.BinDir = o.Programs
 		var errs [3]error
 		if s.System.usesKernelSync() {
 			_, errs[0] = d.Run(ctx, "ipvsadm", "--start-daemon", []string{"master", "backup"}[i], "--mcast-interface", tapName)
 		} else if s.System.HasDaemons() {
-			d.syncd, errs[0] = d.startDaemon(ctx, o.Programs, "syncd", s.syncdConfig(d, key))
+			errs[0] = s.startSyncd(ctx, d)
 		}
 		if s.System.floods() || s.System == Routed && !o.WithoutSaru {
-			d.saru, errs[1] = d.startDaemon(ctx, o.Programs, "saru", s.saruConfig(d, key))
+			errs[1] = s.startSaru(ctx, d)
 		} else {
 			errs[2] = d.addVIP()
 		}
@@ -50,7 +43,7 @@ func (s *site) start(ctx context.Context, o Options) error {
 		if err == nil {
 			return s.findSyncThreads()
 		}
-		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, errDaemonEnded) {
+		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, cluster.ErrEnded) {
 			return fmt.Errorf("the directors do not serve: %w", err)
 		}
 		if reason := err.Error(); reason != lastReason {
@@ -59,16 +52,6 @@ func (s *site) start(ctx context.Context, o Options) error {
 		}
 	}
 }
-
-func (d *director) startDaemon(ctx context.Context, programs, name, config string) (*lab.Process, error) {
-	path := filepath.Join(d.Dir, name+".toml")
-	if err := os.WriteFile(path, []byte(config), 0o644); err != nil {
-		return nil, err
-	}
-	return d.Start(ctx, name, []string{filepath.Join(programs, name), "run", "--config", path, "--log_facility", "-"}, lab.Options{})
-}
-
-func (d *director) socket(daemon string) string { return filepath.Join(d.Dir, daemon+".sock") }
 
 // listPeers returns the other directors' addresses in TOML.
 func (s *site) listPeers(d *director) string {
@@ -81,22 +64,21 @@ func (s *site) listPeers(d *director) string {
 	return "[" + strings.Join(peers, ", ") + "]"
 }
 
-func (s *site) syncdConfig(d *director, key string) string {
-	peers := "[]"
+func (s *site) startSyncd(ctx context.Context, d *director) error {
+	keys := fmt.Sprintf("sync.interface = %q", tapName)
 	if s.System == Routed {
-		peers = s.listPeers(d)
+		keys += "\nsync.peers = " + s.listPeers(d)
 	}
-	return fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\npeers = %s\nkey_file = %q\n[control]\nsocket = %q\nsaru = %q\n",
-		d.Name, tapName, peers, key, d.socket("syncd"), d.socket("saru"))
+	return errors.Join(d.WriteMinimal("syncd", keys), d.StartDaemon(ctx, "syncd"))
 }
 
-func (s *site) saruConfig(d *director, key string) string {
-	share := fmt.Sprintf("interface = %q\nbackend = %q", tapName, s.System)
+func (s *site) startSaru(ctx context.Context, d *director) error {
+	keys := fmt.Sprintf("share.interface = %q\nshare.backend = %q", tapName, s.System)
 	if s.System == Routed {
-		share = fmt.Sprintf("mode = \"routed\"\n[timing]\nlease = %q", settings.AdvisedRoutedLease)
+		keys = fmt.Sprintf("share.mode = 'routed'\ntiming.lease = %q", settings.AdvisedRoutedLease)
 	}
-	return fmt.Sprintf("[cluster]\nnode = %q\nbind = \"%v:7946\"\njoin = %s\nkey_file = %q\n[share]\naddresses = [%q]\n%s\n[control]\nsocket = %q\nsyncd = %q\n",
-		d.Name, d.addr, s.listPeers(d), key, vip, share, d.socket("saru"), d.socket("syncd"))
+	addresses := fmt.Sprintf("cluster.bind = %q\ncluster.join = %s\nshare.addresses = [%q]", d.addr, s.listPeers(d), vip)
+	return errors.Join(d.WriteMinimal("saru", addresses, keys), d.StartDaemon(ctx, "saru"))
 }
 
 // A state has a director's counters, of which a load compares two readings.
@@ -109,16 +91,12 @@ type state struct {
 	auditPasses        uint64
 }
 
-var errDaemonEnded = errors.New("has ended")
-
 // readStates returns an error unless every director has its share or route, and mirrors.
 func (s *site) readStates(ctx context.Context) ([]state, error) {
 	states := make([]state, len(s.directors))
 	for i, d := range s.directors {
-		for _, p := range []*lab.Process{d.saru, d.syncd} {
-			if p != nil && !isRunning(p) {
-				return nil, fmt.Errorf("%s: %s %w; see its log", d.Name, p.Name, errDaemonEnded)
-			}
+		if err := d.CheckRunning("saru", "syncd"); err != nil {
+			return nil, err
 		}
 		if err := errors.Join(s.readSyncd(ctx, d, &states[i]), s.readSaru(ctx, d, &states[i])); err != nil {
 			return nil, fmt.Errorf("%s: %w", d.Name, err)
@@ -127,21 +105,12 @@ func (s *site) readStates(ctx context.Context) ([]state, error) {
 	return states, nil
 }
 
-func isRunning(p *lab.Process) bool {
-	select {
-	case <-p.Done():
-		return false
-	default:
-		return true
-	}
-}
-
 func (s *site) readSyncd(ctx context.Context, d *director, to *state) error {
-	if d.syncd == nil {
+	if d.Process("syncd") == nil {
 		return nil
 	}
 	var st syncdapi.Status
-	if err := control.NewClient(d.socket("syncd")).Get(ctx, "/status", &st); err != nil {
+	if err := d.Ask(ctx, "syncd", "/status", &st); err != nil {
 		return err
 	}
 	if !st.Synced || st.DegradedReason != "" || st.Source != "bpf" || len(st.Peers) != s.Directors-1 {
@@ -153,7 +122,7 @@ func (s *site) readSyncd(ctx context.Context, d *director, to *state) error {
 }
 
 func (s *site) readSaru(ctx context.Context, d *director, to *state) error {
-	if d.saru == nil {
+	if d.Process("saru") == nil {
 		return nil
 	}
 	if s.System == Routed {
@@ -167,7 +136,7 @@ func (s *site) readSaru(ctx context.Context, d *director, to *state) error {
 		}
 		Filter struct{ Backend string }
 	}
-	if err := control.NewClient(d.socket("saru")).Get(ctx, "/status", &st); err != nil {
+	if err := d.Ask(ctx, "saru", "/status", &st); err != nil {
 		return err
 	}
 	if even := st.Share.Total / s.Directors; st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != string(s.System) {

@@ -163,11 +163,11 @@ func (s *site) measureForeignPrograms(plain *site) (float64, error) {
 	withAll, errAll := plain.measurePacketTime()
 	errs := []error{errAll}
 	for i, d := range slices.Backward(s.directors) {
-		if d.saru != nil {
-			errs = append(errs, d.saru.Kill())
+		if d.Process("saru") != nil {
+			errs = append(errs, d.Process("saru").Kill())
 		}
 		if i > 0 {
-			errs = append(errs, d.syncd.Kill())
+			errs = append(errs, d.Process("syncd").Kill())
 		}
 	}
 	s.wait(time.Second)
@@ -178,7 +178,7 @@ func (s *site) measureForeignPrograms(plain *site) (float64, error) {
 func (s *site) saveLogs(path string) error {
 	var all []byte
 	for _, d := range s.directors {
-		for _, p := range []*lab.Process{d.saru, d.syncd} {
+		for _, p := range []*lab.Process{d.Process("saru"), d.Process("syncd")} {
 			if p == nil {
 				continue
 			}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/ipvs"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -34,11 +35,9 @@ func hostMAC(host int) mac         { return mac{0x02, 0x6c, 10, 8, 0, byte(host)
 
 // A director is one node of a site, with what runs on it.
 type director struct {
-	*lab.Director
+	*cluster.Director
 	addr netip.Addr
 	ipvs *ipvs.Client
-	// saru and syncd are nil where they do not run.
-	saru, syncd *lab.Process
 	// syncThreads has the process IDs of IPVS's sync threads.
 	syncThreads []int
 }
@@ -73,7 +72,7 @@ func newSite(ctx context.Context, c Cluster, dir string) (_ *site, err error) {
 	if s.lab, err = lab.New(ctx, lab.Topology{Name: "capacity", Directors: c.Directors, RealServers: 1, VIP: vip}, dir); err != nil {
 		return nil, err
 	}
-	for i, node := range s.lab.Directors {
+	for i, node := range cluster.New(s.lab.Directors, "") {
 		d := &director{Director: node, addr: hostAddr(firstDirectorHost + i)}
 		s.directors = append(s.directors, d)
 		if err := errors.Join(s.plugTap(d.Node, firstDirectorHost+i), s.setUpDirector(ctx, d)); err != nil {

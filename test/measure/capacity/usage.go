@@ -32,7 +32,7 @@ func (s *site) readUsage() (usage, error) {
 	u := usage{idle: micros(idle)}
 	workers := s.readWorkers()
 	for i, d := range s.directors {
-		p := Parts{Workers: micros(workers) / float64(s.Directors), Packets: micros(s.ports[i].packets), Traffic: micros(s.ports[i].traffic), Saru: readDaemon(d.saru), Syncd: readDaemon(d.syncd)}
+		p := Parts{Workers: micros(workers) / float64(s.Directors), Packets: micros(s.ports[i].packets), Traffic: micros(s.ports[i].traffic), Saru: readDaemon(d.Process("saru")), Syncd: readDaemon(d.Process("syncd"))}
 		for _, pid := range d.syncThreads {
 			p.Threads += read(pid)
 		}

@@ -6,16 +6,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
 
 	"saru/conntable"
-	"saru/internal/daemon/control"
-	"saru/internal/seal"
 	"saru/ipvs/usersync"
+	"saru/test/cluster"
 	"saru/test/lab"
 )
 
@@ -117,7 +115,7 @@ func newSite(ctx context.Context, method, syncd, module, dir string) (_ *site, e
 		return s, err
 	}
 	go s.echo.serve(s.server)
-	return s, s.startSync(ctx, syncd, dir)
+	return s, s.startSync(ctx, syncd)
 }
 
 // An echoServer tracks its connections, because those left open by a cut would keep the
@@ -162,29 +160,26 @@ func (s *echoServer) serve(ln net.Listener) {
 }
 
 // startSync starts the site's method of synchronisation on both directors.
-func (s *site) startSync(ctx context.Context, syncd, dir string) error {
+func (s *site) startSync(ctx context.Context, syncd string) error {
 	if err := lab.Preload(syncd); err != nil {
 		return err
 	}
-	key := filepath.Join(dir, "key")
-	if err := os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
-		return err
-	}
-	for _, d := range s.lab.Directors {
+	directors := cluster.New(s.lab.Directors, filepath.Dir(syncd))
+	for i, d := range s.lab.Directors {
 		var err error
 		switch s.method {
 		case None:
 		case KernelDefault, KernelTuned:
 			err = startKernelSync(ctx, d, s.method == KernelTuned)
 		default:
-			err = s.startSyncd(ctx, d, syncd, key)
+			err = s.startSyncd(ctx, directors[i])
 		}
 		if err != nil {
 			return err
 		}
 	}
 	for i := range s.syncds {
-		if err := awaitSynced(ctx, filepath.Join(s.lab.Directors[i].Dir, "s.sock")); err != nil {
+		if err := awaitSynced(ctx, directors[i]); err != nil {
 			return err
 		}
 	}
@@ -207,22 +202,19 @@ func startKernelSync(ctx context.Context, d *lab.Director, tuned bool) error {
 	return nil
 }
 
-func (s *site) startSyncd(ctx context.Context, d *lab.Director, syncd, key string) error {
+func (s *site) startSyncd(ctx context.Context, d *cluster.Director) error {
 	source := map[string]string{Tap: "daemon", Module: "module", BPF: "bpf"}[s.method]
-	conf := fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\nkey_file = %q\n[kernel]\nsource = %q\n[control]\nsocket = %q\nmetrics = \"\"\n",
-		d.Name, lab.Interface, key, source, filepath.Join(d.Dir, "s.sock"))
-	path := filepath.Join(d.Dir, "syncd.toml")
-	if err := os.WriteFile(path, []byte(conf), 0o644); err != nil {
+	if err := d.WriteMinimal("syncd", fmt.Sprintf("kernel.source = %q", source), "control.metrics = ''"); err != nil {
 		return err
 	}
-	p, err := d.Start(ctx, "syncd", []string{syncd, "run", "--config", path, "--log_facility", "-"}, lab.Options{})
+	err := d.StartDaemon(ctx, "syncd")
 	if err == nil {
-		s.syncds = append(s.syncds, p)
+		s.syncds = append(s.syncds, d.Process("syncd"))
 	}
 	return err
 }
 
-func awaitSynced(ctx context.Context, socket string) error {
+func awaitSynced(ctx context.Context, d *cluster.Director) error {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	for {
@@ -230,12 +222,12 @@ func awaitSynced(ctx context.Context, socket string) error {
 			Synced bool       `json:"synced"`
 			Peers  []struct{} `json:"peers"`
 		}
-		if control.NewClient(socket).Get(ctx, "/status", &st) == nil && st.Synced && len(st.Peers) > 0 {
+		if d.Ask(ctx, "syncd", "/status", &st) == nil && st.Synced && len(st.Peers) > 0 {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: not synced with a peer after %v", socket, syncTimeout)
+			return fmt.Errorf("%s: not synced with a peer after %v", d, syncTimeout)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
