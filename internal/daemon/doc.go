@@ -6,5 +6,6 @@
 //	eventlog   the recent events
 //	gossip     finds the cluster's nodes, and carries messages between them
 //	metrics    serves metrics to Prometheus
+//	older      works with the programs of earlier releases
 //	program    runs the operator's programs
 package daemon

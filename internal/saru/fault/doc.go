@@ -3,7 +3,7 @@
 //
 // # A fault's path
 //
-// The files are in internal/saru. The example is a share for which IPVS has no service.
+// The files are in or below internal/saru. The example is a share for which IPVS has no service.
 //
 //	a detector finds the fault                 services/readiness.go  WatchReadiness
 //	  │ or a value of the status shows it      fault/polled.go        Readings.Faults
@@ -12,18 +12,18 @@
 //	the table holds it                         fault/table.go         Table.Set, Table.ReplacePolled
 //	  ├─► does the director stay fit?          fault/fitness.go       Table.Fitness
 //	  │   if not, its heartbeats say so        engine/faults.go       advertiseFitness
-//	each second it goes into the report        reports.go             makeReport
+//	each second it goes into the report        saru/reports.go        makeReport
 //	  │ as a problem                           verdict/report.go      Report.AddFaults
-//	gossip spreads the report's digest         reports.go             publishReport
+//	gossip spreads the report's digest         saru/reports.go        publishReport
 //	  │
-//	the other directors fetch the report       reports.go             fetchReport
+//	the other directors fetch the report       saru/reports.go        fetchReport
 //	  │                                        verdict/inbox.go       Inbox.Add
-//	each adds heartbeats and probes            verdict.go             newVerdictInput, addReports
+//	each adds heartbeats and probes            saru/verdict.go        newVerdictInput, addReports
 //	  │
 //	and decides on the share                   verdict/decide.go      Decide
 //	  ├─► has a fault begun or ended?          faultlog/recorder.go   Recorder.Update
 //	  │   'saru events' shows that
-//	GET /status has the verdict on all shares  router.go              addShareSummaries
+//	GET /status has the verdict on all shares  saru/router.go         addShareSummaries
 //	  │
 //	'saru health' prints it                    api/health.go          Status.Health
 //
