@@ -78,6 +78,6 @@ func TestOutageWithTwoVotersIsExplained(t *testing.T) {
 	l.nodes[1].kill()
 	d.awaitExit("health", 2, "no director serves")
 	d.awaitWarning("d2 is unreachable")
-	d.awaitWarning("no lease")
+	d.awaitWarning("the lease was not renewed in time")
 	d.awaitExit("status", 0, "d1 is degraded: hears no majority")
 }
