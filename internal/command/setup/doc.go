@@ -10,6 +10,10 @@
 // share for each group, or else for each interface. chooseLANMode prefers mode auto for the latter.
 // After writing the files, start.go checks them, starts the daemons and tests a request.
 //
+// This package does not parse keepalived.conf. To convert a further VRRP keyword, read it in
+// internal/checkd/loader/keepalived (vrrp_group.go, or vrrp_track.go for a tracker), mark it as
+// converted in internal/checkd/loader/keywords/keepalived.go, and use its value in vrrp*.go here.
+//
 // What must hold:
 //
 //   - All directors get the same files, and a second run makes the same files again.

@@ -28,7 +28,10 @@
 //	roster.go       which nodes are expected and missing
 //	decide.go       the verdict on one share, and on all
 //	clients.go      the problems that leave clients unserved, and the summary
-//	directors.go    the problems of single directors
+//	directors.go    the problems of single directors, such as a missing one
+//	routes.go       which directors may get packets, in mode routed
+//	hosts.go        other hosts that claim an address, or run with another key
 //	differences.go  the settings and daemons in which directors differ
+//	recent.go       the changes that are still under way, and so are no fault yet
 //	causes.go       the problems that only follow from others; daemons.go has those of the daemons
 package verdict
