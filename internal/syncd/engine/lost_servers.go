@@ -41,10 +41,14 @@ func (e *Engine) noteDeletedAndShrunkenServers(before, current *source.Services)
 	w := e.serviceWatch
 	for t := range before.Targets {
 		_, there := current.Targets[t]
+		_, wasRefilled := w.refilledServers[t]
 		switch had, has := before.EntryCountsByTarget[t], current.EntryCountsByTarget[t]; {
 		case !there && len(w.deletedServers) < maxDeletedServers:
 			w.deletedServers[t] = deletedServer{t.ServiceItemName(), time.Now()}
 			delete(w.shrunken.lostActiveByServer, t)
+		case there && wasRefilled && len(w.shrunken.lostActiveByServer) < maxDeletedServers:
+			// Only the mirror can tell how many entries the server should have.
+			w.shrunken.lostActiveByServer[t] = true
 		case there && 2*has.All < had.All && len(w.shrunken.lostActiveByServer) < maxDeletedServers:
 			w.shrunken.lostActiveByServer[t] = w.shrunken.lostActiveByServer[t] || 2*has.Active < had.Active
 			w.shrunken.lostEntries += had.All - has.All

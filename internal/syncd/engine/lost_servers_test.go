@@ -352,3 +352,27 @@ func TestIdleConnectionIsRestoredAmongReconnectingClients(t *testing.T) {
 		})
 	}
 }
+
+// With the sync threads, a standby's real server is deleted and added again just after it has come
+// back. No reading of the services has counted the entries that were injected in between.
+func TestEntriesAreRestoredWhenServerIsFlushedRightAfterItsReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startFlushingPair(t, 610)
+		c := tcp(2, established, 900*time.Second)
+		b.kernel.WithLock(func(k *sourcetest.Kernel) {
+			k.OnStats = func() source.Stats { return source.Stats{Source: source.NameSyncThreads} }
+		})
+		b.kernel.DeleteServers(targetOf(c))
+		b.readServices()
+		a.capture(c)
+		time.Sleep(1500 * time.Millisecond) // The next regular reading is still far away then.
+		b.kernel.AddTargets(targetOf(c))
+		b.readServices()
+		time.Sleep(100 * time.Millisecond)
+		wantEntry(t, "after the return", c, b)
+		b.kernel.DeleteServers(targetOf(c))
+		b.kernel.AddTargets(targetOf(c))
+		must(t, b.AwaitPeerConns(t.Context(), a.nodeName))
+		wantEntry(t, "after the barrier", c, b)
+	})
+}

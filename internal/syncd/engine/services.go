@@ -37,6 +37,9 @@ type serviceWatch struct {
 	lastReadAt     time.Time
 	deletedServers map[source.Target]deletedServer
 	shrunken       shrunkenServers
+	// refilledServers has the real servers that appeared at the last reading, if entries were
+	// injected for them. That reading's counts lack those entries.
+	refilledServers map[source.Target]struct{}
 }
 
 func newServiceWatch() *serviceWatch {
@@ -165,19 +168,23 @@ func (e *Engine) applyServices(current *source.Services) {
 	if !before.FlushesDeletedServers {
 		previous = nil // The entries of a missing real server may have stayed.
 	}
-	if len(appeared) > 0 {
-		e.reinjectForNewServers(newServerAddrSet(appeared), previous)
-	}
+	hasInjected := len(appeared) > 0 && e.reinjectForNewServers(newServerAddrSet(appeared), previous)
 	if current.FlushesDeletedServers {
 		e.noteDeletedAndShrunkenServers(before, current)
+	}
+	e.serviceWatch.refilledServers = nil
+	// BPF and the module report each lost entry, so they need no counts.
+	if hasInjected && !source.ReportsFirstPackets(e.kernel.Stats().Source) {
+		e.serviceWatch.refilledServers = appeared
 	}
 }
 
 // reinjectForNewServers injects the connections of new real servers again. An entry that the
 // kernel could not bind to its real server stays unbound until it is injected again
 // (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn). If previous is not nil, then at the last
-// reading the kernel had flushed the entries of all real servers that previous lacks.
-func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realServers) {
+// reading the kernel had flushed the entries of all real servers that previous lacks. The result
+// reports whether any connection was queued.
+func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realServers) bool {
 	n, lastReading := uint64(0), e.clock.At(e.serviceWatch.lastReadAt)
 	e.mirror.Each(func(r *conntable.Record) bool {
 		if r.Deleted || !appeared.has(r) {
@@ -194,6 +201,7 @@ func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realSer
 		e.entriesReinjected.Add(n)
 		e.log.Info("real servers appeared; injecting their connections again", "real_servers", len(appeared), "connections", n)
 	}
+	return n > 0
 }
 
 // publishServices publishes the local services and filter, so that peers can detect
