@@ -117,10 +117,9 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	}
 	hb.Epoch, hb.Hash = c.currentEpoch()
 	hb.addressless = c.announcedAddresslessShapes()
-	for _, p := range c.peers {
-		if p.longestVerifiedLease > c.cfg.Lease && !c.hasBug(bugForgetsLongLeases) {
-			hb.Longer = max(hb.Longer, uint8(min(255, (p.longestVerifiedLease+longerLeaseUnit-1)/longerLeaseUnit)))
-		}
+	lease := c.longestLeaseOfOthers()
+	if lease > c.cfg.Lease && !c.hasBug(bugForgetsLongLeases) {
+		hb.Longer = uint8(min(255, (lease+longerLeaseUnit-1)/longerLeaseUnit))
 	}
 	if c.assignment.current != nil {
 		hb.Seats = uint8(len(c.assignment.current.Seats))

@@ -226,6 +226,7 @@ func (c *Core) verifyPeer(p *peer, hb *Heartbeat, fresh bool) {
 	c.challengeIfUnverified(p)
 	if c.isVerifiedAlive(p) {
 		p.longestVerifiedLease = p.longestLease
+		c.recordReportedLease(hb)
 		c.maxLeaseWait = max(c.maxLeaseWait, LeaseWait(hb.Lease), LeaseWait(time.Duration(hb.Longer)*longerLeaseUnit))
 	}
 }

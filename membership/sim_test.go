@@ -236,6 +236,8 @@ var regressionSeeds = map[string][]uint64{
 	"splanned": {31, 113, 153, 495},
 	// The overlap was checked when a write ended, just after a split had healed.
 	"acuts": {138},
+	// A restarted voter hears only a node that knows of the longest lease from a third.
+	"forget": {906},
 }
 
 func TestRegressionSeedsPass(t *testing.T) {

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"time"
 
 	"saru/partition"
@@ -21,6 +22,11 @@ type voterState struct {
 	// divisionPromises records which divisions each holder of buckets uses. It has at most
 	// maxPeers elements.
 	divisionPromises []divisionPromise
+	// reportedLease is the longest lease that a peer has announced in Heartbeat.Longer.
+	reportedLease time.Duration
+	// unheardNodes are the nodes that such a peer has named, and that this run has never heard.
+	// reportedLease may be theirs. It has at most maxPeers elements.
+	unheardNodes []NodeID
 }
 
 // promiseLength returns how long a promise lasts if its holder has the given lease.
@@ -89,6 +95,45 @@ func (c *Core) freeUnclaimedBuckets(id NodeID, inc, host uint64, claims partitio
 // made before its restart. It grants nothing meanwhile (rule V3).
 func (c *Core) mayHavePreRestartPromises() bool {
 	return c.now-c.startedAt <= c.maxLeaseWait && !c.hasBug(bugVotesAfterRestart)
+}
+
+// recordReportedLease records what the verified heartbeat hb says about the leases of other
+// nodes. Only quorum majority needs that.
+func (c *Core) recordReportedLease(hb *Heartbeat) {
+	v := &c.voter
+	v.unheardNodes = slices.DeleteFunc(v.unheardNodes, func(id NodeID) bool { return id == hb.From })
+	if hb.Longer == 0 || !c.usesMajorityQuorum() {
+		return
+	}
+	v.reportedLease = max(v.reportedLease, time.Duration(hb.Longer)*longerLeaseUnit)
+	for _, id := range c.cfg.Voters {
+		c.recordIfUnheard(id)
+	}
+	for _, e := range hb.Heard {
+		c.recordIfUnheard(e.Node)
+	}
+}
+
+// recordIfUnheard adds id to unheardNodes if this node does not know its lease.
+func (c *Core) recordIfUnheard(id NodeID) {
+	v, p := &c.voter, c.peer(id)
+	isKnown := id == c.id || p != nil && p.longestVerifiedLease > 0
+	if !isKnown && len(v.unheardNodes) < maxPeers && !slices.Contains(v.unheardNodes, id) {
+		v.unheardNodes = append(v.unheardNodes, id)
+	}
+}
+
+// longestLeaseOfOthers returns the lease that this node announces for voters that restart (rule
+// V3). It passes a peer's report on only while that may be about a node that it has never heard.
+// Otherwise the nodes would remind each other for ever of a lease that none of them has any more.
+func (c *Core) longestLeaseOfOthers() (lease time.Duration) {
+	if len(c.voter.unheardNodes) > 0 {
+		lease = c.voter.reportedLease
+	}
+	for _, p := range c.peers {
+		lease = max(lease, p.longestVerifiedLease)
+	}
+	return lease
 }
 
 // answerHeartbeat votes on the claims in a peer's newest heartbeat, and sends the ack.

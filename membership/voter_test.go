@@ -125,3 +125,23 @@ func grantIsConfirmedLate(t *testing.T, seed uint64, mut mutant) *world {
 	w.run(w.now + 2*time.Second)
 	return w
 }
+
+// A node that repeated every report would keep a lease alive that no node has any more.
+func TestReportedLeaseIsPassedOnUntilAllVotersAreHeard(t *testing.T) {
+	w := settledWorld(t, 2, faults{majority: true, witnesses: 1, cuts: true})
+	restarted, unheard, reporter := w.nodes[0], w.nodes[1], w.nodes[2]
+	w.setCut(restarted, unheard, true)
+	w.run(w.now + time.Second)
+	reporter.core.peer(unheard.id()).longestLease = 30 * longerLeaseUnit
+	restarted.kill()
+	restarted.start()
+	w.run(w.now + 3*time.Second)
+	if got := restarted.core.outbox.lastHeartbeat.Longer; got != 30 {
+		t.Errorf("behind the cut the node announces %d units, want 30", got)
+	}
+	w.setCut(restarted, unheard, false)
+	w.run(w.now + time.Second)
+	if got := restarted.core.outbox.lastHeartbeat.Longer; got != 0 {
+		t.Errorf("the node has heard all voters, and still announces %d units", got)
+	}
+}
