@@ -171,9 +171,10 @@ func (c *Core) acceptOtherIncarnation(p *peer, hb *Heartbeat, fresh bool) bool {
 		c.stats.Clones++
 		p.cloneHeardAt = c.now
 		return false
-	case !fresh:
+	case !fresh && c.silentFor(p) <= c.silenceTimeout(p):
 		// This may be a delayed heartbeat of an earlier run. Only a fresh echo shows a
-		// newer run.
+		// newer run. A run that has timed out is still heard only because this node doubts its
+		// own link (rule H10), and must not hide a run whose heartbeats arrive.
 		c.stats.UnknownInc++
 		return false
 	}
