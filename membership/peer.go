@@ -341,11 +341,11 @@ func (c *Core) anyPeerServes() bool {
 	return false
 }
 
-// isAnyPeerAboutToServe reports whether a peer claims buckets in mode single, or is ready to take
+// isAnyPeerAboutToServe reports whether a peer claims buckets, or is ready to take
 // over from this node's earlier run. It must not have to wait for a newcomer's vote.
 func (c *Core) isAnyPeerAboutToServe() bool {
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
-		isClaiming := c.cfg.Single && !p.heartbeat.Want.Empty()
+		isClaiming := !p.heartbeat.Want.Empty()
 		awaitsEarlierRun := slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool { return e.Node == c.id && e.Inc != c.cfg.Incarnation })
 		return p.isHeard && (isClaiming || awaitsEarlierRun && p.heartbeat.State.isActive())
 	})

@@ -238,6 +238,11 @@ var regressionSeeds = map[string][]uint64{
 	"acuts": {138},
 	// A restarted voter hears only a node that knows of the longest lease from a third.
 	"forget": {906},
+	// A director that nobody hears ignores a peer's new run.
+	"slasting": {213},
+	"alasting": {874, 967},
+	// A newcomer sends its first heartbeats while the others claim their first buckets.
+	"services": {71, 951},
 }
 
 func TestRegressionSeedsPass(t *testing.T) {
