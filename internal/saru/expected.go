@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 )
@@ -31,7 +32,7 @@ func (sh *share) expectListedNodes(s *settings.Share) {
 }
 
 // findMissingNodes returns the expected nodes that are not heard. peers lists the other members.
-func (sh *share) findMissingNodes(peers []verdict.Member, rejectedPeers []api.RejectedPeer) []verdict.MissingNode {
+func (sh *share) findMissingNodes(peers []verdict.Member, rejectedPeers []fault.RejectedPeer) []verdict.MissingNode {
 	var rejected []string
 	for _, p := range rejectedPeers {
 		rejected = append(rejected, p.SourceAddr)

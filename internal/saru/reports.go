@@ -119,11 +119,8 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status, s *verdi
 	needsPunctuality := !s.IsRouted || rs.startSettings.ElectsOwner()
 	readings := fault.Readings{
 		ReloadError: st.ReloadError, DivisionBlockedReason: st.Share.DivisionBlockedReason, MetricsListenError: st.MetricsListenError,
-		AddressConflicts: st.AddressConflicts, UnheardVoters: s.ListUnheardVoters(rs.listVoters()),
+		AddressConflicts: st.AddressConflicts, RejectedPeers: st.RejectedPeers, UnheardVoters: s.ListUnheardVoters(rs.listVoters()),
 		LacksRealtimePriority: needsPunctuality && !st.Engine.HasRealtimePriority, Filter: filter,
-	}
-	for _, p := range st.RejectedPeers {
-		readings.RejectedPeers = append(readings.RejectedPeers, p.Text())
 	}
 	faults, err := rs.engine.SetPolledFaults(ctx, readings.Faults())
 	if err != nil {

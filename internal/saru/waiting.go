@@ -17,6 +17,7 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/partition"
@@ -173,7 +174,7 @@ func (ws *waitingShare) status(context.Context) (*api.Status, error) {
 	}}
 	// Programs that read the JSON expect lists and objects here, not null.
 	st.AddressConflicts = []api.AddressConflict{}
-	st.RejectedPeers = []api.RejectedPeer{}
+	st.RejectedPeers = []fault.RejectedPeer{}
 	st.LANFaults = []string{}
 	st.Share.Services = []api.ServiceStatus{}
 	st.HitCountByLimit = map[string]uint64{}

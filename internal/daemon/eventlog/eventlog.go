@@ -46,6 +46,9 @@ type Event struct {
 	Nodes       []string `json:"nodes,omitempty"`
 	Effect      string   `json:"effect,omitempty"`
 	IsDegrading bool     `json:"degrades,omitempty"`
+	// About has the hosts or services that the fault of a KindProblem names. It is missing up to
+	// release 0.3.0.
+	About []string `json:"about,omitempty"`
 	// Text is the whole event as a sentence.
 	Text string `json:"text"`
 	// IsTrouble is set if the event is a failure or its consequence, and not a planned change.

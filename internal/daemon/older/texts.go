@@ -5,7 +5,10 @@ package older
 // Today's programs send typed fields, and a new fact gets a field instead of a line here.
 
 import (
+	"net"
+	"net/netip"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -22,8 +25,9 @@ var (
 	}
 	codeByStateReason = map[string]eventlog.Code{"leaving": eventlog.CodeStopped, "restarted": eventlog.CodeStarted}
 
-	weightPattern  = regexp.MustCompile(`^the weight of (.+) is (\d+)(?:, was \d+)?$`)
-	commandPattern = regexp.MustCompile(`^(\S+) was requested from "(.+)"$`)
+	weightPattern       = regexp.MustCompile(`^the weight of (.+) is (\d+)(?:, was \d+)?$`)
+	commandPattern      = regexp.MustCompile(`^(\S+) was requested from "(.+)"$`)
+	rejectedPeerPattern = regexp.MustCompile(`^(?:(\S+) at )?(\S+) `)
 )
 
 // CompleteEvent fills in the typed fields that an event from a director's log lacks.
@@ -54,8 +58,51 @@ func CompleteEvent(e *eventlog.Event, director string) {
 		}
 	case eventlog.KindForeignHost:
 		e.Subject, _, _ = strings.Cut(e.Text, " ")
+	case eventlog.KindProblem:
+		e.About = CompleteAbout(e.About, e.Fault, e.Effect, e.NewValue)
 	}
 }
+
+// CompleteAbout returns about, or else what fault.Fault.About would be for a problem with those texts.
+func CompleteAbout(about []string, kind, effect, cause string) []string {
+	if len(about) > 0 {
+		return about
+	}
+	switch kind {
+	case "foreign_director", "foreign_cluster", "services", "services_unanswered":
+		return slices.DeleteFunc(splitWords(effect+" "+cause), func(word string) bool { return !isAddr(word) })
+	case "syncd_peers":
+		return splitWords(strings.TrimPrefix(cause, "syncd does not hear the syncd of "))
+	case "peer_rejected":
+		if m := rejectedPeerPattern.FindStringSubmatch(cause); m != nil {
+			return strings.Fields(m[2] + " " + m[1])
+		}
+	case "address_conflict":
+		words := splitWords(cause)
+		if i := slices.IndexFunc(words, isMAC); i >= 0 {
+			// The first word is the Subject of that release's event about the host.
+			return slices.Compact([]string{words[i], words[0]})
+		}
+	}
+	return nil
+}
+
+func splitWords(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+func isAddr(word string) bool {
+	_, addrErr := netip.ParseAddr(word)
+	_, portErr := netip.ParseAddrPort(word)
+	return addrErr == nil || portErr == nil
+}
+
+func isMAC(word string) bool {
+	// An IPv6 address may look like a MAC of 8 bytes.
+	mac, err := net.ParseMAC(word)
+	return err == nil && len(mac) == 6
+}
+
+// FindWhoServes returns the rest of a verdict's summary, which begins with the worst problem's effect.
+func FindWhoServes(summary, effect string) string { return strings.TrimPrefix(summary, effect+"; ") }
 
 func completeMove(e *eventlog.Event) {
 	e.Subject, e.Weight = parseWeight(e.Reason)

@@ -82,10 +82,7 @@ func (st *Status) decideWithoutReports() *verdict.Verdict {
 func (st *Status) readReleasedStatus() fault.Readings {
 	r := fault.Readings{
 		ReloadError: st.ReloadError, DivisionBlockedReason: st.Share.DivisionBlockedReason, MetricsListenError: st.MetricsListenError,
-		AddressConflicts: st.AddressConflicts, LacksRealtimePriority: !st.Engine.HasRealtimePriority,
-	}
-	for _, p := range st.RejectedPeers {
-		r.RejectedPeers = append(r.RejectedPeers, p.Text())
+		AddressConflicts: st.AddressConflicts, RejectedPeers: st.RejectedPeers, LacksRealtimePriority: !st.Engine.HasRealtimePriority,
 	}
 	if len(st.Share.VIPs) > 0 {
 		r.Filter = &fault.FilterReading{Error: st.Filter.ReadError, IsIntact: st.Filter.IsIntact, HasLapsedLease: st.Share.OpenBuckets > 0 && st.Share.LeaseLeftMS == 0}

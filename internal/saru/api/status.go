@@ -39,7 +39,7 @@ type Status struct {
 	// AddressConflicts lists other hosts that claim a virtual address.
 	AddressConflicts []AddressConflict `json:"strangers"`
 	// RejectedPeers lists the senders whose heartbeats arrive and are rejected.
-	RejectedPeers []RejectedPeer `json:"foreigners"`
+	RejectedPeers []fault.RejectedPeer `json:"foreigners"`
 	// AddressConflictCount counts the ARP and neighbour messages in which other hosts claimed
 	// a virtual address.
 	AddressConflictCount uint64 `json:"stranger_claims"`
@@ -287,24 +287,6 @@ func countOpenBuckets(members []MemberStatus) (n int) {
 
 // An AddressConflict is a host that claims a virtual address.
 type AddressConflict = fault.AddressConflict
-
-// A RejectedPeer is a sender whose heartbeats are rejected.
-type RejectedPeer struct {
-	// SourceAddr is the sender's IP address, or its MAC if only Ethernet frames arrive.
-	SourceAddr           string  `json:"from"`
-	Name                 string  `json:"name,omitempty"`
-	RejectionReason      string  `json:"why"`
-	SecondsSinceLastSeen float64 `json:"ago_s"`
-}
-
-// Text names the sender, the reason for the rejection and the remedy.
-func (p *RejectedPeer) Text() string {
-	who := p.SourceAddr
-	if p.Name != "" {
-		who = p.Name + " at " + p.SourceAddr
-	}
-	return who + " " + p.RejectionReason
-}
 
 // A SetWeightRequest is the body of POST /weight.
 type SetWeightRequest struct {

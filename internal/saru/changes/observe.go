@@ -442,7 +442,7 @@ func (r *logReader) findStateCausedBy(e *Event, subject string, c cause) *observ
 // hasProblemAbout reports whether a fault soon names the foreign host of e.
 func (r *logReader) hasProblemAbout(e *Event) bool {
 	return slices.ContainsFunc(r.events, func(p *Event) bool {
-		return p.Kind == eventlog.KindProblem && isWithin(sameChange, e.Time, p.Time) && slices.Contains(strings.Fields(strings.ReplaceAll(p.NewValue, ",", " ")), e.Subject)
+		return p.Kind == eventlog.KindProblem && isWithin(sameChange, e.Time, p.Time) && slices.Contains(p.About, e.Subject)
 	})
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"saru/internal/base/limit"
-	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 )
 
 type rejectedSender struct {
-	api.RejectedPeer
+	fault.RejectedPeer
 	cameInEthernetFrame bool
 	lastSeenAt          time.Duration
 }
@@ -48,7 +48,7 @@ func newRejectedSenderList() rejectedSenderList {
 }
 
 // add records a sender, and returns it if it is new.
-func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name, why string) *api.RejectedPeer {
+func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name, why string) *fault.RejectedPeer {
 	l.entries = slices.DeleteFunc(l.entries, func(o rejectedSender) bool { return now-o.lastSeenAt > rejectedSenderLifetime })
 	for i := range l.entries {
 		if o := &l.entries[i]; o.SourceAddr == from && o.RejectionReason == why {
@@ -67,13 +67,13 @@ func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name, why 
 	if !frame {
 		l.entries = slices.DeleteFunc(l.entries, func(o rejectedSender) bool { return o.cameInEthernetFrame && o.RejectionReason == why })
 	}
-	l.entries = append(l.entries, rejectedSender{RejectedPeer: api.RejectedPeer{SourceAddr: from, Name: name, RejectionReason: why}, cameInEthernetFrame: frame, lastSeenAt: now})
+	l.entries = append(l.entries, rejectedSender{RejectedPeer: fault.RejectedPeer{SourceAddr: from, Name: name, RejectionReason: why}, cameInEthernetFrame: frame, lastSeenAt: now})
 	return &l.entries[len(l.entries)-1].RejectedPeer
 }
 
 // recent returns the senders of the last rejectedSenderLifetime.
-func (l *rejectedSenderList) recent(now time.Duration) []api.RejectedPeer {
-	out := []api.RejectedPeer{}
+func (l *rejectedSenderList) recent(now time.Duration) []fault.RejectedPeer {
+	out := []fault.RejectedPeer{}
 	for _, o := range l.entries {
 		o.SecondsSinceLastSeen = (now - o.lastSeenAt).Seconds()
 		if now-o.lastSeenAt <= rejectedSenderLifetime {

@@ -26,7 +26,7 @@ type AddressConflict struct {
 
 // Text describes the conflict and its remedy.
 func (c AddressConflict) Text() string {
-	cause, remedy := describeConflicts([]AddressConflict{c})
+	cause, remedy, _ := describeConflicts([]AddressConflict{c})
 	return cause + ": " + remedy
 }
 
@@ -44,10 +44,10 @@ func groupLastingConflicts(all []AddressConflict) (groups [][]AddressConflict) {
 	return groups
 }
 
-// describeConflicts words the conflicts of one host.
-func describeConflicts(ofHost []AddressConflict) (cause, remedy string) {
+// describeConflicts words the conflicts of one host. director is set if the host is one.
+func describeConflicts(ofHost []AddressConflict) (cause, remedy, director string) {
 	var addrs []string
-	var director, hostAddr string
+	var hostAddr string
 	for _, c := range ofHost {
 		addrs = append(addrs, c.Addr)
 		director = cmp.Or(director, c.Director)
@@ -56,7 +56,7 @@ func describeConflicts(ofHost []AddressConflict) (cause, remedy string) {
 	slices.Sort(addrs)
 	claimed, host := List(addrs, len(addrs)), ofHost[0].MAC
 	if director != "" {
-		return fmt.Sprintf("%s answers for %s with its own MAC %s", director, claimed, host), "remove the address from its interface"
+		return fmt.Sprintf("%s answers for %s with its own MAC %s", director, claimed, host), "remove the address from its interface", director
 	}
 	if hostAddr != "" {
 		host = hostAddr + " at " + host
@@ -64,7 +64,7 @@ func describeConflicts(ofHost []AddressConflict) (cause, remedy string) {
 	// The advice for IPv4 includes that for IPv6.
 	addr, _ := netip.ParseAddr(addrs[max(0, slices.IndexFunc(addrs, isIPv4))])
 	return fmt.Sprintf("%s claims %s but is not a director of this cluster", host, claimed),
-		AdviseRealServer(addr) + "; on any other host stop VRRP, or remove the address"
+		AdviseRealServer(addr) + "; on any other host stop VRRP, or remove the address", ""
 }
 
 func isIPv4(text string) bool {

@@ -32,6 +32,15 @@ type Fault struct {
 	Message string
 	// Remedy is what the operator can do about the fault. It may be empty.
 	Remedy string
+	// About repeats the hosts or services that the texts name, for the sources whose faults the
+	// verdict compares with others:
+	//
+	//	SourceAddressConflict                        the MAC, and then its director if it has one
+	//	SourceRejectedPeer                           the address, and then the name if it is known
+	//	SourceForeignDirector, SourceForeignCluster  the directors' IP addresses
+	//	SourceServices, SourceProbedServices         the services' addresses with their ports
+	//	SourceSyncdPeers                             the directors' names
+	About Names
 	// IsHiddenFromStatus keeps the fault out of Table.Warnings and Fitness.JoinDelayReason. It
 	// is for faults that the status shows in another field, or that do not affect clients.
 	// The verdict leaves such a fault out too, unless it has an Impact.

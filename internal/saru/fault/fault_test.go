@@ -208,12 +208,12 @@ func TestPolledFaultsReplaceOnlyEachOtherAndLeaveFitnessAlone(t *testing.T) {
 	table.Set(time.Now(), noServers)
 	before := table.Fitness()
 	table.ReplacePolled((&Readings{ReloadError: "bad key"}).Faults())
-	table.ReplacePolled((&Readings{RejectedPeers: []string{"b", "a"}, Filter: &FilterReading{}}).Faults())
+	table.ReplacePolled((&Readings{RejectedPeers: []RejectedPeer{{SourceAddr: "b", RejectionReason: "differs"}, {SourceAddr: "a", RejectionReason: "differs"}}, Filter: &FilterReading{}}).Faults())
 	var got []string
 	for _, f := range table.All() {
 		got = append(got, f.Source.String()+": "+f.Message)
 	}
-	want := []string{"peer_rejected: b", "peer_rejected: a", "ipvs: no servers", "filter: another program changed the packet filter"}
+	want := []string{"peer_rejected: b differs", "peer_rejected: a differs", "ipvs: no servers", "filter: another program changed the packet filter"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

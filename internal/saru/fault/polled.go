@@ -9,14 +9,31 @@ type Readings struct {
 	ReloadError, DivisionBlockedReason, MetricsListenError string
 
 	AddressConflicts []AddressConflict
-	// RejectedPeers describes each sender whose heartbeats are rejected.
-	RejectedPeers []string
+	RejectedPeers    []RejectedPeer
 	// UnheardVoters lists the names of cluster.voters that are not heard.
 	UnheardVoters         []string
 	LacksRealtimePriority bool
 	// Filter is nil unless the filter was read, which costs too much for every second. So only this
 	// director knows of its fault. The others learn of it when this director gives up its clients.
 	Filter *FilterReading
+}
+
+// A RejectedPeer is a sender whose heartbeats are rejected.
+type RejectedPeer struct {
+	// SourceAddr is the sender's IP address, or its MAC if only Ethernet frames arrive.
+	SourceAddr           string  `json:"from"`
+	Name                 string  `json:"name,omitempty"`
+	RejectionReason      string  `json:"why"`
+	SecondsSinceLastSeen float64 `json:"ago_s"`
+}
+
+// Text names the sender, the reason for the rejection and the remedy.
+func (p *RejectedPeer) Text() string {
+	who := p.SourceAddr
+	if p.Name != "" {
+		who = p.Name + " at " + p.SourceAddr
+	}
+	return who + " " + p.RejectionReason
 }
 
 // A FilterReading is what the kernel has said about the packet filter.
@@ -29,18 +46,18 @@ type FilterReading struct {
 
 // Faults returns the faults that r shows, for Table.ReplacePolled.
 func (r *Readings) Faults() (all []Fault) {
-	add := func(when bool, source Source, impact, message, remedy string) {
+	add := func(when bool, source Source, impact, message, remedy string, about ...string) {
 		if when {
-			all = append(all, Fault{Source: source, Impact: impact, Message: message, Remedy: remedy, IsHiddenFromStatus: true})
+			all = append(all, Fault{Source: source, Impact: impact, Message: message, Remedy: remedy, About: NewNames(about...), IsHiddenFromStatus: true})
 		}
 	}
 	add(r.ReloadError != "", SourceReload, "the old configuration stays in force", "the last reload was refused: "+r.ReloadError, "correct the file and run 'saru reload'")
 	for _, ofHost := range groupLastingConflicts(r.AddressConflicts) {
-		message, remedy := describeConflicts(ofHost)
-		add(true, SourceAddressConflict, "clients may go to the wrong host", message, remedy)
+		message, remedy, director := describeConflicts(ofHost)
+		add(true, SourceAddressConflict, "clients may go to the wrong host", message, remedy, ofHost[0].MAC, director)
 	}
-	for _, message := range r.RejectedPeers {
-		add(true, SourceRejectedPeer, "a node is kept out of the cluster", message, "")
+	for _, p := range r.RejectedPeers {
+		add(true, SourceRejectedPeer, "a node is kept out of the cluster", p.Text(), "", p.SourceAddr, p.Name)
 	}
 	add(r.DivisionBlockedReason != "", SourceDivision, "connections of one client may reach different directors", "the share keeps its old division: "+r.DivisionBlockedReason, "")
 	add(r.MetricsListenError != "", SourceMetrics, "metrics are not served yet", r.MetricsListenError, "free the port, or change control.metrics")

@@ -149,7 +149,7 @@ func (p *trackedProblem) kind() string { return cmp.Or(p.current.Kind, p.recorde
 // makeEvent returns the event for p's change, without the directors.
 func (p *trackedProblem) makeEvent() eventlog.Event {
 	e := eventlog.Event{
-		Time: p.changedAt.Round(0), Kind: eventlog.KindProblem, Fault: p.kind(), OldValue: p.recorded.Cause, NewValue: p.current.Cause,
+		Time: p.changedAt.Round(0), Kind: eventlog.KindProblem, Fault: p.kind(), OldValue: p.recorded.Cause, NewValue: p.current.Cause, About: p.current.About,
 		Effect: p.current.Effect, IsDegrading: p.current.IsDegrading || p.current.Cause == "" && p.recorded.IsDegrading, IsTrouble: p.current.Cause != "",
 	}
 	e.Text = "resolved: " + e.OldValue

@@ -10,17 +10,22 @@ import (
 // Describe returns a clause such as "10.9.0.2 and 10.9.0.3 run with another key". It names the
 // directors that have the first one's difference.
 func Describe(all []Director) string {
-	var addrs []string
-	for _, d := range all {
-		if d.Difference == all[0].Difference {
-			addrs = append(addrs, d.Addr.Addr().String())
-		}
-	}
+	addrs := listAddrs(all)
 	last := len(addrs) - 1
 	if last == 0 {
 		return fmt.Sprintf("%s runs with %v", addrs[0], all[0].Difference)
 	}
 	return fmt.Sprintf("%s and %s run with %v", strings.Join(addrs[:last], ", "), addrs[last], all[0].Difference)
+}
+
+// listAddrs returns the addresses of the directors that have the first one's difference.
+func listAddrs(all []Director) (addrs []string) {
+	for _, d := range all {
+		if d.Difference == all[0].Difference {
+			addrs = append(addrs, d.Addr.Addr().String())
+		}
+	}
+	return addrs
 }
 
 // remedy tells how to remove a difference between two machines.
@@ -38,7 +43,7 @@ func remedy(d Difference, keyFile, from, to string) string {
 // startFault returns the fault of a director that may not join because of the directors in all.
 func startFault(d decision, all []Director, keyFile string) fault.Fault {
 	f := fault.Fault{
-		Source: fault.SourceForeignCluster, JoinRule: fault.JoinNever,
+		Source: fault.SourceForeignCluster, JoinRule: fault.JoinNever, About: fault.NewNames(listAddrs(all)...),
 		Impact:  "redundancy is reduced",
 		Message: "stays out: " + Describe(all) + ", and that cluster serves the virtual addresses",
 		Remedy:  remedy(all[0].Difference, keyFile, all[0].Addr.Addr().String(), "this director"),
@@ -55,7 +60,7 @@ func startFault(d decision, all []Director, keyFile string) fault.Fault {
 // memberFault returns the fault of a director that has joined, while the directors in all run.
 func memberFault(all []Director, keyFile string) fault.Fault {
 	return fault.Fault{
-		Source:  fault.SourceForeignDirector,
+		Source: fault.SourceForeignDirector, About: fault.NewNames(listAddrs(all)...),
 		Impact:  "a configured director takes no part in a failover",
 		Message: Describe(all),
 		Remedy:  remedy(all[0].Difference, keyFile, "this director", all[0].Addr.Addr().String()),
@@ -70,7 +75,7 @@ func twoClustersFault(all []Director, keyFile string) fault.Fault {
 		cause, difference = Describe(all), all[0].Difference
 	}
 	return fault.Fault{
-		Source: fault.SourceForeignDirector, FailsClients: true,
+		Source: fault.SourceForeignDirector, FailsClients: true, About: fault.NewNames(listAddrs(all)...),
 		Impact:  "two clusters accept the same clients, whose connections fail",
 		Message: cause + ", and that cluster serves the virtual addresses too",
 		Remedy:  "stop saru on one side; then " + remedy(difference, keyFile, "the other side", "that side"),

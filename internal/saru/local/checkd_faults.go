@@ -30,6 +30,7 @@ func findKernelError(s *checkdapi.Summary) (f finding) {
 func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	const seeStatus = "'checkd status' shows why"
 	list := func(s checkdapi.Sample) string { return fault.List(s.Names, s.Count) }
+	addrs := func(s checkdapi.Sample) fault.Names { return fault.ListServiceAddrs(s.Names, s.Count) }
 	servers := func(s checkdapi.Sample, one, many string) string {
 		if s.Count == 1 {
 			return "real server " + list(s) + " " + one
@@ -43,15 +44,15 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	}
 
 	add(s.FailedServices.Count > 0, 0, fault.Fault{
-		Source: fault.SourceServices, Subject: "failed", FailsClients: true,
+		Source: fault.SourceServices, Subject: "failed", FailsClients: true, About: addrs(s.FailedServices),
 		Impact: "clients of " + list(s.FailedServices) + " get no answer", Message: "no real server accepts connections", Remedy: seeStatus,
 	})
 	add(s.SuspectServices.Count > 0, 0, fault.Fault{
-		Source: fault.SourceServices, Subject: "suspect",
+		Source: fault.SourceServices, Subject: "suspect", About: addrs(s.SuspectServices),
 		Impact: "clients of " + list(s.SuspectServices) + " may get no answer", Message: "all real servers fail their checks, but stay in use", Remedy: seeStatus,
 	})
 	add(s.FallbackServices.Count > 0, 0, fault.Fault{
-		Source: fault.SourceServices, Subject: "fallback",
+		Source: fault.SourceServices, Subject: "fallback", About: addrs(s.FallbackServices),
 		Impact: "clients of " + list(s.FallbackServices) + " get the fallback server", Message: "too few real servers are up", Remedy: seeStatus,
 	})
 

@@ -78,8 +78,8 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 		}
 		lacked = append(lacked, selectServices(p.OnlyThere, ipvsAddrs)...)
 	}
-	warn := func(source fault.Source, message, remedy string) {
-		all = append(all, finding{fault.Fault{Source: source, Impact: losesConnections, Message: message, Remedy: remedy}, peerFaultDelay})
+	warn := func(source fault.Source, message, remedy string, about ...string) {
+		all = append(all, finding{fault.Fault{Source: source, Impact: losesConnections, Message: message, Remedy: remedy, About: fault.NewNames(about...)}, peerFaultDelay})
 	}
 	switch {
 	case !st.Synced:
@@ -93,14 +93,14 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 			who = fault.List(silent, len(silent))
 		}
 		warn(fault.SourceSyncdPeers, "syncd does not hear the syncd of "+who,
-			"start it, or check the firewall, the key and the directors that 'syncd check' lists; "+seeFirewallRules+" for its port")
+			"start it, or check the firewall, the key and the directors that 'syncd check' lists; "+seeFirewallRules+" for its port", fault.SelectListed(silent, len(silent))...)
 	}
 	// A stale table may still have services that the operator has removed.
 	slices.Sort(lacked)
 	if len(lacked) > 0 && !others.MayHaveStaleTables {
 		lacked = slices.Compact(lacked)
 		all = append(all, finding{Fault: fault.Fault{
-			Source: fault.SourceServices, Subject: "lacked", Effect: fault.EffectDegrade, FailsClients: true,
+			Source: fault.SourceServices, Subject: "lacked", Effect: fault.EffectDegrade, FailsClients: true, About: fault.ListServiceAddrs(lacked, len(lacked)),
 			Impact:  "its clients of " + fault.List(lacked, len(lacked)) + " get no answer",
 			Message: "IPVS lacks services that another director has", Remedy: "configure the same services on all directors",
 		}})

@@ -117,7 +117,15 @@ func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS b
 	if len(addrs) == 0 {
 		return f
 	}
-	names := nameServices(addrs)
+	var listed []string
+	for _, a := range addrs[:min(len(addrs), maxNamedServices)] {
+		listed = append(listed, a.String())
+	}
+	f.About = fault.NewNames(listed...)
+	names := strings.Join(listed, ", ")
+	if len(addrs) > maxNamedServices {
+		names += " and more"
+	}
 	switch state {
 	case serviceIdle:
 		f.Impact, f.Message = "some ports have no server", "nothing answers at "+names
@@ -137,17 +145,6 @@ func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS b
 		}
 	}
 	return f
-}
-
-func nameServices(addrs []netip.AddrPort) string {
-	var names []string
-	for _, a := range addrs[:min(len(addrs), maxNamedServices)] {
-		names = append(names, a.String())
-	}
-	if len(addrs) > maxNamedServices {
-		return strings.Join(names, ", ") + " and more"
-	}
-	return strings.Join(names, ", ")
 }
 
 // reportServiceFaults reports the services that fail while no director does. Every director reports

@@ -102,6 +102,7 @@ func emptyServicesFault(names []string, count int, hasCheckd bool) fault.Fault {
 		return f
 	}
 	f.FailsClients = true
+	f.About = fault.ListServiceAddrs(names, count)
 	f.Impact = "clients of " + fault.List(names, count) + " get no answer"
 	f.Message = "no real server is up"
 	f.Remedy = "check the real servers, and the program that fills IPVS"

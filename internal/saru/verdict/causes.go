@@ -1,9 +1,7 @@
 package verdict
 
 import (
-	"net/netip"
 	"slices"
-	"strings"
 
 	"saru/internal/saru/fault"
 )
@@ -22,11 +20,11 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 	isForeign := cause.hasSource(fault.SourceForeignDirector, fault.SourceForeignCluster)
 	switch p.Kind {
 	case KindDirectorMissing:
-		return isForeign && slices.ContainsFunc(missing, func(n MissingNode) bool { return n.Label() == p.Directors[0] && cause.namesAddrsOf(n.Addr) })
+		return isForeign && slices.ContainsFunc(missing, func(n MissingNode) bool { return n.Label() == p.Directors[0] && cause.isAbout(n.Addr) })
 	case fault.SourceRejectedPeer.String():
-		return isForeign && cause.namesAddrsOf(p.Cause)
+		return isForeign && len(p.About) > 0 && cause.isAbout(p.About[0])
 	case fault.SourceProbedServices.String():
-		return cause.hasSource(fault.SourceServices) && cause.namesAddrsOf(p.Cause)
+		return cause.hasSource(fault.SourceServices) && cause.isAbout(p.About...)
 	case KindClientsUnanswered:
 		// A problem that fails clients stays, because the summary begins with its effect.
 		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)
@@ -42,22 +40,8 @@ func (p *Problem) hasSource(sources ...fault.Source) bool {
 
 func (p *Problem) hasDirectorsOf(o *Problem) bool { return containsAll(p.Directors, o.Directors) }
 
-// namesAddrsOf reports whether text has addresses, and p's effect and cause name them all.
-func (p *Problem) namesAddrsOf(text string) bool {
-	addrs := listAddrsIn(text)
-	return len(addrs) > 0 && containsAll(listAddrsIn(p.Effect+" "+p.Cause), addrs)
-}
-
-// listAddrsIn returns the words of text that are IP addresses, with or without a port.
-func listAddrsIn(text string) []string {
-	return slices.DeleteFunc(splitWords(text), func(word string) bool {
-		_, addrErr := netip.ParseAddr(word)
-		_, portErr := netip.ParseAddrPort(word)
-		return addrErr != nil && portErr != nil
-	})
-}
-
-func splitWords(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+// isAbout reports whether there are names, and p is about them all.
+func (p *Problem) isAbout(names ...string) bool { return len(names) > 0 && containsAll(p.About, names) }
 
 func containsAll(list, wanted []string) bool {
 	return !slices.ContainsFunc(wanted, func(s string) bool { return !slices.Contains(list, s) })

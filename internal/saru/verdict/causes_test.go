@@ -3,6 +3,7 @@ package verdict
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"saru/internal/saru/fault"
@@ -20,16 +21,16 @@ func TestConsequencesOfListedProblemAreLeftOut(t *testing.T) {
 		return func(s *Share) {
 			for _, m := range s.Members {
 				m.Report.Missing = []MissingNode{{Addr: missingAddr, State: NodeNeverHeard}}
-				m.Report.Problems = []Problem{{Kind: fault.SourceRejectedPeer.String(), Level: Degraded, Cause: missingAddr + " has another key"}}
-				m.Report.AddFaults([]fault.Fault{{Source: fault.SourceForeignDirector, Message: "10.9.0.50, 10.9.0.51 and 10.9.0.52 run with another key"}})
+				m.Report.Problems = []Problem{{Kind: fault.SourceRejectedPeer.String(), Level: Degraded, Cause: missingAddr + " has another key", About: []string{missingAddr}}}
+				m.Report.AddFaults([]fault.Fault{{Source: fault.SourceForeignDirector, Message: "10.9.0.50, 10.9.0.51 and 10.9.0.52 run with another key", About: fault.NewNames("10.9.0.50", "10.9.0.51", "10.9.0.52")}})
 			}
 		}
 	}
 	deadService := func(probed string, isCertain bool) func(*Share) {
 		return func(s *Share) {
 			s.Members[0].Report.AddFaults([]fault.Fault{
-				{Source: fault.SourceServices, FailsClients: isCertain, Impact: "clients of tcp [2001:db8::1]:80 get no answer", Message: "no real server is up"},
-				{Source: fault.SourceProbedServices, FailsClients: true, Message: "connections to " + probed + " are accepted through no director"},
+				{Source: fault.SourceServices, FailsClients: isCertain, Impact: "clients of tcp [2001:db8::1]:80 get no answer", Message: "no real server is up", About: fault.ListServiceAddrs([]string{"tcp [2001:db8::1]:80"}, 1)},
+				{Source: fault.SourceProbedServices, FailsClients: true, Message: "connections to " + probed + " are accepted through no director", About: fault.NewNames(strings.Split(probed, ", ")...)},
 			})
 		}
 	}
@@ -63,7 +64,27 @@ func TestConsequencesOfListedProblemAreLeftOut(t *testing.T) {
 		if v := Decide(s); !slices.Equal(listKinds(v), c.want) {
 			t.Errorf("%s: %v, want %v: %s", name, listKinds(v), c.want, v.Reason())
 		}
+		if v := Decide(withReleasedReports(t, s)); !slices.Equal(listKinds(v), c.want) {
+			t.Errorf("%s, in release 0.3.0: %v, want %v: %s", name, listKinds(v), c.want, v.Reason())
+		}
 	}
+}
+
+// withReleasedReports replaces the reports of s by those that arrive from release 0.3.0.
+func withReleasedReports(t *testing.T, s *Share) *Share {
+	t.Helper()
+	for _, m := range s.Members {
+		for i := range m.Report.Problems {
+			m.Report.Problems[i].About = nil
+		}
+		encoded, _ := m.Report.Encode()
+		parsed, err := ParseReport(encoded)
+		if err != nil {
+			t.Fatal(err)
+		}
+		*m.Report = *parsed
+	}
+	return s
 }
 
 func TestSameCauseInDifferentServicesIsNotMerged(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 const (
 	effectNoClientServed = "clients get nothing"
 	// These two end a summary if probes have shown that clients are answered.
-	answersThroughOwner = "; clients are answered"
-	answersThroughEach  = "; clients are answered through each"
-	noPacketsArrive     = "; no client's packets arrive"
+	answersThroughOwner = "clients are answered"
+	answersThroughEach  = "clients are answered through each"
+	noPacketsArrive     = "no client's packets arrive"
 )
 
 // findClientProblems returns the problems that heartbeats and probes show: clients that no
@@ -166,11 +166,12 @@ func (s *Share) countDirectors(missing []MissingNode) (serving, expected int) {
 	return len(s.listServingMembers()), expected
 }
 
-// describeWhoServes returns the part of the summary that scripts wait for.
-func (s *Share) describeWhoServes(v *Verdict) string {
+// describeWhoServes returns the part of the summary that scripts wait for, and the owner if it
+// names one.
+func (s *Share) describeWhoServes(v *Verdict) (text, owner string) {
 	serving := s.listServingMembers()
 	if !s.HasSingleOwner || len(serving) != 1 || serving[0].State == stateForeign {
-		return fmt.Sprintf("%d of %d directors serve", v.ServingDirectors, v.ExpectedDirectors)
+		return fmt.Sprintf("%d of %d directors serve", v.ServingDirectors, v.ExpectedDirectors), ""
 	}
 	var standbys []string
 	for _, m := range s.sortMembersByName() {
@@ -187,7 +188,7 @@ func (s *Share) describeWhoServes(v *Verdict) string {
 	if len(standbys) == 0 {
 		standbys = []string{"-"}
 	}
-	return fmt.Sprintf("%s has share %d; standby: %s", serving[0].Name, s.ID, strings.Join(standbys, ", "))
+	return fmt.Sprintf("%s has share %d; standby: %s", serving[0].Name, s.ID, strings.Join(standbys, ", ")), serving[0].Name
 }
 
 // describeAnswers returns the summary's end if probes are answered through all that serve. In mode
@@ -205,24 +206,21 @@ func (s *Share) describeAnswers() string {
 	return answersThroughEach
 }
 
-// setProblems sets the problems, and the level and the summary that follow from them.
-func (v *Verdict) setProblems(all []Problem, whoServes, answers string) {
+// setProblems sets the problems, and the level and the summary that follow from them. WhoServes and
+// Answers must be set. otherOwners ends the summary unless clients get nothing.
+func (v *Verdict) setProblems(all []Problem, otherOwners string) {
 	v.Problems = append([]Problem{}, all...)
 	sortWorstFirst(v.Problems)
 	if len(all) > 0 {
 		v.Level = v.Problems[0].Level
 	}
-	v.Summary = whoServes + answers
-	if v.Level == NotServed {
-		v.Summary = v.Problems[0].effectInShare() + "; " + whoServes
+	switch {
+	case v.Level == NotServed:
+		v.Summary = v.Problems[0].effectInShare() + "; " + v.WhoServes
+		v.Answers = ""
+	case v.Answers == "":
+		v.Summary = v.WhoServes + otherOwners
+	default:
+		v.Summary = v.WhoServes + "; " + v.Answers + otherOwners
 	}
-}
-
-// splitSummary returns the two parts that setProblems was given.
-func (v *Verdict) splitSummary() (whoServes, answers string) {
-	if v.Level == NotServed && len(v.Problems) > 0 {
-		return strings.TrimPrefix(v.Summary, v.Problems[0].effectInShare()+"; "), ""
-	}
-	whoServes, _, _ = strings.Cut(strings.TrimSuffix(v.Summary, noPacketsArrive), answersThroughOwner)
-	return whoServes, v.Summary[len(whoServes):]
 }

@@ -24,7 +24,7 @@ func (s *Share) isExplainedByDaemons(m *Member, p Problem) bool {
 		hasNoSyncd := func(o *Member) bool { return o.hasFault(fault.SourceSyncd) || lacks(o, "syncd") }
 		// Nothing else explains the silence of a syncd that works.
 		isUnheardButWorks := func(o *Member) bool {
-			return o.Report != nil && !hasNoSyncd(o) && slices.Contains(splitWords(p.Cause), o.Name)
+			return o.Report != nil && !hasNoSyncd(o) && p.isAbout(o.Name)
 		}
 		hasOtherCause := isBindAddrLost || hasOther(hasNoSyncd) || len(s.listMissingNodes()) > 0
 		return hasOtherCause && !hasOther(isUnheardButWorks)

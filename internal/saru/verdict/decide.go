@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -121,7 +120,9 @@ func Decide(s *Share) *Verdict {
 	}
 	all = mergeAcrossDirectors(describeEachHostAlike(s.foldSpreadingChange(all)))
 	markForeignNodes(v.Missing, all)
-	v.setProblems(dropConsequences(all, v.Missing), s.describeWhoServes(v), s.describeAnswers())
+	v.WhoServes, v.Owner = s.describeWhoServes(v)
+	v.Answers = s.describeAnswers()
+	v.setProblems(dropConsequences(all, v.Missing), "")
 	return v
 }
 
@@ -146,7 +147,10 @@ func Combine(shares []ShareVerdict) *Verdict {
 	if len(shares) == 1 {
 		return first
 	}
-	v := &Verdict{ServingDirectors: first.ServingDirectors, ExpectedDirectors: first.ExpectedDirectors, Missing: []MissingNode{}}
+	v := &Verdict{
+		WhoServes: first.WhoServes, Answers: first.Answers, Owner: first.Owner,
+		ServingDirectors: first.ServingDirectors, ExpectedDirectors: first.ExpectedDirectors, Missing: []MissingNode{},
+	}
 	var all []Problem
 	for i, s := range shares {
 		for _, p := range s.Problems {
@@ -160,29 +164,25 @@ func Combine(shares []ShareVerdict) *Verdict {
 		for _, n := range s.Missing {
 			v.Missing = addMissingNode(v.Missing, n)
 		}
+		if s.Answers == "" {
+			v.Answers = ""
+		}
 	}
-	whoServes, answers := first.splitSummary()
-	if slices.ContainsFunc(shares, func(o ShareVerdict) bool { _, other := o.splitSummary(); return other == "" }) {
-		answers = ""
-	}
-	v.setProblems(all, whoServes, answers+describeOtherOwners(shares))
+	v.setProblems(all, describeOtherOwners(shares))
 	return v
 }
 
 // describeOtherOwners returns the summary's end, which names the shares in mode single whose owner
 // is not that of the first share.
 func describeOtherOwners(shares []ShareVerdict) (text string) {
-	firstOwner := ""
-	for i, s := range shares {
-		whoServes, _ := s.splitSummary()
-		switch owner, _, hasOwner := strings.Cut(whoServes, " has share "); {
-		case i == 0 && !hasOwner:
-			// Such a summary calls nobody a standby.
-			return ""
-		case i == 0:
-			firstOwner = owner
-		case hasOwner && owner != firstOwner:
-			text += fmt.Sprintf("; %s has share %d", owner, s.ID)
+	firstOwner := shares[0].Owner
+	if firstOwner == "" {
+		// Such a summary calls nobody a standby.
+		return ""
+	}
+	for _, s := range shares {
+		if s.Owner != "" && s.Owner != firstOwner {
+			text += fmt.Sprintf("; %s has share %d", s.Owner, s.ID)
 		}
 	}
 	return text
@@ -205,6 +205,7 @@ func mergeAcrossDirectors(all []Problem) (merged []Problem) {
 		m.Directors = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Directors, p.Directors))))
 		if p.Level > m.Level {
 			m.Level, m.Effect = p.Level, p.Effect
+			m.About = p.About
 		}
 		if m.Since.IsZero() || !p.Since.IsZero() && p.Since.Before(m.Since) {
 			m.Since = p.Since

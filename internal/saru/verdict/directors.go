@@ -148,6 +148,10 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 			continue
 		case p.Level == NotServed && (!m.hasClients() || isOutdated):
 			p.Level, p.Effect = Degraded, effectLessRedundancy
+			if p.hasSource(fault.SourceServices) {
+				// Only the effect named the services, so the problem no longer stands for others that do.
+				p.About = nil
+			}
 		}
 		all = append(all, p)
 	}

@@ -2,7 +2,6 @@ package verdict
 
 import (
 	"cmp"
-	"net"
 	"slices"
 
 	"saru/internal/saru/fault"
@@ -21,6 +20,7 @@ func describeEachHostAlike(all []Problem) []Problem {
 	for i := range all {
 		if fullest, has := fullestByMAC[all[i].findClaimingMAC()]; has {
 			all[i].Cause, all[i].Remedy = fullest.Cause, fullest.Remedy
+			all[i].About = fullest.About
 		}
 	}
 	return all
@@ -28,13 +28,8 @@ func describeEachHostAlike(all []Problem) []Problem {
 
 // findClaimingMAC returns the MAC that an address conflict names, or "".
 func (p *Problem) findClaimingMAC() string {
-	if p.hasSource(fault.SourceAddressConflict) {
-		for _, word := range splitWords(p.Cause) {
-			// An IPv6 address may look like a MAC of 8 bytes.
-			if mac, err := net.ParseMAC(word); err == nil && len(mac) == 6 {
-				return word
-			}
-		}
+	if p.hasSource(fault.SourceAddressConflict) && len(p.About) > 0 {
+		return p.About[0]
 	}
 	return ""
 }
@@ -44,7 +39,7 @@ func (p *Problem) findClaimingMAC() string {
 func markForeignNodes(missing []MissingNode, all []Problem) {
 	for i := range missing {
 		if slices.ContainsFunc(all, func(p Problem) bool {
-			return p.hasSource(fault.SourceForeignDirector, fault.SourceForeignCluster) && p.namesAddrsOf(missing[i].Addr)
+			return p.hasSource(fault.SourceForeignDirector, fault.SourceForeignCluster) && p.isAbout(missing[i].Addr)
 		}) {
 			missing[i].State = NodeRejected
 		}

@@ -16,7 +16,7 @@ func TestHostThatClaimsAddressesIsOneProblem(t *testing.T) {
 			s.Members[i].Report.Problems = append(s.Members[i].Report.Problems, Problem{Kind: fault.SourceAddressConflict.String(), Level: Degraded, Cause: cause})
 		}
 	}
-	if v := Decide(s); len(v.Problems) != 2 || v.Problems[0].LocatedCause() != "d1, d2, d3: "+fullest {
+	if v := Decide(withReleasedReports(t, s)); len(v.Problems) != 2 || v.Problems[0].LocatedCause() != "d1, d2, d3: "+fullest {
 		t.Error(v.Reason())
 	}
 }
@@ -25,7 +25,7 @@ func TestDirectorThatRunsWithAnotherKeyIsNotCalledStopped(t *testing.T) {
 	s := healthyShare()
 	handOver(s, 2)
 	lose(s, 2)
-	s.Members[0].Report.AddFaults([]fault.Fault{{Source: fault.SourceForeignDirector, Message: "10.9.0.4 runs with another key"}})
+	s.Members[0].Report.AddFaults([]fault.Fault{{Source: fault.SourceForeignDirector, Message: "10.9.0.4 runs with another key", About: fault.NewNames("10.9.0.4")}})
 	if v := Decide(s); len(v.Missing) != 1 || v.Missing[0].State != NodeRejected || len(v.Problems) != 1 {
 		t.Errorf("%+v: %s", v.Missing, v.Reason())
 	}
@@ -43,7 +43,7 @@ func TestTroubleOfOneDirectorDoesNotExplainSilenceOfAnother(t *testing.T) {
 			s := healthyShare()
 			change(s)
 			s.Members[1].Report.AddFaults([]fault.Fault{{Source: fault.SourceSyncdPeers, Message: "syncd does not hear the syncd of " + silent}})
-			if reason := Decide(s).Reason(); strings.Contains(reason, "does not hear") != isShown {
+			if reason := Decide(withReleasedReports(t, s)).Reason(); strings.Contains(reason, "does not hear") != isShown {
 				t.Errorf("%s, and d2 does not hear %s: %s", name, silent, reason)
 			}
 		}

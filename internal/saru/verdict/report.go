@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/internal/base/printable"
+	"saru/internal/daemon/older"
 	"saru/internal/saru/fault"
 )
 
@@ -18,7 +19,7 @@ import (
 const (
 	maxReportBytes      = 512 << 10
 	maxProblemsInReport = 32
-	// maxEntriesInReport bounds the missing nodes, the settings and the daemons, each.
+	// maxEntriesInReport bounds the missing nodes, the settings, the daemons and each About.
 	maxEntriesInReport = 64
 	maxClientsInReport = 1 << 16
 	maxTextBytes       = 800
@@ -56,7 +57,7 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 		}
 		p := Problem{
 			Kind: f.Source.String(), Level: Degraded, Effect: cmp.Or(f.Impact, describeEffect(f)), Cause: f.Message, Remedy: f.Remedy,
-			IsDegrading: f.Effect == fault.EffectDegrade, Since: f.BeganAt.Round(time.Second),
+			About: f.About.Slice(), IsDegrading: f.Effect == fault.EffectDegrade, Since: f.BeganAt.Round(time.Second),
 		}
 		if f.FailsClients {
 			p.Level = NotServed
@@ -129,6 +130,9 @@ func ParseReport(encoded []byte) (*Report, error) {
 	if err := json.Unmarshal(encoded, &r); err != nil {
 		return nil, fmt.Errorf("the report is malformed: %w", err)
 	}
+	for i, p := range r.Problems {
+		r.Problems[i].About = older.CompleteAbout(p.About, p.Kind, p.Effect, p.Cause)
+	}
 	r.Normalize()
 	return &r, nil
 }
@@ -146,6 +150,7 @@ func (r *Report) Normalize() {
 		p.Effect = limitText(p.Effect, maxTextBytes)
 		p.Cause = limitText(p.Cause, maxTextBytes)
 		p.Remedy = limitText(p.Remedy, maxTextBytes)
+		p.About = limitNames(p.About)
 	}
 	sortWorstFirst(r.Problems)
 	if more := len(r.Problems) - maxProblemsInReport; more > 0 {
@@ -162,7 +167,7 @@ func (r *Report) Normalize() {
 	}
 	r.Missing = limitList(r.Missing)
 	r.Settings = limitList(r.Settings)
-	r.Daemons = limitList(r.Daemons)
+	r.Daemons = limitNames(r.Daemons)
 	r.DefaultRoutes = limitList(r.DefaultRoutes)
 	for i := range r.Missing {
 		n := &r.Missing[i]
@@ -176,9 +181,14 @@ func (r *Report) Normalize() {
 		s.Value = limitText(s.Value, maxShownValueBytes)
 		s.Digest = limitText(s.Digest, maxNameBytes)
 	}
-	for i, name := range r.Daemons {
-		r.Daemons[i] = limitText(name, maxNameBytes)
+}
+
+func limitNames(names []string) []string {
+	names = limitList(names)
+	for i, name := range names {
+		names[i] = limitText(name, maxNameBytes)
 	}
+	return names
 }
 
 func limitList[T any](list []T) []T { return list[:min(len(list), maxEntriesInReport)] }

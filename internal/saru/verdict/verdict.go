@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"saru/internal/daemon/older"
 )
 
 // A Level rates how well clients are served. Its number is the exit status of 'saru health',
@@ -40,6 +42,12 @@ type Verdict struct {
 	// Summary describes in a few words who serves, as in "2 of 3 directors serve". If clients
 	// get nothing, it begins with that.
 	Summary string `json:"summary"`
+	// WhoServes and Answers are the clauses of Summary that say who serves, and whether clients are
+	// answered. Owner is set if WhoServes names the one director that has the share. All three are
+	// missing up to release 0.3.0.
+	WhoServes string `json:"who_serves,omitempty"`
+	Answers   string `json:"answers,omitempty"`
+	Owner     string `json:"owner,omitempty"`
 	// ServingDirectors counts the directors that have clients of the first share.
 	// ExpectedDirectors also counts those that stand by or are missing.
 	ServingDirectors  int `json:"serving"`
@@ -71,8 +79,8 @@ func (v *Verdict) Reason() string {
 	parts := []string{v.Summary}
 	for i := range v.Problems[:min(len(v.Problems), maxProblemsInLine)] {
 		p := &v.Problems[i]
-		if rest, repeats := strings.CutPrefix(v.Summary, p.effectInShare()+"; "); i == 0 && repeats {
-			parts = []string{p.Text(), rest}
+		if i == 0 && v.Level == NotServed {
+			parts = []string{p.Text(), cmp.Or(v.WhoServes, older.FindWhoServes(v.Summary, p.effectInShare()))}
 		} else {
 			parts = append(parts, p.Text())
 		}
@@ -101,6 +109,8 @@ type Problem struct {
 	Cause string `json:"cause"`
 	// Remedy is what the operator can do. It may be empty.
 	Remedy string `json:"remedy,omitempty"`
+	// About is the fault's About. For release 0.3.0, ParseReport fills it in.
+	About []string `json:"about,omitempty"`
 	// IsDegrading means that the problem is a fault for which its director gives its clients away.
 	IsDegrading bool `json:"degrades,omitempty"`
 	// Since is when the problem began, if that is known.
