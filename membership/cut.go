@@ -21,8 +21,9 @@ func (h *Heartbeat) hasGivenWay() bool {
 	return h.Flags&FlagCut != 0 && h.moreFlags&moreFlagPoorLink != 0
 }
 
-// hasGivenWay reports whether p, which may be nil, has given way.
-func (p *peer) hasGivenWay() bool { return p != nil && p.heartbeat.hasGivenWay() }
+// hasGivenWay reports whether p, which may be nil, is heard and has given way. An unheard peer may
+// have recovered or restarted since its last heartbeat.
+func (p *peer) hasGivenWay() bool { return p != nil && p.isHeard && p.heartbeat.hasGivenWay() }
 
 // hearsAllDirectors reports whether this node has two-way contact with every director that it
 // or a peer hears, except those that have given way.

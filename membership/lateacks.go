@@ -124,7 +124,7 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 // That holds only if the peer cannot take this node for one that has given way, by an old heartbeat.
 func (c *Core) canGainWithoutAck(p *peer) bool {
 	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval && !c.hasBug(bugBothTakeOtherForGivenWay)
-	return p.hasGivenWay() && p.isHeard && !hasGivenWayLately && c.isLeavingBucketsAlone(p)
+	return p.hasGivenWay() && !hasGivenWayLately && c.isLeavingBucketsAlone(p)
 }
 
 // canGainLate reports whether p knows of its poor link, is still the best director for some buckets,
