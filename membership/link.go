@@ -54,6 +54,8 @@ type linkState struct {
 	answeredRequestAt time.Duration
 	// lastReplyAt is when the last reply arrived, however late it was.
 	lastReplyAt time.Duration
+	// lastArrivalAt is when a reply or any message of another node last arrived.
+	lastArrivalAt time.Duration
 
 	// hostsAnswer is set while some host is known to answer, so that its silence means something.
 	hostsAnswer bool
@@ -84,7 +86,7 @@ type linkState struct {
 }
 
 func newLinkState() linkState {
-	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo}
+	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo}
 }
 
 // checksLink reports whether the rules H10 and H11 apply. Quorum majority needs neither.
@@ -317,9 +319,10 @@ func (c *Core) hostsShowPeerDeaf(p *peer) bool {
 }
 
 // hasHeardHostSince reports whether a host has answered since p's heartbeat became overdue.
-func (c *Core) hasHeardHostSince(p *peer) bool {
-	return c.link.lastReplyAt > p.lastHeardAt+c.cfg.Interval*3/2
-}
+func (c *Core) hasHeardHostSince(p *peer) bool { return c.link.lastReplyAt > c.heartbeatOverdueAt(p) }
+
+// heartbeatOverdueAt returns when the next heartbeat of p should have arrived at the latest.
+func (c *Core) heartbeatOverdueAt(p *peer) time.Duration { return p.lastHeardAt + c.cfg.Interval*3/2 }
 
 // mayBeOwnFault reports whether this node's own link may be the cause of p's silence, and will
 // still count as such after the time ahead. p does not count as dead meanwhile.
@@ -374,8 +377,9 @@ func (c *Core) detectSilentLink(p *peer) {
 			timeout = max(timeout, c.silenceTimeout(q))
 		}
 	}
-	if c.hasHeardHostSince(p) {
-		silence = min(silence, c.now-l.lastReplyAt)
+	// Besides the hosts, a director that has stepped aside may answer, although it is no member.
+	if l.lastArrivalAt > c.heartbeatOverdueAt(p) {
+		silence = min(silence, c.now-l.lastArrivalAt)
 	}
 	if silence <= timeout || l.askedAt < p.lastHeardAt {
 		return
@@ -399,6 +403,7 @@ func (c *Core) hasOfferedBuckets(p *peer) bool {
 // endDeafness is called whenever something arrives. The peers of a node that was deaf get their
 // whole time to be heard again.
 func (c *Core) endDeafness() {
+	c.link.lastArrivalAt = c.now
 	c.link.hearsNothing = false
 	if !c.link.isDeaf {
 		return

@@ -219,7 +219,10 @@ var regressionSeeds = map[string][]uint64{
 	// The final check ran in the middle of a move.
 	"sixteen": {78},
 	// A director is deaf during a second fault.
-	"lasting": {94, 275, 299},
+	// In 759 a director went by the last heartbeat of an unheard peer, which had given way.
+	"lasting": {94, 275, 299, 759},
+	// The same as 759, after the peer has restarted.
+	"tlasting": {871},
 	// A director is deaf during a second fault, and the leases differ.
 	// In 21 and 47 the link's rules went by the shortest lease.
 	"lleases": {21, 47, 235, 917},
@@ -235,12 +238,14 @@ var regressionSeeds = map[string][]uint64{
 	// A newcomer sends its first heartbeats while the whole share moves.
 	"splanned": {31, 113, 153, 495},
 	// The overlap was checked when a write ended, just after a split had healed.
-	"acuts": {138},
+	// In 594 a director said that it heard nothing, although one that had stepped aside answered it.
+	"acuts": {138, 594},
 	// A restarted voter hears only a node that knows of the longest lease from a third.
 	"forget": {906},
 	// A director that nobody hears ignores a peer's new run.
 	"slasting": {213},
-	"alasting": {874, 967},
+	// The same in 874 and 967. In 863 an unheard peer had given way, and has recovered since.
+	"alasting": {863, 874, 967},
 	// A newcomer sends its first heartbeats while the others claim their first buckets.
 	"services": {71, 951},
 }
