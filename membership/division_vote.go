@@ -136,7 +136,8 @@ func (c *Core) hasDivisionSwitchConsent(s *sentHeartbeat) bool {
 		return false
 	}
 	if !c.usesMajorityQuorum() {
-		return !slices.ContainsFunc(s.acks, func(a vote) bool { return a.divisionConsent == Objects })
+		hasObjection := slices.ContainsFunc(s.acks, func(a vote) bool { return a.divisionConsent == Objects })
+		return !hasObjection && !slices.ContainsFunc(c.peers, func(p *peer) bool { return c.lacksLateConsent(p, s) })
 	}
 	count := 0
 	if c.isVoter(c.id) {

@@ -302,6 +302,9 @@ func (c *Core) recordSentHeartbeat(hb *Heartbeat, consent Consent) *sentHeartbea
 	if hb.hasGivenWay() {
 		c.link.lastGaveWayAt = c.now
 	}
+	if hb.Flags&FlagAside != 0 {
+		c.link.lastAsideAt = c.now
+	}
 	if hb.Flags&FlagLeave != 0 {
 		c.operator.leaveHeartbeatsSent++
 	}

@@ -33,6 +33,8 @@ type ackState struct {
 	// lateGrants are the buckets that this late ack granted, and that this node has claimed ever
 	// since.
 	lateGrants partition.Set
+	// hasLateConsent is set if that ack allowed the switch of division that this node still asks for.
+	hasLateConsent bool
 	// lateGrantsExpireAt is when the peer's promise of these buckets may end.
 	lateGrantsExpireAt time.Duration
 
@@ -74,6 +76,7 @@ func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 	}
 	p.acks.lateAckCountsFor = newest.seq
 	p.acks.lateGrants = a.Granted
+	p.acks.hasLateConsent = a.Consent == Consents && s.seq >= c.division.firstHeartbeatOfStep
 	p.acks.lateGrantsExpireAt = s.sentAt + c.cfg.Lease
 	for b := range a.Granted.All() {
 		if c.claims.lastUnclaimedInHeartbeat[b] > s.seq {
@@ -121,10 +124,28 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 
 // canGainWithoutAck reports whether this node may open buckets without the grant of p, which may be
 // nil. A peer that has given way claims nothing, and will need this node's grant when it does again.
-// That holds only if the peer cannot take this node for one that has given way, by an old heartbeat.
+// That holds only if the peer cannot take this node for one that has given way, by an old heartbeat,
+// and has seen its return if it has stepped aside.
 func (c *Core) canGainWithoutAck(p *peer) bool {
 	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval && !c.hasBug(bugBothTakeOtherForGivenWay)
-	return p.hasGivenWay() && !hasGivenWayLately && c.isLeavingBucketsAlone(p)
+	if !p.hasGivenWay() || hasGivenWayLately {
+		return false
+	}
+	hasSeenReturn := c.link.lastAsideAt == longAgo || p.echoedHeartbeatSentAt > c.link.lastAsideAt
+	return hasSeenReturn && c.isLeavingBucketsAlone(p)
+}
+
+// lacksLateConsent reports whether the vote on s does without p's timely ack, although p has not
+// allowed the switch of division that s asks for. Even a peer that has given way keeps its buckets,
+// and may be switching the other way.
+func (c *Core) lacksLateConsent(p *peer, s *sentHeartbeat) bool {
+	switch {
+	case s.isAckedBy(p.id), c.isConfirmedDeaf(p):
+		return false
+	case c.hasLateAck(p, s):
+		return !p.acks.hasLateConsent || c.now >= p.acks.lateGrantsExpireAt
+	}
+	return c.canGainWithoutAck(p)
 }
 
 // canGainLate reports whether p knows of its poor link, is still the best director for some buckets,

@@ -74,6 +74,8 @@ type linkState struct {
 	hearsNothing, isDeaf bool
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
 	lastGaveWayAt time.Duration
+	// lastAsideAt is when a heartbeat last said that this node steps aside.
+	lastAsideAt time.Duration
 
 	// lastAckAt is when an ack of any peer last arrived.
 	lastAckAt time.Duration
@@ -86,7 +88,10 @@ type linkState struct {
 }
 
 func newLinkState() linkState {
-	return linkState{askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo, lastGaveWayAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo}
+	return linkState{
+		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo,
+		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo,
+	}
 }
 
 // checksLink reports whether the rules H10 and H11 apply. Quorum majority needs neither.

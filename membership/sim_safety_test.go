@@ -168,6 +168,10 @@ func (w *world) checkNoOverlap(n *simNode, before partition.Set, unheard ...*sim
 		case both.Empty():
 		case w.isOverlapExcused(n, o), slices.Contains(unheard, o):
 			w.excusedOverlaps++
+			if w.faults.queues {
+				// Neither can resolve the conflict before it has heard the other's answer.
+				o.olderFramesUntil = max(o.olderFramesUntil, w.now+queuedRoundTrip(n, o))
+			}
 		default:
 			w.fail("%s and %s both accept %s", n.name, o.name, both)
 		}
@@ -181,6 +185,9 @@ func (w *world) monitor() {
 		for _, b := range w.nodes[:i] {
 			both := a.kernel.admittedBuckets(w.now).Intersect(b.kernel.admittedBuckets(w.now))
 			w.checkOverlapReported(a, b, !both.Empty())
+			// A queue may be gone by the time that a director acts on what it concluded behind it.
+			w.noteTakenForDeaf(a, b)
+			w.noteTakenForDeaf(b, a)
 			since := &w.heardOverlapSince[i][b.index]
 			switch {
 			case both.Empty() || w.isCut(i, b.index) || !(w.hears(i, b.index, 0) && w.hears(b.index, i, 0)):

@@ -226,6 +226,10 @@ var regressionSeeds = map[string][]uint64{
 	// A director is deaf during a second fault, and the leases differ.
 	// In 21 and 47 the link's rules went by the shortest lease.
 	"lleases": {21, 47, 235, 917},
+	// A director that has stepped aside relies on an old heartbeat in which its peer gave way.
+	"queues": {424},
+	// A late ack objects to a switch of division.
+	"dqueues": {680},
 	// A lone director stalls while two others join.
 	"sleepy": {26},
 	// A taker lacks the connections.

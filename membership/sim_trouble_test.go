@@ -131,22 +131,40 @@ func (w *world) fillQueueForAWhile(n *simNode) {
 	}
 	*link = linkFault{delay: w.randomDuration(w.interval, 2*w.lease), since: w.now, fillTime: 4 * w.lease}
 	w.logf(n, "has queues: in %v, out %v", n.inbound.delay, n.outbound.delay)
-	w.after(w.randomDuration(w.lease, 9*w.lease), func() { *link = linkFault{} })
+	w.after(w.randomDuration(w.lease, 9*w.lease), func() {
+		n.endedQueue = linkFault{delay: link.delayAt(w.now), since: w.now}
+		*link = linkFault{}
+	})
 }
 
-// isTakenForDeaf reports whether the queues make a round trip between two directors so long that
-// the taker finds that the holder hears nobody, or has found that within the last round trips. The
-// holder was alone before ("Known limits" in docs/internals/protocol.md).
+// noteTakenForDeaf records if the queues make a round trip between two directors so long that the
+// taker finds that the holder does not hear it ("Known limits" in docs/internals/protocol.md).
+func (w *world) noteTakenForDeaf(taker, holder *simNode) {
+	roundTrip := queuedRoundTrip(taker, holder)
+	if !w.faults.queues || roundTrip <= w.lease || !taker.up {
+		return
+	}
+	if p := taker.core.peer(holder.id()); p != nil && (taker.core.hearsNobody(p) || p.liveness.onlyReplaysHeard) {
+		w.takenForDeafUntil[taker.index][holder.index] = w.now + 2*roundTrip
+	}
+}
+
+// isTakenForDeaf reports whether the taker has found that within the last round trips.
 func (w *world) isTakenForDeaf(taker, holder *simNode) bool {
-	if !w.faults.queues {
-		return false
+	w.noteTakenForDeaf(taker, holder)
+	return w.now < w.takenForDeafUntil[taker.index][holder.index]
+}
+
+// queuedRoundTrip returns the time that a question and its answer spend in the queues of two directors
+// when these are full. A queue that has ended counts until its last packet has left.
+func queuedRoundTrip(a, b *simNode) (roundTrip time.Duration) {
+	for _, n := range []*simNode{a, b} {
+		roundTrip += n.outbound.delay + n.inbound.delay
+		if n.w.now < n.endedQueue.since+n.endedQueue.delay {
+			roundTrip += n.endedQueue.delay
+		}
 	}
-	roundTrip := taker.outbound.delay + holder.inbound.delay + holder.outbound.delay + taker.inbound.delay
-	until := &w.takenForDeafUntil[taker.index][holder.index]
-	if p := taker.core.peer(holder.id()); p != nil && roundTrip > w.lease && taker.core.hearsNobody(p) {
-		*until = w.now + 2*roundTrip
-	}
-	return w.now < *until
+	return roundTrip
 }
 
 func (w *world) randomLoss() float64 { return 0.05 + w.Float64()*0.45 }
