@@ -96,8 +96,10 @@ func isServedBy(owner string) statusCondition {
 }
 
 // hasStandby holds if that director stands by for share 1.
-func hasStandby(name string) statusCondition {
-	return inShare(1, func(s *api.ShareSummary) bool { return slices.Contains(listStandbys(s), name) })
+func hasStandby(name string) statusCondition { return hasStandbyIn(1, name) }
+
+func hasStandbyIn(share int, name string) statusCondition {
+	return inShare(share, func(s *api.ShareSummary) bool { return slices.Contains(listStandbys(s), name) })
 }
 
 var hasAnyStandby = inShare(1, func(s *api.ShareSummary) bool { return len(listStandbys(s)) > 0 })
@@ -107,9 +109,11 @@ func hasElected(owner string) statusCondition {
 	return func(st *api.Status) bool { return st.Share.Owner == owner }
 }
 
-// prefers holds if the first share has that list of preferred owners.
-func prefers(owners ...string) statusCondition {
-	return func(st *api.Status) bool { return slices.Equal(st.Share.PreferredOwners, owners) }
+// hasOwnerAndPreference holds if a share has that owner and that list of preferred owners.
+func hasOwnerAndPreference(share int, owner string, preferred ...string) statusCondition {
+	return inShare(share, func(s *api.ShareSummary) bool {
+		return s.Share.Owner == owner && slices.Equal(s.Share.PreferredOwners, preferred)
+	})
 }
 
 func isPinnedTo(owner string) statusCondition {
@@ -147,5 +151,12 @@ func hasTracker(name, state string) statusCondition {
 }
 
 func needsRestartFor(key string) statusCondition {
-	return func(st *api.Status) bool { return slices.Contains(st.RestartKeys, key) }
+	return func(st *api.Status) bool {
+		return slices.ContainsFunc(listShares(st), func(s api.ShareSummary) bool { return slices.Contains(s.RestartKeys, key) })
+	}
+}
+
+// prefers holds if the first share has that list of preferred owners.
+func prefers(owners ...string) statusCondition {
+	return func(st *api.Status) bool { return slices.Equal(st.Share.PreferredOwners, owners) }
 }

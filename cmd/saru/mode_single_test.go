@@ -264,7 +264,7 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 		"mode = 'single'\nprefer = ['d2', 'd9']\nfailback = false\n[[share]]")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.start()
-	d1.await(hasElected("d1"), prefers("d2", "d9"))
+	d1.await(hasOwnerAndPreference(2, "d1", "d2", "d9"))
 	d2.start()
 	d2.awaitStatusText("d1 10.9.0.2 ready 100 % 100 %")
 	d2.awaitStatusText("d2 10.9.0.3 ready 0 % 0 %")

@@ -43,8 +43,8 @@ func (l *resourceLab) startOwnerThenStandby() {
 	l.nodes[0].start()
 	l.awaitCalls("d1 runs")
 	l.nodes[1].start()
-	l.nodes[0].await(hasStandby("d2"))
-	l.nodes[1].await(hasStandby("d2"))
+	l.nodes[0].await(hasStandbyIn(2, "d2"))
+	l.nodes[1].await(hasStandbyIn(2, "d2"))
 }
 
 func (l *resourceLab) blockGossipPort() {
@@ -87,7 +87,7 @@ func TestResourcesDoNotOverlapWhileAnotherShareIsRemoved(t *testing.T) {
 	d1.start()
 	l.awaitCalls("d1 runs")
 	d2.start()
-	d2.await(hasStandby("d2"))
+	d2.await(hasStandbyIn(2, "d2"))
 	l.stopCleanly(d1)
 	l.awaitCalls("d1 ended", "d2 runs")
 }
@@ -122,7 +122,7 @@ func testResourcesBesideRelease(t *testing.T, r released.Release) {
 	l.awaitCalls("d1 runs")
 	startOld()
 	d1.awaitGossip("d2")
-	d1.await(hasStandby("d2"))
+	d1.await(hasStandbyIn(2, "d2"))
 	l.stopCleanly(d1)
 	l.awaitCalls("d1 ended", "d2 runs")
 	d1.start()
