@@ -333,7 +333,7 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	return f, nil
 }
 
-func (m *routedMode) describeSyncd(now time.Time) route.Syncd {
+func (m *routedMode) describeSyncd(now time.Time) route.SyncdState {
 	monitor := m.syncdMonitor
 	switch poll := monitor.LastPoll(); {
 	case poll.EndedAt.IsZero() || poll.IsSynced && now.Sub(poll.EndedAt) > maxSyncdPollAge:

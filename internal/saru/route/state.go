@@ -22,28 +22,28 @@ const (
 // States lists all states.
 var States = []State{Waiting, Joining, Ready, Degraded, Drained}
 
-// Services is what IPVS has for the share.
-type Services uint8
+// A ServicesState is what IPVS has for the share.
+type ServicesState uint8
 
-// The values of Services.
+// The values of ServicesState.
 const (
-	ServicesUnread        Services = iota // IPVS was not read yet.
-	ServicesMissing                       // It has no service of the share.
-	ServicesWithoutServer                 // No service has a real server with a weight.
-	ServicesUsable                        // Some service has one, or the share needs no IPVS.
+	ServicesUnread        ServicesState = iota // IPVS was not read yet.
+	ServicesMissing                            // It has no service of the share.
+	ServicesWithoutServer                      // No service has a real server with a weight.
+	ServicesUsable                             // Some service has one, or the share needs no IPVS.
 )
 
-// Syncd is what is known of this director's syncd.
-type Syncd uint8
+// A SyncdState is what is known of this director's syncd.
+type SyncdState uint8
 
-// The values of Syncd.
+// The values of SyncdState.
 const (
-	SyncdUnasked  Syncd = iota // No recent poll has ended.
-	SyncdAwaited               // None was ever seen here, and timing.delay is not over.
-	SyncdUnused                // None was ever seen here, and timing.delay is over.
-	SyncdSilent                // It is expected, and does not answer.
-	SyncdUnsynced              // It lacks the other directors' connections.
-	SyncdSynced                // It has them.
+	SyncdUnasked  SyncdState = iota // No recent poll has ended.
+	SyncdAwaited                    // None was ever seen here, and timing.delay is not over.
+	SyncdUnused                     // None was ever seen here, and timing.delay is over.
+	SyncdSilent                     // It is expected, and does not answer.
+	SyncdUnsynced                   // It lacks the other directors' connections.
+	SyncdSynced                     // It has them.
 )
 
 // Facts holds all that the state depends on.
@@ -56,11 +56,11 @@ type Facts struct {
 	// WasReady means that this run has found all facts good at some time.
 	WasReady bool
 
-	Services Services
+	Services ServicesState
 	// ServicesReason describes ServicesMissing and ServicesWithoutServer.
 	ServicesReason string
 
-	Syncd Syncd
+	Syncd SyncdState
 	// HasSyncdFailedLately means that syncd was silent or unsynced within fault.Hysteresis, and
 	// after the director was ready.
 	HasSyncdFailedLately bool

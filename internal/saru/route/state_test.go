@@ -51,7 +51,7 @@ func TestOnlyFitDirectorRenewsItsRoute(t *testing.T) {
 	for range 20_000 {
 		f := Facts{
 			IsDrained: seldom(), IsStopping: seldom(), LastResort: !seldom(), HasPreferredRoute: seldom(), WasReady: seldom(), IsDegraded: seldom(), IsWithdrawn: seldom(),
-			Services: Services(random.IntN(4)), Syncd: Syncd(random.IntN(6)), HasSyncdFailedLately: seldom(), IsProbePending: seldom(),
+			Services: ServicesState(random.IntN(4)), Syncd: SyncdState(random.IntN(6)), HasSyncdFailedLately: seldom(), IsProbePending: seldom(),
 		}
 		d := Decide(f)
 		isUnfit := f.IsDrained || f.IsStopping || f.IsDegraded || f.IsWithdrawn || f.Services != ServicesUsable ||
