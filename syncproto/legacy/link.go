@@ -111,7 +111,6 @@ type Link struct {
 
 	// mu guards the sender's state.
 	mu          sync.Mutex
-	conns       []conntable.Connection
 	sendMsgs    []ipv4.Message
 	pendingMsgs int
 }
@@ -130,7 +129,7 @@ func Open(cfg Config) (*Link, error) {
 func newLink(cfg Config, bound *netif.Binding[*sockets]) *Link {
 	l := &Link{
 		cfg: cfg, ready: make(chan struct{}), binding: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
-		conns: make([]conntable.Connection, 0, kernelsync.MaxRecords), sendMsgs: make([]ipv4.Message, sendBatchSize),
+		sendMsgs: make([]ipv4.Message, sendBatchSize),
 	}
 	for i := range l.sendMsgs {
 		l.sendMsgs[i].Buffers = make([][]byte, 1)

@@ -130,7 +130,7 @@ func (b *batchEncoder) sortByGroup() {
 // appendNextMessage appends records to buf, up to a total of limit bytes. It returns the message
 // and its number of records, which is 0 when none are left.
 func (b *batchEncoder) appendNextMessage(buf []byte, limit int) ([]byte, int) {
-	b.enc.reset(buf, limit, b.headerClock, b.ownID)
+	b.enc.reset(buf, limit, b.headerClock)
 	n := 0
 	for b.nextRange < len(b.ranges) {
 		r := &b.ranges[b.nextRange]

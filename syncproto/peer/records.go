@@ -160,15 +160,14 @@ type encoder struct {
 	// maxLen is the largest allowed len(buf).
 	maxLen      int
 	headerClock uint64
-	ownID       conntable.NodeID
 	// previousGroup is the last group that was encoded. A group's header has only what differs from
 	// it.
 	previousGroup recordGroup
 }
 
 // reset starts a new message body, which is appended to b.
-func (e *encoder) reset(b []byte, limit int, clock uint64, self conntable.NodeID) {
-	*e = encoder{buf: b, maxLen: limit, headerClock: clock, ownID: self}
+func (e *encoder) reset(b []byte, limit int, clock uint64) {
+	*e = encoder{buf: b, maxLen: limit, headerClock: clock}
 }
 
 // appendGroups appends the records with the indices in order, which all belong to g. It

@@ -17,7 +17,6 @@ type (
 	VerdictEvent  = core.VerdictEvent
 	Order         = core.Order
 	Status        = core.Status
-	PeerStatus    = core.PeerStatus
 	CheckStatus   = core.CheckStatus
 	AgentFlags    = core.AgentFlags
 	ConnCount     = core.ConnCount

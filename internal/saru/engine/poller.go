@@ -16,10 +16,8 @@ import (
 // descriptor to Go's own poller. A blocking system call, or a timer of Go, would wake
 // the runtime's monitor: see package rawsys.
 type poller struct {
-	// epollFD is the descriptor of file.
-	epollFD int
-	file    *os.File
-	conn    syscall.RawConn
+	file *os.File
+	conn syscall.RawConn
 	// timerFD is a timerfd that becomes readable at deadline.
 	timerFD    int
 	deadline   time.Duration
@@ -36,7 +34,7 @@ func newPoller(fds ...int) (*poller, error) {
 		unix.Close(ep)
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
-	p := &poller{epollFD: ep, file: os.NewFile(uintptr(ep), "epoll")}
+	p := &poller{file: os.NewFile(uintptr(ep), "epoll")}
 	if p.timerFD, err = unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK); err != nil {
 		return nil, errors.Join(fmt.Errorf("timerfd: %w", err), p.file.Close())
 	}

@@ -19,9 +19,6 @@ const (
 	Drained State = "drained"
 )
 
-// States lists all states.
-var States = []State{Waiting, Joining, Ready, Degraded, Drained}
-
 // A ServicesState is what IPVS has for the share.
 type ServicesState uint8
 

@@ -126,11 +126,6 @@ type CheckStatus struct {
 	Voters []string
 	// LocalFailureCause is the cause of the failure if the check fails on this director alone.
 	LocalFailureCause string
-	// IsUnconfirmed is true if no second director has confirmed the failure.
-	IsUnconfirmed bool
-	// IsFailureHeldBack is true if the check fails but the verdict stays, because this director
-	// may be cut off from the network.
-	IsFailureHeldBack bool
 }
 
 // CheckStatus returns the status of a check.
@@ -139,7 +134,7 @@ func (c *Core) CheckStatus(id health.TargetCheckID) CheckStatus {
 	if p == nil {
 		return CheckStatus{}
 	}
-	st := CheckStatus{Status: p.verdictStatus(), IsUnconfirmed: c.hasUnconfirmedFailure(p), IsFailureHeldBack: p.isFailureHeldBack()}
+	st := CheckStatus{Status: p.verdictStatus()}
 	for _, voter := range c.voters {
 		st.Voters = append(st.Voters, voter.Name)
 	}
