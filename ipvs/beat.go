@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/kernel/nl"
 	"saru/syncproto/kernelsync"
 )
 
@@ -118,11 +119,7 @@ func (p *beatPinger) socketFor(at netip.Addr) (int, error) {
 	if fd, ok := p.socketByAddr[at]; ok {
 		return fd, nil
 	}
-	family := unix.AF_INET6
-	if at.Is4() {
-		family = unix.AF_INET
-	}
-	fd, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	fd, err := unix.Socket(nl.FamilyOf(at), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return -1, fmt.Errorf("heartbeat socket: %w", err)
 	}

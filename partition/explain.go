@@ -3,8 +3,8 @@ package partition
 import (
 	"fmt"
 	"net/netip"
-	"strings"
 
+	"saru/internal/base/prefix"
 	"saru/internal/base/printable"
 )
 
@@ -34,13 +34,9 @@ type Explanation struct {
 func (d *Divider) formatVIPs() string {
 	var all []string
 	for _, v := range d.VIPs {
-		if v.IsSingleIP() {
-			all = append(all, v.Addr().String())
-		} else {
-			all = append(all, v.String())
-		}
+		all = append(all, prefix.Format(v))
 	}
-	return strings.Join(printable.Abbreviate(all), ", ")
+	return printable.JoinAbbreviated(all)
 }
 
 // Explain describes how the bucket of a flow's first packet is decided. It fails if the flow

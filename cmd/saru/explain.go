@@ -30,17 +30,7 @@ without one otherwise.`,
 			if _, err := partition.ParseFlow(args[0], args[1], args[2]); err != nil {
 				return config.Invalidf("%v", err)
 			}
-			c, err := newControlClient(f)
-			if err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
-			defer cancel()
-			var e api.FlowExplanation
-			if err := c.Get(ctx, api.ExplainRequestPath(args[0], args[1], args[2]), &e); err != nil {
-				return err
-			}
-			return cli.PrintResponse(cmd.OutOrStdout(), &e, asJSON)
+			return fetchAndPrint(cmd, f, api.ExplainRequestPath(args[0], args[1], args[2]), new(api.FlowExplanation), asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
@@ -58,19 +48,23 @@ belongs to one director. List each bucket's owner, and how many of its packets
 this director has accepted and dropped. Use it if the load is uneven.`,
 		Example: `  saru buckets`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := newControlClient(f)
-			if err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
-			defer cancel()
-			var b api.BucketTable
-			if err := c.Get(ctx, "/buckets", &b); err != nil {
-				return err
-			}
-			return cli.PrintResponse(cmd.OutOrStdout(), &b, asJSON)
+			return fetchAndPrint(cmd, f, "/buckets", new(api.BucketTable), asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
+}
+
+// fetchAndPrint reads the local daemon's answer for path into response, and prints it.
+func fetchAndPrint(cmd *cobra.Command, f *cli.Flags, path string, response cli.Response, asJSON bool) error {
+	c, err := newControlClient(f)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
+	defer cancel()
+	if err := c.Get(ctx, path, response); err != nil {
+		return err
+	}
+	return cli.PrintResponse(cmd.OutOrStdout(), response, asJSON)
 }

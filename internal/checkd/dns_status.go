@@ -111,7 +111,7 @@ func describeEndpoint(q names.Query, e names.Endpoint) string {
 	case q.SRV:
 		return fmt.Sprintf("%v (priority %d, weight %d)", e.Addr, e.Priority, e.Weight)
 	}
-	return formatAddress(e.Addr)
+	return settings.FormatServer(e.Addr)
 }
 
 func abridgeList(list []string) string {

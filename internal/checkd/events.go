@@ -8,6 +8,7 @@ import (
 	"saru/health"
 	"saru/internal/base/printable"
 	"saru/internal/checkd/cluster"
+	"saru/internal/checkd/settings"
 	"saru/internal/daemon/eventlog"
 )
 
@@ -47,7 +48,7 @@ func (e *eventLogger) logVerdict(v cluster.VerdictEvent) {
 	}
 	level, event := slog.LevelInfo, eventlog.Event{
 		Time: v.At, Kind: eventKindCheck, NewValue: v.Status.String(), Reason: v.Cause,
-		Text: fmt.Sprintf("%s is %v by check %s", formatAddress(v.TargetCheck.Target), v.Status, v.TargetCheck.Check.Name),
+		Text: fmt.Sprintf("%s is %v by check %s", settings.FormatServer(v.TargetCheck.Target), v.Status, v.TargetCheck.Check.Name),
 	}
 	if v.Status == health.Down {
 		level, event.Text = slog.LevelWarn, event.Text+": "+v.Cause

@@ -6,6 +6,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/api"
+	"saru/internal/checkd/settings"
 )
 
 // listOperatorOrders lists the drains and forced verdicts in force, the oldest first.
@@ -20,7 +21,7 @@ func (d *daemon) listOperatorOrders() (all []api.OperatorOrder) {
 			v.Command = "enable"
 		}
 		if o.Selector.Server.IsValid() {
-			v.Server = formatAddress(o.Selector.Server)
+			v.Server = settings.FormatServer(o.Selector.Server)
 		}
 		if o.Selector.Service != allServices {
 			v.Service = o.Selector.Service.Label()

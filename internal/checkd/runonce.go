@@ -88,7 +88,7 @@ func describeTarget(p *health.TargetCheck) string {
 	if isPathCheck(p) {
 		return fmt.Sprintf("%v for %s", p.Target.Addr(), p.Service.Label())
 	}
-	return formatAddress(p.Target)
+	return settings.FormatServer(p.Target)
 }
 
 func printRemedy(out io.Writer, r *checker.Result) {

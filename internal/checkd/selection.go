@@ -108,11 +108,3 @@ func (s serverSelection) selectsPartOf(service *health.Service) bool {
 func (s serverSelection) selectsServer(server netip.AddrPort) bool {
 	return slices.ContainsFunc(s, func(one health.Selector) bool { return matchesServer(one.Server, server) })
 }
-
-// formatAddress formats an address with its port, but leaves out port 0.
-func formatAddress(a netip.AddrPort) string {
-	if a.Port() == 0 {
-		return a.Addr().String()
-	}
-	return a.String()
-}

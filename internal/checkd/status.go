@@ -10,6 +10,7 @@ import (
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/preflight"
+	"saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
 )
 
@@ -103,7 +104,7 @@ func (snap *tableSnapshot) failedServerInUseProblem() []string {
 	for _, s := range snap.services {
 		if i := slices.IndexFunc(s.wantedEntry.Rows, func(r health.Row) bool { return r.Reason == health.Spared }); i >= 0 {
 			return []string{fmt.Sprintf("%s: %s has failed but stays in use: one director alone takes out at most half of a service in %v, "+
-				"and never its last server; set a fallback, or use 'checkd force down'", s.ID.Label(), formatAddress(s.wantedEntry.Rows[i].Addr), health.GuardWindow)}
+				"and never its last server; set a fallback, or use 'checkd force down'", s.ID.Label(), settings.FormatServer(s.wantedEntry.Rows[i].Addr), health.GuardWindow)}
 		}
 	}
 	return nil

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"runtime"
 	"strings"
 	"time"
 
+	"saru/internal/base/prefix"
 	"saru/internal/desired"
 	"saru/internal/kernel/sysctl"
 )
@@ -47,7 +47,7 @@ func (l *LAN) Wanted() desired.State {
 	}
 	want[claimFilterKey] = stateFilterInPlace
 	for _, v := range l.vipsOnLo() {
-		want[formatVIP(v)] = stateVIPOnLo
+		want[prefix.Format(v)] = stateVIPOnLo
 	}
 	return want
 }
@@ -85,7 +85,7 @@ func (l *LAN) Found() (desired.State, error) {
 		return nil, err
 	}
 	for _, v := range local {
-		found[formatVIP(v)] = stateVIPOnLo
+		found[prefix.Format(v)] = stateVIPOnLo
 	}
 	return found, nil
 }
@@ -139,13 +139,6 @@ func (l *LAN) newReconciler() *desired.Reconciler {
 			}
 		}
 	}, l)
-}
-
-func formatVIP(v netip.Prefix) string {
-	if v.IsSingleIP() {
-		return v.Addr().String()
-	}
-	return v.String()
 }
 
 func dottedSysctlName(key string) string { return strings.ReplaceAll(key, "/", ".") }

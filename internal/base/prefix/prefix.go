@@ -76,3 +76,21 @@ func (m *Map[T]) Contains(a netip.Addr) bool {
 	_, ok := m.Get(a)
 	return ok
 }
+
+// LastAddr returns the highest address of a network.
+func LastAddr(p netip.Prefix) netip.Addr {
+	b := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < len(b)*8; bit++ {
+		b[bit/8] |= 0x80 >> (bit % 8)
+	}
+	a, _ := netip.AddrFromSlice(b)
+	return a
+}
+
+// Format returns a network as text, and a single address without its prefix length.
+func Format(p netip.Prefix) string {
+	if p.IsSingleIP() {
+		return p.Addr().String()
+	}
+	return p.String()
+}

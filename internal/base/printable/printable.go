@@ -90,3 +90,14 @@ func JoinFirst(first []string, count int) string {
 }
 
 func isPrintableASCII(c byte) bool { return c >= ' ' && c <= '~' }
+
+// JoinAbbreviated joins items with commas, and shortens a long list as Abbreviate does.
+func JoinAbbreviated(items []string) string { return strings.Join(Abbreviate(items), ", ") }
+
+// Strings returns the text of each value, or nil if there are no values.
+func Strings[T fmt.Stringer](values []T) (texts []string) {
+	for _, v := range values {
+		texts = append(texts, v.String())
+	}
+	return texts
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"saru/internal/base/task"
 )
 
 // A switch with ARP inspection shuts a port that sends more than 15 ARP frames in a second. An
@@ -115,10 +117,8 @@ func (l *arpRateLimiter) waitToStartQuery(ctx context.Context, claim answerKey, 
 		if granted, known := l.tryStartQuery(claim, interval, time.Now()); granted || known {
 			return granted
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Pause(ctx, minARPQueryGap/4) {
 			return false
-		case <-time.After(minARPQueryGap / 4):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/kernel/nl"
 )
 
@@ -80,10 +81,8 @@ func (r *route) resolveNextHop(ctx context.Context, limit time.Duration) error {
 		}
 		pause = min(pause, limit)
 		limit -= pause
-		select {
-		case <-ctx.Done():
+		if !task.Pause(ctx, pause) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 	return nil

@@ -145,10 +145,10 @@ func (p *dnsPool) parse(line string) (followed bool, err error) {
 
 func (p *dnsPool) hasWeight() bool { return strings.Contains(p.optionsText, " weight=") }
 
-func (p *dnsPool) serverLine(addr netip.AddrPort) string { return formatServer(addr) + p.optionsText }
+func (p *dnsPool) serverLine(addr netip.AddrPort) string { return FormatServer(addr) + p.optionsText }
 
-// formatServer leaves out port 0.
-func formatServer(addr netip.AddrPort) string {
+// FormatServer formats an address with its port, but leaves out port 0.
+func FormatServer(addr netip.AddrPort) string {
 	if addr.Port() == 0 {
 		return addr.Addr().String()
 	}

@@ -66,7 +66,7 @@ func (b *builder) usableEndpoints(p *dnsPool, endpoints []names.Endpoint) (all [
 			all = append(all, e)
 		} else if !reported[reason] {
 			reported[reason] = true
-			b.Errorf(p.definedAt, "%s gets no clients%s", formatServer(e.Addr), reason)
+			b.Errorf(p.definedAt, "%s gets no clients%s", FormatServer(e.Addr), reason)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b names.Endpoint) int { return cmp.Compare(a.Priority, b.Priority) })

@@ -215,7 +215,7 @@ func (r *receiver) compareReferences(own []setup.Reference) error {
 	r.reply.Notes = printable.Abbreviate(r.reply.Notes)
 	switch {
 	case len(missing) > 0:
-		return fmt.Errorf("it lacks %s, which the configuration names; a push copies no such files, so copy them first", strings.Join(printable.Abbreviate(missing), ", "))
+		return fmt.Errorf("it lacks %s, which the configuration names; a push copies no such files, so copy them first", printable.JoinAbbreviated(missing))
 	case len(different) > 0:
 		return fmt.Errorf("its %s differs; a push does not copy that file, so copy it first", strings.Join(different, ", "))
 	}

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"saru/internal/base/printable"
 	"saru/internal/config"
 	"saru/internal/saru/settings"
 )
@@ -39,9 +40,9 @@ func (cs *clusterSpec) renderSaruTOML(key string) []byte {
 	t.writeSectionHeader("[cluster]")
 	t.writeKey("name", cs.ClusterName)
 	t.writeKey("bind", settings.BindAuto)
-	t.writeKey("join", toStrings(cs.directors))
+	t.writeKey("join", printable.Strings(cs.directors))
 	t.writeKey("key_file", key)
-	t.writeKey("ping", toStrings(cs.pingNodes))
+	t.writeKey("ping", printable.Strings(cs.pingNodes))
 	for i, s := range cs.shares {
 		if len(cs.shares) == 1 {
 			t.writeSectionHeader("[share]")
@@ -102,7 +103,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeTexts("routes", s.routes)
 		t.writeTexts("rules", s.rules)
 	} else {
-		t.writeList("addresses", toStrings(s.distinctAddrs()))
+		t.writeList("addresses", printable.Strings(s.distinctAddrs()))
 		t.writeKey("interface", s.device)
 		t.writeKey("mac", cs.deriveMAC(s.addrs[0].Addr))
 		t.writeKey("mode", cs.Mode)
@@ -129,7 +130,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeKey("interface", in.device)
 		t.writeKey("address", in.String())
 		t.writeKey("mac", cs.deriveMAC(in.Addr))
-		t.writeKey("networks", toStrings(in.networks))
+		t.writeKey("networks", printable.Strings(in.networks))
 	}
 }
 
@@ -269,11 +270,4 @@ func formatValue(value any) string {
 	// Encoding strings and numbers cannot fail.
 	_ = e.Encode(value)
 	return strings.NewReplacer(",\n ", ", ", "\n ", "", "\n", "", "\x7f", `\u007f`).Replace(b.String())
-}
-
-func toStrings[T fmt.Stringer](values []T) (all []string) {
-	for _, v := range values {
-		all = append(all, v.String())
-	}
-	return all
 }

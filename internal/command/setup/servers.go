@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"saru/health"
 	"saru/internal/base/printable"
@@ -17,8 +16,6 @@ type serverSetup struct {
 	servers  []string
 	commands []string
 }
-
-func joinAbbreviated(items []string) string { return strings.Join(printable.Abbreviate(items), ", ") }
 
 // listServerSetups returns the real servers' commands. Servers that need the same share an entry.
 func (cs *clusterSpec) listServerSetups() (all []serverSetup) {
@@ -87,7 +84,7 @@ func printServerSetups(w io.Writer, all []serverSetup) {
 	fmt.Fprintln(w, "\nOn the real servers run this, and add it to their network configuration:")
 	for _, s := range all {
 		fmt.Fprintln(w)
-		for _, line := range printable.WrapAtSpaces("on "+joinAbbreviated(s.servers), 75) {
+		for _, line := range printable.WrapAtSpaces("on "+printable.JoinAbbreviated(s.servers), 75) {
 			fmt.Fprintln(w, "  #", line)
 		}
 		for _, command := range s.commands {

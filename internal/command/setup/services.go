@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"saru/health"
+	"saru/internal/base/printable"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
 )
@@ -177,6 +178,6 @@ func (cs *clusterSpec) noteServersOffLAN() {
 	}
 	if len(far) > 0 {
 		cs.addRemarkf(checkdFileName, taskPrefix+`direct routing cannot reach %s: this director has no address in that network; correct the address, or set forward = "tun" for a server behind a router`,
-			joinAbbreviated(far))
+			printable.JoinAbbreviated(far))
 	}
 }

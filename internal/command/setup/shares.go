@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"saru/internal/base/printable"
 	"saru/internal/config"
 	"saru/internal/interdaemon/unmatched"
 	"saru/internal/saru/settings"
@@ -91,7 +92,7 @@ func (cs *clusterSpec) listUnmatchedAddrs() []string {
 		known = append(known, single(a))
 	}
 	ids := unmatched.ListIDs(cs.services)
-	return append(settings.VIPTexts(unmatched.FindAddrsWithoutService(vips, nil, ids)), toStrings(unmatched.FindUnknownAddrs(append(known, vips...), ids))...)
+	return append(settings.VIPTexts(unmatched.FindAddrsWithoutService(vips, nil, ids)), printable.Strings(unmatched.FindUnknownAddrs(append(known, vips...), ids))...)
 }
 
 // findDevice returns the interface of a virtual address.

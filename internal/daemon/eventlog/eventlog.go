@@ -1,7 +1,6 @@
 package eventlog
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,6 +8,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"saru/internal/base/task"
 )
 
 // MaxEvents is the number of events that a Log keeps.
@@ -177,18 +178,8 @@ func (l *Log) Serve(w http.ResponseWriter, req *http.Request) {
 			}
 			seq = some[i].Seq
 		}
-		if req.FormValue("follow") == "" || flush.Flush() != nil || !waitForClose(req.Context(), more) {
+		if req.FormValue("follow") == "" || flush.Flush() != nil || !task.Await(req.Context(), more) {
 			return
 		}
-	}
-}
-
-// waitForClose waits until c is closed, and returns false if ctx ends first.
-func waitForClose(ctx context.Context, c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

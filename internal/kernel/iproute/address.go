@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+
+	"saru/internal/base/prefix"
 )
 
 // An Address is an address of an interface, as in "10.9.0.100/24 dev eth0 label eth0:1".
@@ -36,7 +38,7 @@ func ParseAddress(text string) (a Address, err error) {
 	a.IsDeprecated = !is4 && a.Prefix.IsSingleIP()
 	readBroadcast := func() {
 		if r.skipWord("+") {
-			a.Broadcast = lastAddrOf(a.Prefix)
+			a.Broadcast = prefix.LastAddr(a.Prefix)
 		} else {
 			a.Broadcast = r.readAddr()
 		}
@@ -73,16 +75,6 @@ func (r *wordReader) readIsDeprecated() bool {
 		r.failf("preferred_lft %q: use 0 or forever", text)
 	}
 	return text == "0"
-}
-
-// lastAddrOf returns the highest address of a network.
-func lastAddrOf(p netip.Prefix) netip.Addr {
-	b := p.Addr().AsSlice()
-	for bit := p.Bits(); bit < len(b)*8; bit++ {
-		b[bit/8] |= 0x80 >> (bit % 8)
-	}
-	a, _ := netip.AddrFromSlice(b)
-	return a
 }
 
 // String returns a text that parses to a.

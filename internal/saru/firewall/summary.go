@@ -46,7 +46,7 @@ func (o Opening) describe() string {
 	}
 	add := func(preposition string, items []string) {
 		if len(items) > 0 {
-			words = append(words, strings.TrimSpace(preposition+" "+strings.Join(printable.Abbreviate(items), ", ")))
+			words = append(words, strings.TrimSpace(preposition+" "+printable.JoinAbbreviated(items)))
 		}
 	}
 	add("", ports)

@@ -176,11 +176,7 @@ func strayVIPsError(all []strayVIP, isLocalOnOwner bool) error {
 type addressList []netip.Addr
 
 func (l addressList) String() string {
-	texts := make([]string, len(l))
-	for i, a := range l {
-		texts[i] = a.String()
-	}
-	return strings.Join(printable.Abbreviate(texts), ", ")
+	return printable.JoinAbbreviated(printable.Strings(l))
 }
 
 // choose returns the words that fit the number of addresses.

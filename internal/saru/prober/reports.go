@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/base/printable"
 	"saru/internal/saru/probe"
 )
 
@@ -33,10 +34,7 @@ type reportSet struct {
 func (s reportSet) isEmpty() bool { return s.causeLetters == "" && len(s.sourceAddrs) == 0 }
 
 func (s reportSet) text() string {
-	var from []string
-	for _, a := range s.sourceAddrs {
-		from = append(from, a.String())
-	}
+	from := printable.Strings(s.sourceAddrs)
 	return strings.Join(s.reportByPath, "/") + " " + s.causeLetters + " " + strings.Join(from, ",")
 }
 

@@ -1,7 +1,6 @@
 package route
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -9,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/base/prefix"
 	"saru/internal/saru/settings"
 )
 
@@ -223,18 +223,10 @@ func listLocalPrefixes(vips []netip.Prefix) (all []netip.Prefix) {
 	for _, p := range vips {
 		all = append(all, p)
 		if p.Addr().Is4() && p.Bits() < 31 {
-			all = append(all, netip.PrefixFrom(lastAddrOf(p), 32))
+			all = append(all, netip.PrefixFrom(prefix.LastAddr(p), 32))
 		}
 	}
 	return all
-}
-
-func lastAddrOf(p netip.Prefix) netip.Addr {
-	b := p.Addr().As16()
-	hostBits := p.Addr().BitLen() - p.Bits()
-	binary.BigEndian.PutUint64(b[8:], binary.BigEndian.Uint64(b[8:])|(1<<min(hostBits, 64)-1))
-	binary.BigEndian.PutUint64(b[:8], binary.BigEndian.Uint64(b[:8])|(1<<max(hostBits-64, 0)-1))
-	return netip.AddrFrom16(b).Unmap()
 }
 
 // succeeded records an error, and reports whether there was none.

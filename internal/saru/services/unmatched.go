@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/base/printable"
 	"saru/internal/base/task"
 	"saru/internal/interdaemon/unmatched"
 	"saru/internal/saru/fault"
@@ -42,10 +43,7 @@ func DescribeUnmatched(cfg *settings.Config, configured []health.Service) string
 		}
 	}
 	add(settings.VIPTexts(unmatched.FindAddrsWithoutService(vips, first.UnmatchedAddrs, ids)), "has no service", "have no service")
-	var unknown []string
-	for _, a := range unmatched.DropOwnAddrs(unmatched.FindUnknownAddrs(append(vips, cfg.ListOtherKnownAddrs()...), ids)) {
-		unknown = append(unknown, a.String())
-	}
+	unknown := printable.Strings(unmatched.DropOwnAddrs(unmatched.FindUnknownAddrs(append(vips, cfg.ListOtherKnownAddrs()...), ids)))
 	add(unknown, "is in no share", "are in no share")
 	if len(clauses) == 0 {
 		return ""

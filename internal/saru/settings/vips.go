@@ -3,8 +3,8 @@ package settings
 import (
 	"net/netip"
 	"slices"
-	"strings"
 
+	"saru/internal/base/prefix"
 	"saru/internal/base/printable"
 	"saru/internal/config"
 	"saru/partition/lan"
@@ -113,12 +113,7 @@ func (s *Share) checkNoDirectorAddress() error {
 }
 
 // VIPText formats a virtual address without a prefix length, or a network with one.
-func VIPText(v netip.Prefix) string {
-	if v.IsSingleIP() {
-		return v.Addr().String()
-	}
-	return v.String()
-}
+func VIPText(v netip.Prefix) string { return prefix.Format(v) }
 
 // VIPTexts applies VIPText to each address.
 func VIPTexts(vips []netip.Prefix) []string {
@@ -131,5 +126,5 @@ func VIPTexts(vips []netip.Prefix) []string {
 
 // JoinVIPs formats addresses as one comma-separated list for people. A long list is abbreviated.
 func JoinVIPs(vips []netip.Prefix) string {
-	return strings.Join(printable.Abbreviate(VIPTexts(vips)), ", ")
+	return printable.JoinAbbreviated(VIPTexts(vips))
 }
