@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"time"
@@ -53,9 +54,7 @@ func (l *localConnSource) KeepTime() time.Duration {
 		}
 	}
 	s := rs.share.acceptedConfig.Load().Share(rs.share.id)
-	if s == nil {
-		s = rs.startSettings
-	}
+	s = cmp.Or(s, rs.startSettings)
 	return s.File.Timing.KeepConnsFor.Std()
 }
 

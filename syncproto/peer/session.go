@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
@@ -280,13 +281,9 @@ type Session struct {
 
 // NewSession returns a Session for cfg.
 func NewSession(cfg Config) *Session {
-	if cfg.StartPeriod == 0 {
-		cfg.StartPeriod = DefaultStartPeriod
-	}
+	cfg.StartPeriod = cmp.Or(cfg.StartPeriod, DefaultStartPeriod)
 	defaultSize := defaultMTU - cfg.Transport.Headers()
-	if cfg.Datagram == 0 {
-		cfg.Datagram = defaultSize
-	}
+	cfg.Datagram = cmp.Or(cfg.Datagram, defaultSize)
 	keys := cfg.Keys.Clone()
 	s := &Session{
 		cfg: cfg, log: cfg.Log, ownID: cfg.Clock.Node(), incarnation: cfg.Clock.Now(),

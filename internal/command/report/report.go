@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,9 +75,7 @@ var errNoAnswer = errors.New("no answer in time")
 
 // Write gathers the report and writes it to w.
 func Write(ctx context.Context, w io.Writer, o Options) error {
-	if o.Timeout == 0 {
-		o.Timeout = MaxDuration
-	}
+	o.Timeout = cmp.Or(o.Timeout, MaxDuration)
 	parts := slices.Concat(o.listMachineParts(), o.listDaemonParts(), o.listKernelParts(), o.listJournalParts())
 	results := gatherParts(ctx, parts, o.Timeout)
 	if ctx.Err() != nil {

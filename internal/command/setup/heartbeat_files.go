@@ -32,9 +32,9 @@ func (h *haConfigReader) readNamedFile(at checks.FileLine, name string) ([]byte,
 		return nil, err
 	}
 	c := &h.counts
-	c.files = c.files + 1
-	c.bytes = c.bytes + len(text)
-	c.lines = c.lines + bytes.Count(text, []byte("\n"))
+	c.files++
+	c.bytes += len(text)
+	c.lines += bytes.Count(text, []byte("\n"))
 	switch {
 	case errors.Is(err, input.ErrRefused):
 		h.RefuseAtLimit(at, "%v", err)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -79,9 +80,7 @@ func DescribeFlag(f *pflag.Flag) (form, help string) {
 func formatHelp(c *cobra.Command) string {
 	var b strings.Builder
 	about := c.Long
-	if about == "" {
-		about = c.Short
-	}
+	about = cmp.Or(about, c.Short)
 	fmt.Fprintf(&b, "%s\n\nUsage:\n  %s\n", strings.TrimSpace(about), Synopsis(c))
 	if len(c.Aliases) > 0 {
 		fmt.Fprintf(&b, "\nAlso called:\n  %s\n", strings.Join(c.Aliases, ", "))

@@ -8,6 +8,7 @@ import (
 	"log"
 	"log/slog"
 	"log/syslog"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -58,12 +59,7 @@ func newTerminalLogger(w io.Writer, level slog.Leveler) (*slog.Logger, func()) {
 }
 
 func facilityNames() string {
-	var n []string
-	for k := range syslogFacilities {
-		n = append(n, k)
-	}
-	slices.Sort(n)
-	return strings.Join(n, ", ")
+	return strings.Join(slices.Sorted(maps.Keys(syslogFacilities)), ", ")
 }
 
 // A syslogHandler writes records as text to syslog or the journal, at syslog's own levels.

@@ -1,6 +1,7 @@
 package iproute
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"net/netip"
@@ -155,9 +156,7 @@ func (p *routeParser) finish() error {
 	} else if len(rt.NextHops) == 1 && !rt.NextHops[0].Gateway.IsValid() {
 		defaultScope = unix.RT_SCOPE_LINK
 	}
-	if rt.Table == 0 {
-		rt.Table = defaultTable
-	}
+	rt.Table = cmp.Or(rt.Table, defaultTable)
 	if !p.hasScope && !isIPv6 {
 		rt.Scope = defaultScope
 	}

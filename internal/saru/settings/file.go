@@ -137,10 +137,7 @@ const (
 // DefaultFile returns a configuration of defaults: a cluster of one.
 func DefaultFile() File {
 	var f File
-	f.Cluster.Name = "saru"
-	f.Cluster.Role = "director"
-	f.Cluster.Quorum = "lan"
-	f.Cluster.Weight = 100
+	f.Cluster = ClusterSection{Name: "saru", Role: "director", Quorum: "lan", Weight: 100}
 	f.Share = ShareSection{
 		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, TrafficTarget: "ipvs",
 		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,

@@ -1,6 +1,7 @@
 package track
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -74,9 +75,7 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 			f.DegradeKind, f.Impact = fault.DegradeAndWithdraw, "a director takes no clients"
 		}
 		f.Message, f.Remedy = fmt.Sprintf("tracker %s fails: %s", t.Name, s.lastFailure.detail), s.lastFailure.remedy
-		if f.Remedy == "" {
-			f.Remedy = "repair what it tracks; the director returns by itself"
-		}
+		f.Remedy = cmp.Or(f.Remedy, "repair what it tracks; the director returns by itself")
 		all = append(all, f)
 	}
 	if o := s.last.obstacle; o.cause != "" {

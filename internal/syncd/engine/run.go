@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -44,9 +45,7 @@ type Config struct {
 // New returns an Engine. Call SetKernel before Run. The two steps are separate
 // because a Kernel needs the Engine to report to as soon as it is opened.
 func New(cfg Config) *Engine {
-	if cfg.MaxEntries == 0 {
-		cfg.MaxEntries = settings.DefaultMirrorLimit
-	}
+	cfg.MaxEntries = cmp.Or(cfg.MaxEntries, settings.DefaultMirrorLimit)
 	self := conntable.NodeIDOf(cfg.NodeName)
 	table := conntable.New(cfg.MaxEntries)
 	e := &Engine{
