@@ -13,6 +13,7 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 
+	"saru/internal/base/prefix"
 	"saru/partition"
 )
 
@@ -254,7 +255,7 @@ func (t *table) addAddressSet(name string, f *ipFamily, prefixes []netip.Prefix,
 	var elements []nftables.SetElement
 	for _, v := range prefixes {
 		elements = append(elements, nftables.SetElement{Key: v.Addr().AsSlice()})
-		if end := lastAddr(v).Next(); networks && end.IsValid() {
+		if end := prefix.LastAddr(v).Next(); networks && end.IsValid() {
 			elements = append(elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
@@ -281,16 +282,6 @@ func (v vipFamily) reversed() *vipFamily {
 	f.packetLayout = f.packetLayout.reversed()
 	v.ipFamily = &f
 	return &v
-}
-
-// lastAddr returns the last address of a network.
-func lastAddr(p netip.Prefix) netip.Addr {
-	a := p.Masked().Addr().AsSlice()
-	for i := p.Bits(); i < len(a)*8; i++ {
-		a[i/8] |= 0x80 >> (i % 8)
-	}
-	last, _ := netip.AddrFromSlice(a)
-	return last
 }
 
 // pruneUnusedChains drops the chains that have no hook, and to which no rule or map refers.

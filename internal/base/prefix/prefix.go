@@ -1,4 +1,4 @@
-// Package prefix implements longest prefix matching on IP addresses.
+// Package prefix matches IP addresses by their longest prefix, and computes with networks.
 package prefix
 
 import (

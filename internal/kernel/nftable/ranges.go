@@ -5,19 +5,14 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+
+	"saru/internal/base/prefix"
 )
 
 // A Range is the addresses from first to last, inclusive. Interval sets consist of ranges.
 type Range struct{ first, last netip.Addr }
 
-func rangeOf(p netip.Prefix) Range {
-	last := p.Addr().AsSlice()
-	for bit := p.Bits(); bit < 8*len(last); bit++ {
-		last[bit/8] |= 0x80 >> (bit % 8)
-	}
-	a, _ := netip.AddrFromSlice(last)
-	return Range{p.Masked().Addr(), a}
-}
+func rangeOf(p netip.Prefix) Range { return Range{p.Masked().Addr(), prefix.LastAddr(p)} }
 
 // mergeRanges sorts ranges of one family, and joins those that overlap or touch, since the
 // kernel refuses overlaps. It modifies its argument.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/base/prefix"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 )
@@ -141,16 +142,11 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 
 // prefixAsRange rewrites "10.0.0.8/30" as "10.0.0.8-10.0.0.11". Other text stays.
 func prefixAsRange(s string) string {
-	prefix, err := netip.ParsePrefix(s)
+	network, err := netip.ParsePrefix(s)
 	if err != nil {
 		return s
 	}
-	b := prefix.Addr().AsSlice()
-	for bit := prefix.Bits(); bit < 8*len(b); bit++ {
-		b[bit/8] |= 0x80 >> (bit % 8)
-	}
-	last, _ := netip.AddrFromSlice(b)
-	return prefix.Masked().Addr().String() + "-" + last.String()
+	return network.Masked().Addr().String() + "-" + prefix.LastAddr(network).String()
 }
 
 func (r *reader) readScheduler(n *statement, s *settings.Service) {
