@@ -93,7 +93,7 @@ func TestAddressMovesBetweenSharesWithoutTwoOwners(t *testing.T) {
 		n.editOwnConfig(fmt.Sprintf("%q", neighbour), fmt.Sprintf("%q", neighbour)+moving)
 	}
 	l.startEach()
-	d2.await(hasElected("d2"), prefers("d2"))
+	d2.await(hasOwnerAndPreference(2, "d2", "d2"))
 	l.awaitHealthEverywhere(0, "")
 
 	moveTo(d2, "10.9.0.101")
