@@ -16,6 +16,8 @@ import "time"
 type livenessState struct {
 	// verifiedIncarnation is the peer's incarnation that has proved to be alive, or 0.
 	verifiedIncarnation uint64
+	// replacedIncarnation is the peer's run that was heard before the present one, or 0.
+	replacedIncarnation uint64
 	// lastProofAt is when the peer's last proof arrived.
 	lastProofAt time.Duration
 	// challengedAt is when this node last sent the peer a Challenge.
@@ -38,6 +40,10 @@ func (c *Core) recordLivenessProof(p *peer, inc uint64) {
 	p.liveness.lastProofAt = c.now
 	if c.now-p.cloneHeardAt < conflictingNodeTimeout && c.isVerifiedAlive(p) && !c.hasBug(bugLastCloneWins) {
 		// Two machines answer under p's name. The one that was heard first counts.
+		return
+	}
+	if inc == p.liveness.replacedIncarnation && p.isHeard && c.isVerifiedAlive(p) {
+		// The earlier run's last answers have waited in a queue.
 		return
 	}
 	p.liveness.verifiedIncarnation = inc

@@ -200,6 +200,9 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.sentAt)
 		p.listeningTimes.echoedHeartbeatSentAt = max(p.listeningTimes.echoedHeartbeatSentAt, echoed.sentAtListeningTime)
 	}
+	if p.incarnation != hb.Inc {
+		p.liveness.replacedIncarnation = p.incarnation
+	}
 	p.storeHeartbeat(hb)
 	p.incarnation, p.incompatibility = hb.Inc, noMismatch
 	p.lastHeardAt = c.now

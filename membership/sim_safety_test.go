@@ -130,12 +130,12 @@ func (w *world) hasOverdueLease(a, b *simNode) bool {
 // maySplit reports whether this world can be split into sides that both serve.
 func (w *world) maySplit() bool { return w.faults.cuts && !w.faults.majority }
 
-// holdersAcrossSplit returns the holders of some of the buckets, if a split now excuses an
+// holdersAcrossSplit returns the holders of some of the buckets, if a split or a queue now excuses an
 // overlap of n with them. The split may heal while n writes these buckets, and a write cannot
 // be recalled.
 func (w *world) holdersAcrossSplit(n *simNode, buckets partition.Set) (holders []*simNode) {
 	for _, o := range w.nodes {
-		if both := buckets.Intersect(o.kernel.admittedBuckets(w.now)); o != n && w.maySplit() && !both.Empty() && w.isOverlapExcused(n, o) {
+		if both := buckets.Intersect(o.kernel.admittedBuckets(w.now)); o != n && (w.maySplit() || w.faults.queues) && !both.Empty() && w.isOverlapExcused(n, o) {
 			holders = append(holders, o)
 		}
 	}
@@ -185,9 +185,6 @@ func (w *world) monitor() {
 		for _, b := range w.nodes[:i] {
 			both := a.kernel.admittedBuckets(w.now).Intersect(b.kernel.admittedBuckets(w.now))
 			w.checkOverlapReported(a, b, !both.Empty())
-			// A queue may be gone by the time that a director acts on what it concluded behind it.
-			w.noteTakenForDeaf(a, b)
-			w.noteTakenForDeaf(b, a)
 			since := &w.heardOverlapSince[i][b.index]
 			switch {
 			case both.Empty() || w.isCut(i, b.index) || !(w.hears(i, b.index, 0) && w.hears(b.index, i, 0)):

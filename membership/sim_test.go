@@ -228,6 +228,8 @@ var regressionSeeds = map[string][]uint64{
 	"lleases": {21, 47, 235, 917},
 	// A director that has stepped aside relies on an old heartbeat in which its peer gave way.
 	"queues": {424},
+	// Late acks of a peer's earlier run make its present run look like a replay.
+	"squick": {820},
 	// A late ack objects to a switch of division.
 	"dqueues": {680},
 	// A lone director stalls while two others join.

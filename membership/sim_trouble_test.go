@@ -137,22 +137,19 @@ func (w *world) fillQueueForAWhile(n *simNode) {
 	})
 }
 
-// noteTakenForDeaf records if the queues make a round trip between two directors so long that the
-// taker finds that the holder does not hear it ("Known limits" in docs/internals/protocol.md).
-func (w *world) noteTakenForDeaf(taker, holder *simNode) {
-	roundTrip := queuedRoundTrip(taker, holder)
-	if !w.faults.queues || roundTrip <= w.lease || !taker.up {
-		return
-	}
-	if p := taker.core.peer(holder.id()); p != nil && (taker.core.hearsNobody(p) || p.liveness.onlyReplaysHeard) {
-		w.takenForDeafUntil[taker.index][holder.index] = w.now + 2*roundTrip
-	}
-}
-
-// isTakenForDeaf reports whether the taker has found that within the last round trips.
+// isTakenForDeaf reports whether the queues make a round trip between two directors so long that
+// the taker finds that the holder does not hear it, or has found that within the last round trips
+// ("Known limits" in docs/internals/protocol.md).
 func (w *world) isTakenForDeaf(taker, holder *simNode) bool {
-	w.noteTakenForDeaf(taker, holder)
-	return w.now < w.takenForDeafUntil[taker.index][holder.index]
+	if !w.faults.queues {
+		return false
+	}
+	roundTrip := queuedRoundTrip(taker, holder)
+	until := &w.takenForDeafUntil[taker.index][holder.index]
+	if p := taker.core.peer(holder.id()); p != nil && roundTrip > w.lease && (taker.core.hearsNobody(p) || p.liveness.onlyReplaysHeard) {
+		*until = w.now + 2*roundTrip
+	}
+	return w.now < *until
 }
 
 // queuedRoundTrip returns the time that a question and its answer spend in the queues of two directors
