@@ -45,7 +45,7 @@ var mutantCases = []struct {
 	{"no settling after an unheard giver", bugSettlesOnlyAfterHeardRelease, []string{"unheard"}},
 	{"refused claims are repeated for ever", bugRetriesForever, []string{"apart"}},
 	{"a director that a majority hears keeps an unserved seat", bugSkipsVacancyProbes, []string{"only heard"}},
-	{"of two machines with one name the last counts", bugLastCloneWins, []string{"twins"}},
+	{"of two machines with one name the last counts", bugLastCloneWins, []string{"late twin"}},
 	{"a director without a quorum ranks as impaired", bugGetsBucketsWithoutQuorum, []string{"last resort"}},
 	{"drained directors get buckets back", bugRefillsDrainedDirector, []string{"all drain"}},
 	{"lingering counts as being ready", bugLingeringIsReady, []string{"planned", "chosen"}},

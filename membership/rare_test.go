@@ -29,6 +29,7 @@ var rareScenarios = map[string]func(*testing.T, uint64, mutant) *world{
 	"third goes":   thirdDirectorLeaves,
 	"fickle":       requestsAlternate,
 	"kept apart":   otherServicesBehindCut,
+	"late twin":    cloneStartsLate,
 	"twins":        clonesAreCutApart,
 	"two claim":    votesSplit,
 	"unheard":      unheardGiverLeaves,
@@ -185,6 +186,30 @@ func clonesAreCutApart(t *testing.T, seed uint64, mut mutant) *world {
 	w.run(10 * time.Second)
 	if len(w.failures) == 0 {
 		w.checkAllServed()
+	}
+	return w
+}
+
+// cloneStartsLate runs a world in which a second machine starts under the name of a director that
+// serves, and does not hear it. The director must keep its buckets.
+func cloneStartsLate(t *testing.T, seed uint64, mut mutant) *world {
+	w := newWorld(seed, 3, faults{majority: true, witnesses: 1, clone: true}, mut)
+	first, clone := w.nodes[0], w.nodes[2]
+	w.after(0, w.monitor)
+	w.cutOff(0, 2)
+	w.run(3 * time.Second)
+	clone.kill()
+	w.run(w.now + 10*time.Second)
+	held := first.kernel.admittedBuckets(w.now)
+	if held.Empty() {
+		t.Fatal("the first machine has no buckets")
+	}
+	clone.start()
+	for end := w.now + 3*time.Second; w.now < end && len(w.failures) == 0; {
+		w.run(w.now + simInterval)
+		if first.kernel.admittedBuckets(w.now) != held {
+			w.fail("the first machine has lost buckets to its clone")
+		}
 	}
 	return w
 }

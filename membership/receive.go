@@ -98,6 +98,10 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 	}
 	echoed := c.echoedHeartbeat(hb)
 	fresh := echoed != nil && c.now-echoed.sentAt <= c.maxLeaseWait
+	if p.isHeard && p.incarnation != hb.Inc && p.heartbeat.Host != hb.Host && c.isVerifiedAlive(p) {
+		// This comes before the proof, which would let a clone's first heartbeat displace the peer.
+		p.cloneHeardAt = c.now
+	}
 	if fresh {
 		c.recordLivenessProof(p, hb.Inc)
 	}
@@ -169,7 +173,6 @@ func (c *Core) acceptOtherIncarnation(p *peer, hb *Heartbeat, fresh bool) bool {
 		// A restart closes the old run's table (rule H1), but a start on another machine does
 		// not.
 		c.stats.Clones++
-		p.cloneHeardAt = c.now
 		return false
 	case !fresh && c.silentFor(p) <= c.silenceTimeout(p):
 		// This may be a delayed heartbeat of an earlier run. Only a fresh echo shows a
