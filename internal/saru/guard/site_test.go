@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -96,7 +97,7 @@ func (s *site) connect(host testnet.Namespace, vip string) (client net.Conn, ser
 	s.t.Helper()
 	var l *net.TCPListener
 	s.must(testnet.Within(host, func() (err error) { l, err = net.ListenTCP("tcp", &net.TCPAddr{Port: 80}); return err }))
-	defer l.Close()
+	defer s.closeListener(l)
 	client, err := s.dial(s.client, "tcp", net.JoinHostPort(vip, "80"))
 	s.must(err)
 	server, err = l.AcceptTCP()
@@ -104,6 +105,16 @@ func (s *site) connect(host testnet.Namespace, vip string) (client net.Conn, ser
 	s.t.Cleanup(func() { server.Close() })
 	s.must(server.SetDeadline(time.Now().Add(time.Minute)))
 	return client, server
+}
+
+// closeListener frees the port at once. Close alone does not while a parallel test is starting a
+// program, which has a copy of the descriptor between fork and exec.
+func (s *site) closeListener(l *net.TCPListener) {
+	s.t.Helper()
+	raw, err := l.SyscallConn()
+	s.must(err)
+	s.must(raw.Control(func(fd uintptr) { err = syscall.Shutdown(int(fd), syscall.SHUT_RD) }))
+	s.must(errors.Join(err, l.Close()))
 }
 
 // sendToDirector opens a connection to the other host, moves it to the director, and sends a byte.
