@@ -31,7 +31,7 @@ func routeToDirector(director, resource string) string {
 // explainMissingRoute replaces the HTTP error 404, which means that the running daemon is
 // older than this command, with the advice to restart it.
 func explainMissingRoute(err error) error {
-	if err != nil && err.Error() == "404 page not found" {
+	if control.IsUnknownRoute(err) {
 		return errors.New("the saru that runs here is too old for this request; restart it to finish the upgrade")
 	}
 	return err

@@ -35,7 +35,7 @@ func (s *ProbeStatus) FailureText() string {
 
 // formatResultAge formats the time since Result last changed.
 func (s *ProbeStatus) formatResultAge() string {
-	return strings.TrimSuffix(formatAge(max(0, time.Since(s.ResultChangedAt))), " ago")
+	return formatAge(max(0, time.Since(s.ResultChangedAt)))
 }
 
 func (s *ProbeStatus) text() string {

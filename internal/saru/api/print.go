@@ -83,17 +83,17 @@ func ReasonSuffix(why string) string {
 	return ": " + why
 }
 
-// formatAge formats an age in one unit.
+// formatAge formats an age in one unit, such as "5 min".
 func formatAge(d time.Duration) string {
 	switch {
 	case d < time.Second:
-		return fmt.Sprintf("%d ms ago", d.Milliseconds())
+		return fmt.Sprintf("%d ms", d.Milliseconds())
 	case d < 2*time.Minute:
-		return fmt.Sprintf("%d s ago", int(d.Seconds()))
+		return fmt.Sprintf("%d s", int(d.Seconds()))
 	case d < 2*time.Hour:
-		return fmt.Sprintf("%d min ago", int(d.Minutes()))
+		return fmt.Sprintf("%d min", int(d.Minutes()))
 	}
-	return fmt.Sprintf("%d h ago", int(d.Hours()))
+	return fmt.Sprintf("%d h", int(d.Hours()))
 }
 
 func orDash(s string) string {

@@ -90,7 +90,7 @@ func (st *Status) addProblem(p *page, problem verdict.Problem, now time.Time) {
 		p.addParagraph("  remedy  ", text.Remedy)
 	}
 	if !problem.Since.IsZero() {
-		p.addParagraph("  since   ", formatTime(problem.Since, now)+", "+formatAge(max(0, now.Sub(problem.Since))))
+		p.addParagraph("  since   ", formatTime(problem.Since, now)+", "+formatAge(max(0, now.Sub(problem.Since)))+" ago")
 	}
 }
 

@@ -41,7 +41,7 @@ func (st *Status) addProtocolDetails(p *page, now time.Time) {
 func (s *ShareSummary) addMembers(p *page) {
 	var rows []tableRow
 	for i, m := range s.Members {
-		heard := formatAge(time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)))
+		heard := formatAge(time.Duration(m.SinceLastHeardMS*float64(time.Millisecond))) + " ago"
 		if i == 0 {
 			heard = "here"
 		} else if m.State == "unheard" {
