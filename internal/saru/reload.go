@@ -11,7 +11,6 @@ import (
 
 	"saru/internal/base/input"
 	"saru/internal/config"
-	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/settings"
 )
@@ -106,7 +105,7 @@ func (rs *runningShare) handleReloads(ctx context.Context) error {
 }
 
 // reload applies the keys that can change at run time, and logs those that need a restart.
-func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result control.ReloadResult, _ error) {
+func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result reloadAnswer, _ error) {
 	if req.err != nil {
 		return result, req.err
 	}
@@ -123,7 +122,9 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result c
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
 	restartKeys := rs.listRestartKeys()
 	rs.restartKeys.Store(&restartKeys)
-	result.RestartKeys = slices.Clone(restartKeys)
+	for _, key := range restartKeys {
+		result.RestartKeys = append(result.RestartKeys, rs.process.nameShareOfKey(sh.id, key, key))
+	}
 	rs.process.trackers.Configure(req.config.Trackers)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
@@ -139,11 +140,11 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result c
 				return result, err
 			}
 		}
-		result.Changes = append(result.Changes, describeSettingChange(c))
+		result.appliedChanges = append(result.appliedChanges, c)
 		rs.logSettingChange("%s", describeSettingChange(c))
 	}
 	rs.logChangesNeedingRestart(req.config, restartKeys)
-	if len(result.Changes)+len(restartKeys) == 0 && !req.hasNewKeys {
+	if len(result.appliedChanges)+len(restartKeys) == 0 && !req.hasNewKeys {
 		rs.logSettingChange("saru.toml was reloaded; nothing in it has changed")
 	}
 	return result, nil
@@ -175,7 +176,7 @@ func (rs *runningShare) logChangesNeedingRestart(cfg *settings.Config, restartKe
 func describeSettingChange(c settings.KeyChange) string {
 	// Programs' command lines may hold secrets, and the lists of addresses may be long.
 	// applyReloadedAddresses logs what it has done, or what it waits for.
-	if strings.Contains(c.Key, "notify") || c.Key == "track" || isAddressChange(c.Key) {
+	if strings.Contains(c.Key, "notify") || c.Key == "track" || isAddressChange(c) {
 		return c.Key + " has changed"
 	}
 	return fmt.Sprintf("%s is %v, was %v", c.Key, c.New, c.Old)

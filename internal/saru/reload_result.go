@@ -43,8 +43,11 @@ type reloadCall struct {
 // A reloadAnswer is the result of a reload, for one share or for all. err is the reason of a refusal.
 type reloadAnswer struct {
 	control.ReloadResult
-	shareID int
-	err     error
+	// A share leaves Changes empty. collectReloadAnswers words it from appliedChanges and hasNewKeys.
+	appliedChanges []settings.KeyChange
+	hasNewKeys     bool
+	shareID        int
+	err            error
 }
 
 // serveReload answers POST /reload, for the whole process.
@@ -75,19 +78,17 @@ func (p *process) collectReloadAnswers(ctx context.Context, answers <-chan reloa
 	var applied control.ReloadResult
 	for _, sh := range p.shares {
 		a, hasAnswered := answerByShare[sh.id]
-		for _, text := range a.Changes {
-			if len(p.shares) > 1 && text != keysChangedText {
-				text = fmt.Sprintf("share %d: %s", sh.id, text)
-			}
-			applied.Add(control.ReloadResult{Changes: []string{text}})
+		for _, c := range a.appliedChanges {
+			text := describeSettingChange(c)
+			a.Changes = append(a.Changes, p.nameShareOfKey(sh.id, c.Key, text))
+			applied.Add(control.ReloadResult{Changes: []string{p.nameShare(sh.id, text)}})
+		}
+		if a.hasNewKeys {
+			a.Changes = append(a.Changes, keysChangedText)
+			applied.Add(control.ReloadResult{Changes: []string{keysChangedText}})
 		}
 		if !hasAnswered {
 			a.Pending = []string{fmt.Sprintf("share %d is busy, and reads the file afterwards", sh.id)}
-		}
-		if len(p.shares) > 1 {
-			a.Changes = nameShare(sh.id, a.Changes)
-			a.RestartKeys = nameShare(sh.id, a.RestartKeys)
-			a.Pending = nameShare(sh.id, a.Pending)
 		}
 		all.Add(a.ReloadResult)
 		all.err = cmp.Or(all.err, a.err)
@@ -99,24 +100,28 @@ func (p *process) collectReloadAnswers(ctx context.Context, answers <-chan reloa
 	return all
 }
 
-// nameShare puts the share's id before the texts that are about a key of [share].
-func nameShare(id int, texts []string) []string {
-	texts = slices.Clone(texts)
-	for i, text := range texts {
-		if strings.HasPrefix(text, "share.") {
-			texts[i] = fmt.Sprintf("share %d: %s", id, text)
-		}
+// nameShare puts the share's id before the text if the process has several shares.
+func (p *process) nameShare(id int, text string) string {
+	if len(p.shares) > 1 {
+		return fmt.Sprintf("share %d: %s", id, text)
 	}
-	return texts
+	return text
+}
+
+// nameShareOfKey is nameShare for a text about a key. Keys outside [share] belong to all shares.
+func (p *process) nameShareOfKey(id int, key, text string) string {
+	if strings.HasPrefix(key, "share.") {
+		return p.nameShare(id, text)
+	}
+	return text
 }
 
 // answer passes a share's result to the operator, if one waits.
-func (req reloadRequest) answer(shareID int, result control.ReloadResult, err error) {
+func (req reloadRequest) answer(shareID int, result reloadAnswer, err error) {
 	if req.answers != nil {
-		if req.hasNewKeys {
-			result.Changes = append(result.Changes, keysChangedText)
-		}
-		req.answers <- reloadAnswer{result, shareID, err}
+		result.shareID, result.err = shareID, err
+		result.hasNewKeys = req.hasNewKeys
+		req.answers <- result
 	}
 }
 
@@ -144,7 +149,8 @@ func (rs *runningShare) listRestartKeys() (keys []string) {
 }
 
 // awaitAddressChange waits until the addresses of next are in force, or adds to result why not.
-func (rs *runningShare) awaitAddressChange(ctx context.Context, next *settings.Share, result *control.ReloadResult) {
+func (rs *runningShare) awaitAddressChange(ctx context.Context, next *settings.Share, result *reloadAnswer) {
+	key := rs.process.nameShare(rs.share.id, "share.addresses")
 	reason := "the directors are changing the division; 'saru status' shows the addresses in force"
 	for start := time.Now(); time.Since(start) < maxAddressChangeWait; {
 		if a := rs.addresses.lastAttempt.Load(); a != nil && a.wanted == next {
@@ -152,8 +158,8 @@ func (rs *runningShare) awaitAddressChange(ctx context.Context, next *settings.S
 			case !a.fault.IsActive() && a.retryAfter == 0:
 				return
 			case a.retryAfter == 0:
-				result.RestartKeys = append(result.RestartKeys, "share.addresses ("+a.fault.Message+")")
-				result.Changes = slices.DeleteFunc(result.Changes, isAddressChange)
+				result.RestartKeys = append(result.RestartKeys, key+" ("+a.fault.Message+")")
+				result.appliedChanges = slices.DeleteFunc(result.appliedChanges, isAddressChange)
 				return
 			case a.fault.IsActive():
 				reason = a.fault.Text()
@@ -166,11 +172,10 @@ func (rs *runningShare) awaitAddressChange(ctx context.Context, next *settings.S
 			break
 		}
 	}
-	result.Changes = slices.DeleteFunc(result.Changes, isAddressChange)
-	result.Pending = append(result.Pending, "share.addresses: "+reason)
+	result.appliedChanges = slices.DeleteFunc(result.appliedChanges, isAddressChange)
+	result.Pending = append(result.Pending, key+": "+reason)
 }
 
-func isAddressChange(text string) bool {
-	key, _, _ := strings.Cut(text, " ")
-	return key == "share.addresses" || key == "share.routes" || key == "share.rules"
+func isAddressChange(c settings.KeyChange) bool {
+	return c.Key == "share.addresses" || c.Key == "share.routes" || c.Key == "share.rules"
 }

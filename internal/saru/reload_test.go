@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/daemon/control"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/test/fixture/sarutest"
@@ -129,7 +128,7 @@ func TestRefusedReloadNamesWhatIsInForceNevertheless(t *testing.T) {
 	for _, c := range []struct {
 		hasNewKeys     bool
 		errOfShare1    error
-		changeOfShare1 []string
+		changeOfShare1 []settings.KeyChange
 		want           string
 	}{
 		{false, refusal, nil, "no"},
@@ -137,17 +136,35 @@ func TestRefusedReloadNamesWhatIsInForceNevertheless(t *testing.T) {
 		{true, refusal, nil, "no; IN FORCE NEVERTHELESS: the keys have changed"},
 		{
 			false, nil,
-			[]string{"cluster.weight is 5, was 100", "share.addresses has changed"},
+			[]settings.KeyChange{{Key: "cluster.weight", Old: 100, New: 5}, {Key: "share.addresses"}},
 			"no; IN FORCE NEVERTHELESS: share 1: cluster.weight is 5, was 100; share 1: share.addresses has changed",
 		},
 	} {
 		answers := make(chan reloadAnswer, 2)
 		req := reloadRequest{hasNewKeys: c.hasNewKeys, answers: answers}
-		req.answer(1, control.ReloadResult{Changes: c.changeOfShare1}, c.errOfShare1)
-		req.answer(2, control.ReloadResult{}, refusal)
+		req.answer(1, reloadAnswer{appliedChanges: c.changeOfShare1}, c.errOfShare1)
+		req.answer(2, reloadAnswer{}, refusal)
 		p := &process{shares: []*share{{id: 1}, {id: 2}}}
 		if err := p.collectReloadAnswers(t.Context(), answers).err; err == nil || err.Error() != c.want {
 			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}
+
+func TestReloadNamesTheShareOnlyOfItsOwnKeys(t *testing.T) {
+	changes := []settings.KeyChange{{Key: "cluster.weight", Old: 100, New: 5}, {Key: "share.addresses"}}
+	for want, shares := range map[string][]*share{
+		"reloaded: cluster.weight is 5, was 100; share.addresses has changed; the keys have changed": {{id: 1}},
+		"reloaded: cluster.weight is 5, was 100; share 1: share.addresses has changed; the keys have changed; " +
+			"share 2: share.addresses has changed": {{id: 1}, {id: 2}},
+	} {
+		answers := make(chan reloadAnswer, len(shares))
+		for _, sh := range shares {
+			reloadRequest{hasNewKeys: true, answers: answers}.answer(sh.id, reloadAnswer{appliedChanges: changes}, nil)
+		}
+		all := (&process{shares: shares}).collectReloadAnswers(t.Context(), answers)
+		if got := all.Text(); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -118,7 +118,7 @@ func (ws *waitingShare) checkPrerequisites() (*settings.Share, error) {
 // reload accepts the whole new configuration, so that correcting a mistyped interface or
 // address needs no restart. It refuses only changes that the process cannot follow: to the set
 // of shares, to control.socket, or to the presence of [share.inside].
-func (ws *waitingShare) reload(req reloadRequest) (result control.ReloadResult, _ error) {
+func (ws *waitingShare) reload(req reloadRequest) (result reloadAnswer, _ error) {
 	if req.err != nil {
 		return result, req.err
 	}
@@ -128,9 +128,7 @@ func (ws *waitingShare) reload(req reloadRequest) (result control.ReloadResult, 
 	}
 	previous := ws.share.acceptedConfig.Swap(req.config).Share(ws.share.id)
 	ws.share.process.trackers.Configure(req.config.Trackers)
-	for _, c := range settings.ChangedKeys(&previous.File, &s.File) {
-		result.Changes = append(result.Changes, describeSettingChange(c))
-	}
+	result.appliedChanges = settings.ChangedKeys(&previous.File, &s.File)
 	if _, missing := ws.checkPrerequisites(); missing != nil {
 		ws.setWaitReason(missing)
 		result.Pending = []string{ws.waitingError().Error()}
