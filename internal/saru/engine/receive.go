@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/membership"
@@ -100,7 +101,7 @@ func isUnknownKey(err error) bool { return err == seal.ErrUnknownKey }
 // with this node's name. If its frame went to the shared MAC, the sender serves our virtual
 // addresses, so that also counts as an address conflict. A duplicate name does not: the
 // protocol resolves that by itself.
-func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why string) {
+func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name string, why fault.RejectionReason) {
 	now := e.now()
 	source := from.Addr().String()
 	frame := p != nil && p.EthernetHeader != nil
@@ -122,7 +123,7 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 		e.rejectedPeers.unreportedMessages++
 		return
 	}
-	e.log.Warn("rejecting heartbeats", "from", source, "name", name, "why", why)
+	e.log.Warn("rejecting heartbeats", "from", source, "name", name, "why", string(why))
 	e.events.Add(eventlog.Event{Kind: eventlog.KindForeignHost, Subject: cmp.Or(peer.Name, peer.SourceAddr), Text: peer.Text()})
 }
 

@@ -24,9 +24,9 @@ const (
 )
 
 const (
-	reasonOtherKey      = "seals its heartbeats with another key; copy the key file of a director that serves to the other one, and restart the daemons there"
-	reasonDuplicateName = "uses this node's name; change cluster.node on one of the two"
-	reasonOtherCluster  = "belongs to another cluster, or another share of it; compare cluster.name and share.id, and give each share its own MAC"
+	reasonOtherKey      fault.RejectionReason = "seals its heartbeats with another key; copy the key file of a director that serves to the other one, and restart the daemons there"
+	reasonDuplicateName fault.RejectionReason = "uses this node's name; change cluster.node on one of the two"
+	reasonOtherCluster  fault.RejectionReason = "belongs to another cluster, or another share of it; compare cluster.name and share.id, and give each share its own MAC"
 )
 
 type rejectedSender struct {
@@ -48,7 +48,7 @@ func newRejectedSenderList() rejectedSenderList {
 }
 
 // add records a sender, and returns it if it is new.
-func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name, why string) *fault.RejectedPeer {
+func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name string, why fault.RejectionReason) *fault.RejectedPeer {
 	l.entries = slices.DeleteFunc(l.entries, func(o rejectedSender) bool { return now-o.lastSeenAt > rejectedSenderLifetime })
 	for i := range l.entries {
 		if o := &l.entries[i]; o.SourceAddr == from && o.RejectionReason == why {

@@ -16,7 +16,7 @@ func TestRejectedPeersAreListedOnceAndExpire(t *testing.T) {
 	if f.add(time.Second, true, "02:00:00:00:00:07", "", reasonOtherKey) == nil {
 		t.Error("a frame of a foreigner is no news")
 	}
-	if n := f.add(time.Second, false, "10.9.0.3", "", reasonOtherKey); n == nil || n.Text() != "10.9.0.3 "+reasonOtherKey {
+	if n := f.add(time.Second, false, "10.9.0.3", "", reasonOtherKey); n == nil || n.Text() != "10.9.0.3 "+string(reasonOtherKey) {
 		t.Errorf("%+v", n)
 	}
 	// Now that the sender's IP address is known, its frames add nothing.

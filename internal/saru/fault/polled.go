@@ -18,13 +18,16 @@ type Readings struct {
 	Filter *FilterReading
 }
 
+// A RejectionReason is one of the engine's constants. Its value is the words for the operator.
+type RejectionReason string
+
 // A RejectedPeer is a sender whose heartbeats are rejected.
 type RejectedPeer struct {
 	// SourceAddr is the sender's IP address, or its MAC if only Ethernet frames arrive.
-	SourceAddr           string  `json:"from"`
-	Name                 string  `json:"name,omitempty"`
-	RejectionReason      string  `json:"why"`
-	SecondsSinceLastSeen float64 `json:"ago_s"`
+	SourceAddr           string          `json:"from"`
+	Name                 string          `json:"name,omitempty"`
+	RejectionReason      RejectionReason `json:"why"`
+	SecondsSinceLastSeen float64         `json:"ago_s"`
 }
 
 // Text names the sender, the reason for the rejection and the remedy.
@@ -33,7 +36,7 @@ func (p *RejectedPeer) Text() string {
 	if p.Name != "" {
 		who = p.Name + " at " + p.SourceAddr
 	}
-	return who + " " + p.RejectionReason
+	return who + " " + string(p.RejectionReason)
 }
 
 // A FilterReading is what the kernel has said about the packet filter.
