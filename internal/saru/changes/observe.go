@@ -238,9 +238,7 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 	case is == "draining":
 		return e.Node, causeDrained, "", true
 	case is == "degraded":
-		// The reason goes on with a remedy, which the status has.
-		detail, _, _ = strings.Cut(detail, "; ")
-		return e.Node, causeDegraded, detail, true
+		return e.Node, causeDegraded, dropRemedy(detail), true
 	case was == "draining" && is != "fenced":
 		return e.Node, causeUndrained, "", true
 	case is == "fenced", is == "joining" && was != "unreachable" && was != "foreign":

@@ -2,7 +2,6 @@ package changes
 
 import (
 	"slices"
-	"strings"
 
 	"saru/internal/daemon/eventlog"
 	"saru/membership"
@@ -26,9 +25,9 @@ func (s Share) concernsRoutes(e *Event) bool {
 
 // classifyRoute is classifyState for an event of eventlog.KindRoute.
 func classifyRoute(e *Event) (subject string, c cause, detail string, ok bool) {
-	detail, _, _ = strings.Cut(e.Reason, "; ")
+	detail = dropRemedy(e.Reason)
 	switch was, is := e.OldValue, e.NewValue; {
-	case is == "drained" && detail != "":
+	case is == "drained" && e.Reason != "":
 		return e.Node, causeStopped, "", true
 	case is == "drained":
 		return e.Node, causeDrained, "", true

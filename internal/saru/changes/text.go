@@ -78,6 +78,12 @@ func (c Cluster) describeCause(g group) string {
 	return text
 }
 
+// dropRemedy shortens a reason to its first clause, for display only. The status has the rest.
+func dropRemedy(reason string) string {
+	clause, _, _ := strings.Cut(reason, "; ")
+	return clause
+}
+
 // A transfer sums up the moves of one change in one share.
 type transfer struct {
 	buckets        int
