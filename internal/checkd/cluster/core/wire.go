@@ -17,7 +17,6 @@ import (
 // Sizes are in bytes.
 const (
 	ProtocolVersion = 1
-	headerSize      = 33
 	// MaxDatagramSize is the largest datagram before sealing.
 	MaxDatagramSize = 1200
 	// maxTextSize is the longest name or record value.
