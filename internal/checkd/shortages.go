@@ -3,8 +3,6 @@ package checkd
 import (
 	"fmt"
 	"net/netip"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -73,14 +71,12 @@ func (s *shortageTracker) describeLocked(kind string) string {
 	return fmt.Sprintf("%s, so checks are inconclusive and dead servers may stay in use: %s", shortage.Cause(kind), shortage.Remedy(kind, len(s.servers)))
 }
 
-// addProblems adds a problem for each present shortage. It replaces the cluster's problem
-// about checks that cannot run, if that has the same cause.
-func (s *shortageTracker) addProblems(problems []string, now time.Time) []string {
+// listProblems returns a problem for each present shortage.
+func (s *shortageTracker) listProblems(now time.Time) (problems []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, kind := range shortage.Kinds {
 		if record := s.recordsByKind[kind]; record != nil && now.Before(record.expiresAt) {
-			problems = slices.DeleteFunc(problems, func(p string) bool { return strings.HasSuffix(p, shortage.Cause(kind)) })
 			problems = append(problems, s.describeLocked(kind))
 		}
 	}

@@ -77,13 +77,18 @@ func (d *daemon) status(withServices bool) *api.Status {
 	for _, line := range st.Configuration.ReloadErrors {
 		st.Problems = append(st.Problems, "reload refused: "+line)
 	}
+	now := time.Now()
+	if _, isPresent := d.shortages.stats(shared.Shortage, now); isPresent {
+		// The shortage's own problem says the same, and has the remedy.
+		shared.UnrunnableChecksProblem = ""
+	}
 	// The list is cut short, because each service names its own failure too.
 	const maxFailures = 20
 	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.failedServerInUseProblem(), snap.kernelErrors[:min(len(snap.kernelErrors), maxFailures)])
 	d.dns.addToStatus(st)
 	d.hostWatcher.addToStatus(st)
 	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, preflight.SysctlAdvice(&d.reloader.activeConfig.Load().Config), d.shortages.neighbourWarnings())
-	st.Problems = d.shortages.addProblems(st.Problems, time.Now())
+	st.Problems = append(st.Problems, d.shortages.listProblems(now)...)
 	e := serviceDescriber{daemon: d}
 	var paths pathCheckProblems
 	for _, s := range snap.services {

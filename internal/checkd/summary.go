@@ -51,7 +51,7 @@ func (d *daemon) summarize(request api.SummaryRequest) *api.Summary {
 		ConfigDigest: shared.ConfigDigest, OwnsAllServices: snap.foreignServiceCount == 0, KernelError: snap.tableError,
 		UnreachableServersProblem: shared.UnreachableServersProblem, MissedServers: api.SampleAddrs(reach.MissedServers),
 		ReachesNoServer: reach.ReachesNoServer, IsAskingPeers: reach.IsInquiring, IsCutOff: reach.IsCutOff,
-		CheckingProblem: printable.Line(cmp.Or(first(d.shortages.addProblems(nil, time.Now())), reach.UnrunnableCause), '?'),
+		CheckingProblem: printable.Line(cmp.Or(first(d.shortages.listProblems(time.Now())), reach.UnrunnableCause), '?'),
 		ReloadError:     printable.Line(first(d.reloader.activeConfig.Load().status.ReloadErrors), '?'),
 	}
 	var ofNames api.Status

@@ -73,6 +73,8 @@ type Status struct {
 	HeldBackFailures int `json:"held"`
 	// UnrunnableChecksProblem explains why checks cannot run on this director.
 	UnrunnableChecksProblem string `json:"unable,omitempty"`
+	// Shortage is the kind of shortage that UnrunnableChecksProblem names, or "".
+	Shortage string `json:"-"`
 	// LocalFailuresProblem describes the checks that fail on this director alone.
 	LocalFailuresProblem string       `json:"missed,omitempty"`
 	Peers                []PeerStatus `json:"peers"`
@@ -98,6 +100,9 @@ func (c *Core) Status() Status {
 	st := Status{Node: c.Name, ConfigDigest: digest(c.self), UnreachableServersProblem: c.unreachableServersProblem, CheckCount: len(c.checks), Peers: []PeerStatus{}, Counters: c.counters}
 	st.DropsByReason = maps.Clone(st.DropsByReason)
 	st.UnrunnableChecksProblem = c.describeUnrunnableChecks()
+	if count, first := c.countChecks((*checkState).isUnrunnable); count > 0 {
+		st.Shortage = first.shortage
+	}
 	st.LocalFailuresProblem = c.describeChecksFailingOnlyHere()
 	st.ChecksRunHere, st.SilentPeers = len(c.checks), c.SilentPeerAddrs()
 	st.HeldBackFailures, _ = c.countChecks((*checkState).isFailureHeldBack)

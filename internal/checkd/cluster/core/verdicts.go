@@ -42,6 +42,8 @@ type CheckResult struct {
 	DidServerAnswer bool
 	Cause, Output   string
 	ExitStatus      int
+	// Shortage is the kind of resource that this machine lacked, or "".
+	Shortage string
 }
 
 // A checkState is this director's knowledge of one health.TargetCheck.
@@ -71,9 +73,9 @@ type checkState struct {
 
 	// inconclusiveRuns counts the latest consecutive inconclusive runs.
 	inconclusiveRuns int
-	// inconclusiveCause is the cause of the latest inconclusive run.
-	inconclusiveCause string
-	consecutivePasses int
+	// inconclusiveCause and shortage are those of the latest inconclusive run.
+	inconclusiveCause, shortage string
+	consecutivePasses           int
 
 	// peersUnableToReadLoad has the peers that cannot read the check's load, each with the time until
 	// which that holds.
@@ -134,7 +136,7 @@ func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 		p.inconclusiveRuns = 0
 	} else {
 		p.inconclusiveRuns++
-		p.inconclusiveCause = r.Cause
+		p.inconclusiveCause, p.shortage = r.Cause, r.Shortage
 		if p.isUnrunnable() {
 			c.requestProblemWarning(now)
 		}

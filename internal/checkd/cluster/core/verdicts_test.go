@@ -209,3 +209,16 @@ func TestNoServerFailsWhenANetworkOutageEnds(t *testing.T) {
 		w.run(5 * second)
 	}
 }
+
+func TestStatusNamesTheShortageThatKeepsChecksFromRunning(t *testing.T) {
+	w := newWorld(t, 1, 1, farm(1, 1))
+	d := w.directors[0]
+	for _, kind := range []string{"memory", ""} {
+		for range 10 {
+			d.ReportResult(&CheckResult{CheckID: d.checks[0].ID, Cause: "any words", Shortage: kind}, w.clock(d))
+		}
+		if st := d.Status(); st.UnrunnableChecksProblem == "" || st.Shortage != kind {
+			t.Errorf("the shortage %q gives the status %+v", kind, st)
+		}
+	}
+}
