@@ -11,7 +11,7 @@ import (
 // director. With Config.ChecksLink a holder does without a timely ack while the peer shows no sign
 // of a takeover (rule H11). It needs one of two things instead:
 //
-//   - a late ack, which counts for the newest heartbeat;
+//   - a late ack, which counts for the newest heartbeat, or a newcomer's late echo;
 //   - an answer of a third director or another host, which shows that its own link works.
 //
 // Such a lease can outlast the peer's promise. So a peer gives notice before it takes a director
@@ -119,7 +119,16 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	}
 	askedAt := c.link.answeredRequestAt
 	hasHostAnswered := askedAt >= overdueAt && s.sentAt-askedAt <= c.deafTimeout()
-	return len(s.acks) > 0 || hasHostAnswered || p.hasGivenWay()
+	return len(s.acks) > 0 || hasHostAnswered || p.hasGivenWay() || c.awaitsFirstAck(p)
+}
+
+// awaitsFirstAck reports whether p is a newcomer that claims nothing, and whose late echoes show that
+// it hears this node. Its acks begin a round trip after it was verified, which may outlast the lease.
+// After a stall of this node the echo may have waited in the socket, and shows nothing about the present.
+func (c *Core) awaitsFirstAck(p *peer) bool {
+	hasStalled := c.isTickLate(c.now) || c.clock.ticksOnTimeSince > p.echoedHeartbeatSentAt
+	claimsNothing := p.heartbeat.Open.Empty() && p.heartbeat.Want.Empty()
+	return p.acks.newestSeq == 0 && claimsNothing && !hasStalled && c.hearsWithDelay(p, c.deafTimeout())
 }
 
 // canGainWithoutAck reports whether this node may open buckets without the grant of p, which may be

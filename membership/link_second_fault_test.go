@@ -407,3 +407,31 @@ func TestEndOfOwnersShortDeafnessLeavesOneAcceptor(t *testing.T) {
 		}
 	}
 }
+
+// checkStartBesideCongestedOwner restarts the standby while a queue delays one direction of the
+// owner's link. The owner must keep the share.
+func checkStartBesideCongestedOwner(t *testing.T, delay, downtime time.Duration) {
+	t.Helper()
+	for seed := range uint64(4) {
+		p := newLinkPair(t, seed, simLease, true)
+		queue := linkFault{delay: delay, since: p.now, fillTime: 2 * time.Second}
+		if seed%2 == 0 {
+			p.owner.inbound = queue
+		} else {
+			p.owner.outbound = queue
+		}
+		p.run(p.now + 3*time.Second)
+		p.standby.kill()
+		p.run(p.now + downtime)
+		events := p.standby.collectEvents()
+		p.standby.start()
+		gap := p.runMeasuringGaps(6 * time.Second)
+		if opened := eventsOfKind(*events, Opened); gap > 0 || len(opened) > 0 || len(p.failures) > 0 {
+			t.Errorf("queue %v, seed %d: unserved for %v; the standby: %v; %v", delay, seed, gap, opened, p.failures)
+		}
+	}
+}
+
+func TestCongestedOwnerOutlastsRestartOfStandby(t *testing.T) {
+	checkStartBesideCongestedOwner(t, 350*time.Millisecond, 100*time.Millisecond)
+}
