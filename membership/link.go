@@ -39,6 +39,8 @@ const (
 	// hostMissMemory is for how long a request that only the host left unanswered marks it as
 	// unreliable.
 	hostMissMemory = time.Minute
+	// lateReplyMemory is for how long any reply shows a lone node that it has not lost its hosts.
+	lateReplyMemory = 3 * routineLinkCheckInterval
 	// linkRecoveryLeases is for how many leases all heartbeats must be acked in time before a poor
 	// link counts as good again. A silent peer counts as dead after as long without a miss.
 	linkRecoveryLeases = 3
@@ -138,7 +140,9 @@ func (c *Core) evaluateLink(late bool) {
 		l.isPending = false
 		c.countUnansweredRequest()
 	}
-	if !l.hostsAnswer {
+	// A lone node blames the hosts for its own queue. A newcomer must not take it for deaf then.
+	mayGetLateReplies := c.isAlone() && c.now-l.lastReplyAt < lateReplyMemory
+	if !l.hostsAnswer && !mayGetLateReplies {
 		l.hostsLostAt = c.now
 	}
 	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease

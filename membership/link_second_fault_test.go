@@ -435,3 +435,10 @@ func checkStartBesideCongestedOwner(t *testing.T, delay, downtime time.Duration)
 func TestCongestedOwnerOutlastsRestartOfStandby(t *testing.T) {
 	checkStartBesideCongestedOwner(t, 350*time.Millisecond, 100*time.Millisecond)
 }
+
+// An owner that has been alone blames the router for its late replies.
+func TestNewcomerDoesNotTakeCongestedOwnerForDeaf(t *testing.T) {
+	for _, delay := range []time.Duration{200 * time.Millisecond, 350 * time.Millisecond, 700 * time.Millisecond} {
+		checkStartBesideCongestedOwner(t, delay, 4*time.Second)
+	}
+}
