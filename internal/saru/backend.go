@@ -82,14 +82,10 @@ func removeLeftoverPrograms(log *slog.Logger, shareID int) {
 	}
 }
 
-// adaptBackend wraps b in the interface engine.Filter, or returns nil if b is nil. name is the
-// value of share.backend. The director has ownerNetwork, unless that is nil, for as long as any
-// bucket is admitted. The engine waits for that, and only then announces the addresses or reports
-// the new role.
+// adaptBackend wraps b in the interface engine.Filter. name is the value of share.backend. The
+// director has ownerNetwork, unless that is nil, for as long as any bucket is admitted. The engine
+// waits for that, and only then announces the addresses or reports the new role.
 func adaptBackend(b filterBackend, name string, ownerNetwork *ownernet.Keeper) engine.Filter {
-	if b == nil {
-		return nil
-	}
 	adapter := backendAdapter{b, name, ownerNetwork}
 	if short, ok := b.(engine.ShortLeaseFilter); ok {
 		return shortLeaseAdapter{adapter, short}

@@ -42,9 +42,6 @@ func TestAdapterTranslatesBackendErrors(t *testing.T) {
 }
 
 func TestAdapterOffersOnlyFeaturesOfItsBackend(t *testing.T) {
-	if f := adaptBackend(nil, "", nil); f != nil {
-		t.Errorf("without a backend: %#v", f)
-	}
 	if _, ok := adaptBackend(&stubBackend{}, "", nil).(engine.ShortLeaseFilter); ok {
 		t.Error("the adapter offers short leases, and the backend has none")
 	}

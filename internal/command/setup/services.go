@@ -65,7 +65,7 @@ func (ic *importedConfig) applyAddressFlag(texts []string) error {
 		case isProtocol:
 			text, protocol = endpoint, strings.TrimPrefix(strings.ToLower(rest), protocolTCP)
 		}
-		ic.addVirtualAddr(checks.FileLine{File: "--address"}, text, "")
+		ic.addVirtualAddr(checks.FileLine{File: "--address"}, text)
 		if protocol != "" {
 			ic.virtualAddrs[len(ic.virtualAddrs)-1].otherProtocol = protocol
 		}

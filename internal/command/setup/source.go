@@ -113,15 +113,15 @@ func (ic *importedConfig) readFile(ctx context.Context, m *Machine, name string)
 }
 
 // addVirtualAddr adds a virtual address. The text may end with a port or with a prefix length.
-func (ic *importedConfig) addVirtualAddr(at checks.FileLine, text, device string) {
+func (ic *importedConfig) addVirtualAddr(at checks.FileLine, text string) {
 	host, rest, _ := strings.Cut(text, "/")
 	length, _, _ := strings.Cut(rest, "/")
 	// haresources may have an interface in place of the length.
 	bits, _ := strconv.Atoi(length)
 	if a, err := netip.ParseAddrPort(text); err == nil {
-		ic.virtualAddrs = append(ic.virtualAddrs, virtualAddr{Addr: a.Addr(), device: device, port: a.Port(), at: at})
+		ic.virtualAddrs = append(ic.virtualAddrs, virtualAddr{Addr: a.Addr(), port: a.Port(), at: at})
 	} else if a, err := netip.ParseAddr(host); err == nil {
-		ic.virtualAddrs = append(ic.virtualAddrs, virtualAddr{Addr: a, device: device, prefixLen: bits, at: at})
+		ic.virtualAddrs = append(ic.virtualAddrs, virtualAddr{Addr: a, prefixLen: bits, at: at})
 	} else {
 		ic.Errorf(at, "%q is not an IP address such as 10.9.0.100", text)
 	}

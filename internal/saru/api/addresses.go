@@ -19,17 +19,15 @@ func (s *ShareStatus) describeAddresses() string {
 	case s.OnlyElects:
 		return "no address"
 	case s.Interface == "":
-		return joinVIPs(s.VIPs)
+		return printable.JoinAbbreviated(s.VIPs)
 	case len(s.VIPsByInterface) == 0:
-		return joinVIPs(s.VIPs) + " on " + s.Interface
+		return printable.JoinAbbreviated(s.VIPs) + " on " + s.Interface
 	}
 	var places []string
 	for _, device := range slices.Sorted(maps.Keys(s.VIPsByInterface)) {
 		if vips := s.VIPsByInterface[device]; len(vips) > 0 {
-			places = append(places, joinVIPs(vips)+" on "+device)
+			places = append(places, printable.JoinAbbreviated(vips)+" on "+device)
 		}
 	}
 	return strings.Join(places, "; ")
 }
-
-func joinVIPs(vips []string) string { return strings.Join(printable.Abbreviate(vips), ", ") }

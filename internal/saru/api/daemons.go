@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,14 +46,14 @@ func (st *Status) describeSyncd() string {
 	case state == DaemonUnused || state == DaemonAwaited:
 		return state
 	}
-	return orUnknown(st.SyncdStatus)
+	return cmp.Or(st.SyncdStatus, "unknown")
 }
 
 func (st *Status) describeCheckd() string {
 	if st.Daemons.CheckdState == DaemonGone {
 		return "gone: real servers are not checked"
 	}
-	return orUnknown(st.Daemons.CheckdState)
+	return cmp.Or(st.Daemons.CheckdState, "unknown")
 }
 
 // restartLines names the reloaded changes that wait for a restart. They do not affect the health,
@@ -103,11 +104,4 @@ func (st *Status) describeServers() string {
 		return "none that checkd knows of"
 	}
 	return strings.Join(clauses, "; ")
-}
-
-func orUnknown(s string) string {
-	if s == "" {
-		return "unknown"
-	}
-	return s
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"saru/internal/saru/settings"
 )
 
 // DaemonsChain names the chain that has the rules for Plan.PortClosingChains.
@@ -86,8 +88,8 @@ func (r *rule) formatNft() string {
 		w.add(keyword, `"`+r.Interface+`"`)
 	}
 	ip := r.family.choose("ip", "ip6")
-	w.add(ip+" saddr", formatNftSet(formatNetworks(r.From)))
-	w.add(ip+" daddr", formatNftSet(formatNetworks(r.To)))
+	w.add(ip+" saddr", formatNftSet(settings.VIPTexts(r.From)))
+	w.add(ip+" daddr", formatNftSet(settings.VIPTexts(r.To)))
 	var ports []string
 	for _, p := range r.Ports {
 		ports = append(ports, p.formatRange("-"))

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"saru/internal/saru/settings"
 )
 
 // A Hook is the place of netfilter at which a packet must be accepted.
@@ -122,17 +124,6 @@ func hostsOf(endpoints ...netip.AddrPort) (all []netip.Prefix) {
 	return all
 }
 
-func formatNetworks(networks []netip.Prefix) (texts []string) {
-	for _, p := range networks {
-		if p.IsSingleIP() {
-			texts = append(texts, p.Addr().String())
-		} else {
-			texts = append(texts, p.String())
-		}
-	}
-	return texts
-}
-
 // A family is a version of IP.
 type family int
 
@@ -207,8 +198,8 @@ type simpleRule struct {
 // expand returns the rules of o for a firewall that has no lists.
 func (o Opening) expand(f family) (all []simpleRule) {
 	for _, r := range o.split(f) {
-		for _, from := range orZero(formatNetworks(r.From)) {
-			for _, to := range orZero(formatNetworks(r.To)) {
+		for _, from := range orZero(settings.VIPTexts(r.From)) {
+			for _, to := range orZero(settings.VIPTexts(r.To)) {
 				for _, ports := range orZero(r.Ports) {
 					// iptables has no ranges of types.
 					for ; r.protocol == icmpv6 && ports.First < ports.Last; ports.First++ {

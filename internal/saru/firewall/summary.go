@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"saru/internal/base/printable"
+	"saru/internal/saru/settings"
 )
 
 // A SummaryLine describes an opening for people.
@@ -50,8 +51,8 @@ func (o Opening) describe() string {
 		}
 	}
 	add("", ports)
-	add("from", formatNetworks(o.From))
-	add("to", formatNetworks(o.To))
+	add("from", settings.VIPTexts(o.From))
+	add("to", settings.VIPTexts(o.To))
 	add("on", strings.Fields(o.Interface))
 	return strings.Join(words, " ")
 }

@@ -102,7 +102,9 @@ type Core struct {
 	lastNetworkAnswerAt time.Time
 	// lastWarningAt is when the daemon was last asked to log that this director's checks do
 	// not work.
-	lastWarningAt             time.Time
+	lastWarningAt time.Time
+	// unreachableServersProblem describes the service of which this director cannot reach most
+	// healthy servers, or is "". Such a director should give its clients to the others.
 	unreachableServersProblem string
 
 	state               health.State

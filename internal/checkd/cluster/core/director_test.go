@@ -105,8 +105,8 @@ func TestServerFailingOnOneDirectorIsReportedAndAvoidedThere(t *testing.T) {
 		w.forbidOtherWeights("[1 1 1]", w.directors[1:]...)
 		w.runUntil(7*second, "avoided", func() bool { return d.weights() == "[0 1 1]" })
 		for range 30 {
-			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.UnreachableServersProblem() != "" {
-				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.UnreachableServersProblem())
+			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.unreachableServersProblem != "" {
+				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.unreachableServersProblem)
 			}
 		}
 		if trouble := d.CheckingProblem(w.clock(d)); !strings.Contains(trouble, "10.0.0.1: timeout") || d.Status().LocalFailuresProblem != trouble {

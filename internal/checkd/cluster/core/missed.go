@@ -16,10 +16,6 @@ import (
 // must be outvoted in maxLostPolls polls in a row, and on at least two checks if two or more
 // are up. A director that reaches no server at all has quicker evidence: see inquiry.
 
-// UnreachableServersProblem describes the service of which this director cannot reach most
-// healthy servers, or returns "". Such a director should give its clients to the others.
-func (c *Core) UnreachableServersProblem() string { return c.unreachableServersProblem }
-
 func (c *Core) setFailingOnlyHere(p *checkState, missed bool) {
 	if missed != p.failsOnlyHere {
 		p.failsOnlyHere, c.isReachabilityStale = missed, true

@@ -12,7 +12,7 @@ import (
 
 func allBlind(directors ...*director) func() bool {
 	return func() bool {
-		return !slices.ContainsFunc(directors, func(d *director) bool { return d.UnreachableServersProblem() == "" })
+		return !slices.ContainsFunc(directors, func(d *director) bool { return d.unreachableServersProblem == "" })
 	}
 }
 

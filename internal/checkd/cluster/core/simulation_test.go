@@ -64,7 +64,7 @@ func (w *world) heal() {
 // hasCorrectVerdicts reports whether all verdicts are true.
 func (w *world) hasCorrectVerdicts() bool {
 	return !slices.ContainsFunc(w.running(), func(d *director) bool {
-		return d.UnreachableServersProblem() != "" || slices.ContainsFunc(d.checks, func(p *checkState) bool {
+		return d.unreachableServersProblem != "" || slices.ContainsFunc(d.checks, func(p *checkState) bool {
 			return !p.isAgent() && (p.failsOnlyHere || p.verdictStatus() == health.Unknown || (p.verdictStatus() == health.Down) != w.dead[p.Target])
 		})
 	})

@@ -16,12 +16,12 @@ func TestDirectorKnowsSoonThatItAloneReachesNoServer(t *testing.T) {
 		w.run(w.randomDuration(time.Second))
 		d := w.directors[0]
 		d.misses = allServers
-		w.runUntil(4200*time.Millisecond, "the problem is known", func() bool { return d.UnreachableServersProblem() != "" })
-		if !d.Reachability().ReachesNoServer || w.directors[1].UnreachableServersProblem() != "" {
-			t.Errorf("seed %d: %+v, and the peer says %q", seed, d.Reachability(), w.directors[1].UnreachableServersProblem())
+		w.runUntil(4200*time.Millisecond, "the problem is known", func() bool { return d.unreachableServersProblem != "" })
+		if !d.Reachability().ReachesNoServer || w.directors[1].unreachableServersProblem != "" {
+			t.Errorf("seed %d: %+v, and the peer says %q", seed, d.Reachability(), w.directors[1].unreachableServersProblem)
 		}
 		d.misses = nil
-		w.runUntil(4*time.Second, "the problem is over", func() bool { return d.UnreachableServersProblem() == "" && !d.Reachability().ReachesNoServer })
+		w.runUntil(4*time.Second, "the problem is over", func() bool { return d.unreachableServersProblem == "" && !d.Reachability().ReachesNoServer })
 	}
 }
 
@@ -33,7 +33,7 @@ func TestOutageOfAllServersIsBlamedOnNoDirector(t *testing.T) {
 			for end := w.now + d; w.now < end; {
 				w.run(50 * time.Millisecond)
 				for _, d := range w.directors {
-					if r := d.Reachability(); r.ReachesNoServer || r.IsCutOff || d.UnreachableServersProblem() != "" {
+					if r := d.Reachability(); r.ReachesNoServer || r.IsCutOff || d.unreachableServersProblem != "" {
 						t.Fatalf("seed %d, at %v: %s has %+v", seed, w.now, d.Name, r)
 					}
 				}

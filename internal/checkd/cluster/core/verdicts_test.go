@@ -53,12 +53,12 @@ func TestDirectorThatReachesNoServerReportsTheProblem(t *testing.T) {
 		blind := w.directors[0]
 		blind.misses = allServers
 		w.forbidOtherWeights("[1 1 1]", w.directors...)
-		w.Log("blind after", w.runUntil(12*second, "blind", func() bool { return blind.UnreachableServersProblem() != "" }))
+		w.Log("blind after", w.runUntil(12*second, "blind", func() bool { return blind.unreachableServersProblem != "" }))
 		for range 25 {
 			w.run(second)
 			for _, d := range w.directors {
-				if (d.UnreachableServersProblem() != "") != (d == blind) {
-					w.Fatalf("at %v, %s says %q", w.now, d.Name, d.UnreachableServersProblem())
+				if (d.unreachableServersProblem != "") != (d == blind) {
+					w.Fatalf("at %v, %s says %q", w.now, d.Name, d.unreachableServersProblem)
 				}
 			}
 		}
@@ -67,7 +67,7 @@ func TestDirectorThatReachesNoServerReportsTheProblem(t *testing.T) {
 		clear(w.dead)
 		w.expectWeights(3*second, "[1 1 1]")
 		blind.misses = nil
-		w.runUntil(3*second, "not blind", func() bool { return blind.UnreachableServersProblem() == "" })
+		w.runUntil(3*second, "not blind", func() bool { return blind.unreachableServersProblem == "" })
 	})
 }
 
@@ -76,18 +76,18 @@ func TestDirectorReportsUnreachableServersForAWholeServiceButNotForOneServer(t *
 	d := w.directors[0]
 	w.forbidOtherWeights("[1 1 1 1 1 1]", w.directors[1:]...)
 	d.misses = onlyServer(server(0, 0))
-	if w.run(30 * second); d.UnreachableServersProblem() != "" || d.Status().PollsOpened == 0 {
+	if w.run(30 * second); d.unreachableServersProblem != "" || d.Status().PollsOpened == 0 {
 		t.Fatalf("with one missed server: %+v", d.Status())
 	}
 	d.misses = func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
-	w.runUntil(12*second, "blind", func() bool { return strings.Contains(d.UnreachableServersProblem(), "6 of the 6") })
+	w.runUntil(12*second, "blind", func() bool { return strings.Contains(d.unreachableServersProblem, "6 of the 6") })
 }
 
 func TestErraticServerMakesNoDirectorReportUnreachableServers(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(2, 1))
 	for range 3000 {
 		w.dead[server(0, 0)] = w.IntN(3) > 0
-		if w.run(100 * time.Millisecond); w.directors[0].UnreachableServersProblem()+w.directors[1].UnreachableServersProblem() != "" {
+		if w.run(100 * time.Millisecond); w.directors[0].unreachableServersProblem+w.directors[1].unreachableServersProblem != "" {
 			t.Fatal("blind at", w.now)
 		}
 	}
