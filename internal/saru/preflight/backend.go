@@ -25,7 +25,7 @@ func DescribeBPFError(err error) string {
 // listBackendChoice lists what backend auto would take for the share s, and why. Like the
 // daemon, it loads the program without CAP_PERFMON.
 func listBackendChoice(l *checklist.List, s *settings.Share) {
-	if s.Backend != settings.BackendAuto || !s.HasAddresses() || s.Mode.IsRouted() {
+	if s.Backend != settings.BackendAuto || !s.HasLAN() {
 		return
 	}
 	err := bpf.CheckInterfaces(s.FilterConfig())

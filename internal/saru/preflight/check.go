@@ -49,7 +49,7 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		listBPFSupport(l, cfg)
 		listIPVSSupport(l, cfg)
 	}
-	if s.HasAddresses() && !s.Mode.IsRouted() {
+	if s.HasLAN() {
 		listFloodTestResult(l, s, listAddressOwners(l, s, s.Interface))
 		for _, device := range s.Interfaces()[1:] {
 			listAddressOwners(l, s, device)
@@ -74,7 +74,7 @@ func listShare(l *checklist.List, s *settings.Share) {
 	}
 	label := fmt.Sprint("share ", s.ID)
 	l.Notef(label, "%s", describeShare(s))
-	if s.HasAddresses() && !s.Mode.IsRouted() {
+	if s.HasLAN() {
 		mac := s.MAC
 		if s.Mode.UsesSharedMAC() {
 			mac = s.SharedMAC
