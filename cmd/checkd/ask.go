@@ -135,8 +135,8 @@ func (d remoteDaemon) newPostAction(resource string) serverAction {
 // servers that its arguments select.
 func makeServerCommand(c *cobra.Command, act serverAction) *cobra.Command {
 	var s api.ServerSelection
-	c.Use = c.Use + " [SERVER[:PORT]]"
-	c.Long = c.Long + serverHelp
+	c.Use += " [SERVER[:PORT]]"
+	c.Long += serverHelp
 	c.Args = cli.ArgsAsInUse
 	c.Flags().StringVar(&s.Service, "service", "", "only in this `service`: ADDRESS:PORT, mark or name")
 	asJSON := c.Flags().Bool("json", false, "print JSON")

@@ -208,7 +208,7 @@ func (c *closedPortTracker) markClosedLocked(p *health.TargetCheck, refusal sysc
 		h.countICMPError(now)
 	}
 	port.lastICMPError = refusal
-	port.icmpErrorCount = port.icmpErrorCount + 1
+	port.icmpErrorCount++
 	port.expiresAt = latestNextRunTime(p.Check, now)
 }
 

@@ -59,7 +59,8 @@ const maxOracleRedirects = 3
 func limitRedirects(dial dialFunc) dialFunc {
 	dials := 0
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		if dials++; dials > 1+maxOracleRedirects {
+		dials++
+		if dials > 1+maxOracleRedirects {
 			return nil, fmt.Errorf("the listener keeps redirecting to %s; check the database's own listener", address)
 		}
 		return dial(ctx, network, address)

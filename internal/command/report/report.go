@@ -132,7 +132,8 @@ func gatherParts(ctx context.Context, parts []part, timeout time.Duration) []res
 		select {
 		case results[i] = <-pending[i]:
 		case <-giveUp.Done():
-			if results[i].err = errNoAnswer; len(pending[i]) > 0 {
+			results[i].err = errNoAnswer
+			if len(pending[i]) > 0 {
 				results[i] = <-pending[i]
 			}
 		}

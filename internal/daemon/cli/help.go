@@ -79,8 +79,7 @@ func DescribeFlag(f *pflag.Flag) (form, help string) {
 
 func formatHelp(c *cobra.Command) string {
 	var b strings.Builder
-	about := c.Long
-	about = cmp.Or(about, c.Short)
+	about := cmp.Or(c.Long, c.Short)
 	fmt.Fprintf(&b, "%s\n\nUsage:\n  %s\n", strings.TrimSpace(about), Synopsis(c))
 	if len(c.Aliases) > 0 {
 		fmt.Fprintf(&b, "\nAlso called:\n  %s\n", strings.Join(c.Aliases, ", "))

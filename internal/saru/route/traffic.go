@@ -49,7 +49,7 @@ func (t *Traffic) Add(now time.Time, counts *Counts) {
 			n -= t.counts[i]
 		}
 		if n > 0 {
-			t.Packets = t.Packets + n
+			t.Packets += n
 			t.LastPacketAt = now
 			t.lastSeenByGroup[i] = now
 		}

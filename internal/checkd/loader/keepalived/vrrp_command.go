@@ -94,7 +94,7 @@ func splitQuoted(text string) (words []string) {
 			}
 			word = append(word, unescape(escape[1:])...)
 			isInWord = true
-			i = i + len(escape) - 1
+			i += len(escape) - 1
 		case quote != 0 && c == quote:
 			quote = 0
 		case quote == 0 && (c == '"' || c == '\''):
