@@ -150,7 +150,7 @@ func TestShareWithoutAddressKeepsDirectorWithAnotherKeyOut(t *testing.T) {
 	d2.start()
 	d2.await(isServedBy("d2"))
 	d1.start()
-	d1.awaitStatusText("another key")
+	d1.await(staysOutFor("10.9.1.3"))
 	// This outlasts the first turn of a director that waits beside one that does not serve.
 	for end := time.Now().Add(25 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
 		if b, _ := os.ReadFile(l.dir + "/d1.role"); strings.Contains(string(b), "MASTER") {

@@ -19,7 +19,7 @@ func TestHostThatOnlyAnswersARPDoesNotProlongStayingOut(t *testing.T) {
 	d1.start()
 	l.awaitBuckets("one serves", l.sharedBy(1))
 	d2.start()
-	d2.awaitStatusText("stays out: 10.9.0.2")
+	d2.await(staysOutFor(d1.addr))
 	l.plug(l.newNS(), "br0", "server", "10.9.0.100")
 	d1.kill()
 	d2.checkStaysOut(startDelayLimit / 3)

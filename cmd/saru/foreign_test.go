@@ -84,7 +84,7 @@ func TestForeignDirectorStaysOutBesideListedCluster(t *testing.T) {
 			d2.start()
 			// The newcomer's turn would have come in this time.
 			d2.checkStaysOut(2 * startDelayLimit)
-			d2.awaitStatusText("stays out")
+			d2.await(hasProblem("foreign_cluster", d2.name))
 			d2.awaitExit("health", 1, c.remedy)
 			d1.awaitExit("health", 1, c.cause)
 			l.awaitBuckets("the first goes on", func(open map[string]int) bool { return open["d1"] == 256 })
@@ -134,7 +134,7 @@ func TestForeignDirectorStaysOutBesideOlderRelease(t *testing.T) {
 		newcomer.useKeys(seal.NewKey())
 		newcomer.start()
 		newcomer.checkStaysOut(startDelayLimit + 8*time.Second)
-		newcomer.awaitStatusText("stays out")
+		newcomer.await(hasProblem("foreign_cluster", newcomer.name))
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/verdict"
 )
 
@@ -52,6 +53,15 @@ func hasProblem(kind string, directors ...string) statusCondition {
 	return func(st *api.Status) bool {
 		return slices.ContainsFunc(st.ClusterVerdict().Problems, func(p verdict.Problem) bool {
 			return p.Kind == kind && slices.Equal(p.Directors, directors)
+		})
+	}
+}
+
+// staysOutFor holds if the director does not join because the foreign director at addr serves.
+func staysOutFor(addr string) statusCondition {
+	return func(st *api.Status) bool {
+		return slices.ContainsFunc(st.ClusterVerdict().Problems, func(p verdict.Problem) bool {
+			return p.Kind == fault.SourceForeignCluster.String() && slices.Contains(p.About, addr)
 		})
 	}
 }
