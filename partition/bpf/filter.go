@@ -202,12 +202,38 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	return ifindex, err
 }
 
-// Reset closes all buckets, and installs the programs and the table again. Call it in the
+// Reset closes all buckets, and restores the programs and the table. Call it in the
 // network namespace of Open.
 func (f *Filter) Reset() error {
 	f.programsMu.Lock()
 	defer f.programsMu.Unlock()
+	if f.isOnlyTableDamaged() {
+		// The programs stay, because clients would wait for as long as the kernel verifies new ones.
+		f.lease.revoke()
+		return errors.Join(f.Apply(nft.Desired{}), f.companionTable.Reset())
+	}
 	return errors.Join(f.reinstallPrograms(nil), f.companionTable.Reset())
+}
+
+// isOnlyTableDamaged reports whether the table is known to differ while the programs are known to be
+// in order, as after a firewall's reload.
+func (f *Filter) isOnlyTableDamaged() bool {
+	if f.maps == nil {
+		return false
+	}
+	if isIntact, err := f.companionTable.Verify(); isIntact || err != nil {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name, a := range f.attachmentByInterface {
+		device, err := f.netlinkHandle.LinkByName(name)
+		if err != nil || device.Attrs().Index != a.device.Attrs().Index {
+			return false
+		}
+	}
+	isIntact, err := f.isIntactLocked()
+	return isIntact && err == nil
 }
 
 // Replan is Reset with another plan, which must have the same number of buckets. After
