@@ -37,8 +37,8 @@ type ownServerGate struct {
 	// notice is what this director tells the others.
 	notice                     probe.OwnerNotice
 	hasListened, hasHadBuckets bool
-	// isLastServerDown means that this director has clients, its server has ended, and no other director
-	// is left to probe it. lastListenedAt is when that server was last seen.
+	// isLastServerDown means that this director has clients, and that its server ended while no other
+	// director was left to probe it. lastListenedAt is when that server was last seen.
 	isLastServerDown bool
 	lastListenedAt   time.Duration
 	// peerListensUntil is the time until which another director's server counts as listening.
@@ -66,7 +66,7 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 		g.lastListenedAt = now
 	}
 	hasEnded := in.listener == probe.NotListening && g.hasListened && now-g.lastListenedAt >= serverRestartTime
-	g.isLastServerDown = hasEnded && in.hasBuckets && len(in.peers) == 0
+	g.isLastServerDown = hasEnded && in.hasBuckets && (g.isLastServerDown || len(in.peers) == 0)
 	g.notice.IsListening = isListening
 	if isListening && !(in.mayStartServer && g.hasHadBuckets) {
 		g.notice.ListensWithoutPrograms = true
@@ -80,7 +80,7 @@ func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 	case in.listener != probe.NotListening, in.mayUseDNAT:
 		g.isClosed = false
 	case now < g.peerListensUntil:
-		g.isClosed = g.isClosed || !in.hasBuckets || !g.hasListened
+		g.isClosed = g.isClosed || g.isLastServerDown || !in.hasBuckets || !g.hasListened
 	default:
 		// The last director has no prober, so only the gate can tell that its clients are refused.
 		g.isClosed = g.isClosed && in.hasBuckets
