@@ -118,13 +118,16 @@ func (sc *Scheduler) forgetPartialFailure(service int) {
 }
 
 // clearRecoveredService ends the failure of a service if enough connections were accepted in a
-// row. The runs through all directors add up, so that a larger cluster does not take longer.
+// row. The runs through all directors add up, so that a larger cluster does not take longer. So do
+// those of all failing services while nothing fails, since these probably had one cause.
 func (sc *Scheduler) clearRecoveredService(service int) {
 	total := 0
 	for _, r := range sc.recordByDirector {
+		run := r.recoveryRun
 		if s := &r.services[service]; s.isFailing {
-			total += s.acceptedRun()
+			run = max(run, s.acceptedRun())
 		}
+		total += run
 	}
 	for _, r := range sc.recordByDirector {
 		if s := &r.services[service]; s.isFailing && total >= acceptedRunToRecover && s.acceptedRun() >= acceptedRunForHope {

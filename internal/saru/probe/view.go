@@ -181,6 +181,8 @@ type peerRecord struct {
 	nextServiceIndex, nextLikelyService, examinedService int
 	// scatter rises with each failure of a service that worked, while other SYNs are accepted.
 	scatter int
+	// recoveryRun counts the SYNs that failing services have accepted since any SYN last failed.
+	recoveryRun int
 	// lastAnsweredService is the service that replied last. ACK probes go there.
 	lastAnsweredService int
 	// lastOutcomeAt is when a probe last had an outcome.
@@ -263,6 +265,11 @@ func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
 		}
 		s := &r.services[p.ServiceIndex]
 		s.wasLastAccepted = p.outcome == OutcomeAccepted
+		if !s.wasLastAccepted {
+			r.recoveryRun = 0
+		} else if s.isFailing {
+			r.recoveryRun++
+		}
 		switch {
 		case s.wasLastAccepted:
 			s.addAcceptance()
