@@ -37,10 +37,6 @@ type watcher struct {
 	// sampled gets a value after each sample, unless the last one is still unread.
 	sampled chan struct{}
 
-	// served has the last two results of readBuckets, and open what omitKeptBuckets made of them.
-	served [2][numDirectors]bucketSet
-	open   [numDirectors]bucketSet
-
 	mu      sync.Mutex
 	samples []sample
 }
@@ -83,13 +79,8 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 // omitKeptBuckets takes out the buckets in which a director only keeps its local connections. The
-// query is expensive, so it is made only around a move that has left some bucket to two directors.
+// query is expensive, so it is made only while some bucket has two directors.
 func (w *watcher) omitKeptBuckets(ctx context.Context, served [numDirectors]bucketSet) [numDirectors]bucketSet {
-	if served == w.served[0] && served == w.served[1] {
-		return w.open
-	}
-	w.served = [2][numDirectors]bucketSet{served, w.served[0]}
-	w.open = served
 	var all bucketSet
 	sum := 0
 	for _, set := range served {
@@ -97,7 +88,7 @@ func (w *watcher) omitKeptBuckets(ctx context.Context, served [numDirectors]buck
 		sum += set.count()
 	}
 	if sum == all.count() {
-		return w.open
+		return served
 	}
 	for i, d := range w.site.directors {
 		p := d.Process("saru")
@@ -106,17 +97,15 @@ func (w *watcher) omitKeptBuckets(ctx context.Context, served [numDirectors]buck
 		}
 		var table api.BucketTable
 		if querySaru(ctx, p, "/buckets", &table) != nil {
-			// The next sample must ask again.
-			w.served[0] = [numDirectors]bucketSet{}
 			continue
 		}
 		for _, b := range table.Buckets {
 			if !b.AdmitsNewFlows {
-				w.open[i][b.Bucket/8] &^= 1 << (b.Bucket % 8)
+				served[i][b.Bucket/8] &^= 1 << (b.Bucket % 8)
 			}
 		}
 	}
-	return w.open
+	return served
 }
 
 func (w *watcher) add(s sample) {
