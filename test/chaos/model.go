@@ -294,6 +294,10 @@ func (ep *episode) allowLocalLosses(s Step) {
 	if s.Kind == restartAll || s.Kind == flushNftables {
 		ep.mayLose.all = true
 	}
+	// Both halves of a split LAN accept for a moment when they meet, and reset what they do not know.
+	if s.Kind == deadUplink && s.IsRepair && !ep.config.HasOwnNetwork && ep.config.Mode == "flood" {
+		ep.mayLose.all = true
+	}
 }
 
 // allowOwnersLosses allows the connections of a director that loses the share in mode single.
@@ -513,8 +517,12 @@ func (ep *episode) mustBeReported(f Step) bool {
 
 // isKnownOnStandby reports whether a standby in mode single can tell that the event would fail its
 // clients. Beside programs it needs a director that has listened without them. A resource ends
-// when it is stopped, but a server that a script for MASTER has started may stay.
+// when it is stopped, but a server that a script for MASTER has started may stay. A director that
+// boots has forgotten its own past, and the owner of a pair may never have stood by.
 func (ep *episode) isKnownOnStandby(f Step) bool {
+	if f.Kind == bootWithNoServer && f.Target != 0 && ep.config.HasResources && ep.config.countDirectors() == 2 {
+		return false
+	}
 	isServerDead := f.Kind == deadLocalServer || f.Kind == bootWithNoServer
 	return isServerDead && !ep.config.IsConverted && (!ep.config.HasResources || f == ep.events[0])
 }
