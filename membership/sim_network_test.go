@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"time"
 )
 
@@ -166,4 +167,30 @@ func (w *world) cutAtRandom(n *simNode) {
 		w.logf(w.nodes[a], "cut to %s, both %v, path %d", w.nodes[b].name, both, path)
 		w.after(w.randomDuration(0, 3*time.Second), func() { set(false); w.recordFaultChange() })
 	}
+}
+
+// A messageCache decodes a message once for all its receivers and paths. It reuses its decoders
+// soon, so a Core that keeps a message beyond its call is still found out.
+type messageCache struct {
+	// firstBytes identifies the buffer from which each of the messages was decoded.
+	firstBytes [messageCacheSize]*byte
+	messages   [messageCacheSize]Message
+	decoders   [messageCacheSize]Decoder
+	next       int
+}
+
+const messageCacheSize = 16
+
+func (c *messageCache) decode(wire []byte) (Message, error) {
+	if i := slices.Index(c.firstBytes[:], &wire[0]); i >= 0 {
+		return c.messages[i], nil
+	}
+	i := c.next
+	c.next = (i + 1) % messageCacheSize
+	c.firstBytes[i] = nil
+	m, err := c.decoders[i].Decode(wire)
+	if err == nil {
+		c.firstBytes[i], c.messages[i] = &wire[0], m
+	}
+	return m, err
 }

@@ -27,7 +27,6 @@ type simNode struct {
 	releasedCore simCore
 	// release, if not nil, is the released version that the node runs from its next start on.
 	release *release
-	decoder Decoder
 	// run changes at each start and kill. Scheduled events of another run are dropped.
 	run       int
 	up        bool
@@ -432,20 +431,28 @@ func (n *simNode) performBarrier(run int, a *Action) {
 
 // receive delivers a message to the node's daemon.
 func (n *simNode) receive(path int, b []byte) {
-	n.input(n.run, func() {
-		if n.releasedCore != nil {
-			n.releasedCore.receiveBytes(n.localTime(), path == 1, b)
-			return
-		}
-		m, err := n.decoder.Decode(b)
-		if err != nil {
-			n.w.fail("undecodable message: %v", err)
-			return
-		}
-		if path == 1 {
-			n.core.NoteFrame(n.localTime(), m)
-		}
-		n.core.Receive(n.localTime(), m)
-		n.spendMessageCost()
-	})
+	if n.isBusy() || len(n.inbox) > 0 {
+		n.input(n.run, func() { n.handleMessage(path, b) })
+		return
+	}
+	// The usual case does without the closure, which would be allocated for each message.
+	n.handleMessage(path, b)
+	n.takeActions()
+}
+
+func (n *simNode) handleMessage(path int, b []byte) {
+	if n.releasedCore != nil {
+		n.releasedCore.receiveBytes(n.localTime(), path == 1, b)
+		return
+	}
+	m, err := n.w.recentMessages.decode(b)
+	if err != nil {
+		n.w.fail("undecodable message: %v", err)
+		return
+	}
+	if path == 1 {
+		n.core.NoteFrame(n.localTime(), m)
+	}
+	n.core.Receive(n.localTime(), m)
+	n.spendMessageCost()
 }

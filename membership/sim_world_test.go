@@ -174,6 +174,8 @@ type world struct {
 	trace     []string
 	measures  slowMeasures
 	hash      *behaviourHash
+
+	recentMessages messageCache
 }
 
 func (w *world) at(t time.Duration, do func()) {
