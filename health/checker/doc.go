@@ -17,4 +17,6 @@
 //     timeout that a full table of the kernel or a late process explains, but no refusal.
 //     The evidence is read only after a failure, so it costs a passing run nothing.
 //   - A cause is one short line of printable text without the check's secrets.
+//
+// Redis has no type of its own. Its dialogue is written as tcp.steps in checkd.toml, which steps.go runs.
 package checker

@@ -18,4 +18,6 @@
 //	checker.go  the task that lists the hosts, and the engine's calls
 //	choice.go   whom to ask
 //	sockets.go  the requests and replies
+//
+// This package chooses whom to ask. membership/link.go decides how often, and what the answers mean.
 package linkcheck

@@ -20,7 +20,7 @@
 //
 //	state.go       the state as a function of the facts; no I/O
 //	cutoff.go      when a syncd that hears no peer is at fault; no I/O
-//	drain.go       when a drain is complete; no I/O
+//	drain.go       when a drain is complete; no I/O. Its linger is in settings/routed.go
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
 //	interfaces.go  the two interfaces, and each share's addresses on them
 //	order.go       the order of changes that FRR 8.4 needs

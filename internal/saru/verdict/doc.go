@@ -27,7 +27,7 @@
 //	inbox.go        the reports of the others, and which of them must be fetched
 //	roster.go       which nodes are expected and missing
 //	decide.go       the verdict on one share, and on all
-//	clients.go      the problems that leave clients unserved, and the summary
+//	clients.go      the problems that leave clients unserved, and the summary: "2 of 3 directors serve"
 //	directors.go    the problems of single directors, such as a missing one
 //	routes.go       which directors may get packets, in mode routed
 //	hosts.go        other hosts that claim an address, or run with another key
