@@ -42,8 +42,11 @@ const (
 	// lateReplyMemory is for how long any reply shows a lone node that it has not lost its hosts.
 	lateReplyMemory = 3 * routineLinkCheckInterval
 	// linkRecoveryLeases is for how many leases all heartbeats must be acked in time before a poor
-	// link counts as good again. A silent peer counts as dead after as long without a miss.
+	// link counts as good again. A silent peer counts as dead after as long without a miss, or after
+	// minPoorLinkSilence without one.
 	linkRecoveryLeases = 3
+	// linkRelapseTime is the time within which a link that turns poor again probably never was good.
+	linkRelapseTime = time.Minute
 )
 
 // linkState holds what the requests to other hosts have shown about this node's link.
@@ -72,6 +75,11 @@ type linkState struct {
 	lastMissAt time.Duration
 	// missesRepeatedly is set by the second such miss, until the link has recovered.
 	missesRepeatedly bool
+	// lastPoorAt is the last tick at which missesRepeatedly was set.
+	lastPoorAt time.Duration
+	// hasRelapsed is set while the link is poor again soon after a recovery. A lossy link passes some
+	// heartbeats in a row by chance, so timely acks then no longer show that it is good.
+	hasRelapsed bool
 	// hearsNothing is set while the link is silent, and isDeaf once that has lasted.
 	hearsNothing, isDeaf bool
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
@@ -92,7 +100,7 @@ type linkState struct {
 func newLinkState() linkState {
 	return linkState{
 		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo,
-		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo,
+		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo, lastPoorAt: longAgo,
 	}
 }
 
@@ -145,10 +153,14 @@ func (c *Core) evaluateLink(late bool) {
 	if !l.hostsAnswer && !mayGetLateReplies {
 		l.hostsLostAt = c.now
 	}
-	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
+	if l.missesRepeatedly {
+		l.lastPoorAt = c.now
+	}
+	hasRecovered := !l.hasRelapsed && c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
 	// A lost carrier must not count against the link when it is back, and a peer's death not at all.
 	if hasRecovered || c.health.linkDown || c.isAlone() || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
 		l.missesRepeatedly = false
+		l.hasRelapsed = false
 		l.lastMissAt = longAgo
 	}
 }
@@ -180,7 +192,10 @@ func (c *Core) countUnansweredRequest() {
 		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly
 		return
 	}
-	l.missesRepeatedly = l.lastMissAt != longAgo
+	if !l.missesRepeatedly && l.lastMissAt != longAgo {
+		l.missesRepeatedly = true
+		l.hasRelapsed = c.now-l.lastPoorAt < linkRelapseTime
+	}
 	l.lastMissAt = c.now
 }
 
@@ -346,7 +361,7 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	case l.hearsNothing, !hasJustHeardOthers && !c.hasHeardHostSince(p):
 		return true
 	case l.missesRepeatedly:
-		return sinceMiss < linkRecoveryLeases*c.cfg.Lease && silence < c.poorLinkSilenceTimeout(p)
+		return sinceMiss < min(linkRecoveryLeases*c.cfg.Lease, minPoorLinkSilence) && silence < c.poorLinkSilenceTimeout(p)
 	}
 	return sinceMiss < c.cfg.Lease && silence < minPoorLinkSilence
 }

@@ -233,3 +233,29 @@ func TestQueueAsLongAsTheRequestsIntervalKeepsTheLinkPoor(t *testing.T) {
 		}
 	}
 }
+
+// In mode forward all clients pass the master. So a lossy director must not take the lead back whenever
+// its link has been lucky for a second.
+func TestLossyDirectorLeavesTheLeadToItsPeer(t *testing.T) {
+	const seeds, samplesPerSeed = 8, 600
+	led := 0
+	for seed := range uint64(seeds) {
+		w := newWorld(seed, 2, faults{router: true}, 0)
+		w.settle(t, 5*time.Second)
+		sick := w.nodes[0]
+		if !sick.core.IsMaster() {
+			sick = w.nodes[1]
+		}
+		sick.inbound.loss, sick.outbound.loss = 0.25, 0.25
+		w.run(w.now + 15*time.Second)
+		for range samplesPerSeed {
+			w.run(w.now + 100*time.Millisecond)
+			if sick.core.IsMaster() {
+				led++
+			}
+		}
+	}
+	if percent := 100 * led / (seeds * samplesPerSeed); percent > 2 {
+		t.Errorf("the lossy director was the master for %d %% of the time", percent)
+	}
+}

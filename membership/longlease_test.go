@@ -71,3 +71,17 @@ func TestRouterThatIsLongDeadDoesNotHelpMuteStandbyToCloseOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestEndedCongestionDoesNotDelayFailoverUnderLongLease(t *testing.T) {
+	for seed := range uint64(8) {
+		p := newConvertedPair(t, seed, false)
+		p.standby.inbound = linkFault{delay: 2 * time.Second, since: p.now, fillTime: time.Second}
+		p.run(p.now + 15*time.Second)
+		p.standby.inbound = linkFault{}
+		p.run(p.now + 3*time.Second)
+		p.owner.kill()
+		if took := p.runUntilStandbyServes(time.Minute); took > LeaseWait(convertedLease)+p.standby.interval {
+			t.Errorf("seed %d: the standby serves after %v", seed, took)
+		}
+	}
+}
