@@ -111,3 +111,20 @@ func TestDirectorWithAnotherKeyIsOneFailure(t *testing.T) {
 	s.log(5, eventlog.Event{Kind: eventlog.KindProblem, Fault: "foreign_director", NewValue: "10.9.0.3 runs with another key", Effect: "no failover", Nodes: []string{"d1"}}, "d1")
 	checkTexts(t, Summarize(s, oneShare), "\n! d1: 10.9.0.3 runs with another key; no failover")
 }
+
+// A drained director serves while it is the last one.
+func TestMoveToReturningDirectorIsNoPartOfEarlierDrain(t *testing.T) {
+	var s script
+	s.log(0, stateEvent("d1", "ready", "draining", ""), "d1")
+	s.log(0, moveEvent("d1", "d2", 128, "d1 drains"), "d1")
+	s.log(5, stateEvent("d2", "ready", "unreachable", ""), "d1")
+	s.log(5, moveEvent("d2", "d1", 256, "d2 is unreachable"), "d1")
+	s.log(11, stateEvent("d2", "unreachable", "joining", "restarted"), "d1")
+	s.log(11, stateEvent("d2", "", "joining", ""), "d2")
+	s.log(11, stateEvent("d1", "", "draining", ""), "d2")
+	s.log(11, moveEvent("d1", "d2", 256, "d1 drains"), "d1", "d2")
+	checkTexts(t, Summarize(s, oneShare), `
+d1 drained; its 50 % went to d2
+! d2 unreachable; its 100 % went to d1
+d2 started; it got 100 % from d1`)
+}

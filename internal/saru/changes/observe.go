@@ -286,6 +286,10 @@ func (r *logReader) explainMove(e *Event) *observation {
 			return start
 		}
 		o := cmp.Or(r.findState(e, e.FromNode, func(own cause) bool { return own.family() == c.family() }), r.findState(e, e.FromNode, cause.isDeparture))
+		// A drained or degraded director serves until a fitter one arrives, which then causes the move.
+		if arrival := r.findArrivalAfter(o, e); arrival != nil && (c == causeDrained || c == causeDegraded) {
+			return arrival
+		}
 		if o == nil {
 			return r.findOrAdd(e, e.FromNode, c, "")
 		}
@@ -315,6 +319,16 @@ func (r *logReader) explainMove(e *Event) *observation {
 		return o
 	}
 	return r.findOrAdd(e, "", causeMove, e.Reason)
+}
+
+// findArrivalAfter returns the arrival of the director that gets the buckets of the move e, if that
+// came clearly after departure. departure is nil if it is older than the log.
+func (r *logReader) findArrivalAfter(departure *observation, e *Event) *observation {
+	arrival := r.findState(e, e.ToNode, cause.isArrival)
+	if !arrival.isRecent(e) || departure != nil && arrival.beganAt.Sub(departure.beganAt) <= sameMoment {
+		return nil
+	}
+	return arrival
 }
 
 // isOnTrial reports whether o exists, and is a recovery that may still wait for its whole weight.
