@@ -142,8 +142,17 @@ func formatClientsPart(part, whole int) string {
 	return fmt.Sprintf("%d %% of the clients", min(max((100*part+whole/2)/whole, 1), 99))
 }
 
+// listServingMembers returns the members that have clients. A director that has started deaf is
+// unreachable, and announces all buckets. That counts only while the others have not taken them.
 func (s *Share) listServingMembers() []Member {
-	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return !m.hasClients() })
+	taken := 0
+	for _, m := range s.Members {
+		if !m.isMissing() {
+			taken += m.OpenBuckets
+		}
+	}
+	areAllTaken := taken > 0 && taken >= s.TotalBuckets
+	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return !m.hasClients() || m.isMissing() && areAllTaken })
 }
 
 // sortMembersByName returns the members in an order that is the same on all directors.

@@ -36,3 +36,18 @@ func TestFailingTrackerSaysWhetherClientsHaveLeft(t *testing.T) {
 		}
 	}
 }
+
+// A director that starts deaf believes that it is alone, and announces all buckets.
+func TestUnreachableDirectorDoesNotServeBesideOwner(t *testing.T) {
+	s := ownedShare(1, 0)
+	lose(s, 1)
+	s.Members[1].OpenBuckets = s.TotalBuckets
+	if v := Decide(s); v.Owner != "d1" || v.ServingDirectors != 1 || v.Level != Degraded {
+		t.Errorf("beside the owner: %s", v.Reason())
+	}
+	// Here the fault may be that of d1, which cannot send.
+	s.Members[0].OpenBuckets = 0
+	if v := Decide(s); v.Level != Degraded {
+		t.Errorf("without another owner: %s", v.Reason())
+	}
+}
