@@ -11,6 +11,8 @@ import (
 const (
 	// MinReplyTimeout is a probe's shortest timeout: see ReplyTimeout.
 	MinReplyTimeout = 400 * time.Millisecond
+	// MaxReplyTimeout is the longest, which leaves a trial enough time for a result.
+	MaxReplyTimeout = trialTimeout / (2 * timeoutsForSilentView)
 	// MaxProbesPerSecond is the most probes that a director sends in a second, on average. Several
 	// shares divide it among them, but each gets at least minProbesPerSecond.
 	MaxProbesPerSecond = 9
@@ -35,9 +37,9 @@ const (
 )
 
 // ReplyTimeout returns a probe's timeout. A long lease means that the machines may stall, so
-// replies may be late. The upper limit leaves a trial enough time for a result.
+// replies may be late.
 func ReplyTimeout(lease time.Duration) time.Duration {
-	return min(max(MinReplyTimeout, lease/2), trialTimeout/(2*timeoutsForSilentView))
+	return min(max(MinReplyTimeout, lease/2), MaxReplyTimeout)
 }
 
 // A Cluster tells a Scheduler which directors and services there are to probe.
@@ -140,7 +142,7 @@ func DirectorsProbedBy(self string, all []Director) (names []string) {
 const minBatchBudget = 3
 
 // DueProbes returns the probes that are due. The caller must pass the outcome of each to
-// RecordOutcome, soon after ReplyTimeout at the latest. Call DueProbes about every 100 ms.
+// RecordOutcome, soon after MaxReplyTimeout at the latest. Call DueProbes about every 100 ms.
 func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 	if len(c.Services) == 0 {
 		c.Services = make([]Service, max(1, c.ServiceCount))

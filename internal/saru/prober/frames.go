@@ -17,9 +17,9 @@ import (
 const (
 	reportFrameKeyPurpose = "probes"
 	// reportFrameLifetime is how long a frame from another director stays valid. The probes'
-	// timeout is added to it, because the sender sends no frame while it waits for a probe's
+	// longest timeout is part of it, because the sender sends no frame while it waits for a probe's
 	// reply.
-	reportFrameLifetime = 3 * assessInterval
+	reportFrameLifetime = 3*assessInterval + probe.MaxReplyTimeout
 )
 
 var errBadReportFrame = errors.New("frame is no report on probes")
@@ -29,8 +29,7 @@ var errBadReportFrame = errors.New("frame is no report on probes")
 // well, and the director behind it must still learn of its fault. While gossip delivers the
 // reportSets, a reportFrameTransport sends nothing.
 type reportFrameTransport struct {
-	conn         *transport.FrameConn
-	replyTimeout time.Duration
+	conn *transport.FrameConn
 	reportExchange
 }
 
@@ -99,7 +98,7 @@ func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) 
 		return nil, err
 	}
 	exchange := reportExchange{s.ID, s.NodeName, rand.Text(), map[string]reportFrame{}}
-	return &reportFrameTransport{conn, probe.ReplyTimeout(s.Lease), exchange}, nil
+	return &reportFrameTransport{conn, exchange}, nil
 }
 
 // doesGossipDeliverReports reports whether gossip has a director's probe reports, if it makes any.
@@ -114,7 +113,7 @@ func doesGossipDeliverReports(peers map[string]gossip.Peer, name string) bool {
 // exchange reads the frames that have arrived, and sends those that are due. It returns how
 // many frames did not open.
 func (t *reportFrameTransport) exchange(now time.Duration, heard map[string]*bucketHistory, peers map[string]gossip.Peer, own string) (refused uint64) {
-	maps.DeleteFunc(t.lastFrameByDirector, func(_ string, l reportFrame) bool { return now-l.receivedAt > reportFrameLifetime+t.replyTimeout })
+	maps.DeleteFunc(t.lastFrameByDirector, func(_ string, l reportFrame) bool { return now-l.receivedAt > reportFrameLifetime })
 	refused = t.conn.ReadWaitingFrames(func(plain []byte) { t.receive(now, plain, heard) })
 	for name, h := range heard {
 		if b := t.frameFor(name, doesGossipDeliverReports(peers, name), own); b != nil && h.directorMAC != [6]byte{} {

@@ -28,6 +28,7 @@ import (
 
 // An Engine is what a Monitor needs of the engine. *engine.Engine is one.
 type Engine interface {
+	Snapshot(ctx context.Context) (membership.Snapshot, error)
 	OpenBucketsByDirector(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, mayHaveLostLAN bool, err error)
 	SetFault(ctx context.Context, f fault.Fault)
 	IsTrialCostly(ctx context.Context) (bool, error)

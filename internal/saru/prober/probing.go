@@ -35,7 +35,16 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	if len(attempts) == 0 {
 		return false
 	}
-	replies, err := Send(m.settings.Interface, requests, probe.ReplyTimeout(m.settings.Lease))
+	snap, err := m.cfg.Engine.Snapshot(ctx)
+	if err != nil {
+		return false // The call fails only when ctx has ended.
+	}
+	timeout := probe.ReplyTimeout(m.settings.Lease)
+	if doProbesPassPoorLink(snap.Members) {
+		// Clients wait for a reply that a queue delays, so it must count.
+		timeout = probe.MaxReplyTimeout
+	}
+	replies, err := Send(m.settings.Interface, requests, timeout)
 	if err != nil {
 		m.log.Debug("cannot send probes", "err", err)
 		// No probe was sent.
@@ -57,7 +66,7 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		return false // The call fails only when ctx has ended.
 	}
 	// A director with a poor link must not blame the others for the probes that it loses.
-	isLossOwnFault := m.cfg.HasPoorLink != nil && m.cfg.HasPoorLink()
+	isLossOwnFault := snap.Members[0].HasPoorLink || m.cfg.HasPoorLink != nil && m.cfg.HasPoorLink()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, a := range attempts {
@@ -72,6 +81,12 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		a.path.recordOutcome(m.now(), a.Attempt, o)
 	}
 	return failed
+}
+
+// doProbesPassPoorLink reports whether this director, which is the first member, or one with buckets has
+// a poor link.
+func doProbesPassPoorLink(members []membership.MemberInfo) bool {
+	return members[0].HasPoorLink || slices.ContainsFunc(members, func(m membership.MemberInfo) bool { return m.HasPoorLink && m.Open > 0 })
 }
 
 // sawPacketsToOwnMAC reports whether packets for a virtual address came to this director's own

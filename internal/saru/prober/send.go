@@ -211,7 +211,7 @@ func (b *probeBatch) awaitReplies(until time.Time) error {
 }
 
 // mayAwaitStalledDirector reports whether a reply is missing from a director that has accepted no
-// connection. A long timeout is only for machines that stall.
+// connection. A long timeout is only for machines that stall, and for long queues.
 func (b *probeBatch) mayAwaitStalledDirector() bool {
 	var accepting []string
 	for i, r := range b.replies {
