@@ -21,6 +21,9 @@ const (
 	// sharedRequestTime is for how long one share's request also serves the others on its interface.
 	// Their ticks fall together, and each of them receives every reply.
 	sharedRequestTime = 10 * time.Millisecond
+	// lossMemory is for how long a lost request is remembered. A link that loses enough probes for an
+	// alarm seldom passes that many seconds' requests.
+	lossMemory = 30 * time.Second
 	// maxReadsPerCall bounds the messages that one call of ReadReply takes.
 	maxReadsPerCall = 16
 )
@@ -68,6 +71,9 @@ type Checker struct {
 	list        atomic.Pointer[hostList]
 	listNeeded  chan struct{}
 	currentHost atomic.Pointer[netip.Addr]
+	// lossyUntil is when the last lost request is forgotten, as a time since openedAt.
+	lossyUntil atomic.Int64
+	openedAt   time.Time
 
 	// Only the engine uses these fields.
 	chooser   chooser
@@ -90,7 +96,7 @@ func Open(c Config) (*Checker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("check the link of %s: %w", c.Device, err)
 	}
-	checker := &Checker{config: c, sockets: s, lastSentAt: c.Requests.lastSentAtOn(ifi.Index), listNeeded: make(chan struct{}, 1)}
+	checker := &Checker{config: c, sockets: s, lastSentAt: c.Requests.lastSentAtOn(ifi.Index), listNeeded: make(chan struct{}, 1), openedAt: time.Now()}
 	checker.list.Store(&hostList{})
 	checker.currentHost.Store(&netip.Addr{})
 	return checker, nil
@@ -106,6 +112,9 @@ func (c *Checker) Ask() (isAnswered bool) {
 	if !c.chooser.isAnswered || now.Sub(list.listedAt) > listLifetime {
 		task.Wake(c.listNeeded)
 	}
+	if c.chooser.hasLostRequest(now) {
+		c.lossyUntil.Store(int64(now.Sub(c.openedAt) + lossMemory))
+	}
 	last := c.lastSentAt.Load()
 	age := time.Duration(now.UnixNano() - last)
 	if age >= 0 && age < sharedRequestTime || !c.lastSentAt.CompareAndSwap(last, now.UnixNano()) {
@@ -116,6 +125,12 @@ func (c *Checker) Ask() (isAnswered bool) {
 		c.sockets.send(to, list.ownIPv4)
 	}
 	return false
+}
+
+// HasLostRequests reports whether the link or the host has lately lost a request. Any goroutine may
+// call it.
+func (c *Checker) HasLostRequests() bool {
+	return time.Since(c.openedAt) < time.Duration(c.lossyUntil.Load())
 }
 
 // ReadReply reads what has arrived, and reports whether a host has answered.

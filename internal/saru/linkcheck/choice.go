@@ -61,6 +61,11 @@ func (c *chooser) appendTargets(all []target, now time.Time, hosts []netip.Addr)
 	return all
 }
 
+// hasLostRequest reports whether the last request is unanswered, although a host answered just before.
+func (c *chooser) hasLostRequest(now time.Time) bool {
+	return !c.isAnswered && now.Sub(c.lastReplyAt) < searchTime
+}
+
 // appendNextHosts appends up to count hosts that all lacks. The hosts take turns.
 func (c *chooser) appendNextHosts(all []target, hosts []netip.Addr, count int) []target {
 	for range hosts {

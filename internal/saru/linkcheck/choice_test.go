@@ -111,3 +111,23 @@ func FuzzReplies(f *testing.F) {
 		}
 	})
 }
+
+func TestDeadHostSoonCeasesToShowLoss(t *testing.T) {
+	var c chooser
+	now := time.Now()
+	hosts := []netip.Addr{netip.MustParseAddr("10.9.0.1")}
+	if c.hasLostRequest(now) {
+		t.Error("a request counts as lost before any host is known")
+	}
+	c.noteReply(now, target{addr: hosts[0]}, hosts)
+	if c.hasLostRequest(now) {
+		t.Error("an answered request counts as lost")
+	}
+	c.appendTargets(nil, now, hosts)
+	if !c.hasLostRequest(now.Add(2 * time.Second)) {
+		t.Error("an unanswered request does not count as lost")
+	}
+	if c.hasLostRequest(now.Add(searchTime)) {
+		t.Error("a request to a dead host counts as lost")
+	}
+}

@@ -148,7 +148,7 @@ func (sc *Scheduler) findUndecidedService(r *peerRecord) (service int, ok bool) 
 // any director. Otherwise a change there would be noticed only at the service's turn.
 func (sc *Scheduler) findServiceToRecheck(r *peerRecord) (service int, ok bool) {
 	// The results of a service that is both answered and failing may be outdated, so it goes first.
-	for _, set := range []ServiceSet{sc.reported.Failing & sc.reported.Answered, sc.reported.Failing} {
+	for _, set := range []ServiceSet{sc.reported.Failing & sc.reported.Answered, sc.reported.Failing | sc.ExcusedServices()} {
 		for i := range r.services {
 			last := r.services[i].lastBatch
 			isLeastRecent := !ok || last < r.services[service].lastBatch

@@ -21,3 +21,22 @@ func TestServicesThatFailedTogetherRecoverTogether(t *testing.T) {
 		})
 	}
 }
+
+func TestEarlierRecoveryThroughAnotherDirectorEndsNoFailure(t *testing.T) {
+	sc := NewScheduler("d1", 1)
+	for _, name := range []string{"d2", "d3"} {
+		sc.recordByDirector[name] = &peerRecord{services: []serviceRecord{{isFailing: true, history: 1}}, rules: viewRules{expectsSYNACK: true}}
+	}
+	record := func(name string, o Outcome, count int) {
+		for range count {
+			sc.recordByDirector[name].awaited = 1
+			sc.RecordOutcome(0, Attempt{ToDirector: name, Kind: SYNProbe}, o)
+		}
+	}
+	record("d3", OutcomeAccepted, acceptedRunToRecover)
+	record("d2", OutcomeNoReply, 1)
+	record("d2", OutcomeAccepted, acceptedRunForHope)
+	if !sc.recordByDirector["d2"].services[0].isFailing {
+		t.Errorf("the service has recovered after %d connections", acceptedRunForHope)
+	}
+}

@@ -80,6 +80,8 @@ type serviceRecord struct {
 	isFailing bool
 	// wasLastAccepted means that the last SYN was accepted.
 	wasLastAccepted bool
+	// mayBeOwnLoss means that the last failure was a timeout while the prober doubted its own link.
+	mayBeOwnLoss bool
 	// lastBatch is the number of the last batch that had a SYN for the service.
 	lastBatch int
 }
@@ -117,18 +119,28 @@ func (sc *Scheduler) forgetPartialFailure(service int) {
 	}
 }
 
+// updateRecoveryRun counts the outcome of a SYN to the service s.
+func (sc *Scheduler) updateRecoveryRun(s *serviceRecord, o Outcome) {
+	switch {
+	case o == OutcomeInconclusive:
+	case o != OutcomeAccepted:
+		sc.recoveryRun = 0
+	case s.isFailing:
+		sc.recoveryRun++
+	}
+}
+
 // clearRecoveredService ends the failure of a service if enough connections were accepted in a
 // row. The runs through all directors add up, so that a larger cluster does not take longer. So do
 // those of all failing services while nothing fails, since these probably had one cause.
 func (sc *Scheduler) clearRecoveredService(service int) {
 	total := 0
 	for _, r := range sc.recordByDirector {
-		run := r.recoveryRun
 		if s := &r.services[service]; s.isFailing {
-			run = max(run, s.acceptedRun())
+			total += s.acceptedRun()
 		}
-		total += run
 	}
+	total = max(total, sc.recoveryRun)
 	for _, r := range sc.recordByDirector {
 		if s := &r.services[service]; s.isFailing && total >= acceptedRunToRecover && s.acceptedRun() >= acceptedRunForHope {
 			s.recover()

@@ -136,6 +136,9 @@ const (
 // viewRules are the thresholds that depend on the cluster.
 type viewRules struct {
 	expectsSYNACK bool
+	// losesOwnPackets is set on a standby with Cluster.LosesOwnPackets. doubtsOwnLink is also set while
+	// that evidence may still come.
+	losesOwnPackets, doubtsOwnLink bool
 	// lacksACKProbes is set if the closed port is probed by SYNs alone, because the director
 	// resets unknown connections in none of its buckets. That can last for long with local servers.
 	lacksACKProbes bool
@@ -181,8 +184,8 @@ type peerRecord struct {
 	nextServiceIndex, nextLikelyService, examinedService int
 	// scatter rises with each failure of a service that worked, while other SYNs are accepted.
 	scatter int
-	// recoveryRun counts the SYNs that failing services have accepted since any SYN last failed.
-	recoveryRun int
+	// lastWithoutPartialFailureAt is when a batch was last sent while no service failed in part.
+	lastWithoutPartialFailureAt time.Duration
 	// lastAnsweredService is the service that replied last. ACK probes go there.
 	lastAnsweredService int
 	// lastOutcomeAt is when a probe last had an outcome.
@@ -266,9 +269,7 @@ func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
 		s := &r.services[p.ServiceIndex]
 		s.wasLastAccepted = p.outcome == OutcomeAccepted
 		if !s.wasLastAccepted {
-			r.recoveryRun = 0
-		} else if s.isFailing {
-			r.recoveryRun++
+			s.mayBeOwnLoss = r.rules.doubtsOwnLink && p.outcome == OutcomeNoReply
 		}
 		switch {
 		case s.wasLastAccepted:
@@ -407,6 +408,10 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 func (r *peerRecord) reportedView(now time.Duration) View {
 	hasFailedLately := r.consecutiveTimeouts >= failuresForDoubtfulView || r.consecutiveFailedSYNs >= failuresForDoubtfulView
 	if r.view == ViewServing && (hasFailedLately || now < r.reportDoubtfulUntil) {
+		return ViewDoubtful
+	}
+	mayBeOwnLoss := r.rules.losesOwnPackets && r.consecutiveFailedSYNs <= maxOwnLossesInRow
+	if r.view == ViewUnclear && r.rules.expectsSYNACK && mayBeOwnLoss {
 		return ViewDoubtful
 	}
 	return r.view

@@ -58,6 +58,8 @@ type Cluster struct {
 	IsPathUnproven bool
 	// HasSingleOwner means that one director at a time has all buckets.
 	HasSingleOwner bool
+	// LosesOwnPackets means that this director has lately lost packets to other hosts: see ownloss.go.
+	LosesOwnPackets bool
 }
 
 // A Director describes one director of the share to a Scheduler.
@@ -97,6 +99,8 @@ type Scheduler struct {
 	listID   uint16
 	// everAnswered has the services that any director has ever found to work.
 	everAnswered ServiceSet
+	// recoveryRun counts the SYNs that failing services have accepted since any SYN last failed.
+	recoveryRun int
 
 	// The remaining fields follow from the reports that NoteReports got last.
 	reports map[string]Report
@@ -169,6 +173,7 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		}
 		r.rules = sc.rulesFor(name, c)
 		r.rules.lacksACKProbes = !c.ExpectsSYNACK && !d.ResetsUnknownConns
+		sc.setOwnLossRules(now, r, &c)
 		b := sc.planBatch(now, r, d, c)
 		probes := b.probes[:min(len(b.probes), max(b.needed, sc.budget.spare(now)), sc.budget.available(now))]
 		sc.budget.spend(now, len(probes))
@@ -350,6 +355,9 @@ func (sc *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
 		// The director is not watched any more, or the services have changed.
 		return
 	}
+	if a.Kind == SYNProbe {
+		sc.updateRecoveryRun(&r.services[a.ServiceIndex], o)
+	}
 	r.results = append(r.results, result{a, o})
 	r.awaited--
 	if r.awaited == 0 {
@@ -402,7 +410,7 @@ func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
 	}
 	if !r.view.isFinal() {
 		results.Answered |= r.servicesWhere((*serviceRecord).isAnswered)
-		results.Failing |= r.servicesWhere(func(s *serviceRecord) bool { return s.isFailing })
+		results.Failing |= r.servicesWhere(func(s *serviceRecord) bool { return s.isFailing && !s.isExcused() })
 		results.HasScatteredFailures = results.HasScatteredFailures || r.scatter >= scatterForDeadServers
 	}
 }

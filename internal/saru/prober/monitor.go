@@ -56,6 +56,8 @@ type Config struct {
 	LacksBindAddr func() bool
 	// HasPoorLink reports whether this director's own link loses or delays packets. It may be nil.
 	HasPoorLink func() bool
+	// LosesOwnPackets gives probe.Cluster.LosesOwnPackets, which needs less evidence. It may be nil.
+	LosesOwnPackets func() bool
 	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
@@ -112,6 +114,8 @@ type Monitor struct {
 	ownServerGate ownServerGate
 	// serviceFaults turns the results for single services into faults.
 	serviceFaults serviceFaultTracker
+	// ownLossFault stands in for the failures that this director's own link may explain.
+	ownLossFault delayedFault
 	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
 	interfaceFault     fault.Fault
 	interfaceCheckedAt time.Duration
@@ -294,6 +298,7 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		p.dropReportsOnOtherRouters(reports)
 		wasUsable := p.isUsable
 		p.updateCluster(m.now(), m.bucketHistoryByDirector, reports)
+		p.cluster.LosesOwnPackets = m.cfg.LosesOwnPackets != nil && m.cfg.LosesOwnPackets()
 		if !p.isUsable {
 			continue
 		}

@@ -3,6 +3,7 @@ package prober
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -110,6 +111,11 @@ func (t *serviceFaultTracker) update(now time.Duration, results []serviceResult,
 	return changed
 }
 
+// holdsFaultBack reports whether a fault has begun, and is not reported yet.
+func (t *serviceFaultTracker) holdsFaultBack() bool {
+	return slices.ContainsFunc(t.faults[:], func(d delayedFault) bool { return d.pending.IsActive() && !d.reported.IsActive() })
+}
+
 // describeServiceFault returns the fault of the services in one state. It has no message if there
 // are none.
 func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS bool) fault.Fault {
@@ -147,16 +153,35 @@ func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS b
 	return f
 }
 
+// describeOwnLoss returns the fault of a director that keeps lost probes out of its reports. The loss
+// must still raise an alarm, because its own link is only a suspect.
+func describeOwnLoss(isActive bool) fault.Fault {
+	f := fault.Fault{Source: fault.SourceProbedServices, Subject: "own link"}
+	if isActive {
+		f.Impact = "some clients may fail, now or after a failover"
+		f.Message = "a part of its probes gets no answer, perhaps because its own link loses packets"
+		f.Remedy = "look at its network card, its cable and its switch port, then at the other directors and the servers"
+	}
+	return f
+}
+
 // reportServiceFaults reports the services that fail while no director does. Every director reports
 // what all have found, because in mode single the one that has the clients sends no probes.
 func (m *Monitor) reportServiceFaults(ctx context.Context) {
 	var results []serviceResult
+	isAnyExcused := false
 	for _, p := range m.paths {
 		if !p.isViaRouter && p.canProbe() {
 			results = appendServiceResults(results, p.scheduler)
+			isAnyExcused = isAnyExcused || p.scheduler.ExcusedServices() != 0
 		}
 	}
 	for _, f := range m.serviceFaults.update(m.now(), results, m.settings.UsesIPVS) {
+		m.cfg.Engine.SetFault(ctx, f)
+	}
+	// Health must not be good for a moment before the services' fault replaces this one.
+	awaitsReplacement := m.ownLossFault.reported.IsActive() && m.serviceFaults.holdsFaultBack()
+	if f := describeOwnLoss(isAnyExcused || awaitsReplacement); m.ownLossFault.update(m.now(), f) {
 		m.cfg.Engine.SetFault(ctx, f)
 	}
 }
