@@ -35,6 +35,8 @@ type Engine struct {
 	// allShareIDs lists the shares of this process, including this one.
 	allShareIDs []uint16
 	seedAddrs   []netip.AddrPort
+	// hearsOtherClusterUntil is when the last heartbeat of an unrelated cluster is forgotten.
+	hearsOtherClusterUntil time.Duration
 	// tickInterval is the configured time between two ticks. Core.Interval differs under a short lease.
 	tickInterval time.Duration
 	startedAt    time.Time

@@ -71,7 +71,7 @@ func (e *Engine) firstJoinHoldReason() string {
 // ForeignView returns what package foreign needs to know of the other nodes.
 func (e *Engine) ForeignView(ctx context.Context) (foreign.View, error) {
 	return queryEngine(ctx, e, func(now time.Duration) foreign.View {
-		view := foreign.View{CanBeHeld: e.firstJoin.isPossible}
+		view := foreign.View{CanBeHeld: e.firstJoin.isPossible, HearsForeignHeartbeats: now < e.hearsOtherClusterUntil}
 		for _, m := range e.core.Snapshot(now).Members[1:] {
 			view.HearsPeer = view.HearsPeer || m.Heard
 			// A peer that is only heard may lack this director's key: it never gets past joining.

@@ -23,7 +23,7 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	if err != nil {
 		p.MessagesRefused++
 		e.dropCountByError[err]++
-		if isUnknownKey(err) {
+		if isUnknownKey(err) && !e.noteOtherCluster(p, from) {
 			e.rejectSender(p, from, "", reasonOtherKey)
 		}
 		return
@@ -45,6 +45,9 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 		return
 	}
 	if ours, name := e.isForThisShare(m); !ours {
+		if e.noteOtherCluster(p, from) {
+			return
+		}
 		e.rejectSender(p, from, name, reasonOtherCluster)
 	} else if e.isFromDuplicateName(m) {
 		e.rejectSender(p, from, "", reasonDuplicateName)
@@ -96,6 +99,19 @@ func (e *Engine) isFromDuplicateName(m membership.Message) bool {
 }
 
 func isUnknownKey(err error) bool { return err == seal.ErrUnknownKey }
+
+// noteOtherCluster reports whether a foreign heartbeat may be that of an unrelated cluster on this
+// LAN: it was sent to everybody, and not from an address in cluster.join. That is no fault. It
+// only makes package foreign ask whether another host answers for the virtual addresses.
+func (e *Engine) noteOtherCluster(p *transport.Path, from netip.AddrPort) bool {
+	isBroadcast := p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], transport.BroadcastMAC)
+	isUnlisted := p.IsMulticast && !slices.ContainsFunc(e.seedAddrs, func(seed netip.AddrPort) bool { return seed.Addr() == from.Addr() })
+	if !isBroadcast && !isUnlisted {
+		return false
+	}
+	e.hearsOtherClusterUntil = e.now() + rejectedSenderLifetime
+	return true
+}
 
 // rejectSender records and logs a sender with another key, of another cluster or share, or
 // with this node's name. If its frame went to the shared MAC, the sender serves our virtual

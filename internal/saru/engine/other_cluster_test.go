@@ -1,0 +1,54 @@
+package engine
+
+import (
+	"log/slog"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/transport"
+	"saru/internal/seal"
+	"saru/membership"
+	"saru/test/fixture/sarutest"
+)
+
+func TestUnrelatedClusterOnTheLANIsNoFault(t *testing.T) {
+	listed, unlisted := netip.MustParseAddrPort("10.9.0.3:7947"), netip.MustParseAddrPort("10.9.0.4:7947")
+	frameTo := func(mac ...byte) transport.Path {
+		return transport.Path{EthernetHeader: slices.Concat(mac, make([]byte, 8))}
+	}
+	keys := sarutest.Keys(t)
+	heartbeat := &membership.Heartbeat{
+		Header: membership.Header{Share: 1, Cluster: membership.ClusterID("other"), From: membership.ID("b"), Inc: 1},
+		N:      1, Lease: time.Second, Words: 4, Name: "b",
+	}
+	for name, tc := range map[string]struct {
+		path    transport.Path
+		from    netip.AddrPort
+		keys    *seal.Keyring
+		isFault bool
+	}{
+		"broadcast":                  {path: frameTo(transport.BroadcastMAC...), keys: sarutest.Keys(t)},
+		"broadcast with our key":     {path: frameTo(transport.BroadcastMAC...), keys: keys},
+		"multicast":                  {path: transport.Path{IsMulticast: true}, from: unlisted, keys: sarutest.Keys(t)},
+		"multicast of a listed node": {path: transport.Path{IsMulticast: true}, from: listed, keys: sarutest.Keys(t), isFault: true},
+		"unicast":                    {from: unlisted, keys: sarutest.Keys(t), isFault: true},
+		"frame to the shared MAC":    {path: frameTo(2, 0, 0x5e, 0, 1, 1), keys: sarutest.Keys(t), isFault: true},
+	} {
+		e := &Engine{
+			log: slog.New(slog.DiscardHandler), events: &eventlog.Log{}, startedAt: time.Now(), rejectedPeers: newRejectedSenderList(),
+			core: new(membership.Core), opener: seal.NewOpener(keys, transport.HeartbeatKeyPurpose), dropCountByError: map[error]uint64{},
+			seedAddrs: []netip.AddrPort{listed}, recvBuf: tc.path.EthernetHeader,
+		}
+		sealed, _ := seal.NewSealer(tc.keys, transport.HeartbeatKeyPurpose).Seal(nil, heartbeat.Append(nil))
+		e.receive(&tc.path, sealed, tc.from)
+		if rejected := e.rejectedPeers.recent(e.now()); (len(rejected) > 0) != tc.isFault {
+			t.Errorf("%s: the rejected senders are %v", name, rejected)
+		}
+		if !tc.isFault && e.hearsOtherClusterUntil == 0 {
+			t.Errorf("%s: nobody would ask whether that cluster serves our addresses", name)
+		}
+	}
+}
