@@ -17,9 +17,11 @@ import (
 // sees only the packets that IPVS did not take.
 const (
 	leaseChainPriority = -1000
-	ingressPriority    = 0
-	inputPriority      = -10
-	afterIPVSPriority  = 110
+	// reassembledPriority is between defragmentation and the raw table (-300).
+	reassembledPriority = -350
+	ingressPriority     = 0
+	inputPriority       = -10
+	afterIPVSPriority   = 110
 )
 
 // inetIngressHook is NF_INET_INGRESS of linux/netfilter.h: the ingress hook of the
@@ -39,11 +41,11 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 		t.buildNFQueueChains(cfg, s, hasNativeQueueStatement())
 	default:
 		t.netdevChains = setPacketHostChains(cfg, s)
-		t.chains = append(t.ingressChains(cfg, s), t.inputChains(cfg, s)...)
+		t.chains = slices.Concat(t.ingressChains(cfg, s), t.reassembledChains(s), t.inputChains(cfg, s))
 		for i := range t.families {
 			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
-		t.chains = slices.Concat(t.chains, t.movingBucketChains(cfg), []chain{t.ownedBucketChain()}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
+		t.chains = slices.Concat(t.chains, t.movingBucketChains(cfg), []chain{t.ownedBucketChain(s)}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
 	}
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))
@@ -108,12 +110,14 @@ func (t *table) ownMACAndFragmentChains(cfg *Config, s filterSecrets) []chain {
 }
 
 // ownedBucketChain returns the chain "ours", which admits the packets of this director's
-// buckets while the lease is live. Both the ingress and the input hook use it. The packet type
-// distinguishes them: it is PACKET_OTHERHOST only at ingress.
-func (t *table) ownedBucketChain() chain {
+// buckets while the lease is live. All hooks use it. The packet type is PACKET_OTHERHOST only at
+// ingress. A datagram that is decided in prerouting gets the accept tag, so that input does not
+// decide it again.
+func (t *table) ownedBucketChain(s filterSecrets) chain {
 	return chain{name: chainOwnedBucket, rules: []exprs{
 		rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), goTo("admit")),
 		t.dropWithoutLeaseRule(),
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPriority(s.acceptTag)),
 		rule(incrementCounter(counterAccepted), accept()),
 	}}
 }
@@ -147,26 +151,47 @@ func (t *table) dropWithoutLeaseRule() exprs {
 
 // setPacketHostChains returns the netdev table's chains: one for each interface.
 func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
-	all := []chain{setPacketHostChain("gate", cfg.Interface, s)}
+	admitFragment := admitFragmentRule(s)
+	if !cfg.isCompanion && cfg.Queues == nil {
+		// The tag stays for reassembledChains, which clear it.
+		admitFragment = rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost(unix.NFT_REG_1))
+	}
+	all := []chain{setPacketHostChain("gate", cfg.Interface, s, admitFragment)}
 	all = append(all, cfg.copyToFurtherInterfaces(all[0])...)
 	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
-		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s))
+		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s, admitFragment))
 	}
 	return all
 }
 
 // setPacketHostChain returns the netdev chain that marks an interface's tagged packets as
-// PACKET_HOST, so that the IP layer takes them. It clears the fragment tag, because the
-// reassembled datagram could inherit the tag, and must still be decided at input.
-func setPacketHostChain(name, device string, s filterSecrets) chain {
+// PACKET_HOST, so that the IP layer takes them.
+func setPacketHostChain(name, device string, s filterSecrets, admitFragment exprs) chain {
 	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []exprs{
 		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost(unix.NFT_REG_1)),
-		admitFragmentRule(s),
+		admitFragment,
 	}}
 }
 
+// admitFragmentRule returns the rule that admits a packet with the fragment tag, and clears the tag.
 func admitFragmentRule(s filterSecrets) exprs {
 	return rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), setPacketHost(unix.NFT_REG_1))
+}
+
+// reassembledChains returns the chains that decide the datagrams which connection tracking has
+// reassembled. NAT may give them another destination next, such as a container's, and the input
+// chains would never see them. Without connection tracking the fragments go on to the input hook.
+func (t *table) reassembledChains(s filterSecrets) []chain {
+	clearTag := rule(setPriority([4]byte{}), accept())
+	c := chain{name: "reassembled"}
+	for _, f := range t.families {
+		c.rules = append(c.rules, rule(f.matchFamily(), f.matchFragment, clearTag))
+		c.rules = append(c.rules, f.vipRules(goTo("judged_"+f.name))...)
+	}
+	c.rules = append(c.rules, clearTag)
+	return []chain{c, {name: "prerouting", hook: nftables.ChainHookPrerouting, priority: reassembledPriority, rules: []exprs{
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), goTo(c.name)),
+	}}}
 }
 
 // inputChains returns the chains of the input hook. They accept packets that the ingress

@@ -83,7 +83,9 @@
 // director with a lease admits all fragments, up to a rate limit, with a second random value,
 // the fragment tag. The kernel always reassembles IPv4 before the input hook. It reassembles
 // IPv6 there only if IPVS or the chain defrag requests that. Otherwise the input chain drops
-// the fragments, and counts them (Stats.Pieces).
+// the fragments, and counts them (Stats.Pieces). Connection tracking reassembles earlier, and NAT
+// may then lead a datagram past the input chain. So the chain prerouting decides the whole
+// datagrams that have the fragment tag.
 //
 // # The lease
 //

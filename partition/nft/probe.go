@@ -102,7 +102,7 @@ func (ft *kernelFeature) probe() error {
 	ch.enqueueDeclare(c, t.Table)
 	ch.enqueueRules(c, t.Table)
 	c.AddTable(t.netdevTable)
-	g := setPacketHostChain("gate", "lo", filterSecrets{})
+	g := setPacketHostChain("gate", "lo", filterSecrets{}, admitFragmentRule(filterSecrets{}))
 	g.enqueueDeclare(c, t.netdevTable)
 	g.enqueueRules(c, t.netdevTable)
 	// Creating the table a second time makes the transaction fail with EEXIST. The kernel
