@@ -9,6 +9,7 @@ import (
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/ownernet"
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/partition"
 	"saru/partition/bpf"
@@ -37,6 +38,12 @@ type filterBackend interface {
 // packet at first.
 func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share) (filterBackend, error) {
 	cfg, options := s.FilterConfig(), bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()}
+	if preflight.RunsWithoutRelabeler(s) {
+		log.Warn("bpf(2) is not permitted, so nftables alone enforces the lease; while the ruleset is flushed, nothing does")
+		cfg.MAC = s.MAC
+		cfg.Own = true
+		cfg.Relabeled = false
+	}
 	var f filterBackend
 	var err error
 	switch s.Backend {

@@ -9,6 +9,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/services"
 	"saru/membership"
 	"saru/partition"
@@ -39,6 +40,9 @@ func (m *singleMode) open() (modeHooks, error) {
 		// Nobody forwards the packets of a host that has missed an announcement.
 		announcesVIPsWithBackoff: true,
 		wrapPlanLoader:           m.wrapPlanLoader,
+	}
+	if preflight.RunsWithoutRelabeler(s) {
+		return hooks, nil
 	}
 	sharedMACs := map[string]net.HardwareAddr{s.Interface: s.SharedMAC}
 	if in := s.RealServerSide; in != nil && in.Interface != s.Interface {

@@ -32,6 +32,9 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 	var exemptable []netip.Prefix
 	var lans []claimfilter.Interface
 	for _, l := range c.openLANs {
+		if l.cfg.CallerMakesVIPsLocal {
+			c.claimFilter.AllowUnchangedRequests()
+		}
 		vips, exemptable = append(vips, l.VIPs()...), append(exemptable, l.vipsOnLo()...)
 		if lan := (claimfilter.Interface{Index: l.ifindex, MAC: [6]byte(l.ownMAC)}); !slices.Contains(lans, lan) {
 			lans = append(lans, lan)

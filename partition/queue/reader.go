@@ -10,6 +10,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sock"
 )
 
 const (
@@ -89,7 +91,7 @@ func newReader(queue uint16, d decider, s *packetCounters) (_ *reader, err error
 	}
 	r.receiveFunc, r.writeFunc = r.receiveBatch, r.writeVerdicts
 	err = errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBufferSize),
+		sock.SetReceiveBuffer(fd, socketBufferSize),
 		// The queue counts overruns. A failing read would only delay the next packets.
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_NO_ENOBUFS, 1),
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),

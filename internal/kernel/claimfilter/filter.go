@@ -96,6 +96,15 @@ func (f *Filter) Set(vips, exemptable []netip.Prefix, lans []Interface) error {
 	return err
 }
 
+// AllowUnchangedRequests lets the filter do without replacing the senders of requests where the
+// kernel forbids that, as some do in a user namespace. It is for addresses that only the owner has,
+// since no sysctl can stand in for the filter there. Call it before Set.
+func (f *Filter) AllowUnchangedRequests() {
+	for _, t := range f.tables {
+		t.mayKeepSenders = true
+	}
+}
+
 // IsOutdated reports whether Set should be called again, because it has failed or an address of
 // the machine has changed. Set notices such a change only after this call, which is cheap.
 func (f *Filter) IsOutdated() bool {
@@ -160,13 +169,15 @@ func (f *Filter) Restore() (err error) {
 }
 
 // Probe returns an error that wraps ErrNotSupported if the kernel cannot have the table for a
-// family. It changes nothing, because its transaction is made to fail at the end.
+// family, even with AllowUnchangedRequests. It changes nothing, because its transaction is
+// made to fail at the end.
 func Probe(is4 bool) error {
 	c, err := nftables.New()
 	if err != nil {
 		return err
 	}
 	l := newLayout(is4, TableName+"_probe")
+	l.keepsSenders = true
 	senders := chooseSenders(is4, nil, []Interface{{Index: 1}})
 	err = l.table.QueueCreation(c, l.describe(content{senders: senders}))
 	c.CreateTable(l.table.Table)

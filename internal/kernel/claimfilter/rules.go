@@ -43,6 +43,8 @@ type layout struct {
 	table                *nftable.Table
 	vipSet, exemptionSet *nftables.Set
 	output, senderChain  *nftables.Chain
+	// keepsSenders is set if requests pass unchanged; see Filter.AllowUnchangedRequests.
+	keepsSenders bool
 }
 
 func newLayout(is4 bool, name string) layout {
@@ -103,10 +105,10 @@ func (l *layout) senderRules(senders []senderRule) (all []rule) {
 				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: net.CIDRMask(s.targets.Bits(), 32), Xor: make([]byte, 4)},
 				&expr.Cmp{Register: 1, Data: s.targets.Addr().AsSlice()})
 		}
-		all = append(all, slices.Concat(r, setSenderAndAccept(s.sender)))
+		all = append(all, slices.Concat(r, l.setSenderAndAccept(s.sender)))
 	}
 	if l.is4 {
-		all = append(all, setSenderAndAccept(netip.IPv4Unspecified()))
+		all = append(all, l.setSenderAndAccept(netip.IPv4Unspecified()))
 	} else {
 		// Beyond the LANs, the same link-local address is another address.
 		all = append(all, slices.Concat(nftable.MatchBytes(expr.PayloadBaseNetworkHeader, ipv6SourceOffset, expr.CmpOpEq, 0xfe, 0x80), verdict(expr.VerdictAccept)))
@@ -114,7 +116,10 @@ func (l *layout) senderRules(senders []senderRule) (all []rule) {
 	return append(all, verdict(expr.VerdictDrop))
 }
 
-func setSenderAndAccept(sender netip.Addr) rule {
+func (l *layout) setSenderAndAccept(sender netip.Addr) rule {
+	if l.keepsSenders {
+		return verdict(expr.VerdictAccept)
+	}
 	const network, transport = expr.PayloadBaseNetworkHeader, expr.PayloadBaseTransportHeader
 	size := uint32(sender.BitLen() / 8)
 	write := func(register uint32, base expr.PayloadBase, offset uint32) *expr.Payload {

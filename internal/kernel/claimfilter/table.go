@@ -27,6 +27,8 @@ type table struct {
 	// ownAddrs are the addresses from which senders were chosen.
 	ownAddrs []ownAddr
 
+	// mayKeepSenders is set by Filter.AllowUnchangedRequests.
+	mayKeepSenders bool
 	// mayExist is set if the kernel has had the table, and it was not removed since.
 	mayExist bool
 	// unsupported is why the kernel refuses the table, or nil.
@@ -53,6 +55,10 @@ func (t *table) write(c *nftables.Conn) (err error) {
 	case t.unsupported != nil:
 	case len(t.vips) > 0:
 		err = t.table.Replace(c, t.describe(t.content))
+		if errors.Is(err, unix.EPERM) && t.mayKeepSenders {
+			t.keepsSenders = true
+			err = t.table.Replace(c, t.describe(t.content))
+		}
 	case t.mayExist:
 		err = t.table.Remove(c)
 	}

@@ -46,8 +46,8 @@ func ListenMulticast(addr netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, er
 			return nil, fmt.Errorf("UDP socket: %s: %w", o.name, err)
 		}
 	}
-	if cfg.ReceiveBufferSize > 0 && unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, cfg.ReceiveBufferSize) != nil {
-		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, cfg.ReceiveBufferSize); err != nil {
+	if cfg.ReceiveBufferSize > 0 {
+		if err := SetReceiveBuffer(fd, cfg.ReceiveBufferSize); err != nil {
 			return nil, fmt.Errorf("UDP socket: receive buffer: %w", err)
 		}
 	}

@@ -45,7 +45,7 @@ func (s PacketSocket) Open() (fd int, err error) {
 	}
 	err = AttachFilter(fd, s.Filter...)
 	if s.ReceiveBufferBytes > 0 {
-		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, s.ReceiveBufferBytes))
+		err = errors.Join(err, SetReceiveBuffer(fd, s.ReceiveBufferBytes))
 	}
 	if s.IgnoresOutgoing {
 		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1))
@@ -131,4 +131,13 @@ func DropTaggedFrames() []bpf.Instruction {
 		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: vlanIDMask, SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	}
+}
+
+// SetReceiveBuffer sets the size of a socket's receive buffer. Root of a user namespace may not
+// force a size, and gets at most net.core.rmem_max.
+func SetReceiveBuffer(fd, bytes int) error {
+	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bytes) == nil {
+		return nil
+	}
+	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bytes)
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 
 	"saru/internal/config"
 	"saru/internal/kernel/claimfilter"
@@ -33,8 +34,12 @@ func CheckKernel(s *settings.Share) error {
 			return err
 		}
 	}
-	if s.Mode.UsesOwnMAC() {
-		if err := forward.Probe(); err != nil {
+	if s.Mode.UsesOwnMAC() && !RunsWithoutRelabeler(s) {
+		err := forward.Probe()
+		if errors.Is(err, os.ErrPermission) {
+			err = fmt.Errorf("%w; without CAP_BPF on the host use mode flood, or mode single with one interface, no share.inside and backend auto or nftables", err)
+		}
+		if err != nil {
 			return config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 		}
 	}
@@ -47,6 +52,19 @@ func CheckKernel(s *settings.Share) error {
 		}
 	}
 	return nil
+}
+
+// isBPFForbidden asks the kernel only once, so that a share's filter and mode agree.
+var isBPFForbidden = sync.OnceValue(func() bool { return errors.Is(forward.Probe(), os.ErrPermission) })
+
+// RunsWithoutRelabeler reports whether a share in mode single must rely on nftables alone, as in an
+// unprivileged container. Its filter then checks the lease on frames to the interface's own MAC,
+// which it can do for one interface.
+func RunsWithoutRelabeler(s *settings.Share) bool {
+	if !s.Mode.RewritesDestinationMAC() || s.Backend == settings.BackendBPF || s.Backend == settings.BackendNfqueue {
+		return false
+	}
+	return s.RealServerSide == nil && len(s.FurtherInterfaces()) == 0 && isBPFForbidden()
 }
 
 // probeClaimFilter returns a configuration error if the kernel would answer for the addresses on
