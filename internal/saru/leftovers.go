@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
@@ -52,7 +53,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 			places = append(places, place(s.RealServerSide.Interface, s.ID))
 		}
 		for _, at := range places {
-			fences[at] = s.Mode.UsesOwnMAC()
+			fences[at] = s.Mode.UsesOwnMAC() && !preflight.RunsWithoutRelabeler(s)
 			if s.MayUseBPF() {
 				programs[at], latePrograms[at] = !s.Mode.RewritesDestinationMAC(), s.Mode.RewritesDestinationMAC()
 			}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"saru/internal/config"
 	"saru/internal/kernel/claimfilter"
@@ -54,8 +55,9 @@ func CheckKernel(s *settings.Share) error {
 	return nil
 }
 
-// isBPFForbidden asks the kernel only once, so that a share's filter and mode agree.
-var isBPFForbidden = sync.OnceValue(func() bool { return errors.Is(forward.Probe(), os.ErrPermission) })
+// isBPFForbidden asks the kernel only once, so that a share's filter and mode agree. EACCES does not
+// count, since the verifier refuses a program with it.
+var isBPFForbidden = sync.OnceValue(func() bool { return errors.Is(forward.Probe(), syscall.EPERM) })
 
 // RunsWithoutRelabeler reports whether a share in mode single must rely on nftables alone, as in an
 // unprivileged container. Its filter then checks the lease on frames to the interface's own MAC,
