@@ -25,11 +25,23 @@ func (h *Heartbeat) hasGivenWay() bool {
 // have recovered or restarted since its last heartbeat.
 func (p *peer) hasGivenWay() bool { return p != nil && p.isHeard && p.heartbeat.hasGivenWay() }
 
+// hasGivenWayToThisNode reports whether p, which may be nil, has given way and knows of this node.
+// Otherwise this node still needs its grant.
+func (c *Core) hasGivenWayToThisNode(p *peer) bool {
+	return p.hasGivenWay() && (c.isListedBy(p) || p.hearsNothing())
+}
+
+// willCountAsDeaf reports whether the ping nodes show that p hears nobody, and only a recent leave
+// delays that conclusion. The announcement of a cut would outlast the delay.
+func (c *Core) willCountAsDeaf(p *peer) bool {
+	return len(p.heartbeat.Heard) == 0 && c.pingsShowPeerDeaf(p) && c.leaveExplainsEmptyHeardList(p) && !c.usesMajorityQuorum()
+}
+
 // hearsAllDirectors reports whether this node has two-way contact with every director that it
 // or a peer hears, except those that have given way.
 func (c *Core) hearsAllDirectors() bool {
 	for _, p := range c.peers {
-		if !c.isLiveDirector(p) || p.hasGivenWay() {
+		if !c.isLiveDirector(p) || c.hasGivenWayToThisNode(p) || c.willCountAsDeaf(p) {
 			continue
 		}
 		if c.isDeafForWholeLease(p) {
@@ -37,7 +49,7 @@ func (c *Core) hearsAllDirectors() bool {
 		}
 		for _, e := range p.heartbeat.Heard {
 			q := c.peer(e.Node)
-			if e.Node == c.id || c.isVoteUnneeded(e) || q.hasGivenWay() {
+			if e.Node == c.id || c.isVoteUnneeded(e) || c.hasGivenWayToThisNode(q) {
 				continue
 			}
 			if q == nil || !q.isHeard || c.isDeafForWholeLease(q) {

@@ -21,7 +21,7 @@ import (
 type ackState struct {
 	// newestSeq is the number of the newest heartbeat that the peer has acked.
 	newestSeq uint64
-	// arrivedAt is when that ack arrived.
+	// arrivedAt is when that ack arrived, or after a stall the earliest time at which it can have.
 	arrivedAt time.Duration
 	// lastInTimeAt is when an ack last arrived in time for its heartbeat.
 	lastInTimeAt time.Duration
@@ -54,6 +54,9 @@ func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
 	}
 	p.acks.newestSeq = s.seq
 	p.acks.arrivedAt = c.now
+	if c.hasStalledSince(s.sentAt) {
+		p.acks.arrivedAt = s.sentAt
+	}
 	p.acks.refusesOpenBuckets = false
 	if !a.Refused.Empty() {
 		refused := a.Refused.Intersect(s.openBuckets)
@@ -70,8 +73,7 @@ func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
 // of this node the ack may have waited in the socket, and shows nothing about the present.
 func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 	newest := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
-	hasStalled := c.isTickLate(c.now) || c.clock.ticksOnTimeSince > s.sentAt
-	if hasStalled || newest.activeShapes != s.activeShapes {
+	if c.hasStalledSince(s.sentAt) || newest.activeShapes != s.activeShapes {
 		return
 	}
 	p.acks.lateAckCountsFor = newest.seq
@@ -92,8 +94,18 @@ func (c *Core) isLeavingBucketsAlone(p *peer) bool {
 		return false
 	}
 	hasGivenNotice := p.heartbeat.moreFlags&moreFlagMissesPeer != 0
-	listsThisNode := slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool { return e.Node == c.id && e.Inc == c.cfg.Incarnation })
-	return (listsThisNode || p.hearsNothing()) && !hasGivenNotice || c.hasBug(bugIgnoresTakeoverNotice)
+	return (c.isListedBy(p) || p.hearsNothing()) && !hasGivenNotice || c.hasBug(bugIgnoresTakeoverNotice)
+}
+
+// isListedBy reports whether p's newest heartbeat lists this run of this node as heard.
+func (c *Core) isListedBy(p *peer) bool {
+	return slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool { return e.Node == c.id && e.Inc == c.cfg.Incarnation })
+}
+
+// hasStalledSince reports whether this node has been late since then, so that a message which it reads
+// now may have waited in the socket.
+func (c *Core) hasStalledSince(then time.Duration) bool {
+	return c.isTickLate(c.now) || c.clock.ticksOnTimeSince > then
 }
 
 // hasLateAck reports whether a late ack of p counts for s. p may be nil.
@@ -126,7 +138,7 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 // it hears this node. Its acks begin a round trip after it was verified, which may outlast the lease.
 // After a stall of this node the echo may have waited in the socket, and shows nothing about the present.
 func (c *Core) awaitsFirstAck(p *peer) bool {
-	hasStalled := c.isTickLate(c.now) || c.clock.ticksOnTimeSince > p.echoedHeartbeatSentAt
+	hasStalled := c.hasStalledSince(p.echoedHeartbeatSentAt)
 	claimsNothing := p.heartbeat.Open.Empty() && p.heartbeat.Want.Empty()
 	return p.acks.newestSeq == 0 && claimsNothing && !hasStalled && c.hearsWithDelay(p, c.deafTimeout())
 }

@@ -47,6 +47,8 @@ const (
 	linkRecoveryLeases = 3
 	// linkRelapseTime is the time within which a link that turns poor again probably never was good.
 	linkRelapseTime = time.Minute
+	// takeoverNoticeTicks is for how many ticks a node gives notice before it takes a director for dead.
+	takeoverNoticeTicks = 3
 )
 
 // linkState holds what the requests to other hosts have shown about this node's link.
@@ -82,6 +84,9 @@ type linkState struct {
 	hasRelapsed bool
 	// hearsNothing is set while the link is silent, and isDeaf once that has lasted.
 	hearsNothing, isDeaf bool
+	// silenceEndedAt is when hearsNothing was first cleared after a peer had been heard. The further
+	// replies of a slow router leave it alone.
+	silenceEndedAt time.Duration
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
 	lastGaveWayAt time.Duration
 	// lastAsideAt is when a heartbeat last said that this node steps aside.
@@ -101,6 +106,7 @@ func newLinkState() linkState {
 	return linkState{
 		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo,
 		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo, lastPoorAt: longAgo,
+		silenceEndedAt: longAgo,
 	}
 }
 
@@ -156,13 +162,18 @@ func (c *Core) evaluateLink(late bool) {
 	if l.missesRepeatedly {
 		l.lastPoorAt = c.now
 	}
-	hasRecovered := !l.hasRelapsed && c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
+	hasRecovered := !l.hasRelapsed && c.hasSteadyAcks()
 	// A lost carrier must not count against the link when it is back, and a peer's death not at all.
 	if hasRecovered || c.health.linkDown || c.isAlone() || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
 		l.missesRepeatedly = false
 		l.hasRelapsed = false
 		l.lastMissAt = longAgo
 	}
+}
+
+// hasSteadyAcks reports whether all heartbeats of the last linkRecoveryLeases were acked in time.
+func (c *Core) hasSteadyAcks() bool {
+	return c.now-c.link.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
 }
 
 // isAlone reports whether this node hears no other director.
@@ -189,7 +200,7 @@ func (c *Core) countUnansweredRequest() {
 	if hadContact || c.isAlone() {
 		l.hostMisses++
 		l.lastHostMissAt = c.now
-		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly
+		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly && !c.hasSteadyAcks()
 		return
 	}
 	if !l.missesRepeatedly && l.lastMissAt != longAgo {
@@ -360,6 +371,9 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 		return false
 	case l.hearsNothing, !hasJustHeardOthers && !c.hasHeardHostSince(p):
 		return true
+	case l.missesRepeatedly && c.now-l.silenceEndedAt+ahead < (takeoverNoticeTicks+2)*c.cfg.Interval:
+		// A host's reply may have left a long queue just ahead of p's next heartbeat.
+		return true
 	case l.missesRepeatedly:
 		return sinceMiss < min(linkRecoveryLeases*c.cfg.Lease, minPoorLinkSilence) && silence < c.poorLinkSilenceTimeout(p)
 	}
@@ -369,7 +383,7 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 // mayTakeOverSoon reports whether this node will take a director for dead within about three ticks,
 // unless it hears that director again. Its heartbeats give notice of that (rule H11).
 func (c *Core) mayTakeOverSoon() bool {
-	notice := 3 * c.cfg.Interval
+	notice := takeoverNoticeTicks * c.cfg.Interval
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
 		return p.isHeardDirector() && c.silentFor(p)+notice > LeaseWait(max(p.longestLease, c.cfg.Lease)) && !c.mayBeOwnFault(p, notice)
 	})
@@ -428,6 +442,9 @@ func (c *Core) hasOfferedBuckets(p *peer) bool {
 // whole time to be heard again.
 func (c *Core) endDeafness() {
 	c.link.lastArrivalAt = c.now
+	if c.link.hearsNothing && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.lastHeardAt > c.link.silenceEndedAt }) {
+		c.link.silenceEndedAt = c.now
+	}
 	c.link.hearsNothing = false
 	if !c.link.isDeaf {
 		return

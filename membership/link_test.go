@@ -259,3 +259,30 @@ func TestLossyDirectorLeavesTheLeadToItsPeer(t *testing.T) {
 		t.Errorf("the lossy director was the master for %d %% of the time", percent)
 	}
 }
+
+// The router's first reply leaves a long queue just ahead of the owner's heartbeat.
+func TestEndOfStandbysSilenceDoesNotCloseOwner(t *testing.T) {
+	if w := simulateTrouble(704, troubles["congested in"], 0); len(w.failures) > 0 {
+		t.Error(w.failures)
+	}
+}
+
+func TestRoutersDeathAfterRelapseDoesNotCloseSurvivor(t *testing.T) {
+	w, owner, standby := pairWithRouter(t, 1, 0)
+	for range 2 {
+		standby.inbound = linkFault{delay: simLease, since: w.now, fillTime: time.Second}
+		w.run(w.now + 3*time.Second)
+		standby.inbound = linkFault{}
+		w.run(w.now + 2*time.Second)
+	}
+	w.faults.router = false
+	w.run(w.now + 3*time.Second)
+	owner.kill()
+	w.settle(t, time.Second)
+}
+
+func TestLateAckOfDirectorThatGaveWayDelaysNoMove(t *testing.T) {
+	if w := simulateTrouble(195, troubles["congested both"], 0); len(w.failures) > 0 {
+		t.Error(w.failures)
+	}
+}

@@ -118,7 +118,10 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 		switch {
 		case justLeft, s.isAckedBy(p.id):
 		case c.hasLateAck(p, s):
-			v.bucketsToGain = v.bucketsToGain.Intersect(c.validLateGrants(p))
+			// A late ack must not allow less than none.
+			if !c.canGainWithoutAck(p) {
+				v.bucketsToGain = v.bucketsToGain.Intersect(c.validLateGrants(p))
+			}
 		default:
 			if !c.canRenewWithoutDeafPeer(p, s) && !c.isSuspectedDead(p) && c.isVerifiedAlive(p) && !c.canRenewWithoutAck(p, s) {
 				v.quorumAnswered = false

@@ -239,7 +239,10 @@ var regressionSeeds = map[string][]uint64{
 	// A taker lacks the connections, under majority.
 	"chosen": {38, 999},
 	// Two masters answer each other's assignments.
-	"pings": {765, 862},
+	// In 159 a director that had given way did not know of a taker.
+	"pings": {159, 765, 862},
+	// An ack waited in the socket during a stall, just before a cut in one direction.
+	"mcuts": {368},
 
 	// A newcomer sends its first heartbeats while the whole share moves.
 	"splanned": {31, 113, 153, 495},
@@ -251,7 +254,8 @@ var regressionSeeds = map[string][]uint64{
 	// A director that nobody hears ignores a peer's new run.
 	"slasting": {213},
 	// The same in 874 and 967. In 863 an unheard peer had given way, and has recovered since.
-	"alasting": {863, 874, 967},
+	// In 617 a director announced a cut from a deaf peer, because another had just left.
+	"alasting": {617, 863, 874, 967},
 	// A newcomer sends its first heartbeats while the others claim their first buckets.
 	"services": {71, 951},
 }
