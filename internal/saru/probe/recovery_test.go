@@ -40,3 +40,18 @@ func TestEarlierRecoveryThroughAnotherDirectorEndsNoFailure(t *testing.T) {
 		t.Errorf("the service has recovered after %d connections", acceptedRunForHope)
 	}
 }
+
+// The verdict would otherwise change its level whenever the router drops a request.
+func TestReportedFailureIsNotExcusedLater(t *testing.T) {
+	r := peerRecord{services: make([]serviceRecord, 1), rules: viewRules{expectsSYNACK: true}}
+	syn := Attempt{Kind: SYNProbe}
+	halfLost := []result{{syn, OutcomeNoReply}, {syn, OutcomeAccepted}}
+	for range 20 {
+		r.addServiceResults(halfLost, true)
+	}
+	r.rules.doubtsOwnLink = true
+	r.addServiceResults(halfLost, true)
+	if s := &r.services[0]; !s.failsInPart() || s.isExcused() {
+		t.Errorf("the service is no longer reported: %+v", s)
+	}
+}

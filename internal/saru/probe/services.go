@@ -81,6 +81,7 @@ type serviceRecord struct {
 	// wasLastAccepted means that the last SYN was accepted.
 	wasLastAccepted bool
 	// mayBeOwnLoss means that the last failure was a timeout while the prober doubted its own link.
+	// It is not set again once the failure is reported.
 	mayBeOwnLoss bool
 	// lastBatch is the number of the last batch that had a SYN for the service.
 	lastBatch int

@@ -269,7 +269,8 @@ func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
 		s := &r.services[p.ServiceIndex]
 		s.wasLastAccepted = p.outcome == OutcomeAccepted
 		if !s.wasLastAccepted {
-			s.mayBeOwnLoss = r.rules.doubtsOwnLink && p.outcome == OutcomeNoReply
+			isReported := s.failsInPart() && !s.mayBeOwnLoss
+			s.mayBeOwnLoss = r.rules.doubtsOwnLink && p.outcome == OutcomeNoReply && !isReported
 		}
 		switch {
 		case s.wasLastAccepted:
