@@ -42,7 +42,7 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	timeout := probe.ReplyTimeout(m.settings.Lease)
 	if doProbesPassPoorLink(snap.Members) {
 		// Clients wait for a reply that a queue delays, so it must count.
-		timeout = probe.MaxReplyTimeout
+		timeout = max(timeout, poorLinkReplyTimeout)
 	}
 	replies, err := Send(m.settings.Interface, requests, timeout)
 	if err != nil {
@@ -82,6 +82,10 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	}
 	return failed
 }
+
+// poorLinkReplyTimeout is the least timeout across a poor link. It must stay short, because beside a
+// network of the directors' own only the probes find a mute director, whose clients wait meanwhile.
+const poorLinkReplyTimeout = 800 * time.Millisecond
 
 // doProbesPassPoorLink reports whether this director, which is the first member, or one with buckets has
 // a poor link.
