@@ -70,7 +70,8 @@ const (
 // A failed director is repaired when it is answered as the owner, when the cause that it knew
 // of has ended, or when a failed owner recovers without a move, so that the cause was common to
 // all. Its turn comes after a minute if the owner is healthy, and it then leaves the share where
-// it is. If the owner serves nobody either, its turn comes after a delay that doubles.
+// it is. If the owner serves nobody either, its turn comes after a delay that doubles, or at once
+// if it had failed on some paths only.
 // If its firewall has changed, or it was recovering as it lost the share, it is then as fit as
 // any standby that was never tried, but still leaves the share where it is.
 //
@@ -99,6 +100,8 @@ type SingleModeBreaker struct {
 	failuresInOutage int
 	// The next two fields name the causes that this director found for its last failure.
 	failedWithOtherFault, failedWithoutListener bool
+	// failedInPart means that this director was still answered on some path at its last failure.
+	failedInPart bool
 	// wasRecovering means that probes were answered again when this director last had the share,
 	// if only for too short a time to count as a repair.
 	wasRecovering bool
@@ -157,6 +160,7 @@ func (b *SingleModeBreaker) changeState(now time.Duration, next OwnerState, in *
 	}
 	if next == OwnerFailed {
 		b.failuresInOutage++
+		b.failedInPart = b.evidence.result == ownerPartlyAnswered
 		b.failedWithOtherFault, b.failedWithoutListener = false, in.Listener == NotListening
 	}
 	b.state = next
@@ -186,8 +190,13 @@ func (b *SingleModeBreaker) hasTurnCome(now time.Duration) bool {
 	case e.isOwner:
 		// Nobody took the share, and the probes no longer call for a move.
 		return e.result == ownerNotProbed || e.result == ownerPartlyAnswered && !e.hasFitStandby
+	case e.hasPartlyFailedStandby && !b.failedInPart:
+		// That director serves some clients, so its turn comes first.
+		return false
 	case e.owner.IsHealthy:
 		return now-b.hadShareAt >= delayBeforeStandingByAgain
+	case e.owner.HasOutage && e.result == ownerUnanswered && b.failedInPart:
+		return true
 	case e.owner.HasOutage && (e.result == ownerUnanswered || e.result == ownerNotProbed):
 		return b.failuresInOutage == 0 || now-b.hadShareAt >= firstRetryDelay<<min(b.failuresInOutage-1, maxRetryDoublings)
 	}
@@ -200,6 +209,7 @@ func (b *SingleModeBreaker) Notice() OwnerNotice {
 	n := b.evidence.ownNotice
 	n.State, n.AnsweredPaths = b.state, b.evidence.answeredPaths
 	n.ProgramsStartServer = b.evidence.programsStartServer
+	n.FailedInPart = b.state == OwnerFailed && b.failedInPart
 	return n
 }
 

@@ -96,7 +96,12 @@ var (
 )
 
 func TestSingleModeSimulation(t *testing.T) {
+	// In these clusters a director that served on one path waited beside an owner that served nobody.
+	seeds := []uint64{437, 510, 616, 850}
 	for seed := range *ownerSeeds {
+		seeds = append(seeds, seed)
+	}
+	for _, seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 0))
 		w := newOwnerWorld(ownerSite{
 			directors: 2 + r.IntN(3), failback: r.IntN(3) > 0, servers: serverKind(seed % uint64(serverKindCount)), dropsProbes: r.IntN(8) == 0,

@@ -87,7 +87,9 @@ type ownerEvidence struct {
 	isOwner bool
 	// hasFitStandby means that a director without any known failure could take the share.
 	hasFitStandby bool
-	ownNotice     OwnerNotice
+	// hasPartlyFailedStandby means that another standby waits after a failure on some paths only.
+	hasPartlyFailedStandby bool
+	ownNotice              OwnerNotice
 
 	// answeredPaths has a bit for each path on which a probe was ever answered, as far as any
 	// director remembers. So the knowledge outlasts a restart.
@@ -192,6 +194,7 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 	e.owner = SingleModeDirector{}
 	e.isOwner = false
 	e.hasFitStandby = false
+	e.hasPartlyFailedStandby = false
 	for _, d := range in.Directors {
 		isSelf := d.Name == in.Name
 		if isSelf {
@@ -201,6 +204,7 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 			e.owner, e.isOwner = d, isSelf
 		}
 		e.hasFitStandby = e.hasFitStandby || !isSelf && d.IsHealthy && d.Notice.State == OwnerFit
+		e.hasPartlyFailedStandby = e.hasPartlyFailedStandby || !d.HasShare && d.Notice.FailedInPart
 		e.needsListener = e.needsListener || d.Notice.IsListening
 		// That server may have been started by hand, so it keeps nobody out once its director has failed.
 		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {

@@ -14,6 +14,8 @@ type OwnerNotice struct {
 	ProgramsStartServer bool
 	// HadUnnamedServer is ServerWatch.HasServedClients. It is sent in all modes.
 	HadUnnamedServer bool
+	// FailedInPart means that the state is OwnerFailed, although some path was still answered.
+	FailedInPart bool
 	// AnsweredPaths has bit i set if a probe was ever answered on path i.
 	AnsweredPaths uint8
 }
@@ -26,6 +28,7 @@ type OwnerNotice struct {
 //	W        a server listens without the programs
 //	P        the programs start the server
 //	H        a server that share.probe_ports does not name has had clients
+//	A        some path was still answered at the failure
 //	0 to 7   a path that was answered
 //
 // Other characters are ignored, so a notice can share a field with small letters.
@@ -48,6 +51,7 @@ func (n OwnerNotice) Text() string {
 	add(n.ListensWithoutPrograms, 'W')
 	add(n.ProgramsStartServer, 'P')
 	add(n.HadUnnamedServer, 'H')
+	add(n.FailedInPart, 'A')
 	for i := range pathDigits {
 		add(n.AnsweredPaths>>i&1 != 0, pathDigits[i])
 	}
@@ -67,6 +71,7 @@ func ParseOwnerNotice(text string) (n OwnerNotice) {
 		n.ListensWithoutPrograms = n.ListensWithoutPrograms || c == 'W'
 		n.ProgramsStartServer = n.ProgramsStartServer || c == 'P'
 		n.HadUnnamedServer = n.HadUnnamedServer || c == 'H'
+		n.FailedInPart = n.FailedInPart || c == 'A'
 	}
 	return n
 }
