@@ -45,8 +45,6 @@ const (
 	// link counts as good again. A silent peer counts as dead after as long without a miss, or after
 	// minPoorLinkSilence without one.
 	linkRecoveryLeases = 3
-	// linkRelapseTime is the time within which a link that turns poor again probably never was good.
-	linkRelapseTime = time.Minute
 	// takeoverNoticeTicks is for how many ticks a node gives notice before it takes a director for dead.
 	takeoverNoticeTicks = 3
 )
@@ -72,16 +70,13 @@ type linkState struct {
 	hostsLostAt time.Duration
 	// lastHostMissAt is when such a request last went unanswered.
 	lastHostMissAt time.Duration
+	// lastLossAt is when that last happened to this node as the master, soon after lost acks.
+	lastLossAt time.Duration
 
 	// lastMissAt is when a request last went unanswered while acks were missing too.
 	lastMissAt time.Duration
 	// missesRepeatedly is set by the second such miss, until the link has recovered.
 	missesRepeatedly bool
-	// lastPoorAt is the last tick at which missesRepeatedly was set.
-	lastPoorAt time.Duration
-	// hasRelapsed is set while the link is poor again soon after a recovery. A lossy link passes some
-	// heartbeats in a row by chance, so timely acks then no longer show that it is good.
-	hasRelapsed bool
 	// hearsNothing is set while the link is silent, and isDeaf once that has lasted.
 	hearsNothing, isDeaf bool
 	// silenceEndedAt is when hearsNothing was first cleared after a peer had been heard. The further
@@ -105,8 +100,8 @@ type linkState struct {
 func newLinkState() linkState {
 	return linkState{
 		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo,
-		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo, lastPoorAt: longAgo,
-		silenceEndedAt: longAgo,
+		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo, silenceEndedAt: longAgo,
+		lastLossAt: longAgo,
 	}
 }
 
@@ -159,21 +154,12 @@ func (c *Core) evaluateLink(late bool) {
 	if !l.hostsAnswer && !mayGetLateReplies {
 		l.hostsLostAt = c.now
 	}
-	if l.missesRepeatedly {
-		l.lastPoorAt = c.now
-	}
-	hasRecovered := !l.hasRelapsed && c.hasSteadyAcks()
+	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
 	// A lost carrier must not count against the link when it is back, and a peer's death not at all.
 	if hasRecovered || c.health.linkDown || c.isAlone() || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
 		l.missesRepeatedly = false
-		l.hasRelapsed = false
 		l.lastMissAt = longAgo
 	}
-}
-
-// hasSteadyAcks reports whether all heartbeats of the last linkRecoveryLeases were acked in time.
-func (c *Core) hasSteadyAcks() bool {
-	return c.now-c.link.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
 }
 
 // isAlone reports whether this node hears no other director.
@@ -200,13 +186,13 @@ func (c *Core) countUnansweredRequest() {
 	if hadContact || c.isAlone() {
 		l.hostMisses++
 		l.lastHostMissAt = c.now
-		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly && !c.hasSteadyAcks()
+		if c.IsMaster() && c.haveAcksBeenLost() {
+			l.lastLossAt = c.now
+		}
+		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly
 		return
 	}
-	if !l.missesRepeatedly && l.lastMissAt != longAgo {
-		l.missesRepeatedly = true
-		l.hasRelapsed = c.now-l.lastPoorAt < linkRelapseTime
-	}
+	l.missesRepeatedly = l.lastMissAt != longAgo
 	l.lastMissAt = c.now
 }
 

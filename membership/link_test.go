@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -237,26 +238,34 @@ func TestQueueAsLongAsTheRequestsIntervalKeepsTheLinkPoor(t *testing.T) {
 // In mode forward all clients pass the master. So a lossy director must not take the lead back whenever
 // its link has been lucky for a second.
 func TestLossyDirectorLeavesTheLeadToItsPeer(t *testing.T) {
-	const seeds, samplesPerSeed = 8, 600
-	led := 0
-	for seed := range uint64(seeds) {
-		w := newWorld(seed, 2, faults{router: true}, 0)
+	for seed := range uint64(8) {
+		w := newWorld(seed, 2+int(seed%2), faults{router: true}, 0)
 		w.settle(t, 5*time.Second)
-		sick := w.nodes[0]
-		if !sick.core.IsMaster() {
-			sick = w.nodes[1]
-		}
-		sick.inbound.loss, sick.outbound.loss = 0.25, 0.25
+		sick := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.core.IsMaster() })]
+		sick.inbound.loss, sick.outbound.loss = 0.2, 0.2
 		w.run(w.now + 15*time.Second)
-		for range samplesPerSeed {
-			w.run(w.now + 100*time.Millisecond)
+		for end := w.now + 30*time.Second; w.now < end; w.run(w.now + w.interval) {
 			if sick.core.IsMaster() {
-				led++
+				t.Errorf("seed %d: the lossy director leads at %v", seed, w.now)
+				break
 			}
 		}
 	}
-	if percent := 100 * led / (seeds * samplesPerSeed); percent > 2 {
-		t.Errorf("the lossy director was the master for %d %% of the time", percent)
+}
+
+func TestUnreliableRouterDoesNotMoveTheLead(t *testing.T) {
+	for directors := 2; directors <= 3; directors++ {
+		w := newWorld(1, directors, faults{router: true}, 0)
+		w.settle(t, 5*time.Second)
+		w.run(w.now + 5*time.Second)
+		before, _ := w.nodes[0].core.currentEpoch()
+		for range 300 {
+			w.faults.router = w.chance(0.6)
+			w.run(w.now + 100*time.Millisecond)
+		}
+		if after, _ := w.nodes[0].core.currentEpoch(); after != before {
+			t.Errorf("%d directors went from epoch %v to %v", directors, before, after)
+		}
 	}
 }
 
@@ -267,7 +276,7 @@ func TestEndOfStandbysSilenceDoesNotCloseOwner(t *testing.T) {
 	}
 }
 
-func TestRoutersDeathAfterRelapseDoesNotCloseSurvivor(t *testing.T) {
+func TestRoutersDeathAfterCongestionDoesNotCloseSurvivor(t *testing.T) {
 	w, owner, standby := pairWithRouter(t, 1, 0)
 	for range 2 {
 		standby.inbound = linkFault{delay: simLease, since: w.now, fillTime: time.Second}

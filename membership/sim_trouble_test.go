@@ -214,9 +214,6 @@ func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
 	sick.inbound, sick.outbound = linkFault{}, linkFault{}
 	w.run(w.now + troubleRecoveryLeases*w.lease + sick.core.probation.length)
 	w.checkAllServed()
-	if sick.core.link.hasRelapsed {
-		w.run(w.now + minLinkMissMemory)
-	}
 	if sick.core.State() != Ready || sick.core.isCut() {
 		w.fail("%s is %v after its repair: %s", sick.name, sick.core.State(), sick.core.Why())
 	}

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -205,6 +206,43 @@ func TestBadLinkCostsOnlyItsOwnClients(t *testing.T) {
 			s.checkNoDuplicates()
 		})
 	}
+}
+
+// In mode forward all clients pass the master. A lossy link seems good for a second now and then, which
+// must not bring the lead back.
+func TestLossyMasterLeavesForwardingToItsPeer(t *testing.T) {
+	need.Native(t)
+	s := newBadLinkSite(t, "forward", "10.9.0.254")
+	sick, healthy := s.nodes[0], s.nodes[1]
+	stopClient := s.start()
+	defer stopClient()
+	measureHealthyPart := func(when string, length time.Duration) float64 {
+		since := time.Now()
+		time.Sleep(length)
+		traffic := s.logTraffic(when, since)
+		return float64(traffic.By[healthy.name]) / float64(traffic.Sent)
+	}
+	before := measureHealthyPart("before", 2*time.Second)
+	began := time.Now()
+	s.dropAtPort(sick, "egress", 25)
+	s.dropAtPort(sick, "ingress", 25)
+	s.eventually("d2 leads", func() string {
+		st, err := healthy.status()
+		s.must(err)
+		if !strings.HasPrefix(st.Master, healthy.name) {
+			return "the master is " + st.Master
+		}
+		return ""
+	})
+	t.Logf("d2 leads after %v", time.Since(began))
+	for range 4 {
+		// A period does not hold equally many datagrams of each flow.
+		if part := measureHealthyPart("beside a lossy director", 2*time.Second); part < 0.95*before {
+			t.Errorf("d2 got %.0f %% of the datagrams, and %.0f %% before", 100*part, 100*before)
+		}
+	}
+	stopClient()
+	s.checkNoDuplicates()
 }
 
 // A director that has never heard anybody takes itself for the only one, and announces the address.
