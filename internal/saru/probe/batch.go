@@ -1,6 +1,9 @@
 package probe
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // The probes of one director are sent in batches, and a batch is assessed as a whole. A failure
 // counts against the director only if no SYN of its batch was accepted, and against its service
@@ -40,7 +43,12 @@ func (sc *Scheduler) planBatch(now time.Duration, r *peerRecord, d Director, c C
 		if !d.ResetsUnknownConns || r.batchesSent%2 == 1 {
 			a = Attempt{Kind: SYNProbe, ServiceIndex: r.nextInTurn(sc.allServices())}
 		}
-		return batch{[]Attempt{a}, 1}
+		b = batch{[]Attempt{a}, 1}
+		if !c.IsPathUnproven && r.mayHaveLostProbes() {
+			extra := Attempt{Kind: SYNProbe, ServiceIndex: r.lastAnsweredService, isExtra: true}
+			b.probes = append(b.probes, slices.Repeat([]Attempt{extra}, smallBatchSize)...)
+		}
+		return b
 	}
 	if d.ResetsUnknownConns && r.needsACKProbe(now) {
 		b.probes = append(b.probes, Attempt{Kind: ACKProbe, ServiceIndex: r.lastAnsweredService})
@@ -176,4 +184,11 @@ func (r *peerRecord) needsACKProbe(now time.Duration) bool {
 		return now-r.ackSentAt >= ackAnswerLifetime/2
 	}
 	return r.consecutiveTimeouts+r.ackTimeouts > 0 || r.ackAnsweredAt == 0 || now-r.ackAnsweredAt >= ackAnswerLifetime/2
+}
+
+// mayHaveLostProbes reports whether a closed port has only just stopped replying. A lossy link drops
+// timeoutsForSilentView single probes in a row every few minutes, so extra probes must rule that out.
+func (r *peerRecord) mayHaveLostProbes() bool {
+	isDropExpected := r.firewallDropsACKProbes && r.synTimeouts == 0
+	return r.hasClosedPortReplied && !isDropExpected && r.consecutiveTimeouts > 0 && r.consecutiveTimeouts <= timeoutsForSilentView
 }
