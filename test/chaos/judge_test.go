@@ -176,6 +176,8 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"the clients behind a dead master":   {flood, event(powerCut, 0), with(outageOf(600*ms), forwardedByFirst), passes},
 		"a lossy director's clients":         {flood, event(lossy, exposed), outageOf(long), passes},
 		"the clients beside a lossy one":     {flood, event(lossy, 0), outageOf(long), checkServed},
+		"a lossy master forwards at first":   {flood, event(lossy, 0), with(outageOf(5*time.Second), forwardedByFirst), passes},
+		"a lossy master goes on forwarding":  {flood, event(lossy, 0), with(outageOf(long), forwardedByFirst), checkServed},
 		"nobody beside a lossy director":     {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
 		"a warning while nobody is served":   {flood, event(allServersDead, 0), outageOf(long), checkHealth},
 		"an alarm while nobody is served":    {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},

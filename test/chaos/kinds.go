@@ -137,7 +137,7 @@ var kindInfos = []kindInfo{
 	{kind: deaf, hasRepair: true, minWatch: 14 * time.Second, fits: isOnLAN},
 	{kind: mute, hasRepair: true, minWatch: 14 * time.Second, fits: isOnLAN},
 	{kind: congested, hasRepair: true, minWatch: 20 * time.Second, fits: isOnLAN},
-	{kind: lossy, hasRepair: true, minWatch: 14 * time.Second, fits: isOnLAN},
+	{kind: lossy, hasRepair: true, minWatch: resignationLimit + 5*time.Second, fits: isOnLAN},
 	{kind: shortStall, minWatch: 6 * time.Second, fits: isOnLAN},
 	{kind: lostAddress, hasRepair: true, minWatch: 8 * time.Second, fits: isOnLAN},
 	{kind: lostRoute, hasRepair: true, minWatch: 8 * time.Second, fits: isOnLAN},

@@ -22,6 +22,8 @@ const (
 	healthLimit = 10 * time.Second
 	// lossNoticeLimit replaces it for a link that loses a part of its frames.
 	lossNoticeLimit = 30 * time.Second
+	// resignationLimit is the time that a master with a congested or lossy link has to pass the lead on.
+	resignationLimit = 15 * time.Second
 	// reportDelay is the time that a director's problem takes to reach the others.
 	reportDelay = 3 * time.Second
 	// recoveryLimit bounds the time from the last repair to a healthy cluster. A degraded director

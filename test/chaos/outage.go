@@ -75,10 +75,11 @@ func (j *judge) omitOutage(failures []flow) []flow {
 // findExposedFlows returns a test for the flows that had to pass a director which the step acts on.
 func (j *judge) findExposedFlows() func(flow) bool {
 	isAnyExposed := len(j.outage.roles) == 0
+	isOnForwarder := false
 	var exposed bucketSet
 	for _, role := range j.outage.roles {
 		d := j.directorOf[role]
-		isAnyExposed = isAnyExposed || j.forwarder != nil && *j.forwarder == d
+		isOnForwarder = isOnForwarder || j.forwarder != nil && *j.forwarder == d
 		for _, s := range j.samples {
 			// A director with a bad link may lose its buckets, and get others.
 			isBadLink := j.outage.isLasting || j.outage.beginsAfterAction
@@ -88,7 +89,8 @@ func (j *judge) findExposedFlows() func(flow) bool {
 		}
 	}
 	return func(f flow) bool {
-		if isAnyExposed || exposed.count() == numBuckets {
+		mustHaveResigned := j.outage.isLasting && f.opened > j.acted+resignationLimit
+		if isAnyExposed || isOnForwarder && !mustHaveResigned || exposed.count() == numBuckets {
 			return true
 		}
 		bucket := j.bucketOf(f)

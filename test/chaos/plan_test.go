@@ -35,7 +35,7 @@ func TestSeedsOnLANKeepTheirSteps(t *testing.T) {
 			fmt.Fprintln(digest, p.Config, p.Steps)
 		}
 	})
-	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "c85fb3e2377b8827"; got != want {
+	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "963d835cc4b6c294"; got != want {
 		t.Errorf("the plans have the digest %s, want %s; make new choices last, or give them seeds of their own", got, want)
 	}
 }
