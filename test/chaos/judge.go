@@ -123,6 +123,8 @@ type observations struct {
 	lastFailure time.Duration
 	// lastServed is when the last new flow that got an answer was opened.
 	lastServed time.Duration
+	// servedAt has that time for each such flow.
+	servedAt []time.Duration
 	// duplicates has the datagrams that were accepted twice.
 	duplicates []duplicate
 	// scriptRuns has the runs of the role's script, and of the resource's start and stop.
@@ -289,7 +291,7 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	switch {
 	case level == 0 && j.mustWarn:
 		return "redundancy is not intact", j.acted + healthLimit
-	case level == 0 && j.haveClientsKeptFailing(at):
+	case level == 0 && j.haveClientsKeptFailing(at) && !j.isOwnersLossSlight(at):
 		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit + j.noticeDelay
 	case level == 1 && !j.canServe && !j.isIsolated[role] && j.haveClientsKeptFailing(at):
 		return "clients are not served", max(j.acted, j.failures[0].opened) + healthLimit
@@ -314,13 +316,33 @@ func (j *judge) repairDelay() time.Duration {
 // that neither a handover nor a full queue explains them.
 func (j *judge) haveClientsKeptFailing(at time.Duration) bool {
 	const minFailures = 8
-	recent := 0
+	return j.countFailuresAround(at) >= minFailures && j.failures[0].opened < at
+}
+
+func (j *judge) countFailuresAround(at time.Duration) (n int) {
 	for _, f := range j.failures {
 		if (f.opened - at).Abs() < holdTime {
-			recent++
+			n++
 		}
 	}
-	return recent >= minFailures && j.failures[0].opened < at
+	return n
+}
+
+// isOwnersLossSlight reports whether one director has all clients, and its bad link fails too few of
+// them around a time for an alarm (docs/monitoring.md).
+func (j *judge) isOwnersLossSlight(at time.Duration) bool {
+	const alarmPercent = 8
+	if !j.outage.isLasting || j.samples[len(j.samples)-1].findOwner() < 0 {
+		return false
+	}
+	failed := j.countFailuresAround(at)
+	all := failed
+	for _, opened := range j.servedAt {
+		if (opened - at).Abs() < holdTime {
+			all++
+		}
+	}
+	return 100*failed < alarmPercent*all
 }
 
 // checkUnfitDirectors waits until the directors that must give way serve nothing.

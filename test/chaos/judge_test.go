@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -153,6 +154,17 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 	acceptedTwice := func(after time.Duration) observations {
 		return with(observeFor(long, 0), func(o *observations) { o.duplicates = []duplicate{{at: o.began + after}} })
 	}
+	// Health is 0, and the owner serves that many flows for each one that fails.
+	ownerServing := func(flows int) observations {
+		o := failingFor(observeFor(long, 0), long)
+		for _, f := range o.failures {
+			o.servedAt = append(o.servedAt, slices.Repeat([]time.Duration{f.opened}, flows)...)
+		}
+		for i := range o.samples {
+			o.samples[i].buckets = [numDirectors]bucketSet{bucketSet(slices.Repeat([]byte{0xff}, numBuckets/8))}
+		}
+		return o
+	}
 	event := func(k Kind, role int) []Step { return []Step{{Kind: k, Target: role}} }
 	repair := func(k Kind, role int) []Step {
 		return append(event(k, role), Step{Kind: k, Target: role, IsRepair: true})
@@ -178,6 +190,8 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"the clients beside a lossy one":     {flood, event(lossy, 0), outageOf(long), checkServed},
 		"a lossy master forwards at first":   {flood, event(lossy, 0), with(outageOf(5*time.Second), forwardedByFirst), passes},
 		"a lossy master goes on forwarding":  {flood, event(lossy, 0), with(outageOf(long), forwardedByFirst), checkServed},
+		"health 0 at a loss of 5 %":          {single, event(congested, owner), ownerServing(19), passes},
+		"health 0 at a loss of 10 %":         {single, event(congested, owner), ownerServing(9), checkHealth},
 		"nobody beside a lossy director":     {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
 		"a warning while nobody is served":   {flood, event(allServersDead, 0), outageOf(long), checkHealth},
 		"an alarm while nobody is served":    {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},

@@ -283,13 +283,17 @@ func (r *run) observe(e expectation, o *observations, confirmations []sample) {
 	o.now = r.clock()
 	o.samples = append(r.watcher.samplesSince(r.episodeBegan-2*pollInterval), confirmations...)
 	slices.SortFunc(o.samples, func(a, b sample) int { return int(a.at - b.at) })
-	o.failures, o.lost, o.silent = nil, nil, nil
+	o.servedAt = nil
+	o.failures = nil
+	o.lost = nil
+	o.silent = nil
 	for _, c := range r.clients {
 		o.silent = append(o.silent, c.silentFlows(func(f flow) bool { return o.isExcused(e.mayLose, f) })...)
 		attempts, lost := c.history()
 		for _, f := range attempts {
 			if f.failure == "" {
 				o.lastServed = max(o.lastServed, f.opened)
+				o.servedAt = append(o.servedAt, f.opened)
 				continue
 			}
 			o.lastFailure = max(o.lastFailure, f.opened)
