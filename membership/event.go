@@ -94,10 +94,11 @@ type Event struct {
 	Was, Is string
 	Why     string
 	Buckets partition.Set
-	// Motive tells a program what Why tells a person. Cause and Weight belong to two of its values.
+	// Motive tells a program what Why tells a person. Cause, Weight and Detail each belong to one of its values.
 	Motive Motive
 	Cause  Cause
 	Weight uint16
+	Detail string
 }
 
 // A Motive classifies the reason of a move or of a change of state.
@@ -105,13 +106,15 @@ type Motive uint8
 
 // The motives.
 const (
-	OtherMotive Motive = iota
-	LeftOut            // From has lost all its buckets, for the reason Cause.
-	TakesPart          // To was not in the last assignment.
-	Reweighted         // Node has the new weight Weight.
-	Pinned             // The operator has chosen To.
-	Leaves             // Node, which is this node, has been asked to leave.
-	Restarted          // Node has restarted since its last event.
+	OtherMotive      Motive = iota
+	LeftOut                 // From has lost all its buckets, for the reason Cause.
+	TakesPart               // To was not in the last assignment.
+	Reweighted              // Node has the new weight Weight.
+	Pinned                  // The operator has chosen To.
+	Leaves                  // Node, which is this node, has been asked to leave.
+	Restarted               // Node has restarted since its last event.
+	DeclaredDegraded        // The caller has declared this node degraded, and knows the reason.
+	ClosesBuckets           // This node closes its buckets, for the reason Detail.
 )
 
 // String describes the event in one line.
@@ -235,9 +238,10 @@ func (c *Core) reportStateChanges() {
 			was = c.reporting.lastReported.state.String()
 		}
 		c.reporting.lastReported.state, c.reporting.lastReported.hasState = s, true
-		e := Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.stateReason()}
-		if c.operator.leaveRequested {
-			e.Motive = Leaves
+		e := Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String()}
+		e.Why, e.Motive = c.explainState()
+		if e.Motive == ClosesBuckets {
+			e.Detail = c.reporting.fenceReason
 		}
 		c.addEvent(e)
 	}

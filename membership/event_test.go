@@ -91,6 +91,26 @@ func TestFenceAndRejoinAreReportedAsEvents(t *testing.T) {
 	}
 }
 
+func TestOwnChangeOfStateHasItsMotive(t *testing.T) {
+	for _, c := range []struct {
+		do     func(*Core, time.Duration)
+		motive Motive
+		detail string
+	}{
+		{(*Core).Leave, Leaves, ""},
+		{(*Core).Fence, ClosesBuckets, reasonFenceRequested},
+		{func(c *Core, now time.Duration) { c.SetDegraded(now, true) }, DeclaredDegraded, ""},
+	} {
+		w := settledWorld(t, 2, faults{})
+		tape := w.nodes[0].collectEvents()
+		w.nodes[0].call(c.do)
+		w.settle(t, 15*time.Second)
+		if e := eventsOfKind(*tape, StateChanged)[0]; e.Motive != c.motive || e.Detail != c.detail {
+			t.Errorf("%v: motive %d and detail %q, want %d and %q", e, e.Motive, e.Detail, c.motive, c.detail)
+		}
+	}
+}
+
 // A caller that never reads the events loses them, and nothing else.
 func TestEventQueueIsBounded(t *testing.T) {
 	p := newCorePair(256)

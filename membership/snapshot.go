@@ -11,8 +11,9 @@ import (
 type Snapshot struct {
 	// State is this node's state, such as Ready, Draining or Degraded.
 	State State
-	// Why is the reason why this node is not ready, or is empty.
+	// Why is the reason why this node is not ready, or is empty. Motive classifies it.
 	Why    string
+	Motive Motive
 	Master string
 	Epoch  Epoch
 	Open   partition.Set
@@ -87,9 +88,10 @@ type MemberInfo struct {
 func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
-		State: c.State(), Why: c.stateReason(), Master: c.Master(), Open: c.kernel.openBuckets, Rest: c.kernel.establishedBuckets, Assigned: c.assignment.ownedBuckets,
+		State: c.State(), Master: c.Master(), Open: c.kernel.openBuckets, Rest: c.kernel.establishedBuckets, Assigned: c.assignment.ownedBuckets,
 		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.lastSentSeq, Stats: c.stats, Overlap: c.reportedOverlap(),
 	}
+	s.Why, s.Motive = c.explainState()
 	s.Epoch, _ = c.currentEpoch()
 	s.Lease = c.adaptiveLease.currentLease
 	s.Pinned, s.Preference = c.pinnedName(), c.cfg.Preference
@@ -192,54 +194,54 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 // reasonPoorLink explains the state of a director that has given way (rule H10).
 const reasonPoorLink = "its link loses or delays packets, so it takes no more clients"
 
-// stateReason returns the reason why this node is not ready or lacks its full part of the
+// explainState returns the reason why this node is not ready or lacks its full part of the
 // buckets, or "".
-func (c *Core) stateReason() string {
+func (c *Core) explainState() (why string, motive Motive) {
 	switch {
 	case c.operator.leaveRequested:
-		return "leaving"
+		why, motive = "leaving", Leaves
 	case c.health.linkDown:
-		return reasonLinkDown
+		why = reasonLinkDown
 	case c.link.hearsNothing:
-		return reasonHearsNobody
+		why = reasonHearsNobody
 	case c.lanSplit.cutOff.isOn, c.health.missesSharedMACFrames && c.mayBeCutOff():
-		return reasonCutOffFromClients
+		why = reasonCutOffFromClients
 	case c.health.missesSharedMACFrames:
-		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
+		why = "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
-		return "closing its buckets: " + c.reporting.fenceReason
+		why, motive = "closing its buckets: "+c.reporting.fenceReason, ClosesBuckets
 	case c.state == Ready && c.health.noQuorum.isOn:
-		return "hears no majority of the voters, or is not heard by one"
+		why = "hears no majority of the voters, or is not heard by one"
 	case c.state == Ready && c.mustGiveWay():
-		return reasonPoorLink
+		why = reasonPoorLink
 	case c.state == Ready && c.health.missesSomeDirectors.isOn && !c.usesMajorityQuorum():
-		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
+		why = "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
 	case c.state == Ready && c.health.fewerPingNodes.isOn:
-		return "reaches fewer ping nodes than others"
+		why = "reaches fewer ping nodes than others"
 	case c.state == Ready && c.isDegraded():
-		return "degraded"
+		why, motive = "degraded", DeclaredDegraded
 	case !c.cfg.Witness && c.kernel.openBuckets.Empty() && c.hasPossibleReplay():
-		return "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
+		why = "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
 	case c.state != Joining || c.cfg.Witness:
-		return ""
+		// The remaining reasons keep a director from joining.
 	case c.isOwnNameUsedElsewhere():
-		return "another machine uses this node's name; change cluster.node on one of them"
+		why = "another machine uses this node's name; change cluster.node on one of them"
 	case c.now-c.join.addressConflictAt < conflictingNodeTimeout:
-		return "a host that sends no heartbeats serves the share's addresses"
+		why = "a host that sends no heartbeats serves the share's addresses"
 	case c.hasConflictingNode():
-		return "a node with another version or share configuration is heard; make the configurations equal"
+		why = "a node with another version or share configuration is heard; make the configurations equal"
 	case slices.ContainsFunc(c.peers, c.hasOtherDivision):
-		return reasonOtherDivision
+		why = reasonOtherDivision
 	case c.kernel.readBackFailed || c.kernel.mustCloseAll || c.holdsBuckets():
-		return "the kernel's table is not known to be closed"
+		why = "the kernel's table is not known to be closed"
 	case c.listeningTime()-c.join.listeningBeganAt <= c.maxLeaseWait, c.mustAwaitLANEvidence():
-		return "listening for others"
+		why = "listening for others"
 	case c.isOnProbation():
-		return "was too slow, and is on probation while others serve"
+		why = "was too slow, and is on probation while others serve"
 	case !c.join.hasSyncedConnections:
-		return "waiting for the cluster's connections (syncd, or timing.delay without one)"
+		why = "waiting for the cluster's connections (syncd, or timing.delay without one)"
 	}
-	return ""
+	return why, motive
 }
 
 // State returns this node's state.
@@ -251,7 +253,10 @@ func (c *Core) State() State {
 }
 
 // Why returns the reason why this node is not ready, or "".
-func (c *Core) Why() string { return c.stateReason() }
+func (c *Core) Why() string {
+	why, _ := c.explainState()
+	return why
+}
 
 // IsMaster reports whether this node is the master.
 func (c *Core) IsMaster() bool {

@@ -149,7 +149,9 @@ func makeServerCommand(c *cobra.Command, act serverAction) *cobra.Command {
 			s.Server = args[0]
 		}
 		e, err := act(c.Context(), s)
-		if config.ExitStatus(err) == config.BadInputStatus && strings.HasSuffix(c.Name(), "drain") && s.Service == "" && strings.Contains(err.Error(), s.Server) {
+		// Whatever its words and its release, the refusal of a server repeats the argument.
+		isServerRefused := config.ExitStatus(err) == config.BadInputStatus && strings.Contains(err.Error(), s.Server)
+		if isServerRefused && s.Service == "" && strings.HasSuffix(c.Name(), "drain") {
 			return fmt.Errorf("%w; for a director use 'saru %s %s'", err, c.Name(), s.Server)
 		}
 		if err != nil {

@@ -64,7 +64,7 @@ func TestOperatorOrderCanBeEndedAfterItsServerOrServiceIsRemoved(t *testing.T) {
 	d.configure(webService(1, "127.0.0.1"))
 	d.run("reload", 0)
 	d.run("status", 0, "force up 127.0.0.3 in all services", "drain all servers in fwm 2", "no server matches it now")
-	d.run("drain 127.0.0.3", 2, "not a real server")
+	d.run("drain 127.0.0.3", 2, "not a real server", "for a director use 'saru drain 127.0.0.3'")
 	for _, selection := range []string{"127.0.0.3", "127.0.0.2 --service site~1", "--service 2"} {
 		d.run("enable "+selection, 0)
 		d.run("enable "+selection, 2)

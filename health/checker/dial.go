@@ -10,8 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
-	"saru/internal/check/checkspec"
 )
+
+// stepConnect never changes, because other directors read it; see older.SaysConnectFailed.
+const stepConnect = "connect"
 
 // A connectFunc connects to a port of the check's target by "tcp" or "udp". The deadline also
 // applies to all reads and writes of the connection.
@@ -51,7 +53,7 @@ func (s *session) dialPort(network string, port uint16) (net.Conn, error) {
 		}
 		s.mayUseUDP = true
 	}
-	s.currentStep = checkspec.StepConnect
+	s.currentStep = stepConnect
 	conn, err := s.openConn(s.ctx, s.Probe, network, port, s.deadline)
 	if err != nil {
 		return nil, err

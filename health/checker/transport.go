@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
-	"saru/internal/check/checkspec"
 )
 
 // checkConnect answers the server's SYN-ACK with a reset, which does not wake the server's
@@ -19,7 +18,7 @@ func (s *session) checkConnect() error {
 	if s.Probe.Check.ProxyProtocol != "" {
 		return s.connectWithProxyHeader()
 	}
-	s.currentStep = checkspec.StepConnect
+	s.currentStep = stepConnect
 	sock, err := newSocket(s.Probe, unix.SOCK_STREAM, unix.IPPROTO_TCP, s.Probe.Target.Port())
 	if err != nil {
 		return err

@@ -10,10 +10,10 @@ import (
 
 	"saru/health"
 	"saru/internal/base/printable"
-	"saru/internal/check/checkspec"
 	"saru/internal/check/clientpath"
 	"saru/internal/checkd/api"
 	"saru/internal/daemon/control"
+	"saru/internal/daemon/older"
 	"saru/internal/interdaemon/unmatched"
 )
 
@@ -180,7 +180,7 @@ func (t *serverTally) turnsClientsAway(service *serviceSnapshot, row *health.Row
 		case isPathCheck(p):
 			return !clientpath.Fault(v.Cause).DivertsClients()
 		default:
-			return p.Target == row.Addr && checkspec.FailedToConnect(v.Cause)
+			return p.Target == row.Addr && older.SaysConnectFailed(v.Cause)
 		}
 	})
 	return t.lastTurnedAway

@@ -2,18 +2,7 @@
 // know about a check: whether it uses TCP, and where its secrets go. It does no I/O.
 package checkspec
 
-import (
-	"strings"
-
-	"saru/health"
-)
-
-// StepConnect names the step in which a check connects. A failure's cause begins with its step,
-// which is how the step travels between the directors of all releases.
-const StepConnect = "connect"
-
-// FailedToConnect reports whether the cause of a failed check is in StepConnect.
-func FailedToConnect(cause string) bool { return strings.HasPrefix(cause, StepConnect+":") }
+import "saru/health"
 
 // UsesTCP reports whether the check begins with a TCP connection to its target.
 func UsesTCP(c *health.Check) bool {

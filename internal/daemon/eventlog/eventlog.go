@@ -36,6 +36,9 @@ type Event struct {
 	Code    Code   `json:"code,omitempty"`
 	Subject string `json:"subject,omitempty"`
 	Weight  int    `json:"weight,omitempty"`
+	// Detail is the part of Reason that says why this director closes its buckets, if Reason says
+	// more. It is missing up to release 0.3.0.
+	Detail string `json:"detail,omitempty"`
 	// Buckets is a list of ranges, such as "0-84,86".
 	Buckets string `json:"buckets,omitempty"`
 	// BucketCount is the number of buckets that Buckets lists.

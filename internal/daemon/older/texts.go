@@ -32,12 +32,15 @@ var (
 
 // CompleteEvent fills in the typed fields that an event from a director's log lacks.
 func CompleteEvent(e *eventlog.Event, director string) {
-	if e.Code != "" || e.Subject != "" {
+	if e.Code != "" || e.Subject != "" || e.Detail != "" {
 		return
 	}
 	switch e.Kind {
 	case "state":
 		e.Code = codeByStateReason[e.Reason]
+		if detail, isClosing := strings.CutPrefix(e.Reason, "closing its buckets: "); isClosing {
+			e.Detail = detail
+		}
 	case "moved":
 		completeMove(e)
 	case eventlog.KindSettings:
@@ -130,6 +133,10 @@ func parseWeight(text string) (subject string, weight int) {
 func SaysLoopbackBlocked(degradedReason string) bool {
 	return strings.Contains(degradedReason, "did not arrive over lo")
 }
+
+// SaysConnectFailed reports whether a health check could not connect. The released record of a
+// verdict has only the cause's text, so today's checks keep this beginning too.
+func SaysConnectFailed(cause string) bool { return strings.HasPrefix(cause, "connect:") }
 
 // FindOnlyThere returns the items that only a peer has, by the lines of its drift in syncd's status.
 func FindOnlyThere(drift []string, peer string) (names []string) {

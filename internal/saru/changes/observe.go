@@ -220,7 +220,7 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 	}
 	// Only a director itself knows why it cannot serve. Its peers log guesses.
 	if e.Node == e.Director {
-		detail = e.Reason
+		detail = cmp.Or(e.Detail, e.Reason)
 	}
 	was, is := e.OldValue, e.NewValue
 	switch {
@@ -242,7 +242,7 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 	case was == "draining" && is != "fenced":
 		return e.Node, causeUndrained, "", true
 	case is == "fenced", is == "joining" && was != "unreachable" && was != "foreign":
-		return e.Node, causeCannotServe, strings.TrimPrefix(detail, "closing its buckets: "), true
+		return e.Node, causeCannotServe, detail, true
 	case was == "degraded":
 		return e.Node, causeRecovered, "", true
 	}

@@ -155,8 +155,8 @@ type Engine struct {
 
 	// These fields are only for the status.
 
-	decryptedMessageCount, leaseArmErrors, leaseConfirmErrors uint64
-	dropCountByError                                          map[error]uint64
+	leaseArmErrors, leaseConfirmErrors uint64
+	dropCountByError                   map[error]uint64
 	// lateAddressConflicts counts the address conflicts that were seen after
 	// startupConflictWindow, and so no longer delayed joining the cluster.
 	lateAddressConflicts uint64

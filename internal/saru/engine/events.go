@@ -11,10 +11,6 @@ import (
 	"saru/membership"
 )
 
-// selfDegradedReason is the generic reason that package membership gives when a node declares
-// itself degraded. The engine replaces it with the text of the actual fault.
-const selfDegradedReason = "degraded"
-
 var (
 	codeByMotive = map[membership.Motive]eventlog.Code{
 		membership.TakesPart: eventlog.CodeTakesPart, membership.Pinned: eventlog.CodePinned, membership.Reweighted: eventlog.CodeWeight,
@@ -32,12 +28,12 @@ var (
 // toLogEvent converts an event of the protocol. degradedReason is why this node is degraded,
 // which the protocol does not know.
 func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
-	if e.Kind == membership.StateChanged && e.Why == selfDegradedReason {
+	if e.Motive == membership.DeclaredDegraded {
 		e.Why = cmp.Or(degradedReason, e.Why)
 	}
 	out := eventlog.Event{
 		Kind: e.Kind.String(), Node: e.Node, FromNode: e.From, ToNode: e.To, OldValue: e.Was, NewValue: e.Is, Reason: e.Why, Text: e.String(),
-		IsTrouble: e.Trouble(), Code: codeByMotive[e.Motive], Weight: int(e.Weight),
+		IsTrouble: e.Trouble(), Code: codeByMotive[e.Motive], Weight: int(e.Weight), Detail: e.Detail,
 	}
 	switch e.Motive {
 	case membership.LeftOut:

@@ -17,6 +17,7 @@ func TestTypedFieldsOfEventsAgreeWithTheReleasedSentences(t *testing.T) {
 		{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.Reweighted, Node: "d1", Weight: 5, Why: "the weight of d1 is 5, was 9"},
 		{Kind: membership.StateChanged, Node: "d1", Motive: membership.Leaves, Why: "leaving"},
 		{Kind: membership.StateChanged, Node: "d1", Motive: membership.Restarted, Why: "restarted"},
+		{Kind: membership.StateChanged, Node: "d1", Motive: membership.ClosesBuckets, Detail: "on request", Why: "closing its buckets: on request"},
 	}
 	for c := membership.Unknown; c == membership.Unknown || c.String() != membership.Unknown.String(); c++ {
 		events = append(events, membership.Event{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.LeftOut, Cause: c, Why: "d1 " + c.String()})
@@ -25,7 +26,8 @@ func TestTypedFieldsOfEventsAgreeWithTheReleasedSentences(t *testing.T) {
 		typed := toLogEvent(&e, "")
 		parsed := eventlog.Event{Kind: typed.Kind, FromNode: typed.FromNode, ToNode: typed.ToNode, Reason: typed.Reason}
 		older.CompleteEvent(&parsed, "d1")
-		if typed.Code == "" || typed.Code != parsed.Code || typed.Subject != parsed.Subject || typed.Weight != parsed.Weight {
+		isUntyped := typed.Code == "" && typed.Detail == ""
+		if isUntyped || typed.Detail != parsed.Detail || typed.Code != parsed.Code || typed.Subject != parsed.Subject || typed.Weight != parsed.Weight {
 			t.Errorf("the event is %+v, and its sentence gives %+v", typed, parsed)
 		}
 	}

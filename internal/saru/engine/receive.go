@@ -29,7 +29,6 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 		return
 	}
 	e.plaintextBuf = plain
-	e.decryptedMessageCount++
 	m, err := e.decoder.Decode(plain)
 	switch {
 	case errors.Is(err, membership.ErrVersion):

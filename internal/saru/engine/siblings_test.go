@@ -99,8 +99,8 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 				t.Errorf("%d frames for %d shares came to them %d times; at first %d", c.shares, c.shares, came, first)
 			}
 			for i, e := range engines {
-				if e.decryptedMessageCount == 0 || len(e.dropCountByError) > 0 {
-					t.Errorf("share %d: %d frames opened, dropped %v", ids[i], e.decryptedMessageCount, e.dropCountByError)
+				if received := e.heartbeatPaths[0].MessagesReceived; received == 0 || len(e.dropCountByError) > 0 {
+					t.Errorf("share %d: %d frames received, dropped %v", ids[i], received, e.dropCountByError)
 				}
 			}
 		})

@@ -36,7 +36,7 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*StateReport, erro
 			snap.Why = cmp.Or(e.firstJoinHoldReason(), fit.JoinDelayReason, e.pendingTrackerReason(), e.addressComparison.holdReason(), snap.Why)
 			snap.Members[0].Why = snap.Why
 		}
-		if snap.Why == selfDegradedReason {
+		if snap.Motive == membership.DeclaredDegraded {
 			snap.Why = cmp.Or(fit.DegradedReason, snap.Why)
 		}
 		st.RejectedPeers = e.rejectedPeers.recent(now)

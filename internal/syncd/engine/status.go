@@ -18,9 +18,10 @@ import (
 func (e *Engine) Status() api.Status {
 	k := e.kernel.Stats()
 	waiting, _ := e.toKernel.waitingAndDoneCounts()
+	sessionFault := cmp.Or(e.peerSession.NameConflict(), e.peerSession.Trouble())
 	st := api.Status{
 		Node: e.nodeName, Synced: e.Synced(), Source: k.Source, Limitations: slices.Concat(k.Limitations, source.CommonLimitations),
-		DegradedReason: cmp.Or(e.peerSession.NameConflict(), e.peerSession.Trouble(), k.DegradedReason, e.deferral.RepairFailure()),
+		DegradedReason: cmp.Or(sessionFault, k.DegradedReason, e.deferral.RepairFailure()),
 		Filter:         e.filter.Load().String(), RecordsFilteredOut: e.recordsFilteredOut.Load(),
 		UptimeSeconds: time.Since(e.startedAt).Round(time.Millisecond).Seconds(),
 		Connections: api.ConnectionCounts{
@@ -34,7 +35,7 @@ func (e *Engine) Status() api.Status {
 		Keys:             e.peerSession.KeyFingerprints(),
 		RecordsByOutcome: map[string]uint64{}, DropsByReason: map[string]uint64{},
 	}
-	st.IsLoopbackBlocked = k.IsLoopbackBlocked && st.DegradedReason == k.DegradedReason
+	st.IsLoopbackBlocked = k.IsLoopbackBlocked && sessionFault == ""
 	o := e.mirror.CountOwned(e.selfID)
 	st.Connections.Owned = o.Active + o.Inactive + o.Templates
 	st.Connections.OwnedActive = o.Active
