@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/conntable"
+	"saru/internal/checkd/api"
 	"saru/ipvs"
 	"saru/test/fixture/writertest"
 	"saru/test/need"
@@ -122,7 +124,9 @@ func TestDNSServersFollowTheirName(t *testing.T) {
 func (d *director) awaitServerDown(n int) {
 	d.Helper()
 	testnet.Await(d.T, "the verdict", func() bool {
-		return strings.Contains(d.run("events", 0), fmt.Sprintf("10.9.0.%d:%s is down", n, d.port))
+		return slices.ContainsFunc(d.status().Services[0].Servers, func(s api.Server) bool {
+			return s.Address.Addr().String() == fmt.Sprintf("10.9.0.%d", n) && s.State == api.ServerDown
+		})
 	})
 }
 

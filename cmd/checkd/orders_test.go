@@ -1,13 +1,16 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"saru/internal/checkd/api"
 	"saru/test/testnet"
 )
 
@@ -35,7 +38,11 @@ func TestServerSetDownByAStoppedAgentStaysDownUntilEnabled(t *testing.T) {
 	agent.Close()
 	d.stop()
 	d.must(d.start())
-	testnet.Await(t, "the verdict", func() bool { return strings.Contains(d.run("explain 127.0.0.1", 0), "up since") })
+	testnet.Await(t, "the verdict", func() bool {
+		var e api.ServerExplanation
+		d.must(json.Unmarshal([]byte(d.run("explain 127.0.0.1 --json", 0)), &e))
+		return slices.ContainsFunc(e.Services[0].Servers[0].Checks, func(c api.Check) bool { return c.Verdict == "up" })
+	})
 	d.expectTable("1: 1=0")
 	d.run("force up 127.0.0.1", 0)
 	d.expectTable("1: 1=100")

@@ -48,7 +48,7 @@ func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
 	a.run("drain 127.0.0.2 --wait 1ms", 1, "3 connections are still open on b")
 	a.run("drain 127.0.0.1 --wait 1m", 0, "on b: 0 connections")
 	b.stop()
-	a.awaitProblem("does not answer")
+	a.awaitSummary("10.97.0.100/32", "the silent peer", func(s *api.Summary) bool { return s.SilentPeers.Count == 1 })
 	const silent = "127.0.71.2 cannot report (its checkd does not answer)"
 	// A director may be down for maintenance, so this only warns.
 	a.run("drain 127.0.0.1 --wait 1m", 0, "warning: ", silent)

@@ -52,7 +52,7 @@ func (s *pathSite) shell(script string) {
 	s.must(testnet.Within(s.server, exec.Command("sh", "-ec", script).Run))
 }
 
-// awaitStatus waits for a text in the status, and returns the status.
+// awaitStatus waits for a text in the status, and returns the status. It is for tests of wording.
 func (s *pathSite) awaitStatus(text string) (status string) {
 	testnet.Await(s.T, "status says "+text, func() bool {
 		status = s.run("status", 0)

@@ -9,6 +9,7 @@ import (
 	"saru/test/testnet"
 )
 
+// awaitProblem waits for a text among the problems. It tests the wording of a cause or a remedy.
 func (d *director) awaitProblem(of string) {
 	d.Helper()
 	testnet.Await(d.T, of, func() bool { return strings.Contains(fmt.Sprint(d.status().Problems), of) })

@@ -40,21 +40,21 @@ func TestDirectorWithMistypedAddressLeavesClientsToTheOthers(t *testing.T) {
 			l.editAddresses(d2, mistyped)
 			d2.start()
 			d2.checkServesNothing(1)
-			l.awaitHealthEverywhere(1, "has none of the addresses of d1")
+			l.awaitHealthTextEverywhere(1, "has none of the addresses of d1")
 			l.awaitAnswers(1, vip4)
 
 			l.reloadAddresses(d2, addressesThatStay)
-			l.awaitHealthEverywhere(0, "")
+			l.awaitHealthEverywhere(0)
 			l.awaitBuckets("d2 serves", func(open map[string]int) bool { return open["d2"] > 0 })
 
 			l.reloadAddresses(d2, mistyped)
 			l.awaitBuckets("d1 serves alone", servedWithout(d2))
 			l.awaitAnswers(1, vip4)
-			l.awaitHealthEverywhere(1, "has none of the addresses of d1")
+			l.awaitHealthTextEverywhere(1, "has none of the addresses of d1")
 
 			// The address was meant after all.
 			l.reloadAddresses(d1, mistyped)
-			l.awaitHealthEverywhere(0, "")
+			l.awaitHealthEverywhere(0)
 		})
 	}
 }
@@ -70,12 +70,12 @@ func TestClientsOfAddressThatOwnerHasLostAreNotCalledServed(t *testing.T) {
 	}
 	l.startEach()
 	d2.await(isServedBy("d1"), hasStandby("d2"))
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 	l.reloadAddresses(d1, `["`+vip4+`", "10.9.0.110"]`)
-	l.awaitHealthEverywhere(2, "clients of 10.9.0.101 get nothing")
+	l.awaitHealthTextEverywhere(2, "clients of 10.9.0.101 get nothing")
 	l.must(d1.command("move", "1", "d2"))
 	l.awaitAnswers(1, "10.9.0.101")
-	l.awaitHealthEverywhere(1, "share.addresses differs")
+	l.awaitHealthTextEverywhere(1, "share.addresses differs")
 }
 
 // Two shares have an owner each. If both had the address, two directors would answer for it.
@@ -94,7 +94,7 @@ func TestAddressMovesBetweenSharesWithoutTwoOwners(t *testing.T) {
 	}
 	l.startEach()
 	d2.await(hasOwnerAndPreference(2, "d2", "d2"))
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 
 	moveTo(d2, "10.9.0.101")
 	d2.signal(syscall.SIGHUP)
@@ -110,6 +110,6 @@ func TestAddressMovesBetweenSharesWithoutTwoOwners(t *testing.T) {
 
 	moveTo(d1, "10.9.0.101")
 	d1.signal(syscall.SIGHUP)
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 	l.checkServedBy(d2, "10.9.0.102")
 }

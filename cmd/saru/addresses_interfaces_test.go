@@ -3,6 +3,7 @@ package main
 import (
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/saru/api"
 	"saru/test/need"
 )
 
@@ -80,7 +82,7 @@ func TestInterfaceThatLostItsAddressesNoLongerClosesShare(t *testing.T) {
 		n.awaitNoTrace(farVIP4+"/", farVIP6+"/")
 		l.run(n.ns, "ip link set eth1 down")
 	}
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 	l.checkStaysHealthy(3 * time.Second)
 	checkConnections()
 
@@ -100,7 +102,7 @@ func TestInterfaceThatLostItsAddressesNoLongerClosesShare(t *testing.T) {
 		l.run(n.ns, "ip link del eth1")
 		n.awaitLogText("restarting the share")
 	}
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 	l.awaitAnswer(l.near, vip4, d1)
 }
 
@@ -143,10 +145,10 @@ func TestTunnelThatLostItsAddressNoLongerClosesShare(t *testing.T) {
 	l.awaitAnswer(l.near, vip4, d1)
 	reloadAll(onTunnel, "")
 	for _, n := range l.nodes {
-		n.awaitLogText("removed 10.9.8.1")
+		n.await(hasAddresses(vip4), func(st *api.Status) bool { return !slices.Contains(st.Share.VIPs, "10.9.8.1") })
 		l.run(n.ns, "ip link set tun0 down")
 	}
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 	l.checkStaysHealthy(3 * time.Second)
 
 	// The address waits for its tunnel, since it would close the share.

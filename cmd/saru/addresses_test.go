@@ -137,7 +137,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 				serving = 1
 			}
 			l.startEach()
-			l.awaitHealthEverywhere(0, "")
+			l.awaitHealthEverywhere(0)
 			l.awaitAnswers(serving, vip4)
 			defer l.startTraffic()()
 			time.Sleep(pace.lease)
@@ -146,7 +146,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 
 			l.reloadAddresses(d1, more)
 			d1.await(hasAddresses("10.9.0.101"))
-			l.awaitHealthEverywhere(1, "share.addresses differs")
+			l.awaitHealthTextEverywhere(1, "share.addresses differs")
 			if need.LongForm(t) {
 				// Probes of an address that only one director has would fail by now.
 				time.Sleep(8 * time.Second)
@@ -159,13 +159,13 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 			checkConnections()
 			l.reloadAddresses(d2, more)
 			l.awaitAnswers(serving, "10.9.0.101", vip6, "10.9.0.130", vip4)
-			l.awaitHealthEverywhere(0, "")
+			l.awaitHealthEverywhere(0)
 
 			l.reloadAddresses(d2, addressesThatStay)
 			d2.awaitNoTrace("10.9.0.101", vip6, "10.9.0.128")
 			l.reloadAddresses(d1, addressesThatStay)
 			d1.awaitNoTrace("10.9.0.101", vip6, "10.9.0.128")
-			l.awaitHealthEverywhere(0, "")
+			l.awaitHealthEverywhere(0)
 			checkConnections()
 			l.checkSeamless("four reloads", since)
 			l.checkNoDuplicates()
@@ -209,7 +209,7 @@ func TestReloadChangesOwnersNetworkAndScriptsAddresses(t *testing.T) {
 		l.reloadAddresses(n, `["`+vip4+`", "10.9.0.101/24 label eth0:new"]`)
 	}
 	l.awaitAnswers(1, "10.9.0.101")
-	l.awaitHealthEverywhere(0, "")
+	l.awaitHealthEverywhere(0)
 	if text := d1.showNetwork(); !strings.Contains(text, "eth0:new") || !strings.Contains(text, "172.29.4.0/24") {
 		t.Errorf("the owner lacks the label or the route:\n%s", text)
 	}
@@ -271,7 +271,7 @@ func TestAddressChangeWaitsBesideOlderRelease(t *testing.T) {
 			d1.awaitExit("health", 1, "d2 runs an older version, which cannot serve beside other addresses")
 		} else {
 			d1.awaitExit("health", 1, "10.9.0.101")
-			d1.awaitStatusText("10.9.0.100, 10.9.0.101 on eth0")
+			d1.await(hasAddresses(vip4, "10.9.0.101"))
 		}
 		l.awaitAnswers(2, vip4)
 		d2.signal(syscall.SIGTERM)

@@ -50,7 +50,7 @@ func TestRekeyReachesDirectorOfOtherVersion(t *testing.T) {
 		d2.installSaruForSSH(old)
 		d1.start()
 		d2.startRelease(r)
-		d1.awaitExit("health", 0, "2 of 2 directors serve")
+		d1.awaitHealth(0, directorsServe(2, 2))
 		for _, n := range l.nodes {
 			before := l.readKeyFiles()
 			l.run(n.ns, l.dir+"/"+n.addr+"/saru rekey --ssh "+l.writeSSHScript(""))
@@ -58,7 +58,7 @@ func TestRekeyReachesDirectorOfOtherVersion(t *testing.T) {
 			if key, _, _ := strings.Cut(after, "\n"); strings.Contains(before, key) || strings.Count(after, key) != 2 {
 				t.Fatalf("%s has changed the key files from\n%s\nto\n%s", n.name, before, after)
 			}
-			d1.awaitExit("health", 0, "2 of 2 directors serve")
+			d1.awaitHealth(0, directorsServe(2, 2))
 		}
 	})
 }

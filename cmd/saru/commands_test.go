@@ -35,7 +35,7 @@ func TestCommandsWorkWithBrokenOrMissingFile(t *testing.T) {
 	}
 	l.editConfig("[share]", "wieght = 5\n[share")
 	d.signal(syscall.SIGHUP)
-	d.awaitExit("health", 1, "the last reload was refused")
+	d.awaitHealth(1, hasProblem("reload_refused", d.name))
 	all()
 	l.must(os.Remove(d.conf))
 	all("--socket", l.dir+"/d1.sock")

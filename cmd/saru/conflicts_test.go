@@ -155,5 +155,5 @@ func TestRealServerThatAnswersARPIsNamedOnce(t *testing.T) {
 	for _, vip := range []string{"10.9.0.100", "10.9.0.101"} {
 		l.must(inNamespace(server, func() error { return claimAddress(netip.MustParseAddr(vip), mac) }))
 	}
-	l.awaitHealthEverywhere(1, "(d1, d2: 10.9.0.22 at 02:00:00:00:00:22 claims 10.9.0.100 and 10.9.0.101 but is not a director of this cluster): a real server keeps the address")
+	l.awaitHealthTextEverywhere(1, "(d1, d2: 10.9.0.22 at 02:00:00:00:00:22 claims 10.9.0.100 and 10.9.0.101 but is not a director of this cluster): a real server keeps the address")
 }

@@ -32,7 +32,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	d1.checkOutput("events d3", 0, "d3 has weight 50 at the request of d1")
 
 	d1.checkOutput("freeze", 0, "stopped on all directors")
-	l.nodes[1].awaitExit("status", 0, "planned moves are stopped")
+	l.nodes[1].await(isFrozen, hasProblem("frozen"))
 	d1.checkOutput("drain d2", 1, "d2: .*saru unfreeze")
 	d1.checkOutput("undrain d2", 0, "no bucket moves until 'saru unfreeze'")
 	d1.checkOutput("unfreeze", 0, "resume")

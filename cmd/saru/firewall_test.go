@@ -243,7 +243,7 @@ func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewall
 	l.startNameServers("tcp", ":80")
 	l.start()
 	for _, n := range l.nodes {
-		n.awaitExit("health", 0, "clients are answered")
+		n.awaitHealth(0, answersClients)
 	}
 	for from, to := range map[string]string{"10.9.0.50": "10.9.0.100:80", "[2001:db8:9::50]": "[2001:db8:9::100]:80"} {
 		first := 20000

@@ -137,7 +137,7 @@ func TestClusterThatCanElectNobodyIsNotHealthy(t *testing.T) {
 	l := newCloudLab(t, majorityOfThree)
 	d1 := l.nodes[0]
 	d1.start()
-	d1.awaitRoutedProblem("no director is elected")
+	d1.await(hasProblem("clients_unassigned"), hasElected(""))
 }
 
 func TestDrainWithoutTrafficFailsWhileTheDirectorStaysElected(t *testing.T) {

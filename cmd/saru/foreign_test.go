@@ -226,7 +226,7 @@ func TestForeignHostDoesNotKeepOutDirectorsWithAPeer(t *testing.T) {
 	d2.start()
 	l.awaitBuckets("the cluster starts", func(open map[string]int) bool { return open["d1"] == 128 && open["d2"] == 128 })
 	for _, n := range l.nodes {
-		n.awaitExit("health", 2, "two clusters accept")
+		n.awaitHealth(2, failsClientsBy("foreign_director"))
 	}
 	d1.kill()
 	l.awaitBuckets("the cluster fails over", func(open map[string]int) bool { return open["d2"] == 256 })

@@ -16,6 +16,7 @@ import (
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/released"
 )
@@ -289,7 +290,11 @@ func TestGrayFailureMovesOnlyAffectedShare(t *testing.T) {
 	other.await(answersClients)
 	bad.blockVIP("")
 	s.awaitBuckets("it has the first share only", has(0))
-	other.awaitStatusText("share 7: clients would get nothing through " + bad.name)
+	other.await(func(st *api.Status) bool {
+		return slices.ContainsFunc(st.ClusterVerdict().Problems, func(p verdict.Problem) bool {
+			return p.Kind == verdict.KindClientsUnanswered && p.Share == 7 && p.Level == verdict.Degraded && slices.Equal(p.Directors, []string{bad.name})
+		})
+	})
 	s.awaitAllClientsServed()
 	bad.unblockVIP()
 	s.awaitBuckets("it has both again", has(128))

@@ -106,7 +106,7 @@ func TestSIGHUPWithAReleasedFileLeavesSarusKeysAlone(t *testing.T) {
 	d1.writeKeys(seal.NewKey())
 	d1.editOwnConfig("[share]", "weight = 7\n[share]")
 	d1.signal(syscall.SIGHUP)
-	d1.awaitLogText("the weight of this node is 7")
+	d1.await(hasWeight(1, "d1", 7))
 	checkKeysStay()
 
 	d1.writeKeys(seal.NewKey(), "seed "+old)

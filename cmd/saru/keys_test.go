@@ -103,7 +103,7 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	l.start()
 	d1.awaitGossip("d2")
 	d2.awaitGossip("d1")
-	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d1.awaitHealth(0, directorsServe(2, 2))
 	check := l.watchForDisturbance()
 
 	d1.checkKeysAreRefused("has another seed", next, old)
@@ -116,7 +116,7 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	d1.reloadKeys(next, seed)
 	d2.reloadKeys(next, seed)
 	d1.checkOutput("status d2", 0, "key +[0-9a-f]{8}; seed [0-9a-f]{8}")
-	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d1.awaitHealth(0, directorsServe(2, 2))
 	check()
 	if !need.LongForm(t) {
 		return
@@ -127,7 +127,7 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	d2.start()
 	l.awaitBuckets("both share again", l.sharedBy(2))
 	l.awaitProbing()
-	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d1.awaitHealth(0, directorsServe(2, 2))
 	if st, err := d2.status(); err != nil || st.Engine.DroppedMessagesByReason[seal.ErrUnknownKey.Error()] > 0 {
 		t.Errorf("d1 still seals with the old key: %v, %v", st.Engine.DroppedMessagesByReason, err)
 	}

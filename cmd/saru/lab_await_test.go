@@ -104,8 +104,8 @@ func (l *lab) isEvenlyShared(open map[string]int) bool {
 	return l.sharedBy(len(l.nodes))(open) && !slices.ContainsFunc(l.nodes, func(n *node) bool { return open[n.name] < 256/len(l.nodes) })
 }
 
-// awaitStatusText waits until the screen of 'saru status' contains text. It is for tests of what
-// the operator is told. Tests of behaviour use await.
+// awaitStatusText waits until the screen of 'saru status' contains text. It is for tests of
+// wording, such as a cause or a remedy. Tests of behaviour use await.
 func (n *node) awaitStatusText(text string) {
 	n.Helper()
 	n.eventually(fmt.Sprintf("the status of %s has %q", n.name, text), func() string {
@@ -125,7 +125,8 @@ func (n *node) awaitStatusText(text string) {
 // unwrap joins the lines and columns of a screen with single spaces.
 func unwrap(screen string) string { return strings.Join(strings.Fields(screen), " ") }
 
-// awaitLogText waits until a director's log contains text.
+// awaitLogText waits until a director's log contains text. It is for tests of wording, and for
+// steps that only the log shows.
 func (n *node) awaitLogText(text string) {
 	n.Helper()
 	n.eventually("the log of "+n.name, func() string {
@@ -136,7 +137,8 @@ func (n *node) awaitLogText(text string) {
 	})
 }
 
-// awaitExit repeats a subcommand until it exits with status and prints text.
+// awaitExit repeats a subcommand until it exits with status and prints text. A text is for tests
+// of wording; see awaitHealth.
 func (n *node) awaitExit(command string, status int, text string) {
 	n.Helper()
 	n.eventually(fmt.Sprintf("'saru %s' exits with %d and prints %q", command, status, text), func() string {
@@ -158,7 +160,7 @@ func (n *node) awaitExit(command string, status int, text string) {
 	})
 }
 
-// awaitWarning waits for a warning in the log.
+// awaitWarning is awaitLogText for the wording of a warning.
 func (n *node) awaitWarning(text string) {
 	n.Helper()
 	n.eventually("a warning with "+text, func() string {

@@ -35,6 +35,14 @@ func (n *node) await(conditions ...statusCondition) {
 	}
 }
 
+// awaitHealth waits until a status with that level meets the conditions, and until 'saru health'
+// exits with the level.
+func (n *node) awaitHealth(level verdict.Level, conditions ...statusCondition) {
+	n.Helper()
+	n.await(append(slices.Clip(conditions), hasLevel(level))...)
+	n.awaitExit("health", int(level), "")
+}
+
 func hasLevel(level verdict.Level) statusCondition {
 	return func(st *api.Status) bool { return st.ClusterVerdict().Level == level }
 }
@@ -170,3 +178,41 @@ func needsRestartFor(key string) statusCondition {
 func prefers(owners ...string) statusCondition {
 	return func(st *api.Status) bool { return slices.Equal(st.Share.PreferredOwners, owners) }
 }
+
+// misses holds if the verdict counts it as a problem that a node is missing in that way.
+func misses(label, state string) statusCondition {
+	return func(st *api.Status) bool {
+		isNode := func(n verdict.MissingNode) bool { return n.Label() == label && n.State == state }
+		return slices.ContainsFunc(st.ClusterVerdict().Missing, isNode) && hasProblem(verdict.KindDirectorMissing, label)(st)
+	}
+}
+
+// failsClientsBy holds if a problem of that kind leaves clients unserved.
+func failsClientsBy(kind string) statusCondition {
+	return func(st *api.Status) bool {
+		return slices.ContainsFunc(st.ClusterVerdict().Problems, func(p verdict.Problem) bool {
+			return p.Kind == kind && p.Level == verdict.NotServed
+		})
+	}
+}
+
+func hasMember(share int, name string, holds func(api.MemberStatus) bool) statusCondition {
+	return inShare(share, func(s *api.ShareSummary) bool {
+		return slices.ContainsFunc(s.Members, func(m api.MemberStatus) bool { return m.Name == name && holds(m) })
+	})
+}
+
+func hasWeight(share int, name string, weight int) statusCondition {
+	return hasMember(share, name, func(m api.MemberStatus) bool { return m.Weight == weight })
+}
+
+// isReadyWith holds if that director is ready in a share, and has so many buckets open.
+func isReadyWith(share int, name string, buckets int) statusCondition {
+	return hasMember(share, name, func(m api.MemberStatus) bool { return m.State == "ready" && m.OpenBuckets == buckets })
+}
+
+func hasState(state string) statusCondition {
+	return func(st *api.Status) bool { return st.State == state }
+}
+
+func isFrozen(st *api.Status) bool { return st.PlannedMovesFrozen }

@@ -58,7 +58,7 @@ func TestEachOf600AddressesIsAnsweredAfterTakeover(t *testing.T) {
 				l.setFlooding("on", l.nodes...)
 			}
 			l.startEach()
-			l.awaitHealthEverywhere(0, "")
+			l.awaitHealthEverywhere(0)
 			by := l.checkAllAnswered(vips)
 			st, err := l.nodes[0].status()
 			l.must(err)

@@ -10,7 +10,7 @@ func TestRoutedDirectorThatHearsNoHeartbeatsIsNamed(t *testing.T) {
 	// 17 is UDP. ip knows the name only where /etc/protocols is installed.
 	const rule = "ip rule %s to %s ipproto 17 dport 7947 blackhole"
 	l.script(l.switchNS, rule, "add", d2.addr)
-	d1.awaitRoutedProblem("d2: does not hear this node")
+	d1.await(hasProblem("director_cut_off", "d2"))
 	d2.awaitRouteState("ready", "")
 	l.script(l.switchNS, rule, "del", d2.addr)
 	d1.await(isHealthy, directorsServe(2, 2))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/saru/api"
 	"saru/partition/lan"
 	"saru/test/need"
 	"saru/test/released"
@@ -266,8 +267,8 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 	d1.start()
 	d1.await(hasOwnerAndPreference(2, "d1", "d2", "d9"))
 	d2.start()
-	d2.awaitStatusText("d1 10.9.0.2 ready 100 % 100 %")
-	d2.awaitStatusText("d2 10.9.0.3 ready 0 % 0 %")
+	d2.await(isReadyWith(1, "d1", 256), isReadyWith(2, "d1", 256))
+	d2.await(hasStandbyIn(1, "d2"), hasStandbyIn(2, "d2"))
 	l.checkServedBy(d1, second)
 
 	l.editConfig("failback = false", "failback = true")
@@ -306,7 +307,9 @@ func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
 	d1.blockVIP("")
 	l.checkOwner(d2)
-	d1.awaitStatusText("clients get nothing through it")
+	d1.await(hasState("degraded"), func(st *api.Status) bool {
+		return st.Members[0].ProbeStatus.IsAtFault || hasProblem("probes", "d1")(st)
+	})
 	l.awaitClientsStatus("clients are answered through d2", "d2", isAnswered)
 	d1.await(hasStandby("d1"))
 	d2.await(hasElected("d2"), isPinnedTo("d2"))

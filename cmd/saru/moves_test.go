@@ -135,7 +135,7 @@ func TestDrainWaitsForUnfreeze(t *testing.T) {
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.start()
 	l.must(d1.command("freeze"))
-	d2.awaitExit("status", 0, "planned moves are stopped")
+	d2.await(isFrozen, hasProblem("frozen"))
 	if out, err := d2.saru("drain"); err == nil || !strings.Contains(out, "saru unfreeze") {
 		t.Errorf("drain: %v, %q", err, out)
 	}

@@ -29,8 +29,8 @@ func (s *graySite) findUnservedClient() string {
 	return ""
 }
 
-// awaitLANFault waits until the director's warnings have all of the words. Without words it
-// waits until there is no warning.
+// awaitLANFault waits until the director's warnings have all of the words, for tests of wording.
+// Without words it waits until there is no warning.
 func (n *node) awaitLANFault(words ...string) {
 	n.Helper()
 	n.eventually(fmt.Sprintf("%s warns of %q", n.name, words), func() string {

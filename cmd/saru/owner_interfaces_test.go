@@ -2,12 +2,14 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
+	"saru/internal/saru/api"
 	"saru/test/need"
 )
 
@@ -76,7 +78,7 @@ func TestAddressesOnInterfacesWithoutMACMoveWithOwner(t *testing.T) {
 	}
 	l.startEach()
 	d2.await(isServedBy("d1"), hasStandby("d2"))
-	d2.awaitStatusText(onLo + " on lo")
+	d2.await(func(st *api.Status) bool { return slices.Contains(st.Share.VIPsByInterface["lo"], onLo) })
 	awaitOwner(d1, d2)
 	d1.awaitExit("health", 0, "")
 	d1.checkOutput("check", 0, onTunnel+" on tun0")

@@ -95,7 +95,7 @@ func TestSingleModeDoesNotFailBackToDeadServer(t *testing.T) {
 	servers.stop(0)
 	d1.start()
 	l.checkShareStaysAt(d2, 12*time.Second)
-	d2.awaitExit("health", 1, "no server listens")
+	d2.awaitHealth(1, hasProblem("server_not_listening", "d1"))
 	d2.awaitStatusText("d2 has share 1; standby: d1 (server down)")
 
 	servers.start(l.lab, d1, 0, "tcp4", ":80")
@@ -217,7 +217,7 @@ func TestRefusedMoveKeepsEarlierPin(t *testing.T) {
 	d1.await(isServedBy("d1"), hasStandby("d2"), hasStandby("d3"))
 	// The resource fails there, perhaps before the command has seen the share arrive.
 	_, _ = d1.saru("move", "1", "d3")
-	d3.awaitLogText("did not start")
+	d3.await(hasProblem("resources", "d3"))
 	d1.await(isServedBy("d1"), hasStandby("d2"))
 	l.must(d1.command("move", "1", "d2"))
 	if out, err := d1.saru("move", "1", "d3"); err == nil || !strings.Contains(out, "less fit") {

@@ -71,7 +71,7 @@ func TestRekeyChangesTheKeyOfAllNodes(t *testing.T) {
 		n.installSaruForSSH(exe)
 		n.start()
 	}
-	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d1.awaitHealth(0, directorsServe(2, 2))
 	l.awaitBuckets("both share", func(open map[string]int) bool { return open["d1"] == 128 && open["d2"] == 128 })
 	check := l.watchForDisturbance()
 

@@ -33,13 +33,13 @@ func TestVotersAreAddedAndRemovedByReload(t *testing.T) {
 	reload("cluster.voters is [d1 d2 d3 d4]", d1, d2, d3)
 	d4.start()
 	l.awaitBuckets("four share", l.sharedBy(4))
-	d1.awaitExit("health", 0, "4 of 4 directors serve")
+	d1.awaitHealth(0, directorsServe(4, 4))
 
 	l.stopCleanly(d3)
 	l.editConfig("'d3', ", "")
 	l.editConfig(`"10.9.0.4", `, "")
 	reload("cluster.voters is [d1 d2 d4]", d1, d2, d4)
-	d1.awaitExit("health", 0, "3 of 3 directors serve")
+	d1.awaitHealth(0, directorsServe(3, 3))
 	stop()
 	l.checkNoDuplicates()
 

@@ -41,18 +41,18 @@ func TestDirectorsAreAddedAndRemovedByEditingJoin(t *testing.T) {
 	d3.startAll()
 	d1.awaitPeers("d2", "d3")
 	d3.awaitPeers("d1", "d2")
-	d1.awaitExit("health", 0, "3 of 3 directors serve")
+	d1.awaitHealth(0, directorsServe(3, 3))
 
 	// The operator may stop a director after the reload, or before it.
 	reloadWith(all[:2], d1, d2)
 	d3.stopAll()
 	d1.awaitPeers("d2")
 	d2.awaitPeers("d1")
-	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d1.awaitHealth(0, directorsServe(2, 2))
 	d2.stopAll()
 	reloadWith(all[:1], d1)
 	d1.awaitPeers()
-	d1.awaitExit("health", 0, "1 of 1 directors serve")
+	d1.awaitHealth(0, directorsServe(1, 1))
 }
 
 func TestSyncdAndCheckdDoNotMissAWitness(t *testing.T) {
@@ -69,7 +69,7 @@ func TestSyncdAndCheckdDoNotMissAWitness(t *testing.T) {
 	d2.startAll()
 	d1.awaitPeers("d2")
 	d2.awaitPeers("d1")
-	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d1.awaitHealth(0, directorsServe(2, 2))
 
 	// A director that boots while the witness is down learns of it from the other director.
 	witness.stopCleanly(witness.node)
@@ -84,7 +84,7 @@ func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {
 	d.setJoin(d)
 	d.checkOutput("reload", 1, "saru +NOT RUNNING.*syncd +NOT RUNNING.*checkd +NOT RUNNING.*no daemon is running")
 	d.startAll()
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 	const unchanged = " +reloaded: nothing has changed\n"
 	d.checkOutput("reload", 0, "^saru"+unchanged+"syncd"+unchanged+"checkd"+unchanged+"$")
 
@@ -108,11 +108,11 @@ func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {
 	d.awaitStatusText("saru needs a restart for share.buckets")
 	d.awaitStatusText("syncd needs a restart for kernel.limit")
 	// Scripts reload all directors, and then wait for this between their restarts.
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 	d.editOwnConfig("buckets = 128\n", "")
 	d.write("syncd", syncdFile)
 	d.checkOutput("reload", 0, "^saru +reloaded: share.buckets is 256, was 128\nsyncd"+unchanged)
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 
 	d.write("checkd", checkdFile+"metrics = ''\n")
 	d.checkOutput("reload", 2, "checkd +REFUSED, and keeps its old configuration: .*restart checkd")
@@ -126,7 +126,7 @@ func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {
 	d.killOther("checkd")
 	d.must(os.Remove(d.file("checkd")))
 	d.checkOutput("reload", 0, "checkd +NOT RUNNING")
-	d.awaitStatusText("checkd does not answer")
+	d.await(hasProblem("stale_table", d.name), func(st *api.Status) bool { return st.Daemons.CheckdState == api.DaemonGone })
 	d.editOwnConfig(", 'checkd'", "")
 	d.checkOutput("reload", 0, "^saru[^\n]*\nsyncd"+unchanged+"$")
 }
@@ -144,7 +144,7 @@ func TestReloadEndsTheWaitForAMistypedAddress(t *testing.T) {
 	d.checkOutput("reload", 0, "syncd +reloaded; NOT IN FORCE YET: waiting for the network: the directors of saru.toml")
 	d.setJoin(d)
 	d.checkOutput("reload", 0, "^saru +reloaded[^\n]*\nsyncd +reloaded[^\n]*\n$")
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 }
 
 // After an upgrade of the package, the old daemon runs until it is restarted.
@@ -155,7 +155,7 @@ func TestReloadSignalsAReleasedSaru(t *testing.T) {
 	n.awaitBuckets("it serves", n.sharedBy(1))
 	n.editOwnConfig("[share]", "weight = 7\n[share]")
 	n.awaitExit("reload", 0, "saru    runs an older version and got SIGHUP")
-	n.awaitLogText("the weight of this node is 7")
+	n.await(hasWeight(1, n.name, 7))
 	n.editOwnConfig("[control]", "[control]\nexpect = []")
 	n.awaitExit("reload", 2, `unknown key "control.expect"`)
 	n.checkOutput(fmt.Sprint("reload --pid ", n.cmd.Process.Pid), 2, `unknown key "control.expect"`)
@@ -190,7 +190,7 @@ func TestReloadNamesTheShareOfAChange(t *testing.T) {
 	n := newLab(t, 1, "").nodes[0]
 	n.editOwnConfig("[share]", "[[share]]\nid = 2\naddresses = ['10.9.0.102']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]")
 	n.start()
-	n.awaitExit("health", 0, "healthy")
+	n.awaitHealth(0)
 	n.editOwnConfig("[[share]]\nid = 2", "weight = 7\n[[share]]\nid = 3\n[[share]]\nid = 2\nprobe = 'off'\nbuckets = 128")
 	n.checkOutput("reload", 0, "^saru +reloaded: cluster.weight is 7, was 100; share 2: share.probe is off, was act; NEEDS A RESTART: the new share 3, share 2: share.buckets\n$")
 	n.await(needsRestartFor("share.buckets"))

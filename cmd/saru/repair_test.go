@@ -76,7 +76,7 @@ func byBackend[T any](t *testing.T, rules, program T) T {
 }
 
 // awaitWarningAfter calls do, and waits until the victim logs a warning or an error with the
-// text.
+// text. It tests the wording, which must name what was damaged.
 func (s *site) awaitWarningAfter(text string, do func()) {
 	s.Helper()
 	before, err := os.ReadFile(s.victim.conf + ".log")

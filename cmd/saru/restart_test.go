@@ -21,13 +21,13 @@ func TestShareRestartsDespiteBrokenConfigFile(t *testing.T) {
 	l.awaitBuckets("it serves", l.sharedBy(1))
 	l.editConfig(`"eth0"`, `eth0`)
 	d.signal(syscall.SIGHUP)
-	d.awaitExit("health", 1, "reload was refused")
+	d.awaitHealth(1, hasProblem("reload_refused", d.name))
 
 	l.run(d.ns, "ip link del eth0")
 	l.plug(d.ns, "br0", d.name, d.addr)
 	d.awaitWarning("restarting the share")
 	l.awaitBuckets("it serves again", l.sharedBy(1))
-	d.awaitExit("health", 1, "reload was refused")
+	d.awaitHealth(1, hasProblem("reload_refused", d.name))
 }
 
 // An operator drains a director to work on its network. The share restarts on the new
@@ -83,7 +83,7 @@ while [ -e "$0.hold" ]; do sleep 0.1; done`), 0o700))
 	d.signal(syscall.SIGHUP)
 	d.awaitLogText(`"the weight of this node is 300" share=7`)
 	l.must(os.Remove(script + ".hold"))
-	d.awaitLogText(`"the weight of this node is 300" share=1`)
+	d.await(hasWeight(1, d.name, 300))
 }
 
 // Adding a share takes a restart of saru. The status must not list the new share when only an
@@ -122,10 +122,10 @@ func TestRestartedShareKeepsItsPortsSocketAndTable(t *testing.T) {
 			d.start()
 			d.awaitServedShares(c.wantShares...)
 			l.editConfig(c.before, c.after)
-			// The new weight shows in the log when the share has accepted the file.
+			// The new weight shows in the status when the share has accepted the file.
 			l.editConfig("[cluster]", "[cluster]\nweight = 300")
 			d.signal(syscall.SIGHUP)
-			d.awaitLogText("the weight of this node is 300")
+			d.await(hasWeight(7, d.name, 300))
 			d.restartShareOnEth0()
 			d.awaitServedShares(c.wantShares...)
 			tables := l.run(d.ns, "nft list tables")

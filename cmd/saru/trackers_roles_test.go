@@ -86,5 +86,5 @@ shares = [2]`)
 	d2.await(inShare(2, func(s *api.ShareSummary) bool {
 		return s.Share.Owner == "d2" && s.Share.Interface == "eth0" && slices.Equal(s.Share.VIPs, []string{"10.9.0.101"})
 	}))
-	d2.awaitExit("health", 1, "tracker nobody fails")
+	d2.awaitHealth(1, hasProblem("tracker", "d1"))
 }

@@ -70,7 +70,7 @@ keepalived = "sh -c 'echo $3 >DIR/NODE.role' sh"`)
 	d2.writeTrackedFile(".away", "1")
 	l.checkOwner(d1)
 	d1.writeTrackedFile(".away", "1")
-	d1.awaitExit("health", 2, "clients get nothing")
+	d1.awaitHealth(2, failsClientsBy("clients_unassigned"))
 	for _, n := range l.nodes {
 		awaitRole(n, "FAULT")
 		l.awaitFenced(n)
@@ -98,7 +98,7 @@ interval = "100ms"
 timeout = "1m"`)
 	l.startEach()
 	l.awaitBuckets("d1 serves", servedWithout(d2))
-	d2.awaitStatusText("waiting for the first result of tracker slow")
+	d2.await(hasState("joining"), hasTracker("slow", api.TrackerPending))
 	d2.writeTrackedFile(".done", "")
 	d1.awaitStatusText("tracker uplink fails: uplink does not exist")
 	if log, err := os.ReadFile(d2.conf + ".log"); err != nil || regexp.MustCompile("kind=opened").Match(log) {

@@ -6,7 +6,7 @@ func TestHealthNamesServicesOfCheckdOutsideTheShares(t *testing.T) {
 	d := newDirectors(t, 1)[0]
 	d.setJoin(d)
 	d.startAll()
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 	plain := d.read("checkd")
 	d.exec("ip", "address", "add", "10.9.0.77/24", "dev", "eth0")
 	service := func(listen string) string {
@@ -20,7 +20,7 @@ func TestHealthNamesServicesOfCheckdOutsideTheShares(t *testing.T) {
 	d.checkOutput("reload", 2, "use an address without a port")
 	d.editOwnConfig("10.9.0.110:80", "10.9.0.110")
 	d.checkOutput("reload", 0, "^saru +reloaded: control.unmatched")
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 
 	// A service that is down counts, although its address is intended.
 	d.write("checkd", plain+service("10.9.0.110")+"check = 'port'\n[check.port]\nconnect = {}\ninterval = '200ms'\ntimeout = '200ms'\n")
@@ -28,7 +28,7 @@ func TestHealthNamesServicesOfCheckdOutsideTheShares(t *testing.T) {
 	d.awaitExit("health", 1, "clients of tcp 10.9.0.110:80 may get no answer")
 	d.write("checkd", plain)
 	d.checkOutput("reload", 0, "")
-	d.awaitExit("health", 0, "1 of 1")
+	d.awaitHealth(0, directorsServe(1, 1))
 }
 
 func TestCheckAndPushWarnOfAddressesThatOnlyOneFileHas(t *testing.T) {

@@ -4,11 +4,23 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
+
+	"saru/internal/saru/verdict"
 )
 
-// awaitHealthEverywhere waits until 'saru health' exits with status and prints text on every
-// director that runs.
-func (l *lab) awaitHealthEverywhere(status int, text string) {
+// awaitHealthEverywhere calls awaitHealth for every director that runs.
+func (l *lab) awaitHealthEverywhere(level verdict.Level, conditions ...statusCondition) {
+	l.Helper()
+	for _, n := range l.nodes {
+		if n.cmd != nil {
+			n.awaitHealth(level, conditions...)
+		}
+	}
+}
+
+// awaitHealthTextEverywhere waits until 'saru health' exits with status and prints text on every
+// director that runs. It is for tests of wording.
+func (l *lab) awaitHealthTextEverywhere(status int, text string) {
 	l.Helper()
 	for _, n := range l.nodes {
 		if n.cmd != nil {
@@ -24,23 +36,23 @@ func TestMissingDirectorDegradesClusterUntilItIsRemoved(t *testing.T) {
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	d2.editOwnConfig(`"10.9.0.4"]`, `"10.9.0.4", "10.9.0.33"]`)
 	l.start()
-	l.awaitHealthEverywhere(1, "10.9.0.33 is in cluster.join and was never heard")
+	l.awaitHealthEverywhere(1, misses("10.9.0.33", verdict.NodeNeverHeard))
 	d1.await(directorsServe(3, 4))
 	d2.editOwnConfig(`, "10.9.0.33"`, "")
 	d2.signal(syscall.SIGHUP)
-	l.awaitHealthEverywhere(0, "3 of 3 directors serve")
+	l.awaitHealthEverywhere(0, directorsServe(3, 3))
 
 	d1.checkOutput("forget d3", 2, "d3 is not missing; stop its saru first")
 	l.stopCleanly(d3)
-	l.awaitHealthEverywhere(1, "d3 is stopped")
+	l.awaitHealthEverywhere(1, misses("d3", verdict.NodeStopped))
 	d1.checkOutput("forget d4", 2, "use one of d3")
 	d1.checkOutput("forget 10.9.0.4", 0, "d3 is forgotten")
-	l.awaitHealthEverywhere(0, "2 of 2 directors serve")
+	l.awaitHealthEverywhere(0, directorsServe(2, 2))
 
 	d3.start()
-	l.awaitHealthEverywhere(0, "3 of 3 directors serve")
+	l.awaitHealthEverywhere(0, directorsServe(3, 3))
 	d3.kill()
-	l.awaitHealthEverywhere(1, "d3 is unreachable")
+	l.awaitHealthEverywhere(1, misses("d3", verdict.NodeUnreachable))
 }
 
 // What is wrong on one director only, or between the directors' files, shows on all of them.
@@ -48,17 +60,17 @@ func TestOneDirectorsProblemShowsOnAll(t *testing.T) {
 	l := newLab(t, 2, "")
 	d2 := l.nodes[1]
 	l.start()
-	l.awaitHealthEverywhere(0, "2 of 2 directors serve")
+	l.awaitHealthEverywhere(0, directorsServe(2, 2))
 	for _, c := range []struct{ key, want string }{
 		{"wieght = 3", "d2: the last reload was refused"},
 		{"buckets = 512", "share.buckets differs: 256 on d1; 512 on d2"},
 	} {
 		d2.editOwnConfig("[share]", "[share]\n"+c.key)
 		d2.signal(syscall.SIGHUP)
-		l.awaitHealthEverywhere(1, c.want)
+		l.awaitHealthTextEverywhere(1, c.want)
 		d2.editOwnConfig("\n"+c.key, "")
 		d2.signal(syscall.SIGHUP)
-		l.awaitHealthEverywhere(0, "2 of 2 directors serve")
+		l.awaitHealthEverywhere(0, directorsServe(2, 2))
 	}
 }
 
@@ -71,17 +83,17 @@ func TestProblemsOfFurtherSharesShowInHealth(t *testing.T) {
 		l.plugInside(n.ns, "eth1", n.name+"-in", fmt.Sprint("192.168.6.", i+2))
 	}
 	l.start()
-	l.awaitHealthEverywhere(0, "2 of 2 directors serve")
+	l.awaitHealthEverywhere(0, directorsServe(2, 2))
 
 	l.run(l.switchNS, "ip link set d2-in down")
 	l.nodes[0].awaitExit("health", 1, "share 2: redundancy is reduced (d2")
 	l.run(l.switchNS, "ip link set d2-in up")
-	l.awaitHealthEverywhere(0, "2 of 2 directors serve")
+	l.awaitHealthEverywhere(0, directorsServe(2, 2))
 
 	host := l.newNS()
 	l.plugInside(host, "eth0", "host", "192.168.6.100")
 	l.run(host, "sysctl -qw net.ipv4.conf.eth0.arp_notify=1")
 	// The host announces its address when its MAC changes.
 	l.run(host, "ip link set eth0 address 02:00:00:00:00:09")
-	l.awaitHealthEverywhere(1, "02:00:00:00:00:09 claims 192.168.6.100")
+	l.awaitHealthTextEverywhere(1, "02:00:00:00:00:09 claims 192.168.6.100")
 }

@@ -233,8 +233,8 @@ func TestMirroringResumesWhenInterfaceReturns(t *testing.T) {
 	l.awaitEqualDigests()
 }
 
-// awaitWarning waits until node i's warnings contain what. An empty what waits until there is
-// no warning.
+// awaitWarning waits until node i's warnings contain what, for tests of wording. An empty what
+// waits until there is no warning.
 func (l *daemons) awaitWarning(i int, what string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d warns: %q", i+1, what), func() bool {

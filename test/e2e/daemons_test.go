@@ -39,9 +39,11 @@ servers = "10.9.0.21-22"`, echoPort)+f.clusterSection())
 		f.startDaemon(d, "syncd", "")
 		f.startDaemon(d, "saru", `expect = ["syncd", "checkd"]`)
 	}
-	whoServes := fmt.Sprintf("%d of %[1]d directors serve", count)
+	whoServes := allServe(count)
 	if strings.Contains(shareConfig, "single") {
-		whoServes = "d1 has share 1; standby: d2"
+		whoServes = func(st *api.Status) bool {
+			return st.Verdict.Owner == "d1" && slices.ContainsFunc(st.Members, func(m api.MemberStatus) bool { return m.Name == "d2" && m.State == "ready" })
+		}
 	}
 	f.awaitHealth("the start", waitTimeout, 0, whoServes)
 	return f, config
@@ -58,9 +60,9 @@ func (f *checkedSite) awaitWithin(what string, limit time.Duration, check func()
 	}
 }
 
-// awaitHealth waits until the verdict of 'saru health' has this level and these texts on all
-// directors.
-func (f *checkedSite) awaitHealth(what string, limit time.Duration, level verdict.Level, texts ...string) {
+// awaitHealth waits until the verdict of 'saru health' has this level and meets the conditions on
+// all directors.
+func (f *checkedSite) awaitHealth(what string, limit time.Duration, level verdict.Level, conditions ...statusCondition) {
 	f.t.Helper()
 	var said string
 	f.awaitWithin("health knows of "+what, limit, func() error {
@@ -69,17 +71,53 @@ func (f *checkedSite) awaitHealth(what string, limit time.Duration, level verdic
 			if err := control.NewClient(f.socketPath(d, "saru")).Get(f.t.Context(), "/status", &st); err != nil {
 				return err
 			}
-			said = st.Verdict.Headline()
-			for _, p := range st.Verdict.Problems {
-				said += "\n" + p.Text()
-			}
-			if st.Verdict.Level != level || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(said, text) }) {
+			said = describeVerdict(st.Verdict)
+			if st.Verdict.Level != level || slices.ContainsFunc(conditions, func(holds statusCondition) bool { return !holds(&st) }) {
 				return fmt.Errorf("%s says %s", d.Name, said)
 			}
 		}
 		return nil
 	})
 	f.t.Log(said)
+}
+
+func describeVerdict(v *verdict.Verdict) string {
+	return strings.Join(append([]string{v.Headline()}, v.ProblemTexts()...), "\n")
+}
+
+// A statusCondition is a fact that a director's status can show.
+type statusCondition func(*api.Status) bool
+
+// hasWording holds if the verdict contains text. It is for tests of a cause's or a remedy's wording.
+func hasWording(text string) statusCondition {
+	return func(st *api.Status) bool { return strings.Contains(describeVerdict(st.Verdict), text) }
+}
+
+func allServe(count int) statusCondition {
+	return func(st *api.Status) bool {
+		return st.Verdict.ServingDirectors == count && st.Verdict.ExpectedDirectors == count
+	}
+}
+
+// hasProblem holds if the verdict has a problem of that kind on exactly those directors.
+func hasProblem(kind string, directors ...string) statusCondition {
+	return func(st *api.Status) bool {
+		return slices.ContainsFunc(st.Verdict.Problems, func(p verdict.Problem) bool { return p.Kind == kind && slices.Equal(p.Directors, directors) })
+	}
+}
+
+// lacksSyncd holds if that director knows its syncd to be gone, and the verdict has the problem.
+func lacksSyncd(director string) statusCondition {
+	return func(st *api.Status) bool {
+		return hasProblem("syncd", director)(st) && (st.Node != director || st.Daemons.SyncdState == api.DaemonGone)
+	}
+}
+
+// lacksCheckd is lacksSyncd for checkd.
+func lacksCheckd(directors ...string) statusCondition {
+	return func(st *api.Status) bool {
+		return hasProblem("stale_table", directors...)(st) && (!slices.Contains(directors, st.Node) || st.Daemons.CheckdState == api.DaemonGone)
+	}
 }
 
 // awaitWholeShare waits five seconds at most until d has all buckets.
@@ -131,12 +169,12 @@ func TestDirectorWithoutCheckdGivesShareAway(t *testing.T) {
 	f.must(f.cluster[1].KillDaemon("checkd"))
 	f.signalNginx("r2", unix.SIGKILL)
 	f.awaitWholeShare("the end of d2's checkd", d1)
-	f.awaitHealth("both failures", 5*time.Second, 1, "d2: checkd does not answer", "10.9.0.22 is down")
+	f.awaitHealth("both failures", 5*time.Second, 1, lacksCheckd("d2"), hasWording("10.9.0.22 is down"))
 	f.assertServedBy("r1")
 	talks.awaitAllAnswered("checkd killed")
 
 	f.signalDaemon(d1, "syncd", unix.SIGSTOP)
-	f.awaitHealth("the hanging syncd", 8*time.Second, 1, "d1: syncd does not answer")
+	f.awaitHealth("the hanging syncd", 8*time.Second, 1, lacksSyncd("d1"))
 	f.signalDaemon(d1, "syncd", unix.SIGCONT)
 }
 
@@ -148,7 +186,7 @@ func TestOnlyDirectorThatAloneMissesServersLosesShare(t *testing.T) {
 	// Packets vanish without an error, which takes longest to notice.
 	f.runOn(d2.Node, "sh", "-ec", "ip link add void type veth peer name end; ip link set void up arp off; ip link set end up; ip route add 10.9.0.20/30 dev void")
 	f.awaitWholeShare("d2's loss of the servers", d1)
-	f.awaitHealth("that loss", 5*time.Second, 1, "reaches no real server")
+	f.awaitHealth("that loss", 5*time.Second, 1, hasWording("reaches no real server"))
 	talks.awaitAllAnswered("d2 reaches no server")
 	f.runOn(d2.Node, "ip", "link", "del", "void")
 	f.awaitHealth("the repair", waitTimeout, 0)
@@ -157,20 +195,20 @@ func TestOnlyDirectorThatAloneMissesServersLosesShare(t *testing.T) {
 		f.signalNginx("r1", unix.SIGKILL)
 		f.signalNginx("r2", unix.SIGKILL)
 	})
-	f.awaitHealth("the dead servers", 3*time.Second, 2, "clients of tcp 10.9.0.100:80 get no answer")
+	f.awaitHealth("the dead servers", 3*time.Second, 2, hasWording("clients of tcp 10.9.0.100:80 get no answer"))
 }
 
 func TestHealthNamesMisconfiguredServersAndServices(t *testing.T) {
 	f, _ := startDefaultPair(t, "mistakes", "")
 	d1 := f.lab.Directors[0]
 	f.runOn(f.lab.RealServers[1], "ip", "address", "del", "10.9.0.100/32", "dev", "lo")
-	f.awaitHealth("the missing address", 10*time.Second, 1, "10.9.0.22 fails the path check: lacks the virtual address", "checkd explain 10.9.0.22")
+	f.awaitHealth("the missing address", 10*time.Second, 1, hasWording("10.9.0.22 fails the path check: lacks the virtual address"), hasWording("checkd explain 10.9.0.22"))
 
 	// checkd leaves this service alone.
 	f.runOn(d1.Node, "ipvsadm", "-A", "-u", "10.9.0.100:53", "-s", "rr")
-	f.awaitHealth("a service without servers", 10*time.Second, 2, "udp 10.9.0.100:53")
+	f.awaitHealth("a service without servers", 10*time.Second, 2, hasWording("udp 10.9.0.100:53"))
 	f.runOn(d1.Node, "ipvsadm", "-a", "-u", "10.9.0.100:53", "-r", "10.9.0.21", "-g")
-	f.awaitHealth("a service that d2 lacks", 20*time.Second, 1, "d2: IPVS lacks services")
+	f.awaitHealth("a service that d2 lacks", 20*time.Second, 1, hasWording("d2: IPVS lacks services"))
 }
 
 func TestOwnerWithStaleTableGivesShareToStandby(t *testing.T) {
@@ -183,7 +221,7 @@ func TestOwnerWithStaleTableGivesShareToStandby(t *testing.T) {
 	talks.awaitAllAnswered("one table is stale")
 
 	f.stopDaemon(d2, "checkd")
-	f.awaitHealth("both", 10*time.Second, 1, "d1, d2: checkd does not answer")
+	f.awaitHealth("both", 10*time.Second, 1, lacksCheckd("d1", "d2"))
 	time.Sleep(3 * time.Second)
 	f.assertServedBy("r1", "r2")
 	talks.awaitAllAnswered("both tables are stale")

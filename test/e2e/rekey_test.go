@@ -33,7 +33,7 @@ func TestRekeyKeepsConnectionsOfAllThreeDaemons(t *testing.T) {
 	ssh := f.writeFile("enter", fmt.Sprintf("#!/bin/sh\nPATH=%s:$PATH\n[ $1 = %v ] && exec nsenter -t %d --net --mount sh -c \"$(echo \"$2\" | sed s,/d1/,/d2/,)\"\n",
 		filepath.Dir(f.bin.Saru), d2.Addr, f.process(d2, "saru").Pid()))
 	f.must(os.Chmod(ssh, 0o700))
-	f.awaitHealth("the start", waitTimeout, 0, "2 of 2 directors serve")
+	f.awaitHealth("the start", waitTimeout, 0, allServe(2))
 	talks := f.newEchoFlows()
 	talks.openFlows(f.lab.Clients[0], 8)
 	before := f.saruStatus(d1).Epoch
@@ -56,7 +56,7 @@ func TestRekeyKeepsConnectionsOfAllThreeDaemons(t *testing.T) {
 		t.Errorf("buckets have moved: the epoch was %x, and is %x", before, after)
 	}
 	talks.openFlows(f.lab.Clients[0], 8)
-	f.awaitHealth("the new key", waitTimeout, 0, "2 of 2 directors serve")
+	f.awaitHealth("the new key", waitTimeout, 0, allServe(2))
 	talks.awaitAllAnswered("after the change")
 
 	f.must(d2.PowerCut())

@@ -42,7 +42,7 @@ func TestStaleTableMovesNoClientsToDirectorWithoutSyncd(t *testing.T) {
 	f, _ := startDefaultDirectors(t, "nosyncd", 3, "")
 	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
 	f.must(f.cluster[0].KillDaemon("syncd"))
-	f.awaitHealth("the dead syncd", waitTimeout, verdict.Degraded, "d1: syncd does not answer")
+	f.awaitHealth("the dead syncd", waitTimeout, verdict.Degraded, lacksSyncd("d1"))
 	talks.openFlows(f.lab.Clients[0], 24)
 
 	f.assertShareStays("the end of d2's checkd", func() { f.stopDaemon(d2, "checkd") })
@@ -56,7 +56,7 @@ func TestShareGoesToStandbyWithSyncd(t *testing.T) {
 	f, _ := startDefaultDirectors(t, "standby", 3, "mode = \"single\"\nprefer = [\"d1\", \"d2\", \"d3\"]")
 	d1, d2, d3, talks := f.lab.Directors[0], f.lab.Directors[1], f.lab.Directors[2], f.newEchoFlows()
 	f.must(f.cluster[1].KillDaemon("syncd"))
-	f.awaitHealth("the dead syncd", waitTimeout, verdict.Degraded, "d2: syncd does not answer")
+	f.awaitHealth("the dead syncd", waitTimeout, verdict.Degraded, lacksSyncd("d2"))
 	talks.openFlows(f.lab.Clients[0], 8)
 
 	f.stopDaemon(d1, "saru")
