@@ -115,7 +115,7 @@ func (g *grayWorld) failSome() {
 }
 
 func (g *grayWorld) probeRound() {
-	field := probe.Cluster{ServiceCount: 2, ExpectsSYNACK: true}
+	field := probe.Cluster{Services: make([]probe.Service, 2), ExpectsSYNACK: true}
 	for _, n := range g.directors {
 		g.checkShare(n)
 		held := g.now - n.emptyAt

@@ -218,7 +218,7 @@ func (w *ownerWorld) probeAndGatherInput(d *simDirector) SingleModeInput {
 	} else if w.servers != serverWithoutListener && w.serverRuns(d) {
 		in.Listener = Listening
 	}
-	cluster := Cluster{ServiceCount: 1, ExpectsSYNACK: true, HasSingleOwner: true}
+	cluster := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, HasSingleOwner: true}
 	for range d.schedulers {
 		in.ReportsByPath = append(in.ReportsByPath, map[string]Report{})
 	}

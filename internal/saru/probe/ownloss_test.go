@@ -25,8 +25,8 @@ func TestOwnLossExcusesOnlyScatteredTimeouts(t *testing.T) {
 			sc := NewScheduler("d2", 1)
 			random := rand.New(rand.NewPCG(1, 1))
 			cluster := Cluster{
-				Directors:    []Director{{Name: "d1", HasBuckets: true}, {Name: "d2"}},
-				ServiceCount: 2, ExpectsSYNACK: true,
+				Directors: []Director{{Name: "d1", HasBuckets: true}, {Name: "d2"}},
+				Services:  make([]Service, 2), ExpectsSYNACK: true,
 			}
 			var r Report
 			for now := step; now < 30*time.Second; now += step {

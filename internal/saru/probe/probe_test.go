@@ -255,7 +255,7 @@ func TestEachDirectorProbesItsSuccessorsInTheRing(t *testing.T) {
 
 // Peers without buckets cannot be probed, so their watcher need not wake up.
 func TestNoProbeIsDueForPeerWithoutBuckets(t *testing.T) {
-	w, f := NewScheduler("d1", 1), Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{{Name: "d1"}, {Name: "d2"}}}
+	w, f := NewScheduler("d1", 1), Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, Directors: []Director{{Name: "d1"}, {Name: "d2"}}}
 	if due := w.DueProbes(time.Second, f); len(due) > 0 || w.NextDueAt() < time.Hour {
 		t.Errorf("without buckets %v are due, and the next at %v", due, w.NextDueAt())
 	}
@@ -268,7 +268,7 @@ func TestNoProbeIsDueForPeerWithoutBuckets(t *testing.T) {
 // Many shares together send few more probes than one share.
 func TestSharesDivideTheProbeRate(t *testing.T) {
 	for shares, most := range map[int]int{1: 3, 3: 9, 16: 16} {
-		f := Cluster{ServiceCount: 1, ExpectsSYNACK: true}
+		f := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true}
 		for i := range 4 {
 			f.Directors = append(f.Directors, Director{Name: fmt.Sprint("d", i), SendsReports: true, HasBuckets: true, ResetsUnknownConns: true})
 		}
@@ -336,7 +336,7 @@ func TestFailureOfAllDirectorsMovesNoneOfManyShares(t *testing.T) {
 
 // A longer timeout must not let a view go stale before it becomes ViewSilent.
 func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
-	field := Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{
+	field := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, Directors: []Director{
 		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknownConns: true},
 	}}
 	for lease, want := range map[time.Duration]time.Duration{

@@ -8,7 +8,7 @@ import (
 // Under NAT a real server that refuses has no connections, so a least-connection scheduler gives
 // it every new one. The health checks need up to 4 s to take it out.
 func TestRefusingRealServerBlamesNoDirectorBeforeHealthChecksAct(t *testing.T) {
-	c := Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true}}}
+	c := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, Directors: []Director{{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true}}}
 	w, now := NewScheduler("d1", 1), step
 	timeUntilBlame := func(o Outcome) time.Duration {
 		began := now

@@ -204,7 +204,7 @@ func TestLostPacketsAndFailingDirectorsBlameNoService(t *testing.T) {
 // Release 0.2.0 notices late that the real servers have died. Its outdated view must not put the
 // blame on it.
 func TestNoRealServerViewWaitsForSlowProber(t *testing.T) {
-	c := Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true}}}
+	c := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, Directors: []Director{{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true}}}
 	old, _ := ParseReport("0tw"+shortDirectorID("d1")+"s", []string{"d1"})
 	w, now := NewScheduler("d1", 1), step
 	for ; w.Report(now).ViewByDirector["d2"] != ViewNoRealServer && now < time.Minute; now += step {

@@ -46,10 +46,7 @@ func ReplyTimeout(lease time.Duration) time.Duration {
 type Cluster struct {
 	// Directors lists the directors that are heard, including this one, in any order.
 	Directors []Director
-	// ServiceCount is the number of virtual services to probe, up to MaxServices. It is used only
-	// if Services is empty, for services about which nothing else is known.
-	ServiceCount int
-	// Services lists the virtual services to probe, in the same order on all directors.
+	// Services lists up to MaxServices virtual services to probe, in the same order on all directors.
 	Services []Service
 	// ExpectsSYNACK means that real servers accept connections to those services. Otherwise
 	// the targets are closed ports.
@@ -149,7 +146,8 @@ const minBatchBudget = 3
 // RecordOutcome, soon after MaxReplyTimeout at the latest. Call DueProbes about every 100 ms.
 func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 	if len(c.Services) == 0 {
-		c.Services = make([]Service, max(1, c.ServiceCount))
+		// The searches in a ServiceSet need a member.
+		c.Services = make([]Service, 1)
 	}
 	sc.setServices(c.Services)
 	watched := DirectorsProbedBy(sc.ownName, c.Directors)
