@@ -71,7 +71,7 @@ const (
 // of has ended, or when a failed owner recovers without a move, so that the cause was common to
 // all. Its turn comes after a minute if the owner is healthy, and it then leaves the share where
 // it is. If the owner serves nobody either, its turn comes after a delay that doubles, or at once
-// if it had failed on some paths only.
+// if it had failed on some paths only and the probes show the outage.
 // If its firewall has changed, or it was recovering as it lost the share, it is then as fit as
 // any standby that was never tried, but still leaves the share where it is.
 //
@@ -186,11 +186,13 @@ func (b *SingleModeBreaker) isFailureOutdated(in *SingleModeInput) bool {
 // hasTurnCome reports whether a failed director shall stand by again without evidence.
 func (b *SingleModeBreaker) hasTurnCome(now time.Duration) bool {
 	e := &b.evidence
+	// The wait has a limit, because a deaf standby sees no owner and never takes its turn.
+	awaitsOtherStandby := e.partlyFailedStandbys > 0 && now-e.lastPartialFailureAt < delayBeforeStandingByAgain
 	switch {
 	case e.isOwner:
 		// Nobody took the share, and the probes no longer call for a move.
 		return e.result == ownerNotProbed || e.result == ownerPartlyAnswered && !e.hasFitStandby
-	case e.hasPartlyFailedStandby && !b.failedInPart:
+	case awaitsOtherStandby && !b.failedInPart:
 		// That director serves some clients, so its turn comes first.
 		return false
 	case e.owner.IsHealthy:

@@ -38,3 +38,28 @@ func TestFailedStandbyIsTriedWhenProbesMissTheOwnersOutage(t *testing.T) {
 		}
 	}
 }
+
+// A director that has become deaf sees no owner, so its turn never comes. It is still heard.
+func TestDeafStandbyThatFailedInPartKeepsNobodyOutForGood(t *testing.T) {
+	for ownersView, owner := range map[View]SingleModeDirector{
+		ViewServing: {Name: "d2", HasShare: true, IsHealthy: true},
+		ViewSilent:  {Name: "d2", HasShare: true, HasOutage: true, Notice: OwnerNotice{State: OwnerFailed}},
+	} {
+		var d1 SingleModeBreaker
+		var now time.Duration
+		runOwner(&d1, &now, 10*time.Second, "d1", ViewServing, SingleModeInput{})
+		state, _ := runOwner(&d1, &now, 2*time.Second, "d1", ViewSilent, SingleModeInput{})
+		d3 := SingleModeBreaker{state: OwnerFailed, failedInPart: true}
+		began := now
+		for ; state == OwnerFailed && now-began < time.Hour; now += ownerSimStep {
+			d3.Update(now, SingleModeInput{Name: "d3", Directors: []SingleModeDirector{{Name: "d3"}}})
+			state, _ = d1.Update(now, SingleModeInput{
+				Name: "d1", Directors: []SingleModeDirector{{Name: "d1"}, owner, {Name: "d3", Notice: d3.Notice()}},
+				ReportsByPath: []map[string]Report{{"d2": {}, "d1": {ViewByDirector: map[string]View{"d2": ownersView}}}},
+			})
+		}
+		if waited := now - ownerSimStep - began; waited != time.Minute {
+			t.Errorf("beside an owner that is %v, d1 is %v after %v; want it to stand by after a minute", ownersView, state, waited)
+		}
+	}
+}

@@ -87,9 +87,12 @@ type ownerEvidence struct {
 	isOwner bool
 	// hasFitStandby means that a director without any known failure could take the share.
 	hasFitStandby bool
-	// hasPartlyFailedStandby means that another standby waits after a failure on some paths only.
-	hasPartlyFailedStandby bool
-	ownNotice              OwnerNotice
+	// partlyFailedStandbys counts the other standbys that wait after a failure on some paths only.
+	partlyFailedStandbys int
+	// lastPartialFailureAt is when that count last rose.
+	lastPartialFailureAt time.Duration
+
+	ownNotice OwnerNotice
 
 	// answeredPaths has a bit for each path on which a probe was ever answered, as far as any
 	// director remembers. So the knowledge outlasts a restart.
@@ -137,7 +140,11 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 		e.listensWithoutPrograms = in.Listener == Listening
 		e.hasListenedWithoutPrograms = e.hasListenedWithoutPrograms || e.listensWithoutPrograms
 	}
+	partlyFailedBefore := e.partlyFailedStandbys
 	e.readDirectors(in)
+	if e.partlyFailedStandbys > partlyFailedBefore {
+		e.lastPartialFailureAt = now
+	}
 	if e.owner.Name != previous.Name {
 		e.hasOwnerFailedInPlace, e.judgeOwnerFrom = false, 0
 	}
@@ -194,7 +201,7 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 	e.owner = SingleModeDirector{}
 	e.isOwner = false
 	e.hasFitStandby = false
-	e.hasPartlyFailedStandby = false
+	e.partlyFailedStandbys = 0
 	for _, d := range in.Directors {
 		isSelf := d.Name == in.Name
 		if isSelf {
@@ -204,7 +211,9 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 			e.owner, e.isOwner = d, isSelf
 		}
 		e.hasFitStandby = e.hasFitStandby || !isSelf && d.IsHealthy && d.Notice.State == OwnerFit
-		e.hasPartlyFailedStandby = e.hasPartlyFailedStandby || !d.HasShare && d.Notice.FailedInPart
+		if !d.HasShare && d.Notice.FailedInPart {
+			e.partlyFailedStandbys++
+		}
 		e.needsListener = e.needsListener || d.Notice.IsListening
 		// That server may have been started by hand, so it keeps nobody out once its director has failed.
 		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
