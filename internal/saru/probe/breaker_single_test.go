@@ -97,7 +97,8 @@ var (
 
 func TestSingleModeSimulation(t *testing.T) {
 	// In these clusters a director that served on one path waited beside an owner that served nobody.
-	seeds := []uint64{437, 510, 616, 850}
+	// In 833 it does so by the rules, and must start its server twice.
+	seeds := []uint64{437, 510, 616, 833, 850}
 	for seed := range *ownerSeeds {
 		seeds = append(seeds, seed)
 	}
@@ -143,10 +144,17 @@ func (w *ownerWorld) runRandomEvents(isFaultless bool) error {
 // SingleModeBreaker. servedAt is when the last outage ended for good.
 func (w *ownerWorld) checkQuietTime(quiet time.Duration, servedAt *time.Duration, isFaultless bool) error {
 	began, firstOwner, allowed := w.now, len(w.owners), w.allowedOutage(w.now-*servedAt)
+	var secondTry time.Duration
 	for served := time.Duration(0); w.now-began < quiet; {
-		moves := len(w.owners)
+		moves, previous := len(w.owners), w.owner
 		w.step()
 		hasMoved, elapsed := len(w.owners) > moves, w.now-began
+		// A director that is tried and serves on one path only gives way to one that has not failed.
+		// If no other serves, it needs a second try.
+		hasTryEnded := hasMoved && served > 0 && served < elapsed-ownerSimStep
+		if hasTryEnded && previous.isSecondPathBroken && w.owner.state == OwnerFit {
+			secondTry = w.tryDuration()
+		}
 		switch {
 		case isFaultless && hasMoved && elapsed > noticesArriveWithin+time.Second:
 			return errors.New("the share moves without a fault")
@@ -156,7 +164,7 @@ func (w *ownerWorld) checkQuietTime(quiet time.Duration, servedAt *time.Duration
 			return errors.New("a director is unfit without a fault")
 		case hasMoved && served > 30*time.Second:
 			return fmt.Errorf("the share leaves an owner that has served for %v", served)
-		case !w.areClientsServed() && elapsed > allowed && w.mustServe():
+		case !w.areClientsServed() && elapsed > allowed+secondTry && w.mustServe():
 			return fmt.Errorf("clients get nothing for %v, although a director could serve them", elapsed)
 		}
 		if served += ownerSimStep; !w.areClientsServed() {
@@ -180,15 +188,20 @@ func (w *ownerWorld) allowedOutage(outage time.Duration) time.Duration {
 		return ownerMayNotListenFor + time.Second
 	}
 	// Only a try shows whether a director serves.
-	try := 6 * time.Second
-	if w.servers == serverIsResource {
-		try += w.startTime + serverWarmUpTime
-	}
-	allowed := time.Duration(len(w.all)) * try
+	allowed := time.Duration(len(w.all)) * w.tryDuration()
 	if !slices.ContainsFunc(w.all, func(d *simDirector) bool { return w.couldServe(d) && !d.isDrained && !w.hasOutage(d) }) {
 		allowed += firstRetryDelay + outage
 	}
 	return allowed
+}
+
+// tryDuration returns how long it may take to find out whether a new owner serves.
+func (w *ownerWorld) tryDuration() time.Duration {
+	try := 6 * time.Second
+	if w.servers == serverIsResource {
+		try += w.startTime + serverWarmUpTime
+	}
+	return try
 }
 
 func (w *ownerWorld) isOwnerProbed() bool {
