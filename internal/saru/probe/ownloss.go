@@ -15,6 +15,9 @@ const (
 	ownLossShowsWithin = 15 * time.Second
 	// maxOwnLossesInRow is the longest run of failed SYNs that the prober's own lossy link explains.
 	maxOwnLossesInRow = 12
+	// A refusal is reported until timeoutsToForgetRefusal timeouts have followed it that the prober's
+	// link explains. That link prevents the run of accepted connections that would show a recovery.
+	timeoutsToForgetRefusal = 40
 )
 
 // setOwnLossRules decides whether this director's link may explain the timeouts of r's next batch.
@@ -35,6 +38,23 @@ func (sc *Scheduler) ExcusedServices() (set ServiceSet) {
 		set |= r.servicesWhere((*serviceRecord).isExcused)
 	}
 	return set
+}
+
+// attributeFailure decides, after a SYN has failed, whether the prober's link may be the cause.
+func (s *serviceRecord) attributeFailure(o Outcome, doubtsOwnLink bool) {
+	switch {
+	case o != OutcomeNoReply:
+		s.mayBeOwnLoss = false
+		s.timeoutsUntilExcused = timeoutsToForgetRefusal
+	case !doubtsOwnLink:
+		s.mayBeOwnLoss = false
+		s.timeoutsUntilExcused = 0
+	case !s.failsInPart() || s.timeoutsUntilExcused == 1:
+		s.mayBeOwnLoss = true
+		s.timeoutsUntilExcused = 0
+	case s.timeoutsUntilExcused > 0:
+		s.timeoutsUntilExcused--
+	}
 }
 
 // isExcused reports whether the service fails, but only as it would if the prober's link were lossy.

@@ -51,3 +51,32 @@ func TestOwnLossExcusesOnlyScatteredTimeouts(t *testing.T) {
 		})
 	}
 }
+
+// A server that restarts refuses a few probes. The lossy link then keeps the service from recovering.
+func TestLossyStandbyReportsRefusalsOnlyWhileTheyLast(t *testing.T) {
+	sc := NewScheduler("d2", 1)
+	random := rand.New(rand.NewPCG(1, 1))
+	cluster := Cluster{
+		Directors: []Director{{Name: "d1", HasBuckets: true}, {Name: "d2"}},
+		Services:  make([]Service, 1), ExpectsSYNACK: true, LosesOwnPackets: true,
+	}
+	var now time.Duration
+	for _, refusalRate := range []float64{0, 0.3, 0} {
+		for began := now; now-began < 2*time.Minute; now += step {
+			for _, a := range sc.DueProbes(now, cluster) {
+				outcome := OutcomeAccepted
+				if random.Float64() < 0.35 {
+					outcome = OutcomeNoReply
+				} else if random.Float64() < refusalRate {
+					outcome = ResetByServer
+				}
+				sc.RecordOutcome(now, a, outcome)
+			}
+			r := sc.Report(now)
+			sc.NoteReports(now, map[string]Report{"d2": r})
+			if now-began > time.Minute && r.Services.Failing.Has(0) != (refusalRate > 0) {
+				t.Fatalf("at %v, with a refusal rate of %v since %v, the report is %+v", now, refusalRate, began, r)
+			}
+		}
+	}
+}

@@ -81,8 +81,10 @@ type serviceRecord struct {
 	// wasLastAccepted means that the last SYN was accepted.
 	wasLastAccepted bool
 	// mayBeOwnLoss means that the last failure was a timeout while the prober doubted its own link.
-	// It is not set again once the failure is reported.
+	// Once the failure is reported, it is set again only when timeoutsUntilExcused runs out.
 	mayBeOwnLoss bool
+	// timeoutsUntilExcused counts down from timeoutsToForgetRefusal after a refusal.
+	timeoutsUntilExcused int
 	// lastBatch is the number of the last batch that had a SYN for the service.
 	lastBatch int
 }

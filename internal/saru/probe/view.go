@@ -269,8 +269,7 @@ func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
 		s := &r.services[p.ServiceIndex]
 		s.wasLastAccepted = p.outcome == OutcomeAccepted
 		if !s.wasLastAccepted {
-			isReported := s.failsInPart() && !s.mayBeOwnLoss
-			s.mayBeOwnLoss = r.rules.doubtsOwnLink && p.outcome == OutcomeNoReply && !isReported
+			s.attributeFailure(p.outcome, r.rules.doubtsOwnLink)
 		}
 		switch {
 		case s.wasLastAccepted:
