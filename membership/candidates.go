@@ -111,20 +111,17 @@ func (c *Core) rankDirectors() []candidate {
 		}
 	}
 	cs = c.appendUnreachableDirectors(cs)
-	slices.SortFunc(cs, compareSeniority)
+	slices.SortFunc(cs, func(a, b candidate) int {
+		if a.Since != b.Since {
+			return a.Since.Compare(b.Since)
+		}
+		return cmp.Compare(a.name, b.name)
+	})
 	c.master.candidateBuf, c.master.seniorFullyConnected = cs[:0], candidate{}
 	if i := slices.IndexFunc(cs, func(s candidate) bool { return !s.missesSomeDirectors }); i >= 0 {
 		c.master.seniorFullyConnected = cs[i]
 	}
 	return cs
-}
-
-// compareSeniority is negative if a is senior to b.
-func compareSeniority(a, b candidate) int {
-	if a.Since != b.Since {
-		return a.Since.Compare(b.Since)
-	}
-	return cmp.Compare(a.name, b.name)
 }
 
 // promoteReplacementsForOutage ranks the directors that miss some ping nodes as degraded, if all

@@ -70,7 +70,10 @@ type linkState struct {
 	hostsLostAt time.Duration
 	// lastHostMissAt is when such a request last went unanswered.
 	lastHostMissAt time.Duration
-	// lastLossAt is when that last happened to this node as the master, soon after lost acks.
+
+	// losses counts the lost requests for which this node has not resigned yet: see resign.go. The last
+	// was lost at lastLossAt.
+	losses     int
 	lastLossAt time.Duration
 
 	// lastMissAt is when a request last went unanswered while acks were missing too.
@@ -101,7 +104,6 @@ func newLinkState() linkState {
 	return linkState{
 		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo,
 		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo, silenceEndedAt: longAgo,
-		lastLossAt: longAgo,
 	}
 }
 
@@ -178,6 +180,7 @@ func (c *Core) countUnansweredRequest() {
 	if !l.hostsAnswer {
 		return
 	}
+	c.countLoss()
 	hadContact := l.ackedInTimeSince < l.askedAt-c.cfg.Lease
 	if c.join.firstHeartbeatSentAt == 0 {
 		// A node that sends no heartbeats gets no acks.
@@ -186,9 +189,6 @@ func (c *Core) countUnansweredRequest() {
 	if hadContact || c.isAlone() {
 		l.hostMisses++
 		l.lastHostMissAt = c.now
-		if c.IsMaster() && c.haveAcksBeenLost() {
-			l.lastLossAt = c.now
-		}
 		l.hostsAnswer = l.hostMisses < hostsSilentAfterMisses || l.missesRepeatedly
 		return
 	}

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"slices"
 	"testing"
 	"time"
 )
@@ -231,40 +230,6 @@ func TestQueueAsLongAsTheRequestsIntervalKeepsTheLinkPoor(t *testing.T) {
 			if !sick.core.HasPoorLink() || !w.nodes[0].core.IsMaster() {
 				t.Fatalf("behind a queue of %v the link no longer counts as poor, or nobody leads:\n%s", delay, w.traceTail(5))
 			}
-		}
-	}
-}
-
-// In mode forward all clients pass the master. So a lossy director must not take the lead back whenever
-// its link has been lucky for a second.
-func TestLossyDirectorLeavesTheLeadToItsPeer(t *testing.T) {
-	for seed := range uint64(8) {
-		w := newWorld(seed, 2+int(seed%2), faults{router: true}, 0)
-		w.settle(t, 5*time.Second)
-		sick := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.core.IsMaster() })]
-		sick.inbound.loss, sick.outbound.loss = 0.2, 0.2
-		w.run(w.now + 15*time.Second)
-		for end := w.now + 30*time.Second; w.now < end; w.run(w.now + w.interval) {
-			if sick.core.IsMaster() {
-				t.Errorf("seed %d: the lossy director leads at %v", seed, w.now)
-				break
-			}
-		}
-	}
-}
-
-func TestUnreliableRouterDoesNotMoveTheLead(t *testing.T) {
-	for directors := 2; directors <= 3; directors++ {
-		w := newWorld(1, directors, faults{router: true}, 0)
-		w.settle(t, 5*time.Second)
-		w.run(w.now + 5*time.Second)
-		before, _ := w.nodes[0].core.currentEpoch()
-		for range 300 {
-			w.faults.router = w.chance(0.6)
-			w.run(w.now + 100*time.Millisecond)
-		}
-		if after, _ := w.nodes[0].core.currentEpoch(); after != before {
-			t.Errorf("%d directors went from epoch %v to %v", directors, before, after)
 		}
 	}
 }

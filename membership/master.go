@@ -16,8 +16,8 @@ type assignmentState struct {
 	adoptedAt time.Duration
 	// ownedBuckets are the buckets that current gives to this node.
 	ownedBuckets partition.Set
-	// seniority is the epoch of the assignment that first included this run of the node, or that
-	// last found its link bad. It is noSeniority without a seat. The most senior fit director is the master.
+	// seniority is the epoch of the assignment that first included this run of the node, or with which
+	// it last resigned. It is noSeniority without a seat. The most senior fit director is the master.
 	seniority Epoch
 	// partlyReceived is a newer assignment that is arriving in several messages, of which some are
 	// still missing.
@@ -208,6 +208,7 @@ func (c *Core) assignIfMaster() {
 	if c.Frozen() && current != nil && !c.canEmptyDrainedDirector(cs) {
 		if survivors := c.candidatesUnderFreeze(); len(survivors) > 0 {
 			if len(survivors) == len(current.Seats) && !c.hasStrandedBuckets(survivors) {
+				c.resignIfLossy(highest, survivors)
 				return
 			}
 			cs = survivors
@@ -219,7 +220,8 @@ func (c *Core) assignIfMaster() {
 	// A director without FlagChange adopts only assignments of its own shape (rule R8).
 	isCurrent := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs)
 	unchanged := isCurrent && !c.shouldChangeOwner(cs) && (c.cfg.Single || c.master.passedOverDigest == digestPassedOver(cs))
-	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) && !c.mustResign(cs) {
+	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) {
+		c.resignIfLossy(highest, cs)
 		return
 	}
 	if !c.hearsAllDirectors() && (!c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn) {
@@ -335,7 +337,6 @@ func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 // issueAssignment builds the assignment of epoch e, adopts it, and sends it to all nodes.
 func (c *Core) issueAssignment(e Epoch, cs []candidate, owners []string) {
 	a := &Assignment{Header: c.newHeader(), Epoch: e, Shape: c.cfg.Shape, Buckets: c.cfg.Buckets, Owner: make([]uint8, c.cfg.Buckets)}
-	c.revokeSeniorityForBadLinks(cs)
 	index := map[string]uint8{}
 	for i, s := range cs {
 		if s.Since == noSeniority {

@@ -1,29 +1,46 @@
 package membership
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
-// In mode forward all clients pass the master, so a director with a bad link must not lead (rule M1).
-// Giving way is not enough for that. A lossy link seems good for a second now and then, and beside
-// several peers it nearly always does, since one of them acks. So such a director loses its seniority.
+// In mode forward all clients pass the master, so a director with a lossy link must not lead (rule M1).
+// Giving way is not enough for that. Such a link seems good for a second now and then, and beside
+// several peers it nearly always does, since one of them acks. So the master gives up its seniority.
+//
+// A director counts the requests to hosts that it loses along with acks, and each resignation uses up
+// one of them. If the router drops a request beside a lossy peer, the healthy master resigns too.
+// But the peer has lost more, and hands the lead back at once.
 
-// haveAcksBeenLost reports whether recent heartbeats lack the acks of two directors, or of the only one.
-// The trouble of one peer among several does not look like that.
-func (c *Core) haveAcksBeenLost() bool {
-	directors, withLoss := 0, 0
-	for _, p := range c.peers {
-		if !p.isHeardDirector() {
-			continue
-		}
-		directors++
-		if !p.hasPoorLink() && c.hasSkippedAck(p) {
-			withLoss++
-		}
+const (
+	// maxCountedLosses bounds how often two lossy directors pass the lead to and fro at once.
+	maxCountedLosses = 3
+	// lossMemory is for how long after the last loss the count stays.
+	lossMemory = time.Minute
+)
+
+// countLoss counts an unanswered request if some director's acks have been lost too.
+func (c *Core) countLoss() {
+	if slices.ContainsFunc(c.peers, c.hasSkippedAck) {
+		c.link.losses = min(c.recentLosses()+1, maxCountedLosses)
+		c.link.lastLossAt = c.now
 	}
-	return withLoss > 0 && withLoss >= min(2, directors)
 }
 
-// hasSkippedAck reports whether a recent heartbeat lacks the ack of p, although a later one has it.
+func (c *Core) recentLosses() int {
+	if c.now-c.link.lastLossAt > lossMemory {
+		return 0
+	}
+	return c.link.losses
+}
+
+// hasSkippedAck reports whether a recent heartbeat lacks the ack of p, although a later one has it, and
+// p does not blame its own link.
 func (c *Core) hasSkippedAck(p *peer) bool {
+	if !p.isHeardDirector() || p.hasPoorLink() {
+		return false
+	}
 	for i := range c.lease.sentHeartbeats {
 		s := &c.lease.sentHeartbeats[i]
 		if s.sentAt > p.heardSince+c.cfg.Lease && s.seq < p.acks.newestSeq && !s.isAckedBy(p.id) {
@@ -33,27 +50,20 @@ func (c *Core) hasSkippedAck(p *peer) bool {
 	return false
 }
 
-// mustResign reports whether this master's link has lost packets since the last assignment, and another
-// of the candidates cs can lead. In mode single the master carries no clients.
-func (c *Core) mustResign(cs []candidate) bool {
-	if c.cfg.Single || c.link.lastLossAt <= c.assignment.adoptedAt {
-		return false
+// resignIfLossy issues the current assignment again with this master as the most junior, if it has
+// counted a loss. cs are that assignment's directors. In mode single the master carries no clients.
+func (c *Core) resignIfLossy(highest Epoch, cs []candidate) {
+	if c.cfg.Single || c.recentLosses() == 0 {
+		return
 	}
-	return slices.ContainsFunc(cs, func(s candidate) bool { return s.Node != c.id && !s.missesSomeDirectors })
-}
-
-// revokeSeniorityForBadLinks makes the directors that have given way the most junior of cs, and this
-// node too if it must resign.
-func (c *Core) revokeSeniorityForBadLinks(cs []candidate) {
-	isRevoked := false
-	for i := range cs {
-		resigns := cs[i].Node == c.id && c.mustResign(cs)
-		if resigns || c.peer(cs[i].Node).hasGivenWay() {
-			cs[i].Since = noSeniority
-			isRevoked = true
-		}
+	own := slices.IndexFunc(cs, func(s candidate) bool { return s.Node == c.id })
+	hasSuccessor := slices.ContainsFunc(cs[own+1:], func(s candidate) bool { return !s.missesSomeDirectors })
+	if own < 0 || !hasSuccessor || !c.hearsAllDirectors() {
+		return
 	}
-	if isRevoked {
-		slices.SortFunc(cs, compareSeniority)
-	}
+	c.link.losses--
+	self := cs[own]
+	self.Since = noSeniority
+	cs = append(slices.Delete(cs, own, own+1), self)
+	c.issueAssignment(Epoch{highest.Term + 1, 1, c.cfg.Incarnation}, cs, c.currentOwners(true))
 }

@@ -251,8 +251,8 @@ type Heartbeat struct {
 	// Epoch and Hash identify the assignment that the sender follows.
 	Epoch Epoch
 	Hash  uint64
-	// Since is the sender's seniority: the epoch in which this incarnation got its seat. Its
-	// Issuer is zero.
+	// Since is the sender's seniority: the epoch in which this incarnation got its seat, or
+	// last resigned as the master. Its Issuer is zero.
 	Since Epoch
 	// Seats is the number of seats in the assignment that the sender follows.
 	Seats  uint8
@@ -323,8 +323,8 @@ type Fetch struct {
 type Seat struct {
 	Node NodeID
 	Inc  uint64
-	// Since is the director's seniority: the epoch in which this incarnation got its seat. Its
-	// Issuer is zero.
+	// Since is the director's seniority: the epoch in which this incarnation got its seat, or
+	// last resigned as the master. Its Issuer is zero.
 	Since  Epoch
 	Weight uint16
 }
