@@ -63,7 +63,10 @@ func (m *forwardMode) tasks() []task.Task {
 // while isInUse returns true.
 func (m *forwardMode) forwardingTasks(isInUse func() bool) []task.Task {
 	ls := m.share
-	check := &prober.ForwardingCheck{Engine: ls.engine, Settings: ls.loadCurrentSettings, CommonVIPs: ls.findCommonVIPs, IsWanted: func() bool { return ls.prober.IsProbing() && isInUse() }}
+	check := &prober.ForwardingCheck{
+		Engine: ls.engine, Settings: ls.loadCurrentSettings, CommonVIPs: ls.findCommonVIPs, LosesOwnPackets: ls.linkChecker.HasLostRequests,
+		IsWanted: func() bool { return ls.prober.IsProbing() && isInUse() },
+	}
 	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}, task.Func{Name: "forwarding check", Do: check.Run}}
 }
 

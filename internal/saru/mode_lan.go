@@ -215,7 +215,7 @@ func (ls *lanShare) tasks() []task.Task {
 		add("ARP check on "+device, func(ctx context.Context) error {
 			return ls.lanWatcher.WatchARP(ctx, device, func() []netip.Prefix {
 				return prefix.Intersect(ls.loadCurrentSettings().VIPsOn(device), ls.findCommonVIPs(ctx))
-			})
+			}, ls.linkChecker.HasLostRequests)
 		})
 	}
 	if ls.ownerMACs != nil {

@@ -24,6 +24,8 @@ const (
 	arpReplyTimeout  = 600 * time.Millisecond
 	// missedARPRepliesForFault is how many requests in a row must go unanswered.
 	missedARPRepliesForFault = 2
+	// missedARPRepliesOnLossyLink replaces it while this director loses packets to other hosts too.
+	missedARPRepliesOnLossyLink = 12
 )
 
 // An arpCheck counts the missing replies for each virtual address.
@@ -65,9 +67,13 @@ func (c *arpCheck) recordResult(a netip.Addr, answered bool) {
 }
 
 // findFault describes the first unanswered address. The fault has no message if there is none.
-func (c *arpCheck) findFault(responder string) fault.Fault {
+func (c *arpCheck) findFault(responder string, losesOwnPackets bool) fault.Fault {
 	f := fault.Fault{Source: fault.SourceARP, Effect: fault.EffectWarn}
-	i := slices.IndexFunc(c.vips, func(a netip.Addr) bool { return c.missedRepliesByAddr[a] >= missedARPRepliesForFault })
+	needed := missedARPRepliesForFault
+	if losesOwnPackets {
+		needed = missedARPRepliesOnLossyLink
+	}
+	i := slices.IndexFunc(c.vips, func(a netip.Addr) bool { return c.missedRepliesByAddr[a] >= needed })
 	if i < 0 {
 		return f
 	}
@@ -110,7 +116,7 @@ func lacksCarrier(device string) bool {
 
 // WatchARP resolves the virtual addresses on device until ctx ends. listVIPs returns the addresses
 // that all directors have there.
-func (w *Watcher) WatchARP(ctx context.Context, device string, listVIPs func() []netip.Prefix) error {
+func (w *Watcher) WatchARP(ctx context.Context, device string, listVIPs func() []netip.Prefix, losesOwnPackets func() bool) error {
 	// Nobody answers on a dummy interface, which only holds addresses.
 	if link, err := netlink.LinkByName(device); err == nil && link.Attrs().RawFlags&unix.IFF_NOARP != 0 {
 		return nil
@@ -143,7 +149,7 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, listVIPs func() [
 		for _, a := range addrs {
 			check.recordResult(a, found[a] != nil)
 		}
-		f := check.findFault(responder)
+		f := check.findFault(responder, losesOwnPackets())
 		f.Subject = device
 		w.Engine.SetFault(ctx, f)
 	}

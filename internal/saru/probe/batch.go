@@ -47,6 +47,7 @@ func (sc *Scheduler) planBatch(now time.Duration, r *peerRecord, d Director, c C
 		if !c.IsPathUnproven && r.mayHaveLostProbes() {
 			extra := Attempt{Kind: SYNProbe, ServiceIndex: r.lastAnsweredService, isExtra: true}
 			b.probes = append(b.probes, slices.Repeat([]Attempt{extra}, smallBatchSize)...)
+			b.needed = len(b.probes)
 		}
 		return b
 	}

@@ -10,12 +10,17 @@ import (
 // or the healthy one would hand its clients to the other.
 func TestLossyLinkOfPairMovesNoShare(t *testing.T) {
 	for _, services := range []int{0, 1} {
-		for seed := range uint64(4) {
+		for seed := range uint64(16) {
 			w := newWorld(seed, 2)
 			w.services = services
+			w.losesOwnPackets = true
+			for _, n := range w.nodes {
+				shares := 1 + int(seed%4)
+				n.watcher = NewScheduler(n.name, shares)
+			}
 			w.run(20*time.Second, func() {})
-			// A quarter of the frames is lost each way.
-			w.lossRate = 1 - 0.75*0.75
+			// Three frames of ten are lost each way.
+			w.lossRate = 1 - 0.7*0.7
 			w.run(5*time.Minute, func() {
 				check(t, w, "a share has moved", slices.Equal(w.allowances(), repeated(FullShare, 2)))
 			})

@@ -22,6 +22,11 @@ const (
 
 // setOwnLossRules decides whether this director's link may explain the timeouts of r's next batch.
 func (sc *Scheduler) setOwnLossRules(now time.Duration, r *peerRecord, c *Cluster) {
+	r.rules.timeoutsForSilence = timeoutsForSilentView
+	if c.LosesOwnPackets && c.ExpectsSYNACK {
+		// Bursts reach this number anyway, unless the losses have used up the budget.
+		r.rules.timeoutsForSilence = 2 * maxOwnLossesInRow
+	}
 	if r.servicesWhere((*serviceRecord).failsInPart) == 0 {
 		r.lastWithoutPartialFailureAt = now
 	}

@@ -139,6 +139,8 @@ type viewRules struct {
 	// losesOwnPackets is set on a standby with Cluster.LosesOwnPackets. doubtsOwnLink is also set while
 	// that evidence may still come.
 	losesOwnPackets, doubtsOwnLink bool
+	// timeoutsForSilence is timeoutsForSilentView, or more if the prober's link loses packets.
+	timeoutsForSilence int
 	// lacksACKProbes is set if the closed port is probed by SYNs alone, because the director
 	// resets unknown connections in none of its buckets. That can last for long with local servers.
 	lacksACKProbes bool
@@ -393,7 +395,7 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 	}
 	expectsReply := r.rules.expectsSYNACK || r.hasClosedPortReplied
 	ignoresACKProbes := r.ackTimeouts >= 2 || r.rules.lacksACKProbes
-	hasTimedOutForLong := r.consecutiveTimeouts >= timeoutsForSilentView && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration
+	hasTimedOutForLong := r.consecutiveTimeouts >= r.rules.timeoutsForSilence && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration
 	isSilenceTelling := expectsReply && !r.firewallDropsACKProbes
 	mayBeFallingSilent := isSilenceTelling && r.ackTimeouts != 0
 	switch {

@@ -39,6 +39,8 @@ type world struct {
 	// cut has the paths, from one director to another, that lose all packets.
 	cut      map[[2]int]bool
 	lossRate float64
+	// losesOwnPackets means that the directors know their links to be the cause of lossRate.
+	losesOwnPackets bool
 	// deadServerRate is the fraction of the SYNs that meet a dead real server.
 	deadServerRate float64
 	// deadServices accept no connection through any director.
@@ -103,6 +105,7 @@ func (w *world) sendsReports(i int) bool { return i < len(w.nodes)-w.oldDirector
 
 func (w *world) cluster() (f Cluster) {
 	f.ExpectsSYNACK = w.services > 0
+	f.LosesOwnPackets = w.losesOwnPackets
 	for i := range w.services {
 		f.Services = append(f.Services, Service{netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(i+1)), w.pinsProbes, w.serversID})
 	}

@@ -29,6 +29,8 @@ const (
 	forwardingCheckInterval = time.Second
 	// lostForwardingProbesForFault is how many probes in a row must be lost at one master.
 	lostForwardingProbesForFault = 4
+	// lostForwardingProbesOnLossyLink replaces it while this director loses packets to other hosts too.
+	lostForwardingProbesOnLossyLink = 16
 )
 
 // A ForwardingEngine is what a ForwardingCheck needs of the engine. *engine.Engine is one.
@@ -50,6 +52,8 @@ type ForwardingCheck struct {
 	CommonVIPs func(context.Context) []netip.Prefix
 	// IsWanted reports whether probes are on, and clients send to the master's own MAC.
 	IsWanted func() bool
+	// LosesOwnPackets is as in Config.
+	LosesOwnPackets func() bool
 
 	// vips is the last result of CommonVIPs.
 	vips []netip.Prefix
@@ -87,7 +91,11 @@ func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault 
 		c.lostProbes++
 	}
 	f := fault.Fault{Source: fault.SourceForwarding, Effect: fault.EffectWarn}
-	if c.lostProbes >= lostForwardingProbesForFault {
+	needed := lostForwardingProbesForFault
+	if c.LosesOwnPackets != nil && c.LosesOwnPackets() {
+		needed = lostForwardingProbesOnLossyLink
+	}
+	if c.lostProbes >= needed {
 		f.Impact, f.FailsClients = "this director's clients get nothing", true
 		f.Message = fmt.Sprintf("the master %s does not pass their packets on", master)
 		f.Remedy = fmt.Sprintf("check the log of %s and the switch's filters on its port, or drain %[1]s", master)

@@ -22,3 +22,12 @@ func TestForwardingIsFaultAfterLossesInRowAtOneMaster(t *testing.T) {
 		t.Errorf("after the repair: %s", f.Text())
 	}
 }
+
+func TestLossyDirectorBlamesTheMasterOnlyForLongSilence(t *testing.T) {
+	c := ForwardingCheck{LosesOwnPackets: func() bool { return true }}
+	for lost := 1; lost <= 16; lost++ {
+		if f := c.recordOutcome("d1", true); f.IsActive() != (lost == 16) {
+			t.Errorf("after %d lost probes the fault is %q", lost, f.Text())
+		}
+	}
+}
