@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,8 +17,9 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/command/setup"
 	"saru/internal/saru/api"
-	"saru/internal/seal"
+	"saru/test/cluster"
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -51,42 +51,20 @@ func newRoutedLab(t *testing.T, directors int, shareKeys string) *routedLab {
 	l.switchNS, l.client = l.newNS(), l.newNS()
 	l.script(l.switchNS, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0")
 	l.connect(l.client, "client", 100)
-	key := filepath.Join(dir, "key")
-	l.must(os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600))
-	var listed []string
-	for i := range directors {
-		listed = append(listed, fmt.Sprintf(`"10.1.%d.2"`, i+1))
-	}
 	for i := range directors {
 		n := &node{lab: l.lab, name: fmt.Sprintf("d%d", i+1), addr: fmt.Sprintf("10.1.%d.2", i+1), ns: l.newNS()}
 		l.connect(n.ns, n.name, i+1)
-		n.conf = filepath.Join(dir, n.name+".toml")
-		l.must(os.WriteFile(n.conf, fmt.Appendf(nil, `
-[cluster]
-name = "lab"
-node = %[1]q
-bind = %[2]q
-join = [%[3]s]
-key_file = %[4]q
-[timing]
-lease = "2s"
-delay = "0s"
-[control]
-socket = "%[5]s/%[1]s.sock"
-syncd = "%[5]s/%[1]s-syncd.sock"
-checkd = "/nonexistent"
-metrics = "127.0.0.1:9646"
-[share]
-mode = "routed"
-target = "local"
-addresses = ["192.0.2.10"]
-route.hold = "4s"
-route.linger = "1s"
-%[6]s
-`, n.name, n.addr, strings.Join(listed, ", "), key, dir, shareKeys), 0o600))
 		l.nodes = append(l.nodes, n)
 		t.Cleanup(n.cleanUp)
 	}
+	flags := setup.Request{IsRouted: true, VirtualAddrs: []string{routedVIP}, Target: "local"}
+	l.writeFiles(flags, l.nodes, func(n *node, text string) string {
+		text = cluster.SetKeys(text, `timing.lease = "2s"`, `control.checkd = "/nonexistent"`,
+			fmt.Sprintf("control.syncd = %q", dir+"/"+n.name+"-syncd.sock"))
+		// The share goes to the end, so that shareKeys can continue it and add sections.
+		share := shareSection.FindString(text)
+		return strings.Replace(text, share, "", 1) + share + "route.hold = \"4s\"\nroute.linger = \"1s\"\n" + shareKeys + "\n"
+	})
 	return l
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,7 +20,7 @@ import (
 	"saru/internal/daemon/cli"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/seal"
+	"saru/test/cluster"
 	"saru/test/datagrams"
 	kernel "saru/test/lab"
 	"saru/test/need"
@@ -113,7 +112,7 @@ func (l *lab) plug(ns netns.NsHandle, bridge, port, addr string) {
 func (l *lab) addBridge(name string) { testnet.AddBridge(l.T, testnet.Handle(l.T, l.switchNS), name) }
 
 // newLab builds a lab whose directors have not started yet. extra is appended to their
-// configurations.
+// configurations, which end in [control].
 func newLab(t *testing.T, directors int, extra string) *lab {
 	t.Helper()
 	need.Root(t)
@@ -123,36 +122,16 @@ func newLab(t *testing.T, directors int, extra string) *lab {
 	l := &lab{T: t, dir: t.TempDir(), ledger: &datagrams.Ledger{Flows: clientPorts}}
 	l.switchNS = l.newNS()
 	l.addBridge("br0")
-	key := filepath.Join(l.dir, "key")
-	l.must(os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600))
-	// Further directors find the cluster through the first three.
-	listed := []string{`"10.9.0.2"`, `"10.9.0.3"`, `"10.9.0.4"`}[:min(directors, 3)]
 	for i := range directors {
 		n := &node{lab: l, name: fmt.Sprintf("d%d", i+1), addr: fmt.Sprintf("10.9.0.%d", i+2), ns: l.newNS()}
 		l.plug(n.ns, "br0", n.name, n.addr)
-		n.conf = filepath.Join(l.dir, n.name+".toml")
-		l.must(os.WriteFile(n.conf, fmt.Appendf(nil, `
-[cluster]
-name = "lab"
-node = %q
-bind = %q
-join = [%s]
-key_file = %q
-[share]
-addresses = ["10.9.0.100"]
-interface = "eth0"
-target = "local"
-[timing]
-lease = %q
-delay = "0s"
-[control]
-socket = %q
-syncd = "/nonexistent"
-%s
-`, n.name, n.addr, strings.Join(listed, ", "), key, pace.lease, l.dir+"/"+n.name+".sock", extra), 0o600))
 		l.nodes = append(l.nodes, n)
 		t.Cleanup(n.cleanUp)
 	}
+	// Further directors find the cluster through the first three.
+	l.writeFiles(lanFlags, l.nodes[:min(directors, 3)], func(_ *node, text string) string {
+		return cluster.SetKeys(text, fmt.Sprintf("timing.lease = %q", pace.lease), `control.syncd = "/nonexistent"`) + extra + "\n"
+	})
 	return l
 }
 

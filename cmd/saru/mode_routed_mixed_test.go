@@ -19,7 +19,7 @@ import (
 	"saru/test/testnet"
 )
 
-const routedShareKeys = "mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\""
+const routedShareKeys = "addresses = [\"192.0.2.10\"]\nmode = \"routed\"\ntarget = \"local\"\nroute.hold = \"4s\"\nroute.linger = \"1s\""
 
 const singleShareKeys = "mode = \"single\"\ninterface = \"eth0\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]"
 

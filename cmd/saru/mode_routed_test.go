@@ -381,7 +381,7 @@ func TestRoutedSharesHaveInterfacesInCommon(t *testing.T) {
 		t.Errorf("share 2 has left traces:\n%s", left)
 	}
 	d1.kill()
-	l.editConfig("mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\"", "")
+	l.editConfig(routedShareKeys, "")
 	d1.start()
 	d1.awaitRouted("runs", func(*api.Status) bool { return true })
 	d1.checkRoutedKernelIsClean()
@@ -479,7 +479,7 @@ func TestWitnessShowsRoutesOfDirectors(t *testing.T) {
 	l.editConfig("[timing]", "quorum = \"majority\"\nvoters = [\"d1\", \"d2\", \"d3\"]\n[timing]")
 	d1, witness := l.nodes[0], l.nodes[2]
 	witness.editOwnConfig("[timing]", "role = \"witness\"\n[timing]")
-	witness.editOwnConfig("mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\"", "")
+	witness.editOwnConfig(routedShareKeys, "")
 	l.startEach()
 	d1.await(isHealthy, directorsServe(2, 2))
 	witness.await(isHealthy, directorsServe(2, 2))

@@ -33,19 +33,6 @@ exec nsenter --net="$root/net" unshare --mount sh -ec '
 	PATH=/usr/local/bin:/usr/bin:/bin exec sh -c "$1"' "$root" "$2"
 `
 
-const pushedConfig = `[cluster]
-bind = "auto"
-join = ["10.9.0.2", "10.9.0.3"]
-key_file = "/etc/saru/cluster.key"
-[share]
-addresses = ["10.9.0.100"]
-interface = "eth0"
-target = "local"
-[timing]
-lease = "1s"
-delay = "0s"
-`
-
 // newPushLab returns three machines. The first two have the files of one cluster.
 func newPushLab(t *testing.T) (_ pushLab, d1, d2, d3 *node) {
 	t.Parallel()
@@ -53,7 +40,7 @@ func newPushLab(t *testing.T) (_ pushLab, d1, d2, d3 *node) {
 	exe, err := os.Executable()
 	l.must(err)
 	l.must(os.WriteFile(l.login(), []byte(loginScript), 0o755))
-	key := seal.NewKey() + "\n"
+	template := l.newTemplate(lanFlags, l.nodes[:2], "/etc/saru/cluster.key")
 	for i, n := range l.nodes {
 		l.write(n, "/etc/motd", "")
 		l.write(n, "/run/saru/.keep", "")
@@ -63,8 +50,8 @@ func newPushLab(t *testing.T) (_ pushLab, d1, d2, d3 *node) {
 		l.must(os.Symlink(l.path(n, "/run/saru/saru.sock"), filepath.Join(l.dir, n.name+".sock")))
 		l.must(os.Symlink(n.addr, filepath.Join(l.dir, n.name)))
 		if i < 2 {
-			l.write(n, "/etc/saru/saru.toml", pushedConfig)
-			l.write(n, "/etc/saru/cluster.key", key)
+			l.write(n, "/etc/saru/saru.toml", template.Text("saru", `timing.lease = "1s"`))
+			l.write(n, "/etc/saru/cluster.key", template.Key)
 		}
 	}
 	return l, l.nodes[0], l.nodes[1], l.nodes[2]
@@ -329,7 +316,8 @@ func TestPushNamesDirectorOfOlderRelease(t *testing.T) {
 func TestPushLeavesWitnessAloneAndExplainsRefusedReload(t *testing.T) {
 	l, d1, d2, w := newPushLab(t)
 	l.write(w, "/etc/saru/cluster.key", l.read(d1, "/etc/saru/cluster.key"))
-	l.write(w, "/etc/saru/saru.toml", pushedConfig[:strings.Index(pushedConfig, "[share]")]+"role = 'witness'\n")
+	clusterSection, _, _ := strings.Cut(l.read(d1, "/etc/saru/saru.toml"), "[share]")
+	l.write(w, "/etc/saru/saru.toml", clusterSection+"role = 'witness'\n")
 	for _, n := range l.nodes {
 		l.edit(n, `"10.9.0.3"]`, fmt.Sprintf("\"10.9.0.3\", \"10.9.0.4\"]\nnode = %q\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']", n.name))
 	}
@@ -356,8 +344,9 @@ func TestDirectorThatCannotStartLeavesTheOthersUnchanged(t *testing.T) {
 	l.awaitHealthy(d1, "2 of 2 directors serve")
 	l.edit(d1, `"10.9.0.3"`, `"10.9.0.3", "10.9.0.4"`)
 	l.run(d3.ns, "ip address add 10.9.0.100/32 dev eth0")
+	before := l.read(d2, "/etc/saru/saru.toml")
 	l.expect(d1, pushLine+" --start", 1, `^10.9.0.3  keeps its old files$`, `^10.9.0.4  FAILED: it cannot start: .*10.9.0.100`, "no daemon was reloaded")
-	if l.read(d2, "/etc/saru/saru.toml") != pushedConfig {
+	if l.read(d2, "/etc/saru/saru.toml") != before {
 		t.Error("d2 has a new file")
 	}
 	l.expect(d1, "saru status", 0, "2 of 2 directors serve")

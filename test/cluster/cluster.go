@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"saru/internal/seal"
 	"saru/test/lab"
 )
 
@@ -38,12 +37,8 @@ func (c Cluster) Of(d *lab.Director) *Director {
 // others. Each director gets its name in the lab as cluster.node.
 func (c Cluster) SetUp(ctx context.Context, flags ...string) error {
 	first := c[0]
-	var all []string
-	for _, d := range c {
-		all = append(all, d.Addr.String())
-	}
 	// No daemon runs yet, and the search for one with another key would take seconds.
-	if _, err := first.Init(ctx, append([]string{"--peers", strings.Join(all, ","), "--ignore", "key"}, flags...)...); err != nil {
+	if _, err := first.Init(ctx, append([]string{"--peers", strings.Join(c.listAddrs(), ","), "--ignore", "key"}, flags...)...); err != nil {
 		return err
 	}
 	files, err := os.ReadDir(first.ConfigDir)
@@ -75,14 +70,14 @@ func (c Cluster) ImportFiles(ctx context.Context) error {
 	return imports.Wait()
 }
 
-// KeyFile returns the path of the first director's key. It makes a key if there is none.
-func (c Cluster) KeyFile() (string, error) {
-	const name = "cluster.key"
-	_, err := os.Stat(c[0].Path(name))
-	if errors.Is(err, os.ErrNotExist) {
-		err = c[0].WriteFile(name, seal.NewKey()+"\n")
+// KeyFile returns the path of the first director's key.
+func (c Cluster) KeyFile() string { return c[0].Path(keyName) }
+
+func (c Cluster) listAddrs() (all []string) {
+	for _, d := range c {
+		all = append(all, d.Addr.String())
 	}
-	return c[0].Path(name), err
+	return all
 }
 
 // Peers returns the addresses of the other directors.

@@ -31,8 +31,9 @@ type Director struct {
 	// MountPoint, if set, is where the test has mounted ConfigDir for the director's programs.
 	MountPoint string
 
-	cluster Cluster
-	mu      sync.Mutex
+	cluster  Cluster
+	template *Template
+	mu       sync.Mutex
 	// running has the processes that should run now, by name.
 	running map[string]*lab.Process
 }

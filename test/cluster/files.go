@@ -3,13 +3,10 @@ package cluster
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"saru/test/lab"
 )
 
 // DefaultsOnLAN is an edit for Set. It removes the keys to which 'saru init' gives another value
@@ -20,20 +17,6 @@ const DefaultsOnLAN = "share.mac =\nshare.backend =\nshare.gather =\ntiming.rese
 // Init runs 'saru init' with these flags, and returns what it printed.
 func (d *Director) Init(ctx context.Context, flags ...string) (string, error) {
 	return d.RunSaru(ctx, append([]string{"init"}, flags...)...)
-}
-
-// WriteMinimal writes the file of saru or of syncd. It says only who the director is and how it
-// reaches the others, and then gets the edits of SetKeys.
-func (d *Director) WriteMinimal(daemon string, edits ...string) error {
-	key, err := d.cluster.KeyFile()
-	if err != nil {
-		return err
-	}
-	text := fmt.Sprintf("[cluster]\nnode = %q\nbind = %q\njoin = %s\nkey_file = %q\n", d.Name, d.Addr, List(d.Peers()), key)
-	if daemon == "syncd" {
-		text = fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\nkey_file = %q\n", d.Name, lab.Interface, key)
-	}
-	return d.WriteFile(daemon+".toml", SetKeys(text, edits...))
 }
 
 // Set applies the edits of SetKeys to a daemon's file.

@@ -34,7 +34,7 @@ servers = "10.9.0.21-22"
 check = "port"
 `
 
-const ipvsShareConfig = "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'"
+const longLease = "timing.lease = '6s'"
 
 var recordFlag = flag.String("record", "", "the `folder` that keeps the daemons' answers")
 
@@ -58,12 +58,12 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	startServer(s.RealServers[0])
 	startServer(s.RealServers[1])
 	for _, d := range s.directors {
-		s.must(errors.Join(d.WriteFile("checkd.toml", checkdServices), d.WriteMinimal("syncd")))
+		s.must(errors.Join(d.WriteFile("checkd.toml", checkdServices), d.Configure("syncd")))
 		s.startDaemon(d, "checkd")
 		s.startDaemon(d, "syncd")
 	}
 	d1, d3 := s.directors[0], s.directors[2]
-	s.startSaru(d1, d1.Name, ipvsShareConfig)
+	s.startSaru(d1, d1.Name, longLease)
 	_, address, token := s.startConsole()
 	shows := func(panel, pattern string) {
 		t.Helper()
@@ -102,8 +102,8 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	}
 
 	startServer(s.RealServers[2])
-	s.startSaru(s.directors[1], "d2", ipvsShareConfig)
-	s.startSaru(d3, "d3", ipvsShareConfig)
+	s.startSaru(s.directors[1], "d2", longLease)
+	s.startSaru(d3, "d3", longLease)
 	s.awaitScreen("status", "3 of 3 directors serve.*syncd +synced.*checkd +running.*servers +3 of 3 up")
 	s.sendRequests(36 * time.Second)
 	if status := s.recordScene(filepath.Join(recording, "healthy"), address, token); !strings.HasPrefix(status, "healthy") {

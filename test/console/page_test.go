@@ -10,9 +10,7 @@ import (
 )
 
 const sharesConfig = `
-[[share]]
-addresses = ["10.9.0.100"]
-interface = "eth0"
+[share]
 target = "local"
 probe_ports = [80]
 [[share]]

@@ -9,9 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
+	"saru/internal/command/setup"
 	"saru/test/cluster"
 	"saru/test/lab"
 	"saru/test/need"
@@ -47,6 +49,7 @@ func newSite(t *testing.T, topology lab.Topology) *site {
 	binDir, err := filepath.Abs("../../bin")
 	s.must(err)
 	s.directors = cluster.New(s.Directors, binDir)
+	s.must(s.directors.Prepare(t.Context(), setup.Request{ClusterName: "shop", VirtualAddrs: []string{"10.9.0.100"}, Target: "ipvs"}))
 	return s
 }
 
@@ -98,7 +101,11 @@ func (s *site) startDaemon(d *cluster.Director, name string) *lab.Process {
 
 // startSaru starts a saru that knows only the first director, so that the cluster can grow.
 func (s *site) startSaru(d *cluster.Director, node, sections string) *lab.Process {
-	s.must(d.WriteMinimal("saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\njoin = ['10.9.0.2']", node), sections))
+	s.must(d.Configure("saru", fmt.Sprintf("[cluster]\nnode = %q\njoin = ['10.9.0.2']", node), sections))
+	if strings.Contains(sections, "[[share]]") {
+		// The share of 'saru init' becomes the first of several.
+		s.must(d.EditFile("saru.toml", strings.NewReplacer("\n[share]\n", "\n[[share]]\n").Replace))
+	}
 	return s.startDaemon(d, "saru")
 }
 

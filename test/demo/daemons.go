@@ -26,7 +26,7 @@ func (r *run) writeFiles(ctx context.Context) error {
 			d.Set("saru", cluster.DefaultsOnLAN, "control.expect =", "[share]\n"+lab.Backend(r.plan.Backend).ConfigLines(),
 				fmt.Sprintf("[timing]\nlease = %q\ndelay = %q", r.plan.Lease, delay)),
 			// syncd uses multicast, as the kernel's threads do.
-			d.WriteMinimal("syncd", fmt.Sprintf("kernel.source = %q", r.plan.Source)))
+			d.Set("syncd", d.SyncByMulticast(), fmt.Sprintf("kernel.source = %q", r.plan.Source)))
 	}
 	return err
 }

@@ -58,9 +58,7 @@ func (f *checkedSite) clusterSection() string {
 	for _, d := range f.lab.Directors {
 		peers = append(peers, d.Addr)
 	}
-	key, err := f.cluster.KeyFile()
-	f.must(err)
-	return fmt.Sprintf("\n[cluster]\npeers = %s\nkey_file = %q\n", cluster.List(peers), key)
+	return fmt.Sprintf("\n[cluster]\npeers = %s\nkey_file = %q\n", cluster.List(peers), f.cluster.KeyFile())
 }
 
 // startChecker runs checkd, ldirectord or keepalived in the foreground. Each node has its

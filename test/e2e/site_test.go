@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/command/setup"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	syncdapi "saru/internal/syncd/api"
@@ -94,6 +94,11 @@ func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 			t.Error(err)
 		}
 	})
+	vips := []string{s.lab.Topology.VIP.String()}
+	if topology.IPv6 {
+		vips = append(vips, lab.VIP6.String())
+	}
+	s.must(s.cluster.Prepare(t.Context(), setup.Request{ClusterName: s.lab.Topology.Name, VirtualAddrs: vips, Interface: lab.Interface, Target: "ipvs"}))
 	for _, d := range s.lab.Directors {
 		if !s.manualStart {
 			s.startDirector(d)
@@ -156,25 +161,20 @@ func (s *site) socketKeys(d *lab.Director, daemon string) string {
 }
 
 // startDaemon writes a daemon's file, and starts the daemon. The lines of extraConfig begin in
-// [control]. The file is minimal, because the releases read it too, and because these tests are
-// about the defaults of the other keys.
+// [control].
 func (s *site) startDaemon(d *lab.Director, daemon, extraConfig string) {
 	s.t.Helper()
 	var keys string
 	if daemon == "syncd" {
 		keys = fmt.Sprintf("kernel.source = %q", s.sourceFor(d))
 	} else {
-		vips := []netip.Addr{s.lab.Topology.VIP}
-		if s.lab.Topology.IPv6 {
-			vips = append(vips, lab.VIP6)
-		}
-		keys = fmt.Sprintf("cluster.name = %q\ntiming.lease = %q\n", s.lab.Topology.Name, cmp.Or(s.ownLease, lease))
+		keys = fmt.Sprintf("timing.lease = %q\n", cmp.Or(s.ownLease, lease))
 		if s.resetDelay != 0 { // The releases do not know the key.
 			keys += fmt.Sprintf("timing.reset_delay = %q\n", s.resetDelay)
 		}
-		keys += fmt.Sprintf("[share]\naddresses = %s\ninterface = 'eth0'\n%s%s", cluster.List(vips), s.backendFor(d).ConfigLines(), s.shareConfig)
+		keys += "[share]\n" + s.backendFor(d).ConfigLines() + s.shareConfig
 	}
-	s.must(s.cluster.Of(d).WriteMinimal(daemon, keys, s.socketKeys(d, daemon)+"metrics = ''\n"+extraConfig))
+	s.must(s.cluster.Of(d).Configure(daemon, keys, s.socketKeys(d, daemon)+"metrics = ''\n"+extraConfig))
 	s.startWithPresentFile(d, daemon)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/internal/command/setup"
 	"saru/internal/saru/settings"
 	syncdapi "saru/internal/syncd/api"
 	"saru/ipvs"
@@ -53,6 +54,15 @@ func (s *site) start(ctx context.Context, o Options) error {
 	}
 }
 
+// initFlags returns the flags of 'saru init' for the site's system.
+func (s *site) initFlags() setup.Request {
+	flags := setup.Request{VirtualAddrs: []string{vip.String()}, Target: "ipvs", IsRouted: s.System == Routed}
+	if !flags.IsRouted {
+		flags.Interface = tapName
+	}
+	return flags
+}
+
 // listPeers returns the other directors' addresses in TOML.
 func (s *site) listPeers(d *director) string {
 	var peers []string
@@ -69,16 +79,15 @@ func (s *site) startSyncd(ctx context.Context, d *director) error {
 	if s.System == Routed {
 		keys += "\nsync.peers = " + s.listPeers(d)
 	}
-	return errors.Join(d.WriteMinimal("syncd", keys), d.StartDaemon(ctx, "syncd"))
+	return errors.Join(d.Configure("syncd", keys), d.StartDaemon(ctx, "syncd"))
 }
 
 func (s *site) startSaru(ctx context.Context, d *director) error {
-	keys := fmt.Sprintf("share.interface = %q\nshare.backend = %q", tapName, s.System)
-	if s.System == Routed {
-		keys = fmt.Sprintf("share.mode = 'routed'\ntiming.lease = %q", settings.AdvisedRoutedLease)
+	keys := fmt.Sprintf("cluster.bind = %q\ncluster.join = %s", d.addr, s.listPeers(d))
+	if s.System != Routed {
+		keys += fmt.Sprintf("\nshare.backend = %q", s.System)
 	}
-	addresses := fmt.Sprintf("cluster.bind = %q\ncluster.join = %s\nshare.addresses = [%q]", d.addr, s.listPeers(d), vip)
-	return errors.Join(d.WriteMinimal("saru", addresses, keys), d.StartDaemon(ctx, "saru"))
+	return errors.Join(d.Configure("saru", keys), d.StartDaemon(ctx, "saru"))
 }
 
 // A state has a director's counters, of which a load compares two readings.

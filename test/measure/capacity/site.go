@@ -72,12 +72,16 @@ func newSite(ctx context.Context, c Cluster, dir string) (_ *site, err error) {
 	if s.lab, err = lab.New(ctx, lab.Topology{Name: "capacity", Directors: c.Directors, RealServers: 1, VIP: vip}, dir); err != nil {
 		return nil, err
 	}
-	for i, node := range cluster.New(s.lab.Directors, "") {
+	members := cluster.New(s.lab.Directors, "")
+	for i, node := range members {
 		d := &director{Director: node, addr: hostAddr(firstDirectorHost + i)}
 		s.directors = append(s.directors, d)
 		if err := errors.Join(s.plugTap(d.Node, firstDirectorHost+i), s.setUpDirector(ctx, d)); err != nil {
 			return nil, fmt.Errorf("%s: %w", d.Name, err)
 		}
+	}
+	if err := members.Prepare(ctx, s.initFlags()); err != nil {
+		return nil, err
 	}
 	if err := s.setUpServer(s.lab.RealServers[0]); err != nil {
 		return nil, err

@@ -52,6 +52,8 @@ func (s workload) formatServers(format string) string {
 
 func (s workload) keyFile() string { return filepath.Join(s.Dir, "key") }
 
+// checkdConfig does not use 'saru init', because the file is the workload: it has the same checks as
+// the files of the other programs, and checkd runs without saru.
 func checkdConfig(s workload) string {
 	text := fmt.Sprintf("[check.c]\n%s = {}\n[[service]]\nlisten = '10.9.0.100:80'\ncheck = 'c'\nservers = [%s]\n",
 		s.byCheckType("connect", "http"), s.formatServers("%q,"))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/command/setup"
 	"saru/ipvs/usersync"
 	"saru/test/cluster"
 	"saru/test/lab"
@@ -165,6 +166,9 @@ func (s *site) startSync(ctx context.Context, syncd string) error {
 		return err
 	}
 	directors := cluster.New(s.lab.Directors, filepath.Dir(syncd))
+	if err := directors.Prepare(ctx, setup.Request{VirtualAddrs: []string{s.lab.Topology.VIP.String()}, Target: "ipvs"}); err != nil {
+		return err
+	}
 	for i, d := range s.lab.Directors {
 		var err error
 		switch s.method {
@@ -204,7 +208,7 @@ func startKernelSync(ctx context.Context, d *lab.Director, tuned bool) error {
 
 func (s *site) startSyncd(ctx context.Context, d *cluster.Director) error {
 	source := map[string]string{Tap: "daemon", Module: "module", BPF: "bpf"}[s.method]
-	if err := d.WriteMinimal("syncd", fmt.Sprintf("kernel.source = %q", source), "control.metrics = ''"); err != nil {
+	if err := d.Configure("syncd", fmt.Sprintf("kernel.source = %q", source), "control.metrics = ''"); err != nil {
 		return err
 	}
 	err := d.StartDaemon(ctx, "syncd")

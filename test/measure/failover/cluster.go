@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/command/setup"
 	labcluster "saru/test/cluster"
 	"saru/test/datagrams"
 	"saru/test/lab"
@@ -58,6 +59,9 @@ func startCluster(ctx context.Context, s System, name, dir string, rate int) (*c
 	}
 	c.members = labcluster.New(c.lab.Directors, s.binDir)
 	ctx, c.stop = context.WithCancel(ctx)
+	if err := c.members.Prepare(ctx, setup.Request{ClusterName: "bench", VirtualAddrs: []string{vip}, Target: "local"}); err != nil {
+		return nil, errors.Join(err, c.close())
+	}
 	for _, d := range c.lab.Directors {
 		if err := c.startDirector(ctx, d); err != nil {
 			return nil, errors.Join(err, c.close())

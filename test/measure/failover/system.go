@@ -70,16 +70,16 @@ type Saru struct {
 func (s Saru) System() System {
 	start := func(ctx context.Context, c *cluster, d *lab.Director) (*lab.Process, error) {
 		edits := []string{
-			"[cluster]\nname = 'bench'\njoin = ['10.9.0.2', '10.9.0.3']",
-			fmt.Sprintf("[share]\naddresses = [%q]\ninterface = 'eth0'\ntarget = 'local'\nbackend = %q\n%s", vip, s.Backend, s.shareConfig),
-			fmt.Sprintf("[timing]\nlease = %q\ndelay = '0s'", s.Lease),
+			"cluster.join = ['10.9.0.2', '10.9.0.3']",
+			fmt.Sprintf("[share]\nbackend = %q\n%s", s.Backend, s.shareConfig),
+			fmt.Sprintf("timing.lease = %q", s.Lease),
 			"control.metrics = ''",
 		}
 		if s.Lease == "auto" && s.Directors == 2 {
 			edits = append(edits, fmt.Sprintf("cluster.ping = [%q]", c.lab.Clients[0].Addr), "timing.trust_ping = true")
 		}
 		own := c.members.Of(d)
-		if err := own.WriteMinimal("saru", edits...); err != nil {
+		if err := own.Configure("saru", edits...); err != nil {
 			return nil, err
 		}
 		err := own.StartDaemon(ctx, "saru")
