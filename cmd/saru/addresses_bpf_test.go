@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -13,22 +15,31 @@ import (
 // Each change of the addresses loads a new BPF program, which keeps the kernel's verifier busy for
 // about a lease. The guest's only processor must send the heartbeats meanwhile. The test needs the
 // counted clock, because only there the default lease lapses for no other reason.
+//
+// Only one director of a pair loads programs. The verifier cannot be preempted for 50 ms, and as much
+// real-time work follows it. Several directors on the one processor would add these up to a lease,
+// which directors on their own machines cannot.
 func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
-	l := &addressLab{newModeLab(t, 3, "mode = 'auto'\nbackend = 'auto'"), map[*node]string{}}
+	l := &addressLab{newModeLab(t, 2, "mode = 'auto'\nbackend = 'auto'"), map[*node]string{}}
 	l.editConfig(fmt.Sprintf("[%q, %q]", vip4, vip6), addressesThatStay)
 	l.editConfig(fmt.Sprintf("lease = %q", pace.lease), `lease = "300ms"`)
 	l.setFlooding("on", l.nodes...)
 	began := time.Now()
 	l.must(bpf.Probe(bpf.Options{WithoutPerfmon: true}))
 	t.Logf("loading the program takes %v", time.Since(began))
+	loader, partner := l.nodes[0], l.nodes[1]
+	conf, err := os.ReadFile(partner.conf)
+	l.must(err)
+	l.must(os.WriteFile(partner.conf, bytes.Replace(conf, []byte("backend = 'auto'"), []byte("backend = 'nftables'"), 1), 0o600))
 	for _, n := range l.nodes {
 		l.listByNode[n] = addressesThatStay
 		n.start()
-		n.awaitBackend("bpf", "")
 	}
-	l.awaitBuckets("all share", l.sharedBy(3))
+	loader.awaitBackend("bpf", "")
+	partner.awaitBackend("nftables", "")
+	l.awaitBuckets("all share", l.sharedBy(2))
 	for _, n := range l.nodes {
 		n.await(usesMode("flood"))
 	}
@@ -52,12 +63,12 @@ func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 		// Queries would compete with the loads, so they wait.
 		time.Sleep(3 * time.Second)
 		if list != addressesThatStay {
-			l.awaitAnswers(3, "10.9.0.101")
+			l.awaitAnswers(2, "10.9.0.101")
 		}
 	}
+	loader.awaitBackend("bpf", "")
 	for _, n := range l.nodes {
 		n.awaitNoTrace("10.9.0.101")
-		n.awaitBackend("bpf", "")
 		if events := readEvents(n); strings.Count(events, "cannot serve") > strings.Count(eventsBefore[n], "cannot serve") {
 			t.Errorf("%s saw a director drop out:\n%s", n.name, events)
 		}
@@ -65,7 +76,7 @@ func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 		l.must(err)
 		t.Logf("%s: ticks were late by up to %.0f ms", n.name, st.Engine.MaxTickDelayMS)
 	}
-	if s := l.logTraffic("six reloads", since); s.Lost > 0 || s.Sent == 0 {
+	if s := l.logTraffic("four reloads", since); s.Lost > 0 || s.Sent == 0 {
 		t.Errorf("the address that stays has lost %d of %d datagrams", s.Lost, s.Sent)
 	}
 	l.checkNoDuplicates()
