@@ -43,7 +43,7 @@ func TestInitBesideARunningDirectorSucceedsBeforeTheKeyIsCopied(t *testing.T) {
 			l.write(d2, "/etc/saru/cluster.key", l.read(d1, "/etc/saru/cluster.key"))
 			l.startAfterInit(d2, "saru")
 			l.awaitBuckets("both serve", l.sharedBy(2))
-			l.awaitHealthy(d2, "2 of 2 directors serve")
+			l.awaitHealthy(d2, 2)
 		})
 		t.Run("the task is done", func(t *testing.T) {
 			released.LongUnlessNewest(t, r)

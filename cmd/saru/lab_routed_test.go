@@ -111,7 +111,7 @@ func (n *node) awaitRouted(what string, ok func(*api.Status) bool) *api.Status {
 	}
 }
 
-// awaitRouteState waits for a state whose reason contains a text.
+// awaitRouteState waits for a state whose reason contains a text. The text tests the wording.
 func (n *node) awaitRouteState(state, reason string) {
 	n.Helper()
 	n.awaitRouted(state+" "+reason, func(st *api.Status) bool {
@@ -119,7 +119,7 @@ func (n *node) awaitRouteState(state, reason string) {
 	})
 }
 
-// awaitRoutedProblem waits for a problem that contains text.
+// awaitRoutedProblem waits for a problem that contains text. It is for tests of wording.
 func (n *node) awaitRoutedProblem(text string) {
 	n.Helper()
 	n.awaitRouted(text, func(st *api.Status) bool {

@@ -74,7 +74,7 @@ func TestSilentPingNodeOnlyWarnsInModeRouted(t *testing.T) {
 	d1 := l.nodes[0]
 	l.startReady()
 	l.script(l.client, "sysctl -qw net.ipv4.icmp_echo_ignore_all=1")
-	d1.awaitRoutedProblem("ping nodes do not reply")
+	d1.await(hasProblem("ping", "d1"))
 	d1.awaitRoutes(routedVIP, routedVIP)
 	l.script(l.client, "sysctl -qw net.ipv4.icmp_echo_ignore_all=0")
 	d1.await(isHealthy)
@@ -130,7 +130,7 @@ func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
 		d2.awaitRouted("serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 })
 		d1.start()
 		d1.awaitRoutes(routedVIP, routedVIP)
-		d1.awaitRoutedProblem("d2 is foreign")
+		d1.await(hasProblem("director_not_ready", "d2"), hasMember(1, "d2", func(m api.MemberStatus) bool { return m.State == "foreign" }))
 		d2.awaitRouted("still serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 && len(st.Members) == 2 })
 	})
 }

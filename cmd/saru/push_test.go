@@ -144,7 +144,7 @@ func TestPushReloadsAllDirectorsAndAddsOne(t *testing.T) {
 	}
 	l.startNameServers("tcp", ":80")
 	l.startDaemons(d1, d2)
-	l.awaitHealthy(d1, "2 of 2 directors serve")
+	l.awaitHealthy(d1, 2)
 	l.write(d2, "/etc/motd", "Welcome {\n")
 
 	l.edit(d1, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
@@ -170,20 +170,21 @@ func TestPushReloadsAllDirectorsAndAddsOne(t *testing.T) {
 	if got := l.read(d3, "/run/started"); !strings.HasPrefix(got, "enable --now saru.target\n") || strings.Count(got, "cluster.join is") != 2 {
 		t.Errorf("the start of d3:\n%s", got)
 	}
-	l.awaitHealthy(d1, "3 of 3 directors serve")
+	l.awaitHealthy(d1, 3)
 
 	l.stopCleanly(d2)
 	l.edit(d3, `"10.9.0.3", `, "")
 	l.expect(d3, pushLine, 0, `\A10.9.0.4 .*\n10.9.0.2 .*\n\z`)
-	l.awaitHealthy(d1, "2 of 2 directors serve")
+	l.awaitHealthy(d1, 2)
 }
 
-// awaitHealthy waits until 'saru health' finds nothing wrong, and says the text.
-func (l pushLab) awaitHealthy(n *node, text string) {
+// awaitHealthy waits until so many directors serve, and 'saru health' finds nothing wrong.
+func (l pushLab) awaitHealthy(n *node, directors int) {
 	n.Helper()
-	l.eventually(text, func() string {
+	n.await(isHealthy, directorsServe(directors, directors))
+	l.eventually("saru health", func() string {
 		out, err := exec.Command(l.login(), n.addr, rootPath+"saru health").CombinedOutput()
-		if err != nil || !strings.Contains(string(out), text) {
+		if err != nil {
 			return fmt.Sprintf("%v: %s", err, out)
 		}
 		return ""
@@ -307,7 +308,7 @@ func TestPushNamesDirectorOfOlderRelease(t *testing.T) {
 	l.expectNoChange(d1, pushLine+" 10.9.0.2", 0, `^left out: 10.9.0.3`)
 
 	l.startDaemons(d2)
-	d2.awaitLogText("ready")
+	d2.await(hasState("ready"))
 	l.install(d2, "saru.new", strings.TrimPrefix(l.read(d1, "/usr/local/sbin/saru"), "#!/bin/sh\n"))
 	l.must(os.Rename(l.path(d2, "/usr/local/sbin/saru.new"), l.path(d2, "/usr/local/sbin/saru")))
 	l.expectNoChange(d1, pushLine, 1, `^10.9.0.3  FAILED: its running saru is 0.2.0 or older`)
@@ -341,7 +342,7 @@ func TestPushLeavesWitnessAloneAndExplainsRefusedReload(t *testing.T) {
 func TestDirectorThatCannotStartLeavesTheOthersUnchanged(t *testing.T) {
 	l, d1, d2, d3 := newPushLab(t)
 	l.startDaemons(d1, d2)
-	l.awaitHealthy(d1, "2 of 2 directors serve")
+	l.awaitHealthy(d1, 2)
 	l.edit(d1, `"10.9.0.3"`, `"10.9.0.3", "10.9.0.4"`)
 	l.run(d3.ns, "ip address add 10.9.0.100/32 dev eth0")
 	before := l.read(d2, "/etc/saru/saru.toml")
