@@ -36,9 +36,9 @@ func (c *Core) recentLosses() int {
 }
 
 // hasSkippedAck reports whether a recent heartbeat lacks the ack of p, although a later one has it, and
-// p does not blame its own link.
+// p does not blame its own link. Versions up to 0.3.0 never do, and would not hand the lead back.
 func (c *Core) hasSkippedAck(p *peer) bool {
-	if !p.isHeardDirector() || p.hasPoorLink() {
+	if !p.isHeardDirector() || !p.checksLink() || p.hasPoorLink() {
 		return false
 	}
 	for i := range c.lease.sentHeartbeats {

@@ -56,6 +56,17 @@ func TestLossyStandbyHandsTheLeadBackBesideUnreliableRouter(t *testing.T) {
 	}
 }
 
+func TestLossyStandbyOfOlderReleaseGetsNoLead(t *testing.T) {
+	w := newWorld(1, 2, faults{router: true}, 0)
+	w.settle(t, 5*time.Second)
+	sick := w.nodes[1-w.findMaster().index]
+	sick.core.cfg.ChecksLink = false
+	sick.inbound.loss, sick.outbound.loss = 0.1, 0.1
+	if led := w.measureLead(sick, time.Minute, 0.1); led > 0 {
+		t.Errorf("the standby leads for %v", led)
+	}
+}
+
 func TestUnreliableRouterDoesNotMoveTheLead(t *testing.T) {
 	for directors := 2; directors <= 3; directors++ {
 		w := newWorld(1, directors, faults{router: true}, 0)
