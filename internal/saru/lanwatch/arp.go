@@ -77,6 +77,8 @@ func (c *arpCheck) findFault(responder string, losesOwnPackets bool) fault.Fault
 	if i < 0 {
 		return f
 	}
+	// A later loss of this director's own must not end the fault.
+	c.missedRepliesByAddr[c.vips[i]] = missedARPRepliesOnLossyLink
 	f.Impact = "clients and routers may not find the virtual address"
 	if c.vips[i].Is6() {
 		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s", c.vips[i], responder)

@@ -96,6 +96,8 @@ func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault 
 		needed = lostForwardingProbesOnLossyLink
 	}
 	if c.lostProbes >= needed {
+		// A later loss of this director's own must not end the fault.
+		c.lostProbes = lostForwardingProbesOnLossyLink
 		f.Impact, f.FailsClients = "this director's clients get nothing", true
 		f.Message = fmt.Sprintf("the master %s does not pass their packets on", master)
 		f.Remedy = fmt.Sprintf("check the log of %s and the switch's filters on its port, or drain %[1]s", master)

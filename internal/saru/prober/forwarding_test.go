@@ -18,6 +18,10 @@ func TestForwardingIsFaultAfterLossesInRowAtOneMaster(t *testing.T) {
 	if f := c.recordOutcome("d3", true); !f.IsActive() || !f.FailsClients {
 		t.Errorf("no fault: %+v", f)
 	}
+	c.LosesOwnPackets = func() bool { return true }
+	if f := c.recordOutcome("d3", true); !f.IsActive() {
+		t.Error("a lost request to the router has ended the fault")
+	}
 	if f := c.recordOutcome("d3", false); f.IsActive() {
 		t.Errorf("after the repair: %s", f.Text())
 	}
