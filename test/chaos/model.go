@@ -297,7 +297,8 @@ func (ep *episode) allowLocalLosses(s Step) {
 		ep.mayLose.all = true
 	}
 	// Both halves of a split LAN accept for a moment when they meet, and reset what they do not know.
-	if s.Kind == deadUplink && s.IsRepair && !ep.config.HasOwnNetwork && ep.config.Mode == "flood" {
+	// A director that hears only one of the other half at first must even close the third one's buckets.
+	if s.Kind == deadUplink && s.IsRepair && !ep.config.HasOwnNetwork {
 		ep.mayLose.all = true
 	}
 }
