@@ -216,7 +216,10 @@ func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 		v.differsSince = now
 	case v.list.digest == v.digest:
 		if of := [2]uint64{s.ownServices.digest, v.digest}; v.comparedDigests != of {
-			v.differences, v.onlyThere = describeDifferences(s.ownServices.items, v.list.items, p.name)
+			ours, theirs := omitNodePorts(s.ownServices.items, v.list.items, p.addr.Addr())
+			v.differences, _ = describeDifferences(ours, theirs, p.name)
+			// saru moves clients for a lacking service, and only saru knows the virtual addresses.
+			_, v.onlyThere = describeDifferences(s.ownServices.items, v.list.items, p.name)
 			v.comparedDigests = of
 		}
 	}
