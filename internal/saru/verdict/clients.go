@@ -47,7 +47,7 @@ func (s *Share) findClientProblems() (all []Problem) {
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
 	case open < total:
 		all = append(all, Problem{
-			Kind: KindClientsUnassigned, Level: NotServed, Effect: formatClientsPart(total-open, total) + " get nothing", Cause: "no director has taken them over",
+			Kind: KindClientsUnassigned, Level: NotServed, Effect: describeUnassignedLoss(s.listServingMembers(), total-open, total), Cause: "no director has taken them over",
 		})
 	}
 	if s.LacksElectedDirector {
@@ -68,6 +68,10 @@ func (s *Share) findClientProblems() (all []Problem) {
 			Kind: KindFrozen, Level: Degraded, Effect: "only failures move clients", Cause: "planned moves are stopped", Remedy: "run 'saru unfreeze' when the work is done",
 		})
 	}
+	if failsThroughAll(s.listServingMembers()) {
+		// That concerns all clients, so the summary begins with it.
+		return append(s.findProbeProblems(), all...)
+	}
 	return append(all, s.findProbeProblems()...)
 }
 
@@ -84,10 +88,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	}
 	serving := s.listServingMembers()
 	_, total := s.countBuckets()
-	failsThroughAll := len(serving) > 0 && !slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered || m.Probes.IsAtFault })
-	if failsThroughAll {
-		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: serving[0].Probes.Failure, Remedy: remedyForAll, Since: serving[0].Probes.Since}
-		if probes := serving[0].Probes; probes.LikelyCause != "" {
+	doAllFail := failsThroughAll(serving)
+	if doAllFail {
+		probes := serving[slices.IndexFunc(serving, isUnblamed)].Probes
+		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: probes.Failure, Remedy: remedyForAll, Since: probes.Since}
+		if probes.LikelyCause != "" {
 			p.Cause, p.Remedy = "probably "+probes.LikelyCause, probes.Remedy
 		} else if probes.Remedy != "" {
 			p.Remedy = probes.Remedy
@@ -100,11 +105,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	for _, m := range s.sortMembersByName() {
 		p := Problem{Kind: KindClientsUnanswered, Level: Degraded, Directors: []string{m.Name}, Cause: m.Probes.Failure, Since: m.Probes.Since}
 		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
-		case m.isMissing() || failsThroughAll && m.hasClients():
+		case m.isMissing() || doAllFail && m.hasClients():
 			continue
 		case m.Probes.IsAtFault && m.hasClients():
 			p.Level = NotServed
-			p.Effect = formatClientsPart(m.OpenBuckets, total) + " get nothing through " + m.Name
+			p.Effect = describeLossThroughBlamed(serving, total)
 			p.Remedy = remedyForOne
 		case fails && m.hasClients():
 			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, remedyIfUnclear
