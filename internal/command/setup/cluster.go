@@ -89,13 +89,13 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
 	p.noteServersOffLAN()
-	p.noteStandbyAsRealServer()
 	p.remarkOnResources()
 	p.remarkOnUnusedLinks()
 	if err := p.choosePreferredDirectors(); err != nil {
 		return nil, err
 	}
 	p.chooseLANMode(m, dir)
+	p.noteDirectorsAsRealServers()
 	p.chooseLease()
 	return p, nil
 }

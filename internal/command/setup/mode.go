@@ -162,27 +162,6 @@ func (cs *clusterSpec) findNeedsOfServices(gateway string) {
 	}
 }
 
-// noteStandbyAsRealServer adds a task if the owner would route clients directly to another
-// director. A standby has no lease, and drops their packets.
-func (cs *clusterSpec) noteStandbyAsRealServer() {
-	if !cs.isSingle() || cs.Target == targetLocal {
-		return
-	}
-	for _, service := range cs.services {
-		servers := slices.Clone(service.Servers)
-		if service.Fallback != nil {
-			servers = append(servers, health.Server{Real: *service.Fallback})
-		}
-		for _, server := range servers {
-			if a := server.Addr.Addr(); server.Forward == health.DirectRouting && cs.isDirector(a) && !cs.isOwnAddr(a) {
-				cs.addRemarkf(checkdFileName, taskPrefix+"%v is a director and a real server of %s, but in mode single a standby drops the clients that direct routing sends to it; "+
-					"let each director answer its own clients with --mode flood --target local, or use other real servers", a, service.ID.Label())
-				return
-			}
-		}
-	}
-}
-
 // spansInterfaces reports whether a group has addresses on several interfaces. The real servers'
 // gateway does not count, because [share.inside] moves it with its share in any mode.
 func (cs *clusterSpec) spansInterfaces(g *failoverGroup, gateway string) bool {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/netip"
@@ -9,6 +10,8 @@ import (
 	"saru/health"
 	"saru/internal/base/printable"
 	"saru/internal/check/clientpath"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
 )
 
 // A serverSetup has the shell commands that some real servers need.
@@ -75,6 +78,25 @@ func (cs *clusterSpec) listServerCommands(id health.ServiceID, server health.Rea
 		}
 	}
 	return []string{fmt.Sprintf("ip route replace default via %v", gateway)}
+}
+
+// noteDirectorsAsRealServers adds a task if IPVS would send clients from one director to another.
+func (cs *clusterSpec) noteDirectorsAsRealServers() {
+	if cs.Target == targetLocal {
+		return
+	}
+	directors := preflight.Directors{
+		Mode:   cmp.Or(cs.Mode, settings.ModeFlood.String()),
+		Others: slices.DeleteFunc(slices.Clone(cs.directors), cs.isOwnAddr),
+	}
+	for _, a := range cs.ownAddrs {
+		if !a.Addr().IsLoopback() {
+			directors.Own = append(directors.Own, a.Addr())
+		}
+	}
+	if text, _ := directors.DescribeUseAsRealServers(cs.services); text != "" {
+		cs.addRemarkf(checkdFileName, taskPrefix+"%s", text)
+	}
 }
 
 func printServerSetups(w io.Writer, all []serverSetup) {

@@ -149,7 +149,7 @@ func (d *daemonSet) check(l *checklist.List, hasSaruFailed, isVerbose bool) (all
 		}
 		l.Include(daemon, &own)
 	}
-	return all
+	return errors.Join(all, d.checkDirectorsAsRealServers(l))
 }
 
 func (d *daemonSet) checkCheckd(l *checklist.List, isVerbose bool) error {
