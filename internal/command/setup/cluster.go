@@ -2,8 +2,11 @@ package setup
 
 import (
 	"context"
+	"math"
+	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,6 +30,8 @@ type clusterSpec struct {
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
+	// port is the directors' port if --peers names one, or 0.
+	port uint16
 	// lease is the tolerance that a conversion keeps, or 0.
 	lease time.Duration
 }
@@ -86,6 +91,10 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		return nil, config.Invalidf("ping node: %w", err)
 	}
 	p.chooseLocalOrIPVSTarget()
+	if err := p.proposeModeSingle(m, d, dir); err != nil {
+		return nil, err
+	}
+	p.noteCallsFromVirtualAddrs()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
 	p.noteServersOffLAN()
@@ -108,7 +117,11 @@ func (cs *clusterSpec) hasService(a netip.Addr) bool {
 
 // findDirectors resolves the peers, and adds this director unless it is among them.
 func (cs *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error) {
-	if cs.directors, err = resolveHosts(ctx, m, cs.Peers); err != nil {
+	hosts, err := cs.takePortFromPeers()
+	if err != nil {
+		return blame(err, askPeers)
+	}
+	if cs.directors, err = resolveHosts(ctx, m, hosts); err != nil {
 		return blame(config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err), askPeers)
 	}
 	if i := slices.IndexFunc(cs.directors, cs.isVirtualAddr); i >= 0 {
@@ -129,6 +142,39 @@ func (cs *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error
 	}
 	slices.SortFunc(cs.directors, netip.Addr.Compare)
 	return nil
+}
+
+// takePortFromPeers sets the port, and returns the peers without it.
+func (cs *clusterSpec) takePortFromPeers() (hosts []string, _ error) {
+	for _, peer := range cs.Peers {
+		host, text, err := net.SplitHostPort(peer)
+		if err != nil {
+			hosts = append(hosts, peer)
+			continue
+		}
+		port, err := strconv.ParseUint(text, 10, 16)
+		if err != nil || port == 0 || port == math.MaxUint16 {
+			return nil, config.Invalidf("--peers %q: use a port from 1 to 65534", peer)
+		}
+		if cs.port != 0 && cs.port != uint16(port) {
+			return nil, config.Invalidf("--peers names the ports %d and %d; use one port for all directors", cs.port, port)
+		}
+		cs.port = uint16(port)
+		hosts = append(hosts, host)
+	}
+	return hosts, nil
+}
+
+// listJoinEntries returns cluster.join.
+func (cs *clusterSpec) listJoinEntries() (all []string) {
+	for _, a := range cs.directors {
+		if cs.port == 0 {
+			all = append(all, a.String())
+		} else {
+			all = append(all, netip.AddrPortFrom(a, cs.port).String())
+		}
+	}
+	return all
 }
 
 // chooseOwnAddress returns the address at which the peers reach this director. It prefers the

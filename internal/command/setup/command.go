@@ -16,6 +16,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 )
 
@@ -150,6 +151,9 @@ func (c *Command) configure(ctx context.Context) error {
 		}
 	}
 	if c.DryRun {
+		if text := preflight.DescribeTakenPort(cfg.Shares...); text != "" {
+			c.printLabelled("WARNING", text)
+		}
 		printServerSetups(c.Out, c.serverSetups)
 		return nil
 	}

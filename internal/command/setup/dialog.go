@@ -20,6 +20,7 @@ const (
 	askServers   question = "servers"
 	askPeers     question = "peers"
 	askGateway   question = "gateway"
+	askMode      question = "mode"
 	askInterface question = "interface"
 )
 
@@ -43,6 +44,15 @@ type Dialog struct {
 }
 
 func (d *Dialog) cannotAsk() bool { return d == nil || d.inputEnded }
+
+// hasAsked reports whether the operator has answered a question.
+func (d *Dialog) hasAsked(q question) bool {
+	if d == nil {
+		return false
+	}
+	_, has := d.answers[q]
+	return has
+}
 
 // ask returns a line of input, or the suggestion for an empty line.
 func (d *Dialog) ask(q question, text, suggestion string) string {

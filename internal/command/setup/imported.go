@@ -104,7 +104,8 @@ func (c conversionResult) prefersAnother(s settings.ShareSection) bool {
 		return false
 	}
 	// The list of a standby has all other directors, in no order.
-	return slices.Contains(c.peers, other.PreferredOwners[0]) && !slices.ContainsFunc(s.PreferredOwners, func(a string) bool { return slices.Contains(other.PreferredOwners, a) })
+	isAddress := slices.ContainsFunc(c.peers, func(peer string) bool { return strings.HasPrefix(peer+":", other.PreferredOwners[0]+":") })
+	return isAddress && !slices.ContainsFunc(s.PreferredOwners, func(a string) bool { return slices.Contains(other.PreferredOwners, a) })
 }
 
 // combinedPriorityPattern matches the priority that combineScripts gives to a script.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"saru/health"
 	"saru/internal/config"
@@ -31,6 +32,39 @@ func (cs *clusterSpec) chooseMode() {
 	for _, need := range cs.singleOwnerNeeds {
 		cs.Remarkf(need.at, "in mode %s %s; to keep that as it was, use --mode single", cs.Mode, need.loss)
 	}
+}
+
+// proposeModeSingle asks an operator who has answered that there are no real servers. A line of
+// flags is never asked, and neither is a director whose file has another mode.
+func (cs *clusterSpec) proposeModeSingle(m *Machine, d *Dialog, dir string) error {
+	single := settings.ModeSingle.String()
+	if cs.Mode != "" || cs.Target != targetLocal || !d.hasAsked(askServers) {
+		return nil
+	}
+	if present, isPresent := readPresentMode(m, dir); isPresent && present != single {
+		return nil
+	}
+	switch answer := d.ask(askMode, `Who serves: a "single" director at a time, as with keepalived, or "all"`, single); strings.ToLower(answer) {
+	case single:
+		cs.Mode = single
+	case "all", "":
+	default:
+		return blame(config.Invalidf(`%q: answer "single" or "all"`, answer), askMode)
+	}
+	return nil
+}
+
+// noteCallsFromVirtualAddrs names a limit of the modes in which all directors serve. An answer is
+// divided like a client's packet, so it need not reach the director that has called.
+func (cs *clusterSpec) noteCallsFromVirtualAddrs() {
+	if cs.Target != targetLocal || cs.electsOwner() {
+		return
+	}
+	remedy := "use --mode single"
+	if cs.isRouted() {
+		remedy = "let it use the director's own address"
+	}
+	cs.addRemarkf(saruFileName, "outgoing connections from a virtual address can fail, because their answers may reach another director; if a program binds them to it, as a mail server may, %s", remedy)
 }
 
 // chooseLANMode chooses the mode in which all directors serve, unless --mode or the old

@@ -40,7 +40,7 @@ func (cs *clusterSpec) renderSaruTOML(key string) []byte {
 	t.writeSectionHeader("[cluster]")
 	t.writeKey("name", cs.ClusterName)
 	t.writeKey("bind", settings.BindAuto)
-	t.writeKey("join", printable.Strings(cs.directors))
+	t.writeKey("join", cs.listJoinEntries())
 	t.writeKey("key_file", key)
 	t.writeKey("ping", printable.Strings(cs.pingNodes))
 	for i, s := range cs.shares {

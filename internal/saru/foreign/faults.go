@@ -18,6 +18,15 @@ func Describe(all []Director) string {
 	return fmt.Sprintf("%s and %s run with %v", strings.Join(addrs[:last], ", "), addrs[last], all[0].Difference)
 }
 
+// DescribeDoubt names the other cause that looks the same, with its remedy, or returns "". A director
+// with another cluster.name closes the connection without an answer, as any program may.
+func (d Director) DescribeDoubt() string {
+	if d.Difference != OtherClusterName {
+		return ""
+	}
+	return fmt.Sprintf("if instead another program has port %d there, write a free port behind each address of cluster.join, or of init's --peers", d.Addr.Port())
+}
+
 // listAddrs returns the addresses of the directors that have the first one's difference.
 func listAddrs(all []Director) (addrs []string) {
 	for _, d := range all {
@@ -47,6 +56,9 @@ func startFault(d decision, all []Director, keyFile string) fault.Fault {
 		Impact:  "redundancy is reduced",
 		Message: "stays out: " + Describe(all) + ", and that cluster serves the virtual addresses",
 		Remedy:  remedy(all[0].Difference, keyFile, all[0].Addr.Addr().String(), "this director"),
+	}
+	if doubt := all[0].DescribeDoubt(); doubt != "" {
+		f.Remedy += "; " + doubt
 	}
 	if d != staysOut {
 		// The engine enforces the turns. A join rule would take effect too late for them.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/control"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/api"
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/ifcheck"
@@ -71,6 +72,17 @@ func describeDirectorsBehindRouter(ctx context.Context, s *settings.Share) strin
 		behind, behind.choose("is", "are"), s.Interface, s.Mode, settings.AdviceForSeveralSubnets)
 }
 
+// describePathMTURisk returns the cause and the remedy if ICMP errors about the director's own
+// connections can reach another director, and otherwise "". With IPVS every director knows the
+// connection, and a floating address leads to one director only.
+func describePathMTURisk(s *settings.Share) string {
+	if !s.Mode.IsRouted() || !s.HasAddresses() || s.UsesIPVS || s.ElectsOwner() || sysctl.Value("net/ipv4/tcp_mtu_probing") != "0" {
+		return ""
+	}
+	return "large answers can hang on a path with a smaller MTU, because the routers may send its ICMP errors to another director; " +
+		"run 'sysctl net.ipv4.tcp_mtu_probing=1', which covers IPv6 too, and keep it in /etc/sysctl.d; a server's container needs it as well"
+}
+
 // foreignFrameWait is how long SurveyKeys listens for heartbeats. Several arrive in that time,
 // unless the lease is many seconds long.
 const foreignFrameWait = 600 * time.Millisecond
@@ -94,12 +106,19 @@ type KeySurvey struct {
 // SurveyKeys asks the other directors of the share. If none fits, it also asks this director's saru.
 func SurveyKeys(ctx context.Context, s *settings.Share) KeySurvey {
 	found, hasOwnPeer := foreign.FindDirectors(ctx, s, s.JoinAddrs, nil, nil)
+	if len(found) > 0 && DescribeTakenPort(s) != "" {
+		// The program that has the port here is likely to be the one that has answered there.
+		found = slices.DeleteFunc(found, func(d foreign.Director) bool { return d.Difference == foreign.OtherClusterName })
+	}
 	k := KeySurvey{HasOwnPeer: hasOwnPeer, ownAddr: s.BindAddr.Addr()}
 	switch {
 	case hasOwnPeer:
 		return k
 	case len(found) > 0:
 		k.WrongKeyCause = foreign.Describe(found[:1])
+		if doubt := found[0].DescribeDoubt(); doubt != "" {
+			k.WrongKeyCause += " (" + doubt + ")"
+		}
 	case hearsOnlyForeignFrames(s):
 		k.WrongKeyCause = fmt.Sprintf("a director with another key sends heartbeats to the shared MAC %v", s.SharedMAC)
 	default:

@@ -38,6 +38,7 @@ func Inspect(ctx context.Context, cfg *settings.Config, isVerbose bool) (*Report
 		}
 	}
 	saruErr := checkSaru(ctx, &r.list, cfg, d.configuredServices(), isVerbose)
+	d.warnOfTakenPorts(&r.list)
 	r.Err = errors.Join(saruErr, d.check(&r.list, saruErr != nil, isVerbose))
 	if d.loadError() == nil {
 		r.plan = d.planFirewall()
