@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/base/task"
+	"saru/internal/check/shortage"
 	"saru/internal/saru/api"
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/prober"
@@ -227,6 +228,7 @@ func (ls *lanShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
 	bpfFilter := bpfFilterOf(ls.filter)
 	faults, _ := ls.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{
+		IsConntrackFull:         shortage.ConntrackIsFull(),
 		FirewallDropsByDefault:  err == nil && len(drops) > 0,
 		Faults:                  faults,
 		HasStaleVIP:             len(own) > 0 || slices.ContainsFunc(claims, func(c api.AddressConflict) bool { return !c.HasEnded }),

@@ -3,6 +3,7 @@ package engine
 import (
 	"maps"
 	"net/netip"
+	"slices"
 
 	"saru/membership"
 )
@@ -19,6 +20,17 @@ func (e *Engine) recordPeerAddr(id membership.NodeID, at netip.AddrPort) {
 		peer.udpAddr = at
 		e.addrsByPeer[id] = peer
 	}
+}
+
+// identifyingAddr returns the address by which the operator knows a node. NAT may have changed the
+// source of its datagrams, so the address from gossip counts unless cluster.join lists that source.
+func (e *Engine) identifyingAddr(peer peerAddresses) netip.Addr {
+	source := peer.udpAddr.Addr()
+	isListed := slices.ContainsFunc(e.seedAddrs, func(seed netip.AddrPort) bool { return seed.Addr() == source })
+	if own, err := netip.ParseAddr(peer.addrText); err == nil && !isListed {
+		return own
+	}
+	return source
 }
 
 // recordPeerMAC records a node's MAC.

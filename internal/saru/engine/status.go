@@ -25,7 +25,7 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*StateReport, erro
 		snap, addrs := e.core.Snapshot(now), map[membership.NodeID]string{}
 		for id, peer := range e.addrsByPeer {
 			if peer.udpAddr.IsValid() {
-				addrs[id] = peer.udpAddr.Addr().String()
+				addrs[id] = e.identifyingAddr(peer).String()
 			}
 		}
 		e.fillCounters(st, &snap)

@@ -16,6 +16,8 @@ type Diagnosis struct {
 	FirewallDropsByDefault, HasStaleVIP, OtherTCProgramRunsFirst bool
 	// Faults holds the director's active faults. Those of the LAN are known causes.
 	Faults []fault.Fault
+	// IsConntrackFull means that the table of connection tracking is at its limit.
+	IsConntrackFull bool
 }
 
 func (d Diagnosis) hasFault(source fault.Source) bool {
@@ -36,6 +38,7 @@ type knownFailureCause struct {
 const causeNoFlooding = "u"
 
 var knownFailureCauses = []knownFailureCause{
+	{"c", false, "its conntrack table is full (net.netfilter.nf_conntrack_max)", "raise that sysctl", func(d Diagnosis) bool { return d.IsConntrackFull }},
 	{"f", false, "its firewall drops packets by default ('saru check' there names the chain)", "let it accept packets to the virtual addresses", func(d Diagnosis) bool { return d.FirewallDropsByDefault }},
 	{causeNoFlooding, false, "the switch does not flood frames for the shared MAC to it", "enable unknown unicast flooding there, or use share.mode = \"forward\"", func(d Diagnosis) bool { return d.hasFault(fault.SourceFlooding) }},
 	{"s", false, "it gets less of the flooded traffic than others (storm control)", "raise the switch's limit, or use share.mode = \"forward\"", func(d Diagnosis) bool { return d.hasFault(fault.SourceStormControl) }},
