@@ -45,6 +45,7 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		}
 	}
 	listKeyLifetime(l, cfg)
+	adviseNonlocalBind(l, cfg.Shares)
 	// checkMachine tries again what the shares cannot do without.
 	if isVerbose {
 		l.Detailf("nftables", "%s", yesOrNo("yes", nft.Probe()))
