@@ -90,6 +90,7 @@ const (
 	SourceARP                                  // Requests for a virtual address get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
+	SourceDuplicates                           // Flooded frames arrive twice.
 	SourceLANSplit                             // The clients' LAN is split between the directors.
 	SourceSubnets                              // Another director is behind a router, in a mode that needs one LAN.
 	SourceForwarding                           // The master does not forward this director's packets.

@@ -15,6 +15,7 @@ var nameBySource = [sourceCount]string{
 	SourceARP:                "arp",
 	SourceStormControl:       "storm_control",
 	SourceFlooding:           "flooding",
+	SourceDuplicates:         "duplicates",
 	SourceLANSplit:           "lan_split",
 	SourceSubnets:            "subnets",
 	SourceForwarding:         "forwarding",
