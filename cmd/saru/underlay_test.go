@@ -26,6 +26,10 @@ type underlayLab struct {
 
 func newUnderlayLab(t *testing.T, mode, backend string) *underlayLab {
 	l := &underlayLab{keepLab: newKeepLab(t, 2, mode, fmt.Sprintf("backend = %q\nprobe_ports = [%s]", backend, keptPort)), mode: mode}
+	if need.InGuest() {
+		// Four times the lease of a guest would exceed the limit.
+		l.editConfig((4 * pace.lease).String(), pace.lease.String())
+	}
 	for _, n := range l.nodes {
 		container := l.newNS()
 		l.serveInGo(container, n.name)
