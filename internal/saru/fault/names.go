@@ -52,6 +52,8 @@ var nameBySource = [sourceCount]string{
 	SourceForeignDirector:    "foreign_director",
 	SourceForeignCluster:     "foreign_cluster",
 	SourceRouters:            "routers",
+	SourceBGPSession:         "bgp_session",
+	SourceHandshakes:         "handshakes",
 	SourceLateTicks:          "late_ticks",
 	SourceFilter:             "filter",
 }
