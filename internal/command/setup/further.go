@@ -33,10 +33,7 @@ func (c *Command) renderRequest(ctx context.Context, m *Machine, r Request) (*cl
 		return nil, nil, err
 	}
 	files, err := p.render(c.configDir())
-	if err != nil {
-		return nil, nil, err
-	}
-	return p, p.makePortable(files), nil
+	return p, files, err
 }
 
 // planFiles describes the cluster and returns its files, which fit the directors that run already.

@@ -15,7 +15,6 @@ var nameBySource = [sourceCount]string{
 	SourceARP:                "arp",
 	SourceStormControl:       "storm_control",
 	SourceFlooding:           "flooding",
-	SourceDuplicates:         "duplicates",
 	SourceLANSplit:           "lan_split",
 	SourceSubnets:            "subnets",
 	SourceForwarding:         "forwarding",
@@ -52,8 +51,6 @@ var nameBySource = [sourceCount]string{
 	SourceForeignDirector:    "foreign_director",
 	SourceForeignCluster:     "foreign_cluster",
 	SourceRouters:            "routers",
-	SourceBGPSession:         "bgp_session",
-	SourceHandshakes:         "handshakes",
 	SourceLateTicks:          "late_ticks",
 	SourceFilter:             "filter",
 }

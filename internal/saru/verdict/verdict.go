@@ -159,7 +159,6 @@ const (
 	KindClientsUnassigned = "clients_unassigned"
 	KindClientsOverlap    = "clients_overlap"
 	KindClientsUnanswered = "clients_unanswered"
-	KindProbesBlocked     = "probes_blocked"
 	KindDirectorMissing   = "director_missing"
 	KindDirectorNotReady  = "director_not_ready"
 	KindDirectorDrained   = "director_drained"
