@@ -257,7 +257,7 @@ func TestPushStopsBeforeAnyChange(t *testing.T) {
 	l.run(d3.ns, "ip address flush dev eth0")
 	l.run(d3.ns, "ip link add ens4 up type veth peer name other")
 	l.run(d3.ns, "ip address add 10.9.0.4/24 dev ens4")
-	refuse(1, `^10.9.0.4  FAILED: .* of ens4.*same interfaces`)
+	refuse(1, `^10.9.0.4  FAILED: .* of ens4.*write "auto"`)
 	l.run(d3.ns, "ip link set eth0 down")
 	l.run(d3.ns, "ip link set eth0 name ens3")
 	refuse(1, `^10.9.0.4  FAILED: .*eth0`)

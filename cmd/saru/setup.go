@@ -63,7 +63,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.Var(&c.VirtualAddrs, "address", "virtual addresses, with the ports of their services, as in 10.9.0.100:80 or 10.9.0.100:53/udp")
 	flags.Var(&c.Servers, "servers", "real servers; they get a connect check")
 	flags.Var(&c.Peers, "peers", "the other directors; a director without others names itself; a port, as in 10.9.0.3:17946, replaces 7946 on all")
-	flags.StringVar(&c.Interface, "interface", "", "`name` of the interface of the clients' LAN (default: the one in the address's network)")
+	flags.StringVar(&c.Interface, "interface", "", "`name` or network of the interface of the clients' LAN (default: auto, on each director the one in the address's network)")
 	flags.StringVar(&c.NATGateway, "gateway", "", "for LVS-NAT: the `address` of the real servers' default gateway, which the directors share, or \"none\"")
 	flags.StringVar(&c.ClusterName, "name", "", "`name` of the cluster")
 	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single or routed (default: single if --from needs it; else that of the present file; flood under NAT; else auto)")

@@ -16,6 +16,7 @@ import (
 
 	"saru/health"
 	"saru/internal/check/shortage"
+	"saru/internal/netif"
 )
 
 // A socket is a non-blocking socket that the runtime's poller does not know yet.
@@ -51,7 +52,9 @@ func newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, 
 
 func (s *socket) applyCheckOptions(c *health.Check, protocol int) error {
 	if c.Interface != "" {
-		if err := unix.BindToDevice(s.fd, c.Interface); err != nil {
+		// A network without an interface fails like a name without one.
+		name, _ := netif.ResolveName(c.Interface)
+		if err := unix.BindToDevice(s.fd, name); err != nil {
 			return fmt.Errorf("interface %s: %w", c.Interface, err)
 		}
 	}

@@ -9,4 +9,5 @@
 //	sock         packet and multicast sockets, socket filters, and the Internet checksum
 //	sysctl       reads, writes and restores the settings in /proc/sys
 //	tablesize    how large the connection table of IPVS can become
+//	underlay     makes bridges and bonds deliver frames as a plain interface does
 package kernel

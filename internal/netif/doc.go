@@ -5,7 +5,8 @@
 //
 // What must hold:
 //
-//   - Locating asks the kernel about one interface and never lists the others.
+//   - Locating asks the kernel about one interface and never lists the others, unless the
+//     interface is given by its network.
 //   - If something is missing that may still come (interface, carrier, address, route), the
 //     error is one of config.NotReadyf and names it.
 //   - Sockets are opened again after every outage. The kernel drops the group

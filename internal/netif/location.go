@@ -20,7 +20,7 @@ type Spec struct {
 	// SettingName is the key in the configuration file that this Spec comes from. Errors and
 	// the log name it.
 	SettingName string
-	// InterfaceName is the interface's name. If it is empty, the route to Peer decides.
+	// InterfaceName is the interface's name or network. If it is empty, the route to Peer decides.
 	InterfaceName string
 	// Peer is a destination. If it is set, the sockets need a source address of its family.
 	Peer netip.Addr
@@ -78,6 +78,11 @@ func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
 	if spec.InterfaceName == "" {
 		return locateByRoute(k, spec, inUse)
 	}
+	name, err := ResolveName(spec.InterfaceName)
+	if err != nil {
+		return Location{}, fmt.Errorf("%s: %w", spec.SettingName, err)
+	}
+	spec.InterfaceName = name
 	p, err := locateOnInterface(k, spec, inUse)
 	if errors.Is(err, unix.ENODEV) {
 		err = config.NotReadyf("%w", ErrNoInterface)

@@ -53,6 +53,7 @@
 //	   faultlog   an event for the beginning and the end of each director's faults; no I/O
 //
 //	1  verdict    whether the whole cluster is healthy, and why not; no I/O
+//	   handshake  samples the clients' handshakes, and tells whether they are answered
 //	   changes    one line for each thing that happened, from the directors' events; no I/O
 //
 //	0  fault      the table of faults, and the fitness that follows from it; no I/O
@@ -75,6 +76,7 @@
 //
 //	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
 //	election.go   is the mode of a share without an address
+//	handshakes.go gives package handshake the share's buckets and services
 //	lan.go        announces the VIPs while this director is the master, or the owner
 //	localconns.go counts the local connections in each bucket, which a move must not end
 //	lansplit.go   connects the search for clients during a split of the LAN

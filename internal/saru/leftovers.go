@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/kernel/underlay"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
@@ -29,6 +30,7 @@ import (
 // filter, which admits nothing yet. Otherwise removing an old table would let packets in
 // unfiltered.
 func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *route.Interfaces, all []*settings.Share) {
+	var lanShareIDs []int
 	var filters, forwarders, counters []string
 	fences := map[string]bool{}
 	programs := map[string]bool{}
@@ -45,6 +47,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 			continue
 		}
 		filters = append(filters, s.TableName())
+		lanShareIDs = append(lanShareIDs, s.ID)
 		var places []string
 		for _, device := range s.Interfaces() {
 			places = append(places, place(device, s.ID))
@@ -70,11 +73,12 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 	oldRoutes, rerr := routes.RemoveUnneeded()
 	oldCounters, cerr := route.RemoveUnneededCounters(counters)
 	oldGuards, gerr := removeUnneededGuards(all)
-	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
+	oldUnderlay, uerr := underlay.RemoveLeftovers(lanShareIDs)
+	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, oldUnderlay, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack nftables, or the privileges to list its tables.
-	if err := errors.Join(aerr, rerr, cerr, gerr, ferr, perr, lerr, terr); err != nil && serves {
+	if err := errors.Join(aerr, rerr, cerr, gerr, ferr, perr, lerr, uerr, terr); err != nil && serves {
 		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/desired"
+	"saru/internal/kernel/underlay"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
@@ -36,6 +37,7 @@ type lanShare struct {
 	lanMode      lanMode
 	modeHooks    modeHooks
 	filter       filterBackend
+	underlay     *underlay.Adapter
 	splitWatcher *lanwatch.SplitWatcher
 	linkChecker  *linkcheck.Checker
 	// clientLANs has a LAN for each of the share's interfaces, beginning with share.interface.
@@ -161,6 +163,9 @@ func (ls *lanShare) openFilterAndLANs() (err error) {
 		// so report the error like a port in use.
 		return config.ListenErrorf(err, "%w", err)
 	}
+	if err := ls.openUnderlay(); err != nil {
+		return err
+	}
 	if ls.modeHooks, err = ls.lanMode.open(); err != nil {
 		return err
 	}
@@ -183,7 +188,7 @@ func (ls *lanShare) connect() {
 		Log: ls.log, Events: &ls.events, Engine: ls.engine, Gossip: ls.gossip,
 		Settings: ls.loadCurrentSettings, CommonVIPs: ls.findCommonVIPs, Services: ls.process.serviceReader.Services, FilterStats: ls.filter.Stats, Diagnose: ls.diagnoseProbeFailure,
 		LacksBindAddr: ls.share.hostNetwork.lacksBindAddr.Load, HasPoorLink: ls.engine.HasPoorLink, OwnerEngine: ls.engine, ServerStarter: ls.notifier,
-		LosesOwnPackets: ls.linkChecker.HasLostRequests,
+		LosesOwnPackets: ls.linkChecker.HasLostRequests, Handshakes: ls.handshakes.Load, WatchHandshakesClosely: ls.process.handshakeSampler.WatchClosely,
 	})
 }
 
@@ -203,6 +208,8 @@ func (ls *lanShare) tasks() []task.Task {
 	}
 	all = append(all, ls.tasksForWatchingIPVS(ls.engine.SetFault)...)
 	add("interfaces", ls.awaitRestartRequest)
+	linkChanges := ls.reconciler.Subscribe()
+	add("bridges and bonds", func(ctx context.Context) error { return ls.underlay.Follow(ctx, linkChanges) })
 	add("link check", ls.linkChecker.Run)
 	add("LAN split check", ls.splitWatcher.Run)
 	if s.Mode.NeedsOneLAN() {
@@ -267,6 +274,7 @@ func (ls *lanShare) kernelObjects(ctx context.Context) (all []requiredKernelObje
 		add(&strayVIPCheck{ls.process, l, s.OwnerNetwork != nil}, fault.EffectWarn)
 	}
 	addRules(ls.engine.RepairableFilter(ctx, s.TableName()))
+	all = append(all, requiredKernelObject{Object: underlayRules{ls.underlay}, effectWhileBroken: fault.EffectWarn, faultsOnlyIfRepairRefused: true})
 	add(sysctlsRequiredBy(s), fault.EffectDegrade)
 	if ls.realServerLAN != nil {
 		add(&strayVIPCheck{ls.process, ls.realServerLAN, false}, fault.EffectWarn)
@@ -285,6 +293,7 @@ func (ls *lanShare) setFilteredVIPs(ctx context.Context, s *settings.Share, vips
 	if err := ls.planLoader().PreparePlan(ctx, p, p); err != nil {
 		return fmt.Errorf("cannot change the filter: %w", err)
 	}
+	ls.underlay.SetVIPs(ls.withGatewayAddr(p.VIPs))
 	return nil
 }
 
@@ -335,7 +344,7 @@ func (ls *lanShare) close() error {
 		if ls.filter != nil {
 			errs = append(errs, ls.filter.Close())
 		}
-		errs = append(errs, ls.lanMode.close())
+		errs = append(errs, ls.lanMode.close(), ls.underlay.Close())
 	}
 	if ls.linkChecker != nil {
 		errs = append(errs, ls.linkChecker.Close())

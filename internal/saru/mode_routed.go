@@ -92,6 +92,7 @@ type routedMode struct {
 	// uncountedAt is when packets may last have gone uncounted.
 	uncountedAt time.Time
 	reported    reportedTraffic
+	session     route.SessionState
 }
 
 // A routeState is a decision, and what the kernel has made of it.

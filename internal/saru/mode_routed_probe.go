@@ -8,6 +8,7 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/handshake"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
@@ -28,6 +29,7 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 	p := prober.SelfProber{Services: m.process.serviceReader.Services}
 	defer p.Close()
 	var state selfProbeState
+	var check handshake.ProbeCheck
 	for reported := (fault.Fault{Source: fault.SourceProbes}); ; {
 		mode, interval := m.loadShareSettings().ProbeMode, time.Second
 		switch {
@@ -44,13 +46,22 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 				break
 			}
 			state.Add(round.Results)
+			if len(round.Results) > 0 && !state.IsAnswered {
+				m.process.handshakeSampler.WatchClosely()
+			}
 			if slices.ContainsFunc(round.Sources, func(a netip.Addr) bool { return !slices.Contains(state.sources, a) }) {
 				state.sources = round.Sources
 			}
 		}
 		f := describeSelfProbeFault(state.FailingTarget, m.startSettings.UsesIPVS)
 		state.failure = ""
+		now := time.Now()
+		check.NoteProbes(now, f.IsActive())
 		switch {
+		case f.IsActive() && check.IsOutrankedBy(now, m.findLatestAnswerLike(state.FailingTarget)):
+			f.FailsClients = false
+			f.Impact, f.Remedy = fault.ImpactOfBlockedProbes, fault.RemedyForBlockedProbes
+			f.Message = "its own probes are blocked, while clients are answered"
 		case mode == settings.ProbeAndReportOnly:
 			state.IsDecided = true
 		case !f.IsActive():
@@ -69,6 +80,16 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// findLatestAnswerLike returns when a client was last answered by one of the services for which a
+// target of the probes stands.
+func (m *routedMode) findLatestAnswerLike(target netip.AddrPort) time.Time {
+	s := m.loadCurrentSettings()
+	return m.handshakes.Load().FindLatestAnswer(func(service netip.AddrPort) bool {
+		isProbed := s.UsesIPVS || slices.Contains(s.ProbePorts, service.Port())
+		return isProbed && service.Addr().Is4() == target.Addr().Is4()
+	}).ToAnyClient
 }
 
 // describeSelfProbeFault returns the fault for a target that does not answer, or its end if there is none.

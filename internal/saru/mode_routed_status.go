@@ -13,6 +13,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/hostconns"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
@@ -52,6 +53,8 @@ func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 // not do what the route asks of them.
 func (m *routedMode) watchTraffic(ctx context.Context) error {
 	var watch route.TrafficWatch
+	var sessions route.SessionWatch
+	sockets := &hostconns.PortWatcher{Port: route.BGPPort}
 	othersReady := 0
 	for reported := (fault.Fault{Source: fault.SourceRouters}); task.AwaitNextPeriod(ctx, time.Second); {
 		now, lastPacketAt, err := m.readTraffic()
@@ -61,6 +64,8 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 			othersReady = others.ready
 			task.Wake(m.handOverRequests)
 		}
+		session := sessions.Judge(now, lastPacketAt, others.speakBGP, sockets)
+		m.reportSession(ctx, session)
 		f := fault.Fault{Source: fault.SourceRouters}
 		switch finding := watch.Judge(route.Observation{
 			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.startSettings.ElectsOwner(),
@@ -68,7 +73,7 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 		}); {
 		case err != nil:
 			f.Impact, f.Message = "a drain cannot tell when it is complete", "cannot count the clients' packets: "+err.Error()
-		case finding == route.ReadyWithoutPackets:
+		case finding == route.ReadyWithoutPackets && !session.IsMissing:
 			f.Impact, f.Message = "the routers may not use this director", "it is ready and gets no packets, while others have many clients"
 			f.Remedy = "look at its routing daemon's sessions, and at the routers' limit on equal paths"
 		case finding == route.DrainedWithPackets:
@@ -86,6 +91,24 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 	return nil
 }
 
+// reportSession passes a change of the routing daemon's state on to the report and the table of faults.
+func (m *routedMode) reportSession(ctx context.Context, session route.SessionState) {
+	m.trafficMu.Lock()
+	old := m.session
+	m.session = session
+	m.trafficMu.Unlock()
+	if session == old {
+		return
+	}
+	f := fault.Fault{Source: fault.SourceBGPSession}
+	if session.IsMissing {
+		f.Impact, f.Message = "the routers do not learn its route", "it has no BGP session"
+		f.Remedy = "start its routing daemon, or look at the daemon's sessions"
+	}
+	m.engine.SetFault(ctx, f)
+	task.Wake(m.reports.renewalRequests)
+}
+
 // otherRoutes sums up the routes of the other directors that are heard.
 type otherRoutes struct {
 	ready, lastResorts, clients int
@@ -93,6 +116,8 @@ type otherRoutes struct {
 	unreported int
 	// mirroring counts the ready ones whose syncd hears a peer.
 	mirroring int
+	// speakBGP means that at least one does.
+	speakBGP bool
 }
 
 func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
@@ -110,6 +135,10 @@ func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
 			continue
 		}
 		o.clients += r.Route.Clients
+		o.speakBGP = o.speakBGP || r.Route.SpeaksBGP
+		if r.Route.IsUnrouted {
+			continue
+		}
 		if r.Route.IsPreferred {
 			o.ready++
 			if r.Route.SyncdHearsPeer {
@@ -131,6 +160,7 @@ func (m *routedMode) describeOwnRoute() *api.RouteStatus {
 		Route: verdict.Route{
 			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort, SyncdHearsPeer: m.syncdMonitor.LastPoll().HearsPeer,
 			PacketsPerSecond: uint64(math.Ceil(m.traffic.PacketsPerSecond)), Clients: m.traffic.CountClients(now),
+			SpeaksBGP: m.session.SpeaksBGP, IsUnrouted: m.session.IsUnrouted,
 		},
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
 	}
@@ -222,6 +252,7 @@ func listRouterTargets(members []api.MemberStatus) []string {
 	for _, m := range members {
 		switch {
 		case m.State == "left" || m.State == "unreachable" || m.Role == "witness":
+		case m.Route != nil && m.Route.IsUnrouted:
 		case m.Route == nil && m.State == "ready":
 			// Until a director's report has arrived, its heartbeats are the best guess.
 			preferred = append(preferred, m.Name)

@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/handshake"
 	"saru/internal/saru/linkcheck"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/preflight"
@@ -69,6 +70,8 @@ type process struct {
 	linkRequests linkcheck.Requests
 	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
 	ownerNetworks *ownernet.Registry
+
+	handshakeSampler handshake.Sampler
 }
 
 // Run serves all shares until ctx ends. Then it hands their buckets to the other directors and

@@ -44,7 +44,11 @@ func (p *process) reloadOnRequest(ctx context.Context, hangups <-chan os.Signal)
 
 // startReload reads the configuration, and passes it to all shares.
 func (p *process) startReload(ctx context.Context, guardsKeys bool, answers chan<- reloadAnswer) {
-	cfg, err := settings.Read(p.ConfigPath)
+	var inForce []*settings.Share
+	for _, sh := range p.shares {
+		inForce = append(inForce, sh.acceptedConfig.Load().Share(sh.id), sh.settings())
+	}
+	cfg, err := settings.Reread(p.ConfigPath, inForce)
 	hasNewKeys := false
 	if err = cmp.Or(input.CheckReloadable(p.ConfigPath), err); err == nil {
 		hasNewKeys, err = p.reloadKeys(ctx, cfg, guardsKeys)
@@ -113,6 +117,9 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result r
 	next := req.config.Share(sh.id)
 	if next == nil {
 		return result, config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", sh.id)
+	}
+	if err := next.CheckInterfacesFound(); err != nil {
+		return result, err
 	}
 	if rs.canReloadVoters(next) {
 		if err := rs.engine.SetVoters(ctx, next.Voters); err != nil {

@@ -129,7 +129,7 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status, s *verdi
 	own := &verdict.Report{
 		State: st.State, StateReason: st.StateReason, Missing: rs.share.findMissingNodes(s.Members[1:], st.RejectedPeers),
 		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(), DefaultRoutes: rs.share.hostNetwork.listDefaultRoutes(),
-		Route: rs.mode.reportRoute(st),
+		Route: rs.mode.reportRoute(st), UsedServices: rs.handshakes.Load().Used,
 	}
 	own.AddFaults(faults)
 	own.Normalize()

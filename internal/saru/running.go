@@ -11,6 +11,7 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/desired"
 	"saru/internal/saru/engine"
+	"saru/internal/saru/handshake"
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/local"
 	"saru/internal/saru/notify"
@@ -38,6 +39,8 @@ type runningShare struct {
 	currentSettings atomic.Pointer[settings.Share]
 	// restartKeys names the reloaded changes that need a restart. It is nil before the first reload.
 	restartKeys atomic.Pointer[[]string]
+	// handshakes is what the clients have shown. It is never nil.
+	handshakes atomic.Pointer[handshake.Findings]
 
 	// Every node has the following parts, even a witness. metricsServer is nil if
 	// control.metrics is empty.
@@ -74,6 +77,7 @@ func newRunningShare(sh *share) *runningShare {
 		reports: reportExchange{fetching: map[string]bool{}, renewalRequests: make(chan struct{}, 1)}, addresses: addressChanges{reloaded: make(chan *settings.Share, 1), fetchRequests: make(chan struct{}, 1)},
 	}
 	rs.currentSettings.Store(rs.startSettings)
+	rs.handshakes.Store(&handshake.Findings{})
 	sh.recordHeldAddresses(rs.startSettings.VIPs)
 	rs.ownerNetwork = rs.newOwnerNetworkKeeper()
 	rs.mode = newMode(rs)

@@ -99,6 +99,8 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 	gossiped := rs.gossip.Members()
 	found, probes := rs.prober.Status()
 	st.ProbeCountByOutcome = probes
+	sampled := rs.handshakes.Load()
+	st.HandshakeCountByOutcome = map[string]uint64{"completed": sampled.Completed, "unanswered": sampled.Unanswered, "skipped": sampled.Skipped}
 	st.Quorum = api.QuorumStatus{Policy: snap.Policy, VotersHeard: snap.Have, VotersNeeded: snap.Need}
 	for i, m := range snap.Members {
 		// A message of another protocol version yields only the node's id, so look its name up

@@ -68,6 +68,9 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 				return foreign.Watch(ctx, rs.log, rs.loadCurrentSettings, rs.loadJoinAddrs, rs.engine)
 			}})
 	}
+	if rs.startSettings.HasAddresses() {
+		all = append(all, task.Func{Name: "clients' handshakes", Do: rs.watchHandshakes})
+	}
 	if rs.ownerNetwork != nil {
 		all = append(all, task.Func{Name: "the owner's network", Do: rs.keepOwnerNetwork})
 	}

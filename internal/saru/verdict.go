@@ -63,7 +63,7 @@ func newVerdictInput(st *api.Status) *verdict.Share {
 			Probes: verdict.ProbeResult{
 				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
 				IsSilentAlone: isAnyReached && p.Result == probe.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
-				LikelyCause: p.LikelyCause, Remedy: p.Remedy,
+				LikelyCause: p.LikelyCause, Remedy: p.Remedy, AreBlocked: p.Result == api.ProbeResultBlocked,
 			},
 		})
 	}

@@ -53,16 +53,16 @@ type interfaceAttachment struct {
 	clsact   *nl.IngressFilter
 	// clsactID is the ID of the program in clsact, or 0 if tcx is used.
 	clsactID int
-	// runsAfterRelabeler is Options.Late. It forbids tcx, which would run before the Relabeler
-	// in clsact.
-	runsAfterRelabeler bool
+	// avoidsTCX is set if a program in clsact must run first: the Relabeler with Options.Late, or
+	// that of package underlay on a bridge.
+	avoidsTCX bool
 }
 
 // attach puts the programs in place. It replaces earlier ones without a gap.
 func (a *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
 	device := a.device.Attrs()
 	err := a.tcx.setProgram(programs[admitProgram], func(prog *ebpf.Program) (link.Link, error) {
-		if a.runsAfterRelabeler {
+		if a.avoidsTCX {
 			return nil, ebpf.ErrNotSupported
 		}
 		return link.AttachTCX(link.TCXOptions{Program: prog, Interface: device.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})

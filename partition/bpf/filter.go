@@ -198,7 +198,8 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	if f.options.Late {
 		place = lateClsactFilter
 	}
-	f.attachmentByInterface[name] = &interfaceAttachment{device: device, clsact: place.FilterOn(f.netlinkHandle, device, f.cfg.ShareID), runsAfterRelabeler: f.options.Late}
+	avoidsTCX := f.options.Late || device.Type() == "bridge"
+	f.attachmentByInterface[name] = &interfaceAttachment{device: device, clsact: place.FilterOn(f.netlinkHandle, device, f.cfg.ShareID), avoidsTCX: avoidsTCX}
 	return ifindex, err
 }
 

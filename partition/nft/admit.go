@@ -41,7 +41,7 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 		t.buildNFQueueChains(cfg, s, hasNativeQueueStatement())
 	default:
 		t.netdevChains = setPacketHostChains(cfg, s)
-		t.chains = slices.Concat(t.ingressChains(cfg, s), t.reassembledChains(s), t.inputChains(cfg, s))
+		t.chains = slices.Concat(t.ingressChains(cfg, s), t.reassembledChains(s, "judged_"), t.inputChains(cfg, s))
 		for i := range t.families {
 			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
@@ -152,8 +152,8 @@ func (t *table) dropWithoutLeaseRule() exprs {
 // setPacketHostChains returns the netdev table's chains: one for each interface.
 func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
 	admitFragment := admitFragmentRule(s)
-	if !cfg.isCompanion && cfg.Queues == nil {
-		// The tag stays for reassembledChains, which clear it.
+	if !cfg.isCompanion {
+		// The tag stays for the chains of the prerouting hook, which clear it.
 		admitFragment = rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost(unix.NFT_REG_1))
 	}
 	all := []chain{setPacketHostChain("gate", cfg.Interface, s, admitFragment)}
@@ -181,12 +181,13 @@ func admitFragmentRule(s filterSecrets) exprs {
 // reassembledChains returns the chains that decide the datagrams which connection tracking has
 // reassembled. NAT may give them another destination next, such as a container's, and the input
 // chains would never see them. Without connection tracking the fragments go on to the input hook.
-func (t *table) reassembledChains(s filterSecrets) []chain {
+// The name of the chain that decides is chainPrefix and the family.
+func (t *table) reassembledChains(s filterSecrets, chainPrefix string) []chain {
 	clearTag := rule(setPriority([4]byte{}), accept())
 	c := chain{name: "reassembled"}
 	for _, f := range t.families {
 		c.rules = append(c.rules, rule(f.matchFamily(), f.matchFragment, clearTag))
-		c.rules = append(c.rules, f.vipRules(goTo("judged_"+f.name))...)
+		c.rules = append(c.rules, f.vipRules(goTo(chainPrefix+f.name))...)
 	}
 	c.rules = append(c.rules, clearTag)
 	return []chain{c, {name: "prerouting", hook: nftables.ChainHookPrerouting, priority: reassembledPriority, rules: []exprs{

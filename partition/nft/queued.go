@@ -15,9 +15,12 @@ import (
 // the maps open and rest. The kernel still holds the lease, and checks it twice: before it
 // queues a packet, and again after user space has accepted the packet.
 //
-//	ingress ─► VIP, shared MAC? lease? tag  ─► gate ─► input ─► whole? lease? queue
-//	                                                                  │ accept
-//	                          IPVS, local stack ◄─ lease? ◄─ judged ◄─┘
+//	ingress ─► VIP, shared MAC? lease? tag  ─► gate ─► prerouting ─► whole? lease? queue
+//	                                                                       │ accept
+//	                          NAT, IPVS, local stack ◄─ lease? ◄─ judged ◄─┘
+//
+// The input hook does the same for the packets that prerouting has not decided, such as datagrams
+// that are reassembled later.
 //
 // If nobody reads a queue, the kernel drops its packets. User space must drop the packets of
 // other directors, as package partition/queue does.
@@ -45,14 +48,23 @@ func (t *table) buildNFQueueChains(cfg *Config, s filterSecrets, native bool) {
 	all = append(all, chain{name: "queued", rules: []exprs{
 		rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept()),
 		t.dropWithoutLeaseRule(),
-		rule(setPriority(s.acceptTag), accept()),
+		// Like a fragment, the packet is let in undecided.
+		rule(setPriority(s.fragmentTag), accept()),
 	}})
-	// Clear the accept tag. The following rules queue a packet whether or not it had the tag.
+	isUndecided := matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...)
+	all = append(all, t.reassembledChains(s, "input_")...)
+	all = append(all, chain{name: "accepted_early", rules: []exprs{
+		t.dropWithoutLeaseRule(),
+		rule(incrementCounter(counterAccepted), setPriority(s.acceptTag)),
+	}}, chain{name: "judged_early", hook: nftables.ChainHookPrerouting, priority: reassembledPriority + 1, rules: []exprs{
+		rule(isUndecided, goTo("accepted_early")),
+	}})
 	input := chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []exprs{
-		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{})),
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), accept()),
+		rule(isUndecided, setPriority([4]byte{})),
 		rule(matchFromLoopback(), accept()),
 	}}
-	judged := chain{name: "judged", hook: nftables.ChainHookInput, priority: afterQueuePriority, rules: []exprs{rule(matchFromLoopback(), accept())}}
+	judged := chain{name: "judged", hook: nftables.ChainHookInput, priority: afterQueuePriority, rules: baseInputChain(s).rules}
 	muted := chain{name: "muted", rules: []exprs{rule(matchToLoopback(), accept())}}
 	all = append(all, t.delayResetChains(cfg, &muted)...)
 	backstop := chain{name: "backstop", hook: nftables.ChainHookInput, priority: afterIPVSPriority, rules: []exprs{rule(matchFromLoopback(), accept())}}

@@ -507,9 +507,6 @@ func (ep *episode) mustBeReported(f Step) bool {
 		return false
 	case f.Kind == lostRoute:
 		return ep.config.sendsAnswers()
-	case f.Kind == killBIRD:
-		// saru can tell only by missing packets, and chance would explain that with two clients.
-		return false
 	case f.failsClients() && isSingle(ep.config):
 		// Nobody probes a standby. Only the episode's first event is sure to meet the owner.
 		// After a boot it stands by.

@@ -13,6 +13,7 @@ import (
 	"saru/internal/base/perlre"
 	"saru/internal/check/checkspec"
 	"saru/internal/config"
+	"saru/internal/netif"
 )
 
 // noCheckName stands where the name of a check is expected and none is wanted.
@@ -79,7 +80,13 @@ func (b *builder) buildCheck(name string, f *Check) *definedCheck {
 		}
 	}
 	c.Source = b.sourceAddress(f)
-	if f.Interface != "" {
+	if netif.IsNetwork(f.Interface) {
+		// While the address is missing, each run of the check looks for it.
+		var err error
+		if c.Interface, err = netif.ResolveName(f.Interface); err != nil {
+			b.Remarkf(f.KeyLine("interface"), "interface: %v, so the check cannot run here yet", err)
+		}
+	} else if f.Interface != "" {
 		b.reportIfError(f.KeyLine("interface"), config.CheckName("interface", f.Interface, 15))
 	}
 	c.ProxyProtocol, c.SecretFiles = f.ProxyProtocol, f.SecretFiles

@@ -21,8 +21,8 @@ const (
 // A request asks a director for one step. Running is set for the reload, and the other fields
 // behind Step for validate and write.
 type request struct {
-	Step  step        `json:"step"`
-	Files setup.Files `json:"files,omitempty"`
+	Step step `json:"step"`
+	setup.Offer
 	// Keys, References and HasWrongInterface describe the source.
 	Keys              setup.KeyDigest   `json:"keys,omitzero"`
 	References        []setup.Reference `json:"references,omitempty"`

@@ -31,7 +31,7 @@ func Receive(ctx context.Context, configPath string, in io.Reader, out io.Writer
 		return config.Invalidf("%w", err)
 	}
 	var req request
-	if json.Unmarshal(text, &req) != nil || len(req.Files) != len(req.Files.Names()) {
+	if json.Unmarshal(text, &req) != nil || !req.HasOnlyKnownFiles() {
 		return config.Invalidf("the input is not a whole request of 'saru push'")
 	}
 	fmt.Fprint(out, replyPrefix)
@@ -78,7 +78,12 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	if r.request.Files["saru.toml"] == nil {
 		return nil, errors.New("the request has no saru.toml")
 	}
-	u, err := setup.PlanUpdate(r.dir, r.request.Files)
+	m, err := setup.InspectMachine()
+	if err != nil {
+		return nil, err
+	}
+	files, notes := r.request.Choose(m, r.dir)
+	u, err := setup.PlanUpdate(r.dir, files)
 	if errors.Is(err, setup.ErrWitness) {
 		return nil, r.describeWitness()
 	} else if err != nil {
@@ -92,10 +97,6 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	}
 	u.Running = setup.FindRunningDaemons(r.configPath)
 	if err := requireCurrentDaemon(ctx, u.Running); err != nil {
-		return nil, err
-	}
-	m, err := setup.InspectMachine()
-	if err != nil {
 		return nil, err
 	}
 	cfg, err := u.Files.Check(ctx, m, r.dir)
@@ -121,7 +122,7 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	r.reply.KeptSettings = u.KeptSettings
 	r.reply.Running = u.Running.Names()
 	r.reply.Stopped = slices.DeleteFunc(u.Files.Daemons(), func(name string) bool { return slices.Contains(r.reply.Running, name) })
-	r.reply.Notes = append(r.reply.Notes, u.ListTasks(ctx, m)...)
+	r.reply.Notes = slices.Concat(r.reply.Notes, notes, u.ListTasks(ctx, m))
 	return u, nil
 }
 
@@ -232,7 +233,7 @@ func (r *receiver) requireRightInterfaces(ctx context.Context, cfg *settings.Con
 	if present, err := settings.Read(r.configPath); err == nil && preflight.DescribeWrongInterface(ctx, present.Shares) != "" {
 		return nil
 	}
-	return fmt.Errorf("%s; a push needs the same interfaces on all directors", text)
+	return fmt.Errorf("%s; %s", text, settings.AdviceForDifferentNames)
 }
 
 // write validates again, because the director may have changed since the first step.

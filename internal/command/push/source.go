@@ -62,7 +62,7 @@ func readSource(ctx context.Context, configPath string) (*source, error) {
 	s := &source{
 		config: cfg,
 		addr:   first.BindAddr.Addr().String(),
-		offer:  request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: preflight.DescribeWrongInterface(ctx, cfg.Shares) != ""},
+		offer:  request{Offer: setup.NewOffer(files), Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: preflight.DescribeWrongInterface(ctx, cfg.Shares) != ""},
 	}
 	pushes.addPush(s.addr, time.Now())
 	s.offer.History = pushes

@@ -180,11 +180,12 @@ func (c *Command) makeFilesAndUpdate(ctx context.Context, m *Machine) (Files, []
 
 func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
 	if c.Import {
-		files, err := Import(c.In)
+		offer, err := Import(c.In)
 		if err != nil {
 			return nil, nil, err
 		}
-		return files, m.compareWithOwnConfig(ctx, files, c.configDir()), nil
+		files, notes := offer.Choose(m, c.configDir())
+		return files, append(notes, m.compareWithOwnConfig(ctx, files, c.configDir())...), nil
 	}
 	p, files, err := c.planFiles(ctx, m)
 	if err != nil {

@@ -8,6 +8,7 @@
 // An importedConfig has a failoverGroup for all that the old program moved as one. chooseMode
 // decides from the groups whether one director serves at a time, and buildShares then makes a
 // share for each group, or else for each interface. chooseLANMode prefers mode auto for the latter.
+// interfaces.go replaces this machine's names of interfaces by what fits all directors.
 // After writing the files, start.go checks them, starts the daemons and tests a request.
 //
 // This package does not parse keepalived.conf. To convert a further VRRP keyword, read it in

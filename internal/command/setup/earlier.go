@@ -48,8 +48,10 @@ func (c *Command) findEarlierFiles(ctx context.Context, m *Machine, files Files)
 		if _, files, err = c.renderRequest(ctx, m, r); err != nil {
 			return nil
 		}
-		want, _ = flattenFiles(files)
 	}
+	// Releases up to 0.3.0 wrote the interfaces' names.
+	have, _ = flattenFiles(present.WithInterfaceNames())
+	want, _ = flattenFiles(files.WithInterfaceNames())
 	maps.DeleteFunc(want, func(key, _ string) bool { return addedKeyPattern.MatchString(key) && have[key] == "" })
 	for key, source := range inheritedKeys {
 		if want[key] == "" && have[key] == want[source] {

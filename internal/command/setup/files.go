@@ -228,26 +228,61 @@ func Export(w io.Writer, dir string) error {
 			return config.Invalidf("%s fits this director alone; remove node and listen, and use bind = %q, or use 'saru push', which leaves each director its own", filepath.Join(dir, name), settings.BindAuto)
 		}
 	}
-	return json.NewEncoder(w).Encode(f)
+	// 0.3.0 refuses any other name, and takes the last value of a repeated one. So a file's portable
+	// form precedes its named form, under the same name.
+	offer := NewOffer(f)
+	var members []string
+	for _, form := range []Files{offer.Portable, offer.Files} {
+		for _, name := range slices.Sorted(maps.Keys(form)) {
+			members = append(members, formatValue(name)+":"+formatValue(form[name]))
+		}
+	}
+	_, err = fmt.Fprintf(w, "{%s}\n", strings.Join(members, ","))
+	return err
 }
 
 // maxExportColons leaves room for some text behind the output of Export, such as a prompt.
 const maxExportColons = 1000
 
 // Import reads the output of Export. It refuses one that was cut short.
-func Import(r io.Reader) (f Files, err error) {
+func Import(r io.Reader) (o Offer, err error) {
 	text, err := input.ReadAll(r, "the input", input.MaxExportSize)
 	if err != nil {
-		return nil, config.Invalidf("%w; give it the output of 'saru init --export'", err)
+		return o, config.Invalidf("%w; give it the output of 'saru init --export'", err)
 	}
 	// Decoding a great many names would take too much memory. Base64 has no colon.
 	if bytes.Count(text, []byte(":")) <= maxExportColons {
-		err = json.NewDecoder(bytes.NewReader(text)).Decode(&f)
+		o, err = decodeExport(json.NewDecoder(bytes.NewReader(text)))
 	}
-	if err != nil || !f.hasRequiredFiles() || len(f) != len(f.Names()) {
-		return nil, config.Invalidf("the input is not the whole output of 'saru init --export'")
+	if err != nil || !o.Files.hasRequiredFiles() || !o.HasOnlyKnownFiles() {
+		return Offer{}, config.Invalidf("the input is not the whole output of 'saru init --export'")
 	}
-	return f, nil
+	return o, nil
+}
+
+// decodeExport reads the object member by member, to get both values of a repeated name.
+func decodeExport(d *json.Decoder) (Offer, error) {
+	o := Offer{Files: Files{}, Portable: Files{}}
+	if start, _ := d.Token(); start != json.Delim('{') {
+		return o, errors.New("not an object")
+	}
+	for d.More() {
+		token, err := d.Token()
+		if err != nil {
+			return o, err
+		}
+		var text []byte
+		if err := d.Decode(&text); err != nil {
+			return o, err
+		}
+		name := fmt.Sprint(token)
+		if first := o.Files[name]; first != nil {
+			o.Portable[name] = first
+		}
+		o.Files[name] = text
+	}
+	_, err := d.Token()
+	return o, err
 }
 
 func (f Files) hasRequiredFiles() bool { return f[saruFileName] != nil && f[keyFileName] != nil }

@@ -33,7 +33,10 @@ func (c *Command) renderRequest(ctx context.Context, m *Machine, r Request) (*cl
 		return nil, nil, err
 	}
 	files, err := p.render(c.configDir())
-	return p, files, err
+	if err != nil {
+		return nil, nil, err
+	}
+	return p, p.makePortable(files), nil
 }
 
 // planFiles describes the cluster and returns its files, which fit the directors that run already.

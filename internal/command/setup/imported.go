@@ -38,6 +38,7 @@ func peekConversion(text []byte) conversionResult {
 // in the imported files. Those were made from another director's file, which may have other
 // interfaces or script arguments. The tasks name only keys, because a command may hold a secret.
 func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir string) (tasks []string) {
+	imported = imported.WithInterfaceNames()
 	theirs := peekConversion(imported[saruFileName])
 	if len(theirs.shares) == 0 || !m.hasFile(keepalivedConfigPath) {
 		return nil

@@ -115,8 +115,8 @@ func testReleasedExport(t *testing.T, r released.Release) {
 	got, err := Import(bytes.NewReader(export))
 	must(t, err)
 	for name, want := range readReleased(t, r, "direct") {
-		if !bytes.Equal(got[name], want) {
-			t.Errorf("%s is imported as %q, want %q", name, got[name], want)
+		if !bytes.Equal(got.Files[name], want) {
+			t.Errorf("%s is imported as %q, want %q", name, got.Files[name], want)
 		}
 	}
 }

@@ -25,6 +25,8 @@ type Request struct {
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
 
+	// interfaceNetwork is the network that --interface has given in place of a name, or "".
+	interfaceNetwork string
 	// floodReason says why the mode is flood, as in 0.2.0, although no flag asks for it.
 	floodReason string
 	// omitsPathCheck leaves the path check out, as 0.2.0 did.
@@ -51,6 +53,9 @@ func (*ListFlag) Type() string { return "list" }
 // old configuration with the flags applied.
 func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog) (*importedConfig, error) {
 	if err := r.applyModeFlags(); err != nil {
+		return nil, err
+	}
+	if err := r.applyInterfaceFlag(m); err != nil {
 		return nil, err
 	}
 	likely := ""

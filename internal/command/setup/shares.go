@@ -108,7 +108,7 @@ func (cs *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
 	case device != "":
 		return "", blame(config.Invalidf("this machine has no interface %q; 'ip -br address' lists them", device), q)
 	}
-	return "", blame(config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface; if routers spread it over the directors, use --routed", v.Addr), askAddress, q)
+	return "", blame(config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface, by name or network; if routers spread it over the directors, use --routed", v.Addr), askAddress, q)
 }
 
 func (cs *clusterSpec) buildSharesByInterface(d *Dialog) error {

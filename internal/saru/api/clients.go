@@ -13,6 +13,10 @@ import (
 // closed port, which is the best possible result if there is no service to probe.
 const ProbeResultReached = "reached"
 
+// ProbeResultBlocked is a value of ProbeStatus.Result. It means that probes fail through the director,
+// while its clients are answered.
+const ProbeResultBlocked = "blocked"
+
 // IsUnanswered reports whether clients get no answer through the director, whatever the cause.
 func (s *ProbeStatus) IsUnanswered() bool {
 	return slices.Contains([]string{probe.ViewNoRealServer.String(), probe.ViewRefusing.String(), probe.ViewSilent.String()}, s.Result)

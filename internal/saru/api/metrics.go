@@ -51,6 +51,9 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	st.writeMemberMetrics(s)
 	st.writeProbeMetrics(s)
 	st.writeGuardMetrics(s)
+	for outcome, n := range st.HandshakeCountByOutcome {
+		s.Counter("sampled_handshakes_total", "Sampled TCP handshakes of this director's clients, by outcome.", n, "outcome", outcome)
+	}
 	for outcome, n := range st.ProbeCountByOutcome {
 		s.Counter("probes_total", "Probes sent through other directors, by outcome.", n, "outcome", outcome)
 	}

@@ -61,6 +61,8 @@ type Status struct {
 
 	// HitCountByLimit counts how often unauthenticated traffic hit each limit.
 	HitCountByLimit map[string]uint64 `json:"limited"`
+	// HandshakeCountByOutcome counts the sampled handshakes of this director's clients.
+	HandshakeCountByOutcome map[string]uint64 `json:"handshakes,omitempty"`
 	// ProbeCountByOutcome counts the probes that were sent, by outcome.
 	ProbeCountByOutcome map[string]uint64 `json:"probes"`
 

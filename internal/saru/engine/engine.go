@@ -146,6 +146,8 @@ type Engine struct {
 	heartbeatPaths []*transport.Path
 	opener         *seal.Opener
 	addrsByPeer    map[membership.NodeID]peerAddresses
+	// duplicateFrameCount counts the frames for all directors that had arrived before.
+	duplicateFrameCount uint64
 	// lastFloodedFrameAt is when the last frame for all directors arrived.
 	lastFloodedFrameAt             time.Duration
 	rejectedPeers                  rejectedSenderList

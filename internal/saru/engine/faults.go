@@ -47,6 +47,7 @@ var eventKindByDaemonSource = map[fault.Source]string{
 	fault.SourceCheckdHealth: eventlog.KindCheckd, fault.SourceCheckdFiles: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
 	fault.SourceServices: eventlog.KindClientService, fault.SourceRealServers: eventlog.KindClientService,
 	fault.SourceProbes: eventlog.KindClientService, fault.SourceRouters: eventlog.KindClientService,
+	fault.SourceBGPSession: eventlog.KindClientService, fault.SourceHandshakes: eventlog.KindClientService,
 }
 
 // logFault logs a new warning, or a new failure to restore kernel state, and records an event

@@ -43,6 +43,11 @@ func (e *Engine) MissesFloodedFrames(ctx context.Context) (bool, error) {
 	return queryEngine(ctx, e, e.missesFloodedFrames)
 }
 
+// CountDuplicateFrames returns how many flooded frames have arrived a second time.
+func (e *Engine) CountDuplicateFrames(ctx context.Context) (uint64, error) {
+	return queryEngine(ctx, e, func(time.Duration) uint64 { return e.duplicateFrameCount })
+}
+
 // missesFloodedFrames reports whether there are other directors, and no flooded frame came
 // within a lease. Frames to this director's own MAC do not count: they need no flooding.
 // Nor do directors across a split of the LAN, which is a fault of its own.

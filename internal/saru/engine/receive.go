@@ -23,6 +23,9 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	if err != nil {
 		p.MessagesRefused++
 		e.dropCountByError[err]++
+		if err == seal.ErrReplay && e.isFloodedFrame(p) {
+			e.duplicateFrameCount++
+		}
 		if isUnknownKey(err) && !e.noteOtherCluster(p, from) {
 			e.rejectSender(p, from, "", reasonOtherKey)
 		}
@@ -55,13 +58,18 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	} else if p.EthernetHeader != nil {
 		e.recordPeerMAC(membership.SenderOf(m), e.recvBuf[6:12])
 	}
-	if p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6]) {
+	if e.isFloodedFrame(p) {
 		e.lastFloodedFrameAt = e.now()
 		e.core.NoteFrame(e.now(), m)
 	} else if p.EthernetHeader != nil {
 		e.core.NoteUnicastFrame(e.now(), m)
 	}
 	e.core.Receive(e.now(), m)
+}
+
+// isFloodedFrame reports whether the message just received is a frame for all directors.
+func (e *Engine) isFloodedFrame(p *transport.Path) bool {
+	return p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6])
 }
 
 // rateLimitKey returns the address by which unknown senders are rate-limited. For a frame

@@ -37,6 +37,9 @@
 //
 // # Adding a reason to give a share away
 //
+// Package handshake already warns of unanswered clients, whatever the cause. A further detector is
+// worth its code only if it names a remedy, or can safely move the share.
+//
 // Add a [Source], and report the fault from the code that detects it:
 //
 //	engine.SetFault(ctx, fault.Fault{Source: fault.SourceDisk, Effect: fault.EffectDegrade, Message: message})

@@ -39,6 +39,7 @@ type Fault struct {
 	//	SourceRejectedPeer                           the address, and then the name if it is known
 	//	SourceForeignDirector, SourceForeignCluster  the directors' IP addresses
 	//	SourceServices, SourceProbedServices         the services' addresses with their ports
+	//	SourceHandshakes                             the same
 	//	SourceSyncdPeers                             the directors' names
 	About Names
 	// IsHiddenFromStatus keeps the fault out of Table.Warnings and Fitness.JoinDelayReason. It
@@ -49,6 +50,12 @@ type Fault struct {
 	// BeganAt is when the fault began. Table.Set fills it in. A polled fault has none.
 	BeganAt time.Time
 }
+
+// These texts are for probes that fail while clients are answered.
+const (
+	ImpactOfBlockedProbes  = "a failure may be noticed late"
+	RemedyForBlockedProbes = "let the firewalls admit the directors' own addresses to the services"
+)
 
 // IsActive reports whether f is a fault, rather than the end of one.
 func (f Fault) IsActive() bool { return f.Message != "" }
@@ -90,6 +97,7 @@ const (
 	SourceARP                                  // Requests for a virtual address get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
+	SourceDuplicates                           // Flooded frames arrive twice.
 	SourceLANSplit                             // The clients' LAN is split between the directors.
 	SourceSubnets                              // Another director is behind a router, in a mode that needs one LAN.
 	SourceForwarding                           // The master does not forward this director's packets.
@@ -126,6 +134,8 @@ const (
 	SourceForeignDirector                      // A director of cluster.join has another key, cluster.name or share.id.
 	SourceForeignCluster                       // This director stays out, because a foreign cluster serves the share.
 	SourceRouters                              // The clients' packets do not follow this director's route, in mode routed.
+	SourceBGPSession                           // The routing daemon has no session, in mode routed.
+	SourceHandshakes                           // Clients' handshakes arrive, and are not completed.
 	SourceLateTicks                            // The daemon gets too little processor time.
 	SourceFilter                               // A reading of the filter shows that it may drop clients' packets.
 

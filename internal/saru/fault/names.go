@@ -15,6 +15,7 @@ var nameBySource = [sourceCount]string{
 	SourceARP:                "arp",
 	SourceStormControl:       "storm_control",
 	SourceFlooding:           "flooding",
+	SourceDuplicates:         "duplicates",
 	SourceLANSplit:           "lan_split",
 	SourceSubnets:            "subnets",
 	SourceForwarding:         "forwarding",
@@ -51,6 +52,8 @@ var nameBySource = [sourceCount]string{
 	SourceForeignDirector:    "foreign_director",
 	SourceForeignCluster:     "foreign_cluster",
 	SourceRouters:            "routers",
+	SourceBGPSession:         "bgp_session",
+	SourceHandshakes:         "handshakes",
 	SourceLateTicks:          "late_ticks",
 	SourceFilter:             "filter",
 }

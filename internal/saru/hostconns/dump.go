@@ -16,12 +16,17 @@ var errMalformedDump = errors.New("malformed netlink message")
 
 // dump requests a dump, and calls visit with the body of each message.
 func dump(protocol int, kind uint16, body []byte, visit func(body []byte)) error {
+	return query(protocol, kind, unix.NLM_F_DUMP, body, visit)
+}
+
+// query is like dump. flags must make the kernel mark its answer's end, as NLM_F_ACK does.
+func query(protocol int, kind, flags uint16, body []byte, visit func(body []byte)) error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, protocol)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	request, start := nl.BeginMessage(nil, nl.Header{Type: kind, Flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP})
+	request, start := nl.BeginMessage(nil, nl.Header{Type: kind, Flags: unix.NLM_F_REQUEST | flags})
 	request = nl.EndMessage(append(request, body...), start)
 	// The kernel walks its whole table in these calls, which must not keep heartbeats waiting.
 	return rawsys.RunWithoutRealTime(func() error {

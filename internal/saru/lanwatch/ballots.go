@@ -44,6 +44,8 @@ type floodVoteCounter struct {
 	lastVetoDuration time.Duration
 	vetoUntil        time.Duration
 	isLANFlooding    bool
+	// obstacle is why this host cannot use flooding although the votes arrive, or "".
+	obstacle string
 }
 
 func (c *floodVoteCounter) add(now time.Duration, b floodVote) {
@@ -75,6 +77,8 @@ const reasonFloodingUnconfirmed = "flooding is on trial"
 
 func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others []string, clientsFail bool) (yes bool, why string) {
 	switch {
+	case c.obstacle != "":
+		return false, c.obstacle
 	case now < c.vetoUntil:
 		return false, "clients' probes failed with flooding"
 	case clientsFail:

@@ -45,6 +45,8 @@ type FloodDetectorEngine interface {
 //   - In doubt the result is forward, which needs no flooding.
 //   - A director that sends no votes, as in mode forward, keeps all at forward.
 //   - Failing probes overrule the votes: a router may not flood what a switch does.
+//   - A director votes no if votes arrive twice, or if its bridge translates a virtual address.
+//     Such a bridge would take flooded packets even after saru has stopped.
 type FloodDetector struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
@@ -52,6 +54,8 @@ type FloodDetector struct {
 	Engine   FloodDetectorEngine
 	// AreProbesFailing reports whether probes through some director fail.
 	AreProbesFailing func() bool
+	// HasTranslatingBridge reports whether NAT under br_netfilter applies to a virtual address.
+	HasTranslatingBridge func() bool
 	// OnResultChanged is called when the result of IsLANFlooding has changed.
 	OnResultChanged func()
 
@@ -90,15 +94,21 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 	// A vote that came to this interface's own MAC does not show that the switch floods.
 	conn.SkipsFramesToOwnMAC = true
 	counter := floodVoteCounter{voteLifetime: 3*floodVoteInterval + s.Lease, voteByDirector: map[string]floodVote{}}
+	var duplicatesUntil time.Duration
 	for start := time.Now(); ; {
 		snap, err := d.Engine.Snapshot(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
 		now := time.Since(start)
+		conn.Duplicates = 0
 		if n := receiveFloodVotes(conn, s.ID, now, &counter); n > 0 {
 			d.Engine.CountDroppedMessages(ctx, errBadFloodVote, n)
 		}
+		if conn.Duplicates > 0 {
+			duplicatesUntil = now + counter.voteLifetime
+		}
+		counter.obstacle = d.findObstacle(now < duplicatesUntil)
 		yes, whyNot := counter.countVotes(now, otherDirectors(&snap), d.AreProbesFailing())
 		// A ballot always marshals.
 		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes})
@@ -108,6 +118,16 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 			return nil
 		}
 	}
+}
+
+func (d *FloodDetector) findObstacle(votesArriveTwice bool) string {
+	switch {
+	case d.HasTranslatingBridge():
+		return "the bridge translates the virtual address"
+	case votesArriveTwice:
+		return duplicatesMessage
+	}
+	return ""
 }
 
 func openFloodVoteConn(s *settings.Share) (*transport.FrameConn, error) {

@@ -18,6 +18,7 @@ import (
 type Engine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
 	MissesFloodedFrames(ctx context.Context) (bool, error)
+	CountDuplicateFrames(ctx context.Context) (uint64, error)
 	SetFault(ctx context.Context, f fault.Fault)
 	ReportAddressConflict()
 	LookUpDirector(mac net.HardwareAddr, f func(name string, found bool))
@@ -49,24 +50,39 @@ type Watcher struct {
 	AddressConflicts AddressConflictList
 }
 
-// noFloodingFaultDelay is how long flooded frames may be missing before that counts as a fault.
+// noFloodingFaultDelay is how long flooded frames may be missing, or arrive twice, before that counts as a fault.
 const noFloodingFaultDelay = 5 * time.Second
 
 const (
 	noFloodingMessage = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
 		"the switch does not flood them or clients' packets"
 	noFloodingRemedy = `enable unknown unicast flooding, or use share.mode = "forward"`
+
+	duplicatesMessage = "flooded frames arrive twice"
+	duplicatesRemedy  = `aggregate the ports of a bond on the switch too, or use share.mode = "forward"`
 )
 
 // WatchFlooding detects a switch that floods to no director, until ctx ends. The
-// protocol notices missing frames only if another director receives them.
+// protocol notices missing frames only if another director receives them. It also detects
+// frames that keep arriving twice.
 func (w *Watcher) WatchFlooding(ctx context.Context) error {
 	since := time.Now()
+	duplicatesSince := since
+	var lastDuplicates uint64
 	for task.AwaitNextPeriod(ctx, time.Second) {
 		missing, err := w.Engine.MissesFloodedFrames(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
+		duplicates, err := w.Engine.CountDuplicateFrames(ctx)
+		if err != nil {
+			return nil
+		}
+		if duplicates == lastDuplicates {
+			duplicatesSince = time.Now()
+		}
+		lastDuplicates = duplicates
+		w.reportDuplicates(ctx, time.Since(duplicatesSince) >= noFloodingFaultDelay)
 		f := fault.Fault{Source: fault.SourceFlooding, Effect: fault.EffectWarn}
 		switch {
 		case !missing:
@@ -79,4 +95,14 @@ func (w *Watcher) WatchFlooding(ctx context.Context) error {
 		w.Engine.SetFault(ctx, f)
 	}
 	return nil
+}
+
+func (w *Watcher) reportDuplicates(ctx context.Context, arriveTwice bool) {
+	f := fault.Fault{Source: fault.SourceDuplicates, Effect: fault.EffectWarn}
+	if arriveTwice {
+		f.Impact = "clients' packets are delivered twice"
+		f.Message = duplicatesMessage
+		f.Remedy = duplicatesRemedy
+	}
+	w.Engine.SetFault(ctx, f)
 }

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +19,10 @@ import (
 	"saru/internal/config"
 	"saru/internal/kernel/nftable"
 	"saru/internal/kernel/sysctl"
+	"saru/internal/netif"
 	"saru/internal/saru/firewall"
 	"saru/internal/saru/settings"
+	mirror "saru/internal/syncd/settings"
 	"saru/ipvs"
 )
 
@@ -42,12 +45,15 @@ func PlanFirewall(ctx context.Context, cfg *settings.Config) (*firewall.Plan, er
 
 func (d *daemonSet) planFirewall() *firewall.Plan {
 	director := &firewall.Director{
-		Saru: d.saru, Syncd: d.syncd, Checkd: d.checkdEndpoints, Services: d.configuredServices(),
+		Saru: d.saru, Checkd: d.checkdEndpoints, Services: d.configuredServices(),
 		// Without IPVS the sysctl is missing, and will start as 0.
 		IPVSUsesConntrack: sysctl.Value(sysctl.IPVS+"conntrack") == "1",
 	}
 	var gaps []string
 	var err error
+	if director.Syncd, err = nameSyncdInterfaces(d.syncd); err != nil {
+		gaps = append(gaps, fmt.Sprintf("ask again when syncd finds its interfaces: %v", err))
+	}
 	if director.AddrsByInterface, err = readOwnAddrs(d.saru); err != nil {
 		gaps = append(gaps, fmt.Sprintf("this machine's networks are missing: %v", err))
 	}
@@ -70,6 +76,27 @@ func (d *daemonSet) planFirewall() *firewall.Plan {
 		gaps = append(gaps, "ask again when DNS gives other servers, if they are behind NAT or the firewall limits what is sent")
 	}
 	return &firewall.Plan{Openings: firewall.Openings(director), Gaps: append(firewall.Gaps(director), gaps...)}
+}
+
+// nameSyncdInterfaces returns a copy of s, which may be nil, with names in place of networks. It
+// leaves out a [legacy] whose interface is not found, since no rule could name that.
+func nameSyncdInterfaces(s *mirror.Settings) (*mirror.Settings, error) {
+	if s == nil {
+		return nil, nil
+	}
+	named := *s
+	var syncErr, legacyErr error
+	if s.UDP.Interface != nil {
+		named.UDP.Interface = new(net.Interface)
+		named.UDP.Interface.Name, syncErr = netif.ResolveName(s.UDP.Interface.Name)
+	}
+	if s.Legacy != nil {
+		named.Legacy = new(*s.Legacy)
+		if named.Legacy.Interface, legacyErr = netif.ResolveName(s.Legacy.Interface); legacyErr != nil {
+			named.Legacy = nil
+		}
+	}
+	return &named, cmp.Or(syncErr, legacyErr)
 }
 
 // readOwnAddrs returns the addresses of the interfaces, without lo and the virtual addresses.

@@ -20,7 +20,7 @@ import (
 //
 // A semicolon and five numbers in base 36 may follow, as in ";1ekf,v,w,0,0": the ListID, Answered,
 // Failing and HasScatteredFailures of the ServiceResults, and the RouterID. Release 0.2.0 skips
-// them as unknown directors.
+// them as unknown directors. BlockedServices is a sixth number, unless it is empty.
 //
 // Further numbers, and unknown letters, are reserved for later versions.
 const (
@@ -60,6 +60,9 @@ func (r Report) Text() string {
 		for _, n := range []uint64{uint64(s.ListID), uint64(s.Answered), uint64(s.Failing), scattered, uint64(r.RouterID)} {
 			b, separator = strconv.AppendUint(append(b, separator), n, numberBase), ','
 		}
+		if r.BlockedServices != 0 {
+			b = strconv.AppendUint(append(b, separator), uint64(r.BlockedServices), numberBase)
+		}
 	}
 	return string(b)
 }
@@ -75,7 +78,7 @@ func ParseReport(text string, names []string) (r Report, ok bool) {
 		r.LANReach = reach
 	}
 	text, numbers, _ := strings.Cut(text[reportHeaderSize:], ";")
-	r.Services, r.RouterID = parseNumbers(numbers)
+	r.parseNumbers(numbers)
 	for ; len(text) >= encodedViewSize; text = text[encodedViewSize:] {
 		i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(text, shortDirectorID(name)) })
 		if i < 0 {
@@ -90,16 +93,21 @@ func ParseReport(text string, names []string) (r Report, ok bool) {
 	return r, true
 }
 
-// parseNumbers decodes what follows the semicolon. It returns zeros for malformed text.
-func parseNumbers(text string) (results ServiceResults, routerID uint16) {
+// parseNumbers decodes what follows the semicolon. It ignores malformed text.
+func (r *Report) parseNumbers(text string) {
 	var n [5]uint64
 	for i, bitSize := range [...]int{16, 64, 64, 64, 16} {
 		field, rest, _ := strings.Cut(text, ",")
 		number, err := strconv.ParseUint(field, numberBase, bitSize)
 		if err != nil || i == 0 && number == 0 {
-			return ServiceResults{}, 0
+			return
 		}
 		n[i], text = number, rest
 	}
-	return ServiceResults{ListID: uint16(n[0]), Answered: ServiceSet(n[1]), Failing: ServiceSet(n[2]), HasScatteredFailures: n[3]&1 != 0}, uint16(n[4])
+	r.Services = ServiceResults{ListID: uint16(n[0]), Answered: ServiceSet(n[1]), Failing: ServiceSet(n[2]), HasScatteredFailures: n[3]&1 != 0}
+	r.RouterID = uint16(n[4])
+	field, _, _ := strings.Cut(text, ",")
+	if blocked, err := strconv.ParseUint(field, numberBase, 64); err == nil {
+		r.BlockedServices = ServiceSet(blocked)
+	}
 }

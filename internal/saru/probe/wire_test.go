@@ -12,7 +12,8 @@ func TestReportSurvivesEncoding(t *testing.T) {
 		WasACKProbeAnswered: true, LANReach: HearsNoLANHost, HasReducedShare: true,
 	}
 	for want, r := range map[string]Report{
-		"0-w": {ViewByDirector: map[string]View{}},
+		"0-w;1,0,0,0,0,4": {ViewByDirector: map[string]View{}, Services: ServiceResults{ListID: 1}, BlockedServices: 4},
+		"0-w":             {ViewByDirector: map[string]View{}},
 		"1to" + shortDirectorID("d1") + "s" + shortDirectorID("d2") + "x" + shortDirectorID("d3") + "r" + shortDirectorID("d4") + "u" + shortDirectorID("d5") + "d" + shortDirectorID("d6") + "n": all,
 	} {
 		if got := r.Text(); got != want {
@@ -47,6 +48,7 @@ func TestParseReportSkipsUnknownParts(t *testing.T) {
 
 func FuzzParseReport(f *testing.F) {
 	f.Add("1tw" + shortDirectorID("d1") + "s")
+	f.Add("0-w;1,2,4,0,0,4")
 	f.Fuzz(func(t *testing.T, text string) {
 		r, ok := ParseReport(text, []string{"d1"})
 		if again, _ := ParseReport(r.Text(), []string{"d1"}); ok && !reflect.DeepEqual(again, r) {

@@ -28,6 +28,8 @@
 //	show the result, with known causes   status.go    updateStatuses
 //	report this director's fault         monitor.go   setAllowance
 //
+// blocked.go lets answered clients outrank failed probes.
+//
 // router.go decides which reports count on the path through the router. servicefaults.go reports
 // the services that fail while no director does, and interface.go a wrong share.interface.
 //

@@ -17,6 +17,7 @@ import (
 	"saru/internal/daemon/gossip"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/handshake"
 	"saru/internal/saru/ifcheck"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
@@ -58,6 +59,10 @@ type Config struct {
 	HasPoorLink func() bool
 	// LosesOwnPackets gives probe.Cluster.LosesOwnPackets, which needs less evidence. It may be nil.
 	LosesOwnPackets func() bool
+	// Handshakes returns what this director's clients have shown. It may be nil.
+	Handshakes func() *handshake.Findings
+	// WatchHandshakesClosely is called while probes fail and no client contradicts them.
+	WatchHandshakesClosely func()
 	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
@@ -305,9 +310,16 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		if !wasUsable {
 			m.log.Info("the router passes probes on; also probing through it", "way", p)
 		}
+		m.compareProbesWithClients(i, probe.Assess(m.ownName, reports).View)
+		outranked := m.dropOutrankedViews(i, reportSets)
 		for _, name := range names {
-			assessment := probe.Assess(name, reports)
-			worst := worseOf(assessments[name], pathAssessment{Assessment: assessment, path: p})
+			assessment := probe.Assess(name, p.reportByDirector)
+			shown := pathAssessment{Assessment: assessment, path: p}
+			if a, is := outranked[name]; is {
+				shown.Assessment = probe.Assessment{View: probe.ViewUnclear, Reporters: a.Reporters}
+				shown.isBlocked = a.View > probe.ViewUnclear
+			}
+			worst := worseOf(assessments[name], shown)
 			worst.hasReducedShare = reduced[name]
 			assessments[name] = worst
 			if name == m.settings.NodeName {

@@ -58,6 +58,7 @@ type probePath struct {
 
 	scheduler *probe.Scheduler
 	cluster   probe.Cluster
+	clients   clientEvidence
 	// reportByDirector has each director's latest report.
 	reportByDirector map[string]probe.Report
 	// sourceAddr is the source of the probes. It is invalid if none are sent.

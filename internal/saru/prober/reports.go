@@ -70,12 +70,16 @@ func (m *Monitor) publishReports() reportSet {
 		set.causeLetters += letterLacksBindAddr
 	}
 	for i, p := range m.paths {
+		if p.clients.outranksProbes {
+			set.causeLetters += answeredClientsLetters[i : i+1]
+		}
 		if !p.canProbe() {
 			continue
 		}
 		r := p.scheduler.Report(m.now())
 		r.HasReducedShare = m.allowance != probe.FullShare
 		if !p.isViaRouter {
+			r.BlockedServices = p.clients.blockedServices
 			r.LANReach, set.sourceAddrs = m.neighbours.currentLANReach(), append(set.sourceAddrs, p.sourceAddr)
 		} else {
 			p.completeRouterReport(&r)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"saru/internal/saru/fault"
-	"saru/internal/saru/probe"
 )
 
 // A serviceState is how a service fails, if no director is to blame for that.
@@ -22,6 +21,8 @@ const (
 	serviceDown
 	// serviceFailsInPart means that some connections are accepted, and many are not.
 	serviceFailsInPart
+	// serviceBlocked means that no probe is accepted, while clients are.
+	serviceBlocked
 	serviceStateCount
 )
 
@@ -40,6 +41,8 @@ const (
 type serviceResult struct {
 	addr                                   netip.AddrPort
 	isAnswered, isFailing, wasEverAnswered bool
+	// isBlocked means that the clients of some director contradict the probes.
+	isBlocked bool
 }
 
 // A serviceFaultTracker turns the results for single services into one fault for each
@@ -95,6 +98,8 @@ func (t *serviceFaultTracker) update(now time.Duration, results []serviceResult,
 			continue
 		case r.isAnswered:
 			// The service is probably just recovering, so it keeps its state.
+		case r.isBlocked:
+			outage = serviceOutage{serviceBlocked, now}
 		case usesIPVS || r.wasEverAnswered:
 			outage = serviceOutage{serviceDown, now}
 		default:
@@ -119,7 +124,7 @@ func (t *serviceFaultTracker) holdsFaultBack() bool {
 // describeServiceFault returns the fault of the services in one state. It has no message if there
 // are none.
 func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS bool) fault.Fault {
-	f := fault.Fault{Source: fault.SourceProbedServices, Subject: [...]string{"idle", "down", "partial"}[state]}
+	f := fault.Fault{Source: fault.SourceProbedServices, Subject: [...]string{"idle", "down", "partial", "blocked"}[state]}
 	if len(addrs) == 0 {
 		return f
 	}
@@ -136,6 +141,9 @@ func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS b
 	case serviceIdle:
 		f.Impact, f.Message = "some ports have no server", "nothing answers at "+names
 		f.Remedy = "start their servers, or take them out of share.addresses or share.probe_ports"
+	case serviceBlocked:
+		f.Impact, f.Remedy = fault.ImpactOfBlockedProbes, fault.RemedyForBlockedProbes
+		f.Message = "probes of " + names + " are blocked, while clients are answered"
 	case serviceDown:
 		f.FailsClients, f.Impact = true, "the clients of some services get nothing"
 		f.Message, f.Remedy = "connections to "+names+" are accepted through no director", "start their servers on the directors"
@@ -172,7 +180,7 @@ func (m *Monitor) reportServiceFaults(ctx context.Context) {
 	isAnyExcused := false
 	for _, p := range m.paths {
 		if !p.isViaRouter && p.canProbe() {
-			results = appendServiceResults(results, p.scheduler)
+			results = appendServiceResults(results, p)
 			isAnyExcused = isAnyExcused || p.scheduler.ExcusedServices() != 0
 		}
 	}
@@ -186,10 +194,11 @@ func (m *Monitor) reportServiceFaults(ctx context.Context) {
 	}
 }
 
-func appendServiceResults(results []serviceResult, s *probe.Scheduler) []serviceResult {
-	services, reported, everAnswered := s.ServiceResults()
+func appendServiceResults(results []serviceResult, p *probePath) []serviceResult {
+	services, reported, everAnswered := p.scheduler.ServiceResults()
+	blocked := p.findBlockedServices(reported.ListID)
 	for i, service := range services {
-		results = append(results, serviceResult{service.Addr, reported.Answered.Has(i), reported.Failing.Has(i), everAnswered.Has(i)})
+		results = append(results, serviceResult{service.Addr, reported.Answered.Has(i), reported.Failing.Has(i), everAnswered.Has(i), blocked.Has(i)})
 	}
 	return results
 }

@@ -17,6 +17,8 @@ type pathAssessment struct {
 	path *probePath
 	// hasReducedShare means that the director has given its share away because of a fault.
 	hasReducedShare bool
+	// isBlocked means that the probes would show an outage, but the director's clients are answered.
+	isBlocked bool
 }
 
 // worseOf returns the assessment that matters more to the operator.
@@ -29,12 +31,14 @@ func worseOf(a, b pathAssessment) pathAssessment {
 
 // nextStatus returns the status that follows s after an assessment.
 func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeStatus {
-	if s.IsAtFault && !a.IsAtFault && a.hasReducedShare {
+	if s.IsAtFault && !a.IsAtFault && a.hasReducedShare && !a.isBlocked {
 		// A director without buckets cannot be probed, and its trial may still fail.
 		return s
 	}
 	next := api.ProbeStatus{Result: a.View.String(), ResultChangedAt: s.ResultChangedAt, ProbingDirectors: append([]string{}, a.Reporters...), IsAtFault: a.IsAtFault, FailureCount: s.FailureCount}
 	switch {
+	case a.isBlocked && a.path.cluster.ExpectsSYNACK:
+		next.Result = api.ProbeResultBlocked
 	case a.path.cluster.ExpectsSYNACK:
 		// A real service was probed, so the result stands. Only results from a closed port are
 		// reworded below.
@@ -101,7 +105,7 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 			m.failureLoggedByDirector[name] = true
 			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.Result, "from", status.ProbingDirectors, "way", status.FailingRoute, "answered_through", cmp.Or(assessment.WorkingPeer, "-"))
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Reason: status.Result, Text: "clients get nothing through " + name + ": " + status.FailureText()})
-		case assessment.View == probe.ViewServing && !status.IsAtFault && m.failureLoggedByDirector[name]:
+		case (assessment.View == probe.ViewServing || assessment.isBlocked) && !status.IsAtFault && m.failureLoggedByDirector[name]:
 			delete(m.failureLoggedByDirector, name)
 			m.log.Info("clients are answered through a director again", "director", name)
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Text: fmt.Sprintf("clients are answered through %s again", name)})

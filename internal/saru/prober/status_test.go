@@ -17,7 +17,7 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 	way := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
 	fault := probe.Assessment{IsAtFault: true, View: probe.ViewSilent, Reporters: []string{"d1", "d3"}}
 	var c api.ProbeStatus
-	for i, r := range []pathAssessment{{fault, way, false}, {probe.Assessment{}, way, true}, {fault, way, true}, {probe.Assessment{}, way, true}} {
+	for i, r := range []pathAssessment{{fault, way, false, false}, {probe.Assessment{}, way, true, false}, {fault, way, true, false}, {probe.Assessment{}, way, true, false}} {
 		c = nextStatus(c, r, time.Unix(int64(100+i), 0))
 	}
 	st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", ProbeStatus: c}}}}}
@@ -31,7 +31,7 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 			t.Errorf("%s is not in\n%s", want, got.Body)
 		}
 	}
-	if c = nextStatus(c, pathAssessment{probe.Assessment{View: probe.ViewServing}, way, false}, time.Unix(200, 0)); c.IsAtFault || c.Result != "answered" || c.ResultChangedAt.Unix() != 200 {
+	if c = nextStatus(c, pathAssessment{probe.Assessment{View: probe.ViewServing}, way, false, false}, time.Unix(200, 0)); c.IsAtFault || c.Result != "answered" || c.ResultChangedAt.Unix() != 200 {
 		t.Errorf("after its return: %+v", c)
 	}
 }

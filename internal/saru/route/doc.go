@@ -22,6 +22,7 @@
 //	cutoff.go      when a syncd that hears no peer is at fault; no I/O
 //	drain.go       when a drain is complete; no I/O. Its linger is in settings/routed.go
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
+//	session.go     whether the routing daemon has a session; no I/O
 //	interfaces.go  the two interfaces, and each share's addresses on them
 //	order.go       the order of changes that FRR 8.4 needs
 //	strays.go      finds a virtual address on another interface

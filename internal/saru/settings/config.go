@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"saru/internal/config"
+	"saru/internal/netif"
 )
 
 const (
@@ -56,12 +57,20 @@ func ReadAndRequirePrerequisites(path string) (*Config, error) {
 
 // Read reads and validates the configuration at path. Without a file at DefaultPath it
 // returns the defaults. A missing interface or address is no error: the share waits for it.
-func Read(path string) (*Config, error) {
+func Read(path string) (*Config, error) { return Reread(path, nil) }
+
+// Reread is Read for a reload of these shares. An interface that was found by its address is still
+// found while it lacks that address, as between two leases of DHCP.
+func Reread(path string, shares []*Share) (*Config, error) {
+	var earlier netif.Addrs
+	for _, s := range shares {
+		earlier = append(earlier, s.search.ownAddrs...)
+	}
 	f, err := readFile(path)
 	if err != nil {
 		return nil, err
 	}
-	c, err := f.Validate()
+	c, err := f.validate(earlier)
 	if err != nil {
 		return nil, err
 	}
@@ -71,8 +80,10 @@ func Read(path string) (*Config, error) {
 
 // Validate validates f against the machine as it is now. It reads the interfaces and the key
 // file, and changes nothing.
-func (f *File) Validate() (*Config, error) {
-	first, err := f.validateOneShare()
+func (f *File) Validate() (*Config, error) { return f.validate(nil) }
+
+func (f *File) validate(earlier netif.Addrs) (*Config, error) {
+	first, err := f.validateOneShare(earlier)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +92,7 @@ func (f *File) Validate() (*Config, error) {
 		return nil, config.Invalidf("%d shares: use at most %d", len(f.additionalShares)+1, MaxShares)
 	}
 	for _, section := range f.additionalShares {
-		if err := c.addShare(section); err != nil {
+		if err := c.addShare(section, earlier); err != nil {
 			return nil, err
 		}
 	}
@@ -102,10 +113,10 @@ func (f *File) Validate() (*Config, error) {
 }
 
 // addShare validates a share after the first, and refuses a conflict with the earlier ones.
-func (c *Config) addShare(section ShareSection) error {
+func (c *Config) addShare(section ShareSection, earlierAddrs netif.Addrs) error {
 	f := c.File
 	f.Share, f.additionalShares = section, nil
-	s, err := f.validateOneShare()
+	s, err := f.validateOneShare(earlierAddrs)
 	if err != nil {
 		return fmt.Errorf("share %d: %w", section.ID, err)
 	}
@@ -145,7 +156,7 @@ func (c *Config) ShareAtSamePosition(old *Share) (*Share, error) {
 		return s, nil
 	}
 	trackers := s.Trackers
-	s, err := s.File.validateOneShare()
+	s, err := s.File.validateOneShare(nil)
 	if err != nil {
 		return nil, err
 	}

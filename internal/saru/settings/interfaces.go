@@ -97,7 +97,7 @@ func (f *File) validateElectingShare(s *Share) error {
 	}
 	s.UsesIPVS = false
 	s.Interface = f.Share.Interface
-	if s.Interface == "" {
+	if s.Interface == "" || slices.Contains(s.search.placeholders, s.Interface) {
 		return nil
 	}
 	if err := checkInterfaceName("share.interface", s.Interface); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -60,6 +61,9 @@ func (s *Share) validateInterface(key, name string) (*net.Interface, error) {
 	if err := checkInterfaceName(key, name); err != nil {
 		return nil, err
 	}
+	if slices.Contains(s.search.placeholders, name) {
+		return &net.Interface{Name: name}, nil
+	}
 	ifi, err := lookUpInterface(key, name)
 	if err != nil {
 		return &net.Interface{Name: name}, s.RecordIfMissingPrerequisite(err)
@@ -83,6 +87,9 @@ func checkInterfaceName(key, name string) error {
 // lookUpInterface returns the LAN interface that key names, if it exists and is usable.
 func lookUpInterface(key, name string) (*net.Interface, error) {
 	ifi, err := config.LookupInterface(key, name)
+	if config.IsNotReady(err) {
+		return nil, fmt.Errorf("%w; %s", err, AdviceForDifferentNames)
+	}
 	if err != nil {
 		return nil, err
 	}

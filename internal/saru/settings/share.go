@@ -17,7 +17,8 @@ import (
 // shares have in common, so that a part of saru needs nothing else. Most fields hold the value
 // of one key, which packaging/saru.toml describes.
 type Share struct {
-	// File is the configuration as it was read, with this share's section as File.Share.
+	// File is the configuration as it was read, with this share's section as File.Share. That
+	// section has this machine's names of the interfaces, once all are found.
 	File File
 
 	ClusterName string
@@ -104,6 +105,8 @@ type Share struct {
 	// AllShareIDs lists the ids of all shares of the process, this one included. It is nil if there
 	// is only one share.
 	AllShareIDs []int
+	// search is empty if the file gives all interfaces by name.
+	search interfaceSearch
 	// indexInConfig is the share's position in Config.Shares.
 	indexInConfig int
 	// macByFurtherInterface has the own MAC of each of Interfaces but share.interface.

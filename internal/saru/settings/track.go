@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/program"
+	"saru/internal/netif"
 )
 
 const (
@@ -83,7 +84,7 @@ type TrackSection struct {
 type Tracker struct {
 	Name string
 	Kind TrackerKind
-	// Subject is the program, the process's name, the file's path or the interface's name.
+	// Subject is the program, the process's name, the file's path or the interface's name or network.
 	Subject string
 	// Args holds the arguments of the program or the process. They may hold secrets.
 	Args []string
@@ -158,6 +159,9 @@ func (s *TrackSection) validate() (t Tracker, err error) {
 		return t, fmt.Errorf("user: %w; add it, or name another", err)
 	}
 	t.Name = s.Name
+	if t.Name == "" && t.Kind == TrackInterface && netif.IsNetwork(t.Subject) {
+		t.Name = t.Subject
+	}
 	if t.Name == "" {
 		t.Name = filepath.Base(program.NameForLog(t.Subject))
 	}
@@ -183,8 +187,8 @@ func (s *TrackSection) validateSubject(t *Tracker) error {
 		return errors.New("nothing to track; set one of command, process, file and interface")
 	case t.Kind == TrackFile && !filepath.IsAbs(t.Subject):
 		return fmt.Errorf("file = %q: use an absolute path", s.File)
-	case t.Kind == TrackInterface && (len(t.Subject) >= unix.IFNAMSIZ || strings.ContainsAny(t.Subject, "/: \t\n")):
-		return fmt.Errorf("interface = %q: name one interface, such as \"eth1\"", s.Interface)
+	case t.Kind == TrackInterface && !netif.IsNetwork(t.Subject) && (len(t.Subject) >= unix.IFNAMSIZ || strings.ContainsAny(t.Subject, "/: \t\n")):
+		return fmt.Errorf("interface = %q: name one interface, such as \"eth1\", or its network", s.Interface)
 	case t.Kind == TrackCommand || t.Kind == TrackProcess && (s.FullCommand || s.Match != ""):
 		words, err := SplitCommandLine(t.Subject)
 		if err != nil {
@@ -247,8 +251,10 @@ func (s *TrackSection) validateTimes(t *Tracker) error {
 func (s *Share) trackerWarnings() (all []string) {
 	for _, t := range s.Trackers {
 		if t.Kind == TrackInterface {
-			if _, err := net.InterfaceByName(t.Subject); err != nil {
-				all = append(all, fmt.Sprintf("tracker %s: this machine has no interface %s; correct the name, or create the interface", t.Name, t.Subject))
+			if name, err := netif.ResolveName(t.Subject); err != nil {
+				all = append(all, fmt.Sprintf("tracker %s: %v; correct the network, or add the address", t.Name, err))
+			} else if _, err := net.InterfaceByName(name); err != nil {
+				all = append(all, fmt.Sprintf("tracker %s: this machine has no interface %s; correct the name, or create the interface; if the name differs between the directors, write the interface's network", t.Name, t.Subject))
 			}
 		}
 		if t.Kind != TrackCommand {

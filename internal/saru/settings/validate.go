@@ -9,15 +9,37 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/metrics"
+	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/partition"
 )
 
 // validateOneShare validates f.Share and the common sections. It ignores f.additionalShares.
-func (f *File) validateOneShare() (*Share, error) {
+// findInterfaces explains earlier.
+func (f *File) validateOneShare(earlier netif.Addrs) (*Share, error) {
+	named, search, err := f.findInterfaces(earlier)
+	if err != nil {
+		return nil, err
+	}
+	s, err := named.validateNamedShare(search)
+	if err != nil {
+		return nil, err
+	}
+	for _, err := range search.errs {
+		// The next validation must search again, and not take the placeholders for names.
+		s.File = *f
+		if err := s.RecordIfMissingPrerequisite(err); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// validateNamedShare is validateOneShare for the results of findInterfaces.
+func (f *File) validateNamedShare(search interfaceSearch) (*Share, error) {
 	s := &Share{
-		File:        *f,
+		File: *f, search: search,
 		ClusterName: f.Cluster.Name, Weight: f.Cluster.Weight, ID: f.Share.ID, BucketCount: f.Share.BucketCount,
 		MaxWaitForSyncd: f.Timing.MaxWaitForSyncd.Std(), TCPResetDelay: f.Timing.TCPResetDelay.Std(),
 		ControlSocket: f.Control.Socket, MetricsAddr: f.Control.MetricsAddr, SyncdSocket: f.Control.SyncdSocket,
@@ -208,7 +230,7 @@ func (f *File) validateShare(s *Share) (err error) {
 	}
 	s.Interface = f.Share.Interface
 	if s.Interface == "" {
-		return config.Invalidf("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
+		return config.Invalidf("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\", or use %q", InterfaceAuto)
 	}
 	ifi, err := s.validateInterface("share.interface", s.Interface)
 	if err != nil {

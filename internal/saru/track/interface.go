@@ -7,11 +7,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/sock"
+	"saru/internal/netif"
 )
 
 // checkInterface passes if an interface is up and has a carrier. It asks by name, so it follows an
 // interface that is created later, or anew.
-func checkInterface(name string) result {
+func checkInterface(nameOrNetwork string) result {
+	name, err := netif.ResolveName(nameOrNetwork)
+	if err != nil {
+		return result{detail: err.Error(), remedy: "give the interface its address, or correct the network in [[track]]"}
+	}
 	switch flags, err := sock.QueryInterface(name, unix.SIOCGIFFLAGS); {
 	case errors.Is(err, unix.ENODEV):
 		return result{detail: name + " does not exist", remedy: "create the interface, or correct its name in [[track]]"}

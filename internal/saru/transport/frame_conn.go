@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"errors"
 	"net"
 
 	"saru/internal/seal"
@@ -14,6 +15,8 @@ type FrameConn struct {
 	// SkipsFramesToOwnMAC makes ReadWaitingFrames skip the frames that are addressed to the
 	// interface's own MAC.
 	SkipsFramesToOwnMAC bool
+	// Duplicates counts the frames that were refused because they had arrived before.
+	Duplicates uint64
 
 	opener  *seal.Opener
 	recvBuf []byte
@@ -47,6 +50,9 @@ func (c *FrameConn) ReadWaitingFrames(handle func(plain []byte)) (refused uint64
 		}
 		if plain, _, _, err := c.opener.Open(nil, sealed); err != nil {
 			refused++
+			if errors.Is(err, seal.ErrReplay) {
+				c.Duplicates++
+			}
 		} else {
 			handle(plain)
 		}

@@ -28,6 +28,11 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 	case KindClientsUnanswered:
 		// A problem that fails clients stays, because the summary begins with its effect.
 		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)
+	case fault.SourceHandshakes.String():
+		// Handshakes know no cause, so they give way to whatever else fails these directors' clients.
+		failsClients := cause.Level == NotServed || cause.Kind == KindClientsUnanswered || cause.hasSource(fault.SourceListener)
+		namesServices := cause.hasSource(fault.SourceProbedServices) && cause.isAbout(p.About...)
+		return namesServices || failsClients && cause.Kind != p.Kind && cause.hasDirectorsOf(p)
 	case fault.SourceFilter.String():
 		return cause.hasSource(fault.SourceFilterReplacements) && cause.hasDirectorsOf(p)
 	}

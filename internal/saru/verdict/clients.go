@@ -115,6 +115,10 @@ func (s *Share) findProbeProblems() (all []Problem) {
 			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, remedyIfUnclear
 		case fails:
 			p.Effect, p.Remedy = "clients would get nothing through "+m.Name, remedyForOne
+		case m.Probes.AreBlocked:
+			p.Kind = KindProbesBlocked
+			p.Effect, p.Cause = fault.ImpactOfBlockedProbes, "probes are blocked, while clients are answered"
+			p.Remedy = fault.RemedyForBlockedProbes
 		case m.Probes.IsSilentAlone:
 			p.Effect, p.Cause = "clients may get nothing through "+m.Name, "nothing is answered there, not even at a closed port"
 			p.Remedy = "see whether a firewall there keeps clients out"
@@ -213,6 +217,8 @@ func (s *Share) describeAnswers() string {
 	case s.IsRouted && len(serving) > 0 && !slices.ContainsFunc(s.Members, mayGetPackets):
 		return noPacketsArrive
 	case len(serving) == 0 || slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsAnswered || m.Probes.IsAtFault }):
+		return ""
+	case slices.ContainsFunc(serving, func(m Member) bool { return m.hasFault(fault.SourceHandshakes) }):
 		return ""
 	case s.HasSingleOwner:
 		return answersThroughOwner

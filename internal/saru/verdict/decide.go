@@ -87,6 +87,8 @@ type ProbeResult struct {
 	IsAnswered, IsUnanswered bool
 	// IsAtFault means that connections fail through this director, and not through others.
 	IsAtFault bool
+	// AreBlocked means that the probes fail, while the director's clients are answered.
+	AreBlocked bool
 	// IsSilentAlone means that the director does not even reply at a closed port, and others do.
 	IsSilentAlone bool
 	// Failure describes what fails, and possible causes.

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -45,6 +46,8 @@ type Report struct {
 	Daemons []string `json:"daemons,omitempty"`
 	// DefaultRoutes names the address families in which the director has a default route.
 	DefaultRoutes []string `json:"default_routes,omitempty"`
+	// UsedServices lists services that no configuration names, and whose clients the director has answered.
+	UsedServices []netip.AddrPort `json:"used_services,omitempty"`
 	// Route is set in mode routed.
 	Route *Route `json:"route,omitempty"`
 }
@@ -168,6 +171,7 @@ func (r *Report) Normalize() {
 	r.Missing = limitList(r.Missing)
 	r.Settings = limitList(r.Settings)
 	r.Daemons = limitNames(r.Daemons)
+	r.UsedServices = limitList(r.UsedServices)
 	r.DefaultRoutes = limitList(r.DefaultRoutes)
 	for i := range r.Missing {
 		n := &r.Missing[i]

@@ -9,6 +9,9 @@ type Route struct {
 	IsLastResort bool `json:"last_resort"`
 	// SyncdHearsPeer means that the director's syncd answers, and hears another.
 	SyncdHearsPeer bool `json:"syncd_hears_peer,omitempty"`
+	// SpeaksBGP and IsUnrouted are those of route.SessionState.
+	SpeaksBGP  bool `json:"speaks_bgp,omitempty"`
+	IsUnrouted bool `json:"unrouted,omitempty"`
 	// PacketsPerSecond and Clients describe what the director gets. Clients is a lower bound. In
 	// a report both follow only large changes, and by some seconds.
 	PacketsPerSecond uint64 `json:"packets_per_second"`

@@ -159,6 +159,7 @@ const (
 	KindClientsUnassigned = "clients_unassigned"
 	KindClientsOverlap    = "clients_overlap"
 	KindClientsUnanswered = "clients_unanswered"
+	KindProbesBlocked     = "probes_blocked"
 	KindDirectorMissing   = "director_missing"
 	KindDirectorNotReady  = "director_not_ready"
 	KindDirectorDrained   = "director_drained"

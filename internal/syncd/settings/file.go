@@ -14,6 +14,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/inherit"
+	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/internal/syncd/source"
 	"saru/syncproto/legacy"
@@ -206,8 +207,11 @@ func (f *File) checkInterface(s *Settings) error {
 // checkInterfaceName refuses a name that no interface can ever have, so that syncd does not
 // wait for it (net/core/dev.c, dev_valid_name).
 func checkInterfaceName(key, name string) error {
+	if netif.IsNetwork(name) {
+		return nil
+	}
 	if len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t\r\n\x00") {
-		return config.Invalidf("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\"", key, name)
+		return config.Invalidf("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\", or its network", key, name)
 	}
 	return nil
 }

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"saru/internal/saru/api"
+	"saru/test/released"
+)
+
+const (
+	localInit      = "saru init --address 10.9.0.100 --mode flood --peers 10.9.0.3"
+	importOnSecond = `saru init --export | $ssh 10.9.0.3 "PATH=/usr/local/sbin:$PATH saru init --import"`
+	configFile     = "/etc/saru/saru.toml"
+)
+
+// newBlankPair returns two machines without files.
+func newBlankPair(t *testing.T) (l pushLab, d1, d2 *node) {
+	l, d1, d2, _ = newPushLab(t)
+	for _, n := range []*node{d1, d2} {
+		l.must(os.RemoveAll(l.path(n, "/etc/saru")))
+	}
+	return l, d1, d2
+}
+
+func (l pushLab) renameLAN(n *node) {
+	l.expect(n, "ip link set eth0 down && ip link set eth0 name ens3 up", 0)
+}
+
+func (l pushLab) requireInConfig(n *node, texts ...string) {
+	l.Helper()
+	for _, text := range texts {
+		if got := l.read(n, configFile); !strings.Contains(got, text) {
+			l.Fatalf("the file of %s lacks %s:\n%s", n.name, text, got)
+		}
+	}
+}
+
+func TestDirectorsWithDifferentInterfaceNamesHaveOneFile(t *testing.T) {
+	l, d1, d2 := newBlankPair(t)
+	l.renameLAN(d2)
+	l.expect(d1, localInit, 0)
+	l.edit(d1, "[timing]", "[[track]]\ninterface = '10.9.0.0/24'\neffect = 'close'\n[timing]")
+	l.expect(d1, importOnSecond, 0, "10.9.0.100 on ens3")
+
+	// The address comes late, as from DHCP.
+	l.expect(d2, "ip addr del 10.9.0.3/24 dev ens3", 0)
+	l.startAfterInit(d1, "saru")
+	l.startAfterInit(d2, "saru")
+	l.eventually("d2 waits", func() string {
+		if st, err := d2.status(); err != nil || st.State != api.StateWaiting {
+			return "it does not"
+		}
+		return ""
+	})
+	l.expect(d2, "ip addr add 10.9.0.3/24 dev ens3", 0)
+	l.awaitBuckets("both serve", l.sharedBy(2))
+
+	l.edit(d1, `"10.9.0.100"`, `"203.0.113.7", "10.9.0.100"`)
+	l.edit(d1, `interface = "auto"`, `interface = "10.9.0.0/24"`)
+	l.expect(d1, "saru push --ssh $ssh", 0)
+	l.requireInConfig(d2, l.read(d1, configFile))
+
+	// A reload keeps the interface while it lacks its address, and refuses one that it cannot find.
+	l.expect(d2, "ip addr del 10.9.0.3/24 dev ens3 && saru reload >/run/out && ! grep -i restart /run/out", 0)
+	l.edit(d2, `"10.9.0.0/24"`, `"10.7.0.0/24"`)
+	l.expect(d2, "! saru reload", 0, "10.7.0.0/24.*no interface")
+}
+
+func TestConversionFitsOtherInterfaceNames(t *testing.T) {
+	l, d1, d2 := newBlankPair(t)
+	l.renameLAN(d2)
+	l.addBridge("br1")
+	l.plugInside(d1.ns, "eth1", "in1", "192.168.6.2")
+	// The other director's name of the clients' LAN leads to the inside here.
+	l.plugInside(d2.ns, "eth0", "in2", "192.168.6.3")
+	const source = `vrrp_instance A {
+interface eth0
+virtual_ipaddress {
+203.0.113.7/32 label vip
+192.168.6.1/24 dev eth1
+}
+virtual_routes {
+10.7.0.0/24 via 192.168.6.9 dev eth1
+}
+}
+`
+	l.write(d1, "/etc/keepalived/keepalived.conf", source)
+	l.write(d2, "/etc/keepalived/keepalived.conf", strings.NewReplacer("eth0", "ens3", "eth1", "eth0").Replace(source))
+	l.expect(d1, "saru init --from /etc/keepalived/keepalived.conf --peers 10.9.0.3", 0)
+	l.expect(d1, importOnSecond+" >/run/out; cat /run/out; ! grep differs /run/out", 0, "203.0.113.7 on ens3; 192.168.6.1 on eth0")
+	l.requireInConfig(d2, `interface = "10.9.0.0/24"`, "dev auto", "dev 192.168.6.0/24")
+	l.edit(d2, `"3.4s"`, `"1s"`)
+	l.startDaemons(d2)
+	l.eventually("d2 has the route", func() string {
+		if routes := l.run(d2.ns, "ip route"); !strings.Contains(routes, "via 192.168.6.9 dev eth0") {
+			return "it has " + routes
+		}
+		return ""
+	})
+}
+
+func TestAllDaemonsFindTheirInterfacesUnderNAT(t *testing.T) {
+	l, d1, d2 := newBlankPair(t)
+	l.renameLAN(d2)
+	l.addBridge("br1")
+	l.plugInside(d1.ns, "eth1", "in1", "192.168.6.2")
+	l.plugInside(d2.ns, "ens4", "in2", "192.168.6.3")
+	l.expect(d1, "saru init --address 10.9.0.100:80 --servers 192.168.6.21 --gateway 192.168.6.1 --peers 10.9.0.3", 0)
+	l.write(d1, "/etc/saru/syncd.toml", "sync.interface = '192.168.6.0/24'\nlegacy.interface = '10.9.0.0/24'\n")
+	l.expect(d1, `sed -i '/^\[check\./a interface = "192.168.6.0/24"' /etc/saru/checkd.toml`, 0)
+	l.expect(d1, importOnSecond, 0, "192.168.6.1 on ens4")
+	l.expect(d2, "saru check --firewall nft", 0, `iifname "ens4"`, `iifname "ens3".*8848`, `192.168.6.0/24.*8849`)
+
+	l.expect(d2, "rm -r /etc/saru && ip link set ens3 down && ip link set ens3 name eth0 up && ip link set ens4 down && ip link set ens4 name eth1 up", 0)
+	l.install(d2, "saru", `exec `+released.Binaries(t, released.V030).Saru+` "$@"`)
+	l.expect(d1, importOnSecond, 0, "192.168.6.1 on eth1")
+	l.edit(d1, "[timing]", "[timing]\nlease = '2s'")
+	l.expect(d1, "saru push --ssh $ssh", 0)
+	l.requireInConfig(d1, `interface = "auto"`)
+	l.requireInConfig(d2, `interface = "eth0"`, `interface = "eth1"`, "2s")
+	l.expect(d2, "grep interface /etc/saru/*d.toml", 0, `checkd.toml:interface = "eth1"`, "legacy.interface = 'eth0'")
+}
+
+// Such a pair worked with the files of 0.3.0.
+func TestDirectorOutsideTheAddressesNetworkImportsNames(t *testing.T) {
+	l, d1, d2 := newBlankPair(t)
+	l.expect(d1, "ip addr add 10.8.0.2/24 dev eth0 && "+strings.Replace(localInit, "10.9.0.100", "10.8.0.100", 1), 0)
+	l.expect(d1, importOnSecond, 0, "lacks an address")
+	l.expect(d1, "saru push --ssh $ssh", 0)
+	l.requireInConfig(d2, `interface = "eth0"`)
+	l.renameLAN(d2)
+	l.expectNoChange(d1, "saru push --ssh $ssh", 1, "no network of this machine contains 10.8.0.100")
+	l.expect(d1, "saru init --address 10.8.0.100 --peers 10.9.0.3 --interface 10.9.0.0/24 --force && saru push --ssh $ssh", 0)
+}

@@ -1,0 +1,261 @@
+package underlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/base/task"
+	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/nl"
+)
+
+const (
+	// tablePrefix is followed by the share's ID in the tables' names.
+	tablePrefix = "saru_underlay_"
+	// minFollowPause limits how often the interfaces are listed while they keep changing.
+	minFollowPause = 50 * time.Millisecond
+)
+
+// A Config describes a share.
+type Config struct {
+	ShareID    int
+	Interfaces []string
+	VIPs       []netip.Prefix
+	// FloodedMACs are the share's MACs that belong to no interface.
+	FloodedMACs []net.HardwareAddr
+	// OnUnsupported is called when the kernel cannot have some of the rules. The Adapter does
+	// without those, since most bridges and bonds work all the same.
+	OnUnsupported func(error)
+}
+
+// An Adapter keeps one share's rules in the kernel. It is safe for concurrent use.
+type Adapter struct {
+	hasTranslated atomic.Bool
+
+	mu      sync.Mutex
+	cfg     Config
+	nft     *nftables.Conn
+	routing *netlink.Handle
+	layout  layout
+	// isOutdated is set after a failure to read the layout or to write its rules.
+	isOutdated bool
+	// programs and tables are those that the kernel has taken.
+	programs []*nl.IngressFilter
+	tables   map[nftables.Table]*nftable.Table
+}
+
+// Open installs the rules, and replaces those that a crash left. If the kernel refuses them,
+// IsIntact reports false, and Restore gives the reason.
+func Open(cfg Config) (_ *Adapter, err error) {
+	a := &Adapter{cfg: cfg, tables: map[nftables.Table]*nftable.Table{}}
+	if a.routing, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+		return nil, fmt.Errorf("open a netlink socket: %w", err)
+	}
+	if a.nft, err = nftables.New(nftables.AsLasting()); err != nil {
+		a.routing.Close()
+		return nil, fmt.Errorf("open a netlink socket: %w", err)
+	}
+	// The old tables are adopted, so that those which the layout no longer needs are removed.
+	old, _ := listTables(a.nft, func(share int) bool { return share == cfg.ShareID })
+	for _, t := range old {
+		a.tables[*t.Table] = t
+	}
+	_ = a.Restore()
+	return a, nil
+}
+
+// HasTranslatingBridge reports whether IsIntact has ever found that a bridge translates a virtual
+// address. It never blocks.
+func (a *Adapter) HasTranslatingBridge() bool { return a.hasTranslated.Load() }
+
+// Follow adapts the rules after each change of the machine's interfaces, until ctx ends.
+func (a *Adapter) Follow(ctx context.Context, changes <-chan struct{}) error {
+	for {
+		a.mu.Lock()
+		if l, err := findLayout(a.routing, a.cfg.Interfaces); err != nil || !reflect.DeepEqual(l, a.layout) {
+			// IsIntact reports a failure.
+			_ = a.restoreLocked()
+		}
+		a.mu.Unlock()
+		task.Pause(ctx, minFollowPause)
+		select {
+		case <-changes:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// SetVIPs replaces the virtual addresses, without a gap for those that stay. IsIntact reports
+// a failure.
+func (a *Adapter) SetVIPs(vips []netip.Prefix) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.cfg.VIPs = vips
+	if a.writeTablesLocked((*nftable.Table).Update) != nil {
+		a.isOutdated = true
+	}
+}
+
+// IsIntact reports whether the kernel has the rules.
+func (a *Adapter) IsIntact() (bool, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, t := range a.tables {
+		if t.Family == nftables.TableFamilyINet && !a.hasTranslated.Load() {
+			bridges, _ := a.nft.GetSetElements(&nftables.Set{Table: t.Table, Name: translatingSetName})
+			a.hasTranslated.Store(len(bridges) > 0)
+		}
+		if intact, err := t.IsIntact(a.nft); !intact {
+			return false, err
+		}
+	}
+	for _, p := range a.programs {
+		if id, err := p.AttachedProgramID(); id == 0 {
+			return false, err
+		}
+	}
+	return !a.isOutdated, nil
+}
+
+// Restore writes all rules again.
+func (a *Adapter) Restore() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.restoreLocked()
+}
+
+func (a *Adapter) restoreLocked() error {
+	l, err := findLayout(a.routing, a.cfg.Interfaces)
+	if err == nil {
+		err = a.applyLocked(l)
+	}
+	a.isOutdated = err != nil
+	return err
+}
+
+// applyLocked attaches programs before it writes the tables, and detaches them afterwards. Without
+// its program, a bridge's packets would stay untracked.
+func (a *Adapter) applyLocked(l layout) (err error) {
+	oldBridges := a.layout.bridges
+	a.layout = l
+	a.programs = nil
+	for _, bridge := range l.bridges {
+		filter := a.reentryFilterOn(bridge)
+		attachErr := a.cfg.attachReentry(filter)
+		if attachErr == nil {
+			a.programs = append(a.programs, filter)
+		}
+		err = errors.Join(err, a.excuseUnsupported(attachErr))
+	}
+	err = errors.Join(err, a.writeTablesLocked((*nftable.Table).Replace))
+	for _, old := range oldBridges {
+		if !slices.ContainsFunc(l.bridges, func(d device) bool { return d.index == old.index }) {
+			err = errors.Join(err, a.reentryFilterOn(old).Detach())
+		}
+	}
+	return err
+}
+
+func (a *Adapter) reentryFilterOn(bridge device) *nl.IngressFilter {
+	link := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridge.name, Index: bridge.index}}
+	return reentryFilter.FilterOn(a.routing, link, a.cfg.ShareID)
+}
+
+func (a *Adapter) writeTablesLocked(write func(*nftable.Table, *nftables.Conn, nftable.Content) error) error {
+	l := a.layout
+	if len(a.programs) < len(l.bridges) {
+		l.bridges = nil
+	}
+	set := func(family nftables.TableFamily, suffix string, want nftable.Content) error {
+		t := nftable.New(family, fmt.Sprint(tablePrefix, a.cfg.ShareID, suffix))
+		key := *t.Table
+		_, exists := a.tables[key]
+		switch {
+		case len(want.Chains) > 0:
+			err := write(t, a.nft, want)
+			if err != nil && !exists {
+				return a.excuseUnsupported(err)
+			}
+			a.tables[key] = t
+			return err
+		case exists:
+			if err := t.Remove(a.nft); err != nil {
+				return err
+			}
+			delete(a.tables, key)
+		}
+		return nil
+	}
+	return errors.Join(
+		set(nftables.TableFamilyINet, "", a.cfg.describeDeferral(l, a.hasTranslated.Load())),
+		set(nftables.TableFamilyBridge, "", a.cfg.describePortTags(l)),
+		set(nftables.TableFamilyNetdev, "", a.cfg.describeBondIngress(l)),
+		set(nftables.TableFamilyNetdev, "_egress", a.cfg.describeBondEgress(l)))
+}
+
+// excuseUnsupported returns err, unless the kernel lacks a feature or withholds it from a container.
+func (a *Adapter) excuseUnsupported(err error) error {
+	for _, errno := range []error{unix.EOPNOTSUPP, unix.EAFNOSUPPORT, unix.ENOENT, unix.ENOSYS, unix.EPERM} {
+		if errors.Is(err, errno) {
+			a.cfg.OnUnsupported(err)
+			return nil
+		}
+	}
+	return err
+}
+
+// Close removes the rules. It may be called on nil.
+func (a *Adapter) Close() error {
+	if a == nil {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	defer a.routing.Close()
+	return errors.Join(a.applyLocked(layout{}), a.nft.CloseLasting())
+}
+
+// RemoveLeftovers removes the rules of all shares but these, and describes them.
+func RemoveLeftovers(shares []int) (removed []string, _ error) {
+	c := new(nftables.Conn)
+	tables, err := listTables(c, func(share int) bool { return !slices.Contains(shares, share) })
+	for _, t := range tables {
+		if err := t.Remove(c); err != nil {
+			return removed, err
+		}
+		removed = append(removed, fmt.Sprintf("table %s %s", nftable.FamilyName(t.Table), t.Name))
+	}
+	programs, programErr := reentryFilter.RemoveUnneeded(func(_ string, share int) bool { return slices.Contains(shares, share) })
+	return append(removed, programs...), errors.Join(err, programErr)
+}
+
+// listTables returns this package's tables of the selected shares.
+func listTables(c *nftables.Conn, selects func(share int) bool) (found []*nftable.Table, _ error) {
+	all, err := c.ListTables()
+	if err != nil {
+		return nil, fmt.Errorf("list nftables tables: %w", err)
+	}
+	for _, t := range all {
+		rest, isOurs := strings.CutPrefix(t.Name, tablePrefix)
+		number, _, _ := strings.Cut(rest, "_")
+		if share, err := strconv.Atoi(number); isOurs && err == nil && selects(share) {
+			found = append(found, nftable.New(t.Family, t.Name))
+		}
+	}
+	return found, nil
+}

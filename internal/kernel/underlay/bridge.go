@@ -1,0 +1,119 @@
+package underlay
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/nl"
+)
+
+const (
+	// brNetfilterPriority is NF_BR_PRI_BRNF, in the family bridge.
+	brNetfilterPriority = 0
+	// beforeDefragPriority leaves fragments as they are, so that they can be forwarded.
+	beforeDefragPriority = -450
+	afterNATPriority     = -99
+
+	// translatingSetName names the set of the bridges that have translated a virtual address.
+	translatingSetName    = "translating"
+	maxTranslatingBridges = 256
+)
+
+// reentryFilter runs before all other programs of saru.
+var reentryFilter = nl.IngressFilterKind{Name: "reentry", Priority: 0}
+
+// atPortTag is the skb->priority of a packet for a virtual address while br_netfilter has it.
+func (c *Config) atPortTag() int { return 0x73620000 | c.ShareID<<8 }
+
+// reentryTag is the skb->priority of a packet that the bridge must receive again. Copies for other
+// ports keep it. Its lowest bits are 0, since those select a queue there.
+func (c *Config) reentryTag() int { return c.atPortTag() | 0x10 }
+
+func matchTag(tag int) rule { return nftable.MatchMeta(expr.MetaKeyPRIORITY, nativeUint32(tag)...) }
+
+func setTag(tag int) rule {
+	return rule{&expr.Immediate{Register: 1, Data: nativeUint32(tag)}, &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: 1, SourceRegister: true}}
+}
+
+// describePortTags returns the table of family bridge. Only by its tag can the prerouting hook
+// tell that br_netfilter has called it.
+func (c *Config) describePortTags(l layout) nftable.Content {
+	if len(l.bridges) == 0 {
+		return nftable.Content{}
+	}
+	return withVIPSets(c.VIPs,
+		baseChain("tag", nftables.ChainHookPrerouting, brNetfilterPriority-1, vipRules(setTag(c.atPortTag()))...),
+		baseChain("untag", nftables.ChainHookPrerouting, brNetfilterPriority+1, slices.Concat(matchTag(c.atPortTag()), setTag(0))))
+}
+
+// describeDeferral returns the table of family inet, which notices a translation and puts off the
+// following ones. It has no ct expression, which would turn connection tracking on. With
+// hasTranslated it does not wait for a translation, so that a repair costs no further packet.
+func (c *Config) describeDeferral(l layout, hasTranslated bool) nftable.Content {
+	if len(l.bridges) == 0 {
+		return nftable.Content{}
+	}
+	loadInterface := &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}
+	skipOthers := rule{
+		&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: nativeUint32(c.atPortTag())},
+		&expr.Verdict{Kind: expr.VerdictAccept},
+	}
+	var ifTranslating rule
+	if !hasTranslated {
+		ifTranslating = rule{loadInterface, &expr.Lookup{SourceRegister: 1, SetName: translatingSetName}}
+	}
+	remember := rule{loadInterface, &expr.Dynset{SrcRegKey: 1, SetName: translatingSetName, Operation: unix.NFT_DYNSET_OP_ADD}}
+	before := []rule{skipOthers}
+	after := append([]rule{skipOthers}, inetVIPRules(verdict(expr.VerdictAccept))...)
+	// With bridge-nf-pass-vlan-input-dev the hook names a VLAN interface instead of its bridge.
+	devices := slices.CompactFunc(slices.Concat(l.bridges, l.interfaces), func(a, b device) bool { return a.index == b.index })
+	for _, d := range devices {
+		// A name, unlike an index, lets a saved ruleset load before the bridge exists.
+		var name [unix.IFNAMSIZ]byte
+		copy(name[:], d.name)
+		onDevice := nftable.MatchMeta(expr.MetaKeyIIFNAME, name[:]...)
+		before = append(before, slices.Concat(onDevice, ifTranslating, rule{&expr.Notrack{}}, setTag(c.reentryTag())))
+		after = append(after, slices.Concat(onDevice, remember, verdict(expr.VerdictDrop)))
+	}
+	content := withVIPSets(c.VIPs,
+		baseChain("before_nat", nftables.ChainHookPrerouting, beforeDefragPriority, before...),
+		baseChain("after_nat", nftables.ChainHookPrerouting, afterNATPriority, after...))
+	content.Sets = append(content.Sets, nftable.Set{Set: &nftables.Set{
+		Name: translatingSetName, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, Size: maxTranslatingBridges,
+	}})
+	return content
+}
+
+// attachReentry attaches the program that makes a bridge receive the tagged packets again. On that
+// way the kernel forgets that they are untracked, and that they have passed prerouting
+// (skb_scrub_packet in net/core/skbuff.c).
+func (c *Config) attachReentry(filter *nl.IngressFilter) error {
+	// These are offsets in struct __sk_buff.
+	const priorityOffset, ifindexOffset = 32, 40
+	const nextFilter = -1 // TC_ACT_UNSPEC
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "saru_reentry", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: asm.Instructions{
+		asm.Mov.Imm(asm.R0, nextFilter),
+		asm.LoadMem(asm.R2, asm.R1, priorityOffset, asm.Word),
+		asm.JNE.Imm(asm.R2, int32(c.reentryTag()), "exit"),
+		asm.Mov.Imm(asm.R2, 0),
+		asm.StoreMem(asm.R1, priorityOffset, asm.R2, asm.Word),
+		asm.LoadMem(asm.R1, asm.R1, ifindexOffset, asm.Word),
+		asm.Mov.Imm(asm.R2, unix.BPF_F_INGRESS),
+		asm.FnRedirect.Call(),
+		asm.Return().WithSymbol("exit"),
+	}})
+	if err != nil {
+		return fmt.Errorf("load the program for bridges: %w", err)
+	}
+	defer program.Close()
+	return filter.Attach(program.FD())
+}

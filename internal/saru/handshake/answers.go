@@ -1,0 +1,59 @@
+package handshake
+
+import (
+	"net/netip"
+	"time"
+)
+
+const (
+	// freshAnswerAge is the age that an answer reaches under steady traffic. Probes need about as long
+	// to find an outage.
+	freshAnswerAge = 2*RoundInterval + RoundInterval/5
+	// maxAnswerAge is for how long blocked probes stay excused without any new client.
+	maxAnswerAge = 10 * time.Minute
+)
+
+// An Answer has times after which a handshake began that was completed. They are zero if there was none,
+// or if clients have failed since.
+type Answer struct{ ToAnyClient, ToRemoteClient time.Time }
+
+func (a *Answer) add(began time.Time, isRemote bool) {
+	if began.After(a.ToAnyClient) {
+		a.ToAnyClient = began
+	}
+	if isRemote && began.After(a.ToRemoteClient) {
+		a.ToRemoteClient = began
+	}
+}
+
+// FindLatestAnswer returns the latest answer of the services that match.
+func (f *Findings) FindLatestAnswer(matches func(netip.AddrPort) bool) (latest Answer) {
+	for service, a := range f.AnswerByService {
+		if matches(service) {
+			latest.add(a.ToAnyClient, false)
+			latest.add(a.ToRemoteClient, true)
+		}
+	}
+	return latest
+}
+
+// A ProbeCheck compares some probes with the clients that take the same way. The zero value stands for
+// probes that do not fail.
+type ProbeCheck struct{ failingSince time.Time }
+
+// NoteProbes records whether the probes fail.
+func (c *ProbeCheck) NoteProbes(now time.Time, areFailing bool) {
+	if !areFailing {
+		c.failingSince = time.Time{}
+	} else if c.failingSince.IsZero() {
+		c.failingSince = now
+	}
+}
+
+// IsOutrankedBy reports whether a time of an Answer shows that a failure of the probes is not the clients'.
+func (c *ProbeCheck) IsOutrankedBy(now, answer time.Time) bool {
+	if !c.failingSince.IsZero() && answer.After(c.failingSince) {
+		return now.Sub(answer) < maxAnswerAge
+	}
+	return now.Sub(answer) < freshAnswerAge
+}

@@ -1,0 +1,22 @@
+// Package handshake tells whether a director's clients are answered, whatever the cause if they are
+// not. A client whose SYN was accepted sends an ACK, and one that was refused or got nothing does not.
+// Both segments pass the director in every mode, even if the answer does not.
+//
+//	a socket filter notes SYNs, and what follows   program.go  assembleProgram
+//	  on a busy machine only at times              glance.go   and pacer.go, which has no I/O
+//	each second a share collects its samples       sampler.go  Sampler.Collect
+//	                                               sample.go   parseSlot; no I/O
+//	it keeps those of its own buckets              buckets.go  OwnBuckets; no I/O
+//	and judges each service                        ledger.go   Ledger.AddRound; no I/O
+//	  │                                            service.go  serviceRecord.endRound
+//	  ├─► failing services are a fault             ledger.go   Findings.Fault
+//	  └─► answers outrank failed probes            answers.go  ProbeCheck; no I/O
+//
+// What must hold:
+//
+//   - Anybody can send SYNs. So unanswered ones only warn: they move no client, and never make the
+//     verdict "not served".
+//   - A handshake that its sender resets shows nothing. Probes, scanners and half-open health checks do that.
+//   - An answer from before an outage excuses failed probes for no longer than these need to find it.
+//   - No packet is queued or changed, and neither memory nor the daemon's work grows with the traffic.
+package handshake

@@ -1,0 +1,193 @@
+package handshake
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"saru/internal/base/printable"
+	"saru/internal/saru/fault"
+)
+
+// RoundInterval is the time between two rounds.
+const RoundInterval = time.Second
+
+const (
+	maxServices = 1024
+	// serviceMemory is for how long a port counts as a service after a client was answered there.
+	serviceMemory = time.Hour
+	// clientCacheSize is how many addresses a clientCache holds.
+	clientCacheSize = 1024
+)
+
+// A clientCache holds hashes of addresses. A new one replaces whichever is in its place.
+type clientCache [clientCacheSize]uint64
+
+func (c *clientCache) add(hash uint64)      { c[hash%clientCacheSize] = hash }
+func (c *clientCache) has(hash uint64) bool { return c[hash%clientCacheSize] == hash }
+
+// An Offer is what the configuration says about a port of a virtual address.
+type Offer uint8
+
+// The offers.
+const (
+	MaybeOffered Offer = iota // The port is a service if some director's clients have been answered there.
+	Offered
+	NotOffered
+)
+
+// A Round is the input of Ledger.AddRound.
+type Round struct {
+	// Samples has the handshakes of this director's own clients.
+	Samples []Sample
+	// IsStandingBy means that the director takes no new clients, so that its past ones no longer matter.
+	IsStandingBy bool
+	// UsedElsewhere has the other directors' Findings.Used.
+	UsedElsewhere []netip.AddrPort
+	FindOffer     func(netip.AddrPort) Offer
+}
+
+// Findings is what a director's clients have shown. Its lists are sorted.
+type Findings struct {
+	// Failing lists the services whose clients are not answered.
+	Failing []netip.AddrPort
+	// IsAnySuspect means that the next rounds need Sampler.WatchClosely.
+	IsAnySuspect bool
+	// Used lists the services that only their answered clients show to exist.
+	Used            []netip.AddrPort
+	AnswerByService map[netip.AddrPort]Answer
+	// These count handshakes since the start. Those beyond the limit of services are Skipped.
+	Completed, Unanswered, Skipped uint64
+}
+
+// A Ledger judges the services of one share by samples. The zero value is ready for use.
+type Ledger struct {
+	recordByService map[netip.AddrPort]*serviceRecord
+	// The caches are apart, so that a flood cannot displace the real clients.
+	answeredClients, failedClients clientCache
+	// roundBeganAt has the beginnings of the last rounds, by age.
+	roundBeganAt                   [maxAge + 1]time.Time
+	completed, unanswered, skipped uint64
+}
+
+// AddRound takes the round that ends now.
+func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
+	maps.DeleteFunc(l.recordByService, func(service netip.AddrPort, r *serviceRecord) bool {
+		// When room is short, the ports that were used once make way.
+		isInTheWay := len(l.recordByService) > maxServices/2 && !r.isInUse && now.Sub(r.knownAt) > windowRounds*RoundInterval
+		return isInTheWay || now.Sub(r.knownAt) > serviceMemory || round.FindOffer(service) == NotOffered
+	})
+	for _, r := range l.recordByService {
+		r.beginRound()
+	}
+	for _, service := range round.UsedElsewhere {
+		l.noteService(now, service)
+	}
+	for _, s := range round.Samples {
+		l.addSample(now, s, round.FindOffer(s.Service))
+	}
+	copy(l.roundBeganAt[1:], l.roundBeganAt[:])
+	l.roundBeganAt[0] = now
+
+	f := &Findings{AnswerByService: map[netip.AddrPort]Answer{}, Completed: l.completed, Unanswered: l.unanswered, Skipped: l.skipped}
+	for service, r := range l.recordByService {
+		if round.IsStandingBy {
+			clear(r.rounds[:])
+			r.answer = Answer{}
+		}
+		r.endRound()
+		f.AnswerByService[service] = r.answer
+		f.IsAnySuspect = f.IsAnySuspect || r.isSuspect()
+		if r.isFailing {
+			f.Failing = append(f.Failing, service)
+		}
+		if r.isInUse && now.Sub(r.completedAt) <= serviceMemory && round.FindOffer(service) == MaybeOffered {
+			f.Used = append(f.Used, service)
+		}
+	}
+	slices.SortFunc(f.Failing, netip.AddrPort.Compare)
+	slices.SortFunc(f.Used, netip.AddrPort.Compare)
+	return f
+}
+
+// noteService records that a service exists. It reports whether there was room.
+func (l *Ledger) noteService(now time.Time, service netip.AddrPort) bool {
+	if l.recordByService == nil {
+		l.recordByService = map[netip.AddrPort]*serviceRecord{}
+	}
+	if l.recordByService[service] == nil {
+		if len(l.recordByService) >= maxServices {
+			return false
+		}
+		l.recordByService[service] = &serviceRecord{}
+	}
+	l.recordByService[service].knownAt = now
+	return true
+}
+
+func (l *Ledger) addSample(now time.Time, s Sample, offer Offer) {
+	if s.State == Aborted || offer == NotOffered {
+		return
+	}
+	if exists := s.State == Completed || offer == Offered; exists && !l.noteService(now, s.Service) {
+		l.skipped++
+	}
+	r := l.recordByService[s.Service]
+	if r == nil {
+		return
+	}
+	addr := s.Client.Addr().As16()
+	client := xxhash.Sum64(addr[:])
+	if s.State == Waiting {
+		l.addWaiting(r, s, client)
+		return
+	}
+	l.completed++
+	l.answeredClients.add(client)
+	r.rounds[s.Age].completed++
+	r.rounds[s.Age].completedClients |= 1 << (client % 64)
+	r.isInUse = r.isInUse || !r.completedAt.IsZero() && r.completedAt.Before(now)
+	r.completedAt = now
+	r.answer.add(l.roundBeganAt[s.Age], s.IsRemote)
+}
+
+// addWaiting counts a handshake if its client is credible: it was answered before, or tries again. The
+// forged senders of a flood, and the scanners of the whole Internet, come once.
+func (l *Ledger) addWaiting(r *serviceRecord, s Sample, client uint64) {
+	t := &r.rounds[s.Age]
+	isKnown := l.answeredClients.has(client)
+	isCredible := isKnown || s.WasRepeated || l.failedClients.has(client) || r.isSilent
+	if s.Age == maxAge {
+		l.unanswered++
+		l.failedClients.add(client)
+	}
+	if !isCredible {
+		t.doubtful++
+		return
+	}
+	t.waiting++
+	t.waitingClients |= 1 << (client % 64)
+	if isKnown {
+		t.waitingKnown++
+	}
+	if s.WasRepeated {
+		t.waitingRepeated++
+	}
+}
+
+// Fault returns the fault of the failing services, which has no message if there are none.
+func (f *Findings) Fault() fault.Fault {
+	if len(f.Failing) == 0 {
+		return fault.Fault{Source: fault.SourceHandshakes}
+	}
+	names := printable.Strings(f.Failing)
+	return fault.Fault{
+		Source: fault.SourceHandshakes, Impact: "some clients seem to get nothing",
+		Message: "clients' connections to " + fault.List(names, len(names)) + " arrive, and are not completed",
+		Remedy:  "look at the firewall, the servers and their routes back to the clients, or for a SYN flood",
+		About:   fault.NewNames(fault.SelectListed(names, len(names))...),
+	}
+}

@@ -1,0 +1,185 @@
+package handshake
+
+import (
+	"slices"
+	"time"
+
+	"github.com/cilium/ebpf/asm"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sock"
+)
+
+const (
+	flagFIN, flagSYN, flagRST, flagACK = 0x01, 0x02, 0x04, 0x10
+	// These are offsets in struct __sk_buff.
+	skbProtocol, skbIfindex = 16, 40
+	loopbackIndex           = 1
+	// goldenRatio is the multiplier of hash_32 in include/linux/hash.h.
+	goldenRatio = 0x61c88647
+	// maxSequenceAdvance tells a handshake's segments from those of another client with the same port.
+	maxSequenceAdvance = 1 << 16
+	// minRepeatDelay tells a repeated SYN from one that passes a port, and then its bond or bridge.
+	minRepeatDelay = 200 * time.Millisecond
+)
+
+// These registers survive calls, and loads from the packet.
+const (
+	regPacket    = asm.R6
+	regTCPOffset = asm.R7
+	regPorts     = asm.R8
+	regSlot      = asm.R9
+)
+
+// assembleProgram returns the socket filter. It passes no packet to its socket. Classic BPF would not do:
+// without memory it cannot tell a handshake's ACK from the millions that follow.
+//
+// Two processors may fill one slot at once. That spoils one sample, and no finding rests on one.
+func assembleProgram(tableFD, addressesFD int) asm.Instructions {
+	return slices.Concat(countPacket(tableFD), findSlot(tableFD), fillFreeSlot(addressesFD), markOwnSlot(), asm.Instructions{
+		asm.Mov.Imm(asm.R0, 0).WithSymbol("done"),
+		asm.Return(),
+	})
+}
+
+// countPacket stops at busyPacketRate, so that busy processors do not contend for the counter.
+func countPacket(tableFD int) asm.Instructions {
+	return asm.Instructions{
+		asm.LoadMapValue(asm.R2, tableFD, packetCountOffset),
+		asm.LoadMem(asm.R0, asm.R2, 0, asm.Word),
+		asm.JGE.Imm(asm.R0, busyPacketRate, "parse"),
+		asm.Add.Imm(asm.R0, 1),
+		asm.StoreMem(asm.R2, 0, asm.R0, asm.Word),
+	}
+}
+
+// findSlot sets the registers for a TCP segment, and puts its flags into R0. It goes on only if the
+// slot is free. Segments behind IPv6 extension headers are not sampled.
+func findSlot(tableFD int) asm.Instructions {
+	// Each load from the packet is a call, so one reads both fields.
+	const fragmentOffsetAndProtocol = 0x1fff00ff
+	return asm.Instructions{
+		asm.Mov.Reg(regPacket, asm.R1).WithSymbol("parse"),
+		asm.LoadMem(asm.R0, regPacket, skbProtocol, asm.Word),
+		asm.JEq.Imm(asm.R0, int32(sock.NetworkOrder(unix.ETH_P_IP)), "IPv4"),
+		asm.JNE.Imm(asm.R0, int32(sock.NetworkOrder(unix.ETH_P_IPV6)), "done"),
+		asm.LoadAbs(ipv6NextHeader, asm.Byte),
+		asm.JNE.Imm(asm.R0, unix.IPPROTO_TCP, "done"),
+		asm.Mov.Imm(regTCPOffset, ipv6HeaderSize),
+		asm.LoadAbs(ipv6HeaderSize-4, asm.Word),
+		asm.Ja.Label("hash"),
+
+		asm.LoadAbs(ipv4Fragment, asm.Word).WithSymbol("IPv4"),
+		asm.And.Imm(asm.R0, fragmentOffsetAndProtocol),
+		asm.JNE.Imm(asm.R0, unix.IPPROTO_TCP, "done"),
+		asm.LoadAbs(0, asm.Byte),
+		asm.And.Imm(asm.R0, 0x0f),
+		asm.LSh.Imm(asm.R0, 2),
+		asm.Mov.Reg(regTCPOffset, asm.R0),
+		asm.LoadAbs(ipv4Destination, asm.Word),
+
+		// R0 has the destination's last word. The service selects a range of slots, and the source port one of them.
+		asm.Mov.Reg(regSlot, asm.R0).WithSymbol("hash"),
+		asm.LoadInd(asm.R0, regTCPOffset, 0, asm.Word),
+		asm.Mov.Reg32(regPorts, asm.R0),
+		asm.LSh.Imm32(asm.R0, 16),
+		asm.Xor.Reg32(asm.R0, regSlot),
+		asm.Mul.Imm32(asm.R0, goldenRatio),
+		asm.RSh.Imm32(asm.R0, 32-slotCountBits),
+		asm.Mov.Reg(asm.R1, regPorts),
+		asm.RSh.Imm32(asm.R1, 16),
+		asm.Mul.Imm32(asm.R1, goldenRatio),
+		asm.RSh.Imm32(asm.R1, 32-slotsPerServiceBits),
+		asm.Add.Reg(asm.R0, asm.R1),
+		asm.And.Imm(asm.R0, slotCount-1),
+		asm.LSh.Imm(asm.R0, slotSizeBits),
+		asm.LoadMapValue(regSlot, tableFD, 0),
+		asm.Add.Reg(regSlot, asm.R0),
+
+		asm.LoadInd(asm.R0, regTCPOffset, tcpFlags, asm.Byte),
+		asm.LoadMem(asm.R1, regSlot, slotPorts, asm.Word),
+		asm.JNE.Imm(asm.R1, 0, "used"),
+	}
+}
+
+// fillFreeSlot notes a SYN from another host to a virtual address. It writes the ports last, because
+// they hand the slot to the daemon.
+func fillFreeSlot(addressesFD int) asm.Instructions {
+	// The stack has an addressKey. No prefix covers the bytes that follow an IPv4 address.
+	const keyBits, keyEtherType, keyAddr = -addressKeySize, -addressKeySize + 4, -addressKeySize + 8
+	return asm.Instructions{
+		asm.And.Imm(asm.R0, flagFIN|flagSYN|flagRST|flagACK),
+		asm.JNE.Imm(asm.R0, flagSYN, "done"),
+		asm.LoadMem(asm.R0, regPacket, skbIfindex, asm.Word),
+		asm.JEq.Imm(asm.R0, loopbackIndex, "done"),
+
+		// Without CAP_PERFMON the verifier does not trust a helper to fill the stack.
+		asm.Mov.Imm(asm.R0, 0),
+		asm.StoreMem(asm.RFP, keyAddr, asm.R0, asm.DWord),
+		asm.StoreMem(asm.RFP, keyAddr+8, asm.R0, asm.DWord),
+		asm.StoreImm(asm.RFP, keyBits, etherTypeBits+128, asm.Word),
+		asm.LoadMem(asm.R0, regPacket, skbProtocol, asm.Word),
+		asm.StoreMem(asm.RFP, keyEtherType, asm.R0, asm.Word),
+		asm.Mov.Imm(asm.R2, ipv4Destination),
+		asm.JEq.Imm(asm.R0, int32(sock.NetworkOrder(unix.ETH_P_IP)), "look up"),
+		asm.Mov.Imm(asm.R2, ipv6Destination),
+		asm.Mov.Reg(asm.R1, regPacket).WithSymbol("look up"),
+		asm.Mov.Reg(asm.R3, asm.RFP),
+		asm.Add.Imm(asm.R3, keyAddr),
+		asm.Mov.Imm(asm.R4, 16),
+		asm.FnSkbLoadBytes.Call(),
+		asm.LoadMapPtr(asm.R1, addressesFD),
+		asm.Mov.Reg(asm.R2, asm.RFP),
+		asm.Add.Imm(asm.R2, keyBits),
+		asm.FnMapLookupElem.Call(),
+		asm.JEq.Imm(asm.R0, 0, "done"),
+		asm.LoadMem(asm.R0, asm.R0, 0, asm.Word),
+		asm.StoreMem(regSlot, slotShare, asm.R0, asm.Word),
+
+		// If the packet is too short, the helper writes zeros, which parseSlot refuses.
+		asm.Mov.Reg(asm.R1, regPacket),
+		asm.Mov.Imm(asm.R2, 0),
+		asm.Mov.Reg(asm.R3, regSlot),
+		asm.Add.Imm(asm.R3, slotIPHeader),
+		asm.Mov.Imm(asm.R4, slotSize-slotIPHeader),
+		asm.FnSkbLoadBytes.Call(),
+		asm.FnKtimeGetNs.Call(),
+		asm.StoreMem(regSlot, slotTime, asm.R0, asm.DWord),
+		asm.LoadInd(asm.R0, regTCPOffset, tcpSequence, asm.Word),
+		asm.StoreMem(regSlot, slotSequence, asm.R0, asm.Word),
+		asm.StoreImm(regSlot, slotWasACKed, 0, asm.Word),
+		asm.StoreMem(regSlot, slotPorts, regPorts, asm.Word),
+		asm.Ja.Label("done"),
+	}
+}
+
+// markOwnSlot notes what follows a SYN. R0 has the segment's flags, and R1 the slot's ports.
+func markOwnSlot() asm.Instructions {
+	const regFlags = regPorts
+	return asm.Instructions{
+		asm.JNE.Reg(asm.R1, regPorts, "done").WithSymbol("used"),
+		asm.LoadMem(asm.R1, regSlot, slotWasACKed, asm.Byte),
+		asm.JNE.Imm(asm.R1, 0, "done"),
+		asm.Mov.Reg(regFlags, asm.R0),
+		asm.LoadInd(asm.R0, regTCPOffset, tcpSequence, asm.Word),
+		asm.LoadMem(asm.R1, regSlot, slotSequence, asm.Word),
+		asm.Sub.Reg32(asm.R0, asm.R1),
+		asm.JGT.Imm(asm.R0, maxSequenceAdvance, "done"),
+		asm.JSet.Imm(regFlags, flagRST, "reset"),
+		asm.JSet.Imm(regFlags, flagSYN, "SYN"),
+		asm.And.Imm(regFlags, flagACK),
+		asm.JEq.Imm(regFlags, 0, "done"),
+		asm.StoreImm(regSlot, slotWasACKed, 1, asm.Byte),
+		asm.Ja.Label("done"),
+
+		asm.StoreImm(regSlot, slotWasReset, 1, asm.Byte).WithSymbol("reset"),
+		asm.Ja.Label("done"),
+
+		asm.JNE.Imm(asm.R0, 0, "done").WithSymbol("SYN"),
+		asm.FnKtimeGetNs.Call(),
+		asm.LoadMem(asm.R1, regSlot, slotTime, asm.DWord),
+		asm.Sub.Reg(asm.R0, asm.R1),
+		asm.JLT.Imm(asm.R0, int32(minRepeatDelay), "done"),
+		asm.StoreImm(regSlot, slotRepeated, 1, asm.Byte),
+	}
+}

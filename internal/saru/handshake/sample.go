@@ -1,0 +1,95 @@
+package handshake
+
+import (
+	"encoding/binary"
+	"net/netip"
+)
+
+// The kernel and the daemon share a table of slots, each for one handshake. The kernel fills a
+// free slot, and the daemon frees it. That limits the rate of samples. Numbers are in host order.
+const (
+	slotPorts    = 0  // The source port is in the upper 16 bits. A free slot has 0.
+	slotSequence = 4  // This is the SYN's sequence number.
+	slotShare    = 8  // This is the id of the share that has the destination.
+	slotWasACKed = 12 // This byte and the next two are 0 or 1.
+	slotWasReset = 13
+	slotRepeated = 14
+	slotTime     = 16 // The SYN came at this time, in the kernel's nanoseconds.
+	slotIPHeader = 24
+
+	slotSizeBits  = 6
+	slotSize      = 1 << slotSizeBits
+	slotCountBits = 11
+	slotCount     = 1 << slotCountBits
+	// One service can use only so many slots, so that a busy one does not hide the others.
+	slotsPerServiceBits = 7
+
+	// A count of all packets follows the slots.
+	packetCountOffset = slotCount * slotSize
+	tableSize         = packetCountOffset + slotSize
+)
+
+// These are offsets in the headers of RFC 791, 8200 and 9293.
+const (
+	ipv4Fragment, ipv4TTL, ipv4Source, ipv4Destination        = 6, 8, 12, 16
+	ipv6NextHeader, ipv6HopLimit, ipv6Source, ipv6Destination = 6, 7, 8, 24
+	ipv6HeaderSize                                            = 40
+	tcpSequence, tcpFlags                                     = 4, 13
+)
+
+// A State is how far a handshake has come.
+type State uint8
+
+// The states.
+const (
+	Waiting   State = iota // The client has sent nothing but SYNs.
+	Completed              // The client has acknowledged an answer.
+	Aborted                // The client has sent a reset instead.
+)
+
+// maxAge is the age at which a waiting handshake has failed. A slow client thus has two to three
+// seconds, which covers one lost packet.
+const maxAge = 2
+
+// A Sample is one handshake. A waiting one is collected again in each round, up to maxAge.
+type Sample struct {
+	Client, Service netip.AddrPort
+	State           State
+	// Age counts the earlier rounds in which the handshake was collected.
+	Age int
+	// WasRepeated means that the same SYN came again, as from a real client's TCP.
+	WasRepeated bool
+	// IsRemote means that the SYN has passed a router.
+	IsRemote bool
+}
+
+// parseSlot decodes a slot. ok is false if it has no IP header.
+func parseSlot(slot *[slotSize]byte) (s Sample, ok bool) {
+	var client, service netip.Addr
+	var ttl byte
+	switch ip := slot[slotIPHeader:]; ip[0] >> 4 {
+	case 4:
+		client = netip.AddrFrom4([4]byte(ip[ipv4Source:]))
+		service = netip.AddrFrom4([4]byte(ip[ipv4Destination:]))
+		ttl = ip[ipv4TTL]
+	case 6:
+		client = netip.AddrFrom16([16]byte(ip[ipv6Source:]))
+		service = netip.AddrFrom16([16]byte(ip[ipv6Destination:]))
+		ttl = ip[ipv6HopLimit]
+	default:
+		return s, false
+	}
+	ports := binary.NativeEndian.Uint32(slot[slotPorts:])
+	s.Client = netip.AddrPortFrom(client, uint16(ports>>16))
+	s.Service = netip.AddrPortFrom(service, uint16(ports))
+	s.WasRepeated = slot[slotRepeated] != 0
+	// All common systems begin with one of these values.
+	s.IsRemote = ttl != 64 && ttl != 128 && ttl != 255
+	switch {
+	case slot[slotWasACKed] != 0:
+		s.State = Completed
+	case slot[slotWasReset] != 0:
+		s.State = Aborted
+	}
+	return s, true
+}

@@ -1,0 +1,184 @@
+package handshake
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/net/bpf"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/rawsys"
+	"saru/internal/kernel/sock"
+)
+
+const (
+	addressKeySize = 24
+	etherTypeBits  = 32
+	// maxAddresses costs no memory until it is used.
+	maxAddresses = 1 << 20
+)
+
+// An addressKey is a virtual address as a key of a BPF_MAP_TYPE_LPM_TRIE.
+type addressKey struct {
+	Bits, EtherType uint32
+	Addr            [16]byte
+}
+
+func newAddressKey(vip netip.Prefix) *addressKey {
+	key := &addressKey{Bits: uint32(etherTypeBits + vip.Bits()), EtherType: uint32(sock.NetworkOrder(unix.ETH_P_IPV6))}
+	if vip.Addr().Is4() {
+		key.EtherType = uint32(sock.NetworkOrder(unix.ETH_P_IP))
+	}
+	copy(key.Addr[:], vip.Addr().AsSlice())
+	return key
+}
+
+// A Sampler samples the handshakes with the virtual addresses. It sees the packets of all interfaces as
+// tcpdump does: before traffic control, firewalls and any translation. All shares use one Sampler, so
+// that a packet's cost does not grow with their number. The zero value is ready for use.
+type Sampler struct {
+	mu sync.Mutex
+	// vipsByShare is nil while the socket is closed.
+	vipsByShare map[int][]netip.Prefix
+	socket      int
+	addresses   *ebpf.Map
+	table       []byte
+	ageBySlot   [slotCount]uint8
+
+	pacer        pacer
+	isPaused     bool
+	roundBeganAt time.Time
+}
+
+// Collect returns a share's samples of this round, and samples vips from now on. The first call opens
+// the socket, in the calling thread's network namespace.
+func (s *Sampler) Collect(share int, vips []netip.Prefix) ([]Sample, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.vipsByShare == nil {
+		if err := rawsys.RunWithoutRealTime(s.openLocked); err != nil {
+			return nil, fmt.Errorf("load the socket filter: %w", err)
+		}
+	}
+	if err := s.setAddressesLocked(share, vips); err != nil {
+		return nil, fmt.Errorf("give the socket filter the addresses: %w", err)
+	}
+	var samples []Sample
+	s.visitSlotsLocked(func(index, owner int, sample Sample) (keeps bool) {
+		if owner != share {
+			return true
+		}
+		samples = append(samples, sample)
+		s.ageBySlot[index]++
+		return sample.State == Waiting && sample.Age < maxAge
+	})
+	s.beginRoundLocked(time.Now())
+	return samples, nil
+}
+
+// Release ends the sampling for a share. After the last share it leaves nothing in the kernel.
+func (s *Sampler) Release(share int) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.vipsByShare == nil {
+		return nil
+	}
+	err := s.setAddressesLocked(share, nil)
+	s.visitSlotsLocked(func(_, owner int, _ Sample) (keeps bool) { return owner != share })
+	delete(s.vipsByShare, share)
+	if len(s.vipsByShare) > 0 {
+		return err
+	}
+	s.vipsByShare = nil
+	s.isPaused = false
+	return errors.Join(err, unix.Close(s.socket), s.addresses.Close(), unix.Munmap(s.table))
+}
+
+func (s *Sampler) openLocked() error {
+	table, err := ebpf.NewMap(&ebpf.MapSpec{Name: "saru_samples", Type: ebpf.Array, KeySize: 4, ValueSize: tableSize, MaxEntries: 1, Flags: unix.BPF_F_MMAPABLE})
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	s.addresses, err = ebpf.NewMap(&ebpf.MapSpec{
+		Name: "saru_sampled", Type: ebpf.LPMTrie, KeySize: addressKeySize, ValueSize: 4, MaxEntries: maxAddresses, Flags: unix.BPF_F_NO_PREALLOC,
+	})
+	if err != nil {
+		return err
+	}
+	if s.table, err = unix.Mmap(table.FD(), 0, tableSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+		return errors.Join(err, s.addresses.Close())
+	}
+	if s.socket, err = openSocket(table, s.addresses); err != nil {
+		return errors.Join(err, s.addresses.Close(), unix.Munmap(s.table))
+	}
+	s.vipsByShare = map[int][]netip.Prefix{}
+	return nil
+}
+
+func openSocket(table, addresses *ebpf.Map) (fd int, err error) {
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "saru_sample", Type: ebpf.SocketFilter, Instructions: assembleProgram(table.FD(), addresses.FD())})
+	if err != nil {
+		return -1, err
+	}
+	defer program.Close()
+	dropAll := []bpf.Instruction{bpf.RetConstant{}}
+	fd, err = sock.PacketSocket{EtherType: unix.ETH_P_ALL, Filter: dropAll, OmitsLinkHeader: true, IgnoresOutgoing: true}.Open()
+	if err != nil {
+		return -1, err
+	}
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ATTACH_BPF, program.FD()); err != nil {
+		return -1, errors.Join(err, unix.Close(fd))
+	}
+	return fd, nil
+}
+
+func (s *Sampler) setAddressesLocked(share int, vips []netip.Prefix) error {
+	if slices.Equal(vips, s.vipsByShare[share]) {
+		return nil
+	}
+	for _, vip := range s.vipsByShare[share] {
+		// Another share may have taken the address over.
+		var owner uint32
+		if key := newAddressKey(vip); s.addresses.Lookup(key, &owner) == nil && int(owner) == share {
+			_ = s.addresses.Delete(key) // This fails only if the key is gone.
+		}
+	}
+	for _, vip := range vips {
+		if err := s.addresses.Put(newAddressKey(vip), uint32(share)); err != nil {
+			return err
+		}
+	}
+	s.vipsByShare[share] = vips
+	return nil
+}
+
+// visitSlotsLocked calls visit for each sample, and frees its slot unless visit keeps it.
+func (s *Sampler) visitSlotsLocked(visit func(index, share int, sample Sample) (keeps bool)) {
+	if s.vipsByShare == nil {
+		return
+	}
+	for i := range slotCount {
+		ports := s.wordAt(i*slotSize + slotPorts)
+		if ports.Load() == 0 {
+			continue
+		}
+		sample, ok := parseSlot((*[slotSize]byte)(s.table[i*slotSize:]))
+		sample.Age = int(s.ageBySlot[i])
+		if share := s.wordAt(i*slotSize + slotShare).Load(); !ok || !visit(i, int(share), sample) {
+			s.ageBySlot[i] = 0
+			ports.Store(0)
+		}
+	}
+}
+
+func (s *Sampler) wordAt(offset int) *atomic.Uint32 {
+	return (*atomic.Uint32)(unsafe.Pointer(&s.table[offset]))
+}

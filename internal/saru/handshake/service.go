@@ -1,0 +1,144 @@
+package handshake
+
+import (
+	"math/bits"
+	"slices"
+	"time"
+)
+
+// These decide when a service fails.
+const (
+	// windowRounds is for how many rounds a handshake counts.
+	windowRounds = 10
+	// minFailures is more than the repeated SYNs of one connection yield.
+	minFailures = 4
+	// minFailureSpan is the least distance of the first and the last failure, in rounds. A failover or a
+	// server's restart is over sooner.
+	minFailureSpan = 3
+	// A firewall may keep strangers out on purpose, so they need a larger part of the handshakes
+	// than clients that have been answered before.
+	minPercentOfKnown, minPercentOfAll = 3, 25
+	// One client's own trouble is no outage. So severalClients must fail, or minPercentOfAll of a few.
+	severalClients = 3
+	// If so many handshakes wait and none completes, even clients that come only once are credible.
+	minWaitingForSilence = 20
+	// A service has recovered when failuresMissedForRecovery would have occurred at the former rate, and none has.
+	failuresMissedForRecovery = 6
+)
+
+// A tally counts handshakes, by the round in which they began.
+type tally struct {
+	completed int
+	// waiting counts the credible handshakes that have not completed. waitingKnown counts those of
+	// them whose clients have been answered before, and waitingRepeated those with a repeated SYN.
+	waiting, waitingKnown, waitingRepeated int
+	// doubtful counts the other handshakes that have not completed.
+	doubtful int
+	// These have a bit for each client, by a hash.
+	completedClients, waitingClients uint64
+}
+
+func sumUp(rounds []tally) (sum tally) {
+	for _, t := range rounds {
+		sum.completed += t.completed
+		sum.waiting += t.waiting
+		sum.doubtful += t.doubtful
+		sum.waitingKnown += t.waitingKnown
+		sum.waitingRepeated += t.waitingRepeated
+		sum.completedClients |= t.completedClients
+		sum.waitingClients |= t.waitingClients
+	}
+	return sum
+}
+
+func (t tally) failsKnownClients(percent int) bool {
+	return t.waitingKnown > 0 && 100*t.waitingKnown >= percent*(t.waitingKnown+t.completed)
+}
+
+// showsOutage reports whether enough clients wait, with at least count handshakes.
+func (t tally) showsOutage(count int) bool {
+	failing := bits.OnesCount64(t.waitingClients)
+	all := bits.OnesCount64(t.waitingClients | t.completedClients)
+	hasSeveralClients := failing >= severalClients || 100*failing >= minPercentOfAll*all
+	failsKnown := t.waitingKnown >= count && t.failsKnownClients(minPercentOfKnown)
+	failsMany := t.waiting >= count && 100*t.waiting >= minPercentOfAll*(t.waiting+t.completed)
+	return hasSeveralClients && (failsKnown || failsMany)
+}
+
+// A serviceRecord has the recent handshakes with one port of one address.
+type serviceRecord struct {
+	// rounds is indexed by age.
+	rounds    [windowRounds]tally
+	isFailing bool
+	answer    Answer
+	// isSilent means that many handshakes have begun since the last round with a completed one.
+	isSilent bool
+	// completedAt is the last round with a completed handshake. isInUse means that there was an earlier
+	// one too, which is not so for a port of passive FTP.
+	completedAt time.Time
+	isInUse     bool
+	// knownAt is when the service was last known to exist.
+	knownAt time.Time
+}
+
+// beginRound ages the tallies. Handshakes that still wait are about to be counted again.
+func (r *serviceRecord) beginRound() {
+	copy(r.rounds[1:], r.rounds[:])
+	r.rounds[0] = tally{}
+	for age, t := range r.rounds[:maxAge+1] {
+		r.rounds[age] = tally{completed: t.completed, completedClients: t.completedClients}
+	}
+}
+
+// endRound draws the conclusions.
+func (r *serviceRecord) endRound() {
+	if r.hasRecovered() {
+		clear(r.rounds[:])
+	}
+	silence := r.rounds[:]
+	if i := slices.IndexFunc(silence, func(t tally) bool { return t.completed > 0 }); i >= 0 {
+		silence = silence[:i]
+	}
+	unanswered := sumUp(silence)
+	r.isSilent = unanswered.waiting+unanswered.doubtful >= minWaitingForSilence
+
+	decided := r.rounds[maxAge:]
+	latest, earliest := findWaiting(decided)
+	r.isFailing = earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
+
+	// A flood must not cancel the answer, so only clients that are known or that repeat their SYN do.
+	// The handshakes of the latest round may simply be under way.
+	overdue := sumUp(r.rounds[1 : maxAge+1])
+	failsEverybody := r.isFailing && overdue.waitingRepeated > 0 && sumUp(r.rounds[:]).completed == 0
+	if failsEverybody || overdue.failsKnownClients(minPercentOfAll) {
+		r.answer = Answer{}
+	}
+}
+
+// isSuspect reports whether the service fails, or will if its handshakes go on like this.
+func (r *serviceRecord) isSuspect() bool {
+	return r.isFailing || sumUp(r.rounds[1:maxAge+1]).showsOutage(1)
+}
+
+func (r *serviceRecord) hasRecovered() bool {
+	latest, earliest := findWaiting(r.rounds[:])
+	during := sumUp(r.rounds[latest : earliest+1])
+	since := sumUp(r.rounds[:latest])
+	// The answers to other clients do not show that those which failed would be answered now.
+	areSameClients := since.completedClients&during.waitingClients != 0
+	return areSameClients && since.completed*during.waiting >= failuresMissedForRecovery*(during.waiting+during.completed)
+}
+
+// findWaiting returns the first and the last index with waiting handshakes, or zeros.
+func findWaiting(rounds []tally) (first, last int) {
+	for i, t := range rounds {
+		if t.waiting == 0 {
+			continue
+		}
+		last = i
+		if rounds[first].waiting == 0 {
+			first = i
+		}
+	}
+	return first, last
+}

@@ -1,0 +1,120 @@
+package saru
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/base/task"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/handshake"
+	"saru/internal/saru/settings"
+	"saru/partition"
+)
+
+// samplerRetryInterval is the pause after the kernel has refused the sampler, as it does without bpf(2).
+const samplerRetryInterval = time.Minute
+
+// A handshakeWatcher applies package handshake to a share.
+type handshakeWatcher struct {
+	share   *runningShare
+	ledger  handshake.Ledger
+	buckets handshake.OwnBuckets
+	// divider was made from dividedSettings.
+	divider         *partition.Divider
+	dividedSettings *settings.Share
+}
+
+// watchHandshakes finds out whether this director's clients are answered, until ctx ends.
+func (rs *runningShare) watchHandshakes(ctx context.Context) error {
+	sampler := &rs.process.handshakeSampler
+	w := handshakeWatcher{share: rs}
+	reported := fault.Fault{Source: fault.SourceHandshakes}
+	var logOnce sync.Once
+	for {
+		s := rs.loadCurrentSettings()
+		interval := handshake.RoundInterval
+		samples, err := sampler.Collect(s.ID, s.VIPs)
+		if err != nil {
+			logOnce.Do(func() { rs.log.Info("cannot watch the clients' handshakes, so the probes alone decide", "err", err) })
+			interval = samplerRetryInterval
+		}
+		findings := w.ledger.AddRound(time.Now(), w.gatherRound(ctx, s, samples))
+		rs.handshakes.Store(findings)
+		if findings.IsAnySuspect {
+			sampler.WatchClosely()
+		}
+		if f := findings.Fault(); f != reported {
+			reported = f
+			rs.engine.SetFault(ctx, f)
+			task.Wake(rs.reports.renewalRequests)
+		}
+		if !task.AwaitNextPeriod(ctx, interval) {
+			return sampler.Release(s.ID)
+		}
+	}
+}
+
+// gatherRound keeps the samples of this director's own clients, and adds what is known of the services.
+func (w *handshakeWatcher) gatherRound(ctx context.Context, s *settings.Share, samples []handshake.Sample) handshake.Round {
+	rs := w.share
+	round := handshake.Round{Samples: samples, FindOffer: rs.newOfferFinder(s)}
+	snap, err := rs.engine.Snapshot(ctx)
+	if err != nil {
+		return handshake.Round{FindOffer: round.FindOffer} // The share is stopping.
+	}
+	for _, m := range snap.Members[1:] {
+		if r := rs.reports.reportOf(m.Name); r != nil && m.Heard {
+			round.UsedElsewhere = append(round.UsedElsewhere, r.UsedServices...)
+		}
+	}
+	if !s.HasLAN() {
+		return round
+	}
+	if s != w.dividedSettings {
+		// The plan was validated when the share adopted it.
+		w.divider, _ = partition.NewDivider(s.Plan())
+		w.dividedSettings = s
+		w.buckets = handshake.OwnBuckets{}
+	}
+	w.buckets.AddRound(snap.Open)
+	directors := rs.prober.ProbeSourceAddrs()
+	round.IsStandingBy = snap.Open.Empty()
+	round.Samples = slices.DeleteFunc(samples, func(sample handshake.Sample) bool {
+		return slices.Contains(directors, sample.Client.Addr()) || !w.buckets.Covers(w.divider, sample)
+	})
+	return round
+}
+
+// newOfferFinder returns a handshake.Round.FindOffer. It reads IPVS only if it is called.
+func (rs *runningShare) newOfferFinder(s *settings.Share) func(netip.AddrPort) handshake.Offer {
+	readIPVS := sync.OnceValues(func() (isListed map[netip.AddrPort]bool, mayHaveOthers bool) {
+		all, err := rs.process.serviceReader.Services()
+		isListed = map[netip.AddrPort]bool{}
+		for _, v := range all {
+			if v.FWMark != 0 || v.Addr.Port() == 0 {
+				mayHaveOthers = true
+			} else if v.Protocol == partition.TCP {
+				isListed[v.Addr] = true
+			}
+		}
+		return isListed, mayHaveOthers || err != nil
+	})
+	return func(service netip.AddrPort) handshake.Offer {
+		if slices.Contains(s.ProbePorts, service.Port()) {
+			return handshake.Offered
+		}
+		if !s.UsesIPVS {
+			return handshake.MaybeOffered
+		}
+		switch isListed, mayHaveOthers := readIPVS(); {
+		case isListed[service]:
+			return handshake.Offered
+		case mayHaveOthers:
+			return handshake.MaybeOffered
+		}
+		return handshake.NotOffered
+	}
+}

@@ -1,0 +1,59 @@
+package hostconns
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+
+	"golang.org/x/sys/unix"
+)
+
+// These describe struct inet_diag_sockid, and its place in a request.
+const diagRequestIDOffset, diagIDSize = 8, 48
+
+// A PortWatcher follows whether this machine has a TCP connection from or to a port.
+type PortWatcher struct {
+	Port uint16
+	// lookup asks for the connection that Search has found, or is nil.
+	lookup []byte
+}
+
+// IsStillConnected reports whether the connection that Search has found is established. Unlike
+// Search, it does not make the kernel walk its table.
+func (w *PortWatcher) IsStillConnected() (isConnected bool) {
+	if w.lookup == nil {
+		return false
+	}
+	// The kernel answers with an error if the socket is gone.
+	_ = query(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_ACK, w.lookup, func(m []byte) {
+		isConnected = len(m) >= diagMessageSize && m[diagStateOffset] == unix.BPF_TCP_ESTABLISHED
+	})
+	return isConnected
+}
+
+// Search looks for an established connection, and for a listener.
+func (w *PortWatcher) Search() (isConnected, isListening bool, err error) {
+	w.lookup = nil
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		for _, portOffset := range []int{diagLocalPortOffset, diagRemotePortOffset} {
+			request := make([]byte, diagRequestSize)
+			request[0], request[1] = family, unix.IPPROTO_TCP
+			binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], 1<<unix.BPF_TCP_ESTABLISHED|1<<unix.BPF_TCP_LISTEN)
+			binary.BigEndian.PutUint16(request[diagRequestIDOffset+portOffset-diagLocalPortOffset:], w.Port)
+			err := dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
+				switch {
+				case len(m) < diagMessageSize || binary.BigEndian.Uint16(m[portOffset:]) != w.Port:
+				case m[diagStateOffset] == unix.BPF_TCP_LISTEN:
+					isListening = true
+				default:
+					w.lookup = bytes.Clone(request)
+					copy(w.lookup[diagRequestIDOffset:], m[diagLocalPortOffset:][:diagIDSize])
+				}
+			})
+			if err != nil {
+				return false, false, fmt.Errorf("list the sockets: %w", err)
+			}
+		}
+	}
+	return w.lookup != nil, isListening, nil
+}
