@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	localInit      = "saru init --address 10.9.0.100 --mode flood --peers 10.9.0.3"
+	floodInit      = "saru init --address 10.9.0.100 --mode flood --peers 10.9.0.3"
 	importOnSecond = `saru init --export | $ssh 10.9.0.3 "PATH=/usr/local/sbin:$PATH saru init --import"`
 	configFile     = "/etc/saru/saru.toml"
 )
@@ -40,7 +40,7 @@ func (l pushLab) requireInConfig(n *node, texts ...string) {
 func TestDirectorsWithDifferentInterfaceNamesHaveOneFile(t *testing.T) {
 	l, d1, d2 := newBlankPair(t)
 	l.renameLAN(d2)
-	l.expect(d1, localInit, 0)
+	l.expect(d1, floodInit, 0)
 	l.edit(d1, "[timing]", "[[track]]\ninterface = '10.9.0.0/24'\neffect = 'close'\n[timing]")
 	l.expect(d1, importOnSecond, 0, "10.9.0.100 on ens3")
 
@@ -126,7 +126,7 @@ func TestAllDaemonsFindTheirInterfacesUnderNAT(t *testing.T) {
 // Such a pair worked with the files of 0.3.0.
 func TestDirectorOutsideTheAddressesNetworkImportsNames(t *testing.T) {
 	l, d1, d2 := newBlankPair(t)
-	l.expect(d1, "ip addr add 10.8.0.2/24 dev eth0 && "+strings.Replace(localInit, "10.9.0.100", "10.8.0.100", 1), 0)
+	l.expect(d1, "ip addr add 10.8.0.2/24 dev eth0 && "+strings.Replace(floodInit, "10.9.0.100", "10.8.0.100", 1), 0)
 	l.expect(d1, importOnSecond, 0, "lacks an address")
 	l.expect(d1, "saru push --ssh $ssh", 0)
 	l.requireInConfig(d2, `interface = "eth0"`)
