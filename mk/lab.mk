@@ -3,7 +3,7 @@
 
 # Debian packages that the tests and the demo run: the real servers, the
 # peers, the emulator.
-PACKAGES := qemu-system-x86 busybox-static xz-utils nftables ipvsadm iproute2 kmod \
+PACKAGES := qemu-system-x86 busybox-static xz-utils nftables iptables ipvsadm iproute2 kmod \
             nginx-light redis-server curl iputils-ping keepalived lsb-base tcpdump procps bird2 frr openssl
 # And what the kernel module is built with, where it is built; the peers that
 # are measured beside us.

@@ -49,11 +49,11 @@ sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and
 
 # SEEDS counts only if it is given: its default is that of the simulation.
 CHAOS = -variant $(or $(VARIANT),both) -first $(or $(FIRST),1) $(if $(filter file,$(origin SEEDS)),,-seeds $(SEEDS)) \
-        $(if $(LIST),-list $(LIST)) -parallel $(or $(PARALLEL),0) -bin $(or $(BIN),bin) -kernel $(KERNEL) \
+        $(if $(HOSTS),-hosts $(HOSTS)) $(if $(LIST),-list $(LIST)) -parallel $(or $(PARALLEL),0) -bin $(or $(BIN),bin) -kernel $(KERNEL) \
         -out $(OUT)/chaos $(if $(V),-v) $(if $(PLAN),-plan)
 
 .PHONY: chaos
-chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, BACKEND, BIN, PLAN=1)
+chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, HOSTS, BACKEND, BIN, PLAN=1)
 	@$(GO) build -o bin/ ./test/chaos/cmd/chaos
 	bin/chaos $(strip $(CHAOS))
 

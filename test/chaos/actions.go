@@ -62,7 +62,7 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 
 	switch step.Kind {
 	case quiet:
-		return nil
+		return s.forEachDirector((*director).renewLease)
 	case reload:
 		return d.Reload(d.daemons...)
 	case move:
@@ -150,8 +150,7 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		_, err := d.Run(ctx, "ipvsadm", "-C")
 		return err
 	case flushNftables:
-		_, err := d.Run(ctx, "nft", "flush ruleset")
-		return err
+		return s.flushRuleset(ctx, d)
 
 	case powerCut:
 		return either(func() error { return s.cutPower(d) }, func() error { return s.boot(ctx, d, true) })
@@ -183,7 +182,7 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return s.setDefaultRoute(d.Node, step.IsRepair)
 
 	case blockClients:
-		return block(d.Node, firewall("input", fmt.Sprintf("meta l4proto { tcp, udp } th dport %d", servicePort)))
+		return block(d.Node, s.blockClientsRules(d))
 	case blockGossip:
 		const match = "meta l4proto { tcp, udp } th dport 7946"
 		return block(d.Node, firewall("input", match)+"; "+firewall("output", match))
@@ -221,8 +220,11 @@ func setServersRunning(shouldRun bool, servers ...*server) (err error) {
 	for _, server := range servers {
 		if shouldRun {
 			err = errors.Join(err, server.start())
-		} else {
-			server.stop()
+			continue
+		}
+		server.stop()
+		if server.setPublished != nil {
+			err = errors.Join(err, server.setPublished(false))
 		}
 	}
 	return err
@@ -257,7 +259,7 @@ func (s *site) boot(ctx context.Context, d *director, startsServer bool) error {
 	if err := d.Boot(); err != nil {
 		return err
 	}
-	if err := s.prepareDirector(d); err != nil {
+	if err := s.prepareDirector(ctx, d); err != nil {
 		return err
 	}
 	if server := s.localServer(d); server != nil && startsServer {

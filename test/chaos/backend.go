@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 
 	"saru/internal/saru/api"
 	"saru/test/lab"
@@ -17,7 +18,7 @@ var backendLine = regexp.MustCompile(`(?m)^backend *=.*\n`)
 // generator, so a seed has the same steps with every backend.
 func (p Plan) backend() lab.Backend {
 	b := lab.TestedBackendOfSeed(p.Seed)
-	if p.Config.Mode != "flood" {
+	if p.Config.Mode != "flood" || slices.ContainsFunc(p.Hosts, Host.isStacked) {
 		return b.WithoutXDP()
 	}
 	return b

@@ -20,6 +20,9 @@ const configDir = "/run/etc"
 // A director is a machine with its files and daemons.
 type director struct {
 	*cluster.Director
+	host Host
+	// openings has the rules that the operator has added to the host's firewall for the cluster.
+	openings string
 	// daemons is in the order of their start.
 	daemons []string
 	// originals has the contents that files had before a step edited them.
@@ -57,6 +60,12 @@ func (d *director) runSaru(ctx context.Context, args ...string) (string, error) 
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	return d.RunSaru(ctx, args...)
+}
+
+// feed runs a program with a text as its input.
+func (d *director) feed(ctx context.Context, input string, argv ...string) error {
+	_, err := d.RunWith(ctx, lab.Options{Stdin: []byte(input), DrainTime: time.Minute}, argv...)
+	return err
 }
 
 // drainArguments returns a drain that does not wait for the local connections, which our clients

@@ -21,7 +21,7 @@ func (s *site) writeKeepalivedConf(d *director) (string, error) {
 }
 vrrp_instance VI_1 {
     %s
-    interface eth0
+    interface %s
     virtual_router_id 51
     priority 150
     advert_int 1
@@ -30,7 +30,7 @@ vrrp_instance VI_1 {
     }
     notify %s
 }
-`, state, s.service().Addr(), script)
+`, state, d.LANInterface(), s.service().Addr(), script)
 	if withIPVS(s.config) {
 		text.WriteString(s.virtualServer("TCP") + s.virtualServer("UDP"))
 	}

@@ -97,15 +97,18 @@ func (s *site) setDefaultRoute(n *lab.Node, isPresent bool) error {
 	})
 }
 
-// setOwnAddress adds or deletes a director's own address and its default route, as a DHCP client does.
+// setOwnAddress adds or deletes a director's own address and its default route.
 func (s *site) setOwnAddress(d *director, isPresent bool) error {
+	if d.host == dhcpHost {
+		return d.setLease(isPresent)
+	}
 	addr := toNetlinkAddr(netip.PrefixFrom(d.Addr, s.lab.Topology.Subnet.Bits()))
 	if isPresent {
-		err := d.Do(func() error { return netlink.AddrAdd(linkNamed(lab.Interface), addr) })
+		err := d.Do(func() error { return netlink.AddrAdd(linkNamed(d.LANInterface()), addr) })
 		return errors.Join(err, s.setDefaultRoute(d.Node, true))
 	}
 	err := s.setDefaultRoute(d.Node, false)
-	return errors.Join(err, d.Do(func() error { return netlink.AddrDel(linkNamed(lab.Interface), addr) }))
+	return errors.Join(err, d.Do(func() error { return netlink.AddrDel(linkNamed(d.LANInterface()), addr) }))
 }
 
 func (s *site) runOnSwitch(ctx context.Context, argv ...string) error {

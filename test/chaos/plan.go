@@ -136,7 +136,9 @@ func (s Step) describe(names [numDirectors]string) string {
 type Plan struct {
 	Seed   uint64
 	Config Config
-	Steps  []Step
+	// Hosts has an entry for each director, from d1 on.
+	Hosts []Host
+	Steps []Step
 }
 
 func (p Plan) String() string {
@@ -145,7 +147,7 @@ func (p Plan) String() string {
 		names = [numDirectors]string{"owner", "standby-1", "standby-2"}
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s seed %d: %v\n", p.Config.Variant, p.Seed, p.Config)
+	fmt.Fprintf(&b, "%s seed %d: %v, HOSTS=%s\n", p.Config.Variant, p.Seed, p.Config, p.DescribeHosts())
 	for i, e := range expectations(p) {
 		fmt.Fprintf(&b, "  %2d  %-42s %v\n", i+1, p.Steps[i].describe(names), e)
 	}
@@ -154,6 +156,12 @@ func (p Plan) String() string {
 
 // NewPlan returns the plan of a seed.
 func NewPlan(variant Variant, seed uint64) Plan {
+	p := chooseConfigAndSteps(variant, seed)
+	p.Hosts = chooseHosts(p.Config, seed)
+	return p
+}
+
+func chooseConfigAndSteps(variant Variant, seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, uint64(len(variant))))
 	p := Plan{Seed: seed, Config: chooseConfig(r, variant)}
 	if seed >= FirstRoutedSeed {

@@ -14,7 +14,7 @@ import (
 // report describes the run. After a violation it adds what the clients and the directors saw.
 func (r *run) report(ctx context.Context, v *violation) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s seed %d: %v, BACKEND=%s\n", r.plan.Config.Variant, r.plan.Seed, r.plan.Config, r.plan.backend())
+	fmt.Fprintf(&b, "%s seed %d: %v, HOSTS=%s BACKEND=%s\n", r.plan.Config.Variant, r.plan.Seed, r.plan.Config, r.plan.DescribeHosts(), r.plan.backend())
 	all := expectations(r.plan)
 	for i, line := range r.stepLines {
 		at := r.stepBegan[i]

@@ -64,7 +64,7 @@ func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := &run{plan: plan, progress: progress, start: time.Now(), buckets: map[flow]int{}}
-	r.site, err = newSite(ctx, plan.Config, plan.backend(), binDir, dir, r.clock)
+	r.site, err = newSite(ctx, plan, binDir, dir, r.clock)
 	if r.site != nil {
 		defer func() { err = errors.Join(err, r.site.close()) }()
 	}

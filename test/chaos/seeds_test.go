@@ -50,6 +50,7 @@ func TestShortRoutedSeedPassesNatively(t *testing.T) {
 func requirePass(t *testing.T, plan Plan) {
 	t.Helper()
 	need.Prepared(t, "build")
+	need.Programs(t, "busybox", "iptables-restore")
 	binDir, err := filepath.Abs("../../bin")
 	if err != nil {
 		t.Fatal(err)

@@ -23,6 +23,9 @@ type server struct {
 	// udpAddr is the address that clients' datagrams have when they arrive, and so the source
 	// of the answers. The node need not have it yet.
 	udpAddr netip.AddrPort
+	// setPublished adds or removes Docker's rules for the port. It is nil unless the server runs in
+	// the node's container.
+	setPublished func(bool) error
 
 	// cancel is nil while the server is stopped.
 	cancel  context.CancelFunc
@@ -30,22 +33,33 @@ type server struct {
 }
 
 func (s *server) start() error {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.cancel = cancel
+	if container := s.node.Container; container != nil {
+		err := s.listen(ctx, container, netip.AddrPortFrom(container.Addr, servicePort))
+		if err := errors.Join(err, s.setPublished(true)); err != nil {
+			return err
+		}
+	}
+	// Beside a container these sockets stand for docker-proxy, which serves what no rule translates.
+	return s.listen(ctx, s.node, s.udpAddr)
+}
+
+func (s *server) listen(ctx context.Context, node *lab.Node, udpAddr netip.AddrPort) error {
 	config := net.ListenConfig{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error {
 		var err error
 		return errors.Join(c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) }), err)
 	}}
 	config.SetMultipathTCP(false)
-	ctx, cancel := context.WithCancel(context.Background())
-	s.cancel = cancel
-	return s.node.Do(func() error {
-		tcp, err := config.Listen(ctx, "tcp4", fmt.Sprintf(":%d", s.udpAddr.Port()))
+	return node.Do(func() error {
+		tcp, err := config.Listen(ctx, "tcp4", fmt.Sprintf(":%d", udpAddr.Port()))
 		if err != nil {
-			return fmt.Errorf("server on %s: %w", s.node, err)
+			return fmt.Errorf("server on %s: %w", node, err)
 		}
-		udp, err := config.ListenPacket(ctx, "udp4", s.udpAddr.String())
+		udp, err := config.ListenPacket(ctx, "udp4", udpAddr.String())
 		if err != nil {
 			tcp.Close()
-			return fmt.Errorf("server on %s: %w", s.node, err)
+			return fmt.Errorf("server on %s: %w", node, err)
 		}
 		s.serving.Go(func() { s.acceptConnections(ctx, tcp.(*net.TCPListener)) })
 		s.serving.Go(func() { s.answerDatagrams(udp) })

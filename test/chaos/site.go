@@ -52,7 +52,8 @@ type site struct {
 
 // newSite makes the network and the files, and starts servers and daemons. The caller must close
 // a site that is not nil, also after an error.
-func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir string, clock func() time.Duration) (*site, error) {
+func newSite(ctx context.Context, p Plan, binDir, dir string, clock func() time.Duration) (*site, error) {
+	c := p.Config
 	topology := lab.Topology{Directors: c.countDirectors(), Clients: numClients, Routed: isRouted(c)}
 	if isOnLAN(c) {
 		// One more host becomes the default router.
@@ -77,7 +78,7 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 	if err != nil {
 		return nil, err
 	}
-	s := &site{config: c, backend: backend, lab: l, clients: l.Clients[:numClients], ledger: &ledger{clock: clock}, hasSecondVIP: c.StartsWithSecondVIP}
+	s := &site{config: c, backend: p.backend(), lab: l, clients: l.Clients[:numClients], ledger: &ledger{clock: clock}, hasSecondVIP: c.StartsWithSecondVIP}
 	if c.hasPrograms() {
 		s.scripts = &scriptLog{path: filepath.Join(l.Dir, "scripts.log"), active: map[int]bool{}}
 	}
@@ -88,17 +89,23 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 		}
 	}
 	directors := cluster.New(l.Directors, binDir)
-	for _, d := range directors {
+	for i, d := range directors {
 		d.MountPoint = configDir
-		s.directors = append(s.directors, &director{Director: d, daemons: c.daemons(), originals: map[string]string{}})
+		s.directors = append(s.directors, &director{Director: d, host: p.Hosts[i], daemons: c.daemons(), originals: map[string]string{}})
 	}
-	if err := s.forEachDirector(s.prepareDirector); err != nil {
+	if err := s.startDHCPServers(ctx); err != nil {
 		return s, err
 	}
-	if err := s.startServers(); err != nil {
+	if err := s.forEachDirector(func(d *director) error { return s.prepareDirector(ctx, d) }); err != nil {
+		return s, err
+	}
+	if err := s.startServers(ctx); err != nil {
 		return s, err
 	}
 	if err := s.writeConfigs(ctx, directors); err != nil {
+		return s, err
+	}
+	if err := s.forEachDirector(func(d *director) error { return s.openFirewall(ctx, d) }); err != nil {
 		return s, err
 	}
 	if isRouted(c) {
@@ -110,8 +117,8 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 }
 
 // prepareDirector sets up a machine that has just booted.
-func (s *site) prepareDirector(d *director) error {
-	return errors.Join(d.prepareMachine(), s.setDefaultRoute(d.Node, true))
+func (s *site) prepareDirector(ctx context.Context, d *director) error {
+	return errors.Join(d.prepareMachine(), s.setUpHost(ctx, d))
 }
 
 // preload reads programs and modules that a step would otherwise be the first to need.
@@ -172,7 +179,7 @@ func (s *site) serverAddrs() (addrs []string) {
 	return addrs
 }
 
-func (s *site) startServers() error {
+func (s *site) startServers(ctx context.Context) error {
 	nodes := s.lab.RealServers
 	if s.config.Variant == Native {
 		for _, d := range s.directors {
@@ -181,6 +188,9 @@ func (s *site) startServers() error {
 	}
 	for i, node := range nodes {
 		server := &server{node: node, index: byte(i), ledger: s.ledger, udpAddr: s.service()}
+		if node.Container != nil {
+			server.setPublished = func(isPublished bool) error { return s.directors[i].setPortPublished(ctx, servicePort, isPublished) }
+		}
 		var err error
 		switch s.config.Forwarding {
 		case "tun":

@@ -26,8 +26,14 @@ type Node struct {
 	MAC   net.HardwareAddr
 	// Dir is the folder for this node's files. It survives power cuts.
 	Dir string
+	// Container is nil unless AddContainer has made one since the last boot.
+	Container *Node
 
 	lab *Lab
+	// upperLink names the bridge, bond or VLAN interface on top of eth0, if there is one.
+	upperLink string
+	// cables names the switch's interfaces beneath the node's port, if that is a bond or a VLAN.
+	cables []string
 	// onBoot configures the node after each boot. It may be nil.
 	onBoot func() error
 
@@ -100,7 +106,7 @@ func (n *Node) Boot() error {
 	return nil
 }
 
-// configureLinks assigns the node's addresses, and brings lo and eth0 up.
+// configureLinks assigns the node's addresses, and brings lo and the LAN interface up.
 func (n *Node) configureLinks() error {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
@@ -109,20 +115,20 @@ func (n *Node) configureLinks() error {
 	if err := netlink.LinkSetUp(lo); err != nil {
 		return fmt.Errorf("lo up: %w", err)
 	}
-	if err := addAddress(Interface, netip.PrefixFrom(n.Addr, n.lab.Topology.Subnet.Bits())); err != nil {
+	if err := addAddress(n.LANInterface(), netip.PrefixFrom(n.Addr, n.lab.Topology.Subnet.Bits())); err != nil {
 		return err
 	}
 	if n.lab.Topology.IPv6 {
-		if err := addAddress(Interface, netip.PrefixFrom(n.Addr6, 64)); err != nil {
+		if err := addAddress(n.LANInterface(), netip.PrefixFrom(n.Addr6, 64)); err != nil {
 			return err
 		}
 	}
-	eth, err := netlink.LinkByName(Interface)
+	eth, err := netlink.LinkByName(n.LANInterface())
 	if err != nil {
-		return fmt.Errorf("%s: %w", Interface, err)
+		return fmt.Errorf("%s: %w", n.LANInterface(), err)
 	}
 	if err := netlink.LinkSetUp(eth); err != nil {
-		return fmt.Errorf("%s up: %w", Interface, err)
+		return fmt.Errorf("%s up: %w", n.LANInterface(), err)
 	}
 	if n.lab.Topology.Routed {
 		return n.routeThroughRouter()
@@ -185,7 +191,7 @@ func (n *Node) PowerCut() error {
 	// Otherwise the kernel would try for a minute or two to close the TCP connections of the
 	// killed processes, and would keep the namespace for that long.
 	orphanErr := n.Sysctl("net.ipv4.tcp_orphan_retries", "1")
-	linkErr := errors.Join(n.lab.setPortUp(n, false), n.leaveNetworks())
+	linkErr := errors.Join(n.lab.setPortUp(n, false), n.leaveNetworks(), n.removeStack())
 	killErr := n.endProcesses(ns)
 	goneErr := n.lab.waitUnplugged(n, ns)
 	if err := errors.Join(orphanErr, linkErr, killErr, goneErr); err != nil {

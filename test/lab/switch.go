@@ -110,15 +110,21 @@ func setBridge(port, name string) error {
 
 // setPortUp sets a node's port up or down.
 func (l *Lab) setPortUp(n *Node, up bool) error {
+	set := netlink.LinkSetDown
+	if up {
+		set = netlink.LinkSetUp
+	}
 	err := l.switchNS.do(func() error {
-		link, err := netlink.LinkByName(n.Name)
-		if err != nil {
-			return err
+		for _, name := range append(slices.Clone(n.cables), n.Name) {
+			link, err := netlink.LinkByName(name)
+			if err != nil {
+				return err
+			}
+			if err := set(link); err != nil {
+				return err
+			}
 		}
-		if up {
-			return netlink.LinkSetUp(link)
-		}
-		return netlink.LinkSetDown(link)
+		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("port %s: %w", n.Name, err)

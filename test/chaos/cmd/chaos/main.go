@@ -1,7 +1,7 @@
 // Command chaos runs seeds of package chaos, as "make chaos" does.
 //
 //	chaos -variant native -first 1 -seeds 100
-//	chaos -variant guest -first 7 -seeds 1 -bin .cache/released/ab61ca1
+//	chaos -variant guest -first 7 -seeds 1 -hosts plain -bin .cache/released/ab61ca1
 //	chaos -plan
 //
 // The exit status is 0 if every seed passed, 1 if not, and 2 for bad usage.
@@ -34,6 +34,8 @@ type options struct {
 	list                   []uint64
 	binDir, outDir, kernel string
 	isPlanOnly, isVerbose  bool
+	// hosts, unless it is empty, replaces the hosts that the seeds draw.
+	hosts []chaos.Host
 	// isWorker is set in the copies of this program that run the seeds.
 	isWorker bool
 }
@@ -77,6 +79,11 @@ func parseFlags() (o options, err error) {
 		}
 		return nil
 	})
+	flag.Func("hosts", "the directors' hosts, such as plain or vlan,bond (default: the seed draws them)", func(list string) error {
+		hosts, err := chaos.ParseHosts(list)
+		o.hosts = append(o.hosts, hosts...)
+		return err
+	})
 	flag.IntVar(&o.parallel, "parallel", 0, "seeds side by side (default 20 natively, 2 in guests)")
 	flag.StringVar(&o.binDir, "bin", "bin", "the folder with saru, syncd and checkd")
 	flag.StringVar(&o.outDir, "out", "out/chaos", "the folder for the logs of seeds that fail")
@@ -116,7 +123,7 @@ func (o options) plans(variant chaos.Variant) (plans []chaos.Plan) {
 		}
 	}
 	for _, seed := range seeds {
-		plans = append(plans, chaos.NewPlan(variant, seed))
+		plans = append(plans, chaos.NewPlan(variant, seed).WithHosts(o.hosts...))
 	}
 	return plans
 }

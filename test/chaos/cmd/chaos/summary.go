@@ -41,7 +41,7 @@ func (s *summary) add(out outcome) {
 	if out.Error != "" {
 		fmt.Printf("%s seed %d could not be judged: %s\n", variant, seed, out.Error)
 	}
-	fmt.Printf("  logs:   %s\n  repeat: make chaos VARIANT=%s LIST=%d BIN=%s KERNEL=%s\n\n", s.seedDir(out.Plan), variant, seed, s.binDir, s.kernel)
+	fmt.Printf("  logs:   %s\n  repeat: make chaos VARIANT=%s LIST=%d HOSTS=%s BIN=%s KERNEL=%s\n\n", s.seedDir(out.Plan), variant, seed, out.Plan.DescribeHosts(), s.binDir, s.kernel)
 }
 
 // measure runs a variant's seeds, and notes what they cost.
@@ -71,13 +71,13 @@ func (s *summary) print() error {
 		return cmp.Or(cmp.Compare(b.Plan.Config.Variant, a.Plan.Config.Variant), cmp.Compare(a.Plan.Seed, b.Plan.Seed))
 	})
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "\nVARIANT\tSEED\tSITE\tSTEPS\tTIME\tNEW FLOWS\tSTALLED RUNS\tRESULT")
+	fmt.Fprintln(table, "\nVARIANT\tSEED\tSITE\tHOSTS\tSTEPS\tTIME\tNEW FLOWS\tSTALLED RUNS\tRESULT")
 	failed, stalled := 0, 0
 	events, repairs := map[chaos.Kind]int{}, map[chaos.Kind]int{}
 	for _, out := range s.outcomes {
 		p := out.Plan
-		fmt.Fprintf(table, "%s\t%d\t%v\t%d of %d\t%.0f s\t%d\t%d\t%s\n",
-			p.Config.Variant, p.Seed, p.Config, out.DoneSteps, len(p.Steps), out.Duration.Seconds(), out.NewFlows, len(out.Stalls), out.describe())
+		fmt.Fprintf(table, "%s\t%d\t%v\t%s\t%d of %d\t%.0f s\t%d\t%d\t%s\n",
+			p.Config.Variant, p.Seed, p.Config, p.DescribeHosts(), out.DoneSteps, len(p.Steps), out.Duration.Seconds(), out.NewFlows, len(out.Stalls), out.describe())
 		if stalled += len(out.Stalls); !out.hasPassed() {
 			failed++
 		}

@@ -74,6 +74,9 @@ func runWorker(ctx context.Context, o options, plans []chaos.Plan, report func(o
 		self, "-worker", "-variant", string(variant), "-list", strings.Join(seeds, ","),
 		"-bin", o.binDir, "-parallel", fmt.Sprint(o.parallel), fmt.Sprintf("-v=%t", o.isVerbose),
 	}
+	for _, host := range o.hosts {
+		argv = append(argv, "-hosts", string(host))
+	}
 
 	left = slices.Clone(plans)
 	outcomes, stdout := io.Pipe()
