@@ -45,7 +45,7 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 		for i := range t.families {
 			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
-		t.chains = slices.Concat(t.chains, t.movingBucketChains(cfg), []chain{t.ownedBucketChain(s)}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
+		t.chains = slices.Concat(t.chains, t.movingBucketChains(cfg), []chain{t.ownedBucketChain(cfg, s)}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
 	}
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))
@@ -61,8 +61,8 @@ func (t *table) ingressChains(cfg *Config, s filterSecrets) []chain {
 	hook := inetIngressHook
 	base := chain{name: "ingress", hook: &hook, priority: ingressPriority, device: cfg.Interface}
 	chains := append(t.ownMACAndFragmentChains(cfg, s), chain{name: "admit", rules: []exprs{
-		rule(t.matchLeaseLive(), incrementCounter(counterAccepted), setPriorityVia(keyReg, s.acceptTag), accept()),
 		rule(cfg.matchNoSharedMAC(), accept()),
+		rule(t.matchLeaseLive(), incrementCounter(counterAccepted), setPriority(s.acceptTag), accept()),
 		rule(incrementCounter(counterNoLease), drop()),
 	}})
 	for _, f := range t.families {
@@ -95,7 +95,7 @@ func (t *table) ownMACAndFragmentChains(cfg *Config, s filterSecrets) []chain {
 		{name: "own", rules: []exprs{
 			rule(matchMulticastMAC(), incrementCounter(counterBroadcast), drop()),
 			rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), incrementCounter(counterOwnMAC),
-				exprs{loadPayload(linkHeader, keyReg, 6, 6), updateElement(t.ownMACSenders, keyReg, ownMACSenderTimeout)}),
+				loadSrcMAC(), exprs{updateElement(t.ownMACSenders, keyReg, ownMACSenderTimeout)}),
 			accept(),
 		}},
 		// The MAC is the most expensive test, so it is made only here. A frame to
@@ -113,9 +113,10 @@ func (t *table) ownMACAndFragmentChains(cfg *Config, s filterSecrets) []chain {
 // buckets while the lease is live. All hooks use it. The packet type is PACKET_OTHERHOST only at
 // ingress. A datagram that is decided in prerouting gets the accept tag, so that input does not
 // decide it again.
-func (t *table) ownedBucketChain(s filterSecrets) chain {
+func (t *table) ownedBucketChain(cfg *Config, s filterSecrets) chain {
 	return chain{name: chainOwnedBucket, rules: []exprs{
 		rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), goTo("admit")),
+		rule(cfg.matchNoSharedMAC(), incrementCounter(counterNoLease), drop()),
 		t.dropWithoutLeaseRule(),
 		rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPriority(s.acceptTag)),
 		rule(incrementCounter(counterAccepted), accept()),
@@ -137,16 +138,13 @@ func matchNotOtherHost() exprs {
 	return exprs{&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: unix.NFT_REG_1}, compare(expr.CmpOpNeq, unix.PACKET_OTHERHOST)}
 }
 
-// matchLeaseLive matches frames to a shared MAC while the lease is live. One lookup checks
-// both, since the MAC is the key of the set "lease", whose elements expire with the lease.
 func (t *table) matchLeaseLive() exprs {
-	return exprs{loadPayload(linkHeader, keyReg, 0, 6), inSet(t.leasedMACs, keyReg)}
+	return append(loadConstantKey(unsavableKey), inSet(t.lease, keyReg))
 }
 
-// dropWithoutLeaseRule returns the rule that drops frames unless their destination MAC has a live
-// lease.
+// dropWithoutLeaseRule returns the rule that drops all frames unless the lease is live.
 func (t *table) dropWithoutLeaseRule() exprs {
-	return rule(exprs{loadPayload(linkHeader, keyReg, 0, 6), notInSet(t.leasedMACs, keyReg)}, incrementCounter(counterNoLease), drop())
+	return rule(loadConstantKey(unsavableKey), exprs{notInSet(t.lease, keyReg)}, incrementCounter(counterNoLease), drop())
 }
 
 // setPacketHostChains returns the netdev table's chains: one for each interface.
@@ -154,7 +152,7 @@ func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
 	admitFragment := admitFragmentRule(s)
 	if !cfg.isCompanion {
 		// The tag stays for the chains of the prerouting hook, which clear it.
-		admitFragment = rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost(unix.NFT_REG_1))
+		admitFragment = rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost())
 	}
 	all := []chain{setPacketHostChain("gate", cfg.Interface, s, admitFragment)}
 	all = append(all, cfg.copyToFurtherInterfaces(all[0])...)
@@ -168,14 +166,14 @@ func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
 // PACKET_HOST, so that the IP layer takes them.
 func setPacketHostChain(name, device string, s filterSecrets, admitFragment exprs) chain {
 	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []exprs{
-		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost(unix.NFT_REG_1)),
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost()),
 		admitFragment,
 	}}
 }
 
 // admitFragmentRule returns the rule that admits a packet with the fragment tag, and clears the tag.
 func admitFragmentRule(s filterSecrets) exprs {
-	return rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), setPacketHost(unix.NFT_REG_1))
+	return rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), replacePriority([4]byte{}), setPacketHost())
 }
 
 // reassembledChains returns the chains that decide the datagrams which connection tracking has
@@ -219,7 +217,7 @@ func (t *table) inputChains(cfg *Config, s filterSecrets) []chain {
 // packets and packets from lo.
 func baseInputChain(s filterSecrets) chain {
 	return chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []exprs{
-		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), accept()),
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), replacePriority([4]byte{}), accept()),
 		rule(matchFromLoopback(), accept()),
 	}}
 }

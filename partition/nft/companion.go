@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
 	"saru/partition"
 )
@@ -112,7 +111,7 @@ func (t *table) insideAdmissionChains(in *Inside, s filterSecrets) (ingress, gat
 	hasTag := matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...)
 	ingress = chain{name: "ingress_inside", hook: &hook, priority: ingressPriority, device: device, rules: []exprs{
 		rule(hasTag, matchNotOtherHost(), accept()),
-		rule(hasTag, setPriorityVia(unix.NFT_REG_1, s.fragmentTag), accept()),
+		rule(hasTag, replacePriority(s.fragmentTag), accept()),
 	}}
 	for _, f := range t.families {
 		if f.realServerNetworks != nil {

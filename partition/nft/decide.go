@@ -126,17 +126,14 @@ func (t *table) serviceDispatchRules(f *vipFamily, l *headerLayout, protos []uin
 		what  string
 		where map[partition.Endpoint]int
 		key   exprs
-		types []nftables.SetDatatype
 	}{
 		{
 			"services", t.change.Exact,
 			exprs{l.loadProto, loadPayload(l.addrBase, protoReg+1, l.vipOffset, l.addrLen), loadPayload(transportHeader, protoReg+1+words, l.servicePortOffset, 2)},
-			[]nftables.SetDatatype{nftables.TypeInetProto, f.addrType, nftables.TypeInetService},
 		},
 		{
 			"addresses", t.change.AnyPort,
 			exprs{l.loadProto, loadPayload(l.addrBase, protoReg+1, l.vipOffset, l.addrLen)},
-			[]nftables.SetDatatype{nftables.TypeInetProto, f.addrType},
 		},
 	} {
 		var elements []nftables.SetElement
@@ -151,12 +148,7 @@ func (t *table) serviceDispatchRules(f *vipFamily, l *headerLayout, protos []uin
 		if len(elements) == 0 {
 			continue
 		}
-		m := t.newSet(fmt.Sprintf("%s_%s_%s", level.what, f.name, t.nameSuffix(len(t.constantSets))), nftables.MustConcatSetType(level.types...))
-		m.IsMap = true
-		m.DataType = nftables.TypeVerdict
-		m.Concatenation = true
-		m.Constant = true
-		t.constantSets = append(t.constantSets, setWithElements{m, elements})
+		m := t.addDispatchMap(level.what+"_"+f.name, level.key, elements)
 		rules = append(rules, rule(level.key, exprs{verdictMap(m, protoReg)}))
 	}
 	for _, n := range t.change.Networks {

@@ -3,9 +3,10 @@ package nft
 import (
 	"time"
 
-	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
 )
 
 // This file implements Config.ResetDelay.
@@ -15,7 +16,7 @@ import (
 // reset of a connection is dropped and recorded, and further resets pass only after the delay.
 // The client retransmits meanwhile. Packets that IPVS forwards meet none of these rules.
 //
-// A reset is identified by its addresses, ports and sequence number. That number is the
+// A reset is identified by its client, ports and sequence number. That number is the
 // client's acknowledgement number (RFC 9293 section 3.5.2). It stays the same while the client
 // retransmits, and advances when the server answers again, so that the next loss is delayed
 // like the first.
@@ -45,9 +46,9 @@ func (t *table) addResetDelaySets(cfg *Config) {
 	}
 	for i := range t.families {
 		f := &t.families[i]
-		key := nftables.MustConcatSetType(f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeMark)
-		f.seenResets, f.delayedResets = t.newDynamicSet("unknown_"+f.name, key, maxDelayedResets), t.newDynamicSet("delayed_"+f.name, key, maxDelayedResets)
-		f.seenResets.Concatenation, f.delayedResets.Concatenation = true, true
+		key := nftable.Concat(nftable.Addr(f.is4), nftable.Port, nftable.Port, nftable.Raw(transportHeader, tcpSeqOffset, 4))
+		f.seenResets = makeDynamic(nftable.NewSet(t.Table, "unknown_"+f.name, key), maxDelayedResets)
+		f.delayedResets = makeDynamic(nftable.NewSet(t.Table, "delayed_"+f.name, key), maxDelayedResets)
 	}
 }
 
@@ -59,7 +60,7 @@ func (t *table) delayResetChains(cfg *Config, muted *chain) (chains []chain) {
 	}
 	for i := range t.families {
 		f := t.families[i].reversed()
-		name, key := "delay_"+f.name, f.loadResetKey(tcpSeqOffset)
+		name, key := "delay_"+f.name, rule(f.matchFamily(), f.loadResetKey(tcpSeqOffset))
 		muted.rules = append(muted.rules, f.vipRules(jump(name))...)
 		chains = append(chains, chain{name: name, rules: []exprs{
 			rule(key, exprs{inSet(f.seenResets, keyReg), notInSet(f.delayedResets, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
@@ -98,10 +99,15 @@ func (t *table) exemptProbesFromDelayRules() (rules []exprs) {
 }
 
 // loadResetKey loads the key that identifies a TCP reset into the registers from keyReg on:
-// the addresses, the ports, and the sequence or acknowledgement number. number is the offset
+// the client's address, the ports, and the sequence or acknowledgement number. number is the offset
 // of that field in the TCP header.
 func (f *ipFamily) loadResetKey(number uint32) exprs {
-	key := f.loadFlowKey()
-	key[len(key)-1] = loadPayload(transportHeader, keyReg+f.packetLayout.addrLen/2+2, number, 4)
-	return key
+	l := &f.packetLayout
+	portsReg := keyReg + l.addrLen/4
+	return exprs{
+		loadPayload(l.addrBase, keyReg, l.clientAddrOffset, l.addrLen),
+		loadPayload(transportHeader, portsReg, l.clientPortOffset, 2),
+		loadPayload(transportHeader, portsReg+1, l.servicePortOffset, 2),
+		loadPayload(transportHeader, portsReg+2, number, 4),
+	}
 }

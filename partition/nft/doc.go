@@ -95,7 +95,7 @@
 // The Filter sends datagrams to itself, and a chain of the output hook consumes them:
 //
 //	arm n       puts n into the set armed, for Lease/3
-//	confirm n   if n is still in armed, sets the element of the shared MAC in
+//	confirm n   if n is still in armed, sets the only element of
 //	            the set lease to live for the other two thirds
 //
 // A late confirm finds that its n has expired, and renews nothing. The datagrams carry a
@@ -105,6 +105,14 @@
 //
 // Each share binds its own port for these datagrams. That port is also the lock that keeps a
 // second daemon for the share out of this network namespace.
+//
+// # A saved ruleset
+//
+// The listing of these tables loads; package nftable has the rules for that. But a faithful copy
+// would bring back old buckets with a live lease. So the sets lease and unsaved declare their keys
+// to be big-endian, which the kernel ignores. On a little-endian machine nft then lists their
+// element 1 as 0x01000000, which no rule looks up. A copy thus has no lease. It cannot get one
+// either, since its rules consume no datagram without the element of unsaved: Arm fails with ErrGone.
 //
 // # A change of the plan
 //

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
 )
 
 // A tableEdit turns oldTable into newTable while packets pass and buckets move. Hooks,
@@ -56,7 +58,7 @@ func (e *tableEdit) run() error {
 		return err
 	}
 	shared := subtractByName(e.newTable.chains, added)
-	err := e.addRules(added)
+	err := errors.Join(e.tamperDetector.recordElements(subtractByName(e.newTable.constantSets, e.oldSets)), e.addRules(added))
 	if err == nil {
 		err = e.rewriteSharedChains(shared)
 	}
@@ -125,6 +127,7 @@ func (e *tableEdit) deleteChainsAndSets(chains []chain, sets []setWithElements) 
 	}
 	for _, s := range sets {
 		e.conn.DelSet(s.Set)
+		e.tamperDetector.forgetElements(s)
 	}
 	for _, ch := range chains {
 		e.conn.DelChain(&nftables.Chain{Name: ch.name, Table: e.newTable.Table})
@@ -179,7 +182,7 @@ func (t *table) enqueueCreate(c *nftables.Conn, chains []chain, sets []setWithEl
 		ch.enqueueDeclare(c, t.Table)
 	}
 	for _, s := range sets {
-		if err := c.AddSet(s.Set, s.elements); err != nil {
+		if err := nftable.AddSet(c, s.Set, s.elements); err != nil {
 			return err
 		}
 	}

@@ -170,17 +170,30 @@ func incrementCounter(name string) exprs {
 	return exprs{&expr.Objref{Type: unix.NFT_OBJECT_COUNTER, Name: name}}
 }
 
-// overwriteReg puts a constant into a register that the rule has already written. It masks out
-// the old value and XORs in the new one. The kernel does that inline, whereas an immediate
-// costs a call and a copy.
-func overwriteReg(reg uint32, value [4]byte) expr.Any {
-	return &expr.Bitwise{SourceRegister: reg, DestRegister: reg, Len: 4, Mask: make([]byte, 4), Xor: value[:]}
+// loadConstantKey puts a key of the type mark into keyReg, as in "meta mark & 0 ^ 7". nft has no
+// syntax for a key that is an immediate.
+func loadConstantKey(value uint32) exprs {
+	return exprs{
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: keyReg},
+		&expr.Bitwise{SourceRegister: keyReg, DestRegister: keyReg, Len: 4, Mask: make([]byte, 4), Xor: nativeUint32(value)},
+	}
 }
 
-// setPriorityVia writes skb->priority, like setPriority but faster. It reuses the register
-// reg, which the rule must have written before.
-func setPriorityVia(reg uint32, value [4]byte) exprs {
-	return exprs{overwriteReg(reg, value), &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg, SourceRegister: true}}
+// loadSrcMAC loads the source of the Ethernet header into keyReg. Only the test of the
+// interface's type makes it a MAC for nft, as in "ether saddr".
+func loadSrcMAC() exprs {
+	return append(matchMeta(expr.MetaKeyIIFTYPE, nativeUint16(unix.ARPHRD_ETHER)...), loadPayload(linkHeader, keyReg, 6, 6))
+}
+
+// replacePriority is like setPriority but faster, for a rule that has just compared the priority.
+// It masks out the old value and XORs in the new one. The kernel does that inline, whereas an
+// immediate costs a call and a copy.
+func replacePriority(value [4]byte) exprs {
+	const reg = unix.NFT_REG_1
+	return exprs{
+		&expr.Bitwise{SourceRegister: reg, DestRegister: reg, Len: 4, Mask: make([]byte, 4), Xor: value[:]},
+		&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg, SourceRegister: true},
+	}
 }
 
 // setPriority writes skb->priority, which is 0 when a packet arrives.
@@ -191,12 +204,11 @@ func setPriority(value [4]byte) exprs {
 	}
 }
 
-// setPacketHost sets the packet type to PACKET_HOST, which is what admits a packet. It needs a
-// register that the rule has already written.
-func setPacketHost(reg uint32) exprs {
+// setPacketHost sets the packet type to PACKET_HOST, which is what admits a packet.
+func setPacketHost() exprs {
 	return exprs{
-		overwriteReg(reg, [4]byte{unix.PACKET_HOST}),
-		&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: reg, SourceRegister: true},
+		immediate(unix.NFT_REG_1, unix.PACKET_HOST),
+		&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: unix.NFT_REG_1, SourceRegister: true},
 	}
 }
 

@@ -17,6 +17,7 @@ type ipFamily struct {
 	name      string
 	is4       bool
 	etherType uint16
+	nfproto   byte
 	addrType  nftables.SetDatatype
 	icmpProto byte
 	// matchFragment matches the family's fragments.
@@ -55,7 +56,7 @@ const (
 
 var ipFamilies = [...]ipFamily{
 	{
-		name: "ip", is4: true, etherType: unix.ETH_P_IP, addrType: nftables.TypeIPAddr, icmpProto: unix.IPPROTO_ICMP,
+		name: "ip", is4: true, etherType: unix.ETH_P_IP, nfproto: unix.NFPROTO_IPV4, addrType: nftables.TypeIPAddr, icmpProto: unix.IPPROTO_ICMP,
 		// A fragment has the flag "more fragments" or an offset (RFC 791 section 3.1). The
 		// load includes the identification, since the kernel loads four bytes faster than two.
 		matchFragment: matchBits(networkHeader, 4, []byte{0, 0, 0x3f, 0xff}, expr.CmpOpNeq, 0, 0, 0, 0),
@@ -71,7 +72,7 @@ var ipFamilies = [...]ipFamily{
 		}},
 	},
 	{
-		name: "ip6", nextHeaderOffset: 6, etherType: unix.ETH_P_IPV6, addrType: nftables.TypeIP6Addr, icmpProto: unix.IPPROTO_ICMPV6,
+		name: "ip6", nextHeaderOffset: 6, etherType: unix.ETH_P_IPV6, nfproto: unix.NFPROTO_IPV6, addrType: nftables.TypeIP6Addr, icmpProto: unix.IPPROTO_ICMPV6,
 		matchFragment: exprs{
 			&expr.Exthdr{
 				DestRegister: unix.NFT_REG_1, Type: unix.IPPROTO_FRAGMENT, Len: 1,
@@ -110,8 +111,12 @@ func loadQuotedProto(offset uint32) expr.Any {
 // port.
 const protoReg = keyReg
 
-func (f *ipFamily) matchFamily() exprs {
-	return matchMeta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, f.etherType)...)
+// matchFamily makes the test after which nft knows the types of the IP header's fields.
+func (v *vipFamily) matchFamily() exprs {
+	if v.isInNetdevTable {
+		return matchMeta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, v.etherType)...)
+	}
+	return matchMeta(expr.MetaKeyNFPROTO, v.nfproto)
 }
 
 // unfragmentedRules returns rules that apply action to TCP and UDP packets without extension
@@ -205,8 +210,8 @@ func (t *table) computeBlockBucket(f *ipFamily, l *headerLayout, d partition.Div
 	}
 	// nft 1.0.6 aborts a listing if a map's result is the key of another lookup. It tracks only
 	// the register at which a value begins. So the map's values have two words, of which the
-	// second is the bucket, and nft lists the constant in the bucket's place.
-	return append(key, immediate(bucketReg, nativeUint32(0)...), lookupValue(blocks, keyReg, bucketReg-1))
+	// second is the bucket, and nft lists the needless load in the bucket's place.
+	return append(key, loadPayload(networkHeader, bucketReg, 0, 4), lookupValue(blocks, keyReg, bucketReg-1))
 }
 
 // computeAddrBucket returns expressions that compute the bucket of a packet without ports into

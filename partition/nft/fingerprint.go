@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A fingerprint identifies a table as the kernel describes it, without the elements of its
-// sets. It has one digest for each part of the table, so that an edit can renew just the parts
+// A fingerprint identifies a table as the kernel describes it, without the elements that
+// change. It has one digest for each part of the table, so that an edit can renew just the parts
 // that it writes.
 type fingerprint map[tablePart]partDigest
 
@@ -24,7 +24,8 @@ type fingerprint map[tablePart]partDigest
 type tablePart struct {
 	request netlink.HeaderType
 	family  nftables.TableFamily
-	chain   string
+	// name is that of a chain or set.
+	name string
 }
 
 func tableFlagsPart(t *nftables.Table) tablePart {
@@ -47,18 +48,24 @@ func chainRulesPart(t *nftables.Table, c chain) tablePart {
 	return tablePart{unix.NFT_MSG_GETRULE, t.Family, c.name}
 }
 
+func setElementsPart(s setWithElements) tablePart {
+	return tablePart{unix.NFT_MSG_GETSETELEM, s.Table.Family, s.Name}
+}
+
 // hashedAttrsByRequest lists the attributes that enter the digest, for each type of request.
 var hashedAttrsByRequest = map[netlink.HeaderType][]uint16{
 	unix.NFT_MSG_GETTABLE: {unix.NFTA_TABLE_FLAGS},
 	unix.NFT_MSG_GETCHAIN: {unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY},
 	unix.NFT_MSG_GETRULE:  {unix.NFTA_RULE_HANDLE, unix.NFTA_RULE_EXPRESSIONS},
+	// Constant sets never resize themselves, so their elements keep their order.
+	unix.NFT_MSG_GETSETELEM: {unix.NFTA_SET_ELEM_LIST_ELEMENTS},
 }
 
 // A partDigest summarises what the kernel returned for one tablePart.
 type partDigest struct {
 	sum [sha256.Size]byte
-	// memberCount is the number of rules, sets or counters in a listing. For the table itself
-	// it is the total of its chains, sets and counters.
+	// memberCount is the number of rules, sets, elements or counters in a listing. For the table
+	// itself it is the total of its chains, sets and counters.
 	memberCount int
 }
 
@@ -120,7 +127,19 @@ func (td *tamperDetector) recordFingerprint(t *table, sets, counters int) (err e
 		td.recordedFingerprint[tableFlagsPart(kt)] = flags
 		err = cmp.Or(err, td.recordChains(kt, chains))
 	}
+	return cmp.Or(err, td.recordElements(t.constantSets))
+}
+
+// recordElements adds the digests of new constant sets to the fingerprint.
+func (td *tamperDetector) recordElements(sets []setWithElements) (err error) {
+	for _, s := range sets {
+		err = cmp.Or(err, td.recordListing(s.Table, setElementsPart(s), len(s.elements)))
+	}
 	return err
+}
+
+func (td *tamperDetector) forgetElements(s setWithElements) {
+	delete(td.recordedFingerprint, setElementsPart(s))
 }
 
 // recordChains adds the digests of new chains' hooks and rules to the fingerprint.
@@ -203,6 +222,11 @@ func (td *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, er
 		}
 		check(setListPart(kt))
 		check(counterListPart(kt))
+		for _, s := range t.constantSets {
+			if s.Table == kt {
+				check(setElementsPart(s))
+			}
+		}
 		for batch := range chainBatches(chains) {
 			for _, c := range batch {
 				check(chainRulesPart(kt, c))
@@ -233,9 +257,12 @@ func (td *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDige
 	names.String(unix.NFTA_TABLE_NAME, t.Name)
 	switch p.request {
 	case unix.NFT_MSG_GETCHAIN:
-		names.String(unix.NFTA_CHAIN_NAME, p.chain)
+		names.String(unix.NFTA_CHAIN_NAME, p.name)
 	case unix.NFT_MSG_GETRULE:
-		names.String(unix.NFTA_RULE_CHAIN, p.chain)
+		names.String(unix.NFTA_RULE_CHAIN, p.name)
+		header.Flags |= netlink.Dump
+	case unix.NFT_MSG_GETSETELEM:
+		names.String(unix.NFTA_SET_ELEM_LIST_SET, p.name)
 		header.Flags |= netlink.Dump
 	case unix.NFT_MSG_GETSET, unix.NFT_MSG_GETOBJ:
 		header.Flags |= netlink.Dump
@@ -250,7 +277,10 @@ func (td *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDige
 		return d, err
 	}
 	h := sha256.New()
-	d.memberCount = len(answers)
+	listsElements := p.request == unix.NFT_MSG_GETSETELEM
+	if !listsElements {
+		d.memberCount = len(answers)
+	}
 	for _, m := range answers {
 		all, err := netlink.NewAttributeDecoder(m.Data[min(len(nfgenmsg), len(m.Data)):])
 		if err != nil {
@@ -262,6 +292,12 @@ func (td *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDige
 				h.Write(all.Bytes())
 			} else if p == tableFlagsPart(t) && all.Type() == unix.NFTA_TABLE_USE {
 				d.memberCount = int(all.Uint32())
+			}
+			if listsElements && all.Type() == unix.NFTA_SET_ELEM_LIST_ELEMENTS {
+				all.Nested(func(elements *netlink.AttributeDecoder) error {
+					d.memberCount += elements.Len()
+					return nil
+				})
 			}
 		}
 	}

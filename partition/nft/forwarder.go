@@ -100,11 +100,10 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 	if err != nil {
 		return nil, err
 	}
-	ifi, err := net.InterfaceByName(cfg.Interface)
-	if err != nil {
+	if _, err := net.InterfaceByName(cfg.Interface); err != nil {
 		return nil, fmt.Errorf("nft: interface %q: %w", cfg.Interface, err)
 	}
-	f := &Forwarder{forwarderTable: forwarderTable{cfg: cfg, ifindex: uint32(ifi.Index)}}
+	f := &Forwarder{forwarderTable: forwarderTable{cfg: cfg}}
 	f.build(divider.IdentityChange(), 0)
 	for _, c := range []**nftables.Conn{&f.editConn, &f.writeConn, &f.readConn} {
 		if *c, err = nftables.New(nftables.AsLasting()); err != nil {

@@ -3,6 +3,7 @@ package nft
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -10,14 +11,14 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/nftable"
 	"saru/partition"
 )
 
 // A forwarderTable describes a Forwarder's table.
 type forwarderTable struct {
-	cfg     Config
-	ifindex uint32
-	table   *table
+	cfg   Config
+	table *table
 
 	// These are the table's sets. openRoutes and restRoutes map a bucket to the MAC of the
 	// director that gets its new flows and its established flows. foreignBuckets lists the
@@ -26,9 +27,9 @@ type forwarderTable struct {
 	// RoutesTTL. fallbackMACByHash, named "heirs" in the kernel, then picks a peer by a hash.
 	openRoutes, restRoutes, foreignBuckets, peerMACByIndex, peerMACs, liveness, fallbackMACByHash *nftables.Set
 
-	// alsoRestRoutes maps a bucket and an index to a MAC of Routes.AlsoRest. It is nil without
+	// alsoRestRoutes[i] maps a bucket to its MAC number i in Routes.AlsoRest. It is nil without
 	// Config.Local.
-	alsoRestRoutes *nftables.Set
+	alsoRestRoutes []*nftables.Set
 
 	// routeKeySets is nil except during a change of the plan. It maps openRoutes and
 	// restRoutes each to a set that has their entries as keys of bucket and MAC. With that set
@@ -40,8 +41,7 @@ const (
 	// A MAC takes this register and the next.
 	macReg = unix.NFT_REG32_14
 
-	// maxAlsoRestRoutes limits the copies for Routes.AlsoRest, which one rule sends. It is enough
-	// for sixteen directors.
+	// maxAlsoRestRoutes limits the copies for Routes.AlsoRest. It is enough for sixteen directors.
 	maxAlsoRestRoutes = 15
 
 	// forwarderPriority makes the Forwarder run before the Filter.
@@ -77,29 +77,31 @@ func (f *forwarderTable) build(c *partition.Change, edition uint32) {
 
 func (f *forwarderTable) addRouteSets() {
 	t := f.table
-	f.openRoutes, f.restRoutes = f.newMACMap("open", nftables.TypeMark), f.newMACMap("rest", nftables.TypeMark)
-	f.peerMACByIndex = f.newMACMap("peers", nftables.TypeMark)
-	f.foreignBuckets, f.peerMACs = t.newSet("foreign", nftables.TypeMark), t.newSet("directors", nftables.TypeEtherAddr)
-	f.fallbackMACByHash, f.liveness = f.newMACMap("heirs", nftables.TypeMark), t.newSet("live", nftables.TypeMark)
+	mac := nftable.Raw(linkHeader, 0, 6)
+	f.openRoutes = nftable.NewMap(t.Table, "open", nftable.Number, mac)
+	f.restRoutes = nftable.NewMap(t.Table, "rest", nftable.Number, mac)
+	f.fallbackMACByHash = nftable.NewMap(t.Table, "heirs", nftable.Number, mac)
+	f.peerMACByIndex = nftable.NewMap(t.Table, "peers", nftable.Mark, mac)
+	f.peerMACs = nftable.NewSet(t.Table, "directors", mac)
+	f.foreignBuckets = t.newNumberSet("foreign")
+	f.liveness = t.newSet("live", nftables.TypeMark)
 	f.liveness.HasTimeout = true
 	if f.cfg.Local {
-		f.alsoRestRoutes = f.newMACMap("also_rest", nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeMark))
-		f.alsoRestRoutes.Concatenation = true
+		f.alsoRestRoutes = make([]*nftables.Set, maxAlsoRestRoutes)
+		for i := range f.alsoRestRoutes {
+			f.alsoRestRoutes[i] = nftable.NewMap(t.Table, fmt.Sprint("also_rest_", i), nftable.Number, mac)
+		}
 	}
 	if t.change.Differs() {
 		f.routeKeySets = map[*nftables.Set]*nftables.Set{}
 		for _, m := range []*nftables.Set{f.openRoutes, f.restRoutes} {
-			f.routeKeySets[m] = t.newSet(m.Name+"_listed", nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeEtherAddr))
-			f.routeKeySets[m].Concatenation = true
+			f.routeKeySets[m] = nftable.NewSet(t.Table, m.Name+"_listed", nftable.Concat(nftable.Number, mac))
 		}
 	}
 	for _, s := range f.routeSets() {
 		// A set without a size resizes itself, and cannot be read reliably meanwhile.
 		// There is room for the old and the new elements of one transaction.
 		s.Size = uint32(2 * max(t.divider.Buckets, MaxPeers+1))
-	}
-	if f.alsoRestRoutes != nil {
-		f.alsoRestRoutes.Size *= maxAlsoRestRoutes
 	}
 }
 
@@ -108,10 +110,11 @@ func (f *forwarderTable) addChains() {
 	// send addresses the frame from us to the MAC in macReg, and sends a copy of it.
 	send := exprs{
 		writeMAC(macReg, 0), immediate(keyReg, cfg.MAC...), writeMAC(keyReg, 6),
-		immediate(unix.NFT_REG_1, nativeUint32(f.ifindex)...), &expr.Dup{RegDev: unix.NFT_REG_1, IsRegDevSet: true},
+		&expr.Meta{Key: expr.MetaKeyIIF, Register: unix.NFT_REG_1}, &expr.Dup{RegDev: unix.NFT_REG_1, IsRegDevSet: true},
 	}
 	for i := range t.families {
-		t.chains = append(t.chains, f.familyChains(&t.families[i], cfg, send)...)
+		chains := f.familyChains(&t.families[i], cfg, send)
+		t.chains = append(t.chains, chains...)
 	}
 	base := chain{name: forwarderBaseChain, hook: nftables.ChainHookIngress, priority: forwarderPriority, device: cfg.Interface}
 	for i := range t.families {
@@ -120,7 +123,7 @@ func (f *forwarderTable) addChains() {
 	fragments := chain{name: "pieces", rules: []exprs{rule(f.matchRoutesExpired(), goTo("orphans")), rule(matchOverRateLimit(cfg.fragmentLimit()), accept())}}
 	for i := range MaxPeers {
 		fragments.rules = append(fragments.rules, rule(
-			exprs{immediate(bucketReg, nativeUint32(uint32(i))...), lookupValue(f.peerMACByIndex, bucketReg, macReg)}, incrementCounter(counterFragmentCopies), send))
+			loadConstantKey(uint32(i)), exprs{lookupValue(f.peerMACByIndex, keyReg, macReg)}, incrementCounter(counterFragmentCopies), send))
 	}
 	fragments.rules = append(fragments.rules, f.restoreDstMACRule())
 	orphans := chain{name: "orphans", rules: []exprs{
@@ -132,7 +135,7 @@ func (f *forwarderTable) addChains() {
 
 // matchRoutesExpired matches when Set has not been called for RoutesTTL.
 func (f *forwarderTable) matchRoutesExpired() exprs {
-	return exprs{immediate(bucketReg, nativeUint32(0)...), notInSet(f.liveness, bucketReg)}
+	return append(loadConstantKey(0), notInSet(f.liveness, keyReg))
 }
 
 // computeFallbackKey returns expressions that compute a key of fallbackMACByHash into
@@ -157,12 +160,12 @@ func (f *forwarderTable) familyChains(v *vipFamily, cfg *Config, send exprs) []c
 	for k, p := range t.change.Pairs {
 		b := t.computeBuckets(v.ipFamily, &v.packetLayout, p)
 		chains = append(chains,
-			chain{name: t.flowChainName("tcp", k, v.ipFamily), rules: append(f.alsoRestRules(matchTCPSyn(false), b), connections(matchTCPSyn, b)...)},
+			chain{name: t.flowChainName("tcp", k, v.ipFamily), rules: append(f.alsoRestRules(matchTCPSyn(false), b, send), connections(matchTCPSyn, b)...)},
 			chain{name: t.flowChainName("udp", k, v.ipFamily), rules: datagrams(matchBothPorts(p), b)},
 			chain{name: t.flowChainName("sctp", k, v.ipFamily), rules: connections(matchSCTPInit, b)})
 	}
 	chains = append(chains, t.icmpChains(v, accept(), func(b bucketExprs) []exprs {
-		return append(f.alsoRestRules(nil, b), datagrams(nil, b)...)
+		return append(f.alsoRestRules(nil, b, send), datagrams(nil, b)...)
 	})...)
 	services := t.serviceDispatchRules(v, &v.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
@@ -220,21 +223,30 @@ func (f *forwarderTable) routeRules(m *nftables.Set, match exprs, b bucketExprs,
 }
 
 // alsoRestRules returns the rule that sends matching frames to the directors of Routes.AlsoRest,
-// or nil without Config.Local. The rule ends at the first index that the map lacks. Only services
+// or nil without Config.Local. It adds a chain for the copies after the first. Only services
 // in IPVS change their division, so the old plan's bucket is enough.
-func (f *forwarderTable) alsoRestRules(match exprs, b bucketExprs) []exprs {
+func (f *forwarderTable) alsoRestRules(match exprs, b bucketExprs, send exprs) []exprs {
 	if f.alsoRestRoutes == nil {
 		return nil
 	}
-	r := rule(match, b.underOldPlan)
-	for i := range uint32(maxAlsoRestRoutes) {
-		r = append(r, immediate(bucketReg+1, nativeUint32(i)...), lookupValue(f.alsoRestRoutes, bucketReg, macReg))
-		if i == 0 {
-			r = append(r, immediate(keyReg, f.cfg.MAC...), writeMAC(keyReg, 6), immediate(unix.NFT_REG_1, nativeUint32(f.ifindex)...))
+	t := f.table
+	// The rule ends at the first map that lacks the bucket.
+	sendCopies := func(routes []*nftables.Set) exprs {
+		r := b.underOldPlan
+		for _, m := range routes {
+			r = rule(r, exprs{lookupValue(m, bucketReg, macReg)}, send)
 		}
-		r = append(r, writeMAC(macReg, 0), &expr.Dup{RegDev: unix.NFT_REG_1, IsRegDevSet: true})
+		return r
 	}
-	return []exprs{r}
+	// A rule has at most 128 expressions, and nft computes the bucket again for each copy when it
+	// loads a listing.
+	const copiesPerRule = 7
+	further := chain{name: "also_" + t.nameSuffix(len(t.chains))}
+	for routes := range slices.Chunk(f.alsoRestRoutes[1:], copiesPerRule) {
+		further.rules = append(further.rules, sendCopies(routes))
+	}
+	t.chains = append(t.chains, further)
+	return []exprs{rule(match, sendCopies(f.alsoRestRoutes[:1]), jump(further.name))}
 }
 
 // passToFilterRules returns the rules for a frame that goes on to the Filter. The frame's
@@ -257,18 +269,10 @@ func writeMAC(reg, offset uint32) expr.Any {
 	return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: reg, Base: linkHeader, Offset: offset, Len: 6}
 }
 
-func (f *forwarderTable) newMACMap(name string, key nftables.SetDatatype) *nftables.Set {
-	s := f.table.newSet(name, key)
-	s.IsMap, s.DataType = true, nftables.TypeEtherAddr
-	return s
-}
-
 // routeSets returns the sets that hold the Routes.
 func (f *forwarderTable) routeSets() []*nftables.Set {
 	sets := []*nftables.Set{f.openRoutes, f.restRoutes, f.foreignBuckets, f.peerMACByIndex, f.peerMACs, f.fallbackMACByHash}
-	if f.alsoRestRoutes != nil {
-		sets = append(sets, f.alsoRestRoutes)
-	}
+	sets = append(sets, f.alsoRestRoutes...)
 	return slices.AppendSeq(sets, maps.Values(f.routeKeySets))
 }
 
@@ -296,9 +300,9 @@ func (f *forwarderTable) routeElements(r Routes) map[*nftables.Set][]nftables.Se
 				elements[m] = append(elements[m], nftables.SetElement{Key: nativeUint32(uint32(b)), Val: bytes.Clone(mac[:])})
 			}
 		}
-		for i, mac := range r.AlsoRest[b][:min(len(r.AlsoRest[b]), maxAlsoRestRoutes)] {
-			key := append(nativeUint32(uint32(b)), nativeUint32(uint32(i))...)
-			elements[f.alsoRestRoutes] = append(elements[f.alsoRestRoutes], nftables.SetElement{Key: key, Val: bytes.Clone(mac[:])})
+		for i, mac := range r.AlsoRest[b][:min(len(r.AlsoRest[b]), len(f.alsoRestRoutes))] {
+			m := f.alsoRestRoutes[i]
+			elements[m] = append(elements[m], nftables.SetElement{Key: nativeUint32(uint32(b)), Val: bytes.Clone(mac[:])})
 		}
 		if !r.Held.Has(b) {
 			elements[f.foreignBuckets] = append(elements[f.foreignBuckets], nftables.SetElement{Key: nativeUint32(uint32(b))})

@@ -102,7 +102,7 @@ func (t *table) lvsNATChains(cfg *Config, s filterSecrets, base *chain) []chain 
 		into = base
 	}
 	forward := chain{name: "forward", hook: nftables.ChainHookForward, priority: forwardPriority, rules: []exprs{
-		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), accept()),
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), replacePriority([4]byte{}), accept()),
 	}}
 	var chains []chain
 	for i := range t.families {
@@ -130,7 +130,7 @@ func (t *table) lvsNATChains(cfg *Config, s filterSecrets, base *chain) []chain 
 // translate.
 func (t *table) untranslatedPacketChains(cfg *Config) []chain {
 	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: untranslatedChainPriority}
-	nat := chain{name: "masquerade", chainType: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
+	nat := chain{name: "outbound", chainType: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
 	for i := range t.families {
 		f := &t.families[i]
 		if f.realServerNetworks == nil {
@@ -196,9 +196,7 @@ func (t *table) addReplyPortSet(f *vipFamily) *nftables.Set {
 		return nil
 	}
 	s := t.newSet("reply_ports_"+f.name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
-	s.Concatenation, s.Constant = true, true
-	t.constantSets = append(t.constantSets, setWithElements{s, elements})
-	return s
+	return t.addConstantSet(s, elements)
 }
 
 // replyDispatchRule returns a rule that sends a packet from a reply port to the chain for its
@@ -213,13 +211,8 @@ func (t *table) replyDispatchRule(name string, l *headerLayout, chainName func(p
 	if len(elements) == 0 {
 		return nil
 	}
-	m := t.newSet(name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
-	m.IsMap = true
-	m.DataType = nftables.TypeVerdict
-	m.Concatenation = true
-	m.Constant = true
-	t.constantSets = append(t.constantSets, setWithElements{m, elements})
-	return exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePortOffset, 2), verdictMap(m, protoReg)}
+	key := exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePortOffset, 2)}
+	return append(key, verdictMap(t.addDispatchMap(name, key, elements), protoReg))
 }
 
 // computeOutboundBucket returns expressions that compute into bucketReg the bucket of a flow

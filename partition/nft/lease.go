@@ -26,39 +26,38 @@ func (c *Config) leaseRenewalAddr() netip.AddrPort {
 func (t *table) leaseRenewalChains(cfg *Config, s filterSecrets) []chain {
 	to := cfg.leaseRenewalAddr().Addr().As4()
 	port := cfg.leaseRenewalAddr().Port()
+	unsaved := t.addConstantSet(t.newUnsavableSet("unsaved"), []nftables.SetElement{{Key: nativeUint32(unsavableKey)}})
 	authentic := rule(
-		ipFamilies[0].matchFamily(), matchL4Proto(unix.IPPROTO_UDP),
+		// This lookup fails in a copy of the table.
+		loadConstantKey(unsavableKey), exprs{inSet(unsaved, keyReg)},
+		matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV4), matchL4Proto(unix.IPPROTO_UDP),
 		matchMeta(expr.MetaKeySKUID, nativeUint32(uint32(os.Geteuid()))...),
 		matchTransportBytes(2, byte(port>>8), byte(port)),
 		matchTransportBytes(udpHeaderLen, s.renewalKey[:]...),
 	)
 	base := chain{name: "lease", hook: nftables.ChainHookOutput, priority: leaseChainPriority, rules: []exprs{
-		rule(matchBytes(networkHeader, ipFamilies[0].packetLayout.vipOffset, expr.CmpOpEq, to[:]...), goTo("renewal")),
+		rule(matchBytes(networkHeader, ipFamilies[0].packetLayout.vipOffset, expr.CmpOpEq, to[:]...), authentic, goTo("renewal")),
 	}}
-	rules := t.leaseRenewalRules(cfg, authentic, opArmLease, opConfirmLease)
+	rules := t.leaseRenewalRules(cfg, opArmLease, opConfirmLease)
 	for i, lease := range cfg.ShortLeases {
 		short := *cfg
 		short.Lease = lease
 		arm, confirm := shortLeaseOps(i)
-		rules = append(rules, t.leaseRenewalRules(&short, authentic, arm, confirm)...)
+		rules = append(rules, t.leaseRenewalRules(&short, arm, confirm)...)
 	}
-	return []chain{base, {name: "renewal", rules: append(rules, t.stageRules(authentic)...)}}
+	return []chain{base, {name: "renewal", rules: append(rules, t.stageRules()...)}}
 }
 
 // leaseRenewalRules returns the rules for one pair of arm and confirm operations, which give a
 // lease of cfg.Lease.
-func (t *table) leaseRenewalRules(cfg *Config, authentic exprs, arm, confirm byte) []exprs {
-	// Packets look the lease up by their destination MAC, so each MAC gets an element.
-	var renew exprs
-	for _, mac := range cfg.sharedMACs() {
-		renew = append(renew, immediate(keyReg, mac...), updateElement(t.leasedMACs, keyReg, cfg.leaseTimeout()))
-	}
+func (t *table) leaseRenewalRules(cfg *Config, arm, confirm byte) []exprs {
+	renew := append(loadConstantKey(unsavableKey), updateElement(t.lease, keyReg, cfg.leaseTimeout()))
 	heartbeat := loadPayload(transportHeader, keyReg, udpHeaderLen+renewalHeartbeatOffset, 4)
 	return []exprs{
-		rule(authentic, matchTransportBytes(udpHeaderLen+renewalOpOffset, arm),
+		rule(matchTransportBytes(udpHeaderLen+renewalOpOffset, arm),
 			exprs{heartbeat, updateElement(t.armedHeartbeats, keyReg, cfg.armTimeout())},
 			incrementCounter(counterHeartbeatsArmed), drop()),
-		rule(authentic, matchTransportBytes(udpHeaderLen+renewalOpOffset, confirm),
+		rule(matchTransportBytes(udpHeaderLen+renewalOpOffset, confirm),
 			exprs{heartbeat, inSet(t.armedHeartbeats, keyReg)}, renew, incrementCounter(counterHeartbeatsConfirmed), drop()),
 	}
 }

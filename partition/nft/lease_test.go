@@ -100,7 +100,7 @@ func (d *director) readRenewalKey() (key []byte) {
 	const keyLen = 16
 	d.do(func() error {
 		table := &nftables.Table{Family: nftables.TableFamilyINet, Name: "saru"}
-		rules, err := new(nftables.Conn).GetRules(table, &nftables.Chain{Table: table, Name: "renewal"})
+		rules, err := new(nftables.Conn).GetRules(table, &nftables.Chain{Table: table, Name: "lease"})
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (d *director) readRenewalKey() (key []byte) {
 				}
 			}
 		}
-		return errors.New("no rule of the chain renewal compares a key")
+		return errors.New("no rule of the chain lease compares a key")
 	})
 	return key
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/base/limit"
+	"saru/internal/kernel/nftable"
 	"saru/partition"
 )
 
@@ -30,7 +31,7 @@ var requiredKernelFeatures = []kernelFeature{
 	{"nf_tables with an ingress hook in family inet (Linux 5.10)", inetIngressHook, nil, false},
 	{"meta priority (nft_meta)", inetIngressHook, func(*table) exprs { return setPriority([4]byte{}) }, false},
 	{"sets and lookups (nft_set_hash)", inetIngressHook, func(t *table) exprs {
-		return rule(exprs{immediate(keyReg, make([]byte, 6)...), inSet(t.leasedMACs, keyReg)})
+		return rule(exprs{immediate(keyReg, 0, 0, 0, 0), inSet(t.lease, keyReg)})
 	}, false},
 	{"jhash (nft_hash)", inetIngressHook, func(t *table) exprs { return t.computeAddrBucket(&ipFamilies[0].packetLayout) }, true},
 	{"verdict maps with counters (nft_set_hash)", inetIngressHook, func(t *table) exprs {
@@ -38,7 +39,7 @@ var requiredKernelFeatures = []kernelFeature{
 	}, true},
 	{"IPv6 extension headers (nft_exthdr)", inetIngressHook, func(*table) exprs { return ipFamilies[1].matchFragment }, false},
 	{"sets renewed by packets, with timeouts (nft_dynset)", *nftables.ChainHookOutput, func(t *table) exprs {
-		return exprs{immediate(keyReg, make([]byte, 6)...), updateElement(t.leasedMACs, keyReg, ownMACSenderTimeout)}
+		return exprs{immediate(keyReg, 0, 0, 0, 0), updateElement(t.lease, keyReg, ownMACSenderTimeout)}
 	}, false},
 	{"meta skuid (nft_meta)", *nftables.ChainHookOutput, func(*table) exprs {
 		return matchMeta(expr.MetaKeySKUID, 0, 0, 0, 0)
@@ -88,12 +89,12 @@ func (ft *kernelFeature) probe() error {
 	}
 	if ft.rule != nil {
 		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: counterAccepted, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
-		sets := []*nftables.Set{t.leasedMACs}
+		sets := []*nftables.Set{t.lease}
 		if ft.unneededWithQueues {
 			sets = append(sets, t.openVerdicts)
 		}
 		for _, s := range sets {
-			if err := c.AddSet(s, nil); err != nil {
+			if err := nftable.AddSet(c, s, nil); err != nil {
 				return fmt.Errorf("nft: %w", err)
 			}
 		}

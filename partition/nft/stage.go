@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 
 	"saru/partition"
 )
@@ -99,10 +98,10 @@ func (t *table) verdictRules(k packetKind, match exprs, b bucketExprs) []exprs {
 
 // matchStage matches while the change is at stage s, which must not be partition.Both.
 func (t *table) matchStage(s partition.Stage) exprs {
-	return exprs{loadStageKey(s), inSet(t.stageSet, keyReg)}
+	return append(loadStageKey(s), inSet(t.stageSet, keyReg))
 }
 
-func loadStageKey(s partition.Stage) expr.Any { return immediate(keyReg, nativeUint32(uint32(s))...) }
+func loadStageKey(s partition.Stage) exprs { return loadConstantKey(uint32(s)) }
 
 func stageElements(s partition.Stage) []nftables.SetElement {
 	if s == partition.Both {
@@ -118,22 +117,22 @@ func (t *table) stageDatagramNumber(s partition.Stage) uint64 {
 }
 
 // stageRules returns the rules that consume the datagrams of Filter.Enter, and write the
-// datagram's stage to the set "stage". authentic matches only this Filter's datagrams.
-func (t *table) stageRules(authentic exprs) (rules []exprs) {
+// datagram's stage to the set "stage".
+func (t *table) stageRules() (rules []exprs) {
 	if t.stageSet == nil {
 		return nil
 	}
 	named := []partition.Stage{partition.Prepared, partition.Switched, partition.Reverted}
 	for s := range partition.Reverted + 1 {
-		r := rule(authentic, matchTransportBytes(udpHeaderLen+renewalOpOffset, opSetStage),
+		r := rule(matchTransportBytes(udpHeaderLen+renewalOpOffset, opSetStage),
 			matchTransportBytes(udpHeaderLen+renewalPayloadLen-8, binary.BigEndian.AppendUint64(nil, t.stageDatagramNumber(s))...))
 		for _, other := range named {
 			if other != s {
-				r = append(r, loadStageKey(other), deleteElement(t.stageSet, keyReg))
+				r = rule(r, loadStageKey(other), exprs{deleteElement(t.stageSet, keyReg)})
 			}
 		}
 		if slices.Contains(named, s) {
-			r = append(r, loadStageKey(s), updateElement(t.stageSet, keyReg, 0))
+			r = rule(r, loadStageKey(s), exprs{updateElement(t.stageSet, keyReg, 0)})
 		}
 		rules = append(rules, rule(r, drop()))
 	}

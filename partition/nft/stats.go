@@ -223,7 +223,7 @@ func (f *Filter) readStats() (Stats, error) {
 	if s.Settling, err = f.readSettlingBuckets(); err != nil {
 		return s, f.wrapError("read buckets", err)
 	}
-	lease, err := f.readConn.GetSetElements(f.table.leasedMACs)
+	lease, err := f.readConn.GetSetElements(f.table.lease)
 	if err != nil {
 		return s, f.wrapError("read the lease", err)
 	}

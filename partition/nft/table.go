@@ -14,6 +14,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"saru/internal/base/prefix"
+	"saru/internal/kernel/nftable"
 	"saru/partition"
 )
 
@@ -21,6 +22,7 @@ import (
 // garbage collector has run, which a busy ruleset can delay for minutes.
 const (
 	maxArmedHeartbeats  = 65535
+	maxLeaseElements    = 256
 	maxMACSetSize       = 256
 	ownMACSenderTimeout = time.Hour
 	maxSupersededFlows  = 65535
@@ -77,10 +79,10 @@ type table struct {
 	// its established flows.
 	openVerdicts, restVerdicts *nftables.Set
 	// settlingBuckets holds the buckets whose unknown connections get no reset.
-	// armedHeartbeats holds the heartbeats that can still be confirmed. leasedMACs holds the
-	// shared MACs until the lease ends. ownMACSenders holds the hosts that sent to the
+	// armedHeartbeats holds the heartbeats that can still be confirmed. lease holds
+	// unsavableKey until the lease ends. ownMACSenders holds the hosts that sent to the
 	// interface's own MAC.
-	settlingBuckets, armedHeartbeats, leasedMACs, ownMACSenders *nftables.Set
+	settlingBuckets, armedHeartbeats, lease, ownMACSenders *nftables.Set
 	// bucketByPortRange and bucketByAddrRange map a range of ports or addresses to its bucket,
 	// for partition.ByBlock.
 	bucketByPortRange, bucketByAddrRange *nftables.Set
@@ -99,6 +101,8 @@ type table struct {
 // A vipFamily is an address family that has a virtual address, with its sets.
 type vipFamily struct {
 	*ipFamily
+	// isInNetdevTable is set in the table of a Forwarder.
+	isInNetdevTable bool
 	// inlineVIPs are the virtual addresses if there are few enough to compare each.
 	inlineVIPs []netip.Addr
 	// vipSet holds the virtual addresses if inlineVIPs does not.
@@ -130,8 +134,6 @@ func newTable(name string, c *partition.Change, edition uint32, queued bool) *ta
 		netdevTable: &nftables.Table{Name: name, Family: nftables.TableFamilyNetdev},
 		change:      c, divider: d, editCount: edition,
 	}
-	// Buckets have the type TypeMark only because it is four bytes in host order, like the
-	// result of the hash. The packet mark is neither read nor written.
 	if !queued {
 		t.openVerdicts = t.newBucketMap("open", d.Buckets)
 		t.restVerdicts = t.newBucketMap("rest", d.Buckets)
@@ -139,16 +141,16 @@ func newTable(name string, c *partition.Change, edition uint32, queued bool) *ta
 		t.bucketByAddrRange = t.addRangeToBucketMap("blocks_address", nftables.TypeIPAddr)
 	}
 	if c.Differs() {
-		t.stageSet = t.newDynamicSet(fmt.Sprint("stage_v", edition), nftables.TypeMark, maxArmedHeartbeats)
-		t.openBuckets, t.restBuckets = t.newSet("owned", nftables.TypeMark), t.newSet("held", nftables.TypeMark)
+		t.stageSet = makeDynamic(t.newSet(fmt.Sprint("stage_v", edition), nftables.TypeMark), maxArmedHeartbeats)
+		t.openBuckets, t.restBuckets = t.newNumberSet("owned"), t.newNumberSet("held")
 		// A set with a fixed size never resizes itself.
 		t.openBuckets.Size, t.restBuckets.Size = uint32(2*d.Buckets), uint32(2*d.Buckets)
 	}
-	t.settlingBuckets = t.newSet("settling", nftables.TypeMark)
+	t.settlingBuckets = t.newNumberSet("settling")
 	t.settlingBuckets.HasTimeout = true
-	t.armedHeartbeats = t.newDynamicSet("armed", nftables.TypeMark, maxArmedHeartbeats)
-	t.leasedMACs = t.newDynamicSet("lease", nftables.TypeEtherAddr, maxMACSetSize)
-	t.ownMACSenders = t.newDynamicSet("senders", nftables.TypeEtherAddr, maxMACSetSize)
+	t.armedHeartbeats = makeDynamic(t.newNumberSet("armed"), maxArmedHeartbeats)
+	t.lease = makeDynamic(t.newUnsavableSet("lease"), maxLeaseElements)
+	t.ownMACSenders = makeDynamic(t.newSet("senders", nftables.TypeEtherAddr), maxMACSetSize)
 	for i := range ipFamilies {
 		t.addFamily(&ipFamilies[i])
 	}
@@ -163,8 +165,42 @@ func (t *table) newSet(name string, key nftables.SetDatatype) *nftables.Set {
 	return s
 }
 
-func (t *table) newDynamicSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
-	s := t.newSet(name, key)
+// newNumberSet returns a set of buckets or other numbers.
+func (t *table) newNumberSet(name string) *nftables.Set {
+	return nftable.NewSet(t.Table, name, nftable.Number)
+}
+
+// unsavableKey is the only element of a set from newUnsavableSet.
+const unsavableKey = 1
+
+// newUnsavableSet returns a set whose element a saved ruleset cannot bring back; see "A saved
+// ruleset" in the package comment.
+func (t *table) newUnsavableSet(name string) *nftables.Set {
+	s := t.newSet(name, nftables.TypeMark)
+	s.KeyByteOrder = binaryutil.BigEndian
+	return s
+}
+
+// addConstantSet adds and returns a set whose elements never change. The tamperDetector watches
+// them, since the kernel's flag for such sets would make the reload of a saved ruleset fail.
+func (t *table) addConstantSet(s *nftables.Set, elements []nftables.SetElement) *nftables.Set {
+	if !s.Interval {
+		// With a size the kernel takes a fixed hash table, whose lookup is faster. There is room
+		// for the elements of a saved ruleset, which a reload adds.
+		s.Size = uint32(2 * len(elements))
+	}
+	t.constantSets = append(t.constantSets, setWithElements{s, elements})
+	return s
+}
+
+// addDispatchMap adds and returns a constant verdict map for the keys that key loads.
+func (t *table) addDispatchMap(name string, key exprs, elements []nftables.SetElement) *nftables.Set {
+	name += "_" + t.nameSuffix(len(t.constantSets))
+	return t.addConstantSet(nftable.NewMap(t.Table, name, nftable.Concat(nftable.FieldsOf(key)...), nftable.Verdict), elements)
+}
+
+// makeDynamic lets packets add up to size elements to s, and returns s.
+func makeDynamic(s *nftables.Set, size uint32) *nftables.Set {
 	s.Dynamic = true
 	s.HasTimeout = true
 	s.Size = size
@@ -175,9 +211,7 @@ func (t *table) newDynamicSet(name string, key nftables.SetDatatype, size uint32
 // A fixed size makes the kernel choose its fastest kind of set (nft_hash_fast_ops in
 // net/netfilter/nft_set_hash.c).
 func (t *table) newBucketMap(name string, buckets int) *nftables.Set {
-	s := t.newSet(name, nftables.TypeMark)
-	s.IsMap = true
-	s.DataType = nftables.TypeVerdict
+	s := nftable.NewMap(t.Table, name, nftable.Number, nftable.Verdict)
 	s.Counter = true
 	s.Size = uint32(buckets)
 	return s
@@ -194,11 +228,12 @@ func (t *table) addRangeToBucketMap(name string, key nftables.SetDatatype) *nfta
 	}) {
 		return nil
 	}
-	s := t.newSet(name, key)
-	s.IsMap = true
-	s.DataType = nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeMark)
+	field := nftable.Port
+	if isAddr {
+		field = nftable.Addr(true)
+	}
+	s := nftable.NewMap(t.Table, name, field, nftable.Raw(networkHeader, 0, 8))
 	s.Interval = true
-	s.Constant = true
 	var elements []nftables.SetElement
 	for b := range t.divider.Buckets {
 		start := binary.BigEndian.AppendUint32(nil, uint32(t.divider.BlockStart(b, int(key.Bytes)*8)))[4-key.Bytes:]
@@ -207,8 +242,7 @@ func (t *table) addRangeToBucketMap(name string, key nftables.SetDatatype) *nfta
 		}
 		elements = append(elements, nftables.SetElement{Key: start, Val: append(nativeUint32(0), nativeUint32(uint32(b))...)})
 	}
-	t.constantSets = append(t.constantSets, setWithElements{s, elements})
-	return s
+	return t.addConstantSet(s, elements)
 }
 
 // addFamily adds a family and its sets to the table, if the family has a virtual address.
@@ -223,7 +257,7 @@ func (t *table) addFamily(f *ipFamily) {
 	if len(vips) == 0 {
 		return
 	}
-	s := vipFamily{ipFamily: f}
+	s := vipFamily{ipFamily: f, isInNetdevTable: t.Family == nftables.TableFamilyNetdev}
 	if !networks && len(vips) <= maxInlineVIPs {
 		for _, v := range vips {
 			s.inlineVIPs = append(s.inlineVIPs, v.Addr())
@@ -231,9 +265,8 @@ func (t *table) addFamily(f *ipFamily) {
 	} else {
 		s.vipSet = t.addAddressSet(t.vipSetName(f), f, vips, networks)
 	}
-	s.supersededFlows = t.newDynamicSet("superseded_"+f.name, nftables.MustConcatSetType(
-		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto), maxSupersededFlows)
-	s.supersededFlows.Concatenation = true
+	s.supersededFlows = makeDynamic(t.newSet("superseded_"+f.name, nftables.MustConcatSetType(
+		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto)), maxSupersededFlows)
 	t.addRealServerNetworkSet(&s)
 	t.families = append(t.families, s)
 }
@@ -251,7 +284,7 @@ func (t *table) vipSetName(f *ipFamily) string {
 // interval set.
 func (t *table) addAddressSet(name string, f *ipFamily, prefixes []netip.Prefix, networks bool) *nftables.Set {
 	set := t.newSet(name, f.addrType)
-	set.Constant, set.Interval = true, networks
+	set.Interval = networks
 	var elements []nftables.SetElement
 	for _, v := range prefixes {
 		elements = append(elements, nftables.SetElement{Key: v.Addr().AsSlice()})
@@ -259,8 +292,7 @@ func (t *table) addAddressSet(name string, f *ipFamily, prefixes []netip.Prefix,
 			elements = append(elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
-	t.constantSets = append(t.constantSets, setWithElements{set, elements})
-	return set
+	return t.addConstantSet(set, elements)
 }
 
 // vipRules returns rules that apply action to the packets for a virtual address.
@@ -340,7 +372,7 @@ func (t *table) enqueueDeclare(c *nftables.Conn) error {
 // initialSets returns all sets of a Filter's table, with all buckets closed.
 func (t *table) initialSets() []setWithElements {
 	sets := slices.Clone(t.constantSets)
-	for _, plain := range []*nftables.Set{t.settlingBuckets, t.armedHeartbeats, t.leasedMACs, t.ownMACSenders} {
+	for _, plain := range []*nftables.Set{t.settlingBuckets, t.armedHeartbeats, t.lease, t.ownMACSenders} {
 		sets = append(sets, setWithElements{Set: plain})
 	}
 	for _, f := range t.families {

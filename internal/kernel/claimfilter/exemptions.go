@@ -2,7 +2,6 @@ package claimfilter
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -15,16 +14,17 @@ import (
 const maxExemptions = 16384
 
 // An exemption lets the kernel claim one address on one interface. It is the key of a set: the
-// interface's index in host byte order, and then the address.
+// interfaceName, and then the address.
 type exemption = []byte
 
 // findExemptions returns, in order, an exemption for each address within exemptable that an
 // interface other than lo has.
-func findExemptions(all []netlink.Addr, exemptable []nftable.Range) (found []exemption) {
+func findExemptions(all []netlink.Addr, exemptable []nftable.Range, names *interfaceNamer) (found []exemption) {
 	for _, a := range all {
 		addr := nl.AddrOf(a.IP)
 		if a.LinkIndex != loopbackIndex && nftable.RangesContain(exemptable, addr) && len(found) < maxExemptions {
-			found = append(found, append(binary.NativeEndian.AppendUint32(nil, uint32(a.LinkIndex)), addr.AsSlice()...))
+			name := names.lookUp(a.LinkIndex)
+			found = append(found, slices.Concat(name[:], addr.AsSlice()))
 		}
 	}
 	// An interface may have an address twice, with different prefix lengths.

@@ -123,7 +123,15 @@ func (f *Filter) updateTable(t *table) error {
 		return err
 	}
 	t.ownAddrs = findOwnAddrs(all, t.is4, vips, f.lans)
-	return t.update(f.nft, content{vips, findExemptions(all, nftable.RangesOfFamily(f.exemptable, t.is4)), chooseSenders(t.is4, t.ownAddrs, f.lans)})
+	names := &interfaceNamer{routing: f.routing, known: map[int]interfaceName{}}
+	want := content{vips, findExemptions(all, nftable.RangesOfFamily(f.exemptable, t.is4), names), chooseSenders(t.is4, t.ownAddrs, f.lans)}
+	for i, s := range want.senders {
+		want.senders[i].ifname = names.lookUp(s.ifindex)
+	}
+	if names.err != nil {
+		return fmt.Errorf("read an interface's name: %w", names.err)
+	}
+	return t.update(f.nft, want)
 }
 
 // OwnSubnets returns the subnets in which a LAN interface has an address that is not virtual.

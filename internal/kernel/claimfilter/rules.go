@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -21,6 +20,10 @@ const (
 	exemptionSetName = "exemptions"
 	outputChainName  = "output"
 	senderChainName  = "replace_sender"
+
+	advertChainName = "advertisement"
+	// targetSetPrefix begins the names of the sets of that chain.
+	targetSetPrefix = "target_"
 )
 
 // These are offsets in an ARP packet for Ethernet (RFC 826), in the IPv6 header, and in a
@@ -28,7 +31,7 @@ const (
 const (
 	arpHardwareLenOffset, arpOpOffset, arpSenderOffset, arpTargetOffset = 4, 6, 14, 24
 	ipv6SourceOffset                                                    = 8
-	ndTypeOffset, ndChecksumOffset, ndTargetOffset                      = 0, 2, 8
+	ndTypeOffset, ndTargetOffset                                        = 0, 8
 )
 
 const (
@@ -60,7 +63,7 @@ func newLayout(is4 bool, name string) layout {
 	return layout{
 		is4: is4, table: nftable.New(family, name),
 		vipSet:       &nftables.Set{Name: vipSetName, KeyType: keyType, Interval: true},
-		exemptionSet: &nftables.Set{Name: exemptionSetName, KeyType: nftables.MustConcatSetType(nftables.TypeIFIndex, keyType)},
+		exemptionSet: &nftables.Set{Name: exemptionSetName, KeyType: nftables.MustConcatSetType(nftables.TypeIFName, keyType)},
 		output:       &nftables.Chain{Name: outputChainName, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter},
 		senderChain:  &nftables.Chain{Name: senderChainName},
 	}
@@ -72,17 +75,17 @@ type rule = []expr.Any
 func (l *layout) outputRules() []rule {
 	toSenders := rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: senderChainName}}
 	if l.is4 {
-		isClaim := slices.Concat(nftable.MatchBytes(expr.PayloadBaseNetworkHeader, arpHardwareLenOffset, expr.CmpOpEq, 6), l.matchVIP(expr.PayloadBaseNetworkHeader, arpSenderOffset))
+		isClaim := slices.Concat(nftable.MatchBytes(expr.PayloadBaseNetworkHeader, arpHardwareLenOffset, expr.CmpOpEq, 6), l.matchVIP(vipSetName, expr.PayloadBaseNetworkHeader, arpSenderOffset))
 		return []rule{
-			slices.Concat(isClaim, l.acceptExemption(expr.PayloadBaseNetworkHeader, arpSenderOffset)),
+			slices.Concat(isClaim, l.acceptExemption(exemptionSetName, expr.PayloadBaseNetworkHeader, arpSenderOffset)),
 			slices.Concat(isClaim, nftable.MatchBytes(expr.PayloadBaseNetworkHeader, arpOpOffset, expr.CmpOpEq, 0, arpOpRequest), toSenders),
 			slices.Concat(isClaim, verdict(expr.VerdictDrop)),
 		}
 	}
 	// All IPv6 packets pass this chain, so the exemptions are looked up in the other one.
 	return []rule{
-		slices.Concat(matchICMPv6(neighbourSolicitation), l.matchVIP(expr.PayloadBaseNetworkHeader, ipv6SourceOffset), toSenders),
-		slices.Concat(matchICMPv6(neighbourAdvertisement), l.matchVIP(expr.PayloadBaseTransportHeader, ndTargetOffset), toSenders),
+		slices.Concat(matchICMPv6(neighbourSolicitation), l.matchVIP(vipSetName, expr.PayloadBaseNetworkHeader, ipv6SourceOffset), toSenders),
+		slices.Concat(matchICMPv6(neighbourAdvertisement), rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: advertChainName}}),
 	}
 }
 
@@ -90,12 +93,10 @@ func (l *layout) outputRules() []rule {
 // that none of them could change, are dropped.
 func (l *layout) senderRules(senders []senderRule) (all []rule) {
 	if !l.is4 {
-		all = append(all,
-			slices.Concat(matchICMPv6(neighbourSolicitation), l.acceptExemption(expr.PayloadBaseNetworkHeader, ipv6SourceOffset)),
-			slices.Concat(matchICMPv6(neighbourAdvertisement), l.acceptExemption(expr.PayloadBaseTransportHeader, ndTargetOffset)))
+		all = append(all, slices.Concat(matchICMPv6(neighbourSolicitation), l.acceptExemption(exemptionSetName, expr.PayloadBaseNetworkHeader, ipv6SourceOffset)))
 	}
 	for _, s := range senders {
-		r := nftable.MatchMeta(expr.MetaKeyOIF, binaryutil.NativeEndian.PutUint32(uint32(s.ifindex))...)
+		r := nftable.MatchMeta(expr.MetaKeyOIFNAME, s.ifname[:]...)
 		if !l.is4 {
 			all = append(all, slices.Concat(r, matchICMPv6(neighbourAdvertisement), verdict(expr.VerdictDrop)))
 		}
@@ -120,45 +121,30 @@ func (l *layout) setSenderAndAccept(sender netip.Addr) rule {
 	if l.keepsSenders {
 		return verdict(expr.VerdictAccept)
 	}
-	const network, transport = expr.PayloadBaseNetworkHeader, expr.PayloadBaseTransportHeader
-	size := uint32(sender.BitLen() / 8)
-	write := func(register uint32, base expr.PayloadBase, offset uint32) *expr.Payload {
-		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: register, Base: base, Offset: offset, Len: size}
+	if sender.Is6() {
+		return slices.Concat(nftable.SetIPv6Source(sender.As16()), verdict(expr.VerdictAccept))
 	}
-	loadSender, accept := &expr.Immediate{Register: 1, Data: sender.AsSlice()}, &expr.Verdict{Kind: expr.VerdictAccept}
-	if sender.Is4() {
-		return rule{loadSender, write(1, network, arpSenderOffset), accept}
-	}
-	// ICMPv6's checksum covers the source. Package nftables cannot ask the kernel to correct it for
-	// a write to the IPv6 header, since it omits CsumFlags without a CsumType. So the same change
-	// is first made in the field of the target, with a correction, and the target is put back.
-	writeWithChecksum := write(1, transport, ndTargetOffset)
-	writeWithChecksum.CsumType, writeWithChecksum.CsumOffset = expr.CsumTypeInet, ndChecksumOffset
 	return rule{
-		&expr.Payload{DestRegister: 2, Base: transport, Offset: ndTargetOffset, Len: size},
-		&expr.Payload{DestRegister: 1, Base: network, Offset: ipv6SourceOffset, Len: size},
-		write(1, transport, ndTargetOffset),
-		loadSender, writeWithChecksum,
-		write(2, transport, ndTargetOffset),
-		write(1, network, ipv6SourceOffset),
-		accept,
+		&expr.Immediate{Register: 1, Data: sender.AsSlice()},
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: arpSenderOffset, Len: 4},
+		&expr.Verdict{Kind: expr.VerdictAccept},
 	}
 }
 
-func (l *layout) matchVIP(base expr.PayloadBase, offset uint32) rule {
+func (l *layout) matchVIP(set string, base expr.PayloadBase, offset uint32) rule {
 	return rule{
 		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: l.vipSet.KeyType.Bytes},
-		&expr.Lookup{SourceRegister: 1, SetName: vipSetName},
+		&expr.Lookup{SourceRegister: 1, SetName: set},
 	}
 }
 
 // acceptExemption accepts a packet whose interface and claimed address have an exemption.
-func (l *layout) acceptExemption(base expr.PayloadBase, offset uint32) rule {
+func (l *layout) acceptExemption(set string, base expr.PayloadBase, offset uint32) rule {
 	return rule{
-		&expr.Meta{Key: expr.MetaKeyOIF, Register: 1},
-		// Register 1 begins with NFT_REG32_00, so this continues the key.
-		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: base, Offset: offset, Len: l.vipSet.KeyType.Bytes},
-		&expr.Lookup{SourceRegister: 1, SetName: exemptionSetName},
+		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
+		// The name fills register 1, so this continues the key.
+		&expr.Payload{DestRegister: 2, Base: base, Offset: offset, Len: l.vipSet.KeyType.Bytes},
+		&expr.Lookup{SourceRegister: 1, SetName: set},
 		&expr.Verdict{Kind: expr.VerdictAccept},
 	}
 }
@@ -175,8 +161,27 @@ func (l *layout) describe(want content) nftable.Content {
 	for _, key := range want.exemptions {
 		exemptions = append(exemptions, nftables.SetElement{Key: key})
 	}
-	return nftable.Content{
+	c := nftable.Content{
 		Sets:   []nftable.Set{{Set: l.vipSet, Elements: nftable.RangeElements(want.vips)}, {Set: l.exemptionSet, Elements: exemptions}},
 		Chains: []nftable.Chain{{Chain: l.senderChain, Rules: l.senderRules(want.senders)}, {Chain: l.output, Rules: l.outputRules()}},
 	}
+	if !l.is4 {
+		l.addAdvertChain(&c, nftable.RangeElements(want.vips), exemptions)
+	}
+	return c
+}
+
+// addAdvertChain adds the chain that finds the claims among neighbour advertisements. It has its own
+// copies of the sets, because nft 1.0.6 does not know that their target is an address.
+func (l *layout) addAdvertChain(c *nftable.Content, vips, exemptions []nftables.SetElement) {
+	const base = expr.PayloadBaseTransportHeader
+	target := nftable.Raw(base, ndTargetOffset, net.IPv6len)
+	vipSet := nftable.NewSet(l.table.Table, targetSetPrefix+vipSetName, target)
+	vipSet.Interval = true
+	exemptionSet := nftable.NewSet(l.table.Table, targetSetPrefix+exemptionSetName, nftable.Concat(nftable.InterfaceName, target))
+	c.Sets = append(c.Sets, nftable.Set{Set: vipSet, Elements: vips}, nftable.Set{Set: exemptionSet, Elements: exemptions})
+	c.Chains = slices.Insert(c.Chains, 1, nftable.Chain{Chain: &nftables.Chain{Name: advertChainName}, Rules: []rule{
+		l.acceptExemption(exemptionSet.Name, base, ndTargetOffset),
+		append(l.matchVIP(vipSet.Name, base, ndTargetOffset), &expr.Verdict{Kind: expr.VerdictGoto, Chain: senderChainName}),
+	}})
 }

@@ -32,6 +32,7 @@ type ownAddr struct {
 // A senderRule replaces the sender of the requests that leave one interface.
 type senderRule struct {
 	ifindex int
+	ifname  interfaceName
 	// targets limits the rule to the requests for some addresses, unless it is the zero value.
 	targets netip.Prefix
 	sender  netip.Addr
@@ -67,7 +68,7 @@ func chooseSenders(is4 bool, own []ownAddr, lans []Interface) (rules []senderRul
 	}
 	var fallbacks []senderRule
 	for _, a := range own {
-		rules = append(rules, senderRule{a.ifindex, a.subnet, a.addr})
+		rules = append(rules, senderRule{ifindex: a.ifindex, targets: a.subnet, sender: a.addr})
 		if !hasIndex(lans, a.ifindex) && !slices.ContainsFunc(fallbacks, func(r senderRule) bool { return r.ifindex == a.ifindex }) {
 			fallbacks = append(fallbacks, senderRule{ifindex: a.ifindex, sender: a.addr})
 		}
@@ -89,6 +90,33 @@ func listAddrs(h *netlink.Handle, is4 bool) ([]netlink.Addr, error) {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
 	return all, nil
+}
+
+// An interfaceName is padded with zeros. The rules name interfaces, because nft cannot load a saved
+// rule with an index before its interface exists.
+type interfaceName [unix.IFNAMSIZ]byte
+
+// An interfaceNamer asks the kernel once for each interface's name, and keeps the first error.
+type interfaceNamer struct {
+	routing *netlink.Handle
+	known   map[int]interfaceName
+	err     error
+}
+
+// lookUp returns an empty name, which matches no packet, for an interface that is gone.
+func (n *interfaceNamer) lookUp(index int) interfaceName {
+	name, isKnown := n.known[index]
+	if isKnown {
+		return name
+	}
+	link, err := n.routing.LinkByIndex(index)
+	if err == nil {
+		copy(name[:], link.Attrs().Name)
+	} else if !errors.As(err, new(netlink.LinkNotFoundError)) {
+		n.err = cmp.Or(n.err, err)
+	}
+	n.known[index] = name
+	return name
 }
 
 // findOwnAddrs returns one usable address for each subnet of each interface. For IPv6 it looks

@@ -1,8 +1,20 @@
 // Package nftable maintains a small nftables table: it writes the table in one transaction, and
 // notices when another program changes it. It also lists the chains of other programs.
 //
-//	table.go   writing, checking and removing a table
-//	rule.go    conditions that rules share
-//	ranges.go  networks as the elements of an interval set
-//	chains.go  other programs' chains
+// Operators save their firewall with 'nft list ruleset', and nft loads a file whole or not at all.
+// So the listing of each of our tables must load, at a boot and on top of the table itself:
+//
+//   - A set has the type that nft gives to the keys in its rules; see Field.
+//   - No set has the flags Constant or Concatenation, with which the kernel refuses the listing.
+//   - No key is an immediate, and no name is one of nft's keywords.
+//   - No rule has the index of an interface other than lo.
+//
+// nfttest.CheckListingLoads tests that. The files are:
+//
+//	table.go    writing, checking and removing a table
+//	rule.go     conditions that rules share
+//	ranges.go   networks as the elements of an interval set
+//	typeof.go   the types of sets
+//	message.go  attributes that package nftables lacks
+//	chains.go   other programs' chains
 package nftable

@@ -66,7 +66,7 @@ func (t *Table) QueueCreation(c *nftables.Conn, want Content) (err error) {
 	}
 	for _, s := range want.Sets {
 		s.Table = t.Table
-		err = cmp.Or(err, c.AddSet(s.Set, nil))
+		err = cmp.Or(err, AddSet(c, s.Set, nil))
 	}
 	for _, ch := range want.Chains {
 		ch.Table = t.Table
@@ -96,7 +96,7 @@ func (t *Table) queueRulesAndElements(c *nftables.Conn, want Content) (err error
 		ch.Table = t.Table
 		c.FlushChain(ch.Chain)
 		for _, r := range ch.Rules {
-			c.AddRule(&nftables.Rule{Table: t.Table, Chain: ch.Chain, Exprs: r})
+			err = cmp.Or(err, addRule(c, &nftables.Rule{Table: t.Table, Chain: ch.Chain, Exprs: r}))
 		}
 	}
 	return err

@@ -1,0 +1,22 @@
+package ipvs
+
+import (
+	"errors"
+	"testing"
+
+	"saru/test/fixture/nfttest"
+	"saru/test/need"
+	"saru/test/testnet"
+)
+
+func TestSavedRulesetLoads(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	need.Packages(t, "nftables")
+	g := &tapGuard{iface: "syncd0", injectPort: 8847}
+	err := testnet.Within(testnet.NewNamespace(t), func() error {
+		return errors.Join(g.install(), nfttest.CheckListingLoads())
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
