@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -39,8 +40,12 @@ func (n *node) showNetwork() (text string) {
 	return text
 }
 
+// addressMark matches what newer versions of ip(8) show between an address's scope and its label.
+var addressMark = regexp.MustCompile(` proto \w+ eth0`)
+
 // compareOwnerNetwork returns a complaint unless text has all of ownerNetworkLines, or none.
 func compareOwnerNetwork(text string, wantsAll bool) string {
+	text = addressMark.ReplaceAllString(text, " eth0")
 	for _, line := range ownerNetworkLines {
 		if strings.Contains(text, line) != wantsAll {
 			return fmt.Sprintf("%q is there: %v, in\n%s", line, !wantsAll, text)

@@ -5,7 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"saru/internal/kernel/iproute"
 	"saru/internal/saru/ownernet"
+	"saru/internal/saru/settings"
 	"saru/partition/lan"
 )
 
@@ -14,6 +16,22 @@ import (
 func (p *process) openOwnerNetworkRegistry(controlSocket string) {
 	registry, removed, err := ownernet.OpenRegistry(controlSocket)
 	p.ownerNetworks = registry
+	p.logOwnerLeftovers(removed, err)
+}
+
+// removeUnrecordedOwnerNetwork removes the rest, if the state file was lost. Call it after the shares
+// are open, which fails beside a running saru with another control socket.
+func (p *process) removeUnrecordedOwnerNetwork(all []*settings.Share) {
+	var configured []iproute.Entry
+	for _, s := range all {
+		if s.OwnerNetwork != nil {
+			configured = append(configured, s.OwnerNetwork.Entries()...)
+		}
+	}
+	p.logOwnerLeftovers(ownernet.RemoveUnrecorded(configured))
+}
+
+func (p *process) logOwnerLeftovers(removed []string, err error) {
 	if len(removed) > 0 {
 		p.Log.Info("removed what an earlier run had as the owner", "entries", len(removed), "first", removed[0])
 	}

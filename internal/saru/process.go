@@ -173,6 +173,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 			return opened, err
 		}
 	}
+	p.removeUnrecordedOwnerNetwork(cfg.Shares)
 	removeLeftoverKernelState(p.Log, p.lanChanges, &p.routeInterfaces, cfg.Shares)
 	if err := p.lanChanges.SaveError(); err != nil {
 		p.Log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)

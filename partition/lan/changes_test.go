@@ -131,13 +131,14 @@ func TestTidyUndoesOnlyUnneededChangesAfterCrash(t *testing.T) {
 			t.Errorf("send_redirects %s, %v; the others %v", v, err, readARPSysctls(t))
 		}
 
-		// Without the state file, Tidy still finds the addresses that have our label.
+		// Without the state file, Tidy still finds the addresses that have our label, and from
+		// Linux 5.18 on the IPv6 address too.
 		l.crash()
 		must(t, os.Remove(first))
 		changes, err = OpenChanges(first)
 		must(t, err)
 		undone, err = changes.Tidy()
-		if must(t, err); len(undone) != 1 || undone[0] != "10.9.0.100/32 on lo" {
+		if must(t, err); !slices.Contains(undone, "10.9.0.100/32 on lo") || len(undone) > 2 {
 			t.Errorf("without the file, undone: %v", undone)
 		}
 

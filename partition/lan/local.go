@@ -15,10 +15,10 @@ import (
 )
 
 // ourAddrLabel marks the IPv4 addresses that we added to lo. IPv6 addresses cannot have a label,
-// so only the state file identifies them.
+// so before Linux 5.18 only the state file knows them.
 const ourAddrLabel = "lo:saru"
 
-// ourRouteProtocol marks our routes (proto in ip-route(8)). The number is unassigned in
+// ourRouteProtocol marks our routes and addresses (proto in ip-route(8)). The number is unassigned in
 // /etc/iproute2/rt_protos.
 const ourRouteProtocol = 201
 
@@ -41,19 +41,19 @@ func (c *Changes) addVIPsToLo(l *LAN) error {
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
-	labelByVIP := map[netip.Prefix]string{}
+	isOursByVIP := map[netip.Prefix]bool{}
 	for _, a := range have {
-		labelByVIP[netip.PrefixFrom(a.Addr(), a.Addr().BitLen())] = a.Label
+		isOursByVIP[netip.PrefixFrom(a.Addr(), a.Addr().BitLen())] = a.Label == ourAddrLabel || a.Protocol == ourRouteProtocol
 	}
 	c.state.recordVIPsOnLo(slices.DeleteFunc(slices.Clone(l.vipsOnLo()), func(vip netip.Prefix) bool {
-		label, isOnLo := labelByVIP[vip]
-		return isOnLo && label != ourAddrLabel
+		isOurs, isOnLo := isOursByVIP[vip]
+		return isOnLo && !isOurs
 	}))
 	scope := c.chooseLoScopeLocked(l)
 	// One failure does not stop the other addresses.
 	var errs []error
 	for _, vip := range l.vipsOnLo() {
-		if _, isOnLo := labelByVIP[vip]; isOnLo {
+		if _, isOnLo := isOursByVIP[vip]; isOnLo {
 			continue
 		}
 		if !vip.IsSingleIP() {
@@ -62,7 +62,9 @@ func (c *Changes) addVIPsToLo(l *LAN) error {
 				err = c.forgetRouteUnlessOurs(l.netlinkHandle, lo, vip)
 			}
 		} else {
-			err = l.netlinkHandle.AddrAdd(lo, loAddrWithScope(vip, scope))
+			a := loAddrWithScope(vip, scope)
+			a.LinkIndex = lo.Attrs().Index
+			err = l.netlinkDumpConn.AddAddr(a, ourRouteProtocol)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("lan: add %v to lo: %w%s", vip, err, hintForFailedAddrAdd(vip)))
@@ -169,8 +171,8 @@ func (c *Changes) removeUnneededVIPsFromLo(h *netlink.Handle) (removed []string,
 	return removed, errors.Join(errs...)
 }
 
-// listOurVIPsOnLo returns the addresses on lo that have our label, and the local routes that
-// have our protocol number. It cannot find IPv6 addresses, which have no label.
+// listOurVIPsOnLo returns the addresses on lo that have our label, and the IPv6 addresses and
+// local routes that have our protocol number.
 func listOurVIPsOnLo(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	lo, err := h.LinkByName("lo")
 	if err != nil {
@@ -183,6 +185,15 @@ func listOurVIPsOnLo(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	for _, a := range addrs {
 		if a.Label == ourAddrLabel {
 			vips = append(vips, nl.PrefixOf(a.IPNet))
+		}
+	}
+	marked, err := nl.ListMarkedAddrs(ourRouteProtocol)
+	if err != nil {
+		return nil, fmt.Errorf("lan: list addresses: %w", err)
+	}
+	for _, a := range marked {
+		if a.LinkIndex == lo.Attrs().Index && a.Prefix.Addr().Is6() {
+			vips = append(vips, a.Prefix)
 		}
 	}
 	ours := &netlink.Route{LinkIndex: lo.Attrs().Index, Table: unix.RT_TABLE_LOCAL, Protocol: ourRouteProtocol}

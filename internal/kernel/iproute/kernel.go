@@ -13,7 +13,7 @@ import (
 	"saru/internal/kernel/sysctl"
 )
 
-// Protocol marks the routes and rules that this package adds (proto in ip-route(8)). The kernel
+// Protocol marks all that this package adds (proto in ip-route(8)). For routes and rules the kernel
 // compares it at a deletion, so an equal route or rule of the operator's is never deleted. The
 // number is unassigned in /etc/iproute2/rt_protos.
 const Protocol = 202
@@ -30,12 +30,30 @@ type Entry interface {
 
 // Add implements Entry. An IPv6 address skips duplicate address detection, which would keep it
 // unusable for a second.
-func (a Address) Add(h *netlink.Handle) error {
+func (a Address) Add(*netlink.Handle) error {
 	addr, err := a.toNetlink()
 	if err != nil {
 		return err
 	}
-	return h.AddrAdd(nil, addr)
+	conn, err := nl.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return conn.AddAddr(addr, Protocol)
+}
+
+// ListAddedAddresses returns the addresses that any process has added with this package, with the
+// fields that Delete needs. It finds none before Linux 5.18.
+func ListAddedAddresses() (all []Address, err error) {
+	marked, err := nl.ListMarkedAddrs(Protocol)
+	for _, m := range marked {
+		// An interface that is gone by now has no addresses.
+		if link, err := netlink.LinkByIndex(m.LinkIndex); err == nil {
+			all = append(all, Address{Prefix: m.Prefix, Peer: m.Peer, Device: link.Attrs().Name})
+		}
+	}
+	return all, err
 }
 
 // Delete implements Entry. It leaves the interface's other addresses in that network alone.

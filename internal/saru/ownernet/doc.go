@@ -12,7 +12,8 @@
 //   - A former owner keeps everything while it accepts packets of its connections, and a firewall's
 //     reload takes nothing away.
 //   - Only what saru has added is removed. Each entry is written to the state file first, so the
-//     next start removes what a crash has left.
+//     next start removes what a crash has left. If the file is lost, RemoveUnrecorded goes by
+//     the mark that the entries have in the kernel.
 //   - An own address that comes back becomes the primary one again: see Registry.AddAgain.
 //   - An entry that two shares list stays until neither needs it.
 package ownernet

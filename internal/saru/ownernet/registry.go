@@ -1,6 +1,7 @@
 package ownernet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -38,6 +39,24 @@ func OpenRegistry(controlSocket string) (r *Registry, removed []string, err erro
 	}
 	o := r.set(0, nil)
 	return r, removed, errors.Join(append(o.otherErrs, err)...)
+}
+
+// RemoveUnrecorded removes what an earlier process has left although no state file lists it, as in
+// a new container: all addresses with saru's mark, and the routes and rules of configured that have
+// the mark. It returns the addresses. Call it before any share has an owner.
+func RemoveUnrecorded(configured []iproute.Entry) (removed []string, err error) {
+	addrs, err := iproute.ListAddedAddresses()
+	h := new(netlink.Handle)
+	for _, e := range slices.Backward(configured) {
+		if _, isAddress := e.(iproute.Address); !isAddress {
+			err = cmp.Or(err, e.Delete(h))
+		}
+	}
+	for _, a := range slices.Backward(addrs) {
+		err = cmp.Or(err, a.Delete(h))
+		removed = append(removed, fmt.Sprintf("the address %v dev %s", a.Prefix, a.Device))
+	}
+	return removed, err
 }
 
 // AddedAddrs returns the addresses that saru has put on this machine's interfaces.

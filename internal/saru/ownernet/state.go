@@ -73,8 +73,12 @@ func parseEntries[T iproute.Entry](texts []string, parse func(string) (T, error)
 // AddedAddrs returns the addresses that the saru process with the given control.socket has put
 // on this machine's interfaces, whether it still runs or has crashed. It is for other processes.
 func AddedAddrs(controlSocket string) map[netip.Addr]bool {
-	// Without a readable file no address is known to be saru's.
+	// After an error fewer addresses are known to be saru's.
 	entries, _ := loadEntries(stateFileOf(controlSocket))
+	marked, _ := iproute.ListAddedAddresses()
+	for _, a := range marked {
+		entries = append(entries, a)
+	}
 	return addrsOf(entries)
 }
 
