@@ -12,13 +12,13 @@ import (
 func TestTargetControlsTheDaemonsOfADirector(t *testing.T) {
 	need.Long(t)
 	need.Root(t)
-	need.Prepared(t, "root-bookworm")
-	need.Prepared(t, "root-trixie")
+	need.Prepared(t, "root-bookworm-nft")
+	need.Prepared(t, "root-trixie-nft")
 	need.Target(t, "test-packages")
 	for _, suite := range []string{"bookworm", "trixie"} {
 		t.Run(suite, func(t *testing.T) {
 			t.Parallel()
-			root := debianRoot(t, suite)
+			root := debianRoot(t, suite+"-nft")
 			shared := t.TempDir()
 			sh(t, repoPath(t, "."), `mkdir "$1/bin" "$1/released"
 				for daemon in saru syncd checkd; do

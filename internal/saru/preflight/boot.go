@@ -1,6 +1,8 @@
 package preflight
 
 import (
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -31,4 +33,26 @@ func adviseNonlocalBind(l *checklist.List, shares []*settings.Share) {
 	if len(needed) > 0 {
 		l.Notef("servers", "one that binds to a virtual address may start before it is there: put %s=1 into /etc/sysctl.d", strings.Join(needed, "=1 and "))
 	}
+}
+
+// ownTableNames matches the names of the daemons' tables. packaging/nftables/load-firewall has a copy.
+const ownTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|-traffic|_underlay_[0-9]+(_egress)?)?|syncd([0-9]+|_defer)`
+
+var savedTable = regexp.MustCompile(`(?m)^table \w+ (` + ownTableNames + `) \{$`)
+
+// noteSavedTables tells how to remove a copy of the daemons' tables from a file of nft.
+func noteSavedTables(l *checklist.List, file string) {
+	// Most machines lack one of the files.
+	text, _ := os.ReadFile(file)
+	var names []string
+	for _, m := range savedTable.FindAllSubmatch(text, -1) {
+		names = append(names, string(m[1]))
+	}
+	if len(names) == 0 {
+		return
+	}
+	slices.Sort(names)
+	// The script has no space, at which the line could be wrapped.
+	l.Notef("firewall", `%s has a copy of saru's tables, which blocks the virtual addresses without saru, and may not load before their `+
+		`interface exists; remove the copy with: sed -Ei '/^table\s\w+\s(%s)\s\{$/,/^\}/d' %[1]s`, file, strings.Join(slices.Compact(names), "|"))
 }

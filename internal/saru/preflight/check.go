@@ -46,6 +46,8 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 	}
 	listKeyLifetime(l, cfg)
 	adviseNonlocalBind(l, cfg.Shares)
+	noteSavedTables(l, "/etc/nftables.conf")
+	noteSavedTables(l, "/etc/sysconfig/nftables.conf")
 	// checkMachine tries again what the shares cannot do without.
 	if isVerbose {
 		l.Detailf("nftables", "%s", yesOrNo("yes", nft.Probe()))

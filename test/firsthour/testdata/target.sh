@@ -110,6 +110,15 @@ expect "-saru -checkd" systemctl stop saru.target
 configure
 expect "" fails systemctl start saru.target
 
+: A saved firewall is loaded even if nft refuses its copy of our tables, and only a start loads it.
+printf 'table inet saru {\n\t[invalid type]\n}\ntable inet filter {\n}\n' >/etc/nftables.conf
+fails systemctl start nftables
+[ "$(nft list tables)" = "table inet filter" ]
+sed -i /invalid/d /etc/nftables.conf
+systemctl start nftables
+systemctl stop nftables
+[ -z "$(nft list tables)" ]
+
 : A removal of the package stops everything.
 configure saru syncd checkd
 expect "$up" systemctl start saru.target
