@@ -21,6 +21,16 @@ func TestFirstTenSeedsHaveEveryHost(t *testing.T) {
 	}
 }
 
+func TestRoutedDirectorsServePublishedPorts(t *testing.T) {
+	need.Root(t)
+	need.Long(t)
+	need.Target(t, "test-routed")
+	need.RealTime(t, "real daemons with the default lease")
+	plan := NewPlan(Native, FirstRoutedSeed).WithHosts(dockerHost, bridgeHost)
+	plan.Steps = []Step{{Kind: quiet}}
+	requirePass(t, plan)
+}
+
 func TestVLANAndBondReturnAfterCuts(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)

@@ -1,8 +1,10 @@
 package prober
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -33,6 +35,8 @@ type SelfProber struct {
 	rounds int
 	// hasFailedByFamily is true for a probe.SelfResult.Family whose last round has failed.
 	hasFailedByFamily [2]bool
+	// ownSourceByFamily, if valid, replaces the loopback address in probes of a local server.
+	ownSourceByFamily [2]netip.Addr
 }
 
 // A SelfRound is the result of one round of probes.
@@ -64,6 +68,9 @@ func (p *SelfProber) Probe(s *settings.Share) (round SelfRound, err error) {
 		targets, source := p.selectTargets(s, all, is4)
 		if len(targets) == 0 {
 			continue
+		}
+		if !s.UsesIPVS {
+			source = cmp.Or(p.selectOwnSource(s, family, is4), source)
 		}
 		count := 1
 		if p.hasFailedByFamily[family] {
@@ -131,6 +138,34 @@ func (p *SelfProber) selectTargets(s *settings.Share, all []ipvs.Service, is4 bo
 		return nil, source
 	}
 	return targets, source
+}
+
+// selectOwnSource returns the source for probes of a local server, or the zero address for the
+// loopback address. That one passes most firewalls, but cannot reach a container behind a published
+// port. So each failed round changes between it and another address of this host.
+func (p *SelfProber) selectOwnSource(s *settings.Share, family int, is4 bool) netip.Addr {
+	source := &p.ownSourceByFamily[family]
+	switch {
+	case !p.hasFailedByFamily[family]:
+	case source.IsValid():
+		*source = netip.Addr{}
+	default:
+		*source = findHostAddr(s, is4)
+	}
+	return *source
+}
+
+// findHostAddr returns a routable address of this host that is not virtual, or the zero address.
+func findHostAddr(s *settings.Share, is4 bool) netip.Addr {
+	// After an error the probes keep the loopback address.
+	addrs, _ := net.InterfaceAddrs()
+	for _, addr := range addrs {
+		prefix, _ := netip.ParsePrefix(addr.String())
+		if a := prefix.Addr(); a.IsGlobalUnicast() && a.Is4() == is4 && !s.IsVIP(a) {
+			return a
+		}
+	}
+	return netip.Addr{}
 }
 
 // findSourceFor returns the address from which this host reaches another, or the zero address.
