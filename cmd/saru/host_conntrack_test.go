@@ -5,7 +5,10 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/vishvananda/netlink"
 
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
@@ -26,6 +29,33 @@ func TestDirectorWithTranslatedSourceIsKnownByItsOwnAddress(t *testing.T) {
 	l.startHealthy()
 	l.checkVerdictStays(pace.timeout/10, verdict.Healthy)
 	d2.await(func(st *api.Status) bool { return st.Members[1].Addr == d1.addr })
+}
+
+// The standby's packets come from an address that the owner has itself, so gossip fails.
+func TestRemedyForTranslatedGossipWorks(t *testing.T) {
+	need.Long(t)
+	l := newRemoteClientLab(t, 2, ownerKeys)
+	for _, n := range l.nodes {
+		n.translateOutgoingTo(vip4)
+	}
+	l.startEach()
+	l.nodes[1].await(func(st *api.Status) bool {
+		return slices.ContainsFunc(st.ClusterVerdict().Problems, func(p verdict.Problem) bool { return strings.Contains(p.Remedy, "source NAT") })
+	})
+	var gossip netlink.ConntrackFilter
+	l.must(gossip.AddProtocol(syscall.IPPROTO_UDP))
+	l.must(gossip.AddPort(netlink.ConntrackOrigDstPort, 7946))
+	for _, n := range l.nodes {
+		n.run(n.ns, "nft insert rule ip operator out meta l4proto { tcp, udp } th dport 7946 accept")
+		l.must(inNamespace(n.ns, func() error {
+			_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, syscall.AF_INET, &gossip)
+			return err
+		}))
+	}
+	for _, n := range l.nodes {
+		n.awaitVerdict(verdict.Healthy)
+	}
+	l.checkVerdictStays(pace.timeout/3, verdict.Healthy)
 }
 
 // The table's limit is common to all namespaces. So a file stands in for the count, and rules drop

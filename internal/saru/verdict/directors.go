@@ -115,7 +115,7 @@ func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 	}
 	return Problem{
 		Kind: KindReportUnknown, Level: Degraded, Effect: "faults may go unnoticed", Cause: "its report has not arrived",
-		Remedy: "open the port of cluster.bind between the directors, for TCP and UDP",
+		Remedy: "open the port of cluster.bind between the directors, for TCP and UDP, and exempt it from source NAT",
 	}, true
 }
 

@@ -31,7 +31,7 @@ func TestFirewallIsBlamedOnlyForOverdueReport(t *testing.T) {
 	l.expect(0, "redundancy is reduced (d3 is joining)")
 	d3.State = stateReady
 	l.expect(2, "not all is known yet (d3: its report is on the way): ask again in a moment")
-	l.expect(10, "faults may go unnoticed (d3: its report has not arrived): open the port of cluster.bind between the directors, for TCP and UDP")
+	l.expect(10, "faults may go unnoticed (d3: its report has not arrived): open the port of cluster.bind between the directors, for TCP and UDP, and exempt it from source NAT")
 	// After a restart the director gets its time again.
 	d3.State = stateLeft
 	l.expect(11, "")
