@@ -2,6 +2,7 @@ package lanwatch
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"saru/membership"
@@ -27,6 +28,9 @@ type floodVote struct {
 	ShareID          int    `json:"share"`
 	From             string `json:"from"`
 	ReceivesAllVotes bool   `json:"yes"`
+	// HasTranslatingBridge makes the vote last for maxFloodVetoDuration, since that host takes
+	// flooded packets while its saru is stopped.
+	HasTranslatingBridge bool `json:"translates,omitempty"`
 
 	receivedAt time.Duration
 }
@@ -58,7 +62,12 @@ func (c *floodVoteCounter) add(now time.Duration, b floodVote) {
 // countVotes returns this director's vote. It also returns why the LAN does not count as
 // flooding, or "". others names the directors that are heard by any path.
 func (c *floodVoteCounter) countVotes(now time.Duration, others []string, clientsFail bool) (yes bool, whyNot string) {
-	maps.DeleteFunc(c.voteByDirector, func(_ string, b floodVote) bool { return now-b.receivedAt > c.voteLifetime })
+	maps.DeleteFunc(c.voteByDirector, func(_ string, b floodVote) bool {
+		if b.HasTranslatingBridge {
+			return now-b.receivedAt > maxFloodVetoDuration
+		}
+		return now-b.receivedAt > c.voteLifetime
+	})
 	if clientsFail && c.isLANFlooding {
 		c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
 		c.vetoUntil = now + c.lastVetoDuration
@@ -85,6 +94,11 @@ func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others [
 		return false, "clients' probes fail"
 	case len(others) == 0:
 		return true, "a director cannot try flooding alone"
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.voteByDirector)) {
+		if c.voteByDirector[name].HasTranslatingBridge {
+			return false, "the bridge of " + name + " translates the virtual address"
+		}
 	}
 	for _, name := range others {
 		b, came := c.voteByDirector[name]

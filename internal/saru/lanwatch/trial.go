@@ -111,7 +111,7 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 		counter.obstacle = d.findObstacle(now < duplicatesUntil)
 		yes, whyNot := counter.countVotes(now, otherDirectors(&snap), d.AreProbesFailing())
 		// A ballot always marshals.
-		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes})
+		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes, HasTranslatingBridge: d.HasTranslatingBridge()})
 		conn.Send(plain, nil)
 		d.publishResult(whyNot)
 		if !task.Pause(ctx, floodVoteInterval) {
