@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -60,17 +62,60 @@ func (l *underlayLab) countDatagramsIn(ns netns.NsHandle) {
 	}
 }
 
-// stackInterfaces makes each director's eth0 a bridge or a bond, with the former eth0 as its port0.
-// A bond also gets port1.
-func (l *underlayLab) stackInterfaces(kind string) {
+// stackInterfaces gives each director a new eth0 of some kind, on top of the former eth0, which it
+// renames to lower. A bond also gets port1.
+func (l *underlayLab) stackInterfaces(kind, lower string) {
 	for i, n := range l.nodes {
-		l.script(n.ns, `ip addr flush eth0; ip link set eth0 down; ip link set eth0 name port0
-			ip link add eth0 address 02:00:00:00:09:0%d type %s; ip link set port0 master eth0; ip link set port0 up; ip link set eth0 up
-			ip addr add 10.9.0.%[1]d/24 dev eth0; ip addr add 2001:db8:9::%[1]d/64 dev eth0 nodad`, i+2, kind)
-		if kind != "bridge" {
+		l.script(n.ns, "ip addr flush eth0; ip link set eth0 down; ip link set eth0 name %s", lower)
+		if kind == "vlan" {
+			l.script(n.ns, "ip link add eth0 link %s type vlan id 7", lower)
+			l.script(l.switchNS, "for port in %s %[1]sb; do bridge vlan add dev $port vid 7; done", n.name)
+		} else {
+			l.script(n.ns, "ip link add eth0 address 02:00:00:00:%02x:0%d type %s; ip link set %s master eth0", lower[0], i+2, kind, lower)
+		}
+		l.script(n.ns, `ip link set %s up; ip link set eth0 up
+			ip addr add 10.9.0.%d/24 dev eth0; ip addr add 2001:db8:9::%[2]d/64 dev eth0 nodad`, lower, i+2)
+		if strings.HasPrefix(kind, "bond") {
 			testnet.AddPort(l.T, testnet.Handle(l.T, l.switchNS), "br0", n.name+"b", n.ns, "port1")
 			l.run(n.ns, "ip link set port1 master eth0")
 		}
+	}
+	if kind == "vlan" {
+		l.script(l.switchNS, "ip link set br0 type bridge vlan_filtering 1; bridge vlan add dev host vid 7 pvid untagged")
+	}
+}
+
+// newBridgeLab returns a lab whose directors have bridges with br_netfilter.
+func newBridgeLab(t *testing.T, mode, backend string) *underlayLab {
+	needBridgeNetfilter(t)
+	if backend == "nfqueue" {
+		need.NFQueue(t)
+	}
+	l := newUnderlayLab(t, mode, backend)
+	l.stackInterfaces("bridge", "port0")
+	l.setBridgeNetfilter(1)
+	return l
+}
+
+func needBridgeNetfilter(t *testing.T) {
+	if _, err := os.Stat("/proc/sys/net/bridge"); err != nil {
+		need.Modules(t, "br_netfilter")
+	}
+}
+
+// saveUnderlayTables returns a file with n's tables for bridges. It checks that the file loads on
+// top of those, and at a boot before any interface exists.
+func (l *underlayLab) saveUnderlayTables(n *node) string {
+	l.Helper()
+	file := filepath.Join(l.dir, "saved.nft")
+	l.script(n.ns, "nft list tables | grep underlay | while read table; do nft list $table; done >%s; unshare -n nft -f %[1]s; nft -c -f %[1]s", file)
+	return file
+}
+
+func (l *underlayLab) checkNoProgramIsLeft(n *node) {
+	l.Helper()
+	if left := l.run(n.ns, "tc qdisc show"); strings.Contains(left, "clsact") {
+		l.Errorf("left in traffic control: %s", left)
 	}
 }
 
@@ -103,6 +148,15 @@ func (l *underlayLab) checkServedOnce() {
 	if (len(directors) == 1) != (l.mode == "single") {
 		l.Fatalf("connections went to %v", directors)
 	}
+	l.checkDatagramsArriveOnce()
+	for _, n := range l.nodes {
+		n.await(isHealthy)
+	}
+}
+
+func (l *underlayLab) checkDatagramsArriveOnce() {
+	l.Helper()
+	const count = 32
 	l.datagramCount.Store(0)
 	for i := range count {
 		l.must(inNamespace(l.client, func() error {
@@ -123,9 +177,6 @@ func (l *underlayLab) checkServedOnce() {
 	if got := l.datagramCount.Load(); got != count {
 		l.Fatalf("%d datagrams arrived %d times", count, got)
 	}
-	for _, n := range l.nodes {
-		n.await(isHealthy)
-	}
 }
 
 // br_netfilter is switched on while saru runs. Before that, the bridge works like a plain interface.
@@ -133,9 +184,6 @@ func TestPublishedPortIsServedOnceOnBridge(t *testing.T) {
 	need.Kernel(t, need.Cluster)
 	need.LongForm(t)
 	need.BPF(t)
-	if _, err := os.Stat("/proc/sys/net/bridge"); err != nil {
-		need.Modules(t, "br_netfilter")
-	}
 	for i, name := range []string{
 		"flood-bpf", "forward-nftables", "flood-nftables", "flood-nfqueue", "forward-bpf", "forward-nfqueue",
 		"auto-nftables", "auto-bpf", "single-nftables", "single-bpf", "single-nfqueue",
@@ -145,12 +193,8 @@ func TestPublishedPortIsServedOnceOnBridge(t *testing.T) {
 				need.LongCase(t)
 			}
 			mode, backend, _ := strings.Cut(name, "-")
-			if backend == "nfqueue" {
-				need.NFQueue(t)
-			}
-			l := newUnderlayLab(t, mode, backend)
+			l := newBridgeLab(t, mode, backend)
 			d1 := l.nodes[0]
-			l.stackInterfaces("bridge")
 			l.setBridgeNetfilter(0)
 			guest := l.newNS()
 			testnet.AddPort(t, testnet.Handle(t, d1.ns), "eth0", "guest", guest, "eth0")
@@ -167,45 +211,127 @@ func TestPublishedPortIsServedOnceOnBridge(t *testing.T) {
 				d1.await(usesMode("forward"))
 			}
 
-			// The listing must load, as that of a saved ruleset.
-			l.script(d1.ns, "for family in inet bridge; do nft list table $family saru_underlay_1; done | unshare -n nft -f -")
+			saved := l.saveUnderlayTables(d1)
 			l.run(d1.ns, "nft delete table bridge saru_underlay_1")
 			testnet.Await(t, "the repair", func() bool { return d1.sh("nft list table bridge saru_underlay_1") == nil })
 			l.client = guest
 			l.checkServedOnce()
+			l.client = l.host
 
-			l.stopCleanly(d1)
-			l.checkKernelIsClean(d1)
-			if left := l.run(d1.ns, "tc qdisc show dev eth0"); strings.Contains(left, "clsact") {
-				t.Errorf("left on the bridge: %s", left)
+			if mode == "flood" {
+				l.checkStoppedHostTakesNothing(d1)
+			} else {
+				l.stopCleanly(d1)
 			}
+			l.checkNoProgramIsLeft(d1)
+
+			// The host boots with the saved tables, and another program has the addresses.
+			l.nodes[1].kill()
+			l.nodes[1].setLink(false)
+			l.script(d1.ns, "nft -f %s; ip addr add %s dev eth0; ip addr add %s dev eth0 nodad", saved, vip4, vip6)
+			l.run(l.client, "ip neigh flush all")
+			l.open(2)
+		})
+	}
+}
+
+// checkStoppedHostTakesNothing stops n, whose rule for the port names the virtual address, as after
+// 'docker run -p ADDRESS:8080:8080'. Such a rule also matches when the host lacks the address.
+func (l *underlayLab) checkStoppedHostTakesNothing(n *node) {
+	l.Helper()
+	l.script(n.ns, "nft add rule inet docker ports ip daddr %s udp dport 8080 dnat ip to 172.17.0.2", vip4)
+	n.signal(syscall.SIGTERM)
+	if code := n.wait(); code != 0 {
+		l.Errorf("exit status %d after SIGTERM", code)
+	}
+	l.nodes[1].awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == 256 })
+	l.checkDatagramsArriveOnce()
+	l.script(n.ns, "nft list table bridge saru_underlay_1 | unshare -n nft -f -; nft delete table bridge saru_underlay_1")
+	l.checkKernelIsClean(n)
+}
+
+// Connection tracking reassembles datagrams at the bridge's port, even if NAT leaves them alone.
+func TestHostsOwnServerIsServedOnceOnBridge(t *testing.T) {
+	need.Long(t)
+	need.BPF(t)
+	for _, name := range []string{"forward-nftables", "forward-bpf", "flood-nftables", "flood-nfqueue", "single-bpf"} {
+		t.Run(name, func(t *testing.T) {
+			mode, backend, _ := strings.Cut(name, "-")
+			l := newBridgeLab(t, mode, backend)
+			for _, n := range l.nodes {
+				l.run(n.ns, "nft insert rule inet docker ports accept")
+				l.serveInGo(n.ns, n.name)
+				l.countDatagramsIn(n.ns)
+			}
+			l.startHealthy()
+			l.checkServedOnce()
+			l.stopCleanly(l.nodes[0])
 		})
 	}
 }
 
 func TestClientsAreServedOnceOnBond(t *testing.T) {
 	need.Long(t)
-	need.Kernel(t, need.Cluster)
+	need.Kernel(t, need.CountedClock)
 	need.LinkType(t, "bond")
-	for _, c := range []struct{ bond, mode string }{
-		{"balance-alb", "flood"},
-		{"balance-alb", "forward"},
-		{"balance-alb", "single"},
-		{"balance-tlb", "forward"},
-		{"active-backup", "flood"},
+	need.BPF(t)
+	for _, c := range []struct {
+		bond, above, mode, backend string
+		// isAggregated makes the switch's two ports a bond too.
+		isAggregated bool
+	}{
+		{bond: "balance-alb", above: "vlan", mode: "auto", backend: "bpf"},
+		{bond: "balance-alb", above: "bridge", mode: "forward", backend: "nftables"},
+		{bond: "balance-alb", mode: "flood", backend: "nftables"},
+		{bond: "balance-alb", mode: "single", backend: "nftables"},
+		{bond: "balance-tlb", mode: "forward", backend: "bpf"},
+		{bond: "active-backup fail_over_mac active", mode: "auto", backend: "nftables"},
+		{bond: "active-backup", above: "bridge", mode: "flood", backend: "nftables"},
+		{bond: "balance-xor", mode: "auto", backend: "nftables"},
+		{bond: "balance-rr", mode: "forward", backend: "nftables", isAggregated: true},
+		{bond: "802.3ad", mode: "flood", backend: "nftables", isAggregated: true},
 	} {
-		t.Run(c.bond+"-"+c.mode, func(t *testing.T) {
-			l := newUnderlayLab(t, c.mode, "nftables")
-			l.stackInterfaces("bond miimon 100 mode " + c.bond)
+		t.Run(strings.Join(strings.Fields(c.bond+" "+c.above+" "+c.mode), "-"), func(t *testing.T) {
+			needBridgeNetfilter(t)
+			l := newUnderlayLab(t, c.mode, c.backend)
+			d1 := l.nodes[0]
 			l.setFlooding("on", l.nodes...)
-			l.startHealthy()
-			l.checkServedOnce()
-			for _, n := range l.nodes {
-				l.run(n.ns, "ip link set eth0 type bond active_slave port1")
+			l.script(l.switchNS, "sysctl -w net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0")
+			kind := "bond miimon 100 mode " + c.bond
+			l.stackInterfaces(kind, "port0")
+			if c.above != "" {
+				l.stackInterfaces(c.above, "bond0")
 			}
-			l.run(l.client, "ip neigh flush all")
+			if c.isAggregated {
+				l.script(l.switchNS, `for d in d1 d2; do ip link add lag$d up master br0 type %s
+					for port in $d ${d}b; do ip link set $port down; ip link set $port master lag$d; done; done`, kind)
+			}
+			l.startHealthy()
+			if c.mode == "auto" && c.bond != "balance-xor" {
+				d1.await(usesMode("flood"))
+			}
 			l.checkServedOnce()
-			l.script(l.nodes[0].ns, "nft list tables | grep underlay | while read table; do nft list $table; done | sed s/saru_/copy_/ | nft -c -f -")
+			l.saveUnderlayTables(d1)
+
+			// The active ports fail and return.
+			for _, isUp := range []bool{false, true} {
+				for _, n := range l.nodes {
+					n.setLink(isUp)
+				}
+				time.Sleep(time.Second)
+			}
+			for _, n := range l.nodes {
+				n.await(isHealthy, answersClients)
+			}
+			if c.mode != "single" {
+				l.awaitBuckets("both serve", l.isEvenlyShared)
+			}
+			l.checkServedOnce()
+			l.run(l.client, "ip neigh flush all")
+			l.open(8)
+			d1.signal(syscall.SIGTERM)
+			d1.wait()
+			l.checkNoProgramIsLeft(d1)
 		})
 	}
 }

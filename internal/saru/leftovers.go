@@ -30,7 +30,7 @@ import (
 // filter, which admits nothing yet. Otherwise removing an old table would let packets in
 // unfiltered.
 func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *route.Interfaces, all []*settings.Share) {
-	var lanShareIDs []int
+	interfacesByShare := map[int][]string{}
 	var filters, forwarders, counters []string
 	fences := map[string]bool{}
 	programs := map[string]bool{}
@@ -47,7 +47,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 			continue
 		}
 		filters = append(filters, s.TableName())
-		lanShareIDs = append(lanShareIDs, s.ID)
+		interfacesByShare[s.ID] = listLANInterfaces(s)
 		var places []string
 		for _, device := range s.Interfaces() {
 			places = append(places, place(device, s.ID))
@@ -73,7 +73,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 	oldRoutes, rerr := routes.RemoveUnneeded()
 	oldCounters, cerr := route.RemoveUnneededCounters(counters)
 	oldGuards, gerr := removeUnneededGuards(all)
-	oldUnderlay, uerr := underlay.RemoveLeftovers(lanShareIDs)
+	oldUnderlay, uerr := underlay.RemoveLeftovers(interfacesByShare)
 	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, oldUnderlay, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}

@@ -6,13 +6,14 @@ import (
 
 	"saru/internal/desired"
 	"saru/internal/kernel/underlay"
+	"saru/internal/saru/settings"
 	"saru/partition"
 )
 
 // openUnderlay installs the rules for the bridges and bonds beneath the share's interfaces.
 func (ls *lanShare) openUnderlay() (err error) {
 	s := ls.loadCurrentSettings()
-	c := underlay.Config{ShareID: s.ID, Interfaces: s.Interfaces(), VIPs: ls.withGatewayAddr(s.Plan().VIPs)}
+	c := underlay.Config{ShareID: s.ID, Interfaces: listLANInterfaces(s), VIPs: ls.withGatewayAddr(s.Plan().VIPs), AlwaysFloods: s.Mode == settings.ModeFlood}
 	c.OnUnsupported = func(err error) {
 		ls.log.Warn("this kernel cannot have saru's rules for bridges and bonds; avoid NAT under br_netfilter, balance-alb and balance-tlb", "err", err)
 	}
@@ -20,11 +21,18 @@ func (ls *lanShare) openUnderlay() (err error) {
 		c.FloodedMACs = append(c.FloodedMACs, s.SharedMAC)
 	}
 	if inside := s.RealServerSide; inside != nil {
-		c.Interfaces = append(c.Interfaces, inside.Interface)
 		c.FloodedMACs = append(c.FloodedMACs, inside.SharedMAC)
 	}
 	ls.underlay, err = underlay.Open(c)
 	return err
+}
+
+// listLANInterfaces returns the clients' interfaces, and under LVS-NAT also the real servers'.
+func listLANInterfaces(s *settings.Share) []string {
+	if inside := s.RealServerSide; inside != nil {
+		return slices.Concat(s.Interfaces(), []string{inside.Interface})
+	}
+	return s.Interfaces()
 }
 
 // withGatewayAddr returns vips, and under LVS-NAT also the real servers' gateway.

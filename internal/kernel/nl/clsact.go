@@ -32,6 +32,8 @@ type IngressFilterKind struct {
 	Name string
 	// Priority is the filter's priority for share 0. Lower priorities run first.
 	Priority uint16
+	// AtEgress makes the program see the outgoing frames instead.
+	AtEgress bool
 }
 
 // An IngressFilter is the tc filter that runs one share's BPF program on one interface's
@@ -41,6 +43,7 @@ type IngressFilter struct {
 	link          netlink.Link
 	name          string
 	priority      uint16
+	parent        uint32
 	// filterHandle identifies the filter within its priority, which other filters may
 	// share. With 0 the kernel chooses a handle.
 	filterHandle uint32
@@ -50,7 +53,14 @@ type IngressFilter struct {
 // FilterOn returns the filter of this kind for a share on link, without attaching it. The
 // filter uses h, and does not close it.
 func (k IngressFilterKind) FilterOn(h *netlink.Handle, link netlink.Link, share int) *IngressFilter {
-	return &IngressFilter{netlinkHandle: h, link: link, name: filterNamePrefix + k.Name, priority: k.Priority + uint16(share)}
+	return &IngressFilter{netlinkHandle: h, link: link, name: filterNamePrefix + k.Name, priority: k.Priority + uint16(share), parent: k.parent()}
+}
+
+func (k IngressFilterKind) parent() uint32 {
+	if k.AtEgress {
+		return netlink.HANDLE_MIN_EGRESS
+	}
+	return netlink.HANDLE_MIN_INGRESS
 }
 
 // Attach puts the program with descriptor fd in place, and replaces an earlier one.
@@ -64,15 +74,38 @@ func (f *IngressFilter) Attach(fd int) error {
 	case !errors.Is(err, unix.EEXIST):
 		return fmt.Errorf("traffic control on %s: %w; the kernel needs CONFIG_NET_SCH_INGRESS", f.deviceName(), err)
 	}
+	if err := f.inspectQdisc(); err != nil {
+		return err
+	}
 	if err := f.netlinkHandle.FilterReplace(f.newBPFFilter(fd)); err != nil {
 		return fmt.Errorf("filter on %s: %w; the kernel needs CONFIG_NET_CLS_BPF, and priority %d must be free", f.deviceName(), err, f.priority)
 	}
 	return nil
 }
 
+// inspectQdisc learns from the filters of the other direction whether saru added the qdisc. It also
+// refuses the older qdisc "ingress" for a filter of the egress, which that would run at the ingress.
+func (f *IngressFilter) inspectQdisc() error {
+	opposite := *f
+	opposite.parent = netlink.HANDLE_MIN_EGRESS
+	if f.parent == netlink.HANDLE_MIN_EGRESS {
+		opposite.parent = netlink.HANDLE_MIN_INGRESS
+		all, err := ListConsistently(func() ([]netlink.Qdisc, error) { return f.netlinkHandle.QdiscList(f.link) })
+		if err != nil {
+			return fmt.Errorf("list the qdiscs of %s: %w", f.deviceName(), err)
+		}
+		if slices.ContainsFunc(all, func(q netlink.Qdisc) bool { return q.Type() == "ingress" }) {
+			return fmt.Errorf("filter on %s: %w; replace its qdisc ingress by clsact", f.deviceName(), unix.EOPNOTSUPP)
+		}
+	}
+	_, err := opposite.AttachedProgramID()
+	f.ownsQdisc = opposite.ownsQdisc
+	return err
+}
+
 // AttachedProgramID returns the kernel's ID of the attached program, or 0 if there is none.
 func (f *IngressFilter) AttachedProgramID() (id int, err error) {
-	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
+	all, err := f.listFilters(f.parent)
 	f.filterHandle = 0
 	for _, other := range all {
 		if bpf, ok := other.(*netlink.BpfFilter); ok && strings.HasPrefix(bpf.Name, filterNamePrefix) {
@@ -87,7 +120,7 @@ func (f *IngressFilter) AttachedProgramID() (id int, err error) {
 
 // IsPrecededByForeignFilter reports whether another tool's filter runs before this one.
 func (f *IngressFilter) IsPrecededByForeignFilter() (bool, error) {
-	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
+	all, err := f.listFilters(f.parent)
 	return slices.ContainsFunc(all, func(other netlink.Filter) bool {
 		return other.Attrs().Priority <= f.priority && isForeignFilter(other)
 	}), err
@@ -95,7 +128,7 @@ func (f *IngressFilter) IsPrecededByForeignFilter() (bool, error) {
 
 // HasForeignNeighbour reports whether another tool has a filter at the interface's ingress.
 func (f *IngressFilter) HasForeignNeighbour() (bool, error) {
-	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
+	all, err := f.listFilters(f.parent)
 	return slices.ContainsFunc(all, isForeignFilter), err
 }
 
@@ -143,7 +176,7 @@ func (k IngressFilterKind) RemoveUnneeded(needed func(device string, share int) 
 	}
 	var errs []error
 	for _, link := range links {
-		all, err := k.FilterOn(h, link, 0).listFilters(netlink.HANDLE_MIN_INGRESS)
+		all, err := k.FilterOn(h, link, 0).listFilters(k.parent())
 		errs = append(errs, err)
 		for _, f := range slices.DeleteFunc(all, k.isOtherKind) {
 			device, share := link.Attrs().Name, int(f.Attrs().Priority-k.Priority)
@@ -181,7 +214,7 @@ func (f *IngressFilter) newBPFFilter(fd int) *netlink.BpfFilter {
 	}
 	return &netlink.BpfFilter{
 		FilterAttrs: netlink.FilterAttrs{
-			LinkIndex: f.link.Attrs().Index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: f.filterHandle, Protocol: unix.ETH_P_ALL, Priority: f.priority,
+			LinkIndex: f.link.Attrs().Index, Parent: f.parent, Handle: f.filterHandle, Protocol: unix.ETH_P_ALL, Priority: f.priority,
 		},
 		Fd: fd, Name: name, DirectAction: true,
 	}

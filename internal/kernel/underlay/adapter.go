@@ -37,6 +37,8 @@ type Config struct {
 	VIPs       []netip.Prefix
 	// FloodedMACs are the share's MACs that belong to no interface.
 	FloodedMACs []net.HardwareAddr
+	// AlwaysFloods is set if clients keep sending to those MACs whatever this host finds.
+	AlwaysFloods bool
 	// OnUnsupported is called when the kernel cannot have some of the rules. The Adapter does
 	// without those, since most bridges and bonds work all the same.
 	OnUnsupported func(error)
@@ -54,14 +56,14 @@ type Adapter struct {
 	// isOutdated is set after a failure to read the layout or to write its rules.
 	isOutdated bool
 	// programs and tables are those that the kernel has taken.
-	programs []*nl.IngressFilter
-	tables   map[nftables.Table]*nftable.Table
+	programs []program
+	tables   map[nftables.TableFamily]*nftable.Table
 }
 
 // Open installs the rules, and replaces those that a crash left. If the kernel refuses them,
 // IsIntact reports false, and Restore gives the reason.
 func Open(cfg Config) (_ *Adapter, err error) {
-	a := &Adapter{cfg: cfg, tables: map[nftables.Table]*nftable.Table{}}
+	a := &Adapter{cfg: cfg, tables: map[nftables.TableFamily]*nftable.Table{}}
 	if a.routing, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
 	}
@@ -72,7 +74,7 @@ func Open(cfg Config) (_ *Adapter, err error) {
 	// The old tables are adopted, so that those which the layout no longer needs are removed.
 	old, _ := listTables(a.nft, func(share int) bool { return share == cfg.ShareID })
 	for _, t := range old {
-		a.tables[*t.Table] = t
+		a.tables[t.Family] = t
 	}
 	_ = a.Restore()
 	return a, nil
@@ -106,7 +108,7 @@ func (a *Adapter) SetVIPs(vips []netip.Prefix) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.cfg.VIPs = vips
-	if a.writeTablesLocked((*nftable.Table).Update) != nil {
+	if a.applyLocked(a.layout, (*nftable.Table).Update) != nil {
 		a.isOutdated = true
 	}
 }
@@ -115,21 +117,25 @@ func (a *Adapter) SetVIPs(vips []netip.Prefix) {
 func (a *Adapter) IsIntact() (bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.readTranslationLocked()
 	for _, t := range a.tables {
-		if t.Family == nftables.TableFamilyINet && !a.hasTranslated.Load() {
-			bridges, _ := a.nft.GetSetElements(&nftables.Set{Table: t.Table, Name: translatingSetName})
-			a.hasTranslated.Store(len(bridges) > 0)
-		}
 		if intact, err := t.IsIntact(a.nft); !intact {
 			return false, err
 		}
 	}
 	for _, p := range a.programs {
-		if id, err := p.AttachedProgramID(); id == 0 {
+		if id, err := p.filter(a.routing, a.cfg.ShareID).AttachedProgramID(); id == 0 {
 			return false, err
 		}
 	}
 	return !a.isOutdated, nil
+}
+
+func (a *Adapter) readTranslationLocked() {
+	if t := a.tables[nftables.TableFamilyINet]; t != nil && !a.hasTranslated.Load() {
+		bridges, _ := a.nft.GetSetElements(&nftables.Set{Table: t.Table, Name: translatingSetName})
+		a.hasTranslated.Store(len(bridges) > 0)
+	}
 }
 
 // Restore writes all rules again.
@@ -142,70 +148,65 @@ func (a *Adapter) Restore() error {
 func (a *Adapter) restoreLocked() error {
 	l, err := findLayout(a.routing, a.cfg.Interfaces)
 	if err == nil {
-		err = a.applyLocked(l)
+		err = a.applyLocked(l, (*nftable.Table).Replace)
 	}
 	a.isOutdated = err != nil
 	return err
 }
 
+// A tableWriter is Table.Replace or Table.Update.
+type tableWriter func(*nftable.Table, *nftables.Conn, nftable.Content) error
+
 // applyLocked attaches programs before it writes the tables, and detaches them afterwards. Without
 // its program, a bridge's packets would stay untracked.
-func (a *Adapter) applyLocked(l layout) (err error) {
-	oldBridges := a.layout.bridges
+func (a *Adapter) applyLocked(l layout, write tableWriter) (err error) {
 	a.layout = l
+	old := a.programs
 	a.programs = nil
-	for _, bridge := range l.bridges {
-		filter := a.reentryFilterOn(bridge)
-		attachErr := a.cfg.attachReentry(filter)
+	for _, p := range a.cfg.listPrograms(l) {
+		attachErr := p.attach(p.filter(a.routing, a.cfg.ShareID), a.cfg.VIPs)
 		if attachErr == nil {
-			a.programs = append(a.programs, filter)
+			a.programs = append(a.programs, p)
+		} else if p.kind == reentryFilter {
+			l.bridges = nil
 		}
 		err = errors.Join(err, a.excuseUnsupported(attachErr))
 	}
-	err = errors.Join(err, a.writeTablesLocked((*nftable.Table).Replace))
-	for _, old := range oldBridges {
-		if !slices.ContainsFunc(l.bridges, func(d device) bool { return d.index == old.index }) {
-			err = errors.Join(err, a.reentryFilterOn(old).Detach())
+	err = errors.Join(err,
+		a.setTableLocked(nftables.TableFamilyINet, a.cfg.describeDeferral(l, a.hasTranslated.Load()), write),
+		a.setTableLocked(nftables.TableFamilyBridge, a.cfg.describePortTags(l), write))
+	for _, p := range old {
+		if slices.ContainsFunc(a.programs, p.hasPlaceOf) {
+			continue
+		}
+		if detachErr := p.filter(a.routing, a.cfg.ShareID).Detach(); detachErr != nil {
+			// The next repair tries again.
+			a.programs = append(a.programs, p)
+			err = errors.Join(err, detachErr)
 		}
 	}
 	return err
 }
 
-func (a *Adapter) reentryFilterOn(bridge device) *nl.IngressFilter {
-	link := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridge.name, Index: bridge.index}}
-	return reentryFilter.FilterOn(a.routing, link, a.cfg.ShareID)
-}
-
-func (a *Adapter) writeTablesLocked(write func(*nftable.Table, *nftables.Conn, nftable.Content) error) error {
-	l := a.layout
-	if len(a.programs) < len(l.bridges) {
-		l.bridges = nil
-	}
-	set := func(family nftables.TableFamily, suffix string, want nftable.Content) error {
-		t := nftable.New(family, fmt.Sprint(tablePrefix, a.cfg.ShareID, suffix))
-		key := *t.Table
-		_, exists := a.tables[key]
-		switch {
-		case len(want.Chains) > 0:
-			err := write(t, a.nft, want)
-			if err != nil && !exists {
-				return a.excuseUnsupported(err)
-			}
-			a.tables[key] = t
-			return err
-		case exists:
-			if err := t.Remove(a.nft); err != nil {
-				return err
-			}
-			delete(a.tables, key)
+// setTableLocked writes the table of a family, or removes it if it is to have no chains.
+func (a *Adapter) setTableLocked(family nftables.TableFamily, want nftable.Content, write tableWriter) error {
+	t := nftable.New(family, fmt.Sprint(tablePrefix, a.cfg.ShareID))
+	_, exists := a.tables[family]
+	switch {
+	case len(want.Chains) > 0:
+		err := write(t, a.nft, want)
+		if err != nil && !exists {
+			return a.excuseUnsupported(err)
 		}
-		return nil
+		a.tables[family] = t
+		return err
+	case exists:
+		if err := t.Remove(a.nft); err != nil {
+			return err
+		}
+		delete(a.tables, family)
 	}
-	return errors.Join(
-		set(nftables.TableFamilyINet, "", a.cfg.describeDeferral(l, a.hasTranslated.Load())),
-		set(nftables.TableFamilyBridge, "", a.cfg.describePortTags(l)),
-		set(nftables.TableFamilyNetdev, "", a.cfg.describeBondIngress(l)),
-		set(nftables.TableFamilyNetdev, "_egress", a.cfg.describeBondEgress(l)))
+	return nil
 }
 
 // excuseUnsupported returns err, unless the kernel lacks a feature or withholds it from a container.
@@ -219,29 +220,50 @@ func (a *Adapter) excuseUnsupported(err error) error {
 	return err
 }
 
-// Close removes the rules. It may be called on nil.
-func (a *Adapter) Close() error {
+// Close removes the rules. With AlwaysFloods it leaves a guard on a bridge that has translated.
+// It may be called on nil.
+func (a *Adapter) Close() (err error) {
 	if a == nil {
 		return nil
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	defer a.routing.Close()
-	return errors.Join(a.applyLocked(layout{}), a.nft.CloseLasting())
+	a.readTranslationLocked()
+	if t := a.tables[nftables.TableFamilyBridge]; t != nil && a.cfg.AlwaysFloods && a.hasTranslated.Load() {
+		err = t.Replace(a.nft, a.cfg.describeGuard())
+		delete(a.tables, t.Family)
+	}
+	return errors.Join(err, a.applyLocked(layout{}, (*nftable.Table).Replace), a.nft.CloseLasting())
 }
 
-// RemoveLeftovers removes the rules of all shares but these, and describes them.
-func RemoveLeftovers(shares []int) (removed []string, _ error) {
+// RemoveLeftovers removes the tables and programs that the shares with these interfaces do not
+// need, and describes them.
+func RemoveLeftovers(interfacesByShare map[int][]string) (removed []string, _ error) {
+	programsByShare := map[int][]program{}
+	for share, interfaces := range interfacesByShare {
+		l, err := findLayout(new(netlink.Handle), interfaces)
+		if err != nil {
+			return nil, err
+		}
+		programsByShare[share] = new(Config).listPrograms(l)
+	}
 	c := new(nftables.Conn)
-	tables, err := listTables(c, func(share int) bool { return !slices.Contains(shares, share) })
+	tables, err := listTables(c, func(share int) bool { return interfacesByShare[share] == nil })
 	for _, t := range tables {
 		if err := t.Remove(c); err != nil {
 			return removed, err
 		}
 		removed = append(removed, fmt.Sprintf("table %s %s", nftable.FamilyName(t.Table), t.Name))
 	}
-	programs, programErr := reentryFilter.RemoveUnneeded(func(_ string, share int) bool { return slices.Contains(shares, share) })
-	return append(removed, programs...), errors.Join(err, programErr)
+	for _, kind := range []nl.IngressFilterKind{reentryFilter, portFilter, portChoiceFilter} {
+		programs, programErr := kind.RemoveUnneeded(func(device string, share int) bool {
+			return slices.ContainsFunc(programsByShare[share], func(p program) bool { return p.kind == kind && p.device.name == device })
+		})
+		removed = append(removed, programs...)
+		err = errors.Join(err, programErr)
+	}
+	return removed, err
 }
 
 // listTables returns this package's tables of the selected shares.
@@ -251,8 +273,7 @@ func listTables(c *nftables.Conn, selects func(share int) bool) (found []*nftabl
 		return nil, fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range all {
-		rest, isOurs := strings.CutPrefix(t.Name, tablePrefix)
-		number, _, _ := strings.Cut(rest, "_")
+		number, isOurs := strings.CutPrefix(t.Name, tablePrefix)
 		if share, err := strconv.Atoi(number); isOurs && err == nil && selects(share) {
 			found = append(found, nftable.New(t.Family, t.Name))
 		}

@@ -1,83 +1,142 @@
 package underlay
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/nl"
 )
 
-// These are offsets in the Ethernet header, and in an ARP packet (RFC 826).
+var (
+	// portFilter runs on all ports of a bond but the active one.
+	portFilter = nl.IngressFilterKind{Name: "port-filter", Priority: 0x200}
+	// portChoiceFilter takes frames away, so it runs after other tools' filters.
+	portChoiceFilter = nl.IngressFilterKind{Name: "port-choice", Priority: 0xff00, AtEgress: true}
+)
+
+// These are offsets in a frame. The kernel keeps a VLAN tag apart.
 const (
-	dstMACOffset, srcMACOffset            = 0, 6
-	arpSenderMACOffset, arpSenderIPOffset = 8, 14
+	dstMACOffset, srcMACOffset = 0, 6
+	ethernetHeaderLen          = 14
+	// arpSenderIPOffset follows the Ethernet header (RFC 826).
+	arpSenderIPOffset = 14
 )
 
-// describeBondIngress returns the table that drops the flooded frames of all ports but the active
-// one. It also gives the bond's MAC to clients' frames for a port's MAC, which no filter knows.
-func (c *Config) describeBondIngress(l layout) nftable.Content {
-	var chains []nftable.Chain
-	for _, b := range l.bonds {
-		var rules []rule
-		for _, mac := range c.FloodedMACs {
-			rules = append(rules, slices.Concat(matchMAC(expr.PayloadBaseLLHeader, dstMACOffset, mac), verdict(expr.VerdictDrop)))
-		}
-		rules = append(rules, vipRules(nftable.MatchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), setMAC(expr.PayloadBaseLLHeader, dstMACOffset, b.mac))...)
-		// A switch that has forgotten a MAC floods the frames for it, too.
-		rules = append(rules, vipRules(nftable.MatchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), verdict(expr.VerdictDrop))...)
-		for _, port := range b.otherPorts {
-			chains = append(chains, deviceChain(port, nftables.ChainHookIngress, rules...))
-		}
+// These are the places of a MAC and of a vipKey on a program's stack.
+const stackMAC, stackKey = -8, -32
+
+// A vipKey is a key of the map of virtual addresses. IPv4 addresses are mapped into IPv6.
+type vipKey struct {
+	Bits uint32
+	Addr [net.IPv6len]byte
+}
+
+func newVIPMap(vips []netip.Prefix) (*ebpf.Map, error) {
+	spec := &ebpf.MapSpec{
+		Name: "saru_vips", Type: ebpf.LPMTrie, Flags: unix.BPF_F_NO_PREALLOC,
+		KeySize: uint32(binary.Size(vipKey{})), ValueSize: 1, MaxEntries: uint32(max(1, len(vips))),
 	}
-	return withVIPSets(c.VIPs, chains...)
-}
-
-// describeBondEgress returns the table that hides the ports' MACs from the other directors. These
-// would take an ARP answer with such a MAC for an address conflict, and would forward a forwarded
-// frame again. It is a table of its own because the hook needs Linux 5.16.
-func (c *Config) describeBondEgress(l layout) nftable.Content {
-	const network = expr.PayloadBaseNetworkHeader
-	var chains []nftable.Chain
-	for _, b := range l.bonds {
-		sendOnActivePort := rule{
-			&expr.Immediate{Register: 1, Data: nativeUint32(b.activePortIndex)},
-			&expr.Dup{RegDev: 1, IsRegDevSet: true},
-			&expr.Verdict{Kind: expr.VerdictDrop},
-		}
-		var rules []rule
-		for _, own := range l.interfaces {
-			// A forwarded frame still has the packet type that the fence gave it.
-			isForwarded := slices.Concat(nftable.MatchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), matchMAC(expr.PayloadBaseLLHeader, srcMACOffset, own.mac))
-			rules = append(rules, vipRules(isForwarded, sendOnActivePort)...)
-		}
-		chains = append(chains, deviceChain(b.device, nftables.ChainHookEgress, rules...))
-		for _, port := range b.otherPorts {
-			chains = append(chains, deviceChain(port, nftables.ChainHookEgress, slices.Concat(
-				matchEtherType(unix.ETH_P_ARP), matchAddr(arpSenderIPOffset, net.IPv4len, ipv4SetName),
-				matchMAC(network, arpSenderMACOffset, port.mac), setMAC(network, arpSenderMACOffset, b.mac))))
-		}
+	for _, v := range vips {
+		key := vipKey{Bits: uint32(128 - v.Addr().BitLen() + v.Bits()), Addr: v.Addr().As16()}
+		spec.Contents = append(spec.Contents, ebpf.MapKV{Key: key, Value: uint8(0)})
 	}
-	return withVIPSets(c.VIPs, chains...)
+	return ebpf.NewMap(spec)
 }
 
-func deviceChain(d device, hook *nftables.ChainHook, rules ...rule) nftable.Chain {
-	chain := baseChain(fmt.Sprint("device_", d.index), hook, 0, rules...)
-	chain.Device = d.name
-	return chain
+// assemblePortFilter returns the program that drops a port's copies of flooded frames. It also gives
+// the bond's MAC to clients' frames for the port's MAC, which no filter knows.
+func (c *Config) assemblePortFilter(b bond, vips *ebpf.Map) code {
+	all := slices.Concat(
+		jumpIfMAC(dstMACOffset, c.FloodedMACs, "drop"),
+		code{loadField(skbPacketType), asm.JNE.Imm(asm.R0, unix.PACKET_HOST, passLabel)},
+		passUnlessVIP(vips),
+		code{
+			asm.StoreImm(asm.RFP, stackMAC, int64(macHead(b.mac)), asm.Word),
+			asm.StoreImm(asm.RFP, stackMAC+4, int64(macTail(b.mac)), asm.Half),
+		},
+		copyBytes(asm.FnSkbStoreBytes, dstMACOffset, stackMAC, len(b.mac)),
+	)
+	if len(c.FloodedMACs) == 0 {
+		return all // The verifier refuses unreachable instructions.
+	}
+	return append(all, asm.Ja.Label(passLabel), asm.Mov.Imm(asm.R0, actionDrop).WithSymbol("drop"), asm.Return())
 }
 
-func matchMAC(base expr.PayloadBase, offset uint32, mac net.HardwareAddr) rule {
-	return nftable.MatchBytes(base, offset, expr.CmpOpEq, mac...)
+// assemblePortChoice returns the program that sends saru's ARP messages, probes and forwarded frames
+// on the active port, so that the bond gives them no other port's MAC. The other directors would
+// take an ARP answer with such a MAC for an address conflict, and would forward a frame again.
+func assemblePortChoice(b bond, interfaces []device, vips *ebpf.Map) code {
+	var ownMACs []net.HardwareAddr
+	for _, d := range interfaces {
+		ownMACs = append(ownMACs, d.mac)
+	}
+	return slices.Concat(
+		// What the host routes, as IPVS does, stays balanced. A forwarded frame differs from that by
+		// the packet type that the fence gave it.
+		code{
+			loadField(skbIngressIndex), asm.JEq.Imm(asm.R0, 0, "unrouted"),
+			loadField(skbPacketType), asm.JNE.Imm(asm.R0, unix.PACKET_OTHERHOST, passLabel),
+		},
+		labeled("unrouted", jumpIfMAC(srcMACOffset, ownMACs, "own")),
+		code{asm.Ja.Label(passLabel)},
+		labeled("own", passUnlessVIP(vips)),
+		code{asm.Mov.Imm(asm.R1, int32(b.activePortIndex)), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call(), asm.Return()},
+	)
 }
 
-func setMAC(base expr.PayloadBase, offset uint32, mac net.HardwareAddr) rule {
-	return rule{
-		&expr.Immediate{Register: 1, Data: mac},
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: base, Offset: offset, Len: uint32(len(mac))},
+// jumpIfMAC jumps to label if the frame has one of macs at offset.
+func jumpIfMAC(offset int32, macs []net.HardwareAddr, label string) code {
+	all := slices.Concat(code{asm.StoreImm(asm.RFP, stackMAC, 0, asm.Word), asm.StoreImm(asm.RFP, stackMAC+4, 0, asm.Word)},
+		copyBytes(asm.FnSkbLoadBytes, offset, stackMAC, 6))
+	for _, mac := range macs {
+		all = append(all,
+			asm.LoadMem(asm.R0, asm.RFP, stackMAC, asm.Word), asm.Xor.Imm32(asm.R0, macHead(mac)),
+			asm.LoadMem(asm.R1, asm.RFP, stackMAC+4, asm.Half), asm.Xor.Imm32(asm.R1, macTail(mac)),
+			asm.Or.Reg(asm.R0, asm.R1), asm.JEq.Imm(asm.R0, 0, label))
+	}
+	return all
+}
+
+func macHead(mac net.HardwareAddr) int32 { return int32(binary.NativeEndian.Uint32(mac)) }
+func macTail(mac net.HardwareAddr) int32 { return int32(binary.NativeEndian.Uint16(mac[4:])) }
+
+// passUnlessVIP goes on only with packets to a virtual address, and with ARP messages from one.
+func passUnlessVIP(vips *ebpf.Map) (all code) {
+	anyIPv4 := netip.IPv4Unspecified().As16()
+	key := append(nativeUint32(128), anyIPv4[:]...)
+	for at := 0; at < len(key); at += 4 {
+		all = append(all, asm.StoreImm(asm.RFP, int16(stackKey+at), int64(int32(binary.NativeEndian.Uint32(key[at:]))), asm.Word))
+	}
+	all = append(all, loadField(skbProtocol), asm.HostTo(asm.BE, asm.R0, asm.Half))
+	var loads code
+	for _, p := range []struct {
+		etherType, offset int32
+		length            int
+	}{{unix.ETH_P_IP, ipv4DstOffset, net.IPv4len}, {unix.ETH_P_IPV6, ipv6DstOffset, net.IPv6len}, {unix.ETH_P_ARP, arpSenderIPOffset, net.IPv4len}} {
+		label := fmt.Sprint("type", p.etherType)
+		all = append(all, asm.JEq.Imm(asm.R0, p.etherType, label))
+		load := copyBytes(asm.FnSkbLoadBytes, ethernetHeaderLen+p.offset, stackKey+len(key)-p.length, p.length)
+		loads = slices.Concat(loads, labeled(label, load), code{asm.Ja.Label("lookup")})
+	}
+	return slices.Concat(all, code{asm.Ja.Label(passLabel)}, loads, code{
+		asm.LoadMapPtr(asm.R1, vips.FD()).WithSymbol("lookup"),
+		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, stackKey),
+		asm.FnMapLookupElem.Call(), asm.JEq.Imm(asm.R0, 0, passLabel),
+	})
+}
+
+// copyBytes copies between the frame and the stack. A load from beyond the frame's end gives zeros.
+func copyBytes(helper asm.BuiltinFunc, frameOffset int32, stackOffset, length int) code {
+	return code{
+		asm.Mov.Reg(asm.R1, contextReg), asm.Mov.Imm(asm.R2, frameOffset),
+		asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, int32(stackOffset)),
+		asm.Mov.Imm(asm.R4, int32(length)), asm.Mov.Imm(asm.R5, 0), helper.Call(),
 	}
 }

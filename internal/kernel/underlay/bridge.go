@@ -1,10 +1,8 @@
 package underlay
 
 import (
-	"fmt"
 	"slices"
 
-	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -49,9 +47,18 @@ func (c *Config) describePortTags(l layout) nftable.Content {
 	if len(l.bridges) == 0 {
 		return nftable.Content{}
 	}
-	return withVIPSets(c.VIPs,
-		baseChain("tag", nftables.ChainHookPrerouting, brNetfilterPriority-1, vipRules(setTag(c.atPortTag()))...),
-		baseChain("untag", nftables.ChainHookPrerouting, brNetfilterPriority+1, slices.Concat(matchTag(c.atPortTag()), setTag(0))))
+	// A saved ruleset lacks the program, so it must leave NAT alone, except for flooded frames.
+	unsaved, isOriginal := newUnsavableSet()
+	tag := slices.Concat(setTag(c.atPortTag()), verdict(expr.VerdictAccept))
+	toVIP := nftable.Chain{Chain: &nftables.Chain{Name: "to_vip"}, Rules: []rule{slices.Concat(isOriginal, tag)}}
+	for _, mac := range c.FloodedMACs {
+		toVIP.Rules = append(toVIP.Rules, slices.Concat(matchDstMAC(mac), tag))
+	}
+	content := withVIPSets(c.VIPs, toVIP,
+		preroutingChain("tag", brNetfilterPriority-1, vipRules(rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: toVIP.Name}})...),
+		preroutingChain("untag", brNetfilterPriority+1, slices.Concat(matchTag(c.atPortTag()), setTag(0))))
+	content.Sets = append(content.Sets, unsaved)
+	return content
 }
 
 // describeDeferral returns the table of family inet, which notices a translation and puts off the
@@ -72,6 +79,8 @@ func (c *Config) describeDeferral(l layout, hasTranslated bool) nftable.Content 
 		ifTranslating = rule{loadInterface, &expr.Lookup{SourceRegister: 1, SetName: translatingSetName}}
 	}
 	remember := rule{loadInterface, &expr.Dynset{SrcRegKey: 1, SetName: translatingSetName, Operation: unix.NFT_DYNSET_OP_ADD}}
+	putOff := slices.Concat(rule{&expr.Notrack{}}, setTag(c.reentryTag()), verdict(expr.VerdictAccept))
+	isEthernet := nftable.MatchMeta(expr.MetaKeyIIFTYPE, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)...)
 	before := []rule{skipOthers}
 	after := append([]rule{skipOthers}, inetVIPRules(verdict(expr.VerdictAccept))...)
 	// With bridge-nf-pass-vlan-input-dev the hook names a VLAN interface instead of its bridge.
@@ -81,39 +90,40 @@ func (c *Config) describeDeferral(l layout, hasTranslated bool) nftable.Content 
 		var name [unix.IFNAMSIZ]byte
 		copy(name[:], d.name)
 		onDevice := nftable.MatchMeta(expr.MetaKeyIIFNAME, name[:]...)
-		before = append(before, slices.Concat(onDevice, ifTranslating, rule{&expr.Notrack{}}, setTag(c.reentryTag())))
+		before = append(before, slices.Concat(onDevice, ifTranslating, putOff))
+		// Even without NAT, a datagram that was reassembled here would be too long to be forwarded.
+		for _, isFragment := range matchFragments() {
+			before = append(before, slices.Concat(onDevice, isFragment, isEthernet, matchDstMAC(d.mac), putOff))
+		}
 		after = append(after, slices.Concat(onDevice, remember, verdict(expr.VerdictDrop)))
 	}
 	content := withVIPSets(c.VIPs,
-		baseChain("before_nat", nftables.ChainHookPrerouting, beforeDefragPriority, before...),
-		baseChain("after_nat", nftables.ChainHookPrerouting, afterNATPriority, after...))
+		preroutingChain("before_nat", beforeDefragPriority, before...),
+		preroutingChain("after_nat", afterNATPriority, after...))
 	content.Sets = append(content.Sets, nftable.Set{Set: &nftables.Set{
 		Name: translatingSetName, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, Size: maxTranslatingBridges,
 	}})
 	return content
 }
 
-// attachReentry attaches the program that makes a bridge receive the tagged packets again. On that
+// describeGuard returns the table of family bridge that stays after a stop. Without it the bridge
+// would go on translating flooded packets, and the host would accept those of the other directors.
+func (c *Config) describeGuard() nftable.Content {
+	var rules []rule
+	for _, mac := range c.FloodedMACs {
+		rules = append(rules, append(matchDstMAC(mac), &expr.Notrack{}))
+	}
+	return nftable.Content{Chains: []nftable.Chain{preroutingChain("stopped", brNetfilterPriority-1, rules...)}}
+}
+
+// assembleReentry returns the program that makes a bridge receive the tagged packets again. On that
 // way the kernel forgets that they are untracked, and that they have passed prerouting
 // (skb_scrub_packet in net/core/skbuff.c).
-func (c *Config) attachReentry(filter *nl.IngressFilter) error {
-	// These are offsets in struct __sk_buff.
-	const priorityOffset, ifindexOffset = 32, 40
-	const nextFilter = -1 // TC_ACT_UNSPEC
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "saru_reentry", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: asm.Instructions{
-		asm.Mov.Imm(asm.R0, nextFilter),
-		asm.LoadMem(asm.R2, asm.R1, priorityOffset, asm.Word),
-		asm.JNE.Imm(asm.R2, int32(c.reentryTag()), "exit"),
-		asm.Mov.Imm(asm.R2, 0),
-		asm.StoreMem(asm.R1, priorityOffset, asm.R2, asm.Word),
-		asm.LoadMem(asm.R1, asm.R1, ifindexOffset, asm.Word),
-		asm.Mov.Imm(asm.R2, unix.BPF_F_INGRESS),
-		asm.FnRedirect.Call(),
-		asm.Return().WithSymbol("exit"),
-	}})
-	if err != nil {
-		return fmt.Errorf("load the program for bridges: %w", err)
+func (c *Config) assembleReentry() code {
+	return code{
+		loadField(skbPriority), asm.JNE.Imm(asm.R0, int32(c.reentryTag()), passLabel),
+		asm.Mov.Imm(asm.R0, 0), asm.StoreMem(contextReg, skbPriority, asm.R0, asm.Word),
+		loadField(skbIndex), asm.Mov.Reg(asm.R1, asm.R0), asm.Mov.Imm(asm.R2, unix.BPF_F_INGRESS),
+		asm.FnRedirect.Call(), asm.Return(),
 	}
-	defer program.Close()
-	return filter.Attach(program.FD())
 }

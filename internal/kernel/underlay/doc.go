@@ -15,19 +15,22 @@
 //
 // That begins with the first packet for a virtual address that the bridge translates, which is
 // dropped. The kernel makes the change by itself, so no packet escapes the filter meanwhile.
+// Fragments for the bridge's own MAC always take that way.
 //
 // # Bonds
 //
 // In the modes balance-alb and balance-tlb the switch takes each port for another host. It floods
 // to all of them, and balance-alb passes every copy up (bond_should_deliver_exact_match in
 // drivers/net/bonding/bond_main.c). The bond also puts its ports' MACs into the frames that it
-// sends. The rules keep the share to the active port, which has the bond's MAC.
+// sends. Two programs keep the share to the active port, which has the bond's MAC. They are not
+// nftables chains, because a saved ruleset with a chain on a missing bond may fail to load.
 //
 // # Files
 //
 //	layout.go   finds the bridges and bonds
 //	bridge.go   the rules and the program for bridges
-//	bond.go     the rules for bonds
-//	rules.go    what those have in common
+//	bond.go     the programs for bonds
+//	rules.go    parts of rules
+//	program.go  which programs a layout needs, and how they are loaded
 //	adapter.go  keeps all of it in the kernel
 package underlay

@@ -36,7 +36,7 @@ type bond struct {
 	otherPorts      []device
 }
 
-// findLayout skips missing interfaces, since a share has its own check for those.
+// findLayout skips interfaces that are missing or not Ethernet, since a share has its own check for those.
 func findLayout(h *netlink.Handle, names []string) (l layout, _ error) {
 	var all []netlink.Link
 	visited := map[int]bool{}
@@ -50,6 +50,9 @@ func findLayout(h *netlink.Handle, names []string) (l layout, _ error) {
 		}
 		if err != nil {
 			return layout{}, fmt.Errorf("list the interfaces beneath %s: %w", name, err)
+		}
+		if len(link.Attrs().HardwareAddr) != 6 {
+			continue
 		}
 		l.interfaces = append(l.interfaces, deviceOf(link))
 		l.descend(link, all, visited)
