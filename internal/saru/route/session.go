@@ -6,8 +6,11 @@ import "time"
 const BGPPort = 179
 
 const (
-	// sessionGap is how long a session may be missing, and packets too, before that counts.
+	// sessionGap is how long a session may be missing before that counts.
 	sessionGap = 1500 * time.Millisecond
+	// packetGap is the same for packets, which rare clients send only now and then. longPacketGap
+	// replaces it once packets have come without a session.
+	packetGap, longPacketGap = 6 * time.Second, 30 * time.Second
 	// Where nobody has spoken BGP for eagerSearchTime, a session is sought only each lazySearchInterval.
 	eagerSearchTime, lazySearchInterval = time.Minute, 30 * time.Second
 )
@@ -41,7 +44,11 @@ func (w *SessionWatch) Judge(now, lastPacketAt time.Time, othersSpeakBGP bool, s
 		w.startedAt = now
 		w.lastPresentAt = now
 	}
-	isSilent := now.Sub(lastPacketAt) >= sessionGap
+	gap := packetGap
+	if lastPacketAt.Sub(w.lastPresentAt) >= packetGap {
+		gap = longPacketGap
+	}
+	isSilent := now.Sub(lastPacketAt) >= gap
 	// Unlike the others, this director may get its packets in another way.
 	shouldSpeakBGP := othersSpeakBGP && isSilent
 	isSearchDue := w.speaksBGP || shouldSpeakBGP || now.Sub(w.startedAt) < eagerSearchTime || now.Sub(w.searchedAt) >= lazySearchInterval

@@ -51,3 +51,22 @@ func TestSessionIsMissedOnlyWhereBGPIsSpoken(t *testing.T) {
 		}
 	}
 }
+
+func TestRareClientsShowARouteWithoutASession(t *testing.T) {
+	for _, hadSession := range []bool{true, false} {
+		var w SessionWatch
+		var lastPacketAt time.Time
+		for second := range int64(60) {
+			now := time.Unix(1e9+second, 0)
+			if second%5 == 0 {
+				lastPacketAt = now
+			}
+			sockets := fakeSockets{isConnected: hadSession && second < 23}
+			got := w.Judge(now, lastPacketAt, true, &sockets)
+			if second >= 10 && (got.IsUnrouted || got.IsMissing && !hadSession) {
+				t.Errorf("after %d s: %+v", second, got)
+				break
+			}
+		}
+	}
+}
