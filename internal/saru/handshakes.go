@@ -2,12 +2,16 @@ package saru
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"saru/internal/base/task"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/handshake"
 	"saru/internal/saru/settings"
@@ -17,6 +21,9 @@ import (
 // samplerRetryInterval is the pause after the kernel has refused the sampler, as it does without bpf(2).
 const samplerRetryInterval = time.Minute
 
+// sideNetworksInterval is how often the machine's addresses are read while clients come.
+const sideNetworksInterval = 5 * time.Second
+
 // A handshakeWatcher applies package handshake to a share.
 type handshakeWatcher struct {
 	share   *runningShare
@@ -25,6 +32,9 @@ type handshakeWatcher struct {
 	// divider was made from dividedSettings.
 	divider         *partition.Divider
 	dividedSettings *settings.Share
+	// sideNetworks was read at sideNetworksReadAt.
+	sideNetworks       []netip.Prefix
+	sideNetworksReadAt time.Time
 }
 
 // watchHandshakes finds out whether this director's clients are answered, until ctx ends.
@@ -85,7 +95,34 @@ func (w *handshakeWatcher) gatherRound(ctx context.Context, s *settings.Share, s
 	round.Samples = slices.DeleteFunc(samples, func(sample handshake.Sample) bool {
 		return slices.Contains(directors, sample.Client.Addr()) || !w.buckets.Covers(w.divider, sample)
 	})
+	if len(round.Samples) > 0 && time.Since(w.sideNetworksReadAt) >= sideNetworksInterval {
+		w.sideNetworks = listSideNetworks(s.Interface)
+		w.sideNetworksReadAt = time.Now()
+	}
+	round.SideNetworks = w.sideNetworks
 	return round
+}
+
+// listSideNetworks returns the subnets that this machine has only on other interfaces than the one that
+// is probed. After an error it returns none, so that all clients count.
+func listSideNetworks(probedInterface string) []netip.Prefix {
+	probed, err := nl.InterfaceByName(probedInterface)
+	if err != nil {
+		return nil
+	}
+	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return nil
+	}
+	isProbedBySubnet := map[netip.Prefix]bool{}
+	for _, a := range addrs {
+		if bits, size := a.Mask.Size(); bits < size {
+			subnet := netip.PrefixFrom(nl.AddrOf(a.IP), bits).Masked()
+			isProbedBySubnet[subnet] = isProbedBySubnet[subnet] || a.LinkIndex == probed.Index
+		}
+	}
+	maps.DeleteFunc(isProbedBySubnet, func(_ netip.Prefix, isProbed bool) bool { return isProbed })
+	return slices.Collect(maps.Keys(isProbedBySubnet))
 }
 
 // newOfferFinder returns a handshake.Round.FindOffer. It reads IPVS only if it is called.

@@ -58,7 +58,7 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 		now := time.Now()
 		check.NoteProbes(now, f.IsActive())
 		switch {
-		case f.IsActive() && check.IsOutrankedBy(now, m.findLatestAnswerLike(state.FailingTarget)):
+		case f.IsActive() && check.IsOutrankedBy(m.handshakes.Load(), now, m.findLatestAnswerLike(state.FailingTarget)):
 			f.FailsClients = false
 			f.Impact, f.Remedy = fault.ImpactOfBlockedProbes, fault.RemedyForBlockedProbes
 			f.Message = "its own probes are blocked, while clients are answered"

@@ -9,6 +9,8 @@ const (
 	// freshAnswerAge is the age that an answer reaches under steady traffic. Probes need about as long
 	// to find an outage.
 	freshAnswerAge = 2*RoundInterval + RoundInterval/5
+	// rareClientPause is added to freshAnswerAge while clients are rare, so that the next one can come.
+	rareClientPause = 5 * time.Second
 	// maxAnswerAge is for how long blocked probes stay excused without any new client.
 	maxAnswerAge = 10 * time.Minute
 )
@@ -38,22 +40,31 @@ func (f *Findings) FindLatestAnswer(matches func(netip.AddrPort) bool) (latest A
 }
 
 // A ProbeCheck compares some probes with the clients that take the same way. The zero value stands for
-// probes that do not fail.
-type ProbeCheck struct{ failingSince time.Time }
+// probes without any result.
+type ProbeCheck struct {
+	failingSince time.Time
+	haveWorked   bool
+}
 
 // NoteProbes records whether the probes fail.
 func (c *ProbeCheck) NoteProbes(now time.Time, areFailing bool) {
 	if !areFailing {
 		c.failingSince = time.Time{}
+		c.haveWorked = true
 	} else if c.failingSince.IsZero() {
 		c.failingSince = now
 	}
 }
 
-// IsOutrankedBy reports whether a time of an Answer shows that a failure of the probes is not the clients'.
-func (c *ProbeCheck) IsOutrankedBy(now, answer time.Time) bool {
+// IsOutrankedBy reports whether a time of one of f's answers shows that a failure of the probes is not
+// the clients'.
+func (c *ProbeCheck) IsOutrankedBy(f *Findings, now, answer time.Time) bool {
 	if !c.failingSince.IsZero() && answer.After(c.failingSince) {
 		return now.Sub(answer) < maxAnswerAge
+	}
+	// Probes that fail from the start show no change, so they can wait for the next client too.
+	if f.areClientsRare || !c.haveWorked {
+		return now.Sub(answer) < freshAnswerAge+rareClientPause
 	}
 	return now.Sub(answer) < freshAnswerAge
 }

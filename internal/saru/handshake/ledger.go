@@ -48,6 +48,9 @@ type Round struct {
 	// UsedElsewhere has the other directors' Findings.Used.
 	UsedElsewhere []netip.AddrPort
 	FindOffer     func(netip.AddrPort) Offer
+	// SideNetworks are on other interfaces than the share's, as those of containers are. Their clients
+	// are answered even if the director is cut off, so they do not contradict the probes.
+	SideNetworks []netip.Prefix
 }
 
 // Findings is what a director's clients have shown. Its lists are sorted.
@@ -61,6 +64,8 @@ type Findings struct {
 	AnswerByService map[netip.AddrPort]Answer
 	// These count handshakes since the start. Those beyond the limit of services are Skipped.
 	Completed, Unanswered, Skipped uint64
+
+	areClientsRare bool
 }
 
 // A Ledger judges the services of one share by samples. The zero value is ready for use.
@@ -71,6 +76,9 @@ type Ledger struct {
 	// roundBeganAt has the beginnings of the last rounds, by age.
 	roundBeganAt                   [maxAge + 1]time.Time
 	completed, unanswered, skipped uint64
+	// areClientsRare means that less than one client came in a round, up to the latest answer, and that
+	// none has failed since.
+	areClientsRare bool
 }
 
 // AddRound takes the round that ends now.
@@ -87,12 +95,14 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 		l.noteService(now, service)
 	}
 	for _, s := range round.Samples {
-		l.addSample(now, s, round.FindOffer(s.Service))
+		l.addSample(now, s, &round)
 	}
 	copy(l.roundBeganAt[1:], l.roundBeganAt[:])
 	l.roundBeganAt[0] = now
+	l.updateRarity()
 
 	f := &Findings{AnswerByService: map[netip.AddrPort]Answer{}, Completed: l.completed, Unanswered: l.unanswered, Skipped: l.skipped}
+	f.areClientsRare = l.areClientsRare
 	for service, r := range l.recordByService {
 		if round.IsStandingBy {
 			clear(r.rounds[:])
@@ -113,6 +123,22 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 	return f
 }
 
+// updateRarity sets areClientsRare. A round without clients changes nothing, because an outage may
+// be the reason.
+func (l *Ledger) updateRarity() {
+	inWindow, inRound, overdue := 0, 0, 0
+	for _, r := range l.recordByService {
+		inWindow += sumUp(r.rounds[:]).completed
+		inRound += r.rounds[0].completed
+		overdue += sumUp(r.rounds[1 : maxAge+1]).waitingKnown
+	}
+	if overdue > 0 {
+		l.areClientsRare = false
+	} else if inRound > 0 {
+		l.areClientsRare = inWindow > inRound && inWindow < windowRounds
+	}
+}
+
 // noteService records that a service exists. It reports whether there was room.
 func (l *Ledger) noteService(now time.Time, service netip.AddrPort) bool {
 	if l.recordByService == nil {
@@ -128,7 +154,8 @@ func (l *Ledger) noteService(now time.Time, service netip.AddrPort) bool {
 	return true
 }
 
-func (l *Ledger) addSample(now time.Time, s Sample, offer Offer) {
+func (l *Ledger) addSample(now time.Time, s Sample, round *Round) {
+	offer := round.FindOffer(s.Service)
 	if s.State == Aborted || offer == NotOffered {
 		return
 	}
@@ -151,7 +178,9 @@ func (l *Ledger) addSample(now time.Time, s Sample, offer Offer) {
 	r.rounds[s.Age].completedClients |= 1 << (client % 64)
 	r.isInUse = r.isInUse || !r.completedAt.IsZero() && r.completedAt.Before(now)
 	r.completedAt = now
-	r.answer.add(l.roundBeganAt[s.Age], s.IsRemote)
+	if !slices.ContainsFunc(round.SideNetworks, func(p netip.Prefix) bool { return p.Contains(s.Client.Addr()) }) {
+		r.answer.add(l.roundBeganAt[s.Age], s.IsRemote)
+	}
 }
 
 // addWaiting counts a handshake if its client is credible: it was answered before, or tries again. The

@@ -151,7 +151,7 @@ func TestServicesAreBounded(t *testing.T) {
 
 func TestAnswersOutrankProbesUntilClientsFail(t *testing.T) {
 	s := newScene(Offered)
-	var check ProbeCheck
+	check := ProbeCheck{haveWorked: true}
 	expect := func(what string, want bool, rounds int, traffic []Sample) {
 		t.Helper()
 		var f *Findings
@@ -159,7 +159,7 @@ func TestAnswersOutrankProbesUntilClientsFail(t *testing.T) {
 			f = s.play(traffic)
 			check.NoteProbes(s.now, true)
 		}
-		if got := check.IsOutrankedBy(s.now, f.AnswerByService[web].ToAnyClient); got != want {
+		if got := check.IsOutrankedBy(f, s.now, f.AnswerByService[web].ToAnyClient); got != want {
 			t.Errorf("after %s the probes are outranked: %v", what, got)
 		}
 	}

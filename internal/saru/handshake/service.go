@@ -12,6 +12,8 @@ const (
 	windowRounds = 10
 	// minFailures is more than the repeated SYNs of one connection yield.
 	minFailures = 4
+	// minFailuresInStreak is enough for clients that were answered before, and never since.
+	minFailuresInStreak = 3
 	// minFailureSpan is the least distance of the first and the last failure, in rounds. A failover or a
 	// server's restart is over sooner.
 	minFailureSpan = 3
@@ -65,10 +67,37 @@ func (t tally) showsOutage(count int) bool {
 	return hasSeveralClients && (failsKnown || failsMany)
 }
 
+// A streak sums up the rounds since a known client failed, until a failed client is answered or a whole
+// window has no such failure. It finds the outages of clients that are too rare to fill a window.
+type streak struct {
+	sum tally
+	// length counts the rounds, and span those before the latest failure.
+	length, span int
+}
+
+// addRound takes a service's window, in which one more round has been decided.
+func (s *streak) addRound(rounds []tally) {
+	decided := rounds[maxAge]
+	s.sum = sumUp([]tally{s.sum, decided})
+	if decided.waitingKnown > 0 {
+		s.span = s.length
+	}
+	s.length++
+	isAnsweredAgain := sumUp(rounds[:maxAge+1]).completedClients&s.sum.waitingClients != 0
+	if isAnsweredAgain || s.sum.waitingKnown == 0 || sumUp(rounds).waitingKnown == 0 {
+		*s = streak{}
+	}
+}
+
+func (s *streak) showsOutage() bool {
+	return s.span >= minFailureSpan && s.sum.waitingKnown >= minFailuresInStreak && s.sum.showsOutage(minFailuresInStreak)
+}
+
 // A serviceRecord has the recent handshakes with one port of one address.
 type serviceRecord struct {
 	// rounds is indexed by age.
 	rounds    [windowRounds]tally
+	streak    streak
 	isFailing bool
 	answer    Answer
 	// isSilent means that many handshakes have begun since the last round with a completed one.
@@ -104,13 +133,16 @@ func (r *serviceRecord) endRound() {
 
 	decided := r.rounds[maxAge:]
 	latest, earliest := findWaiting(decided)
-	r.isFailing = earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
+	failsInWindow := earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
+	r.streak.addRound(r.rounds[:])
+	r.isFailing = failsInWindow || r.streak.showsOutage()
 
 	// A flood must not cancel the answer, so only clients that are known or that repeat their SYN do.
 	// The handshakes of the latest round may simply be under way.
 	overdue := sumUp(r.rounds[1 : maxAge+1])
 	failsEverybody := r.isFailing && overdue.waitingRepeated > 0 && sumUp(r.rounds[:]).completed == 0
-	if failsEverybody || overdue.failsKnownClients(minPercentOfAll) {
+	isLoneLoss := overdue.waitingKnown == 1 && r.rounds[0].completed+r.rounds[1].completed > 0
+	if failsEverybody || overdue.failsKnownClients(minPercentOfAll) && !isLoneLoss {
 		r.answer = Answer{}
 	}
 }

@@ -46,7 +46,7 @@ func (m *Monitor) compareProbesWithClients(index int, own probe.View) {
 	}
 	// The others learn of the clients before their view is final, so that they raise no alarm in between.
 	mayFail := own > probe.ViewServing || own == probe.ViewUnknown && m.IsProbing()
-	e.outranksProbes = mayFail && e.check.IsOutrankedBy(now, answeredAt)
+	e.outranksProbes = mayFail && e.check.IsOutrankedBy(findings, now, answeredAt)
 	// A closed port may be silent for good, which harms nobody.
 	isAccused := own.IsFailing() && p.cluster.ExpectsSYNACK && !e.outranksProbes
 	if own == probe.ViewDoubtful || isAccused {
@@ -63,7 +63,7 @@ func (m *Monitor) compareProbesWithClients(index int, own probe.View) {
 		check := e.checkByService[s.Addr]
 		check.NoteProbes(now, reported.Failing.Has(i))
 		checks[s.Addr] = check
-		if check.IsOutrankedBy(now, findings.AnswerByService[s.Addr].ToAnyClient) {
+		if check.IsOutrankedBy(findings, now, findings.AnswerByService[s.Addr].ToAnyClient) {
 			e.blockedServices |= 1 << i
 		}
 	}
