@@ -250,7 +250,38 @@ func (l *underlayLab) checkStoppedHostTakesNothing(n *node) {
 	l.checkKernelIsClean(n)
 }
 
-// Connection tracking reassembles datagrams at the bridge's port, even if NAT leaves them alone.
+// No probe precedes the clients of a UDP service.
+func TestFirstDatagramReachesContainerOnBridge(t *testing.T) {
+	need.Long(t)
+	l := newBridgeLab(t, "forward", "nftables")
+	l.editConfig("probe_ports = ["+keptPort+"]", "")
+	l.start()
+	l.checkDatagramsArriveOnce()
+	l.saveUnderlayTables(l.nodes[0])
+}
+
+// A hypervisor starts its guests after saru. Its NAT rules do not concern the virtual addresses.
+func TestGuestsPacketsStayTrackedOnBridge(t *testing.T) {
+	need.Long(t)
+	l := newBridgeLab(t, "auto", "nftables")
+	for _, n := range l.nodes {
+		l.script(n.ns, `nft 'insert rule inet docker ports accept
+			add chain inet docker guests { type filter hook forward priority 0; }; add rule inet docker guests meta l4proto tcp ct state untracked drop'`)
+		l.serveInGo(n.ns, n.name)
+		l.countDatagramsIn(n.ns)
+	}
+	l.startHealthy()
+	l.checkServedOnce()
+	for _, n := range l.nodes {
+		l.client = l.newNS()
+		testnet.AddPort(t, testnet.Handle(t, n.ns), "eth0", "guest", l.client, "eth0")
+	}
+	testnet.LinkUp(t, testnet.Handle(t, l.client), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
+	l.nodes[0].await(usesMode("flood"))
+	l.checkServedOnce()
+}
+
+// Connection tracking reassembles datagrams at the bridge's port, even without NAT.
 func TestHostsOwnServerIsServedOnceOnBridge(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)
@@ -259,7 +290,7 @@ func TestHostsOwnServerIsServedOnceOnBridge(t *testing.T) {
 			mode, backend, _ := strings.Cut(name, "-")
 			l := newBridgeLab(t, mode, backend)
 			for _, n := range l.nodes {
-				l.run(n.ns, "nft insert rule inet docker ports accept")
+				l.script(n.ns, "nft 'flush ruleset; add table inet fw; add chain inet fw c; add rule inet fw c ct state new'")
 				l.serveInGo(n.ns, n.name)
 				l.countDatagramsIn(n.ns)
 			}

@@ -1,6 +1,8 @@
 package nftable
 
 import (
+	"bytes"
+	"os"
 	"slices"
 	"strings"
 
@@ -40,4 +42,18 @@ func HasHook(ch *nftables.Chain, hook *nftables.ChainHook) bool {
 // DropsByPolicy reports whether ch drops the packets that none of its rules accepts.
 func DropsByPolicy(ch *nftables.Chain) bool {
 	return ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop
+}
+
+// HasNATRules reports whether nftables or iptables may translate the destination of incoming packets.
+func HasNATRules() bool {
+	for _, path := range []string{"/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"} {
+		// The file is missing without iptables-legacy.
+		if names, _ := os.ReadFile(path); bytes.Contains(names, []byte("nat")) {
+			return true
+		}
+	}
+	chains, err := ListChains(new(nftables.Conn))
+	return err != nil || slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
+		return c.Type == nftables.ChainTypeNAT && HasHook(c, nftables.ChainHookPrerouting)
+	})
 }

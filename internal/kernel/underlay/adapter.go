@@ -53,6 +53,8 @@ type Adapter struct {
 	nft     *nftables.Conn
 	routing *netlink.Handle
 	layout  layout
+	// presumesNAT is set on a host with NAT rules whose bridges have no guests.
+	presumesNAT bool
 	// isOutdated is set after a failure to read the layout or to write its rules.
 	isOutdated bool
 	// programs and tables are those that the kernel has taken.
@@ -80,8 +82,8 @@ func Open(cfg Config) (_ *Adapter, err error) {
 	return a, nil
 }
 
-// HasTranslatingBridge reports whether IsIntact has ever found that a bridge translates a virtual
-// address. It never blocks.
+// HasTranslatingBridge reports whether IsIntact has found that a bridge translates a virtual
+// address, or presumably does. It never blocks.
 func (a *Adapter) HasTranslatingBridge() bool { return a.hasTranslated.Load() }
 
 // Follow adapts the rules after each change of the machine's interfaces, until ctx ends.
@@ -148,6 +150,13 @@ func (a *Adapter) Restore() error {
 func (a *Adapter) restoreLocked() error {
 	l, err := findLayout(a.routing, a.cfg.Interfaces)
 	if err == nil {
+		if a.presumesNAT && l.hasGuests {
+			// Only a real translation justifies leaving a guest's packets untracked.
+			a.hasTranslated.Store(false)
+			a.presumesNAT = false
+		} else if !a.hasTranslated.Load() {
+			a.presumesNAT = len(l.bridges) > 0 && !l.hasGuests && nftable.HasNATRules()
+		}
 		err = a.applyLocked(l, (*nftable.Table).Replace)
 	}
 	a.isOutdated = err != nil
@@ -173,7 +182,7 @@ func (a *Adapter) applyLocked(l layout, write tableWriter) (err error) {
 		err = errors.Join(err, a.excuseUnsupported(attachErr))
 	}
 	err = errors.Join(err,
-		a.setTableLocked(nftables.TableFamilyINet, a.cfg.describeDeferral(l, a.hasTranslated.Load()), write),
+		a.setTableLocked(nftables.TableFamilyINet, a.cfg.describeDeferral(l, a.hasTranslated.Load(), a.presumesNAT), write),
 		a.setTableLocked(nftables.TableFamilyBridge, a.cfg.describePortTags(l), write))
 	for _, p := range old {
 		if slices.ContainsFunc(a.programs, p.hasPlaceOf) {

@@ -64,7 +64,8 @@ func (c *Config) describePortTags(l layout) nftable.Content {
 // describeDeferral returns the table of family inet, which notices a translation and puts off the
 // following ones. It has no ct expression, which would turn connection tracking on. With
 // hasTranslated it does not wait for a translation, so that a repair costs no further packet.
-func (c *Config) describeDeferral(l layout, hasTranslated bool) nftable.Content {
+// With presumesNAT each packet that br_netfilter brings counts as a translation.
+func (c *Config) describeDeferral(l layout, hasTranslated, presumesNAT bool) nftable.Content {
 	if len(l.bridges) == 0 {
 		return nftable.Content{}
 	}
@@ -74,11 +75,14 @@ func (c *Config) describeDeferral(l layout, hasTranslated bool) nftable.Content 
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: nativeUint32(c.atPortTag())},
 		&expr.Verdict{Kind: expr.VerdictAccept},
 	}
-	var ifTranslating rule
-	if !hasTranslated {
-		ifTranslating = rule{loadInterface, &expr.Lookup{SourceRegister: 1, SetName: translatingSetName}}
-	}
 	remember := rule{loadInterface, &expr.Dynset{SrcRegKey: 1, SetName: translatingSetName, Operation: unix.NFT_DYNSET_OP_ADD}}
+	ifTranslating := rule{loadInterface, &expr.Lookup{SourceRegister: 1, SetName: translatingSetName}}
+	switch {
+	case hasTranslated:
+		ifTranslating = nil
+	case presumesNAT:
+		ifTranslating = remember
+	}
 	putOff := slices.Concat(rule{&expr.Notrack{}}, setTag(c.reentryTag()), verdict(expr.VerdictAccept))
 	isEthernet := nftable.MatchMeta(expr.MetaKeyIIFTYPE, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)...)
 	before := []rule{skipOthers}

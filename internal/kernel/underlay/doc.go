@@ -15,6 +15,8 @@
 //
 // That begins with the first packet for a virtual address that the bridge translates, which is
 // dropped. The kernel makes the change by itself, so no packet escapes the filter meanwhile.
+// It waits for that packet because a stateful firewall between the ports would drop guests'
+// untracked packets. So a host with NAT rules and without guests does not wait, and loses nothing.
 // Fragments for the bridge's own MAC always take that way.
 //
 // # Bonds

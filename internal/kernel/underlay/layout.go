@@ -17,6 +17,8 @@ type layout struct {
 	interfaces []device
 	bridges    []device
 	bonds      []bond
+	// hasGuests is set if a bridge has several ports.
+	hasGuests bool
 }
 
 type device struct {
@@ -77,6 +79,7 @@ func (l *layout) descend(link netlink.Link, all []netlink.Link, visited map[int]
 	switch link := link.(type) {
 	case *netlink.Bridge:
 		l.bridges = append(l.bridges, deviceOf(link))
+		l.hasGuests = l.hasGuests || len(lowerDevices) > 1
 	case *netlink.Bond:
 		balancesAlone := link.Mode == netlink.BOND_MODE_BALANCE_ALB || link.Mode == netlink.BOND_MODE_BALANCE_TLB
 		if balancesAlone && link.ActiveSlave > 0 {

@@ -97,7 +97,7 @@ func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others [
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.voteByDirector)) {
 		if c.voteByDirector[name].HasTranslatingBridge {
-			return false, "the bridge of " + name + " translates the virtual address"
+			return false, "the bridge of " + name + " applies NAT rules to the virtual address"
 		}
 	}
 	for _, name := range others {

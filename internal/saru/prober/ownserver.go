@@ -1,13 +1,8 @@
 package prober
 
 import (
-	"bytes"
 	"context"
-	"os"
-	"slices"
 	"time"
-
-	"github.com/google/nftables"
 
 	"saru/internal/kernel/nftable"
 	"saru/internal/saru/fault"
@@ -111,7 +106,7 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 	}
 	in.lacksNotices = in.lacksNotices || len(in.peers) == 0
 	g := &m.ownServerGate
-	in.mayUseDNAT = in.listener == probe.NotListening && !g.hasListened && hasNATRules()
+	in.mayUseDNAT = in.listener == probe.NotListening && !g.hasListened && nftable.HasNATRules()
 	g.update(m.now(), in)
 	if !m.mayGiveShareAway.Load() {
 		g.isClosed, g.awaitsNotices = false, false
@@ -121,20 +116,6 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 		m.cfg.Engine.SetFault(ctx, f)
 	}
 	return nil
-}
-
-// hasNATRules reports whether nftables or iptables may translate the destination of incoming packets.
-func hasNATRules() bool {
-	for _, path := range []string{"/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"} {
-		// The file is missing without iptables-legacy.
-		if names, _ := os.ReadFile(path); bytes.Contains(names, []byte("nat")) {
-			return true
-		}
-	}
-	chains, err := nftable.ListChains(new(nftables.Conn))
-	return err != nil || slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
-		return c.Type == nftables.ChainTypeNAT && nftable.HasHook(c, nftables.ChainHookPrerouting)
-	})
 }
 
 // describeFault returns the gate's fault, which has no message if there is none.
