@@ -42,8 +42,10 @@ func (t *table) update(c *nftables.Conn, want content) error {
 		return nil
 	}
 	intact, _ := t.isIntact(c)
+	// A table that an earlier process left is replaced, since its sets may have other types.
+	isOurs := t.mayExist && len(t.vips) > 0
 	t.content = want
-	if intact && t.mayExist && len(want.vips) > 0 {
+	if intact && isOurs && len(want.vips) > 0 {
 		return t.table.Update(c, t.describe(want))
 	}
 	return t.write(c)
