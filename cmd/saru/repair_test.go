@@ -227,7 +227,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			// The end of the first planned move would rewrite damaged routes.
 			if setup == setupForward {
 				s.awaitScriptSuccess("nft list set netdev saru_forward foreign | grep -q elements")
-				s.awaitScriptSuccess("! nft list map netdev saru_forward also_rest | grep -q elements")
+				s.awaitScriptSuccess("! nft list map netdev saru_forward also_rest_0 | grep -q elements")
 			}
 			for _, d := range all {
 				s.awaitWarningAfter(d.wantWarning, func() { s.must(s.victim.sh(d.script)) })
