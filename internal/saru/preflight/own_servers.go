@@ -23,7 +23,8 @@ type Directors struct {
 // DescribeUseAsRealServers returns the cause and the remedy if IPVS would send clients from one
 // director to another with the virtual address as their destination, or else "". In modes forward
 // and single the receiver drops such a packet, because it lacks the bucket. In the other modes its
-// IPVS can schedule the packet again, which is the likely cause of the loss in mode flood.
+// IPVS schedules the packet again. If each director chooses the other, the packet goes back and
+// forth until its TTL ends.
 //
 // isCertain is false where the setup may work: another node may be a witness or have other files,
 // a standby's server may be stopped, and some schedulers choose alike on all directors, or leave a
