@@ -38,19 +38,23 @@ func (t *table) leaseRenewalChains(cfg *Config, s filterSecrets) []chain {
 	base := chain{name: "lease", hook: nftables.ChainHookOutput, priority: leaseChainPriority, rules: []exprs{
 		rule(matchBytes(networkHeader, ipFamilies[0].packetLayout.vipOffset, expr.CmpOpEq, to[:]...), authentic, goTo("renewal")),
 	}}
-	rules := t.leaseRenewalRules(cfg, opArmLease, opConfirmLease)
+	rules := t.leaseRenewalRules(cfg, nil, opArmLease, opConfirmLease)
+	// An element keeps its first timeout, and the kernel refuses a saved one that expires later than
+	// that. So the rule for a short lease creates it with the longest timeout, and then shortens it.
+	// A stall between the two ends the lease no later than one between the lookup and the renewal.
+	create := append(loadConstantKey(unsavableKey), insertElement(t.lease, keyReg, cfg.leaseTimeout()))
 	for i, lease := range cfg.ShortLeases {
 		short := *cfg
 		short.Lease = lease
 		arm, confirm := shortLeaseOps(i)
-		rules = append(rules, t.leaseRenewalRules(&short, arm, confirm)...)
+		rules = append(rules, t.leaseRenewalRules(&short, create, arm, confirm)...)
 	}
 	return []chain{base, {name: "renewal", rules: append(rules, t.stageRules()...)}}
 }
 
 // leaseRenewalRules returns the rules for one pair of arm and confirm operations, which give a
-// lease of cfg.Lease.
-func (t *table) leaseRenewalRules(cfg *Config, arm, confirm byte) []exprs {
+// lease of cfg.Lease. create runs just before the renewal.
+func (t *table) leaseRenewalRules(cfg *Config, create exprs, arm, confirm byte) []exprs {
 	renew := append(loadConstantKey(unsavableKey), updateElement(t.lease, keyReg, cfg.leaseTimeout()))
 	heartbeat := loadPayload(transportHeader, keyReg, udpHeaderLen+renewalHeartbeatOffset, 4)
 	return []exprs{
@@ -58,7 +62,7 @@ func (t *table) leaseRenewalRules(cfg *Config, arm, confirm byte) []exprs {
 			exprs{heartbeat, updateElement(t.armedHeartbeats, keyReg, cfg.armTimeout())},
 			incrementCounter(counterHeartbeatsArmed), drop()),
 		rule(matchTransportBytes(udpHeaderLen+renewalOpOffset, confirm),
-			exprs{heartbeat, inSet(t.armedHeartbeats, keyReg)}, renew, incrementCounter(counterHeartbeatsConfirmed), drop()),
+			exprs{heartbeat, inSet(t.armedHeartbeats, keyReg)}, create, renew, incrementCounter(counterHeartbeatsConfirmed), drop()),
 	}
 }
 

@@ -138,3 +138,23 @@ func TestVerifyDetectsChangesToConstantSets(t *testing.T) {
 		t.Errorf("intact %v, %v", intact, err)
 	}
 }
+
+// The kernel refuses an element that expires later than its timeout, and a renewal keeps the timeout.
+func TestSavedRulesetLoadsAfterShortLease(t *testing.T) {
+	need.Packages(t, "nftables")
+	h := newHost(t, "d1")
+	h.run("ip link add eth0 type veth peer name eth1")
+	cfg := testConfig(time.Hour)
+	cfg.ShortLeases = []time.Duration{time.Minute}
+	h.do(func() error {
+		f, err := nft.Open(cfg)
+		if err != nil {
+			return err
+		}
+		err = errors.Join(f.ArmShort(1, time.Minute), f.ConfirmShort(1, time.Minute))
+		if s, err := f.Stats(); err != nil || s.LeaseLeft == 0 || s.LeaseLeft > time.Minute {
+			t.Errorf("the short lease lasts %v, %v", s.LeaseLeft, err)
+		}
+		return errors.Join(err, f.Arm(2), f.Confirm(2), nfttest.CheckListingLoads("eth0"), f.Close())
+	})
+}
