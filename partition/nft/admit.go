@@ -6,6 +6,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
 )
 
 // This file builds the chains at the hooks. decide.go builds the chains that find a packet's
@@ -139,12 +141,12 @@ func matchNotOtherHost() exprs {
 }
 
 func (t *table) matchLeaseLive() exprs {
-	return append(loadConstantKey(unsavableKey), inSet(t.lease, keyReg))
+	return append(loadConstantKey(nftable.UnsavableKey), inSet(t.lease, keyReg))
 }
 
 // dropWithoutLeaseRule returns the rule that drops all frames unless the lease is live.
 func (t *table) dropWithoutLeaseRule() exprs {
-	return rule(loadConstantKey(unsavableKey), exprs{notInSet(t.lease, keyReg)}, incrementCounter(counterNoLease), drop())
+	return rule(loadConstantKey(nftable.UnsavableKey), exprs{notInSet(t.lease, keyReg)}, incrementCounter(counterNoLease), drop())
 }
 
 // setPacketHostChains returns the netdev table's chains: one for each interface.

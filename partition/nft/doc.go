@@ -109,9 +109,8 @@
 // # A saved ruleset
 //
 // The listing of these tables loads; package nftable has the rules for that. But a faithful copy
-// would bring back old buckets with a live lease. So the sets lease and unsaved declare their keys
-// to be big-endian, which the kernel ignores. On a little-endian machine nft then lists their
-// element 1 as 0x01000000, which no rule looks up. A copy thus has no lease. It cannot get one
+// would bring back old buckets with a live lease. So the sets lease and unsaved come from
+// nftable.NewUnsavableSet. A copy thus has no lease. It cannot get one
 // either, since its rules consume no datagram without the element of unsaved: Arm fails with ErrGone.
 //
 // # A change of the plan

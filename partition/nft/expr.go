@@ -8,6 +8,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
 )
 
 // This file has the building blocks of rules. Each is a short list of expressions, and the
@@ -170,14 +172,7 @@ func incrementCounter(name string) exprs {
 	return exprs{&expr.Objref{Type: unix.NFT_OBJECT_COUNTER, Name: name}}
 }
 
-// loadConstantKey puts a key of the type mark into keyReg, as in "meta mark & 0 ^ 7". nft has no
-// syntax for a key that is an immediate.
-func loadConstantKey(value uint32) exprs {
-	return exprs{
-		&expr.Meta{Key: expr.MetaKeyMARK, Register: keyReg},
-		&expr.Bitwise{SourceRegister: keyReg, DestRegister: keyReg, Len: 4, Mask: make([]byte, 4), Xor: nativeUint32(value)},
-	}
-}
+func loadConstantKey(value uint32) exprs { return nftable.LoadConstantKey(keyReg, value) }
 
 // loadSrcMAC loads the source of the Ethernet header into keyReg. Only the test of the
 // interface's type makes it a MAC for nft, as in "ether saddr".

@@ -10,6 +10,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nftable"
 )
 
 // leaseRenewalAddr returns the loopback address and port from which and to which a Filter
@@ -26,10 +28,10 @@ func (c *Config) leaseRenewalAddr() netip.AddrPort {
 func (t *table) leaseRenewalChains(cfg *Config, s filterSecrets) []chain {
 	to := cfg.leaseRenewalAddr().Addr().As4()
 	port := cfg.leaseRenewalAddr().Port()
-	unsaved := t.addConstantSet(t.newUnsavableSet("unsaved"), []nftables.SetElement{{Key: nativeUint32(unsavableKey)}})
+	unsaved, isOriginal := nftable.MatchOriginalTable(t.Table)
+	t.addConstantSet(unsaved.Set, unsaved.Elements)
 	authentic := rule(
-		// This lookup fails in a copy of the table.
-		loadConstantKey(unsavableKey), exprs{inSet(unsaved, keyReg)},
+		isOriginal,
 		matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV4), matchL4Proto(unix.IPPROTO_UDP),
 		matchMeta(expr.MetaKeySKUID, nativeUint32(uint32(os.Geteuid()))...),
 		matchTransportBytes(2, byte(port>>8), byte(port)),
@@ -42,7 +44,7 @@ func (t *table) leaseRenewalChains(cfg *Config, s filterSecrets) []chain {
 	// An element keeps its first timeout, and the kernel refuses a saved one that expires later than
 	// that. So the rule for a short lease creates it with the longest timeout, and then shortens it.
 	// A stall between the two ends the lease no later than one between the lookup and the renewal.
-	create := append(loadConstantKey(unsavableKey), insertElement(t.lease, keyReg, cfg.leaseTimeout()))
+	create := append(loadConstantKey(nftable.UnsavableKey), insertElement(t.lease, keyReg, cfg.leaseTimeout()))
 	for i, lease := range cfg.ShortLeases {
 		short := *cfg
 		short.Lease = lease
@@ -55,7 +57,7 @@ func (t *table) leaseRenewalChains(cfg *Config, s filterSecrets) []chain {
 // leaseRenewalRules returns the rules for one pair of arm and confirm operations, which give a
 // lease of cfg.Lease. create runs just before the renewal.
 func (t *table) leaseRenewalRules(cfg *Config, create exprs, arm, confirm byte) []exprs {
-	renew := append(loadConstantKey(unsavableKey), updateElement(t.lease, keyReg, cfg.leaseTimeout()))
+	renew := append(loadConstantKey(nftable.UnsavableKey), updateElement(t.lease, keyReg, cfg.leaseTimeout()))
 	heartbeat := loadPayload(transportHeader, keyReg, udpHeaderLen+renewalHeartbeatOffset, 4)
 	return []exprs{
 		rule(matchTransportBytes(udpHeaderLen+renewalOpOffset, arm),

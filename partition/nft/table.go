@@ -80,7 +80,7 @@ type table struct {
 	openVerdicts, restVerdicts *nftables.Set
 	// settlingBuckets holds the buckets whose unknown connections get no reset.
 	// armedHeartbeats holds the heartbeats that can still be confirmed. lease holds
-	// unsavableKey until the lease ends. ownMACSenders holds the hosts that sent to the
+	// nftable.UnsavableKey until the lease ends. ownMACSenders holds the hosts that sent to the
 	// interface's own MAC.
 	settlingBuckets, armedHeartbeats, lease, ownMACSenders *nftables.Set
 	// bucketByPortRange and bucketByAddrRange map a range of ports or addresses to its bucket,
@@ -149,7 +149,7 @@ func newTable(name string, c *partition.Change, edition uint32, queued bool) *ta
 	t.settlingBuckets = t.newNumberSet("settling")
 	t.settlingBuckets.HasTimeout = true
 	t.armedHeartbeats = makeDynamic(t.newNumberSet("armed"), maxArmedHeartbeats)
-	t.lease = makeDynamic(t.newUnsavableSet("lease"), maxLeaseElements)
+	t.lease = makeDynamic(nftable.NewUnsavableSet(t.Table, "lease"), maxLeaseElements)
 	t.ownMACSenders = makeDynamic(t.newSet("senders", nftables.TypeEtherAddr), maxMACSetSize)
 	for i := range ipFamilies {
 		t.addFamily(&ipFamilies[i])
@@ -168,17 +168,6 @@ func (t *table) newSet(name string, key nftables.SetDatatype) *nftables.Set {
 // newNumberSet returns a set of buckets or other numbers.
 func (t *table) newNumberSet(name string) *nftables.Set {
 	return nftable.NewSet(t.Table, name, nftable.Number)
-}
-
-// unsavableKey is the only element of a set from newUnsavableSet.
-const unsavableKey = 1
-
-// newUnsavableSet returns a set whose element a saved ruleset cannot bring back; see "A saved
-// ruleset" in the package comment.
-func (t *table) newUnsavableSet(name string) *nftables.Set {
-	s := t.newSet(name, nftables.TypeMark)
-	s.KeyByteOrder = binaryutil.BigEndian
-	return s
 }
 
 // addConstantSet adds and returns a set whose elements never change. The tamperDetector watches

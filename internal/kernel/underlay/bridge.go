@@ -48,7 +48,7 @@ func (c *Config) describePortTags(l layout) nftable.Content {
 		return nftable.Content{}
 	}
 	// A saved ruleset lacks the program, so it must leave NAT alone, except for flooded frames.
-	unsaved, isOriginal := newUnsavableSet()
+	unsaved, isOriginal := nftable.MatchOriginalTable(nil)
 	tag := slices.Concat(setTag(c.atPortTag()), verdict(expr.VerdictAccept))
 	toVIP := nftable.Chain{Chain: &nftables.Chain{Name: "to_vip"}, Rules: []rule{slices.Concat(isOriginal, tag)}}
 	for _, mac := range c.FloodedMACs {

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -77,19 +76,6 @@ func matchFragments() []rule {
 		append(nftable.MatchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV6),
 			&expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Len: 1, Flags: unix.NFT_EXTHDR_F_PRESENT},
 			&expr.Cmp{Register: 1, Data: []byte{1}}),
-	}
-}
-
-// newUnsavableSet returns a set, and a condition that fails in a copy from a saved ruleset. The set
-// declares the wrong byte order, so nft(8) on a little-endian machine lists another element.
-func newUnsavableSet() (_ nftable.Set, isOriginal rule) {
-	key := nativeUint32(1)
-	set := &nftables.Set{Name: "unsaved", KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.BigEndian}
-	return nftable.Set{Set: set, Elements: []nftables.SetElement{{Key: key}}}, rule{
-		// nft has no syntax for a key that is an immediate.
-		&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: make([]byte, 4), Xor: key},
-		&expr.Lookup{SourceRegister: 1, SetName: set.Name},
 	}
 }
 
