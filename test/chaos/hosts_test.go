@@ -43,3 +43,12 @@ func TestVLANAndBondReturnAfterCuts(t *testing.T) {
 	}
 	requirePass(t, plan)
 }
+
+func TestBridgeFirewallAndDHCPServeThroughIPVS(t *testing.T) {
+	need.IPVS(t, need.CountedClock)
+	need.Long(t)
+	requirePass(t, Plan{
+		Seed: 1, Config: Config{Variant: Guest, Mode: "forward", Forwarding: "tun"}, Hosts: []Host{bridgeHost, firewallHost, dhcpHost},
+		Steps: []Step{{Kind: quiet}, {Kind: flushNftables, Target: 1}, {Kind: powerCut}, {Kind: powerCut, IsRepair: true}},
+	})
+}

@@ -96,8 +96,11 @@ func newSite(ctx context.Context, p Plan, binDir, dir string, clock func() time.
 	if err := s.startDHCPServers(ctx); err != nil {
 		return s, err
 	}
-	if err := s.forEachDirector(func(d *director) error { return s.prepareDirector(ctx, d) }); err != nil {
-		return s, err
+	// The hosts take turns, because a counted clock leaps past deadlines while one of them loads modules.
+	for _, d := range s.directors {
+		if err := s.prepareDirector(ctx, d); err != nil {
+			return s, err
+		}
 	}
 	if err := s.startServers(ctx); err != nil {
 		return s, err
@@ -105,8 +108,10 @@ func newSite(ctx context.Context, p Plan, binDir, dir string, clock func() time.
 	if err := s.writeConfigs(ctx, directors); err != nil {
 		return s, err
 	}
-	if err := s.forEachDirector(func(d *director) error { return s.openFirewall(ctx, d) }); err != nil {
-		return s, err
+	for _, d := range s.directors {
+		if err := s.openFirewall(ctx, d); err != nil {
+			return s, err
+		}
 	}
 	if isRouted(c) {
 		if _, err := l.Router.StartBGP(ctx, bfdInterval); err != nil {
@@ -134,7 +139,7 @@ func preload(c Config, binDir string) error {
 	if err := lab.Preload(programs...); err != nil {
 		return err
 	}
-	script := "modprobe --all ip_vs_wlc sch_tbf nft_numgen && ipvsadm -L && tc qdisc show && sleep 0 && rm -f '' && nft --check '" + firewall("output", "rt ip nexthop 10.9.0.21") + "'"
+	script := "modprobe --all ip_vs_wlc sch_tbf nft_numgen && ipvsadm -L && tc qdisc show && ip link && busybox true && sleep 0 && rm -f '' && nft --check '" + firewall("output", "rt ip nexthop 10.9.0.21") + "'"
 	if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
 		return fmt.Errorf("preload: %w: %s", err, out)
 	}
