@@ -98,5 +98,5 @@ func TestInitServesRoutedAddressInAnotherInterfacesNetwork(t *testing.T) {
 	l.stopCleanly(d1)
 	l.stopCleanly(d2)
 	l.expect(d2, "saru"+flags, 0, "name eth1 as the interface.*--interface.*--force")
-	l.expect(d2, "saru"+strings.Replace(flags, "eth0", "eth1", 1)+" --force >/run/out; ! grep 'TO DO' /run/out && cat /run/out", 0, `^share 1 +192.168.6.100 on eth1`)
+	l.expect(d2, "saru"+strings.Replace(flags, "eth0", "eth1", 1)+" --force >/run/out; ! grep 'TO DO' /run/out && cat /etc/saru/saru.toml", 0, `^interface += "eth1"`)
 }

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 
 	"saru/internal/saru/api"
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -37,6 +39,16 @@ func (l pushLab) requireInConfig(n *node, texts ...string) {
 	}
 }
 
+func (l pushLab) awaitWaiting(n *node) {
+	l.Helper()
+	l.eventually(n.name+" waits", func() string {
+		if st, err := n.status(); err != nil || st.State != api.StateWaiting {
+			return "it does not"
+		}
+		return ""
+	})
+}
+
 func TestDirectorsWithDifferentInterfaceNamesHaveOneFile(t *testing.T) {
 	l, d1, d2 := newBlankPair(t)
 	l.renameLAN(d2)
@@ -48,14 +60,10 @@ func TestDirectorsWithDifferentInterfaceNamesHaveOneFile(t *testing.T) {
 	l.expect(d2, "ip addr del 10.9.0.3/24 dev ens3", 0)
 	l.startAfterInit(d1, "saru")
 	l.startAfterInit(d2, "saru")
-	l.eventually("d2 waits", func() string {
-		if st, err := d2.status(); err != nil || st.State != api.StateWaiting {
-			return "it does not"
-		}
-		return ""
-	})
+	l.awaitWaiting(d2)
 	l.expect(d2, "ip addr add 10.9.0.3/24 dev ens3", 0)
 	l.awaitBuckets("both serve", l.sharedBy(2))
+	l.expect(d2, "saru reload >/run/out && ! grep interface /run/out", 0)
 
 	l.edit(d1, `"10.9.0.100"`, `"203.0.113.7", "10.9.0.100"`)
 	l.edit(d1, `interface = "auto"`, `interface = "10.9.0.0/24"`)
@@ -125,6 +133,7 @@ func TestAllDaemonsFindTheirInterfacesUnderNAT(t *testing.T) {
 
 // Such a pair worked with the files of 0.3.0.
 func TestDirectorOutsideTheAddressesNetworkImportsNames(t *testing.T) {
+	need.Long(t)
 	l, d1, d2 := newBlankPair(t)
 	l.expect(d1, "ip addr add 10.8.0.2/24 dev eth0 && "+strings.Replace(floodInit, "10.9.0.100", "10.8.0.100", 1), 0)
 	l.expect(d1, importOnSecond, 0, "lacks an address")
@@ -133,4 +142,97 @@ func TestDirectorOutsideTheAddressesNetworkImportsNames(t *testing.T) {
 	l.renameLAN(d2)
 	l.expectNoChange(d1, "saru push --ssh $ssh", 1, "no network of this machine contains 10.8.0.100")
 	l.expect(d1, "saru init --address 10.8.0.100 --peers 10.9.0.3 --interface 10.9.0.0/24 --force && saru push --ssh $ssh", 0)
+}
+
+func TestInitKeepsANameFromItsFlag(t *testing.T) {
+	l, d1, _ := newBlankPair(t)
+	l.expect(d1, floodInit+" --interface eth0 --dry_run", 0, `^interface += "eth0"`)
+}
+
+// While eth0 lacks its address, "auto" would go on to the second virtual address, and take eth1.
+func TestInitWritesANetworkIfAutoCouldFindAnotherInterface(t *testing.T) {
+	l, d1, _ := newBlankPair(t)
+	l.addBridge("br1")
+	l.plugInside(d1.ns, "eth1", "in1", "192.168.6.2")
+	l.write(d1, "/etc/k.conf", "vrrp_instance A {\ninterface eth0\nvirtual_ipaddress {\n10.9.0.100\n192.168.6.100\n}\n}\n")
+	l.expect(d1, "saru init --from /etc/k.conf --peers 10.9.0.3 --dry_run", 0, `^interface += "10.9.0.0/24"`)
+}
+
+func TestAutoPassesOverBridgePortsAndTunnels(t *testing.T) {
+	need.Long(t)
+	l, d1, d2 := newBlankPair(t)
+	l.expect(d1, floodInit, 0)
+	// The port has kept its address.
+	l.expect(d2, "ip link add lan up type bridge && ip link set eth0 master lan && ip addr add 10.9.0.3/24 dev lan", 0)
+	l.expect(d1, importOnSecond, 0, "10.9.0.100 on lan")
+
+	// A VPN with a wider network is up before DHCP has answered.
+	l.expect(d1, "ip addr flush dev eth0 && ip tuntap add vpn mode tun && ip addr add 10.1.0.1/8 dev vpn", 0)
+	l.startAfterInit(d1, "saru")
+	l.awaitWaiting(d1)
+}
+
+// The directors meet on eth0, and the clients' LAN has its address from DHCP.
+func TestRunningShareKeepsInterfaceThatLosesItsAddress(t *testing.T) {
+	need.Long(t)
+	l, d1, _ := newBlankPair(t)
+	l.addBridge("br1")
+	l.plugInside(d1.ns, "eth1", "in1", "192.168.6.2")
+	l.expect(d1, "saru init --address 192.168.6.100 --mode single --peers 10.9.0.2", 0)
+	l.edit(d1, "[timing]", "[[track]]\ninterface = '192.168.6.0/24'\ninterval = '50ms'\n[timing]")
+	l.startAfterInit(d1, "saru")
+	l.awaitBuckets("it serves", l.sharedBy(1))
+
+	awaitStatus := func(want string) {
+		t.Helper()
+		l.eventually(want, func() string {
+			st, err := d1.status()
+			if got := fmt.Sprint(err, st.Share.MAC, st.Trackers); !strings.Contains(got, want) {
+				return got
+			}
+			return ""
+		})
+	}
+	l.expect(d1, "ip addr del 192.168.6.2/24 dev eth1 && saru reload && ip link set eth1 down", 0)
+	awaitStatus("eth1 is down")
+	l.expect(d1, "! saru check", 0, "no network of this machine contains 192.168.6.100")
+
+	l.expect(d1, "ip link del eth1", 0)
+	l.plugInside(d1.ns, "eth1", "in1", "192.168.6.2")
+	awaitStatus(d1.macOf("eth1"))
+	l.awaitBuckets("it serves again", l.sharedBy(1))
+
+	l.expect(d1, "ip addr del 192.168.6.2/24 dev eth1", 0)
+	l.stopCleanly(d1)
+	l.expect(d1, "! ip addr | grep 192.168.6.100", 0)
+}
+
+// A package's upgrade restarts nothing, so the program may be newer than the daemon.
+func TestDaemonOf030GetsNamesFromAnUpgradedProgram(t *testing.T) {
+	need.Long(t)
+	l, d1, d2 := newBlankPair(t)
+	old := released.Binaries(t, released.V030).Saru
+	l.expect(d1, floodInit+" && saru init --export | $ssh 10.9.0.3 '"+old+" init --import'", 0)
+	// Configuration management repeats the import.
+	l.expect(d1, importOnSecond, 0, "^kept")
+	d2.startWith(nil, l.login(), d2.addr, rootPath+"exec "+old+" --log_facility -")
+	l.eventually("d2 runs", func() string {
+		_, err := d2.status()
+		return complaintOf(err)
+	})
+	l.edit(d1, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
+	l.expect(d1, pushLine, 0)
+	l.requireInConfig(d2, `interface = "eth0"`, "10.9.0.101")
+	l.expect(d2, "saru init --address 10.9.0.100 --peers 10.9.0.2 --force", 0)
+	l.requireInConfig(d2, `interface = "eth0"`)
+}
+
+func TestImportTakesNoNamesThatLeadToOtherNetworks(t *testing.T) {
+	l, d1, d2 := newBlankPair(t)
+	l.addBridge("br1")
+	l.plugInside(d1.ns, "eth1", "in1", "192.168.6.2")
+	// The second director has the names the other way round, and no address on the second LAN yet.
+	l.expect(d2, "ip link set eth0 down && ip link set eth0 name eth1 up && ip link add eth0 up type veth peer name other", 0)
+	l.expect(d1, floodInit+" --address 192.168.6.100", 0)
+	l.expectNoChange(d1, "! "+importOnSecond, 0, "no network of this machine contains 192.168.6.100")
 }

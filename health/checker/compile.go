@@ -8,6 +8,7 @@ import (
 	"saru/health"
 	"saru/internal/check/checkspec"
 	"saru/internal/check/clientpath"
+	"saru/internal/netif"
 )
 
 // A protocolFunc talks to the server in the protocol of one kind of check. It returns nil if
@@ -25,6 +26,8 @@ type compiledCheck struct {
 	tls           *tlsSettings
 	// secretsToRedact are the texts that must not appear in Result.Cause.
 	secretsToRedact []string
+	// interfaceResolver finds an interface whose network had no address when the file was read.
+	interfaceResolver netif.Resolver
 
 	// clientSpeaksFirst is true if checkd sends data on each of the check's TCP connections
 	// before it waits for any. It is false if the server greets.

@@ -24,7 +24,7 @@ func (cc *compiledCheck) openSocket(ctx context.Context, p *health.TargetCheck, 
 	if network == "udp" {
 		kind, protocol = unix.SOCK_DGRAM, unix.IPPROTO_UDP
 	}
-	sock, err := newSocket(p, kind, protocol, port)
+	sock, err := cc.newSocket(p, kind, protocol, port)
 	if err != nil {
 		return nil, err
 	}

@@ -57,9 +57,9 @@ func isEchoReply(packet []byte, reply byte, token []byte) bool {
 
 // dialICMP prefers the kind of socket that needs no capability: see icmp(7).
 func (s *session) dialICMP(protocol int) (net.Conn, error) {
-	sock, err := newSocket(s.Probe, unix.SOCK_DGRAM, protocol, 0)
+	sock, err := s.newSocket(s.Probe, unix.SOCK_DGRAM, protocol, 0)
 	if errors.Is(err, unix.EACCES) {
-		if sock, err = newSocket(s.Probe, unix.SOCK_RAW, protocol, 0); errors.Is(err, unix.EPERM) {
+		if sock, err = s.newSocket(s.Probe, unix.SOCK_RAW, protocol, 0); errors.Is(err, unix.EPERM) {
 			err = fmt.Errorf("ping needs CAP_NET_RAW or a group in net.ipv4.ping_group_range: %w", err)
 		}
 	}

@@ -64,7 +64,7 @@ func (s *session) findLocalResourceShortage(err error, timedOut bool) string {
 	case syscall.EAGAIN, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL:
 		if isProgram {
 			return shortage.Processes
-		} else if !inSetup && hasSourceAddress(s.Probe) {
+		} else if !inSetup && s.hasSourceAddress(s.Probe) {
 			return shortage.LocalPorts
 		}
 	}
@@ -88,15 +88,15 @@ func (s *session) findLocalResourceShortage(err error, timedOut bool) string {
 // run's packets from leaving. Otherwise it returns "".
 func (s *session) findNeighbourTableShortage() string {
 	c := s.Probe.Check
-	flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
+	flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: s.findInterface(c), Mark: c.Mark}
 	return s.machine.shortageMonitor.FindNeighbourTableShortage(flow, s.Start)
 }
 
 // hasSourceAddress reports whether this machine has an address from which to reach the target.
 // EADDRNOTAVAIL can mean either no free port or no IPv6 source address. Connecting a UDP
 // socket distinguishes them: it sends nothing, and has another error for no free port.
-func hasSourceAddress(p *health.TargetCheck) bool {
-	sock, err := newSocket(p, syscall.SOCK_DGRAM, syscall.IPPROTO_UDP, p.Target.Port())
+func (cc *compiledCheck) hasSourceAddress(p *health.TargetCheck) bool {
+	sock, err := cc.newSocket(p, syscall.SOCK_DGRAM, syscall.IPPROTO_UDP, p.Target.Port())
 	if err != nil {
 		return true
 	}

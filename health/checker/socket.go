@@ -16,7 +16,6 @@ import (
 
 	"saru/health"
 	"saru/internal/check/shortage"
-	"saru/internal/netif"
 )
 
 // A socket is a non-blocking socket that the runtime's poller does not know yet.
@@ -32,7 +31,7 @@ type socket struct {
 }
 
 // newSocket returns a socket for a port of the check's target, with the check's options.
-func newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, error) {
+func (cc *compiledCheck) newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, error) {
 	peer := newSockaddr(p.Target.Addr(), port)
 	fd, _, errno := unix.RawSyscall(unix.SYS_SOCKET, uintptr(peer.family()), uintptr(kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC), uintptr(protocol))
 	if errno != 0 {
@@ -43,18 +42,26 @@ func newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, 
 		s.close()
 		return socket{}, localError{unix.EMFILE}
 	}
-	if err := s.applyCheckOptions(p.Check, protocol); err != nil {
+	if err := s.applyCheckOptions(p.Check, cc.findInterface(p.Check), protocol); err != nil {
 		s.close()
 		return socket{}, localError{err}
 	}
 	return s, nil
 }
 
-func (s *socket) applyCheckOptions(c *health.Check, protocol int) error {
-	if c.Interface != "" {
-		// A network without an interface fails like a name without one.
-		name, _ := netif.ResolveName(c.Interface)
-		if err := unix.BindToDevice(s.fd, name); err != nil {
+// findInterface returns the name of the check's interface, or "" if the check may use any.
+func (cc *compiledCheck) findInterface(c *health.Check) string {
+	if c.Interface == "" {
+		return ""
+	}
+	// A network without an interface fails like a name without one.
+	name, _ := cc.interfaceResolver.ResolveName(c.Interface)
+	return name
+}
+
+func (s *socket) applyCheckOptions(c *health.Check, device string, protocol int) error {
+	if device != "" {
+		if err := unix.BindToDevice(s.fd, device); err != nil {
 			return fmt.Errorf("interface %s: %w", c.Interface, err)
 		}
 	}

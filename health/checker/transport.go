@@ -19,7 +19,7 @@ func (s *session) checkConnect() error {
 		return s.connectWithProxyHeader()
 	}
 	s.currentStep = stepConnect
-	sock, err := newSocket(s.Probe, unix.SOCK_STREAM, unix.IPPROTO_TCP, s.Probe.Target.Port())
+	sock, err := s.newSocket(s.Probe, unix.SOCK_STREAM, unix.IPPROTO_TCP, s.Probe.Target.Port())
 	if err != nil {
 		return err
 	}

@@ -6,12 +6,14 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
 	"saru/internal/kernel/nl"
+	"saru/internal/kernel/sock"
 )
 
 // Wherever a configuration names an interface, it may give the interface's network instead. One
@@ -32,16 +34,18 @@ func IsNetwork(text string) bool {
 // An Addr is an address of this machine, with its prefix length.
 type Addr struct {
 	netip.Prefix
-	Device string
+	Device     string
+	IsEthernet bool
 }
 
 // Addrs is a list of addresses. Of two that fit equally well, the earlier one counts.
 type Addrs []Addr
 
-// ListAddrs returns the global addresses of all interfaces but lo. Those of interfaces that are up
-// come first, and then those of older interfaces, so that a card precedes its macvlan.
+// ListAddrs returns the global addresses of all interfaces but lo. A port that has kept an address
+// follows its bridge or bond. Apart from that, interfaces that are up come first, and then older
+// ones, so that a card precedes its macvlan.
 func ListAddrs() (all Addrs, _ error) {
-	interfaces, err := net.Interfaces()
+	links, err := nl.ListConsistently(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
@@ -49,17 +53,19 @@ func ListAddrs() (all Addrs, _ error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	slices.SortFunc(interfaces, func(a, b net.Interface) int {
-		return cmp.Or(cmp.Compare(b.Flags&net.FlagUp, a.Flags&net.FlagUp), cmp.Compare(a.Index, b.Index))
+	slices.SortFunc(links, func(first, second netlink.Link) int {
+		a, b := first.Attrs(), second.Attrs()
+		return cmp.Or(cmp.Compare(a.MasterIndex, b.MasterIndex), cmp.Compare(b.Flags&net.FlagUp, a.Flags&net.FlagUp), cmp.Compare(a.Index, b.Index))
 	})
 	byIndex := map[int][]netip.Prefix{}
 	for _, a := range addrs {
 		byIndex[a.LinkIndex] = append(byIndex[a.LinkIndex], nl.PrefixOf(a.IPNet))
 	}
-	for _, ifi := range interfaces {
+	for _, link := range links {
+		ifi := link.Attrs()
 		for _, p := range byIndex[ifi.Index] {
 			if p.Addr().IsGlobalUnicast() && ifi.Flags&net.FlagLoopback == 0 {
-				all = append(all, Addr{p, ifi.Name})
+				all = append(all, Addr{p, ifi.Name, len(ifi.HardwareAddr) == 6})
 			}
 		}
 	}
@@ -107,4 +113,23 @@ func ResolveName(nameOrNetwork string) (string, error) {
 		return device, nil
 	}
 	return nameOrNetwork, config.NotReadyf("no interface of this machine has an address in %v", network)
+}
+
+// A Resolver is for a caller that resolves one value again and again. Its zero value is ready, and
+// it is safe for concurrent use.
+type Resolver struct{ found atomic.Pointer[string] }
+
+// ResolveName is like the function, but keeps an interface for as long as that exists. So a lost
+// address leads to no other interface, and the usual call need not list all addresses.
+func (r *Resolver) ResolveName(nameOrNetwork string) (string, error) {
+	if name := r.found.Load(); name != nil {
+		if _, err := sock.QueryInterface(*name, unix.SIOCGIFFLAGS); err == nil {
+			return *name, nil
+		}
+	}
+	name, err := ResolveName(nameOrNetwork)
+	if name != nameOrNetwork {
+		r.found.Store(new(name))
+	}
+	return name, err
 }

@@ -186,6 +186,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 // waits to start.
 func (p *process) addStatus(st *api.Status) {
 	st.Version, st.IPVSConnections = p.Version, readIPVSConnections()
+	st.FindsInterfaces = true
 	st.Trackers = p.trackers.Status()
 	if keys := p.keys.Fingerprints(); keys.File != "" {
 		st.Keys = keys

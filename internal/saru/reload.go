@@ -127,6 +127,10 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result r
 		}
 	}
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
+	if previous.CheckInterfacesFound() != nil {
+		// The share has waited for its interfaces, and only the settings of its start have their names.
+		previous = rs.startSettings
+	}
 	restartKeys := rs.listRestartKeys()
 	rs.restartKeys.Store(&restartKeys)
 	for _, key := range restartKeys {

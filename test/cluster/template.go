@@ -16,6 +16,7 @@ const keyName = "cluster.key"
 
 // A Template has what 'saru init' writes for a cluster, without the keys that only give advice.
 // Those keys then have their defaults, and a release that does not know them reads the files.
+// For the same reason the files give the interfaces by name.
 type Template struct {
 	// Key is the text of the key file.
 	Key string

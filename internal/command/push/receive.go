@@ -82,7 +82,7 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, notes := r.request.Choose(m, r.dir)
+	files, notes := r.request.Choose(ctx, m, r.dir)
 	u, err := setup.PlanUpdate(r.dir, files)
 	if errors.Is(err, setup.ErrWitness) {
 		return nil, r.describeWitness()

@@ -184,7 +184,11 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 		if err != nil {
 			return nil, nil, err
 		}
-		files, notes := offer.Choose(m, c.configDir())
+		if !c.Force && offer.isPresentWithNames(c.configDir()) {
+			// An import that is repeated after an upgrade must not find its own files in the way.
+			offer.Portable = nil
+		}
+		files, notes := offer.Choose(ctx, m, c.configDir())
 		return files, append(notes, m.compareWithOwnConfig(ctx, files, c.configDir())...), nil
 	}
 	p, files, err := c.planFiles(ctx, m)

@@ -36,7 +36,10 @@ func (c *Command) renderRequest(ctx context.Context, m *Machine, r Request) (*cl
 	if err != nil {
 		return nil, nil, err
 	}
-	return p, p.makePortable(files), nil
+	if !runsSaruThatNeedsNames(ctx, c.configDir()) {
+		files = p.makePortable(files)
+	}
+	return p, files, nil
 }
 
 // planFiles describes the cluster and returns its files, which fit the directors that run already.

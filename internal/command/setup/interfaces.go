@@ -3,14 +3,19 @@ package setup
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"maps"
 	"net/netip"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
 	"saru/internal/config"
+	"saru/internal/daemon/cli"
+	"saru/internal/daemon/control"
 	"saru/internal/netif"
+	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 )
 
@@ -113,13 +118,34 @@ func (f Files) WithInterfaceNames() Files {
 	return f.mapInterfaces(func(r settings.InterfaceRef) string { return cmp.Or(r.Find(own), r.Value) })
 }
 
-// isPortable reports whether f gives any interface by "auto" or by a network.
-func (f Files) isPortable() (is bool) {
+// listInterfaces returns all places where f gives an interface. Both forms have the same order.
+func (f Files) listInterfaces() (all []settings.InterfaceRef) {
 	f.mapInterfaces(func(r settings.InterfaceRef) string {
-		is = is || !r.IsName()
+		if r.Value != "" {
+			all = append(all, r)
+		}
 		return r.Value
 	})
-	return is
+	return all
+}
+
+// isPortable reports whether f gives any interface by "auto" or by a network.
+func (f Files) isPortable() bool {
+	return slices.ContainsFunc(f.listInterfaces(), func(r settings.InterfaceRef) bool { return !r.IsName() })
+}
+
+// runsSaruThatNeedsNames reports whether a saru up to 0.3.0 runs with the files in dir, as it does
+// between an upgrade of the package and the restart.
+func runsSaruThatNeedsNames(ctx context.Context, dir string) bool {
+	socket, err := settings.ReadControlSocketPath(filepath.Join(dir, saruFileName))
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	var st api.Status
+	err = control.NewClient(socket).Get(ctx, "/status", &st)
+	return err == nil && !st.FindsInterfaces
 }
 
 // An Offer is one director's files for another one.
@@ -142,33 +168,56 @@ func (o Offer) HasOnlyKnownFiles() bool {
 	return len(o.Files) == len(o.Files.Names()) && len(o.Portable) == len(o.Portable.Names())
 }
 
-// Choose returns the files as they are written on their director. If this director has no address in
-// one of their networks, but has interfaces of the same names, it gets the named form and a note. A
-// director with portable files never does: it lacks the address only for now.
-func (o Offer) Choose(m *Machine, dir string) (_ Files, notes []string) {
+// Choose returns the files as they are written on their director, unless this director needs names.
+// It does while an old saru runs. It also does if it has no address in one of the networks, and the
+// sender's names fit it.
+func (o Offer) Choose(ctx context.Context, m *Machine, dir string) (_ Files, notes []string) {
 	files := maps.Clone(o.Files)
 	maps.Copy(files, o.Portable)
-	if len(o.Portable) == 0 || !files.WithInterfaceNames().isPortable() {
-		return files, nil
-	}
 	// The caller reports files that cannot be read.
-	if present, _ := ReadFiles(dir); present.isPortable() {
+	present, _ := ReadFiles(dir)
+	// A director that has portable files already lacks an address only for now.
+	if len(o.Portable) == 0 || present.isPortable() {
 		return files, nil
 	}
-	hasAllNames := true
-	o.Files.mapInterfaces(func(r settings.InterfaceRef) string {
-		hasAllNames = hasAllNames && (r.Value == "" || m.hasInterface(r.Value))
-		return r.Value
+	named := files.WithInterfaceNames()
+	if !named.isPortable() {
+		if runsSaruThatNeedsNames(ctx, dir) {
+			return named, nil
+		}
+		return files, nil
+	}
+	namesFit := slices.EqualFunc(named.listInterfaces(), o.Files.listInterfaces(), func(own, sent settings.InterfaceRef) bool {
+		if own.IsName() {
+			return own.Value == sent.Value
+		}
+		return m.hasInterface(sent.Value)
 	})
-	if !hasAllNames {
+	if !namesFit {
 		return files, nil
 	}
 	return o.Files, []string{"this director lacks an address in an interface's network, so its files have the other director's names of the interfaces"}
 }
 
+// isPresentWithNames reports whether dir has the named form, as after an import by 0.3.0.
+func (o Offer) isPresentWithNames(dir string) bool {
+	// The caller reports files that cannot be read.
+	present, _ := ReadFiles(dir)
+	for name := range o.Portable {
+		if !bytes.Equal(present[name], o.Files[name]) {
+			return false
+		}
+	}
+	return true
+}
+
 // makePortable returns the portable form of the cluster's files. An interface keeps its name if
-// nothing shows that the other directors are in its network.
+// nothing shows that the other directors are in its network. All keep theirs if --interface has
+// given a name.
 func (cs *clusterSpec) makePortable(f Files) Files {
+	if cs.Interface != "" && cs.interfaceNetwork == "" {
+		return f
+	}
 	own := f.listOwnAddrs()
 	networkByDevice := cs.findCommonNetworks(own)
 	return f.mapInterfaces(func(r settings.InterfaceRef) string {
@@ -179,7 +228,11 @@ func (cs *clusterSpec) makePortable(f Files) Files {
 		if !isCommon {
 			return r.Value
 		}
-		if auto := (settings.InterfaceRef{Value: settings.InterfaceAuto, Addrs: r.Addrs}); auto.Find(own) == r.Value {
+		auto := r
+		auto.Value = settings.InterfaceAuto
+		// While this interface waits for its address, "auto" must not find another one.
+		others := slices.DeleteFunc(slices.Clone(own), func(a netif.Addr) bool { return a.Device == r.Value })
+		if auto.Find(own) == r.Value && auto.Find(others) == "" {
 			return auto.Value
 		}
 		return network.String()

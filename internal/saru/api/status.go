@@ -71,6 +71,9 @@ type Status struct {
 	// IPVSConnections counts the connections that IPVS has scheduled on this director, for all
 	// shares. It is nil without IPVS.
 	IPVSConnections *uint64 `json:"ipvs_connections,omitempty"`
+	// FindsInterfaces means that the daemon reads "auto" and networks in place of interfaces' names,
+	// as it does from 0.4.0 on.
+	FindsInterfaces bool `json:"finds_interfaces,omitempty"`
 
 	// Trackers lists this director's trackers, of all shares.
 	Trackers []TrackerStatus `json:"trackers,omitempty"`

@@ -51,6 +51,10 @@ func (r InterfaceRef) Find(own netif.Addrs) string {
 	if network, isNetwork := netif.ParseNetwork(r.Value); isNetwork {
 		return own.FindDeviceIn(network)
 	}
+	if strings.HasSuffix(r.Key, ".interface") {
+		// These keys need a LAN, and the network of a VPN often contains the LAN's.
+		own = slices.DeleteFunc(slices.Clone(own), func(a netif.Addr) bool { return !a.IsEthernet })
+	}
 	for _, a := range r.Addrs {
 		if device := own.FindDeviceTowards(a); device != "" {
 			return device

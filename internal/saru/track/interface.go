@@ -1,6 +1,7 @@
 package track
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -10,13 +11,20 @@ import (
 	"saru/internal/netif"
 )
 
+func newInterfaceCheck(nameOrNetwork string) check {
+	var resolver netif.Resolver
+	return func(context.Context) result {
+		name, err := resolver.ResolveName(nameOrNetwork)
+		if err != nil {
+			return result{detail: err.Error(), remedy: "give the interface its address, or correct the network in [[track]]"}
+		}
+		return checkInterface(name)
+	}
+}
+
 // checkInterface passes if an interface is up and has a carrier. It asks by name, so it follows an
 // interface that is created later, or anew.
-func checkInterface(nameOrNetwork string) result {
-	name, err := netif.ResolveName(nameOrNetwork)
-	if err != nil {
-		return result{detail: err.Error(), remedy: "give the interface its address, or correct the network in [[track]]"}
-	}
+func checkInterface(name string) result {
 	switch flags, err := sock.QueryInterface(name, unix.SIOCGIFFLAGS); {
 	case errors.Is(err, unix.ENODEV):
 		return result{detail: name + " does not exist", remedy: "create the interface, or correct its name in [[track]]"}

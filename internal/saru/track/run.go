@@ -30,7 +30,7 @@ func (c *checker) newCheck(t *settings.Tracker) check {
 	case settings.TrackFile:
 		return func(ctx context.Context) result { return checkFile(ctx, t.Subject, c.sandbox()) }
 	}
-	return func(context.Context) result { return checkInterface(t.Subject) }
+	return newInterfaceCheck(t.Subject)
 }
 
 // repeatCheck runs a check at once and then at each interval, and reports the results until ctx
