@@ -8,6 +8,27 @@ import (
 
 const firewallCmd = "firewall-cmd -q --permanent"
 
+// bindInterfacesScript takes firewallCmd and the interfaces. firewalld 2 leaves out the jump to a
+// policy if neither interface is bound (_ingress_egress_zone in its core/fw_policy.py). A zone's
+// option "forward" has no effect without members, so removing it then closes nothing.
+const bindInterfacesScript = `
+# firewalld 2 applies no policy between interfaces that are bound to no zone.
+# So those of the real servers are bound to the default zone, which they use
+# already. Its option "forward" would then open their network to everybody.
+for interface in %[2]s; do
+  case $(firewall-cmd --version) in 0.* | 1.*) break ;; esac
+  firewall-cmd -q --get-zone-of-interface "$interface" && continue
+  %[1]s --get-zone-of-interface "$interface" && continue
+  members=$(for list in --list-interfaces --list-sources; do
+    firewall-cmd $list; firewall-cmd --permanent $list; done)
+  [ -n "$members" ] || %[1]s --remove-forward
+  if %[1]s --query-forward; then
+    echo "TO DO: bind $interface to a zone, unless the clients' interface has one" >&2
+  else
+    %[1]s --add-interface "$interface"
+  fi
+done`
+
 // renderFirewalld makes policies, which apply whatever zones the interfaces are in. firewalld
 // drops invalid packets ahead of all policies, so direct rules exempt those of IPVS from connection
 // tracking. It does not filter what is sent.
@@ -25,6 +46,13 @@ func renderFirewalld(p *Plan) string {
 	})
 	s.addFirewalldPolicy("saru-input", "HOST", selectHook(openings, Input), families)
 	s.addFirewalldPolicy("saru-forward", "ANY", selectHook(openings, Forward), families)
+	if len(p.ForwardingInterfaces) > 0 {
+		var names []string
+		for _, name := range p.ForwardingInterfaces {
+			names = append(names, quoteForShell(name))
+		}
+		s.addf(bindInterfacesScript, firewallCmd, strings.Join(names, " "))
+	}
 	for _, f := range families {
 		s.addFirewalldExemptions(openings, f)
 	}

@@ -20,6 +20,8 @@ type Plan struct {
 	Openings []Opening
 	// Gaps is the result of the function Gaps.
 	Gaps []string
+	// ForwardingInterfaces are those on which the packets of the hook Forward come in.
+	ForwardingInterfaces []string
 	// DroppingChains are the chains of this machine that drop what no rule accepts.
 	DroppingChains []Chain
 	// PortClosingChains are the other input chains that drop a daemon's port.

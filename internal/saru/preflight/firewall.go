@@ -18,6 +18,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
 	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/nl"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/netif"
 	"saru/internal/saru/firewall"
@@ -37,6 +38,7 @@ func PlanFirewall(ctx context.Context, cfg *settings.Config) (*firewall.Plan, er
 		return nil, err
 	}
 	plan := d.planFirewall()
+	plan.ForwardingInterfaces = findForwardingInterfaces(plan.Openings)
 	if err := addDroppingChains(plan); err != nil {
 		plan.Gaps = append(plan.Gaps, fmt.Sprintf("check the chains' names, since the present rules cannot be read: %v", err))
 	}
@@ -76,6 +78,29 @@ func (d *daemonSet) planFirewall() *firewall.Plan {
 		gaps = append(gaps, "ask again when DNS gives other servers, if they are behind NAT or the firewall limits what is sent")
 	}
 	return &firewall.Plan{Openings: firewall.Openings(director), Gaps: append(firewall.Gaps(director), gaps...)}
+}
+
+// findForwardingInterfaces returns the interfaces that lead to the senders of forwarded packets. It
+// leaves out a sender without a route, which gets no clients either.
+func findForwardingInterfaces(openings []firewall.Opening) (names []string) {
+	isUsed := map[int]bool{}
+	for _, o := range openings {
+		if o.Hook != firewall.Forward {
+			continue
+		}
+		for _, from := range o.From {
+			if route, err := nl.FindRoute(from.Addr(), nil); err == nil && !route.IsLocal {
+				isUsed[route.LinkIndex] = true
+			}
+		}
+	}
+	for index := range isUsed {
+		if ifi, err := net.InterfaceByIndex(index); err == nil {
+			names = append(names, ifi.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // nameSyncdInterfaces returns a copy of s, which may be nil, with names in place of networks. It
