@@ -55,7 +55,7 @@ func TestTemplateIsTheFileOfInitWithoutItsAdvice(t *testing.T) {
 	l := newLab(t, 1, "")
 	n := l.nodes[0].withoutFiles()
 	keyFile := filepath.Join(filepath.Dir(n.conf), "cluster.key")
-	l.must(n.command("init", "--address", vip4, "--peers", n.addr, "--mode", "flood", "--target", "ipvs", "--ignore", "key"))
+	l.must(n.command("init", "--address", vip4, "--interface", "eth0", "--peers", n.addr, "--mode", "flood", "--target", "ipvs", "--ignore", "key"))
 	written, err := os.ReadFile(n.conf)
 	l.must(err)
 
