@@ -42,7 +42,8 @@ func TestClientsAreEvidenceWithIPVS(t *testing.T) {
 			if options.ipv6 {
 				source = "ip6 saddr "
 			}
-			s.start()
+			d1.start()
+			d2.start()
 			d2.await(isHealthy, answersClients)
 			s.keepCalling(s.client, "", s.addrs.vip, 80)
 			s.checkVerdictStays(8*time.Second, verdict.Healthy)

@@ -1,6 +1,7 @@
 package handshake
 
 import (
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -106,7 +107,7 @@ func findSlot(tableFD int) asm.Instructions {
 // they hand the slot to the daemon.
 func fillFreeSlot(addressesFD int) asm.Instructions {
 	// The stack has an addressKey. No prefix covers the bytes that follow an IPv4 address.
-	const keyBits, keyEtherType, keyAddr = -addressKeySize, -addressKeySize + 4, -addressKeySize + 8
+	const keyBits, keyAddr = -addressKeySize, -addressKeySize + 8
 	return asm.Instructions{
 		asm.And.Imm(asm.R0, flagFIN|flagSYN|flagRST|flagACK),
 		asm.JNE.Imm(asm.R0, flagSYN, "done"),
@@ -117,13 +118,14 @@ func fillFreeSlot(addressesFD int) asm.Instructions {
 		asm.Mov.Imm(asm.R0, 0),
 		asm.StoreMem(asm.RFP, keyAddr, asm.R0, asm.DWord),
 		asm.StoreMem(asm.RFP, keyAddr+8, asm.R0, asm.DWord),
-		asm.StoreImm(asm.RFP, keyBits, etherTypeBits+128, asm.Word),
 		asm.LoadMem(asm.R0, regPacket, skbProtocol, asm.Word),
-		asm.StoreMem(asm.RFP, keyEtherType, asm.R0, asm.Word),
+		asm.LoadImm(asm.R1, encodeKeyHead(unix.ETH_P_IP), asm.DWord),
 		asm.Mov.Imm(asm.R2, ipv4Destination),
 		asm.JEq.Imm(asm.R0, int32(sock.NetworkOrder(unix.ETH_P_IP)), "look up"),
+		asm.LoadImm(asm.R1, encodeKeyHead(unix.ETH_P_IPV6), asm.DWord),
 		asm.Mov.Imm(asm.R2, ipv6Destination),
-		asm.Mov.Reg(asm.R1, regPacket).WithSymbol("look up"),
+		asm.StoreMem(asm.RFP, keyBits, asm.R1, asm.DWord).WithSymbol("look up"),
+		asm.Mov.Reg(asm.R1, regPacket),
 		asm.Mov.Reg(asm.R3, asm.RFP),
 		asm.Add.Imm(asm.R3, keyAddr),
 		asm.Mov.Imm(asm.R4, 16),
@@ -151,6 +153,14 @@ func fillFreeSlot(addressesFD int) asm.Instructions {
 		asm.StoreMem(regSlot, slotPorts, regPorts, asm.Word),
 		asm.Ja.Label("done"),
 	}
+}
+
+// encodeKeyHead returns the first two fields of an addressKey as one word. Without CAP_PERFMON,
+// Linux 6.1 refuses a store to one half of a stack slot whose other half has a constant.
+func encodeKeyHead(etherType uint16) int64 {
+	head := binary.NativeEndian.AppendUint32(nil, etherTypeBits+128)
+	head = binary.NativeEndian.AppendUint32(head, uint32(sock.NetworkOrder(etherType)))
+	return int64(binary.NativeEndian.Uint64(head))
 }
 
 // markOwnSlot notes what follows a SYN. R0 has the segment's flags, and R1 the slot's ports.
