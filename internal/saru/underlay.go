@@ -14,6 +14,7 @@ import (
 func (ls *lanShare) openUnderlay() (err error) {
 	s := ls.loadCurrentSettings()
 	c := underlay.Config{ShareID: s.ID, Interfaces: listLANInterfaces(s), VIPs: ls.withGatewayAddr(s.Plan().VIPs), AlwaysFloods: s.Mode == settings.ModeFlood}
+	c.IsLocalOnOwnerOnly = s.OwnerNetwork != nil
 	c.OnUnsupported = func(err error) {
 		ls.log.Warn("this kernel cannot have saru's rules for bridges and bonds; avoid NAT under br_netfilter, balance-alb and balance-tlb", "err", err)
 	}

@@ -39,6 +39,8 @@ type Config struct {
 	FloodedMACs []net.HardwareAddr
 	// AlwaysFloods is set if clients keep sending to those MACs whatever this host finds.
 	AlwaysFloods bool
+	// IsLocalOnOwnerOnly is set if a standby lacks the virtual addresses, as under keepalived.
+	IsLocalOnOwnerOnly bool
 	// OnUnsupported is called when the kernel cannot have some of the rules. The Adapter does
 	// without those, since most bridges and bonds work all the same.
 	OnUnsupported func(error)

@@ -50,7 +50,10 @@ func (c *Config) describePortTags(l layout) nftable.Content {
 	// A saved ruleset lacks the program, so it must leave NAT alone, except for flooded frames.
 	unsaved, isOriginal := nftable.MatchOriginalTable(nil)
 	tag := slices.Concat(setTag(c.atPortTag()), verdict(expr.VerdictAccept))
-	toVIP := nftable.Chain{Chain: &nftables.Chain{Name: "to_vip"}, Rules: []rule{slices.Concat(isOriginal, tag)}}
+	toVIP := nftable.Chain{Chain: &nftables.Chain{Name: "to_vip"}}
+	for _, isCandidate := range c.matchDeferrableFrames(l) {
+		toVIP.Rules = append(toVIP.Rules, slices.Concat(isCandidate, isOriginal, tag))
+	}
 	for _, mac := range c.FloodedMACs {
 		toVIP.Rules = append(toVIP.Rules, slices.Concat(matchDstMAC(mac), tag))
 	}
@@ -59,6 +62,20 @@ func (c *Config) describePortTags(l layout) nftable.Content {
 		preroutingChain("untag", brNetfilterPriority+1, slices.Concat(matchTag(c.atPortTag()), setTag(0))))
 	content.Sets = append(content.Sets, unsaved)
 	return content
+}
+
+// matchDeferrableFrames returns a condition for each kind of frame whose translation may be put off.
+// A standby without the addresses only passes its guests' frames on to the owner. Those frames must
+// stay tracked, or a stateful firewall would drop the answers.
+func (c *Config) matchDeferrableFrames(l layout) []rule {
+	if !c.IsLocalOnOwnerOnly {
+		return []rule{nil}
+	}
+	conditions := []rule{nftable.MatchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST)}
+	for _, d := range l.interfaces {
+		conditions = append(conditions, matchDstMAC(d.mac))
+	}
+	return conditions
 }
 
 // describeDeferral returns the table of family inet, which notices a translation and puts off the
