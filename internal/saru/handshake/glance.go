@@ -23,23 +23,30 @@ func (s *Sampler) beginRoundLocked(now time.Time) {
 		return
 	}
 	if s.isPaused {
-		listened = glanceTime
+		if listened.Round(RoundInterval) < s.glanceLength*(RoundInterval/glanceTime) {
+			return
+		}
+		listened = s.glanceLength
 	}
 	packets := s.wordAt(packetCountOffset).Swap(0)
 	s.roundBeganAt = now
 	s.setPausedLocked(false)
 	if float64(packets) >= busyPacketRate*min(listened.Seconds(), 1) {
-		time.AfterFunc(glanceTime, s.endGlance)
+		time.AfterFunc(glanceTime, func() { s.endGlance(glanceTime, new([slotCount]bool)) })
 	}
 }
 
-// endGlance pauses until the next round, unless the pacer objects.
-func (s *Sampler) endGlance() {
+// endGlance pauses until the next glance, unless the pacer objects. Only the handshakes of the first
+// glanceTime count, and isCounted marks their slots.
+func (s *Sampler) endGlance(length time.Duration, isCounted *[slotCount]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	waiting, all := 0, 0
-	s.visitSlotsLocked(func(_, _ int, sample Sample) (keeps bool) {
-		if sample.Age == 0 && sample.State != Aborted {
+	s.visitSlotsLocked(func(index, _ int, sample Sample) (keeps bool) {
+		if length == glanceTime {
+			isCounted[index] = sample.Age == 0
+		}
+		if isCounted[index] && sample.State != Aborted {
 			all++
 			if sample.State == Waiting {
 				waiting++
@@ -47,7 +54,11 @@ func (s *Sampler) endGlance() {
 		}
 		return true
 	})
-	if s.pacer.mayPause(time.Now(), waiting, all) {
+	switch now := time.Now(); {
+	case s.pacer.needsLongerGlance(now, length, waiting, all):
+		time.AfterFunc(glanceTime, func() { s.endGlance(length+glanceTime, isCounted) })
+	case s.pacer.mayPause(now, waiting, all):
+		s.glanceLength = length
 		s.setPausedLocked(true)
 		// The ends of these handshakes will not be seen.
 		s.visitSlotsLocked(func(_, _ int, sample Sample) (keeps bool) { return sample.State != Waiting })

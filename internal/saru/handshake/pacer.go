@@ -10,6 +10,9 @@ const (
 	// first glanceTime of each round, because even a filter that does nothing costs each packet some time.
 	busyPacketRate = 2000
 	glanceTime     = RoundInterval / 10
+	// A glance is extended for distant clients, up to maxGlanceTime. The next one then comes so much
+	// later that the cost stays the same.
+	maxGlanceTime = 3 * glanceTime
 	// watchTime is how long the sampler listens without a pause when it has a reason. By then a Ledger
 	// has seen clients fail and try again.
 	watchTime = (maxAge + 2) * RoundInterval
@@ -30,21 +33,31 @@ type pacer struct {
 
 func (p *pacer) watch(now time.Time) { p.watchUntil = now.Add(watchTime) }
 
+// needsLongerGlance reports whether the handshakes of a glance should get more time to complete.
+func (p *pacer) needsLongerGlance(now time.Time, length time.Duration, waiting, all int) bool {
+	return length < maxGlanceTime && !now.Before(p.watchUntil) && p.isUnusual(waiting, all)
+}
+
 // mayPause takes the handshakes of a glance, and reports whether the round needs no more.
 func (p *pacer) mayPause(now time.Time, waiting, all int) bool {
 	if now.Before(p.watchUntil) {
 		return false
 	}
-	usual := min(p.pastWaiting/max(p.pastAll, 1), maxUsualWaiting)
+	isUnusual := p.isUnusual(waiting, all)
 	p.pastWaiting = glanceDecay*p.pastWaiting + float64(waiting)
 	p.pastAll = glanceDecay*p.pastAll + float64(all)
-	// The limit is three standard deviations above the mean of a binomial distribution.
-	mean := usual * float64(all)
-	limit := math.Round(mean + 3*math.Sqrt(mean*(1-usual)))
-	doAllWait := waiting > 0 && waiting == all && usual == maxUsualWaiting
-	if float64(waiting) > limit || doAllWait || now.Sub(p.watchUntil) >= maxWatchInterval {
+	if isUnusual || now.Sub(p.watchUntil) >= maxWatchInterval {
 		p.watch(now)
 		return false
 	}
 	return true
+}
+
+func (p *pacer) isUnusual(waiting, all int) bool {
+	usual := min(p.pastWaiting/max(p.pastAll, 1), maxUsualWaiting)
+	// The limit is three standard deviations above the mean of a binomial distribution.
+	mean := usual * float64(all)
+	limit := math.Round(mean + 3*math.Sqrt(mean*(1-usual)))
+	doAllWait := waiting > 0 && waiting == all && usual == maxUsualWaiting
+	return float64(waiting) > limit || doAllWait
 }

@@ -33,3 +33,17 @@ func TestGlancesSufficeUntilMoreHandshakesWait(t *testing.T) {
 		}
 	}
 }
+
+func TestGlanceIsExtendedForDistantClientsButNotForEver(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	p := pacer{watchUntil: now}
+	if !p.needsLongerGlance(now, glanceTime, 50, 50) {
+		t.Error("handshakes that all wait get no more time")
+	}
+	if p.needsLongerGlance(now, 2*glanceTime, 0, 50) || !p.mayPause(now, 0, 50) {
+		t.Error("there is no pause after they have completed")
+	}
+	if p.needsLongerGlance(now, maxGlanceTime, 50, 50) || p.mayPause(now, 50, 50) {
+		t.Error("an outage is not watched")
+	}
+}

@@ -55,6 +55,8 @@ type Sampler struct {
 	pacer        pacer
 	isPaused     bool
 	roundBeganAt time.Time
+	// glanceLength is for how long the sampler listened before its pause.
+	glanceLength time.Duration
 }
 
 // Collect returns a share's samples of this round, and samples vips from now on. The first call opens

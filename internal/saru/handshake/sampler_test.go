@@ -168,7 +168,7 @@ func TestPauseLeavesNoHandshakeWaiting(t *testing.T) {
 	withWire(t, func(w *wire) {
 		w.sampler.pacer = pacer{watchUntil: time.Now(), pastWaiting: 40, pastAll: 100}
 		w.send(makeSegment(1, web, flagSYN, 0))
-		w.sampler.endGlance()
+		w.sampler.endGlance(glanceTime, new([slotCount]bool))
 		w.send(makeSegment(2, web, flagSYN, 0))
 		w.sampler.WatchClosely()
 		w.send(makeSegment(3, web, flagSYN, 0))
@@ -178,10 +178,33 @@ func TestPauseLeavesNoHandshakeWaiting(t *testing.T) {
 	})
 }
 
-// BenchmarkCostPerPacket sends and receives segments of 1,000 flows. An iteration is one round of
+// BenchmarkCostPerPacket sends and receives segments of 1,000 flows, between handshakes. An iteration is one round of
 // a busy machine, and 124 are a whole cycle of the pacer. The cost is the difference between the median
 // batches with and without a pause, which other load hardly moves.
 func BenchmarkCostPerPacket(b *testing.B) {
+	for _, roundTrip := range []time.Duration{time.Millisecond, 150 * time.Millisecond} {
+		b.Run(roundTrip.String(), func(b *testing.B) { measureCostPerPacket(b, roundTrip) })
+	}
+}
+
+// A slowClient begins a handshake at each step, and completes it after a round trip.
+type slowClient struct {
+	roundTrip time.Duration
+	beganAt   []time.Time
+	completed int
+}
+
+func (c *slowClient) step(w *wire) {
+	portOf := func(handshake int) uint16 { return uint16(2000 + handshake%60000) }
+	w.send(makeSegment(portOf(len(c.beganAt)), web, flagSYN, 0))
+	c.beganAt = append(c.beganAt, time.Now())
+	for ; c.completed < len(c.beganAt) && time.Since(c.beganAt[c.completed]) >= c.roundTrip; c.completed++ {
+		w.send(makeSegment(portOf(c.completed), web, flagACK, 1))
+	}
+}
+
+func measureCostPerPacket(b *testing.B, roundTrip time.Duration) {
+	client := slowClient{roundTrip: roundTrip}
 	const batchSize = 50
 	var packets [][]byte
 	for port := range uint16(1000) {
@@ -193,6 +216,7 @@ func BenchmarkCostPerPacket(b *testing.B) {
 		for b.Loop() {
 			w.collect(1, testVIPs)
 			for end := time.Now().Add(RoundInterval); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+				client.step(w)
 				w.sampler.mu.Lock()
 				began := time.Now()
 				for range batchSize {
