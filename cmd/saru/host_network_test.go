@@ -222,3 +222,21 @@ func TestDefaultRouteThatIsNotNeededIsNotMissed(t *testing.T) {
 		})
 	}
 }
+
+// The kernel asks for a missing neighbour only once in a while, here after an hour. A director whose
+// link has just been repaired must not keep its new clients waiting for that.
+func TestDirectorAsksForMissingNeighboursWhenItGetsClients(t *testing.T) {
+	t.Parallel()
+	l := newModeLab(t, 1, "mode = 'single'")
+	d1 := l.nodes[0]
+	d1.run(d1.ns, "sysctl -w net.ipv4.neigh.eth0.retrans_time_ms=3600000")
+	d1.run(d1.ns, "ip neigh replace 10.9.0.77 dev eth0 use nud none")
+	l.run(l.host, "ip address add 10.9.0.77/24 dev eth0")
+	d1.start()
+	l.eventually("the neighbour is known", func() string {
+		if entry := d1.run(d1.ns, "ip neigh show 10.9.0.77"); !strings.Contains(entry, "lladdr") {
+			return "its entry is " + entry
+		}
+		return ""
+	})
+}

@@ -80,6 +80,7 @@
 //	lan.go        announces the VIPs while this director is the master, or the owner
 //	localconns.go counts the local connections in each bucket, which a move must not end
 //	lansplit.go   connects the search for clients during a split of the LAN
+//	neighbours.go asks for missing MACs when the director gets clients
 //	mode*.go      have what a LAN needs (mode_lan.go), and what routing needs (mode_routed*.go)
 //	repair*.go    restore kernel state that another program changed
 //	reload*.go    apply a changed configuration, and tell the operator what became of it

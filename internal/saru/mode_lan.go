@@ -51,6 +51,9 @@ type lanShare struct {
 	startedAt time.Time
 	// announceRequests gets a value to start a series of announcements of the virtual addresses.
 	announceRequests chan struct{}
+	// hasOpenBuckets belongs to the engine's turn. firstBucketsOpened gets a value when it becomes true.
+	hasOpenBuckets     bool
+	firstBucketsOpened chan struct{}
 	// restartRequests receives the reason why the share must restart.
 	restartRequests chan error
 }
@@ -88,7 +91,7 @@ type modeHooks struct {
 }
 
 func newLANShare(base basicMode) *lanShare {
-	ls := &lanShare{basicMode: base, announceRequests: make(chan struct{}, 1), restartRequests: make(chan error, 1)}
+	ls := &lanShare{basicMode: base, announceRequests: make(chan struct{}, 1), firstBucketsOpened: make(chan struct{}, 1), restartRequests: make(chan error, 1)}
 	switch m := ls.startSettings.Mode; m {
 	case settings.ModeFlood:
 		ls.lanMode = &floodMode{share: ls}
@@ -116,7 +119,8 @@ func (ls *lanShare) open(ctx context.Context, c *engine.Config) (context.Context
 		return nil, err
 	}
 	c.Filter, c.LinkChecker = adaptBackend(ls.filter, s.Backend, ls.ownerNetwork), ls.linkChecker
-	c.OnVIPsTaken, c.OnOpenBucketsChanged = ls.requestVIPAnnouncement, ls.modeHooks.onOpenBucketsChanged
+	c.OnVIPsTaken = ls.requestVIPAnnouncement
+	c.OnOpenBucketsChanged = ls.noteOpenBuckets
 	if s.KeepsLocalConns() {
 		c.LocalConns = &localConnSource{share: ls.runningShare}
 	}
@@ -217,6 +221,7 @@ func (ls *lanShare) tasks() []task.Task {
 	}
 	add("other directors' addresses", ls.compareAddresses)
 	add("announcements", ls.announceVIPs)
+	add("missing neighbours", ls.retryNeighbours)
 	add("address conflicts", func(ctx context.Context) error { return ls.lanWatcher.WatchAddressConflicts(ctx, ls.askForVIPs) })
 	for _, device := range s.Interfaces() {
 		add("ARP check on "+device, func(ctx context.Context) error {

@@ -3,6 +3,7 @@ package nl
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -22,16 +23,34 @@ func FindNeighbour(linkIndex int, addr netip.Addr) (*netlink.Neigh, error) {
 	return netlink.NeighDeserialize(messages[0])
 }
 
-// ListNeighbours returns the entries of an interface that have a MAC. NDA_IFINDEX makes the
+// ListNeighbours returns the entries of an interface that have a MAC.
+func ListNeighbours(linkIndex int) []netlink.Neigh {
+	return slices.DeleteFunc(dumpNeighbours(linkIndex), func(e netlink.Neigh) bool { return len(e.HardwareAddr) != 6 })
+}
+
+// RetryNeighbours makes the kernel ask at once for up to limit neighbours whose answer it awaits. Their
+// queued packets stay, which a deletion would refuse with ICMP errors (__neigh_update in
+// net/core/neighbour.c). After an error the kernel asks again in its own time.
+func RetryNeighbours(linkIndex, limit int) {
+	awaited := slices.DeleteFunc(dumpNeighbours(linkIndex), func(e netlink.Neigh) bool {
+		return e.State != netlink.NUD_INCOMPLETE || e.Flags&netlink.NTF_EXT_LEARNED != 0 || e.FlagsExt != 0
+	})
+	for _, e := range awaited[:min(len(awaited), limit)] {
+		_ = netlink.NeighSet(&netlink.Neigh{LinkIndex: linkIndex, IP: e.IP, State: netlink.NUD_NONE})
+		_ = netlink.NeighSet(&netlink.Neigh{LinkIndex: linkIndex, IP: e.IP, Flags: netlink.NTF_USE})
+	}
+}
+
+// dumpNeighbours returns the entries of an interface. NDA_IFINDEX makes the
 // kernel leave out those of other interfaces (neigh_ifindex_filtered in net/core/neighbour.c).
 // If the dump is interrupted, the result has the part that arrived.
-func ListNeighbours(linkIndex int) (entries []netlink.Neigh) {
+func dumpNeighbours(linkIndex int) (entries []netlink.Neigh) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	request.AddData(&netlink.Ndmsg{})
 	request.AddData(nl.NewRtAttr(unix.NDA_IFINDEX, nl.Uint32Attr(uint32(linkIndex))))
 	messages, _ := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
 	for _, m := range messages {
-		if e, err := netlink.NeighDeserialize(m); err == nil && len(e.HardwareAddr) == 6 {
+		if e, err := netlink.NeighDeserialize(m); err == nil {
 			entries = append(entries, *e)
 		}
 	}

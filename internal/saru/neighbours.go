@@ -1,0 +1,39 @@
+package saru
+
+import (
+	"context"
+
+	"saru/internal/base/task"
+	"saru/internal/kernel/nl"
+	"saru/membership"
+)
+
+// maxRetriedNeighbours keeps an interface below the rate at which switches that inspect ARP disable a port.
+const maxRetriedNeighbours = 8
+
+// noteOpenBuckets implements engine.Config.OnOpenBucketsChanged. The first holding is this director's.
+func (ls *lanShare) noteOpenBuckets(all []membership.Holding) {
+	hadOpenBuckets := ls.hasOpenBuckets
+	ls.hasOpenBuckets = !all[0].Open.Empty()
+	if ls.hasOpenBuckets && !hadOpenBuckets {
+		task.Wake(ls.firstBucketsOpened)
+	}
+	if notifyMode := ls.modeHooks.onOpenBucketsChanged; notifyMode != nil {
+		notifyMode(all)
+	}
+}
+
+// retryNeighbours asks for the missing neighbours whenever this director begins to take clients, until
+// ctx ends. After the repair of a link the kernel would leave up to a second between two requests, and
+// the clients of a failback would wait that long for the MAC of the router or of a real server.
+func (ls *lanShare) retryNeighbours(ctx context.Context) error {
+	for task.Await(ctx, ls.firstBucketsOpened) {
+		for _, device := range ls.listLANInterfaces() {
+			// The loss of an interface restarts the share.
+			if ifi, err := nl.InterfaceByName(device); err == nil {
+				nl.RetryNeighbours(ifi.Index, maxRetriedNeighbours)
+			}
+		}
+	}
+	return nil
+}
