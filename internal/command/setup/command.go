@@ -189,6 +189,9 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 			offer.Portable = nil
 		}
 		files, notes := offer.Choose(ctx, m, c.configDir())
+		if !c.Force {
+			files.keepPortableForms(c.configDir())
+		}
 		return files, append(notes, m.compareWithOwnConfig(ctx, files, c.configDir())...), nil
 	}
 	p, files, err := c.planFiles(ctx, m)

@@ -211,6 +211,18 @@ func (o Offer) isPresentWithNames(dir string) bool {
 	return true
 }
 
+// keepPortableForms replaces each file of f that is only the named form of the one in dir. A
+// director with 0.3.0 exports such files.
+func (f Files) keepPortableForms(dir string) {
+	// The caller reports files that cannot be read.
+	present, _ := ReadFiles(dir)
+	for name, named := range present.WithInterfaceNames() {
+		if f[name] != nil && bytes.Equal(f[name], named) {
+			f[name] = present[name]
+		}
+	}
+}
+
 // makePortable returns the portable form of the cluster's files. An interface keeps its name if
 // nothing shows that the other directors are in its network. All keep theirs if --interface has
 // given a name.
