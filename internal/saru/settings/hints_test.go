@@ -33,3 +33,14 @@ func TestTrackerOfMissingInterfaceGetsWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestRouteOverMissingInterfaceGetsWarning(t *testing.T) {
+	// A share that waits for a network says so already.
+	for device, want := range map[string]int{"lo": 0, "eht1": 1, "198.51.100.0/24": 0} {
+		var s Share
+		s.File.Share.Routes = []string{"10.50.0.0/16 dev " + device, "10.51.0.0/16 dev " + device}
+		if got := s.Warnings(); len(got) != want {
+			t.Errorf("%s: the warnings are %q", device, got)
+		}
+	}
+}

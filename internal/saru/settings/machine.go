@@ -120,3 +120,16 @@ func parseSharedMAC(key, text string, ifi *net.Interface) (net.HardwareAddr, err
 	}
 	return mac, nil
 }
+
+// routeWarnings names the interfaces of share.routes that this machine lacks. A standby would
+// otherwise notice that only when it takes over. It is no error, since a script may create them.
+func (s *Share) routeWarnings() (all []string) {
+	mapDevices("share.routes", s.File.Share.Routes, func(r InterfaceRef) string {
+		if _, err := net.InterfaceByName(r.Value); err != nil && r.IsName() {
+			all = append(all, fmt.Sprintf("share.routes: this machine has no interface %s; correct the name, or create the interface; if the name differs between the directors, write the interface's network", r.Value))
+		}
+		return r.Value
+	})
+	slices.Sort(all)
+	return slices.Compact(all)
+}

@@ -155,7 +155,7 @@ func (s *Share) Warnings() (all []string) {
 	if s.Mode.IsRouted() && !s.ElectsOwner() && s.Notify.ProgramByKey["master"] != nil {
 		all = append(all, "notify.master: no director is elected for it, and it is never repeated; if it moves a floating address, set share.prefer")
 	}
-	return slices.Concat(all, s.Notify.warnings(), s.trackerWarnings())
+	return slices.Concat(all, s.Notify.warnings(), s.trackerWarnings(), s.routeWarnings())
 }
 
 // quorumWarning returns a warning if one voter's failure would end the majority, or "".
