@@ -23,7 +23,7 @@ for interface in %[2]s; do
     firewall-cmd $list; firewall-cmd --permanent $list; done)
   [ -n "$members" ] || %[1]s --remove-forward
   if %[1]s --query-forward; then
-    echo "TO DO: bind $interface to a zone, unless the clients' interface has one" >&2
+    echo "TO DO: bind $interface to a zone of its own, unless the clients' interface is bound" >&2
   else
     %[1]s --add-interface "$interface"
   fi
