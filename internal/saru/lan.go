@@ -99,21 +99,12 @@ func (ls *lanShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr)
 	}
 }
 
-// listLANInterfaces returns the interfaces of the clients and, under LVS-NAT, of the real servers.
-func (ls *lanShare) listLANInterfaces() []string {
-	devices := ls.startSettings.Interfaces()
-	if in := ls.startSettings.RealServerSide; in != nil && !slices.Contains(devices, in.Interface) {
-		devices = append(slices.Clone(devices), in.Interface)
-	}
-	return devices
-}
-
 // findHostAddrs returns the neighbours' own addresses by MAC. A host with several gets its lowest
 // IPv4 address.
 func (ls *lanShare) findHostAddrs() map[string]netip.Addr {
 	shares := ls.share.acceptedConfig.Load().Shares
 	addrByMAC := map[string]netip.Addr{}
-	for _, device := range ls.listLANInterfaces() {
+	for _, device := range listLANInterfaces(ls.startSettings) {
 		for addr, mac := range prober.ListNeighbourMACs(device) {
 			isVirtual := slices.ContainsFunc(shares, func(s *settings.Share) bool { return s.IsVIP(addr) })
 			known, has := addrByMAC[mac]

@@ -28,7 +28,7 @@ func (ls *lanShare) noteOpenBuckets(all []membership.Holding) {
 // the clients of a failback would wait that long for the MAC of the router or of a real server.
 func (ls *lanShare) retryNeighbours(ctx context.Context) error {
 	for task.Await(ctx, ls.firstBucketsOpened) {
-		for _, device := range ls.listLANInterfaces() {
+		for _, device := range listLANInterfaces(ls.startSettings) {
 			// The loss of an interface restarts the share.
 			if ifi, err := nl.InterfaceByName(device); err == nil {
 				nl.RetryNeighbours(ifi.Index, maxRetriedNeighbours)

@@ -15,6 +15,7 @@ func (ls *lanShare) openUnderlay() (err error) {
 	s := ls.loadCurrentSettings()
 	c := underlay.Config{ShareID: s.ID, Interfaces: listLANInterfaces(s), VIPs: ls.withGatewayAddr(s.Plan().VIPs), AlwaysFloods: s.Mode == settings.ModeFlood}
 	c.IsLocalOnOwnerOnly = s.OwnerNetwork != nil
+	c.UsesIPVS = s.UsesIPVS
 	c.OnUnsupported = func(err error) {
 		ls.log.Warn("this kernel cannot have saru's rules for bridges and bonds; avoid NAT under br_netfilter, balance-alb and balance-tlb", "err", err)
 	}
@@ -30,7 +31,7 @@ func (ls *lanShare) openUnderlay() (err error) {
 
 // listLANInterfaces returns the clients' interfaces, and under LVS-NAT also the real servers'.
 func listLANInterfaces(s *settings.Share) []string {
-	if inside := s.RealServerSide; inside != nil {
+	if inside := s.RealServerSide; inside != nil && !slices.Contains(s.Interfaces(), inside.Interface) {
 		return slices.Concat(s.Interfaces(), []string{inside.Interface})
 	}
 	return s.Interfaces()

@@ -41,6 +41,8 @@ type Config struct {
 	AlwaysFloods bool
 	// IsLocalOnOwnerOnly is set if a standby lacks the virtual addresses, as under keepalived.
 	IsLocalOnOwnerOnly bool
+	// UsesIPVS makes it unlikely that the host's NAT rules concern the virtual addresses.
+	UsesIPVS bool
 	// OnUnsupported is called when the kernel cannot have some of the rules. The Adapter does
 	// without those, since most bridges and bonds work all the same.
 	OnUnsupported func(error)
@@ -157,7 +159,7 @@ func (a *Adapter) restoreLocked() error {
 			a.hasTranslated.Store(false)
 			a.presumesNAT = false
 		} else if !a.hasTranslated.Load() {
-			a.presumesNAT = len(l.bridges) > 0 && !l.hasGuests && nftable.HasNATRules()
+			a.presumesNAT = len(l.bridges) > 0 && !l.hasGuests && !a.cfg.UsesIPVS && nftable.HasNATRules()
 		}
 		err = a.applyLocked(l, (*nftable.Table).Replace)
 	}

@@ -144,3 +144,18 @@ func TestBondsProgramIsNotAttachedToIngressQdisc(t *testing.T) {
 		t.Errorf("the filters are %q, and the report is %v", filters, reported)
 	}
 }
+
+// A director that also runs containers keeps flooding, and passes each packet only once.
+func TestNATIsPresumedOnlyForLocalServers(t *testing.T) {
+	h := newHost(t)
+	h.sh("nft 'add table ip docker { chain ports { type nat hook prerouting priority -100; }; }'")
+	for _, usesIPVS := range []bool{false, true} {
+		a := h.open(1, "br0")
+		a.cfg.UsesIPVS = usesIPVS
+		h.must(a.Restore)
+		if rules := h.sh("nft list chain inet saru_underlay_1 before_nat"); strings.Contains(rules, "add @translating") == usesIPVS {
+			t.Errorf("with IPVS %t the rules are\n%s", usesIPVS, rules)
+		}
+		h.must(a.Close)
+	}
+}
