@@ -71,6 +71,7 @@ func (rs *runningShare) watchHandshakes(ctx context.Context) error {
 func (w *handshakeWatcher) gatherRound(ctx context.Context, s *settings.Share, samples []handshake.Sample) handshake.Round {
 	rs := w.share
 	round := handshake.Round{Samples: samples, FindOffer: rs.newOfferFinder(s)}
+	round.HasNamedServices = s.UsesIPVS || len(s.ProbePorts) > 0
 	snap, err := rs.engine.Snapshot(ctx)
 	if err != nil {
 		return handshake.Round{FindOffer: round.FindOffer} // The share is stopping.

@@ -1,6 +1,7 @@
 package handshake
 
 import (
+	"math/bits"
 	"net/netip"
 	"time"
 )
@@ -39,6 +40,19 @@ func (f *Findings) FindLatestAnswer(matches func(netip.AddrPort) bool) (latest A
 	return latest
 }
 
+// AreClientsTimingOut reports whether several clients of the services that match repeat their SYNs in
+// vain, in a large part of all handshakes. The forged senders of a flood do not repeat theirs.
+func (f *Findings) AreClientsTimingOut(matches func(netip.AddrPort) bool) bool {
+	var t tally
+	for service, decided := range f.decidedByService {
+		if matches(service) {
+			t = sumUp([]tally{t, decided})
+		}
+	}
+	areMany := t.waitingRepeated >= minFailures && 100*t.waitingRepeated >= minPercentOfAll*(t.waitingRepeated+t.completed)
+	return areMany && bits.OnesCount64(t.waitingClients) >= severalClients
+}
+
 // A ProbeCheck compares some probes with the clients that take the same way. The zero value stands for
 // probes without any result.
 type ProbeCheck struct {
@@ -55,6 +69,9 @@ func (c *ProbeCheck) NoteProbes(now time.Time, areFailing bool) {
 		c.failingSince = now
 	}
 }
+
+// HaveWorked reports whether the probes were ever answered.
+func (c *ProbeCheck) HaveWorked() bool { return c.haveWorked }
 
 // IsOutrankedBy reports whether a time of one of f's answers shows that a failure of the probes is not
 // the clients'.

@@ -14,8 +14,8 @@
 //
 // What must hold:
 //
-//   - Anybody can send SYNs. So unanswered ones only warn: they move no client, and never make the
-//     verdict "not served".
+//   - Anybody can send SYNs. So unanswered ones only warn: without failed probes they move no client, and
+//     never make the verdict "not served".
 //   - A handshake that its sender resets shows nothing. Probes, scanners and half-open health checks do that.
 //   - An answer from before an outage excuses failed probes for no longer than these need to find it, or
 //     than a rare client needs to come again.

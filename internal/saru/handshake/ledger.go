@@ -17,6 +17,8 @@ const RoundInterval = time.Second
 
 const (
 	maxServices = 1024
+	// maxPresumedServices keeps a port scan from taking the room of real services.
+	maxPresumedServices = 256
 	// serviceMemory is for how long a port counts as a service after a client was answered there.
 	serviceMemory = time.Hour
 	// clientCacheSize is how many addresses a clientCache holds.
@@ -34,7 +36,7 @@ type Offer uint8
 
 // The offers.
 const (
-	MaybeOffered Offer = iota // The port is a service if some director's clients have been answered there.
+	MaybeOffered Offer = iota // The port is a service if some director's clients have been answered there, or nowhere yet.
 	Offered
 	NotOffered
 )
@@ -48,6 +50,8 @@ type Round struct {
 	// UsedElsewhere has the other directors' Findings.Used.
 	UsedElsewhere []netip.AddrPort
 	FindOffer     func(netip.AddrPort) Offer
+	// HasNamedServices means that the configuration or IPVS tells which ports matter.
+	HasNamedServices bool
 	// SideNetworks are on other interfaces than the share's, as those of containers are. Their clients
 	// are answered even if the director is cut off, so they do not contradict the probes.
 	SideNetworks []netip.Prefix
@@ -66,6 +70,8 @@ type Findings struct {
 	Completed, Unanswered, Skipped uint64
 
 	areClientsRare bool
+	// decidedByService sums up the recent handshakes that have had their time.
+	decidedByService map[netip.AddrPort]tally
 }
 
 // A Ledger judges the services of one share by samples. The zero value is ready for use.
@@ -79,14 +85,23 @@ type Ledger struct {
 	// areClientsRare means that less than one client came in a round, up to the latest answer, and that
 	// none has failed since.
 	areClientsRare bool
+	// knowsService means that some port has been known to be a service. Until then any port may be
+	// one, because its clients may have failed from the start.
+	knowsService bool
 }
 
 // AddRound takes the round that ends now.
 func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
+	if l.recordByService == nil {
+		l.recordByService = map[netip.AddrPort]*serviceRecord{}
+	}
+	l.knowsService = l.knowsService || round.HasNamedServices
 	maps.DeleteFunc(l.recordByService, func(service netip.AddrPort, r *serviceRecord) bool {
 		// When room is short, the ports that were used once make way.
-		isInTheWay := len(l.recordByService) > maxServices/2 && !r.isInUse && now.Sub(r.knownAt) > windowRounds*RoundInterval
-		return isInTheWay || now.Sub(r.knownAt) > serviceMemory || round.FindOffer(service) == NotOffered
+		isIdle := now.Sub(r.knownAt) > windowRounds*RoundInterval
+		isInTheWay := len(l.recordByService) > maxServices/2 && !r.isInUse && isIdle
+		wasWronglyPresumed := r.isPresumed && (isIdle || l.knowsService)
+		return isInTheWay || wasWronglyPresumed || now.Sub(r.knownAt) > serviceMemory || round.FindOffer(service) == NotOffered
 	})
 	for _, r := range l.recordByService {
 		r.beginRound()
@@ -103,6 +118,7 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 
 	f := &Findings{AnswerByService: map[netip.AddrPort]Answer{}, Completed: l.completed, Unanswered: l.unanswered, Skipped: l.skipped}
 	f.areClientsRare = l.areClientsRare
+	f.decidedByService = map[netip.AddrPort]tally{}
 	for service, r := range l.recordByService {
 		if round.IsStandingBy {
 			clear(r.rounds[:])
@@ -110,6 +126,7 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 		}
 		r.endRound()
 		f.AnswerByService[service] = r.answer
+		f.decidedByService[service] = sumUp(r.rounds[maxAge:])
 		f.IsAnySuspect = f.IsAnySuspect || r.isSuspect()
 		if r.isFailing {
 			f.Failing = append(f.Failing, service)
@@ -141,9 +158,6 @@ func (l *Ledger) updateRarity() {
 
 // noteService records that a service exists. It reports whether there was room.
 func (l *Ledger) noteService(now time.Time, service netip.AddrPort) bool {
-	if l.recordByService == nil {
-		l.recordByService = map[netip.AddrPort]*serviceRecord{}
-	}
 	if l.recordByService[service] == nil {
 		if len(l.recordByService) >= maxServices {
 			return false
@@ -151,7 +165,18 @@ func (l *Ledger) noteService(now time.Time, service netip.AddrPort) bool {
 		l.recordByService[service] = &serviceRecord{}
 	}
 	l.recordByService[service].knownAt = now
+	l.recordByService[service].isPresumed = false
+	l.knowsService = true
 	return true
+}
+
+// presumeService follows a port that clients call, if there is room.
+func (l *Ledger) presumeService(now time.Time, service netip.AddrPort) {
+	if r := l.recordByService[service]; r != nil {
+		r.knownAt = now
+	} else if len(l.recordByService) < maxPresumedServices {
+		l.recordByService[service] = &serviceRecord{knownAt: now, isPresumed: true}
+	}
 }
 
 func (l *Ledger) addSample(now time.Time, s Sample, round *Round) {
@@ -161,6 +186,9 @@ func (l *Ledger) addSample(now time.Time, s Sample, round *Round) {
 	}
 	if exists := s.State == Completed || offer == Offered; exists && !l.noteService(now, s.Service) {
 		l.skipped++
+	}
+	if !l.knowsService {
+		l.presumeService(now, s.Service)
 	}
 	r := l.recordByService[s.Service]
 	if r == nil {

@@ -113,6 +113,7 @@ func (s *scene) failForLong() (isReported bool) {
 
 func TestOnlyServicesCanFail(t *testing.T) {
 	s, other := newScene(MaybeOffered), newScene(MaybeOffered)
+	s.round.HasNamedServices = true
 	if s.failForLong() {
 		t.Error("a port fails that has never answered")
 	}

@@ -14,6 +14,8 @@ const (
 	minFailures = 4
 	// minFailuresInStreak is enough for clients that were answered before, and never since.
 	minFailuresInStreak = 3
+	// minFailuresInBurst is enough however close together they are, if nobody has been answered since.
+	minFailuresInBurst = 8
 	// minFailureSpan is the least distance of the first and the last failure, in rounds. A failover or a
 	// server's restart is over sooner.
 	minFailureSpan = 3
@@ -108,6 +110,8 @@ type serviceRecord struct {
 	isInUse     bool
 	// knownAt is when the service was last known to exist.
 	knownAt time.Time
+	// isPresumed means that nothing but unanswered clients suggests that the service exists.
+	isPresumed bool
 }
 
 // beginRound ages the tallies. Handshakes that still wait are about to be counted again.
@@ -135,7 +139,9 @@ func (r *serviceRecord) endRound() {
 	latest, earliest := findWaiting(decided)
 	failsInWindow := earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
 	r.streak.addRound(r.rounds[:])
-	r.isFailing = failsInWindow || r.streak.showsOutage()
+	burst := sumUp(silence[min(minFailureSpan, len(silence)):])
+	failsInBurst := max(burst.waitingKnown, burst.waitingRepeated) >= minFailuresInBurst
+	r.isFailing = failsInWindow || failsInBurst || r.streak.showsOutage()
 
 	// A flood must not cancel the answer, so only clients that are known or that repeat their SYN do.
 	// The handshakes of the latest round may simply be under way.

@@ -24,13 +24,14 @@ type clientEvidence struct {
 	checkByService  map[netip.AddrPort]handshake.ProbeCheck
 }
 
-// compareProbesWithClients updates the clientEvidence of the path with that index. own is the view
-// that the others have of this director.
-func (m *Monitor) compareProbesWithClients(index int, own probe.View) {
+// compareProbesWithClients updates the clientEvidence of the path with that index. assessment is
+// what the others' probes say of this director.
+func (m *Monitor) compareProbesWithClients(index int, assessment probe.Assessment) {
 	if m.cfg.Handshakes == nil {
 		return
 	}
 	now := time.Now()
+	own := assessment.View
 	findings := m.cfg.Handshakes()
 	p := m.paths[index]
 	answer := findings.FindLatestAnswer(p.standsFor)
@@ -47,6 +48,12 @@ func (m *Monitor) compareProbesWithClients(index int, own probe.View) {
 	// The others learn of the clients before their view is final, so that they raise no alarm in between.
 	mayFail := own > probe.ViewServing || own == probe.ViewUnknown && m.IsProbing()
 	e.outranksProbes = mayFail && e.check.IsOutrankedBy(findings, now, answeredAt)
+	// A firewall that is meant to keep strangers out has done so from the start, and on all directors.
+	// A mistaken one may still admit some client, such as a monitor, and that is no excuse.
+	shouldProbesWork := e.check.HaveWorked() || assessment.IsAtFault
+	if e.outranksProbes && shouldProbesWork && findings.AreClientsTimingOut(p.standsFor) {
+		e.outranksProbes = false
+	}
 	// A closed port may be silent for good, which harms nobody.
 	isAccused := own.IsFailing() && p.cluster.ExpectsSYNACK && !e.outranksProbes
 	if own == probe.ViewDoubtful || isAccused {

@@ -310,7 +310,7 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		if !wasUsable {
 			m.log.Info("the router passes probes on; also probing through it", "way", p)
 		}
-		m.compareProbesWithClients(i, probe.Assess(m.ownName, reports).View)
+		m.compareProbesWithClients(i, probe.Assess(m.ownName, reports))
 		outranked := m.dropOutrankedViews(i, reportSets)
 		for _, name := range names {
 			assessment := probe.Assess(name, p.reportByDirector)
