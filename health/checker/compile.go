@@ -27,7 +27,7 @@ type compiledCheck struct {
 	// secretsToRedact are the texts that must not appear in Result.Cause.
 	secretsToRedact []string
 	// interfaceResolver finds an interface whose network had no address when the file was read.
-	interfaceResolver netif.Resolver
+	interfaceResolver *netif.Resolver
 
 	// clientSpeaksFirst is true if checkd sends data on each of the check's TCP connections
 	// before it waits for any. It is false if the server greets.
@@ -45,8 +45,9 @@ func compileCheck(c *health.Check) *compiledCheck {
 		}
 	}
 	if err != nil {
-		return &compiledCheck{runProtocol: func(*session) error { return localError{err} }}
+		return &compiledCheck{interfaceResolver: new(netif.Resolver), runProtocol: func(*session) error { return localError{err} }}
 	}
+	cc.interfaceResolver = new(netif.Resolver)
 	cc.clientSpeaksFirst = clientSpeaksFirst(c)
 	if checkspec.AllowsPlainConnects(c) {
 		cc.connectsBetweenFullChecks = c.Connects

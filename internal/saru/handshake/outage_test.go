@@ -69,8 +69,10 @@ func TestAnyPortCanFailUntilAServiceIsKnown(t *testing.T) {
 	for range windowRounds + maxAge {
 		s.play()
 	}
-	if !s.failForLong() || !s.failForLong() {
-		t.Error("no fault, although no client was ever answered")
+	for range 2 {
+		if !s.failForLong() {
+			t.Error("no fault, although no client was ever answered")
+		}
 	}
 	s.play(moveToPort(443, calls(2, 1, Completed)))
 	if s.failForLong() {
