@@ -103,6 +103,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	if err := p.choosePreferredDirectors(); err != nil {
 		return nil, err
 	}
+	p.noteDirectorsOffLAN()
 	p.chooseLANMode(m, dir)
 	p.noteDirectorsAsRealServers()
 	p.chooseLease()

@@ -47,6 +47,10 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 	if r.Mode == "" {
 		r.Mode = settings.DefaultFile().Share.Mode
 	}
+	if r.isRouted() {
+		// Without an election the scripts would be comments.
+		r.PreferredDirectors = theirs.shares[0].PreferredOwners
+	}
 	if imported[syncdFileName] != nil {
 		r.Target = "ipvs"
 	}
@@ -74,7 +78,7 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 	}
 	if len(keys) > 0 {
 		addTask("this director's own file differs from the imported ones in %s; 'saru init --from %s --peers %s --dry_run' shows its result; "+
-			"if it must differ, copy only %s here and run that without --dry_run", strings.Join(keys, ", "), keepalivedConfigPath, strings.Join(theirs.peers, ","), keyFileName)
+			"if it must differ, run that with --force in place of --dry_run", strings.Join(keys, ", "), keepalivedConfigPath, strings.Join(theirs.peers, ","))
 	}
 	if slices.ContainsFunc(ours.shares, theirs.prefersAnother) {
 		addTask("this file suggests another preferred director than the imported share.prefer; compare the directors' priorities, and put the highest first on all of them")
@@ -136,4 +140,7 @@ func (c conversionResult) listValues() map[string][]string {
 	return values
 }
 
-func sortLines(text []byte) []string { return slices.Sorted(strings.Lines(string(text))) }
+// sortLines leaves out the commas, because the last entry of a list has none.
+func sortLines(text []byte) []string {
+	return slices.Sorted(strings.Lines(strings.ReplaceAll(string(text), ",\n", "\n")))
+}

@@ -11,6 +11,8 @@ func TestImportNamesWhatDiffersInThisDirectorsOwnFile(t *testing.T) {
 	pair := script + formatInstance("A", "10.9.0.110", "state MASTER\npriority 100", `notify_master "/bin/follow 10.9.0.3"`, "track_script {\ns\n}")
 	balancer := formatInstance("A", "10.9.0.100", "state MASTER") + virtualServer
 	group := "vrrp_sync_group G {\ngroup {\nA\n}\nnotify /bin/group\n}\n" + formatInstance("A", "10.9.0.110", "state MASTER\npriority 100", "notify /bin/instance")
+	const first, second = "real_server 10.9.0.21 81 {\n}\n", "real_server 10.9.0.22 81 {\n}\n"
+	farm := balancer + "virtual_server 10.9.0.100 81 {\nlb_kind DR\n" + first + second + "}\n"
 	for _, c := range []struct{ text, old, new, want string }{
 		{pair, "interval 2", "interval 5", ""},
 		{pair, "10.9.0.110", "10.9.0.120", ""},
@@ -22,6 +24,7 @@ func TestImportNamesWhatDiffersInThisDirectorsOwnFile(t *testing.T) {
 		{group, "priority 100", "priority 90", ""},
 		{group, "/bin/instance", "/bin/other", "in share.notify;"},
 		{balancer, "", "", ""},
+		{farm, first + second, second + first, ""},
 		{balancer, "10.9.0.21", "10.9.0.22", "in checkd.toml;"},
 	} {
 		r := Request{ConvertFrom: "k", Peers: ListFlag{"10.9.0.3"}}
@@ -34,5 +37,14 @@ func TestImportNamesWhatDiffersInThisDirectorsOwnFile(t *testing.T) {
 		if got := strings.Join(tasks, "\n"); len(tasks) != min(len(c.want), 1) || !strings.Contains(got, c.want) || strings.Contains(got, "secret") {
 			t.Errorf("%q for %q: got %q, want %q", c.new, c.old, got, c.want)
 		}
+	}
+}
+
+func TestImportOfAFloatingAddressFindsNoDifference(t *testing.T) {
+	text := formatInstance("A", "192.0.2.10", "notify_master /bin/claim")
+	m := newMachine(fakeDisk{keepalivedConfigPath: text})
+	file, _ := convertKeepalived(t, m, Request{IsRouted: true, PreferredDirectors: ListFlag{"10.9.0.2"}}, text)
+	if tasks := m.compareWithOwnConfig(t.Context(), Files{saruFileName: []byte(file)}, "/etc/saru"); len(tasks) > 0 {
+		t.Error(tasks)
 	}
 }

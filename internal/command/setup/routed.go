@@ -45,6 +45,27 @@ func (r *Request) applyModeFlags() error {
 	return nil
 }
 
+// noteDirectorsOffLAN adds a task if the old program's unicast may have crossed a router.
+func (cs *clusterSpec) noteDirectorsOffLAN() {
+	// A share without addresses needs no common LAN.
+	if cs.isRouted() || len(cs.groups) == 0 || len(cs.virtualAddrs) == 0 {
+		return
+	}
+	i := slices.IndexFunc(cs.directors, func(a netip.Addr) bool {
+		_, isNear := longestPrefixMatch(cs.ownAddrs, a)
+		return !isNear
+	})
+	if i < 0 {
+		return
+	}
+	order := slices.Clone(cs.shares[0].preferred)
+	for _, a := range cs.directors {
+		order = appendUnique(order, a.String())
+	}
+	cs.addRemarkf(saruFileName, taskPrefix+"the director %v is in no network of this one, but this mode needs a common LAN; if a router is between them, run init again with --routed --prefer %s --force",
+		cs.directors[i], strings.Join(order, ","))
+}
+
 // routedPrefix returns the network that --address names by its first address, or else v alone.
 // In an old configuration a prefix length describes the LAN.
 func (cs *clusterSpec) routedPrefix(v virtualAddr) netip.Prefix {

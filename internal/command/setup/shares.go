@@ -239,7 +239,7 @@ func (cs *clusterSpec) mergeSurplusShares() error {
 	for _, fit := range []func(a, b *shareSpec) bool{sameDevice, sameTrackers, sameOwner} {
 		for i := len(cs.shares) - 1; i > 0 && len(cs.shares) > settings.MaxShares; i-- {
 			from := cs.shares[i]
-			if j := slices.IndexFunc(cs.shares[:i], func(to *shareSpec) bool { return fit(to, from) }); j >= 0 {
+			if j := slices.IndexFunc(cs.shares[:i], func(to *shareSpec) bool { return fit(to, from) && to.hasRoomFor(from) }); j >= 0 {
 				cs.Remarkf(from.at, "this now moves and fails together with %s, because a cluster has at most %d shares", cs.shares[j].name, settings.MaxShares)
 				cs.shares[j].absorb(&from.failoverGroup)
 				cs.shares = slices.Delete(cs.shares, i, i+1)
@@ -247,9 +247,16 @@ func (cs *clusterSpec) mergeSurplusShares() error {
 		}
 	}
 	if len(cs.shares) > settings.MaxShares {
-		return config.Invalidf("%s has more than %d groups that choose their director differently; divide it between two clusters", cs.ConvertFrom, settings.MaxShares)
+		return config.Invalidf("%s has more than %d groups that choose their director differently or are too large to merge; divide it between two clusters", cs.ConvertFrom, settings.MaxShares)
 	}
 	return nil
+}
+
+// hasRoomFor reports whether s stays within the limits of a share if it absorbs another.
+func (s *shareSpec) hasRoomFor(other *shareSpec) bool {
+	return len(s.addrs)+len(other.addrs) <= settings.MaxVIPs &&
+		len(s.routes)+len(other.routes) <= settings.MaxRoutes &&
+		len(s.rules)+len(other.rules) <= settings.MaxRoutes
 }
 
 // absorb adds all that moves with another group.

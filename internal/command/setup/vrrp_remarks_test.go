@@ -40,3 +40,35 @@ func TestSyncDaemonWithoutRealServersIsNamedAsNotTaken(t *testing.T) {
 		}
 	}
 }
+
+func TestScriptThatNamesAVirtualInterfaceIsATask(t *testing.T) {
+	for line, want := range map[string]bool{
+		"ip route add 10.7.0.0/24 dev front0":      true,
+		"sysctl net.ipv4.conf.front0.forwarding=1": true,
+		"ip link show vrrp.7":                      true,
+		"ip link show front01":                     false,
+		"# front0":                                 false,
+	} {
+		for _, use := range []string{"notify_master /s", "track_script {\ns\n}"} {
+			text := "vrrp_script s {\nscript /s\n}\n" + formatInstance("A", "10.9.0.110", "use_vmac front0", use) +
+				formatInstance("B", "10.9.0.111", "use_vmac", "virtual_router_id 7")
+			_, remarks := convertKeepalived(t, newMachine(fakeDisk{"/s": "#!/bin/sh\n" + line}), Request{}, text)
+			if strings.Contains(remarks, "TO DO: /s:2 names") != want {
+				t.Errorf("%s:\n%s", line, remarks)
+			}
+		}
+	}
+}
+
+func TestPartnerInAnotherSubnetIsATask(t *testing.T) {
+	for _, c := range []struct {
+		peer           string
+		isRouted, want bool
+	}{{"10.8.0.3", false, true}, {"10.8.0.3", true, false}, {"192.168.6.3", false, false}} {
+		r := Request{Peers: ListFlag{"10.9.0.2", c.peer}, IsRouted: c.isRouted}
+		_, remarks := convertKeepalived(t, newMachine(fakeDisk{}), r, formatInstance("A", "192.0.2.10", "state MASTER"))
+		if strings.Contains(remarks, "--routed --prefer 10.9.0.2,"+c.peer) != c.want {
+			t.Errorf("%+v:\n%s", c, remarks)
+		}
+	}
+}

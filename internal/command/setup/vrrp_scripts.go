@@ -32,6 +32,7 @@ func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failover
 			c.addTaskf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", program.NameForLog(n.Words[0]))
 		}
 		scripts := c.readScripts(n.At, n.Words)
+		c.remarkOnVirtualInterfaces(n.At, scripts)
 		priority := 0
 		if i := slices.IndexFunc(from.Instances, func(in *keepalived.Instance) bool { return in.Name == n.Owner }); i >= 0 && !n.IsOfSyncGroup {
 			priority = from.Instances[i].HealthyPriority
@@ -88,6 +89,7 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)}), user, true
 	}
 	scripts := c.readScripts(at, words)
+	c.remarkOnVirtualInterfaces(at, scripts)
 	if replaced, ok := replaceStopsOfKeepalived(scripts, words, t.Weight != 0); ok && !t.IsReversed {
 		c.Remarkf(at, "%s stops keepalived to force a failover; saru lets it fail in that place instead, and goes on running it; "+
 			"so the director returns without an operator once the script passes, and to keep it from taking the addresses back, set share.failback = false", scripts[0].path)
@@ -215,6 +217,42 @@ func (c *vrrpConverter) remarkOnUseOfKeepalived(at checks.FileLine, scripts []sc
 			c.addTaskf(at, "%s:%d uses keepalived, which will not run, so change the script%s", s.path, line, advice)
 		}
 	}
+}
+
+var interfaceNamePattern = regexp.MustCompile(`[\w.-]+`)
+
+// remarkOnVirtualInterfaces adds a task for each script that names an interface of use_vmac or use_ipvlan.
+func (c *vrrpConverter) remarkOnVirtualInterfaces(at checks.FileLine, scripts []scriptText) {
+	if len(c.parentOf) == 0 {
+		return
+	}
+	for _, s := range scripts {
+		switch name, line := c.findVirtualInterface(s); {
+		case line == 0:
+		case s.path == "":
+			c.addTaskf(at, "this command names %s, an interface that only keepalived makes; replace it by %s in %s", name, c.parentOf[name], saruFileName)
+		default:
+			c.addTaskf(at, "%s:%d names %s, an interface that only keepalived makes; replace it by %s when you switch", s.path, line, name, c.parentOf[name])
+		}
+	}
+}
+
+// findVirtualInterface returns the first such interface in a script and its line, or line 0.
+func (c *vrrpConverter) findVirtualInterface(s scriptText) (name string, line int) {
+	for i, text := range strings.Split(s.text, "\n") {
+		if strings.HasPrefix(strings.TrimSpace(text), "#") {
+			continue
+		}
+		for _, word := range interfaceNamePattern.FindAllString(text, -1) {
+			// The name may be a part of a sysctl's name.
+			for _, name := range append(strings.Split(word, "."), word) {
+				if c.parentOf[name] != "" {
+					return name, i + 1
+				}
+			}
+		}
+	}
+	return "", 0
 }
 
 // inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.

@@ -177,6 +177,25 @@ func TestSurplusInstancesAreMergedByOwner(t *testing.T) {
 	}
 }
 
+func TestMergedSharesStayWithinTheLimitOfAddresses(t *testing.T) {
+	var text string
+	for i := range 200 {
+		text += formatInstance(fmt.Sprint("I", i), fmt.Sprintf("~SEQ(j,1,8) 10.60.%d.${j}", i), "state MASTER")
+	}
+	file, _ := convertKeepalived(t, newMachine(fakeDisk{}), Request{}, text)
+	shares, _ := parseSaruTOML(t, file)
+	count := 0
+	for _, s := range shares {
+		count += len(s.Addresses)
+		if len(s.Addresses) > settings.MaxVIPs {
+			t.Errorf("a share has %d addresses", len(s.Addresses))
+		}
+	}
+	if count != 1600 {
+		t.Errorf("the shares have %d addresses, want 1600", count)
+	}
+}
+
 // runCommandLine runs a command line of saru.toml, and returns its output and its exit status.
 func runCommandLine(t *testing.T, line string, args ...string) (string, int) {
 	t.Helper()
