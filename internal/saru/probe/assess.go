@@ -111,7 +111,8 @@ func combineViews(name string, reports map[string]Report) Assessment {
 		}
 	}
 	hasTooFewReports := failingReports == 0 || failingReports < min(2, otherReporters)
-	isSilenceUnproven := a.View == ViewSilent && !ackAnswered
+	// If firewalls drop the ACK probes, dead real servers can explain a silence, but not that of all hosts.
+	isSilenceUnproven := a.View == ViewSilent && !ackAnswered && reports[name].LANReach != HearsNoLANHost
 	if hasTooFewReports || isSilenceUnproven {
 		return a
 	}
