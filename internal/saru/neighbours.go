@@ -2,6 +2,8 @@ package saru
 
 import (
 	"context"
+	"sync"
+	"time"
 
 	"saru/internal/base/task"
 	"saru/internal/kernel/nl"
@@ -10,6 +12,30 @@ import (
 
 // maxRetriedNeighbours keeps an interface below the rate at which switches that inspect ARP disable a port.
 const maxRetriedNeighbours = 8
+
+// A neighbourRetrier serves all shares, because a switch counts their requests together. The zero value
+// is ready for use.
+type neighbourRetrier struct {
+	mu                sync.Mutex
+	retriedAtByDevice map[string]time.Time
+}
+
+// retry asks for an interface's missing neighbours, at most once a second.
+func (r *neighbourRetrier) retry(now time.Time, device string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now.Sub(r.retriedAtByDevice[device]) < time.Second {
+		return
+	}
+	if r.retriedAtByDevice == nil {
+		r.retriedAtByDevice = map[string]time.Time{}
+	}
+	r.retriedAtByDevice[device] = now
+	// The loss of an interface restarts the share.
+	if ifi, err := nl.InterfaceByName(device); err == nil {
+		nl.RetryNeighbours(ifi.Index, maxRetriedNeighbours)
+	}
+}
 
 // noteOpenBuckets implements engine.Config.OnOpenBucketsChanged. The first holding is this director's.
 func (ls *lanShare) noteOpenBuckets(all []membership.Holding) {
@@ -29,10 +55,7 @@ func (ls *lanShare) noteOpenBuckets(all []membership.Holding) {
 func (ls *lanShare) retryNeighbours(ctx context.Context) error {
 	for task.Await(ctx, ls.firstBucketsOpened) {
 		for _, device := range listLANInterfaces(ls.startSettings) {
-			// The loss of an interface restarts the share.
-			if ifi, err := nl.InterfaceByName(device); err == nil {
-				nl.RetryNeighbours(ifi.Index, maxRetriedNeighbours)
-			}
+			ls.process.neighbourRetrier.retry(time.Now(), device)
 		}
 	}
 	return nil

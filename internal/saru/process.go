@@ -72,6 +72,7 @@ type process struct {
 	ownerNetworks *ownernet.Registry
 
 	handshakeSampler handshake.Sampler
+	neighbourRetrier neighbourRetrier
 }
 
 // Run serves all shares until ctx ends. Then it hands their buckets to the other directors and
