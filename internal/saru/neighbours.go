@@ -10,7 +10,7 @@ import (
 	"saru/membership"
 )
 
-// maxRetriedNeighbours keeps an interface below the rate at which switches that inspect ARP disable a port.
+// maxRetriedNeighbours is low because switches that inspect ARP disable a port that sends too much of it.
 const maxRetriedNeighbours = 8
 
 // A neighbourRetrier serves all shares, because a switch counts their requests together. The zero value
