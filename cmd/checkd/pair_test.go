@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
 	"sync"
 	"testing"
 
+	"saru/conntable"
 	"saru/internal/checkd/api"
 	"saru/internal/seal"
 	"saru/ipvs"
@@ -116,4 +118,27 @@ func TestOperatorsReloadInterruptsASlowPeerTriggeredReload(t *testing.T) {
 	if events := b.run("events", 0); strings.Contains(events, "refused") {
 		t.Errorf("the lookup ran to its end:\n%s", events)
 	}
+}
+
+// syncd gives a director only the connections whose real servers its kernel has.
+func TestDirectorWithAnEmptyTableGetsTheServersThatAreLeaving(t *testing.T) {
+	a, b, _ := startPair(t, "127.0.75", "[[service]]\nmark = 1\nservers = ['192.0.2.1']\n")
+	// The model of IPVS would forget the connections at a change of the weight.
+	removed := ipvs.Dest{Addr: netip.MustParseAddrPort("192.0.2.2:0"), Forward: conntable.FlagFwdGate, Active: 3}
+	a.changeDest(ipvs.AddDest, 1, removed)
+	b.awaitTable("1: 1=1 2=0")
+
+	b.changeDest(ipvs.DeleteService, 1, ipvs.Dest{})
+	b.awaitTable("1: 1=1 2=0")
+
+	b.stop()
+	b.changeDest(ipvs.DeleteService, 1, ipvs.Dest{})
+	b.must(b.start())
+	b.expectTable("1: 1=1 2=0")
+	b.run("status", 0, "leaving")
+
+	removed.Active = 0
+	a.changeDest(ipvs.SetDest, 1, removed)
+	a.awaitTable("1: 1=1")
+	b.awaitTable("1: 1=1")
 }

@@ -6,6 +6,8 @@ import (
 
 	"saru/health"
 	"saru/internal/base/task"
+	"saru/internal/checkd/cluster"
+	"saru/internal/checkd/writer"
 	"saru/internal/daemon/eventlog"
 )
 
@@ -61,6 +63,7 @@ func (k *tableKeeper) auditEverySecond(ctx context.Context) error {
 			k.auditService(i)
 		}
 		k.reportServersKeepingClients()
+		k.exchangeLeavingServers()
 	})
 }
 
@@ -78,6 +81,22 @@ func (k *tableKeeper) reportServersKeepingClients() {
 		}
 	}
 	k.node.SetServersKeepingClients(keeping)
+}
+
+// exchangeLeavingServers gives the writer's leaving servers to the peers, and theirs to the writer.
+func (k *tableKeeper) exchangeLeavingServers() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	var own []cluster.LeavingServer
+	for _, s := range k.writer.LeavingServers() {
+		own = append(own, cluster.LeavingServer(s))
+	}
+	k.node.SetLeavingServers(own)
+	var others []writer.LeavingServer
+	for _, s := range k.node.ServersLeavingOnPeers() {
+		others = append(others, writer.LeavingServer(s))
+	}
+	k.writer.SetServersLeavingOnPeers(others)
 }
 
 // servicesToAudit returns the indexes of the services to audit: those whose turn it is, those

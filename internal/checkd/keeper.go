@@ -60,6 +60,7 @@ func (k *tableKeeper) Run(ctx context.Context) error {
 		return nil
 	}
 	k.beforeFirstTable(ctx)
+	k.exchangeLeavingServers()
 	k.writeChanges()
 	close(k.firstTableWritten)
 	for task.Await(ctx, k.node.TableChanged()) {

@@ -21,6 +21,7 @@ type (
 	AgentFlags    = core.AgentFlags
 	ConnCount     = core.ConnCount
 	PeerConnCount = core.PeerConnCount
+	LeavingServer = core.LeavingServer
 )
 
 // ReportResult handles a result of the Checker. A result that changes nothing wakes no goroutine.
@@ -91,6 +92,18 @@ func (n *Node) SetServersKeepingClients(servers map[health.Member]bool) {
 	n.lock()
 	defer n.unlock()
 	n.core.SetServersKeepingClients(servers)
+}
+
+// SetLeavingServers sets the leaving servers that have connections on this director.
+func (n *Node) SetLeavingServers(servers []LeavingServer) {
+	n.lock()
+	defer n.unlock()
+	n.core.SetLeavingServers(servers)
+}
+
+// ServersLeavingOnPeers returns the leaving servers that have connections on another director.
+func (n *Node) ServersLeavingOnPeers() []LeavingServer {
+	return withCore(n, (*core.Core).ServersLeavingOnPeers)
 }
 
 // CheckStatus explains a check's verdict.

@@ -9,14 +9,6 @@ import (
 	"saru/ipvs"
 )
 
-const (
-	// MaxLeavingTime is the longest time that a leaving server keeps its connections.
-	MaxLeavingTime = 5 * time.Minute
-	// handshakeGrace is the time that a leaving server's last connections get to become
-	// active.
-	handshakeGrace = 500 * time.Millisecond
-)
-
 // A Service is a virtual service in the kernel. Its Servers are replaced, never
 // modified, so a copy stays valid.
 type Service struct {
@@ -102,6 +94,8 @@ type diffConditions struct {
 	// mayReorder is true if a server may be deleted and added again to change its place in the
 	// kernel's list, because it will keep its connections.
 	mayReorder bool
+	// leavingOnPeers has the service's leaving servers that have connections on other directors.
+	leavingOnPeers []LeavingServer
 }
 
 // A serviceEdit brings one service from what the kernel has to what is wanted.
@@ -142,13 +136,14 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 	for _, s := range have.Servers {
 		switch row, listed := want.Row(s.Addr); {
 		case listed && e.rules.belongsInKernel(&row, &s):
-		case e.rules.mayFinishConnections(&s, &row) && !have.hasFinishedLeaving(&s, c.now):
+		case e.rules.mayFinishConnections(&s, &row) && !have.hasFinishedLeaving(&s, c):
 			e.keepLeavingServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
 			e.deletesServerWithFlows = e.deletesServerWithFlows || e.rules.mayHaveFlows() && s.flows != noFlows
 		}
 	}
+	e.addServersLeavingOnPeers(&have, want, c)
 	if len(e.resultingService.Servers) > staying {
 		slices.SortFunc(e.resultingService.Servers, compareByAddress)
 	}
@@ -222,22 +217,6 @@ func (e *serviceEdit) addAndUpdateServers(have *Service, want *health.Entry) {
 	}
 }
 
-// keepLeavingServer keeps a server that must go in the kernel with weight 0, so that it can
-// finish its connections. Under mh it gives up its slots, so that the hash is the same as on a
-// director that has deleted it.
-func (e *serviceEdit) keepLeavingServer(s Server, now time.Time) {
-	if s.LeavingSince.IsZero() {
-		s.LeavingSince = now
-	}
-	real := s.Real
-	real.Weight = 0
-	if e.rules.Scheduler == "mh" && s.lastNonzeroWeight != 0 {
-		e.reinsertServer(&s, real)
-	}
-	e.setServer(&s, real)
-	e.resultingService.Servers, e.resultingService.HasPendingChanges = append(e.resultingService.Servers, s), true
-}
-
 func (e *serviceEdit) addServer(s *Server, real health.Real) {
 	e.addChange(ipvs.AddDest, real)
 	e.lastInsertionOrder++
@@ -297,15 +276,6 @@ func (e *serviceEdit) setService(have *Service, want health.Virtual) {
 	if have.Virtual != want {
 		e.changes = append(e.changes, change)
 	}
-}
-
-// hasFinishedLeaving reports whether a leaving server has waited long enough.
-func (s *Service) hasFinishedLeaving(server *Server, now time.Time) bool {
-	if server.LeavingSince.IsZero() {
-		return false
-	}
-	idle := server.Connections(s.ID) == 0 && s.ReadAt.Sub(server.LeavingSince) >= handshakeGrace
-	return idle || now.Sub(server.LeavingSince) >= MaxLeavingTime
 }
 
 // Connections returns the number of connections that deleting s from a service would break.

@@ -20,6 +20,6 @@
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers.
 //   - Within a service, weights rise before others fall, so it is never empty by accident.
 //   - A working server that must go keeps its connections for up to MaxLeavingTime, where weight 0
-//     keeps new clients away and refuses none.
+//     keeps new clients away and refuses none. Connections on other directors count too.
 //   - A change that the kernel refuses holds up no other.
 package writer

@@ -36,6 +36,8 @@ type Writer struct {
 	// connFlushEndsAt is the time until which the kernel may be dropping the entries of deleted
 	// servers.
 	connFlushEndsAt time.Time
+	// leavingOnPeers has the leaving servers that have connections on other directors.
+	leavingOnPeers map[health.ServiceID][]LeavingServer
 }
 
 // connFlushDuration is the time that the kernel gets to drop the entries of deleted servers. It walks
@@ -165,7 +167,8 @@ func (w *Writer) serversWithFwmarkFlows() (map[netip.Addr]bool, error) {
 // Set brings one service to want. It returns the number of changes that the kernel
 // made, and its first refusal.
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
-	have, c := w.services[want.ID], diffConditions{now, w.expiresTemplates, !now.Before(w.connFlushEndsAt)}
+	have := w.services[want.ID]
+	c := diffConditions{now, w.expiresTemplates, !now.Before(w.connFlushEndsAt), w.leavingOnPeers[want.ID]}
 	e := diff(w.changeBuffer[:0], have, want, c)
 	w.changeBuffer = e.changes
 	if len(e.changes) == 0 {

@@ -232,3 +232,35 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		}
 	}
 }
+
+func TestServerThatIsLeavingOnAPeerIsAddedWhereItWouldHaveStayed(t *testing.T) {
+	for _, c := range []struct {
+		keys    string
+		why     health.Reason
+		isAdded bool
+	}{
+		{"", "", true},
+		{"", health.Standby, true},
+		{"scheduler='mh'", "", true},
+		{"", health.Failed, false},
+		{"scheduler='sh'", "", false},
+		{"persistent='1m'", "", false},
+	} {
+		want := healthyEntry(t, "listen='10.0.0.1:80';"+c.keys)
+		server := health.Real{Addr: netip.MustParseAddrPort("10.1.0.1:80"), Forward: health.Tunneling, Tunnel: health.Tunnel{Type: "gue", Port: 6080}}
+		if c.why != "" {
+			want.Rows = []health.Row{{Real: server, Reason: c.why, Absent: true}}
+		}
+		var have Service
+		// The peer's last announcements outlast the server's time, and must not bring it back.
+		for after := time.Minute; after <= MaxLeavingTime+3*time.Second; after += time.Second {
+			have.ReadAt = epoch.Add(after)
+			conditions := diffConditions{now: have.ReadAt, mayReorder: true, leavingOnPeers: []LeavingServer{{want.ID, server, epoch}}}
+			have = diff(nil, have, want, conditions).resultingService
+			s, isThere := have.Server(server.Addr)
+			if isThere != (c.isAdded && after < MaxLeavingTime) || isThere && s.Real != server {
+				t.Fatalf("%+v: after %v: %+v", c, after, have.Servers)
+			}
+		}
+	}
+}

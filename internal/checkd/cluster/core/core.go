@@ -61,6 +61,7 @@ type Core struct {
 	highestRecordSerial uint64
 
 	endpoints endpointSets
+	leaving   leavingServers
 
 	configIdentity ConfigIdentity
 	// usesOlderReleaseIDs is true while a peer runs version 0.2.0. The check IDs and digests in
@@ -160,6 +161,7 @@ func New(o Options, now time.Time) *Core {
 		self:     newPeer(o.Addr),
 		store:    recordStore{records: map[Key]*record{}},
 		state:    health.State{Drains: map[health.Selector]bool{}, Forced: map[health.Selector]health.Status{}},
+		leaving:  leavingServers{onPeers: map[health.Member]peerLeavingServer{}},
 		counters: Counters{DropsByReason: map[string]uint64{}},
 	}
 	c.self.Name, c.self.RunsAllChecks = o.Name, true
@@ -215,6 +217,7 @@ func (c *Core) runPeriodicWork(now time.Time) {
 		c.updateServerReachability()
 	}
 	c.sendHellos(now)
+	c.refreshLeavingServers(now)
 	c.sendHeartbeats(now)
 	c.pullDifferingPages(now)
 	c.advancePolls(now)

@@ -37,6 +37,7 @@
 //	unreachable.go  the quick proof that this director alone reaches no server
 //	isolation.go    the guard of a director that may have lost its network
 //	connections.go  counting a drained server's connections on the peers
+//	leaving.go      servers that are not configured, and still have connections
 //	status.go       events, counters, status and problems
 //	wire.go         the datagrams; wire_parse.go parses them
 //

@@ -118,6 +118,9 @@ func (c *Core) handleMessage(from netip.AddrPort, m *Message, now time.Time) {
 	for _, n := range m.ConnCounts {
 		c.handleConnCount(p, n)
 	}
+	for _, s := range m.LeavingServers {
+		c.handleLeavingServer(s, now)
+	}
 	for i := range m.Pulls {
 		c.handlePull(p, &m.Pulls[i])
 	}
@@ -134,6 +137,7 @@ func (c *Core) addPeer(addr netip.AddrPort, stamp Stamp, now time.Time) *peer {
 	p.lastStamp, p.metAt = stamp, now
 	slices.SortFunc(c.peers, func(a, b *peer) int { return a.addr.Compare(b.addr) })
 	c.queueItem(p, c.buildHeartbeat().Append(c.itemBuffer[:0]), now)
+	c.announceLeavingServers(p, now)
 	return p
 }
 

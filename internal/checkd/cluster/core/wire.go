@@ -3,6 +3,8 @@ package core
 import (
 	"encoding/binary"
 	"time"
+
+	"saru/health"
 )
 
 // This file encodes the datagrams between the checkds of a cluster, and wire_parse.go parses
@@ -39,6 +41,7 @@ const (
 	itemTypePull
 	itemTypeConnCountRequest
 	itemTypeConnCount
+	itemTypeLeavingServer
 )
 
 var bigEndian = binary.BigEndian
@@ -178,6 +181,26 @@ type ConnCountItem struct {
 func (i ConnCountItem) Append(b []byte) []byte {
 	b, body := beginItem(b, itemTypeConnCount)
 	return endItem(append(bigEndian.AppendUint32(bigEndian.AppendUint32(b, i.Round), i.Connections), packFlags(i.HasWeight)), body)
+}
+
+// A LeavingServerItem announces a leaving server that has connections on the sender. Version 0.3.0
+// skips it.
+type LeavingServerItem struct {
+	// Selector names the service and the server.
+	Selector string
+	// Age is the time since the server began to leave.
+	Age     time.Duration
+	Forward health.Forward
+	Tunnel  health.Tunnel
+}
+
+// Append appends the item to b.
+func (i LeavingServerItem) Append(b []byte) []byte {
+	b, body := beginItem(b, itemTypeLeavingServer)
+	b = appendDuration(appendText(b, i.Selector), i.Age)
+	b = appendText(append(b, byte(i.Forward)), i.Tunnel.Type)
+	b = appendText(bigEndian.AppendUint16(b, i.Tunnel.Port), i.Tunnel.Checksum)
+	return endItem(b, body)
 }
 
 // packFlags packs up to eight bits, the first into the lowest.

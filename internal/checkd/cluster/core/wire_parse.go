@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"saru/health"
 	"saru/internal/base/bytereader"
 )
 
@@ -24,11 +25,12 @@ type Message struct {
 	Pulls              []PullRequest
 	CountRequests      []ConnCountRequestItem
 	ConnCounts         []ConnCountItem
+	LeavingServers     []LeavingServerItem
 }
 
 // Parse replaces m with the content of a datagram. It reuses m's slices.
 func (m *Message) Parse(datagram []byte) error {
-	*m = Message{Header{}, m.Heartbeats[:0], m.Records[:0], m.Questions[:0], m.Answers[:0], m.Pulls[:0], m.CountRequests[:0], m.ConnCounts[:0]}
+	*m = Message{Header{}, m.Heartbeats[:0], m.Records[:0], m.Questions[:0], m.Answers[:0], m.Pulls[:0], m.CountRequests[:0], m.ConnCounts[:0], m.LeavingServers[:0]}
 	if len(datagram) > 0 && datagram[0] != ProtocolVersion {
 		return errUnknownVersion
 	}
@@ -76,6 +78,10 @@ func (m *Message) parseItem(itemType uint8, r *wireReader) {
 		m.CountRequests = append(m.CountRequests, ConnCountRequestItem{r.Uint32(), r.readText()})
 	case itemTypeConnCount:
 		m.ConnCounts = append(m.ConnCounts, ConnCountItem{r.Uint32(), r.Uint32(), r.Uint8()&1 != 0})
+	case itemTypeLeavingServer:
+		s := LeavingServerItem{Selector: r.readText(), Age: r.readDuration(), Forward: health.Forward(r.Uint8())}
+		s.Tunnel = health.Tunnel{Type: r.readText(), Port: r.Uint16(), Checksum: r.readText()}
+		m.LeavingServers = append(m.LeavingServers, s)
 	}
 }
 

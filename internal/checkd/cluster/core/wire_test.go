@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/health"
 )
 
 func (m *Message) encode() []byte {
@@ -32,6 +34,9 @@ func (m *Message) encode() []byte {
 	for _, n := range m.ConnCounts {
 		b = n.Append(b)
 	}
+	for _, s := range m.LeavingServers {
+		b = s.Append(b)
+	}
 	return b
 }
 
@@ -45,6 +50,8 @@ var exampleMessage = Message{
 
 	CountRequests: []ConnCountRequestItem{{12, "s"}},
 	ConnCounts:    []ConnCountItem{{12, 13, true}},
+
+	LeavingServers: []LeavingServerItem{{"s", 14 * time.Millisecond, health.Tunneling, health.Tunnel{Type: "gue", Port: 15, Checksum: "csum"}}},
 }
 
 func TestMessageEncodesToGoldenBytes(t *testing.T) {
@@ -56,7 +63,8 @@ func TestMessageEncodesToGoldenBytes(t *testing.T) {
 		"04 0015 cc"+zeros(15)+"0000000a 00"+
 		"05 0101 1f 0000000b"+zeros(252)+
 		"06 0006 0000000c 01 73"+
-		"07 0009 0000000c 0000000d 01", " ", "")
+		"07 0009 0000000c 0000000d 01"+
+		"08 0016 01 73 000000000000000e 02 03 677565 000f 04 6373756d", " ", "")
 	if got := hex.EncodeToString(exampleMessage.encode()); got != golden {
 		t.Errorf("got  %s\nwant %s", got, golden)
 	}
@@ -66,7 +74,7 @@ func TestMessageEncodesToGoldenBytes(t *testing.T) {
 	}{
 		"as it is":        {golden, nil},
 		"an unknown item": {golden + "ff000100", nil},
-		"a longer body":   {strings.Replace(golden, "070009", "07000a", 1) + "00", nil},
+		"a longer body":   {strings.Replace(golden, "080016", "080017", 1) + "00", nil},
 		"cut":             {golden[:len(golden)-2], errMalformed},
 		"no such page":    {strings.Replace(golden, "0501011f", "05010120", 1), errMalformed},
 		"empty":           {"", errMalformed},
