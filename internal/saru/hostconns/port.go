@@ -12,7 +12,8 @@ import (
 // These describe struct inet_diag_sockid, and its place in a request.
 const diagRequestIDOffset, diagIDSize = 8, 48
 
-// A PortWatcher follows whether this machine has a TCP connection from or to a port.
+// A PortWatcher follows whether this machine has a TCP connection to a port, its own or another
+// host's.
 type PortWatcher struct {
 	Port uint16
 	// lookup asks for the connection that Search has found, or is nil.
@@ -35,18 +36,22 @@ func (w *PortWatcher) IsStillConnected() (isConnected bool) {
 // Search looks for an established connection, and for a listener.
 func (w *PortWatcher) Search() (isConnected, isListening bool, err error) {
 	w.lookup = nil
+	isListenedOn, err := listListeningPorts()
+	if err != nil {
+		return false, false, err
+	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		for _, portOffset := range []int{diagLocalPortOffset, diagRemotePortOffset} {
 			request := make([]byte, diagRequestSize)
 			request[0], request[1] = family, unix.IPPROTO_TCP
-			binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], 1<<unix.BPF_TCP_ESTABLISHED|1<<unix.BPF_TCP_LISTEN)
+			binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], 1<<unix.BPF_TCP_ESTABLISHED)
 			binary.BigEndian.PutUint16(request[diagRequestIDOffset+portOffset-diagLocalPortOffset:], w.Port)
 			err := dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
-				switch {
-				case len(m) < diagMessageSize || binary.BigEndian.Uint16(m[portOffset:]) != w.Port:
-				case m[diagStateOffset] == unix.BPF_TCP_LISTEN:
-					isListening = true
-				default:
+				if len(m) < diagMessageSize {
+					return
+				}
+				local, remote := binary.BigEndian.Uint16(m[diagLocalPortOffset:]), binary.BigEndian.Uint16(m[diagRemotePortOffset:])
+				if isConnectionOfPort(w.Port, local, remote, isListenedOn) {
 					w.lookup = bytes.Clone(request)
 					copy(w.lookup[diagRequestIDOffset:], m[diagLocalPortOffset:][:diagIDSize])
 				}
@@ -56,15 +61,35 @@ func (w *PortWatcher) Search() (isConnected, isListening bool, err error) {
 			}
 		}
 	}
-	return w.lookup != nil, isListening, nil
+	return w.lookup != nil, isListenedOn[w.Port], nil
 }
 
-// ListPeers returns the hosts with which this machine has a TCP connection from or to a port, and
+// isConnectionOfPort reports whether a connection leads to port, on this machine or on another. The
+// remote port of a connection that this machine has accepted proves nothing, since a client chose it.
+func isConnectionOfPort(port, local, remote uint16, isListenedOn map[uint16]bool) bool {
+	return local == port || remote == port && !isListenedOn[local]
+}
+
+func listListeningPorts() (map[uint16]bool, error) {
+	ports := map[uint16]bool{}
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		if err := visitSockets(family, 1<<unix.BPF_TCP_LISTEN, func(_, local netip.AddrPort) { ports[local.Port()] = true }); err != nil {
+			return nil, fmt.Errorf("list the sockets: %w", err)
+		}
+	}
+	return ports, nil
+}
+
+// ListPeers returns the hosts with which this machine has a TCP connection to a port of either, and
 // those to whose port it is connecting.
 func ListPeers(port uint16) (peers []netip.Addr, _ error) {
+	isListenedOn, err := listListeningPorts()
+	if err != nil {
+		return nil, err
+	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED|1<<unix.BPF_TCP_SYN_SENT, func(remote, local netip.AddrPort) {
-			if remote.Port() == port || local.Port() == port {
+			if isConnectionOfPort(port, local.Port(), remote.Port(), isListenedOn) {
 				peers = append(peers, remote.Addr())
 			}
 		})

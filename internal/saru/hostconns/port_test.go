@@ -1,7 +1,9 @@
 package hostconns
 
 import (
+	"errors"
 	"net"
+	"strings"
 	"testing"
 
 	"saru/test/need"
@@ -41,4 +43,49 @@ func TestPortWatcherFollowsConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// A client, or a NAT in front of it, may choose any source port.
+func TestClientsSourcePortMakesNoPeer(t *testing.T) {
+	need.Root(t)
+	host, other := testnet.NewNamespace(t), testnet.NewNamespace(t)
+	testnet.AddVeth(t, testnet.Handle(t, host), "eth0", other, "eth0")
+	testnet.LinkUp(t, testnet.Handle(t, host), "eth0", "192.0.2.1/24")
+	testnet.LinkUp(t, testnet.Handle(t, other), "eth0", "192.0.2.2/24")
+	within := func(ns testnet.Namespace, do func() error) {
+		t.Helper()
+		if err := testnet.Within(ns, do); err != nil {
+			t.Fatal(err)
+		}
+	}
+	connect := func(from testnet.Namespace, fromPort int, to testnet.Namespace, toAddr string) (c net.Conn) {
+		var l net.Listener
+		within(to, func() (err error) { l, err = net.Listen("tcp", toAddr[strings.Index(toAddr, ":"):]); return err })
+		t.Cleanup(func() { l.Close() })
+		within(from, func() (err error) {
+			c, err = (&net.Dialer{LocalAddr: &net.TCPAddr{Port: fromPort}}).Dial("tcp", toAddr)
+			return err
+		})
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	expectPeers := func(want int) {
+		t.Helper()
+		within(host, func() error {
+			isConnected, isListening, err := (&PortWatcher{Port: 179}).Search()
+			peers, listErr := ListPeers(179)
+			if isConnected != (want > 0) || isListening || len(peers) != want {
+				t.Errorf("found %v, %v and the peers %v; want %d peers", isConnected, isListening, peers, want)
+			}
+			return errors.Join(err, listErr)
+		})
+	}
+	client := connect(other, 179, host, "192.0.2.1:80").(*net.TCPConn)
+	expectPeers(0)
+	// A reset frees the port at once.
+	if err := errors.Join(client.SetLinger(0), client.Close()); err != nil {
+		t.Fatal(err)
+	}
+	connect(host, 0, other, "192.0.2.2:179")
+	expectPeers(1)
 }
