@@ -53,6 +53,8 @@ type exchange struct {
 	question dns.Question
 	// timeout applies to each transport.
 	timeout time.Duration
+	// isTCPOpen is true if the server has answered over TCP before.
+	isTCPOpen bool
 }
 
 // run asks over the first transport, and also over the other one if the first fails or is slow.
@@ -88,7 +90,7 @@ func (e exchange) run(ctx context.Context, first transport) (*dns.Msg, transport
 			failures[r.via] = r.err
 			// After the server's own word, a firewall that drops TCP need not be waited out.
 			hasReplied := errors.Is(r.err, errRefused) || errors.Is(r.err, errServerFailure)
-			if first == overTCP && r.via == overUDP && hasReplied {
+			if r.via == overUDP && hasReplied && !e.isTCPOpen {
 				return nil, first, r.err
 			}
 		}

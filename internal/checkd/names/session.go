@@ -23,6 +23,8 @@ type session struct {
 	mu               sync.Mutex
 	firstServerIndex int
 	firstTransport   transport
+	// lastTCPServer is the last server that has answered over TCP.
+	lastTCPServer netip.AddrPort
 }
 
 // newSession returns a session with these servers, or else with the machine's. It begins with TCP,
@@ -60,6 +62,7 @@ func (s *session) search(ctx context.Context, name string, recordType uint16) (*
 func (s *session) askServers(ctx context.Context, question dns.Question) (*dns.Msg, error) {
 	s.mu.Lock()
 	firstIndex, firstTransport := s.firstServerIndex, s.firstTransport
+	lastTCPServer := s.lastTCPServer
 	s.mu.Unlock()
 	var failure error
 	for i := range s.conf.Attempts * len(s.servers) {
@@ -67,7 +70,8 @@ func (s *session) askServers(ctx context.Context, question dns.Question) (*dns.M
 			return nil, errTimeout
 		}
 		index := (firstIndex + i) % len(s.servers)
-		e := exchange{s.servers[index], question, time.Duration(s.conf.Timeout) * time.Second}
+		server := s.servers[index]
+		e := exchange{server: server, question: question, timeout: time.Duration(s.conf.Timeout) * time.Second, isTCPOpen: server == lastTCPServer}
 		reply, via, err := e.run(ctx, firstTransport)
 		if err != nil {
 			failure = err
@@ -91,4 +95,7 @@ func (s *session) prefer(serverIndex int, via transport) {
 	defer s.mu.Unlock()
 	s.firstServerIndex = serverIndex
 	s.firstTransport = via
+	if via == overTCP {
+		s.lastTCPServer = s.servers[serverIndex]
+	}
 }
