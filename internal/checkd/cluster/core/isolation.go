@@ -71,21 +71,22 @@ func (c *Core) advanceIsolationGuard(p *checkState, now time.Time) bool {
 func (c *Core) holdBackFailure(p *checkState, now time.Time) {
 	if c.isAlone() {
 		c.markVerdictStale(p)
-		c.markUnansweredVerdictsStale(p)
 	}
 	if p.isFailureHeldTooLong(now) {
 		c.requestProblemWarning(now)
 	}
 }
 
-// markUnansweredVerdictsStale covers the other checks of p's servers. A check of UDP passes by
-// silence, and after the split that must not undo a failure which a connected director has found.
-func (c *Core) markUnansweredVerdictsStale(p *checkState) {
-	for _, u := range p.dependentServers {
-		for _, configured := range u.server.Probes {
-			if other := c.checksByID[configured.ID]; other.isUpForGroup() && !other.didServerAnswer {
-				c.markVerdictStale(other)
-			}
+// markUnansweredPassesStale gives up the verdicts that rest on silence while this director is cut
+// off. A check of UDP then still passes, and after the split that must not undo a failure which a
+// connected director has found.
+func (c *Core) markUnansweredPassesStale() {
+	if !c.isCutOff() {
+		return
+	}
+	for _, p := range c.checks {
+		if p.isUpForGroup() && p.lastResult == health.Up && !p.didServerAnswer {
+			c.markVerdictStale(p)
 		}
 	}
 }

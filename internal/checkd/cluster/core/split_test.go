@@ -70,22 +70,43 @@ func TestPassWithoutAnAnswerDoesNotHideACutOff(t *testing.T) {
 func TestPassWithoutAnAnswerUndoesNoFailureAfterASplit(t *testing.T) {
 	udp := *connectCheck
 	udp.Kind, udp.Protocol = "udp", new(health.UDP)
-	file := farm(1, 2, &udp)
-	forEachClusterSize(t, file, []int{2, 3}, func(w *world) {
-		for i, d := range w.directors[1:] {
-			d.side, d.misses = 1+i, allServers
-		}
-		w.run(10 * second)
-		w.dead[server(0, 0)] = true
-		w.run(10 * second)
-		for _, d := range w.directors {
-			d.side, d.misses = 0, nil
-		}
-		for range 100 {
-			if got := w.directors[0].checksByID[file.Probes[1].ID].verdictStatus(); got != health.Down {
-				w.Fatalf("at %v the dead server's udp check is %v", w.now, got)
+	for name, c := range map[string]struct {
+		// sides has the side of each director but the first, which stays connected.
+		sides           []int
+		hasOnlyUDPCheck bool
+	}{
+		"one is cut off":                {sides: []int{1}},
+		"two are cut off":               {sides: []int{1, 2}},
+		"two are cut off together":      {sides: []int{1, 1}},
+		"the server has no other check": {sides: []int{1}, hasOnlyUDPCheck: true},
+		"the others are a majority":     {sides: []int{0, 1}, hasOnlyUDPCheck: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			file := farm(1, 2, &udp)
+			udpCheck := file.Probes[1]
+			if c.hasOnlyUDPCheck {
+				file.Probes = file.Probes[1:]
+				file.Services[0].Servers[0].Probes = []*health.TargetCheck{udpCheck}
 			}
-			w.run(second / 20)
-		}
-	})
+			w := newWorld(t, 1, 1+len(c.sides), file)
+			for i, d := range w.directors[1:] {
+				d.side = c.sides[i]
+				if d.side != 0 {
+					d.misses = allServers
+				}
+			}
+			w.run(10 * second)
+			w.dead[server(0, 0)] = true
+			w.run(10 * second)
+			for _, d := range w.directors {
+				d.side, d.misses = 0, nil
+			}
+			for range 100 {
+				if got := w.directors[0].checksByID[udpCheck.ID].verdictStatus(); got != health.Down {
+					t.Fatalf("at %v the dead server's udp check is %v", w.now, got)
+				}
+				w.run(second / 20)
+			}
+		})
+	}
 }
