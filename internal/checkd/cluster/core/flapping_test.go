@@ -81,3 +81,29 @@ func TestDirectorWithAFlakyPathTakesClientsWhenItIsNeeded(t *testing.T) {
 		w.runUntil(12*second, name, func() bool { return !allBlind(d)() })
 	}
 }
+
+// If all directors gave their clients away, saru would also leave them with a blind one, or announce
+// no route at all.
+func TestDirectorsWithFlakyPathsDoNotWaitForEachOther(t *testing.T) {
+	for _, directors := range []int{2, 3} {
+		w := newWorld(t, 1, directors, hashedFarm(3))
+		for i, d := range w.directors[:2] {
+			d.misses = func(a netip.AddrPort) bool { return a == server(0, i) && w.now%(40*second) < 15*second }
+		}
+		w.run(181 * second)
+		for _, d := range w.directors[:2] {
+			d.misses = nil
+		}
+		for _, d := range w.directors[2:] {
+			d.misses = onlyServer(server(0, 2))
+		}
+		w.run(15 * second)
+		for range 100 {
+			if allBlind(w.directors...)() {
+				t.Errorf("at %v none of %d directors takes clients", w.now, directors)
+				break
+			}
+			w.run(second / 10)
+		}
+	}
+}

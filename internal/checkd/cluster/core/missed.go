@@ -128,8 +128,9 @@ func (c *Core) updateBlindness(now time.Time) {
 	c.unreachableServersProblem = problem
 	isBlind := problem != ""
 	c.blindSpells.observe(isBlind, losesVote, now)
-	// The heartbeats leave this out, so that a peer which becomes blind counts on this director.
-	if !isBlind && c.blindSpells.isHolding(now) && c.canPeerTakeOver() {
+	// This is no blindness for the peers, so that one which becomes blind counts on this director.
+	c.self.WasOftenBlind = !isBlind && c.blindSpells.isHolding(now)
+	if c.self.WasOftenBlind && slices.ContainsFunc(c.peers, (*peer).isSteady) {
 		c.unreachableServersProblem = fmt.Sprintf("this director keeps losing its way to real servers, and takes clients again after %v without a loss", c.blindSpells.holdTime())
 	}
 	if isBlind != c.self.LosesClients || losesVote != c.self.CannotReachServers {
@@ -140,6 +141,8 @@ func (c *Core) updateBlindness(now time.Time) {
 }
 
 func (p *peer) isBlind() bool { return p.LosesClients || p.CannotReachServers }
+
+func (p *peer) isSteady() bool { return !p.isBlind() && !p.WasOftenBlind }
 
 func (c *Core) canPeerTakeOver() bool {
 	return slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.isBlind() })

@@ -77,6 +77,9 @@ type Heartbeat struct {
 	Settled, CannotReachServers bool
 	// LosesClients is true if the sender is blind. Version 0.3.0 neither sets nor reads it.
 	LosesClients bool
+	// WasOftenBlind is true if the sender is not blind, but leaves its clients to any director that
+	// is steadier. Version 0.3.0 neither sets nor reads it.
+	WasOftenBlind bool
 	// RunsAllChecks is true if the sender runs every check and answers a ConnCountRequestItem, unlike
 	// version 0.2.0.
 	RunsAllChecks bool
@@ -91,7 +94,7 @@ type Heartbeat struct {
 // Append appends the item to b.
 func (h *Heartbeat) Append(b []byte) []byte {
 	b, body := beginItem(b, itemTypeHeartbeat)
-	b = append(b, packFlags(h.Settled, h.CannotReachServers, h.RunsAllChecks, h.LosesClients))
+	b = append(b, packFlags(h.Settled, h.CannotReachServers, h.RunsAllChecks, h.LosesClients, h.WasOftenBlind))
 	b = bigEndian.AppendUint64(bigEndian.AppendUint64(b, h.Config), h.PendingConfig)
 	return endItem(appendText(appendChecksums(b, h.Sums[:]), h.Name), body)
 }

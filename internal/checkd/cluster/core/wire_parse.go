@@ -55,7 +55,7 @@ func (m *Message) parseItem(itemType uint8, r *wireReader) {
 	case itemTypeHeartbeat:
 		flags := r.Uint8()
 		h := Heartbeat{
-			Settled: flags&1 != 0, CannotReachServers: flags&2 != 0, RunsAllChecks: flags&4 != 0, LosesClients: flags&8 != 0,
+			Settled: flags&1 != 0, CannotReachServers: flags&2 != 0, RunsAllChecks: flags&4 != 0, LosesClients: flags&8 != 0, WasOftenBlind: flags&16 != 0,
 			Config: r.Uint64(), PendingConfig: r.Uint64(),
 		}
 		r.readChecksums(h.Sums[:])
