@@ -59,6 +59,12 @@ func TestWhatTheOldProgramToleratesIsAccepted(t *testing.T) {
 		{one + "|local_address_group g {|10.0.0.9|}", one, "f:6: local_address_group is not taken"},
 		{server + "}|weight 4|}", server + "weight 4|}|}", ""},
 		{server + "}|weight 0|}", one, "f:5: weight 0 of a virtual_server is ignored"},
+		{strings.Replace(one, "1 80", "1/24 80", 1), one, ""},
+		{strings.Replace(one, "1 80", "1 0", 1), strings.Replace(one, "1 80 {", "1 0 {|persistence_timeout", 1), "f:1: a service for all ports is persistent"},
+		{"global_defs {|smtp_server <host>|}|" + one, one, `f:2: smtp_server "<host>" is not taken`},
+		{"global_defs {|smtp_server mail 99999|}|" + one, one, `f:2: smtp_server "mail:99999" is not taken`},
+		{"global_defs {|notification_email_from me@|}|" + one, one, `f:2: notification_email_from: "me@" is not taken`},
+		{"global_defs {|smtp_server mail|notification_email {|you@|root|}|}|" + one, one, `f:3: notification_email: "you@" is not taken`},
 
 		{`fallbackcommand=""|` + ldOne, ldOne, "f:1: fallbackcommand has no value"},
 		{`callback=""|` + ldOne, ldOne, "f:1: callback has no value"},

@@ -2,10 +2,14 @@ package keepalived
 
 import (
 	"cmp"
+	"net/netip"
+	"regexp"
+	"slices"
 	"strings"
 
 	"saru/health"
 	"saru/internal/checkd/settings"
+	"saru/internal/daemon/mail"
 )
 
 type reader struct {
@@ -45,9 +49,12 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 	r.remarkOnKeywords(root)
 }
 
+var mailHostPattern = regexp.MustCompile(`^[\w.-]*[A-Za-z][\w-]*\.?$`)
+
+// readMail leaves out what cannot work, such as a template's placeholders. keepalived runs with them too.
 func (r *reader) readMail() {
-	if n := r.globalDefs.lastChild("notification_email_from"); n != nil {
-		r.file.Mail.From = r.readText(n)
+	if n := r.globalDefs.lastChild("notification_email_from"); n != nil && r.checkMailbox(n, r.readText(n)) {
+		r.file.Mail.From = n.arg(0)
 		r.file.RecordKeyLine("mail.from", n.at)
 	}
 	server := r.globalDefs.lastChild("smtp_server")
@@ -55,9 +62,25 @@ func (r *reader) readMail() {
 		// Without a server keepalived sends no mail.
 		return
 	}
-	r.file.Mail.Server = joinHostPort(server.arg(0), server.arg(1))
+	address := joinHostPort(server.arg(0), server.arg(1))
+	host, _, err := settings.SplitPort(address)
+	if ip, _ := netip.ParseAddr(host); err != nil || !ip.IsValid() && !mailHostPattern.MatchString(host) {
+		r.Remarkf(server.at, "smtp_server %q is not taken: it is no host, so keepalived sent no mail either", address)
+		return
+	}
+	r.file.Mail.Server = address
 	r.file.RecordKeyLine("mail.server", server.at)
-	r.recipients = readRecipients(r.globalDefs)
+	list := r.globalDefs.lastChild("notification_email")
+	r.recipients = slices.DeleteFunc(readRecipients(r.globalDefs), func(to string) bool { return !r.checkMailbox(list, to) })
+}
+
+// checkMailbox reports whether a value of n is a mail address, and makes a remark if it is not.
+func (r *reader) checkMailbox(n *statement, text string) bool {
+	isValid := text == "" || mail.IsMailbox(text)
+	if !isValid {
+		r.Remarkf(n.at, "%s: %q is not taken, because it is no mail address", n.name, text)
+	}
+	return isValid
 }
 
 // wantsMail reports whether changes of a virtual or real server are mailed.
@@ -72,7 +95,7 @@ func (r *reader) wantsMail(n *statement, otherwise bool) bool {
 }
 
 func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*settings.Alert) {
-	mail := func(server string, on ...string) {
+	addMail := func(server string, on ...string) {
 		r.CountValues(virtual.at, len(r.recipients))
 		origin := settings.SectionOrigin{Start: r.globalDefs.lastChild("notification_email").at}
 		all = append(all, &settings.Alert{SectionOrigin: origin, Recipients: r.recipients, Server: server, Events: on})
@@ -89,7 +112,7 @@ func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*sett
 	run(virtual.firstChild("quorum_down"), "", settings.EventServiceDown)
 	run(virtual.firstChild("quorum_up"), "", settings.EventServiceUp)
 	if r.wantsMail(virtual, false) {
-		mail("", settings.EventServiceDown, settings.EventServiceUp)
+		addMail("", settings.EventServiceDown, settings.EventServiceUp)
 	}
 	var mailed []string
 	for _, n := range reals {
@@ -108,7 +131,7 @@ func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*sett
 		mailed = []string{""}
 	}
 	for _, server := range mailed {
-		mail(server, settings.EventServerDown, settings.EventServerUp)
+		addMail(server, settings.EventServerDown, settings.EventServerUp)
 	}
 	return all
 }

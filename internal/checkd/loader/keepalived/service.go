@@ -12,6 +12,8 @@ import (
 	"saru/internal/config"
 )
 
+const defaultPersistence = 360 * time.Second
+
 func (r *reader) readService(n *statement) {
 	reals := r.realServersOf(n)
 	if len(reals) == 0 {
@@ -98,6 +100,10 @@ func (r *reader) isIPv6(n *statement, reals []*statement) bool {
 func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other settings.FirewallMarks) {
 	s.IPv6 = ipv6
 	members := []*statement{{at: n.at, name: n.arg(0), args: []string{n.arg(1), n.arg(2)}}}
+	if !r.file.ConvertsAs030 {
+		// A prefix length stands for a range only in a group.
+		members[0].name = withoutPrefixLength(n.arg(0))
+	}
 	if n.arg(0) == "group" {
 		group := r.serverGroupsByName[n.arg(1)]
 		if group == nil || len(group.children) == 0 {
@@ -116,6 +122,10 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 		case m.name != "fwmark":
 			s.Listen = append(s.Listen, joinHostPort(prefixAsRange(m.name), m.arg(0)))
 			s.RecordKeyLine("listen", m.at)
+			if strings.Trim(m.arg(0), "0") == "" && s.PersistenceTimeout == 0 {
+				s.PersistenceTimeout = config.Duration(defaultPersistence)
+				r.Detailf(m.at, "a service for all ports is persistent, as in keepalived")
+			}
 		case m.arg(1) != "" && (m.arg(1) == "inet6") != ipv6:
 			other = append(other, r.parseNumber(m, m.arg(0), 32))
 		default:
@@ -166,7 +176,6 @@ func (r *reader) readScheduler(n *statement, s *settings.Service) {
 }
 
 func (r *reader) readPersistence(n *statement, s *settings.Service) {
-	const standard = 360 * time.Second
 	timeout, mask := n.lastChild("persistence_timeout"), n.lastChild("persistence_granularity")
 	switch {
 	case timeout.arg(0) == "0":
@@ -174,16 +183,16 @@ func (r *reader) readPersistence(n *statement, s *settings.Service) {
 	case timeout.arg(0) != "" && !secondsPattern.MatchString(timeout.arg(0)):
 		r.Remarkf(timeout.at, "persistence_timeout %q is no number and is ignored, as in keepalived", timeout.arg(0))
 	case timeout.arg(0) != "":
-		s.PersistenceTimeout = config.Duration(r.readSeconds(timeout, standard))
+		s.PersistenceTimeout = config.Duration(r.readSeconds(timeout, defaultPersistence))
 		s.RecordKeyLine("persistent", timeout.at)
 	case timeout != nil:
-		s.PersistenceTimeout = config.Duration(standard)
+		s.PersistenceTimeout = config.Duration(defaultPersistence)
 	}
 	if _, err := netip.ParseAddr(mask.arg(0)); mask != nil && err != nil && !secondsPattern.MatchString(mask.arg(0)) {
 		r.Remarkf(mask.at, "persistence_granularity %q is no mask and is ignored, as in keepalived", mask.arg(0))
 	} else if mask != nil {
 		// keepalived's pgr_handler makes the service persistent too.
-		s.PersistenceTimeout = cmp.Or(s.PersistenceTimeout, config.Duration(standard))
+		s.PersistenceTimeout = cmp.Or(s.PersistenceTimeout, config.Duration(defaultPersistence))
 		s.Netmask = r.readText(mask)
 		s.RecordKeyLine("netmask", mask.at)
 	}
