@@ -42,7 +42,9 @@ func (r *Request) importSources(ctx context.Context, m *Machine) (*importedConfi
 		ic.addTaskf(inFile(file), "%s is not read, and only %s is converted; leave the other --from out", file, r.ConvertFrom)
 	}
 	if len(partners) > 0 && !ic.hasVRRP() {
-		return nil, config.Invalidf("--from: %s has no vrrp_instance, so the other directors' files add nothing; name them with --peers", r.ConvertFrom)
+		// Their files are not read, so they have no remarks.
+		ic.partners = nil
+		return nil, config.Invalidf("--from: %s has no usable vrrp_instance, so the other directors' files add nothing; name them with --peers%s", r.ConvertFrom, ic.listTasks())
 	}
 	if len(partners) == 0 {
 		return ic, nil

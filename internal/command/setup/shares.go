@@ -56,10 +56,16 @@ func (s *shareSpec) probePorts() (ports []int) {
 func (cs *clusterSpec) isLocalOnOwner() bool { return cs.isSingle() && len(cs.groups) > 0 }
 
 func (cs *clusterSpec) buildShares(d *Dialog) error {
+	var unshared []netip.Addr
 	for _, service := range cs.services {
 		if a := service.ID.Addr.Addr(); a.IsValid() && !cs.isVirtualAddr(a) && !cs.isInRoutedNetwork(a) {
-			cs.addRemarkf(saruFileName, "%v has a service but is no virtual address; add it if the directors share it", a)
+			unshared = append(unshared, a)
 		}
+	}
+	if len(unshared) > 0 {
+		slices.SortFunc(unshared, netip.Addr.Compare)
+		cs.addRemarkf(saruFileName, "there are services, but no virtual addresses, at %s; add those that the directors share",
+			printable.JoinAbbreviated(printable.Strings(slices.Compact(unshared))))
 	}
 	switch {
 	case cs.isLocalOnOwner():

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -13,5 +14,23 @@ func TestConversionNamesAddressesThatHaveOnlyAShareOrOnlyAService(t *testing.T) 
 	file, _ := convertKeepalived(t, newMachine(fakeDisk{}), Request{}, text)
 	if !regexp.MustCompile(`unmatched *= \["10.9.0.111", "10.9.0.120"\]`).MatchString(file) {
 		t.Errorf("the converted installation would be degraded:\n%s", file)
+	}
+}
+
+func TestServicesWithoutAVirtualAddressShareOneNote(t *testing.T) {
+	text := formatInstance("A", "10.9.0.110")
+	for _, service := range []string{"10.9.0.120 80", "10.9.0.120 81", "10.9.0.121 80"} {
+		text += "virtual_server " + service + " {\nprotocol TCP\nreal_server 10.9.0.21 80 {\n}\n}\n"
+	}
+	if _, remarks := convertAll(t, text, text); !strings.Contains(remarks, " 10.9.0.120, 10.9.0.121;") {
+		t.Error(remarks)
+	}
+}
+
+func TestPairWithoutAValidAddressIsToldWhy(t *testing.T) {
+	disk := fakeDisk{"d1": formatInstance("A", "10.9.0.110;")}
+	_, _, err := GenerateFiles(t.Context(), newMachine(disk), requestFrom(t, "d1", "10.9.0.3=d1"), nil, "/etc/saru")
+	if err == nil || !strings.Contains(err.Error(), `"10.9.0.110;" is not taken`) {
+		t.Error(err)
 	}
 }
