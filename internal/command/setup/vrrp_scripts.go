@@ -204,11 +204,18 @@ func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) []script
 var keepalivedUsePattern = regexp.MustCompile(`\b(systemctl|service|rc-service|supervisorctl|monit|docker|kill|killall|pkill|pidof|pgrep|ps|journalctl)\b.*[\s"'=]keepalived(\.service)?([\s"'` + "`" + `;|&),]|$)` +
 	`|(init\.d|rc\.d|s?bin)/keepalived([^\w.-]|$)|keepalived\.(pid|conf|data|stats|json)\b|\bvrrp\.pid\b|=["']?keepalived(\.service)?["']?\s*$`)
 
+// messagePattern matches a line that only prints or logs a text, and runs no other program than date.
+var messagePattern = regexp.MustCompile("^(echo|printf|logger) ([^|;&`$\\\\]|\\$[^(]|\\\\.|&>|>&|(`|\\$\\()date[^`)|;&]*[`)])*$")
+
+func usesKeepalived(line string) bool {
+	return keepalivedUsePattern.MatchString(line) && !messagePattern.MatchString(line)
+}
+
 // findUseOfKeepalived returns the number of the first line that needs keepalived to run, or 0.
 func (s scriptText) findUseOfKeepalived() int {
 	return 1 + slices.IndexFunc(strings.Split(s.text, "\n"), func(line string) bool {
 		line = strings.TrimSpace(line)
-		return !strings.HasPrefix(line, "#") && keepalivedUsePattern.MatchString(line)
+		return !strings.HasPrefix(line, "#") && usesKeepalived(line)
 	})
 }
 

@@ -17,6 +17,9 @@ var (
 		`(?:killall|pkill)` + signalPattern + ` +keepalived|` +
 		`kill` + signalPattern + " +(?:\\$\\(|`)(?:(?:pidof|pgrep) +keepalived|cat +/[\\w/]+/keepalived\\.pid)[)`]" +
 		`))(?:\s*[12&]?>>?\s*[\w/&.$-]+)*\s*(?:$|[;)#]|&&|\|\|)`)
+	// pipedStopPattern matches the stops that look for keepalived's processes with a pipeline.
+	pipedStopPattern = regexp.MustCompile(`\b(` + pidListPattern + `|(pidof|pgrep) +keepalived) *\| *xargs( +-r)? +kill` + signalPattern +
+		`|\bkill` + signalPattern + " +(\\$\\(|`)" + pidListPattern + "[)`]")
 	// aliveTestPattern matches a command that succeeds whenever keepalived runs it.
 	aliveTestPattern = regexp.MustCompile(`^(/[\w/]+/)?(((killall|pkill) +-0|pidof|pgrep( +-x)?|systemctl +(status|is-active)( +--quiet)?) +keepalived|` +
 		`(ls|test +-[ef]) +(/var)?/run/keepalived\.pid)$`)
@@ -26,11 +29,12 @@ var (
 	// blockEndPattern matches a line that has no exit status of its own.
 	blockEndPattern = regexp.MustCompile(`^(fi|done|esac|;;|\}|#.*|)$`)
 	// sedSpecialsReplacer turns what is special to sed or between double quotes into a wildcard.
-	sedSpecialsReplacer = strings.NewReplacer("$", ".", "`", ".")
+	sedSpecialsReplacer = strings.NewReplacer("$", ".", "`", ".", "|", ".", `"`, ".")
 )
 
 const (
-	signalPattern = `(?: +-(?:9|15|TERM|KILL))?`
+	signalPattern  = `(?: +-(?:9|15|TERM|KILL))?`
+	pidListPattern = `ps( +-?\w+)+ *\| *grep +(-w +)?["']?keepalived["']? *(\| *grep +-v +["']?grep["']? *)?\| *awk +'\{ *print +\$2 *\}'`
 	// failDefinition defines what runs in place of a stop. Like the stop it ends the script at once.
 	// The signal does so from a subshell too, which 'exit' alone would merely leave.
 	failDefinition = `trap "exit 1" USR1; saru_fail() { kill -USR1 $$; exit 1; }; `
@@ -48,7 +52,7 @@ func (c *vrrpConverter) replaceStopsOfKeepalived(scripts []scriptText, words []s
 	shell, args, isShellScript := findShell(script, words)
 	var edits []string
 	if !c.machine.ConvertsAs030 {
-		script.text, edits = replaceAliveTests(script.text)
+		script.text, edits = simplifyLines(script.text)
 	}
 	stops, endsInStop := script.findStops()
 	// A script that the shell gets as text has no BASH_SOURCE. A here-document may go to another host.
@@ -68,15 +72,25 @@ func (c *vrrpConverter) replaceStopsOfKeepalived(scripts []scriptText, words []s
 	return slices.Concat(shell, []string{"-c", line, script.path}, args), true
 }
 
-// replaceAliveTests turns each line that only tests whether keepalived runs into "true". It also
-// returns the commands with which sed does the same.
-func replaceAliveTests(text string) (replaced string, edits []string) {
+// simplifyLines prepares a script for findStops. A message, and a mere test that keepalived runs,
+// become "true", and a pipeline that stops keepalived becomes one command. It also returns the
+// commands with which sed does the same, but for the messages, which can stay.
+func simplifyLines(text string) (replaced string, edits []string) {
+	const plainStop = "pkill keepalived"
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		isArgument := i > 0 && strings.HasSuffix(lines[i-1], `\`)
-		if command := strings.TrimSpace(line); aliveTestPattern.MatchString(command) && !isArgument {
+		command := strings.TrimSpace(line)
+		switch stop := pipedStopPattern.FindString(line); {
+		case isArgument:
+		case messagePattern.MatchString(command):
+			lines[i] = "true"
+		case aliveTestPattern.MatchString(command):
 			lines[i] = "true"
 			edits = appendUnique(edits, "s|^[[:blank:]]*"+command+"[[:blank:]]*$|true|")
+		case stop != "":
+			lines[i] = strings.Replace(line, stop, plainStop, 1)
+			edits = appendUnique(edits, "s|"+sedSpecialsReplacer.Replace(stop)+"|"+plainStop+"|")
 		}
 	}
 	return strings.Join(lines, "\n"), edits
@@ -133,7 +147,8 @@ func (c *vrrpConverter) remarkOnLostStop(t *keepalived.Tracker, notifications []
 	role := "FAULT"
 	if t.Weight != 0 {
 		role = "BACKUP"
-		c.Remarkf(t.At, `if %s fails on all directors, they now keep the addresses; to drop them, set its effect = "close"`, t.Name)
+		c.Remarkf(t.At, `any failure of %s, a timeout too, now moves the addresses whatever its weight, so give a slow script a longer timeout; `+
+			`if it fails on all directors, they keep them, unless you set its effect = "close"`, t.Name)
 	}
 	if t.Fall > 1 {
 		c.Remarkf(t.At, "%s must now fail %d times in a row, while a stop acted at once; for that, set its fall = 1", t.Name, t.Fall)

@@ -34,3 +34,20 @@ func TestStopOfKeepalivedThatNowWaitsForFallIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherFailuresOfAScriptThatStopsKeepalivedAreNamed(t *testing.T) {
+	text := "vrrp_script a {\nscript /etc/keepalived/stops.sh\nweight -20\n}\n" + formatInstance("A", "10.9.0.110", "nopreempt\ntrack_script {\na\n}")
+	if _, remarks := convertAll(t, text, text); !strings.Contains(remarks, "a timeout too, now moves the addresses") {
+		t.Error(remarks)
+	}
+}
+
+func TestMessageAboutKeepalivedIsNoUseOfIt(t *testing.T) {
+	text := "vrrp_script a {\nscript /opt/a\nweight 2\n}\n" + formatInstance("A", "10.9.0.110", "track_script {\na\n}\nnotify /opt/a")
+	disk := fakeDisk{"d1": text, "/opt/a": "#!/bin/sh\nlogger \"$(date) do not kill keepalived now\"\n"}
+	files, remarks, err := GenerateFiles(t.Context(), newMachine(disk), requestFrom(t, "d1", "10.9.0.3=d1"), nil, "/etc/saru")
+	must(t, err)
+	if all := strings.Join(remarks, "\n") + string(files[saruFileName]); strings.Contains(all, taskPrefix) || strings.Contains(all, `"degrade"`) {
+		t.Error(all)
+	}
+}

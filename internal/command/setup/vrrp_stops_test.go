@@ -27,6 +27,10 @@ func TestCheckScriptFailsInsteadOfStoppingKeepalived(t *testing.T) {
 		"resign() {\n  killall keepalived\n}\n[ $1 = good ] || out=$(resign)\nexit 0",
 		"(\n[ $1 = good ] || service keepalived stop\n)\nexit 0",
 		"case $1 in\nbad) kill -9 $(cat /none/keepalived.pid);;\nesac",
+		"if [ $1 = bad ]; then\n  echo \"$1, kill keepalived\" >/dev/null 2>&1\n  pkill keepalived\nfi",
+		"if [ $1 = bad ]; then\n  ps -ef | grep keepalived | grep -v grep | awk '{print $2}' | xargs kill -9\nfi",
+		"[ $1 = good ] || kill $(ps aux|grep \"keepalived\"|awk '{print $2}')",
+		"[ $1 = good ] || pidof keepalived | xargs -r kill",
 		// The script's own status is 1 while all is well, which cost both directors the same weight.
 		"[ $1 = bad ] && systemctl stop keepalived",
 	} {
@@ -74,6 +78,9 @@ func TestOtherUsesOfKeepalivedAreTasks(t *testing.T) {
 		"systemctl stop keepalived-exporter\nsystemctl stop keepalived",
 		". $(dirname ${BASH_SOURCE[0]})/functions\npkill keepalived",
 		"pkill keepalived &",
+		"echo service keepalived restart | at now",
+		"echo $(pidof keepalived) >/run/seen",
+		"ssh other pidof keepalived | xargs kill",
 	} {
 		path := writeCheckScript(t, "#!/bin/bash", body)
 		if command, remarks := convertCheck(t, "script "+path); command != path || !strings.Contains(remarks, "TO DO: "+path+":") {

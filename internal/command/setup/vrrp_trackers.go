@@ -94,7 +94,7 @@ func (c *vrrpConverter) convertTracker(t keepalived.Tracker, from *keepalived.Gr
 // mayStopKeepalived also finds the stops that a task asks the operator to replace by a failure.
 func (c *vrrpConverter) mayStopKeepalived(words []string) bool {
 	return slices.ContainsFunc(c.listStatements(words), func(s string) bool {
-		return keepalivedUsePattern.MatchString(s) && stopWordPattern.MatchString(s)
+		return usesKeepalived(s) && stopWordPattern.MatchString(s)
 	})
 }
 
