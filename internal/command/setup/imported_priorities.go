@@ -48,8 +48,11 @@ func (c conversionResult) findWrongGuesses(own *clusterSpec, sent []VRRPPriority
 		if last.HealthyPriority > first.HealthyPriority {
 			first, last = last, first
 		}
-		failsBack := len(s.PreferredOwners) > 0 && (s.Failback == nil || *s.Failback)
-		if failsBack != preempts(first, last) {
+		isSwitchedOff := s.Failback != nil && !*s.Failback
+		failsBack := len(s.PreferredOwners) > 0 && !isSwitchedOff
+		// A guess switches the failback off only for nopreempt. Some notes advise the operator to do so.
+		isOperatorsChoice := isSwitchedOff && !sent[i].NoPreempt
+		if failsBack != preempts(first, last) && !isOperatorsChoice {
 			keys = appendUnique(keys, "share.failback")
 		} else if failsBack {
 			// A host name is the operator's choice, and no guess.

@@ -48,3 +48,17 @@ func TestImportReadsThisDirectorsCopyOfAScript(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestFailbackThatTheOperatorSwitchedOffIsNoWrongGuess(t *testing.T) {
+	second := formatInstance("A", "10.9.0.100", "priority 120")
+	sender := newMachine(fakeDisk{keepalivedConfigPath: formatInstance("A", "10.9.0.100", "priority 150"), "d2": second})
+	partner := newMachine(fakeDisk{keepalivedConfigPath: second})
+	partner.addresses = []interfaceAddr{{netip.MustParsePrefix("10.9.0.3/24"), "eth0"}}
+	files, _, err := GenerateFiles(t.Context(), sender, requestFrom(t, keepalivedConfigPath, "10.9.0.3=d2"), nil, "/etc/saru")
+	must(t, err)
+	before, after, found := strings.Cut(string(files[saruFileName]), "failback  = true")
+	files[saruFileName] = []byte(before + "failback = false" + after)
+	if got := partner.compareWithOwnConfig(t.Context(), files, "/etc/saru", sender.ReadVRRPPriorities()...); !found || len(got) > 0 {
+		t.Error(found, got)
+	}
+}
