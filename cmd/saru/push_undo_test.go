@@ -12,6 +12,8 @@ import (
 	"saru/test/released"
 )
 
+const checkdFile, syncdFile = "/etc/saru/checkd.toml", "/etc/saru/syncd.toml"
+
 // awayTracker closes a director on which /run/away holds 1.
 const awayTracker = "[[track]]\nname = 'away'\nfile = '/run/away'\neffect = 'close'\n"
 
@@ -23,6 +25,16 @@ func (l pushLab) startPair(d1, d2 *node) {
 	l.startDaemons(d1, d2)
 	l.awaitHealthy(d1, 2)
 	l.awaitHealthy(d2, 2)
+}
+
+// startOtherDaemons starts the daemons of these files, on a model of IPVS.
+func (l pushLab) startOtherDaemons(n *node, files ...string) {
+	exe, err := os.Executable()
+	l.must(err)
+	for _, file := range files {
+		l.expect(n, fmt.Sprintf("%s=%s %s >/dev/null 2>&1 & echo $! >%[2]s.pid", otherDaemonEnv, file, exe), 0)
+		l.Cleanup(func() { killByPIDFile(l.path(n, file+".pid")) })
+	}
 }
 
 // expectUndo pushes an edit, which must end up in saru.toml.rejected alone.
@@ -174,6 +186,9 @@ func TestPushKeepsFileReadableForTheService(t *testing.T) {
 	l.write(d2, "/run/systemd/system/.keep", "")
 	l.expect(d2, "saru check", 2, "saru.service cannot read /etc/saru/saru.toml")
 	l.must(os.Chmod(l.path(d2, configFile), 0o644))
+	l.write(d1, "/run/systemd/system/.keep", "")
+	l.expect(d1, "mkdir /run/user && cd /run/user && mv "+configFile+" . && ln -s $PWD/saru.toml /etc/saru && saru check", 2, "its sandbox hides that folder")
+	l.expect(d1, "mv /run/user/saru.toml /etc/saru", 0)
 	l.appendToConfig(d1, awayTracker)
 	l.expect(d1, pushLine, 0)
 	l.expect(d2, "stat -c '%u:%g %a' "+configFile+" && saru check", 0, "^0:1500 640")
@@ -189,19 +204,13 @@ func TestRekeyTakesHostNames(t *testing.T) {
 func TestPushUndoesWrongCheckAndKeepsRightOne(t *testing.T) {
 	need.Long(t)
 	l, d1, d2, _ := newPushLab(t)
-	exe, err := os.Executable()
-	l.must(err)
-	const checkdFile, syncdFile = "/etc/saru/checkd.toml", "/etc/saru/syncd.toml"
 	const good = "[[service]]\nlisten = '10.9.0.100:80'\nservers = '10.9.0.4'\ncheck = 'c'\n[check.c]\nconnect = {}\n"
 	l.startNameServers("tcp", ":80")
 	for _, n := range []*node{d1, d2} {
 		// The comments show that each director gets its own files back.
 		l.write(n, checkdFile, good+"# "+n.name)
 		l.write(n, syncdFile, "# "+n.name)
-		for _, file := range []string{checkdFile, syncdFile} {
-			l.expect(n, fmt.Sprintf("%s=%s %s >/dev/null 2>&1 & echo $! >%[2]s.pid", otherDaemonEnv, file, exe), 0)
-			l.Cleanup(func() { killByPIDFile(l.path(n, file+".pid")) })
-		}
+		l.startOtherDaemons(n, checkdFile, syncdFile)
 	}
 	l.startPair(d1, d2)
 	for _, pace := range []string{"fall = 1", "fall = 5\ninterval = '1m'"} {
@@ -214,4 +223,33 @@ func TestPushUndoesWrongCheckAndKeepsRightOne(t *testing.T) {
 	}
 	l.write(d1, checkdFile, good+"interval = '1m'")
 	l.expect(d1, pushLine, 0, "^10.9.0.3 .*now healthy")
+}
+
+func TestPushUndoesRouteThatOwnerCannotAdd(t *testing.T) {
+	need.Long(t)
+	l, d1, d2 := newBlankPair(t)
+	l.expect(d1, "saru init --mode single --address 10.9.0.100 --peers 10.9.0.3", 0)
+	l.edit(d1, "[share]", "[share]\nlocal = 'owner'\nroutes = ['10.7.0.0/24 via 10.9.0.4']")
+	l.edit(d1, "[timing]", "[timing]\nlease = '1s'")
+	l.expect(d1, pushLine, 0)
+	l.startDaemons(d1, d2)
+	for _, n := range []*node{d1, d2} {
+		n.await(isHealthy, directorsServe(1, 2))
+	}
+	l.expectUndo(d1, func() { l.edit(d1, "via 10.9.0.4", "via 10.8.0.4") }, "FAILED: .*cannot add the route")
+}
+
+// No share has this service, as while keepalived moves its address, so the verdict only warns of it.
+func TestPushUndoesRemovalOfLastWorkingServer(t *testing.T) {
+	need.Long(t)
+	l, d1, d2, _ := newPushLab(t)
+	const service = "[[service]]\nlisten = '10.9.0.100:80'\nservers = [%s]\ncheck = 'c'\n[check.c]\nconnect = {}\n"
+	l.startNameServers("tcp", ":80")
+	for _, n := range []*node{d1, d2} {
+		l.write(n, checkdFile, fmt.Sprintf(service, "'10.9.0.4', '10.9.0.33'"))
+		l.startOtherDaemons(n, checkdFile)
+	}
+	l.startPair(d1, d2)
+	l.write(d1, checkdFile, fmt.Sprintf(service, "'10.9.0.33'"))
+	l.expect(d1, pushLine, 1, "^10.9.0.2  FAILED: 0 services have enough real servers, where 1 had", "^10.9.0.3  keeps its old files")
 }

@@ -52,7 +52,11 @@ func observe(ctx context.Context, configPath string) (*observation, error) {
 	o := newObservation(&st)
 	if checkd != nil {
 		// checkd counts a server in each service, so one that was down in another service hides nothing.
-		o.Servers = serverCounts{checkd.Totals.ServersUp, checkd.Totals.ServersDown, checkd.Totals.ServersUnchecked}
+		t := checkd.Totals
+		o.Servers = serverCounts{
+			Up: t.ServersUp, Down: t.ServersDown, Unchecked: t.ServersUnchecked,
+			ServicesUp: t.Services - t.ServicesDown, ServicesDown: t.ServicesDown,
+		}
 	}
 	return o, nil
 }

@@ -43,6 +43,9 @@ type serverCounts struct {
 	Up        int `json:"up"`
 	Down      int `json:"down"`
 	Unchecked int `json:"unchecked"`
+	// ServicesUp counts checkd's services that have their quorum, and ServicesDown the others.
+	ServicesUp   int `json:"services_up,omitempty"`
+	ServicesDown int `json:"services_down,omitempty"`
 }
 
 func newObservation(st *api.Status) *observation {
@@ -158,9 +161,14 @@ func findServerHarm(before, now serverCounts) []harm {
 	text := fmt.Sprintf("%d real servers pass their checks, where %d did", now.Up, before.Up)
 	switch {
 	case now.Up >= before.Up:
-	case now.Down > before.Down:
+	case now.Down > before.Down+before.Unchecked:
 		return []harm{{text, 0}}
 	case now.Down+now.Unchecked > before.Down+before.Unchecked:
+		return []harm{{text, doubtTolerance}}
+	}
+	// The verdict only warns of a service that no share has, as it does of any server that is down.
+	if now.ServicesUp < before.ServicesUp && now.ServicesDown > before.ServicesDown {
+		text = fmt.Sprintf("%d services have enough real servers, where %d had", now.ServicesUp, before.ServicesUp)
 		return []harm{{text, doubtTolerance}}
 	}
 	return nil
@@ -213,6 +221,7 @@ var weakeningKinds = []string{
 	verdict.KindClientsUnanswered, verdict.KindDirectorCutOff,
 	fault.SourceServices.String(), fault.SourceProbedServices.String(), fault.SourceAddressConflict.String(),
 	fault.SourcePing.String(), fault.SourceResourceScripts.String(), fault.SourceSyncd.String(), fault.SourceCheckdState.String(),
+	fault.SourceKernelState.String(), fault.SourceRoutedServices.String(),
 }
 
 func (o *observation) isWeakenedBy(p *verdict.Problem) bool {

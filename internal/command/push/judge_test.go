@@ -28,7 +28,10 @@ func TestOnlyWhatBecomesWorseCounts(t *testing.T) {
 		return observation{Trackers: []api.TrackerStatus{{Name: name, State: state, LastResult: last}}}
 	}
 	servers := func(up, down, unchecked int) observation {
-		return observation{Servers: serverCounts{up, down, unchecked}}
+		return observation{Servers: serverCounts{Up: up, Down: down, Unchecked: unchecked}}
+	}
+	services := func(up, down int) observation {
+		return observation{Servers: serverCounts{ServicesUp: up, ServicesDown: down}}
 	}
 	var well observation
 	nobodyServes := problem(0, verdict.NotServed, verdict.KindClientsUnassigned)
@@ -46,6 +49,8 @@ func TestOnlyWhatBecomesWorseCounts(t *testing.T) {
 		"second detector":       {serviceFails, problem(2, verdict.NotServed, "services_unanswered", "a"), noWorse},
 		"outage grows":          {serviceFails, nobodyServes, worse},
 		"fallback":              {well, problem(2, verdict.Degraded, "services", "a"), worse},
+		"route is not added":    {well, problem(2, verdict.Degraded, "kernel_state"), worse},
+		"NAT in mode routed":    {well, problem(2, verdict.Degraded, "routed_services"), worse},
 		"director not started":  {well, problem(2, verdict.Degraded, verdict.KindDirectorMissing), noWorse},
 		"address comes first":   {well, unmatched, noWorse},
 		"mistyped address":      {well, mistyped, worse},
@@ -58,6 +63,10 @@ func TestOnlyWhatBecomesWorseCounts(t *testing.T) {
 		"check falls slowly":    {servers(2, 1, 0), servers(0, 0, 3), worse},
 		"dead server unchecked": {servers(2, 1, 0), servers(2, 0, 1), noWorse},
 		"server is removed":     {servers(2, 0, 0), servers(1, 0, 0), noWorse},
+		"removal beside a fall": {servers(2, 0, 1), servers(1, 1, 0), noWorse},
+		"quorum is lost":        {services(2, 0), services(1, 1), worse},
+		"service is removed":    {services(2, 0), services(1, 0), noWorse},
+		"new service is down":   {services(2, 0), services(2, 1), noWorse},
 		"new server is down":    {servers(2, 0, 0), servers(2, 1, 0), noWorse},
 	} {
 		if got, _ := decideAbout(func(time.Duration) []harm { return findHarm(&c.before, &c.now, wholeVerdict) }); got != c.want {
