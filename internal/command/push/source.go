@@ -76,9 +76,8 @@ func readSource(ctx context.Context, configPath string) (*source, error) {
 	s.offer.KeyFile = digestKeyFile(files)
 	s.offer.RecordsDigests = true
 	s.offer.IsFirst = len(pushes) == 0
-	if s.offer.IsFirst {
-		s.offer.Priorities = m.ReadVRRPPriorities()
-	}
+	// An earlier push may have failed at the converted partner, or have left it out.
+	s.offer.Priorities = m.ReadVRRPPriorities()
 	pushes.addPush(s.addr, files.Digest())
 	// The others may have got the files in force from elsewhere, as from Ansible.
 	inForce := s.listFilesInForce()
