@@ -1,10 +1,13 @@
 package main
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"testing"
 
+	"saru/internal/saru/api"
 	"saru/test/need"
 )
 
@@ -53,6 +56,51 @@ func TestFirstPushRefusesLostValueAndWrongInterface(t *testing.T) {
 	l.expectNoChange(d1, pushLine, 2, "do not arrive on eth1")
 	l.expect(d1, pushLine+" --no_undo", 0)
 	l.expect(d1, pushLine, 0)
+}
+
+func TestPushRefusesToLeaveReadyDirectorBehind(t *testing.T) {
+	need.Long(t)
+	l, d1, d2, _ := newPushLab(t)
+	for _, n := range []*node{d1, d2} {
+		l.appendToConfig(n, "[control]\nexpect = ['syncd']\n")
+		l.write(n, syncdFile, "# All is inherited.")
+		l.startOtherDaemons(n, syncdFile)
+	}
+	l.startPair(d1, d2)
+	const refusal = "10.9.0.3 has left cluster.join but still takes clients"
+	l.edit(d1, `, "10.9.0.3"`, "")
+	l.expectNoChange(d1, pushLine, 2, refusal)
+	l.edit(d1, `"10.9.0.2"`, `"10.9.0.2", "10.9.0.4"`)
+	l.expectNoChange(d1, pushLine, 2, refusal)
+
+	// The same director is visited at its new address.
+	l.run(d2.ns, "ip address add 10.9.0.13/24 dev eth0")
+	l.must(os.Symlink(d2.addr, filepath.Join(l.dir, "10.9.0.13")))
+	l.edit(d1, `"10.9.0.4"`, `"10.9.0.13"`)
+	l.expectNoChange(d1, pushLine+" --dry_run", 0)
+
+	l.edit(d1, `"10.9.0.13"`, `"10.9.0.4"`)
+	l.stopCleanly(d2)
+	d1.await(func(st *api.Status) bool { return st.ClusterVerdict().ServingDirectors == 1 })
+	l.expect(d1, pushLine, 0, "^10.9.0.4  wrote")
+}
+
+func TestPushCopiesNoFilesThatDoNotFitTogether(t *testing.T) {
+	l, d1, _, _ := newPushLab(t)
+	l.appendToConfig(d1, "[control]\nexpect = ['syncd', 'checkd']\n")
+	l.write(d1, syncdFile, "kernel.source = 'daemon'")
+	l.write(d1, checkdFile, "[[service]]\nlisten = '10.9.0.100:80'\nservers = '2001:db8::21'\nforward = 'tun'")
+	l.expectNoChange(d1, pushLine, 2, "differ in address family")
+}
+
+func TestPartnerComparesPrioritiesAfterPushThatLeftItOut(t *testing.T) {
+	l, d1, d2 := newBlankPair(t)
+	const path = "/etc/keepalived/keepalived.conf"
+	const source = "vrrp_instance A {\ninterface eth0\npriority %d\nvirtual_ipaddress {\n10.9.0.100\n}\n}\n"
+	l.write(d1, path, fmt.Sprintf(source, 120))
+	l.write(d2, path, fmt.Sprintf(source, 150))
+	l.expect(d1, "saru init --from "+path+" --peers 10.9.0.3 && "+pushLine+" 10.9.0.2", 0, "^left out: 10.9.0.3")
+	l.expect(d1, pushLine, 0, "^10.9.0.3 .*TO DO: .*share.failback")
 }
 
 // installTrap installs a login "trip", which runs a script in place of the first request of a step.

@@ -96,9 +96,6 @@ func (c *Command) Run(ctx context.Context) (err error) {
 		// The harm would come only with the restart, when no push watches.
 		return config.Invalidf("nothing was changed: %s; if that is intended, add --no_undo", text)
 	}
-	if err := r.source.refuseRemovalOfReadyDirector(ctx, c.ConfigPath); err != nil && !c.NoUndo {
-		return err
-	}
 	plan.PrintWarning(c.Out)
 	r.source.offer.WillStart, r.source.offer.OverwritesNewer = c.Start, c.Force
 	hosts := c.Hosts
@@ -149,6 +146,9 @@ func (r *run) takeSteps(ctx context.Context) error {
 		r.printLines(describeReadiness)
 		r.printDifferences(r.selectDirectors(func(d *director) bool { return d.plan.HasNewerFiles }))
 		return r.explainRefusal()
+	}
+	if err := r.refuseRemovalOfReadyDirector(ctx); err != nil && !r.NoUndo {
+		return err
 	}
 	if r.DryRun {
 		r.printLines(r.describePlan)
