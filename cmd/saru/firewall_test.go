@@ -37,7 +37,16 @@ func startNftFirewall(n *node) func(string) {
 func startIptablesFirewall(n *node) func(string) {
 	n.must(n.sh("iptables -t raw -A PREROUTING -s 10.9.0.66 -j DROP"))
 	n.must(n.sh(`for p in iptables ip6tables; do for c in INPUT FORWARD OUTPUT; do $p -P $c DROP; $p -A $c -m conntrack --ctstate INVALID -j DROP; done; done`))
-	return func(rules string) { n.must(n.sh(rules)) }
+	isApplied := false
+	return func(rules string) {
+		if !isApplied {
+			n.must(n.sh(rules))
+			isApplied = true
+			return
+		}
+		// A client would be refused if any command of the repetition left other rules behind.
+		n.exec("bash", "-ec", `list() { iptables -S; ip6tables -S; }; before=$(list); trap '[ "$(list)" = "$before" ] || exit 1' DEBUG`+"\n"+rules+"\ntrue")
+	}
 }
 
 func startUfw(n *node) func(string) {
