@@ -111,3 +111,26 @@ func (c *Core) delayedFailback() (name string, left time.Duration) {
 		return c.nameOf(next), 0
 	}
 }
+
+// awaitsPreferredDirector reports whether the cluster's first assignment should wait for a joining
+// director, which would take the share at once. Otherwise this one would run its scripts for
+// MASTER only because it has started a moment earlier. The wait lasts no longer than the other
+// director listens, since that one may never become ready.
+func (c *Core) awaitsPreferredDirector() bool {
+	if !c.cfg.Single || c.now-c.probation.becameReadyAt > c.maxLeaseWait {
+		return false
+	}
+	return slices.ContainsFunc(c.peers, func(p *peer) bool {
+		hb := &p.heartbeat
+		isFit := c.rankOf(Ready, hb.Flags) == rankHealthy && hb.failedTrackers() <= c.countFailedTrackers()
+		return c.isInContact(p) && hb.State == Joining && isFit && c.wouldFailBackTo(p)
+	})
+}
+
+// wouldFailBackTo reports whether p would take the share from this director if both were equally fit.
+func (c *Core) wouldFailBackTo(p *peer) bool {
+	if c.usesPriorities() {
+		return p.heartbeat.priority.preempts && p.heartbeat.priority.value > c.ownPriority().value
+	}
+	return c.cfg.Preference.Failback && c.positionOf(p.id, p.heartbeat.Name) < c.positionOf(c.id, c.cfg.Node)
+}

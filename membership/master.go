@@ -191,6 +191,9 @@ func (c *Core) assignIfMaster() {
 	if !ok || c.isSeniorPeerMaster() || !c.hasQuorum() {
 		return
 	}
+	if highest == (Epoch{}) && c.awaitsPreferredDirector() {
+		return
+	}
 	cs := c.chooseCandidates()
 	current := c.assignment.current
 	issuedHere := current != nil && current.Epoch.Issuer == c.cfg.Incarnation && current.Epoch == highest

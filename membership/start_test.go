@@ -227,3 +227,49 @@ func TestOwnerKeepsShareThroughStallOfFourFifthsOfLongLease(t *testing.T) {
 		}
 	}
 }
+
+// restartStandbyFirst restarts a pair whose preferred director is d1, and starts that one late.
+// configure gets each director right after its start.
+func restartStandbyFirst(t *testing.T, lateBy time.Duration, configure func(n *simNode)) (w *world, standbyEvents *[]Event) {
+	t.Helper()
+	w = newConvertedPair(t, 1, false).world
+	w.faults.preference = &Preference{Order: []string{"d1"}, Failback: true}
+	standby, preferred := w.nodes[0], w.nodes[1]
+	standby.kill()
+	preferred.kill()
+	w.run(w.now + time.Minute)
+	standby.start()
+	configure(standby)
+	standbyEvents = standby.collectEvents()
+	w.run(w.now + lateBy)
+	preferred.start()
+	configure(preferred)
+	return w, standbyEvents
+}
+
+// The standby's script for MASTER may promote a database, which a failback does not undo.
+func TestStandbyDoesNotOwnShareForAMomentAtCommonStart(t *testing.T) {
+	for _, priorities := range [][]int{nil, {101, 100}} {
+		for _, lateBy := range []time.Duration{200 * time.Millisecond, time.Second, 2 * time.Second} {
+			w, events := restartStandbyFirst(t, lateBy, func(n *simNode) {
+				n.call(func(c *Core, now time.Duration) { c.SetPriorities(now, priorities) })
+			})
+			w.runUntilServed(t, 2*convertedLease)
+			w.settle(t, 3*convertedLease)
+			w.wantBucketCounts(t, "after the start", 0, simBuckets)
+			if opened := eventsOfKind(*events, Opened); len(opened) > 0 {
+				t.Errorf("priorities %v, %v late: the standby had the share: %v", priorities, lateBy, opened)
+			}
+		}
+	}
+}
+
+func TestStandbyServesIfPreferredDirectorNeverFinishesJoining(t *testing.T) {
+	w, _ := restartStandbyFirst(t, time.Second, func(n *simNode) {
+		if n.name == "d1" {
+			n.core.join.addressConflictAt = n.localTime() + time.Hour
+		}
+	})
+	w.runUntilServed(t, 3*convertedLease)
+	w.wantBucketCounts(t, "beside a director that keeps joining", simBuckets, 0)
+}
