@@ -49,16 +49,16 @@ func (m *routedMode) setFilteredVIPs(_ context.Context, _ *settings.Share, vips 
 	return m.guard.SetVIPs(vips)
 }
 
-// guardUDPServices tells the guard the ports of the share's UDP services that have a real server.
+// guardUDPServices tells the guard the share's UDP services that have a real server.
 func (m *routedMode) guardUDPServices(all []services.RoutedService) {
-	var ports []uint16
+	var served []netip.AddrPort
 	for _, v := range all {
 		// A firewall mark may stand for UDP too, and its port is guard.AllPorts.
 		if v.HasUsableServer && (v.Protocol == unix.IPPROTO_UDP || v.FWMark != 0) && services.IsServiceOfVIPs(m.loadVIPs(), v.Service) {
-			ports = append(ports, v.Addr.Port())
+			served = append(served, v.Addr)
 		}
 	}
-	if err := m.guard.SetUDPPorts(time.Now(), ports); err != nil {
+	if err := m.guard.SetUDPServices(time.Now(), served); err != nil {
 		m.log.Warn("cannot guard the UDP services", "err", err)
 	}
 }

@@ -11,10 +11,10 @@
 //	a TCP reset without ACK: it has no such connection         holds it
 //	an SCTP ABORT with the T bit: it has no such association   holds it
 //	ICMP that says it has no SCTP, unless for an INIT          holds it
-//	"port unreachable" for a port that was served just now     holds it
+//	"port unreachable" for a service that worked just now      holds it
 //	a TCP reset with ACK: a refused SYN, or a server's abort   passes it
 //	any of these to the loopback                               passes it
-//	"port unreachable" for any other port                      passes it
+//	"port unreachable" for any other address and port          passes it
 //
 // IPVS schedules an unknown UDP datagram like a first one, so it is refused only while this
 // director lacks the service or its real servers, as after a flush. The others may still serve

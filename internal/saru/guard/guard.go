@@ -27,10 +27,9 @@ type Guard struct {
 	// nft is nil after Close.
 	nft  *nftables.Conn
 	vips []netip.Prefix
-	// udpPorts is sorted.
-	udpPorts []uint16
-	// lostAtByPort says since when a guarded UDP port lacks its service. It is zero for a served one.
-	lostAtByPort map[uint16]time.Time
+	udp  udpTargets
+	// lostAtByService says since when a guarded UDP service is gone. It is zero for a served one.
+	lostAtByService map[netip.AddrPort]time.Time
 	// hasCounters is false while the kernel may have the counters of an earlier process.
 	hasCounters                  bool
 	counts, countsOfFormerTables Counts
@@ -69,7 +68,7 @@ func (g *Guard) SetVIPs(vips []netip.Prefix) error {
 // update writes a change of the table's content.
 func (g *Guard) update() error {
 	if intact, _ := g.isIntact(); intact {
-		return g.table.Update(g.nft, g.content(g.vips, g.udpPorts))
+		return g.table.Update(g.nft, g.content(g.vips, g.udp))
 	}
 	return g.write()
 }
@@ -117,7 +116,7 @@ func (g *Guard) Restore() error {
 // write replaces the table in one transaction.
 func (g *Guard) write() error {
 	g.readCounters()
-	if err := g.table.Replace(g.nft, g.content(g.vips, g.udpPorts)); err != nil {
+	if err := g.table.Replace(g.nft, g.content(g.vips, g.udp)); err != nil {
 		return err
 	}
 	g.countsOfFormerTables, g.counts = g.countsOfFormerTables.plus(g.counts), Counts{}

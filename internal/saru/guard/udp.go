@@ -3,7 +3,7 @@ package guard
 import (
 	"encoding/binary"
 	"maps"
-	"math"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -15,68 +15,100 @@ import (
 )
 
 const (
-	// AllPorts stands for a service that may get any port.
+	// AllPorts is the port of a service that may get any port. It stands for all virtual addresses.
 	AllPorts = 0
-	// maxUDPPorts is how many ports the table lists. Beyond that it guards them all.
-	maxUDPPorts = 1024
-	// lostPortMemory is how long a port stays guarded without its service. By then the routers have
+	// maxUDPServices is how many services the table lists. Beyond that it guards all ports.
+	maxUDPServices = 1024
+	// lostServiceMemory is how long a service stays guarded after it is gone. By then the routers have
 	// moved the flows, or no director serves them, and a client is better off with a refusal.
-	lostPortMemory = 10 * time.Second
+	lostServiceMemory = 10 * time.Second
 )
 
-// SetUDPPorts makes the guard hold "port unreachable" for the ports that are served now. Call it
-// regularly: it keeps a former port for a while, which needs the guard just when its service is gone.
-func (g *Guard) SetUDPPorts(now time.Time, ports []uint16) error {
+// udpTargets says for what "port unreachable" is held.
+type udpTargets struct {
+	hasAllPorts bool
+	// services is sorted, and empty with hasAllPorts.
+	services []netip.AddrPort
+}
+
+// SetUDPServices makes the guard hold "port unreachable" for the services that are served now. Call it
+// regularly: it keeps a former service for a while, which needs the guard just when it is gone.
+func (g *Guard) SetUDPServices(now time.Time, served []netip.AddrPort) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	lostAt := map[uint16]time.Time{}
-	for port, at := range g.lostAtByPort {
+	lostAt := map[netip.AddrPort]time.Time{}
+	for service, at := range g.lostAtByService {
 		if at.IsZero() {
 			at = now
 		}
-		if now.Sub(at) < lostPortMemory {
-			lostAt[port] = at
+		if now.Sub(at) < lostServiceMemory {
+			lostAt[service] = at
 		}
 	}
-	for _, port := range ports {
-		lostAt[port] = time.Time{}
+	for _, service := range served {
+		lostAt[service] = time.Time{}
 	}
-	g.lostAtByPort = lostAt
-	all := slices.Sorted(maps.Keys(lostAt))
-	if len(all) > maxUDPPorts || slices.Contains(all, AllPorts) {
-		all = []uint16{AllPorts}
+	g.lostAtByService = lostAt
+	next := udpTargets{services: slices.SortedFunc(maps.Keys(lostAt), netip.AddrPort.Compare)}
+	takesAllPorts := func(service netip.AddrPort) bool { return service.Port() == AllPorts }
+	if len(next.services) > maxUDPServices || slices.ContainsFunc(next.services, takesAllPorts) {
+		next = udpTargets{hasAllPorts: true}
 	}
-	if g.nft == nil || slices.Equal(all, g.udpPorts) {
+	isUnchanged := next.hasAllPorts == g.udp.hasAllPorts && slices.Equal(next.services, g.udp.services)
+	if g.nft == nil || isUnchanged {
 		return nil
 	}
-	g.udpPorts = all
+	g.udp = next
 	return g.update()
 }
 
-// addUDPChain adds the chain that holds "port unreachable", and returns the rule that leads there.
-func (l *layout) addUDPChain(v ipVersion, quoted answerFields) rule {
-	// The length and the checksum, which follow the ports, differ within a flow.
-	quoted.length = 4
-	port := rule{&expr.Payload{DestRegister: keyReg, Base: transport, Offset: quoted.portsOffset + 2, Len: 2}}
-	ports := nftable.NewSet(l.table.Table, "ports_udp_"+v.name, nftable.FieldsOf(port)[0])
-	ports.Interval = true
-	l.udpPortSets = append(l.udpPortSets, ports)
-	return slices.Concat(
-		nftable.MatchMeta(expr.MetaKeyL4PROTO, v.icmp), nftable.MatchMeta(expr.MetaKeyNFPROTO, v.nfproto),
-		nftable.MatchBytes(transport, 0, expr.CmpOpEq, v.closedPort...),
-		nftable.MatchBytes(transport, icmpQuotedOffset+v.protocolOffset, expr.CmpOpEq, unix.IPPROTO_UDP),
-		port, rule{&expr.Lookup{SourceRegister: keyReg, SetName: ports.Name}},
-		l.addHoldChain("udp_"+v.name, v, quoted, udpMemoryAfterDelay))
+// udpSets has the udpTargets of one version of IP.
+type udpSets struct {
+	is4 bool
+	// services has pairs of an address and a port, and withAllPorts has ranges of addresses.
+	services, withAllPorts *nftables.Set
 }
 
-// portElements returns sorted ports as the elements of an interval set. An interval without an end
-// reaches the highest port.
-func portElements(ports []uint16) (all []nftables.SetElement) {
-	for _, port := range ports {
-		all = append(all, nftables.SetElement{Key: binary.BigEndian.AppendUint16(nil, port)})
-		if port != AllPorts && port != math.MaxUint16 {
-			all = append(all, nftables.SetElement{Key: binary.BigEndian.AppendUint16(nil, port+1), IntervalEnd: true})
+// addUDPChain adds the chain that holds "port unreachable", and returns the rules that lead there.
+func (l *layout) addUDPChain(v ipVersion, quoted answerFields) []rule {
+	// The length and the checksum, which follow the ports, differ within a flow.
+	quoted.length = 4
+	addrLen := v.addrType.Bytes
+	addr := rule{&expr.Payload{DestRegister: keyReg, Base: transport, Offset: quoted.vipOffset, Len: addrLen}}
+	port := rule{&expr.Payload{DestRegister: keyReg + addrLen/4, Base: transport, Offset: quoted.portsOffset + 2, Len: 2}}
+	service := slices.Concat(addr, port)
+	fields := nftable.FieldsOf(service)
+	sets := udpSets{
+		is4:          v.nfproto == unix.NFPROTO_IPV4,
+		services:     nftable.NewSet(l.table.Table, "services_udp_"+v.name, nftable.Concat(fields...)),
+		withAllPorts: nftable.NewSet(l.table.Table, "all_ports_udp_"+v.name, fields[0]),
+	}
+	sets.withAllPorts.Interval = true
+	l.udpSets = append(l.udpSets, sets)
+	isRefusal := slices.Concat(
+		nftable.MatchMeta(expr.MetaKeyL4PROTO, v.icmp), nftable.MatchMeta(expr.MetaKeyNFPROTO, v.nfproto),
+		nftable.MatchBytes(transport, 0, expr.CmpOpEq, v.closedPort...),
+		nftable.MatchBytes(transport, icmpQuotedOffset+v.protocolOffset, expr.CmpOpEq, unix.IPPROTO_UDP))
+	hold := l.addHoldChain("udp_"+v.name, v, quoted, udpMemoryAfterDelay)
+	return []rule{
+		slices.Concat(isRefusal, service, rule{&expr.Lookup{SourceRegister: keyReg, SetName: sets.services.Name}}, hold),
+		slices.Concat(isRefusal, addr, rule{&expr.Lookup{SourceRegister: keyReg, SetName: sets.withAllPorts.Name}}, hold),
+	}
+}
+
+// content returns the sets with their elements.
+func (s udpSets) content(vips []netip.Prefix, targets udpTargets) []nftable.Set {
+	services := nftable.Set{Set: s.services}
+	for _, service := range targets.services {
+		if service.Addr().Is4() == s.is4 {
+			// Each part of a key is padded to four bytes.
+			key := binary.BigEndian.AppendUint16(service.Addr().AsSlice(), service.Port())
+			services.Elements = append(services.Elements, nftables.SetElement{Key: append(key, 0, 0)})
 		}
 	}
-	return all
+	withAllPorts := nftable.Set{Set: s.withAllPorts}
+	if targets.hasAllPorts {
+		withAllPorts.Elements = nftable.RangeElements(nftable.RangesOfFamily(vips, s.is4))
+	}
+	return []nftable.Set{services, withAllPorts}
 }

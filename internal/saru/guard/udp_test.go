@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"syscall"
 	"testing"
 	"time"
@@ -21,6 +22,15 @@ func (s *site) sendDatagram(vip string, port uint16) net.Conn {
 	return c
 }
 
+func atGuardedAddrs(ports ...uint16) (services []netip.AddrPort) {
+	for _, vip := range guardedAddrs {
+		for _, port := range ports {
+			services = append(services, netip.AddrPortFrom(netip.MustParseAddr(vip), port))
+		}
+	}
+	return services
+}
+
 func TestOnlyPortsOfUDPServicesHaveTheirRefusalHeld(t *testing.T) {
 	s := newSite(t, endless, maxAnswers)
 	checkHeld := func(vip string, port uint16) {
@@ -33,7 +43,7 @@ func TestOnlyPortsOfUDPServicesHaveTheirRefusalHeld(t *testing.T) {
 			t.Errorf("port %d of %s: %v", port, vip, err)
 		}
 	}
-	s.must(errors.Join(s.guard.SetUDPPorts(time.Now(), []uint16{1813, 65535}), s.guard.SetUDPPorts(time.Now(), []uint16{1812}), s.guard.SetUDPPorts(time.Now(), nil)))
+	s.must(errors.Join(s.guard.SetUDPServices(time.Now(), atGuardedAddrs(1813, 65535)), s.guard.SetUDPServices(time.Now(), atGuardedAddrs(1812)), s.guard.SetUDPServices(time.Now(), nil)))
 	for _, vip := range guardedAddrs {
 		for _, port := range []uint16{1812, 1813, 65535} {
 			checkHeld(vip, port)
@@ -45,23 +55,49 @@ func TestOnlyPortsOfUDPServicesHaveTheirRefusalHeld(t *testing.T) {
 		checkRefused(addr, 1812)
 	}
 	s.must(testnet.Within(s.director, func() error { return nfttest.CheckListingLoads() }))
-	s.must(s.guard.SetUDPPorts(time.Now(), []uint16{AllPorts}))
+	s.must(s.guard.SetUDPServices(time.Now(), atGuardedAddrs(AllPorts)))
 	for _, vip := range guardedAddrs {
 		checkHeld(vip, 1814)
 	}
 	s.must(testnet.Within(s.director, func() error { return nfttest.CheckListingLoads() }))
-	s.must(s.guard.SetUDPPorts(time.Now(), []uint16{1812}))
-	s.must(s.guard.SetUDPPorts(time.Now().Add(lostPortMemory), []uint16{1812}))
+	s.must(s.guard.SetUDPServices(time.Now(), atGuardedAddrs(1812)))
+	s.must(s.guard.SetUDPServices(time.Now().Add(lostServiceMemory), atGuardedAddrs(1812)))
 	for _, vip := range guardedAddrs {
 		checkHeld(vip, 1812)
 		checkRefused(vip, 1813)
 	}
 }
 
+// Another address may have the same port without a server, and its clients must get their refusal.
+func TestUDPServiceHoldsNoRefusalOfAnotherAddress(t *testing.T) {
+	s := newSite(t, endless, maxAnswers)
+	s.must(s.guard.SetUDPServices(time.Now(), atGuardedAddrs(53)[:1]))
+	for _, vip := range guardedAddrs[1:] {
+		if err := readByte(s.sendDatagram(vip, 53)); !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("%s: %v", vip, err)
+		}
+	}
+}
+
+// The elements of one transaction must fit into its netlink message.
+func TestGuardTakesManyUDPServices(t *testing.T) {
+	s := newSite(t, endless, maxAnswers)
+	var services []netip.AddrPort
+	for port := range uint16(maxUDPServices + 1) {
+		services = append(services, netip.AddrPortFrom(netip.MustParseAddr("2001:db8::10"), 1+port))
+	}
+	for _, count := range []int{maxUDPServices, maxUDPServices + 1} {
+		s.must(s.guard.SetUDPServices(time.Now(), services[:count]))
+		before := s.guard.Counts().Held
+		s.sendDatagram("2001:db8::10", uint16(count))
+		s.awaitHeldAbove(before)
+	}
+}
+
 func TestUDPFlowOfMissingServiceIsRefusedAfterDelay(t *testing.T) {
 	const delay = 500 * time.Millisecond
 	s := newSite(t, delay, maxAnswers)
-	s.must(s.guard.SetUDPPorts(time.Now(), []uint16{53}))
+	s.must(s.guard.SetUDPServices(time.Now(), atGuardedAddrs(53)))
 	for _, vip := range []string{"192.0.2.10", "2001:db8::10"} {
 		began := time.Now()
 		c := s.sendDatagram(vip, 53)
