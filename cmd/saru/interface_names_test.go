@@ -63,10 +63,7 @@ func TestDirectorsWithDifferentInterfaceNamesHaveOneFile(t *testing.T) {
 	l.awaitWaiting(d2)
 	l.expect(d2, "ip addr add 10.9.0.3/24 dev ens3", 0)
 	l.awaitBuckets("both serve", l.sharedBy(2))
-	// Only the daemon still has the text that an undo would need.
-	l.expect(d2, "cp "+configFile+" /run/saved && echo '[notify]\ntimeout = \"9s\"' >>"+configFile+" && "+pushLine+" --dry_run 10.9.0.3", 0,
-		`^differences on 10.9.0.3:\n\+ saru.toml: notify.timeout`)
-	l.expect(d2, "cp /run/saved "+configFile+" && saru reload >/run/out && ! grep interface /run/out", 0)
+	l.expect(d2, "saru reload >/run/out && ! grep interface /run/out", 0)
 
 	l.edit(d1, `"10.9.0.100"`, `"203.0.113.7", "10.9.0.100"`)
 	l.edit(d1, `interface = "auto"`, `interface = "10.9.0.0/24"`)

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/saru/api"
 	"saru/test/need"
 )
 
@@ -21,4 +22,16 @@ func TestDirectorKeepsItsOwnSectionsThroughAPush(t *testing.T) {
 	l.expect(d1, "saru push --ssh $ssh", 0)
 	l.requireInConfig(d2, `"1s"`, `interface = "ens3"`, `"/bin/true"`)
 	l.expect(d2, "saru check", 0, "10.9.0.100 on ens3")
+}
+
+func TestPushKnowsLoadedFileOfDirectorWhoseAddressCameLate(t *testing.T) {
+	l, d1, _, _ := newPushLab(t)
+	l.appendToConfig(d1, awayTracker+"directors = ['10.9.0.2']\n")
+	l.expect(d1, "ip addr del 10.9.0.2/24 dev eth0", 0)
+	l.startDaemons(d1)
+	l.awaitWaiting(d1)
+	l.expect(d1, "ip addr add 10.9.0.2/24 dev eth0", 0)
+	d1.await(func(st *api.Status) bool { return st.State != api.StateWaiting })
+	l.appendToConfig(d1, "fall = 2\n")
+	l.expect(d1, pushLine+" --dry_run 10.9.0.2", 0, `^differences on 10.9.0.2:\n\+ saru.toml: track\[away\].fall = 2$`)
 }
