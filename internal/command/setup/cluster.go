@@ -103,6 +103,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		return nil, config.Invalidf("ping node: %w", err)
 	}
 	p.chooseLocalOrIPVSTarget()
+	p.markSharesWithoutServices(m)
 	if err := p.proposeModeSingle(m, d, dir); err != nil {
 		return nil, err
 	}

@@ -128,8 +128,12 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	if len(s.addrs) > 0 {
 		t.writeKey("backend", settings.BackendAuto)
 	}
-	t.writeKey("target", cs.Target)
-	if cs.Target == targetLocal {
+	target := cs.Target
+	if s.lacksServices {
+		target = targetLocal
+	}
+	t.writeKey("target", target)
+	if target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	} else if !cs.isSingle() {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")

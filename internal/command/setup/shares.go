@@ -18,6 +18,8 @@ type shareSpec struct {
 	natInside *natInsideSpec
 	// onPartners has the share with each partner's interfaces, routes, trackers and scripts.
 	onPartners []*shareSpec
+	// lacksServices is set if there are virtual services, but none for this share's addresses.
+	lacksServices bool
 }
 
 func (s *shareSpec) hasAddr(a netip.Addr) bool { return containsAddr(s.addrs, a) }
@@ -101,6 +103,25 @@ func (cs *clusterSpec) listUnmatchedAddrs() []string {
 	}
 	ids := unmatched.ListIDs(cs.services)
 	return append(settings.VIPTexts(unmatched.FindAddrsWithoutService(vips, nil, ids)), printable.Strings(unmatched.FindUnknownAddrs(append(known, vips...), ids))...)
+}
+
+// markSharesWithoutServices finds the converted shares that need the target local. With the target
+// ipvs no director would serve them, because each waits for a service.
+func (cs *clusterSpec) markSharesWithoutServices(m *Machine) {
+	if len(cs.services) == 0 || len(cs.groups) == 0 || m.ConvertsAs030 {
+		return
+	}
+	// A firewall mark may stand for any address of its family.
+	hasMarkByIs6 := map[bool]bool{}
+	for _, service := range cs.services {
+		if service.ID.Mark != 0 {
+			hasMarkByIs6[service.ID.IPv6] = true
+		}
+	}
+	isServed := func(v virtualAddr) bool { return cs.hasService(v.Addr) || hasMarkByIs6[v.Is6()] }
+	for _, s := range cs.shares {
+		s.lacksServices = len(s.addrs) > 0 && s.natInside == nil && !slices.ContainsFunc(s.addrs, isServed)
+	}
 }
 
 // findDevice returns the interface of a virtual address.

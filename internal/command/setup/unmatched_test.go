@@ -1,6 +1,8 @@
 package setup
 
 import (
+	"cmp"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -32,5 +34,18 @@ func TestPairWithoutAValidAddressIsToldWhy(t *testing.T) {
 	_, _, err := GenerateFiles(t.Context(), newMachine(disk), requestFrom(t, "d1", "10.9.0.3=d1"), nil, "/etc/saru")
 	if err == nil || !strings.Contains(err.Error(), `"10.9.0.110;" is not taken`) {
 		t.Error(err)
+	}
+}
+
+// With the target ipvs such a share would wait for a service for ever.
+func TestShareWithoutAServiceIsLocal(t *testing.T) {
+	for service, want := range map[string]string{"10.9.0.110 80": "[ipvs local]", "10.9.0.120 80": "[local local]", "fwmark 1": "[ipvs ipvs]"} {
+		text := formatInstance("A", "10.9.0.110") + formatInstance("B", "10.9.0.111") +
+			"virtual_server " + service + " {\nprotocol TCP\nreal_server 10.9.0.21 80 {\n}\n}\n"
+		file, _ := convertAll(t, text, text)
+		shares, _ := parseSaruTOML(t, file)
+		if got := fmt.Sprint([]string{cmp.Or(shares[0].TrafficTarget, "ipvs"), cmp.Or(shares[1].TrafficTarget, "ipvs")}); got != want {
+			t.Errorf("%s: got %s, want %s", service, got, want)
+		}
 	}
 }
