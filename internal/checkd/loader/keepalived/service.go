@@ -15,6 +15,9 @@ import (
 const defaultPersistence = 360 * time.Second
 
 func (r *reader) readService(n *statement) {
+	for _, server := range append(n.childrenNamed("real_server"), n, n.lastChild("sorry_server")) {
+		r.normalizeAddress(server)
+	}
 	reals := r.realServersOf(n)
 	if len(reals) == 0 {
 		r.Remarkf(n.at, "a virtual_server without real servers is left out, as in keepalived")
@@ -58,6 +61,24 @@ func (r *reader) readService(n *statement) {
 	}
 }
 
+// normalizeAddress cuts a range or a prefix length from a server's address, as keepalived's
+// inet_stosockaddr does. Only a group has ranges. It also names what keepalived cannot read.
+func (r *reader) normalizeAddress(n *statement) {
+	text := n.arg(0)
+	if text == "" || text == "group" || text == "fwmark" || r.file.ConvertsAs030 {
+		return
+	}
+	first, _, isRange := strings.Cut(withoutPrefixLength(text), "-")
+	if _, err := netip.ParseAddr(first); err != nil {
+		r.Remarkf(n.at, "%s %s is taken, although keepalived skips it for want of a plain IP address; remove it if it should stay unused", n.name, text)
+		return
+	}
+	if isRange {
+		r.Remarkf(n.at, "%s: %q is read as %s, as in keepalived", n.name, text, first)
+	}
+	n.args[0] = first
+}
+
 // readWeight returns a real server's own weight, or else that of its virtual server.
 func (r *reader) readWeight(real *statement) uint32 {
 	n := real.findInherited("weight")
@@ -92,7 +113,7 @@ func (r *reader) isIPv6(n *statement, reals []*statement) bool {
 		return !strings.Contains(mask.arg(0), ".")
 	}
 	return slices.ContainsFunc(reals, func(real *statement) bool {
-		return strings.Contains(real.arg(0), ":") && !strings.EqualFold(real.findInherited("lvs_method", "lb_kind").arg(0), "TUN")
+		return strings.Count(real.arg(0), ":") > 1 && !strings.EqualFold(real.findInherited("lvs_method", "lb_kind").arg(0), "TUN")
 	})
 }
 
@@ -100,10 +121,6 @@ func (r *reader) isIPv6(n *statement, reals []*statement) bool {
 func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other settings.FirewallMarks) {
 	s.IPv6 = ipv6
 	members := []*statement{{at: n.at, name: n.arg(0), args: []string{n.arg(1), n.arg(2)}}}
-	if !r.file.ConvertsAs030 {
-		// A prefix length stands for a range only in a group.
-		members[0].name = withoutPrefixLength(n.arg(0))
-	}
 	if n.arg(0) == "group" {
 		group := r.serverGroupsByName[n.arg(1)]
 		if group == nil || len(group.children) == 0 {
@@ -120,9 +137,10 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 		m.isUsed = true
 		switch {
 		case m.name != "fwmark":
-			s.Listen = append(s.Listen, joinHostPort(prefixAsRange(m.name), m.arg(0)))
+			listen := joinHostPort(prefixAsRange(m.name), m.arg(0))
+			s.Listen = append(s.Listen, listen)
 			s.RecordKeyLine("listen", m.at)
-			if strings.Trim(m.arg(0), "0") == "" && s.PersistenceTimeout == 0 {
+			if _, port, _ := settings.SplitPort(listen); port == 0 && s.PersistenceTimeout == 0 {
 				s.PersistenceTimeout = config.Duration(defaultPersistence)
 				r.Detailf(m.at, "a service for all ports is persistent, as in keepalived")
 			}
