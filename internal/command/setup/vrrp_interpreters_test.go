@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -50,5 +51,34 @@ func TestInstanceWithOnlyABrokenScriptStillElects(t *testing.T) {
 	file, remarks := convertKeepalived(t, newMachine(fakeDisk{"/s": "#!/bin/sh\r\n"}), Request{}, formatInstance("A", "", "notify_master /s"))
 	if shares, _ := parseSaruTOML(t, file); len(shares) != 1 {
 		t.Error(remarks)
+	}
+}
+
+// keepalived takes a script that it cannot start for one that passes, and drops one that it refuses.
+func TestWeightOfAScriptThatDoesNotRunCountsAsUnderKeepalived(t *testing.T) {
+	for _, c := range []struct{ own, theirs, want string }{
+		{"script /crlf\nweight 5", "script /good\nweight 1", "[10.9.0.2] [105 102]"},
+		{"script /crlf\nweight 5 reverse", "script /good\nweight -1", "[10.9.0.3] [102 95]"},
+		{"script /good\nuser gone\nweight 5", "script /good", "[10.9.0.3] []"},
+	} {
+		format := func(script, priority string) string {
+			return "vrrp_script s {\n" + script + "\n}\n" + formatInstance("A", "10.9.0.110", priority, "track_script {\ns\n}")
+		}
+		disk := fakeDisk{"d1": format(c.own, "priority 100"), "d2": format(c.theirs, "priority 102"), "/crlf": "#!/bin/sh\r\n", "/good": "#!/bin/sh\n"}
+		files, _, err := GenerateFiles(t.Context(), newMachine(disk), requestFrom(t, "d1", "10.9.0.3=d2"), nil, "/etc/saru")
+		must(t, err)
+		shares, _ := parseSaruTOML(t, string(files[saruFileName]))
+		if got := fmt.Sprint(shares[0].PreferredOwners, shares[0].Priorities); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestWeightThatAMissingScriptNowAddsIsNamed(t *testing.T) {
+	for weight, isNamed := range map[string]bool{"2": true, "-2": false, "0": false} {
+		text := "vrrp_script s {\nscript /gone\nweight " + weight + "\n}\n" + formatInstance("A", "10.9.0.110", "track_script {\ns\n}")
+		if _, remarks := convertAll(t, text, text); strings.Contains(remarks, "now adds its weight") != isNamed {
+			t.Errorf("weight %s:\n%s", weight, remarks)
+		}
 	}
 }

@@ -59,20 +59,16 @@ func mayReadPriority(script scriptText, words []string) bool {
 	return script.path == "" || !isShellScript || laterArgumentPattern.MatchString(script.text)
 }
 
-// convertCheckCommand returns the command and the user for a vrrp_script.
-func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, user string, ok bool) {
+// convertCheckCommand returns the command for a vrrp_script.
+func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) string {
 	at, words := t.Script.At, t.Script.Words
-	user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name)
-	if !ok || !c.checkStart(t.Script, "vrrp_script "+t.Name) {
-		return "", "", false
-	}
 	// This is the one word that keepalived gives to a shell unquoted. It needs bash's /dev/tcp.
 	if line := words[0]; strings.HasPrefix(line, "</") {
 		if len(words) > 1 {
 			line += " " + joinWords(words[1:])
 			c.addTaskf(at, `the words after the redirection are a program and its arguments, as under keepalived 2, so the check may always fail; remove them, or write "bash -c '...'"`)
 		}
-		return joinWords([]string{"/bin/bash", "-c", line}), user, true
+		return joinWords([]string{"/bin/bash", "-c", line})
 	}
 	c.remarkOnShellSyntax(t.Script)
 	if p := c.machine.findProgram(words[0]); !p.isExecutable {
@@ -82,15 +78,18 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 		} else {
 			c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", program.NameForLog(words[0]))
 		}
+		if t.Weight > 0 && !t.IsReversed {
+			c.Remarkf(at, "%s now adds its weight also on a director that cannot run it, which may change the owner; install it on all directors or on none", t.Name)
+		}
 		status := "0"
 		if t.IsReversed {
 			status = "1"
 		}
-		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)}), user, true
+		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)})
 	}
-	if user == "" && aliveTestPattern.MatchString(strings.Join(words, " ")) && !c.machine.ConvertsAs030 {
+	if t.Script.User == "" && aliveTestPattern.MatchString(strings.Join(words, " ")) && !c.machine.ConvertsAs030 {
 		c.Detailf(at, "%s only tested that keepalived runs, so it always passes", t.Name)
-		return "/bin/true", user, true
+		return "/bin/true"
 	}
 	scripts := c.readScripts(at, words)
 	c.remarkOnVirtualInterfaces(at, scripts)
@@ -98,10 +97,10 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 		c.Remarkf(at, "%s stops keepalived to force a failover; saru lets it fail in that place instead, and goes on running it; "+
 			"so the director returns once it passes; to keep the addresses away, set share.failback = false", scripts[0].path)
 		c.stopsKeepalived[t.Name] = true
-		return joinWords(replaced), user, true
+		return joinWords(replaced)
 	}
 	c.remarkOnUseOfKeepalived(at, scripts, "; to force a failover, exit with status 1")
-	return formatCommand(words), user, true
+	return formatCommand(words)
 }
 
 // findScriptUser returns the user of a command, or "" for root. It reports false, with a remark,

@@ -61,7 +61,7 @@ func (c *vrrpConverter) convertTracker(t keepalived.Tracker, from *keepalived.Gr
 	keys := new(tomlWriter)
 	if !c.writeSubject(keys, &t, g) {
 		if t.Kind == keepalived.TrackInterface {
-			g.addToBasePriority(t.Weight)
+			g.addToBasePriority(&t)
 		}
 		return
 	}
@@ -78,13 +78,15 @@ func (c *vrrpConverter) convertTracker(t keepalived.Tracker, from *keepalived.Gr
 	case stopsKeepalived:
 		// The stop moved the addresses, whatever the weight.
 		spec.addEffect(t.IsReversed, settings.TrackDegrade)
-		g.addToBasePriority(t.Weight)
+		g.addToBasePriority(&t)
 	default:
 		// keepalived's "reverse" keeps the condition and turns the sign. saru's "invert" does the opposite.
 		if t.IsReversed {
 			t.Weight = -t.Weight
 		}
-		g.weighted = append(g.weighted, weightedTracker{Tracker: t, index: len(g.trackers), isOwnerOnly: c.isStoppedOnStandby(&t, from.Notifications)})
+		g.weighted = append(g.weighted, weightedTracker{
+			Tracker: t, index: len(g.trackers), isOwnerOnly: c.isStoppedOnStandby(&t, from.Notifications), asksForPrimary: c.asksForPrimary(&t),
+		})
 		g.trackers = append(g.trackers, spec)
 		return
 	}
@@ -99,9 +101,22 @@ func (c *vrrpConverter) mayStopKeepalived(words []string) bool {
 }
 
 // addToBasePriority counts the weight of a tracker that passes on each fit director.
-func (g *failoverGroup) addToBasePriority(weight int) {
-	if weight > 0 && g.basePriority != keepalived.OwnerPriority {
-		g.basePriority = min(g.basePriority+weight, keepalived.OwnerPriority-1)
+func (g *failoverGroup) addToBasePriority(t *keepalived.Tracker) {
+	if g.basePriority != keepalived.OwnerPriority {
+		g.basePriority = min(max(g.basePriority+t.WeightWhilePassing(), 1), keepalived.OwnerPriority-1)
+	}
+}
+
+// discountWeight takes back the weight of a script that keepalived refused to run.
+func (c *vrrpConverter) discountWeight(t *keepalived.Tracker, g *failoverGroup) {
+	if len(g.instances) > 1 || c.machine.ConvertsAs030 {
+		return
+	}
+	g.leader.HealthyPriority -= t.WeightWhilePassing()
+	for i := range g.scripts {
+		if !g.scripts[i].isSyncGroup {
+			g.scripts[i].priority = g.leader.HealthyPriority
+		}
 	}
 }
 
@@ -123,7 +138,7 @@ func (s *trackerSpec) addEffect(isInverted bool, effect string) {
 func (c *vrrpConverter) writeSubject(keys *tomlWriter, t *keepalived.Tracker, g *failoverGroup) bool {
 	switch t.Kind {
 	case keepalived.TrackScript:
-		return c.writeScript(keys, t)
+		return c.writeScript(keys, t, g)
 	case keepalived.TrackProcess:
 		return c.writeProcess(keys, t)
 	case keepalived.TrackFile:
@@ -147,13 +162,18 @@ func (c *vrrpConverter) writeSubject(keys *tomlWriter, t *keepalived.Tracker, g 
 	return true
 }
 
-func (c *vrrpConverter) writeScript(keys *tomlWriter, t *keepalived.Tracker) bool {
-	command, user, ok := c.convertCheckCommand(t)
+func (c *vrrpConverter) writeScript(keys *tomlWriter, t *keepalived.Tracker, g *failoverGroup) bool {
+	user, ok := c.findScriptUser(t.Script, "vrrp_script "+t.Name)
 	if !ok {
+		c.discountWeight(t, g)
+		return false
+	}
+	if !c.checkStart(t.Script, "vrrp_script "+t.Name) {
+		g.addToBasePriority(t)
 		return false
 	}
 	t.Script.User = user
-	keys.writeKey("command", command)
+	keys.writeKey("command", c.convertCheckCommand(t))
 	keys.writeKey("user", user)
 	keys.writeKey("interval", t.Interval.String())
 	if t.Timeout != t.Interval {

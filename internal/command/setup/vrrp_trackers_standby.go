@@ -18,6 +18,8 @@ var (
 	scriptWordPattern = regexp.MustCompile(`[a-z][a-z0-9]{2,}`)
 	// harmlessPattern matches a message, or a signal that a server survives.
 	harmlessPattern = regexp.MustCompile(`^(then |else )?(echo|printf|logger|log)\b[^|&]*$|kill(all)? +-(s +)?(sig)?(0|1|hup|usr2)\b`)
+	// primaryTestPattern matches the usual ways to ask PostgreSQL, Patroni, Redis, MongoDB and MySQL for their role.
+	primaryTestPattern = regexp.MustCompile(`pg_is_in_recovery|:8008/(primary|master|leader|read-write)\b|role:master|\.ismaster\b|iswritableprimary|@@(global\.)?(super_)?read_only`)
 	// commonScriptWords name no server.
 	commonScriptWords = strings.Fields(`bash bin cat check compose date dev docker echo else etc exit grep init keepalived kill killall
 		local log null opt pgrep pid pidof pkill run sbin script scripts service sudo systemctl then tmp usr var start stop state status`)
@@ -37,6 +39,11 @@ func (c *vrrpConverter) isStoppedOnStandby(t *keepalived.Tracker, notifications 
 	return slices.ContainsFunc(notifications, func(n keepalived.Notification) bool {
 		return (n.Keyword == "notify" || n.Keyword == "notify_backup") && leavesStopped(c.listStatements(n.Words), isWatched)
 	})
+}
+
+// asksForPrimary reports whether a check script asks a database whether it is the primary.
+func (c *vrrpConverter) asksForPrimary(t *keepalived.Tracker) bool {
+	return t.Kind == keepalived.TrackScript && !t.IsReversed && slices.ContainsFunc(c.listStatements(t.Script.Words), primaryTestPattern.MatchString)
 }
 
 // listStatements returns a command line and the statements of its scripts, in lower case.

@@ -21,3 +21,28 @@ func TestTrackerOnlyWarnsAfterARealStopAndWithANote(t *testing.T) {
 		}
 	}
 }
+
+// The addresses must still follow the primary, so the tracker keeps a weight with one file too.
+func TestCheckForThePrimaryDatabaseMayFailOnAStandby(t *testing.T) {
+	text := "vrrp_script s {\nscript /opt/s\nweight 20\n}\n" + formatInstance("A", "10.9.0.100", "track_script {\ns\n}")
+	for line, want := range map[string]bool{
+		`[ "$(psql -Atc 'select pg_is_in_recovery()')" = f ]`: true,
+		"redis-cli info | grep -q role:master":                true,
+		"curl -f http://localhost:8008/primary":               true,
+		"mysql -Ne 'select @@read_only' | grep 0":             true,
+		"curl -f http://localhost:8008/health":                false,
+		"pg_isready # not pg_is_in_recovery":                  false,
+	} {
+		disk := fakeDisk{"d1": text, "/opt/s": "#!/bin/sh\n" + line}
+		for _, sources := range [][]string{{"d1"}, {"d1", "10.9.0.3=d1"}} {
+			r := requestFrom(t, sources...)
+			r.Peers = []string{"10.9.0.3"}
+			files, remarks, err := GenerateFiles(t.Context(), newMachine(disk), r, nil, "/etc/saru")
+			must(t, err)
+			_, trackers := parseSaruTOML(t, string(files[saruFileName]))
+			if trackers[0].IsOwnerOnly != want || want && trackers[0].Effect != "" || strings.Contains(strings.Join(remarks, "\n"), "primary") != want {
+				t.Errorf("%s from %s gives\n%s\n%s", line, sources, files[saruFileName], remarks)
+			}
+		}
+	}
+}

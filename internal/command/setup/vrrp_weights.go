@@ -19,6 +19,8 @@ type weightedTracker struct {
 	index int
 	// isOwnerOnly is set if a notify script stops on a standby what the tracker watches.
 	isOwnerOnly bool
+	// asksForPrimary is set if the tracker seems to pass only at the primary database, which the addresses follow.
+	asksForPrimary bool
 	// fileNumber is what a tracked file holds at the start.
 	fileNumber int
 }
@@ -105,10 +107,11 @@ func (g *failoverGroup) sumPriority() int {
 var guessedPriorities = []int{keepalived.OwnerPriority - 1, keepalived.OwnerPriority - 2}
 
 // guessWeights assumes that each weight was meant to move the addresses. Weights of one size then
-// need no arithmetic. Others count down from the top, which gives the same result from each file.
+// need no arithmetic, unless one fails on each standby. Others count down from the top, which gives
+// the same result from each file.
 func (cs *clusterSpec) guessWeights(g *failoverGroup) {
 	const leastWeight = 2
-	sizesDiffer := slices.ContainsFunc(g.weighted, func(t weightedTracker) bool { return t.size() != g.weighted[0].size() })
+	needsSums := slices.ContainsFunc(g.weighted, func(t weightedTracker) bool { return t.size() != g.weighted[0].size() || t.asksForPrimary })
 	for _, t := range g.weighted {
 		switch {
 		case t.isOwnerOnly:
@@ -116,7 +119,7 @@ func (cs *clusterSpec) guessWeights(g *failoverGroup) {
 			cs.writeEffect(g, t, settings.TrackWarn)
 			g.trackers[t.index].addKey("owner_only", true)
 			cs.Remarkf(t.At, "%s only warns, because a notify script seems to stop on a standby what it watches; if it passes there, remove its effect and owner_only", t.Name)
-		case sizesDiffer && !g.noFailback && t.Kind != keepalived.TrackFile:
+		case needsSums && !g.noFailback && t.Kind != keepalived.TrackFile:
 			g.priorities = guessedPriorities
 			t.Weight = -max(t.size(), leastWeight)
 			cs.writeWeight(g, t)
@@ -163,6 +166,9 @@ func (cs *clusterSpec) writeWeight(g *failoverGroup, t weightedTracker) {
 	if t.isOwnerOnly {
 		spec.addKey("owner_only", true)
 		cs.Detailf(t.At, "%s may fail on a standby, because a notify script stops there what it watches", t.Name)
+	} else if t.asksForPrimary {
+		spec.addKey("owner_only", true)
+		cs.Remarkf(t.At, "%s seems to pass only at the primary database, so its failure on a standby is no fault; if it passes there, remove its owner_only", t.Name)
 	}
 }
 

@@ -212,13 +212,18 @@ func (g *Group) sumWeights() int {
 		return priority
 	}
 	for _, t := range g.Trackers {
-		if t.Weight > 0 && t.Kind != TrackFile && t.IgnoredBecause == "" {
-			if t.IsReversed {
-				priority -= t.Weight
-			} else {
-				priority += t.Weight
-			}
-		}
+		priority += t.WeightWhilePassing()
 	}
 	return min(max(priority, 1), OwnerPriority-1)
+}
+
+// WeightWhilePassing returns what the tracker adds to the priority while it passes.
+func (t *Tracker) WeightWhilePassing() int {
+	switch {
+	case t.Weight <= 0 || t.Kind == TrackFile || t.IgnoredBecause != "":
+		return 0
+	case t.IsReversed:
+		return -t.Weight
+	}
+	return t.Weight
 }
