@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/seal"
 	"saru/test/need"
 	"saru/test/released"
@@ -147,4 +149,18 @@ func TestRekeyRefusesANodeOfAnOlderRelease(t *testing.T) {
 	l.must(err)
 	d2.installSaruForSSH(exe)
 	d1.checkRekeyIsRefused("", "10.9.0.3: saru runs a version before 0.3.0; restart it")
+}
+
+func TestRekeyKeepsACLOfKeyFile(t *testing.T) {
+	const attribute, keyFile = "system.posix_acl_access", "/etc/saru/cluster.key"
+	// This is user::rw-, user:0:r--, group::---, mask::---, other::---. A wider mask would make the key unusable.
+	const acl = "\x02\x00\x00\x00" + "\x01\x00\x06\x00\xff\xff\xff\xff" + "\x02\x00\x04\x00\x00\x00\x00\x00" +
+		"\x04\x00\x00\x00\xff\xff\xff\xff" + "\x10\x00\x00\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff"
+	l, d1, d2, _ := newPushLab(t)
+	l.must(unix.Setxattr(l.path(d2, keyFile), attribute, []byte(acl), 0))
+	l.expect(d1, "saru rekey --ssh $ssh", 0, "the key is now")
+	got := make([]byte, len(acl))
+	if _, err := unix.Getxattr(l.path(d2, keyFile), attribute, got); err != nil || string(got) != acl {
+		t.Errorf("the ACL is %q: %v", got, err)
+	}
 }
