@@ -14,8 +14,8 @@ import (
 const (
 	// ownSettleTime is how long a director's own faults take to reach its verdict.
 	ownSettleTime = 3 * time.Second
-	// clusterSettleTime lets the directors compare their settings, and the probes find a new target
-	// and see it refuse connections.
+	// clusterSettleTime lets the directors compare their settings, the probes find a new target
+	// and see it refuse connections, and the clients' failed handshakes reach the verdict.
 	clusterSettleTime = 10 * time.Second
 
 	// outageTolerance outlasts the verdict "not served" of a change that is still spreading.
@@ -221,7 +221,7 @@ var weakeningKinds = []string{
 	verdict.KindClientsUnanswered, verdict.KindDirectorCutOff,
 	fault.SourceServices.String(), fault.SourceProbedServices.String(), fault.SourceAddressConflict.String(),
 	fault.SourcePing.String(), fault.SourceResourceScripts.String(), fault.SourceSyncd.String(), fault.SourceCheckdState.String(),
-	fault.SourceKernelState.String(), fault.SourceRoutedServices.String(),
+	fault.SourceKernelState.String(), fault.SourceRoutedServices.String(), fault.SourceHandshakes.String(),
 }
 
 func (o *observation) isWeakenedBy(p *verdict.Problem) bool {

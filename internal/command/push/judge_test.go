@@ -36,6 +36,7 @@ func TestOnlyWhatBecomesWorseCounts(t *testing.T) {
 	var well observation
 	nobodyServes := problem(0, verdict.NotServed, verdict.KindClientsUnassigned)
 	serviceFails := problem(2, verdict.NotServed, "services", "a")
+	handshakesFail := problem(2, verdict.Degraded, "handshakes", "a")
 	unmatched := problem(2, verdict.Degraded, "unmatched_addresses")
 	var mistyped observation
 	mistyped.Verdict.Problems = slices.Repeat(unmatched.Verdict.Problems, 2)
@@ -49,6 +50,8 @@ func TestOnlyWhatBecomesWorseCounts(t *testing.T) {
 		"second detector":       {serviceFails, problem(2, verdict.NotServed, "services_unanswered", "a"), noWorse},
 		"outage grows":          {serviceFails, nobodyServes, worse},
 		"fallback":              {well, problem(2, verdict.Degraded, "services", "a"), worse},
+		"handshakes fail":       {well, handshakesFail, worse},
+		"flood goes on":         {handshakesFail, handshakesFail, noWorse},
 		"route is not added":    {well, problem(2, verdict.Degraded, "kernel_state"), worse},
 		"NAT in mode routed":    {well, problem(2, verdict.Degraded, "routed_services"), worse},
 		"director not started":  {well, problem(2, verdict.Degraded, verdict.KindDirectorMissing), noWorse},

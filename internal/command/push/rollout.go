@@ -63,12 +63,9 @@ func (r *run) changeInWaves(ctx context.Context) ending {
 		end := r.reload(ctx, wave)
 		switch isLast := i == len(waves)-1; {
 		case end != completed:
-		case isLast && s == oneByOne:
-			r.start(ctx)
-			end = r.judge(ctx, running, wholeVerdict, ownSettleTime)
 		case isLast:
 			r.start(ctx)
-			end = r.judge(ctx, running, wholeVerdict, clusterSettleTime)
+			end = r.judge(ctx, running, wholeVerdict, r.chooseFinalSettleTime(s))
 		case s == oneByOne:
 			end = r.judge(ctx, wave, wholeVerdict, ownSettleTime)
 		default:
@@ -79,6 +76,15 @@ func (r *run) changeInWaves(ctx context.Context) ending {
 		}
 	}
 	return completed
+}
+
+// chooseFinalSettleTime gives routes and rules the longer time too. A wrong one may cut the clients
+// off, which only their handshakes show.
+func (r *run) chooseFinalSettleTime(s strategy) time.Duration {
+	if s == oneByOne && !r.mayFailChecks() {
+		return ownSettleTime
+	}
+	return clusterSettleTime
 }
 
 // prepareJudging records how the directors are doing before the change.
@@ -202,12 +208,17 @@ func (r *run) findHarmOn(ctx context.Context, d *director, s scope) []harm {
 
 // withoutUnaffectedServers leaves the real servers out if the push cannot make their checks fail.
 func (r *run) withoutUnaffectedServers(before *observation) *observation {
-	for _, d := range r.directors {
-		if slices.ContainsFunc(d.differences, func(d difference) bool { return d.mayFailChecks() }) {
-			return before
-		}
+	if r.mayFailChecks() {
+		return before
 	}
 	rest := *before
 	rest.Servers = serverCounts{}
 	return &rest
+}
+
+// mayFailChecks reports whether the push changes the health checks or the routing of any director.
+func (r *run) mayFailChecks() bool {
+	return slices.ContainsFunc(r.directors, func(d *director) bool {
+		return slices.ContainsFunc(d.differences, func(d difference) bool { return d.mayFailChecks() })
+	})
 }

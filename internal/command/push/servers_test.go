@@ -2,6 +2,7 @@ package push
 
 import (
 	"testing"
+	"time"
 
 	"saru/internal/command/setup"
 )
@@ -25,6 +26,21 @@ func TestFailedServerCountsOnlyIfTheEditMayBeItsCause(t *testing.T) {
 		r := &run{directors: []*director{{}, {differences: edit}}}
 		if found := findHarm(r.withoutUnaffectedServers(before), now, wholeVerdict); (len(found) > 0) != c.isHarm {
 			t.Errorf("%s in %s: the harm is %v", c.text, c.file, found)
+		}
+	}
+}
+
+func TestChangeOfRoutingWaitsForTheClientsHandshakes(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"cluster.weight = 50":                      ownSettleTime,
+		"share.routes = ['blackhole 10.8.0.0/24']": clusterSettleTime,
+		"share.rules = ['table 7']":                clusterSettleTime,
+		"share.addresses = ['10.9.0.101']":         clusterSettleTime,
+	} {
+		edit := listDifferences(setup.Files{"saru.toml": []byte("#")}, setup.Files{"saru.toml": []byte(text)})
+		r := &run{directors: []*director{{differences: edit}}}
+		if got := r.chooseFinalSettleTime(chooseStrategy(edit)); got != want {
+			t.Errorf("%s is judged for %v, want %v", text, got, want)
 		}
 	}
 }
