@@ -60,6 +60,8 @@ func TestWeightOfAScriptThatDoesNotRunCountsAsUnderKeepalived(t *testing.T) {
 		{"script /crlf\nweight 5", "script /good\nweight 1", "[10.9.0.2] [105 102]"},
 		{"script /crlf\nweight 5 reverse", "script /good\nweight -1", "[10.9.0.3] [102 95]"},
 		{"script /good\nuser gone\nweight 5", "script /good", "[10.9.0.3] []"},
+		// The sum had reached the highest priority.
+		{"script /good\nuser gone", "script /good\nuser gone\nweight 200", "[10.9.0.3] []"},
 	} {
 		format := func(script, priority string) string {
 			return "vrrp_script s {\n" + script + "\n}\n" + formatInstance("A", "10.9.0.110", priority, "track_script {\ns\n}")

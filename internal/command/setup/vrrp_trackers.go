@@ -112,7 +112,7 @@ func (c *vrrpConverter) discountWeight(t *keepalived.Tracker, g *failoverGroup) 
 	if len(g.instances) > 1 || c.machine.ConvertsAs030 {
 		return
 	}
-	g.leader.HealthyPriority -= t.WeightWhilePassing()
+	g.leader.AddWeight(-t.WeightWhilePassing())
 	for i := range g.scripts {
 		if !g.scripts[i].isSyncGroup {
 			g.scripts[i].priority = g.leader.HealthyPriority

@@ -48,6 +48,7 @@ type Instance struct {
 	NoPreempt    bool
 	PreemptDelay time.Duration
 
+	weightSum          int
 	advertInterval     time.Duration
 	downTimerAdverts   int
 	isVersion3         bool
@@ -134,7 +135,7 @@ func (r *groupReader) readGroups() (groups []*Group) {
 		g := syncGroupOf[member.Name]
 		keepsWeights := g == nil || syncBlocks[g].lastChild("sync_group_tracking_weight", "global_tracking") != nil
 		member.markIgnoredWeights(keepsWeights)
-		member.Instances[0].HealthyPriority = member.sumWeights()
+		member.Instances[0].AddWeight(member.sumWeights())
 		if g == nil {
 			groups = append(groups, member)
 			continue

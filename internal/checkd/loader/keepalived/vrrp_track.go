@@ -204,17 +204,22 @@ func (g *Group) clearOwnWeights() {
 	}
 }
 
-// sumWeights returns the priority of a group of one instance while all its trackers pass. A file
-// counts as holding 0.
-func (g *Group) sumWeights() int {
-	priority := g.Instances[0].Priority
-	if priority == OwnerPriority {
-		return priority
-	}
+// sumWeights returns what the trackers add to the priority while all of them pass. A file counts
+// as holding 0.
+func (g *Group) sumWeights() (sum int) {
 	for _, t := range g.Trackers {
-		priority += t.WeightWhilePassing()
+		sum += t.WeightWhilePassing()
 	}
-	return min(max(priority, 1), OwnerPriority-1)
+	return sum
+}
+
+// AddWeight changes HealthyPriority. Its limits apply to the sum of all weights, and not to each step.
+func (in *Instance) AddWeight(weight int) {
+	in.weightSum += weight
+	in.HealthyPriority = in.Priority
+	if in.Priority != OwnerPriority {
+		in.HealthyPriority = min(max(in.Priority+in.weightSum, 1), OwnerPriority-1)
+	}
 }
 
 // WeightWhilePassing returns what the tracker adds to the priority while it passes.
