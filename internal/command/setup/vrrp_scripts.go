@@ -206,8 +206,11 @@ var keepalivedUsePattern = regexp.MustCompile(`\b(systemctl|service|rc-service|s
 // messagePattern matches a line that only prints or logs a text, and runs no other program than date.
 var messagePattern = regexp.MustCompile("^(echo|printf|logger) ([^|;&`$\\\\]|\\$[^(]|\\\\.|&>|>&|(`|\\$\\()date[^`)|;&]*[`)])*$")
 
+// accountPattern matches a line that only names the account with which a check logs in to a database.
+var accountPattern = regexp.MustCompile(`(?i)^(export +)?\w*(user|username|pass|passwd|password|pwd)=["']?keepalived["']?$`)
+
 func usesKeepalived(line string) bool {
-	return keepalivedUsePattern.MatchString(line) && !messagePattern.MatchString(line)
+	return keepalivedUsePattern.MatchString(line) && !messagePattern.MatchString(line) && !accountPattern.MatchString(line)
 }
 
 // findUseOfKeepalived returns the number of the first line that needs keepalived to run, or 0.

@@ -72,9 +72,9 @@ func (c *vrrpConverter) replaceStopsOfKeepalived(scripts []scriptText, words []s
 	return slices.Concat(shell, []string{"-c", line, script.path}, args), true
 }
 
-// simplifyLines prepares a script for findStops. A message, and a mere test that keepalived runs,
-// become "true", and a pipeline that stops keepalived becomes one command. It also returns the
-// commands with which sed does the same, but for the messages, which can stay.
+// simplifyLines prepares a script for findStops. A message, an account, and a mere test that keepalived
+// runs become "true", and a pipeline that stops keepalived becomes one command. It also returns the
+// commands with which sed does the same, but for the messages and accounts, which stay.
 func simplifyLines(text string) (replaced string, edits []string) {
 	const plainStop = "pkill keepalived"
 	lines := strings.Split(text, "\n")
@@ -83,7 +83,7 @@ func simplifyLines(text string) (replaced string, edits []string) {
 		command := strings.TrimSpace(line)
 		switch stop := pipedStopPattern.FindString(line); {
 		case isArgument:
-		case messagePattern.MatchString(command):
+		case messagePattern.MatchString(command), accountPattern.MatchString(command):
 			lines[i] = "true"
 		case aliveTestPattern.MatchString(command):
 			lines[i] = "true"

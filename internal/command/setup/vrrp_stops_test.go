@@ -31,6 +31,7 @@ func TestCheckScriptFailsInsteadOfStoppingKeepalived(t *testing.T) {
 		"if [ $1 = bad ]; then\n  ps -ef | grep keepalived | grep -v grep | awk '{print $2}' | xargs kill -9\nfi",
 		"[ $1 = good ] || kill $(ps aux|grep \"keepalived\"|awk '{print $2}')",
 		"[ $1 = good ] || pidof keepalived | xargs -r kill",
+		"DB_USER=keepalived\npassword='keepalived'\n[ $1 = good ] || pkill keepalived",
 		// The script's own status is 1 while all is well, which cost both directors the same weight.
 		"[ $1 = bad ] && systemctl stop keepalived",
 	} {
@@ -78,6 +79,7 @@ func TestOtherUsesOfKeepalivedAreTasks(t *testing.T) {
 		"systemctl stop keepalived-exporter\nsystemctl stop keepalived",
 		". $(dirname ${BASH_SOURCE[0]})/functions\npkill keepalived",
 		"pkill keepalived &",
+		"unit=keepalived\nsystemctl stop $unit",
 		"echo service keepalived restart | at now",
 		"echo $(pidof keepalived) >/run/seen",
 		"ssh other pidof keepalived | xargs kill",
