@@ -31,6 +31,8 @@ func TestWhatTheOldProgramToleratesIsAccepted(t *testing.T) {
 		{strings.Replace(clean, "2 80 {", "2 80|{|{", 1), clean, `f:5: this "{" belongs to no block`},
 		{strings.Replace(clean, "{|weight 3|}", "{ weight 3 }", 1), clean, ""},
 		{server + "TCP_CHECK{|}|}|}", one, ""},
+		{strings.Replace(one, "|real", "|\u00a0 real", 1), one, "f:3: the character U+00A0 is read as a space"},
+		{strings.Replace(one, "TCP", "TCP\u200b", 1), one, "f:2: the character U+200B is read as a space"},
 		{tcpService + "real_server 10.0.0.2 80{ weight 3 }", server + "weight 3|}|}", `f:1: virtual_server lacks its "}"`},
 		// The second server is inside the first, so its lines go to the first.
 		{server + "real_server 10.0.0.3 80 {|weight 7|}|}", server + "weight 7|}|}", "f:4: real_server is not taken: keepalived ignores it too in real_server"},
@@ -102,6 +104,13 @@ func TestEscapedCommentSignIsText(t *testing.T) {
 	r := mustLoad(t, strings.ReplaceAll(tcpService+`real_server 10.0.0.2 80 {|HTTP_GET {|url {|path /a\!b\#c # d|}|}|}|}`, "|", "\n"))
 	if text := roundTripTOML(t, r); !strings.Contains(text, "'/a!b#c'") {
 		t.Error(text)
+	}
+}
+
+func TestSpecialSpacesInCommentsAndQuotesGetNoRemark(t *testing.T) {
+	const text = "# a\u00a0b|" + tcpService + "snmp_name \"a\u3000b\"|" + twoServers + "}"
+	if r := mustLoad(t, lines(text)); strings.Contains(strings.Join(r.Remarks, "\n"), "U+") {
+		t.Error(r.Remarks)
 	}
 }
 

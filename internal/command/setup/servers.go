@@ -106,8 +106,12 @@ func (cs *clusterSpec) noteDirectorsAsRealServers() {
 }
 
 // listServersBesideDirectors returns the other real servers of the services that a director serves.
+// It returns none if IPVS would stay even if those were directors too.
 func (cs *clusterSpec) listServersBesideDirectors() (rest []netip.Addr) {
 	for _, service := range cs.services {
+		if !cs.canBeProbed(service) {
+			return nil
+		}
 		var others []netip.Addr
 		for _, server := range service.Servers {
 			if a := server.Addr.Addr(); !cs.isDirector(a) {

@@ -41,6 +41,39 @@ func TestSyncDaemonWithoutRealServersIsNamedAsNotTaken(t *testing.T) {
 	}
 }
 
+func TestFirstSyncDaemonCountsAsInKeepalived(t *testing.T) {
+	a := formatInstance("A", "10.9.0.100", "virtual_router_id 5", "lvs_sync_daemon_interface eth0")
+	b := formatInstance("B", "10.9.0.101", "virtual_router_id 6", "lvs_sync_daemon_interface eth0")
+	const globals = "global_defs {\nlvs_sync_daemon eth0 B id 7\nlvs_sync_daemon eth0 B id 8\n}\n"
+	for _, c := range []struct{ text, want, wantOf030 string }{
+		{a + b, "5", "6"},
+		{globals + a + b, "7", "8"},
+		{a + b + globals, "5", "8"},
+	} {
+		for convertsAs030, want := range map[bool]string{false: c.want, true: c.wantOf030} {
+			m := newMachine(fakeDisk{"k": c.text + virtualServer})
+			m.ConvertsAs030 = convertsAs030
+			r := requestFrom(t, "k")
+			r.Peers = []string{"10.9.0.3"}
+			files, _, err := GenerateFiles(t.Context(), m, r, nil, "/etc/saru")
+			must(t, err)
+			if got := strings.Join(strings.Fields(string(files["syncd.toml"])), " "); !strings.Contains(got, "syncid = "+want) {
+				t.Errorf("%s\ngives %s, want syncid %s", c.text, got, want)
+			}
+		}
+	}
+}
+
+func TestFurtherFilesAreSuggestedOnlyIfTheyLetTheDirectorsAnswer(t *testing.T) {
+	const servers = "lb_kind DR\nreal_server 10.9.0.2 80 {\n}\nreal_server 10.9.0.3 80 {\n}\nreal_server 10.9.0.4 80 {\n}\n}\n"
+	for head, want := range map[string]bool{"10.9.0.100 80 {\nprotocol TCP\n": true, "10.9.0.100 80 {\nprotocol UDP\n": false, "fwmark 1 {\n": false} {
+		text := formatInstance("A", "10.9.0.100") + "virtual_server " + head + servers
+		if _, remarks := convertAll(t, text, text); strings.Contains(remarks, "--from 10.9.0.4=") != want || !strings.Contains(remarks, taskPrefix) {
+			t.Errorf("%s\n%s", head, remarks)
+		}
+	}
+}
+
 func TestScriptThatNamesAVirtualInterfaceIsATask(t *testing.T) {
 	for line, want := range map[string]bool{
 		"ip route add 10.7.0.0/24 dev front0":      true,

@@ -44,6 +44,7 @@ func (p *preprocessor) processText(from settings.FileLine, name string, text []b
 		p.countWords(settings.FileLine{File: name}, input.MaxWords+1)
 		return
 	}
+	p.remarkOnSpecialSpace(name, text)
 	// pending has the lines of a continued definition so far.
 	var pending []string
 	var start settings.FileLine
@@ -70,6 +71,24 @@ func (p *preprocessor) processText(from settings.FileLine, name string, text []b
 	}
 	if pending != nil {
 		p.Errorf(start, "the file ends inside this definition; remove the last backslash")
+	}
+}
+
+// remarkOnSpecialSpace names the first space outside ASCII, which text from a web page often has.
+func (p *preprocessor) remarkOnSpecialSpace(name string, text []byte) {
+	isSpecial := func(c rune) bool { return c >= utf8.RuneSelf && settings.IsBlank(c) }
+	at := settings.FileLine{File: name}
+	for line := range bytes.Lines(text) {
+		at.Line++
+		// Comments and quoted words may have any character.
+		if end := bytes.IndexAny(line, `#!"'`); end >= 0 {
+			line = line[:end]
+		}
+		if i := bytes.IndexFunc(line, isSpecial); i >= 0 {
+			c, _ := utf8.DecodeRune(line[i:])
+			p.Remarkf(at, "the character %U is read as a space in this file; keepalived takes it for a letter, so such lines may have had no effect before", c)
+			return
+		}
 	}
 }
 

@@ -18,6 +18,8 @@ type VRRP struct {
 	Source string
 	// SyncDaemon has no Interface if there is no sync daemon.
 	SyncDaemon SyncDaemon
+	// SyncDaemonOf030 is the one that release 0.3.0 chose among several.
+	SyncDaemonOf030 SyncDaemon
 	// HasScriptSecurity is enable_script_security.
 	HasScriptSecurity bool
 
@@ -37,22 +39,32 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 	}
 	routerIDs := map[string]string{}
 	for _, n := range root.childrenNamed("vrrp_instance") {
-		if old := n.lastChild("lvs_sync_daemon_interface"); old != nil {
-			v.SyncDaemon = SyncDaemon{Interface: old.arg(0), ID: n.lastChild("virtual_router_id").arg(0)}
-		}
 		v.addUnicastPeers(n, report)
 		routerIDs[n.arg(0)] = n.lastChild("virtual_router_id").arg(0)
 	}
-	for _, globals := range root.childrenNamed("global_defs") {
-		// keepalived.conf(5): INTERFACE [[inst] INSTANCE] [id ID] [port PORT] [group ADDRESS]
-		if n := globals.lastChild("lvs_sync_daemon"); n != nil {
-			id := cmp.Or(n.argAfter("id"), routerIDs[cmp.Or(n.argAfter("inst"), n.arg(1))])
-			v.SyncDaemon = SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
-		}
-	}
+	v.readSyncDaemon(root, routerIDs)
 	r := newGroupReader(root, report)
 	v.Groups, v.HasScriptSecurity = r.readGroups(), r.globalByName["enable_script_security"] != nil
 	return v
+}
+
+// readSyncDaemon takes the first statement of either form, because keepalived ignores all later ones.
+func (v *VRRP) readSyncDaemon(root *statement, routerIDs map[string]string) {
+	var lastOfInstance, lastGlobal SyncDaemon
+	for _, block := range root.childrenNamed("vrrp_instance", "global_defs") {
+		for _, n := range block.children {
+			switch {
+			case block.name == "vrrp_instance" && n.name == "lvs_sync_daemon_interface":
+				lastOfInstance = SyncDaemon{Interface: n.arg(0), ID: block.lastChild("virtual_router_id").arg(0)}
+			case block.name == "global_defs" && n.name == "lvs_sync_daemon":
+				// keepalived.conf(5): INTERFACE [[inst] INSTANCE] [id ID] [port PORT] [group ADDRESS]
+				id := cmp.Or(n.argAfter("id"), routerIDs[cmp.Or(n.argAfter("inst"), n.arg(1))])
+				lastGlobal = SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
+			}
+			v.SyncDaemon = cmp.Or(v.SyncDaemon, lastGlobal, lastOfInstance)
+		}
+	}
+	v.SyncDaemonOf030 = cmp.Or(lastGlobal, lastOfInstance)
 }
 
 // addUnicastPeers takes the IPv4 peers of only one interface, so that no director counts twice.
