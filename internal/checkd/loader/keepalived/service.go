@@ -61,8 +61,8 @@ func (r *reader) readService(n *statement) {
 	}
 }
 
-// normalizeAddress cuts a range or a prefix length from a server's address, as keepalived's
-// inet_stosockaddr does. Only a group has ranges. It also names what keepalived cannot read.
+// normalizeAddress cuts a prefix length from a server's address, as keepalived's inet_stosockaddr
+// does. It names what keepalived reads otherwise, but released versions of checkd have served.
 func (r *reader) normalizeAddress(n *statement) {
 	text := n.arg(0)
 	if text == "" || text == "group" || text == "fwmark" || r.file.ConvertsAs030 {
@@ -74,7 +74,8 @@ func (r *reader) normalizeAddress(n *statement) {
 		return
 	}
 	if isRange {
-		r.Remarkf(n.at, "%s: %q is read as %s, as in keepalived", n.name, text, first)
+		r.Remarkf(n.at, "%s %s is taken as a range, although keepalived uses only %s; write that if the rest should stay unused", n.name, text, first)
+		return
 	}
 	n.args[0] = first
 }
