@@ -3,6 +3,7 @@ package keepalived
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"saru/internal/checkd/settings"
@@ -18,7 +19,7 @@ type VRRP struct {
 	Source string
 	// SyncDaemon has no Interface if there is no sync daemon.
 	SyncDaemon SyncDaemon
-	// SyncDaemonOf030 is the one that release 0.3.0 chose among several.
+	// SyncDaemonOf030 is what release 0.3.0 made of the same statements.
 	SyncDaemonOf030 SyncDaemon
 	// HasScriptSecurity is enable_script_security.
 	HasScriptSecurity bool
@@ -56,12 +57,21 @@ func (v *VRRP) readSyncDaemon(root *statement, routerIDs map[string]string) {
 			switch {
 			case block.name == "vrrp_instance" && n.name == "lvs_sync_daemon_interface":
 				lastOfInstance = SyncDaemon{Interface: n.arg(0), ID: block.lastChild("virtual_router_id").arg(0)}
+				// With this form keepalived 2.1 and later send the ID 0, and older versions 255 or
+				// the router's ID. Without an ID, syncd hears all of them.
+				v.SyncDaemon = cmp.Or(v.SyncDaemon, SyncDaemon{Interface: n.arg(0)})
 			case block.name == "global_defs" && n.name == "lvs_sync_daemon":
 				// keepalived.conf(5): INTERFACE [[inst] INSTANCE] [id ID] [port PORT] [group ADDRESS]
 				id := cmp.Or(n.argAfter("id"), routerIDs[cmp.Or(n.argAfter("inst"), n.arg(1))])
 				lastGlobal = SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
+				daemon := lastGlobal
+				// keepalived still reads the older form INTERFACE INSTANCE ID.
+				_, namesInstance := routerIDs[n.arg(1)]
+				if _, err := strconv.ParseUint(n.arg(2), 10, 8); err == nil && namesInstance {
+					daemon.ID = cmp.Or(n.argAfter("id"), n.arg(2))
+				}
+				v.SyncDaemon = cmp.Or(v.SyncDaemon, daemon)
 			}
-			v.SyncDaemon = cmp.Or(v.SyncDaemon, lastGlobal, lastOfInstance)
 		}
 	}
 	v.SyncDaemonOf030 = cmp.Or(lastGlobal, lastOfInstance)
