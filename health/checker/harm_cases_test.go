@@ -81,6 +81,8 @@ func harmCases() map[string]harmCase {
 				exec $sshd -De $exempt`,
 			advice:  "PerSourcePenaltyExemptList",
 			passing: checks{check("tcp", 22, &health.TCP{Send: "SSH-2.0-check\r\n", Expect: "^SSH-"})},
+			// Each connection's process outlives the check, and MaxStartups allows ten of them.
+			pause: 250 * time.Millisecond,
 		},
 		"exim": {
 			script:  "sed -i /local_interfaces/d exim.conf; exec exim4 -C $PWD/exim.conf -bdf",

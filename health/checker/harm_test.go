@@ -38,6 +38,8 @@ type harmCase struct {
 	refused []*health.TargetCheck
 	// advice is a setting of the script, which 'checkd check' must name for the first check.
 	advice string
+	// pause separates a director's checks of the healthy server.
+	pause time.Duration
 }
 
 // kindsWithoutRealServer says why a kind of check has no harmCase.
@@ -104,19 +106,19 @@ func testHarm(t *testing.T, c harmCase) {
 	// As many checks run at once as a cluster has directors, unless they only wait.
 	const directors, whileWaiting = 3, 20
 	for _, p := range c.passing {
-		if passed := runMany(t, p, directors); passed != runsPerState {
+		if passed := runMany(t, p, directors, c.pause); passed != runsPerState {
 			t.Errorf("only %d of the %s checks %+v passed", passed, p.Check.Kind, p.Check.Protocol)
 		}
 		expectUnharmed(p, "healthy")
 		must(t, syscall.Kill(-s.pid, syscall.SIGSTOP))
-		runMany(t, withChange(p, func(c *health.Check) { c.Timeout = 50 * time.Millisecond }), whileWaiting)
+		runMany(t, withChange(p, func(c *health.Check) { c.Timeout = 50 * time.Millisecond }), whileWaiting, 0)
 		must(t, syscall.Kill(-s.pid, syscall.SIGCONT))
 		expectUnharmed(p, "stalled")
 		expectPass(t, p)
 	}
 	for _, p := range c.refused {
 		// A limit on ICMP errors would hide refusals, so addServerHost has lifted it.
-		if passed := runMany(t, p, directors); passed != 0 {
+		if passed := runMany(t, p, directors, 0); passed != 0 {
 			t.Errorf("%d of the %s checks %+v were not refused", passed, p.Check.Kind, p.Check.Protocol)
 		}
 		expectUnharmed(p, "refusing")
@@ -124,12 +126,13 @@ func testHarm(t *testing.T, c harmCase) {
 }
 
 // runMany runs a check runsPerState times, and counts the passes.
-func runMany(t *testing.T, p *health.TargetCheck, atOnce int) int32 {
+func runMany(t *testing.T, p *health.TargetCheck, atOnce int, pause time.Duration) int32 {
 	var started, passed atomic.Int32
 	var wg sync.WaitGroup
 	for range atOnce {
 		wg.Go(func() {
 			for started.Add(1) <= runsPerState {
+				time.Sleep(pause)
 				switch r := Run(t.Context(), p); r.Outcome {
 				case Passed:
 					passed.Add(1)
