@@ -108,13 +108,9 @@ func TestPushUndoesServiceChangeThatFailsClients(t *testing.T) {
 		t.Error("the edit is lost")
 	}
 
-	// The undo alone may leave real servers unreachable. IPVS caches one route for each, and if a connection
-	// from the time of NAT fills that cache, direct routing takes the virtual address for the next hop
-	// (IP_VS_RT_MODE_KNOWN_NH in ip_vs_xmit.c). This is the remedy of docs/changes.md.
+	// The first clients' unanswered connections keep NAT. Their packets have made IPVS cache routes that
+	// are wrong for direct routing, which checkd must repair.
 	s.must(clients.process.Kill())
-	for _, d := range s.cluster {
-		s.runOn(d.Node, "ip", "route", "flush", "cache")
-	}
 	clients = s.startDialer(s.lab.Clients[1], 5)
 	clients.awaitProgress("after the undo")
 	s.awaitHealthyPair()

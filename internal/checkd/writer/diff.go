@@ -51,6 +51,8 @@ type Server struct {
 	// that was added with weight 0 (last_weight in ip_vs_ctl.c). It is -1 if unknown.
 	lastNonzeroWeight int64
 	flows             flowState
+	// resetsRouteUntil is when resetRoutes ends for this server.
+	resetsRouteUntil time.Time
 }
 
 // A flowState records whether a server of weight 0 has UDP or SCTP entries.
@@ -130,7 +132,8 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 	for i := range have.Servers {
 		e.lastInsertionOrder = max(e.lastInsertionOrder, have.Servers[i].insertionOrder)
 	}
-	e.addAndUpdateServers(&have, want)
+	e.addAndUpdateServers(&have, want, c.now)
+	e.resetRoutes(c.now)
 	var gone []health.Real
 	staying := len(e.resultingService.Servers)
 	for _, s := range have.Servers {
@@ -164,7 +167,7 @@ func (e *serviceEdit) addChange(op ipvs.Op, r health.Real) {
 // The kernel puts a new server at the head of its list. So with a hashing scheduler, each
 // server that does not already follow its predecessor is added again, and with it all later
 // ones.
-func (e *serviceEdit) addAndUpdateServers(have *Service, want *health.Entry) {
+func (e *serviceEdit) addAndUpdateServers(have *Service, want *health.Entry, now time.Time) {
 	type fall struct {
 		index int
 		to    health.Real
@@ -193,6 +196,7 @@ func (e *serviceEdit) addAndUpdateServers(have *Service, want *health.Entry) {
 		var s Server
 		if old != nil {
 			s, s.LeavingSince = *old, time.Time{}
+			s.noteChangeOfMethod(real.Forward, now)
 		}
 		switch misplaced := e.rules.hasHashingScheduler() && s.insertionOrder < lastRank; {
 		case old == nil:

@@ -115,7 +115,11 @@ func (w *Writer) ReadServers(id health.ServiceID, now time.Time) error {
 		s := fromDest(d)
 		s.templates = d.Persisted
 		s.insertionOrder, s.lastNonzeroWeight = len(dests)-i, int64(d.Weight)
-		if before := old.findServer(d.Addr); d.Weight == 0 && before != nil && before.Weight == 0 {
+		before := old.findServer(d.Addr)
+		if before != nil {
+			s.resetsRouteUntil = before.resetsRouteUntil
+		}
+		if d.Weight == 0 && before != nil && before.Weight == 0 {
 			s.LeavingSince = before.LeavingSince
 			s.lastNonzeroWeight = before.lastNonzeroWeight
 			s.flows = before.flows
