@@ -220,6 +220,15 @@ func TestRareChanges(t *testing.T) {
 			at(1, "d1", state("d3", "", "joining", "")), at(1, "d1", move("d2", "d3", 64, "d3 takes part")),
 			at(2, "d1", state("d2", "ready", "unreachable", "")), at(2, "d1", move("d2", "d1", 128, "d2 is unreachable")),
 		},
+		"d2 and d3 started\n! d3 unreachable; its 50 % went to d1": {
+			at(0, "d1", state("d2", "", "joining", "")), at(0, "d1", state("d3", "", "joining", "")),
+			at(1, "d1", move("d3", "d2", 256, "d3 had to close its share")), at(1, "d1", move("d2", "d3", 128, "d3 takes part")),
+			at(2, "d1", state("d3", "ready", "unreachable", "")), at(2, "d1", move("d3", "d1", 128, "d3 is unreachable")),
+		},
+		"d2 started\n! d2 cannot serve; its 50 % went to d1": {
+			at(0, "d1", state("d2", "", "joining", "")),
+			at(1, "d1", move("d2", "d1", 128, "d2 had to close its share")), at(2, "d1", state("d2", "ready", "fenced", "")),
+		},
 		"d2 drained; its 50 % went to d1\nd2 stopped": {
 			at(0, "d1", move("d2", "d1", 128, "d2 drains")), at(0, "d1", state("d2", "ready", "draining", "")), at(3, "d1", state("d2", "draining", "left", "")),
 		},

@@ -278,11 +278,18 @@ func (r *logReader) readMoves() {
 	}
 }
 
+// mayReplaceRivalAssignment reports whether a move has a reason that the loser of two assignments gets.
+// The loser closes its share too, but never logs a state in which it cannot serve.
+func (r *logReader) mayReplaceRivalAssignment(e *Event) bool {
+	hasFailed := r.findState(e, e.FromNode, func(c cause) bool { return c == causeCannotServe }) != nil
+	return e.Code == eventlog.CodeLeftOut || e.Code == eventlog.CodeCannotServe && !hasFailed
+}
+
 // explainMove returns the observation to which a move belongs.
 func (r *logReader) explainMove(e *Event) *observation {
 	if c := causeByMoveCode[e.Code]; c != causeNote {
 		// Directors that start together may each make an assignment, of which one wins.
-		if start := r.stateAt(e.FromNode, e.Time); start.isRecent(e) && start.cause == causeStarted && e.Code == eventlog.CodeLeftOut {
+		if start := r.stateAt(e.FromNode, e.Time); start.isRecent(e) && start.cause == causeStarted && r.mayReplaceRivalAssignment(e) {
 			return start
 		}
 		o := cmp.Or(r.findState(e, e.FromNode, func(own cause) bool { return own.family() == c.family() }), r.findState(e, e.FromNode, cause.isDeparture))
