@@ -128,7 +128,7 @@ virtual_server 10.9.0.100 8020 {
 // The test follows the guides' steps for replacing only the health checks, on one director after the other.
 func TestCheckdReplacesLdirectordAndKeepalivedWithoutLoss(t *testing.T) {
 	need.Long(t)
-	need.Packages(t, "ldirectord", "keepalived")
+	need.Packages(t, "ldirectord", "keepalived", "nginx-light")
 	for name, text := range predecessorConfigs {
 		t.Run(name, func(t *testing.T) {
 			f := newCheckedSite(t, name, 2)
