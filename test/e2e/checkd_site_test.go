@@ -27,6 +27,8 @@ type checkedSite struct {
 	*site
 	// checkd is the path of the program.
 	checkd string
+	// requestCount counts the connections of assertServedBy.
+	requestCount int
 }
 
 func newCheckedSite(t *testing.T, name string, directors int) *checkedSite {
@@ -35,7 +37,7 @@ func newCheckedSite(t *testing.T, name string, directors int) *checkedSite {
 }
 
 func asCheckedSite(s *site) *checkedSite {
-	return &checkedSite{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}
+	return &checkedSite{site: s, checkd: filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}
 }
 
 func (f *checkedSite) runOn(n *lab.Node, argv ...string) string {
@@ -170,8 +172,12 @@ func (f *checkedSite) assertServedBy(want ...string) {
 	f.t.Helper()
 	var got []string
 	for range 40 {
+		// A port that is used again just after a move keeps its last server (docs/internals/syncd.md).
+		// The kernel would choose such a port by chance.
+		f.requestCount++
+		dialer := net.Dialer{Timeout: silenceLimit, LocalAddr: &net.TCPAddr{Port: 20000 + f.requestCount}}
 		f.must(f.lab.Clients[0].Do(func() error {
-			c, err := net.DialTimeout("tcp4", netip.AddrPortFrom(f.lab.Topology.VIP, 80).String(), silenceLimit)
+			c, err := dialer.Dial("tcp4", netip.AddrPortFrom(f.lab.Topology.VIP, 80).String())
 			if err != nil {
 				return err
 			}
