@@ -89,8 +89,9 @@ bench-busy: deps build #> on loaded processors no director is taken for dead or 
 	$(GO) run ./test/measure/failover/cmd/failover -busy $(DURATION) -lease $(LEASE) $(if $(SPINNERS),-spinners $(SPINNERS))
 
 .PHONY: bench-idle
-bench-idle: deps build #> processor time of an idle director of three, with a fixed lease and an automatic one, beside keepalived
-	$(GO) run ./test/measure/failover/cmd/failover -idle 30s
+bench-idle: deps $(if $(filter-out bin,$(BIN)),,build) #> an idle director of three and of eight beside keepalived, as root (DIRECTORS=8 for one row, BACKEND=nftables|bpf, BIN=bin)
+	$(GO) run ./test/measure/failover/cmd/failover -idle 30s -out $(OUT)/idle $(if $(BIN),-bin '$(BIN)') \
+		$(if $(DIRECTORS),-directors '$(DIRECTORS)') $(if $(BACKEND),-backend '$(BACKEND)')
 
 .PHONY: bench-gray
 bench-gray: suite #> seconds until a director at fault has no share, and until it is back; with IPVS in a guest (KERNEL=6.1|7)

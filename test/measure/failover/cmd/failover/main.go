@@ -27,6 +27,8 @@ func run() error {
 	kills := flag.Int("kills", 30, "power cuts of each system")
 	busy := flag.Duration("busy", 0, "instead: serve for so long on busy processors, and count false fencings and verdicts")
 	idle := flag.Duration("idle", 0, "instead: measure the processor time of idle directors for so long")
+	directors := flag.Int("directors", 0, "with -idle: measure only saru with a fixed lease, on so many directors")
+	backend := flag.String("backend", "nftables", "share.backend of -idle")
 	routed := flag.Bool("routed", false, "instead: power cuts in mode routed, with BIRD and FRR")
 	spinners := flag.Int("spinners", 2*runtime.NumCPU(), "busy loops of -busy")
 	lease := flag.String("lease", "300ms", "timing.lease of -busy")
@@ -63,8 +65,11 @@ func run() error {
 			s = auto
 		}
 		return failover.RunBusy(ctx, os.Stdout, dir, s, failover.Load{Duration: *busy, Spinners: *spinners})
+	case *idle > 0 && *directors > 0:
+		return failover.RunIdle(ctx, os.Stdout, dir, *idle, with(*directors, "300ms", *backend).System())
 	case *idle > 0:
-		return failover.RunIdle(ctx, os.Stdout, dir, *idle, with(3, "300ms", "nftables").System(), auto.System(),
+		return failover.RunIdle(ctx, os.Stdout, dir, *idle,
+			with(3, "300ms", *backend).System(), with(8, "300ms", *backend).System(), with(3, "auto", *backend).System(),
 			failover.Keepalived("0.1", time.Second), failover.Keepalived("0.01", time.Second))
 	}
 	results, err := failover.Run(ctx, os.Stdout, dir, *kills,
