@@ -255,12 +255,12 @@ func (f *Filter) verifyLocked() (bool, error) {
 	if f.editConn == nil {
 		return false, errClosed
 	}
-	gen, err := f.editConn.GetGen()
+	gen, err := nftable.ReadGeneration(f.editConn)
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
 	f.readMu.Lock()
-	transaction := gen.ID != f.verifiedGeneration
+	transaction := gen != f.verifiedGeneration
 	f.readMu.Unlock()
 	if same, err := f.tamperDetector.isUnchanged(f.table, transaction); !same || !transaction {
 		return same, err
@@ -274,7 +274,7 @@ func (f *Filter) verifyLocked() (bool, error) {
 	case err != nil:
 		return false, fmt.Errorf("nft: %w", err)
 	case got == f.expectedBuckets:
-		f.verifiedGeneration = gen.ID
+		f.verifiedGeneration = gen
 	case got != f.pendingBuckets:
 		return false, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/nftable"
 	"saru/partition"
 )
 
@@ -232,12 +233,12 @@ func (f *Forwarder) Intact() (bool, error) {
 
 // isIntactLocked is Intact. The caller holds rulesMu, but not mu.
 func (f *Forwarder) isIntactLocked() (bool, error) {
-	gen, err := f.editConn.GetGen()
+	gen, err := nftable.ReadGeneration(f.editConn)
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
 	f.mu.Lock()
-	transaction := gen.ID != f.verifiedGeneration
+	transaction := gen != f.verifiedGeneration
 	f.mu.Unlock()
 	if same, err := f.tamperDetector.isUnchanged(f.table, transaction); !same || !transaction {
 		return same, err
@@ -254,7 +255,7 @@ func (f *Forwarder) isIntactLocked() (bool, error) {
 			return false, nil
 		}
 	}
-	f.verifiedGeneration = gen.ID
+	f.verifiedGeneration = gen
 	return true, nil
 }
 
@@ -293,15 +294,13 @@ func (f *Forwarder) renewLiveness() error {
 	f.writeConn.FlushSet(f.liveness)
 	err := f.writeConn.SetAddElements(f.liveness, livenessElements())
 	if err == nil {
-		err = f.writeConn.Flush()
+		err = nftable.CommitRenewal(f.writeConn)
 	}
 	if err != nil {
 		f.isKernelInSync = false
 		return fmt.Errorf("nft: table %s: %w", f.table.Name, err)
 	}
 	f.livenessRenewedAt = time.Now()
-	// Our own transaction is no reason to read the table again.
-	f.verifiedGeneration++
 	return nil
 }
 

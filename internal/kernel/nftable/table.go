@@ -132,11 +132,11 @@ func (t *Table) IsIntact(c *nftables.Conn) (bool, error) {
 	if t.written == nil {
 		return false, nil
 	}
-	generation, err := c.GetGen()
+	generation, err := ReadGeneration(c)
 	if err != nil {
 		return false, fmt.Errorf("read the nftables table %s: %w", t.Name, err)
 	}
-	if generation.ID == t.checkedGeneration {
+	if generation == t.checkedGeneration {
 		return true, nil
 	}
 	for range maxReadAttempts {
@@ -144,7 +144,7 @@ func (t *Table) IsIntact(c *nftables.Conn) (bool, error) {
 		case limit.IsResourceExhausted(err):
 			return false, fmt.Errorf("read the nftables table %s: %w", t.Name, err)
 		case reflect.DeepEqual(now, t.written):
-			t.checkedGeneration = generation.ID
+			t.checkedGeneration = generation
 			return true, nil
 		}
 	}
