@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netns"
 
@@ -387,4 +388,31 @@ func TestShareClosesWhileInterfaceIsBridgePort(t *testing.T) {
 	}
 	l.run(d1.ns, "ip link set eth0 nomaster")
 	l.awaitBuckets("both share again", l.sharedBy(2))
+}
+
+// saru does not poll links, addresses and routes. The kernel's report of a change must reach the
+// status and systemd long before the next safety check.
+func TestReportedChangeIsNoticedWithoutPolling(t *testing.T) {
+	for _, c := range []struct{ name, command, wantText string }{
+		{"stray address", "ip addr add 10.9.0.100/24 dev eth0", "ip addr del 10.9.0.100/24 dev eth0"},
+		{"own address", "ip addr flush dev eth0", "it has lost its own address"},
+		{"link", "ip link set eth0 down", "interface eth0 is down"},
+		{"route", "ip route flush table local dev lo root 127.0.0.0/8", "the route that renews the lease"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			l := newLab(t, 1, "")
+			d := l.nodes[0]
+			l.editConfig("[share]", "[share]\nbackend = 'nftables'")
+			expect := d.startNotifying()
+			expect("STATUS=healthy")
+			// The comparisons that follow the start's own changes must be over.
+			time.Sleep(3 * time.Second)
+			changedAt := time.Now()
+			l.run(d.ns, c.command)
+			expect(c.wantText)
+			if took := time.Since(changedAt); took > 8*time.Second {
+				t.Errorf("systemd learnt of it after %v", took)
+			}
+		})
+	}
 }

@@ -2,21 +2,17 @@ package desired
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"github.com/mdlayher/netlink"
-	"golang.org/x/sys/unix"
 
 	"saru/internal/base/task"
 )
 
 const (
-	// compareInterval is how often an Object is compared when the kernel reports no change.
+	// compareInterval is how often an Object is compared whose changes the kernel may not report.
 	compareInterval = time.Second
 	// minComparisonPause is the least time between two comparisons of an Object, however much changes.
 	minComparisonPause = 50 * time.Millisecond
@@ -26,10 +22,14 @@ const (
 	pauseAfterRestore = time.Second
 )
 
-// watchedNetlinkGroups are the netlink groups for links, traffic control, and addresses of both
-// families. Routes and nftables are left out: other programs load hundreds of
-// thousands of those at once.
-const watchedNetlinkGroups = unix.RTMGRP_LINK | unix.RTMGRP_TC | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
+// A ReportedObject is an Object of which the kernel may report every change. The Reconciler then
+// does not poll it while it is intact.
+type ReportedObject interface {
+	Object
+	// AreChangesReported reports whether the Object consists only of things that
+	// [Reconciler.Subscribe] names.
+	AreChangesReported() bool
+}
 
 // A SelfWatchingObject is an Object that notices by itself when the kernel's state differs,
 // and signals that on the channel from Alarm. The Reconciler then compares it at once, so the
@@ -44,6 +44,8 @@ type SelfWatchingObject interface {
 type Reconciler struct {
 	// pauseMu is held for reading while an Object is compared or restored.
 	pauseMu sync.RWMutex
+	// changedAt is when the last change was noted. It is nil until the Reconciler listens.
+	changedAt atomic.Pointer[time.Time]
 
 	objects       []Object
 	reportOutcome func(Object, Outcome)
@@ -61,14 +63,6 @@ func NewReconciler(report func(Object, Outcome), objects ...Object) *Reconciler 
 	return r
 }
 
-// Subscribe returns a channel that gets a value when the kernel reports a change of links or
-// addresses. It must be called before Run.
-func (r *Reconciler) Subscribe() <-chan struct{} {
-	changes := make(chan struct{}, 1)
-	r.wakeChannels = append(r.wakeChannels, changes)
-	return changes
-}
-
 // Ready is closed once the Reconciler has subscribed to the kernel's changes.
 func (r *Reconciler) Ready() <-chan struct{} { return r.ready }
 
@@ -76,11 +70,12 @@ func (r *Reconciler) String() string { return "desired state" }
 
 // Run reconciles the Objects until ctx ends.
 func (r *Reconciler) Run(ctx context.Context) error {
-	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: watchedNetlinkGroups})
+	conn, err := listenForChanges()
 	if err != nil {
-		return fmt.Errorf("watch links and addresses: %w", err)
+		return fmt.Errorf("watch the network's changes: %w", err)
 	}
 	defer conn.Close()
+	r.changedAt.Store(new(time.Now()))
 	defer context.AfterFunc(ctx, func() { conn.SetReadDeadline(time.Unix(1, 0)) })()
 	tasks := make([]task.Task, 0, len(r.objects)+1)
 	for i, obj := range r.objects {
@@ -89,26 +84,9 @@ func (r *Reconciler) Run(ctx context.Context) error {
 			return nil
 		}})
 	}
-	listen := task.Func{Name: "changes", Do: func(ctx context.Context) error { return r.watchKernelChanges(ctx, conn) }}
+	listen := task.Func{Name: "changes", Do: func(ctx context.Context) error { return r.followChanges(ctx, conn) }}
 	close(r.ready)
 	return task.Run(ctx, nil, append(tasks, listen)...)
-}
-
-// watchKernelChanges triggers a comparison of all Objects whenever the kernel reports any change. An
-// overrun of the socket counts as a change.
-func (r *Reconciler) watchKernelChanges(ctx context.Context, conn *netlink.Conn) error {
-	for {
-		_, err := conn.Receive()
-		switch {
-		case ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded):
-			return nil
-		case err != nil && !errors.Is(err, unix.ENOBUFS):
-			return fmt.Errorf("watch links and addresses: %w", err)
-		}
-		for _, w := range r.wakeChannels {
-			task.Wake(w)
-		}
-	}
 }
 
 // WhilePaused calls change while no Object is being compared or restored. An Object whose wanted
@@ -116,6 +94,7 @@ func (r *Reconciler) watchKernelChanges(ctx context.Context, conn *netlink.Conn)
 func (r *Reconciler) WhilePaused(change func() error) error {
 	r.pauseMu.Lock()
 	defer r.pauseMu.Unlock()
+	defer r.NoteChange()
 	return change()
 }
 
@@ -127,7 +106,7 @@ func (r *Reconciler) keepReconciling(ctx context.Context, obj Object, wake <-cha
 		alarm = a.Alarm()
 	}
 	for ctx.Err() == nil {
-		pause := minComparisonPause
+		pause, comparedAt := minComparisonPause, time.Now()
 		// If the kernel cannot be read, nothing is reported, and the last outcome stays in
 		// force.
 		r.pauseMu.RLock()
@@ -142,16 +121,20 @@ func (r *Reconciler) keepReconciling(ctx context.Context, obj Object, wake <-cha
 			}
 			broken = outcome.RemainingDifferences
 		}
-		awaitNextComparison(ctx, pause, wake, alarm)
+		interval := compareInterval
+		if reported, is := obj.(ReportedObject); is && reported.AreChangesReported() && err == nil && len(broken) == 0 && !r.IsOutdated(comparedAt) {
+			interval = maxReadingAge
+		}
+		awaitNextComparison(ctx, pause, interval, wake, alarm)
 	}
 }
 
 // awaitNextComparison waits until an Object should be compared again: when it signals an
-// alarm, when the kernel reports a change, or at the next multiple of compareInterval. It
+// alarm, when the kernel reports a change, or at the next multiple of interval. It
 // waits at least for pause, except after an alarm.
-func awaitNextComparison(ctx context.Context, pause time.Duration, change, alarm <-chan struct{}) {
+func awaitNextComparison(ctx context.Context, pause, interval time.Duration, change, alarm <-chan struct{}) {
 	earliest := time.Now().Add(pause)
-	due := time.NewTimer(max(pause, task.UntilNextPeriod(compareInterval)))
+	due := time.NewTimer(max(pause, task.UntilNextPeriod(interval)))
 	defer due.Stop()
 	for {
 		select {

@@ -131,6 +131,10 @@ func (b *Binding[S]) newReconciler(log *slog.Logger) *desired.Reconciler {
 
 func (b *Binding[S]) String() string { return b.spec.Load().SettingName }
 
+// AreChangesReported implements desired.ReportedObject. Without an interface's name, the location
+// follows an ordinary route.
+func (b *Binding[S]) AreChangesReported() bool { return b.spec.Load().InterfaceName != "" }
+
 // Wanted implements desired.Object.
 func (b *Binding[S]) Wanted() desired.State { return desired.State{b.spec.Load().SettingName: "bound"} }
 

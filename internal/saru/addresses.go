@@ -196,6 +196,7 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 func (rs *runningShare) storeAddresses(next *settings.Share) {
 	rs.currentSettings.Store(next)
 	rs.share.startSettings.Store(rs.startSettings.WithAddressesOf(next))
+	rs.reconciler.NoteChange()
 	if rs.ownerNetwork != nil {
 		rs.ownerNetwork.Update()
 	}

@@ -14,11 +14,12 @@ import (
 	"saru/internal/netif"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/hostnet"
+	"saru/internal/saru/settings"
 	"saru/membership"
 )
 
 const (
-	// hostNetworkInterval is how often the host's network is read while no link or address changes.
+	// hostNetworkInterval is how often the last reading is compared with the other directors' reports.
 	hostNetworkInterval = time.Second
 	// minHostNetworkPause is the least time between two readings, however much changes.
 	minHostNetworkPause = 50 * time.Millisecond
@@ -47,11 +48,12 @@ func (h *hostNetwork) listDefaultRoutes() []string {
 }
 
 // watchHostNetwork reports the loss of an own address or a default route, until ctx ends. changes
-// gets a value when a link or an address has changed.
+// gets a value when the kernel reports a change.
 func (rs *runningShare) watchHostNetwork(ctx context.Context, changes <-chan struct{}) error {
 	reported := map[fault.Source]fault.Fault{}
+	var reading hostNetworkReading
 	for {
-		faults, err := rs.checkHostNetwork(ctx)
+		faults, err := rs.checkHostNetwork(ctx, &reading)
 		if err != nil && ctx.Err() == nil {
 			rs.log.Debug("cannot read the host's network", "err", err)
 		}
@@ -64,28 +66,52 @@ func (rs *runningShare) watchHostNetwork(ctx context.Context, changes <-chan str
 				}
 			}
 		}
-		if !task.Pause(ctx, minHostNetworkPause) {
-			return nil
-		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changes:
+			task.Pause(ctx, minHostNetworkPause-time.Since(reading.readAt))
 		case <-time.After(task.UntilNextPeriod(hostNetworkInterval)):
 		}
 	}
 }
 
-// checkHostNetwork returns the faults of the own addresses and of the default routes.
-func (rs *runningShare) checkHostNetwork(ctx context.Context) ([]fault.Fault, error) {
+// A hostNetworkReading is the host's network as the kernel had it at readAt.
+type hostNetworkReading struct {
+	readAt        time.Time
+	interfaces    []hostnet.Interface
+	defaultRoutes hostnet.DefaultRoutes
+	lacksBindAddr bool
+}
+
+// refresh reads the host's network again. After an error the reading stays as it was.
+func (r *hostNetworkReading) refresh(s *settings.Share, shares []*settings.Share) error {
+	now := time.Now()
+	interfaces, err := hostnet.ReadInterfaces(s, shares)
+	if err != nil {
+		return err
+	}
+	routes, err := hostnet.ReadDefaultRoutes()
+	if err != nil {
+		return err
+	}
+	*r = hostNetworkReading{now, interfaces, routes, isAddrGone(s.BindAddr.Addr())}
+	return nil
+}
+
+// checkHostNetwork returns the faults of the own addresses and of the default routes. It refreshes
+// reading if that is outdated.
+func (rs *runningShare) checkHostNetwork(ctx context.Context, reading *hostNetworkReading) ([]fault.Fault, error) {
 	h := &rs.share.hostNetwork
 	s := rs.loadCurrentSettings()
 	now := time.Now()
 	shares := rs.share.acceptedConfig.Load().Shares
-	interfaces, err := hostnet.ReadInterfaces(s, shares)
-	if err != nil {
-		return nil, err
+	if h.wasReloaded.Load() || rs.reconciler.IsOutdated(reading.readAt) {
+		if err := reading.refresh(s, shares); err != nil {
+			return nil, err
+		}
 	}
+	interfaces := reading.interfaces
 	snap, err := rs.engine.Snapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -96,12 +122,12 @@ func (rs *runningShare) checkHostNetwork(ctx context.Context) ([]fault.Fault, er
 	}
 	lost := h.addresses.Update(s, interfaces)
 	rs.putVIPsBehindOwnAddrs(interfaces)
-	h.lacksBindAddr.Store(isAddrGone(s.BindAddr.Addr()))
+	h.lacksBindAddr.Store(reading.lacksBindAddr)
 
 	if !snap.Assigned.Empty() && (s.OwnerNetwork != nil || rs.notifier.MayStartServer()) {
 		h.routes.MayHaveRoleRoutes = true
 	}
-	own := h.routes.Update(now, s)
+	own := h.routes.Update(now, s, reading.defaultRoutes)
 	h.defaultRoutes.Store(&own)
 	if others, isKnown := rs.listOthersDefaultRoutes(snap.Members[1:]); isKnown {
 		h.routes.Expect(others)

@@ -193,6 +193,7 @@ func (ls *lanShare) connect() {
 		Settings: ls.loadCurrentSettings, CommonVIPs: ls.findCommonVIPs, Services: ls.process.serviceReader.Services, FilterStats: ls.filter.Stats, Diagnose: ls.diagnoseProbeFailure,
 		LacksBindAddr: ls.share.hostNetwork.lacksBindAddr.Load, HasPoorLink: ls.engine.HasPoorLink, OwnerEngine: ls.engine, ServerStarter: ls.notifier,
 		LosesOwnPackets: ls.linkChecker.HasLostRequests, Handshakes: ls.handshakes.Load, WatchHandshakesClosely: ls.process.handshakeSampler.WatchClosely,
+		IsReadingOutdated: func(readAt time.Time) bool { return ls.reconciler.IsOutdated(readAt) },
 	})
 }
 

@@ -28,7 +28,7 @@ import (
 const (
 	// routeDecisionInterval is how often the facts are looked at.
 	routeDecisionInterval = 250 * time.Millisecond
-	// strayAddressInterval is how often all addresses of the machine are listed.
+	// strayAddressInterval is how often all addresses of the machine are listed while they change.
 	strayAddressInterval = 5 * time.Second
 	// maxSyncdPollAge is how long an answer of syncd lets the preferred route be renewed. syncd is
 	// polled each second.
@@ -378,21 +378,28 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 
 // watchStrayAddresses warns of a virtual address on another interface, until ctx ends.
 func (m *routedMode) watchStrayAddresses(ctx context.Context) error {
-	for reported := ""; ; {
-		f := fault.Fault{Source: fault.SourceInterface}
+	reported := ""
+	var readAt time.Time
+	for isRunning := true; isRunning; isRunning = task.AwaitNextPeriod(ctx, strayAddressInterval) {
+		if !m.reconciler.IsOutdated(readAt) {
+			continue
+		}
+		f, now := fault.Fault{Source: fault.SourceInterface}, time.Now()
 		stray, device, err := route.FindStrayAddress(m.loadVIPs())
+		if err != nil {
+			continue
+		}
+		readAt = now
 		if device != "" {
 			f.Impact, f.Message = "the routers may not follow this director's state", settings.VIPText(stray)+" is also on "+device
 			f.Remedy = preflight.AdviceToRemoveAddress(stray, device)
 		}
-		if err == nil && f.Message != reported {
+		if f.Message != reported {
 			reported = f.Message
 			m.engine.SetFault(ctx, f)
 		}
-		if !task.AwaitNextPeriod(ctx, strayAddressInterval) {
-			return nil
-		}
 	}
+	return nil
 }
 
 // reportKernelState logs repairs, and reports what the kernel has refused as a fault.

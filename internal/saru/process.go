@@ -59,6 +59,8 @@ type process struct {
 	hasUnappliedKeys atomic.Bool
 	// reloadCalls takes the requests of POST /reload.
 	reloadCalls chan reloadCall
+	// verdictChanges gets a value when the headline of a share's verdict changes, or a share stops.
+	verdictChanges chan struct{}
 	// files says whether saru could start again.
 	files *filewatch.Watcher
 	// serviceReader reads the virtual services once for all shares.
@@ -107,6 +109,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
 	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p.verdictChanges = make(chan struct{}, 1)
 	p.files = filewatch.New(o.Log, o.ConfigPath, p.validateFiles)
 	for _, s := range cfg.Shares {
 		p.shares = append(p.shares, newShare(p, cfg, s))
@@ -147,7 +150,7 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 		if ctx.Err() == nil && p.OnReady != nil {
 			p.OnReady()
 		}
-		reportHealthToSystemd(ctx, p.Log, cfg.ControlSocket)
+		reportHealthToSystemd(ctx, p.Log, cfg.ControlSocket, p.verdictChanges)
 		return nil
 	})
 	return g.Wait()

@@ -37,6 +37,9 @@ type watchedInterface struct {
 
 func (i *watchedInterface) String() string { return "interface " + i.device }
 
+// AreChangesReported implements desired.ReportedObject.
+func (i *watchedInterface) AreChangesReported() bool { return true }
+
 func (i *watchedInterface) Wanted() desired.State { return desired.State{i.String(): lan.LinkUp} }
 
 func (i *watchedInterface) Found() (desired.State, error) {
@@ -79,6 +82,9 @@ type watchedCarrier struct {
 
 func (w watchedCarrier) String() string { return "interface " + w.device }
 
+// AreChangesReported implements desired.ReportedObject.
+func (w watchedCarrier) AreChangesReported() bool { return true }
+
 func (w watchedCarrier) Wanted() desired.State { return desired.State{w.String(): lan.LinkUp} }
 
 func (w watchedCarrier) Found() (desired.State, error) {
@@ -112,6 +118,9 @@ type leaseRenewer interface{ Renewable() error }
 type leaseRenewalRoute struct{ leaseRenewer }
 
 func (l leaseRenewalRoute) String() string { return "the route that renews the lease" }
+
+// AreChangesReported implements desired.ReportedObject.
+func (l leaseRenewalRoute) AreChangesReported() bool { return true }
 
 func (l leaseRenewalRoute) Wanted() desired.State { return desired.State{l.String(): "intact"} }
 
@@ -185,6 +194,9 @@ type strayVIPCheck struct {
 }
 
 func (s *strayVIPCheck) String() string { return "virtual addresses of " + s.lan.String() }
+
+// AreChangesReported implements desired.ReportedObject.
+func (s *strayVIPCheck) AreChangesReported() bool { return true }
 
 func (s *strayVIPCheck) Wanted() desired.State {
 	want, place := desired.State{}, "on lo only"

@@ -58,6 +58,8 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	var recorder faultlog.Recorder
 	var routes peerRouteLog
 	witnesses := rs.newWitnessRecorder()
+	headline := ""
+	defer task.Wake(rs.process.verdictChanges)
 	for {
 		for _, name := range rs.reserveOutdatedReports() {
 			fetches.Go(func() { rs.fetchReport(ctx, name) })
@@ -75,6 +77,10 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 		routes.update(&rs.events, st.Members[1:])
 		rs.addReports(s, own)
 		v := verdict.Decide(s)
+		if now := v.Headline(); now != headline {
+			headline = now
+			task.Wake(rs.process.verdictChanges)
+		}
 		rs.logFaultEvents(recorder.Update(time.Now(), s, v))
 		if err := witnesses.record(st.Members, v.Missing); err != nil {
 			rs.log.Warn("cannot write the list of witnesses, so syncd and checkd will miss them", "err", err)

@@ -11,11 +11,17 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	"saru/membership"
 )
 
-// systemdStatusInterval is how often the line in 'systemctl status' is brought up to date.
-const systemdStatusInterval = 3 * time.Second
+const (
+	// systemdStatusInterval is how often the line in 'systemctl status' is brought up to date while
+	// it names a problem.
+	systemdStatusInterval = 3 * time.Second
+	// healthyStatusInterval is the like for a healthy line, while no share's verdict changes.
+	healthyStatusInterval = time.Minute
+)
 
 // feedWatchdog feeds systemd's watchdog for as long as the engine answers. A daemon that hangs
 // holds no lease, and is better restarted.
@@ -43,19 +49,29 @@ func sleepAndFeedWatchdog(ctx context.Context, log *slog.Logger, d time.Duration
 }
 
 // reportHealthToSystemd keeps the line of 'saru health' in 'systemctl status' until ctx ends.
-// It asks the control socket, which answers for all shares, whether they run or wait.
-func reportHealthToSystemd(ctx context.Context, log *slog.Logger, socket string) {
+// It asks the control socket, which answers for all shares, whether they run or wait. A whole
+// status is costly, so a healthy line stands until verdictChanges gets a value.
+func reportHealthToSystemd(ctx context.Context, log *slog.Logger, socket string, verdictChanges <-chan struct{}) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
 	// systemd drops a notification of more than PIPE_BUF bytes.
 	const maxChars = 1000
 	client := control.NewClient(socket)
-	for pause := time.Duration(0); task.Pause(ctx, pause); pause = systemdStatusInterval {
+	for ctx.Err() == nil {
 		var st api.Status
+		interval := systemdStatusInterval
 		if client.Get(ctx, "/status", &st) == nil {
 			h := st.Health()
 			notifySystemd(log, fmt.Sprintf("STATUS=%.*s", maxChars, strings.ReplaceAll(h.Line(), "\n", "; ")))
+			if h.Level == verdict.Healthy {
+				interval = healthyStatusInterval
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-verdictChanges:
+		case <-time.After(task.UntilNextPeriod(interval)):
 		}
 	}
 }

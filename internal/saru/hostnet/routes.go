@@ -2,6 +2,7 @@ package hostnet
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/limit"
 	"saru/internal/kernel/iproute"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
@@ -51,16 +53,30 @@ type routeState struct {
 	isExpected bool
 }
 
-// Update looks up the default routes. It returns the names of the families whose routes the other
+// DefaultRoutes has the error of each family's route lookup, which is nil if there is a route.
+type DefaultRoutes [len(families)]error
+
+// ReadDefaultRoutes looks up the default routes.
+func ReadDefaultRoutes() (routes DefaultRoutes, _ error) {
+	for i, f := range families {
+		_, routes[i] = netlink.RouteGet(f.remoteClient)
+		if limit.IsResourceExhausted(routes[i]) {
+			return routes, fmt.Errorf("look up the default route for %s: %w", f.name, routes[i])
+		}
+	}
+	return routes, nil
+}
+
+// Update takes the present default routes. It returns the names of the families whose routes the other
 // directors should have too.
-func (w *RouteWatcher) Update(now time.Time, s *settings.Share) (own []string) {
+func (w *RouteWatcher) Update(now time.Time, s *settings.Share, routes DefaultRoutes) (own []string) {
 	for i, f := range families {
 		state := &w.states[i]
 		if !hasFamily(s.VIPs, f.number == unix.AF_INET) {
 			*state = routeState{}
 			continue
 		}
-		_, err := netlink.RouteGet(f.remoteClient)
+		err := routes[i]
 		// Other errors come from a route such as a blackhole, which the operator has chosen.
 		state.isMissing = errors.Is(err, unix.ENETUNREACH)
 		if err == nil {

@@ -63,6 +63,8 @@ type Config struct {
 	Handshakes func() *handshake.Findings
 	// WatchHandshakesClosely is called while probes fail and no client contradicts them.
 	WatchHandshakesClosely func()
+	// IsReadingOutdated reports whether links or addresses may have changed since readAt. It may be nil.
+	IsReadingOutdated func(readAt time.Time) bool
 	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
@@ -192,6 +194,7 @@ func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
 		if slices.ContainsFunc(ofFamilies, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
 			for _, routed := range []bool{false, true} {
 				p := newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed)
+				p.isReadingOutdated = m.cfg.IsReadingOutdated
 				p.commonVIPs, m.paths = &common, append(m.paths, p)
 			}
 		}

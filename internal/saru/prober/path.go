@@ -39,6 +39,11 @@ const (
 // that it came from, so that path counts only once a probe was answered on it. Directors with
 // different routers are not compared on it, since either router may be the one that fails.
 type probePath struct {
+	// ownAddr is the result of findSourceAddr at ownAddrReadAt. isReadingOutdated is as in Config.
+	ownAddr           netip.Addr
+	ownAddrReadAt     time.Time
+	isReadingOutdated func(readAt time.Time) bool
+
 	is4         bool
 	isViaRouter bool
 	// routerMAC is zero if the LAN has no default router.
@@ -136,6 +141,7 @@ func (p *probePath) directorsAreServers() bool { return p.settings != nil && !p.
 func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]services.VirtualService, error), now time.Duration, probing bool) {
 	if p.settings != s {
 		p.settings = s
+		p.ownAddrReadAt = time.Time{}
 		// The plan was validated when the share adopted it.
 		p.divider, _ = partition.NewDivider(s.Plan())
 	}
@@ -149,7 +155,11 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		return
 	}
 	p.targetsRefreshedAt = now
-	p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""
+	if !p.ownAddr.IsValid() || p.isReadingOutdated == nil || p.isReadingOutdated(p.ownAddrReadAt) {
+		p.ownAddrReadAt = time.Now()
+		p.ownAddr = p.findSourceAddr(s)
+	}
+	p.sourceAddr, p.disabledReason = p.ownAddr, ""
 	if !p.sourceAddr.IsValid() {
 		p.disabledReason = "no address of its own on " + s.Interface
 	}

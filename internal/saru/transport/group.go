@@ -36,6 +36,9 @@ func (m *MulticastMembership) String() string { return "heartbeats' multicast gr
 // stateJoined is the desired state of the membership.
 const stateJoined = "joined"
 
+// AreChangesReported implements desired.ReportedObject.
+func (m *MulticastMembership) AreChangesReported() bool { return true }
+
 // Wanted implements desired.Object.
 func (m *MulticastMembership) Wanted() desired.State { return desired.State{m.String(): stateJoined} }
 
