@@ -23,8 +23,9 @@ import (
 	"saru/partition/nft"
 )
 
-// peerMACRefreshInterval is how often the other directors' MACs are read again.
-const peerMACRefreshInterval = time.Second
+// routeRenewalInterval is how often the routes are renewed, which is twice within nft.RoutesTTL. The
+// other directors' MACs are read again at every second renewal.
+const routeRenewalInterval = 500 * time.Millisecond
 
 // forwardMode implements mode forward. Its rules pass each frame on to the director that
 // serves the frame's bucket.
@@ -112,19 +113,16 @@ func (m *forwardMode) copyHoldings() []membership.Holding {
 // updateRoutes keeps the rules' routes current, and renews them before they expire, until
 // ctx ends. It logs an error once, not at each retry.
 func (m *forwardMode) updateRoutes(ctx context.Context) error {
-	refresh, renew := time.NewTicker(peerMACRefreshInterval), time.NewTicker(nft.RoutesTTL/3)
-	defer refresh.Stop()
-	defer renew.Stop()
 	lastError := ""
-	for {
+	for renewals := 0; ; {
 		isRefreshDue := false
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-m.holdingsChanged:
-		case <-renew.C:
-		case <-refresh.C:
-			isRefreshDue = true
+		case <-time.After(task.UntilNextPeriod(routeRenewalInterval)):
+			renewals++
+			isRefreshDue = renewals%2 == 0
 		}
 		switch err := m.forwarder.Set(m.currentRoutes(ctx, isRefreshDue)); {
 		case err == nil:

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/config"
 )
 
@@ -77,7 +79,11 @@ func (c *Client) Do(ctx context.Context, method, path string, in io.Reader) (io.
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.http.Do(req)
+	// saru asks each second for daemons that many directors lack, and a dial costs far more than this.
+	var resp *http.Response
+	if err = unix.Access(c.socketPath, unix.F_OK); err != unix.ENOENT || strings.HasPrefix(c.socketPath, "@") {
+		resp, err = c.http.Do(req)
+	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, os.ErrNotExist):
 		return nil, fmt.Errorf("%w on %s: %s", ErrNotRunning, c.socketPath, c.NotRunningAdvice)

@@ -27,8 +27,20 @@ func Path(key string) string { return "/proc/sys/" + key }
 // Read returns the value of a key, without surrounding white space. The error is
 // fs.ErrNotExist if the kernel lacks the key.
 func Read(key string) (string, error) {
-	b, err := os.ReadFile(Path(key))
-	return strings.TrimSpace(string(b)), err
+	// The daemons poll sysctls, and os.ReadFile takes three times as many system calls.
+	path := Path(key)
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return "", &os.PathError{Op: "open", Path: path, Err: err}
+	}
+	defer syscall.Close(fd)
+	var short [128]byte
+	n, err := syscall.Read(fd, short[:])
+	if err == nil && n < len(short) {
+		return strings.TrimSpace(string(short[:n])), nil
+	}
+	whole, err := os.ReadFile(path)
+	return strings.TrimSpace(string(whole)), err
 }
 
 // Value is like Read, but returns "" for a key that cannot be read.

@@ -3,7 +3,6 @@ package ifcheck
 import (
 	"bytes"
 	"context"
-	"net"
 	"net/netip"
 	"slices"
 
@@ -15,7 +14,7 @@ import (
 // and that do not answer there themselves. One that does is in another subnet of the same LAN. It
 // sends requests, and waits for answerTimeout, only if it suspects a host.
 func (c *Checker) FindHostsBehindRouter(ctx context.Context, hosts []netip.Addr) ([]netip.Addr, error) {
-	own, err := net.InterfaceByName(c.Device)
+	own, err := nl.InterfaceByName(c.Device)
 	if err != nil {
 		return nil, err
 	}

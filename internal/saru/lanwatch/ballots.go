@@ -1,6 +1,7 @@
 package lanwatch
 
 import (
+	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -41,6 +42,8 @@ type floodVoteCounter struct {
 	// voteLifetime is how long a received vote stays valid.
 	voteLifetime   time.Duration
 	voteByDirector map[string]floodVote
+	// voteByEncoding has the votes that were decoded lately. A director keeps sending the same one.
+	voteByEncoding map[string]floodVote
 	// lastReasonAgainstAt is when findReasonAgainstFlooding last found a reason.
 	lastReasonAgainstAt time.Duration
 	// lastVetoDuration is for how long this director last refused flooding after failed
@@ -50,6 +53,22 @@ type floodVoteCounter struct {
 	isLANFlooding    bool
 	// obstacle is why this host cannot use flooding although the votes arrive, or "".
 	obstacle string
+}
+
+// decode returns the vote that a frame carries.
+func (c *floodVoteCounter) decode(plain []byte) (floodVote, error) {
+	if known, is := c.voteByEncoding[string(plain)]; is {
+		return known, nil
+	}
+	var vote floodVote
+	if err := json.Unmarshal(plain, &vote); err != nil {
+		return floodVote{}, err
+	}
+	if c.voteByEncoding == nil || len(c.voteByEncoding) >= maxFloodVotes {
+		c.voteByEncoding = map[string]floodVote{}
+	}
+	c.voteByEncoding[string(plain)] = vote
+	return vote, nil
 }
 
 func (c *floodVoteCounter) add(now time.Duration, b floodVote) {

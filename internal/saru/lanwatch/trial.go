@@ -114,7 +114,7 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes, HasTranslatingBridge: d.HasTranslatingBridge()})
 		conn.Send(plain, nil)
 		d.publishResult(whyNot)
-		if !task.Pause(ctx, floodVoteInterval) {
+		if !task.AwaitNextPeriod(ctx, floodVoteInterval) {
 			return nil
 		}
 	}
@@ -168,8 +168,7 @@ func (d *FloodDetector) publishResult(whyNot string) {
 func receiveFloodVotes(conn *transport.FrameConn, share int, now time.Duration, counter *floodVoteCounter) (refused uint64) {
 	var malformed uint64
 	refused = conn.ReadWaitingFrames(func(plain []byte) {
-		var b floodVote
-		if json.Unmarshal(plain, &b) != nil {
+		if b, err := counter.decode(plain); err != nil {
 			malformed++
 		} else if b.ShareID == share {
 			counter.add(now, b)

@@ -142,6 +142,9 @@ func DirectorsProbedBy(self string, all []Director) (names []string) {
 // minBatchBudget is enough for an ACK and two SYNs, which every batch needs at most, except bursts.
 const minBatchBudget = 3
 
+// maxRoundDelay is how late a batch may be without delaying the following ones.
+const maxRoundDelay = 20 * time.Millisecond
+
 // DueProbes returns the probes that are due. The caller must pass the outcome of each to
 // RecordOutcome, soon after MaxReplyTimeout at the latest. Call DueProbes about every 100 ms.
 func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
@@ -177,8 +180,12 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		sc.budget.spend(now, len(probes))
 		r.batchesSent++
 		r.awaited, r.batchSentAt = len(probes), now
+		// Rounds keep their beat, so that they share their wake-ups with the daemon's other tasks.
+		if now-r.nextProbeAt > maxRoundDelay {
+			r.nextProbeAt = now
+		}
 		// A director that watches many others probes each of them less often.
-		r.nextProbeAt = now + sc.roundInterval*time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
+		r.nextProbeAt += sc.roundInterval * time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
 		for _, a := range probes {
 			a.ToDirector = name
 			if a.Kind == ACKProbe {

@@ -8,6 +8,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/saru/hostconns"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
 )
@@ -26,6 +27,10 @@ const (
 func findListener(s *settings.Share) probe.ListenerState {
 	if len(s.ProbePorts) == 0 {
 		return probe.ListenerUnknown
+	}
+	// This spares the usual case a walk through the kernel's table.
+	if len(s.VIPs) > 0 && hostconns.HasListener(netip.AddrPortFrom(s.VIPs[0].Addr(), s.ProbePorts[0])) {
+		return probe.Listening
 	}
 	ports, err := listPortsOfVIPs(s)
 	if err != nil {

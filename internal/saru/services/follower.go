@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/daemon/gossip"
 	"saru/internal/saru/settings"
 	"saru/membership"
@@ -159,8 +160,6 @@ func (u *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *
 	u.directorsNotWantingShape = peers.DirectorsNotWantingShape
 	u.planLoader = k
 	u.mu.Unlock()
-	tick := time.NewTicker(ReadInterval)
-	defer tick.Stop()
 	for {
 		edited := changed()
 		if err := u.reconcile(ctx); err != nil && ctx.Err() == nil {
@@ -169,7 +168,7 @@ func (u *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-time.After(task.UntilNextPeriod(ReadInterval)):
 		case <-edited:
 		case <-p.PlanSwitched():
 		}

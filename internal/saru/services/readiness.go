@@ -132,7 +132,7 @@ func WatchReadiness(ctx context.Context, log *slog.Logger, vips func() []netip.P
 			}
 			report(ctx, f)
 		}
-		wait := readinessPollInterval
+		wait := task.UntilNextPeriod(readinessPollInterval)
 		if r.readiness != IPVSReady {
 			wait = ReadInterval / 2
 		}
