@@ -24,7 +24,7 @@ import (
 const (
 	// maxDelayedResets limits the resets that are recorded for each family. Further resets are
 	// not delayed.
-	maxDelayedResets = 65535
+	maxDelayedResets = nftable.DefaultDynamicSize
 
 	// seenResetTimeout is how long after its delay a reset is remembered, so that a repetition
 	// is not delayed again. It is longer than the 120 s between two retransmissions
@@ -47,8 +47,8 @@ func (t *table) addResetDelaySets(cfg *Config) {
 	for i := range t.families {
 		f := &t.families[i]
 		key := nftable.Concat(nftable.Addr(f.is4), nftable.Port, nftable.Port, nftable.Raw(transportHeader, tcpSeqOffset, 4))
-		f.seenResets = makeDynamic(nftable.NewSet(t.Table, "unknown_"+f.name, key), maxDelayedResets)
-		f.delayedResets = makeDynamic(nftable.NewSet(t.Table, "delayed_"+f.name, key), maxDelayedResets)
+		f.seenResets = nftable.MakeDynamic(nftable.NewSet(t.Table, "unknown_"+f.name, key), maxDelayedResets)
+		f.delayedResets = nftable.MakeDynamic(nftable.NewSet(t.Table, "delayed_"+f.name, key), maxDelayedResets)
 	}
 }
 

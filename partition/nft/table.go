@@ -21,11 +21,11 @@ import (
 // These limits apply to the sets that packets fill. Expired elements count until the kernel's
 // garbage collector has run, which a busy ruleset can delay for minutes.
 const (
-	maxArmedHeartbeats  = 65535
+	maxArmedHeartbeats  = nftable.DefaultDynamicSize
 	maxLeaseElements    = 256
 	maxMACSetSize       = 256
 	ownMACSenderTimeout = time.Hour
-	maxSupersededFlows  = 65535
+	maxSupersededFlows  = nftable.DefaultDynamicSize
 
 	// supersededFlowTimeout is how long a flow's packets are dropped after another director
 	// admitted its opening packet.
@@ -141,16 +141,16 @@ func newTable(name string, c *partition.Change, edition uint32, queued bool) *ta
 		t.bucketByAddrRange = t.addRangeToBucketMap("blocks_address", nftables.TypeIPAddr)
 	}
 	if c.Differs() {
-		t.stageSet = makeDynamic(t.newSet(fmt.Sprint("stage_v", edition), nftables.TypeMark), maxArmedHeartbeats)
+		t.stageSet = nftable.MakeDynamic(t.newSet(fmt.Sprint("stage_v", edition), nftables.TypeMark), maxArmedHeartbeats)
 		t.openBuckets, t.restBuckets = t.newNumberSet("owned"), t.newNumberSet("held")
 		// A set with a fixed size never resizes itself.
 		t.openBuckets.Size, t.restBuckets.Size = uint32(2*d.Buckets), uint32(2*d.Buckets)
 	}
 	t.settlingBuckets = t.newNumberSet("settling")
 	t.settlingBuckets.HasTimeout = true
-	t.armedHeartbeats = makeDynamic(t.newNumberSet("armed"), maxArmedHeartbeats)
-	t.lease = makeDynamic(nftable.NewUnsavableSet(t.Table, "lease"), maxLeaseElements)
-	t.ownMACSenders = makeDynamic(t.newSet("senders", nftables.TypeEtherAddr), maxMACSetSize)
+	t.armedHeartbeats = nftable.MakeDynamic(t.newNumberSet("armed"), maxArmedHeartbeats)
+	t.lease = nftable.MakeDynamic(nftable.NewUnsavableSet(t.Table, "lease"), maxLeaseElements)
+	t.ownMACSenders = nftable.MakeDynamic(t.newSet("senders", nftables.TypeEtherAddr), maxMACSetSize)
 	for i := range ipFamilies {
 		t.addFamily(&ipFamilies[i])
 	}
@@ -186,14 +186,6 @@ func (t *table) addConstantSet(s *nftables.Set, elements []nftables.SetElement) 
 func (t *table) addDispatchMap(name string, key exprs, elements []nftables.SetElement) *nftables.Set {
 	name += "_" + t.nameSuffix(len(t.constantSets))
 	return t.addConstantSet(nftable.NewMap(t.Table, name, nftable.Concat(nftable.FieldsOf(key)...), nftable.Verdict), elements)
-}
-
-// makeDynamic lets packets add up to size elements to s, and returns s.
-func makeDynamic(s *nftables.Set, size uint32) *nftables.Set {
-	s.Dynamic = true
-	s.HasTimeout = true
-	s.Size = size
-	return s
 }
 
 // newBucketMap returns a map from each bucket to its verdict, with a counter in each element.
@@ -254,7 +246,7 @@ func (t *table) addFamily(f *ipFamily) {
 	} else {
 		s.vipSet = t.addAddressSet(t.vipSetName(f), f, vips, networks)
 	}
-	s.supersededFlows = makeDynamic(t.newSet("superseded_"+f.name, nftables.MustConcatSetType(
+	s.supersededFlows = nftable.MakeDynamic(t.newSet("superseded_"+f.name, nftables.MustConcatSetType(
 		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto)), maxSupersededFlows)
 	t.addRealServerNetworkSet(&s)
 	t.families = append(t.families, s)
