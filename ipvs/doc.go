@@ -76,8 +76,8 @@
 // # Protection and limits
 //
 // Unprivileged local processes can send multicast on any interface. So a small
-// nftables table lets only root inject on lo, and only the kernel send through the
-// TUN interface. Without nf_tables the tap works unguarded, and logs a warning.
+// nftables table lets only privileged sockets inject on lo, and only the kernel send through a
+// TUN interface that is read. Without nf_tables the tap works unguarded, and logs a warning.
 //
 // Threads, sysctls, interface and guard are desired state (resources.go). They are
 // restored when another program changes them, and Healthy names any that cannot be

@@ -76,6 +76,8 @@ func multicast(ifindex int, port uint16, b []byte) error {
 		return err
 	}
 	defer unix.Close(fd)
+	// The kernel refuses this to other users.
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, injectPriority)
 	if err := unix.SetsockoptIPMreqn(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, &unix.IPMreqn{Ifindex: int32(ifindex)}); err != nil {
 		return err
 	}

@@ -95,6 +95,7 @@ func newInjector(port uint16, syncID uint8) (*injector, error) {
 	in := &injector{backupAddr: netip.AddrPortFrom(syncMulticastGroup, port), syncID: syncID, fd: fd, readSocketState: findBackupSocket}
 	err = errors.Join(
 		unix.BindToDevice(fd, "lo"),
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, injectPriority),
 		unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}),
 		unix.Connect(fd, &unix.SockaddrInet4{Addr: syncMulticastGroup.As4(), Port: int(port)}),
 	)

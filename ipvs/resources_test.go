@@ -82,7 +82,8 @@ func TestNftablesGuardIsRestored(t *testing.T) {
 		"flush ruleset":                                1,
 		"add table ip syncd0 { flags dormant; }":       1,
 		"add chain ip syncd0 guard { policy drop; }":   1,
-		"replace rule ip syncd0 guard handle 2 accept": 1,
+		"replace rule ip syncd0 guard handle 3 accept": 1,
+		"flush chain ip syncd0 capture":                1,
 	} {
 		var f desired.Outcome
 		err := testnet.Within(ns, func() (err error) {

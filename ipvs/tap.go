@@ -126,7 +126,7 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	}
 	t := &Tap{
 		log: log, cfg: cfg, client: client,
-		guard:              tapGuard{iface: cfg.Interface, injectPort: cfg.InjectPort},
+		guard:              tapGuard{iface: cfg.Interface, injectPort: cfg.InjectPort, injectOnly: cfg.InjectOnly},
 		beats:              newBeatState(cfg.BeatRate, maxRefreshPeriod),
 		tunReplaced:        make(chan struct{}, 1),
 		pinServersRequests: make(chan chan error),

@@ -57,3 +57,7 @@ func HasNATRules() bool {
 		return c.Type == nftables.ChainTypeNAT && HasHook(c, nftables.ChainHookPrerouting)
 	})
 }
+
+// BehindIPVS is a priority after those of IPVS and of NAT. At the input hook, a chain with it sees no
+// packet that IPVS forwards. All those packets pass the output and postrouting hooks.
+const BehindIPVS = 110
