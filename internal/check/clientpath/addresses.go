@@ -48,7 +48,7 @@ func (c *addressCache) get() (localAddrs, error) {
 		// no LAN.
 		const loopback = 1
 		// So are those on the interfaces of saru's mode routed, whose IPv6 addresses are deprecated.
-		isVirtual := a.LinkIndex == loopback || a.Label == "saru-fit" || a.Label == "saru-last"
+		isVirtual := a.LinkIndex == loopback || a.Label == "saru-fit" || a.Label == "saru-last" || a.Label == "saru-local"
 		if p := nl.PrefixOf(a.IPNet); p.Addr().IsGlobalUnicast() && a.Flags&unusable == 0 && !isVirtual {
 			c.list = append(c.list, localAddr{p, a.LinkIndex})
 		}

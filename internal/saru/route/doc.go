@@ -5,7 +5,7 @@
 //
 //	local facts ──Decide──► Decision ──Interfaces.Apply──► saru-fit   preferred, with a lifetime
 //	                                                       saru-last  last resort, permanent
-//	                                                       lo         local routes, never exported
+//	                                                       saru-local and lo: local, never exported
 //
 // What must hold:
 //
@@ -23,7 +23,8 @@
 //	drain.go       when a drain is complete; no I/O. Its linger is in settings/routed.go
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
 //	session.go     whether the routing daemon has a session; no I/O
-//	interfaces.go  the two interfaces, and each share's addresses on them
+//	interfaces.go  the interfaces, and each share's addresses on them
+//	local.go       what keeps the addresses local
 //	order.go       the order of changes that FRR 8.4 needs
 //	hostroutes.go  what FRR 10 needs for host addresses
 //	strays.go      finds a virtual address on another interface

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/base/prefix"
 	"saru/internal/saru/settings"
 )
 
@@ -19,6 +18,8 @@ const (
 	preferredMetric  = 10
 	lastResortMetric = 20
 )
+
+var interfaceNames = []string{settings.FitInterface, settings.LastResortInterface, settings.LocalInterface}
 
 var lastResortAddress = address{lifetime: forever, metric: lastResortMetric}
 
@@ -32,7 +33,7 @@ func RenewalInterval(addresses int, hold time.Duration) time.Duration {
 	return max(900*time.Millisecond, min(time.Duration(addresses)*4*time.Millisecond, hold*3/10))
 }
 
-// Interfaces holds the two dummy interfaces, which all routed shares of a process have in common.
+// Interfaces holds the dummy interfaces, which all routed shares of a process have in common.
 // They exist while a share is open, and have no address but those of the open shares. The zero
 // value is ready, and safe for concurrent use.
 type Interfaces struct {
@@ -84,6 +85,9 @@ func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration, mayR
 	if err != nil {
 		return Outcome{}, err
 	}
+	if _, err := readDevice(c, settings.LocalInterface); err != nil {
+		return Outcome{}, err
+	}
 	for _, p := range vips {
 		found, has := fit.addresses[p]
 		switch {
@@ -98,7 +102,7 @@ func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration, mayR
 	return Outcome{ExpiresAt: s.expiresAt, HasLastResort: last.hasAny(vips)}, err
 }
 
-// A device is one of the two interfaces, as it was found.
+// A device is one of the interfaces, as it was found.
 type device struct {
 	name      string
 	index     int
@@ -111,7 +115,7 @@ type device struct {
 
 func readDevice(c kernelConn, name string) (d device, err error) {
 	d.name = name
-	if d.index, d.change, err = ensureDummy(name); err == nil {
+	if d.index, d.change, err = ensureDummy(name, name != settings.LocalInterface); err == nil {
 		d.addresses, d.peers, err = c.listAddresses(d.index)
 	}
 	return d, err
@@ -148,7 +152,7 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	// An address is local before a route to it is announced, and until none is. The last resort is
 	// there before the preferred route goes.
 	if d.Local != Remove {
-		u.updateLocalRoutes(s, d.Local)
+		u.updateLocal(s, d.Local)
 	}
 	hasLastResort := s.hasLastResort
 	last, isLastRead := u.readDevice(settings.LastResortInterface)
@@ -160,7 +164,7 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 		u.reannounceIPv6Hosts(&last)
 	}
 	if d.Local == Remove {
-		u.updateLocalRoutes(s, Remove)
+		u.updateLocal(s, Remove)
 	}
 	s.vips = vips
 	return Outcome{ExpiresAt: s.expiresAt, HasLastResort: hasLastResort, Repairs: u.repairs}, errors.Join(u.errs...)
@@ -197,7 +201,7 @@ func (in *Interfaces) RemoveUnneeded() (removed []string, err error) {
 	}
 	defer c.Close()
 	u := in.newUpdate(c, 0, nil)
-	for _, name := range []string{settings.FitInterface, settings.LastResortInterface} {
+	for _, name := range interfaceNames {
 		if len(in.shareByID) > 0 {
 			if d, ok := u.readDevice(name); ok {
 				u.removeAddresses(&d, false)
@@ -206,7 +210,7 @@ func (in *Interfaces) RemoveUnneeded() (removed []string, err error) {
 			u.removed = append(u.removed, "interface "+name)
 		}
 	}
-	u.updateLocalRoutes(&shareState{}, Remove)
+	u.updateLocalRoutes(&shareState{}, Remove, nil)
 	return u.removed, errors.Join(u.errs...)
 }
 
@@ -243,18 +247,6 @@ func (in *Interfaces) newUpdate(c kernelConn, id int, vips []netip.Prefix) *upda
 		}
 	}
 	return u
-}
-
-// listLocalPrefixes returns the prefixes that need a local route. The last address of an IPv4
-// network needs its own, to precede the broadcast route that the kernel adds for it.
-func listLocalPrefixes(vips []netip.Prefix) (all []netip.Prefix) {
-	for _, p := range vips {
-		all = append(all, p)
-		if p.Addr().Is4() && p.Bits() < 31 {
-			all = append(all, netip.PrefixFrom(prefix.LastAddr(p), 32))
-		}
-	}
-	return all
 }
 
 // succeeded records an error, and reports whether there was none.
@@ -380,28 +372,4 @@ func (u *update) updatePreferred(s *shareState, action Action, hold time.Duratio
 		s.expiresAt = time.Time{}
 	}
 	u.removeAddresses(&d, !s.expiresAt.IsZero())
-}
-
-func (u *update) updateLocalRoutes(s *shareState, action Action) {
-	found, err := u.conn.listLocalRoutes()
-	if !u.succeeded(err) {
-		return
-	}
-	isComplete := action == Add
-	for _, p := range listLocalPrefixes(u.vips) {
-		switch {
-		case action != Add || found[p]:
-		case !u.succeeded(u.conn.changeLocalRoute(p, true)):
-			isComplete = false
-		case s.isLocal && u.former[p]:
-			u.noteRepair("the local route for %v was removed", p)
-		}
-	}
-	for p := range found {
-		isKept := u.others[p] || u.own[p] && action != Remove
-		if !isKept && u.succeeded(u.conn.changeLocalRoute(p, false)) {
-			u.removed = append(u.removed, fmt.Sprintf("the local route for %v", p))
-		}
-	}
-	s.isLocal = isComplete
 }

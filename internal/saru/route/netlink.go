@@ -87,9 +87,9 @@ func createDummy(name string) error {
 	return err
 }
 
-// ensureDummy returns the index of a dummy interface that is up. change says what was wrong
-// with it.
-func ensureDummy(name string) (index int, change string, err error) {
+// ensureDummy returns the index of a dummy interface that is up or down, as wanted. change says what
+// was wrong with it.
+func ensureDummy(name string, wantsUp bool) (index int, change string, err error) {
 	link, err := findDummy(name)
 	if err == nil && link == nil {
 		change = "interface " + name + " was gone"
@@ -103,7 +103,13 @@ func ensureDummy(name string) (index int, change string, err error) {
 	if err != nil {
 		return 0, "", err
 	}
-	if link.Attrs().RawFlags&unix.IFF_UP == 0 {
+	switch isUp := link.Attrs().RawFlags&unix.IFF_UP != 0; {
+	case isUp && !wantsUp:
+		change = "interface " + name + " was up"
+		if err := links.LinkSetDown(link); err != nil {
+			return 0, "", fmt.Errorf("set %s down: %w", name, err)
+		}
+	case !isUp && wantsUp:
 		if change == "" {
 			change = "interface " + name + " was down"
 		}
@@ -137,17 +143,19 @@ type address struct {
 	metric   uint32
 	// flags are further IFA_F_ flags to set. They are not read back.
 	flags uint32
+	// scope is an RT_SCOPE_ value. It is not read back either.
+	scope byte
 }
 
 // addressHeader returns a struct ifaddrmsg.
-func addressHeader(family byte, bits, index int) []byte {
-	return binary.NativeEndian.AppendUint32([]byte{family, byte(bits), 0, unix.RT_SCOPE_UNIVERSE}, uint32(index))
+func addressHeader(family byte, bits int, scope byte, index int) []byte {
+	return binary.NativeEndian.AppendUint32([]byte{family, byte(bits), 0, scope}, uint32(index))
 }
 
 // listAddresses returns an interface's addresses, and the peers of Placeholder. A peer that is no
 // address as well is listed with the zero address.
 func (c kernelConn) listAddresses(index int) (found map[netip.Prefix]address, peers prefixSet, _ error) {
-	answers, err := c.request(unix.RTM_GETADDR, netlink.Dump, addressHeader(unix.AF_UNSPEC, 0, index))
+	answers, err := c.request(unix.RTM_GETADDR, netlink.Dump, addressHeader(unix.AF_UNSPEC, 0, unix.RT_SCOPE_UNIVERSE, index))
 	if err != nil {
 		return nil, nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -185,7 +193,7 @@ func encodeAddress(index int, p netip.Prefix, a address) []byte {
 		// section 5, rule 3). All directors have it, so it skips duplicate address detection.
 		preferred, flags = 0, unix.IFA_F_NODAD
 	}
-	body := nl.AppendAttr(addressHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), index), unix.IFA_LOCAL, p.Addr().AsSlice()...)
+	body := nl.AppendAttr(addressHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), a.scope, index), unix.IFA_LOCAL, p.Addr().AsSlice()...)
 	body = nl.AppendUint32(body, unix.IFA_FLAGS, flags|a.flags)
 	body = nl.AppendUint32(body, unix.IFA_RT_PRIORITY, a.metric)
 	return nl.AppendUint32(body, unix.IFA_CACHEINFO, preferred, valid, 0, 0)
@@ -235,7 +243,7 @@ func (c kernelConn) setAddress(device string, index int, p netip.Prefix, a addre
 }
 
 func (c kernelConn) deleteAddress(device string, index int, p netip.Prefix) error {
-	body := nl.AppendAttr(addressHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), index), unix.IFA_ADDRESS, p.Addr().AsSlice()...)
+	body := nl.AppendAttr(addressHeader(byte(nl.FamilyOf(p.Addr())), p.Bits(), unix.RT_SCOPE_UNIVERSE, index), unix.IFA_ADDRESS, p.Addr().AsSlice()...)
 	if p.Addr().Is4() {
 		// Without this the kernel deletes the first address of that network (inet_rtm_deladdr).
 		body = nl.AppendAttr(body, unix.IFA_LOCAL, p.Addr().AsSlice()...)
@@ -248,7 +256,7 @@ func (c kernelConn) deleteAddress(device string, index int, p netip.Prefix) erro
 
 // changePeer adds or deletes the address Placeholder with the peer p.
 func (c kernelConn) changePeer(device string, index int, p netip.Prefix, add bool) error {
-	body := nl.AppendAttr(addressHeader(unix.AF_INET, p.Bits(), index), unix.IFA_LOCAL, Placeholder.AsSlice()...)
+	body := nl.AppendAttr(addressHeader(unix.AF_INET, p.Bits(), unix.RT_SCOPE_UNIVERSE, index), unix.IFA_LOCAL, Placeholder.AsSlice()...)
 	body = nl.AppendAttr(body, unix.IFA_ADDRESS, p.Addr().AsSlice()...)
 	body = nl.AppendUint32(body, unix.IFA_RT_PRIORITY, lastResortMetric)
 	if add {

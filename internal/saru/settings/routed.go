@@ -21,6 +21,10 @@ const (
 	LastResortInterface = "saru-last"
 )
 
+// LocalInterface keeps the IPv4 host addresses local, whether they are announced or not. It is
+// down, so that no routing daemon exports them from there.
+const LocalInterface = "saru-local"
+
 const (
 	// minRouteHold lets two renewals be late. They come each second, and the kernel counts
 	// lifetimes in whole seconds.
@@ -107,10 +111,10 @@ func (f *File) validateRoute(s *Share) error {
 }
 
 // listAddrsOnRouteInterfaces returns the virtual addresses that this or an earlier run has put on
-// the two interfaces. A virtual network is there by its first address.
+// its interfaces. A virtual network is there by its first address.
 func listAddrsOnRouteInterfaces() map[netip.Addr]bool {
 	found := map[netip.Addr]bool{}
-	for _, name := range []string{FitInterface, LastResortInterface} {
+	for _, name := range []string{FitInterface, LastResortInterface, LocalInterface} {
 		ifi, err := nl.InterfaceByName(name)
 		if err != nil {
 			continue
