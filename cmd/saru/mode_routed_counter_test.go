@@ -10,15 +10,17 @@ import (
 func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
 	need.Packages(t, "nftables")
 	t.Parallel()
-	for name, tc := range map[string]struct{ addresses, rule string }{
-		"one":      {`["192.0.2.10", "2001:db8::10"]`, "ip daddr 192.0.2.10 "},
-		"several":  {`["192.0.2.10", "192.0.2.11", "2001:db8::10", "2001:db8::12"]`, "ip daddr @vips4 "},
-		"networks": {allRoutedVIPs, "flags interval"},
+	for name, addresses := range map[string]string{
+		"one":      `["192.0.2.10", "2001:db8::10"]`,
+		"several":  `["192.0.2.10", "192.0.2.11", "2001:db8::10", "2001:db8::12"]`,
+		"networks": allRoutedVIPs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newRoutedLab(t, 1, "")
-			l.editConfig(`["192.0.2.10"]`, tc.addresses)
+			l.editConfig(`["192.0.2.10"]`, addresses)
 			d1 := l.nodes[0]
+			// Release 0.3.0 leaves this table.
+			d1.exec("nft", "add", "table", "inet", "saru-traffic")
 			l.startReady()
 			l.routeTo(d1)
 			var before uint64
@@ -26,13 +28,13 @@ func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
 				_ = l.connectTo(addr) // No server listens.
 				st, err := d1.status()
 				l.must(err)
-				if isVIP := strings.Contains(tc.addresses, addr); isVIP != (st.Share.Route.Packets > before) {
+				if isVIP := strings.Contains(addresses, addr); isVIP != (st.Share.Route.Packets > before) {
 					t.Errorf("a connection to %s took the count from %d to %d", addr, before, st.Share.Route.Packets)
 				}
 				before = st.Share.Route.Packets
 			}
-			if table := l.run(d1.ns, "nft list table inet saru-traffic"); !strings.Contains(table, tc.rule) {
-				t.Errorf("the table lacks %q:\n%s", tc.rule, table)
+			if tables := l.run(d1.ns, "nft list tables"); tables != "" {
+				t.Errorf("counting needs no table, but there is:\n%s", tables)
 			}
 		})
 	}

@@ -328,9 +328,9 @@ func TestRoutedKernelStateIsRepaired(t *testing.T) {
 	if out, _ := d1.saru("events"); !strings.Contains(out, "interface saru-fit was gone") || !strings.Contains(out, "203.0.113.1/24 was added to saru-fit") {
 		t.Errorf("the events do not name the repairs:\n%s", out)
 	}
-	l.must(d1.sh("nft flush table inet saru-traffic"))
+	l.must(d1.sh("nft flush ruleset"))
 	l.sendStream(1)
-	d1.awaitRouted("counts packets again", func(st *api.Status) bool { return st.Share.Route.PacketsPerSecond > 20 })
+	d1.awaitRouted("still counts packets", func(st *api.Status) bool { return st.Share.Route.PacketsPerSecond > 20 })
 	d1.exec("ip", "addr", "add", routedVIP, "dev", "lo")
 	d1.awaitRoutedProblem("192.0.2.10 is also on lo): run 'ip addr del 192.0.2.10/32 dev lo'")
 }

@@ -98,7 +98,7 @@ type routedMode struct {
 
 	// trafficMu guards the next fields.
 	trafficMu sync.Mutex
-	counter   *route.Counter
+	counter   route.PacketCounter
 	traffic   route.Traffic
 	// uncountedAt is when packets may last have gone uncounted.
 	uncountedAt time.Time
@@ -148,8 +148,7 @@ func (m *routedMode) open(ctx context.Context, c *engine.Config) (context.Contex
 
 func (m *routedMode) openKernelState() (err error) {
 	s := m.startSettings
-	if m.counter, err = route.OpenCounter(s.TableName(), s.VIPs, s.FitPort); err != nil {
-		m.counter = nil
+	if m.counter, err = m.openCounter(); err != nil {
 		return err
 	}
 	if err := m.openGuard(); err != nil {
@@ -164,6 +163,20 @@ func (m *routedMode) openKernelState() (err error) {
 	m.current.Store(&routeState{first, outcome, time.Now()})
 	m.share.routed.Store(m)
 	return nil
+}
+
+func (m *routedMode) openCounter() (route.PacketCounter, error) {
+	s := m.startSettings
+	meter, err := route.OpenMeter(s.TableName(), s.VIPs, s.FitPort, readIPVSPackets)
+	if err == nil {
+		return meter, nil
+	}
+	m.log.Info("counting the clients' packets with nftables, which is slower", "err", err)
+	counter, err := route.OpenCounter(s.TableName(), s.VIPs, s.FitPort)
+	if err != nil {
+		return nil, err
+	}
+	return counter, nil
 }
 
 // startMarkerPath names a file that exists from a start until the director is ready.

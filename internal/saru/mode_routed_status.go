@@ -28,14 +28,15 @@ type reportedTraffic struct {
 	changedAt        time.Time
 }
 
-// readTraffic reads the packet counter. It returns the time of the reading, and the latest time
-// at which a packet may have come.
+// readTraffic is the one place that reads the count of the clients' packets. It returns the time of
+// the reading, and the latest time at which a packet may have come.
 func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
-	counts, wasReplaced, err := m.counter.Read(m.loadVIPs())
+	// A drain must see its last packet, whatever else IPVS forwards.
+	counts, hasGap, err := m.counter.Read(m.loadVIPs(), m.current.Load().State == route.Drained)
 	now = time.Now()
-	if wasReplaced {
+	if hasGap {
 		m.uncountedAt = now
 	}
 	m.traffic.Add(now, &counts)

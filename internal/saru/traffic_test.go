@@ -12,7 +12,10 @@ CPU    Conns  Packets  Packets            Bytes            Bytes
      Conns/s   Pkts/s   Pkts/s          Bytes/s          Bytes/s
            2        9        0              100                0
 `
-	if got := sumConnectionsOfProcessors(table); got != 0x20 {
+	if got := sumOverProcessors(table, ipvsConnectionsColumn); got != 0x20 {
 		t.Errorf("%d connections, want 32", got)
+	}
+	if got := sumOverProcessors(table, ipvsIncomingPacketsColumn); got != 0x10f {
+		t.Errorf("%d packets, want 271", got)
 	}
 }
