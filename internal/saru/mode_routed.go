@@ -64,6 +64,8 @@ type routedMode struct {
 	leaveCluster  context.CancelFunc
 	// guard is nil unless needsGuard.
 	guard *guard.Guard
+	// resetHook is used only by followServices.
+	resetHook services.ResetHookChooser
 	// isOpen is set once the share has a place on the process's interfaces.
 	isOpen bool
 	// wasIPVSRead is set once the table of faults has a true reading of IPVS.
@@ -249,6 +251,7 @@ func (m *routedMode) setIPVSFault(ctx context.Context, f fault.Fault) {
 // followServices acts on a reading of IPVS.
 func (m *routedMode) followServices(all []services.RoutedService) {
 	m.guardUDPServices(all)
+	m.chooseGuardHook(all)
 	m.withholdUnservedVIPs(all)
 }
 

@@ -12,6 +12,7 @@ import (
 	"saru/internal/saru/guard"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
+	"saru/ipvs"
 )
 
 // This file connects package guard to mode routed.
@@ -60,6 +61,19 @@ func (m *routedMode) guardUDPServices(all []services.RoutedService) {
 	}
 	if err := m.guard.SetUDPServices(time.Now(), served); err != nil {
 		m.log.Warn("cannot guard the UDP services", "err", err)
+	}
+}
+
+// chooseGuardHook takes the guard out of the forwarded packets' way, if the services allow that.
+func (m *routedMode) chooseGuardHook(all []services.RoutedService) {
+	var plain []ipvs.Service
+	for _, v := range all {
+		plain = append(plain, v.Service)
+	}
+	if isAtInput, isKnown := m.resetHook.Choose(time.Now(), m.loadVIPs(), plain); isKnown {
+		if err := m.guard.SetHook(isAtInput); err != nil {
+			m.log.Warn("cannot move the guard against resets", "err", err)
+		}
 	}
 }
 

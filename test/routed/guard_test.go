@@ -68,6 +68,8 @@ func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 	s.must(errors.Join(d.WriteConfig([]string{vip.String()}), d.StartSaru(), l.Router.Spread(knowing)))
 	s.awaitFit(200, d)
 
+	awaitOutput("nft list chains", "hook input")
+
 	// A firewall's reload comes first, so that the repaired table is the one that is tried.
 	run(d.Node, "nft flush ruleset")
 	awaitOutput("nft list tables", "saru_guard")
@@ -102,6 +104,12 @@ func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 		}
 		return err
 	}))
+
+	// A listener at a service's port would reset a segment that the input hook takes for its own.
+	var local net.Listener
+	s.must(d.Do(func() (err error) { local, err = net.Listen("tcp4", ":80"); return err }))
+	awaitOutput("nft list chains", "hook output")
+	s.must(local.Close())
 
 	s.must(errors.Join(d.WriteConfig([]string{vip.String(), Network4}), d.Saru().Signal(syscall.SIGHUP)))
 	awaitOutput("nft list set inet saru_guard vips_ip", Network4)

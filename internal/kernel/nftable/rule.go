@@ -23,3 +23,13 @@ func MatchBits(offset uint32, mask, want byte) Rule {
 		&expr.Cmp{Register: 1, Data: []byte{want}},
 	}
 }
+
+// MatchAnySocket returns conditions of which a packet meets one if a socket of this host would take it.
+// That may be a listener. Of a socket's properties, only "transparent" can be read in all its states
+// (nft_socket_eval in net/netfilter/nft_socket.c).
+func MatchAnySocket() (alternatives []Rule) {
+	for isTransparent := range byte(2) {
+		alternatives = append(alternatives, Rule{&expr.Socket{Key: expr.SocketKeyTransparent, Register: 1}, &expr.Cmp{Register: 1, Data: []byte{isTransparent}}})
+	}
+	return alternatives
+}

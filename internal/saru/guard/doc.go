@@ -21,13 +21,16 @@
 // the flow. A real server's reset never meets the guard: it does not come through the director,
 // or it is forwarded, past the output hook.
 //
+// Every packet that IPVS forwards passes the output hook. So where that protects as well, the table
+// is at the input hook behind IPVS instead, and drops the TCP segments that the host would reset.
+//
 // What must hold:
 //
 //   - The table needs no process, so it also holds for a saru that hangs or was killed.
 //   - Its sets are bounded. An answer that finds no room in them is dropped, so that a flood
 //     of stray packets cannot make the director reset living connections.
-//   - A packet that IPVS forwards is compared with a few constants, and looked up in no set.
+//   - A packet that IPVS forwards is at most compared with a few constants.
 //
-// rules.go has the table's layout and udp.go its part for UDP. guard.go writes and checks the
-// table, and counts.go reads its counters.
+// rules.go has the layout for the output hook, udp.go its part for UDP, and input.go the layout for the
+// input hook. guard.go writes and checks the table, and counts.go reads its counters.
 package guard

@@ -21,13 +21,17 @@ const tableSuffix = "_guard"
 // A Guard maintains one share's table, in the network namespace in which it was opened. It is a
 // desired.Object, and safe for concurrent use.
 type Guard struct {
-	*layout
+	table *nftable.Table
+	// atOutput and atInput are the two layouts of the table. atInput is nil if the kernel has refused it.
+	atOutput, atInput *layout
 
 	mu sync.Mutex
 	// nft is nil after Close.
-	nft  *nftables.Conn
-	vips []netip.Prefix
-	udp  udpTargets
+	nft *nftables.Conn
+	// layout is the one in use.
+	layout *layout
+	vips   []netip.Prefix
+	udp    udpTargets
 	// lostAtByService says since when a guarded UDP service is gone. It is zero for a served one.
 	lostAtByService map[netip.AddrPort]time.Time
 	// hasCounters is false while the kernel may have the counters of an earlier process.
@@ -38,15 +42,18 @@ type Guard struct {
 // Open installs the guard for a share's addresses and networks. shareTable is the name of the
 // share's table. A table that an earlier process left is replaced without a gap.
 func Open(shareTable string, vips []netip.Prefix) (*Guard, error) {
-	return open(newLayout(shareTable+tableSuffix, Delay, maxAnswers), vips)
+	return open(shareTable+tableSuffix, Delay, maxAnswers, vips)
 }
 
-func open(l *layout, vips []netip.Prefix) (*Guard, error) {
+func open(name string, delay time.Duration, capacity uint32, vips []netip.Prefix) (*Guard, error) {
 	nft, err := nftables.New(nftables.AsLasting())
 	if err != nil {
 		return nil, fmt.Errorf("open a netlink socket for nftables: %w", err)
 	}
-	g := &Guard{layout: l, nft: nft, vips: slices.Clone(vips)}
+	g := &Guard{table: nftable.New(nftables.TableFamilyINet, name), nft: nft, vips: slices.Clone(vips)}
+	g.atOutput = newOutputLayout(g.table, delay, capacity)
+	g.atInput = newInputLayout(g.table, delay, capacity)
+	g.layout = g.atOutput
 	if err := g.write(); err != nil {
 		return nil, errors.Join(err, nft.CloseLasting())
 	}
@@ -68,7 +75,7 @@ func (g *Guard) SetVIPs(vips []netip.Prefix) error {
 // update writes a change of the table's content.
 func (g *Guard) update() error {
 	if intact, _ := g.isIntact(); intact {
-		return g.table.Update(g.nft, g.content(g.vips, g.udp))
+		return g.table.Update(g.nft, g.layout.content(g.vips, g.udp))
 	}
 	return g.write()
 }
@@ -116,7 +123,7 @@ func (g *Guard) Restore() error {
 // write replaces the table in one transaction.
 func (g *Guard) write() error {
 	g.readCounters()
-	if err := g.table.Replace(g.nft, g.content(g.vips, g.udp)); err != nil {
+	if err := g.table.Replace(g.nft, g.layout.content(g.vips, g.udp)); err != nil {
 		return err
 	}
 	g.countsOfFormerTables, g.counts = g.countsOfFormerTables.plus(g.counts), Counts{}

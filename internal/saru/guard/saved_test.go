@@ -8,7 +8,8 @@ import (
 )
 
 func TestSavedRulesetLoads(t *testing.T) {
-	s := newSite(t, endless, maxAnswers)
-	s.checkConnectionSurvives("192.0.2.10")
-	s.must(testnet.Within(s.director, func() error { return nfttest.CheckListingLoads() }))
+	atEachHook(t, endless, maxAnswers, func(t *testing.T, s *site) {
+		s.checkConnectionSurvives("192.0.2.10")
+		s.must(testnet.Within(s.director, func() error { return nfttest.CheckListingLoads() }))
+	})
 }

@@ -31,6 +31,8 @@ type site struct {
 	t                       *testing.T
 	client, director, other testnet.Namespace
 	guard                   *Guard
+	// hook is set by atEachHook.
+	hook string
 }
 
 func newSite(t *testing.T, delay time.Duration, capacity uint32) *site {
@@ -48,7 +50,7 @@ func newSite(t *testing.T, delay time.Duration, capacity uint32) *site {
 	}
 	s.routeTo("2")
 	s.must(testnet.Within(s.director, func() (err error) {
-		s.guard, err = open(newLayout("saru"+tableSuffix, delay, capacity), guarded)
+		s.guard, err = open("saru"+tableSuffix, delay, capacity, guarded)
 		return err
 	}))
 	t.Cleanup(func() { s.must(s.guard.Close(false)) })

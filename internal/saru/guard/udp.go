@@ -89,7 +89,7 @@ func (l *layout) addUDPChain(v ipVersion, quoted answerFields) []rule {
 		nftable.MatchMeta(expr.MetaKeyL4PROTO, v.icmp), nftable.MatchMeta(expr.MetaKeyNFPROTO, v.nfproto),
 		nftable.MatchBytes(transport, 0, expr.CmpOpEq, v.closedPort...),
 		nftable.MatchBytes(transport, icmpQuotedOffset+v.protocolOffset, expr.CmpOpEq, unix.IPPROTO_UDP))
-	hold := l.addHoldChain("udp_"+v.name, v, quoted, udpMemoryAfterDelay)
+	hold := l.holdAnswers("udp_"+v.name, v, quoted, udpMemoryAfterDelay)
 	return []rule{
 		slices.Concat(isRefusal, service, rule{&expr.Lookup{SourceRegister: keyReg, SetName: sets.services.Name}}, hold),
 		slices.Concat(isRefusal, addr, rule{&expr.Lookup{SourceRegister: keyReg, SetName: sets.withAllPorts.Name}}, hold),

@@ -103,14 +103,21 @@ func isConnectionOfPort(port, local, remote uint16, isListenedOn map[uint16]bool
 	return local == port || remote == port && !isListenedOn[local]
 }
 
-func listListeningPorts() (map[uint16]bool, error) {
-	ports := map[uint16]bool{}
+// VisitListeners calls visit with the address of each listening socket. It is unspecified for one
+// that listens at all addresses.
+func VisitListeners(visit func(local netip.AddrPort)) error {
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		if err := visitSockets(family, 1<<unix.BPF_TCP_LISTEN, func(_, local netip.AddrPort) { ports[local.Port()] = true }); err != nil {
-			return nil, fmt.Errorf("list the sockets: %w", err)
+		if err := visitSockets(family, 1<<unix.BPF_TCP_LISTEN, func(_, local netip.AddrPort) { visit(local) }); err != nil {
+			return fmt.Errorf("list the sockets: %w", err)
 		}
 	}
-	return ports, nil
+	return nil
+}
+
+func listListeningPorts() (map[uint16]bool, error) {
+	ports := map[uint16]bool{}
+	err := VisitListeners(func(local netip.AddrPort) { ports[local.Port()] = true })
+	return ports, err
 }
 
 // ListPeers returns the hosts with which this machine has a TCP connection to a port of either, and
