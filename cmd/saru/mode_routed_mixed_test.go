@@ -63,7 +63,7 @@ func TestCrashedDirectorChangesToAndFromModeRouted(t *testing.T) {
 		}
 	}
 	d1.awaitRoutes(routedVIP, routedVIP)
-	if left := l.run(d1.ns, "nft list tables") + d1.addressesOn("lo"); strings.Contains(left, routedVIP) || strings.Count(left, "table") != 1 {
+	if left := l.run(d1.ns, "nft list tables") + d1.addressesOn("lo"); strings.Contains(left, routedVIP) || strings.Contains(left, "table") {
 		t.Errorf("mode single has left traces:\n%s", left)
 	}
 }
