@@ -212,6 +212,9 @@ func (ls *lanShare) tasks() []task.Task {
 		add("services", ls.adaptDivisionToIPVS)
 	}
 	all = append(all, ls.tasksForWatchingIPVS(ls.engine.SetFault)...)
+	if s.UsesIPVS {
+		add("hook for resets", ls.keepResetHook)
+	}
 	add("interfaces", ls.awaitRestartRequest)
 	linkChanges := ls.reconciler.Subscribe()
 	add("bridges and bonds", func(ctx context.Context) error { return ls.underlay.Follow(ctx, linkChanges) })

@@ -52,7 +52,11 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))
 	}
+	if cfg.canMuteAtInput() {
+		t.chains = append(t.chains, t.muteAtInputChains(cfg)...)
+	}
 	t.pruneUnusedChains()
+	t.setAsideMuteChains(cfg.mutesAtInput)
 	if defragment && slices.ContainsFunc(t.families, func(f vipFamily) bool { return !f.is4 }) {
 		t.chains = append(t.chains, defragChain())
 	}

@@ -85,6 +85,8 @@ type Config struct {
 	// isCompanion is set by OpenCompanion: a BPF program decides the packets, and the table
 	// only accompanies it.
 	isCompanion bool
+	// mutesAtInput is set by MuteAtInput.
+	mutesAtInput bool
 }
 
 // MinLease is the shortest lease. The kernel's timers have a resolution of up to 10 ms, and an

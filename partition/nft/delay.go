@@ -60,17 +60,24 @@ func (t *table) delayResetChains(cfg *Config, muted *chain) (chains []chain) {
 	}
 	for i := range t.families {
 		f := t.families[i].reversed()
-		name, key := "delay_"+f.name, rule(f.matchFamily(), f.loadResetKey(tcpSeqOffset))
-		muted.rules = append(muted.rules, f.vipRules(jump(name))...)
-		chains = append(chains, chain{name: name, rules: []exprs{
-			rule(key, exprs{inSet(f.seenResets, keyReg), notInSet(f.delayedResets, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
-			// In the other order, a second processor could find a new key in unknown alone.
-			rule(key, exprs{insertElement(f.delayedResets, keyReg, cfg.ResetDelay), insertElement(f.seenResets, keyReg, cfg.ResetDelay+seenResetTimeout)},
-				incrementCounter(counterResetsSuppressed), drop()),
-			incrementCounter(counterResetsUndelayed),
-		}})
+		delay := delayChain("delay_"+f.name, f, tcpSeqOffset, cfg.ResetDelay)
+		muted.rules = append(muted.rules, f.vipRules(jump(delay.name))...)
+		chains = append(chains, delay)
 	}
 	return chains
+}
+
+// delayChain returns a chain that drops a reset, or the segment that would cause it, until the
+// delay is over. number is as for loadResetKey.
+func delayChain(name string, f *vipFamily, number uint32, delay time.Duration) chain {
+	key := rule(f.matchFamily(), f.loadResetKey(number))
+	return chain{name: name, rules: []exprs{
+		rule(key, exprs{inSet(f.seenResets, keyReg), notInSet(f.delayedResets, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
+		// In the other order, a second processor could find a new key in unknown alone.
+		rule(key, exprs{insertElement(f.delayedResets, keyReg, delay), insertElement(f.seenResets, keyReg, delay+seenResetTimeout)},
+			incrementCounter(counterResetsSuppressed), drop()),
+		incrementCounter(counterResetsUndelayed),
+	}}
 }
 
 // exemptProbesFromDelayRules returns rules for the input hook after IPVS. When another director's

@@ -127,6 +127,7 @@
 //	apply.go            Apply, which writes the maps open and rest
 //	lease.go            Arm, Confirm and their rules; renewal.go sends their datagrams
 //	settle.go           Settle, and the chains mute and backstop
+//	mute_input.go       MuteAtInput, which moves the chain mute behind IPVS
 //	delay.go            Config.ResetDelay, for connections that IPVS may just have lost
 //	change.go           Prepare and Enter; stage.go has their rules
 //	edit.go             how a table is changed while packets pass

@@ -221,7 +221,7 @@ func (d *director) serve() {
 		if pc, err = net.ListenPacket("udp4", fmt.Sprintf("%v:%d", vip, port)); err != nil {
 			return err
 		}
-		ln, err = net.Listen("tcp4", fmt.Sprintf("%v:%d", vip, port))
+		ln, err = net.Listen("tcp4", fmt.Sprintf("%v:%d", listenerAddr, port))
 		return err
 	})
 	d.countDatagrams(pc)
@@ -473,3 +473,6 @@ func (h *host) mac(device string) (mac string) {
 	})
 	return mac
 }
+
+// listenerAddr is where the directors listen for TCP.
+var listenerAddr = vip

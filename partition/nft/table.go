@@ -94,6 +94,8 @@ type table struct {
 	// chains belong to the inet table, and netdevChains to the netdev table.
 	chains       []chain
 	netdevChains []chain
+	// spareMuteChains are not in the kernel; see mute_input.go.
+	spareMuteChains []chain
 	// constantSets are the sets and maps whose elements never change.
 	constantSets []setWithElements
 }

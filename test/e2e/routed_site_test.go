@@ -47,6 +47,7 @@ type routedOptions struct {
 	spareServers int
 	ports        []uint16
 	bfd          time.Duration
+	hasOnlyTCP   bool
 }
 
 // A routedSite has directors with saru, syncd, checkd and BIRD, behind a router with BIRD.
@@ -149,6 +150,9 @@ func (s *routedSite) writeCheckdConfig() {
 			}
 		}
 		keys, protocols := "forward = 'tun'\nscheduler = 'rr'", []string{"tcp", "udp"}
+		if s.hasOnlyTCP {
+			protocols = protocols[:1]
+		}
 		switch service.Port() {
 		case guePort:
 			keys = "forward = 'gue:6080'\nscheduler = 'rr'"

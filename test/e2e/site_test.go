@@ -44,6 +44,8 @@ type siteOptions struct {
 	// manualStart leaves it to the test to start the daemons.
 	manualStart bool
 
+	// ownBackend, if set, replaces the backend that the test would get.
+	ownBackend lab.Backend
 	// resetDelay is saru's timing.reset_delay.
 	resetDelay time.Duration
 	// ownLease, if set, replaces the constant lease.
@@ -378,7 +380,7 @@ func isV010(program string) bool { return strings.Contains(program, released.V01
 
 // backendFor chooses the backend for the next start of d's saru.
 func (s *site) backendFor(d *lab.Director) lab.Backend {
-	b := lab.TestedBackend(s.t.Name())
+	b := cmp.Or(s.ownBackend, lab.TestedBackend(s.t.Name()))
 	switch {
 	case isV010(s.bin.Saru):
 		b = "nftables"

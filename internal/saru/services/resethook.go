@@ -26,7 +26,13 @@ const outputHookMemory = 10 * time.Second
 //     that listener's connection.
 //
 // The zero value is ready for use.
-type ResetHookChooser struct{ outputNeededAt time.Time }
+type ResetHookChooser struct {
+	// IsOnLAN is for a share's filter, which holds back only TCP's resets. While a bucket moves it
+	// also protects the connections of local servers, at any port.
+	IsOnLAN bool
+
+	outputNeededAt time.Time
+}
 
 // Choose takes a reading of IPVS. isKnown is false if it has no service of vips, as after a flush.
 func (c *ResetHookChooser) Choose(now time.Time, vips []netip.Prefix, all []ipvs.Service) (isAtInput, isKnown bool) {
@@ -34,23 +40,34 @@ func (c *ResetHookChooser) Choose(now time.Time, vips []netip.Prefix, all []ipvs
 	if len(own) == 0 {
 		return false, false
 	}
-	isPlainTCP := !slices.ContainsFunc(own, func(v ipvs.Service) bool {
-		return v.FWMark != 0 || v.Protocol != unix.IPPROTO_TCP || v.Addr.Port() == 0
-	})
-	if !isPlainTCP || mayHaveListener(own) {
+	if slices.ContainsFunc(own, c.needsOutputHook) || c.mayHaveListener(vips, own) {
 		c.outputNeededAt = now
 	}
 	return now.Sub(c.outputNeededAt) >= outputHookMemory, true
 }
 
-func mayHaveListener(own []ipvs.Service) (found bool) {
+func (c *ResetHookChooser) needsOutputHook(v ipvs.Service) bool {
+	takesAnyPort := v.FWMark != 0 || v.Addr.Port() == 0
+	return takesAnyPort || v.Protocol != unix.IPPROTO_TCP && !c.IsOnLAN
+}
+
+func (c *ResetHookChooser) mayHaveListener(vips []netip.Prefix, own []ipvs.Service) (found bool) {
 	isService, isServicePort := map[netip.AddrPort]bool{}, map[uint16]bool{}
 	for _, v := range own {
-		isService[v.Addr] = true
-		isServicePort[v.Addr.Port()] = true
+		if v.Protocol == unix.IPPROTO_TCP {
+			isService[v.Addr] = true
+			isServicePort[v.Addr.Port()] = true
+		}
 	}
 	err := hostconns.VisitListeners(func(local netip.AddrPort) {
-		found = found || isService[local] || local.Addr().IsUnspecified() && isServicePort[local.Port()]
+		switch {
+		case local.Addr().IsUnspecified():
+			found = found || isServicePort[local.Port()]
+		case c.IsOnLAN:
+			found = found || slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(local.Addr()) })
+		default:
+			found = found || isService[local]
+		}
 	})
 	return found || err != nil
 }

@@ -54,3 +54,20 @@ func TestResetsAreHeldAtInputOnlyWhereThatProtectsAsWell(t *testing.T) {
 		}
 	}
 }
+
+func TestOnLANAnyListenerAtVirtualAddressNeedsOutputHook(t *testing.T) {
+	c := ResetHookChooser{IsOnLAN: true}
+	vips := []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}
+	udp := []ipvs.Service{{Protocol: unix.IPPROTO_UDP, Addr: netip.MustParseAddrPort("127.0.0.9:53")}}
+	if isAtInput, _ := c.Choose(time.Now(), vips, udp); !isAtInput {
+		t.Error("UDP needs the output hook")
+	}
+	l, err := net.Listen("tcp4", "127.0.0.9:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if isAtInput, _ := c.Choose(time.Now(), vips, udp); isAtInput {
+		t.Error("the listener does not need the output hook")
+	}
+}
