@@ -1,7 +1,9 @@
 // Package kernel groups the code that talks to Linux for more than one package, apart from IPVS.
 // Look here before you open a socket, send a netlink request or read /proc/sys.
 //
+//	capability   the rights that BPF programs need
 //	claimfilter  keeps the kernel's ARP and neighbour discovery from claiming virtual addresses
+//	fastpath     forwards established flows as IPVS did, without it
 //	iproute      addresses, routes and rules in the words of ip(8)
 //	nftable      small nftables tables of ours, and the chains of other programs
 //	nl           netlink: interfaces, routes, neighbours, and a codec that does not allocate

@@ -35,9 +35,10 @@ type filterBackend interface {
 }
 
 // openFilter installs the packet filter that share.backend selects. The filter admits no
-// packet at first.
-func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share) (filterBackend, error) {
+// packet at first. fast may be nil.
+func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share, fast *fastPath) (filterBackend, error) {
 	cfg, options := s.FilterConfig(), bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()}
+	fast.addToFilter(&options)
 	if preflight.RunsWithoutRelabeler(s) {
 		log.Warn("bpf(2) is not permitted, so nftables alone enforces the lease; while the ruleset is flushed, nothing does")
 		cfg.MAC = s.MAC
@@ -51,6 +52,12 @@ func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share) (filt
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
 		f, err = bpf.Open(cfg, options)
+		if errors.Is(err, bpf.ErrXDP) && !s.UsesXDP {
+			// Only the fast path has asked for XDP, and it works without.
+			log.Warn("the fast path cannot use XDP", "err", err)
+			options.XDP = false
+			f, err = bpf.Open(cfg, options)
+		}
 	case settings.BackendAuto:
 		f, err = openAutoBackend(log, events, cfg, options)
 	default:
@@ -60,6 +67,7 @@ func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share) (filt
 		// Do not return f: it holds a typed nil pointer, which would not compare equal to nil.
 		return nil, err
 	}
+	fast.setFilter(f, options)
 	if bpfFilterOf(f) == nil {
 		removeLeftoverPrograms(log, s.ID)
 	}

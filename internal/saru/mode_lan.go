@@ -158,7 +158,7 @@ func (ls *lanShare) openFilterAndLANs() (err error) {
 	if ls.linkChecker, err = ls.openLinkChecker(s.Interface, ls.findHostsOfClientsLAN); err != nil {
 		return err
 	}
-	ls.filter, err = openFilter(ls.log, &ls.events, ls.loadCurrentSettings())
+	ls.filter, err = openFilter(ls.log, &ls.events, ls.loadCurrentSettings(), ls.fastPath)
 	if errors.Is(err, bpf.ErrXDP) {
 		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
 	}

@@ -61,6 +61,8 @@ type runningShare struct {
 
 	mode mode
 
+	// fastPath is nil unless share.fast_path is on.
+	fastPath *fastPath
 	// ownerNetwork is nil unless the addresses are local on the owner only.
 	ownerNetwork *ownernet.Keeper
 	// Only a lanShare opens the next two parts. Any node may query them, since nil knows nothing.
@@ -103,6 +105,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 		return err
 	}
 	rs.heartbeatPaths = append(rs.heartbeatPaths, udp)
+	rs.fastPath = openFastPath(rs)
 	var c engine.Config
 	if ctx, err = rs.mode.open(ctx, &c); err != nil {
 		return err
@@ -166,7 +169,7 @@ func (rs *runningShare) close() error {
 	if rs.gossip != nil {
 		errs = append(errs, rs.gossip.Close())
 	}
-	errs = append(errs, rs.mode.close())
+	errs = append(errs, rs.mode.close(), rs.fastPath.close())
 	if rs.pinger != nil {
 		errs = append(errs, rs.pinger.Close())
 	}

@@ -55,6 +55,7 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	st.Daemons = rs.describeDaemons()
 	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
 	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
+	st.Share.FastPath = rs.fastPath.status()
 	filter := rs.mode.addCounters(st)
 	st.Verdict, err = rs.decideVerdict(ctx, st, snap, filter)
 	return st, err

@@ -71,6 +71,10 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 	if rs.startSettings.HasAddresses() {
 		all = append(all, task.Func{Name: "clients' handshakes", Do: rs.watchHandshakes})
 	}
+	if rs.fastPath != nil {
+		changes := rs.reconciler.Subscribe()
+		all = append(all, task.Func{Name: "fast path", Do: func(ctx context.Context) error { return rs.fastPath.run(ctx, changes) }})
+	}
 	if rs.ownerNetwork != nil {
 		all = append(all, task.Func{Name: "the owner's network", Do: rs.keepOwnerNetwork})
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nl"
 )
@@ -83,21 +82,9 @@ func (a *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
 	if err := a.xdp.setProgram(programs[xdpDropProgram], func(prog *ebpf.Program) (link.Link, error) {
 		return link.AttachXDP(link.XDPOptions{Program: prog, Interface: device.Index, Flags: link.XDPDriverMode})
 	}); err != nil {
-		return fmt.Errorf("%w to %s: %s", ErrXDP, device.Name, explainXDPError(err, device.MTU))
+		return fmt.Errorf("%w to %s: %s", ErrXDP, device.Name, nl.ExplainXDPError(err, device.MTU))
 	}
 	return nil
-}
-
-// explainXDPError explains why attaching failed. For a BPF link the kernel returns only an
-// errno.
-func explainXDPError(err error, mtu int) string {
-	switch {
-	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.EEXIST):
-		return "it has one already, of another share or another tool"
-	case errors.Is(err, unix.EOPNOTSUPP):
-		return "its driver does not support XDP, or not with its present settings"
-	}
-	return fmt.Sprintf("its driver refuses (%v); the usual causes are the MTU (%d), LRO and too few queues", err, mtu)
 }
 
 // isIntact reports whether the programs are where attach put them.

@@ -35,6 +35,11 @@
 // the program only gives the accept tag. The table admits them; see nft.Companion. With
 // Config.Own the program runs before nft.Forwarder, so Stats.Foreign includes forwarded frames.
 //
+// # The fast path
+//
+// With Options.FastPath each program hands the packets that it admits to internal/kernel/fastpath,
+// which may send them straight to their real server. So the lease is checked for each of them too.
+//
 // # Where things are
 //
 //	filter.bpf.c  the programs: holdings, lease, fragments, counters
@@ -46,7 +51,6 @@
 //	state.go      the shared memory and the counters, which outlive a plan
 //	plan.go       a plan as constants and maps; load.go loads the programs with them
 //	attach.go     tcx, clsact and XDP; obstacles.go: where nftables is safer
-//	capabilities.go  loading without CAP_PERFMON
 //
 // The tests that send packets are in package nft, which runs them for every backend.
 package bpf

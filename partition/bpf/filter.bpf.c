@@ -3,7 +3,7 @@
 // clang: -mcpu=v2
 
 /*
- * Admits a director's share of the frames to the shared MAC. The two programs
+ * Admits a director's share of the frames to the shared MAC. The programs
  * are at the end, and doc.go says what must hold. Run "make bpf" after a change.
  *
  * saru has no CAP_PERFMON, so the verifier applies its rules against Spectre:
@@ -22,6 +22,7 @@
  */
 #include "packet.h"
 #include "plan.h"
+#include "../../internal/kernel/fastpath/forward.h"
 
 #include <linux/if_packet.h>
 #include <linux/pkt_cls.h>
@@ -410,6 +411,7 @@ struct frame {
 	void *data, *data_end; /* the linear part */
 	__u32 length;
 	__u32 ifindex;
+	bool takes_any_mac; /* not only a shared one */
 };
 
 /* A glance is all that decides most frames. */
@@ -465,7 +467,7 @@ INLINE struct glance glance_at_ip(const struct frame *f, __u8 version, bool is_p
 		return (struct glance){ UNUSUAL };
 	if (is_plain && !to_inline_vip(&p.flow))
 		return (struct glance){ UNRELATED };
-	if (!to_shared_mac(f->data))
+	if (!f->takes_any_mac && !to_shared_mac(f->data))
 		return (struct glance){ is_plain || to_vip(&p.flow) ? UNUSUAL : UNRELATED };
 	if (c.at != ETH_HLEN + ip_length || !is_usual(&p) || !glance_at_transport(f, &c, ip + ip_length, &p))
 		return (struct glance){ UNUSUAL };
@@ -552,9 +554,7 @@ GLOBAL int handle_plain_ipv6(struct __sk_buff *skb)
 	return enforce_glance(skb, glance_at_ip(&f, 6, true));
 }
 
-/* Runs at the ingress of traffic control. Only this program admits. */
-SEC("tc")
-int saru_admit(struct __sk_buff *skb)
+INLINE int admit(struct __sk_buff *skb)
 {
 	int verdict = TC_ACT_UNSPEC;
 
@@ -565,6 +565,34 @@ int saru_admit(struct __sk_buff *skb)
 	else if (skb->protocol == bpf_htons(ETH_P_IPV6))
 		verdict = handle_plain_ipv6(skb);
 	return verdict == UNDECIDED ? handle(skb) : verdict;
+}
+
+/* Runs at the ingress of traffic control. Only this program lets a packet reach the host. */
+SEC("tc")
+int saru_admit(struct __sk_buff *skb)
+{
+	return admit(skb);
+}
+
+/* Takes the place of saru_admit if there is a fast path, which gets only the admitted packets. */
+SEC("tc")
+int saru_admit_fast(struct __sk_buff *skb)
+{
+	int verdict = admit(skb);
+
+	if (verdict != TC_ACT_UNSPEC || skb->priority != lan.pass)
+		return verdict;
+	verdict = forward_in_tc(skb);
+	if (verdict == TC_ACT_REDIRECT)
+		skb->priority = 0;
+	return verdict;
+}
+
+INLINE int refuse(const __u64 *bucket, enum class class, __u32 length)
+{
+	count_in_bucket(bucket, class, NOT_HELD);
+	count(FOREIGN, length - ETH_HLEN);
+	return XDP_DROP;
 }
 
 /*
@@ -580,9 +608,37 @@ int saru_refuse(struct xdp_md *xdp)
 
 	if (g.result != IN_BUCKET || holding_of(&bucket) != NOT_HELD)
 		return XDP_PASS;
-	count_in_bucket(&bucket, g.class, NOT_HELD);
-	count(FOREIGN, length - ETH_HLEN);
-	return XDP_DROP;
+	return refuse(&bucket, g.class, length);
+}
+
+/*
+ * Takes the place of saru_refuse if the fast path uses XDP. That gets the packets of our buckets
+ * while the lease is live. In mode single they still have the interface's own MAC.
+ */
+SEC("xdp.frags")
+int saru_refuse_fast(struct xdp_md *xdp)
+{
+	__u32 length = bpf_xdp_get_buff_len(xdp);
+	struct frame f = { START(xdp), END(xdp), length, xdp->ingress_ifindex, .takes_any_mac = true };
+	struct glance g = glance(&f);
+	__u64 bucket = g.bucket;
+	enum holding holding;
+	struct share *s;
+	int verdict;
+
+	if (g.result != IN_BUCKET)
+		return XDP_PASS;
+	holding = holding_of(&bucket);
+	if (holding == NOT_HELD)
+		return to_shared_mac(f.data) ? refuse(&bucket, g.class, length) : XDP_PASS;
+	if (holding != OWNED || g.sender != CLIENT || !(s = element(&share)) || !leased(s))
+		return XDP_PASS;
+	verdict = forward_in_xdp(xdp);
+	if (verdict == XDP_TX) {
+		count_in_bucket(&bucket, g.class, OWNED);
+		count(ACCEPTED, length - ETH_HLEN);
+	}
+	return verdict;
 }
 
 char _license[] SEC("license") = "Apache-2.0";

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/fastpath"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -29,6 +30,12 @@ type Options struct {
 	// gets the same verdict and the same code, with barriers against Spectre, as a service that
 	// has only CAP_BPF.
 	WithoutPerfmon bool
+
+	// FastPath, unless nil, gets each admitted packet, and may forward it. It must stay open until
+	// the Filter is closed.
+	FastPath *fastpath.Path
+	// ForwardsInXDP gives FastPath those packets in the driver already, if XDP is set.
+	ForwardsInXDP bool
 }
 
 var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)

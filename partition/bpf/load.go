@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -15,6 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/base/limit"
+	"saru/internal/kernel/capability"
+	"saru/internal/kernel/fastpath"
 	"saru/internal/kernel/rawsys"
 	"saru/partition"
 	"saru/partition/nft"
@@ -27,6 +30,8 @@ var objectFile []byte
 const (
 	admitProgram   = "saru_admit"
 	xdpDropProgram = "saru_refuse"
+	// A name with this suffix is that of the same program with the fast path.
+	fastPathSuffix = "_fast"
 )
 
 // objectSpec returns the parsed object. Copy it before changing it.
@@ -41,8 +46,18 @@ var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 // and read the stage of the change from sharedMemory.stages[slot].
 func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o Options) (*ebpf.Collection, error) {
 	spec := s.spec.Copy()
+	selectProgram(spec, admitProgram, o.FastPath != nil)
+	selectProgram(spec, xdpDropProgram, o.FastPath != nil && o.ForwardsInXDP)
 	if !o.XDP {
 		delete(spec.Programs, xdpDropProgram)
+	}
+	sharedMaps := maps.Clone(s.byName)
+	for _, name := range fastpath.MapNames {
+		if o.FastPath != nil {
+			sharedMaps[name] = o.FastPath.Map(name)
+		} else {
+			delete(spec.Maps, name)
+		}
 	}
 	if err := errors.Join(spec.Variables["plan"].Set(planConstants(c, slot)), spec.Variables["lan"].Set(l)); err != nil {
 		return nil, fmt.Errorf("bpf: set the constants: %w", err)
@@ -58,13 +73,13 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 	load := func() error {
 		// The verifier can take longer than a lease, and heartbeats must go on meanwhile.
 		return rawsys.RunWithoutRealTime(func() (err error) {
-			programs, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.byName})
+			programs, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: sharedMaps})
 			return err
 		})
 	}
 	var err error
 	if o.WithoutPerfmon {
-		err = runWithoutPerfmon(load)
+		err = capability.RunWithoutPerfmon(load)
 	} else {
 		err = load()
 	}
@@ -72,6 +87,15 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 		return nil, programError{fmt.Errorf("bpf: %w", err)}
 	}
 	return programs, nil
+}
+
+// selectProgram keeps one of a program's two forms, under the name by which other code knows it.
+func selectProgram(spec *ebpf.CollectionSpec, name string, withFastPath bool) {
+	if withFastPath {
+		spec.Programs[name] = spec.Programs[name+fastPathSuffix]
+		spec.Programs[name].Name = name
+	}
+	delete(spec.Programs, name+fastPathSuffix)
 }
 
 // ErrNeedsPerfmon reports that the verifier refused the program under the stricter rules for a
@@ -82,8 +106,8 @@ var ErrNeedsPerfmon = errors.New("bpf: the kernel refuses the program without CA
 // unix.EPERM and names the missing capability, or wraps nft.ErrNotSupported. Any other error
 // is inconclusive. A Filter also needs the features that nft.Probe checks.
 func Probe(o Options) error {
-	if err := checkCapabilities(); err != nil {
-		return err
+	if err := capability.RequireBPF(); err != nil {
+		return fmt.Errorf("bpf: %w", err)
 	}
 	err := tryLoadingPrograms(o)
 	// The verifier needs the kernel's types to pass the context to a global function
@@ -94,7 +118,7 @@ func Probe(o Options) error {
 	if version, unknown := features.LinuxVersionCode(); unknown == nil {
 		err = explainOldKernel(err, version)
 	}
-	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && (o.WithoutPerfmon || !hasPerfmon()) {
+	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && (o.WithoutPerfmon || !capability.HasPerfmon()) {
 		err = fmt.Errorf("%w (%v)", ErrNeedsPerfmon, refusal)
 	}
 	if err != nil && !limit.IsResourceExhausted(err) {

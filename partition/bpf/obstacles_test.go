@@ -1,12 +1,10 @@
 package bpf
 
 import (
-	"errors"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"saru/internal/kernel/capability"
 	"saru/partition/nft"
 	"saru/test/testnet"
 )
@@ -21,11 +19,8 @@ func TestProgramsOfAnotherShareAreNeverTakenForAnotherTools(t *testing.T) {
 	defer f.Close()
 	check := func() error {
 		return testnet.Within(h.ns, func() error {
-			all, err := readCapabilities()
-			if err != nil {
-				return err
-			}
-			return errors.Join(all.without(unix.CAP_SYS_ADMIN).apply(), CheckInterfaces(cfg), all.apply())
+			// That drops CAP_SYS_ADMIN too.
+			return capability.RunWithoutPerfmon(func() error { return CheckInterfaces(cfg) })
 		})
 	}
 	for _, name := range []string{"lan0", "lan1"} {

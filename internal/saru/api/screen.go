@@ -196,6 +196,9 @@ func (st *Status) addOverview(p *page) {
 				p.addField("resets", "%s", g.text())
 			}
 		}
+		if f := s.Share.FastPath; f != nil {
+			p.addField("fast", "%s", f.text())
+		}
 		if s.Share.KeptConns > 0 {
 			p.addField("kept", "from before a move, %v", s.Share.kept())
 		}

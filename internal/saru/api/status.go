@@ -137,6 +137,8 @@ type ShareStatus struct {
 	TrafficTarget string   `json:"target"`
 	HashedField   string   `json:"sense"`
 
+	// FastPath is nil unless share.fast_path is on.
+	FastPath *FastPathStatus `json:"fast_path,omitempty"`
 	// VIPsByInterface is set if the share has addresses on another interface than Interface.
 	VIPsByInterface map[string][]string `json:"addresses_by_interface,omitempty"`
 	// OnlyElects is true if the share has no address, and only elects an owner.

@@ -137,6 +137,7 @@ const (
 	SourceRouters                              // The clients' packets do not follow this director's route, in mode routed.
 	SourceBGPSession                           // The routing daemon has no session, in mode routed.
 	SourceHandshakes                           // Clients' handshakes arrive, and are not completed.
+	SourceFastPath                             // The fast path is configured, and does not work everywhere.
 	SourceLateTicks                            // The daemon gets too little processor time.
 	SourceFilter                               // A reading of the filter shows that it may drop clients' packets.
 

@@ -55,6 +55,7 @@ var nameBySource = [sourceCount]string{
 	SourceRouters:            "routers",
 	SourceBGPSession:         "bgp_session",
 	SourceHandshakes:         "handshakes",
+	SourceFastPath:           "fast_path",
 	SourceLateTicks:          "late_ticks",
 	SourceFilter:             "filter",
 }

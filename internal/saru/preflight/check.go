@@ -146,7 +146,7 @@ func checkMachine(s *settings.Share, how inspection) error {
 	if err := RecordMissingPrerequisites(s); err != nil {
 		return err
 	}
-	errs := slices.Clone(s.MissingPrerequisites)
+	errs := append(slices.Clone(s.MissingPrerequisites), checkFastPath(s))
 	if how.allowsStrayVIPs {
 		return errors.Join(errs...)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/base/task"
 	"saru/internal/interdaemon/natports"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -23,6 +24,8 @@ type Reader struct {
 	readServices func() ([]VirtualService, error)
 	// natShareAdded is closed once some share has LVS-NAT.
 	natShareAdded chan struct{}
+	// watchRequests gets a value when a share needs Watch.
+	watchRequests chan struct{}
 
 	mu sync.Mutex
 	// readAt is when all and err were read. The zero time forces a new reading.
@@ -35,7 +38,7 @@ type Reader struct {
 
 // NewReader returns a Reader. Call AddShare for each share.
 func NewReader() *Reader {
-	r := &Reader{natShareAdded: make(chan struct{})}
+	r := &Reader{natShareAdded: make(chan struct{}), watchRequests: make(chan struct{}, 1)}
 	r.readServices = func() ([]VirtualService, error) {
 		l := serviceLister{dial: dialIPVS}
 		all, err := l.listServices(r.hasNATShare())
@@ -63,6 +66,9 @@ func addConfiguredPorts(all []VirtualService, configured natports.Ports) {
 func (r *Reader) AddShare(s *settings.Share) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if s.RealServerSide != nil || s.HasFastPath() {
+		task.Wake(r.watchRequests)
+	}
 	if s.RealServerSide != nil && !r.hasNATShare() {
 		close(r.natShareAdded)
 		// The cached services lack the real servers' ports, so force a new reading.

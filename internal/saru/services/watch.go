@@ -23,13 +23,13 @@ const (
 )
 
 // Watch polls for changes of the services until ctx ends, because IPVS reports none. It begins
-// once some share has LVS-NAT. Only there does a late change of the division lose packets:
-// replies from a port that the division lacks reach the wrong director.
+// once some share has LVS-NAT or a fast path. Under LVS-NAT, replies from a port that the division
+// lacks reach the wrong director. A fast path goes on sending to a real server that was removed.
 func (r *Reader) Watch(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-r.natShareAdded:
+	case <-r.watchRequests:
 		r.watch(ctx, (&procIPVSFile{path: "/proc/net/ip_vs"}).digest)
 		return nil
 	}

@@ -82,6 +82,7 @@ type ShareSection struct {
 	Rules                 []string        `toml:"rules"`
 	Backend               string          `toml:"backend"`
 	XDP                   bool            `toml:"xdp"`
+	FastPath              string          `toml:"fast_path"`
 	TrafficTarget         string          `toml:"target"`
 	MaxFragmentsPerSecond int             `toml:"fragments"`
 	ProbeMode             string          `toml:"probe"`
@@ -147,7 +148,7 @@ func DefaultFile() File {
 	var f File
 	f.Cluster = ClusterSection{Name: "saru", Role: "director", Quorum: "lan", Weight: 100}
 	f.Share = ShareSection{
-		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, TrafficTarget: "ipvs",
+		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, FastPath: FastPathOff, TrafficTarget: "ipvs",
 		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,
 		Route: defaultRouteSection(),
 	}
@@ -215,6 +216,7 @@ func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.BucketMethod = cmp.Or(s.BucketMethod, d.BucketMethod)
 	s.Mode = cmp.Or(s.Mode, d.Mode)
 	s.Backend = cmp.Or(s.Backend, d.Backend)
+	s.FastPath = cmp.Or(s.FastPath, d.FastPath)
 	s.TrafficTarget = cmp.Or(s.TrafficTarget, d.TrafficTarget)
 	s.ProbeMode = cmp.Or(s.ProbeMode, d.ProbeMode)
 	s.Failback = cmp.Or(s.Failback, d.Failback)

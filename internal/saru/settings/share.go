@@ -51,6 +51,8 @@ type Share struct {
 	Backend  string
 	// UsesXDP makes backend bpf drop other directors' packets in the driver, too.
 	UsesXDP bool
+	// FastPath is FastPathOff, FastPathTC or FastPathXDP.
+	FastPath string
 	// MaxFragmentsPerSecond is the most fragments that the filter admits in a second.
 	MaxFragmentsPerSecond int
 	// ProbeMode is ProbeAndGiveShareAway, ProbeAndReportOnly or ProbeOff.

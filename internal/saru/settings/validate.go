@@ -45,7 +45,7 @@ func (f *File) validateNamedShare(search interfaceSearch) (*Share, error) {
 		ControlSocket: f.Control.Socket, MetricsAddr: f.Control.MetricsAddr, SyncdSocket: f.Control.SyncdSocket,
 	}
 	for _, check := range []func(*Share) error{
-		f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare,
+		f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare, f.validateFastPath,
 		f.validateRealServerSide, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys,
 	} {
 		if err := check(s); err != nil {

@@ -1,4 +1,5 @@
-package bpf
+// Package capability reads the capabilities that BPF programs need, and gives some up for a while.
+package capability
 
 import (
 	"fmt"
@@ -33,26 +34,30 @@ func (c threadCapabilities) apply() error {
 	return nil
 }
 
-// checkCapabilities returns an error if this thread may not load the programs.
-func checkCapabilities() error {
+// ErrNoBPF wraps unix.EPERM.
+var ErrNoBPF = fmt.Errorf("%w without CAP_BPF", unix.EPERM)
+
+// RequireBPF returns ErrNoBPF if this thread may not load BPF programs.
+func RequireBPF() error {
 	c, err := readCapabilities()
 	if err != nil {
-		return fmt.Errorf("bpf: %w", err)
+		return err
 	}
 	if !c.has(unix.CAP_BPF) && !c.has(unix.CAP_SYS_ADMIN) {
-		return fmt.Errorf("bpf: %w without CAP_BPF", unix.EPERM)
+		return ErrNoBPF
 	}
 	return nil
 }
 
-func hasPerfmon() bool {
+// HasPerfmon reports whether the verifier applies its milder rules to this thread.
+func HasPerfmon() bool {
 	c, err := readCapabilities()
 	return err == nil && (c.has(unix.CAP_PERFMON) || c.has(unix.CAP_SYS_ADMIN))
 }
 
-// runWithoutPerfmon calls f while this thread uses neither CAP_PERFMON nor CAP_SYS_ADMIN, which
+// RunWithoutPerfmon calls f while this thread uses neither CAP_PERFMON nor CAP_SYS_ADMIN, which
 // implies it. A thread that lacks CAP_BPF keeps both, since it could load nothing otherwise.
-func runWithoutPerfmon(f func() error) error {
+func RunWithoutPerfmon(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	all, err := readCapabilities()

@@ -1,0 +1,54 @@
+package services
+
+import (
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/fastpath"
+	"saru/ipvs"
+)
+
+// ListFastPathTargets returns the flows to vips of which IPVS sends all packets to one real server.
+// That holds for all of TCP. A UDP service must be known first, since it may schedule each datagram.
+func ListFastPathTargets(vips []netip.Prefix, all []VirtualService) (targets []fastpath.Target) {
+	for _, vip := range vips {
+		targets = append(targets, fastpath.Target{Protocol: unix.IPPROTO_TCP, Network: vip})
+	}
+	var udp, scheduledByDatagram []ipvs.Service
+	for _, v := range all {
+		switch {
+		case v.Protocol != unix.IPPROTO_UDP && v.FWMark == 0 || !IsServiceOfVIPs(vips, v.Service):
+		case v.Flags&ipvs.ServiceOnePacket != 0:
+			scheduledByDatagram = append(scheduledByDatagram, v.Service)
+		default:
+			udp = append(udp, v.Service)
+		}
+	}
+	for _, s := range udp {
+		if slices.ContainsFunc(scheduledByDatagram, func(other ipvs.Service) bool { return mayShareFlows(s, other) }) {
+			continue
+		}
+		if s.FWMark == 0 {
+			addr := s.Addr.Addr()
+			targets = append(targets, fastpath.Target{Protocol: unix.IPPROTO_UDP, Network: netip.PrefixFrom(addr, addr.BitLen()), Port: s.Addr.Port()})
+			continue
+		}
+		for _, vip := range vips {
+			if vip.Addr().Is4() == (s.Family == unix.AF_INET) {
+				targets = append(targets, fastpath.Target{Protocol: unix.IPPROTO_UDP, Network: vip})
+			}
+		}
+	}
+	return targets
+}
+
+// mayShareFlows reports whether a flow may match two different services. A mark may stand for any
+// address and port.
+func mayShareFlows(a, b ipvs.Service) bool {
+	if a.FWMark != 0 || b.FWMark != 0 {
+		return a.Family == b.Family
+	}
+	return a.Addr.Addr() == b.Addr.Addr() && (a.Addr.Port() == 0 || b.Addr.Port() == 0)
+}
