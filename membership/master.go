@@ -54,10 +54,10 @@ func (c *Core) currentEpoch() (Epoch, uint64) {
 }
 
 // fetchAssignmentIfNewer asks p for its assignment if the epoch e is above this node's (rule
-// M3).
+// M3). A witness has no shape, so it could adopt none.
 func (c *Core) fetchAssignmentIfNewer(p *peer, e Epoch) {
 	own, _ := c.currentEpoch()
-	if e.Compare(own) <= 0 || c.now-p.fetchSentAt < c.cfg.Interval/2 {
+	if c.cfg.Witness || e.Compare(own) <= 0 || c.now-p.fetchSentAt < c.cfg.Interval/2 {
 		return
 	}
 	p.fetchSentAt = c.now
