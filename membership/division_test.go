@@ -175,9 +175,15 @@ func requestsAlternate(_ *testing.T, seed uint64, mut mutant) *world {
 	w.runUntilStep(a, StepAsksNext)
 	w.runUntilStep(b, StepAsksNext)
 	w.lose = func(from, to *simNode, _ []byte) bool { return !from.witness && !to.witness }
-	// Act as if each director's promise to the other had lapsed.
-	for _, n := range []*simNode{a, b} {
+	// Act as if each director's promise to the other had lapsed. The acks that gave it then count no
+	// more, including those that are still under way.
+	w.run(w.now + time.Millisecond)
+	for n, other := range map[*simNode]NodeID{a: b.id(), b: a.id()} {
 		n.core.voter.divisionPromises = nil
+		for i := range n.core.lease.sentHeartbeats {
+			s := &n.core.lease.sentHeartbeats[i]
+			s.acks = slices.DeleteFunc(s.acks, func(v vote) bool { return v.from == other })
+		}
 	}
 	w.faults.delay = 0.3
 	for range 40 {
