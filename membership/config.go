@@ -198,7 +198,11 @@ type Action struct {
 	N       uint64
 	To      NodeID
 	Message Message
-	Open    partition.Set
+	// IsOnePath is for a Send: the cluster is steady, so one copy for each receiver suffices. That is
+	// a frame if Core.IsReachedByFrames, and otherwise a datagram to the receiver's address. A
+	// message for all nodes must be sent as a frame in any case. The caller may ignore IsOnePath.
+	IsOnePath bool
+	Open      partition.Set
 	// Rest is for an Apply: the buckets whose established flows the filter shall admit. It
 	// includes Open.
 	Rest partition.Set

@@ -31,7 +31,9 @@ type Core struct {
 	now       time.Duration
 	startedAt time.Duration
 	// nextWakeAt is when the caller must next call Wake.
-	nextWakeAt    time.Duration
+	nextWakeAt time.Duration
+	// stepCount counts the calls of takeDueSteps.
+	stepCount     uint64
 	clock         clockState
 	adaptiveLease adaptiveLeaseState
 
@@ -42,6 +44,7 @@ type Core struct {
 	health    healthState
 	link      linkState
 	lanSplit  lanSplitState
+	paths     pathState
 	operator  operatorState
 
 	// peers are the other nodes, sorted by id.
@@ -105,6 +108,7 @@ func New(cfg Config, now time.Duration) *Core {
 		join:          joinState{listeningBeganAt: now, cloneHeardAt: longAgo, addressConflictAt: longAgo},
 		health:        healthState{lastSharedMACFrameAt: now},
 		link:          newLinkState(),
+		paths:         pathState{lastDoubtAt: now, steadyDelay: minSteadyDelay},
 		lease:         leaseState{holdsBucketsSince: now},
 		assignment:    assignmentState{seniority: noSeniority},
 		// Tokens begin at a random value, so that a late BarrierDone of an earlier run matches
@@ -155,6 +159,10 @@ func (c *Core) Actions() []Action {
 // NextWake returns the time at which the caller must call Wake. The calls of Tick are due in
 // addition.
 func (c *Core) NextWake() time.Duration { return c.nextWakeAt }
+
+// StepCount returns a number that grows whenever the Core has acted on its inputs. While it stays the
+// same, Receive has only answered routine messages, and a caller need not look for changes.
+func (c *Core) StepCount() uint64 { return c.stepCount }
 
 // usesMajorityQuorum reports whether the quorum is majority, and not lan.
 func (c *Core) usesMajorityQuorum() bool { return len(c.cfg.Voters) > 0 }
@@ -220,6 +228,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.takeDueSteps()
 	c.sendHeartbeat()
 	c.checkLinkIfDue()
+	c.wakeWhenAcksAreDue()
 	c.wakeWhenLeaveRepeatIsDue()
 
 	c.reportStateChanges()
@@ -255,10 +264,13 @@ func (c *Core) newHeader() Header {
 func (c *Core) finishInput() {
 	c.finishJoining()
 	c.takeDueSteps()
-	if (c.needsImmediateHeartbeat() || c.isClaimRetryDue() || c.isLeaveRepeatDue()) && c.outbox.heartbeatsSinceTick < c.extraHeartbeatLimit() {
+	mustRepeat := c.checkPromptAcks()
+	isDue := c.needsImmediateHeartbeat() || c.isClaimRetryDue() || c.isLeaveRepeatDue() || mustRepeat
+	if isDue && c.outbox.heartbeatsSinceTick < c.extraHeartbeatLimit() {
 		c.outbox.heartbeatsSinceTick++
 		c.sendHeartbeat()
 	}
+	c.wakeWhenAcksAreDue()
 	c.wakeWhenLeaveRepeatIsDue()
 	c.reportStateChanges()
 }
@@ -282,6 +294,7 @@ func (c *Core) extraHeartbeatLimit() int {
 // takeDueSteps assigns, opens and closes buckets and renews the lease, as far as the current
 // state allows. It also decides when Wake is due next.
 func (c *Core) takeDueSteps() {
+	c.stepCount++
 	c.nextWakeAt = never
 	if c.cfg.Witness {
 		c.finishLeaving()

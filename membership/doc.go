@@ -51,6 +51,7 @@
 //	clock.go, probation.go          stalls and slow machines (H7, H8)
 //	link.go, lateacks.go            directors with a bad link, and their peers (H10, H11)
 //	resign.go                       why such a director does not lead (M1)
+//	paths.go                        one path for the messages of a steady cluster (H12)
 //	adaptive.go, adaptive_lan.go    short leases for punctual machines (B)
 //	receive.go, peer.go, proof.go   the other nodes, and the defence against replays
 //	voter.go                        promises (V)

@@ -51,6 +51,10 @@ func (s *sentHeartbeat) isAckedBy(id NodeID) bool {
 	return false
 }
 
+func (c *Core) newestSentHeartbeat() *sentHeartbeat {
+	return &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
+}
+
 // wantedBuckets returns the buckets to claim besides the open ones. It omits buckets that a
 // peer has open or was promised: an early claim could take them from their holder.
 func (c *Core) wantedBuckets() partition.Set {
@@ -89,7 +93,7 @@ func (c *Core) wantedBuckets() partition.Set {
 // directors with some votes each would block each other for ever.
 func (c *Core) withdrawClaimsWithSplitVotes() {
 	c.claims.withdrawnBuckets = partition.Set{}
-	s := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
+	s := c.newestSentHeartbeat()
 	if !c.usesMajorityQuorum() || !s.hasRefusal || c.hasBug(bugKeepsClaimsWithSplitVotes) || c.cfg.Incarnation>>(c.lease.lastSentSeq%64)&1 == 0 {
 		return
 	}
@@ -225,15 +229,21 @@ func (c *Core) needsImmediateHeartbeat() bool {
 		return true
 	}
 	c.composeHeartbeat(next)
+	return next.announcesChangeFrom(last)
+}
+
+// announcesChangeFrom reports whether h differs from the heartbeat last in a way that peers must
+// learn of at once.
+func (h *Heartbeat) announcesChangeFrom(last *Heartbeat) bool {
 	const urgent = FlagLeave | FlagAside | FlagGoing | FlagDegraded | FlagIneligible | FlagCut
-	bucketsDiffer := next.Open != last.Open || next.Want != last.Want || next.Rest != last.Rest
-	statesDiffer := next.State != last.State || (next.Flags^last.Flags)&urgent != 0 || next.moreFlags != last.moreFlags || next.priority != last.priority
-	plansDiffer := next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change
-	if bucketsDiffer || statesDiffer || plansDiffer || len(next.Heard) != len(last.Heard) {
+	bucketsDiffer := h.Open != last.Open || h.Want != last.Want || h.Rest != last.Rest
+	statesDiffer := h.State != last.State || (h.Flags^last.Flags)&urgent != 0 || h.moreFlags != last.moreFlags || h.priority != last.priority
+	plansDiffer := h.Epoch != last.Epoch || h.Freeze != last.Freeze || h.Pin != last.Pin || h.Change != last.Change
+	if bucketsDiffer || statesDiffer || plansDiffer || len(h.Heard) != len(last.Heard) {
 		return true
 	}
-	for i := range next.Heard {
-		if next.Heard[i].Node != last.Heard[i].Node || next.Heard[i].Inc != last.Heard[i].Inc {
+	for i := range h.Heard {
+		if h.Heard[i].Node != last.Heard[i].Node || h.Heard[i].Inc != last.Heard[i].Inc {
 			return true
 		}
 	}
@@ -244,6 +254,7 @@ func (c *Core) needsImmediateHeartbeat() bool {
 func (c *Core) sendHeartbeat() {
 	hb := &c.outbox.heartbeatBuffers[(c.lease.lastSentSeq+1)%messageBuffersPerType]
 	c.composeHeartbeat(hb)
+	isOnePath := c.choosePaths(hb)
 	c.lease.lastSentSeq = hb.N
 	c.claims.retryAt = 0
 	c.division.mustRepeatSwitchRequest = false
@@ -254,7 +265,7 @@ func (c *Core) sendHeartbeat() {
 	}
 	c.countAbsenceHeartbeat()
 	c.addAction(Action{Kind: Arm, N: hb.N, Lease: s.lease})
-	c.send(0, hb)
+	c.addAction(Action{Kind: Send, Message: hb, IsOnePath: isOnePath})
 	c.askPingNodes(hb.N)
 	if v := c.countVotes(s); v.quorumAnswered && (c.holdsBuckets() || !s.wantedBuckets.Empty() || s.requestedShape.isSet()) {
 		// The heartbeat needs no ack, so it can be confirmed at once.
@@ -340,7 +351,7 @@ func (c *Core) isClaimRetryDue() bool {
 	if c.claims.retryAt == 0 || c.now < c.claims.retryAt {
 		return false
 	}
-	if s := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]; c.usesMajorityQuorum() && c.countVotes(s).bucketsToGain == s.wantedBuckets {
+	if s := c.newestSentHeartbeat(); c.usesMajorityQuorum() && c.countVotes(s).bucketsToGain == s.wantedBuckets {
 		c.claims.retryAt = 0
 	}
 	return c.claims.retryAt != 0

@@ -183,7 +183,7 @@ func (c *Core) leaveRepeatAt() time.Duration {
 	if c.operator.leaveHeartbeatsSent == 0 || c.HasLeft() || c.cfg.Interval <= maxLeaveRepeatInterval {
 		return never
 	}
-	return c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize].sentAt + maxLeaveRepeatInterval
+	return c.newestSentHeartbeat().sentAt + maxLeaveRepeatInterval
 }
 
 func (c *Core) isLeaveRepeatDue() bool { return c.now >= c.leaveRepeatAt() }

@@ -72,7 +72,7 @@ func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
 // recordLateAck lets p's late ack a of the heartbeat s count for the newest heartbeat. After a stall
 // of this node the ack may have waited in the socket, and shows nothing about the present.
 func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
-	newest := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
+	newest := c.newestSentHeartbeat()
 	if c.hasStalledSince(s.sentAt) || newest.activeShapes != s.activeShapes {
 		return
 	}

@@ -23,6 +23,7 @@ func testBesideRelease(t *testing.T, version released.Release) {
 	run("a split LAN", testSplitLAN)
 	run("a death beside a cut", testDeathBesideACut)
 	run("a bad link", testBadLinkBesideRelease)
+	run("all paths", testAllPathsBesideRelease)
 	run("trackers", testTrackersBesideRelease)
 	run("an outage beside a missed ping node", testOutageAndPingLossBesideRelease)
 	if version == released.V010 {
@@ -82,6 +83,15 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 				w.wantEvenShares(t, "after a death")
 			}
 		}
+	}
+}
+
+// A release sends no further heartbeat when an ack is lost, so all paths stay in use beside it.
+func testAllPathsBesideRelease(t *testing.T, r *release) {
+	w := newWorld(1, 3, faults{}, 0)
+	w.nodes[0].release = r
+	if got := w.measureOnePathFraction(t, 8*time.Second); got != 0 {
+		t.Errorf("%.3f of the messages take one path", got)
 	}
 }
 

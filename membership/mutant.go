@@ -144,4 +144,8 @@ const (
 	// bugBothTakeOtherForGivenWay means that two directors which give way in turns each do without
 	// the other's grant.
 	bugBothTakeOtherForGivenWay
+	// bugKeepsOnePath means that a steady node stays on its one path although acks are missing.
+	bugKeepsOnePath
+	// bugAwaitsTickAfterLostAck means that a steady node returns to all paths only at its next tick.
+	bugAwaitsTickAfterLostAck
 )

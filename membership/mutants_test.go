@@ -70,6 +70,8 @@ var mutantCases = []struct {
 	{"the notice of a takeover is ignored", bugIgnoresTakeoverNotice, []string{"one way"}},
 	{"a lease without an ack is used up", bugKeepsUnbackedLease, []string{"one way"}},
 	{"two directors give way in turns", bugBothTakeOtherForGivenWay, []string{"both queue"}},
+	{"a dead path stays the only one", bugKeepsOnePath, []string{"paths"}},
+	{"a dead path costs a whole tick", bugAwaitsTickAfterLostAck, []string{"paths"}},
 }
 
 // bugFullLeaseAtWrite is a mutant of the simulated kernel, and not of the Core. The lease

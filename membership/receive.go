@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"time"
 
 	"saru/partition"
@@ -30,7 +31,7 @@ func (c *Core) Receive(now time.Duration, m Message) {
 		return
 	}
 	c.endDeafness()
-	fences, isNew := c.stats.Fences, true
+	fences, isNew, isRoutine := c.stats.Fences, true, c.isRoutine(m)
 	switch m := m.(type) {
 	case *Heartbeat:
 		isNew = c.handleHeartbeat(m)
@@ -45,11 +46,48 @@ func (c *Core) Receive(now time.Duration, m Message) {
 	case *Proof:
 		c.handleProof(m)
 	}
-	if !isNew && c.stats.Fences == fences {
-		// Half of all messages are copies that came by the other path.
+	if (!isNew || isRoutine) && c.stats.Fences == fences {
+		// A copy that came by another path changes nothing either.
 		return
 	}
 	c.finishInput()
+}
+
+// isRoutine reports whether m, which is yet to be handled, can make no step due. In a steady cluster
+// the due steps are thus taken at the tick, and at the acks that renew the lease and complete it.
+func (c *Core) isRoutine(m Message) bool {
+	p := c.peer(m.header().From)
+	if p == nil || !c.isSteady() || c.state == Fenced || c.state == Joining || c.now >= c.nextWakeAt || c.isTickLate(c.now) {
+		return false
+	}
+	switch m := m.(type) {
+	case *Heartbeat:
+		// A heartbeat that announces a change has no flagSteady. Lesser news can wait for the tick.
+		return m.Flags&p.heartbeat.Flags&flagSteady != 0 && p.isHeard && m.Inc == p.incarnation && m.N == p.heartbeat.N+1
+	case *Ack:
+		return c.paths.isAckCheckPending && m.N == c.lease.lastSentSeq && m.Refused.Empty() && c.isAckFromOtherMissing(p) && !c.mayNextAckRenewLease()
+	}
+	return false
+}
+
+// isAckFromOtherMissing reports whether a director other than p, which may be nil, has not acked the
+// newest heartbeat.
+func (c *Core) isAckFromOtherMissing(p *peer) bool {
+	newest := c.newestSentHeartbeat()
+	return slices.ContainsFunc(c.peers, func(q *peer) bool { return q != p && q.isHeardDirector() && !newest.isAckedBy(q.id) })
+}
+
+// mayNextAckRenewLease reports whether one more ack of the newest heartbeat may be a quorum, although
+// some directors have not answered.
+func (c *Core) mayNextAckRenewLease() bool {
+	if c.lease.lastConfirmedSeq == c.lease.lastSentSeq || !c.holdsBuckets() {
+		return false
+	}
+	if c.usesMajorityQuorum() {
+		const ownAndNextVote = 2
+		return len(c.newestSentHeartbeat().acks)+ownAndNextVote >= c.majoritySize()
+	}
+	return c.wasLeaseRecentlyShort()
 }
 
 // NoteFrame records that an authentic message arrived as a frame to the shared MAC. That shows

@@ -15,6 +15,9 @@ func (n *simNode) transmit(a simAction) {
 			continue
 		}
 		for path := range 2 {
+			if !n.w.takesPath(a, path, to) {
+				continue
+			}
 			n.w.deliver(path, n, to, a.wire)
 			if n.w.chance(n.w.faults.dup) {
 				n.w.deliver(path, n, to, a.wire)
@@ -25,7 +28,7 @@ func (n *simNode) transmit(a simAction) {
 
 // deliver carries one datagram (path 0) or frame (path 1) to its receiver, unless it is lost.
 func (w *world) deliver(path int, from, to *simNode, b []byte) {
-	if w.cut[path][from.index][to.index] || path == 1 && (from.witness || to.witness) || w.chance(w.faults.drop) {
+	if w.cut[path][from.index][to.index] || path == 1 && (from.witness || to.witness || w.faults.noFrames) || w.chance(w.faults.drop) {
 		return
 	}
 	if w.lose != nil && w.lose(from, to, b) {
@@ -52,6 +55,7 @@ func (w *world) deliver(path int, from, to *simNode, b []byte) {
 			if w.now-e.last > to.minSilenceTimeout(from) {
 				e.since = w.now
 			}
+			w.checkHeartbeatGap(from, to, w.now-e.last)
 			if w.now-e.last > w.interval*5/4 {
 				e.missed = w.now
 			}

@@ -100,6 +100,9 @@ type simAction struct {
 	n     uint64
 	to    NodeID
 	wire  []byte
+	// isOnePath is Action.IsOnePath. framedNodes then has a bit for each node that gets no datagram.
+	isOnePath   bool
+	framedNodes uint16
 	// action is a copy of an Apply, a Barrier or an Enter. It is a pointer because the sets
 	// make it big.
 	action *Action
@@ -137,7 +140,7 @@ func (n *simNode) start() {
 	clear(k.armedUntil)
 	cfg := Config{
 		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: uint64(n.index) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
-		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true, HasOwnNetwork: n.w.faults.splitLAN, ChecksLink: true,
+		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: !n.w.faults.noFrames, HasOwnNetwork: n.w.faults.splitLAN, ChecksLink: true,
 		// These timeouts are short enough to expire within a world.
 		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second,
 		Voters: n.w.configuredVoters(), bugs: inject(n.w.mutant),
@@ -352,6 +355,9 @@ func (n *simNode) takeActions() {
 		case Send:
 			n.w.encodeBuf = a.Message.Append(n.w.encodeBuf[:0])
 			s.wire = slices.Clone(n.w.encodeBuf)
+			if a.IsOnePath {
+				s.isOnePath, s.framedNodes = true, n.findFramedNodes()
+			}
 			if n.nextVersion {
 				s.wire[1]++
 				s.wire = append(s.wire, "what the next version adds"...)

@@ -20,6 +20,10 @@ var profiles = map[string]faults{
 	"uplink":   {splitLAN: true, kills: true, stalls: true, drain: true, moves: true, drop: 0.02, delay: 0.02, skew: time.Millisecond},
 	"muplink":  {splitLAN: true, majority: true, witnesses: 1, cuts: true, kills: true, drain: true, drop: 0.02, skew: time.Millisecond},
 	"suplink":  {splitLAN: true, single: true, kills: true, drain: true, moves: true, drop: 0.02, skew: time.Millisecond},
+	"paths":    {failingPaths: true, splitLAN: true},
+	"mpaths":   {failingPaths: true, majority: true, witnesses: 1},
+	"apaths":   {failingPaths: true, adaptive: true, single: true},
+	"tpaths":   {failingPaths: true, syncedTicks: true, noFrames: true},
 	"nft":      {slowFilter: true, flush: true, stalls: true, skew: time.Millisecond},
 	"master":   {stalls: true, kills: true, drop: 0.2, delay: 0.1, rogueMaster: true, drain: true, skew: time.Millisecond},
 	"mcuts":    {stalls: true, kills: true, cuts: true, delay: 0.1, rogueMaster: true},
@@ -134,6 +138,8 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 	case f.gray:
 		duration = grayDuration
 		w.startGrayFailures()
+	case f.failingPaths:
+		w.after(4*time.Second, func() { w.failPaths(duration - time.Second) })
 	case f.lasting:
 		w.after(15*w.lease, func() { w.injectLastingFaults(duration - 3*w.maxOutage()) })
 	default:

@@ -57,6 +57,10 @@ type faults struct {
 	halves bool
 	// loseFrames loses all frames to one node for a while.
 	loseFrames bool
+	// failingPaths makes one path at a time fail between some nodes, and is the only fault.
+	failingPaths bool
+	// noFrames leaves the directors without frames, as in mode routed.
+	noFrames bool
 	// splitLAN stops the frames between two groups of nodes, which then compare their evidence.
 	splitLAN bool
 	// rogueMaster adds a master that often sends random assignments.
@@ -143,7 +147,10 @@ type world struct {
 	mutant    mutant
 	// cut[path][from][to] is set if that path loses everything. Path 0 carries datagrams, and
 	// path 1 frames.
-	cut [2][maxSimNodes][maxSimNodes]bool
+	cut   [2][maxSimNodes][maxSimNodes]bool
+	paths pathMeasures
+	// blocksUnicast makes datagrams arrive only through the multicast group.
+	blocksUnicast bool
 	// lose, if not nil, chooses further messages to lose.
 	lose func(from, to *simNode, b []byte) bool
 	// arrived[from][to] has the time of the last heartbeat, since when heartbeats have arrived

@@ -163,7 +163,7 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 		}
 		c.stats.Refused += uint64(ack.Refused.Len())
 	}
-	c.send(hb.From, ack)
+	c.addAction(Action{Kind: Send, To: hb.From, Message: ack, IsOnePath: c.isOnePathEnoughForAck(hb)})
 }
 
 // bucketsPromisedToSelf returns those of the buckets that this node's ledger reserves for itself.

@@ -189,6 +189,9 @@ const (
 	// flagMore means that Heartbeat.moreFlags follows the Change. Versions up to 0.2.0 never
 	// set it, so it also shows that the sender knows those flags.
 	flagMore
+	// flagSteady means that nothing has changed or been late at the sender for a while, and that it
+	// sends another heartbeat at once if an ack is missing (rule H12).
+	flagSteady
 )
 
 // The flags of Heartbeat.moreFlags.

@@ -19,6 +19,11 @@ func Read(fd int, b []byte) (int, error) {
 	return syscallResult(unix.RawSyscall(unix.SYS_READ, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b))))
 }
 
+// Write is write(2).
+func Write(fd int, b []byte) (int, error) {
+	return syscallResult(unix.RawSyscall(unix.SYS_WRITE, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b))))
+}
+
 // Send is send(2).
 func Send(fd int, b []byte) error { return sendTo(fd, b, nil, 0) }
 
@@ -33,11 +38,9 @@ func sendTo(fd int, b []byte, to unsafe.Pointer, size uintptr) error {
 	return err
 }
 
-// HasEpollEvent reports whether an epoll descriptor has an event.
-func HasEpollEvent(epoll int) (bool, error) {
-	var event unix.EpollEvent
-	n, err := syscallResult(unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epoll), uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0))
-	return n > 0, err
+// PollEpoll is an epoll_wait(2) that does not wait. It returns the number of events.
+func PollEpoll(epoll int, events []unix.EpollEvent) (int, error) {
+	return syscallResult(unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epoll), uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)), 0, 0, 0))
 }
 
 // ReadClock is clock_gettime(2). It returns 0 for an unknown clock.

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"saru/internal/kernel/rawsys"
+	"saru/internal/saru/transport"
 	"saru/membership"
 )
 
@@ -34,7 +34,7 @@ func (e *Engine) wake() {
 	var one [8]byte
 	binary.NativeEndian.PutUint64(one[:], 1)
 	// The write fails only if wake-ups are pending, so the engine runs anyway.
-	_, _ = unix.Write(e.wakeFD, one[:])
+	_, _ = rawsys.Write(e.wakeFD, one[:])
 }
 
 // queueCallAndWait posts f, and waits until the engine has called it.
@@ -79,7 +79,7 @@ func (e *Engine) Discovered(ctx context.Context, name string, at netip.AddrPort)
 
 // NameConflict records another machine with this node's name. It never blocks.
 func (e *Engine) NameConflict(at netip.AddrPort) {
-	e.tryQueueCall(func(time.Duration) { e.rejectSender(nil, at, "", reasonDuplicateName) })
+	e.tryQueueCall(func(time.Duration) { e.rejectSender(nil, transport.Datagram{From: at}, "", reasonDuplicateName) })
 }
 
 // ReportAddressConflict records that another host claims a virtual address. It never blocks.

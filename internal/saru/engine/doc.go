@@ -24,7 +24,9 @@
 //	  │
 //	arm n: its lease counts from now        turn.go                  performActions
 //	  │                                     nft/lease.go             Arm
-//	seal it, send it on every path          send.go                  send
+//	on one path, or on all? (H12)           membership/paths.go      choosePaths
+//	  │
+//	seal it and send it                     send.go                  send
 //	  │                                     transport/path.go        Send
 //	══╪══ to every peer
 //	  │

@@ -46,8 +46,10 @@ type Engine struct {
 	isSingleMode  bool
 	// packetsNeedNoLease is Config.PacketsNeedNoLease.
 	packetsNeedNoLease bool
-	// linkChecker may be nil. isDirectorMAC is hasPeerWithMAC, whose method value would allocate.
+	// linkChecker may be nil, and linkFDs are its descriptors. isDirectorMAC is hasPeerWithMAC, whose
+	// method value would allocate.
 	linkChecker   LinkChecker
+	linkFDs       []int
 	isDirectorMAC func(mac [6]byte) bool
 
 	// These are the callbacks of Config. Each may be nil.
@@ -119,6 +121,8 @@ type Engine struct {
 	// punctualPeerCount is the number of peers whose heartbeats arrive on time, as last
 	// reported to the callback.
 	punctualPeerCount int
+	// publishedStepCount is the result of Core.StepCount when the core's changes were last published.
+	publishedStepCount uint64
 	// neededLANEvidence is the result of Core.NeedsLANEvidence in the last turn.
 	neededLANEvidence bool
 
@@ -149,11 +153,12 @@ type Engine struct {
 	// duplicateFrameCount counts the frames for all directors that had arrived before.
 	duplicateFrameCount uint64
 	// lastFloodedFrameAt is when the last frame for all directors arrived.
-	lastFloodedFrameAt             time.Duration
-	rejectedPeers                  rejectedSenderList
-	decoder                        membership.Decoder
-	plaintextBuf, sendBuf, recvBuf []byte
-	destinationBuf                 []netip.AddrPort
+	lastFloodedFrameAt    time.Duration
+	rejectedPeers         rejectedSenderList
+	decoder               membership.Decoder
+	plaintextBuf, sendBuf []byte
+	batch                 transport.Batch
+	destinationBuf        []netip.AddrPort
 
 	// These fields are only for the status.
 

@@ -3,6 +3,7 @@ package engine
 import (
 	"bytes"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -18,8 +19,8 @@ type LinkChecker interface {
 	ReadReply(isDirector func(mac [6]byte) bool) bool
 }
 
-func (e *Engine) readLinkReply() {
-	if e.linkChecker != nil && e.linkChecker.ReadReply(e.isDirectorMAC) {
+func (e *Engine) readLinkReply(readable *readableFDs) {
+	if slices.ContainsFunc(e.linkFDs, readable.has) && e.linkChecker.ReadReply(e.isDirectorMAC) {
 		e.core.NoteLinkReply(e.now())
 		e.performActions()
 	}

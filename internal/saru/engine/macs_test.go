@@ -35,7 +35,7 @@ func TestDirectorIsKnownByMACsInItsHeartbeats(t *testing.T) {
 	for mac, want := range map[[6]byte]string{cfg.MACs.Clients: "b", cfg.MACs.Inside: "b", {2, 3}: ""} {
 		got := "no answer"
 		e.LookUpDirector(mac[:], func(name string, _ bool) { got = name })
-		if e.runQueuedCalls(); got != want {
+		if e.runQueuedCalls(&readableFDs{}); got != want {
 			t.Errorf("%v belongs to %q, want %q", net.HardwareAddr(mac[:]), got, want)
 		}
 	}

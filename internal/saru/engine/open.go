@@ -131,10 +131,11 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	for _, p := range paths {
 		fds = append(fds, p.FD)
 	}
+	var linkFDs []int
 	if link != nil {
-		fds = append(fds, link.FDs()...)
+		linkFDs = link.FDs()
 	}
-	w, err := newPoller(fds...)
+	w, err := newPoller(append(fds, linkFDs...)...)
 	if err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
@@ -143,13 +144,13 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		log: log, filter: filter, heartbeatPaths: paths, opener: seal.NewOpener(s.Keys, transport.HeartbeatKeyPurpose),
 		tickInterval: s.TickInterval(), startedAt: time.Now(), queuedCalls: make(chan func(time.Duration), 64), wakeFD: fd, poller: w,
 		ready: make(chan struct{}), shutdownCtx: leave, addrsByPeer: map[membership.NodeID]peerAddresses{},
-		events: &eventlog.Log{}, recvBuf: make([]byte, transport.MaxDatagramSize), dropCountByError: map[error]uint64{},
+		events: &eventlog.Log{}, dropCountByError: map[error]uint64{},
 		rejectedPeers: newRejectedSenderList(), planSwitched: make(chan struct{}, 1), lanEvidenceNeeded: make(chan struct{}, 1),
 	}
 	for _, id := range s.AllShareIDs {
 		e.allShareIDs = append(e.allShareIDs, uint16(id))
 	}
-	e.linkChecker = link
+	e.linkChecker, e.linkFDs = link, linkFDs
 	e.isDirectorMAC = e.hasPeerWithMAC
 	e.seedAddrs = listSeedAddrs(s)
 	shape, hasLAN := s.Shape(), s.HasLAN()

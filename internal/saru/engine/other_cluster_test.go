@@ -40,10 +40,12 @@ func TestUnrelatedClusterOnTheLANIsNoFault(t *testing.T) {
 		e := &Engine{
 			log: slog.New(slog.DiscardHandler), events: &eventlog.Log{}, startedAt: time.Now(), rejectedPeers: newRejectedSenderList(),
 			core: new(membership.Core), opener: seal.NewOpener(keys, transport.HeartbeatKeyPurpose), dropCountByError: map[error]uint64{},
-			seedAddrs: []netip.AddrPort{listed}, recvBuf: tc.path.EthernetHeader,
+			seedAddrs: []netip.AddrPort{listed},
 		}
 		sealed, _ := seal.NewSealer(tc.keys, transport.HeartbeatKeyPurpose).Seal(nil, heartbeat.Append(nil))
-		e.receive(&tc.path, sealed, tc.from)
+		d := transport.Datagram{Sealed: sealed, From: tc.from}
+		copy(d.ToMAC[:], tc.path.EthernetHeader)
+		e.receive(&tc.path, d)
 		if rejected := e.rejectedPeers.recent(e.now()); (len(rejected) > 0) != tc.isFault {
 			t.Errorf("%s: the rejected senders are %v", name, rejected)
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -16,12 +17,30 @@ import (
 // descriptor to Go's own poller. A blocking system call, or a timer of Go, would wake
 // the runtime's monitor: see package rawsys.
 type poller struct {
-	file *os.File
-	conn syscall.RawConn
+	file    *os.File
+	conn    syscall.RawConn
+	epollFD int
 	// timerFD is a timerfd that becomes readable at deadline.
-	timerFD    int
-	deadline   time.Duration
-	isReadable func(fd uintptr) bool
+	timerFD  int
+	deadline time.Duration
+	// endsWait is checkEndOfWait, whose method value would allocate. hasSlept is its state.
+	endsWait func(fd uintptr) bool
+	hasSlept bool
+}
+
+// maxPolledFDs has room for the timer, the queue of calls, three paths and the link's checker.
+const maxPolledFDs = 8
+
+// readableFDs lists the descriptors that were readable at one moment.
+type readableFDs struct {
+	events [maxPolledFDs]unix.EpollEvent
+	count  int
+	// isIncomplete is set if others may have been readable too.
+	isIncomplete bool
+}
+
+func (r *readableFDs) has(fd int) bool {
+	return r.isIncomplete || slices.ContainsFunc(r.events[:r.count], func(e unix.EpollEvent) bool { return int(e.Fd) == fd })
 }
 
 func newPoller(fds ...int) (*poller, error) {
@@ -34,7 +53,7 @@ func newPoller(fds ...int) (*poller, error) {
 		unix.Close(ep)
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
-	p := &poller{file: os.NewFile(uintptr(ep), "epoll")}
+	p := &poller{file: os.NewFile(uintptr(ep), "epoll"), epollFD: ep}
 	if p.timerFD, err = unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK); err != nil {
 		return nil, errors.Join(fmt.Errorf("timerfd: %w", err), p.file.Close())
 	}
@@ -46,11 +65,26 @@ func newPoller(fds ...int) (*poller, error) {
 	if p.conn, err = p.file.SyscallConn(); err != nil {
 		return nil, errors.Join(err, p.close())
 	}
-	p.isReadable = func(fd uintptr) bool {
-		ready, err := rawsys.HasEpollEvent(int(fd))
-		return ready || err != nil && !errors.Is(err, unix.EINTR)
-	}
+	p.endsWait = p.checkEndOfWait
 	return p, nil
+}
+
+// findReadable never blocks. One system call here saves one for each socket that has nothing.
+func (p *poller) findReadable() (r readableFDs) {
+	count, err := rawsys.PollEpoll(p.epollFD, r.events[:])
+	r.count = count
+	r.isIncomplete = err != nil || count == len(r.events)
+	return r
+}
+
+// checkEndOfWait is called by Go's poller before it sleeps, and again when it has seen an event.
+func (p *poller) checkEndOfWait(uintptr) bool {
+	if p.hasSlept {
+		return true
+	}
+	p.hasSlept = true
+	r := p.findReadable()
+	return r.count > 0 || r.isIncomplete
 }
 
 // wait returns when a descriptor is readable, or at the time until.
@@ -65,7 +99,8 @@ func (p *poller) wait(now, until time.Duration) error {
 			return fmt.Errorf("wait: %w", err)
 		}
 	}
-	if err := p.conn.Read(p.isReadable); err != nil {
+	p.hasSlept = false
+	if err := p.conn.Read(p.endsWait); err != nil {
 		return fmt.Errorf("wait: %w", err)
 	}
 	return nil

@@ -18,16 +18,16 @@ import (
 
 // receive decrypts and decodes one datagram, and passes the message to the protocol's state
 // machine.
-func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
-	plain, boot, _, err := e.opener.OpenFrom(e.plaintextBuf[:0], b, e.rateLimitKey(p, from))
+func (e *Engine) receive(p *transport.Path, d transport.Datagram) {
+	plain, boot, _, err := e.opener.OpenFrom(e.plaintextBuf[:0], d.Sealed, rateLimitKey(p, d))
 	if err != nil {
 		p.MessagesRefused++
 		e.dropCountByError[err]++
-		if err == seal.ErrReplay && e.isFloodedFrame(p) {
+		if err == seal.ErrReplay && p.IsFlooded(d) {
 			e.duplicateFrameCount++
 		}
-		if isUnknownKey(err) && !e.noteOtherCluster(p, from) {
-			e.rejectSender(p, from, "", reasonOtherKey)
+		if isUnknownKey(err) && !e.noteOtherCluster(p, d) {
+			e.rejectSender(p, d, "", reasonOtherKey)
 		}
 		return
 	}
@@ -47,39 +47,35 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 		return
 	}
 	if ours, name := e.isForThisShare(m); !ours {
-		if e.noteOtherCluster(p, from) {
+		if e.noteOtherCluster(p, d) {
 			return
 		}
-		e.rejectSender(p, from, name, reasonOtherCluster)
+		e.rejectSender(p, d, name, reasonOtherCluster)
 	} else if e.isFromDuplicateName(m) {
-		e.rejectSender(p, from, "", reasonDuplicateName)
-	} else if from.IsValid() {
-		e.recordPeerAddr(membership.SenderOf(m), from)
+		e.rejectSender(p, d, "", reasonDuplicateName)
+	} else if d.From.IsValid() {
+		e.recordPeerAddr(membership.SenderOf(m), d.From)
 	} else if p.EthernetHeader != nil {
-		e.recordPeerMAC(membership.SenderOf(m), e.recvBuf[6:12])
+		e.recordPeerMAC(membership.SenderOf(m), d.FromMAC[:])
 	}
-	if e.isFloodedFrame(p) {
-		e.lastFloodedFrameAt = e.now()
-		e.core.NoteFrame(e.now(), m)
+	now := e.now()
+	if p.IsFlooded(d) {
+		e.lastFloodedFrameAt = now
+		e.core.NoteFrame(now, m)
 	} else if p.EthernetHeader != nil {
-		e.core.NoteUnicastFrame(e.now(), m)
+		e.core.NoteUnicastFrame(now, m)
 	}
-	e.core.Receive(e.now(), m)
-}
-
-// isFloodedFrame reports whether the message just received is a frame for all directors.
-func (e *Engine) isFloodedFrame(p *transport.Path) bool {
-	return p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6])
+	e.core.Receive(now, m)
 }
 
 // rateLimitKey returns the address by which unknown senders are rate-limited. For a frame
 // it is the source MAC, padded to an IPv6 address that no host has.
-func (e *Engine) rateLimitKey(p *transport.Path, from netip.AddrPort) netip.Addr {
+func rateLimitKey(p *transport.Path, d transport.Datagram) netip.Addr {
 	if p.EthernetHeader == nil {
-		return from.Addr()
+		return d.From.Addr()
 	}
 	var a [16]byte
-	copy(a[:], e.recvBuf[6:12])
+	copy(a[:], d.FromMAC[:])
 	return netip.AddrFrom16(a)
 }
 
@@ -110,9 +106,9 @@ func isUnknownKey(err error) bool { return err == seal.ErrUnknownKey }
 // noteOtherCluster reports whether a foreign heartbeat may be that of an unrelated cluster on this
 // LAN: it was sent to everybody, and not from an address in cluster.join. That is no fault. It
 // only makes package foreign ask whether another host answers for the virtual addresses.
-func (e *Engine) noteOtherCluster(p *transport.Path, from netip.AddrPort) bool {
-	isBroadcast := p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], transport.BroadcastMAC)
-	isUnlisted := p.IsMulticast && !slices.ContainsFunc(e.seedAddrs, func(seed netip.AddrPort) bool { return seed.Addr() == from.Addr() })
+func (e *Engine) noteOtherCluster(p *transport.Path, d transport.Datagram) bool {
+	isBroadcast := p.EthernetHeader != nil && bytes.Equal(d.ToMAC[:], transport.BroadcastMAC)
+	isUnlisted := p.IsMulticast && !slices.ContainsFunc(e.seedAddrs, func(seed netip.AddrPort) bool { return seed.Addr() == d.From.Addr() })
 	if !isBroadcast && !isUnlisted {
 		return false
 	}
@@ -124,19 +120,19 @@ func (e *Engine) noteOtherCluster(p *transport.Path, from netip.AddrPort) bool {
 // with this node's name. If its frame went to the shared MAC, the sender serves our virtual
 // addresses, so that also counts as an address conflict. A duplicate name does not: the
 // protocol resolves that by itself.
-func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name string, why fault.RejectionReason) {
+func (e *Engine) rejectSender(p *transport.Path, d transport.Datagram, name string, why fault.RejectionReason) {
 	now := e.now()
-	source := from.Addr().String()
+	source := d.From.Addr().String()
 	frame := p != nil && p.EthernetHeader != nil
 	if frame {
-		if !bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6]) {
+		if !p.IsFlooded(d) {
 			// The frame went to the MAC of another share on this LAN.
 			return
 		}
 		if why != reasonDuplicateName {
 			e.noteAddressConflict(now)
 		}
-		source = net.HardwareAddr(e.recvBuf[6:12]).String()
+		source = net.HardwareAddr(d.FromMAC[:]).String()
 	}
 	peer := e.rejectedPeers.add(now, frame, source, name, why)
 	if peer == nil {

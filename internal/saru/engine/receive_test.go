@@ -63,15 +63,15 @@ func FuzzReceive(f *testing.F) {
 		e.core, e.rejectedPeers, *e.events = membership.New(e.coreConfig, e.now()), rejectedSenderList{}, eventlog.Log{}
 		clear(e.addrsByPeer)
 		e.core.SetGate(e.now(), true, true)
-		at := netip.MustParseAddrPort("10.9.0.2:7947")
+		d := transport.Datagram{From: netip.MustParseAddrPort("10.9.0.2:7947")}
 		if p.EthernetHeader = nil; framed {
-			p.EthernetHeader, at = make([]byte, transport.EthernetHeaderSize), netip.AddrPort{}
-			copy(p.EthernetHeader, []byte{2, 0, 0x5e, 0, 1, 1})
-			copy(e.recvBuf, append(p.EthernetHeader[:6:6], 2, 0, 0, 0, 0, 2))
+			d = transport.Datagram{ToMAC: [6]byte{2, 0, 0x5e, 0, 1, 1}, FromMAC: [6]byte{2, 0, 0, 0, 0, 2}}
+			p.EthernetHeader = make([]byte, transport.EthernetHeaderSize)
+			copy(p.EthernetHeader, d.ToMAC[:])
 		}
 		for range 3 {
-			d, _ := sealer.Seal(nil, b)
-			e.receive(p, d, at)
+			d.Sealed, _ = sealer.Seal(nil, b)
+			e.receive(p, d)
 			e.performActions()
 			e.core.Tick(e.now() + s.Lease)
 			e.performActions()

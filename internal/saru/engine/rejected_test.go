@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/transport"
 )
 
 func TestRejectedPeersAreListedOnceAndExpire(t *testing.T) {
@@ -47,7 +48,7 @@ func TestRejectedPeersDoNotFloodEventLog(t *testing.T) {
 		for i := range 3 * 60 * 6 {
 			for j := range 2 * maxRejectedSenders {
 				from := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(j)})
-				e.rejectSender(nil, netip.AddrPortFrom(from, 7947), "", reasonOtherKey)
+				e.rejectSender(nil, transport.Datagram{From: netip.AddrPortFrom(from, 7947)}, "", reasonOtherKey)
 			}
 			time.Sleep(rejectedSenderLifetime + time.Millisecond)
 		}

@@ -56,23 +56,49 @@ func (e *Engine) lookUpPeerAddrs(id membership.NodeID) (peer peerAddresses, room
 	return peer, known || len(e.addrsByPeer) < maxPeers
 }
 
-// send sends m to one node, or to all nodes on all paths if to is 0.
-func (e *Engine) send(to membership.NodeID, m membership.Message) {
+// send sends m to one node, or to all nodes if to is 0. isOnePath is membership.Action.IsOnePath.
+func (e *Engine) send(to membership.NodeID, m membership.Message, isOnePath bool) {
 	e.sendBuf = m.Append(e.sendBuf[:0])
-	if to != 0 {
+	switch {
+	case to == 0:
+		e.sendToAll(e.sendBuf, isOnePath)
+	case isOnePath:
+		e.sendToNodeOnOnePath(to, e.sendBuf)
+	default:
 		e.sendToNode(to, e.sendBuf)
-		return
 	}
+}
+
+// sendToAll sends a message on every path. With isOnePath it omits the multicast group, and the
+// datagrams to the nodes that the frame reaches.
+func (e *Engine) sendToAll(plain []byte, isOnePath bool) {
 	at := append(e.destinationBuf[:0], e.seedAddrs...)
-	for _, peer := range e.addrsByPeer {
-		if peer.udpAddr.IsValid() {
+	for id, peer := range e.addrsByPeer {
+		if isOnePath && e.core.IsReachedByFrames(id) {
+			at = slices.DeleteFunc(at, func(seed netip.AddrPort) bool { return seed == peer.udpAddr })
+		} else if peer.udpAddr.IsValid() {
 			at = append(at, peer.udpAddr)
 		}
 	}
 	at = removeDuplicates(at)
 	e.destinationBuf = at
 	for _, p := range e.heartbeatPaths {
-		p.Send(e.sendBuf, at)
+		if !isOnePath || !p.IsMulticast {
+			p.Send(plain, at)
+		}
+	}
+}
+
+// sendToNodeOnOnePath sends a message in a frame to a node's MAC, or else in a datagram to its address.
+func (e *Engine) sendToNodeOnOnePath(to membership.NodeID, plain []byte) {
+	peer, isFramed := e.addrsByPeer[to], e.core.IsReachedByFrames(to)
+	for _, p := range e.heartbeatPaths {
+		switch {
+		case p.EthernetHeader != nil && isFramed:
+			p.SendFrame(plain, peer.mac)
+		case p.IsUnicast() && !isFramed && peer.udpAddr.IsValid():
+			p.Send(plain, []netip.AddrPort{peer.udpAddr})
+		}
 	}
 }
 

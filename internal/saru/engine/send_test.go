@@ -40,8 +40,10 @@ func TestMessageForOneNodeIsUnicastWhileItsFramesArrive(t *testing.T) {
 	e.coreConfig.Lease = time.Hour
 	e.recordPeerMAC(peer, macs[1])
 
-	buf := make([]byte, transport.MaxDatagramSize)
-	came := func(p *transport.Path) bool { b, _ := p.Receive(buf); return b != nil }
+	came := func(p *transport.Path) (hasCome bool) {
+		p.ReadWaiting(&e.batch, func(transport.Datagram) { hasCome = true })
+		return hasCome
+	}
 	until := func(p *transport.Path) {
 		t.Helper()
 		for deadline := time.Now().Add(10 * time.Second); !came(p); {

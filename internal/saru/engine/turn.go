@@ -86,43 +86,54 @@ func (e *Engine) advanceShutdown() (gone bool) {
 // takeTurn is one pass of the engine's loop. It runs the queued calls and reads the sockets
 // before it runs the timers that are due (rule H2 of docs/internals/protocol.md).
 func (e *Engine) takeTurn() {
-	e.runQueuedCalls()
-	e.drainSockets()
-	e.readLinkReply()
+	readable := e.poller.findReadable()
+	hasRunCalls := e.runQueuedCalls(&readable)
+	if hasRunCalls {
+		// A call may have sent a heartbeat, and the sockets must be read after that (rule H3).
+		readable = e.poller.findReadable()
+	}
+	e.drainSockets(&readable)
+	e.readLinkReply(&readable)
 	e.runTimers()
-	e.endFirstJoinHoldIfDue(e.now())
-	e.holdJoinForAddressComparison(e.now())
-	e.publishCoreChanges()
+	if steps := e.core.StepCount(); hasRunCalls || steps != e.publishedStepCount {
+		e.publishedStepCount = steps
+		e.endFirstJoinHoldIfDue(e.now())
+		e.holdJoinForAddressComparison(e.now())
+		e.publishCoreChanges()
+	}
 }
 
-// runQueuedCalls runs the calls that other goroutines have queued. It runs no more than fit
-// into the queue, so that busy callers cannot delay a heartbeat.
-func (e *Engine) runQueuedCalls() {
-	var count [8]byte
-	// The read fails with EAGAIN if nobody called wake.
-	_, _ = rawsys.Read(e.wakeFD, count[:])
+// runQueuedCalls runs the calls that other goroutines have queued, and reports whether there were
+// any. It runs no more than fit into the queue, so that busy callers cannot delay a heartbeat.
+func (e *Engine) runQueuedCalls(readable *readableFDs) (hasRun bool) {
+	if readable.has(e.wakeFD) {
+		var count [8]byte
+		// The read only resets the descriptor.
+		_, _ = rawsys.Read(e.wakeFD, count[:])
+	}
 	for range cap(e.queuedCalls) {
 		select {
 		case f := <-e.queuedCalls:
 			f(e.now())
 			e.performActions()
+			hasRun = true
 		default:
-			return
+			return hasRun
 		}
 	}
+	return hasRun
 }
 
-func (e *Engine) drainSockets() {
+func (e *Engine) drainSockets(readable *readableFDs) {
 	for _, p := range e.heartbeatPaths {
-		for range transport.MaxReadsPerBatch {
-			b, from := p.Receive(e.recvBuf)
-			if b == nil {
-				break
-			}
-			p.MessagesReceived++
-			e.receive(p, b, from)
-			e.performActions()
+		if !readable.has(p.FD) {
+			continue
 		}
+		p.ReadWaiting(&e.batch, func(d transport.Datagram) {
+			p.MessagesReceived++
+			e.receive(p, d)
+			e.performActions()
+		})
 	}
 }
 
@@ -147,13 +158,16 @@ func (e *Engine) runTimers() {
 // performActions does the I/O that membership.Core has requested, in order: it sends messages,
 // renews the lease, and starts changes of buckets.
 func (e *Engine) performActions() {
-	for _, a := range e.core.Actions() {
+	actions := e.core.Actions()
+	for i := range actions {
+		// An action is too large to copy.
+		a := &actions[i]
 		switch a.Kind {
 		case membership.Arm:
 			if e.filter == nil {
 				continue
 			}
-			if err := e.armLease(&a); err != nil {
+			if err := e.armLease(a); err != nil {
 				e.leaseArmErrors++
 				if errors.Is(err, ErrFilterGone) {
 					e.applier.requestFilterCheck()
@@ -163,11 +177,11 @@ func (e *Engine) performActions() {
 			if e.filter == nil {
 				continue
 			}
-			if err := e.confirmLease(&a); err != nil {
+			if err := e.confirmLease(a); err != nil {
 				e.leaseConfirmErrors++
 			}
 		case membership.Send:
-			e.send(a.To, a.Message)
+			e.send(a.To, a.Message, a.IsOnePath)
 		case membership.Apply:
 			e.requestBucketChange(a)
 		case membership.Enter:
@@ -199,7 +213,7 @@ func (e *Engine) performActions() {
 // requestBarrier asks the local syncd to report when it is in sync with a peer, so that a
 // bucket can move without losing connections. The core gets the answer later, through
 // BarrierDone.
-func (e *Engine) requestBarrier(a membership.Action) {
+func (e *Engine) requestBarrier(a *membership.Action) {
 	if e.syncdBarriers == nil {
 		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
 		return
@@ -218,7 +232,7 @@ func (e *Engine) directorsExcept(id membership.NodeID) (names []string) {
 	return names
 }
 
-func (e *Engine) requestBucketChange(a membership.Action) {
+func (e *Engine) requestBucketChange(a *membership.Action) {
 	if e.applier == nil {
 		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
 		return

@@ -6,8 +6,8 @@
 //   - Everything sent is sealed. The caller opens what it receives.
 //   - One goroutine at a time sends and receives on a Path.
 //
-// A heartbeat takes up to three paths. Each path has its own sealer,
-// and so its own seal.BootID.
+// A heartbeat takes up to three paths, and one in a steady cluster. Each path has its own
+// sealer, and so its own seal.BootID.
 //
 //	udp    to the gossip port + 1 of every seed and known member
 //	group  to that port of the cluster's multicast group

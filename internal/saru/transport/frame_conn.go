@@ -18,8 +18,8 @@ type FrameConn struct {
 	// Duplicates counts the frames that were refused because they had arrived before.
 	Duplicates uint64
 
-	opener  *seal.Opener
-	recvBuf []byte
+	opener *seal.Opener
+	batch  Batch
 }
 
 // OpenFrameConn opens a FrameConn that sends to mac. purpose selects the key: see package
@@ -34,28 +34,25 @@ func OpenFrameConn(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring,
 	if err != nil {
 		return nil, err
 	}
-	return &FrameConn{Path: path, opener: seal.NewOpener(keys, purpose), recvBuf: make([]byte, MaxDatagramSize)}, nil
+	return &FrameConn{Path: path, opener: seal.NewOpener(keys, purpose)}, nil
 }
 
-// ReadWaitingFrames passes the decrypted payload of each waiting frame to handle, for at most
-// MaxReadsPerBatch frames. It returns how many frames could not be decrypted. It never blocks.
+// ReadWaitingFrames passes the decrypted payload of each waiting frame to handle, up to a limit. It
+// returns how many frames could not be decrypted. It never blocks.
 func (c *FrameConn) ReadWaitingFrames(handle func(plain []byte)) (refused uint64) {
-	for range MaxReadsPerBatch {
-		sealed, _ := c.Receive(c.recvBuf)
-		if sealed == nil {
-			break
+	c.ReadWaiting(&c.batch, func(d Datagram) {
+		if c.SkipsFramesToOwnMAC && !c.IsFlooded(d) {
+			return
 		}
-		if c.SkipsFramesToOwnMAC && [6]byte(c.recvBuf) != [6]byte(c.EthernetHeader) {
-			continue
-		}
-		if plain, _, _, err := c.opener.Open(nil, sealed); err != nil {
-			refused++
-			if errors.Is(err, seal.ErrReplay) {
-				c.Duplicates++
-			}
-		} else {
+		plain, _, _, err := c.opener.Open(nil, d.Sealed)
+		if err == nil {
 			handle(plain)
+			return
 		}
-	}
+		refused++
+		if errors.Is(err, seal.ErrReplay) {
+			c.Duplicates++
+		}
+	})
 	return refused
 }

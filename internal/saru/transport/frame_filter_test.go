@@ -33,7 +33,6 @@ func TestFilterIgnoresTheLatestSendersUpToItsLimit(t *testing.T) {
 		to.IgnoreSender(boot(i))
 	}
 	var want, came []seal.BootID
-	buf := make([]byte, MaxDatagramSize)
 	for i := range maxIgnoredSenders + 2*more {
 		if i < more || i >= maxIgnoredSenders+more {
 			want = append(want, boot(i))
@@ -51,8 +50,8 @@ func TestFilterIgnoresTheLatestSendersUpToItsLimit(t *testing.T) {
 		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 5000); n == 0 && err == nil {
 			break
 		}
-		if b, _ := to.Receive(buf); b != nil {
-			came = append(came, seal.BootID(b[seal.BootIDOffset:]))
+		for _, d := range readAll(to) {
+			came = append(came, seal.BootID(d.Sealed[seal.BootIDOffset:]))
 		}
 	}
 	if !slices.Equal(came, want) {

@@ -55,14 +55,13 @@ func TestMulticastGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 		l.Plug(0)
 		look("it is back", 1, 0)
 	}
-	buf := make([]byte, MaxDatagramSize)
 	for _, way := range [][2]*Path{{paths[0], paths[1]}, {paths[1], paths[0]}} {
 		came := false
 		for range 50 {
 			way[0].Send([]byte("x"), nil)
 			// Wait for a datagram that is already under way.
 			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(way[1].FD), Events: unix.POLLIN}}, 100)
-			if b, _ := way[1].Receive(buf); b != nil {
+			if len(readAll(way[1])) > 0 {
 				came = true
 				break
 			}

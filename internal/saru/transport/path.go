@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -22,14 +21,9 @@ const (
 	heartbeatEtherType = 0x88b5
 	// EthernetHeaderSize is the size of an Ethernet header.
 	EthernetHeaderSize = 14
-	// MaxDatagramSize is the size of a buffer for Receive.
-	MaxDatagramSize = 2048
 	// HeartbeatKeyPurpose is the label from which package seal derives the key that encrypts
 	// heartbeats.
 	HeartbeatKeyPurpose = "heartbeat"
-	// MaxReadsPerBatch bounds the datagrams that are read from one path at a time, so that a flood
-	// cannot stop the ticks.
-	MaxReadsPerBatch = 1024
 )
 
 // A Path is one of the sockets on which heartbeats travel: UDP unicast, UDP multicast or raw
@@ -131,6 +125,9 @@ func OpenFramePath(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, s
 	return p, nil
 }
 
+// IsUnicast reports whether this is the UDP path, which sends a datagram to each address.
+func (p *Path) IsUnicast() bool { return p.EthernetHeader == nil && !p.IsMulticast }
+
 // SendFrame seals plain and sends it in a frame to one MAC.
 func (p *Path) SendFrame(plain []byte, mac [6]byte) {
 	buf, _ := p.Sealer.Seal(append(p.sendBuf[:0], p.EthernetHeader...), plain)
@@ -144,6 +141,9 @@ func (p *Path) SendFrame(plain []byte, mac [6]byte) {
 // group, and a path of frames to its MAC. A path that cannot send now loses the message, as
 // the network may.
 func (p *Path) Send(plain []byte, to []netip.AddrPort) {
+	if p.IsUnicast() && len(to) == 0 {
+		return
+	}
 	buf, _ := p.Sealer.Seal(append(p.sendBuf[:0], p.EthernetHeader...), plain)
 	p.sendBuf = buf
 	if p.EthernetHeader != nil {
@@ -169,43 +169,6 @@ func (p *Path) countSend(err error) {
 	} else {
 		p.MessagesSent++
 	}
-}
-
-// Receive returns the next datagram and its sender, or nil when there is none.
-func (p *Path) Receive(buf []byte) ([]byte, netip.AddrPort) {
-	for range 8 {
-		n, from, err := recvFrom(p.FD, buf)
-		switch {
-		case err == unix.EAGAIN:
-			return nil, netip.AddrPort{}
-		case err != 0:
-			// An ICMP error, or the loss of the link, is reported only once.
-			continue
-		case p.EthernetHeader == nil:
-			return buf[:n], from
-		case n <= EthernetHeaderSize:
-			p.MessagesRefused++
-		default:
-			return buf[EthernetHeaderSize:n], netip.AddrPort{}
-		}
-	}
-	return nil, netip.AddrPort{}
-}
-
-// recvFrom is a recvfrom(2) that does not wait. It returns the sender only for IPv4.
-// unix.Recvfrom would allocate the address. Package rawsys explains why the call is raw.
-func recvFrom(fd int, buf []byte) (n int, from netip.AddrPort, errno unix.Errno) {
-	var sa unix.RawSockaddrAny
-	size := uint32(unsafe.Sizeof(sa))
-	r, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(&buf[0])), uintptr(len(buf)),
-		unix.MSG_DONTWAIT, uintptr(unsafe.Pointer(&sa)), uintptr(unsafe.Pointer(&size)))
-	if errno != 0 {
-		return 0, from, errno
-	}
-	if in := (*unix.RawSockaddrInet4)(unsafe.Pointer(&sa)); in.Family == unix.AF_INET {
-		from = netip.AddrPortFrom(netip.AddrFrom4(in.Addr), sock.NetworkOrder(in.Port))
-	}
-	return int(r), from, 0
 }
 
 // Close closes the socket. It may be called on nil.

@@ -35,14 +35,15 @@ func TestMulticastReachesNodesOfTheCluster(t *testing.T) {
 		paths = append(paths, openGroupIn(t, ns, i, membership.ClusterID(clusters[i]), keys))
 	}
 	const text = "from the first"
-	buf := make([]byte, MaxDatagramSize)
 	var got []byte
 	var from netip.AddrPort
 	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
 		paths[0].Send([]byte(text), nil)
 		// Wait for a datagram that is already under way.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(paths[1].FD), Events: unix.POLLIN}}, 100)
-		got, from = paths[1].Receive(buf)
+		if all := readAll(paths[1]); len(all) > 0 {
+			got, from = all[0].Sealed, all[0].From
+		}
 	}
 	if paths[0].SendFailures > 0 {
 		t.Errorf("%d could not be sent", paths[0].SendFailures)
@@ -54,7 +55,7 @@ func TestMulticastReachesNodesOfTheCluster(t *testing.T) {
 		t.Errorf("came %q, %v", plain, err)
 	}
 	for i, who := range map[int]string{0: "the sender", 2: "another cluster's node"} {
-		if b, _ := paths[i].Receive(buf); b != nil {
+		if len(readAll(paths[i])) > 0 {
 			t.Errorf("%s heard it", who)
 		}
 	}
@@ -82,14 +83,15 @@ func TestFramesOfAnotherVLANAreDropped(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	buf := make([]byte, MaxDatagramSize)
 	var got []byte
 	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
 		send("from VLAN 30", 30)
 		send("with a priority", 0)
 		// Wait for a frame that is already under way.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 100)
-		got, _ = to.Receive(buf)
+		if all := readAll(to); len(all) > 0 {
+			got = all[0].Sealed
+		}
 	}
 	if plain, _, _, err := seal.NewOpener(keys, HeartbeatKeyPurpose).Open(nil, got); err != nil || string(plain) != "with a priority" {
 		t.Errorf("came %q, %v", plain, err)

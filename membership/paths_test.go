@@ -1,0 +1,81 @@
+package membership
+
+import (
+	"testing"
+	"time"
+)
+
+// measureOnePathFraction runs the world for d, and returns which part of the messages took one path.
+func (w *world) measureOnePathFraction(t *testing.T, d time.Duration) float64 {
+	t.Helper()
+	w.paths.onePathSends, w.paths.allPathsSends = 0, 0
+	w.settle(t, d)
+	return float64(w.paths.onePathSends) / float64(w.paths.onePathSends+w.paths.allPathsSends)
+}
+
+func TestSteadyClusterSendsOnOnePath(t *testing.T) {
+	for name, f := range map[string]faults{
+		"flood": {router: true}, "ticks in step": {syncedTicks: true}, "single": {single: true}, "short leases": {adaptive: true},
+		"no frames": {noFrames: true}, "a witness": {majority: true, witnesses: 1}, "an own network": {splitLAN: true},
+	} {
+		w := newWorld(1, 3, f, 0)
+		w.settle(t, 10*time.Second)
+		if got := w.measureOnePathFraction(t, 4*time.Second); got < 0.95 || got == 1 {
+			t.Errorf("%s: %.3f of the messages take one path, want all but a heartbeat a second", name, got)
+		}
+	}
+}
+
+// Where the frames never arrive, the one path is the datagrams.
+func TestSteadyClusterSendsOnOnePathWhereFramesDoNotFlood(t *testing.T) {
+	w := newWorld(1, 3, faults{}, 0)
+	for a := range w.nodes {
+		for b := range w.nodes {
+			w.cut[1][a][b] = true
+		}
+	}
+	w.settle(t, 6*time.Second)
+	w.paths.maxHeartbeatGap = simInterval * 11 / 10
+	if got := w.measureOnePathFraction(t, 4*time.Second); got < 0.95 {
+		t.Errorf("%.3f of the messages take one path", got)
+	}
+}
+
+func TestAttemptsWithDeadPathBecomeRare(t *testing.T) {
+	w := newWorld(1, 3, faults{noFrames: true}, 0)
+	w.blocksUnicast = true
+	w.settle(t, 4*time.Second)
+	w.paths.maxHeartbeatGap = simInterval * 3 / 2
+	w.settle(t, maxSteadyDelay)
+	if got := w.measureOnePathFraction(t, maxSteadyDelay); got == 0 || got > 0.002 {
+		t.Errorf("%.4f of the messages take one path, want those of an attempt or two", got)
+	}
+}
+
+func TestChangeAtOneNodeRestoresAllPathsEverywhere(t *testing.T) {
+	w := newWorld(1, 3, faults{}, 0)
+	w.settle(t, 6*time.Second)
+	w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, true) })
+	w.run(w.now + time.Millisecond)
+	if got := w.measureOnePathFraction(t, minSteadyDelay); got != 0 {
+		t.Errorf("after a change %.3f of the messages take one path", got)
+	}
+}
+
+// A dead director may be behind a split, which may heal on any path. One that has left is not.
+func TestOnlySilentPeerKeepsAllPathsInUse(t *testing.T) {
+	w := newWorld(1, 4, faults{}, 0)
+	w.settle(t, 6*time.Second)
+	w.nodes[3].call((*Core).Leave)
+	w.settle(t, 8*time.Second)
+	w.nodes[3].kill()
+	w.settle(t, 3*time.Second)
+	if got := w.measureOnePathFraction(t, 2*time.Second); got < 0.9 {
+		t.Errorf("after a leave %.3f of the messages take one path", got)
+	}
+	w.nodes[2].kill()
+	w.run(w.now + simInterval*3/2)
+	if got := w.measureOnePathFraction(t, 4*time.Second); got != 0 {
+		t.Errorf("after a death %.3f of the messages take one path", got)
+	}
+}
