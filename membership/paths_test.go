@@ -26,6 +26,21 @@ func TestSteadyClusterSendsOnOnePath(t *testing.T) {
 	}
 }
 
+// The due steps are taken at the tick and at the last ack, and at times for a heartbeat after that.
+func TestSteadyNodeNeedsFewStepsAndNoWake(t *testing.T) {
+	const directors, ticks = 8, 100
+	for _, f := range []faults{{}, {syncedTicks: true}} {
+		w := newWorld(1, directors, f, 0)
+		w.settle(t, 10*time.Second)
+		before := w.nodes[0].core.StepCount()
+		w.paths.wakes = 0
+		w.settle(t, ticks*simInterval)
+		if steps := w.nodes[0].core.StepCount() - before; steps > 3*ticks || w.paths.wakes > 0 {
+			t.Errorf("ticks in step %v: %d steps and %d wakes in %d ticks", f.syncedTicks, steps, w.paths.wakes, ticks)
+		}
+	}
+}
+
 // Where the frames never arrive, the one path is the datagrams.
 func TestSteadyClusterSendsOnOnePathWhereFramesDoNotFlood(t *testing.T) {
 	w := newWorld(1, 3, faults{}, 0)

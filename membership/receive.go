@@ -63,7 +63,10 @@ func (c *Core) isRoutine(m Message) bool {
 	switch m := m.(type) {
 	case *Heartbeat:
 		// A heartbeat that announces a change has no flagSteady. Lesser news can wait for the tick.
-		return m.Flags&p.heartbeat.Flags&flagSteady != 0 && p.isHeard && m.Inc == p.incarnation && m.N == p.heartbeat.N+1
+		isUnchanged := m.Flags&p.heartbeat.Flags&flagSteady != 0 && p.isHeard && m.Inc == p.incarnation && m.N == p.heartbeat.N+1
+		// Its echo may make a Wake needless, which would cost more than the steps do.
+		maySaveWake := !c.paths.isAckCheckPending && c.nextWakeAt < c.clock.lastTickAt+c.Interval()
+		return isUnchanged && !maySaveWake
 	case *Ack:
 		return c.paths.isAckCheckPending && m.N == c.lease.lastSentSeq && m.Refused.Empty() && c.isAckFromOtherMissing(p) && !c.mayNextAckRenewLease()
 	}

@@ -403,6 +403,7 @@ func (n *simNode) performPending(run int) {
 		n.w.at(time.Duration(float64(at+n.clockLag)/n.clockRate)+time.Microsecond, func() {
 			n.wakeAt = never
 			if run == n.run && n.activeCore().NextWake() <= n.localTime() {
+				n.w.paths.wakes++
 				n.input(run, func() { n.activeCore().Wake(n.localTime()) })
 			}
 		})

@@ -8,6 +8,8 @@ import "time"
 type pathMeasures struct {
 	// onePathSends and allPathsSends count the messages for each receiver.
 	onePathSends, allPathsSends int
+	// wakes counts the calls of Wake.
+	wakes int
 	// maxHeartbeatGap, if not 0, is how long a node may go without a heartbeat of another.
 	maxHeartbeatGap time.Duration
 }
