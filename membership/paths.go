@@ -64,7 +64,7 @@ func (c *Core) areAllPeersSteady() bool {
 // hb is about to be sent.
 func (c *Core) choosePaths(hb *Heartbeat) (isOnePath bool) {
 	s := &c.paths
-	isRoutine := c.outbox.heartbeatsSinceTick == 0 && hb.State.isActive() && hb.Want.Empty() && !hb.announcesChangeFrom(&c.outbox.lastHeartbeat)
+	isRoutine := c.outbox.heartbeatsSinceTick == 0 && hb.State.isActive() && hb.Want.Empty() && hb.repeats(&c.outbox.lastHeartbeat)
 	isLinkInOrder := !c.HasPoorLink() && !c.NeedsLANEvidence()
 	if !isRoutine || !isLinkInOrder || c.clock.ticksOnTimeSince == c.now || !c.areAllPeersPunctual() {
 		c.recordDoubt()
@@ -81,6 +81,12 @@ func (c *Core) choosePaths(hb *Heartbeat) (isOnePath bool) {
 		s.lastAllPathsAt = c.now
 	}
 	return isOnePath
+}
+
+// repeats reports whether h has no news since the heartbeat last, on which a peer would act.
+func (h *Heartbeat) repeats(last *Heartbeat) bool {
+	hasSameFitness := h.Weight == last.Weight && h.Reach == last.Reach && h.Flags|flagSteady == last.Flags|flagSteady
+	return hasSameFitness && h.Lease == last.Lease && !h.announcesChangeFrom(last)
 }
 
 // areAllPeersPunctual reports whether this node has peers, and each of them has acked its newest

@@ -77,6 +77,23 @@ func TestChangeAtOneNodeRestoresAllPathsEverywhere(t *testing.T) {
 	}
 }
 
+func TestMasterActsAtOnceOnNewWeightOfSteadyPeer(t *testing.T) {
+	w := newWorld(1, 3, faults{}, 0)
+	w.settle(t, 10*time.Second)
+	for _, n := range w.nodes {
+		if n.core.IsMaster() {
+			continue
+		}
+		before, _ := n.core.currentEpoch()
+		n.core.SetWeight(n.localTime(), 50)
+		w.run(n.nextTickAt + 2*time.Millisecond)
+		if after, _ := n.core.currentEpoch(); after == before {
+			t.Errorf("no assignment follows the heartbeat with the new weight of %s", n.name)
+		}
+		w.settle(t, 10*time.Second)
+	}
+}
+
 // A dead director may be behind a split, which may heal on any path. One that has left is not.
 func TestOnlySilentPeerKeepsAllPathsInUse(t *testing.T) {
 	w := newWorld(1, 4, faults{}, 0)

@@ -62,7 +62,7 @@ func (c *Core) isRoutine(m Message) bool {
 	}
 	switch m := m.(type) {
 	case *Heartbeat:
-		// A heartbeat that announces a change has no flagSteady. Lesser news can wait for the tick.
+		// A heartbeat that announces a change has no flagSteady.
 		isUnchanged := m.Flags&p.heartbeat.Flags&flagSteady != 0 && p.isHeard && m.Inc == p.incarnation && m.N == p.heartbeat.N+1
 		// Its echo may make a Wake needless, which would cost more than the steps do.
 		maySaveWake := !c.paths.isAckCheckPending && c.nextWakeAt < c.clock.lastTickAt+c.Interval()
