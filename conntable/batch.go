@@ -30,29 +30,30 @@ type Batch struct {
 // ApplyAll merges each of recs into the table, as Apply does. Records of one key are merged in
 // order. The results match recs by index, and are valid until b is used again.
 func (t *Table) ApplyAll(b *Batch, recs []Record, q Queue) []Result {
-	return t.applyAll(b, recs, &merge{queues: q})
+	return t.applyAll(b, recs, merge{queues: q})
 }
 
 // ApplyAllExcept is like ApplyAll, but leaves alone the connections whose newest record is from
 // node. Their records have Result.Withheld set. So a caller can examine the few records that
 // may conflict with its own, without looking up all others.
 func (t *Table) ApplyAllExcept(b *Batch, recs []Record, q Queue, node NodeID) []Result {
-	return t.applyAll(b, recs, &merge{queues: q, exceptNode: node})
+	return t.applyAll(b, recs, merge{queues: q, exceptNode: node})
 }
 
 // ApplyAllLocal is like ApplyAll, for updates that happened on this director. It merges each
 // record as ApplyLocal does, and so suppresses needless refreshes.
 func (t *Table) ApplyAllLocal(b *Batch, recs []Record, q Queue, minTimeout time.Duration) []Result {
-	return t.applyAll(b, recs, &merge{queues: q, minTimeout: minTimeout})
+	return t.applyAll(b, recs, merge{queues: q, minTimeout: minTimeout})
 }
 
-func (t *Table) applyAll(b *Batch, recs []Record, m *merge) []Result {
+func (t *Table) applyAll(b *Batch, recs []Record, m merge) []Result {
 	from := b.groupByShard(recs)
 	clear(b.results)
-	m.now = t.readClocks()
+	now := t.Now()
+	m.now = &now
 	for at := range t.shards {
 		if own := b.indicesByShard[from[at]:from[at+1]]; len(own) > 0 {
-			b.applyInShard(t, int32(at), recs, own, m)
+			b.applyInShard(t, int32(at), recs, own, &m)
 		}
 	}
 	return b.results

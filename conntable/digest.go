@@ -156,7 +156,7 @@ func digestTermOf(hash uint64, v Version, timeout time.Duration) digestTerm {
 	if v.Clock < LiveClock {
 		return digestTerm{}
 	}
-	life := uint64(max(0, timeout) / time.Microsecond)
+	life := toMicros(timeout)
 	tm := digestTerm{recordHash: mixHash(mixHash(hash, v.Clock), uint64(v.Node)), enterTick: digestEnterTickOf(v), leaveTick: neverTick}
 	// The level is the lowest of which the timeout takes less than half.
 	if level := uint8(bits.Len64(life>>horizonTickBits/(calendarSlotsPerLevel/2))+2) / 3; level < calendarLevels {

@@ -51,11 +51,11 @@ func (s *shard) convertToEndMarker(t *Table, id uint32, now time.Duration, tick 
 	end := connAttrs{versionNode: m.versionNode, deleted: true}
 	s.attrs.replace(&e.attrsID, &end)
 	s.setExtraFields(id, e, &Record{})
-	s.expiryWheel.remove(&s.entries, id)
+	s.expiryWheel.remove(&s.entries, e)
 	e.flagBits |= bitDeleted | bitEndMarker
 	t.tombstoneCount.Add(1)
 	e.deadline = toDeadlineUnits(until)
-	s.endMarkerWheel.add(&s.entries, id, until)
+	s.endMarkerWheel.add(&s.entries, e, id, until)
 	return true
 }
 
@@ -70,7 +70,7 @@ func (s *shard) wheelOf(e *entry) *timerWheel {
 
 // isEndMarkerFor reports whether e is an end marker and r belongs to the ended connection: r
 // is no newer than the marker, and shows no later packet.
-func (e *entry) isEndMarkerFor(r *Record, now *clockReading) bool {
+func (e *entry) isEndMarkerFor(r *Record, now *Moment) bool {
 	if e.flagBits&bitEndMarker == 0 || e.expiresAt(now.tableAge) <= now.tableAge || r.Version.Clock > e.versionClock {
 		return false
 	}

@@ -113,34 +113,27 @@ func ipv6BytesOf(high, low uint64) (b [16]byte) {
 	return b
 }
 
-// An endpoint is a netip.AddrPort without pointers and zone.
-type endpoint struct {
-	high, low uint64
-	port      uint16
-	family    uint8
+// An endpoint is an address and port without a zone. There are few, so they keep the form that
+// records have, and need no conversion.
+type endpoint struct{ netip.AddrPort }
+
+func (e *endpoint) set(ap *netip.AddrPort) {
+	e.AddrPort = *ap
+	if !ap.Addr().Is4() {
+		e.dropZone()
+	}
 }
 
-func endpointOf(ap netip.AddrPort) endpoint {
-	high, low := wordsOf(ap.Addr())
-	return endpoint{high, low, ap.Port(), familyOf(ap.Addr())}
+func (e *endpoint) dropZone() { e.AddrPort = netip.AddrPortFrom(e.Addr().WithZone(""), e.Port()) }
+
+func endpointOf(ap *netip.AddrPort) (e endpoint) {
+	e.set(ap)
+	return e
 }
 
 func (e endpoint) hash(seed uint64) uint64 {
-	h := mixHash(seed^(uint64(e.port)<<8|uint64(e.family)), e.low)
-	if e.family == family6 {
-		h = mixHash(h, e.high)
-	}
-	return h
-}
-
-func (e *endpoint) toAddrPort() netip.AddrPort {
-	switch e.family {
-	case family4:
-		return netip.AddrPortFrom(ipv4AddrOf(uint32(e.low)), e.port)
-	case family6:
-		return netip.AddrPortFrom(netip.AddrFrom16(ipv6BytesOf(e.high, e.low)), e.port)
-	}
-	return netip.AddrPortFrom(netip.Addr{}, e.port)
+	high, low := wordsOf(e.Addr())
+	return mixHash(mixHash(seed^uint64(e.Port()), low), high)
 }
 
 // A service is the part of the key that all connections to one virtual service
@@ -198,7 +191,8 @@ var familyBits = [...]uint8{familyNone: 0, family4: bitClientIPv4, family6: bitC
 func (s *shard) setLookupKey(p *lookupKey, k *Key) {
 	p.clientHigh, p.clientLow = wordsOf(k.Client.Addr())
 	p.clientPort, p.familyBit = k.Client.Port(), familyBits[familyOf(k.Client.Addr())]
-	sv := serviceOf(k)
+	var sv service
+	sv.set(k)
 	p.setService(s.services.find(&sv), s.hashSeed)
 }
 
@@ -216,8 +210,11 @@ func (k *lookupKey) setService(id uint32, seed uint64) {
 	k.indexHash = indexHashOf(seed, client, id, k.clientPort)
 }
 
-func serviceOf(k *Key) service {
-	return service{endpointOf(k.Virtual), k.Protocol, k.Template}
+// set makes s the service of k. Returning a value would copy it twice.
+func (s *service) set(k *Key) {
+	s.virtual.set(&k.Virtual)
+	s.protocol = k.Protocol
+	s.isTemplate = k.Template
 }
 
 // indexHashOf is seeded, so that an attacker cannot choose colliding keys.
@@ -235,20 +232,19 @@ func (s *shard) entryHash(e *entry) uint64 {
 	return indexHashOf(seed, client, e.serviceID, e.clientPort)
 }
 
-// findEntry returns the id of the entry with the key p, or 0 if there is none.
-func (s *shard) findEntry(p *lookupKey) uint32 {
+// findEntry returns the entry with the key p and its id, or nil and 0 if there is none.
+func (s *shard) findEntry(p *lookupKey) (*entry, uint32) {
 	if p.serviceID == 0 {
-		return 0
+		return nil, 0
 	}
-	id := *s.index.chainHeadOf(p.indexHash)
-	for id != 0 {
+	for id := *s.index.chainHeadOf(p.indexHash); id != 0; {
 		e := s.entries.at(id)
 		if e.clientPort == p.clientPort && e.serviceID == p.serviceID && e.flagBits&(bitClientIPv4|bitClientIPv6) == p.familyBit && s.hasSameClient(e, p) {
-			break
+			return e, id
 		}
 		id = e.chainNext
 	}
-	return id
+	return nil, 0
 }
 
 func (s *shard) hasSameClient(e *entry, p *lookupKey) bool {
@@ -271,7 +267,8 @@ func (s *shard) allocEntry(k *Key, p *lookupKey) (uint32, *entry) {
 		// The service is still referenced, so no eviction has freed its id.
 		sv.refCount++
 	} else {
-		sv := serviceOf(k)
+		var sv service
+		sv.set(k)
 		p.setService(s.services.acquire(&sv), s.hashSeed)
 	}
 	e := s.entries.at(id)
@@ -279,14 +276,14 @@ func (s *shard) allocEntry(k *Key, p *lookupKey) (uint32, *entry) {
 	if p.familyBit == bitClientIPv6 {
 		e.client = s.ipv6Clients.add(ipv6BytesOf(p.clientHigh, p.clientLow))
 	}
-	s.addToIndex(id, p.indexHash)
+	s.addToIndex(e, id, p.indexHash)
 	return id, e
 }
 
 // freeEntry frees entry id and all that it holds.
 func (s *shard) freeEntry(id uint32) {
 	e := s.entries.at(id)
-	s.wheelOf(e).remove(&s.entries, id)
+	s.wheelOf(e).remove(&s.entries, e)
 	s.removeFromIndex(id, s.entryHash(e))
 	s.services.release(e.serviceID)
 	s.dests.release(e.destID)
@@ -312,7 +309,7 @@ func (s *shard) readKey(e *entry, k *Key) {
 	}
 	k.Client = netip.AddrPortFrom(client, e.clientPort)
 	sv := s.services.at(e.serviceID)
-	k.Virtual = sv.virtual.toAddrPort()
+	k.Virtual = sv.virtual.AddrPort
 	k.Protocol = sv.protocol
 	k.Template = sv.isTemplate
 }
@@ -322,9 +319,8 @@ func (s *shard) keyOf(e *entry) (k Key) {
 	return k
 }
 
-// readRecord copies entry id to r, and reports whether it is alive.
-func (s *shard) readRecord(id uint32, r *Record, now time.Duration) bool {
-	e := s.entries.at(id)
+// readRecord copies e, which has this id, to r. It reports whether e is alive.
+func (s *shard) readRecord(e *entry, id uint32, r *Record, now time.Duration) bool {
 	if e.flagBits&(bitInUse|bitEndMarker) != bitInUse {
 		return false
 	}
@@ -334,7 +330,7 @@ func (s *shard) readRecord(id uint32, r *Record, now time.Duration) bool {
 	}
 	m := s.attrs.at(e.attrsID)
 	s.readKey(e, &r.Key)
-	r.Dest = s.dests.at(e.destID).toAddrPort()
+	r.Dest = s.dests.at(e.destID).AddrPort
 	r.State = m.state
 	r.Flags = m.flags
 	r.FWMark = m.fwmark

@@ -43,8 +43,8 @@ func (s *shard) evictionCandidate(deadline, now time.Duration) uint32 {
 		e := s.entries.at(id)
 		dies := e.expiresAt(now)
 		wake := e.wheelSlot
-		s.expiryWheel.remove(&s.entries, id)
-		s.expiryWheel.add(&s.entries, id, dies)
+		s.expiryWheel.remove(&s.entries, e)
+		s.expiryWheel.add(&s.entries, e, id, dies)
 		if e.wheelSlot == wake {
 			if deadlineSecond(dies) < deadlineSecond(deadline) {
 				return id
@@ -96,8 +96,8 @@ func (s *shard) expireDueEntries(t *Table, now time.Duration, tick int64) (n int
 		// The entry may have been refreshed since it was put on the wheel.
 		if until := e.expiresAt(now); until > now {
 			w := s.wheelOf(e)
-			w.remove(&s.entries, id)
-			w.add(&s.entries, id, until)
+			w.remove(&s.entries, e)
+			w.add(&s.entries, e, id, until)
 			continue
 		}
 		if e.flagBits&bitEndMarker == 0 {

@@ -46,15 +46,15 @@ func (i *hashIndex) bucketOf(hash uint64) uint32 {
 	return b
 }
 
-// addToIndex adds entry id to the index.
-func (s *shard) addToIndex(id uint32, hash uint64) {
+// addToIndex adds e, which has this id, to the index.
+func (s *shard) addToIndex(e *entry, id uint32, hash uint64) {
 	x := &s.index
 	x.entryCount++
 	for x.bucketCount < bucketsPerEntry*x.entryCount {
 		s.splitBucket()
 	}
 	head := x.chainHeadOf(hash)
-	s.entries.at(id).chainNext = *head
+	e.chainNext = *head
 	*head = id
 }
 

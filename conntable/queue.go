@@ -38,11 +38,11 @@ func (t *Table) Enqueue(k Key, q Queue) (ref Ref, queued Queue) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	id := s.findEntry(&p)
-	if id == 0 {
+	e, id := s.findEntry(&p)
+	if e == nil {
 		return ref, 0
 	}
-	return Ref{at, int32(id)}, s.entries.at(id).enqueue(q)
+	return Ref{at, int32(id)}, e.enqueue(q)
 }
 
 // Take takes the entry at ref off queue q and copies its newest state to r. It
@@ -56,16 +56,19 @@ func (t *Table) Take(ref Ref, q Queue, r *Record) bool {
 }
 
 func (s *shard) dequeueRecord(id uint32, q Queue, r *Record, now time.Duration) bool {
-	if id == 0 || id > s.entries.highestID || s.entries.at(id).queues&q == 0 {
+	if id == 0 || id > s.entries.highestID {
 		return false
 	}
 	e := s.entries.at(id)
+	if e.queues&q == 0 {
+		return false
+	}
 	e.queues &^= q
 	moved := e.flagBits&bitDestMoved != 0
 	if q&ToKernel != 0 {
 		e.flagBits &^= bitDestMoved
 	}
-	alive := s.readRecord(id, r, now)
+	alive := s.readRecord(e, id, r, now)
 	r.Moved = moved
 	return alive
 }
@@ -77,8 +80,8 @@ func (t *Table) NoteMove(k Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	if id := s.findEntry(&p); id != 0 {
-		s.entries.at(id).flagBits |= bitDestMoved
+	if e, _ := s.findEntry(&p); e != nil {
+		e.flagBits |= bitDestMoved
 	}
 }
 

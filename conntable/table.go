@@ -186,7 +186,7 @@ func (t *Table) NoteSuspend(d time.Duration) { t.suspendedNanos.Add(int64(d)) }
 //
 // In a full table a new key evicts the entry of its shard that expires first, if
 // the new one lives longer.
-func (t *Table) Apply(r *Record, q Queue) Result { return t.lockAndApply(r, q, 0) }
+func (t *Table) Apply(r *Record, q Queue) Result { return t.ApplyLocal(r, q, 0) }
 
 // CompareAndApply is a conditional Apply, for announcing an entry again. The Outcome is
 // Stale if the entry has changed since it was read at version seen.
@@ -195,19 +195,19 @@ func (t *Table) CompareAndApply(seen Version, r *Record, q Queue) Result {
 	s, at := t.shardFor(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := t.readClocks()
+	now := t.Now()
 	p := s.lookupKeyOf(&r.Key)
-	id := s.findEntry(&p)
-	if id == 0 {
+	e, _ := s.findEntry(&p)
+	if e == nil {
 		return Result{Outcome: Stale}
 	}
 	// Several updates may share a version, so compare the state too.
 	var has Prev
-	s.readPrev(id, r, now.tableAge, &has)
+	s.readPrev(e, r, now.tableAge, &has)
 	if has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
 		return Result{Outcome: Stale}
 	}
-	return s.applyOne(t, at, hash, &p, r, &merge{queues: q, now: now})
+	return s.applyOne(t, at, hash, &p, r, &merge{queues: q, now: &now})
 }
 
 // ApplyLocal is Apply for local updates, and suppresses needless refreshes. A refresh is
@@ -218,32 +218,23 @@ func (t *Table) CompareAndApply(seen Version, r *Record, q Queue) Result {
 // Records with a timeout below minTimeout are never suppressed. A minTimeout of 0 turns
 // suppression off.
 func (t *Table) ApplyLocal(r *Record, q Queue, minTimeout time.Duration) Result {
-	return t.lockAndApply(r, q, minTimeout)
+	var res Result
+	now := t.Now()
+	t.ApplyLocalAt(&now, r, q, minTimeout, &res)
+	return res
 }
 
-func (t *Table) lockAndApply(r *Record, q Queue, minTimeout time.Duration) Result {
+// ApplyLocalAt is ApplyLocal with the clocks as they were at now, which must not precede the
+// update. It stores the result in res.
+func (t *Table) ApplyLocalAt(now *Moment, r *Record, q Queue, minTimeout time.Duration, res *Result) {
 	hash := keyHash(&r.Key)
-	shardIndex := shardOf(hash)
-	s := &t.shards[shardIndex]
+	s, at := t.shardFor(hash)
+	var p lookupKey
+	*res = Result{}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := t.readClocks()
-	p := s.lookupKeyOf(&r.Key)
-	return s.applyOne(t, shardIndex, hash, &p, r, &merge{queues: q, minTimeout: minTimeout, now: now})
-}
-
-// A clockReading is one moment in the three time scales that the table uses.
-type clockReading struct {
-	wallTime time.Time
-	// tableAge is the time since Table.createdAt, the scale of deadlines.
-	tableAge time.Duration
-	// versionClock is the reading of the clock that makes versions.
-	versionClock uint64
-}
-
-func (t *Table) readClocks() clockReading {
-	at := time.Now()
-	return clockReading{at, t.ageAt(at), t.clock.readingAt(at)}
+	s.setLookupKey(&p, &r.Key)
+	s.applyRecord(t, at, hash, &p, r, &merge{queues: q, minTimeout: minTimeout, now: now}, res)
+	s.mu.Unlock()
 }
 
 // A merge holds what is the same for all records of one call.
@@ -253,7 +244,7 @@ type merge struct {
 	minTimeout time.Duration
 	// exceptNode is the argument of ApplyAllExcept, or 0.
 	exceptNode NodeID
-	now        clockReading
+	now        *Moment
 }
 
 func (s *shard) applyOne(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, m *merge) (res Result) {
@@ -264,17 +255,16 @@ func (s *shard) applyOne(t *Table, shardIndex int32, hash uint64, p *lookupKey, 
 // applyRecord merges one record, for Apply, ApplyLocal and their batches. It fills in res,
 // which must be zero. The caller holds s's lock.
 func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, m *merge, res *Result) {
-	q, now := m.queues, &m.now
-	id := s.findEntry(p)
+	q, now := m.queues, m.now
+	e, id := s.findEntry(p)
 	if id != 0 {
-		e := s.entries.at(id)
 		if m.exceptNode != 0 && !e.isDeleted() && s.attrs.at(e.attrsID).versionNode == m.exceptNode {
 			res.Outcome, res.Withheld = Stale, true
 			return
 		}
 		if e.flagBits&bitEndMarker != 0 && e.isEndMarkerFor(r, now) {
 			res.Outcome = Ended
-			s.readPrev(id, r, now.tableAge, &res.Prev)
+			s.readPrev(e, r, now.tableAge, &res.Prev)
 			return
 		}
 		// The version of an entry that was read from the kernel's table (below LiveClock) is
@@ -288,13 +278,13 @@ func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKe
 	}
 	res.Ref = Ref{shardIndex, int32(id)}
 	if id != 0 {
-		if m.minTimeout > 0 && s.suppressRefresh(id, r, m.minTimeout, now) {
+		if m.minTimeout > 0 && s.suppressRefresh(e, id, r, m.minTimeout, now) {
 			res.Outcome = Extended
 			return
 		}
-		s.readPrev(id, r, now.tableAge, &res.Prev)
+		s.readPrev(e, r, now.tableAge, &res.Prev)
 		switch c := r.Version.Compare(res.Prev.Version); {
-		case c == 0 && q&ToPeers != 0 && s.isUnannounced(s.entries.at(id)):
+		case c == 0 && q&ToPeers != 0 && s.isUnannounced(e):
 			// Local updates share one version until they are announced (Clock.Shared). So this
 			// is no duplicate, but a further update.
 		case c == 0:
@@ -320,7 +310,7 @@ func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKe
 	// expiry.
 	deadline := (now.tableAge + min(r.Remaining, maxRemainingTime)) / deadlineUnit * deadlineUnit
 	if id != 0 {
-		s.updateEntry(t, id, hash, r, q, deadline, &res.Prev, now.tableAge)
+		s.updateEntry(t, e, id, hash, r, q, deadline, &res.Prev, now.tableAge)
 		res.Outcome = Updated
 		res.Refresh = res.Prev.SameTo && res.Prev.State == r.State && !res.Prev.Deleted && !r.Deleted
 	} else {
@@ -328,16 +318,15 @@ func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKe
 			res.Outcome = Full
 			return
 		}
-		id = s.insertRecord(t, p, hash, r, deadline)
+		e, id = s.insertRecord(t, p, hash, r, deadline)
 		res.Outcome, res.Ref.entryID = Added, int32(id)
 	}
-	res.Queued = s.entries.at(id).enqueue(q)
+	res.Queued = e.enqueue(q)
 }
 
 // suppressRefresh extends entry id to r's deadline if r need not be announced (see
 // ApplyLocal). It reports whether it did.
-func (s *shard) suppressRefresh(id uint32, r *Record, minTimeout time.Duration, now *clockReading) bool {
-	e := s.entries.at(id)
+func (s *shard) suppressRefresh(e *entry, id uint32, r *Record, minTimeout time.Duration, now *Moment) bool {
 	if r.Timeout < minTimeout || e.versionClock < LiveClock || e.expiresAt(now.tableAge) <= now.tableAge || !s.differsOnlyInDeadline(id, e, r) {
 		return false
 	}
@@ -362,7 +351,7 @@ func (s *shard) differsOnlyInDeadline(id uint32, e *entry, r *Record) bool {
 	if m.deleted || r.Deleted || !hasSameAttrs || !isTimeoutAllowed {
 		return false
 	}
-	if dest := endpointOf(r.Dest); *s.dests.at(e.destID) != dest {
+	if dest := endpointOf(&r.Dest); *s.dests.at(e.destID) != dest {
 		return false
 	}
 	var x extraFields
@@ -387,11 +376,11 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 	s, at := t.shardFor(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := t.readClocks()
+	now := t.Now()
 	p := s.lookupKeyOf(k)
 	var r Record
-	id := s.findEntry(&p)
-	isLive := id != 0 && s.readRecord(id, &r, now.tableAge) && !r.Deleted
+	e, id := s.findEntry(&p)
+	isLive := e != nil && s.readRecord(e, id, &r, now.tableAge) && !r.Deleted
 	hasChanged := seen != nil && r.Version != *seen
 	if !isLive || hasChanged {
 		return Result{Outcome: Late}
@@ -407,7 +396,7 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 		r.Timeout += time.Duration(now.versionClock-min(v.Clock, now.versionClock)) * time.Microsecond
 	}
 	r.Timeout = r.Timeout.Truncate(time.Second)
-	return s.applyOne(t, at, hash, &p, &r, &merge{queues: q, now: now})
+	return s.applyOne(t, at, hash, &p, &r, &merge{queues: q, now: &now})
 }
 
 // Extend moves the deadline of k to remaining from now, if that is later. Like a suppressed
@@ -419,11 +408,10 @@ func (t *Table) Extend(k Key, remaining time.Duration) bool {
 	defer s.mu.Unlock()
 	now := t.age()
 	p := s.lookupKeyOf(&k)
-	id := s.findEntry(&p)
-	if id == 0 {
+	e, _ := s.findEntry(&p)
+	if e == nil {
 		return false
 	}
-	e := s.entries.at(id)
 	if until := e.expiresAt(now); until <= now || e.isDeleted() {
 		return false
 	}
@@ -444,24 +432,22 @@ func (s *shard) extendDeadline(e *entry, remaining, now time.Duration) {
 
 // isLate reports whether r should have expired more than lateRecordSlack ago, going by its
 // version and timeout.
-func (t *Table) isLate(r *Record, now *clockReading) bool {
+func (t *Table) isLate(r *Record, now *Moment) bool {
 	return t.lateRecordSlack > 0 && r.Version.Clock >= LiveClock &&
-		now.versionClock > r.Version.Clock+uint64(max(0, r.Timeout+t.lateRecordSlack)/time.Microsecond)
+		now.versionClock > r.Version.Clock+toMicros(r.Timeout+t.lateRecordSlack)
 }
 
-// readPrev copies to prev the state of entry id, before r is merged into it.
-func (s *shard) readPrev(id uint32, r *Record, now time.Duration, prev *Prev) {
-	e := s.entries.at(id)
+// readPrev copies to prev the state of e, before r is merged into it.
+func (s *shard) readPrev(e *entry, r *Record, now time.Duration, prev *Prev) {
 	m := s.attrs.at(e.attrsID)
 	prev.Version, prev.Remaining = Version{e.versionClock, m.versionNode}, e.expiresAt(now)-now
 	prev.State = m.state
 	prev.Deleted = e.isDeleted()
-	prev.SameTo = *s.dests.at(e.destID) == endpointOf(r.Dest)
+	prev.SameTo = *s.dests.at(e.destID) == endpointOf(&r.Dest)
 }
 
 // updateEntry overwrites entry id, whose state is prev, with the newer record r.
-func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue, deadline time.Duration, prev *Prev, now time.Duration) {
-	e := s.entries.at(id)
+func (s *shard) updateEntry(t *Table, e *entry, id uint32, hash uint64, r *Record, q Queue, deadline time.Duration, prev *Prev, now time.Duration) {
 	m := s.attrs.at(e.attrsID)
 	old := digestTermOf(hash, Version{e.versionClock, m.versionNode}, m.timeout)
 	v := r.Version
@@ -469,7 +455,7 @@ func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue
 		v.Clock = e.versionClock
 	}
 	if !prev.SameTo {
-		dest := endpointOf(r.Dest)
+		dest := endpointOf(&r.Dest)
 		s.dests.replace(&e.destID, &dest)
 	}
 	attrs := attrsOf(r, v)
@@ -477,7 +463,7 @@ func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue
 	s.attrs.replace(&e.attrsID, &attrs)
 	e.versionClock, e.deadline = v.Clock, toDeadlineUnits(deadline)
 	s.storeExtrasAndFlags(t, id, e, r)
-	s.expiryWheel.ensureDueBy(&s.entries, id, deadline)
+	s.expiryWheel.ensureDueBy(&s.entries, e, id, deadline)
 	s.updateDigests(hash, &old, v, r.Timeout)
 }
 
@@ -500,15 +486,15 @@ func (s *shard) isUnannounced(e *entry) bool {
 }
 
 // insertRecord creates an entry for r. The table must have no entry with the key p.
-func (s *shard) insertRecord(t *Table, p *lookupKey, hash uint64, r *Record, deadline time.Duration) uint32 {
+func (s *shard) insertRecord(t *Table, p *lookupKey, hash uint64, r *Record, deadline time.Duration) (*entry, uint32) {
 	id, e := s.allocEntry(&r.Key, p)
-	dest, attrs := endpointOf(r.Dest), attrsOf(r, r.Version)
+	dest, attrs := endpointOf(&r.Dest), attrsOf(r, r.Version)
 	e.destID, e.attrsID = s.dests.acquire(&dest), s.attrs.acquire(&attrs)
 	e.versionClock, e.deadline = r.Version.Clock, toDeadlineUnits(deadline)
 	s.storeExtrasAndFlags(t, id, e, r)
-	s.expiryWheel.add(&s.entries, id, deadline)
+	s.expiryWheel.add(&s.entries, e, id, deadline)
 	s.updateDigests(hash, &digestTerm{}, r.Version, r.Timeout)
-	return id
+	return e, id
 }
 
 // storeExtrasAndFlags stores r's sequence numbers, persistence data, cookie and deleted flag
@@ -548,11 +534,10 @@ func (t *Table) MarkRestored(k Key, v Version) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	id := s.findEntry(&p)
-	if id == 0 {
+	e, _ := s.findEntry(&p)
+	if e == nil {
 		return
 	}
-	e := s.entries.at(id)
 	if m := *s.attrs.at(e.attrsID); !m.deleted && v == (Version{e.versionClock, m.versionNode}) {
 		m.flags |= FlagRestored
 		s.attrs.replace(&e.attrsID, &m)
@@ -567,8 +552,8 @@ func (t *Table) Lookup(k Key, r *Record) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	id := s.findEntry(&p)
-	return id != 0 && s.readRecord(id, r, t.age())
+	e, id := s.findEntry(&p)
+	return e != nil && s.readRecord(e, id, r, t.age())
 }
 
 func (t *Table) shardFor(hash uint64) (*shard, int32) {

@@ -94,7 +94,8 @@ func (c *Clock) Node() NodeID { return c.node }
 func (c *Clock) Next() Version {
 	for {
 		last := c.highestReading.Load()
-		t := max(c.physicalTime(time.Now()), last+1)
+		now := time.Now()
+		t := max(c.physicalTime(now, now.Sub(c.createdAt)), last+1)
 		if c.highestReading.CompareAndSwap(last, t) {
 			return Version{t, c.node}
 		}
@@ -122,20 +123,19 @@ func (c *Clock) Shared() Version {
 func (c *Clock) ResetShared() { c.sharedReading.Store(0) }
 
 // Now returns the clock's reading without making a version.
-func (c *Clock) Now() uint64 { return c.readingAt(time.Now()) }
+func (c *Clock) Now() uint64 { return c.momentAt(time.Now()).versionClock }
 
 // At returns what the clock read at then, going by the monotonic clock. For a future
 // time it returns the current reading.
 func (c *Clock) At(then time.Time) uint64 {
-	now := time.Now()
-	// Both times are rounded from one origin, so that rounding never reverses two results.
-	age := now.Sub(c.createdAt).Microseconds() - then.Sub(c.createdAt).Microseconds()
-	reading := c.readingAt(now)
-	return reading - min(reading, uint64(max(0, age)))
+	now := c.momentAt(time.Now())
+	return now.ClockBefore(now.wallTime.Sub(then))
 }
 
-func (c *Clock) readingAt(now time.Time) uint64 {
-	return max(c.physicalTime(now), c.highestReading.Load())
+// momentAt returns the Moment of now, without a table's age.
+func (c *Clock) momentAt(now time.Time) Moment {
+	age := now.Sub(c.createdAt)
+	return Moment{wallTime: now, clockAge: age, versionClock: max(c.physicalTime(now, age), c.highestReading.Load())}
 }
 
 // Observe makes all future versions higher than clock. It ignores readings above
@@ -148,25 +148,24 @@ func (c *Clock) observe(clock uint64, now time.Time) {
 	}
 	storeMax(&c.highestReading, clock)
 	if clock > wallMicros(now) {
-		storeMax(&c.readingAtStart, clock-min(clock, c.microsSinceStart(now)))
+		storeMax(&c.readingAtStart, clock-min(clock, toMicros(now.Sub(c.createdAt))))
 	}
 }
 
 // physicalTime returns the physical part of the clock: the wall clock, or the highest
-// reading advanced to now, whichever is later.
-func (c *Clock) physicalTime(now time.Time) uint64 {
+// reading advanced to now, whichever is later. age is the time from createdAt to now.
+func (c *Clock) physicalTime(now time.Time, age time.Duration) uint64 {
 	w, ahead := wallMicros(now), c.readingAtStart.Load()
-	if paced := ahead + c.microsSinceStart(now); w <= paced {
+	if paced := ahead + toMicros(age); w <= paced {
 		return paced
 	}
 	// Remember this reading, in case the wall clock is set back.
-	storeMax(&c.readingAtStart, w-min(w, c.microsSinceStart(now)))
+	storeMax(&c.readingAtStart, w-min(w, toMicros(age)))
 	return w
 }
 
-func (c *Clock) microsSinceStart(now time.Time) uint64 {
-	return uint64(max(0, now.Sub(c.createdAt)) / time.Microsecond)
-}
+// toMicros converts d to the unit of versions. A negative d counts as 0.
+func toMicros(d time.Duration) uint64 { return uint64(max(0, d)) / uint64(time.Microsecond) }
 
 // storeMax sets v to the maximum of v and to.
 func storeMax(v *atomic.Uint64, to uint64) {

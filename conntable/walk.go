@@ -140,7 +140,7 @@ func (s *shard) walkEntries(c *Cursor, in *Slices, recs []Record, n int, now tim
 		}
 		c.lastEntryID++
 		e := s.entries.at(c.lastEntryID)
-		if e.flagBits&bitInUse == 0 || !c.isInCurrentPass(s, e) || !s.isInSlices(in, e) || !s.readRecord(c.lastEntryID, &recs[n], now) {
+		if e.flagBits&bitInUse == 0 || !c.isInCurrentPass(s, e) || !s.isInSlices(in, e) || !s.readRecord(e, c.lastEntryID, &recs[n], now) {
 			continue
 		}
 		if e.queues&ToPeers != 0 {
@@ -179,7 +179,7 @@ func (t *Table) WalkNode(c *Cursor, node NodeID, maxSlots int, recs []Record) (n
 		for id < last && n < len(recs) {
 			id++
 			e := s.entries.at(id)
-			if e.flagBits&(bitInUse|bitDeleted) == bitInUse && s.attrs.at(e.attrsID).versionNode == node && s.readRecord(id, &recs[n], now) {
+			if e.flagBits&(bitInUse|bitDeleted) == bitInUse && s.attrs.at(e.attrsID).versionNode == node && s.readRecord(e, id, &recs[n], now) {
 				n++
 			}
 		}

@@ -31,20 +31,19 @@ func deadlineSecond(deadline time.Duration) int64 {
 	return int64((deadline + wheelSlotDuration - 1) / wheelSlotDuration)
 }
 
-// ensureDueBy ensures that entry id, which is on the wheel, is checked no later than the
+// ensureDueBy ensures that e, which has this id and is on the wheel, is checked no later than the
 // second of deadline.
-func (w *timerWheel) ensureDueBy(entries *arena[entry], id uint32, deadline time.Duration) {
-	wake := w.lastProcessedSecond + 1 + (int64(entries.at(id).wheelSlot)-(w.lastProcessedSecond+1))&(wheelSlots-1)
+func (w *timerWheel) ensureDueBy(entries *arena[entry], e *entry, id uint32, deadline time.Duration) {
+	wake := w.lastProcessedSecond + 1 + (int64(e.wheelSlot)-(w.lastProcessedSecond+1))&(wheelSlots-1)
 	if deadlineSecond(deadline) < wake {
-		w.remove(entries, id)
-		w.add(entries, id, deadline)
+		w.remove(entries, e)
+		w.add(entries, e, id, deadline)
 	}
 }
 
-// add puts entry id on the wheel.
-func (w *timerWheel) add(entries *arena[entry], id uint32, deadline time.Duration) {
+// add puts e, which has this id, on the wheel.
+func (w *timerWheel) add(entries *arena[entry], e *entry, id uint32, deadline time.Duration) {
 	slot := min(max(deadlineSecond(deadline), w.lastProcessedSecond+1), w.lastProcessedSecond+wheelSlots) & (wheelSlots - 1)
-	e := entries.at(id)
 	e.wheelSlot = uint16(slot)
 	e.wheelPrev = 0
 	e.wheelNext = w.firstEntryBySlot[slot]
@@ -55,9 +54,8 @@ func (w *timerWheel) add(entries *arena[entry], id uint32, deadline time.Duratio
 	w.nonEmptySlots[slot/64] |= 1 << (slot % 64)
 }
 
-// remove takes entry id off the wheel.
-func (w *timerWheel) remove(entries *arena[entry], id uint32) {
-	e := entries.at(id)
+// remove takes e off the wheel.
+func (w *timerWheel) remove(entries *arena[entry], e *entry) {
 	if e.wheelNext != 0 {
 		entries.at(e.wheelNext).wheelPrev = e.wheelPrev
 	}
