@@ -83,6 +83,7 @@ type Tracker struct {
 	// sameSharesSince is since when saru has reported the same shares without a pause. updateMu
 	// guards it.
 	sameSharesSince time.Time
+	probeSources    addrFilter
 
 	mu     sync.Mutex
 	shares []*share
@@ -146,7 +147,9 @@ func (tracker *Tracker) Update(now time.Time, t *Report) error {
 			return err
 		}
 		reported = append(reported, s)
+		tracker.probeSources.add(s.probeSources)
 	}
+	tracker.addProbeSourcesOf(t.RoutedShares)
 	// Reports come four times a second, and usually only their buckets differ.
 	same := slices.EqualFunc(reported, last, func(a, b *share) bool { return a.divider == b.divider })
 	tracker.updateRouted(now, t.RoutedShares, reported, !same)
@@ -311,7 +314,7 @@ func (tracker *Tracker) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Ti
 // IsProbe reports whether k is one director's probe of another, which is not mirrored.
 // Probes stay in the kernel after saru stops, so even a stale report counts.
 func (tracker *Tracker) IsProbe(k *conntable.Key) bool {
-	if k.Protocol != partition.TCP || k.Template {
+	if k.Protocol != partition.TCP || k.Template || !tracker.probeSources.mayContain(k.Client.Addr()) {
 		return false
 	}
 	if s := tracker.routedShareOf(k.Virtual.Addr()); s != nil {

@@ -180,6 +180,13 @@ func (tracker *Tracker) RestoreRoutedShares(shares []RoutedShare) error {
 	if err := checkRoutedShares(shares); err != nil {
 		return err
 	}
+	tracker.addProbeSourcesOf(shares)
 	tracker.routed.Store(newRoutedSet(nil, nil, shares))
 	return nil
+}
+
+func (tracker *Tracker) addProbeSourcesOf(shares []RoutedShare) {
+	for _, s := range shares {
+		tracker.probeSources.add(s.ProbeSources)
+	}
 }
