@@ -95,10 +95,10 @@ func (g *recordGroup) hash() uint64 {
 	h := uint64(g.packProtocolStateFlags()) ^ uint64(g.layoutFlags)<<32 ^ uint64(g.timeoutSeconds)<<40
 	h = h*prime ^ uint64(g.fwmark) ^ uint64(g.virtual.Port())<<32 ^ uint64(g.dest.Port())<<48
 	v, d := g.virtual.Addr().As16(), g.dest.Addr().As16()
-	for i := 0; i < 16; i += 8 {
-		h = h*prime ^ binary.BigEndian.Uint64(v[i:])
-		h = h*prime ^ binary.BigEndian.Uint64(d[i:])
-	}
+	h = h*prime ^ binary.BigEndian.Uint64(v[:8])
+	h = h*prime ^ binary.BigEndian.Uint64(d[:8])
+	h = h*prime ^ binary.BigEndian.Uint64(v[8:])
+	h = h*prime ^ binary.BigEndian.Uint64(d[8:])
 	h *= prime
 	return h ^ h>>32
 }

@@ -96,11 +96,15 @@ func hasMixedFamilies(r *conntable.Record) bool { return r.Dest.Addr().Is4() != 
 // and virtual address of different families.
 func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *recordGroup) bool {
 	v6 := !r.Client.Addr().Is4()
-	*g = recordGroup{
-		virtual: r.Virtual, dest: r.Dest, protocol: r.Protocol, state: uint8(r.State), fwmark: r.FWMark,
-		timeoutSeconds: uint32(min(r.Timeout/time.Second, maxTimeoutSeconds)),
-		flags:          uint16(r.Flags & conntable.FlagBackupMask &^ conntable.FlagTemplate),
-	}
+	// A composite literal would be built on the stack, and then copied.
+	g.virtual = r.Virtual
+	g.dest = r.Dest
+	g.protocol = r.Protocol
+	g.state = uint8(r.State)
+	g.fwmark = r.FWMark
+	g.timeoutSeconds = uint32(min(r.Timeout/time.Second, maxTimeoutSeconds))
+	g.flags = uint16(r.Flags & conntable.FlagBackupMask &^ conntable.FlagTemplate)
+	g.layoutFlags = 0
 	if r.Template {
 		g.flags |= uint16(conntable.FlagTemplate)
 	}
