@@ -39,6 +39,9 @@ func (m *monotonicClock) toTime(ns uint64) time.Time {
 	return m.baseTime.Add(time.Duration(ns - m.baseNanos))
 }
 
+// toStamp is the reverse of toTime.
+func (m *monotonicClock) toStamp(t time.Time) uint64 { return m.baseNanos + uint64(t.Sub(m.baseTime)) }
+
 // now returns the current value of CLOCK_MONOTONIC in nanoseconds.
 func (m *monotonicClock) now() uint64 { return m.baseNanos + uint64(time.Since(m.baseTime)) }
 

@@ -72,7 +72,7 @@
 //
 //	the kernel module reports               usersync/listener.go     Run
 //	                                        source/feed.go           forwardEvent
-//	                                        out_events.go            HandleEvent, mergeEvent
+//	                                        out_events.go            HandleEvent, mergeEventLocked
 //	the director is busy                    out_window.go            holdOrSkip, advanceWindow
 //	the kernel module injects               source/module_inject.go  Inject
 //	                                        usersync/client.go       Create

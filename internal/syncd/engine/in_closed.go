@@ -34,8 +34,7 @@ func (e *Engine) dropReplacedByHeldConns(recs []conntable.Record) []conntable.Re
 		return recs
 	}
 	w.mu.Lock()
-	for _, slot := range w.held.slotByCookie {
-		key := w.held.slots[slot].event.Key
+	for key := range w.held.keys {
 		if _, ok := isReplaced[key]; ok {
 			isReplaced[key] = true
 		}

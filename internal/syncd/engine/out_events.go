@@ -23,15 +23,49 @@ func (e *Engine) HandleEvent(k *usersync.Record) {
 	}
 	e.recordsCaptured.Add(1)
 	source.ToMirrorForm(&k.Connection)
+	if isExpiry := e.holdOrMerge(k); isExpiry {
+		e.mergeExpiry(k)
+	}
+}
+
+// holdOrMerge gives the event k to the window or to the mirror. It reports true instead for an
+// expiry that the caller must merge.
+func (e *Engine) holdOrMerge(k *usersync.Record) (isExpiry bool) {
+	e.window.mu.Lock()
+	defer e.window.mu.Unlock()
 	switch {
 	case e.updateHeldConn(k), !e.shouldAnnounce(&k.Connection), e.holdOrSkip(k):
 	case k.Kind == usersync.KindExpired:
-		e.mergeExpiry(k)
+		return true
 	case k.Template && k.Remaining < k.Timeout-deadlineTolerance:
 		e.mergeEvent(k, e.templateVersion(k))
 	default:
-		e.mergeEvent(k, e.versionAt(k.Stamp))
+		e.mergeEventLocked(k)
 	}
+	return false
+}
+
+// An eventClock is a reading of the mirror's clocks that serves all events which precede it. So
+// a busy director reads the clocks once for each batch.
+type eventClock struct {
+	moment conntable.Moment
+	// stamp is the moment as an event's timestamp.
+	stamp uint64
+}
+
+func (e *Engine) readEventClockLocked() {
+	c := &e.window.clock
+	c.moment = e.mirror.Now()
+	c.stamp = e.kernelClock.toStamp(c.moment.Time())
+}
+
+// mergeEventLocked is mergeEvent with the version of k's timestamp. It needs the window's lock.
+func (e *Engine) mergeEventLocked(k *usersync.Record) {
+	c := &e.window.clock
+	if k.Stamp >= c.stamp {
+		e.readEventClockLocked()
+	}
+	e.mergeEventAt(&c.moment, k, e.versionOfThisRun(c.moment.ClockBefore(time.Duration(c.stamp-k.Stamp))))
 }
 
 // templateVersion returns the version for the event k of a template: the time at which the
@@ -49,7 +83,17 @@ func (e *Engine) templateVersion(k *usersync.Record) conntable.Version {
 // mergeEvent merges the kernel's event k into the mirror with version v, and queues it for the
 // peers.
 func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
-	r := conntable.Record{Connection: k.Connection, Version: v, Remaining: k.Remaining, Cookie: cookieOf(k)}
+	now := e.mirror.Now()
+	e.mergeEventAt(&now, k, v)
+}
+
+func (e *Engine) mergeEventAt(now *conntable.Moment, k *usersync.Record, v conntable.Version) {
+	// A composite literal would copy the connection twice.
+	var r conntable.Record
+	r.Connection = k.Connection
+	r.Version = v
+	r.Remaining = k.Remaining
+	r.Cookie = cookieOf(k)
 	r.Flags &= conntable.FlagBackupMask
 	if k.Seq != nil {
 		r.Seq = &conntable.SeqPair{In: k.Seq.In, Out: k.Seq.Out}
@@ -61,7 +105,8 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 	}
 	// Of two events in the same microsecond, the later arrival wins.
 	for range 4 {
-		res := e.mirror.ApplyLocal(&r, e.localUpdateQueues(), minSuppressed)
+		var res conntable.Result
+		e.mirror.ApplyLocalAt(now, &r, e.localUpdateQueues(), minSuppressed, &res)
 		e.countAndTraceLocalUpdate(&r, &res)
 		e.enqueue(res)
 		if res.Outcome != conntable.Same {

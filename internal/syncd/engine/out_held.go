@@ -1,10 +1,16 @@
 package engine
 
-import "saru/ipvs/usersync"
+import (
+	"saru/conntable"
+	"saru/ipvs/usersync"
+)
 
 // maxHeldConns bounds the connections that began within the window. That is 400,000 a second
 // for the default window. Beyond it the oldest are announced early.
-const maxHeldConns = 1 << 14
+const (
+	maxHeldConns = 1 << heldSlotBits
+	heldSlotBits = 14
+)
 
 // heldConns holds young TCP connections before they reach the mirror, in the order of their
 // first packets. The zero value is empty. It is not safe for concurrent use.
@@ -12,8 +18,10 @@ type heldConns struct {
 	// slots is a ring. It is allocated at the first use, so a quiet director never has it.
 	slots []heldConn
 	// The slots in use are those from first up to next, modulo maxHeldConns.
-	first, next  uint32
-	slotByCookie map[uint64]uint32
+	first, next uint32
+	// chainHeads is a hash table by cookie, chained through heldConn.chainNext. Every event is
+	// looked up there, and a map would cost several times as much.
+	chainHeads *[maxHeldConns]*heldConn
 }
 
 // A heldConn is the newest event of one connection.
@@ -21,6 +29,7 @@ type heldConn struct {
 	event usersync.Record
 	// firstStamp is the timestamp of the connection's first packet.
 	firstStamp uint64
+	chainNext  *heldConn
 	isRemoved  bool
 }
 
@@ -30,22 +39,42 @@ func (h *heldConns) isFull() bool { return h.next-h.first == maxHeldConns }
 // add holds the connection whose first event is k. No connection with its cookie may be held.
 func (h *heldConns) add(k *usersync.Record) {
 	if h.slots == nil {
-		h.slots, h.slotByCookie = make([]heldConn, maxHeldConns), map[uint64]uint32{}
+		h.slots, h.chainHeads = make([]heldConn, maxHeldConns), new([maxHeldConns]*heldConn)
 	}
 	c := &h.slots[h.next%maxHeldConns]
 	c.event = *k
 	c.firstStamp = k.Stamp
 	c.isRemoved = false
-	h.slotByCookie[k.Cookie] = h.next % maxHeldConns
+	head := h.chainHeadOf(k.Cookie)
+	c.chainNext = *head
+	*head = c
 	h.next++
+}
+
+// chainHeadOf hashes with 2^64 over the golden ratio. Clients cannot choose the kernel's cookies.
+func (h *heldConns) chainHeadOf(cookie uint64) **heldConn {
+	return &h.chainHeads[cookie*0x9e3779b97f4a7c15>>(64-heldSlotBits)]
 }
 
 // find returns the connection that has this cookie, or nil.
 func (h *heldConns) find(cookie uint64) *heldConn {
-	if i, ok := h.slotByCookie[cookie]; ok {
-		return &h.slots[i]
+	if h.first == h.next {
+		return nil
 	}
-	return nil
+	c := *h.chainHeadOf(cookie)
+	for c != nil && c.event.Cookie != cookie {
+		c = c.chainNext
+	}
+	return c
+}
+
+// keys yields the key of each held connection.
+func (h *heldConns) keys(yield func(conntable.Key) bool) {
+	for i := h.first; i != h.next; i++ {
+		if c := &h.slots[i%maxHeldConns]; !c.isRemoved && !yield(c.event.Key) {
+			return
+		}
+	}
 }
 
 // oldest returns the connection that was added first, or nil.
@@ -59,7 +88,11 @@ func (h *heldConns) oldest() *heldConn {
 // remove stops holding c, which stays readable until the next add.
 func (h *heldConns) remove(c *heldConn) {
 	c.isRemoved = true
-	delete(h.slotByCookie, c.event.Cookie)
+	link := h.chainHeadOf(c.event.Cookie)
+	for *link != c {
+		link = &(*link).chainNext
+	}
+	*link = c.chainNext
 	for h.first != h.next && h.slots[h.first%maxHeldConns].isRemoved {
 		h.first++
 	}

@@ -35,6 +35,7 @@ type sendWindow struct {
 	mu    sync.Mutex
 	held  heldConns
 	meter loadMeter
+	clock eventClock
 	// pausedUntil is the time before which nothing is held back, because connections move.
 	pausedUntil time.Time
 	// dropsBriefConns is true if a connection that ends while it is held needs no record.
@@ -95,7 +96,8 @@ func (e *Engine) setWindowLocked(length time.Duration) time.Duration {
 	if k, ok := e.kernel.(source.WindowedKernel); ok {
 		k.SetWindow(interval + hold)
 	}
-	for c, now := w.held.oldest(), e.kernelClock.now(); c != nil && (length == 0 || c.firstStamp+uint64(hold) <= now); c = w.held.oldest() {
+	e.readEventClockLocked()
+	for c := w.held.oldest(); c != nil && (length == 0 || c.firstStamp+uint64(hold) <= w.clock.stamp); c = w.held.oldest() {
 		e.releaseLocked(c)
 	}
 	return interval
@@ -120,15 +122,13 @@ func (e *Engine) pauseWindow(d time.Duration) {
 // releaseLocked moves a held connection to the mirror, in its newest state.
 func (e *Engine) releaseLocked(c *heldConn) {
 	e.window.held.remove(c)
-	e.mergeEvent(&c.event, e.versionAt(c.event.Stamp))
+	e.mergeEventLocked(&c.event)
 }
 
 // updateHeldConn applies the event k to its connection if that is held. It reports whether
-// nothing else needs to be done with k.
+// nothing else needs to be done with k. It needs the window's lock.
 func (e *Engine) updateHeldConn(k *usersync.Record) (done bool) {
 	w := &e.window
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	c := w.held.find(k.Cookie)
 	switch {
 	case c == nil:
@@ -152,19 +152,14 @@ func (e *Engine) updateHeldConn(k *usersync.Record) (done bool) {
 }
 
 // holdOrSkip reports whether the window takes the event k of a connection that is not held: it
-// holds a new connection, and skips a change that the peers do not need.
+// holds a new connection, and skips a change that the peers do not need. It needs the window's lock.
 func (e *Engine) holdOrSkip(k *usersync.Record) bool {
 	w := &e.window
 	if beginsConnection(k) {
 		w.newConns.Add(1)
 	}
-	if !w.isOpen() || !canHold(k) {
-		return false
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	switch {
-	case !w.isOpen():
+	case !w.isOpen(), !canHold(k):
 	case k.State == source.TCPSynRecv && k.Kind != usersync.KindUpdate:
 		if w.held.isFull() {
 			e.releaseLocked(w.held.oldest())

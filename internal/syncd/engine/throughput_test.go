@@ -316,7 +316,7 @@ type sessionOnlyEngine struct {
 	conns   []conntable.Connection
 }
 
-func startSessionOnly(b *testing.B) *sessionOnlyEngine {
+func startSessionOnly(b testing.TB) *sessionOnlyEngine {
 	n := newNullTransport(func([][]byte) {})
 	s := &sessionOnlyEngine{Engine: benchEngine("d1", 2*benchConns, n), conns: make([]conntable.Connection, 0, injectBatchSize)}
 	k := &encodingKernel{}

@@ -77,5 +77,10 @@ func ceilToSeconds(d time.Duration) time.Duration {
 // time. So events from two CPUs may arrive in any order, and a delayed event does
 // not outrank a peer's later update.
 func (e *Engine) versionAt(stamp uint64) conntable.Version {
-	return conntable.Version{Clock: max(e.runStartClock.Load(), e.clock.At(e.kernelClock.toTime(stamp))), Node: e.selfID}
+	return e.versionOfThisRun(e.clock.At(e.kernelClock.toTime(stamp)))
+}
+
+// versionOfThisRun returns the version for a reading of the clock, or the lowest one of this run.
+func (e *Engine) versionOfThisRun(clock uint64) conntable.Version {
+	return conntable.Version{Clock: max(e.runStartClock.Load(), clock), Node: e.selfID}
 }

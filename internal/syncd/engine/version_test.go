@@ -159,6 +159,26 @@ func TestEventTimestampsAreCorrectInTimeNamespace(t *testing.T) {
 	}
 }
 
+// Events share a reading of the clocks. One from before a peer's record must not serve a later packet.
+func TestPacketOutranksEarlierRecordOfPeerWhoseClockIsAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := benchEngine("d1", 100, newNullTransport(func([][]byte) {}))
+		report := func(state uint16) {
+			c := tcp(1, state, time.Minute)
+			e.HandleEvent(&usersync.Record{Connection: c, Kind: usersync.KindState, Remaining: c.Timeout, Stamp: e.kernelClock.now()})
+		}
+		report(synRecv)
+		ahead := conntable.Version{Clock: e.clock.Now() + uint64(time.Hour.Microseconds()), Node: conntable.NodeIDOf("d2")}
+		r := conntable.Record{Connection: tcp(1, established, time.Minute), Version: ahead, Remaining: time.Minute}
+		e.mergePeerRecords([]conntable.Record{r})
+		time.Sleep(time.Microsecond)
+		report(finWait)
+		if !e.mirror.Lookup(r.Key, &r) || r.State != finWait {
+			t.Errorf("the mirror has %+v", r)
+		}
+	})
+}
+
 // A later event must never get an older version, or the mirror keeps the earlier state.
 // This runs by the real clock, which moves between any two readings.
 func TestLaterTimestampNeverGetsOlderVersion(t *testing.T) {
