@@ -103,7 +103,7 @@ bench-peers: deps #> syncd beside conntrackd, 20,000 flows a second and as many 
 	$(GO) run ./test/measure/versus/cmd/versus -rate 0
 
 .PHONY: bench-capacity
-bench-capacity: deps build fetch-$(KERNEL) #> clusters against one plain director, in guests (CLUSTERS=bpf:2,routed:8, KINDS=short,slow,long, RATES=100,max, BIN=bin, PROFILE=1)
+bench-capacity: deps build fetch-$(KERNEL) #> clusters against one plain director, in guests (CLUSTERS=bpf:2,routed+xdp:8, KINDS=short,slow,long, RATES=100,max, BIN=bin, PROFILE=1)
 	$(GO) build -o bin/ ./test/measure/capacity/cmd/capacity
 	bin/capacity --kernel $(KERNEL) --out $(OUT)/capacity $(if $(BIN),--bin '$(BIN)') $(if $(filter-out 0,$(PROFILE)),--profile) \
 		$(if $(CLUSTERS),--clusters '$(CLUSTERS)') $(if $(KINDS),--kinds '$(KINDS)') $(if $(RATES),--rates '$(RATES)')

@@ -7,46 +7,24 @@ import (
 
 const (
 	// auditInterval is the pause between two passes of syncd's audit.
-	auditInterval = 5 * time.Second
-	// The syncds were started together, so their passes lie within auditSpread.
-	auditSpread       = time.Second
-	auditPollInterval = 250 * time.Millisecond
+	auditInterval     = 5 * time.Second
+	auditPollInterval = 200 * time.Millisecond
 )
 
 // awaitQuietTime returns when no pass of syncd's audit is expected for the duration d. A pass
 // within so short a load would count many times its long-term cost, which syncd limits to 2 % of
 // a processor.
 func (s *site) awaitQuietTime(ctx context.Context, d time.Duration) error {
-	if !s.System.HasDaemons() || s.wire.now()+d < s.quietUntil {
+	if !s.System.hasDaemons() || s.wire.now()+d < s.quietUntil {
 		return nil
 	}
+	first, err := s.readSyncd(ctx)
+	deadline := s.wire.now() + auditInterval + time.Second
 	s.wait(s.quietUntil - s.wire.now())
-	passes, err := s.countAuditPasses(ctx)
-	lastPassAt, passesAtStart := s.wire.now(), passes
-	for patience := auditInterval + auditSpread; err == nil && s.wire.now()-lastPassAt < patience; {
+	for last := first; err == nil && last.auditPasses == first.auditPasses && s.wire.now() < deadline; {
 		s.wait(auditPollInterval)
-		before := passes
-		if passes, err = s.countAuditPasses(ctx); passes > before {
-			lastPassAt, patience = s.wire.now(), 2*auditPollInterval
-		}
-		if passes-passesAtStart >= uint64(s.Directors) {
-			break
-		}
+		last, err = s.readSyncd(ctx)
 	}
-	s.quietUntil = lastPassAt + auditInterval - auditSpread
-	if s.Directors <= 2 {
-		s.quietUntil += auditSpread - 2*auditPollInterval
-	}
+	s.quietUntil = s.wire.now() + auditInterval - auditPollInterval
 	return err
-}
-
-func (s *site) countAuditPasses(ctx context.Context) (passes uint64, err error) {
-	for _, d := range s.directors {
-		var st state
-		if err := s.readSyncd(ctx, d, &st); err != nil {
-			return 0, err
-		}
-		passes += st.auditPasses
-	}
-	return passes, nil
 }

@@ -1,93 +1,61 @@
 package capacity
 
 import (
+	"errors"
 	"math"
-	"strings"
 	"testing"
 )
 
-// Two directors idle at 2 % and get 1,000 connections within half a second.
-func recordedResult() Result {
-	idle := Parts{Saru: 30_000, Syncd: 10_000}
-	r := Result{Cluster: Cluster{Routed, 2}, Plain: map[Kind]Parts{Short: {Packets: 59, Expiry: 1}}, ForeignPerPacket: 1}
-	rec := recording{
-		connections: 1000, span: 500_000,
-		idle: usage{elapsed: 2e6, idle: 1.92e6, directors: []Parts{idle, idle}},
-		active: usage{elapsed: 1e6, idle: 1e6 - 300_000 - 35_000 - 52_000 - 4000, harness: 300_000, directors: []Parts{
-			{Packets: 10_000, Saru: 15_000, Syncd: 10_000}, {Packets: 20_000, Saru: 14_000, Syncd: 18_000},
-		}},
-		steady: steadyState{usage{elapsed: 250_000, idle: 250_000 - 150_000 - 9000 - 17_000 - 2000, harness: 150_000, directors: []Parts{
-			{Packets: 5000, Saru: 2000, Syncd: 2000}, {Packets: 10_000, Saru: 1750, Syncd: 5250},
-		}}, 500},
-		expiry: usage{elapsed: 1e6, idle: 1e6 - 20_000 - 22_000 - 2000, directors: []Parts{
-			{Saru: 15_000, Syncd: 5000}, {Saru: 16_000, Syncd: 6000},
-		}},
-	}
-	r.noteIdle(rec.idle)
-	cell := Cell{Kind: Short, Rate: 2000, AtSaturation: true, Busy: 0.9}
-	cell.fill(rec, []int{3000, 3000}, []state{{records: 7}, {}}, []state{{records: 507}, {records: 1000}})
-	r.Cells = []Cell{cell}
-	return r
-}
-
-func TestCapacityComparesThePlainDirectorWithTheBusiest(t *testing.T) {
-	r := recordedResult()
-	r.Evaluate()
-	c := r.Cells[0]
-	for name, v := range map[string][2]float64{
-		"busiest": {float64(c.Figures.Busiest), 1},
-		// 20 for packets, 8 in syncd, 10 for idling, and for the expiry 1 in syncd and 1 in timers.
-		"time":         {c.Figures.Time, 40},
-		"expiry":       {c.Directors[1].Expiry, 2},
-		"capacity":     {c.Figures.Capacity, 1.5},
-		"idle":         {c.Figures.Idle, 10},
-		"foreign":      {c.Figures.Foreign, 3},
-		"net":          {c.Figures.NetCapacity, 60 * 0.98 / 27},
-		"syncds":       {c.AllSyncds, 15.5},
-		"from quiet":   {c.Directors[1].FromQuiet, 45},
-		"unattributed": {c.Unattributed, 4},
-		"records":      {c.Records, 1.5},
-	} {
+func checkFigures(t *testing.T, figures map[string][2]float64) {
+	t.Helper()
+	for name, v := range figures {
 		if math.Abs(v[0]-v[1]) > 1e-6 {
 			t.Errorf("%s is %g, want %g", name, v[0], v[1])
 		}
 	}
 }
 
-func TestFailedAndOverloadedCellsShowNoCapacity(t *testing.T) {
-	for want, spoil := range map[string]func(*Cell){
-		"1.50":                         func(*Cell) {},
-		"beyond saturation":            func(c *Cell) { c.Busy = 1 },
-		"at 2000 a second: lost a lot": func(c *Cell) { c.Error = "lost a lot" },
+// spend returns a usage in which the processor sleeps whenever nobody has it.
+func spend(elapsed, others, interrupts float64, director Parts) usage {
+	return usage{elapsed: elapsed, asleep: elapsed - others - interrupts - director.sum(), others: others, director: director}
+}
+
+func TestDirectorPaysForItsOwnWorkOnly(t *testing.T) {
+	r := recording{
+		connections: 1000, tables: 1,
+		idle:   spend(2e6, 60_000, 2000, Parts{Saru: 30_000, Syncd: 10_000, Kernel: 8000}),
+		active: spend(5e5, 215_000, 9500, Parts{Packets: 20_000, Saru: 10_000, Syncd: 10_500, Kernel: 2000}),
+		expiry: spend(15e5, 90_000, 3500, Parts{Saru: 40_000, Syncd: 8500, Kernel: 7000}),
+	}
+	cost := r.cost()
+	checkFigures(t, map[string][2]float64{
+		"packets":                        {cost.Packets, 20},
+		"syncd, with the expiry":         {cost.Syncd, 9},
+		"workers, and the expiry timers": {cost.Kernel, 3},
+		"the sum, without saru":          {cost.sum(), 32},
+		// saru takes 2 % under load, syncd 0.5 %, and the workers of each of four directors 0.1 %.
+		"the fixed share":  {r.fixedShare(4), 0.026},
+		"the guest's time": {r.guestTime(), 200 + 9 + 20 + 2.5 + 8},
+	})
+}
+
+func TestIdleTimeLeavesOutAGarbageCollection(t *testing.T) {
+	second := func(syncd float64) usage { return spend(1e6, 0, 0, Parts{Syncd: syncd}) }
+	idle := sumWithoutBusiest([]usage{second(4000), second(19_000), second(6000)})
+	checkFigures(t, map[string][2]float64{"syncd's time in a second": {idle.perIdleSecond(1).Syncd, 5000}})
+}
+
+func TestMovedBucketsLostEventsAndAuditsSpoilALoad(t *testing.T) {
+	before := state{3, syncdState{lostEvents: 1}}
+	for after, want := range map[state][2]bool{
+		{3, syncdState{lostEvents: 1, records: 9}}:     {false, false},
+		{4, syncdState{lostEvents: 1}}:                 {true, false},
+		{3, syncdState{lostEvents: 2, auditPasses: 1}}: {true, false},
+		{3, syncdState{lostEvents: 1, auditPasses: 1}}: {true, true},
 	} {
-		r := recordedResult()
-		spoil(&r.Cells[0])
-		r.Evaluate()
-		if text := Report([]Result{r}); !strings.Contains(text, want) || strings.Contains(text, "1.50") != (want == "1.50") {
-			t.Errorf("want %q, and no other capacity:\n%s", want, text)
-		}
-	}
-}
-
-func TestMovedBucketsAndLostEventsFailALoad(t *testing.T) {
-	before := []state{{epoch: 3, lostEvents: 1}}
-	for after, passes := range map[state]bool{{epoch: 3, lostEvents: 1, records: 9}: true, {epoch: 4, lostEvents: 1}: false, {epoch: 3, lostEvents: 2}: false} {
-		if err := checkUndisturbed(before, []state{after}); (err == nil) != passes {
+		err := checkUndisturbed(before, after)
+		if got := [2]bool{err != nil, errors.Is(err, errAudited)}; got != want {
 			t.Errorf("%+v: %v", after, err)
-		}
-	}
-}
-
-func TestSearchFindsSaturationFromBelowAndAbove(t *testing.T) {
-	const idle = 0.2
-	// Batches make a connection cheaper at a high rate.
-	busyAt := func(rate int) float64 { return min(1, idle+math.Pow(float64(rate)/6000, 0.7)) }
-	for _, rate := range []int{100, 3000, 9000} {
-		for range maxTrials {
-			rate = adjustRate(rate, busyAt(rate), idle)
-		}
-		if busy := busyAt(rate); busy < minBusy || busy > maxBusy {
-			t.Errorf("ended at %d a second, %.2f busy", rate, busy)
 		}
 	}
 }

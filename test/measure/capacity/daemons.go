@@ -11,7 +11,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"saru/conntable"
 	"saru/internal/command/setup"
+	saruapi "saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	syncdapi "saru/internal/syncd/api"
 	"saru/ipvs"
@@ -22,27 +24,17 @@ const startTimeout = 90 * time.Second
 
 // start makes the directors serve, and waits until they do.
 func (s *site) start(ctx context.Context, o Options) error {
-	for i, d := range s.directors {
+	for _, d := range s.directors {
 		d.BinDir = o.Programs
-		var errs [3]error
-		if s.System.usesKernelSync() {
-			_, errs[0] = d.Run(ctx, "ipvsadm", "--start-daemon", []string{"master", "backup"}[i], "--mcast-interface", tapName)
-		} else if s.System.HasDaemons() {
-			errs[0] = s.startSyncd(ctx, d)
-		}
-		if s.System.floods() || s.System == Routed && !o.WithoutSaru {
-			errs[1] = s.startSaru(ctx, d)
-		} else {
-			errs[2] = d.addVIP()
-		}
-		if err := errors.Join(errs[:]...); err != nil {
-			return err
+		if err := s.startDirector(ctx, d); err != nil {
+			return fmt.Errorf("%s: %w", d.Name, err)
 		}
 	}
 	for deadline, lastReason := time.Now().Add(startTimeout), ""; ; s.wait(time.Second) {
-		_, err := s.readStates(ctx)
+		_, err := s.readState(ctx)
 		if err == nil {
-			return s.findSyncThreads()
+			s.findSyncThreads()
+			return s.assignClients(ctx)
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, cluster.ErrEnded) {
 			return fmt.Errorf("the directors do not serve: %w", err)
@@ -52,6 +44,25 @@ func (s *site) start(ctx context.Context, o Options) error {
 			o.Say("waiting: " + strings.ReplaceAll(reason, "\n", "; "))
 		}
 	}
+}
+
+func (s *site) startDirector(ctx context.Context, d *director) error {
+	isMeasured := d == s.measured()
+	switch {
+	case s.System.hasDaemons() && isMeasured:
+		return errors.Join(s.startSyncd(ctx, d), s.startSaru(ctx, d))
+	case s.System.hasDaemons():
+		return errors.Join(s.startSimulatedSyncd(ctx, d), s.startSaru(ctx, d))
+	case s.System.usesKernelSync():
+		role := "backup"
+		if isMeasured {
+			role = "master"
+		}
+		if _, err := d.Run(ctx, "ipvsadm", "--start-daemon", role, "--mcast-interface", tapName); err != nil {
+			return err
+		}
+	}
+	return d.addVIP()
 }
 
 // initFlags returns the flags of 'saru init' for the site's system.
@@ -79,6 +90,9 @@ func (s *site) startSyncd(ctx context.Context, d *director) error {
 	if s.System == Routed {
 		keys += "\nsync.peers = " + s.listPeers(d)
 	}
+	if s.HasLongWindow {
+		keys += fmt.Sprintf("\nsync.max_delay = %q", longWindow)
+	}
 	return errors.Join(d.Configure("syncd", keys), d.StartDaemon(ctx, "syncd"))
 }
 
@@ -87,55 +101,105 @@ func (s *site) startSaru(ctx context.Context, d *director) error {
 	if s.System != Routed {
 		keys += fmt.Sprintf("\nshare.backend = %q", s.System)
 	}
+	if s.FastPath == "xdp" && s.System.floods() {
+		keys += "\nshare.xdp = true"
+	}
+	if d != s.measured() {
+		// Without a syncd, saru would wait for connections before it takes a share.
+		keys += "\ntiming.delay = '0s'"
+	} else if s.FastPath != "" {
+		keys += fmt.Sprintf("\nshare.fast_path = %q", s.FastPath)
+	}
 	return errors.Join(d.Configure("saru", keys), d.StartDaemon(ctx, "saru"))
 }
 
-// A state has a director's counters, of which a load compares two readings.
+// assignClients gives each director of a serving cluster the clients of its buckets, and lets the
+// simulated syncds announce theirs.
+func (s *site) assignClients(ctx context.Context) error {
+	if s.System.floods() {
+		d := s.measured()
+		var table saruapi.BucketTable
+		var config *settings.Config
+		errRead := d.Do(func() (err error) { config, err = settings.Read(d.Path("saru.toml")); return err })
+		if err := errors.Join(errRead, d.Ask(ctx, "saru", "/buckets", &table)); err != nil {
+			return err
+		}
+		owners := make([]int, len(table.Buckets))
+		for _, b := range table.Buckets {
+			owners[b.Bucket] = slices.IndexFunc(s.directors, func(d *director) bool { return d.Name == b.Owner })
+		}
+		if slices.Contains(owners, -1) {
+			return errors.New("a bucket has no owner")
+		}
+		division := config.Shares[0].Plan()
+		s.clients = planClientsByBucket(s.Directors, &division, owners)
+	}
+	for i, d := range s.directors {
+		if d.simulated != nil {
+			d.simulated.echo.Store(&echo{clients: s.clients, director: i, node: conntable.NodeIDOf(d.Name)})
+			// A starting syncd would have waited for a synced peer's checksums.
+			d.simulated.session.SetSynced(true)
+		}
+	}
+	return nil
+}
+
+// A state has the measured director's counters, of which a load compares two readings.
 type state struct {
 	// epoch changes when buckets move.
 	epoch uint64
+	syncdState
+}
+
+type syncdState struct {
 	// lostEvents counts what syncd lost between the kernel and the mirror.
 	lostEvents         uint64
 	records, datagrams uint64
 	auditPasses        uint64
+	isWindowOpen       bool
 }
 
-// readStates returns an error unless every director has its share or route, and mirrors.
-func (s *site) readStates(ctx context.Context) ([]state, error) {
-	states := make([]state, len(s.directors))
-	for i, d := range s.directors {
+// readState returns an error unless every director has its share or route, and syncd mirrors.
+func (s *site) readState(ctx context.Context) (st state, err error) {
+	if !s.System.hasDaemons() {
+		return st, nil
+	}
+	for _, d := range s.directors {
 		if err := d.CheckRunning("saru", "syncd"); err != nil {
-			return nil, err
-		}
-		if err := errors.Join(s.readSyncd(ctx, d, &states[i]), s.readSaru(ctx, d, &states[i])); err != nil {
-			return nil, fmt.Errorf("%s: %w", d.Name, err)
+			return st, err
 		}
 	}
-	return states, nil
+	if st.syncdState, err = s.readSyncd(ctx); err != nil {
+		return st, err
+	}
+	// The measured director is read last, so the epoch is its own.
+	for _, d := range slices.Backward(s.directors) {
+		if st.epoch, err = s.checkServing(ctx, d); err != nil {
+			return st, fmt.Errorf("%s: %w", d.Name, err)
+		}
+	}
+	return st, nil
 }
 
-func (s *site) readSyncd(ctx context.Context, d *director, to *state) error {
-	if d.Process("syncd") == nil {
-		return nil
-	}
+func (s *site) readSyncd(ctx context.Context) (syncdState, error) {
 	var st syncdapi.Status
-	if err := d.Ask(ctx, "syncd", "/status", &st); err != nil {
-		return err
+	if err := s.measured().Ask(ctx, "syncd", "/status", &st); err != nil {
+		return syncdState{}, err
 	}
 	if !st.Synced || st.DegradedReason != "" || st.Source != "bpf" || len(st.Peers) != s.Directors-1 {
-		return fmt.Errorf("syncd has source %s and %d peers; synced: %t; degraded: %q", st.Source, len(st.Peers), st.Synced, st.DegradedReason)
+		return syncdState{}, fmt.Errorf("syncd has source %s and %d peers; synced: %t; degraded: %q", st.Source, len(st.Peers), st.Synced, st.DegradedReason)
 	}
-	to.lostEvents = st.Kernel.RecordsDropped + st.Kernel.DroppedMirrorFull
-	to.records, to.datagrams, to.auditPasses = st.Sent.Records, st.Sent.Datagrams, st.Audit.Passes
-	return nil
+	return syncdState{
+		lostEvents: st.Kernel.RecordsDropped + st.Kernel.DroppedMirrorFull, records: st.Sent.Records, datagrams: st.Sent.Datagrams,
+		auditPasses: st.Audit.Passes, isWindowOpen: st.Window.LengthMS > 0,
+	}, nil
 }
 
-func (s *site) readSaru(ctx context.Context, d *director, to *state) error {
-	if d.Process("saru") == nil {
-		return nil
-	}
+// checkServing returns an error unless the director has its share or route. The epoch is 0 in mode
+// routed.
+func (s *site) checkServing(ctx context.Context, d *director) (epoch uint64, err error) {
 	if s.System == Routed {
-		return d.Do(checkRoutePreferred)
+		return 0, d.Do(checkRoutePreferred)
 	}
 	var st struct {
 		Epoch uint64
@@ -146,13 +210,12 @@ func (s *site) readSaru(ctx context.Context, d *director, to *state) error {
 		Filter struct{ Backend string }
 	}
 	if err := d.Ask(ctx, "saru", "/status", &st); err != nil {
-		return err
+		return 0, err
 	}
 	if even := st.Share.Total / s.Directors; st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != string(s.System) {
-		return fmt.Errorf("saru has %d of %d buckets, with backend %s", st.Share.Open, st.Share.Total, st.Filter.Backend)
+		return 0, fmt.Errorf("saru has %d of %d buckets, with backend %s", st.Share.Open, st.Share.Total, st.Filter.Backend)
 	}
-	to.epoch = st.Epoch
-	return nil
+	return st.Epoch, nil
 }
 
 // checkRoutePreferred looks where a routing daemon would.
@@ -168,72 +231,60 @@ func checkRoutePreferred() error {
 	return err
 }
 
-// checkUndisturbed returns an error if buckets moved or syncd lost events between two readings.
-func checkUndisturbed(before, after []state) error {
-	for i := range before {
-		if after[i].epoch != before[i].epoch {
-			return fmt.Errorf("d%d: buckets have moved", i+1)
-		}
-		if lost := after[i].lostEvents - before[i].lostEvents; lost > 0 {
-			return fmt.Errorf("d%d: syncd lost %d events", i+1, lost)
-		}
+// checkUndisturbed returns an error if buckets moved, syncd lost events or its audit ran between
+// two readings.
+func checkUndisturbed(before, after state) error {
+	switch {
+	case after.epoch != before.epoch:
+		return errors.New("buckets have moved")
+	case after.lostEvents != before.lostEvents:
+		return fmt.Errorf("syncd lost %d events", after.lostEvents-before.lostEvents)
+	case after.auditPasses != before.auditPasses:
+		return errAudited
 	}
 	return nil
 }
 
-// checkSampleMirrored returns an error unless every director's kernel has the connections
-// that the generator left open, established and with the same real server.
+// checkSampleMirrored returns an error unless the measured director's kernel has the connections
+// that the generator left open, and each peer's echo of them, established and with the same real
+// server. So the records have gone both ways.
 func (s *site) checkSampleMirrored(g *generator) error {
 	if len(g.sample) == 0 {
 		return nil
 	}
-	servers := make([]map[netip.AddrPort]netip.AddrPort, len(s.directors))
-	for i, d := range s.directors {
-		servers[i] = map[netip.AddrPort]netip.AddrPort{}
-		if err := d.Do(func() error {
-			return ipvs.ReadConns(nil, func(e *ipvs.Entry) error {
-				if ipvs.StateName(protocolTCP, false, e.State) == "ESTABLISHED" {
-					servers[i][e.Key.Client] = e.Dest
-				}
-				return nil
-			})
-		}); err != nil {
-			return err
-		}
+	servers := map[netip.AddrPort]netip.AddrPort{}
+	if err := s.measured().Do(func() error {
+		return ipvs.ReadConns(nil, func(e *ipvs.Entry) error {
+			if ipvs.StateName(protocolTCP, false, e.State) == "ESTABLISHED" {
+				servers[e.Key.Client] = e.Dest
+			}
+			return nil
+		})
+	}); err != nil {
+		return err
 	}
-	for _, conn := range g.sample {
-		client := clientOf(g.first + uint32(conn))
+	for _, index := range g.sample {
+		conn := g.first + uint32(index)
 		for i, d := range s.directors {
-			if server, ok := servers[i][client]; !ok || server != servers[0][client] {
-				return fmt.Errorf("%s: the kernel lacks the open connection of %v, or has another real server for it", d.Name, client)
+			client := s.clients.clientOf(conn + uint32(i))
+			if server, ok := servers[client]; !ok || server != servers[s.clients.clientOf(conn)] {
+				return fmt.Errorf("the kernel lacks %s's open connection of %v, or has another real server for it", d.Name, client)
 			}
 		}
 	}
 	return nil
 }
 
-// findSyncThreads assigns the kernel's sync threads to the directors. A thread's name has
-// the serial number of its namespace, as in "ipvs-b:3:0", and the lab makes them in order.
-func (s *site) findSyncThreads() error {
-	if s.Cluster == s.plain() {
-		return nil
-	}
-	threads := map[int][]int{}
-	var namespaces []int
+// findSyncThreads assigns the kernel's sync threads to the directors. Only the backup of a pair with
+// the kernel's sync has one that is not the measured director's.
+func (s *site) findSyncThreads() {
 	for pid, name := range listProcesses() {
-		var role rune
-		var namespace int
-		if _, err := fmt.Sscanf(name, "ipvs-%c:%d:", &role, &namespace); err == nil {
-			threads[namespace] = append(threads[namespace], pid)
-			namespaces = append(namespaces, namespace)
+		d := s.measured()
+		if s.System.usesKernelSync() && strings.HasPrefix(name, "ipvs-b:") {
+			d = s.directors[1]
+		}
+		if strings.HasPrefix(name, "ipvs-") {
+			d.syncThreads = append(d.syncThreads, pid)
 		}
 	}
-	slices.Sort(namespaces)
-	if namespaces = slices.Compact(namespaces); len(namespaces) != len(s.directors) {
-		return fmt.Errorf("%d namespaces have sync threads, want %d", len(namespaces), len(s.directors))
-	}
-	for i, d := range s.directors {
-		d.syncThreads = threads[namespaces[i]]
-	}
-	return nil
 }

@@ -58,7 +58,7 @@ func writeScript(requests int, roundTrip, replyTime time.Duration) []segment {
 		segment{at + roundTrip, flagACK, seq + 1, ack + 1, 0})
 }
 
-func (k Kind) lifetime() time.Duration { return scripts[k][len(scripts[k])-1].at }
+func lifetimeOf(script []segment) time.Duration { return script[len(script)-1].at }
 
 const (
 	ethernetSize = 14
@@ -67,31 +67,20 @@ const (
 	protocolIPIP = 4
 	protocolTCP  = 6
 	servicePort  = 80
-
-	// A client's address is its connection's number within 100.64.0.0/10.
-	clientNetwork = 100<<24 | 64<<16
-	clientMask    = 1<<22 - 1
 )
 
 var vip = netip.MustParseAddr("10.8.0.100")
 
 type mac [6]byte
 
-// clientOf returns the address and port of a connection. Ports follow each other, so that
-// saru's buckets get equal numbers of them.
-func clientOf(conn uint32) netip.AddrPort {
-	var a [4]byte
-	binary.BigEndian.PutUint32(a[:], clientNetwork|conn&clientMask)
-	return netip.AddrPortFrom(netip.AddrFrom4(a), uint16(1024+conn%64000))
-}
-
 // synOptions are a maximum segment size, selective acknowledgements and a window scale.
 var synOptions = []byte{2, 4, 0x05, 0xb4, 1, 1, 4, 2, 1, 3, 3, 7}
 
 // writeFrame writes packet number index of a connection to b, and returns its length. The
 // payload is what b holds there, which must be zeros. The IP header's ID is the index.
-func writeFrame(b []byte, to, from mac, conn uint32, index int, s segment) int {
+func writeFrame(b []byte, to, from mac, client netip.AddrPort, index int, s segment) int {
 	be := binary.BigEndian
+	conn, _ := connOf(client.Addr().As4())
 	*(*mac)(b), *(*mac)(b[6:]) = to, from
 	be.PutUint16(b[12:], 0x0800)
 	ip, tcp := b[ethernetSize:], b[ethernetSize+ipSize:]
@@ -100,7 +89,6 @@ func writeFrame(b []byte, to, from mac, conn uint32, index int, s segment) int {
 	if s.flags&flagSYN != 0 {
 		header, ack = tcpSize+copy(tcp[tcpSize:], synOptions), 0
 	}
-	client := clientOf(conn)
 	be.PutUint32(ip, 0x4500<<16|uint32(ipSize+header+s.size))
 	be.PutUint32(ip[4:], uint32(index)<<16|0x4000)
 	be.PutUint32(ip[8:], 60<<24|protocolTCP<<16)
@@ -136,6 +124,6 @@ func identifyFrame(frame []byte) (conn uint32, index int, ok bool) {
 	if ip[9] == protocolIPIP {
 		ip = ip[ipSize:]
 	}
-	source := be.Uint32(ip[12:])
-	return source & clientMask, int(be.Uint16(ip[4:])), ip[9] == protocolTCP && source&^clientMask == clientNetwork
+	conn, isClient := connOf([4]byte(ip[12:]))
+	return conn, int(be.Uint16(ip[4:])), isClient && ip[9] == protocolTCP
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+var client = planClientsInTurn(1).clientOf(70_000)
+
 func TestFramesFormAValidTCPConversation(t *testing.T) {
 	be := binary.BigEndian
 	for kind, packets := range map[Kind]int{Short: 6, Slow: 6, Long: 35} {
@@ -17,7 +19,7 @@ func TestFramesFormAValidTCPConversation(t *testing.T) {
 		var b [2048]byte
 		var nextSeq, lastAck uint32
 		for index, s := range scripts[kind] {
-			ip := b[ethernetSize:writeFrame(b[:], sharedMAC, hostMAC(1), 70_000, index, s)]
+			ip := b[ethernetSize:writeFrame(b[:], sharedMAC, hostMAC(1), client, index, s)]
 			tcp := ip[ipSize:]
 			pseudoHeader := slices.Concat(ip[12:20], []byte{0, protocolTCP}, be.AppendUint16(nil, uint16(len(tcp))))
 			if sumWords(ip[:ipSize]) != 0 || sumWords(slices.Concat(pseudoHeader, tcp)) != 0 || int(be.Uint16(ip[2:])) != len(ip) {
@@ -48,14 +50,14 @@ func sumWords(b []byte) (sum int) {
 
 func TestOnlyShortConnectionsFitIntoTheWindow(t *testing.T) {
 	const window = 50 * time.Millisecond
-	if Short.lifetime() > window/10 || Slow.lifetime() < 3*window || Long.lifetime() < 3*window {
-		t.Errorf("lifetimes are %v, %v and %v", Short.lifetime(), Slow.lifetime(), Long.lifetime())
+	if lifetimeOf(scripts[Short]) > window/10 || lifetimeOf(scripts[Slow]) < 3*window || lifetimeOf(scripts[Long]) < 3*window {
+		t.Errorf("lifetimes are %v, %v and %v", lifetimeOf(scripts[Short]), lifetimeOf(scripts[Slow]), lifetimeOf(scripts[Long]))
 	}
 }
 
 func TestForwardedPacketIsIdentifiedBareAndInATunnel(t *testing.T) {
 	var b [2048]byte
-	bare := b[:writeFrame(b[:], sharedMAC, hostMAC(1), 70_000, 17, scripts[Long][17])]
+	bare := b[:writeFrame(b[:], sharedMAC, hostMAC(1), client, 17, scripts[Long][17])]
 	outer := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, protocolIPIP, 0, 0}, hostAddr(2).AsSlice(), hostAddr(21).AsSlice())
 	for _, frame := range [][]byte{bare, slices.Concat(bare[:ethernetSize], outer, bare[ethernetSize:])} {
 		if conn, index, ok := identifyFrame(frame); !ok || conn != 70_000 || index != 17 {

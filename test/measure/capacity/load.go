@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"time"
 )
 
@@ -17,219 +18,234 @@ const (
 	expiryTime = finTimeout + 100*time.Millisecond
 	// maxExpiryTime bounds the wait for entries that last longer.
 	maxExpiryTime = 6 * time.Second
-	idleTime      = 2 * time.Second
-	warmUpTime    = 260 * time.Millisecond
-	maxTrials     = 5
+	// leadInPause lets syncd finish its work for the lead-in, and is too short to close the window.
+	leadInPause = 50 * time.Millisecond
+	// maxWindowPause is how long syncd may keep its window closed after directors have joined.
+	maxWindowPause = 15 * time.Second
+	idleSeconds    = 4
+	// maxRepeats is how many loads of a cell may be spoilt by an overload or an audit.
+	maxRepeats = 4
+)
+
+var (
+	errOverload = errors.New("the guest's processor was overloaded")
+	errAudited  = errors.New("a pass of syncd's audit fell into the load")
 )
 
 // wait lets the directors run for the duration d, at the least cost to the emulator.
 func (s *site) wait(d time.Duration) {
-	s.wire.mu.Lock()
+	s.wire.lock()
 	defer s.wire.mu.Unlock()
 	s.wire.runUntil(s.wire.now()+d, nil)
 }
 
 // record returns the usage during f, which runs with the wire's lock.
-func (s *site) record(f func() error) (usage, error) {
-	s.wire.mu.Lock()
+func (s *site) record(f func()) (usage, error) {
+	// A thread that begins later has no real-time priority.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	s.wire.lock()
 	defer s.wire.mu.Unlock()
 	errPriority := raisePriority()
 	start, errStart := s.readUsage()
-	err := f()
+	f()
 	end, errEnd := s.readUsage()
-	return end.since(start), errors.Join(errPriority, errStart, err, errEnd, s.wire.err)
+	return end.since(start), errors.Join(errPriority, errStart, errEnd, s.wire.err)
 }
 
 func (s *site) recordWait(d time.Duration) (usage, error) {
-	return s.record(func() error { s.wire.runUntil(s.wire.now()+d, nil); return nil })
+	return s.record(func() { s.wire.runUntil(s.wire.now()+d, nil) })
 }
 
-// measureIdle must precede the loads.
-func (s *site) measureIdle(ctx context.Context) (err error) {
-	// The first connections make the daemons allocate, and the kernel fill its caches.
-	g := s.newGenerator(Slow, 130, warmUpTime, 0)
-	if _, err := s.record(func() error { _, err := s.play(g, 0, warmUpTime); return err }); err != nil {
-		return fmt.Errorf("warm-up: %w", err)
-	}
-	s.wait(settleTime + expiryTime)
-	if err := s.awaitQuietTime(ctx, idleTime); err != nil {
-		return err
-	}
-	s.findWorkers()
-	s.idle, err = s.recordWait(idleTime)
-	return err
-}
-
-func (s *site) newGenerator(kind Kind, n int, span time.Duration, sampleSize int) *generator {
-	g := newGenerator(kind, s.nextConn, n, span, sampleSize)
+// newGenerator plans connections that begin within span, at the given rate of the whole cluster.
+func (s *site) newGenerator(kind Kind, rate int, span time.Duration, sampleSize int) *generator {
+	directors := s.activeDirectors()
+	n := int(float64(rate)*span.Seconds()) / directors * directors
+	g := newGenerator(kind, s.nextConn, n, directors, span, sampleSize)
+	g.sendsForeign = s.System.floods()
 	s.nextConn += uint32(n)
 	return g
 }
 
-// play sends the generator's packets, and returns what was observed from the end of leadIn to that
-// of span. The caller holds the wire's lock.
-func (s *site) play(g *generator, leadIn, span time.Duration) (steadyState, error) {
-	w, send := s.wire, s.sendPacket
-	w.load = g
-	start, lifetime := w.now(), g.script[len(g.script)-1].at
-	end := start + span + lifetime
-	sendDue := func() time.Duration {
-		if due, more := g.sendDue(w.now()-start, send); more {
-			return start + due
-		}
-		return end
-	}
-	w.runUntil(start+leadIn, sendDue)
-	from, errFrom := s.readUsage()
-	sentBefore := g.sent
-	w.runUntil(start+span, sendDue)
-	to, errTo := s.readUsage()
-	steady := steadyState{to.since(from), float64(g.sent-sentBefore) / float64(len(g.script))}
-	w.runUntil(end, sendDue)
-	sendDue()
-	w.moveFrames()
-	return steady, errors.Join(errFrom, errTo)
+// play sends the generator's packets, and returns the usage until pause after the last.
+func (s *site) play(g *generator, pause time.Duration) (usage, error) {
+	return s.record(func() {
+		w, send := s.wire, s.sendPacket
+		w.load = g
+		start := w.now()
+		end := start + g.duration() + pause
+		w.runUntil(end, func() time.Duration {
+			if due, more := g.sendDue(w.now()-start, send); more {
+				return start + due
+			}
+			return end
+		})
+	})
 }
 
-// measureLoad measures one cell. A failure is also noted in the cell.
-func (s *site) measureLoad(ctx context.Context, load Load, profile *profiler, say func(string)) Cell {
-	cell := Cell{Kind: load.Kind, Rate: load.Rate, AtSaturation: load.Rate == Saturation}
-	if cell.AtSaturation {
-		cell.Rate = s.guessSaturation(load.Kind, s.idle.busyFraction())
-	}
-	for attempt := 1; ; attempt++ {
-		if err := s.measureCell(ctx, &cell, profile); err != nil {
-			cell.Error = err.Error()
-			return cell
-		}
-		if !cell.missesSaturation() {
-			return cell
-		}
-		miss := fmt.Sprintf("%d a second keep the processor %.0f %% busy", cell.Rate, 100*cell.Busy)
-		if attempt == maxTrials {
-			cell.Error = "found no saturation: " + miss
-			return cell
-		}
-		say(fmt.Sprintf("%s: %s", cell.Kind, miss))
-		cell.Rate = adjustRate(cell.Rate, cell.Busy, s.idle.busyFraction())
-	}
+// openWindow makes syncd as busy as it would be after a lasting load. Otherwise a load's first
+// connections would each get a record and a datagram.
+func (s *site) openWindow() error {
+	g := s.newGenerator(Short, leadInRate*s.Directors, s.leadInTime(), 0)
+	g.sendsForeign = false
+	_, err := s.play(g, leadInPause)
+	return err
 }
 
-func (c *Cell) missesSaturation() bool {
-	return c.AtSaturation && (c.Busy < minBusy || c.Busy > maxBusy)
+// awaitWindow returns when syncd's window opens under load. It does not for some seconds after a
+// director has joined.
+func (s *site) awaitWindow(ctx context.Context) error {
+	for deadline := s.wire.now() + maxWindowPause; s.wire.now() < deadline; s.wait(time.Second) {
+		if _, err := s.play(s.newGenerator(Short, 2*minWindowRate*s.Directors, 100*time.Millisecond, 0), leadInPause); err != nil {
+			return err
+		}
+		if st, err := s.readSyncd(ctx); err != nil || st.isWindowOpen {
+			return err
+		}
+	}
+	return fmt.Errorf("syncd's window is still closed after %v", maxWindowPause)
 }
 
-// measureCell runs the cell's kind at its rate, and fills in what was observed.
-func (s *site) measureCell(ctx context.Context, cell *Cell, profile *profiler) error {
-	leadIn, span := planLoad(cell.Kind, cell.Rate)
-	n := int(float64(cell.Rate) * span.Seconds())
-	sampleSize := 0
-	if cell.Kind != Short && s.System.HasDaemons() {
-		sampleSize = min(8, 1+n/100)
+// warmUp makes the daemons allocate, and the kernel fill its caches. Then it measures the idle time.
+func (s *site) warmUp(ctx context.Context) error {
+	if _, err := s.play(s.newGenerator(Slow, s.guessRate(Slow, 0)/4, 50*time.Millisecond, 0), settleTime+expiryTime); err != nil {
+		return err
 	}
-	g := s.newGenerator(cell.Kind, n, span, sampleSize)
-	if err := s.awaitQuietTime(ctx, roundUp(span+cell.Kind.lifetime()+settleTime+expiryTime)); err != nil {
+	if err := s.awaitQuietTime(ctx, idleSeconds*time.Second); err != nil {
 		return err
 	}
 	s.findWorkers()
-	before, errBefore := s.readStates(ctx)
+	seconds := make([]usage, idleSeconds)
+	for i := range seconds {
+		var err error
+		if seconds[i], err = s.recordWait(time.Second); err != nil {
+			return err
+		}
+	}
+	s.idle = sumWithoutBusiest(seconds)
+	if !s.System.hasDaemons() {
+		return nil
+	}
+	return s.awaitWindow(ctx)
+}
+
+// measureCell runs the loads of one cell. A failure is noted in the cell.
+func (s *site) measureCell(ctx context.Context, kind Kind, wantedRate int, profile *profiler, say func(string)) Cell {
+	cell, rate := Cell{Kind: kind, Rate: wantedRate}, wantedRate
+	idleBusy := s.idle.busyFraction()
+	if wantedRate == HighestRate {
+		rate = s.guessRate(kind, idleBusy)
+	}
+	for repeats := 0; len(cell.Loads) < loadsPerCell; {
+		load, err := s.measureLoad(ctx, kind, rate, profile)
+		isOverload := errors.Is(err, errOverload) && wantedRate == HighestRate
+		switch {
+		case err == nil:
+			say(load.summarize(kind))
+			cell.Loads = append(cell.Loads, load)
+			if wantedRate == HighestRate {
+				rate = fitRate((load.Busy-idleBusy)*microsPerSecond/float64(rate), idleBusy)
+			}
+		case repeats < maxRepeats && (isOverload || errors.Is(err, errAudited)):
+			say(fmt.Sprintf("%s at %d a second: %v", kind, rate, err))
+			repeats++
+			if isOverload {
+				rate = rate * 5 / 6
+			}
+		default:
+			cell.Error = fmt.Sprintf("at %d a second: %v", rate, err)
+			say(fmt.Sprintf("%s FAILED %s", kind, cell.Error))
+			return cell
+		}
+	}
+	return cell
+}
+
+// measureLoad runs connections of one kind at the cluster's rate, until their entries are gone.
+func (s *site) measureLoad(ctx context.Context, kind Kind, rate int, profile *profiler) (Load, error) {
+	sampleSize := 0
+	if kind != Short && s.System.hasDaemons() {
+		sampleSize = min(8, 1+rate/s.Directors/200)
+	}
+	g := s.newGenerator(kind, rate, arrivalTime, sampleSize)
+	// Some of the daemons' tasks recur each second, so a load lasts whole seconds.
+	duration := roundUp(g.duration() + settleTime + expiryTime)
+	if err := s.awaitQuietTime(ctx, s.leadInTime()+leadInPause+duration); err != nil {
+		return Load{}, err
+	}
+	s.findWorkers()
 	entries, errEntries := s.countEntries()
-	if err := errors.Join(errBefore, errEntries, profile.enable()); err != nil {
-		return err
+	before, errBefore := s.readState(ctx)
+	if err := errors.Join(errEntries, errBefore); err != nil {
+		return Load{}, err
+	}
+	if s.opensWindow(rate) {
+		if err := s.openWindow(); err != nil {
+			return Load{}, err
+		}
+		// The records of the lead-in do not count.
+		if before.syncdState, errBefore = s.readSyncd(ctx); errBefore != nil {
+			return Load{}, errBefore
+		}
 	}
 
-	r := recording{connections: n, span: micros(span), idle: s.idle}
+	r := recording{connections: len(g.starts), idle: s.idle, tables: s.Directors / s.activeDirectors()}
 	var errActive, errExpiry error
-	forwarded, sent := make([]int, s.Directors), 0
-	r.active, errActive = s.record(func() (err error) {
-		for _, p := range s.ports {
-			p.forwarded, p.sent = 0, 0
-		}
-		r.steady, err = s.play(g, leadIn, span)
-		s.wire.runUntil(s.wire.now()+settleTime, nil)
-		for i := range forwarded {
-			forwarded[i], sent = s.ports[i].forwarded, sent+s.ports[i].sent
-		}
-		return err
-	})
-	errProfile := profile.disable()
-	if cell.Busy = r.steady.busyFraction(); g.fellBehind {
-		cell.Busy = 1
-	}
-	if g.fellBehind || cell.missesSaturation() {
+	errEnable := profile.enable()
+	r.active, errActive = s.play(g, settleTime)
+	errDisable := profile.disable()
+	if g.fellBehind {
 		s.wait(expiryTime)
-		return errors.Join(errActive, errProfile)
+		return Load{}, errOverload
 	}
-	active := time.Duration(r.active.elapsed) * time.Microsecond
-	r.expiry, cell.EntriesLeft, errExpiry = s.recordExpiry(roundUp(active+expiryTime)-active, entries+sampleSize*s.Directors+n/50)
+	r.expiry, errExpiry = s.recordExpiry(duration-time.Duration(r.active.elapsed)*time.Microsecond, entries+sampleSize*s.Directors+r.connections/50)
 
-	after, errAfter := s.readStates(ctx)
+	after, errAfter := s.readState(ctx)
 	errSample := s.checkSampleMirrored(g)
-	_, errForwarded := s.record(func() error {
+	_, errClose := s.record(func() {
 		g.closeSample(s.sendPacket)
 		s.wire.moveFrames()
-		return g.checkForwardedOnce()
 	})
-	if err := errors.Join(errActive, errProfile, errExpiry, errAfter, errSample, errForwarded); err != nil {
-		return err
+	if err := errors.Join(errEnable, errActive, errDisable, errExpiry, errAfter, errSample, errClose, g.checkForwardedOnce()); err != nil {
+		return Load{}, err
 	}
-	if s.System.usesKernelSync() {
-		// The master sync thread sends all frames that are not the clients'.
-		after[0].datagrams = uint64(sent)
+	own := float64(r.connections / s.activeDirectors())
+	load := Load{
+		Rate: rate, Busy: s.idle.busyFraction() + r.guestTime()*float64(rate)/microsPerSecond,
+		Cost: r.cost(), Fixed: r.fixedShare(s.Directors),
+		Records: float64(after.records-before.records) / own, Datagrams: float64(after.datagrams-before.datagrams) / own,
 	}
-	cell.fill(r, forwarded, before, after)
-	return checkUndisturbed(before, after)
+	if load.Busy > maxBusy {
+		return load, errOverload
+	}
+	if kind == Short && s.opensWindow(rate) && load.Records > maxBriefRecords {
+		return load, fmt.Errorf("short connections made %.2f records each, so syncd's window was not open", load.Records)
+	}
+	return load, checkUndisturbed(before, after)
 }
+
+// maxBriefRecords is the number of records for each short connection above which a load fails. In a
+// closed window each makes two. In an open one they need none, unless syncd has to wait for the
+// processor while it holds them, which has made up to 0.02.
+const maxBriefRecords = 0.05
 
 func roundUp(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
 
-// recordExpiry waits for the duration d, and then until the kernels have no more entries than allowed, apart from those of
-// saru's probes. It returns how many more there were in the end.
-func (s *site) recordExpiry(d time.Duration, allowed int) (u usage, left int, err error) {
-	if u, err = s.recordWait(d); err != nil {
-		return u, 0, err
-	}
-	for {
-		entries, err := s.countEntries()
-		left = max(0, entries-allowed-4*s.Directors*s.Directors)
-		if err != nil || left == 0 || u.elapsed > micros(maxExpiryTime) {
-			return u, left, err
+// recordExpiry waits for the duration d, and then until the kernels have no more entries than
+// allowed, apart from those of saru's probes.
+func (s *site) recordExpiry(d time.Duration, allowed int) (usage, error) {
+	u, err := s.recordWait(d)
+	for err == nil {
+		var entries int
+		if entries, err = s.countEntries(); err != nil || entries <= allowed+4*s.Directors*s.Directors {
+			break
 		}
-		more, err := s.recordWait(time.Second)
-		if err != nil {
-			return u, left, err
+		if u.elapsed > micros(maxExpiryTime) {
+			return u, fmt.Errorf("%d entries have not expired after %v", entries-allowed, maxExpiryTime)
 		}
+		var more usage
+		more, err = s.recordWait(time.Second)
 		u = u.plus(1, more)
 	}
-}
-
-// measurePacketTime returns the first director's time for a packet, in microseconds.
-func (s *site) measurePacketTime() (float64, error) {
-	const n = 60
-	g := s.newGenerator(Long, n, time.Second, 0)
-	u, err := s.record(func() error {
-		// One burst lasts too short for other work to matter.
-		s.wire.load = g
-		for index, packet := range g.script {
-			for i := range uint32(n) {
-				s.sendPacket(g.first+i, index, packet)
-			}
-		}
-		s.wire.moveFrames()
-		return g.checkForwardedOnce()
-	})
-	return u.directors[0].Packets / float64(n*len(g.script)), err
-}
-
-// measureCardTime returns the time for a frame that the kernel discards at once, in
-// microseconds. That is the tap's part of each packet, which stands for a card's driver.
-func (s *site) measureCardTime() (float64, error) {
-	const n = 500
-	u, err := s.record(func() error {
-		for range n {
-			s.wire.sendPacket(s.ports[:1], sharedMAC, 0, 1, scripts[Short][1])
-		}
-		return nil
-	})
-	return u.directors[0].Packets / n, err
+	return u, err
 }

@@ -2,155 +2,72 @@ package capacity
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 )
 
-// A System is a way to run directors.
-type System string
-
-// The systems. Routed and those named so forward by IPIP, and the others by direct routing.
 const (
-	Plain      System = "plain"
-	PlainIPIP  System = "plain-ipip"
-	Kernel     System = "kernel"
-	KernelIPIP System = "kernel-ipip"
-	FloodBPF   System = "bpf"
-	FloodNft   System = "nftables"
-	Routed     System = "routed"
+	// loadsPerCell is the number of loads whose median is a cell's figure.
+	loadsPerCell = 3
+	// arrivalTime is the time within which a load's connections begin. With their lifetime and
+	// their expiry, a load takes two seconds.
+	arrivalTime = 500 * time.Millisecond
+	// targetBusy is how busy the guest's processor should be at the highest rate. The rest absorbs
+	// the bursts of random arrivals.
+	targetBusy = 0.85
+	// Above maxBusy syncd waits for the processor, and its batches are no longer the usual ones.
+	maxBusy = 0.96
+	// minRate and maxRate are connections a second.
+	minRate, maxRate = 100, 400_000
+
+	// minWindowRate is a rate of one director's own connections that keeps syncd's default window
+	// fully open.
+	minWindowRate = 600
+	// leadInRate is the rate of the short connections that open the window before a load.
+	leadInRate = 8000
+	longWindow = time.Second
 )
 
-func (s System) usesTunnel() bool     { return s == Routed || s == PlainIPIP || s == KernelIPIP }
-func (s System) floods() bool         { return s == FloodBPF || s == FloodNft }
-func (s System) usesKernelSync() bool { return s == Kernel || s == KernelIPIP }
+// HighestRate stands for the rate at which the guest's processor is about targetBusy busy.
+const HighestRate = 0
 
-// HasDaemons reports whether the directors run saru and syncd.
-func (s System) HasDaemons() bool { return s.floods() || s == Routed }
-
-// maxDirectors is the lab's limit.
-const maxDirectors = 8
-
-// A Cluster is a system with its number of directors.
-type Cluster struct {
-	System    System `json:"system"`
-	Directors int    `json:"directors"`
-}
-
-func (c Cluster) String() string {
-	if !c.System.HasDaemons() {
-		return string(c.System)
+// leadInTime returns how long leadInRate takes to open syncd's window fully.
+func (c Cluster) leadInTime() time.Duration {
+	if c.HasLongWindow {
+		return 400 * time.Millisecond
 	}
-	return fmt.Sprintf("%s:%d", c.System, c.Directors)
+	return 30 * time.Millisecond
 }
 
-// plain returns the single director that forwards as c does.
-func (c Cluster) plain() Cluster {
-	if c.System.usesTunnel() {
-		return Cluster{PlainIPIP, 1}
+// opensWindow reports whether the cluster's rate keeps syncd's window open.
+func (c Cluster) opensWindow(rate int) bool {
+	return c.System.hasDaemons() && rate/c.Directors >= minWindowRate
+}
+
+// guessRate returns the rate of a cell's first load. Its rough times are microseconds of the whole
+// guest. Later loads follow what was measured, so a wrong guess only widens the spread.
+func (c Cluster) guessRate(kind Kind, idleBusy float64) int {
+	const harnessPerPacket, plainPerPacket = 5.3, 6.2
+	packets, peers := float64(len(scripts[kind])), float64(c.activeDirectors()-1)
+	perConn := packets * (harnessPerPacket + plainPerPacket)
+	if c.System.hasDaemons() {
+		perConn += 6 + 1.2*packets
 	}
-	return Cluster{Plain, 1}
-}
-
-// Saturation stands for the rate at which the guest's processor is about targetBusy busy.
-const Saturation = 0
-
-// A Load is a kind of connection, with the number that begin in a second.
-type Load struct {
-	Kind Kind
-	Rate int
-}
-
-// Loads returns each of the kinds at each of the rates. Without rates it returns the usual
-// ones, which are as many as the emulator's time allows.
-func (c Cluster) Loads(kinds []Kind, rates []int) []Load {
-	var loads []Load
-	for _, kind := range kinds {
-		chosen := rates
-		if len(rates) == 0 {
-			chosen = c.usualRates(kind)
-		}
-		for _, rate := range chosen {
-			loads = append(loads, Load{kind, rate})
-		}
+	if c.System.hasDaemons() && kind != Short && !c.HasLongWindow {
+		perConn += 10 + 12*peers
 	}
-	return loads
+	// Four packets of each connection always pass IPVS.
+	perConn -= (packets - 4) * map[string]float64{"tc": 3, "xdp": 6}[c.FastPath]
+	if c.System.floods() {
+		perConn += peers * packets * map[string]float64{"": 4.5, "tc": 4.5, "xdp": 3}[c.FastPath]
+	}
+	return fitRate(perConn/(1+peers), idleBusy)
 }
 
-func (c Cluster) usualRates(kind Kind) []int {
-	switch {
-	case kind == Slow || c.Directors > 2:
-		return []int{Saturation}
-	case kind == Long:
-		return []int{100, Saturation}
-	case c.System.floods() && c.Directors == 2:
-		return []int{100, 2000, Saturation}
-	}
-	return []int{100, 1000, Saturation}
-}
-
-const (
-	// leadInTime is for how long connections begin before the steady time. It is longer than any
-	// connection, and lets syncd's window open.
-	leadInTime = 300 * time.Millisecond
-	// maxQuietRate is a rate at which the window stays closed.
-	maxQuietRate = 200
-	// steadyTime is the part of a load that is measured. It ends before the first entry expires.
-	steadyTime = 240 * time.Millisecond
-	// minConnections lengthens the steady time at a low rate.
-	minConnections = 48
-	maxRate        = 100_000
-)
-
-// planLoad returns within what span a load's connections begin, and the part of it that precedes
-// the steady time.
-func planLoad(kind Kind, rate int) (leadIn, span time.Duration) {
-	if leadIn = leadInTime; rate <= maxQuietRate {
-		leadIn = kind.lifetime()
-	}
-	return leadIn, leadIn + max(steadyTime, minConnections*time.Second/time.Duration(rate))
-}
-
-// guessSaturation returns the first rate to try. Its rough times, in microseconds of the whole
-// guest, only save attempts. They err high, since an overload may move buckets.
-// idleBusy is how busy the processor is without clients.
-func (c Cluster) guessSaturation(kind Kind, idleBusy float64) int {
-	n := float64(c.Directors)
-	perPacket, perConn, perSecond := 10.8, 9.0, 0.0
-	switch {
-	case c.System == Routed:
-		perPacket = 13 + 0.3*n
-	case c.System == FloodBPF:
-		perPacket = 8.6 + 4.2*n
-	case c.System == FloodNft:
-		perPacket = 8.6 + 6*n
-	}
-	if c.System.HasDaemons() {
-		if perConn, perSecond = 10, 8000*n; kind != Short {
-			perConn, perSecond = 20+15*n, perSecond+5000*n*(n-1)
-		}
-	}
-	free := max(0.05, targetBusy-idleBusy-perSecond/microsPerSecond)
-	return int(free * microsPerSecond / (perConn + perPacket*float64(len(scripts[kind]))))
-}
-
-// ParseClusters reads a list such as "plain,bpf:2,routed:8".
-func ParseClusters(list string) ([]Cluster, error) {
-	return parseList(list, "cluster", func(word string) (Cluster, error) {
-		name, size, hasSize := strings.Cut(word, ":")
-		system := System(name)
-		n, err := strconv.Atoi(size)
-		switch {
-		case !hasSize && (system == Plain || system == PlainIPIP):
-			return Cluster{system, 1}, nil
-		case !hasSize && system.usesKernelSync():
-			return Cluster{system, 2}, nil
-		case system.HasDaemons() && err == nil && n >= 1 && n <= maxDirectors:
-			return Cluster{system, n}, nil
-		}
-		return Cluster{}, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N or routed:N with 1 to %d directors", maxDirectors)
-	})
+// fitRate returns the rate that keeps the guest targetBusy busy, if each connection takes perConn
+// microseconds of it, and it is idleBusy busy without clients.
+func fitRate(perConn, idleBusy float64) int {
+	return int(max(minRate, min(maxRate, (targetBusy-idleBusy)*microsPerSecond/perConn)))
 }
 
 // ParseKinds reads a list such as "short,long".
@@ -163,37 +80,15 @@ func ParseKinds(list string) ([]Kind, error) {
 	})
 }
 
-// ParseRates reads a list such as "100,max", which may be empty.
+// ParseRates reads a list such as "100,max".
 func ParseRates(list string) ([]int, error) {
-	if strings.TrimSpace(list) == "" {
-		return nil, nil
-	}
 	return parseList(list, "rate", func(word string) (int, error) {
 		if word == "max" {
-			return Saturation, nil
+			return HighestRate, nil
 		}
-		if n, err := strconv.Atoi(word); err == nil && n >= 10 && n <= maxRate {
+		if n, err := strconv.Atoi(word); err == nil && n >= minRate && n <= maxRate {
 			return n, nil
 		}
-		return 0, fmt.Errorf("give max, or 10 to %d connections a second", maxRate)
+		return 0, fmt.Errorf("give max, or %d to %d connections a second", minRate, maxRate)
 	})
-}
-
-// parseList reads words that are separated by commas or spaces, and omits repetitions.
-func parseList[T comparable](list, what string, parse func(string) (T, error)) ([]T, error) {
-	words := strings.Fields(strings.ReplaceAll(list, ",", " "))
-	if len(words) == 0 {
-		words = []string{""}
-	}
-	var values []T
-	for _, word := range words {
-		v, err := parse(word)
-		if err != nil {
-			return nil, fmt.Errorf("%s %q: %w", what, word, err)
-		}
-		if !slices.Contains(values, v) {
-			values = append(values, v)
-		}
-	}
-	return values, nil
 }

@@ -1,38 +1,33 @@
 package capacity
 
 import (
-	"cmp"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 )
 
-const legend = `Times are microseconds of the busiest director for one connection of the cluster, by the counted clock.
-rate      new connections a second; * is saturation: the one processor of all directors and the generator is 80 to 98 % busy
-capacity  plain / time, as measured. time is the sum of packets, traffic, saru, syncd, threads, workers and expiry
-burst     the time if the start from a quiet cluster and the end of the load count too, as they do for records and datagrams
-idle      the part of time that the director also takes without clients, and that as a share of a processor
-foreign   the part of time that the other directors' BPF programs take, since all share one kernel
-net       derived, not measured: the capacity if the idle cost is a share of a processor of its own, and without foreign
-syncds    all syncds together; nobody: the guest's time that was attributed to nobody; records, datagrams: of all directors
+const (
+	capacitiesHeading = "Capacity as a multiple of one plain IPVS director: the median of three loads, and (highest - lowest) / median.\n\n"
+	detailsHeading    = "\nThe median load of each cell. Times are the director's microseconds for one connection of the cluster, by the counted clock.\n\n"
+	legend            = `
+rate      the cluster's new connections a second; * is the highest that the guest allows
+busy      what the rate takes of the guest's processor; director: what it takes of the measured director's
+capacity  plain / time. time is the sum of packets, traffic, syncd, threads, kernel and fixed
+fixed     saru and the idle time of the rest, spread over the connections that fill the director's processor, and as a share of that
+records   and datagrams: what the director announced for each of its own connections
 `
+)
 
-const beyondSaturation = "beyond saturation"
-
-// Report returns the table of evaluated results.
+// Report returns the table of capacities, and then the details of each cell.
 func Report(results []Result) string {
 	var out strings.Builder
-	table := tabwriter.NewWriter(&out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(table, strings.ReplaceAll(
-		"cluster kind rate busy capacity plain time packets traffic saru syncd threads workers expiry burst idle foreign net syncds nobody records datagrams ", " ", "\t"))
-	for _, r := range results {
-		for _, c := range r.Cells {
-			fmt.Fprintln(table, formatRow(&r, &c))
-		}
-	}
-	// A strings.Builder returns no error.
-	_ = table.Flush()
-	out.WriteString("\n" + legend)
+	out.WriteString(capacitiesHeading)
+	printTable(&out, listCapacities(results))
+	out.WriteString(detailsHeading)
+	printTable(&out, listDetails(results))
+	out.WriteString(legend)
 	for _, r := range results {
 		if err := r.Check(); err != nil {
 			fmt.Fprintf(&out, "FAILED: %v\n", err)
@@ -41,48 +36,70 @@ func Report(results []Result) string {
 	return out.String()
 }
 
-func formatRow(r *Result, c *Cell) string {
-	rate := fmt.Sprint(c.Rate)
-	if c.AtSaturation {
-		rate = "*" + rate
+func printTable(w io.Writer, rows [][]string) {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+	for _, row := range rows {
+		fmt.Fprintln(table, strings.Join(row, "\t")+"\t")
 	}
-	row := fmt.Sprintf("%v\t%s\t%s\t%.0f%%\t", r.Cluster, c.Kind, rate, 100*c.Busy)
-	f := c.Figures
-	if f == nil {
-		why := beyondSaturation
-		if c.Error != "" {
-			why = "FAILED"
-		}
-		return row + strings.Repeat("-\t", 18) + "  " + why
-	}
-	p, net := c.Directors[f.Busiest], "-"
-	if f.NetCapacity > 0 {
-		net = fmt.Sprintf("%.2f", f.NetCapacity)
-	}
-	row += fmt.Sprintf("%.2f\t", f.Capacity)
-	for _, t := range []float64{r.Plain[c.Kind].sum(), f.Time, p.Packets, p.Traffic, p.Saru, p.Syncd, p.Threads, p.Workers, p.Expiry, p.FromQuiet} {
-		row += fmt.Sprintf("%.1f\t", t)
-	}
-	row += fmt.Sprintf("%.1f (%.1f%%)\t%.1f\t%s\t%.1f\t%.1f\t%.2f\t%.3f\t",
-		f.Idle, 100*r.Idle[f.Busiest].sum()/microsPerSecond, f.Foreign, net, c.AllSyncds, c.Unattributed, c.Records, c.Datagrams)
-	if r.WithoutSaru {
-		row += "  without saru"
-	}
-	if c.AuditPasses > 0 {
-		row += fmt.Sprintf("  with %d audits", c.AuditPasses)
-	}
-	if c.EntriesLeft > 0 {
-		row += fmt.Sprintf("  without the expiry of %d entries", c.EntriesLeft)
-	}
-	return row
+	// The report's writer returns no error.
+	_ = table.Flush()
 }
 
-// summarize returns the line of an evaluated cell that shows a run's progress.
-func (c *Cell) summarize() string {
-	outcome := cmp.Or(c.Error, beyondSaturation)
-	if f := c.Figures; f != nil {
-		p := c.Directors[f.Busiest]
-		outcome = fmt.Sprintf("capacity %.2f; %.1f us, of them packets %.1f and syncd %.1f", f.Capacity, f.Time, p.Packets, p.Syncd)
+// listCapacities returns a row for each cluster, with its cells at the highest rate.
+func listCapacities(results []Result) [][]string {
+	kinds := []Kind{Short, Slow, Long}
+	rows := [][]string{{"cluster", string(Short), string(Slow), string(Long)}}
+	for _, r := range results {
+		row := []string{r.Cluster.String()}
+		for _, kind := range kinds {
+			text := "-"
+			if i := slices.IndexFunc(r.Cells, func(c Cell) bool { return c.Kind == kind && c.Rate == HighestRate }); i >= 0 {
+				text = r.Cells[i].formatCapacity()
+			}
+			row = append(row, text)
+		}
+		rows = append(rows, row)
 	}
-	return fmt.Sprintf("%s at %d a second: %s", c.Kind, c.Rate, outcome)
+	return rows
+}
+
+func (c *Cell) formatCapacity() string {
+	if c.Error != "" {
+		return "FAILED"
+	}
+	return fmt.Sprintf("%.2f (%.1f%%)", c.Capacity, 100*c.Spread)
+}
+
+func listDetails(results []Result) [][]string {
+	rows := [][]string{strings.Fields("cluster kind rate busy director capacity plain time packets traffic syncd threads kernel fixed records datagrams")}
+	for _, r := range results {
+		for _, c := range r.Cells {
+			if c.Error == "" {
+				rows = append(rows, r.describeCell(&c))
+			}
+		}
+	}
+	return rows
+}
+
+func (r *Result) describeCell(c *Cell) []string {
+	l := c.medianLoad()
+	rate := fmt.Sprint(l.Rate)
+	if c.Rate == HighestRate {
+		rate = "*" + rate
+	}
+	p := l.Cost
+	directorBusy := l.Fixed + p.sum()*float64(l.Rate)/microsPerSecond
+	row := []string{r.Cluster.String(), string(c.Kind), rate, fmt.Sprintf("%.0f%%", 100*l.Busy), fmt.Sprintf("%.1f%%", 100*directorBusy), fmt.Sprintf("%.2f", c.Capacity)}
+	for _, t := range []float64{r.Plain[c.Kind].sum(), l.Time, p.Packets, p.Traffic, p.Syncd, p.Threads, p.Kernel} {
+		row = append(row, fmt.Sprintf("%.1f", t))
+	}
+	return append(row, fmt.Sprintf("%.1f (%.1f%%)", l.Time-p.sum(), 100*l.Fixed), fmt.Sprintf("%.2f", l.Records), fmt.Sprintf("%.3f", l.Datagrams))
+}
+
+// summarize returns the line of a load that shows a run's progress.
+func (l *Load) summarize(kind Kind) string {
+	p := l.Cost
+	return fmt.Sprintf("%s at %d a second, %.0f %% busy: %.1f us; packets %.1f, syncd %.1f, kernel %.1f; fixed %.1f %%",
+		kind, l.Rate, 100*l.Busy, p.sum(), p.Packets, p.Syncd, p.Kernel, 100*l.Fixed)
 }

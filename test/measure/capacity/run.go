@@ -9,9 +9,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"slices"
-	"strings"
-	"time"
 
 	"saru/test/lab"
 )
@@ -28,9 +25,9 @@ const plainPacketRate = 18_000
 type Options struct {
 	// Programs is the folder with saru and syncd.
 	Programs string
-	Loads    []Load
-	// WithoutSaru runs mode routed with syncd alone.
-	WithoutSaru bool
+	// Each of the kinds at each of the rates is a cell.
+	Kinds []Kind
+	Rates []int
 	// Profile makes perf record the loads.
 	Profile bool
 	// Out is the folder for logs and profiles.
@@ -62,8 +59,8 @@ func Prepare(ctx context.Context) error {
 // Measure runs the loads on a cluster, and on the plain director that it is compared with. The
 // result has the cells that were measured before an error.
 func Measure(ctx context.Context, c Cluster, o Options) (r Result, err error) {
-	r = Result{Cluster: c, WithoutSaru: o.WithoutSaru && c.System == Routed, Plain: map[Kind]Parts{}}
-	if c.System.HasDaemons() {
+	r = Result{Cluster: c, Plain: map[Kind]Parts{}}
+	if c.System.hasDaemons() {
 		if err := lab.Preload(filepath.Join(o.Programs, "saru"), filepath.Join(o.Programs, "syncd")); err != nil {
 			return r, err
 		}
@@ -82,10 +79,6 @@ func Measure(ctx context.Context, c Cluster, o Options) (r Result, err error) {
 	if err := plain.measurePlain(ctx, o, r.Plain); err != nil {
 		return r, fmt.Errorf("plain director: %w", err)
 	}
-	if r.CardPerFrame, err = plain.measureCardTime(); err != nil {
-		return r, err
-	}
-	o.Say("plain director measured")
 
 	var profile *profiler
 	if o.Profile {
@@ -101,78 +94,41 @@ func Measure(ctx context.Context, c Cluster, o Options) (r Result, err error) {
 			return r, err
 		}
 		defer func() { err = errors.Join(err, s.close(), s.saveLogs(filepath.Join(o.Out, c.FileName()+".log"))) }()
-		if err := s.startAndWarmUp(ctx, o); err != nil {
+		if err := s.start(ctx, o); err != nil {
 			return r, err
 		}
-	}
-	r.noteIdle(s.idle)
-	for _, load := range o.Loads {
-		r.Cells = append(r.Cells, s.measureLoad(ctx, load, profile, o.Say))
-		r.Evaluate()
-		o.Say(r.Cells[len(r.Cells)-1].summarize())
-		o.Keep(r)
-		if ctx.Err() != nil {
-			return r, ctx.Err()
+		o.Say("directors serve")
+		if err := s.warmUp(ctx); err != nil {
+			return r, fmt.Errorf("warm-up: %w", err)
 		}
 	}
-	if err := profile.save(filepath.Join(o.Out, c.FileName())); err != nil {
-		return r, err
+	r.Idle = s.idle.perIdleSecond(c.Directors)
+	o.Say(fmt.Sprintf("idle: %.2f %% of a processor", 100*r.Idle.sum()/microsPerSecond))
+	for _, kind := range o.Kinds {
+		for _, rate := range o.Rates {
+			r.addCell(s.measureCell(ctx, kind, rate, profile, o.Say))
+			o.Keep(r)
+			if ctx.Err() != nil {
+				return r, ctx.Err()
+			}
+		}
 	}
-	r.ForeignPerPacket, err = s.measureForeignPrograms(plain)
-	return r, err
-}
-
-// FileName is the start of the names of the cluster's files.
-func (c Cluster) FileName() string { return strings.ReplaceAll(c.String(), ":", "-") }
-
-func (s *site) startAndWarmUp(ctx context.Context, o Options) error {
-	if err := s.start(ctx, o); err != nil {
-		return err
-	}
-	o.Say("directors serve")
-	return s.measureIdle(ctx)
+	return r, profile.save(filepath.Join(o.Out, c.FileName()))
 }
 
 func (s *site) measurePlain(ctx context.Context, o Options, costs map[Kind]Parts) error {
-	if err := errors.Join(s.start(ctx, o), s.measureIdle(ctx)); err != nil {
+	if err := errors.Join(s.start(ctx, o), s.warmUp(ctx)); err != nil {
 		return err
 	}
-	for _, load := range o.Loads {
-		if _, done := costs[load.Kind]; done {
-			continue
-		}
-		cell := Cell{Kind: load.Kind, Rate: plainPacketRate / len(scripts[load.Kind])}
-		if err := s.measureCell(ctx, &cell, nil); err != nil {
+	for _, kind := range o.Kinds {
+		load, err := s.measureLoad(ctx, kind, plainPacketRate/len(scripts[kind]), nil)
+		if err != nil {
 			return err
 		}
-		if cell.Directors == nil {
-			return errors.New("the generator fell behind")
-		}
-		costs[load.Kind] = cell.Directors[0].Parts
+		o.Say("plain: " + load.summarize(kind))
+		costs[kind] = load.Cost
 	}
 	return nil
-}
-
-// measureForeignPrograms returns what the other directors' BPF programs add to a forwarded
-// packet. They run because all directors share one kernel. It compares the plain director
-// beside all syncds and beside one, and so it ends the cluster.
-func (s *site) measureForeignPrograms(plain *site) (float64, error) {
-	if !s.System.HasDaemons() || s.Directors == 1 {
-		return 0, nil
-	}
-	withAll, errAll := plain.measurePacketTime()
-	errs := []error{errAll}
-	for i, d := range slices.Backward(s.directors) {
-		if d.Process("saru") != nil {
-			errs = append(errs, d.Process("saru").Kill())
-		}
-		if i > 0 {
-			errs = append(errs, d.Process("syncd").Kill())
-		}
-	}
-	s.wait(time.Second)
-	withOne, errOne := plain.measurePacketTime()
-	return max(0, withAll-withOne), errors.Join(append(errs, errOne)...)
 }
 
 func (s *site) saveLogs(path string) error {

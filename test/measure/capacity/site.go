@@ -40,6 +40,9 @@ type director struct {
 	ipvs *ipvs.Client
 	// syncThreads has the process IDs of IPVS's sync threads.
 	syncThreads []int
+	// simulated and stopSimulated are set if this process stands in for the director's syncd.
+	simulated     *simulatedSyncd
+	stopSimulated func() error
 }
 
 // A site is a cluster's directors on a wire, and one node that has the addresses of the
@@ -51,7 +54,10 @@ type site struct {
 	ports     []*port
 	wire      *wire
 	server    net.Listener
-	// nextConn is the number of the next connection. None is used twice.
+	keyFile   string
+	clients   clientPlan
+	// nextConn is the number of the next connection, which is the measured director's. None is used
+	// twice.
 	nextConn uint32
 	// idle is what the site takes without clients.
 	idle usage
@@ -63,7 +69,7 @@ type site struct {
 
 // newSite builds the network and the services. It starts no daemon.
 func newSite(ctx context.Context, c Cluster, dir string) (_ *site, err error) {
-	s := &site{Cluster: c, nextConn: 1, workers: map[int]time.Duration{}}
+	s := &site{Cluster: c, clients: planClientsInTurn(c.activeDirectors()), workers: map[int]time.Duration{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.close())
@@ -73,6 +79,7 @@ func newSite(ctx context.Context, c Cluster, dir string) (_ *site, err error) {
 		return nil, err
 	}
 	members := cluster.New(s.lab.Directors, "")
+	s.keyFile = members.KeyFile()
 	for i, node := range members {
 		d := &director{Director: node, addr: hostAddr(firstDirectorHost + i)}
 		s.directors = append(s.directors, d)
@@ -86,9 +93,13 @@ func newSite(ctx context.Context, c Cluster, dir string) (_ *site, err error) {
 	if err := s.setUpServer(s.lab.RealServers[0]); err != nil {
 		return nil, err
 	}
-	s.wire = startWire(s.ports)
+	if s.wire, err = startWire(s.ports); err != nil {
+		return nil, err
+	}
 	return s, nil
 }
+
+func (s *site) measured() *director { return s.directors[0] }
 
 // plugTap replaces the node's link by a tap with the hosts' addresses.
 func (s *site) plugTap(n *lab.Node, hosts ...int) error {
@@ -128,13 +139,22 @@ func (s *site) setUpDirector(ctx context.Context, d *director) error {
 	if s.System.usesTunnel() {
 		method = "-i"
 	}
+	scheduler := "rr"
+	if s.HasLongWindow {
+		scheduler = "mh"
+	}
 	var rules strings.Builder
-	fmt.Fprintf(&rules, "--set 0 %d 0\n-A -t %v:%d -s rr\n", int(finTimeout.Seconds()), vip, servicePort)
+	fmt.Fprintf(&rules, "--set 0 %d 0\n-A -t %v:%d -s %s\n", int(finTimeout.Seconds()), vip, servicePort, scheduler)
 	for i := range realServers {
 		fmt.Fprintf(&rules, "-a -t %v:%d -r %v %s\n", vip, servicePort, hostAddr(firstServerHost+i), method)
 	}
 	if _, err := d.RunWith(ctx, lab.Options{Stdin: []byte(rules.String())}, "ipvsadm", "-R"); err != nil {
 		return err
+	}
+	if s.HasLongWindow {
+		if err := d.Sysctl("net.ipv4.vs.sloppy_tcp", "1"); err != nil {
+			return err
+		}
 	}
 	return d.Do(func() (err error) { d.ipvs, err = ipvs.Dial(); return err })
 }
@@ -182,17 +202,16 @@ func (s *site) setUpServer(n *lab.Node) error {
 	return nil
 }
 
-// sendPacket delivers a client's packet as the site's switch or router would.
+// sendPacket delivers a client's packet to the measured director, as the site's switch or router would.
 func (s *site) sendPacket(conn uint32, index int, packet segment) {
-	ports, to := s.ports[:1], s.ports[0].mac
-	switch {
-	case s.System.floods():
-		ports, to = s.ports[:s.Directors], sharedMAC
-	case s.System == Routed:
-		ports = s.ports[conn%uint32(s.Directors):][:1]
-		to = ports[0].mac
+	to := s.ports[0].mac
+	if s.System.floods() {
+		to = sharedMAC
 	}
-	s.wire.sendPacket(ports, to, conn, index, packet)
+	s.wire.sendPacket(to, s.clients.clientOf(conn), index, packet)
+	if s.clients.isMeasured(conn) {
+		s.wire.takeForwarded()
+	}
 }
 
 // countEntries returns the number of entries in all directors' kernels.
@@ -218,8 +237,13 @@ func (s *site) countEntries() (int, error) {
 
 func (s *site) close() error {
 	var errs []error
+	for _, d := range s.directors {
+		if d.stopSimulated != nil {
+			errs = append(errs, d.stopSimulated())
+		}
+	}
 	if s.wire != nil {
-		s.wire.close()
+		errs = append(errs, s.wire.close())
 	}
 	for _, p := range s.ports {
 		errs = append(errs, unix.Close(p.fd))

@@ -28,18 +28,23 @@ func (s *site) readUsage() (usage, error) {
 		}
 		return read(p.Pid())
 	}
-	idle, err := readIdleTime()
-	u := usage{idle: micros(idle)}
-	workers := s.readWorkers()
-	for i, d := range s.directors {
-		p := Parts{Workers: micros(workers) / float64(s.Directors), Packets: micros(s.ports[i].packets), Traffic: micros(s.ports[i].traffic), Saru: readDaemon(d.Process("saru")), Syncd: readDaemon(d.Process("syncd"))}
-		for _, pid := range d.syncThreads {
-			p.Threads += read(pid)
-		}
-		u.directors = append(u.directors, p)
-		u.harness -= p.Packets + p.Traffic
+	asleep, err := readIdleTime()
+	d, port := s.measured(), s.ports[0]
+	u := usage{asleep: micros(asleep), director: Parts{
+		Packets: micros(port.packets), Traffic: micros(port.traffic), Kernel: micros(s.readWorkers()),
+		Saru: readDaemon(d.Process("saru")), Syncd: readDaemon(d.Process("syncd")),
+	}}
+	for _, pid := range d.syncThreads {
+		u.director.Threads += read(pid)
 	}
-	u.harness += read(os.Getpid())
+	for _, peer := range s.directors[1:] {
+		u.others += readDaemon(peer.Process("saru"))
+		for _, pid := range peer.syncThreads {
+			u.others += read(pid)
+		}
+	}
+	// The director's kernel works within this process's writes.
+	u.others += read(os.Getpid()) - u.director.Packets - u.director.Traffic
 	u.elapsed = micros(s.wire.now())
 	return u, errors.Join(append(errs, err)...)
 }

@@ -1,8 +1,10 @@
 package capacity
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"strconv"
 	"sync"
@@ -28,19 +30,19 @@ type port struct {
 	mac mac
 	// packets and traffic are the node's time for the clients' frames, and for all others.
 	packets, traffic time.Duration
-	// forwarded counts the clients' packets that the node has passed on, and sent its other
-	// frames.
-	forwarded, sent int
 }
 
-// A wire is a switch between taps. Its last port is the real servers'.
+// A wire is a switch between taps. Its first port is the measured director's, and its last the
+// real servers'.
 type wire struct {
 	ports []*port
 	epoch time.Time
 	// callTime is what the clock and the system call add to each write. It is no node's time.
 	callTime time.Duration
-	stop     chan struct{}
-	ended    chan struct{}
+	// interrupt is an eventfd that ends the wait of runInBackground.
+	interrupt int
+	stop      chan struct{}
+	ended     chan struct{}
 
 	// mu is held while frames are moved. It guards the ports and the rest.
 	mu      sync.Mutex
@@ -69,8 +71,12 @@ func openTap(name string) (int, error) {
 }
 
 // startWire moves frames between the ports until close.
-func startWire(ports []*port) *wire {
-	w := &wire{ports: ports, epoch: time.Now(), stop: make(chan struct{}), ended: make(chan struct{})}
+func startWire(ports []*port) (*wire, error) {
+	interrupt, err := unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC)
+	if err != nil {
+		return nil, fmt.Errorf("eventfd: %w", err)
+	}
+	w := &wire{ports: ports, interrupt: interrupt, epoch: time.Now(), stop: make(chan struct{}), ended: make(chan struct{})}
 	for _, p := range ports {
 		w.polls = append(w.polls, unix.PollFd{Fd: int32(p.fd), Events: unix.POLLIN})
 	}
@@ -80,8 +86,16 @@ func startWire(ports []*port) *wire {
 		took, _ := w.timeWrite(ports[0], w.out[:1])
 		w.callTime = min(w.callTime, took)
 	}
-	go w.runInBackground(append([]unix.PollFd{}, w.polls...))
-	return w
+	go w.runInBackground(append([]unix.PollFd{{Fd: int32(interrupt), Events: unix.POLLIN}}, w.polls...))
+	return w, nil
+}
+
+// lock takes mu, and makes runInBackground stop waiting for frames. Otherwise each forwarded packet
+// could wake it, which adds a tenth to the director's time.
+func (w *wire) lock() {
+	w.mu.Lock()
+	// The counter cannot overflow.
+	_, _ = unix.Write(w.interrupt, binary.NativeEndian.AppendUint64(nil, 1))
 }
 
 // runInBackground moves frames whenever no measurement holds mu.
@@ -91,6 +105,8 @@ func (w *wire) runInBackground(polls []unix.PollFd) {
 		// After an interruption the ports are simply read once more.
 		_, _ = unix.Poll(polls, 1000)
 		w.mu.Lock()
+		// This fails if nothing has interrupted the wait.
+		_, _ = unix.Read(w.interrupt, make([]byte, 8))
 		w.moveFrames()
 		w.mu.Unlock()
 		select {
@@ -101,9 +117,10 @@ func (w *wire) runInBackground(polls []unix.PollFd) {
 	}
 }
 
-func (w *wire) close() {
+func (w *wire) close() error {
 	close(w.stop)
 	<-w.ended
+	return unix.Close(w.interrupt)
 }
 
 func (w *wire) now() time.Duration { return time.Since(w.epoch) }
@@ -144,31 +161,35 @@ func (w *wire) moveFrames() {
 		if w.polls[i].Revents == 0 {
 			continue
 		}
-		for {
-			n, _, errno := unix.RawSyscall(unix.SYS_READ, uintptr(p.fd), uintptr(unsafe.Pointer(&w.in)), uintptr(len(w.in)))
-			if errno != 0 {
-				break
-			}
-			w.moveFrame(p, w.in[:n])
+		for b := w.read(p); b != nil; b = w.read(p) {
+			w.moveFrame(p, b)
 		}
 	}
 }
 
-func (w *wire) moveFrame(from *port, b []byte) {
+// read returns the next frame that a node has sent, or nil.
+func (w *wire) read(p *port) []byte {
+	n, _, errno := unix.RawSyscall(unix.SYS_READ, uintptr(p.fd), uintptr(unsafe.Pointer(&w.in)), uintptr(len(w.in)))
+	if errno != 0 {
+		return nil
+	}
+	return w.in[:n]
+}
+
+// moveFrame passes on a frame, and reports whether it was a client's.
+func (w *wire) moveFrame(from *port, b []byte) (isClients bool) {
 	frame := b[vnetHeaderSize:]
 	to := mac(frame)
 	if conn, index, ok := identifyFrame(frame); ok {
 		if w.load != nil && to == w.serverPort().mac {
-			from.forwarded++
 			w.load.noteForwarded(conn, index)
 		}
-		return
+		return true
 	}
-	from.sent++
 	for _, p := range w.ports {
 		if p.mac == to {
 			p.traffic += w.deliver(p, b)
-			return
+			return false
 		}
 	}
 	for _, p := range w.ports {
@@ -176,15 +197,25 @@ func (w *wire) moveFrame(from *port, b []byte) {
 			p.traffic += w.deliver(p, b)
 		}
 	}
+	return false
 }
 
 func (w *wire) serverPort() *port { return w.ports[len(w.ports)-1] }
 
-// sendPacket delivers a client's packet to each of the ports.
-func (w *wire) sendPacket(ports []*port, to mac, conn uint32, index int, s segment) {
-	n := writeFrame(w.out[vnetHeaderSize:], to, w.serverPort().mac, conn, index, s)
-	for _, p := range ports {
-		p.packets += w.deliver(p, w.out[:vnetHeaderSize+n])
+// sendPacket delivers a client's packet to the first port.
+func (w *wire) sendPacket(to mac, client netip.AddrPort, index int, s segment) {
+	n := writeFrame(w.out[vnetHeaderSize:], to, w.serverPort().mac, client, index, s)
+	w.ports[0].packets += w.deliver(w.ports[0], w.out[:vnetHeaderSize+n])
+}
+
+// takeForwarded passes on the first port's frames, up to a client's packet. If such packets queued
+// up in the tap, the kernel would need new memory for the next ones, and so a packet's time would
+// depend on the rate.
+func (w *wire) takeForwarded() {
+	for {
+		if b := w.read(w.ports[0]); b == nil || w.moveFrame(w.ports[0], b) {
+			return
+		}
 	}
 }
 

@@ -1,7 +1,7 @@
 // Command capacity measures clusters against one plain IPVS director: see package capacity.
 //
 //	capacity                                             everything, in one guest after another
-//	capacity --clusters routed:4 --kinds long --rates max    one cell
+//	capacity --clusters routed:4 --kinds long            one cell
 //	capacity --bin DIR --profile …                       other programs, with a profile by perf
 package main
 
@@ -27,20 +27,19 @@ import (
 
 type options struct {
 	kernel, clusters, kinds, rates, bin, out string
-	profile, withoutSaru, inGuest            bool
+	profile, inGuest                         bool
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel")
-	flag.StringVar(&o.clusters, "clusters", "routed:2,bpf:2,kernel,routed:4,bpf:4,routed:8,routed:1,bpf:1,plain,nftables:2,bpf:8",
+	flag.StringVar(&o.clusters, "clusters", "plain,kernel,routed:1,routed:2,routed:4,routed:8,bpf:1,bpf:2,bpf:4,nftables:2",
 		"the systems, with their numbers of directors")
 	flag.StringVar(&o.kinds, "kinds", "short,slow,long", "the kinds of connection")
-	flag.StringVar(&o.rates, "rates", "", "new connections a second, such as 100,max; max is saturation (default: by kind)")
+	flag.StringVar(&o.rates, "rates", "max", "new connections a second, such as 100,max; max is the highest that the guest allows")
 	flag.StringVar(&o.bin, "bin", "bin", "folder with saru and syncd")
 	flag.StringVar(&o.out, "out", "out/capacity", "folder for the results")
 	flag.BoolVar(&o.profile, "profile", false, "record the loads with perf, which adds to their times")
-	flag.BoolVar(&o.withoutSaru, "without-saru", false, "run mode routed with syncd alone, as is done if saru lacks the mode")
 	flag.BoolVar(&o.inGuest, "in-guest", false, "measure on this kernel; the command passes this to itself")
 	flag.Parse()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -63,19 +62,20 @@ func (o *options) run(ctx context.Context) error {
 		return config.Invalidf("%q: the command takes only flags", flag.Arg(0))
 	}
 	if o.inGuest {
-		return o.measureHere(ctx, clusters[0], clusters[0].Loads(kinds, rates))
+		return o.measureHere(ctx, clusters[0], kinds, rates)
 	}
-	if err := o.inspectPrograms(ctx); err != nil {
+	if err := o.findPrograms(); err != nil {
 		return err
 	}
 	var results []capacity.Result
 	var errs []error
 	for _, c := range clusters {
+		start, usedBefore := time.Now(), readChildrenTime()
 		r, err := o.measureInGuest(ctx, c)
+		fmt.Fprintf(os.Stderr, "%v: the guest ran for %.0f s, and took %.0f s of a processor\n", c, time.Since(start).Seconds(), (readChildrenTime() - usedBefore).Seconds())
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			r.Cluster, r.Error = c, err.Error()
 		}
-		r.Evaluate()
 		results, errs = append(results, r), append(errs, r.Check())
 		// An interrupted run leaves what it has measured.
 		if err := errors.Join(writeJSON(filepath.Join(o.out, "capacity.json"), results),
@@ -90,8 +90,7 @@ func (o *options) run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// inspectPrograms finds the programs, and sees whether saru has mode routed.
-func (o *options) inspectPrograms(ctx context.Context) (err error) {
+func (o *options) findPrograms() (err error) {
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return err
 	}
@@ -102,9 +101,6 @@ func (o *options) inspectPrograms(ctx context.Context) (err error) {
 	}
 	if _, err := exec.LookPath("perf"); err != nil && o.profile {
 		return config.Invalidf("--profile: perf is missing; install the package linux-perf")
-	}
-	if exec.CommandContext(ctx, filepath.Join(o.bin, "saru"), "routes", "bird").Run() != nil {
-		o.withoutSaru = true
 	}
 	return nil
 }
@@ -119,7 +115,7 @@ func (o *options) measureInGuest(ctx context.Context, c capacity.Cluster) (r cap
 		Kernel: o.kernel, SMP: 1, Append: capacity.KernelParameters, Timeout: time.Hour, Out: o.out,
 		Init: filepath.Join(filepath.Dir(self), "lab"), Stdout: &reports, Stderr: os.Stderr,
 	}, self, "--in-guest", "--clusters", c.String(), "--kinds", o.kinds, "--rates", o.rates, "--bin", o.bin, "--out", guest.OutDir,
-		fmt.Sprint("--profile=", o.profile), fmt.Sprint("--without-saru=", o.withoutSaru))
+		fmt.Sprint("--profile=", o.profile))
 	// The last whole report counts, also that of a guest which has failed.
 	for decoder := json.NewDecoder(&reports); ; {
 		var next capacity.Result
@@ -144,7 +140,7 @@ func (o *options) measureInGuest(ctx context.Context, c capacity.Cluster) (r cap
 	return r, err
 }
 
-func (o *options) measureHere(ctx context.Context, c capacity.Cluster, loads []capacity.Load) error {
+func (o *options) measureHere(ctx context.Context, c capacity.Cluster, kinds []capacity.Kind, rates []int) error {
 	if os.Getenv(guest.EnvKernel) == "" {
 		return config.Invalidf("--in-guest: this is no guest of the lab; leave the flag out")
 	}
@@ -152,7 +148,7 @@ func (o *options) measureHere(ctx context.Context, c capacity.Cluster, loads []c
 	// The clock would leap during a write to the host's files, so results go to the standard output.
 	reports := json.NewEncoder(os.Stdout)
 	settings := capacity.Options{
-		Programs: o.bin, Loads: loads, WithoutSaru: o.withoutSaru, Profile: o.profile, Out: o.out,
+		Programs: o.bin, Kinds: kinds, Rates: rates, Profile: o.profile, Out: o.out,
 		Say: func(what string) { fmt.Fprintf(os.Stderr, "%v: %5.1f s  %s\n", c, time.Since(start).Seconds(), what) },
 		// The last report shows an error.
 		Keep: func(r capacity.Result) { _ = reports.Encode(r) },
@@ -165,6 +161,14 @@ func (o *options) measureHere(ctx context.Context, c capacity.Cluster, loads []c
 		r.Error = err.Error()
 	}
 	return reports.Encode(r)
+}
+
+// readChildrenTime returns the processor time of the guests that have ended.
+func readChildrenTime() time.Duration {
+	var u syscall.Rusage
+	// The arguments are valid.
+	_ = syscall.Getrusage(syscall.RUSAGE_CHILDREN, &u)
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 func writeJSON(path string, v any) error {
