@@ -59,11 +59,12 @@ func (w Watchdog) FeedWithStatus(ctx context.Context, status func() (line string
 	if w.timeout > 0 {
 		interval, keepAlive = min(interval, w.timeout/keepAlivesPerTimeout), "\n"+systemd.SdNotifyWatchdog
 	}
-	return Every(ctx, interval, func() {
+	for Pause(ctx, interval) {
 		if line, alive := status(); alive {
 			NotifySystemd(w.log, slog.LevelDebug, "STATUS="+line+keepAlive)
 		}
-	})
+	}
+	return nil
 }
 
 // NotifySystemd sends a notification (sd_notify(3)), and logs a failure at the given level.

@@ -36,18 +36,13 @@ func Wake(c chan<- struct{}) {
 	}
 }
 
-// Every calls do once per interval until ctx ends, and then returns nil.
+// Every calls do at each multiple of interval until ctx ends, and then returns nil; see
+// UntilNextPeriod.
 func Every(ctx context.Context, interval time.Duration, do func()) error {
-	t := time.NewTicker(interval)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-t.C:
-			do()
-		}
+	for AwaitNextPeriod(ctx, interval) {
+		do()
 	}
+	return nil
 }
 
 // alignmentOrigin is the time from which this process counts the periods of UntilNextPeriod.
@@ -59,8 +54,12 @@ var alignmentOrigin = time.Now()
 // way wake up together. That saves processor time: waking an idle process costs more than most
 // tasks do.
 func UntilNextPeriod(period time.Duration) time.Duration {
-	past := time.Since(alignmentOrigin) % period
-	return period - (past+period)%period // A test's clock may be before the origin.
+	elapsed := time.Since(alignmentOrigin)
+	if elapsed < 0 {
+		// Only a test's clock is before the origin. Its periods must be the same in each run.
+		elapsed = time.Duration(time.Now().UnixNano())
+	}
+	return period - elapsed%period
 }
 
 // AwaitNextPeriod waits until the next multiple of period; see UntilNextPeriod. It returns

@@ -42,6 +42,17 @@ func NewClient(path string) *Client {
 	}
 }
 
+// NewPollingClient is like NewClient, but keeps its connection between requests, which spares both
+// daemons most of a poll's cost. Call Close after the last request.
+func NewPollingClient(path string) *Client {
+	c := NewClient(path)
+	c.http.Transport.(*http.Transport).DisableKeepAlives = false
+	return c
+}
+
+// Close closes the connection that c has kept.
+func (c *Client) Close() { c.http.CloseIdleConnections() }
+
 // ErrNotRunning says that no daemon answers on the socket.
 var ErrNotRunning = errors.New("no daemon answers")
 
@@ -51,8 +62,22 @@ func (c *Client) Get(ctx context.Context, path string, v any) error {
 	if err != nil {
 		return err
 	}
+	return decodeAndClose(body, v)
+}
+
+// decodeAndClose decodes a response into v, unless v is nil.
+func decodeAndClose(body io.ReadCloser, v any) error {
 	defer body.Close()
-	return json.NewDecoder(io.LimitReader(body, maxResponseSize)).Decode(v)
+	if v == nil {
+		return nil
+	}
+	limited := io.LimitReader(body, maxResponseSize)
+	if err := json.NewDecoder(limited).Decode(v); err != nil {
+		return err
+	}
+	// A connection is kept only if its response was read to the end.
+	_, _ = io.Copy(io.Discard, limited)
+	return nil
 }
 
 // Post sends v as JSON to a path, and decodes the response into out unless out is nil.
@@ -65,11 +90,7 @@ func (c *Client) Post(ctx context.Context, path string, v, out any) error {
 	if err != nil {
 		return err
 	}
-	defer body.Close()
-	if out == nil {
-		return nil
-	}
-	return json.NewDecoder(io.LimitReader(body, maxResponseSize)).Decode(out)
+	return decodeAndClose(body, out)
 }
 
 // Do makes one request and returns the response's body, which the caller closes. A status

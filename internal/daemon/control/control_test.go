@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"path/filepath"
 	"strings"
@@ -35,6 +36,33 @@ func startDaemon(t *testing.T, path string) (stop func() error) {
 	go func() { done <- s.Run(ctx) }()
 	<-s.Ready()
 	return func() error { cancel(); return <-done }
+}
+
+func TestPollingClientKeepsOneConnectionForEachRunOfDaemon(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "saru.sock")
+	c := NewPollingClient(path)
+	defer c.Close()
+	dials := 0
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		if !info.Reused {
+			dials++
+		}
+	}})
+	var v struct{ Epoch int }
+	for run := 1; run <= 2; run++ {
+		stop := startDaemon(t, path)
+		for range 5 {
+			if err := c.Get(ctx, "/status", &v); err != nil {
+				t.Error(err)
+			}
+		}
+		if err := stop(); err != nil || dials != run {
+			t.Errorf("%d connections in %d runs; %v", dials, run, err)
+		}
+		if err := c.Get(ctx, "/status", &v); !errors.Is(err, ErrNotRunning) {
+			t.Errorf("after the stop: %v", err)
+		}
+	}
 }
 
 func TestClientGetsResponsesAndErrorsUntilDaemonStops(t *testing.T) {

@@ -47,7 +47,7 @@ type CheckdMonitor struct {
 // areConnsMirrored reports true.
 func NewCheckdMonitor(c Config, areConnsMirrored func() bool) *CheckdMonitor {
 	return &CheckdMonitor{
-		presence: newPresence(&c, "checkd"), config: c, client: control.NewClient(c.Socket),
+		presence: newPresence(&c, "checkd"), config: c, client: control.NewPollingClient(c.Socket),
 		areConnsMirrored: areConnsMirrored, reporter: reporter{setFault: c.SetFault},
 	}
 }
@@ -86,6 +86,7 @@ func (m *CheckdMonitor) CountServers() *api.ServerCounts {
 
 // Run polls until ctx ends.
 func (m *CheckdMonitor) Run(ctx context.Context) error {
+	defer m.client.Close()
 	for {
 		start := time.Now()
 		s, err := m.fetchSummary(ctx)

@@ -66,7 +66,7 @@ type OtherDirectors struct {
 // joinDelay.
 func NewSyncdMonitor(c Config, joinDelay time.Duration, describeOthers func(context.Context) OtherDirectors) *SyncdMonitor {
 	return &SyncdMonitor{
-		presence: newPresence(&c, "syncd"), config: c, client: control.NewClient(c.Socket), maxWaitForSyncd: joinDelay,
+		presence: newPresence(&c, "syncd"), config: c, client: control.NewPollingClient(c.Socket), maxWaitForSyncd: joinDelay,
 		describeOthers: describeOthers, ready: make(chan struct{}), reporter: reporter{setFault: c.SetFault},
 	}
 }
@@ -98,6 +98,7 @@ func (m *SyncdMonitor) IsMirrorBroken() bool { return m.isMirrorBroken.Load() }
 
 // Run polls until ctx ends.
 func (m *SyncdMonitor) Run(ctx context.Context) error {
+	defer m.client.Close()
 	close(m.ready)
 	for runStart := time.Now(); ; {
 		start, interval := time.Now(), quickPollInterval

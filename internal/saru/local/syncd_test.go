@@ -2,6 +2,7 @@ package local
 
 import (
 	"encoding/json"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -15,11 +16,16 @@ import (
 // A lack of file descriptors in saru is no evidence that syncd has ended.
 func TestFileDescriptorShortageIsNotMistakenForMissingSyncd(t *testing.T) {
 	m := newDirector(t).syncd
+	socket, err := net.Listen("unix", m.config.Socket)
+	if err != nil {
+		t.Fatal(err)
+	}
 	sarutest.WithoutDescriptors(t, func() {
 		if _, err := m.fetchStatus(t.Context()); !limit.IsResourceExhausted(err) {
 			t.Errorf("syncd: %v, want an error that says nothing of it", err)
 		}
 	})
+	socket.Close()
 	if _, err := m.fetchStatus(t.Context()); err == nil || limit.IsResourceExhausted(err) {
 		t.Errorf("syncd is not there: %v, want an error that says so", err)
 	}

@@ -62,7 +62,7 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 	recs := make([]conntable.Record, 512)
 	var c conntable.Cursor
 	steps := 0
-	for task.Pause(ctx, refreshStepInterval) {
+	for task.AwaitNextPeriod(ctx, e.nextRefreshStepInterval()) {
 		steps++
 		e.ageMirrorAfterSuspend()
 		if isNearDigestTime(e.clock.Now()) {
@@ -82,6 +82,14 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// nextRefreshStepInterval returns the time between two steps. An empty mirror needs no wake-ups of its own.
+func (e *Engine) nextRefreshStepInterval() time.Duration {
+	if e.mirror.Len() == 0 {
+		return ownershipPollInterval
+	}
+	return refreshStepInterval
 }
 
 // slotsPerRefreshStep returns how many of the mirror's slots to scan in one step, so that a round

@@ -100,7 +100,8 @@ func (l *reassertLimiter) allow(k *conntable.Key) bool {
 // pollOwnership polls saru for this director's buckets until ctx ends. Without an
 // answer ownership is unknown, and versions decide.
 func (e *Engine) pollOwnership(ctx context.Context) error {
-	client := control.NewClient(e.saruSocket)
+	client := control.NewPollingClient(e.saruSocket)
+	defer client.Close()
 	var lastErr, lastStoreErr error
 	for {
 		var report ownership.Report
@@ -118,7 +119,7 @@ func (e *Engine) pollOwnership(ctx context.Context) error {
 			e.log.Warn("cannot store which addresses are routed; a restart without saru would forget them", "err", storeErr)
 		}
 		lastErr, lastStoreErr = err, storeErr
-		if !task.Pause(ctx, ownershipPollInterval) {
+		if !task.AwaitNextPeriod(ctx, ownershipPollInterval) {
 			return nil
 		}
 	}
