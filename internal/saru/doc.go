@@ -77,7 +77,7 @@
 //
 //	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
 //	election.go   is the mode of a share without an address
-//	fastpath.go   keeps the fast path attached, and tells it of the services
+//	fastpath*.go  keep the fast path attached, and tell it of the services
 //	handshakes.go gives package handshake the share's buckets and services
 //	lan.go        announces the VIPs while this director is the master, or the owner
 //	localconns.go counts the local connections in each bucket, which a move must not end

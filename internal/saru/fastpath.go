@@ -20,9 +20,6 @@ import (
 	"saru/partition/bpf"
 )
 
-// minAttachPause limits the work when interfaces keep changing, as on a host of containers.
-const minAttachPause = time.Second
-
 // A fastPath applies package fastpath to a share. Whatever goes wrong with it, IPVS forwards the
 // packets, so its faults only warn. All methods but run may be called on nil.
 type fastPath struct {
@@ -36,13 +33,13 @@ type fastPath struct {
 	// hookByInterface is nil while no packet takes the fast path.
 	hookByInterface atomic.Pointer[map[string]string]
 
-	// The next fields belong to run. The first two are the results of the last Attach.
-	placements  []fastpath.Placement
-	attachError error
-	reported    fault.Fault
+	// The next fields belong to run.
+	attachment fastPathAttachment
+	reported   fault.Fault
 }
 
-// openFastPath loads the programs, and attaches none. It returns nil if the share has no fast path.
+// openFastPath returns nil if the share has no fast path. It attaches the programs before the director
+// takes clients, since XDP may take a link down.
 func openFastPath(rs *runningShare) *fastPath {
 	s := rs.startSettings
 	if !s.HasFastPath() {
@@ -52,6 +49,7 @@ func openFastPath(rs *runningShare) *fastPath {
 	f.path, f.openError = fastpath.Open(fastpath.Config{ShareID: s.ID, HasFilter: s.HasLAN(), WantsXDP: f.wantsXDP()})
 	if f.isOpen() {
 		rs.process.serviceReader.AddShare(s)
+		f.attachIfDue()
 	}
 	return f
 }
@@ -89,22 +87,18 @@ func (f *fastPath) run(ctx context.Context, linkChanges <-chan struct{}) error {
 	}
 	reader := f.share.process.serviceReader
 	serviceChanges := reader.Changed()
-	var attachedAt time.Time
-	for haveLinksChanged := true; ; {
-		if haveLinksChanged && time.Since(attachedAt) >= minAttachPause {
-			f.placements, f.attachError = f.path.Attach()
-			haveLinksChanged = f.attachError != nil
-			attachedAt = time.Now()
-		}
+	for {
+		f.attachIfDue()
 		f.report(ctx, f.update())
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(task.UntilNextPeriod(services.ReadInterval)):
 		case <-linkChanges:
-			haveLinksChanged = true
+			f.attachment.isOutdated = true
 		case <-serviceChanges:
 			serviceChanges = reader.Changed()
+			f.attachment.isOutdated = true
 			// A real server may be gone. After an error its flows end with their lifetime.
 			if err := f.path.Forget(); err != nil {
 				f.share.log.Warn("the fast path did not notice a change in IPVS", "err", err)
@@ -137,7 +131,7 @@ func (f *fastPath) update() preflight.FastPathObstacle {
 
 func (f *fastPath) listHooks() map[string]string {
 	hooks := map[string]string{}
-	for _, p := range f.placements {
+	for _, p := range f.attachment.placements {
 		if p.Hook != fastpath.NoHook {
 			hooks[p.Interface] = string(p.Hook)
 		}
@@ -153,17 +147,19 @@ func (f *fastPath) listHooks() map[string]string {
 	if hasXDP && f.filterOptions.ForwardsInXDP {
 		hook = fastpath.XDP
 	}
-	for _, name := range f.share.startSettings.Interfaces() {
-		hooks[name] = string(hook)
+	for _, p := range f.attachment.placements {
+		if slices.Contains(f.share.startSettings.Interfaces(), p.Interface) {
+			hooks[p.Interface] = string(hook)
+		}
 	}
 	return hooks
 }
 
-// findAttachObstacle does not mind an interface without XDP as long as another has it, since most
-// machines have one that serves no clients.
+// findAttachObstacle does not mind an interface without XDP as long as another has it, since it may
+// be one by which no clients come.
 func (f *fastPath) findAttachObstacle(hookByInterface map[string]string) preflight.FastPathObstacle {
-	if f.attachError != nil {
-		return preflight.FastPathObstacle{Cause: describeDifferences([]string{f.attachError.Error()})}
+	if f.attachment.err != nil {
+		return preflight.FastPathObstacle{Cause: describeDifferences([]string{f.attachment.err.Error()})}
 	}
 	var names []string
 	for name, hook := range hookByInterface {
@@ -173,11 +169,15 @@ func (f *fastPath) findAttachObstacle(hookByInterface map[string]string) preflig
 		names = append(names, name)
 	}
 	if len(names) == 0 {
-		return preflight.FastPathObstacle{Cause: "no Ethernet interface is up", Remedy: "remove share.fast_path"}
+		if !f.attachment.hasRoutes {
+			// There is nothing to forward yet.
+			return preflight.FastPathObstacle{}
+		}
+		return preflight.FastPathObstacle{Cause: "it needs an Ethernet interface that is up and in no VRF", Remedy: "remove share.fast_path"}
 	}
 	slices.Sort(names)
 	cause := "XDP does not work on " + strings.Join(names, ", ")
-	for _, p := range f.placements {
+	for _, p := range f.attachment.placements {
 		if p.XDPError != nil {
 			cause += fmt.Sprintf("; %s: %v", p.Interface, p.XDPError)
 		}

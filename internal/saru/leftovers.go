@@ -75,13 +75,20 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 	oldCounters, cerr := route.RemoveUnneededCounters(counters)
 	oldGuards, gerr := removeUnneededGuards(all)
 	oldUnderlay, uerr := underlay.RemoveLeftovers(interfacesByShare)
-	oldFastPaths, fastErr := fastpath.RemoveLeftovers()
-	if removed := slices.Concat(oldFastPaths, addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, oldUnderlay, tables); len(removed) > 0 {
+	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, oldUnderlay, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack nftables, or the privileges to list its tables.
-	if err := errors.Join(fastErr, aerr, rerr, cerr, gerr, ferr, perr, lerr, uerr, terr); err != nil && serves {
+	if err := errors.Join(aerr, rerr, cerr, gerr, ferr, perr, lerr, uerr, terr); err != nil && serves {
 		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
+	}
+}
+
+// removeLeftoverFastPaths must be called before any share attaches its own. Where it fails, the
+// programs go on doing as IPVS does, so it does not warn.
+func removeLeftoverFastPaths(log *slog.Logger) {
+	if removed, _ := fastpath.RemoveLeftovers(); len(removed) > 0 {
+		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 }
 

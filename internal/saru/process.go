@@ -172,6 +172,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 		p.Log.Warn("cannot read a state file; sysctls changed by an earlier run will not be restored", "err", err)
 	}
 	p.openOwnerNetworkRegistry(cfg.ControlSocket)
+	removeLeftoverFastPaths(p.Log)
 	opened = map[*share]*runningShare{}
 	for _, sh := range p.shares {
 		if len(sh.settings().MissingPrerequisites) > 0 {

@@ -3,6 +3,7 @@ package fastpath
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/cilium/ebpf"
@@ -74,29 +75,32 @@ func (p *port) detach() error {
 	return err
 }
 
-// Attach puts the programs on the interfaces that lack them, and takes them off those that are down or
-// have become ports. Call it in the network namespace of Open, whenever links or filters have changed.
-// An error at one interface does not affect the others.
-func (p *Path) Attach() (placements []Placement, err error) {
+// Attach puts the programs on the suitable ones of the wanted interfaces, which it takes by their
+// indexes, and restores removed programs. An interface keeps them until it is no longer suitable,
+// since a change of XDP may take its link down. Call Attach in the network namespace of Open. An error
+// at one interface does not affect the others.
+func (p *Path) Attach(wanted []int) (placements []Placement, err error) {
 	p.attachMu.Lock()
 	defer p.attachMu.Unlock()
-	all, err := nl.ListConsistently(p.netlinkHandle.LinkList)
-	if err != nil {
-		return nil, fmt.Errorf("list the interfaces: %w", err)
-	}
-	chosen, excess := chooseInterfaces(all)
+	indexes := slices.AppendSeq(slices.Clone(wanted), maps.Keys(p.portByIndex))
+	slices.Sort(indexes)
+	var devices []netlink.Link
 	var errs []error
-	if excess > 0 {
-		errs = append(errs, fmt.Errorf("%d interfaces are beyond the limit of %d", excess, MaxInterfaces))
-	}
-	for index, port := range p.portByIndex {
-		if !slices.ContainsFunc(chosen, func(l netlink.Link) bool { return l.Attrs().Index == index }) {
+	for _, index := range slices.Compact(indexes) {
+		device, err := p.netlinkHandle.LinkByIndex(index)
+		_, isGone := errors.AsType[netlink.LinkNotFoundError](err)
+		switch port := p.portByIndex[index]; {
+		case err != nil && !isGone:
+			errs = append(errs, fmt.Errorf("look up interface %d: %w", index, err))
+		case !isGone && isSuitable(device):
+			devices = append(devices, device)
+		case port != nil:
 			errs = append(errs, port.detach())
 			delete(p.portByIndex, index)
 		}
 	}
-	for _, device := range chosen {
-		placement, err := p.attachTo(device, len(chosen) > 1)
+	for _, device := range devices {
+		placement, err := p.attachTo(device, len(devices) > 1)
 		placements = append(placements, placement)
 		errs = append(errs, err)
 	}

@@ -26,10 +26,16 @@ func (d *director) countQdiscs(name string) (n int) {
 	return n
 }
 
-func (d *director) expectPlacements(want ...fastpath.Placement) {
+func (d *director) indexOf(name string) int {
+	link, err := d.h.LinkByName(name)
+	must(d.t, err)
+	return link.Attrs().Index
+}
+
+func (d *director) expectPlacements(wanted []int, want ...fastpath.Placement) {
 	d.t.Helper()
 	var got []fastpath.Placement
-	d.do(func() (err error) { got, err = d.path.Attach(); return err })
+	d.do(func() (err error) { got, err = d.path.Attach(wanted); return err })
 	if !reflect.DeepEqual(got, want) {
 		d.t.Fatalf("got %+v, want %+v", got, want)
 	}
@@ -37,6 +43,7 @@ func (d *director) expectPlacements(want ...fastpath.Placement) {
 
 func TestProgramsFollowTheInterfaces(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
+	need.EveryKernel(t)
 	need.BPF(t)
 	need.Capabilities(t, unix.CAP_SYS_ADMIN)
 	d := &director{t: t, ns: testnet.NewNamespace(t)}
@@ -48,18 +55,23 @@ func TestProgramsFollowTheInterfaces(t *testing.T) {
 	d.do(open)
 	d.addTap(0)
 	card := fastpath.Placement{Interface: "tap0", Hook: fastpath.XDP}
-	d.expectPlacements(card)
+	d.expectPlacements([]int{d.indexOf("lo"), d.indexOf("tap0")}, card)
 
 	testnet.AddVeth(t, d.h, "veth0", testnet.NewNamespace(t), "peer")
-	d.expectPlacements(card)
+	onlyVeth := []int{d.indexOf("veth0")}
+	d.expectPlacements(onlyVeth, card)
 	testnet.LinkUp(t, d.h, "veth0")
+	d.expectPlacements(nil, card)
+	if d.countQdiscs("veth0") != 0 {
+		t.Error("an interface that is not wanted has a qdisc")
+	}
 	veth := fastpath.Placement{Interface: "veth0", Hook: fastpath.TC}
-	d.expectPlacements(card, veth)
+	d.expectPlacements(onlyVeth, card, veth)
 
 	link, err := d.h.LinkByName("veth0")
 	must(t, err)
 	must(t, d.h.QdiscDel(&netlink.GenericQdisc{QdiscType: "clsact", QdiscAttrs: netlink.QdiscAttrs{LinkIndex: link.Attrs().Index, Parent: netlink.HANDLE_CLSACT}}))
-	d.expectPlacements(card, veth)
+	d.expectPlacements(onlyVeth, card, veth)
 	if d.countQdiscs("veth0") != 1 {
 		t.Error("removed programs were not restored")
 	}
@@ -68,7 +80,7 @@ func TestProgramsFollowTheInterfaces(t *testing.T) {
 	bridge, err := d.h.LinkByName("br0")
 	must(t, err)
 	must(t, d.h.LinkSetMaster(link, bridge))
-	d.expectPlacements(card, fastpath.Placement{Interface: "br0", Hook: fastpath.TC})
+	d.expectPlacements([]int{d.indexOf("br0")}, card, fastpath.Placement{Interface: "br0", Hook: fastpath.TC})
 	must(t, d.path.Close())
 	if d.countQdiscs("veth0")+d.countQdiscs("br0")+d.countQdiscs("tap0") != 0 || d.link(0).Attrs().Xdp.Attached {
 		t.Error("programs are left")
@@ -78,11 +90,20 @@ func TestProgramsFollowTheInterfaces(t *testing.T) {
 	defer d.path.Close()
 	var removed []string
 	d.do(func() (err error) {
-		_, attachErr := d.path.Attach()
+		_, attachErr := d.path.Attach([]int{d.indexOf("br0"), d.indexOf("tap0")})
 		removed, err = fastpath.RemoveLeftovers()
 		return errors.Join(attachErr, err)
 	})
 	if len(removed) != 4 || d.countQdiscs("br0")+d.countQdiscs("tap0") != 0 {
 		t.Errorf("of a crash's leftovers these were removed: %q", removed)
+	}
+}
+
+// XDP would forward both copies of a flooded frame.
+func TestOnlyAggregatingBondsGetXDP(t *testing.T) {
+	for mode, want := range map[netlink.BondMode]bool{netlink.BOND_MODE_802_3AD: true, netlink.BOND_MODE_ACTIVE_BACKUP: false, netlink.BOND_MODE_BALANCE_ALB: false} {
+		if got := fastpath.IsCard(&netlink.Bond{Mode: mode}); got != want {
+			t.Errorf("%v: got %t", mode, got)
+		}
 	}
 }

@@ -87,6 +87,7 @@ func isSameFrames(a, b [][]byte) bool { return slices.EqualFunc(a, b, bytes.Equa
 // Two directors get the same packets and the same changes of their real servers.
 func TestFramesEqualThoseOfIPVS(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
+	need.EveryKernel(t)
 	rounds := 100
 	if need.LongForm(t) {
 		rounds = 2000

@@ -87,7 +87,9 @@ type director struct {
 	ns   testnet.Namespace
 	h    *netlink.Handle
 	taps [2]int
-	ipvs *ipvs.Client
+	// tapFlags are further flags of the taps.
+	tapFlags uint16
+	ipvs     *ipvs.Client
 	// capture gets the frames that XDP lets pass.
 	capture int
 	// clientsMAC is where clients send their frames on the first tap.
@@ -128,10 +130,12 @@ func (d *director) do(f func() error) {
 	must(d.t, testnet.Within(d.ns, f))
 }
 
-func newPlainDirector(t *testing.T) *director {
+func newPlainDirector(t *testing.T) *director { return newDirectorWithTapFlags(t, 0) }
+
+func newDirectorWithTapFlags(t *testing.T, flags uint16) *director {
 	need.IPVS(t, need.CountedClock)
 	need.BPF(t)
-	d := &director{t: t, ns: testnet.NewNamespace(t), clientsMAC: hostMAC(0, directorHost)}
+	d := &director{t: t, tapFlags: flags, ns: testnet.NewNamespace(t), clientsMAC: hostMAC(0, directorHost)}
 	d.h = testnet.Handle(t, d.ns)
 	testnet.LinkUp(t, d.h, "lo", vip4.String()+"/32", vip6.String()+"/128")
 	d.do(func() (err error) {
@@ -176,7 +180,7 @@ func (d *director) addTap(tap int) {
 		if err != nil {
 			return err
 		}
-		request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
+		request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR | d.tapFlags)
 		return unix.IoctlIfreq(d.taps[tap], unix.TUNSETIFF, request)
 	})
 	d.t.Cleanup(func() { unix.Close(d.taps[tap]) })
@@ -230,12 +234,18 @@ func (d *director) change(op ipvs.Op, s ipvs.Service, server ipvs.Dest) {
 // newFastDirector returns a director with a fast path. On a LAN it has all clients, under a new lease.
 func newFastDirector(t *testing.T, s setup, lease time.Duration) *director {
 	d := newPlainDirector(t)
+	d.addFastPath(s, lease)
+	return d
+}
+
+func (d *director) addFastPath(s setup, lease time.Duration) {
+	t := d.t
 	d.do(func() (err error) {
 		if d.path, err = fastpath.Open(fastpath.Config{ShareID: 1, HasFilter: s.mode != "routed", WantsXDP: s.usesXDP}); err != nil {
 			return err
 		}
 		t.Cleanup(func() { must(t, d.path.Close()) })
-		_, err = d.path.Attach()
+		_, err = d.path.Attach([]int{d.link(0).Attrs().Index, d.link(1).Attrs().Index})
 		return err
 	})
 	var all []services.VirtualService
@@ -244,7 +254,6 @@ func newFastDirector(t *testing.T, s setup, lease time.Duration) *director {
 	if s.mode != "routed" {
 		d.openFilter(s, lease)
 	}
-	return d
 }
 
 func (d *director) openFilter(s setup, lease time.Duration) {

@@ -13,7 +13,9 @@
 //   - A forwarded frame equals the one that IPVS would have sent. A packet for which that is not
 //     certain goes to IPVS: fragments, IP options, merged packets, and a packet that is longer than
 //     the learned one, has another TTL, DSCP or DF, or comes by another interface.
-//   - IPVS sees each packet that changes a connection's state, and all packets after a FIN.
+//   - IPVS sees each packet that changes a connection's state. After a FIN it sees all, unless
+//     another flow has taken the slot meanwhile.
+//   - A packet does not overtake one that has missed, as long as one processor handles both.
 //   - Only direct routing and IPIP within one family are learned, and only for a Target. A packet
 //     that a firewall has dropped or rewritten teaches nothing.
 //   - No entry outlives its lifetime or a call of Forget, whatever happens to the process.
@@ -28,5 +30,5 @@
 //	path.go         Open, Forget, Stats, Close
 //	targets.go      which flows may be learned
 //	attach.go       keeps the programs on the interfaces
-//	interfaces.go   which interfaces get them; no I/O
+//	interfaces.go   which interfaces can have them; no I/O
 package fastpath

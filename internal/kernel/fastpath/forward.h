@@ -135,9 +135,12 @@ GLOBAL int forward_in_tc(struct __sk_buff *skb)
 
 	if (!c || skb->pkt_type != PACKET_HOST || skb->vlan_present || !read_frame(START(skb), END(skb), &c->packet))
 		return TC_ACT_UNSPEC;
-	/* IPVS is cheap for merged packets, and knows how to split them again. */
-	if (skb->gso_size && is_steady(&c->packet))
-		return TC_ACT_UNSPEC;
+	/*
+	 * IPVS is cheap for merged packets, and knows how to split them. Like any that is too long, one takes
+	 * the next packets along. They would overtake it, since a card's whole batch comes here first.
+	 */
+	if (skb->gso_size)
+		c->packet.length = ~0U;
 	c->arrival = (struct fast_arrival){ IN_TC, skb->ifindex };
 	method = find_action(c);
 	if (method == FREE || is_damaged(START(skb), END(skb), skb->len, &c->packet))

@@ -31,6 +31,21 @@ func FindRoute(to netip.Addr, options *netlink.RouteGetOptions) (Route, error) {
 	return Route{LinkIndex: r.LinkIndex, Source: AddrOf(r.Src), Gateway: GatewayOf(r), IsLocal: r.Type == unix.RTN_LOCAL}, nil
 }
 
+// FindRouteLinks returns the indexes of all interfaces by which packets to an address may leave. It
+// returns none if there is no route.
+func FindRouteLinks(h *netlink.Handle, to netip.Addr) (indexes []int) {
+	found, _ := h.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
+	for _, r := range found {
+		if r.LinkIndex != 0 {
+			indexes = append(indexes, r.LinkIndex)
+		}
+		for _, hop := range r.MultiPath {
+			indexes = append(indexes, hop.LinkIndex)
+		}
+	}
+	return indexes
+}
+
 // GatewayOf returns a route's gateway, which is invalid if the route has none.
 func GatewayOf(r *netlink.Route) netip.Addr {
 	if via, is := r.Via.(*netlink.Via); is {

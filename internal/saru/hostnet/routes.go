@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"saru/internal/base/limit"
 	"saru/internal/kernel/iproute"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )
@@ -65,6 +67,14 @@ func ReadDefaultRoutes() (routes DefaultRoutes, _ error) {
 		}
 	}
 	return routes, nil
+}
+
+// RemoteClientOf returns an address of addr's family that only a default route reaches.
+func RemoteClientOf(addr netip.Addr) netip.Addr {
+	if addr.Is4() {
+		return nl.AddrOf(families[0].remoteClient)
+	}
+	return nl.AddrOf(families[1].remoteClient)
 }
 
 // Update takes the present default routes. It returns the names of the families whose routes the other

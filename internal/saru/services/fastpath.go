@@ -1,11 +1,14 @@
 package services
 
 import (
+	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"saru/conntable"
 	"saru/internal/kernel/fastpath"
 	"saru/ipvs"
 )
@@ -42,6 +45,29 @@ func ListFastPathTargets(vips []netip.Prefix, all []VirtualService) (targets []f
 		}
 	}
 	return targets
+}
+
+// ListFastPathServers reads the addresses of the real servers for vips whose packets IPVS does not translate.
+func ListFastPathServers(vips []netip.Prefix) ([]netip.Addr, error) {
+	isServer := map[netip.Addr]bool{}
+	l := serviceLister{dial: dialIPVS}
+	err := l.withConn(func() error {
+		all, err := l.ipvs.Services()
+		for _, s := range all {
+			if !IsServiceOfVIPs(vips, s) {
+				continue
+			}
+			// A service that is gone by now has no servers.
+			servers, _ := l.ipvs.Dests(s)
+			for _, server := range servers {
+				if server.Forward&conntable.FlagFwdMask != conntable.FlagFwdMasq {
+					isServer[server.Addr.Addr()] = true
+				}
+			}
+		}
+		return err
+	})
+	return slices.Collect(maps.Keys(isServer)), errors.Join(err, l.close())
 }
 
 // mayShareFlows reports whether a flow may match two different services. A mark may stand for any

@@ -1,0 +1,92 @@
+package saru
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/fastpath"
+	"saru/internal/kernel/nl"
+	"saru/internal/saru/hostnet"
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/services"
+)
+
+const (
+	// attachPauseFactor is how many times longer than an attachment the pause after it lasts, so that
+	// many real servers or restless interfaces cost little. The pause is at most maxAttachPause.
+	attachPauseFactor = 200
+	maxAttachPause    = time.Minute
+	// maxAttachmentAge covers the routes to real servers, of which the kernel's reports are not read.
+	maxAttachmentAge = 10 * time.Second
+)
+
+// A fastPathAttachment is the result of the last call of Path.Attach.
+type fastPathAttachment struct {
+	placements []fastpath.Placement
+	err        error
+	// hasRoutes means that some interface was wanted.
+	hasRoutes bool
+
+	madeAt time.Time
+	pause  time.Duration
+	// isOutdated is set when links or services have changed since.
+	isOutdated bool
+}
+
+// attachIfDue keeps the programs on the interfaces that the share's packets use, and on no others:
+// a program's qdisc is in the way of the tools that shape the traffic of containers.
+func (f *fastPath) attachIfDue() {
+	a := &f.attachment
+	age := time.Since(a.madeAt)
+	if age < a.pause || !a.isOutdated && age < maxAttachmentAge || preflight.FindConntrackObstacle().Cause != "" {
+		return
+	}
+	start := time.Now()
+	wanted, err := f.listWantedInterfaces()
+	if err == nil {
+		a.placements, err = f.path.Attach(wanted)
+		a.hasRoutes = len(wanted) > 0
+	}
+	a.err = err
+	a.isOutdated = err != nil
+	// The first call also waits for the driver, which says nothing of the next ones.
+	if !a.madeAt.IsZero() {
+		a.pause = min(attachPauseFactor*time.Since(start), maxAttachPause)
+	}
+	a.madeAt = time.Now()
+}
+
+// listWantedInterfaces returns the indexes of the interfaces that lead to real servers, and of those
+// by which clients come. In mode routed it takes those of the default routes for the latter.
+func (f *fastPath) listWantedInterfaces() (indexes []int, err error) {
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+	s := f.share.loadCurrentSettings()
+	// Other tasks report an IPVS that cannot be read.
+	hosts, _ := services.ListFastPathServers(s.VIPs)
+	if s.HasLAN() {
+		for _, name := range s.Interfaces() {
+			if device, err := h.LinkByName(name); err == nil {
+				indexes = append(indexes, device.Attrs().Index)
+			}
+		}
+	} else {
+		isClient := map[netip.Addr]bool{}
+		for _, vip := range s.VIPs {
+			isClient[hostnet.RemoteClientOf(vip.Addr())] = true
+		}
+		hosts = slices.AppendSeq(hosts, maps.Keys(isClient))
+	}
+	for _, host := range hosts {
+		indexes = append(indexes, nl.FindRouteLinks(h, host)...)
+	}
+	return indexes, nil
+}
