@@ -37,10 +37,19 @@ type forwardMode struct {
 	// macByDirector holds each director's last known MAC. close needs them after the engine has
 	// stopped.
 	macByDirector map[string]nft.MAC
+	// lastRoutes spares a mere renewal the computing of routes.
+	lastRoutes computedRoutes
 
 	mu sync.Mutex
 	// holdings lists each director's buckets, beginning with this director's.
 	holdings []membership.Holding
+}
+
+// computedRoutes holds routes, and what they were computed from.
+type computedRoutes struct {
+	routes        nft.Routes
+	holdings      []membership.Holding
+	macByDirector map[string]nft.MAC
 }
 
 func newForwardMode(ls *lanShare) *forwardMode {
@@ -165,7 +174,10 @@ func (m *forwardMode) currentRoutes(ctx context.Context, refresh bool) nft.Route
 	if refresh || slices.ContainsFunc(all[1:], func(h membership.Holding) bool { return m.macByDirector[h.Name] == nft.MAC{} }) {
 		m.refreshMACs(ctx, all)
 	}
-	return m.routesFor(all[0], all[1:])
+	if last := &m.lastRoutes; !slices.Equal(all, last.holdings) || !maps.Equal(m.macByDirector, last.macByDirector) {
+		*last = computedRoutes{m.routesFor(all[0], all[1:]), all, maps.Clone(m.macByDirector)}
+	}
+	return m.lastRoutes.routes
 }
 
 // routesFor returns routes that keep the buckets of own here, and forward the others' buckets.
