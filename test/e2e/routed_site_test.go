@@ -26,8 +26,10 @@ const (
 	guePort  = 81
 	// unmirroredPort is left out by syncd. Its flows show that an event would lose flows.
 	unmirroredPort = 70
-	// stickyPort and ftpPort are persistent, and use mh. The others use rr.
+	// stickyPort and ftpPort are persistent, and use mh. The others use rr, except hashedPort.
 	stickyPort = 91
+	// hashedPort uses mh with the clients' ports.
+	hashedPort = 82
 	// dataPort has no service. IPVS takes it for a passive data connection of FTP.
 	dataPort = 30000
 )
@@ -48,6 +50,8 @@ type routedOptions struct {
 	ports        []uint16
 	bfd          time.Duration
 	hasOnlyTCP   bool
+	// maxDelay is syncd's sync.max_delay, or 0 for the default. A long window needs the source bpf.
+	maxDelay time.Duration
 }
 
 // A routedSite has directors with saru, syncd, checkd and BIRD, behind a router with BIRD.
@@ -131,6 +135,10 @@ func (s *routedSite) writeConfigs() {
 			s.socketKeys(d, "saru")+"metrics = ''\nexpect = ['syncd', 'checkd']"))
 		s.must(own.Set("syncd", fmt.Sprintf("kernel.source = %q", s.sourceFor(d)), "sync.peers = "+cluster.List(own.Peers()),
 			"filter.except = "+cluster.List(s.services(unmirroredPort)), s.socketKeys(d, "syncd")+"metrics = ''"))
+		if s.maxDelay > 0 {
+			s.sources[d.Name] = "bpf"
+			s.must(own.Set("syncd", "kernel.source = 'bpf'", fmt.Sprintf("sync.max_delay = %q", s.maxDelay)))
+		}
 	}
 	s.writeCheckdConfig()
 }
@@ -156,6 +164,8 @@ func (s *routedSite) writeCheckdConfig() {
 		switch service.Port() {
 		case guePort:
 			keys = "forward = 'gue:6080'\nscheduler = 'rr'"
+		case hashedPort:
+			keys = "forward = 'tun'\nscheduler = 'mh'\nflags = ['mh-port']"
 		case stickyPort, ftpPort:
 			keys = "forward = 'tun'\nscheduler = 'mh'\nflags = ['mh-fallback']\npersistent = '5m'"
 		}
