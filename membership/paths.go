@@ -17,11 +17,12 @@ import (
 
 const (
 	// minSteadyDelay is for how long nothing must change, and all acks must be prompt, before a node
-	// is steady. The delay doubles up to maxSteadyDelay while each attempt with one path fails soon.
+	// is steady. The delay doubles up to maxSteadyDelay while each attempt with one path fails at once.
 	minSteadyDelay = time.Second
 	maxSteadyDelay = 64 * time.Second
-	// provenPathHeartbeats is the number of heartbeats on one path that makes an attempt a success.
-	provenPathHeartbeats = 20
+	// provenPathHeartbeats is the number of heartbeats on one path that makes an attempt a success. A
+	// dead path fails at the first. Any later doubt is more likely due to a busy machine.
+	provenPathHeartbeats = 3
 	// allPathsInterval is how often a steady node sends a heartbeat on all paths. That keeps the other
 	// paths open in firewalls and NAT, and reaches strangers that hear only the multicast group.
 	allPathsInterval = time.Second
@@ -47,8 +48,10 @@ func (c *Core) IsReachedByFrames(id NodeID) bool {
 	return p != nil && p.isHeard && p.hasFlag(FlagFrames) && c.hasRecentFrameOf(p)
 }
 
+// hasRecentFrameOf reports whether p's frames arrive. That of its newest heartbeat may still be on
+// its way behind the datagram, so the one before counts too.
 func (c *Core) hasRecentFrameOf(p *peer) bool {
-	return c.cfg.Frames && p.lastHeardAt-p.lastFrameAt < c.cfg.Interval
+	return c.cfg.Frames && p.lastHeardAt-p.lastFrameAt < c.cfg.Interval*3/2
 }
 
 // isSteady reports whether this node's newest heartbeat said that it is steady.

@@ -41,6 +41,21 @@ func TestSteadyNodeNeedsFewStepsAndNoWake(t *testing.T) {
 	}
 }
 
+// A tick may fall between the datagram and the frame of a peer's heartbeat.
+func TestFaultlessClusterStaysSteady(t *testing.T) {
+	for seed := range uint64(3) {
+		w := newWorld(seed, 8, faults{plannedOnly: true, syncedTicks: true}, 0)
+		w.settle(t, 10*time.Second)
+		calmSince := w.now
+		w.settle(t, 20*time.Second)
+		for _, n := range w.nodes {
+			if at := trueDuration(n.core.paths.lastDoubtAt, n.clockRate); at > calmSince {
+				t.Errorf("seed %d: %s had a doubt at %v", seed, n.name, at)
+			}
+		}
+	}
+}
+
 // Where the frames never arrive, the one path is the datagrams.
 func TestSteadyClusterSendsOnOnePathWhereFramesDoNotFlood(t *testing.T) {
 	w := newWorld(1, 3, faults{}, 0)
@@ -64,6 +79,18 @@ func TestAttemptsWithDeadPathBecomeRare(t *testing.T) {
 	w.settle(t, maxSteadyDelay)
 	if got := w.measureOnePathFraction(t, maxSteadyDelay); got == 0 || got > 0.002 {
 		t.Errorf("%.4f of the messages take one path, want those of an attempt or two", got)
+	}
+}
+
+// Stalls are no fault of the path, so they must not lengthen the wait for the next attempt.
+func TestOnePathReturnsSoonAfterRepeatedStalls(t *testing.T) {
+	w := newWorld(1, 3, faults{}, 0)
+	w.settle(t, 6*time.Second)
+	for range 10 {
+		w.nodes[0].stalledUntil = w.now + simInterval*3/2
+		if got := w.measureOnePathFraction(t, minSteadyDelay*3/2); got < 0.1 {
+			t.Fatalf("%.3f of the messages take one path", got)
+		}
 	}
 }
 
