@@ -116,6 +116,13 @@ func (s *routedSite) runCase(name string, f func(s *routedSite)) {
 
 func (s *routedSite) vips() []netip.Addr { return []netip.Addr{s.lab.Topology.VIP, lab.VIP6} }
 
+func (s *routedSite) protocols() []string {
+	if s.hasOnlyTCP {
+		return []string{"tcp"}
+	}
+	return []string{"tcp", "udp"}
+}
+
 // services returns the ports on both virtual addresses.
 func (s *routedSite) services(ports ...uint16) (all []netip.AddrPort) {
 	for _, vip := range s.vips() {
@@ -157,10 +164,7 @@ func (s *routedSite) writeCheckdConfig() {
 				servers = append(servers, fmt.Sprintf("%v weight=%d quiesce=%t", netip.AddrPortFrom(addr, service.Port()), weight, r.Name != abruptServer))
 			}
 		}
-		keys, protocols := "forward = 'tun'\nscheduler = 'rr'", []string{"tcp", "udp"}
-		if s.hasOnlyTCP {
-			protocols = protocols[:1]
-		}
+		keys := "forward = 'tun'\nscheduler = 'rr'"
 		switch service.Port() {
 		case guePort:
 			keys = "forward = 'gue:6080'\nscheduler = 'rr'"
@@ -169,7 +173,7 @@ func (s *routedSite) writeCheckdConfig() {
 		case stickyPort, ftpPort:
 			keys = "forward = 'tun'\nscheduler = 'mh'\nflags = ['mh-fallback']\npersistent = '5m'"
 		}
-		for _, protocol := range protocols {
+		for _, protocol := range s.protocols() {
 			text += fmt.Sprintf("[[service]]\nlisten = %q\nprotocol = %q\nservers = %s\ncheck = 'web'\n%s\n", service, protocol, cluster.List(servers), keys)
 		}
 	}
@@ -202,7 +206,7 @@ func (s *routedSite) awaitWeights() {
 		defer c.Close()
 		s.await(fmt.Sprint(d, " has the weights ", want), func() error {
 			services, err := c.Services()
-			if n := 2 * len(s.services(s.ports...)); err != nil || len(services) != n {
+			if n := len(s.protocols()) * len(s.services(s.ports...)); err != nil || len(services) != n {
 				return fmt.Errorf("%d of %d services: %v", len(services), n, err)
 			}
 			if got := s.weights(c, ipipPort); got != fmt.Sprint(want) {
