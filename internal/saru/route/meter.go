@@ -28,8 +28,8 @@ const (
 	minRoundTime = 500 * time.Millisecond
 	// maxMismatch is the part by which the two counts may differ. They are not read at the same instant.
 	maxMismatch = 0.05
-	// maxMeteredAddresses costs no memory until it is used.
-	maxMeteredAddresses = 1 << 16
+	// maxMeteredAddresses exceeds what a share may have. Linux 5.10 charges all of them as locked memory.
+	maxMeteredAddresses = 4096
 )
 
 // A Meter counts the packets that other hosts send to a share's addresses, with a filter on a packet

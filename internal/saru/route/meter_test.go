@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf/rlimit"
+
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -25,6 +27,10 @@ type countingSite struct {
 
 func newCountingSite(t *testing.T, open func([]netip.Prefix) (PacketCounter, error), vips ...string) *countingSite {
 	need.Kernel(t, need.CountedClock)
+	// Linux 5.10 charges maps to the limit on locked memory. Where that is too low, saru takes a Counter.
+	if err := rlimit.RemoveMemlock(); err != nil {
+		t.Fatal(err)
+	}
 	nodes := testnet.NewLAN(t, 2).Nodes
 	s := &countingSite{t: t, client: nodes[0], director: nodes[1]}
 	for _, vip := range vips {
