@@ -92,6 +92,19 @@ func (s *site) openWindow() error {
 	return err
 }
 
+// keepSaruBusy sends as many packets as make saru count and sample them only at glances, which it does
+// under any lasting load. Their handshakes take as long as those of kind, since saru would look more
+// closely after a change.
+func (s *site) keepSaruBusy(kind Kind, d time.Duration) error {
+	if kind == Long {
+		kind = Slow
+	}
+	g := s.newGenerator(kind, busyRate*s.Directors, d, 0)
+	g.sendsForeign = false
+	_, err := s.play(g, 0)
+	return err
+}
+
 // awaitWindow returns when syncd's window opens under load. It does not for some seconds after a
 // director has joined.
 func (s *site) awaitWindow(ctx context.Context) error {
@@ -126,7 +139,13 @@ func (s *site) warmUp(ctx context.Context) error {
 	if !s.System.hasDaemons() {
 		return nil
 	}
-	return s.awaitWindow(ctx)
+	if err := s.awaitWindow(ctx); err != nil {
+		return err
+	}
+	// saru watches the first seconds of a load without a pause.
+	err := s.keepSaruBusy(Slow, busyLeadInTime)
+	s.wait(firstWatchTime)
+	return err
 }
 
 // measureCell runs the loads of one cell. A failure is noted in the cell.
@@ -170,7 +189,7 @@ func (s *site) measureLoad(ctx context.Context, kind Kind, rate int, profile *pr
 	g := s.newGenerator(kind, rate, arrivalTime, sampleSize)
 	// Some of the daemons' tasks recur each second, so a load lasts whole seconds.
 	duration := roundUp(g.duration() + settleTime + expiryTime)
-	if err := s.awaitQuietTime(ctx, s.leadInTime()+leadInPause+duration); err != nil {
+	if err := s.awaitQuietTime(ctx, busyLeadInTime+g.duration()-arrivalTime+s.leadInTime()+leadInPause+duration); err != nil {
 		return Load{}, err
 	}
 	s.findWorkers()
@@ -180,7 +199,7 @@ func (s *site) measureLoad(ctx context.Context, kind Kind, rate int, profile *pr
 		return Load{}, err
 	}
 	if s.opensWindow(rate) {
-		if err := s.openWindow(); err != nil {
+		if err := errors.Join(s.keepSaruBusy(kind, busyLeadInTime), s.openWindow()); err != nil {
 			return Load{}, err
 		}
 		// The records of the lead-in do not count.

@@ -25,6 +25,11 @@ const (
 	minWindowRate = 600
 	// leadInRate is the rate of the short connections that open the window before a load.
 	leadInRate = 8000
+	// busyRate gives half as many packets again as saru takes for a busy machine. It notices them within
+	// busyLeadInTime, and after the first time it glances only when firstWatchTime is over.
+	busyRate       = 500
+	busyLeadInTime = 1800 * time.Millisecond
+	firstWatchTime = 4 * time.Second
 	longWindow = time.Second
 )
 
