@@ -35,6 +35,8 @@ func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 	defer m.trafficMu.Unlock()
 	// A drain must see its last packet, whatever else IPVS forwards.
 	counts, hasGap, err := m.counter.Read(m.loadVIPs(), m.current.Load().State == route.Drained)
+	// The fast path takes its packets away before the counter sees them.
+	counts[route.Ungrouped] += m.fastPath.readStats().Packets
 	now = time.Now()
 	if hasGap {
 		m.uncountedAt = now
