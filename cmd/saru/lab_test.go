@@ -52,6 +52,14 @@ var pace = func() (p struct {
 	return p
 }()
 
+// useShortLease sets the pace for one test on a counted clock, which no load makes stall.
+func useShortLease(t *testing.T) {
+	usual := pace
+	t.Cleanup(func() { pace = usual })
+	pace.lease = 600 * time.Millisecond
+	pace.pollInterval = 100 * time.Millisecond
+}
+
 // A lab is a switch and some directors, each in a network namespace of its own.
 type lab struct {
 	*testing.T

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vishvananda/netns"
+
 	"saru/membership"
 	"saru/test/datagrams"
 )
@@ -19,13 +21,16 @@ const (
 )
 
 // recordDatagrams records the datagrams that n's kernel accepts for the service.
-func (n *node) recordDatagrams() {
+func (n *node) recordDatagrams() { n.recordDatagramsIn(n.ns, n.name) }
+
+// recordDatagramsIn records the service's datagrams in a namespace as accepted by name.
+func (l *lab) recordDatagramsIn(ns netns.NsHandle, name string) {
 	var c *net.UDPConn
-	n.must(inNamespace(n.ns, func() (err error) {
+	l.must(inNamespace(ns, func() (err error) {
 		c, err = datagrams.Listen(servicePort)
 		return err
 	}))
-	n.goUntilCleanup(func() { c.Close() }, func() { n.ledger.Receive(c, n.name) })
+	l.goUntilCleanup(func() { c.Close() }, func() { l.ledger.Receive(c, name) })
 }
 
 // startTraffic adds a client that sends numbered datagrams from many ports until stop is

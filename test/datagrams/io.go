@@ -99,7 +99,8 @@ func Close(all []*net.UDPConn) {
 
 // Send sends rate datagrams per second, on one flow after another, until ctx ends.
 func (l *Ledger) Send(ctx context.Context, flows []*net.UDPConn, rate int) {
-	tick := time.NewTicker(2 * time.Millisecond)
+	// Each wake-up costs an emulator time, so a low rate gets no more than it needs.
+	tick := time.NewTicker(max(2*time.Millisecond, time.Second/time.Duration(rate)))
 	defer tick.Stop()
 	buf := make([]byte, 0, 4)
 	start, sent := time.Now(), 0
