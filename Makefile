@@ -8,6 +8,7 @@ VERSION     ?= $(shell packaging/dist/version.sh)
 KERNEL      ?= 6.1
 SYNC        ?= syncd
 BACKEND     ?=
+FAST_PATH   ?=
 SOURCE      ?= auto
 OUT         ?= out
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -37,6 +38,8 @@ SUITE = PATH="$$($(GO) env GOROOT)/bin:$$PATH" exec bin/suite -target $@ $(if $(
 # The backend of the shares that name none, in the tests of cmd/saru and test/e2e and in chaos.
 # Without one, two thirds of the tests and seeds get auto, and the others nftables.
 export SARU_TEST_BACKEND = $(BACKEND)
+# The fast path in test/e2e and in chaos: tc, xdp or off. Without one, about a quarter of the tests and seeds get tc.
+export SARU_TEST_FAST_PATH = $(FAST_PATH)
 # syncd's source in the tests that name none.
 export SARU_TEST_SOURCE = $(SOURCE)
 

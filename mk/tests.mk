@@ -53,7 +53,7 @@ CHAOS = -variant $(or $(VARIANT),both) -first $(or $(FIRST),1) $(if $(filter fil
         -out $(OUT)/chaos $(if $(V),-v) $(if $(PLAN),-plan)
 
 .PHONY: chaos
-chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, HOSTS, BACKEND, BIN, PLAN=1)
+chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, HOSTS, BACKEND, FAST_PATH, BIN, PLAN=1)
 	@$(GO) build -o bin/ ./test/chaos/cmd/chaos
 	bin/chaos $(strip $(CHAOS))
 

@@ -38,7 +38,8 @@ func (s *site) checkBackends(ctx context.Context) error {
 			err = json.Unmarshal([]byte(out), &st)
 		}
 		if err == nil {
-			err = s.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP)
+			// A fast path in XDP takes the filter there too.
+			err = s.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP && s.fastPath != "xdp")
 		}
 		if err != nil {
 			return fmt.Errorf("backend of %s: %w; %s", d, err, st.Filter.BackendReason)

@@ -91,7 +91,11 @@ func (s *site) setUpHost(ctx context.Context, d *director) (err error) {
 	case vlanHost:
 		err = d.UseVLAN()
 	case bondHost:
-		err = d.UseBond()
+		if s.fastPath == "xdp" {
+			err = d.UseBondForXDP()
+		} else {
+			err = d.UseBond()
+		}
 	case bridgeHost:
 		err = errors.Join(d.UseBridge(), d.enableBridgeNetfilter(ctx))
 	case firewallHost:

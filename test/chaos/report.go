@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -14,11 +15,15 @@ import (
 // report describes the run. After a violation it adds what the clients and the directors saw.
 func (r *run) report(ctx context.Context, v *violation) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s seed %d: %v, HOSTS=%s BACKEND=%s\n", r.plan.Config.Variant, r.plan.Seed, r.plan.Config, r.plan.DescribeHosts(), r.plan.backend())
+	fmt.Fprintf(&b, "%s seed %d: %v, HOSTS=%s BACKEND=%s FAST_PATH=%s\n",
+		r.plan.Config.Variant, r.plan.Seed, r.plan.Config, r.plan.DescribeHosts(), r.plan.backend(), cmp.Or(r.site.fastPath, "off"))
 	all := expectations(r.plan)
 	for i, line := range r.stepLines {
 		at := r.stepBegan[i]
 		fmt.Fprintf(&b, "  %2d  %7s  %s  %-36s %v\n", i+1, seconds(at), r.start.Add(at).Format("15:04:05.0"), line, all[i])
+	}
+	if r.site.fastPath != "" {
+		fmt.Fprintf(&b, "  %d packets took the fast path since the sarus' last starts\n", r.site.fastPackets)
 	}
 	if v == nil {
 		return b.String()

@@ -97,6 +97,9 @@ func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer)
 		}
 		// The clients need this time to open the flows that they hold.
 		time.Sleep(holdTime)
+		err = r.site.checkFastPath(ctx)
+	}
+	if v == nil && err == nil {
 		v, err = r.performSteps(ctx)
 	}
 	attempts, _ := r.clientHistory()
@@ -162,6 +165,12 @@ func (r *run) performSteps(ctx context.Context) (*violation, error) {
 		}
 		if v, err := r.performStep(ctx, r.plan.Steps[i], before, e); v != nil || err != nil {
 			return v, err
+		}
+		// The fast path must have recovered with the cluster.
+		if e.recoveryLimit > 0 {
+			if err := r.site.checkFastPath(ctx); err != nil {
+				return violationf(checkRecovery, "%v", err), ctx.Err()
+			}
 		}
 	}
 	return nil, nil

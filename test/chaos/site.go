@@ -34,6 +34,7 @@ var (
 type site struct {
 	config    Config
 	backend   lab.Backend
+	fastPath  lab.FastPath
 	lab       *lab.Lab
 	directors []*director
 	// servers are the real servers, or in the native variant the directors' own.
@@ -48,6 +49,8 @@ type site struct {
 	scripts *scriptLog
 	// hasSecondVIP is set if secondVIP is in the list that all directors last had in common.
 	hasSecondVIP bool
+	// fastPackets is the count of the last checkFastPath.
+	fastPackets uint64
 }
 
 // newSite makes the network and the files, and starts servers and daemons. The caller must close
@@ -79,6 +82,7 @@ func newSite(ctx context.Context, p Plan, binDir, dir string, clock func() time.
 		return nil, err
 	}
 	s := &site{config: c, backend: p.backend(), lab: l, clients: l.Clients[:numClients], ledger: &ledger{clock: clock}, hasSecondVIP: c.StartsWithSecondVIP}
+	s.fastPath = p.fastPath().ForProgram(binDir)
 	if c.hasPrograms() {
 		s.scripts = &scriptLog{path: filepath.Join(l.Dir, "scripts.log"), active: map[int]bool{}}
 	}
@@ -301,6 +305,7 @@ func (s *site) editConfigs(d *director) error {
 			// The guide ends with this edit.
 			text = cluster.SetKeys(text, fmt.Sprintf("share.probe_ports = [%d]", servicePort))
 		}
+		text = cluster.SetKeys(text, "[share]\n"+s.fastPath.ConfigLine())
 		return s.setAddresses(setBackend(text, s.backend), s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
 	})
 	if err != nil || !isSingle(c) || c.IsConverted {

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"saru/internal/command/setup"
-	"saru/test/lab"
 )
 
 const keyName = "cluster.key"
@@ -112,5 +111,5 @@ func (d *Director) Configure(daemon string, edits ...string) error {
 
 // SyncByMulticast returns the edit with which syncd uses multicast, and needs nothing of saru.toml.
 func (d *Director) SyncByMulticast() string {
-	return fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\nkey_file = %q", d.Name, lab.Interface, d.cluster.KeyFile())
+	return fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\nkey_file = %q", d.Name, d.LANInterface(), d.cluster.KeyFile())
 }

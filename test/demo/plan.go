@@ -48,6 +48,8 @@ type Plan struct {
 	Sync    string
 	// Backend is saru's share.backend, or "xdp" for bpf with XDP.
 	Backend string
+	// FastPath is saru's share.fast_path, or empty.
+	FastPath string
 	// Source is syncd's kernel.source.
 	Source string
 }

@@ -103,6 +103,9 @@ func (r *run) runSteps(ctx context.Context) error {
 	if err := r.startClient(ctx, files); err != nil {
 		return err
 	}
+	if err := r.awaitFastPath(ctx); err != nil {
+		return err
+	}
 	g, ctx := errgroup.WithContext(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	g.Go(func() error { r.recordTimeline(ctx); return nil })

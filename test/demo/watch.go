@@ -21,7 +21,10 @@ type status struct {
 		Buckets int    `json:"buckets"`
 	} `json:"members"`
 	Share struct {
-		Buckets int `json:"buckets"`
+		Buckets  int `json:"buckets"`
+		FastPath struct {
+			Packets uint64 `json:"packets"`
+		} `json:"fast_path"`
 	} `json:"share"`
 	Filter struct {
 		Backend string `json:"backend"`
@@ -105,6 +108,17 @@ func allBucketsServed(seen map[string]status, n int) bool {
 		}
 	}
 	return sum == bucketCount && serving >= n
+}
+
+// awaitFastPath waits until packets have taken each director's fast path, if the plan has one.
+func (r *run) awaitFastPath(ctx context.Context) error {
+	if r.plan.FastPath == "" {
+		return nil
+	}
+	_, err := r.awaitStatuses(ctx, time.Now(), time.Second, joinTimeout, "packets on the fast path", func(seen map[string]status) bool {
+		return !slices.ContainsFunc(r.directors, func(d *cluster.Director) bool { return seen[d.Name].Share.FastPath.Packets == 0 })
+	})
+	return err
 }
 
 // checkBackendAndSource fails unless the daemons' status names the plan's backend and source.

@@ -86,6 +86,7 @@ func runDemo(t *testing.T, plan demo.Plan) {
 		t.Fatal(err)
 	}
 	plan.Backend, plan.Source = string(lab.TestedBackend(t.Name())), syncdtest.Source()
+	plan.FastPath = string(lab.TestedFastPath(t.Name()).ForShare("flood", lab.Backend(plan.Backend)).WithoutXDP())
 	report, err := demo.Run(t.Context(), plan, builtBinaries(t), work, t.Output())
 	if err != nil {
 		demo.CopyLogs(work, dir)

@@ -118,6 +118,7 @@ func (k *echoFlows) awaitProgress(when string) {
 		return nil
 	})
 	k.assertNoneLost(when)
+	k.confirmFastPathUnlessNAT()
 }
 
 // awaitAllAnswered waits until every flow has had a new line echoed, and asserts that none is
@@ -136,6 +137,7 @@ func (k *echoFlows) awaitAllAnswered(when string) {
 		return nil
 	})
 	k.assertNoneLost(when)
+	k.confirmFastPathUnlessNAT()
 }
 
 func (k *echoFlows) assertNoneLost(when string) {

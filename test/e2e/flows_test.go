@@ -264,6 +264,8 @@ func (f *flow) wake() {
 func (fs *flowSet) awaitAnswers(withIdle bool) {
 	fs.t.Helper()
 	now := time.Now()
+	hasBusyFlow := false
+	fs.forEach(func(f *flow) { hasBusyFlow = hasBusyFlow || f.flowKind == busyTCP })
 	fs.eventually("every flow is answered", func() (err error) {
 		fs.assertNoFailure()
 		fs.forEach(func(f *flow) {
@@ -275,6 +277,9 @@ func (fs *flowSet) awaitAnswers(withIdle bool) {
 		return err
 	})
 	fs.assertNoFailure()
+	if hasBusyFlow {
+		fs.confirmFastPathUnlessNAT()
+	}
 }
 
 // awaitMirrored waits until the kernel of every director has each flow with its real server.

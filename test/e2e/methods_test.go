@@ -89,6 +89,7 @@ func TestDownloadsSurvivePowerCutsWithEachForwardingMethod(t *testing.T) {
 	s.awaitConnCount("all downloads", len(all), func(c lab.Conn) bool {
 		return c.State == "ESTABLISHED" && c.Client.Port() >= 30000 && c.Client.Port() < clientPort
 	})
+	s.confirmFastPath()
 	s.powerCut(d1)
 	first := countRunning(all)
 	sendLargeRequests("two directors")

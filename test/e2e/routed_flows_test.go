@@ -33,15 +33,16 @@ func (s *routedSite) serveName(r *lab.Node) {
 	// Keep-alives would refresh the entries of idle connections.
 	config := net.ListenConfig{KeepAlive: -1}
 	config.SetMultipathTCP(false)
+	ports := slices.DeleteFunc(slices.Clone(s.ports), func(port uint16) bool { return port == transferPort })
 	s.must(r.Do(func() error {
-		for _, port := range append(slices.Clone(s.ports), dataPort) {
+		for _, port := range append(slices.Clone(ports), dataPort) {
 			ln, err := config.Listen(s.ctx, "tcp", fmt.Sprint(":", port))
 			if err != nil {
 				return err
 			}
 			s.serveConns(ln, func(c net.Conn) { answerRequests(c, r.Name) })
 		}
-		for _, service := range s.services(s.ports...) {
+		for _, service := range s.services(ports...) {
 			c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(service))
 			if err != nil {
 				return err

@@ -52,6 +52,8 @@ type routedOptions struct {
 	hasOnlyTCP   bool
 	// maxDelay is syncd's sync.max_delay, or 0 for the default. A long window needs the source bpf.
 	maxDelay time.Duration
+	// fastPath is siteOptions.ownFastPath.
+	fastPath lab.FastPath
 }
 
 // A routedSite has directors with saru, syncd, checkd and BIRD, behind a router with BIRD.
@@ -70,7 +72,7 @@ func newRoutedSite(t *testing.T, o routedOptions) *routedSite {
 	t.Helper()
 	topology := lab.Topology{Name: "routed", Routed: true, IPv6: true, Directors: o.directors, RealServers: o.realServers, Clients: 2}
 	s := &routedSite{routedOptions: o, ctx: t.Context(), serverWeights: map[string]int{}}
-	s.checkedSite = asCheckedSite(newSite(t, topology, siteOptions{manualStart: true}))
+	s.checkedSite = asCheckedSite(newSite(t, topology, siteOptions{manualStart: true, ownFastPath: o.fastPath}))
 	if !lab.BIRD.Installed() {
 		t.Fatal("BIRD is missing; run 'make deps'")
 	}
@@ -99,6 +101,11 @@ func newRoutedSite(t *testing.T, o routedOptions) *routedSite {
 	s.awaitWeights()
 	for _, d := range s.lab.Directors {
 		s.must(lab.CheckSourceInUse(s.sources[d.Name], s.syncdStatus(d).Source))
+	}
+	if s.fastPaths["d1"] != "" {
+		flows := s.openFlows(s.lab.Clients[0], "tcp", 1, s.services(ipipPort)...)
+		s.confirmFastPath()
+		flows.close()
 	}
 	return s
 }
@@ -139,6 +146,7 @@ func (s *routedSite) writeConfigs() {
 	for _, d := range s.lab.Directors {
 		own := s.cluster.Of(d)
 		s.must(own.Set("saru", "share.route.linger = '1s'", fmt.Sprintf("timing.lease = %q", lease),
+			"[share]\n"+s.fastPathInMode(d, "routed").ConfigLine(),
 			s.socketKeys(d, "saru")+"metrics = ''\nexpect = ['syncd', 'checkd']"))
 		s.must(own.Set("syncd", fmt.Sprintf("kernel.source = %q", s.sourceFor(d)), "sync.peers = "+cluster.List(own.Peers()),
 			"filter.except = "+cluster.List(s.services(unmirroredPort)), s.socketKeys(d, "syncd")+"metrics = ''"))

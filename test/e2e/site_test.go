@@ -46,6 +46,8 @@ type siteOptions struct {
 
 	// ownBackend, if set, replaces the backend that the test would get.
 	ownBackend lab.Backend
+	// ownFastPath, if set, does the same for the fast path. With xdp the directors get bonds.
+	ownFastPath lab.FastPath
 	// resetDelay is saru's timing.reset_delay.
 	resetDelay time.Duration
 	// ownLease, if set, replaces the constant lease.
@@ -64,9 +66,12 @@ type site struct {
 	// outOfService has the names of the directors that are not expected to serve.
 	outOfService map[string]bool
 
-	// backends and sources are the configured values, by director.
-	backends map[string]lab.Backend
-	sources  map[string]string
+	// backends, fastPaths and sources are the configured values, by director.
+	backends  map[string]lab.Backend
+	fastPaths map[string]lab.FastPath
+	sources   map[string]string
+	// isFastPathConfirmed spares confirmFastPath further queries.
+	isFastPathConfirmed bool
 }
 
 // newSite makes the lab and starts all daemons, or skips the test.
@@ -84,6 +89,8 @@ func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 	binDir := builtBinaries(t).Dir
 	s.bin = released.Programs{Saru: filepath.Join(binDir, "saru"), Syncd: filepath.Join(binDir, "syncd")}
 	s.backends, s.sources = map[string]lab.Backend{}, map[string]string{}
+	s.fastPaths = map[string]lab.FastPath{}
+	topology.HasBondsForXDP = options.ownFastPath == "xdp"
 	if s.lab, err = lab.New(t.Context(), topology, filepath.Join(dir, "nodes")); err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +107,8 @@ func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 	if topology.IPv6 {
 		vips = append(vips, lab.VIP6.String())
 	}
-	s.must(s.cluster.Prepare(t.Context(), setup.Request{ClusterName: s.lab.Topology.Name, VirtualAddrs: vips, Interface: lab.Interface, Target: "ipvs"}))
+	flags := setup.Request{ClusterName: s.lab.Topology.Name, VirtualAddrs: vips, Interface: s.lab.Directors[0].LANInterface(), Target: "ipvs"}
+	s.must(s.cluster.Prepare(t.Context(), flags))
 	for _, d := range s.lab.Directors {
 		if !s.manualStart {
 			s.startDirector(d)
@@ -174,7 +182,8 @@ func (s *site) startDaemon(d *lab.Director, daemon, extraConfig string) {
 		if s.resetDelay != 0 { // The releases do not know the key.
 			keys += fmt.Sprintf("timing.reset_delay = %q\n", s.resetDelay)
 		}
-		keys += "[share]\n" + s.backendFor(d).ConfigLines() + s.shareConfig
+		keys += "[share]\n" + s.backendFor(d).ConfigLines()
+		keys += s.fastPathFor(d).ConfigLine() + s.shareConfig
 	}
 	s.must(s.cluster.Of(d).Configure(daemon, keys, s.socketKeys(d, daemon)+"metrics = ''\n"+extraConfig))
 	s.startWithPresentFile(d, daemon)
@@ -410,7 +419,8 @@ func (s *site) assertBackendAndSource() {
 	for _, d := range s.servingDirectors() {
 		filter := s.saruStatus(d).Filter
 		if err := errors.Join(
-			s.backends[d.Name].CheckInUse(filter.Backend, filter.XDP),
+			// A fast path in XDP takes the filter there too.
+			s.backends[d.Name].CheckInUse(filter.Backend, filter.XDP && s.fastPaths[d.Name] != "xdp"),
 			lab.CheckSourceInUse(s.sources[d.Name], s.syncdStatus(d).Source),
 		); err != nil {
 			s.t.Errorf("%s: %v", d.Name, err)

@@ -18,15 +18,21 @@ const EnvBackend = "SARU_TEST_BACKEND"
 
 // TestedBackend returns the backend for a test that works with any backend. Unless EnvBackend
 // selects one, it is auto, which new clusters get. A third of the tests, chosen by their names,
-// get nftables, which is the default of existing files.
-func TestedBackend(testName string) Backend {
-	topLevel, _, _ := strings.Cut(testName, "/")
-	return TestedBackendOfSeed(uint64(crc32.ChecksumIEEE([]byte(topLevel))))
+// get nftables, which is the default of existing files, unless EnvFastPath asks for the fast path.
+func TestedBackend(testName string) Backend { return TestedBackendOfSeed(seedOfTest(testName)) }
+
+func seedOfTest(name string) uint64 {
+	topLevel, _, _ := strings.Cut(name, "/")
+	return uint64(crc32.ChecksumIEEE([]byte(topLevel)))
 }
 
 // TestedBackendOfSeed is TestedBackend for a run that has a number instead of a name.
 func TestedBackendOfSeed(seed uint64) Backend {
-	return Backend(cmp.Or(os.Getenv(EnvBackend), []string{"nftables", "auto", "auto"}[seed%3]))
+	usual := "auto"
+	if cmp.Or(os.Getenv(EnvFastPath), "off") == "off" && seed%3 == 0 {
+		usual = "nftables"
+	}
+	return Backend(cmp.Or(os.Getenv(EnvBackend), usual))
 }
 
 // ForRelease returns the backend to use instead of b for version 0.2.0, which has no auto.
@@ -42,10 +48,15 @@ func (b Backend) InUse() Backend {
 	if b != "auto" {
 		return b.WithoutXDP()
 	}
-	if version, err := features.LinuxVersionCode(); err == nil && version < 6<<16|1<<8 {
+	if !hasKernelForBPF() {
 		return "nftables"
 	}
 	return "bpf"
+}
+
+func hasKernelForBPF() bool {
+	version, err := features.LinuxVersionCode()
+	return err != nil || version >= 6<<16|1<<8
 }
 
 // WithoutXDP returns the backend to use instead of b for a share that cannot use XDP.

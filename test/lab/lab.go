@@ -160,6 +160,11 @@ func (d *Director) configure() error {
 	if err := d.Sysctl("net.ipv4.ip_forward", "1"); err != nil {
 		return err
 	}
+	if t.HasBondsForXDP {
+		if err := d.UseBondForXDP(); err != nil {
+			return err
+		}
+	}
 	if t.VIPOnDirectors {
 		if err := d.addHiddenVIP(); err != nil {
 			return err

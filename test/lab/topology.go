@@ -85,6 +85,9 @@ type Topology struct {
 	// and arp_announce=2, as an operator would.
 	VIPOnDirectors bool
 
+	// HasBondsForXDP makes each director call UseBondForXDP at its boot.
+	HasBondsForXDP bool
+
 	// NoFlood makes the switch drop unknown unicast, as most virtual switches do.
 	NoFlood bool
 

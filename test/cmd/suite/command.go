@@ -19,7 +19,7 @@ import (
 const jobEndMarker = "=== suite: next job\n"
 
 // inheritedVariables are passed on to guests, which start without an environment.
-var inheritedVariables = []string{"SARU_TEST_BACKEND", "SARU_TEST_SOURCE"}
+var inheritedVariables = []string{"SARU_TEST_BACKEND", "SARU_TEST_FAST_PATH", "SARU_TEST_SOURCE"}
 
 // command returns the command that runs a batch in its place.
 func (s *suite) command(ctx context.Context, b batch) *exec.Cmd {

@@ -109,7 +109,8 @@ func runInGuest(ctx context.Context, o options, argv []string, timeout time.Dura
 	config := guest.Config{
 		Kernel: o.kernel, SMP: 1, Memory: guestMemoryMiB, Out: o.outDir, Init: argv[0],
 		Timeout: timeout, Stdout: stdout, Stderr: os.Stderr,
-		Append: guestParameters, Env: []string{guestEnv, lab.EnvBackend + "=" + os.Getenv(lab.EnvBackend)},
+		Append: guestParameters,
+		Env:    []string{guestEnv, lab.EnvBackend + "=" + os.Getenv(lab.EnvBackend), lab.EnvFastPath + "=" + os.Getenv(lab.EnvFastPath)},
 	}
 	status, err := guest.Run(ctx, config, append(argv, "-out", guest.OutDir)...)
 	if err == nil && status != 0 {
