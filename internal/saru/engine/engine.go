@@ -121,6 +121,8 @@ type Engine struct {
 	// punctualPeerCount is the number of peers whose heartbeats arrive on time, as last
 	// reported to the callback.
 	punctualPeerCount int
+	// lastArmedSeq is the number of the newest heartbeat that was sent.
+	lastArmedSeq uint64
 	// publishedStepCount is the result of Core.StepCount when the core's changes were last published.
 	publishedStepCount uint64
 	// neededLANEvidence is the result of Core.NeedsLANEvidence in the last turn.

@@ -89,11 +89,13 @@ func (e *Engine) takeTurn() {
 	readable := e.poller.findReadable()
 	hasRunCalls := e.runQueuedCalls(&readable)
 	if hasRunCalls {
-		// A call may have sent a heartbeat, and the sockets must be read after that (rule H3).
 		readable = e.poller.findReadable()
 	}
-	e.drainSockets(&readable)
-	e.readLinkReply(&readable)
+	// The sockets must be read after each heartbeat that a call or a message has caused (rule H3). The
+	// core sends only a few between two ticks, so the loop ends.
+	for e.drainSockets(&readable) {
+		readable = e.poller.findReadable()
+	}
 	e.runTimers()
 	if steps := e.core.StepCount(); hasRunCalls || steps != e.publishedStepCount {
 		e.publishedStepCount = steps
@@ -124,7 +126,9 @@ func (e *Engine) runQueuedCalls(readable *readableFDs) (hasRun bool) {
 	return hasRun
 }
 
-func (e *Engine) drainSockets(readable *readableFDs) {
+// drainSockets handles the waiting messages and replies, and reports whether that has caused a heartbeat.
+func (e *Engine) drainSockets(readable *readableFDs) (hasSentHeartbeat bool) {
+	before := e.lastArmedSeq
 	for _, p := range e.heartbeatPaths {
 		if !readable.has(p.FD) {
 			continue
@@ -135,6 +139,8 @@ func (e *Engine) drainSockets(readable *readableFDs) {
 			e.performActions()
 		})
 	}
+	e.readLinkReply(readable)
+	return e.lastArmedSeq != before
 }
 
 func (e *Engine) runTimers() {
@@ -164,6 +170,7 @@ func (e *Engine) performActions() {
 		a := &actions[i]
 		switch a.Kind {
 		case membership.Arm:
+			e.lastArmedSeq = a.N
 			if e.filter == nil {
 				continue
 			}

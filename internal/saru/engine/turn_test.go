@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/rawsys"
+	"saru/internal/saru/transport"
 	"saru/membership"
 	"saru/partition"
 )
@@ -54,6 +55,44 @@ func TestDirectorClosesShareAfterSuspend(t *testing.T) {
 	if s := e.core.Snapshot(e.now()); s.Open != (partition.Set{}) || s.State == membership.Ready {
 		t.Errorf("after a suspension it is %v and has %v open", s.State, s.Open)
 	}
+}
+
+// A stallingFilter calls onArm before its next Arm, as if the engine had stalled there.
+type stallingFilter struct {
+	Filter
+	onArm func()
+}
+
+func (f *stallingFilter) Arm(n uint64) error {
+	if stall := f.onArm; stall != nil {
+		f.onArm = nil
+		stall()
+	}
+	return f.Filter.Arm(n)
+}
+
+// The timers may renew the lease for a heartbeat that nobody need answer. So they must know all that
+// arrived before that heartbeat was sent (rule H3), also if a message has caused it.
+func TestTurnReadsSocketsAfterItsLastHeartbeat(t *testing.T) {
+	p := newEnginePair(t)
+	p.awaitServing(t)
+	e, peer := p.engines[0], p.engines[1]
+	p.exchangeHeartbeats()
+	filter := &stallingFilter{Filter: e.filter, onArm: func() {
+		peer.core.Tick(peer.now())
+		peer.performActions()
+	}}
+	e.filter = filter
+	// This director takes the freeze over, and announces it at once.
+	peer.core.Freeze(peer.now(), true)
+	peer.performActions()
+	e.takeTurn()
+	if filter.onArm != nil {
+		t.Fatal("the turn has sent no heartbeat")
+	}
+	e.heartbeatPaths[0].ReadWaiting(&e.batch, func(transport.Datagram) {
+		t.Error("the turn has not read a message that arrived before its heartbeat was sent")
+	})
 }
 
 func TestRejoinAdoptsNewPlanHashAndKeepsWeight(t *testing.T) {
