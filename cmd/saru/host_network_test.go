@@ -160,6 +160,22 @@ func TestDirectorWithoutDefaultRouteGivesClientsAway(t *testing.T) {
 	checkHostLoss(t, hostLoss{"mode = 'auto'", "ip route del default", addDefaultRoute4, "default_route"}, 0)
 }
 
+// A route from a router's advertisement stops working when it expires. The kernel reports that only
+// when it collects the route, which it does every 30 s.
+func TestExpiredDefaultRouteIsNoticedSoon(t *testing.T) {
+	t.Parallel()
+	l := newRemoteClientLab(t, 2, "mode = 'flood'")
+	d1 := l.nodes[0]
+	l.startHealthy()
+	const lifetime, limit = 6 * time.Second, 10 * time.Second
+	l.must(d1.sh(fmt.Sprintf("ip -6 route replace default via 2001:db8:9::9 expires %.0f", lifetime.Seconds())))
+	expiresAt := time.Now().Add(lifetime)
+	d1.awaitVerdict(verdict.Degraded, "default_route d1")
+	if took := time.Since(expiresAt); took > limit {
+		t.Errorf("the clients of d1 got no answer for %v under a healthy verdict", took)
+	}
+}
+
 func TestLossInHostNetworkMovesClientsInAllModes(t *testing.T) {
 	need.Long(t)
 	const restartLink = "ip link set eth0 down; sleep 2; ip link set eth0 up; " + restoreAddr6 + "; " + addDefaultRoute6

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// hostNetworkInterval is how often the last reading is compared with the other directors' reports.
+	// hostNetworkInterval is how often the default routes are compared with the other directors' reports.
 	hostNetworkInterval = time.Second
 	// minHostNetworkPause is the least time between two readings, however much changes.
 	minHostNetworkPause = 50 * time.Millisecond
@@ -76,26 +76,21 @@ func (rs *runningShare) watchHostNetwork(ctx context.Context, changes <-chan str
 	}
 }
 
-// A hostNetworkReading is the host's network as the kernel had it at readAt.
+// A hostNetworkReading is the host's links and addresses as the kernel had them at readAt.
 type hostNetworkReading struct {
 	readAt        time.Time
 	interfaces    []hostnet.Interface
-	defaultRoutes hostnet.DefaultRoutes
 	lacksBindAddr bool
 }
 
-// refresh reads the host's network again. After an error the reading stays as it was.
+// refresh reads the links and addresses again. After an error the reading stays as it was.
 func (r *hostNetworkReading) refresh(s *settings.Share, shares []*settings.Share) error {
 	now := time.Now()
 	interfaces, err := hostnet.ReadInterfaces(s, shares)
 	if err != nil {
 		return err
 	}
-	routes, err := hostnet.ReadDefaultRoutes()
-	if err != nil {
-		return err
-	}
-	*r = hostNetworkReading{now, interfaces, routes, isAddrGone(s.BindAddr.Addr())}
+	*r = hostNetworkReading{now, interfaces, isAddrGone(s.BindAddr.Addr())}
 	return nil
 }
 
@@ -127,7 +122,10 @@ func (rs *runningShare) checkHostNetwork(ctx context.Context, reading *hostNetwo
 	if !snap.Assigned.Empty() && (s.OwnerNetwork != nil || rs.notifier.MayStartServer()) {
 		h.routes.MayHaveRoleRoutes = true
 	}
-	own := h.routes.Update(now, s, reading.defaultRoutes)
+	own, err := h.routes.Update(now, s)
+	if err != nil {
+		return nil, err
+	}
 	h.defaultRoutes.Store(&own)
 	if others, isKnown := rs.listOthersDefaultRoutes(snap.Members[1:]); isKnown {
 		h.routes.Expect(others)

@@ -55,20 +55,6 @@ type routeState struct {
 	isExpected bool
 }
 
-// DefaultRoutes has the error of each family's route lookup, which is nil if there is a route.
-type DefaultRoutes [len(families)]error
-
-// ReadDefaultRoutes looks up the default routes.
-func ReadDefaultRoutes() (routes DefaultRoutes, _ error) {
-	for i, f := range families {
-		_, routes[i] = netlink.RouteGet(f.remoteClient)
-		if limit.IsResourceExhausted(routes[i]) {
-			return routes, fmt.Errorf("look up the default route for %s: %w", f.name, routes[i])
-		}
-	}
-	return routes, nil
-}
-
 // RemoteClientOf returns an address of addr's family that only a default route reaches.
 func RemoteClientOf(addr netip.Addr) netip.Addr {
 	if addr.Is4() {
@@ -77,16 +63,19 @@ func RemoteClientOf(addr netip.Addr) netip.Addr {
 	return nl.AddrOf(families[1].remoteClient)
 }
 
-// Update takes the present default routes. It returns the names of the families whose routes the other
-// directors should have too.
-func (w *RouteWatcher) Update(now time.Time, s *settings.Share, routes DefaultRoutes) (own []string) {
+// Update looks up the default routes. It returns the names of the families whose routes the other
+// directors should have too. Call it regularly: the kernel reports an expired route up to 30 s late.
+func (w *RouteWatcher) Update(now time.Time, s *settings.Share) (own []string, _ error) {
 	for i, f := range families {
 		state := &w.states[i]
 		if !hasFamily(s.VIPs, f.number == unix.AF_INET) {
 			*state = routeState{}
 			continue
 		}
-		err := routes[i]
+		_, err := netlink.RouteGet(f.remoteClient)
+		if limit.IsResourceExhausted(err) {
+			return nil, fmt.Errorf("look up the default route for %s: %w", f.name, err)
+		}
 		// Other errors come from a route such as a blackhole, which the operator has chosen.
 		state.isMissing = errors.Is(err, unix.ENETUNREACH)
 		if err == nil {
@@ -97,7 +86,7 @@ func (w *RouteWatcher) Update(now time.Time, s *settings.Share, routes DefaultRo
 			own = append(own, f.name)
 		}
 	}
-	return own
+	return own, nil
 }
 
 // Expect takes the results of Update on all other directors together.
