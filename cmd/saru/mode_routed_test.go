@@ -310,19 +310,22 @@ func TestRoutedKernelStateIsRepaired(t *testing.T) {
 	d1.acceptConnections()
 	l.routeTo(d1)
 	for _, damage := range []string{
-		"ip link del saru-local", "ip link set saru-local up", "ip addr flush dev saru-local",
+		"ip link del saru-local", "ip link set saru-local up",
 		"ip link del saru-fit", "ip link set saru-last down", "ip addr flush dev saru-last; ip addr add 203.0.113.1/24 dev saru-fit",
 		"ip route flush table local proto 203; ip -6 route flush table local proto 203", "ip addr change 192.0.2.10/32 dev saru-fit valid_lft forever preferred_lft forever",
 	} {
 		l.must(d1.sh(damage))
 		d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
 		testnet.Await(t, "the repair of "+damage, func() bool {
-			if d1.addressesOn("saru-local") != routedVIP || l.run(d1.ns, "ip link show up dev saru-local") != "" {
+			if !strings.Contains(l.run(d1.ns, "ip -br link"), "saru-local") || l.run(d1.ns, "ip link show up dev saru-local") != "" {
 				return false
 			}
 			return !strings.Contains(l.run(d1.ns, "ip addr show dev saru-fit"), "valid_lft forever") && strings.Contains(l.run(d1.ns, "ip route get 198.51.100.255"), "local") &&
 				strings.Contains(l.run(d1.ns, "ip route get 2001:db8:100::7"), "local") && !strings.Contains(l.run(d1.ns, "ip -br link show saru-last"), "DOWN")
 		})
+	}
+	if route := l.run(d1.ns, "ip -4 route show table local proto 203 "+routedVIP); route == "" {
+		t.Error("the address of local servers has no route by lo")
 	}
 	l.must(l.connectTo("198.51.100.255"))
 	if out, _ := d1.saru("events"); !strings.Contains(out, "interface saru-fit was gone") || !strings.Contains(out, "203.0.113.1/24 was added to saru-fit") {

@@ -161,6 +161,9 @@ func (m *routedMode) openKernelState() (err error) {
 	if err != nil {
 		return err
 	}
+	if s.UsesIPVS {
+		m.process.routeInterfaces.UseLocalInterface(s.ID)
+	}
 	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
 	m.current.Store(&routeState{first, outcome, time.Now()})
 	m.share.routed.Store(m)

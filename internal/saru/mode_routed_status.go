@@ -207,7 +207,7 @@ func (m *routedMode) reportRoute(st *api.Status) *verdict.Route {
 	return &r
 }
 
-// addCounters adds an exact count of the packets.
+// addCounters adds a fresh count of the packets.
 func (m *routedMode) addCounters(st *api.Status) *fault.FilterReading {
 	_, _, _ = m.readTraffic() // watchTraffic reports an error.
 	m.trafficMu.Lock()

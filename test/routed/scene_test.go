@@ -64,10 +64,23 @@ func newScene(t *testing.T, c Config) *scene {
 	s.stopSending = s.StartSending()
 	s.d1, s.d2, s.d3 = s.Directors[0], s.Directors[1], s.Directors[len(s.Directors)-1]
 	s.awaitFit(http.StatusOK, s.Directors...)
+	s.putAddressOnLocalInterface()
 	if c.Peers != Tiers {
 		s.must(s.AwaitAllServe())
 	}
 	return s
+}
+
+// putAddressOnLocalInterface shows the routing daemons what they see beside IPVS, which these directors
+// lack. saru leaves the address there, and removes its local route.
+func (s *scene) putAddressOnLocalInterface() {
+	if !slices.Contains(s.Addresses, Address4) {
+		return
+	}
+	for _, d := range s.Directors {
+		_, err := d.Run(s.ctx, "ip", "address", "add", Address4, "dev", "saru-local", "scope", "host")
+		s.must(err)
+	}
 }
 
 func builtDir(t *testing.T) string {

@@ -48,6 +48,8 @@ type shareState struct {
 	expiresAt time.Time
 	// hasLastResort and isLocal report that the last Apply has put all of vips there.
 	hasLastResort, isLocal bool
+	// usesLocalInterface is set by UseLocalInterface.
+	usesLocalInterface bool
 	// withheld has the addresses of the last Withhold, and wasWithheld those that the last Apply knew.
 	withheld, wasWithheld prefixSet
 }

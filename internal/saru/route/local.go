@@ -14,9 +14,18 @@ import (
 //
 // A local route would do for all of them. But after the first one for IPv4, the kernel looks up the
 // source of every packet in its routes, until it reboots (fib_has_custom_local_routes, in
-// fib_validate_source of net/ipv4/fib_frontend.c). So an IPv4 host address is put on saru-local
+// fib_validate_source of net/ipv4/fib_frontend.c). So an IPv4 host address may be put on saru-local
 // instead. The kernel makes it local although that interface is down (fib_add_ifaddr). On lo, a
 // routing daemon might export the address for ever, and FRR would prefer it to that on saru-fit.
+
+// UseLocalInterface makes Apply put an open share's IPv4 host addresses on saru-local. That does not
+// suit servers on the director: to them a local client's datagram then comes by saru-local
+// (ipv4_pktinfo_prepare), and the kernel refuses an answer by an interface that is down.
+func (in *Interfaces) UseLocalInterface(id int) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.shareByID[id].usesLocalInterface = true
+}
 
 // localAddress has the scope of the host, so that it is not chosen as the source of other packets.
 var localAddress = address{lifetime: forever, scope: unix.RT_SCOPE_HOST}
@@ -41,8 +50,9 @@ func (u *update) updateLocal(s *shareState, action Action) {
 	onInterface := prefixSet{}
 	for _, p := range u.vips {
 		if action == Add && p.Addr().Is4() && p.IsSingleIP() {
+			// An address that is there stays, since at its deletion FRR 8.4 might drop the wrong route.
 			_, has := d.addresses[p]
-			onInterface[p] = has || u.setAddress(&d, p, localAddress, s.isLocal)
+			onInterface[p] = has || s.usesLocalInterface && u.setAddress(&d, p, localAddress, s.isLocal)
 		}
 	}
 	u.removeAddresses(&d, action != Remove)

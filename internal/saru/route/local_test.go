@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/net/ipv4"
+
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -47,7 +49,8 @@ func TestWithdrawnHostAddressStaysLocalWithoutLocalRoute(t *testing.T) {
 		return err
 	})
 	defer server.Close()
-	for _, damage := range []string{"true", "ip link set saru-local up", "ip link delete saru-local"} {
+	in.UseLocalInterface(1)
+	for _, damage := range []string{"true", "ip link set saru-local up", "ip address flush dev saru-local", "ip link delete saru-local"} {
 		runIn(t, director, damage)
 		mustWithin(t, director, func() error {
 			_, announceErr := in.Apply(1, vips, time.Minute, Decision{Preferred: Add, LastResort: Add, Local: Add})
@@ -71,4 +74,54 @@ func TestWithdrawnHostAddressStaysLocalWithoutLocalRoute(t *testing.T) {
 	if left := runIn(t, director, "ip link; ip route show table local"); strings.Contains(left, "saru") || strings.Contains(left, "192.0.2.") {
 		t.Errorf("Close has left:\n%s", left)
 	}
+}
+
+// A server for UDP that listens at all addresses may answer with the IP_PKTINFO of the question. For a
+// client on the same machine, that names the interface of the local route, which therefore must be up.
+func TestLocalServerAnswersLocalClientByInterfaceOfQuestion(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	ns := testnet.NewNamespace(t)
+	runIn(t, ns, "ip link set lo up")
+	vips := []netip.Prefix{netip.MustParsePrefix("192.0.2.10/32")}
+	var in Interfaces
+	var server *net.UDPConn
+	mustWithin(t, ns, func() (err error) {
+		if server, err = net.ListenUDP("udp4", &net.UDPAddr{Port: 53}); err != nil {
+			return err
+		}
+		_, err = in.Open(1, vips, time.Minute, false)
+		return errors.Join(err, ipv4.NewPacketConn(server).SetControlMessage(ipv4.FlagInterface, true))
+	})
+	defer server.Close()
+	for _, announcement := range []Action{Add, Remove} {
+		mustWithin(t, ns, func() error {
+			if _, err := in.Apply(1, vips, time.Minute, Decision{Preferred: announcement, LastResort: announcement, Local: Add}); err != nil {
+				return err
+			}
+			return askAndAnswer(server, "192.0.2.10:53")
+		})
+	}
+}
+
+func askAndAnswer(server *net.UDPConn, addr string) error {
+	client, err := net.Dial("udp4", addr)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	deadline := time.Now().Add(time.Minute)
+	payload, control := make([]byte, 1), make([]byte, 100)
+	_, err = client.Write(payload)
+	if err := errors.Join(err, client.SetDeadline(deadline), server.SetDeadline(deadline)); err != nil {
+		return err
+	}
+	_, controlLen, _, from, err := server.ReadMsgUDP(payload, control)
+	if err != nil {
+		return err
+	}
+	if _, _, err := server.WriteMsgUDP(payload, control[:controlLen], from); err != nil {
+		return err
+	}
+	_, err = client.Read(payload)
+	return err
 }
