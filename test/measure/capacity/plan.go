@@ -30,7 +30,7 @@ const (
 	busyRate       = 500
 	busyLeadInTime = 1800 * time.Millisecond
 	firstWatchTime = 4 * time.Second
-	longWindow = time.Second
+	longWindow     = time.Second
 )
 
 // HighestRate stands for the rate at which the guest's processor is about targetBusy busy.
