@@ -39,8 +39,8 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	}
 }
 
-// eventKindByDaemonSource has the kind of event for the warnings that concern syncd, checkd and
-// the table in IPVS.
+// eventKindByDaemonSource has the kind of event for the warnings that concern syncd, checkd,
+// the table in IPVS and the fast path.
 var eventKindByDaemonSource = map[fault.Source]string{
 	fault.SourceSyncd: eventlog.KindSyncd, fault.SourceSyncdPeers: eventlog.KindSyncd,
 	fault.SourceCheckd: eventlog.KindCheckd, fault.SourceCheckdState: eventlog.KindCheckd,
@@ -48,6 +48,7 @@ var eventKindByDaemonSource = map[fault.Source]string{
 	fault.SourceServices: eventlog.KindClientService, fault.SourceRealServers: eventlog.KindClientService,
 	fault.SourceProbes: eventlog.KindClientService, fault.SourceRouters: eventlog.KindClientService,
 	fault.SourceBGPSession: eventlog.KindClientService, fault.SourceHandshakes: eventlog.KindClientService,
+	fault.SourceFastPath: eventlog.KindPacketFilter,
 }
 
 // logFault logs a new warning, or a new failure to restore kernel state, and records an event
