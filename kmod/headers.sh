@@ -76,8 +76,8 @@ if [ ! -e "$kdir/.unpacked" ]; then
 	for deb in "$tmp"/*.deb; do
 		dpkg -x "$deb" "$dir"
 	done
-	# They name the place where they would be installed.
-	sed -i "s|/usr/src/|$dir/usr/src/|" "$kdir/Makefile"
+	# They name the place where they would be installed. Several checkouts may link to one cache.
+	sed -i "s|/usr/src/|$(readlink -f "$dir")/usr/src/|" "$kdir/Makefile"
 	: >"$kdir/.unpacked"
 fi
 echo "$kdir"
