@@ -1,8 +1,7 @@
 /*
  * The cache of flows. It is direct-mapped, so it needs no deletion and no garbage collection.
  * All processors share it, because some network cards move a flow between their queues, and an
- * entry on another processor would miss the flow's end. It has no locks, which would cost as much as
- * all else: an entry that two processors have mixed fails its checksum, and counts as free.
+ * entry on another processor would miss the flow's end.
  *
  *   FREE ── a steady packet ──► WATCHED ── it leaves ──► DIRECT or TUNNEL
  *    ▲                             ▲                        │
@@ -39,26 +38,19 @@ struct fast_arrival {
 
 #define IN_TC (~0ULL)
 
-/* What is known of a flow. */
-struct fast_record {
+struct fast_entry {
+	struct bpf_spin_lock lock;
+	enum fast_state state;
+	struct fast_flow flow;
 	__u64 until;
 	__u32 generation;
-	__u16 state;
-	__u16 turns_back; /* the packet left by the network card that received it */
 	/* These are those of the watched packet. */
 	__u32 treatment, fingerprint;
-	struct fast_arrival arrival;
 	__u32 ingress;
-	__u32 longest; /* the length up to which packets are known to fit the route */
+	struct fast_arrival arrival;
+	__u32 longest;    /* the length up to which packets are known to fit the route */
+	__u32 turns_back; /* the packet left by the network card that received it */
 	struct fast_action action;
-};
-
-#define RECORD_WORDS (sizeof(struct fast_record) / sizeof(__u64))
-
-struct fast_entry {
-	struct fast_flow flow;
-	struct fast_record record;
-	__u64 checksum; /* of both */
 };
 
 /* The key of fast_targets, as targetKey in targets.go. */
@@ -76,11 +68,10 @@ struct fast_target {
  */
 struct fast_cpu {
 	__u64 packets, bytes, learned;
-	__u64 hash, slot;
+	__u64 slot;
 	struct fast_packet packet;
 	struct fast_arrival arrival;
-	struct fast_record record;
-	struct fast_action departure;
+	struct fast_action action;
 	struct fast_target target;
 };
 
@@ -108,20 +99,15 @@ INLINE struct fast_cpu *this_cpu(void)
 	return bpf_map_lookup_elem(&fast_cpus, &first_key);
 }
 
-INLINE __u64 add_to_hash(__u64 hash, __u64 word)
-{
-	return (hash + word) * 0x9e3779b97f4a7c15; /* GOLDEN_RATIO_64 in include/linux/hash.h */
-}
-
 /* Returns the slot of c->packet. The hash has no seed: a collision only leaves a flow to IPVS. */
 INLINE struct fast_entry *find_slot(struct fast_cpu *c)
 {
+	const __u64 golden_ratio = 0x9e3779b97f4a7c15;
 	const struct fast_flow *f = &c->packet.flow;
-	__u64 hash = add_to_hash(add_to_hash(0, f->client[0]), f->client[1]);
+	__u64 hash = (f->client[0] + f->service[1]) * golden_ratio;
 
-	hash = add_to_hash(add_to_hash(hash, f->service[0]), f->service[1]);
-	c->hash = add_to_hash(hash, f->ports_and_protocol);
-	c->slot = c->hash >> (64 - SLOT_BITS);
+	hash = (hash + f->client[1]) * golden_ratio + f->service[0];
+	c->slot = (hash * golden_ratio + f->ports_and_protocol) * golden_ratio >> (64 - SLOT_BITS);
 	return bpf_map_lookup_elem(&fast_entries, &c->slot);
 }
 
@@ -131,36 +117,14 @@ INLINE bool has_flow(const struct fast_entry *e, const struct fast_flow *f)
 	       e->flow.client[1] == f->client[1] && e->flow.service[0] == f->service[0] && e->flow.service[1] == f->service[1];
 }
 
-/* Copies a record, reading each word once, and returns the checksum of what it has copied. */
-INLINE __u64 copy_record(struct fast_record *to, const struct fast_record *from, __u64 hash)
+INLINE void watch_packet(struct fast_entry *e, const struct fast_cpu *c, __u64 now, __u32 generation)
 {
-#pragma unroll
-	for (int i = 0; i < RECORD_WORDS; i++) {
-		__u64 word = ((const volatile __u64 *)from)[i];
-
-		((volatile __u64 *)to)[i] = word;
-		hash = add_to_hash(hash, word);
-	}
-	barrier(); /* The copy is read by its fields. */
-	return hash;
-}
-
-/* Copies the record of c->packet's flow to c->record. Returns false if the entry has none. */
-INLINE bool load_record(struct fast_cpu *c, const struct fast_entry *e)
-{
-	return has_flow(e, &c->packet.flow) && copy_record(&c->record, &e->record, c->hash) == e->checksum;
-}
-
-INLINE void store_record(struct fast_entry *e, const struct fast_cpu *c)
-{
-	barrier(); /* The record was written by its fields. */
-	e->flow = c->packet.flow;
-	e->checksum = copy_record(&e->record, &c->record, c->hash);
-}
-
-INLINE bool is_live(const struct fast_record *r, __u64 now, __u32 generation)
-{
-	return now < r->until && r->generation == generation;
+	e->state = WATCHED;
+	e->until = now + WATCH_LIFETIME;
+	e->generation = generation;
+	e->treatment = c->packet.treatment;
+	e->fingerprint = c->packet.fingerprint;
+	e->arrival = c->arrival;
 }
 
 INLINE bool is_in_xdp(const struct fast_cpu *c)
@@ -169,63 +133,68 @@ INLINE bool is_in_xdp(const struct fast_cpu *c)
 }
 
 /* A firewall may treat the same flow differently if it comes by another interface. */
-INLINE bool has_same_arrival(const struct fast_cpu *c)
+INLINE bool has_same_arrival(const struct fast_entry *e, const struct fast_cpu *c)
 {
 	if (is_in_xdp(c))
-		return c->record.arrival.ifindex == c->arrival.ifindex && c->record.arrival.mac == c->arrival.mac;
-	return c->record.ingress == c->arrival.ifindex;
+		return e->arrival.ifindex == c->arrival.ifindex && e->arrival.mac == c->arrival.mac;
+	return e->ingress == c->arrival.ifindex;
+}
+
+/* This is find_action while the entry is locked. */
+INLINE enum fast_state update_entry(struct fast_entry *e, struct fast_cpu *c, __u64 now, __u32 generation)
+{
+	const struct fast_packet *p = &c->packet;
+	bool is_live = now < e->until && e->generation == generation;
+
+	if (!has_flow(e, &p->flow)) {
+		if (is_live) /* The first flow keeps the slot. */
+			return FREE;
+		e->flow = p->flow;
+		e->state = FREE;
+		e->until = 0;
+	}
+	if (!is_steady(p)) {
+		e->state = p->flags & FLAG_SYN ? FREE : CLOSED;
+		e->until = 0;
+		return FREE;
+	}
+	/* After a FIN syncd must see each packet: see ipvs/observer/window.h. */
+	if (e->state == CLOSED || (is_live && e->state == WATCHED))
+		return FREE;
+	if (is_live && e->treatment == p->treatment && p->length <= e->longest) {
+		if (is_in_xdp(c) && !e->turns_back) /* Traffic control can reach the other interface. */
+			return FREE;
+		if (has_same_arrival(e, c)) {
+			c->action = e->action;
+			return e->state;
+		}
+	}
+	watch_packet(e, c, now, generation);
+	return FREE;
 }
 
 /*
  * Takes note of c->packet, which came as c->arrival. Returns DIRECT or TUNNEL if the packet may be
- * forwarded by c->record.action, or FREE if it must go to IPVS.
+ * forwarded by c->action, or FREE if it must go to IPVS.
  */
 SEPARATE enum fast_state find_action(struct fast_cpu *c)
 {
-	const struct fast_packet *p = &c->packet;
 	struct fast_entry *e = find_slot(c);
-	struct fast_record *r = &c->record;
+	enum fast_state state;
 	__u32 *generation;
 	__u64 now;
 
-	/* A flood of SYNs writes nothing. */
-	if (!e || (p->flags & FLAG_SYN && !has_flow(e, &p->flow)))
+	if (!e)
+		return FREE;
+	/* A flood of SYNs takes no lock. */
+	if (c->packet.flags & FLAG_SYN && !has_flow(e, &c->packet.flow))
 		return FREE;
 	generation = bpf_map_lookup_elem(&fast_generation, &first_key);
 	if (!generation)
 		return FREE;
 	now = bpf_ktime_get_coarse_ns();
-	if (!load_record(c, e)) {
-		if (is_live(&e->record, now, *generation) && !has_flow(e, &p->flow)) /* The first flow keeps the slot. */
-			return FREE;
-		r->state = FREE;
-		r->until = 0;
-	}
-	if (!is_steady(p)) {
-		r->state = p->flags & FLAG_SYN ? FREE : CLOSED;
-		r->until = 0;
-		store_record(e, c);
-		return FREE;
-	}
-	/* After a FIN syncd must see each packet: see ipvs/observer/window.h. */
-	if (r->state == CLOSED)
-		return FREE;
-	if (is_live(r, now, *generation)) {
-		if (r->state == WATCHED)
-			return FREE;
-		if (r->treatment == p->treatment && p->length <= r->longest) {
-			if (is_in_xdp(c) && !r->turns_back) /* Traffic control can reach the other interface. */
-				return FREE;
-			if (has_same_arrival(c))
-				return r->state;
-		}
-	}
-	r->state = WATCHED;
-	r->until = now + WATCH_LIFETIME;
-	r->generation = *generation;
-	r->treatment = p->treatment;
-	r->fingerprint = p->fingerprint;
-	r->arrival = c->arrival;
-	store_record(e, c);
-	return FREE;
+	bpf_spin_lock(&e->lock);
+	state = update_entry(e, c, now, *generation);
+	bpf_spin_unlock(&e->lock);
+	return state;
 }

@@ -12,7 +12,7 @@
 #define ALWAYS_FITS 512
 
 /*
- * Reads a leaving packet into c->packet, and its headers into c->departure. Returns DIRECT or TUNNEL, or
+ * Reads a leaving packet into c->packet, and its headers into c->action. Returns DIRECT or TUNNEL, or
  * FREE if we could not repeat what was done. Without DF the kernel numbers a tunnel's packets, by a
  * counter that no program can read (ip_select_ident_segs in include/net/ip.h).
  */
@@ -24,24 +24,24 @@ INLINE enum fast_state read_departure(const void *frame, const void *end, struct
 
 	if ((void *)(ipv4 + 1) > end)
 		return FREE;
-	__builtin_memcpy(c->departure.macs, (const __u32 *)frame, sizeof(c->departure.macs));
+	__builtin_memcpy(c->action.macs, (const __u32 *)frame, sizeof(c->action.macs));
 	if (eth->h_proto == bpf_htons(ETH_P_IP) && ipv4->protocol == IPPROTO_IPIP) {
 		if (*(__u8 *)ipv4 != IPV4_WITHOUT_OPTIONS || ipv4->frag_off != DONT_FRAGMENT || ipv4->id != 0)
 			return FREE;
-		c->departure.outer.ipv4 = *ipv4;
+		c->action.outer.ipv4 = *ipv4;
 		return read_ipv4_packet(ipv4 + 1, end, &c->packet) ? TUNNEL : FREE;
 	}
 	if (eth->h_proto == bpf_htons(ETH_P_IPV6) && (void *)(ipv6 + 1) <= end && ipv6->nexthdr == IPPROTO_IPV6) {
-		c->departure.outer.ipv6 = *ipv6;
+		c->action.outer.ipv6 = *ipv6;
 		return read_ipv6_packet(ipv6 + 1, end, &c->packet) ? TUNNEL : FREE;
 	}
 	return read_frame(eth, end, &c->packet) ? DIRECT : FREE;
 }
 
 /* Is this the watched packet, with one hop less and otherwise unchanged? */
-INLINE bool is_watched(const struct fast_record *r, const struct fast_packet *p)
+INLINE bool is_watched(const struct fast_entry *e, const struct fast_packet *p)
 {
-	return r->state == WATCHED && r->fingerprint == p->fingerprint && r->treatment == p->treatment + 1;
+	return e->state == WATCHED && e->fingerprint == p->fingerprint && e->treatment == p->treatment + 1 && has_flow(e, &p->flow);
 }
 
 INLINE bool is_target(struct fast_cpu *c)
@@ -61,23 +61,25 @@ INLINE bool is_target(struct fast_cpu *c)
 SEPARATE bool store_action(struct fast_cpu *c, enum fast_state method, __u32 ingress, bool turns_back)
 {
 	struct fast_entry *e = find_slot(c);
-	struct fast_record *r = &c->record;
+	bool is_stored;
 	__u64 now;
 
-	if (!e || e->record.state != WATCHED || !load_record(c, e) || !is_watched(r, &c->packet))
+	if (!e || e->state != WATCHED || !is_target(c))
 		return false;
-	r->ingress = ingress;
-	r->turns_back = turns_back;
 	now = bpf_ktime_get_coarse_ns();
-	if (now >= r->until || !is_target(c))
-		return false;
-	/* The record keeps the generation in which the packet arrived, since IPVS decided after that. */
-	r->state = method;
-	r->until = now + ENTRY_LIFETIME;
-	r->action = c->departure;
-	r->longest = c->packet.length > ALWAYS_FITS ? c->packet.length : ALWAYS_FITS;
-	store_record(e, c);
-	return true;
+	bpf_spin_lock(&e->lock);
+	/* The entry keeps the generation in which the packet arrived, since IPVS decided after that. */
+	is_stored = is_watched(e, &c->packet) && now < e->until;
+	if (is_stored) {
+		e->state = method;
+		e->until = now + ENTRY_LIFETIME;
+		e->action = c->action;
+		e->ingress = ingress;
+		e->turns_back = turns_back;
+		e->longest = c->packet.length > ALWAYS_FITS ? c->packet.length : ALWAYS_FITS;
+	}
+	bpf_spin_unlock(&e->lock);
+	return is_stored;
 }
 
 /* Notes what was done with a watched packet. is_card says that XDP_TX would reach this interface. */
@@ -91,7 +93,7 @@ INLINE int learn(struct __sk_buff *skb, bool is_card)
 	method = read_departure(START(skb), END(skb), c);
 	if (method == FREE || !is_steady(&c->packet))
 		return TC_ACT_UNSPEC;
-	c->departure.egress = skb->ifindex;
+	c->action.egress = skb->ifindex;
 	if (store_action(c, method, skb->ingress_ifindex, is_card && skb->ingress_ifindex == skb->ifindex))
 		c->learned++;
 	return TC_ACT_UNSPEC;

@@ -64,8 +64,8 @@ INLINE bool write_ipv4(struct iphdr *first, const void *end, const struct fast_c
 	if ((void *)(inner + 1) > end)
 		return false;
 	decrease_ttl(inner);
-	*first = c->record.action.outer.ipv4;
-	first->tos = encapsulate_ecn(c->record.action.outer.ipv4.tos, inner->tos);
+	*first = c->action.outer.ipv4;
+	first->tos = encapsulate_ecn(c->action.outer.ipv4.tos, inner->tos);
 	first->tot_len = bpf_htons(sizeof(*first) + c->packet.length);
 	first->check = 0;
 	asm volatile("" : : : "memory"); /* The sum reads the header as words. */
@@ -86,7 +86,7 @@ INLINE bool write_ipv6(struct ipv6hdr *first, const void *end, const struct fast
 	if ((void *)(inner + 1) > end)
 		return false;
 	inner->hop_limit--;
-	*first = c->record.action.outer.ipv6;
+	*first = c->action.outer.ipv6;
 	/* The byte has the low half of the traffic class, and the beginning of the flow label. */
 	first->flow_lbl[0] = encapsulate_ecn(first->flow_lbl[0] >> 4, inner->flow_lbl[0] >> 4) << 4 | (first->flow_lbl[0] & 0x0f);
 	first->payload_len = bpf_htons(c->packet.length);
@@ -100,7 +100,7 @@ INLINE bool write_headers(void *frame, const void *end, struct fast_cpu *c, enum
 
 	if (frame + ETH_HLEN > end)
 		return false;
-	__builtin_memcpy((__u32 *)frame, c->record.action.macs, sizeof(c->record.action.macs));
+	__builtin_memcpy((__u32 *)frame, c->action.macs, sizeof(c->action.macs));
 	((struct ethhdr *)frame)->h_proto = is_ipv4 ? bpf_htons(ETH_P_IP) : bpf_htons(ETH_P_IPV6);
 	c->packets++;
 	c->bytes += c->packet.length;
@@ -155,7 +155,7 @@ GLOBAL int forward_in_tc(struct __sk_buff *skb)
 	if (c->packet.flow.version == 6)
 		correct_ipv6_sum(skb, method);
 	skb->tc_index = FORWARDED;
-	return bpf_redirect(c->record.action.egress, 0);
+	return bpf_redirect(c->action.egress, 0);
 }
 
 /* Runs in the driver. Returns XDP_PASS for a packet that goes on to traffic control. */
