@@ -99,7 +99,12 @@ func (s *site) keepSaruBusy(kind Kind, d time.Duration) error {
 	if kind == Long {
 		kind = Slow
 	}
-	g := s.newGenerator(kind, busyRate*s.Directors, d, 0)
+	rate := busyRate
+	if s.FastPath != "" {
+		// saru does not see the two packets of six that take the fast path.
+		rate = busyRate * 6 / 4
+	}
+	g := s.newGenerator(kind, rate*s.Directors, d, 0)
 	g.sendsForeign = false
 	_, err := s.play(g, 0)
 	return err
