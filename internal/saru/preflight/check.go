@@ -87,6 +87,9 @@ func listShare(l *checklist.List, s *settings.Share) {
 		}
 		l.Detailf(label, "MAC %v, %d buckets by %v", mac, s.BucketCount, s.HashedField)
 	}
+	if s.HasFastPath() {
+		l.Notef(label, "fast path in %s", s.FastPath)
+	}
 	if in := s.RealServerSide; in != nil {
 		l.Notef("inside", "%v on %s, real servers in %s", in.GatewayAddr, in.Interface, settings.JoinVIPs(in.Networks))
 		l.Detailf("inside", "MAC %v", in.SharedMAC)
@@ -125,6 +128,8 @@ func listBPFSupport(l *checklist.List, cfg *settings.Config) {
 		listBackendChoice(l, share)
 		if share.UsesXDP {
 			l.Detailf("XDP", "not tried on %s: attaching a program may take the link down", share.Interface)
+		} else if share.HasFastPath() && share.FastPath == settings.FastPathXDP {
+			l.Detailf("XDP", "not tried for the fast path: attaching a program may take the link down")
 		}
 	}
 }
