@@ -96,6 +96,10 @@ func (s *site) openWindow() error {
 // under any lasting load. Their handshakes take as long as those of kind, since saru would look more
 // closely after a change.
 func (s *site) keepSaruBusy(kind Kind, d time.Duration) error {
+	if s.HasLongWindow {
+		// The lead-in and such a load together do not fit between two passes of the audit.
+		return nil
+	}
 	if kind == Long {
 		kind = Slow
 	}
@@ -194,7 +198,11 @@ func (s *site) measureLoad(ctx context.Context, kind Kind, rate int, profile *pr
 	g := s.newGenerator(kind, rate, arrivalTime, sampleSize)
 	// Some of the daemons' tasks recur each second, so a load lasts whole seconds.
 	duration := roundUp(g.duration() + settleTime + expiryTime)
-	if err := s.awaitQuietTime(ctx, busyLeadInTime+g.duration()-arrivalTime+s.leadInTime()+leadInPause+duration); err != nil {
+	leadIn := s.leadInTime() + leadInPause
+	if !s.HasLongWindow {
+		leadIn += busyLeadInTime + g.duration() - arrivalTime
+	}
+	if err := s.awaitQuietTime(ctx, leadIn+duration); err != nil {
 		return Load{}, err
 	}
 	s.findWorkers()
