@@ -303,7 +303,7 @@ func (d *director) sendFrame(tap int, frame []byte) (o outcome) {
 	for i, fd := range d.taps {
 		for _, read := range readAll(fd) {
 			// Multicast is the director's own talk of IPv6.
-			if frame := read[virtioHeaderLen:]; frame[0]&1 == 0 {
+			if frame := read[virtioHeaderLen:]; frame[0]&1 == 0 && !isReassemblyTimeout(frame) {
 				clearRandomID(frame)
 				o.frames[i] = append(o.frames[i], frame)
 			}

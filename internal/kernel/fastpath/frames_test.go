@@ -122,6 +122,14 @@ func (p packet) marshal(to net.HardwareAddr) []byte {
 	return append(frame, slices.Repeat([]byte{0xee}, p.padding)...)
 }
 
+// isReassemblyTimeout reports whether a frame is the error for a lone fragment. A timer sends that
+// 30 s later, so it belongs to no packet of the moment.
+func isReassemblyTimeout(frame []byte) bool {
+	const timeExceeded, inReassembly = 11, 1
+	ip := frame[ethernetHeaderLen:]
+	return be.Uint16(frame[12:]) == unix.ETH_P_IP && ip[9] == unix.IPPROTO_ICMP && ip[20] == timeExceeded && ip[21] == inReassembly
+}
+
 // clearRandomID zeroes the identification and the checksum of an IPv4 packet that the director itself
 // has made without DF. The kernel's counter for that starts at random.
 func clearRandomID(frame []byte) {
