@@ -50,6 +50,8 @@ func TestRoutedYoungConnectionsSurvivePowerCutWithMaglevAndSloppyMode(t *testing
 	s.await("the router drops d1", func() error { return s.checkNextHops(d2) })
 
 	s.assertAlive("with mh", talking)
+	// Asked in their first order, all flows could by chance get their first servers again.
+	roundRobin = roundRobin.withoutServer("r3")
 	roundRobin.ask(0, answerTimeout)
 	lost := len(roundRobin.describeLost())
 	t.Logf("with rr %d of %d connections were lost", lost, len(roundRobin))
