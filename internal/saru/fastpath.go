@@ -38,8 +38,8 @@ type fastPath struct {
 	reported   fault.Fault
 }
 
-// openFastPath returns nil if the share has no fast path. It attaches the programs before the director
-// takes clients, since XDP may take a link down.
+// openFastPath returns nil if the share has no fast path. It attaches the programs to the interfaces that
+// are known by now, since XDP may take a link down, and the director has no clients yet.
 func openFastPath(rs *runningShare) *fastPath {
 	s := rs.startSettings
 	if !s.HasFastPath() {
