@@ -62,8 +62,17 @@ func TestEachPacketNeedsTheLeaseAndTheBucket(t *testing.T) {
 	forEachSetup(t, lanSetups, lease, func(t *testing.T, d *director, s setup) {
 		p, _ := d.connect(direct, 1)
 		d.renewLease()
-		if took := d.sendUntil(p, func(o outcome) bool { return !o.wasForwarded() }); took > lease+2*time.Millisecond || took < lease/2 {
-			t.Errorf("forwarding ended %v after the renewal of a lease of %v", took, lease)
+		// The time is read before each packet, so that a stall of the test does not count as forwarding.
+		renewedAt := time.Now()
+		var lastForwarded time.Duration
+		for sentAfter := time.Since(renewedAt); sentAfter < 3*lease/2; sentAfter = time.Since(renewedAt) {
+			if d.send(p).wasForwarded() {
+				lastForwarded = sentAfter
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if lastForwarded >= lease || lastForwarded < lease/2 {
+			t.Errorf("the last packet was forwarded %v after the renewal of a lease of %v", lastForwarded, lease)
 		}
 		d.renewLease()
 		before, err := d.filter.Stats()
