@@ -1,7 +1,9 @@
 package peer
 
 import (
+	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -61,4 +63,34 @@ func TestServicesOnEachNodesOwnAddressAreNoDifference(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The node ports come first by name, and are more than a report holds.
+func TestManyNodePortsHideNoLackingService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(2)
+		keys := parseKeys(t, keyA)
+		a, _ := newTestSession(t, keys, "d1", network.Node(1))
+		b, _ := newTestSession(t, keys, "d2", network.Node(2))
+		runAll(t, a)
+		runAll(t, b)
+		time.Sleep(5 * time.Second)
+		nodePortsOf := func(node PeerStatus) (items []ServiceItem) {
+			addr, _, _ := strings.Cut(node.Addr, ":")
+			for i := range maxReportedServiceDifferences {
+				items = append(items, ServiceItem{Name: fmt.Sprintf("%s:%d/tcp", addr, firstNodePort+i)})
+			}
+			return items
+		}
+		const lacking = "203.0.113.100:80/tcp"
+		a.SetServices(nodePortsOf(b.Peers()[0]))
+		b.SetServices(append(nodePortsOf(a.Peers()[0]), ServiceItem{Name: lacking}))
+		time.Sleep(20 * time.Second)
+		if got, want := driftOf(t, a), []string{lacking + ": only on d2"}; !slices.Equal(got, want) {
+			t.Fatalf("the differences are %q, want %q", got, want)
+		}
+		if got := a.Peers()[0].OnlyThere; !slices.Contains(got, lacking) {
+			t.Errorf("saru is not told of %s, only of %q", lacking, got)
+		}
+	})
 }

@@ -217,9 +217,13 @@ func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 	case v.list.digest == v.digest:
 		if of := [2]uint64{s.ownServices.digest, v.digest}; v.comparedDigests != of {
 			ours, theirs := omitNodePorts(s.ownServices.items, v.list.items, p.addr.Addr())
-			v.differences, _ = describeDifferences(ours, theirs, p.name)
+			v.differences, v.onlyThere = describeDifferences(ours, theirs, p.name)
 			// saru moves clients for a lacking service, and only saru knows the virtual addresses.
-			_, v.onlyThere = describeDifferences(s.ownServices.items, v.list.items, p.name)
+			// Node ports may fill the whole report, so this one cannot replace the first.
+			_, withNodePorts := describeDifferences(s.ownServices.items, v.list.items, p.name)
+			v.onlyThere = append(v.onlyThere, withNodePorts...)
+			slices.Sort(v.onlyThere)
+			v.onlyThere = slices.Compact(v.onlyThere)
 			v.comparedDigests = of
 		}
 	}
