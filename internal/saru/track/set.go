@@ -141,11 +141,11 @@ func (s *Set) SetOwned(share int, isOwned bool) {
 	s.isOwned[share] = isOwned
 }
 
-// DependsOnOwner reports whether SetOwned could change the faults now.
+// DependsOnOwner reports whether SetOwned could change the faults, the status or the log.
 func (s *Set) DependsOnOwner() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.trackers, (*tracker).failsOnlyForOwner)
+	return slices.ContainsFunc(s.trackers, func(t *tracker) bool { return t.config.IsOwnerOnly })
 }
 
 // failsOnlyForOwner reports whether the tracker fails in a way that is no fault on a standby.
@@ -160,7 +160,9 @@ func (s *Set) isIdleLocked(t *tracker) bool {
 			return false
 		}
 	}
-	return t.failsOnlyForOwner()
+	// A former owner's server has stopped, however long the tracker takes to fall.
+	isFalling := !t.state.isFailing && t.state.contraryResults > 0
+	return t.config.IsOwnerOnly && isFalling || t.failsOnlyForOwner()
 }
 
 // Faults returns the faults of a share's trackers, and a channel that is closed when they may have

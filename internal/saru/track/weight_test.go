@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,24 @@ func TestOwnerOnlyTrackerIsIdleOnAStandby(t *testing.T) {
 		faults, _ := s.Faults(1)
 		if len(faults) > 0 != isOwned || s.Status()[0].State != want || s.Weights(1) != (membership.TrackerWeights{Sum: -10}) {
 			t.Errorf("owner %t: %v, %v, %v", isOwned, faults, s.Status(), s.Weights(1))
+		}
+	}
+}
+
+// The script for BACKUP stops the server. Neither the log nor a push may take that for a failure.
+func TestOwnerOnlyTrackerIsIdleFromItsFirstFailureAfterAMove(t *testing.T) {
+	var log strings.Builder
+	s := NewSet(slog.New(slog.NewTextHandler(&log, nil)), []settings.Tracker{{Name: "proxy", Effect: settings.TrackWarn, Fall: 2, IsOwnerOnly: true}})
+	s.SetOwned(1, true)
+	s.record(s.trackers[0], result{passed: true})
+	if !s.DependsOnOwner() {
+		t.Error("a move would go unnoticed until the tracker has fallen")
+	}
+	s.SetOwned(1, false)
+	for failures := 1; failures <= 2; failures++ {
+		s.record(s.trackers[0], result{})
+		if state := s.Status()[0].State; state != api.TrackerIdle || strings.Contains(log.String(), "WARN") {
+			t.Errorf("after %d failures it is %s, and the log has:\n%s", failures, state, &log)
 		}
 	}
 }
