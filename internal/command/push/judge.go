@@ -145,6 +145,8 @@ func findTrackerHarm(before, now []api.TrackerStatus) (all []harm) {
 			excuses--
 		case t.State == api.TrackerFailing && !isTrackerIdle(before, t.Name):
 			all = append(all, harm{text, 0})
+		case t.LastResult == api.TrackerPassing:
+			// A new owner's server has started, and the tracker has yet to rise.
 		default:
 			// Either the tracker has yet to fall, or a new owner's script has yet to start its server.
 			all = append(all, harm{text, doubtTolerance})

@@ -117,3 +117,12 @@ func TestNewOwnerHasTimeToStartItsServer(t *testing.T) {
 		}
 	}
 }
+
+// With a long interval and rise, the tracker of a new owner fails for a while after its server has started.
+func TestRisingTrackerOfNewOwnerIsNoHarm(t *testing.T) {
+	standby := []api.TrackerStatus{{Name: "database", State: api.TrackerIdle, LastResult: api.TrackerFailing}}
+	owner := []api.TrackerStatus{{Name: "database", State: api.TrackerFailing, LastResult: api.TrackerPassing}}
+	if found := findTrackerHarm(standby, owner); len(found) > 0 {
+		t.Errorf("the harm is %v", found)
+	}
+}
