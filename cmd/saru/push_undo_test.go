@@ -194,6 +194,24 @@ func TestPushKeepsFileReadableForTheService(t *testing.T) {
 	l.expect(d2, "stat -c '%u:%g %a' "+configFile+" && saru check", 0, "^0:1500 640")
 }
 
+// A running saru keeps its sandbox, in which the converted scripts fail.
+func TestPushNamesTheRestartForANewDropIn(t *testing.T) {
+	const request = "# The programs below ran outside a sandbox, so 'saru init' installs the drop-in saru-notify.conf.\n"
+	l, d1, _, _ := newPushLab(t)
+	l.edit(d1, `, "10.9.0.3"`, "")
+	l.install(d1, "systemctl", "true")
+	l.startDaemons(d1)
+	l.awaitHealthy(d1, 1)
+	l.write(d1, "/run/systemd/system/.keep", "")
+	l.write(d1, "/run/away", "1")
+	l.expectUndo(d1, func() { l.appendToConfig(d1, request+awayTracker) }, "keeps the new drop-in saru-notify.conf")
+	l.must(os.Remove(l.path(d1, "/etc/systemd/system/saru.service.d/saru-notify.conf")))
+	l.write(d1, "/run/away", "0")
+	l.appendToConfig(d1, request+awayTracker)
+	l.expect(d1, pushLine+" --no_undo", 0, "NEEDS A RESTART: the new drop-in")
+	l.expect(d1, pushLine+" >/run/out && ! grep RESTART /run/out", 0)
+}
+
 func TestRekeyTakesHostNames(t *testing.T) {
 	l, d1, _, _ := newPushLab(t)
 	l.expectNoChange(d1, "saru rekey --ssh $ssh d1", 2, "10.9.0.3, which would not get the key")

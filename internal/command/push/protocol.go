@@ -70,6 +70,8 @@ type reply struct {
 	KnowsUndo   bool         `json:"undo,omitempty"`
 	Snapshot    *snapshot    `json:"snapshot,omitempty"`
 	Observation *observation `json:"observation,omitempty"`
+	// HasNewDropIn means that a write has installed saru-notify.conf, which a running saru does not get.
+	HasNewDropIn bool `json:"drop_in,omitempty"`
 	// Rejected has the paths under which a restore has kept the files.
 	Rejected []string `json:"rejected,omitempty"`
 

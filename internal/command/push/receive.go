@@ -278,6 +278,8 @@ func (r *receiver) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// With another path the note only advises the drop-in.
+	r.reply.HasNewDropIn = len(notes) > 0 && r.configPath == settings.DefaultPath
 	if !r.request.WillStart || slices.Contains(r.reply.Running, "saru") {
 		return nil
 	}

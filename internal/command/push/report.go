@@ -77,7 +77,11 @@ func (r *run) describeResult(d *director) string {
 	if !d.hasNewFiles && !d.isLocal {
 		return "keeps its old files"
 	}
-	return strings.Join(slices.Concat(d.describeFiles("wrote", "removed"), d.outcome, d.plan.Notes, d.describeVerdict()), "; ")
+	clauses := slices.Concat(d.describeFiles("wrote", "removed"), d.outcome, d.plan.Notes)
+	if d.plan.HasNewDropIn && d.runsSaru() {
+		clauses = append(clauses, "NEEDS A RESTART: the new drop-in")
+	}
+	return strings.Join(append(clauses, d.describeVerdict()...), "; ")
 }
 
 // describeVerdict returns a clause with the director's last verdict, if it was asked for one.
@@ -102,6 +106,9 @@ func describeUndo(d *director) string {
 		text = "runs with its old configuration"
 	case (d.isLocal || len(d.plan.Written) == 0) && len(d.differences) == 0:
 		text = "had the change in force before the push, and keeps it"
+	}
+	if d.plan.HasNewDropIn {
+		text += "; keeps the new drop-in saru-notify.conf, which removes saru's sandbox at its next start"
 	}
 	return strings.Join(append([]string{text}, d.describeVerdict()...), "; ")
 }

@@ -114,6 +114,7 @@ func (r *run) write(ctx context.Context, directors []*director) bool {
 		answer := r.ask(ctx, d, stepWrite)
 		if !d.hasNewFiles {
 			d.plan.Notes = answer.Notes
+			d.plan.HasNewDropIn = answer.HasNewDropIn
 		}
 		d.hasNewFiles = d.hasNewFiles || d.failure == "" || len(answer.Written) > 0
 		d.isWriteInDoubt = answer.isLost
