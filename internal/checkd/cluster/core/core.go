@@ -209,7 +209,7 @@ func (c *Core) runPeriodicWork(now time.Time) {
 	}
 	c.lastHeartbeatAt = now
 	c.expirePeers(now)
-	c.markUnansweredPassesStale()
+	c.markUnansweredVerdictsStale()
 	c.expireRecords(now)
 	c.expireReload(now)
 	c.finishStartupIfDue(now)

@@ -77,15 +77,18 @@ func (c *Core) holdBackFailure(p *checkState, now time.Time) {
 	}
 }
 
-// markUnansweredPassesStale gives up the verdicts that rest on silence while this director may be
+// markUnansweredVerdictsStale gives up the verdicts that rest on silence while this director may be
 // cut off. A check of UDP then still passes, and after the split that must not undo a failure which
-// a connected director has found.
-func (c *Core) markUnansweredPassesStale() {
+// a connected director has found. A connected director gives its passes up too, because it cannot
+// tell. So once the cut makes all such checks fail, their failures must yield as well.
+func (c *Core) markUnansweredVerdictsStale() {
 	if !c.mayBeCutOff() {
 		return
 	}
+	isCutOff := c.isCutOff()
 	for _, p := range c.checks {
-		if p.isUpForGroup() && p.hasPassedBySilence() {
+		mayFailByCut := isCutOff && p.needsNoReply() && p.hasJustFailed() && !p.didServerAnswer
+		if mayFailByCut || p.isUpForGroup() && p.hasPassedBySilence() {
 			c.markVerdictStale(p)
 		}
 	}
@@ -97,7 +100,7 @@ func (c *Core) markUnansweredPassesStale() {
 // them, they win a new poll.
 func (c *Core) overruleFailureFromSplit(from *peer, r *record, now time.Time) bool {
 	p, own := c.findCheck(r.ID), c.store.records[r.Key]
-	if r.Kind != kindVerdict || r.value == "" || r.value[0]&verdictFlagUp != 0 || p == nil || own == nil || own.precedence != precedenceNormal {
+	if r.Kind != kindVerdict || r.value == "" || r.value[0]&verdictFlagUp != 0 || p == nil || own == nil || own.precedence < r.precedence {
 		return false
 	}
 	// A run that began during the split may fail up to a timeout after its end.

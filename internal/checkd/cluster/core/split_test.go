@@ -136,6 +136,37 @@ func TestDirectorWithOnlySilentChecksUndoesNoFailureAfterASplit(t *testing.T) {
 	}
 }
 
+// The connected director gets no answer either, so its passes have the lowest precedence.
+func TestSilentPassesOutlastTheFailuresOfDirectorsThatWereCutOff(t *testing.T) {
+	for name, c := range map[string]struct {
+		directors, cutOff   int
+		recoversDuringSplit bool
+	}{
+		"an older failure in a pair":   {directors: 2, cutOff: 1, recoversDuringSplit: true},
+		"an older failure among three": {directors: 3, cutOff: 1, recoversDuringSplit: true},
+		"two behind a dead uplink":     {directors: 3, cutOff: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(10) {
+				w := newWorld(t, seed, c.directors, silentFarm(2))
+				w.dead[server(0, 0)] = c.recoversDuringSplit
+				w.run(5 * second)
+				for _, d := range w.directors[c.directors-c.cutOff:] {
+					d.side, d.misses = 1, allServers
+					d.lacksARPEntries = true
+				}
+				w.run(5 * second)
+				w.dead[server(0, 0)] = false
+				w.run(10 * second)
+				w.forbidOtherWeights("[1 1]", w.directors[0])
+				w.heal()
+				w.run(5 * second)
+				w.expectWeights(0, "[1 1]")
+			}
+		})
+	}
+}
+
 // A closed UDP port is tested only now and then, and fails without an answer in between.
 func TestOneFailureAmongSilentChecksIsNoCutOff(t *testing.T) {
 	file := silentFarm(2)

@@ -55,6 +55,8 @@ type director struct {
 	misses       func(netip.AddrPort) bool
 	scheduled    map[*health.TargetCheck]*ScheduledCheck
 	wakeAt       time.Duration
+	// lacksARPEntries is true if a check without a reply fails for a missed server, and does not pass.
+	lacksARPEntries bool
 }
 
 type event struct {
@@ -241,17 +243,19 @@ func (w *world) runCheck(d *director, p *health.TargetCheck, requested bool) {
 	w.checkRuns++
 	r := CheckResult{CheckID: p.ID, Status: health.Up, StartedAt: w.clock(d), WasRunOnDemand: requested, Output: w.output}
 	takes := time.Millisecond
+	_, passesBySilence := p.Check.Protocol.(*health.UDP)
 	if d.unable {
 		r.Status, r.Cause = health.Unknown, "no such file"
 	} else if d.misses != nil && d.misses(p.Target) {
 		r.Status, r.Cause, takes = health.Down, "timeout", p.Check.Timeout-time.Millisecond
-		if _, passesBySilence := p.Check.Protocol.(*health.UDP); passesBySilence {
+		if passesBySilence && !d.lacksARPEntries {
 			r.Status, r.Cause = health.Up, ""
 		}
 	} else if w.dead[p.Target] {
 		r.Status, r.Cause = health.Down, "connection refused"
 	}
-	r.DidServerAnswer = !d.unable && takes == time.Millisecond
+	isSilentPass := passesBySilence && r.Status == health.Up
+	r.DidServerAnswer = !d.unable && takes == time.Millisecond && !isSilentPass
 	w.after(takes, func() {
 		if r.Status == health.Down && w.onFailure != nil {
 			w.onFailure(d, p)
