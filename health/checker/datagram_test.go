@@ -71,3 +71,27 @@ func TestLostDatagramsAreSentAgain(t *testing.T) {
 		}
 	}
 }
+
+// Some servers cut a long answer at 512 bytes, in the middle of a record.
+func TestDNSAnswerThatIsTruncatedWithinARecordPasses(t *testing.T) {
+	for isMarked, want := range map[bool]Outcome{true: Passed, false: Failed} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newCheck("dns", "127.0.0.1:53", &health.DNS{Name: "www.test"})
+			cc := compileCheck(p.Check)
+			cc.openConn = pipeTo(func(conn net.Conn) {
+				request, _ := readDatagram(conn)
+				query := new(dns.Msg)
+				query.Unpack(request)
+				reply := new(dns.Msg).SetReply(query)
+				reply.Truncated = isMarked
+				record, _ := dns.NewRR("www.test. A 192.0.2.1")
+				reply.Answer = []dns.RR{record}
+				packet, _ := reply.Pack()
+				conn.Write(packet[:len(packet)-2])
+			})
+			if r := cc.run(t.Context(), p, new(runHistory)); r.Outcome != want {
+				t.Errorf("the flag TC is %t, and the check has %v: %s", isMarked, r.Outcome, r.Cause)
+			}
+		})
+	}
+}

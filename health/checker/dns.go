@@ -58,11 +58,14 @@ func (s *session) exchangeDNS(network string, query *dns.Msg) (*dns.Msg, error) 
 		return nil, err
 	}
 	answer := new(dns.Msg)
-	err = answer.Unpack(packet)
-	if err == nil && (!answer.Response || answer.Id != query.Id) {
+	// Some servers truncate in the middle of a record. The header is still valid then.
+	if err := answer.Unpack(packet); err != nil && !answer.Truncated {
+		return nil, err
+	}
+	if !answer.Response || answer.Id != query.Id {
 		return nil, errors.New("the answer does not belong to the query")
 	}
-	return answer, err
+	return answer, nil
 }
 
 // formatDNSRecordData returns a record's data as in a zone file, but text without its quotes.
