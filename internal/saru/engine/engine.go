@@ -191,6 +191,10 @@ func (e *Engine) now() time.Duration { return time.Since(e.startedAt) }
 type peerAddresses struct {
 	// udpAddr is the source of the node's UDP datagrams.
 	udpAddr netip.AddrPort
+	// udpAddrSeenAt is when a datagram or gossip last showed the node at udpAddr.
+	udpAddrSeenAt time.Duration
+	// wasUnlisted is set once a reload has taken udpAddr out of cluster.join.
+	wasUnlisted bool
 	// addrText is the address by which share.prefer may name the node. It comes from gossip, which
 	// is authenticated, and only until gossip has found the node from udpAddr.
 	addrText   string

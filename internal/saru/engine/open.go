@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -220,7 +221,16 @@ func (e *Engine) Close() error { return errors.Join(e.poller.close(), unix.Close
 // SetSeeds makes the engine send its heartbeats to the nodes of cluster.join in s, besides
 // those that it has heard.
 func (e *Engine) SetSeeds(ctx context.Context, s *settings.Share) error {
-	return e.queueCallAndWait(ctx, func(time.Duration) { e.seedAddrs = listSeedAddrs(s) })
+	return e.queueCallAndWait(ctx, func(time.Duration) {
+		seeds := listSeedAddrs(s)
+		for id, peer := range e.addrsByPeer {
+			if slices.Contains(e.seedAddrs, peer.udpAddr) && !slices.Contains(seeds, peer.udpAddr) {
+				peer.wasUnlisted = true
+				e.addrsByPeer[id] = peer
+			}
+		}
+		e.seedAddrs = seeds
+	})
 }
 
 // SetVoters applies cluster.voters. The error says why the change is not safe now.

@@ -5,9 +5,11 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/membership"
@@ -31,6 +33,44 @@ func TestOtherSharesMasterIsNotTakenForAPeer(t *testing.T) {
 	if len(e.dropCountByError) > 0 || len(e.addrsByPeer) > 0 {
 		t.Errorf("dropped: %v; heartbeats go to %v", e.dropCountByError, e.addrsByPeer)
 	}
+}
+
+// A removed director's machine or address may go to another cluster, which would report this node.
+func TestRemovedDirectorGetsHeartbeatsOnlyWhileItIsHeard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newEnginePair(t)
+		staying, removed := p.engines[0], p.engines[1]
+		runTurns(t, staying)
+		countMessagesAfter := func(d time.Duration, isRunning bool) uint64 {
+			path := removed.heartbeatPaths[0]
+			var before uint64
+			for _, length := range []time.Duration{d, time.Second} {
+				before = path.MessagesReceived
+				for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+					if isRunning {
+						removed.takeTurn()
+					} else {
+						path.ReadWaiting(&removed.batch, func(transport.Datagram) { path.MessagesReceived++ })
+					}
+				}
+			}
+			return path.MessagesReceived - before
+		}
+		const long = 15 * time.Second
+		if countMessagesAfter(time.Second, true) == 0 || countMessagesAfter(long, false) == 0 {
+			t.Error("a listed director gets no heartbeats")
+		}
+		if err := staying.SetSeeds(t.Context(), &settings.Share{}); err != nil {
+			t.Fatal(err)
+		}
+		if n := countMessagesAfter(long, false); n > 0 {
+			t.Errorf("a director that is gone and not listed gets %d messages a second", n)
+		}
+		countMessagesAfter(long, true)
+		if members := removed.core.Snapshot(removed.now()).Members; !members[1].Heard || members[0].Open == 0 {
+			t.Errorf("a director that runs is left out although it is heard: %+v", members)
+		}
+	})
 }
 
 func TestUnrelatedClusterOnTheLANIsNoFault(t *testing.T) {

@@ -18,6 +18,7 @@ func (e *Engine) recordPeerAddr(id membership.NodeID, at netip.AddrPort) {
 			peer.addrText = at.Addr().String()
 		}
 		peer.udpAddr = at
+		peer.udpAddrSeenAt = e.now()
 		e.addrsByPeer[id] = peer
 	}
 }
@@ -76,7 +77,7 @@ func (e *Engine) sendToAll(plain []byte, isOnePath bool) {
 	for id, peer := range e.addrsByPeer {
 		if isOnePath && e.core.IsReachedByFrames(id) {
 			at = slices.DeleteFunc(at, func(seed netip.AddrPort) bool { return seed == peer.udpAddr })
-		} else if peer.udpAddr.IsValid() {
+		} else if peer.udpAddr.IsValid() && !e.isRemoved(peer) {
 			at = append(at, peer.udpAddr)
 		}
 	}
@@ -87,6 +88,12 @@ func (e *Engine) sendToAll(plain []byte, isOnePath bool) {
 			p.Send(plain, at)
 		}
 	}
+}
+
+// isRemoved reports whether the operator has unlisted a node, and it has gone. Its address may then
+// pass to another cluster, which would report this node's heartbeats as those of a wrong key.
+func (e *Engine) isRemoved(peer peerAddresses) bool {
+	return peer.wasUnlisted && e.now()-max(peer.udpAddrSeenAt, peer.lastFrameAt) > membership.MaxLease
 }
 
 // sendToNodeOnOnePath sends a message in a frame to a node's MAC, or else in a datagram to its address.
