@@ -159,10 +159,26 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 	// The second copy arrives that long after the step began, and has waited for delay.
 	queuedTwice := func(after, delay time.Duration) observations {
 		o := observeFor(long, 1)
-		o.duplicates = []duplicate{{datagram: datagram{firstAt: o.began + after - delay}, at: o.began + after}}
+		o.duplicates = []duplicate{{datagram: datagram{firstAt: o.began + after - delay}, at: o.began + after, second: exposed}}
 		return o
 	}
 	const queue = 370 * ms
+	andAgain := func(later time.Duration) func(*observations) {
+		return func(o *observations) {
+			next := o.duplicates[0]
+			next.firstAt += later
+			next.at += later
+			o.duplicates = append(o.duplicates, next)
+		}
+	}
+	byAnother := func(o *observations) { o.duplicates[0].second = 2 }
+	heldOnlyLongAgo := func(o *observations) {
+		earlier := o.samples[0]
+		earlier.at -= long
+		o.samples[0].buckets[exposed] = bucketSet{}
+		o.samples = append([]sample{earlier}, o.samples...)
+	}
+	guest := Config{Variant: Guest, Mode: "flood"}
 	takenAfterFiveSeconds := func(o *observations) {
 		for i := range o.samples[:6] {
 			o.samples[i].buckets[exposed] = bucketSet{}
@@ -234,6 +250,14 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"without flooding":                   {single, event(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
 		"on a lossy link":                    {flood, event(lossy, exposed), queuedTwice(720*ms, queue), checkAcceptors},
 		"at the queue's end":                 {flood, repair(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
+		"just behind the news":               {flood, event(congested, exposed), with(queuedTwice(700*ms, queue), andAgain(100*ms)), passes},
+		"well behind the news":               {flood, event(congested, exposed), with(queuedTwice(700*ms, queue), andAgain(300*ms)), checkAcceptors},
+		"by directors without the queue":     {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), byAnother), checkAcceptors},
+		"at any real server":                 {guest, event(congested, exposed), with(queuedTwice(720*ms, queue), byAnother), passes},
+		"in a bucket that it had long ago":   {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), heldOnlyLongAgo), checkAcceptors},
+		"late copies that waited together":   {ownNetwork, event(congested, exposed), with(lateCopy(5200*ms, queue), andAgain(350*ms)), passes},
+		"late copies one after the other":    {ownNetwork, event(congested, exposed), with(lateCopy(5200*ms, queue), andAgain(800*ms)), checkAcceptors},
+		"a late copy without the queue":      {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), byAnother), checkAcceptors},
 		"a late copy at a move":              {ownNetwork, event(congested, exposed), lateCopy(5500*ms, queue), passes},
 		"a late copy before the next sample": {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), notYetSampled), passes},
 		"a late copy before the move":        {ownNetwork, event(congested, exposed), lateCopy(4500*ms, queue), checkAcceptors},

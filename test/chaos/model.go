@@ -59,6 +59,8 @@ type expectation struct {
 	// mayHearNothing marks the director whose only link's queue the step fills at once, and
 	// getsLateCopies those whose heartbeats overtake such a queue. Both apply to flooded packets only.
 	mayHearNothing, getsLateCopies [numDirectors]bool
+	// serversAreDirectors means that a datagram's server shows which director has accepted it.
+	serversAreDirectors bool
 	// mustGiveWay marks the directors that must soon have no buckets, or in mode routed be no next
 	// hop. They have healthLimit and giveWayDelay for that.
 	mustGiveWay  [numDirectors]bool
@@ -353,6 +355,7 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	e := expectation{canServe: ep.canServe(), sparesOwner: ep.sparesOwner(), mayLose: ep.mayLose}
 	e.outage = ep.allowOutage(s, couldServe)
 	e.handovers = ep.countHandovers(s)
+	e.serversAreDirectors = withoutIPVS(ep.config)
 	if s.Kind == lossy && !s.IsRepair {
 		e.noticeDelay = lossNoticeLimit - healthLimit
 	}
