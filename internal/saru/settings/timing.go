@@ -38,7 +38,7 @@ func (f *File) validateTiming(s *Share) error {
 			return config.Invalidf("timing.lease = %q: the profile \"fast\" has a lease of %v; remove one of the two keys", s.Lease, fastProfileLease)
 		}
 		s.Lease = fastProfileLease
-		if hz := kernelHZ(); hz < assumedHZ {
+		if hz := kernelHZ(); !f.isOffline && hz < assumedHZ {
 			return config.Invalidf("timing.profile = \"fast\": this kernel's timers have %d Hz, %d are needed; use \"default\"", hz, assumedHZ)
 		}
 	default:
@@ -86,8 +86,8 @@ func (s *Share) kernelLease(hz int) time.Duration {
 }
 
 // kernelHZ returns the number of jiffies in a second. The coarse clock advances once a jiffy
-// (time(7)).
-func kernelHZ() int {
+// (time(7)). Tests replace it.
+var kernelHZ = func() int {
 	var tick unix.Timespec
 	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil || tick.Nano() <= 0 {
 		// No kernel is slower than this.
@@ -169,7 +169,7 @@ func (f *File) validateLease(s *Share) error {
 		return config.Invalidf("timing.lease = \"auto\": the profile \"fast\" has a fixed lease; remove one of the two keys")
 	case s.Lease < defaultLease || s.Lease > maxLease:
 		return config.Invalidf("timing.max_lease = %q: use %v to %v", t.MaxLease, defaultLease, maxLease)
-	case kernelHZ() < assumedHZ:
+	case !f.isOffline && kernelHZ() < assumedHZ:
 		return config.Invalidf("timing.lease = \"auto\": this kernel's timers have %d Hz, %d are needed; use a fixed lease", kernelHZ(), assumedHZ)
 	}
 	return nil

@@ -2,6 +2,8 @@ package settings
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -113,6 +115,25 @@ func TestAutoLeaseKeysAreValidated(t *testing.T) {
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %q", keys, got, want)
+		}
+	}
+}
+
+// The machine that validates a file offline, such as Ansible's, need not have the directors' kernel.
+func TestOfflineCheckIgnoresThisKernelsTimers(t *testing.T) {
+	original := kernelHZ
+	t.Cleanup(func() { kernelHZ = original })
+	kernelHZ = func() int { return 100 }
+	path := filepath.Join(t.TempDir(), "saru.toml")
+	for _, line := range []string{`profile = "fast"`, `lease = "auto"`, `lease = "60ms"`} {
+		if err := os.WriteFile(path, []byte("[timing]\n"+line+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := CheckOffline(path); err != nil {
+			t.Errorf("%s is refused offline: %v", line, err)
+		}
+		if _, err := Read(path); err == nil || !strings.Contains(err.Error(), "100 Hz") {
+			t.Errorf("%s gives %v on the director, want a refusal", line, err)
 		}
 	}
 }
