@@ -274,14 +274,28 @@ func (c *vrrpConverter) findVirtualInterface(s scriptText) (name string, line in
 // inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
 func (cs *clusterSpec) inspectServiceScripts(m *Machine) {
 	c := &vrrpConverter{importedConfig: cs.importedConfig, machine: m}
+	for _, check := range c.checkdConfig.Checks {
+		if p := check.Program; p != nil && p.Convention == health.Keepalived {
+			c.remarkOnLostDefaultUser(check.Start, p.User)
+		}
+	}
 	for _, service := range c.checkdConfig.Services {
 		for _, alert := range service.Alerts {
 			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
+				c.remarkOnLostDefaultUser(alert.Start, alert.User)
 				if !c.machine.findProgram(words[0]).isExecutable {
 					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(words[0]))
 				}
 				c.remarkOnUseOfKeepalived(alert.Start, c.readScripts(alert.Start, words), "; to give the addresses away, call 'saru drain'")
 			}
 		}
+	}
+}
+
+// remarkOnLostDefaultUser names a virtual server's script that gains root's rights. The user is not
+// written, because checkd would start on a director that lacks it, and fail each check there.
+func (c *vrrpConverter) remarkOnLostDefaultUser(at checks.FileLine, user string) {
+	if user == "" && c.machine.lookUpUser(defaultScriptUser) == nil {
+		c.Remarkf(at, "this script now runs as root, and keepalived ran it as %s; if all directors have that user, add 'script_user %[1]s' to global_defs and convert again with --force", defaultScriptUser)
 	}
 }

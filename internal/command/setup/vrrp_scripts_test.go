@@ -28,3 +28,30 @@ func TestScriptInAShellLineIsRead(t *testing.T) {
 		t.Error(remarks)
 	}
 }
+
+// keepalived.conf(5) gives the scripts of virtual servers the same default user as all others.
+func TestServiceScriptsThatLoseTheDefaultUserAreNamed(t *testing.T) {
+	const check = "MISC_CHECK {\nmisc_path /bin/check\n"
+	for _, c := range []struct {
+		globals, server  string
+		hasUser, isNamed bool
+	}{
+		{"", check + "}", true, true},
+		{"", "notify_down /bin/down", true, true},
+		{"", check + "}\nnotify_down /bin/down", false, false},
+		{"", check + "user nobody\n}\nnotify_down /bin/down root", true, false},
+		{"script_user root", check + "}\nnotify_down /bin/down", true, false},
+		{"", "TCP_CHECK {\n}", true, false},
+	} {
+		m := newMachine(fakeDisk{})
+		if c.hasUser {
+			m.lookUpUser = func(string) error { return nil }
+		}
+		service := strings.Replace(virtualServer, "10.9.0.21 80 {", "10.9.0.21 80 {\n"+c.server, 1)
+		text := "global_defs {\n" + c.globals + "\n}\n" + formatInstance("A", "10.9.0.100", "") + service
+		_, remarks := convertKeepalived(t, m, Request{}, text)
+		if strings.Contains(remarks, "now runs as root") != c.isNamed {
+			t.Errorf("%+v gives\n%s", c, remarks)
+		}
+	}
+}
