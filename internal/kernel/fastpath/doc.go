@@ -30,6 +30,7 @@
 //	fastpath.bpf.c  learns at the egress; the programs of mode routed
 //	path.go         Open, Forget, Stats, Close
 //	targets.go      which flows may be learned
+//	neighbours.go   calls Forget when a neighbour has another MAC
 //	attach.go       keeps the programs on the interfaces
 //	interfaces.go   which interfaces can have them; no I/O
 package fastpath

@@ -44,6 +44,7 @@ type Config struct {
 type Path struct {
 	cfg        Config
 	collection *ebpf.Collection
+	neighbours *neighbourWatch
 
 	// mu guards the next fields.
 	mu         sync.Mutex
@@ -82,6 +83,12 @@ func Open(cfg Config) (*Path, error) {
 	if p.netlinkHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		p.collection.Close()
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
+	}
+	// After an error of Forget the flows end with their lifetime.
+	if p.neighbours, err = watchNeighbours(func() { _ = p.Forget() }); err != nil {
+		p.netlinkHandle.Close()
+		p.collection.Close()
+		return nil, fmt.Errorf("watch the neighbours: %w", err)
 	}
 	return p, nil
 }
@@ -136,7 +143,7 @@ func (p *Path) Close() error {
 		errs = append(errs, port.detach())
 	}
 	clear(p.portByIndex)
-	errs = append(errs, p.SetTargets(nil))
+	errs = append(errs, p.SetTargets(nil), p.neighbours.close())
 	p.netlinkHandle.Close()
 	p.collection.Close()
 	return errors.Join(errs...)

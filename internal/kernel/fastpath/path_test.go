@@ -96,16 +96,14 @@ func TestEachPacketNeedsTheLeaseAndTheBucket(t *testing.T) {
 	})
 }
 
-func TestChangedNeighbourIsUsedWithinASecond(t *testing.T) {
+func TestChangedNeighbourIsUsedAtOnce(t *testing.T) {
 	forEachSetup(t, bothHooks, time.Hour, func(t *testing.T, d *director, _ setup) {
 		p, first := d.connect(tunnel, 1)
 		newMAC := net.HardwareAddr{2, 9, 9, 9, 9, 9}
 		d.setNeighbour(0, int(first.frames[0][0][5]), newMAC)
-		if took := d.sendUntil(p, func(o outcome) bool { return bytes.HasPrefix(o.frames[0][0], newMAC) }); took > time.Second {
+		// The entry's lifetime alone would take 0.9 s.
+		if took := d.sendUntil(p, func(o outcome) bool { return o.wasFast && bytes.HasPrefix(o.frames[0][0], newMAC) }); took > 300*time.Millisecond {
 			t.Errorf("it took %v", took)
-		}
-		if o := d.send(p); !o.wasFast || !bytes.HasPrefix(o.frames[0][0], newMAC) {
-			t.Errorf("afterwards: %+v", o)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func FindNeighbour(linkIndex int, addr netip.Addr) (*netlink.Neigh, error) {
 	return netlink.NeighDeserialize(messages[0])
 }
 
-// ListNeighbours returns the entries of an interface that have a MAC.
+// ListNeighbours returns the entries of an interface that have a MAC. The index 0 stands for all.
 func ListNeighbours(linkIndex int) []netlink.Neigh {
 	return slices.DeleteFunc(dumpNeighbours(linkIndex), func(e netlink.Neigh) bool { return len(e.HardwareAddr) != 6 })
 }
