@@ -37,10 +37,14 @@ func ParseAddress(text string) (a Address, err error) {
 	is4 := a.Prefix.Addr().Is4()
 	a.IsDeprecated = !is4 && a.Prefix.IsSingleIP()
 	readBroadcast := func() {
-		if r.skipWord("+") {
-			a.Broadcast = prefix.LastAddr(a.Prefix)
-		} else {
+		// In a longer prefix the last address is a host's (RFC 3021), so ip(8) sets none.
+		const longestWithBroadcast = 30
+		if !r.skipWord("+") {
 			a.Broadcast = r.readAddr()
+		} else if is4 && a.Prefix.Bits() > longestWithBroadcast {
+			a.Broadcast = netip.Addr{}
+		} else {
+			a.Broadcast = prefix.LastAddr(a.Prefix)
 		}
 	}
 	err = r.readKeywords(map[string]func(){

@@ -19,6 +19,8 @@ import (
 var kernelCases = []struct{ kind, text, ipText string }{
 	{kind: "address", text: "10.9.0.100 dev eth0"},
 	{kind: "address", text: "10.9.0.100/24 brd + dev eth0 label eth0:web"},
+	{kind: "address", text: "10.60.0.0/31 brd + dev eth0"},
+	{kind: "address", text: "10.60.0.1 brd + dev eth0"},
 	{kind: "address", text: "10.60.0.1/28 broadcast 10.60.0.15 dev eth0 scope link noprefixroute"},
 	{kind: "address", text: "10.60.0.1 peer 10.61.0.0/30 dev eth0"},
 	{"address", "2001:db8:9::100 dev eth0", "2001:db8:9::100 dev eth0 nodad preferred_lft 0"},
