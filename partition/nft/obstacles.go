@@ -25,8 +25,8 @@ func (o Obstacle) String() string { return o.Where + ": " + o.What }
 
 // Obstacles searches this network namespace's ruleset, except for the tables whose names start
 // with own. nat is set if real servers' replies pass the forward hook. It examines each rule
-// on its own. So it may report a rule that no packet reaches, and it does not see the rules of
-// iptables-legacy.
+// on its own. So it may report a rule that no packet reaches, and it understands no rules of
+// iptables.
 func Obstacles(own string, nat bool) (all []Obstacle, err error) {
 	c := new(nftables.Conn)
 	chains, err := nftable.ListForeignChains(c, own)
