@@ -194,6 +194,7 @@ func (ls *lanShare) connect() {
 		LacksBindAddr: ls.share.hostNetwork.lacksBindAddr.Load, HasPoorLink: ls.engine.HasPoorLink, OwnerEngine: ls.engine, ServerStarter: ls.notifier,
 		LosesOwnPackets: ls.linkChecker.HasLostRequests, Handshakes: ls.handshakes.Load, WatchHandshakesClosely: ls.process.handshakeSampler.WatchClosely,
 		IsReadingOutdated: func(readAt time.Time) bool { return ls.reconciler.IsOutdated(readAt) },
+		IsVirtual:         ls.isVirtualAddress,
 	})
 }
 

@@ -65,6 +65,8 @@ type Config struct {
 	WatchHandshakesClosely func()
 	// IsReadingOutdated reports whether links or addresses may have changed since readAt. It may be nil.
 	IsReadingOutdated func(readAt time.Time) bool
+	// IsVirtual reports whether an address belongs to any share, and so may move away. It may be nil.
+	IsVirtual func(netip.Addr) bool
 	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
 	OwnerEngine   OwnerEngine
 	ServerStarter ServerStarter
@@ -195,6 +197,7 @@ func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
 			for _, routed := range []bool{false, true} {
 				p := newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed)
 				p.isReadingOutdated = m.cfg.IsReadingOutdated
+				p.isVirtual = m.cfg.IsVirtual
 				p.commonVIPs, m.paths = &common, append(m.paths, p)
 			}
 		}

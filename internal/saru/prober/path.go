@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/base/prefix"
 	"saru/internal/kernel/nl"
 	"saru/internal/saru/probe"
@@ -43,6 +45,8 @@ type probePath struct {
 	ownAddr           netip.Addr
 	ownAddrReadAt     time.Time
 	isReadingOutdated func(readAt time.Time) bool
+	// isVirtual is Config.IsVirtual.
+	isVirtual func(netip.Addr) bool
 
 	is4         bool
 	isViaRouter bool
@@ -204,7 +208,8 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 	}
 }
 
-// findSourceAddr returns the interface's own address that probes come from.
+// findSourceAddr returns the interface's own address that probes come from. Their replies must
+// reach this director, or the probed one gets the blame.
 func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
 	ifi, err := nl.InterfaceByName(s.Interface)
 	if err != nil {
@@ -221,8 +226,10 @@ func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
 	}
 	for _, a := range all {
 		ip := a.Addr()
-		virtual := slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(ip) })
-		if ip.Is4() == p.is4 && ip.IsGlobalUnicast() && !virtual {
+		isVirtual := s.IsVIP(ip) || p.isVirtual != nil && p.isVirtual(ip)
+		// An address also stays tentative if another host has it.
+		isTentative := a.Flags&unix.IFA_F_TENTATIVE != 0
+		if ip.Is4() == p.is4 && ip.IsGlobalUnicast() && !isVirtual && !isTentative {
 			return ip
 		}
 	}
