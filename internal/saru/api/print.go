@@ -27,8 +27,8 @@ func (st *Status) packetLossLines() (all []string) {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
-	// In mode single the owner's own MAC is the right one.
-	add(st.Filter.PacketsToOwnMAC > 0 && st.Share.Mode != "single", "%s to this node's own MAC, last from %s: that host has a stale ARP entry",
+	// In mode single the owner's own MAC is the right one. The filter forgets a sender after an hour.
+	add(st.Filter.LastSenderToOwnMAC != "" && st.Share.Mode != "single", "%s to this node's own MAC, last from %s: that host has a stale ARP entry",
 		printable.Count(st.Filter.PacketsToOwnMAC, "packet came", "packets came"), st.Filter.LastSenderToOwnMAC)
 	add(st.Filter.QueueOverrunPackets > 0, "%s dropped because the queues were full",
 		printable.Count(st.Filter.QueueOverrunPackets, "packet was", "packets were"))
