@@ -10,7 +10,10 @@ import (
 // ErrUnknownPeer is returned if no peer has the given name.
 var ErrUnknownPeer = errors.New("no such peer is heard")
 
-var errPeerRestarted = errors.New("it restarted meanwhile")
+var (
+	errPeerRestarted = errors.New("it restarted meanwhile")
+	errPeerSilent    = errors.New("it is silent")
+)
 
 // A catchUp is one call of CatchUp or WaitDelivered, which waits until this node has all of a
 // peer's records, or the peer has all of ours.
@@ -28,7 +31,7 @@ type catchUp struct {
 
 // CatchUp waits until every record that the named peer sent before the call is
 // delivered here, lost ones included. Our heartbeats ask for the peer's highest
-// sequence number until it answers.
+// sequence number until it answers. CatchUp fails if the peer is or falls silent.
 func (s *Session) CatchUp(ctx context.Context, name string) error {
 	if err := s.waitForCatchUp(ctx, name, false); err != nil {
 		return fmt.Errorf("catch up with %q: %w", name, err)
@@ -143,6 +146,18 @@ func (s *Session) failCatchUpsLocked(p *peerState) {
 	for c := range s.catchUps {
 		if c.peer == p {
 			c.finish(errPeerRestarted)
+		}
+	}
+}
+
+// failCatchUpsWithSilentPeers ends the calls of CatchUp that nobody would answer, because clients
+// may be waiting for the move behind them. WaitDelivered goes on: this node still serves meanwhile.
+func (s *Session) failCatchUpsWithSilentPeers(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.catchUps {
+		if !c.waitsForPeerToReceive && !c.peer.isUp(now) {
+			c.finish(errPeerSilent)
 		}
 	}
 }

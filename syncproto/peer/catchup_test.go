@@ -154,3 +154,16 @@ func TestCatchUpFailsForUnknownOrSilentPeer(t *testing.T) {
 		}
 	})
 }
+
+// The clients of a director that has lost its address get no answer until the barrier ends.
+func TestCatchUpEndsWhenPeerFallsSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, _, b, _ := runPair(t)
+		network.SetLoss(1)
+		ctx, cancel := context.WithTimeout(t.Context(), peerTimeout+heartbeatInterval+time.Millisecond)
+		defer cancel()
+		if err := b.CatchUp(ctx, "d1"); !errors.Is(err, errPeerSilent) {
+			t.Errorf("got %v, want %v", err, errPeerSilent)
+		}
+	})
+}

@@ -32,6 +32,7 @@ func (s *Session) runDueTasks(ctx context.Context, now time.Time) time.Time {
 	next = earlier(next, s.startRepairs(ctx, now))
 	next = earlier(next, s.announceServices(now))
 	next = earlier(next, s.startServicesFetches(ctx, now))
+	s.failCatchUpsWithSilentPeers(now)
 	s.forgetSilentPeers(now)
 	if !s.finishJoin(now) {
 		next = earlier(next, now.Add(heartbeatInterval))
