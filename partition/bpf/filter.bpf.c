@@ -446,12 +446,6 @@ INLINE bool glance_at_transport(const struct frame *f, const struct cursor *c, c
 	return true;
 }
 
-/* A plain plan needs no lookups in maps, across which fields would have to be kept on the stack. */
-INLINE bool is_plan_plain(void)
-{
-	return !(plan.has_more_vips | plan.has_exact | plan.has_any_port | plan.has_networks | plan.differs | lan.inside_ifindex);
-}
-
 INLINE struct glance glance_at_ip(const struct frame *f, __u8 version, bool is_plain)
 {
 	const __u64 ip_length = version == 4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
@@ -539,7 +533,10 @@ GLOBAL int handle_at_a_glance(struct __sk_buff *skb)
 	return enforce_glance(skb, glance(&f));
 }
 
-/* The same for a plain plan. Each family has a function, and so the registers, to itself. */
+/*
+ * The same for a plain plan. That needs no lookups in maps, across which fields would have to
+ * be kept on the stack. Each family has a function, and so the registers, to itself.
+ */
 GLOBAL int handle_plain_ipv4(struct __sk_buff *skb)
 {
 	struct frame f = frame_of(skb);
@@ -554,32 +551,21 @@ GLOBAL int handle_plain_ipv6(struct __sk_buff *skb)
 	return enforce_glance(skb, glance_at_ip(&f, 6, true));
 }
 
-INLINE int admit(struct __sk_buff *skb)
+INLINE int handle_plain(struct __sk_buff *skb)
 {
-	int verdict = TC_ACT_UNSPEC;
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		return handle_plain_ipv4(skb);
+	return skb->protocol == bpf_htons(ETH_P_IPV6) ? handle_plain_ipv6(skb) : TC_ACT_UNSPEC;
+}
 
-	if (!is_plan_plain())
-		verdict = handle_at_a_glance(skb);
-	else if (skb->protocol == bpf_htons(ETH_P_IP))
-		verdict = handle_plain_ipv4(skb);
-	else if (skb->protocol == bpf_htons(ETH_P_IPV6))
-		verdict = handle_plain_ipv6(skb);
+INLINE int handle_if_undecided(struct __sk_buff *skb, int verdict)
+{
 	return verdict == UNDECIDED ? handle(skb) : verdict;
 }
 
-/* Runs at the ingress of traffic control. Only this program lets a packet reach the host. */
-SEC("tc")
-int saru_admit(struct __sk_buff *skb)
+/* The fast path gets only the admitted packets. */
+INLINE int forward_if_admitted(struct __sk_buff *skb, int verdict)
 {
-	return admit(skb);
-}
-
-/* Takes the place of saru_admit if there is a fast path, which gets only the admitted packets. */
-SEC("tc")
-int saru_admit_fast(struct __sk_buff *skb)
-{
-	int verdict = admit(skb);
-
 	if (verdict != TC_ACT_UNSPEC || skb->priority != lan.pass)
 		return verdict;
 	verdict = forward_in_tc(skb);
@@ -587,6 +573,25 @@ int saru_admit_fast(struct __sk_buff *skb)
 		skb->priority = 0;
 	return verdict;
 }
+
+/*
+ * saru_admit runs at the ingress of traffic control. Only this program lets a packet reach the host.
+ * It has a form for each shortcut, and each form has a twin with the fast path. load.go selects one,
+ * because the verifier checks all code that a program refers to, even where constants rule it out.
+ */
+#define ADMIT_PROGRAMS(name, shortcut)                                               \
+	SEC("tc") int name(struct __sk_buff *skb)                                    \
+	{                                                                            \
+		return handle_if_undecided(skb, shortcut);                           \
+	}                                                                            \
+	SEC("tc") int name##_fast(struct __sk_buff *skb)                             \
+	{                                                                            \
+		return forward_if_admitted(skb, handle_if_undecided(skb, shortcut)); \
+	}
+
+ADMIT_PROGRAMS(saru_admit, handle_at_a_glance(skb))
+ADMIT_PROGRAMS(saru_admit_plain, handle_plain(skb))
+ADMIT_PROGRAMS(saru_admit_changing, UNDECIDED)
 
 INLINE int refuse(const __u64 *bucket, enum class class, __u32 length)
 {

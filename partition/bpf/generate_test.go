@@ -95,7 +95,7 @@ func (g generator) plan() partition.Plan {
 	return p
 }
 
-// plainPlan returns a plan for which is_plan_plain of filter.bpf.c holds.
+// plainPlan returns a plan that gets plainAdmitProgram.
 func (g generator) plainPlan() partition.Plan {
 	p := g.plan()
 	p.VIPs, p.Services, p.Inside = p.VIPs[:min(len(p.VIPs), maxInlineVIPs)], nil, nil

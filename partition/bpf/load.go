@@ -30,6 +30,9 @@ var objectFile []byte
 const (
 	admitProgram   = "saru_admit"
 	xdpDropProgram = "saru_refuse"
+	// These forms of admitProgram suit a plan that needs no maps, and a change between two plans.
+	plainAdmitProgram    = "saru_admit_plain"
+	changingAdmitProgram = "saru_admit_changing"
 	// A name with this suffix is that of the same program with the fast path.
 	fastPathSuffix = "_fast"
 )
@@ -46,11 +49,16 @@ var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 // and read the stage of the change from sharedMemory.stages[slot].
 func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o Options) (*ebpf.Collection, error) {
 	spec := s.spec.Copy()
-	selectProgram(spec, admitProgram, o.FastPath != nil)
-	selectProgram(spec, xdpDropProgram, o.FastPath != nil && o.ForwardsInXDP)
-	if !o.XDP {
-		delete(spec.Programs, xdpDropProgram)
+	plan := planConstants(c, slot)
+	selected := map[string]*ebpf.ProgramSpec{admitProgram: findProgram(spec, chooseAdmitForm(&plan, &l), o.FastPath != nil)}
+	if o.XDP {
+		selected[xdpDropProgram] = findProgram(spec, xdpDropProgram, o.FastPath != nil && o.ForwardsInXDP)
 	}
+	// Other code knows a program by one name, whichever form it has.
+	for name, program := range selected {
+		program.Name = name
+	}
+	spec.Programs = selected
 	sharedMaps := maps.Clone(s.byName)
 	for _, name := range fastpath.MapNames {
 		if o.FastPath != nil {
@@ -59,7 +67,7 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 			delete(spec.Maps, name)
 		}
 	}
-	if err := errors.Join(spec.Variables["plan"].Set(planConstants(c, slot)), spec.Variables["lan"].Set(l)); err != nil {
+	if err := errors.Join(spec.Variables["plan"].Set(plan), spec.Variables["lan"].Set(l)); err != nil {
 		return nil, fmt.Errorf("bpf: set the constants: %w", err)
 	}
 	for name, content := range planMaps(c) {
@@ -89,13 +97,23 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 	return programs, nil
 }
 
-// selectProgram keeps one of a program's two forms, under the name by which other code knows it.
-func selectProgram(spec *ebpf.CollectionSpec, name string, withFastPath bool) {
-	if withFastPath {
-		spec.Programs[name] = spec.Programs[name+fastPathSuffix]
-		spec.Programs[name].Name = name
+// chooseAdmitForm returns the form of admitProgram that has the best shortcut for usual packets. The
+// form for a change has none: that halves the verifier's time, for which a new service waits.
+func chooseAdmitForm(p *cPlan, l *cLAN) string {
+	switch {
+	case p.PlansDiffer:
+		return changingAdmitProgram
+	case p.HasMoreVIPs, p.HasExactPortServices, p.HasAnyPortServices, p.HasNetworkServices, l.InsideIfindex != 0:
+		return admitProgram
 	}
-	delete(spec.Programs, name+fastPathSuffix)
+	return plainAdmitProgram
+}
+
+func findProgram(spec *ebpf.CollectionSpec, name string, withFastPath bool) *ebpf.ProgramSpec {
+	if withFastPath {
+		name += fastPathSuffix
+	}
+	return spec.Programs[name]
 }
 
 // ErrNeedsPerfmon reports that the verifier refused the program under the stricter rules for a
@@ -150,7 +168,8 @@ func tryLoadingPrograms(o Options) error {
 	if err != nil {
 		return err
 	}
-	programs, err := loadPrograms(s, d.IdentityChange(), 0, cLAN{}, o)
+	// An inside interface selects the most general form of the program.
+	programs, err := loadPrograms(s, d.IdentityChange(), 0, cLAN{InsideIfindex: 1}, o)
 	if err != nil {
 		return err
 	}

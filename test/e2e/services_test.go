@@ -83,6 +83,16 @@ func TestEditOfFirewallMarkServiceBreaksNoConnection(t *testing.T) {
 // new service must be noticed at once. It translates to a port that is divided differently.
 func TestNewNATServiceChangesDivisionQuickly(t *testing.T) {
 	need.Long(t)
+	// The backends take different times to load a division.
+	for _, backend := range []string{"auto", "nftables"} {
+		t.Run(backend, func(t *testing.T) {
+			t.Setenv(lab.EnvBackend, backend)
+			addNATServices(t)
+		})
+	}
+}
+
+func addNATServices(t *testing.T) {
 	s := newEditedSite(t, insideConfig, 0)
 	for port := range uint16(5) {
 		port += 8030
