@@ -133,11 +133,26 @@ func (rs *runningShare) checkHostNetwork(ctx context.Context, reading *hostNetwo
 	routeFault := fault.Fault{Source: fault.SourceDefaultRoute}
 	// A route goes with its address and its link, whose faults name the cause.
 	if len(lost) == 0 && !slices.ContainsFunc(interfaces, func(in hostnet.Interface) bool { return !in.IsUp }) {
-		routeFault = h.routes.FindFault(now, s, shares)
+		routeFault = h.routes.FindFault(now, shares, rs.sendsAnswers)
 	}
 	addressFault := hostnet.DescribeLostAddrs(s, lost, h.lacksBindAddr.Load(), h.routes.HasLostRoute())
 	h.failsClients.Store(addressFault.FailsClients || routeFault.FailsClients)
 	return []fault.Fault{addressFault, routeFault}, nil
+}
+
+// sendsAnswers reports whether the answers to clients leave from this director. Under direct routing
+// and tunnelling the real servers send them.
+func (rs *runningShare) sendsAnswers() bool {
+	s := rs.loadCurrentSettings()
+	if !s.UsesIPVS || s.RealServerSide != nil {
+		return true
+	}
+	// Mode single needs no [share.inside] for LVS-NAT.
+	hasNATServer, err := rs.process.serviceReader.HasNATServer(s.VIPs)
+	if err != nil {
+		rs.log.Debug("cannot read the real servers in IPVS", "err", err)
+	}
+	return hasNATServer
 }
 
 // listOthersDefaultRoutes returns the families in which other directors have default routes. isKnown

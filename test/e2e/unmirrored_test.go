@@ -108,3 +108,21 @@ func TestIPVSOwnerWithoutOwnAddressGivesShareAway(t *testing.T) {
 	f.awaitWholeShare("d1's loss", d2)
 	talks.awaitAllAnswered("d1 has lost its address")
 }
+
+// A pair with LVS-NAT in mode single needs no [share.inside], so only IPVS knows who answers the clients.
+func TestIPVSOwnerNeedsDefaultRouteOnlyForNAT(t *testing.T) {
+	f, _ := startDefaultPair(t, "noroute", "mode = \"single\"\nprefer = [\"d1\", \"d2\"]")
+	d1, d2 := f.lab.Directors[0], f.lab.Directors[1]
+	f.assertShareStays("the new default routes", func() {
+		for _, d := range f.lab.Directors {
+			f.runOn(d.Node, "ip", "route", "replace", "default", "via", f.lab.Clients[0].Addr.String())
+		}
+	})
+	f.assertShareStays("the loss under direct routing", func() { f.runOn(d1.Node, "ip", "route", "del", "default") })
+
+	for _, d := range f.lab.Directors {
+		f.runOn(d.Node, "sh", "-ec", "ipvsadm -A -t 10.9.0.100:81 -s rr; ipvsadm -a -t 10.9.0.100:81 -r 10.9.0.21:80 -m")
+	}
+	f.awaitWholeShare("the new service", d2)
+	f.awaitHealth("the new service", waitTimeout, verdict.Degraded, hasProblem("default_route", "d1"))
+}

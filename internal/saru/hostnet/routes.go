@@ -102,13 +102,10 @@ func (w *RouteWatcher) HasLostRoute() bool {
 }
 
 // FindFault returns the director's fault, which has no message unless its answers to clients lack
-// a route. all holds the settings of every share of the process.
-func (w *RouteWatcher) FindFault(now time.Time, s *settings.Share, all []*settings.Share) fault.Fault {
+// a route. all holds the settings of every share of the process. sendsAnswers may be costly, so it is
+// called only while a route is missing.
+func (w *RouteWatcher) FindFault(now time.Time, all []*settings.Share, sendsAnswers func() bool) fault.Fault {
 	f := fault.Fault{Source: fault.SourceDefaultRoute, Effect: fault.EffectDegrade}
-	if s.UsesIPVS && s.RealServerSide == nil {
-		// The real servers answer the clients.
-		return f
-	}
 	var missing []string
 	for i, family := range families {
 		state := w.states[i]
@@ -117,7 +114,7 @@ func (w *RouteWatcher) FindFault(now time.Time, s *settings.Share, all []*settin
 			missing = append(missing, family.name)
 		}
 	}
-	if len(missing) > 0 {
+	if len(missing) > 0 && sendsAnswers() {
 		f.FailsClients = true
 		f.Impact = "clients behind a router get no answer from it"
 		f.Message = "it has no default route for " + strings.Join(missing, " and ") + ", unlike another director"

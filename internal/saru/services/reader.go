@@ -97,6 +97,26 @@ func (r *Reader) Services() ([]VirtualService, error) {
 	return r.cachedServices, r.cachedErr
 }
 
+// HasNATServer reports whether a service of the share with the addresses vips has a real server under
+// LVS-NAT. It reads the real servers from IPVS at each call.
+func (r *Reader) HasNATServer(vips []netip.Prefix) (isFound bool, err error) {
+	own, err := r.servicesOfVIPs(vips)
+	if err != nil {
+		return false, err
+	}
+	l := serviceLister{dial: dialIPVS}
+	err = l.withConn(func() error {
+		for _, s := range own {
+			ports, err := l.natRealServerPorts(s)
+			if isFound = len(ports) > 0; isFound || err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return isFound, errors.Join(err, l.close())
+}
+
 // A VirtualService is a virtual service in IPVS. Under LVS-NAT it includes its real servers'
 // ports.
 type VirtualService struct {
