@@ -106,7 +106,8 @@ func (e *Engine) awaitPendingKernelReports(ctx context.Context) error {
 		}
 		now := e.kernel.Stats()
 		// IPVS sees no packet while it has no service, so no tap beat would come back.
-		lacksBeats := now.Source == source.NameSyncThreads && e.kernelHasNoService()
+		// A service may have been added since the last poll, so a new reading must confirm that.
+		lacksBeats := now.Source == source.NameSyncThreads && e.kernelHasNoService() && e.readServices() && e.kernelHasNoService()
 		if lacksBeats || now.HasCaughtUp(before) {
 			return e.awaitLostEventsRepaired(ctx)
 		}

@@ -308,3 +308,28 @@ func TestDirectorWithoutServicesWaitsForNoTapBeats(t *testing.T) {
 		}
 	})
 }
+
+// The table is loaded again just before a drain, and the services have not been polled since.
+func TestBarrierWaitsForTapBeatsRightAfterFirstService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startSyncedPair(t, 613)
+		c := tcp(2, established, 900*time.Second)
+		var beats atomic.Uint64
+		a.kernel.WithLock(func(k *sourcetest.Kernel) {
+			k.OnStats = func() source.Stats { return source.Stats{Source: source.NameSyncThreads, BeatsReturned: beats.Load()} }
+			clear(k.Targets)
+		})
+		for !a.kernelHasNoService() {
+			time.Sleep(time.Millisecond)
+		}
+		a.kernel.AddTargets(targetOf(c))
+		lateReport := time.AfterFunc(time.Second, func() {
+			a.capture(c)
+			beats.Add(2)
+		})
+		defer lateReport.Stop()
+		must(t, a.AwaitConnsDeliveredTo(t.Context(), b.nodeName))
+		synctest.Wait()
+		wantEntry(t, "after the barrier", c, b)
+	})
+}
