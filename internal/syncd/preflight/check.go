@@ -11,6 +11,7 @@ import (
 	"saru/internal/interdaemon/families"
 	"saru/internal/interdaemon/inherit"
 	"saru/internal/kernel/tablesize"
+	"saru/internal/netif"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
 	"saru/ipvs"
@@ -28,6 +29,12 @@ func Check(l *checklist.List, s *settings.Settings, isThorough bool) error {
 	}
 	l.Detailf("configuration", "good: node %s, source %s, at most %d connections", s.NodeName(place.Addr), s.KernelSource, s.MirrorLimit)
 	inherit.ListOrigins(l, s.Origins)
+	if s.Legacy != nil {
+		// syncd does not wait for that address, which may come only with the carrier.
+		if _, err := netif.ResolveName(s.Legacy.Interface); err != nil {
+			l.Warnf("legacy", "legacy.interface: %v, so legacy directors are not reached", err)
+		}
+	}
 	var module error
 	if isThorough || s.KernelSource == source.NameModule {
 		module = checkKernelModule()

@@ -51,6 +51,21 @@ func TestCheckCommandNamesMissingInterface(t *testing.T) {
 	syncdtest.WantNotReady(t, check(t.Output(), s), `sync.interface "nope0" does not exist`)
 }
 
+// syncd starts without that network, as it does without a carrier, so only Check can show a typo early.
+func TestCheckCommandNamesMissingLegacyNetwork(t *testing.T) {
+	for network, wantsWarning := range map[string]bool{"203.0.113.248/30": true, "lo": false} {
+		var out bytes.Buffer
+		// The error only says whether this kernel has IPVS.
+		_ = check(&out, &settings.Settings{
+			KernelSource: source.NameSyncThreads, Legacy: &settings.Legacy{Interface: network},
+			UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup},
+		})
+		if strings.Contains(out.String(), "legacy.interface") != wantsWarning {
+			t.Errorf("legacy.interface = %q:\n%s", network, &out)
+		}
+	}
+}
+
 // Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits slots.
 func TestCheckCommandAdvisesLargerHashTable(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
