@@ -263,3 +263,28 @@ func TestRoutedTemplatesAgreeAfterCutAndExpire(t *testing.T) {
 		wantNoEntry(t, "after its timeout", later, nodes...)
 	})
 }
+
+// With the sync threads, a's table is loaded again, and the peer's refreshes hide the flush. The flow
+// that a announced last is idle, and its next packet may reach a.
+func TestBarrierRestoresRoutedConnectionThatWasLastAnnouncedHere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startRoutedNodes(t, peertest.New(407), 2, true)
+		a, b, idle := nodes[0], nodes[1], tcp(2, established, 900*time.Second)
+		sendOnBusyConns := func() {
+			for i := range 10 {
+				b.capture(tcp(100+2*i, established, 900*time.Second))
+			}
+		}
+		a.capture(idle)
+		sendOnBusyConns()
+		time.Sleep(10 * time.Second)
+		sendOnBusyConns()
+		must(t, a.AwaitPeerConns(t.Context(), b.nodeName))
+
+		a.kernel.DeleteServers(targetOf(idle))
+		a.kernel.AddTargets(targetOf(idle))
+		must(t, b.AwaitConnsDeliveredTo(t.Context(), a.nodeName))
+		must(t, a.AwaitPeerConns(t.Context(), b.nodeName))
+		wantEntry(t, "after the barrier", idle, a)
+	})
+}
