@@ -30,21 +30,28 @@ const (
 
 // Requests lets the Checkers of one process avoid sending the same request. The zero value is ready.
 type Requests struct {
-	mu sync.Mutex
-	// lastSentAtByInterface has the time of the last request in Unix nanoseconds, by interface index.
-	lastSentAtByInterface map[int]*atomic.Int64
+	mu              sync.Mutex
+	lastByInterface map[int]*lastRequest
 }
 
-func (r *Requests) lastSentAtOn(ifindex int) *atomic.Int64 {
+// A lastRequest describes the last request of any share on one interface.
+type lastRequest struct {
+	// sentAt is in Unix nanoseconds.
+	sentAt atomic.Int64
+	// list is that of the sender. It is nil before the first request.
+	list atomic.Pointer[hostList]
+}
+
+func (r *Requests) lastRequestOn(ifindex int) *lastRequest {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.lastSentAtByInterface == nil {
-		r.lastSentAtByInterface = map[int]*atomic.Int64{}
+	if r.lastByInterface == nil {
+		r.lastByInterface = map[int]*lastRequest{}
 	}
-	if r.lastSentAtByInterface[ifindex] == nil {
-		r.lastSentAtByInterface[ifindex] = new(atomic.Int64)
+	if r.lastByInterface[ifindex] == nil {
+		r.lastByInterface[ifindex] = new(lastRequest)
 	}
-	return r.lastSentAtByInterface[ifindex]
+	return r.lastByInterface[ifindex]
 }
 
 // A Config says where a Checker finds its hosts. Its functions are called by Run.
@@ -65,8 +72,8 @@ type Config struct {
 type Checker struct {
 	config  Config
 	sockets *sockets
-	// lastSentAt is common to the shares on this interface.
-	lastSentAt *atomic.Int64
+	// lastRequest is common to the shares on this interface.
+	lastRequest *lastRequest
 	// list is replaced as a whole, so that the engine never waits for a lock.
 	list        atomic.Pointer[hostList]
 	listNeeded  chan struct{}
@@ -107,7 +114,7 @@ func Open(c Config) (*Checker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("check the link of %s: %w", c.Device, err)
 	}
-	checker := &Checker{config: c, sockets: s, lastSentAt: c.Requests.lastSentAtOn(ifi.Index), listNeeded: make(chan struct{}, 1), openedAt: time.Now()}
+	checker := &Checker{config: c, sockets: s, lastRequest: c.Requests.lastRequestOn(ifi.Index), listNeeded: make(chan struct{}, 1), openedAt: time.Now()}
 	checker.list.Store(&hostList{})
 	checker.currentHost.Store(&netip.Addr{})
 	return checker, nil
@@ -126,12 +133,17 @@ func (c *Checker) Ask() (isAnswered bool) {
 	if c.chooser.hasLostRequest(now) {
 		c.lossyUntil.Store(int64(now.Sub(c.openedAt) + lossMemory))
 	}
-	last := c.lastSentAt.Load()
+	if !c.chooser.hasTargets(now, list.hosts) {
+		// The other shares must not wait for the answer to a request that was never sent.
+		return false
+	}
+	last := c.lastRequest.sentAt.Load()
 	age := time.Duration(now.UnixNano() - last)
-	if age >= 0 && age < sharedRequestTime || !c.lastSentAt.CompareAndSwap(last, now.UnixNano()) {
+	if age >= 0 && age < sharedRequestTime || !c.lastRequest.sentAt.CompareAndSwap(last, now.UnixNano()) {
 		c.chooser.isAnswered = now.Sub(c.chooser.lastReplyAt) < sharedRequestTime
 		return c.chooser.isAnswered
 	}
+	c.lastRequest.list.Store(list)
 	for _, to := range c.chooser.appendTargets(c.targetBuf[:0], now, list.hosts) {
 		c.sockets.send(to, list.chooseSource(to.addr))
 	}
@@ -151,7 +163,7 @@ func (c *Checker) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered bool)
 		if !ok {
 			break
 		}
-		if from.addr.IsValid() && !isDirector(from.mac) && c.chooser.noteReply(time.Now(), from, c.list.Load().hosts) {
+		if from.addr.IsValid() && !isDirector(from.mac) && c.noteReply(from) {
 			isAnswered = true
 		}
 	}
@@ -161,6 +173,21 @@ func (c *Checker) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered bool)
 		task.Wake(c.listNeeded)
 	}
 	return isAnswered
+}
+
+// noteReply records a reply, and reports whether it counts. Another share may have asked in this one's
+// place, and chosen a client that only it knows. A share without hosts may be meant to ask nobody.
+func (c *Checker) noteReply(from target) bool {
+	now, hosts := time.Now(), c.list.Load().hosts
+	if c.chooser.noteReply(now, from, hosts) {
+		return true
+	}
+	sendersList := c.lastRequest.list.Load()
+	if len(hosts) == 0 || sendersList == nil || !slices.Contains(sendersList.hosts, from.addr) {
+		return false
+	}
+	c.chooser.recordReply(now, from, false)
+	return true
 }
 
 // Run lists the hosts whenever that is needed, until ctx ends.

@@ -61,6 +61,11 @@ func (c *chooser) appendTargets(all []target, now time.Time, hosts []netip.Addr)
 	return all
 }
 
+// hasTargets reports whether appendTargets would append any host.
+func (c *chooser) hasTargets(now time.Time, hosts []netip.Addr) bool {
+	return len(hosts) > 0 || c.isAnswered || now.Sub(c.lastReplyAt) < searchTime
+}
+
 // hasLostRequest reports whether the last request is unanswered, although a host answered just before.
 func (c *chooser) hasLostRequest(now time.Time) bool {
 	return !c.isAnswered && now.Sub(c.lastReplyAt) < searchTime
@@ -89,10 +94,16 @@ func (c *chooser) noteReply(now time.Time, from target, hosts []netip.Addr) bool
 		return false
 	}
 	currentRank := slices.Index(hosts, c.current.addr)
-	if isBetter := rank >= 0 && (currentRank < 0 || rank < currentRank); isBetter || !c.isAnswered {
+	isBetter := rank >= 0 && (currentRank < 0 || rank < currentRank)
+	c.recordReply(now, from, isBetter)
+	return true
+}
+
+// recordReply records a reply that counts. isBetter means that its host ranks above the current one.
+func (c *chooser) recordReply(now time.Time, from target, isBetter bool) {
+	if isBetter || !c.isAnswered {
 		c.current = from
 	}
 	c.isAnswered = true
 	c.lastReplyAt = now
-	return true
 }
