@@ -107,11 +107,13 @@ func (rs *runningShare) listSharedSettings() []verdict.Setting {
 	if s.Mode.UsesSharedMAC() {
 		all = append(all, verdict.NewSetting("share.mac", s.SharedMAC.String()))
 	}
+	// In mode routed an empty list means that there is no election, on which the directors must agree too.
+	if s.ElectsOwner() || s.Mode.IsRouted() {
+		all = append(all, verdict.NewSetting("share.prefer", strings.ToLower(fmt.Sprint(s.OwnerPreference.Order))))
+	}
 	if s.ElectsOwner() {
-		all = append(all,
-			verdict.NewSetting("share.prefer", strings.ToLower(fmt.Sprint(s.OwnerPreference.Order))),
-			// The resources' arguments may differ by machine, and may hold secrets.
-			verdict.NewSetting("the number of notify.resources", fmt.Sprint(len(s.Notify.ResourceScripts))))
+		// The resources' arguments may differ by machine, and may hold secrets.
+		all = append(all, verdict.NewSetting("the number of notify.resources", fmt.Sprint(len(s.Notify.ResourceScripts))))
 	}
 	// With priorities each director decides on its own failback, as [[share.override]] allows.
 	if s.ElectsOwner() && len(s.File.Share.Priorities) == 0 {

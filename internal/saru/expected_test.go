@@ -25,3 +25,13 @@ func TestFailbackMayDifferBetweenDirectorsWithPriorities(t *testing.T) {
 		}
 	}
 }
+
+// The verdict skips a setting that a report lacks. A director without share.prefer can keep the others
+// out of the election, while all routes are ready.
+func TestRoutedDirectorReportsThatItElectsNobody(t *testing.T) {
+	s := &settings.Share{ID: 1, Mode: settings.ModeRouted}
+	rs := &runningShare{share: newTestProcess(s).shares[0], checkdMonitor: local.NewCheckdMonitor(local.Config{}, nil)}
+	if all := rs.listSharedSettings(); !slices.Contains(all, verdict.NewSetting("share.prefer", "[]")) {
+		t.Errorf("the report lacks share.prefer: %v", all)
+	}
+}
