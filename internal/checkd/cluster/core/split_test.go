@@ -184,3 +184,34 @@ func TestOneFailureAmongSilentChecksIsNoCutOff(t *testing.T) {
 		}
 	}
 }
+
+// While the switch is dead, all directors give up their verdicts. No verdict changes afterwards.
+func TestPassesOutlastASplitAfterAnOutageOfAllDirectors(t *testing.T) {
+	for name, c := range map[string]struct {
+		directors int
+		misses    func(netip.AddrPort) bool
+	}{
+		"one of a pair misses a server": {2, onlyServer(server(0, 0))},
+		"two are behind a dead uplink":  {3, allServers},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(5) {
+				w := newWorld(t, seed, c.directors, farm(1, 2))
+				w.forbidOtherWeights("[1 1]", w.directors[0])
+				for i, d := range w.directors {
+					d.side, d.misses = i, allServers
+				}
+				w.run(10 * second)
+				w.heal()
+				w.run(10 * second)
+				for _, d := range w.directors[1:] {
+					d.side, d.misses = 1, c.misses
+				}
+				w.run(10 * second)
+				w.heal()
+				w.run(5 * second)
+				w.expectWeights(0, "[1 1]")
+			}
+		})
+	}
+}

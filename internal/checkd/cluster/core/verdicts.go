@@ -76,6 +76,8 @@ type checkState struct {
 	// inconclusiveCause and shortage are those of the latest inconclusive run.
 	inconclusiveCause, shortage string
 	consecutivePasses           int
+	// passesSinceDoubt counts those of the consecutive passes that came after markVerdictStale.
+	passesSinceDoubt int
 
 	// peersUnableToReadLoad has the peers that cannot read the check's load, each with the time until
 	// which that holds.
@@ -182,6 +184,7 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 		p.isolationGuard = isolationGuard{}
 		p.inquiry = inquiry{}
 		p.consecutivePasses = 0
+		p.passesSinceDoubt = 0
 		p.resetPolls()
 	}
 	p.lastResult = r.Status
@@ -192,6 +195,7 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	}
 	if passed {
 		p.consecutivePasses++
+		c.countPassAgainstDoubt(p)
 		c.setFailingOnlyHere(p, p.failsOnlyHere && p.consecutivePasses < p.Check.Rise)
 	} else if p.failsOnlyHere {
 		c.requestProblemWarning(now)
@@ -237,8 +241,22 @@ func (c *Core) decideVerdict(p *checkState, yes, no int, now time.Time) {
 
 // markVerdictStale lets any peer's verdict on p replace this director's.
 func (c *Core) markVerdictStale(p *checkState) {
+	p.passesSinceDoubt = 0
 	if r := c.store.records[p.verdictKey()]; r != nil && r.precedence != precedenceStale {
 		c.store.put(record{r.Key, precedenceStale, r.serial, r.value, r.writtenAt})
+	}
+}
+
+// countPassAgainstDoubt gives a stale pass its precedence back once rise runs have confirmed it. If
+// all directors have marked it, nothing else would, and it would lose against the failures of any
+// later split. The first run does not count, because it may have begun before the mark.
+func (c *Core) countPassAgainstDoubt(p *checkState) {
+	p.passesSinceDoubt++
+	if p.passesSinceDoubt <= p.Check.Rise || !p.isUpForGroup() {
+		return
+	}
+	if r := c.store.records[p.verdictKey()]; r != nil && r.precedence == precedenceStale {
+		c.store.put(record{r.Key, precedenceNormal, r.serial, r.value, r.writtenAt})
 	}
 }
 
