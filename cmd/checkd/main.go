@@ -19,6 +19,7 @@ import (
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
 	"saru/internal/daemon/cli"
+	"saru/internal/daemon/program"
 )
 
 // version is set by the linker, or else by init.
@@ -29,11 +30,16 @@ func init() { version = cli.Version(version) }
 const defaultConfigPath = "/etc/saru/checkd.toml"
 
 func main() {
-	root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver}})
+	root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, LookUpUser: lookUpUser}})
 	if filepath.Base(os.Args[0]) == "ldirectord" {
 		root.SetArgs(append([]string{"ldirectord"}, os.Args[1:]...))
 	}
 	os.Exit(cli.Main(root))
+}
+
+func lookUpUser(name string) error {
+	_, err := program.LookupCredential(name)
+	return err
 }
 
 func rootCommand(o *checkd.Options) *cobra.Command {

@@ -20,11 +20,13 @@ import (
 	"saru/internal/interdaemon/inherit"
 )
 
-// A Loader reads configurations. All its I/O goes through Files and Resolver, except
+// A Loader reads configurations. All its I/O goes through Files, Resolver and LookUpUser, except
 // that port names come from /etc/services.
 type Loader struct {
 	Files    keepalived.Files
 	Resolver settings.Resolver
+	// LookUpUser returns an error unless a user exists. If it is nil, no remark depends on users.
+	LookUpUser func(name string) error
 	// Format is one of the formats, or "" to detect it.
 	Format string
 	// KeepalivedID is keepalived's configuration id.
@@ -136,12 +138,35 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 		ldirectord.Read(f, name, text, report)
 	case FormatKeepalived:
 		keepalived.Read(f, name, text, l.KeepalivedID, l.Files, report)
+		l.remarkOnLostScriptUser(f, report)
 	case FormatMon:
 		mon.Read(f, name, text, report)
 	default:
 		return nil, config.Invalidf("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
 	}
 	return f, nil
+}
+
+// remarkOnLostScriptUser names the scripts of a keepalived.conf that gain root's rights. The user is
+// not applied, because it would give the directors that have it other checks than the rest.
+func (l *Loader) remarkOnLostScriptUser(f *settings.File, report *settings.Report) {
+	const user = "keepalived_script"
+	if l.LookUpUser == nil || l.LookUpUser(user) != nil {
+		return
+	}
+	const text = "checkd runs this script as root, and keepalived ran it as %s; if all directors have that user, add 'script_user %[1]s' to global_defs"
+	for _, check := range f.Checks {
+		if check.Program != nil && check.Program.User == "" {
+			report.Remarkf(check.Start, text, user)
+		}
+	}
+	for _, service := range f.Services {
+		for _, alert := range service.Alerts {
+			if alert.Command != "" && alert.User == "" {
+				report.Remarkf(alert.Start, text, user)
+			}
+		}
+	}
 }
 
 // OSFiles is the machine's file system.

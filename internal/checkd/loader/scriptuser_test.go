@@ -1,0 +1,39 @@
+package loader
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+// keepalived.conf(5) runs a script without a user as keepalived_script, if that user exists.
+func TestScriptsThatLoseKeepalivedsDefaultUserAreNamed(t *testing.T) {
+	const check = "MISC_CHECK {\nmisc_path /bin/check\n"
+	for _, c := range []struct {
+		globals, server  string
+		hasUser, isNamed bool
+	}{
+		{"", check + "}", true, true},
+		{"", "notify_down /bin/down", true, true},
+		{"", check + "}\nnotify_down /bin/down", false, false},
+		{"", check + "user nobody\n}\nnotify_down /bin/down root", true, false},
+		{"script_user root", check + "}\nnotify_down /bin/down", true, false},
+		{"smtp_server 10.9.0.9\nnotification_email {\na@example.org\n}", "TCP_CHECK {\n}", true, false},
+	} {
+		text := "global_defs {\n" + c.globals + "\n}\nvirtual_server 10.9.0.100 80 {\nlb_algo rr\nreal_server 10.9.0.21 80 {\n" + c.server + "\n}\n}\n"
+		l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, LookUpUser: func(name string) error {
+			if !c.hasUser || name != "keepalived_script" {
+				return errors.New("no such user")
+			}
+			return nil
+		}}
+		r, err := l.Load(t.Context(), "f")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(strings.Join(r.Remarks, "\n"), "keepalived_script") != c.isNamed {
+			t.Errorf("%+v gives %q", c, r.Remarks)
+		}
+	}
+}
