@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"saru/health"
+	"saru/internal/base/printable"
 	"saru/internal/config"
 )
 
@@ -112,13 +113,12 @@ func (cs *clusterSpec) addGatewayAddress() error {
 // The old program moved both groups at the same time. Here only the share with services waits for
 // checkd and syncd, so the servers' replies would go to a director that does not have the clients.
 func (cs *clusterSpec) mergeGatewayShares() {
-	if cs.Target == targetLocal || cs.convertsAs030 {
+	if cs.Target == targetLocal || cs.NATGateway == valueNone || cs.convertsAs030 {
 		return
 	}
-	if cs.NATGateway != "" {
-		cs.mergeGatewayShare(cs.NATGateway, cs.services)
-		return
-	}
+	// Without --gateway the address is invalid, and so in no network and no share.
+	named, _ := netip.ParseAddr(cs.NATGateway)
+	isNamedDone := false
 	// Each network of real servers has its own gateway, and so has each address family.
 	for _, lan := range cs.ownAddrs {
 		var services []health.Service
@@ -130,38 +130,57 @@ func (cs *clusterSpec) mergeGatewayShares() {
 				servers = append(servers, onLAN...)
 			}
 		}
-		if len(servers) > 0 {
+		switch {
+		case len(servers) == 0:
+		case lan.Contains(named):
+			cs.mergeGatewayShare(cs.NATGateway, services)
+			isNamedDone = true
+		default:
 			cs.mergeGatewayShare(cs.guessNATGateway(servers), services)
 		}
 	}
+	if !isNamedDone {
+		// The servers are behind a router.
+		cs.mergeGatewayShare(cs.NATGateway, cs.services)
+	}
 }
 
-// mergeGatewayShare merges the share of one gateway with a share of the services behind it.
+// mergeGatewayShare merges the share of one gateway with a share of the services behind it, and names
+// those that stay apart.
 func (cs *clusterSpec) mergeGatewayShare(address string, services []health.Service) {
-	// An invalid address is in no share.
+	// An invalid address is in no group.
 	gateway, _ := netip.ParseAddr(address)
+	hasServices := func(g *failoverGroup) bool {
+		return slices.ContainsFunc(g.addrs, func(v virtualAddr) bool { return cs.hasService(v.Addr) })
+	}
+	g := slices.IndexFunc(cs.groups, func(g *failoverGroup) bool { return containsAddr(g.addrs, gateway) })
 	i := slices.IndexFunc(cs.shares, func(s *shareSpec) bool { return s.hasAddr(gateway) })
-	if i < 0 {
+	if g < 0 || i < 0 || hasServices(cs.groups[g]) {
 		return
 	}
 	from := cs.shares[i]
 	users := cs.findSharesWithNAT(services)
-	if len(users) == 0 || slices.ContainsFunc(from.addrs, func(v virtualAddr) bool { return cs.hasService(v.Addr) }) {
-		return
-	}
 	j := slices.IndexFunc(users, func(to *shareSpec) bool {
 		// On the clients' own LAN such an address is as likely to lead to a program on the owner.
-		isLikely := cs.NATGateway != "" || to.device != from.device
+		isLikely := address == cs.NATGateway || to.device != from.device
 		return isLikely && choosesSameOwner(to, from) && to.hasRoomFor(from)
 	})
-	if j < 0 {
-		cs.Remarkf(from.at, "%v moves apart from %s, also at a director's start; if it is the real servers' gateway, put the addresses into one group in a copy of this file, and convert that with --force",
-			gateway, users[0].name)
-		return
+	// The share has services if it was merged for another gateway of its group.
+	if j >= 0 && !hasServices(&from.failoverGroup) {
+		cs.Remarkf(from.at, "%s now moves with %s, because %v is taken for the real servers' gateway; if it is not, add --mode single --gateway none --force", from.name, users[j].name, gateway)
+		users[j].absorb(&from.failoverGroup)
+		cs.shares = slices.Delete(cs.shares, i, i+1)
 	}
-	cs.Remarkf(from.at, "%s now moves with %s, because %v is taken for the real servers' gateway; if it is not, add --mode single --gateway none --force", from.name, users[j].name, gateway)
-	users[j].absorb(&from.failoverGroup)
-	cs.shares = slices.Delete(cs.shares, i, i+1)
+	var apart []string
+	for _, s := range users {
+		if !s.hasAddr(gateway) {
+			apart = append(apart, s.name)
+		}
+	}
+	if len(apart) > 0 {
+		cs.Remarkf(cs.groups[g].at, "%v moves apart from %s, also at a director's start; if it is the real servers' gateway, put the addresses into one group in a copy of this file, and convert that with --force",
+			gateway, printable.JoinAbbreviated(apart))
+	}
 }
 
 func (cs *clusterSpec) findSharesWithNAT(services []health.Service) (users []*shareSpec) {

@@ -59,20 +59,39 @@ func TestGatewayInAnInstanceOfItsOwnMovesWithTheServices(t *testing.T) {
 func TestEachLANsGatewayMovesWithItsServices(t *testing.T) {
 	const service = "virtual_server %s 80 {\nprotocol TCP\nlb_kind NAT\nreal_server %s 80 {\n}\n}\n"
 	const outside, inside = "priority 150", "priority 150\ninterface eth1"
-	text := formatInstance("OUT", "10.9.0.110", outside) + formatInstance("OUT6", "2001:db8::110", outside) +
-		formatInstance("IN", "192.168.6.1", inside) + formatInstance("IN6", "2001:db8:6::1", inside) +
+	services := formatInstance("OUT", "10.9.0.110", outside) + formatInstance("OUT6", "2001:db8::110", outside) +
 		fmt.Sprintf(service, "10.9.0.110", "192.168.6.21") + fmt.Sprintf(service, "2001:db8::110", "2001:db8:6::21")
-	m := newMachine(fakeDisk{})
-	p := netip.MustParsePrefix
-	m.addresses = []interfaceAddr{{p("10.9.0.2/24"), "eth0"}, {p("2001:db8::2/64"), "eth0"}, {p("192.168.6.2/24"), "eth1"}, {p("2001:db8:6::2/64"), "eth1"}}
-	file, remarks := convertKeepalived(t, m, Request{}, text)
-	shares, _ := parseSaruTOML(t, file)
-	var got [][]string
-	for _, s := range shares {
-		got = append(got, s.Addresses)
-	}
-	const want = "[[10.9.0.110 192.168.6.1 dev eth1] [2001:db8::110 2001:db8:6::1 dev eth1]]"
-	if fmt.Sprint(got) != want || strings.Count(remarks, "real servers' gateway") != 2 {
-		t.Errorf("got %v, want %s; the remarks are\n%s", got, want, remarks)
+	twoInstances := formatInstance("IN", "192.168.6.1", inside) + formatInstance("IN6", "2001:db8:6::1", inside)
+	oneInstance := formatInstance("IN", "192.168.6.1", inside, "virtual_ipaddress_excluded {\n2001:db8:6::1\n}")
+	secondUser := formatInstance("MAIL", "10.9.0.111", outside) + fmt.Sprintf(service, "10.9.0.111", "192.168.6.22")
+	const paired = "[10.9.0.110 192.168.6.1 dev eth1] [2001:db8::110 2001:db8:6::1 dev eth1]"
+	for name, c := range map[string]struct {
+		text, gateway, want, apart string
+		remarks                    int
+	}{
+		"no flag":           {twoInstances, "", paired, "", 2},
+		"the flag for IPv4": {twoInstances, "192.168.6.1", paired, "", 2},
+		"the flag for IPv6": {twoInstances, "2001:db8:6::1", paired, "", 2},
+		"one instance":      {oneInstance, "", "[10.9.0.110 192.168.6.1 dev eth1 2001:db8:6::1 dev eth1] [2001:db8::110]", "2001:db8:6::1 moves apart from vrrp_instance OUT6", 2},
+		"a second user":     {twoInstances + secondUser, "", paired + " [10.9.0.111]", "192.168.6.1 moves apart from vrrp_instance MAIL", 3},
+	} {
+		m := newMachine(fakeDisk{})
+		p := netip.MustParsePrefix
+		m.addresses = []interfaceAddr{
+			{p("10.9.0.2/24"), "eth0"},
+			{p("2001:db8::2/64"), "eth0"},
+			{p("192.168.6.2/24"), "eth1"},
+			{p("192.168.6.4/24"), "eth1"},
+			{p("2001:db8:6::2/64"), "eth1"},
+		}
+		file, remarks := convertKeepalived(t, m, Request{NATGateway: c.gateway}, services+c.text)
+		shares, _ := parseSaruTOML(t, file)
+		var got [][]string
+		for _, s := range shares {
+			got = append(got, s.Addresses)
+		}
+		if fmt.Sprint(got) != "["+c.want+"]" || strings.Count(remarks, "real servers' gateway") != c.remarks || !strings.Contains(remarks, c.apart) {
+			t.Errorf("%s: got %v, want %s; the remarks are\n%s", name, got, c.want, remarks)
+		}
 	}
 }
