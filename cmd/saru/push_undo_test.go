@@ -212,6 +212,22 @@ func TestPushNamesTheRestartForANewDropIn(t *testing.T) {
 	l.expect(d1, pushLine+" >/run/out && ! grep RESTART /run/out", 0)
 }
 
+// The push that follows finds the drop-in in place, so only init can name this director's restart.
+func TestInitNamesTheRestartForANewDropIn(t *testing.T) {
+	const convert = "saru init --from /etc/keepalived.conf --peers 10.9.0.2 --force"
+	const isQuiet = " >/run/out && ! grep RESTART /run/out"
+	const dropIn = "/etc/systemd/system/saru.service.d/saru-notify.conf"
+	l, d1, _, _ := newPushLab(t)
+	l.install(d1, "systemctl", "true")
+	l.write(d1, "/run/systemd/system/.keep", "")
+	l.write(d1, "/etc/keepalived.conf", "vrrp_instance A {\nadvert_int 0.2\nnotify /bin/true\nvirtual_ipaddress {\n10.9.0.100\n}\n}\n")
+	l.expect(d1, convert+isQuiet+" && rm "+dropIn, 0)
+	l.startDaemons(d1)
+	l.awaitHealthy(d1, 1)
+	l.expect(d1, convert, 0, "NEEDS A RESTART")
+	l.expect(d1, convert+isQuiet, 0)
+}
+
 func TestRekeyTakesHostNames(t *testing.T) {
 	l, d1, _, _ := newPushLab(t)
 	l.expectNoChange(d1, "saru rekey --ssh $ssh d1", 2, "10.9.0.3, which would not get the key")

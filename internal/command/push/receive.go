@@ -273,13 +273,12 @@ func (r *receiver) write(ctx context.Context) error {
 	if err := next.write(r.dir); err != nil {
 		return err
 	}
-	notes, err := u.InstallDropIn(ctx)
+	notes, isNew, err := u.InstallDropIn(ctx)
 	r.reply.Notes = append(r.reply.Notes, notes...)
 	if err != nil {
 		return err
 	}
-	// With another path the note only advises the drop-in.
-	r.reply.HasNewDropIn = len(notes) > 0 && r.configPath == settings.DefaultPath
+	r.reply.HasNewDropIn = isNew
 	if !r.request.WillStart || slices.Contains(r.reply.Running, "saru") {
 		return nil
 	}

@@ -125,6 +125,8 @@ func (c *Command) configure(ctx context.Context) error {
 	if c.Import {
 		remarks = append(remarks, files.describeMissingReferences(ctx, m, c.configDir(), cfg)...)
 	}
+	// The new files may name another socket.
+	runsSaru := slices.Contains(FindRunningDaemons(c.ConfigPath).Names(), "saru")
 	if c.Force {
 		written, err = c.applyUpdate(update)
 	} else if !c.DryRun {
@@ -134,8 +136,12 @@ func (c *Command) configure(ctx context.Context) error {
 		return err
 	}
 	c.printFiles(files, written)
-	if err := c.liftSandbox(ctx, files); err != nil {
+	hasNewDropIn, err := c.liftSandbox(ctx, files)
+	if err != nil {
 		return err
+	}
+	if hasNewDropIn && runsSaru {
+		c.printLabelled("systemd", "NEEDS A RESTART: the running saru keeps its sandbox, in which your scripts may fail")
 	}
 	tasks := c.listTasks(mistakes, c.chooseCorrectionFlags(ctx, m, files, mistakes))
 	remarks = append(remarks, tasks...)

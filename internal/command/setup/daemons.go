@@ -81,12 +81,12 @@ func (u *Update) ListTasks(ctx context.Context, m *Machine, sent []VRRPPriority)
 
 // InstallDropIn does for an applied update what 'saru init' does for converted scripts, and
 // returns what it would print, in one line.
-func (u *Update) InstallDropIn(ctx context.Context) (notes []string, _ error) {
+func (u *Update) InstallDropIn(ctx context.Context) (notes []string, isNew bool, _ error) {
 	var out strings.Builder
 	c := Command{ConfigPath: filepath.Join(u.dir, saruFileName), Out: &out}
-	err := c.liftSandbox(ctx, u.Files)
+	isNew, err := c.liftSandbox(ctx, u.Files)
 	if out.Len() > 0 {
 		notes = []string{strings.Join(strings.Fields(out.String()), " ")}
 	}
-	return notes, err
+	return notes, isNew, err
 }

@@ -88,11 +88,12 @@ func (f Files) installDropIn(root string) (wrote bool, _ error) {
 	return true, nil
 }
 
-// liftSandbox lets the programs of a converted configuration do what they did before.
-func (c *Command) liftSandbox(ctx context.Context, files Files) error {
+// liftSandbox lets the programs of a converted configuration do what they did before. It reports
+// whether the drop-in is new. A saru that runs then keeps its sandbox until a restart.
+func (c *Command) liftSandbox(ctx context.Context, files Files) (isNew bool, _ error) {
 	const effect = "it removes the sandbox of saru.service, so that saru and your scripts have all of root's rights, as before the conversion"
 	if !files.asksForDropIn() {
-		return nil
+		return false, nil
 	}
 	// saru.service reads only the default file.
 	if c.DryRun || c.ConfigPath != settings.DefaultPath {
@@ -101,11 +102,11 @@ func (c *Command) liftSandbox(ctx context.Context, files Files) error {
 			text = "your scripts may need " + dropInPath + ", which removes the sandbox; --dry_run and --config leave it out"
 		}
 		c.printLabelled("systemd", text)
-		return nil
+		return false, nil
 	}
 	wrote, err := files.installDropIn("/")
 	if !wrote || err != nil {
-		return err
+		return false, err
 	}
 	if c.isBrief() {
 		c.printLabelled("wrote", dropInPath+", which removes the sandbox of saru.service for your scripts")
@@ -115,5 +116,5 @@ func (c *Command) liftSandbox(ctx context.Context, files Files) error {
 	if out, err := exec.CommandContext(ctx, "systemctl", "daemon-reload").CombinedOutput(); err != nil {
 		c.printLabelled("BEFORE A START", fmt.Sprintf("run 'systemctl daemon-reload', which failed: %v: %s", err, strings.TrimSpace(string(out))))
 	}
-	return nil
+	return true, nil
 }
