@@ -246,6 +246,8 @@ func (s *site) cutPower(d *director) (err error) {
 		err = errors.Join(err, d.TakeProcess(daemon).Suspend())
 	}
 	err = errors.Join(err, d.CutLink())
+	// A connection would keep the namespace until the next sample.
+	d.poller.Load().close()
 	if server := s.localServer(d); server != nil {
 		server.stop()
 	}

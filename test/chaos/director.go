@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -31,6 +32,8 @@ type director struct {
 	bird *lab.Speaker
 	// hung is the saru that a step has suspended.
 	hung *lab.Process
+	// poller has the watcher's connections, or is nil.
+	poller atomic.Pointer[poller]
 }
 
 // prepareMachine gives a machine that has just booted its name and its files.

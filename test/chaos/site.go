@@ -152,6 +152,9 @@ func preload(c Config, binDir string) error {
 
 func (s *site) close() error {
 	s.copy.stop()
+	for _, d := range s.directors {
+		d.poller.Load().close()
+	}
 	for _, server := range s.servers {
 		server.stop()
 	}

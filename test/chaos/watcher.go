@@ -1,15 +1,11 @@
 package chaos
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os/exec"
 	"slices"
 	"strings"
@@ -18,7 +14,6 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
-	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
 	"saru/test/cluster"
 	"saru/test/lab"
@@ -27,7 +22,6 @@ import (
 const (
 	pollInterval = time.Second
 	queryTimeout = 5 * time.Second
-	metricsAddr  = "127.0.0.1:9646"
 )
 
 // A watcher samples the directors' health, and their buckets or routes.
@@ -56,13 +50,13 @@ func (w *watcher) run(ctx context.Context) {
 		}
 		for i, d := range w.site.directors {
 			s.health[i] = noHealth
-			if p := d.Process("saru"); p != nil {
-				level, problems := d.pollHealth(ctx)
+			if p := d.updatePoller(); p != nil {
+				level, problems := p.readHealth(ctx)
 				// A step may have ended the daemon meanwhile.
-				if d.Process("saru") == p {
+				if d.Process("saru") == p.saru {
 					s.health[i], s.problems[i] = level, problems
 					if !s.isRouted {
-						s.buckets[i] = readBuckets(ctx, p)
+						s.buckets[i] = p.readBuckets(ctx)
 					}
 				}
 			}
@@ -121,38 +115,6 @@ func (w *watcher) samplesSince(t time.Duration) []sample {
 	return slices.Clone(w.samples[first:])
 }
 
-// pollHealth reads the metrics saru_health and saru_problem, which costs much less than a command.
-// It runs the command if they are not there, as in release 0.2.0.
-func (d *director) pollHealth(ctx context.Context) (level int, problems string) {
-	var page []byte
-	err := d.Do(func() error {
-		conn, err := net.DialTimeout("tcp4", metricsAddr, queryTimeout)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		_, err = io.WriteString(conn, "GET /metrics HTTP/1.0\r\nHost: "+metricsAddr+"\r\n\r\n")
-		if err := errors.Join(err, conn.SetDeadline(time.Now().Add(queryTimeout))); err != nil {
-			return err
-		}
-		page, err = io.ReadAll(conn)
-		return err
-	})
-	if _, rest, _ := bytes.Cut(page, []byte("\nsaru_health ")); err == nil && len(rest) > 0 {
-		for line := range bytes.Lines(page) {
-			if labels, is := bytes.CutPrefix(line, []byte("saru_problem{")); is {
-				labels, _, _ = bytes.Cut(labels, []byte("}"))
-				problems += "{" + string(labels) + "}"
-			}
-		}
-		// Only the command says whose clients fail, which the judge needs to know.
-		if rest[0] != '2' || !strings.Contains(problems, `kind="addresses"`) {
-			return int(rest[0] - '0'), problems
-		}
-	}
-	return d.runHealth(ctx)
-}
-
 // runHealth returns the exit status and the line of 'saru health'.
 func (d *director) runHealth(ctx context.Context) (level int, line string) {
 	out, err := d.runSaru(ctx, "health")
@@ -169,16 +131,6 @@ func querySaru(ctx context.Context, saru *lab.Process, path string, answer any) 
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return control.NewClient(cluster.Socket(saru)).Get(ctx, path, answer)
-}
-
-// readBuckets returns the buckets that a director serves. One that does not answer serves none.
-func readBuckets(ctx context.Context, saru *lab.Process) (set bucketSet) {
-	var report ownership.Report
-	if querySaru(ctx, saru, "/ownership", &report) == nil {
-		bitmap, _ := hex.DecodeString(report.ServedBucketsHex)
-		copy(set[:], bitmap)
-	}
-	return set
 }
 
 // readLeaseAndForwarder returns a director's lease, and the index of the director that passes
