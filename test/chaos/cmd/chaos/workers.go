@@ -30,8 +30,12 @@ const (
 	// byte, so clearing memory is slow. The rest is hardening and accounting.
 	guestParameters = "highres=off clearcpuid=erms,fsrm,smap nopku init_on_alloc=0 transparent_hugepage=never " +
 		"hardened_usercopy=off randomize_kstack_offset=off cgroup_disable=memory psi=0 lsm=bpf no_timer_check"
-	// guestEnv makes the programs collect garbage less often.
-	guestEnv = "GOGC=400"
+	// rareCollectionsEnv makes the programs collect garbage less often. A soak goes without it,
+	// because the daemons would use several times the memory that they use for an operator.
+	rareCollectionsEnv = "GOGC=400"
+	// emulatorTunables put the emulator's table of translated code into huge pages. After each change
+	// of process it looks all code up there again. glibc asks for such pages only in its first arena.
+	emulatorTunables = "glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1"
 )
 
 // runWorkers has copies of this program run the seeds. One worker runs all native seeds. A guest
@@ -105,14 +109,17 @@ func runWorker(ctx context.Context, o options, plans []chaos.Plan, report func(o
 }
 
 func runInGuest(ctx context.Context, o options, argv []string, timeout time.Duration, stdout io.Writer) error {
-	if err := os.Setenv(guest.EnvAccel, guest.CountedClock); err != nil {
+	if err := errors.Join(os.Setenv(guest.EnvAccel, guest.CountedClock), os.Setenv("GLIBC_TUNABLES", emulatorTunables)); err != nil {
 		return err
 	}
 	config := guest.Config{
 		Kernel: o.kernel, SMP: 1, Memory: guestMemoryMiB, Out: o.outDir, Init: argv[0],
 		Timeout: timeout, Stdout: stdout, Stderr: os.Stderr,
 		Append: guestParameters,
-		Env:    []string{guestEnv, lab.EnvBackend + "=" + os.Getenv(lab.EnvBackend), lab.EnvFastPath + "=" + os.Getenv(lab.EnvFastPath)},
+		Env:    []string{lab.EnvBackend + "=" + os.Getenv(lab.EnvBackend), lab.EnvFastPath + "=" + os.Getenv(lab.EnvFastPath)},
+	}
+	if o.soakDuration == 0 {
+		config.Env = append(config.Env, rareCollectionsEnv)
 	}
 	status, err := guest.Run(ctx, config, append(argv, "-out", guest.OutDir)...)
 	if err == nil && status != 0 {
