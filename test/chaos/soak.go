@@ -16,6 +16,10 @@ const (
 	soakWarmUp = 10 * time.Minute
 	// soakProgressInterval is how often the usage is measured in between, to show when it grew.
 	soakProgressInterval = 10 * time.Minute
+	// soakRereadings is how often a last measurement that shows growth is repeated, soakRereadInterval
+	// apart. Together they outlast the minute for which the daemons keep an idle connection.
+	soakRereadings     = 3
+	soakRereadInterval = 30 * time.Second
 )
 
 // NewSoak returns a plan that lasts for duration, with an episode and a quiet step for each minute.
@@ -83,7 +87,11 @@ func (r *run) finishSoakEpisode(ctx context.Context, isLastStep bool) (isOver bo
 	if elapsed < dueAt && !isOver {
 		return false, nil, nil
 	}
-	used, err := s.reader.readLeast(ctx, r.site.directors)
+	read := func() (usage, error) { return s.reader.readLeast(ctx, r.site.directors) }
+	used, err := read()
+	if err == nil && isOver && len(s.measurements) > 0 {
+		err = rereadGrown(s.measurements[0].usage, used, read)
+	}
 	if err != nil {
 		return true, nil, fmt.Errorf("measure the usage: %w", err)
 	}
@@ -99,4 +107,18 @@ func (r *run) finishSoakEpisode(ctx context.Context, isLastStep bool) (isOver bo
 		return true, violationf(checkUsage, "%s", growth), nil
 	}
 	return true, nil, nil
+}
+
+// rereadGrown lowers last to further readings while it shows growth. What the last episode has
+// left behind for a while then goes, and a leak stays.
+func rereadGrown(first, last usage, read func() (usage, error)) error {
+	for i := 0; i < soakRereadings && describeGrowth(first, last) != ""; i++ {
+		time.Sleep(soakRereadInterval)
+		reading, err := read()
+		if err != nil {
+			return err
+		}
+		last.keepLeast(reading)
+	}
+	return nil
 }

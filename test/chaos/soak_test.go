@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"saru/test/need"
@@ -47,6 +48,32 @@ func TestOnlyGrowthBeyondToleranceIsReported(t *testing.T) {
 	}
 }
 
+func TestLargeBallastHidesNoLeak(t *testing.T) {
+	heap := resource{"d1 saru", heapResource, heapTolerance}
+	for _, first := range []int{13_000, 21_000} {
+		if describeGrowth(usage{heap: first}, usage{heap: first + 1500}) == "" {
+			t.Errorf("a heap of %d KiB may grow by 1500 KiB", first)
+		}
+	}
+}
+
+func TestOnlyGrowthThatLastsIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leaked, passing := resource{"d1 saru", "descriptors", 0}, resource{"d1 saru", "goroutines", 0}
+		first, last := usage{leaked: 40, passing: 100}, usage{leaked: 41, passing: 102}
+		began := time.Now()
+		err := rereadGrown(first, last, func() (usage, error) {
+			if time.Since(began) <= time.Minute {
+				return usage{leaked: 41, passing: 102}, nil
+			}
+			return usage{leaked: 41, passing: 100}, nil
+		})
+		if got, want := describeGrowth(first, last), "descriptors of d1 saru from 40 to 41"; got != want || err != nil {
+			t.Errorf("got %q and %v, want %q", got, err, want)
+		}
+	})
+}
+
 func TestLeaksOfAnotherProcessAreRead(t *testing.T) {
 	need.Root(t)
 	program := filepath.Join(t.TempDir(), "leaky")
@@ -72,7 +99,10 @@ func TestLeaksOfAnotherProcessAreRead(t *testing.T) {
 		if _, err := io.WriteString(stdin, "\n"); err != nil || !bufio.NewScanner(stdout).Scan() {
 			t.Fatalf("the program has ended: %v", err)
 		}
-		if goroutines, heapBytes, err = runtime.read(cmd.Process.Pid); err != nil {
+		if goroutines, _, err = runtime.read(cmd.Process.Pid); err != nil {
+			t.Fatal(err)
+		}
+		if heapBytes, err = runtime.readLiveHeap(cmd.Process.Pid); err != nil {
 			t.Fatal(err)
 		}
 		return goroutines, heapBytes

@@ -19,6 +19,22 @@ type resource struct {
 	tolerance int
 }
 
+// maxHeapGrowthKiB bounds the tolerance of a heap. saru's includes a ballast of a random size from
+// 8 to 16 MiB, which must not make room for a leak. This is about the tolerance with the smallest.
+const maxHeapGrowthKiB = 1280
+
+// heapResource is the name of a daemon's live heap.
+const heapResource = "live heap in KiB"
+
+// allowedGrowth returns how much an amount may grow without showing a leak.
+func (r resource) allowedGrowth(amount int) int {
+	growth := amount * r.tolerance / 100
+	if r.name == heapResource {
+		return min(growth, maxHeapGrowthKiB)
+	}
+	return growth
+}
+
 // A usage has the amount of each resource.
 type usage map[resource]int
 
@@ -26,6 +42,15 @@ type usage map[resource]int
 type measurement struct {
 	at    time.Duration
 	usage usage
+}
+
+// keepLeast lowers each amount to that of another reading, and adds the amounts that u lacks.
+func (u usage) keepLeast(reading usage) {
+	for r, amount := range reading {
+		if known, isKnown := u[r]; !isKnown || amount < known {
+			u[r] = amount
+		}
+	}
 }
 
 func (u usage) listResources() []resource {
@@ -38,7 +63,7 @@ func (u usage) listResources() []resource {
 func describeGrowth(first, last usage) string {
 	var grown []string
 	for _, r := range last.listResources() {
-		if last[r]*100 > first[r]*(100+r.tolerance) {
+		if last[r]-first[r] > r.allowedGrowth(first[r]) {
 			grown = append(grown, fmt.Sprintf("%s of %s from %d to %d", r.name, r.holder, first[r], last[r]))
 		}
 	}

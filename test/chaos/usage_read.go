@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// The live heap depends on the moment of the last collection, and includes the log of events,
-	// which fills slowly. saru locks its memory, so its resident size is that of the worst moment.
+	// The live heap includes the log of events and the keys of the peers' earlier runs, which fill
+	// slowly. saru locks its memory, so its resident size is that of the worst moment.
 	heapTolerance, residentTolerance = 10, 25
 	// connectionTolerance allows for the entries that events have left to expire.
 	connectionTolerance = 50
@@ -64,13 +64,17 @@ func (r *usageReader) readLeast(ctx context.Context, directors []*director) (usa
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", daemon, err)
 			}
-			for resource, amount := range reading {
-				if known, isKnown := least[resource]; !isKnown || amount < known {
-					least[resource] = amount
-				}
-			}
+			least.keepLeast(reading)
 		}
 		time.Sleep(usageReadingInterval)
+	}
+	// The collections come after the readings, because they let a daemon give memory back.
+	for daemon, pid := range r.pidByDaemon {
+		bytes, err := r.runtimeByDaemon[daemon].readLiveHeap(pid)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", daemon, err)
+		}
+		least[resource{directors[0].Name + " " + daemon, heapResource, heapTolerance}] = bytes / 1024
 	}
 	for _, d := range directors {
 		if err := d.countKernelObjects(ctx, least); err != nil {
@@ -90,7 +94,7 @@ func (r *usageReader) readDaemon(d *director, daemon string) (usage, error) {
 		return nil, errors.New("it was restarted")
 	}
 	r.pidByDaemon[daemon] = pid
-	goroutines, heapBytes, err := r.runtimeByDaemon[daemon].read(pid)
+	goroutines, _, err := r.runtimeByDaemon[daemon].read(pid)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +115,6 @@ func (r *usageReader) readDaemon(d *director, daemon string) (usage, error) {
 	return usage{
 		{holder, "goroutines", 0}:                   goroutines,
 		{holder, "descriptors", 0}:                  len(descriptors),
-		{holder, "live heap in KiB", heapTolerance}: heapBytes / 1024,
 		{holder, "resident KiB", residentTolerance}: residentKiB,
 	}, nil
 }
