@@ -112,59 +112,66 @@ func obstaclesIn(c *nftables.Conn, ch *nftables.Chain, nat bool) (all []Obstacle
 }
 
 // dropsInvalidCTState reports whether a rule drops packets for being invalid: "ct
-// state invalid drop", "ct state { invalid, untracked } reject", or a map with
-// "invalid : drop".
+// state invalid drop", "ct state != { established, related } reject", or a map with
+// "invalid : drop". It evaluates the rule's tests of the state for such a packet, and
+// assumes that all other tests match.
 func dropsInvalidCTState(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
-	state, invalid := uint32(0), false
+	// register has the state until that is tested, and is 0 otherwise. value is its content.
+	var register, value uint32
+	testsState := false
 	for _, e := range rule {
 		switch e := e.(type) {
 		case *expr.Ct:
-			state = 0
+			register = 0
 			if e.Key == expr.CtKeySTATE && !e.SourceRegister {
-				state = e.Register
+				register, value = e.Register, ctStateInvalid
 			}
 		case *expr.Bitwise:
-			if state != 0 && e.SourceRegister == state && len(e.Mask) == 4 {
-				invalid = binaryutil.NativeEndian.Uint32(e.Mask)&ctStateInvalid != 0
+			if register != 0 && e.SourceRegister == register && len(e.Mask) == 4 {
+				value &= binaryutil.NativeEndian.Uint32(e.Mask)
 			}
-		case *expr.Lookup:
-			if state == 0 || e.SourceRegister != state {
+		case *expr.Cmp:
+			if register == 0 || e.Register != register {
 				continue
 			}
-			found, kind := findInvalidCTState(c, t, e)
-			if e.IsDestRegSet && kind == expr.VerdictDrop {
-				return true
+			if slices.Equal(e.Data, nativeUint32(value)) != (e.Op == expr.CmpOpEq) {
+				return false
 			}
-			invalid = found && !e.IsDestRegSet
+			register, testsState = 0, true
+		case *expr.Lookup:
+			if register == 0 || e.SourceRegister != register {
+				continue
+			}
+			matches, kind := lookUpInvalidCTState(c, t, e)
+			if !matches || e.IsDestRegSet {
+				return kind == expr.VerdictDrop
+			}
+			register, testsState = 0, true
 		case *expr.Verdict:
-			if invalid && e.Kind == expr.VerdictDrop {
-				return true
-			}
+			return testsState && e.Kind == expr.VerdictDrop
 		case *expr.Reject:
-			if invalid {
-				return true
-			}
+			return testsState
 		}
 	}
 	return false
 }
 
-// findInvalidCTState reports whether a set contains the conntrack state "invalid". For a verdict
-// map it also returns that state's verdict.
-func findInvalidCTState(c *nftables.Conn, t *nftables.Table, l *expr.Lookup) (found bool, kind expr.VerdictKind) {
+// lookUpInvalidCTState reports whether a lookup matches the conntrack state "invalid". kind is that
+// state's verdict in a verdict map, and expr.VerdictContinue otherwise.
+func lookUpInvalidCTState(c *nftables.Conn, t *nftables.Table, l *expr.Lookup) (matches bool, kind expr.VerdictKind) {
 	elements, err := c.GetSetElements(&nftables.Set{Table: t, Name: l.SetName, KeyType: nftables.TypeCTState, Anonymous: true})
-	if err != nil {
-		// A set that cannot be read is not reported.
-		return false, 0
+	// A set that cannot be read is not reported, nor one whose keys have further fields.
+	if err != nil || len(elements) > 0 && len(elements[0].Key) != 4 {
+		return false, expr.VerdictContinue
 	}
 	for _, e := range elements {
-		if len(e.Key) == 4 && binaryutil.NativeEndian.Uint32(e.Key) == ctStateInvalid {
+		if slices.Equal(e.Key, nativeUint32(ctStateInvalid)) {
 			if kind, err = parseVerdict(e.Val); err != nil {
 				// The elements of a plain set have no verdict.
 				kind = expr.VerdictContinue
 			}
-			return true, kind
+			return !l.Invert, kind
 		}
 	}
-	return false, 0
+	return l.Invert, expr.VerdictContinue
 }
