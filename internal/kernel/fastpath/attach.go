@@ -154,6 +154,11 @@ func (p *Path) findPort(device netlink.Link) *port {
 }
 
 func (p *Path) tryXDP(port *port, device netlink.Link, mayAddXDP bool) {
+	if port.xdp != nil && isDetached(port.xdp) {
+		// The link is of no use any more, so an error does not matter.
+		_ = port.xdp.Close()
+		port.xdp = nil
+	}
 	if port.xdp != nil || port.xdpError != nil {
 		return
 	}
@@ -169,6 +174,13 @@ func (p *Path) tryXDP(port *port, device netlink.Link, mayAddXDP bool) {
 		return
 	}
 	port.xdp = attached
+}
+
+// isDetached reports whether an XDP link is known to have lost its interface. Another interface may
+// have the same index by now.
+func isDetached(l link.Link) bool {
+	info, err := l.Info()
+	return err == nil && info.XDP() != nil && info.XDP().Ifindex == 0
 }
 
 // RemoveLeftovers removes the programs that a crash left, and returns where they were. Call it before

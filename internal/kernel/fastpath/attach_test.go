@@ -99,6 +99,44 @@ func TestProgramsFollowTheInterfaces(t *testing.T) {
 	}
 }
 
+func TestCardThatReturnsUnderItsIndexGetsXDPAgain(t *testing.T) {
+	need.BPF(t)
+	need.Capabilities(t, unix.CAP_SYS_ADMIN)
+	d := &director{t: t, ns: testnet.NewNamespace(t)}
+	d.h = testnet.Handle(t, d.ns)
+	d.do(func() (err error) {
+		d.path, err = fastpath.Open(fastpath.Config{ShareID: 1, WantsXDP: true})
+		return err
+	})
+	defer d.path.Close()
+	const index = 77
+	for round := range 2 {
+		d.do(func() error { return addTapWithIndex(t, "card", index) })
+		testnet.LinkUp(t, d.h, "card")
+		d.expectPlacements([]int{index}, fastpath.Placement{Interface: "card", Hook: fastpath.XDP})
+		card, err := d.h.LinkByIndex(index)
+		must(t, err)
+		if xdp := card.Attrs().Xdp; xdp == nil || !xdp.Attached {
+			t.Errorf("round %d: XDP is reported, but the card has no program", round)
+		}
+		must(t, d.h.LinkDel(card))
+	}
+}
+
+func addTapWithIndex(t *testing.T, name string, index int) error {
+	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	t.Cleanup(func() { unix.Close(fd) })
+	request, err := unix.NewIfreq(name)
+	if err != nil {
+		return err
+	}
+	request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
+	return errors.Join(unix.IoctlSetPointerInt(fd, unix.TUNSETIFINDEX, index), unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
+}
+
 // XDP would forward both copies of a flooded frame.
 func TestOnlyAggregatingBondsGetXDP(t *testing.T) {
 	for mode, want := range map[netlink.BondMode]bool{netlink.BOND_MODE_802_3AD: true, netlink.BOND_MODE_ACTIVE_BACKUP: false, netlink.BOND_MODE_BALANCE_ALB: false} {
