@@ -1,12 +1,15 @@
 package bpf
 
 import (
+	"net/netip"
 	"runtime"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/fastpath"
+	"saru/partition"
 	"saru/test/need"
 )
 
@@ -39,4 +42,26 @@ func TestProgramsLoadOutsideRealTimeClass(t *testing.T) {
 		}
 	}
 	t.Error("the thread stayed in the real-time class during all loads")
+}
+
+// Probe tries one form only. The others are first loaded when the services change.
+func TestKernelAcceptsEveryFormWithFastPath(t *testing.T) {
+	needBPF(t)
+	need.EveryKernel(t)
+	path, err := fastpath.Open(fastpath.Config{HasFilter: true})
+	must(t, err)
+	defer path.Close()
+	s, err := newPersistentMaps(1)
+	must(t, err)
+	defer s.close()
+	plain := partition.Plan{VIPs: partition.Hosts(netip.MustParseAddr("192.0.2.1")), Buckets: 1, Default: partition.Division{Sense: partition.SrcPort}}
+	withService := plain
+	withService.Services = []partition.Service{{VIP: plain.VIPs[0], Port: 80, Division: partition.OutboundDivision}}
+	for _, plans := range [][2]partition.Plan{{plain, plain}, {plain, withService}, {withService, withService}} {
+		change, err := partition.NewChangeFromPlans(plans[0], plans[1])
+		must(t, err)
+		programs, err := loadPrograms(s, change, 0, cLAN{}, Options{WithoutPerfmon: true, XDP: true, FastPath: path, ForwardsInXDP: true})
+		must(t, err)
+		programs.Close()
+	}
 }
