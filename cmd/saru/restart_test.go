@@ -30,6 +30,23 @@ func TestShareRestartsDespiteBrokenConfigFile(t *testing.T) {
 	d.awaitHealth(1, hasProblem("reload_refused", d.name))
 }
 
+// The flag --keep is for the exit. A filter that outlasted a restart of the share would hold on to the
+// socket of the lease.
+func TestShareRestartsDespiteKeepFlag(t *testing.T) {
+	l := newLab(t, 1, "")
+	d := l.nodes[0]
+	d.startWith(nil, "sh", "-c", `exec "$@" --keep`, "sh")
+	d.awaitServedShares(1)
+	d.restartShareOnEth0()
+	d.awaitServedShares(1)
+
+	d.signal(syscall.SIGTERM)
+	d.wait()
+	if tables := l.run(d.ns, "nft list tables"); !strings.Contains(tables, " saru\n") {
+		t.Errorf("the table was not kept at the exit:\n%s", tables)
+	}
+}
+
 // An operator drains a director to work on its network. The share restarts on the new
 // interface, and keeps the drain and the weight.
 func TestDrainAndWeightSurviveShareRestart(t *testing.T) {

@@ -87,7 +87,7 @@ func (m basicMode) openMulticastHeartbeatPath() {
 }
 
 func (m basicMode) close() error {
-	if m.ownerNetwork == nil || m.process.KeepKernelState {
+	if m.ownerNetwork == nil || m.share.keepsKernelState() {
 		return nil
 	}
 	return m.ownerNetwork.Close()

@@ -347,7 +347,7 @@ func (ls *lanShare) addCounters(st *api.Status) *fault.FilterReading {
 // unfiltered. The mode's rules go last.
 func (ls *lanShare) close() error {
 	errs := []error{ls.basicMode.close()}
-	if !ls.process.KeepKernelState {
+	if !ls.share.keepsKernelState() {
 		for _, l := range ls.openedLANs() {
 			errs = append(errs, l.Close())
 		}

@@ -11,7 +11,6 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/saru/addrlist"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/internal/saru/verdict"
 )
 
@@ -50,6 +49,9 @@ type share struct {
 	routed atomic.Pointer[routedMode]
 
 	hostNetwork hostNetwork
+	// isRestarting is true if the last runningShare has ended because an interface was recreated. Only
+	// the goroutine of run uses it.
+	isRestarting bool
 
 	rosterMu sync.Mutex
 	roster   verdict.Roster
@@ -95,7 +97,7 @@ func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err e
 	}
 	for rs != nil {
 		err := rs.run(ctx, ready)
-		if !errors.Is(err, transport.ErrInterfaceRecreated) {
+		if !sh.isRestarting {
 			return err
 		}
 		sh.log.Warn("restarting the share", "why", err)
@@ -103,6 +105,10 @@ func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err e
 	}
 	return nil
 }
+
+// keepsKernelState reports whether a share on a LAN that closes now leaves its kernel state. That is only
+// for the exit: a filter that stays keeps the socket of the lease, which the next one needs.
+func (sh *share) keepsKernelState() bool { return sh.process.KeepKernelState && !sh.isRestarting }
 
 // restart opens a new runningShare in place of ended, as soon as the machine has the
 // configured interfaces and addresses again. It may have to retry, since the new interface can

@@ -11,6 +11,7 @@ import (
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/transport"
 	"saru/membership"
 )
 
@@ -20,6 +21,7 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 	s, log := rs.startSettings, rs.log
 	defer func() {
 		rs.share.clearRunningShare()
+		rs.share.isRestarting = errors.Is(err, transport.ErrInterfaceRecreated)
 		err = errors.Join(err, rs.close())
 	}()
 	log.Info("start", "node", s.NodeName, "cluster", s.ClusterName, "version", rs.process.Version, "share", settings.JoinVIPs(s.VIPs), "lease", s.Lease)
