@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// catchUpSilenceLimit is how long a peer must be silent for CatchUp to fail. It exceeds peerTimeout,
+// which a lossy link sometimes reaches.
+const catchUpSilenceLimit = 2 * peerTimeout
+
 // ErrUnknownPeer is returned if no peer has the given name.
 var ErrUnknownPeer = errors.New("no such peer is heard")
 
@@ -31,7 +35,7 @@ type catchUp struct {
 
 // CatchUp waits until every record that the named peer sent before the call is
 // delivered here, lost ones included. Our heartbeats ask for the peer's highest
-// sequence number until it answers. CatchUp fails if the peer is or falls silent.
+// sequence number until it answers. CatchUp fails once the peer has been silent for 3 s.
 func (s *Session) CatchUp(ctx context.Context, name string) error {
 	if err := s.waitForCatchUp(ctx, name, false); err != nil {
 		return fmt.Errorf("catch up with %q: %w", name, err)
@@ -156,7 +160,9 @@ func (s *Session) failCatchUpsWithSilentPeers(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.catchUps {
-		if !c.waitsForPeerToReceive && !c.peer.isUp(now) {
+		// A peer without heartbeats is not gone while it still serves our pull.
+		isGone := now.Sub(c.peer.lastHeardAt) >= catchUpSilenceLimit && !c.peer.pull.isRunning()
+		if isGone && !c.waitsForPeerToReceive {
 			c.finish(errPeerSilent)
 		}
 	}

@@ -160,10 +160,39 @@ func TestCatchUpEndsWhenPeerFallsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, _, b, _ := runPair(t)
 		network.SetLoss(1)
-		ctx, cancel := context.WithTimeout(t.Context(), peerTimeout+heartbeatInterval+time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), catchUpSilenceLimit+heartbeatInterval+time.Millisecond)
 		defer cancel()
 		if err := b.CatchUp(ctx, "d1"); !errors.Is(err, errPeerSilent) {
 			t.Errorf("got %v, want %v", err, errPeerSilent)
+		}
+	})
+}
+
+// A lossy link sometimes drops so many heartbeats in a row that the peer counts as silent.
+func TestCatchUpOutlastsBriefSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, _, b, _ := runPair(t)
+		network.SetLoss(1)
+		time.AfterFunc(peerTimeout+2*heartbeatInterval, func() { network.SetLoss(0) })
+		if err := b.CatchUp(t.Context(), "d1"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A large pull can crowd the heartbeats out. The move must still wait for its records.
+func TestCatchUpOutlastsSilenceDuringPull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, _, b, _ := runPair(t)
+		network.SetStreamDelay(peerTimeout)
+		b.PullAll()
+		time.AfterFunc(heartbeatInterval, func() { network.SetLoss(1) })
+		start := time.Now()
+		if err := b.CatchUp(t.Context(), "d1"); err != nil {
+			t.Error(err)
+		}
+		if took := time.Since(start); took < catchUpSilenceLimit+2*heartbeatInterval {
+			t.Errorf("the catch-up ended after %v, before the pull", took)
 		}
 	})
 }
