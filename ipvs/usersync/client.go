@@ -106,8 +106,8 @@ type Client struct {
 	sock *socket
 
 	// dumpSockets are used only for dumps. A dump runs at its caller's pace, and may take
-	// minutes. It must block neither commands nor a second dump.
-	dumpSockets [2]*socket
+	// minutes. It must block neither commands nor the other dumps, of which syncd may run three.
+	dumpSockets [4]*socket
 	// idleDumpSockets holds the sockets of dumps that are not in use.
 	idleDumpSockets chan *socket
 }
@@ -233,7 +233,7 @@ func (f Filter) attrs() []byte {
 // Dump calls fn with each entry of the kernel's table. The record is valid only during
 // the call. A dump is no snapshot, but it reports every entry that exists throughout
 // at least once. If fn fails, Dump discards the remaining entries and returns that
-// error. Two dumps run at a time; a third waits.
+// error. Four dumps run at a time; a fifth waits.
 func (c *Client) Dump(filter Filter, fn func(*Record) error) error {
 	s := <-c.idleDumpSockets
 	defer func() { c.idleDumpSockets <- s }()

@@ -151,6 +151,8 @@ func TestInterruptedDumpLeaksNothing(t *testing.T) {
 	checkKernelHealth(t)
 }
 
+// syncd repairs lost events beside three paced dumps: those of the audit, of the deadlines and of the
+// closed connections.
 func TestSlowDumpDoesNotBlockAnother(t *testing.T) {
 	if !inNewNamespace(t) {
 		return
@@ -158,21 +160,25 @@ func TestSlowDumpDoesNotBlockAnother(t *testing.T) {
 	cl := dialModule(t)
 	res, err := cl.Create(nil, makeChanges(1))
 	checkResults(t, res, err, usersync.Result.Created)
-	begun, goOn := make(chan struct{}), make(chan struct{})
-	slow, quick := make(chan error, 1), make(chan error, 1)
-	go func() {
-		slow <- cl.Dump(usersync.Filter{}, func(*usersync.Record) error { close(begun); <-goOn; return nil })
-	}()
-	<-begun
-	go func() { quick <- cl.Dump(usersync.Filter{}, func(*usersync.Record) error { return nil }) }()
-	select {
-	case err := <-quick:
-		must(t, err)
-	case <-time.After(scaleTimeout(10 * time.Second)):
-		t.Error("a dump waits for another one that goes slowly")
+	const dumps = 4
+	begun, goOn, ended := make(chan struct{}, dumps), make(chan struct{}), make(chan error, dumps)
+	for range dumps {
+		go func() {
+			ended <- cl.Dump(usersync.Filter{}, func(*usersync.Record) error { begun <- struct{}{}; <-goOn; return nil })
+		}()
+	}
+	timeout := time.After(scaleTimeout(10 * time.Second))
+	for n := 0; n < dumps && !t.Failed(); n++ {
+		select {
+		case <-begun:
+		case <-timeout:
+			t.Errorf("a dump waits for %d others that go slowly", n)
+		}
 	}
 	close(goOn)
-	must(t, <-slow)
+	for range dumps {
+		must(t, <-ended)
+	}
 }
 
 // The hash table is far too small, so one bucket's entries do not fit into a message.
