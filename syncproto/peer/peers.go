@@ -254,7 +254,7 @@ type PeerStatus struct {
 	// difference has lasted for some seconds.
 	Drift []string `json:"drift,omitempty"`
 	// OnlyThere has the ServiceItem.Name of each line of Drift whose item only the peer has.
-	// It also has the peer's node ports, which Drift leaves out.
+	// It also has services that Drift leaves out: the peer's node ports, and some beyond its limit.
 	OnlyThere []string `json:"only_there,omitempty"`
 }
 

@@ -214,7 +214,7 @@ func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 		return
 	case v.differsSince.IsZero():
 		v.differsSince = now
-	case v.list.digest == v.digest:
+	case v.list.digest == v.digest && now.Sub(v.differsSince) >= servicesGracePeriod:
 		if of := [2]uint64{s.ownServices.digest, v.digest}; v.comparedDigests != of {
 			ours, theirs := omitNodePorts(s.ownServices.items, v.list.items, p.addr.Addr())
 			v.differences, v.onlyThere = describeDifferences(ours, theirs, p.name)
@@ -260,6 +260,13 @@ func describeDifferences(ours, theirs map[string]string, peer string) (out, only
 			out = append(out, fmt.Sprintf("%s: %s here, %s on %s", name, a, b, peer))
 		}
 	}
+	// Real servers and settings may fill the report, and must not hide a lacking service.
+	for _, name := range names[len(reported):] {
+		_, here := ours[name]
+		if !here && !strings.Contains(name, " ") && len(onlyThere) < 2*maxReportedServiceDifferences {
+			onlyThere = append(onlyThere, name)
+		}
+	}
 	if more := len(names) - len(reported); more > 0 {
 		out = append(out, fmt.Sprintf("and %d more", more))
 	}
@@ -274,7 +281,8 @@ func (s *Session) startServicesFetches(ctx context.Context, now time.Time) (next
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
 		v := &p.services
-		if v.differsSince.IsZero() || v.list.digest == v.digest || v.isFetching || !p.isUp(now) {
+		isCompared := v.list.digest == v.digest && v.comparedDigests[1] == v.digest
+		if v.differsSince.IsZero() || isCompared || v.isFetching || !p.isUp(now) {
 			continue
 		}
 		if due := v.differsSince.Add(servicesGracePeriod); due.After(now) {

@@ -78,7 +78,29 @@ func TestLastingServiceDifferencesAreReported(t *testing.T) {
 		if d := append(driftOf(t, a), driftOf(t, b)...); len(d) > 0 {
 			t.Errorf("equal again, and said to differ: %q", d)
 		}
+		// d1 still has the list of d2, which must not shorten the grace period.
+		a.SetServices(web)
+		time.Sleep(servicesGracePeriod - time.Millisecond)
+		if st := a.Peers()[0]; st.Drift != nil || st.OnlyThere != nil {
+			t.Errorf("a second difference is reported early: %q, %q", st.Drift, st.OnlyThere)
+		}
+		time.Sleep(2 * time.Millisecond)
+		if got, want := driftOf(t, a), []string{"fwmark 5: only on d2"}; !slices.Equal(got, want) {
+			t.Errorf("after the grace period d1 says %q, want %q", got, want)
+		}
 	})
+}
+
+// The real servers come first by name, and are more than a report holds.
+func TestManyDifferingServersHideNoLackingService(t *testing.T) {
+	const lacking = "10.9.0.101:80/tcp"
+	theirs := map[string]string{lacking: "wlc"}
+	for i := range 3 * maxReportedServiceDifferences {
+		theirs[fmt.Sprintf("10.9.0.100:80/tcp to 10.9.0.21:%d", 8000+i)] = "weight 1, gate"
+	}
+	if _, onlyThere := describeDifferences(nil, theirs, "d2"); !slices.Contains(onlyThere, lacking) {
+		t.Errorf("saru is not told of %s, only of %d real servers", lacking, len(onlyThere))
+	}
 }
 
 // The stored list and the reported differences are bounded and printable, whatever a peer
@@ -154,6 +176,9 @@ func TestUnchangedServiceListsAreComparedOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.onServices(p.node, p.bootID, &c)
+			if since := &p.services.differsSince; !since.IsZero() {
+				*since = since.Add(-servicesGracePeriod)
+			}
 		}
 		if len(p.services.differences) == 0 {
 			return nil
