@@ -217,7 +217,7 @@ struct verdict {
 	enum holding holding;
 };
 
-INLINE struct verdict decide_by(enum side side, const struct packet *p, enum sender sender)
+INLINE struct verdict decide_by(enum side side, struct packet *p, enum sender sender)
 {
 	__u64 bucket = sender == CLIENT ? request_bucket(p, side) : reply_bucket(p, side);
 
@@ -225,7 +225,7 @@ INLINE struct verdict decide_by(enum side side, const struct packet *p, enum sen
 }
 
 /* As partition.Change.Judge. */
-INLINE struct verdict decide(const struct share *s, const struct packet *p, enum sender sender)
+INLINE struct verdict decide(const struct share *s, struct packet *p, enum sender sender)
 {
 	enum stage stage = plan.differs ? *(volatile enum stage *)&s->stages[plan.slot & 1] : PREPARED;
 	struct verdict from = decide_by(FROM, p, sender), to, ruling, other;
@@ -244,7 +244,7 @@ INLINE struct verdict decide(const struct share *s, const struct packet *p, enum
 }
 
 /* Judges a whole packet, or a first fragment. */
-INLINE enum fate judge_flow(const struct share *s, const struct packet *p, enum sender sender)
+INLINE enum fate judge_flow(const struct share *s, struct packet *p, enum sender sender)
 {
 	struct verdict v = decide(s, p, sender);
 	enum fate fate = FOREIGN;
@@ -282,7 +282,7 @@ INLINE struct datagram datagram_of(const struct packet *p)
  * directors remember the refusal. Otherwise the later fragments would fill their
  * memory for reassembly, and leave none for their own datagrams.
  */
-INLINE enum fate judge_first_fragment(struct share *s, const struct packet *p, enum sender sender)
+INLINE enum fate judge_first_fragment(struct share *s, struct packet *p, enum sender sender)
 {
 	struct datagram d = datagram_of(p);
 	enum fate fate = judge_flow(s, p, sender);
@@ -312,7 +312,7 @@ INLINE enum fate judge_later_fragment(struct share *s, const struct packet *p)
 }
 
 /* Judges a packet to a shared MAC. */
-GLOBAL enum fate judge(const struct packet *p, enum sender sender)
+GLOBAL enum fate judge(struct packet *p, enum sender sender)
 {
 	struct share *s;
 

@@ -48,17 +48,8 @@ var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 // loadPrograms loads the programs for the plans of c into the kernel. They use the maps of s,
 // and read the stage of the change from sharedMemory.stages[slot].
 func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o Options) (*ebpf.Collection, error) {
-	spec := s.spec.Copy()
 	plan := planConstants(c, slot)
-	selected := map[string]*ebpf.ProgramSpec{admitProgram: findProgram(spec, chooseAdmitForm(&plan, &l), o.FastPath != nil)}
-	if o.XDP {
-		selected[xdpDropProgram] = findProgram(spec, xdpDropProgram, o.FastPath != nil && o.ForwardsInXDP)
-	}
-	// Other code knows a program by one name, whichever form it has.
-	for name, program := range selected {
-		program.Name = name
-	}
-	spec.Programs = selected
+	spec := selectPrograms(s.spec, chooseAdmitForm(&plan, &l), o)
 	sharedMaps := maps.Clone(s.byName)
 	for _, name := range fastpath.MapNames {
 		if o.FastPath != nil {
@@ -107,6 +98,21 @@ func chooseAdmitForm(p *cPlan, l *cLAN) string {
 		return admitProgram
 	}
 	return plainAdmitProgram
+}
+
+// selectPrograms returns a copy of the object with one form of each program that o needs.
+func selectPrograms(object *ebpf.CollectionSpec, admitForm string, o Options) *ebpf.CollectionSpec {
+	part := *object
+	part.Programs = map[string]*ebpf.ProgramSpec{admitProgram: findProgram(object, admitForm, o.FastPath != nil)}
+	if o.XDP {
+		part.Programs[xdpDropProgram] = findProgram(object, xdpDropProgram, o.FastPath != nil && o.ForwardsInXDP)
+	}
+	spec := part.Copy()
+	// Other code knows a program by one name, whichever form it has.
+	for name, program := range spec.Programs {
+		program.Name = name
+	}
+	return spec
 }
 
 func findProgram(spec *ebpf.CollectionSpec, name string, withFastPath bool) *ebpf.ProgramSpec {

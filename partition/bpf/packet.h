@@ -61,23 +61,28 @@ struct flow {
 
 enum class { OPEN, REST, NEIGHBOUR }; /* as partition.Class */
 
+union header {
+	struct ethhdr eth;
+	struct iphdr ipv4;
+	struct ipv6hdr ipv6;
+	struct fragment fragment;
+	struct extension extension;
+	struct ports ports;
+	struct tcp tcp;
+	struct sctp sctp;
+	__u8 icmp_type;
+};
+
 struct packet {
 	struct flow flow;
 	struct flow quote; /* of an ICMP error */
 	__be32 datagram;   /* a fragment's identification */
 	enum { WHOLE, FIRST_FRAGMENT, LATER_FRAGMENT } part;
 	enum class class;
-	union header {
-		struct ethhdr eth;
-		struct iphdr ipv4;
-		struct ipv6hdr ipv6;
-		struct fragment fragment;
-		struct extension extension;
-		struct ports ports;
-		struct tcp tcp;
-		struct sctp sctp;
-		__u8 icmp_type;
-	} header; /* the last one copied */
+	union { /* The stack has no room for both. */
+		union header header; /* the last one copied, while the packet is read */
+		struct flow request; /* the client's direction, while it is judged */
+	};
 };
 
 /* A cursor walks through a frame. Offsets count from the Ethernet header. */

@@ -242,32 +242,45 @@ INLINE struct flow mirror(const struct flow *f)
 	return copy_flow(f, true);
 }
 
-/* Returns the bucket of a packet to a VIP. An ICMP error quotes the service's answer. */
-GLOBAL __u32 request_bucket(const struct packet *p, enum side side)
+/* The hash is long, and many paths lead to it. */
+GLOBAL __u32 bucket_of_any(const struct flow *f, const struct division *d)
 {
-	struct flow request;
+	return f && d ? bucket_of(f, d) : -1;
+}
 
+/* As bucket_of, but quicker to verify. A global function takes no read-only memory, so d is copied. */
+INLINE __u32 bucket_by_call(const struct flow *f, const struct division *d)
+{
+	const __be32 *mask = d->mask6.word;
+	__u64 copy[] = { join(d->sense | (__u32)d->method << 16, d->mask4), join(mask[0], mask[1]), join(mask[2], mask[3]) };
+
+	_Static_assert(sizeof(copy) == sizeof(*d), "the copy lacks a field");
+	return bucket_of_any(f, (const struct division *)copy);
+}
+
+/* Returns the bucket of a packet to a VIP. An ICMP error quotes the service's answer. */
+GLOBAL __u32 request_bucket(struct packet *p, enum side side)
+{
 	if (!p)
 		return -1;
-	request = p->quote.version ? mirror(&p->quote) : copy_flow(&p->flow, false);
-	return bucket_of(&request, division_of(pair_of_request(&request), side));
+	p->request = p->quote.version ? mirror(&p->quote) : copy_flow(&p->flow, false);
+	return bucket_by_call(&p->request, division_of(pair_of_request(&p->request), side));
 }
 
 /* Returns the bucket of a real server's packet under LVS-NAT: that of the request. */
-GLOBAL __u32 reply_bucket(const struct packet *p, enum side side)
+GLOBAL __u32 reply_bucket(struct packet *p, enum side side)
 {
 	const struct division *d = NULL;
 	const struct pair *pair;
-	struct flow request;
 
 	if (!p)
 		return -1;
-	request = p->quote.has_ports ? copy_flow(&p->quote, false) : mirror(&p->flow);
-	if ((pair = pair_of_reply(&request)))
+	p->request = p->quote.has_ports ? copy_flow(&p->quote, false) : mirror(&p->flow);
+	if ((pair = pair_of_reply(&p->request)))
 		d = division_of(pair, side);
 	if (!d || !d->sense) { /* the server's own flow: the remote address decides */
-		request.src = copy_address(&p->flow.dst);
+		p->request.src = copy_address(&p->flow.dst);
 		d = &plan.by_address.from;
 	}
-	return bucket_of(&request, d);
+	return bucket_by_call(&p->request, d);
 }
