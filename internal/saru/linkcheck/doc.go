@@ -7,7 +7,8 @@
 //
 //   - No director's answer counts, because a director's death must not look like a broken link.
 //   - One host gets each request. Up to three more are asked once a second after a failure, which
-//     keeps an interface below the rate at which switches that inspect ARP disable a port.
+//     keeps one share below the rate at which switches that inspect ARP disable a port. Several
+//     shares can exceed that rate, since they save a request only when they ask at the same tick.
 //   - Ask and ReadReply never block. With IPv4 they do not allocate.
 //
 // Replies are not authenticated. A forged one makes a director trust its link, as it does on a LAN
