@@ -339,6 +339,8 @@ func (s *Session) runServicesFetch(ctx context.Context, t pullTarget) {
 		}
 		return
 	}
+	// saru acts on this list until the next fetch, so a further change must not wait for long.
+	v.nextFetchAt = time.Now().Add(servicesAnnounceInterval)
 	s.storeServiceListLocked(t.peer, list)
 }
 

@@ -91,6 +91,31 @@ func TestLastingServiceDifferencesAreReported(t *testing.T) {
 	})
 }
 
+// The digests stay different, as with node ports. A service that is removed on both nodes must not
+// count as lacking for long, although the peer's list was fetched just before.
+func TestRemovedServiceIsNotReportedBesideLastingDifference(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, kr := peertest.New(1), parseKeys(t, keyA)
+		a, _ := newTestSession(t, kr, "d1", network.Node(1))
+		b, _ := newTestSession(t, kr, "d2", network.Node(2))
+		web := ServiceItem{"10.9.0.100:80/tcp", "wlc"}
+		ours, theirs := ServiceItem{"fwmark 5", "rr"}, ServiceItem{"fwmark 5", "wlc"}
+		a.SetServices([]ServiceItem{ours, web})
+		b.SetServices([]ServiceItem{theirs, web})
+		runAll(t, a)
+		runAll(t, b)
+		for len(a.Peers()) == 0 || driftOf(t, a) == nil {
+			time.Sleep(heartbeatInterval)
+		}
+		a.SetServices([]ServiceItem{ours})
+		b.SetServices([]ServiceItem{theirs})
+		time.Sleep(servicesGracePeriod)
+		if st := a.Peers()[0]; len(st.Drift) != 1 || st.OnlyThere != nil {
+			t.Errorf("d1 says %q, and tells saru that it lacks %q", st.Drift, st.OnlyThere)
+		}
+	})
+}
+
 // The real servers come first by name, and are more than a report holds.
 func TestManyDifferingServersHideNoLackingService(t *testing.T) {
 	const lacking = "10.9.0.101:80/tcp"
