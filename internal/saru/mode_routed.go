@@ -167,9 +167,11 @@ func (m *routedMode) openKernelState() (err error) {
 	}
 	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
 	m.current.Store(&routeState{first, outcome, time.Now()})
-	m.share.routed.Store(m)
 	return nil
 }
+
+// connect lets the first share's socket ask the mode, which needs the engine to answer.
+func (m *routedMode) connect() { m.share.routed.Store(m) }
 
 func (m *routedMode) openCounter() (route.PacketCounter, error) {
 	s := m.startSettings
