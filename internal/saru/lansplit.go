@@ -14,7 +14,7 @@ func (ls *lanShare) newSplitWatcher() *lanwatch.SplitWatcher {
 		Log: ls.log, Engine: ls.engine, Device: s.Interface, VIPs: ls.loadVIPs, Needed: ls.engine.LANEvidenceNeeded(),
 		FindHosts: func() (routers, pingNodes, neighbours []netip.Addr) {
 			routers, neighbours = prober.FindLANHosts(s.Interface)
-			return routers, ls.share.settings().PingNodes, neighbours
+			return routers, ls.loadPingNodes(), neighbours
 		},
 		// Hosts on the side that was cut off have missed the announcements.
 		OnSplitEnded: ls.requestVIPAnnouncement,

@@ -221,3 +221,8 @@ func (rs *runningShare) loadJoinAddrs() []netip.AddrPort {
 	}
 	return rs.startSettings.JoinAddrs
 }
+
+// loadPingNodes returns cluster.ping as of the last reload.
+func (rs *runningShare) loadPingNodes() []netip.Addr {
+	return rs.share.acceptedConfig.Load().Share(rs.share.id).PingNodes
+}
