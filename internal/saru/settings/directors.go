@@ -69,7 +69,7 @@ func (f *File) namesDirectors() bool {
 }
 
 // selectOwnSections returns f as it holds on this director. While the machine lacks its address in
-// the cluster, it returns f itself and an error of config.NotReadyf.
+// the cluster, it returns all sections and an error of config.NotReadyf.
 func (f *File) selectOwnSections() (*File, error) {
 	if f.director.IsValid() || !f.namesDirectors() {
 		return f, nil
@@ -83,10 +83,11 @@ func (f *File) selectOwnSections() (*File, error) {
 	if err := f.checkDirectors(node.JoinAddrs); err != nil {
 		return nil, err
 	}
-	if f.Cluster.BindAddr == BindAuto && len(node.MissingPrerequisites) > 0 {
-		return f, errors.Join(node.MissingPrerequisites...)
-	}
 	own := *f
+	own.awaitsOwnAddress = f.Cluster.BindAddr == BindAuto && len(node.MissingPrerequisites) > 0
+	if own.awaitsOwnAddress {
+		return &own, errors.Join(node.MissingPrerequisites...)
+	}
 	own.director = node.BindAddr.Addr()
 	own.Share = f.Share.ApplyOverrides(own.director)
 	own.additionalShares = nil
@@ -95,6 +96,10 @@ func (f *File) selectOwnSections() (*File, error) {
 	}
 	return &own, nil
 }
+
+// mayBeForAnotherMachine reports whether the interfaces, users and routing tables that f names need
+// not fit this machine.
+func (f *File) mayBeForAnotherMachine() bool { return f.isOffline || f.awaitsOwnAddress }
 
 // checkDirectors looks at the sections of all directors, because one with a mistyped address
 // applies nowhere.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/config"
 	"saru/internal/seal"
 )
 
@@ -99,5 +100,25 @@ func TestDirectorWithoutItsAddressWaitsAndRefusesAReload(t *testing.T) {
 	}
 	if _, err := Reread(path, c.Shares); err == nil {
 		t.Error("the reload is accepted")
+	}
+}
+
+// An error would end saru with status 2, after which systemd does not restart it.
+func TestDirectorWithoutItsAddressIsNotHeldToAnotherOnesSections(t *testing.T) {
+	for _, edit := range [][]string{
+		{`notify.master = "/bin/first"`, `notify.user = "only-on-the-first"`},
+		{"10.7.0.0/16", "10.7.0.0/16 table only_on_the_first"},
+	} {
+		path := writeFileOfThreeDirectors(t, append(edit, `bind = "192.0.2.1"`, `bind = "auto"`, "192.0.2.", "203.0.113.")...)
+		c, err := Read(path)
+		if err != nil || !c.AwaitsOwnAddress() {
+			t.Errorf("%s: %v", edit[1], err)
+			continue
+		}
+		// With its address the first director is held to them.
+		c.File.Cluster.BindAddr = "203.0.113.1"
+		if _, err := c.File.Validate(); config.ExitStatus(err) != config.BadInputStatus {
+			t.Errorf("%s: the first director gets %v", edit[1], err)
+		}
 	}
 }

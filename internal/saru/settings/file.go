@@ -45,6 +45,8 @@ type File struct {
 	director netip.Addr
 	// isOffline makes the validation assume that the machine has whatever the file names.
 	isOffline bool
+	// awaitsOwnAddress means that the sections may be another director's.
+	awaitsOwnAddress bool
 }
 
 // A ClusterSection holds the keys of the section [cluster] of saru.toml.

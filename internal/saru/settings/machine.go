@@ -93,7 +93,7 @@ func (f *File) lookUpInterface(key, name string) (*net.Interface, error) {
 	if f.isOffline && name == "lo" {
 		return &net.Interface{Name: name}, nil
 	}
-	if f.isOffline {
+	if f.mayBeForAnotherMachine() {
 		return nil, config.NotReadyf("%s = %q: not looked up", key, name)
 	}
 	ifi, err := config.LookupInterface(key, name)
@@ -155,7 +155,7 @@ func (f *File) lacksMAC(name string) bool {
 
 // checkUser refuses the value of a key "user" that this machine does not know.
 func (f *File) checkUser(name string) error {
-	if f.isOffline && !strings.HasPrefix(name, ":") {
+	if f.mayBeForAnotherMachine() && !strings.HasPrefix(name, ":") {
 		return nil
 	}
 	if _, err := program.LookupCredential(name); err != nil {

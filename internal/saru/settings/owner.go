@@ -99,7 +99,7 @@ func (f *File) validateAddresses(s *Share) (err error) {
 		return config.Invalidf("share.local = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.LocalOn, s.Mode, ModeSingle)
 	case c.LocalOn == LocalOnOwner:
 		s.OwnerNetwork = new(OwnerNetwork)
-		if texts, err = s.OwnerNetwork.parse(c, f.isOffline); err != nil {
+		if texts, err = s.OwnerNetwork.parse(c, f.mayBeForAnotherMachine()); err != nil {
 			return err
 		}
 	case c.LocalOn != LocalOnAll:
@@ -124,7 +124,7 @@ func hasAddressOptions(text string) bool { return len(strings.Fields(text)) > 1 
 
 // parse reads a share's addresses, routes and rules. It returns share.addresses without the
 // prefix lengths and options of single addresses.
-func (n *OwnerNetwork) parse(c *ShareSection, isOffline bool) (bare []string, err error) {
+func (n *OwnerNetwork) parse(c *ShareSection, assumesTables bool) (bare []string, err error) {
 	if err := checkVIPCount("share.addresses", c.Addresses); err != nil {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func (n *OwnerNetwork) parse(c *ShareSection, isOffline bool) (bare []string, er
 		n.Addresses = append(n.Addresses, a)
 	}
 	parseRoute, parseRule := iproute.ParseRoute, iproute.ParseRule
-	if isOffline {
+	if assumesTables {
 		parseRoute = assumeTablesExist(parseRoute)
 		parseRule = assumeTablesExist(parseRule)
 	}
