@@ -7,6 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/base/printable"
+	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
 )
 
@@ -104,9 +105,29 @@ func (cs *clusterSpec) addGatewayAddress() error {
 	if err != nil {
 		return err
 	}
-	s := append(cs.findSharesWithNAT(cs.services), cs.shares[0])[0]
+	users := cs.findSharesWithNAT(cs.selectServicesBehindNAT(lan.Contains))
+	if len(users) == 0 {
+		users = cs.findSharesWithNAT(cs.selectServicesOfFamily(gateway))
+	}
+	if cs.convertsAs030 {
+		users = nil
+	}
+	s := slices.Concat(users, cs.findSharesWithNAT(cs.services), cs.shares)[0]
 	s.addrs = append(s.addrs, virtualAddr{Addr: gateway, device: lan.device, prefixLen: lan.Bits()})
+	cs.remarkOnUsersApart(s.at, gateway, users)
 	return nil
+}
+
+// selectServicesBehindNAT returns the services that reach a matching real server by NAT.
+func (cs *clusterSpec) selectServicesBehindNAT(matches func(netip.Addr) bool) []health.Service {
+	return slices.DeleteFunc(slices.Clone(cs.services), func(s health.Service) bool {
+		return !slices.ContainsFunc(serversBehindNAT(s), matches)
+	})
+}
+
+// selectServicesOfFamily returns the services that may use a gateway if their servers are behind a router.
+func (cs *clusterSpec) selectServicesOfFamily(gateway netip.Addr) []health.Service {
+	return cs.selectServicesBehindNAT(func(a netip.Addr) bool { return a.Is4() == gateway.Is4() })
 }
 
 // mergeGatewayShares gives each gateway that has a group of its own to the share whose services use it.
@@ -121,15 +142,8 @@ func (cs *clusterSpec) mergeGatewayShares() {
 	isNamedDone := false
 	// Each network of real servers has its own gateway, and so has each address family.
 	for _, lan := range cs.ownAddrs {
-		var services []health.Service
-		var servers []netip.Addr
-		for _, service := range cs.services {
-			onLAN := slices.DeleteFunc(serversBehindNAT(service), func(a netip.Addr) bool { return !lan.Contains(a) })
-			if len(onLAN) > 0 {
-				services = append(services, service)
-				servers = append(servers, onLAN...)
-			}
-		}
+		services := cs.selectServicesBehindNAT(lan.Contains)
+		servers := slices.DeleteFunc(serversBehindNAT(services...), func(a netip.Addr) bool { return !lan.Contains(a) })
 		switch {
 		case len(servers) == 0:
 		case lan.Contains(named):
@@ -141,7 +155,7 @@ func (cs *clusterSpec) mergeGatewayShares() {
 	}
 	if !isNamedDone {
 		// The servers are behind a router.
-		cs.mergeGatewayShare(cs.NATGateway, cs.services)
+		cs.mergeGatewayShare(cs.NATGateway, cs.selectServicesOfFamily(named))
 	}
 }
 
@@ -171,6 +185,11 @@ func (cs *clusterSpec) mergeGatewayShare(address string, services []health.Servi
 		users[j].absorb(&from.failoverGroup)
 		cs.shares = slices.Delete(cs.shares, i, i+1)
 	}
+	cs.remarkOnUsersApart(cs.groups[g].at, gateway, users)
+}
+
+// remarkOnUsersApart names the shares that use a gateway, and do not move with it.
+func (cs *clusterSpec) remarkOnUsersApart(at checks.FileLine, gateway netip.Addr, users []*shareSpec) {
 	var apart []string
 	for _, s := range users {
 		if !s.hasAddr(gateway) {
@@ -178,7 +197,7 @@ func (cs *clusterSpec) mergeGatewayShare(address string, services []health.Servi
 		}
 	}
 	if len(apart) > 0 {
-		cs.Remarkf(cs.groups[g].at, "%v moves apart from %s, also at a director's start; if it is the real servers' gateway, put the addresses into one group in a copy of this file, and convert that with --force",
+		cs.Remarkf(at, "%v moves apart from %s, also at a director's start; if it is the real servers' gateway, put the addresses into one group in a copy of this file, and convert that with --force",
 			gateway, printable.JoinAbbreviated(apart))
 	}
 }

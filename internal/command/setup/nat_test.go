@@ -95,3 +95,40 @@ func TestEachLANsGatewayMovesWithItsServices(t *testing.T) {
 		}
 	}
 }
+
+// The gateway may be on no instance, or the real servers behind a router.
+func TestNamedGatewayMovesWithTheServicesBehindIt(t *testing.T) {
+	formatService := func(name, address, server string) string {
+		return formatInstance(name, address, "priority 150") +
+			fmt.Sprintf("virtual_server %s 80 {\nprotocol TCP\nlb_kind NAT\nreal_server %s 80 {\n}\n}\n", address, server)
+	}
+	six := formatService("SIX", "2001:db8::110", "2001:db8:6::21")
+	near := formatService("NEAR", "10.9.0.110", "192.168.6.21")
+	far := formatService("FAR", "10.9.0.111", "192.168.7.21")
+	inside := formatInstance("IN", "192.168.6.1", "priority 150", "interface eth1")
+	second := formatService("MAIL", "10.9.0.112", "192.168.6.22")
+	for name, c := range map[string]struct {
+		text, want, apart string
+		is030             bool
+	}{
+		"another family":  {six + near, "[2001:db8::110] [10.9.0.110 192.168.6.1/24 dev eth1]", "", false},
+		"another network": {far + near, "[10.9.0.111] [10.9.0.110 192.168.6.1/24 dev eth1]", "", false},
+		"a router":        {six + far, "[2001:db8::110] [10.9.0.111 192.168.6.1/24 dev eth1]", "", false},
+		"an instance":     {six + far + inside, "[2001:db8::110] [10.9.0.111 192.168.6.1 dev eth1]", "", false},
+		"a second user":   {near + second, "[10.9.0.110 192.168.6.1/24 dev eth1] [10.9.0.112]", "moves apart from vrrp_instance MAIL", false},
+		"0.3.0":           {far + near, "[10.9.0.111 192.168.6.1/24 dev eth1] [10.9.0.110]", "", true},
+	} {
+		m := newMachine(fakeDisk{})
+		m.addresses = []interfaceAddr{{netip.MustParsePrefix("10.9.0.2/24"), "eth0"}, {netip.MustParsePrefix("192.168.6.2/24"), "eth1"}}
+		m.ConvertsAs030 = c.is030
+		file, remarks := convertKeepalived(t, m, Request{Mode: "single", NATGateway: "192.168.6.1"}, c.text)
+		shares, _ := parseSaruTOML(t, file)
+		var got [][]string
+		for _, s := range shares {
+			got = append(got, s.Addresses)
+		}
+		if fmt.Sprint(got) != "["+c.want+"]" || strings.Contains(remarks, "moves apart") != (c.apart != "") || !strings.Contains(remarks, c.apart) {
+			t.Errorf("%s: got %v, want %s; the remarks are\n%s", name, got, c.want, remarks)
+		}
+	}
+}
