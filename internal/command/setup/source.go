@@ -43,6 +43,8 @@ type importedConfig struct {
 	scriptTasks []checks.Remark
 	// scriptPaths has the scripts on whose text the conversion depends.
 	scriptPaths []string
+	// hasScriptSecurity is keepalived's enable_script_security.
+	hasScriptSecurity bool
 
 	checkdConfig *checks.File
 	// services are the validated services of checkdConfig.

@@ -29,6 +29,7 @@ type vrrpConverter struct {
 func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 	c := &vrrpConverter{importedConfig: ic, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
 	ic.peers, ic.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
+	ic.hasScriptSecurity = vrrp.HasScriptSecurity
 	if m.ConvertsAs030 {
 		ic.syncDaemon = vrrp.SyncDaemonOf030
 	}

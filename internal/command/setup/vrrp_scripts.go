@@ -273,16 +273,20 @@ func (c *vrrpConverter) findVirtualInterface(s scriptText) (name string, line in
 
 // inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
 func (cs *clusterSpec) inspectServiceScripts(m *Machine) {
+	if cs.Target == targetLocal && len(cs.services) > 0 {
+		// The services are not taken, and neither are their scripts.
+		return
+	}
 	c := &vrrpConverter{importedConfig: cs.importedConfig, machine: m}
 	for _, check := range c.checkdConfig.Checks {
 		if p := check.Program; p != nil && p.Convention == health.Keepalived {
-			c.remarkOnLostDefaultUser(check.Start, p.User)
+			c.inspectCheckProgram(check.Start, p)
 		}
 	}
 	for _, service := range c.checkdConfig.Services {
 		for _, alert := range service.Alerts {
 			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
-				c.remarkOnLostDefaultUser(alert.Start, alert.User)
+				c.remarkOnRootsRights(alert.Start, alert.User, words[0])
 				if !c.machine.findProgram(words[0]).isExecutable {
 					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(words[0]))
 				}
@@ -292,10 +296,35 @@ func (cs *clusterSpec) inspectServiceScripts(m *Machine) {
 	}
 }
 
-// remarkOnLostDefaultUser names a virtual server's script that gains root's rights. The user is not
-// written, because checkd would start on a director that lacks it, and fail each check there.
-func (c *vrrpConverter) remarkOnLostDefaultUser(at checks.FileLine, user string) {
-	if user == "" && c.machine.lookUpUser(defaultScriptUser) == nil {
+// inspectCheckProgram names a MISC_CHECK that cannot run. keepalived removes such a check, and so
+// takes the server for healthy (misc_end_handler and check_misc_script_security in check_misc.c).
+func (c *vrrpConverter) inspectCheckProgram(at checks.FileLine, p *health.Program) {
+	words, err := health.SplitCommand(p.Run)
+	if err != nil {
+		return
+	}
+	const effect = "keepalived left such a check out, but now it never passes"
+	switch {
+	case c.machine.lookUpUser(p.User) != nil:
+		c.addTaskf(at, "this check's user or group is unknown here; %s; add the user on all directors, or remove the check from the new files", effect)
+	case !c.machine.findProgram(words[0]).isExecutable:
+		c.addTaskf(at, "%s is missing here or not executable; %s; install it on all directors, or remove the check from the new files", program.NameForLog(words[0]), effect)
+	default:
+		c.remarkOnRootsRights(at, p.User, words[0])
+	}
+}
+
+// remarkOnRootsRights names a virtual server's script that keepalived did not run as root. The default
+// user is not written, because checkd would start on a director that lacks it, and fail each check there.
+func (c *vrrpConverter) remarkOnRootsRights(at checks.FileLine, user, name string) {
+	const task = "keepalived left this script out, because %s; it now runs as root, so see that it is safe and works, or remove it from the new files"
+	switch {
+	case user == "" && c.machine.lookUpUser(defaultScriptUser) == nil:
 		c.Remarkf(at, "this script now runs as root, and keepalived ran it as %s; if all directors have that user, add 'script_user %[1]s' to global_defs and convert again with --force", defaultScriptUser)
+	case !c.hasScriptSecurity:
+	case user == "":
+		c.addTaskf(at, task, "enable_script_security asks for script_user")
+	case (user == "root" || user == "root:root") && c.machine.findProgram(name).isOpenToOthers:
+		c.addTaskf(at, task, "users other than root can change it")
 	}
 }

@@ -55,3 +55,33 @@ func TestServiceScriptsThatLoseTheDefaultUserAreNamed(t *testing.T) {
 		}
 	}
 }
+
+// misc_end_handler and check_misc_script_security in keepalived's check_misc.c remove such a check.
+func TestServiceScriptsThatKeepalivedLeftOutGetATask(t *testing.T) {
+	const security = "enable_script_security"
+	formatCheck := func(rest string) string { return "MISC_CHECK {\nmisc_path " + rest + "\n}" }
+	for _, c := range []struct{ globals, server, want string }{
+		{security, formatCheck("/bin/check"), "asks for script_user"},
+		{security, "notify_down /bin/down", "asks for script_user"},
+		{security + "\nscript_user root", formatCheck("/home/check"), "users other than root can change"},
+		{security, "notify_down /home/check root", "users other than root can change"},
+		{"", formatCheck("/opt/missing"), "missing here or not executable"},
+		{"", formatCheck("/bin/check\nuser stranger"), "user or group is unknown"},
+		{security + "\nscript_user root", formatCheck("/bin/check"), ""},
+		{security, formatCheck("/home/check\nuser nobody"), ""},
+		{"", formatCheck("/home/check") + "\nnotify_down /bin/down", ""},
+	} {
+		m := newMachine(fakeDisk{"/home/check": "#!/bin/sh\n"})
+		lookUpUser := m.lookUpUser
+		m.lookUpUser = func(name string) error { return lookUpUser(strings.TrimPrefix(name, "root")) }
+		service := strings.Replace(virtualServer, "10.9.0.21 80 {", "10.9.0.21 80 {\n"+c.server, 1)
+		text := "global_defs {\n" + c.globals + "\n}\n" + formatInstance("A", "10.9.0.100", "") + service
+		_, remarks := convertKeepalived(t, m, Request{}, text)
+		if strings.Contains(remarks, taskPrefix) != (c.want != "") || !strings.Contains(remarks, c.want) {
+			t.Errorf("%+v gives\n%s", c, remarks)
+		}
+		if _, remarks := convertKeepalived(t, m, Request{Target: targetLocal, Mode: "flood"}, text); strings.Contains(remarks, taskPrefix) {
+			t.Errorf("%+v gives without its services\n%s", c, remarks)
+		}
+	}
+}
