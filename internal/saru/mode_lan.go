@@ -195,6 +195,7 @@ func (ls *lanShare) connect() {
 		LosesOwnPackets: ls.linkChecker.HasLostRequests, Handshakes: ls.handshakes.Load, WatchHandshakesClosely: ls.process.handshakeSampler.WatchClosely,
 		IsReadingOutdated: func(readAt time.Time) bool { return ls.reconciler.IsOutdated(readAt) },
 		IsVirtual:         ls.isVirtualAddress,
+		PingNodes:         ls.loadPingNodes,
 	})
 }
 

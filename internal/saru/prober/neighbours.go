@@ -31,8 +31,8 @@ const (
 // with ordinary ARP requests and solicitations. lan.Probe would look like a claim to a
 // neighbour's address.
 type neighbourMonitor struct {
-	device    string
-	pingNodes []netip.Addr
+	device        string
+	loadPingNodes func() []netip.Addr
 	// mayHaveLostLAN means that other directors are alive, but none of their frames arrives, or
 	// that this director's frames may not arrive there.
 	mayHaveLostLAN atomic.Bool
@@ -88,7 +88,7 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 			if heard := recentNeighbours(index); len(heard) > 0 {
 				learnt = heard
 			}
-			hosts = slices.Concat(hosts, n.pingNodes, learnt)
+			hosts = slices.Concat(hosts, n.loadPingNodes(), learnt)
 		}
 		macs, answered := confirmNeighbours(ctx, index, hosts)
 		n.mu.Lock()

@@ -1,0 +1,49 @@
+package prober
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"testing"
+	"testing/synctest"
+
+	"saru/internal/saru/settings"
+	"saru/test/need"
+	"saru/test/testnet"
+)
+
+// Without an answer from any host, a director takes itself for the one that has lost the LAN.
+func TestReloadedPingNodeIsAskedWhenFramesAreMissing(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	const script = `ip link add eth0 type veth peer name switch
+		ip link set switch up; ip link set eth0 up
+		ip addr add 10.9.0.2/24 dev eth0
+		echo 600000 >/proc/sys/net/ipv4/neigh/eth0/retrans_time_ms`
+	ns := testnet.NewNamespace(t)
+	synctest.Test(t, func(t *testing.T) {
+		s := &settings.Share{Interface: "eth0", PingNodes: []netip.Addr{netip.MustParseAddr("10.9.0.21")}}
+		pingNodes := s.PingNodes
+		m := NewMonitor(Config{Settings: func() *settings.Share { return s }, PingNodes: func() []netip.Addr { return pingNodes }})
+		pingNodes = []netip.Addr{netip.MustParseAddr("10.9.0.22")}
+		m.neighbours.mayHaveLostLAN.Store(true)
+
+		var asked []byte
+		err := testnet.Within(ns, func() (err error) {
+			if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 3*neighbourTimeout)
+			defer cancel()
+			m.neighbours.run(ctx)
+			asked, err = exec.Command("sh", "-ec", "ip -4 neigh show dev eth0 | cut -d ' ' -f 1").Output()
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want := "10.9.0.22\n"; string(asked) != want {
+			t.Errorf("the kernel has asked for %q, want %q", asked, want)
+		}
+	})
+}
