@@ -75,7 +75,7 @@ func (e *Engine) logFault(previous, f fault.Fault) {
 			note(eventKindByDaemonSource[f.Source], text)
 		}
 	case f.IsWarning() && !previous.IsActive():
-		e.log.Warn("detected a LAN fault", "fault", text)
+		e.log.Warn("detected a fault", "fault", text)
 		note(eventlog.KindLAN, text)
 	}
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -131,4 +132,16 @@ func TestJoinWaitsForIPVS(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The log must not send the operator to the switches for a fault of a file or a server.
+func TestLogDoesNotBlameLANForOtherFaults(t *testing.T) {
+	for _, source := range []fault.Source{fault.SourceSyncdHealth, fault.SourceUnmatched, fault.SourceListener, fault.SourceNotifyPrograms} {
+		var log strings.Builder
+		e := &Engine{log: slog.New(slog.NewTextHandler(&log, nil)), events: &eventlog.Log{}}
+		e.logFault(fault.Fault{}, fault.Fault{Source: source, Message: "the cause"})
+		if line := log.String(); !strings.Contains(line, "the cause") || strings.Contains(line, "LAN") {
+			t.Errorf("%v: %q", source, line)
+		}
+	}
 }
