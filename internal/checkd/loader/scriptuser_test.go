@@ -37,3 +37,30 @@ func TestScriptsThatLoseKeepalivedsDefaultUserAreNamed(t *testing.T) {
 		}
 	}
 }
+
+// check_misc_script_security in keepalived's check_misc.c removes a check that is not safe.
+func TestScriptsThatScriptSecurityMayHaveLeftOutAreNamed(t *testing.T) {
+	const security, check = "enable_script_security", "MISC_CHECK {\nmisc_path /bin/check\n}"
+	for _, c := range []struct {
+		globals, server string
+		loader          Loader
+		isNamed         bool
+	}{
+		{security, check, Loader{}, true},
+		{security, "notify_down /bin/down", Loader{}, true},
+		{security, check, Loader{IsImporting: true}, true},
+		{security, "TCP_CHECK {\n}", Loader{}, false},
+		{"", check + "\nnotify_down /bin/down", Loader{}, false},
+		{security, check, Loader{IsImporting: true, ReplacesVRRP: true}, false},
+	} {
+		text := "global_defs {\n" + c.globals + "\n}\nvirtual_server 10.9.0.100 80 {\nlb_algo rr\nreal_server 10.9.0.21 80 {\n" + c.server + "\n}\n}\n"
+		c.loader.Files = fstest.MapFS{"f": {Data: []byte(text)}}
+		r, err := c.loader.Load(t.Context(), "f")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(strings.Join(r.Remarks, "\n"), "made keepalived leave it out") != c.isNamed {
+			t.Errorf("%+v gives %q", c, r.Remarks)
+		}
+	}
+}

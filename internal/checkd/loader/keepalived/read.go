@@ -103,6 +103,7 @@ func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*sett
 	run := func(n *statement, server, on string) {
 		if n != nil {
 			r.RemarkOnShellSyntax(n.at, n.arg(0))
+			r.remarkOnScriptSecurity(n)
 			all = append(all, &settings.Alert{
 				SectionOrigin: settings.SectionOrigin{Start: n.at}, Command: n.arg(0), CallingConvention: health.Keepalived,
 				User: r.readUser(n, 1), Server: server, Events: []string{on},
@@ -134,6 +135,14 @@ func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*sett
 		addMail(server, settings.EventServerDown, settings.EventServerUp)
 	}
 	return all
+}
+
+// remarkOnScriptSecurity names a script that keepalived may have refused to run. Only "saru init"
+// decides that, because it depends on the director's users and files.
+func (r *reader) remarkOnScriptSecurity(n *statement) {
+	if !r.file.ReplacesVRRP && r.globalDefs.lastChild("enable_script_security") != nil {
+		r.Remarkf(n.at, "checkd runs this script even if enable_script_security made keepalived leave it out, and then as root; see that it is safe and works")
+	}
 }
 
 // readUser returns the user and group in the arguments of n from i on, or else the global ones.
