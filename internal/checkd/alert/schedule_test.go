@@ -67,6 +67,7 @@ func TestAlertsAreSentOnTimeByTheRightDirector(t *testing.T) {
 		"restart":         {restarts: 50, want: "a10 down, a100 up"},
 		"maintenance":     {rule: rule{RepeatInterval: 20 * s}, drained: 40, want: "a10 down, a30 down"},
 		"hook":            {rule: rule{Command: []string{"x"}, CallingConvention: health.Keepalived, Events: []string{"down"}}, want: "a10 down, b10 down, c10 down"},
+		"hook for up":     {rule: rule{Command: []string{"x"}, CallingConvention: health.Keepalived, Events: []string{"up"}}, want: "a100 up, b100 up, c100 up"},
 	} {
 		if c.rule.Events == nil {
 			c.rule.Events = []string{"down", "up", "service_down", "service_up"}
