@@ -26,6 +26,7 @@ func (cs *clusterSpec) convertOwnCheck(m *Machine, at checks.FileLine, p *health
 			return spec, false
 		}
 		c := &vrrpConverter{importedConfig: cs.importedConfig, machine: m}
+		c.inspectCheckProgram(at, protocol)
 		c.remarkOnUseOfKeepalived(at, c.readScripts(at, words), "; to force a failover, exit with status 1")
 		spec.addKey("command", formatCommand(words))
 		spec.addKey("user", protocol.User)

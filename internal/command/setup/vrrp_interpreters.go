@@ -29,6 +29,58 @@ func isShBash() bool {
 	return filepath.Base(path) == "bash"
 }
 
+// A scriptFlaw is why a script cannot work as it is saved. Its text is "" if nothing shows that.
+type scriptFlaw struct {
+	text, remedy string
+	// starts is false if keepalived could not even start the script, which counted as a success.
+	starts bool
+	// needsInstallation means that the script would work on a machine with its interpreter.
+	needsInstallation bool
+}
+
+// findFlaw looks at the first line of a script. It adds a remark if only /bin/sh can start the script.
+func (c *vrrpConverter) findFlaw(at checks.FileLine, p programFile) (f scriptFlaw) {
+	if !p.isExecutable || p.text == "" {
+		return f
+	}
+	firstLine, _, _ := strings.Cut(p.text, "\n")
+	rest, hasLine := strings.CutPrefix(firstLine, "#!")
+	// For the kernel a CR is part of a word.
+	words := strings.FieldsFunc(rest, func(c rune) bool { return c == ' ' || c == '\t' })
+	hasLine = hasLine && len(words) > 0
+
+	var namesMissingProgram bool
+	if hasLine {
+		f.starts = c.machine.findProgram(filepath.Join("/", words[0])).isExecutable
+		usesEnv := filepath.Base(words[0]) == "env" && len(words) == 2 && words[1][0] != '-'
+		namesMissingProgram = !f.starts || usesEnv && !c.machine.findProgram(words[1]).isExecutable
+	} else {
+		f.starts = !c.machine.needsInterpreterLine()
+	}
+	switch {
+	case strings.HasPrefix(p.text, byteOrderMark):
+		f.text, f.remedy = "begins with a byte order mark", "save it without one"
+	case strings.HasSuffix(firstLine, "\r"):
+		f.text, f.remedy = "has CR LF line ends", "save it with LF"
+	case namesMissingProgram:
+		f.text, f.remedy = "names an interpreter that is missing here", "install that, or correct the first line"
+		f.needsInstallation = true
+	case hasLine:
+	case !f.starts:
+		f.text, f.remedy = "has no valid #! line", "begin it with one, such as #!/bin/bash,"
+	case !c.machine.isShBash && bashSyntaxPattern.MatchString(p.text):
+		f.text, f.remedy = "has no valid #! line, and uses syntax of bash that /bin/sh lacks here", "begin it with #!/bin/bash"
+	default:
+		c.Remarkf(at, "%s has no valid #! line, so /bin/sh runs it; many builds of keepalived never ran such a script", p.path)
+	}
+	return f
+}
+
+// addFlawTask names a script that runs despite its flaw.
+func (c *vrrpConverter) addFlawTask(at checks.FileLine, path string, f scriptFlaw) {
+	c.addTaskf(at, "%s %s, so it may always fail; %s", path, f.text, strings.TrimSuffix(f.remedy, ","))
+}
+
 // checkStart names a script that cannot work as it is saved. It reports false if
 // keepalived could not even start the script. That counted as a success there, while here it
 // would fail, and could keep all directors from serving.
@@ -37,50 +89,19 @@ func (c *vrrpConverter) checkStart(command keepalived.Command, what string) bool
 	if p.text != "" {
 		c.scriptPaths = appendUnique(c.scriptPaths, p.path)
 	}
-	if !p.isExecutable || p.text == "" {
+	flaw := c.findFlaw(command.At, p)
+	if flaw.text == "" {
 		return true
 	}
-	firstLine, _, _ := strings.Cut(p.text, "\n")
-	rest, hasLine := strings.CutPrefix(firstLine, "#!")
-	// For the kernel a CR is part of a word.
-	words := strings.FieldsFunc(rest, func(c rune) bool { return c == ' ' || c == '\t' })
-	hasLine = hasLine && len(words) > 0
-
-	var flaw, remedy string
-	var starts, namesMissingProgram bool
-	if hasLine {
-		starts = c.machine.findProgram(filepath.Join("/", words[0])).isExecutable
-		usesEnv := filepath.Base(words[0]) == "env" && len(words) == 2 && words[1][0] != '-'
-		namesMissingProgram = !starts || usesEnv && !c.machine.findProgram(words[1]).isExecutable
-	} else {
-		starts = !c.machine.needsInterpreterLine()
-	}
-	switch {
-	case strings.HasPrefix(p.text, byteOrderMark):
-		flaw, remedy = "begins with a byte order mark", "save it without one"
-	case strings.HasSuffix(firstLine, "\r"):
-		flaw, remedy = "has CR LF line ends", "save it with LF"
-	case namesMissingProgram:
-		flaw, remedy = "names an interpreter that is missing here", "install that, or correct the first line"
-	case hasLine:
-		return true
-	case !starts:
-		flaw, remedy = "has no valid #! line", "begin it with one, such as #!/bin/bash,"
-	case !c.machine.isShBash && bashSyntaxPattern.MatchString(p.text):
-		flaw, remedy = "has no valid #! line, and uses syntax of bash that /bin/sh lacks here", "begin it with #!/bin/bash"
-	default:
-		c.Remarkf(command.At, "%s has no valid #! line, so /bin/sh runs it; many builds of keepalived never ran such a script", p.path)
-		return true
-	}
-	if starts {
-		c.addTaskf(command.At, "%s %s, so it may always fail; %s", p.path, flaw, remedy)
+	if flaw.starts {
+		c.addFlawTask(command.At, p.path, flaw)
 		return true
 	}
 	addRemark := c.Remarkf
-	if namesMissingProgram && !strings.HasSuffix(firstLine, "\r") {
+	if flaw.needsInstallation {
 		addRemark = c.remarkOnInstallationf
 	}
-	addRemark(command.At, "%s is not taken: %s %s, so keepalived cannot run it here either; to run it, %s and convert again with --force", what, p.path, flaw, remedy)
+	addRemark(command.At, "%s is not taken: %s %s, so keepalived cannot run it here either; to run it, %s and convert again with --force", what, p.path, flaw.text, flaw.remedy)
 	return false
 }
 

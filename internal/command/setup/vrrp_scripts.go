@@ -273,8 +273,8 @@ func (c *vrrpConverter) findVirtualInterface(s scriptText) (name string, line in
 
 // inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
 func (cs *clusterSpec) inspectServiceScripts(m *Machine) {
-	if cs.Target == targetLocal && len(cs.services) > 0 {
-		// The services are not taken, and neither are their scripts.
+	if cs.Target == targetLocal {
+		// The services are not taken. convertOwnCheck looks at the checks that become trackers.
 		return
 	}
 	c := &vrrpConverter{importedConfig: cs.importedConfig, machine: m}
@@ -304,12 +304,15 @@ func (c *vrrpConverter) inspectCheckProgram(at checks.FileLine, p *health.Progra
 		return
 	}
 	const effect = "keepalived left such a check out, but now it never passes"
-	switch {
+	switch script := c.machine.findProgram(words[0]); {
 	case c.machine.lookUpUser(p.User) != nil:
 		c.addTaskf(at, "this check's user or group is unknown here; %s; add the user on all directors, or remove the check from the new files", effect)
-	case !c.machine.findProgram(words[0]).isExecutable:
+	case !script.isExecutable:
 		c.addTaskf(at, "%s is missing here or not executable; %s; install it on all directors, or remove the check from the new files", program.NameForLog(words[0]), effect)
 	default:
+		if flaw := c.findFlaw(at, script); flaw.text != "" {
+			c.addFlawTask(at, script.path, flaw)
+		}
 		c.remarkOnRootsRights(at, p.User, words[0])
 	}
 }

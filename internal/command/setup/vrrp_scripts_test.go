@@ -85,3 +85,32 @@ func TestServiceScriptsThatKeepalivedLeftOutGetATask(t *testing.T) {
 		}
 	}
 }
+
+// system_call_script in keepalived's notify.c counts a script that cannot start as a success.
+func TestCheckProgramThatCannotStartGetsATask(t *testing.T) {
+	for _, c := range []struct{ run, script, want string }{
+		{"/opt/check", "#!/bin/sh\r\nexit 0\r\n", "has CR LF line ends"},
+		{"/opt/check", "#!/usr/bin/python\n", "interpreter that is missing"},
+		{"/opt/check", "[[ -e /run/up ]]\n", "syntax of bash"},
+		{"/opt/check", "#!/bin/sh\nexit 0\n", ""},
+		{"/opt/check", "exit 0\n", ""},
+	} {
+		service := strings.Replace(virtualServer, "10.9.0.21 80 {", "10.9.0.21 80 {\nMISC_CHECK {\nmisc_path \""+c.run+"\"\n}", 1)
+		_, remarks := convertKeepalived(t, newMachine(fakeDisk{"/opt/check": c.script}), Request{}, formatInstance("A", "10.9.0.100", "")+service)
+		if strings.Contains(remarks, taskPrefix) != (c.want != "") || !strings.Contains(remarks, c.want) {
+			t.Errorf("%+v gives\n%s", c, remarks)
+		}
+	}
+}
+
+// Of a director's own server only some checks become trackers, and the others no longer run.
+func TestOnlyCheckProgramsThatStillRunAreInspected(t *testing.T) {
+	for run, isTracker := range map[string]bool{"/bin/check": true, "/bin/check 10.9.0.2": false} {
+		text := "global_defs {\nenable_script_security\n}\n" + formatInstance("A", "10.9.0.100", "") +
+			"virtual_server 10.9.0.100 80 {\nprotocol TCP\nlb_kind DR\nreal_server 10.9.0.2 80 {\nMISC_CHECK {\nmisc_path \"" + run + "\"\n}\n}\n}\n"
+		file, remarks := convertKeepalived(t, newMachine(fakeDisk{}), Request{}, text)
+		if strings.Contains(string(file), "/bin/check") != isTracker || strings.Contains(remarks, "now runs as root") != isTracker {
+			t.Errorf("%s gives\n%s\n%s", run, file, remarks)
+		}
+	}
+}
