@@ -172,6 +172,11 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 	if !wasUp {
 		s.log.Info("peer heard", "peer", p.name, "addr", from)
 	}
+	if now.Sub(p.lastHeardAt) >= servicesAnnounceInterval {
+		// The peer may have announced other services meanwhile, and saru must not act on its old ones.
+		p.services.digest = 0
+		s.compareServicesLocked(p, now)
+	}
 	p.addr = from
 	p.tcpPort = hb.tcpPort
 	p.lastHeardAt = now

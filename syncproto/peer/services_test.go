@@ -116,6 +116,40 @@ func TestRemovedServiceIsNotReportedBesideLastingDifference(t *testing.T) {
 	})
 }
 
+// Both nodes remove a service while they do not hear each other. d1 has a list of d2 from an earlier
+// difference, which must not count at the return.
+func TestServiceRemovedDuringSilenceIsNotReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, a, b, _ := runPair(t)
+		web, mail := ServiceItem{"10.9.0.100:80/tcp", "wlc"}, ServiceItem{"10.9.0.100:25/tcp", "wlc"}
+		a.SetServices([]ServiceItem{web})
+		b.SetServices([]ServiceItem{web, mail})
+		time.Sleep(2 * servicesGracePeriod)
+		a.SetServices([]ServiceItem{web, mail})
+		network.SetLoss(1)
+		a.SetServices([]ServiceItem{web})
+		b.SetServices([]ServiceItem{web})
+		time.Sleep(2*servicesAnnounceInterval + time.Second)
+		network.SetLoss(0)
+		for range 2 * servicesGracePeriod / heartbeatInterval {
+			time.Sleep(heartbeatInterval)
+			if st := a.Peers()[0]; st.OnlyThere != nil {
+				t.Fatalf("d1 tells saru that it lacks %q", st.OnlyThere)
+			}
+		}
+
+		// A difference that is still there after a silence is reported again.
+		network.SetLoss(1)
+		b.SetServices([]ServiceItem{web, mail})
+		time.Sleep(2*servicesAnnounceInterval + time.Second)
+		network.SetLoss(0)
+		time.Sleep(servicesAnnounceInterval + servicesGracePeriod)
+		if got := a.Peers()[0].OnlyThere; !slices.Equal(got, []string{mail.Name}) {
+			t.Errorf("d1 tells saru that it lacks %q, want %q", got, mail.Name)
+		}
+	})
+}
+
 // The real servers come first by name, and are more than a report holds.
 func TestManyDifferingServersHideNoLackingService(t *testing.T) {
 	const lacking = "10.9.0.101:80/tcp"
