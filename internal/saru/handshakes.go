@@ -144,14 +144,19 @@ func (rs *runningShare) newOfferFinder(s *settings.Share) func(netip.AddrPort) h
 		if slices.Contains(s.ProbePorts, service.Port()) {
 			return handshake.Offered
 		}
+		unnamed := handshake.MaybeOffered
+		if service.Port() == s.FitPort {
+			// saru itself answers a balancer there, whatever becomes of the clients.
+			unnamed = handshake.NotOffered
+		}
 		if !s.UsesIPVS {
-			return handshake.MaybeOffered
+			return unnamed
 		}
 		switch isListed, mayHaveOthers := readIPVS(); {
 		case isListed[service]:
 			return handshake.Offered
 		case mayHaveOthers:
-			return handshake.MaybeOffered
+			return unnamed
 		}
 		return handshake.NotOffered
 	}
