@@ -107,3 +107,23 @@ func TestDirectorsWithFlakyPathsDoNotWaitForEachOther(t *testing.T) {
 		}
 	}
 }
+
+// The daemon logs the problem's beginning and end only when Changes.PeersChanged is set.
+func TestEndOfAWaitAfterFlakyPathsIsReported(t *testing.T) {
+	w, d := startWithFlakyPath(t)
+	var reported string
+	w.onPeers = func(changed *director) {
+		if changed == d {
+			reported = d.Status().UnreachableServersProblem
+		}
+	}
+	w.run(101 * second)
+	d.misses = nil
+	if !d.self.WasOftenBlind || reported == "" {
+		t.Fatalf("the director does not wait, and has reported %q", reported)
+	}
+	w.run(maxBlindHold)
+	if reported != "" {
+		t.Errorf("the problem is %q, but the last report was %q", d.Status().UnreachableServersProblem, reported)
+	}
+}

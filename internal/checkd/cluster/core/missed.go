@@ -125,6 +125,7 @@ func (c *Core) updateBlindness(now time.Time) {
 	if c.reachesNoServer && problem == "" {
 		problem = "this director cannot reach any healthy real server"
 	}
+	hadProblem := c.unreachableServersProblem != ""
 	c.unreachableServersProblem = problem
 	isBlind := problem != ""
 	c.blindSpells.observe(isBlind, losesVote, now)
@@ -132,6 +133,9 @@ func (c *Core) updateBlindness(now time.Time) {
 	c.self.WasOftenBlind = !isBlind && c.blindSpells.isHolding(now)
 	if c.self.WasOftenBlind && slices.ContainsFunc(c.peers, (*peer).isSteady) {
 		c.unreachableServersProblem = fmt.Sprintf("this director keeps losing its way to real servers, and takes clients again after %v without a loss", c.blindSpells.holdTime())
+	}
+	if hasProblem := c.unreachableServersProblem != ""; hasProblem != hadProblem {
+		c.changesSinceTick.PeersChanged = true
 	}
 	if isBlind != c.self.LosesClients || losesVote != c.self.CannotReachServers {
 		c.self.LosesClients = isBlind

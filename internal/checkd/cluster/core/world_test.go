@@ -31,6 +31,7 @@ type world struct {
 	bytesSent int
 
 	onTable    func(*director)
+	onPeers    func(*director)
 	onFailure  func(*director, *health.TargetCheck)
 	onDatagram func(from, to *director, datagram []byte)
 }
@@ -208,6 +209,9 @@ func (w *world) tick(d *director) {
 			if w.onTable != nil {
 				w.onTable(d)
 			}
+		}
+		if changes.PeersChanged && w.onPeers != nil {
+			w.onPeers(d)
 		}
 		if changes.ShouldRereadConfig && d.IsProposedByPeer(IdentifyConfig(d.config)) {
 			d.PrepareReload(IdentifyConfig(d.config), now)
