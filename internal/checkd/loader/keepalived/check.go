@@ -213,7 +213,7 @@ func (r *reader) readProgram(n *statement) *health.Program {
 	if path := n.lastChild("misc_path"); path != nil {
 		p.Run = r.readText(path)
 		r.RemarkOnShellSyntax(path.at, p.Run)
-		r.remarkOnScriptSecurity(path)
+		r.remarkOnScriptSecurity(path, p.User)
 	}
 	if dynamic := n.lastChild("misc_dynamic"); dynamic != nil {
 		p.Load = true

@@ -103,10 +103,11 @@ func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*sett
 	run := func(n *statement, server, on string) {
 		if n != nil {
 			r.RemarkOnShellSyntax(n.at, n.arg(0))
-			r.remarkOnScriptSecurity(n)
+			user := r.readUser(n, 1)
+			r.remarkOnScriptSecurity(n, user)
 			all = append(all, &settings.Alert{
 				SectionOrigin: settings.SectionOrigin{Start: n.at}, Command: n.arg(0), CallingConvention: health.Keepalived,
-				User: r.readUser(n, 1), Server: server, Events: []string{on},
+				User: user, Server: server, Events: []string{on},
 			})
 		}
 	}
@@ -138,9 +139,11 @@ func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*sett
 }
 
 // remarkOnScriptSecurity names a script that keepalived may have refused to run. Only "saru init"
-// decides that, because it depends on the director's users and files.
-func (r *reader) remarkOnScriptSecurity(n *statement) {
-	if !r.file.ReplacesVRRP && r.globalDefs.lastChild("enable_script_security") != nil {
+// decides that, because it depends on the director's users and files. keepalived's
+// check_script_secure does not ask who can change the script of another user and group than root.
+func (r *reader) remarkOnScriptSecurity(n *statement, user string) {
+	hasRootsRights := user == "" || slices.Contains(strings.Split(user, ":"), "root")
+	if hasRootsRights && !r.file.ReplacesVRRP && r.globalDefs.lastChild("enable_script_security") != nil {
 		r.Remarkf(n.at, "checkd runs this script even if enable_script_security made keepalived leave it out, and then as root; see that it is safe and works")
 	}
 }
