@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/health"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
 	"saru/internal/saru/settings"
@@ -70,6 +71,10 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 	if r.Mode == "" {
 		r.Mode = settings.DefaultFile().Share.Mode
 	}
+	if r.Mode != settings.ModeSingle.String() {
+		// These modes have a gateway only in [share.inside].
+		r.NATGateway = valueNone
+	}
 	for _, s := range theirs.shares {
 		if s.Inside != nil {
 			r.NATGateway = s.Inside.Address
@@ -84,10 +89,11 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 	}
 	var files Files
 	cs, err := planCluster(ctx, m, r, nil, dir)
-	if err == nil && cs.isSingle() && r.NATGateway == "" && len(cs.shares) < len(theirs.shares) {
-		// The first conversion may have had a reason to leave the real servers' gateway in a share of its own.
-		r.NATGateway = valueNone
-		cs, err = planCluster(ctx, m, r, nil, dir)
+	if err == nil && r.NATGateway == "" {
+		r.NATGateway = theirs.guessGatewayFlag(cs)
+		if r.NATGateway != "" {
+			cs, err = planCluster(ctx, m, r, nil, dir)
+		}
 	}
 	if err == nil {
 		files, err = cs.render(dir)
@@ -130,6 +136,35 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 			strings.Join(keys, ", "), others[0], fetch, keepalivedConfigPath, flags))
 	}
 	return remarks
+}
+
+// guessGatewayFlag returns the --gateway that has made files in mode single, or "" if nothing shows one.
+// own is this director's conversion without that flag.
+func (c conversionResult) guessGatewayFlag(own *clusterSpec) string {
+	servers := serversBehindNAT(own.services...)
+	if len(servers) == 0 {
+		return ""
+	}
+	for _, s := range c.shares {
+		for _, text := range s.Addresses {
+			// The flag adds an address with its prefix length.
+			first, _, _ := strings.Cut(text, " ")
+			p, err := netip.ParsePrefix(first)
+			if err != nil || own.isVirtualAddr(p.Addr()) {
+				continue
+			}
+			lan, isNear := longestPrefixMatch(own.ownAddrs, p.Addr())
+			hasClients := slices.ContainsFunc(own.services, func(s health.Service) bool { return lan.Contains(s.ID.Addr.Addr()) })
+			if isNear && (!hasClients || slices.ContainsFunc(servers, lan.Contains)) {
+				return p.Addr().String()
+			}
+		}
+	}
+	if len(own.shares) < len(c.shares) {
+		// The first conversion may have had a reason to leave the real servers' gateway in a share of its own.
+		return valueNone
+	}
+	return ""
 }
 
 // suggestCopyOfScripts returns the commands that fetch this director's folder and scripts, and flags

@@ -132,3 +132,32 @@ func TestNamedGatewayMovesWithTheServicesBehindIt(t *testing.T) {
 		}
 	}
 }
+
+// The imported files do not say which flags have made them.
+func TestImportTakesTheGatewayFlagForNoDifference(t *testing.T) {
+	const service = "virtual_server 10.9.0.110 80 {\nprotocol TCP\nlb_kind %s\nreal_server %s 80 {\n}\n}\n"
+	outside := formatInstance("OUT", "10.9.0.110", "priority 150")
+	inside := formatInstance("IN", "192.168.6.1/24", "interface eth1", "priority 150")
+	near := outside + fmt.Sprintf(service, "NAT", "192.168.6.21")
+	direct := outside + fmt.Sprintf(service, "DR", "192.168.6.21")
+	for name, c := range map[string]struct{ text, onlyInFirst, mode, gateway, want string }{
+		"two LANs":             {near, "", "single", "192.168.6.1", ""},
+		"one LAN":              {outside + fmt.Sprintf(service, "NAT", "10.9.0.21"), "", "single", "10.9.0.1", ""},
+		"a router":             {outside + fmt.Sprintf(service, "NAT", "192.168.7.21"), "", "single", "192.168.6.1", ""},
+		"none":                 {near, "", "flood", "none", ""},
+		"none beside an owner": {near + inside, "", "flood", "none", ""},
+		"a clients' address":   {near, formatInstance("MAIL", "10.9.0.111/24"), "single", "", "in share.addresses;"},
+		"both":                 {near, formatInstance("MAIL", "10.9.0.111/24"), "single", "192.168.6.1", "in share.addresses;"},
+		"no NAT":               {direct, inside, "single", "", "in share.addresses"},
+	} {
+		r := Request{ConvertFrom: "k", Peers: ListFlag{"10.9.0.3"}, Mode: c.mode, NATGateway: c.gateway}
+		files, _, err := GenerateFiles(t.Context(), newMachine(fakeDisk{"k": c.text + c.onlyInFirst}), r, nil, "/etc/saru")
+		must(t, err)
+		partner := newMachine(fakeDisk{keepalivedConfigPath: c.text})
+		partner.addresses = []interfaceAddr{{netip.MustParsePrefix("10.9.0.3/24"), "eth0"}, {netip.MustParsePrefix("192.168.6.3/24"), "eth1"}}
+		remarks := partner.compareWithOwnConfig(t.Context(), files, "/etc/saru")
+		if len(remarks) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(remarks), c.want) {
+			t.Errorf("%s: got %v, want %q", name, remarks, c.want)
+		}
+	}
+}
