@@ -161,3 +161,23 @@ func TestImportTakesTheGatewayFlagForNoDifference(t *testing.T) {
 		}
 	}
 }
+
+func TestAddedGatewayIsOnEachDirectorsOwnInterface(t *testing.T) {
+	for _, c := range []struct{ server, gateway, want string }{
+		{"10.9.0.21", "10.9.0.1", "[10.9.0.110 10.9.0.1/24]"},
+		// The portable form replaces this name, as long as no override has it.
+		{"192.168.6.21", "192.168.6.1", "[10.9.0.110 192.168.6.1/24 dev eth1]"},
+	} {
+		text := formatInstance("OUT", "10.9.0.110") + "virtual_server 10.9.0.110 80 {\nprotocol TCP\nlb_kind NAT\nreal_server " + c.server + " 80 {\n}\n}\n"
+		r := requestFrom(t, "d1", "10.9.0.3=d2")
+		r.Mode = "single"
+		r.NATGateway = c.gateway
+		disk := fakeDisk{"d1": text, "d2": strings.ReplaceAll(text, "eth0", "ens4")}
+		files, _, err := GenerateFiles(t.Context(), newMachine(disk), r, nil, "/etc/saru")
+		must(t, err)
+		s := peekConversion(files[saruFileName]).selectDirector(netip.MustParseAddr("10.9.0.3")).shares[0]
+		if s.Interface != "ens4" || fmt.Sprint(s.Addresses) != c.want {
+			t.Errorf("the partner has %v on %s, want %s on ens4", s.Addresses, s.Interface, c.want)
+		}
+	}
+}

@@ -22,6 +22,12 @@ func (cs *clusterSpec) planPartnersShares() {
 			shares = cs.shares
 		}
 		for i, s := range cs.shares {
+			for j, v := range shares[i].addrs {
+				// No file has the address that --gateway adds, so its interface has this director's name.
+				if !cs.isVirtualAddr(v.Addr) && v.device == s.device {
+					shares[i].addrs[j].device = shares[i].device
+				}
+			}
 			s.onPartners = append(s.onPartners, shares[i])
 		}
 	}
