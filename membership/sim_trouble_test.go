@@ -145,11 +145,28 @@ func (w *world) isTakenForDeaf(taker, holder *simNode) bool {
 		return false
 	}
 	roundTrip := queuedRoundTrip(taker, holder)
-	until := &w.takenForDeafUntil[taker.index][holder.index]
-	if p := taker.core.peer(holder.id()); p != nil && roundTrip > w.lease && (taker.core.hearsNobody(p) || p.liveness.onlyReplaysHeard) {
-		*until = w.now + 2*roundTrip
+	last := &w.lastTakenForDeaf[taker.index][holder.index]
+	p := taker.core.peer(holder.id())
+	seemsDeaf := p != nil && (taker.core.hearsNobody(p) || p.liveness.onlyReplaysHeard)
+	if roundTrip > w.lease && (seemsDeaf || haveStartedUnanswered(taker, holder, roundTrip)) {
+		*last = delayedAnswer{askedAt: w.now, roundTrip: roundTrip}
 	}
-	return w.now < *until
+	if w.now >= last.askedAt+2*last.roundTrip {
+		return false
+	}
+	// A further queue delays the answers that are on their way.
+	last.roundTrip = max(last.roundTrip, roundTrip)
+	return true
+}
+
+// A delayedAnswer is one that has to pass the queues of two directors.
+type delayedAnswer struct{ askedAt, roundTrip time.Duration }
+
+// haveStartedUnanswered reports whether two directors have started so recently that neither can have
+// an answer of the other's present run. The first one may have listened for a lease already.
+func haveStartedUnanswered(a, b *simNode, roundTrip time.Duration) bool {
+	first, last := min(a.startedAt, b.startedAt), max(a.startedAt, b.startedAt)
+	return a.w.now-last < roundTrip && last-first < roundTrip+a.w.lease
 }
 
 // queuedRoundTrip returns the time that a question and its answer spend in the queues of two directors

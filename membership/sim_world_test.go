@@ -165,8 +165,8 @@ type world struct {
 	heardOverlapSince [maxSimNodes][maxSimNodes]time.Duration
 	// overlapSince is since when two directors have admitted the same bucket, for any reason.
 	overlapSince [maxSimNodes][maxSimNodes]time.Duration
-	// takenForDeafUntil[taker][holder] is until when isTakenForDeaf excuses an overlap.
-	takenForDeafUntil [maxSimNodes][maxSimNodes]time.Duration
+	// lastTakenForDeaf[taker][holder] is the last case in which isTakenForDeaf excused an overlap.
+	lastTakenForDeaf [maxSimNodes][maxSimNodes]delayedAnswer
 	// hasClosedByChance is set if a lossy director has made a healthy one close for a moment.
 	hasClosedByChance bool
 	// longestOverlap is the longest time for which two directors that heard each other
