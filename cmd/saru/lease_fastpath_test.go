@@ -55,7 +55,8 @@ func TestFastPathForwardsOnlyWithinLease(t *testing.T) {
 }
 
 // signalBesideFastPath sends a signal, and waits until the other director has taken over and every
-// entry has expired. The fast path must have forwarded meanwhile, or its bound is not tested.
+// entry has expired. The fast path must have forwarded meanwhile, or its bound is not tested. Only a
+// kill may end it at once, because a program that is attached by a link goes with the process.
 func (v *victim) signalBesideFastPath(s syscall.Signal) {
 	v.Helper()
 	before := v.countIPVSPackets()
@@ -63,7 +64,9 @@ func (v *victim) signalBesideFastPath(s syscall.Signal) {
 	signalledAt := time.Now()
 	time.Sleep(3*pace.lease + time.Second)
 	forwarded, byIPVS := len(v.ledger.ArrivedAt(v.name, signalledAt)), v.countIPVSPackets()-before
-	if v.Logf("%v: %s went on to forward %d datagrams, at most %d of them by IPVS", s, v.name, forwarded, byIPVS); forwarded <= byIPVS {
+	v.Logf("%v: %s went on to forward %d datagrams, at most %d of them by IPVS", s, v.name, forwarded, byIPVS)
+	hasClsactFilter := strings.Contains(v.run(v.ns, "tc filter show dev eth0 ingress"), "saru_admit")
+	if (s != syscall.SIGKILL || hasClsactFilter) && forwarded <= byIPVS {
 		v.Error("the test proves nothing of the fast path")
 	}
 	if by := v.ledger.Between(signalledAt.Add(3*pace.lease), time.Now().Add(-pace.lease/6)); by.Lost > 0 || len(by.By) != 1 {
