@@ -79,20 +79,27 @@ func TestDeathDuringDivisionChangeCausesNoLongerGap(t *testing.T) {
 func TestStallDuringDivisionChangeCostsOthersNoBucket(t *testing.T) {
 	first, n := seedRange(t, 36)
 	for seed := first; seed < first+n; seed++ {
-		w := newWorld(seed, 3, faults{changingServices: true, adaptive: seed%4 != 0, majority: seed%3 == 0, skew: time.Millisecond}, 0)
-		w.settle(t, 4*time.Second)
-		w.setAllServices(1)
-		for _, n := range w.nodes {
-			// Some barriers are never answered.
-			n.core.cfg.BarrierWait = 250 * time.Millisecond
-		}
-		w.runUntilStep(w.nodes[0], StepAble+Step(w.IntN(3)))
-		w.nodes[0].stalledUntil = w.now + w.randomDuration(0, w.lease*3/2)
-		w.wantDivided(t, 2*time.Second+DefaultLinger)
-		for _, o := range w.nodes[1:] {
-			if s := o.core.stats; s.LostGrants+s.Fences > 0 {
-				t.Errorf("seed %d: %s lost %d buckets, and was fenced %d times\n%s", seed, o.name, s.LostGrants, s.Fences, w.traceTail(60))
-			}
+		stallDuringDivisionChange(t, seed)
+	}
+}
+
+// In this world the others have switched when the stalled director wakes, and its lease is fixed.
+func TestFencedDirectorRefusesNoDivisionThatItMissed(t *testing.T) { stallDuringDivisionChange(t, 812) }
+
+func stallDuringDivisionChange(t *testing.T, seed uint64) {
+	w := newWorld(seed, 3, faults{changingServices: true, adaptive: seed%4 != 0, majority: seed%3 == 0, skew: time.Millisecond}, 0)
+	w.settle(t, 4*time.Second)
+	w.setAllServices(1)
+	for _, n := range w.nodes {
+		// Some barriers are never answered.
+		n.core.cfg.BarrierWait = 250 * time.Millisecond
+	}
+	w.runUntilStep(w.nodes[0], StepAble+Step(w.IntN(3)))
+	w.nodes[0].stalledUntil = w.now + w.randomDuration(0, w.lease*3/2)
+	w.wantDivided(t, 2*time.Second+DefaultLinger)
+	for _, o := range w.nodes[1:] {
+		if s := o.core.stats; s.LostGrants+s.Fences > 0 {
+			t.Errorf("seed %d: %s lost %d buckets, and was fenced %d times\n%s", seed, o.name, s.LostGrants, s.Fences, w.traceTail(60))
 		}
 	}
 }

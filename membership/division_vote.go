@@ -87,10 +87,10 @@ func (c *Core) allowsDivisions(hb *Heartbeat, s shapeSet) bool {
 }
 
 // mayHaveMissedDivisionSwitch reports whether hb's sender may have switched its division while
-// this node's short lease had run out (rule B3). This node's promises about divisions are
-// outdated then, so it abstains. A refusal would close the sender's buckets.
+// this node was stalled, or its short lease had run out (rule B3). This node's promises about
+// divisions are outdated then, so it abstains. A refusal would close the sender's buckets.
 func (c *Core) mayHaveMissedDivisionSwitch(hb *Heartbeat) bool {
-	away := c.wasLeaseRecentlyShort() && (c.hasShortLeaseExpired() || c.isClaimingWithNothingOpen() || !c.state.isActive())
+	away := !c.state.isActive() || c.wasLeaseRecentlyShort() && (c.hasShortLeaseExpired() || c.isClaimingWithNothingOpen())
 	return away && hb.Flags&FlagPaused == 0 && !c.allowsDivisions(hb, hb.activeShapes())
 }
 
