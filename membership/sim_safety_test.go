@@ -101,10 +101,11 @@ func (w *world) isOneWayOverlapExcused(a, b *simNode) bool {
 // mayOverlapContinue reports whether an excused overlap of a and b may continue. Only direct
 // contact resolves a conflict; a path through other nodes does not.
 func (w *world) mayOverlapContinue(a, b *simNode) bool {
-	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
+	// This comes first, because it remembers a cause that may outlast the others.
+	if w.isTakenForDeaf(a, b) || w.isTakenForDeaf(b, a) || w.now < max(a.olderFramesUntil, b.olderFramesUntil) {
 		return true
 	}
-	if w.isTakenForDeaf(a, b) || w.isTakenForDeaf(b, a) || w.now < max(a.olderFramesUntil, b.olderFramesUntil) {
+	if w.hasOverdueLease(a, b) || w.cloneHasTwoVotes() || a.isStarved() || b.isStarved() {
 		return true
 	}
 	return w.maySplit() && !(w.hears(b.index, a.index, w.lease) && w.hears(a.index, b.index, w.lease))
