@@ -98,7 +98,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} finds a fault of the LAN; 'saru status' names it"
+          summary: "{{ $labels.instance }} has a warning; 'saru status' names it"
 
       - alert: SaruAddressConflict
         expr: increase(saru_stranger_claims_total[10m]) > 0

@@ -36,7 +36,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	s.Counter("queue_flushed_packets_total", "Queued packets that the kernel dropped because a netfilter hook was removed.", st.Filter.QueueFlushedPackets)
 	s.Counter("excess_fragment_packets_total", "Fragments dropped beyond share.fragments.", st.Filter.RateLimitedFragments)
 	s.Counter("flooded_bytes_total", "Bytes to the shared MAC seen by the filter; about the same on every director.", st.Filter.FloodedBytes)
-	s.Gauge("lan_troubles", "Current LAN faults; 'saru status' lists them.", float64(len(st.LANFaults)))
+	s.Gauge("lan_troubles", "Current warnings, about the LAN or otherwise; 'saru status' lists them.", float64(len(st.LANFaults)))
 	s.Counter("stranger_claims_total", "Address conflicts: claims of a virtual address by other hosts.", st.AddressConflictCount)
 	s.Counter("filter_resets_total", "Times that saru replaced its nftables table or BPF program after another program changed it.", st.Filter.TimesReplaced)
 	s.Gauge("worst_tick_seconds", "Longest delay of a heartbeat tick since the start.", st.Engine.MaxTickDelayMS/1000)

@@ -43,7 +43,7 @@ type Status struct {
 	// AddressConflictCount counts the ARP and neighbour messages in which other hosts claimed
 	// a virtual address.
 	AddressConflictCount uint64 `json:"stranger_claims"`
-	// LANFaults lists the LAN's faults, as this director sees them.
+	// LANFaults lists this director's warnings. Despite the name, not all are about the LAN.
 	LANFaults []string `json:"lan"`
 	// RecentEvents holds the last few events of 'saru events'.
 	RecentEvents []eventlog.Event `json:"changes"`
