@@ -147,10 +147,10 @@ func (c conversionResult) guessGatewayFlag(own *clusterSpec) string {
 	}
 	for _, s := range c.shares {
 		for _, text := range s.Addresses {
-			// The flag adds an address with its prefix length.
+			// The flag adds an address with its prefix length, and makes no share of its own.
 			first, _, _ := strings.Cut(text, " ")
 			p, err := netip.ParsePrefix(first)
-			if err != nil || own.isVirtualAddr(p.Addr()) {
+			if err != nil || own.isVirtualAddr(p.Addr()) || len(s.Addresses) == 1 {
 				continue
 			}
 			lan, isNear := longestPrefixMatch(own.ownAddrs, p.Addr())

@@ -139,15 +139,17 @@ func TestImportTakesTheGatewayFlagForNoDifference(t *testing.T) {
 	outside := formatInstance("OUT", "10.9.0.110", "priority 150")
 	inside := formatInstance("IN", "192.168.6.1/24", "interface eth1", "priority 150")
 	near := outside + fmt.Sprintf(service, "NAT", "192.168.6.21")
+	oneLAN := outside + fmt.Sprintf(service, "NAT", "10.9.0.21")
 	direct := outside + fmt.Sprintf(service, "DR", "192.168.6.21")
 	for name, c := range map[string]struct{ text, onlyInFirst, mode, gateway, want string }{
 		"two LANs":             {near, "", "single", "192.168.6.1", ""},
-		"one LAN":              {outside + fmt.Sprintf(service, "NAT", "10.9.0.21"), "", "single", "10.9.0.1", ""},
+		"one LAN":              {oneLAN, "", "single", "10.9.0.1", ""},
 		"a router":             {outside + fmt.Sprintf(service, "NAT", "192.168.7.21"), "", "single", "192.168.6.1", ""},
 		"none":                 {near, "", "flood", "none", ""},
 		"none beside an owner": {near + inside, "", "flood", "none", ""},
 		"a clients' address":   {near, formatInstance("MAIL", "10.9.0.111/24"), "single", "", "in share.addresses;"},
 		"both":                 {near, formatInstance("MAIL", "10.9.0.111/24"), "single", "192.168.6.1", "in share.addresses;"},
+		"one LAN, an instance": {oneLAN, formatInstance("MAIL", "10.9.0.111/24"), "single", "", "in share.addresses;"},
 		"no NAT":               {direct, inside, "single", "", "in share.addresses"},
 	} {
 		r := Request{ConvertFrom: "k", Peers: ListFlag{"10.9.0.3"}, Mode: c.mode, NATGateway: c.gateway}
