@@ -45,6 +45,8 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 		return err
 	}
 	defer loaded.Close()
+	// The table drops a new address's packets as untagged until the programs know that address.
+	f.untaggedCount = nil
 	if err := f.companionTable.Prepare(from, to); err != nil {
 		return err
 	}

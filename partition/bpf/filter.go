@@ -57,7 +57,7 @@ type Filter struct {
 	change     *partition.Change
 	// stageSlot is the index of the change's stage in the shared memory.
 	stageSlot uint8
-	// untaggedCount is the last reading of CheckTags. It is nil after a Reset or Replan.
+	// untaggedCount is the last reading of CheckTags. It is nil after a Reset, Replan or Prepare.
 	untaggedCount *uint64
 
 	mu sync.Mutex

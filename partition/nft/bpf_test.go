@@ -3,6 +3,7 @@ package nft_test
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -87,6 +88,54 @@ func TestHeadersOutsideLinearPartOfSkbAreRead(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// The table guards a new address before the program tags its packets. Those that arrive in between,
+// as for an address that comes from VRRP, show no firewall rule.
+func TestAddingAddressThatIsInUseIsNoLossOfTags(t *testing.T) {
+	need.BPF(t)
+	client, d := newHost(t, "client"), newHost(t, "d1")
+	client.connect(d, "eth1")
+	added := vip.Next()
+	d.run(fmt.Sprintf("ip link set eth0 address %v", sharedMAC))
+	d.run(fmt.Sprintf("ip address add %v/24 dev eth0", added))
+	cfg := testConfig(time.Minute)
+	cfg.Own = true
+	f := d.openLeasedFilter(t, openTC, cfg, partition.FullSet(cfg.Plan.Buckets)).(*bpf.Filter)
+	d.do(f.CheckTags)
+
+	client.run("ip address add 10.9.0.1/24 dev eth1")
+	client.run(fmt.Sprintf("ip neighbour add %v lladdr %v dev eth1", added, sharedMAC))
+	var sender, receiver net.Conn
+	address := net.UDPAddrFromAddrPort(netip.AddrPortFrom(added, port))
+	d.do(func() (err error) {
+		receiver, err = net.ListenUDP("udp4", address)
+		return err
+	})
+	defer receiver.Close()
+	client.do(func() (err error) {
+		sender, err = net.DialUDP("udp4", nil, address)
+		return err
+	})
+	defer sender.Close()
+	sendAndAwait := func() (problem string) {
+		_, sendErr := sender.Write([]byte("x"))
+		receiver.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+		if _, err := receiver.Read(make([]byte, 1)); err != nil {
+			return errors.Join(sendErr, err).Error()
+		}
+		return ""
+	}
+	// The link may take a while to come up.
+	(&network{t: t}).eventually(sendAndAwait)
+
+	next := cfg.Plan
+	next.VIPs = partition.Hosts(vip, added)
+	nft.AtEachStep(func() { d.do(func() error { return f.Prepare(next, next) }) }, func(int) { sendAndAwait() })
+	if s, err := f.Stats(); err != nil || s.Lapsed == 0 {
+		t.Fatalf("no packet came between the table and the program: %+v, %v", s, err)
+	}
+	d.do(f.CheckTags)
 }
 
 // droppedEarly returns how many frames were dropped before any chain could count them.
