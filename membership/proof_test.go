@@ -265,3 +265,24 @@ func TestReplayedLongLeaseIsIgnored(t *testing.T) {
 		}
 	}
 }
+
+// The standby restarts and takes over while the owner is stalled. The owner ignores the new run for two
+// round trips, and after a reboot until the earlier run has timed out.
+func TestStalledOwnerOpensNothingBesideRestartedStandby(t *testing.T) {
+	for seed := range uint64(16) {
+		w, owner, standby := pairWithRouter(t, seed, 0)
+		owner.stalledUntil = w.now + 3*time.Second
+		standby.kill()
+		w.run(w.now + time.Second)
+		standby.reboots = seed % 2
+		standby.outbound.delay = simLease * 2 / 3
+		standby.start()
+		if both := w.runMeasuringOverlap(5 * time.Second); both > 0 {
+			t.Errorf("seed %d: both accept for %v\n%s", seed, both, w.traceTail(12))
+		}
+		w.checkAllServed()
+		if len(w.failures) > 0 || owner.core.State() != Ready {
+			t.Errorf("seed %d: the former owner is %v; %v", seed, owner.core.State(), w.failures)
+		}
+	}
+}

@@ -152,6 +152,7 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 			return false
 		}
 		if p.incarnation != hb.Inc && p.isHeard && !c.acceptOtherIncarnation(p, hb, fresh) {
+			c.keepJoiningIfOtherRunServes(p, hb)
 			return true
 		}
 	}
@@ -223,6 +224,16 @@ func (c *Core) acceptOtherIncarnation(p *peer, hb *Heartbeat, fresh bool) bool {
 		return false
 	}
 	return true
+}
+
+// keepJoiningIfOtherRunServes makes a joining node listen anew if it has ignored the heartbeat hb,
+// which has open buckets, in favour of a run of p that has fallen silent (rule H7). p may have
+// restarted during this node's stall. The silent run then times out just when the listening ends,
+// and this node would take itself for alone.
+func (c *Core) keepJoiningIfOtherRunServes(p *peer, hb *Heartbeat) {
+	if c.state == Joining && !c.usesMajorityQuorum() && !hb.Open.Empty() && c.isVerifiedAlive(p) && c.isHeartbeatOverdue(p) {
+		c.join.listeningBeganAt = c.listeningTime()
+	}
 }
 
 // updatePeer makes hb the newest heartbeat of p, and updates p's times. echoed is the

@@ -46,6 +46,8 @@ type simNode struct {
 	// caughtUpAt is when the node last got each other node's connections.
 	caughtUpAt [maxSimNodes]time.Duration
 	startedAt  time.Duration
+	// reboots counts the starts of the machine, each of which gives it another Config.Host.
+	reboots uint64
 	// hasSent is set once this run has sent a heartbeat.
 	hasSent  bool
 	eventLog *[]Event
@@ -139,7 +141,7 @@ func (n *simNode) start() {
 	k.open, k.established, k.leaseEndsAt, k.frozen = partition.Set{}, partition.Set{}, 0, false
 	clear(k.armedUntil)
 	cfg := Config{
-		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: uint64(n.index) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
+		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: n.reboots<<8 + uint64(n.index) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
 		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: !n.w.faults.noFrames, HasOwnNetwork: n.w.faults.splitLAN, ChecksLink: true,
 		// These timeouts are short enough to expire within a world.
 		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second,
