@@ -276,3 +276,15 @@ func TestLateAckOfDirectorThatGaveWayDelaysNoMove(t *testing.T) {
 		t.Error(w.failures)
 	}
 }
+
+// In 223 a director restarts during the other's stall. In 270 both restart, and the first one is
+// silent for a lease.
+func TestPairsBehindQueuesOverlapOnlyWithinKnownLimits(t *testing.T) {
+	f := profiles["queues"]
+	f.nodes = 2
+	for _, seed := range []uint64{223, 270} {
+		if w := simulate(seed, f, 0); len(w.failures) > 0 {
+			t.Errorf("seed %d: %v", seed, w.failures)
+		}
+	}
+}

@@ -148,7 +148,8 @@ func (w *world) isTakenForDeaf(taker, holder *simNode) bool {
 	last := &w.lastTakenForDeaf[taker.index][holder.index]
 	p := taker.core.peer(holder.id())
 	seemsDeaf := p != nil && (taker.core.hearsNobody(p) || p.liveness.onlyReplaysHeard)
-	if roundTrip > w.lease && (seemsDeaf || haveStartedUnanswered(taker, holder, roundTrip)) {
+	isAnswered := p != nil && p.incarnation == holder.core.cfg.Incarnation && p.acks.newestSeq > 0
+	if roundTrip > w.lease && (seemsDeaf || !isAnswered && haveStartedUnanswered(taker, holder, roundTrip)) {
 		*last = delayedAnswer{askedAt: w.now, roundTrip: roundTrip}
 	}
 	if w.now >= last.askedAt+2*last.roundTrip {
@@ -163,10 +164,11 @@ func (w *world) isTakenForDeaf(taker, holder *simNode) bool {
 type delayedAnswer struct{ askedAt, roundTrip time.Duration }
 
 // haveStartedUnanswered reports whether two directors have started so recently that neither can have
-// an answer of the other's present run. The first one may have listened for a lease already.
+// an answer of the other's present run. A newcomer may be silent for its first lease.
 func haveStartedUnanswered(a, b *simNode, roundTrip time.Duration) bool {
 	first, last := min(a.startedAt, b.startedAt), max(a.startedAt, b.startedAt)
-	return a.w.now-last < roundTrip && last-first < roundTrip+a.w.lease
+	window := roundTrip + a.w.lease
+	return a.w.now-last < window && last-first < window
 }
 
 // queuedRoundTrip returns the time that a question and its answer spend in the queues of two directors
