@@ -104,8 +104,14 @@ func (w *AddressWatcher) Update(s *settings.Share, interfaces []Interface) (lost
 			}
 		}
 		for _, network := range slices.SortedFunc(maps.Keys(ownByNetwork), netip.Prefix.Compare) {
-			if in.IsUp && !in.hasOwnAddrIn(network) {
-				lost = append(lost, LostAddr{in.Name, ownByNetwork[network]})
+			if !in.IsUp || in.hasOwnAddrIn(network) {
+				continue
+			}
+			own := ownByNetwork[network]
+			// A reload may have taken the virtual addresses from that network.
+			needed := findNetworkThatNeeds(s, in.Name, own)
+			if needed.IsValid() && !in.hasOwnAddrIn(needed) {
+				lost = append(lost, LostAddr{in.Name, own})
 			}
 		}
 	}

@@ -5,8 +5,10 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/iproute"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/settings"
 	"saru/test/need"
 	"saru/test/testnet"
@@ -50,5 +52,44 @@ func TestVIPIsMisplacedOnlyIfAddingItAgainHelps(t *testing.T) {
 		}
 		must(vip.Delete(h))
 		must(own.Delete(h))
+	}
+}
+
+// An operator who retires a network removes its virtual address first, and then the directors' own.
+func TestOwnAddressIsMissedOnlyWhileShareNeedsIt(t *testing.T) {
+	shareWith := func(vips ...string) *settings.Share {
+		s := &settings.Share{Interface: "eth0"}
+		for _, text := range vips {
+			s.VIPs = append(s.VIPs, netip.MustParsePrefix(text))
+		}
+		return s
+	}
+	linkWith := func(addrs ...string) []Interface {
+		in := Interface{Name: "eth0", IsUp: true}
+		for _, text := range addrs {
+			in.Own = append(in.Own, nl.Addr{Prefix: netip.MustParsePrefix(text), Flags: unix.IFA_F_PERMANENT})
+		}
+		return []Interface{in}
+	}
+	before := shareWith("10.9.0.100/32", "10.8.0.100/32", "fd00::100/128")
+	whole := linkWith("10.9.0.2/24", "10.8.0.2/24", "fd00::2/64")
+	for _, c := range []struct {
+		name     string
+		share    *settings.Share
+		link     []Interface
+		wantLost bool
+	}{
+		{"a network in use", before, linkWith("10.9.0.2/24", "fd00::2/64"), true},
+		{"a retired network", shareWith("10.9.0.100/32", "fd00::100/128"), linkWith("10.9.0.2/24", "fd00::2/64"), false},
+		{"a retired family", shareWith("10.9.0.100/32", "10.8.0.100/32"), linkWith("10.9.0.2/24", "10.8.0.2/24"), false},
+		{"the last address for a routed one", shareWith("192.0.2.1/32"), linkWith("fd00::2/64"), true},
+	} {
+		var w AddressWatcher
+		w.Update(before, whole)
+		w.ForgetLost(c.share, whole)
+		w.Update(c.share, whole)
+		if lost := w.Update(c.share, c.link); (len(lost) > 0) != c.wantLost {
+			t.Errorf("after the loss of %s, these addresses are missed: %v", c.name, lost)
+		}
 	}
 }
