@@ -138,6 +138,55 @@ func TestAddingAddressThatIsInUseIsNoLossOfTags(t *testing.T) {
 	d.do(f.CheckTags)
 }
 
+// In mode single the table also drops the packets that no forward.Relabeler has readdressed: after its
+// removal, or until it knows a new address. They never had a tag, so they show no firewall rule.
+func TestPacketsThatMissRelabelerAreNoLossOfTags(t *testing.T) {
+	need.BPF(t)
+	client, d := newHost(t, "client"), newHost(t, "d1")
+	client.connect(d, "eth1")
+	const ownMAC = "02:00:00:00:00:01"
+	d.run("ip link set eth0 address " + ownMAC)
+	d.run(fmt.Sprintf("ip address add %v/24 dev eth0", vip))
+	cfg := testConfig(time.Minute)
+	cfg.Relabeled = true
+	f := d.openLeasedFilter(t, openTC, cfg, partition.FullSet(cfg.Plan.Buckets)).(*bpf.Filter)
+	d.do(f.CheckTags)
+
+	client.run("ip address add 10.9.0.1/24 dev eth1")
+	client.run(fmt.Sprintf("ip neighbour add %v lladdr %v dev eth1", vip, ownMAC))
+	var sender net.Conn
+	client.do(func() (err error) {
+		sender, err = net.Dial("udp4", netip.AddrPortFrom(vip, port).String())
+		return err
+	})
+	defer sender.Close()
+	// The link may take a while to come up.
+	(&network{t: t}).eventually(func() string {
+		_, sendErr := sender.Write([]byte("x"))
+		if s, err := f.Stats(); err != nil || s.Lapsed == 0 {
+			return fmt.Sprintf("the table has dropped no packet: %v", errors.Join(sendErr, err))
+		}
+		return ""
+	})
+	d.do(f.CheckTags)
+
+	// Packets that the program has admitted still show such a rule.
+	d.run("nft add table ip shaper ; add chain ip shaper mark_all { type filter hook prerouting priority 0 ; } ; add rule ip shaper mark_all meta priority set 1:1")
+	client.run(fmt.Sprintf("ip neighbour replace %v lladdr %v dev eth1", vip, sharedMAC))
+	(&network{t: t}).eventually(func() string {
+		_, sendErr := sender.Write([]byte("x"))
+		var err error
+		d.do(func() error {
+			err = f.CheckTags()
+			return nil
+		})
+		if !errors.Is(err, bpf.ErrTagLost) {
+			return fmt.Sprintf("the rule went unnoticed: %v", errors.Join(sendErr, err))
+		}
+		return ""
+	})
+}
+
 // droppedEarly returns how many frames were dropped before any chain could count them.
 func (d *director) droppedEarly() int {
 	if !usesBPF(d) {

@@ -62,7 +62,7 @@ func CountUntagged(c Companion) (uint64, error) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
 	err := f.readCounters()
-	i := slices.Index(counterNames[:], counterNoLease)
+	i := slices.Index(counterNames[:], counterUntagged)
 	return f.replacedTableCounts[i] + f.currentTableCounts[i], err
 }
 
@@ -103,9 +103,10 @@ func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 // accept tag. It is bound to no interface, so it also guards an interface that was recreated.
 func (t *table) dropUntaggedChain(cfg *Config, s filterSecrets) chain {
 	c := baseInputChain(s)
+	countAndDrop := rule(incrementCounter(counterNoLease), incrementCounter(counterUntagged), drop())
 	for _, f := range t.families {
 		for _, mac := range cfg.sharedMACs() {
-			c.rules = append(c.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), incrementCounter(counterNoLease), drop()))...)
+			c.rules = append(c.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), countAndDrop))...)
 		}
 	}
 	return c

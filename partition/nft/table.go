@@ -53,11 +53,15 @@ const (
 	counterUntranslatedDrops   = "leaks"
 	counterHeartbeatsArmed     = "armed"
 	counterHeartbeatsConfirmed = "confirmed"
+	// counterUntagged is not in Stats. It counts those packets of counterNoLease that came to a
+	// shared MAC, and reached a Companion's input chain without the accept tag.
+	counterUntagged = "untagged"
 )
 
 var counterNames = [...]string{
 	counterAccepted, counterFragments, counterFragmentFlood, counterUnreassembled, counterMalformed, counterBroadcast, counterNoLease, counterOwnMAC, counterNeighbourDiscovery,
 	counterSupersedingOpens, counterSupersededDrops, counterResetsSuppressed, counterHeartbeatsArmed, counterHeartbeatsConfirmed, counterUntranslatedDrops, counterResetsUndelayed,
+	counterUntagged,
 }
 
 // A table describes a Filter's two nftables tables: their chains, rules and sets.
