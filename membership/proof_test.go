@@ -286,3 +286,20 @@ func TestStalledOwnerOpensNothingBesideRestartedStandby(t *testing.T) {
 		}
 	}
 }
+
+// A director with a longer lease sends fewer heartbeats, and has not fallen silent between them.
+func TestReplaysOfEarlierRunKeepNoNewcomerOut(t *testing.T) {
+	w := settledWorld(t, 2, faults{replays: true})
+	holder, newcomer := w.nodes[0], w.nodes[1]
+	r := w.captureOf(holder)
+	r.sent = r.sent[len(r.sent)-10:]
+	holder.kill()
+	newcomer.kill()
+	holder.lease, holder.interval, holder.arm = 4*holder.lease, 4*holder.interval, 4*holder.arm
+	holder.start()
+	w.run(w.now + 4*time.Second)
+	newcomer.start()
+	w.replay(r)
+	w.run(w.now + 6*time.Second)
+	w.wantBucketCounts(t, "the newcomer hears replays", 8, 8)
+}

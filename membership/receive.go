@@ -231,7 +231,9 @@ func (c *Core) acceptOtherIncarnation(p *peer, hb *Heartbeat, fresh bool) bool {
 // restarted during this node's stall. The silent run then times out just when the listening ends,
 // and this node would take itself for alone.
 func (c *Core) keepJoiningIfOtherRunServes(p *peer, hb *Heartbeat) {
-	if c.state == Joining && !c.usesMajorityQuorum() && !hb.Open.Empty() && c.isVerifiedAlive(p) && c.isHeartbeatOverdue(p) {
+	// A run with a longer lease seems overdue between any two of its heartbeats.
+	hasFallenSilent := c.isHeartbeatOverdue(p) && c.now-p.lastHeardAt > p.longestLease/4
+	if c.state == Joining && !c.usesMajorityQuorum() && !hb.Open.Empty() && c.isVerifiedAlive(p) && hasFallenSilent {
 		c.join.listeningBeganAt = c.listeningTime()
 	}
 }
