@@ -351,7 +351,9 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	l := &c.link
 	silence := c.silentFor(p) + ahead
 	sinceMiss := c.now - l.lastMissAt + ahead
-	hasJustHeardOthers := c.hasJustHeardPeerOtherThan(p) || c.now-l.lastAckAt < 2*c.cfg.Interval
+	// After a reboot, p's new run counts as a clone until the earlier one has timed out.
+	hasJustHeardClone := c.now-p.cloneHeardAt < 2*c.longestInterval()
+	hasJustHeardOthers := c.hasJustHeardPeerOtherThan(p) || hasJustHeardClone || c.now-l.lastAckAt < 2*c.cfg.Interval
 	switch {
 	case !l.hostsAnswer, c.mayTimeOutAfterShortLease(p), c.hasBug(bugIgnoresOwnLink):
 		return false

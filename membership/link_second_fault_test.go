@@ -442,3 +442,26 @@ func TestNewcomerDoesNotTakeCongestedOwnerForDeaf(t *testing.T) {
 		checkStartBesideCongestedOwner(t, delay, 4*time.Second)
 	}
 }
+
+// The standby reboots during the owner's stall, and the router stays silent. The new run's heartbeats
+// show that the owner's link works, so the earlier run must time out.
+func TestRebootedPeerIsHeardBesideSilentRouter(t *testing.T) {
+	for seed := range uint64(8) {
+		w, owner, standby := pairWithRouter(t, seed, 0)
+		if seed%2 == 0 {
+			owner.stalledUntil = w.now + 3*time.Second
+		}
+		owner.missesRouter, standby.missesRouter = true, true
+		standby.kill()
+		w.run(w.now + time.Second)
+		standby.reboots++
+		standby.start()
+		if both := w.runMeasuringOverlap(8 * time.Second); both > 0 {
+			t.Errorf("seed %d: both accept for %v", seed, both)
+		}
+		w.checkAllServed()
+		if owner.core.peer(standby.id()).incarnation != standby.core.cfg.Incarnation || len(w.failures) > 0 {
+			t.Errorf("seed %d: the new run is ignored, or %v", seed, w.failures)
+		}
+	}
+}
