@@ -7,7 +7,8 @@
 // What must hold:
 //
 //   - A run ends at its timeout, whatever the server does, and leaves no socket and no
-//     member of a program's process group behind. Only a late Scheduler extends the timeout.
+//     member of a program's process group behind. Only a Scheduler extends the timeout: while it
+//     is late, and for a udp check that needs no reply after its host was unreachable.
 //   - No run waits for another. Only programs queue, and those that hung the last time
 //     get at most half of the slots.
 //   - A run connects only to its target's address. It resolves no name, and follows no
