@@ -32,3 +32,20 @@ func TestReportsCountOnlyForSameOrProvenRouter(t *testing.T) {
 		t.Error("a new router counts before it has passed a probe on")
 	}
 }
+
+// Nothing renews the evidence of a path that is not usable. Directors with the old router would go on
+// excusing this one's failures by it.
+func TestNewRouterEndsExcuseByClients(t *testing.T) {
+	p := newProbePath("d1", 1, true, true)
+	p.setRouter([6]byte{2, 1})
+	p.isUsable = true
+	p.clients.outranksProbes = true
+	p.setRouter([6]byte{2, 1})
+	if !p.clients.outranksProbes {
+		t.Error("the clients' evidence was lost without a change of the router")
+	}
+	p.setRouter([6]byte{2, 2})
+	if p.clients.outranksProbes {
+		t.Error("the clients of the old router still outrank the probes")
+	}
+}
