@@ -36,7 +36,8 @@ func (m *Machine) ReadVRRPPriorities() (all []VRRPPriority) {
 func (c conversionResult) findWrongGuesses(own *clusterSpec, sent []VRRPPriority) (keys []string) {
 	for _, g := range own.shares {
 		i := slices.IndexFunc(sent, func(p VRRPPriority) bool { return g.hasAddr(p.Addr) })
-		if i < 0 {
+		// A file with only virtual servers gives shares without an instance.
+		if i < 0 || g.leader == nil {
 			continue
 		}
 		s := c.findShare(settings.ShareSection{Addresses: []string{sent[i].Addr.String()}})

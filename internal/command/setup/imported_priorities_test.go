@@ -62,3 +62,16 @@ func TestFailbackThatTheOperatorSwitchedOffIsNoWrongGuess(t *testing.T) {
 		t.Error(found, got)
 	}
 }
+
+func TestImportAcceptsAnOwnFileWithoutInstances(t *testing.T) {
+	const service = "virtual_server 10.9.0.110 80 {\nprotocol TCP\nlb_kind DR\nreal_server 10.9.0.21 80 {\n}\n}\n"
+	sender := newMachine(fakeDisk{keepalivedConfigPath: formatInstance("A", "10.9.0.110", "priority 150") + service})
+	partner := newMachine(fakeDisk{keepalivedConfigPath: service})
+	partner.addresses = []interfaceAddr{{netip.MustParsePrefix("10.9.0.3/24"), "eth0"}}
+	r := Request{ConvertFrom: keepalivedConfigPath, Peers: ListFlag{"10.9.0.3"}, Mode: "single"}
+	files, _, err := GenerateFiles(t.Context(), sender, r, nil, "/etc/saru")
+	must(t, err)
+	if got := partner.compareWithOwnConfig(t.Context(), files, "/etc/saru", sender.ReadVRRPPriorities()...); len(got) > 0 {
+		t.Error(got)
+	}
+}
