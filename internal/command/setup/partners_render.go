@@ -23,8 +23,9 @@ func (cs *clusterSpec) planPartnersShares() {
 		}
 		for i, s := range cs.shares {
 			for j, v := range shares[i].addrs {
-				// No file has the address that --gateway adds, so its interface has this director's name.
-				if !cs.isVirtualAddr(v.Addr) && v.device == s.device {
+				// No file has an address that --gateway or --address adds, so its interface has this director's name.
+				isAdded := !cs.isVirtualAddr(v.Addr) || v.at == addressFlagLocation
+				if isAdded && v.device == s.device {
 					shares[i].addrs[j].device = shares[i].device
 				}
 			}

@@ -229,3 +229,16 @@ func TestPartnerKeepsItsInterfaceWhenSharesAreMerged(t *testing.T) {
 		t.Errorf("%s\n%s", file, remarks)
 	}
 }
+
+func TestAddedAddressIsOnEachDirectorsOwnInterface(t *testing.T) {
+	text := formatInstance("A", "10.9.0.110")
+	r := requestFrom(t, "d1", "10.9.0.3=d2")
+	r.VirtualAddrs = ListFlag{"10.9.0.110", "10.9.0.111"}
+	disk := fakeDisk{"d1": text, "d2": strings.ReplaceAll(text, "eth0", "ens4")}
+	files, _, err := GenerateFiles(t.Context(), newMachine(disk), r, nil, "/etc/saru")
+	must(t, err)
+	s := peekConversion(files[saruFileName]).selectDirector(netip.MustParseAddr("10.9.0.3")).shares[0]
+	if s.Interface != "ens4" || fmt.Sprint(s.Addresses) != "[10.9.0.110 10.9.0.111]" {
+		t.Errorf("the partner has %v on %s, want both addresses on ens4", s.Addresses, s.Interface)
+	}
+}

@@ -22,6 +22,7 @@ const protocolTCP = "tcp"
 var (
 	lengthAndPortPattern = regexp.MustCompile(`^\d+:`)
 	serversFlagLocation  = checks.FileLine{File: "--servers"}
+	addressFlagLocation  = checks.FileLine{File: "--address"}
 )
 
 // trimMisplacedSuffixes keeps values of --address such as 10.9.0.100/24:80 and 10.9.0.100/udp
@@ -67,7 +68,7 @@ func (ic *importedConfig) applyAddressFlag(texts []string) error {
 		case isProtocol:
 			text, protocol = endpoint, strings.TrimPrefix(strings.ToLower(rest), protocolTCP)
 		}
-		ic.addVirtualAddr(checks.FileLine{File: "--address"}, text)
+		ic.addVirtualAddr(addressFlagLocation, text)
 		if protocol != "" {
 			ic.virtualAddrs[len(ic.virtualAddrs)-1].otherProtocol = protocol
 		}
