@@ -34,11 +34,15 @@ func (m *Monitor) compareProbesWithClients(index int, assessment probe.Assessmen
 	own := assessment.View
 	findings := m.cfg.Handshakes()
 	p := m.paths[index]
-	answer := findings.FindLatestAnswer(p.standsFor)
+	// The path without the router comes first. It has the targets even if only the others have a router.
+	direct := p
+	if p.isViaRouter {
+		direct = m.paths[index-1]
+	}
+	answer := findings.FindLatestAnswer(direct.standsFor)
 	answeredAt := answer.ToAnyClient
-	// Clients on the LAN say nothing about the router, unless the probes fail without it too. That
-	// path comes just before this one.
-	if p.isViaRouter && !m.paths[index-1].clients.outranksProbes {
+	// Clients on the LAN say nothing about the router, unless the probes fail without it too.
+	if p.isViaRouter && !direct.clients.outranksProbes {
 		answeredAt = answer.ToRemoteClient
 	}
 	e := &p.clients
@@ -51,7 +55,7 @@ func (m *Monitor) compareProbesWithClients(index int, assessment probe.Assessmen
 	// A firewall that is meant to keep strangers out has done so from the start, and on all directors.
 	// A mistaken one may still admit some client, such as a monitor, and that is no excuse.
 	shouldProbesWork := e.check.HaveWorked() || assessment.IsAtFault
-	if e.outranksProbes && shouldProbesWork && findings.AreClientsTimingOut(p.standsFor) {
+	if e.outranksProbes && shouldProbesWork && findings.AreClientsTimingOut(direct.standsFor) {
 		e.outranksProbes = false
 	}
 	// A closed port may be silent for good, which harms nobody.
