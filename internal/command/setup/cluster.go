@@ -85,6 +85,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
+	p.placeAddedAddrs()
 	services, alerts := s.services, listAlerts(s.checkdConfig)
 	p.takeOverLocalServices(ctx, m)
 	p.inspectServiceScripts(m)

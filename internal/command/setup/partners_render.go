@@ -23,9 +23,8 @@ func (cs *clusterSpec) planPartnersShares() {
 		}
 		for i, s := range cs.shares {
 			for j, v := range shares[i].addrs {
-				// No file has an address that --gateway or --address adds, so its interface has this director's name.
-				isAdded := !cs.isVirtualAddr(v.Addr) || v.at == addressFlagLocation
-				if isAdded && v.device == s.device {
+				// No file has the address that --gateway adds, so its interface has this director's name.
+				if !cs.isVirtualAddr(v.Addr) && v.device == s.device {
 					shares[i].addrs[j].device = shares[i].device
 				}
 			}
@@ -63,6 +62,19 @@ func (s *shareSpec) hasSameAddrs(other *shareSpec) bool {
 	return slices.Equal(list(s), list(other))
 }
 
+// placeAddedAddrs gives an interface to the addresses that only --address has, so that withPartsOf
+// can find each partner's name for it.
+func (cs *clusterSpec) placeAddedAddrs() {
+	for _, g := range cs.groups {
+		for i, v := range g.addrs {
+			if len(g.counterparts) > 0 && v.at == addressFlagLocation {
+				// buildShares reports an address without an interface.
+				g.addrs[i].device, _ = cs.findDevice(v, nil)
+			}
+		}
+	}
+}
+
 // withPartsOf returns a copy of g with all that a counterpart may have of its own.
 func (g *failoverGroup) withPartsOf(other *failoverGroup) *failoverGroup {
 	if other == nil {
@@ -81,14 +93,20 @@ func (g *failoverGroup) withPartsOf(other *failoverGroup) *failoverGroup {
 	for _, v := range other.addrs {
 		placesOf[v.Addr] = append(placesOf[v.Addr], v)
 	}
+	theirNames := map[string]string{g.device: other.device}
+	for _, v := range g.addrs {
+		if places := placesOf[v.Addr]; len(places) > 0 && v.device != g.device && !v.IsLinkLocalUnicast() {
+			theirNames[v.device] = places[0].device
+		}
+	}
 	for i, v := range g.addrs {
 		places := placesOf[v.Addr]
 		if len(places) > 0 {
 			next.addrs[i].device = places[0].device
 			next.addrs[i].prefixLen = places[0].prefixLen
 			next.addrs[i].options = places[0].options
-		} else if v.device == g.device {
-			next.addrs[i].device = other.device
+		} else if name, isKnown := theirNames[v.device]; isKnown {
+			next.addrs[i].device = name
 		}
 		// A link-local address may be on several interfaces.
 		if len(places) > 1 {

@@ -231,14 +231,23 @@ func TestPartnerKeepsItsInterfaceWhenSharesAreMerged(t *testing.T) {
 }
 
 func TestAddedAddressIsOnEachDirectorsOwnInterface(t *testing.T) {
-	text := formatInstance("A", "10.9.0.110")
-	r := requestFrom(t, "d1", "10.9.0.3=d2")
-	r.VirtualAddrs = ListFlag{"10.9.0.110", "10.9.0.111"}
-	disk := fakeDisk{"d1": text, "d2": strings.ReplaceAll(text, "eth0", "ens4")}
-	files, _, err := GenerateFiles(t.Context(), newMachine(disk), r, nil, "/etc/saru")
-	must(t, err)
-	s := peekConversion(files[saruFileName]).selectDirector(netip.MustParseAddr("10.9.0.3")).shares[0]
-	if s.Interface != "ens4" || fmt.Sprint(s.Addresses) != "[10.9.0.110 10.9.0.111]" {
-		t.Errorf("the partner has %v on %s, want both addresses on ens4", s.Addresses, s.Interface)
+	plain := formatInstance("A", "10.9.0.110")
+	const service = "virtual_server 10.9.0.%d 80 {\nprotocol TCP\nlb_kind DR\nreal_server 10.9.0.21 80 {\n}\n}\n"
+	for _, c := range []struct{ name, text, addrs, mode string }{
+		{"added last", plain, "10.9.0.110 10.9.0.111", "single"},
+		{"added first", plain, "10.9.0.111 10.9.0.110", "single"},
+		{"replaced", plain, "10.9.0.111", "single"},
+		{"VRRP on another link", strings.NewReplacer("eth0", "eth1", "110", "110 dev eth0").Replace(plain), "10.9.0.110 10.9.0.111", "single"},
+		{"services", plain + fmt.Sprintf(service, 110) + fmt.Sprintf(service, 111), "10.9.0.110 10.9.0.111", "auto"},
+	} {
+		r := requestFrom(t, "d1", "10.9.0.3=d2")
+		r.VirtualAddrs = strings.Fields(c.addrs)
+		disk := fakeDisk{"d1": c.text, "d2": strings.ReplaceAll(c.text, "eth0", "ens4")}
+		files, remarks, err := GenerateFiles(t.Context(), newMachine(disk), r, nil, "/etc/saru")
+		must(t, err)
+		s := peekConversion(files[saruFileName]).selectDirector(netip.MustParseAddr("10.9.0.3")).shares[0]
+		if s.Interface != "ens4" || strings.Join(s.Addresses, " ") != c.addrs || s.Mode != c.mode {
+			t.Errorf("%s: the partner has %q on %s in mode %s, want %s on ens4 in mode %s\n%s", c.name, s.Addresses, s.Interface, s.Mode, c.addrs, c.mode, remarks)
+		}
 	}
 }
