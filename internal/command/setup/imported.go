@@ -118,6 +118,10 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 	}
 	// The conversion has read only the other director's copies of the scripts.
 	remarks = append(remarks, cs.scriptTasks...)
+	if !cs.hasVRRP() {
+		// A file with only virtual servers has no settings of a share, and --from would refuse it.
+		return remarks
+	}
 	if cs.isSingle() && len(others) == 1 {
 		keys = append(keys, theirs.findWrongGuesses(cs, sent)...)
 	}

@@ -36,8 +36,7 @@ func (m *Machine) ReadVRRPPriorities() (all []VRRPPriority) {
 func (c conversionResult) findWrongGuesses(own *clusterSpec, sent []VRRPPriority) (keys []string) {
 	for _, g := range own.shares {
 		i := slices.IndexFunc(sent, func(p VRRPPriority) bool { return g.hasAddr(p.Addr) })
-		// A file with only virtual servers gives shares without an instance.
-		if i < 0 || g.leader == nil {
+		if i < 0 {
 			continue
 		}
 		s := c.findShare(settings.ShareSection{Addresses: []string{sent[i].Addr.String()}})

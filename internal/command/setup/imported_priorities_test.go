@@ -65,7 +65,7 @@ func TestFailbackThatTheOperatorSwitchedOffIsNoWrongGuess(t *testing.T) {
 
 func TestImportAcceptsAnOwnFileWithoutInstances(t *testing.T) {
 	const service = "virtual_server 10.9.0.110 80 {\nprotocol TCP\nlb_kind DR\nreal_server 10.9.0.21 80 {\n}\n}\n"
-	sender := newMachine(fakeDisk{keepalivedConfigPath: formatInstance("A", "10.9.0.110", "priority 150") + service})
+	sender := newMachine(fakeDisk{keepalivedConfigPath: formatInstance("A", "10.9.0.110/24", "priority 150") + service})
 	partner := newMachine(fakeDisk{keepalivedConfigPath: service})
 	partner.addresses = []interfaceAddr{{netip.MustParsePrefix("10.9.0.3/24"), "eth0"}}
 	r := Request{ConvertFrom: keepalivedConfigPath, Peers: ListFlag{"10.9.0.3"}, Mode: "single"}
