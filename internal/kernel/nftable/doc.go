@@ -11,11 +11,13 @@
 //
 // nfttest.CheckListingLoads tests that. The files are:
 //
-//	table.go      writing, checking and removing a table
-//	rule.go       conditions that rules share
-//	ranges.go     networks as the elements of an interval set
-//	typeof.go     the types of sets
-//	unsavable.go  sets that a saved ruleset cannot bring back
-//	message.go    attributes that package nftables lacks
-//	chains.go     other programs' chains
+//	table.go       writing, checking and removing a table
+//	rule.go        conditions that rules share
+//	ranges.go      networks as the elements of an interval set
+//	typeof.go      the types of sets
+//	dynamic.go     sets to which packets add elements
+//	generation.go  the number of the ruleset's transactions
+//	unsavable.go   sets that a saved ruleset cannot bring back
+//	message.go     attributes that package nftables lacks
+//	chains.go      other programs' chains
 package nftable

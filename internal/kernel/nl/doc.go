@@ -6,7 +6,9 @@
 //	route.go       the route to one address, and the library's addresses as those of netip
 //	neighbours.go  the neighbour table
 //	vrf.go         whether a VRF hides the addresses on lo
+//	marks.go       addresses that are marked with a protocol number
 //	clsact.go      BPF programs on an interface's ingress
+//	xdp.go         why an interface refuses an XDP program
 //
 // The codec is for the paths that handle a message for each packet, connection or
 // real server. The encoder and decoder of github.com/mdlayher/netlink allocate for each
