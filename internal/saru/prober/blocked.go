@@ -59,7 +59,7 @@ func (m *Monitor) compareProbesWithClients(index int, assessment probe.Assessmen
 		e.outranksProbes = false
 	}
 	// A closed port may be silent for good, which harms nobody.
-	isAccused := own.IsFailing() && p.cluster.ExpectsSYNACK && !e.outranksProbes
+	isAccused := own.IsFailing() && direct.cluster.ExpectsSYNACK && !e.outranksProbes
 	if own == probe.ViewDoubtful || isAccused {
 		m.cfg.WatchHandshakesClosely()
 	}

@@ -47,3 +47,22 @@ func TestClientsOutrankProbesThroughOthersRouter(t *testing.T) {
 		}
 	}
 }
+
+// A busy director samples its clients, so it must look closely before it trusts failed probes.
+func TestFailedProbesThroughOthersRouterStartCloseWatch(t *testing.T) {
+	service := netip.MustParseAddrPort("10.9.0.100:80")
+	s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
+	isWatching := false
+	m := NewMonitor(Config{
+		Log: slog.New(slog.DiscardHandler), Settings: func() *settings.Share { return s },
+		Handshakes: func() *handshake.Findings { return &handshake.Findings{} }, WatchHandshakesClosely: func() { isWatching = true },
+	})
+	m.paths[0].targets = []probeTarget{{addr: service, expectsSYNACK: true}}
+	for _, p := range m.paths {
+		p.updateCluster(0, nil, nil)
+	}
+	m.compareProbesWithClients(1, probe.Assessment{View: probe.ViewSilent, IsAtFault: true})
+	if !isWatching {
+		t.Error("the director does not watch its clients closely")
+	}
+}
