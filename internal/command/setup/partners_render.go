@@ -94,8 +94,9 @@ func (g *failoverGroup) withPartsOf(other *failoverGroup) *failoverGroup {
 		placesOf[v.Addr] = append(placesOf[v.Addr], v)
 	}
 	theirNames := map[string]string{g.device: other.device}
+	isOnlyForVRRP := !other.hasAddrOn(other.device)
 	for _, v := range g.addrs {
-		if places := placesOf[v.Addr]; len(places) > 0 && v.device != g.device && !v.IsLinkLocalUnicast() {
+		if places := placesOf[v.Addr]; len(places) > 0 && (v.device != g.device || isOnlyForVRRP) && !v.IsLinkLocalUnicast() {
 			theirNames[v.device] = places[0].device
 		}
 	}

@@ -3,6 +3,7 @@ package setup
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -249,5 +250,18 @@ func TestAddedAddressIsOnEachDirectorsOwnInterface(t *testing.T) {
 		if s.Interface != "ens4" || strings.Join(s.Addresses, " ") != c.addrs || s.Mode != c.mode {
 			t.Errorf("%s: the partner has %q on %s in mode %s, want %s on ens4 in mode %s\n%s", c.name, s.Addresses, s.Interface, s.Mode, c.addrs, c.mode, remarks)
 		}
+	}
+}
+
+func TestAddedAddressAvoidsLinkThatPartnerHasOnlyForVRRP(t *testing.T) {
+	r := requestFrom(t, "d1", "10.9.0.3=d2")
+	r.VirtualAddrs = ListFlag{"10.9.0.110", "10.9.0.111"}
+	own := formatInstance("A", "10.9.0.110")
+	disk := fakeDisk{"d1": own, "d2": strings.NewReplacer("eth0", "ens5", "110", "110 dev ens4").Replace(own)}
+	files, _, err := GenerateFiles(t.Context(), newMachine(disk), r, nil, "/etc/saru")
+	must(t, err)
+	s := peekConversion(files[saruFileName]).selectDirector(netip.MustParseAddr("10.9.0.3")).shares[0]
+	if s.Interface != "ens4" || !slices.Equal(s.Addresses, r.VirtualAddrs) {
+		t.Errorf("the partner has %q on %s, want both addresses on ens4", s.Addresses, s.Interface)
 	}
 }
