@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"testing"
-	"testing/synctest"
+	"time"
 
 	"saru/internal/saru/settings"
 	"saru/test/need"
@@ -21,29 +21,33 @@ func TestReloadedPingNodeIsAskedWhenFramesAreMissing(t *testing.T) {
 		ip addr add 10.9.0.2/24 dev eth0
 		echo 600000 >/proc/sys/net/ipv4/neigh/eth0/retrans_time_ms`
 	ns := testnet.NewNamespace(t)
-	synctest.Test(t, func(t *testing.T) {
-		s := &settings.Share{Interface: "eth0", PingNodes: []netip.Addr{netip.MustParseAddr("10.9.0.21")}}
-		pingNodes := s.PingNodes
-		m := NewMonitor(Config{Settings: func() *settings.Share { return s }, PingNodes: func() []netip.Addr { return pingNodes }})
-		pingNodes = []netip.Addr{netip.MustParseAddr("10.9.0.22")}
-		m.neighbours.mayHaveLostLAN.Store(true)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	s := &settings.Share{Interface: "eth0", PingNodes: []netip.Addr{netip.MustParseAddr("10.9.0.21")}}
+	rounds := 0
+	loadPingNodes := func() []netip.Addr {
+		// The first round is complete when the second one begins.
+		if rounds++; rounds == 2 {
+			cancel()
+		}
+		return []netip.Addr{netip.MustParseAddr("10.9.0.22")}
+	}
+	m := NewMonitor(Config{Settings: func() *settings.Share { return s }, PingNodes: loadPingNodes})
+	m.neighbours.mayHaveLostLAN.Store(true)
 
-		var asked []byte
-		err := testnet.Within(ns, func() (err error) {
-			if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), 3*neighbourTimeout)
-			defer cancel()
-			m.neighbours.run(ctx)
-			asked, err = exec.Command("sh", "-ec", "ip -4 neigh show dev eth0 | cut -d ' ' -f 1").Output()
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
+	var asked []byte
+	err := testnet.Within(ns, func() (err error) {
+		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
 		}
-		if want := "10.9.0.22\n"; string(asked) != want {
-			t.Errorf("the kernel has asked for %q, want %q", asked, want)
-		}
+		m.neighbours.run(ctx)
+		asked, err = exec.Command("sh", "-ec", "ip -4 neigh show dev eth0 | cut -d ' ' -f 1").Output()
+		return err
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := "10.9.0.22\n"; string(asked) != want {
+		t.Errorf("the kernel has asked for %q, want %q", asked, want)
+	}
 }
