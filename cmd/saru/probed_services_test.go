@@ -220,3 +220,26 @@ func TestHealthBeginsWithSwitchThatDoesNotFlood(t *testing.T) {
 		}
 	}
 }
+
+// The standby's probes through a router that is gone say nothing about the owner. The outages
+// begin at different moments between the regular requests to the router.
+func TestOutageOfRouterCountsAgainstNobody(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	s := newGraySite(t, graySiteOptions{shareKeys: "mode = 'single'\nprefer = ['d1']"})
+	router := s.newNS()
+	s.plug(router, "br0", "router", "10.9.0.252")
+	s.run(router, "sysctl -qw net.ipv4.ip_forward=1")
+	for _, n := range s.nodes {
+		s.run(n.ns, "ip route add default via 10.9.0.252")
+	}
+	s.startEach()
+	s.nodes[1].awaitLogText("the router passes probes on")
+	for i := range 3 {
+		time.Sleep(7*time.Second + time.Duration(i)*time.Second)
+		s.run(s.switchNS, "ip link set router nomaster")
+		time.Sleep(6 * time.Second)
+		s.run(s.switchNS, "ip link set router master br0")
+	}
+	s.checkNobodyWasBlamed()
+}

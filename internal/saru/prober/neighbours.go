@@ -36,6 +36,8 @@ type neighbourMonitor struct {
 	// mayHaveLostLAN means that other directors are alive, but none of their frames arrives, or
 	// that this director's frames may not arrive there.
 	mayHaveLostLAN atomic.Bool
+	// mayHaveLostRouter means that a probe through a router was lost since the last query.
+	mayHaveLostRouter atomic.Bool
 
 	mu sync.Mutex
 	// routerMACByIs4 has the MAC of the IPv4 router under true, and that of the IPv6 router under
@@ -70,7 +72,8 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 	var learnt []netip.Addr
 	for task.AwaitNextPeriod(ctx, neighbourTimeout) {
 		alone := n.mayHaveLostLAN.Load()
-		if !alone && time.Since(checkedAt) < routeCheckInterval {
+		doubtsRouter := n.mayHaveLostRouter.Swap(false)
+		if !alone && !doubtsRouter && time.Since(checkedAt) < routeCheckInterval {
 			continue
 		}
 		checkedAt = time.Now()

@@ -53,9 +53,12 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	cameBack := sync.OnceValue(m.sawPacketsToOwnMAC)
 	for i := range replies {
 		a := &replies[i]
-		// A probe that the router handed back to this director counts as not sent.
-		if attempts[i].path.isViaRouter && !a.WasReceived && cameBack() {
-			a.WasProbeSent = false
+		if p := attempts[i].path; p.isViaRouter && !a.WasReceived {
+			// The router's own failure must show before the probes blame a director for it.
+			m.neighbours.mayHaveLostRouter.Store(true)
+			isRouterGone := m.neighbours.routerMAC(p.is4) == [6]byte{}
+			// A probe that the router handed back to this director counts as not sent, too.
+			a.WasProbeSent = a.WasProbeSent && !cameBack() && !isRouterGone
 		}
 		isRefused := requests[i].IsSYN && !a.IsSYNACK && attempts[i].path.cluster.ExpectsSYNACK
 		if a.WasProbeSent && (!a.WasReceived || isRefused) {
