@@ -256,3 +256,21 @@ func TestDirectorAsksForMissingNeighboursWhenItGetsClients(t *testing.T) {
 		return ""
 	})
 }
+
+func TestAdviceOnStrayAddressSparesOwnersOtherAddresses(t *testing.T) {
+	t.Parallel()
+	l := newRemoteClientLab(t, 1, ownerKeys)
+	d1 := l.nodes[0]
+	l.must(d1.sh("ip address add " + vip4 + "/24 dev eth0"))
+	l.startEach()
+	l.awaitRemoteClientsServedBy("d1")
+	// Any change makes saru compare the addresses again.
+	l.must(d1.sh("ip address add 172.29.4.1/32 dev eth0"))
+	time.Sleep(2 * time.Second)
+	d1.awaitLANFault("ip addr del " + vip4)
+	st, err := d1.status()
+	l.must(err)
+	if faults := strings.Join(st.LANFaults, "\n"); strings.Contains(faults, "del "+vip6) {
+		t.Errorf("the advice removes an address that saru serves: %s", faults)
+	}
+}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -220,11 +219,13 @@ func (s *strayVIPCheck) Found() (desired.State, error) {
 
 func (s *strayVIPCheck) Restore() error {
 	addrs, err := s.lan.Addrs()
+	// The owner's own virtual addresses must stay.
+	strays, straysErr := s.process.findStrayVIPs(s.lan)
 	advice := preflight.DescribeStrayVIPHarm(s.isLocalOnOwner)
 	for _, a := range addrs {
-		if slices.Contains(s.lan.VIPs(), netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
+		if slices.Contains(strays, a.Addr()) {
 			advice += "; " + preflight.AdviceToRemoveAddress(a, s.lan.Device())
 		}
 	}
-	return errors.Join(errors.New(advice), err)
+	return errors.Join(errors.New(advice), err, straysErr)
 }
