@@ -226,7 +226,18 @@ func TestHealthBeginsWithSwitchThatDoesNotFlood(t *testing.T) {
 func TestOutageOfRouterCountsAgainstNobody(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
+	// A probe's timeout follows the lease. 3.4 s is that of a converted pair.
+	for _, lease := range []string{"300ms", "2s", "3.4s"} {
+		t.Run(lease, func(t *testing.T) {
+			t.Parallel()
+			checkOutagesOfRouter(t, lease)
+		})
+	}
+}
+
+func checkOutagesOfRouter(t *testing.T, lease string) {
 	s := newGraySite(t, graySiteOptions{shareKeys: "mode = 'single'\nprefer = ['d1']"})
+	s.editConfig(fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = %q", lease))
 	router := s.newNS()
 	s.plug(router, "br0", "router", "10.9.0.252")
 	s.run(router, "sysctl -qw net.ipv4.ip_forward=1")

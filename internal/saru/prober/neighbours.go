@@ -170,6 +170,7 @@ func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs
 		return nil, false
 	}
 	table := nl.ListNeighbours(index)
+	askedAt := time.Now()
 	for _, a := range hosts {
 		e := netlink.Neigh{LinkIndex: index, IP: a.AsSlice(), Flags: netlink.NTF_USE}
 		if i := slices.IndexFunc(table, func(e netlink.Neigh) bool { return nl.AddrOf(e.IP) == a }); i >= 0 {
@@ -186,9 +187,18 @@ func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs
 	task.Pause(ctx, neighbourTimeout)
 	macs = map[netip.Addr][6]byte{}
 	for _, e := range nl.ListNeighbours(index) {
-		if a := nl.AddrOf(e.IP); slices.Contains(hosts, a) && (isStaticNeighbour(e) || e.State == netlink.NUD_REACHABLE) {
+		if a := nl.AddrOf(e.IP); slices.Contains(hosts, a) && (isStaticNeighbour(e) || hasAnsweredSince(e, askedAt)) {
 			macs[a], answered = [6]byte(e.HardwareAddr), answered || !isStaticNeighbour(e)
 		}
 	}
 	return macs, answered
+}
+
+// hasAnsweredSince reports whether a neighbour has answered the request of askedAt. Another share
+// may have asked since, and so put the entry back into the state PROBE.
+func hasAnsweredSince(e netlink.Neigh, askedAt time.Time) bool {
+	// The kernel gives the age of the last answer in ticks of USER_HZ, and its own clock is as coarse.
+	const tick = 10 * time.Millisecond
+	isFresh := time.Duration(e.Confirmed)*tick <= time.Since(askedAt)+2*tick
+	return e.State == netlink.NUD_REACHABLE || e.State == netlink.NUD_PROBE && isFresh
 }
