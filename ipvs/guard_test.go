@@ -131,3 +131,69 @@ func TestGuardBlocksOtherUsersFromTap(t *testing.T) {
 		return ok && err == nil
 	})
 }
+
+// A rule for QoS overwrites the priority of the injector's datagrams. Connections must reach IPVS
+// all the same, and those of other users must not.
+func TestTapWorksWithRuleThatClassifiesAllPackets(t *testing.T) {
+	const classify = `nft 'add table inet qos; add chain inet qos out { type filter hook postrouting priority -150; }; add rule inet qos out meta priority set 1:10'`
+	for name, tc := range map[string]struct{ injectOnly, isRuleLate bool }{
+		"capturing":           {},
+		"injecting":           {injectOnly: true},
+		"injecting_late_rule": {injectOnly: true, isRuleLate: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if !inNewNamespace(t) {
+				return
+			}
+			if err := addLocalService(); err != nil {
+				t.Fatal(err)
+			}
+			if !tc.isRuleLate {
+				sh(t, classify)
+			}
+			cfg := testConfig(t)
+			cfg.InjectOnly = tc.injectOnly
+			tap, err := OpenTap(testLog(t), cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			runTap(t, tap)
+			conns := makeConns(2)
+			ours, theirs := conns[:1], conns[1:]
+			if tc.isRuleLate {
+				checkGuardDrops(t, tap, theirs)
+				sh(t, classify)
+				eventually(t, "the loss to be counted, so that syncd injects again", func() bool { return tap.Lost() > 0 })
+				eventually(t, "injection to work again", func() bool { return tap.Settle(t.Context()) == nil })
+			}
+			checkGuardDrops(t, tap, theirs)
+			if err := errors.Join(tap.Inject(ours), tap.Settle(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			if _, ok, err := findEntry(ours[0].Key); !ok || err != nil {
+				t.Errorf("the injected connection is not in IPVS (%v)", err)
+			}
+			if ok, why := tap.Healthy(); !ok || !tap.Stats().Guarded {
+				t.Errorf("healthy %v (%s), guarded %v; want both", ok, why, tap.Stats().Guarded)
+			}
+		})
+	}
+}
+
+// checkGuardDrops fails the test if another user can inject conns.
+func checkGuardDrops(t *testing.T, tap *Tap, conns []conntable.Connection) {
+	t.Helper()
+	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, 1472, conns)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := sendAs(65534, "lo", tap.cfg.InjectPort, msg); err != nil && !errors.Is(err, unix.EPERM) {
+		t.Fatal(err)
+	}
+	if err := tap.Settle(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok, err := findEntry(conns[0].Key); ok || err != nil {
+		t.Errorf("another user injected (%v)", err)
+	}
+}

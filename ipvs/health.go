@@ -123,7 +123,7 @@ const injectCheckInterval = 2 * time.Second
 func (t *Tap) watchInjection(ctx context.Context) {
 	t.markReady()
 	for {
-		err := t.injector.waitUntilProcessed(ctx)
+		err := t.checkInjection(ctx)
 		reason := t.describeBrokenState()
 		if reason == "" && err != nil && ctx.Err() == nil {
 			reason = firstLine(err)
@@ -133,6 +133,21 @@ func (t *Tap) watchInjection(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// checkInjection waits until a message has reached the backup thread. If none arrives, a rule for
+// QoS may have overwritten the priority by which the guard knows our messages. So checkInjection
+// then tries again with the form of the guard that needs no priority, and keeps that.
+func (t *Tap) checkInjection(ctx context.Context) error {
+	err := t.injector.waitUntilProcessed(ctx)
+	if err == nil || !t.injector.isBlockedOnLoopback() {
+		return err
+	}
+	if moved, moveErr := t.guard.moveToOutput(); !moved || moveErr != nil {
+		return err
+	}
+	t.log.Info("injected records did not arrive over lo; the nftables guard now judges by user instead of priority")
+	return t.injector.waitUntilProcessed(ctx)
 }
 
 // finishInjection lets the backup thread read its queue before it is stopped.

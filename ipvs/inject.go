@@ -271,6 +271,11 @@ func (in *injector) abandonInFlight(queue int64, after time.Duration) error {
 	return fmt.Errorf("IPVS gets no connections, because datagrams to UDP %v did not arrive over lo; let the firewall accept them", in.backupAddr)
 }
 
+// isBlockedOnLoopback reports whether injection is stuck because its datagrams do not arrive.
+func (in *injector) isBlockedOnLoopback() bool {
+	return in.stuckReason.Load() != nil && in.isLoopbackBlocked.Load()
+}
+
 func (in *injector) close() error {
 	in.mu.Lock()
 	defer in.mu.Unlock()

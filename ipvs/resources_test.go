@@ -78,12 +78,12 @@ func TestNftablesGuardIsRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	for change, want := range map[string]int{
-		"add table ip other":                           0,
-		"flush ruleset":                                1,
-		"add table ip syncd0 { flags dormant; }":       1,
-		"add chain ip syncd0 guard { policy drop; }":   1,
-		"replace rule ip syncd0 guard handle 3 accept": 1,
-		"flush chain ip syncd0 capture":                1,
+		"add table ip other":                            0,
+		"flush ruleset":                                 1,
+		"add table ip syncd0 { flags dormant; }":        1,
+		"add chain ip syncd0 output { policy drop; }":   1,
+		"replace rule ip syncd0 output handle 3 accept": 1,
+		"flush chain ip syncd0 output":                  1,
 	} {
 		var f desired.Outcome
 		err := testnet.Within(ns, func() (err error) {

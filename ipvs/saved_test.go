@@ -12,11 +12,13 @@ import (
 func TestSavedRulesetLoads(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	need.Packages(t, "nftables")
-	g := &tapGuard{iface: "syncd0", injectPort: 8847}
-	err := testnet.Within(testnet.NewNamespace(t), func() error {
-		return errors.Join(g.install(), nfttest.CheckListingLoads())
-	})
-	if err != nil {
-		t.Fatal(err)
+	for _, isBehindIPVS := range []bool{false, true} {
+		g := &tapGuard{iface: "syncd0", injectPort: 8847, isBehindIPVS: isBehindIPVS}
+		err := testnet.Within(testnet.NewNamespace(t), func() error {
+			return errors.Join(g.install(), nfttest.CheckListingLoads())
+		})
+		if err != nil {
+			t.Errorf("behind IPVS %v: %v", isBehindIPVS, err)
+		}
 	}
 }

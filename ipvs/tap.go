@@ -126,7 +126,7 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	}
 	t := &Tap{
 		log: log, cfg: cfg, client: client,
-		guard:              tapGuard{iface: cfg.Interface, injectPort: cfg.InjectPort, injectOnly: cfg.InjectOnly},
+		guard:              tapGuard{iface: cfg.Interface, injectPort: cfg.InjectPort, isBehindIPVS: cfg.InjectOnly},
 		beats:              newBeatState(cfg.BeatRate, maxRefreshPeriod),
 		tunReplaced:        make(chan struct{}, 1),
 		pinServersRequests: make(chan chan error),
@@ -192,6 +192,11 @@ func (t *Tap) start() (err error) {
 	}
 	if t.injector, err = newInjector(t.cfg.InjectPort, t.cfg.InjectID); err != nil {
 		return err
+	}
+	if t.cfg.InjectOnly {
+		// The guard must have its final form before the first connection is injected.
+		// watchInjection reports a failure that lasts.
+		_ = t.checkInjection(context.Background())
 	}
 	t.beatPinger, err = newBeatPinger()
 	return err
@@ -399,7 +404,7 @@ func (t *Tap) Stats() Stats {
 	s.Guarded, s.Refresh = t.isGuardInstalled.Load(), time.Duration(t.refreshPeriod.Load())
 	_, s.BeatDelay = t.beats.lastReport()
 	s.InjectDrops = t.Lost()
-	s.LoopbackBlocked = t.injector.stuckReason.Load() != nil && t.injector.isLoopbackBlocked.Load()
+	s.LoopbackBlocked = t.injector.isBlockedOnLoopback()
 	drops, err := os.ReadFile(filepath.Join("/sys/class/net", t.cfg.Interface, "statistics/tx_dropped"))
 	if err == nil {
 		s.CaptureDrops, _ = strconv.ParseUint(strings.TrimSpace(string(drops)), 10, 64)
