@@ -44,6 +44,11 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		// Clients wait for a reply that a queue delays, so it must count.
 		timeout = max(timeout, poorLinkReplyTimeout)
 	}
+	if slices.ContainsFunc(attempts, func(a sentProbe) bool { return a.path.isViaRouter }) {
+		// After a long timeout, the next batch could convict a director before the router was asked.
+		doubt := time.AfterFunc(probe.MinReplyTimeout, func() { m.neighbours.mayHaveLostRouter.Store(true) })
+		defer doubt.Stop()
+	}
 	replies, err := Send(m.settings.Interface, requests, timeout)
 	if err != nil {
 		m.log.Debug("cannot send probes", "err", err)
