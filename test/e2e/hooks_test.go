@@ -40,7 +40,7 @@ func checkChainsPassed(d *lab.Director, want ...string) error {
 // listChainsOfSource returns the chains that syncd needs if it captures from the kernel's sync thread.
 func (s *site) listChainsOfSource(d *lab.Director) []string {
 	if s.syncdStatus(d).Source == "daemon" {
-		return []string{"syncd0 capture"}
+		return []string{"syncd0 output"}
 	}
 	return nil
 }
