@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"saru/partition"
 )
 
 // These tests give the rules H10 and H11 a second fault to deal with, such as a weak router.
@@ -463,5 +465,23 @@ func TestRebootedPeerIsHeardBesideSilentRouter(t *testing.T) {
 		if owner.core.peer(standby.id()).incarnation != standby.core.cfg.Incarnation || len(w.failures) > 0 {
 			t.Errorf("seed %d: the new run is ignored, or %v", seed, w.failures)
 		}
+	}
+}
+
+// A peer that has given way keeps its buckets. A director that claimed them while the peer seemed deaf
+// must not open them without its grant.
+func TestBucketsOfPeerThatGaveWayAreNotGainedWithoutItsGrant(t *testing.T) {
+	w := settledWorld(t, 2, faults{router: true})
+	c := w.nodes[0].core
+	p := c.peer(w.nodes[1].id())
+	p.heartbeat.Flags |= FlagCut
+	p.heartbeat.moreFlags |= moreFlagPoorLink
+	claim := &sentHeartbeat{seq: c.lease.lastSentSeq, sentAt: c.now, wantedBuckets: p.heartbeat.Open}
+	if gained := c.countLANVotes(claim).bucketsToGain; !gained.Empty() {
+		t.Errorf("gained %s, which the peer has open", gained)
+	}
+	p.heartbeat.Open = partition.Set{}
+	if gained := c.countLANVotes(claim).bucketsToGain; gained.Empty() || gained != claim.wantedBuckets {
+		t.Errorf("gained %s after the peer has closed them, want %s", gained, claim.wantedBuckets)
 	}
 }

@@ -130,6 +130,10 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 				mayGain = false
 			}
 		}
+		if mayGain && c.canGainWithoutAck(p) && !s.isAckedBy(p.id) && c.isLiveDirector(p) {
+			// Such a peer keeps its buckets, and this node may have claimed them while it seemed deaf.
+			v.bucketsToGain = v.bucketsToGain.Minus(p.heartbeat.Open)
+		}
 		for _, e := range p.heartbeat.Heard {
 			if !mayGain {
 				break
