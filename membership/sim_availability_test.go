@@ -228,7 +228,7 @@ func (n *simNode) hearsEverybody() bool {
 		if !o.reaches(n) || !o.hasSent || n.knowsDeaf(o) {
 			continue
 		}
-		if !n.hasTwoWayPath(o) || o.mayOwePromises() {
+		if !n.hasTwoWayPath(o) || o.mayOwePromises() || o.listsDeadAfterDeafness() {
 			return false
 		}
 		for _, p := range n.w.nodes {
@@ -238,6 +238,20 @@ func (n *simNode) hearsEverybody() bool {
 		}
 	}
 	return true
+}
+
+// listsDeadAfterDeafness reports whether n has just returned with a poor link, and so still lists a
+// director that died meanwhile (H10). That may last for four leases, of which maxOutage covers two.
+func (n *simNode) listsDeadAfterDeafness() bool {
+	if !n.core.HasPoorLink() || n.localTime()-n.core.link.lastAsideAt > 2*n.w.lease {
+		return false
+	}
+	return slices.ContainsFunc(n.w.nodes, func(o *simNode) bool { return !o.up && o.isListedBy(n) })
+}
+
+// isListedBy reports whether the last heartbeat of o lists n as heard.
+func (n *simNode) isListedBy(o *simNode) bool {
+	return slices.ContainsFunc(o.core.outbox.lastHeartbeat.Heard, func(e Echo) bool { return e.Node == n.id() })
 }
 
 // hearsNothing reports whether n receives nothing. Its open buckets then serve no

@@ -79,12 +79,16 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 //   - a became ready, after a start or a stall, only since it last heard b. b cannot know of
 //     that until it hears from a.
 //   - a has never answered b since both started, so b cannot distinguish a from a replay.
+//   - b has renewed its lease without a's ack (H11), and has stalled before it could close.
 func (w *world) isOneWayOverlapExcused(a, b *simNode) bool {
 	deaf := len(w.nodes) > 2
 	for _, o := range w.nodes {
 		deaf = deaf && (o == a || w.cut[0][o.index][a.index] && w.cut[1][o.index][a.index])
 	}
 	if p := b.core.peer(a.id()); a.deaf || deaf || p == nil || !b.core.isVerifiedAlive(p) {
+		return true
+	}
+	if b.core.peer(a.id()).acks.isLeaseUnbacked && w.now < b.stalledUntil+quickWrite {
 		return true
 	}
 	if e := w.arrived[a.index][b.index]; w.now-e.last > w.interval*5/4 || e.missed > w.arrived[b.index][a.index].last || w.now-w.arrived[b.index][a.index].last > a.localTime()-a.core.probation.becameReadyAt {

@@ -221,7 +221,8 @@ func TestSimulationIsDeterministic(t *testing.T) {
 // their own: see mutantCases.
 var regressionSeeds = map[string][]uint64{
 	// A third director leaves.
-	"cuts": {9, 254, 289, 362, 393, 457, 557, 573, 605},
+	// In 216 a holder stalls between a notice and its close, which is a known limit.
+	"cuts": {9, 216, 254, 289, 362, 393, 457, 557, 573, 605},
 	// The final check ran in the middle of a move.
 	"sixteen": {78},
 	// A director is deaf during a second fault.
@@ -235,7 +236,8 @@ var regressionSeeds = map[string][]uint64{
 	// A director that has stepped aside relies on an old heartbeat in which its peer gave way.
 	"queues": {424},
 	// Late acks of a peer's earlier run make its present run look like a replay.
-	"squick": {820},
+	// In 261 a director opened the buckets of a peer that had seemed deaf, and then gave way.
+	"squick": {261, 820},
 	// A late ack objects to a switch of division.
 	"dqueues": {680},
 	// A lone director stalls while two others join.
@@ -261,7 +263,8 @@ var regressionSeeds = map[string][]uint64{
 	"slasting": {213},
 	// The same in 874 and 967. In 863 an unheard peer had given way, and has recovered since.
 	// In 617 a director announced a cut from a deaf peer, because another had just left.
-	"alasting": {617, 863, 874, 967},
+	// In 162 a director that was deaf lists a dead one, which is a known limit.
+	"alasting": {162, 617, 863, 874, 967},
 	// A newcomer sends its first heartbeats while the others claim their first buckets.
 	"services": {71, 951},
 }
