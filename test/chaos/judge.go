@@ -23,6 +23,9 @@ const (
 	handoverGap = 150 * time.Millisecond
 	// failoverMargin is what a failover may take beyond the lease, with such a stall.
 	failoverMargin = 350 * time.Millisecond
+	// lingerLimit is how long a giver may go on admitting established flows, by rule S5 of
+	// docs/internals/protocol.md. It needs over 10 s if its syncd cannot reach the taker's.
+	lingerLimit = time.Minute
 	// stepLimit ends a step in which things never stay as expected for holdTime.
 	stepLimit = 3 * time.Minute
 
@@ -136,6 +139,8 @@ type observations struct {
 	samples []sample
 	// bucketOf returns a flow's bucket, or -1. It may have to ask a director.
 	bucketOf func(flow) int
+	// onlyLingers asks a director whether it has closed all its buckets for new flows.
+	onlyLingers func(director int) bool
 	// describeMisplaced examines the addresses, routes, roles and resources of a cluster that seems
 	// to have recovered.
 	describeMisplaced func(sample) string
@@ -335,13 +340,15 @@ func (j *judge) isOwnersLossSlight(at time.Duration) bool {
 	return 100*failed < alarmPercent*all
 }
 
-// checkUnfitDirectors waits until the directors that must give way serve nothing.
+// checkUnfitDirectors waits until the directors that must give way serve nothing. They must take
+// no new flows after the deadline, and then have lingerLimit for the established ones.
 func (j *judge) checkUnfitDirectors() *violation {
+	deadline := j.acted + healthLimit + j.giveWayDelay
 	for _, s := range j.samples {
 		for role, d := range j.directors() {
 			switch share := s.describeShare(d); {
 			case !j.mustGiveWay[role] || share == "":
-			case s.at > j.acted+healthLimit+j.giveWayDelay:
+			case s.at > deadline+lingerLimit, s.at > deadline && !j.onlyLingers(d):
 				return violationf(checkUnfit, "d%d still had %s at %s", d+1, share, seconds(s.at))
 			case j.now-s.at < holdTime:
 				j.pending = "an unfit director serves"

@@ -15,6 +15,7 @@ func observeFor(length time.Duration, level int) observations {
 		directorOf: [numDirectors]int{0, 1, 2}, serverOf: [numDirectors]int{0, 1, 2},
 		lease: 300 * time.Millisecond, lastServed: began + length,
 		bucketOf: func(f flow) int { return 7 }, describeMisplaced: func(sample) string { return "" },
+		onlyLingers: func(int) bool { return false },
 	}
 	for at := began; at <= o.now; at += pollInterval {
 		s := sample{at: at, health: [numDirectors]int{level, level, level}}
@@ -52,6 +53,17 @@ func losing(o observations, f flow) observations {
 
 func withTrialOfBucket(o observations, bucket int) observations {
 	o.samples[9].buckets[0] = bucketSet{1 << bucket}
+	return o
+}
+
+// lingeringFor lets d1 admit only established flows, and none from a time of the step on.
+func lingeringFor(o observations, length time.Duration) observations {
+	o.onlyLingers = func(d int) bool { return d == 0 }
+	for i, s := range o.samples {
+		if s.at >= o.began+length {
+			o.samples[i].buckets[0] = bucketSet{}
+		}
+	}
 	return o
 }
 
@@ -109,6 +121,9 @@ func TestJudgeNamesTheFailedCheck(t *testing.T) {
 		"a route on a standby":          {repaired, misplaced, checkRecovery},
 		"a tracker has just failed":     {unfit, observeFor(time.Second, 1), waits},
 		"a tracker moves nothing":       {unfit, observeFor(long, 1), checkUnfit},
+		"a giver that lingers":          {unfit, lingeringFor(observeFor(long, 1), time.Hour), waits},
+		"a giver that has lingered":     {unfit, lingeringFor(observeFor(long, 1), 14*time.Second), ends},
+		"a giver that lingers too long": {unfit, lingeringFor(observeFor(71*time.Second, 1), time.Hour), checkUnfit},
 		"a route over all":              {repaired, routedOver(observeFor(long, 0), true, true, true), ends},
 		"a route that stays away":       {repaired, routedOver(observeFor(recoveryLimit+time.Second, 0), true, false, true), checkRecovery},
 		"a withdrawn route":             {unfit, routedOver(observeFor(long, 1), false, true, true), ends},

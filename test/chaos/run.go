@@ -241,6 +241,7 @@ func (r *run) performStep(ctx context.Context, step Step, before, e expectation)
 		isPair: r.plan.Config.IsPair, lease: lease, forwarder: forwarder,
 		directorOf: r.directorOf, serverOf: [numDirectors]int{0, 1, 2},
 		bucketOf:          func(f flow) int { return r.findBucket(ctx, f) },
+		onlyLingers:       func(d int) bool { return r.site.directors[d].onlyLingers(ctx) },
 		describeMisplaced: r.site.describeMisplaced,
 	}
 	if r.plan.Config.Variant == Native {

@@ -102,6 +102,17 @@ func (w *watcher) omitKeptBuckets(ctx context.Context, served [numDirectors]buck
 	return served
 }
 
+// onlyLingers reports whether the director says that none of its buckets admits new flows. In mode
+// routed saru refuses the question.
+func (d *director) onlyLingers(ctx context.Context) bool {
+	var table api.BucketTable
+	saru := d.Process("saru")
+	if saru == nil || querySaru(ctx, saru, "/buckets", &table) != nil {
+		return false
+	}
+	return !slices.ContainsFunc(table.Buckets, func(b api.BucketStatus) bool { return b.AdmitsNewFlows })
+}
+
 func (w *watcher) add(s sample) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
