@@ -4,7 +4,6 @@
 CLOCK       ?= virtual
 MILLIONS    ?= 10
 BULK        ?= 300000
-DURATION    ?= 1h
 SPINNERS    ?=
 LEASE       ?= 300ms
 
@@ -86,7 +85,7 @@ bench-routed: deps build #> power cuts in mode routed, with BIRD and FRR and fiv
 
 .PHONY: bench-busy
 bench-busy: deps build #> on loaded processors no director is taken for dead or found at fault (DURATION=1h, SPINNERS=two a processor, LEASE=300ms|auto)
-	$(GO) run ./test/measure/failover/cmd/failover -busy $(DURATION) -lease $(LEASE) $(if $(SPINNERS),-spinners $(SPINNERS))
+	$(GO) run ./test/measure/failover/cmd/failover -busy $(or $(DURATION),1h) -lease $(LEASE) $(if $(SPINNERS),-spinners $(SPINNERS))
 
 .PHONY: bench-idle
 bench-idle: deps $(if $(filter-out bin,$(BIN)),,build) #> an idle director of three and of eight beside keepalived, as root (DIRECTORS=8 for one row, BACKEND=nftables|bpf, BIN=bin)
