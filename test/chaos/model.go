@@ -376,7 +376,7 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	}
 	for _, f := range ep.faults {
 		e.mustWarn = e.mustWarn || ep.mustBeReported(f)
-		e.addressesDiffer = e.addressesDiffer || f.changesAddresses()
+		e.addressesDiffer = e.addressesDiffer || f.changesAddresses() || ep.keepsOldAddresses(f)
 		for _, role := range f.roles() {
 			e.isIsolated[role] = e.isIsolated[role] || f.harmsLink() || f.staysOut()
 			e.isDeaf[role] = f.Kind == deaf || f.Kind == silentLink || f.Kind == noCarrier
@@ -474,6 +474,13 @@ func (ep *episode) leavesResourcesRunning(event Step) bool {
 func (ep *episode) failsProbes(event Step) bool {
 	staysInTouch := ep.config.HasOwnNetwork && event.harmsLink()
 	return event.failsClients() || event.dropsSomePackets() || staysInTouch || event.Kind == allServersDead
+}
+
+// keepsOldAddresses reports whether the fault f keeps its director from following the episode's
+// change of the addresses. A saru refuses a faulty file as a whole, and so also the new list in it.
+func (ep *episode) keepsOldAddresses(f Step) bool {
+	isChange := func(event Step) bool { return event.Kind == finishedAddressChange }
+	return f.Kind == refusedReload && f.Daemon == "saru" && slices.ContainsFunc(ep.events, isChange)
 }
 
 // mustGiveWay reports whether the directors of the fault f must soon have no buckets.
