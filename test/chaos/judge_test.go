@@ -214,6 +214,14 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		}
 		return o
 	}
+	gaveWay := func(o *observations) {
+		o.samples = slices.Clone(o.samples)
+		for i, s := range o.samples {
+			if s.at > o.lastFailure {
+				o.samples[i].buckets[exposed] = bucketSet{}
+			}
+		}
+	}
 	event := func(k Kind, role int) []Step { return []Step{{Kind: k, Target: role}} }
 	repair := func(k Kind, role int) []Step {
 		return append(event(k, role), Step{Kind: k, Target: role, IsRepair: true})
@@ -255,6 +263,12 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"two acceptors during a fault":       {flood, event(hang, 0), acceptedTwice(0), checkAcceptors},
 		"two acceptors as a split heals":     {flood, repair(deadUplink, 0), acceptedTwice(50 * ms), passes},
 		"two acceptors after that":           {flood, repair(deadUplink, 0), acceptedTwice(time.Second), checkAcceptors},
+
+		"probes wait for a mute director":    {ownNetwork, event(mute, exposed), with(with(outageOf(6400*ms), longLease), gaveWay), passes},
+		"they wait too long":                 {ownNetwork, event(mute, exposed), with(outageOf(8*time.Second), longLease), checkServed},
+		"they wait so under a short lease":   {ownNetwork, event(mute, exposed), outageOf(6400 * ms), checkServed},
+		"heartbeats show the mute director":  {flood, event(mute, exposed), with(outageOf(6400*ms), longLease), checkServed},
+		"the missing frames show a deaf one": {ownNetwork, event(deaf, exposed), with(outageOf(6400*ms), longLease), checkServed},
 
 		"two acceptors as a queue fills":     {flood, event(congested, exposed), queuedTwice(720*ms, queue), passes},
 		"before a lease of silence":          {flood, event(congested, exposed), queuedTwice(600*ms, queue), checkAcceptors},

@@ -87,6 +87,8 @@ type outageAllowance struct {
 	limit time.Duration
 	// lastsLease raises the limit to about one lease.
 	lastsLease bool
+	// awaitsProbes raises it to the time that probes take under a long lease.
+	awaitsProbes bool
 	// isLasting is set while a bad link drops some of a director's packets.
 	isLasting bool
 	// beginsAfterAction is set if the outage has begun before, and counts from the action's end.
@@ -428,6 +430,8 @@ func (ep *episode) allowOutage(s Step, couldServe bool) outageAllowance {
 	case s.isOneWay():
 		a.limit = oneWayLimit
 		a.lastsLease = true
+		// The heartbeats of a mute director still arrive on a network of the directors' own.
+		a.awaitsProbes = s.Kind == mute && ep.config.HasOwnNetwork
 	case (s.Kind == silentLink || s.Kind == deadUplink) && ep.config.HasOwnNetwork:
 		a.limit = splitLimit
 		a.lastsLease = true

@@ -47,10 +47,22 @@ func (j *judge) checkNewClients() *violation {
 
 // outageLimit returns how long the step's outage may last under the site's lease.
 func (j *judge) outageLimit() time.Duration {
+	limit := j.outage.limit
 	if j.outage.lastsLease {
-		return max(j.outage.limit, j.lease+failoverMargin)
+		limit = max(limit, j.lease+failoverMargin)
 	}
-	return j.outage.limit
+	if j.outage.awaitsProbes {
+		limit = max(limit, silenceDetectionLimit(j.lease))
+	}
+	return limit
+}
+
+// silenceDetectionLimit returns how long a director that answers no probe may keep its clients under
+// a long lease. Three batches of probes must time out, so that an outage shorter than the lease moves
+// nothing. The rest is the wait for the first batch, and the report, the decision and the move.
+func silenceDetectionLimit(lease time.Duration) time.Duration {
+	replyTimeout := min(lease/2, 2*time.Second)
+	return 3*replyTimeout + 2500*time.Millisecond
 }
 
 // omitOutage returns the failures that the step's outage does not explain.
