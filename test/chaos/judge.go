@@ -323,21 +323,29 @@ func (j *judge) countFailuresAround(at time.Duration) (n int) {
 	return n
 }
 
-// isOwnersLossSlight reports whether one director has all clients, and its bad link fails too few of
-// them around a time for an alarm (docs/monitoring.md).
+// isOwnersLossSlight reports whether one director has all clients, and its bad link has failed too
+// few of them for an alarm (docs/monitoring.md). A full queue drops in bursts, so the loss is taken
+// over all the time that health has had to become true.
 func (j *judge) isOwnersLossSlight(at time.Duration) bool {
 	const alarmPercent = 8
 	if !j.outage.isLasting || j.samples[len(j.samples)-1].findOwner() < 0 {
 		return false
 	}
-	failed := j.countFailuresAround(at)
-	all := failed
-	for _, opened := range j.servedAt {
-		if (opened - at).Abs() < holdTime {
-			all++
+	// The flows that were served before the step say nothing of the bad link.
+	since := max(j.began, at-healthLimit)
+	isRecent := func(opened time.Duration) bool { return since <= opened && opened <= at }
+	failed, served := 0, 0
+	for _, f := range j.failures {
+		if isRecent(f.opened) {
+			failed++
 		}
 	}
-	return 100*failed < alarmPercent*all
+	for _, opened := range j.servedAt {
+		if isRecent(opened) {
+			served++
+		}
+	}
+	return 100*failed < alarmPercent*(failed+served)
 }
 
 // checkUnfitDirectors waits until the directors that must give way serve nothing. They must take

@@ -222,6 +222,21 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 			}
 		}
 	}
+	// Health is 0, and of the owner's 50 new flows a second some fail in each given second of the step.
+	ownerFailing := func(failuresIn map[int]int) observations {
+		const flowsPerSecond = 50
+		o := ownerServing(0)
+		o.failures = nil
+		for i := range flowsPerSecond * int((long-attemptTimeout)/time.Second) {
+			opened := o.began + time.Duration(i)*time.Second/flowsPerSecond
+			if i%flowsPerSecond < failuresIn[i/flowsPerSecond] {
+				o.failures = append(o.failures, flow{server: -1, opened: opened, failure: "no answer"})
+			} else {
+				o.servedAt = append(o.servedAt, opened)
+			}
+		}
+		return o
+	}
 	event := func(k Kind, role int) []Step { return []Step{{Kind: k, Target: role}} }
 	repair := func(k Kind, role int) []Step {
 		return append(event(k, role), Step{Kind: k, Target: role, IsRepair: true})
@@ -249,6 +264,9 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"a lossy master goes on forwarding":  {flood, event(lossy, 0), with(outageOf(long), forwardedByFirst), checkServed},
 		"health 0 at a loss of 5 %":          {single, event(congested, owner), ownerServing(19), passes},
 		"health 0 at a loss of 10 %":         {single, event(congested, owner), ownerServing(9), checkHealth},
+		"health 0 just after a burst":        {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 18: 9}), passes},
+		"health 0 between two bursts":        {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 9, 14: 9}), passes},
+		"health 0 at a loss that rises":      {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 15, 13: 15, 14: 15}), checkHealth},
 		"nobody beside a lossy director":     {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
 		"a warning while nobody is served":   {flood, event(allServersDead, 0), outageOf(long), checkHealth},
 		"an alarm while nobody is served":    {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},
