@@ -16,6 +16,11 @@ func (n *Notifier) MayStartServer() bool {
 	return len(n.config().ResourceScripts) > 0 || n.hasMasterProgram()
 }
 
+// HasOnlyResources reports whether resources, and no other programs, may start the server.
+func (n *Notifier) HasOnlyResources() bool {
+	return len(n.config().ResourceScripts) > 0 && !n.hasMasterProgram()
+}
+
 // RunsNoServer reports whether no server here can have been started by a program since saru's
 // start. The resources must be stopped. A server that a role's script has started could outlast the
 // role, so with such a script this director must not have been MASTER yet.

@@ -144,3 +144,24 @@ func TestOwnerTellsThatProgramsStartedItsServer(t *testing.T) {
 		}
 	}
 }
+
+// A repair just after a takeover looks as if the programs had started the server.
+func TestRepairAfterTakeoverHidesNoDeadServerBesideResources(t *testing.T) {
+	for hasOnlyResources, want := range map[bool]OwnerState{true: OwnerServerDown, false: OwnerFit} {
+		var owner, booted SingleModeBreaker
+		var now time.Duration
+		runOwner(&owner, &now, 10*time.Second, "d2", ViewRefusing, SingleModeInput{Listener: NotListening, MayStartServer: true, HasOnlyResources: hasOnlyResources})
+		runOwner(&owner, &now, 10*time.Second, "d1", ViewServing, SingleModeInput{Listener: Listening, MayStartServer: true, HasOnlyResources: hasOnlyResources})
+		got, _ := booted.Update(time.Second, SingleModeInput{
+			Name: "d2", Listener: NotListening, MayStartServer: true, HasOnlyResources: hasOnlyResources, AreProgramsStopped: true,
+			Directors: []SingleModeDirector{
+				{Name: "d1", HasShare: true, IsHealthy: true, Notice: owner.Notice()},
+				{Name: "d2"},
+				{Name: "d3", IsHealthy: true, Notice: OwnerNotice{IsListening: true, ListensWithoutPrograms: true}},
+			},
+		})
+		if got != want {
+			t.Errorf("all programs are resources: %t: %v, want %v", hasOnlyResources, got, want)
+		}
+	}
+}

@@ -42,6 +42,8 @@ type SingleModeInput struct {
 	// MayStartServer means that a program of the operator may start the server when this
 	// director gets the share. A standby need not listen then.
 	MayStartServer bool
+	// HasOnlyResources means that all such programs are resources, which are stopped on a standby.
+	HasOnlyResources bool
 	// IsStartingServer means that such a program runs, or waits for its turn.
 	IsStartingServer bool
 	// AreProgramsStopped means that nothing runs here that such a program has started.
@@ -125,8 +127,8 @@ type ownerEvidence struct {
 	// lackedListenerAsStandby means that nothing listened here when this director last stood by.
 	lackedListenerAsStandby bool
 	// programsStartServer means that some director's server began to listen as that director got
-	// the share. This outranks a server that listens without the programs, which may have been
-	// started by hand or be left over from an earlier run of saru.
+	// the share. This mostly outranks a server that listens without the programs, which may have
+	// been started by hand or be left over from an earlier run of saru.
 	programsStartServer bool
 	// programsRanAt is when AreProgramsStopped was last false.
 	programsRanAt time.Duration
@@ -272,16 +274,18 @@ func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResu
 // has learnt that the owner has a listener.
 func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) bool {
 	needsListener := e.needsListener || now < noticesArriveWithin && !e.isOwner
-	mayStartServer := in.MayStartServer && !e.runsServerWithoutPrograms()
+	mayStartServer := in.MayStartServer && !e.runsServerWithoutPrograms(in)
 	return in.Listener == NotListening && needsListener && !mayStartServer && !e.servesWithoutListener
 }
 
 // runsServerWithoutPrograms reports whether the server is known to run without the share, so that
 // the programs would not start it. This director's own past counts only beside an owner that
 // has not failed. Otherwise its programs are worth a try.
-func (e *ownerEvidence) runsServerWithoutPrograms() bool {
+func (e *ownerEvidence) runsServerWithoutPrograms(in *SingleModeInput) bool {
 	if e.programsStartServer {
-		return false
+		// That may have been a repair just after a takeover. Unlike a role's script, a resource
+		// leaves no server behind, so another director's listener is the better evidence then.
+		return in.HasOnlyResources && e.peerListensWithoutPrograms
 	}
 	hasWorkingOwner := e.owner.Name != "" && !e.isOwner && !e.owner.HasOutage
 	return e.peerListensWithoutPrograms || e.hasListenedWithoutPrograms && hasWorkingOwner

@@ -23,6 +23,7 @@ type OwnerEngine interface {
 // *notify.Notifier is one.
 type ServerStarter interface {
 	MayStartServer() bool
+	HasOnlyResources() bool
 	IsStarting() bool
 	RunsNoServer() bool
 }
@@ -76,6 +77,7 @@ func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[stri
 	in = probe.SingleModeInput{
 		Name: m.ownName, ReportsByPath: make([]map[string]probe.Report, len(m.paths)), Listener: findListener(m.settings),
 		MayStartServer: m.cfg.ServerStarter.MayStartServer(), IsStartingServer: m.cfg.ServerStarter.IsStarting(),
+		HasOnlyResources:   m.cfg.ServerStarter.HasOnlyResources(),
 		AreProgramsStopped: m.cfg.ServerStarter.RunsNoServer(),
 		HasFirewallChanged: m.ownerState == probe.OwnerUnproven && m.firewall.hasChanged(m.now()),
 		HasOtherFault: slices.ContainsFunc(faults, func(f fault.Fault) bool {
