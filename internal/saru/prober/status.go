@@ -31,8 +31,10 @@ func worseOf(a, b pathAssessment) pathAssessment {
 
 // nextStatus returns the status that follows s after an assessment.
 func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeStatus {
-	if s.IsAtFault && !a.IsAtFault && a.hasReducedShare && !a.isBlocked {
-		// A director without buckets cannot be probed, and its trial may still fail.
+	// A director without buckets cannot be probed, and its trial may still fail. Mode single has no
+	// trial: the director gets all clients back at once, and the old result would count against them.
+	awaitsTrial := a.hasReducedShare && !a.path.cluster.HasSingleOwner
+	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
 		return s
 	}
 	next := api.ProbeStatus{Result: a.View.String(), ResultChangedAt: s.ResultChangedAt, ProbingDirectors: append([]string{}, a.Reporters...), IsAtFault: a.IsAtFault, FailureCount: s.FailureCount}

@@ -35,3 +35,18 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 		t.Errorf("after its return: %+v", c)
 	}
 }
+
+// In mode single a former owner gets all clients back at once, and its next report comes later. An
+// old fault in the status would make the verdict say "not served" in between.
+func TestProbeFaultOfFormerOwnerIsForgotten(t *testing.T) {
+	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true, HasSingleOwner: true}}
+	atFault := probe.Assessment{IsAtFault: true, View: probe.ViewSilent, Reporters: []string{"d2"}}
+	status := nextStatus(api.ProbeStatus{}, pathAssessment{Assessment: atFault, path: path, hasReducedShare: true}, time.Unix(100, 0))
+	if !status.IsAtFault {
+		t.Errorf("while it has the share: %+v", status)
+	}
+	status = nextStatus(status, pathAssessment{path: path, hasReducedShare: true}, time.Unix(101, 0))
+	if status.IsAtFault || status.IsUnanswered() || status.FailureCount != 1 {
+		t.Errorf("after it has lost the share: %+v", status)
+	}
+}
