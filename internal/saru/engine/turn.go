@@ -166,7 +166,7 @@ func (e *Engine) runTimers() {
 func (e *Engine) performActions() {
 	actions := e.core.Actions()
 	for i := range actions {
-		// An action is too large to copy.
+		// An action is too large to copy. The core reuses its memory, so a pending call must not keep a.
 		a := &actions[i]
 		switch a.Kind {
 		case membership.Arm:
@@ -222,7 +222,8 @@ func (e *Engine) performActions() {
 // BarrierDone.
 func (e *Engine) requestBarrier(a *membership.Action) {
 	if e.syncdBarriers == nil {
-		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
+		token := a.N
+		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		return
 	}
 	e.syncdBarriers.Request(local.SyncBarrier{Token: a.N, Peer: e.core.Name(a.To), WaitsForPeerToCatchUp: a.Back, OtherDirectors: e.directorsExcept(a.To)})
@@ -241,7 +242,8 @@ func (e *Engine) directorsExcept(id membership.NodeID) (names []string) {
 
 func (e *Engine) requestBucketChange(a *membership.Action) {
 	if e.applier == nil {
-		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
+		open, established := a.Open, a.Rest
+		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.Applied(now, open, established, true) })
 		return
 	}
 	if e.keeper != nil {

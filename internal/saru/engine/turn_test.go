@@ -116,3 +116,53 @@ func TestLogEventCopiesFieldsOfProtocolEvent(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// performAndEraseActions is like performActions, but erases the actions before it answers them.
+func performAndEraseActions(e *Engine) {
+	actions := e.core.Actions()
+	for i := range actions {
+		switch a := &actions[i]; a.Kind {
+		case membership.Send:
+			e.send(a.To, a.Message, a.IsOnePath)
+		case membership.Apply:
+			e.requestBucketChange(a)
+		case membership.Barrier:
+			e.requestBarrier(a)
+		}
+	}
+	clear(actions)
+	answers := e.pendingCoreCalls
+	e.pendingCoreCalls = nil
+	for _, answer := range answers {
+		answer(e.now())
+		performAndEraseActions(e)
+	}
+}
+
+// An engine without syncd and applier answers actions itself. The core reuses the memory of the
+// actions, so one answer may overwrite the action that the next one is for.
+func TestAnswersOutliveTheirActions(t *testing.T) {
+	p := newEnginePair(t)
+	p.awaitServing(t)
+	taker, giver := p.engines[0], p.engines[1]
+	path := taker.heartbeatPaths[0]
+	giver.core.Leave(giver.now())
+	giver.performActions()
+	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+		giver.nextTickAt = 0
+		giver.takeTurn()
+		path.ReadWaiting(&taker.batch, func(d transport.Datagram) {
+			taker.receive(path, d)
+			performAndEraseActions(taker)
+		})
+		taker.core.Tick(taker.now())
+		performAndEraseActions(taker)
+		s := taker.core.Snapshot(taker.now())
+		if s.Stats.BarrierTimeouts != 0 || s.Stats.ApplyFailures != 0 || time.Now().After(deadline) {
+			t.Fatalf("%d barriers timed out, %d changes failed, and %v are open", s.Stats.BarrierTimeouts, s.Stats.ApplyFailures, s.Open)
+		}
+		if s.Open.Len() == taker.coreConfig.Buckets {
+			return
+		}
+	}
+}
