@@ -311,6 +311,7 @@ func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 		return st.Members[0].ProbeStatus.IsAtFault || hasProblem("probes", "d1")(st)
 	})
 	l.awaitClientsStatus("clients are answered through d2", "d2", isAnswered)
+	l.awaitClientsStatus("the failure is counted", "d1", func(c api.ProbeStatus) bool { return c.FailureCount > 0 })
 	d1.await(hasStandby("d1"))
 	d2.await(hasElected("d2"), isPinnedTo("d2"))
 	l.checkOwner(d2)

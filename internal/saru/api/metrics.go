@@ -121,7 +121,7 @@ func (st *Status) writeProbeMetrics(s *metrics.Sink) {
 				// The member is a witness, or is not heard.
 				continue
 			}
-			s.Flag("clients_fail", "1 if probes fail through a director and succeed through others.", c.IsAtFault, labels...)
+			s.Flag("clients_fail", "1 if probes fail through a director and succeed through others.", c.IsAtFault || c.HasFailedAsOwner, labels...)
 			s.Counter("clients_faults_total", "Times that probes found a director at fault.", c.FailureCount, labels...)
 			s.Gauge("clients_since_timestamp_seconds", "Time when the result of probes through a director last changed.",
 				float64(c.ResultChangedAt.Unix()), append(labels, "view", c.Result, "from", strings.Join(c.ProbingDirectors, ","))...)

@@ -318,8 +318,11 @@ type ProbeStatus struct {
 	ProbingDirectors []string `json:"by"`
 	// IsAtFault is true if clients get no answer through this director, but do through others.
 	IsAtFault bool `json:"fails"`
-	// FailureCount counts how often IsAtFault became true while the director's heartbeats
-	// arrived.
+	// HasFailedAsOwner is true in mode single while a director stays out whose last probes failed,
+	// once another was answered. It is for the metrics only, since it may outlast a failback.
+	HasFailedAsOwner bool `json:"-"`
+	// FailureCount counts how often IsAtFault or HasFailedAsOwner became true while the director's
+	// heartbeats arrived.
 	FailureCount uint64 `json:"faults"`
 	// FailingRoute is the route of the failing probes, such as "IPv6 through the router".
 	FailingRoute string `json:"way,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"saru/internal/daemon/eventlog"
@@ -94,8 +95,12 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.statusByDirector, func(name string, _ api.ProbeStatus) bool { return m.bucketHistoryByDirector[name] == nil })
 	maps.DeleteFunc(m.failureLoggedByDirector, func(name string, _ bool) bool { return m.bucketHistoryByDirector[name] == nil })
+	maps.DeleteFunc(m.lastProbesFailedByDirector, func(name string, _ bool) bool { return m.bucketHistoryByDirector[name] == nil })
 	for name, assessment := range assessments {
 		status := nextStatus(m.statusByDirector[name], assessment, time.Now().Round(0))
+		if assessment.path.cluster.HasSingleOwner {
+			m.markFailedOwner(name, &status, assessments)
+		}
 		if status.FailingRoute != "" {
 			status.PossibleCauses, failing = possibleFailureCauses(name, reportSets), true
 			status.LikelyCause, status.Remedy = findCauseBeforeServers(assessment.View, status.PossibleCauses)
@@ -114,4 +119,21 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 		}
 	}
 	return failing
+}
+
+// markFailedOwner sets HasFailedAsOwner in a director's next status, and counts that failure. Assess
+// seldom finds an owner at fault: its results are forgotten before the next owner is answered.
+func (m *Monitor) markFailedOwner(name string, next *api.ProbeStatus, assessments map[string]pathAssessment) {
+	a, previous := assessments[name], m.statusByDirector[name]
+	if a.View != probe.ViewUnknown {
+		// An owner without a listener gives way before all of the last probes have failed.
+		m.lastProbesFailedByDirector[name] = a.View.IsFailing() || a.View == probe.ViewDoubtful
+	} else if previous.HasFailedAsOwner && !a.hasReducedShare {
+		delete(m.lastProbesFailedByDirector, name)
+	}
+	isAnyAnswered := slices.ContainsFunc(slices.Collect(maps.Values(assessments)), func(o pathAssessment) bool { return o.View == probe.ViewServing })
+	next.HasFailedAsOwner = a.hasReducedShare && m.lastProbesFailedByDirector[name] && (isAnyAnswered || previous.HasFailedAsOwner)
+	if next.HasFailedAsOwner && !previous.HasFailedAsOwner && !previous.IsAtFault && !next.IsAtFault {
+		next.FailureCount++
+	}
 }

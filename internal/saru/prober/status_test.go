@@ -50,3 +50,47 @@ func TestProbeFaultOfFormerOwnerIsForgotten(t *testing.T) {
 		t.Errorf("after it has lost the share: %+v", status)
 	}
 }
+
+// The alert SaruClientsFail must name a former owner that failed, although its results are forgotten.
+func TestMetricsNameFormerOwnerThatFailed(t *testing.T) {
+	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true, HasSingleOwner: true}}
+	m := &Monitor{
+		statusByDirector: map[string]api.ProbeStatus{}, lastProbesFailedByDirector: map[string]bool{},
+		bucketHistoryByDirector: map[string]*bucketHistory{"d1": {}, "d2": {}},
+	}
+	for _, step := range []struct {
+		name          string
+		d1, d2        probe.View
+		isOut         bool
+		fails, faults string
+	}{
+		{"it serves", probe.ViewServing, probe.ViewUnknown, false, "0", "0"},
+		{"it is out, and no probe has failed", probe.ViewUnknown, probe.ViewServing, true, "0", "0"},
+		{"it fails as the owner", probe.ViewRefusing, probe.ViewUnknown, false, "0", "0"},
+		{"the share moves before its report arrives", probe.ViewUnknown, probe.ViewUnknown, false, "0", "0"},
+		{"the next owner fails too", probe.ViewUnknown, probe.ViewRefusing, true, "0", "0"},
+		{"the next owner is answered", probe.ViewUnknown, probe.ViewServing, true, "1", "1"},
+		{"the next owner loses a probe", probe.ViewUnknown, probe.ViewDoubtful, true, "1", "1"},
+		{"it stands by again", probe.ViewUnknown, probe.ViewServing, false, "0", "1"},
+		{"it is out again, without a new probe", probe.ViewUnknown, probe.ViewServing, true, "0", "1"},
+		{"its server stops while it is the owner", probe.ViewDoubtful, probe.ViewUnknown, false, "0", "1"},
+		{"it has given way for that", probe.ViewUnknown, probe.ViewServing, true, "1", "2"},
+	} {
+		m.updateStatuses(map[string]pathAssessment{
+			"d1": {Assessment: probe.Assessment{View: step.d1}, path: path, hasReducedShare: step.isOut},
+			"d2": {Assessment: probe.Assessment{View: step.d2}, path: path},
+		}, nil)
+		status := m.statusByDirector["d1"]
+		if status.IsAtFault {
+			t.Errorf("%s: the verdict would blame it", step.name)
+		}
+		st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d1", ProbeStatus: status}}}}}
+		got := httptest.NewRecorder()
+		metrics.Handler("saru", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(got, httptest.NewRequest("GET", "/metrics", nil))
+		for _, want := range []string{`saru_clients_fail{director="d1",share="7"} ` + step.fails, `saru_clients_faults_total{director="d1",share="7"} ` + step.faults} {
+			if !strings.Contains(got.Body.String(), want) {
+				t.Errorf("%s: the metrics lack %s", step.name, want)
+			}
+		}
+	}
+}
