@@ -59,7 +59,12 @@ func (c *Core) recordLivenessProof(p *peer, inc uint64) {
 func (c *Core) verifyListedPeers(hb *Heartbeat) {
 	for _, e := range hb.Heard {
 		p := c.peer(e.Node)
-		if p != nil && p.isHeard && !c.isVerifiedAlive(p) && p.heartbeat.Inc == e.Inc && p.heartbeat.N >= e.N {
+		if p == nil || !p.isHeard || c.isVerifiedAlive(p) {
+			continue
+		}
+		// After a restart, the new run may answer a Challenge before it sends heartbeats.
+		hasOtherRunAnswered := p.liveness.lastProofAt > p.lastHeardAt
+		if p.heartbeat.Inc == e.Inc && p.heartbeat.N >= e.N && !hasOtherRunAnswered {
 			p.liveness.verifiedIncarnation = e.Inc
 			p.listeningTimes.unverifiedSince = -1
 			p.liveness.onlyReplaysHeard = false

@@ -303,3 +303,17 @@ func TestReplaysOfEarlierRunKeepNoNewcomerOut(t *testing.T) {
 	w.run(w.now + 6*time.Second)
 	w.wantBucketCounts(t, "the newcomer hears replays", 8, 8)
 }
+
+// A restarted peer answers challenges before it sends heartbeats. Third nodes still list its earlier
+// run meanwhile, which must not count as alive again.
+func TestListOfThirdNodeDoesNotOutweighProofOfNewRun(t *testing.T) {
+	w := settledWorld(t, 3, faults{})
+	c := w.nodes[0].core
+	restarted, third := c.peer(w.nodes[1].id()), c.peer(w.nodes[2].id())
+	c.now += time.Millisecond
+	c.recordLivenessProof(restarted, restarted.incarnation+2)
+	c.verifyListedPeers(&third.heartbeat)
+	if c.isVerifiedAlive(restarted) {
+		t.Error("the earlier run counts as alive")
+	}
+}

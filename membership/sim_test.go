@@ -237,7 +237,8 @@ var regressionSeeds = map[string][]uint64{
 	"queues": {424},
 	// Late acks of a peer's earlier run make its present run look like a replay.
 	// In 261 a director opened the buckets of a peer that had seemed deaf, and then gave way.
-	"squick": {261, 820},
+	// In 946 a peer's earlier run was verified and unverified in turns.
+	"squick": {261, 820, 946},
 	// A late ack objects to a switch of division.
 	"dqueues": {680},
 	// A lone director stalls while two others join.
