@@ -52,6 +52,10 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 	if w.isTakenForDeaf(a, b) || !w.faults.queues && !w.faults.majority && b.noteTakeover() {
 		return true
 	}
+	if !w.faults.queues && !w.faults.majority && w.now < a.olderFramesUntil {
+		// a's kernel has paused during an overlap that may continue, and resumes.
+		return true
+	}
 	if !w.maySplit() {
 		return false
 	}

@@ -308,12 +308,19 @@ func (t *troubleWatch) check() {
 }
 
 // moveGapBound returns for how long a planned move between healthy directors may leave the bucket
-// unserved. A taker that has just heard the sick director again needs its grant ("Known limits"
-// in docs/internals/protocol.md).
+// unserved. A taker needs the grant of a sick director that it has just heard again, or that has just
+// stalled ("Known limits" in docs/internals/protocol.md).
 func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duration {
 	for _, n := range healthy {
 		p := n.core.peer(t.sick.id())
-		if p == nil || !p.isHeard || !n.core.kernel.establishedBuckets.Has(bucket) {
+		if p == nil || !n.core.kernel.establishedBuckets.Has(bucket) {
+			continue
+		}
+		hasStalledInGap := t.sick.stalledUntil > t.lastServedAt[bucket]
+		if hasStalledInGap && n.localTime()-p.lastHeardAt < LeaseWait(t.lease)+gapBound {
+			return LeaseWait(t.lease) + gapBound
+		}
+		if !p.isHeard {
 			continue
 		}
 		if heardFor := n.localTime() - p.heardSince; heardFor < t.now-t.lastServedAt[bucket]+t.lease {
@@ -346,5 +353,14 @@ func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {
 	const seedsPerUnluckyWorld = 200
 	if uint64(len(unlucky)) > n/seedsPerUnluckyWorld {
 		t.Errorf("a lossy director made a healthy one close in %d worlds of %d seeds: %v", len(unlucky), n, unlucky)
+	}
+}
+
+// These worlds meet known limits of the protocol, which are too rare for the first seeds.
+func TestTroublesAtKnownLimitsStayWithinTheirBounds(t *testing.T) {
+	for name, seed := range map[string]uint64{"congested both": 404, "stalls at times": 881} {
+		if w := simulateTrouble(seed, troubles[name], 0); len(w.failures) > 0 {
+			t.Errorf("%s, seed %d: %v", name, seed, w.failures)
+		}
 	}
 }
