@@ -320,9 +320,9 @@ type ProbeStatus struct {
 	IsAtFault bool `json:"fails"`
 	// HasFailedAsOwner is true in mode single while a director stays out whose last probes failed,
 	// once another was answered. It is for the metrics only, since it may outlast a failback.
-	HasFailedAsOwner bool `json:"-"`
-	// FailureCount counts how often IsAtFault or HasFailedAsOwner became true while the director's
-	// heartbeats arrived.
+	HasFailedAsOwner bool `json:"failed_as_owner,omitempty"`
+	// FailureCount counts the failures that IsAtFault or HasFailedAsOwner showed while the
+	// director's heartbeats arrived.
 	FailureCount uint64 `json:"faults"`
 	// FailingRoute is the route of the failing probes, such as "IPv6 through the router".
 	FailingRoute string `json:"way,omitempty"`

@@ -164,8 +164,8 @@ type Monitor struct {
 	statusByDirector map[string]api.ProbeStatus
 	// failureLoggedByDirector has the directors whose present failure was logged.
 	failureLoggedByDirector map[string]bool
-	// lastProbesFailedByDirector outlasts the results that mode single forgets with the share.
-	lastProbesFailedByDirector map[string]bool
+	// ownerFailureByDirector outlasts the results that mode single forgets with the share.
+	ownerFailureByDirector map[string]ownerFailure
 	// outcomeCounts counts the probes by outcome.
 	outcomeCounts map[string]uint64
 }
@@ -179,7 +179,7 @@ func NewMonitor(cfg Config) *Monitor {
 		checkByFurtherInterface: map[string]*interfaceCheck{},
 		lastSeenBySourceAddr:    map[netip.Addr]time.Duration{},
 		statusByDirector:        map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
-		lastProbesFailedByDirector: map[string]bool{},
+		ownerFailureByDirector: map[string]ownerFailure{},
 	}
 	m.SetMode(s.ProbeMode)
 	m.makePaths(s, s.VIPs)

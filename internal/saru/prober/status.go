@@ -95,7 +95,7 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.statusByDirector, func(name string, _ api.ProbeStatus) bool { return m.bucketHistoryByDirector[name] == nil })
 	maps.DeleteFunc(m.failureLoggedByDirector, func(name string, _ bool) bool { return m.bucketHistoryByDirector[name] == nil })
-	maps.DeleteFunc(m.lastProbesFailedByDirector, func(name string, _ bool) bool { return m.bucketHistoryByDirector[name] == nil })
+	maps.DeleteFunc(m.ownerFailureByDirector, func(name string, _ ownerFailure) bool { return m.bucketHistoryByDirector[name] == nil })
 	for name, assessment := range assessments {
 		status := nextStatus(m.statusByDirector[name], assessment, time.Now().Round(0))
 		if assessment.path.cluster.HasSingleOwner {
@@ -121,19 +121,45 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 	return failing
 }
 
-// markFailedOwner sets HasFailedAsOwner in a director's next status, and counts that failure. Assess
-// seldom finds an owner at fault: its results are forgotten before the next owner is answered.
+// reportArrivesWithin is how long after its last failed probes an owner may report that it has given
+// way. The share often moves before that report arrives.
+const reportArrivesWithin = 5 * time.Second
+
+// An ownerFailure records that the last probes through an owner failed. The director's own
+// probe.OwnerNotice cannot replace it: OwnerServerDown is also the state of a mere standby.
+type ownerFailure struct {
+	// expiresAt is the time from which the record is dropped if the director stands by.
+	expiresAt time.Duration
+	// isCounted means that FailureCount includes this failure.
+	isCounted bool
+}
+
+// markFailedOwner sets HasFailedAsOwner in a director's next status, and counts each failure once.
+// Assess seldom finds an owner at fault: its results are forgotten before the next owner is answered.
 func (m *Monitor) markFailedOwner(name string, next *api.ProbeStatus, assessments map[string]pathAssessment) {
 	a, previous := assessments[name], m.statusByDirector[name]
-	if a.View != probe.ViewUnknown {
+	failure, isRecorded := m.ownerFailureByDirector[name]
+	isPending := a.hasReducedShare || m.now() < failure.expiresAt
+	switch {
+	case a.View.IsFailing() || a.View == probe.ViewDoubtful:
 		// An owner without a listener gives way before all of the last probes have failed.
-		m.lastProbesFailedByDirector[name] = a.View.IsFailing() || a.View == probe.ViewDoubtful
-	} else if previous.HasFailedAsOwner && !a.hasReducedShare {
-		delete(m.lastProbesFailedByDirector, name)
+		failure.expiresAt = m.now() + reportArrivesWithin
+	case a.View != probe.ViewUnknown || !isRecorded || !isPending:
+		delete(m.ownerFailureByDirector, name)
+		return
+	}
+	if a.hasReducedShare {
+		// The report has arrived, so the failure ends as soon as the director stands by again.
+		failure.expiresAt = 0
 	}
 	isAnyAnswered := slices.ContainsFunc(slices.Collect(maps.Values(assessments)), func(o pathAssessment) bool { return o.View == probe.ViewServing })
-	next.HasFailedAsOwner = a.hasReducedShare && m.lastProbesFailedByDirector[name] && (isAnyAnswered || previous.HasFailedAsOwner)
-	if next.HasFailedAsOwner && !previous.HasFailedAsOwner && !previous.IsAtFault && !next.IsAtFault {
+	next.HasFailedAsOwner = a.hasReducedShare && (isAnyAnswered || previous.HasFailedAsOwner)
+	// IsAtFault and HasFailedAsOwner may show the same failure at different times, so the count of
+	// nextStatus is replaced.
+	next.FailureCount = previous.FailureCount
+	if !failure.isCounted && (next.IsAtFault || next.HasFailedAsOwner) {
+		failure.isCounted = true
 		next.FailureCount++
 	}
+	m.ownerFailureByDirector[name] = failure
 }

@@ -1,11 +1,14 @@
 package prober
 
 import (
+	"encoding/json"
+	"log/slog"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
+	"saru/internal/daemon/eventlog"
 	"saru/internal/daemon/metrics"
 	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
@@ -51,13 +54,60 @@ func TestProbeFaultOfFormerOwnerIsForgotten(t *testing.T) {
 	}
 }
 
+// newMonitorOfTwo returns a Monitor that can keep the statuses of d1 and d2.
+func newMonitorOfTwo() *Monitor {
+	return &Monitor{
+		startedAt: time.Now(), statusByDirector: map[string]api.ProbeStatus{}, ownerFailureByDirector: map[string]ownerFailure{},
+		bucketHistoryByDirector: map[string]*bucketHistory{"d1": {}, "d2": {}},
+		log:                     slog.New(slog.DiscardHandler), cfg: Config{Events: &eventlog.Log{}},
+		failureLoggedByDirector: map[string]bool{},
+	}
+}
+
+// assessTwo gives m one round of assessments in mode single, and returns the status of d1.
+func assessTwo(m *Monitor, d1 probe.Assessment, isD1Out bool, d2 probe.View) api.ProbeStatus {
+	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true, HasSingleOwner: true}}
+	m.updateStatuses(map[string]pathAssessment{
+		"d1": {Assessment: d1, path: path, hasReducedShare: isD1Out},
+		"d2": {Assessment: probe.Assessment{View: d2}, path: path},
+	}, nil)
+	return m.statusByDirector["d1"]
+}
+
+func TestFailureOfOwnerIsCountedOnce(t *testing.T) {
+	atFault := probe.Assessment{IsAtFault: true, View: probe.ViewSilent}
+	for _, isReportLate := range []bool{false, true} {
+		m := newMonitorOfTwo()
+		assessTwo(m, atFault, !isReportLate, probe.ViewUnknown)
+		assessTwo(m, probe.Assessment{}, !isReportLate, probe.ViewUnknown)
+		if got := assessTwo(m, probe.Assessment{}, true, probe.ViewServing); !got.HasFailedAsOwner || got.FailureCount != 1 {
+			t.Errorf("at fault first, report is late: %v: %+v", isReportLate, got)
+		}
+	}
+	m := newMonitorOfTwo()
+	assessTwo(m, probe.Assessment{View: probe.ViewDoubtful}, true, probe.ViewServing)
+	if got := assessTwo(m, atFault, true, probe.ViewServing); got.FailureCount != 1 {
+		t.Errorf("at fault last: %+v", got)
+	}
+}
+
+// An owner loses a probe just before a planned move. Its server is stopped a minute later.
+func TestLostProbeCountsOnlyAgainstDirectorThatGaveWay(t *testing.T) {
+	for _, hasGivenWay := range []bool{false, true} {
+		m := newMonitorOfTwo()
+		assessTwo(m, probe.Assessment{View: probe.ViewDoubtful}, false, probe.ViewUnknown)
+		assessTwo(m, probe.Assessment{}, hasGivenWay, probe.ViewServing)
+		m.startedAt = m.startedAt.Add(-time.Minute)
+		assessTwo(m, probe.Assessment{}, hasGivenWay, probe.ViewServing)
+		if got := assessTwo(m, probe.Assessment{}, true, probe.ViewServing); got.HasFailedAsOwner != hasGivenWay || (got.FailureCount > 0) != hasGivenWay {
+			t.Errorf("it has given way: %v: %+v", hasGivenWay, got)
+		}
+	}
+}
+
 // The alert SaruClientsFail must name a former owner that failed, although its results are forgotten.
 func TestMetricsNameFormerOwnerThatFailed(t *testing.T) {
-	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true, HasSingleOwner: true}}
-	m := &Monitor{
-		statusByDirector: map[string]api.ProbeStatus{}, lastProbesFailedByDirector: map[string]bool{},
-		bucketHistoryByDirector: map[string]*bucketHistory{"d1": {}, "d2": {}},
-	}
+	m := newMonitorOfTwo()
 	for _, step := range []struct {
 		name          string
 		d1, d2        probe.View
@@ -76,11 +126,16 @@ func TestMetricsNameFormerOwnerThatFailed(t *testing.T) {
 		{"its server stops while it is the owner", probe.ViewDoubtful, probe.ViewUnknown, false, "0", "1"},
 		{"it has given way for that", probe.ViewUnknown, probe.ViewServing, true, "1", "2"},
 	} {
-		m.updateStatuses(map[string]pathAssessment{
-			"d1": {Assessment: probe.Assessment{View: step.d1}, path: path, hasReducedShare: step.isOut},
-			"d2": {Assessment: probe.Assessment{View: step.d2}, path: path},
-		}, nil)
-		status := m.statusByDirector["d1"]
+		assessTwo(m, probe.Assessment{View: step.d1}, step.isOut, step.d2)
+		// The status of a later share reaches the metrics as JSON.
+		encoded, err := json.Marshal(m.statusByDirector["d1"])
+		if err != nil {
+			t.Fatal(err)
+		}
+		var status api.ProbeStatus
+		if err := json.Unmarshal(encoded, &status); err != nil {
+			t.Fatal(err)
+		}
 		if status.IsAtFault {
 			t.Errorf("%s: the verdict would blame it", step.name)
 		}
