@@ -72,6 +72,8 @@ type simNode struct {
 	lastReceivedAt, starvedUntil time.Duration
 	// olderFramesUntil is when the first frame arrives that was sent after the last takeover of its buckets.
 	olderFramesUntil time.Duration
+	// takenBuckets are the buckets that others have taken from the node while it got older frames.
+	takenBuckets partition.Set
 	// endedQueue is the last queue that has ended, and since says when.
 	endedQueue linkFault
 	// missesRouter is set while a split keeps the node from the router.

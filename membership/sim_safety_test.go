@@ -52,10 +52,6 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 	if w.isTakenForDeaf(a, b) || !w.faults.queues && !w.faults.majority && b.noteTakeover() {
 		return true
 	}
-	if !w.faults.queues && !w.faults.majority && w.now < a.olderFramesUntil {
-		// a's kernel has paused during an overlap that may continue, and resumes.
-		return true
-	}
 	if !w.maySplit() {
 		return false
 	}
@@ -175,7 +171,7 @@ func (w *world) checkNoOverlap(n *simNode, before partition.Set, unheard ...*sim
 		}
 		switch {
 		case both.Empty():
-		case w.isOverlapExcused(n, o), slices.Contains(unheard, o):
+		case w.isOverlapExcused(n, o), n.resumesOverlap(both), slices.Contains(unheard, o):
 			w.excusedOverlaps++
 			if w.faults.queues {
 				// Neither can resolve the conflict before it has heard the other's answer.
@@ -183,6 +179,9 @@ func (w *world) checkNoOverlap(n *simNode, before partition.Set, unheard ...*sim
 			}
 		default:
 			w.fail("%s and %s both accept %s", n.name, o.name, both)
+		}
+		if w.now < o.olderFramesUntil {
+			o.takenBuckets = o.takenBuckets.Union(fresh.Intersect(k.open))
 		}
 	}
 }

@@ -72,8 +72,16 @@ func (n *simNode) noteTakeover() (isBehindQueue bool) {
 	delay := n.inbound.delayAt(n.w.now)
 	if n.w.now >= n.olderFramesUntil {
 		n.olderFramesUntil = n.w.now + delay
+		n.takenBuckets = partition.Set{}
 	}
 	return delay > 0
+}
+
+// resumesOverlap reports whether the buckets were taken from n, which still gets only older frames. Its
+// kernel may pause and resume during that overlap.
+func (n *simNode) resumesOverlap(buckets partition.Set) bool {
+	w := n.w
+	return !w.faults.queues && !w.faults.majority && w.now < n.olderFramesUntil && n.takenBuckets.Contains(buckets)
 }
 
 // noteArrival records that a message has reached n.
@@ -361,6 +369,28 @@ func TestTroublesAtKnownLimitsStayWithinTheirBounds(t *testing.T) {
 	for name, seed := range map[string]uint64{"congested both": 404, "stalls at times": 881} {
 		if w := simulateTrouble(seed, troubles[name], 0); len(w.failures) > 0 {
 			t.Errorf("%s, seed %d: %v", name, seed, w.failures)
+		}
+	}
+}
+
+// Older frames excuse only the buckets that were taken from a director. Its peer has already
+// accepted the frames for all others.
+func TestQueueExcusesOnlyBucketsThatWereTaken(t *testing.T) {
+	for bucket, isExcused := range []bool{true, false} {
+		w := newWorld(0, 2, faults{}, 0)
+		queued, taker := w.nodes[0], w.nodes[1]
+		queued.inbound.delay = time.Minute
+		queued.lastReceivedAt = time.Hour
+		w.now = time.Hour
+		queued.kernel.open = partition.SetOf(0)
+		queued.kernel.leaseEndsAt = w.now + w.lease
+		taker.kernel.open = partition.SetOf(0, 1)
+		taker.kernel.leaseEndsAt = w.now + w.lease
+		w.checkNoOverlap(taker, partition.SetOf(1))
+		queued.kernel.open.Add(bucket)
+		w.checkNoOverlap(queued, partition.Set{})
+		if (len(w.failures) == 0) != isExcused {
+			t.Errorf("it resumes with %s: failures %v", queued.kernel.open, w.failures)
 		}
 	}
 }
