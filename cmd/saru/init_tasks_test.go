@@ -149,7 +149,8 @@ func TestRemedyOfAServingDirectorBringsItsKeyToAStrayOne(t *testing.T) {
 
 func TestInitTaskLeadsToTheFilesOfTheCorrectLine(t *testing.T) {
 	l, d1, d2 := newRoutedInitLab(t)
-	l.expect(d2, plainInit, 0, "on eth0; mode auto")
+	const correctLine = plainInit + " --interface eth0"
+	l.expect(d2, correctLine, 0, "on eth0; mode auto")
 	for mistake, pattern := range map[string]string{
 		plainInit + " --interface eth1":                `TO DO: .*with that --interface, and with (.*?--force)`,
 		strings.Replace(plainInit, ":80", "/24:80", 1): `TO DO: .*only the address is taken.*and add (.*?--force)`,
@@ -160,7 +161,7 @@ func TestInitTaskLeadsToTheFilesOfTheCorrectLine(t *testing.T) {
 		if again := l.findAdvice(d1, mistake, pattern); again != flags {
 			t.Errorf("%s advises %q, and then %q", mistake, flags, again)
 		}
-		l.expect(d1, plainInit+" --interface eth0 "+flags, 0)
+		l.expect(d1, correctLine+" "+flags, 0)
 		if got, want := l.read(d1, "/etc/saru/saru.toml"), l.read(d2, "/etc/saru/saru.toml"); got != want {
 			t.Errorf("%s and its task give\n%s\nwant\n%s", mistake, got, want)
 		}
