@@ -9,6 +9,8 @@
         chmod +x /usr/bin/systemctl
         mkdir -p {{ saru_backup }}
         echo '[[track]]' >/etc/saru/saru.toml
+    # This is more than a pipe holds, so a task that ends without reading it always fails.
+    - ansible.builtin.shell: seq -f '# %060g' 2000 >>{{ playbook_dir }}/roles/saru/files/saru-notify.conf
     - ansible.builtin.import_role: {name: saru, tasks_from: sandbox}
     - ansible.builtin.assert: {that: saru_sandbox is not changed}
 

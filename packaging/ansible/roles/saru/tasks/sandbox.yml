@@ -1,14 +1,16 @@
 # 'saru init' asks for the drop-in by a comment in a converted saru.toml. As with a push, an existing
-# drop-in stays, so an empty one keeps the sandbox.
+# drop-in stays, so an empty one keeps the sandbox. The script reads its input first, because Ansible
+# fails a task that ends before the input is written.
 - name: Lift the sandbox for converted scripts
   ansible.builtin.shell:
     cmd: |
       set -e
+      drop_in=$(cat)
       grep -q '^# The programs below ran outside a sandbox, so .saru init. installs' /etc/saru/saru.toml || exit 0
       grep -Eq '^\[(\[track\]|share\.notify|share\.override\.notify)\]' /etc/saru/saru.toml || exit 0
       [ ! -e {{ saru_drop_in }} ] || [ -e {{ saru_backup }}/unsandboxed ] || exit 0
       touch {{ saru_backup }}/unsandboxed
-      cat >{{ saru_backup }}/drop-in
+      printf '%s\n' "$drop_in" >{{ saru_backup }}/drop-in
       install -D -m 644 {{ saru_backup }}/drop-in {{ saru_drop_in }}
       systemctl daemon-reload
       echo lifted
