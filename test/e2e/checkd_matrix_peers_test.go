@@ -26,6 +26,7 @@ var hasTwosScheduler = sync.OnceValue(func() bool { return exec.Command("modprob
 const (
 	clientsPerService = 2
 	clientAddrCount   = 17
+	firstClientPort   = 20_000
 	matrixTimeout     = 5 * time.Second
 )
 
@@ -150,6 +151,18 @@ type matrixClient struct {
 	from, to netip.AddrPort
 	conn     *os.File
 	fd       int
+	// tcpConns counts the TCP connections so far.
+	tcpConns uint16
+}
+
+// takeSourceAddr returns the address for the next connection. A TCP client never uses a port twice:
+// under persistence IPVS would follow the closed connection's entry (is_new_conn_expected).
+func (c *matrixClient) takeSourceAddr() netip.AddrPort {
+	if c.protocol != "TCP" {
+		return c.from
+	}
+	c.tcpConns++
+	return netip.AddrPortFrom(c.from.Addr(), firstClientPort+c.tcpConns)
 }
 
 // newClients returns the clients of all services, with addresses from the given one on.
@@ -179,7 +192,7 @@ func (c *matrixClient) disconnect() {
 func (c *matrixClient) request() (string, error) {
 	reused := c.conn != nil
 	if !reused {
-		file, fd, err := newBoundSocket(c.ipProtocol(), c.from)
+		file, fd, err := newBoundSocket(c.ipProtocol(), c.takeSourceAddr())
 		if err != nil {
 			return "", err
 		}
