@@ -9,6 +9,7 @@ import (
 	"saru/conntable"
 	"saru/internal/daemon/control"
 	"saru/internal/interdaemon/ownership"
+	"saru/internal/saru/api"
 	"saru/partition"
 )
 
@@ -79,5 +80,41 @@ func TestOwnershipReportMatchesServedFlows(t *testing.T) {
 	}
 	if len(seen) != 2 {
 		t.Errorf("all flows went to one director, so this test shows little: %v", seen)
+	}
+}
+
+// A giver that lingers sees none of the taker's new flows. If its syncd took itself for their owner,
+// it would answer the record of a reused port with that port's last connection.
+func TestLingeringGiverIsNotReportedAsOwner(t *testing.T) {
+	t.Parallel()
+	l := newKeepLab(t, 2, "flood", "")
+	l.serveOnAllInGo()
+	// The connections make the giver linger until the test ends.
+	giver, _ := l.startAndHold()
+	var tracker ownership.Tracker
+	now := time.Now()
+	// countOwnedFlows gives the tracker the present report until any earlier move has settled.
+	countOwnedFlows := func() (owned int) {
+		var report ownership.Report
+		l.must(control.NewClient(l.dir+"/"+giver.name+".sock").Get(t.Context(), "/ownership", &report))
+		for end := now.Add(2 * ownership.SettleTime); now.Before(end); now = now.Add(time.Second) {
+			l.must(tracker.Update(now, &report))
+		}
+		for port := range uint16(256) {
+			from := netip.AddrPortFrom(netip.MustParseAddr("10.9.0.1"), 31000+port)
+			k := conntable.Key{Client: from, Virtual: netip.MustParseAddrPort("10.9.0.100:80"), Protocol: partition.TCP}
+			if owner, _ := tracker.OwnerOf(now, &k); owner == ownership.OwnedHere {
+				owned++
+			}
+		}
+		return owned
+	}
+	if countOwnedFlows() == 0 {
+		t.Fatal("the giver owns no flow before its drain")
+	}
+	giver.checkOutput("drain --wait 1ms", 0, "")
+	giver.awaitShare("only lingers", func(s *api.ShareStatus) bool { return s.OpenBuckets == 0 && s.KeptBuckets > 0 })
+	if owned := countOwnedFlows(); owned != 0 {
+		t.Errorf("the giver owns %d of 256 flows after it has released its buckets", owned)
 	}
 }

@@ -81,16 +81,18 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 	if report := rs.share.routedReport(); report != nil {
 		return report, nil
 	}
-	var served partition.Set
+	var served, moving partition.Set
 	err := rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		if snap := c.Snapshot(now); snap.LeaseLeft > 0 {
 			served = snap.Rest
+			moving = snap.Rest.Minus(snap.Open)
 		}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	report := ownership.NewReport(s.Plan(), served)
+	report.SetMovingBuckets(moving)
 	report.PlanID, report.ProbeSources = rs.share.planID(s), rs.prober.ProbeSourceAddrs()
 	return report, nil
 }

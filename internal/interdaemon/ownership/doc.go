@@ -4,8 +4,8 @@
 //
 // What must hold: an uncertain owner is reported as unknown. That applies before saru's first
 // report, after MaxReportAge without one, to addresses outside the share, and to entries whose
-// bucket cannot be computed. It also applies for SettleTime after a bucket moved, since two
-// directors serve its established flows then.
+// bucket cannot be computed. It also applies while a bucket moves and for SettleTime afterwards,
+// since two directors serve its flows then.
 //
 // The connections of a routed share never have an owner. That an address is routed does not
 // expire with the report (routed.go).

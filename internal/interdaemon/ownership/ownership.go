@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// SettleTime is how long a bucket's owner is unknown after the bucket moved. It exceeds
-	// the time for which two directors serve a moving bucket.
+	// SettleTime is how long a bucket's owner stays unknown after the bucket moved. It exceeds
+	// the time for which a giver usually lingers.
 	SettleTime = 5 * time.Second
 	// MaxReportAge is the age at which a report expires, because saru may have lost its lease
 	// since.
@@ -38,7 +38,10 @@ type Report struct {
 	Plan   partition.Plan `json:"plan"`
 	// ServedBucketsHex is a bitmap in hex of the buckets whose established flows are served under a
 	// valid lease. Bucket b is bit b%8 of byte b/8.
-	ServedBucketsHex string   `json:"serves"`
+	ServedBucketsHex string `json:"serves"`
+	// MovingBucketsHex is such a bitmap of the served buckets whose new flows go to another
+	// director. It is empty if there are none, and before version 0.4.0.
+	MovingBucketsHex string   `json:"moving,omitempty"`
 	OtherShares      []Report `json:"others,omitempty"`
 
 	// ProbeSources are the client addresses from which directors send test packets through
@@ -54,6 +57,13 @@ type Report struct {
 // the plan p.
 func NewReport(p partition.Plan, set partition.Set) *Report {
 	return &Report{Plan: p, ServedBucketsHex: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
+}
+
+// SetMovingBuckets notes the served buckets whose new flows go to another director.
+func (r *Report) SetMovingBuckets(set partition.Set) {
+	if !set.Empty() {
+		r.MovingBucketsHex = hex.EncodeToString(set.AppendBits(nil, r.Plan.Buckets))
+	}
 }
 
 // OmitKnownPlan leaves out the plan if its ID is in the comma-separated list known.
@@ -104,9 +114,9 @@ type share struct {
 	planHash      string
 	divider       *partition.Divider
 	servedBuckets partition.Set
+	movingBuckets partition.Set
 	probeSources  []netip.Addr
-	// bucketChangedAt is when this director last gained or lost each bucket, as far as the reports
-	// show.
+	// bucketChangedAt is when each bucket last came, went or was moving, as far as the reports show.
 	bucketChangedAt []time.Time
 
 	// prevDivider maps packets to buckets as before the services last changed, or is nil if
@@ -198,14 +208,22 @@ func newShare(t *Report, last []*share) (*share, error) {
 		return nil, fmt.Errorf("ownership: %w", err)
 	}
 	s.probeSources = t.ProbeSources
-	raw, err := hex.DecodeString(t.ServedBucketsHex)
+	s.servedBuckets, err = parseBitmap(t.ServedBucketsHex, s.plan.Buckets)
+	if err == nil && t.MovingBucketsHex != "" {
+		s.movingBuckets, err = parseBitmap(t.MovingBucketsHex, s.plan.Buckets)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("ownership: bitmap: %w", err)
 	}
-	if s.servedBuckets, err = partition.ParseBits(raw, s.plan.Buckets); err != nil {
-		return nil, fmt.Errorf("ownership: %w", err)
-	}
 	return s, nil
+}
+
+func parseBitmap(text string, buckets int) (partition.Set, error) {
+	raw, err := hex.DecodeString(text)
+	if err != nil {
+		return partition.Set{}, err
+	}
+	return partition.ParseBits(raw, buckets)
 }
 
 // newShareWithPlan makes a share with the reported plan. It reuses a divider from last if it
@@ -249,7 +267,7 @@ func (tracker *Tracker) previousShare(now time.Time, next *share) *share {
 	return nil
 }
 
-// noteBucketChanges notes which buckets this director has gained or lost since before.
+// noteBucketChanges notes which buckets are moving, or have come or gone since before.
 func (s *share) noteBucketChanges(before *share, now time.Time) {
 	if before != nil {
 		// The slice can be reused, because before is discarded.
@@ -258,11 +276,11 @@ func (s *share) noteBucketChanges(before *share, now time.Time) {
 	} else {
 		s.bucketChangedAt = make([]time.Time, s.divider.Buckets)
 	}
-	if before != nil && before.servedBuckets == s.servedBuckets {
+	if before != nil && before.servedBuckets == s.servedBuckets && s.movingBuckets.Empty() {
 		return
 	}
 	for b := range s.divider.Buckets {
-		if before == nil || before.servedBuckets.Has(b) != s.servedBuckets.Has(b) {
+		if before == nil || before.servedBuckets.Has(b) != s.servedBuckets.Has(b) || s.movingBuckets.Has(b) {
 			s.bucketChangedAt[b] = now
 		}
 	}
