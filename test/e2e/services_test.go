@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf/features"
+
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/test/lab"
@@ -92,8 +94,19 @@ func TestNewNATServiceChangesDivisionQuickly(t *testing.T) {
 	}
 }
 
+// slowVerifierTime is what the verifier of Linux 7 adds to a load of saru's program, by the counted
+// clock. It analyses the arguments of each call first (bpf_compute_subprog_arg_access).
+const slowVerifierTime = 350 * time.Millisecond
+
 func addNATServices(t *testing.T) {
 	s := newEditedSite(t, insideConfig, 0)
+	// Most of this time the three directors load the division, on one processor.
+	limit := 800 * time.Millisecond
+	version, err := features.LinuxVersionCode()
+	s.must(err)
+	if version >= 7<<16 && lab.TestedBackend(t.Name()).InUse() == "bpf" {
+		limit += 3 * slowVerifierTime
+	}
 	for port := range uint16(5) {
 		port += 8030
 		e := serviceEdit{description: "add a service", commands: fmt.Sprintf("-A -u VIP:%d -s rr", port)}
@@ -106,8 +119,7 @@ func addNATServices(t *testing.T) {
 		_, switched := s.awaitStage("switched", s.lab.Directors...)
 		h := m.awaitLosses()
 		t.Logf("port %d: switched after %v; %+v", port, switched.Sub(added).Round(time.Millisecond), h)
-		// Most of that time the three directors load the division, on one processor.
-		if switched.Sub(added) > 800*time.Millisecond || h.Duplicated > 0 {
+		if switched.Sub(added) > limit || h.Duplicated > 0 {
 			t.Error("the switch was late, or datagrams were accepted twice")
 		}
 		s.assertLossesOnlyIn(nil, 0)
