@@ -374,8 +374,11 @@ func (a *audit) isServedElsewhere(k *source.Entry) bool {
 // that is too late in the kernel does no harm, and stays.
 func (a *audit) repairKernelEntry(k *source.Entry, r *conntable.Record) {
 	switch {
-	case r.Deleted && isStateReportedBySyncThreads(k) && a.wasUsedAfter(k, r) && !a.isServedElsewhere(k):
-		a.announceEntry(k, r)
+	case r.Deleted && a.wasUsedAfter(k, r) && !a.isServedElsewhere(k):
+		// A handshake from a reused port stays too, and is reported when it completes.
+		if isStateReportedBySyncThreads(k) {
+			a.announceEntry(k, r)
+		}
 	case r.Deleted:
 		a.deleteKernelEntry(k)
 	case a.engine.kernelLacksServer(r):

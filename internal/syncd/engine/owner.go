@@ -70,9 +70,20 @@ func (e *Engine) isContested(r, old *conntable.Record) bool {
 	if !e.isFromThisRun(old.Version) && !r.Deleted {
 		return false
 	}
+	// saru's report lags behind a move, and outlasts the lease of a saru that has died. The
+	// port's last connection must not replace one that the next owner has accepted meanwhile.
+	if isNextConnOfPort(r, old) {
+		return false
+	}
 	// While the bucket was moving here, both directors' updates were valid.
 	soleOwnerFor := time.Since(since) - ownership.SettleTime
 	return e.clock.Now()-min(r.Version.Clock, e.clock.Now()) < uint64(soleOwnerFor/time.Microsecond)
+}
+
+// isNextConnOfPort reports whether r shows that a client has reused the port of the closed
+// connection old.
+func isNextConnOfPort(r, old *conntable.Record) bool {
+	return !r.Deleted && isClosedTCP(&old.Connection) && (!isClosedTCP(&r.Connection) || r.Dest != old.Dest)
 }
 
 // A reassertLimiter holds the connections that reassertLocal has announced in the current
