@@ -187,6 +187,15 @@ func (tracker *Tracker) Update(now time.Time, t *Report) error {
 	return nil
 }
 
+// ExpireReport treats the last report as older than MaxReportAge.
+func (tracker *Tracker) ExpireReport() {
+	tracker.updateMu.Lock()
+	defer tracker.updateMu.Unlock()
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	tracker.lastReportAt = time.Time{}
+}
+
 // KnownPlanIDs returns the IDs of the plans in the last report, separated by commas. The next
 // request names them, so that saru need not send those plans again.
 func (tracker *Tracker) KnownPlanIDs() string {

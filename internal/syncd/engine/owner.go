@@ -70,9 +70,9 @@ func (e *Engine) isContested(r, old *conntable.Record) bool {
 	if !e.isFromThisRun(old.Version) && !r.Deleted {
 		return false
 	}
-	// saru's report lags behind a move, and outlasts the lease of a saru that has died. The
+	// saru's report lags behind a move, and outlasts the lease of a saru that stalls. The
 	// port's last connection must not replace one that the next owner has accepted meanwhile.
-	if isNextConnOfPort(r, old) {
+	if isNextConnOfPort(e.clock.Now(), r, old) {
 		return false
 	}
 	// While the bucket was moving here, both directors' updates were valid.
@@ -81,9 +81,17 @@ func (e *Engine) isContested(r, old *conntable.Record) bool {
 }
 
 // isNextConnOfPort reports whether r shows that a client has reused the port of the closed
-// connection old.
-func isNextConnOfPort(r, old *conntable.Record) bool {
-	return !r.Deleted && isClosedTCP(&old.Connection) && (!isClosedTCP(&r.Connection) || r.Dest != old.Dest)
+// connection old. now is a reading of Version.Clock.
+func isNextConnOfPort(now uint64, r, old *conntable.Record) bool {
+	if r.Deleted || !isClosedTCP(&old.Connection) {
+		return false
+	}
+	// A peer that has missed the end of old reasserts it with a new version, but without a new packet.
+	lastPacket := lastPacketClock(now, r.Timeout, r.Remaining)
+	if lastPacket+uint64(deadlineTolerance/time.Microsecond) < old.Version.Clock {
+		return false
+	}
+	return !isClosedTCP(&r.Connection) || r.Dest != old.Dest
 }
 
 // A reassertLimiter holds the connections that reassertLocal has announced in the current
@@ -122,7 +130,10 @@ func (e *Engine) pollOwnership(ctx context.Context) error {
 		if err == nil {
 			err = e.ownership.Update(time.Now(), &report)
 		}
-		if (err == nil) != (lastErr == nil) && !errors.Is(err, control.ErrNotRunning) {
+		if errors.Is(err, control.ErrNotRunning) {
+			// A dead saru's buckets move before its last report would expire.
+			e.ownership.ExpireReport()
+		} else if (err == nil) != (lastErr == nil) {
 			e.log.Debug("cannot read saru's shares", "known", err == nil, "err", err)
 		}
 		storeErr := e.routedFile.store(e.ownership.RoutedShares())

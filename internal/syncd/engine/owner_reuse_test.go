@@ -11,7 +11,7 @@ import (
 	"saru/internal/syncd/source"
 )
 
-// syncd learns of a move only at its next poll, and of saru's death only when the last report
+// syncd learns of a move only at its next poll, and of saru's stall only when the last report
 // expires. Meanwhile it must not answer the taker's new connection with the port's last one.
 func TestFormerOwnerAcceptsReusedPort(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -20,7 +20,7 @@ func TestFormerOwnerAcceptsReusedPort(t *testing.T) {
 		dest      netip.AddrPort
 	}{
 		"between two polls":        {ownershipPollInterval / 2, synRecv, realA},
-		"after saru's death":       {ownership.MaxReportAge / 2, established, realB},
+		"while saru is stalled":    {ownership.MaxReportAge / 2, established, realB},
 		"already closed by a side": {ownership.MaxReportAge / 2, finWait, realB},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -49,6 +49,40 @@ func TestFormerOwnerAcceptsReusedPort(t *testing.T) {
 			})
 		})
 	}
+}
+
+// After a split with two owners, the loser's syncd reasserts what it knows until its next poll.
+// A connection that has ended on the winner meanwhile must not pass for the port's next one.
+func TestOwnerKeepsConnClosedDuringSplit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		winner, loser, network := startTwoNodes(t, 41)
+		split := func(isSplit bool) {
+			network.SetCut(winner.net, loser.net, isSplit)
+			network.SetCut(loser.net, winner.net, isSplit)
+		}
+		stopLoser := loser.simulateSaru(t, true)
+		time.Sleep(2 * ownership.SettleTime)
+		loser.capture(tcp(0, established, 900*time.Second))
+		time.Sleep(time.Second)
+
+		split(true)
+		defer winner.simulateSaru(t, true)()
+		time.Sleep(19 * time.Second)
+		closed := tcp(0, finWait, 2*time.Minute)
+		closed.Flags |= conntable.FlagInactive
+		winner.capture(closed)
+		time.Sleep(time.Second)
+		split(false)
+		time.Sleep(3 * time.Second)
+		stopLoser()
+		defer loser.simulateSaru(t, false)()
+		time.Sleep(time.Minute)
+		for _, n := range []*node{winner, loser} {
+			if e, ok := n.kernel.Entry(closed.Key); !ok || e.State != finWait {
+				t.Errorf("%s has state %d (%v); want %d", n.nodeName, e.State, ok, finWait)
+			}
+		}
+	})
 }
 
 // The sync threads do not report a handshake, so the mirror still has the giver's deletion of the

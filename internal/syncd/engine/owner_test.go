@@ -215,3 +215,26 @@ func TestOwnershipIsPolledFromSaru(t *testing.T) {
 		must(t, <-done)
 	}
 }
+
+// A dead saru's buckets move before its last report would expire. syncd must not contest the next
+// owner's records meanwhile.
+func TestReportExpiresWithSaru(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		socket := filepath.Join(t.TempDir(), "saru.sock")
+		e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), SaruSocket: socket})
+		for range 2 * ownership.SettleTime / ownershipPollInterval {
+			time.Sleep(ownershipPollInterval)
+			must(t, e.ownership.Update(time.Now(), ownership.NewReport(sharePlan, partition.FullSet(256))))
+		}
+		r := conntable.Record{Connection: tcp(0, established, time.Minute)}
+		if !e.isServedHere(&r) {
+			t.Fatal("the connection is not served here while saru reports")
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), ownershipPollInterval)
+		defer cancel()
+		must(t, e.pollOwnership(ctx))
+		if e.isServedHere(&r) {
+			t.Error("the connection is still served here after a poll has found no saru")
+		}
+	})
+}
