@@ -88,7 +88,9 @@ func isNextConnOfPort(now uint64, r, old *conntable.Record) bool {
 	}
 	// A peer that has missed the end of old reasserts it with a new version, but without a new packet.
 	lastPacket := lastPacketClock(now, r.Timeout, r.Remaining)
-	if lastPacket+uint64(deadlineTolerance/time.Microsecond) < old.Version.Clock {
+	// The version of old is later than its end if this node has reasserted it too.
+	closedAt := min(old.Version.Clock, lastPacketClock(now, old.Timeout, old.Remaining))
+	if lastPacket+uint64(deadlineTolerance/time.Microsecond) < closedAt {
 		return false
 	}
 	return !isClosedTCP(&r.Connection) || r.Dest != old.Dest

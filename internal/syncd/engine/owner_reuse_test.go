@@ -85,6 +85,45 @@ func TestOwnerKeepsConnClosedDuringSplit(t *testing.T) {
 	})
 }
 
+// After a split the winner gets the loser's records in order, and answers that of the last
+// connection with a new version. The port's next connection must pass although it is idle.
+func TestOwnerAcceptsPortReusedDuringSplit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		winner, loser, network := startTwoNodes(t, 41)
+		split := func(isSplit bool) {
+			network.SetCut(winner.net, loser.net, isSplit)
+			network.SetCut(loser.net, winner.net, isSplit)
+		}
+		defer winner.simulateSaru(t, true)()
+		time.Sleep(2 * ownership.SettleTime)
+		last := tcp(0, finWait, 2*time.Minute)
+		last.Flags |= conntable.FlagInactive
+		winner.capture(last)
+		time.Sleep(time.Second)
+
+		split(true)
+		stopLoser := loser.simulateSaru(t, true)
+		time.Sleep(ownership.SettleTime + time.Second)
+		last.State = source.TCPTimeWait
+		loser.capture(last)
+		time.Sleep(time.Second)
+		next := tcp(0, established, 900*time.Second)
+		next.Dest = realB
+		loser.capture(next)
+		time.Sleep(deadlineTolerance + time.Second)
+		split(false)
+		time.Sleep(3 * time.Second)
+		stopLoser()
+		defer loser.simulateSaru(t, false)()
+		time.Sleep(time.Minute)
+		for _, n := range []*node{winner, loser} {
+			if e, ok := n.kernel.Entry(next.Key); !ok || e.Dest != realB || e.State != established {
+				t.Errorf("%s has state %d at %v; want %d at %v", n.nodeName, e.State, e.Dest, established, realB)
+			}
+		}
+	})
+}
+
 // The sync threads do not report a handshake, so the mirror still has the giver's deletion of the
 // port's last connection. The taker's audit must not apply it while the owner is unknown.
 func TestAuditKeepsHandshakeOfReusedPortDuringMove(t *testing.T) {
