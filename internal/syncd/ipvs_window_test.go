@@ -44,6 +44,8 @@ func (d download) transfer(n int) error {
 
 // With direct routing a download looks like a connection that has ended.
 func TestHalfClosedConnectionsOfBusyDirectorSurvive(t *testing.T) {
+	// A director is busy from 230 connections a second, which an emulator may not reach in real time.
+	need.Guest(t, need.CountedClock)
 	need.Long(t)
 	l := newBPFLAN(t, "")
 	for i := range 2 {
