@@ -90,7 +90,7 @@ func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	l := newLab(t, 3, "")
 	l.editConfig("[share]", "[share]\nbackend = 'auto'")
 	plain, crowded, unprivileged := l.nodes[0], l.nodes[1], l.nodes[2]
-	l.must(inNamespace(crowded.ns, addForeignTCFilter))
+	l.must(inNamespace(crowded.ns, func() error { return addForeignTCFilter(tcActUnspec) }))
 	const neighbour = "another tool has a tc program or filter at the ingress of eth0"
 	crowded.checkOutput("check --verbose", 0, "auto takes nftables for share 1: "+neighbour)
 	withoutBPF := func() { unprivileged.startWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin") }
@@ -132,7 +132,6 @@ func TestAutoBackendServesOnWhenAnotherToolHidesFramesEverywhere(t *testing.T) {
 	l.start()
 	stop := l.startTraffic()
 	defer stop()
-	const tcActOK = 0
 	hide, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, tcActOK), asm.Return()}})
 	l.must(err)
 	defer hide.Close()
@@ -145,7 +144,7 @@ func TestAutoBackendServesOnWhenAnotherToolHidesFramesEverywhere(t *testing.T) {
 			}
 			first, err := link.AttachTCX(link.TCXOptions{Program: hide, Interface: eth0.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})
 			if errors.Is(err, ebpf.ErrNotSupported) {
-				return addForeignTCFilter()
+				return addForeignTCFilter(tcActOK)
 			}
 			if err == nil {
 				t.Cleanup(func() { first.Close() })
@@ -162,16 +161,23 @@ func TestAutoBackendServesOnWhenAnotherToolHidesFramesEverywhere(t *testing.T) {
 	l.checkNoDuplicates()
 }
 
-// addForeignTCFilter adds a filter that lets every frame go on to the ingress of eth0.
-func addForeignTCFilter() error {
-	if err := exec.Command("tc", "qdisc", "add", "dev", "eth0", "clsact").Run(); err != nil {
-		return err
+// These verdicts of a tc program both let a frame pass. Only after the first do later programs see it.
+const (
+	tcActUnspec = -1
+	tcActOK     = 0
+)
+
+// addForeignTCFilter makes a filter with a fixed verdict the first at the ingress of eth0.
+func addForeignTCFilter(verdict int32) error {
+	// Before Linux 6.6 a running saru has added the qdisc already.
+	if out, err := exec.Command("tc", "qdisc", "replace", "dev", "eth0", "clsact").CombinedOutput(); err != nil {
+		return fmt.Errorf("tc qdisc replace: %w: %s", err, out)
 	}
 	eth0, err := netlink.LinkByName("eth0")
 	if err != nil {
 		return err
 	}
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, -1), asm.Return()}})
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, verdict), asm.Return()}})
 	if err != nil {
 		return err
 	}
