@@ -210,8 +210,8 @@ func TestUnchangedServiceLosesNoPacketDuringPlanChange(t *testing.T) {
 			out.send(true, ours.packet(1, rounds%2 == 0))
 			out.send(true, foreign.packet(2, rounds%2 == 0))
 		}
-		// Wait for the verdicts, or the queues would overflow.
-		if usesQueues(d) {
+		// Wait for the verdicts, or the queues would overflow. With XDP a veth has one too, of 256 frames.
+		if usesQueues(d) || usesBPF(d) {
 			d.awaitFrames(2 * rounds)
 		}
 	})

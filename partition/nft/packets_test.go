@@ -108,6 +108,13 @@ func (w *network) flood(cfg nft.Config, packets int) (sent []generatedPacket) {
 	w.t.Logf("seed %#x", cfg.Plan.Seed)
 	out := w.client.openWire("eth0")
 	out.to = cfg.MAC
+	// Under BPF a fragment that overtakes its first one stays in the other directors' memory for reassembly.
+	// With XDP the veth of Linux 6.1 gives each a whole page, and the long form fills the default of 4 MB.
+	for _, d := range w.directors {
+		if usesBPF(d) {
+			d.run("sysctl -qw net.ipv4.ipfrag_high_thresh=33554432 net.ipv6.ip6frag_high_thresh=33554432")
+		}
+	}
 	g := &generator{Rand: rand.New(rand.NewPCG(uint64(cfg.Plan.Seed), 0)), vips: cfg.Plan.VIPs, noTruncation: w.hasIPVS}
 	for len(sent) < packets {
 		frames := 0
