@@ -24,7 +24,7 @@ type pushSite struct {
 }
 
 func newPushSite(t *testing.T) *pushSite {
-	options := siteOptions{manualStart: true, modules: []string{"ip_vs_rr", "ip_vs_wlc"}}
+	options := siteOptions{manualStart: true, modules: []string{"ip_vs_wlc"}}
 	s := &pushSite{checkedSite: asCheckedSite(newSite(t, lab.Topology{Name: "push", Directors: 2, RealServers: 2, Clients: 2}, options))}
 	s.serveEcho(echoPort)
 	for _, d := range s.cluster {
@@ -89,7 +89,9 @@ func (s *pushSite) readFile(d *cluster.Director, name string) string {
 // checks and the probes pass, so only the clients' handshakes show the outage.
 func TestPushUndoesServiceChangeThatFailsClients(t *testing.T) {
 	need.Long(t)
-	const harmful, harmless = "forward = 'nat'", "scheduler = 'rr'"
+	// Another scheduler would not be harmless: ip_vs_edit_service leaves the service without one for a
+	// grace period of RCU, and a client that connects then is refused.
+	const harmful, harmless = "forward = 'nat'", "slow_start = '30s'"
 	s := newPushSite(t)
 	original := s.readFile(s.cluster[0], "checkd.toml")
 	clients := s.startDialer(s.lab.Clients[0], 5)
@@ -119,7 +121,7 @@ func TestPushUndoesServiceChangeThatFailsClients(t *testing.T) {
 	s.must(err)
 	for _, d := range s.cluster {
 		table := s.runOn(d.Node, "ipvsadm", "-Sn")
-		isInForce := strings.Contains(table, "-s rr") && strings.Count(table, " -g ") == 2
+		isInForce := strings.Count(table, " -g -w 100") == 2
 		if !isInForce || !strings.Contains(s.readFile(d, "checkd.toml"), harmless) {
 			t.Errorf("%s lacks the good change, in its file or in IPVS:\n%s", d.Name, table)
 		}
