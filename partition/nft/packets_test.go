@@ -112,7 +112,9 @@ func (w *network) flood(cfg nft.Config, packets int) (sent []generatedPacket) {
 	// With XDP the veth of Linux 6.1 gives each a whole page, and the long form fills the default of 4 MB.
 	for _, d := range w.directors {
 		if usesBPF(d) {
-			d.run("sysctl -qw net.ipv4.ipfrag_high_thresh=33554432 net.ipv6.ip6frag_high_thresh=33554432")
+			d.run("sysctl -qw net.ipv4.ipfrag_high_thresh=33554432")
+			// Netfilter reassembles IPv6 where its module is loaded, and has a limit of its own.
+			d.run("sysctl -qew net.ipv6.ip6frag_high_thresh=33554432 net.netfilter.nf_conntrack_frag6_high_thresh=33554432")
 		}
 	}
 	g := &generator{Rand: rand.New(rand.NewPCG(uint64(cfg.Plan.Seed), 0)), vips: cfg.Plan.VIPs, noTruncation: w.hasIPVS}
