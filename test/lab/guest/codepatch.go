@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
 )
 
 // pinNetfilterHooks puts empty chains into every netfilter hook of the guest's first
@@ -39,6 +40,22 @@ func pinNetfilterHooks() error {
 	return nil
 }
 
+// pinPacketTimestamps leaves a socket open that asks for timestamps.
+//
+// The kernel also rewrites its path for received packets when the first socket asks for
+// them, as each ping does, and when the last one closes. Linux 7 shows "Oops: int3" in
+// netif_rx_internal.
+func pinPacketTimestamps() error {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMP, 1)
+	}
+	if err != nil {
+		return fmt.Errorf("pin the timestamps of packets: %w", err)
+	}
+	return nil
+}
+
 // singleCPUBootParameters make the kernel boot on the first processor alone, and always trust
 // the TSC.
 //
@@ -52,6 +69,13 @@ const singleCPUBootParameters = " maxcpus=1 noreplace-smp tsc=reliable"
 func startProcessors() error {
 	files, err := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/online")
 	if err != nil {
+		return err
+	}
+	// A lone processor is safe from the panic, and its benchmarks shall not pay for timestamps.
+	if len(files) == 0 {
+		return nil
+	}
+	if err := pinPacketTimestamps(); err != nil {
 		return err
 	}
 	for _, f := range files {
