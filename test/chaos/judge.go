@@ -281,6 +281,22 @@ func (j *judge) checkHealth() *violation {
 	return nil
 }
 
+// findLastTakeover returns when all buckets last went from one director to another before at, or 0.
+func (j *judge) findLastTakeover(at time.Duration) (takeover time.Duration) {
+	previous := -1
+	for _, s := range j.samples {
+		owner := s.findOwner()
+		if s.at > at || owner < 0 {
+			continue
+		}
+		if previous >= 0 && owner != previous {
+			takeover = s.at
+		}
+		previous = owner
+	}
+	return takeover
+}
+
 // findUntruth says what contradicts a level of health, and until when that is allowed.
 func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, deadline time.Duration) {
 	switch {
@@ -289,7 +305,8 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	case level == 0 && j.haveClientsKeptFailing(at) && !j.isOwnersLossSlight(at):
 		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit + j.noticeDelay
 	case level == 1 && !j.canServe && !j.isIsolated[role] && j.haveClientsKeptFailing(at):
-		return "clients are not served", max(j.acted, j.failures[0].opened) + healthLimit
+		// Only new probes can show that the next owner serves no better than the last.
+		return "clients are not served", max(max(j.acted, j.failures[0].opened)+healthLimit, j.findLastTakeover(at)+detectionLimit)
 	case level >= 2 && !j.isIsolated[role]:
 		// The clients of a director on trial fail, even if none of ours is among them.
 		if failed := max(j.lastFailure, j.lastTrial); at > failed+holdTime {

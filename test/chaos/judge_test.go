@@ -67,6 +67,27 @@ func lingeringFor(o observations, length time.Duration) observations {
 	return o
 }
 
+// warningAfterMove moves the whole share from d1 to d2 shortly before health must be true. Health is 1
+// for a time after the move, and otherwise 2.
+func warningAfterMove(o observations, length time.Duration) observations {
+	moved := o.began + healthLimit - 2*time.Second
+	o.samples = slices.Clone(o.samples)
+	for i, s := range o.samples {
+		owner, level := 0, 2
+		if s.at >= moved {
+			owner = 1
+		}
+		if s.at >= moved && s.at < moved+length {
+			level = 1
+		}
+		o.samples[i] = sample{at: s.at, health: [numDirectors]int{level, level, level}}
+		for bucket := range numBuckets {
+			o.samples[i].buckets[owner][bucket/8] |= 1 << (bucket % 8)
+		}
+	}
+	return o
+}
+
 // routedOver replaces the buckets by a route over these directors.
 func routedOver(o observations, isNextHop ...bool) observations {
 	for i, s := range o.samples {
@@ -269,6 +290,8 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"health 0 at a loss that rises":      {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 15, 13: 15, 14: 15}), checkHealth},
 		"nobody beside a lossy director":     {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
 		"a warning while nobody is served":   {flood, event(allServersDead, 0), outageOf(long), checkHealth},
+		"a warning just after a vain move":   {single, event(allServersDead, 0), warningAfterMove(outageOf(long), 4*time.Second), passes},
+		"a warning long after a vain move":   {single, event(allServersDead, 0), warningAfterMove(outageOf(long), 8*time.Second), checkHealth},
 		"an alarm while nobody is served":    {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},
 		"a request beside a mute standby":    {single, event(mute, 1), outageOf(ms), checkServed},
 		"a connection at a standby's return": {single, repair(powerCut, 1), losing(warned, flow{server: owner}), checkConnections},
