@@ -76,7 +76,9 @@ func (j *judge) isLateCopy(d duplicate, firstCopyAt map[bucketMove]time.Duration
 		before := j.samples[i]
 		// A sample's buckets are read a moment after its time.
 		mayBeWhileQueued := before.at < d.at && after.at+handoverGap > d.firstAt
-		if mayBeWhileQueued && !before.buckets[taker].has(bucket) && after.buckets[taker].has(bucket) {
+		// A bucket can leave and come back between two samples, which takes two assignments.
+		mayHaveLeft := before.epoch[taker] != 0 && after.epoch[taker] >= before.epoch[taker]+2
+		if mayBeWhileQueued && (mayHaveLeft || !before.buckets[taker].has(bucket)) && after.buckets[taker].has(bucket) {
 			m := bucketMove{bucket, i}
 			if _, isKnown := firstCopyAt[m]; !isKnown {
 				firstCopyAt[m] = d.at

@@ -83,6 +83,8 @@ type sample struct {
 	at      time.Duration
 	health  [numDirectors]int
 	buckets [numDirectors]bucketSet
+	// epoch is that of the assignment which each director follows, or 0.
+	epoch [numDirectors]uint64
 	// In mode routed isNextHop takes the place of buckets. It comes from the router's table.
 	isRouted  bool
 	isNextHop [numDirectors]bool

@@ -223,6 +223,17 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 	lateCopy := func(after, delay time.Duration) observations {
 		return with(queuedTwice(after, delay), takenAfterFiveSeconds)
 	}
+	// The buckets are the same in all samples, but the epoch rises by this much after five seconds.
+	reassigned := func(times uint64) func(*observations) {
+		return func(o *observations) {
+			for i := range o.samples {
+				o.samples[i].epoch[exposed] = 7
+				if i > 5 {
+					o.samples[i].epoch[exposed] += times
+				}
+			}
+		}
+	}
 	notYetSampled := func(o *observations) { o.samples, o.now = o.samples[:6], o.began+5600*ms }
 	// Health is 0, and the owner serves that many flows for each one that fails.
 	ownerServing := func(flows int) observations {
@@ -311,30 +322,32 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"heartbeats show the mute director":  {flood, event(mute, exposed), with(outageOf(6400*ms), longLease), checkServed},
 		"the missing frames show a deaf one": {ownNetwork, event(deaf, exposed), with(outageOf(6400*ms), longLease), checkServed},
 
-		"two acceptors as a queue fills":     {flood, event(congested, exposed), queuedTwice(720*ms, queue), passes},
-		"before a lease of silence":          {flood, event(congested, exposed), queuedTwice(600*ms, queue), checkAcceptors},
-		"after the news has passed it":       {flood, event(congested, exposed), queuedTwice(1050*ms, queue), checkAcceptors},
-		"in another director's bucket":       {flood, event(congested, 0), queuedTwice(720*ms, queue), checkAcceptors},
-		"with a lease that outlasts a queue": {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), longLease), checkAcceptors},
-		"while heartbeats avoid the queue":   {ownNetwork, event(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
-		"without flooding":                   {single, event(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
-		"on a lossy link":                    {flood, event(lossy, exposed), queuedTwice(720*ms, queue), checkAcceptors},
-		"at the queue's end":                 {flood, repair(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
-		"just behind the news":               {flood, event(congested, exposed), with(queuedTwice(700*ms, queue), andAgain(100*ms)), passes},
-		"well behind the news":               {flood, event(congested, exposed), with(queuedTwice(700*ms, queue), andAgain(300*ms)), checkAcceptors},
-		"by directors without the queue":     {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), byAnother), checkAcceptors},
-		"at any real server":                 {guest, event(congested, exposed), with(queuedTwice(720*ms, queue), byAnother), passes},
-		"in a bucket that it had long ago":   {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), heldOnlyLongAgo), checkAcceptors},
-		"late copies that waited together":   {ownNetwork, event(congested, exposed), with(lateCopy(5200*ms, queue), andAgain(350*ms)), passes},
-		"late copies one after the other":    {ownNetwork, event(congested, exposed), with(lateCopy(5200*ms, queue), andAgain(800*ms)), checkAcceptors},
-		"a late copy without the queue":      {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), byAnother), checkAcceptors},
-		"a late copy at a move":              {ownNetwork, event(congested, exposed), lateCopy(5500*ms, queue), passes},
-		"a late copy before the next sample": {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), notYetSampled), passes},
-		"a late copy before the move":        {ownNetwork, event(congested, exposed), lateCopy(4500*ms, queue), checkAcceptors},
-		"a late copy after the move":         {ownNetwork, event(congested, exposed), lateCopy(6600*ms, queue), checkAcceptors},
-		"a copy that is later than a queue":  {ownNetwork, event(congested, exposed), lateCopy(5500*ms, 600*ms), checkAcceptors},
-		"a late copy at another's move":      {ownNetwork, event(congested, 0), lateCopy(5500*ms, queue), checkAcceptors},
-		"a late copy on one network":         {flood, event(congested, exposed), lateCopy(5500*ms, queue), checkAcceptors},
+		"two acceptors as a queue fills":       {flood, event(congested, exposed), queuedTwice(720*ms, queue), passes},
+		"before a lease of silence":            {flood, event(congested, exposed), queuedTwice(600*ms, queue), checkAcceptors},
+		"after the news has passed it":         {flood, event(congested, exposed), queuedTwice(1050*ms, queue), checkAcceptors},
+		"in another director's bucket":         {flood, event(congested, 0), queuedTwice(720*ms, queue), checkAcceptors},
+		"with a lease that outlasts a queue":   {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), longLease), checkAcceptors},
+		"while heartbeats avoid the queue":     {ownNetwork, event(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
+		"without flooding":                     {single, event(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
+		"on a lossy link":                      {flood, event(lossy, exposed), queuedTwice(720*ms, queue), checkAcceptors},
+		"at the queue's end":                   {flood, repair(congested, exposed), queuedTwice(720*ms, queue), checkAcceptors},
+		"just behind the news":                 {flood, event(congested, exposed), with(queuedTwice(700*ms, queue), andAgain(100*ms)), passes},
+		"well behind the news":                 {flood, event(congested, exposed), with(queuedTwice(700*ms, queue), andAgain(300*ms)), checkAcceptors},
+		"by directors without the queue":       {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), byAnother), checkAcceptors},
+		"at any real server":                   {guest, event(congested, exposed), with(queuedTwice(720*ms, queue), byAnother), passes},
+		"in a bucket that it had long ago":     {flood, event(congested, exposed), with(queuedTwice(720*ms, queue), heldOnlyLongAgo), checkAcceptors},
+		"late copies that waited together":     {ownNetwork, event(congested, exposed), with(lateCopy(5200*ms, queue), andAgain(350*ms)), passes},
+		"late copies one after the other":      {ownNetwork, event(congested, exposed), with(lateCopy(5200*ms, queue), andAgain(800*ms)), checkAcceptors},
+		"a late copy without the queue":        {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), byAnother), checkAcceptors},
+		"a late copy at a move":                {ownNetwork, event(congested, exposed), lateCopy(5500*ms, queue), passes},
+		"a late copy before the next sample":   {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), notYetSampled), passes},
+		"a late copy at a move and back":       {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(2)), passes},
+		"a late copy at another bucket's move": {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(1)), checkAcceptors},
+		"a late copy before the move":          {ownNetwork, event(congested, exposed), lateCopy(4500*ms, queue), checkAcceptors},
+		"a late copy after the move":           {ownNetwork, event(congested, exposed), lateCopy(6600*ms, queue), checkAcceptors},
+		"a copy that is later than a queue":    {ownNetwork, event(congested, exposed), lateCopy(5500*ms, 600*ms), checkAcceptors},
+		"a late copy at another's move":        {ownNetwork, event(congested, 0), lateCopy(5500*ms, queue), checkAcceptors},
+		"a late copy on one network":           {flood, event(congested, exposed), lateCopy(5500*ms, queue), checkAcceptors},
 	} {
 		all := expectations(Plan{Config: c.config, Steps: c.steps})
 		got := passes

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"saru/internal/daemon/control"
@@ -51,8 +52,10 @@ func (p *poller) close() {
 
 // readHealth reads the metrics saru_health and saru_problem, which costs much less than a command.
 // It runs the command if they are not there, as in release 0.2.0.
-func (p *poller) readHealth(ctx context.Context) (level int, problems string) {
+// It also returns saru_epoch from the same page, or 0.
+func (p *poller) readHealth(ctx context.Context) (level int, problems string, epoch uint64) {
 	page, err := p.readMetrics()
+	epoch = parseEpoch(page)
 	if _, rest, _ := bytes.Cut(page, []byte("\nsaru_health ")); err == nil && len(rest) > 0 {
 		for line := range bytes.Lines(page) {
 			if labels, is := bytes.CutPrefix(line, []byte("saru_problem{")); is {
@@ -62,10 +65,19 @@ func (p *poller) readHealth(ctx context.Context) (level int, problems string) {
 		}
 		// Only the command says whose clients fail, which the judge needs to know.
 		if rest[0] != '2' || !strings.Contains(problems, `kind="addresses"`) {
-			return int(rest[0] - '0'), problems
+			return int(rest[0] - '0'), problems, epoch
 		}
 	}
-	return p.director.runHealth(ctx)
+	level, problems = p.director.runHealth(ctx)
+	return level, problems, epoch
+}
+
+// parseEpoch returns the value of saru_epoch on a page of metrics, or 0.
+func parseEpoch(page []byte) uint64 {
+	_, rest, _ := bytes.Cut(page, []byte("\nsaru_epoch "))
+	text, _, _ := bytes.Cut(rest, []byte("\n"))
+	epoch, _ := strconv.ParseFloat(string(text), 64)
+	return uint64(epoch)
 }
 
 func (p *poller) readMetrics() ([]byte, error) {

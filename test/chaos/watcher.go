@@ -51,10 +51,10 @@ func (w *watcher) run(ctx context.Context) {
 		for i, d := range w.site.directors {
 			s.health[i] = noHealth
 			if p := d.updatePoller(); p != nil {
-				level, problems := p.readHealth(ctx)
+				level, problems, epoch := p.readHealth(ctx)
 				// A step may have ended the daemon meanwhile.
 				if d.Process("saru") == p.saru {
-					s.health[i], s.problems[i] = level, problems
+					s.health[i], s.problems[i], s.epoch[i] = level, problems, epoch
 					if !s.isRouted {
 						s.buckets[i] = p.readBuckets(ctx)
 					}
