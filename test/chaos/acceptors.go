@@ -77,7 +77,7 @@ func (j *judge) isLateCopy(d duplicate, firstCopyAt map[bucketMove]time.Duration
 		// A sample's buckets are read a moment after its time.
 		mayBeWhileQueued := before.at < d.at && after.at+handoverGap > d.firstAt
 		// A bucket can leave and come back between two samples, which takes two assignments.
-		mayHaveLeft := before.epoch[taker] != 0 && after.epoch[taker] >= before.epoch[taker]+2
+		mayHaveLeft := before.epoch[taker] != 0 && countAssignments(before.epoch[taker], after.epoch[taker]) >= 2
 		if mayBeWhileQueued && (mayHaveLeft || !before.buckets[taker].has(bucket)) && after.buckets[taker].has(bucket) {
 			m := bucketMove{bucket, i}
 			if _, isKnown := firstCopyAt[m]; !isKnown {
@@ -88,4 +88,18 @@ func (j *judge) isLateCopy(d duplicate, firstCopyAt map[bucketMove]time.Duration
 		}
 	}
 	return false
+}
+
+// countAssignments returns the fewest assignments that lead from one value of saru_epoch to another.
+// The upper half of a value is the term, and the lower half counts the term's assignments from 1.
+func countAssignments(from, to uint64) uint64 {
+	if to <= from {
+		return 0
+	}
+	fromTerm, toTerm := from>>32, to>>32
+	if toTerm == fromTerm {
+		return to - from
+	}
+	termsBetween := toTerm - fromTerm - 1
+	return termsBetween + uint64(uint32(to))
 }

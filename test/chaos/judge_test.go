@@ -88,6 +88,16 @@ func warningAfterMove(o observations, length time.Duration) observations {
 	return o
 }
 
+// flapping moves the whole share between d1 and d2 at every other sample.
+func flapping(o observations) observations {
+	o.samples = slices.Clone(o.samples)
+	for i := range o.samples {
+		o.samples[i].buckets = [numDirectors]bucketSet{}
+		o.samples[i].buckets[i/2%2] = bucketSet(slices.Repeat([]byte{0xff}, numBuckets/8))
+	}
+	return o
+}
+
 // routedOver replaces the buckets by a route over these directors.
 func routedOver(o observations, isNextHop ...bool) observations {
 	for i, s := range o.samples {
@@ -223,13 +233,13 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 	lateCopy := func(after, delay time.Duration) observations {
 		return with(queuedTwice(after, delay), takenAfterFiveSeconds)
 	}
-	// The buckets are the same in all samples, but the epoch rises by this much after five seconds.
-	reassigned := func(times uint64) func(*observations) {
+	// The buckets are the same in all samples, but another epoch follows 1.7 after five seconds.
+	reassigned := func(term, counter uint64) func(*observations) {
 		return func(o *observations) {
 			for i := range o.samples {
-				o.samples[i].epoch[exposed] = 7
+				o.samples[i].epoch[exposed] = 1<<32 | 7
 				if i > 5 {
-					o.samples[i].epoch[exposed] += times
+					o.samples[i].epoch[exposed] = term<<32 | counter
 				}
 			}
 		}
@@ -281,40 +291,42 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		o      observations
 		want   string
 	}{
-		"a moment's gap at a drain":          {flood, event(drain, exposed), outageOf(10 * ms), passes},
-		"half a second's gap at a drain":     {flood, event(drain, exposed), outageOf(500 * ms), checkServed},
-		"a gap at a director's return":       {flood, repair(powerCut, exposed), outageOf(500 * ms), checkServed},
-		"a failover in one lease":            {flood, event(powerCut, exposed), outageOf(400 * ms), passes},
-		"a failover in four leases":          {flood, event(powerCut, exposed), outageOf(1200 * ms), checkServed},
-		"a failover in a long lease":         {flood, event(powerCut, exposed), with(outageOf(3100*ms), longLease), passes},
-		"a director without a route serves":  {flood, event(lostRoute, exposed), outageOf(4 * time.Second), checkUnfit},
-		"an untouched director's clients":    {flood, event(deadLocalServer, 0), outageOf(time.Second), checkServed},
-		"the clients behind a dead master":   {flood, event(powerCut, 0), with(outageOf(600*ms), forwardedByFirst), passes},
-		"a lossy director's clients":         {flood, event(lossy, exposed), outageOf(long), passes},
-		"the clients beside a lossy one":     {flood, event(lossy, 0), outageOf(long), checkServed},
-		"a lossy master forwards at first":   {flood, event(lossy, 0), with(outageOf(5*time.Second), forwardedByFirst), passes},
-		"a lossy master goes on forwarding":  {flood, event(lossy, 0), with(outageOf(long), forwardedByFirst), checkServed},
-		"health 0 at a loss of 5 %":          {single, event(congested, owner), ownerServing(19), passes},
-		"health 0 at a loss of 10 %":         {single, event(congested, owner), ownerServing(9), checkHealth},
-		"health 0 just after a burst":        {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 18: 9}), passes},
-		"health 0 between two bursts":        {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 9, 14: 9}), passes},
-		"health 0 at a loss that rises":      {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 15, 13: 15, 14: 15}), checkHealth},
-		"nobody beside a lossy director":     {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
-		"a warning while nobody is served":   {flood, event(allServersDead, 0), outageOf(long), checkHealth},
-		"a warning just after a vain move":   {single, event(allServersDead, 0), warningAfterMove(outageOf(long), 4*time.Second), passes},
-		"a warning long after a vain move":   {single, event(allServersDead, 0), warningAfterMove(outageOf(long), 8*time.Second), checkHealth},
-		"an alarm while nobody is served":    {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},
-		"a request beside a mute standby":    {single, event(mute, 1), outageOf(ms), checkServed},
-		"a connection at a standby's return": {single, repair(powerCut, 1), losing(warned, flow{server: owner}), checkConnections},
-		"a connection at a return":           {flood, repair(powerCut, 1), losing(warned, flow{server: 0}), checkConnections},
-		"a crashed standby's script":         {converted, event(powerCut, 1), running(1, "BACKUP"), passes},
-		"the owner's script beside it":       {converted, event(powerCut, 1), running(owner, "FAULT"), checkScripts},
-		"a congested standby is MASTER":      {converted, event(congested, 1), running(1, "MASTER"), checkScripts},
-		"a short stall promotes the standby": {converted, event(shortStall, owner), running(1, "MASTER"), checkScripts},
-		"a deaf owner is MASTER again":       {converted, event(deaf, owner), running(owner, "MASTER"), checkScripts},
-		"two acceptors during a fault":       {flood, event(hang, 0), acceptedTwice(0), checkAcceptors},
-		"two acceptors as a split heals":     {flood, repair(deadUplink, 0), acceptedTwice(50 * ms), passes},
-		"two acceptors after that":           {flood, repair(deadUplink, 0), acceptedTwice(time.Second), checkAcceptors},
+		"a moment's gap at a drain":            {flood, event(drain, exposed), outageOf(10 * ms), passes},
+		"half a second's gap at a drain":       {flood, event(drain, exposed), outageOf(500 * ms), checkServed},
+		"a gap at a director's return":         {flood, repair(powerCut, exposed), outageOf(500 * ms), checkServed},
+		"a failover in one lease":              {flood, event(powerCut, exposed), outageOf(400 * ms), passes},
+		"a failover in four leases":            {flood, event(powerCut, exposed), outageOf(1200 * ms), checkServed},
+		"a failover in a long lease":           {flood, event(powerCut, exposed), with(outageOf(3100*ms), longLease), passes},
+		"a director without a route serves":    {flood, event(lostRoute, exposed), outageOf(4 * time.Second), checkUnfit},
+		"an untouched director's clients":      {flood, event(deadLocalServer, 0), outageOf(time.Second), checkServed},
+		"the clients behind a dead master":     {flood, event(powerCut, 0), with(outageOf(600*ms), forwardedByFirst), passes},
+		"a lossy director's clients":           {flood, event(lossy, exposed), outageOf(long), passes},
+		"the clients beside a lossy one":       {flood, event(lossy, 0), outageOf(long), checkServed},
+		"a lossy master forwards at first":     {flood, event(lossy, 0), with(outageOf(5*time.Second), forwardedByFirst), passes},
+		"a lossy master goes on forwarding":    {flood, event(lossy, 0), with(outageOf(long), forwardedByFirst), checkServed},
+		"health 0 at a loss of 5 %":            {single, event(congested, owner), ownerServing(19), passes},
+		"health 0 at a loss of 10 %":           {single, event(congested, owner), ownerServing(9), checkHealth},
+		"health 0 just after a burst":          {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 18: 9}), passes},
+		"health 0 between two bursts":          {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 9, 14: 9}), passes},
+		"health 0 at a loss that rises":        {single, event(congested, owner), ownerFailing(map[int]int{0: 5, 12: 15, 13: 15, 14: 15}), checkHealth},
+		"nobody beside a lossy director":       {flood, event(lossy, exposed), with(outageOf(long), nobodyServed), checkServed},
+		"a warning while nobody is served":     {flood, event(allServersDead, 0), outageOf(long), checkHealth},
+		"a warning just after a vain move":     {single, event(allServersDead, 0), warningAfterMove(outageOf(long), 4*time.Second), passes},
+		"a warning long after a vain move":     {single, event(allServersDead, 0), warningAfterMove(outageOf(long), 8*time.Second), checkHealth},
+		"a warning while the share flaps":      {single, event(allServersDead, 0), flapping(outageOf(long)), checkHealth},
+		"a warning after a move in mode flood": {flood, event(allServersDead, 0), warningAfterMove(outageOf(long), 4*time.Second), checkHealth},
+		"an alarm while nobody is served":      {flood, event(allServersDead, 0), failingFor(observeFor(long, 2), long), passes},
+		"a request beside a mute standby":      {single, event(mute, 1), outageOf(ms), checkServed},
+		"a connection at a standby's return":   {single, repair(powerCut, 1), losing(warned, flow{server: owner}), checkConnections},
+		"a connection at a return":             {flood, repair(powerCut, 1), losing(warned, flow{server: 0}), checkConnections},
+		"a crashed standby's script":           {converted, event(powerCut, 1), running(1, "BACKUP"), passes},
+		"the owner's script beside it":         {converted, event(powerCut, 1), running(owner, "FAULT"), checkScripts},
+		"a congested standby is MASTER":        {converted, event(congested, 1), running(1, "MASTER"), checkScripts},
+		"a short stall promotes the standby":   {converted, event(shortStall, owner), running(1, "MASTER"), checkScripts},
+		"a deaf owner is MASTER again":         {converted, event(deaf, owner), running(owner, "MASTER"), checkScripts},
+		"two acceptors during a fault":         {flood, event(hang, 0), acceptedTwice(0), checkAcceptors},
+		"two acceptors as a split heals":       {flood, repair(deadUplink, 0), acceptedTwice(50 * ms), passes},
+		"two acceptors after that":             {flood, repair(deadUplink, 0), acceptedTwice(time.Second), checkAcceptors},
 
 		"probes wait for a mute director":    {ownNetwork, event(mute, exposed), with(with(outageOf(6400*ms), longLease), gaveWay), passes},
 		"they wait too long":                 {ownNetwork, event(mute, exposed), with(outageOf(8*time.Second), longLease), checkServed},
@@ -341,8 +353,10 @@ func TestStepsAreJudgedByTheInvariants(t *testing.T) {
 		"a late copy without the queue":        {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), byAnother), checkAcceptors},
 		"a late copy at a move":                {ownNetwork, event(congested, exposed), lateCopy(5500*ms, queue), passes},
 		"a late copy before the next sample":   {ownNetwork, event(congested, exposed), with(lateCopy(5500*ms, queue), notYetSampled), passes},
-		"a late copy at a move and back":       {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(2)), passes},
-		"a late copy at another bucket's move": {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(1)), checkAcceptors},
+		"a late copy at a move and back":       {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(1, 9)), passes},
+		"a late copy at another bucket's move": {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(1, 8)), checkAcceptors},
+		"a late copy at a new master's first":  {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(2, 1)), checkAcceptors},
+		"a late copy at a new master's second": {ownNetwork, event(congested, exposed), with(queuedTwice(5500*ms, queue), reassigned(2, 2)), passes},
 		"a late copy before the move":          {ownNetwork, event(congested, exposed), lateCopy(4500*ms, queue), checkAcceptors},
 		"a late copy after the move":           {ownNetwork, event(congested, exposed), lateCopy(6600*ms, queue), checkAcceptors},
 		"a copy that is later than a queue":    {ownNetwork, event(congested, exposed), lateCopy(5500*ms, 600*ms), checkAcceptors},

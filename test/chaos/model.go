@@ -61,6 +61,8 @@ type expectation struct {
 	mayHearNothing, getsLateCopies [numDirectors]bool
 	// serversAreDirectors means that a datagram's server shows which director has accepted it.
 	serversAreDirectors bool
+	// triesOwnersInTurn means that the share moves on while its owner serves nobody.
+	triesOwnersInTurn bool
 	// mustGiveWay marks the directors that must soon have no buckets, or in mode routed be no next
 	// hop. They have healthLimit and giveWayDelay for that.
 	mustGiveWay  [numDirectors]bool
@@ -358,6 +360,7 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	e.outage = ep.allowOutage(s, couldServe)
 	e.handovers = ep.countHandovers(s)
 	e.serversAreDirectors = withoutIPVS(ep.config)
+	e.triesOwnersInTurn = isSingle(ep.config)
 	if s.Kind == lossy && !s.IsRepair {
 		e.noticeDelay = lossNoticeLimit - healthLimit
 	}
