@@ -284,25 +284,25 @@ func (j *judge) checkHealth() *violation {
 }
 
 // findLastTry returns when the share last went to another director to try it, before at, or 0.
-// Each director may be tried once before a role must say 2, so a share that flaps is no excuse.
-func (j *judge) findLastTry(role int, at time.Duration) (tried time.Duration) {
+// A director that has had the share is tried again only after a pause, so a share that flaps is no excuse.
+func (j *judge) findLastTry(at time.Duration) (tried time.Duration) {
 	if !j.triesOwnersInTurn {
 		return 0
 	}
-	directors := j.directors()
-	previous, tries := -1, 0
+	// The samples show both ends of a pause only to within their interval.
+	const shortestPause = retryPause - 2*pollInterval
+	previous := -1
+	lastOwned := map[int]time.Duration{}
 	for _, s := range j.samples {
-		if s.health[directors[role]] >= 2 {
-			tries = 0
-		}
 		owner := s.findOwner()
 		if s.at > at || owner < 0 {
 			continue
 		}
-		if previous >= 0 && owner != previous && tries < len(directors) {
+		last, hasOwned := lastOwned[owner]
+		if previous >= 0 && owner != previous && (!hasOwned || s.at-last >= shortestPause) {
 			tried = s.at
-			tries++
 		}
+		lastOwned[owner] = s.at
 		previous = owner
 	}
 	return tried
@@ -317,7 +317,7 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit + j.noticeDelay
 	case level == 1 && !j.canServe && !j.isIsolated[role] && j.haveClientsKeptFailing(at):
 		// Only new probes can show that the next owner serves no better than the last.
-		return "clients are not served", max(max(j.acted, j.failures[0].opened)+healthLimit, j.findLastTry(role, at)+detectionLimit)
+		return "clients are not served", max(max(j.acted, j.failures[0].opened)+healthLimit, j.findLastTry(at)+detectionLimit)
 	case level >= 2 && !j.isIsolated[role]:
 		// The clients of a director on trial fail, even if none of ours is among them.
 		if failed := max(j.lastFailure, j.lastTrial); at > failed+holdTime {

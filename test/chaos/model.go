@@ -11,6 +11,8 @@ const (
 	// detectionLimit bounds an outage that only probes or health checks can find. It is 5 s plus
 	// the default interval of both.
 	detectionLimit = 5*time.Second + time.Second
+	// retryPause is how long a sole owner that has served nobody waits at least for its next try.
+	retryPause = 15 * time.Second
 	// serverStartTime is the time that saru gives a new owner's programs to start the server.
 	serverStartTime = 6 * time.Second
 	// oneWayLimit bounds the outage of a deaf or mute director's clients, unless the lease is longer.
