@@ -68,6 +68,8 @@ type Node struct {
 	metaChanged bool
 	// isAnnouncing is set while a call of updateMetadata is handing ownMeta to memberlist.
 	isAnnouncing bool
+	// mayBeUnsent is set if memberlist has not confirmed that it sent the last metadata.
+	mayBeUnsent  bool
 	queuedEvents []memberlist.NodeEvent
 	peersByName  map[string]Peer
 	// knownAddrByName has the gossip address of every member that was seen and has not announced
@@ -101,6 +103,7 @@ func (node *Node) Run(ctx context.Context) error {
 				node.handleEvent(ctx, ev)
 			}
 		case <-time.After(task.UntilNextPeriod(rejoinInterval)):
+			wg.Go(node.resendMetadata)
 		}
 	}
 	return nil
@@ -314,11 +317,13 @@ func (node *Node) updateMetadataWithin(wait time.Duration, change func(m *metada
 		node.metaChanged, node.isAnnouncing = false, true
 		node.mu.Unlock()
 		node.pacer.recheckIdle()
-		if err := node.list.UpdateNode(wait); err != nil {
+		err := node.list.UpdateNode(wait)
+		if err != nil {
 			node.log.Debug("gossip: new metadata is not sent yet", "err", err)
 		}
 		node.mu.Lock()
 		node.isAnnouncing = false
+		node.mayBeUnsent = err != nil
 	}
 }
 
