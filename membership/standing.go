@@ -47,7 +47,7 @@ type standingState struct {
 	reachesPingNode    debouncer
 }
 
-// NoteClientPackets records that the filter has admitted packets since the caller last looked.
+// NoteClientPackets records that the filter has admitted clients' packets since the caller last looked.
 // In mode single the caller should look once a second. After a split, the director that served
 // the clients then keeps the share.
 func (c *Core) NoteClientPackets(now time.Duration) { c.now, c.standing.lastClientPacketAt = now, now }

@@ -10,6 +10,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/saru/api"
 	"saru/internal/saru/preflight"
+	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
 	"saru/membership"
 	"saru/partition"
@@ -81,11 +82,11 @@ func (m *singleMode) tasks() []task.Task {
 	return []task.Task{task.Func{Name: "clients' packets", Do: m.reportClientPackets}}
 }
 
-// reportClientPackets tells the protocol each second whether the owner's filter has admitted
-// packets, until ctx ends. After a split, the director that had the clients keeps the share.
+// reportClientPackets tells the protocol each second whether the owner has had clients, until ctx
+// ends. After a split, the director that had the clients keeps the share.
 func (m *singleMode) reportClientPackets(ctx context.Context) error {
 	ls := m.share
-	var admitted uint64
+	var last ownerTraffic
 	for wasOwner := false; task.AwaitNextPeriod(ctx, time.Second); {
 		// A former owner reads once more, so that its last packets do not count when it next
 		// has the share.
@@ -99,12 +100,38 @@ func (m *singleMode) reportClientPackets(ctx context.Context) error {
 			// The filter is being repaired, which reports its own errors.
 			continue
 		}
-		if st.Accepted > admitted && ls.engine.WithCore(ctx, (*membership.Core).NoteClientPackets) != nil {
+		snap, err := ls.engine.Snapshot(ctx)
+		if err != nil {
 			break // The call fails only when ctx has ended.
 		}
-		admitted = st.Accepted
+		now := ownerTraffic{packets: st.Accepted, handshakes: ls.handshakes.Load().Completed}
+		if now.showsClientsSince(last, snap.Members[1:]) && ls.engine.WithCore(ctx, (*membership.Core).NoteClientPackets) != nil {
+			break
+		}
+		last = now
 	}
 	return nil
+}
+
+// maxProbePacketsPerSecond bounds the packets of one standby's probes: a SYN and a reset for each,
+// by IPv4 and by IPv6.
+const maxProbePacketsPerSecond = 2 * 2 * probe.MaxProbesPerSecond
+
+// ownerTraffic counts the packets that the filter has admitted, and the clients' completed handshakes.
+type ownerTraffic struct{ packets, handshakes uint64 }
+
+// showsClientsSince reports whether clients came in the second since earlier. The filter also counts
+// the probes of the other directors, which still reach an owner that was cut off together with them.
+func (t ownerTraffic) showsClientsSince(earlier ownerTraffic, others []membership.MemberInfo) bool {
+	var probePackets uint64
+	for _, m := range others {
+		if m.Heard && m.Role == "director" {
+			probePackets += maxProbePacketsPerSecond
+		}
+	}
+	// Rare clients send fewer packets than that.
+	hasRareClient := probePackets > 0 && t.handshakes > earlier.handshakes
+	return t.packets > earlier.packets+probePackets || hasRareClient
 }
 
 // addStatus adds nothing. runningShare.protocolStatus adds the owner instead, because a witness,

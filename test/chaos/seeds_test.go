@@ -27,6 +27,19 @@ func TestShortSeedPassesForPair(t *testing.T) {
 	requirePass(t, plan)
 }
 
+// In this part of the seed the owner loses the clients, together with a standby that goes on probing it.
+func TestProbesDoNotWinTheShareBackAfterASplit(t *testing.T) {
+	need.Root(t)
+	need.Long(t)
+	need.RealTime(t, "real daemons with the default lease")
+	plan := NewPlan(Native, 4155)
+	plan.Steps = plan.Steps[4:6]
+	if !isSingle(plan.Config) || plan.Config.Failback || plan.Steps[0].Kind != deadUplink {
+		t.Fatalf("the seed has another plan now: %+v", plan)
+	}
+	requirePass(t, plan)
+}
+
 // This part of the seed has a power cut, and a flushed IPVS table beside it.
 func TestShortSeedPassesWithIPVS(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
