@@ -179,7 +179,19 @@ func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 
 // electOwner returns the candidate that shall own the share (rule M7).
 func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
-	return c.electOwnerWithPin(cs, issuedHere, c.operator.pin.Node)
+	return c.electOwnerWithPin(cs, issuedHere, c.findNewestPin(cs).Node)
+}
+
+// findNewestPin returns the highest pin of this node and the candidates. When a split heals, a director
+// can be a candidate before its heartbeats are fresh enough for its pin to be adopted.
+func (c *Core) findNewestPin(cs []candidate) Pin {
+	newest := c.operator.pin
+	for i := range cs {
+		if p := c.peer(cs[i].Node); p != nil && p.heartbeat.Pin.compare(newest) > 0 {
+			newest = p.heartbeat.Pin
+		}
+	}
+	return newest
 }
 
 // electOwnerWithPin is electOwner for a given pin. It compares lists of penalties, the most

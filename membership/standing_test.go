@@ -102,6 +102,22 @@ func TestLoneDirectorWithClientsKeepsShareAgainstLargerSide(t *testing.T) {
 	}
 }
 
+// The side with the clients has ended the pin. The master of the other side hears of that a moment
+// after it hears of the director there.
+func TestPinThatEndedDuringSplitMovesNothing(t *testing.T) {
+	for seed := range uint64(24) {
+		pinned, lone := int(seed%2), 2
+		w := splitWorld(seed, 3, "d0", false)
+		w.runWithClientsAt(4*time.Second, w.nodes...)
+		w.nodes[0].call(func(c *Core, now time.Duration) { c.Pin(now, ID(fmt.Sprint("d", pinned))) })
+		w.runWithClientsAt(4*time.Second, w.nodes...)
+		w.cutOff(lone, 0, 1)
+		w.recordFaultChange()
+		w.runWithClientsAt(6*time.Second, w.nodes[lone])
+		w.healAndWantOwner(t, w.nodes[lone])
+	}
+}
+
 func TestStandingSurvivesEncoding(t *testing.T) {
 	hb := Heartbeat{Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: flagMore, moreFlags: moreFlagStanding, standing: standing{1, 2, 3}}
 	b := hb.Append(nil)
