@@ -47,7 +47,9 @@ var (
 	defaultSeeds = map[chaos.Variant]int{chaos.Native: 100, chaos.Guest: 20}
 	// defaultRoutedSeeds are added if no seeds are named.
 	defaultRoutedSeeds = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 4}
-	defaultParallel    = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 2}
+	// More native seeds can saturate two cores. They then also wait for each other at the kernel's
+	// lock for network devices, which the stallMonitor does not see.
+	defaultParallel = map[chaos.Variant]int{chaos.Native: 12, chaos.Guest: 2}
 )
 
 func main() {
