@@ -47,10 +47,14 @@ type standingState struct {
 	reachesPingNode    debouncer
 }
 
-// NoteClientPackets records that the filter has admitted clients' packets since the caller last looked.
+// NoteClientPackets records that the filter has admitted packets since the caller last looked. A caller
+// that doubts whether they came from clients may give an earlier time, so that they count for less.
 // In mode single the caller should look once a second. After a split, the director that served
 // the clients then keeps the share.
-func (c *Core) NoteClientPackets(now time.Duration) { c.now, c.standing.lastClientPacketAt = now, now }
+func (c *Core) NoteClientPackets(now time.Duration) {
+	c.now = max(c.now, now)
+	c.standing.lastClientPacketAt = max(c.standing.lastClientPacketAt, now)
+}
 
 // updateStanding brings this node's standing up to date, at each tick. The standing does not
 // change while another owner is heard, so that both decide their conflict by the same values.

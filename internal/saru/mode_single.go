@@ -104,34 +104,43 @@ func (m *singleMode) reportClientPackets(ctx context.Context) error {
 		if err != nil {
 			break // The call fails only when ctx has ended.
 		}
-		now := ownerTraffic{packets: st.Accepted, handshakes: ls.handshakes.Load().Completed}
-		if now.showsClientsSince(last, snap.Members[1:]) && ls.engine.WithCore(ctx, (*membership.Core).NoteClientPackets) != nil {
+		traffic := ownerTraffic{packets: st.Accepted, handshakes: ls.handshakes.Load().Completed}
+		age, hasPackets := traffic.judgeSince(last, snap.Members[1:])
+		last = traffic
+		note := func(c *membership.Core, now time.Duration) { c.NoteClientPackets(now - age) }
+		if hasPackets && ls.engine.WithCore(ctx, note) != nil {
 			break
 		}
-		last = now
 	}
 	return nil
 }
 
-// maxProbePacketsPerSecond bounds the packets of one standby's probes: a SYN and a reset for each,
-// by IPv4 and by IPv6.
-const maxProbePacketsPerSecond = 2 * 2 * probe.MaxProbesPerSecond
+const (
+	// usualProbePacketsPerSecond bounds the packets of one standby's probes, except in a burst: a SYN
+	// and a reset for each, by IPv4 and by IPv6.
+	usualProbePacketsPerSecond = 2 * 2 * probe.MaxProbesPerSecond
+	// doubtfulPacketAge is how much older packets count that may be mere probes. It is just more than
+	// the standings tolerate, so these packets lose against present clients, and win against silence.
+	doubtfulPacketAge = 3 * time.Second
+)
 
 // ownerTraffic counts the packets that the filter has admitted, and the clients' completed handshakes.
 type ownerTraffic struct{ packets, handshakes uint64 }
 
-// showsClientsSince reports whether clients came in the second since earlier. The filter also counts
-// the probes of the other directors, which still reach an owner that was cut off together with them.
-func (t ownerTraffic) showsClientsSince(earlier ownerTraffic, others []membership.MemberInfo) bool {
+// judgeSince reports whether packets came in the second since earlier, and how old they shall count.
+// The filter also counts the probes of the other directors, which still reach an owner that was cut
+// off together with them.
+func (t ownerTraffic) judgeSince(earlier ownerTraffic, others []membership.MemberInfo) (age time.Duration, hasPackets bool) {
 	var probePackets uint64
 	for _, m := range others {
 		if m.Heard && m.Role == "director" {
-			probePackets += maxProbePacketsPerSecond
+			probePackets += usualProbePacketsPerSecond
 		}
 	}
-	// Rare clients send fewer packets than that.
-	hasRareClient := probePackets > 0 && t.handshakes > earlier.handshakes
-	return t.packets > earlier.packets+probePackets || hasRareClient
+	if t.packets <= earlier.packets+probePackets && t.handshakes == earlier.handshakes {
+		age = doubtfulPacketAge
+	}
+	return age, t.packets > earlier.packets
 }
 
 // addStatus adds nothing. runningShare.protocolStatus adds the owner instead, because a witness,

@@ -2,30 +2,34 @@ package saru
 
 import (
 	"testing"
+	"time"
 
 	"saru/membership"
 )
 
-func TestProbesAreNoClientsOfTheOwner(t *testing.T) {
+func TestPacketsThatMayBeProbesCountAsOlder(t *testing.T) {
 	standby := membership.MemberInfo{Role: "director", Heard: true}
 	unheard := membership.MemberInfo{Role: "director"}
 	witness := membership.MemberInfo{Role: "witness", Heard: true}
+	earlier := ownerTraffic{packets: 1000, handshakes: 100}
 	for name, c := range map[string]struct {
 		other               membership.MemberInfo
 		packets, handshakes uint64
-		want                bool
+		want                time.Duration
 	}{
-		"probes alone":                  {standby, 36, 0, false},
-		"more packets than probes":      {standby, 37, 0, true},
-		"a rare client beside probes":   {standby, 8, 1, true},
-		"one packet without a standby":  {unheard, 1, 0, true},
-		"one packet beside a witness":   {witness, 1, 0, true},
-		"a handshake from before a cut": {unheard, 0, 1, false},
+		"probes, or light traffic":     {standby, 36, 0, 3 * time.Second},
+		"more packets than probes":     {standby, 37, 0, 0},
+		"a rare client beside probes":  {standby, 8, 1, 0},
+		"one packet without a standby": {unheard, 1, 0, 0},
+		"one packet beside a witness":  {witness, 1, 0, 0},
 	} {
-		earlier := ownerTraffic{packets: 1000, handshakes: 100}
 		now := ownerTraffic{packets: earlier.packets + c.packets, handshakes: earlier.handshakes + c.handshakes}
-		if got := now.showsClientsSince(earlier, []membership.MemberInfo{c.other}); got != c.want {
-			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		if age, hasPackets := now.judgeSince(earlier, []membership.MemberInfo{c.other}); age != c.want || !hasPackets {
+			t.Errorf("%s: got %v, %t; want %v", name, age, hasPackets, c.want)
 		}
+	}
+	lateHandshake := ownerTraffic{packets: earlier.packets, handshakes: earlier.handshakes + 1}
+	if _, hasPackets := lateHandshake.judgeSince(earlier, nil); hasPackets {
+		t.Error("a handshake from before a cut counts, although no packet came")
 	}
 }
