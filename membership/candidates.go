@@ -220,7 +220,9 @@ func (c *Core) candidatesUnderFreeze() []candidate {
 	out := cs[:0]
 	for _, s := range cs {
 		s.isFallback = s.Since == noSeniority && needsSpares && s.canGainBuckets && s.rank == best
-		if s.Since == noSeniority && !s.isFallback || s.rank == rankNoQuorum && !s.hasOpenBuckets {
+		// After a split, the owner may lack a seat in the assignment that has prevailed.
+		mayBeOwner := c.cfg.Single && s.hasOpenBuckets
+		if s.Since == noSeniority && !s.isFallback && !mayBeOwner || s.rank == rankNoQuorum && !s.hasOpenBuckets {
 			continue
 		}
 		for i := range c.assignment.current.Seats {

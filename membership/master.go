@@ -191,7 +191,7 @@ func (c *Core) assignIfMaster() {
 	if !ok || c.isSeniorPeerMaster() || !c.hasQuorum() {
 		return
 	}
-	if highest == (Epoch{}) && c.awaitsPreferredDirector() {
+	if highest == (Epoch{}) && c.awaitsPreferredDirector() || c.awaitsOperatorChoices() {
 		return
 	}
 	cs := c.chooseCandidates()
@@ -210,7 +210,8 @@ func (c *Core) assignIfMaster() {
 	}
 	if c.Frozen() && current != nil && !c.canEmptyDrainedDirector(cs) {
 		if survivors := c.candidatesUnderFreeze(); len(survivors) > 0 {
-			if len(survivors) == len(current.Seats) && !c.hasStrandedBuckets(survivors) {
+			hasNewcomer := slices.ContainsFunc(survivors, func(s candidate) bool { return s.Since == noSeniority })
+			if len(survivors) == len(current.Seats) && !hasNewcomer && !c.hasStrandedBuckets(survivors) {
 				c.resignIfLossy(highest, survivors)
 				return
 			}

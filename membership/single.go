@@ -127,6 +127,16 @@ func (c *Core) adoptPin(p Pin) {
 	}
 }
 
+// awaitsOperatorChoices reports whether a director that has only just come to be heard announces a
+// newer pin or freeze, in mode single. The first heartbeat across a healed split is not fresh enough
+// for these to be adopted, and a move by the older ones would take the share from the owner.
+func (c *Core) awaitsOperatorChoices() bool {
+	return c.cfg.Single && slices.ContainsFunc(c.peers, func(p *peer) bool {
+		isNewer := p.heartbeat.Pin.compare(c.operator.pin) > 0 || p.heartbeat.Freeze > c.operator.freezeToggleCount
+		return isNewer && c.isInContact(p) && c.now-p.heardSince <= 2*c.longestInterval()
+	})
+}
+
 // expirePin ends the pin of a director that is no candidate. Otherwise the share would return
 // to that director whenever it recovers, perhaps weeks later.
 func (c *Core) expirePin(cs []candidate) {
@@ -179,19 +189,7 @@ func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 
 // electOwner returns the candidate that shall own the share (rule M7).
 func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
-	return c.electOwnerWithPin(cs, issuedHere, c.findNewestPin(cs).Node)
-}
-
-// findNewestPin returns the highest pin of this node and the candidates. When a split heals, a director
-// can be a candidate before its heartbeats are fresh enough for its pin to be adopted.
-func (c *Core) findNewestPin(cs []candidate) Pin {
-	newest := c.operator.pin
-	for i := range cs {
-		if p := c.peer(cs[i].Node); p != nil && p.heartbeat.Pin.compare(newest) > 0 {
-			newest = p.heartbeat.Pin
-		}
-	}
-	return newest
+	return c.electOwnerWithPin(cs, issuedHere, c.operator.pin.Node)
 }
 
 // electOwnerWithPin is electOwner for a given pin. It compares lists of penalties, the most

@@ -128,3 +128,69 @@ func TestStandingSurvivesEncoding(t *testing.T) {
 		t.Errorf("without its last byte: %v", err)
 	}
 }
+
+// The assignment that prevails may come from the side without the clients, and lack the owner's seat.
+func TestFrozenOwnerKeepsShareAfterSplit(t *testing.T) {
+	for seed := range uint64(24) {
+		directors := 2 + int(seed%2)
+		w := splitWorld(seed, directors, "d0", false)
+		served := w.nodes[directors-1]
+		w.runWithClientsAt(3*time.Second, w.nodes...)
+		served.call(func(c *Core, now time.Duration) { c.Freeze(now, true) })
+		w.runWithClientsAt(time.Second, w.nodes...)
+		w.cutOff(served.index, []int{0, 1}[:directors-1]...)
+		w.recordFaultChange()
+		w.runWithClientsAt(6*time.Second, served)
+		w.healAndWantOwner(t, served)
+	}
+}
+
+// A standby that was cut off has ended the pin. It is then heard again, but stays deaf.
+func TestDeafStandbyEndsNoPin(t *testing.T) {
+	for seed := range uint64(8) {
+		w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, preference: &Preference{Order: []string{"d0"}, Failback: true}}, 0)
+		w.after(0, w.monitor)
+		w.runWithClientsAt(3*time.Second, w.nodes...)
+		w.nodes[0].call(func(c *Core, now time.Duration) { c.Pin(now, ID("d1")) })
+		w.runWithClientsAt(3*time.Second, w.nodes...)
+		w.cutOff(2, 0, 1)
+		w.recordFaultChange()
+		w.runWithClientsAt(4*time.Second, w.nodes[:2]...)
+		w.heal()
+		w.loseFrom(0, 2)
+		w.loseFrom(1, 2)
+		w.recordFaultChange()
+		for end := w.now + 3*time.Second; w.now < end; w.run(w.now + 5*time.Millisecond) {
+			if w.bucketCounts()[1] == 0 {
+				t.Fatalf("seed %d: the pinned owner lost the share\n%s", seed, w.dump())
+			}
+		}
+	}
+}
+
+// The caller reports packets that may be mere probes with an earlier time.
+func TestOlderEvidenceOfClientsBeatsOnlyNone(t *testing.T) {
+	const age = 3 * time.Second
+	for _, loneHasClients := range []bool{true, false} {
+		for lone := range 3 {
+			w := splitWorld(uint64(lone), 3, "d0", false)
+			w.runWithClientsAt(4*time.Second, w.nodes...)
+			w.cutOff(lone, (lone+1)%3, (lone+2)%3)
+			w.recordFaultChange()
+			pair := []*simNode{w.nodes[(lone+1)%3], w.nodes[(lone+2)%3]}
+			var reached []*simNode
+			winners := pair
+			if loneHasClients {
+				reached = w.nodes[lone : lone+1]
+				winners = reached
+			}
+			for range 6 {
+				for _, n := range pair {
+					n.call(func(c *Core, now time.Duration) { c.NoteClientPackets(now - age) })
+				}
+				w.runWithClientsAt(time.Second, reached...)
+			}
+			w.healAndWantOwner(t, winners...)
+		}
+	}
+}
