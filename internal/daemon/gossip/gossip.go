@@ -103,7 +103,6 @@ func (node *Node) Run(ctx context.Context) error {
 				node.handleEvent(ctx, ev)
 			}
 		case <-time.After(task.UntilNextPeriod(rejoinInterval)):
-			wg.Go(node.resendMetadata)
 		}
 	}
 	return nil
@@ -112,6 +111,11 @@ func (node *Node) Run(ctx context.Context) error {
 // reserveAddrsToJoin returns the addresses of the seeds and former members that are not
 // members now. It marks each as being joined, and does not return it again until joinAddr has
 // finished with it.
+//
+// It also returns the members' addresses if the last metadata may be unsent, since a join exchanges
+// the state over TCP. A broadcast may miss a member of a large cluster. And memberlist's queue reuses
+// ids, so another member's message can replace it before it was sent once (hashicorp/memberlist, pull
+// request 263). memberlist itself would repair both only after about 30 s.
 func (node *Node) reserveAddrsToJoin() []string {
 	node.mu.Lock()
 	defer node.mu.Unlock()
@@ -119,11 +123,12 @@ func (node *Node) reserveAddrsToJoin() []string {
 	for _, a := range slices.Concat(node.seeds, mapValues(node.knownAddrByName)) {
 		at := netip.AddrPortFrom(a.Addr(), a.Port()+1)
 		there := slices.ContainsFunc(mapValues(node.peersByName), func(p Peer) bool { return p.Addr == at })
-		if text := a.String(); !there && !node.joinsInProgress[text] {
+		if text := a.String(); (!there || node.mayBeUnsent) && !node.joinsInProgress[text] {
 			node.joinsInProgress[text] = true
 			out = append(out, text)
 		}
 	}
+	node.mayBeUnsent = false
 	return out
 }
 

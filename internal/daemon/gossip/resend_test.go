@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"saru/test/testnet"
 )
 
@@ -33,5 +35,20 @@ func TestChangesOfTwoMembersAtOnceBothArrive(t *testing.T) {
 		if took := time.Since(began); took > limit {
 			t.Fatalf("round %d: a digest arrived after %v", round, took)
 		}
+	}
+}
+
+func TestUnconfirmedMetadataIsResentToEachMemberOnce(t *testing.T) {
+	g := newOfflineNode()
+	for _, name := range []string{"d2", "d3"} {
+		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, name, "10.9.0."+name[1:]))
+	}
+	g.mayBeUnsent = true
+	if addrs := g.reserveAddrsToJoin(); len(addrs) != 2 {
+		t.Errorf("resent to %v, want both members", addrs)
+	}
+	clear(g.joinsInProgress)
+	if addrs := g.reserveAddrsToJoin(); len(addrs) != 0 {
+		t.Errorf("resent again to %v", addrs)
 	}
 }
