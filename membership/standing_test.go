@@ -194,3 +194,23 @@ func TestOlderEvidenceOfClientsBeatsOnlyNone(t *testing.T) {
 		}
 	}
 }
+
+// While a drained director gives the share back, it has open buckets and no seat too.
+func TestDrainedOwnerGivesShareBackUnderFreeze(t *testing.T) {
+	for seed := range uint64(8) {
+		w := splitWorld(seed, 2, "d0", false)
+		w.run(3 * time.Second)
+		w.setDrain(1, true)
+		w.run(w.now + time.Second)
+		w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, true) })
+		w.run(w.now + time.Second)
+		w.nodes[0].setCarrier(false)
+		w.recordFaultChange()
+		w.run(w.now + 2*time.Second)
+		w.wantBucketCounts(t, "as the last resort", 0, simBuckets)
+		w.nodes[0].setCarrier(true)
+		w.recordFaultChange()
+		w.settle(t, 5*time.Second)
+		w.wantBucketCounts(t, "after the repair", simBuckets, 0)
+	}
+}
