@@ -220,9 +220,9 @@ func (c *Core) candidatesUnderFreeze() []candidate {
 	out := cs[:0]
 	for _, s := range cs {
 		s.isFallback = s.Since == noSeniority && needsSpares && s.canGainBuckets && s.rank == best
-		// After a split, the owner may lack a seat in the assignment that has prevailed. An
-		// unhealthy one lacks it because it is handing over.
-		mayBeOwner := c.cfg.Single && s.hasOpenBuckets && s.rank == rankHealthy
+		// After a split under quorum lan, the owner may lack a seat in the assignment that has
+		// prevailed. An unhealthy one lacks it because it is handing over.
+		mayBeOwner := c.cfg.Single && !c.usesMajorityQuorum() && s.hasOpenBuckets && s.rank == rankHealthy
 		if s.Since == noSeniority && !s.isFallback && !mayBeOwner || s.rank == rankNoQuorum && !s.hasOpenBuckets {
 			continue
 		}

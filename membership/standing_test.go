@@ -214,3 +214,23 @@ func TestDrainedOwnerGivesShareBackUnderFreeze(t *testing.T) {
 		w.wantBucketCounts(t, "after the repair", simBuckets, 0)
 	}
 }
+
+// The first heartbeat of a machine that was paused still shows the buckets that it has lost.
+func TestResumedOwnerTakesNothingBackUnderFreeze(t *testing.T) {
+	for _, seed := range []uint64{11, 23, 35} {
+		w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, majority: true, preference: &Preference{Order: []string{"d0"}}}, 0)
+		w.after(0, w.monitor)
+		w.runWithClientsAt(3*time.Second, w.nodes...)
+		w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, true) })
+		w.runWithClientsAt(time.Second, w.nodes...)
+		pause := time.Second + time.Duration(seed)*13*time.Millisecond
+		w.nodes[0].freezeMachine(pause)
+		w.recordFaultChange()
+		w.run(w.now + pause - time.Millisecond)
+		w.recordFaultChange()
+		w.run(w.now + 5*time.Second)
+		if counts := w.bucketCounts(); counts[0] != 0 {
+			t.Errorf("seed %d: the share went back: %v", seed, counts)
+		}
+	}
+}
