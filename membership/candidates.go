@@ -105,6 +105,9 @@ func (c *Core) rankDirectors() []candidate {
 			})
 		}
 	}
+	if c.cfg.Single && c.usesMajorityQuorum() {
+		ignoreBucketsOfReplacedOwner(cs)
+	}
 	for i := range cs {
 		if cs[i].rank == rankDrained && !c.ownsAnyBucket(&cs[i].Seat) && !c.hasBug(bugRefillsDrainedDirector) {
 			cs[i].rank = rankDrainedWithoutBuckets
@@ -122,6 +125,20 @@ func (c *Core) rankDirectors() []candidate {
 		c.master.seniorFullyConnected = cs[i]
 	}
 	return cs
+}
+
+// ignoreBucketsOfReplacedOwner treats directors without a seat as empty while one with a seat has
+// the share. A majority allows one owner only, but a machine that was paused announces its old
+// buckets once more.
+func ignoreBucketsOfReplacedOwner(cs []candidate) {
+	if !slices.ContainsFunc(cs, func(s candidate) bool { return s.Since != noSeniority && s.hasOpenBuckets }) {
+		return
+	}
+	for i := range cs {
+		if cs[i].Since == noSeniority {
+			cs[i].hasOpenBuckets = false
+		}
+	}
 }
 
 // promoteReplacementsForOutage ranks the directors that miss some ping nodes as degraded, if all
@@ -220,9 +237,9 @@ func (c *Core) candidatesUnderFreeze() []candidate {
 	out := cs[:0]
 	for _, s := range cs {
 		s.isFallback = s.Since == noSeniority && needsSpares && s.canGainBuckets && s.rank == best
-		// After a split under quorum lan, the owner may lack a seat in the assignment that has
-		// prevailed. An unhealthy one lacks it because it is handing over.
-		mayBeOwner := c.cfg.Single && !c.usesMajorityQuorum() && s.hasOpenBuckets && s.rank == rankHealthy
+		// After a split, the owner may lack a seat in the assignment that has prevailed. An
+		// unhealthy one lacks it because it is handing over.
+		mayBeOwner := c.cfg.Single && s.hasOpenBuckets && s.rank == rankHealthy
 		if s.Since == noSeniority && !s.isFallback && !mayBeOwner || s.rank == rankNoQuorum && !s.hasOpenBuckets {
 			continue
 		}

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -216,21 +217,68 @@ func TestDrainedOwnerGivesShareBackUnderFreeze(t *testing.T) {
 }
 
 // The first heartbeat of a machine that was paused still shows the buckets that it has lost.
-func TestResumedOwnerTakesNothingBackUnderFreeze(t *testing.T) {
-	for _, seed := range []uint64{11, 23, 35} {
-		w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, majority: true, preference: &Preference{Order: []string{"d0"}}}, 0)
-		w.after(0, w.monitor)
-		w.runWithClientsAt(3*time.Second, w.nodes...)
-		w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, true) })
-		w.runWithClientsAt(time.Second, w.nodes...)
-		pause := time.Second + time.Duration(seed)*13*time.Millisecond
-		w.nodes[0].freezeMachine(pause)
-		w.recordFaultChange()
-		w.run(w.now + pause - time.Millisecond)
-		w.recordFaultChange()
-		w.run(w.now + 5*time.Second)
-		if counts := w.bucketCounts(); counts[0] != 0 {
-			t.Errorf("seed %d: the share went back: %v", seed, counts)
+func TestResumedOwnerTakesNothingBackUnderMajority(t *testing.T) {
+	for _, frozen := range []bool{true, false} {
+		for _, seed := range []uint64{1, 2, 11, 23, 35} {
+			w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, majority: true, preference: &Preference{Order: []string{"d0"}}}, 0)
+			w.after(0, w.monitor)
+			w.runWithClientsAt(3*time.Second, w.nodes...)
+			w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, frozen) })
+			w.runWithClientsAt(time.Second, w.nodes...)
+			paused := slices.Index(w.bucketCounts(), simBuckets)
+			others := slices.Delete(slices.Clone(w.nodes), paused, paused+1)
+
+			w.nodes[paused].freezeMachine(time.Second + time.Duration(seed)*13*time.Millisecond)
+			w.runWithClientsAt(time.Second, others...)
+			successor := slices.IndexFunc(others, func(n *simNode) bool { return w.bucketCounts()[n.index] == simBuckets })
+			if successor < 0 {
+				t.Fatalf("frozen %v, seed %d: nobody replaced d%d: %v", frozen, seed, paused, w.bucketCounts())
+			}
+
+			w.runWithClientsAt(5*time.Second, others...)
+			if counts := w.bucketCounts(); counts[others[successor].index] != simBuckets || len(w.failures) > 0 {
+				t.Errorf("frozen %v, seed %d: %s had replaced d%d, and then the buckets are %v; failures %v", frozen, seed, others[successor].name, paused, counts, w.failures)
+			}
+		}
+	}
+}
+
+// Two sites have two directors each, and both reach the witness. The link between the sites fails.
+// The owner keeps its majority. The other site issues the higher epoch, and can open nothing.
+func TestOwnerKeepsShareAfterSplitAroundWitness(t *testing.T) {
+	for _, frozen := range []bool{true, false} {
+		for seed := range uint64(4) {
+			w := newWorld(seed, 4, faults{single: true, cuts: true, moves: true, majority: true, witnesses: 1, preference: &Preference{Order: []string{"d0"}}}, 0)
+			w.after(0, w.monitor)
+			directors := w.nodes[:4]
+			w.runWithClientsAt(4*time.Second, directors...)
+			w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, frozen) })
+			w.runWithClientsAt(time.Second, directors...)
+			owner := slices.Index(w.bucketCounts(), simBuckets)
+
+			// The master stays with the owner, so only the other site begins a new term.
+			master := w.nodes[owner].core.Master()
+			partner := slices.IndexFunc(directors, func(n *simNode) bool { return n.name == master })
+			if partner == owner {
+				partner = (owner + 1) % len(directors)
+			}
+			far := slices.DeleteFunc([]int{0, 1, 2, 3}, func(i int) bool { return i == owner || i == partner })
+			w.cutOff(owner, far...)
+			w.cutOff(partner, far...)
+			w.recordFaultChange()
+			w.runWithClientsAt(4*time.Second, w.nodes[owner])
+			ownEpoch, _ := w.nodes[owner].core.currentEpoch()
+			farEpoch, _ := w.nodes[far[0]].core.currentEpoch()
+			if farEpoch.Compare(ownEpoch) <= 0 {
+				t.Fatalf("frozen %v, seed %d: the far site's epoch %v is not above the owner's %v", frozen, seed, farEpoch, ownEpoch)
+			}
+
+			w.heal()
+			w.recordFaultChange()
+			w.runWithClientsAt(5*time.Second, directors...)
+			if counts := w.bucketCounts(); counts[owner] != simBuckets || len(w.failures) > 0 {
+				t.Errorf("frozen %v, seed %d: d%d served throughout the split, and then the buckets are %v; failures %v", frozen, seed, owner, counts, w.failures)
+			}
 		}
 	}
 }
