@@ -91,14 +91,17 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	return failed
 }
 
-// poorLinkReplyTimeout is the least timeout across a poor link. It must stay short, because beside a
-// network of the directors' own only the probes find a mute director, whose clients wait meanwhile.
+// poorLinkReplyTimeout is the least timeout across a poor link. It must stay short, because the link may
+// die altogether, and a verdict takes up to five timeouts.
 const poorLinkReplyTimeout = 800 * time.Millisecond
 
 // doProbesPassPoorLink reports whether this director, which is the first member, or one with buckets has
-// a poor link.
+// a poor link. A director whose frames do not arrive at all does not count: it sends no late replies,
+// and its clients wait until the probes have timed out.
 func doProbesPassPoorLink(members []membership.MemberInfo) bool {
-	return members[0].HasPoorLink || slices.ContainsFunc(members, func(m membership.MemberInfo) bool { return m.HasPoorLink && m.Open > 0 })
+	return members[0].HasPoorLink || slices.ContainsFunc(members, func(m membership.MemberInfo) bool {
+		return m.HasPoorLink && m.Open > 0 && !m.AreFramesMissing
+	})
 }
 
 // sawPacketsToOwnMAC reports whether packets for a virtual address came to this director's own

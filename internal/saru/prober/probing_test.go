@@ -27,6 +27,7 @@ func TestOnlyPoorLinksThatProbesPassCount(t *testing.T) {
 		"none":              {[]membership.MemberInfo{{}, {Open: 256}}, false},
 		"the prober's":      {[]membership.MemberInfo{{HasPoorLink: true}, {Open: 256}}, true},
 		"the owner's":       {[]membership.MemberInfo{{}, {Open: 256, HasPoorLink: true}}, true},
+		"a mute owner's":    {[]membership.MemberInfo{{}, {Open: 256, HasPoorLink: true, AreFramesMissing: true}}, false},
 		"another standby's": {[]membership.MemberInfo{{}, {Open: 256}, {HasPoorLink: true}}, false},
 	} {
 		if got := doProbesPassPoorLink(c.members); got != c.want {
