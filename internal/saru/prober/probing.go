@@ -91,16 +91,18 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	return failed
 }
 
-// poorLinkReplyTimeout is the least timeout across a poor link. It must stay short, because the link may
-// die altogether, and a verdict takes up to five timeouts.
+// poorLinkReplyTimeout is the least timeout across a poor link. It must stay short, because a verdict
+// takes several timeouts.
 const poorLinkReplyTimeout = 800 * time.Millisecond
 
 // doProbesPassPoorLink reports whether this director, which is the first member, or one with buckets has
-// a poor link. A director whose frames do not arrive at all does not count: it sends no late replies,
-// and its clients wait until the probes have timed out.
+// a poor link. A mute director does not count: it sends no late replies, and its clients wait until the
+// probes have timed out.
 func doProbesPassPoorLink(members []membership.MemberInfo) bool {
+	dropsOnlyHeartbeats := members[0].LAN.Evidence == membership.HearsAllDirectors
 	return members[0].HasPoorLink || slices.ContainsFunc(members, func(m membership.MemberInfo) bool {
-		return m.HasPoorLink && m.Open > 0 && !m.AreFramesMissing
+		isMute := m.AreFramesMissing && !dropsOnlyHeartbeats
+		return m.HasPoorLink && m.Open > 0 && !isMute
 	})
 }
 

@@ -29,6 +29,9 @@ func TestOnlyPoorLinksThatProbesPassCount(t *testing.T) {
 		"the owner's":       {[]membership.MemberInfo{{}, {Open: 256, HasPoorLink: true}}, true},
 		"a mute owner's":    {[]membership.MemberInfo{{}, {Open: 256, HasPoorLink: true, AreFramesMissing: true}}, false},
 		"another standby's": {[]membership.MemberInfo{{}, {Open: 256}, {HasPoorLink: true}}, false},
+		"the owner's, on a LAN that drops the heartbeats' frames": {[]membership.MemberInfo{
+			{LAN: membership.LANReport{Evidence: membership.HearsAllDirectors}}, {Open: 256, HasPoorLink: true, AreFramesMissing: true},
+		}, true},
 	} {
 		if got := doProbesPassPoorLink(c.members); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
