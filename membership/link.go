@@ -267,6 +267,10 @@ func (c *Core) HasPoorLink() bool {
 	return l.hearsNothing || losesRequests || c.hasLostClientsLAN()
 }
 
+// HearsNothing reports whether neither a peer nor another host has been heard for a lease wait.
+// The peers may have taken this node's buckets then.
+func (c *Core) HearsNothing() bool { return c.link.hearsNothing }
+
 // hasLostClientsLAN reports whether the hosts have stopped answering while frames between the
 // directors are missing too. A network of the directors' own still carries the acks then.
 func (c *Core) hasLostClientsLAN() bool {

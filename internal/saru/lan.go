@@ -173,7 +173,7 @@ func (ls *lanShare) announceVIPs(ctx context.Context) error {
 			repeatsLeft = vipAnnounceRepeats
 		case <-next.C:
 		}
-		if ls.engine.AnswersForVIPs() {
+		if ls.engine.MayAnnounceVIPs() {
 			ls.ownerMACs.Send()
 			for _, l := range ls.openedLANs() {
 				if err := l.Announce(); err != nil {

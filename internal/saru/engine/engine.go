@@ -83,6 +83,7 @@ type Engine struct {
 	lanEvidenceNeeded chan struct{}
 	isMaster          atomic.Bool
 	hasPoorLink       atomic.Bool
+	hearsNothing      atomic.Bool
 	// turnCount counts the turns of the engine's own goroutine.
 	turnCount atomic.Uint64
 	// backupTakeoverDeadline is when the backup threads take over if the engine has not run

@@ -58,6 +58,7 @@ func (e *Engine) publishCoreChanges() {
 	// A director that was cut off has announced its own MAC, and hosts may still send there when
 	// it is back. So they need an announcement when it returns, and when it fails.
 	hasStateChanged := slices.ContainsFunc(events, func(event membership.Event) bool { return event.Kind == membership.StateChanged })
+	e.hearsNothing.Store(e.core.HearsNothing())
 	hasTakenVIPs := e.updateAnswersForVIPs()
 	needsAnnouncement := hasTakenVIPs || hasStateChanged && e.AnswersForVIPs()
 	if needsAnnouncement && e.onVIPsTaken != nil {
