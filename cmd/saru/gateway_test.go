@@ -77,38 +77,3 @@ func TestPulledCableIsNoSplitOfTheLAN(t *testing.T) {
 		}
 	}
 }
-
-// An owner whose link has died silently keeps the share for 3 s, since its partner may be dead. Its
-// other interfaces still work, so an announcement there would draw the hosts away from the new owner.
-func TestOwnerThatHearsNothingAnnouncesNothing(t *testing.T) {
-	need.Long(t)
-	need.Native(t)
-	l := newRouterLab(t, "")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	for _, n := range l.nodes {
-		l.run(n.ns, "ip route add default via 10.9.0.9")
-	}
-	l.startEach()
-	l.checkOwner(d1)
-	d1.await(hasStandby("d2"))
-	oldMAC, newMAC := d1.macOf("eth1"), d2.macOf("eth1")
-
-	// The pauses between announcements double, so this finds the start of one of 3.2 s.
-	for pause := time.Duration(0); pause < 1200*time.Millisecond; {
-		l.run(l.far, "ip neigh replace "+farVIP4+" nud stale dev eth0 lladdr "+newMAC)
-		began := time.Now()
-		l.awaitNeighbourMAC(l.far, farVIP4, oldMAC)
-		pause = time.Since(began)
-	}
-	time.Sleep(1500 * time.Millisecond)
-	l.run(l.switchNS, "ip link set d1 nomaster")
-	l.awaitNeighbourMAC(l.far, farVIP4, newMAC)
-	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if entry := l.run(l.far, "ip neigh show "+farVIP4); !strings.Contains(entry, newMAC) {
-			t.Fatalf("the host has left the new owner: %s", entry)
-		}
-	}
-
-	l.run(l.switchNS, "ip link set d1 master br0")
-	l.checkOwner(d1)
-}

@@ -173,7 +173,13 @@ func (ls *lanShare) announceVIPs(ctx context.Context) error {
 			repeatsLeft = vipAnnounceRepeats
 		case <-next.C:
 		}
-		if ls.engine.MayAnnounceVIPs() {
+		if ls.engine.AnswersForVIPs() {
+			if ls.engine.HearsNothing() {
+				// This director has probably been replaced. Wherever its frames still arrive, they
+				// would draw hosts away from its successor.
+				next.Reset(vipAnnounceRepeatInterval)
+				continue
+			}
 			ls.ownerMACs.Send()
 			for _, l := range ls.openedLANs() {
 				if err := l.Announce(); err != nil {

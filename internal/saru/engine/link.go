@@ -29,10 +29,8 @@ func (e *Engine) readLinkReply(readable *readableFDs) {
 // HasPoorLink reports whether this director's own link loses or delays packets. It never blocks.
 func (e *Engine) HasPoorLink() bool { return e.hasPoorLink.Load() }
 
-// MayAnnounceVIPs reports whether this director may announce the virtual addresses unasked. One that
-// hears nothing has probably been replaced, and would draw hosts away from its successor wherever its
-// frames still arrive. MayAnnounceVIPs never blocks.
-func (e *Engine) MayAnnounceVIPs() bool { return e.AnswersForVIPs() && !e.hearsNothing.Load() }
+// HearsNothing reports whether this director's own link is silent. It never blocks.
+func (e *Engine) HearsNothing() bool { return e.hearsNothing.Load() }
 
 // hasPeerWithMAC reports whether some node's frames have come from mac.
 func (e *Engine) hasPeerWithMAC(mac [6]byte) bool {
