@@ -46,7 +46,9 @@ func runWorkers(ctx context.Context, o options, variant chaos.Variant, report fu
 		plansByWorker = make([][]chaos.Plan, orDefault(o.parallel, defaultParallel[variant]))
 	}
 	for i, p := range o.plans(variant) {
-		plansByWorker[i%len(plansByWorker)] = append(plansByWorker[i%len(plansByWorker)], p)
+		// Each round of dealing begins at the next worker, because odd seeds take twice as long as even ones.
+		worker := (i + i/len(plansByWorker)) % len(plansByWorker)
+		plansByWorker[worker] = append(plansByWorker[worker], p)
 	}
 	var workers sync.WaitGroup
 	for _, plans := range plansByWorker {
