@@ -37,16 +37,20 @@ func (l *LAN) Plug(i int) {
 	AddPort(t, h, "br0", port, l.Nodes[i], "eth0")
 	n := Handle(t, l.Nodes[i])
 	LinkUp(t, n, "eth0", fmt.Sprintf("10.97.0.%d/24", i+1), fmt.Sprintf("2001:db8:97::%d/64", i+1))
-	// A bridge port forwards only after the kernel's link watch has seen the carrier.
-	// That takes up to a second (net/core/link_watch.c).
-	Await(t, "carrier of "+port, func() bool { return hasCarrier(t, h, port) && hasCarrier(t, h, "br0") && hasCarrier(t, n, "eth0") })
+	AwaitCarrier(t, h, port)
+	AwaitCarrier(t, h, "br0")
+	AwaitCarrier(t, n, "eth0")
 }
 
-func hasCarrier(t *testing.T, h *netlink.Handle, name string) bool {
+// AwaitCarrier waits until the kernel's link watch has seen the carrier of a link, which takes up
+// to a second (net/core/link_watch.c). Until then the link drops what it is given to send.
+func AwaitCarrier(t *testing.T, h *netlink.Handle, name string) {
 	t.Helper()
-	link, err := h.LinkByName(name)
-	must(t, err)
-	return link.Attrs().OperState == netlink.OperUp
+	Await(t, "carrier of "+name, func() bool {
+		link, err := h.LinkByName(name)
+		must(t, err)
+		return link.Attrs().OperState == netlink.OperUp
+	})
 }
 
 // AddBridge adds a bridge to the namespace of h, and brings it up.

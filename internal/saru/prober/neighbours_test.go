@@ -62,6 +62,7 @@ func TestRoutersAnswerCountsWhenAnotherShareAsksAgain(t *testing.T) {
 	testnet.AddVeth(t, testnet.Handle(t, director), "eth0", router, "eth0")
 	testnet.LinkUp(t, testnet.Handle(t, router), "eth0", "10.9.0.1/24")
 	testnet.LinkUp(t, testnet.Handle(t, director), "eth0", "10.9.0.2/24")
+	testnet.AwaitCarrier(t, testnet.Handle(t, router), "eth0")
 	// The second request is dropped, so that the entry stays in that state.
 	const askAgain = `for i in $(seq 1000); do ip neigh show dev eth0 | grep -q REACHABLE && break; sleep 0.01; done
 		tc qdisc add dev eth0 root pfifo limit 0

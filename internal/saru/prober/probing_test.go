@@ -99,6 +99,7 @@ func TestRoutersOutageShowsWithinLongTimeout(t *testing.T) {
 	testnet.LinkUp(t, testnet.Handle(t, standby), "eth0", "10.9.0.2/24")
 	// The owner's namespace also answers ARP for the router.
 	testnet.LinkUp(t, testnet.Handle(t, owner), "eth0", "10.9.0.100/24", "10.9.0.252/32")
+	testnet.AwaitCarrier(t, testnet.Handle(t, standby), "eth0")
 	within := func(ns testnet.Namespace, do func() error) {
 		if err := testnet.Within(ns, do); err != nil {
 			t.Fatal(err)
