@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 )
 
@@ -80,6 +81,9 @@ func (l *cloudLab) setAPI(file, text string) {
 	l.must(os.WriteFile(filepath.Join(l.dir, file), []byte(text), 0o600))
 }
 
+// isolateD3 is a script for the router. It takes "add" or "del".
+const isolateD3 = "ip rule %[1]s iif d3 blackhole; for d in d1 d2; do ip rule %[1]s iif $d to 10.1.3.2 blackhole; done"
+
 const majorityOfThree = "quorum = 'majority'\nvoters = ['d1', 'd2', 'd3']"
 
 func TestFloatingAddressFollowsTheElectedDirectorWithoutLoss(t *testing.T) {
@@ -105,6 +109,33 @@ func TestFloatingAddressFollowsTheElectedDirectorWithoutLoss(t *testing.T) {
 	l.awaitAddressAt("d2")
 }
 
+// A director's route is ready up to a lease before it can be elected.
+func TestFloatingAddressMovesToANewDirectorAsSoonAsAllIsHealthy(t *testing.T) {
+	l := newCloudLab(t, majorityOfThree)
+	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
+	d1.start()
+	d2.start()
+	l.awaitAddressAt("d1")
+	d3.start()
+	d1.await(isHealthy, directorsServe(3, 3))
+	d1.checkOutput("move 1 d3", 0, "d3 has share 1")
+	l.awaitAddressAt("d3")
+}
+
+// A director that had no majority counts as less fit for a lease longer, and its route does not show that.
+func TestFloatingAddressMovesToAReturnedDirectorAsSoonAsAllIsHealthy(t *testing.T) {
+	need.Long(t)
+	l := newCloudLab(t, majorityOfThree)
+	d1 := l.nodes[0]
+	l.startReady()
+	l.awaitAddressAt("d1")
+	l.script(l.switchNS, isolateD3, "add")
+	d1.await(misses("d3", verdict.NodeUnreachable))
+	l.script(l.switchNS, isolateD3, "del")
+	d1.await(isHealthy, directorsServe(3, 3))
+	d1.checkOutput("move 1 d3", 0, "d3 has share 1")
+}
+
 func TestFloatingAddressReturnsAfterACallThatWasOvertaken(t *testing.T) {
 	need.Long(t)
 	l := newCloudLab(t, majorityOfThree)
@@ -126,10 +157,9 @@ func TestFloatingAddressReturnsAfterASplit(t *testing.T) {
 	l.awaitAddressAt("d1")
 	// The repetition that follows d1's election must be over.
 	time.Sleep(9 * time.Second)
-	const split = "ip rule %[1]s iif d3 blackhole; for d in d1 d2; do ip rule %[1]s iif $d to 10.1.3.2 blackhole; done"
-	l.script(l.switchNS, split, "add")
+	l.script(l.switchNS, isolateD3, "add")
 	l.awaitAddressAt("d3")
-	l.script(l.switchNS, split, "del")
+	l.script(l.switchNS, isolateD3, "del")
 	l.awaitAddressAt("d1")
 }
 

@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -291,5 +292,17 @@ func addRoutesToVerdictInput(s *verdict.Share, st *api.Status) {
 	targets := listRouterTargets(st.Members)
 	for i := range s.Members {
 		s.Members[i].HasBestRoute = slices.Contains(targets, s.Members[i].Name)
+	}
+}
+
+// addElectionToVerdictInput tells the verdict which directors are not ready in the election. The
+// status does not show that, since it has the states of the routes, which need no lease or quorum.
+func addElectionToVerdictInput(s *verdict.Share, members []membership.MemberInfo) {
+	unready := []string{membership.Joining.String(), membership.Degraded.String(), membership.Fenced.String()}
+	for _, m := range members {
+		i := slices.IndexFunc(s.Members, func(v verdict.Member) bool { return v.Name == m.Name })
+		if i >= 0 && slices.Contains(unready, m.State) {
+			s.Members[i].ElectionObstacle = cmp.Or(m.Why, m.State)
+		}
 	}
 }

@@ -24,6 +24,9 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, snap 
 		return nil, err
 	}
 	rs.addReports(s, own)
+	if s.IsRouted && len(st.Share.PreferredOwners) > 0 {
+		addElectionToVerdictInput(s, snap.Members)
+	}
 	// In a planned move the old director keeps a bucket's established flows until the new one
 	// has opened the bucket.
 	establishedBuckets := 0

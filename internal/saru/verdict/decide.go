@@ -63,7 +63,9 @@ type Member struct {
 	OpenBuckets        int
 	// HasBestRoute means that the routers should send the member clients, in mode routed.
 	HasBestRoute bool
-	Probes       ProbeResult
+	// ElectionObstacle says why the member is not ready in the election of a routed share, or is "".
+	ElectionObstacle string
+	Probes           ProbeResult
 
 	// Report is nil if the member runs a release that makes none, or if IsReportUnknown.
 	Report          *Report

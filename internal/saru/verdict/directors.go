@@ -182,6 +182,10 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 	}
 	switch m.State {
 	case stateReady:
+		if m.ElectionObstacle != "" && reason == "" {
+			p.Cause = "is not ready to be elected: " + m.ElectionObstacle
+			return p, true
+		}
 		return Problem{
 			Kind: KindDirectorCutOff, Level: Degraded, Effect: "a failover may not work", Cause: reason,
 			Remedy: cmp.Or(p.Remedy, "look at the network and the firewalls between the directors"),
