@@ -295,8 +295,8 @@ func addRoutesToVerdictInput(s *verdict.Share, st *api.Status) {
 	}
 }
 
-// addElectionToVerdictInput tells the verdict which directors are not ready in the election. The
-// status does not show that, since it has the states of the routes, which need no lease or quorum.
+// addElectionToVerdictInput tells the verdict which directors are not ready to be elected. The
+// status shows only the states of their routes, and a route needs no lease or quorum.
 func addElectionToVerdictInput(s *verdict.Share, members []membership.MemberInfo) {
 	unready := []string{membership.Joining.String(), membership.Degraded.String(), membership.Fenced.String()}
 	for _, m := range members {

@@ -63,7 +63,7 @@ type Member struct {
 	OpenBuckets        int
 	// HasBestRoute means that the routers should send the member clients, in mode routed.
 	HasBestRoute bool
-	// ElectionObstacle says why the member is not ready in the election of a routed share, or is "".
+	// ElectionObstacle says why the member is not ready to be elected in a routed share, or is "".
 	ElectionObstacle string
 	Probes           ProbeResult
 
