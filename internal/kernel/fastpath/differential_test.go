@@ -56,8 +56,9 @@ func (f *flow) drawPacket(r *rand.Rand, allowsOffloads bool) packet {
 		p.mayFragment = !p.mayFragment
 	case 6:
 		p.hasOptions = true
-		// IPVS in Linux 6.18.15 takes a connection's state from the bytes behind IPv6's fixed header
-		// (tcp_state_transition). There it finds this byte for the flags, and must not see a FIN or SYN.
+		// IPVS in Linux 6.18.15 expects TCP right behind IPv6's fixed header (tcp_state_transition).
+		// With an extension header it reads the sequence number's second byte as the flags, so that byte
+		// repeats them.
 		p.seq = p.seq&^(0xff<<16) | uint32(p.flags)<<16
 	case 7:
 		p.hasWrongChecksum = true

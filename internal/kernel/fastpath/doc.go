@@ -15,7 +15,8 @@
 //     the learned one, has another TTL, DSCP or DF, or comes by another interface.
 //   - IPVS sees each packet that changes a connection's state. After a FIN it sees all, unless
 //     another flow has taken the slot meanwhile. A FIN, RST or SYN that packet.h does not read, such as
-//     one with IP options, leaves the entry in use for the rest of its 0.9 s.
+//     one with IP options, reaches IPVS too. But it does not end the entry, and the flow is learned
+//     again for as long as IPVS forwards its packets.
 //   - In tc a packet does not overtake one that has missed, as long as one processor handles both.
 //     In XDP it may: the other can still wait to be merged, or in a qdisc.
 //   - Only direct routing and IPIP within one family are learned, and only for a Target. A packet
