@@ -18,7 +18,11 @@ import (
 // datagram is ever accepted twice.
 func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	need.Native(t)
-	const directors = 16
+	directors, failing := 16, 5
+	// Sixteen daemons keep two processors about 70 % busy. Under the race detector eight do.
+	if need.HasRaceDetector {
+		directors, failing = 8, 3
+	}
 	l := newLab(t, directors, "")
 	for _, n := range l.nodes {
 		b, err := os.ReadFile(n.conf)
@@ -40,7 +44,7 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 			return len(open) == k && sum == 256
 		}
 	}
-	l.awaitBuckets("sixteen share", evenly(directors))
+	l.awaitBuckets("all share", evenly(directors))
 	out, err := l.nodes[7].saru("status")
 	l.must(err)
 	t.Logf("saru status:\n%s", out)
@@ -56,7 +60,7 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	group, beats := sentCounts()
 	mark := time.Now()
 	time.Sleep(time.Second)
-	// For each of its own heartbeats the director also answers fifteen others, but not by
+	// For each of its own heartbeats the director also answers all the others, but not by
 	// multicast.
 	if g, b := sentCounts(); g-group > 2*(b-beats)+2 {
 		t.Errorf("%d messages to the group beside %d heartbeats: what is for one director goes to all", g-group, b-beats)
@@ -64,7 +68,7 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	if s := l.logTraffic("steady", mark); len(s.By) != directors {
 		t.Errorf("datagrams are accepted by %v; want all %d", s.By, directors)
 	}
-	dead := l.nodes[:5]
+	dead := l.nodes[:failing]
 	mark = time.Now()
 	for _, n := range dead {
 		n.setLink(false)
@@ -73,14 +77,14 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	for _, n := range dead {
 		n.wait()
 	}
-	l.awaitBuckets("eleven have all", evenly(directors-len(dead)))
-	l.logTraffic("five lose their power", mark)
+	l.awaitBuckets("the others have all", evenly(directors-len(dead)))
+	l.logTraffic("some lose their power", mark)
 	mark = time.Now()
 	for _, n := range dead {
 		n.setLink(true)
 		n.start()
 	}
-	l.awaitBuckets("sixteen share again", evenly(directors))
+	l.awaitBuckets("all share again", evenly(directors))
 	l.logTraffic("they return", mark)
 	mark = time.Now()
 	for _, n := range l.nodes[1:] {
@@ -93,7 +97,7 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 		l.checkKernelIsClean(n)
 	}
 	l.awaitBuckets("the last one has all", evenly(1))
-	l.logTraffic("fifteen leave at once", mark)
+	l.logTraffic("all but one leave at once", mark)
 	stop()
 	l.checkNoDuplicates()
 }

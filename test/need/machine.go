@@ -112,7 +112,7 @@ func LittleEndian(t testing.TB) {
 // NoRaceDetector skips the test under the race detector, which allocates and is slow.
 func NoRaceDetector(t testing.TB) {
 	t.Helper()
-	if hasRaceDetector {
+	if HasRaceDetector {
 		t.Skip("needs a build without the race detector")
 	}
 }

@@ -2,4 +2,5 @@
 
 package need
 
-const hasRaceDetector = true
+// HasRaceDetector is true in a build with the race detector.
+const HasRaceDetector = true
