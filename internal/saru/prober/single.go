@@ -120,9 +120,9 @@ func (m *Monitor) logOwnerState(ctx context.Context, state probe.OwnerState) {
 // returns one that clears the fault.
 func (m *Monitor) faultForOwnerState(state probe.OwnerState) fault.Fault {
 	f := fault.Fault{Source: fault.SourceProbes, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage}
-	suspects := "its firewall and the server that runs there"
+	suspects := "its firewall, its links and the server that runs there"
 	if m.settings.UsesIPVS {
-		suspects = "its firewall and its way to the real servers"
+		suspects = "its firewall, its links and its way to the real servers"
 	}
 	switch state {
 	case probe.OwnerServerDown:
