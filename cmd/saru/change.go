@@ -148,10 +148,10 @@ server use 'checkd undrain'.`,
 func freezeCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "freeze", Args: cli.NoArgs,
-		Short: "Keep all clients where they are, unless a director fails",
+		Short: "Keep all clients where they are, unless a director stops",
 		Long: `Stop all planned moves of clients, on all directors. Drains, new weights and
-new directors wait until 'saru unfreeze'. A director that fails is still
-replaced.`,
+new directors wait until 'saru unfreeze'. A degraded director keeps its clients,
+even if they get no answer. One that stops or is cut off is still replaced.`,
 		Example: `  saru freeze`,
 		RunE:    sendCommandAndPrint(f, "planned moves are stopped on all directors until 'saru unfreeze'"),
 	}

@@ -65,7 +65,8 @@ func (s *Share) findClientProblems() (all []Problem) {
 	}
 	if s.IsFrozen {
 		all = append(all, Problem{
-			Kind: KindFrozen, Level: Degraded, Effect: "only failures move clients", Cause: "planned moves are stopped", Remedy: "run 'saru unfreeze' when the work is done",
+			Kind: KindFrozen, Level: Degraded, Effect: "clients do not leave a degraded director", Cause: "planned moves are stopped",
+			Remedy: "run 'saru unfreeze' when the work is done",
 		})
 	}
 	if failsThroughAll(s.listServingMembers()) {
