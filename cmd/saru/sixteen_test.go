@@ -19,7 +19,8 @@ import (
 func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	need.Native(t)
 	directors, failing := 16, 5
-	// Sixteen daemons keep two processors about 70 % busy. Under the race detector eight do.
+	// Sixteen daemons use about 70 % of two processors. Under the race detector eight use as much, so
+	// the test then has only eight.
 	if need.HasRaceDetector {
 		directors, failing = 8, 3
 	}
