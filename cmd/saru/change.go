@@ -148,10 +148,14 @@ server use 'checkd undrain'.`,
 func freezeCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "freeze", Args: cli.NoArgs,
-		Short: "Keep all clients where they are, unless a director stops",
+		Short: "Stop planned moves of clients",
 		Long: `Stop all planned moves of clients, on all directors. Drains, new weights and
-new directors wait until 'saru unfreeze'. A degraded director keeps its clients,
-even if they get no answer. One that stops or is cut off is still replaced.`,
+new directors wait until 'saru unfreeze'. Clients may stay on a degraded
+director even if they get no answer. A director is still replaced if it stops,
+is cut off, or fails a tracker with effect "close".
+
+In mode routed this holds only the election of share.prefer. Routes still follow
+faults and drains.`,
 		Example: `  saru freeze`,
 		RunE:    sendCommandAndPrint(f, "planned moves are stopped on all directors until 'saru unfreeze'"),
 	}

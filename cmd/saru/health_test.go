@@ -50,8 +50,8 @@ func TestHealthExitStatusMatchesLevel(t *testing.T) {
 	expect(0, "healthy: 1 of 1 directors serve")
 	expect(0, "SARU OK - 1 of 1 directors serve", "--icinga")
 	st.PlannedMovesFrozen = true
-	expect(1, "degraded: 1 of 1 directors serve; clients do not leave a degraded director (planned moves are stopped)")
-	expect(1, "SARU WARNING - 1 of 1 directors serve; clients do not leave", "--icinga")
+	expect(1, "degraded: 1 of 1 directors serve; clients may stay on a director that fails them (planned moves are stopped)")
+	expect(1, "SARU WARNING - 1 of 1 directors serve; clients may stay", "--icinga")
 	st.Members[0].OpenBuckets = 0
 	expect(2, "not served: clients get nothing")
 	stop()

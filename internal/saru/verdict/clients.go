@@ -65,7 +65,7 @@ func (s *Share) findClientProblems() (all []Problem) {
 	}
 	if s.IsFrozen {
 		all = append(all, Problem{
-			Kind: KindFrozen, Level: Degraded, Effect: "clients do not leave a degraded director", Cause: "planned moves are stopped",
+			Kind: KindFrozen, Level: Degraded, Effect: "clients may stay on a director that fails them", Cause: "planned moves are stopped",
 			Remedy: "run 'saru unfreeze' when the work is done",
 		})
 	}
