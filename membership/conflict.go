@@ -81,7 +81,7 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 		return both
 	}
 	var win, lose partition.Set
-	switch d := cmp.Or(c.compareLinks(p), c.compareStandings(c.id, p.id), c.compareHosts(p), c.compareDegradation(p)); {
+	switch d := cmp.Or(c.compareLinks(c.id, p.id), c.compareStandings(c.id, p.id), c.compareHosts(p), c.compareDegradation(p)); {
 	case d > 0:
 		return both
 	case d < 0:

@@ -308,12 +308,25 @@ func (c *Core) hasWorseLinkThan(p *peer) bool {
 	return c.HasPoorLink() && p.checksLink() && !p.hasPoorLink()
 }
 
-// compareLinks is positive if only p has a poor link, and negative if only this node has.
-func (c *Core) compareLinks(p *peer) int {
-	if !c.checksLink() || !p.checksLink() {
+// compareLinks is positive if only director b has announced a poor link, and negative if only a has.
+// It is 0 unless both check their links.
+func (c *Core) compareLinks(a, b NodeID) int {
+	x, y := c.moreFlagsOf(a), c.moreFlagsOf(b)
+	if x&y&moreFlagChecksLink == 0 {
 		return 0
 	}
-	return cmp.Compare(p.heartbeat.moreFlags&moreFlagPoorLink, c.outbox.lastHeartbeat.moreFlags&moreFlagPoorLink)
+	return cmp.Compare(y&moreFlagPoorLink, x&moreFlagPoorLink)
+}
+
+// moreFlagsOf returns the further flags of a node's newest heartbeat.
+func (c *Core) moreFlagsOf(id NodeID) uint16 {
+	if id == c.id {
+		return c.outbox.lastHeartbeat.moreFlags
+	}
+	if p := c.peer(id); p != nil {
+		return p.heartbeat.moreFlags
+	}
+	return 0
 }
 
 // mustGiveWay reports whether this node has a worse link than some director that is as fit, and can
@@ -332,7 +345,7 @@ func (c *Core) losesConflictByLink(p *peer) bool {
 	if c.hasWorseLinkThan(p) {
 		return true
 	}
-	winsByEarlierRule := cmp.Or(c.compareLinks(p), c.compareStandings(c.id, p.id)) > 0
+	winsByEarlierRule := cmp.Or(c.compareLinks(c.id, p.id), c.compareStandings(c.id, p.id)) > 0
 	return c.compareHosts(p) < 0 && !winsByEarlierRule
 }
 

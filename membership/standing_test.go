@@ -91,6 +91,20 @@ func TestDirectorThatServedClientsKeepsShareAfterSplit(t *testing.T) {
 	}
 }
 
+// The former owner's standing is still the better one, but it loses the conflict for its poor link.
+// Without failback, or under a freeze, the share must then stay with the winner.
+func TestSuccessorKeepsShareAfterShortSilenceOfOwnersLink(t *testing.T) {
+	for seed := range uint64(24) {
+		w, owner, standby := pairWithRouter(t, seed, 0)
+		owner.call(func(c *Core, now time.Duration) { c.Freeze(now, seed%2 == 1) })
+		w.runWithClientsAt(4*time.Second, w.nodes...)
+		owner.inbound.loss, owner.outbound.loss = 1, 1
+		w.run(w.now + w.randomDuration(2*simLease, 4*simLease))
+		owner.inbound.loss, owner.outbound.loss = 0, 0
+		w.healAndWantOwner(t, standby)
+	}
+}
+
 // The larger side of a split need not be the one with the clients.
 func TestLoneDirectorWithClientsKeepsShareAgainstLargerSide(t *testing.T) {
 	for i := range 3 {
