@@ -85,3 +85,17 @@ func TestEndedCongestionDoesNotDelayFailoverUnderLongLease(t *testing.T) {
 		}
 	}
 }
+
+// A pause of more than two leases makes both directors close. They need not listen for a third.
+func TestConvertedPairServesSoonAfterPauseOfWholeLAN(t *testing.T) {
+	for seed := range uint64(60) {
+		p := newConvertedPair(t, seed, false)
+		pause := 7200*time.Millisecond + time.Duration(seed)*100*time.Millisecond
+		p.owner.inbound.loss, p.standby.inbound.loss = 1, 1
+		p.run(p.now + pause)
+		p.owner.inbound.loss, p.standby.inbound.loss = 0, 0
+		if gap := p.runMeasuringGaps(4 * convertedLease); gap > convertedLease/2 || len(p.failures) > 0 {
+			t.Errorf("after a pause of %v: unserved for %v; %v", pause, gap, p.failures)
+		}
+	}
+}
