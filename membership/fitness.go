@@ -72,7 +72,7 @@ func (c *Core) updateFitness() {
 	c.health.noQuorum.update(c.now, c.state != Joining && !c.hasQuorum() && !c.hasBug(bugStaysAssignedWithoutQuorum), c.cfg.Lease/2, c.maxLeaseWait)
 	// A death looks like a cut until all nodes have noticed it, so a cut is announced only
 	// after that time. A lone director ends the announcement at once, as it need not wait for
-	// anybody. So does a deaf one, which steps aside.
+	// anybody.
 	cutDelay := LeaseWait(c.cfg.Lease)
 	for _, p := range c.peers {
 		cutDelay = max(cutDelay, LeaseWait(p.longestVerifiedLease))
@@ -81,11 +81,10 @@ func (c *Core) updateFitness() {
 		cutDelay = c.maxLeaseWait
 	}
 	healDelay := cutDelay
-	if c.countVerifiedPeers() == 0 || c.link.isDeaf {
+	if c.countVerifiedPeers() == 0 {
 		healDelay = 0
 	}
-	takesPart := c.join.firstHeartbeatSentAt != 0 && !c.link.isDeaf
-	c.health.missesSomeDirectors.update(c.now, takesPart && !c.hearsAllDirectors() && !c.hasBug(bugIgnoresNetworkCuts), cutDelay, healDelay)
+	c.health.missesSomeDirectors.update(c.now, c.join.firstHeartbeatSentAt != 0 && !c.hearsAllDirectors() && !c.hasBug(bugIgnoresNetworkCuts), cutDelay, healDelay)
 	c.compareLANEvidence()
 	c.health.missesSharedMACFrames = c.areSharedMACFramesLost()
 	switch {

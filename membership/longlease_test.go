@@ -86,16 +86,22 @@ func TestEndedCongestionDoesNotDelayFailoverUnderLongLease(t *testing.T) {
 	}
 }
 
-// A pause of more than two leases makes both directors close. They need not listen for a third.
-func TestConvertedPairServesSoonAfterPauseOfWholeLAN(t *testing.T) {
+// A deaf director's last heartbeats say that it steps aside. If both were ready again before those
+// have ended, each would take the other for gone. The lease of listening (rule H7) prevents that.
+func TestLANThatReturnsAsBothTurnDeafMakesNoSecondAcceptor(t *testing.T) {
 	for seed := range uint64(60) {
 		p := newConvertedPair(t, seed, false)
-		pause := 7200*time.Millisecond + time.Duration(seed)*100*time.Millisecond
 		p.owner.inbound.loss, p.standby.inbound.loss = 1, 1
-		p.run(p.now + pause)
+		for end := p.now + 3*convertedLease; !p.owner.core.link.isDeaf || !p.standby.core.link.isDeaf; p.run(p.now + time.Millisecond) {
+			if p.now > end {
+				t.Fatalf("seed %d: the directors do not turn deaf", seed)
+			}
+		}
+		p.run(p.now + p.randomDuration(0, p.owner.interval))
 		p.owner.inbound.loss, p.standby.inbound.loss = 0, 0
-		if gap := p.runMeasuringGaps(4 * convertedLease); gap > convertedLease/2 || len(p.failures) > 0 {
-			t.Errorf("after a pause of %v: unserved for %v; %v", pause, gap, p.failures)
+		both := p.runMeasuringOverlap(convertedLease * 4 / 3)
+		if p.checkAllServed(); both > 0 || len(p.failures) > 0 {
+			t.Errorf("seed %d: both accept for %v; %v", seed, both, p.failures)
 		}
 	}
 }

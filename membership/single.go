@@ -164,8 +164,9 @@ func (c *Core) assignedOwner() NodeID {
 
 // incumbentOwner returns the director that has the share or is about to get it. After a split
 // the assignment comes from one side, and the director that keeps the share may come from the
-// other (rule M2). Of two owners it is the one that wins their conflict. An assignee without
-// open buckets counts only in a move that this master has begun, between two directors with seats.
+// other (rule M2). Of two owners it is the one that wins their conflict by its link or its standing.
+// An assignee without open buckets counts only in a move that this master has begun, between two
+// directors with seats.
 func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 	assignee := c.assignedOwner()
 	var holder *candidate

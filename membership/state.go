@@ -45,11 +45,6 @@ func (c *Core) changeState(to State) {
 	switch {
 	case to == Joining:
 		c.join.listeningBeganAt = c.listeningTime()
-		if c.link.isDeaf && from != Joining {
-			// This node closed because it had listened in vain for two lease waits. A third would
-			// only keep clients waiting after a pause of the whole LAN.
-			c.join.listeningBeganAt -= c.maxLeaseWait
-		}
 		c.announceTemporaryAbsence()
 	case to == Ready && from == Joining:
 		c.probation.becameReadyAt = c.now
