@@ -100,7 +100,8 @@ func TestLANThatReturnsAsBothTurnDeafMakesNoSecondAcceptor(t *testing.T) {
 		p.run(p.now + p.randomDuration(0, p.owner.interval))
 		p.owner.inbound.loss, p.standby.inbound.loss = 0, 0
 		both := p.runMeasuringOverlap(convertedLease * 4 / 3)
-		if p.checkAllServed(); both > 0 || len(p.failures) > 0 {
+		p.checkAllServed()
+		if both > 0 || len(p.failures) > 0 {
 			t.Errorf("seed %d: both accept for %v; %v", seed, both, p.failures)
 		}
 	}

@@ -95,13 +95,21 @@ func TestDirectorThatServedClientsKeepsShareAfterSplit(t *testing.T) {
 // Without failback, or under a freeze, the share must then stay with the winner.
 func TestSuccessorKeepsShareAfterShortSilenceOfOwnersLink(t *testing.T) {
 	for seed := range uint64(24) {
-		w, owner, standby := pairWithRouter(t, seed, 0)
-		owner.call(func(c *Core, now time.Duration) { c.Freeze(now, seed%2 == 1) })
-		w.runWithClientsAt(4*time.Second, w.nodes...)
-		owner.inbound.loss, owner.outbound.loss = 1, 1
-		w.run(w.now + w.randomDuration(2*simLease, 4*simLease))
-		owner.inbound.loss, owner.outbound.loss = 0, 0
-		w.healAndWantOwner(t, standby)
+		isFrozen := seed%2 == 1
+		t.Run(fmt.Sprintf("seed %d, frozen %v", seed, isFrozen), func(t *testing.T) {
+			w, owner, standby := pairWithRouter(t, seed, 0)
+			for _, n := range w.nodes {
+				n.call(func(c *Core, now time.Duration) {
+					c.SetPreference(now, Preference{Order: []string{owner.name}, Failback: isFrozen})
+				})
+			}
+			owner.call(func(c *Core, now time.Duration) { c.Freeze(now, isFrozen) })
+			w.runWithClientsAt(4*time.Second, w.nodes...)
+			owner.inbound.loss, owner.outbound.loss = 1, 1
+			w.run(w.now + w.randomDuration(2*simLease, 4*simLease))
+			owner.inbound.loss, owner.outbound.loss = 0, 0
+			w.healAndWantOwner(t, standby)
+		})
 	}
 }
 
