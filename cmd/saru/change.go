@@ -154,8 +154,8 @@ new directors wait until 'saru unfreeze'. Clients may stay on a degraded
 director even if they get no answer. A director is still replaced if it stops,
 is cut off, or fails a tracker with effect "close".
 
-In mode routed this holds only the election of share.prefer. Routes still follow
-faults and drains.`,
+In mode routed a freeze needs share.prefer, and only keeps the elected director.
+Routes still follow faults and drains.`,
 		Example: `  saru freeze`,
 		RunE:    sendCommandAndPrint(f, "planned moves are stopped on all directors until 'saru unfreeze'"),
 	}

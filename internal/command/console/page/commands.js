@@ -19,7 +19,7 @@ const wording = ({ command, director, share }) => ({
   freeze: {
     label: "Freeze planned moves",
     title: "Freeze planned moves",
-    effect: "Drains, moves and new directors wait until an unfreeze. Clients may stay on a director that fails them. One that stops or is cut off is still replaced.",
+    effect: "Drains, moves and new directors wait until an unfreeze. Clients may stay on a director that fails them. One that stops or is cut off is still replaced. In mode routed, routes still follow faults and drains.",
     done: "Planned moves are stopped.",
   },
   unfreeze: {
