@@ -81,7 +81,7 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 		return both
 	}
 	var win, lose partition.Set
-	switch d := cmp.Or(c.compareLinks(c.id, p.id), c.compareStandings(c.id, p.id), c.compareHosts(p), c.compareDegradation(p)); {
+	switch d := c.compareOwners(c.id, p.id); {
 	case d > 0:
 		return both
 	case d < 0:
@@ -96,14 +96,32 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 	return win
 }
 
-// compareDegradation is positive if only p is degraded, and negative if only this node is. The
+// compareOwners is positive if director a keeps a bucket that b has open too, and negative if b
+// does. It is 0 if their assignments must decide.
+func (c *Core) compareOwners(a, b NodeID) int {
+	return cmp.Or(c.compareLinks(a, b), c.compareStandings(a, b), c.compareHosts(a, b), c.compareDegradation(a, b))
+}
+
+// compareDegradation is positive if only director b is degraded, and negative if only a is. The
 // degraded side of a split may have been cut off from the clients, and then lacks their newer
 // connections. The result is 0 beside version 0.2.0, which does not know this rule.
-func (c *Core) compareDegradation(p *peer) int {
-	if !p.hasFlag(flagMore) {
+func (c *Core) compareDegradation(a, b NodeID) int {
+	x, y := c.heartbeatOf(a).Flags, c.heartbeatOf(b).Flags
+	if x&y&flagMore == 0 {
 		return 0
 	}
-	return cmp.Compare(p.heartbeat.Flags&FlagDegraded, c.outbox.lastHeartbeat.Flags&FlagDegraded)
+	return cmp.Compare(y&FlagDegraded, x&FlagDegraded)
+}
+
+// heartbeatOf returns the newest heartbeat of a node, which is empty if the node is unknown.
+func (c *Core) heartbeatOf(id NodeID) *Heartbeat {
+	if id == c.id {
+		return &c.outbox.lastHeartbeat
+	}
+	if p := c.peer(id); p != nil {
+		return &p.heartbeat
+	}
+	return &Heartbeat{}
 }
 
 // outranks reports whether this node wins a conflict with p that no common assignment decides.

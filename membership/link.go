@@ -283,14 +283,9 @@ func (c *Core) hasLostClientsLAN() bool {
 // lease. They may answer a moment before the first heartbeat crosses a healed split.
 func (c *Core) hasLostHosts() bool { return c.now-c.link.hostsLostAt < c.cfg.Lease }
 
-// compareHosts is positive if only p has lost its hosts, and negative if only this node has. After a
-// split, the side that kept the router has served the clients.
-func (c *Core) compareHosts(p *peer) int {
-	if !c.checksLink() || !p.checksLink() {
-		return 0
-	}
-	return cmp.Compare(p.heartbeat.moreFlags&moreFlagLostHosts, c.outbox.lastHeartbeat.moreFlags&moreFlagLostHosts)
-}
+// compareHosts is positive if only director b has lost its hosts, and negative if only a has. After
+// a split, the side that kept the router has served the clients.
+func (c *Core) compareHosts(a, b NodeID) int { return c.compareLinkFaults(a, b, moreFlagLostHosts) }
 
 // hasPoorLink reports whether p has announced a poor link.
 func (p *peer) hasPoorLink() bool { return p.heartbeat.moreFlags&moreFlagPoorLink != 0 }
@@ -309,24 +304,16 @@ func (c *Core) hasWorseLinkThan(p *peer) bool {
 }
 
 // compareLinks is positive if only director b has announced a poor link, and negative if only a has.
-// It is 0 unless both check their links.
-func (c *Core) compareLinks(a, b NodeID) int {
-	x, y := c.moreFlagsOf(a), c.moreFlagsOf(b)
+func (c *Core) compareLinks(a, b NodeID) int { return c.compareLinkFaults(a, b, moreFlagPoorLink) }
+
+// compareLinkFaults is positive if only director b has announced the fault, and negative if only a
+// has. It is 0 unless both check their links.
+func (c *Core) compareLinkFaults(a, b NodeID, fault uint16) int {
+	x, y := c.heartbeatOf(a).moreFlags, c.heartbeatOf(b).moreFlags
 	if x&y&moreFlagChecksLink == 0 {
 		return 0
 	}
-	return cmp.Compare(y&moreFlagPoorLink, x&moreFlagPoorLink)
-}
-
-// moreFlagsOf returns the further flags of a node's newest heartbeat.
-func (c *Core) moreFlagsOf(id NodeID) uint16 {
-	if id == c.id {
-		return c.outbox.lastHeartbeat.moreFlags
-	}
-	if p := c.peer(id); p != nil {
-		return p.heartbeat.moreFlags
-	}
-	return 0
+	return cmp.Compare(y&fault, x&fault)
 }
 
 // mustGiveWay reports whether this node has a worse link than some director that is as fit, and can
@@ -342,11 +329,7 @@ func (c *Core) mustGiveWay() bool {
 // losesConflictByLink reports whether this node's link makes it lose every conflict with p. In mode
 // single the standings come before the hosts.
 func (c *Core) losesConflictByLink(p *peer) bool {
-	if c.hasWorseLinkThan(p) {
-		return true
-	}
-	winsByEarlierRule := cmp.Or(c.compareLinks(c.id, p.id), c.compareStandings(c.id, p.id)) > 0
-	return c.compareHosts(p) < 0 && !winsByEarlierRule
+	return c.hasWorseLinkThan(p) || c.compareHosts(c.id, p.id) < 0 && c.compareOwners(c.id, p.id) < 0
 }
 
 // hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node, and hears no

@@ -164,7 +164,7 @@ func (c *Core) assignedOwner() NodeID {
 
 // incumbentOwner returns the director that has the share or is about to get it. After a split
 // the assignment comes from one side, and the director that keeps the share may come from the
-// other (rule M2). Of two owners it is the one that wins their conflict by its link or its standing.
+// other (rule M2). Of two owners it is the one that wins their conflict, and the assignee in a tie.
 // An assignee without open buckets counts only in a move that this master has begun, between two
 // directors with seats.
 func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
@@ -177,7 +177,7 @@ func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 		}
 		if holder == nil {
 			holder = s
-		} else if d := cmp.Or(c.compareLinks(s.Node, holder.Node), c.compareStandings(s.Node, holder.Node)); d > 0 || d == 0 && holder.Node != assignee {
+		} else if d := c.compareOwners(s.Node, holder.Node); d > 0 || d == 0 && holder.Node != assignee {
 			holder = s
 		}
 	}

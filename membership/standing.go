@@ -114,6 +114,6 @@ func (c *Core) hasJustLostShare() bool {
 // conflict, which a third director may send a whole tick later, and the winner must not close for it. A refusal still keeps the lease from being renewed.
 func (c *Core) isSplitHealing() bool {
 	return !c.usesMajorityQuorum() && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		return p.isHeardDirector() && c.now-p.heardSince <= 2*c.longestInterval() && (c.cfg.Single || cmp.Or(c.compareHosts(p), c.compareDegradation(p)) > 0)
+		return p.isHeardDirector() && c.now-p.heardSince <= 2*c.longestInterval() && (c.cfg.Single || cmp.Or(c.compareHosts(c.id, p.id), c.compareDegradation(c.id, p.id)) > 0)
 	})
 }

@@ -113,6 +113,32 @@ func TestSuccessorKeepsShareAfterShortSilenceOfOwnersLink(t *testing.T) {
 	}
 }
 
+// Directors that start together on two sides of a split have equal standings. The share must then
+// stay with the one that wins their conflict by a later rule.
+func TestSideWithRouterKeepsShareBetweenEqualStandings(t *testing.T) {
+	for seed := range uint64(24) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, 0)
+			w.after(0, w.monitor)
+			served, other := w.nodes[seed%2], w.nodes[1-seed%2]
+			w.setCut(served, other, true)
+			w.recordFaultChange()
+			w.run(w.randomDuration(6*time.Second, 7*time.Second))
+			other.missesRouter = true
+			// Standings count whole seconds, so the split ends when the later owner's count has just risen.
+			a, b := &served.core.standing.announced, &other.core.standing.announced
+			for w.now < time.Minute && min(a.ownedSeconds, b.ownedSeconds) < 18 {
+				w.run(w.now + simInterval)
+			}
+			if *a != *b {
+				t.Fatalf("the standings differ: %+v and %+v", *a, *b)
+			}
+			other.missesRouter = false
+			w.healAndWantOwner(t, served)
+		})
+	}
+}
+
 // The larger side of a split need not be the one with the clients.
 func TestLoneDirectorWithClientsKeepsShareAgainstLargerSide(t *testing.T) {
 	for i := range 3 {
