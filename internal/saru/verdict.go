@@ -64,7 +64,7 @@ func newVerdictInput(st *api.Status) *verdict.Share {
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason,
 			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)), HasPoorLink: m.HasPoorLink,
 			Probes: verdict.ProbeResult{
-				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
+				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault, IsRemembered: p.IsRemembered,
 				IsSilentAlone: isAnyReached && p.Result == probe.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
 				LikelyCause: p.LikelyCause, Remedy: p.Remedy, AreBlocked: p.Result == api.ProbeResultBlocked,
 			},

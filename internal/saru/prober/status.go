@@ -36,6 +36,7 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	// trial: the director gets all clients back at once, and the old result would count against them.
 	awaitsTrial := a.hasReducedShare && !a.path.cluster.HasSingleOwner
 	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
+		s.IsRemembered = !a.View.IsFailing()
 		return s
 	}
 	next := api.ProbeStatus{Result: a.View.String(), ResultChangedAt: s.ResultChangedAt, ProbingDirectors: append([]string{}, a.Reporters...), IsAtFault: a.IsAtFault, FailureCount: s.FailureCount}

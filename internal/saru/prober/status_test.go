@@ -39,6 +39,28 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 	}
 }
 
+// A director's heartbeats bring its buckets back before its report says that the trial is over.
+func TestFaultThatNoProbeShowsIsMarkedAsRemembered(t *testing.T) {
+	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
+	var status api.ProbeStatus
+	for _, step := range []struct {
+		name       string
+		assessment probe.Assessment
+		want       bool
+	}{
+		{"it fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false},
+		{"it has no buckets to be probed in", probe.Assessment{}, true},
+		{"its trial begins to fail", probe.Assessment{View: probe.ViewSilent}, false},
+		{"its next trial is answered", probe.Assessment{View: probe.ViewServing}, true},
+		{"it fails again", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false},
+	} {
+		status = nextStatus(status, pathAssessment{Assessment: step.assessment, path: path, hasReducedShare: true}, time.Unix(100, 0))
+		if !status.IsAtFault || status.IsRemembered != step.want {
+			t.Errorf("%s: %+v", step.name, status)
+		}
+	}
+}
+
 // In mode single a former owner gets all clients back at once, and its next report comes later. An
 // old fault in the status would make the verdict say "not served" in between.
 func TestProbeFaultOfFormerOwnerIsForgotten(t *testing.T) {

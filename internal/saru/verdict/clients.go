@@ -108,7 +108,7 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
 		case m.isMissing() || doAllFail && m.hasClients():
 			continue
-		case m.Probes.IsAtFault && m.hasClients():
+		case m.Probes.IsAtFault && m.hasClients() && !m.mayHaveRecovered():
 			p.Level = NotServed
 			p.Effect = describeLossThroughBlamed(serving, total)
 			p.Remedy = remedyForOne
@@ -130,6 +130,10 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	}
 	return all
 }
+
+// mayHaveRecovered reports whether the member's heartbeats are newer than its failed probes. It is
+// on trial then, or has just got its clients back, and its report of that is on the way.
+func (m *Member) mayHaveRecovered() bool { return m.Probes.IsRemembered && m.State == stateReady }
 
 // countBuckets returns how many buckets the members have open, and how many there are.
 func (s *Share) countBuckets() (open, total int) {
