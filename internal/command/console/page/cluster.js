@@ -21,7 +21,7 @@ export function cluster(view) {
       el("ul.problems", problems.map((p) => problem(p, time)))),
     status.shares.map((one, i) => shareCard(one, view, i === 0)),
     (status.frozen || status.shares.some((one) => one.share.buckets_total || one.share.mode !== "routed")) && el("p.freeze",
-      status.frozen ? [badge("frozen"), "Drains, moves and new directors wait."] : "To stop planned moves:",
+      status.frozen ? [badge("frozen"), "Planned moves are stopped."] : "To stop planned moves:",
       commandButton({ command: status.frozen ? "unfreeze" : "freeze" })),
   ];
 }
