@@ -98,6 +98,10 @@ func (w *world) isConnected(a, b int, minDuration time.Duration) bool {
 	for todo := []int{a}; len(todo) > 0; todo = todo[1:] {
 		u := todo[0]
 		for v := range w.nodes {
+			if w.nodes[v].core == nil {
+				// The node has not started yet.
+				continue
+			}
 			p := w.nodes[v].core.peer(w.nodes[u].id())
 			if seen>>v&1 == 0 && w.hears(v, u, minDuration) && (p == nil || w.nodes[v].core.isVerifiedAlive(p)) {
 				seen |= 1 << v
