@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
+	"saru/internal/saru/settings"
 )
 
 // A fault is counted once. It stays in the status and the metrics while the director has no
@@ -20,8 +22,8 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 	way := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
 	fault := probe.Assessment{IsAtFault: true, View: probe.ViewSilent, Reporters: []string{"d1", "d3"}}
 	var c api.ProbeStatus
-	for i, r := range []pathAssessment{{fault, way, false, false}, {probe.Assessment{}, way, true, false}, {fault, way, true, false}, {probe.Assessment{}, way, true, false}} {
-		c = nextStatus(c, r, time.Unix(int64(100+i), 0))
+	for i, a := range []probe.Assessment{fault, {}, fault, {}} {
+		c = nextStatus(c, pathAssessment{Assessment: a, path: way, hasReducedShare: i > 0}, time.Unix(int64(100+i), 0))
 	}
 	st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", ProbeStatus: c}}}}}
 	got := httptest.NewRecorder()
@@ -34,29 +36,51 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 			t.Errorf("%s is not in\n%s", want, got.Body)
 		}
 	}
-	if c = nextStatus(c, pathAssessment{probe.Assessment{View: probe.ViewServing}, way, false, false}, time.Unix(200, 0)); c.IsAtFault || c.Result != "answered" || c.ResultChangedAt.Unix() != 200 {
+	if c = nextStatus(c, pathAssessment{Assessment: probe.Assessment{View: probe.ViewServing}, path: way}, time.Unix(200, 0)); c.IsAtFault || c.Result != "answered" || c.ResultChangedAt.Unix() != 200 {
 		t.Errorf("after its return: %+v", c)
 	}
 }
 
 // A director's heartbeats bring its buckets back before its report says that the trial is over.
-func TestFaultThatNoProbeShowsIsMarkedAsRemembered(t *testing.T) {
-	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
-	var status api.ProbeStatus
+// So its failure must not count as a present one for that long.
+func TestFailureIsRememberedUntilItsRouteIsAnswered(t *testing.T) {
+	service := netip.MustParseAddrPort("10.9.0.100:80")
+	s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
+	m := NewMonitor(Config{Log: slog.New(slog.DiscardHandler), Events: &eventlog.Log{}, Settings: func() *settings.Share { return s }})
+	m.settings = s
+	m.bucketHistoryByDirector = map[string]*bucketHistory{"d1": {}, "d2": {}, "d3": {}}
+	for _, p := range m.paths {
+		p.targets = []probeTarget{{addr: service, expectsSYNACK: true}}
+	}
+	reportOf := func(peer string, view probe.View) string {
+		views := map[string]probe.View{peer: probe.ViewServing}
+		if view != probe.ViewUnknown {
+			views["d3"] = view
+		}
+		return probe.Report{ViewByDirector: views, WasACKProbeAnswered: true}.Text()
+	}
 	for _, step := range []struct {
-		name       string
-		assessment probe.Assessment
-		want       bool
+		name                    string
+		direct, viaRouter       probe.View
+		isAtFault, isRemembered bool
 	}{
-		{"it fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false},
-		{"it has no buckets to be probed in", probe.Assessment{}, true},
-		{"its trial begins to fail", probe.Assessment{View: probe.ViewSilent}, false},
-		{"its next trial is answered", probe.Assessment{View: probe.ViewServing}, true},
-		{"it fails again", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false},
+		{"it fails", probe.ViewSilent, probe.ViewServing, true, false},
+		{"it has no buckets to be probed in", probe.ViewUnknown, probe.ViewUnknown, true, true},
+		{"its trial is answered on the other route", probe.ViewUnknown, probe.ViewServing, true, true},
+		{"its trial begins to fail", probe.ViewUnclear, probe.ViewServing, true, false},
+		{"its next trial has a result on the other route", probe.ViewUnknown, probe.ViewUnclear, true, true},
+		{"that trial is answered", probe.ViewServing, probe.ViewUnclear, false, false},
 	} {
-		status = nextStatus(status, pathAssessment{Assessment: step.assessment, path: path, hasReducedShare: true}, time.Unix(100, 0))
-		if !status.IsAtFault || status.IsRemembered != step.want {
-			t.Errorf("%s: %+v", step.name, status)
+		onTrial := probe.Report{HasReducedShare: true}.Text()
+		reportSets := map[string]reportSet{
+			"d1": {reportByPath: []string{reportOf("d2", step.direct), reportOf("d2", step.viaRouter)}},
+			"d2": {reportByPath: []string{reportOf("d1", step.direct), reportOf("d1", step.viaRouter)}},
+			"d3": {reportByPath: []string{onTrial, onTrial}},
+		}
+		assessments, _ := m.assessAllDirectors(reportSets)
+		m.updateStatuses(assessments, reportSets)
+		if got := m.statusByDirector["d3"]; got.IsAtFault != step.isAtFault || got.IsRemembered != step.isRemembered || got.FailureCount != 1 {
+			t.Errorf("%s: %+v", step.name, got)
 		}
 	}
 }

@@ -9,6 +9,7 @@ func TestSummaryDoesNotUnderstateAnOutage(t *testing.T) {
 	answered := ProbeResult{IsAnswered: true}
 	unanswered := ProbeResult{IsUnanswered: true, Failure: "no answer"}
 	blamed := ProbeResult{IsUnanswered: true, IsAtFault: true, Failure: "answered through others"}
+	remembered := ProbeResult{IsUnanswered: true, IsAtFault: true, IsRemembered: true, Failure: "answered through others"}
 	for name, c := range map[string]struct {
 		buckets [3]int
 		probes  [3]ProbeResult
@@ -18,6 +19,7 @@ func TestSummaryDoesNotUnderstateAnOutage(t *testing.T) {
 		"the other one fails later":   {[3]int{2, 254}, [3]ProbeResult{blamed, unanswered}, "clients get nothing;"},
 		"the other one is unclear":    {[3]int{2, 254}, [3]ProbeResult{blamed}, "at least 1 % of the clients"},
 		"two of three are to blame":   {[3]int{2, 126, 128}, [3]ProbeResult{blamed, blamed, answered}, "50 % of the clients get nothing through d1, d2;"},
+		"one may have recovered":      {[3]int{2, 126, 128}, [3]ProbeResult{blamed, remembered, answered}, "at least 1 % of the clients get nothing through d1;"},
 		"a few have no director":      {[3]int{0, 254}, [3]ProbeResult{{}, unanswered}, "clients get nothing;"},
 		"and one director also fails": {[3]int{0, 126, 128}, [3]ProbeResult{{}, blamed, answered}, "at least 1 % of the clients"},
 	} {
