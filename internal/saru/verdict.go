@@ -59,7 +59,11 @@ func newVerdictInput(st *api.Status) *verdict.Share {
 	}
 	isAnyReached := slices.ContainsFunc(st.Members, func(m api.MemberStatus) bool { return m.ProbeStatus.Result == api.ProbeResultReached })
 	for _, m := range st.Members {
-		p := &m.ProbeStatus
+		p := m.ProbeStatus
+		if p.IsAnsweredAgain {
+			// Nothing is known until the trial ends. The director itself reports that it is on trial.
+			p = api.ProbeStatus{}
+		}
 		s.Members = append(s.Members, verdict.Member{
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason,
 			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)), HasPoorLink: m.HasPoorLink,

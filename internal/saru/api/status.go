@@ -318,9 +318,10 @@ type ProbeStatus struct {
 	ProbingDirectors []string `json:"by"`
 	// IsAtFault is true if clients get no answer through this director, but do through others.
 	IsAtFault bool `json:"fails"`
-	// IsRemembered is true if the failure is an earlier one, and no probe shows it now. It is for
-	// the verdict only.
-	IsRemembered bool `json:"-"`
+	// IsRemembered is true if the failure is an earlier one, and no probe shows it now.
+	// IsAnsweredAgain is true if the newest probes are even answered. Both are for the verdict only.
+	IsRemembered    bool `json:"-"`
+	IsAnsweredAgain bool `json:"-"`
 	// HasFailedAsOwner is true in mode single while a director stays out whose last probes failed,
 	// once another was answered. It is for the metrics only, since it may outlast a failback.
 	HasFailedAsOwner bool `json:"failed_as_owner,omitempty"`

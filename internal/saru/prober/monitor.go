@@ -332,10 +332,6 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 			}
 			worst := worseOf(assessments[name], shown)
 			worst.hasReducedShare = reduced[name]
-			worst.viewOnFailedRoute = assessments[name].viewOnFailedRoute
-			if s := m.statusByDirector[name]; s.IsAtFault && s.FailingRoute == p.describe() {
-				worst.viewOnFailedRoute = shown.View
-			}
 			assessments[name] = worst
 			if name == m.settings.NodeName {
 				own[i] = assessment

@@ -20,8 +20,6 @@ type pathAssessment struct {
 	hasReducedShare bool
 	// isBlocked means that the probes would show an outage, but the director's clients are answered.
 	isBlocked bool
-	// viewOnFailedRoute is the present View on the route that the director's status blames.
-	viewOnFailedRoute probe.View
 }
 
 // worseOf returns the assessment that matters more to the operator.
@@ -37,9 +35,10 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	// A director without buckets cannot be probed, and its trial may still fail. Mode single has no
 	// trial: the director gets all clients back at once, and the old result would count against them.
 	awaitsTrial := a.hasReducedShare && !a.path.cluster.HasSingleOwner
-	isAnsweredAgain := a.viewOnFailedRoute == probe.ViewServing || a.isBlocked
-	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !isAnsweredAgain {
-		s.IsRemembered = !a.viewOnFailedRoute.IsFailing()
+	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
+		// A path whose closed port a firewall hides is always unclear, so that shows no failure.
+		s.IsRemembered = a.View <= probe.ViewUnclear
+		s.IsAnsweredAgain = a.View == probe.ViewServing
 		return s
 	}
 	next := api.ProbeStatus{Result: a.View.String(), ResultChangedAt: s.ResultChangedAt, ProbingDirectors: append([]string{}, a.Reporters...), IsAtFault: a.IsAtFault, FailureCount: s.FailureCount}

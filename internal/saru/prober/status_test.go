@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"log/slog"
 	"net/http/httptest"
-	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/saru/api"
 	"saru/internal/saru/probe"
-	"saru/internal/saru/settings"
 )
 
 // A fault is counted once. It stays in the status and the metrics while the director has no
@@ -41,46 +39,27 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 	}
 }
 
-// A director's heartbeats bring its buckets back before its report says that the trial is over.
-// So its failure must not count as a present one for that long.
-func TestFailureIsRememberedUntilItsRouteIsAnswered(t *testing.T) {
-	service := netip.MustParseAddrPort("10.9.0.100:80")
-	s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
-	m := NewMonitor(Config{Log: slog.New(slog.DiscardHandler), Events: &eventlog.Log{}, Settings: func() *settings.Share { return s }})
-	m.settings = s
-	m.bucketHistoryByDirector = map[string]*bucketHistory{"d1": {}, "d2": {}, "d3": {}}
-	for _, p := range m.paths {
-		p.targets = []probeTarget{{addr: service, expectsSYNACK: true}}
-	}
-	reportOf := func(peer string, view probe.View) string {
-		views := map[string]probe.View{peer: probe.ViewServing}
-		if view != probe.ViewUnknown {
-			views["d3"] = view
-		}
-		return probe.Report{ViewByDirector: views, WasACKProbeAnswered: true}.Text()
-	}
+// One answer does not pass a trial, so it must not end the fault, nor make the next failure a new one.
+// The verdict learns what the probes show now.
+func TestFaultIsRememberedThroughoutTrials(t *testing.T) {
+	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
+	var status api.ProbeStatus
 	for _, step := range []struct {
-		name                    string
-		direct, viaRouter       probe.View
-		isAtFault, isRemembered bool
+		name                          string
+		assessment                    probe.Assessment
+		isRemembered, isAnsweredAgain bool
 	}{
-		{"it fails", probe.ViewSilent, probe.ViewServing, true, false},
-		{"it has no buckets to be probed in", probe.ViewUnknown, probe.ViewUnknown, true, true},
-		{"its trial is answered on the other route", probe.ViewUnknown, probe.ViewServing, true, true},
-		{"its trial begins to fail", probe.ViewUnclear, probe.ViewServing, true, false},
-		{"its next trial has a result on the other route", probe.ViewUnknown, probe.ViewUnclear, true, true},
-		{"that trial is answered", probe.ViewServing, probe.ViewUnclear, false, false},
+		{"it fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false, false},
+		{"it has no buckets to be probed in", probe.Assessment{}, true, false},
+		{"a probe of its trial is answered", probe.Assessment{View: probe.ViewServing}, true, true},
+		{"the results are unclear", probe.Assessment{View: probe.ViewUnclear}, true, false},
+		{"the trial fails, as other directors do", probe.Assessment{View: probe.ViewSilent}, false, false},
+		{"a probe of its next trial is answered", probe.Assessment{View: probe.ViewServing}, true, true},
+		{"that trial fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false, false},
 	} {
-		onTrial := probe.Report{HasReducedShare: true}.Text()
-		reportSets := map[string]reportSet{
-			"d1": {reportByPath: []string{reportOf("d2", step.direct), reportOf("d2", step.viaRouter)}},
-			"d2": {reportByPath: []string{reportOf("d1", step.direct), reportOf("d1", step.viaRouter)}},
-			"d3": {reportByPath: []string{onTrial, onTrial}},
-		}
-		assessments, _ := m.assessAllDirectors(reportSets)
-		m.updateStatuses(assessments, reportSets)
-		if got := m.statusByDirector["d3"]; got.IsAtFault != step.isAtFault || got.IsRemembered != step.isRemembered || got.FailureCount != 1 {
-			t.Errorf("%s: %+v", step.name, got)
+		status = nextStatus(status, pathAssessment{Assessment: step.assessment, path: path, hasReducedShare: true}, time.Unix(100, 0))
+		if !status.IsAtFault || status.FailureCount != 1 || status.IsRemembered != step.isRemembered || status.IsAnsweredAgain != step.isAnsweredAgain {
+			t.Errorf("%s: %+v", step.name, status)
 		}
 	}
 }

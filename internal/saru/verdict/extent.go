@@ -9,7 +9,7 @@ import (
 // must not name a small part while more clients fail.
 
 // failsThroughAll reports whether no director that serves answers probes. One that failed first
-// stays blamed during its trials, although the others no longer do better.
+// stays blamed during unanswered trials, although the others no longer do better.
 func failsThroughAll(serving []Member) bool {
 	isAnyWorking := slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered && !m.Probes.IsAtFault })
 	return !isAnyWorking && slices.ContainsFunc(serving, isUnblamed)

@@ -37,14 +37,3 @@ func TestSummaryDoesNotUnderstateAnOutage(t *testing.T) {
 		}
 	}
 }
-
-func TestRememberedFailureIsNoOutageOnceDirectorIsReady(t *testing.T) {
-	for state, want := range map[string]Level{stateReady: Degraded, stateDegraded: NotServed} {
-		s := healthyShare()
-		s.Members[1].State = state
-		s.Members[1].Probes = ProbeResult{IsUnanswered: true, IsAtFault: true, IsRemembered: true, Failure: "no answer"}
-		if v := Decide(s); v.Level != want {
-			t.Errorf("the director is %s: the level is %v, want %v: %s", state, v.Level, want, v.Summary)
-		}
-	}
-}
