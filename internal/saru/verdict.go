@@ -59,16 +59,13 @@ func newVerdictInput(st *api.Status) *verdict.Share {
 	}
 	isAnyReached := slices.ContainsFunc(st.Members, func(m api.MemberStatus) bool { return m.ProbeStatus.Result == api.ProbeResultReached })
 	for _, m := range st.Members {
-		p := m.ProbeStatus
-		if p.IsAnsweredAgain {
-			// Nothing is known until the trial ends. The director itself reports that it is on trial.
-			p = api.ProbeStatus{}
-		}
+		p := &m.ProbeStatus
 		s.Members = append(s.Members, verdict.Member{
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason,
 			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)), HasPoorLink: m.HasPoorLink,
 			Probes: verdict.ProbeResult{
-				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault, IsRemembered: p.IsRemembered,
+				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
+				IsRemembered: p.IsRemembered, IsAnsweredAgain: p.IsAnsweredAgain,
 				IsSilentAlone: isAnyReached && p.Result == probe.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
 				LikelyCause: p.LikelyCause, Remedy: p.Remedy, AreBlocked: p.Result == api.ProbeResultBlocked,
 			},

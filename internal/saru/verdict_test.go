@@ -12,24 +12,27 @@ import (
 // A director keeps its failed probes in the status until it reports that its trial is over. It may
 // have clients before: in the trial, under a freeze, or because its report is on the way.
 func TestEarlierFailureOfProbesIsNoOutage(t *testing.T) {
+	const lossThroughD2 = "50 % of the clients get nothing through d2"
 	for name, c := range map[string]struct {
-		state                         string
+		viewOfD1                      probe.View
+		stateOfD2                     string
 		isRemembered, isAnsweredAgain bool
-		isOutage                      bool
+		level                         verdict.Level
+		summary                       string
 	}{
-		"probes fail now":                       {"ready", false, false, true},
-		"it is ready, and not yet probed":       {"ready", true, false, false},
-		"it is degraded, and not yet probed":    {"degraded", true, false, true},
-		"it is degraded, and is answered again": {"degraded", true, true, false},
+		"probes fail now":                       {probe.ViewServing, "ready", false, false, verdict.NotServed, lossThroughD2},
+		"it is ready, and not yet probed":       {probe.ViewServing, "ready", true, false, verdict.Degraded, "2 of 2"},
+		"it is ready, and is answered again":    {probe.ViewServing, "ready", true, true, verdict.Degraded, "2 of 2"},
+		"it is degraded, and not yet probed":    {probe.ViewServing, "degraded", true, false, verdict.NotServed, lossThroughD2},
+		"it is degraded, and is answered again": {probe.ViewServing, "degraded", true, true, verdict.Degraded, "2 of 2"},
+		"the other one fails meanwhile":         {probe.ViewSilent, "ready", true, true, verdict.NotServed, "clients get nothing"},
 	} {
 		failed := api.ProbeStatus{Result: probe.ViewSilent.String(), IsAtFault: true, IsRemembered: c.isRemembered, IsAnsweredAgain: c.isAnsweredAgain}
 		st := &api.Status{State: "ready", Share: api.ShareStatus{VIPs: []string{"10.9.0.100/32"}, TotalBuckets: 256}, Members: []api.MemberStatus{
-			{Name: "d1", State: "ready", OpenBuckets: 128, ProbeStatus: api.ProbeStatus{Result: probe.ViewServing.String()}},
-			{Name: "d2", State: c.state, OpenBuckets: 128, ProbeStatus: failed},
+			{Name: "d1", State: "ready", OpenBuckets: 128, ProbeStatus: api.ProbeStatus{Result: c.viewOfD1.String()}},
+			{Name: "d2", State: c.stateOfD2, OpenBuckets: 128, ProbeStatus: failed},
 		}}
-		v := verdict.Decide(newVerdictInput(st))
-		namesLoss := strings.HasPrefix(v.Summary, "50 % of the clients get nothing through d2")
-		if namesLoss != c.isOutage || (v.Level == verdict.NotServed) != c.isOutage {
+		if v := verdict.Decide(newVerdictInput(st)); v.Level != c.level || !strings.HasPrefix(v.Summary, c.summary) {
 			t.Errorf("%s: the verdict is %v: %s", name, v.Level, v.Summary)
 		}
 	}

@@ -318,8 +318,8 @@ type ProbeStatus struct {
 	ProbingDirectors []string `json:"by"`
 	// IsAtFault is true if clients get no answer through this director, but do through others.
 	IsAtFault bool `json:"fails"`
-	// IsRemembered is true if the failure is an earlier one, and no probe shows it now.
-	// IsAnsweredAgain is true if the newest probes are even answered. Both are for the verdict only.
+	// IsRemembered is true if the failure is an earlier one, which the newest probes do not confirm.
+	// IsAnsweredAgain is true if they are even answered. Both are for the verdict only.
 	IsRemembered    bool `json:"-"`
 	IsAnsweredAgain bool `json:"-"`
 	// HasFailedAsOwner is true in mode single while a director stays out whose last probes failed,

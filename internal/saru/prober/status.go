@@ -36,8 +36,9 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	// trial: the director gets all clients back at once, and the old result would count against them.
 	awaitsTrial := a.hasReducedShare && !a.path.cluster.HasSingleOwner
 	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
-		// A path whose closed port a firewall hides is always unclear, so that shows no failure.
-		s.IsRemembered = a.View <= probe.ViewUnclear
+		// A closed port that a firewall hides is always unclear, so that shows no failure.
+		mayBeHiddenPort := a.View == probe.ViewUnclear && !a.path.cluster.ExpectsSYNACK
+		s.IsRemembered = !a.View.IsFailing() || mayBeHiddenPort
 		s.IsAnsweredAgain = a.View == probe.ViewServing
 		return s
 	}

@@ -52,7 +52,7 @@ func TestFaultIsRememberedThroughoutTrials(t *testing.T) {
 		{"it fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false, false},
 		{"it has no buckets to be probed in", probe.Assessment{}, true, false},
 		{"a probe of its trial is answered", probe.Assessment{View: probe.ViewServing}, true, true},
-		{"the results are unclear", probe.Assessment{View: probe.ViewUnclear}, true, false},
+		{"the next ones are not accepted", probe.Assessment{View: probe.ViewUnclear}, false, false},
 		{"the trial fails, as other directors do", probe.Assessment{View: probe.ViewSilent}, false, false},
 		{"a probe of its next trial is answered", probe.Assessment{View: probe.ViewServing}, true, true},
 		{"that trial fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false, false},
@@ -61,6 +61,10 @@ func TestFaultIsRememberedThroughoutTrials(t *testing.T) {
 		if !status.IsAtFault || status.FailureCount != 1 || status.IsRemembered != step.isRemembered || status.IsAnsweredAgain != step.isAnsweredAgain {
 			t.Errorf("%s: %+v", step.name, status)
 		}
+	}
+	hiddenPort := pathAssessment{Assessment: probe.Assessment{View: probe.ViewUnclear}, path: &probePath{}, hasReducedShare: true}
+	if status = nextStatus(status, hiddenPort, time.Unix(100, 0)); !status.IsRemembered {
+		t.Errorf("a closed port that a firewall hides counts as a present failure: %+v", status)
 	}
 }
 

@@ -131,9 +131,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	return all
 }
 
-// mayHaveRecovered reports whether the member's heartbeats are newer than its failed probes. It is
-// on trial then, or has just got its clients back, and its report of that is on the way.
-func (m *Member) mayHaveRecovered() bool { return m.Probes.IsRemembered && m.State == stateReady }
+// mayHaveRecovered reports whether probes or heartbeats speak against the member's earlier failure.
+// A ready member is on trial, or has just got its clients back, and its report of that is on the way.
+func (m *Member) mayHaveRecovered() bool {
+	return m.Probes.IsAnsweredAgain || m.Probes.IsRemembered && m.State == stateReady
+}
 
 // countBuckets returns how many buckets the members have open, and how many there are.
 func (s *Share) countBuckets() (open, total int) {

@@ -8,8 +8,8 @@ import (
 // This file words how many clients fail. The summary has only the first problem's effect, so that
 // must not name a small part while more clients fail.
 
-// failsThroughAll reports whether no director that serves answers probes. One that failed first
-// stays blamed during unanswered trials, although the others no longer do better.
+// failsThroughAll reports whether probes fail through all directors that serve. One that failed first
+// stays blamed until it passes a trial, so its few answered clients hide no outage of the others.
 func failsThroughAll(serving []Member) bool {
 	isAnyWorking := slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered && !m.Probes.IsAtFault })
 	return !isAnyWorking && slices.ContainsFunc(serving, isUnblamed)
