@@ -318,9 +318,9 @@ type ProbeStatus struct {
 	ProbingDirectors []string `json:"by"`
 	// IsAtFault is true if clients get no answer through this director, but do through others.
 	IsAtFault bool `json:"fails"`
-	// IsRemembered is true if the failure is an earlier one, which the newest probes do not confirm.
+	// IsUnconfirmed is true if the failure is an earlier one, which the newest probes do not confirm.
 	// IsAnsweredAgain is true if they are even answered. Both are for the verdict only.
-	IsRemembered    bool `json:"-"`
+	IsUnconfirmed   bool `json:"-"`
 	IsAnsweredAgain bool `json:"-"`
 	// HasFailedAsOwner is true in mode single while a director stays out whose last probes failed,
 	// once another was answered. It is for the metrics only, since it may outlast a failback.

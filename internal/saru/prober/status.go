@@ -38,7 +38,7 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
 		// A closed port that a firewall hides is always unclear, so that shows no failure.
 		mayBeHiddenPort := a.View == probe.ViewUnclear && !a.path.cluster.ExpectsSYNACK
-		s.IsRemembered = !a.View.IsFailing() || mayBeHiddenPort
+		s.IsUnconfirmed = !a.View.IsFailing() || mayBeHiddenPort
 		s.IsAnsweredAgain = a.View == probe.ViewServing
 		return s
 	}

@@ -41,13 +41,13 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 
 // One answer does not pass a trial, so it must not end the fault, nor make the next failure a new one.
 // The verdict learns what the probes show now.
-func TestFaultIsRememberedThroughoutTrials(t *testing.T) {
+func TestFaultIsUnconfirmedThroughoutTrials(t *testing.T) {
 	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
 	var status api.ProbeStatus
 	for _, step := range []struct {
-		name                          string
-		assessment                    probe.Assessment
-		isRemembered, isAnsweredAgain bool
+		name                           string
+		assessment                     probe.Assessment
+		isUnconfirmed, isAnsweredAgain bool
 	}{
 		{"it fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false, false},
 		{"it has no buckets to be probed in", probe.Assessment{}, true, false},
@@ -58,12 +58,12 @@ func TestFaultIsRememberedThroughoutTrials(t *testing.T) {
 		{"that trial fails", probe.Assessment{IsAtFault: true, View: probe.ViewSilent}, false, false},
 	} {
 		status = nextStatus(status, pathAssessment{Assessment: step.assessment, path: path, hasReducedShare: true}, time.Unix(100, 0))
-		if !status.IsAtFault || status.FailureCount != 1 || status.IsRemembered != step.isRemembered || status.IsAnsweredAgain != step.isAnsweredAgain {
+		if !status.IsAtFault || status.FailureCount != 1 || status.IsUnconfirmed != step.isUnconfirmed || status.IsAnsweredAgain != step.isAnsweredAgain {
 			t.Errorf("%s: %+v", step.name, status)
 		}
 	}
 	hiddenPort := pathAssessment{Assessment: probe.Assessment{View: probe.ViewUnclear}, path: &probePath{}, hasReducedShare: true}
-	if status = nextStatus(status, hiddenPort, time.Unix(100, 0)); !status.IsRemembered {
+	if status = nextStatus(status, hiddenPort, time.Unix(100, 0)); !status.IsUnconfirmed {
 		t.Errorf("a closed port that a firewall hides counts as a present failure: %+v", status)
 	}
 }

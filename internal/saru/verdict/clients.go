@@ -108,7 +108,7 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
 		case m.isMissing() || doAllFail && m.hasClients():
 			continue
-		case m.Probes.IsAtFault && m.hasClients() && !m.mayHaveRecovered():
+		case m.Probes.IsAtFault && m.hasClients() && !m.mayHaveRecovered(serving):
 			p.Level = NotServed
 			p.Effect = describeLossThroughBlamed(serving, total)
 			p.Remedy = remedyForOne
@@ -131,10 +131,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	return all
 }
 
-// mayHaveRecovered reports whether probes or heartbeats speak against the member's earlier failure.
-// A ready member is on trial, or has just got its clients back, and its report of that is on the way.
-func (m *Member) mayHaveRecovered() bool {
-	return m.Probes.IsAnsweredAgain || m.Probes.IsRemembered && m.State == stateReady
+// mayHaveRecovered reports whether the member's earlier failure may be over. A ready member is on
+// trial, or has just got its clients back, and the other directors' probes will soon tell.
+func (m *Member) mayHaveRecovered(serving []Member) bool {
+	awaitsProbes := m.Probes.IsUnconfirmed && m.State == stateReady && len(serving) > 1
+	return m.Probes.IsAnsweredAgain || awaitsProbes
 }
 
 // countBuckets returns how many buckets the members have open, and how many there are.

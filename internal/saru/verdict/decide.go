@@ -89,9 +89,9 @@ type ProbeResult struct {
 	IsAnswered, IsUnanswered bool
 	// IsAtFault means that connections fail through this director, and not through others.
 	IsAtFault bool
-	// IsRemembered means that the failure is an earlier one, which the newest probes do not confirm.
+	// IsUnconfirmed means that the failure is an earlier one, which the newest probes do not confirm.
 	// IsAnsweredAgain means that they are even answered.
-	IsRemembered, IsAnsweredAgain bool
+	IsUnconfirmed, IsAnsweredAgain bool
 	// AreBlocked means that the probes fail, while the director's clients are answered.
 	AreBlocked bool
 	// IsSilentAlone means that the director does not even reply at a closed port, and others do.

@@ -24,7 +24,7 @@ func describeLossThroughBlamed(serving []Member, totalBuckets int) string {
 	mayOthersFail := false
 	for _, m := range serving {
 		switch {
-		case m.Probes.IsAtFault && !m.mayHaveRecovered():
+		case m.Probes.IsAtFault && !m.mayHaveRecovered(serving):
 			names = append(names, m.Name)
 			buckets += m.OpenBuckets
 		case !m.Probes.IsAnswered:
