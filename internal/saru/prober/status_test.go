@@ -41,7 +41,7 @@ func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
 
 // One answer does not pass a trial, so it must not end the fault, nor make the next failure a new one.
 // The verdict learns what the probes show now.
-func TestFaultIsUnconfirmedThroughoutTrials(t *testing.T) {
+func TestFaultLastsThroughoutTrials(t *testing.T) {
 	path := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
 	var status api.ProbeStatus
 	for _, step := range []struct {
