@@ -94,6 +94,20 @@ func TestUnansweredClientsAreReportedWithoutKnownCause(t *testing.T) {
 	checkUnknownCause(t, unknownCause{"mode = 'auto'", remoteClient4, vip4, misleadDefaultRoute, restoreDefaultRoute})
 }
 
+func TestUnansweredClientsOfLastDirectorAreAnOutage(t *testing.T) {
+	t.Parallel()
+	l := newRemoteClientLab(t, 2, "mode = 'auto'")
+	l.startHealthy()
+	d1, d2 := l.nodes[0], l.nodes[1]
+	l.stopCleanly(d2)
+	l.keepCalling(l.host, remoteClient4, vip4, 80)
+	d1.await(hasAnsweredClients)
+	l.must(d1.sh(addRule("input", "tcp dport 80 drop")))
+	d1.awaitLevel(verdict.NotServed)
+	l.must(d1.sh(deleteRule))
+	d1.awaitLevel(verdict.Degraded)
+}
+
 func TestUnansweredClientsAreReportedInAllModes(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

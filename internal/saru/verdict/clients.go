@@ -108,9 +108,9 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
 		case m.isMissing() || doAllFail && m.hasClients():
 			continue
-		case m.Probes.IsAtFault && m.hasClients() && !m.mayHaveRecovered(serving):
+		case m.Probes.IsAtFault && m.hasClients() && !s.mayHaveRecovered(&m):
 			p.Level = NotServed
-			p.Effect = describeLossThroughBlamed(serving, total)
+			p.Effect = s.describeLossThroughBlamed(serving, total)
 			p.Remedy = remedyForOne
 		case fails && m.hasClients():
 			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, remedyIfUnclear
@@ -132,10 +132,16 @@ func (s *Share) findProbeProblems() (all []Problem) {
 }
 
 // mayHaveRecovered reports whether the member's earlier failure may be over. A ready member is on
-// trial, or has just got its clients back, and the other directors' probes will soon tell.
-func (m *Member) mayHaveRecovered(serving []Member) bool {
-	awaitsProbes := m.Probes.IsUnconfirmed && m.State == stateReady && len(serving) > 1
-	return m.Probes.IsAnsweredAgain || awaitsProbes
+// trial, or has just got its clients back, and the other directors' probes will soon tell. Of a
+// director that is alone, its clients tell.
+func (s *Share) mayHaveRecovered(m *Member) bool {
+	awaitsEvidence := m.Probes.IsUnconfirmed && (m.State == stateReady || s.isAlone(m))
+	return m.Probes.IsAnsweredAgain || awaitsEvidence
+}
+
+// isAlone reports whether no director is left that could probe the member.
+func (s *Share) isAlone(m *Member) bool {
+	return !slices.ContainsFunc(s.Members, func(o Member) bool { return o.Name != m.Name && !o.IsWitness && !o.isMissing() })
 }
 
 // countBuckets returns how many buckets the members have open, and how many there are.

@@ -18,13 +18,13 @@ func failsThroughAll(serving []Member) bool {
 func isUnblamed(m Member) bool { return !m.Probes.IsAtFault }
 
 // describeLossThroughBlamed returns the joint effect of the directors that have clients and are at fault.
-func describeLossThroughBlamed(serving []Member, totalBuckets int) string {
+func (s *Share) describeLossThroughBlamed(serving []Member, totalBuckets int) string {
 	var names []string
 	buckets := 0
 	mayOthersFail := false
 	for _, m := range serving {
 		switch {
-		case m.Probes.IsAtFault && !m.mayHaveRecovered(serving):
+		case m.Probes.IsAtFault && !s.mayHaveRecovered(&m):
 			names = append(names, m.Name)
 			buckets += m.OpenBuckets
 		case !m.Probes.IsAnswered:
