@@ -15,6 +15,7 @@ import (
 	"saru/internal/saru/fault"
 	"saru/internal/saru/handshake"
 	"saru/internal/saru/settings"
+	"saru/membership"
 	"saru/partition"
 )
 
@@ -76,6 +77,7 @@ func (w *handshakeWatcher) gatherRound(ctx context.Context, s *settings.Share, s
 	if err != nil {
 		return handshake.Round{FindOffer: round.FindOffer} // The share is stopping.
 	}
+	round.IsAlone = !slices.ContainsFunc(snap.Members[1:], func(m membership.MemberInfo) bool { return m.Heard && m.Role == "director" })
 	for _, m := range snap.Members[1:] {
 		if r := rs.reports.reportOf(m.Name); r != nil && m.Heard {
 			round.UsedElsewhere = append(round.UsedElsewhere, r.UsedServices...)

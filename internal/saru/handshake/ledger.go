@@ -47,6 +47,8 @@ type Round struct {
 	Samples []Sample
 	// IsStandingBy means that the director takes no new clients, so that its past ones no longer matter.
 	IsStandingBy bool
+	// IsAlone means that no other director is heard, so that no probe can confirm an outage.
+	IsAlone bool
 	// UsedElsewhere has the other directors' Findings.Used.
 	UsedElsewhere []netip.AddrPort
 	FindOffer     func(netip.AddrPort) Offer
@@ -69,6 +71,8 @@ type Findings struct {
 	// These count handshakes since the start. Those beyond the limit of services are Skipped.
 	Completed, Unanswered, Skipped uint64
 
+	// isOutage means that the director is alone, and that a large part of some service's clients fail.
+	isOutage       bool
 	areClientsRare bool
 	// decidedByService sums up the recent handshakes that have had their time.
 	decidedByService map[netip.AddrPort]tally
@@ -130,6 +134,8 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 		f.IsAnySuspect = f.IsAnySuspect || r.isSuspect()
 		if r.isFailing {
 			f.Failing = append(f.Failing, service)
+			// Neither a flood nor a few banned clients cancel the answer.
+			f.isOutage = f.isOutage || round.IsAlone && r.answer == Answer{}
 		}
 		if r.isInUse && now.Sub(r.completedAt) <= serviceMemory && round.FindOffer(service) == MaybeOffered {
 			f.Used = append(f.Used, service)
@@ -242,7 +248,7 @@ func (f *Findings) Fault() fault.Fault {
 	}
 	names := printable.Strings(f.Failing)
 	return fault.Fault{
-		Source: fault.SourceHandshakes, Impact: "some clients seem to get nothing",
+		Source: fault.SourceHandshakes, Impact: "some clients seem to get nothing", FailsClients: f.isOutage,
 		Message: "clients' connections to " + fault.List(names, len(names)) + " arrive, and are not completed",
 		Remedy:  "look at the firewall, the servers and their routes back to the clients, or for a SYN flood",
 		About:   fault.NewNames(fault.SelectListed(names, len(names))...),

@@ -79,3 +79,26 @@ func TestAnyPortCanFailUntilAServiceIsKnown(t *testing.T) {
 		t.Error("a closed port fails beside a service that answers")
 	}
 }
+
+func TestOnlyFailuresOfManyClientsAreAnOutageOfLoneDirector(t *testing.T) {
+	for name, c := range map[string]struct {
+		traffic  func(round int) []Sample
+		isOutage bool
+	}{
+		"all clients fail":     {func(int) []Sample { return calls(1, 10, Waiting) }, true},
+		"half of them fail":    {func(int) []Sample { return append(calls(1, 5, Waiting), calls(2, 5, Completed)...) }, true},
+		"one client is banned": {func(int) []Sample { return append(calls(1, 1, Waiting), calls(2, 10, Completed)...) }, false},
+		"a flood":              {func(i int) []Sample { return strangers(i, 120, Waiting) }, false},
+	} {
+		s := newScene(Offered)
+		s.round.IsAlone = true
+		s.play(calls(1, 10, Completed))
+		for i := range 40 {
+			got := s.play(c.traffic(i)).Fault()
+			if i >= 6 && (!got.IsActive() || got.FailsClients != c.isOutage) {
+				t.Errorf("%s: after %d s the fault is %+v", name, i+1, got)
+				break
+			}
+		}
+	}
+}

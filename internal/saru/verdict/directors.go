@@ -74,7 +74,7 @@ func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
 		if m.isMissing() {
 			continue
 		}
-		own := slices.DeleteFunc(s.listReportedProblems(&m, isAnyNodeMissing), func(p Problem) bool { return s.isExplainedByDaemons(&m, p) })
+		own := slices.DeleteFunc(m.listReportedProblems(isAnyNodeMissing), func(p Problem) bool { return s.isExplainedByDaemons(&m, p) })
 		if p, has := m.findStateProblem(); has && s.NotRunningReason == "" {
 			own = append(own, p)
 		}
@@ -129,7 +129,7 @@ func (m *Member) hasFault(source fault.Source) bool {
 }
 
 // listReportedProblems returns the problems of the member's report that nothing else explains.
-func (s *Share) listReportedProblems(m *Member, isAnyNodeMissing bool) (all []Problem) {
+func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 	if m.Report == nil {
 		return nil
 	}
@@ -141,9 +141,6 @@ func (s *Share) listReportedProblems(m *Member, isAnyNodeMissing bool) (all []Pr
 		case p.Kind == fault.SourceProbes.String() && m.Probes.IsAtFault:
 			// findProbeProblems describes the same failure.
 			continue
-		case p.Kind == fault.SourceHandshakes.String() && m.hasClients() && s.isAlone(m) && !m.Probes.IsAnswered:
-			// A SYN flood can look the same, but no probe will ever confirm this outage.
-			p.Level = NotServed
 		case p.Kind == fault.SourceTracker.String() && m.hasClients() && m.State == stateDegraded:
 			p.Effect = "clients stay with a director that may fail them"
 		case p.Level == NotServed && p.IsDegrading && m.Report.State == stateJoining && m.State == stateReady:

@@ -40,32 +40,20 @@ func TestSummaryDoesNotUnderstateAnOutage(t *testing.T) {
 	}
 }
 
-// Nobody probes the last director, so only its clients can tell whether it fails now.
-func TestClientsDecideOnLastDirector(t *testing.T) {
-	failedEarlier := ProbeResult{IsUnanswered: true, IsAtFault: true, IsUnconfirmed: true, Failure: "no answer"}
-	for name, c := range map[string]struct {
-		state         string
-		probes        ProbeResult
-		doClientsFail bool
-		level         Level
-	}{
-		"it waits for a trial, and is repaired": {stateDegraded, failedEarlier, false, Degraded},
-		"it waits for a trial, and fails":       {stateDegraded, failedEarlier, true, NotServed},
-		"it is on trial, and is repaired":       {stateReady, failedEarlier, false, Degraded},
-		"it is on trial, and fails":             {stateReady, failedEarlier, true, NotServed},
-		"no probe has shown its failure":        {stateReady, ProbeResult{}, true, NotServed},
-		"its probes of itself are answered":     {stateReady, ProbeResult{IsAnswered: true}, true, Degraded},
-	} {
-		s := healthyShare()
-		s.Members[1] = Member{Name: "w", IsWitness: true, State: stateReady}
-		s.Members[2] = Member{Name: "d3", State: stateUnreachable}
-		last := &s.Members[0]
-		last.State, last.OpenBuckets, last.Probes = c.state, s.TotalBuckets, c.probes
-		if c.doClientsFail {
-			last.Report.Problems = []Problem{{Kind: fault.SourceHandshakes.String(), Level: Degraded, Effect: "some clients seem to get nothing"}}
-		}
-		if v := Decide(s); v.Level != c.level {
-			t.Errorf("%s: the verdict is %v: %s", name, v.Level, v.Summary)
+// Nobody probes a director that is alone, so only its clients can tell whether it still fails.
+func TestClientsDecideOnEarlierFailureOfLoneDirector(t *testing.T) {
+	failingClients := Problem{Kind: fault.SourceHandshakes.String(), Level: NotServed, Effect: "some clients seem to get nothing"}
+	for _, state := range []string{stateDegraded, stateReady} {
+		for level, problems := range map[Level][]Problem{Degraded: nil, NotServed: {failingClients}} {
+			s := healthyShare()
+			s.Members[1] = Member{Name: "w", IsWitness: true, State: stateReady}
+			s.Members[2] = Member{Name: "d3", State: stateUnreachable}
+			last := &s.Members[0]
+			last.State, last.OpenBuckets, last.Report.Problems = state, s.TotalBuckets, problems
+			last.Probes = ProbeResult{IsUnanswered: true, IsAtFault: true, IsUnconfirmed: true, Failure: "no answer"}
+			if v := Decide(s); v.Level != level {
+				t.Errorf("%s, with the problems %v: the verdict is %v: %s", state, problems, v.Level, v.Summary)
+			}
 		}
 	}
 }
