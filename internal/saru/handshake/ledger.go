@@ -71,7 +71,7 @@ type Findings struct {
 	// These count handshakes since the start. Those beyond the limit of services are Skipped.
 	Completed, Unanswered, Skipped uint64
 
-	// isOutage means that the director is alone, and that a large part of some service's clients fail.
+	// isOutage means that the director is alone, and that most clients of some service fail.
 	isOutage       bool
 	areClientsRare bool
 	// decidedByService sums up the recent handshakes that have had their time.
@@ -134,8 +134,7 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 		f.IsAnySuspect = f.IsAnySuspect || r.isSuspect()
 		if r.isFailing {
 			f.Failing = append(f.Failing, service)
-			// Neither a flood nor a few banned clients cancel the answer.
-			f.isOutage = f.isOutage || round.IsAlone && r.answer == Answer{}
+			f.isOutage = f.isOutage || round.IsAlone && r.failsMostClients()
 		}
 		if r.isInUse && now.Sub(r.completedAt) <= serviceMemory && round.FindOffer(service) == MaybeOffered {
 			f.Used = append(f.Used, service)

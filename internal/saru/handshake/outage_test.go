@@ -80,22 +80,36 @@ func TestAnyPortCanFailUntilAServiceIsKnown(t *testing.T) {
 	}
 }
 
-func TestOnlyFailuresOfManyClientsAreAnOutageOfLoneDirector(t *testing.T) {
+func TestOnlyFailuresOfMostClientsAreAnOutageOfLoneDirector(t *testing.T) {
+	repeating := func(round, count int) []Sample {
+		all := strangers(round, count, Waiting)
+		for i := range all {
+			all[i].WasRepeated = true
+		}
+		return all
+	}
+	flood := func(i int) []Sample { return strangers(i, 120, Waiting) }
 	for name, c := range map[string]struct {
+		offer    Offer
+		answered int
 		traffic  func(round int) []Sample
 		isOutage bool
 	}{
-		"all clients fail":     {func(int) []Sample { return calls(1, 10, Waiting) }, true},
-		"half of them fail":    {func(int) []Sample { return append(calls(1, 5, Waiting), calls(2, 5, Completed)...) }, true},
-		"one client is banned": {func(int) []Sample { return append(calls(1, 1, Waiting), calls(2, 10, Completed)...) }, false},
-		"a flood":              {func(i int) []Sample { return strangers(i, 120, Waiting) }, false},
+		"all clients fail":        {Offered, 10, func(int) []Sample { return calls(1, 10, Waiting) }, true},
+		"most new clients fail":   {Offered, 10, func(i int) []Sample { return append(repeating(i, 9), strangers(i+100, 1, Completed)...) }, true},
+		"all fail from the start": {Offered, 0, func(i int) []Sample { return repeating(i, 10) }, true},
+		"a rare client fails":     {Offered, 1, func(i int) []Sample { return calls(1, max(1-i%5, 0), Waiting) }, true},
+		"one client is banned":    {Offered, 10, func(int) []Sample { return append(calls(1, 1, Waiting), calls(2, 2, Completed)...) }, false},
+		"a flood":                 {Offered, 10, flood, false},
+		"a flood of an idle port": {Offered, 0, flood, false},
+		"calls to a closed port":  {MaybeOffered, 0, func(i int) []Sample { return repeating(i, 1) }, false},
 	} {
-		s := newScene(Offered)
+		s := newScene(c.offer)
 		s.round.IsAlone = true
-		s.play(calls(1, 10, Completed))
+		s.play(calls(1, c.answered, Completed))
 		for i := range 40 {
 			got := s.play(c.traffic(i)).Fault()
-			if i >= 6 && (!got.IsActive() || got.FailsClients != c.isOutage) {
+			if i >= 15 && (!got.IsActive() || got.FailsClients != c.isOutage) {
 				t.Errorf("%s: after %d s the fault is %+v", name, i+1, got)
 				break
 			}

@@ -158,6 +158,14 @@ func (r *serviceRecord) isSuspect() bool {
 	return r.isFailing || sumUp(r.rounds[1:maxAge+1]).showsOutage(1)
 }
 
+// failsMostClients reports whether at least half of the real clients' handshakes fail. The forged senders
+// of a flood are not known, and do not repeat their SYNs.
+func (r *serviceRecord) failsMostClients() bool {
+	window := sumUp(r.rounds[:])
+	failures := max(window.waitingKnown, window.waitingRepeated)
+	return !r.isPresumed && failures > 0 && failures >= window.completed
+}
+
 func (r *serviceRecord) hasRecovered() bool {
 	latest, earliest := findWaiting(r.rounds[:])
 	during := sumUp(r.rounds[latest : earliest+1])
