@@ -99,7 +99,7 @@ func TestOnlyFailuresOfMostClientsAreAnOutageOfLoneDirector(t *testing.T) {
 		"most new clients fail":   {Offered, 10, func(i int) []Sample { return append(repeating(i, 9), strangers(i+100, 1, Completed)...) }, true},
 		"all fail from the start": {Offered, 0, func(i int) []Sample { return repeating(i, 10) }, true},
 		"a rare client fails":     {Offered, 1, func(i int) []Sample { return calls(1, max(1-i%5, 0), Waiting) }, true},
-		"one client is banned":    {Offered, 10, func(int) []Sample { return append(calls(1, 1, Waiting), calls(2, 2, Completed)...) }, false},
+		"one client is banned":    {Offered, 10, func(int) []Sample { return append(calls(1, 4, Waiting), calls(2, 2, Completed)...) }, false},
 		"a flood":                 {Offered, 10, flood, false},
 		"a flood of an idle port": {Offered, 0, flood, false},
 		"calls to a closed port":  {MaybeOffered, 0, func(i int) []Sample { return repeating(i, 1) }, false},
@@ -114,5 +114,17 @@ func TestOnlyFailuresOfMostClientsAreAnOutageOfLoneDirector(t *testing.T) {
 				break
 			}
 		}
+	}
+}
+
+func TestHandshakeUnderWayBesideFloodIsNoOutage(t *testing.T) {
+	s := newScene(Offered)
+	s.round.IsAlone = true
+	s.play(calls(1, 1, Completed))
+	for i := range windowRounds {
+		s.play(strangers(i, 120, Waiting))
+	}
+	if got := s.play(calls(1, 1, Waiting)).Fault(); !got.IsActive() || got.FailsClients {
+		t.Errorf("the fault is %+v", got)
 	}
 }

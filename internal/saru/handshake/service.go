@@ -158,12 +158,15 @@ func (r *serviceRecord) isSuspect() bool {
 	return r.isFailing || sumUp(r.rounds[1:maxAge+1]).showsOutage(1)
 }
 
-// failsMostClients reports whether at least half of the real clients' handshakes fail. The forged senders
-// of a flood are not known, and do not repeat their SYNs.
+// failsMostClients reports whether failures prevail, among the addresses and among the handshakes.
 func (r *serviceRecord) failsMostClients() bool {
-	window := sumUp(r.rounds[:])
+	// The handshakes of the latest round may simply be under way.
+	window := sumUp(r.rounds[1:])
+	// The forged senders of a flood are not known, and do not repeat their SYNs.
 	failures := max(window.waitingKnown, window.waitingRepeated)
-	return !r.isPresumed && failures > 0 && failures >= window.completed
+	failing := bits.OnesCount64(window.waitingClients)
+	unharmed := bits.OnesCount64(window.completedClients &^ window.waitingClients)
+	return !r.isPresumed && failures > 0 && failures >= window.completed && failing > unharmed
 }
 
 func (r *serviceRecord) hasRecovered() bool {
