@@ -137,6 +137,8 @@ func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) Ow
 	switch {
 	case e.isServerDown(now, in) && !mayStillListen:
 		return OwnerServerDown
+	case b.state == OwnerServerDown && b.awaitsRetryOfPrograms(now):
+		return OwnerServerDown
 	case b.state == OwnerServerDown:
 		return OwnerFit
 	case e.isOwner && now-e.lastBlamelessAt >= minFaultDuration:
@@ -181,6 +183,14 @@ func (b *SingleModeBreaker) isRepaired(in *SingleModeInput) bool {
 // isFailureOutdated reports whether the last failure no longer says anything about the director.
 func (b *SingleModeBreaker) isFailureOutdated(in *SingleModeInput) bool {
 	return in.HasFirewallChanged || b.wasRecovering
+}
+
+// awaitsRetryOfPrograms reports whether this standby's programs were tried without making its server
+// listen, and it is too early to try them again. Two such directors would else pass the share to and fro.
+func (b *SingleModeBreaker) awaitsRetryOfPrograms(now time.Duration) bool {
+	e := &b.evidence
+	hasListenedSince := e.lastListenedAt > b.lastLossAt
+	return b.HasFailedWithoutListener() && !hasListenedSince && !e.isOwner && !b.hasTurnCome(now)
 }
 
 // hasTurnCome reports whether a failed director shall stand by again without evidence.

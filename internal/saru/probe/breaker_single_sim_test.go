@@ -28,11 +28,25 @@ const (
 	serverKindCount
 )
 
+// A programKind is what an operator runs beside a serverAlwaysRuns. saru has to find out that these
+// programs do not start the server.
+type programKind int
+
+const (
+	noPrograms programKind = iota
+	// roleScript is a script for MASTER. What it may have started outlasts the share.
+	roleScript
+	// otherResource is a resource that is stopped on a standby.
+	otherResource
+	programKindCount
+)
+
 // An ownerSite has the properties of a simulated cluster that never change.
 type ownerSite struct {
 	directors int
 	failback  bool
 	servers   serverKind
+	programs  programKind
 	startTime time.Duration
 	// secondPath is the outcome of probes on a second path, where a server runs. There is no such
 	// path with OutcomeInconclusive.
@@ -49,7 +63,9 @@ type simDirector struct {
 	isSecondPathBroken bool
 	startedAt, diedAt  time.Duration
 	// ownsSince is when the director got the share, or 0 if it lacks the share.
-	ownsSince  time.Duration
+	ownsSince time.Duration
+	// hasOwned means that the director has had the share since its start.
+	hasOwned   bool
 	breaker    SingleModeBreaker
 	state      OwnerState
 	schedulers []*Scheduler
@@ -90,6 +106,7 @@ func (w *ownerWorld) String() string {
 
 func (w *ownerWorld) start(d *simDirector) {
 	d.isUp, d.isDrained, d.startedAt, d.ownsSince = true, false, w.now, 0
+	d.hasOwned = false
 	d.breaker, d.state, d.notice = SingleModeBreaker{}, OwnerFit, OwnerNotice{}
 	d.schedulers = []*Scheduler{NewScheduler(d.name, 1)}
 	if w.secondPath != OutcomeInconclusive {
@@ -156,6 +173,7 @@ func (w *ownerWorld) elect() {
 		} else if d.ownsSince == 0 {
 			d.ownsSince = w.now
 		}
+		d.hasOwned = d.hasOwned || d.ownsSince != 0
 	}
 }
 
@@ -211,7 +229,9 @@ func (w *ownerWorld) step() {
 func (w *ownerWorld) probeAndGatherInput(d *simDirector) SingleModeInput {
 	in := SingleModeInput{
 		Name: d.name, ProbeInterval: d.schedulers[0].ProbeInterval(), Listener: NotListening, HasOtherFault: w.hasOtherFault(d),
-		MayStartServer: w.servers == serverIsResource, IsStartingServer: w.isStarting(d),
+		MayStartServer: w.servers == serverIsResource || w.programs != noPrograms, IsStartingServer: w.isStarting(d),
+		HasOnlyResources:   w.servers == serverIsResource || w.programs == otherResource,
+		AreProgramsStopped: d.ownsSince == 0 && (w.programs != roleScript || !d.hasOwned),
 	}
 	if w.servers == serverBehindIPVS {
 		in.Listener = ListenerUnknown

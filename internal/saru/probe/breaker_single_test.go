@@ -75,6 +75,35 @@ func TestSingleModeShareGoesToDirectorThatServes(t *testing.T) {
 	}
 }
 
+// Each director has listened as a standby, so it needs a listener beside an owner that seems to work.
+// That must not make it forget that its programs were just tried.
+func TestPausesDoubleWhileProgramsStartNoServer(t *testing.T) {
+	for _, programs := range []programKind{roleScript, otherResource} {
+		w := newOwnerWorld(ownerSite{directors: 2, failback: true, programs: programs}, nil)
+		w.do("drain", w.all[0])
+		w.run(10 * time.Second)
+		w.do("restart", w.all[1])
+		w.do("drain", w.all[1])
+		w.do("undrain", w.all[0])
+		w.run(10 * time.Second)
+		w.do("undrain", w.all[1])
+		w.run(10 * time.Second)
+
+		w.owners = nil
+		w.do("kill-server", w.all[0])
+		w.do("kill-server", w.all[1])
+		w.run(10 * time.Minute)
+		// The pauses are 15 s, 30 s, one, two and four minutes, and each director is tried before each.
+		if moves := len(w.owners); moves < 4 || moves > 12 {
+			t.Errorf("the share moves %d times in ten minutes, want 4 to 12\n%v", moves, w)
+		}
+		w.do("start-server", w.all[1])
+		if unserved := w.run(time.Minute); unserved > time.Second {
+			t.Errorf("clients get nothing for %v after a server's start\n%v", unserved, w)
+		}
+	}
+}
+
 // A standby that has lost the clients' LAN gets no answer through any owner.
 func TestStandbyThatHearsNobodyDoesNotBlameOwner(t *testing.T) {
 	var b SingleModeBreaker
@@ -104,11 +133,15 @@ func TestSingleModeSimulation(t *testing.T) {
 	}
 	for _, seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 0))
-		w := newOwnerWorld(ownerSite{
+		site := ownerSite{
 			directors: 2 + r.IntN(3), failback: r.IntN(3) > 0, servers: serverKind(seed % uint64(serverKindCount)), dropsProbes: r.IntN(8) == 0,
 			startTime:  time.Duration(r.IntN(25)) * time.Second,
 			secondPath: []Outcome{OutcomeInconclusive, OutcomeAccepted, OutcomeNoReply, ResetByDirector}[r.IntN(4)],
-		}, r)
+		}
+		if site.servers == serverAlwaysRuns {
+			site.programs = programKind(seed / uint64(serverKindCount) % uint64(programKindCount))
+		}
+		w := newOwnerWorld(site, r)
 		if err := w.runRandomEvents(seed%5 == 4); err != nil {
 			t.Errorf("seed %d: %v\n%v", seed, err, w)
 		}
@@ -184,7 +217,7 @@ func (w *ownerWorld) checkQuietTime(quiet time.Duration, servedAt *time.Duration
 // allowedOutage returns for how long from now clients may get nothing beside a director that
 // could serve them. outage is for how long they may have got nothing already.
 func (w *ownerWorld) allowedOutage(outage time.Duration) time.Duration {
-	if w.servers == serverAlwaysRuns && !slices.ContainsFunc(w.all, func(d *simDirector) bool { return d.isBlocked || d.isSecondPathBroken || d.state >= OwnerFailed }) {
+	if w.servers == serverAlwaysRuns && w.programs == noPrograms && !slices.ContainsFunc(w.all, func(d *simDirector) bool { return d.isBlocked || d.isSecondPathBroken || d.state >= OwnerFailed }) {
 		return ownerMayNotListenFor + time.Second
 	}
 	// Only a try shows whether a director serves.
