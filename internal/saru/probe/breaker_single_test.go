@@ -104,6 +104,31 @@ func TestPausesDoubleWhileProgramsStartNoServer(t *testing.T) {
 	}
 }
 
+// The others listen as standbys, but have failed behind their firewalls. When their turn comes during
+// d1's try, that must not end the try before d1's program has started the server.
+func TestFailedStandbyThatListensCutsNoTryShort(t *testing.T) {
+	const outage = 4 * time.Minute
+	for _, programs := range []programKind{roleScript, otherResource} {
+		w := newOwnerWorld(ownerSite{directors: 3, failback: true, programs: programs}, nil)
+		d1 := w.all[0]
+		w.run(15 * time.Second)
+		w.do("kill-server", d1)
+		w.do("block", w.all[1])
+		w.do("block", w.all[2])
+		w.run(outage)
+
+		// From now on d1's program works, and takes a second.
+		for end := w.now + outage; w.now < end; w.step() {
+			if d1.ownsSince != 0 && w.now-d1.ownsSince == time.Second {
+				w.do("start-server", d1)
+			}
+		}
+		if !w.areClientsServed() {
+			t.Errorf("clients still get nothing after %v\n%v", outage, w)
+		}
+	}
+}
+
 // A standby that has lost the clients' LAN gets no answer through any owner.
 func TestStandbyThatHearsNobodyDoesNotBlameOwner(t *testing.T) {
 	var b SingleModeBreaker

@@ -218,7 +218,7 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 		}
 		e.needsListener = e.needsListener || d.Notice.IsListening
 		// That server may have been started by hand, so it keeps nobody out once its director has failed.
-		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
+		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State == OwnerFit {
 			e.peerListensWithoutPrograms = true
 		}
 		e.programsStartServer = e.programsStartServer || d.Notice.ProgramsStartServer
