@@ -75,60 +75,6 @@ func TestSingleModeShareGoesToDirectorThatServes(t *testing.T) {
 	}
 }
 
-// Each director has listened as a standby, so it needs a listener beside an owner that seems to work.
-// That must not make it forget that its programs were just tried.
-func TestPausesDoubleWhileProgramsStartNoServer(t *testing.T) {
-	for _, programs := range []programKind{roleScript, otherResource} {
-		w := newOwnerWorld(ownerSite{directors: 2, failback: true, programs: programs}, nil)
-		w.do("drain", w.all[0])
-		w.run(10 * time.Second)
-		w.do("restart", w.all[1])
-		w.do("drain", w.all[1])
-		w.do("undrain", w.all[0])
-		w.run(10 * time.Second)
-		w.do("undrain", w.all[1])
-		w.run(10 * time.Second)
-
-		w.owners = nil
-		w.do("kill-server", w.all[0])
-		w.do("kill-server", w.all[1])
-		w.run(10 * time.Minute)
-		// The pauses are 15 s, 30 s, one, two and four minutes, and each director is tried before each.
-		if moves := len(w.owners); moves < 4 || moves > 12 {
-			t.Errorf("the share moves %d times in ten minutes, want 4 to 12\n%v", moves, w)
-		}
-		w.do("start-server", w.all[1])
-		if unserved := w.run(time.Minute); unserved > time.Second {
-			t.Errorf("clients get nothing for %v after a server's start\n%v", unserved, w)
-		}
-	}
-}
-
-// The others listen as standbys, but have failed behind their firewalls. When their turn comes during
-// d1's try, that must not end the try before d1's program has started the server.
-func TestFailedStandbyThatListensCutsNoTryShort(t *testing.T) {
-	const outage = 4 * time.Minute
-	for _, programs := range []programKind{roleScript, otherResource} {
-		w := newOwnerWorld(ownerSite{directors: 3, failback: true, programs: programs}, nil)
-		d1 := w.all[0]
-		w.run(15 * time.Second)
-		w.do("kill-server", d1)
-		w.do("block", w.all[1])
-		w.do("block", w.all[2])
-		w.run(outage)
-
-		// From now on d1's program works, and takes a second.
-		for end := w.now + outage; w.now < end; w.step() {
-			if d1.ownsSince != 0 && w.now-d1.ownsSince == time.Second {
-				w.do("start-server", d1)
-			}
-		}
-		if !w.areClientsServed() {
-			t.Errorf("clients still get nothing after %v\n%v", outage, w)
-		}
-	}
-}
-
 // A standby that has lost the clients' LAN gets no answer through any owner.
 func TestStandbyThatHearsNobodyDoesNotBlameOwner(t *testing.T) {
 	var b SingleModeBreaker

@@ -122,6 +122,8 @@ type ownerEvidence struct {
 	// last stopped. peerListensWithoutPrograms means the same of another director. The programs do
 	// not start the server then, so a standby must listen too.
 	listensWithoutPrograms, peerListensWithoutPrograms bool
+	// hasListeningFitPeer means that such another director still listens, and has not failed.
+	hasListeningFitPeer bool
 	// hasListenedWithoutPrograms means that listensWithoutPrograms was ever set.
 	hasListenedWithoutPrograms bool
 	// lackedListenerAsStandby means that nothing listened here when this director last stood by.
@@ -200,6 +202,7 @@ func (e *ownerEvidence) doProbesMissOutage() bool {
 func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 	e.ownNotice = OwnerNotice{IsListening: in.Listener == Listening, IsStartingServer: in.IsStartingServer, ListensWithoutPrograms: e.listensWithoutPrograms}
 	e.peerListensWithoutPrograms = false
+	e.hasListeningFitPeer = false
 	e.owner = SingleModeDirector{}
 	e.isOwner = false
 	e.hasFitStandby = false
@@ -218,8 +221,9 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 		}
 		e.needsListener = e.needsListener || d.Notice.IsListening
 		// That server may have been started by hand, so it keeps nobody out once its director has failed.
-		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State == OwnerFit {
+		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
 			e.peerListensWithoutPrograms = true
+			e.hasListeningFitPeer = e.hasListeningFitPeer || d.Notice.State == OwnerFit && d.Notice.IsListening
 		}
 		e.programsStartServer = e.programsStartServer || d.Notice.ProgramsStartServer
 		e.answeredPaths |= d.Notice.AnsweredPaths
@@ -279,16 +283,19 @@ func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) boo
 }
 
 // runsServerWithoutPrograms reports whether the server is known to run without the share, so that
-// the programs would not start it. This director's own past counts only beside an owner that
-// has not failed. Otherwise its programs are worth a try.
+// the programs would not start it. That counts only while another director may serve: an owner that
+// has not failed, or a fit one that listens. Otherwise this director's programs are worth a try.
 func (e *ownerEvidence) runsServerWithoutPrograms(in *SingleModeInput) bool {
+	hasWorkingOwner := e.owner.Name != "" && !e.isOwner && !e.owner.HasOutage
+	if !hasWorkingOwner && !e.hasListeningFitPeer {
+		return false
+	}
 	if e.programsStartServer {
 		// That may have been a repair just after a takeover. Unlike a role's script, a resource
 		// leaves no server behind, so another director's listener is the better evidence then.
 		return in.HasOnlyResources && e.peerListensWithoutPrograms
 	}
-	hasWorkingOwner := e.owner.Name != "" && !e.isOwner && !e.owner.HasOutage
-	return e.peerListensWithoutPrograms || e.hasListenedWithoutPrograms && hasWorkingOwner
+	return e.peerListensWithoutPrograms || e.hasListenedWithoutPrograms
 }
 
 // hasLostListener reports whether this director has lacked a listener that it needs, for longer
