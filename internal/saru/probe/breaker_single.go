@@ -74,6 +74,7 @@ const (
 // if it had failed on some paths only and the probes show the outage.
 // If its firewall has changed, or it was recovering as it lost the share, it is then as fit as
 // any standby that was never tried, but still leaves the share where it is.
+// A director whose programs did not start its server waits for its turn in OwnerServerDown too.
 //
 // The breaker only says how fit this director is, and the master moves the share. So a drain or
 // a freeze needs no rule here: the share moves as soon as a fitter director may have it.
@@ -137,15 +138,13 @@ func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) Ow
 	switch {
 	case e.isServerDown(now, in) && !mayStillListen:
 		return OwnerServerDown
-	case b.state == OwnerServerDown && b.awaitsRetryOfPrograms(now):
-		return OwnerServerDown
-	case b.state == OwnerServerDown:
+	case b.state == OwnerServerDown && !b.awaitsRetryOfPrograms():
 		return OwnerFit
 	case e.isOwner && now-e.lastBlamelessAt >= minFaultDuration:
 		return OwnerFailed
 	case b.state == OwnerFit || b.isRepaired(in):
 		return OwnerFit
-	case b.state == OwnerFailed && b.hasTurnCome(now):
+	case b.state.Allowance() == NoShare && b.hasTurnCome(now):
 		return OwnerUnproven
 	case b.state == OwnerUnproven && b.isFailureOutdated(in) && !e.isOwner && e.owner.IsHealthy:
 		return OwnerFit
@@ -186,11 +185,12 @@ func (b *SingleModeBreaker) isFailureOutdated(in *SingleModeInput) bool {
 }
 
 // awaitsRetryOfPrograms reports whether this standby's programs were tried without making its server
-// listen, and it is too early to try them again. Two such directors would else pass the share to and fro.
-func (b *SingleModeBreaker) awaitsRetryOfPrograms(now time.Duration) bool {
+// listen. It then waits for its turn as in OwnerFailed, or two such directors would pass the share to
+// and fro.
+func (b *SingleModeBreaker) awaitsRetryOfPrograms() bool {
 	e := &b.evidence
 	hasListenedSince := e.lastListenedAt > b.lastLossAt
-	return b.HasFailedWithoutListener() && !hasListenedSince && !e.isOwner && !b.hasTurnCome(now)
+	return b.HasFailedWithoutListener() && !hasListenedSince && !e.isOwner
 }
 
 // hasTurnCome reports whether a failed director shall stand by again without evidence.

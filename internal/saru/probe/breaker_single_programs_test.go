@@ -166,3 +166,55 @@ func TestStatesSettleWhileTwoFormerOwnersLackServers(t *testing.T) {
 		t.Errorf("d2's state changes %d times in five minutes\n%v", changes, w)
 	}
 }
+
+// d1's server is dead. d3 listens and would serve, but has failed once. d2 is drained or stops, and
+// nobody has the share for a moment.
+func TestHandoverLetsNoDeadServerIn(t *testing.T) {
+	for _, programs := range []programKind{roleScript, otherResource} {
+		for _, action := range []string{"drain", "stop"} {
+			w := newOwnerWorld(ownerSite{directors: 3, failback: true, programs: programs}, nil)
+			d1, d2, d3 := w.all[0], w.all[1], w.all[2]
+			w.do("stop", d1)
+			w.run(15 * time.Second)
+			w.do("block", d3)
+			w.do("move", d3)
+			w.run(20 * time.Second)
+			w.do("unblock", d3)
+			w.run(2 * time.Minute)
+			w.do("boot-without-server", d1)
+			w.run(time.Minute)
+			if w.owner != d2 || d3.state != OwnerUnproven || d1.state != OwnerServerDown {
+				t.Fatalf("d2 does not serve beside an unproven d3 and a d1 that is down\n%v", w)
+			}
+			w.handoverTime = ownerSimStep
+			w.do(action, d2)
+			if unserved := w.run(time.Minute); unserved > time.Second {
+				t.Errorf("%s: clients get nothing for %v\n%v", action, unserved, w)
+			}
+		}
+	}
+}
+
+// d1's script has failed to start its server. d2's script starts d2's.
+func TestFailedProgramsTakeNoShareFromServingOwner(t *testing.T) {
+	for _, programs := range []programKind{roleScript, otherResource} {
+		w := newOwnerWorld(ownerSite{directors: 2, failback: true, programs: programs}, nil)
+		d1, d2 := w.all[0], w.all[1]
+		w.do("drain", d1)
+		w.run(10 * time.Second)
+		w.do("undrain", d1)
+		w.run(20 * time.Second)
+		w.do("kill-server", d2)
+		w.do("restart", d2)
+		w.run(20 * time.Second)
+		w.do("kill-server", d1)
+		for end := w.now + time.Minute; w.owner != d2 && w.now < end; {
+			w.step()
+		}
+		w.run(time.Second)
+		w.do("start-server", d2)
+		if unserved := w.run(5 * time.Minute); unserved > 0 {
+			t.Errorf("clients get nothing for %v\n%v", unserved, w)
+		}
+	}
+}

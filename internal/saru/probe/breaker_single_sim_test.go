@@ -81,6 +81,11 @@ type ownerWorld struct {
 	all           []*simDirector
 	owner, pinned *simDirector
 	isFrozen      bool
+	// handoverTime is for how long nobody has the share in a move.
+	handoverTime time.Duration
+	// elected is the owner, or becomes it handoverTime after electedAt.
+	elected   *simDirector
+	electedAt time.Duration
 	// owners lists the directors that had the share, in order.
 	owners []string
 	story  []string
@@ -147,11 +152,11 @@ func (w *ownerWorld) areClientsServed() bool {
 // elect gives the share to the fittest director. A director that is cut off takes it too.
 func (w *ownerWorld) elect() {
 	rank := func(d *simDirector) int {
-		return penalty(w.hasOutage(d)) + 2*penalty(d.isDrained) + 2*penalty(d.isDrained && d != w.owner)
+		return penalty(w.hasOutage(d)) + 2*penalty(d.isDrained) + 2*penalty(d.isDrained && d != w.elected)
 	}
 	var best *simDirector
 	penalties := func(d *simDirector) []int {
-		stays := d == w.owner
+		stays := d == w.elected
 		return []int{penalty(!stays || !w.isFrozen), rank(d), penalty(d != w.pinned), penalty(!stays || w.failback && !w.hasOutage(d))}
 	}
 	for _, d := range w.all {
@@ -161,6 +166,12 @@ func (w *ownerWorld) elect() {
 	}
 	if best != w.pinned && (!w.isFrozen || w.pinned != nil && !w.hasJoined(w.pinned)) {
 		w.pinned = nil
+	}
+	if best != w.elected {
+		w.elected, w.electedAt = best, w.now
+	}
+	if w.now-w.electedAt < w.handoverTime {
+		best = nil
 	}
 	if best != w.owner && best != nil {
 		w.logf("%s gets the share", best.name)

@@ -87,6 +87,9 @@ type ownerEvidence struct {
 	// owner is the director that has the share, or the zero value.
 	owner   SingleModeDirector
 	isOwner bool
+	// hasWorkingOwner means that another director has the share, and no outage. It keeps its value
+	// while the share moves.
+	hasWorkingOwner bool
 	// hasFitStandby means that a director without any known failure could take the share.
 	hasFitStandby bool
 	// partlyFailedStandbys counts the other standbys that wait after a failure on some paths only.
@@ -146,6 +149,9 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 	}
 	partlyFailedBefore := e.partlyFailedStandbys
 	e.readDirectors(in)
+	if e.owner.Name != "" {
+		e.hasWorkingOwner = !e.isOwner && !e.owner.HasOutage
+	}
 	if e.partlyFailedStandbys > partlyFailedBefore {
 		e.lastPartialFailureAt = now
 	}
@@ -286,8 +292,7 @@ func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) boo
 // the programs would not start it. That counts only while another director may serve: an owner that
 // has not failed, or a fit one that listens. Otherwise this director's programs are worth a try.
 func (e *ownerEvidence) runsServerWithoutPrograms(in *SingleModeInput) bool {
-	hasWorkingOwner := e.owner.Name != "" && !e.isOwner && !e.owner.HasOutage
-	if !hasWorkingOwner && !e.hasListeningFitPeer {
+	if !e.hasWorkingOwner && !e.hasListeningFitPeer {
 		return false
 	}
 	if e.programsStartServer {
