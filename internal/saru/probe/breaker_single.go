@@ -14,7 +14,7 @@ const (
 	// OwnerFailed means that probes failed through the director when it had the share, or that its
 	// programs did not make its server listen.
 	OwnerFailed
-	// OwnerUnproven means that the director stands by again after OwnerFailed, although nothing
+	// OwnerUnproven means that the director stands by again after a failure, although nothing
 	// has shown that it was repaired.
 	OwnerUnproven
 )
@@ -184,9 +184,9 @@ func (b *SingleModeBreaker) isFailureOutdated(in *SingleModeInput) bool {
 	return in.HasFirewallChanged || b.wasRecovering
 }
 
-// awaitsRetryOfPrograms reports whether this standby's programs were tried without making its server
-// listen. It then waits for its turn as in OwnerFailed, or two such directors would pass the share to
-// and fro.
+// awaitsRetryOfPrograms reports whether this standby last failed without a listener, and has not
+// listened since. It then waits for its turn as in OwnerFailed, or two such directors would pass the
+// share to and fro.
 func (b *SingleModeBreaker) awaitsRetryOfPrograms() bool {
 	e := &b.evidence
 	hasListenedSince := e.lastListenedAt > b.lastLossAt
