@@ -193,7 +193,7 @@ func (m *machine) run(ctx context.Context) (int, error) {
 	if err == nil {
 		return code, nil
 	}
-	if ctx.Err() == nil && !errors.Is(err, ErrTimeout) && !errors.Is(err, errKernelFault) && qemuErr != nil {
+	if ctx.Err() == nil && !errors.Is(err, errKernelFault) && qemuErr != nil {
 		err = qemuErr
 	}
 	return 0, &Error{Stage: s.stage, Console: m.consoleExcerpt(), Err: err}

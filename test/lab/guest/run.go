@@ -25,7 +25,8 @@ type Config struct {
 	SMP int
 	// Memory is in MiB. The default is 4096.
 	Memory int
-	// Timeout bounds the whole run, including the boot. The default is 15 minutes.
+	// Timeout bounds the whole run. The default is 15 minutes. The boot has no limit of its own,
+	// because its few seconds become minutes beside compilers and other tests.
 	Timeout time.Duration
 	// Dir is the program's working directory. The default is the caller's.
 	Dir string
@@ -51,10 +52,6 @@ type Config struct {
 	// Console is the file for the kernel's console. The default is a temporary file.
 	Console string
 }
-
-// bootTimeout bounds the time from QEMU's start to the guest's hello. A boot takes 5 to 10 s
-// on an idle machine, and several times as long with a debug kernel.
-const bootTimeout = 3 * time.Minute
 
 // stopGrace is how long a program may take to end after its context did, and
 // how long QEMU may take to end after its program did.

@@ -24,17 +24,11 @@ type session struct {
 // serve exchanges frames with the guest until it reports the program's exit. If ctx ended
 // earlier, its cause is the error, whatever the exit status.
 func (s *session) serve(ctx context.Context, listener *net.UnixListener) (code int, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	defer func() {
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause
 		}
 	}()
-	boot := time.AfterFunc(bootTimeout, func() {
-		cancel(fmt.Errorf("%w: no sign of the guest's init after %v", ErrTimeout, bootTimeout))
-	})
-	defer boot.Stop()
 	defer context.AfterFunc(ctx, func() { listener.Close() })()
 
 	conn, err := listener.AcceptUnix()
@@ -55,7 +49,6 @@ func (s *session) serve(ctx context.Context, listener *net.UnixListener) (code i
 	if err := s.sendJob(conn); err != nil {
 		return 0, err
 	}
-	boot.Stop()
 	s.stage = "running " + s.argv[0]
 	if s.Stdin != nil {
 		go s.relayInput()
