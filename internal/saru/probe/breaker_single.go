@@ -74,7 +74,8 @@ const (
 // if it had failed on some paths only and the probes show the outage.
 // If its firewall has changed, or it was recovering as it lost the share, it is then as fit as
 // any standby that was never tried, but still leaves the share where it is.
-// A director whose programs did not start its server waits for its turn in OwnerServerDown too.
+// A director whose programs did not start its server waits for its turn in OwnerServerDown too,
+// and goes from there to OwnerUnproven.
 //
 // The breaker only says how fit this director is, and the master moves the share. So a drain or
 // a freeze needs no rule here: the share moves as soon as a fitter director may have it.
