@@ -191,6 +191,8 @@ func TestConnectionsOfDirectorThatCannotAnswerAreReset(t *testing.T) {
 			d1.awaitVerdict(verdict.Healthy)
 			l.must(d1.sh(damage))
 			d2.awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
+			// A trial would give d1 a few buckets again, in which nobody resets a connection.
+			l.must(d2.command("freeze"))
 			time.Sleep(pastLingering)
 			l.checkHeldAreReset()
 		})
