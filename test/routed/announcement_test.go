@@ -203,6 +203,9 @@ func TestRanksSurviveChangesOfLastResort(t *testing.T) {
 				}
 				return err
 			}))
+			// The preferred route lapses for a moment at such a change. Until the router has heard
+			// of that, its routes are still the old ones, and would prove nothing.
+			time.Sleep(2 * time.Second)
 		}
 		keys := s.RouteKeys
 		for _, isOn := range []bool{false, true} {
