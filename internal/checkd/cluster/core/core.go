@@ -110,6 +110,8 @@ type Core struct {
 	isOwnAddr map[netip.Addr]bool
 	// lastNetworkAnswerAt is the start of the latest check that another machine answered.
 	lastNetworkAnswerAt time.Time
+	// lastServerAnswerAt is the same without the answers of the gateway.
+	lastServerAnswerAt time.Time
 	// lastWarningAt is when the daemon was last asked to log that this director's checks do
 	// not work.
 	lastWarningAt time.Time

@@ -137,6 +137,9 @@ func (c *Core) hasAnswerSince(p *checkState, since time.Time) bool {
 func (c *Core) recordServerAnswer(p *checkState, started time.Time) {
 	if p.isLoopback || !c.isOwnAddr[p.Target.Addr()] {
 		c.recordNetworkAnswer(p.TargetCheck, started)
+		if !p.isLoopback && started.After(c.lastServerAnswerAt) {
+			c.lastServerAnswerAt = started
+		}
 		return
 	}
 	for _, u := range p.dependentServers {

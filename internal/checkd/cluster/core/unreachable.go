@@ -150,6 +150,13 @@ func (c *Core) recordFailureInInquiry(p *checkState, started, now time.Time) {
 	c.updateServerReachability()
 }
 
+// mayHaveLostAllServers reports whether p fails without an answer, and no server has answered this
+// director since the given time. Any number of directors can lose their way to the servers together,
+// so their failures do not count against a pass, unless that needs no reply and so shows nothing.
+func (c *Core) mayHaveLostAllServers(p *checkState, since time.Time) bool {
+	return p.hasJustFailed() && !p.didServerAnswer && !p.needsNoReply() && c.lastServerAnswerAt.Before(since)
+}
+
 // mayBeCutOff reports whether some configured peer is silent, and no check gets an answer from
 // another machine any more. A refusal is an answer. Peers that are heard may be cut off with this director.
 func (c *Core) mayBeCutOff() bool {
