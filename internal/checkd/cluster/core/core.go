@@ -74,6 +74,8 @@ type Core struct {
 	nextConfigRereadAt time.Time
 
 	checks []*checkState
+	// longestCheckCycle is the longest time from the start of a check's run to the next run's result.
+	longestCheckCycle time.Duration
 	// checksByID has all checks. checksBySharedID has only those with a source or an
 	// interface.
 	checksByID, checksBySharedID map[health.TargetCheckID]*checkState
@@ -108,7 +110,8 @@ type Core struct {
 	gatewayCheck *health.TargetCheck
 	// isOwnAddr has the addresses of this machine.
 	isOwnAddr map[netip.Addr]bool
-	// lastNetworkAnswerAt is the start of the latest check that another machine answered.
+	// lastNetworkAnswerAt is the start of the latest check that another machine answered. A
+	// program's pass counts as an answer.
 	lastNetworkAnswerAt time.Time
 	// lastServerAnswerAt is the same without the answers of the gateway.
 	lastServerAnswerAt time.Time

@@ -104,7 +104,7 @@ func (c *Core) advancePolls(now time.Time) {
 
 // answerPollQuestion replies with this director's latest result. If that result contradicts the
 // question, the server may just have changed, so the check runs at once. The asker repeats a
-// question that gets no reply. A director that may have lost all servers abstains from a poll on a pass.
+// question that gets no reply.
 func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 	switch p := c.findCheck(b.Probe); {
 	case p == nil:
@@ -124,9 +124,7 @@ func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 		if !agrees || !recent {
 			c.RunCheckNow(p.TargetCheck)
 		}
-		// A working server would have answered within this time.
-		lately := now.Add(-p.Check.Interval - p.pollTimeout())
-		b.CannotRunCheck = b.Passed && c.mayHaveLostAllServers(p, lately)
+		b.CannotRunCheck = b.Passed && c.abstainsFromReturn(p, now)
 		b.Passed = p.lastResult == health.Up
 		if recent {
 			c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
@@ -169,9 +167,7 @@ func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 func (c *Core) tallyPoll(v *poll, now time.Time) {
 	p, isVoter := v.check, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.countVotes(v, now)
-	// Other servers may still have answered while the first failed run was under way.
-	firstFailureAt := p.inquiry.failingSince.Add(p.Check.Timeout)
-	yieldsToPass := no+awaited > 0 && p.isUpForGroup() && c.mayHaveLostAllServers(p, firstFailureAt)
+	yieldsToPass := no+awaited > 0 && c.doesFailureYieldToPass(p, now)
 	isVetoed := !v.proposesUp && (yieldsToPass || c.mayOlderReleaseUndoFailure(v, now))
 	isClose := yes <= no+awaited && no <= yes+awaited
 	winsTie := yes == no && isVoter && v.proposesUp && c.doesPassWinTie(p)

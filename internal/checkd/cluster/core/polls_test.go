@@ -29,43 +29,6 @@ func TestHalfOfTheDirectorsCannotVoteServersDown(t *testing.T) {
 	})
 }
 
-// Most directors are on a switch that loses its uplink, and still hear the others on a network of
-// their own. The clients of the others must keep their servers.
-func TestDirectorsThatReachNoServerDoNotOutvoteOneThatDoes(t *testing.T) {
-	for _, servers := range []int{1, 2, 8} {
-		file := farm(1, servers)
-		file.Services[0].Fallback = &health.Real{Addr: server(9, 9), Weight: 1}
-		forEachClusterSize(t, file, []int{3, 4, 5}, func(w *world) {
-			connected, rack := w.directors[0], w.directors[1:]
-			w.run(w.randomDuration(second))
-			w.forbidOtherWeights(connected.weights(), connected)
-			for _, d := range rack {
-				d.misses = allServers
-			}
-			w.runUntil(8*second, "blind", allBlind(rack...))
-			w.run(30 * second)
-			for _, d := range rack {
-				d.misses = nil
-			}
-			w.runUntil(4*second, "recovered", w.hasCorrectVerdicts)
-		})
-	}
-}
-
-func TestServersReturnAlthoughMostDirectorsReachNone(t *testing.T) {
-	forEachClusterSize(t, farm(1, 2), []int{3, 5}, func(w *world) {
-		for _, d := range w.directors {
-			d.misses = allServers
-		}
-		w.expectWeights(6*second, "[0 0]")
-		w.directors[0].misses = nil
-		w.expectWeights(6*second, "[1 1]")
-		w.forbidOtherWeights("[1 1]", w.directors[0])
-		w.runUntil(8*second, "blind", allBlind(w.directors[1:]...))
-		w.run(30 * second)
-	})
-}
-
 // The voters must not begin their timeouts only when the proposer's last one is over.
 func TestPollOnAHangingServerAddsNoDelay(t *testing.T) {
 	forEachClusterSize(t, farm(1, 24), []int{3, 5, 9}, func(w *world) {

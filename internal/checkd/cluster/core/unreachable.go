@@ -157,6 +157,24 @@ func (c *Core) mayHaveLostAllServers(p *checkState, since time.Time) bool {
 	return p.hasJustFailed() && !p.didServerAnswer && !p.needsNoReply() && c.lastServerAnswerAt.Before(since)
 }
 
+// doesFailureYieldToPass reports whether one peer's pass of p outweighs any majority of failures.
+func (c *Core) doesFailureYieldToPass(p *checkState, now time.Time) bool {
+	// Other servers may still have answered while the first failed run was under way.
+	since := p.inquiry.failingSince.Add(p.Check.Timeout)
+	if p.failsOnlyHere {
+		// The director may have missed this server long before it lost the others.
+		since = now.Add(-p.Check.Interval)
+	}
+	return p.verdictStatus() != health.Down && c.mayHaveLostAllServers(p, since)
+}
+
+// abstainsFromReturn reports whether this director has no vote on a peer's proposal to declare p up.
+// It waits until every check has had its turn, since the server would otherwise leave again at the
+// next answer to a slow one.
+func (c *Core) abstainsFromReturn(p *checkState, now time.Time) bool {
+	return c.mayHaveLostAllServers(p, now.Add(-c.longestCheckCycle-peerTimeout))
+}
+
 // mayBeCutOff reports whether some configured peer is silent, and no check gets an answer from
 // another machine any more. A refusal is an answer. Peers that are heard may be cut off with this director.
 func (c *Core) mayBeCutOff() bool {

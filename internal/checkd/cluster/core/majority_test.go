@@ -1,0 +1,93 @@
+package core
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"saru/health"
+)
+
+func withFallback(file *health.Config) *health.Config {
+	file.Services[0].Fallback = &health.Real{Addr: server(9, 9), Weight: 1}
+	return file
+}
+
+func setMisses(misses func(netip.AddrPort) bool, directors ...*director) {
+	for _, d := range directors {
+		d.misses = misses
+	}
+}
+
+// Most directors are on a switch that loses its uplink, and still hear the others on a network of
+// their own. The clients of the others must keep their servers.
+func TestDirectorsThatReachNoServerDoNotOutvoteOneThatDoes(t *testing.T) {
+	for _, servers := range []int{1, 2, 8} {
+		forEachClusterSize(t, withFallback(farm(1, servers)), []int{3, 4, 5}, func(w *world) {
+			connected, rack := w.directors[0], w.directors[1:]
+			w.run(w.randomDuration(second))
+			w.forbidOtherWeights(connected.weights(), connected)
+			setMisses(allServers, rack...)
+			w.runUntil(8*second, "blind", allBlind(rack...))
+			w.run(30 * second)
+			setMisses(nil, rack...)
+			w.runUntil(4*second, "recovered", w.hasCorrectVerdicts)
+		})
+	}
+}
+
+func TestServersReturnAlthoughMostDirectorsReachNone(t *testing.T) {
+	forEachClusterSize(t, farm(1, 2), []int{3, 5}, func(w *world) {
+		setMisses(allServers, w.directors...)
+		w.expectWeights(6*second, "[0 0]")
+		w.directors[0].misses = nil
+		w.expectWeights(6*second, "[1 1]")
+		w.forbidOtherWeights("[1 1]", w.directors[0])
+		w.runUntil(8*second, "blind", allBlind(w.directors[1:]...))
+		w.run(30 * second)
+	})
+}
+
+// A changed check begins without a verdict, and the blind directors get their votes back.
+func TestReloadKeepsServersThatMostDirectorsDoNotReach(t *testing.T) {
+	next := withFallback(rewriteConfig(farm(1, 4), func(_ *netip.AddrPort, c *health.Check) { c.Timeout = second / 2 }))
+	for seed := range uint64(20) {
+		w := newWorld(t, seed, 3, withFallback(farm(1, 4)))
+		connected := w.directors[0]
+		w.forbidOtherWeights("[1 1 1 1 0]", connected)
+		setMisses(allServers, w.directors[1:]...)
+		w.run(20 * second)
+		for _, d := range w.directors {
+			d.config = next
+		}
+		w.deliverInput(connected, func(now time.Time) { connected.PrepareReload(IdentifyConfig(next), now) })
+		w.run(30 * second)
+	}
+}
+
+func TestDirectorThatMissedAServerBeforeItLostAllDoesNotVoteItDown(t *testing.T) {
+	for seed := range uint64(20) {
+		w := newWorld(t, seed, 3, farm(1, 4))
+		w.forbidOtherWeights("[1 1 1 1]", w.directors[0])
+		w.directors[1].misses = onlyServer(server(0, 0))
+		w.run(20*second + w.randomDuration(10*second))
+		setMisses(allServers, w.directors[1:]...)
+		w.run(30 * second)
+	}
+}
+
+// The majority still reaches a server of another service, but seldom checks it.
+func TestServerThatMostDirectorsMissStaysDownBetweenSlowChecks(t *testing.T) {
+	isOfFirstService := func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
+	file := withFallback(rewriteConfig(farm(2, 1), func(a *netip.AddrPort, c *health.Check) {
+		if !isOfFirstService(*a) {
+			c.Interval = 30 * second
+		}
+	}))
+	w := newWorld(t, 1, 3, file)
+	w.run(time.Minute)
+	setMisses(isOfFirstService, w.directors[1:]...)
+	w.expectWeights(45*second, "[0 1]")
+	w.forbidOtherWeights("[0 1]", w.directors...)
+	w.run(3 * time.Minute)
+}
