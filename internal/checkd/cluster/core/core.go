@@ -74,7 +74,8 @@ type Core struct {
 	nextConfigRereadAt time.Time
 
 	checks []*checkState
-	// longestCheckCycle is the longest time from the start of a check's run to the next run's result.
+	// longestCheckCycle is the longest time from the start of a check's passing run to the next
+	// run's result.
 	longestCheckCycle time.Duration
 	// checksByID has all checks. checksBySharedID has only those with a source or an
 	// interface.

@@ -44,7 +44,7 @@
 // # What must hold
 //
 //   - A verdict changes by a vote of the group. A minority of the voters fails no server.
-//     Neither does a director that no server answers, while a voter's pass rests on a reply.
+//     A director that loses all servers at once yields to any pass that rests on a reply.
 //     A verdict that nobody could confirm is lone, and health.Service.GuardedEntry limits
 //     its effect.
 //   - Tables differ only by facts about one director: its local checks, and the checks

@@ -65,29 +65,20 @@ func TestReloadKeepsServersThatMostDirectorsDoNotReach(t *testing.T) {
 	}
 }
 
-func TestDirectorThatMissedAServerBeforeItLostAllDoesNotVoteItDown(t *testing.T) {
-	for seed := range uint64(20) {
-		w := newWorld(t, seed, 3, farm(1, 4))
-		w.forbidOtherWeights("[1 1 1 1]", w.directors[0])
-		w.directors[1].misses = onlyServer(server(0, 0))
-		w.run(20*second + w.randomDuration(10*second))
-		setMisses(allServers, w.directors[1:]...)
-		w.run(30 * second)
-	}
-}
-
 // The majority still reaches a server of another service, but seldom checks it.
-func TestServerThatMostDirectorsMissStaysDownBetweenSlowChecks(t *testing.T) {
+func TestServerThatMostDirectorsMissLeavesForGoodBesideASlowCheck(t *testing.T) {
 	isOfFirstService := func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
 	file := withFallback(rewriteConfig(farm(2, 1), func(a *netip.AddrPort, c *health.Check) {
 		if !isOfFirstService(*a) {
 			c.Interval = 30 * second
 		}
 	}))
-	w := newWorld(t, 1, 3, file)
-	w.run(time.Minute)
-	setMisses(isOfFirstService, w.directors[1:]...)
-	w.expectWeights(45*second, "[0 1]")
-	w.forbidOtherWeights("[0 1]", w.directors...)
-	w.run(3 * time.Minute)
+	for seed := range uint64(20) {
+		w := newWorld(t, seed, 3, file)
+		w.run(time.Minute + w.randomDuration(30*second))
+		setMisses(isOfFirstService, w.directors[1:]...)
+		w.expectWeights(45*second, "[0 1]")
+		w.forbidOtherWeights("[0 1]", w.directors...)
+		w.run(time.Minute)
+	}
 }

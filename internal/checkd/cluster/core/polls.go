@@ -167,7 +167,7 @@ func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 func (c *Core) tallyPoll(v *poll, now time.Time) {
 	p, isVoter := v.check, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.countVotes(v, now)
-	yieldsToPass := no+awaited > 0 && c.doesFailureYieldToPass(p, now)
+	yieldsToPass := no+awaited > 0 && c.doesFailureYieldToPass(p)
 	isVetoed := !v.proposesUp && (yieldsToPass || c.mayOlderReleaseUndoFailure(v, now))
 	isClose := yes <= no+awaited && no <= yes+awaited
 	winsTie := yes == no && isVoter && v.proposesUp && c.doesPassWinTie(p)

@@ -158,19 +158,15 @@ func (c *Core) mayHaveLostAllServers(p *checkState, since time.Time) bool {
 }
 
 // doesFailureYieldToPass reports whether one peer's pass of p outweighs any majority of failures.
-func (c *Core) doesFailureYieldToPass(p *checkState, now time.Time) bool {
+func (c *Core) doesFailureYieldToPass(p *checkState) bool {
 	// Other servers may still have answered while the first failed run was under way.
 	since := p.inquiry.failingSince.Add(p.Check.Timeout)
-	if p.failsOnlyHere {
-		// The director may have missed this server long before it lost the others.
-		since = now.Add(-p.Check.Interval)
-	}
 	return p.verdictStatus() != health.Down && c.mayHaveLostAllServers(p, since)
 }
 
 // abstainsFromReturn reports whether this director has no vote on a peer's proposal to declare p up.
-// It waits until every check has had its turn, since the server would otherwise leave again at the
-// next answer to a slow one.
+// The silence must have outlasted the slowest check's cycle, since the server would otherwise leave
+// again at that check's next answer.
 func (c *Core) abstainsFromReturn(p *checkState, now time.Time) bool {
 	return c.mayHaveLostAllServers(p, now.Add(-c.longestCheckCycle-peerTimeout))
 }
