@@ -91,6 +91,9 @@ type Core struct {
 	reachesNoServer bool
 	// missesSeveralChecks is true if at least two checks, or all servers, fail here alone.
 	missesSeveralChecks bool
+	// missesWithMajority is true if a check counts as failing here alone only because a majority
+	// has yielded to a pass.
+	missesWithMajority bool
 	// servicesWithMisses has the services with a check that fails here alone.
 	servicesWithMisses []*serviceState
 	blindSpells        blindSpellCounter

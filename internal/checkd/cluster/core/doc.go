@@ -35,6 +35,7 @@
 //	notes.go        alerts that were sent, and the starts of slow starts
 //	missed.go       checks that fail on this director alone
 //	unreachable.go  the quick proof that this director alone reaches no server
+//	yielding.go     when a majority that may have lost all servers yields to a pass
 //	isolation.go    the guard of a director that may have lost its network
 //	connections.go  counting a drained server's connections on the peers
 //	leaving.go      servers that are not configured, and still have connections

@@ -29,6 +29,13 @@ func (c *Core) setFailingOnlyHere(p *checkState, missed bool) {
 	}
 }
 
+func (c *Core) setOnlyYielded(p *checkState, hasOnlyYielded bool) {
+	if hasOnlyYielded != p.hasOnlyYielded {
+		p.hasOnlyYielded = hasOnlyYielded
+		c.isReachabilityStale = true
+	}
+}
+
 // recordLostPoll counts a poll in which this director was outvoted.
 func (c *Core) recordLostPoll(v *poll, now time.Time) {
 	p := v.check
@@ -82,6 +89,7 @@ func (c *Core) updateServerReachability() {
 	up := 0
 	missed := 0
 	alone := c.isAlone()
+	c.missesWithMajority = false
 	for _, p := range c.checks {
 		// Without a group, no peer contradicts this director any more.
 		if alone && (p.consecutiveLostPolls > 0 || p.failsOnlyHere) {
@@ -93,6 +101,7 @@ func (c *Core) updateServerReachability() {
 		}
 		if p.failsOnlyHere {
 			missed++
+			c.missesWithMajority = c.missesWithMajority || p.hasOnlyYielded
 			for _, u := range p.dependentServers {
 				u.service.hasLocallyFailingCheck = true
 				c.invalidateEntry(u.service)
@@ -120,7 +129,8 @@ func (c *Core) updateBlindness(now time.Time) {
 		if (missesMost || count.hasConfirmedMiss) && problem == "" {
 			problem = fmt.Sprintf("this director cannot reach %d of the %d real servers that have the clients of %s", count.missed, count.all, s.ID.Label())
 		}
-		losesVote = losesVote || missesMost && count.missed > 1
+		// A majority needs its vote as soon as one of its remaining servers answers.
+		losesVote = losesVote || missesMost && count.missed > 1 && !c.missesWithMajority
 	}
 	if c.reachesNoServer && problem == "" {
 		problem = "this director cannot reach any healthy real server"

@@ -167,7 +167,7 @@ func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 func (c *Core) tallyPoll(v *poll, now time.Time) {
 	p, isVoter := v.check, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.countVotes(v, now)
-	yieldsToPass := no+awaited > 0 && c.doesFailureYieldToPass(p)
+	yieldsToPass := no+awaited > 0 && p.doesFailureYieldToPass()
 	isVetoed := !v.proposesUp && (yieldsToPass || c.mayOlderReleaseUndoFailure(v, now))
 	isClose := yes <= no+awaited && no <= yes+awaited
 	winsTie := yes == no && isVoter && v.proposesUp && c.doesPassWinTie(p)
@@ -181,6 +181,7 @@ func (c *Core) tallyPoll(v *poll, now time.Time) {
 		// The poll is lost, and the verdict stays. If this director keeps being outvoted on a
 		// failure, the check counts as failing here alone.
 		p.openPoll = nil
+		c.setOnlyYielded(p, yieldsToPass && !isOutvoted)
 		c.recordLostPoll(v, now)
 	case !isVoter, repeatsVerdict && !confirmsFailure:
 		// The poll is won, but there is nothing to write. A director that is no voter decides

@@ -150,27 +150,6 @@ func (c *Core) recordFailureInInquiry(p *checkState, started, now time.Time) {
 	c.updateServerReachability()
 }
 
-// mayHaveLostAllServers reports whether p fails without an answer, and no server has answered this
-// director since the given time. Any number of directors can lose their way to the servers together,
-// so their failures do not count against a pass, unless that needs no reply and so shows nothing.
-func (c *Core) mayHaveLostAllServers(p *checkState, since time.Time) bool {
-	return p.hasJustFailed() && !p.didServerAnswer && !p.needsNoReply() && c.lastServerAnswerAt.Before(since)
-}
-
-// doesFailureYieldToPass reports whether one peer's pass of p outweighs any majority of failures.
-func (c *Core) doesFailureYieldToPass(p *checkState) bool {
-	// Other servers may still have answered while the first failed run was under way.
-	since := p.inquiry.failingSince.Add(p.Check.Timeout)
-	return p.verdictStatus() != health.Down && c.mayHaveLostAllServers(p, since)
-}
-
-// abstainsFromReturn reports whether this director has no vote on a peer's proposal to declare p up.
-// The silence must have outlasted the slowest check's cycle, since the server would otherwise leave
-// again at that check's next answer.
-func (c *Core) abstainsFromReturn(p *checkState, now time.Time) bool {
-	return c.mayHaveLostAllServers(p, now.Add(-c.longestCheckCycle-peerTimeout))
-}
-
 // mayBeCutOff reports whether some configured peer is silent, and no check gets an answer from
 // another machine any more. A refusal is an answer. Peers that are heard may be cut off with this director.
 func (c *Core) mayBeCutOff() bool {

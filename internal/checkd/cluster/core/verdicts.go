@@ -62,12 +62,13 @@ type checkState struct {
 	tracker health.Tracker
 	// localStatus is the status that this director's own results call for, after fall failures or
 	// rise passes in a row. It is Unknown if they are mixed.
-	localStatus    health.Status
-	lastResult     health.Status
-	lastCause      string
-	lastResultAt   time.Time
-	isolationGuard isolationGuard
-	inquiry        inquiry
+	localStatus      health.Status
+	lastResult       health.Status
+	lastCause        string
+	lastResultAt     time.Time
+	isolationGuard   isolationGuard
+	inquiry          inquiry
+	otherServerProof otherServerProof
 	// didServerAnswer is true if the server sent something in the latest run.
 	didServerAnswer bool
 
@@ -94,6 +95,8 @@ type checkState struct {
 	failsOnlyHere bool
 	// isMissConfirmed is true if that has lasted for lostPollsToConfirmMiss polls.
 	isMissConfirmed bool
+	// hasOnlyYielded is true if the latest lost poll had a majority, and yielded to a pass.
+	hasOnlyYielded bool
 }
 
 // A dependentServer is a real server whose health depends on a check.
@@ -183,6 +186,7 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	if r.Status != p.lastResult {
 		p.isolationGuard = isolationGuard{}
 		p.inquiry = inquiry{}
+		p.otherServerProof = otherServerProof{}
 		p.consecutivePasses = 0
 		p.passesSinceDoubt = 0
 		p.resetPolls()
@@ -208,6 +212,7 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 		p.localStatus = health.Unknown
 	}
 	if !passed {
+		p.otherServerProof.recordFailure(r.StartedAt, now, c.lastServerAnswerAt)
 		c.recordFailureInInquiry(p, r.StartedAt, now)
 		c.announceRetry(p, now)
 	}
@@ -288,6 +293,7 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown})
 		p.resetPolls()
 		p.inquiry = inquiry{}
+		p.otherServerProof = otherServerProof{}
 		p.localStatus = health.Unknown
 		p.failsOnlyHere = false
 		c.isReachabilityStale = true

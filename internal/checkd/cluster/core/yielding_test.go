@@ -65,20 +65,37 @@ func TestReloadKeepsServersThatMostDirectorsDoNotReach(t *testing.T) {
 	}
 }
 
-// The majority still reaches a server of another service, but seldom checks it.
-func TestServerThatMostDirectorsMissLeavesForGoodBesideASlowCheck(t *testing.T) {
-	isOfFirstService := func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
-	file := withFallback(rewriteConfig(farm(2, 1), func(a *netip.AddrPort, c *health.Check) {
-		if !isOfFirstService(*a) {
-			c.Interval = 30 * second
-		}
-	}))
+// A run that began before the repair fails after it, when other servers answer already.
+func TestRepairOfTheMajoritysNetworkTakesNoServerOut(t *testing.T) {
+	other := *connectCheck
+	other.Mark = 1
 	for seed := range uint64(20) {
-		w := newWorld(t, seed, 3, file)
-		w.run(time.Minute + w.randomDuration(30*second))
-		setMisses(isOfFirstService, w.directors[1:]...)
-		w.expectWeights(45*second, "[0 1]")
-		w.forbidOtherWeights("[0 1]", w.directors...)
-		w.run(time.Minute)
+		w := newWorld(t, seed, 3, farm(1, 4, &other))
+		w.run(w.randomDuration(second))
+		w.forbidOtherWeights("[1 1 1 1]", w.directors[0])
+		setMisses(allServers, w.directors[1:]...)
+		w.run(2*second + w.randomDuration(4*second))
+		setMisses(nil, w.directors[1:]...)
+		w.run(10 * second)
+	}
+}
+
+// The majority still reaches the servers of another service, but seldom checks them.
+func TestServersThatMostDirectorsMissLeaveForGoodBesideASlowCheck(t *testing.T) {
+	isOfFirstService := func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
+	for servers, weights := range map[int]string{1: "[0 1]", 2: "[0 0 1]"} {
+		file := withFallback(rewriteConfig(farm(2, servers), func(a *netip.AddrPort, c *health.Check) {
+			if !isOfFirstService(*a) {
+				c.Interval = 30 * second
+			}
+		}))
+		for seed := range uint64(20) {
+			w := newWorld(t, seed, 3, file)
+			w.run(time.Minute + w.randomDuration(30*second))
+			setMisses(isOfFirstService, w.directors[1:]...)
+			w.expectWeights(45*second, weights)
+			w.forbidOtherWeights(weights, w.directors...)
+			w.run(time.Minute)
+		}
 	}
 }

@@ -1,0 +1,53 @@
+package core
+
+import (
+	"time"
+
+	"saru/health"
+)
+
+// Most directors can lose their way to the servers together, as on a switch with a dead uplink, and
+// still hear the others on a network of their own. So a failure without an answer yields to a
+// peer's pass, until the director has seen that it reaches another server.
+
+// An otherServerProof shows that a check fails although this director reaches another server. It
+// belongs to one series of failures of one check, and needs these three events in this order:
+//
+//	a run fails ──▶ another server answers a later run ──▶ a still later run fails
+//
+// The last step matters at a repair, when runs from before it are still about to fail.
+type otherServerProof struct {
+	firstFailureAt, answerAt time.Time
+	isComplete               bool
+}
+
+// recordFailure counts a failed run. lastAnswerAt is when the latest answered run of any check began.
+func (p *otherServerProof) recordFailure(started, ended, lastAnswerAt time.Time) {
+	if p.firstFailureAt.IsZero() {
+		p.firstFailureAt = ended
+	}
+	if p.answerAt.IsZero() && lastAnswerAt.After(p.firstFailureAt) {
+		p.answerAt = lastAnswerAt
+	}
+	if !p.answerAt.IsZero() && !started.Before(p.answerAt) {
+		p.isComplete = true
+	}
+}
+
+// lacksNeededAnswer reports whether the latest run has failed without an answer. It leaves out checks
+// that need no reply, because a peer's pass of those shows nothing.
+func (s *checkState) lacksNeededAnswer() bool {
+	return s.hasJustFailed() && !s.didServerAnswer && !s.needsNoReply()
+}
+
+// doesFailureYieldToPass reports whether one peer's pass outweighs any majority of failures.
+func (s *checkState) doesFailureYieldToPass() bool {
+	return s.verdictStatus() != health.Down && s.lacksNeededAnswer() && !s.otherServerProof.isComplete
+}
+
+// abstainsFromReturn reports whether this director has no vote on a peer's proposal to declare p up.
+// The silence must have outlasted the slowest check's cycle, since the server would otherwise leave
+// again at that check's next answer.
+func (c *Core) abstainsFromReturn(p *checkState, now time.Time) bool {
+	return p.lacksNeededAnswer() && now.Sub(c.lastServerAnswerAt) > c.longestCheckCycle+peerTimeout
+}
