@@ -122,15 +122,16 @@ type serverCount struct {
 
 // updateBlindness decides from the services' entries whether this director is blind.
 func (c *Core) updateBlindness(now time.Time) {
-	problem, losesVote := "", c.reachesNoServer
+	// A majority that has yielded needs its vote when a slow check is answered again.
+	keepsVote := c.missesWithMajority && c.hasRecentServerAnswer(now)
+	problem, losesVote := "", c.reachesNoServer && !keepsVote
 	for _, s := range c.servicesWithMisses {
 		count := s.serversInUse
 		missesMost := c.missesSeveralChecks && count.missed > count.all/2
 		if (missesMost || count.hasConfirmedMiss) && problem == "" {
 			problem = fmt.Sprintf("this director cannot reach %d of the %d real servers that have the clients of %s", count.missed, count.all, s.ID.Label())
 		}
-		// A majority needs its vote as soon as one of its remaining servers answers.
-		losesVote = losesVote || missesMost && count.missed > 1 && !c.missesWithMajority
+		losesVote = losesVote || missesMost && count.missed > 1 && !keepsVote
 	}
 	if c.reachesNoServer && problem == "" {
 		problem = "this director cannot reach any healthy real server"

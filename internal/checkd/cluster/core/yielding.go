@@ -45,9 +45,13 @@ func (s *checkState) doesFailureYieldToPass() bool {
 	return s.verdictStatus() != health.Down && s.lacksNeededAnswer() && !s.otherServerProof.isComplete
 }
 
+// hasRecentServerAnswer reports whether a server has answered within the slowest check's cycle.
+func (c *Core) hasRecentServerAnswer(now time.Time) bool {
+	return now.Sub(c.lastServerAnswerAt) <= c.longestCheckCycle+peerTimeout
+}
+
 // abstainsFromReturn reports whether this director has no vote on a peer's proposal to declare p up.
-// The silence must have outlasted the slowest check's cycle, since the server would otherwise leave
-// again at that check's next answer.
+// If it abstained between two runs of a slow check, the server would leave again at the next one.
 func (c *Core) abstainsFromReturn(p *checkState, now time.Time) bool {
-	return p.lacksNeededAnswer() && now.Sub(c.lastServerAnswerAt) > c.longestCheckCycle+peerTimeout
+	return p.lacksNeededAnswer() && !c.hasRecentServerAnswer(now)
 }

@@ -99,3 +99,41 @@ func TestServersThatMostDirectorsMissLeaveForGoodBesideASlowCheck(t *testing.T) 
 		}
 	}
 }
+
+// A firewall drops port 80 for the majority, which seldom checks port 443 of the same machines.
+func TestMajorityKeepsItsVoteWhileASlowCheckIsAnswered(t *testing.T) {
+	file := rewriteConfig(farm(2, 2), func(a *netip.AddrPort, c *health.Check) {
+		for i := range 2 {
+			if *a == server(1, i) {
+				*a = netip.AddrPortFrom(server(0, i).Addr(), 443)
+				c.Interval = 30 * second
+			}
+		}
+	})
+	for seed := range uint64(10) {
+		w := newWorld(t, seed, 3, file)
+		w.run(35*second + w.randomDuration(30*second))
+		setMisses(func(a netip.AddrPort) bool { return a.Port() == 80 }, w.directors[1:]...)
+		w.expectWeights(45*second, "[0 0]")
+	}
+}
+
+// The second service's checks need no reply, so they still pass on the directors that are cut off.
+func TestMajorityThatPassesOnlyBySilenceLosesItsVote(t *testing.T) {
+	file := rewriteConfig(farm(2, 3), func(a *netip.AddrPort, c *health.Check) {
+		if a.Compare(server(1, 0)) >= 0 {
+			c.Kind, c.Protocol = "udp", &health.UDP{}
+		}
+	})
+	w := newWorld(t, 1, 3, file)
+	connected := w.directors[0]
+	w.forbidOtherWeights("[1 1 1]", connected)
+	setMisses(allServers, w.directors[1:]...)
+	w.run(20 * second)
+	w.dead[server(1, 0)] = true
+	w.dead[server(1, 1)] = true
+	w.run(40 * second)
+	if rows := connected.kernel[1].Rows; rows[0].Weight != 0 || rows[1].Weight != 0 {
+		t.Errorf("the dead servers are still in use: %+v", rows)
+	}
+}
