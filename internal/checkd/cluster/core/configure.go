@@ -119,9 +119,7 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 func (c *Core) indexChecks(checks []*health.TargetCheck) {
 	old := c.checksByID
 	c.checks, c.checksByID = make([]*checkState, len(checks)), make(map[health.TargetCheckID]*checkState, len(checks))
-	c.longestCheckCycle = 0
 	for i, configured := range checks {
-		c.longestCheckCycle = max(c.longestCheckCycle, configured.Check.Interval+2*configured.Check.Timeout)
 		p := old[configured.ID]
 		if p == nil {
 			p = &checkState{sharedID: c.sharedID(configured.ID), isLoopback: IsLoopbackCheck(configured)}

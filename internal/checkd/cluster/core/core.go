@@ -3,6 +3,7 @@ package core
 import (
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/health"
@@ -74,9 +75,6 @@ type Core struct {
 	nextConfigRereadAt time.Time
 
 	checks []*checkState
-	// longestCheckCycle is the longest time from the start of a check's passing run to the next
-	// run's result.
-	longestCheckCycle time.Duration
 	// checksByID has all checks. checksBySharedID has only those with a source or an
 	// interface.
 	checksByID, checksBySharedID map[health.TargetCheckID]*checkState
@@ -94,6 +92,8 @@ type Core struct {
 	// missesWithMajority is true if a check counts as failing here alone only because a majority
 	// has yielded to a pass.
 	missesWithMajority bool
+	// mayReachSomeServer is true if mayReachServerOf held for some check at the last heartbeat.
+	mayReachSomeServer bool
 	// servicesWithMisses has the services with a check that fails here alone.
 	servicesWithMisses []*serviceState
 	blindSpells        blindSpellCounter
@@ -223,6 +223,7 @@ func (c *Core) runPeriodicWork(now time.Time) {
 	c.expireReload(now)
 	c.finishStartupIfDue(now)
 	c.requestRereadIfPeerDiffers(now)
+	c.mayReachSomeServer = slices.ContainsFunc(c.checks, c.mayReachServerOf)
 	if c.isReachabilityStale {
 		c.updateServerReachability()
 	}

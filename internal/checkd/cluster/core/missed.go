@@ -89,6 +89,7 @@ func (c *Core) updateServerReachability() {
 	up := 0
 	missed := 0
 	alone := c.isAlone()
+	missedWithMajority := c.missesWithMajority
 	c.missesWithMajority = false
 	for _, p := range c.checks {
 		// Without a group, no peer contradicts this director any more.
@@ -108,6 +109,9 @@ func (c *Core) updateServerReachability() {
 			}
 		}
 	}
+	if c.missesWithMajority && !missedWithMajority {
+		c.repeatAnsweredChecks()
+	}
 	c.servicesWithMisses = slices.DeleteFunc(slices.Clone(c.services), func(s *serviceState) bool { return !s.hasLocallyFailingCheck })
 	c.isReachabilityStale = false
 	c.reachesNoServer = missed > 0 && c.holdsForEveryServer((*checkState).isFailingOnlyHere)
@@ -123,7 +127,7 @@ type serverCount struct {
 // updateBlindness decides from the services' entries whether this director is blind.
 func (c *Core) updateBlindness(now time.Time) {
 	// A majority that has yielded needs its vote when a slow check is answered again.
-	keepsVote := c.missesWithMajority && c.hasRecentServerAnswer(now)
+	keepsVote := c.missesWithMajority && c.mayReachSomeServer
 	problem, losesVote := "", c.reachesNoServer && !keepsVote
 	for _, s := range c.servicesWithMisses {
 		count := s.serversInUse

@@ -153,10 +153,13 @@ func (c *Core) recordFailureInInquiry(p *checkState, started, now time.Time) {
 // mayBeCutOff reports whether some configured peer is silent, and no check gets an answer from
 // another machine any more. A refusal is an answer. Peers that are heard may be cut off with this director.
 func (c *Core) mayBeCutOff() bool {
-	return len(c.peers) < len(c.candidatePeerAddrs) && !slices.ContainsFunc(c.checks, func(p *checkState) bool {
-		isAnsweredByOther := p.didServerAnswer && !c.isOwnAddr[p.Target.Addr()]
-		return !p.isLoopback && !p.isAgent() && (p.lastResult == health.Unknown || isAnsweredByOther)
-	})
+	return len(c.peers) < len(c.candidatePeerAddrs) && !slices.ContainsFunc(c.checks, c.mayReachServerOf)
+}
+
+// mayReachServerOf reports whether another machine has answered the latest run of p, or p has had none.
+func (c *Core) mayReachServerOf(p *checkState) bool {
+	isAnsweredByOther := p.didServerAnswer && !c.isOwnAddr[p.Target.Addr()]
+	return !p.isLoopback && !p.isAgent() && (p.lastResult == health.Unknown || isAnsweredByOther)
 }
 
 // isCutOff reports whether this director may be cut off, and a failure shows it. This machine's own

@@ -45,13 +45,20 @@ func (s *checkState) doesFailureYieldToPass() bool {
 	return s.verdictStatus() != health.Down && s.lacksNeededAnswer() && !s.otherServerProof.isComplete
 }
 
-// hasRecentServerAnswer reports whether a server has answered within the slowest check's cycle.
-func (c *Core) hasRecentServerAnswer(now time.Time) bool {
-	return now.Sub(c.lastServerAnswerAt) <= c.longestCheckCycle+peerTimeout
+// repeatAnsweredChecks runs the checks again whose answers may be from before an outage. A slow one
+// would otherwise hide for a whole interval whether this director still reaches its server.
+func (c *Core) repeatAnsweredChecks() {
+	for _, p := range c.checks {
+		if c.mayReachServerOf(p) {
+			c.RunCheckNow(p.TargetCheck)
+		}
+	}
 }
 
 // abstainsFromReturn reports whether this director has no vote on a peer's proposal to declare p up.
-// If it abstained between two runs of a slow check, the server would leave again at the next one.
+// The silence must have lasted, or an overloaded server would return after each of its timeouts.
+// Two voters need no abstention, since doesPassWinTie brings a service back.
 func (c *Core) abstainsFromReturn(p *checkState, now time.Time) bool {
-	return p.lacksNeededAnswer() && !c.hasRecentServerAnswer(now)
+	isSilenceLasting := now.Sub(c.lastServerAnswerAt) > p.Check.Interval+p.pollTimeout()
+	return len(c.voters) > 2 && p.lacksNeededAnswer() && !c.mayReachSomeServer && isSilenceLasting
 }

@@ -137,3 +137,24 @@ func TestMajorityThatPassesOnlyBySilenceLosesItsVote(t *testing.T) {
 		t.Errorf("the dead servers are still in use: %+v", rows)
 	}
 }
+
+// A slow check's answer from before the outage must not keep the majority's vote alive.
+func TestRestartedServersReturnWhileTheMajorityIsCutOff(t *testing.T) {
+	slow := *connectCheck
+	slow.Mark = 1
+	slow.Interval = time.Minute
+	for seed := range uint64(6) {
+		w := newWorld(t, seed, 3, farm(1, 2, &slow))
+		connected := w.directors[0]
+		w.run(2*slow.Interval + w.randomDuration(slow.Interval))
+		setMisses(allServers, w.directors[1:]...)
+		w.run(12 * second)
+		if len(connected.voters) != 1 {
+			t.Errorf("seed %d: %d directors still vote", seed, len(connected.voters))
+		}
+		w.dead[server(0, 0)] = true
+		w.runUntil(5*second, "out", func() bool { return connected.weights() == "[0 1]" })
+		clear(w.dead)
+		w.runUntil(5*second, "back", func() bool { return connected.weights() == "[1 1]" })
+	}
+}
