@@ -89,7 +89,7 @@ func (c *Core) updateServerReachability() {
 	up := 0
 	missed := 0
 	alone := c.isAlone()
-	missedWithMajority := c.missesWithMajority
+	hadMissesWithMajority := c.missesWithMajority
 	c.missesWithMajority = false
 	for _, p := range c.checks {
 		// Without a group, no peer contradicts this director any more.
@@ -109,7 +109,7 @@ func (c *Core) updateServerReachability() {
 			}
 		}
 	}
-	if c.missesWithMajority && !missedWithMajority {
+	if c.missesWithMajority && !hadMissesWithMajority {
 		c.repeatAnsweredChecks()
 	}
 	c.servicesWithMisses = slices.DeleteFunc(slices.Clone(c.services), func(s *serviceState) bool { return !s.hasLocallyFailingCheck })

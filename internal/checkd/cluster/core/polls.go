@@ -124,6 +124,7 @@ func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 		if !agrees || !recent {
 			c.RunCheckNow(p.TargetCheck)
 		}
+		// An abstention has the same flag as a check that cannot run, which every release knows.
 		b.CannotRunCheck = b.Passed && c.abstainsFromReturn(p, now)
 		b.Passed = p.lastResult == health.Up
 		if recent {

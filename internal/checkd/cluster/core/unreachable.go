@@ -156,7 +156,8 @@ func (c *Core) mayBeCutOff() bool {
 	return len(c.peers) < len(c.candidatePeerAddrs) && !slices.ContainsFunc(c.checks, c.mayReachServerOf)
 }
 
-// mayReachServerOf reports whether another machine has answered the latest run of p, or p has had none.
+// mayReachServerOf reports whether another machine has answered the latest run of p, or no run
+// has had a result yet.
 func (c *Core) mayReachServerOf(p *checkState) bool {
 	isAnsweredByOther := p.didServerAnswer && !c.isOwnAddr[p.Target.Addr()]
 	return !p.isLoopback && !p.isAgent() && (p.lastResult == health.Unknown || isAnsweredByOther)

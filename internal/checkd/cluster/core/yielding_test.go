@@ -158,3 +158,17 @@ func TestRestartedServersReturnWhileTheMajorityIsCutOff(t *testing.T) {
 		w.runUntil(5*second, "back", func() bool { return connected.weights() == "[1 1]" })
 	}
 }
+
+// A pair's rule for ties asks for several lost polls, so an overloaded server does not return at
+// the first passes on one director.
+func TestServerDoesNotReturnAtOnceIfOnlyOneOfTwoDirectorsReachesIt(t *testing.T) {
+	w := newWorld(t, 1, 2, withFallback(farm(1, 1)))
+	setMisses(allServers, w.directors...)
+	w.run(15 * second)
+	w.expectWeights(0, "[0 1]")
+	w.directors[0].misses = nil
+	took := w.expectWeights(12*second, "[1 0]")
+	if untilRise := time.Duration(connectCheck.Rise+1) * connectCheck.Interval; took <= untilRise {
+		t.Errorf("the server has returned after %v", took)
+	}
+}
