@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/ipvs/usersync"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -53,6 +54,9 @@ func TestNamespacesAreIsolated(t *testing.T) {
 
 // A namespace can be deleted while it has entries, a running dump and a listener.
 func TestDeletedNamespaceLeaksNothing(t *testing.T) {
+	// Unloading patches ip_vs_conn_expire while the namespaces' cleanup still calls it, which
+	// crashes an emulator whose processors run in parallel.
+	need.IPVS(t, need.SingleCPU)
 	if !inNewNamespace(t) {
 		return
 	}
