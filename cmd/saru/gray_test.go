@@ -87,8 +87,11 @@ var (
 	}
 )
 
+const trialLogText = "this director takes a few buckets"
+
 // checkRecovery checks that the others take the share of a director at fault and serve all
-// clients, and that it gets its share back after the repair. It logs how long both took.
+// clients, and that it gets its share back in the first trial after the repair. It logs how long
+// both took.
 func (s *graySite) checkRecovery(f grayFault, bad *node) {
 	s.Helper()
 	f.inject(s, bad)
@@ -99,9 +102,13 @@ func (s *graySite) checkRecovery(f grayFault, bad *node) {
 	bad.awaitStatusText(f.wantStatus)
 	f.repair(s, bad)
 	mark = time.Now()
+	trialsBeforeRepair := bad.countLogText(trialLogText)
 	s.awaitBuckets("it has its share again", s.isEvenlyShared)
 	s.Logf("%s: no share after %.1f s, back %.1f s after the repair", s.Name(), out.Seconds(), time.Since(mark).Seconds())
 	s.awaitAllClientsServed()
+	if trials := bad.countLogText(trialLogText) - trialsBeforeRepair; trials > 1 {
+		s.Errorf("%s needed %d trials after its repair, want at most 1", bad.name, trials)
+	}
 	for _, n := range s.nodes {
 		if c := n.clientsOf(n.name); n != bad && c.FailureCount > 0 {
 			s.Errorf("%s was blamed, too: %+v", n.name, c)

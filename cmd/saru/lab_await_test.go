@@ -137,6 +137,14 @@ func (n *node) awaitLogText(text string) {
 	})
 }
 
+// countLogText returns how often text stands in the log.
+func (n *node) countLogText(text string) int {
+	n.Helper()
+	b, err := os.ReadFile(n.conf + ".log")
+	n.must(err)
+	return strings.Count(string(b), text)
+}
+
 // awaitExit repeats a subcommand until it exits with status and prints text. A text is for tests
 // of wording; see awaitHealth.
 func (n *node) awaitExit(command string, status int, text string) {

@@ -65,11 +65,15 @@ func (e *reportExchange) receive(now time.Duration, plain []byte, heard map[stri
 	}
 }
 
-// reportsFrom returns the probe reports in a director's last frame. ok is false unless that
-// frame echoes this director's challenge.
-func (e *reportExchange) reportsFrom(from string) (text string, ok bool) {
-	frame := e.lastFrameByDirector[from]
-	return frame.Bulletin, frame.Answers == e.challenge
+// reportsFrom returns a director's probe reports. Its last frame counts only if it echoes this
+// director's challenge, and only until gossip delivers the reports again. The frames stop then,
+// so the last one would hide newer reports.
+func (e *reportExchange) reportsFrom(name string, peers map[string]gossip.Peer) string {
+	frame := e.lastFrameByDirector[name]
+	if doesGossipDeliverReports(peers, name) || frame.Answers != e.challenge {
+		return peers[name].ProbeResults
+	}
+	return frame.Bulletin
 }
 
 // frameFor returns the frame to send to a director. It asks for that director's reports if

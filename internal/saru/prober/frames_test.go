@@ -19,8 +19,30 @@ func TestReportFrameMustEchoCurrentChallenge(t *testing.T) {
 	answer := d1.frameFor("d2", true, "news")
 	for name, m := range map[string]*reportExchange{"the asker": d2, "its next run": box(1, "d2", "c"), "another share": box(2, "d2", "b")} {
 		m.receive(0, answer, heard)
-		if text, ok := m.reportsFrom("d1"); ok != (m == d2) || ok && text != "news" {
-			t.Errorf("%s has %q, %v", name, text, ok)
+		want := ""
+		if m == d2 {
+			want = "news"
+		}
+		if got := m.reportsFrom("d1", nil); got != want {
+			t.Errorf("%s has %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestLastReportFrameCountsOnlyUntilGossipDelivers(t *testing.T) {
+	last := reportFrame{Answers: "a", Bulletin: "from the frame"}
+	e := reportExchange{challenge: "a", lastFrameByDirector: map[string]reportFrame{"d2": last}}
+	for _, c := range []struct {
+		name  string
+		peers map[string]gossip.Peer
+		want  string
+	}{
+		{"gossip is blocked", nil, "from the frame"},
+		{"too long for gossip", map[string]gossip.Peer{"d2": {ReportDigest: "x"}}, "from the frame"},
+		{"gossip is back", map[string]gossip.Peer{"d2": {ProbeResults: "from gossip", ReportDigest: "x"}}, "from gossip"},
+	} {
+		if got := e.reportsFrom("d2", c.peers); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
 }

@@ -122,11 +122,7 @@ func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
 	}
 	all := map[string]reportSet{}
 	for name := range m.bucketHistoryByDirector {
-		text, ok := m.reportTransport.reportsFrom(name)
-		if !ok {
-			text = peers[name].ProbeResults
-		}
-		all[name] = parseReportSet(text)
+		all[name] = parseReportSet(m.reportTransport.reportsFrom(name, peers))
 	}
 	all[m.settings.NodeName] = own
 	return all
