@@ -99,8 +99,10 @@ func (b *CircuitBreaker) Update(now time.Duration, a Assessment) ShareAllowance 
 		if !a.View.IsFailing() || a.AllDirectorsFail {
 			b.failingSince = now
 		}
+		// A fault that is found sooner rests on late reports from before the trial.
+		isFaultNew := now-b.allowanceChangedAt >= minFailureDuration+minFaultDuration
 		switch succeeded := now-b.answeredSince >= answeredTimeToPassTrial || now-b.allowanceChangedAt >= trialTimeout; {
-		case fault || now-b.failingSince >= failingTimeToFailTrial:
+		case fault && isFaultNew || now-b.failingSince >= failingTimeToFailTrial:
 			b.setAllowance(now, NoShare)
 		case succeeded && (!b.hasRegainedFullShare || now-b.fullShareRegainedAt >= minFullShareReturnInterval):
 			b.hasRegainedFullShare, b.fullShareRegainedAt = true, now
