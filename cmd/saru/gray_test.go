@@ -48,6 +48,14 @@ var (
 		},
 		repair: statefulFirewall.repair, wantStatus: statefulFirewall.wantStatus,
 	}
+	// tcpOnlyFirewall opens gossip's port for TCP alone. The members stay, but their news comes late.
+	tcpOnlyFirewall = grayFault{
+		inject: func(s *graySite, bad *node) {
+			s.run(bad.ns, "nft add table inet udp_gossip { chain in { type filter hook input priority 0 ; udp dport 7946 drop ; } ; }")
+			bad.blockVIP("")
+		},
+		repair: statefulFirewall.repair, wantStatus: "are not answered there",
+	}
 	deadServer = grayFault{
 		inject: func(s *graySite, bad *node) { s.servers.stop(slices.Index(s.nodes, bad)) },
 		repair: func(s *graySite, bad *node) {
@@ -135,6 +143,7 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 		{"firewall, forward, IPv6, router", statefulFirewall, graySiteOptions{shareKeys: forwardModeKey, ipv6: true, routed: true}, false},
 		{"stateless firewall", statelessFirewall, graySiteOptions{}, true},
 		{"stateless firewall, three directors", statelessFirewall, graySiteOptions{directors: 3}, false},
+		{"firewall, gossip over TCP only", tcpOnlyFirewall, graySiteOptions{}, false},
 		{"dead server", deadServer, graySiteOptions{}, true},
 		{"dead server, nfqueue", deadServer, graySiteOptions{shareKeys: nfqueueKey}, false},
 		{"no way back", noReturnRoute, graySiteOptions{shareKeys: forwardModeKey, routed: true}, false},

@@ -84,7 +84,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindSettingName, s.Bind, err)
 	}
 	c.Transport = g.transport
-	g.pacer = newPingPacer(s.PingInterval, g.mayPausePings, g.transport.ctx.Done())
+	g.pacer = newPingPacer(s.PingInterval, g.mayPausePings, g.recordPing, g.transport.ctx.Done())
 	g.pacer.installIn(c)
 	if g.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.transport.Shutdown())

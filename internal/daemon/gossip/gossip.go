@@ -179,7 +179,11 @@ func (node *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	if ev.Event == memberlist.NodeJoin {
 		node.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	node.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest, m.LANHost, m.KeepsConns})
+	node.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{
+		Name: n.Name, Addr: at, Role: m.Role, Weight: m.Weight, State: m.State, Version: m.Version, WantedShape: m.WantedShape,
+		MAC: m.MAC, InsideMAC: m.InsideMAC, FloodedTraffic: m.FloodedTraffic, ProbeResults: m.ProbeResults,
+		AcceptsRequests: m.AcceptsRequests, RunsResources: m.RunsResources, ReportDigest: m.ReportDigest, LANHost: m.LANHost, KeepsConns: m.KeepsConns,
+	})
 	node.listener.Discovered(ctx, n.Name, at)
 }
 
@@ -204,6 +208,7 @@ const maxKnownAddrs = 4 * maxMembers
 func (node *Node) updateMember(name string, at netip.AddrPort, p Peer) {
 	node.mu.Lock()
 	defer node.mu.Unlock()
+	p.HasFailedPing = node.peersByName[name].HasFailedPing
 	node.peersByName[name] = p
 	_, known := node.knownAddrByName[name]
 	if !known && len(node.knownAddrByName) >= maxKnownAddrs {

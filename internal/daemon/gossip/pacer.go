@@ -26,7 +26,9 @@ type pingPacer struct {
 	idlePause time.Duration
 	// mayPausePings reports whether pings may pause. Call recheckIdle when its result may have become
 	// false.
-	isIdle           func() bool
+	isIdle func() bool
+	// recordPing gets the result of each UDP ping.
+	recordPing       func(member string, isAnswered bool)
 	shutdown         <-chan struct{}
 	recheckRequested chan struct{}
 	// fastPingsLeft counts the pings that are still due at the full rate. Only the pinging
@@ -34,15 +36,16 @@ type pingPacer struct {
 	fastPingsLeft int
 }
 
-func newPingPacer(interval time.Duration, isIdle func() bool, ended <-chan struct{}) *pingPacer {
-	return &pingPacer{idlePause: idlePingIntervalFactor * interval, isIdle: isIdle, shutdown: ended, recheckRequested: make(chan struct{}, 1)}
+func newPingPacer(interval time.Duration, isIdle func() bool, recordPing func(member string, isAnswered bool), ended <-chan struct{}) *pingPacer {
+	return &pingPacer{idlePause: idlePingIntervalFactor * interval, isIdle: isIdle, recordPing: recordPing, shutdown: ended, recheckRequested: make(chan struct{}, 1)}
 }
 
 // installIn installs p in the configuration of a memberlist.
 func (p *pingPacer) installIn(c *memberlist.Config) {
 	c.Ping = p
 	// memberlist calls this function whenever a UDP ping has failed.
-	c.DisableTcpPingsForNode = func(string) bool {
+	c.DisableTcpPingsForNode = func(member string) bool {
+		p.recordPing(member, false)
 		p.fastPingsLeft = fastPingsAfterFailure
 		return false
 	}
@@ -59,7 +62,8 @@ func (p *pingPacer) AckPayload() []byte { return nil }
 
 // NotifyPingComplete is called by memberlist after an answered ping. It blocks while the
 // cluster is idle, at most for idlePause, and so delays the next ping.
-func (p *pingPacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {
+func (p *pingPacer) NotifyPingComplete(member *memberlist.Node, _ time.Duration, _ []byte) {
+	p.recordPing(member.Name, true)
 	if p.fastPingsLeft > 0 {
 		p.fastPingsLeft--
 		return
@@ -80,6 +84,16 @@ func (p *pingPacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) 
 func (node *Node) SetPunctualPeerCount(members int) {
 	node.punctualPeerCount.Store(int64(members))
 	node.pacer.recheckIdle()
+}
+
+// recordPing updates a member's Peer.HasFailedPing.
+func (node *Node) recordPing(name string, isAnswered bool) {
+	node.mu.Lock()
+	defer node.mu.Unlock()
+	if p, isMember := node.peersByName[name]; isMember {
+		p.HasFailedPing = !isAnswered
+		node.peersByName[name] = p
+	}
 }
 
 // mayPausePings reports whether heartbeats show that all members are alive, and pings have no new

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,7 +17,7 @@ func TestPingsPauseOnlyWhileAllHeartbeatsAreOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, ended := newOfflineNode(), make(chan struct{})
 		var c memberlist.Config
-		g.pacer = newPingPacer(interval, g.mayPausePings, ended)
+		g.pacer = newPingPacer(interval, g.mayPausePings, g.recordPing, ended)
 		g.pacer.installIn(&c)
 		expect := func(when string, want time.Duration, meanwhile func()) {
 			t.Helper()
@@ -25,7 +26,7 @@ func TestPingsPauseOnlyWhileAllHeartbeatsAreOnTime(t *testing.T) {
 				time.AfterFunc(interval, meanwhile)
 			}
 			start := time.Now()
-			c.Ping.NotifyPingComplete(nil, 0, nil)
+			c.Ping.NotifyPingComplete(&memberlist.Node{Name: "d2"}, 0, nil)
 			if got := time.Since(start); got != want {
 				t.Errorf("%s: a pause of %v, want %v", when, got, want)
 			}
@@ -48,6 +49,25 @@ func TestPingsPauseOnlyWhileAllHeartbeatsAreOnTime(t *testing.T) {
 		expect("calm again", rest, nil)
 		expect("at the end", interval, func() { close(ended) })
 	})
+}
+
+func TestFailedPingIsShownUntilOneIsAnswered(t *testing.T) {
+	g := newOfflineNode()
+	g.peersByName = map[string]Peer{"d2": {}, "d3": {}}
+	g.knownAddrByName = map[string]netip.AddrPort{}
+	var c memberlist.Config
+	newPingPacer(time.Second, g.mayPausePings, g.recordPing, nil).installIn(&c)
+	c.DisableTcpPingsForNode("d2")
+	c.DisableTcpPingsForNode("gone")
+	g.updateMember("d2", netip.AddrPort{}, Peer{State: "ready"})
+	c.Ping.NotifyPingComplete(&memberlist.Node{Name: "d3"}, 0, nil)
+	if got := g.Members(); len(got) != 2 || !got["d2"].HasFailedPing || got["d3"].HasFailedPing {
+		t.Errorf("after a failed ping of d2 the members are %+v", got)
+	}
+	c.Ping.NotifyPingComplete(&memberlist.Node{Name: "d2"}, 0, nil)
+	if g.Members()["d2"].HasFailedPing {
+		t.Error("d2's failure outlasts an answered ping")
+	}
 }
 
 // A member whose gossip fails is dropped, even if its heartbeats go on.

@@ -36,6 +36,10 @@ type Peer struct {
 	// KeepsConns is set if the member keeps its local connections when buckets move, and leaves
 	// those of others alone. Versions up to 0.3.0 do neither.
 	KeepsConns bool
+
+	// HasFailedPing is set if the member did not answer this node's last UDP ping. While it answers
+	// over TCP it stays a member, but its metadata may be half a minute old.
+	HasFailedPing bool
 }
 
 // metadata is a member's metadata on the wire. Peer explains the fields.

@@ -70,10 +70,16 @@ func (e *reportExchange) receive(now time.Duration, plain []byte, heard map[stri
 // so the last one would hide newer reports.
 func (e *reportExchange) reportsFrom(name string, peers map[string]gossip.Peer) string {
 	frame := e.lastFrameByDirector[name]
-	if doesGossipDeliverReports(peers, name) || frame.Answers != e.challenge {
+	if frame.Answers != e.challenge {
 		return peers[name].ProbeResults
 	}
-	return frame.Bulletin
+	if !doesGossipDeliverReports(peers, name) {
+		return frame.Bulletin
+	}
+	// The frame must not count again at gossip's next failure. Its request still holds.
+	frame.Answers = ""
+	e.lastFrameByDirector[name] = frame
+	return peers[name].ProbeResults
 }
 
 // frameFor returns the frame to send to a director. It asks for that director's reports if
@@ -107,11 +113,14 @@ func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) 
 
 // doesGossipDeliverReports reports whether gossip has a director's probe reports, if it makes any.
 // Gossip drops reports that are too long for it, as those on many services in both address
-// families may be. Version 0.1.0 makes no reports and could not open a request for them, so only
-// directors that announce a digest are asked then.
+// families may be. Without UDP it delivers them too late. Version 0.1.0 makes no reports and could
+// not open a request for them, so a member without reports is only asked if it announces a digest.
 func doesGossipDeliverReports(peers map[string]gossip.Peer, name string) bool {
 	p, isMember := peers[name]
-	return isMember && (p.ProbeResults != "" || p.ReportDigest == "")
+	if p.ProbeResults == "" {
+		return isMember && p.ReportDigest == ""
+	}
+	return !p.HasFailedPing
 }
 
 // exchange reads the frames that have arrived, and sends those that are due. It returns how

@@ -40,6 +40,7 @@ func TestLastReportFrameCountsOnlyUntilGossipDelivers(t *testing.T) {
 		{"gossip is blocked", nil, "from the frame"},
 		{"too long for gossip", map[string]gossip.Peer{"d2": {ReportDigest: "x"}}, "from the frame"},
 		{"gossip is back", map[string]gossip.Peer{"d2": {ProbeResults: "from gossip", ReportDigest: "x"}}, "from gossip"},
+		{"gossip fails again, and the frame is outdated", nil, ""},
 	} {
 		if got := e.reportsFrom("d2", c.peers); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
@@ -49,7 +50,9 @@ func TestLastReportFrameCountsOnlyUntilGossipDelivers(t *testing.T) {
 
 func TestReportsThatGossipDropsAreRequestedInFrames(t *testing.T) {
 	peers := map[string]gossip.Peer{"short": {ProbeResults: "0-w/  1", ReportDigest: "x"}, "too long": {ReportDigest: "x"}, "0.1.0": {}}
-	for name, want := range map[string]bool{"short": true, "too long": false, "0.1.0": true, "blocked": false} {
+	peers["TCP only"] = gossip.Peer{ProbeResults: "0-w/  1", ReportDigest: "x", HasFailedPing: true}
+	peers["0.1.0, TCP only"] = gossip.Peer{HasFailedPing: true}
+	for name, want := range map[string]bool{"short": true, "too long": false, "0.1.0": true, "blocked": false, "TCP only": false, "0.1.0, TCP only": true} {
 		if got := doesGossipDeliverReports(peers, name); got != want {
 			t.Errorf("%s: gossip delivers the reports: %v, want %v", name, got, want)
 		}
