@@ -26,6 +26,10 @@ const (
 	// minFaultDuration is how long a fault must last before it counts. It lets all reports arrive,
 	// since the other directors may be failing too.
 	minFaultDuration = 500 * time.Millisecond
+	// minTimeToFaultInTrial is how long a trial's own probes need to show a fault. They enter a
+	// bucket a second after it opens, at the earliest. A fault that is found sooner rests on late
+	// reports from before the trial.
+	minTimeToFaultInTrial = time.Second + minFailureDuration + minFaultDuration
 	// A trial succeeds when its probes have been answered for answeredTimeToPassTrial.
 	answeredTimeToPassTrial = 2 * time.Second
 	// A trial fails when its probes have failed for failingTimeToFailTrial.
@@ -99,8 +103,7 @@ func (b *CircuitBreaker) Update(now time.Duration, a Assessment) ShareAllowance 
 		if !a.View.IsFailing() || a.AllDirectorsFail {
 			b.failingSince = now
 		}
-		// A fault that is found sooner rests on late reports from before the trial.
-		isFaultNew := now-b.allowanceChangedAt >= minFailureDuration+minFaultDuration
+		isFaultNew := now-b.allowanceChangedAt >= minTimeToFaultInTrial
 		switch succeeded := now-b.answeredSince >= answeredTimeToPassTrial || now-b.allowanceChangedAt >= trialTimeout; {
 		case fault && isFaultNew || now-b.failingSince >= failingTimeToFailTrial:
 			b.setAllowance(now, NoShare)

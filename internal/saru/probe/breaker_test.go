@@ -17,7 +17,7 @@ func TestTrialFailsNoSoonerThanItsOwnProbesCan(t *testing.T) {
 	for b.Update(now, atFault) == TrialShare {
 		now += step
 	}
-	if got, want := now-start, minFailureDuration+minFaultDuration; got != want {
+	if got, want := now-start, 3500*time.Millisecond; got != want {
 		t.Errorf("the trial failed after %v, want %v", got, want)
 	}
 }
