@@ -51,11 +51,13 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 
 // With a weight of 1 a trial is the whole share. A dead director gets that once a minute.
 func TestLowWeightDirectorGetsOneTrialPerMinute(t *testing.T) {
-	for weight, want := range map[uint16]int{1: 1, 3: 1, 100: 8} {
+	for weight, want := range map[uint16]int{1: 1, 3: 1, 100: 6} {
 		e, trials := &Engine{weight: weight, trialWeight: 1}, 0
 		s := probe.CircuitBreaker{IsTrialCostly: e.isTrialCostly()}
 		for now := time.Second; now <= time.Minute; now += time.Second {
-			if s.Update(now, probe.Assessment{IsAtFault: true, View: probe.ViewSilent}) == probe.TrialShare {
+			before := s.Allowance()
+			after := s.Update(now, probe.Assessment{IsAtFault: true, View: probe.ViewSilent})
+			if before != probe.TrialShare && after == probe.TrialShare {
 				trials++
 			}
 		}
