@@ -142,11 +142,12 @@ func TestProgramStarvedOfCPUIsInconclusive(t *testing.T) {
 
 func TestLocalPortExhaustionIsReportedAsShortage(t *testing.T) {
 	needNamespaces(t)
-	setSysctl(t, "net.ipv4.ip_local_port_range", "50000 50000")
-	tcp, err := net.Listen("tcp", ":50000")
+	// The port is below the default range, so no connection of an earlier test can still hold it.
+	setSysctl(t, "net.ipv4.ip_local_port_range", "20000 20000")
+	tcp, err := net.Listen("tcp", ":20000")
 	must(t, err)
 	defer tcp.Close()
-	udp, err := net.ListenPacket("udp", ":50000")
+	udp, err := net.ListenPacket("udp", ":20000")
 	must(t, err)
 	defer udp.Close()
 	for _, target := range []string{":1", "[::1]:1"} {
