@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"maps"
 	"time"
 
 	"saru/internal/daemon/gossip"
@@ -49,12 +48,14 @@ type reportFrame struct {
 	receivedAt time.Duration
 }
 
-// A reportExchange is the part of a reportFrameTransport that needs no socket. It keeps the last
-// frame of each director.
+// A reportExchange is the part of a reportFrameTransport that needs no socket. It has each
+// director's latest reports, whether a frame or gossip brought them.
 type reportExchange struct {
 	shareID             int
 	ownName, challenge  string
 	lastFrameByDirector map[string]reportFrame
+	// peers has gossip's members as of the last update.
+	peers map[string]gossip.Peer
 }
 
 // receive keeps a frame if it is from a director of this share.
@@ -65,29 +66,38 @@ func (e *reportExchange) receive(now time.Duration, plain []byte, heard map[stri
 	}
 }
 
-// reportsFrom returns a director's probe reports. Its last frame counts only if it echoes this
-// director's challenge, and only until gossip delivers the reports again. The frames stop then,
-// so the last one would hide newer reports.
-func (e *reportExchange) reportsFrom(name string, peers map[string]gossip.Peer) string {
-	frame := e.lastFrameByDirector[name]
-	if frame.Answers != e.challenge {
-		return peers[name].ProbeResults
+// update forgets the frames that have expired, and takes gossip's current members. News from gossip
+// outdates the reports of a director's last frame. That frame's request still holds.
+func (e *reportExchange) update(now time.Duration, peers map[string]gossip.Peer) {
+	for name, frame := range e.lastFrameByDirector {
+		gossiped := gossipedReports(peers[name])
+		switch {
+		case now-frame.receivedAt > reportFrameLifetime:
+			delete(e.lastFrameByDirector, name)
+		case gossiped != "" && gossiped != gossipedReports(e.peers[name]):
+			frame.Answers = ""
+			e.lastFrameByDirector[name] = frame
+		}
 	}
-	if !doesGossipDeliverReports(peers, name) {
-		return frame.Bulletin
-	}
-	// The frame must not count again at gossip's next failure. Its request still holds.
-	frame.Answers = ""
-	e.lastFrameByDirector[name] = frame
-	return peers[name].ProbeResults
+	e.peers = peers
 }
 
-// frameFor returns the frame to send to a director. It asks for that director's reports if
-// gossip does not deliver them, and answers its request, if any. It returns nil if neither is
-// needed.
-func (e *reportExchange) frameFor(to string, gossips bool, own string) []byte {
+// reportsFrom returns a director's probe reports. Its last frame counts only if it echoes this
+// director's challenge.
+func (e *reportExchange) reportsFrom(name string) string {
+	if frame := e.lastFrameByDirector[name]; frame.Answers == e.challenge {
+		return frame.Bulletin
+	}
+	return gossipedReports(e.peers[name])
+}
+
+// frameFor returns the frame to send to a director. It asks for that director's reports until
+// gossip delivers them and has caught up with the frames. It answers the director's request, if any.
+// It returns nil if neither is needed.
+func (e *reportExchange) frameFor(to, own string) []byte {
 	frame := reportFrame{Share: e.shareID, From: e.ownName, Answers: e.lastFrameByDirector[to].Asks, Bulletin: own}
-	if !gossips {
+	isGossipBehind := e.reportsFrom(to) != gossipedReports(e.peers[to])
+	if isGossipBehind || !doesGossipDeliverReports(e.peers, to) {
 		frame.Asks = e.challenge
 	}
 	if to == e.ownName || frame.Asks == "" && frame.Answers == "" {
@@ -107,7 +117,7 @@ func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) 
 	if err != nil {
 		return nil, err
 	}
-	exchange := reportExchange{s.ID, s.NodeName, rand.Text(), map[string]reportFrame{}}
+	exchange := reportExchange{shareID: s.ID, ownName: s.NodeName, challenge: rand.Text(), lastFrameByDirector: map[string]reportFrame{}}
 	return &reportFrameTransport{conn, exchange}, nil
 }
 
@@ -126,10 +136,10 @@ func doesGossipDeliverReports(peers map[string]gossip.Peer, name string) bool {
 // exchange reads the frames that have arrived, and sends those that are due. It returns how
 // many frames did not open.
 func (t *reportFrameTransport) exchange(now time.Duration, heard map[string]*bucketHistory, peers map[string]gossip.Peer, own string) (refused uint64) {
-	maps.DeleteFunc(t.lastFrameByDirector, func(_ string, l reportFrame) bool { return now-l.receivedAt > reportFrameLifetime })
+	t.update(now, peers)
 	refused = t.conn.ReadWaitingFrames(func(plain []byte) { t.receive(now, plain, heard) })
 	for name, h := range heard {
-		if b := t.frameFor(name, doesGossipDeliverReports(peers, name), own); b != nil && h.directorMAC != [6]byte{} {
+		if b := t.frameFor(name, own); b != nil && h.directorMAC != [6]byte{} {
 			t.conn.SendFrame(b, h.directorMAC)
 		}
 	}

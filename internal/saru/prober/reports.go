@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/internal/base/printable"
+	"saru/internal/daemon/gossip"
 	"saru/internal/saru/probe"
 )
 
@@ -114,15 +115,22 @@ func (m *Monitor) gossipReports(ctx context.Context) {
 	}
 }
 
+// gossipedReports returns the text of a member's reportSet, without the counter that gossipReports
+// adds.
+func gossipedReports(p gossip.Peer) string {
+	end := strings.LastIndexByte(p.ProbeResults, ' ')
+	return p.ProbeResults[:max(end, 0)]
+}
+
 // exchangeReports publishes this director's reportSet, and returns those of all directors.
 func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
-	own, peers := m.publishReports(), m.cfg.Gossip.Members()
-	if n := m.reportTransport.exchange(m.now(), m.bucketHistoryByDirector, peers, own.text()); n > 0 {
+	own := m.publishReports()
+	if n := m.reportTransport.exchange(m.now(), m.bucketHistoryByDirector, m.cfg.Gossip.Members(), own.text()); n > 0 {
 		m.cfg.Engine.CountDroppedMessages(ctx, errBadReportFrame, n)
 	}
 	all := map[string]reportSet{}
 	for name := range m.bucketHistoryByDirector {
-		all[name] = parseReportSet(m.reportTransport.reportsFrom(name, peers))
+		all[name] = parseReportSet(m.reportTransport.reportsFrom(name))
 	}
 	all[m.settings.NodeName] = own
 	return all
