@@ -274,7 +274,7 @@ func (n *simNode) isStarting() bool {
 	return n.w.now-max(n.startedAt, n.kernel.overdueLeaseEndsAt-n.w.lease) < startBound*n.w.lease/simLease
 }
 
-// mayHavePreRestartPromises reports whether n may have promised something before it was started.
+// mayOwePromises reports whether n may have promised something before it was started.
 func (n *simNode) mayOwePromises() bool { return n.w.now-n.startedAt <= LeaseWait(n.w.lease)*102/100 }
 
 // isRunning reports whether n's daemon is up and its machine is not frozen.

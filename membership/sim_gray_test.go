@@ -177,7 +177,7 @@ func (g *grayWorld) actOnReports(n *grayNode) {
 	})
 }
 
-// checkClusterAndShare checks that n loses and regains its buckets when it should.
+// checkShare checks that n loses and regains its buckets when it should.
 func (g *grayWorld) checkShare(n *grayNode) {
 	open := n.kernel.admittedBuckets(g.now)
 	if n.openBuckets = open.Len(); n.openBuckets == 0 {

@@ -85,7 +85,7 @@ func (w *world) hears(a, b int, minDuration time.Duration) bool {
 	return e.last > w.nodes[b].startedAt && w.now-e.last < w.nodes[a].minSilenceTimeout(w.nodes[b]) && w.now-e.since > minDuration
 }
 
-// missesSomeDirectors reports whether all paths from a to b are cut now, or all paths from b to a.
+// isCut reports whether all paths from a to b are cut now, or all paths from b to a.
 func (w *world) isCut(a, b int) bool {
 	return w.cut[0][a][b] && w.cut[1][a][b] || w.cut[0][b][a] && w.cut[1][b][a]
 }

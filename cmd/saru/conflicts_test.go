@@ -86,7 +86,7 @@ func testAddressConflict(t *testing.T, mode string) {
 func TestIncompatiblePeerIsReported(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(text string, l *lab) string
-		// wantStatus is a text that the status of both directors must show.
+		// wantText is a text that the status of both directors must show.
 		wantText string
 	}{
 		"another share": {

@@ -32,7 +32,7 @@ type shortageRecord struct {
 	lastLoggedAt time.Time
 }
 
-// serverAddresses returns the distinct addresses to which the director sends clients or checks.
+// configure takes the addresses to which the director sends clients or checks from c.
 func (s *shortageTracker) configure(c *health.Config) {
 	servers := preflight.ServerAddresses(c)
 	s.mu.Lock()

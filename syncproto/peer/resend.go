@@ -36,7 +36,7 @@ func (r *resendRing) store(message []byte, now time.Time) {
 	r.slots[r.highestSeq%resendRingSize] = sentDatagram{message: message, sentAt: now}
 }
 
-// lowestResendableSeq returns the lowest sequence number still kept. One slot is reserved for
+// lowestSeq returns the lowest sequence number still kept. One slot is reserved for
 // the message being built, even if that is never sent.
 func (r *resendRing) lowestSeq() uint64 {
 	const keeps = resendRingSize - 1

@@ -24,8 +24,7 @@ const (
 // memberlist's state.go), so the pingPacer pauses that goroutine.
 type pingPacer struct {
 	idlePause time.Duration
-	// mayPausePings reports whether pings may pause. Call recheckIdle when its result may have become
-	// false.
+	// isIdle reports whether pings may pause. Call recheckIdle when its result may have become false.
 	isIdle func() bool
 	// recordPing gets the result of each UDP ping.
 	recordPing       func(member string, isAnswered bool)

@@ -31,7 +31,7 @@ type selfCheck struct {
 
 // selfCheckCounters is the input of a selfCheck.
 type selfCheckCounters struct {
-	// lastLateTickTotal counts the late ticks of the current core.
+	// lateTicks counts the late ticks of the current core.
 	lateTicks uint64
 	// filterReplacements counts the replacements of the filter since the start.
 	filterReplacements uint64

@@ -65,7 +65,7 @@ type simNode struct {
 	// published is the director's report as the others have it.
 	published      Report
 	delayedReports []delayedReport
-	// allowanceChangedAt is when the director last entered each allowance.
+	// enteredAt is when the director last entered each allowance.
 	enteredAt [4]time.Duration
 	returns   []time.Duration
 	// hashedToDeadServer means that source hashing sends all this director's probes to a dead
@@ -75,7 +75,7 @@ type simNode struct {
 	deadServices ServiceSet
 	// probesSent counts the director's probes.
 	probesSent int
-	// firewallDropsACKProbes means that the director's firewall drops packets of unknown
+	// dropsACKs means that the director's firewall drops packets of unknown
 	// connections.
 	dropsACKs bool
 }

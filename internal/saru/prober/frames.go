@@ -23,10 +23,9 @@ const (
 
 var errBadReportFrame = errors.New("frame is no report on probes")
 
-// A reportFrameTransport carries reportSets in Ethernet frames between directors that hear each
-// other's heartbeats, but no gossip. A firewall that keeps clients out may keep gossip out as
-// well, and the director behind it must still learn of its fault. While gossip delivers the
-// reportSets, a reportFrameTransport sends nothing.
+// A reportFrameTransport carries reportSets in Ethernet frames while gossip delivers them late or
+// not at all. A firewall that keeps clients out may keep gossip out as well, and the director
+// behind it must still learn of its fault.
 type reportFrameTransport struct {
 	conn *transport.FrameConn
 	reportExchange
@@ -48,8 +47,8 @@ type reportFrame struct {
 	receivedAt time.Duration
 }
 
-// A reportExchange is the part of a reportFrameTransport that needs no socket. It has each
-// director's latest reports, whether a frame or gossip brought them.
+// A reportExchange is the part of a reportFrameTransport that needs no socket. Reports have no
+// sequence number, so it uses those that arrived last, whether in a frame or by gossip.
 type reportExchange struct {
 	shareID             int
 	ownName, challenge  string
@@ -124,7 +123,7 @@ func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) 
 // doesGossipDeliverReports reports whether gossip has a director's probe reports, if it makes any.
 // Gossip drops reports that are too long for it, as those on many services in both address
 // families may be. Without UDP it delivers them too late. Version 0.1.0 makes no reports and could
-// not open a request for them, so a member without reports is only asked if it announces a digest.
+// not open a request for them. It differs from a member with dropped reports by having no digest.
 func doesGossipDeliverReports(peers map[string]gossip.Peer, name string) bool {
 	p, isMember := peers[name]
 	if p.ProbeResults == "" {

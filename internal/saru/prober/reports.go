@@ -27,7 +27,7 @@ type reportSet struct {
 	// causeLetters has the letter of each known cause that the director has found. The
 	// text of its probe.OwnerNotice follows.
 	causeLetters string
-	// lastSeenBySourceAddr has the source address of the director's probes, one for each family.
+	// sourceAddrs has the source address of the director's probes, one for each family.
 	sourceAddrs []netip.Addr
 }
 

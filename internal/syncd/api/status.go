@@ -120,7 +120,7 @@ type KernelCounts struct {
 	// RecordsDropped counts records that the kernel lost or refused.
 	RecordsDropped uint64 `json:"drops"`
 	Reinjected     uint64 `json:"reinjected"`
-	// EntriesWithoutServer counts records that were not injected because the kernel lacks their real
+	// RecordsWithoutServer counts records that were not injected because the kernel lacks their real
 	// server.
 	RecordsWithoutServer uint64 `json:"held_back"`
 	// DroppedMirrorFull counts the local connections that a full mirror refused, plus all

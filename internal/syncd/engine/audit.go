@@ -84,7 +84,7 @@ type audit struct {
 	// keysInKernel holds the keys that this pass has read from the kernel.
 	keysInKernel      *bloomFilter
 	kernelEntriesRead int
-	// recordsWithoutServer counts the mirror's entries whose real server the kernel lacks.
+	// entriesWithoutServer counts the mirror's entries whose real server the kernel lacks.
 	entriesWithoutServer int
 	// lastPassCPUTime is the CPU time that the last pass took.
 	lastPassCPUTime time.Duration
