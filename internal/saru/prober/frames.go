@@ -121,15 +121,13 @@ func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) 
 }
 
 // doesGossipDeliverReports reports whether gossip has a director's probe reports, if it makes any.
-// Gossip drops reports that are too long for it, as those on many services in both address
-// families may be. Without UDP it delivers them too late. Version 0.1.0 makes no reports and could
-// not open a request for them. It differs from a member with dropped reports by having no digest.
+// Without UDP it delivers them too late.
 func doesGossipDeliverReports(peers map[string]gossip.Peer, name string) bool {
 	p, isMember := peers[name]
-	if p.ProbeResults == "" {
-		return isMember && p.ReportDigest == ""
-	}
-	return !p.HasFailedPing
+	// Gossip drops reports that are too long for it, as those on many services in both address
+	// families may be. Version 0.1.0 announces neither reports nor a digest, and ignores requests.
+	hasDroppedReports := p.ProbeResults == "" && p.ReportDigest != ""
+	return isMember && !p.HasFailedPing && !hasDroppedReports
 }
 
 // exchange reads the frames that have arrived, and sends those that are due. It returns how

@@ -116,8 +116,8 @@ func TestReportsStayCurrentWhileGossipComesAndGoes(t *testing.T) {
 func TestReportsThatGossipDropsAreRequestedInFrames(t *testing.T) {
 	peers := map[string]gossip.Peer{"short": {ProbeResults: "0-w/  1", ReportDigest: "x"}, "too long": {ReportDigest: "x"}, "0.1.0": {}}
 	peers["TCP only"] = gossip.Peer{ProbeResults: "0-w/  1", ReportDigest: "x", HasFailedPing: true}
-	peers["0.1.0, TCP only"] = gossip.Peer{HasFailedPing: true}
-	for name, want := range map[string]bool{"short": true, "too long": false, "0.1.0": true, "blocked": false, "TCP only": false, "0.1.0, TCP only": true} {
+	peers["TCP only from the start"] = gossip.Peer{HasFailedPing: true}
+	for name, want := range map[string]bool{"short": true, "too long": false, "0.1.0": true, "blocked": false, "TCP only": false, "TCP only from the start": false} {
 		if got := doesGossipDeliverReports(peers, name); got != want {
 			t.Errorf("%s: gossip delivers the reports: %v, want %v", name, got, want)
 		}
