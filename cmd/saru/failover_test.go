@@ -47,6 +47,9 @@ func mainWithoutLeaks() int {
 // allows. TestSplitLANServesBothHalvesAndHeals covers a split.
 func TestThreeDirectorsKeepServingDuringMovesAndFailures(t *testing.T) {
 	l := newLab(t, 3, "")
+	// When two directors join, a bucket can move twice, and a port can lose a datagram in each move.
+	// That looks like one gap, so a port must send more often than checkSeamless's bound.
+	l.ledger.Flows = 120
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	d1.start()
 	l.awaitBuckets("one serves", l.sharedBy(1))
