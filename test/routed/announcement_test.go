@@ -191,6 +191,30 @@ func TestRestartedRoutingDaemonKeepsRanks(t *testing.T) {
 	})
 }
 
+// A busy FRR 8.4 reads the addresses of a new interface before the interface itself, and ignores them.
+func TestRanksSurviveRestartBesideBusyRoutingDaemon(t *testing.T) {
+	need.Long(t)
+	withEachDaemon(t, Config{}, func(s *scene) {
+		// This is BIRD, or FRR's zebra. The sessions of FRR are in other processes.
+		readerOfKernel := s.d1.Speaker.Processes[0]
+		s.must(readerOfKernel.Suspend())
+		s.must(s.d1.Saru().Terminate(waitTimeout))
+		s.must(s.d1.StartSaru())
+		s.awaitFit(http.StatusOK, s.d1)
+		s.must(readerOfKernel.Resume())
+		// Until the daemon has caught up and seen a renewal, the router's routes prove nothing.
+		time.Sleep(3 * time.Second)
+		s.awaitServedBy(all)
+		s.drainAndUndrain(s.d1, "d2 d3")
+
+		s.must(s.d1.Saru().Kill())
+		s.must(s.d2.Saru().Kill())
+		s.must(s.d3.Saru().Kill())
+		time.Sleep(hold + 2*time.Second)
+		s.awaitServedBy(all)
+	})
+}
+
 // FRR 8.4 confuses the two interfaces, unless saru changes them in a certain order.
 func TestRanksSurviveChangesOfLastResort(t *testing.T) {
 	need.Long(t)

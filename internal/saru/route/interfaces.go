@@ -37,8 +37,9 @@ func RenewalInterval(addresses int, hold time.Duration) time.Duration {
 // They exist while a share is open, and have no address but those of the open shares. The zero
 // value is ready, and safe for concurrent use.
 type Interfaces struct {
-	mu        sync.Mutex
-	shareByID map[int]*shareState
+	mu            sync.Mutex
+	shareByID     map[int]*shareState
+	lastResortAge linkAge
 }
 
 // A shareState is what the kernel has for one share, as far as this process knows.
@@ -160,6 +161,10 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	last, isLastRead := u.readDevice(settings.LastResortInterface)
 	if isLastRead {
 		hasLastResort = u.updateLastResort(s, &last, d)
+		isNew := in.lastResortAge.update(last.index, time.Now()) < lastResortRepeatTime
+		if isNew && hasLastResort {
+			u.repeatLastResort(&last)
+		}
 	}
 	u.updatePreferred(s, d.Preferred, hold)
 	if isLastRead && s.hasLastResort && !s.expiresAt.IsZero() {
