@@ -161,8 +161,7 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	last, isLastRead := u.readDevice(settings.LastResortInterface)
 	if isLastRead {
 		hasLastResort = u.updateLastResort(s, &last, d)
-		isNew := in.lastResortAge.update(last.index, time.Now()) < lastResortRepeatTime
-		if isNew && hasLastResort {
+		if in.shouldRepeatLastResort(&last) && hasLastResort {
 			u.repeatLastResort(&last)
 		}
 	}

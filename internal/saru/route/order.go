@@ -19,8 +19,13 @@ import (
 //     read yet (zebra_if_dplane_result in zebra/interface.c). So while saru-last is new, its addresses
 //     are repeated before each renewal of saru-fit.
 
-// lastResortRepeatTime is for how long saru-last counts as new. It is how far zebra may lag.
-const lastResortRepeatTime = 30 * time.Second
+const (
+	// lastResortRepeatTime is for how long saru-last counts as new. It is how far zebra may lag.
+	lastResortRepeatTime = 30 * time.Second
+	// maxRepeatedAddresses bounds the addresses of all shares together. zebra walks an interface's
+	// list for each repetition, and a thousand of them overload it.
+	maxRepeatedAddresses = 256
+)
 
 // readLastResortDevice is readDevice for saru-last. If it had to be created, saru-fit is deleted,
 // and the next readDevice creates that again.
@@ -45,6 +50,15 @@ func (a *linkAge) update(index int, now time.Time) time.Duration {
 		a.index, a.foundAt = index, now
 	}
 	return now.Sub(a.foundAt)
+}
+
+// shouldRepeatLastResort reports whether saru-last is new, and a repetition affordable.
+func (in *Interfaces) shouldRepeatLastResort(last *device) bool {
+	count := 0
+	for _, s := range in.shareByID {
+		count += len(s.vips)
+	}
+	return in.lastResortAge.update(last.index, time.Now()) < lastResortRepeatTime && count <= maxRepeatedAddresses
 }
 
 // repeatLastResort makes the kernel announce the addresses that were found on saru-last again. A
