@@ -83,6 +83,8 @@ func harmCases() map[string]harmCase {
 			passing: checks{check("tcp", 22, &health.TCP{Send: "SSH-2.0-check\r\n", Expect: "^SSH-"})},
 			// Each connection's process outlives the check, and MaxStartups allows ten of them.
 			pause: 250 * time.Millisecond,
+			// sshd starts a program for each connection. A penalty would last 15 s or more.
+			backlogTime: 6 * time.Second,
 		},
 		"exim": {
 			script:  "sed -i /local_interfaces/d exim.conf; exec exim4 -C $PWD/exim.conf -bdf",

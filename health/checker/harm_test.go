@@ -40,6 +40,8 @@ type harmCase struct {
 	advice string
 	// pause separates a director's checks of the healthy server.
 	pause time.Duration
+	// backlogTime is how long the server may need for the connections that came while it was stalled.
+	backlogTime time.Duration
 }
 
 // kindsWithoutRealServer says why a kind of check has no harmCase.
@@ -113,6 +115,7 @@ func testHarm(t *testing.T, c harmCase) {
 		must(t, syscall.Kill(-s.pid, syscall.SIGSTOP))
 		runMany(t, withChange(p, func(c *health.Check) { c.Timeout = 50 * time.Millisecond }), whileWaiting, 0)
 		must(t, syscall.Kill(-s.pid, syscall.SIGCONT))
+		time.Sleep(c.backlogTime)
 		expectUnharmed(p, "stalled")
 		expectPass(t, p)
 	}
