@@ -37,9 +37,10 @@ func RenewalInterval(addresses int, hold time.Duration) time.Duration {
 // They exist while a share is open, and have no address but those of the open shares. The zero
 // value is ready, and safe for concurrent use.
 type Interfaces struct {
-	mu            sync.Mutex
-	shareByID     map[int]*shareState
-	lastResortAge linkAge
+	mu        sync.Mutex
+	shareByID map[int]*shareState
+	// repeatUntil is when Apply stops repeating the addresses of saru-last: see order.go.
+	repeatUntil time.Time
 }
 
 // A shareState is what the kernel has for one share, as far as this process knows.
@@ -84,6 +85,7 @@ func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration, mayR
 	if err != nil {
 		return Outcome{}, err
 	}
+	in.updateRepeatDeadline(&last)
 	fit, err := readDevice(c, settings.FitInterface)
 	if err != nil {
 		return Outcome{}, err
@@ -114,6 +116,8 @@ type device struct {
 	peers prefixSet
 	// change describes what was wrong with the interface itself.
 	change string
+	// isCreated is set for a saru-last that was missing.
+	isCreated bool
 }
 
 func readDevice(c kernelConn, name string) (d device, err error) {
@@ -161,7 +165,8 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	last, isLastRead := u.readDevice(settings.LastResortInterface)
 	if isLastRead {
 		hasLastResort = u.updateLastResort(s, &last, d)
-		if in.shouldRepeatLastResort(&last) && hasLastResort {
+		in.updateRepeatDeadline(&last)
+		if hasLastResort && time.Now().Before(in.repeatUntil) {
 			u.repeatLastResort(&last)
 		}
 	}

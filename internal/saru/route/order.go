@@ -16,49 +16,46 @@ import (
 //     created first.
 //   - An address is added to or removed from saru-last only while saru-fit lacks it.
 //   - zebra reads links and addresses in two threads, and ignores an address whose link it has not
-//     read yet (zebra_if_dplane_result in zebra/interface.c). So while saru-last is new, its addresses
-//     are repeated before each renewal of saru-fit.
+//     read yet (zebra_if_dplane_result in zebra/interface.c). So for a while after saru-last is
+//     created, each Apply repeats its addresses before it renews saru-fit. The order is still wrong
+//     if zebra reads both links just between these two steps.
 
 const (
-	// lastResortRepeatTime is for how long saru-last counts as new. It is how far zebra may lag.
+	// lastResortRepeatTime is how far zebra may lag.
 	lastResortRepeatTime = 30 * time.Second
-	// maxRepeatedAddresses bounds the addresses of all shares together. zebra walks an interface's
-	// list for each repetition, and a thousand of them overload it.
+	// maxRepeatedAddresses bounds the addresses of all shares together. zebra takes each repeated
+	// IPv4 host address for a change, and a thousand of them overload it.
 	maxRepeatedAddresses = 256
 )
 
 // readLastResortDevice is readDevice for saru-last. If it had to be created, saru-fit is deleted,
 // and the next readDevice creates that again.
 func readLastResortDevice(c kernelConn) (device, error) {
-	if link, err := findDummy(settings.LastResortInterface); err == nil && link == nil {
+	link, err := findDummy(settings.LastResortInterface)
+	isMissing := err == nil && link == nil
+	if isMissing {
 		if _, err := deleteDummy(settings.FitInterface); err != nil {
 			return device{}, err
 		}
 	}
-	return readDevice(c, settings.LastResortInterface)
+	last, err := readDevice(c, settings.LastResortInterface)
+	last.isCreated = isMissing
+	return last, err
 }
 
-// A linkAge tracks since when this process has known an interface.
-type linkAge struct {
-	index   int
-	foundAt time.Time
-}
-
-// update takes the interface's current index, and returns its age.
-func (a *linkAge) update(index int, now time.Time) time.Duration {
-	if index != a.index {
-		a.index, a.foundAt = index, now
+// updateRepeatDeadline starts the repetition if saru-last was just created, and ends it if there are too
+// many addresses. It is never resumed, since zebra may have learned saru-fit alone in the pause.
+func (in *Interfaces) updateRepeatDeadline(last *device) {
+	if last.isCreated {
+		in.repeatUntil = time.Now().Add(lastResortRepeatTime)
 	}
-	return now.Sub(a.foundAt)
-}
-
-// shouldRepeatLastResort reports whether saru-last is new, and a repetition affordable.
-func (in *Interfaces) shouldRepeatLastResort(last *device) bool {
 	count := 0
 	for _, s := range in.shareByID {
 		count += len(s.vips)
 	}
-	return in.lastResortAge.update(last.index, time.Now()) < lastResortRepeatTime && count <= maxRepeatedAddresses
+	if count > maxRepeatedAddresses {
+		in.repeatUntil = time.Time{}
+	}
 }
 
 // repeatLastResort makes the kernel announce the addresses that were found on saru-last again. A

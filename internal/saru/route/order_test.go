@@ -1,6 +1,7 @@
 package route
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 	"testing"
@@ -13,41 +14,59 @@ import (
 	"saru/test/testnet"
 )
 
-func TestLastResortIsRepeatedOnlyWhileNewAndWithFewAddresses(t *testing.T) {
+func TestLastResortIsRepeatedOnlyWithoutPauseAfterItsCreation(t *testing.T) {
 	need.Kernel(t, need.Plain)
-	withRepetition := []string{settings.LastResortInterface, settings.FitInterface}
+	vips := []netip.Prefix{netip.MustParsePrefix("192.0.2.10/32")}
+	open := func(in *Interfaces, id int, all []netip.Prefix) error {
+		_, err := in.Open(id, all, time.Minute, false)
+		return err
+	}
+	renew := func(in *Interfaces) error {
+		_, err := in.Apply(1, vips, time.Minute, Decision{Preferred: Add, LastResort: Add, Local: Add})
+		return err
+	}
+	openSecondShare := func(in *Interfaces, size int) error {
+		var all []netip.Prefix
+		for i := range size {
+			all = append(all, netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(i)}), 32))
+		}
+		return open(in, 2, all)
+	}
 	for name, c := range map[string]struct {
-		otherAddresses int
-		age            time.Duration
-		want           []string
+		afterStart     func(in *Interfaces) error
+		wantRepetition bool
 	}{
-		"new":                  {255, 0, withRepetition},
-		"old":                  {0, 30 * time.Second, withRepetition[1:]},
-		"beside a large share": {256, 0, withRepetition[1:]},
+		"256 addresses": {func(in *Interfaces) error { return openSecondShare(in, 255) }, true},
+		"257 addresses": {func(in *Interfaces) error { return openSecondShare(in, 256) }, false},
+		"257 addresses for a while": {func(in *Interfaces) error {
+			return errors.Join(openSecondShare(in, 256), renew(in), in.Close(2))
+		}, false},
+		"30 s later": {func(in *Interfaces) error {
+			in.repeatUntil = in.repeatUntil.Add(-30 * time.Second)
+			return nil
+		}, false},
+		"restart after a crash": {func(in *Interfaces) error {
+			*in = Interfaces{}
+			return open(in, 1, vips)
+		}, false},
+		"repair": {func(in *Interfaces) error {
+			in.repeatUntil = time.Time{}
+			_, err := deleteDummy(settings.LastResortInterface)
+			return errors.Join(err, renew(in))
+		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			vips := []netip.Prefix{netip.MustParsePrefix("192.0.2.10/32")}
-			var others []netip.Prefix
-			for i := range c.otherAddresses {
-				others = append(others, netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(i)}), 32))
-			}
 			var in Interfaces
-			renew := func() error {
-				_, err := in.Apply(1, vips, time.Minute, Decision{Preferred: Add, LastResort: Add, Local: Add})
-				return err
-			}
 			director := testnet.NewLAN(t, 1).Nodes[0]
 			runIn(t, director, "ip link set lo up")
-			for id, all := range map[int][]netip.Prefix{1: vips, 2: others} {
-				mustWithin(t, director, func() error {
-					_, err := in.Open(id, all, time.Minute, false)
-					return err
-				})
+			mustWithin(t, director, func() error { return errors.Join(open(&in, 1, vips), renew(&in), c.afterStart(&in)) })
+			want := []string{settings.FitInterface}
+			if c.wantRepetition {
+				want = []string{settings.LastResortInterface, settings.FitInterface}
 			}
-			mustWithin(t, director, renew)
-			in.lastResortAge.foundAt = time.Now().Add(-c.age)
-			if got := listAnnouncingInterfaces(t, director, vips[0], renew); !slices.Equal(got, c.want) {
-				t.Errorf("a renewal announces the address on %q, want %q", got, c.want)
+			got := listAnnouncingInterfaces(t, director, vips[0], func() error { return renew(&in) })
+			if !slices.Equal(got, want) {
+				t.Errorf("a renewal announces the address on %q, want %q", got, want)
 			}
 		})
 	}
