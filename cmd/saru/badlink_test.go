@@ -300,12 +300,17 @@ func TestMuteDirectorBesideRouterKeepsLeaseBound(t *testing.T) {
 	s.checkNoDuplicates()
 }
 
-// Switches that inspect ARP count the requests of all shares together.
-func TestSharesOnOneInterfaceAskTheRouterOnce(t *testing.T) {
+// Switches that inspect ARP count the requests of all shares together. Each share asks at every
+// other tick, ten times a second. Four shares ask 10 or 20 times, as their turns happen to fall.
+func TestSharesOnOneInterfaceAskTheRouterOncePerTick(t *testing.T) {
 	need.Native(t)
 	need.Long(t)
 	s := newBadLinkSite(t, "single", "10.9.0.254")
-	s.editConfig("[share]", "[[share]]\nid = 2\nmode = 'single'\naddresses = ['10.9.0.102']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]\nid = 1")
+	var furtherShares strings.Builder
+	for id := 2; id <= 4; id++ {
+		fmt.Fprintf(&furtherShares, "[[share]]\nid = %d\nmode = 'single'\naddresses = ['10.9.0.%d']\ninterface = 'eth0'\ntarget = 'local'\n", id, 100+id)
+	}
+	s.editConfig("[share]", furtherShares.String()+"[[share]]\nid = 1")
 	defer s.start()()
 	owner, standby := s.nodes[0], s.nodes[1]
 	s.run(s.neighbour, "nft add table arp count ; add chain arp count in { type filter hook input priority 0 ; } ; "+
@@ -316,8 +321,10 @@ func TestSharesOnOneInterfaceAskTheRouterOnce(t *testing.T) {
 	counted := regexp.MustCompile(`packets (\d+)`).FindStringSubmatch(s.run(s.neighbour, "nft list table arp count"))
 	requests, err := strconv.Atoi(counted[1])
 	s.must(err)
-	if rate := float64(requests) / time.Since(began).Seconds(); rate < 1 || rate >= 15 {
-		t.Errorf("%.1f requests a second", rate)
+	rate := float64(requests) / time.Since(began).Seconds()
+	t.Logf("%.1f requests a second", rate)
+	if rate < 1 || rate >= 25 {
+		t.Error("want some requests, and no more than one at each tick")
 	}
 	s.watchHealthy(owner)
 }
