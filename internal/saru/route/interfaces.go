@@ -169,6 +169,8 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 		if hasLastResort && time.Now().Before(in.repeatUntil) {
 			u.repeatLastResort(&last)
 		}
+	} else {
+		in.repeatUntil = time.Time{}
 	}
 	u.updatePreferred(s, d.Preferred, hold)
 	if isLastRead && s.hasLastResort && !s.expiresAt.IsZero() {
@@ -215,6 +217,7 @@ func (in *Interfaces) RemoveUnneeded() (removed []string, err error) {
 	for _, name := range interfaceNames {
 		if len(in.shareByID) > 0 {
 			if d, ok := u.readDevice(name); ok {
+				in.updateRepeatDeadline(&d)
 				u.removeAddresses(&d, false)
 			}
 		} else if deleted, err := deleteDummy(name); u.succeeded(err) && deleted {

@@ -23,8 +23,8 @@ import (
 const (
 	// lastResortRepeatTime is how far zebra may lag.
 	lastResortRepeatTime = 30 * time.Second
-	// maxRepeatedAddresses bounds the addresses of all shares together. zebra takes each repeated
-	// IPv4 host address for a change, and a thousand of them overload it.
+	// maxRepeatedAddresses bounds the addresses of all shares together. zebra removes and adds each
+	// repeated IPv4 host address. Its route stays, but a thousand of them overload zebra.
 	maxRepeatedAddresses = 256
 )
 

@@ -49,6 +49,25 @@ func TestLastResortIsRepeatedOnlyWithoutPauseAfterItsCreation(t *testing.T) {
 			*in = Interfaces{}
 			return open(in, 1, vips)
 		}, false},
+		"repair while tidying up": {func(in *Interfaces) error {
+			in.repeatUntil = time.Time{}
+			_, deleteErr := deleteDummy(settings.LastResortInterface)
+			_, err := in.RemoveUnneeded()
+			return errors.Join(deleteErr, err, renew(in))
+		}, true},
+		"after an error": {func(in *Interfaces) error {
+			if _, err := deleteDummy(settings.LastResortInterface); err != nil {
+				return err
+			}
+			foreign := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: settings.LastResortInterface}, PeerName: "peer"}
+			if err := netlink.LinkAdd(foreign); err != nil {
+				return err
+			}
+			if renew(in) == nil {
+				return errors.New("a veth was taken for saru-last")
+			}
+			return errors.Join(netlink.LinkDel(foreign), createDummy(settings.LastResortInterface), renew(in))
+		}, false},
 		"repair": {func(in *Interfaces) error {
 			in.repeatUntil = time.Time{}
 			_, err := deleteDummy(settings.LastResortInterface)
