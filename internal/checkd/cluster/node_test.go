@@ -167,10 +167,13 @@ func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 	s.addDirectors(3)
 	s.servers[0].Close()
 	s.expectWeights(0, 1)
+	// The directors have only just met, as after a split. So one whose latest run has passed may
+	// overrule the failure, until the next poll.
 	for _, n := range s.nodes {
-		if st := n.CheckStatus(s.config.Probes[0].ID); len(st.Voters) != 3 || !strings.Contains(st.Cause, "refused") {
-			t.Errorf("%+v", st)
-		}
+		s.await(n.tickFinished, "three voters and the failure's cause", func() bool {
+			st := n.CheckStatus(s.config.Probes[0].ID)
+			return len(st.Voters) == 3 && strings.Contains(st.Cause, "refused")
+		})
 	}
 
 	next := s.config
