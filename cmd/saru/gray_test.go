@@ -217,7 +217,9 @@ func TestDirectorWithEmptyIPVSTakesNoShare(t *testing.T) {
 	other.start()
 	s.awaitBuckets("the other serves", servedWithout(late))
 	s.run(late.ns, "ipvsadm -A -s rr -t 10.9.0.100:80")
-	late.awaitStatusText("waiting for a real server in IPVS")
+	// The status shows the wait only until saru has found which service is empty.
+	late.awaitLogText("waiting for a real server in IPVS")
+	late.awaitStatusText(late.name + ": no real server is up")
 	s.awaitAllClientsServed()
 	if st, err := late.status(); err != nil || st.Filter.AcceptedPackets > 0 {
 		t.Errorf("it accepted %d packets (%v)", st.Filter.AcceptedPackets, err)
