@@ -104,6 +104,15 @@ func TestAllScriptsAtStartsWithACheck(t *testing.T) {
 	compare(t, sc, do(start, d1, moves), do(failCheck.then(start), d2, stays), do(stop, d2, stays), do(stop, d1, moves))
 }
 
+// keepalived starts the scripts for MASTER while those for BACKUP still sleep. On a busy machine
+// the same can happen in any case.
+func TestSlowScriptsForBackup(t *testing.T) {
+	need.Long(t)
+	sc := pair("", bothBackup)
+	sc.atBoot = `sed -i '1a case "$*" in *backup* | *BACKUP*) sleep 6 ;; esac' role notify`
+	compare(t, sc, do(start, d1, moves), do(wait, d1, stays))
+}
+
 func TestPairWhoseStandbyStartsFirst(t *testing.T) {
 	need.Long(t)
 	compare(t, pair("", preferD1, "unicast_src_ip SELF", block("unicast_peer", "PEER")),

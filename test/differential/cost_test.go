@@ -242,11 +242,11 @@ type scriptCall struct {
 }
 
 func (d *director) listScripts() (calls []scriptCall) {
-	text, err := os.ReadFile(d.journalPath())
+	lines, err := readInStartOrder(d.journalPath())
 	if !errors.Is(err, os.ErrNotExist) {
 		must(d.site.t, err)
 	}
-	for line := range strings.Lines(string(text)) {
+	for _, line := range lines {
 		call := scriptCall{director: d.index}
 		var nanoseconds int64
 		_, err := fmt.Sscan(line, &nanoseconds, &call.role)

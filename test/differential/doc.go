@@ -8,7 +8,7 @@
 //
 //   - who answers each address, when c1, r1, d1 or d2 calls it;
 //   - the addresses, labels, routes and rules of each director;
-//   - the role scripts that each director ran last, and in some cases all of them in order.
+//   - the role scripts that each director started last, and in some cases all of them in order.
 //
 // What must hold:
 //

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -146,24 +145,6 @@ func listNetwork() (facts []string, err error) {
 		errs = append(errs, routeErr, ruleErr)
 	}
 	return facts, errors.Join(append(errs, addressErr)...)
-}
-
-// listRoles describes the last call of each role script, and on request all calls in order.
-func listRoles(withAll bool) (facts []string, err error) {
-	paths, err := filepath.Glob(siteDir + "/ran.*")
-	if withAll && err == nil {
-		var logs []string
-		logs, err = filepath.Glob(siteDir + "/all.*")
-		paths = append(paths, logs...)
-	}
-	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return nil, err
-		}
-		facts = append(facts, strings.ReplaceAll(filepath.Base(path), ".", " ")+" "+strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", ","))
-	}
-	return facts, err
 }
 
 // owners returns the facts that tell which director serves: the answers that c1 gets, and the

@@ -24,14 +24,6 @@ const (
 	answerPort = 8080
 )
 
-// scripts are the programs that the cases' files name. The role scripts replace their file
-// by a rename, so that an observer never reads half of it.
-var scripts = map[string]string{
-	"check":  `test ! -e ` + siteDir + `/broken`,
-	"role":   `cd ` + siteDir + ` && echo "$(date +%s%N) $2" >>journal && echo "$2" >>"all.role.$1" && echo "$2" >new.$$ && mv new.$$ "ran.role.$1"`,
-	"notify": `cd ` + siteDir + ` && echo "$3" >>"all.notify.$2" && echo "$1 $3" >new.$$ && mv new.$$ "ran.notify.$2"`,
-}
-
 // A site is a pair of directors that run one product, with a host on each of their networks.
 type site struct {
 	t         *testing.T
