@@ -99,3 +99,22 @@ func TestPriorityArgumentIncludesTheWeights(t *testing.T) {
 		}
 	}
 }
+
+func TestRoleScriptsRunOneAtATime(t *testing.T) {
+	for _, detachAfter := range []time.Duration{0, time.Second / 2} {
+		t.Run(detachAfter.String(), func(t *testing.T) {
+			simulate(t, settings.Notify{ProgramByKey: roleScripts(), DetachAfter: detachAfter}, func(m *fakeHost) {
+				m.expect("down")
+				m.runCommand = func(c program.Command, ctx context.Context) (program.Result, error) {
+					if c.Args[0] == "up" {
+						time.Sleep(400 * time.Millisecond)
+					}
+					return m.runFakeProgram(c, ctx)
+				}
+				m.events.Add(taken)
+				time.Sleep(10 * time.Millisecond)
+				m.expect("up, down", released)
+			})
+		})
+	}
+}
