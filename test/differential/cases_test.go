@@ -105,7 +105,7 @@ func TestAllScriptsAtStartsWithACheck(t *testing.T) {
 }
 
 // keepalived starts the scripts for MASTER while those for BACKUP still sleep. On a busy machine
-// the same can happen in any case.
+// the scripts of every other case can overtake each other too.
 func TestSlowScriptsForBackup(t *testing.T) {
 	need.Long(t)
 	sc := pair("", bothBackup)

@@ -193,8 +193,8 @@ func (d *director) prepare() {
 	d.stopServer = d.site.answerWithName(d.Node)
 }
 
-// journalPath is the file with the time and the role of each call of the script "role". It
-// survives power cuts.
+// journalPath is the file with the process, the time and the role of each call of the script
+// "role". It survives power cuts.
 func (d *director) journalPath() string { return filepath.Join(d.Dir, "journal") }
 
 // writeFile writes the director's keepalived.conf, and returns its path.
