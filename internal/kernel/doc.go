@@ -5,6 +5,7 @@
 //	claimfilter  keeps the kernel's ARP and neighbour discovery from claiming virtual addresses
 //	fastpath     forwards established flows as IPVS did, without it
 //	iproute      addresses, routes and rules in the words of ip(8)
+//	memlimit     the memory of the machine or the cgroup
 //	nftable      small nftables tables of ours, and the chains of other programs
 //	nl           netlink: interfaces, routes, neighbours, and a codec that does not allocate
 //	rawsys       system calls that leave the Go runtime's monitor asleep, and the kernel's clocks
