@@ -20,7 +20,7 @@ type Batch struct {
 	// lookupKeys holds the lookup keys of the current shard's records.
 	lookupKeys []lookupKey
 	// prefetchIDs is scratch space for prefetchEntries. It first holds each key's bucket
-	// number in the hash index, and then the id of the first entry in that bucket.
+	// number in the hash index, and then the ids of the entries in that bucket.
 	prefetchIDs []uint32
 	results     []Result
 	// prefetchSink keeps the compiler from optimising the prefetches away.
@@ -64,12 +64,11 @@ func (t *Table) applyAll(b *Batch, recs []Record, m merge) []Result {
 func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
 	if cap(b.keyHashes) < len(recs) {
 		b.keyHashes, b.indicesByShard = make([]uint64, len(recs)), make([]int32, len(recs))
-		b.lookupKeys, b.prefetchIDs = make([]lookupKey, len(recs)), make([]uint32, len(recs))
+		b.lookupKeys, b.prefetchIDs = make([]lookupKey, len(recs)), make([]uint32, (1+bucketsPerEntry)*len(recs))
 		b.results = make([]Result, len(recs))
 	}
 	b.keyHashes, b.indicesByShard = b.keyHashes[:len(recs)], b.indicesByShard[:len(recs)]
 	b.lookupKeys = b.lookupKeys[:len(recs)]
-	b.prefetchIDs = b.prefetchIDs[:len(recs)]
 	b.results = b.results[:len(recs)]
 	var next [shardCount]int32
 	for i := range recs {
@@ -117,28 +116,36 @@ func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices 
 // can run far ahead.
 func (b *Batch) prefetchEntries(s *shard, n int) {
 	x := &s.index
-	places := b.prefetchIDs[:n]
-	for i := range places {
-		places[i] = x.bucketOf(b.lookupKeys[i].indexHash)
+	places := b.prefetchIDs[:0]
+	for i := range n {
+		places = append(places, x.bucketOf(b.lookupKeys[i].indexHash))
 	}
-	misses := uint32(0)
+	// While the table grows beyond its earlier peak, each new entry makes the hash index split
+	// some buckets.
+	for at := x.bucketCount; at < min(bucketsPerEntry*(x.entryCount+uint32(n)), 2*x.bucketsAtRoundStart); at++ {
+		places = append(places, at-x.bucketsAtRoundStart)
+	}
 	for i, at := range places {
 		places[i] = *x.bucketAt(at)
 	}
-	for _, id := range places {
-		if id != 0 {
-			b.prefetchSink += s.entries.at(id).prefetch()
-		} else {
-			misses++
+	// Each turn goes one step along all chains.
+	for ids := dropZeros(places); len(ids) > 0; ids = dropZeros(ids) {
+		for i, id := range ids {
+			e := s.entries.at(id)
+			b.prefetchSink += e.prefetch()
+			ids[i] = e.chainNext
 		}
 	}
-	// While the table grows beyond its earlier peak, each new entry makes the hash index split
-	// some buckets. Load the first entry of those buckets too.
-	for at := x.bucketCount; at < min(bucketsPerEntry*(x.entryCount+misses), 2*x.bucketsAtRoundStart); at++ {
-		if id := *x.bucketAt(at - x.bucketsAtRoundStart); id != 0 {
-			b.prefetchSink += s.entries.at(id).prefetch()
-		}
+}
+
+// dropZeros has no branch that depends on the values. The processor could not predict one.
+func dropZeros(ids []uint32) []uint32 {
+	n := uint32(0)
+	for _, id := range ids {
+		ids[n] = id
+		n += min(id, 1)
 	}
+	return ids[:n]
 }
 
 // prefetch loads e into the processor's cache by reading its first and one of its last fields,

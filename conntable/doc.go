@@ -11,11 +11,11 @@
 //     missed the deletion cannot bring it back. A record past its own deadline is
 //     refused. The deleting node sets the tombstone's Timeout so that version plus
 //     timeout is that deadline.
-//   - The table is bounded. At the limit a new key evicts the entry of its shard
-//     that expires first, if the new one lives longer; otherwise it is refused.
-//     Both cases are counted. Known keys are still updated. So tombstones and
-//     closing connections go first, then the longest idle, and full tables on
-//     different nodes keep much the same entries.
+//   - The table is bounded. At the limit a new key evicts a less important entry
+//     of its shard, or is refused. Both cases are counted. Tombstones and closed
+//     connections give way first, then handshakes, then UDP flows, and established
+//     connections and templates last. Among equals, the one that expires first
+//     gives way. Known keys are still updated.
 //   - A timer wheel finds expired entries; expiry never scans the table. No lock is
 //     held for more than a few hundred entries.
 //   - Only growth and rare data allocate.
@@ -43,7 +43,7 @@
 //	 ├ services, dests, attrs   id -> value (intern.go)
 //	 ├ ipv6Clients  arena.go    id -> a client's IPv6 address
 //	 ├ extraFieldsByID          sequence numbers, persistence data
-//	 ├ expiryWheel  wheel.go    second -> entries to check (expire.go, endmarker.go)
+//	 ├ wheels       wheel.go    second -> entries to check (expire.go, evict.go, endmarker.go)
 //	 └ digests      digest.go   digests of 64 slices, and their changes to come
 //
 // record.go and version.go define what is stored. queue.go hands changed entries to

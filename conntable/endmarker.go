@@ -48,24 +48,15 @@ func (s *shard) convertToEndMarker(t *Table, id uint32, now time.Duration, tick 
 	s.removeExpiredFromDigests(e, tick)
 	until := now + time.Duration(m.endMarkerLifetime)*endMarkerLifetimeUnit
 	// The marker has no timeout, which keeps it out of the digests.
-	end := connAttrs{versionNode: m.versionNode, deleted: true}
+	end := connAttrs{versionNode: m.versionNode, deleted: true, priority: priorityEndMarker}
+	s.wheelOf(e).remove(&s.entries, e)
 	s.attrs.replace(&e.attrsID, &end)
 	s.setExtraFields(id, e, &Record{})
-	s.expiryWheel.remove(&s.entries, e)
 	e.flagBits |= bitDeleted | bitEndMarker
 	t.tombstoneCount.Add(1)
 	e.deadline = toDeadlineUnits(until)
-	s.endMarkerWheel.add(&s.entries, e, id, until)
+	s.wheelOf(e).add(&s.entries, e, id, until)
 	return true
-}
-
-// wheelOf returns the timer wheel that e is on. End markers have their own wheel, so that a
-// full table can evict them first.
-func (s *shard) wheelOf(e *entry) *timerWheel {
-	if e.flagBits&bitEndMarker != 0 {
-		return &s.endMarkerWheel
-	}
-	return &s.expiryWheel
 }
 
 // isEndMarkerFor reports whether e is an end marker and r belongs to the ended connection: r

@@ -158,6 +158,8 @@ type connAttrs struct {
 	// deleted repeats the entry's bitDeleted, so that CountOwned can count by these shared
 	// values without reading each entry.
 	deleted bool
+	// priority selects the entry's timer wheel.
+	priority priority
 
 	// endMarkerLifetime is how long an end marker must stay after the entry expires, in units of
 	// endMarkerLifetimeUnit.
@@ -169,7 +171,7 @@ func (a connAttrs) hash(seed uint64) uint64 {
 }
 
 func attrsOf(r *Record, v Version) connAttrs {
-	return connAttrs{timeout: r.Timeout, flags: r.Flags, fwmark: r.FWMark, versionNode: v.Node, state: r.State, deleted: r.Deleted}
+	return connAttrs{timeout: r.Timeout, flags: r.Flags, fwmark: r.FWMark, versionNode: v.Node, state: r.State, deleted: r.Deleted, priority: priorityOf(r)}
 }
 
 // A lookupKey is a Key in the form that the index compares.

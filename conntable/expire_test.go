@@ -1,6 +1,7 @@
 package conntable
 
 import (
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -158,8 +159,8 @@ func TestFullTableEvictsEntryThatExpiresFirst(t *testing.T) {
 			want Outcome
 			left []int
 		}{
-			{k[3], 15 * time.Second, Full, []int{k[0], k[1], k[2]}},
-			{k[3], 60 * time.Second, Added, []int{k[0], k[2], k[3]}},
+			{k[3], 15 * time.Second, Added, []int{k[0], k[2], k[3]}},
+			{k[4], 10 * time.Second, Full, []int{k[0], k[2], k[3]}},
 			{k[4], 900 * time.Second, Added, []int{k[0], k[2], k[4]}},
 			{k[1], 900 * time.Second, Full, []int{k[0], k[2], k[4]}},
 		} {
@@ -214,4 +215,37 @@ func TestEntryReadFromKernelReplacesExpiredEntry(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Whatever the timeouts and the order of arrival, a full table holds the most important records.
+// It reports each of the others that waited in a queue.
+func TestFullTableKeepsTheHighestPriorities(t *testing.T) {
+	kindsByImportance := [][]func(*Record){
+		{func(r *Record) { r.Deleted = true }, func(r *Record) { r.State = 4 }, func(r *Record) { r.Protocol, r.State = 132, 13 }},
+		{func(r *Record) { r.State = 3 }},
+		{func(r *Record) { r.Protocol, r.State = 17, 0 }},
+		{func(*Record) {}, func(r *Record) { r.Template, r.State = true, 0 }, func(r *Record) { r.Protocol, r.State = 132, 8 }},
+	}
+	for seed := range uint64(100) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		tab, importance := New(1+random.IntN(80)), map[Key]int{}
+		highestShed, shed := 0, 0
+		tab.OnUndelivered(func(r Record, _ Queue) {
+			highestShed = max(highestShed, importance[r.Key])
+			shed++
+		})
+		for i := 0; len(importance) < 100; i++ {
+			r, n := newRecord(i, Version{1, 1}, 1, time.Duration(100+random.IntN(2000))*time.Second), random.IntN(len(kindsByImportance))
+			kindsByImportance[n][random.IntN(len(kindsByImportance[n]))](r)
+			if SliceOf(&r.Key)%shardCount == 0 {
+				importance[r.Key] = n
+				tab.Apply(r, ToPeers)
+			}
+		}
+		for k := range contents(tab) {
+			if importance[k] < highestShed || shed != 100-tab.Limit() {
+				t.Fatalf("seed %d: kept importance %d, and reported %d records up to importance %d", seed, importance[k], shed, highestShed)
+			}
+		}
+	}
 }

@@ -228,7 +228,10 @@ func TestTableMatchesMapModel(t *testing.T) {
 
 // checkEmpty returns an error if the shard still holds anything of its dropped entries.
 func (s *shard) checkEmpty() error {
-	held := s.index.entryCount > 0 || countReferenced(&s.services)+countReferenced(&s.dests)+countReferenced(&s.attrs)+len(s.extraFieldsByID) > 0 || s.expiryWheel.earliestEntry() != 0
+	held := s.index.entryCount > 0 || countReferenced(&s.services)+countReferenced(&s.dests)+countReferenced(&s.attrs)+len(s.extraFieldsByID) > 0
+	for i := range s.wheels {
+		held = held || s.wheels[i].earliestEntry() != 0
+	}
 	free := uint32(0)
 	for id := s.firstFreeID; id != 0; id = s.entries.at(id).chainNext {
 		free++

@@ -69,6 +69,9 @@ func (s *shard) dequeueRecord(id uint32, q Queue, r *Record, now time.Duration) 
 		e.flagBits &^= bitDestMoved
 	}
 	alive := s.readRecord(e, id, r, now)
+	if !alive {
+		s.reportUndelivered(e, id, q, now)
+	}
 	r.Moved = moved
 	return alive
 }

@@ -118,10 +118,10 @@ type shard struct {
 	attrs           internTable[connAttrs]
 	ipv6Clients     ipv6AddrPool
 	extraFieldsByID map[uint32]extraFields
-	expiryWheel     timerWheel
-	// endMarkerWheel is the timer wheel of the end markers (endmarker.go).
-	endMarkerWheel timerWheel
-	digests        digestCalendar
+	// Each priority has its own wheel, so that a full table finds the entry to evict (evict.go).
+	wheels        [numPriorities]timerWheel
+	onUndelivered func(Record, Queue)
+	digests       digestCalendar
 	// The padding keeps the shards' locks in separate cache lines.
 	_ [64]byte
 }
@@ -134,6 +134,7 @@ func New(limit int) *Table {
 	for i := range t.shards {
 		s := &t.shards[i]
 		s.hashSeed = seed
+		s.onUndelivered = func(Record, Queue) {}
 		s.index.init()
 		s.services.init(seed)
 		s.dests.init(seed)
@@ -184,8 +185,7 @@ func (t *Table) NoteSuspend(d time.Duration) { t.suspendedNanos.Add(int64(d)) }
 // may then inherit the waiting version (see shouldKeepUnannouncedVersion), and is accepted
 // even if it has the same version (Clock.Shared).
 //
-// In a full table a new key evicts the entry of its shard that expires first, if
-// the new one lives longer.
+// In a full table a new key evicts a less important entry of its shard (see the package comment).
 func (t *Table) Apply(r *Record, q Queue) Result { return t.ApplyLocal(r, q, 0) }
 
 // CompareAndApply is a conditional Apply, for announcing an entry again. The Outcome is
@@ -314,7 +314,8 @@ func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKe
 		res.Outcome = Updated
 		res.Refresh = res.Prev.SameTo && res.Prev.State == r.State && !res.Prev.Deleted && !r.Deleted
 	} else {
-		if !t.reserveEntry(s, deadline, now.tableAge) {
+		if !t.reserveEntry(s, r, deadline, now.tableAge) {
+			s.onUndelivered(*r, q)
 			res.Outcome = Full
 			return
 		}
@@ -460,10 +461,15 @@ func (s *shard) updateEntry(t *Table, e *entry, id uint32, hash uint64, r *Recor
 	}
 	attrs := attrsOf(r, v)
 	attrs.endMarkerLifetime = s.endMarkerLifetime(e, r, deadline, now)
+	if wheel := &s.wheels[attrs.priority]; attrs.priority == m.priority {
+		wheel.ensureDueBy(&s.entries, e, id, deadline)
+	} else {
+		s.wheelOf(e).remove(&s.entries, e)
+		wheel.add(&s.entries, e, id, deadline)
+	}
 	s.attrs.replace(&e.attrsID, &attrs)
 	e.versionClock, e.deadline = v.Clock, toDeadlineUnits(deadline)
 	s.storeExtrasAndFlags(t, id, e, r)
-	s.expiryWheel.ensureDueBy(&s.entries, e, id, deadline)
 	s.updateDigests(hash, &old, v, r.Timeout)
 }
 
@@ -492,7 +498,7 @@ func (s *shard) insertRecord(t *Table, p *lookupKey, hash uint64, r *Record, dea
 	e.destID, e.attrsID = s.dests.acquire(&dest), s.attrs.acquire(&attrs)
 	e.versionClock, e.deadline = r.Version.Clock, toDeadlineUnits(deadline)
 	s.storeExtrasAndFlags(t, id, e, r)
-	s.expiryWheel.add(&s.entries, e, id, deadline)
+	s.wheels[attrs.priority].add(&s.entries, e, id, deadline)
 	s.updateDigests(hash, &digestTerm{}, r.Version, r.Timeout)
 	return e, id
 }

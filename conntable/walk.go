@@ -169,6 +169,21 @@ func (t *Table) Slots() int {
 // visits at most maxSlots places (see Slots), and returns how many that were: 0 at the end. The
 // records must not be given to peers as they are, because the table does not note the walk.
 func (t *Table) WalkNode(c *Cursor, node NodeID, maxSlots int, recs []Record) (n, slots int) {
+	return t.walkSelected(c, maxSlots, recs, func(m *connAttrs, _ *entry, _ time.Duration) bool { return m.versionNode == node })
+}
+
+// WalkRenewable is like WalkNode, but returns the entries that may need a later deadline soon. These
+// are node's entries that were announced more than half of their timeout ago, and all entries that
+// expire within the given time and are neither closed nor handshakes.
+func (t *Table) WalkRenewable(c *Cursor, node NodeID, within time.Duration, maxSlots int, recs []Record) (n, slots int) {
+	clock := t.clock.Now()
+	return t.walkSelected(c, maxSlots, recs, func(m *connAttrs, e *entry, now time.Duration) bool {
+		isHalfOver := m.versionNode == node && e.versionClock+toMicros(m.timeout/2) < clock
+		return isHalfOver || m.priority >= priorityFlow && e.expiresAt(now)-now <= within
+	})
+}
+
+func (t *Table) walkSelected(c *Cursor, maxSlots int, recs []Record, selects func(m *connAttrs, e *entry, now time.Duration) bool) (n, slots int) {
 	now := t.age()
 	for n < len(recs) && slots < maxSlots && !c.isDone() {
 		s := &t.shards[c.shard]
@@ -179,7 +194,7 @@ func (t *Table) WalkNode(c *Cursor, node NodeID, maxSlots int, recs []Record) (n
 		for id < last && n < len(recs) {
 			id++
 			e := s.entries.at(id)
-			if e.flagBits&(bitInUse|bitDeleted) == bitInUse && s.attrs.at(e.attrsID).versionNode == node && s.readRecord(e, id, &recs[n], now) {
+			if e.flagBits&(bitInUse|bitDeleted) == bitInUse && selects(s.attrs.at(e.attrsID), e, now) && s.readRecord(e, id, &recs[n], now) {
 				n++
 			}
 		}
