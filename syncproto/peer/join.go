@@ -270,7 +270,7 @@ func (s *Session) DifferingPeers() (names []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.needsTableOf(p, now) && !p.repair.done && !p.hasEqualDigests() {
+		if s.needsTableOf(p, now) && !p.repair.done && !p.hasEqualDigests() && !s.isRepairFutile(p) {
 			names = append(names, p.name)
 		}
 	}

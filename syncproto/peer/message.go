@@ -48,6 +48,8 @@ const (
 	// flagAnnouncesKernelEntries marks a sender that will announce the entries that it found in its
 	// kernel at start, so that synced peers need not pull its table (Config.TellsFound).
 	flagAnnouncesKernelEntries
+	// flagShedding marks a sender whose table has no room for all records (Session.SetShedding).
+	flagShedding
 )
 
 var (

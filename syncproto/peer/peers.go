@@ -30,6 +30,7 @@ type peerState struct {
 	nameConflictAt   time.Time
 	nameConflictAddr netip.AddrPort
 	synced           bool
+	isShedding       bool
 	connections      uint32
 	// version is the highest protocol version that the peer understands.
 	version uint8

@@ -196,6 +196,7 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 	p.tcpPort = hb.tcpPort
 	p.lastHeardAt = now
 	p.synced = hb.flags&flagSynced != 0
+	p.isShedding = hb.flags&flagShedding != 0
 	p.connections = hb.connections
 	p.lowestResendableSeq = hb.lowestResendableSeq
 	if p.synced && p.tableCopy == peerTableNotSynced {

@@ -133,7 +133,7 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 		if p.digestMismatches < mismatchesBeforeRepair || !p.pull.isIdle() || !p.isUp(now) || !p.synced || !s.hasJoined() || s.streamsBeingRead >= maxConcurrentStreams {
 			continue
 		}
-		if s.isFetchingSameTableLocked(p) {
+		if s.isFetchingSameTableLocked(p) || s.isRepairFutile(p) {
 			p.resetMismatches()
 			continue
 		}
@@ -161,6 +161,17 @@ func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Ti
 		s.tasks.Go(func() error { s.runRepair(ctx, t, h, d); return nil })
 	}
 	return next
+}
+
+// SetShedding tells the session, and through it the peers, whether this node's table lacks records
+// because it is full. Differing digests then start no repair, in either direction.
+func (s *Session) SetShedding(v bool) { s.isShedding.Store(v) }
+
+// isRepairFutile reports whether the tables would differ again after a repair from p.
+func (s *Session) isRepairFutile(p *peerState) bool {
+	// A joining node may have skipped its pull from p, and then needs one repair.
+	hasCopy := s.synced.Load() || p.pull.done || p.repair.done
+	return hasCopy && (p.isShedding || s.isShedding.Load())
 }
 
 // isFetchingSameTableLocked reports whether we are fetching from another peer with the same

@@ -169,6 +169,7 @@ type Session struct {
 	keys                      *seal.Keyring
 	drops                     dropCounters
 	synced                    atomic.Bool
+	isShedding                atomic.Bool
 	hasAnnouncedKernelEntries atomic.Bool
 	// unverifiedPeersAtJoin counts the peers that this node joined without.
 	unverifiedPeersAtJoin atomic.Uint64

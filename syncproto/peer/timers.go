@@ -120,6 +120,9 @@ func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 	if s.synced.Load() && s.NameConflict() == "" {
 		hb.flags |= flagSynced
 	}
+	if s.isShedding.Load() {
+		hb.flags |= flagShedding
+	}
 	if s.willAnnounceKernelEntries(now) {
 		hb.flags |= flagAnnouncesKernelEntries
 	}
