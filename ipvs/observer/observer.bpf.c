@@ -51,11 +51,17 @@ static __always_inline void report(const struct ip_vs_conn *cp, enum kind kind, 
 
 #define REFRESH (10 * hz)
 
+/* Established TCP connections come by the million, and have this timeout by default. */
+#define LONG_TIMEOUT (900 * hz)
+#define LONG_REFRESH (30 * hz)
+
 /* An active entry is reported once a period, well before peers would expire it. */
 static __always_inline __u64 period_of(const struct ip_vs_conn *cp)
 {
 	__u64 quarter = cp->timeout / 4 + 1;
 
+	if (cp->timeout >= LONG_TIMEOUT)
+		return LONG_REFRESH;
 	return quarter < REFRESH ? quarter : REFRESH;
 }
 

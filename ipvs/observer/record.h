@@ -172,6 +172,11 @@ static __always_inline bool write_record(void *ring, __u64 address, __u32 kind, 
 	if (!wanted(cp))
 		return true;
 
+	/* A failover or a flush makes these for a whole table. They must leave room for new connections. */
+	if ((kind == UPDATE || kind == ADOPTED || kind == EXPIRED) &&
+	    bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA) > bpf_ringbuf_query(ring, BPF_RB_RING_SIZE) / 4 * 3)
+		return false;
+
 	if (cp->pe_data_len) {
 		r = bpf_ringbuf_reserve(ring, sizeof(*r) + sizeof(struct engine), 0);
 		if (r)
