@@ -385,8 +385,14 @@ func (t *Tap) Inject(conns []conntable.Connection) error {
 // Delete makes the kernel drop c within about two seconds, if Dest matches the
 // entry's. Traffic meanwhile keeps the entry alive, with a shorter timeout, so the
 // caller must check that it is gone.
-func (t *Tap) Delete(c conntable.Connection) error {
-	sent, unencodable, err := t.injector.inject([]conntable.Connection{deletionRecord(&c)})
+func (t *Tap) Delete(c conntable.Connection) error { return t.DeleteAll([]conntable.Connection{c}) }
+
+// DeleteAll is Delete for many connections, which share their datagrams. It overwrites conns.
+func (t *Tap) DeleteAll(conns []conntable.Connection) error {
+	for i := range conns {
+		conns[i] = deletionRecord(&conns[i])
+	}
+	sent, unencodable, err := t.injector.inject(conns)
 	t.injectedRecords.Add(uint64(sent))
 	t.injectedDeletions.Add(uint64(sent))
 	t.unencodableConns.Add(uint64(unencodable))

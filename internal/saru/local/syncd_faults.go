@@ -74,6 +74,19 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 	if len(ipvsAddrs) == 0 {
 		return all
 	}
+	// The load would follow the clients to any other director, so overload moves none.
+	if st.IsShedding {
+		all = append(all, finding{Fault: fault.Fault{
+			Source: fault.SourceSyncdHealth, Subject: "full", Impact: losesConnections,
+			Message: "syncd's mirror is full", Remedy: "raise kernel.limit in syncd.toml and restart syncd, or shorten the timeouts of IPVS",
+		}})
+	}
+	if st.HasBacklog {
+		all = append(all, finding{Fault: fault.Fault{
+			Source: fault.SourceSyncdHealth, Subject: "backlog", Impact: losesConnections,
+			Message: "syncd cannot keep up with the connections", Remedy: "look for a lack of CPU or bandwidth if this lasts",
+		}})
+	}
 	var silent, behind, lacked []string
 	for _, p := range st.Peers {
 		if !isLive(&p) {

@@ -32,3 +32,12 @@ func TestLostEventsOfSyncdOnlyWarn(t *testing.T) {
 		}
 	}
 }
+
+func TestOverloadOfSyncdWarnsAndMovesNoClient(t *testing.T) {
+	for _, st := range []syncdStatus{{Synced: true, IsShedding: true}, {Synced: true, HasBacklog: true}} {
+		all := findSyncdFaults(&st, []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, OtherDirectors{})
+		if len(all) != 1 || all[0].Degrades() || all[0].Impact != losesConnections {
+			t.Errorf("%+v", all)
+		}
+	}
+}

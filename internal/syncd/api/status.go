@@ -26,6 +26,10 @@ type Status struct {
 	// IsCatchingUp means that the only reason is lost events, as under high load. Up to release 0.4.0 it
 	// is missing.
 	IsCatchingUp bool `json:"catching_up,omitempty"`
+	// IsShedding means that the mirror lacks records because it is full. HasBacklog means that records
+	// have waited for the kernel or the network for seconds. Up to release 0.4.0 both are missing.
+	IsShedding bool `json:"shedding,omitempty"`
+	HasBacklog bool `json:"backlog,omitempty"`
 	// ReloadError is the error of the last reload, if it was refused.
 	ReloadError string `json:"reload_refused,omitempty"`
 	// FileError says why the next start would refuse the files on disk.
@@ -104,14 +108,19 @@ func (c *ConnectionCounts) CrowdedTableWarning(maxBuckets int) string {
 // mirrorNearlyFullPercent is the percentage of its limit at which the mirror is nearly full.
 const mirrorNearlyFullPercent = 95
 
+// IsNearlyFull reports whether the mirror is full or nearly full.
+func (c *ConnectionCounts) IsNearlyFull() bool {
+	n := c.InMirror + c.Tombstones
+	return n > 0 && int64(n)*100 >= int64(c.MirrorLimit)*mirrorNearlyFullPercent
+}
+
 // FullMirrorWarning returns a warning if the mirror is full or nearly full.
 func (c *ConnectionCounts) FullMirrorWarning() string {
-	n := c.InMirror + c.Tombstones
-	if n == 0 || int64(n)*100 < int64(c.MirrorLimit)*mirrorNearlyFullPercent {
+	if !c.IsNearlyFull() {
 		return ""
 	}
 	return fmt.Sprintf("the mirror has %d entries, deleted ones included, and room for %d: a full mirror does not announce all "+
-		"connections. Set kernel.limit higher, at 60 bytes an entry, and restart syncd", n, c.MirrorLimit)
+		"connections. Set kernel.limit higher, at 60 bytes an entry, and restart syncd", c.InMirror+c.Tombstones, c.MirrorLimit)
 }
 
 // KernelCounts counts the records exchanged with the kernel.

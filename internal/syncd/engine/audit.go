@@ -216,7 +216,6 @@ func (a *audit) compareEntry(k *source.Entry) {
 		}
 		return
 	}
-	a.renewTemplate(k, &r)
 	if agreesWithRecord(k, &r) || !a.isTooOldToBeInFlight(&r, a.chunkStartVersion.Clock) || k.Remaining <= nearExpiry {
 		return
 	}
@@ -284,7 +283,7 @@ func (a *audit) handleUnknownEntry(k *source.Entry) {
 	injected := k.WasInjected && owner != ownership.OwnedHere
 	switch {
 	case k.Remaining <= nearExpiry:
-	case injected && k.Template && a.engine.mirror.Evictions() == 0:
+	case injected && k.Template && a.engine.countShed() == 0:
 		if a.notInMirror.increment(&k.Key) >= 2 {
 			a.deleteKernelEntry(k)
 		}
@@ -341,7 +340,7 @@ func (a *audit) announceEntry(k *source.Entry, r *conntable.Record) {
 		// the full one.
 		update.Timeout = max(k.Timeout, k.Remaining)
 	}
-	if k.Template && !r.Deleted && k.Dest == r.Dest && a.engine.isOwnUpdate(r.Version) && a.engine.timeLeftOnPeers(r) > 0 {
+	if k.Template && !r.Deleted && k.Dest == r.Dest && a.engine.isOwnUpdate(r.Version) && timeLeftOnPeers(r, a.engine.clock.Now()) > 0 {
 		// The real server is unchanged, so another director's later choice must outrank
 		// this record. The kernel marks templates as assured without a report
 		// (include/net/ip_vs.h, ip_vs_control_assure_ct).
@@ -352,6 +351,9 @@ func (a *audit) announceEntry(k *source.Entry, r *conntable.Record) {
 	update.Flags = update.Flags&^(inactive|conntable.FlagRestored) | k.Flags&inactive
 	if r.Deleted {
 		update.Connection.Flags = k.Flags
+	}
+	if k.WasInjected {
+		update.Flags |= flagAdopted
 	}
 	if k.Protocol != source.TCP && k.Dest != r.Dest {
 		// Announce the entry as active. A peer's kernel does not change the real server for an
@@ -498,34 +500,4 @@ func (a *audit) markUnreadableSeen(skipped *ipvs.UnreadableError) bool {
 		}
 	}
 	return len(skipped.Keys) == skipped.Lines
-}
-
-// renewTemplate keeps the template of an open, injected connection alive. The kernel does that
-// only for the connections that it scheduled itself (net/netfilter/ipvs/ip_vs_conn.c,
-// ip_vs_conn_expire). After a failover, a client with one long connection, such as FTP's
-// control connection, would otherwise get another real server for its next connection.
-func (a *audit) renewTemplate(k *source.Entry, r *conntable.Record) {
-	e := a.engine
-	services := e.services.Load()
-	if services == nil || len(services.PersistenceByKey) == 0 || !k.WasInjected || k.Template || r.Deleted || isClosingState(r.Protocol, r.State) {
-		return
-	}
-	key, timeout, ok := services.TemplateFor(&r.Connection)
-	var t conntable.Record
-	if !ok || !e.mirror.Lookup(key, &t) || t.Deleted || t.Dest.Addr() != r.Dest.Addr() {
-		return
-	}
-	if t.Remaining > timeout/2+a.pauseBeforePass || e.kernelLacksServer(&t) || !e.isResponsibleFor(r) {
-		return
-	}
-	seen := t.Version
-	t.Version = e.clock.Next()
-	t.Timeout = timeout
-	t.Remaining = timeout
-	t.Cookie = 0
-	t.Flags |= conntable.FlagRestored // The local kernel needs the new deadline too.
-	if e.announceIfUnchanged(seen, &t) {
-		e.refreshesSent.Add(1)
-		e.queueForKernel(&key)
-	}
 }

@@ -17,6 +17,8 @@
 //	start_*               the scan of the kernel's table, and joining the peers
 //	audit*, reconcile     compare kernel and mirror: constantly, and after lost events
 //	lost*                 entries that leave the kernel although their connections live
+//	renew                 entries that would expire too early after a failover
+//	overload              what gives way when the mirror is full, and when that is reported
 //	routed*               addresses whose packets may reach any director at any time
 //	rejoin                peers that are not heard, and catching up after a cut
 //	handover_*            saru's requests while buckets move, and other planned moves
@@ -96,7 +98,7 @@
 //	hold a new TCP connection               out_held.go              add
 //	  │                      brief: stop    out_window.go            updateHeldConn
 //	merge it when it is old enough          out_window.go            releaseLocked
-//	  │
+//	  │                                     out_batch.go             mergeBatchLocked
 //	send all that is queued                 out_send.go              sendBatch
 //
 // A brief connection never reaches the mirror, so all mirrors stay equal, and this kernel
@@ -134,7 +136,7 @@
 //   - A change of this director's table ends no connection on another (lost.go).
 //   - Each direction queues a connection once, however often it changes. So the
 //     table bounds the queues, and they always yield the newest state. A writer
-//     never waits for a queue's reader, and urgent updates go before refreshes.
+//     never waits for a queue's reader, and urgent updates go before bulk work.
 //   - The kernel is right about connections that are active here, and the mirror
 //     about all others. saru knows the owner (owner.go); without saru, the last
 //     announcer counts as owner. A routed connection has none (routed.go).

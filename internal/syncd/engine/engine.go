@@ -76,6 +76,8 @@ type Engine struct {
 	toKernel     *refQueue
 	// injectBuf is reused by injectRefs for the records that it takes from the mirror.
 	injectBuf []conntable.Record
+	// deleteBuf is reused likewise, for the connections that it deletes.
+	deleteBuf []conntable.Connection
 	// isReplacedByKey is the buffer of dropReplacedByHeldConns.
 	isReplacedByKey map[conntable.Key]bool
 	// failedDeletions has the keys that the kernel failed to delete, until they are tried
@@ -109,7 +111,8 @@ type Engine struct {
 
 	// For the operator.
 	recordCounters
-	tracer api.Tracer
+	overload overloadState
+	tracer   api.Tracer
 	// listedPeers has the other directors' addresses from sync.peers, or is nil.
 	listedPeers atomic.Pointer[[]netip.AddrPort]
 	// removedPeers has the addresses that a reload took out of listedPeers, or is nil.

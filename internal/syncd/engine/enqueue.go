@@ -29,14 +29,27 @@ func (e *Engine) enqueue(res conntable.Result) {
 	}
 }
 
-// queueForKernel queues the entry of k for injection. It reports false if the entry is
+// enqueueLocalUpdates is enqueue for the results of a batch of local updates.
+func (e *Engine) enqueueLocalUpdates(results []conntable.Result) {
+	for i := range results {
+		if results[i].Outcome == conntable.Full {
+			e.droppedMirrorFull.Add(1)
+		}
+	}
+	e.toPeers.pushResults(results)
+	if e.toLegacy != nil {
+		e.toLegacy.pushAllUrgent(results)
+	}
+}
+
+// queueForKernel queues the entry of k for injection, as bulk work. It reports false if the entry is
 // already queued or does not exist.
 func (e *Engine) queueForKernel(k *conntable.Key) bool {
 	ref, queued := e.mirror.Enqueue(*k, conntable.ToKernel)
 	if queued == 0 {
 		return false
 	}
-	e.toKernel.push(ref)
+	e.toKernel.pushRefresh(ref)
 	return true
 }
 

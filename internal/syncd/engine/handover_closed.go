@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"saru/conntable"
@@ -20,6 +21,9 @@ const (
 	// recentCloseAge is the time since the last packet up to which a connection goes first,
 	// because it is the most likely to have another one.
 	recentCloseAge = 5 * time.Second
+	// maxOldClosedConns is the number of older ones up to which those are sent too. It is what
+	// maxClosedConnsWait has time for.
+	maxOldClosedConns = closedConnsPerSecond * int(maxClosedConnsWait/time.Second)
 	// maxClosedConnsWait is how long a barrier waits for closed connections. It leaves time for
 	// the delivery of all others before saru gives up, after 5 s in mode routed.
 	maxClosedConnsWait = 3 * time.Second
@@ -70,9 +74,21 @@ func (e *Engine) announceClosedConns(ctx context.Context, wait func(time.Duratio
 		return nil
 	}
 	a := closedConnAnnouncement{pacedAnnouncement: pacedAnnouncement{engine: e, wait: wait, stepBeganAt: time.Now()}}
-	pace := func() error { return a.awaitNextChunk(ctx) }
+	start := time.Now()
+	pace := func() error {
+		// Nothing was left out since the start, so by now all that remain are old.
+		if a.entriesRead > maxOldClosedConns && !a.includesOldConns && time.Since(start) > recentCloseAge {
+			return errOnlyOldConnsRemain
+		}
+		// A large table takes longer than one pause.
+		defer e.pauseWindow(movePause)
+		return a.awaitNextChunk(ctx)
+	}
 	_, err := e.readKernelTable(pace, a.announceIfNeeded)
-	if err == nil && a.hasSkippedOldConns {
+	if errors.Is(err, errOnlyOldConnsRemain) {
+		return nil
+	}
+	if err == nil && a.oldConns > 0 && a.oldConns <= maxOldClosedConns {
 		a.includesOldConns = true
 		_, err = e.readKernelTable(pace, a.announceIfNeeded)
 	}
@@ -82,11 +98,16 @@ func (e *Engine) announceClosedConns(ctx context.Context, wait func(time.Duratio
 	return err
 }
 
+var errOnlyOldConnsRemain = errors.New("too many connections were closed long ago")
+
 // A closedConnAnnouncement is the state of one call of announceClosedConns.
 type closedConnAnnouncement struct {
 	pacedAnnouncement
-	// Old connections are those beyond recentCloseAge. They get a second reading of the table.
-	includesOldConns, hasSkippedOldConns bool
+	entriesRead int
+	// Old connections are those beyond recentCloseAge. They get a second reading of the table, if
+	// they are few.
+	oldConns         int
+	includesOldConns bool
 }
 
 // A pacedAnnouncement sends a large part of a table no faster than the peers can take it.
@@ -99,6 +120,10 @@ type pacedAnnouncement struct {
 	stepBeganAt     time.Time
 	announcedInStep int
 	isPastFirstStep bool
+}
+
+func (e *Engine) newPacedAnnouncement(ctx context.Context) pacedAnnouncement {
+	return pacedAnnouncement{engine: e, wait: func(d time.Duration) { task.Pause(ctx, d) }, stepBeganAt: time.Now()}
 }
 
 // awaitNextChunk waits until the peers can take the connections of another chunk of the table.
@@ -120,8 +145,7 @@ func (a *pacedAnnouncement) awaitNextChunk(ctx context.Context) error {
 	for a.isPastFirstStep && isNearDigestTime(e.clock.Now()) && ctx.Err() == nil {
 		a.wait(closedConnsPollInterval)
 	}
-	// A large table takes longer than one pause.
-	e.pauseWindow(movePause)
+	e.pollEvents()
 	a.chunkReadAt = e.clock.Now()
 	return ctx.Err()
 }
@@ -130,6 +154,7 @@ func (a *pacedAnnouncement) awaitNextChunk(ctx context.Context) error {
 // it as long as this director does.
 func (a *closedConnAnnouncement) announceIfNeeded(k *source.Entry) {
 	e := a.engine
+	a.entriesRead++
 	source.ToMirrorForm(&k.Connection)
 	if !isClosedTCP(&k.Connection) || k.State == source.TCPClose || k.Remaining <= nearExpiry {
 		return
@@ -139,15 +164,15 @@ func (a *closedConnAnnouncement) announceIfNeeded(k *source.Entry) {
 	if isOld && k.State == source.TCPTimeWait && k.Flags&conntable.FlagFwdMask == conntable.FlagFwdMasq {
 		return
 	}
-	if isOld && !a.includesOldConns {
-		a.hasSkippedOldConns = true
-		return
-	}
 	if e.hasNoClient(&k.Connection) || !e.isMirrored(&k.Connection) {
 		return
 	}
 	var old conntable.Record
 	if e.mirror.Lookup(k.Key, &old) && (!e.isAnnouncedAsClosed(&old, &k.Connection) || k.Remaining <= old.Remaining+deadlineTolerance) {
+		return
+	}
+	if isOld && !a.includesOldConns {
+		a.oldConns++
 		return
 	}
 	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}

@@ -11,7 +11,7 @@ import (
 )
 
 // The peers' deadline of a connection lags behind in two ways. The kernel reports a packet only
-// every 10 s, and syncd postpones that refresh for up to half of the timeout (out_refresh.go). A
+// every 10 or 30 s, and syncd postpones that refresh for up to half of the timeout (out_refresh.go). A
 // director that may go away must make up for both, or the peers would expire idle connections early.
 
 // deadlineResolution is the error of a remaining time that was read from the kernel's table.
@@ -48,7 +48,7 @@ func (d *deadlineRounds) await(ctx context.Context, round uint64, giveUpAt time.
 func (e *Engine) runDeadlineAnnouncer(ctx context.Context) error {
 	for task.Await(ctx, e.deadlineRounds.requests) {
 		round := e.deadlineRounds.requested.Load()
-		a := pacedAnnouncement{engine: e, wait: func(d time.Duration) { task.Pause(ctx, d) }, stepBeganAt: time.Now()}
+		a := e.newPacedAnnouncement(ctx)
 		// The kernel goes first, or an active connection would get two records.
 		if err := a.announceKernelDeadlines(ctx); err != nil {
 			e.log.Debug("the peers' deadlines may lack the last seconds", "err", err)
@@ -113,7 +113,7 @@ func (a *pacedAnnouncement) announceMirrorDeadlines(ctx context.Context) {
 // announceDeadline refreshes r if it is a local update, and the peers would expire it earlier.
 func (a *pacedAnnouncement) announceDeadline(r *conntable.Record) {
 	e := a.engine
-	if r.Deleted || !e.isOwnUpdate(r.Version) || r.Remaining <= max(e.timeLeftOnPeers(r), 0)+deadlineResolution {
+	if r.Deleted || !e.isOwnUpdate(r.Version) || r.Remaining <= max(timeLeftOnPeers(r, e.clock.Now()), 0)+deadlineResolution {
 		return
 	}
 	// The next packet may just have reached a peer, whose record must win. A longer timeout dates

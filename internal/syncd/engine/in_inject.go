@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"saru/conntable"
@@ -43,31 +44,51 @@ func (e *Engine) runInjector(ctx context.Context) error {
 			e.toKernel.markDone(n)
 			rest = rest[n:]
 		}
+		conns = e.injectBypassed(ctx, conns)
 	}
 }
 
-// injectRefs gives the kernel the newest state of each entry in refs. It skips state that came
-// from the local kernel, and entries that wait for the startup scan, their real server or an
-// old template's deletion. It returns conns for reuse as a buffer.
+// injectRefs gives the kernel the newest state of each entry in refs. It returns conns for reuse as
+// a buffer.
 func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
 	// An event that waits in the window may be newer than a queued record.
 	e.pollEvents()
-	e.injectBuf = e.dropReplacedByHeldConns(e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0]))
+	e.injectBuf = e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
+	return e.injectRecords(ctx, e.injectBuf, conns)
+}
+
+// injectBypassed is injectRefs for the records that the mirror could not keep. No version protects
+// the kernel's entry from them, so they yield to any sign of newer state.
+func (e *Engine) injectBypassed(ctx context.Context, conns []conntable.Connection) []conntable.Connection {
+	e.injectBuf = e.toKernel.bypass.moveTo(e.injectBuf[:0])
+	for recs := range slices.Chunk(e.injectBuf, injectBatchSize) {
+		e.pollEvents()
+		recs = slices.DeleteFunc(recs, func(r conntable.Record) bool { return e.HasEntry(r.Key) || e.isServedHere(&r) })
+		conns = e.injectRecords(ctx, recs, conns[:0])
+	}
+	return conns
+}
+
+// injectRecords skips state that came from the local kernel, and entries that wait for the startup
+// scan, their real server or an old template's deletion.
+func (e *Engine) injectRecords(ctx context.Context, recs []conntable.Record, conns []conntable.Connection) []conntable.Connection {
+	recs = e.dropReplacedByHeldConns(recs)
 	servers := serverFinder{servers: e.realServers.Load()}
-	for i := range e.injectBuf {
-		r := &e.injectBuf[i]
+	services := e.services.Load()
+	e.deleteBuf = e.deleteBuf[:0]
+	for i := range recs {
+		r := &recs[i]
 		switch {
 		case e.isCurrentInKernel(r):
 			e.supersededInjections.Add(1)
 		case !e.isMirrored(&r.Connection):
 		case e.mustWaitForScan(r):
+		// The kernel has flushed the entry, and a deletion would create it again for a second.
+		case r.Deleted && services != nil && services.FlushesDeletedServers && servers.lacks(r):
 		case r.Deleted:
 			e.traceInjected(r)
 			e.recentInjections.add(r.Key, false)
-			if err := e.deleteFromKernel(r.Connection); err != nil {
-				e.kernelErrors.Add(1)
-				e.failedDeletions = append(e.failedDeletions, r.Key)
-			}
+			e.deleteBuf = append(e.deleteBuf, r.Connection)
 		case servers.lacks(r):
 			e.recordsWithoutServer.Add(1)
 			e.lookForServerOf(r)
@@ -81,6 +102,12 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 		default:
 			e.traceInjected(r)
 			conns = appendForKernel(conns, r, r.Moved)
+		}
+	}
+	if len(e.deleteBuf) > 0 && e.deleteFromKernel(e.deleteBuf...) != nil {
+		e.kernelErrors.Add(uint64(len(e.deleteBuf)))
+		for i := range e.deleteBuf {
+			e.failedDeletions = append(e.failedDeletions, e.deleteBuf[i].Key)
 		}
 	}
 	e.injectOrRetry(ctx, conns)

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"time"
+
 	"saru/conntable"
 	"saru/internal/syncd/api"
 )
@@ -60,7 +62,7 @@ func (e *Engine) mergeOverOwnEntries(d *mergeBuffer, recs []conntable.Record) {
 func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result) (withheld []conntable.Record) {
 	var outcomes [conntable.NumOutcomes]uint64
 	withheld = recs[:0]
-	newConns, newSince := uint64(0), e.clock.Now()-uint64(maxNewConnAge.Microseconds())
+	newConns, now := uint64(0), e.clock.Now()
 	for i := range results {
 		r, res := &recs[i], &results[i]
 		if res.Withheld {
@@ -68,7 +70,7 @@ func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result
 			continue
 		}
 		outcomes[res.Outcome]++
-		if res.Outcome == conntable.Added && !r.Deleted && r.Version.Clock > newSince {
+		if res.Outcome == conntable.Added && !r.Deleted && isYoungerThan(r.Version, maxNewConnAge, now) {
 			newConns++
 		}
 		if e.tracer.IsActive() {
@@ -78,10 +80,7 @@ func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result
 			e.reannounceEnd(r, res.Prev.Version)
 		}
 		e.noteServerChange(r, res)
-		if res.Outcome == conntable.Added && isLongClosed(r) {
-			// The kernel is slower than the network, and open connections must not wait for these.
-			res.Refresh = true
-		}
+		markIfBulk(r, res, now)
 		if e.dequeueIfRedundant(r, res) {
 			*res = conntable.Result{Outcome: conntable.Same}
 		}
@@ -96,6 +95,21 @@ func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result
 	}
 	e.toKernel.pushResults(results)
 	return withheld
+}
+
+func isYoungerThan(v conntable.Version, age time.Duration, now uint64) bool {
+	return v.Clock+uint64(age.Microseconds()) > now
+}
+
+// maxUrgentAge tells a record that a pull brings from one that only a busy network has delayed.
+const maxUrgentAge = 5 * time.Second
+
+// markIfBulk lets the peer's record r wait for the kernel like a refresh, if it is of a kind that
+// comes by the million. The kernel is slower than the network, and new connections must pass.
+func markIfBulk(r *conntable.Record, res *conntable.Result, now uint64) {
+	if r.Deleted || !isYoungerThan(r.Version, maxUrgentAge, now) || res.Outcome == conntable.Added && isLongClosed(r) {
+		res.Refresh = true
+	}
 }
 
 // dequeueIfRedundant takes r, which was just merged and queued, off the kernel's queue if the
@@ -149,6 +163,7 @@ func (e *Engine) mergeWithConflictChecks(r *conntable.Record) {
 		e.replaceTemplate(old.Connection)
 	}
 	e.noteServerChange(r, &res)
+	markIfBulk(r, &res, e.clock.Now())
 	if !e.dequeueIfRedundant(r, &res) {
 		e.toKernel.pushResult(&res, res.Queued&conntable.ToKernel != 0)
 	}

@@ -106,21 +106,24 @@ func (e *Engine) requeueFailedDeletions() {
 // errDeletionsPaused means that the kernel refused a deletion a moment ago.
 var errDeletionsPaused = errors.New("the kernel does not take deletions")
 
-// deleteFromKernel removes an entry from the kernel. A persistence engine's template whose
+// deleteFromKernel removes entries from the kernel. A persistence engine's template whose
 // data is unknown is left to expire.
 //
 // A stuck kernel blocks every attempt. So after one failure all deletions fail at
 // once, until shortly before requeueFailedDeletions runs again.
-func (e *Engine) deleteFromKernel(c conntable.Connection) error {
-	if source.IsPETemplate(&c.Key) && len(c.PEData) == 0 {
-		return nil
-	}
+func (e *Engine) deleteFromKernel(conns ...conntable.Connection) error {
 	if at := e.deleteFailedAt.Load(); at != nil && time.Since(*at) < injectionLossCheckInterval/2 {
 		return errDeletionsPaused
 	}
-	c.Client = source.KernelClient(&c.Key)
-	c.Flags &= conntable.FlagBackupMask
-	err := e.kernel.Delete(c)
+	deletable := make([]conntable.Connection, 0, len(conns))
+	for _, c := range conns {
+		if !source.IsPETemplate(&c.Key) || len(c.PEData) > 0 {
+			c.Client = source.KernelClient(&c.Key)
+			c.Flags &= conntable.FlagBackupMask
+			deletable = append(deletable, c)
+		}
+	}
+	err := e.kernel.Delete(deletable...)
 	if err != nil {
 		now := time.Now()
 		e.deleteFailedAt.Store(&now)

@@ -57,7 +57,7 @@ func TestDelayedRefreshDoesNotOverwriteNewerUpdate(t *testing.T) {
 				want.State, want.Timeout = finWait, 120*time.Second
 				e.HandleCaptured(&want)
 			}
-			e.refreshIfDue(&seen)
+			e.refreshIfDue(&seen, e.clock.Now())
 			e.mirror.Lookup(c.Key, &now)
 			if told := e.refreshesSent.Load() == 1; now.State != want.State || told == closes {
 				t.Errorf("it closes: %v; told again: %v, the mirror has state %d", closes, told, now.State)

@@ -49,7 +49,7 @@ func (e *Engine) isCertainlyFromThisRun(v conntable.Version) bool {
 // deletion is announced. Nothing is done once a full mirror has evicted entries, because this
 // entry may be among them.
 func (e *Engine) announceEndIfRemovedHere(r *conntable.Record) bool {
-	if r.Deleted || r.Remaining <= nearExpiry || !e.isCertainlyFromThisRun(r.Version) || e.mirror.Lookup(r.Key, new(conntable.Record)) || e.mirror.Evictions() > 0 {
+	if r.Deleted || r.Remaining <= nearExpiry || !e.isCertainlyFromThisRun(r.Version) || e.mirror.Lookup(r.Key, new(conntable.Record)) || e.countShed() > 0 {
 		return false
 	}
 	res := e.mirror.Apply(r, 0)

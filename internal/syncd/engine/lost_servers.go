@@ -151,45 +151,6 @@ func isHandshake(r *conntable.Record) bool {
 	return r.Protocol == source.TCP && r.State == source.TCPSynRecv && !r.Template
 }
 
-// abandonedServerTimeout is how long all directors must lack a real server before syncd ends
-// its connections. By then, a peer that has added the server again has published that.
-const abandonedServerTimeout = 3 * servicesPollInterval
-
-// endConnsOfAbandonedServers ends the connections of real servers that no director has any more.
-// They would otherwise return with their server, and count as its load until their
-// timeout. Routed connections do return (routed.go).
-func (e *Engine) endConnsOfAbandonedServers() {
-	if len(e.serviceWatch.deletedServers) == 0 {
-		return
-	}
-	// Legacy directors do not publish their services.
-	now, unsure := time.Now(), e.legacyBridge != nil || e.mayBeMissingPeer()
-	abandoned := map[source.Target]bool{}
-	for t, d := range e.serviceWatch.deletedServers {
-		switch {
-		case unsure || e.peerSession.PeerMayHaveService(d.serviceItemName):
-			e.serviceWatch.deletedServers[t] = deletedServer{d.serviceItemName, now}
-		case now.Sub(d.lastSeenAt) >= abandonedServerTimeout:
-			abandoned[t] = true
-			delete(e.serviceWatch.deletedServers, t)
-		}
-	}
-	if len(abandoned) == 0 {
-		return
-	}
-	all, ends := e.realServers.Load(), 0
-	e.mirror.Each(func(r *conntable.Record) bool {
-		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && !e.isRouted(&r.Key) && e.isResponsibleFor(r) {
-			e.announceEnd(r)
-			ends++
-		}
-		return true
-	})
-	if ends > 0 {
-		e.log.Info("ended the connections of real servers that no director has", "real_servers", len(abandoned), "connections", ends)
-	}
-}
-
 // isResponsibleFor reports whether this node, and not a peer, must announce changes that
 // follow from r, such as its end or its template's renewal. That is the task of the director
 // that serves the connection. If that is unknown, it is the task of the node that announced r,

@@ -63,7 +63,7 @@ func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Recor
 	r.Version = v
 	r.Remaining = c.Timeout
 	r.Deleted = false
-	r.Flags &= conntable.FlagBackupMask
+	r.Flags = toMirrorFlags(c.Flags)
 	if r.Seq != nil {
 		r.Seq = &conntable.SeqPair{In: c.Seq.In, Out: c.Seq.Out}
 	}
@@ -86,15 +86,10 @@ func (e *Engine) mergeCaptured(c *captureBuffer) {
 			if !c.recs[i].Template {
 				e.window.newConns.Add(1)
 			}
-		case conntable.Full:
-			e.droppedMirrorFull.Add(1)
 		}
 		e.countAndTraceLocalUpdate(&c.recs[i], &results[i])
 	}
-	e.toPeers.pushResults(results)
-	if e.toLegacy != nil {
-		e.toLegacy.pushAllUrgent(results)
-	}
+	e.enqueueLocalUpdates(results)
 }
 
 // mergeLocalUpdate merges a local update and queues it for the peers.

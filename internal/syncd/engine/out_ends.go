@@ -10,7 +10,10 @@ import (
 // nothing if the mirror's entry has changed since r was read.
 func (e *Engine) announceEnd(r *conntable.Record) {
 	v := e.backdatedVersion(r.Version, e.clock.Now(), r.Timeout, r.Remaining)
-	e.enqueue(e.mirror.DeleteIf(r, v, e.localUpdateQueues()))
+	res := e.mirror.DeleteIf(r, v, e.localUpdateQueues())
+	// A real server's connections end all at once, and new ones must not wait behind them.
+	res.Refresh = true
+	e.enqueue(res)
 }
 
 // endMarkerRetention is how long the mirror goes on remembering ended connections after a peer

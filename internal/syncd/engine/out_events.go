@@ -36,6 +36,7 @@ func (e *Engine) holdOrMerge(k *usersync.Record) (isExpiry bool) {
 	switch {
 	case e.updateHeldConn(k), !e.shouldAnnounce(&k.Connection), e.holdOrSkip(k):
 	case k.Kind == usersync.KindExpired:
+		e.mergeBatchIfItHasLocked(&k.Key)
 		return true
 	case k.Template && k.Remaining < k.Timeout-deadlineTolerance:
 		e.mergeEvent(k, e.templateVersion(k))
@@ -65,7 +66,13 @@ func (e *Engine) mergeEventLocked(k *usersync.Record) {
 	if k.Stamp >= c.stamp {
 		e.readEventClockLocked()
 	}
-	e.mergeEventAt(&c.moment, k, e.versionOfThisRun(c.moment.ClockBefore(time.Duration(c.stamp-k.Stamp))))
+	v := e.versionOfThisRun(c.moment.ClockBefore(time.Duration(c.stamp - k.Stamp)))
+	// A client's template comes again with each of its connections, which would keep batches small.
+	if e.window.isOpen() && !k.Template {
+		e.addToBatchLocked(k, v)
+	} else {
+		e.mergeEventAt(&c.moment, k, v)
+	}
 }
 
 // templateVersion returns the version for the event k of a template: the time at which the
@@ -88,26 +95,35 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 }
 
 func (e *Engine) mergeEventAt(now *conntable.Moment, k *usersync.Record, v conntable.Version) {
-	// A composite literal would copy the connection twice.
 	var r conntable.Record
-	r.Connection = k.Connection
-	r.Version = v
-	r.Remaining = k.Remaining
-	r.Cookie = cookieOf(k)
-	r.Flags &= conntable.FlagBackupMask
-	if k.Seq != nil {
-		r.Seq = &conntable.SeqPair{In: k.Seq.In, Out: k.Seq.Out}
-	}
-	r.PEData = slices.Clone(k.PEData)
+	fillRecordFromEvent(k, v, &r)
 	minSuppressed := time.Duration(0)
 	if k.Kind == usersync.KindUpdate {
 		minSuppressed = minSuppressedTimeout(e.mirrorSize())
 	}
+	e.mergeEventRecord(now, &r, minSuppressed)
+}
+
+// fillRecordFromEvent fills r with a deep copy of the event k, at version v.
+func fillRecordFromEvent(k *usersync.Record, v conntable.Version, r *conntable.Record) {
+	// A composite literal would copy the connection twice.
+	r.Connection = k.Connection
+	r.Version = v
+	r.Remaining = k.Remaining
+	r.Cookie = cookieOf(k)
+	r.Flags = toMirrorFlags(k.Flags)
+	if k.Seq != nil {
+		r.Seq = &conntable.SeqPair{In: k.Seq.In, Out: k.Seq.Out}
+	}
+	r.PEData = slices.Clone(k.PEData)
+}
+
+func (e *Engine) mergeEventRecord(now *conntable.Moment, r *conntable.Record, minSuppressed time.Duration) {
 	// Of two events in the same microsecond, the later arrival wins.
 	for range 4 {
 		var res conntable.Result
-		e.mirror.ApplyLocalAt(now, &r, e.localUpdateQueues(), minSuppressed, &res)
-		e.countAndTraceLocalUpdate(&r, &res)
+		e.mirror.ApplyLocalAt(now, r, e.localUpdateQueues(), minSuppressed, &res)
+		e.countAndTraceLocalUpdate(r, &res)
 		e.enqueue(res)
 		if res.Outcome != conntable.Same {
 			return

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"saru/conntable"
@@ -20,19 +21,22 @@ import (
 //     no further packet arrives.
 //   - A planned move and a clean stop announce them all (handover_deadlines.go).
 //
-// If the owner fails, peers may therefore expire an active connection up to half
-// its timeout early. A connection that was idle for half its timeout expires on the
-// peers when it does on the owner, to within deadlineTolerance.
+// If the owner fails, the survivors make up for what it may have postponed (renew.go).
+// A connection that was idle for half its timeout expires on the peers when it does
+// on the owner, to within the time between two reports.
 //
 // The peers' deadline is not stored: it is version plus timeout.
 
 const (
 	// A refresh round is one walk through the mirror, in search of entries that the peers
-	// would soon expire. minRefreshRound is its shortest duration. It covers at most
-	// refreshEntriesPerSecond entries a second, in one step per refreshStepInterval.
+	// would soon expire. It covers refreshEntriesPerSecond entries a second, as far as its
+	// shortest and longest duration allow, in one step per refreshStepInterval.
+	maxRefreshRound         = 2 * minRefreshRound
 	minRefreshRound         = api.MinRefreshRound
 	refreshEntriesPerSecond = 100_000
 	refreshStepInterval     = 100 * time.Millisecond
+	// A short persistence shortens the rounds, down to fastestEntriesPerSecond.
+	fastestEntriesPerSecond = 2_000_000
 	// minSuppressibleTimeout is the shortest timeout whose refreshes may be suppressed.
 	minSuppressibleTimeout = 4 * minRefreshRound
 )
@@ -40,19 +44,19 @@ const (
 // refreshRoundTime returns how long runRefresher takes to walk once through a mirror with that
 // many entries, tombstones included.
 func refreshRoundTime(entries int) time.Duration {
-	return max(minRefreshRound, time.Duration(entries)*time.Second/refreshEntriesPerSecond)
+	return min(max(minRefreshRound, time.Duration(entries)*time.Second/refreshEntriesPerSecond), maxRefreshRound)
 }
 
 // minSuppressedTimeout returns the shortest timeout that an entry must have for syncd to
-// postpone announcing its refreshes, in a mirror of this size. One walk of runRefresher
-// through the mirror must fit into half of that timeout.
+// postpone announcing its refreshes, in a mirror of this size. One round of the owner and
+// one of a survivor must fit into half of that timeout.
 func minSuppressedTimeout(entries int) time.Duration {
-	return max(minSuppressibleTimeout, 2*refreshRoundTime(entries))
+	return 4 * refreshRoundTime(entries)
 }
 
-// timeLeftOnPeers returns the time left on the peers' copy of our entry r.
-func (e *Engine) timeLeftOnPeers(r *conntable.Record) time.Duration {
-	age := int64(e.clock.Now() - r.Version.Clock)
+// timeLeftOnPeers returns the time left on the peers' copy of our entry r, at the clock's reading now.
+func timeLeftOnPeers(r *conntable.Record, now uint64) time.Duration {
+	age := int64(now - r.Version.Clock)
 	return r.Timeout - time.Duration(age)*time.Microsecond
 }
 
@@ -68,16 +72,19 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 		if isNearDigestTime(e.clock.Now()) {
 			continue
 		}
-		left := steps * e.slotsPerRefreshStep()
+		round, within := e.planRefreshRound()
+		left := steps * (e.mirror.Slots()/int(round/refreshStepInterval) + 1)
 		for steps = 0; left > 0; {
-			n, slots := e.mirror.WalkNode(&c, e.selfID, left, recs)
+			now := e.clock.Now()
+			n, slots := e.mirror.WalkRenewable(&c, e.selfID, within, left, recs)
 			if slots == 0 {
 				c = conntable.Cursor{}
 				break
 			}
 			left -= slots
 			for i := range n {
-				e.refreshIfDue(&recs[i])
+				e.renewIfDue(&recs[i], leadRounds*round)
+				e.refreshIfDue(&recs[i], now)
 			}
 		}
 	}
@@ -92,24 +99,35 @@ func (e *Engine) nextRefreshStepInterval() time.Duration {
 	return refreshStepInterval
 }
 
-// slotsPerRefreshStep returns how many of the mirror's slots to scan in one step, so that a round
-// takes refreshRoundTime.
-func (e *Engine) slotsPerRefreshStep() int {
-	return e.mirror.Slots()/int(refreshRoundTime(e.mirrorSize())/refreshStepInterval) + 1
+// leadRounds is how many rounds before its deadline an entry is renewed. A busy machine's rounds
+// take longer than planned.
+const leadRounds = 2
+
+// planRefreshRound returns the duration of a round, and the remaining time up to which it must look
+// at an open connection.
+func (e *Engine) planRefreshRound() (round, within time.Duration) {
+	entries := e.mirrorSize()
+	round = refreshRoundTime(entries)
+	services := e.services.Load()
+	if services == nil || len(services.PersistenceByKey) == 0 {
+		return round, leadRounds * round
+	}
+	shortest := max(5*refreshStepInterval, time.Duration(entries)*time.Second/fastestEntriesPerSecond)
+	return min(round, max(shortest, services.ShortestPersistence()/(2*leadRounds))), math.MaxInt64
 }
 
 // refreshIfDue announces this node's entry r again if the peers' copy has less than half of
 // its timeout left, and r lives longer here. The version is the time of r's last packet
 // (version.go).
-func (e *Engine) refreshIfDue(r *conntable.Record) {
+func (e *Engine) refreshIfDue(r *conntable.Record, readAt uint64) {
 	if r.Deleted || !e.isOwnUpdate(r.Version) || r.Timeout < minSuppressibleTimeout {
 		return
 	}
-	left := e.timeLeftOnPeers(r)
+	left := timeLeftOnPeers(r, readAt)
 	if left >= r.Timeout/2 || r.Remaining <= max(left, 0)+deadlineTolerance {
 		return
 	}
-	e.announceRefresh(r, e.clock.Now())
+	e.announceRefresh(r, readAt)
 }
 
 // announceRefresh announces r with the time that it had left at the clock's reading readAt.

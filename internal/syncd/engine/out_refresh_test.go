@@ -214,9 +214,9 @@ func TestRefreshScanTakesLongerForLargerMirror(t *testing.T) {
 	}{
 		{0, 15 * time.Second, 60 * time.Second},
 		{1_500_000, 15 * time.Second, 60 * time.Second},
-		{3_000_000, 30 * time.Second, 60 * time.Second},
-		{4_000_000, 40 * time.Second, 80 * time.Second},
-		{1 << 30, 10737418240 * time.Microsecond, 2 * 10737418240 * time.Microsecond},
+		{2_000_000, 20 * time.Second, 80 * time.Second},
+		{4_000_000, 30 * time.Second, 120 * time.Second},
+		{1 << 30, 30 * time.Second, 120 * time.Second},
 	} {
 		if round, from := refreshRoundTime(c.entries), minSuppressedTimeout(c.entries); round != c.round || from != c.from {
 			t.Errorf("%d entries: a round of %v, refreshes held back from a timeout of %v on; want %v and %v", c.entries, round, from, c.round, c.from)

@@ -89,6 +89,8 @@ func (s *sender) sendBatch() int {
 	}
 	s.recs = e.sendQueued(s.refs[:n], s.recs)
 	s.recs = e.sendQueued(s.refs[n:], s.recs)
+	s.recs = e.toPeers.bypass.moveTo(s.recs[:0])
+	e.sendToPeers(s.recs)
 	e.toPeers.markDone(len(s.refs))
 	return len(s.refs)
 }
@@ -97,11 +99,9 @@ func (s *sender) sendBatch() int {
 func (e *Engine) sendQueued(refs []conntable.Ref, recs []conntable.Record) []conntable.Record {
 	for len(refs) > 0 {
 		n := min(len(refs), sendBatchSize)
-		recs = e.selectAnnounceable(e.mirror.TakeAll(refs[:n], conntable.ToPeers, recs[:0]))
+		recs = e.mirror.TakeAll(refs[:n], conntable.ToPeers, recs[:0])
 		refs = refs[n:]
-		if len(recs) > 0 {
-			e.sendToPeers(recs)
-		}
+		e.sendToPeers(recs)
 	}
 	return recs
 }
@@ -109,19 +109,23 @@ func (e *Engine) sendQueued(refs []conntable.Ref, recs []conntable.Record) []con
 // sendToPeers announces recs to the peers. If first packets are deferred, it also
 // asks for a receipt.
 func (e *Engine) sendToPeers(recs []conntable.Record) {
+	recs = e.selectAnnounceable(recs)
+	if len(recs) == 0 {
+		return
+	}
 	e.peerSession.Send(recs)
 	if e.deferral != nil {
 		e.deferral.NoteAnnounced(recs, e.peerSession.RequestReceipts())
 	}
 }
 
-// selectAnnounceable returns the records that this node must announce: its own and those of
-// legacy directors. A peer announces its newer version itself.
+// selectAnnounceable returns the records that this node must announce: its own, those of
+// legacy directors, and extended orphans. A peer announces its newer version itself.
 func (e *Engine) selectAnnounceable(recs []conntable.Record) []conntable.Record {
 	n := 0
 	for i := range recs {
 		r := &recs[i]
-		if r.Version.Node != e.selfID && r.Version.Node != conntable.LegacyNode {
+		if node := r.Version.Node; node != e.selfID && node != conntable.LegacyNode && node != survivorsNode {
 			continue
 		}
 		if e.tracer.IsActive() {

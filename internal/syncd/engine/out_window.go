@@ -34,6 +34,7 @@ type sendWindow struct {
 	// mu guards the fields below. It is taken before the mirror's locks.
 	mu    sync.Mutex
 	held  heldConns
+	batch eventBatch
 	meter loadMeter
 	clock eventClock
 	// pausedUntil is the time before which nothing is held back, because connections move.
@@ -51,11 +52,17 @@ func (e *Engine) SetMaxDelay(d time.Duration) {
 	task.Wake(e.window.shortened)
 }
 
-// pollEvents passes the events to the engine that the source keeps while the window is open.
+// pollEvents merges the events that the source and the batch keep while the window is open.
 func (e *Engine) pollEvents() {
-	if k, ok := e.kernel.(source.WindowedKernel); ok && e.window.isOpen() {
+	if !e.window.isOpen() {
+		return
+	}
+	if k, ok := e.kernel.(source.WindowedKernel); ok {
 		k.PollEvents()
 	}
+	e.window.mu.Lock()
+	defer e.window.mu.Unlock()
+	e.mergeBatchLocked()
 }
 
 // advanceWindow reads the pending events, adapts the window to the load, and releases the held
@@ -91,6 +98,7 @@ func (e *Engine) setWindowLocked(length time.Duration) time.Duration {
 		hold += interval - sendBatchWindow
 		interval = sendBatchWindow
 	}
+	e.mergeBatchLocked()
 	w.length.Store(int64(length))
 	w.dropsBriefConns = length > 0 && e.mayLeaveOutClosedConns()
 	if k, ok := e.kernel.(source.WindowedKernel); ok {
@@ -100,6 +108,7 @@ func (e *Engine) setWindowLocked(length time.Duration) time.Duration {
 	for c := w.held.oldest(); c != nil && (length == 0 || c.firstStamp+uint64(hold) <= w.clock.stamp); c = w.held.oldest() {
 		e.releaseLocked(c)
 	}
+	e.mergeBatchLocked()
 	return interval
 }
 
@@ -171,6 +180,7 @@ func (e *Engine) holdOrSkip(k *usersync.Record) bool {
 	case k.Brief:
 		return e.peersCanDoWithout(k)
 	case k.State == source.TCPTimeWait && k.Kind == usersync.KindState:
+		e.mergeBatchIfItHasLocked(&k.Key)
 		var r conntable.Record
 		return e.mirror.Lookup(k.Key, &r) && e.isAnnouncedAsClosed(&r, &k.Connection)
 	}
@@ -193,6 +203,7 @@ func canHold(k *usersync.Record) bool {
 // peersCanDoWithout reports whether the end k of a brief connection needs no record. It needs
 // one if the peers know the key as open, or with another real server.
 func (e *Engine) peersCanDoWithout(k *usersync.Record) bool {
+	e.mergeBatchIfItHasLocked(&k.Key)
 	var r conntable.Record
 	return !e.mirror.Lookup(k.Key, &r) || e.isAnnouncedAsClosed(&r, &k.Connection)
 }

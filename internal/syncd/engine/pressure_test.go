@@ -142,7 +142,6 @@ func TestBlockedLinkKeepsQueueBoundedAndUrgentFirst(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		a.refreshAll()
 		time.Sleep(pressureTimeout/2 + time.Second)
-		told := k.injectionCount()
 		link.gate.shut()
 		for range 3 {
 			a.refreshAll()
@@ -153,6 +152,7 @@ func TestBlockedLinkKeepsQueueBoundedAndUrgentFirst(t *testing.T) {
 		if n := a.toPeers.len(); n > 2*pressureConns {
 			t.Errorf("%d wait for the link, of %d connections", n, pressureConns)
 		}
+		told := k.injectionCount()
 		link.gate.open()
 		time.Sleep(time.Second)
 		wantUrgentFirst(t, k, told, fresh, closing)

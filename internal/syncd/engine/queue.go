@@ -22,11 +22,12 @@ const minPruneLen = 1 << 20
 // doubled. It never exceeds minPruneLen or twice the table's size, whichever is more.
 //
 // A queue has two lanes. New connections and state changes are urgent and go first.
-// Refreshes only extend a deadline, and go after them. If an entry in the second
+// Bulk work goes after them: refreshes, deletions, pulls and repairs. If an entry in the second
 // lane changes, it is added to the first too; the reader skips it the second time.
 type refQueue struct {
-	table *conntable.Table
-	kind  conntable.Queue
+	table  *conntable.Table
+	kind   conntable.Queue
+	bypass bypass
 
 	mu sync.Mutex
 	// pruneThreshold is the length above which stale and duplicate references are next
@@ -68,8 +69,7 @@ func (q *refQueue) push(ref conntable.Ref) {
 	q.wakeReader()
 }
 
-// pushRefresh queues an entry of which only the deadline has changed. The reader gets it after
-// the urgent ones.
+// pushRefresh queues an entry that the reader gets after the urgent ones.
 func (q *refQueue) pushRefresh(ref conntable.Ref) {
 	q.mu.Lock()
 	q.refreshLane.push(ref)
@@ -213,6 +213,20 @@ func (q *refQueue) waitingAndDoneCounts() (waiting int, done uint64) {
 	return int(q.urgentLane.pushedCount + q.refreshLane.pushedCount - done), done
 }
 
+// checkIfBehind reports whether entries that were pushed before its last call are not done yet.
+func (q *refQueue) checkIfBehind() (isBehind bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, l := range [...]*queueLane{&q.urgentLane, &q.refreshLane} {
+		// Pruning lowers pushedCount.
+		if l.doneCount < min(l.pushedAtLastCheck, l.pushedCount) {
+			isBehind = true
+		}
+		l.pushedAtLastCheck = l.pushedCount
+	}
+	return isBehind
+}
+
 // pushResult queues the entry that a merge has changed: as a refresh if only its deadline
 // changed, and otherwise as urgent. queued means that the table has just marked it for this
 // queue; otherwise it may be waiting already.
@@ -265,6 +279,8 @@ type queueLane struct {
 	pushedCount   uint64
 	dequeuedCount uint64
 	doneCount     uint64
+	// pushedAtLastCheck belongs to checkIfBehind.
+	pushedAtLastCheck uint64
 }
 
 func (l *queueLane) push(ref conntable.Ref) {

@@ -154,5 +154,7 @@ func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *sourc
 
 // hasUnmirroredChange reports whether k has a change that the mirror's record m lacks.
 func hasUnmirroredChange(k *usersync.Record, m *conntable.Record) bool {
-	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+minDeadlineExtension
+	// An active connection's next report will bring so small a change.
+	unreported := min(k.Timeout/4, maxReportPeriod)
+	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+max(minDeadlineExtension, unreported)
 }

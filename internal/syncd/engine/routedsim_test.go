@@ -182,7 +182,7 @@ func (s *routedSim) findDisagreement() string {
 		versions := map[conntable.Key]conntable.Version{}
 		d.mirror.Each(func(r *conntable.Record) bool {
 			// Only the announcer knows of suppressed refreshes, so the deadlines may differ.
-			if d.timeLeftOnPeers(r) > nearExpiry {
+			if timeLeftOnPeers(r, d.clock.Now()) > nearExpiry {
 				versions[r.Key] = r.Version
 			}
 			return true

@@ -11,6 +11,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/base/task"
+	"saru/internal/kernel/memlimit"
 	"saru/internal/seal"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
@@ -46,7 +47,7 @@ type Config struct {
 // New returns an Engine. Call SetKernel before Run. The two steps are separate
 // because a Kernel needs the Engine to report to as soon as it is opened.
 func New(cfg Config) *Engine {
-	cfg.MaxEntries = cmp.Or(cfg.MaxEntries, settings.DefaultMirrorLimit)
+	cfg.MaxEntries = cmp.Or(cfg.MaxEntries, settings.DefaultMirrorLimit(memlimit.Bytes()))
 	self := conntable.NodeIDOf(cfg.NodeName)
 	table := conntable.New(cfg.MaxEntries)
 	e := &Engine{
@@ -62,6 +63,7 @@ func New(cfg Config) *Engine {
 	e.window.shortened, e.closedConns.requests = make(chan struct{}, 1), make(chan struct{}, 1)
 	e.deadlineRounds.requests = make(chan struct{}, 1)
 	e.mergeBuffers.New = func() any { return new(mergeBuffer) }
+	e.mirror.OnUndelivered(e.bypassMirror)
 	e.mirror.RefuseLate(e.clock, maxClockSkew)
 	e.runStartClock.Store(e.clock.Now())
 	e.audit = newAudit(e, threadCPUTime)
@@ -106,6 +108,7 @@ func (e *Engine) runTasks(ctx context.Context) error {
 	g.Go(func() error { return e.finishRejoins(ctx) })
 	g.Go(func() error { return task.Every(ctx, housekeepingInterval, e.runHousekeeping) })
 	g.Go(func() error { return e.watchServices(ctx) })
+	g.Go(func() error { return e.endAbandonedConns(ctx) })
 	g.Go(func() error { return task.Every(ctx, templateStepInterval, e.advanceTemplateReplacements) })
 	g.Go(func() error { return e.audit.run(ctx) })
 	g.Go(func() error { return e.runRefresher(ctx) })
@@ -136,6 +139,7 @@ func (e *Engine) runHousekeeping() {
 	e.clock.ResetShared()
 	e.setCertainRunStart()
 	e.noteUrgentFlows()
+	e.noteOverload()
 	e.dropSetAsideEntriesIfDone()
 	e.updateEndMarkerRetention()
 	e.entriesExpired.Add(uint64(e.mirror.Expire()))

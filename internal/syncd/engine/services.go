@@ -26,6 +26,8 @@ const (
 type serviceWatch struct {
 	// readRequests asks for a reading now, and for more frequent readings afterwards.
 	readRequests chan struct{}
+	// abandonedServers passes real servers to endAbandonedConns.
+	abandonedServers chan map[source.Target]bool
 	// kernelMayFlush is set for good once net.ipv4.vs.expire_nodest_conn was seen switched on,
 	// with which the kernel removes a deleted real server's entries. The audit may notice such
 	// a removal long after the setting was switched off again.
@@ -45,7 +47,7 @@ type serviceWatch struct {
 func newServiceWatch() *serviceWatch {
 	return &serviceWatch{
 		readRequests: make(chan struct{}, 1), deletedServers: map[source.Target]deletedServer{},
-		shrunken: shrunkenServers{lostActiveByServer: map[source.Target]bool{}},
+		shrunken: shrunkenServers{lostActiveByServer: map[source.Target]bool{}}, abandonedServers: make(chan map[source.Target]bool, 1),
 	}
 }
 
@@ -116,7 +118,7 @@ func (e *Engine) ensureServicesReadSince(at time.Time) bool {
 	w.lastReadAt = began
 	e.resolveExpiries(expired, &now)
 	e.restoreShrunkenServers(&now, false)
-	e.endConnsOfAbandonedServers()
+	e.noteAbandonedServers()
 	return true
 }
 

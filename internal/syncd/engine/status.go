@@ -15,6 +15,9 @@ import (
 	"saru/internal/syncd/source"
 )
 
+// maxQuickProcEntries is the largest table that /proc lists within seconds.
+const maxQuickProcEntries = 100_000
+
 // Status returns what "syncd status" shows. It reads counters only, and does not walk the
 // mirror.
 func (e *Engine) Status() api.Status {
@@ -50,6 +53,14 @@ func (e *Engine) Status() api.Status {
 	st.Defer, st.Window = e.deferral.Counts(), e.windowStatus()
 	if w := st.Connections.FullMirrorWarning(); w != "" {
 		st.Warnings = append(st.Warnings, w)
+	}
+	st.IsShedding = e.overload.isShedding.Load()
+	st.HasBacklog = e.overload.hasBacklog.Load()
+	if st.HasBacklog {
+		st.Warnings = append(st.Warnings, "records wait for the kernel or the network for more than a second; look for a lack of CPU or bandwidth")
+	}
+	if k.Source == source.NameSyncThreads && st.Connections.InMirror > maxQuickProcEntries {
+		st.Warnings = append(st.Warnings, "with so many connections the source daemon makes starts and repairs slow; use Linux 6.1 or newer, or the kernel module")
 	}
 	if skipped := e.unreadableLines.Load(); skipped != nil {
 		st.Warnings = append(st.Warnings, "the kernel's connection table: "+skipped.Error())

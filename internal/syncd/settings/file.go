@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/inherit"
+	"saru/internal/kernel/memlimit"
 	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/internal/syncd/source"
@@ -24,8 +26,12 @@ import (
 // DefaultConfigPath is the default location of the configuration.
 const DefaultConfigPath = "/etc/saru/syncd.toml"
 
-// DefaultMirrorLimit is the mirror's default capacity, in connections.
-const DefaultMirrorLimit = 4 << 20
+// DefaultMirrorLimit returns the mirror's capacity without kernel.limit, for so many bytes of memory.
+func DefaultMirrorLimit(memory uint64) int {
+	// A connection takes 340 bytes in the kernel and up to 75 in the mirror.
+	const bytesPerConn, minLimit = 512, 4 << 20
+	return int(min(max(memory/bytesPerConn, minLimit), maxMirrorLimit))
+}
 
 // DefaultMaxDelay is the default of sync.max_delay.
 const DefaultMaxDelay = 50 * time.Millisecond
@@ -72,7 +78,6 @@ func DefaultFile() File {
 	f.Sync.KeyFile = "/etc/saru/cluster.key"
 	f.Sync.MaxDelay = config.Duration(DefaultMaxDelay)
 	f.Kernel.Source = "auto"
-	f.Kernel.Limit = DefaultMirrorLimit
 	f.Legacy.Group = legacy.DefaultGroup.String()
 	f.Legacy.Ports = 1
 	f.Legacy.Version = 1
@@ -131,7 +136,7 @@ func LoadWithoutKeys(path string) (*Settings, error) {
 }
 
 func (f *File) check(inherited *inherit.Values) (*Settings, error) {
-	s := &Settings{KeyFile: f.Sync.KeyFile, Node: f.Sync.Node, MirrorLimit: f.Kernel.Limit, ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
+	s := &Settings{KeyFile: f.Sync.KeyFile, Node: f.Sync.Node, MirrorLimit: cmp.Or(f.Kernel.Limit, DefaultMirrorLimit(memlimit.Bytes())), ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
 	s.GuardsKeys = inherited != nil
 	if !f.namesDirectors() {
 		s.InheritedDirectors = inherited
@@ -247,8 +252,8 @@ func (f *File) checkKernel(s *Settings) error {
 		return config.Invalidf("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxFirstPacketDelay)
 	}
 	s.MaxFirstPacketDelay = f.Kernel.Defer.Std()
-	if f.Kernel.Limit < 1 || f.Kernel.Limit > maxMirrorLimit {
-		return config.Invalidf("kernel.limit = %d: must be 1 to %d connections", f.Kernel.Limit, maxMirrorLimit)
+	if f.Kernel.Limit < 0 || f.Kernel.Limit > maxMirrorLimit {
+		return config.Invalidf("kernel.limit = %d: must be 1 to %d connections, or 0 to follow the memory", f.Kernel.Limit, maxMirrorLimit)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func TestLoadValidatesEveryKey(t *testing.T) {
 		{"a number for a duration", good + "[kernel]\ndefer = 20", `kernel.defer = 20 has no unit; write "20ms" or "20s"`},
 		{"node with a space", good + "node = \"d 1\"", `sync.node = "d 1"`},
 		{"another source", good + "[kernel]\nsource = \"ebpf\"", `kernel.source = "ebpf": must be "auto", "bpf", "module" or "daemon"`},
-		{"limit", good + "[kernel]\nlimit = 0", "kernel.limit = 0"},
+		{"limit", good + "[kernel]\nlimit = -1", "kernel.limit = -1"},
 		{"filter", good + "[filter]\nservices = [\"web\"]", `filter.services: "web": must be such as`},
 		{"filter's exceptions", good + "[filter]\nexcept = [\"fwmark 0\"]", `filter.except: "fwmark 0": must be such as`},
 		{"legacy group", good + "[legacy]\ngroup = \"10.0.0.1:8848\"", `legacy.group = "10.0.0.1:8848": must be a multicast address with a port`},
@@ -135,4 +135,12 @@ func TestReferenceFileHasEveryKeyWithItsDefault(t *testing.T) {
 		t.Errorf("%s says\n%+v, the defaults are\n%+v", name, f, want)
 	}
 	configtest.CheckSameKeys(t, name, want)
+}
+
+// Linux keeps about 0.7 of 16 GB for itself.
+func TestDefaultLimitOf16GBHolds200000ConnectionsASecond(t *testing.T) {
+	const memory, bytesInKernelAndMirror = 15_300_000_000, 340 + 75
+	if limit := int64(DefaultMirrorLimit(memory)); limit*95/100 < 200_000*130 || limit*bytesInKernelAndMirror > memory*9/10 {
+		t.Errorf("the limit is %d", limit)
+	}
 }

@@ -10,7 +10,10 @@ import (
 
 // Every released key still exists, with the same default.
 func TestReleasedKeys(t *testing.T) {
-	released.CheckOffered(t, "keys", released.ConfigDefaults(t, DefaultFile()))
+	f := DefaultFile()
+	// The released default holds on a small machine, and is the least on any.
+	f.Kernel.Limit = DefaultMirrorLimit(256 << 20)
+	released.CheckOffered(t, "keys", released.ConfigDefaults(t, f))
 }
 
 // Each line of the list sets keys to values that a release's packaging/syncd.toml names. The

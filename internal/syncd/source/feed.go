@@ -69,7 +69,7 @@ func (f *eventFeed) requestReconcile(why error) {
 const (
 	// reconcileRetryInterval is how long to wait after a dump that failed.
 	reconcileRetryInterval = time.Second
-	// After a comparison, runRepair pauses for repairPauseFactor times its duration, at most
+	// After a repeated comparison, runRepair pauses for repairPauseFactor times its duration, at most
 	// maxRepairPause. Events are lost when the CPUs are busy, and constant comparisons of a
 	// large table would keep them busy. A planned move ends the pause (AwaitRepair).
 	repairPauseFactor = 9
@@ -78,17 +78,24 @@ const (
 
 // runRepair compares mirror and kernel after each loss of events until ctx ends.
 func (f *eventFeed) runRepair(ctx context.Context, table TableDumper) {
+	var calmAt time.Time
 	// The select alone could prefer a waiting loss to the ended context, and so delay a
 	// shutdown by whole comparisons.
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case why := <-f.reconcileRequests:
-			took := f.reconcile(ctx, table, false, why)
+			wasCalm := time.Now().After(calmAt)
+			pause := min(repairPauseFactor*f.reconcile(ctx, table, false, why), maxRepairPause)
+			calmAt = time.Now().Add(2 * pause)
+			if wasCalm {
+				// Even a short overload outlasts the start of the first comparison.
+				continue
+			}
 			select {
 			case <-ctx.Done():
 			case <-f.skipReconcilePause:
-			case <-time.After(min(repairPauseFactor*took, maxRepairPause)):
+			case <-time.After(pause):
 			}
 		}
 	}

@@ -30,9 +30,9 @@ type Kernel interface {
 	// Inject creates or updates entries, no faster than the kernel takes them. The
 	// last ones may still be in flight when it returns.
 	Inject(conns []conntable.Connection) error
-	// Delete removes an entry. Traffic may keep the entry alive, so the caller must
+	// Delete removes entries. Traffic may keep an entry alive, so the caller must
 	// check later.
-	Delete(c conntable.Connection) error
+	Delete(conns ...conntable.Connection) error
 	// AwaitProcessed waits until the kernel has processed all earlier calls of Inject and
 	// Delete, or ctx ends. It may block Inject, so do not call it for each record.
 	AwaitProcessed(ctx context.Context) error

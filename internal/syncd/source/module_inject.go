@@ -22,9 +22,13 @@ func (k *moduleKernel) Inject(conns []conntable.Connection) error {
 	return k.applyChanges("inject", changes, k.client.Create)
 }
 
-// Delete removes an entry at once.
-func (k *moduleKernel) Delete(c conntable.Connection) error {
-	return k.applyChanges("delete", []usersync.Change{{Connection: &c, Expect: new(uint32)}}, k.client.Delete)
+// Delete removes entries at once.
+func (k *moduleKernel) Delete(conns ...conntable.Connection) error {
+	changes, untouched := make([]usersync.Change, len(conns)), new(uint32)
+	for i := range conns {
+		changes[i] = usersync.Change{Connection: &conns[i], Expect: untouched}
+	}
+	return k.applyChanges("delete", changes, k.client.Delete)
 }
 
 // AwaitProcessed returns at once: the module executes each command before it answers.

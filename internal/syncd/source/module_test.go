@@ -65,8 +65,23 @@ func TestRepairAfterLostEventsPausesBetweenTableDumps(t *testing.T) {
 			}
 		}()
 		k.runRepair(ctx, nil)
-		if m.dumps != 6 {
-			t.Errorf("%d comparisons of a second within 55 s of losses, want 6: one in 10 s, and none after the end", m.dumps)
+		if m.dumps != 7 {
+			t.Errorf("%d comparisons of a second within 55 s of losses, want 7: two at once, then one in 10 s, and none after the end", m.dumps)
+		}
+	})
+}
+
+func TestShortOverloadIsRepairedWithoutAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := newEventFeed(slog.New(slog.DiscardHandler), &slowMirror{})
+		go k.runRepair(t.Context(), nil)
+		for range 2 {
+			k.noteLostEvents(errors.New("busy"))
+			time.Sleep(250 * time.Millisecond)
+		}
+		time.Sleep(2 * time.Second)
+		if !k.isRepaired() {
+			t.Error("not repaired in the time of two comparisons")
 		}
 	})
 }

@@ -373,8 +373,8 @@ func (s *Switch) Inject(conns []conntable.Connection) error {
 }
 
 // Delete removes an entry through the source in use, and retries as Inject does.
-func (s *Switch) Delete(c conntable.Connection) error {
-	return s.retryAcrossSwitch(func(k Kernel) error { return k.Delete(c) })
+func (s *Switch) Delete(conns ...conntable.Connection) error {
+	return s.retryAcrossSwitch(func(k Kernel) error { return k.Delete(conns...) })
 }
 
 // AwaitProcessed waits for the source in use. A replaced source finishes its pending
@@ -428,7 +428,7 @@ var errNoSource = errors.New("no source of connections is open")
 
 func (s noSource) Inject([]conntable.Connection) error { return errNoSource }
 
-func (s noSource) Delete(conntable.Connection) error { return errNoSource }
+func (s noSource) Delete(...conntable.Connection) error { return errNoSource }
 
 // AwaitProcessed returns at once, because nothing is in flight.
 func (s noSource) AwaitProcessed(context.Context) error { return nil }

@@ -20,7 +20,7 @@ type tapKernel struct {
 	// ports has the real servers' configured ports, as of the last call of Services
 	// (ports.go).
 	ports atomic.Pointer[portIndex]
-	// injectBuffers holds values of type *[]conntable.Connection for Inject.
+	// injectBuffers holds values of type *[]conntable.Connection for Inject and Delete.
 	injectBuffers sync.Pool
 }
 
@@ -77,17 +77,17 @@ func (k *tapKernel) Inject(conns []conntable.Connection) error {
 	return k.tap.Inject(*records)
 }
 
-func (k *tapKernel) Delete(c conntable.Connection) error {
-	if c.Protocol == TCP && !c.Template {
-		c.Flags |= conntable.FlagInactive // The tap closes the connection.
-	}
-	var records [2]conntable.Connection
-	for _, r := range k.ports.Load().appendForBackupThread(records[:0], &c) {
-		if err := k.tap.Delete(r); err != nil {
-			return err
+func (k *tapKernel) Delete(conns ...conntable.Connection) error {
+	records := k.injectBuffers.Get().(*[]conntable.Connection)
+	defer k.injectBuffers.Put(records)
+	*records = (*records)[:0]
+	for _, c := range conns {
+		if c.Protocol == TCP && !c.Template {
+			c.Flags |= conntable.FlagInactive // The tap closes the connection.
 		}
+		*records = k.ports.Load().appendForBackupThread(*records, &c)
 	}
-	return nil
+	return k.tap.DeleteAll(*records)
 }
 
 func (k *tapKernel) AwaitProcessed(ctx context.Context) error { return k.tap.Settle(ctx) }

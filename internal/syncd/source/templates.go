@@ -96,6 +96,15 @@ func (services *Services) addPersistence(s *ipvs.Service) {
 	services.PersistenceByKey[key] = Persistence{max(services.PersistenceByKey[key].Timeout, time.Duration(s.Timeout)*time.Second), bits}
 }
 
+// ShortestPersistence returns the least timeout of the persistent services. There must be one.
+func (services *Services) ShortestPersistence() time.Duration {
+	shortest := time.Duration(math.MaxInt64)
+	for _, p := range services.PersistenceByKey {
+		shortest = min(shortest, p.Timeout)
+	}
+	return shortest
+}
+
 // TemplateFor returns the key of the template that the connection c was scheduled by, and
 // its service's timeout. It reports false if c has no persistent service.
 func (services *Services) TemplateFor(c *conntable.Connection) (conntable.Key, time.Duration, bool) {

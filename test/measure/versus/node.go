@@ -49,7 +49,7 @@ func (k *fakeKernel) Inject(conns []conntable.Connection) error {
 	return nil
 }
 
-func (k *fakeKernel) Delete(conntable.Connection) error { return nil }
+func (k *fakeKernel) Delete(...conntable.Connection) error { return nil }
 
 func (k *fakeKernel) AwaitProcessed(context.Context) error { return nil }
 

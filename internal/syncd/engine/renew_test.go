@@ -1,0 +1,136 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/syncd/source"
+	"saru/ipvs/usersync"
+	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/sourcetest"
+)
+
+// startUnauditedNode starts a director whose table is so large that no audit pass ever ends.
+func startUnauditedNode(t *testing.T, network *peertest.Network, i int, persistence time.Duration) *node {
+	k := sourcetest.New()
+	if persistence > 0 {
+		k.Persistent = map[conntable.Key]source.Persistence{{Virtual: vip, Protocol: source.TCP, Template: true}: {Timeout: persistence, MaskBits: 32}}
+	}
+	return startBusyNode(t, network, i, k, func(n *busyNode) { n.audit.cpuLimiter.budget = -time.Hour }).node
+}
+
+func startUnauditedPair(t *testing.T, persistence time.Duration) (a, b *node, network *peertest.Network) {
+	network = peertest.New(1)
+	a, b = startUnauditedNode(t, network, 1, persistence), startUnauditedNode(t, network, 2, persistence)
+	time.Sleep(5 * time.Second)
+	return a, b, network
+}
+
+func (n *node) openPersistent(persistence time.Duration) (c, sticky conntable.Connection) {
+	c = tcp(2, established, 900*time.Second)
+	sticky = template(c.Client.Addr().String(), c.Dest)
+	sticky.Timeout = persistence
+	n.clientPacket(usersync.KindNew, sticky)
+	n.clientPacket(usersync.KindNew, c)
+	return c, sticky
+}
+
+// The power fails just before the owner's kernel would have extended the template.
+func TestOpenConnectionKeepsItsTemplateWithoutTheAudit(t *testing.T) {
+	for _, persistence := range []time.Duration{5 * time.Second, time.Minute, 5 * time.Minute} {
+		for _, isActive := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				a, b, _ := startUnauditedPair(t, persistence)
+				c, sticky := a.openPersistent(persistence)
+				time.Sleep(persistence - time.Second)
+				a.stop()
+				c.Flags |= conntable.FlagSync
+				for s := 0; s < 3*int(persistence.Seconds())/2+60 && !t.Failed(); s++ {
+					time.Sleep(time.Second)
+					if isActive {
+						b.clientPacket(usersync.KindUpdate, c)
+					}
+					wantEntry(t, fmt.Sprintf("persistence %v, active %v, after %d s", persistence, isActive, s), sticky, b)
+				}
+			})
+		}
+	}
+}
+
+func TestTemplateOfLocallyScheduledConnectionIsLeftToTheKernel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := startUnauditedPair(t, time.Minute)
+		a.openPersistent(time.Minute)
+		time.Sleep(3 * time.Minute)
+		if injected, sent := a.kernel.Injections(), a.refreshesSent.Load()+b.refreshesSent.Load(); injected > 0 || sent > 0 {
+			t.Errorf("%d injections at the owner, and %d renewals", injected, sent)
+		}
+	})
+}
+
+// workThenIdle keeps c active until just before its refresh would be announced. The last packet is
+// not reported.
+func (n *node) workThenIdle(c conntable.Connection) (expiresAt time.Time) {
+	n.clientPacket(usersync.KindNew, c)
+	time.Sleep(c.Timeout/2 - time.Second)
+	n.clientPacket(usersync.KindUpdate, c)
+	time.Sleep(time.Second / 2)
+	n.kernel.Serve(c)
+	return time.Now().Add(c.Timeout)
+}
+
+func TestIdleEntryKeepsItsWholeTimeoutAfterAPowerCut(t *testing.T) {
+	for name, c := range map[string]conntable.Connection{
+		"900 s": tcp(1, established, 900*time.Second), "90 s": tcp(1, established, 90*time.Second), "template": template("10.1.0.9", realA),
+	} {
+		for _, returns := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " returns ", returns), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					a, b, network := startUnauditedPair(t, 0)
+					expiresAt := a.workThenIdle(c)
+					a.stop()
+					nodes := []*node{b}
+					if returns {
+						nodes = append(nodes, startUnauditedNode(t, network, 1, 0))
+						defer nodes[1].simulateSaru(t, true)()
+						defer b.simulateSaru(t, false)()
+					}
+					time.Sleep(time.Until(expiresAt) - time.Second)
+					wantEntry(t, "at the last moment for a keepalive", c, nodes...)
+					time.Sleep(c.Timeout / 2)
+					wantNoEntry(t, "long after its timeout", c, nodes...)
+					for _, p := range b.Status().Peers {
+						if p.Repairs > 0 {
+							t.Errorf("%d repairs", p.Repairs)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// A director that was only cut off knows better.
+func TestExtensionLosesToTheOwnersClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := startUnauditedPair(t, 0)
+		c := tcp(1, established, 200*time.Second)
+		a.clientPacket(usersync.KindNew, c)
+		time.Sleep(140 * time.Second)
+		network.SetLoss(1)
+		setFinWait(&c)
+		a.clientPacket(usersync.KindState, c)
+		time.Sleep(70 * time.Second)
+		wantEntry(t, "during the cut", tcp(1, established, 0), b)
+		network.SetLoss(0)
+		time.Sleep(30 * time.Second)
+		for _, n := range []*node{a, b} {
+			if e, _ := n.kernel.Entry(c.Key); e.State != finWait {
+				t.Errorf("%s has state %d", n.nodeName, e.State)
+			}
+		}
+	})
+}
