@@ -81,7 +81,7 @@ func (e *Engine) isContested(r, old *conntable.Record) bool {
 }
 
 // hasJustWoken reports whether the peers' clocks show that this machine was paused a moment ago.
-// saru's last report may then be much older than it seems.
+// saru's last report may then be much older than it seems. A wall clock that is set forward looks alike.
 func (e *Engine) hasJustWoken() bool {
 	const shortestPause = 200 * time.Millisecond
 	before := e.clock.At(time.Now().Add(-ownership.MaxReportAge))

@@ -9,6 +9,7 @@ import (
 	"saru/conntable"
 	"saru/internal/interdaemon/ownership"
 	"saru/ipvs/usersync"
+	"saru/syncproto/peer/peertest"
 )
 
 // A paused machine wakes, and schedules a SYN from its queue. The client has repeated that SYN
@@ -56,4 +57,21 @@ func TestWokenDirectorsOldSYNLosesAgainstSuccessor(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The woken director's entry has not aged, so it seems to have had the later packet.
+func TestWokenDirectorsRoutedFlowLosesAgainstSuccessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startRoutedNodes(t, peertest.New(1), 2, false)
+		woken, moved := nodes[0], udpFlow(1, realB)
+		woken.capture(udpFlow(1, realA))
+		time.Sleep(100 * time.Millisecond)
+		pausedAt := woken.clock.Now()
+		woken.clock.Observe(pausedAt + 10e6)
+		woken.mergePeerRecords([]conntable.Record{{
+			Connection: moved, Version: conntable.Version{Clock: pausedAt + 2e6, Node: nodes[1].selfID}, Remaining: moved.Timeout - 8*time.Second,
+		}})
+		time.Sleep(100 * time.Millisecond)
+		wantEntry(t, "after the pause", moved, woken)
+	})
 }

@@ -37,6 +37,10 @@ func (e *Engine) keepIfUsedLater(r *conntable.Record, now uint64) bool {
 	if r.Version.Clock+uint64(deadlineTolerance/time.Microsecond) >= now || r.Template || r.Version.Node == e.selfID || !e.isRouted(&r.Key) {
 		return false
 	}
+	// The entries have not aged during a pause, so their last packets seem later than they were.
+	if e.hasJustWoken() {
+		return false
+	}
 	var own conntable.Record
 	for e.mirror.Lookup(r.Key, &own) && !own.Deleted && e.isOwnUpdate(own.Version) &&
 		r.Version.Compare(own.Version) > 0 && sawPacketAfter(now, &own.Connection, own.Remaining, lastUseClock(now, r)) {
