@@ -16,7 +16,8 @@
 //   - A closed TCP connection that was only injected ends without an event, unless its entry
 //     is removed early.
 //   - An active connection is reported every 10 s, or four times per timeout if that is
-//     more often. Its other packets cost no event, except for the next rule. A TCP state
+//     more often. With a timeout of 900 s or more it is every 30 s.
+//     Its other packets cost no event, except for the next rule. A TCP state
 //     other than ESTABLISHED may be reported more than once.
 //   - A closed TCP connection may be only half closed. Its first packet after the window
 //     (Listener.SetWindow) is reported, unless it was already reported as closed and not brief.

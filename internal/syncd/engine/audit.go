@@ -304,6 +304,8 @@ func (a *audit) announceKernelChanges(k *source.Entry, r *conntable.Record) {
 		a.deleteKernelEntry(k)
 	case r.Deleted || k.Dest != r.Dest || k.State != r.State:
 		a.announceEntry(k, r)
+	// The injection has given the template its whole timeout, and no client has used it.
+	case k.Template && r.Version.Node == survivorsNode:
 	case longer > deadlineTolerance && (!a.engine.isOwnUpdate(r.Version) || r.Timeout < minSuppressedTimeout(a.engine.mirrorSize())):
 		// The entry lives longer than the peers know, and runRefresher might tell them too
 		// late.

@@ -60,7 +60,10 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 // injectBypassed is injectRefs for the records that the mirror could not keep. No version protects
 // the kernel's entry from them, so they yield to any sign of newer state.
 func (e *Engine) injectBypassed(ctx context.Context, conns []conntable.Connection) []conntable.Connection {
-	e.injectBuf = e.toKernel.bypass.moveTo(e.injectBuf[:0])
+	e.injectBuf = e.toKernel.bypass.moveTo(e.injectBuf[:0], maxRefreshesPerBatch)
+	if len(e.injectBuf) == maxRefreshesPerBatch {
+		e.toKernel.wakeReader()
+	}
 	for recs := range slices.Chunk(e.injectBuf, injectBatchSize) {
 		e.pollEvents()
 		recs = slices.DeleteFunc(recs, func(r conntable.Record) bool { return e.HasEntry(r.Key) || e.isServedHere(&r) })

@@ -65,26 +65,29 @@ func timeLeftOnPeers(r *conntable.Record, now uint64) time.Duration {
 func (e *Engine) runRefresher(ctx context.Context) error {
 	recs := make([]conntable.Record, 512)
 	var c conntable.Cursor
-	steps := 0
+	dueSlots, roundBeganAt, lastRound := 0, time.Now(), time.Duration(0)
 	for task.AwaitNextPeriod(ctx, e.nextRefreshStepInterval()) {
-		steps++
 		e.ageMirrorAfterSuspend()
-		if isNearDigestTime(e.clock.Now()) {
-			continue
+		round, hasPersistence := e.planRefreshRound()
+		dueSlots += e.mirror.Slots()/int(round/refreshStepInterval) + 1
+		// A busy machine's rounds take longer than planned.
+		lead := leadRounds * max(round, lastRound)
+		within := lead
+		if hasPersistence {
+			within = math.MaxInt64
 		}
-		round, within := e.planRefreshRound()
-		left := steps * (e.mirror.Slots()/int(round/refreshStepInterval) + 1)
-		for steps = 0; left > 0; {
-			now := e.clock.Now()
-			n, slots := e.mirror.WalkRenewable(&c, e.selfID, within, left, recs)
+		for now := e.clock.Now(); dueSlots > 0 && !isNearDigestTime(now); now = e.clock.Now() {
+			n, slots := e.mirror.WalkRenewable(&c, e.selfID, within, dueSlots, recs)
+			dueSlots -= slots
+			for i := range n {
+				e.renewIfDue(&recs[i], lead)
+				e.refreshIfDue(&recs[i], now)
+			}
 			if slots == 0 {
 				c = conntable.Cursor{}
-				break
-			}
-			left -= slots
-			for i := range n {
-				e.renewIfDue(&recs[i], leadRounds*round)
-				e.refreshIfDue(&recs[i], now)
+				dueSlots = 0
+				lastRound = min(time.Since(roundBeganAt), 2*maxRefreshRound)
+				roundBeganAt = time.Now()
 			}
 		}
 	}
@@ -99,21 +102,19 @@ func (e *Engine) nextRefreshStepInterval() time.Duration {
 	return refreshStepInterval
 }
 
-// leadRounds is how many rounds before its deadline an entry is renewed. A busy machine's rounds
-// take longer than planned.
+// leadRounds is how many rounds before its deadline an entry is renewed.
 const leadRounds = 2
 
-// planRefreshRound returns the duration of a round, and the remaining time up to which it must look
-// at an open connection.
-func (e *Engine) planRefreshRound() (round, within time.Duration) {
+// planRefreshRound returns the duration of a round, and whether any service is persistent.
+func (e *Engine) planRefreshRound() (round time.Duration, hasPersistence bool) {
 	entries := e.mirrorSize()
 	round = refreshRoundTime(entries)
 	services := e.services.Load()
 	if services == nil || len(services.PersistenceByKey) == 0 {
-		return round, leadRounds * round
+		return round, false
 	}
 	shortest := max(5*refreshStepInterval, time.Duration(entries)*time.Second/fastestEntriesPerSecond)
-	return min(round, max(shortest, services.ShortestPersistence()/(2*leadRounds))), math.MaxInt64
+	return min(round, max(shortest, services.ShortestPersistence()/(2*leadRounds))), true
 }
 
 // refreshIfDue announces this node's entry r again if the peers' copy has less than half of
@@ -132,6 +133,9 @@ func (e *Engine) refreshIfDue(r *conntable.Record, readAt uint64) {
 
 // announceRefresh announces r with the time that it had left at the clock's reading readAt.
 func (e *Engine) announceRefresh(r *conntable.Record, readAt uint64) {
+	if r.Template && r.Flags&conntable.FlagRestored != 0 {
+		return // No packet has extended it, but renewTemplateOf.
+	}
 	seen := r.Version
 	r.Timeout = max(r.Timeout, ceilToSeconds(r.Remaining))
 	r.Version = e.backdatedVersion(seen, readAt, r.Timeout, r.Remaining)

@@ -89,7 +89,7 @@ func (s *sender) sendBatch() int {
 	}
 	s.recs = e.sendQueued(s.refs[:n], s.recs)
 	s.recs = e.sendQueued(s.refs[n:], s.recs)
-	s.recs = e.toPeers.bypass.moveTo(s.recs[:0])
+	s.recs = e.toPeers.bypass.moveTo(s.recs[:0], maxBypassRecords)
 	e.sendToPeers(s.recs)
 	e.toPeers.markDone(len(s.refs))
 	return len(s.refs)

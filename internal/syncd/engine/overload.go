@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -45,12 +46,13 @@ func (b *bypass) add(r *conntable.Record, limit int) bool {
 	return true
 }
 
-// moveTo empties b, and appends its records to recs.
-func (b *bypass) moveTo(recs []conntable.Record) []conntable.Record {
+// moveTo appends up to n records to recs, and removes them from b.
+func (b *bypass) moveTo(recs []conntable.Record, n int) []conntable.Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	recs = append(recs, b.recs...)
-	b.recs = b.recs[:0]
+	n = min(n, len(b.recs))
+	recs = append(recs, b.recs[:n]...)
+	b.recs = slices.Delete(b.recs, 0, n)
 	return recs
 }
 
@@ -72,7 +74,7 @@ func (e *Engine) bypassMirror(r conntable.Record, queues conntable.Queue) {
 		case q.bypass.add(&r, limit):
 			q.wakeReader()
 		default:
-			e.droppedMirrorFull.Add(1)
+			e.overload.bypassDrops.Add(1)
 		}
 	}
 }
@@ -80,6 +82,8 @@ func (e *Engine) bypassMirror(r conntable.Record, queues conntable.Queue) {
 // overloadState is what noteOverload has found. Only its goroutine uses the plain fields.
 type overloadState struct {
 	isShedding, hasBacklog atomic.Bool
+	// bypassDrops counts the records that found a bypass full.
+	bypassDrops atomic.Uint64
 
 	lastShedCount   uint64
 	checksSinceShed int

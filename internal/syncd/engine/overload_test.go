@@ -193,3 +193,43 @@ func TestLastingBacklogIsReportedAndLosesNoEnd(t *testing.T) {
 		}
 	})
 }
+
+func TestFullBypassIsNoFullMirror(t *testing.T) {
+	e := benchEngine("d1", 0, newNullTransport(nil))
+	e.SetKernel(sourcetest.New())
+	for range maxBypassRecords + 1 {
+		e.bypassMirror(conntable.Record{Connection: tcp(1, finWait, time.Minute), Version: e.clock.Next()}, conntable.ToKernel)
+	}
+	e.noteOverload()
+	if st := e.Status(); st.IsShedding || st.Kernel.RecordsDropped != 1 {
+		t.Errorf("shedding: %v; %+v", st.IsShedding, st.Kernel)
+	}
+}
+
+// saru waits only seconds for injections once syncd is synced.
+func TestLargeMirrorWaitsForLateServicesBeforeItIsSynced(t *testing.T) {
+	const conns = 100_001
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(1)
+		a, _ := startTableless(t, network, 1, 0, newTablelessKernel())
+		time.Sleep(5 * time.Second)
+		for i := range conns {
+			a.HandleEvent(fillScaleEvent(new(usersync.Record), i, usersync.KindNew, established, a.kernelClock.now()))
+		}
+		late := new(tablelessKernel)
+		b, _ := startTableless(t, network, 2, 0, late)
+		withoutServices, _ := startTableless(t, network, 3, 0, new(tablelessKernel))
+		time.Sleep(20 * time.Second)
+		late.WithLock(func(k *sourcetest.Kernel) { k.Targets = newTablelessKernel().Targets })
+		for !b.Synced() {
+			time.Sleep(10 * time.Millisecond)
+		}
+		if n := b.recordsInjected.Load(); n < conns || time.Since(b.startedAt) > 25*time.Second {
+			t.Errorf("synced after %v, with %d connections in the kernel", time.Since(b.startedAt), n)
+		}
+		time.Sleep(time.Minute)
+		if !withoutServices.Synced() {
+			t.Error("a standby that gets its services only at a failover is never synced")
+		}
+	})
+}

@@ -165,7 +165,9 @@ func (q *refQueue) wakeWaitersLocked() {
 // pruneLocked drops stale and duplicate references if the queue is long. q.mu must be
 // held.
 func (q *refQueue) pruneLocked() {
-	if len(q.urgentLane.refs)+len(q.refreshLane.refs) <= q.pruneThreshold {
+	n := len(q.urgentLane.refs) + len(q.refreshLane.refs)
+	// A join queues a whole table. Searching that would find nothing, and hold new connections up.
+	if n <= q.pruneThreshold || n > minPruneLen && n <= 2*q.table.Len() {
 		return
 	}
 	first, later := make([]*uint64, len(q.flushWaiters)), make([]*uint64, len(q.flushWaiters))

@@ -19,7 +19,7 @@ func (e *Engine) renewIfDue(r *conntable.Record, lead time.Duration) {
 	if !r.Template {
 		e.renewTemplateOf(r, lead)
 	}
-	if r.Remaining <= lead {
+	if r.Remaining <= max(lead, leadRounds*minRefreshRound) {
 		e.extendIfOrphaned(r)
 	}
 }
@@ -75,7 +75,7 @@ const survivorsNode conntable.NodeID = math.MaxUint32
 
 // maxReportPeriod is the longest time for which a source leaves an entry's packets unreported. It
 // is also at most a quarter of the timeout.
-const maxReportPeriod = 30 * time.Second
+const maxReportPeriod = time.Minute
 
 // extendIfOrphaned extends r, once, if the director that announced it is gone. That director may
 // have seen packets whose refresh it had postponed, or that its kernel had not reported. A client

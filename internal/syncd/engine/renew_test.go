@@ -25,6 +25,10 @@ func startUnauditedNode(t *testing.T, network *peertest.Network, i int, persiste
 func startUnauditedPair(t *testing.T, persistence time.Duration) (a, b *node, network *peertest.Network) {
 	network = peertest.New(1)
 	a, b = startUnauditedNode(t, network, 1, persistence), startUnauditedNode(t, network, 2, persistence)
+	// A refresh round takes its planned time only with about as many slots as it has steps.
+	for i := range 147 {
+		a.capture(tcp(1000+i, source.TCPClose, 10*time.Second))
+	}
 	time.Sleep(5 * time.Second)
 	return a, b, network
 }
@@ -132,5 +136,52 @@ func TestExtensionLosesToTheOwnersClose(t *testing.T) {
 				t.Errorf("%s has state %d", n.nodeName, e.State)
 			}
 		}
+	})
+}
+
+func TestAdoptedConnectionKeepsItsTemplateThroughARestartOfSyncd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, network := startUnauditedPair(t, time.Minute)
+		c, sticky := a.openPersistent(time.Minute)
+		time.Sleep(time.Second)
+		c.Flags |= conntable.FlagSync
+		b.reportEvent(usersync.KindAdopted, c)
+		time.Sleep(time.Second)
+		b.stop()
+		b = startNode(t, network, 2, b.kernel)
+		time.Sleep(10 * time.Second)
+		a.stop()
+		time.Sleep(3 * time.Minute)
+		wantEntry(t, "while the connection is open", sticky, b)
+	})
+}
+
+// An extension is no use by a client, so it must never outrank another director's choice of a server.
+func TestExtendedTemplateKeepsItsClock(t *testing.T) {
+	wantSameClock := func(t *testing.T, n *node, sticky conntable.Connection, after time.Duration) {
+		var before, now conntable.Record
+		n.mirror.Lookup(sticky.Key, &before)
+		time.Sleep(after)
+		if !n.mirror.Lookup(sticky.Key, &now) || now.Version.Clock != before.Version.Clock {
+			t.Errorf("%s: the version was %v, and is %v", n.nodeName, before.Version, now.Version)
+		}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		drained, owner, network := startUnauditedPair(t, time.Minute)
+		c, sticky := drained.openPersistent(time.Minute)
+		defer drained.simulateSaru(t, false)()
+		time.Sleep(time.Second)
+		owner.clientPacket(usersync.KindAdopted, c)
+		time.Sleep(time.Second)
+		network.SetLoss(1)
+		wantSameClock(t, drained, sticky, 2*time.Minute)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		dead, survivor := startSyncedPair(t, 1)
+		_, sticky := dead.openPersistent(5 * time.Minute)
+		time.Sleep(time.Second)
+		dead.stop()
+		defer survivor.simulateSaru(t, true)()
+		wantSameClock(t, survivor, sticky, 6*time.Minute)
 	})
 }

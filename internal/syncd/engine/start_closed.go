@@ -15,6 +15,9 @@ import (
 // normally dropped sooner, when the mirror matches the peers'.
 const maxSetAsideTime = 10 * time.Minute
 
+// maxSetAsideEntries bounds their memory at about 400 MB.
+const maxSetAsideEntries = 4 << 20
+
 // setAsideEntries holds the closed connections that the startup scan has found. Most of them
 // were brief, and must not be announced. But a peer may still have one as open, if it was closed
 // while syncd was down. Such an entry enters the mirror just before the peer's record does, and
@@ -47,7 +50,7 @@ func (e *Engine) setAsideIfClosed(k *source.Entry) bool {
 		s.byKeyHash = map[uint64]setAsideEntry{}
 		s.isInUse.Store(true)
 	}
-	if len(s.byKeyHash) < e.mirror.Limit() {
+	if len(s.byKeyHash) < min(e.mirror.Limit(), maxSetAsideEntries) {
 		s.byKeyHash[maphash.Comparable(e.startupScan.seed, k.Key)] = setAsideEntry{k.Dest, k.Flags, k.FWMark, k.State, k.Timeout, time.Since(e.startedAt) + k.Remaining}
 	}
 	return true

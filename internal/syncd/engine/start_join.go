@@ -28,7 +28,7 @@ func (e *Engine) joinCluster(ctx context.Context) error {
 			return nil
 		}
 	}
-	if e.toKernel.waitFlushed(ctx) != nil || !e.awaitMatchingDigests(ctx) || e.awaitInjected(ctx) != nil {
+	if e.toKernel.waitFlushed(ctx) != nil || !e.awaitMatchingDigests(ctx) || !e.awaitServicesIfLarge(ctx) || e.awaitInjected(ctx) != nil {
 		return nil
 	}
 	e.synced.Store(true)
@@ -36,6 +36,28 @@ func (e *Engine) joinCluster(ctx context.Context) error {
 	e.log.Info("synced", "connections", e.mirror.Len(), "peers", len(e.peerSession.Peers()),
 		"after", time.Since(e.startedAt).Round(time.Millisecond))
 	return nil
+}
+
+const (
+	// maxQuickInjections is how many connections even a slow kernel takes within one of saru's barriers.
+	maxQuickInjections = 100_000
+	// maxServicesWait ends the wait of a standby that gets its services only at a failover.
+	maxServicesWait = time.Minute
+)
+
+// awaitServicesIfLarge waits for the kernel's real servers if the mirror is large. Its connections
+// cannot be injected before, and saru would not wait for all of them. It returns false if ctx ended.
+func (e *Engine) awaitServicesIfLarge(ctx context.Context) bool {
+	for start := time.Now(); e.mirror.Len() > maxQuickInjections && time.Since(start) < maxServicesWait; {
+		// The reading queues the connections of the real servers that it finds.
+		if e.readServices() && len(e.services.Load().Targets) > 0 {
+			break
+		}
+		if !task.Pause(ctx, ownershipPollInterval) {
+			return false
+		}
+	}
+	return true
 }
 
 // awaitMatchingDigests waits until our digests match those of the synced peers. It gives up after

@@ -35,7 +35,7 @@ func (e *Engine) Status() api.Status {
 		Peers: e.listPeers(), Warnings: slices.Concat(e.startupScan.warnings(), k.Warnings, e.peerSession.Warnings()),
 		Kernel: api.KernelCounts{
 			RecordsCaptured: e.recordsCaptured.Load(), FoundByScan: e.entriesFoundByScan.Load(), Injected: e.recordsInjected.Load(),
-			RecordsDropped: k.RecordsDropped + e.kernelErrors.Load(), Reinjected: e.entriesReinjected.Load(), DroppedMirrorFull: e.droppedMirrorFull.Load() + e.mirror.Evictions(), AwaitingInjection: waiting,
+			RecordsDropped: k.RecordsDropped + e.kernelErrors.Load() + e.overload.bypassDrops.Load(), Reinjected: e.entriesReinjected.Load(), DroppedMirrorFull: e.droppedMirrorFull.Load() + e.mirror.Evictions(), AwaitingInjection: waiting,
 		},
 		Keys:             e.peerSession.KeyFingerprints(),
 		RecordsByOutcome: map[string]uint64{}, DropsByReason: map[string]uint64{},
