@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,29 +12,23 @@ import (
 )
 
 // The fast path forwards established flows only within the lease, although its entries last longer.
-// Each director has a real server of its own, whose datagrams show what it has forwarded.
 func TestFastPathForwardsOnlyWithinLease(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.BPF(t)
 	need.Long(t)
 	need.Target(t, "bound")
-	for _, hook := range []string{"tc", "xdp"} {
-		t.Run(hook, func(t *testing.T) {
-			if hook == "xdp" {
-				// The case tc shows this on another hook.
+	for _, name := range []string{"flood/tc", "flood/xdp", "auto/tc", "auto/xdp"} {
+		t.Run(name, func(t *testing.T) {
+			if name != "flood/tc" {
+				// That case shows this in another mode, or on another hook.
 				need.VariationCase(t)
 			}
-			l := newLab(t, 2, "")
-			l.editConfig(`target = "local"`, fmt.Sprintf("backend = 'bpf'\nfast_path = %q", hook))
-			for i, n := range l.nodes {
-				if hook == "xdp" {
-					n.useBondForXDP()
-				}
-				n.addRealServer(n.name, fmt.Sprint("10.9.0.", 21+i))
-			}
+			mode, hook, _ := strings.Cut(name, "/")
+			l := newFastPathPair(t, mode, hook)
 			l.start()
-			// So few flows send often enough for the fast path, and both directors get some.
-			l.ledger.Flows = 20
+			if mode == "auto" {
+				l.nodes[1].await(usesMode("flood"))
+			}
 			stop := l.startClient("client", "br0", "10.9.0.1")
 			defer stop()
 			v := l.nodes[1].asVictim()

@@ -39,6 +39,7 @@
 //
 // With Options.FastPath each program hands the packets that it admits to internal/kernel/fastpath,
 // which may send them straight to their real server. So the lease is checked for each of them too.
+// With Config.Own such packets pass neither nft.Forwarder nor the table.
 //
 // # Where things are
 //

@@ -368,24 +368,6 @@ GLOBAL enum fate judge(struct packet *p, enum sender sender)
 	return p->part == FIRST_FRAGMENT ? judge_first_fragment(s, p, sender) : judge_later_fragment(s, p);
 }
 
-/*
- * Counts the fate of a frame to a shared MAC, and carries it out. Frames that we keep go
- * on to other programs. In mode forward all do, since nft.Forwarder needs the others.
- * An admitted frame always gets the pass, without which nft.Companion drops it.
- */
-INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
-{
-	count(fate, skb->len - ETH_HLEN);
-	if (lan.forwards)
-		bpf_skb_change_type(skb, PACKET_OTHERHOST);
-	if (fate != ACCEPTED && fate != FRAGMENT)
-		return fate < FOREIGN || lan.forwards ? TC_ACT_UNSPEC : TC_ACT_SHOT;
-	skb->priority = lan.pass;
-	if (!lan.forwards) /* The table's gate admits real servers' packets. */
-		bpf_skb_change_type(skb, sender == REAL_SERVER ? PACKET_OTHERHOST : PACKET_HOST);
-	return TC_ACT_UNSPEC;
-}
-
 /* Returns a MAC as a little-endian number. */
 INLINE __u64 mac(const void *bytes)
 {
@@ -397,6 +379,32 @@ INLINE __u64 mac(const void *bytes)
 INLINE bool to_shared_mac(const struct ethhdr *eth)
 {
 	return mac(eth->h_dest) == lan.shared_mac || mac(eth->h_dest) == lan.second_mac;
+}
+
+/* Does nft.Forwarder need this frame to a shared MAC? The flooded ones of mode auto reach their director anyway. */
+INLINE bool is_for_forwarder(const void *frame, const void *end)
+{
+	return lan.forwards && (frame + ETH_HLEN > end || mac(frame) == lan.shared_mac);
+}
+
+/*
+ * Counts the fate of a frame to a shared MAC, and carries it out. Frames that we keep go
+ * on to other programs, and so do those that nft.Forwarder needs.
+ * An admitted frame always gets the pass, without which nft.Companion drops it.
+ */
+INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
+{
+	count(fate, skb->len - ETH_HLEN);
+	if (fate >= FOREIGN && !is_for_forwarder(START(skb), END(skb)))
+		return TC_ACT_SHOT;
+	if (lan.forwards)
+		bpf_skb_change_type(skb, PACKET_OTHERHOST);
+	if (fate != ACCEPTED && fate != FRAGMENT)
+		return TC_ACT_UNSPEC;
+	skb->priority = lan.pass;
+	if (!lan.forwards) /* The table's gate admits real servers' packets. */
+		bpf_skb_change_type(skb, sender == REAL_SERVER ? PACKET_OTHERHOST : PACKET_HOST);
+	return TC_ACT_UNSPEC;
 }
 
 /*
@@ -608,10 +616,15 @@ INLINE int handle_if_undecided(struct __sk_buff *skb, int verdict)
 	return verdict == UNDECIDED ? handle(skb) : verdict;
 }
 
-/* The fast path gets only the admitted packets. */
+/*
+ * The fast path gets only the clients' admitted packets. Those that it forwards miss nft.Forwarder,
+ * which at most would have sent a copy to a second director, in case IPVS here lacks the connection.
+ */
 INLINE int forward_if_admitted(struct __sk_buff *skb, int verdict)
 {
 	if (verdict != TC_ACT_UNSPEC || skb->priority != lan.pass)
+		return verdict;
+	if (!lan.forwards && skb->pkt_type != PACKET_HOST)
 		return verdict;
 	verdict = forward_in_tc(skb);
 	if (verdict == TC_ACT_REDIRECT)
@@ -663,13 +676,14 @@ int saru_refuse(struct xdp_md *xdp)
 
 /*
  * Takes the place of saru_refuse if the fast path uses XDP. That gets the packets of our buckets
- * while the lease is live. In mode single they still have the interface's own MAC.
+ * while the lease is live. In mode single they still have the interface's own MAC. Where directors
+ * forward, a frame to the master's MAC must not count, since the master sends it here once more.
  */
 SEC("xdp.frags")
 int saru_refuse_fast(struct xdp_md *xdp)
 {
 	__u32 length = bpf_xdp_get_buff_len(xdp);
-	struct frame f = { START(xdp), END(xdp), length, xdp->ingress_ifindex, .takes_any_mac = true };
+	struct frame f = { START(xdp), END(xdp), length, xdp->ingress_ifindex, .takes_any_mac = !lan.forwards };
 	struct glance g = glance(&f);
 	__u64 bucket = g.bucket;
 	enum holding holding;
@@ -683,8 +697,8 @@ int saru_refuse_fast(struct xdp_md *xdp)
 		return XDP_PASS;
 	}
 	holding = holding_of(&bucket);
-	if (holding == NOT_HELD)
-		return to_shared_mac(f.data) ? refuse(&bucket, g.class, length) : XDP_PASS;
+	if (holding == NOT_HELD && to_shared_mac(f.data) && !is_for_forwarder(f.data, f.data_end))
+		return refuse(&bucket, g.class, length);
 	if (holding != OWNED || g.sender != CLIENT || !(s = element(&share)) || !leased(s))
 		return XDP_PASS;
 	verdict = forward_in_xdp(xdp);

@@ -38,6 +38,8 @@ type Options struct {
 	ForwardsInXDP bool
 }
 
+func (o Options) hasFastPathInXDP() bool { return o.FastPath != nil && o.ForwardsInXDP }
+
 var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)
 
 // A Filter holds the programs of one share, and their lease. Its methods are safe for
@@ -79,10 +81,12 @@ type Filter struct {
 // Open attaches the programs with all buckets closed, and replaces programs that a crash left.
 // If it fails, it leaves nothing in the kernel.
 func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
+	// Only the fast path's XDP program leaves a Forwarder its frames.
+	dropsAllForeignInXDP := o.XDP && !o.hasFastPathInXDP()
 	switch {
 	case cfg.Queues != nil:
 		return nil, errors.New("bpf: the program judges, not queues")
-	case cfg.Own && (o.XDP || cfg.Inside != nil):
+	case cfg.Own && (dropsAllForeignInXDP || cfg.Inside != nil):
 		return nil, errors.New("bpf: XDP and LVS-NAT need a shared MAC")
 	}
 	f := &Filter{cfg: cfg, options: o, lease: lease{duration: cfg.Lease}, attachmentByInterface: map[string]*interfaceAttachment{}}

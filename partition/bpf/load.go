@@ -105,7 +105,7 @@ func selectPrograms(object *ebpf.CollectionSpec, admitForm string, o Options) *e
 	part := *object
 	part.Programs = map[string]*ebpf.ProgramSpec{admitProgram: findProgram(object, admitForm, o.FastPath != nil)}
 	if o.XDP {
-		part.Programs[xdpDropProgram] = findProgram(object, xdpDropProgram, o.FastPath != nil && o.ForwardsInXDP)
+		part.Programs[xdpDropProgram] = findProgram(object, xdpDropProgram, o.hasFastPathInXDP())
 	}
 	spec := part.Copy()
 	// Other code knows a program by one name, whichever form it has.

@@ -116,7 +116,7 @@ int saru_learn_card(struct __sk_buff *skb)
 SEC("tc")
 int saru_fast_tc(struct __sk_buff *skb)
 {
-	return forward_in_tc(skb);
+	return skb->pkt_type == PACKET_HOST ? forward_in_tc(skb) : TC_ACT_UNSPEC;
 }
 
 SEC("xdp.frags")

@@ -133,7 +133,7 @@ GLOBAL int forward_in_tc(struct __sk_buff *skb)
 	enum fast_state method;
 	__u64 encapsulation;
 
-	if (!c || skb->pkt_type != PACKET_HOST || skb->vlan_present || !read_frame(START(skb), END(skb), &c->packet))
+	if (!c || skb->vlan_present || !read_frame(START(skb), END(skb), &c->packet))
 		return TC_ACT_UNSPEC;
 	/*
 	 * IPVS is cheap for merged packets, and knows how to split them. Like any that is too long, one takes

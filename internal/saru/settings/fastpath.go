@@ -24,8 +24,6 @@ func (f *File) validateFastPath(s *Share) error {
 		return nil
 	case !s.UsesIPVS:
 		return config.Invalidf("share.fast_path = %q: it repeats what IPVS does, and share.target is %q; remove the key", s.FastPath, f.Share.TrafficTarget)
-	case s.Mode.ForwardsFrames():
-		return config.Invalidf("share.fast_path = %q: mode %q has none; use mode %q, %q or %q, or remove the key", s.FastPath, s.Mode, ModeRouted, ModeFlood, ModeSingle)
 	case s.HasLAN() && !s.MayUseBPF():
 		return config.Invalidf("share.fast_path = %q: only with backend %q or %q; set one, or remove the key", s.FastPath, BackendAuto, BackendBPF)
 	}
