@@ -71,6 +71,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
 	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
+	flags.StringVar(&c.FastPath, "fast_path", "", "let established flows bypass IPVS and the firewall, at this `hook`: tc or xdp (default: off)")
 	flags.Var(&c.Ignore, "ignore", `take the "interface" or the "key" as right, although it seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations; check and write nothing")
 	flags.BoolVar(&c.IsVerbose, "verbose", false, "with --from, also print what stays as it was, and the ports for a firewall")

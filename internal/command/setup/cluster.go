@@ -128,6 +128,9 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.noteDirectorsAsRealServers()
 	p.chooseLease()
 	p.offerPageTracker(m)
+	if err := p.checkFastPathFlag(); err != nil {
+		return nil, err
+	}
 	return p, nil
 }
 

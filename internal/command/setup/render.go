@@ -142,6 +142,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
 		t.writeKey("gather", settings.GatherMarks.String())
 	}
+	cs.renderFastPath(t, s)
 	if in := s.natInside; in != nil {
 		t.writeSectionHeader("[share.inside]")
 		t.writeKey("interface", in.device)

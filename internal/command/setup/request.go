@@ -22,6 +22,8 @@ type Request struct {
 	PreferredDirectors           ListFlag
 	Interface, NATGateway        string
 	ClusterName, Mode, Target    string
+	// FastPath is share.fast_path, or "".
+	FastPath string
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
 

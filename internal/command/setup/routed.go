@@ -161,6 +161,7 @@ func (cs *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
 	if cs.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	}
+	cs.renderFastPath(t, s)
 }
 
 // findSourceTowardsPeers returns the address from which this director reaches another.
