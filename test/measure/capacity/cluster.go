@@ -19,15 +19,34 @@ const (
 	KernelIPIP System = "kernel-ipip"
 	FloodBPF   System = "bpf"
 	FloodNft   System = "nftables"
+	Auto       System = "auto"
+	Forward    System = "forward"
 	Routed     System = "routed"
 )
 
 func (s System) usesTunnel() bool     { return s == Routed || s == PlainIPIP || s == KernelIPIP }
-func (s System) floods() bool         { return s == FloodBPF || s == FloodNft }
+func (s System) floods() bool         { return s == FloodBPF || s == FloodNft || s == Auto }
+func (s System) hasBuckets() bool     { return s.floods() || s == Forward }
 func (s System) usesKernelSync() bool { return s == Kernel || s == KernelIPIP }
 
 // hasDaemons reports whether the directors run saru and syncd.
-func (s System) hasDaemons() bool { return s.floods() || s == Routed }
+func (s System) hasDaemons() bool { return s.hasBuckets() || s == Routed }
+
+// mode returns share.mode of a system with daemons.
+func (s System) mode() string {
+	if s == FloodBPF || s == FloodNft {
+		return "flood"
+	}
+	return string(s)
+}
+
+// backend returns share.backend of a system with buckets.
+func (s System) backend() string {
+	if s == FloodNft {
+		return "nftables"
+	}
+	return "bpf"
+}
 
 // maxDirectors is the lab's limit.
 const maxDirectors = 8
@@ -91,7 +110,7 @@ func parseCluster(word string) (Cluster, error) {
 	var err error
 	c.Directors, err = strconv.Atoi(size)
 	if !c.System.hasDaemons() || err != nil || c.Directors < 1 || c.Directors > maxDirectors {
-		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N or routed:N with 1 to %d directors", maxDirectors)
+		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, auto:N, forward:N or routed:N with 1 to %d directors", maxDirectors)
 	}
 	for _, variant := range parts[1:] {
 		switch {
@@ -100,7 +119,7 @@ func parseCluster(word string) (Cluster, error) {
 		case variant == "window" && c.System == Routed:
 			c.HasLongWindow = true
 		default:
-			return c, errors.New("give +tc or +xdp after routed or bpf, and +window after routed")
+			return c, errors.New("give +tc or +xdp after routed, bpf, auto or forward, and +window after routed")
 		}
 	}
 	return c, nil

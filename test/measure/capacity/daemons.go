@@ -99,9 +99,9 @@ func (s *site) startSyncd(ctx context.Context, d *director) error {
 func (s *site) startSaru(ctx context.Context, d *director) error {
 	keys := fmt.Sprintf("cluster.bind = %q\ncluster.join = %s", d.addr, s.listPeers(d))
 	if s.System != Routed {
-		keys += fmt.Sprintf("\nshare.backend = %q", s.System)
+		keys += fmt.Sprintf("\nshare.mode = %q\nshare.backend = %q", s.System.mode(), s.System.backend())
 	}
-	if s.FastPath == "xdp" && s.System.floods() {
+	if s.FastPath == "xdp" && s.System == FloodBPF {
 		keys += "\nshare.xdp = true"
 	}
 	if d != s.measured() {
@@ -116,7 +116,7 @@ func (s *site) startSaru(ctx context.Context, d *director) error {
 // assignClients gives each director of a serving cluster the clients of its buckets, and lets the
 // simulated syncds announce theirs.
 func (s *site) assignClients(ctx context.Context) error {
-	if s.System.floods() {
+	if s.System.hasBuckets() {
 		d := s.measured()
 		var table saruapi.BucketTable
 		var config *settings.Config
@@ -204,16 +204,20 @@ func (s *site) checkServing(ctx context.Context, d *director) (epoch uint64, err
 	var st struct {
 		Epoch uint64
 		Share struct {
-			Total int `json:"buckets_total"`
-			Open  int `json:"buckets"`
+			Total     int    `json:"buckets_total"`
+			Open      int    `json:"buckets"`
+			ModeInUse string `json:"using"`
 		}
 		Filter struct{ Backend string }
 	}
 	if err := d.Ask(ctx, "saru", "/status", &st); err != nil {
 		return 0, err
 	}
-	if even := st.Share.Total / s.Directors; st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != string(s.System) {
+	if even := st.Share.Total / s.Directors; st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != s.System.backend() {
 		return 0, fmt.Errorf("saru has %d of %d buckets, with backend %s", st.Share.Open, st.Share.Total, st.Filter.Backend)
+	}
+	if s.System == Auto && st.Share.ModeInUse != "flood" {
+		return 0, errors.New("saru does not use flooding")
 	}
 	return st.Epoch, nil
 }

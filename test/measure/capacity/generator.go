@@ -19,6 +19,9 @@ type generator struct {
 	directors int
 	// sendsForeign is set if the measured director gets the other directors' packets too.
 	sendsForeign bool
+	// handsOnForeign is set if it must send those on to their directors. handedOn counts them.
+	handsOnForeign bool
+	handedOn       int
 	// starts has the connections' times of arrival, in order.
 	starts []time.Duration
 	// next has, for each packet of the script, the first connection that has not sent it.
@@ -109,6 +112,9 @@ func (g *generator) checkForwardedOnce() error {
 	}
 	if missing > 0 || g.unexpected > 0 {
 		return fmt.Errorf("of %d packets, %d were not forwarded and %d were forwarded again or for another director", all, missing, g.unexpected)
+	}
+	if foreign := all * (g.directors - 1); g.handsOnForeign && g.handedOn != foreign {
+		return fmt.Errorf("of the other directors' %d packets, %d were handed on", foreign, g.handedOn)
 	}
 	return nil
 }

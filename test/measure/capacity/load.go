@@ -62,7 +62,8 @@ func (s *site) newGenerator(kind Kind, rate int, span time.Duration, sampleSize 
 	directors := s.activeDirectors()
 	n := int(float64(rate)*span.Seconds()) / directors * directors
 	g := newGenerator(kind, s.nextConn, n, directors, span, sampleSize)
-	g.sendsForeign = s.System.floods()
+	g.sendsForeign = s.System.hasBuckets()
+	g.handsOnForeign = s.System == Forward
 	s.nextConn += uint32(n)
 	return g
 }

@@ -66,6 +66,9 @@ func (c Cluster) guessRate(kind Kind, idleBusy float64) int {
 	if c.System.floods() {
 		perConn += peers * packets * map[string]float64{"": 4.5, "tc": 4.5, "xdp": 3}[c.FastPath]
 	}
+	if c.System == Forward {
+		perConn += peers * packets * (harnessPerPacket + plainPerPacket)
+	}
 	return fitRate(perConn/(1+peers), idleBusy)
 }
 

@@ -209,7 +209,7 @@ func (s *site) sendPacket(conn uint32, index int, packet segment) {
 		to = sharedMAC
 	}
 	s.wire.sendPacket(to, s.clients.clientOf(conn), index, packet)
-	if s.clients.isMeasured(conn) {
+	if s.clients.isMeasured(conn) || s.System == Forward {
 		s.wire.takeForwarded()
 	}
 }

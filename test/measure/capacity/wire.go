@@ -183,6 +183,8 @@ func (w *wire) moveFrame(from *port, b []byte) (isClients bool) {
 	if conn, index, ok := identifyFrame(frame); ok {
 		if w.load != nil && to == w.serverPort().mac {
 			w.load.noteForwarded(conn, index)
+		} else if w.load != nil {
+			w.load.handedOn++
 		}
 		return true
 	}
