@@ -138,8 +138,9 @@ func (ls *lanShare) requestVIPAnnouncement() {
 func (ls *lanShare) newAnnouncer(l *lan.LAN, c lan.Config) *arp.Announcer {
 	return ls.arpPortByDevice[c.Interface].NewAnnouncer(arp.AnnouncerConfig{
 		Log: ls.log, LAN: c, BacksOff: ls.modeHooks.announcesVIPsWithBackoff,
-		ListAddrs: func() []netip.Addr { return listAnnouncedAddrs(l, c.Own) },
-		IsOwner:   func() bool { return ls.engine.AnswersForVIPs() },
+		ListAddrs:      func() []netip.Addr { return listAnnouncedAddrs(l, c.Own) },
+		IsOwner:        func() bool { return ls.engine.AnswersForVIPs() },
+		CountTakeovers: func() uint64 { return ls.engine.CountTakeovers() },
 		// Such a director has probably been replaced. Wherever its frames still arrive, they
 		// would draw hosts away from its successor.
 		MustWait:     func() bool { return ls.engine.HearsNothing() },

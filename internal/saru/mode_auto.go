@@ -1,6 +1,8 @@
 package saru
 
 import (
+	"net/netip"
+
 	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/lanwatch"
@@ -18,6 +20,7 @@ func (m *autoMode) open() (modeHooks, error) {
 	hooks, err := m.forwardMode.open()
 	hooks.configureLAN = func(c *lan.Config) {
 		c.Flooded, c.Floods = m.share.startSettings.SharedMAC, func() bool { return m.floodDetector.IsLANFlooding() }
+		c.NeedsOwnMAC = func(host [6]byte, vip netip.Addr) bool { return m.floodDetector.NeedsOwnMAC(host, vip) }
 	}
 	return hooks, err
 }

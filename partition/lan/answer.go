@@ -59,6 +59,16 @@ func (l *LAN) advertisedMAC() [6]byte {
 	return l.vipMAC
 }
 
+// chooseAnswerMAC returns the MAC for the answer to sender's request for vip.
+func (l *LAN) chooseAnswerMAC(request []byte, sender, vip netip.Addr) [6]byte {
+	mac := l.advertisedMAC()
+	hasChoice := mac != l.vipMAC && l.cfg.NeedsOwnMAC != nil && !sender.IsUnspecified()
+	if hasChoice && l.cfg.NeedsOwnMAC([6]byte(request[6:]), vip) {
+		return l.vipMAC
+	}
+	return mac
+}
+
 // isOurMAC reports whether mac is one that this director gives out for the virtual addresses:
 // Config.MAC or Config.Flooded.
 func (l *LAN) isOurMAC(mac [6]byte) bool {
@@ -93,7 +103,7 @@ func (l *LAN) answerARP(frame []byte) error {
 	if p.op != arpOpRequest || p.senderIP == p.targetIP || !l.isVIP(p.targetIP) || !isUnicast(p.senderMAC) || !l.shouldAnswer(p.senderIP) {
 		return nil
 	}
-	reply := arpPacket{op: arpOpReply, senderMAC: l.advertisedMAC(), senderIP: p.targetIP, targetMAC: p.senderMAC, targetIP: p.senderIP}
+	reply := arpPacket{op: arpOpReply, senderMAC: l.chooseAnswerMAC(frame, p.senderIP, p.targetIP), senderIP: p.targetIP, targetMAC: p.senderMAC, targetIP: p.senderIP}
 	if err := l.send(l.arpSocket, reply.appendFrame, p.senderMAC); err != nil {
 		return err
 	}
@@ -120,7 +130,7 @@ func (l *LAN) answerND(frame []byte) error {
 	if p.icmpType != neighbourSolicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(p.src) {
 		return nil
 	}
-	reply := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagSolicited | l.advertisementFlags(), src: p.target, dst: p.src, target: p.target, mac: l.advertisedMAC()}
+	reply := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagSolicited | l.advertisementFlags(), src: p.target, dst: p.src, target: p.target, mac: l.chooseAnswerMAC(frame, p.src, p.target)}
 	to := p.mac
 	switch {
 	case p.src == unspecifiedIPv6: // duplicate address detection (RFC 4862 section 5.4.3)

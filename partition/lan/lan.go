@@ -41,6 +41,9 @@ type Config struct {
 	// receive frames for it.
 	Flooded net.HardwareAddr
 	Floods  func() bool
+	// NeedsOwnMAC, unless nil, is called before an answer would carry Flooded, except to a probe. If it
+	// returns true, that answer carries MAC. host is the source of the request's frame.
+	NeedsOwnMAC func(host [6]byte, vip netip.Addr) bool
 
 	// Speaks, unless nil, is called right before each answer or announcement is sent. If it
 	// returns false, the frame is dropped. The late check is needed because preparing a frame

@@ -23,6 +23,9 @@ const (
 	// misses the frame keeps sending to the old MAC.
 	quickAnnouncements = 4
 	quickInterval      = 100 * time.Millisecond
+	// In mode auto a new master names its own MAC in the first ownMACAnnouncements, which have both
+	// forms. A host that does not take the shared MAC would otherwise keep the last master's.
+	ownMACAnnouncements = 2
 	// refreshInterval is the longest pause. Stale ARP entries could otherwise live for hours.
 	refreshInterval = 30 * time.Second
 	// freshTime is for how long an announcement makes the next one a mere repeat. One takeover
@@ -41,6 +44,8 @@ type AnnouncerConfig struct {
 	ListAddrs func() []netip.Addr
 	// IsOwner reports whether this director answers for the addresses. It is called before each frame.
 	IsOwner func() bool
+	// CountTakeovers returns how often IsOwner has become true. Only a LAN with Flooded needs it.
+	CountTakeovers func() uint64
 	// MustWait reports whether the announcements must be put off.
 	MustWait func() bool
 	// BeforeFrames is called before each batch of announcements.
@@ -63,6 +68,8 @@ type Announcer struct {
 	forwardsIPv6 bool
 	// seriesMAC is the MAC with which the last series began.
 	seriesMAC [6]byte
+	// takeovers is the result of CountTakeovers at that time.
+	takeovers uint64
 }
 
 // A series is the schedule of one address.
@@ -70,6 +77,8 @@ type series struct {
 	addr         netip.Addr
 	sentCount    int
 	dueAt, pause time.Duration
+	// ownMACsLeft is how many of the ownMACAnnouncements are still to be sent.
+	ownMACsLeft int
 	// freshUntil is cleared by another host's claim.
 	freshUntil instant
 }
@@ -123,11 +132,18 @@ func (a *Announcer) startSeries(addrs []netip.Addr) {
 	}
 	a.queue = nil
 	mac := a.chooseMAC()
+	lastTakeovers := a.takeovers
+	if a.config.LAN.Flooded != nil {
+		a.takeovers = a.config.CountTakeovers()
+	}
 	for _, addr := range addrs {
 		known, _ := a.seriesByAddr.LoadOrStore(addr, &series{addr: addr})
 		s := known.(*series)
 		if mac != a.seriesMAC {
 			s.freshUntil.set(0)
+		}
+		if a.takeovers != lastTakeovers {
+			s.ownMACsLeft = ownMACAnnouncements
 		}
 		s.restart(a.port.agent.now())
 		a.queue = append(a.queue, s)
@@ -209,6 +225,7 @@ func (s *series) isReplyNext() bool { return s.addr.Is4() && s.sentCount%2 == 1 
 // advance schedules the next announcement.
 func (s *series) advance(now time.Duration, backsOff bool) {
 	s.sentCount++
+	s.ownMACsLeft = max(0, s.ownMACsLeft-1)
 	switch {
 	case s.sentCount < quickAnnouncements:
 		s.pause = quickInterval
@@ -266,6 +283,9 @@ func (a *Announcer) chooseMAC() [6]byte {
 func (a *Announcer) makeFrame(s *series) []byte {
 	c := &a.config.LAN
 	mac := a.chooseMAC()
+	if s.ownMACsLeft > 0 {
+		mac = [6]byte(c.MAC)
+	}
 	if s.addr.Is6() {
 		p := sock.ND{Type: sock.NeighbourAdvertisement, Flags: ndFlagOverride, Src: s.addr, Dst: netip.IPv6LinkLocalAllNodes(), Target: s.addr, MAC: mac}
 		if c.Router || a.forwardsIPv6 {

@@ -85,6 +85,7 @@ func TestNewMACIsAnnouncedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLAN(t, 0)
 		a := newAnnouncer(l.addPort())
+		a.config.CountTakeovers = func() uint64 { return 0 }
 		a.config.LAN.Flooded = []byte{2, 0, 0x5e, 0, 1, 1}
 		vips := []netip.Addr{addrOf(100), addrOf(101)}
 		for _, floods := range []bool{true, false} {

@@ -60,6 +60,9 @@ func (e *Engine) publishCoreChanges() {
 	hasStateChanged := slices.ContainsFunc(events, func(event membership.Event) bool { return event.Kind == membership.StateChanged })
 	e.hearsNothing.Store(e.core.HearsNothing())
 	hasTakenVIPs := e.updateAnswersForVIPs()
+	if hasTakenVIPs {
+		e.takeovers.Add(1)
+	}
 	needsAnnouncement := hasTakenVIPs || hasStateChanged && e.AnswersForVIPs()
 	if needsAnnouncement && e.onVIPsTaken != nil {
 		e.onVIPsTaken()

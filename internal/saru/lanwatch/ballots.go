@@ -15,7 +15,7 @@ const (
 	// floodAgreementDuration is how long all directors must vote yes before the LAN counts as
 	// flooding.
 	floodAgreementDuration = 3 * time.Second
-	// minFloodVetoDuration is how long a director votes against flooding after probes failed
+	// minFloodVetoDuration is how long a director votes against flooding after clients failed
 	// while flooding was in use. The time doubles with each failure, up to
 	// maxFloodVetoDuration, because each failed attempt interrupts clients for some seconds.
 	minFloodVetoDuration, maxFloodVetoDuration = 10 * time.Minute, 24 * time.Hour
@@ -60,10 +60,10 @@ type floodVoteCounter struct {
 	voteByEncoding map[string]floodVote
 	// lastReasonAgainstAt is when findReasonAgainstFlooding last found a reason.
 	lastReasonAgainstAt time.Duration
-	// lastVetoDuration is for how long this director last refused flooding after failed
-	// probes.
+	// lastVetoDuration is for how long this director last refused flooding.
 	lastVetoDuration time.Duration
 	vetoUntil        time.Duration
+	vetoReason       string
 	isLANFlooding    bool
 	// obstacle is why this host cannot use flooding although the votes arrive, or "".
 	obstacle string
@@ -114,9 +114,8 @@ func (c *floodVoteCounter) countVotes(now time.Duration, others []string, client
 		}
 		return now-b.receivedAt > c.voteLifetime
 	})
-	if clientsFail && c.isLANFlooding {
-		c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
-		c.vetoUntil = now + c.lastVetoDuration
+	if clientsFail {
+		c.vetoFlooding(now, "clients' probes failed with flooding")
 	}
 	yes, whyNot = c.findReasonAgainstFlooding(now, others, clientsFail)
 	isAnyUnwilling := slices.ContainsFunc(others, func(name string) bool { return !c.voteByDirector[name].WantsSamples })
@@ -144,6 +143,16 @@ func (c *floodVoteCounter) countVotes(now time.Duration, others []string, client
 	return yes, whyNot
 }
 
+// vetoFlooding makes this director vote no for a long time, if flooding is in use.
+func (c *floodVoteCounter) vetoFlooding(now time.Duration, reason string) {
+	if !c.isLANFlooding || now < c.vetoUntil {
+		return
+	}
+	c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
+	c.vetoUntil = now + c.lastVetoDuration
+	c.vetoReason = reason
+}
+
 const reasonFloodingUnconfirmed = "flooding is on trial"
 
 func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others []string, clientsFail bool) (yes bool, why string) {
@@ -151,7 +160,7 @@ func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others [
 	case c.obstacle != "":
 		return false, c.obstacle
 	case now < c.vetoUntil:
-		return false, "clients' probes failed with flooding"
+		return false, c.vetoReason
 	case clientsFail:
 		return false, "clients' probes fail"
 	case len(others) == 0:

@@ -18,5 +18,6 @@
 //	split.go      the LAN is split between the directors; evidence.go weighs who is heard
 //	trial.go      in mode auto, chooses between flood and forward; ballots.go counts the votes
 //	samples.go    in mode auto, the switch drops ARP that names the shared MAC
+//	askers.go     in mode auto, a host does not take the shared MAC
 //	ping.go       pings the nodes of cluster.ping
 package lanwatch

@@ -17,6 +17,9 @@ const (
 	// maxMissedSamples is how many samples in a row may be lost. A sample counts only if the vote
 	// that tells of it arrives. So neither a switch's pause nor a spent budget looks like a filter.
 	maxMissedSamples = 3
+	// samplesPerAddr is the length of an address's turn. It lets the other directors vote on lost samples
+	// before the next address has its turn.
+	samplesPerAddr = maxMissedSamples + 3
 )
 
 // A sampleSchedule decides when this director sends its samples.
@@ -24,6 +27,8 @@ type sampleSchedule struct {
 	lastSentAt time.Duration
 	// sentInVain counts the samples since flooding was last in use or out of the question.
 	sentInVain int
+	// sentWhileFlooding selects the addresses. So one that has ended the flooding keeps its turn.
+	sentWhileFlooding int
 }
 
 // sendIfDue calls send if samples are due, and reports whether they were sent.
@@ -41,6 +46,9 @@ func (s *sampleSchedule) sendIfDue(now time.Duration, c *floodVoteCounter, send 
 	}
 	s.lastSentAt = now
 	s.sentInVain++
+	if c.isLANFlooding {
+		s.sentWhileFlooding++
+	}
 	return true
 }
 
@@ -85,16 +93,18 @@ func (c *floodVoteCounter) findMissingSamples(others []string) (whyDropped strin
 	return "", isPending
 }
 
-// chooseSampledVIPs returns an address of each family. It prefers single addresses, because a
+// chooseVIPs returns the address of each family whose turn it is. It prefers single addresses, because a
 // virtual network may be routed, and so be unknown to the switch.
-func chooseSampledVIPs(vips []netip.Prefix) (chosen []netip.Addr) {
+func (s *sampleSchedule) chooseVIPs(vips []netip.Prefix) (chosen []netip.Addr) {
 	for _, is4 := range []bool{true, false} {
-		i := slices.IndexFunc(vips, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 && v.IsSingleIP() })
-		if i < 0 {
-			i = slices.IndexFunc(vips, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 })
+		candidates := slices.DeleteFunc(slices.Clone(vips), func(v netip.Prefix) bool { return v.Addr().Is4() != is4 })
+		turn := 0
+		if slices.ContainsFunc(candidates, netip.Prefix.IsSingleIP) {
+			candidates = slices.DeleteFunc(candidates, func(v netip.Prefix) bool { return !v.IsSingleIP() })
+			turn = s.sentWhileFlooding / samplesPerAddr
 		}
-		if i >= 0 {
-			chosen = append(chosen, vips[i].Addr())
+		if len(candidates) > 0 {
+			chosen = append(chosen, candidates[turn%len(candidates)].Addr())
 		}
 	}
 	return chosen

@@ -49,7 +49,8 @@ type FloodDetectorEngine interface {
 //   - A director that sends no votes, as in mode forward, keeps all at forward.
 //   - Flooding begins only when the samples of all directors have arrived, since each may become the
 //     master. Beside a director of a version up to 0.4.0, which sends none, the votes suffice.
-//   - Failing probes overrule the votes: a router may not flood what a switch does.
+//   - Failing probes overrule the votes: a router may not flood what a switch does. So does a host
+//     that takes only the master's own MAC.
 //   - A director votes no if votes arrive twice, or if its bridge translates a virtual address.
 //     Such a bridge would take flooded packets even after saru has stopped.
 type FloodDetector struct {
@@ -70,6 +71,13 @@ type FloodDetector struct {
 	// noFloodingReason is why the LAN does not count as flooding, or "" if it does. It is nil
 	// before the first tally.
 	noFloodingReason atomic.Pointer[string]
+	askers           askerTable
+}
+
+// NeedsOwnMAC records a host's request for vip during flooding. It reports whether the answer must name
+// this director's own MAC, because the host has not taken the shared one.
+func (d *FloodDetector) NeedsOwnMAC(host [6]byte, vip netip.Addr) bool {
+	return d.askers.noteRequest(time.Now(), asker{host, vip})
 }
 
 // IsLANFlooding reports whether clients should send to the shared MAC. It never blocks.
@@ -122,9 +130,12 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 		if conn.Duplicates > 0 {
 			duplicatesUntil = now + counter.voteLifetime
 		}
-		counter.sampledVIPs = chooseSampledVIPs(d.VIPs())
+		counter.sampledVIPs = schedule.chooseVIPs(d.VIPs())
 		receiveSamples(samples, snap.Members[1:], &counter)
 		counter.obstacle = d.findObstacle(now < duplicatesUntil)
+		if refusal := d.askers.takeRefusal(time.Now()); refusal != "" {
+			counter.vetoFlooding(now, refusal)
+		}
 		yes, whyNot := counter.countVotes(now, otherDirectors(&snap), d.AreProbesFailing())
 		vote := floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes, WantsSamples: counter.wantsSamples, HasTranslatingBridge: d.HasTranslatingBridge()}
 		vote.AwaitsSamples = counter.awaitsSamples
