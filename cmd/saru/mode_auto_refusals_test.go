@@ -121,3 +121,27 @@ func TestAutoModeForwardsIfOnlySecondAddressIsFiltered(t *testing.T) {
 	l.stopDropping()
 	d2.await(usesMode("flood"))
 }
+
+// This router passes probes on, and no client sends anything.
+func TestAutoModeTellsRoutersRebootFromFilterOnItsPort(t *testing.T) {
+	need.Long(t)
+	s := newCalmSite(t, "mode = 'auto'\n"+namedPortKey)
+	d1 := s.nodes[0]
+	d1.await(usesMode("flood"))
+	before := d1.countLogText("using mode forward")
+	s.run(s.neighbour, "ip link set eth0 down")
+	time.Sleep(probeVerdictTime)
+	s.run(s.neighbour, "ip link set eth0 up")
+	time.Sleep(probeVerdictTime)
+	if d1.countLogText("using mode forward") > before {
+		t.Fatal("the router's reboot has ended the flooding")
+	}
+
+	s.dropAtSwitch("egress", arpWithSharedMAC, &node{name: "neighbour"})
+	for range 2 {
+		s.run(s.neighbour, "ip neigh flush to "+vip4)
+		s.must(s.connect().Close())
+		time.Sleep(requestSeriesPause)
+	}
+	d1.await(usesMode("forward"))
+}

@@ -63,9 +63,11 @@ func TestKernelAcceptsEveryFormWithFastPath(t *testing.T) {
 	for _, plans := range [][2]partition.Plan{{plain, plain}, {plain, withService}, {withService, withService}} {
 		change, err := partition.NewChangeFromPlans(plans[0], plans[1])
 		must(t, err)
-		programs, err := loadPrograms(s, change, 0, cLAN{}, Options{WithoutPerfmon: true, XDP: true, FastPath: path, ForwardsInXDP: true})
-		must(t, err)
-		programs.Close()
+		for _, forwards := range []bool{false, true} {
+			programs, err := loadPrograms(s, change, 0, cLAN{IsForwardMode: forwards}, Options{WithoutPerfmon: true, XDP: true, FastPath: path, ForwardsInXDP: true})
+			must(t, err)
+			programs.Close()
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,8 +78,9 @@ func (s setup) String() string {
 }
 
 var (
-	lanSetups = []setup{{"flood", false}, {"flood", true}, {"single", false}, {"single", true}}
-	allSetups = append([]setup{{"routed", false}, {"routed", true}}, lanSetups...)
+	autoSetups = []setup{{"auto", false}, {"auto", true}}
+	lanSetups  = append([]setup{{"flood", false}, {"flood", true}, {"single", false}, {"single", true}}, autoSetups...)
+	allSetups  = append([]setup{{"routed", false}, {"routed", true}}, lanSetups...)
 )
 
 // A director has IPVS and two taps. The kernel handles a frame to its end within the write to a tap.
@@ -95,9 +97,10 @@ type director struct {
 	// clientsMAC is where clients send their frames on the first tap.
 	clientsMAC net.HardwareAddr
 	// path is nil on a plain director, and filter also in mode routed.
-	path       *fastpath.Path
-	filter     *bpf.Filter
-	heartbeats uint64
+	path            *fastpath.Path
+	filter          *bpf.Filter
+	heartbeats      uint64
+	revocationToken atomic.Uint32
 }
 
 func tapName(tap int) string { return fmt.Sprint("tap", tap) }
@@ -271,6 +274,12 @@ func (d *director) openFilter(s setup, lease time.Duration) {
 	}
 	plan := partition.Plan{VIPs: vips, Buckets: 1, Default: partition.Division{Sense: partition.SrcPort}}
 	cfg := nft.Config{Name: "saru1", ShareID: 1, Interface: tapName(0), MAC: sharedMAC, Relabeled: isSingle, Plan: plan, Lease: lease}
+	if s.mode == "auto" {
+		cfg.MAC = hostMAC(0, directorHost)
+		cfg.Own = true
+		cfg.Flooded = sharedMAC
+		cfg.RevocationToken = &d.revocationToken
+	}
 	d.do(func() (err error) {
 		d.filter, err = bpf.Open(cfg, bpf.Options{Late: isSingle, WithoutPerfmon: true, FastPath: d.path, XDP: s.usesXDP, ForwardsInXDP: s.usesXDP})
 		return err

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/fastpath"
+	"saru/internal/kernel/revocation"
 	"saru/ipvs"
 	"saru/partition"
 	"saru/partition/nft"
@@ -92,6 +93,38 @@ func TestEachPacketNeedsTheLeaseAndTheBucket(t *testing.T) {
 		must(t, d.filter.Apply(nft.Desired{}))
 		if d.send(p).wasForwarded() {
 			t.Error("a packet of another director's bucket was forwarded")
+		}
+	})
+}
+
+func TestAutoModeForwardsAtBothMACsUntilRevocation(t *testing.T) {
+	forEachSetup(t, autoSetups, time.Hour, func(t *testing.T, d *director, s setup) {
+		const token = 7
+		d.revocationToken.Store(token)
+		d.renewLease()
+		revoke := func(token uint32) {
+			peer := netip.AddrPortFrom(hostAddr(true, 0, routerHost), 7947)
+			d.sendFrame(0, append(make([]byte, virtioHeaderLen), revocation.BuildFrame(sharedMAC, routerMAC, peer, peer, token)...))
+		}
+		p, _ := d.connect(direct, 1)
+		revoke(token + 1)
+		for _, d.clientsMAC = range []net.HardwareAddr{hostMAC(0, directorHost), sharedMAC} {
+			// A switch may flood a frame for the master, whose copy then follows.
+			for range 2 {
+				if d.sendFrame(0, p.marshal(hostMAC(0, 2))).wasForwarded() {
+					t.Error("a frame for the master was forwarded")
+				}
+				if !d.send(p).wasForwarded() {
+					t.Errorf("a frame to %v was lost", d.clientsMAC)
+				}
+			}
+			if o := d.send(p); !o.wasFast || o.wasXDP != s.usesXDP {
+				t.Errorf("to %v: %+v", d.clientsMAC, o)
+			}
+		}
+		revoke(token)
+		if d.send(p).wasForwarded() {
+			t.Error("a packet was forwarded after the revocation")
 		}
 	})
 }
