@@ -397,7 +397,7 @@ INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 	count(fate, skb->len - ETH_HLEN);
 	if (fate >= FOREIGN && !is_for_forwarder(START(skb), END(skb)))
 		return TC_ACT_SHOT;
-	if (lan.forwards)
+	if (lan.forwards && skb->pkt_type != PACKET_OTHERHOST)
 		bpf_skb_change_type(skb, PACKET_OTHERHOST);
 	if (fate != ACCEPTED && fate != FRAGMENT)
 		return TC_ACT_UNSPEC;

@@ -36,7 +36,7 @@ func interpretFence(t *testing.T, code []byte, dst netip.Addr) (isMarked bool, s
 		insn := code[pc*insnSize:]
 		op, to, imm := insn[0], &reg[insn[1]&15], binary.NativeEndian.Uint32(insn[4:])
 		isTaken, isJump := map[byte]bool{
-			opJump: true, opJumpIfNotEqual: *to != imm, opJumpIfAtLeast: *to >= imm, opJumpIfBelow: *to < imm, opJumpIfAbove: *to > imm,
+			opJump: true, opJumpIfEqual: *to == imm, opJumpIfNotEqual: *to != imm, opJumpIfAtLeast: *to >= imm, opJumpIfBelow: *to < imm, opJumpIfAbove: *to > imm,
 		}[op]
 		switch {
 		case isTaken:
@@ -46,6 +46,8 @@ func interpretFence(t *testing.T, code []byte, dst netip.Addr) (isMarked bool, s
 			*to = reg[insn[1]>>4]
 		case op == opMovImm:
 			*to = imm
+		case op == opLoadMem && binary.NativeEndian.Uint16(insn[2:]) == skbPktTypeOffset:
+			*to = unix.PACKET_HOST
 		case op == opLoadMem:
 			*to = uint32(binary.NativeEndian.Uint16([]byte(ether)))
 		case op == opLoadPacket:

@@ -11,6 +11,7 @@ import (
 // loads, which need no bounds checks. A load beyond the packet's end makes the program return
 // 0, "accept", and the IP layer then drops the truncated packet.
 //
+//	marked already? leave
 //	r6 = context
 //	IPv4: r0 = destination; in a VIP? mark
 //	IPv6: r7, r8, r9, r0 = destination; in a VIP? mark
@@ -78,7 +79,11 @@ func (a *bpfAssembler) patchJump(from, to int) {
 // assembleFence returns the program that marks packets for vips as PACKET_OTHERHOST.
 func assembleFence(vips []netip.Prefix) []byte {
 	p := &bpfAssembler{}
+	// Flooded frames have the mark already, and so have those that the BPF filter has judged.
+	p.emit(opLoadMem, r0, r1, skbPktTypeOffset, 0)
+	leaveJump := p.emitJump(opJumpIfEqual, r0, unix.PACKET_OTHERHOST)
 	p.emitMarkVIPs(vips)
+	p.patchJump(leaveJump, p.instructionCount())
 	return p.finish()
 }
 

@@ -156,26 +156,25 @@ func (t *table) dropWithoutLeaseRule() exprs {
 
 // setPacketHostChains returns the netdev table's chains: one for each interface.
 func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
-	admitFragment := admitFragmentRule(s)
+	// A Companion needs no such rule, since the BPF program gives fragments the accept tag.
+	var admitFragment []exprs
 	if !cfg.isCompanion {
 		// The tag stays for the chains of the prerouting hook, which clear it.
-		admitFragment = rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost())
+		admitFragment = []exprs{rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost())}
 	}
-	all := []chain{setPacketHostChain("gate", cfg.Interface, s, admitFragment)}
+	all := []chain{setPacketHostChain("gate", cfg.Interface, s, admitFragment...)}
 	all = append(all, cfg.copyToFurtherInterfaces(all[0])...)
 	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
-		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s, admitFragment))
+		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s, admitFragment...))
 	}
 	return all
 }
 
 // setPacketHostChain returns the netdev chain that marks an interface's tagged packets as
 // PACKET_HOST, so that the IP layer takes them.
-func setPacketHostChain(name, device string, s filterSecrets, admitFragment exprs) chain {
-	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []exprs{
-		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost()),
-		admitFragment,
-	}}
+func setPacketHostChain(name, device string, s filterSecrets, furtherRules ...exprs) chain {
+	rules := []exprs{rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost())}
+	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: append(rules, furtherRules...)}
 }
 
 // admitFragmentRule returns the rule that admits a packet with the fragment tag, and clears the tag.

@@ -22,7 +22,7 @@ import (
 // arrived. It runs before a Filter, which decides the frames that remain. A Forwarder admits
 // nothing, so no mistake of it can get a packet accepted twice.
 //
-//	ingress ─► VIP, own MAC ─► from a director? leave it ─► bucket ─► map open or rest
+//	ingress ─► own MAC, VIP ─► from a director? leave it ─► bucket ─► map open or rest
 //	                                                          │
 //	       found: write MACs, send a copy ─► none of it ours? drop
 //	                                    else leave it to the Filter

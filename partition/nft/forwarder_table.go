@@ -112,10 +112,12 @@ func (f *forwarderTable) addChains() {
 		&expr.Meta{Key: expr.MetaKeyIIF, Register: unix.NFT_REG_1}, &expr.Dup{RegDev: unix.NFT_REG_1, IsRegDevSet: true},
 	})
 	for i := range t.families {
-		chains := f.familyChains(&t.families[i], cfg, send)
+		chains := f.familyChains(&t.families[i], send)
 		t.chains = append(t.chains, chains...)
 	}
 	base := chain{name: forwarderBaseChain, hook: nftables.ChainHookIngress, priority: forwarderPriority, device: cfg.Interface}
+	// This rule comes first, because it ends the chain for all flooded frames of mode auto.
+	base.rules = []exprs{rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept())}
 	for i := range t.families {
 		base.rules = append(base.rules, t.families[i].vipRules(goTo("vip_"+t.families[i].name))...)
 	}
@@ -140,7 +142,7 @@ func (f *forwarderTable) computeFallbackKey() exprs {
 }
 
 // familyChains returns the chains that forward one family's frames.
-func (f *forwarderTable) familyChains(v *vipFamily, cfg *Config, send exprs) []chain {
+func (f *forwarderTable) familyChains(v *vipFamily, send exprs) []chain {
 	t := f.table
 	datagrams := func(match exprs, b bucketExprs) []exprs {
 		return append(f.routeRules(f.openRoutes, match, b, send), f.passToFilterRules()...)
@@ -163,10 +165,7 @@ func (f *forwarderTable) familyChains(v *vipFamily, cfg *Config, send exprs) []c
 		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
 	})
 	fromDirector := chain{name: "from_director_" + v.name, rules: []exprs{rule(matchAndMarkForwardingProbe(), goTo("flow_"+v.name)), accept()}}
-	rules := []exprs{
-		rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept()),
-		rule(loadSrcMAC(), exprs{inSet(f.peerMACs, keyReg)}, goTo(fromDirector.name)),
-	}
+	rules := []exprs{rule(loadSrcMAC(), exprs{inSet(f.peerMACs, keyReg)}, goTo(fromDirector.name))}
 	rules = append(rules, v.unfragmentedRules(goTo("flow_"+v.name))...)
 	rules = append(rules, rule(v.matchFragment, goTo("pieces")), goTo("flow_"+v.name))
 	return append(chains, fromDirector,
