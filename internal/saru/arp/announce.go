@@ -66,10 +66,9 @@ type Announcer struct {
 	queue        []*series
 	ipv4Count    int64
 	forwardsIPv6 bool
-	// seriesMAC is the MAC with which the last series began.
-	seriesMAC [6]byte
-	// takeovers is the result of CountTakeovers at that time.
-	takeovers uint64
+	// These are the results of CountTakeovers and LAN.Floods when the last series began.
+	takeovers  uint64
+	isFlooding bool
 }
 
 // A series is the schedule of one address.
@@ -79,6 +78,8 @@ type series struct {
 	dueAt, pause time.Duration
 	// ownMACsLeft is how many of the ownMACAnnouncements are still to be sent.
 	ownMACsLeft int
+	// lastMAC is the MAC that the last announcement named.
+	lastMAC [6]byte
 	// freshUntil is cleared by another host's claim.
 	freshUntil instant
 }
@@ -131,24 +132,26 @@ func (a *Announcer) startSeries(addrs []netip.Addr) {
 		}
 	}
 	a.queue = nil
-	mac := a.chooseMAC()
 	lastTakeovers := a.takeovers
+	wasFlooding := a.isFlooding
 	if a.config.LAN.Flooded != nil {
 		a.takeovers = a.config.CountTakeovers()
+		a.isFlooding = a.config.LAN.Floods()
 	}
+	isChanged := a.takeovers != lastTakeovers || a.isFlooding != wasFlooding
 	for _, addr := range addrs {
 		known, _ := a.seriesByAddr.LoadOrStore(addr, &series{addr: addr})
 		s := known.(*series)
-		if mac != a.seriesMAC {
-			s.freshUntil.set(0)
-		}
 		if a.takeovers != lastTakeovers {
 			s.ownMACsLeft = ownMACAnnouncements
+		}
+		// The step from a new master's own MAC to the shared one is not urgent.
+		if isChanged && a.chooseMAC(s) != s.lastMAC {
+			s.freshUntil.set(0)
 		}
 		s.restart(a.port.agent.now())
 		a.queue = append(a.queue, s)
 	}
-	a.seriesMAC = mac
 }
 
 // restart begins the series anew. A request that was just sent counts, so that its reply is not put off.
@@ -259,7 +262,8 @@ func (a *Announcer) prepareFrames() {
 
 // send checks the ownership last, because preparing a frame may take longer than a lease.
 func (a *Announcer) send(s *series) error {
-	frame := a.makeFrame(s)
+	s.lastMAC = a.chooseMAC(s)
+	frame := a.makeFrame(s, s.lastMAC)
 	// After its interface was down, the socket would report that once instead of sending.
 	_, _ = unix.GetsockoptInt(a.port.arpFD, unix.SOL_SOCKET, unix.SO_ERROR)
 	if !a.config.IsOwner() {
@@ -272,20 +276,16 @@ func (a *Announcer) send(s *series) error {
 	return unix.Sendto(a.port.arpFD, frame, 0, &unix.SockaddrLinklayer{Ifindex: a.port.ifindex, Protocol: sock.NetworkOrder(unix.ETH_P_IPV6)})
 }
 
-func (a *Announcer) chooseMAC() [6]byte {
+func (a *Announcer) chooseMAC(s *series) [6]byte {
 	c := &a.config.LAN
-	if c.Flooded != nil && c.Floods() {
+	if c.Flooded != nil && s.ownMACsLeft == 0 && c.Floods() {
 		return [6]byte(c.Flooded)
 	}
 	return [6]byte(c.MAC)
 }
 
-func (a *Announcer) makeFrame(s *series) []byte {
+func (a *Announcer) makeFrame(s *series, mac [6]byte) []byte {
 	c := &a.config.LAN
-	mac := a.chooseMAC()
-	if s.ownMACsLeft > 0 {
-		mac = [6]byte(c.MAC)
-	}
 	if s.addr.Is6() {
 		p := sock.ND{Type: sock.NeighbourAdvertisement, Flags: ndFlagOverride, Src: s.addr, Dst: netip.IPv6LinkLocalAllNodes(), Target: s.addr, MAC: mac}
 		if c.Router || a.forwardsIPv6 {

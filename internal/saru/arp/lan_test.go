@@ -32,6 +32,7 @@ type sentFrame struct {
 	at                   time.Duration
 	target               netip.Addr
 	isBroadcast, isReply bool
+	namedMAC             [6]byte
 }
 
 func addrOf(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, byte(i)}) }
@@ -78,6 +79,7 @@ func (l *testLAN) deliver() (frames []sentFrame) {
 	for _, wire := range l.wires {
 		for _, err := unix.Read(wire, b); err == nil; _, err = unix.Read(wire, b) {
 			f := sentFrame{at: l.agent.now(), target: netip.AddrFrom4([4]byte(b[38:])), isBroadcast: b[0] == 0xff, isReply: b[21] == sock.ARPReply}
+			f.namedMAC = [6]byte(b[arpSenderMACOffset:])
 			frames = append(frames, f)
 			if slices.Contains(l.answering, f.target) {
 				l.reply(f.target)
