@@ -2,10 +2,15 @@ package main
 
 import (
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
+	"golang.org/x/net/bpf"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sock"
 	"saru/test/need"
 )
 
@@ -27,7 +32,14 @@ func (l *modeLab) connectAfresh(vip string) error {
 // requestSeriesPause is long enough to part two series of ARP requests.
 const requestSeriesPause = 3 * time.Second
 
-func TestAutoModeForwardsIfHostMissesSharedMAC(t *testing.T) {
+func (l *modeLab) checkHasKeptFlooding(n *node) {
+	l.Helper()
+	if n.countLogText("using mode forward") > 0 {
+		l.Errorf("%s has left flooding", n.name)
+	}
+}
+
+func TestAutoModeServesHostThatMissesSharedMAC(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct{ vip, match string }{
 		"IPv4": {vip4, arpWithSharedMAC},
@@ -35,7 +47,7 @@ func TestAutoModeForwardsIfHostMissesSharedMAC(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newModeLab(t, 2, "mode = 'auto'")
-			d1, d2 := l.nodes[0], l.nodes[1]
+			d1 := l.nodes[0]
 			l.dropOnWayToHost(c.match)
 			l.startFloodingPair()
 			d1.await(usesMode("flood"))
@@ -43,9 +55,8 @@ func TestAutoModeForwardsIfHostMissesSharedMAC(t *testing.T) {
 				l.must(l.connectAfresh(c.vip))
 				time.Sleep(requestSeriesPause)
 			}
-			d1.await(forwardsBecause("does not take the shared MAC for " + c.vip))
-			d2.await(usesMode("forward"))
-			l.checkServedByAll(d1.macOf("eth0"))
+			l.awaitNeighbourMAC(l.host, c.vip, d1.macOf("eth0"))
+			l.checkHasKeptFlooding(d1)
 		})
 	}
 }
@@ -70,9 +81,75 @@ func TestAutoModeKeepsFloodingWhileHostAsksForOtherReasons(t *testing.T) {
 		time.Sleep(requestSeriesPause)
 	}
 	l.checkServedByAll(sharedMAC.String())
-	if d1.countLogText("using mode forward") > 0 {
-		t.Error("the master has left flooding")
+	l.checkHasKeptFlooding(d1)
+}
+
+// askLikeArping sends the client's requests for vip4 to a MAC, a second apart. It returns the MACs
+// that the answers name.
+func (l *modeLab) askLikeArping(to [6]byte, count int) (named []string) {
+	const senderMACOffset, senderIPOffset = 22, 28
+	vip := netip.MustParseAddr(vip4)
+	l.must(inNamespace(l.host, func() error {
+		ifi, err := net.InterfaceByName("eth0")
+		if err != nil {
+			return err
+		}
+		own := [6]byte(ifi.HardwareAddr)
+		socket, err := sock.PacketSocket{Ifindex: ifi.Index, EtherType: unix.ETH_P_ARP, Filter: []bpf.Instruction{bpf.RetConstant{Val: 64}}}.OpenFile("arping")
+		if err != nil {
+			return err
+		}
+		defer socket.Close()
+		request := sock.ARP{Op: sock.ARPRequest, SenderMAC: own, SenderIP: netip.MustParseAddr("10.9.0.77"), TargetIP: vip}
+		for range count {
+			if _, err := socket.Write(request.AppendFrame(nil, to, own)); err != nil {
+				return err
+			}
+			socket.SetReadDeadline(time.Now().Add(pace.timeout))
+			frame := make([]byte, 64)
+			for [6]byte(frame) != own || [4]byte(frame[senderIPOffset:]) != vip.As4() {
+				if _, err := socket.Read(frame); err != nil {
+					return err
+				}
+			}
+			named = append(named, net.HardwareAddr(frame[senderMACOffset:senderIPOffset]).String())
+			time.Sleep(time.Second)
+		}
+		return nil
+	}))
+	return named
+}
+
+func TestArpingDoesNotEndFlooding(t *testing.T) {
+	need.Long(t)
+	l := newModeLab(t, 2, "mode = 'auto'")
+	l.startFloodingPair()
+	l.nodes[0].await(usesMode("flood"))
+	for i, mac := range l.askLikeArping([6]byte(sharedMAC), 4) {
+		if mac != sharedMAC.String() {
+			t.Errorf("request %d to the shared MAC got %s", i+1, mac)
+		}
 	}
+	time.Sleep(requestSeriesPause)
+	for _, count := range []int{3, 2} {
+		l.askLikeArping([6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, count)
+		time.Sleep(requestSeriesPause)
+	}
+	l.checkHasKeptFlooding(l.nodes[0])
+}
+
+// Nobody asks for an address that is routed through another, so ARP inspection need not know it.
+func TestAutoModeFloodsIfOnlyRoutedAddressIsFiltered(t *testing.T) {
+	need.Long(t)
+	const routed = "192.0.2.7"
+	l := newModeLab(t, 2, "mode = 'auto'")
+	l.editConfig(vip6, routed)
+	l.dropAtSwitch("ingress", "arp saddr ip "+routed, l.nodes...)
+	l.startFloodingPair()
+	l.nodes[0].await(usesMode("flood"))
+	// Two addresses would each have had a turn in this time.
+	time.Sleep(14 * time.Second)
+	l.checkHasKeptFlooding(l.nodes[0])
 }
 
 // The host keeps the first master's MAC and never asks again, so nothing shows the filter.
@@ -123,7 +200,7 @@ func TestAutoModeForwardsIfOnlySecondAddressIsFiltered(t *testing.T) {
 }
 
 // This router passes probes on, and no client sends anything.
-func TestAutoModeTellsRoutersRebootFromFilterOnItsPort(t *testing.T) {
+func TestAutoModeServesRouterAfterRebootAndBehindFilter(t *testing.T) {
 	need.Long(t)
 	s := newCalmSite(t, "mode = 'auto'\n"+namedPortKey)
 	d1 := s.nodes[0]
@@ -143,5 +220,5 @@ func TestAutoModeTellsRoutersRebootFromFilterOnItsPort(t *testing.T) {
 		s.must(s.connect().Close())
 		time.Sleep(requestSeriesPause)
 	}
-	d1.await(usesMode("forward"))
+	s.awaitNeighbourMAC(s.neighbour, vip4, d1.macOf("eth0"))
 }

@@ -20,7 +20,9 @@ func (m *autoMode) open() (modeHooks, error) {
 	hooks, err := m.forwardMode.open()
 	hooks.configureLAN = func(c *lan.Config) {
 		c.Flooded, c.Floods = m.share.startSettings.SharedMAC, func() bool { return m.floodDetector.IsLANFlooding() }
-		c.NeedsOwnMAC = func(host [6]byte, vip netip.Addr) bool { return m.floodDetector.NeedsOwnMAC(host, vip) }
+		c.NeedsOwnMAC = func(host [6]byte, vip netip.Addr, isToFlooded bool) bool {
+			return m.floodDetector.NeedsOwnMAC(host, vip, isToFlooded)
+		}
 	}
 	return hooks, err
 }
@@ -31,7 +33,7 @@ func (m *autoMode) tasks() []task.Task {
 	ls := m.share
 	m.floodDetector = &lanwatch.FloodDetector{
 		Log: ls.log, Events: &ls.events, Settings: ls.startSettings, Engine: ls.engine, AreProbesFailing: ls.prober.HasFailingDirector, OnResultChanged: ls.requestVIPAnnouncement,
-		HasTranslatingBridge: ls.underlay.HasTranslatingBridge, ARP: ls.linkChecker, VIPs: ls.loadVIPs,
+		HasTranslatingBridge: ls.underlay.HasTranslatingBridge, ARP: ls.linkChecker, VIPs: ls.loadVIPs, ListSubnets: ls.clientLANs[0].Addrs,
 	}
 	isForwarding := func() bool { return !m.floodDetector.IsLANFlooding() }
 	return append(m.forwardingTasks(isForwarding), task.Func{Name: "flooding trial", Do: m.floodDetector.Run})

@@ -63,7 +63,7 @@ func (l *LAN) advertisedMAC() [6]byte {
 func (l *LAN) chooseAnswerMAC(request []byte, sender, vip netip.Addr) [6]byte {
 	mac := l.advertisedMAC()
 	hasChoice := mac != l.vipMAC && l.cfg.NeedsOwnMAC != nil && !sender.IsUnspecified()
-	if hasChoice && l.cfg.NeedsOwnMAC([6]byte(request[6:]), vip) {
+	if hasChoice && l.cfg.NeedsOwnMAC([6]byte(request[6:]), vip, [6]byte(request) == mac) {
 		return l.vipMAC
 	}
 	return mac

@@ -42,8 +42,9 @@ type Config struct {
 	Flooded net.HardwareAddr
 	Floods  func() bool
 	// NeedsOwnMAC, unless nil, is called before an answer would carry Flooded, except to a probe. If it
-	// returns true, that answer carries MAC. host is the source of the request's frame.
-	NeedsOwnMAC func(host [6]byte, vip netip.Addr) bool
+	// returns true, that answer carries MAC. host is the source of the request's frame, and
+	// isToFlooded describes its destination.
+	NeedsOwnMAC func(host [6]byte, vip netip.Addr, isToFlooded bool) bool
 
 	// Speaks, unless nil, is called right before each answer or announcement is sent. If it
 	// returns false, the frame is dropped. The late check is needed because preparing a frame

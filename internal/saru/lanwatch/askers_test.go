@@ -1,48 +1,30 @@
 package lanwatch
 
 import (
-	"net/netip"
 	"testing"
 	"time"
 )
 
-func TestOnlyHostThatStopsAtOwnMACCountsAgainstFlooding(t *testing.T) {
-	host := asker{vip: netip.MustParseAddr("10.9.0.100")}
-	for name, c := range map[string]struct {
-		// series has the most requests of each series.
-		series               []int
-		pause                time.Duration
-		stopsAtOwnMAC, found bool
+func TestOnlyHostThatKeepsAskingGetsOwnMAC(t *testing.T) {
+	// A request is a broadcast (b) or goes to the shared MAC (s). An answer names that or the own MAC (o).
+	for _, c := range []struct {
+		pause             time.Duration
+		requests, answers string
 	}{
-		"behind a filter":     {[]int{3, 3}, time.Second, true, true},
-		"slower retries":      {[]int{9, 9}, 2 * time.Second, true, true},
-		"ordinary":            {[]int{1, 1, 1}, time.Second, true, false},
-		"reboots, and a loss": {[]int{3, 1, 3, 1, 2}, time.Second, true, false},
-		"scanner of two":      {[]int{2, 2, 2, 2}, time.Second, false, false},
-		"scanner of three":    {[]int{3, 3, 3, 3}, time.Second, false, false},
-		"lasting scanner":     {[]int{600, 600}, time.Second, false, false},
-		"bursts":              {[]int{3, 2}, time.Millisecond, false, false},
+		{time.Second, "bbbbbb", "ssosso"},
+		{2 * time.Second, "bbb", "sso"},
+		{time.Minute, "bbbb", "ssss"},
+		{time.Millisecond, "bbbb", "ssss"},
+		{time.Second, "bsss", "ssss"},
+		{time.Second, "bbsbbb", "ssssso"},
 	} {
 		var table askerTable
 		now := time.Unix(1, 0)
-		found := false
-		wait := func(d time.Duration) {
-			now = now.Add(d)
-			if table.takeRefusal(now) != "" {
-				found = true
+		for i, request := range c.requests {
+			now = now.Add(c.pause)
+			if isOwn := table.noteRequest(now, asker{}, request == 's'); isOwn != (c.answers[i] == 'o') {
+				t.Errorf("%s, %v apart: answer %d names the own MAC: %t", c.requests, c.pause, i+1, isOwn)
 			}
-		}
-		for _, requests := range c.series {
-			for range requests {
-				if table.noteRequest(now, host) && c.stopsAtOwnMAC {
-					break
-				}
-				wait(c.pause)
-			}
-			wait(time.Minute)
-		}
-		if found != c.found {
-			t.Errorf("%s: counts against flooding: %t", name, found)
 		}
 	}
 }
@@ -50,7 +32,7 @@ func TestOnlyHostThatStopsAtOwnMACCountsAgainstFlooding(t *testing.T) {
 func TestNumberOfAskersIsBounded(t *testing.T) {
 	var table askerTable
 	for i := range 2 * maxAskers {
-		table.noteRequest(time.Unix(1, 0), asker{mac: [6]byte{byte(i), byte(i >> 8)}})
+		table.noteRequest(time.Unix(1, 0), asker{mac: [6]byte{byte(i), byte(i >> 8)}}, false)
 	}
 	if n := len(table.seriesByAsker); n > maxAskers {
 		t.Errorf("%d askers are stored", n)

@@ -15,7 +15,7 @@ const (
 	// floodAgreementDuration is how long all directors must vote yes before the LAN counts as
 	// flooding.
 	floodAgreementDuration = 3 * time.Second
-	// minFloodVetoDuration is how long a director votes against flooding after clients failed
+	// minFloodVetoDuration is how long a director votes against flooding after probes failed
 	// while flooding was in use. The time doubles with each failure, up to
 	// maxFloodVetoDuration, because each failed attempt interrupts clients for some seconds.
 	minFloodVetoDuration, maxFloodVetoDuration = 10 * time.Minute, 24 * time.Hour
@@ -60,10 +60,10 @@ type floodVoteCounter struct {
 	voteByEncoding map[string]floodVote
 	// lastReasonAgainstAt is when findReasonAgainstFlooding last found a reason.
 	lastReasonAgainstAt time.Duration
-	// lastVetoDuration is for how long this director last refused flooding.
+	// lastVetoDuration is for how long this director last refused flooding after failed
+	// probes.
 	lastVetoDuration time.Duration
 	vetoUntil        time.Duration
-	vetoReason       string
 	isLANFlooding    bool
 	// obstacle is why this host cannot use flooding although the votes arrive, or "".
 	obstacle string
@@ -114,20 +114,21 @@ func (c *floodVoteCounter) countVotes(now time.Duration, others []string, client
 		}
 		return now-b.receivedAt > c.voteLifetime
 	})
-	if clientsFail {
-		c.vetoFlooding(now, "clients' probes failed with flooding")
+	if clientsFail && c.isLANFlooding {
+		c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
+		c.vetoUntil = now + c.lastVetoDuration
 	}
 	yes, whyNot = c.findReasonAgainstFlooding(now, others, clientsFail)
-	isAnyUnwilling := slices.ContainsFunc(others, func(name string) bool { return !c.voteByDirector[name].WantsSamples })
-	// A cluster that floods must go on doing so during an upgrade, or the master would get all traffic.
-	isAnyTooOld := slices.ContainsFunc(others, func(name string) bool { return c.voteByDirector[name].lacksSamples() })
+	// Older directors are left out, since a cluster that floods must go on doing so during an upgrade.
+	samplers := slices.DeleteFunc(slices.Clone(others), func(name string) bool { return c.voteByDirector[name].lacksSamples() })
+	isAnyUnwilling := slices.ContainsFunc(samplers, func(name string) bool { return !c.voteByDirector[name].WantsSamples })
 	c.wantsSamples = yes
-	c.allWantSamples = yes && len(others) > 0 && !isAnyUnwilling
-	whyDropped, isPending := c.findMissingSamples(others)
+	c.allWantSamples = yes && len(samplers) > 0 && !isAnyUnwilling
+	whyDropped, isPending := c.findMissingSamples(samplers)
 	c.awaitsSamples = isPending
 	isAnyAwaiting := isPending || slices.ContainsFunc(others, func(name string) bool { return c.voteByDirector[name].AwaitsSamples })
 	switch {
-	case !yes || isAnyTooOld:
+	case !yes:
 	case whyDropped != "":
 		yes, whyNot = false, whyDropped
 	// A director that joins must not end the flooding before its first sample is due.
@@ -143,16 +144,6 @@ func (c *floodVoteCounter) countVotes(now time.Duration, others []string, client
 	return yes, whyNot
 }
 
-// vetoFlooding makes this director vote no for a long time, if flooding is in use.
-func (c *floodVoteCounter) vetoFlooding(now time.Duration, reason string) {
-	if !c.isLANFlooding || now < c.vetoUntil {
-		return
-	}
-	c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
-	c.vetoUntil = now + c.lastVetoDuration
-	c.vetoReason = reason
-}
-
 const reasonFloodingUnconfirmed = "flooding is on trial"
 
 func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others []string, clientsFail bool) (yes bool, why string) {
@@ -160,7 +151,7 @@ func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others [
 	case c.obstacle != "":
 		return false, c.obstacle
 	case now < c.vetoUntil:
-		return false, c.vetoReason
+		return false, "clients' probes failed with flooding"
 	case clientsFail:
 		return false, "clients' probes fail"
 	case len(others) == 0:

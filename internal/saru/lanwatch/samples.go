@@ -93,19 +93,29 @@ func (c *floodVoteCounter) findMissingSamples(others []string) (whyDropped strin
 	return "", isPending
 }
 
-// chooseVIPs returns the address of each family whose turn it is. It prefers single addresses, because a
-// virtual network may be routed, and so be unknown to the switch.
-func (s *sampleSchedule) chooseVIPs(vips []netip.Prefix) (chosen []netip.Addr) {
+// chooseVIPs returns the address of each family whose turn it is. It prefers those in the interface's
+// subnets, and then single addresses, because the others may be routed, and so be unknown to the switch.
+func (s *sampleSchedule) chooseVIPs(vips, subnets []netip.Prefix) (chosen []netip.Addr) {
 	for _, is4 := range []bool{true, false} {
 		candidates := slices.DeleteFunc(slices.Clone(vips), func(v netip.Prefix) bool { return v.Addr().Is4() != is4 })
+		if len(candidates) == 0 {
+			continue
+		}
+		candidates = keepPreferred(candidates, func(v netip.Prefix) bool { return slices.ContainsFunc(subnets, v.Overlaps) })
+		candidates = keepPreferred(candidates, netip.Prefix.IsSingleIP)
 		turn := 0
-		if slices.ContainsFunc(candidates, netip.Prefix.IsSingleIP) {
-			candidates = slices.DeleteFunc(candidates, func(v netip.Prefix) bool { return !v.IsSingleIP() })
+		if candidates[0].IsSingleIP() {
 			turn = s.sentWhileFlooding / samplesPerAddr
 		}
-		if len(candidates) > 0 {
-			chosen = append(chosen, candidates[turn%len(candidates)].Addr())
-		}
+		chosen = append(chosen, candidates[turn%len(candidates)].Addr())
 	}
 	return chosen
+}
+
+// keepPreferred deletes the addresses that are not preferred, unless none would remain.
+func keepPreferred(vips []netip.Prefix, isPreferred func(netip.Prefix) bool) []netip.Prefix {
+	if !slices.ContainsFunc(vips, isPreferred) {
+		return vips
+	}
+	return slices.DeleteFunc(vips, func(v netip.Prefix) bool { return !isPreferred(v) })
 }

@@ -49,3 +49,23 @@ func TestOnlySamplesThatWereSentAndLostPreventFlooding(t *testing.T) {
 		}
 	}
 }
+
+func TestDroppedSamplesCountBesideDirectorThatSendsNone(t *testing.T) {
+	c := floodVoteCounter{voteLifetime: time.Second, voteByDirector: map[string]floodVote{}, sampledVIPs: []netip.Addr{netip.MustParseAddr("10.9.0.100")}}
+	var now time.Duration
+	for _, arrives := range []bool{false, true, false} {
+		yes := false
+		for range 10 {
+			now += time.Second
+			c.add(now, floodVote{From: "old", ReceivesAllVotes: true})
+			c.add(now, floodVote{From: "new", ReceivesAllVotes: true, WantsSamples: true, FollowsSamples: true})
+			if arrives {
+				c.addSample("new", true)
+			}
+			yes, _ = c.countVotes(now, []string{"new", "old"}, false)
+		}
+		if yes != arrives || c.isLANFlooding != arrives || !c.allWantSamples {
+			t.Errorf("samples arrive: %t; votes %t, floods %t, sends samples: %t", arrives, yes, c.isLANFlooding, c.allWantSamples)
+		}
+	}
+}

@@ -48,9 +48,8 @@ type FloodDetectorEngine interface {
 //   - In doubt the result is forward, which needs no flooding.
 //   - A director that sends no votes, as in mode forward, keeps all at forward.
 //   - Flooding begins only when the samples of all directors have arrived, since each may become the
-//     master. Beside a director of a version up to 0.4.0, which sends none, the votes suffice.
-//   - Failing probes overrule the votes: a router may not flood what a switch does. So does a host
-//     that takes only the master's own MAC.
+//     master. A director of a version up to 0.4.0 sends none, so its vote suffices.
+//   - Failing probes overrule the votes: a router may not flood what a switch does.
 //   - A director votes no if votes arrive twice, or if its bridge translates a virtual address.
 //     Such a bridge would take flooded packets even after saru has stopped.
 type FloodDetector struct {
@@ -61,6 +60,8 @@ type FloodDetector struct {
 	ARP      *arp.Port
 	// VIPs returns the current virtual addresses.
 	VIPs func() []netip.Prefix
+	// ListSubnets returns the subnets of the interface.
+	ListSubnets func() ([]netip.Prefix, error)
 	// AreProbesFailing reports whether probes through some director fail.
 	AreProbesFailing func() bool
 	// HasTranslatingBridge reports whether NAT under br_netfilter applies to a virtual address.
@@ -76,8 +77,8 @@ type FloodDetector struct {
 
 // NeedsOwnMAC records a host's request for vip during flooding. It reports whether the answer must name
 // this director's own MAC, because the host has not taken the shared one.
-func (d *FloodDetector) NeedsOwnMAC(host [6]byte, vip netip.Addr) bool {
-	return d.askers.noteRequest(time.Now(), asker{host, vip})
+func (d *FloodDetector) NeedsOwnMAC(host [6]byte, vip netip.Addr, isToSharedMAC bool) bool {
+	return d.askers.noteRequest(time.Now(), asker{host, vip}, isToSharedMAC)
 }
 
 // IsLANFlooding reports whether clients should send to the shared MAC. It never blocks.
@@ -130,16 +131,18 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 		if conn.Duplicates > 0 {
 			duplicatesUntil = now + counter.voteLifetime
 		}
-		counter.sampledVIPs = schedule.chooseVIPs(d.VIPs())
+		vips := d.VIPs()
+		// The counter needs only the families, which do not depend on the subnets.
+		counter.sampledVIPs = schedule.chooseVIPs(vips, nil)
 		receiveSamples(samples, snap.Members[1:], &counter)
 		counter.obstacle = d.findObstacle(now < duplicatesUntil)
-		if refusal := d.askers.takeRefusal(time.Now()); refusal != "" {
-			counter.vetoFlooding(now, refusal)
-		}
 		yes, whyNot := counter.countVotes(now, otherDirectors(&snap), d.AreProbesFailing())
 		vote := floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes, WantsSamples: counter.wantsSamples, HasTranslatingBridge: d.HasTranslatingBridge()}
 		vote.AwaitsSamples = counter.awaitsSamples
-		vote.FollowsSamples = schedule.sendIfDue(now, &counter, func() bool { return samples.Send(counter.sampledVIPs) })
+		vote.FollowsSamples = schedule.sendIfDue(now, &counter, func() bool {
+			subnets, err := d.ListSubnets()
+			return err == nil && samples.Send(schedule.chooseVIPs(vips, subnets))
+		})
 		// A ballot always marshals.
 		plain, _ := json.Marshal(vote)
 		conn.Send(plain, nil)
