@@ -28,8 +28,8 @@ func (e *Engine) lookupFoundEntry(k *conntable.Key, found *conntable.Record) boo
 
 // preferFoundEntry decides between the entry that the startup scan found in the kernel and r,
 // a record of the same key that this node announced before it restarted. The kernel kept
-// working meanwhile, so the found entry wins, even if the ports were reused. But an injected
-// entry that no packet has touched since does not win against a deletion or another real
+// working meanwhile, so the found entry wins, even if the ports were reused. But an
+// entry that is not current (isFoundEntryCurrent) does not win against a deletion or another real
 // server. preferFoundEntry reports false in that case, and if nothing was found, as after a
 // power cut.
 func (e *Engine) preferFoundEntry(r *conntable.Record) bool {
@@ -77,8 +77,12 @@ func (e *Engine) wasFoundEntryUsedAfter(found, r *conntable.Record) bool {
 
 // isFoundEntryCurrent reports whether a found entry is at least as new as r, which an earlier run
 // of this syncd announced. That is so if local packets created the entry, or have touched it
-// since r.
+// since r. But a restored snapshot brings back entries whose clients have got another server since.
 func (e *Engine) isFoundEntryCurrent(found, r *conntable.Record) bool {
+	isIdleLonger := found.Timeout-found.Remaining > r.Timeout-r.Remaining+deadlineTolerance
+	if isIdleLonger && !r.Deleted && found.Dest != r.Dest {
+		return false
+	}
 	return found.Flags&conntable.FlagSync == 0 || e.wasFoundEntryUsedAfter(found, r)
 }
 

@@ -159,3 +159,24 @@ func TestRestartAnnouncesOnlyEntriesThatPeersLack(t *testing.T) {
 		})
 	}
 }
+
+// The kernel is that of a snapshot, and the earlier run ended before it had noticed the restore.
+func TestRestartRejectsAServerFromBeforeItsLastAnnouncement(t *testing.T) {
+	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
+		c.Dest = realA
+		s.a.capture(c)
+		snapshot := sourcetest.New()
+		snapshot.Serve(c)
+		time.Sleep(time.Minute)
+		c.Dest = realB
+		s.a.capture(c)
+		s.stop()
+		s.a = startNode(t, s.network, 1, snapshot)
+		time.Sleep(10 * time.Second)
+		for _, n := range []*node{s.a, s.b} {
+			if got, _ := n.kernel.Entry(c.Key); got.Dest != realB {
+				t.Errorf("%s has real server %v, want %v", n.nodeName, got.Dest, realB)
+			}
+		}
+	})
+}
