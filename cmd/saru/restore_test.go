@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"syscall"
 	"testing"
 
 	"saru/internal/saru/transport"
@@ -70,5 +71,28 @@ func (n *node) sendFutureHeartbeatsTo(addr string) {
 			_, err := conn.Write(sealtest.SealFromFuture(n, string(key), transport.HeartbeatKeyPurpose, sealed))
 			n.must(err)
 		}
+	}
+}
+
+// systemd sends SIGABRT when the clock jumps at a restore, maybe before a peer has answered.
+func TestAbortedDirectorRetiresItsBootIDs(t *testing.T) {
+	s := newCalmSite(t, singleOwnerKeys+namedPortKey)
+	good, aborted := s.nodes[0], s.nodes[1]
+	hasSeenRetirement := func() bool {
+		st, err := good.status()
+		s.must(err)
+		return st.Engine.DroppedMessagesByReason[seal.ErrRetired.Error()] > 0
+	}
+	s.stopCleanly(aborted)
+	aborted.startNotifying()
+	s.awaitSettled()
+	if hasSeenRetirement() {
+		t.Error("an ordinary restart has retired a boot ID")
+	}
+	aborted.signal(syscall.SIGABRT)
+	aborted.wait()
+	aborted.awaitLogText("SIGABRT: abort")
+	if !hasSeenRetirement() {
+		t.Error("the peer would still accept the old boot IDs")
 	}
 }

@@ -64,6 +64,7 @@ type daemon struct {
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
 func Run(ctx context.Context, log *slog.Logger, o Options) error {
+	defer task.BeforeAbort(seal.RetireProcess)()
 	for {
 		err := runOnce(ctx, log, o)
 		if !errors.Is(err, seal.ErrRestored) {

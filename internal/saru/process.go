@@ -13,6 +13,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
 
+	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/daemon/filewatch"
 	"saru/internal/saru/api"
@@ -87,6 +88,7 @@ type process struct {
 // interface is recreated. The other shares serve meanwhile.
 func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 	defer context.AfterFunc(ctx, func() { notifySystemd(o.Log, systemd.SdNotifyStopping) })()
+	defer task.BeforeAbort(seal.RetireProcess)()
 	// A SIGHUP during the start stays in the channel until the shares are open.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)

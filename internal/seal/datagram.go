@@ -97,7 +97,8 @@ func (s *Sealer) Seal(dst, plaintext []byte) ([]byte, uint64) {
 	if k := s.keyring.sealingKey(); k != s.key {
 		s.useKey(k)
 	}
-	if s.seq == finalSeq {
+	if s.seq == finalSeq || isProcessRetired.Load() {
+		s.seq = finalSeq
 		// This nonce may repeat, because it always seals the same message.
 		plaintext = finalPlaintext
 	} else {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,6 +29,8 @@ const (
 	// proofInterval is the least time between a sender's last fresh datagram and a proof, and
 	// between two proofs. The copies that a LAN makes arrive sooner.
 	proofInterval = 100 * time.Millisecond
+	// retirementTime lets a daemon send its next heartbeats. After a jump of the clock they are overdue.
+	retirementTime = 500 * time.Millisecond
 )
 
 // finalPlaintext is long enough that Ethernet adds no padding to its frame.
@@ -41,6 +44,17 @@ var (
 	// ErrRetired is the result for a peer's final datagram.
 	ErrRetired = errors.New("the sender was restored from a snapshot")
 )
+
+// isProcessRetired is set by RetireProcess.
+var isProcessRetired atomic.Bool
+
+// RetireProcess makes all Sealers of this process, also future ones, seal only their final datagrams,
+// and waits for those to go out. It is for a daemon that must die before it can know whether it was
+// restored. No peer gives work to that daemon meanwhile.
+func RetireProcess() {
+	isProcessRetired.Store(true)
+	time.Sleep(retirementTime)
+}
 
 // ProofOfRestore returns the datagram that must be sent back to the source of a refused one, or nil.
 func (o *Opener) ProofOfRestore(refused []byte) []byte {

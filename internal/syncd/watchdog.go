@@ -8,6 +8,7 @@ import (
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
 	"saru/internal/base/task"
+	"saru/internal/seal"
 	"saru/internal/syncd/engine"
 )
 
@@ -35,6 +36,21 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, e *engine.Engine) error
 		}
 		return line, true
 	})
+}
+
+// restoreProofTime is how long an aborted syncd waits for a peer to prove a restored snapshot.
+const restoreProofTime = 1500 * time.Millisecond
+
+// prepareForAbort lets a restored syncd delete the snapshot's entries, which its next run could not
+// tell from current ones.
+func (d *daemon) prepareForAbort() {
+	time.Sleep(restoreProofTime)
+	// The handler is published once d.engine is complete.
+	if d.controlHandler.engineHandler.Load() != nil && d.engine.IsRestored() {
+		// The process exits when the entries are gone.
+		select {}
+	}
+	seal.RetireProcess()
 }
 
 // A sendQueueSample holds the counts of the queue of updates to the peers at one moment. The

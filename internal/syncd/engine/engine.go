@@ -52,6 +52,8 @@ type Engine struct {
 	startupScan *startupScan
 	ready       chan struct{}
 	synced      atomic.Bool
+	// isRestored is set once a peer has proved that this machine was restored from a snapshot.
+	isRestored atomic.Bool
 	// isStopping is set by HandOverBeforeStop.
 	isStopping atomic.Bool
 	// rejoinsInjected is the number of cuts after which the kernel has got all that it missed.

@@ -3,7 +3,6 @@ package engine
 import (
 	"bytes"
 	"context"
-	"slices"
 	"time"
 
 	"saru/conntable"
@@ -18,10 +17,14 @@ const DeletionTime = 1200 * time.Millisecond
 // maxDeletionPasses allows for templates, which the kernel keeps until their connections are gone.
 const maxDeletionPasses = 3
 
+// IsRestored reports whether Run is about to fail with seal.ErrRestored, or has done so.
+func (e *Engine) IsRestored() bool { return e.isRestored.Load() }
+
 // deleteRestoredEntries empties the kernel's table after a restored snapshot. The next run would
 // take its entries for newer than the peers' records, and send clients back to their old servers.
 // That run must not begin for DeletionTime.
 func (e *Engine) deleteRestoredEntries(ctx context.Context) error {
+	e.isRestored.Store(true)
 	e.synced.Store(false)
 	for range maxDeletionPasses {
 		// Deleting during the reading would make /proc skip entries.
@@ -37,12 +40,16 @@ func (e *Engine) deleteRestoredEntries(ctx context.Context) error {
 		if err != nil || len(stale) == 0 {
 			return err
 		}
+		templates := 0
 		for _, c := range stale {
+			if c.Template {
+				templates++
+			}
 			if err := e.deleteFromKernel(c); err != nil {
 				return err
 			}
 		}
-		if !slices.ContainsFunc(stale, func(c conntable.Connection) bool { return c.Template }) {
+		if templates == 0 || templates == len(stale) {
 			break
 		}
 		task.Pause(ctx, DeletionTime)
