@@ -3,6 +3,7 @@ package machines
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"slices"
@@ -26,6 +27,9 @@ type bootIDWatcher struct {
 	isSeen map[seal.BootID]bool
 	// renewedAt has the time at which each daemon's newest ID first appeared.
 	renewedAt map[string]time.Time
+	// hasRetired has the daemons that have sent the final datagram of their first ID.
+	hasRetired map[string]bool
+	firstIDs   map[string]seal.BootID
 }
 
 func watchBootIDs(t *testing.T, m *machine) *bootIDWatcher {
@@ -46,7 +50,7 @@ func watchBootIDs(t *testing.T, m *machine) *bootIDWatcher {
 		// The protocol is in the network's byte order.
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: port.Index, Protocol: unix.ETH_P_ALL << 8})
 	}))
-	w := &bootIDWatcher{isSeen: map[seal.BootID]bool{}, renewedAt: map[string]time.Time{}}
+	w := &bootIDWatcher{isSeen: map[seal.BootID]bool{}, renewedAt: map[string]time.Time{}, hasRetired: map[string]bool{}, firstIDs: map[string]seal.BootID{}}
 	var reader sync.WaitGroup
 	reader.Go(func() {
 		packet := make([]byte, 128)
@@ -82,6 +86,23 @@ func (w *bootIDWatcher) notePacket(packet []byte) {
 	if daemon != "" && !w.isSeen[id] {
 		w.isSeen[id] = true
 		w.renewedAt[daemon] = time.Now()
+	}
+	if _, isKnown := w.firstIDs[daemon]; !isKnown {
+		w.firstIDs[daemon] = id
+	}
+	sequence := binary.BigEndian.Uint64(udp[udpHeaderSize+seal.BootIDOffset+len(id):])
+	if id == w.firstIDs[daemon] && sequence == math.MaxUint64 {
+		w.hasRetired[daemon] = true
+	}
+}
+
+func (w *bootIDWatcher) assertFirstIDsAreRetired(t *testing.T) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, daemon := range daemonsByPort {
+		if !w.hasRetired[daemon] {
+			t.Errorf("%s has not retired its old boot ID", daemon)
+		}
 	}
 }
 

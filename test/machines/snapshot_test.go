@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	snapshotAge = 9 * time.Second
+	// The guest's clock jumps by snapshotAge, which is longer than each daemon's WatchdogSec.
+	snapshotAge = 31 * time.Second
 	// rejoinLimit is the time in which a restored director must be back, with new boot IDs.
 	rejoinLimit = 10 * time.Second
 )
@@ -21,19 +22,27 @@ const (
 func restoreSnapshot(t *testing.T, p *pair) {
 	good := p.d1
 	restored := p.d2
+	persistent := p.addPersistentService(t)
+	p.awaitHealthy(t)
 	p.awaitFlooding(t)
+	if persistent.countClientsOf(t, "r1") == 0 {
+		t.Fatal("r1 has no persistent clients")
+	}
 	wire := watchBootIDs(t, restored)
 	await(t, "datagrams of all daemons", func() error { return wire.checkNewIDs(time.Time{}) })
 	beforeSave := time.Now()
 	restored.tellMonitor(t, "savevm old")
-	sleep(snapshotAge)
+	saved := time.Now()
 	p.awaitHealthy(t)
+	persistent.moveClientsToR2(t)
+	p.awaitHealthy(t)
+	persistent.assertClientsAreAtR2(t, "before the restore")
+	sleep(snapshotAge - since(saved))
 	if renewed := wire.listRenewed(beforeSave); len(renewed) > 0 {
 		t.Errorf("%q took new boot IDs, although the snapshot was only saved", renewed)
 	}
 
 	oldStates := good.listOwnStates(t)
-	age := since(beforeSave)
 	restored.tellMonitor(t, "loadvm old")
 	began := time.Now()
 	for wire.checkNewIDs(began) != nil && since(began) < rejoinLimit {
@@ -53,8 +62,10 @@ func restoreSnapshot(t *testing.T, p *pair) {
 
 	// The old login's sequence numbers have gone back too.
 	restored.logIn(t)
-	// A counter that went back would return to the partner's replay window after the snapshot's age.
-	sleep(age + 5*time.Second - since(began))
+	p.awaitHealthy(t)
+	persistent.assertClientsAreAtR2(t, "after the restore")
+	// Otherwise the partner would accept the old counters again, once they have caught up.
+	wire.assertFirstIDsAreRetired(t)
 	if states := good.listOwnStates(t); !slices.Equal(states, oldStates) {
 		t.Errorf("%s had no fault, but changed its state:\nbefore %q\nafter  %q", good.name, oldStates, states)
 	}

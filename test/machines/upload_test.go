@@ -25,19 +25,24 @@ const (
 
 // serveChecksums starts a web server that answers each request with the SHA-256 of its body.
 func serveChecksums(t *testing.T, ns testnet.Namespace) {
-	var listener net.Listener
-	must(t, testnet.Within(ns, func() (err error) {
-		listener, err = net.Listen("tcp4", ":80")
-		return err
-	}))
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	serveHTTP(t, ns, ":80", func(w http.ResponseWriter, r *http.Request) {
 		sum := sha256.New()
 		// After an error the client gets the wrong sum.
 		io.Copy(sum, r.Body)
 		w.Write(sum.Sum(nil))
-	})}
+	})
+}
+
+func serveHTTP(t *testing.T, ns testnet.Namespace, address string, handler http.HandlerFunc) *http.Server {
+	var listener net.Listener
+	must(t, testnet.Within(ns, func() (err error) {
+		listener, err = net.Listen("tcp4", address)
+		return err
+	}))
+	server := &http.Server{Handler: handler}
 	go server.Serve(listener)
 	t.Cleanup(func() { server.Close() })
+	return server
 }
 
 // An uploader is a connection to the service. It sends one body of random bytes after another.
