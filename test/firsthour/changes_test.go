@@ -7,12 +7,16 @@ import (
 	"time"
 )
 
-func TestGuideForChangesKeepsConnections(t *testing.T) {
-	s, _ := newDirectRoutingSite(t, "docs/guide-new.md", "bookworm", "d1", "d2", "d3")
+func TestGuidesForNewClusterAndChangesKeepConnections(t *testing.T) {
+	s, r2 := newDirectRoutingSite(t, "docs/guide-new.md", "bookworm", "d1", "d2", "d3")
 	s.addHost("r3", "10.9.0.23")
 	s.startWebServer("r3")
 	s.runSections("Directors")
 	conns := s.awaitConnsTo(vip, "r1", "r2")
+	s.runSections("A better health check", "Maintenance")
+	s.assertConnsAlive(conns)
+	s.runStep(step{Host: "d1", Command: "saru init --from ipvs --peers d2 --dry_run", WantOutput: "10.9.0.22:80"})
+
 	addConnsTo := func(servers ...string) func() {
 		return func() { conns = append(conns, s.awaitConnsTo(vip, servers...)...) }
 	}
@@ -51,6 +55,15 @@ func TestGuideForChangesKeepsConnections(t *testing.T) {
 	s.awaitMirrored("d2", conns)
 	s.unplug("d1")
 	s.assertConnsAlive(conns)
+	s.mustRun("switch", "ip link set d1-eth0 up")
+	s.repeatUntil("d2", "saru health", "healthy: 2 of 2 directors serve")
+
+	s.page = "docs/installing.md"
+	s.runSections("Removing")
+	s.mustRun("d2", `[ -z "$(pidof saru syncd checkd)" ]`)
+	s.assertConnsAlive(conns)
+	r2.Close()
+	s.awaitConnsTo(vip, "r1")
 }
 
 // runChanges runs a section's commands, and requires that the connections survive each. After each

@@ -44,24 +44,17 @@ func TestREADMECommandsBuildAWorkingCluster(t *testing.T) {
 	s.assertConnsAlive(conns)
 }
 
-func TestGuideForNewClusterWorks(t *testing.T) {
-	s, r2 := newDirectRoutingSite(t, "docs/guide-new.md", "bookworm", "d1", "d2")
-	s.runSections("Directors")
-	conns := s.awaitConnsTo(vip, "r1", "r2")
-	s.runSections("A better health check", "Maintenance")
-	s.assertConnsAlive(conns)
-	s.runStep(step{Host: "d1", Command: "saru init --from ipvs --peers d2 --dry_run", WantOutput: "10.9.0.22:80"})
-
-	s.page = "docs/installing.md"
-	s.runSections("Removing")
-	s.mustRun("d2", `[ -z "$(pidof saru syncd checkd)" ]`)
-	s.assertConnsAlive(conns)
-	r2.Close()
-	s.awaitConnsTo(vip, "r1")
-}
-
+// This part of the guide needs no IPVS, and so no emulator.
 func TestGuideFromKeepalivedKeepsActiveAndStandby(t *testing.T) {
-	s, _ := newDirectRoutingSite(t, "docs/guide-keepalived.md", "bookworm-lvs", "d1", "d2")
+	need.Long(t)
+	need.Root(t)
+	need.Prepared(t, "layers-for-guides")
+	need.Target(t, "test-guides")
+	s := newSiteOnAnyKernel(t, "docs/guide-keepalived.md")
+	s.addHost("d1", "10.9.0.2")
+	s.addHost("d2", "10.9.0.3")
+	sh(t, s.home, `cp "$1" .`, repoPath(t, "test/firsthour/testdata/native.sh"))
+	s.bootHosts(rootWithPackage(t, "bookworm-lvs"), "./native.sh", "d1", "d2")
 	s.runSections("An active and a standby")
 	s.mustRun("d2", "sed -i 's/MASTER/BACKUP/; s/priority .*/priority 100/' /etc/keepalived/keepalived.conf")
 	// The check needs only a process of that name.

@@ -75,7 +75,12 @@ func (s *site) addHost(name string, addresses ...string) {
 
 // bootDirectors boots hosts as directors. Each runs systemd in its own copy of a Debian root.
 func (s *site) bootDirectors(root string, names ...string) {
-	s.bootHosts(repoPath(s.T, "out/test-guides/layers/"+root)+":"+debianRoot(s.T, root), "./director.sh", names...)
+	s.bootHosts(rootWithPackage(s.T, root), "./director.sh", names...)
+}
+
+// rootWithPackage returns the layers of a Debian root in which the package is installed.
+func rootWithPackage(t *testing.T, root string) string {
+	return repoPath(t, "out/test-guides/layers/"+root) + ":" + debianRoot(t, root)
 }
 
 // bootHosts runs a script that becomes systemd, in a copy of the root for each host.
