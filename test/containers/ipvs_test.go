@@ -60,6 +60,8 @@ func TestConnectionsOfIPVSSurviveRecreatedContainers(t *testing.T) {
 }
 
 func TestRoutedConnectionsSurviveRecreatedContainers(t *testing.T) {
+	// TestConnectionsOfIPVSSurviveRecreatedContainers shows this on a LAN.
+	need.Variation(t)
 	s := newIPVSSite(t, lab.Topology{Routed: true}, "--routed", "--servers", "10.8.21.21")
 	must(t, s.RealServers[0].SetUpTunnel(lab.IPIP))
 	must(t, s.Router.Spread(s.Directors...))

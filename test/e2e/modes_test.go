@@ -144,6 +144,8 @@ func (s *site) awaitOwner(owner *lab.Director) {
 // On a switch that does not flood, the master forwards the other directors' packets to them.
 // Two of three directors lose their power, the master first, and no flow is lost.
 func TestModeForwardLosesNoFlowAtPowerCuts(t *testing.T) {
+	// TestForwardModeKeepsServingDuringFailures has this mode's failovers, and test/machines has it with IPVS.
+	need.Variation(t)
 	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "forward", Directors: 3, RealServers: 2, Clients: 2, NoFlood: true,

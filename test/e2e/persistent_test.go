@@ -46,6 +46,8 @@ func TestPersistentClientKeepsItsServer(t *testing.T) {
 // a firewall mark, and two clients of one network share a real server under a persistence
 // netmask.
 func TestPersistenceByMarkOrNetmaskSurvivesPowerCuts(t *testing.T) {
+	// TestPersistentClientKeepsItsServer shows this for a service with a port.
+	need.Variation(t)
 	need.Long(t)
 	for _, c := range []struct {
 		name     string

@@ -82,6 +82,8 @@ func TestServiceEditsUnderLoadBreakNoConnection(t *testing.T) {
 }
 
 func TestEditOfFirewallMarkServiceBreaksNoConnection(t *testing.T) {
+	// TestServiceEditsUnderLoadBreakNoConnection makes a service with a port persistent.
+	need.Variation(t)
 	need.Long(t)
 	s := newEditedSite(t, siteOptions{shareConfig: "gather = 'none'"}, 7)
 	s.applyUnderLoad([]serviceEdit{{"make the mark persistent", "-E -f 7 -s rr -p 60", []uint16{editedPort}}}, 100*time.Millisecond)

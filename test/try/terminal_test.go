@@ -13,6 +13,8 @@ import (
 )
 
 func TestTryKeepsAllConnectionsOnTheMachinesIPVS(t *testing.T) {
+	// TestTryKeepsAllConnectionsInTheEmulator presses the same keys.
+	need.Variation(t)
 	need.Guest(t, need.CountedClock)
 	cmd := newTryCommand(t)
 	// While the guest waits for a file of the host, its clock leaps to the next timer.

@@ -98,7 +98,7 @@ func (k jobKey) estimateTestTime(test string) time.Duration {
 	estimate := 200 * time.Millisecond
 	switch {
 	case path.Base(k.pkg.ImportPath) == "machines":
-		return 20 * time.Minute
+		return 30 * time.Minute
 	case n.sample:
 		estimate = 7 * time.Minute
 	case k.place.isGuest() && path.Base(k.pkg.ImportPath) == "firsthour": // Each director boots systemd.
