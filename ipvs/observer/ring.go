@@ -27,8 +27,11 @@ type ring struct {
 	// consumerPage and producerPages are the ring's memory mappings. They begin with the read
 	// and the write position, in bytes.
 	consumerPage, producerPages []byte
-	// data is mapped twice in a row, so that no record wraps.
-	data    []byte
+	// data has the ring and then its first page again, so that no record wraps. The kernel offers
+	// the whole ring twice, but every record is smaller than a page.
+	data []byte
+	// size is that of the ring in bytes, a power of two.
+	size    uint64
 	readPos atomic.Uint64
 }
 
@@ -37,13 +40,14 @@ func openRing(m *ebpf.Map) (*ring, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open ring %v: %w", m, err)
 	}
-	r, page := new(ring), os.Getpagesize()
+	r := &ring{size: uint64(m.MaxEntries())}
+	page := os.Getpagesize()
 	var errs [4]error
 	errs[0] = unix.SetNonblock(fd, true)
 	r.file = os.NewFile(uintptr(fd), m.String())
 	r.poller, errs[1] = r.file.SyscallConn()
 	r.consumerPage, errs[2] = unix.Mmap(fd, 0, page, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	r.producerPages, errs[3] = unix.Mmap(fd, int64(page), page+2*int(m.MaxEntries()), unix.PROT_READ, unix.MAP_SHARED)
+	r.producerPages, errs[3] = unix.Mmap(fd, int64(page), page+int(r.size)+page, unix.PROT_READ, unix.MAP_SHARED)
 	if err := errors.Join(errs[:]...); err != nil {
 		// close fails for the parts that are not mapped.
 		_ = r.close()
@@ -59,7 +63,7 @@ func ringPositionIn(page []byte) *atomic.Uint64 { return (*atomic.Uint64)(unsafe
 // recordAt returns the record at the position at, or nil while a BPF program is still writing
 // it. The programs never discard a record, so that flag needs no check.
 func (r *ring) recordAt(at uint64) []byte {
-	b := r.data[at&uint64(len(r.data)/2-1):]
+	b := r.data[at&(r.size-1):]
 	size := (*atomic.Uint32)(unsafe.Pointer(&b[0])).Load()
 	if size&unix.BPF_RINGBUF_BUSY_BIT != 0 {
 		return nil
