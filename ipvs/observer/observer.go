@@ -14,6 +14,8 @@ import (
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/memlimit"
 )
 
 //go:embed observer.bpf.o
@@ -46,6 +48,7 @@ func Open() (*Observer, error) {
 	if err != nil {
 		return nil, err
 	}
+	sizeRings(spec, memlimit.Bytes())
 	return open(spec)
 }
 
