@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"sync/atomic"
 	"time"
@@ -109,7 +110,10 @@ func newPersistentMaps(buckets int) (*persistentMaps, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &persistentMaps{spec: spec.Copy(), byName: map[string]*ebpf.Map{}}
+	// The programs are large, and all shares can use one copy.
+	s := &persistentMaps{spec: new(*spec), byName: map[string]*ebpf.Map{}}
+	s.spec.Maps = maps.Clone(spec.Maps)
+	s.spec.Maps["buckets"] = spec.Maps["buckets"].Copy()
 	s.spec.Maps["buckets"].MaxEntries = uint32(buckets)
 	for _, name := range []string{"share", "holdings", "totals", "buckets", "superseded", "refused"} {
 		if s.byName[name], err = ebpf.NewMap(s.spec.Maps[name]); err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"saru/membership"
@@ -29,8 +30,17 @@ func (e *Engine) OperatorOverrides() (weight int, drained bool) {
 
 // Snapshot returns the protocol's state.
 func (e *Engine) Snapshot(ctx context.Context) (membership.Snapshot, error) {
-	return queryEngine(ctx, e, func(now time.Duration) membership.Snapshot { return e.core.Snapshot(now) })
+	result := snapshotResults.Get().(*membership.Snapshot)
+	if err := e.queueCallAndWait(ctx, func(now time.Duration) { *result = e.core.Snapshot(now) }); err != nil {
+		// The call may still run, so result must be neither read nor used again.
+		return membership.Snapshot{}, err
+	}
+	defer snapshotResults.Put(result)
+	return *result, nil
 }
+
+// snapshotResults makes garbage collections rarer: a snapshot is large, and many tasks poll it.
+var snapshotResults = sync.Pool{New: func() any { return new(membership.Snapshot) }}
 
 // ArePlannedMovesFrozen reports whether planned moves are stopped.
 func (e *Engine) ArePlannedMovesFrozen(ctx context.Context) (bool, error) {

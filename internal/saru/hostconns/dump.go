@@ -2,6 +2,7 @@ package hostconns
 
 import (
 	"errors"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -12,9 +13,12 @@ import (
 // dumpBufferSize is the most that the kernel sends in one piece of a dump.
 const dumpBufferSize = 32 << 10
 
+// dumpBuffers keeps the dumps of each second from causing garbage collections.
+var dumpBuffers = sync.Pool{New: func() any { return new([dumpBufferSize]byte) }}
+
 var errMalformedDump = errors.New("malformed netlink message")
 
-// dump requests a dump, and calls visit with the body of each message.
+// dump requests a dump, and calls visit with the body of each message. visit must not keep it.
 func dump(protocol int, kind uint16, body []byte, visit func(body []byte)) error {
 	return query(protocol, kind, unix.NLM_F_DUMP, body, visit)
 }
@@ -33,9 +37,10 @@ func query(protocol int, kind, flags uint16, body []byte, visit func(body []byte
 		if err := unix.Sendto(fd, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 			return err
 		}
-		buf := make([]byte, dumpBufferSize)
+		buf := dumpBuffers.Get().(*[dumpBufferSize]byte)
+		defer dumpBuffers.Put(buf)
 		for {
-			n, err := unix.Read(fd, buf)
+			n, err := unix.Read(fd, buf[:])
 			if errors.Is(err, unix.EINTR) {
 				continue
 			} else if err != nil {
