@@ -19,6 +19,7 @@ import (
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
 	"saru/internal/daemon/cli"
+	"saru/internal/daemon/heap"
 	"saru/internal/daemon/program"
 )
 
@@ -81,6 +82,7 @@ no other service.`,
 			o.OnReady = func() {
 				debug.SetGCPercent(usual)
 				ready()
+				heap.Trim()
 			}
 			return checkd.Run(ctx, log, *o)
 		},

@@ -16,6 +16,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/cli"
 	"saru/internal/daemon/control"
+	"saru/internal/daemon/heap"
 	"saru/internal/syncd"
 	"saru/internal/syncd/settings"
 )
@@ -86,6 +87,8 @@ func runDaemon(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()
 			if err := cli.KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {
 				log.Warn("cannot drop unneeded capabilities", "err", err)
 			}
+			// The kernel's BTF is garbage now, and the mirror is still empty.
+			heap.Trim()
 		},
 	})
 }

@@ -6,6 +6,7 @@
 //	eventlog   the recent events
 //	filewatch  says whether a daemon could start again with the files on disk
 //	gossip     finds the cluster's nodes, and carries messages between them
+//	heap       gives the memory of the start back to the kernel
 //	mail       composes mail, and sends it by SMTP
 //	metrics    serves metrics to Prometheus
 //	older      works with the programs of earlier releases

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/daemon/heap"
 )
 
 // realtimePriority is the lowest real-time priority, so all other real-time threads go first.
@@ -17,14 +19,16 @@ const realtimePriority = 1
 // gcBallast makes garbage collections rare. Go's sweeper spins while another thread sweeps
 // (bgsweep in runtime/mgcsweep.go). If that thread finds no free processor, it waits for the
 // spinner's SCHED_RR slice of 100 ms. The size is random, so that directors do not collect
-// at the same moments.
-var gcBallast = sync.OnceValue(func() []byte { return make([]byte, 8<<20+rand.N(8<<20)) })
+// at the same moments. As much garbage gathers between two collections, and stays resident.
+var gcBallast = sync.OnceValue(func() []byte { return heap.NewBallast(8<<20 + rand.N(2<<20)) })
 
 // enableRealtimePriority locks the process's memory and puts its threads into SCHED_RR, so that
 // high load causes no failover (sched(7), mlockall(2)). Any thread may send a heartbeat,
 // and later threads inherit the class. It returns the reason for a failure, or "".
 func enableRealtimePriority() string {
 	gcBallast()
+	// Once it is locked, the garbage of the start would stay for ever.
+	heap.Trim()
 	var refused string
 	// Lock pages only when they are first used: Go reserves far more address space than it
 	// needs.
