@@ -10,13 +10,16 @@ import (
 const (
 	maxHeldConns = 1 << heldSlotBits
 	heldSlotBits = 14
+	// heldChunkSize is the number of slots that are allocated together.
+	heldChunkSize = 256
 )
 
 // heldConns holds young TCP connections before they reach the mirror, in the order of their
 // first packets. The zero value is empty. It is not safe for concurrent use.
 type heldConns struct {
-	// slots is a ring. It is allocated at the first use, so a quiet director never has it.
-	slots []heldConn
+	// chunks has a ring of slots. Each chunk is allocated at its first use, so one burst on a quiet
+	// director does not cost the whole ring for ever.
+	chunks [maxHeldConns / heldChunkSize]*[heldChunkSize]heldConn
 	// The slots in use are those from first up to next, modulo maxHeldConns.
 	first, next uint32
 	// chainHeads is a hash table by cookie, chained through heldConn.chainNext. Every event is
@@ -38,10 +41,13 @@ func (h *heldConns) isFull() bool { return h.next-h.first == maxHeldConns }
 
 // add holds the connection whose first event is k. No connection with its cookie may be held.
 func (h *heldConns) add(k *usersync.Record) {
-	if h.slots == nil {
-		h.slots, h.chainHeads = make([]heldConn, maxHeldConns), new([maxHeldConns]*heldConn)
+	if h.chainHeads == nil {
+		h.chainHeads = new([maxHeldConns]*heldConn)
 	}
-	c := &h.slots[h.next%maxHeldConns]
+	if chunk := &h.chunks[h.next%maxHeldConns/heldChunkSize]; *chunk == nil {
+		*chunk = new([heldChunkSize]heldConn)
+	}
+	c := h.slotAt(h.next)
 	c.event = *k
 	c.firstStamp = k.Stamp
 	c.isRemoved = false
@@ -49,6 +55,10 @@ func (h *heldConns) add(k *usersync.Record) {
 	c.chainNext = *head
 	*head = c
 	h.next++
+}
+
+func (h *heldConns) slotAt(i uint32) *heldConn {
+	return &h.chunks[i%maxHeldConns/heldChunkSize][i%heldChunkSize]
 }
 
 // chainHeadOf hashes with 2^64 over the golden ratio. Clients cannot choose the kernel's cookies.
@@ -71,7 +81,7 @@ func (h *heldConns) find(cookie uint64) *heldConn {
 // keys yields the key of each held connection.
 func (h *heldConns) keys(yield func(conntable.Key) bool) {
 	for i := h.first; i != h.next; i++ {
-		if c := &h.slots[i%maxHeldConns]; !c.isRemoved && !yield(c.event.Key) {
+		if c := h.slotAt(i); !c.isRemoved && !yield(c.event.Key) {
 			return
 		}
 	}
@@ -82,7 +92,7 @@ func (h *heldConns) oldest() *heldConn {
 	if h.first == h.next {
 		return nil
 	}
-	return &h.slots[h.first%maxHeldConns]
+	return h.slotAt(h.first)
 }
 
 // remove stops holding c, which stays readable until the next add.
@@ -93,7 +103,7 @@ func (h *heldConns) remove(c *heldConn) {
 		link = &(*link).chainNext
 	}
 	*link = c.chainNext
-	for h.first != h.next && h.slots[h.first%maxHeldConns].isRemoved {
+	for h.first != h.next && h.slotAt(h.first).isRemoved {
 		h.first++
 	}
 	// Starting again at the first slot keeps a light load within few pages.
