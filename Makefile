@@ -15,6 +15,10 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 
+# The variables begin at a multiple of 2 MiB. Otherwise they may reach across one, into the 32 MiB that
+# Go reserves behind them for FIPS mode, and the kernel then spends a huge page on a few of them.
+LINK_FLAGS = -D 0x4000000 -X main.version=$(VERSION)
+
 # The Go packages whose tests the targets choose from.
 TESTS ?= ./...
 
@@ -67,7 +71,7 @@ toolchain:
 
 .PHONY: build
 build: toolchain ## static binaries bin/saru, bin/syncd and bin/checkd, and the lab's bin/lab and bin/demo
-	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
+	$(GO) build -ldflags '$(LINK_FLAGS)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
 
 .PHONY: suite
 suite: toolchain

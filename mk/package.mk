@@ -22,7 +22,7 @@ uninstall: ## remove what "make install" put there; configurations and keys stay
 	@$(INSTALL) -u
 
 programs-%: toolchain
-	GOARCH=$* $(GO) build -ldflags '-s -X main.version=$(VERSION)' -o bin/$*/ ./cmd/...
+	GOARCH=$* $(GO) build -ldflags '-s $(LINK_FLAGS)' -o bin/$*/ ./cmd/...
 	@packaging/dist/licences.sh $(GO) >bin/$*/THIRD-PARTY
 
 .PHONY: deb rpm tar

@@ -10,4 +10,4 @@ try: try-programs ## cut one of three directors under 100 connections; see the g
 
 try-programs: toolchain
 	@echo "Building saru, syncd and checkd; the first time takes a few minutes ..."
-	@$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try
+	@$(GO) build -ldflags '$(LINK_FLAGS)' -o bin/ ./cmd/... ./test/try
