@@ -12,7 +12,7 @@ LEASE       ?= 300ms
 MEASURE = @$(SUITE) -v -timeout 1h -kernels $(KERNEL)
 
 # Each is a target bench-NAME. "make bench" without a name leaves out the last two.
-BENCHMARKS := go wire convergence mesh memory failover routed idle gray peers threads receive observer bulk \
+BENCHMARKS := go wire convergence mesh memory failover routed idle gray peers threads receive observer bulk scale \
               checks checkd capacity compare admission busy
 
 ##@ Measure
@@ -66,6 +66,13 @@ bench-observer: suite #> what syncd's BPF programs add to a packet, and the time
 bench-bulk: suite #> how fast a kernel takes BULK=300000 connections, its table of 2^12 and of 2^20 buckets, in guests (KERNEL=6.1|7)
 	$(MEASURE) -append ip_vs.conn_tab_bits=12 -env IPVS_BULK=$(BULK) $(TESTS)
 	$(MEASURE) -append ip_vs.conn_tab_bits=20 -env IPVS_BULK=$(BULK) $(TESTS)
+
+# The table has the 2^20 buckets that the package sets.
+.PHONY: bench-scale
+bench-scale: suite #> memory at rest, and large tables, in a guest and natively (SIZES=30000,300000,1000000, ROWS=rest,join,delete, SYSTEMS=tree,0.4.0,kernel, MEMORY=4096)
+	$(MEASURE) -timeout 4h -append ip_vs.conn_tab_bits=20 $(MEMORY:%=-memory %) \
+		-args '$(SIZES:%=-scale.sizes=%) $(ROWS:%=-scale.rows=%) $(SYSTEMS:%=-scale.systems=%)' ./test/measure/scale
+	$(if $(ROWS),,$(GO) test -run '^$$' -bench '^BenchmarkScale' -benchtime 1x ./internal/syncd/engine)
 
 .PHONY: bench-checkd
 bench-checkd: suite #> 37,298 servers into IPVS, and a failure into three tables; beside keepalived and ldirectord

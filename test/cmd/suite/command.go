@@ -89,7 +89,7 @@ func (s *suite) guestArgs(b batch) []string {
 	at := b[0].place
 	argv := []string{
 		filepath.Join(s.binDir, "lab"), "run", "--kernel", at.kernel, "--timeout", s.timeout.String(),
-		"--out", filepath.Join(s.outDir, "lab-"+at.kernel), "--append", s.kernelParameters,
+		"--out", filepath.Join(s.outDir, "lab-"+at.kernel), "--append", s.kernelParameters, "--mem", fmt.Sprint(s.guestMemoryMiB),
 	}
 	for _, variable := range s.testEnv() {
 		argv = append(argv, "--env", variable)

@@ -36,6 +36,7 @@ type suite struct {
 	// env, testArgs and kernelParameters are additions for the tests and their guests.
 	env, testArgs    []string
 	kernelParameters string
+	guestMemoryMiB   int
 
 	// prepared lists the targets that were made for need.Prepared.
 	prepared []string
@@ -85,6 +86,7 @@ func parseFlags() (*suite, error) {
 	listFlag(&s.env, "env", "`list` of variables K=V for the tests")
 	listFlag(&s.testArgs, "args", "`list` of flags for the tests")
 	flag.StringVar(&s.kernelParameters, "append", "", "further `parameters` of the guests' kernels")
+	flag.IntVar(&s.guestMemoryMiB, "memory", 4096, "memory of each guest, in `MiB`")
 	bin := flag.String("bin", "bin", "`folder` with the program lab, and for the tests' binaries")
 	out := flag.String("out", "out", "`folder` for the files that guests leave")
 	flag.Parse()

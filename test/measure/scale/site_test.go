@@ -1,0 +1,242 @@
+package scale
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	saruapi "saru/internal/saru/api"
+	"saru/internal/saru/verdict"
+	syncdapi "saru/internal/syncd/api"
+	"saru/ipvs"
+	"saru/test/cluster"
+	"saru/test/lab"
+	"saru/test/need"
+	"saru/test/released"
+)
+
+const (
+	// bulkPort is the service with the large table, and timedPort that of the connections whose
+	// way to the peer is timed.
+	bulkPort  = 80
+	timedPort = 82
+
+	waitTimeout = 5 * time.Minute
+	// statusInterval is the resolution of the times that depend on a daemon's status.
+	statusInterval = 200 * time.Millisecond
+)
+
+var (
+	vip     = netip.MustParseAddr("10.9.0.100")
+	daemons = []string{"checkd", "syncd", "saru"}
+)
+
+// A site has two directors, two real servers, and one node for the router and all clients.
+type site struct {
+	*lab.Lab
+	t         *testing.T
+	system    system
+	report    *report
+	directors cluster.Cluster
+	// owner has the clients, unless the directors share them.
+	owner, standby *director
+	// rawSocket sends the clients' packets.
+	rawSocket int
+}
+
+type director struct {
+	*cluster.Director
+	t    *testing.T
+	ipvs *ipvs.Client
+}
+
+// newSite builds the network and the services, and starts no daemon.
+func newSite(t *testing.T, sys system, r *report) *site {
+	need.Guest(t, need.CountedClock)
+	need.BPF(t)
+	need.Modules(t, "ip_vs", "ip_vs_wlc", "tun")
+	must(t, lab.Preload(os.Args[0]))
+	services := []lab.Service{{Proto: "tcp", Port: bulkPort, Scheduler: "wlc"}, {Proto: "tcp", Port: timedPort, Scheduler: "wlc"}}
+	l, err := lab.New(t.Context(), lab.Topology{Directors: 2, RealServers: 2, Clients: 1, VIP: vip, Services: services}, t.TempDir())
+	must(t, err)
+	t.Cleanup(func() { must(t, l.Close()) })
+	s := &site{Lab: l, t: t, system: sys, report: r, directors: cluster.New(l.Directors, copyPrograms(t, sys))}
+	s.owner = s.setUpDirector(s.directors[0])
+	s.standby = s.setUpDirector(s.directors[1])
+	for _, server := range l.RealServers {
+		s.setUpServer(server)
+	}
+	s.openRawSocket()
+	return s
+}
+
+// findPrograms returns the folder with a system's daemons, or "" if it has none.
+func findPrograms(t *testing.T, sys system) string {
+	need.Prepared(t, "build")
+	switch sys {
+	case thisTree:
+		return "../../../bin"
+	case kernelSync:
+		return ""
+	}
+	for _, r := range released.Since(released.V040) {
+		if r.Version == string(sys) {
+			return filepath.Dir(released.Binaries(t, r).Saru)
+		}
+	}
+	t.Fatalf("the system %q is unknown; choose among tree, kernel, and the releases from 0.4.0", sys)
+	return ""
+}
+
+// copyPrograms returns a folder in memory, because the clock leaps while a guest waits for a file.
+func copyPrograms(t *testing.T, sys system) string {
+	from := findPrograms(t, sys)
+	if from == "" {
+		return ""
+	}
+	dir := t.TempDir()
+	for _, name := range daemons {
+		must(t, exec.Command("cp", filepath.Join(from, name), dir).Run())
+	}
+	return dir
+}
+
+func (s *site) setUpDirector(member *cluster.Director) *director {
+	d := &director{Director: member, t: s.t}
+	s.run(d.Node, "ip", "route", "replace", "default", "via", s.Clients[0].Addr.String())
+	must(s.t, d.Do(func() (err error) {
+		d.ipvs, err = ipvs.Dial()
+		return err
+	}))
+	s.t.Cleanup(func() {
+		if s.t.Failed() {
+			d.printLogs()
+		}
+		// The threads' sockets would keep the namespace. A thread that does not run is no error here.
+		_ = d.ipvs.StopDaemon(ipvs.Master)
+		_ = d.ipvs.StopDaemon(ipvs.Backup)
+		must(s.t, d.ipvs.Close())
+	})
+	return d
+}
+
+// setUpServer makes a real server answer checks and probes, and drop the clients' packets early.
+func (s *site) setUpServer(n *lab.Node) {
+	s.run(n, "nft", "add table netdev t; add chain netdev t c { type filter hook ingress device eth0 priority 0; };",
+		"add rule netdev t c ip saddr", clientNetwork, "drop")
+	for _, port := range []int{bulkPort, timedPort} {
+		var listener net.Listener
+		must(s.t, n.Do(func() (err error) {
+			listener, err = net.Listen("tcp4", fmt.Sprint(":", port))
+			return err
+		}))
+		s.t.Cleanup(func() { listener.Close() })
+		go func() {
+			for {
+				conn, err := listener.Accept()
+				if err != nil {
+					return
+				}
+				conn.Close()
+			}
+		}()
+	}
+}
+
+// writeFiles runs 'saru init' with further flags.
+func (s *site) writeFiles(flags ...string) {
+	flags = append(flags, "--servers", fmt.Sprintf("%v,%v", s.RealServers[0].Addr, s.RealServers[1].Addr),
+		"--address", fmt.Sprint(vip, ":", bulkPort), "--address", fmt.Sprint(vip, ":", timedPort))
+	must(s.t, s.directors.SetUp(s.t.Context(), flags...))
+}
+
+func (s *site) run(n *lab.Node, argv ...string) {
+	s.t.Helper()
+	_, err := n.Run(s.t.Context(), argv...)
+	must(s.t, err)
+}
+
+// record also prints the cell, so that an interrupted run leaves what it has measured.
+func (s *site) record(row, format string, args ...any) {
+	s.t.Helper()
+	text := fmt.Sprintf(format, args...)
+	s.t.Logf("%s: %s", row, text)
+	s.report.setCell(row, text)
+}
+
+func (s *site) await(what string, interval time.Duration, holds func() bool) {
+	s.t.Helper()
+	for start := time.Now(); !holds(); time.Sleep(interval) {
+		if time.Since(start) > waitTimeout {
+			s.t.Fatalf("waited %v in vain until %s", waitTimeout, what)
+		}
+	}
+}
+
+func (s *site) awaitHealthy() {
+	s.t.Helper()
+	s.await("the cluster is healthy", time.Second, func() bool { return s.owner.isHealthy() && s.standby.isHealthy() })
+	must(s.t, lab.CheckSourceInUse("bpf", s.owner.readSyncdStatus().Source))
+}
+
+func (d *director) startDaemons(names ...string) {
+	for _, name := range names {
+		must(d.t, d.StartDaemon(d.t.Context(), name))
+	}
+}
+
+// readStatus leaves status as it is while a starting daemon does not answer.
+func (d *director) readStatus(daemon string, status any) {
+	must(d.t, d.CheckRunning(daemons...))
+	_ = d.Ask(d.t.Context(), daemon, "/status", status)
+}
+
+func (d *director) readSyncdStatus() (status syncdapi.Status) {
+	d.readStatus("syncd", &status)
+	return status
+}
+
+func (d *director) isSynced() bool { return d.readSyncdStatus().Synced }
+
+func (d *director) hasClients() bool {
+	var status saruapi.Status
+	d.readStatus("saru", &status)
+	return status.Share.OpenBuckets > 0
+}
+
+func (d *director) isHealthy() bool {
+	var status saruapi.Status
+	d.readStatus("saru", &status)
+	return status.Verdict != nil && status.Verdict.Level == verdict.Healthy
+}
+
+// countConns returns the number of a service's established connections in the kernel.
+func (d *director) countConns(port uint16) (n int) {
+	servers, err := d.ipvs.Dests(serviceAt(port))
+	must(d.t, err)
+	for _, server := range servers {
+		n += int(server.Active)
+	}
+	return n
+}
+
+func (d *director) printLogs() {
+	// The pattern is valid.
+	paths, _ := filepath.Glob(filepath.Join(d.Dir, "*.log"))
+	for _, path := range paths {
+		text, _ := os.ReadFile(path)
+		d.t.Logf("the end of %s:\n%s", path, text[max(0, len(text)-3000):])
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
