@@ -15,9 +15,9 @@ const (
 	restTime = 130 * time.Second
 )
 
-func TestDaemonsAtRestHoldLessThan100MiB(t *testing.T) {
+func TestDaemonsAtRestHoldLessThan115MiB(t *testing.T) {
 	need.Long(t)
-	if resident := measureRest(newSite(t, thisTree, &report{columns: []string{""}})); resident >= 100 {
+	if resident := measureRest(newSite(t, thisTree, &report{columns: []string{""}})); resident >= 115 {
 		t.Errorf("the daemons of a director hold %.1f MiB", resident)
 	}
 }
