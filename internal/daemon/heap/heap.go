@@ -30,10 +30,21 @@ func Trim() {
 	for line := range strings.Lines(string(maps)) {
 		var start, end uintptr
 		if _, err := fmt.Sscanf(line, "%x-%x rw-p", &start, &end); err == nil {
-			_, _, _ = unix.Syscall(unix.SYS_MADVISE, start, end-start, unix.MADV_NOHUGEPAGE)
+			useSmallPages(start, end)
 		}
 	}
 	debug.FreeOSMemory()
+}
+
+// useSmallPages also splits the huge pages of a mapping. Otherwise a freed part would leave the process,
+// but stay allocated until memory is short. MADV_COLD splits a huge page of which it gets only a part
+// (mm/madvise.c, madvise_cold_or_pageout_pte_range).
+func useSmallPages(start, end uintptr) {
+	const hugePageSize = 2 << 20
+	_, _, _ = unix.Syscall(unix.SYS_MADVISE, start, end-start, unix.MADV_NOHUGEPAGE)
+	for at := start; at < end; at += hugePageSize {
+		_, _, _ = unix.Syscall(unix.SYS_MADVISE, at, uintptr(os.Getpagesize()), unix.MADV_COLD)
+	}
 }
 
 // NewBallast returns zeros that the garbage collector counts, but that take no memory. Call Trim
