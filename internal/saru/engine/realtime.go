@@ -22,13 +22,18 @@ const realtimePriority = 1
 // at the same moments. As much garbage gathers between two collections, and stays resident.
 var gcBallast = sync.OnceValue(func() []byte { return heap.NewBallast(8<<20 + rand.N(2<<20)) })
 
+// prepareHeap frees the garbage of the start, which would stay for ever once it is locked. A later
+// share must not collect again, since that could stall the heartbeats of the others.
+var prepareHeap = sync.OnceFunc(func() {
+	gcBallast()
+	heap.Trim()
+})
+
 // enableRealtimePriority locks the process's memory and puts its threads into SCHED_RR, so that
 // high load causes no failover (sched(7), mlockall(2)). Any thread may send a heartbeat,
 // and later threads inherit the class. It returns the reason for a failure, or "".
 func enableRealtimePriority() string {
-	gcBallast()
-	// Once it is locked, the garbage of the start would stay for ever.
-	heap.Trim()
+	prepareHeap()
 	var refused string
 	// Lock pages only when they are first used: Go reserves far more address space than it
 	// needs.
