@@ -60,6 +60,8 @@ type daemon struct {
 	dns            *dnsUpdater
 	hostWatcher    *hostWatcher
 	files          *filewatch.Watcher
+	// endStart ends the keep-alives that systemd gets before the first table.
+	endStart func()
 }
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
@@ -84,6 +86,8 @@ func runOnce(ctx context.Context, log *slog.Logger, o Options) error {
 	if err != nil {
 		return err
 	}
+	d.endStart = task.FeedWatchdogWhileStarting(ctx, log)
+	defer d.endStart()
 	maps.Copy(startFiles, d.reloader.source.loadedFiles)
 	// The control socket comes first: its owner is the only writer of the state file.
 	socket := cmp.Or(o.SocketPath, conf.SocketPath)
@@ -185,6 +189,7 @@ func (d *daemon) taskAfterFirstTable(name string, run func(context.Context) erro
 // feedWatchdog sends systemd the status and keep-alives. The status takes every lock
 // that a verdict needs, so a stuck daemon falls silent and is restarted.
 func (d *daemon) feedWatchdog(ctx context.Context) error {
+	d.endStart()
 	watchdog, _ := task.NewWatchdog(d.events.log) // Malformed settings leave the watchdog off.
 	return watchdog.FeedWithStatus(ctx, func() (string, bool) { return d.status(false).Totals.Summary(), true })
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/task"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/addrlist"
@@ -171,7 +172,7 @@ func (sh *share) revalidateSettings() (*settings.Share, error) {
 // reopen opens the control socket and the share with new settings, after a wait or for a
 // restart.
 func (sh *share) reopen(ctx context.Context, s *settings.Share, drained bool) (*runningShare, error) {
-	defer feedWatchdogWhileOpening(ctx, sh.log)()
+	defer task.FeedWatchdogWhileStarting(ctx, sh.log)()
 	// A reload may have brought another seed since s was validated.
 	sh.process.fixSeed()
 	s.UseKeys(sh.process.keys)

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"saru/internal/base/task"
@@ -46,21 +45,6 @@ func sleepAndFeedWatchdog(ctx context.Context, log *slog.Logger, d time.Duration
 	defer cancel()
 	_ = feedWatchdog(ctx, log, ctx.Err) // A malformed WATCHDOG_USEC has already failed the first start.
 	<-ctx.Done()
-}
-
-// maxOpeningTime is how long a share may take to open before systemd learns that it hangs. On a
-// small machine that is still booting, loading the filter can outlast the watchdog's period.
-const maxOpeningTime = time.Minute
-
-// feedWatchdogWhileOpening feeds systemd's watchdog until stop is called, but at most for maxOpeningTime.
-func feedWatchdogWhileOpening(ctx context.Context, log *slog.Logger) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var feeding sync.WaitGroup
-	feeding.Go(func() { sleepAndFeedWatchdog(ctx, log, maxOpeningTime) })
-	return func() {
-		cancel()
-		feeding.Wait()
-	}
 }
 
 // reportHealthToSystemd keeps the line of 'saru health' in 'systemctl status' until ctx ends.

@@ -92,6 +92,8 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 		}
 		return err
 	}
+	endStart := task.FeedWatchdogWhileStarting(ctx, log)
+	defer endStart()
 	if err := d.open(log, s, place, o); err != nil {
 		return err
 	}
@@ -118,6 +120,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 		tasks = append(tasks, d.metricsServer)
 	}
 	tasks = append(tasks, task.Func{Name: "watchdog", Do: func(ctx context.Context) error { return feedWatchdog(ctx, log, d.engine) }})
+	endStart()
 	err = task.Run(ctx, o.OnReady, tasks...)
 	notifySystemd(log, systemdStateStopping)
 	log.Info("stop", "err", err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"sync"
 	"time"
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
@@ -65,6 +66,23 @@ func (w Watchdog) FeedWithStatus(ctx context.Context, status func() (line string
 		}
 	}
 	return nil
+}
+
+// maxStartingTime is how long a start may take before systemd learns that it hangs.
+const maxStartingTime = time.Minute
+
+// FeedWatchdogWhileStarting sends keep-alives until stop is called, but at most for maxStartingTime.
+// A NetworkWait has armed the watchdog early. On a small machine that is still booting, the rest of
+// the start can outlast its timeout.
+func FeedWatchdogWhileStarting(ctx context.Context, log *slog.Logger) (stop func()) {
+	ctx, cancel := context.WithTimeout(ctx, maxStartingTime)
+	watchdog, _ := NewWatchdog(log) // Malformed settings leave the watchdog off.
+	var feeding sync.WaitGroup
+	feeding.Go(func() { watchdog.Feed(ctx, ctx.Err) })
+	return func() {
+		cancel()
+		feeding.Wait()
+	}
 }
 
 // NotifySystemd sends a notification (sd_notify(3)), and logs a failure at the given level.
