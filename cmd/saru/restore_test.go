@@ -12,6 +12,7 @@ import (
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/fixture/sealtest"
+	"saru/test/testnet"
 )
 
 // 'make test-machines' restores a real snapshot.
@@ -92,7 +93,5 @@ func TestAbortedDirectorRetiresItsBootIDs(t *testing.T) {
 	aborted.signal(syscall.SIGABRT)
 	aborted.wait()
 	aborted.awaitLogText("SIGABRT: abort")
-	if !hasSeenRetirement() {
-		t.Error("the peer would still accept the old boot IDs")
-	}
+	testnet.Await(t, "the peer refuses the old boot IDs", hasSeenRetirement)
 }
