@@ -3,6 +3,7 @@ package engine
 import (
 	"bytes"
 	"context"
+	"slices"
 	"time"
 
 	"saru/conntable"
@@ -45,7 +46,9 @@ func (e *Engine) deleteRestoredEntries(ctx context.Context) error {
 			if c.Template {
 				templates++
 			}
-			if err := e.deleteFromKernel(c); err != nil {
+		}
+		for some := range slices.Chunk(stale, injectBatchSize) {
+			if err := e.deleteFromKernel(some...); err != nil {
 				return err
 			}
 		}

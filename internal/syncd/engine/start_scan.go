@@ -164,8 +164,8 @@ func (e *Engine) mustWaitForScan(r *conntable.Record) bool {
 	if f.isTableRead.Load() {
 		return false
 	}
-	if _, found := f.foundKeyHashes[maphash.Comparable(f.seed, r.Key)]; found {
-		// r arrived after the scan had passed its entry.
+	if _, found := f.foundKeyHashes[maphash.Comparable(f.seed, r.Key)]; found && !e.isFromLocalKernel(r) {
+		// r arrived after the scan had passed its entry, and the scan has not confirmed it.
 		f.outdatedKeys = append(f.outdatedKeys, r.Key)
 	}
 	return true
