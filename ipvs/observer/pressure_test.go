@@ -27,6 +27,7 @@ func TestEventsStayCorrectWithFullRings(t *testing.T) {
 	t.Run("attached under traffic", s.testAttachUnderTraffic)
 	t.Run("a new listener gets no stale events", s.testNoStaleEvents)
 	t.Run("a loss follows the events before it", s.testLossInOrder)
+	t.Run("a flush leaves room for new connections", s.testRoomForNewConns)
 	t.Run("a chain longer than the ring", s.testLongChain)
 }
 
@@ -100,6 +101,27 @@ func (s *site) testLossInOrder(t *testing.T) {
 	}
 	if late > 0 {
 		t.Errorf("%d events from before the loss came after its report", late)
+	}
+}
+
+func (s *site) testRoomForNewConns(t *testing.T) {
+	const flushed, fresh = 1000, 50
+	tcp, udp := s.rawSender(t, client, unix.IPPROTO_TCP, vip), s.rawSender(t, client, unix.IPPROTO_UDP, vip)
+	for port := range uint16(flushed) {
+		udp(datagram(2000+port, 53))
+	}
+	unread, err := s.Listen()
+	must(t, err)
+	defer func() { must(t, unread.Close()) }()
+	s.sh(t, director, "ipvsadm -d -u $VIP:53 -r 10.97.0.99")
+	testnet.Await(t, "expiries are lost", unread.HasUnreportedLoss)
+	for port := range uint16(fresh) {
+		tcp(segment(4000+port, 57, syn))
+	}
+	testnet.Await(t, "the new entries", func() bool { return len(s.table(t, 57)) == fresh })
+	unread.Poll(usersync.Handler{Event: s.record, Lost: func(err error) { t.Error(err) }})
+	if n := len(s.eventsOf(57, hasKind(usersync.KindNew))); n != fresh {
+		t.Errorf("%d of %d new connections were reported", n, fresh)
 	}
 }
 
