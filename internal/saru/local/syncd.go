@@ -20,6 +20,10 @@ import (
 // connection table, even if no other director serves.
 const coldStartSyncWait = 2 * time.Second
 
+// slowStartTime is how long a starting director only waits for a missing syncd. A fault would keep
+// it degraded for a while after syncd has come.
+const slowStartTime = 10 * time.Second
+
 // degradationSpreadTime is how long it may take until a fault shows in the heartbeats.
 const degradationSpreadTime = 2 * time.Second
 
@@ -42,6 +46,9 @@ type SyncdMonitor struct {
 	// Only Run uses these fields.
 	reporter reporter
 	wasGone  bool
+	// hasAllowedJoin is set once the rule has been fault.JoinAlways.
+	hasAllowedJoin bool
+	firstPollAt    time.Time
 	// lastUndegradedAt is when missing connections last did not degrade the director.
 	lastUndegradedAt time.Time
 	// lastAnswer is nil while syncd is gone or has never answered.
@@ -177,8 +184,10 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	// A director without buckets has no connections to lose, so it can leave the clients to those
 	// that have theirs. It still takes over if they fail.
 	lacksConns := m.lacksConnsOfGivers(others)
+	m.firstPollAt = cmp.Or(m.firstPollAt, now)
+	isStarting := !m.hasAllowedJoin && now.Sub(m.firstPollAt) < slowStartTime
 	for i, f := range findings {
-		if lacksConns && (f.Source == fault.SourceSyncdPeers || isGone) {
+		if lacksConns && !isStarting && (f.Source == fault.SourceSyncdPeers || isGone) {
 			findings[i].Harm = fault.HarmLasting
 		}
 	}
@@ -196,6 +205,8 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	gate := fault.Fault{Source: fault.SourceSyncdState, JoinRule: rule, IsHiddenFromStatus: true}
 	if rule != fault.JoinAlways {
 		gate.Message = text
+	} else {
+		m.hasAllowedJoin = true
 	}
 	m.config.SetFault(ctx, gate)
 	return rule

@@ -46,3 +46,19 @@ func TestDirectorWithoutBucketsIsDegradedWhileItLacksConnections(t *testing.T) {
 		}
 	}
 }
+
+// After a boot or a restored snapshot, syncd may need seconds longer than saru.
+func TestLateSyncdDelaysTheJoinWithoutDegradingTheDirector(t *testing.T) {
+	d := newDirector(t)
+	d.pass(time.Second, syncedAlone, nil)
+	d.restartSaru()
+	d.otherDirectors, d.givers = 1, []string{"d2"}
+	d.pass(8*time.Second, nil, nil)
+	if d.table.Fitness().JoinRule == fault.JoinAlways || d.isDegraded() {
+		t.Fatalf("while syncd starts: %+v", d.table.Fitness())
+	}
+	d.pass(time.Second, hearsOnlyD2, nil)
+	if d.table.Fitness().JoinRule != fault.JoinAlways || d.isDegraded() {
+		t.Errorf("when syncd is synced: %+v", d.table.Fitness())
+	}
+}
