@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/fixture/sealtest"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -94,4 +96,28 @@ func TestAbortedDirectorRetiresItsBootIDs(t *testing.T) {
 	aborted.wait()
 	aborted.awaitLogText("SIGABRT: abort")
 	testnet.Await(t, "the peer refuses the old boot IDs", hasSeenRetirement)
+}
+
+// Both watchdogs fire when the directors' common host was suspended.
+func TestAbortedStandbyIsNotPromotedBesideAnAbortedOwner(t *testing.T) {
+	need.Native(t)
+	need.RealTime(t, "the default lease")
+	promotions := filepath.Join(t.TempDir(), "promotions")
+	s := newBadLinkSite(t, "auto", "10.9.0.254")
+	s.editConfig(`mode = "auto"`, singleOwnerKeys+fmt.Sprintf("notify.master = 'touch %s'", promotions))
+	for _, n := range s.nodes {
+		n.startNotifying()
+		n.await(hasState("ready"))
+	}
+	s.awaitSettled()
+	testnet.Await(t, "the owner's script has run", func() bool { return os.Remove(promotions) == nil })
+	for _, n := range s.nodes {
+		n.signal(syscall.SIGABRT)
+	}
+	for _, n := range s.nodes {
+		n.wait()
+	}
+	if os.Remove(promotions) == nil {
+		t.Error("the standby has run notify.master")
+	}
 }

@@ -42,7 +42,7 @@ var (
 	// discards whatever it knows about them.
 	ErrRestored = errors.New("this machine was restored from a snapshot")
 	// ErrRetired is the result for a peer's final datagram.
-	ErrRetired = errors.New("the sender was restored from a snapshot")
+	ErrRetired = errors.New("the sender has retired its boot ID")
 )
 
 // isProcessRetired is set by RetireProcess.
@@ -55,6 +55,9 @@ func RetireProcess() {
 	isProcessRetired.Store(true)
 	time.Sleep(retirementTime)
 }
+
+// IsProcessRetired reports whether RetireProcess was called.
+func IsProcessRetired() bool { return isProcessRetired.Load() }
 
 // ProofOfRestore returns the datagram that must be sent back to the source of a refused one, or nil.
 func (o *Opener) ProofOfRestore(refused []byte) []byte {

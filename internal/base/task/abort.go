@@ -9,7 +9,7 @@ import (
 )
 
 // BeforeAbort makes the SIGABRT of systemd's watchdog wait for prepare, until stop is called. Without
-// that watchdog it does nothing. If prepare hangs, systemd sends SIGKILL after TimeoutStopSec.
+// that watchdog it does nothing. If prepare hangs, systemd sends SIGKILL after TimeoutAbortSec.
 //
 // The watchdog also aborts a daemon that works, if the clock jumps at a restored snapshot.
 func BeforeAbort(prepare func()) (stop func()) {

@@ -26,6 +26,15 @@ func (e *Engine) stopAfterRestore() {
 	e.wake()
 }
 
+// haltIfAborted retires the boot IDs of an aborted daemon, and then blocks until the process dies.
+// Its peers may be aborted too, and it must not take their silence for a reason to serve.
+func (e *Engine) haltIfAborted() {
+	if seal.IsProcessRetired() {
+		e.sendToAll(nil, false)
+		select {}
+	}
+}
+
 // restoreReportGap is for how long a peer must send no old messages before it is reported again.
 const restoreReportGap = 5 * time.Second
 
