@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// restartDelay is RestartSec of the daemons' units.
+	// restartDelay is the longest RestartSec of the daemons' units.
 	restartDelay = time.Second
 	// rebootTime lets the others take a director's share before it is back.
 	rebootTime = 2 * time.Second

@@ -41,7 +41,7 @@ func (s *routedSite) testEndOfAllSyncds(end func(*cluster.Director, string) erro
 		s.must(<-ended)
 	}
 	// This is RestartSec of the unit.
-	time.Sleep(time.Second)
+	time.Sleep(300 * time.Millisecond)
 	d := s.lab.Directors
 	s.startRoutedDaemon(d[0], "syncd")
 	s.startRoutedDaemon(d[1], "syncd")

@@ -68,11 +68,12 @@ func (w Watchdog) FeedWithStatus(ctx context.Context, status func() (line string
 	return nil
 }
 
-// maxStartingTime is how long a start may take before systemd learns that it hangs.
-const maxStartingTime = time.Minute
+// maxStartingTime is how long a start may take before systemd learns that it hangs. It is the
+// TimeoutStartSec of syncd's unit.
+const maxStartingTime = 5 * time.Minute
 
 // FeedWatchdogWhileStarting sends keep-alives until stop is called, but at most for maxStartingTime.
-// A NetworkWait has armed the watchdog early. On a small machine that is still booting, the rest of
+// A NetworkWait may have armed the watchdog early. On a small machine that is still booting, the rest of
 // the start can outlast its timeout.
 func FeedWatchdogWhileStarting(ctx context.Context, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithTimeout(ctx, maxStartingTime)

@@ -91,3 +91,17 @@ func TestWatchdogWithoutSystemdReturnsAtOnce(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestWatchdogIsFedDuringAStartUnlessThatHangs(t *testing.T) {
+	for took, want := range map[time.Duration]int{time.Second: 1, 150 * time.Second: 2, time.Hour: 3} {
+		got := watchdogMessages(t, "360000000", 2*time.Hour, func(ctx context.Context, w Watchdog) {
+			stop := FeedWatchdogWhileStarting(ctx, w.log)
+			time.Sleep(took)
+			stop()
+			<-ctx.Done()
+		})
+		if len(got) != want {
+			t.Errorf("a start of %v: got %q, want %d keep-alives", took, got, want)
+		}
+	}
+}
