@@ -21,6 +21,9 @@ const (
 	// reportInterval is how often a director renews its own report, and looks for new ones of
 	// the others.
 	reportInterval = time.Second
+	// quickReportInterval replaces it while a director joins, and for reportInterval afterwards. The
+	// verdict would otherwise turn healthy up to two seconds late.
+	quickReportInterval = 250 * time.Millisecond
 	// reportFetchTimeout bounds the wait for another director's report.
 	reportFetchTimeout = 2 * time.Second
 	// urgentFetchTimeout replaces it when a failover waits for the report.
@@ -62,6 +65,7 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	var routes peerRouteLog
 	witnesses := rs.newWitnessRecorder()
 	headline := ""
+	var lastJoinSeenAt time.Time
 	defer task.Wake(rs.process.verdictChanges)
 	for {
 		for _, name := range rs.reserveOutdatedReports() {
@@ -88,11 +92,18 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 		if err := witnesses.record(st.Members, v.Missing); err != nil {
 			rs.log.Warn("cannot write the list of witnesses, so syncd and checkd will miss them", "err", err)
 		}
+		if slices.ContainsFunc(s.Members, func(m verdict.Member) bool { return m.State == membership.Joining.String() }) {
+			lastJoinSeenAt = time.Now()
+		}
+		interval := reportInterval
+		if time.Since(lastJoinSeenAt) < reportInterval {
+			interval = quickReportInterval
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rs.reports.renewalRequests:
-		case <-time.After(task.UntilNextPeriod(reportInterval)):
+		case <-time.After(task.UntilNextPeriod(interval)):
 		}
 	}
 }

@@ -149,6 +149,9 @@ const (
 
 // runDigestPublisher publishes the table's digests every digestInterval.
 func (e *Engine) runDigestPublisher(ctx context.Context) error {
+	// The peers have published this horizon already, so a joining node can compare at once.
+	first, _ := nextDigestTime(e.clock.Now() - conntable.HorizonTick)
+	e.digestHorizon.Store(first)
 	for {
 		horizon, in := nextDigestTime(e.clock.Now())
 		if !task.Pause(ctx, in) {

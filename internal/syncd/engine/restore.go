@@ -15,8 +15,9 @@ import (
 // setting a timeout of one second.
 const DeletionTime = 1200 * time.Millisecond
 
-// maxDeletionPasses allows for templates, which the kernel keeps until their connections are gone.
-const maxDeletionPasses = 3
+// templateDeletionDelay makes templates expire after their connections. Otherwise the kernel would
+// keep them. It is well above the coarseness of a kernel timer of one second.
+const templateDeletionDelay = 200 * time.Millisecond
 
 // IsRestored reports whether Run is about to fail with seal.ErrRestored, or has done so.
 func (e *Engine) IsRestored() bool { return e.isRestored.Load() }
@@ -27,35 +28,32 @@ func (e *Engine) IsRestored() bool { return e.isRestored.Load() }
 func (e *Engine) deleteRestoredEntries(ctx context.Context) error {
 	e.isRestored.Store(true)
 	e.synced.Store(false)
-	for range maxDeletionPasses {
-		// Deleting during the reading would make /proc skip entries.
-		var stale []conntable.Connection
-		_, err := e.readKernelTable(ctx.Err, func(k *source.Entry) {
-			source.ToMirrorForm(&k.Connection)
-			if e.isMirrored(&k.Connection) && !e.hasNoClient(&k.Connection) {
-				c := k.Connection
-				c.PEData = bytes.Clone(c.PEData)
-				stale = append(stale, c)
-			}
-		})
-		if err != nil || len(stale) == 0 {
+	if err := e.deleteEntries(ctx, func(*source.Entry) bool { return true }); err != nil {
+		return err
+	}
+	task.Pause(ctx, templateDeletionDelay)
+	return e.deleteEntries(ctx, func(k *source.Entry) bool { return k.Template })
+}
+
+// deleteEntries deletes the kernel's mirrored entries that match.
+func (e *Engine) deleteEntries(ctx context.Context, matches func(*source.Entry) bool) error {
+	// Deleting during the reading would make /proc skip entries.
+	var stale []conntable.Connection
+	_, err := e.readKernelTable(ctx.Err, func(k *source.Entry) {
+		source.ToMirrorForm(&k.Connection)
+		if matches(k) && e.isMirrored(&k.Connection) && !e.hasNoClient(&k.Connection) {
+			c := k.Connection
+			c.PEData = bytes.Clone(c.PEData)
+			stale = append(stale, c)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(stale, injectBatchSize) {
+		if err := e.deleteFromKernel(some...); err != nil {
 			return err
 		}
-		templates := 0
-		for _, c := range stale {
-			if c.Template {
-				templates++
-			}
-		}
-		for some := range slices.Chunk(stale, injectBatchSize) {
-			if err := e.deleteFromKernel(some...); err != nil {
-				return err
-			}
-		}
-		if templates == 0 || templates == len(stale) {
-			break
-		}
-		task.Pause(ctx, DeletionTime)
 	}
 	return e.kernel.AwaitProcessed(ctx)
 }
