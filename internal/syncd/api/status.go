@@ -129,7 +129,7 @@ type KernelCounts struct {
 	// FoundByScan counts unreported entries that the startup scan or the audit found.
 	FoundByScan uint64 `json:"found"`
 	Injected    uint64 `json:"injected"`
-	// RecordsDropped counts records that the kernel lost or refused.
+	// RecordsDropped counts records that the kernel lost or refused, or that could not pass a full mirror.
 	RecordsDropped uint64 `json:"drops"`
 	Reinjected     uint64 `json:"reinjected"`
 	// RecordsWithoutServer counts records that were not injected because the kernel lacks their real

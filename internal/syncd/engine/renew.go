@@ -42,7 +42,9 @@ func toMirrorFlags(flags uint32) uint32 {
 // control connection, would otherwise get another real server for its next connection.
 func (e *Engine) renewTemplateOf(r *conntable.Record, lead time.Duration) {
 	services := e.services.Load()
-	wasScheduledHere := e.isFromLocalKernel(r) && r.Flags&(flagAdopted|conntable.FlagSync) == 0
+	// A record that the peers gave back after a restart no longer shows who scheduled the connection.
+	wasGivenBack := !e.isFromThisRun(r.Version) && !isFoundVersion(r.Version)
+	wasScheduledHere := e.isFromLocalKernel(r) && !wasGivenBack && r.Flags&(flagAdopted|conntable.FlagSync) == 0
 	if services == nil || len(services.PersistenceByKey) == 0 || wasScheduledHere {
 		return
 	}

@@ -185,3 +185,15 @@ func TestExtendedTemplateKeepsItsClock(t *testing.T) {
 		wantSameClock(t, survivor, sticky, 6*time.Minute)
 	})
 }
+
+func TestAdoptedConnectionThatASlowScanConfirmsIsNoOrphan(t *testing.T) {
+	e := benchEngine("d1", 0, newNullTransport(nil))
+	e.SetKernel(sourcetest.New())
+	r := conntable.Record{Connection: tcp(1, established, time.Hour), Remaining: time.Hour - time.Minute}
+	r.Version = conntable.Version{Clock: e.clock.Now() - uint64(time.Minute.Microseconds()), Node: e.selfID}
+	e.mergePeerRecords([]conntable.Record{r})
+	e.mergeFoundEntry(&source.Entry{Connection: r.Connection, Remaining: time.Hour, WasInjected: true})
+	if !e.mirror.Lookup(r.Key, &r) || e.isOrphan(&r) {
+		t.Errorf("it would be injected over the kernel's entry, and extended: %+v", r)
+	}
+}

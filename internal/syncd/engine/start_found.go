@@ -44,7 +44,6 @@ func (e *Engine) preferFoundEntry(r *conntable.Record) bool {
 	// runRefresher does not refresh entries that an earlier run only found.
 	longer := isCurrent && isFoundVersion(r.Version) && found.Remaining > r.Remaining+minDeadlineExtension
 	if !conflicts && found.State == r.State && !longer {
-		r.Flags |= toMirrorFlags(found.Flags) & flagAdopted
 		e.mergeOutcomes[e.mirror.Apply(r, 0).Outcome].Add(1)
 		if isCurrent {
 			// runRefresher announces the new deadline.
@@ -99,10 +98,6 @@ func (e *Engine) announceFoundEntry(old conntable.Version, found *conntable.Reco
 func (e *Engine) updateFromScan(k *source.Entry, found, mirrored *conntable.Record) {
 	if mirrored.State == k.State && e.isFoundEntryCurrent(found, mirrored) {
 		e.mirror.Extend(k.Key, k.Remaining)
-		if k.WasInjected {
-			// Only this mark shows that the kernel does not renew the connection's template.
-			e.mirror.MarkRestored(k.Key, mirrored.Version)
-		}
 	}
 	if mirrored.State == k.State || !e.isMirrored(&k.Connection) {
 		return
