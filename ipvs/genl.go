@@ -10,6 +10,7 @@ const (
 	cmdNewDaemon  = 9
 	cmdDelDaemon  = 10
 	cmdGetDaemon  = 11
+	cmdSetConfig  = 12
 	cmdGetConfig  = 13
 	cmdGetInfo    = 15
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/mdlayher/netlink"
+
+	"saru/internal/kernel/nl"
 )
 
 // Timeouts are the values of "ipvsadm --set", in whole seconds: for established
@@ -39,6 +41,17 @@ func (c *Client) Timeouts() (Timeouts, error) {
 		}
 	}
 	return t, ad.Err()
+}
+
+// SetTimeouts sets the kernel's timeouts, except those below a second.
+func (c *Client) SetTimeouts(t Timeouts) error {
+	attrs := nl.AppendUint32(nil, attrTimeoutTCP, uint32(t.TCP/time.Second))
+	attrs = nl.AppendUint32(attrs, attrTimeoutTCPFin, uint32(t.TCPFin/time.Second))
+	attrs = nl.AppendUint32(attrs, attrTimeoutUDP, uint32(t.UDP/time.Second))
+	if _, err := c.execute(cmdSetConfig, netlink.Acknowledge, attrs); err != nil {
+		return explainError("set the IPVS timeouts", err, nil)
+	}
+	return nil
 }
 
 // sysctlRefreshPeriod sets how often the kernel reports an active connection again, in

@@ -1,6 +1,7 @@
 package checkd
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -105,7 +106,7 @@ func (k *tableKeeper) exchangeLeavingServers() {
 func (k *tableKeeper) servicesToAudit(turns *auditRotation) (due []int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.recordKernelResultLocked(allServices, k.writer.ReadServices()) {
+	if !k.recordKernelResultLocked(allServices, cmp.Or(k.writer.ReadServices(), k.writeTimeoutsLocked())) {
 		return nil
 	}
 	k.deleteUnconfiguredServicesLocked()

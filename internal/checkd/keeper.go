@@ -14,6 +14,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/interdaemon/natports"
+	"saru/ipvs"
 )
 
 // A tableKeeper keeps the cluster's table in the kernel. It is a task.
@@ -31,9 +32,11 @@ type tableKeeper struct {
 	// table that is not this machine's.
 	natPortsFile string
 
-	mu     sync.Mutex
-	writer *writer.Writer
-	config *health.Config
+	mu       sync.Mutex
+	kernel   writer.Kernel
+	writer   *writer.Writer
+	timeouts ipvs.Timeouts
+	config   *health.Config
 	// table is the table as it was last written, in the order of config. It is nil before
 	// that.
 	table health.Table
@@ -51,7 +54,7 @@ type tableKeeper struct {
 var allServices health.ServiceID
 
 func newTableKeeper(kernel writer.Kernel, node *cluster.Node, state *stateFile, e *eventLogger, prepare func(context.Context), changed func()) *tableKeeper {
-	return &tableKeeper{node: node, state: state, events: e, beforeFirstTable: prepare, afterWrite: changed, firstTableWritten: make(chan struct{}), writer: writer.New(kernel)}
+	return &tableKeeper{node: node, state: state, events: e, beforeFirstTable: prepare, afterWrite: changed, firstTableWritten: make(chan struct{}), kernel: kernel, writer: writer.New(kernel)}
 }
 
 // Run writes every new table. It waits for the peers' verdicts first.

@@ -230,6 +230,7 @@ func (r *reloader) apply(conf *loader.LoadedConfig) error {
 	d.checkResults.retainOnly(conf.Probes)
 	d.shortages.configure(&conf.Config)
 	d.checkScheduler.LimitPrograms(conf.MaxPrograms)
+	d.tableKeeper.setTimeouts(conf.Timeouts)
 	d.alerts.Configure(conf.Settings)
 	r.activeConfig.Store(&activeConfig{conf.Settings, conf.Text, api.Configuration{
 		File: r.source.path, Digest: d.node.Status().ConfigDigest, LoadedAt: time.Now(), Remarks: conf.Remarks,
@@ -295,5 +296,6 @@ func listChanges(before, after *activeConfig) []string {
 	add(!reflect.DeepEqual(before.DNS, after.DNS), "[dns] has changed")
 	add(before.MaintenanceDir != after.MaintenanceDir, "maintenance_dir has changed")
 	add(before.MaxPrograms != after.MaxPrograms, "max_programs has changed")
+	add(before.Timeouts != after.Timeouts, "timeouts has changed")
 	return changes
 }

@@ -17,6 +17,7 @@ import (
 	"saru/internal/daemon/mail"
 	"saru/internal/daemon/metrics"
 	"saru/internal/seal"
+	"saru/ipvs"
 )
 
 // Settings are a validated configuration with its defaults filled in.
@@ -27,8 +28,10 @@ type Settings struct {
 	MaintenanceDir string
 	// MaxPrograms is the number of external programs that may run at once.
 	MaxPrograms int
-	Cluster     Cluster
-	SocketPath  string
+	// Timeouts has zero for each timeout of IPVS that checkd leaves alone.
+	Timeouts   ipvs.Timeouts `json:",omitzero"`
+	Cluster    Cluster
+	SocketPath string
 	// MetricsAddr is the address at which metrics are served, or "" for none.
 	MetricsAddr string
 	Mail        Mail
@@ -130,6 +133,7 @@ func (b *builder) buildGlobals(f *File) {
 	s.MaintenanceDir = f.MaintenanceDir
 	s.Cluster = f.Cluster
 	s.Mail = f.Mail
+	s.Timeouts = b.buildTimeouts(f)
 	s.MaxPrograms = cmp.Or(int(f.MaxPrograms), 32)
 	s.Cluster.KeyFile = cmp.Or(s.Cluster.KeyFile, "/etc/saru/cluster.key")
 	s.SocketPath, s.MetricsAddr = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetricsAddr)

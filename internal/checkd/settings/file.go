@@ -17,6 +17,7 @@ type File struct {
 	LdirectordPath string            `toml:"ldirectord,omitempty"`
 	MaintenanceDir string            `toml:"maintenance_dir,omitempty"`
 	MaxPrograms    uint16            `toml:"max_programs,omitempty"`
+	Timeouts       Timeouts          `toml:"timeouts,omitempty"`
 	Cluster        Cluster           `toml:"cluster,omitempty"`
 	Control        Control           `toml:"control,omitempty"`
 	DNS            DNS               `toml:"dns,omitempty"`

@@ -48,7 +48,7 @@ func (f *File) recordOrigins(name string, text []byte) {
 	l.scan(text)
 
 	f.SectionOrigin = *l.section("", FileLine{File: name})
-	for _, table := range []string{"cluster", "control", "dns", "mail"} {
+	for _, table := range []string{"cluster", "control", "dns", "mail", "timeouts"} {
 		for key, places := range l.section("/"+table, f.Start).linesByKey {
 			f.RecordKeyLine(table+"."+key, places[0])
 		}

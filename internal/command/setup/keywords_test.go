@@ -34,7 +34,7 @@ func TestLostStatementsGetOneNoteAndOthersNone(t *testing.T) {
 			{"", "authentication {|auth_pas secret|}", "k:10: auth_pas is not taken"},
 			{"vrrp_strict", "", "k:2: vrrp_strict"},
 			{"vrrp_startup_delay 5.5", "", "k:2: vrrp_startup_delay"},
-			{"lvs_timeouts tcp 60", "", "k:2: TO DO: lvs_timeouts"},
+			{"lvs_timeouts tcp 60", "", "k:2: lvs_timeouts is not taken"},
 			{mail, "smtp_alert", ""},
 			{mail + "|smtp_alert", "", ""},
 

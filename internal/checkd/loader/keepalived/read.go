@@ -40,6 +40,7 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 	if len(services) > 0 {
 		r.readMail()
 	}
+	r.readTimeouts(len(services) > 0)
 	for _, n := range services {
 		r.readService(n)
 		if r.HasExceededLimit() {

@@ -67,7 +67,7 @@ var keepalivedSections = []section{
 		taskIf(IfServices, "lvs_notify_fifo", "nothing writes to the FIFO; use an alert that runs a program"),
 		namedIf(IfServices, "rs_init_notifies", "alerts report changes, not each server's state at the start; `checkd status` shows that"),
 		namedIf(IfServices, "checker_log_all_failures", logsChanges),
-		task("lvs_timeouts", "the kernel's timeouts apply; run `ipvsadm --set TCP TCPFIN UDP` with these values, or 0 for none, at boot on each director"),
+		converted("lvs_timeouts", "`[timeouts]` in checkd.toml"),
 		named("lvs_flush", "checkd does not empty the table at its start; remove stray services with `ipvsadm -D`"),
 		named("lvs_flush_on_stop lvs_flush_onstop", "checkd leaves the table when it stops; to empty it, run `ipvsadm -C`"),
 		namedIf(IfServices, "nftables_ipvs", "each address of a group becomes a service of its own; to keep persistence across them, mark their packets and use `mark`"),
