@@ -342,11 +342,13 @@ func (s *shard) readRecord(e *entry, id uint32, r *Record, now time.Duration) bo
 	r.Deleted = e.isDeleted()
 	r.Cookie = e.cookie
 	r.Moved = false
+	r.Source = netip.AddrPort{}
 	r.Seq = nil
 	r.PEName = ""
 	r.PEData = nil
 	if e.flagBits&bitHasExtraFields != 0 {
 		x := s.extraFieldsByID[id]
+		r.Source = x.source
 		r.Seq = x.seq
 		r.PEName = x.peName
 		r.PEData = x.peData
@@ -357,16 +359,19 @@ func (s *shard) readRecord(e *entry, id uint32, r *Record, now time.Duration) bo
 // extraFields holds the fields that few connections have. They are stored outside the
 // entries, to keep the entries small.
 type extraFields struct {
+	source netip.AddrPort
 	seq    *SeqPair
 	peName string
 	peData []byte
 }
 
-func (r *Record) hasExtraFields() bool { return r.Seq != nil || r.PEName != "" || r.PEData != nil }
+func (r *Record) hasExtraFields() bool {
+	return r.Source.IsValid() || r.Seq != nil || r.PEName != "" || r.PEData != nil
+}
 
 // matches reports whether r has the same extra fields as f.
 func (f *extraFields) matches(r *Record) bool {
-	if f.peName != r.PEName || !slices.Equal(f.peData, r.PEData) {
+	if f.source != r.Source || f.peName != r.PEName || !slices.Equal(f.peData, r.PEData) {
 		return false
 	}
 	if f.seq == nil || r.Seq == nil {
@@ -375,14 +380,14 @@ func (f *extraFields) matches(r *Record) bool {
 	return *f.seq == *r.Seq
 }
 
-// setExtraFields stores r's sequence numbers and persistence data for entry id, or removes the
+// setExtraFields stores r's extra fields for entry id, or removes the
 // old ones if r has none.
 func (s *shard) setExtraFields(id uint32, e *entry, r *Record) {
 	if r.hasExtraFields() {
 		if s.extraFieldsByID == nil {
 			s.extraFieldsByID = map[uint32]extraFields{}
 		}
-		s.extraFieldsByID[id] = extraFields{r.Seq, r.PEName, r.PEData}
+		s.extraFieldsByID[id] = extraFields{r.Source, r.Seq, r.PEName, r.PEData}
 		e.flagBits |= bitHasExtraFields
 	} else if e.flagBits&bitHasExtraFields != 0 {
 		delete(s.extraFieldsByID, id)

@@ -57,6 +57,9 @@ type Connection struct {
 	Key
 	// Dest is the real server.
 	Dest netip.AddrPort
+	// Source is what the real server sees in place of Client under full NAT, and otherwise invalid.
+	// It has the client's family. The kernel keeps it in connection tracking, not in IPVS.
+	Source netip.AddrPort
 	// State is an index into the protocol's table of states (include/net/ip_vs.h,
 	// IP_VS_TCP_S_*).
 	State uint16

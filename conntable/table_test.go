@@ -300,6 +300,7 @@ func TestApplyLocalSuppressesNeedlessRefresh(t *testing.T) {
 			"mark":         func(r *Record) { r.FWMark = 7 },
 			"shorter":      func(r *Record) { r.Timeout = 90 * time.Second },
 			"sequence":     func(r *Record) { r.Seq = &SeqPair{} },
+			"source":       func(r *Record) { r.Source = r.Virtual },
 			"data":         func(r *Record) { r.PEName, r.PEData = "sip", []byte("x") },
 			"end":          func(r *Record) { r.Deleted = true },
 			"another node": func(r *Record) { r.Version.Node = 2 },

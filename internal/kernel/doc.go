@@ -3,6 +3,7 @@
 //
 //	capability   the rights that BPF programs need
 //	claimfilter  keeps the kernel's ARP and neighbour discovery from claiming virtual addresses
+//	conntrack    reads and writes the entries of connection tracking
 //	fastpath     forwards established flows as IPVS did, without it
 //	iproute      addresses, routes and rules in the words of ip(8)
 //	memlimit     the memory of the machine or the cgroup

@@ -3,6 +3,7 @@ package syncd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -17,6 +18,8 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/filewatch"
 	"saru/internal/daemon/metrics"
+	"saru/internal/kernel/conntrack"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/internal/syncd/deferral"
@@ -140,6 +143,9 @@ type daemon struct {
 	legacyLink     *legacy.Link
 	legacyBridge   *engine.LegacyBridge
 	deferral       *deferral.Deferral
+	// conntrack and sysctls are nil without full NAT.
+	conntrack *conntrack.Table
+	sysctls   *sysctl.Claims
 }
 
 // open opens the peers' sockets, the engine, the legacy link and the metrics server, and IPVS
@@ -166,12 +172,25 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 		d.engine.SetKernel(o.Kernel)
 		return nil
 	}
+	if s.HasFullNAT {
+		if d.conntrack, err = conntrack.Open(); err != nil {
+			return err
+		}
+		d.engine.MirrorTranslations(d.conntrack)
+	}
 	// The state file is named after the socket, so each syncd has its own.
 	state := filepath.Clean(strings.TrimSuffix(s.ControlSocket, ".sock") + ".tap.json")
 	if d.kernel, err = source.Open(log, s.KernelSource, state, o.KeepKernelState, d.engine); err != nil {
 		return err
 	}
 	d.engine.SetKernel(d.kernel)
+	if s.HasFullNAT {
+		// IPVS reads this sysctl when it creates an entry, and syncd injects while saru is stopped.
+		d.sysctls = &sysctl.Claims{Dir: s.SysctlClaimsDir}
+		if err := d.sysctls.Set(sysctl.IPVSConntrack, "1"); err != nil {
+			return fmt.Errorf("share.full_nat: %w", err)
+		}
+	}
 	if s.MaxFirstPacketDelay > 0 {
 		d.deferral, err = d.engine.DeferFirstPackets(s.MaxFirstPacketDelay, d.kernel.ReportsFirstPackets)
 		return err
@@ -229,6 +248,12 @@ func (d *daemon) close() error {
 	}
 	if d.kernel != nil {
 		errs = append(errs, d.kernel.Close())
+	}
+	if d.conntrack != nil {
+		errs = append(errs, d.conntrack.Close())
+	}
+	if d.sysctls != nil {
+		errs = append(errs, d.sysctls.Release())
 	}
 	if d.legacyLink != nil {
 		errs = append(errs, d.legacyLink.Close())

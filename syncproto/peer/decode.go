@@ -125,6 +125,7 @@ func (r *reader) overwriteSuffix(a []byte, shared uint8) {
 }
 
 func (rc *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Record) {
+	r.Source = netip.AddrPort{}
 	r.Seq = nil
 	r.PEName = ""
 	r.PEData = nil
@@ -171,6 +172,10 @@ func decodeExtras(c *reader, r *conntable.Record) {
 	}
 	if which&extraDestAddr != 0 {
 		r.Dest = netip.AddrPortFrom(c.readAddr(r.Client.Addr().Is4()), r.Dest.Port())
+	}
+	if which&extraSource != 0 {
+		a := c.readAddr(r.Client.Addr().Is6())
+		r.Source = netip.AddrPortFrom(a, c.Uint16())
 	}
 }
 

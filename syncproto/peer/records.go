@@ -63,6 +63,8 @@ const (
 	extraPersistence
 	// extraDestAddr is the address of a real server whose family is not the client's.
 	extraDestAddr
+	// extraSource is the source of full NAT. Releases before 0.5.0 know neither.
+	extraSource
 	extraKnownBits = 1<<iota - 1
 )
 
@@ -117,7 +119,7 @@ func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *record
 	if r.Deleted {
 		g.layoutFlags |= layoutDeleted
 	}
-	if r.Seq != nil || r.PEName != "" {
+	if r.Seq != nil || r.PEName != "" || r.Source.IsValid() {
 		g.layoutFlags |= layoutHasExtras
 	}
 	if hasMixedFamilies(r) {
@@ -136,7 +138,7 @@ func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *record
 	}
 	return r.Client.IsValid() && r.Virtual.IsValid() && r.Dest.IsValid() &&
 		r.State <= math.MaxUint8 && r.Timeout >= 0 && r.Version.Clock <= conntable.MaxClock &&
-		r.Virtual.Addr().Is4() == !v6 &&
+		r.Virtual.Addr().Is4() == !v6 && (!r.Source.IsValid() || r.Source.Addr().Is4() == !v6) &&
 		len(r.PEName) <= maxPEName && len(r.PEData) <= math.MaxUint8
 }
 
@@ -333,6 +335,9 @@ func appendExtras(b []byte, r *conntable.Record) []byte {
 	if hasMixedFamilies(r) {
 		which |= extraDestAddr
 	}
+	if r.Source.IsValid() {
+		which |= extraSource
+	}
 	b = append(b, which)
 	if r.Seq != nil {
 		for _, s := range [2]conntable.Seq{r.Seq.In, r.Seq.Out} {
@@ -347,6 +352,10 @@ func appendExtras(b []byte, r *conntable.Record) []byte {
 	}
 	if which&extraDestAddr != 0 {
 		b = appendAddr(b, r.Dest.Addr(), r.Dest.Addr().Is6())
+	}
+	if which&extraSource != 0 {
+		b = appendAddr(b, r.Source.Addr(), r.Source.Addr().Is6())
+		b = binary.BigEndian.AppendUint16(b, r.Source.Port())
 	}
 	return b
 }

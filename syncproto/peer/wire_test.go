@@ -187,6 +187,9 @@ func drawRecord(t *rapid.T) conntable.Record {
 	if rapid.Bool().Draw(t, "pe") {
 		r.PEName, r.PEData = "sip", rapid.SliceOfN(rapid.Byte(), 1, 255).Draw(t, "data")
 	}
+	if rapid.IntRange(0, 3).Draw(t, "full NAT") == 0 {
+		r.Source = netip.AddrPortFrom(r.Virtual.Addr(), rapid.Uint16().Draw(t, "source port"))
+	}
 	if rapid.Bool().Draw(t, "seq") {
 		r.Seq = &conntable.SeqPair{In: conntable.Seq{Init: rapid.Uint32().Draw(t, "init")}}
 	}

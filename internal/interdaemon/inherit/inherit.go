@@ -5,7 +5,7 @@
 //
 //   - A daemon reads the saru.toml in the folder of its own file, and its own keys win.
 //   - A saru.toml whose control.expect does not name the daemon changes nothing for it, even
-//     if that file is broken. No file of 0.1.0 or 0.2.0 has that key.
+//     if that file is broken. No file of 0.1.0 or 0.2.0 has that key. Only share.full_nat always counts.
 //   - Only the keys that are inherited are validated here. The others are saru's matter.
 //   - An error is one line that names saru.toml.
 //   - Reading does not look at the network, which may come later.

@@ -16,6 +16,9 @@ import (
 // IPVS is the beginning of the keys of IPVS. They are missing until its module is loaded.
 const IPVS = "net/ipv4/vs/"
 
+// IPVSConntrack makes IPVS leave its new connections to connection tracking.
+const IPVSConntrack = IPVS + "conntrack"
+
 // hostPrefix is where a container can have a writable /proc/sys/net. Runtimes make /proc/sys
 // read-only and refuse mounts below it. Lifting that altogether would also open
 // kernel.core_pattern, which names a program that the host runs as root.

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"io"
+	"net/netip"
 	"time"
 
 	"saru/conntable"
@@ -20,6 +21,8 @@ type Conn struct {
 	Virtual         string  `json:"virtual"`
 	Dest            string  `json:"dest"`
 	FWMark          uint32  `json:"fwmark,omitempty"`
+	// Source is what the real server sees in place of Client under full NAT.
+	Source netip.AddrPort `json:"source,omitzero"`
 	// ForwardMethod is the forwarding method: masq, gate, ipip, local or bypass.
 	ForwardMethod string `json:"forward"`
 	Template      bool   `json:"template,omitempty"`
@@ -39,7 +42,7 @@ type Conn struct {
 func ConnOf(r *conntable.Record, self conntable.NodeID) Conn {
 	return Conn{
 		Protocol: source.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), SecondsToExpiry: r.Remaining.Seconds(),
-		Client: source.KernelClient(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
+		Client: source.KernelClient(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), Source: r.Source, FWMark: r.FWMark,
 		ForwardMethod: source.ForwardMethodName(r.Flags), Template: r.Template, Deleted: r.Deleted,
 		Owned: isOwnedBy(r, self), VersionClock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
 	}

@@ -302,7 +302,7 @@ func (a *audit) announceKernelChanges(k *source.Entry, r *conntable.Record) {
 	// The connection was deleted before its bucket moved here.
 	case r.Deleted && r.Version.Node != a.engine.selfID && !a.wasUsedAfter(k, r):
 		a.deleteKernelEntry(k)
-	case r.Deleted || k.Dest != r.Dest || k.State != r.State:
+	case r.Deleted || k.Dest != r.Dest || k.State != r.State, a.engine.translations.hasMissedSource(r):
 		a.announceEntry(k, r)
 	// The injection has given the template its whole timeout, and no client has used it.
 	case k.Template && r.Version.Node == survivorsNode:
@@ -363,6 +363,7 @@ func (a *audit) announceEntry(k *source.Entry, r *conntable.Record) {
 		// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn).
 		update.Flags &^= inactive
 	}
+	a.engine.translations.readSource(&update.Connection)
 	a.engine.enqueue(a.engine.mirror.Apply(&update, a.engine.localUpdateQueues()))
 	a.incrementCounter(&a.counts.ChangesAnnounced)
 }
@@ -390,7 +391,7 @@ func (a *audit) repairKernelEntry(k *source.Entry, r *conntable.Record) {
 		// A client has reused its port and begun a handshake here, which the sync
 		// threads do not report.
 	case k.Template && k.Dest != r.Dest:
-		a.engine.replaceTemplate(recordOfEntry(k).Connection)
+		a.engine.replaceTemplate(a.engine.recordOfEntry(k).Connection)
 	// A difference that two passes have seen is not an update in flight.
 	case k.Dest != r.Dest && a.notInKernel.increment(&k.Key) >= 2:
 		a.engine.mirror.NoteMove(k.Key)

@@ -19,6 +19,7 @@
 //	lost*                 entries that leave the kernel although their connections live
 //	renew                 entries that would expire too early after a failover
 //	overload              what gives way when the mirror is full, and when that is reported
+//	fullnat               the sources that connection tracking gives to the clients
 //	routed*               addresses whose packets may reach any director at any time
 //	rejoin                peers that are not heard, and catching up after a cut
 //	handover_*            saru's requests while buckets move, and other planned moves

@@ -48,7 +48,10 @@ type Engine struct {
 	resumedFromSuspendAt atomic.Pointer[time.Time]
 
 	// Startup.
-	startedAt   time.Time
+	startedAt time.Time
+	// translations is nil without full NAT.
+	translations *translations
+
 	startupScan *startupScan
 	ready       chan struct{}
 	synced      atomic.Bool

@@ -104,6 +104,7 @@ func (e *Engine) injectRecords(ctx context.Context, recs []conntable.Record, con
 		case e.isReplacingTemplate(&r.Key):
 		default:
 			e.traceInjected(r)
+			e.injectTranslation(r)
 			conns = appendForKernel(conns, r, r.Moved)
 		}
 	}
@@ -152,7 +153,7 @@ func (e *Engine) awaitInjected(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err == nil && e.recentInjections.lostDatagramCount() == lossesBefore:
-			return nil
+			return e.awaitTranslations(ctx)
 		case err == nil:
 			// Lost records were queued again, so wait for those too.
 			continue

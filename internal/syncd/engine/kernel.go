@@ -41,10 +41,11 @@ func (e *Engine) readKernelTableWith(read func(func() error, func(*source.Entry)
 
 // recordOfEntry converts the kernel's entry k to a record for the mirror. The caller sets the
 // version.
-func recordOfEntry(k *source.Entry) conntable.Record {
+func (e *Engine) recordOfEntry(k *source.Entry) conntable.Record {
 	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
 	source.ToMirrorForm(&r.Connection)
+	e.translations.readSource(&r.Connection)
 	if k.WasInjected {
 		r.Flags |= conntable.FlagSync
 	}

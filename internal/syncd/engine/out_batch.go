@@ -42,7 +42,7 @@ func (e *Engine) addToBatchLocked(k *usersync.Record, v conntable.Version) {
 	*word |= bit
 	n := len(*recs)
 	*recs = slices.Grow(*recs, 1)[:n+1]
-	fillRecordFromEvent(k, v, &(*recs)[n])
+	e.fillRecordFromEvent(k, v, &(*recs)[n])
 }
 
 // mergeBatchIfItHasLocked brings the mirror's entry of k up to date.

@@ -49,7 +49,7 @@ func (e *Engine) HandleCapturedBatch(conns []conntable.Connection) {
 		for i := range conns[:n] {
 			if e.shouldAnnounce(&conns[i]) {
 				c.recs = c.recs[:len(c.recs)+1]
-				fillRecord(&conns[i], v, &c.recs[len(c.recs)-1])
+				e.fillRecord(&conns[i], v, &c.recs[len(c.recs)-1])
 			}
 		}
 		e.mergeCaptured(c)
@@ -58,7 +58,7 @@ func (e *Engine) HandleCapturedBatch(conns []conntable.Connection) {
 }
 
 // fillRecord fills r with a deep copy of the kernel's report c, at version v.
-func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
+func (e *Engine) fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Record) {
 	r.Connection = *c
 	r.Version = v
 	r.Remaining = c.Timeout
@@ -68,6 +68,7 @@ func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Recor
 		r.Seq = &conntable.SeqPair{In: c.Seq.In, Out: c.Seq.Out}
 	}
 	r.PEData = slices.Clone(c.PEData)
+	e.translations.readSource(&r.Connection)
 	source.ToMirrorForm(&r.Connection)
 	if r.Timeout <= 0 {
 		r.Timeout, r.Remaining = fallbackEntryTimeout, fallbackEntryTimeout

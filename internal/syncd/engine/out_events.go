@@ -96,7 +96,7 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 
 func (e *Engine) mergeEventAt(now *conntable.Moment, k *usersync.Record, v conntable.Version) {
 	var r conntable.Record
-	fillRecordFromEvent(k, v, &r)
+	e.fillRecordFromEvent(k, v, &r)
 	minSuppressed := time.Duration(0)
 	if k.Kind == usersync.KindUpdate {
 		minSuppressed = minSuppressedTimeout(e.mirrorSize())
@@ -105,7 +105,7 @@ func (e *Engine) mergeEventAt(now *conntable.Moment, k *usersync.Record, v connt
 }
 
 // fillRecordFromEvent fills r with a deep copy of the event k, at version v.
-func fillRecordFromEvent(k *usersync.Record, v conntable.Version, r *conntable.Record) {
+func (e *Engine) fillRecordFromEvent(k *usersync.Record, v conntable.Version, r *conntable.Record) {
 	// A composite literal would copy the connection twice.
 	r.Connection = k.Connection
 	r.Version = v
@@ -116,6 +116,7 @@ func fillRecordFromEvent(k *usersync.Record, v conntable.Version, r *conntable.R
 		r.Seq = &conntable.SeqPair{In: k.Seq.In, Out: k.Seq.Out}
 	}
 	r.PEData = slices.Clone(k.PEData)
+	e.translations.readSource(&r.Connection)
 }
 
 func (e *Engine) mergeEventRecord(now *conntable.Moment, r *conntable.Record, minSuppressed time.Duration) {

@@ -112,6 +112,10 @@ func (e *Engine) runTasks(ctx context.Context) error {
 	g.Go(func() error { return task.Every(ctx, templateStepInterval, e.advanceTemplateReplacements) })
 	g.Go(func() error { return e.audit.run(ctx) })
 	g.Go(func() error { return e.runRefresher(ctx) })
+	if e.translations != nil {
+		g.Go(func() error { return e.watchTranslations(ctx) })
+		g.Go(func() error { return e.runTranslationRepair(ctx) })
+	}
 	if e.saruSocket != "" {
 		g.Go(func() error { return e.pollOwnership(ctx) })
 	}

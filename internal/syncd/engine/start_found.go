@@ -11,7 +11,7 @@ func (e *Engine) addFoundEntry(k *source.Entry, q conntable.Queue) {
 	if !e.shouldAnnounce(&k.Connection) {
 		return
 	}
-	r := recordOfEntry(k)
+	r := e.recordOfEntry(k)
 	r.Version = conntable.IdleVersion(e.selfID, r.Timeout-r.Remaining)
 	res := e.mirror.Apply(&r, q)
 	if res.Outcome == conntable.Added {

@@ -28,6 +28,10 @@ func (e *Engine) joinCluster(ctx context.Context) error {
 			return nil
 		}
 	}
+	if e.translations != nil {
+		// Found entries are not injected again, and nobody has watched their translations.
+		e.translations.noteUnknownLoss()
+	}
 	if e.toKernel.waitFlushed(ctx) != nil || !e.awaitMatchingDigests(ctx) || !e.awaitServicesIfLarge(ctx) || e.awaitInjected(ctx) != nil {
 		return nil
 	}

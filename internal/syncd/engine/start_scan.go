@@ -105,7 +105,7 @@ func (e *Engine) mergeFoundEntry(k *source.Entry) {
 	var mirrored conntable.Record
 	if e.mirror.Lookup(k.Key, &mirrored) {
 		earlier := e.isOwnUpdate(mirrored.Version) && !e.isFromThisRun(mirrored.Version)
-		conflicts, found := mirrored.Dest != k.Dest || mirrored.Deleted, recordOfEntry(k)
+		conflicts, found := mirrored.Dest != k.Dest || mirrored.Deleted, e.recordOfEntry(k)
 		switch {
 		case earlier && !conflicts:
 			e.updateFromScan(k, &found, &mirrored)

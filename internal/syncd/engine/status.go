@@ -26,7 +26,7 @@ func (e *Engine) Status() api.Status {
 	sessionFault := cmp.Or(e.peerSession.NameConflict(), e.peerSession.Trouble())
 	st := api.Status{
 		Node: e.nodeName, Synced: e.Synced(), IsStopping: e.isStopping.Load(), Source: k.Source, Limitations: slices.Concat(k.Limitations, source.CommonLimitations),
-		DegradedReason: cmp.Or(sessionFault, k.DegradedReason, e.deferral.RepairFailure()),
+		DegradedReason: cmp.Or(sessionFault, k.DegradedReason, e.deferral.RepairFailure(), e.translations.describeRefusal()),
 		Filter:         e.filter.Load().String(), RecordsFilteredOut: e.recordsFilteredOut.Load(),
 		UptimeSeconds: time.Since(e.startedAt).Round(time.Millisecond).Seconds(),
 		Connections: api.ConnectionCounts{

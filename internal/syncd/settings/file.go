@@ -121,7 +121,8 @@ func LoadWithoutKeys(path string) (*Settings, error) {
 	if err := config.Parse(path, string(text), &f); err != nil {
 		return nil, err
 	}
-	inherited, err := f.inheritFrom(inherit.Read(path))
+	saru := inherit.Read(path)
+	inherited, err := f.inheritFrom(saru)
 	if err != nil {
 		return nil, err
 	}
@@ -129,6 +130,10 @@ func LoadWithoutKeys(path string) (*Settings, error) {
 	s, err := f.check(inherited)
 	if err != nil {
 		return nil, err
+	}
+	s.SysctlClaimsDir, s.HasFullNAT = saru.FindFullNAT()
+	if s.HasFullNAT && s.MaxFirstPacketDelay > 0 {
+		return nil, config.Invalidf("kernel.defer: under share.full_nat a packet gets its source only after it was held back; remove the key")
 	}
 	s.Origins = origins
 	s.Text = text

@@ -40,6 +40,9 @@ type Settings struct {
 	// MaxFirstPacketDelay is how long a first packet may be held back, or 0 if none is.
 	MaxFirstPacketDelay time.Duration
 	MirrorLimit         int
+	// HasFullNAT is set if a share in saru.toml has full_nat. SysctlClaimsDir is then that of saru.
+	HasFullNAT      bool
+	SysctlClaimsDir string
 	// Filter is nil if all services are mirrored.
 	Filter *Filter
 	// Legacy is nil without legacy directors.
@@ -107,6 +110,7 @@ func KeysNeedingRestart(a, b *Settings) (keys []string) {
 		{"kernel.source", func(s *Settings) any { return s.KernelSource }},
 		{"kernel.defer", func(s *Settings) any { return s.MaxFirstPacketDelay }},
 		{"kernel.limit", func(s *Settings) any { return s.MirrorLimit }},
+		{"share.full_nat of saru.toml", func(s *Settings) any { return s.HasFullNAT }},
 		{"legacy", func(s *Settings) any { return s.Legacy }},
 		{"control.socket", func(s *Settings) any { return s.ControlSocket }},
 		{"control.saru", func(s *Settings) any { return s.SaruSocket }},

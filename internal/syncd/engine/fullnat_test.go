@@ -1,0 +1,57 @@
+package engine
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"testing"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/kernel/conntrack"
+	"saru/internal/syncd/source"
+	"saru/test/fixture/sourcetest"
+	"saru/test/testnet"
+)
+
+// Many flows have had few sources, and their records arrive in any order.
+func TestRepliesGoToTheLastUserOfEachSource(t *testing.T) {
+	const seeds, flows, sources = 20, 12, 3
+	var table *conntrack.Table
+	if err := testnet.Within(testnet.NewNamespace(t), func() (err error) {
+		table, err = conntrack.Open()
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	// Each seed also finds the translations of the one before.
+	for seed := range uint64(seeds) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		e := benchEngine("d1", 0, newNullTransport(nil))
+		e.SetKernel(sourcetest.New())
+		e.MirrorTranslations(table)
+		var recs []conntable.Record
+		lastUserByReply := map[conntrack.Tuple]netip.AddrPort{}
+		for i := range flows {
+			idle := time.Duration(flows-i) * time.Minute
+			r := conntable.Record{Connection: tcp(i+1, 0, time.Hour), Remaining: time.Hour - idle}
+			r.Protocol = source.UDP
+			r.Version = conntable.Version{Clock: e.clock.Now() - uint64(idle.Microseconds()), Node: conntable.NodeIDOf("d2")}
+			r.Source = netip.AddrPortFrom(r.Virtual.Addr(), 2000+uint16(random.IntN(sources)))
+			recs = append(recs, r)
+			lastUserByReply[conntrack.Tuple{Protocol: r.Protocol, From: r.Dest, To: r.Source}] = r.Client
+		}
+		for _, i := range append(random.Perm(flows), random.Perm(flows)...) {
+			e.mirror.Apply(&recs[i], 0)
+			e.injectTranslation(&recs[i])
+		}
+		for reply, want := range lastUserByReply {
+			if got, err := table.Find(reply); got.Original.From != want {
+				t.Errorf("seed %d: replies to %v go to %v, not %v: %v", seed, reply.To, got.Original.From, want, err)
+			}
+		}
+		if why := e.Status().DegradedReason; why != "" {
+			t.Errorf("seed %d: %s", seed, why)
+		}
+	}
+}
