@@ -53,6 +53,7 @@
 //	   faultlog   an event for the beginning and the end of each director's faults; no I/O
 //
 //	1  verdict    whether the whole cluster is healthy, and why not; no I/O
+//	   nat        the sysctls that the translation of clients' addresses needs
 //	   handshake  samples the clients' handshakes, and tells whether they are answered
 //	   changes    one line for each thing that happened, from the directors' events; no I/O
 //

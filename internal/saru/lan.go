@@ -204,7 +204,7 @@ func (ls *lanShare) warnOfFirewallAndLargeNetworks() {
 // diagnoseProbeFailure checks this machine for common reasons why probes fail: a firewall that
 // drops by default, LAN faults, a stale virtual address, or another tool's tc program.
 func (ls *lanShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
-	drops, err := nft.PolicyObstacles(settings.TablePrefix, ls.startSettings.RealServerSide != nil)
+	drops, err := nft.PolicyObstacles(settings.TablePrefix, ls.startSettings.RealServerSide != nil || ls.startSettings.HasFullNAT)
 	claims, _ := ls.lanWatcher.AddressConflicts.Recent(time.Now())
 	own, _ := ls.process.findStrayVIPs(ls.clientLANs[0]) // The reconciler reports the error.
 	bpfFilter := bpfFilterOf(ls.filter)

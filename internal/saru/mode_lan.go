@@ -14,12 +14,14 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/desired"
+	"saru/internal/kernel/sysctl"
 	"saru/internal/kernel/underlay"
 	"saru/internal/saru/api"
 	"saru/internal/saru/arp"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/nat"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -49,6 +51,8 @@ type lanShare struct {
 	ownerMACs *lanwatch.OwnerMACs
 	// realServerLAN is nil except under LVS-NAT.
 	realServerLAN *lan.LAN
+	// natSysctls has no sources except under full NAT.
+	natSysctls nat.Sysctls
 
 	// startedAt is when the share began to run, and so to listen to its peers.
 	startedAt time.Time
@@ -120,6 +124,12 @@ func (ls *lanShare) open(ctx context.Context, c *engine.Config) (context.Context
 		ipvs.AddShare(s)
 		ls.divisionUpdater = services.NewDivisionUpdater(ls.log, &ls.currentSettings, ipvs.Services)
 		ls.divisionUpdater.FindDivisionToJoin = ls.findDivisionToJoin
+	}
+	ls.natSysctls = nat.Sysctls{Claims: sysctl.Claims{Dir: ls.process.sysctlClaimsDir}, Sources: s.ListNATSources()}
+	if s.HasFullNAT {
+		if err := ls.natSysctls.Restore(); err != nil {
+			return nil, err
+		}
 	}
 	ls.openMulticastHeartbeatPath()
 	if err := ls.openFilterAndLANs(); err != nil {
@@ -232,6 +242,14 @@ func (ls *lanShare) tasks() []task.Task {
 	if s.UsesIPVS {
 		add("hook for resets", ls.keepResetHook)
 	}
+	if s.UsesIPVS && !s.HasFullNAT {
+		ownRules := &nat.OwnRules{
+			Log: ls.log, Claims: &ls.natSysctls.Claims, SetFault: ls.engine.SetFault,
+			LacksCommonGateway: !s.Mode.HasSingleOwner() && s.RealServerSide == nil,
+			HasNATServer:       func() (bool, error) { return ls.process.serviceReader.HasNATServer(ls.loadVIPs()) },
+		}
+		add("the operator's NAT rules", ownRules.Run)
+	}
 	add("interfaces", ls.awaitRestartRequest)
 	linkChanges := ls.reconciler.Subscribe()
 	add("bridges and bonds", func(ctx context.Context) error { return ls.underlay.Follow(ctx, linkChanges) })
@@ -307,6 +325,9 @@ func (ls *lanShare) kernelObjects(ctx context.Context) (all []requiredKernelObje
 		add(disabledLRO{s.Interface}, fault.HarmUnproven)
 	}
 	add(sysctlsRequiredBy(s), fault.HarmLasting)
+	if s.HasFullNAT {
+		add(&ls.natSysctls, fault.HarmLasting)
+	}
 	if ls.realServerLAN != nil {
 		add(&strayVIPCheck{ls.process, ls.realServerLAN, false}, fault.HarmUnproven)
 	}
@@ -375,7 +396,7 @@ func (ls *lanShare) close() error {
 		if ls.filter != nil {
 			errs = append(errs, ls.filter.Close())
 		}
-		errs = append(errs, ls.lanMode.close(), ls.underlay.Close())
+		errs = append(errs, ls.lanMode.close(), ls.underlay.Close(), ls.natSysctls.Release())
 	}
 	for _, port := range ls.arpPortByDevice {
 		errs = append(errs, port.Close())

@@ -16,6 +16,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/daemon/filewatch"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/saru/api"
 	"saru/internal/saru/arp"
 	"saru/internal/saru/handshake"
@@ -70,6 +71,8 @@ type process struct {
 	trackers *track.Set
 	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
 	lanChanges *lan.Changes
+	// sysctlClaimsDir records the sysctls that the shares and syncd need for NAT.
+	sysctlClaimsDir string
 	// routeInterfaces holds the interfaces that the routed shares have in common.
 	routeInterfaces route.Interfaces
 	// arpAgents ask the hosts on each interface for all shares together.
@@ -110,6 +113,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
 	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p.sysctlClaimsDir = inherit.SysctlClaimsDir(cfg.ControlSocket)
 	p.verdictChanges = make(chan struct{}, 1)
 	p.files = filewatch.New(o.Log, o.ConfigPath, p.validateFiles)
 	for _, s := range cfg.Shares {

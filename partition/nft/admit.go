@@ -48,6 +48,9 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
 		t.chains = slices.Concat(t.chains, t.movingBucketChains(cfg), []chain{t.ownedBucketChain(cfg, s)}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
+		if len(cfg.NATSources) > 0 {
+			t.chains = append(t.chains, t.fullNATChains(cfg.NATSources)...)
+		}
 	}
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))

@@ -70,6 +70,10 @@ type Config struct {
 	// packets. It is nil if the real servers' packets do not pass this director.
 	Inside *Inside
 
+	// NATSources turns on full NAT for the connections that IPVS translates. The first source of a
+	// family also serves the interfaces without one. It has no effect with Queues or in a Companion.
+	NATSources []NATSource
+
 	// Backstop adds a chain after IPVS, and must be set only if IPVS takes the packets. In the
 	// buckets given to Settle, the chain drops SCTP packets that IPVS does not know, so that
 	// the host does not abort their associations. Without IPVS (target "local") that would

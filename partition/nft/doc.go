@@ -139,6 +139,7 @@
 //	interfaces.go       their copies for Config.FurtherInterfaces
 //	decide.go           the chains that find a packet's service, class and bucket
 //	family.go           the fields of IPv4 and IPv6, and the bucket's computation
+//	fullnat.go          the chains that translate the clients' addresses
 //	inside.go           the chains for real servers' packets under LVS-NAT
 //	expr.go             the building blocks of rules
 //	queued.go           the table for package queue, where user space decides

@@ -28,6 +28,14 @@ func TestSavedRulesetLoads(t *testing.T) {
 		"local":  func(c *nft.Config) { c.Own, c.Local, c.Plan = true, true, many },
 		"block":  func(c *nft.Config) { c.Own, c.Local, c.Plan.Default.Method = true, true, partition.ByBlock },
 		"NAT":    func(c *nft.Config) { *c = insideConfig() },
+		"full NAT": func(c *nft.Config) {
+			c.Relabeled, c.Plan = true, many
+			c.NATSources = []nft.NATSource{
+				{Interface: "eth0", Addr: netip.MustParseAddr("10.77.0.1")},
+				{Interface: "eth0", Addr: many.VIPs[0].Addr()},
+				{Interface: "eth1", Addr: many.VIPs[1].Addr()},
+			}
+		},
 		"queues": func(c *nft.Config) { c.Queues = &nft.Queues{First: 7, N: 2} },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -90,6 +90,9 @@ func listShare(l *checklist.List, s *settings.Share) {
 	if s.HasFastPath() {
 		l.Notef(label, "fast path in %s", s.FastPath)
 	}
+	for _, source := range s.ListNATSources() {
+		l.Notef(label, "full NAT from %v on %s", source.Addr, source.Interface)
+	}
 	if in := s.RealServerSide; in != nil {
 		l.Notef("inside", "%v on %s, real servers in %s", in.GatewayAddr, in.Interface, settings.JoinVIPs(in.Networks))
 		l.Detailf("inside", "MAC %v", in.SharedMAC)

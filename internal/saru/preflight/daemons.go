@@ -149,6 +149,7 @@ func (d *daemonSet) check(l *checklist.List, hasSaruFailed, isVerbose bool) (all
 		}
 		l.Include(daemon, &own)
 	}
+	d.warnOfServicesUnderNAT(l)
 	return errors.Join(all, d.checkDirectorsAsRealServers(l))
 }
 

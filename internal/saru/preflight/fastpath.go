@@ -19,7 +19,7 @@ type FastPathObstacle struct{ Cause, Remedy string }
 // net/netfilter/nf_conntrack_proto_tcp.c). By default it keeps no state that could break: IPVS discards
 // a packet's new entry, and an entry that a reply creates in mid-stream is liberal.
 func FindConntrackObstacle() FastPathObstacle {
-	if !sysctl.IsOn(sysctl.IPVS+"conntrack") || sysctl.IsOn("net/netfilter/nf_conntrack_tcp_be_liberal") {
+	if !sysctl.IsOn(sysctl.IPVSConntrack) || sysctl.IsOn("net/netfilter/nf_conntrack_tcp_be_liberal") {
 		return FastPathObstacle{}
 	}
 	return FastPathObstacle{

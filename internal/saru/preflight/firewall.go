@@ -51,7 +51,7 @@ func (d *daemonSet) planFirewall() *firewall.Plan {
 	director := &firewall.Director{
 		Saru: d.saru, Checkd: d.checkdEndpoints, Services: d.configuredServices(),
 		// Without IPVS the sysctl is missing, and will start as 0.
-		IPVSUsesConntrack: sysctl.Value(sysctl.IPVS+"conntrack") == "1",
+		IPVSUsesConntrack: sysctl.IsOn(sysctl.IPVSConntrack) || slices.ContainsFunc(d.saru.Shares, func(s *settings.Share) bool { return s.HasFullNAT }),
 	}
 	var gaps []string
 	var err error

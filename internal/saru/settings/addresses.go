@@ -86,6 +86,9 @@ func (s *Share) CheckAddressChange(next *Share) error {
 	if after := s.WithAddressesOf(next); s.RealServerSide != nil && after.OutboundVIP() != s.OutboundVIP() {
 		return fmt.Errorf("%v is the source of the real servers' outgoing connections, and is no longer the first address", s.OutboundVIP())
 	}
+	if !slices.Equal(s.ListNATSources(), s.WithAddressesOf(next).ListNATSources()) {
+		return errors.New("an interface's first address of a family is the source of full NAT, and has changed")
+	}
 	_, err := partition.NewDivider(s.WithAddressesOf(next).Plan())
 	return err
 }

@@ -87,6 +87,7 @@ type ShareSection struct {
 	Backend               string          `toml:"backend"`
 	XDP                   bool            `toml:"xdp"`
 	FastPath              string          `toml:"fast_path"`
+	FullNAT               bool            `toml:"full_nat"`
 	TrafficTarget         string          `toml:"target"`
 	MaxFragmentsPerSecond int             `toml:"fragments"`
 	ProbeMode             string          `toml:"probe"`

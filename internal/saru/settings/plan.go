@@ -120,6 +120,7 @@ func (s *Share) FilterConfig() nft.Config {
 		Name: s.TableName(), Interface: s.Interface, MAC: s.MAC, Lease: s.KernelLease(), ShareID: s.ID, Backstop: s.UsesIPVS,
 		Plan: s.Plan(), Fragments: s.MaxFragmentsPerSecond, ShortLeases: s.ShortLeases, Inside: s.filterRealServerSide(), Own: s.Mode.ForwardsFrames(),
 	}
+	c.NATSources = s.ListNATSources()
 	c.Local = s.KeepsLocalConns()
 	if s.UsesIPVS {
 		c.ResetDelay = s.TCPResetDelay

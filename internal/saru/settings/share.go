@@ -61,6 +61,8 @@ type Share struct {
 	ProbePorts []uint16
 	// UnmatchedAddrs is control.unmatched, which all shares have in common.
 	UnmatchedAddrs []netip.Prefix
+	// HasFullNAT is set if this director translates the clients' addresses.
+	HasFullNAT bool
 	// RealServerSide is nil except under LVS-NAT.
 	RealServerSide *RealServerSide
 	// HashSeed is the secret seed of the hash that picks a flow's bucket.

@@ -46,7 +46,7 @@ func (f *File) validateNamedShare(search interfaceSearch) (*Share, error) {
 	}
 	for _, check := range []func(*Share) error{
 		f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare, f.validateFastPath,
-		f.validateRealServerSide, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys,
+		f.validateRealServerSide, f.validateFullNAT, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys,
 	} {
 		if err := check(s); err != nil {
 			return nil, err

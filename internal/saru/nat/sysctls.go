@@ -1,0 +1,89 @@
+// Package nat keeps the sysctls that source translation needs: those of share.full_nat, and the one
+// that lets connections return to a director beside the operator's own rules. The rules of full NAT
+// are in partition/nft, and syncd mirrors its translations.
+package nat
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"saru/internal/desired"
+	"saru/internal/kernel/sysctl"
+	"saru/partition/nft"
+)
+
+const (
+	// keyLiberalTCP turns off the test of TCP's window. A director to which a connection returns still
+	// has the old window, and would call all packets invalid (tcp_in_window in nf_conntrack_proto_tcp.c).
+	keyLiberalTCP = "net/netfilter/nf_conntrack_tcp_be_liberal"
+	// keyIPv6Forwarding has no equivalent for one interface.
+	keyIPv6Forwarding = "net/ipv6/conf/all/forwarding"
+)
+
+// Sysctls are the settings of full NAT, as a desired.Object.
+type Sysctls struct {
+	sysctl.Claims
+	Sources []nft.NATSource
+}
+
+func (*Sysctls) String() string { return "the sysctls of full NAT" }
+
+// Wanted implements desired.Object.
+func (s *Sysctls) Wanted() desired.State {
+	want := desired.State{sysctl.IPVSConntrack: "1", keyLiberalTCP: "1"}
+	for _, source := range s.Sources {
+		if source.Addr.Is4() {
+			want["net/ipv4/conf/"+source.Interface+"/forwarding"] = "1"
+		} else {
+			want[keyIPv6Forwarding] = "1"
+		}
+	}
+	return want
+}
+
+// Found implements desired.Object.
+func (s *Sysctls) Found() (desired.State, error) {
+	found := desired.State{}
+	for key := range s.Wanted() {
+		value, err := sysctl.Read(key)
+		if err != nil {
+			return nil, err
+		}
+		found[key] = value
+	}
+	return found, nil
+}
+
+// Restore implements desired.Object.
+func (s *Sysctls) Restore() (err error) {
+	want := s.Wanted()
+	if want[keyIPv6Forwarding] != "" {
+		err = s.keepRouterAdvertisements()
+	}
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		err = errors.Join(err, s.Set(key, want[key]))
+	}
+	if err != nil {
+		return fmt.Errorf("set %v: %w", s, err)
+	}
+	return nil
+}
+
+// keepRouterAdvertisements must precede IPv6 forwarding, which deletes the learned default routes of
+// each interface unless its accept_ra is 2 (rt6_purge_dflt_routers in net/ipv6/route.c).
+func (s *Sysctls) keepRouterAdvertisements() (err error) {
+	const unlessForwarding, always = "1", "2"
+	paths, _ := filepath.Glob(sysctl.Path("net/ipv6/conf/*/accept_ra")) // The pattern is valid.
+	for _, path := range paths {
+		key := strings.TrimPrefix(path, sysctl.Path(""))
+		// Another share, or a run that has crashed, may have set the value already.
+		if value := sysctl.Value(key); value == always || value == unlessForwarding && sysctl.IsOff(keyIPv6Forwarding) {
+			err = errors.Join(err, s.Set(key, always))
+		}
+	}
+	return err
+}

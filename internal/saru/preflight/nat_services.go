@@ -1,0 +1,75 @@
+package preflight
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/health"
+	"saru/internal/daemon/checklist"
+	"saru/partition/nft"
+)
+
+// warnOfServicesUnderNAT names each way in which a share's services under NAT lose clients, once.
+func (d *daemonSet) warnOfServicesUnderNAT(l *checklist.List) {
+	const ftpPort = 21
+	isNamed := map[string]bool{}
+	warnOnce := func(format string, args ...any) {
+		if !isNamed[format] {
+			isNamed[format] = true
+			l.Warnf("NAT", format+"; see guide-nat.md", args...)
+		}
+	}
+	for _, s := range d.saru.Shares {
+		sources := s.ListNATSources()
+		for _, service := range d.configuredServices() {
+			id, servers := service.ID, listRemoteNATServers(service)
+			if !s.UsesIPVS || !s.HasLAN() || !s.IsVIP(id.Addr.Addr()) || len(servers) == 0 {
+				continue
+			}
+			if id.Protocol == "tcp" && id.Addr.Port() == ftpPort {
+				warnOnce("FTP logins at %s hang after a failover or a drain if ip_vs_ftp has rewritten their commands; let the servers name the virtual address, and use a firewall mark", id.Label())
+			}
+			if !s.Mode.HasSingleOwner() && s.RealServerSide == nil {
+				warnOnce("all directors serve %s without a shared gateway, so each start or drain ends connections; run 'saru init' with --full_nat or --gateway", id.Label())
+			}
+			if !s.HasFullNAT {
+				continue
+			}
+			if service.OnePacket {
+				warnOnce("full NAT cannot translate the clients of %s; remove one_packet, and set a short timeouts.udp", id.Label())
+			}
+			for _, server := range servers {
+				device := findOutgoingInterface(server)
+				isSource := func(n nft.NATSource) bool { return n.Interface == device && n.Addr.Is4() == server.Is4() }
+				if device != "" && !slices.ContainsFunc(sources, isSource) {
+					warnOnce("%v is reached by %s, where full NAT has no source, so its replies may get lost; add a free address on %[2]s to share.addresses", server, device)
+				}
+			}
+		}
+	}
+}
+
+func listRemoteNATServers(service health.Service) (all []netip.Addr) {
+	for _, s := range service.Servers {
+		if a := s.Addr.Addr(); s.Forward == health.NAT && !a.IsLoopback() && a != service.ID.Addr.Addr() {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+// findOutgoingInterface returns "" for an address of this machine, or one without a route.
+func findOutgoingInterface(to netip.Addr) string {
+	routes, err := netlink.RouteGet(to.AsSlice())
+	if err != nil || len(routes) == 0 || routes[0].Type == unix.RTN_LOCAL {
+		return ""
+	}
+	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	if err != nil {
+		return ""
+	}
+	return link.Attrs().Name
+}
