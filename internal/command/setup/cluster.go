@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net"
@@ -91,6 +92,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.inspectServiceScripts(m)
 	p.compareServices(services, alerts)
 	p.keepPresentGateway(m, dir)
+	p.chooseModeForMasquerading(m, d, dir)
 	p.chooseMode()
 	p.convertWeights(m)
 	p.compareVRRPPriorities()
@@ -128,7 +130,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.noteDirectorsAsRealServers()
 	p.chooseLease()
 	p.offerPageTracker(m)
-	if err := p.checkFastPathFlag(); err != nil {
+	if err := cmp.Or(p.checkFastPathFlag(), p.checkFullNATFlag()); err != nil {
 		return nil, err
 	}
 	return p, nil

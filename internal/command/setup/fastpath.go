@@ -21,7 +21,7 @@ func (cs *clusterSpec) checkFastPathFlag() error {
 }
 
 func (cs *clusterSpec) suitsFastPath(s *shareSpec) bool {
-	return cs.Target != targetLocal && len(s.addrs) > 0 && !s.lacksServices && s.natInside == nil
+	return cs.Target != targetLocal && len(s.addrs) > 0 && !s.lacksServices && s.natInside == nil && !cs.HasFullNAT
 }
 
 func (cs *clusterSpec) renderFastPath(t *tomlWriter, s *shareSpec) {

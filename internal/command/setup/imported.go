@@ -76,6 +76,7 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 		r.NATGateway = valueNone
 	}
 	for _, s := range theirs.shares {
+		r.HasFullNAT = r.HasFullNAT || s.FullNAT
 		if s.Inside != nil {
 			r.NATGateway = s.Inside.Address
 		}
@@ -89,7 +90,7 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 	}
 	var files Files
 	cs, err := planCluster(ctx, m, r, nil, dir)
-	if err == nil && r.NATGateway == "" {
+	if err == nil && r.NATGateway == "" && !r.HasFullNAT {
 		r.NATGateway = theirs.guessGatewayFlag(cs)
 		if r.NATGateway != "" {
 			cs, err = planCluster(ctx, m, r, nil, dir)

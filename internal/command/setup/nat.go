@@ -9,6 +9,7 @@ import (
 	"saru/internal/base/printable"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/saru/settings"
 )
 
 // serversBehindNAT returns the real servers whose replies must pass a director.
@@ -30,13 +31,13 @@ func (cs *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	if cs.NATGateway == "" && len(servers) > 0 {
 		cs.NATGateway = cs.guessNATGateway(servers)
 		if cs.NATGateway == "" {
-			cs.NATGateway = d.ask(askGateway, `Default gateway of the real servers, which the directors will share, or "none"`, "")
+			cs.NATGateway = askForGateway(d)
 		} else if len(cs.groups) > 0 {
 			cs.Remarkf(cs.groups[0].at, "%s is taken for the real servers' gateway, so all directors answer at it, and nothing is routed through the other virtual addresses; "+
 				"if it leads to a program on the owner, or hosts use such a route, add --mode single --force", cs.NATGateway)
 		}
 		if cs.NATGateway == "" {
-			return nil, blame(config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0]), askGateway)
+			return nil, blame(config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --full_nat if they masquerade the clients", servers[0]), askGateway)
 		}
 	}
 	if cs.NATGateway == "" || cs.NATGateway == valueNone {
@@ -81,6 +82,33 @@ func (cs *clusterSpec) keepPresentGateway(m *Machine, dir string) {
 			return
 		}
 	}
+}
+
+// chooseModeForMasquerading chooses mode single for NAT without a gateway. A real server then knows a
+// connection by one director's address, so each further director that serves would end connections.
+func (cs *clusterSpec) chooseModeForMasquerading(m *Machine, d *Dialog, dir string) {
+	servers := serversBehindNAT(cs.services...)
+	if len(servers) == 0 || cs.HasFullNAT || cs.Target == targetLocal || cs.isRouted() {
+		return
+	}
+	// Without groups findNATInside would ask, but too late for the mode.
+	if cs.NATGateway == "" && len(cs.groups) == 0 && cs.guessNATGateway(servers) == "" {
+		cs.NATGateway = askForGateway(d)
+	}
+	if cs.NATGateway != valueNone {
+		return
+	}
+	// A director in another mode than the running ones would stay out.
+	single := settings.ModeSingle.String()
+	if present, isPresent := readPresentMode(m, dir); cs.Mode == "" && (!isPresent || present == single || cs.ignoresPresentMode) {
+		cs.Mode = single
+		cs.addRemarkf(saruFileName, "the mode is single, because the servers behind NAT have no shared gateway; if the directors masquerade the clients, "+
+			"a failover ends all connections unless you use --full_nat")
+	}
+}
+
+func askForGateway(d *Dialog) string {
+	return d.ask(askGateway, `Default gateway of the real servers, which the directors will share, or "none"`, "")
 }
 
 // findGatewayLAN returns the address of --gateway, and this director's own address on its LAN.
@@ -242,7 +270,7 @@ func (cs *clusterSpec) attachNATInside(in *natInsideSpec) error {
 	case 1:
 		users[0].natInside = in
 	default:
-		return config.Invalidf("the services on %s and on %s use NAT, and need a gateway each; use --gateway none, then write [share.inside] for each", users[0].device, users[1].device)
+		return config.Invalidf("the services on %s and on %s use NAT, and need a gateway each; use --mode flood --gateway none, then write [share.inside] for each", users[0].device, users[1].device)
 	}
 	return nil
 }

@@ -128,7 +128,9 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	if cs.dividesByClientAddr && !cs.isSingle() {
 		t.writeKey("sense", "src-addr")
 	}
-	if len(s.addrs) > 0 {
+	if cs.getsFullNAT(s) {
+		t.writeKey("full_nat", true)
+	} else if len(s.addrs) > 0 {
 		t.writeKey("backend", settings.BackendAuto)
 	}
 	target := cs.Target

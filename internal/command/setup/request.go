@@ -24,6 +24,8 @@ type Request struct {
 	ClusterName, Mode, Target    string
 	// FastPath is share.fast_path, or "".
 	FastPath string
+	// HasFullNAT is share.full_nat.
+	HasFullNAT bool
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
 

@@ -42,7 +42,7 @@ func (r *Request) applyModeFlags() error {
 	case r.NATGateway != "" && r.NATGateway != valueNone:
 		return config.Invalidf("--gateway: LVS-NAT does not work in mode routed; leave the flag out, and the real servers are reached by tunnel")
 	}
-	return nil
+	return r.applyFullNATFlag()
 }
 
 // noteDirectorsOffLAN adds a task if the old program's unicast may have crossed a router.

@@ -85,12 +85,17 @@ func (ic *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *R
 	if len(ic.services) > 0 || r.Target == targetLocal {
 		return config.Invalidf("--servers goes neither with --target local nor with the services of --from; leave one out")
 	}
-	if i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 {
+	// Under full NAT, an address without a port is the source on the real servers' LAN.
+	hasPort := slices.ContainsFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port != 0 })
+	if i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 && !(r.HasFullNAT && hasPort) {
 		return blame(config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(ic.virtualAddrs[i].Addr, 80)), askAddress)
 	}
 	ic.checkdConfig.Services = nil
 	hasBothFamilies := slices.ContainsFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.Is6() != ic.virtualAddrs[0].Is6() })
 	for _, v := range ic.virtualAddrs {
+		if v.port == 0 {
+			continue
+		}
 		servers := checks.StringList(slices.Clone(r.Servers))
 		if own := selectFamily(servers, v.Is6()); hasBothFamilies && len(own) > 0 {
 			servers = own
@@ -106,6 +111,9 @@ func (ic *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *R
 	}
 	if err := ic.buildServices(ctx, m, &checks.Report{OmitsIgnoredPorts: true}); err != nil {
 		return blame(err, askServers)
+	}
+	if r.NATGateway == valueNone && !r.HasFullNAT && !r.isRouted() {
+		ic.addRemarkf(checkdFileName, "with --gateway none the real servers get direct routing; for NAT without a gateway, use --full_nat")
 	}
 	ic.explainIgnoredPorts(r)
 	return nil
@@ -132,7 +140,7 @@ func (ic *importedConfig) newService(m *Machine, r *Request, otherProtocol strin
 	default:
 		ic.addRemarkf(checkdFileName, "no check speaks %s; add one that tests the servers' program; see checks-protocols.md", strings.ToUpper(otherProtocol))
 	}
-	if r.NATGateway != "" && r.NATGateway != valueNone {
+	if r.HasFullNAT || r.NATGateway != "" && r.NATGateway != valueNone {
 		service.ForwardingMethod = "nat"
 	}
 	if r.isRouted() {
@@ -165,7 +173,7 @@ func (ic *importedConfig) addUDPCheck(m *Machine, servers checks.StringList) che
 // explainIgnoredPorts adds a task for servers with another port than their service's.
 // Whoever types such a port expects clients to go there.
 func (ic *importedConfig) explainIgnoredPorts(r *Request) {
-	remedy := "or use NAT, with --gateway"
+	remedy := "or use NAT, with --gateway or --full_nat"
 	if r.isRouted() {
 		remedy = "since mode routed has no NAT"
 	}

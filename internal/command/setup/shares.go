@@ -55,7 +55,9 @@ func (s *shareSpec) probePorts() (ports []int) {
 
 // isLocalOnOwner reports whether only a share's owner has its addresses, as under keepalived and
 // heartbeat.
-func (cs *clusterSpec) isLocalOnOwner() bool { return cs.isSingle() && len(cs.groups) > 0 }
+func (cs *clusterSpec) isLocalOnOwner() bool {
+	return cs.HasFullNAT || cs.isSingle() && len(cs.groups) > 0
+}
 
 func (cs *clusterSpec) buildShares(d *Dialog) error {
 	var unshared []netip.Addr
@@ -70,6 +72,8 @@ func (cs *clusterSpec) buildShares(d *Dialog) error {
 			printable.JoinAbbreviated(printable.Strings(slices.Compact(unshared))))
 	}
 	switch {
+	case cs.HasFullNAT && len(cs.groups) == 0:
+		return cs.buildFullNATShare(d)
 	case cs.isLocalOnOwner():
 		return cs.buildSharesByGroup(d)
 	case cs.isRouted():
