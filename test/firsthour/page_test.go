@@ -25,6 +25,7 @@ var testedSections = map[string][]string{
 	"docs/keys.md":             {"Changing the key"},
 	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Prepare", "Switch", "Clean up"},
 	"docs/guide-heartbeat.md":  {"Before", "Prepare", "Switch"},
+	"docs/guide-nat.md":        {"Full NAT", "NAT"},
 	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "Clouds"},
 }
 
