@@ -141,6 +141,7 @@
 //	family.go           the fields of IPv4 and IPv6, and the bucket's computation
 //	fullnat.go          the chains that translate the clients' addresses
 //	inside.go           the chains for real servers' packets under LVS-NAT
+//	untranslated.go     those behind IPVS, for port forwards, routed and outgoing connections
 //	expr.go             the building blocks of rules
 //	queued.go           the table for package queue, where user space decides
 //	companion.go        the table for package bpf, where a BPF program decides

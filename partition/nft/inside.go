@@ -29,11 +29,7 @@ import (
 //	                │ an error about such ──────► quote_in0_0, …
 //	                │ else ─────────────────────► by the remote address
 //
-// IPVS runs in the forward hook at the priorities 99 and 100. A packet that still has a real
-// server's source address after that belongs to no connection that IPVS knows. If it is a
-// reply, the chain "leaks" drops it, since the client would answer it with a reset of the real
-// server's socket. The flows that real servers open are masqueraded to the first virtual
-// address, and keep their port if it is free.
+// untranslated.go has the rules that come behind IPVS.
 
 // An Inside is the real servers' side of a share under LVS-NAT. The real servers' networks are
 // in the plan.
@@ -46,15 +42,7 @@ type Inside struct {
 	From netip.Addr
 }
 
-const (
-	forwardPriority           = inputPriority
-	untranslatedChainPriority = afterIPVSPriority
-	natPriority               = 100 // srcnat
-)
-
-// The states of connection tracking (enum ip_conntrack_info in
-// linux/netfilter/nf_conntrack_common.h; NF_CT_STATE_BIT).
-const ctStateInvalid, ctStateUntracked = 1, 1 << 6
+const forwardPriority = inputPriority
 
 // reversed returns the layout with source and destination exchanged, for a packet that the
 // service sends.
@@ -84,11 +72,6 @@ func (t *table) addRealServerNetworkSet(f *vipFamily) {
 // matchFromRealServer matches packets whose source is a real server.
 func (v *vipFamily) matchFromRealServer() exprs {
 	return rule(v.matchFamily(), exprs{loadPayload(networkHeader, keyReg, v.packetLayout.clientAddrOffset, v.packetLayout.addrLen), inSet(v.realServerNetworks, keyReg)})
-}
-
-// matchToRealServer matches packets whose destination is a real server.
-func (v *vipFamily) matchToRealServer() exprs {
-	return exprs{loadPayload(networkHeader, keyReg, v.packetLayout.vipOffset, v.packetLayout.addrLen), inSet(v.realServerNetworks, keyReg)}
 }
 
 // lvsNATChains returns the chains of LVS-NAT. base is the ingress chain of the LAN interface,
@@ -124,59 +107,6 @@ func (t *table) lvsNATChains(cfg *Config, s filterSecrets, base *chain) []chain 
 		chains = append(chains, ingress)
 	}
 	return chains
-}
-
-// untranslatedPacketChains returns the chains for real servers' packets that IPVS did not
-// translate.
-func (t *table) untranslatedPacketChains(cfg *Config) []chain {
-	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: untranslatedChainPriority}
-	nat := chain{name: "outbound", chainType: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
-	for i := range t.families {
-		f := &t.families[i]
-		if f.realServerNetworks == nil {
-			continue
-		}
-		leaks.rules = append(leaks.rules, t.dropUntranslatedRules(f)...)
-		if f.isFamilyOf(cfg.Inside.From) {
-			nat.rules = append(nat.rules, rule(f.matchFromRealServer(), t.matchNotToRealServer(f), snat(f, cfg.Inside.From)))
-		}
-	}
-	return []chain{leaks, nat}
-}
-
-// matchNotToRealServer matches packets whose destination is not a real server.
-func (t *table) matchNotToRealServer(f *vipFamily) exprs {
-	return exprs{loadPayload(networkHeader, keyReg, f.packetLayout.vipOffset, f.packetLayout.addrLen), notInSet(f.realServerNetworks, keyReg)}
-}
-
-// snat translates a packet's source address to from. The packet keeps its port if that is
-// free.
-func snat(f *vipFamily, from netip.Addr) exprs {
-	proto := uint32(unix.NFPROTO_IPV6)
-	if f.is4 {
-		proto = unix.NFPROTO_IPV4
-	}
-	return exprs{
-		immediate(unix.NFT_REG_1, from.AsSlice()...),
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: proto, RegAddrMin: unix.NFT_REG_1},
-	}
-}
-
-// dropUntranslatedRules returns the rules that keep packets from leaving with a real server's
-// address. They drop replies that IPVS did not know, and packets that connection tracking
-// cannot translate.
-func (t *table) dropUntranslatedRules(f *vipFamily) []exprs {
-	l := f.packetLayout.reversed()
-	rules := []exprs{rule(f.matchFromRealServer(), f.matchToRealServer(), accept())}
-	if ports := t.addReplyPortSet(f); ports != nil {
-		rules = append(rules, rule(f.matchFromRealServer(),
-			exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePortOffset, 2), inSet(ports, protoReg)}, incrementCounter(counterUntranslatedDrops), drop()))
-	}
-	untranslatable := exprs{
-		&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, andMask(unix.NFT_REG_1, nativeUint32(ctStateInvalid|ctStateUntracked)),
-		compare(expr.CmpOpNeq, 0, 0, 0, 0),
-	}
-	return append(rules, rule(f.matchFromRealServer(), untranslatable, incrementCounter(counterUntranslatedDrops), drop()))
 }
 
 func portKey(proto uint8, port uint16) []byte {

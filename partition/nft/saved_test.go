@@ -36,6 +36,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 				{Interface: "eth1", Addr: many.VIPs[1].Addr()},
 			}
 		},
+		"router": func(c *nft.Config) { *c = insideConfig(); c.Relabeled = true },
 		"queues": func(c *nft.Config) { c.Queues = &nft.Queues{First: 7, N: 2} },
 	} {
 		t.Run(name, func(t *testing.T) {

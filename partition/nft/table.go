@@ -123,6 +123,9 @@ type vipFamily struct {
 	supersededFlows *nftables.Set
 	// realServerNetworks is the set of the real servers' networks under LVS-NAT, or nil.
 	realServerNetworks *nftables.Set
+	// routedFlows holds the connections that a standby routes to real servers. It is nil except under
+	// LVS-NAT with one owner.
+	routedFlows *nftables.Set
 
 	// seenResets holds this host's recent TCP resets of unknown connections, and delayedResets
 	// those of them that must still wait. Both are nil without Config.ResetDelay.
@@ -385,6 +388,9 @@ func (t *table) initialSets() []setWithElements {
 	}
 	for _, f := range t.families {
 		sets = append(sets, setWithElements{Set: f.supersededFlows})
+		if f.routedFlows != nil {
+			sets = append(sets, setWithElements{Set: f.routedFlows})
+		}
 		if f.seenResets != nil {
 			sets = append(sets, setWithElements{Set: f.seenResets}, setWithElements{Set: f.delayedResets})
 		}
