@@ -9,6 +9,7 @@
 //	memlimit     the memory of the machine or the cgroup
 //	nftable      small nftables tables of ours, and the chains of other programs
 //	nl           netlink: interfaces, routes, neighbours, and a codec that does not allocate
+//	owncalls     lets a director's own programs call its virtual services
 //	rawsys       system calls that leave the Go runtime's monitor asleep, and the kernel's clocks
 //	revocation   the frame that ends a paused director's lease
 //	sock         packet and multicast sockets, socket filters, and the Internet checksum

@@ -57,6 +57,13 @@ func (ls *lanShare) openLAN(device string, addresses []netip.Prefix, mac net.Har
 	}
 	// The real servers' gateway stays on lo of all directors.
 	c.CallerMakesVIPsLocal = ls.ownerNetwork != nil && !c.Router
+	if s.UsesIPVS && !c.Router {
+		c.CallsFrom = device
+		if in != nil {
+			// The real servers answer this address directly, and not through another director.
+			c.CallsFrom = in.Interface
+		}
+	}
 	// Splits are looked for on share.interface only.
 	if !c.Router && device == s.Interface {
 		c.Answer = ls.noteClientHostAndAnswer

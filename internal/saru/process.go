@@ -173,6 +173,9 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 	if p.lanChanges, err = openStateFiles(cfg.ControlSocket); err != nil {
 		return nil, err
 	}
+	p.lanChanges.OwnCallsFailed = func(err error) {
+		p.Log.Warn("programs on this director may not reach the virtual services; clients are not affected", "err", err)
+	}
 	for _, err := range p.lanChanges.Damaged {
 		p.Log.Warn("cannot read a state file; sysctls changed by an earlier run will not be restored", "err", err)
 	}

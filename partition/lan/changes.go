@@ -30,6 +30,14 @@ type Changes struct {
 	claimFilter *claimfilter.Filter
 	// lacksARPFilter is set once the kernel has refused the filter's table for IPv4.
 	lacksARPFilter atomic.Bool
+	// calls is nil until a LAN has Config.CallsFrom or Tidy runs, and again when no LAN is open.
+	calls *ownCalls
+	// areCallsOutdated is set if a LAN or an address may have changed since calls was updated.
+	areCallsOutdated bool
+
+	// OwnCallsFailed, unless nil, is called when the kernel begins to refuse what Config.CallsFrom
+	// needs. Set it before a LAN is opened. It must not use the Changes or a LAN.
+	OwnCallsFailed func(error)
 
 	// Damaged has an error for each state file that could not be parsed. Of the changes in
 	// such a file, only addresses and routes can be undone, because they carry our label or
@@ -96,6 +104,11 @@ func (c *Changes) addLAN(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.openLANs = append(c.openLANs, l)
+	if l.cfg.CallsFrom != "" {
+		if err := c.openOwnCallsLocked(); err != nil {
+			return fmt.Errorf("lan: %w", err)
+		}
+	}
 	return c.setSysctlsAndAddVIPsLocked(l)
 }
 
@@ -108,6 +121,7 @@ func (c *Changes) reapply(l *LAN) error {
 }
 
 func (c *Changes) setSysctlsAndAddVIPsLocked(l *LAN) error {
+	defer c.updateOwnCallsLocked()
 	// The filter and the sysctls come first: the kernel must never answer for the addresses.
 	if err := c.installClaimFilterLocked(l); err != nil {
 		return err
@@ -168,6 +182,8 @@ func (c *Changes) Tidy() (undone []string, err error) {
 			c.state.Local = append(c.state.Local, vip)
 		}
 	}
+	// A kernel without nftables fails here, and has no such leftovers either.
+	_ = c.openOwnCallsLocked()
 	return c.undoUnneededLocked(h)
 }
 
@@ -176,6 +192,9 @@ func (c *Changes) Tidy() (undone []string, err error) {
 func (c *Changes) undoUnneededLocked(h *netlink.Handle) (undone []string, err error) {
 	removed, err := c.removeUnneededVIPsFromLo(h)
 	restored, serr := c.state.restoreSysctls(c.needsSysctl)
+	// The routes go first, since they keep an address local.
+	c.areCallsOutdated = true
+	c.updateOwnCallsLocked()
 	if err = errors.Join(err, serr, c.updateClaimFilterLocked()); len(c.state.Local)+len(c.state.Sysctls) == 0 {
 		err = errors.Join(err, c.state.removeFile())
 	} else if len(removed)+len(restored) > 0 {
@@ -190,6 +209,9 @@ func (c *Changes) needsVIPOnLo(vip netip.Prefix) bool {
 
 func (c *Changes) needsSysctl(key string) bool {
 	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool {
+		if key == acceptLocalPath(l.cfg.Interface) {
+			return l.needsAcceptLocal()
+		}
 		isForVIPsOnLo := key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") || key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore")
 		return isForVIPsOnLo && l.hasIPv4VIPOnLo() || slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})

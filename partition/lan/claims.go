@@ -26,6 +26,7 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 	}
 	// A change from here on is left for the next call.
 	c.claimFilter.IsOutdated()
+	c.areCallsOutdated = true
 	vips := slices.Clone(c.state.Local)
 	// An address that we keep on lo is another program's if an interface has it. During a migration
 	// that is VRRP, which serves the clients while the directors wait.
@@ -102,6 +103,7 @@ func (c *Changes) checkClaimFilter() (intact bool, err error) {
 	if c.claimFilter.IsOutdated() {
 		_ = c.updateClaimFilterLocked()
 	}
+	c.updateOwnCallsLocked()
 	_ = c.undoObsoleteARPSysctlsLocked()
 	return c.claimFilter.IsIntact()
 }

@@ -55,6 +55,11 @@ type Config struct {
 	// machine only while it serves them. As with VRRP, the reverse path filter then stays as it is.
 	CallerMakesVIPsLocal bool
 
+	// CallsFrom, unless empty, lets this host call the services that IPVS has at the single virtual
+	// addresses. It names the interface whose address becomes the calls' source. If that is
+	// Interface, answers from a virtual address are let in there, as direct routing needs.
+	CallsFrom string
+
 	// NoRedirects turns off ICMP redirects, for an interface that forwards packets to
 	// hosts on the same LAN.
 	NoRedirects bool

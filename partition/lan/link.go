@@ -13,6 +13,7 @@ import (
 
 	"saru/internal/base/limit"
 	"saru/internal/kernel/nl"
+	"saru/internal/kernel/owncalls"
 )
 
 // LinkUp is the state of a working interface.
@@ -225,7 +226,9 @@ func findVIPsOnInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.R
 		if limit.IsResourceExhausted(err) {
 			return nil, fmt.Errorf("lan: ask for %v: %w", v, err)
 		}
-		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL && v.IsSingleIP() {
+		isLocal := err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
+		// The route for the host's own calls outlasts an owner's address for a moment.
+		if isLocal && v.IsSingleIP() && routes[0].Protocol != owncalls.RouteProtocol {
 			all = append(all, v.Addr())
 		}
 	}

@@ -36,7 +36,7 @@ func adviseNonlocalBind(l *checklist.List, shares []*settings.Share) {
 }
 
 // ownTableNames matches the names of the daemons' tables. packaging/nftables/load-firewall has a copy.
-const ownTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
+const ownTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
 
 var savedTable = regexp.MustCompile(`(?m)^table \w+ (` + ownTableNames + `) \{$`)
 

@@ -1,0 +1,26 @@
+package owncalls
+
+import (
+	"errors"
+	"testing"
+
+	"saru/test/fixture/nfttest"
+	"saru/test/need"
+	"saru/test/testnet"
+)
+
+func TestSavedRulesetLoads(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	need.KernelOptions(t, "NFT_FIB_IPV4")
+	nfts := nfttest.DebianReleases(t)
+	err := testnet.Within(testnet.NewNamespace(t), func() error {
+		g, err := OpenGuard()
+		if err != nil {
+			return err
+		}
+		return errors.Join(g.Set([]string{"eth0"}), nfts.CheckRuleset(), g.Close())
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
