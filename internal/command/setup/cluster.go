@@ -31,6 +31,8 @@ type clusterSpec struct {
 	hasInterface         func(name string) bool
 	// convertsAs030 is that of the Machine.
 	convertsAs030 bool
+	// keepsAddrsOffStandbys gives a new cluster local = "owner". For a conversion see isLocalOnOwner.
+	keepsAddrsOffStandbys bool
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
@@ -114,6 +116,8 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		return nil, err
 	}
 	p.noteCallsFromVirtualAddrs()
+	p.planCallsOfLocalServers(m, dir)
+	p.noteGatewayLimits()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
 	p.noteServersOffLAN()

@@ -36,6 +36,8 @@ type Machine struct {
 	isShBash             bool
 	// tryForwarding returns an error if the kernel lacks what the modes forward and auto need.
 	tryForwarding func() error
+	// canFilterARP reports whether the kernel has what local = "owner" needs.
+	canFilterARP func() bool
 }
 
 // An interfaceAddr is an address of this machine on an interface other than loopback.
@@ -70,6 +72,7 @@ func InspectMachine() (*Machine, error) {
 	}
 	m.runsKeepalived = isKeepalivedRunning()
 	m.needsInterpreterLine = sync.OnceValue(needsInterpreterLine)
+	m.canFilterARP = sync.OnceValue(canFilterARP)
 	m.isShBash = isShBash()
 	for _, ifi := range interfaces {
 		if len(ifi.HardwareAddr) == 0 {

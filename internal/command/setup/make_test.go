@@ -54,6 +54,7 @@ func newMachine(d fakeDisk) *Machine {
 			return programFile{path: name, isExecutable: isScript || isBinary, isOpenToOthers: strings.HasPrefix(name, "/home/"), isBinary: isBinary, text: text}
 		},
 		needsInterpreterLine: func() bool { return false },
+		canFilterARP:         func() bool { return true },
 		tryForwarding:        func() error { return nil },
 		lookUpUser: func(name string) error {
 			if name != "" && name != "nobody" {

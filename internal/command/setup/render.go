@@ -116,6 +116,9 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeKey("interface", s.device)
 		t.writeKey("mac", cs.deriveMAC(s.addrs[0].Addr))
 		t.writeKey("mode", cs.Mode)
+		if cs.keepsAddrsOffStandbys {
+			t.writeKey("local", settings.LocalOnOwner)
+		}
 	}
 	if cs.isSingle() {
 		t.writeKey("prefer", s.preferred)

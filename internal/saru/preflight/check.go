@@ -34,8 +34,10 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 	for _, share := range cfg.Shares {
 		warnings = append(warnings, share.Warnings()...)
 		warnings = append(warnings, DescribeWrongInterface(ctx, []*settings.Share{share}), describeDirectorsBehindRouter(ctx, share))
-		if risk := describePathMTURisk(share); !slices.Contains(warnings, risk) {
-			warnings = append(warnings, risk)
+		for _, risk := range []string{describePathMTURisk(share), describeGatewayLimits(share)} {
+			if !slices.Contains(warnings, risk) {
+				warnings = append(warnings, risk)
+			}
 		}
 		listShare(l, share)
 	}
