@@ -39,8 +39,6 @@ type Loader struct {
 	IsImporting bool
 	// ReplacesVRRP is true for "saru init". See settings.File.ReplacesVRRP.
 	ReplacesVRRP bool
-	// ConvertsAs030 sets settings.File.ConvertsAs030.
-	ConvertsAs030 bool
 
 	// SkipDNSServers leaves the names with resolve= without servers. The daemon sets it,
 	// because it looks those names up itself.
@@ -130,7 +128,7 @@ func (l *Loader) readNonEmpty(name string) ([]byte, error) {
 
 func (l *Loader) parse(name, format string, text []byte, report *settings.Report) (*settings.File, error) {
 	report.DirectorIDs = l.DirectorIDs
-	f := &settings.File{SectionOrigin: settings.SectionOrigin{Start: settings.FileLine{File: name}}, IsImporting: l.IsImporting, ReplacesVRRP: l.ReplacesVRRP, ConvertsAs030: l.ConvertsAs030}
+	f := &settings.File{SectionOrigin: settings.SectionOrigin{Start: settings.FileLine{File: name}}, IsImporting: l.IsImporting, ReplacesVRRP: l.ReplacesVRRP}
 	switch format {
 	case FormatTOML:
 		return settings.Parse(name, text)

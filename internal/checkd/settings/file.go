@@ -36,8 +36,6 @@ type File struct {
 	// ReplacesVRRP is true if keepalived's VRRP or heartbeat is converted too. The remarks then name what that
 	// conversion loses.
 	ReplacesVRRP bool `toml:"-"`
-	// ConvertsAs030 gives the result of release 0.3.0, by which "saru init" knows that release's files.
-	ConvertsAs030 bool `toml:"-"`
 
 	// checkNameByDigest has the names of the added checks by the hash of their content.
 	checkNameByDigest map[[sha256.Size]byte]string

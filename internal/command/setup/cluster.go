@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"saru/health"
 	"saru/internal/base/input"
 	"saru/internal/base/printable"
 	"saru/internal/config"
@@ -29,10 +30,12 @@ type clusterSpec struct {
 	// interfacesWithoutMAC cannot be a share.interface.
 	interfacesWithoutMAC []string
 	hasInterface         func(name string) bool
-	// convertsAs030 is that of the Machine.
-	convertsAs030 bool
 	// keepsAddrsOffStandbys gives a new cluster local = "owner". For a conversion see isLocalOnOwner.
 	keepsAddrsOffStandbys bool
+	// inputsDigest identifies the flags, the answers and the old configuration.
+	inputsDigest string
+	// requestedServices includes the services that takeOverLocalServices has replaced.
+	requestedServices []health.Service
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
@@ -84,15 +87,16 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		p.serviceAddrSet[service.ID.Addr.Addr()] = true
 	}
 	p.interfacesWithoutMAC, p.hasInterface = m.interfacesWithoutMAC, m.hasInterface
-	p.convertsAs030 = m.ConvertsAs030
+	p.inputsDigest = r.digestInputs(s.sourceDigests)
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
 	p.placeAddedAddrs()
-	services, alerts := s.services, listAlerts(s.checkdConfig)
+	p.requestedServices = s.services
+	alerts := listAlerts(s.checkdConfig)
 	p.takeOverLocalServices(ctx, m)
 	p.inspectServiceScripts(m)
-	p.compareServices(services, alerts)
+	p.compareServices(p.requestedServices, alerts)
 	p.keepPresentGateway(m, dir)
 	p.chooseModeForMasquerading(m, d, dir)
 	p.chooseMode()
@@ -111,7 +115,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		return nil, config.Invalidf("ping node: %w", err)
 	}
 	p.chooseLocalOrIPVSTarget()
-	p.markSharesWithoutServices(m)
+	p.markSharesWithoutServices()
 	if err := p.proposeModeSingle(m, d, dir); err != nil {
 		return nil, err
 	}

@@ -44,6 +44,8 @@ type Command struct {
 	firstService virtualAddr
 	// trimmedAddrs has the values of --address of which only the address is taken.
 	trimmedAddrs []string
+	// inputsDigest is "" unless this run has made the files from its own inputs.
+	inputsDigest string
 }
 
 // Run exports this director's files, or makes or imports them. Depending on the flags it then
@@ -135,6 +137,7 @@ func (c *Command) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.recordInputs(files)
 	c.printFiles(files, written)
 	hasNewDropIn, err := c.liftSandbox(ctx, files)
 	if err != nil {
@@ -214,10 +217,11 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []checks.Re
 		c.firstService = p.virtualAddrs[0]
 	}
 	if !c.Force && !c.DryRun {
-		if earlier := c.findEarlierFiles(ctx, m, files); earlier != nil {
-			return earlier, newNotes("the files are what an earlier init wrote for these flags, so they stay; --force adds today's settings"), nil
+		if earlier, reason := c.findEarlierFiles(ctx, m, p, files); earlier != nil {
+			return earlier, newNotes(reason + "; --force adds today's settings, and --dry_run shows them"), nil
 		}
 	}
+	c.inputsDigest = p.inputsDigest
 	return files, p.sortedRemarks(), nil
 }
 

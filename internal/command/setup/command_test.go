@@ -70,7 +70,7 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	must(t, err)
 	first := s.contents()
 	key, private := strings.CutPrefix(first[keyFileName], "600 ")
-	if len(first) != len(allFileNames) || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "@10.97.0.1 ") {
+	if len(first) != len(allFileNames)+1 || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "@10.97.0.1 ") {
 		t.Fatalf("files %q, output\n%s", first, out)
 	}
 	if !strings.Contains(first[saruFileName], "reset_delay = '5s'") && !strings.Contains(first[saruFileName], `reset_delay = "5s"`) {
@@ -90,6 +90,7 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	export, err := s.run(0, Command{Export: true})
 	must(t, err)
 	must(t, os.RemoveAll(s.dir))
+	delete(first, inputsFileName)
 	imports := func(text string) Command { return Command{Import: true, In: strings.NewReader(text)} }
 	s.expectRefusal(2, imports(export), "no address of cluster.join")
 	for _, damaged := range []string{"", "null", export[:len(export)-2], strings.Replace(export, syncdFileName, "../other", 1)} {

@@ -28,5 +28,6 @@
 //   - The key never appears in a command's arguments or on a terminal.
 //   - An old setting that has an effect and is not converted gets a remark. A remark that needs
 //     action is a task. Only one that names no difference may be a detail, which needs --verbose.
+//   - No further guess about the text of a shell script is added. An unknown case becomes a task.
 //   - GenerateFiles learns about the machine only through Machine.
 package setup

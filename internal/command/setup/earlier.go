@@ -2,110 +2,158 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"maps"
-	"regexp"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 
-	"saru/internal/config"
+	"saru/health"
+	"saru/internal/base/input"
+	"saru/internal/checkd/loader/keepalived"
+	"saru/internal/saru/settings"
 )
 
 // This file is for a line of 'saru init' that runs again after an upgrade, as configuration
 // management does. The files that it wrote before lack what init has learned since. They must not
-// count as files that are in the way.
+// count as files that are in the way. Nothing here depends on what a certain release wrote.
 
-// addedKeyPattern matches the keys that init writes, and that an earlier release's
-// init did not write. Add each new one here.
-var addedKeyPattern = regexp.MustCompile(`^saru\.toml (share(\.\d+)?\.backend|timing\.(reset_delay|lease)|control\.expect)$|^checkd\.toml check\.path\.(fall|rise)$`)
+// inputsFileName is the file beside saru.toml that has the digests of init's inputs and of its result.
+// They cannot be in saru.toml: directors with different inputs must get equal files, and a digest
+// that all users can read would let them guess a password of the old configuration.
+const inputsFileName = ".inputs"
 
-// inheritedKeys maps the keys that 0.2.0 wrote for syncd and checkd to those of saru.toml from
-// which the daemons now take them.
-var inheritedKeys = map[string]string{
-	"syncd.toml sync.peers":        "saru.toml cluster.join",
-	"syncd.toml sync.key_file":     "saru.toml cluster.key_file",
-	"checkd.toml cluster.peers":    "saru.toml cluster.join",
-	"checkd.toml cluster.key_file": "saru.toml cluster.key_file",
+// A digestingFiles collects a digest of each file that is read. It ignores the names, because
+// that of a pipe may change.
+type digestingFiles struct {
+	keepalived.Files
+	digests map[string]bool
 }
 
-// findEarlierFiles returns the folder's files if they are what an earlier release wrote for the
-// same request, and otherwise nil. files is what this version would write.
-func (c *Command) findEarlierFiles(ctx context.Context, m *Machine, files Files) Files {
+func (f digestingFiles) ReadFile(name string) ([]byte, error) {
+	text, err := f.Files.ReadFile(name)
+	if err == nil {
+		f.digests[fmt.Sprintf("%x", sha256.Sum256(text))] = true
+	}
+	return text, err
+}
+
+// digestInputs must give the same result in all releases. So a new flag may count only if it is set.
+func (r *Request) digestInputs(sourceDigests map[string]bool) string {
+	inputs := []string{
+		r.VirtualAddrs.String(), r.Servers.String(), r.PreferredDirectors.String(),
+		r.Interface, r.NATGateway, r.ClusterName, r.Mode, r.Target, r.FastPath,
+	}
+	inputs = append(inputs, slices.Sorted(maps.Keys(sourceDigests))...)
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(inputs, "\x00"))))
+}
+
+func formatInputsRecord(inputsDigest string, files Files) []byte {
+	return fmt.Appendf(nil, "%s %s\n", inputsDigest, files.Digest())
+}
+
+// readInputsRecord returns nothing for files that were imported, or written by a release up to 0.4.0.
+func (c *Command) readInputsRecord() []byte {
+	record, _ := input.ReadFile(filepath.Join(c.configDir(), inputsFileName), input.MaxFileSize)
+	return record
+}
+
+func (c *Command) recordInputs(files Files) {
+	record := formatInputsRecord(c.inputsDigest, files)
+	if c.DryRun || c.inputsDigest == "" || bytes.Equal(record, c.readInputsRecord()) {
+		return
+	}
+	// The folder may be read-only if it had all files already, and the daemons need no record.
+	_ = os.WriteFile(filepath.Join(c.configDir(), inputsFileName), record, privateMode)
+}
+
+// findEarlierFiles returns the folder's files, and the reason, if they stay in place of the different
+// ones that this version would write. Otherwise it returns nil.
+func (c *Command) findEarlierFiles(ctx context.Context, m *Machine, cs *clusterSpec, files Files) (_ Files, reason string) {
 	// Files.Write reports a file that cannot be read.
-	present, err := ReadFiles(c.configDir())
-	if err != nil || present[saruFileName] == nil {
-		return nil
+	present, _ := ReadFiles(c.configDir())
+	present = present.WithoutKey()
+	// Whether servers on the directors need IPVS is init's own choice, which may have changed.
+	keepsIPVS := c.Target == "" && len(cs.requestedServices) > 0 && present.usesIPVS()
+	if !keepsIPVS {
+		// Any other file stays too, with a note.
+		maps.DeleteFunc(present, func(name string, _ []byte) bool { return files[name] == nil })
 	}
-	have, isValid := flattenFiles(present.selectNamesOf(files))
-	want, _ := flattenFiles(files)
-	if !isValid || maps.Equal(have, want) {
-		return nil
-	}
-	r := c.Request
-	r.omitsPathCheck = r.omitsPathCheck || !bytes.Contains(present[checkdFileName], []byte("path = {}"))
-	earlier := *m
-	earlier.ConvertsAs030 = true
-	if _, files, err = c.renderRequest(ctx, &earlier, r); err != nil {
-		return nil
-	}
-	present = present.selectNamesOf(files)
-	if len(present) != len(files) {
-		return nil
-	}
-	// Releases up to 0.3.0 wrote the interfaces' names.
-	have, _ = flattenFiles(present.WithInterfaceNames())
-	want, _ = flattenFiles(files.WithInterfaceNames())
-	maps.DeleteFunc(want, func(key, _ string) bool { return addedKeyPattern.MatchString(key) && have[key] == "" })
-	for key, source := range inheritedKeys {
-		if want[key] == "" && have[key] == want[source] {
-			delete(have, key)
-		}
-	}
-	if !maps.Equal(have, want) {
-		return nil
-	}
-	return present
-}
-
-// selectNamesOf returns those files of f that a setup has. Any other file stays, with a note.
-func (f Files) selectNamesOf(setup Files) Files {
-	f = maps.Clone(f)
-	maps.DeleteFunc(f, func(name string, _ []byte) bool { return setup[name] == nil })
-	return f
-}
-
-// flattenFiles returns all values as texts, by keys such as "saru.toml share.0.mode".
-func flattenFiles(f Files) (all map[string]string, isValid bool) {
-	all = map[string]string{}
-	for name, text := range f {
-		var table map[string]any
-		if !config.Peek(text, &table) {
-			return nil, false
-		}
-		for key, value := range table {
-			flattenValue(all, name+" "+key, value)
-		}
-	}
-	return all, true
-}
-
-func flattenValue(all map[string]string, path string, value any) {
-	table, _ := value.(map[string]any)
-	list, _ := value.([]any)
 	switch {
-	case len(table) > 0:
-		for key, inner := range table {
-			flattenValue(all, path+"."+key, inner)
-		}
-	case len(list) > 0 && isTable(list[0]):
-		for i, inner := range list {
-			flattenValue(all, fmt.Sprint(path, ".", i), inner)
-		}
-	default:
-		all[path] = fmt.Sprintf("%#v", value)
+	case len(present) < len(files), maps.EqualFunc(present, files, bytes.Equal):
+		return nil, ""
+	case !keepsIPVS && present.usesIPVS() != files.usesIPVS():
+		return nil, ""
+	case !maps.Equal(c.listRequestedValues(present), c.listRequestedValues(files)):
+		return nil, ""
 	}
+	if keepsIPVS || files[checkdFileName] != nil {
+		conf, err := m.Load(ctx, filepath.Join(c.configDir(), checkdFileName))
+		if err != nil || !maps.Equal(listMembers(conf.Services), listMembers(cs.requestedServices)) {
+			return nil, ""
+		}
+	}
+	switch record := c.readInputsRecord(); {
+	case len(record) == 0:
+		return present, "the present files stay, because they have these addresses, directors and servers, although other settings differ"
+	case bytes.Equal(record, formatInputsRecord(cs.inputsDigest, present)):
+		return present, "the present files stay, because an earlier init wrote them from the same flags and configuration"
+	}
+	return nil, ""
 }
 
-func isTable(value any) bool {
-	_, is := value.(map[string]any)
-	return is
+func (f Files) usesIPVS() bool {
+	_, shares := f.peekShares()
+	return slices.ContainsFunc(shares, func(s settings.ShareSection) bool { return s.TrafficTarget != targetLocal })
+}
+
+// listRequestedValues returns the values of saru.toml that follow from the request in any release.
+// It ignores which share has them.
+func (r *Request) listRequestedValues(f Files) map[string]bool {
+	values := map[string]bool{}
+	add := func(key string, value any) { values[fmt.Sprintln(key, value)] = true }
+	cluster, shares := f.WithInterfaceNames().peekShares()
+	add("name", cluster.Name)
+	add("join", cluster.JoinAddrs)
+	for _, s := range shares {
+		for _, text := range s.Addresses {
+			address, _, _ := strings.Cut(text, " ")
+			if r.isConversion() {
+				// Only some modes keep the prefix length.
+				address, _, _ = strings.Cut(address, "/")
+			}
+			add("address", address)
+		}
+		if s.Inside != nil {
+			add("address", s.Inside.Address)
+		}
+		if r.Mode != "" || r.IsRouted || !r.isConversion() {
+			add("mode", cmp.Or(s.Mode, settings.ModeFlood.String()))
+		}
+		if !r.isConversion() {
+			add("probe_ports", s.ProbePorts)
+		}
+		if r.Interface != "" {
+			add("interface", s.Interface)
+		}
+		if len(r.PreferredDirectors) > 0 {
+			add("prefer", s.PreferredOwners)
+		}
+		add("fast_path", s.FastPath)
+	}
+	return values
+}
+
+func listMembers(services []health.Service) map[health.Member]bool {
+	members := map[health.Member]bool{}
+	for _, service := range services {
+		for _, server := range service.Servers {
+			members[health.Member{Service: service.ID, Server: server.Addr}] = true
+		}
+	}
+	return members
 }

@@ -15,7 +15,7 @@ import (
 // nothing, and the virtual server exists for its check, whose failure stops keepalived. Or the owner
 // may balance over all directors. saru drops such packets, but can divide the clients itself.
 func (cs *clusterSpec) takeOverLocalServices(ctx context.Context, m *Machine) {
-	mayBeLocal := cs.Target == "" || cs.Target == targetLocal && !m.ConvertsAs030
+	mayBeLocal := cs.Target == "" || cs.Target == targetLocal
 	if len(cs.groups) == 0 || len(cs.services) == 0 || !mayBeLocal || len(cs.Servers) > 0 {
 		return
 	}
@@ -25,7 +25,7 @@ func (cs *clusterSpec) takeOverLocalServices(ctx context.Context, m *Machine) {
 	case !slices.ContainsFunc(cs.services, func(s health.Service) bool { return !cs.isLocalService(s) }):
 		cs.Remarkf(at, "the only real server is this director itself, so each director now answers with its own, "+
 			"and hands over while that fails; the virtual server's %s", rest)
-	case !m.ConvertsAs030 && !cs.isRouted() && cs.balancesOverDirectors(ctx, m):
+	case !cs.isRouted() && cs.balancesOverDirectors(ctx, m):
 		// With --target local and no --mode, such a file has always given mode single.
 		cs.hadAllDirectorsServing = cs.Target == ""
 		cs.findNeedsOfAddrs("")
@@ -50,11 +50,11 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 		cs.Remarkf(at, "without NAT the server gets its clients at %v, so it must listen there or on all addresses", service.ID.Addr)
 	}
 	isBalanced := len(service.Servers) > 1
-	needsProbe := isBalanced || len(server.Probes) == 0 || m.ConvertsAs030
+	needsProbe := isBalanced || len(server.Probes) == 0
 	var trackers []trackerSpec
 	for _, p := range server.Probes {
 		testsOnlyPort := p.Check.Kind == "connect" && p.Target.Port() == service.ID.Addr.Port()
-		if m.ConvertsAs030 || isBalanced && testsOnlyPort {
+		if isBalanced && testsOnlyPort {
 			continue
 		}
 		switch tracker, ok := cs.convertOwnCheck(m, at, p); {

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -75,25 +74,5 @@ func TestOwnRealServerKeepsItsTimeForARestart(t *testing.T) {
 	got := fmt.Sprintln(trackers[0].Connect, trackers[0].Interval, trackers[0].RetryInterval, *trackers[0].Fall)
 	if got != "10.9.0.0/24:80 6s 4s 6\n" || strings.Contains(file+remarks, "probe_ports") || strings.Contains(remarks, taskPrefix) {
 		t.Errorf("%s\n%s", file, remarks)
-	}
-}
-
-func TestEarlierFilesWithOwnServersOrWeightsAreKept(t *testing.T) {
-	instance := formatInstance("A", "10.9.0.110", "state MASTER", "priority 150", "track_interface {\neth1 weight -80\neth2 weight 5\n}")
-	for _, servers := range [][]string{{"10.9.0.2"}, {"10.9.0.2", "10.9.0.3"}} {
-		m := newMachine(fakeDisk{"k": instance + formatServiceOn("", "TCP_CHECK {\n}", servers...)})
-		dir := t.TempDir()
-		c := Command{Request: Request{ConvertFrom: "k", Peers: ListFlag{"10.9.0.3"}}, ConfigPath: filepath.Join(dir, saruFileName)}
-		earlier := *m
-		earlier.ConvertsAs030 = true
-		_, files, err := c.renderRequest(t.Context(), &earlier, c.Request)
-		must(t, err)
-		for name, text := range files {
-			writeFiles(t, dir, map[string]string{name: string(text)})
-		}
-		_, files, err = c.renderRequest(t.Context(), m, c.Request)
-		if must(t, err); c.findEarlierFiles(t.Context(), m, files) == nil {
-			t.Errorf("with the servers %v the files are in the way", servers)
-		}
 	}
 }

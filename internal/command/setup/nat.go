@@ -137,9 +137,6 @@ func (cs *clusterSpec) addGatewayAddress() error {
 	if len(users) == 0 {
 		users = cs.findSharesWithNAT(cs.selectServicesOfFamily(gateway))
 	}
-	if cs.convertsAs030 {
-		users = nil
-	}
 	s := slices.Concat(users, cs.findSharesWithNAT(cs.services), cs.shares)[0]
 	s.addrs = append(s.addrs, virtualAddr{Addr: gateway, device: lan.device, prefixLen: lan.Bits()})
 	cs.remarkOnUsersApart(s.at, gateway, users)
@@ -162,7 +159,7 @@ func (cs *clusterSpec) selectServicesOfFamily(gateway netip.Addr) []health.Servi
 // The old program moved both groups at the same time. Here only the share with services waits for
 // checkd and syncd, so the servers' replies would go to a director that does not have the clients.
 func (cs *clusterSpec) mergeGatewayShares() {
-	if cs.Target == targetLocal || cs.NATGateway == valueNone || cs.convertsAs030 {
+	if cs.Target == targetLocal || cs.NATGateway == valueNone {
 		return
 	}
 	// Without --gateway the address is invalid, and so in no network and no share.

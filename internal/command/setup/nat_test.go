@@ -47,12 +47,6 @@ func TestGatewayInAnInstanceOfItsOwnMovesWithTheServices(t *testing.T) {
 			t.Errorf("%s: the import says %v", name, remarks)
 		}
 	}
-	// The files of that release must still be recognized when its line runs again.
-	m := newMachine(fakeDisk{})
-	m.ConvertsAs030 = true
-	if file, _ := convertKeepalived(t, m, Request{Mode: "single"}, outside+inside+twoLANs); strings.Count(file, "[[share]]") != 2 {
-		t.Errorf("0.3.0 wrote two shares, and not\n%s", file)
-	}
 }
 
 // keepalived needs an instance for each address family, so a site with both has two gateways.
@@ -107,20 +101,15 @@ func TestNamedGatewayMovesWithTheServicesBehindIt(t *testing.T) {
 	far := formatService("FAR", "10.9.0.111", "192.168.7.21")
 	inside := formatInstance("IN", "192.168.6.1", "priority 150", "interface eth1")
 	second := formatService("MAIL", "10.9.0.112", "192.168.6.22")
-	for name, c := range map[string]struct {
-		text, want, apart string
-		is030             bool
-	}{
-		"another family":  {six + near, "[2001:db8::110] [10.9.0.110 192.168.6.1/24 dev eth1]", "", false},
-		"another network": {far + near, "[10.9.0.111] [10.9.0.110 192.168.6.1/24 dev eth1]", "", false},
-		"a router":        {six + far, "[2001:db8::110] [10.9.0.111 192.168.6.1/24 dev eth1]", "", false},
-		"an instance":     {six + far + inside, "[2001:db8::110] [10.9.0.111 192.168.6.1 dev eth1]", "", false},
-		"a second user":   {near + second, "[10.9.0.110 192.168.6.1/24 dev eth1] [10.9.0.112]", "moves apart from vrrp_instance MAIL", false},
-		"0.3.0":           {far + near, "[10.9.0.111 192.168.6.1/24 dev eth1] [10.9.0.110]", "", true},
+	for name, c := range map[string]struct{ text, want, apart string }{
+		"another family":  {six + near, "[2001:db8::110] [10.9.0.110 192.168.6.1/24 dev eth1]", ""},
+		"another network": {far + near, "[10.9.0.111] [10.9.0.110 192.168.6.1/24 dev eth1]", ""},
+		"a router":        {six + far, "[2001:db8::110] [10.9.0.111 192.168.6.1/24 dev eth1]", ""},
+		"an instance":     {six + far + inside, "[2001:db8::110] [10.9.0.111 192.168.6.1 dev eth1]", ""},
+		"a second user":   {near + second, "[10.9.0.110 192.168.6.1/24 dev eth1] [10.9.0.112]", "moves apart from vrrp_instance MAIL"},
 	} {
 		m := newMachine(fakeDisk{})
 		m.addresses = []interfaceAddr{{netip.MustParsePrefix("10.9.0.2/24"), "eth0"}, {netip.MustParsePrefix("192.168.6.2/24"), "eth1"}}
-		m.ConvertsAs030 = c.is030
 		file, remarks := convertKeepalived(t, m, Request{Mode: "single", NATGateway: "192.168.6.1"}, c.text)
 		shares, _ := parseSaruTOML(t, file)
 		var got [][]string

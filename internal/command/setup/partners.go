@@ -30,6 +30,9 @@ func (r *Request) importSources(ctx context.Context, m *Machine) (*importedConfi
 		return nil, err
 	}
 	here, elsewhere := m.splitForPartners()
+	sources := digestingFiles{m.Files, map[string]bool{}}
+	here.Files = sources
+	elsewhere.Files = sources
 	for _, p := range partners {
 		here.DirectorIDs = append(here.DirectorIDs, m.KeepalivedID, shortHostName(p.host))
 	}
@@ -38,6 +41,7 @@ func (r *Request) importSources(ctx context.Context, m *Machine) (*importedConfi
 	if err != nil {
 		return nil, err
 	}
+	ic.sourceDigests = sources.digests
 	for _, file := range unread {
 		ic.addTaskf(inFile(file), "%s is not read, and only %s is converted; leave the other --from out", file, r.ConvertFrom)
 	}

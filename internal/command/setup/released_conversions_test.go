@@ -14,7 +14,7 @@ import (
 	"saru/test/testnet"
 )
 
-func TestConversionsOfTheReleasedProgramAreKeptUntilTheSourceChanges(t *testing.T) {
+func TestConversionsOfTheReleasedProgramAreKeptUntilAServerChanges(t *testing.T) {
 	need.Long(t)
 	released.Since(released.V030).ForEach(t, testConversionsAreKept)
 }
@@ -52,9 +52,9 @@ func testConversionsAreKept(t *testing.T, r released.Release) {
 			must(t, testnet.Within(ns, run))
 			// Only these cases have a checkd.toml. From 0.4.0 on, servers on the directors get the target "local".
 			if name == "pauses" || name == "directors" && r == released.V030 {
-				must(t, os.WriteFile(from, []byte(strings.Replace(text, "delay_loop 6", "delay_loop 9", 1)), 0o600))
+				must(t, os.WriteFile(from, []byte(strings.Replace(text, "real_server 10.9.0.2", "real_server 10.9.0.4", 1)), 0o600))
 				if testnet.Within(ns, run) == nil {
-					t.Error("another delay_loop is ignored")
+					t.Error("another real server is ignored")
 				}
 			}
 		})

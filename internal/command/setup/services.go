@@ -136,7 +136,7 @@ func (ic *importedConfig) newService(m *Machine, r *Request, otherProtocol strin
 	case "":
 		service.CheckNames = ic.addConnectCheck()
 	case "udp":
-		service.CheckNames = ic.addUDPCheck(m, servers)
+		service.CheckNames = ic.addUDPCheck(servers)
 	default:
 		ic.addRemarkf(checkdFileName, "no check speaks %s; add one that tests the servers' program; see checks-protocols.md", strings.ToUpper(otherProtocol))
 	}
@@ -151,7 +151,7 @@ func (ic *importedConfig) newService(m *Machine, r *Request, otherProtocol strin
 
 // addUDPCheck returns the name of a check for the UDP services. It spells the query for DNS out
 // only if the check could not tell from a server's port that it should send one.
-func (ic *importedConfig) addUDPCheck(m *Machine, servers checks.StringList) checks.StringList {
+func (ic *importedConfig) addUDPCheck(servers checks.StringList) checks.StringList {
 	udp := new(health.UDP)
 	hasUnknownProtocol := func(v virtualAddr) bool { return v.otherProtocol == "udp" && !checkspec.IsDNSPort(v.port) }
 	hasOtherPort := func(server string) bool {
@@ -163,7 +163,7 @@ func (ic *importedConfig) addUDPCheck(m *Machine, servers checks.StringList) che
 	switch {
 	case slices.ContainsFunc(ic.virtualAddrs, hasUnknownProtocol):
 		remark = "the udp check fails only at a closed port, and a UDP proxy may blame its own servers for the empty datagrams; give it a request and a reply, or use a dns check"
-	case slices.ContainsFunc(servers, hasOtherPort) && !m.ConvertsAs030:
+	case slices.ContainsFunc(servers, hasOtherPort):
 		udp.Payload = hex.EncodeToString([]byte(checkspec.DNSQuery))
 	}
 	ic.addRemarkf(checkdFileName, "%s; see checks-protocols.md", remark)

@@ -41,9 +41,6 @@ func TestAddressesTakeProtocolsAndBothFamilies(t *testing.T) {
 	checkNewCluster(t, m, requestFor("10.9.0.100:53/udp 10.9.0.100:80", ""), "probe_ports = [80]")
 	checkNewCluster(t, m, requestFor("10.9.0.100:53/udp", "10.9.0.21"), "udp = {}", "!empty datagrams")
 	checkNewCluster(t, m, requestFor("10.9.0.100:53/udp", "10.9.0.21:5300"), "udp = {payload = '0001", "!empty datagrams")
-	earlier := *m
-	earlier.ConvertsAs030 = true
-	checkNewCluster(t, &earlier, requestFor("10.9.0.100:53/udp", "10.9.0.21:5300"), "udp = {}")
 	checkNewCluster(t, m, requestFor("10.9.0.100:514/udp", "10.9.0.21"), "udp = {}", "empty datagrams")
 	checkNewCluster(t, m, requestFor("10.9.0.100:99/sctp", "10.9.0.21"), "protocol = 'sctp' check = ['path']", "no check speaks SCTP")
 	checkNewCluster(t, m, requestFor("10.9.0.100/udp", "10.9.0.21"), "error", "a protocol needs a port")

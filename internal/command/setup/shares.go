@@ -111,8 +111,8 @@ func (cs *clusterSpec) listUnmatchedAddrs() []string {
 
 // markSharesWithoutServices finds the converted shares that need the target local. With the target
 // ipvs no director would serve them, because each waits for a service.
-func (cs *clusterSpec) markSharesWithoutServices(m *Machine) {
-	if len(cs.services) == 0 || len(cs.groups) == 0 || m.ConvertsAs030 {
+func (cs *clusterSpec) markSharesWithoutServices() {
+	if len(cs.services) == 0 || len(cs.groups) == 0 {
 		return
 	}
 	// A firewall mark may stand for any address of its family.

@@ -24,6 +24,8 @@ type importedConfig struct {
 
 	// partners is empty if --from names only this director's file.
 	partners []partner
+	// sourceDigests has a digest of each configuration file that was read, the partners' too.
+	sourceDigests map[string]bool
 
 	virtualAddrs []virtualAddr
 	// addrsFile is the file that should have the addresses, if that is not the file of --from.

@@ -30,9 +30,6 @@ func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 	c := &vrrpConverter{importedConfig: ic, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
 	ic.peers, ic.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
 	ic.hasScriptSecurity = vrrp.HasScriptSecurity
-	if m.ConvertsAs030 {
-		ic.syncDaemon = vrrp.SyncDaemonOf030
-	}
 	lines, parts := 0, 0
 	for _, from := range vrrp.Groups {
 		leader := findLeadingInstance(from)

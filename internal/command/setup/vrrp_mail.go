@@ -19,7 +19,7 @@ type roleMail struct {
 // convertMail returns nil if a group's roles are not mailed. keepalived takes any text for an
 // address, so a wrong one gets a remark and does not stop the conversion.
 func (c *vrrpConverter) convertMail(from *keepalived.Group) *roleMail {
-	if from.Mail == nil || c.machine.ConvertsAs030 {
+	if from.Mail == nil {
 		return nil
 	}
 	m := settings.Mail{Server: from.Mail.Server, Sender: from.Mail.Sender}

@@ -46,28 +46,25 @@ func TestSyncDaemonHasTheIDThatKeepalivedSent(t *testing.T) {
 	b := formatInstance("B", "10.9.0.101", "virtual_router_id 6", "lvs_sync_daemon_interface eth1")
 	const globals = "global_defs {\nlvs_sync_daemon eth0 B id 7\nlvs_sync_daemon eth0 B id 8\n}\n"
 	withDaemon := func(args string) string { return "global_defs {\nlvs_sync_daemon " + args + "\n}\n" + a }
-	for _, c := range []struct{ text, want, wantOf030 string }{
-		{a, "eth0 0", "eth0 5"},
-		{a + b, "eth0 0", "eth1 6"},
-		{globals + a + b, "eth0 7", "eth0 8"},
-		{b + a + globals, "eth1 0", "eth0 8"},
-		{withDaemon("eth0 A"), "eth0 5", "eth0 5"},
-		{withDaemon("eth0 A 9"), "eth0 9", "eth0 5"},
-		{withDaemon("eth0 A ttl 9"), "eth0 5", "eth0 5"},
-		{withDaemon("eth0 ttl 9"), "eth0 0", "eth0 0"},
+	for _, c := range []struct{ text, want string }{
+		{a, "eth0 0"},
+		{a + b, "eth0 0"},
+		{globals + a + b, "eth0 7"},
+		{b + a + globals, "eth1 0"},
+		{withDaemon("eth0 A"), "eth0 5"},
+		{withDaemon("eth0 A 9"), "eth0 9"},
+		{withDaemon("eth0 A ttl 9"), "eth0 5"},
+		{withDaemon("eth0 ttl 9"), "eth0 0"},
 	} {
-		for convertsAs030, want := range map[bool]string{false: c.want, true: c.wantOf030} {
-			m := newMachine(fakeDisk{"k": c.text + virtualServer})
-			m.ConvertsAs030 = convertsAs030
-			r := requestFrom(t, "k")
-			r.Peers = []string{"10.9.0.3"}
-			files, _, err := GenerateFiles(t.Context(), m, r, nil, "/etc/saru")
-			must(t, err)
-			device, id, _ := strings.Cut(want, " ")
-			section := `interface = "` + device + `" group = "224.0.0.81:8848" syncid = ` + id
-			if got := strings.Join(strings.Fields(string(files["syncd.toml"])), " "); !strings.HasSuffix(got, section) {
-				t.Errorf("%s\ngives %s, want %s", c.text, got, section)
-			}
+		m := newMachine(fakeDisk{"k": c.text + virtualServer})
+		r := requestFrom(t, "k")
+		r.Peers = []string{"10.9.0.3"}
+		files, _, err := GenerateFiles(t.Context(), m, r, nil, "/etc/saru")
+		must(t, err)
+		device, id, _ := strings.Cut(c.want, " ")
+		section := `interface = "` + device + `" group = "224.0.0.81:8848" syncid = ` + id
+		if got := strings.Join(strings.Fields(string(files["syncd.toml"])), " "); !strings.HasSuffix(got, section) {
+			t.Errorf("%s\ngives %s, want %s", c.text, got, section)
 		}
 	}
 }

@@ -87,7 +87,7 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) string {
 		}
 		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)})
 	}
-	if t.Script.User == "" && aliveTestPattern.MatchString(strings.Join(words, " ")) && !c.machine.ConvertsAs030 {
+	if t.Script.User == "" && aliveTestPattern.MatchString(strings.Join(words, " ")) {
 		c.Detailf(at, "%s only tested that keepalived runs, so it always passes", t.Name)
 		return "/bin/true"
 	}

@@ -51,9 +51,7 @@ func (c *vrrpConverter) replaceStopsOfKeepalived(scripts []scriptText, words []s
 	script := scripts[0]
 	shell, args, isShellScript := findShell(script, words)
 	var edits []string
-	if !c.machine.ConvertsAs030 {
-		script.text, edits = simplifyLines(script.text)
-	}
+	script.text, edits = simplifyLines(script.text)
 	stops, endsInStop := script.findStops()
 	// A script that the shell gets as text has no BASH_SOURCE. A here-document may go to another host.
 	if !isShellScript || len(stops) == 0 || strings.Contains(script.text, "BASH_SOURCE") || strings.Contains(strings.ReplaceAll(script.text, "<<<", ""), "<<") {

@@ -33,7 +33,7 @@ func (c *vrrpConverter) convertTrackers(from *keepalived.Group, links []keepaliv
 	for _, t := range trackers {
 		id := [2]string{string(t.Kind), t.Name}
 		isRepeated := t.Weight != 0 && instanceCounts[id] > 0
-		if t.IgnoredBecause != "" && !isRepeated && !c.machine.ConvertsAs030 {
+		if t.IgnoredBecause != "" && !isRepeated {
 			c.Remarkf(t.At, "%s is not taken: keepalived ignored a tracker with a weight too, because %s", t.Name, t.IgnoredBecause)
 			continue
 		}
@@ -109,7 +109,7 @@ func (g *failoverGroup) addToBasePriority(t *keepalived.Tracker) {
 
 // discountWeight takes back the weight of a script that keepalived refused to run.
 func (c *vrrpConverter) discountWeight(t *keepalived.Tracker, g *failoverGroup) {
-	if len(g.instances) > 1 || c.machine.ConvertsAs030 {
+	if len(g.instances) > 1 {
 		return
 	}
 	g.leader.AddWeight(-t.WeightWhilePassing())

@@ -38,10 +38,6 @@ func (cs *clusterSpec) convertWeights(m *Machine) {
 		hasAllFiles := g.listOnAllDirectors() != nil
 		switch {
 		case !slices.ContainsFunc(known, func(o *failoverGroup) bool { return len(o.weighted) > 0 }):
-		case m.ConvertsAs030:
-			for _, t := range g.weighted {
-				cs.writeEffect(g, t, settings.TrackDegrade)
-			}
 		case !cs.isSingle():
 			cs.replaceWeights(known, hasAllFiles)
 		case hasAllFiles:

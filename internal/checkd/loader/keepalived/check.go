@@ -2,7 +2,6 @@ package keepalived
 
 import (
 	"cmp"
-	"math"
 	"regexp"
 	"strings"
 	"time"
@@ -107,20 +106,13 @@ func (r *reader) readTiming(c *settings.Check, n *statement, checker string) {
 	retryNames := []string{"retry"}
 	// keepalived knows the old name only in HTTP_GET and SSL_GET. A checkd that reads the
 	// file itself takes it everywhere, so that an upgrade does not change its timing.
-	if !r.file.ReplacesVRRP || r.file.ConvertsAs030 || checker == "HTTP_GET" || checker == "SSL_GET" {
+	if !r.file.ReplacesVRRP || checker == "HTTP_GET" || checker == "SSL_GET" {
 		retryNames = append(retryNames, "nb_get_retry")
 	}
 	retries = r.readNumber(n.findInherited(retryNames...), 16, retries)
 	c.SetTiming(interval, timeout, 1+int(retries))
-	switch delay := n.findInherited("delay_before_retry"); {
-	case retries == 0:
-	case !r.file.ConvertsAs030:
+	if delay := n.findInherited("delay_before_retry"); retries > 0 {
 		c.RetryInterval = new(config.Duration(r.readRetryPause(delay, pause)))
-	case delay != nil:
-		// That release expressed the pause by a shorter interval or by more retries.
-		pause = max(r.readRetryPause(delay, interval), min(time.Second, interval))
-		interval = min(interval, pause)
-		c.SetTiming(interval, timeout, 1+int(min(math.Ceil(float64(retries)*float64(pause)/float64(interval)), 999)))
 	}
 }
 

@@ -65,7 +65,7 @@ func (r *reader) readService(n *statement) {
 // does. It names what keepalived reads otherwise, but released versions of checkd have served.
 func (r *reader) normalizeAddress(n *statement) {
 	text := n.arg(0)
-	if text == "" || text == "group" || text == "fwmark" || r.file.ConvertsAs030 {
+	if text == "" || text == "group" || text == "fwmark" {
 		return
 	}
 	first, _, isRange := strings.Cut(withoutPrefixLength(text), "-")

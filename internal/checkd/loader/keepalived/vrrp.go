@@ -19,8 +19,6 @@ type VRRP struct {
 	Source string
 	// SyncDaemon has no Interface if there is no sync daemon.
 	SyncDaemon SyncDaemon
-	// SyncDaemonOf030 is what release 0.3.0 made of the same statements.
-	SyncDaemonOf030 SyncDaemon
 	// HasScriptSecurity is enable_script_security.
 	HasScriptSecurity bool
 
@@ -51,20 +49,17 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 
 // readSyncDaemon takes the first statement of either form, because keepalived ignores all later ones.
 func (v *VRRP) readSyncDaemon(root *statement, routerIDs map[string]string) {
-	var lastOfInstance, lastGlobal SyncDaemon
 	for _, block := range root.childrenNamed("vrrp_instance", "global_defs") {
 		for _, n := range block.children {
 			switch {
 			case block.name == "vrrp_instance" && n.name == "lvs_sync_daemon_interface":
-				lastOfInstance = SyncDaemon{Interface: n.arg(0), ID: block.lastChild("virtual_router_id").arg(0)}
 				// With this form keepalived 2.1 and later send the ID 0, and older versions 255 or
 				// the router's ID. Without an ID, syncd hears all of them.
 				v.SyncDaemon = cmp.Or(v.SyncDaemon, SyncDaemon{Interface: n.arg(0)})
 			case block.name == "global_defs" && n.name == "lvs_sync_daemon":
 				// keepalived.conf(5): INTERFACE [[inst] INSTANCE] [id ID] [port PORT] [group ADDRESS]
 				id := cmp.Or(n.argAfter("id"), routerIDs[cmp.Or(n.argAfter("inst"), n.arg(1))])
-				lastGlobal = SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
-				daemon := lastGlobal
+				daemon := SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
 				// keepalived still reads the older form INTERFACE INSTANCE ID.
 				_, namesInstance := routerIDs[n.arg(1)]
 				if _, err := strconv.ParseUint(n.arg(2), 10, 8); err == nil && namesInstance {
@@ -74,7 +69,6 @@ func (v *VRRP) readSyncDaemon(root *statement, routerIDs map[string]string) {
 			}
 		}
 	}
-	v.SyncDaemonOf030 = cmp.Or(lastGlobal, lastOfInstance)
 }
 
 // addUnicastPeers takes the IPv4 peers of only one interface, so that no director counts twice.
