@@ -162,7 +162,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 			`#resources = ["db::root::secret"]`,
 		}},
 		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{ConvertFrom: "ha.cf", Mode: "flood"}, want: []string{
-			`#resources = ["a", "d"] [[share]] id = 2`, `#resources = ["web::1", "c"]`, "haresources:3: this line's resources now follow",
+			`#resources = ["a", "d"] timeout = "10m" [[share]] id = 2`, `#resources = ["web::1", "c"]`, "haresources:3: this line's resources now follow",
 		}},
 		"script_user": {disk: fakeDisk{"k": "global_defs {\nscript_user nobody\n}\n" + vrrp}, r: k, want: []string{`user = "nobody"`}},
 		"two paths to one peer": {disk: heartbeatFiles("ucast eth1 192.168.6.3\nucast eth0 10.9.0.3", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{

@@ -15,8 +15,15 @@ const notifySectionHeader = "[share.notify]"
 // start, so scripts that did not overlap there do not overlap here.
 const detachScriptsAfter = "5s"
 
+// resourceTimeout stands for heartbeat's unlimited wait, as for a database's recovery. Directors up
+// to 0.4.0 accept no longer one.
+const resourceTimeout = "10m"
+
 func (cs *clusterSpec) remarkOnResources() {
 	for _, g := range cs.groups {
+		if len(g.resources) > 0 {
+			cs.addRemarkf(saruFileName, "a resource's script is killed after %s, while heartbeat had no limit; if one may need longer, raise share.notify.timeout", resourceTimeout)
+		}
 		if mustNotRunTwice(g.resources) {
 			cs.addTaskf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
 		}
@@ -33,6 +40,9 @@ func (cs *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec, header s
 		t.writeKey("#resources", s.resources)
 	} else {
 		t.writeKey("resources", s.resources)
+	}
+	if len(s.resources) > 0 {
+		t.writeKey("timeout", resourceTimeout)
 	}
 	renderMailKeys(t, s)
 	if len(s.scripts) == 0 {

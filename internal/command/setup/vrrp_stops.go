@@ -145,8 +145,8 @@ func (c *vrrpConverter) remarkOnLostStop(t *keepalived.Tracker, notifications []
 	role := "FAULT"
 	if t.Weight != 0 {
 		role = "BACKUP"
-		c.Remarkf(t.At, `any failure of %s, a timeout too, now moves the addresses whatever its weight, so give a slow script a longer timeout; `+
-			`if it fails on all directors, they keep them, unless you set its effect = "close"`, t.Name)
+		c.Remarkf(t.At, `any failure of %s, or a run of over %v, now moves the addresses whatever its weight; `+
+			`if it fails on all directors, they keep them, unless you set its effect = "close"`, t.Name, t.Timeout)
 	}
 	if t.Fall > 1 {
 		c.Remarkf(t.At, "%s must now fail %d times in a row, while a stop acted at once; for that, set its fall = 1", t.Name, t.Fall)

@@ -37,7 +37,7 @@ func TestStopOfKeepalivedThatNowWaitsForFallIsNamed(t *testing.T) {
 
 func TestOtherFailuresOfAScriptThatStopsKeepalivedAreNamed(t *testing.T) {
 	text := "vrrp_script a {\nscript /etc/keepalived/stops.sh\nweight -20\n}\n" + formatInstance("A", "10.9.0.110", "nopreempt\ntrack_script {\na\n}")
-	if _, remarks := convertAll(t, text, text); !strings.Contains(remarks, "a timeout too, now moves the addresses") {
+	if _, remarks := convertAll(t, text, text); !strings.Contains(remarks, "or a run of over 30s, now moves the addresses") {
 		t.Error(remarks)
 	}
 }

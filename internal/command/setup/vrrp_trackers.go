@@ -68,7 +68,7 @@ func (c *vrrpConverter) convertTracker(t keepalived.Tracker, from *keepalived.Gr
 	isScript := t.Kind == keepalived.TrackScript
 	needsDropIn := isScript && !worksInSandbox(t.Script.Words, t.Script.User) || hiddenPathPattern.MatchString(t.Path)
 	spec := trackerSpec{name: toTrackerName(t.Name), keys: keys.String(), needsDropIn: needsDropIn, isScript: isScript}
-	stopsKeepalived := isScript && (c.stopsKeepalived[t.Name] || c.mayStopKeepalived(t.Script.Words))
+	stopsKeepalived := isScript && c.isStoppingScript(&t)
 	if stopsKeepalived {
 		c.remarkOnLostStop(&t, from.Notifications)
 	}
@@ -93,9 +93,14 @@ func (c *vrrpConverter) convertTracker(t keepalived.Tracker, from *keepalived.Gr
 	g.trackers = appendUnique(g.trackers, spec)
 }
 
-// mayStopKeepalived also finds the stops that a task asks the operator to replace by a failure.
-func (c *vrrpConverter) mayStopKeepalived(words []string) bool {
-	return slices.ContainsFunc(c.listStatements(words), func(s string) bool {
+// minStoppingScriptTimeout leaves a script time to repair its server before it gives up. Under
+// keepalived a timeout only cost the weight, but here it counts like the stop.
+const minStoppingScriptTimeout = 30 * time.Second
+
+// isStoppingScript reports whether a check script may stop keepalived. It also
+// finds the stops that a task asks the operator to replace by a failure.
+func (c *vrrpConverter) isStoppingScript(t *keepalived.Tracker) bool {
+	return c.stopsKeepalived[t.Name] || slices.ContainsFunc(c.listStatements(t.Script.Words), func(s string) bool {
 		return usesKeepalived(s) && stopWordPattern.MatchString(s)
 	})
 }
@@ -176,6 +181,9 @@ func (c *vrrpConverter) writeScript(keys *tomlWriter, t *keepalived.Tracker, g *
 	keys.writeKey("command", c.convertCheckCommand(t))
 	keys.writeKey("user", user)
 	keys.writeKey("interval", t.Interval.String())
+	if t.Weight != 0 && c.isStoppingScript(t) {
+		t.Timeout = max(t.Timeout, minStoppingScriptTimeout)
+	}
 	if t.Timeout != t.Interval {
 		keys.writeKey("timeout", t.Timeout.String())
 	}

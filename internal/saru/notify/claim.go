@@ -12,6 +12,10 @@ import (
 // maxClaimPollInterval. Their answers usually come with the next heartbeat.
 const minClaimPollInterval, maxClaimPollInterval = 10 * time.Millisecond, 200 * time.Millisecond
 
+// maxQuietClaimWait is when a wait for another director's resources becomes a fault, even with a
+// longer notify.timeout. Clients miss the resources meanwhile.
+const maxQuietClaimWait = 30 * time.Second
+
 // ClaimsResources reports whether this director runs resources, or is about to start them.
 func (n *Notifier) ClaimsResources() bool { return n.claimsResources.Load() }
 
@@ -42,8 +46,11 @@ func (g *resourceGroup) waitUntilSoleClaimant(ctx context.Context) bool {
 			g.setClaimsResources(true)
 			return true
 		}
+		if len(claimants) == 0 {
+			claimants = silent
+		}
 		slices.Sort(claimants)
-		if overdue {
+		if overdue || time.Since(since) > maxQuietClaimWait {
 			g.setFault("resources", waitError{fmt.Errorf("waiting for %s to stop them; see 'saru status %s'", strings.Join(claimants, " and "), claimants[0])})
 		}
 		time.Sleep(pause)

@@ -51,7 +51,7 @@ func describeFailure(key string, err error) (impact, remedy string) {
 		return "no other director can start the resources", "stop the resource by hand, or raise notify.timeout if it is only slow"
 	}
 	if key == "resources" {
-		return "a resource does not run", "repair the resource; its start is repeated"
+		return "a resource does not run", "repair the resource, or raise notify.timeout if it is only slow; its start is repeated"
 	}
 	return "a change may have gone unhandled", "repair the program; the fault ends when it next succeeds"
 }

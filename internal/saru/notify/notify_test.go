@@ -211,6 +211,18 @@ func TestResourcesStartOnlyAfterPreviousOwnerStopsThem(t *testing.T) {
 	})
 }
 
+func TestLongTimeoutDoesNotHideTheWaitForResources(t *testing.T) {
+	simulate(t, settings.Notify{}, func(m *fakeHost) {
+		m.locked(func() { m.silent = []string{"d2"} })
+		m.Reload(&settings.Share{Notify: settings.Notify{ResourceScripts: diskAndServer.ResourceScripts, Timeout: 10 * time.Minute}})
+		m.expect("", taken)
+		m.expectFaults()
+		time.Sleep(30 * time.Second)
+		m.expect("")
+		m.expectFaults("notify.resources: waiting for d2 to stop them; see 'saru status d2'")
+	})
+}
+
 func TestFailedResourcesAreRetried(t *testing.T) {
 	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.locked(func() { m.fails = "disk /mnt start" })

@@ -105,8 +105,8 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 	if v.DetachAfter < 0 || v.DetachAfter > 10*time.Minute {
 		return v, fmt.Errorf("detach_after = %q: use up to 10m, or 0s to kill a script at its timeout", v.DetachAfter)
 	}
-	if v.Timeout < 100*time.Millisecond || v.Timeout > 10*time.Minute {
-		return v, fmt.Errorf("timeout = %q: use 100ms to 10m", v.Timeout)
+	if v.Timeout < 100*time.Millisecond || v.Timeout > 24*time.Hour {
+		return v, fmt.Errorf("timeout = %q: use 100ms to 24h", v.Timeout)
 	}
 	for _, p := range []struct{ key, line string }{
 		{"run", n.RunCommand}, {"keepalived", n.KeepalivedCommand}, {"master", n.MasterCommand}, {"backup", n.BackupCommand}, {"fault", n.FaultCommand}, {"stop", n.StopCommand},

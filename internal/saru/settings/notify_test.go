@@ -25,7 +25,7 @@ func TestNotifySectionIsValidated(t *testing.T) {
 		`run = "date >> /tmp/log"`:                     ">> needs a shell",
 		`fault = "echo 'a"`:                            "closing quote",
 		`user = "no such"`:                             "status 2: notify.user",
-		`timeout = "1h"`:                               "use 100ms to 10m",
+		`timeout = "25h"`:                              "use 100ms to 24h",
 	} {
 		path := filepath.Join(t.TempDir(), "saru.toml")
 		if err := os.WriteFile(path, []byte("[notify]\n"+text), 0o600); err != nil {
