@@ -18,7 +18,7 @@ import (
 const (
 	// maxConcurrentDeliveries bounds the deliveries that run at once.
 	maxConcurrentDeliveries = 16
-	deliveryTimeout         = 30 * time.Second
+	deliveryTimeout         = settings.AlertTimeout
 	// stopAlertTimeout bounds the delivery of the alerts on "stop".
 	stopAlertTimeout = 3 * time.Second
 	// minTableScanInterval is the shortest pause between two scans of the table for changes to

@@ -110,6 +110,10 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	if r.Settings, err = f.Build(ctx, resolver, &report); err != nil {
 		return nil, err
 	}
+	// "saru init" makes these remarks itself, once it knows that the services stay.
+	if f.IsImporting && !f.ReplacesVRRP {
+		RemarkOnGeneralRules(f, r.Services, f.Start, &report)
+	}
 	r.FileRemarks = report.ListRemarks()
 	r.Remarks = printable.Strings(r.FileRemarks)
 	r.IncompleteErr = report.IncompleteErr()
@@ -140,6 +144,10 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 	case FormatMon:
 		mon.Read(f, name, text, report)
 	default:
+		if l.ReplacesVRRP {
+			return nil, config.Invalidf("%s: unknown format; name a keepalived.conf, ha.cf, ldirectord.cf or mon.cf; "+
+				"for the rules of ipvsadm-save, use --from ipvs on a director that has loaded them", name)
+		}
 		return nil, config.Invalidf("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
 	}
 	return f, nil

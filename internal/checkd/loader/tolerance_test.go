@@ -142,7 +142,12 @@ func TestChecksRetryAsUnderKeepalived(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := r.Probes[0].Check
-			if got.Interval != 6*time.Second || got.RetryInterval != c.pause || got.Fall != c.fall || len(r.Remarks) > 0 {
+			// An import names the rule for a lone director.
+			wantRemarks := 0
+			if isImporting {
+				wantRemarks = 1
+			}
+			if got.Interval != 6*time.Second || got.RetryInterval != c.pause || got.Fall != c.fall || len(r.Remarks) != wantRemarks {
 				t.Errorf("%s: %+v, %q", c.checker, got, r.Remarks)
 			}
 			r.File.AddPathCheck()

@@ -159,6 +159,9 @@ type Service struct {
 	Alerts             []*Alert         `toml:"alert,omitempty"`
 }
 
+// AlertTimeout bounds one mail, or one run of an alert's program.
+const AlertTimeout = 30 * time.Second
+
 // An Alert is a section [[alert]] or [[service.alert]].
 type Alert struct {
 	SectionOrigin      `toml:"-"`

@@ -14,6 +14,7 @@ import (
 	"saru/health"
 	"saru/internal/base/input"
 	"saru/internal/base/printable"
+	"saru/internal/checkd/loader"
 	"saru/internal/config"
 )
 
@@ -124,6 +125,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.noteGatewayLimits()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
+	p.remarkOnRulesOfCheckd()
 	p.noteServersOffLAN()
 	p.remarkOnResources()
 	p.remarkOnUnusedLinks()
@@ -295,6 +297,13 @@ func (cs *clusterSpec) chooseLocalOrIPVSTarget() {
 	})
 	if cs.Target == targetLocal && lacksProbePorts {
 		cs.Detailf(inFile(saruFileName), "set share.probe_ports, so that a director whose server fails gives its share away")
+	}
+}
+
+func (cs *clusterSpec) remarkOnRulesOfCheckd() {
+	// The kernel's table had no checks to compare with.
+	if cs.isConversion() && cs.ConvertFrom != fromKernelTable && cs.Target != targetLocal {
+		loader.RemarkOnGeneralRules(cs.checkdConfig, cs.services, inFile(checkdFileName), &cs.Report)
 	}
 }
 

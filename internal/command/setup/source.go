@@ -78,7 +78,7 @@ type virtualAddr struct {
 func (v virtualAddr) network() netip.Prefix { return netip.PrefixFrom(v.Addr, v.prefixLen).Masked() }
 
 func (m *Machine) importConfig(ctx context.Context, from string, partners []partner) (*importedConfig, error) {
-	s := &importedConfig{partners: partners, checkdConfig: new(checks.File)}
+	s := &importedConfig{partners: partners, checkdConfig: &checks.File{IsImporting: m.IsImporting}}
 	var err error
 	switch base := filepath.Base(from); {
 	case from == "" || from == valueNone:

@@ -150,7 +150,7 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 		if (id == p.configID) != negated {
 			p.processLine(at, line[len(condition):], depth+1)
 		} else if !slices.Contains(p.DirectorIDs, id) {
-			p.Remarkf(at, "%s is not taken: the configuration id is %q, from the host name or checkd's --id", condition, p.configID)
+			p.Remarkf(at, "%s is not taken: the configuration id is %q, which is the host name unless checkd reads the file with --id", condition, p.configID)
 		}
 		return
 	}

@@ -45,7 +45,8 @@ func (r *reader) readGlobals() {
 		// The value is validated even if no service uses it.
 		r.readSeconds(r.globalDirectives[name], 1)
 	}
-	if d, ok := r.globalDirectives["autoreload"]; ok && !r.isYes(d) {
+	// The result of a conversion does not name this file.
+	if d, ok := r.globalDirectives["autoreload"]; ok && !r.isYes(d) && !r.file.IsImporting {
 		r.Remarkf(d.at, "autoreload=no is not taken: checkd rereads this file when it changes")
 	}
 	r.file.StaysInForeground = r.isYes(r.globalDirectives["supervised"])

@@ -163,10 +163,14 @@ func (r *reader) addChecks(s *service, m monitor, server string, fall int) (name
 	if !r.CountValues(s.at, len(addresses)*(1+len(s.env))) {
 		return nil
 	}
+	// mon has no time limit, because its monitors have their own.
+	timeout := max(m.interval, time.Minute)
+	if r.file.IsImporting && server != "" {
+		r.Remarkf(m.at, "this monitor now fails after %v, while mon had no limit; if it may need longer, raise the check's timeout", timeout)
+	}
 	for _, address := range addresses {
 		c := &settings.Check{SectionOrigin: settings.SectionOrigin{Start: m.at}, Program: m.program, Address: address}
-		// mon has no time limit, because its monitors have their own.
-		c.SetTiming(m.interval, max(m.interval, time.Minute), fall)
+		c.SetTiming(m.interval, timeout, fall)
 		names = append(names, r.file.AddCheck(c))
 	}
 	return names
