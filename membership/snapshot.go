@@ -85,6 +85,8 @@ type MemberInfo struct {
 	// AreFramesMissing is set if a peer's heartbeats arrive, and its frames do not. IsAcrossSplit
 	// is set if both nodes moreover find the LAN split. They need Config.HasOwnNetwork.
 	AreFramesMissing, IsAcrossSplit bool
+	// WasHeardInFrames is set once any heartbeat of a peer has arrived as an Ethernet frame.
+	WasHeardInFrames bool
 }
 
 // Snapshot returns the Core's state at time now.
@@ -145,6 +147,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.HasPoorLink = p.hasPoorLink()
 		m.LAN = p.heartbeat.LAN
 		m.AreFramesMissing = p.areFramesMissing
+		m.WasHeardInFrames = p.lastFrameAt != 0
 		m.IsAcrossSplit = c.isAcrossSplit(p)
 	}
 	m.State, m.Why = c.describePeer(p)

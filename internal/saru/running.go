@@ -127,6 +127,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	rs.notifier.AwaitTrackers = func() bool { return rs.engine.AwaitTrackers(ctx) }
 	rs.notifier.RoleDelay = rs.engine.RoleDelay
 	rs.notifier.SumWeights = func() int { return rs.process.trackers.Weights(rs.share.id).Sum }
+	rs.lanWatcher.HasOwnerProgram = rs.notifier.MayStartServer
 	rs.mode.connect()
 	rs.remoteServer.Share, rs.remoteServer.Handle = s, rs.handleRemoteRequest
 	rs.share.controlHandler.Handler = router.handler()

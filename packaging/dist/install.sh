@@ -15,7 +15,7 @@ in_fish() { "$NATIVE/${1#cmd/}" completion fish; }
 links() {
 	sed -Ez 's,\]\(docs/,](,g
 		s,\]\(\.\./([A-Z]+\.md),](\1,g
-		s,\]\((\.\./)?packaging/(monitoring|compose|[a-z]+\.toml),](examples/\2,g
+		s,\]\((\.\./)?packaging/(monitoring|compose|claim|[a-z]+\.toml),](examples/\2,g
 		s,\[([^][]*)\]\(\.\./([^)]*)\),\1 (`\2` in the source),g' "$1"
 }
 

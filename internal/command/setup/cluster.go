@@ -128,6 +128,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.remarkOnRulesOfCheckd()
 	p.noteServersOffLAN()
 	p.remarkOnResources()
+	p.remarkOnRepeats()
 	p.remarkOnUnusedLinks()
 	// The partners' shares must be merged by the same preferences as this director's, which the next step changes.
 	p.planPartnersShares()

@@ -89,6 +89,8 @@ type roleScript struct {
 	isSyncGroup bool
 	// priority is the instance's, or 0 for a sync group.
 	priority int
+	// isRepeatable is set for a notify_master that keepalived also ran on a director that stayed MASTER.
+	isRepeatable bool
 }
 
 // A singleOwnerNeed is a part of the old configuration that works only in mode single.

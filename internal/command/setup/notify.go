@@ -71,6 +71,9 @@ func (cs *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec, header s
 			}
 		}
 	}
+	if cs.isSingle() && s.repeatsMasterScripts() {
+		t.writeKey("repeat", repeatInterval)
+	}
 	t.writeKey("user", user)
 	t.writeKey("detach_after", detachScriptsAfter)
 	t.writeKey("keepalived_roles", true)

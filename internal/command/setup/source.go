@@ -47,6 +47,7 @@ type importedConfig struct {
 	scriptPaths []string
 	// hasScriptSecurity is keepalived's enable_script_security.
 	hasScriptSecurity bool
+	hasUnicastPeers   bool
 
 	checkdConfig *checks.File
 	// services are the validated services of checkdConfig.

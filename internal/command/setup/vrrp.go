@@ -29,6 +29,7 @@ type vrrpConverter struct {
 func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 	c := &vrrpConverter{importedConfig: ic, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
 	ic.peers, ic.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
+	ic.hasUnicastPeers = len(vrrp.Peers) > 0
 	ic.hasScriptSecurity = vrrp.HasScriptSecurity
 	lines, parts := 0, 0
 	for _, from := range vrrp.Groups {
@@ -62,6 +63,7 @@ func (c *vrrpConverter) convertGroup(from *keepalived.Group) {
 		links = append(links, c.convertNetwork(in, g)...)
 	}
 	g.mail = c.convertMail(from)
+	c.remarkOnScriptsAfterSplit(from)
 	awaitsRepair := c.convertNotifications(from, g)
 	if len(g.addrs)+len(g.routes)+len(g.rules)+len(g.scripts) == 0 && !awaitsRepair {
 		c.Remarkf(g.at, "%s is not taken: it has no address, route or notify script", g.name)

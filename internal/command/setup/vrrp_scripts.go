@@ -45,7 +45,8 @@ func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failover
 		}
 		c.remarkOnUseOfKeepalived(n.At, scripts, "; to give the addresses away, call 'saru drain'")
 		c.remarkOnShellSyntax(n.Command)
-		g.scripts = append(g.scripts, roleScript{n.At, n.Keyword, formatCommand(n.Words), user, n.Owner, n.IsOfSyncGroup, priority})
+		isRepeatable := slices.ContainsFunc(from.Instances, func(in *keepalived.Instance) bool { return isRepeatedBy(n, in) })
+		g.scripts = append(g.scripts, roleScript{n.At, n.Keyword, formatCommand(n.Words), user, n.Owner, n.IsOfSyncGroup, priority, isRepeatable})
 	}
 	return awaitsRepair
 }

@@ -99,6 +99,9 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {
 		case m.Open == 0 || !m.Heard || m.IsAcrossSplit:
+		case w.IsSingleMode && !m.WasHeardInFrames && w.HasOwnerProgram():
+			// A cloud passes no broadcasts, and the program tells the provider where the address is.
+			// Without a program, only ARP could move the address.
 		case w.IsSingleMode:
 			return "the owner " + m.Name
 		case m.Name == s.Master:

@@ -15,7 +15,8 @@ func (n *Notifier) setFault(key string, err error) {
 	if err != nil {
 		f.Message = fmt.Sprintf("notify.%s: %v", key, err)
 		f.Impact, f.Remedy = describeFailure(key, err)
-		if s := n.startSettings; key == roleMaster.configKey() && s.Mode.IsRouted() && s.ElectsOwner() {
+		isRoutedElection := n.startSettings.Mode.IsRouted() && n.startSettings.ElectsOwner()
+		if key == roleMaster.configKey() && (isRoutedElection || n.config().Repeat > 0) {
 			f.Impact = "the floating address may lead to another director, even a dead one"
 		}
 	}

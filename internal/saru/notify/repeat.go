@@ -4,10 +4,13 @@ import (
 	"time"
 )
 
+// eventRepeat is the SARU_EVENT of a repeated notify.master.
+const eventRepeat = "repeat"
+
 // firstRetryDelay is the pause after a first failure of notify.master. Each further one doubles it.
 const firstRetryDelay = time.Second
 
-// A repeatSchedule decides when the elected director of a routed share runs notify.master again.
+// A repeatSchedule decides when the elected director runs notify.master again.
 //
 // That program moves a floating address by a provider's API, where the last call wins. Another
 // director's call may have been slower than ours, or made during a split. So the address is

@@ -77,3 +77,16 @@ func TestMasterScriptRunsOnceWithoutRepeat(t *testing.T) {
 		expect(time.Hour)
 	})
 }
+
+func TestRepeatedScriptDoesNotExcuseAMissingServer(t *testing.T) {
+	simulate(t, settings.Notify{ProgramByKey: roleScripts(), Repeat: time.Second, DetachAfter: time.Second}, func(m *fakeHost) {
+		m.runCommand = func(c program.Command, _ context.Context) (program.Result, error) {
+			if isRepeated := slices.Contains(c.Env, "SARU_EVENT=repeat"); m.IsStarting() == isRepeated {
+				m.Errorf("IsStarting is %v during %v", isRepeated, c.Env[0])
+			}
+			return program.Result{}, nil
+		}
+		m.events.Add(taken)
+		time.Sleep(3 * time.Second)
+	})
+}

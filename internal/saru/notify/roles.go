@@ -106,7 +106,7 @@ func (r *roleRunner) repeatMasterScript(ctx context.Context) {
 		return
 	}
 	c := r.role
-	c.eventName, c.reason = "repeat", "notify.repeat"
+	c.eventName, c.reason = eventRepeat, "notify.repeat"
 	r.runRoleScript(ctx, c)
 }
 
@@ -150,8 +150,11 @@ func (r *roleRunner) runScript(ctx context.Context, key string, c statusChange, 
 	turn := r.turn
 	ended := make(chan struct{})
 	command.Timeout = 0
-	// A script that never ends must not excuse a missing server for ever.
-	endStarting := sync.OnceFunc(r.markStarting())
+	// A script that never ends must not excuse a missing server for ever. Nor must one that is repeated.
+	endStarting := func() {}
+	if c.eventName != eventRepeat {
+		endStarting = sync.OnceFunc(r.markStarting())
+	}
 	timer := time.AfterFunc(config.Timeout, endStarting)
 	go func() {
 		defer close(ended)

@@ -62,7 +62,7 @@ type Notify struct {
 	DetachAfter time.Duration
 	// HasKeepalivedRoles is set if the scripts see no BACKUP before STOP, or before a first FAULT.
 	HasKeepalivedRoles bool
-	// Repeat is how often the owner of a routed share runs notify.master again, or 0 for never.
+	// Repeat is how often the elected director runs notify.master again, or 0 for never.
 	Repeat time.Duration
 	Mail   Mail
 }
@@ -85,8 +85,13 @@ func (f *File) validateNotify(s *Share) (err error) {
 		return config.Invalidf("%s.repeat = %q: use 1s to 24h, or 0s for never", section, *n.Repeat)
 	case s.Mode.IsRouted() && s.ElectsOwner():
 		s.Notify.Repeat = repeat
-	case repeat != defaultNotifyRepeat && f.Share.Notify != nil:
-		return config.Invalidf("%s.repeat = %q: only with share.mode = %q and share.prefer; remove the key", section, *n.Repeat, ModeRouted)
+	case repeat == defaultNotifyRepeat:
+		// Copies of the reference file have this value. Their script may promote a database, and
+		// must not begin to repeat after an upgrade.
+	case s.ElectsOwner():
+		s.Notify.Repeat = repeat
+	case f.Share.Notify != nil:
+		return refuseRepeat(section, *n.Repeat)
 	}
 	return nil
 }
@@ -182,12 +187,23 @@ func programWarning(name string) string {
 	return ""
 }
 
-// checkRepeatIsUsed refuses a notify.repeat that applies to none of the shares.
-func (c *Config) checkRepeatIsUsed() error {
+// resolveCommonRepeat refuses a notify.repeat that applies to none of the shares. Beside a routed
+// share that uses the key, a share in mode single needs its own, so that released files keep their meaning.
+func (c *Config) resolveCommonRepeat() error {
 	repeat := c.File.Notify.Repeat
-	usesIt := func(s *Share) bool { return s.Mode.IsRouted() && s.ElectsOwner() && s.File.Share.Notify == nil }
+	usesIt := func(s *Share) bool { return s.ElectsOwner() && s.File.Share.Notify == nil }
+	isForRoutedShare := slices.ContainsFunc(c.Shares, func(s *Share) bool { return usesIt(s) && s.Mode.IsRouted() })
+	for _, s := range c.Shares {
+		if isForRoutedShare && usesIt(s) && !s.Mode.IsRouted() {
+			s.Notify.Repeat = 0
+		}
+	}
 	if repeat == nil || repeat.Std() == defaultNotifyRepeat || slices.ContainsFunc(c.Shares, usesIt) {
 		return nil
 	}
-	return config.Invalidf("notify.repeat = %q: only with share.mode = %q and share.prefer; remove the key", *repeat, ModeRouted)
+	return refuseRepeat("notify", *repeat)
+}
+
+func refuseRepeat(section string, value config.Duration) error {
+	return config.Invalidf("%s.repeat = %q: only in mode single, or in mode routed with share.prefer; remove the key", section, value)
 }

@@ -47,6 +47,8 @@ type Instance struct {
 	// NoPreempt and PreemptDelay are zero where keepalived clears them.
 	NoPreempt    bool
 	PreemptDelay time.Duration
+	// AfterSplit is notify_master_rx_lower_pri. It has no words if the instance lacks that.
+	AfterSplit Command
 
 	weightSum          int
 	advertInterval     time.Duration
@@ -179,6 +181,9 @@ func (r *groupReader) readInstance(n *statement) *Instance {
 		in.Priority = r.readInt(priority, 0, 1, OwnerPriority, DefaultPriority)
 	} else if in.State == "MASTER" {
 		in.Priority = OwnerPriority
+	}
+	if call := n.lastChild("notify_master_rx_lower_pri"); call != nil {
+		in.AfterSplit, _ = r.readCommand(call)
 	}
 	r.readPreemption(n, in)
 	r.readAdvertTiming(n, in)

@@ -134,7 +134,8 @@ var keepalivedSections = []section{
 		namedIf(IfBelowThirty, "garp_master_refresh", refreshes),
 		harmless("garp_master_refresh_repeat", "it only qualifies `garp_master_refresh`"),
 		named("garp_extra_if vmac_garp_intvl", refreshes),
-		named("notify_deleted notify_master_rx_lower_pri", "saru has no such event; `notify.run` in saru.toml is called at every change"),
+		converted("notify_master_rx_lower_pri", "[`repeat`](single.md#a-floating-ip-in-a-cloud) if it is the command of `notify_master`, and otherwise a TO DO"),
+		named("notify_deleted", "saru has no such event; `notify.run` in saru.toml is called at every change"),
 	}},
 	{"vrrp_script", "vrrp_script", true, []row{
 		converted("script interval timeout rise fall user weight", "`command`, the keys of the same names, `effect` and `invert`"),
