@@ -25,7 +25,7 @@ type NATSource struct {
 
 const (
 	// fullNATPriority is ahead of an operator's masquerading, since only the first translation counts.
-	fullNATPriority = natPriority - 10
+	fullNATPriority = beforeOperatorsNATPriority - 1
 	// Without a range, all clients with a privileged port, as of NTP, would share a few hundred ports.
 	firstNATPort, lastNATPort = 1024, 65535
 )

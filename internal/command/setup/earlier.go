@@ -48,6 +48,9 @@ func (r *Request) digestInputs(sourceDigests map[string]bool) string {
 		r.VirtualAddrs.String(), r.Servers.String(), r.PreferredDirectors.String(),
 		r.Interface, r.NATGateway, r.ClusterName, r.Mode, r.Target, r.FastPath,
 	}
+	if r.HasFullNAT {
+		inputs = append(inputs, "full_nat")
+	}
 	inputs = append(inputs, slices.Sorted(maps.Keys(sourceDigests))...)
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(inputs, "\x00"))))
 }
@@ -144,6 +147,7 @@ func (r *Request) listRequestedValues(f Files) map[string]bool {
 			add("prefer", s.PreferredOwners)
 		}
 		add("fast_path", s.FastPath)
+		add("full_nat", s.FullNAT)
 	}
 	return values
 }
