@@ -18,6 +18,7 @@ func (rs *runningShare) openDaemonMonitors() {
 	c := local.Config{Log: rs.log, Events: &rs.events, SetFault: rs.engine.SetFault, MarkerPrefix: s.ControlSocket}
 	if s.UsesIPVS {
 		c.IPVSAddrs = rs.loadVIPs
+		c.HasFullNAT = rs.startSettings.HasFullNAT
 	}
 	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
 	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.mode.describeOtherDirectors)

@@ -156,7 +156,7 @@ func (rs *runningShare) sendsAnswers() bool {
 		return true
 	}
 	// Mode single needs no [share.inside] for LVS-NAT.
-	hasNATServer, err := rs.process.serviceReader.HasNATServer(s.VIPs)
+	hasNATServer, err := rs.process.serviceReader.HasNATServer(s.VIPs, netip.Addr.IsValid)
 	if err != nil {
 		rs.log.Debug("cannot read the real servers in IPVS", "err", err)
 	}

@@ -243,10 +243,11 @@ func (ls *lanShare) tasks() []task.Task {
 		add("hook for resets", ls.keepResetHook)
 	}
 	if s.UsesIPVS && !s.HasFullNAT {
+		isRemote := func(a netip.Addr) bool { return !a.IsLoopback() && a != s.BindAddr.Addr() && !ls.isVirtualAddress(a) }
 		ownRules := &nat.OwnRules{
 			Log: ls.log, Claims: &ls.natSysctls.Claims, SetFault: ls.engine.SetFault,
 			LacksCommonGateway: !s.Mode.HasSingleOwner() && s.RealServerSide == nil,
-			HasNATServer:       func() (bool, error) { return ls.process.serviceReader.HasNATServer(ls.loadVIPs()) },
+			HasNATServer:       func() (bool, error) { return ls.process.serviceReader.HasNATServer(ls.loadVIPs(), isRemote) },
 		}
 		add("the operator's NAT rules", ownRules.Run)
 	}

@@ -153,7 +153,7 @@ func TestFullNATFlowsSurvivePowerCutsAndDrain(t *testing.T) {
 		addrsPerFamily, pairsOfCuts = 100, 2
 	}
 	s := newNATSite(t, "")
-	const listSettings = `nft list ruleset; cd /proc/sys/net; grep . ipv[46]/conf/[ade]*/forwarding ipv6/conf/[ade]*/accept_ra ipv4/vs/conntrack netfilter/*liberal`
+	const listSettings = `nft list ruleset; cd /proc/sys/net; grep . ipv[46]/conf/[ade]*/forwarding ipv6/conf/[ade]*/accept_ra ipv4/vs/conntrack netfilter/*tcp_*`
 	before := s.shell(s.d1.Node, listSettings)
 	s.setUpFullNAT()
 	s.start(s.d1, s.d2)
@@ -199,9 +199,27 @@ func TestFullNATFlowsSurvivePowerCutsAndDrain(t *testing.T) {
 func TestFullNATFlowsSurviveMaintenance(t *testing.T) {
 	need.Long(t)
 	const firewall = `nft 'flush ruleset; table inet own { chain out { type nat hook postrouting priority srcnat; oif eth1 masquerade; }; chain pass { type filter hook forward priority 0; policy drop; ct state established accept; }; }'`
-	s := newNATSite(t, firewall)
+	const idleTime = 4 * time.Second
+	s := newNATSite(t, firewall+"\nsysctl net.netfilter.nf_conntrack_tcp_timeout_unacknowledged=2")
 	s.setUpFullNAT()
+	s.must(s.d2.Set("saru", "share.full_nat = false"))
 	s.start(s.d1, s.d2)
+	s.must(s.d2.Set("saru", "share.full_nat = true"))
+	if out := s.saruOn(s.d2, "reload"); strings.Count(out, "share.full_nat") != 3 {
+		t.Errorf("each daemon must wait for its restart:\n%s", out)
+	}
+	restartStandby := func(daemon string) {
+		s.must(s.d2.StopDaemon(daemon))
+		s.must(s.d2.StartAndAwait(t.Context(), daemon))
+	}
+	restartStandby("saru")
+	s.eventually("the verdict names syncd", func() error {
+		if out, err := s.d2.RunSaru(t.Context(), "health"); !strings.Contains(fmt.Sprint(out, err), "share.full_nat") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	restartStandby("syncd")
 	s.awaitHealthy()
 	for _, d := range s.cluster {
 		for _, vip := range []netip.Addr{natVIP4, natVIP6} {
@@ -219,6 +237,10 @@ func TestFullNATFlowsSurviveMaintenance(t *testing.T) {
 		s.saruOn(s.d1, "drain")
 		s.awaitOwner(s.d2)
 		s.assertFlowsLive(when)
+		f := s.flows[0]
+		s.must(f.expect(s.sessionOf(f).send, strings.Repeat(f.id, 500)))
+		time.Sleep(idleTime)
+		s.assertFlowsLive(when + ", a long reply and a pause")
 		s.saruOn(s.d1, "undrain")
 		s.awaitHealthy()
 	}

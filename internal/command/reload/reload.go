@@ -116,13 +116,20 @@ func All(ctx context.Context, configPath string) (Outcomes, error) {
 	return plan.Apply(ctx), nil
 }
 
+const fullNATKey = "share.full_nat"
+
 // Apply reloads the daemons. See Outcomes.Err for refusals.
 func (p *Plan) Apply(ctx context.Context) (all Outcomes) {
 	for _, d := range p.daemons {
 		var o Outcome
-		if len(all) > 0 && all[0].Daemon == "saru" && all[0].State == Refused {
+		switch hasSaru := len(all) > 0 && all[0].Daemon == "saru"; {
+		case hasSaru && all[0].State == Refused:
 			o.State = Skipped
-		} else {
+		case hasSaru && d.name == "checkd" && d.isExpected && slices.Contains(all[0].RestartKeys, fullNATKey):
+			// Real servers that it switched to NAT now would have no way back to their clients.
+			o.State = Reloaded
+			o.RestartKeys = []string{fullNATKey + " of saru.toml"}
+		default:
 			o = d.reload(ctx)
 		}
 		o.Daemon = d.name

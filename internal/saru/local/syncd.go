@@ -171,6 +171,12 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	if last := m.lastAnswer; last != nil {
 		restartKeys = last.RestartKeys
 		findings = findSyncdFaults(last, m.config.listIPVSAddrs(), others)
+		if m.config.HasFullNAT && last.Synced && !last.HasFullNAT {
+			findings = append(findings, finding{Fault: fault.Fault{
+				Source: fault.SourceSyncdHealth, Subject: "full NAT", Impact: losesConnections,
+				Message: "syncd has started without share.full_nat", Remedy: "restart syncd, with syncd.toml in the folder of saru.toml",
+			}})
+		}
 		isMirrorBroken = last.missesDirector(others)
 	} else if isGone {
 		text = api.SyncdGoneMessage

@@ -20,6 +20,8 @@ const (
 	// keyLiberalTCP turns off the test of TCP's window. A director to which a connection returns still
 	// has the old window, and would call all packets invalid (tcp_in_window in nf_conntrack_proto_tcp.c).
 	keyLiberalTCP = "net/netfilter/nf_conntrack_tcp_be_liberal"
+	// keyTCPTimeout begins the keys of connection tracking's timeouts.
+	keyTCPTimeout = "net/netfilter/nf_conntrack_tcp_timeout_"
 	// keyIPv6Forwarding has no equivalent for one interface.
 	keyIPv6Forwarding = "net/ipv6/conf/all/forwarding"
 )
@@ -35,6 +37,11 @@ func (*Sysctls) String() string { return "the sysctls of full NAT" }
 // Wanted implements desired.Object.
 func (s *Sysctls) Wanted() desired.State {
 	want := desired.State{sysctl.IPVSConntrack: "1", keyLiberalTCP: "1"}
+	// After a move the kernel cannot follow the window, and may take data for unacknowledged for ever. It
+	// would then forget the source of a connection that is idle for five minutes.
+	established := sysctl.Value(keyTCPTimeout + "established")
+	want[keyTCPTimeout+"unacknowledged"] = established
+	want[keyTCPTimeout+"max_retrans"] = established
 	for _, source := range s.Sources {
 		if source.Addr.Is4() {
 			want["net/ipv4/conf/"+source.Interface+"/forwarding"] = "1"

@@ -72,10 +72,12 @@ func (l *serviceLister) listServices(withPorts bool) (all []VirtualService, err 
 func (l *serviceLister) natRealServerPorts(s ipvs.Service) (ports []uint16, err error) {
 	dests, err := l.ipvs.Dests(s)
 	for _, d := range dests {
-		if d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq {
+		if isUnderNAT(d) {
 			ports = append(ports, d.Addr.Port())
 		}
 	}
 	slices.Sort(ports)
 	return slices.Compact(ports), err
 }
+
+func isUnderNAT(d ipvs.Dest) bool { return d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq }

@@ -98,8 +98,8 @@ func (r *Reader) Services() ([]VirtualService, error) {
 }
 
 // HasNATServer reports whether a service of the share with the addresses vips has a real server under
-// LVS-NAT. It reads the real servers from IPVS at each call.
-func (r *Reader) HasNATServer(vips []netip.Prefix) (isFound bool, err error) {
+// LVS-NAT whose address counts. It reads the real servers from IPVS at each call.
+func (r *Reader) HasNATServer(vips []netip.Prefix, counts func(netip.Addr) bool) (isFound bool, err error) {
 	own, err := r.servicesOfVIPs(vips)
 	if err != nil {
 		return false, err
@@ -107,8 +107,9 @@ func (r *Reader) HasNATServer(vips []netip.Prefix) (isFound bool, err error) {
 	l := serviceLister{dial: dialIPVS}
 	err = l.withConn(func() error {
 		for _, s := range own {
-			ports, err := l.natRealServerPorts(s)
-			if isFound = len(ports) > 0; isFound || err != nil {
+			dests, err := l.ipvs.Dests(s)
+			isFound = slices.ContainsFunc(dests, func(d ipvs.Dest) bool { return isUnderNAT(d) && counts(d.Addr.Addr()) })
+			if isFound || err != nil {
 				return err
 			}
 		}

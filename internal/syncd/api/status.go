@@ -26,6 +26,8 @@ type Status struct {
 	// IsCatchingUp means that the only reason is lost events, as under high load. Up to release 0.4.0 it
 	// is missing.
 	IsCatchingUp bool `json:"catching_up,omitempty"`
+	// HasFullNAT means that syncd mirrors the sources of full NAT.
+	HasFullNAT bool `json:"full_nat,omitempty"`
 	// IsShedding means that the mirror lacks records because it is full. HasBacklog means that records
 	// have waited for the kernel or the network for seconds. Up to release 0.4.0 both are missing.
 	IsShedding bool `json:"shedding,omitempty"`

@@ -54,6 +54,7 @@ func (e *Engine) Status() api.Status {
 	if w := st.Connections.FullMirrorWarning(); w != "" {
 		st.Warnings = append(st.Warnings, w)
 	}
+	st.HasFullNAT = e.translations != nil
 	st.IsShedding = e.overload.isShedding.Load()
 	st.HasBacklog = e.overload.hasBacklog.Load()
 	if st.HasBacklog {
