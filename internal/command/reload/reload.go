@@ -118,6 +118,9 @@ func All(ctx context.Context, configPath string) (Outcomes, error) {
 
 const fullNATKey = "share.full_nat"
 
+// isFullNATKey allows for the number of the share, which a key has if there are several.
+func isFullNATKey(key string) bool { return strings.Contains(key, fullNATKey) }
+
 // Apply reloads the daemons. See Outcomes.Err for refusals.
 func (p *Plan) Apply(ctx context.Context) (all Outcomes) {
 	for _, d := range p.daemons {
@@ -125,7 +128,7 @@ func (p *Plan) Apply(ctx context.Context) (all Outcomes) {
 		switch hasSaru := len(all) > 0 && all[0].Daemon == "saru"; {
 		case hasSaru && all[0].State == Refused:
 			o.State = Skipped
-		case hasSaru && d.name == "checkd" && d.isExpected && slices.Contains(all[0].RestartKeys, fullNATKey):
+		case hasSaru && d.name == "checkd" && d.isExpected && slices.ContainsFunc(all[0].RestartKeys, isFullNATKey):
 			// Real servers that it switched to NAT now would have no way back to their clients.
 			o.State = Reloaded
 			o.RestartKeys = []string{fullNATKey + " of saru.toml"}

@@ -143,13 +143,10 @@ func (e *Engine) lookUpTranslation(entry conntrack.Entry, r *conntable.Record) (
 }
 
 // needsTranslation reports whether this director must have r's translation for a failover. Where the
-// connection is active, the kernel is right.
+// connection is served, the kernel is right.
 func (e *Engine) needsTranslation(r *conntable.Record) bool {
-	if !r.Source.IsValid() || r.Deleted || r.Remaining <= nearExpiry || hasEnded(&r.Connection) {
-		return false
-	}
-	isActive, _ := e.isActiveHere(r)
-	return !isActive
+	isOpen := !r.Deleted && r.Remaining > nearExpiry && !hasEnded(&r.Connection)
+	return r.Source.IsValid() && isOpen && !e.isServedHere(r)
 }
 
 // watchTranslations notes the translations that leave the kernel too early, until ctx ends. An operator
