@@ -122,7 +122,6 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	}
 	p.noteCallsFromVirtualAddrs()
 	p.planCallsOfLocalServers(m, dir)
-	p.noteGatewayLimits()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
 	p.remarkOnRulesOfCheckd()

@@ -163,11 +163,13 @@ func (c *Command) configure(ctx context.Context) error {
 		if text := preflight.DescribeTakenPort(cfg.Shares...); text != "" {
 			c.printLabelled("WARNING", text)
 		}
+		c.warnOfGatewayLimits(cfg)
 		printServerSetups(c.Out, c.serverSetups)
 		return nil
 	}
 	if c.Force {
 		if isDone, err := c.reloadAfterUpdate(ctx, update); isDone {
+			c.warnOfGatewayLimits(cfg)
 			return err
 		}
 	}

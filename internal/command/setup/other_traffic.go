@@ -12,10 +12,10 @@ import (
 
 // This file plans for the traffic that is no client's: what the directors route, and their own calls.
 
-// noteGatewayLimits names what fails if all directors are the real servers' gateway at once.
-func (cs *clusterSpec) noteGatewayLimits() {
-	if !cs.isSingle() && slices.ContainsFunc(cs.shares, func(s *shareSpec) bool { return s.natInside != nil }) {
-		cs.addRemarkf(saruFileName, "%s; if you need more, add --mode single --force", preflight.SharedGatewayLimits)
+// warnOfGatewayLimits is for a run that ends without the warnings of 'saru check'.
+func (c *Command) warnOfGatewayLimits(cfg *settings.Config) {
+	if text := preflight.DescribeGatewayLimits(cfg.Shares); text != "" {
+		c.printLabelled("WARNING", text)
 	}
 }
 

@@ -30,14 +30,12 @@ import (
 func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, configured []health.Service, how inspection) error {
 	s := cfg.Shares[0]
 	l.Detailf("node", "gossip %v, heartbeats UDP port %d, lease %v", s.BindAddr, s.BindAddr.Port()+1, s.Lease)
-	warnings := []string{SurveyKeys(ctx, s).DescribeWrongKey(false)}
+	warnings := []string{SurveyKeys(ctx, s).DescribeWrongKey(false), DescribeGatewayLimits(cfg.Shares)}
 	for _, share := range cfg.Shares {
 		warnings = append(warnings, share.Warnings()...)
 		warnings = append(warnings, DescribeWrongInterface(ctx, []*settings.Share{share}), describeDirectorsBehindRouter(ctx, share))
-		for _, risk := range []string{describePathMTURisk(share), describeGatewayLimits(share)} {
-			if !slices.Contains(warnings, risk) {
-				warnings = append(warnings, risk)
-			}
+		if risk := describePathMTURisk(share); !slices.Contains(warnings, risk) {
+			warnings = append(warnings, risk)
 		}
 		listShare(l, share)
 	}
