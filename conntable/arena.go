@@ -20,7 +20,12 @@ type arena[T any] struct {
 
 // at returns the value of id, which must have been handed out.
 func (a *arena[T]) at(id uint32) *T {
-	return &a.segments[id>>arenaSegmentBits][id&(arenaSegmentLen-1)]
+	segment := a.segments[id>>arenaSegmentBits]
+	// The compiler's own check would read the segment's first byte, which is a further cache miss.
+	if segment == nil {
+		panic("conntable: a segment is missing")
+	}
+	return &segment[id&(arenaSegmentLen-1)]
 }
 
 // alloc hands out a new id.

@@ -19,10 +19,9 @@ type Batch struct {
 	indicesByShard []int32
 	// lookupKeys holds the lookup keys of the current shard's records.
 	lookupKeys []lookupKey
-	// prefetchIDs is scratch space for prefetchEntries. It first holds each key's bucket
-	// number in the hash index, and then the ids of the entries in that bucket.
-	prefetchIDs []uint32
-	results     []Result
+	// searches is scratch space for prefetchEntries.
+	searches []chainSearch
+	results  []Result
 	// prefetchSink keeps the compiler from optimising the prefetches away.
 	prefetchSink uint64
 }
@@ -64,7 +63,7 @@ func (t *Table) applyAll(b *Batch, recs []Record, m merge) []Result {
 func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
 	if cap(b.keyHashes) < len(recs) {
 		b.keyHashes, b.indicesByShard = make([]uint64, len(recs)), make([]int32, len(recs))
-		b.lookupKeys, b.prefetchIDs = make([]lookupKey, len(recs)), make([]uint32, (1+bucketsPerEntry)*len(recs))
+		b.lookupKeys, b.searches = make([]lookupKey, len(recs)), make([]chainSearch, (1+bucketsPerEntry)*len(recs))
 		b.results = make([]Result, len(recs))
 	}
 	b.keyHashes, b.indicesByShard = b.keyHashes[:len(recs)], b.indicesByShard[:len(recs)]
@@ -116,36 +115,50 @@ func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices 
 // can run far ahead.
 func (b *Batch) prefetchEntries(s *shard, n int) {
 	x := &s.index
-	places := b.prefetchIDs[:0]
-	for i := range n {
-		places = append(places, x.bucketOf(b.lookupKeys[i].indexHash))
+	searches := b.searches[:n]
+	for i := range searches {
+		k := &b.lookupKeys[i]
+		searches[i] = chainSearch{x.bucketOf(k.indexHash), uint32(k.clientPort)}
 	}
+	for i := range searches {
+		searches[i].next = *x.bucketAt(searches[i].next)
+	}
+	searches = dropFinished(searches)
 	// While the table grows beyond its earlier peak, each new entry makes the hash index split
-	// some buckets.
-	for at := x.bucketCount; at < min(bucketsPerEntry*(x.entryCount+uint32(n)), 2*x.bucketsAtRoundStart); at++ {
-		places = append(places, at-x.bucketsAtRoundStart)
-	}
-	for i, at := range places {
-		places[i] = *x.bucketAt(at)
+	// some buckets. An empty bucket shows that the batch has new entries.
+	if len(searches) < n {
+		for at := x.bucketCount; at < min(bucketsPerEntry*(x.entryCount+uint32(n)), 2*x.bucketsAtRoundStart); at++ {
+			searches = append(searches, chainSearch{next: *x.bucketAt(at - x.bucketsAtRoundStart)})
+		}
+		searches = dropFinished(searches)
 	}
 	// Each turn goes one step along all chains.
-	for ids := dropZeros(places); len(ids) > 0; ids = dropZeros(ids) {
-		for i, id := range ids {
-			e := s.entries.at(id)
+	for ; len(searches) > 0; searches = dropFinished(searches) {
+		for i, search := range searches {
+			e := s.entries.at(search.next)
 			b.prefetchSink += e.prefetch()
-			ids[i] = e.chainNext
+			// The product is 0 if the ports are equal, and needs no branch.
+			searches[i].next = e.chainNext * min(search.clientPort^uint32(e.clientPort), 1)
 		}
 	}
 }
 
-// dropZeros has no branch that depends on the values. The processor could not predict one.
-func dropZeros(ids []uint32) []uint32 {
+// A chainSearch follows a chain of the hash index up to the first entry with clientPort, which is
+// nearly always the wanted one.
+type chainSearch struct {
+	// next is first the number of the bucket, then the id of an entry, and 0 at the end.
+	next       uint32
+	clientPort uint32
+}
+
+// dropFinished has no branch that depends on the values. The processor could not predict one.
+func dropFinished(searches []chainSearch) []chainSearch {
 	n := uint32(0)
-	for _, id := range ids {
-		ids[n] = id
-		n += min(id, 1)
+	for _, search := range searches {
+		searches[n] = search
+		n += min(search.next, 1)
 	}
-	return ids[:n]
+	return searches[:n]
 }
 
 // prefetch loads e into the processor's cache by reading its first and one of its last fields,

@@ -32,7 +32,12 @@ func (i *hashIndex) init() {
 func (i *hashIndex) chainHeadOf(hash uint64) *uint32 { return i.bucketAt(i.bucketOf(hash)) }
 
 func (i *hashIndex) bucketAt(b uint32) *uint32 {
-	return &i.bucketSegments[b>>bucketSegmentBits][b&(bucketsPerSegment-1)]
+	segment := i.bucketSegments[b>>bucketSegmentBits]
+	// This check saves a cache miss, as that of arena.at does.
+	if segment == nil {
+		panic("conntable: a segment of the index is missing")
+	}
+	return &segment[b&(bucketsPerSegment-1)]
 }
 
 // bucketOf returns the number of the bucket for hash. The buckets below
