@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/daemon/filewatch"
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/kernel/rawsys"
@@ -186,3 +187,12 @@ func (e *Engine) Synced() bool {
 
 // mirrorSize returns the mirror's size, tombstones included.
 func (e *Engine) mirrorSize() int { return e.mirror.Len() + e.mirror.Tombstones() }
+
+// forEachRecord is conntable.Table.Each for searches that must not hold new connections up.
+func (e *Engine) forEachRecord(fn func(*conntable.Record) bool) {
+	var yielder task.Yielder
+	e.mirror.Each(func(r *conntable.Record) bool {
+		yielder.Step()
+		return fn(r)
+	})
+}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -139,7 +140,9 @@ func (e *pendingExpiries) dequeue(n int) (first []earlyExpiry, overflow map[sour
 func (e *Engine) resolveExpiries(n int, services *source.Services) {
 	var r conntable.Record
 	first, overflow := e.pendingExpiries.dequeue(n)
+	var yielder task.Yielder
 	for _, x := range first {
+		yielder.Step()
 		switch {
 		case !e.mirror.Lookup(x.key, &r) || r.Deleted || r.Version != x.version:
 		case e.causeOfAbsence(&r) == absentBecauseEnded:
@@ -149,6 +152,11 @@ func (e *Engine) resolveExpiries(n int, services *source.Services) {
 			e.restoreToKernel(&r)
 		}
 	}
+	// The entries of a server that is still missing wait for its return, and need no search now.
+	maps.DeleteFunc(overflow, func(t source.Target, _ bool) bool {
+		_, isPresent := services.Targets[t]
+		return !isPresent
+	})
 	if len(overflow) > 0 && services.FlushesDeletedServers && !services.DropsRandomEntries {
 		e.restoreMatching(func(t source.Target, _ *conntable.Record) bool { return overflow[t] })
 	}

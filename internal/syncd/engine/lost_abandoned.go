@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"net/netip"
 	"time"
 
 	"saru/conntable"
@@ -50,10 +51,18 @@ func (e *Engine) endAbandonedConns(ctx context.Context) error {
 }
 
 func (e *Engine) endConnsOf(ctx context.Context, abandoned map[source.Target]bool) {
+	// An address rules out most records, and costs far less than the search for their service.
+	addrs := map[netip.Addr]bool{}
+	for t := range abandoned {
+		addrs[t.Dest.Addr()] = true
+	}
 	a, ends := e.newPacedAnnouncement(ctx), 0
-	e.mirror.Each(func(r *conntable.Record) bool {
+	e.forEachRecord(func(r *conntable.Record) bool {
+		if r.Deleted || !addrs[r.Dest.Addr()] || e.isRouted(&r.Key) || !e.isResponsibleFor(r) {
+			return true
+		}
 		t, isDeleted := e.realServers.Load().deletedTargetOf(r)
-		if !isDeleted || !abandoned[t] || r.Deleted || e.isRouted(&r.Key) || !e.isResponsibleFor(r) {
+		if !isDeleted || !abandoned[t] {
 			return true
 		}
 		e.announceEnd(r)

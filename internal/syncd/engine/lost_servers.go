@@ -119,7 +119,7 @@ func (e *Engine) countRecordsByServer(matches func(source.Target, *conntable.Rec
 // services, and whose real server the kernel has.
 func (e *Engine) forEachRecordWithServer(fn func(source.Target, *conntable.Record)) {
 	present, read := &e.realServers.Load().present, e.clock.At(e.serviceWatch.lastReadAt)
-	e.mirror.Each(func(r *conntable.Record) bool {
+	e.forEachRecord(func(r *conntable.Record) bool {
 		if r.Deleted || r.Remaining <= nearExpiry || r.Version.Clock > read || !e.isMirrored(&r.Connection) {
 			return true
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/internal/base/task"
 	"saru/internal/syncd/source"
 	"saru/ipvs"
 	"saru/ipvs/usersync"
@@ -23,7 +24,9 @@ func (e *Engine) Reconcile(k source.TableDumper, reinjectAll bool) (source.Recon
 	seed := maphash.MakeSeed()
 	// If two keys have the same hash, the second may be missed. The chance is one in 2^64.
 	seen := map[uint64]struct{}{}
+	var yielder task.Yielder
 	err := k.Dump(func(r *usersync.Record) error {
+		yielder.Step()
 		if ipvs.IsBeat(&r.Connection) || e.hasNoClient(&r.Connection) || !e.isMirrored(&r.Connection) {
 			return nil
 		}
@@ -37,7 +40,7 @@ func (e *Engine) Reconcile(k source.TableDumper, reinjectAll bool) (source.Recon
 		return out, err
 	}
 	var missing []conntable.Key
-	e.mirror.Each(func(r *conntable.Record) bool {
+	e.forEachRecord(func(r *conntable.Record) bool {
 		_, there := seen[maphash.Comparable(seed, r.Key)]
 		if !there && e.belongsInKernel(r) && r.Version.Compare(before) < 0 {
 			missing = append(missing, r.Key)
@@ -56,10 +59,13 @@ func (e *Engine) Reconcile(k source.TableDumper, reinjectAll bool) (source.Recon
 // absent if a second dump lacks it too, and its version is still older than before.
 func (e *Engine) confirmMissingByDump(k source.TableDumper, missing []conntable.Key, before conntable.Version, out *source.ReconcileResult) error {
 	gone := make(map[conntable.Key]bool, len(missing))
+	var yielder task.Yielder
 	for _, key := range missing {
+		yielder.Step()
 		gone[key] = true
 	}
 	err := k.Dump(func(r *usersync.Record) error {
+		yielder.Step()
 		source.ToMirrorForm(&r.Connection)
 		if gone[r.Key] {
 			delete(gone, r.Key)
@@ -73,6 +79,7 @@ func (e *Engine) confirmMissingByDump(k source.TableDumper, missing []conntable.
 	var mirrored conntable.Record
 	now := time.Now()
 	for key := range gone {
+		yielder.Step()
 		if e.mirror.Lookup(key, &mirrored) && !mirrored.Deleted && mirrored.Version.Compare(before) < 0 {
 			e.reconcileAbsence(&mirrored, now, out)
 		}
@@ -110,7 +117,9 @@ func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source
 func (e *Engine) confirmMissingByLookup(k source.EntryFinder, missing []conntable.Key, out *source.ReconcileResult) error {
 	var mirrored conntable.Record
 	dumped := time.Now()
+	var yielder task.Yielder
 	for _, key := range missing {
+		yielder.Step()
 		if !e.mirror.Lookup(key, &mirrored) || mirrored.Deleted {
 			continue
 		}

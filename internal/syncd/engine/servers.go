@@ -145,26 +145,30 @@ func (s *realServers) hasExactly(r *conntable.Record) bool {
 	return ok
 }
 
-// A serverFinder is realServers.has for a batch of records. It remembers the last real server
-// that it found, because peers sort their records by real server.
+// A serverFinder is realServers.has for a batch of records. It remembers its last answer,
+// because peers sort their records by real server.
 type serverFinder struct {
 	// servers is nil while the services are unknown.
 	servers   *realServers
-	lastFound *conntable.Record
+	last      *conntable.Record
+	lacksLast bool
 }
 
 // lacks is Engine.kernelLacksServer. r must not change while f is used.
 func (f *serverFinder) lacks(r *conntable.Record) bool {
-	last := f.lastFound
-	switch {
-	case f.servers == nil:
-	case last != nil && r.Dest == last.Dest && r.Virtual == last.Virtual && r.Protocol == last.Protocol && r.FWMark == 0:
-	case f.servers.hasExactly(r):
-		f.lastFound = r
-	default:
-		return !f.servers.hasByAnyRule(r)
+	if f.servers == nil {
+		return false
 	}
-	return false
+	if f.last == nil || !haveSameTarget(r, f.last) {
+		f.last = r
+		f.lacksLast = !f.servers.has(r)
+	}
+	return f.lacksLast
+}
+
+// haveSameTarget compares all that realServers.has depends on.
+func haveSameTarget(a, b *conntable.Record) bool {
+	return a.Dest == b.Dest && a.Virtual == b.Virtual && a.Protocol == b.Protocol && a.FWMark == b.FWMark
 }
 
 func (s *realServers) hasByAnyRule(r *conntable.Record) bool {

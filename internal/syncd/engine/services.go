@@ -204,7 +204,7 @@ func (e *Engine) applyServices(current *source.Services) {
 // reports whether any connection was queued.
 func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realServers) bool {
 	n, lastReading := uint64(0), e.clock.At(e.serviceWatch.lastReadAt)
-	e.mirror.Each(func(r *conntable.Record) bool {
+	e.forEachRecord(func(r *conntable.Record) bool {
 		if r.Deleted || !appeared.has(r) {
 			return true
 		}
