@@ -11,6 +11,7 @@
 //
 //   - No event is lost silently. A full ring, or a program that the kernel skipped, comes
 //     to Handler.Lost, after the events before it. The caller then reads the table with Dump.
+//   - Other events overtake a burst of expiries, such as that of a deleted real server.
 //   - An injection is never reported. The first packet after it is, provided that
 //     net.ipv4.vs.sync_threshold starts with 0.
 //   - A closed TCP connection that was only injected ends without an event, unless its entry

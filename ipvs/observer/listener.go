@@ -14,6 +14,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 
+	"saru/internal/base/task"
 	"saru/ipvs/usersync"
 )
 
@@ -21,6 +22,9 @@ const (
 	// readBatchPause is the reader's pause after it has emptied the ring. A wake-up costs more
 	// than an event, so a busy ring is read in batches. A quiet one is read at once.
 	readBatchPause = time.Millisecond
+	// maxExpiriesPerBatch keeps a batch within a few milliseconds. A real server's deletion fills
+	// the ring with expiries, and new connections must not wait behind them.
+	maxExpiriesPerBatch = 512
 	// lossCheckInterval is how often the Listener looks for losses.
 	lossCheckInterval = 250 * time.Millisecond
 )
@@ -89,7 +93,8 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 			return fmt.Errorf("read IPVS events: %w", err)
 		}
 		lost, err := l.observer.countLostEvents()
-		if l.drain(h) && lost > l.reportedLosses.Load() {
+		l.catchUp(h)
+		if lost > l.reportedLosses.Load() {
 			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.reportedLosses.Load()))
 			l.reportedLosses.Store(lost)
 		}
@@ -98,6 +103,14 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 		}
 	}
 	return nil
+}
+
+// catchUp passes all events to h that are in the ring now.
+func (l *Listener) catchUp(h usersync.Handler) {
+	written, _ := l.Progress()
+	for !l.drain(h, maxExpiriesPerBatch) && l.ring.readPos.Load() < written {
+		task.Yield()
+	}
 }
 
 // interruptWait ends the present call of readFor. It fails only on a closed ring.
@@ -113,7 +126,7 @@ func (l *Listener) readFor(d time.Duration, h usersync.Handler) error {
 		} else if err != nil {
 			return err
 		}
-		l.drain(h)
+		l.catchUp(h)
 		time.Sleep(readBatchPause)
 	}
 }
@@ -122,20 +135,30 @@ func (l *Listener) readFor(d time.Duration, h usersync.Handler) error {
 func (l *Listener) mustRead(uintptr) bool {
 	l.readMu.Lock()
 	defer l.readMu.Unlock()
-	return l.ring.hasRecord() && l.window.Load() == 0
+	return l.ring.hasRecord() && (l.window.Load() == 0 || l.ring.hasBacklog())
 }
 
-// drain passes the queued events to h. It reports false if it stopped at an unfinished one.
-func (l *Listener) drain(h usersync.Handler) bool {
+// drain passes the queued events to h. It reports false if it stopped at an unfinished one, or
+// after maxExpiries expiries.
+func (l *Listener) drain(h usersync.Handler, maxExpiries int) bool {
 	l.readMu.Lock()
 	defer l.readMu.Unlock()
-	return !l.isClosed && l.ring.drain(func(raw []byte) {
+	if l.isClosed {
+		return true
+	}
+	hadBacklog := l.ring.hasBacklog()
+	isDrained := l.ring.drainUpTo(maxExpiries, func(raw []byte) {
 		if r, _, err := l.decoder.decode(raw); err != nil {
 			h.Lost(err)
 		} else {
 			h.Event(r)
 		}
 	})
+	if !hadBacklog && l.ring.hasBacklog() {
+		// Run reads the rest, but no event wakes it while there is a window.
+		l.interruptWait()
+	}
+	return isDrained
 }
 
 // Progress returns how many bytes of events the kernel has written, and how many of them Run

@@ -144,3 +144,71 @@ func (s *site) testLongChain(t *testing.T) {
 		return len(listed) == many
 	})
 }
+
+func TestNewConnectionOvertakesOnlyABurstOfExpiries(t *testing.T) {
+	s := newSite(t, loadSpec(t), `
+-A -u $VIP:53 -s rr
+-A -u $VIP:54 -s rr
+-a -u $VIP:54 -r 10.97.0.99 -g`)
+	const few, many = 100, 2*maxExpiriesPerBatch + 1
+	t.Run("few", func(t *testing.T) { s.testOrderAfterFlush(t, few, few, 0) })
+	t.Run("many", func(t *testing.T) { s.testOrderAfterFlush(t, many, maxExpiriesPerBatch, 0) })
+	t.Run("many with a window", func(t *testing.T) { s.testOrderAfterFlush(t, many+1, maxExpiriesPerBatch, time.Second) })
+}
+
+// testOrderAfterFlush queues expiries and then a new connection, and counts the expiries that are
+// read before the connection.
+func (s *site) testOrderAfterFlush(t *testing.T, flushed, wantBefore int, window time.Duration) {
+	s.sh(t, director, "ipvsadm -a -u $VIP:53 -r 10.97.0.99 -g")
+	send := s.rawSender(t, client, unix.IPPROTO_UDP, vip)
+	testnet.Await(t, "the entries", func() bool {
+		for port := range uint16(flushed) {
+			send(datagram(2000+port, 53))
+		}
+		return len(s.table(t, 53)) == flushed
+	})
+	l, err := s.Listen()
+	must(t, err)
+	defer func() { must(t, l.Close()) }()
+	must(t, l.SetWindow(window))
+	awaitQueued := func(events int) {
+		testnet.Await(t, "the events are queued", func() bool {
+			written, delivered := l.Progress()
+			return written-delivered >= uint64(events*(unix.BPF_RINGBUF_HDR_SZ+recordSize))
+		})
+	}
+	s.sh(t, director, "ipvsadm -d -u $VIP:53 -r 10.97.0.99")
+	awaitQueued(flushed)
+	send(datagram(uint16(flushed), 54))
+	awaitQueued(flushed + 1)
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	expiries := 0
+	var before []int
+	h := usersync.Handler{Lost: func(err error) { t.Error(err) }, Event: func(r *usersync.Record) {
+		if r.Kind == usersync.KindNew {
+			before = append(before, expiries)
+		}
+		if r.Kind != usersync.KindExpired {
+			return
+		}
+		expiries++
+		if expiries == flushed {
+			stop()
+		}
+		if written, delivered := l.Progress(); delivered == written {
+			t.Error("a waiting expiry counts as delivered")
+		}
+	}}
+	if window > 0 {
+		l.PollUrgent(h)
+		if len(before) == 0 || expiries > wantBefore {
+			t.Errorf("a poll passed %d connections and %d expiries", len(before), expiries)
+		}
+	}
+	must(t, l.Run(ctx, h))
+	if expiries != flushed || len(before) != 1 || before[0] != wantBefore {
+		t.Errorf("the connection came after %v of %d expiries, want once after %d of %d", before, expiries, wantBefore, flushed)
+	}
+}

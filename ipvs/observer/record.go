@@ -39,6 +39,11 @@ const (
 	persistenceInfoSize = persistenceNameSize + math.MaxUint8
 )
 
+// isExpiry tells a record's kind without decoding it.
+func isExpiry(record []byte) bool {
+	return len(record) >= recordSize && usersync.Kind(record[unsafe.Offsetof(bpfRecord{}.kind)]) == usersync.KindExpired
+}
+
 // A decoder decodes records without allocating.
 type decoder struct {
 	kernelHZ uint64

@@ -3,6 +3,7 @@ package observer
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,8 @@ type ring struct {
 	// size is that of the ring in bytes, a power of two.
 	size    uint64
 	readPos atomic.Uint64
+	// Between readPos and lookaheadPos, only the expiries are still unread.
+	lookaheadPos uint64
 }
 
 func openRing(m *ebpf.Map) (*ring, error) {
@@ -79,23 +82,53 @@ const publishInterval = 4096
 //
 // The last records count as unread until commitReadPos. The kernel wakes the reader only for
 // the first record of an empty ring, so a busy ring costs no interrupts.
-func (r *ring) drain(fn func([]byte)) bool {
+func (r *ring) drain(fn func([]byte)) bool { return r.drainUpTo(math.MaxInt, fn) }
+
+// drainUpTo is like drain, but passes at most maxExpiries expiries. The others stay in the ring,
+// and all other records overtake them. It then reports false.
+func (r *ring) drainUpTo(maxExpiries int, fn func([]byte)) bool {
 	at, end := r.readPos.Load(), ringPositionIn(r.producerPages).Load()
 	for published := at; at < end; {
 		b := r.recordAt(at)
-		if b == nil {
+		if b == nil || maxExpiries == 0 {
 			break
 		}
 		if at-published >= publishInterval {
 			ringPositionIn(r.consumerPage).Store(at)
 			published = at
 		}
-		fn(b)
-		at += uint64(unix.BPF_RINGBUF_HDR_SZ+len(b)+7) &^ 7
+		if isExpiry(b) {
+			maxExpiries--
+			fn(b)
+		} else if at >= r.lookaheadPos {
+			fn(b)
+		}
+		at += sizeInRing(b)
 	}
 	r.readPos.Store(at)
+	r.lookaheadPos = max(r.lookaheadPos, at)
+	r.lookAhead(end, fn)
 	return at == end
 }
+
+// lookAhead passes the records before the position end to fn, except for expiries.
+func (r *ring) lookAhead(end uint64, fn func([]byte)) {
+	for r.lookaheadPos < end {
+		b := r.recordAt(r.lookaheadPos)
+		if b == nil {
+			return
+		}
+		if !isExpiry(b) {
+			fn(b)
+		}
+		r.lookaheadPos += sizeInRing(b)
+	}
+}
+
+// hasBacklog reports whether drainUpTo has left records behind.
+func (r *ring) hasBacklog() bool { return r.readPos.Load() < r.lookaheadPos }
+
+func sizeInRing(record []byte) uint64 { return uint64(unix.BPF_RINGBUF_HDR_SZ+len(record)+7) &^ 7 }
 
 func (r *ring) commitReadPos() { ringPositionIn(r.consumerPage).Store(r.readPos.Load()) }
 

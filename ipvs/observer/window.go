@@ -2,6 +2,7 @@ package observer
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"saru/ipvs/usersync"
@@ -44,4 +45,7 @@ func (o *Observer) setWindow(window time.Duration, wasOpen uint32) error {
 
 // Poll passes the queued events to h, without waiting for more. Any goroutine may call it, also
 // after Run has returned. Calls of the handlers of Poll and Run never overlap for events.
-func (l *Listener) Poll(h usersync.Handler) { l.drain(h) }
+func (l *Listener) Poll(h usersync.Handler) { l.drain(h, math.MaxInt) }
+
+// PollUrgent is like Poll, but leaves most of a burst of expiries to Run.
+func (l *Listener) PollUrgent(h usersync.Handler) { l.drain(h, maxExpiriesPerBatch) }

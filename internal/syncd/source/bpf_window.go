@@ -19,7 +19,7 @@ type WindowedKernel interface {
 	// (usersync.Record.Brief). With a window above 0 the caller must call PollEvents regularly.
 	// Calls must not be concurrent.
 	SetWindow(window time.Duration)
-	// PollEvents passes the pending events to the Mirror.
+	// PollEvents passes the pending events to the Mirror. A burst of expiries may follow later.
 	PollEvents()
 	// ForEachOpenEntry is like ForEachEntry, but may leave out the closed TCP connections that
 	// local packets have touched.
@@ -44,7 +44,7 @@ func (s *Switch) SetWindow(window time.Duration) {
 // PollEvents implements WindowedKernel.
 func (s *Switch) PollEvents() {
 	if k := s.active.Load().bpf; k != nil {
-		k.listener.Poll(k.handler)
+		k.listener.PollUrgent(k.handler)
 	}
 }
 
