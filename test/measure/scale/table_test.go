@@ -163,7 +163,9 @@ func (r tableRun) measureRestart() {
 // measureDeletion deletes a real server on both directors, as a health check does. Meanwhile it times
 // another service's connections from their first packet to the standby's kernel.
 func (r tableRun) measureDeletion() {
-	both := []*director{r.owner, r.standby}
+	// If the owner lost its checkd first, the clients would move. A timed connection whose packets
+	// meet that gap never arrives.
+	both := []*director{r.standby, r.owner}
 	for _, d := range both {
 		must(r.t, d.Sysctl("net.ipv4.vs.expire_nodest_conn", "1"))
 		// checkd would put the server back.
