@@ -38,7 +38,9 @@ func TestNATWithoutGatewayGetsOneOwnerOrARefusal(t *testing.T) {
 		"no NAT":          {r: Request{HasFullNAT: true, ConvertFrom: "dr.conf"}, has: "no real server by NAT", lack: fullNAT},
 	} {
 		c.r.Peers = ListFlag{"10.9.0.3"}
-		files, remarks, err := GenerateFiles(t.Context(), newMachine(disk), c.r, nil, c.dir)
+		m := newMachine(disk)
+		m.IsImporting = true
+		files, remarks, err := GenerateFiles(t.Context(), m, c.r, nil, c.dir)
 		all := strings.Join(strings.Fields(fmt.Sprintf("%s %s %v", files, remarks, err)), " ")
 		for want := range strings.SplitSeq(c.has, "|") {
 			if !strings.Contains(all, want) || c.lack != "" && strings.Contains(all, c.lack) {

@@ -58,6 +58,7 @@ func TestOnlyRestoreEmptiesTheKernel(t *testing.T) {
 			if err := e.Run(ctx); errors.Is(err, seal.ErrRestored) != isRestored {
 				t.Fatalf("restored %v: Run = %v", isRestored, err)
 			}
+			time.Sleep(DeletionTime)
 			if _, isLeft := kernel.Entry(template.Key); isLeft == isRestored {
 				t.Errorf("restored %v: the template is left: %v", isRestored, isLeft)
 			}
