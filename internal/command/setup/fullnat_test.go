@@ -26,7 +26,7 @@ func TestNATWithoutGatewayGetsOneOwnerOrARefusal(t *testing.T) {
 		"a cluster that floods":   {r: Request{ConvertFrom: "nat.conf", NATGateway: "none"}, dir: "/old", has: "mac =", lack: single},
 		"direct routing":          {r: Request{ConvertFrom: "dr.conf", NATGateway: "none"}, has: "mac =", lack: single},
 		"servers without gateway": {r: Request{VirtualAddrs: vip, Servers: near, NATGateway: "none"}, has: "get direct routing", lack: single},
-		"timeouts":                {r: Request{ConvertFrom: "nat.conf"}, has: `[timeouts] tcp = '2h0m0s' udp = '1m0s'|"soon" is not taken`, lack: taskPrefix},
+		"timeouts":                {r: Request{ConvertFrom: "nat.conf"}, has: `[timeouts] tcp = '2h0m0s' udp = '1m0s'|"soon" is not taken`, lack: "ipvsadm"},
 
 		"a new cluster":   {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: near}, has: single + "|" + fullNAT + "|forward = 'nat'", lack: taskPrefix},
 		"behind a router": {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: ListFlag{"10.55.0.21:8080"}}, has: fullNAT, lack: taskPrefix},
