@@ -170,6 +170,11 @@ func (r *reloader) reloadChangedFile(ctx context.Context) error {
 // once. The error leaves the status when its cause ends, unless it has replaced the error of
 // an ordinary reload.
 func (r *reloader) reloadWithPeer(ctx context.Context) {
+	_, hadFullNAT := r.source.saruFile.FindFullNAT()
+	if _, hasFullNAT := inherit.Read(r.source.path).FindFullNAT(); hasFullNAT != hadFullNAT {
+		// The new services need the new saru, so they wait for this director's restart.
+		return
+	}
 	trial := r.source
 	conf, err := r.loadInterruptibly(ctx, &trial)
 	if errors.Is(err, errLoadSuperseded) {

@@ -5,7 +5,7 @@
 //	packet socket ◀── answer from the virtual address ────────────┘
 //
 // An ordinary socket cannot do that. The director has the virtual address too, so its
-// packets would stay in the machine or meet IPVS, and the kernel drops an IPv4 answer for
+// packets would stay in the machine or meet IPVS, and the kernel may drop an IPv4 answer for
 // its local source address. This package therefore builds the packets that IPVS would
 // send, and reads the answers before the IP layer and its firewall see them.
 //
