@@ -87,6 +87,18 @@ func TestPeerRetriesAReloadThatFailed(t *testing.T) {
 	testnet.Await(t, "no problem", func() bool { return b.status().Problems == nil })
 }
 
+func TestPeerDoesNotFollowIntoFullNATByItself(t *testing.T) {
+	need.Slow(t)
+	a, b, configure := startPair(t, "127.0.97", webService(1, "127.0.0.1"))
+	configure(webService(1, "127.0.0.1-2"))
+	b.write("saru.toml", "share.full_nat = true")
+	a.run("reload", 0)
+	a.awaitTable("1: 1=1 2=1")
+	if servers := b.status().Totals.ServersUp; servers != 1 {
+		t.Errorf("the peer has %d servers before its saru has restarted", servers)
+	}
+}
+
 // Nobody asked b to reload, so its problem must end by itself, also when the peers agree
 // again.
 func TestErrorOfAPeerTriggeredReloadEndsWhenTheFileIsFixed(t *testing.T) {
