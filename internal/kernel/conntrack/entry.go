@@ -15,7 +15,7 @@ import (
 
 // These are from linux/netfilter/nfnetlink_conntrack.h.
 const (
-	messageNew    = unix.NFNL_SUBSYS_CTNETLINK<<8 | 0
+	messageNew    = unix.NFNL_SUBSYS_CTNETLINK << 8
 	messageDelete = unix.NFNL_SUBSYS_CTNETLINK<<8 | 2
 	// MessageGet is the type of the request for one entry, or for a dump.
 	MessageGet = unix.NFNL_SUBSYS_CTNETLINK<<8 | 1
