@@ -3,9 +3,13 @@ package firsthour
 import (
 	"fmt"
 	"testing"
+
+	"saru/test/need"
 )
 
+// For a release, test/e2e and the guide for heartbeat set up both kinds of NAT.
 func TestGuideToNATKeepsConnections(t *testing.T) {
+	need.Variation(t)
 	s := newSite(t, "docs/guide-nat.md")
 	s.addHost("client", "10.9.0.11")
 	for i := 1; i <= 2; i++ {
