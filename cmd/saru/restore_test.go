@@ -87,7 +87,7 @@ func TestAbortedDirectorRetiresItsBootIDs(t *testing.T) {
 		return st.Engine.DroppedMessagesByReason[seal.ErrRetired.Error()] > 0
 	}
 	s.stopCleanly(aborted)
-	aborted.startNotifying()
+	aborted.startWith([]string{"WATCHDOG_USEC=30000000"})
 	s.awaitSettled()
 	if hasSeenRetirement() {
 		t.Error("an ordinary restart has retired a boot ID")

@@ -66,7 +66,7 @@ type daemon struct {
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
 func Run(ctx context.Context, log *slog.Logger, o Options) error {
-	defer task.BeforeAbort(seal.RetireProcess)()
+	defer task.BeforeAbort(log, seal.RetireProcess)()
 	for {
 		err := runOnce(ctx, log, o)
 		if !errors.Is(err, seal.ErrRestored) {

@@ -1,6 +1,7 @@
 package syncd
 
 import (
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -19,7 +20,7 @@ func TestWatchdogAbortsSyncdThatWasNotRestored(t *testing.T) {
 	if os.Getenv(envChild) != "" {
 		d := &daemon{engine: new(engine.Engine)}
 		d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
-		defer task.BeforeAbort(d.prepareForAbort)()
+		defer task.BeforeAbort(slog.Default(), d.prepareForAbort)()
 		must(t, syscall.Kill(os.Getpid(), syscall.SIGABRT))
 		time.Sleep(time.Minute)
 		return

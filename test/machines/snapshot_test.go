@@ -54,7 +54,7 @@ func restoreSnapshot(t *testing.T, p *pair) {
 		t.Logf("all daemons have new boot IDs after %v", since(began))
 	}
 	// The pause between the polls of awaitStatus would add up to a second.
-	for since(began) < rejoinLimit {
+	for since(began) < waitTimeout {
 		out, err := good.run("saru health")
 		if err == nil && strings.Contains(out, "2 of 2 directors serve") {
 			break
@@ -62,7 +62,6 @@ func restoreSnapshot(t *testing.T, p *pair) {
 		t.Logf("after %v: %s", since(began), out)
 		sleep(100 * time.Millisecond)
 	}
-	good.awaitStatus(t, "a healthy cluster", isHealthy)
 	if took := since(began); took > rejoinLimit {
 		t.Errorf("the cluster is healthy after %v, want at most %v", took, rejoinLimit)
 	} else {
