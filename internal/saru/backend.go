@@ -4,7 +4,6 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"saru/internal/daemon/eventlog"
@@ -36,10 +35,9 @@ type filterBackend interface {
 }
 
 // openFilter installs the packet filter that share.backend selects. The filter admits no
-// packet at first. fast and revocationToken may be nil.
-func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share, fast *fastPath, revocationToken *atomic.Uint32) (filterBackend, error) {
-	cfg, options := s.FilterConfig(), bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()}
-	cfg.RevocationToken = revocationToken
+// packet at first. fast may be nil.
+func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share, cfg nft.Config, fast *fastPath) (filterBackend, error) {
+	options := bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()}
 	fast.addToFilter(&options)
 	if preflight.RunsWithoutRelabeler(s) {
 		log.Warn("bpf(2) is not permitted, so nftables alone enforces the lease; while the ruleset is flushed, nothing does")

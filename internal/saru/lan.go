@@ -51,7 +51,7 @@ func (ls *lanShare) openLAN(device string, addresses []netip.Prefix, mac net.Har
 		Router:      in != nil && slices.Equal(addresses, partition.Hosts(in.GatewayAddr)),
 		NoRedirects: in != nil && in.Interface == device && slices.Contains(s.Interfaces(), device),
 		Changes:     ls.process.lanChanges,
-		Answer:      func(netip.Addr) bool { return ls.engine.AnswersForVIPs() },
+		Answer:      func(netip.Addr) bool { return ls.answersForVIPs() },
 		Claimed:     ls.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
@@ -82,7 +82,11 @@ func (ls *lanShare) openLAN(device string, addresses []netip.Prefix, mac net.Har
 // this director answers it.
 func (ls *lanShare) noteClientHostAndAnswer(host netip.Addr) bool {
 	ls.splitWatcher.NoteClientHost(host)
-	return ls.engine.AnswersForVIPs()
+	return ls.answersForVIPs()
+}
+
+func (ls *lanShare) answersForVIPs() bool {
+	return ls.servesLeftovers.Load() || ls.engine.AnswersForVIPs()
 }
 
 // handleForeignVIPClaim handles another host's claim that a virtual address is at mac.

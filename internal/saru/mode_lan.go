@@ -111,7 +111,7 @@ func newLANShare(base basicMode) *lanShare {
 		ls.lanMode = &autoMode{forwardMode: newForwardMode(ls)}
 		ls.revocationToken = new(atomic.Uint32)
 	case settings.ModeSingle:
-		ls.lanMode = &singleMode{share: ls}
+		ls.lanMode = newSingleMode(ls)
 	default:
 		panic("mode " + m.String() + " has no implementation")
 	}
@@ -179,7 +179,10 @@ func (ls *lanShare) openFilterAndLANs() (err error) {
 	if err := ls.openARPPorts(); err != nil {
 		return err
 	}
-	ls.filter, err = openFilter(ls.log, &ls.events, ls.loadCurrentSettings(), ls.fastPath, ls.revocationToken)
+	cfg := ls.loadCurrentSettings().FilterConfig()
+	cfg.RevocationToken = ls.revocationToken
+	cfg.AwaitsRelabeler = &ls.servesLeftovers
+	ls.filter, err = openFilter(ls.log, &ls.events, ls.loadCurrentSettings(), cfg, ls.fastPath)
 	if errors.Is(err, bpf.ErrXDP) {
 		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
 	}
@@ -318,7 +321,7 @@ func (ls *lanShare) kernelObjects(ctx context.Context) (all []requiredKernelObje
 		add(l, fault.HarmLasting)
 	}
 	for _, l := range ls.clientLANs {
-		add(&strayVIPCheck{ls.process, l, s.OwnerNetwork != nil}, fault.HarmUnproven)
+		add(&strayVIPCheck{ls.runningShare, l, s.OwnerNetwork != nil}, fault.HarmUnproven)
 	}
 	addRules(ls.engine.RepairableFilter(ctx, s.TableName()))
 	all = append(all, requiredKernelObject{Object: underlayRules{ls.underlay}, harmWhileBroken: fault.HarmUnproven, faultsOnlyIfRepairRefused: true})
@@ -330,7 +333,7 @@ func (ls *lanShare) kernelObjects(ctx context.Context) (all []requiredKernelObje
 		add(&ls.natSysctls, fault.HarmLasting)
 	}
 	if ls.realServerLAN != nil {
-		add(&strayVIPCheck{ls.process, ls.realServerLAN, false}, fault.HarmUnproven)
+		add(&strayVIPCheck{ls.runningShare, ls.realServerLAN, false}, fault.HarmUnproven)
 	}
 	if renewer, ok := ls.filter.(leaseRenewer); ok {
 		add(leaseRenewalRoute{renewer}, fault.HarmUnsafe)

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"time"
 
 	"saru/internal/base/task"
 	"saru/internal/config"
+	"saru/internal/kernel/iproute"
 	"saru/internal/saru/api"
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
@@ -29,15 +32,28 @@ type singleMode struct {
 	share *lanShare
 	// relabelers has one entry for each interface of the share.
 	relabelers []forward.Relabeler
+
+	// leftovers are the addresses of a killed keepalived. See mode_single_leftovers.go.
+	leftovers     []iproute.Address
+	ownerAppeared chan struct{}
+}
+
+func newSingleMode(ls *lanShare) *singleMode {
+	m := &singleMode{share: ls, leftovers: ownernet.FindLeftovers(ls.startSettings), ownerAppeared: make(chan struct{}, 1)}
+	ls.servesLeftovers.Store(len(m.leftovers) > 0)
+	return m
 }
 
 func (m *singleMode) open() (modeHooks, error) {
 	ls, s := m.share, m.share.startSettings
 	hooks := modeHooks{
-		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return ls.engine.AnswersForVIPs() } },
+		configureLAN: func(c *lan.Config) { c.Speaks = ls.answersForVIPs },
 		// After a network split or a stall, hosts may have learnt another director's MAC. So
 		// announce again whenever buckets change hands.
-		onOpenBucketsChanged: func([]membership.Holding) { ls.requestVIPAnnouncement() },
+		onOpenBucketsChanged: func(all []membership.Holding) {
+			ls.requestVIPAnnouncement()
+			m.noteOwner(all)
+		},
 		// Nobody forwards the packets of a host that has missed an announcement.
 		announcesVIPsWithBackoff: true,
 		wrapPlanLoader:           m.wrapPlanLoader,
@@ -54,7 +70,7 @@ func (m *singleMode) open() (modeHooks, error) {
 	}
 	// Each relabeler has all addresses, since a host may call the address of another LAN.
 	for device, mac := range sharedMACs {
-		r, err := forward.OpenRelabeler(device, s.ID, s.Plan().VIPs, mac)
+		r, err := forward.OpenRelabeler(device, s.ID, m.listRelabeledVIPs(s.Plan()), mac)
 		if err != nil {
 			return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 		}
@@ -67,19 +83,36 @@ func (m *singleMode) open() (modeHooks, error) {
 func (m *singleMode) wrapPlanLoader(k services.PlanLoader) services.PlanLoader {
 	prepareFilter := k.PreparePlan
 	k.PreparePlan = func(ctx context.Context, from, to partition.Plan) error {
-		err := prepareFilter(ctx, from, to)
-		for _, r := range m.relabelers {
-			if err == nil {
-				err = r.SetVIPs(from.VIPs)
-			}
+		if err := prepareFilter(ctx, from, to); err != nil {
+			return err
 		}
-		return err
+		return m.updateRelabelers(from)
 	}
 	return k
 }
 
+func (m *singleMode) updateRelabelers(p partition.Plan) error {
+	for _, r := range m.relabelers {
+		if err := r.SetVIPs(m.listRelabeledVIPs(p)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *singleMode) listRelabeledVIPs(p partition.Plan) []netip.Prefix {
+	if m.share.servesLeftovers.Load() {
+		return nil
+	}
+	return p.VIPs
+}
+
 func (m *singleMode) tasks() []task.Task {
-	return []task.Task{task.Func{Name: "clients' packets", Do: m.reportClientPackets}}
+	all := []task.Task{task.Func{Name: "clients' packets", Do: m.reportClientPackets}}
+	if len(m.leftovers) > 0 {
+		all = append(all, task.Func{Name: "keepalived's leftovers", Do: m.adoptLeftovers})
+	}
+	return all
 }
 
 // reportClientPackets tells the protocol each second whether the owner has had clients, until ctx

@@ -187,7 +187,7 @@ func (r requiredSysctls) Restore() error {
 // desired.Object. A killed keepalived or an old network configuration leaves them there.
 // saru did not add them, so it does not remove them.
 type strayVIPCheck struct {
-	process        *process
+	share          *runningShare
 	lan            *lan.LAN
 	isLocalOnOwner bool
 }
@@ -210,7 +210,10 @@ func (s *strayVIPCheck) Wanted() desired.State {
 
 func (s *strayVIPCheck) Found() (desired.State, error) {
 	found := s.Wanted()
-	all, err := s.process.findStrayVIPs(s.lan)
+	if s.share.servesLeftovers.Load() {
+		return found, nil
+	}
+	all, err := s.share.process.findStrayVIPs(s.lan)
 	for _, a := range all {
 		found[a.String()] = "on " + s.lan.Device()
 	}
@@ -220,7 +223,7 @@ func (s *strayVIPCheck) Found() (desired.State, error) {
 func (s *strayVIPCheck) Restore() error {
 	addrs, err := s.lan.Addrs()
 	// The owner's own virtual addresses must stay.
-	strays, straysErr := s.process.findStrayVIPs(s.lan)
+	strays, straysErr := s.share.process.findStrayVIPs(s.lan)
 	advice := preflight.DescribeStrayVIPHarm(s.isLocalOnOwner)
 	for _, a := range addrs {
 		if slices.Contains(strays, a.Addr()) {

@@ -65,6 +65,8 @@ type runningShare struct {
 	fastPath *fastPath
 	// ownerNetwork is nil unless the addresses are local on the owner only.
 	ownerNetwork *ownernet.Keeper
+	// servesLeftovers is set until the addresses of a killed keepalived are adopted.
+	servesLeftovers atomic.Bool
 	// Only a lanShare opens the next two parts. Any node may query them, since nil knows nothing.
 	prober *prober.Monitor
 	// divisionUpdater is nil unless the plan depends on the services in IPVS.
@@ -126,6 +128,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	rs.notifier.CurrentSettings = rs.loadCurrentSettings
 	rs.notifier.AwaitTrackers = func() bool { return rs.engine.AwaitTrackers(ctx) }
 	rs.notifier.RoleDelay = rs.engine.RoleDelay
+	rs.notifier.KeepsOldRole = rs.servesLeftovers.Load
 	rs.notifier.SumWeights = func() int { return rs.process.trackers.Weights(rs.share.id).Sum }
 	rs.lanWatcher.HasOwnerProgram = rs.notifier.MayStartServer
 	rs.mode.connect()

@@ -264,6 +264,9 @@ func defragRule() exprs {
 // VLANs. It matches interfaces by name, so it also guards one that was recreated.
 func (t *table) dropUnrelabeledChain(cfg *Config) chain {
 	c := chain{name: "relabeled", hook: nftables.ChainHookInput, priority: inputPriority - 1}
+	if cfg.AwaitsRelabeler != nil && cfg.AwaitsRelabeler.Load() {
+		c.rules = append(c.rules, rule(accept()))
+	}
 	for _, mac := range cfg.sharedMACs() {
 		c.rules = append(c.rules, rule(matchDstMAC(mac, expr.CmpOpEq), accept()))
 	}

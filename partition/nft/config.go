@@ -61,6 +61,9 @@ type Config struct {
 	// Relabeled is set if a forward.Relabeler readdresses all frames for a virtual address to
 	// MAC. Frames that still have the interface's own MAC are dropped.
 	Relabeled bool
+	// AwaitsRelabeler is optional. A table that is made while it is true serves those frames without
+	// a lease. Call Prepare after a change.
+	AwaitsRelabeler *atomic.Bool
 
 	// Queues, if set, makes user space decide the packets. Apply and Settle then have no
 	// effect on the verdicts.

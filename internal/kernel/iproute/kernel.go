@@ -167,6 +167,29 @@ func (rule Rule) toNetlink() *netlink.Rule {
 	return r
 }
 
+// DeleteKeepalivedCopy removes a route or rule that keepalived has added, and that equals e. It does
+// nothing for an address, which cannot exist twice.
+func DeleteKeepalivedCopy(h *netlink.Handle, e Entry) error {
+	switch e := e.(type) {
+	case Route:
+		route, err := e.toNetlink()
+		if err != nil {
+			return ignoreAbsence(err)
+		}
+		route.Protocol = unix.RTPROT_KEEPALIVED
+		// This scope matches any, and keepalived has other defaults than ip-route(8).
+		route.Scope = netlink.SCOPE_NOWHERE
+		return ignoreAbsence(h.RouteDel(route))
+	case Rule:
+		rule := e.toNetlink()
+		rule.Protocol = unix.RTPROT_KEEPALIVED
+		// keepalived may have chosen the priority itself, so any matches.
+		rule.Priority = -1
+		return ignoreAbsence(h.RuleDel(rule))
+	}
+	return nil
+}
+
 // indexOf returns the index of an interface, or 0 for no interface.
 func indexOf(device string) (int, error) {
 	if device == "" {

@@ -24,6 +24,8 @@ const (
 	// moment, which should not restart the resources. That happens after a firewall's reload, and to
 	// change how packets map to buckets if a peer runs version 0.1.0.
 	reopenGracePeriod = 5 * time.Second
+	// oldRolePollInterval is how often a Notifier asks KeepsOldRole while that is true.
+	oldRolePollInterval = 50 * time.Millisecond
 )
 
 // A Cluster lets a Notifier coordinate the resource scripts with the other directors.
@@ -56,6 +58,9 @@ type Notifier struct {
 	// RoleDelay returns how long a new role must wait, because it may yet be undone. By default none
 	// waits. Set it before Run.
 	RoleDelay func() time.Duration
+	// KeepsOldRole reports whether the role that keepalived gave this machine still holds. The role
+	// BACKUP at the start would demote it. Set it before Run.
+	KeepsOldRole func() bool
 
 	log    *slog.Logger
 	events *eventlog.Log
@@ -95,6 +100,7 @@ func New(log *slog.Logger, events *eventlog.Log, s *settings.Share, c Cluster) *
 		log: log, events: events, startSettings: s, cluster: c, runCommand: program.Command.Run,
 		changeProgramQueue: make(chan statusChange, maxQueuedChanges), roleScriptQueue: make(chan statusChange, 1), resourceQueue: make(chan statusChange, 1), reloadSignal: make(chan struct{}, 1),
 		RoleDelay:         func() time.Duration { return 0 },
+		KeepsOldRole:      func() bool { return false },
 		rivalSignal:       make(chan struct{}, 1),
 		runCountByOutcome: map[string]uint64{outcomeSucceeded: 0, outcomeFailed: 0, outcomeDropped: 0}, errorByConfigKey: map[string]string{},
 	}
@@ -161,6 +167,8 @@ func (n *Notifier) followEvents(ctx context.Context) {
 	)
 	for ended := false; !ended; {
 		ended = ctx.Err() != nil
+		// This comes first, so that the events include the one that has ended the old role.
+		keepsOldRole := n.KeepsOldRole()
 		events, more := n.events.EventsAfter(seq, eventlog.MaxEvents)
 		for _, e := range events {
 			c := t.applyEvent(&e)
@@ -189,6 +197,8 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		var delayed <-chan time.Time
 		if delay := n.RoleDelay(); delay > 0 {
 			delayed = time.After(delay)
+		} else if keepsOldRole {
+			delayed = time.After(oldRolePollInterval)
 		} else if hold == nil && latest.role() != sent {
 			sent = latest.role()
 			n.queueRoleChange(latest)

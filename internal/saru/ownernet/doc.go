@@ -14,6 +14,7 @@
 //   - Only what saru has added is removed. Each entry is written to the state file first, so the
 //     next start removes what a crash has left. If the file is lost, RemoveUnrecorded goes by
 //     the mark that the entries have in the kernel.
+//   - What a killed keepalived has left counts as added by saru: see leftovers.go.
 //   - An own address that comes back becomes the primary one again: see Registry.AddAgain.
 //   - An entry that two shares list stays until neither needs it.
 package ownernet

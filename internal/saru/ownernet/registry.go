@@ -214,24 +214,24 @@ func dropPresentAddresses(entries []iproute.Entry) ([]iproute.Entry, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	addrsByDevice := map[string]map[netip.Addr]bool{}
+	addrsByDevice := map[string]map[netip.Addr]nl.Addr{}
 	return slices.DeleteFunc(slices.Clone(entries), func(e iproute.Entry) bool {
 		a, isAddress := e.(iproute.Address)
 		if isAddress && addrsByDevice[a.Device] == nil {
 			addrsByDevice[a.Device] = listAddrs(conn, a.Device)
 		}
-		return isAddress && addrsByDevice[a.Device][a.Prefix.Addr()]
+		return isAddress && addrsByDevice[a.Device][a.Prefix.Addr()].IsValid()
 	}), nil
 }
 
 // listAddrs returns the addresses of an interface. It ignores errors, which recur when an address
 // is added.
-func listAddrs(conn *nl.Conn, device string) map[netip.Addr]bool {
-	has := map[netip.Addr]bool{}
+func listAddrs(conn *nl.Conn, device string) map[netip.Addr]nl.Addr {
+	has := map[netip.Addr]nl.Addr{}
 	if link, err := conn.Link(device); err == nil {
 		addrs, _ := conn.Addrs(link.Index)
 		for _, a := range addrs {
-			has[a.Addr()] = true
+			has[a.Addr()] = a
 		}
 	}
 	return has

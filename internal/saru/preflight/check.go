@@ -244,7 +244,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 	if err != nil {
 		l.Notef("addresses", "of this machine: not checked: %v", err)
 	}
-	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
+	addedBySaru := ownernet.ListOwnAddrs(s)
 	if stray := addressList(slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] })); len(stray) > 0 && !how.allowsStrayVIPs {
 		l.Warnf("addresses", "%s%v is on %s: %s", stray.choose("", "each of "), stray, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
 	}

@@ -147,13 +147,13 @@ func adviceToLeaveAddresses(pronoun string) string {
 
 // findStrayVIPs returns the addresses of vips that are on an interface with neighbours.
 // lo, dummy interfaces and tunnels have no neighbours. It leaves out those that saru has put there
-// as an owner.
+// as an owner, or will adopt.
 func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err error) {
 	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
+	addedBySaru := ownernet.ListOwnAddrs(s)
 	hasOwn := map[int]bool{}
 	shared := map[netip.Prefix][]int{}
 	for _, a := range addrs {

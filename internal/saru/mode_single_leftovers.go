@@ -1,0 +1,58 @@
+package saru
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
+	"saru/membership"
+)
+
+// A share that starts on the addresses of a killed keepalived lets their clients pass until some
+// director has the share. That admits nothing that the machine did not admit before the start.
+// Meanwhile the relabelers have no addresses, the LANs answer ARP, and no role script runs.
+
+// noteOwner wakes adoptLeftovers if any director has open buckets.
+func (m *singleMode) noteOwner(all []membership.Holding) {
+	if slices.ContainsFunc(all, func(h membership.Holding) bool { return !h.Open.Empty() }) {
+		task.Wake(m.ownerAppeared)
+	}
+}
+
+// adoptLeftovers waits for an owner, and then ends the special treatment.
+func (m *singleMode) adoptLeftovers(ctx context.Context) error {
+	ls := m.share
+	const text = "serving the addresses that a killed keepalived has left, until a director has the share"
+	ls.log.Info(text)
+	ls.events.Note(eventlog.KindKernelState, text)
+	if !task.Await(ctx, m.ownerAppeared) {
+		return nil
+	}
+	// The scripts' first role follows from the events of the engine's turn, so wait for its end.
+	if ls.engine.WithCore(ctx, func(*membership.Core, time.Duration) {}) != nil {
+		return nil
+	}
+	if err := ls.ownerNetwork.Adopt(m.leftovers); err != nil {
+		ls.log.Warn("cannot take over all that keepalived has left; compare 'ip route' and 'ip rule' with the configuration", "err", err)
+	}
+	for {
+		err := ls.divisionUpdater.ChangeAddresses(ctx, func() error { return m.enforceLease(ctx) })
+		if err == nil || !task.Pause(ctx, time.Second) {
+			return nil
+		}
+		ls.log.Warn("keepalived's addresses are not under the lease yet; retrying", "err", err)
+	}
+}
+
+// enforceLease arms the relabelers first, because the filter then drops what they let pass.
+func (m *singleMode) enforceLease(ctx context.Context) error {
+	ls := m.share
+	ls.servesLeftovers.Store(false)
+	plan := ls.loadCurrentSettings().Plan()
+	if err := m.updateRelabelers(plan); err != nil {
+		return err
+	}
+	return ls.engine.PreparePlan(ctx, plan, plan)
+}
