@@ -8,6 +8,7 @@
 //	# on d1 and d2
 //	saru health    # repeat until "healthy"
 //	saru check     # says "good"
+//	saru reload    # only with notify_stop
 //
 //	# /etc/ha.d/ha.cf on d1 and d2
 //	node d1 d2

@@ -44,54 +44,6 @@ func TestREADMECommandsBuildAWorkingCluster(t *testing.T) {
 	s.assertConnsAlive(conns)
 }
 
-// This part of the guide needs no IPVS, and so no emulator.
-func TestGuideFromKeepalivedKeepsActiveAndStandby(t *testing.T) {
-	need.Long(t)
-	need.Root(t)
-	need.Prepared(t, "layers-for-guides")
-	need.Target(t, "test-guides")
-	s := newSiteOnAnyKernel(t, "docs/guide-keepalived.md")
-	s.addHost("d1", "10.9.0.2")
-	s.addHost("d2", "10.9.0.3")
-	sh(t, s.home, `cp "$1" .`, repoPath(t, "test/firsthour/testdata/native.sh"))
-	s.bootHosts(rootWithPackage(t, "bookworm-lvs"), "./native.sh", "d1", "d2")
-	s.runSections("An active and a standby")
-	s.mustRun("d2", "sed -i 's/MASTER/BACKUP/; s/priority .*/priority 100/' /etc/keepalived/keepalived.conf")
-	// The check needs only a process of that name.
-	const startProxy = "systemd-run --unit proxy /usr/local/bin/haproxy infinity"
-	for _, d := range []string{"d1", "d2"} {
-		// The guide's check works in the sandbox, but a notify script may not.
-		s.mustRun(d, "sed -i '/virtual_router_id/a notify_stop /bin/true' /etc/keepalived/keepalived.conf")
-		s.mustRun(d, "cp /bin/sleep /usr/local/bin/haproxy; "+startProxy+"; systemctl start keepalived")
-	}
-	s.repeatUntil("d1", "ip address", vip)
-	s.runSections("Convert", "Hand over")
-	s.mustRun("d2", "test -s /etc/systemd/system/saru.service.d/saru-notify.conf")
-	s.mustRun("d1", "systemctl stop proxy")
-	s.repeatUntil("d2", "ip address show eth0", vip)
-	s.mustRun("d1", startProxy)
-	s.repeatUntil("d1", "ip address show eth0", vip)
-}
-
-func TestGuideFromKeepalivedKeepsConnections(t *testing.T) {
-	s, _ := newDirectRoutingSite(t, "docs/guide-keepalived.md", "bookworm-lvs", "d1", "d2")
-	s.runSections("With virtual servers")
-	s.mustRun("d1", "systemctl start keepalived")
-	s.repeatUntil("d1", "ip address", vip)
-	s.mustRun("d2", "sed -i 's/priority .*/priority 50/' /etc/keepalived/keepalived.conf; systemctl start keepalived")
-	s.repeatUntil("d2", "ipvsadm -L --daemon", "backup")
-	conns := s.awaitConnsTo(vip, "r1", "r2")
-	// The kernel syncs a connection at its third packet.
-	s.assertConnsAlive(conns)
-	s.awaitMirrored("d2", conns)
-	for _, section := range []string{"Prepare", "Switch", "Clean up"} {
-		s.runSections(section)
-		s.assertConnsAlive(conns)
-	}
-	s.unplug("d2")
-	s.assertConnsAlive(conns)
-}
-
 func TestGuideFromHeartbeatEndsWithWorkingFailover(t *testing.T) {
 	const vip = "172.17.60.201"
 	s := newSite(t, "docs/guide-heartbeat.md")

@@ -35,11 +35,14 @@ type load struct {
 	mu          sync.Mutex
 	kept        []net.Conn
 	longestWait time.Duration
+	// longestGap is the longest time in which no client got an answer.
+	longestGap   time.Duration
+	lastAnswerAt time.Time
 }
 
 // startLoad takes over open connections, and begins to open more. Without any it opens only short ones.
 func (s *site) startLoad(vip string, conns []net.Conn) *load {
-	l := &load{site: s, keepsNone: len(conns) == 0}
+	l := &load{site: s, keepsNone: len(conns) == 0, lastAnswerAt: time.Now()}
 	l.ctx, l.cancel = context.WithCancel(s.Context())
 	opening, cancel := context.WithCancel(l.ctx)
 	l.cancelOpening = cancel
@@ -108,6 +111,8 @@ func (l *load) try(what string, operation func() error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.longestWait = max(l.longestWait, time.Since(began))
+	l.longestGap = max(l.longestGap, time.Since(l.lastAnswerAt))
+	l.lastAnswerAt = time.Now()
 	return true
 }
 

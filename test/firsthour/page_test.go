@@ -23,7 +23,7 @@ var testedSections = map[string][]string{
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance"},
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/keys.md":             {"Changing the key"},
-	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Prepare", "Switch", "Clean up"},
+	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
 	"docs/guide-heartbeat.md":  {"Before", "Prepare", "Switch"},
 	"docs/guide-nat.md":        {"Full NAT", "NAT"},
 	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "Clouds"},

@@ -42,6 +42,7 @@ type Command struct {
 	// serverSetups and firstService are for the last lines of a new cluster's first run.
 	serverSetups []serverSetup
 	firstService virtualAddr
+	oldProgram   oldProgram
 	// trimmedAddrs has the values of --address of which only the address is taken.
 	trimmedAddrs []string
 	// inputsDigest is "" unless this run has made the files from its own inputs.
@@ -210,6 +211,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []checks.Re
 		return nil, nil, err
 	}
 	c.trimmedAddrs = p.trimmedAddrs
+	c.oldProgram = p.oldProgram
 	// The dialog may have chosen a conversion. Its real servers are set up already.
 	c.ConvertFrom = cmp.Or(c.ConvertFrom, p.ConvertFrom)
 	if len(p.Servers) > 0 {

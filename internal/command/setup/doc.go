@@ -12,6 +12,7 @@
 // as sections for those directors.
 // interfaces.go replaces this machine's names of interfaces by what fits all directors.
 // After writing the files, start.go checks them, starts the daemons and tests a request.
+// switch.go prints the steps from the old program.
 //
 // This package does not parse keepalived.conf. To convert a further VRRP keyword, read it in
 // internal/checkd/loader/keepalived (vrrp_group.go, or vrrp_track.go for a tracker), mark it as

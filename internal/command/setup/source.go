@@ -35,6 +35,7 @@ type importedConfig struct {
 	// heartbeatLinks are the interfaces over which heartbeat talked.
 	heartbeatLinks []locatedText
 	syncDaemon     keepalived.SyncDaemon
+	oldProgram     oldProgram
 	// groups have all virtualAddrs, unless the source moves no addresses itself.
 	groups           []*failoverGroup
 	singleOwnerNeeds []singleOwnerNeed

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 )
@@ -67,7 +68,7 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string, mistakes 
 		}
 	}
 	if isInContainer() && !c.StartDaemons {
-		c.printSwitchNotes(cfg.Shares[0])
+		c.printSwitchSteps(cfg.Shares)
 		printServerSetups(c.Out, c.serverSetups)
 		c.printStep("Copy the files to the other directors. To start, run on each host:", "docker compose up -d --no-deps "+strings.Join(daemons, " "))
 		return nil
@@ -76,9 +77,11 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string, mistakes 
 	if hasBriefSteps && len(cfg.Shares[0].JoinAddrs) > 1 {
 		c.printLabelled("to copy", "saru push")
 	}
-	c.printSwitchNotes(cfg.Shares[0])
+	includesStart := c.printSwitchSteps(cfg.Shares)
 	if hasBriefSteps {
-		c.printLabelled("to start", startCommand)
+		if !includesStart {
+			c.printLabelled("to start", startCommand)
+		}
 		return nil
 	}
 	if c.StartDaemons {
@@ -93,7 +96,7 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string, mistakes 
 
 func (c *Command) inspect(ctx context.Context, cfg *settings.Config) (*preflight.Report, error) {
 	if c.isBrief() && !c.StartDaemons {
-		// printSwitchNotes says what becomes of the old program's addresses.
+		// printSwitchSteps says what becomes of the old program's addresses.
 		return preflight.InspectBeforeSwitch(ctx, cfg)
 	}
 	return preflight.Inspect(ctx, cfg, false)
@@ -115,18 +118,6 @@ func (c *Command) postponeStart(ctx context.Context) error {
 	return nil
 }
 
-// printSwitchNotes says what else must happen before clients come to saru.
-func (c *Command) printSwitchNotes(first *settings.Share) {
-	if c.isConversion() && !c.StartDaemons && first.OwnerNetwork != nil {
-		c.printLabelled("to switch", "stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first")
-	} else if c.isConversion() && !c.StartDaemons && !first.Mode.IsRouted() {
-		c.printLabelled("to switch", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
-	}
-	if first.Mode.IsRouted() {
-		c.printLabelled("note", "no client comes until the routers know this director: see 'saru routes bird', 'saru routes frr', or guide-routed.md for clouds")
-	}
-}
-
 func (c *Command) printNextSteps(ctx context.Context, cfg *settings.Config) {
 	printServerSetups(c.Out, c.serverSetups)
 	if c.StartDaemons {
@@ -137,7 +128,11 @@ func (c *Command) printNextSteps(ctx context.Context, cfg *settings.Config) {
 		// The commands below would use the files in the default folder.
 		return
 	}
-	if !c.StartDaemons {
+	switch {
+	case c.StartDaemons:
+	case ownernet.ReadVRRPState() == ownernet.VRRPRunning:
+		c.printStep("keepalived runs here. Follow the order of the conversion's steps, which end with:", startCommand)
+	default:
 		c.printStep("To start this director:", startCommand)
 	}
 	if first := cfg.Shares[0]; !c.Import && len(first.JoinAddrs) > 1 {

@@ -29,6 +29,7 @@ type vrrpConverter struct {
 func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 	c := &vrrpConverter{importedConfig: ic, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
 	ic.peers, ic.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
+	ic.oldProgram = oldProgram{usesVRRP: len(vrrp.Groups) > 0, hasSyncDaemon: vrrp.SyncDaemon.Interface != ""}
 	ic.hasUnicastPeers = len(vrrp.Peers) > 0
 	ic.hasScriptSecurity = vrrp.HasScriptSecurity
 	lines, parts := 0, 0
@@ -41,6 +42,7 @@ func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 			lines += len(in.Addresses) + len(in.ExcludedAddresses) + len(in.Routes) + len(in.Rules)
 			if in.VirtualInterface != "" {
 				c.parentOf[in.VirtualInterface] = in.Interface
+				ic.oldProgram.hasVirtualInterfaces = true
 			}
 		}
 		if lines > maxNetworkLines || parts > maxVRRPParts {

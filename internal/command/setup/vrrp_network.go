@@ -122,6 +122,7 @@ func (c *vrrpConverter) convertAddress(line keepalived.Line, device string) (v v
 		case option == "no_track":
 			c.Remarkf(line.At, "no_track is not taken: a director gives a share up when one of the share's interfaces has no carrier")
 		case option == "use_vmac":
+			c.oldProgram.hasVirtualInterfaces = true
 			c.Remarkf(line.At, "use_vmac is not taken: the address has its owner's own MAC")
 		case err != nil:
 			c.Remarkf(line.At, "the address is taken without %q", option)

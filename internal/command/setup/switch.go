@@ -1,0 +1,98 @@
+package setup
+
+import (
+	"fmt"
+	"slices"
+
+	"saru/internal/saru/settings"
+)
+
+// This file prints the steps from the old program to saru. They are those of docs/guide-keepalived.md.
+
+const (
+	stopKeepalivedCommand = "systemctl disable --now keepalived"
+	// killKeepalivedCommand signals the process group. A child that outlived its parent would stop in
+	// order. The stop follows at once, in case the unit has Restart.
+	killKeepalivedCommand = "kill -KILL -$(cat /run/keepalived.pid); " + stopKeepalivedCommand
+	stopSyncDaemonCommand = "for role in master backup; do ipvsadm --stop-daemon $role || true; done"
+)
+
+// An oldProgram has the facts of the converted file on which the steps depend.
+type oldProgram struct {
+	usesVRRP, hasSyncDaemon bool
+	// hasVirtualInterfaces is set for use_vmac and use_ipvlan, whose addresses saru cannot adopt.
+	hasVirtualInterfaces bool
+}
+
+// A switchStep is some commands for one director, or for each of several.
+type switchStep struct {
+	where    string
+	commands []string
+}
+
+// listSwitchSteps returns nil if the old program must simply stop before saru starts.
+func (old oldProgram) listSwitchSteps(shares []*settings.Share) []switchStep {
+	var stopSyncDaemon []string
+	if old.hasSyncDaemon {
+		stopSyncDaemon = []string{stopSyncDaemonCommand}
+	}
+	killOrder := "on the standby, then on the active director:"
+	if slices.ContainsFunc(shares, hasStopScript) {
+		killOrder = "an orderly stop would run notify_stop, so " + killOrder
+	}
+	cannotAdopt := func(s *settings.Share) bool {
+		return s.OwnerNetwork == nil || !s.HasAddresses() || old.hasVirtualInterfaces
+	}
+	switch first := shares[0]; {
+	case !old.usesVRRP, first.Mode.IsRouted():
+		return nil
+	case !slices.ContainsFunc(shares, cannotAdopt):
+		return []switchStep{
+			{killOrder, append([]string{killKeepalivedCommand}, stopSyncDaemon...)},
+			{`on the active director, and once its 'saru status' says "has share", on the standby:`, []string{startCommand}},
+		}
+	case first.UsesIPVS && first.OwnerNetwork == nil:
+		return []switchStep{
+			{"on the active director:", append(stopSyncDaemon, "systemctl start syncd")},
+			{"on the standby:", []string{stopKeepalivedCommand, "systemctl start checkd syncd"}},
+			{`there, once 'syncd status' says "synced with":`, []string{startCommand}},
+			{"on the active director, once 'saru status' on the standby says that it serves:", []string{stopKeepalivedCommand, startCommand}},
+		}
+	}
+	return nil
+}
+
+// printSwitchSteps says what must happen before clients come to saru. It reports whether that
+// includes the start.
+func (c *Command) printSwitchSteps(shares []*settings.Share) (includesStart bool) {
+	first := shares[0]
+	if first.Mode.IsRouted() {
+		c.printLabelled("note", "no client comes until the routers know this director: see 'saru routes bird', 'saru routes frr', or guide-routed.md for clouds")
+	}
+	if !c.isConversion() || c.StartDaemons {
+		return false
+	}
+	if steps := c.oldProgram.listSwitchSteps(shares); steps != nil && !isInContainer() && c.ConfigPath == settings.DefaultPath {
+		label := "to switch"
+		for _, step := range steps {
+			c.printLabelled(label, step.where)
+			label = "then"
+			for _, command := range step.commands {
+				// A wrapped command could not be pasted.
+				fmt.Fprintf(c.Out, "    %s\n", command)
+			}
+		}
+		return true
+	}
+	if first.OwnerNetwork != nil {
+		c.printLabelled("to switch", "stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first. Clients wait for one lease and 2 s")
+	} else if !first.Mode.IsRouted() {
+		c.printLabelled("to switch", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
+	}
+	if slices.ContainsFunc(shares, hasStopScript) {
+		c.printLabelled("TO DO", "stopping keepalived runs notify_stop; if that ends your service, first remove it from keepalived.conf and reload")
+	}
+	return false
+}
+
+func hasStopScript(s *settings.Share) bool { return s.Notify.ProgramByKey["stop"] != nil }

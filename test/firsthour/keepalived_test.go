@@ -1,0 +1,175 @@
+package firsthour
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/test/need"
+)
+
+// The guide's check needs only a process of that name.
+const startProxy = "systemd-run --unit proxy /usr/local/bin/haproxy infinity"
+
+// newProxyPair boots two directors with their own web servers. They need no IPVS, and so no emulator.
+func newProxyPair(t *testing.T) *site {
+	need.Long(t)
+	need.Root(t)
+	need.RealTime(t, "the clients' waits")
+	need.Prepared(t, "layers-for-guides")
+	need.Target(t, "test-guides")
+	s := newSiteOnAnyKernel(t, keepalivedGuide)
+	s.addHost("client", "10.9.0.11")
+	for i, name := range []string{"d1", "d2"} {
+		s.addHost(name, fmt.Sprint("10.9.0.", i+2))
+		s.startWebServer(name)
+	}
+	sh(t, s.home, `cp "$1" .`, repoPath(t, "test/firsthour/testdata/native.sh"))
+	s.bootHosts(rootWithPackage(t, "bookworm-lvs"), "./native.sh", "d1", "d2")
+	s.runOnPair("cp /bin/sleep /usr/local/bin/haproxy; " + startProxy)
+	return s
+}
+
+const (
+	addRoutesAndRule = `/virtual_router_id/a virtual_routes {\n10.77.0.0/24 via 10.9.0.11\n10.78.0.0/24 dev eth0 table 7\n}\nvirtual_rules {\nfrom 10.79.0.0/24 table 7\n}`
+	// countOwnersEntries counts those, and the address.
+	countOwnersEntries = `echo "<$({ ip address; ip route show table all; ip rule; } | grep -c 'inet 10.9.0.100\|10\.7[789]\.0\.0')>"`
+)
+
+func TestChangeoverOfAddressesLeavesNothingOfKeepalived(t *testing.T) {
+	s := newProxyPair(t)
+	c := s.startKeepalived("An active and a standby", addRoutesAndRule)
+	c.goToSaru("Hand over", "")
+	s.runStep(step{Host: "d1", Command: countOwnersEntries, WantOutput: "<4>"})
+	s.assertStoppedOwnerIsFenced()
+
+	s.mustRun("d1", "systemctl stop proxy")
+	s.awaitConnsTo(vip, "d2")
+	s.repeatUntil("d1", countOwnersEntries, "<0>")
+	s.mustRun("d1", startProxy)
+	c.conns = s.awaitConnsTo(vip, "d1")
+	c.goBack()
+}
+
+// assertStoppedOwnerIsFenced sends the client to d1 after its lease, with and without its relabeler.
+func (s *site) assertStoppedOwnerIsFenced() {
+	mac := s.runStep(step{Host: "d1", Command: "cat /sys/class/net/eth0/address"})
+	s.mustRun("client", "ip neighbour replace "+vip+" dev eth0 lladdr "+mac)
+	s.mustRun("d1", "pkill -STOP -x saru")
+	s.repeatUntil("d2", "ip address", vip)
+	for _, damage := range []string{"true", "tc qdisc delete dev eth0 clsact"} {
+		s.mustRun("d1", damage)
+		if s.askFrom("10.9.0.11", 300*time.Millisecond) != "" {
+			s.Errorf("after %q, d1 serves without a lease", damage)
+		}
+	}
+	s.mustRun("d1", "pkill -CONT -x saru")
+	s.mustRun("client", "ip neighbour delete "+vip+" dev eth0")
+	s.awaitConnsTo(vip, "d1")
+}
+
+func TestAddressOfRunningKeepalivedIsNotAdopted(t *testing.T) {
+	s := newProxyPair(t)
+	s.startKeepalived("An active and a standby", "")
+	s.runSections("Convert")
+	s.mustRun("d1", "systemctl start saru.target")
+	s.repeatUntil("d1", "saru status || true", "ip addr del")
+	s.repeatUntil("d1", "journalctl -u saru", "took 0-255")
+	s.mustRun("d1", "systemctl stop saru.target")
+	s.runStep(step{Host: "d1", Command: "ip address", WantOutput: vip})
+}
+
+func TestChangeoverInTheWrongOrderEndsWithOneOwner(t *testing.T) {
+	s := newProxyPair(t)
+	s.startKeepalived("An active and a standby", "s/state MASTER/nopreempt/\n"+addRoutesAndRule)
+	s.runSections("Convert")
+	s.runOnPair("kill -KILL -$(cat /run/keepalived.pid)")
+	s.mustRun("d2", "systemctl start saru.target")
+	s.repeatUntil("d2", "saru status", "has share 1")
+	s.mustRun("d1", "systemctl start saru.target")
+	s.repeatUntil("d1", countOwnersEntries, "<0>")
+	s.awaitConnsTo(vip, "d2")
+}
+
+func TestChangeoverOfDatabaseKeepsItsPrimary(t *testing.T) {
+	s := newProxyPair(t)
+	s.runOnPair(`printf '#!/bin/sh\necho $1 >>/var/log/roles\n' >/usr/local/bin/role; chmod +x /usr/local/bin/role`)
+	var edits string
+	for _, role := range []string{"master", "backup", "fault", "stop"} {
+		edits += fmt.Sprintf("/virtual_router_id/a notify_%s \"/usr/local/bin/role %[1]s\"\n", role)
+	}
+	assertNewRoles := func(host, want string) {
+		t.Helper()
+		got := s.runStep(step{Host: host, Command: "xargs </var/log/roles", WantOutput: want, Repeat: true})
+		if strings.TrimSpace(got) != want {
+			t.Errorf("the scripts of %s ran for %q, want %q", host, got, want)
+		}
+		s.mustRun(host, "rm /var/log/roles")
+	}
+	c := s.startKeepalived("An active and a standby", edits)
+	assertNewRoles("d1", "backup master")
+	assertNewRoles("d2", "backup")
+
+	c.goToSaru("Hand over", "")
+	assertNewRoles("d1", "master")
+	assertNewRoles("d2", "backup")
+	s.mustRun("d2", "test -s /etc/systemd/system/saru.service.d/saru-notify.conf")
+
+	c.goBack()
+	assertNewRoles("d1", "backup master")
+	assertNewRoles("d2", "backup")
+}
+
+const (
+	addPersistence = "/lb_algo/a persistence_timeout 900\n"
+	addSyncDaemon  = `1a global_defs {\nlvs_sync_daemon eth0 VI_1\n}` + "\n"
+	changeToNAT    = `s/lb_kind DR/lb_kind NAT/; s/server 10.9.0.2/server 192.168.6.2/; /10.9.0.100.24/a 192.168.6.1/24 dev eth1` + "\n"
+)
+
+func TestChangeoverOfDirectRoutingKeepsConnections(t *testing.T) {
+	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
+	s.changeVirtualServerOver("", "Switch", "")
+}
+
+func TestChangeoverWithSyncDaemonKeepsConnections(t *testing.T) {
+	need.Variation(t)
+	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
+	s.changeVirtualServerOver(addSyncDaemon, "Switch", "")
+}
+
+func TestChangeoverOfNATKeepsConnections(t *testing.T) {
+	s := newNATPair(t)
+	s.changeVirtualServerOver(changeToNAT+addSyncDaemon, "Hand over", "")
+}
+
+func TestChangeoverToActiveActiveNATKeepsConnections(t *testing.T) {
+	need.Variation(t)
+	s := newNATPair(t)
+	s.changeVirtualServerOver(changeToNAT, "Switch", "--gateway 192.168.6.1")
+}
+
+func newNATPair(t *testing.T) *site {
+	s := newSiteWithTwoLANs(t, keepalivedGuide, "bookworm-lvs")
+	s.runOnPair("sysctl net.ipv4.ip_forward=1")
+	for _, server := range []string{"r1", "r2"} {
+		s.mustRun(server, "ip route add default via 192.168.6.1")
+	}
+	return s
+}
+
+// changeVirtualServerOver also drains d1, so that d2 must have the old connections and templates.
+func (s *site) changeVirtualServerOver(edits, section, initFlags string) {
+	c := s.startKeepalived("With virtual servers", addPersistence+edits)
+	assertUnmoved := c.addPersistentClients()
+	c.goToSaru(section, initFlags)
+	for _, st := range c.listFittingSteps("Clean up") {
+		s.runStep(st)
+	}
+	s.mustRun("d1", "saru drain")
+	s.assertConnsAlive(c.conns)
+	assertUnmoved()
+	s.mustRun("d1", "saru undrain")
+	c.goBack()
+	assertUnmoved()
+}
