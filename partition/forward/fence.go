@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/capability"
 	"saru/internal/kernel/nl"
 	"saru/internal/kernel/rawsys"
 )
@@ -85,9 +86,12 @@ func (f *Fence) attachLocked(vips []netip.Prefix) error {
 	code := f.assemble(vips)
 	var fd int
 	// With many addresses the verifier takes a good part of a lease.
-	err := rawsys.RunWithoutRealTime(func() (err error) {
-		fd, err = loadProgram(code)
-		return err
+	err := rawsys.RunWithoutRealTime(func() error {
+		// Root gets the same rules of the verifier as saru.service.
+		return capability.RunWithoutPerfmon(func() (err error) {
+			fd, err = loadProgram(code)
+			return err
+		})
 	})
 	if err != nil {
 		return err

@@ -212,3 +212,15 @@ func TestTidyRemovesUnneededFences(t *testing.T) {
 		t.Errorf("left on eth0: %s", out)
 	}
 }
+
+func TestVerifierAcceptsRelabeler(t *testing.T) {
+	need.EveryKernel(t)
+	p := newHostPair(t)
+	must(t, testnet.Within(p.director, func() error {
+		r, err := OpenRelabeler("eth0", 1, nil, []byte{2, 1, 1, 1, 1, 1})
+		if err != nil {
+			return err
+		}
+		return errors.Join(r.SetVIPs([]netip.Prefix{netip.MustParsePrefix("10.9.0.100/32"), netip.MustParsePrefix("2001:db8::100/128")}), r.Close())
+	}))
+}

@@ -76,8 +76,10 @@ func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
 
 	var mac [8]byte
 	copy(mac[:], to)
-	p.emit(opStoreImm, framePointer, 0, -8, int32(binary.NativeEndian.Uint32(mac[:])))
+	// The upper half comes first. Without CAP_PERFMON, Linux 6.1 takes the lower half for a spilled
+	// register, and refuses a further write to its slot (check_stack_write_fixed_off in verifier.c).
 	p.emit(opStoreImm, framePointer, 0, -4, int32(binary.NativeEndian.Uint32(mac[4:])))
+	p.emit(opStoreImm, framePointer, 0, -8, int32(binary.NativeEndian.Uint32(mac[:])))
 	p.emit(opMovReg, r1, r6, 0, 0)
 	p.emit(opMovImm, r2, 0, 0, 0)
 	p.emit(opMovReg, r3, framePointer, 0, 0)

@@ -57,10 +57,7 @@ func (c *Config) assemblePortFilter(b bond, vips *ebpf.Map) code {
 		jumpIfMAC(dstMACOffset, c.FloodedMACs, "drop"),
 		code{loadField(skbPacketType), asm.JNE.Imm(asm.R0, unix.PACKET_HOST, passLabel)},
 		passUnlessVIP(vips),
-		code{
-			asm.StoreImm(asm.RFP, stackMAC, int64(macHead(b.mac)), asm.Word),
-			asm.StoreImm(asm.RFP, stackMAC+4, int64(macTail(b.mac)), asm.Half),
-		},
+		storeOnStack(stackMAC, b.mac),
 		copyBytes(asm.FnSkbStoreBytes, dstMACOffset, stackMAC, len(b.mac)),
 	)
 	if len(c.FloodedMACs) == 0 {
@@ -93,8 +90,7 @@ func assemblePortChoice(b bond, interfaces []device, vips *ebpf.Map) code {
 
 // jumpIfMAC jumps to label if the frame has one of macs at offset.
 func jumpIfMAC(offset int32, macs []net.HardwareAddr, label string) code {
-	all := slices.Concat(code{asm.StoreImm(asm.RFP, stackMAC, 0, asm.Word), asm.StoreImm(asm.RFP, stackMAC+4, 0, asm.Word)},
-		copyBytes(asm.FnSkbLoadBytes, offset, stackMAC, 6))
+	all := slices.Concat(storeOnStack(stackMAC, make([]byte, 6)), copyBytes(asm.FnSkbLoadBytes, offset, stackMAC, 6))
 	for _, mac := range macs {
 		all = append(all,
 			asm.LoadMem(asm.R0, asm.RFP, stackMAC, asm.Word), asm.Xor.Imm32(asm.R0, macHead(mac)),
@@ -111,10 +107,7 @@ func macTail(mac net.HardwareAddr) int32 { return int32(binary.NativeEndian.Uint
 func passUnlessVIP(vips *ebpf.Map) (all code) {
 	anyIPv4 := netip.IPv4Unspecified().As16()
 	key := append(nativeUint32(128), anyIPv4[:]...)
-	for at := 0; at < len(key); at += 4 {
-		all = append(all, asm.StoreImm(asm.RFP, int16(stackKey+at), int64(int32(binary.NativeEndian.Uint32(key[at:]))), asm.Word))
-	}
-	all = append(all, loadField(skbProtocol), asm.HostTo(asm.BE, asm.R0, asm.Half))
+	all = append(storeOnStack(stackKey, key), loadField(skbProtocol), asm.HostTo(asm.BE, asm.R0, asm.Half))
 	var loads code
 	for _, p := range []struct {
 		etherType, offset int32
@@ -130,6 +123,18 @@ func passUnlessVIP(vips *ebpf.Map) (all code) {
 		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, stackKey),
 		asm.FnMapLookupElem.Call(), asm.JEq.Imm(asm.R0, 0, passLabel),
 	})
+}
+
+// storeOnStack writes whole slots of 8 bytes, padded with zeros. Without CAP_PERFMON, Linux 6.1
+// refuses a second write to a part of a slot (check_stack_write_fixed_off in verifier.c).
+func storeOnStack(offset int16, data []byte) (all code) {
+	for part := range slices.Chunk(data, 8) {
+		var slot [8]byte
+		copy(slot[:], part)
+		all = append(all, asm.LoadImm(asm.R0, int64(binary.NativeEndian.Uint64(slot[:])), asm.DWord), asm.StoreMem(asm.RFP, offset, asm.R0, asm.DWord))
+		offset += 8
+	}
+	return all
 }
 
 // copyBytes copies between the frame and the stack. A load from beyond the frame's end gives zeros.

@@ -9,6 +9,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/vishvananda/netlink"
 
+	"saru/internal/kernel/capability"
 	"saru/internal/kernel/nl"
 )
 
@@ -62,16 +63,20 @@ func (p program) attach(filter *nl.IngressFilter, vips []netip.Prefix) error {
 		return fmt.Errorf("load the addresses for %s: %w", p.device.name, err)
 	}
 	defer vipMap.Close()
-	loaded, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "saru_underlay", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: slices.Concat(
-		code{asm.Mov.Reg(contextReg, asm.R1)},
-		p.assemble(vipMap),
-		code{asm.Mov.Imm(asm.R0, actionNextFilter).WithSymbol(passLabel), asm.Return()},
-	)})
+	loaded, err := loadProgram(p.assemble(vipMap))
 	if err != nil {
 		return fmt.Errorf("load the program for %s: %w", p.device.name, err)
 	}
 	defer loaded.Close()
 	return filter.Attach(loaded.FD())
+}
+
+func loadProgram(body code) (*ebpf.Program, error) {
+	return capability.LoadProgram(&ebpf.ProgramSpec{Name: "saru_underlay", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: slices.Concat(
+		code{asm.Mov.Reg(contextReg, asm.R1)},
+		body,
+		code{asm.Mov.Imm(asm.R0, actionNextFilter).WithSymbol(passLabel), asm.Return()},
+	)})
 }
 
 // loadField loads a field of struct __sk_buff into R0.

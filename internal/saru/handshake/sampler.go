@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/capability"
 	"saru/internal/kernel/rawsys"
 	"saru/internal/kernel/sock"
 )
@@ -129,7 +130,7 @@ func (s *Sampler) openLocked() error {
 }
 
 func openSocket(table, addresses *ebpf.Map) (fd int, err error) {
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "saru_sample", Type: ebpf.SocketFilter, Instructions: assembleProgram(table.FD(), addresses.FD())})
+	program, err := capability.LoadProgram(&ebpf.ProgramSpec{Name: "saru_sample", Type: ebpf.SocketFilter, Instructions: assembleProgram(table.FD(), addresses.FD())})
 	if err != nil {
 		return -1, err
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/capability"
 	"saru/internal/kernel/nftable"
 	"saru/internal/kernel/rawsys"
 	"saru/internal/kernel/sock"
@@ -95,7 +96,7 @@ func (m *Meter) open(fitPort uint16) (err error) {
 }
 
 func (m *Meter) openSocket(l ipLayout, fitPort uint16) error {
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{
+	program, err := capability.LoadProgram(&ebpf.ProgramSpec{
 		Name: "saru_meter", Type: ebpf.SocketFilter, Instructions: assembleMeter(l, m.addresses.FD(), m.groups.FD(), fitPort),
 	})
 	if err != nil {
