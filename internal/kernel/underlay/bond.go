@@ -30,7 +30,7 @@ const (
 )
 
 // These are the places of a MAC and of a vipKey on a program's stack.
-const stackMAC, stackKey = -8, -32
+const stackMAC, stackKey = -8, -28
 
 // A vipKey is a key of the map of virtual addresses. IPv4 addresses are mapped into IPv6.
 type vipKey struct {
@@ -125,14 +125,12 @@ func passUnlessVIP(vips *ebpf.Map) (all code) {
 	})
 }
 
-// storeOnStack writes whole slots of 8 bytes, padded with zeros. Without CAP_PERFMON, Linux 6.1
-// refuses a second write to a part of a slot (check_stack_write_fixed_off in verifier.c).
-func storeOnStack(offset int16, data []byte) (all code) {
-	for part := range slices.Chunk(data, 8) {
-		var slot [8]byte
-		copy(slot[:], part)
-		all = append(all, asm.LoadImm(asm.R0, int64(binary.NativeEndian.Uint64(slot[:])), asm.DWord), asm.StoreMem(asm.RFP, offset, asm.R0, asm.DWord))
-		offset += 8
+// storeOnStack writes two bytes at a time, from the end. Without CAP_PERFMON, Linux 6.1 refuses to
+// write into a slot of 8 bytes that begins with a constant other than 0 (check_stack_write_fixed_off
+// in verifier.c). That holds for a helper's writes too, so the address in stackKey begins a slot.
+func storeOnStack(offset int, data []byte) (all code) {
+	for at := len(data) - 2; at >= 0; at -= 2 {
+		all = append(all, asm.StoreImm(asm.RFP, int16(offset+at), int64(binary.NativeEndian.Uint16(data[at:])), asm.Half))
 	}
 	return all
 }
