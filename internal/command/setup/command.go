@@ -45,7 +45,8 @@ type Command struct {
 	oldProgram   oldProgram
 	// trimmedAddrs has the values of --address of which only the address is taken.
 	trimmedAddrs []string
-	// inputsDigest is "" unless this run has made the files from its own inputs.
+	// inputsDigest is "" for an import. It is also recorded for files that stay, so that the next
+	// change of the inputs is noticed.
 	inputsDigest string
 }
 
@@ -212,6 +213,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []checks.Re
 	}
 	c.trimmedAddrs = p.trimmedAddrs
 	c.oldProgram = p.oldProgram
+	c.inputsDigest = p.inputsDigest
 	// The dialog may have chosen a conversion. Its real servers are set up already.
 	c.ConvertFrom = cmp.Or(c.ConvertFrom, p.ConvertFrom)
 	if len(p.Servers) > 0 {
@@ -225,7 +227,6 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []checks.Re
 			return earlier, newNotes(reason + "; --force adds today's settings, and --dry_run shows them"), nil
 		}
 	}
-	c.inputsDigest = p.inputsDigest
 	return files, p.sortedRemarks(), nil
 }
 

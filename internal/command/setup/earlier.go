@@ -104,7 +104,7 @@ func (c *Command) findEarlierFiles(ctx context.Context, m *Machine, cs *clusterS
 	case len(record) == 0:
 		return present, "the present files stay, because they have these addresses, directors and servers, although other settings differ"
 	case bytes.Equal(record, formatInputsRecord(cs.inputsDigest, present)):
-		return present, "the present files stay, because an earlier init wrote them from the same flags and configuration"
+		return present, "the present files stay, because an earlier init wrote or kept them for the same flags and configuration"
 	}
 	return nil, ""
 }

@@ -19,7 +19,10 @@ func TestFilesOfAnotherReleaseStayUntilTheInputsChange(t *testing.T) {
 	expectKept := func(reason string) {
 		t.Helper()
 		before := s.contents()
-		if out, err := s.run(0, line); err != nil || !strings.Contains(out, reason) || !reflect.DeepEqual(s.contents(), before) {
+		out, err := s.run(0, line)
+		after := s.contents()
+		before[inputsFileName] = after[inputsFileName]
+		if err != nil || !strings.Contains(out, reason) || !reflect.DeepEqual(after, before) {
 			t.Errorf("want %q and the same files, got %v:\n%s", reason, err, out)
 		}
 	}
@@ -45,6 +48,11 @@ func TestFilesOfAnotherReleaseStayUntilTheInputsChange(t *testing.T) {
 
 	must(t, os.Remove(filepath.Join(s.dir, inputsFileName)))
 	expectKept("other settings differ")
+	expectKept("the same flags and configuration")
+	editSource("interval=2", "interval=4")
+	s.expectRefusal(0, line, "--force")
+
+	must(t, os.Remove(filepath.Join(s.dir, inputsFileName)))
 	for _, change := range []func(*Command){
 		func(*Command) { editSource("0.21", "0.22") },
 		func(*Command) { editSource("0.100", "0.101") },
