@@ -21,29 +21,29 @@ func (m *singleMode) noteOwner(all []membership.Holding) {
 	}
 }
 
-// adoptLeftovers waits for an owner, and then ends the special treatment.
+// adoptLeftovers waits for an owner, and then ends the special treatment. A share that stops
+// before then removes the addresses, as an owner would.
 func (m *singleMode) adoptLeftovers(ctx context.Context) error {
 	ls := m.share
 	const text = "serving the addresses that a killed keepalived has left, until a director has the share"
 	ls.log.Info(text)
 	ls.events.Note(eventlog.KindKernelState, text)
-	if !task.Await(ctx, m.ownerAppeared) {
-		return nil
-	}
-	// The scripts' first role follows from the events of the engine's turn, so wait for its end.
-	if ls.engine.WithCore(ctx, func(*membership.Core, time.Duration) {}) != nil {
-		return nil
+	if task.Await(ctx, m.ownerAppeared) {
+		// The scripts' first role follows from the events of the engine's turn, so wait for its end.
+		_ = ls.engine.WithCore(ctx, func(*membership.Core, time.Duration) {}) // It fails only when ctx has ended.
 	}
 	if err := ls.ownerNetwork.Adopt(m.leftovers); err != nil {
 		ls.log.Warn("cannot take over all that keepalived has left; compare 'ip route' and 'ip rule' with the configuration", "err", err)
 	}
-	for {
+	for ctx.Err() == nil {
 		err := ls.divisionUpdater.ChangeAddresses(ctx, func() error { return m.enforceLease(ctx) })
-		if err == nil || !task.Pause(ctx, time.Second) {
-			return nil
+		if err == nil {
+			break
 		}
 		ls.log.Warn("keepalived's addresses are not under the lease yet; retrying", "err", err)
+		task.Pause(ctx, time.Second)
 	}
+	return nil
 }
 
 // enforceLease arms the relabelers first, because the filter then drops what they let pass.

@@ -65,9 +65,7 @@ func (s *site) askFrom(addr string, timeout time.Duration) (server string) {
 	return server
 }
 
-// goToSaru converts the files, and runs the section with the switch. init must have printed its commands.
-func (c *changeover) goToSaru(section string, initFlags string) {
-	var printed string
+func (c *changeover) convert(initFlags string) (printed string) {
 	for _, st := range readSteps(c.T, c.page, "Convert") {
 		if st.Command != installCommand {
 			st.Command = strings.Replace(st.Command, "init --from", "init "+initFlags+" --from", 1)
@@ -75,18 +73,27 @@ func (c *changeover) goToSaru(section string, initFlags string) {
 		}
 	}
 	c.Log(printed)
+	return printed
+}
+
+// goToSaru converts the files, and runs the section with the switch. init must have printed its commands.
+func (c *changeover) goToSaru(section, initFlags string) {
+	printed := c.convert(initFlags)
 	steps := c.listFittingSteps(section)
 	for _, st := range steps {
 		if !st.Repeat && !strings.Contains(printed, st.Command) {
 			c.Errorf("init has not printed %q", st.Command)
 		}
 	}
-	l := c.runUnderLoad(steps)
+	c.assertShortWaits(c.runUnderLoad(steps))
+	c.repeatUntil("d1", "saru health", "healthy")
+}
+
+func (c *changeover) assertShortWaits(l *load) {
 	c.Logf("to saru: the longest wait is %v, and the longest gap %v", l.longestWait, l.longestGap)
 	if l.longestWait > maxWaitAtChangeover {
 		c.Errorf("a client has waited for more than %v", maxWaitAtChangeover)
 	}
-	c.repeatUntil("d1", "saru health", "healthy")
 }
 
 func (c *changeover) goBack() {
@@ -116,12 +123,25 @@ func (c *changeover) runUnderLoad(steps []step) *load {
 	for _, st := range steps {
 		c.Logf("%s %s# %s", time.Now().Format(time.TimeOnly), st.Host, st.Command)
 		c.runStep(st)
+		c.addQuietConn()
 	}
 	// A host that still sends to an old MAC would fail now.
 	time.Sleep(maxWaitAtChangeover)
 	l.stop()
 	c.assertConnsAlive(c.conns)
 	return l
+}
+
+// addQuietConn opens a connection that sends nothing before the steps have ended.
+func (c *changeover) addQuietConn() {
+	must(c.T, testnet.Within(c.hosts["client"].net, func() error {
+		conn, err := net.DialTimeout("tcp4", vip+":80", time.Minute)
+		if err == nil {
+			c.conns = append(c.conns, conn)
+			c.Cleanup(func() { conn.Close() })
+		}
+		return err
+	}))
 }
 
 // addPersistentClients returns a function that requires each of them to have its first server.

@@ -2,6 +2,7 @@ package firsthour
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -92,9 +93,34 @@ func TestChangeoverInTheWrongOrderEndsWithOneOwner(t *testing.T) {
 	s.awaitConnsTo(vip, "d2")
 }
 
+func TestStopDuringChangeoverRemovesTheAddress(t *testing.T) {
+	s := newProxyPair(t)
+	s.startKeepalived("An active and a standby", addRoutesAndRule)
+	s.runSections("Convert")
+	s.runOnPair("kill -KILL -$(cat /run/keepalived.pid)")
+	s.mustRun("d1", "systemctl start saru.target; systemctl stop saru.target")
+	s.runStep(step{Host: "d1", Command: countOwnersEntries, WantOutput: "<0>"})
+}
+
+func TestChangeoverOfCrossedInstancesMovesNoAddress(t *testing.T) {
+	s := newProxyPair(t)
+	c := s.startKeepalived("An active and a standby", "")
+	const addInstance = `printf 'vrrp_instance VI_2 {\ninterface eth0\nvirtual_router_id 52\npriority %d\nvirtual_ipaddress {\n10.9.0.101/24\n}\n}\n' >>%s; systemctl reload keepalived`
+	s.mustRun("d2", fmt.Sprintf(addInstance, 150, keepalivedConf))
+	c.conns = append(s.awaitConnsTo("10.9.0.101", "d2")[:4], c.conns...)
+	s.mustRun("d1", fmt.Sprintf(addInstance, 100, keepalivedConf))
+	line := regexp.MustCompile("kill -KILL.*saru.target").FindString(c.convert(""))
+	l := c.runUnderLoad([]step{
+		{Host: "d1", Command: fmt.Sprintf("ssh d2 '%s' & sleep 1; %[1]s; wait", line)},
+		{Host: "d1", Command: "saru health", WantOutput: "healthy", Repeat: true},
+	})
+	c.assertShortWaits(l)
+	s.runOnPair("[ $(journalctl -u saru | grep -c 'took 0-255') = 1 ]")
+}
+
 func TestChangeoverOfDatabaseKeepsItsPrimary(t *testing.T) {
 	s := newProxyPair(t)
-	s.runOnPair(`printf '#!/bin/sh\necho $1 >>/var/log/roles\n' >/usr/local/bin/role; chmod +x /usr/local/bin/role`)
+	s.runOnPair(`printf '#!/bin/sh\necho $1 >>/var/log/roles\n[ -e /run/db ] || { setsid sleep infinity & echo $! >/run/db; }\n' >/usr/local/bin/role; chmod +x /usr/local/bin/role`)
 	var edits string
 	for _, role := range []string{"master", "backup", "fault", "stop"} {
 		edits += fmt.Sprintf("/virtual_router_id/a notify_%s \"/usr/local/bin/role %[1]s\"\n", role)
@@ -114,6 +140,7 @@ func TestChangeoverOfDatabaseKeepsItsPrimary(t *testing.T) {
 	c.goToSaru("Hand over", "")
 	assertNewRoles("d1", "master")
 	assertNewRoles("d2", "backup")
+	s.runOnPair("kill -0 $(cat /run/db)")
 	s.mustRun("d2", "test -s /etc/systemd/system/saru.service.d/saru-notify.conf")
 
 	c.goBack()
@@ -123,7 +150,7 @@ func TestChangeoverOfDatabaseKeepsItsPrimary(t *testing.T) {
 
 const (
 	addPersistence = "/lb_algo/a persistence_timeout 900\n"
-	addSyncDaemon  = `1a global_defs {\nlvs_sync_daemon eth0 VI_1\n}` + "\n"
+	addSyncDaemon  = `1i global_defs {\nlvs_sync_daemon eth0 VI_1\n}` + "\n"
 	changeToNAT    = `s/lb_kind DR/lb_kind NAT/; s/server 10.9.0.2/server 192.168.6.2/; /10.9.0.100.24/a 192.168.6.1/24 dev eth1` + "\n"
 )
 

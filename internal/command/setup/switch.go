@@ -3,6 +3,7 @@ package setup
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"saru/internal/saru/settings"
 )
@@ -11,9 +12,12 @@ import (
 
 const (
 	stopKeepalivedCommand = "systemctl disable --now keepalived"
-	// killKeepalivedCommand signals the process group. A child that outlived its parent would stop in
-	// order. The stop follows at once, in case the unit has Restart.
-	killKeepalivedCommand = "kill -KILL -$(cat /run/keepalived.pid); " + stopKeepalivedCommand
+	// spareServersCommand keeps systemd from ending the servers that keepalived's scripts have started,
+	// and from restarting keepalived. disableKeepalivedCommand makes systemd read that file.
+	spareServersCommand      = `printf '[Service]\nKillMode=process\nRestart=no\n' | install -Dm644 /dev/stdin /run/systemd/system/keepalived.service.d/saru.conf`
+	disableKeepalivedCommand = "systemctl disable keepalived"
+	// killKeepalivedCommand signals the process group. A child that outlived its parent would stop in order.
+	killKeepalivedCommand = "kill -KILL -$(cat /run/keepalived.pid)"
 	stopSyncDaemonCommand = "for role in master backup; do ipvsadm --stop-daemon $role || true; done"
 )
 
@@ -36,10 +40,6 @@ func (old oldProgram) listSwitchSteps(shares []*settings.Share) []switchStep {
 	if old.hasSyncDaemon {
 		stopSyncDaemon = []string{stopSyncDaemonCommand}
 	}
-	killOrder := "on the standby, then on the active director:"
-	if slices.ContainsFunc(shares, hasStopScript) {
-		killOrder = "an orderly stop would run notify_stop, so " + killOrder
-	}
 	cannotAdopt := func(s *settings.Share) bool {
 		return s.OwnerNetwork == nil || !s.HasAddresses() || old.hasVirtualInterfaces
 	}
@@ -47,11 +47,8 @@ func (old oldProgram) listSwitchSteps(shares []*settings.Share) []switchStep {
 	case !old.usesVRRP, first.Mode.IsRouted():
 		return nil
 	case !slices.ContainsFunc(shares, cannotAdopt):
-		return []switchStep{
-			{killOrder, append([]string{killKeepalivedCommand}, stopSyncDaemon...)},
-			{`on the active director, and once its 'saru status' says "has share", on the standby:`, []string{startCommand}},
-		}
-	case first.UsesIPVS && first.OwnerNetwork == nil:
+		return listHandOverSteps(shares, stopSyncDaemon)
+	case first.UsesIPVS && !first.Mode.HasSingleOwner():
 		return []switchStep{
 			{"on the active director:", append(stopSyncDaemon, "systemctl start syncd")},
 			{"on the standby:", []string{stopKeepalivedCommand, "systemctl start checkd syncd"}},
@@ -60,6 +57,27 @@ func (old oldProgram) listSwitchSteps(shares []*settings.Share) []switchStep {
 		}
 	}
 	return nil
+}
+
+func listHandOverSteps(shares []*settings.Share, stopSyncDaemon []string) []switchStep {
+	prepare := []string{spareServersCommand, disableKeepalivedCommand}
+	kill := append([]string{killKeepalivedCommand}, stopSyncDaemon...)
+	owners := map[string]bool{}
+	for _, s := range shares {
+		if order := s.OwnerPreference.Order; len(order) > 0 {
+			owners[order[0]] = true
+		}
+	}
+	if len(owners) > 1 {
+		return []switchStep{
+			{"on each director:", prepare},
+			{"on all directors within the same second, because each is the standby of another:", []string{strings.Join(append(kill, startCommand), "; ")}},
+		}
+	}
+	return []switchStep{
+		{"on the standby, then on the active director:", slices.Concat(prepare, kill)},
+		{`on the active director, and once its 'saru status' says "has share", on the standby:`, []string{startCommand}},
+	}
 }
 
 // printSwitchSteps says what must happen before clients come to saru. It reports whether that
@@ -82,6 +100,9 @@ func (c *Command) printSwitchSteps(shares []*settings.Share) (includesStart bool
 				fmt.Fprintf(c.Out, "    %s\n", command)
 			}
 		}
+		if slices.ContainsFunc(shares, hasStopScript) {
+			c.printLabelled("note", "do not stop keepalived in the usual way, which would run notify_stop or notify")
+		}
 		return true
 	}
 	if first.OwnerNetwork != nil {
@@ -90,9 +111,11 @@ func (c *Command) printSwitchSteps(shares []*settings.Share) (includesStart bool
 		c.printLabelled("to switch", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}
 	if slices.ContainsFunc(shares, hasStopScript) {
-		c.printLabelled("TO DO", "stopping keepalived runs notify_stop; if that ends your service, first remove it from keepalived.conf and reload")
+		c.printLabelled("TO DO", "stopping keepalived runs notify_stop or notify; if that ends your service, first remove it from keepalived.conf and reload")
 	}
 	return false
 }
 
-func hasStopScript(s *settings.Share) bool { return s.Notify.ProgramByKey["stop"] != nil }
+func hasStopScript(s *settings.Share) bool {
+	return s.Notify.ProgramByKey["stop"] != nil || s.Notify.ProgramByKey["keepalived"] != nil
+}

@@ -170,19 +170,25 @@ func (rule Rule) toNetlink() *netlink.Rule {
 // DeleteKeepalivedCopy removes a route or rule that keepalived has added, and that equals e. It does
 // nothing for an address, which cannot exist twice.
 func DeleteKeepalivedCopy(h *netlink.Handle, e Entry) error {
+	// keepalived 2.0 has this number, from before the kernel assigned one.
+	const olderProtocol = 112
+	return errors.Join(deleteCopy(h, e, unix.RTPROT_KEEPALIVED), deleteCopy(h, e, olderProtocol))
+}
+
+func deleteCopy(h *netlink.Handle, e Entry, protocol uint8) error {
 	switch e := e.(type) {
 	case Route:
 		route, err := e.toNetlink()
 		if err != nil {
 			return ignoreAbsence(err)
 		}
-		route.Protocol = unix.RTPROT_KEEPALIVED
+		route.Protocol = netlink.RouteProtocol(protocol)
 		// This scope matches any, and keepalived has other defaults than ip-route(8).
 		route.Scope = netlink.SCOPE_NOWHERE
 		return ignoreAbsence(h.RouteDel(route))
 	case Rule:
 		rule := e.toNetlink()
-		rule.Protocol = unix.RTPROT_KEEPALIVED
+		rule.Protocol = protocol
 		// keepalived may have chosen the priority itself, so any matches.
 		rule.Priority = -1
 		return ignoreAbsence(h.RuleDel(rule))
