@@ -24,6 +24,7 @@ type changeover struct {
 	conns []net.Conn
 	// keepalivedStart is how long keepalived took from its start to the first answer.
 	keepalivedStart time.Duration
+	isGoingBack     bool
 }
 
 // startKeepalived starts the example of a section, edited by a sed script. d1 becomes the MASTER.
@@ -97,7 +98,10 @@ func (c *changeover) assertShortWaits(l *load) {
 }
 
 func (c *changeover) goBack() {
+	c.isGoingBack = true
+	c.runOnPair("cp /etc/saru/saru.toml /run/before")
 	l := c.runUnderLoad(c.listFittingSteps("Going back"))
+	c.runOnPair("cmp /etc/saru/saru.toml /run/before")
 	c.Logf("back: the longest gap is %v, and keepalived's own start took %v", l.longestGap, c.keepalivedStart)
 	if l.longestGap > c.keepalivedStart+gapTolerance {
 		c.Error("going back costs more than keepalived's start")
@@ -119,11 +123,15 @@ func (c *changeover) listFittingSteps(section string) (steps []step) {
 // runUnderLoad keeps half of the connections busy, and leaves the others idle. All must survive.
 func (c *changeover) runUnderLoad(steps []step) *load {
 	l := c.startLoad(vip, c.conns[:len(c.conns)/2])
+	l.allowsARPTimeouts.Store(c.isGoingBack)
 	time.Sleep(time.Second)
 	for _, st := range steps {
 		c.Logf("%s %s# %s", time.Now().Format(time.TimeOnly), st.Host, st.Command)
 		c.runStep(st)
-		c.addQuietConn()
+		// keepalived may still be listening for another MASTER.
+		if !c.isGoingBack || st.Host == "d2" {
+			c.addQuietConn()
+		}
 	}
 	// A host that still sends to an old MAC would fail now.
 	time.Sleep(maxWaitAtChangeover)

@@ -2,9 +2,11 @@ package firsthour
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"saru/test/testnet"
@@ -31,6 +33,8 @@ type load struct {
 
 	// keepsNone makes all new connections short.
 	keepsNone bool
+	// allowsARPTimeouts is for a time in which no host has the address. It spares only new connections.
+	allowsARPTimeouts atomic.Bool
 
 	mu          sync.Mutex
 	kept        []net.Conn
@@ -105,6 +109,11 @@ func (l *load) try(what string, operation func() error) bool {
 	began := time.Now()
 	if err := operation(); err != nil {
 		l.lost.Add(1)
+		var failed *net.OpError
+		isARPTimeout := errors.As(err, &failed) && failed.Op == "dial" && errors.Is(err, syscall.EHOSTUNREACH)
+		if isARPTimeout && l.allowsARPTimeouts.Load() {
+			return false
+		}
 		l.site.Errorf("%s of %s failed: %v", what, began.Format(time.TimeOnly), err)
 		return false
 	}
