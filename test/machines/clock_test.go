@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-var slowdown = flag.Int("machines.slow", 4, "how many real seconds a second of the directors' clocks takes")
+var slowdown = flag.Int("machines.slow", 5, "how many real seconds a second of the directors' clocks takes")
 
 // waitTimeout ends a stuck command or wait. It does not assert how fast anything is.
 const waitTimeout = 4 * time.Minute
