@@ -85,7 +85,7 @@ func TestChangeoverInTheWrongOrderEndsWithOneOwner(t *testing.T) {
 	s := newProxyPair(t)
 	s.startKeepalived("An active and a standby", "s/state MASTER/nopreempt/\n"+addRoutesAndRule)
 	s.runSections("Convert")
-	s.runOnPair("kill -KILL -$(cat /run/keepalived.pid)")
+	s.runOnPair("kill -s KILL -- -$(cat /run/keepalived.pid)")
 	s.mustRun("d2", "systemctl start saru.target")
 	s.repeatUntil("d2", "saru status", "has share 1")
 	s.mustRun("d1", "systemctl start saru.target")
@@ -97,7 +97,7 @@ func TestStopDuringChangeoverRemovesTheAddress(t *testing.T) {
 	s := newProxyPair(t)
 	s.startKeepalived("An active and a standby", addRoutesAndRule)
 	s.runSections("Convert")
-	s.runOnPair("kill -KILL -$(cat /run/keepalived.pid)")
+	s.runOnPair("kill -s KILL -- -$(cat /run/keepalived.pid)")
 	s.mustRun("d1", "systemctl start saru.target; systemctl stop saru.target")
 	s.runStep(step{Host: "d1", Command: countOwnersEntries, WantOutput: "<0>"})
 }
@@ -109,7 +109,7 @@ func TestChangeoverOfCrossedInstancesMovesNoAddress(t *testing.T) {
 	s.mustRun("d2", fmt.Sprintf(addInstance, 150, keepalivedConf))
 	c.conns = append(s.awaitConnsTo("10.9.0.101", "d2")[:4], c.conns...)
 	s.mustRun("d1", fmt.Sprintf(addInstance, 100, keepalivedConf))
-	line := regexp.MustCompile("kill -KILL.*saru.target").FindString(c.convert(""))
+	line := regexp.MustCompile("kill -s KILL.*saru.target").FindString(c.convert(""))
 	l := c.runUnderLoad([]step{
 		{Host: "d1", Command: fmt.Sprintf("ssh d2 '%s' & sleep 1; %[1]s; wait", line)},
 		{Host: "d1", Command: "saru health", WantOutput: "healthy", Repeat: true},

@@ -17,7 +17,8 @@ const (
 	spareServersCommand      = `printf '[Service]\nKillMode=process\nRestart=no\n' | install -Dm644 /dev/stdin /run/systemd/system/keepalived.service.d/saru.conf`
 	disableKeepalivedCommand = "systemctl disable keepalived"
 	// killKeepalivedCommand signals the process group. A child that outlived its parent would stop in order.
-	killKeepalivedCommand = "kill -KILL -$(cat /run/keepalived.pid)"
+	// Without "--", the kill of procps 4.0.4, which sudo runs, reads -1234 as -1, and so as all processes.
+	killKeepalivedCommand = "kill -s KILL -- -$(cat /run/keepalived.pid)"
 	stopSyncDaemonCommand = "for role in master backup; do ipvsadm --stop-daemon $role || true; done"
 )
 
@@ -26,6 +27,8 @@ type oldProgram struct {
 	usesVRRP, hasSyncDaemon bool
 	// hasVirtualInterfaces is set for use_vmac and use_ipvlan, whose addresses saru cannot adopt.
 	hasVirtualInterfaces bool
+	// hasStopScript is set if keepalived runs a script when it stops in order.
+	hasStopScript bool
 }
 
 // A switchStep is some commands for one director, or for each of several.
@@ -71,7 +74,7 @@ func listHandOverSteps(shares []*settings.Share, stopSyncDaemon []string) []swit
 	if len(owners) > 1 {
 		return []switchStep{
 			{"on each director:", prepare},
-			{"on all directors within the same second, because each is the standby of another:", []string{strings.Join(append(kill, startCommand), "; ")}},
+			{"on all directors within the same second, because each is the standby of another:", []string{strings.Join(append(kill, startCommand), " && ")}},
 		}
 	}
 	return []switchStep{
@@ -90,32 +93,35 @@ func (c *Command) printSwitchSteps(shares []*settings.Share) (includesStart bool
 	if !c.isConversion() || c.StartDaemons {
 		return false
 	}
-	if steps := c.oldProgram.listSwitchSteps(shares); steps != nil && !isInContainer() && c.ConfigPath == settings.DefaultPath {
-		label := "to switch"
-		for _, step := range steps {
-			c.printLabelled(label, step.where)
-			label = "then"
-			for _, command := range step.commands {
-				// A wrapped command could not be pasted.
-				fmt.Fprintf(c.Out, "    %s\n", command)
-			}
-		}
-		if slices.ContainsFunc(shares, hasStopScript) {
-			c.printLabelled("note", "do not stop keepalived in the usual way, which would run notify_stop or notify")
-		}
-		return true
-	}
-	if first.OwnerNetwork != nil {
+	steps := c.oldProgram.listSwitchSteps(shares)
+	includesStart = steps != nil && !isInContainer() && c.ConfigPath == settings.DefaultPath
+	switch {
+	case includesStart:
+		c.printCommandsOf(steps)
+	case first.OwnerNetwork != nil:
 		c.printLabelled("to switch", "stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first. Clients wait for one lease and 2 s")
-	} else if !first.Mode.IsRouted() {
+	case !first.Mode.IsRouted():
 		c.printLabelled("to switch", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}
-	if slices.ContainsFunc(shares, hasStopScript) {
+	killsKeepalived := includesStart && first.OwnerNetwork != nil
+	switch {
+	case !c.oldProgram.hasStopScript:
+	case killsKeepalived:
+		c.printLabelled("note", "do not stop keepalived in the usual way, which would run notify_stop or notify")
+	default:
 		c.printLabelled("TO DO", "stopping keepalived runs notify_stop or notify; if that ends your service, first remove it from keepalived.conf and reload")
 	}
-	return false
+	return includesStart
 }
 
-func hasStopScript(s *settings.Share) bool {
-	return s.Notify.ProgramByKey["stop"] != nil || s.Notify.ProgramByKey["keepalived"] != nil
+func (c *Command) printCommandsOf(steps []switchStep) {
+	label := "to switch"
+	for _, step := range steps {
+		c.printLabelled(label, step.where)
+		label = "then"
+		for _, command := range step.commands {
+			// A wrapped command could not be pasted.
+			fmt.Fprintf(c.Out, "    %s\n", command)
+		}
+	}
 }

@@ -38,6 +38,11 @@ func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 		c.lowestPriority, c.highestPriority = min(c.lowestPriority, leader.Priority), max(c.highestPriority, leader.Priority)
 		c.hasMaster = c.hasMaster || isMaster(leader)
 		parts += len(from.Instances) + len(from.Trackers) + len(from.Notifications)
+		for _, n := range from.Notifications {
+			if n.Keyword == "notify_stop" || n.Keyword == "notify" {
+				ic.oldProgram.hasStopScript = true
+			}
+		}
 		for _, in := range from.Instances {
 			lines += len(in.Addresses) + len(in.ExcludedAddresses) + len(in.Routes) + len(in.Rules)
 			if in.VirtualInterface != "" {

@@ -52,7 +52,8 @@ func ReadVRRPState() VRRPState {
 // FindLeftovers returns the addresses of a share that a killed keepalived has left on their interfaces.
 // After an error it finds none, and they count as the operator's.
 func FindLeftovers(s *settings.Share) (found []iproute.Address) {
-	if s.OwnerNetwork == nil || ReadVRRPState() != VRRPKilled {
+	// The backend nfqueue cannot rebuild its table at the adoption.
+	if s.OwnerNetwork == nil || s.Backend == settings.BackendNfqueue || ReadVRRPState() != VRRPKilled {
 		return nil
 	}
 	conn, err := nl.Dial()
