@@ -165,7 +165,9 @@ func TestChangeoverWithSyncDaemonKeepsConnections(t *testing.T) {
 	s.changeVirtualServerOver(addSyncDaemon, "Switch", "")
 }
 
+// For a release, the tests without IPVS run "Hand over".
 func TestChangeoverOfNATKeepsConnections(t *testing.T) {
+	need.Variation(t)
 	s := newNATPair(t)
 	s.changeVirtualServerOver(changeToNAT+addSyncDaemon, "Hand over", "")
 }
