@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fitness/proberules"
 )
 
 // This file has gray failures: heartbeats pass, but clients get no answer. The directors probe
@@ -49,7 +49,7 @@ type grayWorld struct {
 	// probesLost[from][to] is set if probes from one director to another are lost.
 	probesLost [maxSimNodes][maxSimNodes]bool
 	// reports are the directors' reports, as far as gossip has spread them.
-	reports map[string]probe.Report
+	reports map[string]proberules.Report
 	// faultsChangedAt is when the faults last changed.
 	faultsChangedAt time.Duration
 	// culprit is the only failing director, until it has given its share away.
@@ -61,8 +61,8 @@ type grayNode struct {
 	fault grayFault
 	// faultyAt is when the director last had a fault.
 	faultyAt time.Duration
-	watcher  *probe.Scheduler
-	standing probe.CircuitBreaker
+	watcher  *proberules.Scheduler
+	standing proberules.CircuitBreaker
 	// openBuckets is the number of buckets that the director's kernel admits.
 	openBuckets int
 	// emptyAt is when the director last had no bucket.
@@ -75,9 +75,9 @@ type grayNode struct {
 
 // startGrayFailures starts probes and gray failures.
 func (w *world) startGrayFailures() {
-	g := &grayWorld{world: w, reports: map[string]probe.Report{}}
+	g := &grayWorld{world: w, reports: map[string]proberules.Report{}}
 	for _, n := range w.nodes {
-		g.directors = append(g.directors, &grayNode{simNode: n, watcher: probe.NewScheduler(n.name, 1)})
+		g.directors = append(g.directors, &grayNode{simNode: n, watcher: proberules.NewScheduler(n.name, 1)})
 	}
 	w.after(4*time.Second, g.probeRound)
 	w.after(graySettleTime+5*time.Second, func() {
@@ -115,11 +115,11 @@ func (g *grayWorld) failSome() {
 }
 
 func (g *grayWorld) probeRound() {
-	field := probe.Cluster{Services: make([]probe.Service, 2), ExpectsSYNACK: true}
+	field := proberules.Cluster{Services: make([]proberules.Service, 2), ExpectsSYNACK: true}
 	for _, n := range g.directors {
 		g.checkShare(n)
 		held := g.now - n.emptyAt
-		field.Directors = append(field.Directors, probe.Director{Name: n.name, SendsReports: true, HasBuckets: held > time.Second, ResetsUnknownConns: held > graySettleTime})
+		field.Directors = append(field.Directors, proberules.Director{Name: n.name, SendsReports: true, HasBuckets: held > time.Second, ResetsUnknownConns: held > graySettleTime})
 	}
 	for _, n := range g.directors {
 		for _, a := range n.watcher.DueProbes(g.now, field) {
@@ -131,19 +131,19 @@ func (g *grayWorld) probeRound() {
 }
 
 // sendProbe takes a probe through another director.
-func (g *grayWorld) sendProbe(from *grayNode, a probe.Attempt) {
+func (g *grayWorld) sendProbe(from *grayNode, a proberules.Attempt) {
 	to := g.directors[slices.IndexFunc(g.directors, func(n *grayNode) bool { return n.name == a.ToDirector })]
-	outcome, takes := probe.OutcomeAccepted, time.Millisecond
+	outcome, takes := proberules.OutcomeAccepted, time.Millisecond
 	switch {
 	case g.probesLost[from.index][to.index], from.fault == offClientLAN, to.fault == offClientLAN, to.fault == dropsClients,
-		to.fault == noRealServers && a.Kind == probe.SYNProbe:
-		outcome, takes = probe.OutcomeNoReply, probe.MinReplyTimeout
-	case to.fault == noServices, a.Kind == probe.ACKProbe:
-		outcome = probe.ResetByDirector
+		to.fault == noRealServers && a.Kind == proberules.SYNProbe:
+		outcome, takes = proberules.OutcomeNoReply, proberules.MinReplyTimeout
+	case to.fault == noServices, a.Kind == proberules.ACKProbe:
+		outcome = proberules.ResetByDirector
 	}
 	g.after(takes, func() {
 		if to.openBuckets == 0 {
-			outcome = probe.OutcomeInconclusive
+			outcome = proberules.OutcomeInconclusive
 		}
 		from.watcher.RecordOutcome(g.now, a, outcome)
 	})
@@ -152,10 +152,10 @@ func (g *grayWorld) sendProbe(from *grayNode, a probe.Attempt) {
 // actOnReports lets n act on all reports, and spreads n's own report.
 func (g *grayWorld) actOnReports(n *grayNode) {
 	was := n.standing.Allowance()
-	part := n.standing.Update(g.now, probe.Assess(n.name, g.reports))
+	part := n.standing.Update(g.now, proberules.Assess(n.name, g.reports))
 	r := n.watcher.Report(g.now)
-	if r.LANReach, r.HasReducedShare = probe.HearsLANHosts, part != probe.FullShare; n.fault == offClientLAN {
-		r.LANReach = probe.HearsNoLANHost
+	if r.LANReach, r.HasReducedShare = proberules.HearsLANHosts, part != proberules.FullShare; n.fault == offClientLAN {
+		r.LANReach = proberules.HearsNoLANHost
 	}
 	g.after(g.randomDuration(2*grayInterval, 3*grayInterval), func() { g.reports[n.name] = r })
 	if part == was {
@@ -164,16 +164,16 @@ func (g *grayWorld) actOnReports(n *grayNode) {
 	g.logf(n.simNode, "shall have part %d, by %v", part, g.reports)
 	weight := 100
 	switch part {
-	case probe.NoShare:
+	case proberules.NoShare:
 		// With more weight it would gain buckets while it waits for its turn to give them away
 		// (M4).
 		weight = 1
-	case probe.TrialShare:
+	case proberules.TrialShare:
 		weight = weight*trialBuckets*(len(g.directors)-1)/g.buckets + 1
 	}
 	n.call(func(c *Core, now time.Duration) {
 		c.SetWeight(now, uint16(weight))
-		c.SetDegraded(now, part == probe.NoShare)
+		c.SetDegraded(now, part == proberules.NoShare)
 	})
 }
 

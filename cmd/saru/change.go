@@ -15,8 +15,8 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/cli"
 	"saru/internal/saru/api"
-	"saru/internal/saru/engine"
-	"saru/internal/saru/route"
+	"saru/internal/saru/lease/engine"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/partition"
 )
 
@@ -47,7 +47,7 @@ as soon as they can. For a real server use 'checkd drain'.`,
 			if err != nil {
 				return pointToCheckd(err, "drain", args)
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), max(engine.DrainTimeout, route.MaxDrainTime)+cli.RequestTimeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), max(engine.DrainTimeout, advertise.MaxDrainTime)+cli.RequestTimeout)
 			defer cancel()
 			done := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), t.describeDrainProgress)
 			err = t.SendCommand(ctx, t.name, "drain", struct{}{})

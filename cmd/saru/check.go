@@ -10,8 +10,8 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
 	"saru/internal/daemon/cli"
-	"saru/internal/saru/firewall"
 	"saru/internal/saru/preflight"
+	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 )
 

@@ -16,7 +16,7 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
-	"saru/internal/saru/changes"
+	"saru/internal/saru/verdict/changes"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {

@@ -19,7 +19,7 @@ import (
 
 	"saru/internal/command/setup"
 	"saru/internal/saru/api"
-	"saru/internal/saru/route"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/test/cluster"
 	"saru/test/need"
 	"saru/test/testnet"
@@ -141,7 +141,7 @@ func (n *node) addressesOn(device string) (text string) {
 		for _, a := range addrs {
 			all = append(all, strings.TrimSuffix(strings.TrimSuffix(a.String(), "/32"), "/128"))
 		}
-		all = slices.DeleteFunc(all, func(a string) bool { return a == route.Placeholder.String() })
+		all = slices.DeleteFunc(all, func(a string) bool { return a == advertise.Placeholder.String() })
 		slices.Sort(all)
 		text = strings.Join(all, " ")
 		return err

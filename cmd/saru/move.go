@@ -14,7 +14,7 @@ import (
 	"saru/internal/daemon/cli"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/saru/engine"
+	"saru/internal/saru/lease/engine"
 )
 
 // moveCommand returns 'saru move'.

@@ -8,7 +8,7 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/verdict"
 )
 
@@ -106,7 +106,7 @@ func TestRepairedOwnerIsNotReportedAsFailingAfterFailback(t *testing.T) {
 				t.Fatalf("after the repair: %+v", p)
 			}
 		}
-		return st.Share.Owner == "d1" && st.Members[1].ProbeStatus.Result == probe.ViewServing.String()
+		return st.Share.Owner == "d1" && st.Members[1].ProbeStatus.Result == proberules.ViewServing.String()
 	})
 }
 

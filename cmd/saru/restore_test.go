@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/internal/saru/transport"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"
 	"saru/membership"

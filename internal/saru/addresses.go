@@ -12,10 +12,10 @@ import (
 
 	"saru/internal/base/prefix"
 	"saru/internal/base/printable"
-	"saru/internal/saru/addrlist"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 )
 

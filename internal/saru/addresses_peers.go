@@ -11,9 +11,9 @@ import (
 
 	"saru/internal/base/prefix"
 	"saru/internal/base/task"
-	"saru/internal/saru/addrlist"
+	"saru/internal/saru/api/remote"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/remote"
+	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/settings"
 )
 

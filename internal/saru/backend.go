@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"saru/internal/daemon/eventlog"
-	"saru/internal/saru/engine"
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/partition"
@@ -100,7 +100,7 @@ func removeLeftoverPrograms(log *slog.Logger, shareID int) {
 // adaptBackend wraps b in the interface engine.Filter. name is the value of share.backend. The
 // director has ownerNetwork, unless that is nil, for as long as any bucket is admitted. The engine
 // waits for that, and only then announces the addresses or reports the new role.
-func adaptBackend(b filterBackend, name string, ownerNetwork *ownernet.Keeper) engine.Filter {
+func adaptBackend(b filterBackend, name string, ownerNetwork *floatingip.Keeper) engine.Filter {
 	adapter := backendAdapter{b, name, ownerNetwork}
 	if short, ok := b.(engine.ShortLeaseFilter); ok {
 		return shortLeaseAdapter{adapter, short}
@@ -112,7 +112,7 @@ func adaptBackend(b filterBackend, name string, ownerNetwork *ownernet.Keeper) e
 type backendAdapter struct {
 	filterBackend
 	backendName  string
-	ownerNetwork *ownernet.Keeper
+	ownerNetwork *floatingip.Keeper
 }
 
 func (a backendAdapter) Arm(n uint64) error { return toEngineError(a.filterBackend.Arm(n)) }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/engine"
+	"saru/internal/saru/lease/engine"
 	"saru/partition"
 	"saru/partition/nft"
 )

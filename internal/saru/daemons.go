@@ -7,7 +7,7 @@ import (
 
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/api"
-	"saru/internal/saru/local"
+	"saru/internal/saru/host/daemons"
 	"saru/internal/saru/settings"
 	"saru/membership"
 )
@@ -15,16 +15,16 @@ import (
 // openDaemonMonitors creates the monitors of this director's syncd and checkd.
 func (rs *runningShare) openDaemonMonitors() {
 	s := rs.startSettings
-	c := local.Config{Log: rs.log, Events: &rs.events, SetFault: rs.engine.SetFault, MarkerPrefix: s.ControlSocket}
+	c := daemons.Config{Log: rs.log, Events: &rs.events, SetFault: rs.engine.SetFault, MarkerPrefix: s.ControlSocket}
 	if s.UsesIPVS {
 		c.IPVSAddrs = rs.loadVIPs
 		c.HasFullNAT = rs.startSettings.HasFullNAT
 	}
 	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
-	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.mode.describeOtherDirectors)
+	rs.syncdMonitor = daemons.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.mode.describeOtherDirectors)
 	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, s.ExpectsDaemon("checkd")
 	c.OtherAddrs = rs.listOtherAddrs
-	rs.checkdMonitor = local.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
+	rs.checkdMonitor = daemons.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
 }
 
 // listOtherAddrs tells checkd which of its services outside this share need attention.
@@ -44,8 +44,8 @@ func (rs *runningShare) reloadExpectedDaemons(s *settings.Share) {
 	rs.checkdMonitor.Reload(s.ExpectsDaemon("checkd"))
 }
 
-func (m basicMode) describeOtherDirectors(ctx context.Context) local.OtherDirectors {
-	others := local.OtherDirectors{MayHaveStaleTables: m.checkdMonitor.HasSilentPeers()}
+func (m basicMode) describeOtherDirectors(ctx context.Context) daemons.OtherDirectors {
+	others := daemons.OtherDirectors{MayHaveStaleTables: m.checkdMonitor.HasSilentPeers()}
 	snap, err := m.engine.Snapshot(ctx)
 	if err != nil {
 		return others // The share is stopping.

@@ -11,7 +11,7 @@ import (
 
 	"saru/internal/base/printable"
 	"saru/internal/daemon/eventlog"
-	"saru/internal/saru/remote"
+	"saru/internal/saru/api/remote"
 )
 
 // proxyToDirector passes a request for /directors/{name}/... on to that director.

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"saru/internal/base/task"
-	"saru/internal/saru/arp"
-	"saru/internal/saru/engine"
-	"saru/internal/saru/ownernet"
-	"saru/internal/saru/transport"
+	"saru/internal/saru/host/arp"
+	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/lease/engine"
+	"saru/internal/saru/lease/transport"
 	"saru/partition"
 )
 
@@ -64,7 +64,7 @@ func (m *electionMode) close() error {
 
 // An emptyFilter is the engine.Filter of a share without an address. There are no packets to
 // admit, but the owner's routes and rules follow its buckets as they do with any other filter.
-type emptyFilter struct{ ownerNetwork *ownernet.Keeper }
+type emptyFilter struct{ ownerNetwork *floatingip.Keeper }
 
 func (f emptyFilter) Apply(_, established partition.Set) error {
 	f.ownerNetwork.SetOwner(!established.Empty())

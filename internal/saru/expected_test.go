@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"saru/internal/saru/local"
+	"saru/internal/saru/host/daemons"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 )
@@ -15,7 +15,7 @@ func TestFailbackMayDifferBetweenDirectorsWithPriorities(t *testing.T) {
 		s := &settings.Share{ID: 1, Mode: settings.ModeSingle}
 		s.File.Share.Priorities = priorities
 		s.OwnerPreference.Failback = failback
-		rs := &runningShare{share: newTestProcess(s).shares[0], checkdMonitor: local.NewCheckdMonitor(local.Config{}, nil)}
+		rs := &runningShare{share: newTestProcess(s).shares[0], checkdMonitor: daemons.NewCheckdMonitor(daemons.Config{}, nil)}
 		return rs.listSharedSettings()
 	}
 	for _, priorities := range [][]int{nil, {150, 100}} {
@@ -30,7 +30,7 @@ func TestFailbackMayDifferBetweenDirectorsWithPriorities(t *testing.T) {
 // out of the election, while all routes are ready.
 func TestRoutedDirectorReportsThatItElectsNobody(t *testing.T) {
 	s := &settings.Share{ID: 1, Mode: settings.ModeRouted}
-	rs := &runningShare{share: newTestProcess(s).shares[0], checkdMonitor: local.NewCheckdMonitor(local.Config{}, nil)}
+	rs := &runningShare{share: newTestProcess(s).shares[0], checkdMonitor: daemons.NewCheckdMonitor(daemons.Config{}, nil)}
 	if all := rs.listSharedSettings(); !slices.Contains(all, verdict.NewSetting("share.prefer", "[]")) {
 		t.Errorf("the report lacks share.prefer: %v", all)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/saru/route"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/nft"
@@ -62,7 +62,7 @@ func (m *routedMode) explainFlow(ctx context.Context, f partition.Flow) (*api.Fl
 	if err != nil {
 		return nil, err
 	}
-	directors, forwards := listRouterTargets(st.Members), st.Share.Route.State != string(route.Waiting)
+	directors, forwards := listRouterTargets(st.Members), st.Share.Route.State != string(advertise.Waiting)
 	slices.Sort(directors)
 	return &api.FlowExplanation{
 		Explanation: partition.Explanation{Flow: division.Flow, Capture: division.Capture}, NewFlowAcceptors: directors, EstablishedFlowAcceptors: directors,

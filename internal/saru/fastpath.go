@@ -14,8 +14,8 @@ import (
 	"saru/internal/kernel/fastpath"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
 )

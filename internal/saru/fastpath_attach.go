@@ -11,9 +11,9 @@ import (
 
 	"saru/internal/kernel/fastpath"
 	"saru/internal/kernel/nl"
-	"saru/internal/saru/hostnet"
+	"saru/internal/saru/fitness/addrloss"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/services"
 )
 
 const (
@@ -96,7 +96,7 @@ func (f *fastPath) listWantedInterfaces() (indexes []int, err error) {
 	} else {
 		isClient := map[netip.Addr]bool{}
 		for _, vip := range s.VIPs {
-			isClient[hostnet.RemoteClientOf(vip.Addr())] = true
+			isClient[addrloss.RemoteClientOf(vip.Addr())] = true
 		}
 		hosts = slices.AppendSeq(hosts, maps.Keys(isClient))
 	}

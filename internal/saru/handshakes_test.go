@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/handshake"
+	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/settings"
 )
 

@@ -13,7 +13,7 @@ import (
 	"saru/internal/kernel/nl"
 	"saru/internal/netif"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/hostnet"
+	"saru/internal/saru/fitness/addrloss"
 	"saru/internal/saru/settings"
 	"saru/membership"
 )
@@ -29,8 +29,8 @@ const (
 // a restart of the share, since a recreated interface comes without them.
 type hostNetwork struct {
 	// Only watchHostNetwork uses the watchers.
-	addresses hostnet.AddressWatcher
-	routes    hostnet.RouteWatcher
+	addresses addrloss.AddressWatcher
+	routes    addrloss.RouteWatcher
 
 	wasReloaded   atomic.Bool
 	lacksBindAddr atomic.Bool
@@ -79,14 +79,14 @@ func (rs *runningShare) watchHostNetwork(ctx context.Context, changes <-chan str
 // A hostNetworkReading is the host's links and addresses as the kernel had them at readAt.
 type hostNetworkReading struct {
 	readAt        time.Time
-	interfaces    []hostnet.Interface
+	interfaces    []addrloss.Interface
 	lacksBindAddr bool
 }
 
 // refresh reads the links and addresses again. After an error the reading stays as it was.
 func (r *hostNetworkReading) refresh(s *settings.Share, shares []*settings.Share) error {
 	now := time.Now()
-	interfaces, err := hostnet.ReadInterfaces(s, shares)
+	interfaces, err := addrloss.ReadInterfaces(s, shares)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (rs *runningShare) checkHostNetwork(ctx context.Context, reading *hostNetwo
 	rs.expectDefaultRoutesOf(peers)
 	routeFault := fault.Fault{Source: fault.SourceDefaultRoute}
 	// A route goes with its address and its link, whose faults name the cause.
-	if len(lost) == 0 && !slices.ContainsFunc(interfaces, func(in hostnet.Interface) bool { return !in.IsUp }) {
+	if len(lost) == 0 && !slices.ContainsFunc(interfaces, func(in addrloss.Interface) bool { return !in.IsUp }) {
 		routeFault = h.routes.FindFault(now, shares, rs.sendsAnswers)
 	}
 	if routeFault.IsActive() && !h.failsClients.Load() {
@@ -143,7 +143,7 @@ func (rs *runningShare) checkHostNetwork(ctx context.Context, reading *hostNetwo
 		rs.expectDefaultRoutesOf(peers)
 		routeFault = h.routes.FindFault(now, shares, rs.sendsAnswers)
 	}
-	addressFault := hostnet.DescribeLostAddrs(s, lost, h.lacksBindAddr.Load(), h.routes.HasLostRoute())
+	addressFault := addrloss.DescribeLostAddrs(s, lost, h.lacksBindAddr.Load(), h.routes.HasLostRoute())
 	h.failsClients.Store(addressFault.FailsClients || routeFault.FailsClients)
 	return []fault.Fault{addressFault, routeFault}, nil
 }
@@ -180,7 +180,7 @@ func (rs *runningShare) expectDefaultRoutesOf(peers []membership.MemberInfo) {
 }
 
 // putVIPsBehindOwnAddrs makes an own address that has come back the primary one again.
-func (rs *runningShare) putVIPsBehindOwnAddrs(interfaces []hostnet.Interface) {
+func (rs *runningShare) putVIPsBehindOwnAddrs(interfaces []addrloss.Interface) {
 	if rs.ownerNetwork == nil {
 		return
 	}

@@ -10,9 +10,9 @@ import (
 
 	"saru/internal/check/shortage"
 	"saru/internal/saru/api"
-	"saru/internal/saru/arp"
-	"saru/internal/saru/lanwatch"
-	"saru/internal/saru/prober"
+	"saru/internal/saru/fitness/lanwatch"
+	"saru/internal/saru/fitness/prober"
+	"saru/internal/saru/host/arp"
 	"saru/internal/saru/settings"
 	"saru/partition"
 	"saru/partition/lan"

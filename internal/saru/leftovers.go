@@ -13,7 +13,7 @@ import (
 	"saru/internal/kernel/fastpath"
 	"saru/internal/kernel/underlay"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/route"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
 	"saru/partition/forward"
@@ -30,7 +30,7 @@ import (
 // process that no share needs now. Call it only after every share has installed its own
 // filter, which admits nothing yet. Otherwise removing an old table would let packets in
 // unfiltered.
-func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *route.Interfaces, all []*settings.Share) {
+func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *advertise.Interfaces, all []*settings.Share) {
 	interfacesByShare := map[int][]string{}
 	var filters, forwarders, counters []string
 	fences := map[string]bool{}
@@ -72,7 +72,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return latePrograms[place(device, share)] })
 	tables, terr := nft.Tidy(settings.TablePrefix, filters, forwarders)
 	oldRoutes, rerr := routes.RemoveUnneeded()
-	oldCounters, cerr := route.RemoveUnneededCounters(counters)
+	oldCounters, cerr := advertise.RemoveUnneededCounters(counters)
 	oldGuards, gerr := removeUnneededGuards(all)
 	oldUnderlay, uerr := underlay.RemoveLeftovers(interfacesByShare)
 	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, oldUnderlay, tables); len(removed) > 0 {

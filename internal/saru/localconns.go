@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 
-	"saru/internal/saru/engine"
-	"saru/internal/saru/hostconns"
+	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/settings"
 	"saru/partition"
 )
@@ -28,7 +28,7 @@ func (l *localConnSource) CountByBucket() ([]int, error) {
 		l.divider, l.settings = divider, s
 	}
 	counts := make([]int, l.settings.BucketCount)
-	err := hostconns.Visit(func(client, service netip.AddrPort) {
+	err := tcpconns.Visit(func(client, service netip.AddrPort) {
 		// A program on this director that calls a virtual address passes no filter.
 		if !l.divider.IsVIP(service.Addr()) || l.divider.IsVIP(client.Addr()) {
 			return

@@ -7,11 +7,11 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/saru/api"
-	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/local"
+	"saru/internal/saru/host/daemons"
+	"saru/internal/saru/lease/engine"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/internal/saru/verdict"
 	"saru/membership"
 	"saru/partition"
@@ -46,7 +46,7 @@ type mode interface {
 	addCounters(st *api.Status) *fault.FilterReading
 	// reportRoute returns the route for this director's report, or nil.
 	reportRoute(st *api.Status) *verdict.Route
-	describeOtherDirectors(ctx context.Context) local.OtherDirectors
+	describeOtherDirectors(ctx context.Context) daemons.OtherDirectors
 	explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error)
 	bucketStatus(ctx context.Context) (*api.BucketTable, error)
 }

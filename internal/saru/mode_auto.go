@@ -5,7 +5,7 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/saru/api"
-	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/fitness/lanwatch"
 	"saru/partition/lan"
 )
 

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/base/task"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
 	"saru/ipvs"
 )
 

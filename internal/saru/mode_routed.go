@@ -14,14 +14,14 @@ import (
 	"saru/internal/base/printable"
 	"saru/internal/base/task"
 	"saru/internal/config"
-	"saru/internal/saru/balancer"
-	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/guard"
-	"saru/internal/saru/local"
+	"saru/internal/saru/host/daemons"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/route"
-	"saru/internal/saru/services"
+	"saru/internal/saru/routedmode/advertise"
+	"saru/internal/saru/routedmode/balancer"
+	"saru/internal/saru/routedmode/guard"
 	"saru/internal/saru/settings"
 )
 
@@ -46,7 +46,7 @@ func (routeObserver) open(ctx context.Context, c *engine.Config) (context.Contex
 
 // routedMode implements mode routed. Routers divide the packets and syncd lets any director
 // forward any of them, so the mode has no filter and no LAN. It only says how fit this director
-// is: see package route.
+// is: see package advertise.
 //
 //	mode_routed.go         gathers the facts, and keeps the routes in line with them
 //	mode_routed_drain.go   'saru drain', and the drain before a stop
@@ -81,7 +81,7 @@ type routedMode struct {
 	// serviceGaps counts the decisions for which IPVS lacked services or real servers. restoredGaps
 	// is its value before syncd last confirmed the connections.
 	serviceGaps, restoredGaps atomic.Uint64
-	// wasReady is route.Facts.WasReady.
+	// wasReady is advertise.Facts.WasReady.
 	wasReady atomic.Bool
 	// canBeProbed means that the addresses are local, and that IPVS has a real server for them.
 	canBeProbed atomic.Bool
@@ -94,25 +94,25 @@ type routedMode struct {
 
 	// updateMu is held during updateRoute, and guards the next fields.
 	updateMu     sync.Mutex
-	syncdHistory route.SyncdHistory
-	cutOff       route.CutOffWatch
+	syncdHistory advertise.SyncdHistory
+	cutOff       advertise.CutOffWatch
 	appliedAt    time.Time
 	kernelFault  string
 
 	// trafficMu guards the next fields.
 	trafficMu sync.Mutex
-	counter   route.PacketCounter
-	traffic   route.Traffic
+	counter   advertise.PacketCounter
+	traffic   advertise.Traffic
 	// uncountedAt is when packets may last have gone uncounted.
 	uncountedAt time.Time
 	reported    reportedTraffic
-	session     route.SessionState
+	session     advertise.SessionState
 }
 
 // A routeState is a decision, and what the kernel has made of it.
 type routeState struct {
-	route.Decision
-	route.Outcome
+	advertise.Decision
+	advertise.Outcome
 	// since is when Decision.State began.
 	since time.Time
 }
@@ -165,7 +165,7 @@ func (m *routedMode) openKernelState() (err error) {
 	if s.UsesIPVS {
 		m.process.routeInterfaces.UseLocalInterface(s.ID)
 	}
-	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
+	first := advertise.Decide(advertise.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
 	m.current.Store(&routeState{first, outcome, time.Now()})
 	return nil
 }
@@ -173,14 +173,14 @@ func (m *routedMode) openKernelState() (err error) {
 // connect lets the first share's socket ask the mode, which needs the engine to answer.
 func (m *routedMode) connect() { m.share.routed.Store(m) }
 
-func (m *routedMode) openCounter() (route.PacketCounter, error) {
+func (m *routedMode) openCounter() (advertise.PacketCounter, error) {
 	s := m.startSettings
-	meter, err := route.OpenMeter(s.TableName(), s.VIPs, s.FitPort, readIPVSPackets)
+	meter, err := advertise.OpenMeter(s.TableName(), s.VIPs, s.FitPort, readIPVSPackets)
 	if err == nil {
 		return meter, nil
 	}
 	m.log.Info("counting the clients' packets with nftables, which is slower", "err", err)
-	counter, err := route.OpenCounter(s.TableName(), s.VIPs, s.FitPort)
+	counter, err := advertise.OpenCounter(s.TableName(), s.VIPs, s.FitPort)
 	if err != nil {
 		return nil, err
 	}
@@ -295,16 +295,16 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 		return err
 	}
 	now, next := time.Now(), *old
-	next.Decision = route.Decide(facts)
-	if next.Reason == route.ReasonRestoring {
+	next.Decision = advertise.Decide(facts)
+	if next.Reason == advertise.ReasonRestoring {
 		task.Wake(m.restoreRequests)
 	}
-	if next.Decision == old.Decision && now.Sub(m.appliedAt) < route.RenewalInterval(len(m.loadVIPs()), s.Hold) {
+	if next.Decision == old.Decision && now.Sub(m.appliedAt) < advertise.RenewalInterval(len(m.loadVIPs()), s.Hold) {
 		return nil
 	}
 	m.appliedAt = now
-	hadBeenReady := m.wasReady.Swap(m.wasReady.Load() || next.Preferred == route.Add)
-	if !hadBeenReady && next.Preferred == route.Add {
+	hadBeenReady := m.wasReady.Swap(m.wasReady.Load() || next.Preferred == advertise.Add)
+	if !hadBeenReady && next.Preferred == advertise.Add {
 		m.unmarkStart()
 	}
 	next.Outcome, err = m.process.routeInterfaces.Apply(m.share.id, m.loadVIPs(), s.Hold, next.Decision)
@@ -315,7 +315,7 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 	if facts.Syncd.IsLeaving() && next.Decision != old.Decision {
 		task.Wake(m.reports.renewalRequests)
 	}
-	m.canBeProbed.Store(next.Local == route.Add && facts.Services == route.ServicesUsable)
+	m.canBeProbed.Store(next.Local == advertise.Add && facts.Services == advertise.ServicesUsable)
 	m.reportKernelState(ctx, next.Repairs, err)
 	if !hadBeenReady && m.startSettings.ElectsOwner() {
 		m.holdElection(ctx, !m.wasReady.Load())
@@ -349,25 +349,25 @@ func (m *routedMode) switchAddresses(ctx context.Context, _, next *settings.Shar
 }
 
 // describeOtherDirectors names no director that must hand connections over, since none move with buckets.
-func (m *routedMode) describeOtherDirectors(ctx context.Context) local.OtherDirectors {
+func (m *routedMode) describeOtherDirectors(ctx context.Context) daemons.OtherDirectors {
 	others := m.basicMode.describeOtherDirectors(ctx)
 	others.Givers, others.MayBeInOtherClusters = nil, true
 	return others
 }
 
-// gatherFacts collects the input of route.Decide. The caller holds m.updateMu.
-func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s settings.Route) (route.Facts, error) {
+// gatherFacts collects the input of advertise.Decide. The caller holds m.updateMu.
+func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s settings.Route) (advertise.Facts, error) {
 	// These are read first, so that the engine's answer includes their faults.
 	wasIPVSRead, probed := m.wasIPVSRead.Load(), m.selfProbe.Load()
 	fit, err := m.engine.LocalFitness(ctx)
 	if err != nil {
-		return route.Facts{}, err
+		return advertise.Facts{}, err
 	}
 	now := time.Now()
-	f := route.Facts{
+	f := advertise.Facts{
 		IsDrained: fit.IsDrained, IsStopping: m.isStopping.Load(), LastResort: s.LastResort && !m.isWithdrawing.Load(),
 		HasPreferredRoute: old.isPreferred(now), WasReady: m.wasReady.Load(),
-		Services: route.ServicesUsable, ServicesReason: fit.IPVSFault.Message, Syncd: m.describeSyncd(now),
+		Services: advertise.ServicesUsable, ServicesReason: fit.IPVSFault.Message, Syncd: m.describeSyncd(now),
 		IsDegraded: fit.IsDegraded || fit.HasOutage || fit.FailedTrackers > 0, IsWithdrawn: fit.IsWithdrawn || fit.MustCloseShare,
 		DegradedReason: fit.DegradedReason, PendingTracker: fit.PendingTracker,
 		IsProbePending: !probed.IsDecided, FirstProbeFailure: probed.failure,
@@ -375,16 +375,16 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	switch {
 	case !m.startSettings.UsesIPVS:
 	case !wasIPVSRead:
-		f.Services = route.ServicesUnread
+		f.Services = advertise.ServicesUnread
 	case fit.IPVSFault.Degrades():
-		f.Services = route.ServicesMissing
+		f.Services = advertise.ServicesMissing
 	case fit.IPVSFault.IsActive():
-		f.Services = route.ServicesWithoutServer
+		f.Services = advertise.ServicesWithoutServer
 	}
-	if f.Services != route.ServicesUsable {
+	if f.Services != advertise.ServicesUsable {
 		m.serviceGaps.Add(1)
 	}
-	f.MayLackConnections = f.Syncd == route.SyncdSynced && m.serviceGaps.Load() != m.restoredGaps.Load()
+	f.MayLackConnections = f.Syncd == advertise.SyncdSynced && m.serviceGaps.Load() != m.restoredGaps.Load()
 	m.syncdHistory.AddFacts(&f, now, fault.Hysteresis, (f.Syncd.IsLeaving() || !f.HasPreferredRoute) && m.canOthersServeMirroredFlows(ctx))
 	var others otherRoutes
 	hearsNoPeer := m.syncdMonitor.LastPoll().HearsNoPeer
@@ -395,7 +395,7 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	// A start needs no delay and no better director, because no flow has to move away.
 	f.StartObstacle = fit.FirstJoinHoldReason
 	if f.StartObstacle == "" && (others.ready+others.unreported > 0 || f.IsSyncdCutOff) {
-		f.StartObstacle = route.ReasonCutOff
+		f.StartObstacle = advertise.ReasonCutOff
 	}
 	return f, nil
 }
@@ -409,7 +409,7 @@ func (m *routedMode) watchStrayAddresses(ctx context.Context) error {
 			continue
 		}
 		f, now := fault.Fault{Source: fault.SourceInterface}, time.Now()
-		stray, device, err := route.FindStrayAddress(m.loadVIPs())
+		stray, device, err := advertise.FindStrayAddress(m.loadVIPs())
 		if err != nil {
 			continue
 		}

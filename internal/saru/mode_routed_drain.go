@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"saru/internal/base/task"
-	"saru/internal/saru/route"
+	"saru/internal/saru/routedmode/advertise"
 )
 
 const (
@@ -72,10 +72,10 @@ func (m *routedMode) finishDrain(ctx context.Context) error {
 }
 
 func (m *routedMode) awaitLastPacket(ctx context.Context) error {
-	d := route.Drain{BeganAt: time.Now(), Linger: m.loadSettings().Linger, IsStopping: m.isStopping.Load()}
+	d := advertise.Drain{BeganAt: time.Now(), Linger: m.loadSettings().Linger, IsStopping: m.isStopping.Load()}
 	for task.Pause(ctx, drainPollInterval) {
 		state := m.current.Load()
-		if state.State != route.Drained {
+		if state.State != advertise.Drained {
 			return errDrainCancelled
 		}
 		now, lastPacketAt, err := m.readTraffic()
@@ -88,15 +88,15 @@ func (m *routedMode) awaitLastPacket(ctx context.Context) error {
 		hasOnlySession := others.ready == 0 && others.unrouted > 0 && own.SpeaksBGP && !own.IsMissing
 		d.TrustedUntil = m.fitChecks.TrustedUntil()
 		switch progress := d.Judge(now, lastPacketAt, isLast); {
-		case progress == route.DrainIsComplete && hasOnlySession:
+		case progress == advertise.DrainIsComplete && hasOnlySession:
 			return errOthersUnrouted
-		case progress == route.DrainIsComplete:
+		case progress == advertise.DrainIsComplete:
 			return nil
-		case progress == route.DrainIsStuck && isLast:
+		case progress == advertise.DrainIsStuck && isLast:
 			return errLastDirector
-		case progress == route.DrainIsStuck && !own.SpeaksBGP && m.fitChecks.AreComing(now):
+		case progress == advertise.DrainIsStuck && !own.SpeaksBGP && m.fitChecks.AreComing(now):
 			return errBalancerKeepsIt
-		case progress == route.DrainIsStuck:
+		case progress == advertise.DrainIsStuck:
 			return errRoutersIgnoreIt
 		}
 	}
@@ -105,7 +105,7 @@ func (m *routedMode) awaitLastPacket(ctx context.Context) error {
 
 // handOver asks syncd to deliver all connections that it still holds back.
 func (m *routedMode) handOver(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, route.HandOverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, advertise.HandOverTimeout)
 	defer cancel()
 	return m.syncdMonitor.HandOverConnections(ctx)
 }
@@ -114,7 +114,7 @@ func (m *routedMode) handOver(ctx context.Context) error {
 // director, until ctx ends. The route does not wait for that.
 func (m *routedMode) handOverOnRequest(ctx context.Context) error {
 	for task.Await(ctx, m.handOverRequests) {
-		limited, cancel := context.WithTimeout(ctx, route.HandOverTimeout)
+		limited, cancel := context.WithTimeout(ctx, advertise.HandOverTimeout)
 		_ = m.syncdMonitor.ShareConnections(limited) // The monitor of syncd reports its faults.
 		cancel()
 	}
@@ -135,7 +135,7 @@ func (m *routedMode) drainBeforeStop(ctx context.Context) {
 		return
 	}
 	// The default of TimeoutStopSec is shorter than a drain with a long share.route.linger.
-	notifySystemd(m.log, fmt.Sprint("EXTEND_TIMEOUT_USEC=", (2*route.MaxDrainTime).Microseconds()))
+	notifySystemd(m.log, fmt.Sprint("EXTEND_TIMEOUT_USEC=", (2*advertise.MaxDrainTime).Microseconds()))
 	_ = m.handOver(ctx) // finishDrain reports a failure that lasts.
 	m.isStopping.Store(true)
 	// The protocol's drain moves an election, and with it a floating address.

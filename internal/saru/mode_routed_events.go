@@ -6,17 +6,17 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
-	"saru/internal/saru/route"
+	"saru/internal/saru/routedmode/advertise"
 )
 
 // newRouteEvent returns the event for a change of a director's state. isPastStart means that a
 // return to the state ready is a recovery.
-func newRouteEvent(director string, was, is route.State, reason string, isPastStart bool) eventlog.Event {
+func newRouteEvent(director string, was, is advertise.State, reason string, isPastStart bool) eventlog.Event {
 	e := eventlog.Event{
 		Kind: eventlog.KindRoute, Node: director, OldValue: string(was), NewValue: string(is), Reason: reason,
-		Text: director + " is " + string(is) + api.ReasonSuffix(reason), IsTrouble: is == route.Degraded || was == route.Ready && is != route.Drained,
+		Text: director + " is " + string(is) + api.ReasonSuffix(reason), IsTrouble: is == advertise.Degraded || was == advertise.Ready && is != advertise.Drained,
 	}
-	if is == route.Ready && (isPastStart || was == route.Degraded) {
+	if is == advertise.Ready && (isPastStart || was == advertise.Degraded) {
 		e.Effect = eventlog.EffectRecovery
 	}
 	return e
@@ -33,7 +33,7 @@ func (m *routedMode) announceStateChange(old, next *routeState, isPastStart bool
 	} else {
 		m.log.Info(e.Text, "kind", e.Kind)
 	}
-	if old.State == route.Ready && next.State != route.Drained {
+	if old.State == advertise.Ready && next.State != advertise.Drained {
 		task.Wake(m.handOverRequests)
 	}
 }
@@ -52,7 +52,7 @@ func describeRoute(s *routeState) string {
 type peerRouteLog map[string]peerRoute
 
 type peerRoute struct {
-	state    route.State
+	state    advertise.State
 	wasReady bool
 }
 
@@ -65,8 +65,8 @@ func (l *peerRouteLog) update(events *eventlog.Log, others []api.MemberStatus) {
 			continue
 		}
 		old, isKnown := (*l)[m.Name]
-		state := route.State(m.Route.State)
-		next[m.Name] = (peerRoute{state, old.wasReady || state == route.Ready})
+		state := advertise.State(m.Route.State)
+		next[m.Name] = (peerRoute{state, old.wasReady || state == advertise.Ready})
 		if isKnown && state != old.state {
 			events.Add(newRouteEvent(m.Name, old.state, state, m.StateReason, old.wasReady))
 		}

@@ -11,8 +11,8 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/daemon/control"
-	"saru/internal/saru/balancer"
-	"saru/internal/saru/route"
+	"saru/internal/saru/routedmode/advertise"
+	"saru/internal/saru/routedmode/balancer"
 )
 
 // fitLimits are apart from those of the metrics, because clients may reach the virtual addresses.
@@ -56,7 +56,7 @@ func (rt *requestRouter) serveFit(w http.ResponseWriter, r *http.Request) {
 		if s := sh.settings(); !s.HasRoutes() || only != "" && only != strconv.Itoa(sh.id) {
 			continue
 		}
-		state := &routeState{Decision: route.Decision{State: route.Waiting}}
+		state := &routeState{Decision: advertise.Decision{State: advertise.Waiting}}
 		if m := sh.routed.Load(); m != nil {
 			state = m.current.Load()
 			if from, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
@@ -66,8 +66,8 @@ func (rt *requestRouter) serveFit(w http.ResponseWriter, r *http.Request) {
 		name := state.State
 		if !state.isPreferred(now) {
 			status = http.StatusServiceUnavailable
-			if name == route.Ready {
-				name = route.Degraded
+			if name == advertise.Ready {
+				name = advertise.Degraded
 			}
 		}
 		// The port has no authentication, so the reasons stay in the status.

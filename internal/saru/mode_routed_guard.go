@@ -9,8 +9,8 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/guard"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/routedmode/guard"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 )

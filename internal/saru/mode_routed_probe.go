@@ -8,15 +8,15 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/handshake"
-	"saru/internal/saru/probe"
-	"saru/internal/saru/prober"
+	"saru/internal/saru/fitness/handshake"
+	"saru/internal/saru/fitness/prober"
+	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/settings"
 )
 
 // A selfProbeState is what this director's probes of itself have shown.
 type selfProbeState struct {
-	probe.SelfRecord
+	proberules.SelfRecord
 	// failure is the message of a fault that keeps a starting director from being ready.
 	failure string
 	// sources lists the addresses whose connections syncd need not mirror.
@@ -34,9 +34,9 @@ func (m *routedMode) probeSelf(ctx context.Context) error {
 		mode, interval := m.loadShareSettings().ProbeMode, time.Second
 		switch {
 		case mode == settings.ProbeOff:
-			state.SelfRecord = probe.SelfRecord{IsDecided: true}
+			state.SelfRecord = proberules.SelfRecord{IsDecided: true}
 		case !m.canBeProbed.Load():
-			state.SelfRecord, interval = probe.SelfRecord{}, routeDecisionInterval
+			state.SelfRecord, interval = proberules.SelfRecord{}, routeDecisionInterval
 		default:
 			round, err := p.Probe(m.loadCurrentSettings())
 			if err != nil {

@@ -10,9 +10,9 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/hostconns"
-	"saru/internal/saru/probe"
-	"saru/internal/saru/route"
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 	"saru/membership"
@@ -35,9 +35,9 @@ func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
 	// A drain must see its last packet, whatever else IPVS forwards.
-	counts, hasGap, err := m.counter.Read(m.loadVIPs(), m.current.Load().State == route.Drained)
+	counts, hasGap, err := m.counter.Read(m.loadVIPs(), m.current.Load().State == advertise.Drained)
 	// The fast path takes its packets away before the counter sees them.
-	counts[route.Ungrouped] += m.fastPath.readStats().Packets
+	counts[advertise.Ungrouped] += m.fastPath.readStats().Packets
 	now = time.Now()
 	if hasGap {
 		m.uncountedAt = now
@@ -52,9 +52,9 @@ func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 // watchTraffic reads the packet counter each second until ctx ends, and warns if the routers do
 // not do what the route asks of them.
 func (m *routedMode) watchTraffic(ctx context.Context) error {
-	var watch route.TrafficWatch
-	var sessions route.SessionWatch
-	sockets := &hostconns.PortWatcher{Port: route.BGPPort}
+	var watch advertise.TrafficWatch
+	var sessions advertise.SessionWatch
+	sockets := &tcpconns.PortWatcher{Port: advertise.BGPPort}
 	othersReady := 0
 	for reported := (fault.Fault{Source: fault.SourceRouters}); task.AwaitNextPeriod(ctx, time.Second); {
 		now, lastPacketAt, err := m.readTraffic()
@@ -67,16 +67,16 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 		session := sessions.Judge(now, lastPacketAt, others.speakBGP, sockets)
 		m.reportSession(ctx, session)
 		f := fault.Fault{Source: fault.SourceRouters}
-		switch finding := watch.Judge(route.Observation{
+		switch finding := watch.Judge(advertise.Observation{
 			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.startSettings.ElectsOwner(),
 			OtherReadyDirectors: others.ready, ClientsOfOthers: others.clients,
 		}); {
 		case err != nil:
 			f.Impact, f.Message = "a drain cannot tell when it is complete", "cannot count the clients' packets: "+err.Error()
-		case finding == route.ReadyWithoutPackets && !session.IsMissing:
+		case finding == advertise.ReadyWithoutPackets && !session.IsMissing:
 			f.Impact, f.Message = "the routers may not use this director", "it is ready and gets no packets, while others have many clients"
 			f.Remedy = "look at its routing daemon's sessions, and at the routers' limit on equal paths"
-		case finding == route.DrainedWithPackets:
+		case finding == advertise.DrainedWithPackets:
 			f.Impact, f.Message = "work on this director would disturb clients", "it is drained, and still gets packets"
 			f.Remedy = "check the routing daemon's export with 'saru routes', and the routers' choice of paths"
 			if others.ready == 0 {
@@ -92,7 +92,7 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 }
 
 // reportSession passes a change of the routing daemon's state on to the report and the table of faults.
-func (m *routedMode) reportSession(ctx context.Context, session route.SessionState) {
+func (m *routedMode) reportSession(ctx context.Context, session advertise.SessionState) {
 	m.trafficMu.Lock()
 	old := m.session
 	m.session = session
@@ -109,7 +109,7 @@ func (m *routedMode) reportSession(ctx context.Context, session route.SessionSta
 	task.Wake(m.reports.renewalRequests)
 }
 
-func (m *routedMode) loadSession() route.SessionState {
+func (m *routedMode) loadSession() advertise.SessionState {
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
 	return m.session
@@ -183,9 +183,9 @@ func (m *routedMode) describeOwnRoute() *api.RouteStatus {
 	st.LacksSyncd = m.describeSyncd(now).IsLeaving()
 	st.Guard = m.guardStatus()
 	if probed := m.selfProbe.Load(); probed.FailingTarget.IsValid() {
-		st.Probe = probe.ViewSilent.String()
+		st.Probe = proberules.ViewSilent.String()
 	} else if probed.IsAnswered {
-		st.Probe = probe.ViewServing.String()
+		st.Probe = proberules.ViewServing.String()
 	}
 	if st.IsPreferred {
 		st.LifetimeLeftMS = api.Milliseconds(state.ExpiresAt.Sub(now))
@@ -223,7 +223,7 @@ func (m *routedMode) addStatus(st *api.Status) {
 	own := m.describeOwnRoute()
 	st.Share.Route = own
 	st.State, st.StateReason = api.ProtocolStateFor(own.State), own.StateReason
-	if own.State == string(route.Ready) {
+	if own.State == string(advertise.Ready) {
 		// There a reason would mean that the director is cut off.
 		st.StateReason = ""
 	}

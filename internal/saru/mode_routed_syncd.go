@@ -7,31 +7,31 @@ import (
 	"time"
 
 	"saru/internal/base/task"
-	"saru/internal/saru/route"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/routedmode/advertise"
 )
 
 // maxRestoreTime bounds the wait for the connections before a route begins, so that a peer that
 // never confirms them cannot keep this director out.
 const maxRestoreTime = 30 * time.Second
 
-func (m *routedMode) describeSyncd(now time.Time) route.SyncdState {
+func (m *routedMode) describeSyncd(now time.Time) advertise.SyncdState {
 	monitor := m.syncdMonitor
 	switch poll := monitor.LastPoll(); {
 	case poll.IsStopping:
-		return route.SyncdStopping
+		return advertise.SyncdStopping
 	case poll.EndedAt.IsZero() || poll.IsSynced && now.Sub(poll.EndedAt) > maxSyncdPollAge:
-		return route.SyncdUnasked
+		return advertise.SyncdUnasked
 	case poll.IsSynced:
-		return route.SyncdSynced
+		return advertise.SyncdSynced
 	case poll.IsAnswered:
-		return route.SyncdUnsynced
+		return advertise.SyncdUnsynced
 	case monitor.IsExpected():
-		return route.SyncdSilent
+		return advertise.SyncdSilent
 	case poll.IsDelayOver:
-		return route.SyncdUnused
+		return advertise.SyncdUnused
 	}
-	return route.SyncdAwaited
+	return advertise.SyncdAwaited
 }
 
 // canOthersServeMirroredFlows reports whether the flows would be better off at the other directors
@@ -74,7 +74,7 @@ func (m *routedMode) restoreConnections(ctx context.Context) error {
 // serveSyncdStop answers POST /syncd-stop when the routed shares can do without syncd, which goes
 // on mirroring until then.
 func (rt *requestRouter) serveSyncdStop(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), route.MaxDrainTime)
+	ctx, cancel := context.WithTimeout(r.Context(), advertise.MaxDrainTime)
 	defer cancel()
 	var shares sync.WaitGroup
 	for _, sh := range append([]*share{rt.ownShare}, rt.otherShares...) {
@@ -92,9 +92,9 @@ func (m *routedMode) awaitFlowsGone(ctx context.Context) {
 	for m.canOthersServeMirroredFlows(ctx) {
 		state := m.current.Load()
 		now, lastPacketAt, err := m.readTraffic()
-		d := route.Drain{BeganAt: state.since, Linger: m.loadSettings().Linger, IsStopping: true, TrustedUntil: m.fitChecks.TrustedUntil()}
+		d := advertise.Drain{BeganAt: state.since, Linger: m.loadSettings().Linger, IsStopping: true, TrustedUntil: m.fitChecks.TrustedUntil()}
 		// A floating address stays with the elected director, whatever its route is.
-		isOver := state.State != route.Ready && d.Judge(now, lastPacketAt, m.startSettings.ElectsOwner()) != route.DrainGoesOn
+		isOver := state.State != advertise.Ready && d.Judge(now, lastPacketAt, m.startSettings.ElectsOwner()) != advertise.DrainGoesOn
 		if err != nil || isOver || !task.Pause(ctx, drainPollInterval) {
 			return
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/engine"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/settings"
 	"saru/test/need"
 	"saru/test/testnet"

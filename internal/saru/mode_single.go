@@ -11,10 +11,10 @@ import (
 	"saru/internal/config"
 	"saru/internal/kernel/iproute"
 	"saru/internal/saru/api"
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/probe"
-	"saru/internal/saru/services"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/forward"
@@ -39,7 +39,7 @@ type singleMode struct {
 }
 
 func newSingleMode(ls *lanShare) *singleMode {
-	m := &singleMode{share: ls, leftovers: ownernet.FindLeftovers(ls.startSettings), ownerAppeared: make(chan struct{}, 1)}
+	m := &singleMode{share: ls, leftovers: floatingip.FindLeftovers(ls.startSettings), ownerAppeared: make(chan struct{}, 1)}
 	ls.servesLeftovers.Store(len(m.leftovers) > 0)
 	return m
 }
@@ -151,7 +151,7 @@ func (m *singleMode) reportClientPackets(ctx context.Context) error {
 const (
 	// usualProbePacketsPerSecond bounds the packets of one standby's probes, except in a burst: a SYN
 	// and a reset for each, by IPv4 and by IPv6.
-	usualProbePacketsPerSecond = 2 * 2 * probe.MaxProbesPerSecond
+	usualProbePacketsPerSecond = 2 * 2 * proberules.MaxProbesPerSecond
 	// doubtfulPacketAge is how much older packets count that may be mere probes. It is just more than
 	// the standings tolerate, so these packets lose against present clients, and win against silence.
 	doubtfulPacketAge = 3 * time.Second

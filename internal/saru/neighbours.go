@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"saru/internal/base/task"
-	"saru/internal/saru/arp"
+	"saru/internal/saru/host/arp"
 	"saru/membership"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"saru/internal/saru/arp"
-	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/fitness/lanwatch"
+	"saru/internal/saru/host/arp"
 	"saru/internal/saru/settings"
 )
 

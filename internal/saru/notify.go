@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"saru/internal/base/task"
+	"saru/internal/saru/api/remote"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/remote"
 	"saru/membership"
 )
 

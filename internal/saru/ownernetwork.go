@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"saru/internal/kernel/iproute"
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/host/floatingip"
 	"saru/internal/saru/settings"
 	"saru/partition/lan"
 )
@@ -14,7 +14,7 @@ import (
 // openOwnerNetworkRegistry removes the addresses, routes and rules that an earlier process had as
 // the owner of a share. The process must hold the control socket.
 func (p *process) openOwnerNetworkRegistry(controlSocket string) {
-	registry, removed, err := ownernet.OpenRegistry(controlSocket)
+	registry, removed, err := floatingip.OpenRegistry(controlSocket)
 	p.ownerNetworks = registry
 	p.logOwnerLeftovers(removed, err)
 }
@@ -28,7 +28,7 @@ func (p *process) removeUnrecordedOwnerNetwork(all []*settings.Share) {
 			configured = append(configured, s.OwnerNetwork.Entries()...)
 		}
 	}
-	p.logOwnerLeftovers(ownernet.RemoveUnrecorded(configured))
+	p.logOwnerLeftovers(floatingip.RemoveUnrecorded(configured))
 }
 
 func (p *process) logOwnerLeftovers(removed []string, err error) {
@@ -41,11 +41,11 @@ func (p *process) logOwnerLeftovers(removed []string, err error) {
 }
 
 // newOwnerNetworkKeeper returns nil unless the addresses are local on the owner only.
-func (rs *runningShare) newOwnerNetworkKeeper() *ownernet.Keeper {
+func (rs *runningShare) newOwnerNetworkKeeper() *floatingip.Keeper {
 	if rs.startSettings.OwnerNetwork == nil {
 		return nil
 	}
-	return &ownernet.Keeper{Log: rs.log, Events: &rs.events, Registry: rs.process.ownerNetworks, Settings: rs.loadCurrentSettings}
+	return &floatingip.Keeper{Log: rs.log, Events: &rs.events, Registry: rs.process.ownerNetworks, Settings: rs.loadCurrentSettings}
 }
 
 func (rs *runningShare) keepOwnerNetwork(ctx context.Context) error {

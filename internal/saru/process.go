@@ -18,14 +18,14 @@ import (
 	"saru/internal/daemon/filewatch"
 	"saru/internal/interdaemon/inherit"
 	"saru/internal/saru/api"
-	"saru/internal/saru/arp"
-	"saru/internal/saru/handshake"
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/fitness/handshake"
+	"saru/internal/saru/host/arp"
+	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/route"
-	"saru/internal/saru/services"
+	"saru/internal/saru/programs/track"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/track"
 	"saru/internal/seal"
 	"saru/partition/lan"
 )
@@ -74,11 +74,11 @@ type process struct {
 	// sysctlClaimsDir records the sysctls that the shares and syncd need for NAT.
 	sysctlClaimsDir string
 	// routeInterfaces holds the interfaces that the routed shares have in common.
-	routeInterfaces route.Interfaces
+	routeInterfaces advertise.Interfaces
 	// arpAgents ask the hosts on each interface for all shares together.
 	arpAgents arp.Agents
 	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
-	ownerNetworks *ownernet.Registry
+	ownerNetworks *floatingip.Registry
 
 	handshakeSampler handshake.Sampler
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/internal/saru/prober"
+	"saru/internal/saru/fitness/prober"
 	"saru/internal/saru/settings"
 	"saru/test/fixture/sarutest"
 )

@@ -8,9 +8,9 @@ import (
 	"saru/internal/base/printable"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/desired"
-	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/transport"
+	"saru/internal/saru/lease/engine"
+	"saru/internal/saru/lease/transport"
 )
 
 // A requiredKernelObject is a piece of kernel state that the share needs, such as an address,

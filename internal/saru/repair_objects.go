@@ -13,9 +13,9 @@ import (
 	"saru/internal/base/limit"
 	"saru/internal/desired"
 	"saru/internal/kernel/sysctl"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/partition/lan"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"saru/internal/desired"
-	"saru/internal/saru/engine"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/settings"
 	"saru/partition"
 	"saru/partition/lan"

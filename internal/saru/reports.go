@@ -10,10 +10,10 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/saru/api/remote"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/faultlog"
-	"saru/internal/saru/remote"
 	"saru/internal/saru/verdict"
+	"saru/internal/saru/verdict/faultlog"
 	"saru/membership"
 )
 

@@ -10,17 +10,17 @@ import (
 	"saru/internal/daemon/gossip"
 	"saru/internal/daemon/metrics"
 	"saru/internal/desired"
-	"saru/internal/saru/engine"
-	"saru/internal/saru/handshake"
-	"saru/internal/saru/lanwatch"
-	"saru/internal/saru/local"
-	"saru/internal/saru/notify"
-	"saru/internal/saru/ownernet"
-	"saru/internal/saru/prober"
-	"saru/internal/saru/remote"
-	"saru/internal/saru/services"
+	"saru/internal/saru/api/remote"
+	"saru/internal/saru/fitness/handshake"
+	"saru/internal/saru/fitness/lanwatch"
+	"saru/internal/saru/fitness/prober"
+	"saru/internal/saru/host/daemons"
+	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lease/engine"
+	"saru/internal/saru/lease/transport"
+	"saru/internal/saru/programs/notify"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 )
 
 var errNoShareConfigured = errors.New("this node has no share: no addresses are configured in [share]")
@@ -48,8 +48,8 @@ type runningShare struct {
 	heartbeatPaths []*transport.Path
 	engine         *engine.Engine
 	gossip         *gossip.Node
-	syncdMonitor   *local.SyncdMonitor
-	checkdMonitor  *local.CheckdMonitor
+	syncdMonitor   *daemons.SyncdMonitor
+	checkdMonitor  *daemons.CheckdMonitor
 	pinger         *lanwatch.Pinger
 	lanWatcher     *lanwatch.Watcher
 	notifier       *notify.Notifier
@@ -64,7 +64,7 @@ type runningShare struct {
 	// fastPath is nil unless share.fast_path is on.
 	fastPath *fastPath
 	// ownerNetwork is nil unless the addresses are local on the owner only.
-	ownerNetwork *ownernet.Keeper
+	ownerNetwork *floatingip.Keeper
 	// servesLeftovers is set until the addresses of a killed keepalived are adopted.
 	servesLeftovers atomic.Bool
 	// Only a lanShare opens the next two parts. Any node may query them, since nil knows nothing.

@@ -11,7 +11,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
-	"saru/internal/saru/addrlist"
+	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"

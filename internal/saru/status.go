@@ -9,7 +9,7 @@ import (
 
 	"saru/internal/daemon/gossip"
 	"saru/internal/saru/api"
-	"saru/internal/saru/engine"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"

@@ -8,10 +8,10 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/foreign"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lease/foreign"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/membership"
 )

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
-	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/verdict"
 )
 
@@ -64,9 +64,9 @@ func newVerdictInput(st *api.Status) *verdict.Share {
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason,
 			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)), HasPoorLink: m.HasPoorLink,
 			Probes: verdict.ProbeResult{
-				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
+				IsAnswered: p.Result == proberules.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
 				IsUnconfirmed: p.IsUnconfirmed, IsAnsweredAgain: p.IsAnsweredAgain, IsPortClosed: p.IsPortClosed,
-				IsSilentAlone: isAnyReached && p.Result == probe.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
+				IsSilentAlone: isAnyReached && p.Result == proberules.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
 				LikelyCause: p.LikelyCause, Remedy: p.Remedy, AreBlocked: p.Result == api.ProbeResultBlocked, HasIdleClients: p.HasIdleClients,
 			},
 		})

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"saru/internal/saru/api"
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/verdict"
 )
 
@@ -14,20 +14,20 @@ import (
 func TestEarlierFailureOfProbesIsNoOutage(t *testing.T) {
 	const lossThroughD2 = "50 % of the clients get nothing through d2"
 	for name, c := range map[string]struct {
-		viewOfD1                       probe.View
+		viewOfD1                       proberules.View
 		stateOfD2                      string
 		isUnconfirmed, isAnsweredAgain bool
 		level                          verdict.Level
 		summary                        string
 	}{
-		"probes fail now":                       {probe.ViewServing, "ready", false, false, verdict.NotServed, lossThroughD2},
-		"it is ready, and not yet probed":       {probe.ViewServing, "ready", true, false, verdict.Degraded, "2 of 2"},
-		"it is ready, and is answered again":    {probe.ViewServing, "ready", true, true, verdict.Degraded, "2 of 2"},
-		"it is degraded, and not yet probed":    {probe.ViewServing, "degraded", true, false, verdict.NotServed, lossThroughD2},
-		"it is degraded, and is answered again": {probe.ViewServing, "degraded", true, true, verdict.Degraded, "2 of 2"},
-		"the other one fails meanwhile":         {probe.ViewSilent, "ready", true, true, verdict.NotServed, "clients get nothing"},
+		"probes fail now":                       {proberules.ViewServing, "ready", false, false, verdict.NotServed, lossThroughD2},
+		"it is ready, and not yet probed":       {proberules.ViewServing, "ready", true, false, verdict.Degraded, "2 of 2"},
+		"it is ready, and is answered again":    {proberules.ViewServing, "ready", true, true, verdict.Degraded, "2 of 2"},
+		"it is degraded, and not yet probed":    {proberules.ViewServing, "degraded", true, false, verdict.NotServed, lossThroughD2},
+		"it is degraded, and is answered again": {proberules.ViewServing, "degraded", true, true, verdict.Degraded, "2 of 2"},
+		"the other one fails meanwhile":         {proberules.ViewSilent, "ready", true, true, verdict.NotServed, "clients get nothing"},
 	} {
-		failed := api.ProbeStatus{Result: probe.ViewSilent.String(), IsAtFault: true, IsUnconfirmed: c.isUnconfirmed, IsAnsweredAgain: c.isAnsweredAgain}
+		failed := api.ProbeStatus{Result: proberules.ViewSilent.String(), IsAtFault: true, IsUnconfirmed: c.isUnconfirmed, IsAnsweredAgain: c.isAnsweredAgain}
 		st := &api.Status{State: "ready", Share: api.ShareStatus{VIPs: []string{"10.9.0.100/32"}, TotalBuckets: 256}, Members: []api.MemberStatus{
 			{Name: "d1", State: "ready", OpenBuckets: 128, ProbeStatus: api.ProbeStatus{Result: c.viewOfD1.String()}},
 			{Name: "d2", State: c.stateOfD2, OpenBuckets: 128, ProbeStatus: failed},

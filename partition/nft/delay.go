@@ -86,7 +86,7 @@ func delayChain(name string, f *vipFamily, number uint32, delay time.Duration) c
 // is never retransmitted.
 //
 // A probe is a bare ACK without options, with a window of 64240 and with 0 as its IPv4
-// identification or IPv6 flow label (saru/internal/saru/prober). A client's ACK that looks the same
+// identification or IPv6 flow label (saru/internal/saru/fitness/prober). A client's ACK that looks the same
 // is merely reset without delay.
 func (t *table) exemptProbesFromDelayRules() (rules []exprs) {
 	for i := range t.families {

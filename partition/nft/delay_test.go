@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/saru/prober"
+	"saru/internal/saru/fitness/prober"
 	"saru/partition"
 	"saru/partition/nft"
 	"saru/test/need"

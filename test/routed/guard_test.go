@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
-	"saru/internal/saru/guard"
+	"saru/internal/saru/routedmode/guard"
 	"saru/test/lab"
 	"saru/test/need"
 )

@@ -11,7 +11,7 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/saru/changes"
+	"saru/internal/saru/verdict/changes"
 	"saru/test/released"
 )
 

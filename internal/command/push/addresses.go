@@ -17,7 +17,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/cli"
 	"saru/internal/saru/api"
-	"saru/internal/saru/hostconns"
+	"saru/internal/saru/host/tcpconns"
 	"saru/internal/saru/settings"
 )
 
@@ -74,7 +74,7 @@ func containsAddr(networks []netip.Prefix, a netip.Addr) bool {
 func countConnectedClients(isWanted func(netip.Addr) bool) map[netip.Addr]int {
 	counts := map[netip.Addr]int{}
 	isCounted := map[[2]netip.Addr]bool{}
-	_ = hostconns.VisitEstablished(func(client, service netip.AddrPort) {
+	_ = tcpconns.VisitEstablished(func(client, service netip.AddrPort) {
 		pair := [2]netip.Addr{client.Addr(), service.Addr()}
 		if isWanted(service.Addr()) && !isCounted[pair] && len(isCounted) < maxConnectedClients {
 			isCounted[pair] = true

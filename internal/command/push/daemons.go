@@ -10,7 +10,7 @@ import (
 	"saru/internal/daemon/cli"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/saru/handshake"
+	"saru/internal/saru/fitness/handshake"
 )
 
 func askDaemon(ctx context.Context, d setup.RunningDaemon, route string, answer any) error {

@@ -14,7 +14,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/config"
 	"saru/internal/interdaemon/inherit"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
 	syncdpreflight "saru/internal/syncd/preflight"
 	mirror "saru/internal/syncd/settings"

@@ -16,7 +16,7 @@ import (
 	"saru/internal/daemon/checklist"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 )
@@ -218,7 +218,7 @@ func gatherProbeEvidence(st *api.Status) (e probeEvidence) {
 
 func (e *probeEvidence) add(director string, p api.ProbeStatus) {
 	switch {
-	case p.Result == probe.ViewServing.String():
+	case p.Result == proberules.ViewServing.String():
 		e.answered = appendUnique(e.answered, director)
 	case p.IsUnanswered():
 		e.failing = appendUnique(e.failing, director+": "+p.FailureText())

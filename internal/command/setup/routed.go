@@ -8,7 +8,7 @@ import (
 	"saru/health"
 	"saru/internal/config"
 	"saru/internal/kernel/nl"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
 	"saru/partition"
 )

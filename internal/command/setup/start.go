@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/host/floatingip"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 )
@@ -130,7 +130,7 @@ func (c *Command) printNextSteps(ctx context.Context, cfg *settings.Config) {
 	}
 	switch {
 	case c.StartDaemons:
-	case ownernet.ReadVRRPState() == ownernet.VRRPRunning:
+	case floatingip.ReadVRRPState() == floatingip.VRRPRunning:
 		c.printStep("keepalived runs here. Follow the order of the conversion's steps, which end with:", startCommand)
 	default:
 		c.printStep("To start this director:", startCommand)

@@ -19,7 +19,7 @@ import (
 	"saru/internal/kernel/fastpath"
 	"saru/internal/kernel/sock"
 	"saru/internal/kernel/sysctl"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
 	"saru/ipvs"
 	"saru/partition"
 	"saru/partition/bpf"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"saru/internal/saru/probe"
+	"saru/internal/saru/fitness/proberules"
 )
 
 // ProbeResultReached is a value of ProbeStatus.Result. It means that the director replies at a
@@ -19,7 +19,7 @@ const ProbeResultBlocked = "blocked"
 
 // IsUnanswered reports whether clients get no answer through the director, whatever the cause.
 func (s *ProbeStatus) IsUnanswered() bool {
-	return slices.Contains([]string{probe.ViewNoRealServer.String(), probe.ViewRefusing.String(), probe.ViewSilent.String()}, s.Result)
+	return slices.Contains([]string{proberules.ViewNoRealServer.String(), proberules.ViewRefusing.String(), proberules.ViewSilent.String()}, s.Result)
 }
 
 // FailureText describes which probes fail, which directors sent them, and the possible causes.

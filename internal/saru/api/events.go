@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"saru/internal/daemon/eventlog"
-	"saru/internal/saru/changes"
+	"saru/internal/saru/verdict/changes"
 )
 
 // An Event is an entry of an event log, with the director and the share that recorded it.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"saru/internal/daemon/eventlog"
-	"saru/internal/saru/changes"
+	"saru/internal/saru/verdict/changes"
 )
 
 // maxEventsInHistory bounds an EventHistory. It is a full log of each of 16 directors.

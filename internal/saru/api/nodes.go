@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
+	"saru/internal/saru/verdict/changes"
 )
 
 // A Node is a director or witness as the status and the console list it.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"saru/internal/daemon/metrics"
-	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
+	"saru/internal/saru/verdict/changes"
 )
 
 // RouteStatus describes this director's route in mode routed.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
+	"saru/internal/saru/verdict/changes"
 )
 
 const (

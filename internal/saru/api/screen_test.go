@@ -15,8 +15,8 @@ import (
 	"unicode"
 
 	"saru/internal/daemon/eventlog"
-	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
+	"saru/internal/saru/verdict/changes"
 )
 
 var updateScreens = flag.Bool("update", false, "rewrite the screens in testdata")

@@ -57,7 +57,7 @@
 //
 //   - A detector decides how much evidence makes a fault, such as two missing ARP replies
 //     or a tracker's fall. That depends on what it measures.
-//   - The circuit breakers of package probe time the trials of a director that fails probes.
+//   - The circuit breakers of package proberules time the trials of a director that fails probes.
 //     A director without buckets cannot be probed, so only a trial can show that the fault
 //     is over. The breaker reports each of its states as a fault, which counts at once.
 //   - membership.Core has a hysteresis for the eligibility of all directors. It also covers

@@ -16,7 +16,7 @@ import (
 	"saru/internal/daemon/checklist"
 	"saru/internal/kernel/tablesize"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/host/floatingip"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 	"saru/partition/bpf"
@@ -244,7 +244,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 	if err != nil {
 		l.Notef("addresses", "of this machine: not checked: %v", err)
 	}
-	addedBySaru := ownernet.ListOwnAddrs(s)
+	addedBySaru := floatingip.ListOwnAddrs(s)
 	if stray := addressList(slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] })); len(stray) > 0 && !how.allowsStrayVIPs {
 		l.Warnf("addresses", "%s%v is on %s: %s", stray.choose("", "each of "), stray, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
 	}

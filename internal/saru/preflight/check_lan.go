@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/daemon/checklist"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/membership"
 )

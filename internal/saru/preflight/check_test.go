@@ -9,8 +9,8 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 	"saru/internal/seal"
 	"saru/test/fixture/sarutest"
 )

@@ -13,7 +13,7 @@ import (
 
 	"saru/internal/daemon/checklist"
 	"saru/internal/kernel/nftable"
-	"saru/internal/saru/firewall"
+	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 )
 

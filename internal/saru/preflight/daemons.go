@@ -18,7 +18,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
 	"saru/internal/interdaemon/inherit"
-	"saru/internal/saru/firewall"
+	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
 	syncdpreflight "saru/internal/syncd/preflight"

@@ -21,9 +21,9 @@ import (
 	"saru/internal/kernel/nl"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/netif"
-	"saru/internal/saru/firewall"
-	"saru/internal/saru/hostconns"
-	"saru/internal/saru/route"
+	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/preflight/firewall"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/settings"
 	mirror "saru/internal/syncd/settings"
 	"saru/ipvs"
@@ -69,7 +69,7 @@ func (d *daemonSet) planFirewall() *firewall.Plan {
 		director.Services = slices.Concat(director.Services, present)
 	}
 	if slices.ContainsFunc(d.saru.Shares, (*settings.Share).HasRoutes) {
-		if director.BGPPeers, err = hostconns.ListPeers(route.BGPPort); err != nil {
+		if director.BGPPeers, err = tcpconns.ListPeers(advertise.BGPPort); err != nil {
 			gaps = append(gaps, fmt.Sprintf("BGP peers in other subnets are missing: %v", err))
 		}
 	}

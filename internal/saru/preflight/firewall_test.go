@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/saru/firewall"
+	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 	"saru/test/need"
 	"saru/test/testnet"

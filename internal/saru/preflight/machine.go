@@ -16,7 +16,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/kernel/nl"
 	"saru/internal/kernel/sysctl"
-	"saru/internal/saru/ownernet"
+	"saru/internal/saru/host/floatingip"
 	"saru/internal/saru/settings"
 )
 
@@ -153,7 +153,7 @@ func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err 
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	addedBySaru := ownernet.ListOwnAddrs(s)
+	addedBySaru := floatingip.ListOwnAddrs(s)
 	hasOwn := map[int]bool{}
 	shared := map[netip.Prefix][]int{}
 	for _, a := range addrs {

@@ -11,11 +11,11 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/api"
-	"saru/internal/saru/foreign"
-	"saru/internal/saru/ifcheck"
-	"saru/internal/saru/lanwatch"
+	"saru/internal/saru/fitness/lanwatch"
+	"saru/internal/saru/host/ifcheck"
+	"saru/internal/saru/lease/foreign"
+	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
-	"saru/internal/saru/transport"
 )
 
 // This file finds mistakes with which saru starts, and serves nobody. The operator may know

@@ -9,8 +9,8 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
-	"saru/internal/saru/firewall"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 )
 

@@ -7,7 +7,7 @@ import (
 	"saru/health"
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
-	"saru/internal/saru/services"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 )

@@ -135,7 +135,7 @@ const AdvisedTCPResetDelay = 5 * time.Second
 
 // AdvisedRoutedLease is what "saru init" writes for mode routed without an election. No packet
 // depends on the lease there, and each director sends its heartbeats to every other one. A longer
-// lease would make the probes slower (probe.ReplyTimeout).
+// lease would make the probes slower (proberules.ReplyTimeout).
 const AdvisedRoutedLease = time.Second
 
 // minTCPResetDelay gives saru enough time to notice that the services are gone, and to mute the

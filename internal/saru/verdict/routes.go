@@ -2,7 +2,7 @@ package verdict
 
 // A Route is what a director tells the others about its route, in mode routed.
 type Route struct {
-	// State is a route.State.
+	// State is a advertise.State.
 	State string `json:"state"`
 	// IsPreferred and IsLastResort say which of its two routes the director announces.
 	IsPreferred  bool `json:"preferred"`
@@ -11,7 +11,7 @@ type Route struct {
 	SyncdHearsPeer bool `json:"syncd_hears_peer,omitempty"`
 	// LacksSyncd means that its syncd is stopping, or does not answer.
 	LacksSyncd bool `json:"lacks_syncd,omitempty"`
-	// SpeaksBGP and IsUnrouted are those of route.SessionState.
+	// SpeaksBGP and IsUnrouted are those of advertise.SessionState.
 	SpeaksBGP  bool `json:"speaks_bgp,omitempty"`
 	IsUnrouted bool `json:"unrouted,omitempty"`
 	// PacketsPerSecond and Clients describe what the director gets. Clients is a lower bound. In

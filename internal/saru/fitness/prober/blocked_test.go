@@ -1,0 +1,68 @@
+package prober
+
+import (
+	"log/slog"
+	"net/netip"
+	"testing"
+	"time"
+
+	"saru/internal/saru/fitness/handshake"
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/settings"
+)
+
+// A director without a default router on share.interface has no targets on the path through the
+// router. The other directors probe it on that path all the same.
+func TestClientsOutrankProbesThroughOthersRouter(t *testing.T) {
+	service := netip.MustParseAddrPort("10.9.0.100:80")
+	reportOfPeer := func(peer string, routerID uint16) string {
+		return proberules.Report{
+			ViewByDirector: map[string]proberules.View{"d1": proberules.ViewSilent, peer: proberules.ViewServing}, WasACKProbeAnswered: true,
+			Services: proberules.ServiceResults{ListID: 1}, RouterID: routerID,
+		}.Text()
+	}
+	reportSets := map[string]reportSet{
+		"d1": {},
+		"d2": {reportByPath: []string{reportOfPeer("d3", 0), reportOfPeer("d3", 7)}},
+		"d3": {reportByPath: []string{reportOfPeer("d2", 0), reportOfPeer("d2", 7)}},
+	}
+	for _, areClientsAnswered := range []bool{false, true} {
+		findings := &handshake.Findings{}
+		if areClientsAnswered {
+			// An answer in the future stays fresh, however slow the machine is.
+			findings.AnswerByService = map[netip.AddrPort]handshake.Answer{service: {ToAnyClient: time.Now().Add(time.Hour)}}
+		}
+		s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
+		m := NewMonitor(Config{
+			Log: slog.New(slog.DiscardHandler), Settings: func() *settings.Share { return s },
+			Handshakes: func() *handshake.Findings { return findings }, WatchHandshakesClosely: func() {},
+		})
+		m.settings = s
+		m.paths[0].targets = []probeTarget{{addr: service, expectsSYNACK: true}}
+		_, own := m.assessAllDirectors(reportSets)
+		for i, a := range own {
+			if a.IsAtFault == areClientsAnswered {
+				t.Errorf("%v: clients are answered: %v, at fault: %v", m.paths[i], areClientsAnswered, a.IsAtFault)
+			}
+		}
+	}
+}
+
+// A busy director samples its clients, so it must look closely before it trusts failed probes.
+func TestFailedProbesThroughOthersRouterStartCloseWatch(t *testing.T) {
+	service := netip.MustParseAddrPort("10.9.0.100:80")
+	s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
+	isWatching := false
+	m := NewMonitor(Config{
+		Log: slog.New(slog.DiscardHandler), Settings: func() *settings.Share { return s },
+		Handshakes: func() *handshake.Findings { return &handshake.Findings{} }, WatchHandshakesClosely: func() { isWatching = true },
+	})
+	m.paths[0].targets = []probeTarget{{addr: service, expectsSYNACK: true}}
+	for _, p := range m.paths {
+		p.updateCluster(0, nil, nil)
+	}
+	m.compareProbesWithClients(1, proberules.Assessment{View: proberules.ViewSilent, IsAtFault: true})
+	if !isWatching {
+		t.Error("the director does not watch its clients closely")
+	}
+}

@@ -1,0 +1,47 @@
+package prober
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/saru/host/tcpconns"
+)
+
+const (
+	// letterIdleClients is among the causeLetters of a director whose probes get no reply, while its
+	// clients are connected and none is seen to fail. That lowers the alarm, and prevents no move.
+	letterIdleClients = "i"
+	// clientNewsTime is how long a director takes to learn of failed probes, and to answer with news of
+	// its clients. If only probes through the router fail, its clients count as idle meanwhile.
+	clientNewsTime = 4 * assessInterval
+	// connListInterval is long because the kernel walks all its connections for a list.
+	connListInterval = 5 * time.Second
+)
+
+// hasIdleClients reports whether letterIdleClients applies.
+func (m *Monitor) hasIdleClients() bool {
+	hasOtherCause := m.causeLetters != "" && m.causeLetters != causeFirewall
+	if hasOtherCause || m.server.HasStopped() {
+		return false
+	}
+	doClientsFail := slices.ContainsFunc(m.paths, func(p *probePath) bool { return !p.isViaRouter && p.clients.DoClientsFail })
+	return !doClientsFail && slices.ContainsFunc(m.paths, func(p *probePath) bool { return p.clients.mayBeIdle && p.hasOpenConns() })
+}
+
+// hasOpenConns reports whether another host has a connection that ends at a probed service here.
+func (p *probePath) hasOpenConns() bool {
+	e := &p.clients
+	if time.Since(e.connsListedAt) < connListInterval {
+		return e.hasConns
+	}
+	e.hasConns = false
+	// After an error the alarm stands.
+	_ = tcpconns.Visit(func(client, service netip.AddrPort) {
+		if !e.hasConns && client.Addr() != service.Addr() {
+			e.hasConns = p.standsFor(service)
+		}
+	})
+	e.connsListedAt = time.Now()
+	return e.hasConns
+}

@@ -1,0 +1,388 @@
+package prober
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/base/task"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/gossip"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/fitness/handshake"
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/host/arp"
+	"saru/internal/saru/host/ifcheck"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lease/transport"
+	"saru/internal/saru/settings"
+	"saru/membership"
+	"saru/partition/nft"
+)
+
+// An Engine is what a Monitor needs of the engine. *engine.Engine is one.
+type Engine interface {
+	Snapshot(ctx context.Context) (membership.Snapshot, error)
+	OpenBucketsByDirector(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, mayHaveLostLAN bool, err error)
+	SetFault(ctx context.Context, f fault.Fault)
+	IsTrialCostly(ctx context.Context) (bool, error)
+	CountDroppedMessages(ctx context.Context, why error, n uint64)
+}
+
+// A Config connects a Monitor to the rest of the director.
+type Config struct {
+	Log    *slog.Logger
+	Events *eventlog.Log
+	Engine Engine
+	Gossip *gossip.Node
+	// Settings returns the settings with the share's current plan.
+	Settings func() *settings.Share
+	// CommonVIPs returns the addresses that all directors have. Only these are probed. If it is
+	// nil, those of the first settings are.
+	CommonVIPs func(context.Context) []netip.Prefix
+	// ARP asks the hosts on share.interface.
+	ARP *arp.Port
+	// Services lists the services in IPVS.
+	Services func() ([]services.VirtualService, error)
+	// FilterStats reads the counters of the share's filter.
+	FilterStats func() (nft.Stats, error)
+	// Diagnose is called only while probes fail.
+	Diagnose func(context.Context) Diagnosis
+	// LacksBindAddr reports whether this director has lost the address of cluster.bind. It may be nil.
+	LacksBindAddr func() bool
+	// HasPoorLink reports whether this director's own link loses or delays packets. It may be nil.
+	HasPoorLink func() bool
+	// LosesOwnPackets gives proberules.Cluster.LosesOwnPackets, which needs less evidence. It may be nil.
+	LosesOwnPackets func() bool
+	// Handshakes returns what this director's clients have shown. It may be nil.
+	Handshakes func() *handshake.Findings
+	// WatchHandshakesClosely is called while probes fail and no client contradicts them.
+	WatchHandshakesClosely func()
+	// IsReadingOutdated reports whether links or addresses may have changed since readAt. It may be nil.
+	IsReadingOutdated func(readAt time.Time) bool
+	// IsVirtual reports whether an address belongs to any share, and so may move away. It may be nil.
+	IsVirtual func(netip.Addr) bool
+	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
+	OwnerEngine   OwnerEngine
+	ServerStarter ServerStarter
+}
+
+const (
+	// assessInterval is how often the cluster's state is read and the reports are assessed.
+	assessInterval = 500 * time.Millisecond
+	// urgentAssessInterval replaces assessInterval while this director may be about to
+	// lose its share.
+	urgentAssessInterval = 100 * time.Millisecond
+	// assessJitter is how much earlier than planned an assessment may run. It keeps a slightly
+	// early one from skipping the once-a-second sample of buckets.
+	assessJitter = 10 * time.Millisecond
+	// diagnoseInterval is how often known causes are searched for while probes fail.
+	diagnoseInterval = 2 * time.Second
+	// maxSourceAddrs bounds the list of the addresses that directors probe from.
+	maxSourceAddrs = 64
+	// minBucketOpenSeconds is how long a director must have had a bucket before probes are
+	// sent into it.
+	minBucketOpenSeconds = 2
+	// minBucketOpenSecondsForACK is how long a director must have had a bucket before ACK
+	// probes are sent into it. Until then it may suppress its resets: see
+	// settings.TCPResetDelayAfterMove.
+	minBucketOpenSecondsForACK = int(settings.TCPResetDelayAfterMove/time.Second) + 1
+)
+
+// A Monitor probes the other directors, and assesses whether clients are answered through
+// each. It is a task.
+type Monitor struct {
+	log                     *slog.Logger
+	cfg                     Config
+	ownName                 string
+	paths                   []*probePath
+	bucketHistoryByDirector map[string]*bucketHistory
+	// settings has the plan under which the bucket histories were recorded.
+	settings *settings.Share
+	// commonVIPs are the addresses for which paths was made.
+	commonVIPs []netip.Prefix
+	startedAt  time.Time
+	// bucketsSampledAt is when the directors' open buckets were last added to their histories.
+	bucketsSampledAt time.Duration
+	neighbours       neighbourMonitor
+	reportTransport  *reportFrameTransport
+	// packetsToOwnMAC is the filter's counter of packets to the own MAC, as last read.
+	packetsToOwnMAC uint64
+	// breaker decides from the probe results whether this director keeps its buckets.
+	breaker proberules.CircuitBreaker
+	// singleModeBreaker replaces breaker in mode single.
+	singleModeBreaker proberules.SingleModeBreaker
+	// server observes the director's own server.
+	server proberules.ServerObserver
+	// serverGuess finds that server while share.probe_ports is empty, last at serverGuessedAt.
+	serverGuess     proberules.ServerGuess
+	serverGuessedAt time.Duration
+	// unnamedServerMessage is that of the guess's warning in effect, or "".
+	unnamedServerMessage string
+	// ownServerGate keeps this director out while its server does not listen, in the active modes.
+	ownServerGate ownServerGate
+	// serviceFaults turns the results for single services into faults.
+	serviceFaults serviceFaultTracker
+	// ownLossFault stands in for the failures that this director's own link may explain.
+	ownLossFault delayedFault
+	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
+	interfaceFault     fault.Fault
+	interfaceCheckedAt time.Duration
+	interfaceChecker   ifcheck.Checker
+	// checkByFurtherInterface has the like for the share's other interfaces.
+	checkByFurtherInterface map[string]*interfaceCheck
+	// ownerState is the state of singleModeBreaker that is in effect.
+	ownerState proberules.OwnerState
+	// firewall has the rules with which this director last failed as the owner.
+	firewall firewallRecord
+	// faultyPathIndex is the index of the path on which this director was last at fault.
+	faultyPathIndex int
+	// causeLetters has the letters of the known causes that this director finds while any probes
+	// fail.
+	causeLetters string
+	// diagnosedAt is when causes was last updated.
+	diagnosedAt time.Duration
+	// gossipQueue holds the text of the latest reportSet until it is gossiped.
+	gossipQueue chan string
+	ready       chan struct{}
+	// sendsProbes is false if this director only shows the results of the others.
+	sendsProbes atomic.Bool
+	// mayGiveShareAway lets failing probes reduce this director's share.
+	mayGiveShareAway atomic.Bool
+	// allowance is how much of its share this director may have now.
+	allowance proberules.ShareAllowance
+
+	mu sync.Mutex
+	// lastSeenBySourceAddr has the source addresses of all directors' probes, each with the
+	// time when it was last reported.
+	lastSeenBySourceAddr map[netip.Addr]time.Duration
+	// directorsWithoutBindAddr names the directors that have lost the address of cluster.bind.
+	directorsWithoutBindAddr []string
+	// statusByDirector has the result for each director.
+	statusByDirector map[string]api.ProbeStatus
+	// failureLoggedByDirector has the directors whose present failure was logged.
+	failureLoggedByDirector map[string]bool
+	// ownerFailureByDirector outlasts the results that mode single forgets with the share.
+	ownerFailureByDirector map[string]ownerFailure
+	// outcomeCounts counts the probes by outcome.
+	outcomeCounts map[string]uint64
+}
+
+// NewMonitor returns the Monitor of one share.
+func NewMonitor(cfg Config) *Monitor {
+	s := cfg.Settings()
+	m := &Monitor{
+		log: cfg.Log, cfg: cfg, ownName: s.NodeName, bucketHistoryByDirector: map[string]*bucketHistory{}, startedAt: time.Now(), ready: make(chan struct{}),
+		neighbours: neighbourMonitor{port: cfg.ARP}, gossipQueue: make(chan string, 1),
+		checkByFurtherInterface: map[string]*interfaceCheck{},
+		lastSeenBySourceAddr:    map[netip.Addr]time.Duration{},
+		statusByDirector:        map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
+		ownerFailureByDirector: map[string]ownerFailure{},
+	}
+	m.SetMode(s.ProbeMode)
+	m.makePaths(s, s.VIPs)
+	return m
+}
+
+// makePaths makes the paths for probing the addresses common, without any results. Directors
+// report on paths and services by position, so all must probe the same addresses.
+func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
+	m.paths = nil
+	m.commonVIPs = common
+	m.faultyPathIndex = 0
+	// Without a common address the paths stay, and only say why they send nothing.
+	ofFamilies := common
+	if len(common) == 0 {
+		ofFamilies = s.VIPs
+	}
+	for _, is4 := range []bool{true, false} {
+		if slices.ContainsFunc(ofFamilies, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
+			for _, routed := range []bool{false, true} {
+				p := newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed)
+				p.isReadingOutdated = m.cfg.IsReadingOutdated
+				p.isVirtual = m.cfg.IsVirtual
+				p.commonVIPs, m.paths = &common, append(m.paths, p)
+			}
+		}
+	}
+}
+
+// SetMode applies share.probe.
+func (m *Monitor) SetMode(mode string) {
+	m.sendsProbes.Store(mode != settings.ProbeOff)
+	m.mayGiveShareAway.Store(mode == settings.ProbeAndGiveShareAway)
+}
+
+// IsProbing reports whether this director sends probes.
+func (m *Monitor) IsProbing() bool { return m.sendsProbes.Load() }
+
+// Ready is closed when probing starts.
+func (m *Monitor) Ready() <-chan struct{} { return m.ready }
+
+func (m *Monitor) String() string { return "probes" }
+
+func (m *Monitor) now() time.Duration { return time.Since(m.startedAt) }
+
+// Run probes until ctx ends.
+func (m *Monitor) Run(ctx context.Context) (err error) {
+	// The interface existed a moment ago, so an error means that it is being recreated.
+	if m.reportTransport, err = openReportFrameTransport(m.cfg.Settings()); err != nil {
+		return fmt.Errorf("%w: %w", transport.ErrInterfaceRecreated, err)
+	}
+	defer func() { err = errors.Join(err, m.reportTransport.conn.Close()) }()
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { m.neighbours.run(ctx) })
+	background.Go(func() { m.gossipReports(ctx) })
+	close(m.ready)
+	for next := time.Duration(0); ctx.Err() == nil; {
+		if failed := m.sendDueProbes(ctx); failed || m.now() >= next {
+			interval, err := m.assessAndUpdateAllowance(ctx)
+			if err != nil {
+				return nil // The call fails only when ctx has ended.
+			}
+			next = m.now() + task.UntilNextPeriod(interval)
+			continue
+		}
+		due := next
+		for _, p := range m.paths {
+			due = min(due, p.scheduler.NextDueAt())
+		}
+		task.Pause(ctx, max(due-m.now(), 10*time.Millisecond))
+	}
+	return nil
+}
+
+// assessAndUpdateAllowance assesses all directors by all reports, and acts on this director's
+// own assessment. It returns the time until the next evaluation.
+func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.Duration, err error) {
+	if err := m.sampleBuckets(ctx); err != nil {
+		return 0, err
+	}
+	reportSets := m.exchangeReports(ctx)
+	m.recordSourceAddrs(reportSets)
+	m.recordLostBindAddrs(reportSets)
+	m.observeServer(ctx, reportSets)
+	assessments, own := m.assessAllDirectors(reportSets)
+	m.reportServiceFaults(ctx)
+	m.reportWrongInterface(ctx)
+	switch failing := m.updateStatuses(assessments, reportSets); {
+	case !failing:
+		m.causeLetters = ""
+	case m.now()-m.diagnosedAt >= diagnoseInterval:
+		m.causeLetters, m.diagnosedAt = m.cfg.Diagnose(ctx).causeLetters(), m.now()
+	}
+	if m.settings.Mode.HasSingleOwner() {
+		return assessInterval, m.updateOwnerState(ctx, reportSets)
+	}
+	m.updateOwnServerGate(ctx, reportSets, own)
+	if m.ownServerGate.state == gateClosed && m.allowance == proberules.NoShare {
+		// A trial has to wait for the server.
+		return assessInterval, nil
+	}
+	// Remember the path on which this director failed. It regains its buckets only once probes
+	// succeed on that same path.
+	if i := slices.IndexFunc(own, func(f proberules.Assessment) bool { return f.IsAtFault }); i >= 0 {
+		m.faultyPathIndex = i
+	}
+	if !m.mayGiveShareAway.Load() {
+		m.breaker, own[m.faultyPathIndex] = proberules.CircuitBreaker{}, proberules.Assessment{}
+	}
+	interval = assessInterval
+	if v := assessments[m.settings.NodeName]; m.mayGiveShareAway.Load() && (v.IsAtFault || v.View >= proberules.ViewDoubtful && v.path.scheduler.IsHurried(m.now())) {
+		interval = urgentAssessInterval
+	}
+	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), own[m.faultyPathIndex]))
+}
+
+// assessAllDirectors returns the worst assessment of each director, and this director's own on each
+// path.
+func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessments map[string]pathAssessment, own []proberules.Assessment) {
+	names, reduced := slices.Sorted(maps.Keys(reportSets)), map[string]bool{}
+	assessments, own = map[string]pathAssessment{}, make([]proberules.Assessment, len(m.paths))
+	for i, p := range m.paths {
+		reports := map[string]proberules.Report{}
+		for name, set := range reportSets {
+			if r, ok := proberules.ParseReport(set.reportForPath(i), names); ok {
+				reports[name], reduced[name] = r, r.HasReducedShare
+			}
+		}
+		p.dropReportsOnOtherRouters(reports)
+		wasUsable := p.isUsable
+		p.updateCluster(m.now(), m.bucketHistoryByDirector, reports)
+		p.cluster.LosesOwnPackets = m.cfg.LosesOwnPackets != nil && m.cfg.LosesOwnPackets()
+		if !p.isUsable {
+			continue
+		}
+		if !wasUsable {
+			m.log.Info("the router passes probes on; also probing through it", "way", p)
+		}
+		m.compareProbesWithClients(i, proberules.Assess(m.ownName, reports))
+		outranked := m.dropOutrankedViews(i, reportSets)
+		for _, name := range names {
+			assessment := proberules.Assess(name, p.reportByDirector)
+			shown := pathAssessment{Assessment: assessment, path: p}
+			if a, is := outranked[name]; is {
+				shown.Assessment = proberules.Assessment{View: proberules.ViewUnclear, Reporters: a.Reporters}
+				shown.isBlocked = a.View > proberules.ViewUnclear
+			}
+			worst := worseOf(assessments[name], shown)
+			worst.hasReducedShare = reduced[name]
+			assessments[name] = worst
+			if name == m.settings.NodeName {
+				p.clients.SucceedsElsewhere = assessment.IsAtFault
+				own[i] = assessment
+				own[i].IsAtFault = p.clients.MovesClients()
+			}
+		}
+	}
+	return assessments, own
+}
+
+// setAllowance changes how much of its share this director may have.
+func (m *Monitor) setAllowance(ctx context.Context, allowance proberules.ShareAllowance) error {
+	if allowance == m.allowance {
+		return nil
+	}
+	m.allowance = allowance
+	text := map[proberules.ShareAllowance]string{
+		proberules.NoShare:    "gives its share to other directors, since clients get nothing through it",
+		proberules.TrialShare: "takes a few buckets, to see whether clients are answered again",
+		proberules.FullShare:  "takes its whole share again",
+	}[allowance]
+	level := slog.LevelInfo
+	if allowance == proberules.NoShare {
+		level = slog.LevelWarn
+	}
+	m.log.Log(ctx, level, "this director "+text)
+	m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Code: eventlog.CodeOwnShare, Text: m.ownName + " " + text})
+	m.cfg.Engine.SetFault(ctx, faultForAllowance(allowance))
+	costly, err := m.cfg.Engine.IsTrialCostly(ctx)
+	if err == nil {
+		m.breaker.IsTrialCostly = costly
+	}
+	return err
+}
+
+// faultForAllowance returns the fault that makes the engine give up all buckets for NoShare,
+// or most for TrialShare. For FullShare it returns one that clears the fault.
+func faultForAllowance(allowance proberules.ShareAllowance) fault.Fault {
+	f := fault.Fault{Source: fault.SourceProbes}
+	switch allowance {
+	case proberules.NoShare:
+		f.Harm, f.Message = fault.HarmTotal, "clients get nothing through it"
+		f.Remedy = "look at its firewall, its links and its way to the servers"
+	case proberules.TrialShare:
+		f.Harm, f.Message = fault.HarmPast, "clients got nothing through it, and it is on trial"
+		f.Impact, f.Remedy = "it has only a few clients", "wait: it gets its part back if they are answered"
+	}
+	return f
+}

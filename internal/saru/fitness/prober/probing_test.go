@@ -1,0 +1,177 @@
+package prober
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/host/arp"
+	"saru/internal/saru/settings"
+	"saru/membership"
+	"saru/partition"
+	"saru/partition/nft"
+	"saru/test/need"
+	"saru/test/testnet"
+)
+
+func TestOnlyPoorLinksThatProbesPassCount(t *testing.T) {
+	for name, c := range map[string]struct {
+		members []membership.MemberInfo
+		want    bool
+	}{
+		"none":              {[]membership.MemberInfo{{}, {Open: 256}}, false},
+		"the prober's":      {[]membership.MemberInfo{{HasPoorLink: true}, {Open: 256}}, true},
+		"the owner's":       {[]membership.MemberInfo{{}, {Open: 256, HasPoorLink: true}}, true},
+		"a mute owner's":    {[]membership.MemberInfo{{}, {Open: 256, HasPoorLink: true, AreFramesMissing: true}}, false},
+		"another standby's": {[]membership.MemberInfo{{}, {Open: 256}, {HasPoorLink: true}}, false},
+		"the owner's, on a LAN that drops the heartbeats' frames": {[]membership.MemberInfo{
+			{LAN: membership.LANReport{Evidence: membership.HearsAllDirectors}}, {Open: 256, HasPoorLink: true, AreFramesMissing: true},
+		}, true},
+	} {
+		if got := doProbesPassPoorLink(c.members); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+// A mute director's clients must be served again within 5 s. Of these, the report, the decision and
+// the move take about one assessInterval each.
+func TestProbesAcrossPoorLinkTellQueueFromSilenceInTime(t *testing.T) {
+	const (
+		troubleBeginsAt = 10 * time.Second
+		deadline        = troubleBeginsAt + 5*time.Second - 3*assessInterval
+	)
+	cluster := proberules.Cluster{Services: make([]proberules.Service, 1), ExpectsSYNACK: true, Directors: []proberules.Director{
+		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknownConns: true},
+	}}
+	replyByKind := map[proberules.Kind]proberules.Outcome{proberules.SYNProbe: proberules.OutcomeAccepted, proberules.ACKProbe: proberules.ResetByDirector}
+	for delay, want := range map[time.Duration]proberules.View{700 * time.Millisecond: proberules.ViewServing, time.Hour: proberules.ViewSilent} {
+		sc := proberules.NewScheduler("d1", 1)
+		var got proberules.View
+		for now := time.Second; now <= deadline; {
+			got = sc.Report(now).ViewByDirector["d2"]
+			due := sc.DueProbes(now, cluster)
+			isDelayed := now > troubleBeginsAt && len(due) > 0
+			if isDelayed {
+				now += min(delay, poorLinkReplyTimeout)
+			} else {
+				now += 10 * time.Millisecond
+			}
+			for _, a := range due {
+				outcome := replyByKind[a.Kind]
+				if isDelayed && delay > poorLinkReplyTimeout {
+					outcome = proberules.OutcomeNoReply
+				}
+				sc.RecordOutcome(now, a, outcome)
+			}
+		}
+		if got != want {
+			t.Errorf("with replies that take %v the director is %q, want %q", delay, got, want)
+		}
+	}
+}
+
+// A standbyEngine hears the director d1, which has all buckets.
+type standbyEngine struct {
+	Engine
+	owner bucketHistory
+}
+
+func (*standbyEngine) Snapshot(context.Context) (membership.Snapshot, error) {
+	return membership.Snapshot{Members: make([]membership.MemberInfo, 2)}, nil
+}
+
+func (e *standbyEngine) OpenBucketsByDirector(context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
+	return []membership.Holding{{Name: "d1", Open: e.owner.openNow}}, map[string][6]byte{"d1": e.owner.directorMAC}, false, nil
+}
+
+// A batch that has only probes through the router takes the whole timeout of a long lease. The next
+// one ends early, because a direct probe is accepted. Together they last long enough to convict.
+func TestRoutersOutageShowsWithinLongTimeout(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	standby, owner := testnet.NewNamespace(t), testnet.NewNamespace(t)
+	testnet.AddVeth(t, testnet.Handle(t, standby), "eth0", owner, "eth0")
+	testnet.LinkUp(t, testnet.Handle(t, standby), "eth0", "10.9.0.2/24")
+	// The owner's namespace also answers ARP for the router.
+	testnet.LinkUp(t, testnet.Handle(t, owner), "eth0", "10.9.0.100/24", "10.9.0.252/32")
+	testnet.AwaitCarrier(t, testnet.Handle(t, standby), "eth0")
+	within := func(ns testnet.Namespace, do func() error) {
+		if err := testnet.Within(ns, do); err != nil {
+			t.Fatal(err)
+		}
+	}
+	within(standby, exec.Command("ip", "route", "add", "default", "via", "10.9.0.252").Run)
+	var server net.Listener
+	within(owner, func() (err error) {
+		server, err = net.Listen("tcp4", ":80")
+		return err
+	})
+	defer server.Close()
+
+	s := &settings.Share{
+		NodeName: "d2", Interface: "eth0", Mode: settings.ModeSingle, Lease: 3400 * time.Millisecond,
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), ProbePorts: []uint16{80}, BucketCount: 256,
+	}
+	s.HashedField, _ = partition.ParseSense("src-port")
+	s.BucketMethod, _ = partition.ParseMethod("hash")
+	engine := &standbyEngine{}
+	m := NewMonitor(Config{Engine: engine, Settings: func() *settings.Share { return s }, FilterStats: func() (nft.Stats, error) { return nft.Stats{}, nil }})
+	m.settings = s
+	var port *arp.Port
+	within(standby, func() (err error) {
+		port, err = new(arp.Agents).Open(arp.Config{
+			Device: "eth0", IsVirtual: s.IsVIP, FindHosts: func() (map[arp.Role][]netip.Addr, []netip.Addr) { return nil, nil },
+		})
+		return err
+	})
+	t.Cleanup(func() { port.Close() })
+	within(standby, func() error { port.ListHosts(); return nil })
+	m.neighbours.port = port
+	var background sync.WaitGroup
+	t.Cleanup(background.Wait)
+	background.Go(func() {
+		if err := testnet.Within(standby, func() error { m.neighbours.run(t.Context()); return nil }); err != nil {
+			t.Error(err)
+		}
+	})
+	testnet.Await(t, "the router's answer", func() bool {
+		port.AskRouters(t.Context(), time.Second)
+		return port.ReadReply(func([6]byte) bool { return false })
+	})
+	engine.owner.directorMAC = m.neighbours.routerMAC(true)
+	for b := range s.BucketCount {
+		engine.owner.openNow.Add(b)
+	}
+	engine.owner.openPerSecond = slices.Repeat([]partition.Set{engine.owner.openNow}, minBucketOpenSecondsForACK)
+	m.bucketHistoryByDirector["d1"] = &engine.owner
+	m.bucketHistoryByDirector["d2"] = &bucketHistory{}
+	direct, viaRouter := m.paths[0], m.paths[1]
+	// No host has this MAC, so the probes through the router are lost.
+	viaRouter.setRouter([6]byte{2, 5: 99})
+	viaRouter.isUsable = true
+
+	within(owner, exec.Command("ip", "addr", "del", "10.9.0.252/32", "dev", "eth0").Run)
+	within(standby, func() error {
+		for _, p := range m.paths {
+			p.refreshTargets(s, nil, m.now(), true)
+			p.updateCluster(m.now(), m.bucketHistoryByDirector, nil)
+		}
+		for _, paths := range [][]*probePath{{viaRouter}, {direct, viaRouter}} {
+			m.paths = paths
+			m.sendDueProbes(t.Context())
+		}
+		return nil
+	})
+	if got := direct.scheduler.Report(m.now()).ViewByDirector["d1"]; got != proberules.ViewServing {
+		t.Errorf("directly the owner is %q", got)
+	}
+	if got := viaRouter.scheduler.Report(m.now()).ViewByDirector["d1"]; got.IsFailing() {
+		t.Errorf("through a router that is gone the owner is %q", got)
+	}
+}

@@ -1,0 +1,180 @@
+package prober
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fitness/proberules"
+)
+
+// A pathAssessment is the assessment of one director on one path.
+type pathAssessment struct {
+	proberules.Assessment
+	path *probePath
+	// hasReducedShare means that the director has given its share away because of a fault.
+	hasReducedShare bool
+	// isBlocked means that the probes would show an outage, but the director's clients are answered.
+	isBlocked bool
+}
+
+// worseOf returns the assessment that matters more to the operator.
+func worseOf(a, b pathAssessment) pathAssessment {
+	if a.path != nil && (a.IsAtFault || !b.IsAtFault && a.View >= b.View) {
+		return a
+	}
+	return b
+}
+
+// nextStatus returns the status that follows s after an assessment.
+func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeStatus {
+	// A director without buckets cannot be probed, and its trial may still fail. Mode single has no
+	// trial: the director gets all clients back at once, and the old result would count against them.
+	awaitsTrial := a.hasReducedShare && !a.path.cluster.HasSingleOwner
+	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
+		// A closed port that a firewall hides is always unclear, so that shows no failure.
+		mayBeHiddenPort := a.View == proberules.ViewUnclear && !a.path.cluster.ExpectsSYNACK
+		s.IsUnconfirmed = !a.View.IsFailing() || mayBeHiddenPort
+		s.IsAnsweredAgain = a.View == proberules.ViewServing
+		return s
+	}
+	next := api.ProbeStatus{Result: a.View.String(), ResultChangedAt: s.ResultChangedAt, ProbingDirectors: append([]string{}, a.Reporters...), IsAtFault: a.IsAtFault, FailureCount: s.FailureCount}
+	next.IsPortClosed = a.path.probesClosedPort()
+	switch {
+	case a.isBlocked && a.path.cluster.ExpectsSYNACK:
+		next.Result = api.ProbeResultBlocked
+	case a.path.cluster.ExpectsSYNACK:
+		// A real service was probed, so the result stands. Only results from a closed port are
+		// reworded below.
+	case a.View == proberules.ViewServing:
+		next.Result = api.ProbeResultReached
+	case a.View == proberules.ViewSilent && !a.IsAtFault:
+		// All directors may have a firewall that lets only clients in.
+		next.Result = proberules.ViewUnclear.String()
+	}
+	if a.View.IsFailing() {
+		next.FailingRoute = a.path.describe()
+	}
+	if next.Result != s.Result {
+		next.ResultChangedAt = now
+	}
+	if next.IsAtFault && !s.IsAtFault {
+		next.FailureCount++
+	}
+	return next
+}
+
+// Status returns the probe result for each director, and the number of probes by outcome. It
+// may be called on a nil Monitor.
+func (m *Monitor) Status() (found map[string]api.ProbeStatus, probes map[string]uint64) {
+	if m == nil {
+		return nil, nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.statusByDirector), maps.Clone(m.outcomeCounts)
+}
+
+// HasFailingDirector reports whether clients get nothing through some director, for a reason that may
+// lie in the LAN. A refusal by a director's own server shows that the clients' frames arrive.
+func (m *Monitor) HasFailingDirector() bool {
+	usesIPVS := m.cfg.Settings().UsesIPVS
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.statusByDirector {
+		if s.IsUnanswered() && (usesIPVS || s.Result != proberules.ViewRefusing.String()) {
+			return true
+		}
+	}
+	return false
+}
+
+// updateStatuses updates the status of each director, and logs changes. It reports whether any
+// probes fail.
+func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSets map[string]reportSet) (failing bool) {
+	// This director's own report is older than the assessments.
+	areOwnClientsIdle := m.hasIdleClients()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.statusByDirector, func(name string, _ api.ProbeStatus) bool { return m.bucketHistoryByDirector[name] == nil })
+	maps.DeleteFunc(m.failureLoggedByDirector, func(name string, _ bool) bool { return m.bucketHistoryByDirector[name] == nil })
+	maps.DeleteFunc(m.ownerFailureByDirector, func(name string, _ ownerFailure) bool { return m.bucketHistoryByDirector[name] == nil })
+	for name, assessment := range assessments {
+		status := nextStatus(m.statusByDirector[name], assessment, time.Now().Round(0))
+		if assessment.path.cluster.HasSingleOwner {
+			m.markFailedOwner(name, &status, assessments)
+		}
+		if status.FailingRoute != "" {
+			status.PossibleCauses, failing = possibleFailureCauses(name, reportSets), true
+			status.LikelyCause, status.Remedy = findCauseBeforeServers(assessment.View, status.PossibleCauses)
+		}
+		status.HasIdleClients = strings.Contains(reportSets[name].causeLetters, letterIdleClients)
+		if name == m.ownName {
+			status.HasIdleClients = areOwnClientsIdle
+		}
+		if assessment.path.isViaRouter && time.Since(status.ResultChangedAt) < clientNewsTime {
+			status.HasIdleClients = true
+		}
+		m.statusByDirector[name] = status
+		failsClients := status.IsAtFault || status.IsUnanswered() && assessment.AllDirectorsFail
+		switch {
+		case failsClients && !m.failureLoggedByDirector[name]:
+			m.failureLoggedByDirector[name] = true
+			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.Result, "from", status.ProbingDirectors, "way", status.FailingRoute, "answered_through", cmp.Or(assessment.WorkingPeer, "-"))
+			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Reason: status.Result, Text: "clients get nothing through " + name + ": " + status.FailureText()})
+		case (assessment.View == proberules.ViewServing || assessment.isBlocked) && !status.IsAtFault && m.failureLoggedByDirector[name]:
+			delete(m.failureLoggedByDirector, name)
+			m.log.Info("connections are accepted through a director again", "director", name)
+			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Text: fmt.Sprintf("connections are accepted through %s again", name)})
+		}
+	}
+	return failing
+}
+
+// reportArrivesWithin is how long after its last failed probes an owner may report that it has given
+// way. The share often moves before that report arrives.
+const reportArrivesWithin = 5 * time.Second
+
+// An ownerFailure records that the last probes through an owner failed. The director's own
+// proberules.OwnerNotice cannot replace it: OwnerServerDown is also the state of a mere standby.
+type ownerFailure struct {
+	// expiresAt is the time from which the record is dropped if the director stands by.
+	expiresAt time.Duration
+	// isCounted means that FailureCount includes this failure.
+	isCounted bool
+}
+
+// markFailedOwner sets HasFailedAsOwner in a director's next status, and counts each failure once.
+// Assess seldom finds an owner at fault: its results are forgotten before the next owner is answered.
+func (m *Monitor) markFailedOwner(name string, next *api.ProbeStatus, assessments map[string]pathAssessment) {
+	a, previous := assessments[name], m.statusByDirector[name]
+	failure, isRecorded := m.ownerFailureByDirector[name]
+	isPending := a.hasReducedShare || m.now() < failure.expiresAt
+	switch {
+	case a.View.IsFailing() || a.View == proberules.ViewDoubtful:
+		// An owner without a listener gives way before all of the last probes have failed.
+		failure.expiresAt = m.now() + reportArrivesWithin
+	case a.View != proberules.ViewUnknown || !isRecorded || !isPending:
+		delete(m.ownerFailureByDirector, name)
+		return
+	}
+	if a.hasReducedShare {
+		// The report has arrived, so the failure ends as soon as the director stands by again.
+		failure.expiresAt = 0
+	}
+	isAnyAnswered := slices.ContainsFunc(slices.Collect(maps.Values(assessments)), func(o pathAssessment) bool { return o.View == proberules.ViewServing })
+	next.HasFailedAsOwner = a.hasReducedShare && (isAnyAnswered || previous.HasFailedAsOwner)
+	// IsAtFault and HasFailedAsOwner may show the same failure at different times, so the count of
+	// nextStatus is replaced.
+	next.FailureCount = previous.FailureCount
+	if !failure.isCounted && (next.IsAtFault || next.HasFailedAsOwner) {
+		failure.isCounted = true
+		next.FailureCount++
+	}
+	m.ownerFailureByDirector[name] = failure
+}

@@ -1,0 +1,148 @@
+package proberules
+
+import (
+	"maps"
+	"slices"
+)
+
+// A LANReach states whether a director hears other hosts than directors on the clients' LAN, such
+// as the router or real servers.
+type LANReach uint8
+
+// These are the values of LANReach.
+const (
+	ReachUnknown LANReach = iota
+	HearsNoLANHost
+	HearsLANHosts
+)
+
+// A Report holds the results of the probes that one director has sent through the others.
+type Report struct {
+	// ViewByDirector has the result for each probed director, by name. Results that are
+	// ViewUnknown are left out.
+	ViewByDirector map[string]View
+	// WasACKProbeAnswered means that an ACK probe was answered recently, through any director.
+	WasACKProbeAnswered bool
+	LANReach            LANReach
+	// HasReducedShare means that the sender has given up some or all of its buckets, because
+	// probes through it failed.
+	HasReducedShare bool
+	// Services has the results for the single services.
+	Services ServiceResults
+	// BlockedServices has those of Services' list at which probes fail, and which answer the sender's clients.
+	BlockedServices ServiceSet
+	// RouterID identifies the router that the probes were handed to. It is 0 if there is none, and
+	// in the reports of release 0.2.0.
+	RouterID uint16
+}
+
+// An Assessment is the conclusion about one director, drawn from the probe reports of all
+// directors.
+type Assessment struct {
+	IsAtFault bool
+	// View is the most common failing view if all reporters see a failure. Otherwise it is the
+	// best view that any reporter has.
+	View View
+	// Reporters names the directors that have that view, sorted.
+	Reporters []string
+	// WorkingPeer is set if IsAtFault is. It names another director that answers probes or
+	// hears LAN hosts, which shows that the failure is not common to all.
+	WorkingPeer string
+	// AllDirectorsFail means that the director fails, and so do all that have their full
+	// share. So the service is down.
+	AllDirectorsFail bool
+}
+
+// Assess returns the assessment of the director called name. The same reports give the same
+// result on every director.
+//
+// A director that answers any peer's probes is not at fault. A director is only found at fault
+// by comparison with a working one, so all directors are never at fault at once.
+func Assess(name string, reports map[string]Report) Assessment {
+	a := combineViews(name, reports)
+	a.AllDirectorsFail = !a.IsAtFault && a.View.IsFailing() && reports[name].LANReach != HearsNoLANHost && allOthersFail(name, reports)
+	return a
+}
+
+// allOthersFail reports whether other directors with their full share were probed, and all of
+// them failed.
+func allOthersFail(name string, reports map[string]Report) (probed bool) {
+	for _, r := range reports {
+		for other, v := range r.ViewByDirector {
+			switch {
+			case other == name || reports[other].HasReducedShare:
+			case !v.IsFailing():
+				return false
+			default:
+				probed = true
+			}
+		}
+	}
+	return probed
+}
+
+// combineViews combines all directors' probe results for the director called name. It is
+// Assess, except that it leaves AllDirectorsFail unset.
+func combineViews(name string, reports map[string]Report) Assessment {
+	reportersOf := map[View][]string{}
+	otherReporters, ackAnswered := 0, false
+	for _, who := range slices.Sorted(maps.Keys(reports)) {
+		r := reports[who]
+		ackAnswered = ackAnswered || r.WasACKProbeAnswered
+		if who == name {
+			continue
+		}
+		otherReporters++
+		if v := r.ViewByDirector[name]; v != ViewUnknown {
+			reportersOf[v] = append(reportersOf[v], who)
+		}
+	}
+	for _, v := range []View{ViewServing, ViewDoubtful, ViewUnclear} {
+		if len(reportersOf[v]) > 0 {
+			return Assessment{View: v, Reporters: reportersOf[v]}
+		}
+	}
+	var a Assessment
+	failingReports := 0
+	for _, v := range []View{ViewSilent, ViewRefusing, ViewNoRealServer} {
+		failingReports += len(reportersOf[v])
+		if len(reportersOf[v]) > len(a.Reporters) {
+			a = Assessment{View: v, Reporters: reportersOf[v]}
+		}
+	}
+	hasTooFewReports := failingReports == 0 || failingReports < min(2, otherReporters)
+	// If firewalls drop the ACK probes, dead real servers can explain a silence, but not that of all hosts.
+	isSilenceUnproven := a.View == ViewSilent && !ackAnswered && reports[name].LANReach != HearsNoLANHost
+	if hasTooFewReports || isSilenceUnproven {
+		return a
+	}
+	comparers := slices.Sorted(maps.Keys(reports))
+	if a.View == ViewNoRealServer && otherReporters > 1 {
+		// With source hashing, all probes of one sender may meet the same dead real server. So
+		// only the reporters' own views of other directors count.
+		comparers = a.Reporters
+	}
+	a.WorkingPeer = findServingPeer(name, comparers, reports)
+	if a.WorkingPeer == "" && reports[name].LANReach == HearsNoLANHost {
+		i := slices.IndexFunc(a.Reporters, func(who string) bool { return reports[who].LANReach == HearsLANHosts && !reports[who].HasReducedShare })
+		if i >= 0 {
+			a.WorkingPeer = a.Reporters[i]
+		}
+	}
+	a.IsAtFault = a.WorkingPeer != ""
+	return a
+}
+
+// findServingPeer returns a director other than name that has its full share and answers the
+// probes of one of reporters. It returns "" if there is none.
+func findServingPeer(name string, reporters []string, reports map[string]Report) string {
+	for _, who := range reporters {
+		views := reports[who].ViewByDirector
+		for _, other := range slices.Sorted(maps.Keys(views)) {
+			if other != name && views[other] == ViewServing && !reports[other].HasReducedShare {
+				return other
+			}
+		}
+	}
+	return ""
+}

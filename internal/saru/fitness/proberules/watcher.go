@@ -1,0 +1,443 @@
+package proberules
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// MinReplyTimeout is a probe's shortest timeout: see ReplyTimeout.
+	MinReplyTimeout = 400 * time.Millisecond
+	// MaxReplyTimeout is the longest, which leaves a trial enough time for a result.
+	MaxReplyTimeout = trialTimeout / (2 * timeoutsForSilentView)
+	// MaxProbesPerSecond is the most probes that a director sends in a second, on average. Several
+	// shares divide it among them, but each gets at least minProbesPerSecond.
+	MaxProbesPerSecond = 9
+	minProbesPerSecond = 2
+	// MaxSavedProbes is how many probes a director saves up, for the bursts that follow a failure.
+	// Several shares divide it too, but each gets at least minSavedProbes. Half of them are
+	// reserved for probes on which a View depends.
+	MaxSavedProbes = 180
+	minSavedProbes = 80
+
+	// hurryDuration is for how long all directors are probed more often after a View got worse.
+	hurryDuration = 3 * time.Second
+
+	// ackAnswerLifetime is how long an answered ACK probe counts for Report.WasACKProbeAnswered.
+	ackAnswerLifetime = time.Minute
+
+	// probersPerDirector is how many reporting directors probe each director.
+	probersPerDirector = 3
+	// After roundsUntilViewExpires rounds of probes without an outcome, a director's View
+	// becomes ViewUnknown.
+	roundsUntilViewExpires = 5
+)
+
+// ReplyTimeout returns a probe's timeout. A long lease means that the machines may stall, so
+// replies may be late.
+func ReplyTimeout(lease time.Duration) time.Duration {
+	return min(max(MinReplyTimeout, lease/2), MaxReplyTimeout)
+}
+
+// A Cluster tells a Scheduler which directors and services there are to probe.
+type Cluster struct {
+	// Directors lists the directors that are heard, including this one, in any order.
+	Directors []Director
+	// Services lists up to MaxServices virtual services to probe, in the same order on all directors.
+	Services []Service
+	// ExpectsSYNACK means that real servers accept connections to those services. Otherwise
+	// the targets are closed ports.
+	ExpectsSYNACK bool
+	// IsPathUnproven means that the path may carry no probes at all, so they are sent one by one.
+	IsPathUnproven bool
+	// HasSingleOwner means that one director at a time has all buckets.
+	HasSingleOwner bool
+	// LosesOwnPackets means that this director has lately lost packets to other hosts: see ownloss.go.
+	LosesOwnPackets bool
+}
+
+// A Director describes one director of the share to a Scheduler.
+type Director struct {
+	Name string
+	// SendsReports means that the director probes others and reports the results.
+	SendsReports bool
+	// HasBuckets means that the director has had some buckets open for long enough that a
+	// probe can be sent into them.
+	HasBuckets bool
+	// ResetsUnknownConns means that the director resets unknown connections in some of its buckets.
+	// It does not for some time after a move.
+	ResetsUnknownConns bool
+}
+
+// An Attempt is one probe that is to be sent.
+type Attempt struct {
+	ToDirector string
+	Kind       Kind
+	// ServiceIndex is the index of the virtual service in Cluster.Services.
+	ServiceIndex int
+
+	// isExtra means that the service may well fail, which would show nothing about the director.
+	isExtra bool
+}
+
+// A Scheduler schedules one director's probes and keeps their results. It is not safe for
+// concurrent use.
+type Scheduler struct {
+	ownName string
+	// roundInterval is the time between two batches for one director, while all is well.
+	roundInterval    time.Duration
+	recordByDirector map[string]*peerRecord
+	budget           budget
+
+	services []Service
+	listID   uint16
+	// everAnswered has the services that any director has ever found to work.
+	everAnswered ServiceSet
+	// recoveryRun counts the SYNs that failing services have accepted since any SYN last failed.
+	recoveryRun int
+
+	// The remaining fields follow from the reports that NoteReports got last.
+	reports map[string]Report
+	// reported is the union of their results for the services.
+	reported ServiceResults
+	// hasSlowProber means that a director of release 0.2.0 probes too.
+	hasSlowProber bool
+	// hurryUntil is when the haste ends that a worse View has caused.
+	hurryUntil time.Duration
+}
+
+// NewScheduler returns the Scheduler of the director called self for one share. shares is how
+// many shares that director has, since they divide the probe rate among them.
+func NewScheduler(self string, shares int) *Scheduler {
+	return &Scheduler{
+		ownName: self, recordByDirector: map[string]*peerRecord{}, listID: listIDOf(nil),
+		roundInterval: time.Second * time.Duration((probersPerDirector*shares+MaxProbesPerSecond-1)/MaxProbesPerSecond),
+		budget:        budget{cost: time.Second / time.Duration(max(minProbesPerSecond, MaxProbesPerSecond/shares)), capacity: max(minSavedProbes, MaxSavedProbes/shares)},
+	}
+}
+
+// DirectorsProbedBy returns the directors that self probes. The directors form a ring, sorted by
+// name. Each is probed by the three reporting directors before it.
+func DirectorsProbedBy(self string, all []Director) (names []string) {
+	ring := slices.SortedFunc(slices.Values(all), func(a, b Director) int { return cmp.Compare(a.Name, b.Name) })
+	at := slices.IndexFunc(ring, func(d Director) bool { return d.Name == self })
+	if at < 0 {
+		return nil
+	}
+	// This counts the reporting directors between self and the one at i.
+	between := 0
+	for i := 1; i < len(ring) && between < probersPerDirector; i++ {
+		d := ring[(at+i)%len(ring)]
+		names = append(names, d.Name)
+		if d.SendsReports {
+			between++
+		}
+	}
+	return names
+}
+
+// minBatchBudget is enough for an ACK and two SYNs, which every batch needs at most, except bursts.
+const minBatchBudget = 3
+
+// maxRoundDelay is how late a batch may be without delaying the following ones.
+const maxRoundDelay = 20 * time.Millisecond
+
+// DueProbes returns the probes that are due. The caller must pass the outcome of each to
+// RecordOutcome, soon after MaxReplyTimeout at the latest. Call DueProbes about every 100 ms.
+func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
+	if len(c.Services) == 0 {
+		// The searches in a ServiceSet need a member.
+		c.Services = make([]Service, 1)
+	}
+	sc.setServices(c.Services)
+	watched := DirectorsProbedBy(sc.ownName, c.Directors)
+	maps.DeleteFunc(sc.recordByDirector, func(name string, _ *peerRecord) bool { return !slices.Contains(watched, name) })
+	for _, name := range watched {
+		if sc.recordByDirector[name] == nil {
+			sc.recordByDirector[name] = &peerRecord{nextProbeAt: now, lastOutcomeAt: now, services: make([]serviceRecord, len(sc.services))}
+		}
+	}
+	// If the budget does not allow all probes, the most overdue go first.
+	slices.SortStableFunc(watched, func(a, b string) int {
+		return cmp.Compare(sc.recordByDirector[a].nextProbeAt, sc.recordByDirector[b].nextProbeAt)
+	})
+	for _, name := range watched {
+		r := sc.recordByDirector[name]
+		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
+		sc.forgetOldResults(now, r, d, &c)
+		r.hasBuckets = d.HasBuckets
+		if !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || sc.budget.available(now) < minBatchBudget {
+			continue
+		}
+		r.rules = sc.rulesFor(name, c)
+		r.rules.lacksACKProbes = !c.ExpectsSYNACK && !d.ResetsUnknownConns
+		sc.setOwnLossRules(now, r, &c)
+		b := sc.planBatch(now, r, d, c)
+		probes := b.probes[:min(len(b.probes), max(b.needed, sc.budget.spare(now)), sc.budget.available(now))]
+		sc.budget.spend(now, len(probes))
+		r.batchesSent++
+		r.awaited, r.batchSentAt = len(probes), now
+		// Rounds keep their beat, so that they share their wake-ups with the daemon's other tasks.
+		if now-r.nextProbeAt > maxRoundDelay {
+			r.nextProbeAt = now
+		}
+		// A director that watches many others probes each of them less often.
+		r.nextProbeAt += sc.roundInterval * time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
+		for _, a := range probes {
+			a.ToDirector = name
+			if a.Kind == ACKProbe {
+				r.ackSentAt = now
+			} else {
+				r.services[a.ServiceIndex].lastBatch = r.batchesSent
+			}
+			due = append(due, a)
+		}
+	}
+	return due
+}
+
+// forgetOldResults makes a director's View unknown if no probe has had an outcome for long.
+func (sc *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Director, c *Cluster) {
+	lifetime := roundsUntilViewExpires * sc.roundInterval
+	switch {
+	case d.HasBuckets:
+	case c.HasSingleOwner && !c.IsPathUnproven:
+		// A former owner may be repaired and get the share back at any moment. On an unproven path
+		// the owner lacks buckets too, during the pauses between the probes.
+		lifetime = 0
+	default:
+		// Forget the old result before a director without buckets gets some back as a trial,
+		// however long a round of probes is.
+		lifetime = delayBeforeTrial - time.Second
+	}
+	if now-r.lastOutcomeAt >= lifetime && r.awaited == 0 {
+		*r = peerRecord{
+			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: make([]serviceRecord, len(sc.services)),
+			firewallDropsACKProbes: r.firewallDropsACKProbes, hasClosedPortReplied: r.hasClosedPortReplied,
+		}
+	}
+}
+
+// setServices adopts a list of services. Those that were in the old list keep their results.
+func (sc *Scheduler) setServices(services []Service) {
+	old := sc.services
+	sc.services = services
+	if slices.EqualFunc(old, services, func(a, b Service) bool { return a.Addr == b.Addr }) {
+		for i := range services {
+			if services[i].ServersID != old[i].ServersID {
+				sc.forgetPartialFailure(i)
+			}
+		}
+		return
+	}
+	oldIndex, everAnswered := make([]int, len(services)), ServiceSet(0)
+	for i, s := range services {
+		oldIndex[i] = slices.IndexFunc(old, func(o Service) bool { return o.Addr == s.Addr })
+		if oldIndex[i] >= 0 && sc.everAnswered.Has(oldIndex[i]) {
+			everAnswered |= 1 << i
+		}
+	}
+	sc.listID = listIDOf(services)
+	sc.everAnswered = everAnswered
+	sc.reported = ServiceResults{}
+	for _, r := range sc.recordByDirector {
+		records := make([]serviceRecord, len(services))
+		for i, from := range oldIndex {
+			if from >= 0 {
+				records[i] = r.services[from]
+			}
+		}
+		// The outcomes of a batch that is under way are dropped, since its indexes are outdated.
+		r.services = records
+		r.untried = sc.allServices()
+		r.lastAnsweredService = 0
+		r.awaited = 0
+		r.results = nil
+	}
+}
+
+func (sc *Scheduler) allServices() ServiceSet { return firstServices(len(sc.services)) }
+
+// pinningServices returns the services that give all of this director's probes to one real server.
+func (sc *Scheduler) pinningServices() (set ServiceSet) {
+	for i, s := range sc.services {
+		if s.PinsProbesToOneServer {
+			set |= 1 << i
+		}
+	}
+	return set
+}
+
+// rulesFor returns the thresholds for the View of the director called name.
+func (sc *Scheduler) rulesFor(name string, c Cluster) viewRules {
+	rules := viewRules{
+		expectsSYNACK: c.ExpectsSYNACK, failuresForNoRealServer: failuresForNoRealServerView, durationForNoRealServer: minFailureDuration,
+		doubtAfterRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval, doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval,
+	}
+	if sc.hasSlowProber {
+		rules.durationForNoRealServer, rules.doubtAfterServerRecovery = minFailureDurationBesideSlowProber, doubtfulRoundsBesideSlowProber*sc.roundInterval
+	}
+	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool { return d.SendsReports && d.Name != name && d.Name != sc.ownName })
+	switch working := cmp.Or(sc.reported.Answered, sc.allServices()); {
+	case !c.ExpectsSYNACK, isOnlyProber && working&^sc.pinningServices() == 0:
+		// In the second case this director's own address may lead to a dead real server, and
+		// nobody can compare that with the same address through another director.
+		rules.failuresForNoRealServer = 0
+	case sc.reported.HasScatteredFailures:
+		rules.failuresForNoRealServer = failuresBesideDeadServers
+	}
+	return rules
+}
+
+// NoteReports takes the latest reports of all directors, including this one. When a View gets
+// worse or begins to recover, all directors are probed more often for a while. Otherwise, if all
+// failed at once, an outdated ViewServing of one would put the blame on the director that was
+// probed first.
+func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
+	sc.reported, sc.hasSlowProber = ServiceResults{ListID: sc.listID}, false
+	for by, report := range reports {
+		for of, v := range report.ViewByDirector {
+			if v >= ViewDoubtful && v != sc.reports[by].ViewByDirector[of] {
+				sc.hurryUntil = now + hurryDuration
+			}
+		}
+		results := report.Services
+		sc.hasSlowProber = sc.hasSlowProber || results.ListID == 0 && len(report.ViewByDirector) > 0
+		sc.reported.HasScatteredFailures = sc.reported.HasScatteredFailures || results.HasScatteredFailures
+		if results.ListID == sc.listID {
+			sc.reported.Answered |= results.Answered & sc.allServices()
+			sc.reported.Failing |= results.Failing & sc.allServices()
+		}
+	}
+	sc.reports = reports
+	sc.everAnswered |= sc.reported.Answered
+	for _, r := range sc.recordByDirector {
+		sc.bringNextBatchForward(now, r)
+	}
+}
+
+// IsHurried reports whether a View has changed lately, so that a director may be about to be found
+// at fault.
+func (sc *Scheduler) IsHurried(now time.Duration) bool { return now < sc.hurryUntil }
+
+// needsComparison reports whether more probes should show if a failure is common to all directors.
+// They are not needed once some real servers are known to be dead.
+func (sc *Scheduler) needsComparison(now time.Duration) bool {
+	return sc.IsHurried(now) && !sc.reported.HasScatteredFailures
+}
+
+// ServiceResults returns the union of all directors' results for the services, and the services
+// that were ever answered.
+func (sc *Scheduler) ServiceResults() (services []Service, results ServiceResults, everAnswered ServiceSet) {
+	return sc.services, sc.reported, sc.everAnswered
+}
+
+// bringNextBatchForward shortens the wait for a director's next batch while results are needed.
+func (sc *Scheduler) bringNextBatchForward(now time.Duration, r *peerRecord) {
+	// After inconclusive probes, more of the same would not help.
+	if r.awaited > 0 || r.lastOutcomeAt < r.batchSentAt {
+		return
+	}
+	wantsMore := sc.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
+	if r.consecutiveFailedSYNs > 0 {
+		wantsMore = sc.IsHurried(now) || sc.reported.HasScatteredFailures
+	}
+	switch {
+	case r.needsQuickRetry(), r.rules.expectsSYNACK && wantsMore && sc.budget.spare(now) > smallBatchSize:
+		r.nextProbeAt = min(r.nextProbeAt, max(now, r.batchSentAt+MinReplyTimeout))
+	case sc.IsHurried(now):
+		r.nextProbeAt = min(r.nextProbeAt, r.lastOutcomeAt+time.Second)
+	}
+}
+
+// RecordOutcome records the outcome of a probe.
+func (sc *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
+	r := sc.recordByDirector[a.ToDirector]
+	if r == nil || r.awaited == 0 || a.ServiceIndex >= len(r.services) {
+		// The director is not watched any more, or the services have changed.
+		return
+	}
+	if a.Kind == SYNProbe {
+		sc.updateRecoveryRun(&r.services[a.ServiceIndex], o)
+	}
+	r.results = append(r.results, result{a, o})
+	r.awaited--
+	if r.awaited == 0 {
+		r.addBatch(now, r.results)
+		for _, p := range r.results {
+			sc.clearRecoveredService(p.ServiceIndex)
+		}
+		r.results = r.results[:0]
+		sc.bringNextBatchForward(now, r)
+	}
+}
+
+// NextDueAt returns the earliest time at which DueProbes returns a probe, if nothing else
+// changes.
+func (sc *Scheduler) NextDueAt() time.Duration {
+	next := time.Duration(math.MaxInt64)
+	for _, r := range sc.recordByDirector {
+		if r.hasBuckets && r.awaited == 0 {
+			next = min(next, r.nextProbeAt)
+		}
+	}
+	return max(next, sc.budget.availableAt(minBatchBudget))
+}
+
+// Report returns this director's probe results. The caller sets LANReach, HasReducedShare and
+// RouterID.
+func (sc *Scheduler) Report(now time.Duration) Report {
+	r := Report{ViewByDirector: map[string]View{}, Services: ServiceResults{ListID: sc.listID}}
+	for name, record := range sc.recordByDirector {
+		v := record.reportedView(now)
+		if v == ViewServing && sc.isUnfitForComparison(now, record) {
+			v = ViewDoubtful
+		}
+		if v != ViewUnknown {
+			r.ViewByDirector[name] = v
+		}
+		r.WasACKProbeAnswered = r.WasACKProbeAnswered || record.ackAnsweredAt != 0 && now-record.ackAnsweredAt < ackAnswerLifetime
+		if record.hasBuckets && !sc.reports[name].HasReducedShare {
+			sc.addServiceResults(&r.Services, record)
+		}
+	}
+	return r
+}
+
+// addServiceResults adds what the probes through one director show about the services.
+func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
+	if r.hasFailedEverywhere() && (r.view == ViewUnclear || r.view == ViewNoRealServer) {
+		// The clients that are hashed like this director fail, whoever is to blame.
+		results.Failing |= sc.pinningServices()
+	}
+	if !r.view.isFinal() {
+		results.Answered |= r.servicesWhere((*serviceRecord).isAnswered)
+		results.Failing |= r.servicesWhere(func(s *serviceRecord) bool { return s.isFailing && !s.isExcused() })
+		results.HasScatteredFailures = results.HasScatteredFailures || r.scatter >= scatterForDeadServers
+	}
+}
+
+// isUnfitForComparison reports whether a director that serves only a part of its connections must
+// not be the evidence against one that seems to reach no real server. The probers of that director
+// may not have heard of the dead real servers yet, or not have found the few that are back.
+func (sc *Scheduler) isUnfitForComparison(now time.Duration, r *peerRecord) bool {
+	hasJustRecovered := now < r.reportDoubtfulUntil+doubtfulRoundsAfterPartialRecovery*sc.roundInterval
+	return r.scatter >= scatterForDoubt && (sc.IsHurried(now) || hasJustRecovered) && sc.isAnyViewReported(ViewNoRealServer)
+}
+
+func (sc *Scheduler) isAnyViewReported(view View) bool {
+	for _, r := range sc.reports {
+		for _, v := range r.ViewByDirector {
+			if v == view {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// ForgetResults discards the results of all probes so far.
+func (sc *Scheduler) ForgetResults() { clear(sc.recordByDirector) }

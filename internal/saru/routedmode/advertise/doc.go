@@ -1,0 +1,34 @@
+// Package advertise tells the routing daemon how fit this director is, in mode routed.
+//
+// saru speaks no routing protocol. It puts the virtual addresses on two dummy interfaces, and
+// BIRD or FRR exports what it finds there:
+//
+//	local facts ──Decide──► Decision ──Interfaces.Apply──► saru-fit   preferred, with a lifetime
+//	                                                       saru-last  last resort, permanent
+//	                                                       saru-local and lo: local, never exported
+//
+// What must hold:
+//
+//   - The decision depends on facts of this director alone: never on buckets, the lease, a
+//     quorum or another director. The exception is a syncd that hears no peer, since only
+//     the others show whether it lacks any connections.
+//   - An address on saru-fit always has a lifetime, so it outlives nobody by more than that.
+//   - A fact that is not known yet changes nothing in the kernel, so a restart changes no route.
+//   - An address stays local after its route is withdrawn, because packets are still on their way.
+//
+// # Files
+//
+//	state.go       the state as a function of the facts; no I/O
+//	cutoff.go      when a syncd that hears no peer is at fault; no I/O
+//	drain.go       when a drain is complete; no I/O. Its linger is in settings/routed.go
+//	traffic.go     packets and clients over time, and what their absence means; no I/O
+//	session.go     whether the routing daemon has a session; no I/O
+//	interfaces.go  the interfaces, and each share's addresses on them
+//	local.go       what keeps the addresses local
+//	order.go       the order of changes that FRR 8.4 needs
+//	hostroutes.go  what FRR 10 needs for host addresses
+//	strays.go      finds a virtual address on another interface
+//	netlink.go     the requests for links, addresses and local routes
+//	meter.go       counts the clients' packets, with the socket filter of meter_program.go
+//	counter.go     the nftables table that counts them where bpf(2) is not permitted
+package advertise

@@ -1,0 +1,58 @@
+package advertise
+
+import "time"
+
+const (
+	// routerPatience is how long a drain lets the routers, or a cloud's balancer, take to follow.
+	routerPatience = 30 * time.Second
+	// stopPatience replaces routerPatience when saru stops.
+	stopPatience = 10 * time.Second
+	// lastDirectorPatience replaces both when the packets have nowhere else to go.
+	lastDirectorPatience = 3 * time.Second
+	// HandOverTimeout bounds one request to syncd to hand its connections over.
+	HandOverTimeout = 5 * time.Second
+	// MaxDrainTime bounds a drain with the longest share.route.linger.
+	MaxDrainTime = routerPatience + time.Minute + 4*HandOverTimeout
+)
+
+// A Drain decides when a director that has given up its preferred route gets no more packets.
+type Drain struct {
+	// BeganAt is when the route changed.
+	BeganAt time.Time
+	// Linger is share.route.linger.
+	Linger     time.Duration
+	IsStopping bool
+	// TrustedUntil is how long a balancer may still send new clients, however silent they are now.
+	TrustedUntil time.Time
+}
+
+// Progress is the result of Drain.Judge.
+type Progress uint8
+
+// The values of Progress.
+const (
+	DrainGoesOn Progress = iota
+	// DrainIsComplete means that no packet has come for the time Linger.
+	DrainIsComplete
+	// DrainIsStuck means that packets come later than the routers' delay explains.
+	DrainIsStuck
+)
+
+// Judge returns the drain's progress. isLastDirector means that the routers have no better route.
+func (d Drain) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress {
+	patience := routerPatience
+	if isLastDirector {
+		patience = lastDirectorPatience
+	} else if d.IsStopping {
+		patience = stopPatience
+	}
+	switch {
+	case now.Before(d.TrustedUntil) && now.Sub(d.BeganAt) < patience:
+		return DrainGoesOn
+	case now.Sub(d.BeganAt) >= d.Linger && now.Sub(lastPacketAt) >= d.Linger && lastPacketAt.Before(now):
+		return DrainIsComplete
+	case lastPacketAt.Sub(d.BeganAt) >= patience:
+		return DrainIsStuck
+	}
+	return DrainGoesOn
+}
