@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"os"
 	"os/signal"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -19,15 +21,17 @@ import (
 	"saru/internal/interdaemon/inherit"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/handshake"
-	"saru/internal/saru/host/arp"
-	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host"
 	"saru/internal/saru/host/services"
+	"saru/internal/saru/lanmode"
+	"saru/internal/saru/lease/addrlist"
+	"saru/internal/saru/mode/fastpath"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/programs/track"
+	"saru/internal/saru/routedmode"
 	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
-	"saru/partition/lan"
 )
 
 // Options holds Run's parameters besides the configuration.
@@ -65,20 +69,11 @@ type process struct {
 	verdictChanges chan struct{}
 	// files says whether saru could start again.
 	files *filewatch.Watcher
-	// serviceReader reads the virtual services once for all shares.
-	serviceReader *services.Reader
+	host  *host.Machine
 	// trackers runs each tracker once for all shares.
 	trackers *track.Set
-	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
-	lanChanges *lan.Changes
-	// sysctlClaimsDir records the sysctls that the shares and syncd need for NAT.
-	sysctlClaimsDir string
 	// routeInterfaces holds the interfaces that the routed shares have in common.
 	routeInterfaces advertise.Interfaces
-	// arpAgents ask the hosts on each interface for all shares together.
-	arpAgents arp.Agents
-	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
-	ownerNetworks *floatingip.Registry
 
 	handshakeSampler handshake.Sampler
 }
@@ -112,8 +107,8 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
-	p.sysctlClaimsDir = inherit.SysctlClaimsDir(cfg.ControlSocket)
+	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p.host = &host.Machine{ServiceReader: services.NewReader(), SysctlClaimsDir: inherit.SysctlClaimsDir(cfg.ControlSocket), IsVIP: p.isVirtualAddress}
 	p.verdictChanges = make(chan struct{}, 1)
 	p.files = filewatch.New(o.Log, o.ConfigPath, p.validateFiles)
 	for _, s := range cfg.Shares {
@@ -146,7 +141,7 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 			return sh.run(ctx, opened[sh], ready)
 		})
 	}
-	g.Go(func() error { return p.serviceReader.Watch(ctx) })
+	g.Go(func() error { return p.host.ServiceReader.Watch(ctx) })
 	g.Go(func() error { return p.trackers.Run(ctx) })
 	g.Go(func() error { return p.files.Run(ctx, nil) })
 	g.Go(func() error { return p.reloadOnRequest(ctx, hangups) })
@@ -170,17 +165,10 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 			return nil, err
 		}
 	}
-	if p.lanChanges, err = openStateFiles(cfg.ControlSocket); err != nil {
+	if err := p.host.OpenStateFiles(p.Log, cfg.ControlSocket); err != nil {
 		return nil, err
 	}
-	p.lanChanges.OwnCallsFailed = func(err error) {
-		p.Log.Warn("programs on this director may not reach the virtual services; clients are not affected", "err", err)
-	}
-	for _, err := range p.lanChanges.Damaged {
-		p.Log.Warn("cannot read a state file; sysctls changed by an earlier run will not be restored", "err", err)
-	}
-	p.openOwnerNetworkRegistry(cfg.ControlSocket)
-	removeLeftoverFastPaths(p.Log)
+	fastpath.RemoveLeftovers(p.Log)
 	opened = map[*share]*runningShare{}
 	for _, sh := range p.shares {
 		if len(sh.settings().MissingPrerequisites) > 0 {
@@ -191,9 +179,8 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 			return opened, err
 		}
 	}
-	p.removeUnrecordedOwnerNetwork(cfg.Shares)
-	removeLeftoverKernelState(p.Log, p.lanChanges, &p.routeInterfaces, cfg.Shares)
-	if err := p.lanChanges.SaveError(); err != nil {
+	p.removeLeftoverKernelState(cfg.Shares)
+	if err := p.host.LANChanges.SaveError(); err != nil {
 		p.Log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
 	}
 	return opened, nil
@@ -203,7 +190,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 // It is called for every GET /status and every scrape of the metrics, even while the share
 // waits to start.
 func (p *process) addStatus(st *api.Status) {
-	st.Version, st.IPVSConnections = p.Version, readIPVSConnections()
+	st.Version, st.IPVSConnections = p.Version, services.ReadConnectionCount()
 	st.FindsInterfaces = true
 	st.Trackers = p.trackers.Status()
 	if keys := p.keys.Fingerprints(); keys.File != "" {
@@ -218,4 +205,40 @@ func (p *process) setLogLevel(debug bool) {
 	} else {
 		p.LogLevel.Set(slog.LevelInfo)
 	}
+}
+
+// removeLeftoverKernelState removes the tables, programs and addresses of an earlier saru
+// process that no share needs now. Call it only after every share has installed its own
+// filter, which admits nothing yet. Otherwise removing an old table would let packets in
+// unfiltered.
+func (p *process) removeLeftoverKernelState(all []*settings.Share) {
+	host.RemoveUnrecordedFloatingIPs(p.Log, all)
+	onLAN, lanErr := lanmode.RemoveLeftovers(p.host.LANChanges, all)
+	routed, routedErr := routedmode.RemoveLeftovers(&p.routeInterfaces, all)
+	if removed := slices.Concat(onLAN, routed); len(removed) > 0 {
+		p.Log.Info("removed kernel state left by an earlier run", "removed", removed)
+	}
+	// A node that serves nothing may lack nftables, or the privileges to list its tables.
+	if err := errors.Join(lanErr, routedErr); err != nil && slices.ContainsFunc(all, (*settings.Share).HasAddresses) {
+		p.Log.Warn("cannot remove kernel state left by an earlier run", "err", err)
+	}
+}
+
+// isVirtualAddress reports whether a is a virtual address of any share of this process.
+func (p *process) isVirtualAddress(a netip.Addr) bool {
+	return slices.ContainsFunc(p.shares, func(sh *share) bool {
+		held := sh.heldAddresses.Load()
+		return held != nil && slices.ContainsFunc(held.VIPs, func(v netip.Prefix) bool { return v.Contains(a) })
+	})
+}
+
+// listHeldAddresses returns the addresses of each share that has run, by its id.
+func (p *process) listHeldAddresses() map[int]addrlist.List {
+	all := map[int]addrlist.List{}
+	for _, sh := range p.shares {
+		if held := sh.heldAddresses.Load(); held != nil {
+			all[sh.id] = *held
+		}
+	}
+	return all
 }

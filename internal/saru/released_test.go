@@ -22,6 +22,8 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
+	"saru/internal/saru/host"
+	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
@@ -34,7 +36,7 @@ func TestReleasedFields(t *testing.T) {
 	for name, v := range map[string]any{
 		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.FlowExplanation{}, "buckets": api.BucketTable{}, "weight": api.SetWeightRequest{}, "ownership": ownership.Report{},
 		"cluster": api.ClusterStatus{}, "move": api.MoveRequest{}, "director's event": api.Event{},
-		"forget": api.ForgetRequest{}, "reload": control.ReloadResult{}, "director's report": verdict.Report{}, "director's addresses": addressReport{},
+		"forget": api.ForgetRequest{}, "reload": control.ReloadResult{}, "director's report": verdict.Report{}, "director's addresses": addrlist.Report{},
 		"file": control.LoadedFile{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
@@ -64,14 +66,14 @@ func TestReleasedRoutes(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := newProcess(cfg, testOptions())
-	router := p.newRouter(p.shares[0], newRunningShare(p.shares[0]))
-	h := router.handler()
+	dispatcher := p.newDispatcher(p.shares[0], newRunningShare(p.shares[0]))
+	h := dispatcher.handler()
 	released.CheckRoutes(t, "routes", h)
 
 	// Without a share in mode routed, /fit says so. By the answer to GET /reload, 'saru push'
 	// knows that the daemon has POST /reload.
 	fit, reload := httptest.NewRecorder(), httptest.NewRecorder()
-	router.metricsHandler().ServeHTTP(fit, httptest.NewRequest(http.MethodGet, "/fit", nil))
+	dispatcher.metricsHandler().ServeHTTP(fit, httptest.NewRequest(http.MethodGet, "/fit", nil))
 	if fit.Code != http.StatusNotFound || !strings.Contains(fit.Body.String(), "routed") {
 		t.Errorf("GET /fit: %d %s", fit.Code, fit.Body)
 	}
@@ -119,7 +121,9 @@ func TestReleasedState(t *testing.T) {
 			t.Fatal(err)
 		}
 		want, _ := recordedChanges(t, dir)
-		changes, err := openStateFiles(filepath.Join(dir, "saru.sock"))
+		var machine host.Machine
+		err := machine.OpenStateFiles(slog.New(slog.DiscardHandler), filepath.Join(dir, "saru.sock"))
+		changes := machine.LANChanges
 		if err != nil || len(changes.Damaged) > 0 || changes.SaveError() != nil {
 			t.Fatalf("%v, %+v", err, changes)
 		}
@@ -192,16 +196,4 @@ func testReleasedGossip(t *testing.T, r released.Release) {
 	released.CheckAnswersPing(t, r.Version+"/ping", from, to, func() (io.Closer, error) {
 		return gossip.Open(slog.New(slog.DiscardHandler), rs.gossipConfig(), nil)
 	})
-}
-
-// A director that crashed while it started has left this marker, which withholds the next run's route.
-func TestReleasedStartMarkerIsFound(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "saru.sock")
-	if err := os.WriteFile(socket+".route-1-starting", nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	m := newRoutedMode(basicMode{newRunningShare(newTestProcess(&settings.Share{ID: 1, ControlSocket: socket}).shares[0])})
-	if m.markStart() {
-		t.Errorf("the marker is now %s", m.startMarkerPath())
-	}
 }

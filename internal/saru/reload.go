@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -130,7 +129,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result r
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
 	if previous.CheckInterfacesFound() != nil {
 		// The share has waited for its interfaces, and only the settings of its start have their names.
-		previous = rs.startSettings
+		previous = rs.live.Start
 	}
 	restartKeys := rs.listRestartKeys()
 	rs.restartKeys.Store(&restartKeys)
@@ -140,7 +139,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result r
 	rs.process.trackers.Configure(req.config.Trackers)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
-	sh.hostNetwork.wasReloaded.Store(true)
+	sh.hostNetwork.NoteReload()
 	rs.addresses.request(next)
 	for _, c := range settings.ChangedKeys(&previous.File, &next.File) {
 		if slices.Contains(restartKeys, c.Key) {
@@ -165,7 +164,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result r
 // logChangesNeedingRestart logs how cfg differs from the share's start in the given keys.
 func (rs *runningShare) logChangesNeedingRestart(cfg *settings.Config, restartKeys []string) {
 	next := cfg.Share(rs.share.id)
-	for _, c := range settings.ChangedKeys(&rs.startSettings.File, &next.File) {
+	for _, c := range settings.ChangedKeys(&rs.live.Start.File, &next.File) {
 		if slices.Contains(restartKeys, c.Key) {
 			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
 		}
@@ -197,32 +196,19 @@ func describeSettingChange(c settings.KeyChange) string {
 // canReloadVoters reports whether a reload applies next.Voters. It does not if the quorum policy
 // changes too, or this node's name, which can depend on the list.
 func (rs *runningShare) canReloadVoters(next *settings.Share) bool {
-	return len(next.Voters) > 0 && len(rs.startSettings.Voters) > 0 && next.NodeName == rs.startSettings.NodeName
+	return len(next.Voters) > 0 && len(rs.live.Start.Voters) > 0 && next.NodeName == rs.live.Start.NodeName
 }
 
 // listVoters returns the value of cluster.voters that is in force.
 func (rs *runningShare) listVoters() []string {
-	if s := rs.share.acceptedConfig.Load().Share(rs.share.id); rs.canReloadVoters(s) {
+	if s := rs.live.Reloaded(); rs.canReloadVoters(s) {
 		return s.File.Cluster.Voters
 	}
-	return rs.startSettings.File.Cluster.Voters
+	return rs.live.Start.File.Cluster.Voters
 }
 
 // logSettingChange logs a change of settings, and keeps it as an event.
 func (rs *runningShare) logSettingChange(format string, args ...any) {
 	rs.log.Info(fmt.Sprintf(format, args...))
 	rs.events.Note(eventlog.KindSettings, format, args...)
-}
-
-// loadJoinAddrs returns cluster.join as of the last reload.
-func (rs *runningShare) loadJoinAddrs() []netip.AddrPort {
-	if s := rs.share.acceptedConfig.Load().Share(rs.share.id); s != nil {
-		return s.JoinAddrs
-	}
-	return rs.startSettings.JoinAddrs
-}
-
-// loadPingNodes returns cluster.ping as of the last reload.
-func (rs *runningShare) loadPingNodes() []netip.Addr {
-	return rs.share.acceptedConfig.Load().Share(rs.share.id).PingNodes
 }

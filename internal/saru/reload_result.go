@@ -128,8 +128,8 @@ func (req reloadRequest) answer(shareID int, result reloadAnswer, err error) {
 // listRestartKeys returns what the accepted configuration has, and the running share lacks until
 // a restart. It compares with the share's start, so it includes the changes of earlier reloads.
 func (rs *runningShare) listRestartKeys() (keys []string) {
-	cfg := rs.share.acceptedConfig.Load()
-	start, next := rs.startSettings, cfg.Share(rs.share.id)
+	cfg := rs.live.LoadConfig()
+	start, next := rs.live.Start, cfg.Share(rs.share.id)
 	for _, c := range settings.ChangedKeys(&start.File, &next.File) {
 		if rs.needsRestart(c.Key, next) {
 			keys = append(keys, c.Key)

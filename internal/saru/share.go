@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,7 +13,9 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/fitness/addrloss"
 	"saru/internal/saru/lease/addrlist"
+	"saru/internal/saru/routedmode"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"
@@ -49,9 +53,9 @@ type share struct {
 	reloadError atomic.Pointer[string]
 	lastPlanID  atomic.Pointer[cachedPlanID]
 	// routed is set once a share in mode routed is open.
-	routed atomic.Pointer[routedMode]
+	routed atomic.Pointer[routedmode.Mode]
 
-	hostNetwork hostNetwork
+	hostNetwork addrloss.HostNetwork
 	// isRestarting is true if the last runningShare has ended only to start anew. Only
 	// the goroutine of run uses it.
 	isRestarting bool
@@ -106,15 +110,11 @@ func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err e
 		sh.log.Warn("restarting the share", "why", err)
 		rs = sh.restart(ctx, rs)
 		if rs != nil && errors.Is(err, seal.ErrRestored) {
-			rs.events.Add(eventlog.Event{Kind: eventlog.KindRestore, Subject: rs.startSettings.NodeName, Text: seal.ErrRestored.Error(), IsTrouble: true})
+			rs.events.Add(eventlog.Event{Kind: eventlog.KindRestore, Subject: rs.live.Start.NodeName, Text: seal.ErrRestored.Error(), IsTrouble: true})
 		}
 	}
 	return nil
 }
-
-// keepsKernelState reports whether a share that closes now leaves its kernel state. That is only
-// for the exit: a filter that stays keeps the socket of the lease, which the next one needs.
-func (sh *share) keepsKernelState() bool { return sh.process.KeepKernelState && !sh.isRestarting }
 
 // restart opens a new runningShare in place of ended, as soon as the machine has the
 // configured interfaces and addresses again. It may have to retry, since the new interface can
@@ -229,4 +229,20 @@ func (sh *share) clearRunningShare() {
 	sh.runningMu.Lock()
 	defer sh.runningMu.Unlock()
 	sh.running, sh.runningCtx = nil, nil
+}
+
+// loadRunningShare returns nil while the share waits or restarts. The result may be closed at any
+// time, so the caller must not use its engine or its kernel state.
+func (sh *share) loadRunningShare() *runningShare {
+	sh.runningMu.RLock()
+	defer sh.runningMu.RUnlock()
+	return sh.running
+}
+
+// recordHeldAddresses sets sh.heldAddresses.
+func (sh *share) recordHeldAddresses(vips []netip.Prefix) {
+	held := &addrlist.List{VIPs: vips, Since: time.Now()}
+	if old := sh.heldAddresses.Load(); old == nil || !slices.Equal(old.VIPs, vips) {
+		sh.heldAddresses.Store(held)
+	}
 }

@@ -55,8 +55,8 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	st.Daemons = rs.describeDaemons()
 	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
 	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
-	st.Share.FastPath = rs.fastPath.status()
-	filter := rs.mode.addCounters(st)
+	st.Share.FastPath = rs.fastPath.Status()
+	filter := rs.mode.AddCounters(st)
 	st.Verdict, err = rs.decideVerdict(ctx, st, snap, filter)
 	return st, err
 }
@@ -64,8 +64,8 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 // protocolStatus returns the part of the status that needs no request to the kernel. It is cheap
 // enough to be taken every second.
 func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engine.StateReport, error) {
-	s, st := rs.startSettings, rs.share.configuredStatus()
-	st.Share.Services, st.Share.DivisionBlockedReason = listSpeciallyDividedServices(rs.loadCurrentSettings()), rs.divisionUpdater.BlockedReason()
+	s, st := rs.live.Start, rs.share.configuredStatus()
+	st.Share.Services, st.Share.DivisionBlockedReason = listSpeciallyDividedServices(rs.live.Load()), rs.divisionUpdater.BlockedReason()
 	if keys := rs.restartKeys.Load(); keys != nil {
 		st.RestartKeys = *keys
 	}
@@ -86,13 +86,13 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	if s.ElectsOwner() {
 		addOwnerStatus(st, &snap.Snapshot)
 	}
-	rs.mode.addStatus(st)
+	rs.mode.AddStatus(st)
 	st.AddressConflicts, st.AddressConflictCount = rs.lanWatcher.AddressConflicts.Recent(time.Now())
 	st.SyncdStatus = rs.syncdMonitor.Status()
 	if rs.metricsServer != nil {
 		st.MetricsListenError = rs.metricsServer.ListenFailure()
 	}
-	st.Notify, st.RemoteRequestsRefused = rs.notifier.Status(), rs.remoteServer.RefusedRequests()
+	st.Notify, st.RemoteRequestsRefused = rs.notifier.Status(), rs.directors.RefusedRequests()
 	return st, snap, nil
 }
 
@@ -101,7 +101,7 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 	gossiped := rs.gossip.Members()
 	found, probes := rs.prober.Status()
 	st.ProbeCountByOutcome = probes
-	sampled := rs.handshakes.Load()
+	sampled := rs.handshakes.Findings()
 	st.HandshakeCountByOutcome = map[string]uint64{"completed": sampled.Completed, "unanswered": sampled.Unanswered, "skipped": sampled.Skipped}
 	st.Quorum = api.QuorumStatus{Policy: snap.Policy, VotersHeard: snap.Have, VotersNeeded: snap.Need}
 	for i, m := range snap.Members {
@@ -124,7 +124,7 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 			ms.Weight = 1
 		}
 		if i == 0 {
-			ms.Addr, ms.Version = rs.startSettings.BindAddr.Addr().String(), rs.process.Version
+			ms.Addr, ms.Version = rs.live.Start.BindAddr.Addr().String(), rs.process.Version
 		}
 		delete(gossiped, m.Name)
 		if i == 0 || !rs.share.isForgotten(ms) {
@@ -148,39 +148,6 @@ func nameInGossip(gossiped map[string]gossip.Peer, id membership.NodeID) string 
 		}
 	}
 	return ""
-}
-
-func (ls *lanShare) addFilterStatus(st *api.Status) {
-	if auto, is := ls.filter.(*autoBackend); is {
-		choice := auto.choice.Load()
-		st.Filter.Backend = choice.name
-		st.Filter.BackendReason = choice.why
-		st.Filter.XDP = choice.usesXDP
-	}
-	f, err := ls.filter.Stats()
-	if err != nil {
-		st.Filter.ReadError = err.Error()
-		return
-	}
-	o := &st.Filter
-	o.AcceptedPackets = f.Accepted
-	o.DroppedPackets = f.Dropped()
-	o.PacketsDroppedWithoutLease = f.Lapsed
-	o.PacketsToOwnMAC = f.Own
-	o.PacketsDroppedWithoutReset = f.Silenced
-	o.QueuedPackets = f.Waiting
-	o.QueueOverrunPackets = f.Overruns
-	o.QueueFlushedPackets = f.Flushed
-	o.FloodedBytes = f.Bytes
-	o.UnmatchedNATRepliesDropped, o.RateLimitedFragments = f.Leaks, f.Flood
-	o.BucketsSuppressingResets, o.IsIntact = f.Settling.Len(), f.Intact
-	if len(ls.clientLANs) > 1 {
-		// The filter of an interface also sees its VLANs' frames, before their own relabelers do.
-		// Those are not misdirected.
-		o.PacketsToOwnMAC = 0
-	} else if f.OwnSender != nil {
-		o.LastSenderToOwnMAC = f.OwnSender.String()
-	}
 }
 
 // listSpeciallyDividedServices lists the services that are divided differently from the
@@ -228,7 +195,7 @@ func (rs *runningShare) countLimitHits(e engine.LimitHitCounts) map[string]uint6
 		"gossip_connections":  streams,
 		"gossip_datagrams":    datagrams,
 		"claimants":           rs.lanWatcher.AddressConflicts.UnlistedClaimCount(),
-		"lan_messages":        0, // lanShare.addCounters counts these.
+		"lan_messages":        0, // Package lanmode counts these.
 		"start_delay":         e.LateAddressConflicts,
 		"unknown_senders":     e.UnknownSenderDrops,
 		"foreigners":          e.UnreportedRejections,

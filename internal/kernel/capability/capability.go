@@ -79,3 +79,6 @@ func RunWithoutPerfmon(f func() error) error {
 	}()
 	return f()
 }
+
+// BPFRequirements is what backend bpf needs of the kernel.
+const BPFRequirements = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"

@@ -5,8 +5,15 @@ import (
 	"slices"
 	"strings"
 	"time"
+)
 
-	"saru/internal/saru/fitness/proberules"
+// These values of ProbeStatus.Result say what became of the latest probes through a director.
+const (
+	ProbeResultServing      = "answered"
+	ProbeResultUnclear      = "unclear"
+	ProbeResultNoRealServer = "answered by no real server"
+	ProbeResultRefusing     = "refused"
+	ProbeResultSilent       = "not answered"
 )
 
 // ProbeResultReached is a value of ProbeStatus.Result. It means that the director replies at a
@@ -19,7 +26,7 @@ const ProbeResultBlocked = "blocked"
 
 // IsUnanswered reports whether clients get no answer through the director, whatever the cause.
 func (s *ProbeStatus) IsUnanswered() bool {
-	return slices.Contains([]string{proberules.ViewNoRealServer.String(), proberules.ViewRefusing.String(), proberules.ViewSilent.String()}, s.Result)
+	return slices.Contains([]string{ProbeResultNoRealServer, ProbeResultRefusing, ProbeResultSilent}, s.Result)
 }
 
 // FailureText describes which probes fail, which directors sent them, and the possible causes.

@@ -10,4 +10,8 @@
 //   - The daemon decides the verdict. Only released.go makes one, for daemons that send none.
 //   - Nothing here asks the kernel, and only Client asks the daemon.
 //   - A director that does not answer is named, and does not hide the other answers.
+//
+// # Packages below
+//
+//	remote  carries a request to another director
 package api

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"saru/internal/saru/fault"
-	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/verdict"
 )
 
@@ -46,8 +45,8 @@ func (st *Status) decideWithoutReports() *verdict.Verdict {
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason, OpenBuckets: m.OpenBuckets,
 			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)),
 			Probes: verdict.ProbeResult{
-				IsAnswered: p.Result == proberules.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
-				IsSilentAlone: isAnyReached && p.Result == proberules.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
+				IsAnswered: p.Result == ProbeResultServing, IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
+				IsSilentAlone: isAnyReached && p.Result == ProbeResultUnclear, Failure: p.FailureText(), Since: p.ResultChangedAt,
 			},
 		})
 	}

@@ -14,9 +14,12 @@ import (
 	"saru/health"
 	"saru/internal/base/printable"
 	"saru/internal/daemon/checklist"
+	"saru/internal/kernel/capability"
 	"saru/internal/kernel/tablesize"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/ifcheck"
+	"saru/internal/saru/mode/fastpath"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 	"saru/partition/bpf"
@@ -121,7 +124,7 @@ func describeShare(s *settings.Share) string {
 func listBPFSupport(l *checklist.List, cfg *settings.Config) {
 	err := bpf.Probe(bpf.Options{WithoutPerfmon: true})
 	if errors.Is(err, nft.ErrNotSupported) {
-		err = fmt.Errorf("%w; it needs %s", err, bpfRequirements)
+		err = fmt.Errorf("%w; it needs %s", err, capability.BPFRequirements)
 	}
 	if errors.Is(err, nft.ErrNotSupported) && bpf.Probe(bpf.Options{}) == nil {
 		err = errors.New("this kernel takes the program only with CAP_PERFMON; " + perfmonAdvice)
@@ -154,7 +157,7 @@ func checkMachine(s *settings.Share, how inspection) error {
 	if err := RecordMissingPrerequisites(s); err != nil {
 		return err
 	}
-	errs := append(slices.Clone(s.MissingPrerequisites), checkFastPath(s))
+	errs := append(slices.Clone(s.MissingPrerequisites), fastpath.Check(s))
 	if how.allowsStrayVIPs {
 		return errors.Join(errs...)
 	}
@@ -177,7 +180,7 @@ func strayVIPsError(all []strayVIP, isLocalOnOwner bool) error {
 		addrs = append(addrs, a.prefix.Addr())
 	}
 	device := all[0].device
-	advice := adviceToLeaveAddresses(addrs.choose("it", "them")) + "; otherwise " + AdviceToRemoveAddress(all[0].prefix, device)
+	advice := adviceToLeaveAddresses(addrs.choose("it", "them")) + "; otherwise " + ifcheck.AdviceToRemoveAddress(all[0].prefix, device)
 	switch isSingle := len(addrs) == 1; {
 	case isSingle && isLocalOnOwner:
 		return fmt.Errorf("%v is on %s of this machine, which keeps it as a standby; %s", addrs, device, advice)
@@ -246,7 +249,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 	}
 	addedBySaru := floatingip.ListOwnAddrs(s)
 	if stray := addressList(slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] })); len(stray) > 0 && !how.allowsStrayVIPs {
-		l.Warnf("addresses", "%s%v is on %s: %s", stray.choose("", "each of "), stray, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
+		l.Warnf("addresses", "%s%v is on %s: %s", stray.choose("", "each of "), stray, device, ifcheck.DescribeStrayVIPHarm(s.OwnerNetwork != nil))
 	}
 	found, err := lan.Probe(context.Background(), device, ask, chooseProbeTime(len(ask)))
 	if err != nil {

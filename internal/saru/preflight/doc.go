@@ -7,4 +7,8 @@
 //   - No check leaves anything behind in the kernel.
 //   - A fault that may pass by itself is reported by config.NotReadyf. A missing kernel
 //     feature that needs another configuration is reported by config.Invalidf.
+//
+// # Packages below
+//
+//	firewall  the ports and rules that the daemons need; 'saru check --firewall'
 package preflight

@@ -7,12 +7,12 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 
 	"saru/internal/config"
+	"saru/internal/kernel/capability"
 	"saru/internal/kernel/claimfilter"
 	"saru/internal/kernel/sysctl"
+	"saru/internal/saru/lanmode/filter"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 	"saru/partition/bpf"
@@ -35,7 +35,7 @@ func CheckKernel(s *settings.Share) error {
 			return err
 		}
 	}
-	if s.Mode.UsesOwnMAC() && !RunsWithoutRelabeler(s) {
+	if s.Mode.UsesOwnMAC() && !filter.RunsWithoutRelabeler(s) {
 		err := forward.Probe()
 		if errors.Is(err, os.ErrPermission) {
 			err = fmt.Errorf("%w; without CAP_BPF on the host use mode flood, or mode single with one interface, no share.inside and backend auto or nftables", err)
@@ -53,20 +53,6 @@ func CheckKernel(s *settings.Share) error {
 		}
 	}
 	return nil
-}
-
-// isBPFForbidden asks the kernel only once, so that a share's filter and mode agree. EACCES does not
-// count, since the verifier refuses a program with it.
-var isBPFForbidden = sync.OnceValue(func() bool { return errors.Is(forward.Probe(), syscall.EPERM) })
-
-// RunsWithoutRelabeler reports whether a share in mode single must rely on nftables alone, as in an
-// unprivileged container. Its filter then checks the lease on frames to the interface's own MAC,
-// which it can do for one interface.
-func RunsWithoutRelabeler(s *settings.Share) bool {
-	if !s.Mode.RewritesDestinationMAC() || s.Backend == settings.BackendBPF || s.Backend == settings.BackendNfqueue {
-		return false
-	}
-	return s.RealServerSide == nil && len(s.FurtherInterfaces()) == 0 && isBPFForbidden()
 }
 
 // probeClaimFilter returns a configuration error if the kernel would answer for the addresses on
@@ -105,9 +91,6 @@ func probeFilterSupport(backend string) error {
 	return fmt.Errorf("ask the kernel whether it can fence a share: %w", err)
 }
 
-// bpfRequirements is what backend bpf needs of the kernel.
-const bpfRequirements = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
-
 // perfmonAdvice says how backend bpf gets CAP_PERFMON.
 const perfmonAdvice = "for backend \"bpf\" under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/"
 
@@ -119,7 +102,7 @@ func probeBPF(s *settings.Share) error {
 	case errors.Is(err, bpf.ErrNeedsPerfmon):
 		return config.Invalidf("share.backend = %q: %v; %s, or use backend %q", s.Backend, err, perfmonAdvice, settings.BackendAuto)
 	case errors.Is(err, nft.ErrNotSupported):
-		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfRequirements, settings.BackendNftables)
+		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, capability.BPFRequirements, settings.BackendNftables)
 	case errors.Is(err, os.ErrPermission):
 		return config.Invalidf("share.backend = %q: %v; grant that, or use backend %q", s.Backend, err, settings.BackendAuto)
 	}

@@ -17,6 +17,7 @@ import (
 	"saru/internal/kernel/nl"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/ifcheck"
 	"saru/internal/saru/settings"
 )
 
@@ -117,7 +118,7 @@ func (l *lanAddresses) requireNotMachinesOwnAddress(s *settings.Share) error {
 	for _, a := range all {
 		if a.interfaceHasOnlyVIPs {
 			return config.NotReadyf("%s has %v, which is this machine's own address on %s; %s; otherwise share another address, or give %[3]s another one and %[5]s",
-				l.configKey, a.prefix.Addr(), a.device, adviceToLeaveAddresses("it"), AdviceToRemoveAddress(a.prefix, a.device))
+				l.configKey, a.prefix.Addr(), a.device, adviceToLeaveAddresses("it"), ifcheck.AdviceToRemoveAddress(a.prefix, a.device))
 		}
 	}
 	return err
@@ -131,12 +132,6 @@ type strayVIP struct {
 	// interfaceHasOnlyVIPs is set if the interface has only shared addresses, apart from link-local
 	// ones.
 	interfaceHasOnlyVIPs bool
-}
-
-// AdviceToRemoveAddress returns the advice to run the command that removes an address from an
-// interface.
-func AdviceToRemoveAddress(p netip.Prefix, device string) string {
-	return fmt.Sprintf("run 'ip addr del %v dev %s'", p, device)
 }
 
 // adviceToLeaveAddresses goes before the advice to remove addresses. During a migration the old
@@ -182,13 +177,4 @@ func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err 
 	}
 	slices.SortStableFunc(all, func(a, b strayVIP) int { return a.prefix.Compare(b.prefix) })
 	return all, nil
-}
-
-// DescribeStrayVIPHarm describes the harm of a virtual address that another program has put on
-// the LAN interface.
-func DescribeStrayVIPHarm(isLocalOnOwner bool) string {
-	if isLocalOnOwner {
-		return "it stays here when the share moves, and programs here then do not reach the owner"
-	}
-	return "this director answers for it with its own MAC, and gets all clients"
 }

@@ -106,3 +106,11 @@ func (f *File) validateElectingShare(s *Share) error {
 	_, err := config.LookupInterface("share.interface", s.Interface)
 	return s.RecordIfMissingPrerequisite(err)
 }
+
+// LANInterfaces returns the clients' interfaces, and under LVS-NAT also the real servers'.
+func (s *Share) LANInterfaces() []string {
+	if inside := s.RealServerSide; inside != nil && !slices.Contains(s.Interfaces(), inside.Interface) {
+		return slices.Concat(s.Interfaces(), []string{inside.Interface})
+	}
+	return s.Interfaces()
+}

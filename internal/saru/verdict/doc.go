@@ -34,4 +34,10 @@
 //	differences.go  the settings and daemons in which directors differ
 //	recent.go       the changes that are still under way, and so are no fault yet
 //	causes.go       the problems that only follow from others; daemons.go has those of the daemons
+//
+// # Packages below
+//
+//	changes   one line for each thing that happened, from the directors' events
+//	faultlog  an event for the beginning and the end of each director's faults
+//	reports   exchanges the directors' reports
 package verdict

@@ -15,7 +15,7 @@ const (
 	eagerSearchTime, lazySearchInterval = time.Minute, 30 * time.Second
 )
 
-// Sockets shows this machine's TCP sockets of BGPPort. *hostconns.PortWatcher is one.
+// Sockets shows this machine's TCP sockets of BGPPort. *tcpconns.PortWatcher is one.
 type Sockets interface {
 	IsStillConnected() bool
 	Search() (isConnected, isListening bool, err error)

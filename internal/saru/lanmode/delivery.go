@@ -1,0 +1,42 @@
+package lanmode
+
+import (
+	"saru/internal/base/task"
+	"saru/internal/desired"
+	"saru/internal/saru/api"
+	"saru/internal/saru/host/services"
+	"saru/membership"
+	"saru/partition/lan"
+)
+
+// A delivery brings the clients' frames to the director that serves them. The modes flood,
+// forward, auto and single each have one, in a file of that name.
+type delivery interface {
+	// open installs the mode's rules in the kernel. It is called after the packet filter is
+	// installed, and before the virtual addresses, the engine and gossip exist.
+	open() (deliveryHooks, error)
+	// tasks returns the mode's tasks. It is called once, when all parts of the share are open.
+	tasks() []task.Task
+	// addStatus fills in the mode's own fields, after the filter's counters.
+	addStatus(st *api.Status)
+	// close removes the mode's rules. It is called after the filter is gone, even if open failed.
+	close(isRestarting bool) error
+}
+
+// deliveryHooks connects a delivery to the other parts of its share. Every field is optional.
+type deliveryHooks struct {
+	// kernelRules lists the mode's kernel state. saru repairs it, and closes the share if the
+	// kernel refuses the repair.
+	kernelRules []desired.Object
+	// configureLAN adjusts the configuration of each LAN before it is opened.
+	configureLAN func(*lan.Config)
+	// onOpenBucketsChanged is called by the engine when any director opens or closes buckets.
+	// It must not block.
+	onOpenBucketsChanged func([]membership.Holding)
+	// wrapPlanLoader wraps the functions that load a new plan into the filter, so that they
+	// load it into the mode's rules too.
+	wrapPlanLoader func(services.PlanLoader) services.PlanLoader
+	// announcesVIPsWithBackoff makes the ARP announcements of the virtual addresses repeat at
+	// doubling intervals, instead of only a few times.
+	announcesVIPsWithBackoff bool
+}

@@ -1,0 +1,365 @@
+package lanmode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/base/prefix"
+	"saru/internal/base/task"
+	"saru/internal/config"
+	"saru/internal/desired"
+	"saru/internal/kernel/sysctl"
+	"saru/internal/kernel/underlay"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/fitness/lanwatch"
+	"saru/internal/saru/fitness/prober"
+	"saru/internal/saru/host/arp"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lanmode/filter"
+	"saru/internal/saru/lanmode/nat"
+	"saru/internal/saru/lease/engine"
+	"saru/internal/saru/lease/transport"
+	"saru/internal/saru/mode"
+	"saru/internal/saru/settings"
+	"saru/partition"
+	"saru/partition/bpf"
+	"saru/partition/lan"
+)
+
+// A Mode is the mode.Mode of the directors that take their clients from a LAN. It has what
+// the modes flood, forward, auto and single have in common: the filter, the virtual addresses and
+// the checks of the LAN.
+type Mode struct {
+	mode.Base
+	// Prober exists from Connect on.
+	Prober *prober.Monitor
+	// DivisionUpdater is nil unless the plan depends on the services in IPVS.
+	DivisionUpdater *services.DivisionUpdater
+
+	reconciler *desired.Reconciler
+	// servesLeftovers is set until the addresses of a killed keepalived are adopted.
+	servesLeftovers atomic.Bool
+	delivery        delivery
+	deliveryHooks   deliveryHooks
+	filter          filter.Backend
+	underlay        *underlay.Adapter
+	splitWatcher    *lanwatch.SplitWatcher
+	// arpPortByDevice has a port for each LAN. linkChecker is the one on share.interface.
+	arpPortByDevice map[string]*arp.Port
+	linkChecker     *arp.Port
+	// clientLANs has a LAN for each of the share's interfaces, beginning with share.interface.
+	clientLANs []*lan.LAN
+	// ownerMACs is nil unless the share has further interfaces.
+	ownerMACs *lanwatch.OwnerMACs
+	// realServerLAN is nil except under LVS-NAT.
+	realServerLAN *lan.LAN
+	// natSysctls has no sources except under full NAT.
+	natSysctls nat.Sysctls
+
+	// startedAt is when the share began to run, and so to listen to its peers.
+	startedAt time.Time
+	// announcers has an announcer for each opened LAN.
+	announcers []*arp.Announcer
+	// hasOpenBuckets belongs to the engine's turn. firstBucketsOpened gets a value when it becomes true.
+	hasOpenBuckets     bool
+	firstBucketsOpened chan struct{}
+	// restartRequests receives the reason why the share must restart.
+	restartRequests chan error
+	// revocationToken connects the engine to the filter. It is nil unless the mode may flood.
+	revocationToken *atomic.Uint32
+}
+
+// New returns the mode that the settings name. It installs nothing in the kernel yet.
+func New(c mode.Config) *Mode {
+	m := &Mode{Base: mode.Base{Config: c}, firstBucketsOpened: make(chan struct{}, 1), restartRequests: make(chan error, 1)}
+	switch name := m.Settings.Start.Mode; name {
+	case settings.ModeFlood:
+		m.delivery = &floodMode{common: m}
+		m.revocationToken = new(atomic.Uint32)
+	case settings.ModeForward:
+		m.delivery = newForwardMode(m)
+	case settings.ModeAuto:
+		m.delivery = &autoMode{forwardMode: newForwardMode(m)}
+		m.revocationToken = new(atomic.Uint32)
+	case settings.ModeSingle:
+		m.delivery = newSingleMode(m)
+	default:
+		panic("mode " + name.String() + " has no implementation")
+	}
+	return m
+}
+
+// Open installs a closed filter, and then adds the virtual addresses.
+func (m *Mode) Open(ctx context.Context, c *engine.Config) (context.Context, error) {
+	s, ipvs := m.Settings.Start, m.Host.ServiceReader
+	if s.DependsOnIPVSServices() {
+		ipvs.AddShare(s)
+		m.DivisionUpdater = services.NewDivisionUpdater(m.Log, &m.Settings.InForce, ipvs.Services)
+	}
+	m.natSysctls = nat.Sysctls{Claims: sysctl.Claims{Dir: m.Host.SysctlClaimsDir}, Sources: s.ListNATSources()}
+	if s.HasFullNAT {
+		if err := m.natSysctls.Restore(); err != nil {
+			return nil, err
+		}
+	}
+	m.OpenMulticastHeartbeatPath(c)
+	if err := m.openFilterAndLANs(c); err != nil {
+		return nil, err
+	}
+	c.Filter, c.LinkChecker = filter.Adapt(m.filter, s.Backend, m.FloatingIPs), m.linkChecker
+	c.RevocationToken = m.revocationToken
+	c.OnVIPsTaken = m.requestVIPAnnouncement
+	c.OnOpenBucketsChanged = m.noteOpenBuckets
+	if s.KeepsLocalConns() {
+		c.LocalConns = &localConnSource{mode: m}
+	}
+	return ctx, nil
+}
+
+// openEthernetHeartbeatPath opens the path of heartbeats in Ethernet frames on the clients' LAN.
+func (m *Mode) openEthernetHeartbeatPath(c *engine.Config) error {
+	s := m.Settings.Start
+	ifi, err := net.InterfaceByName(s.Interface)
+	if err != nil {
+		// The interface existed when the configuration was validated.
+		return fmt.Errorf("interface %q: %w: %w", s.Interface, transport.ErrInterfaceRecreated, err)
+	}
+	to := s.MAC
+	if s.Mode.UsesOwnMAC() {
+		to = transport.BroadcastMAC
+	}
+	frames, err := transport.OpenHeartbeatFramePath(ifi, to, s.Keys)
+	if err != nil {
+		return err
+	}
+	c.HeartbeatPaths = append(c.HeartbeatPaths, frames)
+	return nil
+}
+
+// openFilterAndLANs installs the packet filter, which admits nothing at first (rule H1 of
+// docs/internals/protocol.md). Then it installs the mode's rules, and only then adds the virtual
+// addresses.
+func (m *Mode) openFilterAndLANs(c *engine.Config) (err error) {
+	s := m.Settings.Start
+	if sendsPacketsOn(s) {
+		m.disableLRO()
+	}
+	if err := m.openEthernetHeartbeatPath(c); err != nil {
+		return err
+	}
+	if err := m.openARPPorts(); err != nil {
+		return err
+	}
+	cfg := m.Settings.Load().FilterConfig()
+	cfg.RevocationToken = m.revocationToken
+	cfg.AwaitsRelabeler = &m.servesLeftovers
+	m.filter, err = filter.Open(m.Log, m.Events, m.Settings.Load(), cfg, m.FastPath)
+	if errors.Is(err, bpf.ErrXDP) {
+		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
+	}
+	if err != nil {
+		// The filter binds a socket for the lease. That fails if another saru process has it,
+		// so report the error like a port in use.
+		return config.ListenErrorf(err, "%w", err)
+	}
+	if err := m.openUnderlay(); err != nil {
+		return err
+	}
+	if m.deliveryHooks, err = m.delivery.open(); err != nil {
+		return err
+	}
+	if err := m.openClientLANs(); err != nil || s.RealServerSide == nil {
+		return err
+	}
+	mac := s.RealServerSide.SharedMAC
+	if s.Mode.UsesOwnMAC() {
+		mac = s.RealServerSide.OwnMAC
+	}
+	m.realServerLAN, err = m.openLAN(s.RealServerSide.Interface, partition.Hosts(s.RealServerSide.GatewayAddr), mac)
+	return err
+}
+
+// Connect creates the prober and the check for a split LAN.
+func (m *Mode) Connect(p mode.Parts) {
+	m.Parts = p
+	if m.DivisionUpdater != nil {
+		m.DivisionUpdater.FindDivisionToJoin = m.AddressLists.FindDivisionToJoin
+	}
+	m.Notifier.KeepsOldRole = m.servesLeftovers.Load
+	m.LANWatcher.OnConflictEnded = m.requestVIPAnnouncement
+	m.LANWatcher.FindHostAddrs, m.LANWatcher.OwnerMACs = m.findHostAddrs, m.ownerMACs
+	m.splitWatcher = &lanwatch.SplitWatcher{
+		Log: m.Log, Engine: m.Engine, Device: m.Settings.Start.Interface, ARP: m.linkChecker, VIPs: m.Settings.VIPs, Needed: m.Engine.LANEvidenceNeeded(),
+		// Hosts on the side that was cut off have missed the announcements.
+		OnSplitEnded: m.requestVIPAnnouncement,
+	}
+	m.Prober = prober.NewMonitor(prober.Config{
+		Log: m.Log, Events: m.Events, Engine: m.Engine, Gossip: m.Gossip,
+		Settings: m.Settings.Load, CommonVIPs: m.AddressLists.FindCommonVIPs, Services: m.Host.ServiceReader.Services, FilterStats: m.filter.Stats, Diagnose: m.diagnoseProbeFailure,
+		LacksBindAddr: m.HostNetwork.LacksBindAddr, HasPoorLink: m.Engine.HasPoorLink, OwnerEngine: m.Engine, ServerStarter: m.Notifier,
+		LosesOwnPackets: m.linkChecker.HasLostRequests, Handshakes: m.Handshakes.Findings, WatchHandshakesClosely: m.Handshakes.Sampler.WatchClosely,
+		IsReadingOutdated: func(readAt time.Time) bool { return m.reconciler.IsOutdated(readAt) },
+		IsVirtual:         m.Host.IsVIP,
+		ARP:               m.linkChecker,
+	})
+}
+
+// Tasks returns the tasks that serve and observe the LANs.
+func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
+	m.reconciler = r
+	m.startedAt = time.Now()
+	m.warnOfFirewallAndLargeNetworks()
+	s, all := m.Settings.Start, []task.Task{m.Prober}
+	add := func(name string, do func(context.Context) error) { all = append(all, task.Func{Name: name, Do: do}) }
+	if queues, is := m.filter.(task.Task); is {
+		all = append(all, queues)
+	}
+	for _, l := range m.openedLANs() {
+		all = append(all, l)
+	}
+	if m.DivisionUpdater != nil {
+		add("services", m.adaptDivisionToIPVS)
+	}
+	all = append(all, m.TasksForWatchingIPVS(m.Engine.SetFault)...)
+	if s.UsesIPVS {
+		add("hook for resets", m.keepResetHook)
+	}
+	if s.UsesIPVS && !s.HasFullNAT {
+		isRemote := func(a netip.Addr) bool { return !a.IsLoopback() && a != s.BindAddr.Addr() && !m.Host.IsVIP(a) }
+		ownRules := &nat.OwnRules{
+			Log: m.Log, Claims: &m.natSysctls.Claims, SetFault: m.Engine.SetFault,
+			LacksCommonGateway: !s.Mode.HasSingleOwner() && s.RealServerSide == nil,
+			HasNATServer:       func() (bool, error) { return m.Host.ServiceReader.HasNATServer(m.Settings.VIPs(), isRemote) },
+		}
+		add("the operator's NAT rules", ownRules.Run)
+	}
+	add("interfaces", m.awaitRestartRequest)
+	linkChanges := m.reconciler.Subscribe()
+	add("bridges and bonds", func(ctx context.Context) error { return m.underlay.Follow(ctx, linkChanges) })
+	add("link check", m.linkChecker.Run)
+	add("LAN split check", m.splitWatcher.Run)
+	if s.Mode.NeedsOneLAN() {
+		add("subnet check", func(ctx context.Context) error { return m.LANWatcher.WatchSubnets(ctx, s.Interface, s.Mode) })
+	}
+	add("other directors' addresses", m.AddressLists.Run)
+	for _, a := range m.announcers {
+		add("announcements", a.Run)
+	}
+	add("missing neighbours", m.retryNeighbours)
+	add("address conflicts", func(ctx context.Context) error { return m.LANWatcher.WatchAddressConflicts(ctx, m.askForVIPs) })
+	for _, device := range s.Interfaces() {
+		add("ARP check on "+device, func(ctx context.Context) error {
+			return m.LANWatcher.WatchARP(ctx, device, m.arpPortByDevice[device], func() []netip.Prefix {
+				return prefix.Intersect(m.Settings.Load().VIPsOn(device), m.AddressLists.FindCommonVIPs(ctx))
+			}, m.linkChecker.HasLostRequests)
+		})
+	}
+	if m.ownerMACs != nil {
+		add("owner's MACs", func(ctx context.Context) error { return m.ownerMACs.Run(ctx, m.Engine.AnswersForVIPs) })
+	}
+	return append(all, m.delivery.tasks()...)
+}
+
+// awaitRestartRequest returns transport.ErrInterfaceRecreated when the share must restart, or
+// nil when ctx ends.
+func (m *Mode) awaitRestartRequest(ctx context.Context) error {
+	select {
+	case err := <-m.restartRequests:
+		return err
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// adaptDivisionToIPVS changes how the filter and the mode's rules map packets to buckets
+// whenever the services in IPVS require it, until ctx ends.
+func (m *Mode) adaptDivisionToIPVS(ctx context.Context) error {
+	return m.DivisionUpdater.Run(ctx, m.Engine, m.Gossip, m.planLoader(), m.Host.ServiceReader.Changed)
+}
+
+// planLoader returns the functions that load a plan into the filter and the mode's rules.
+func (m *Mode) planLoader() services.PlanLoader {
+	k := services.PlanLoader{PreparePlan: m.Engine.PreparePlan, ReplacePlan: m.filter.Replan}
+	if wrap := m.deliveryHooks.wrapPlanLoader; wrap != nil {
+		k = wrap(k)
+	}
+	return k
+}
+
+// Drain gives this director's buckets to the others, unless the probes show that none would serve them.
+func (m *Mode) Drain(ctx context.Context) error {
+	probed, _ := m.Prober.Status()
+	return m.Engine.Drain(ctx, probed)
+}
+
+// SetFilteredVIPs loads vips into the filter and the other rules.
+func (m *Mode) SetFilteredVIPs(ctx context.Context, s *settings.Share, vips []netip.Prefix) error {
+	p := s.WithAddressesOf(&settings.Share{VIPs: vips, OwnerNetwork: s.OwnerNetwork}).Plan()
+	if err := m.planLoader().PreparePlan(ctx, p, p); err != nil {
+		return fmt.Errorf("cannot change the filter: %w", err)
+	}
+	m.underlay.SetVIPs(m.withGatewayAddr(p.VIPs))
+	return nil
+}
+
+// SwitchAddresses gives the LANs both lists of addresses while the engine changes over.
+func (m *Mode) SwitchAddresses(ctx context.Context, old, next *settings.Share) error {
+	bothOn := func(device string) []netip.Prefix { return prefix.Union(old.VIPsOn(device), next.VIPsOn(device)) }
+	if err := m.setVIPsOfLANs(bothOn); err != nil {
+		return errors.Join(err, m.setVIPsOfLANs(old.VIPsOn))
+	}
+	if err := m.Base.SwitchAddresses(ctx, old, next); err != nil {
+		return err
+	}
+	if err := m.setVIPsOfLANs(next.VIPsOn); err != nil {
+		return err
+	}
+	m.requestVIPAnnouncement()
+	return nil
+}
+
+func (m *Mode) setVIPsOfLANs(vipsOn func(device string) []netip.Prefix) error {
+	return m.reconciler.WhilePaused(func() error {
+		for _, l := range m.clientLANs {
+			if err := l.SetVIPs(vipsOn(l.Device())); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// AddCounters reads the counters of the filter and the other rules.
+func (m *Mode) AddCounters(st *api.Status) *fault.FilterReading {
+	filter.AddStatus(st, m.filter, len(m.clientLANs) > 1)
+	m.delivery.addStatus(st)
+	for _, l := range m.openedLANs() {
+		st.HitCountByLimit["lan_messages"] += l.Stats().Delayed
+	}
+	return &fault.FilterReading{Error: st.Filter.ReadError, IsIntact: st.Filter.IsIntact, HasLapsedLease: st.Share.OpenBuckets > 0 && st.Share.LeaseLeftMS == 0}
+}
+
+// Close removes the virtual addresses before the filter, so that no client's packet reaches them
+// unfiltered. The mode's rules go last.
+func (m *Mode) Close(isRestarting bool) error {
+	errs := []error{m.Base.Close(isRestarting)}
+	if !m.KeepsKernelState(isRestarting) {
+		for _, l := range m.openedLANs() {
+			errs = append(errs, l.Close())
+		}
+		if m.filter != nil {
+			errs = append(errs, m.filter.Close())
+		}
+		errs = append(errs, m.delivery.close(isRestarting), m.underlay.Close(), m.natSysctls.Release())
+	}
+	for _, port := range m.arpPortByDevice {
+		errs = append(errs, port.Close())
+	}
+	return errors.Join(append(errs, m.ownerMACs.Close())...)
+}

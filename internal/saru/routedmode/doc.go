@@ -1,0 +1,20 @@
+// Package routedmode implements mode routed. Routers divide the packets, and syncd lets any director
+// forward any of them. So the mode has no filter and no LAN, and only says how fit this director is.
+//
+//	mode.go     opens, runs and closes the parts
+//	route.go    gathers the facts, and keeps the routes in line with them
+//	drain.go    'saru drain', and the drain before a stop
+//	guard.go    tells the guard of the services
+//	probe.go    the director's probes of itself
+//	syncd.go    syncd's state, its end, and the connections before a route begins
+//	status.go   the status, the report, and the warnings about packets
+//	events.go   the events of all directors' routes
+//	fit.go      GET /fit
+//	explain.go  'saru explain'
+//
+// These packages belong to it:
+//
+//	advertise  decides on the route, and sets the addresses that a routing daemon exports
+//	balancer   takes the health checks of a load balancer in front of the directors
+//	guard      holds back resets of connections whose entries may be under way
+package routedmode

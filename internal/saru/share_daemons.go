@@ -1,0 +1,83 @@
+package saru
+
+import (
+	"context"
+
+	checkdapi "saru/internal/checkd/api"
+	"saru/internal/saru/api"
+	"saru/internal/saru/host/daemons"
+	"saru/internal/saru/settings"
+	"saru/membership"
+)
+
+// openDaemonMonitors creates the monitors of this director's syncd and checkd.
+func (rs *runningShare) openDaemonMonitors() {
+	s := rs.live.Start
+	c := daemons.Config{Log: rs.log, Events: &rs.events, SetFault: rs.engine.SetFault, MarkerPrefix: s.ControlSocket}
+	if s.UsesIPVS {
+		c.IPVSAddrs = rs.live.VIPs
+		c.HasFullNAT = rs.live.Start.HasFullNAT
+	}
+	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
+	rs.syncdMonitor = daemons.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.describeOtherDirectors)
+	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, s.ExpectsDaemon("checkd")
+	c.OtherAddrs = rs.listOtherAddrs
+	rs.checkdMonitor = daemons.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
+}
+
+// listOtherAddrs tells checkd which of its services outside this share need attention.
+func (rs *runningShare) listOtherAddrs() *checkdapi.OtherAddresses {
+	cfg := rs.live.LoadConfig()
+	others := &checkdapi.OtherAddresses{Shared: cfg.ListIPVSAddrs(rs.share.id), WantsUnknown: cfg.JudgesUnmatched()}
+	if others.WantsUnknown {
+		others.Known = cfg.ListOtherKnownAddrs()
+	}
+	return others
+}
+
+// reloadExpectedDaemons applies control.expect, and forgets the daemons that were only seen and
+// are gone.
+func (rs *runningShare) reloadExpectedDaemons(s *settings.Share) {
+	rs.syncdMonitor.Reload(s.ExpectsDaemon("syncd"))
+	rs.checkdMonitor.Reload(s.ExpectsDaemon("checkd"))
+}
+
+func (rs *runningShare) describeOtherDirectors(ctx context.Context) daemons.OtherDirectors {
+	isRouted := rs.live.Start.HasRoutes()
+	others := daemons.OtherDirectors{MayHaveStaleTables: rs.checkdMonitor.HasSilentPeers(), MayBeInOtherClusters: isRouted}
+	snap, err := rs.engine.Snapshot(ctx)
+	if err != nil {
+		return others // The share is stopping.
+	}
+	// In mode routed no connections move with buckets, so no director must hand any over.
+	awaitsBuckets := !isRouted && snap.Open.Empty() && snap.Assigned.Empty()
+	for _, peer := range snap.Members[1:] {
+		if !peer.Heard || peer.Role != "director" || peer.State == "left" || peer.State == "foreign" {
+			continue
+		}
+		others.Count++
+		if awaitsBuckets && peer.Open > 0 && peer.State == membership.Ready.String() && rs.reports.MayHaveSyncd(peer.Name) {
+			others.Givers = append(others.Givers, peer.Name)
+		}
+	}
+	return others
+}
+
+// describeDaemons returns the state of syncd, checkd and the share's real servers for the status.
+func (rs *runningShare) describeDaemons() api.DaemonsStatus {
+	return api.DaemonsStatus{
+		SyncdState: rs.syncdMonitor.State(), CheckdState: rs.checkdMonitor.State(), Servers: rs.checkdMonitor.CountServers(),
+		SyncdRestartKeys: rs.syncdMonitor.RestartKeys(),
+	}
+}
+
+// listExpectedDaemons names the other daemons that belong on this director.
+func (rs *runningShare) listExpectedDaemons() (names []string) {
+	if rs.syncdMonitor.IsExpected() {
+		names = append(names, "syncd")
+	}
+	if rs.checkdMonitor.IsExpected() {
+		names = append(names, "checkd")
+	}
+	return names
+}
