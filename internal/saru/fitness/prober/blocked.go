@@ -4,17 +4,12 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/fitness/proberules"
 )
-
-// answeredClientsLetters has a letter for each path. It is among the causeLetters of a director whose
-// clients are answered on that path, while the probes do not show that.
-const answeredClientsLetters = "wxyz"
 
 // A clientEvidence is what this director's clients say against the probes of one path.
 type clientEvidence struct {
@@ -48,6 +43,46 @@ func (m *Monitor) compareProbesWithClients(index int, assessment proberules.Asse
 		direct = m.paths[index-1]
 	}
 	withOpenConns := !m.server.HasStopped()
+	e := &p.clients
+	if own != proberules.ViewUnknown {
+		e.check.NoteProbes(now, own.IsFailing())
+	}
+	e.AreClientsServed = m.mayProbesFail(own) && p.doClientsOutrankProbes(now, direct, findings, assessment, withOpenConns)
+	e.HasUntestedStandby = p.cluster.HasSingleOwner
+	// A closed port stands for the services of IPVS that cannot be probed, if their clients can be seen.
+	standsForIPVS := !p.directorsAreServers() && !findings.IsBlind
+	testsService := p.cluster.ExpectsSYNACK || standsForIPVS
+	e.IsServiceNamed = testsService && !p.isViaRouter
+	// Without a sampler the probes are the only clients that are known.
+	e.DoClientsFail = findings.IsBlind || findings.DoClientsFail(direct.standsFor)
+	lacksReplies := own > proberules.ViewServing && own != proberules.ViewRefusing
+	testsOwnServer := direct.clients.IsServiceNamed && p.directorsAreServers()
+	e.mayBeIdle = lacksReplies && testsOwnServer && !e.AreClientsServed
+	// A closed port may be silent for good, which harms nobody.
+	isAccused := own.IsFailing() && direct.cluster.ExpectsSYNACK && !e.AreClientsServed
+	if own == proberules.ViewDoubtful || isAccused {
+		m.cfg.WatchHandshakesClosely()
+	}
+	p.compareServicesWithClients(now, findings, withOpenConns)
+}
+
+// mayProbesFail reports whether the probes through this director may be failing. It does not wait for
+// a final view, so that the others learn of the clients before they raise an alarm.
+func (m *Monitor) mayProbesFail(own proberules.View) bool {
+	switch own {
+	case proberules.ViewServing:
+		return false
+	case proberules.ViewUnknown:
+		return m.IsProbing()
+	}
+	return true
+}
+
+// doClientsOutrankProbes reports whether this director's clients show that the path works, whatever
+// the probes say. direct is the path of the same address family without the router.
+func (p *probePath) doClientsOutrankProbes(
+	now time.Time, direct *probePath, findings *handshake.Findings, assessment proberules.Assessment, withOpenConns bool,
+) bool {
 	answer := findings.FindLatestAnswer(direct.standsFor, withOpenConns)
 	answeredAt := answer.ToAnyClient
 	admission := findings.FindLatestAdmission(direct.standsFor)
@@ -59,38 +94,20 @@ func (m *Monitor) compareProbesWithClients(index int, assessment proberules.Asse
 		answeredAt = answer.ToRemoteClient
 		admittedAt = admission.ToRemoteClient
 	}
-	e := &p.clients
-	if own != proberules.ViewUnknown {
-		e.check.NoteProbes(now, own.IsFailing())
+	check := &p.clients.check
+	switch {
+	case !assessment.IsAtFault && check.IsOutrankedBy(findings, now, admittedAt):
+		// Those who fail may be kept out on purpose. They outweigh the admitted clients only if another
+		// director is known to do better.
+		return true
+	case !check.IsOutrankedBy(findings, now, answeredAt):
+		return false
+	case check.HaveWorked() || assessment.IsAtFault:
+		// A mistaken firewall may still admit some client, such as a monitor, and that is no excuse.
+		return !findings.AreClientsTimingOut(direct.standsFor)
 	}
-	// The others learn of the clients before their view is final, so that they raise no alarm in between.
-	mayFail := own > proberules.ViewServing || own == proberules.ViewUnknown && m.IsProbing()
-	e.AreClientsServed = mayFail && e.check.IsOutrankedBy(findings, now, answeredAt)
 	// A firewall that is meant to keep strangers out has done so from the start, and on all directors.
-	// A mistaken one may still admit some client, such as a monitor, and that is no excuse.
-	shouldProbesWork := e.check.HaveWorked() || assessment.IsAtFault
-	if e.AreClientsServed && shouldProbesWork && findings.AreClientsTimingOut(direct.standsFor) {
-		e.AreClientsServed = false
-	}
-	// Those who fail may be kept out on purpose. They outweigh the admitted clients only if another
-	// director is known to do better.
-	if mayFail && !assessment.IsAtFault && e.check.IsOutrankedBy(findings, now, admittedAt) {
-		e.AreClientsServed = true
-	}
-	e.HasUntestedStandby = p.cluster.HasSingleOwner
-	// A closed port stands for the services of IPVS that cannot be probed, if their clients can be seen.
-	standsForIPVS := !p.directorsAreServers() && !findings.IsBlind
-	e.IsServiceNamed = (p.cluster.ExpectsSYNACK || standsForIPVS) && !p.isViaRouter
-	// Without a sampler the probes are the only clients that are known.
-	e.DoClientsFail = findings.IsBlind || findings.DoClientsFail(direct.standsFor)
-	lacksReplies := own > proberules.ViewServing && own != proberules.ViewRefusing
-	e.mayBeIdle = lacksReplies && direct.clients.IsServiceNamed && p.directorsAreServers() && !e.AreClientsServed
-	// A closed port may be silent for good, which harms nobody.
-	isAccused := own.IsFailing() && direct.cluster.ExpectsSYNACK && !e.AreClientsServed
-	if own == proberules.ViewDoubtful || isAccused {
-		m.cfg.WatchHandshakesClosely()
-	}
-	p.compareServicesWithClients(now, findings, withOpenConns)
+	return true
 }
 
 // compareServicesWithClients finds out what the clients say about the single services at which some or
@@ -111,8 +128,10 @@ func (p *probePath) compareServicesWithClients(now time.Time, findings *handshak
 		checks[s.Addr] = check
 		isService := func(a netip.AddrPort) bool { return a == s.Addr }
 		switch {
-		case slices.Contains(findings.Failing, s.Addr) && findings.DoClientsFail(isService),
-			reported.Answered.Has(i) && findings.DoSomeHandshakesFail(s.Addr):
+		case slices.Contains(findings.Failing, s.Addr) && findings.DoClientsFail(isService):
+			e.failingServices |= 1 << i
+		case reported.Answered.Has(i) && findings.DoSomeHandshakesFail(s.Addr):
+			// A part of the probes fails, and so does a part of the clients.
 			e.failingServices |= 1 << i
 		case check.IsOutrankedBy(findings, now, findings.FindLatestAnswer(isService, withOpenConns).ToAnyClient):
 			e.blockedServices |= 1 << i
@@ -125,7 +144,10 @@ func (p *probePath) compareServicesWithClients(now time.Time, findings *handshak
 // closed port stand for all services.
 func (p *probePath) standsFor(service netip.AddrPort) bool {
 	return slices.ContainsFunc(p.targets, func(t probeTarget) bool {
-		return t.addr == service || !t.expectsSYNACK && t.addr.Addr() == service.Addr()
+		if t.expectsSYNACK {
+			return t.addr == service
+		}
+		return t.addr.Addr() == service.Addr()
 	})
 }
 
@@ -135,7 +157,7 @@ func (m *Monitor) dropOutrankedViews(index int, reportSets map[string]reportSet)
 	p := m.paths[index]
 	outranked := map[string]proberules.Assessment{}
 	for name, set := range reportSets {
-		areAnswered := strings.IndexByte(set.causeLetters, answeredClientsLetters[index]) >= 0
+		areAnswered := set.notes.areClientsServedByPath[index]
 		if name == m.ownName {
 			areAnswered = p.clients.AreClientsServed
 		}

@@ -60,8 +60,9 @@ func (d Diagnosis) causeLetters() (letters string) {
 // possibleFailureCauses returns the causes that may explain failed probes of one director.
 func possibleFailureCauses(name string, all map[string]reportSet) (texts []string) {
 	for _, c := range knownFailureCauses {
-		for by, b := range all {
-			if (c.affectsAllDirectors || by == name) && strings.Contains(b.causeLetters, c.wireLetter) {
+		for by, set := range all {
+			applies := c.affectsAllDirectors || by == name
+			if applies && strings.Contains(set.notes.causeLetters, c.wireLetter) {
 				texts = append(texts, c.text)
 				break
 			}

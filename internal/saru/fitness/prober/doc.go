@@ -29,6 +29,7 @@
 //	report this director's fault         monitor.go   setAllowance
 //
 // blocked.go lets answered clients outrank failed probes, and idle.go lets idle ones lower the alarm.
+// notes.go tells the other directors of both.
 //
 // router.go decides which reports count on the path through the router. servicefaults.go reports
 // the services that fail while no director does, and interface.go a wrong share.interface.

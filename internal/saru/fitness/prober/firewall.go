@@ -38,7 +38,8 @@ func (r *firewallRecord) remember() {
 func (r *firewallRecord) hasChanged(now time.Duration) bool {
 	if r.digest != "" && now >= r.nextCheckAt {
 		digest, err := digestFirewall()
-		r.isDifferent, r.nextCheckAt = err == nil && digest != r.digest, now+firewallCheckInterval
+		r.isDifferent = err == nil && digest != r.digest
+		r.nextCheckAt = now + firewallCheckInterval
 	}
 	return r.isDifferent
 }

@@ -85,7 +85,8 @@ func (c *ForwardingCheck) Run(ctx context.Context) error {
 // recordOutcome counts a probe, and returns the fault. That has no message if there is none.
 func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault {
 	if !isLost || master != c.master {
-		c.master, c.lostProbes = master, 0
+		c.master = master
+		c.lostProbes = 0
 	}
 	if isLost {
 		c.lostProbes++
@@ -98,7 +99,8 @@ func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault 
 	if c.lostProbes >= needed {
 		// A later loss of this director's own must not end the fault.
 		c.lostProbes = lostForwardingProbesOnLossyLink
-		f.Impact, f.FailsClients = "this director's clients get nothing", true
+		f.Impact = "this director's clients get nothing"
+		f.FailsClients = true
 		f.Message = fmt.Sprintf("the master %s does not pass their packets on", master)
 		f.Remedy = fmt.Sprintf("check the log of %s and the switch's filters on its port, or drain %[1]s", master)
 	}
@@ -109,8 +111,12 @@ func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault 
 // come back.
 func (c *ForwardingCheck) isProbeLost(snap *membership.Snapshot) bool {
 	i := slices.IndexFunc(snap.Members, func(m membership.MemberInfo) bool { return m.Name == snap.Master })
+	isMasterAPeer := i > 0
+	if !isMasterAPeer || snap.Open.Empty() {
+		return false
+	}
 	// A probe that this director's own link loses shows nothing about the master.
-	if i <= 0 || snap.Open.Empty() || snap.Members[0].HasPoorLink || !c.IsWanted() {
+	if snap.Members[0].HasPoorLink || !c.IsWanted() {
 		return false
 	}
 	// Masters of versions up to 0.2.0 announce no MAC, and do not forward these probes.
@@ -139,7 +145,10 @@ func (c *ForwardingCheck) isProbeLost(snap *membership.Snapshot) bool {
 // or if the kernel would log the probe when it comes back from this director's own address.
 func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set) (s segment, ok bool) {
 	i := slices.IndexFunc(c.vips, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 })
-	if i < 0 || c.divider == nil || is4 && lan.LogsMartians(c.settings.Interface) {
+	if i < 0 || c.divider == nil {
+		return s, false
+	}
+	if is4 && lan.LogsMartians(c.settings.Interface) {
 		return s, false
 	}
 	p := probePath{is4: is4, divider: c.divider}

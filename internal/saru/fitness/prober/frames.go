@@ -18,7 +18,7 @@ const (
 	// reportFrameLifetime is how long a frame from another director stays valid. The probes'
 	// longest timeout is part of it, because the sender sends no frame while it waits for a probe's
 	// reply.
-	reportFrameLifetime = 3*assessInterval + proberules.MaxReplyTimeout
+	reportFrameLifetime = 3*proberules.AssessInterval + proberules.MaxReplyTimeout
 )
 
 var errBadReportFrame = errors.New("frame is no report on probes")
@@ -99,7 +99,8 @@ func (e *reportExchange) frameFor(to, own string) []byte {
 	if isGossipBehind || !doesGossipDeliverReports(e.peers, to) {
 		frame.Asks = e.challenge
 	}
-	if to == e.ownName || frame.Asks == "" && frame.Answers == "" {
+	isNeeded := frame.Asks != "" || frame.Answers != ""
+	if to == e.ownName || !isNeeded {
 		return nil
 	}
 	// Strings and a number always marshal.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"saru/internal/daemon/gossip"
+	"saru/internal/saru/fitness/proberules"
 )
 
 var heardPair = map[string]*bucketHistory{"d1": {}, "d2": {}}
@@ -89,7 +90,7 @@ func TestReportsStayCurrentWhileGossipComesAndGoes(t *testing.T) {
 			return frameOfD1
 		}
 		now := time.Duration(0)
-		for ; now < 2*time.Minute; now += assessInterval {
+		for ; now < 2*time.Minute; now += proberules.AssessInterval {
 			if random.IntN(20) == 0 {
 				peer.HasFailedPing = !peer.HasFailedPing
 			}

@@ -8,18 +8,11 @@ import (
 	"saru/internal/saru/host/tcpconns"
 )
 
-const (
-	// letterIdleClients is among the causeLetters of a director whose probes get no reply, while its
-	// clients are connected and none is seen to fail. That lowers the alarm, and prevents no move.
-	letterIdleClients = "i"
-	// clientNewsTime is how long a director takes to learn of failed probes, and to answer with news of
-	// its clients. If only probes through the router fail, its clients count as idle meanwhile.
-	clientNewsTime = 4 * assessInterval
-	// connListInterval is long because the kernel walks all its connections for a list.
-	connListInterval = 5 * time.Second
-)
+// connListInterval is long because the kernel walks all its connections for a list.
+const connListInterval = 5 * time.Second
 
-// hasIdleClients reports whether letterIdleClients applies.
+// hasIdleClients reports whether the probes through this director get no reply, while its clients are
+// connected and none is seen to fail. That lowers the alarm, and prevents no move.
 func (m *Monitor) hasIdleClients() bool {
 	hasOtherCause := m.causeLetters != "" && m.causeLetters != causeFirewall
 	if hasOtherCause || m.server.HasStopped() {

@@ -33,7 +33,10 @@ func (m *Monitor) reportWrongInterface(ctx context.Context) {
 	// If the router on share.interface passes probes on to an address, it does so for clients too.
 	vips := slices.DeleteFunc(m.settings.VIPsOn(m.settings.Interface), func(v netip.Prefix) bool {
 		is4 := v.Addr().Is4()
-		return m.isAnsweredThroughRouter(is4) || now < routerProofTime && hasRouter(is4)
+		if m.isAnsweredThroughRouter(is4) {
+			return true
+		}
+		return now < routerProofTime && hasRouter(is4)
 	})
 	m.interfaceChecker.Device = m.settings.Interface
 	mismatch, err := m.interfaceChecker.FindMismatch(ctx, vips)

@@ -70,7 +70,7 @@ func (m *Monitor) guessListener(reportSets map[string]reportSet) proberules.List
 	}
 	peerHadServer := false
 	for _, set := range reportSets {
-		if !m.serverGuess.HasServedClients && proberules.ParseOwnerNotice(set.causeLetters).HadUnnamedServer {
+		if !m.serverGuess.HasServedClients && set.notes.notice.HadUnnamedServer {
 			// A gateway, or a director with DNAT to a container, need not have what another one has.
 			forwarding, _ := sysctl.Read("net/ipv4/ip_forward")
 			peerHadServer = forwarding == "0"

@@ -76,11 +76,6 @@ type Config struct {
 }
 
 const (
-	// assessInterval is how often the cluster's state is read and the reports are assessed.
-	assessInterval = 500 * time.Millisecond
-	// urgentAssessInterval replaces assessInterval while this director may be about to
-	// lose its share.
-	urgentAssessInterval = 100 * time.Millisecond
 	// assessJitter is how much earlier than planned an assessment may run. It keeps a slightly
 	// early one from skipping the once-a-second sample of buckets.
 	assessJitter = 10 * time.Millisecond
@@ -148,7 +143,7 @@ type Monitor struct {
 	// causeLetters has the letters of the known causes that this director finds while any probes
 	// fail.
 	causeLetters string
-	// diagnosedAt is when causes was last updated.
+	// diagnosedAt is when causeLetters was last updated.
 	diagnosedAt time.Duration
 	// gossipQueue holds the text of the latest reportSet until it is gossiped.
 	gossipQueue chan string
@@ -209,7 +204,8 @@ func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
 				p := newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed)
 				p.isReadingOutdated = m.cfg.IsReadingOutdated
 				p.isVirtual = m.cfg.IsVirtual
-				p.commonVIPs, m.paths = &common, append(m.paths, p)
+				p.commonVIPs = &common
+				m.paths = append(m.paths, p)
 			}
 		}
 	}
@@ -278,15 +274,16 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	case !failing:
 		m.causeLetters = ""
 	case m.now()-m.diagnosedAt >= diagnoseInterval:
-		m.causeLetters, m.diagnosedAt = m.cfg.Diagnose(ctx).causeLetters(), m.now()
+		m.causeLetters = m.cfg.Diagnose(ctx).causeLetters()
+		m.diagnosedAt = m.now()
 	}
 	if m.settings.Mode.HasSingleOwner() {
-		return assessInterval, m.updateOwnerState(ctx, reportSets)
+		return proberules.AssessInterval, m.updateOwnerState(ctx, reportSets)
 	}
 	m.updateOwnServerGate(ctx, reportSets, own)
 	if m.ownServerGate.state == gateClosed && m.allowance == proberules.NoShare {
 		// A trial has to wait for the server.
-		return assessInterval, nil
+		return proberules.AssessInterval, nil
 	}
 	// Remember the path on which this director failed. It regains its buckets only once probes
 	// succeed on that same path.
@@ -294,25 +291,42 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 		m.faultyPathIndex = i
 	}
 	if !m.mayGiveShareAway.Load() {
-		m.breaker, own[m.faultyPathIndex] = proberules.CircuitBreaker{}, proberules.Assessment{}
+		m.breaker = proberules.CircuitBreaker{}
+		own[m.faultyPathIndex] = proberules.Assessment{}
 	}
-	interval = assessInterval
-	if v := assessments[m.settings.NodeName]; m.mayGiveShareAway.Load() && (v.IsAtFault || v.View >= proberules.ViewDoubtful && v.path.scheduler.IsHurried(m.now())) {
-		interval = urgentAssessInterval
+	interval = proberules.AssessInterval
+	if m.mayLoseShareSoon(assessments[m.settings.NodeName]) {
+		interval = proberules.UrgentAssessInterval
 	}
 	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), own[m.faultyPathIndex]))
+}
+
+// mayLoseShareSoon reports whether the next reports may take this director's share away.
+func (m *Monitor) mayLoseShareSoon(own pathAssessment) bool {
+	switch {
+	case !m.mayGiveShareAway.Load():
+		return false
+	case own.IsAtFault:
+		return true
+	case own.View >= proberules.ViewDoubtful:
+		return own.path.scheduler.IsHurried(m.now())
+	}
+	return false
 }
 
 // assessAllDirectors returns the worst assessment of each director, and this director's own on each
 // path.
 func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessments map[string]pathAssessment, own []proberules.Assessment) {
-	names, reduced := slices.Sorted(maps.Keys(reportSets)), map[string]bool{}
-	assessments, own = map[string]pathAssessment{}, make([]proberules.Assessment, len(m.paths))
+	names := slices.Sorted(maps.Keys(reportSets))
+	reduced := map[string]bool{}
+	assessments = map[string]pathAssessment{}
+	own = make([]proberules.Assessment, len(m.paths))
 	for i, p := range m.paths {
 		reports := map[string]proberules.Report{}
 		for name, set := range reportSets {
 			if r, ok := proberules.ParseReport(set.reportForPath(i), names); ok {
-				reports[name], reduced[name] = r, r.HasReducedShare
+				reports[name] = r
+				reduced[name] = r.HasReducedShare
 			}
 		}
 		p.dropReportsOnOtherRouters(reports)
@@ -378,11 +392,14 @@ func faultForAllowance(allowance proberules.ShareAllowance) fault.Fault {
 	f := fault.Fault{Source: fault.SourceProbes}
 	switch allowance {
 	case proberules.NoShare:
-		f.Harm, f.Message = fault.HarmTotal, "clients get nothing through it"
+		f.Harm = fault.HarmTotal
+		f.Message = "clients get nothing through it"
 		f.Remedy = "look at its firewall, its links and its way to the servers"
 	case proberules.TrialShare:
-		f.Harm, f.Message = fault.HarmPast, "clients got nothing through it, and it is on trial"
-		f.Impact, f.Remedy = "it has only a few clients", "wait: it gets its part back if they are answered"
+		f.Harm = fault.HarmPast
+		f.Message = "clients got nothing through it, and it is on trial"
+		f.Impact = "it has only a few clients"
+		f.Remedy = "wait: it gets its part back if they are answered"
 	}
 	return f
 }

@@ -54,42 +54,61 @@ type ownServerInput struct {
 
 func (g *ownServerGate) update(now time.Duration, in ownServerInput) {
 	for _, peer := range in.peers {
-		if peer.IsListening && (peer.ListensWithoutPrograms || !in.server.MayStartServer) {
+		// A server that the peer's programs have started is no better than one that ours may start.
+		isComparable := peer.ListensWithoutPrograms || !in.server.MayStartServer
+		if peer.IsListening && isComparable {
 			g.peerListensUntil = now + noticeLifetime
 		}
 	}
-	g.state = g.nextState(now, &in)
+	switch {
+	case in.server.Listener != proberules.NotListening:
+		g.state = gateOpen
+	case in.server.HasClients:
+		g.state = g.decideWithClients(now, &in)
+	default:
+		g.state = g.decideWithoutClients(now, &in)
+	}
 }
 
-func (g *ownServerGate) nextState(now time.Duration, in *ownServerInput) gateState {
-	server := &in.server
+// decideWithoutClients returns the state of a director that has neither a listener nor clients.
+func (g *ownServerGate) decideWithoutClients(now time.Duration, in *ownServerInput) gateState {
 	doesPeerListen := now < g.peerListensUntil
-	isPeerBetter := doesPeerListen && !in.mayUseDNAT
-	if server.Listener != proberules.NotListening {
-		return gateOpen
-	}
-	if !server.HasClients {
-		switch {
-		case isPeerBetter:
-			return gateClosed
-		case doesPeerListen && now < lateServerTime, in.lacksNotices && now < noticeLifetime:
-			return gateWaiting
-		}
-		return gateOpen
-	}
-	tolerance := proberules.ServerStartTime
-	if len(in.peers) == 0 || g.state == gateRefusing {
-		// Nobody probes the last director.
-		tolerance = proberules.ServerRestartTime
-	}
-	isDead := server.HasStopped() && server.AbsentFor() >= tolerance && !in.areProbesAccepted
 	switch {
-	case g.state == gateClosed && !in.mayUseDNAT, isPeerBetter && (isDead || !server.HasListened):
+	case doesPeerListen && !in.mayUseDNAT:
+		return gateClosed
+	case doesPeerListen && now < lateServerTime:
+		return gateWaiting
+	case in.lacksNotices && now < noticeLifetime:
+		return gateWaiting
+	}
+	return gateOpen
+}
+
+// decideWithClients returns the state of a director that has clients, but no listener.
+func (g *ownServerGate) decideWithClients(now time.Duration, in *ownServerInput) gateState {
+	isPeerBetter := now < g.peerListensUntil && !in.mayUseDNAT
+	isDead := g.isServerDead(in)
+	switch {
+	case g.state == gateClosed && !in.mayUseDNAT:
+		return gateClosed
+	case isPeerBetter && !in.server.HasListened:
+		return gateClosed
+	case isPeerBetter && isDead:
 		return gateClosed
 	case isDead:
 		return gateRefusing
 	}
 	return gateOpen
+}
+
+// isServerDead reports whether the server has stopped for too long, and nothing answers in its place.
+func (g *ownServerGate) isServerDead(in *ownServerInput) bool {
+	tolerance := proberules.ServerStartTime
+	if len(in.peers) == 0 || g.state == gateRefusing {
+		// Nobody probes the last director.
+		tolerance = proberules.ServerRestartTime
+	}
+	return in.server.HasStopped() && in.server.AbsentFor() >= tolerance && !in.areProbesAccepted
 }
 
 // updateOwnServerGate updates the gate, and reports its fault. own has this director's assessments.
@@ -107,7 +126,7 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 		case set.isEmpty():
 			in.lacksNotices = true
 		default:
-			in.peers = append(in.peers, proberules.ParseOwnerNotice(set.causeLetters))
+			in.peers = append(in.peers, set.notes.notice)
 		}
 	}
 	in.lacksNotices = in.lacksNotices || len(in.peers) == 0
@@ -133,7 +152,8 @@ func (g *ownServerGate) describeFault(ports []uint16) fault.Fault {
 		f.Harm = fault.HarmUnproven
 	case gateWaiting:
 		// This is no outage, since the directors may all serve without a listener.
-		f.JoinRule, f.Message = fault.JoinIfAlone, "waiting to learn whether its server listens, like those of the other directors"
+		f.JoinRule = fault.JoinIfAlone
+		f.Message = "waiting to learn whether its server listens, like those of the other directors"
 		f.IsHiddenFromStatus = true
 		return f
 	default:

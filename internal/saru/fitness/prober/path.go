@@ -116,7 +116,8 @@ func (p *probePath) probesClosedPort() bool { return len(p.targets) > 0 && !p.cl
 // canProbe reports whether this director can send probes on the path.
 func (p *probePath) canProbe() bool {
 	lacksRouter := p.isViaRouter && p.routerMAC == [6]byte{}
-	return p.sourceAddr.IsValid() && p.divider != nil && len(p.targets) > 0 && !lacksRouter
+	hasAddrs := p.sourceAddr.IsValid() && len(p.targets) > 0
+	return hasAddrs && p.divider != nil && !lacksRouter
 }
 
 // recordOutcome records the outcome of a probe.
@@ -170,7 +171,8 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		p.ownAddrReadAt = time.Now()
 		p.ownAddr = p.findSourceAddr(s)
 	}
-	p.sourceAddr, p.disabledReason = p.ownAddr, ""
+	p.sourceAddr = p.ownAddr
+	p.disabledReason = ""
 	if !p.sourceAddr.IsValid() {
 		p.disabledReason = "no address of its own on " + s.Interface
 	}
@@ -180,17 +182,20 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 	if p.commonVIPs != nil && len(vips) > 0 {
 		vips = prefix.Intersect(vips, *p.commonVIPs)
 		if len(vips) == 0 {
-			p.targets, p.disabledReason = nil, "it knows of no virtual address that all directors have"
+			p.targets = nil
+			p.disabledReason = "it knows of no virtual address that all directors have"
 			return
 		}
 	}
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Addr().Is4() == p.is4 }) {
-		p.targets, p.disabledReason = nil, "probes are sent on "+s.Interface+", which has no such virtual address"
+		p.targets = nil
+		p.disabledReason = "probes are sent on " + s.Interface + ", which has no such virtual address"
 		return
 	}
 	// A reply is a martian only where the virtual address is local.
 	if p.is4 && s.OwnerNetwork == nil && lan.LogsMartians(s.Interface) {
-		p.sourceAddr, p.disabledReason = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
+		p.sourceAddr = netip.Addr{}
+		p.disabledReason = "net.ipv4.conf." + s.Interface + ".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
 	}
 	var all []ipvs.Service
 	if s.UsesIPVS {
@@ -205,7 +210,8 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		// Without services, this director's probes would go to a closed port. Their success
 		// would overrule the directors that probe the services.
 		if !slices.ContainsFunc(all, func(v ipvs.Service) bool { return services.IsServiceOfVIPs(s.VIPs, v) }) {
-			p.targets, p.disabledReason = nil, "its IPVS has no virtual service for the share"
+			p.targets = nil
+			p.disabledReason = "its IPVS has no virtual service for the share"
 			return
 		}
 	}
@@ -233,10 +239,13 @@ func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
 	}
 	for _, a := range all {
 		ip := a.Addr()
-		isVirtual := s.IsVIP(ip) || p.isVirtual != nil && p.isVirtual(ip)
+		if ip.Is4() != p.is4 || !ip.IsGlobalUnicast() || s.IsVIP(ip) {
+			continue
+		}
+		isOfOtherShare := p.isVirtual != nil && p.isVirtual(ip)
 		// An address also stays tentative if another host has it.
 		isTentative := a.Flags&unix.IFA_F_TENTATIVE != 0
-		if ip.Is4() == p.is4 && ip.IsGlobalUnicast() && !isVirtual && !isTentative {
+		if !isOfOtherShare && !isTentative {
 			return ip
 		}
 	}
@@ -253,14 +262,16 @@ func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHisto
 	}
 	p.reportByDirector = reports
 	p.scheduler.NoteReports(now, reports)
-	sends := p.canProbe() && (p.isUsable || now >= p.testProbesPausedUntil)
+	isPaused := !p.isUsable && now < p.testProbesPausedUntil
+	sends := p.canProbe() && !isPaused
 	p.cluster = proberules.Cluster{ExpectsSYNACK: len(p.targets) > 0 && p.targets[0].expectsSYNACK, IsPathUnproven: !p.isUsable}
 	p.cluster.HasSingleOwner = p.settings != nil && p.settings.Mode.HasSingleOwner()
 	for _, t := range p.targets {
 		p.cluster.Services = append(p.cluster.Services, proberules.Service{Addr: t.addr, PinsProbesToOneServer: t.pinsProbesToOneServer, ServersID: t.serversID})
 	}
 	for name, h := range all {
-		open, settled := h.bucketsOpenForAtLeast(minBucketOpenSeconds), p.bucketsForACKProbes(h)
+		open := h.bucketsOpenForAtLeast(minBucketOpenSeconds)
+		settled := p.bucketsForACKProbes(h)
 		_, sendsReports := reports[name]
 		p.cluster.Directors = append(p.cluster.Directors, proberules.Director{Name: name, SendsReports: sendsReports, HasBuckets: sends && !open.Empty(), ResetsUnknownConns: !settled.Empty()})
 	}
@@ -293,7 +304,8 @@ func (p *probePath) requestFor(a proberules.Attempt, h *bucketHistory) (q Reques
 // port of an earlier SYN would turn its half-open entry in IPVS into an established
 // connection.
 func (p *probePath) pickSourcePort(to netip.AddrPort, within partition.Set, kind proberules.Kind) (port uint16, bucket int, ok bool) {
-	start, tries := rand.IntN(sourcePortCount), sourcePortCount
+	start := rand.IntN(sourcePortCount)
+	tries := sourcePortCount
 	if p.divider.DivisionOf(partition.TCP, to).Sense&partition.SrcPort == 0 {
 		tries = 1
 	}
@@ -323,7 +335,9 @@ func (p *probePath) classifyReply(a proberules.Attempt, r Reply, h *bucketHistor
 		return proberules.ResetByDirector
 	case r.IsSYNACK || !p.targets[a.ServiceIndex%len(p.targets)].expectsSYNACK:
 		return proberules.OutcomeAccepted
-	case p.directorsAreServers() || r.SourceMAC == h.directorMAC && r.TTL == p.resetTTLByDirector[a.ToDirector]:
+	case p.directorsAreServers():
+		return proberules.ResetByDirector
+	case r.SourceMAC == h.directorMAC && r.TTL == p.resetTTLByDirector[a.ToDirector]:
 		// A real server's reset would have another MAC or TTL.
 		return proberules.ResetByDirector
 	}

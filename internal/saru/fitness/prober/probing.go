@@ -27,7 +27,8 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		for _, a := range p.scheduler.DueProbes(m.now(), p.cluster) {
 			if q, bucket, ok := p.requestFor(a, m.bucketHistoryByDirector[a.ToDirector]); ok {
 				q.Director = a.ToDirector
-				attempts, requests = append(attempts, sentProbe{a, p, bucket}), append(requests, q)
+				attempts = append(attempts, sentProbe{a, p, bucket})
+				requests = append(requests, q)
 			} else {
 				p.scheduler.RecordOutcome(m.now(), a, proberules.OutcomeInconclusive)
 			}
@@ -43,7 +44,7 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	timeout := proberules.ReplyTimeout(m.settings.Lease)
 	if doProbesPassPoorLink(snap.Members) {
 		// Clients wait for a reply that a queue delays, so it must count.
-		timeout = max(timeout, poorLinkReplyTimeout)
+		timeout = max(timeout, proberules.PoorLinkReplyTimeout)
 	}
 	if slices.ContainsFunc(attempts, func(a sentProbe) bool { return a.path.isViaRouter }) {
 		// After a long timeout, the next batch could convict a director before the router was asked.
@@ -67,7 +68,8 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 			a.WasProbeSent = a.WasProbeSent && !cameBack() && !isRouterGone
 		}
 		isRefused := requests[i].IsSYN && !a.IsSYNACK && attempts[i].path.cluster.ExpectsSYNACK
-		if a.WasProbeSent && (!a.WasReceived || isRefused) {
+		isAnswered := a.WasReceived && !isRefused
+		if a.WasProbeSent && !isAnswered {
 			failed = true
 		}
 	}
@@ -75,13 +77,15 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		return false // The call fails only when ctx has ended.
 	}
 	// A director with a poor link must not blame the others for the probes that it loses.
-	isLossOwnFault := snap.Members[0].HasPoorLink || m.cfg.HasPoorLink != nil && m.cfg.HasPoorLink()
+	isLossOwnFault := m.hasPoorLink(&snap)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, a := range attempts {
 		o := proberules.OutcomeInconclusive
-		// A probe counts only if its bucket did not move meanwhile.
-		if h := m.bucketHistoryByDirector[a.ToDirector]; h != nil && h.openNow.Has(a.bucket) && (replies[i].WasReceived || !isLossOwnFault) {
+		h := m.bucketHistoryByDirector[a.ToDirector]
+		hasBucketStayed := h != nil && h.openNow.Has(a.bucket)
+		mayBeOwnLoss := isLossOwnFault && !replies[i].WasReceived
+		if hasBucketStayed && !mayBeOwnLoss {
 			o = a.path.classifyReply(a.Attempt, replies[i], h)
 		}
 		if a.path.isUsable {
@@ -92,9 +96,13 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	return failed
 }
 
-// poorLinkReplyTimeout is the least timeout across a poor link. It must stay short, because a verdict
-// takes several timeouts.
-const poorLinkReplyTimeout = 800 * time.Millisecond
+// hasPoorLink reports whether the protocol or the link check finds this director's own link poor.
+func (m *Monitor) hasPoorLink(snap *membership.Snapshot) bool {
+	if snap.Members[0].HasPoorLink {
+		return true
+	}
+	return m.cfg.HasPoorLink != nil && m.cfg.HasPoorLink()
+}
 
 // doProbesPassPoorLink reports whether this director, which is the first member, or one with buckets has
 // a poor link. A mute director does not count: it sends no late replies, and its clients wait until the
@@ -169,7 +177,8 @@ func (m *Monitor) readOpenBuckets(ctx context.Context) error {
 		return err
 	}
 	m.neighbours.mayHaveLostLAN.Store(m.sendsProbes.Load() && mayHaveLostLAN)
-	present, moving := map[string]bool{}, membership.MovingBuckets(all)
+	present := map[string]bool{}
+	moving := membership.MovingBuckets(all)
 	for _, a := range all {
 		mac, heard := macs[a.Name]
 		if !heard {
@@ -179,7 +188,8 @@ func (m *Monitor) readOpenBuckets(ctx context.Context) error {
 		if m.bucketHistoryByDirector[a.Name] == nil {
 			m.bucketHistoryByDirector[a.Name] = &bucketHistory{}
 		}
-		m.bucketHistoryByDirector[a.Name].openNow, m.bucketHistoryByDirector[a.Name].directorMAC = a.Open, mac
+		m.bucketHistoryByDirector[a.Name].openNow = a.Open
+		m.bucketHistoryByDirector[a.Name].directorMAC = mac
 		m.bucketHistoryByDirector[a.Name].movingNow = moving
 	}
 	maps.DeleteFunc(m.bucketHistoryByDirector, func(name string, _ *bucketHistory) bool { return !present[name] })

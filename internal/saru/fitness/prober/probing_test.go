@@ -41,11 +41,11 @@ func TestOnlyPoorLinksThatProbesPassCount(t *testing.T) {
 }
 
 // A mute director's clients must be served again within 5 s. Of these, the report, the decision and
-// the move take about one assessInterval each.
+// the move take about one proberules.AssessInterval each.
 func TestProbesAcrossPoorLinkTellQueueFromSilenceInTime(t *testing.T) {
 	const (
 		troubleBeginsAt = 10 * time.Second
-		deadline        = troubleBeginsAt + 5*time.Second - 3*assessInterval
+		deadline        = troubleBeginsAt + 5*time.Second - 3*proberules.AssessInterval
 	)
 	cluster := proberules.Cluster{Services: make([]proberules.Service, 1), ExpectsSYNACK: true, Directors: []proberules.Director{
 		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknownConns: true},
@@ -59,13 +59,13 @@ func TestProbesAcrossPoorLinkTellQueueFromSilenceInTime(t *testing.T) {
 			due := sc.DueProbes(now, cluster)
 			isDelayed := now > troubleBeginsAt && len(due) > 0
 			if isDelayed {
-				now += min(delay, poorLinkReplyTimeout)
+				now += min(delay, proberules.PoorLinkReplyTimeout)
 			} else {
 				now += 10 * time.Millisecond
 			}
 			for _, a := range due {
 				outcome := replyByKind[a.Kind]
-				if isDelayed && delay > poorLinkReplyTimeout {
+				if isDelayed && delay > proberules.PoorLinkReplyTimeout {
 					outcome = proberules.OutcomeNoReply
 				}
 				sc.RecordOutcome(now, a, outcome)

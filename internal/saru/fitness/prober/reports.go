@@ -14,35 +14,31 @@ import (
 	"saru/internal/saru/fitness/proberules"
 )
 
-// letterLacksBindAddr is among the causeLetters of a director that has lost the address of
-// cluster.bind. It has no gossip then, and only the frames of frames.go can tell the others why.
-const letterLacksBindAddr = "b"
-
 // A reportSet is all that one director publishes about its probes. It is encoded as three
 // fields separated by spaces, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
 type reportSet struct {
 	// reportByPath has a proberules.Report.Text for each probePath, or "" where the director does not
 	// probe.
 	reportByPath []string
-	// causeLetters has the letter of each known cause that the director has found. The
-	// text of its proberules.OwnerNotice follows.
-	causeLetters string
+	notes        directorNotes
+	// encodedNotes is the text of notes. It may have further letters, from other versions.
+	encodedNotes string
 	// sourceAddrs has the source address of the director's probes, one for each family.
 	sourceAddrs []netip.Addr
 }
 
 // isEmpty reports whether nothing is known of the director.
-func (s reportSet) isEmpty() bool { return s.causeLetters == "" && len(s.sourceAddrs) == 0 }
+func (s reportSet) isEmpty() bool { return s.encodedNotes == "" && len(s.sourceAddrs) == 0 }
 
 func (s reportSet) text() string {
 	from := printable.Strings(s.sourceAddrs)
-	return strings.Join(s.reportByPath, "/") + " " + s.causeLetters + " " + strings.Join(from, ",")
+	return strings.Join(s.reportByPath, "/") + " " + s.encodedNotes + " " + strings.Join(from, ",")
 }
 
 // parseReportSet decodes the result of reportSet.text. It skips malformed parts.
 func parseReportSet(text string) reportSet {
 	fields := append(strings.Split(text, " "), "", "")
-	s := reportSet{reportByPath: strings.Split(fields[0], "/"), causeLetters: fields[1]}
+	s := reportSet{reportByPath: strings.Split(fields[0], "/"), notes: parseNotes(fields[1]), encodedNotes: fields[1]}
 	for t := range strings.SplitSeq(fields[2], ",") {
 		if a, err := netip.ParseAddr(t); err == nil && len(s.sourceAddrs) < 2 {
 			s.sourceAddrs = append(s.sourceAddrs, a)
@@ -61,22 +57,9 @@ func (s reportSet) reportForPath(path int) string {
 
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
-	notice := proberules.OwnerNotice{IsListening: m.server.Listener == proberules.Listening, ListensWithoutPrograms: m.server.RunsWithoutClients}
-	if m.cfg.Settings().Mode.HasSingleOwner() {
-		notice = m.singleModeBreaker.Notice()
-	}
-	notice.HadUnnamedServer = m.serverGuess.HasServedClients
-	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters + notice.Text()}
-	if m.cfg.LacksBindAddr != nil && m.cfg.LacksBindAddr() {
-		set.causeLetters += letterLacksBindAddr
-	}
-	if m.hasIdleClients() {
-		set.causeLetters += letterIdleClients
-	}
+	notes := m.composeNotes()
+	set := reportSet{reportByPath: make([]string, len(m.paths)), notes: notes, encodedNotes: notes.text()}
 	for i, p := range m.paths {
-		if p.clients.AreClientsServed {
-			set.causeLetters += answeredClientsLetters[i : i+1]
-		}
 		if !p.canProbe() {
 			continue
 		}
@@ -84,7 +67,8 @@ func (m *Monitor) publishReports() reportSet {
 		r.HasReducedShare = m.allowance != proberules.FullShare
 		if !p.isViaRouter {
 			r.BlockedServices = p.clients.blockedServices
-			r.LANReach, set.sourceAddrs = m.neighbours.currentLANReach(), append(set.sourceAddrs, p.sourceAddr)
+			r.LANReach = m.neighbours.currentLANReach()
+			set.sourceAddrs = append(set.sourceAddrs, p.sourceAddr)
 		} else {
 			p.completeRouterReport(&r)
 		}
@@ -170,7 +154,7 @@ func (m *Monitor) recordLostBindAddrs(reportSets map[string]reportSet) {
 	defer m.mu.Unlock()
 	m.directorsWithoutBindAddr = nil
 	for name, set := range reportSets {
-		if strings.Contains(set.causeLetters, letterLacksBindAddr) {
+		if set.notes.lacksBindAddr {
 			m.directorsWithoutBindAddr = append(m.directorsWithoutBindAddr, name)
 		}
 	}

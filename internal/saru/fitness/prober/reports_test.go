@@ -11,7 +11,7 @@ import (
 // Storm control explains the failure of the director that found it. A stale VIP explains that
 // of any director.
 func TestFailureCausesAreAttributedToAffectedDirectors(t *testing.T) {
-	all := map[string]reportSet{"d1": {causeLetters: "sv"}, "d2": {causeLetters: "?"}}
+	all := map[string]reportSet{"d1": {notes: parseNotes("sv")}, "d2": {notes: parseNotes("?")}}
 	for name, storm := range map[string]bool{"d1": true, "d2": false} {
 		s := api.ProbeStatus{PossibleCauses: possibleFailureCauses(name, all)}
 		if got := s.FailureText(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {

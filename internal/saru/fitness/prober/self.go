@@ -96,8 +96,9 @@ func (p *SelfProber) Probe(s *settings.Share) (round SelfRound, err error) {
 		r := &round.Results[i]
 		for j, reply := range replies {
 			// A real server's reset has come through the tunnel too, and checkd looks after that server.
-			isAnswer := reply.WasReceived && (reply.IsSYNACK || s.UsesIPVS)
-			if isAnswer && requests[j].To.Addr().Is4() == r.Target.Addr().Is4() {
+			isAnswer := reply.IsSYNACK || s.UsesIPVS
+			isOfFamily := requests[j].To.Addr().Is4() == r.Target.Addr().Is4()
+			if reply.WasReceived && isAnswer && isOfFamily {
 				r.IsAnswered = true
 			}
 		}
@@ -119,7 +120,8 @@ func (p *SelfProber) selectTargets(s *settings.Share, all []ipvs.Service, is4 bo
 	}}
 	targets = slices.DeleteFunc(path.selectTargets(s.VIPs, all, s.ProbePorts), func(t probeTarget) bool {
 		// The guard holds back the reset of a closed port. A service without servers has its own fault.
-		return !t.expectsSYNACK || s.UsesIPVS && t.serversID == 0
+		lacksServers := s.UsesIPVS && t.serversID == 0
+		return !t.expectsSYNACK || lacksServers
 	})
 	switch {
 	case len(targets) == 0:

@@ -71,13 +71,15 @@ func (d *delayedFault) update(now time.Duration, f fault.Fault) (isDue bool) {
 		d.activeSince = now
 	}
 	if f != d.pending {
-		d.pending, d.pendingAt = f, now
+		d.pending = f
+		d.pendingAt = now
 	}
 	since := d.pendingAt
 	if !d.reported.IsActive() {
 		since = d.activeSince
 	}
-	if f.Message == d.reported.Message || f.IsActive() && now-since < serviceFaultDelay {
+	isTooNew := f.IsActive() && now-since < serviceFaultDelay
+	if f.Message == d.reported.Message || isTooNew {
 		return false
 	}
 	d.reported = f
@@ -90,12 +92,13 @@ func (t *serviceFaultTracker) update(now time.Duration, results []serviceResult,
 	outages := map[netip.AddrPort]serviceOutage{}
 	for _, r := range results {
 		outage, hadOutage := t.outageByService[r.addr]
+		hadRecentOutage := hadOutage && now-outage.lastSeenAt < serviceRecoveryTime
 		switch {
 		case !r.isFailing:
 			continue
 		case r.isBlocked:
 			outage = serviceOutage{serviceBlocked, now}
-		case r.isAnswered && (!hadOutage || now-outage.lastSeenAt >= serviceRecoveryTime):
+		case r.isAnswered && !hadRecentOutage:
 			addrs[serviceFailsInPart] = append(addrs[serviceFailsInPart], r.addr)
 			continue
 		case r.isAnswered:
@@ -105,7 +108,8 @@ func (t *serviceFaultTracker) update(now time.Duration, results []serviceResult,
 		default:
 			outage = serviceOutage{serviceIdle, now}
 		}
-		outages[r.addr], addrs[outage.state] = outage, append(addrs[outage.state], r.addr)
+		outages[r.addr] = outage
+		addrs[outage.state] = append(addrs[outage.state], r.addr)
 	}
 	t.outageByService = outages
 	for state := range serviceStateCount {
@@ -139,20 +143,26 @@ func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS b
 	}
 	switch state {
 	case serviceIdle:
-		f.Impact, f.Message = "some ports have no server", "nothing answers at "+names
+		f.Impact = "some ports have no server"
+		f.Message = "nothing answers at " + names
 		f.Remedy = "start their servers, or take them out of share.addresses or share.probe_ports"
 	case serviceBlocked:
-		f.Impact, f.Remedy = fault.ImpactOfBlockedProbes, fault.RemedyForBlockedProbes
+		f.Impact = fault.ImpactOfBlockedProbes
+		f.Remedy = fault.RemedyForBlockedProbes
 		f.Message = "probes of " + names + " are blocked, while clients are answered"
 	case serviceDown:
-		f.FailsClients, f.Impact = true, "the clients of some services get nothing"
-		f.Message, f.Remedy = "connections to "+names+" are accepted through no director", "start their servers on the directors"
+		f.FailsClients = true
+		f.Impact = "the clients of some services get nothing"
+		f.Message = "connections to " + names + " are accepted through no director"
+		f.Remedy = "start their servers on the directors"
 		if usesIPVS {
 			f.Remedy = "look at their real servers: 'checkd check --probe' tests each"
 		}
 	case serviceFailsInPart:
-		f.FailsClients, f.Impact = true, "some clients get nothing"
-		f.Message, f.Remedy = "a steady part of the connections to "+names+" is not accepted", "see that their servers run on every director, and that no link loses packets"
+		f.FailsClients = true
+		f.Impact = "some clients get nothing"
+		f.Message = "a steady part of the connections to " + names + " is not accepted"
+		f.Remedy = "see that their servers run on every director, and that no link loses packets"
 		if usesIPVS {
 			f.Message += ", probably by a real server that is dead or lacks the virtual address"
 			f.Remedy = "'checkd check --probe' names it, and checkd's path check keeps it out"

@@ -53,7 +53,8 @@ func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]re
 		m.logOwnerState(ctx, state)
 	}
 	// The new fault comes first, so that the director is not fit for a moment in between.
-	previous, next := m.faultForOwnerState(m.ownerState), m.faultForOwnerState(state)
+	previous := m.faultForOwnerState(m.ownerState)
+	next := m.faultForOwnerState(state)
 	m.cfg.Engine.SetFault(ctx, next)
 	if previous.Source != next.Source {
 		m.cfg.Engine.SetFault(ctx, fault.Fault{Source: previous.Source})
@@ -98,7 +99,7 @@ func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[stri
 				Name: d.Name, HasShare: d.Open > 0, IsHealthy: d.State == membership.Ready.String(),
 				// A director that serves no client announces the least weight.
 				HasOutage: d.State == membership.Degraded.String() && d.Weight <= 1,
-				Notice:    proberules.ParseOwnerNotice(reportSets[d.Name].causeLetters),
+				Notice:    reportSets[d.Name].notes.notice,
 			})
 		}
 	}
@@ -110,9 +111,11 @@ func (m *Monitor) logOwnerState(ctx context.Context, state proberules.OwnerState
 	level, text := slog.LevelInfo, "stands by again"
 	switch state {
 	case proberules.OwnerServerDown:
-		level, text = slog.LevelWarn, "leaves the share to other directors, since its server does not listen"
+		level = slog.LevelWarn
+		text = "leaves the share to other directors, since its server does not listen"
 	case proberules.OwnerFailed:
-		level, text = slog.LevelWarn, "gives its share to other directors, since clients get nothing through it"
+		level = slog.LevelWarn
+		text = "gives its share to other directors, since clients get nothing through it"
 	}
 	m.log.Log(ctx, level, "this director "+text)
 	m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Code: eventlog.CodeOwnShare, Text: m.ownName + " " + text})
@@ -131,7 +134,8 @@ func (m *Monitor) faultForOwnerState(state proberules.OwnerState) fault.Fault {
 		f.Source = fault.SourceListener
 		describeMissingListener(&f, m.settings.ProbePorts)
 	case proberules.OwnerFailed:
-		f.Message, f.Remedy = "clients get nothing through it", "look at "+suspects
+		f.Message = "clients get nothing through it"
+		f.Remedy = "look at " + suspects
 		if m.singleModeBreaker.HasFailedWithoutListener() {
 			describeMissingListener(&f, m.settings.ProbePorts)
 		}
@@ -146,8 +150,10 @@ func (m *Monitor) faultForOwnerState(state proberules.OwnerState) fault.Fault {
 
 // describeMissingListener makes f say that no server listens on any of the ports.
 func describeMissingListener(f *fault.Fault, ports []uint16) {
-	f.Impact, f.FailsClients = "clients that reach it are refused", true
-	f.Message, f.Remedy = "no server listens on its TCP port "+listPorts(ports), "start the server on that director"
+	f.Impact = "clients that reach it are refused"
+	f.FailsClients = true
+	f.Message = "no server listens on its TCP port " + listPorts(ports)
+	f.Remedy = "start the server on that director"
 }
 
 func listPorts(ports []uint16) string {

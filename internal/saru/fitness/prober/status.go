@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"saru/internal/daemon/eventlog"
@@ -25,7 +24,14 @@ type pathAssessment struct {
 
 // worseOf returns the assessment that matters more to the operator.
 func worseOf(a, b pathAssessment) pathAssessment {
-	if a.path != nil && (a.IsAtFault || !b.IsAtFault && a.View >= b.View) {
+	switch {
+	case a.path == nil:
+		return b
+	case a.IsAtFault:
+		return a
+	case b.IsAtFault:
+		return b
+	case a.View >= b.View:
 		return a
 	}
 	return b
@@ -36,7 +42,8 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	// A director without buckets cannot be probed, and its trial may still fail. Mode single has no
 	// trial: the director gets all clients back at once, and the old result would count against them.
 	awaitsTrial := a.hasReducedShare && !a.path.cluster.HasSingleOwner
-	if s.IsAtFault && !a.IsAtFault && awaitsTrial && !a.isBlocked {
+	isNoLongerBlamed := s.IsAtFault && !a.IsAtFault
+	if isNoLongerBlamed && awaitsTrial && !a.isBlocked {
 		// A closed port that a firewall hides is always unclear, so that shows no failure.
 		mayBeHiddenPort := a.View == proberules.ViewUnclear && !a.path.cluster.ExpectsSYNACK
 		s.IsUnconfirmed = !a.View.IsFailing() || mayBeHiddenPort
@@ -87,7 +94,8 @@ func (m *Monitor) HasFailingDirector() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.statusByDirector {
-		if s.IsUnanswered() && (usesIPVS || s.Result != proberules.ViewRefusing.String()) {
+		isRefusedByOwnServer := !usesIPVS && s.Result == proberules.ViewRefusing.String()
+		if s.IsUnanswered() && !isRefusedByOwnServer {
 			return true
 		}
 	}
@@ -110,24 +118,27 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 			m.markFailedOwner(name, &status, assessments)
 		}
 		if status.FailingRoute != "" {
-			status.PossibleCauses, failing = possibleFailureCauses(name, reportSets), true
+			status.PossibleCauses = possibleFailureCauses(name, reportSets)
+			failing = true
 			status.LikelyCause, status.Remedy = findCauseBeforeServers(assessment.View, status.PossibleCauses)
 		}
-		status.HasIdleClients = strings.Contains(reportSets[name].causeLetters, letterIdleClients)
+		status.HasIdleClients = reportSets[name].notes.hasIdleClients
 		if name == m.ownName {
 			status.HasIdleClients = areOwnClientsIdle
 		}
-		if assessment.path.isViaRouter && time.Since(status.ResultChangedAt) < clientNewsTime {
+		if assessment.path.isViaRouter && time.Since(status.ResultChangedAt) < proberules.ClientNewsTime {
 			status.HasIdleClients = true
 		}
 		m.statusByDirector[name] = status
-		failsClients := status.IsAtFault || status.IsUnanswered() && assessment.AllDirectorsFail
+		failsLikeAll := status.IsUnanswered() && assessment.AllDirectorsFail
+		failsClients := status.IsAtFault || failsLikeAll
+		servesClients := assessment.View == proberules.ViewServing || assessment.isBlocked
 		switch {
 		case failsClients && !m.failureLoggedByDirector[name]:
 			m.failureLoggedByDirector[name] = true
 			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.Result, "from", status.ProbingDirectors, "way", status.FailingRoute, "answered_through", cmp.Or(assessment.WorkingPeer, "-"))
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Reason: status.Result, Text: "clients get nothing through " + name + ": " + status.FailureText()})
-		case (assessment.View == proberules.ViewServing || assessment.isBlocked) && !status.IsAtFault && m.failureLoggedByDirector[name]:
+		case servesClients && !status.IsAtFault && m.failureLoggedByDirector[name]:
 			delete(m.failureLoggedByDirector, name)
 			m.log.Info("connections are accepted through a director again", "director", name)
 			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Text: fmt.Sprintf("connections are accepted through %s again", name)})
@@ -152,7 +163,8 @@ type ownerFailure struct {
 // markFailedOwner sets HasFailedAsOwner in a director's next status, and counts each failure once.
 // Assess seldom finds an owner at fault: its results are forgotten before the next owner is answered.
 func (m *Monitor) markFailedOwner(name string, next *api.ProbeStatus, assessments map[string]pathAssessment) {
-	a, previous := assessments[name], m.statusByDirector[name]
+	a := assessments[name]
+	previous := m.statusByDirector[name]
 	failure, isRecorded := m.ownerFailureByDirector[name]
 	isPending := a.hasReducedShare || m.now() < failure.expiresAt
 	switch {
@@ -168,11 +180,13 @@ func (m *Monitor) markFailedOwner(name string, next *api.ProbeStatus, assessment
 		failure.expiresAt = 0
 	}
 	isAnyAnswered := slices.ContainsFunc(slices.Collect(maps.Values(assessments)), func(o pathAssessment) bool { return o.View == proberules.ViewServing })
-	next.HasFailedAsOwner = a.hasReducedShare && (isAnyAnswered || previous.HasFailedAsOwner)
+	wasFailureItsOwn := isAnyAnswered || previous.HasFailedAsOwner
+	next.HasFailedAsOwner = a.hasReducedShare && wasFailureItsOwn
 	// IsAtFault and HasFailedAsOwner may show the same failure at different times, so the count of
 	// nextStatus is replaced.
 	next.FailureCount = previous.FailureCount
-	if !failure.isCounted && (next.IsAtFault || next.HasFailedAsOwner) {
+	isBlamed := next.IsAtFault || next.HasFailedAsOwner
+	if isBlamed && !failure.isCounted {
 		failure.isCounted = true
 		next.FailureCount++
 	}

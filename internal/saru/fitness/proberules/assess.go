@@ -60,7 +60,9 @@ type Assessment struct {
 // by comparison with a working one, so all directors are never at fault at once.
 func Assess(name string, reports map[string]Report) Assessment {
 	a := combineViews(name, reports)
-	a.AllDirectorsFail = !a.IsAtFault && a.View.IsFailing() && reports[name].LANReach != HearsNoLANHost && allOthersFail(name, reports)
+	failsWithoutBlame := a.View.IsFailing() && !a.IsAtFault
+	hasLostLAN := reports[name].LANReach == HearsNoLANHost
+	a.AllDirectorsFail = failsWithoutBlame && !hasLostLAN && allOthersFail(name, reports)
 	return a
 }
 
@@ -124,13 +126,20 @@ func combineViews(name string, reports map[string]Report) Assessment {
 	}
 	a.WorkingPeer = findServingPeer(name, comparers, reports)
 	if a.WorkingPeer == "" && reports[name].LANReach == HearsNoLANHost {
-		i := slices.IndexFunc(a.Reporters, func(who string) bool { return reports[who].LANReach == HearsLANHosts && !reports[who].HasReducedShare })
-		if i >= 0 {
-			a.WorkingPeer = a.Reporters[i]
-		}
+		a.WorkingPeer = findPeerOnLAN(a.Reporters, reports)
 	}
 	a.IsAtFault = a.WorkingPeer != ""
 	return a
+}
+
+// findPeerOnLAN returns one of reporters that has its full share and hears hosts on the LAN, or "".
+func findPeerOnLAN(reporters []string, reports map[string]Report) string {
+	for _, who := range reporters {
+		if r := reports[who]; r.LANReach == HearsLANHosts && !r.HasReducedShare {
+			return who
+		}
+	}
+	return ""
 }
 
 // findServingPeer returns a director other than name that has its full share and answers the

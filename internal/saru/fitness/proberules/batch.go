@@ -69,7 +69,8 @@ func (sc *Scheduler) planBatch(now time.Duration, r *peerRecord, d Director, c C
 // planWhileAnswered adds a SYN for the service that is next in turn, and more for a service that
 // may be failing or recovering. A service that may fail is never probed alone.
 func (sc *Scheduler) planWhileAnswered(now time.Duration, r *peerRecord, b *batch) {
-	likely, next := sc.likelyServices(r), r.nextInTurn(sc.allServices())
+	likely := sc.likelyServices(r)
+	next := r.nextInTurn(sc.allServices())
 	addExtra := func(service, count int) {
 		b.addSYNsTo(service, count)
 		for i := len(b.probes) - count; i < len(b.probes); i++ {
@@ -184,12 +185,15 @@ func (r *peerRecord) needsACKProbe(now time.Duration) bool {
 	if r.firewallDropsACKProbes {
 		return now-r.ackSentAt >= ackAnswerLifetime/2
 	}
-	return r.consecutiveTimeouts+r.ackTimeouts > 0 || r.ackAnsweredAt == 0 || now-r.ackAnsweredAt >= ackAnswerLifetime/2
+	hasTimedOut := r.consecutiveTimeouts+r.ackTimeouts > 0
+	lacksRecentAnswer := r.ackAnsweredAt == 0 || now-r.ackAnsweredAt >= ackAnswerLifetime/2
+	return hasTimedOut || lacksRecentAnswer
 }
 
 // mayHaveLostProbes reports whether a closed port has only just stopped replying. A lossy link drops
 // timeoutsForSilentView single probes in a row every few minutes, so extra probes must rule that out.
 func (r *peerRecord) mayHaveLostProbes() bool {
 	isDropExpected := r.firewallDropsACKProbes && r.synTimeouts == 0
-	return r.hasClosedPortReplied && !isDropExpected && r.consecutiveTimeouts > 0 && r.consecutiveTimeouts <= timeoutsForSilentView
+	hasJustFallenSilent := r.consecutiveTimeouts > 0 && r.consecutiveTimeouts <= timeoutsForSilentView
+	return r.hasClosedPortReplied && hasJustFallenSilent && !isDropExpected
 }

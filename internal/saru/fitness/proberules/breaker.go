@@ -23,9 +23,6 @@ const (
 	// faultAgeForLongDelay. Each trial moves buckets, and costs their clients some seconds.
 	longDelayBeforeTrial = time.Minute
 	faultAgeForLongDelay = 5 * time.Minute
-	// minFaultDuration is how long a fault must last before it counts. It lets all reports arrive,
-	// since the other directors may be failing too.
-	minFaultDuration = 500 * time.Millisecond
 	// minTimeToFaultInTrial is how long a trial's own probes need to show a fault. They enter a
 	// bucket a second after it opens, at the earliest. A fault that is found sooner rests on late
 	// reports from before the trial.
@@ -80,41 +77,72 @@ func (b *CircuitBreaker) Update(now time.Duration, a Assessment) ShareAllowance 
 	if !a.IsAtFault {
 		b.lastHealthyAt = now
 	}
-	fault := now-b.lastHealthyAt >= minFaultDuration
 	switch b.allowance {
 	case FullShare:
-		if fault {
+		if b.hasLastingFault(now) {
 			b.trippedAt = now
 			b.setAllowance(now, NoShare)
 		}
 	case NoShare:
-		delay := delayBeforeTrial
-		if now-b.trippedAt > faultAgeForLongDelay || b.IsTrialCostly && b.allowanceChangedAt > b.trippedAt {
-			delay = longDelayBeforeTrial
-		}
-		if now-b.allowanceChangedAt >= delay {
-			b.answeredSince, b.failingSince = now, now
+		if now-b.allowanceChangedAt >= b.chooseTrialDelay(now) {
+			b.answeredSince = now
+			b.failingSince = now
 			b.setAllowance(now, TrialShare)
 		}
 	case TrialShare:
-		if a.View != ViewServing {
-			b.answeredSince = now
-		}
-		if !a.View.IsFailing() || a.AllDirectorsFail {
-			b.failingSince = now
-		}
-		isFaultNew := now-b.allowanceChangedAt >= minTimeToFaultInTrial
-		switch succeeded := now-b.answeredSince >= answeredTimeToPassTrial || now-b.allowanceChangedAt >= trialTimeout; {
-		case fault && isFaultNew || now-b.failingSince >= failingTimeToFailTrial:
-			b.setAllowance(now, NoShare)
-		case succeeded && (!b.hasRegainedFullShare || now-b.fullShareRegainedAt >= minFullShareReturnInterval):
-			b.hasRegainedFullShare, b.fullShareRegainedAt = true, now
-			b.setAllowance(now, FullShare)
-		}
+		b.continueTrial(now, a)
 	}
 	return b.allowance
 }
 
+func (b *CircuitBreaker) hasLastingFault(now time.Duration) bool {
+	return now-b.lastHealthyAt >= minFaultDuration
+}
+
+// chooseTrialDelay returns how long the director stays without buckets before its next trial.
+func (b *CircuitBreaker) chooseTrialDelay(now time.Duration) time.Duration {
+	hasFailedBefore := b.allowanceChangedAt > b.trippedAt
+	switch {
+	case now-b.trippedAt > faultAgeForLongDelay:
+		return longDelayBeforeTrial
+	case b.IsTrialCostly && hasFailedBefore:
+		return longDelayBeforeTrial
+	}
+	return delayBeforeTrial
+}
+
+// continueTrial adds an assessment to the trial, and ends the trial once it has a result.
+func (b *CircuitBreaker) continueTrial(now time.Duration, a Assessment) {
+	if a.View != ViewServing {
+		b.answeredSince = now
+	}
+	if !a.View.IsFailing() || a.AllDirectorsFail {
+		b.failingSince = now
+	}
+	switch {
+	case b.hasFailedTrial(now):
+		b.setAllowance(now, NoShare)
+	case b.hasPassedTrial(now) && b.mayRegainFullShare(now):
+		b.hasRegainedFullShare = true
+		b.fullShareRegainedAt = now
+		b.setAllowance(now, FullShare)
+	}
+}
+
+func (b *CircuitBreaker) hasFailedTrial(now time.Duration) bool {
+	hasNewFault := b.hasLastingFault(now) && now-b.allowanceChangedAt >= minTimeToFaultInTrial
+	return hasNewFault || now-b.failingSince >= failingTimeToFailTrial
+}
+
+func (b *CircuitBreaker) hasPassedTrial(now time.Duration) bool {
+	return now-b.answeredSince >= answeredTimeToPassTrial || now-b.allowanceChangedAt >= trialTimeout
+}
+
+func (b *CircuitBreaker) mayRegainFullShare(now time.Duration) bool {
+	return !b.hasRegainedFullShare || now-b.fullShareRegainedAt >= minFullShareReturnInterval
+}
+
 func (b *CircuitBreaker) setAllowance(now time.Duration, a ShareAllowance) {
-	b.allowance, b.allowanceChangedAt = a, now
+	b.allowance = a
+	b.allowanceChangedAt = now
 }

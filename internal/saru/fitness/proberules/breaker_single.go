@@ -111,21 +111,37 @@ func (b *SingleModeBreaker) Update(now time.Duration, in SingleModeInput) (state
 	e := &b.evidence
 	e.update(now, &in)
 	if e.isOwner {
-		b.hadShareAt, b.wasRecovering = now, e.isSometimesAnswered
+		b.hadShareAt = now
+		b.wasRecovering = e.isSometimesAnswered
 	}
 	if now-e.lastUnansweredAt >= outageEndsAfter {
 		b.failuresInOutage = 0
 	}
 	previous := b.state
 	b.changeState(now, b.nextState(now, &in), &in)
-	if b.state == OwnerFailed && now-b.lastLossAt <= causeAppearsWithin {
-		b.failedWithOtherFault = b.failedWithOtherFault || in.HasOtherFault
+	hasJustFailed := b.state == OwnerFailed && now-b.lastLossAt <= causeAppearsWithin
+	if hasJustFailed && in.HasOtherFault {
+		b.failedWithOtherFault = true
 	}
-	failsOften := b.previousLossAt != 0 && now-b.previousLossAt < repeatedLossWindow
-	isFitAgain := b.state == OwnerFit && previous != OwnerFit
-	wasNeverProven := previous == OwnerUnproven && b.isFailureOutdated(&in)
-	isDoubtful := b.state == OwnerUnproven || wasNeverProven || isFitAgain && failsOften
-	return b.state, isDoubtful && !e.isOwner && e.owner.IsHealthy
+	return b.state, e.isBesideHealthyOwner() && b.isFailbackRisky(now, previous, &in)
+}
+
+// isFailbackRisky reports whether this director may well fail again if it takes the share back.
+func (b *SingleModeBreaker) isFailbackRisky(now time.Duration, previous OwnerState, in *SingleModeInput) bool {
+	switch {
+	case b.state == OwnerUnproven:
+		return true
+	case previous == OwnerUnproven && b.isFailureOutdated(in):
+		// The failure no longer counts, but nothing has shown a repair.
+		return true
+	case b.state == OwnerFit && previous != OwnerFit:
+		return b.failsOften(now)
+	}
+	return false
+}
+
+func (b *SingleModeBreaker) failsOften(now time.Duration) bool {
+	return b.previousLossAt != 0 && now-b.previousLossAt < repeatedLossWindow
 }
 
 func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) OwnerState {
@@ -142,7 +158,7 @@ func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) Ow
 		return OwnerFit
 	case b.state.Allowance() == NoShare && b.hasTurnCome(now):
 		return OwnerUnproven
-	case b.state == OwnerUnproven && b.isFailureOutdated(in) && !e.isOwner && e.owner.IsHealthy:
+	case b.state == OwnerUnproven && b.isFailureOutdated(in) && e.isBesideHealthyOwner():
 		return OwnerFit
 	}
 	return b.state
@@ -153,11 +169,13 @@ func (b *SingleModeBreaker) changeState(now time.Duration, next OwnerState, in *
 		return
 	}
 	if b.evidence.isOwner && next.Allowance() == NoShare {
-		b.previousLossAt, b.lastLossAt = b.lastLossAt, now
+		b.previousLossAt = b.lastLossAt
+		b.lastLossAt = now
 	}
 	if next == OwnerFailed {
 		b.failuresInOutage++
-		b.failedWithOtherFault, b.failedWithoutListener = false, in.Server.Listener == NotListening
+		b.failedWithOtherFault = false
+		b.failedWithoutListener = in.Server.Listener == NotListening
 	}
 	b.state = next
 }
@@ -166,7 +184,9 @@ func (b *SingleModeBreaker) changeState(now time.Duration, next OwnerState, in *
 func (b *SingleModeBreaker) isRepaired(in *SingleModeInput) bool {
 	e := &b.evidence
 	switch {
-	case b.failedWithOtherFault && !in.HasOtherFault, b.failedWithoutListener && in.Server.Listener == Listening:
+	case b.failedWithOtherFault && !in.HasOtherFault:
+		return true
+	case b.failedWithoutListener && in.Server.Listener == Listening:
 		return true
 	case e.isOwner:
 		return e.result == ownerAnswered
@@ -194,20 +214,31 @@ func (b *SingleModeBreaker) hasTurnCome(now time.Duration) bool {
 	switch {
 	case e.isOwner:
 		// Nobody took the share, and the probes no longer call for a move.
-		return e.result == ownerNotProbed || e.result == ownerPartlyAnswered && !e.hasFitStandby
+		isBestAvailable := e.result == ownerPartlyAnswered && !e.hasFitStandby
+		return e.result == ownerNotProbed || isBestAvailable
 	case e.owner.IsHealthy:
 		return now-b.hadShareAt >= delayBeforeStandingByAgain
-	case e.owner.HasOutage && (e.result == ownerUnanswered || e.result == ownerNotProbed):
-		return b.failuresInOutage == 0 || now-b.hadShareAt >= firstRetryDelay<<min(b.failuresInOutage-1, maxRetryDoublings)
+	case e.doesOwnerServeNobody():
+		return b.isRetryDue(now)
 	}
 	// An owner that is merely degraded serves, and would lose the share to this director.
 	return false
 }
 
+// isRetryDue reports whether this director has waited long enough beside an owner that fails too.
+func (b *SingleModeBreaker) isRetryDue(now time.Duration) bool {
+	if b.failuresInOutage == 0 {
+		return true
+	}
+	doublings := min(b.failuresInOutage-1, maxRetryDoublings)
+	return now-b.hadShareAt >= firstRetryDelay<<doublings
+}
+
 // Notice returns what this director tells the others.
 func (b *SingleModeBreaker) Notice() OwnerNotice {
 	n := b.evidence.ownNotice
-	n.State, n.AnsweredPaths = b.state, b.evidence.answeredPaths
+	n.State = b.state
+	n.AnsweredPaths = b.evidence.answeredPaths
 	n.ProgramsStartServer = b.evidence.programsStartServer
 	return n
 }

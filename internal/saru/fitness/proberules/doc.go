@@ -54,4 +54,6 @@
 // each other across a split of the LAN.
 //
 // In mode single a [SingleModeBreaker] takes the place of Assess and CircuitBreaker.
+//
+// constants.go has the times and counts that lead to a failover.
 package proberules

@@ -58,13 +58,6 @@ const (
 	ownerUnanswered
 )
 
-// Views from before a change, such as a new owner, are replaced after two rounds of probes and
-// staleViewTime. A server that a program has started gets serverWarmUpTime more to listen.
-const (
-	staleViewTime    = 2 * time.Second
-	serverWarmUpTime = 2 * time.Second
-)
-
 // An ownerEvidence turns a SingleModeBreaker's inputs into the conditions of its transitions.
 type ownerEvidence struct {
 	// owner is the director that has the share, or the zero value.
@@ -118,41 +111,69 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 		e.hasWorkingOwner = !e.isOwner && !e.owner.HasOutage
 	}
 	if e.owner.Name != previous.Name {
-		e.hasOwnerFailedInPlace, e.judgeOwnerFrom = false, 0
+		e.hasOwnerFailedInPlace = false
+		e.judgeOwnerFrom = 0
 	}
-	viewDelay := staleViewTime + 2*in.ProbeInterval
-	e.result = e.sumUpProbes(in.ReportsByPath)
-	if e.owner.Notice.IsStartingServer {
-		// A server that answers already does not depend on the program.
-		e.judgeOwnerFrom = now + viewDelay
-		if e.result != ownerAnswered {
-			e.judgeOwnerFrom += serverWarmUpTime
-		}
-	} else if e.owner.Name != previous.Name || e.owner.Notice.IsListening && !previous.Notice.IsListening {
-		e.judgeOwnerFrom = max(e.judgeOwnerFrom, now+viewDelay)
-	}
-	if e.owner.Name == "" || now < e.judgeOwnerFrom {
-		e.result = ownerUndecided
-	} else if e.doProbesMissOutage() {
-		e.result = ownerNotProbed
-	} else if e.result == ownerNotProbed && e.isOwner && e.hasLostListener(in) {
-		// The programs have had their time to start the server. The last director has no prober.
-		e.result = ownerUnanswered
-	}
-	hasBegunToListen := in.Server.wasAbsentAsStandby && in.Server.Listener == Listening
-	if e.isOwner && now < e.judgeOwnerFrom && in.Server.MayStartServer && hasBegunToListen {
-		e.programsStartServer = true
-	}
+	probed := e.sumUpProbes(in.ReportsByPath)
+	e.postponeJudgement(now, in, previous, probed)
+	e.result = e.judgeOwner(now, in, probed)
 	if !e.mustGiveWay(in) {
 		e.lastBlamelessAt = now
 	}
 	if e.result != ownerAnswered {
 		e.lastUnansweredAt = now
 	}
-	e.hasOwnerFailedInPlace = e.hasOwnerFailedInPlace || e.result == ownerUnanswered && e.owner.Notice.State == OwnerFailed
-	if in.Server.Listener != NotListening {
+	if e.result == ownerUnanswered && e.owner.Notice.State == OwnerFailed {
+		e.hasOwnerFailedInPlace = true
+	}
+	e.learnAboutOwnServer(now, in)
+}
+
+// viewDelay returns how long the views may still show the owner as it was before a change.
+func (in *SingleModeInput) viewDelay() time.Duration { return staleViewTime + 2*in.ProbeInterval }
+
+// postponeJudgement moves judgeOwnerFrom if the owner or its server has changed.
+func (e *ownerEvidence) postponeJudgement(now time.Duration, in *SingleModeInput, previous SingleModeDirector, probed ownerResult) {
+	viewsCurrentAt := now + in.viewDelay()
+	hasBegunToListen := e.owner.Notice.IsListening && !previous.Notice.IsListening
+	switch {
+	case e.owner.Notice.IsStartingServer && probed == ownerAnswered:
+		// A server that answers already does not depend on the program.
+		e.judgeOwnerFrom = viewsCurrentAt
+	case e.owner.Notice.IsStartingServer:
+		e.judgeOwnerFrom = viewsCurrentAt + serverWarmUpTime
+	case e.owner.Name != previous.Name || hasBegunToListen:
+		e.judgeOwnerFrom = max(e.judgeOwnerFrom, viewsCurrentAt)
+	}
+}
+
+// judgeOwner corrects the result of the probes by what else is known of the owner.
+func (e *ownerEvidence) judgeOwner(now time.Duration, in *SingleModeInput, probed ownerResult) ownerResult {
+	switch {
+	case e.owner.Name == "" || now < e.judgeOwnerFrom:
+		return ownerUndecided
+	case probed != ownerUnanswered && e.hasOwnerOtherOutage():
+		// The probes miss that outage: a closed port replies without any real server.
+		return ownerNotProbed
+	case probed == ownerNotProbed && e.isOwner && e.hasLostListener(in):
+		// The programs have had their time to start the server. The last director has no prober.
+		return ownerUnanswered
+	}
+	return probed
+}
+
+// learnAboutOwnServer notes whether the programs start the server, and whether clients need it.
+func (e *ownerEvidence) learnAboutOwnServer(now time.Duration, in *SingleModeInput) {
+	isTakingOver := e.isOwner && now < e.judgeOwnerFrom
+	hasBegunToListen := in.Server.wasAbsentAsStandby && in.Server.Listener == Listening
+	if isTakingOver && in.Server.MayStartServer && hasBegunToListen {
+		e.programsStartServer = true
+	}
+	isAnswered := e.isOwner && e.result == ownerAnswered
+	switch {
+	case in.Server.Listener != NotListening:
 		e.servesWithoutListener = false
-	} else if e.isOwner && e.result == ownerAnswered && in.Server.AbsentFor() >= 2*viewDelay {
+	case isAnswered && in.Server.AbsentFor() >= 2*in.viewDelay():
 		e.servesWithoutListener = true
 	}
 }
@@ -173,15 +194,27 @@ func (e *ownerEvidence) mustGiveWay(in *SingleModeInput) bool {
 	return false
 }
 
-// doProbesMissOutage reports whether another director has the share, and serves nobody for a
-// reason that the probes do not show. A closed port replies without any real server.
-func (e *ownerEvidence) doProbesMissOutage() bool {
-	return !e.isOwner && e.owner.HasOutage && e.owner.Notice.State.Allowance() == FullShare && e.result != ownerUnanswered
+// hasOwnerOtherOutage reports whether another director has the share, and announces an outage that
+// its own breaker has not caused.
+func (e *ownerEvidence) hasOwnerOtherOutage() bool {
+	return !e.isOwner && e.owner.HasOutage && e.owner.Notice.State.Allowance() == FullShare
 }
+
+// doesOwnerServeNobody reports whether the owner announces an outage, and no probe contradicts that.
+func (e *ownerEvidence) doesOwnerServeNobody() bool {
+	lacksAnswers := e.result == ownerUnanswered || e.result == ownerNotProbed
+	return e.owner.HasOutage && lacksAnswers
+}
+
+func (e *ownerEvidence) isBesideHealthyOwner() bool { return !e.isOwner && e.owner.IsHealthy }
 
 // readDirectors finds the owner, and takes over what the other directors know.
 func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
-	e.ownNotice = OwnerNotice{IsListening: in.Server.Listener == Listening, IsStartingServer: in.Server.IsStartingServer, ListensWithoutPrograms: in.Server.listensWithoutPrograms}
+	e.ownNotice = OwnerNotice{
+		IsListening:            in.Server.Listener == Listening,
+		IsStartingServer:       in.Server.IsStartingServer,
+		ListensWithoutPrograms: in.Server.listensWithoutPrograms,
+	}
 	e.peerListensWithoutPrograms = false
 	e.hasListeningFitPeer = false
 	e.owner = SingleModeDirector{}
@@ -191,19 +224,31 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 		isSelf := d.Name == in.Name
 		if isSelf {
 			d.Notice = e.ownNotice
+		} else {
+			e.readPeer(d)
 		}
 		if d.HasShare && !e.isOwner {
-			e.owner, e.isOwner = d, isSelf
+			e.owner = d
+			e.isOwner = isSelf
 		}
-		e.hasFitStandby = e.hasFitStandby || !isSelf && d.IsHealthy && d.Notice.State == OwnerFit
 		e.needsListener = e.needsListener || d.Notice.IsListening
-		// That server may have been started by hand, so it keeps nobody out once its director has failed.
-		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
-			e.peerListensWithoutPrograms = true
-			e.hasListeningFitPeer = e.hasListeningFitPeer || d.Notice.State == OwnerFit && d.Notice.IsListening
-		}
 		e.programsStartServer = e.programsStartServer || d.Notice.ProgramsStartServer
 		e.answeredPaths |= d.Notice.AnsweredPaths
+	}
+}
+
+// readPeer notes whether another director could serve in this one's place.
+func (e *ownerEvidence) readPeer(d SingleModeDirector) {
+	isFit := d.Notice.State == OwnerFit
+	if isFit && d.IsHealthy {
+		e.hasFitStandby = true
+	}
+	// The server may have been started by hand, so it keeps nobody out once its director has failed.
+	if d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
+		e.peerListensWithoutPrograms = true
+		if isFit && d.Notice.IsListening {
+			e.hasListeningFitPeer = true
+		}
 	}
 }
 
@@ -214,7 +259,8 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResult {
 	var probed, answered, doubtful, failing, refusing uint8
 	for i, reports := range reportsByPath {
-		a, path := combineViews(e.owner.Name, reports), uint8(1)<<i
+		a := combineViews(e.owner.Name, reports)
+		path := uint8(1) << i
 		// A director that hears nobody on the LAN gets no answer through any owner.
 		if !slices.ContainsFunc(a.Reporters, func(by string) bool { return reports[by].LANReach != HearsNoLANHost }) {
 			continue
@@ -226,7 +272,8 @@ func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResu
 		case ViewDoubtful:
 			doubtful |= path
 		case ViewRefusing:
-			failing, refusing = failing|path, refusing|path
+			failing |= path
+			refusing |= path
 		case ViewNoRealServer, ViewSilent:
 			failing |= path
 		}
@@ -251,13 +298,19 @@ func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResu
 	return ownerUnanswered
 }
 
-// isServerDown reports whether clients would be refused here for lack of a listener. A standby
-// that has just started assumes that it needs one. It could otherwise take the share before it
-// has learnt that the owner has a listener.
+// isServerDown reports whether clients would be refused here for lack of a listener.
 func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) bool {
-	needsListener := e.needsListener || now < noticesArriveWithin && !e.isOwner
-	mayStartServer := in.Server.MayStartServer && !e.runsServerWithoutPrograms(in)
-	return in.Server.Listener == NotListening && needsListener && !mayStartServer && !e.servesWithoutListener
+	switch {
+	case in.Server.Listener != NotListening || e.servesWithoutListener:
+		return false
+	case in.Server.MayStartServer && !e.runsServerWithoutPrograms(in):
+		// The programs may start the server when the share comes.
+		return false
+	case !e.isOwner && now < noticesArriveWithin:
+		// A starting standby could otherwise take the share before it learns that the owner has a listener.
+		return true
+	}
+	return e.needsListener
 }
 
 // runsServerWithoutPrograms reports whether the server is known to run without the share, so that

@@ -64,10 +64,18 @@ func ParseOwnerNotice(text string) (n OwnerNotice) {
 		if i := strings.IndexRune(pathDigits, c); i >= 0 {
 			n.AnsweredPaths |= 1 << i
 		}
-		n.IsListening, n.IsStartingServer = n.IsListening || c == 'L', n.IsStartingServer || c == 'S'
-		n.ListensWithoutPrograms = n.ListensWithoutPrograms || c == 'W'
-		n.ProgramsStartServer = n.ProgramsStartServer || c == 'P'
-		n.HadUnnamedServer = n.HadUnnamedServer || c == 'H'
+		switch c {
+		case 'L':
+			n.IsListening = true
+		case 'S':
+			n.IsStartingServer = true
+		case 'W':
+			n.ListensWithoutPrograms = true
+		case 'P':
+			n.ProgramsStartServer = true
+		case 'H':
+			n.HadUnnamedServer = true
+		}
 	}
 	return n
 }

@@ -2,14 +2,6 @@ package proberules
 
 import "net/netip"
 
-const (
-	// maxSelfFailures is how many rounds in a row must fail to find this director at fault.
-	maxSelfFailures = 3
-	// maxPinnedSelfFailures replaces it if all probes go to one real server, which may be dead. It
-	// gives checkd the time to remove that server.
-	maxPinnedSelfFailures = 10
-)
-
 // A SelfResult is one round of a director's probes of itself, in one address family.
 type SelfResult struct {
 	// Family is 0 for IPv4, and 1 for IPv6.

@@ -12,14 +12,8 @@ const (
 	Listening
 )
 
-const (
-	// ServerRestartTime is for how long a server may be gone without any effect.
-	ServerRestartTime = 2 * time.Second
-	// ServerStartTime is how long a server may take to start, or the probes to find it dead.
-	ServerStartTime = 5 * time.Second
-	// serverEndsWithin is how long a server may still listen after the program that stopped it.
-	serverEndsWithin = 3 * time.Second
-)
+// serverEndsWithin is how long a server may still listen after the program that stopped it.
+const serverEndsWithin = 3 * time.Second
 
 // A ServerReading is one look at this director's own server, and at the operator's programs.
 type ServerReading struct {

@@ -54,7 +54,8 @@ type ServerGuess struct {
 func (g *ServerGuess) FindListener(now time.Duration, all []uint16, o *ServerObserver, peerHadServer bool) ListenerState {
 	class, ports := classifyPorts(all)
 	if class != g.present {
-		g.present, g.presentSince = class, now
+		g.present = class
+		g.presentSince = now
 	}
 	settlesAfter := lateServerSettlesAfter
 	cameWithClients := o.HasClients && g.presentSince-o.lastUnneededAt < serversStartWithin
@@ -62,10 +63,14 @@ func (g *ServerGuess) FindListener(now time.Duration, all []uint16, o *ServerObs
 		settlesAfter = serverSettlesAfter
 	}
 	if class >= g.expected && now-g.presentSince >= settlesAfter {
-		g.expected, g.Ports = class, ports
-		g.HasServedClients = g.HasServedClients || class == usualServer && o.HasClients
+		g.expected = class
+		g.Ports = ports
+		if class == usualServer && o.HasClients {
+			g.HasServedClients = true
+		}
 	}
-	if class < g.expected || peerHadServer && class == noServer {
+	lacksPeersServer := peerHadServer && class == noServer
+	if class < g.expected || lacksPeersServer {
 		return NotListening
 	}
 	return ListenerUnknown

@@ -90,12 +90,14 @@ type serviceRecord struct {
 }
 
 func (s *serviceRecord) addFailure() {
-	s.history, s.score = s.history<<1|1, min(s.score+failureWeight, failingScore)
+	s.history = s.history<<1 | 1
+	s.score = min(s.score+failureWeight, failingScore)
 	s.isFailing = s.isFailing || s.score == failingScore
 }
 
 func (s *serviceRecord) addAcceptance() {
-	s.history, s.score = s.history<<1, max(0, s.score-1)
+	s.history <<= 1
+	s.score = max(0, s.score-1)
 	const outageThenRecovery = (1<<acceptedRunAfterOutage - 1) << acceptedRunAfterOutage
 	if s.isFailing && s.history%(1<<(2*acceptedRunAfterOutage)) == outageThenRecovery {
 		s.recover()
@@ -166,7 +168,8 @@ func (s *serviceRecord) isAnswered() bool {
 func (s *serviceRecord) isUndecided() bool {
 	if s.isFailing {
 		// An accepted connection is no news while a part of them is accepted anyway.
-		return s.history&1 == 0 && !s.isAnswered() || s.acceptedRun() >= acceptedRunForHope
+		mayOutageEnd := s.history&1 == 0 && !s.isAnswered()
+		return mayOutageEnd || s.acceptedRun() >= acceptedRunForHope
 	}
 	return s.score > 0
 }

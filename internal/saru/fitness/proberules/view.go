@@ -98,32 +98,6 @@ const (
 	doubtfulRoundsBesideSlowProber = 15
 )
 
-// These thresholds determine after how many failed probes a director's View gets worse.
-const (
-	// After failuresForDoubtfulView failed probes in a row the director may still serve, but
-	// it is no evidence that clients are served.
-	failuresForDoubtfulView = 2
-	// timeoutsForSilentView is the number of probes in a row without a reply.
-	timeoutsForSilentView = 5
-	// resetsForRefusingView is the least number of SYNs in a row that the director must reset.
-	resetsForRefusingView = 3
-	// failuresForNoRealServerView is the number of failed SYNs in a row. It is high, because many
-	// real servers may have just died.
-	failuresForNoRealServerView = 30
-	// failuresBesideDeadServers replaces it while some real servers are known to be dead. Even if
-	// nine of ten are, only one in seven million runs of failures is that long.
-	failuresBesideDeadServers = 150
-	// minFailureDuration is how long the failures must have lasted before the View becomes final.
-	minFailureDuration = 2 * time.Second
-	// minFailureDurationBesideSlowProber replaces it for ViewNoRealServer beside release 0.2.0,
-	// which needs that long to notice that the real servers are dead for its peers too.
-	minFailureDurationBesideSlowProber = 6 * time.Second
-	// minRefusalDuration replaces it too if real servers have refused most of the SYNs. The director
-	// does reach them, and a health check is about to take them out. Until then one such server can
-	// get all new connections, because under NAT it has the fewest.
-	minRefusalDuration = 6 * time.Second
-)
-
 // A director's scatter counts failures between accepted connections, with the weights of a
 // service's score. It reaches scatterForDoubt at two failures close together, and
 // scatterForDeadServers at three.
@@ -317,24 +291,37 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	r.consecutiveTimeouts = 0
 	r.synTimeouts = 0
 	r.lastAnsweredService = a.ServiceIndex
-	if a.Kind == ACKProbe {
-		r.ackTimeouts = 0
-		r.firewallDropsACKProbes = false
-		r.ackAnsweredAt = now
-		// The director is back, but whether it serves is not known yet.
-		if r.view == ViewSilent {
-			r.view = ViewUnknown
-		}
-		return
+	switch {
+	case a.Kind == ACKProbe:
+		r.addAnsweredACK(now)
+	case o == OutcomeAccepted:
+		r.addAcceptedSYN()
+	default:
+		r.addResetSYN(now, o)
 	}
-	if o == OutcomeAccepted {
-		r.firewallDropsACKProbes = r.firewallDropsACKProbes || r.ackTimeouts >= 2
-		r.consecutiveFailedSYNs = 0
-		r.synsResetByDirector = 0
-		r.hasClosedPortReplied = !r.rules.expectsSYNACK
-		r.view = ViewServing
-		return
+}
+
+func (r *peerRecord) addAnsweredACK(now time.Duration) {
+	r.ackTimeouts = 0
+	r.firewallDropsACKProbes = false
+	r.ackAnsweredAt = now
+	// The director is back, but whether it serves is not known yet.
+	if r.view == ViewSilent {
+		r.view = ViewUnknown
 	}
+}
+
+func (r *peerRecord) addAcceptedSYN() {
+	if r.ackTimeouts >= minTimeoutsOfKind {
+		r.firewallDropsACKProbes = true
+	}
+	r.consecutiveFailedSYNs = 0
+	r.synsResetByDirector = 0
+	r.hasClosedPortReplied = !r.rules.expectsSYNACK
+	r.view = ViewServing
+}
+
+func (r *peerRecord) addResetSYN(now time.Duration, o Outcome) {
 	r.consecutiveFailedSYNs++
 	if o != ResetByDirector {
 		r.synsResetByServer++
@@ -346,20 +333,35 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 		r.firstResetSYNSentAt = r.batchSentAt
 	}
 	switch {
-	case r.synsResetByDirector >= resetsForRefusingView && r.untried == 0 && now-r.firstResetSYNSentAt >= minFailureDuration:
+	case r.isRefusing(now):
 		r.view = ViewRefusing
-	case r.synsResetByDirector == 0 && r.consecutiveFailedSYNs >= resetsForRefusingView:
+	case r.mayServersFail():
 		r.view = r.viewAfterFailedSYNs(now)
 	}
 }
 
+// isRefusing reports whether the director itself keeps resetting SYNs, and all services were tried.
+func (r *peerRecord) isRefusing(now time.Duration) bool {
+	hasLasted := now-r.firstResetSYNSentAt >= minFailureDuration
+	return r.synsResetByDirector >= resetsForRefusingView && r.untried == 0 && hasLasted
+}
+
+// mayServersFail reports whether several SYNs in a row have failed, and not by the director's resets.
+func (r *peerRecord) mayServersFail() bool {
+	return r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0
+}
+
 // viewAfterFailedSYNs returns the view after several SYNs that no real server accepted.
 func (r *peerRecord) viewAfterFailedSYNs(now time.Duration) View {
-	needed, duration := r.rules.failuresForNoRealServer, r.rules.durationForNoRealServer
-	if 5*r.synsResetByServer >= 4*r.consecutiveFailedSYNs {
+	needed := r.rules.failuresForNoRealServer
+	duration := r.rules.durationForNoRealServer
+	areMostRefused := 5*r.synsResetByServer >= 4*r.consecutiveFailedSYNs
+	if areMostRefused {
 		duration = max(duration, minRefusalDuration)
 	}
-	if needed > 0 && r.consecutiveFailedSYNs >= needed && r.untried == 0 && now-r.firstFailedSYNSentAt >= duration {
+	hasEnoughFailures := needed > 0 && r.consecutiveFailedSYNs >= needed
+	hasLasted := now-r.firstFailedSYNSentAt >= duration
+	if hasEnoughFailures && r.untried == 0 && hasLasted {
 		return ViewNoRealServer
 	}
 	return ViewUnclear
@@ -372,9 +374,14 @@ func (r *peerRecord) hasFailedEverywhere() bool {
 
 // awaitsMoreFailures reports whether the last SYNs failed, and more failures would change the View.
 func (r *peerRecord) awaitsMoreFailures() bool {
-	mayBecomeClear := r.rules.failuresForNoRealServer > 0 || r.rules.expectsSYNACK && !r.hasFailedEverywhere()
-	mayChange := !r.view.isFinal() && (r.view != ViewUnclear || mayBecomeClear)
-	return r.consecutiveFailedSYNs > 0 && mayChange
+	switch {
+	case r.consecutiveFailedSYNs == 0 || r.view.isFinal():
+		return false
+	case r.view == ViewUnclear && r.rules.failuresForNoRealServer == 0:
+		// No number of failures blames the director, but the search for a working service goes on.
+		return r.rules.expectsSYNACK && !r.hasFailedEverywhere()
+	}
+	return true
 }
 
 // addTimeout records that a probe got no reply. An unanswered SYN may be a real server's
@@ -394,27 +401,38 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 		r.synsResetByDirector = max(0, r.synsResetByDirector-1)
 	}
 	expectsReply := r.rules.expectsSYNACK || r.hasClosedPortReplied
-	ignoresACKProbes := r.ackTimeouts >= 2 || r.rules.lacksACKProbes
-	hasTimedOutForLong := r.consecutiveTimeouts >= r.rules.timeoutsForSilence && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration
 	isSilenceTelling := expectsReply && !r.firewallDropsACKProbes
-	mayBeFallingSilent := isSilenceTelling && r.ackTimeouts != 0
 	switch {
-	case hasTimedOutForLong && ignoresACKProbes && isSilenceTelling:
+	case isSilenceTelling && r.isSilent(now):
 		r.view = ViewSilent
-	case r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0 && !mayBeFallingSilent:
+	case isSilenceTelling && r.ackTimeouts != 0:
+	// The director may be falling silent, so the real servers get no blame yet.
+	case r.mayServersFail():
 		r.view = r.viewAfterFailedSYNs(now)
 	}
 }
 
+// isSilent reports whether probes of both kinds have gone unanswered for long enough.
+func (r *peerRecord) isSilent(now time.Duration) bool {
+	ignoresACKs := r.ackTimeouts >= minTimeoutsOfKind || r.rules.lacksACKProbes
+	ignoresSYNs := r.synTimeouts >= minTimeoutsOfKind
+	hasLasted := r.consecutiveTimeouts >= r.rules.timeoutsForSilence && now-r.firstTimeoutSentAt >= minFailureDuration
+	return ignoresACKs && ignoresSYNs && hasLasted
+}
+
 // reportedView returns the view to report.
 func (r *peerRecord) reportedView(now time.Duration) View {
-	hasFailedLately := r.consecutiveTimeouts >= failuresForDoubtfulView || r.consecutiveFailedSYNs >= failuresForDoubtfulView
-	if r.view == ViewServing && (hasFailedLately || now < r.reportDoubtfulUntil) {
-		return ViewDoubtful
-	}
-	mayBeOwnLoss := r.rules.losesOwnPackets && r.consecutiveFailedSYNs <= maxOwnLossesInRow
-	if r.view == ViewUnclear && r.rules.expectsSYNACK && mayBeOwnLoss {
-		return ViewDoubtful
+	switch r.view {
+	case ViewServing:
+		hasFailedLately := max(r.consecutiveTimeouts, r.consecutiveFailedSYNs) >= failuresForDoubtfulView
+		if hasFailedLately || now < r.reportDoubtfulUntil {
+			return ViewDoubtful
+		}
+	case ViewUnclear:
+		mayBeOwnLoss := r.rules.losesOwnPackets && r.consecutiveFailedSYNs <= maxOwnLossesInRow
+		if r.rules.expectsSYNACK && mayBeOwnLoss {
+			return ViewDoubtful
+		}
 	}
 	return r.view
 }
@@ -422,5 +440,6 @@ func (r *peerRecord) reportedView(now time.Duration) View {
 // needsQuickRetry reports whether the next batch should be sent early, because the last probes
 // failed but are not yet enough for a final View.
 func (r *peerRecord) needsQuickRetry() bool {
-	return r.awaitsMoreFailures() || !r.view.IsFailing() && r.consecutiveTimeouts > 0
+	hasBegunToTimeOut := !r.view.IsFailing() && r.consecutiveTimeouts > 0
+	return r.awaitsMoreFailures() || hasBegunToTimeOut
 }

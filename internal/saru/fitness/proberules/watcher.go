@@ -9,10 +9,6 @@ import (
 )
 
 const (
-	// MinReplyTimeout is a probe's shortest timeout: see ReplyTimeout.
-	MinReplyTimeout = 400 * time.Millisecond
-	// MaxReplyTimeout is the longest, which leaves a trial enough time for a result.
-	MaxReplyTimeout = trialTimeout / (2 * timeoutsForSilentView)
 	// MaxProbesPerSecond is the most probes that a director sends in a second, on average. Several
 	// shares divide it among them, but each gets at least minProbesPerSecond.
 	MaxProbesPerSecond = 9
@@ -169,7 +165,8 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
 		sc.forgetOldResults(now, r, d, &c)
 		r.hasBuckets = d.HasBuckets
-		if !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || sc.budget.available(now) < minBatchBudget {
+		isDue := d.HasBuckets && r.awaited == 0 && now >= r.nextProbeAt
+		if !isDue || sc.budget.available(now) < minBatchBudget {
 			continue
 		}
 		r.rules = sc.rulesFor(name, c)
@@ -179,7 +176,8 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		probes := b.probes[:min(len(b.probes), max(b.needed, sc.budget.spare(now)), sc.budget.available(now))]
 		sc.budget.spend(now, len(probes))
 		r.batchesSent++
-		r.awaited, r.batchSentAt = len(probes), now
+		r.awaited = len(probes)
+		r.batchSentAt = now
 		// Rounds keep their beat, so that they share their wake-ups with the daemon's other tasks.
 		if now-r.nextProbeAt > maxRoundDelay {
 			r.nextProbeAt = now
@@ -233,7 +231,8 @@ func (sc *Scheduler) setServices(services []Service) {
 		}
 		return
 	}
-	oldIndex, everAnswered := make([]int, len(services)), ServiceSet(0)
+	oldIndex := make([]int, len(services))
+	everAnswered := ServiceSet(0)
 	for i, s := range services {
 		oldIndex[i] = slices.IndexFunc(old, func(o Service) bool { return o.Addr == s.Addr })
 		if oldIndex[i] >= 0 && sc.everAnswered.Has(oldIndex[i]) {
@@ -274,16 +273,26 @@ func (sc *Scheduler) pinningServices() (set ServiceSet) {
 // rulesFor returns the thresholds for the View of the director called name.
 func (sc *Scheduler) rulesFor(name string, c Cluster) viewRules {
 	rules := viewRules{
-		expectsSYNACK: c.ExpectsSYNACK, failuresForNoRealServer: failuresForNoRealServerView, durationForNoRealServer: minFailureDuration,
-		doubtAfterRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval, doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval,
+		expectsSYNACK:            c.ExpectsSYNACK,
+		failuresForNoRealServer:  failuresForNoRealServerView,
+		durationForNoRealServer:  minFailureDuration,
+		doubtAfterRecovery:       doubtfulRoundsAfterRecovery * sc.roundInterval,
+		doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval,
 	}
 	if sc.hasSlowProber {
-		rules.durationForNoRealServer, rules.doubtAfterServerRecovery = minFailureDurationBesideSlowProber, doubtfulRoundsBesideSlowProber*sc.roundInterval
+		rules.durationForNoRealServer = minFailureDurationBesideSlowProber
+		rules.doubtAfterServerRecovery = doubtfulRoundsBesideSlowProber * sc.roundInterval
 	}
-	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool { return d.SendsReports && d.Name != name && d.Name != sc.ownName })
-	switch working := cmp.Or(sc.reported.Answered, sc.allServices()); {
-	case !c.ExpectsSYNACK, isOnlyProber && working&^sc.pinningServices() == 0:
-		// In the second case this director's own address may lead to a dead real server, and
+	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool {
+		return d.SendsReports && d.Name != name && d.Name != sc.ownName
+	})
+	working := cmp.Or(sc.reported.Answered, sc.allServices())
+	switch {
+	case !c.ExpectsSYNACK:
+		// A closed port has no real server.
+		rules.failuresForNoRealServer = 0
+	case isOnlyProber && working&^sc.pinningServices() == 0:
+		// This director's own address may lead to a dead real server, and
 		// nobody can compare that with the same address through another director.
 		rules.failuresForNoRealServer = 0
 	case sc.reported.HasScatteredFailures:
@@ -297,7 +306,8 @@ func (sc *Scheduler) rulesFor(name string, c Cluster) viewRules {
 // failed at once, an outdated ViewServing of one would put the blame on the director that was
 // probed first.
 func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
-	sc.reported, sc.hasSlowProber = ServiceResults{ListID: sc.listID}, false
+	sc.reported = ServiceResults{ListID: sc.listID}
+	sc.hasSlowProber = false
 	for by, report := range reports {
 		for of, v := range report.ViewByDirector {
 			if v >= ViewDoubtful && v != sc.reports[by].ViewByDirector[of] {
@@ -305,7 +315,9 @@ func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
 			}
 		}
 		results := report.Services
-		sc.hasSlowProber = sc.hasSlowProber || results.ListID == 0 && len(report.ViewByDirector) > 0
+		if results.ListID == 0 && len(report.ViewByDirector) > 0 {
+			sc.hasSlowProber = true
+		}
 		sc.reported.HasScatteredFailures = sc.reported.HasScatteredFailures || results.HasScatteredFailures
 		if results.ListID == sc.listID {
 			sc.reported.Answered |= results.Answered & sc.allServices()
@@ -341,16 +353,23 @@ func (sc *Scheduler) bringNextBatchForward(now time.Duration, r *peerRecord) {
 	if r.awaited > 0 || r.lastOutcomeAt < r.batchSentAt {
 		return
 	}
-	wantsMore := sc.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
-	if r.consecutiveFailedSYNs > 0 {
-		wantsMore = sc.IsHurried(now) || sc.reported.HasScatteredFailures
-	}
 	switch {
-	case r.needsQuickRetry(), r.rules.expectsSYNACK && wantsMore && sc.budget.spare(now) > smallBatchSize:
+	case r.needsQuickRetry() || sc.shouldSpendSpareProbes(now, r):
 		r.nextProbeAt = min(r.nextProbeAt, max(now, r.batchSentAt+MinReplyTimeout))
 	case sc.IsHurried(now):
 		r.nextProbeAt = min(r.nextProbeAt, r.lastOutcomeAt+time.Second)
 	}
+}
+
+// shouldSpendSpareProbes reports whether an early batch is affordable, and would help a decision.
+func (sc *Scheduler) shouldSpendSpareProbes(now time.Duration, r *peerRecord) bool {
+	switch {
+	case !r.rules.expectsSYNACK || sc.budget.spare(now) <= smallBatchSize:
+		return false
+	case r.consecutiveFailedSYNs > 0:
+		return sc.IsHurried(now) || sc.reported.HasScatteredFailures
+	}
+	return sc.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
 }
 
 // RecordOutcome records the outcome of a probe.
@@ -399,7 +418,9 @@ func (sc *Scheduler) Report(now time.Duration) Report {
 		if v != ViewUnknown {
 			r.ViewByDirector[name] = v
 		}
-		r.WasACKProbeAnswered = r.WasACKProbeAnswered || record.ackAnsweredAt != 0 && now-record.ackAnsweredAt < ackAnswerLifetime
+		if record.ackAnsweredAt != 0 && now-record.ackAnsweredAt < ackAnswerLifetime {
+			r.WasACKProbeAnswered = true
+		}
 		if record.hasBuckets && !sc.reports[name].HasReducedShare {
 			sc.addServiceResults(&r.Services, record)
 		}
@@ -409,7 +430,8 @@ func (sc *Scheduler) Report(now time.Duration) Report {
 
 // addServiceResults adds what the probes through one director show about the services.
 func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
-	if r.hasFailedEverywhere() && (r.view == ViewUnclear || r.view == ViewNoRealServer) {
+	suspectsServers := r.view == ViewUnclear || r.view == ViewNoRealServer
+	if r.hasFailedEverywhere() && suspectsServers {
 		// The clients that are hashed like this director fail, whoever is to blame.
 		results.Failing |= sc.pinningServices()
 	}
@@ -425,7 +447,8 @@ func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
 // may not have heard of the dead real servers yet, or not have found the few that are back.
 func (sc *Scheduler) isUnfitForComparison(now time.Duration, r *peerRecord) bool {
 	hasJustRecovered := now < r.reportDoubtfulUntil+doubtfulRoundsAfterPartialRecovery*sc.roundInterval
-	return r.scatter >= scatterForDoubt && (sc.IsHurried(now) || hasJustRecovered) && sc.isAnyViewReported(ViewNoRealServer)
+	mayReportsLag := sc.IsHurried(now) || hasJustRecovered
+	return r.scatter >= scatterForDoubt && mayReportsLag && sc.isAnyViewReported(ViewNoRealServer)
 }
 
 func (sc *Scheduler) isAnyViewReported(view View) bool {

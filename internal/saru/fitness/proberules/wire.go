@@ -99,7 +99,8 @@ func (r *Report) parseNumbers(text string) {
 	for i, bitSize := range [...]int{16, 64, 64, 64, 16} {
 		field, rest, _ := strings.Cut(text, ",")
 		number, err := strconv.ParseUint(field, numberBase, bitSize)
-		if err != nil || i == 0 && number == 0 {
+		lacksListID := i == 0 && number == 0
+		if err != nil || lacksListID {
 			return
 		}
 		n[i], text = number, rest
