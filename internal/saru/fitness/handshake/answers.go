@@ -7,14 +7,6 @@ import (
 	"time"
 )
 
-const (
-	// freshAnswerAge is the age that an answer reaches under steady traffic. Probes need about as long
-	// to find an outage.
-	freshAnswerAge = 2*RoundInterval + RoundInterval/5
-	// rareClientPause is added to freshAnswerAge while clients are rare, so that the next one can come.
-	rareClientPause = 5 * time.Second
-)
-
 // An Answer has times after which a client was served. They are zero if there was none,
 // or if clients have failed since.
 type Answer struct{ ToAnyClient, ToRemoteClient time.Time }

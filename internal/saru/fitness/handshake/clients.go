@@ -9,8 +9,6 @@ const (
 	maxClientsOfService = 500
 	// recentClientTime is for how long a Summary counts a client after its last answer.
 	recentClientTime = 5 * time.Minute
-	// A port is public if it answers minNewcomers new addresses in about newcomerRounds.
-	minNewcomers, newcomerRounds = 12, 60
 )
 
 // A Summary tells 'saru push' whom a change affects.

@@ -14,6 +14,9 @@
 //	  ├─► failing services are a fault             ledger.go   Findings.Fault
 //	  └─► answers outrank failed probes            answers.go  ProbeCheck; no I/O
 //
+// constants.go has the times and counts by which services are judged. maxAge in sample.go says when
+// one handshake has failed.
+//
 // What must hold:
 //
 //   - Anybody can send SYNs. So unanswered ones only warn: without failed probes they move no client, and

@@ -12,15 +12,10 @@ import (
 	"saru/internal/saru/fault"
 )
 
-// RoundInterval is the time between two rounds.
-const RoundInterval = time.Second
-
 const (
 	maxServices = 1024
 	// maxPresumedServices keeps a port scan from taking the room of real services.
 	maxPresumedServices = 256
-	// serviceMemory is for how long a port counts as a service after a client was answered there.
-	serviceMemory = time.Hour
 	// clientCacheSize is how many addresses a clientCache holds.
 	clientCacheSize = 1024
 )
@@ -113,13 +108,7 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 	}
 	l.knowsService = l.knowsService || round.HasNamedServices
 	maps.DeleteFunc(l.recordByService, func(service netip.AddrPort, r *serviceRecord) bool {
-		// When room is short, the ports that were used once make way.
-		isIdle := now.Sub(r.knownAt) > windowRounds*RoundInterval
-		isInTheWay := len(l.recordByService) > maxServices/2 && !r.isInUse && isIdle
-		wasWronglyPresumed := r.isPresumed && (isIdle || l.knowsService)
-		offer := round.FindOffer(service)
-		isForgotten := offer != Offered && now.Sub(r.knownAt) > serviceMemory
-		return isInTheWay || wasWronglyPresumed || isForgotten || offer == NotOffered
+		return l.shouldForget(now, r, round.FindOffer(service))
 	})
 	for _, r := range l.recordByService {
 		r.beginRound()
@@ -133,8 +122,31 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 	copy(l.roundBeganAt[1:], l.roundBeganAt[:])
 	l.roundBeganAt[0] = now
 	l.updateRarity()
-	l.hasServed = l.hasServed && !round.IsStandingBy
+	if round.IsStandingBy {
+		l.hasServed = false
+	}
+	return l.judgeServices(now, &round)
+}
 
+// shouldForget reports whether a port no longer counts as a service.
+func (l *Ledger) shouldForget(now time.Time, r *serviceRecord, offer Offer) bool {
+	isIdle := now.Sub(r.knownAt) > windowRounds*RoundInterval
+	switch {
+	case offer == NotOffered:
+		return true
+	case offer != Offered && now.Sub(r.knownAt) > serviceMemory:
+		return true
+	case r.isPresumed:
+		return isIdle || l.knowsService
+	case len(l.recordByService) > maxServices/2:
+		// When room is short, the ports that were used once make way.
+		return isIdle && !r.isInUse
+	}
+	return false
+}
+
+// judgeServices ends the round of each service, and collects the results.
+func (l *Ledger) judgeServices(now time.Time, round *Round) *Findings {
 	f := &Findings{AnswerByService: map[netip.AddrPort]Answer{}, Completed: l.completed, Unanswered: l.unanswered, Skipped: l.skipped}
 	f.areClientsRare = l.areClientsRare
 	f.hasServed = l.hasServed
@@ -219,7 +231,8 @@ func (l *Ledger) addSample(now time.Time, s Sample, round *Round) {
 	if s.State == Aborted || offer == NotOffered {
 		return
 	}
-	if exists := s.State == Completed || offer == Offered; exists && !l.noteService(now, s.Service) {
+	exists := s.State == Completed || offer == Offered
+	if exists && !l.noteService(now, s.Service) {
 		l.skipped++
 	}
 	if !l.knowsService && s.State == Waiting {
@@ -253,7 +266,9 @@ func (l *Ledger) addSample(now time.Time, s Sample, round *Round) {
 	l.completed++
 	r.rounds[s.Age].completed++
 	r.rounds[s.Age].completedClients |= 1 << (client % 64)
-	r.isInUse = r.isInUse || !r.completedAt.IsZero() && r.completedAt.Before(now)
+	if !r.completedAt.IsZero() && r.completedAt.Before(now) {
+		r.isInUse = true
+	}
 	r.completedAt = now
 	if !isFromSide {
 		r.answer.add(l.roundBeganAt[s.Age], s.IsRemote)
@@ -278,7 +293,8 @@ func (l *Ledger) countsFailure(r *serviceRecord, offer Offer, client uint64) boo
 func (l *Ledger) addWaiting(r *serviceRecord, s Sample, client uint64) {
 	t := &r.rounds[s.Age]
 	isKnown := l.answeredClients.has(client)
-	isCredible := isKnown || s.WasRepeated || l.failedClients.has(client) || r.isSilent
+	triesAgain := s.WasRepeated || l.failedClients.has(client)
+	isCredible := isKnown || triesAgain || r.isSilent
 	if s.Age == maxAge {
 		l.unanswered++
 		l.failedClients.add(client)

@@ -6,33 +6,6 @@ import (
 	"time"
 )
 
-// These decide when a service fails.
-const (
-	// windowRounds is for how many rounds a handshake counts.
-	windowRounds = 10
-	// minFailures is more than the repeated SYNs of one connection yield.
-	minFailures = 4
-	// minFailuresInStreak is enough for clients that were answered before, and never since.
-	minFailuresInStreak = 3
-	// minFailuresInBurst is enough however close together they are, if nobody has been answered since.
-	minFailuresInBurst = 8
-	// minFailureSpan is the least distance of the first and the last failure, in rounds. A failover or a
-	// server's restart is over sooner.
-	minFailureSpan = 3
-	// A firewall may keep strangers out on purpose, so they need a larger part of the handshakes
-	// than clients that have been answered before.
-	minPercentOfKnown, minPercentOfAll = 3, 25
-	// One client's own trouble is no outage. So severalClients must fail, or minPercentOfAll of a few.
-	severalClients = 3
-	// If so many handshakes wait and none completes, even clients that come only once are credible.
-	minWaitingForSilence = 20
-	// minFailuresOfStrangers is how often clients that were never answered must fail before that counts.
-	// Some always knock at a port that a firewall guards.
-	minFailuresOfStrangers = 20
-	// A service has recovered when failuresMissedForRecovery would have occurred at the former rate, and none has.
-	failuresMissedForRecovery = 6
-)
-
 // A tally counts handshakes, by the round in which they began.
 type tally struct {
 	completed int
@@ -93,9 +66,12 @@ func (t tally) showsOutage(count int) bool {
 	failing := bits.OnesCount64(t.waitingClients)
 	all := bits.OnesCount64(t.waitingClients | t.completedClients)
 	hasSeveralClients := failing >= severalClients || 100*failing >= minPercentOfAll*all
+	if !hasSeveralClients {
+		return false
+	}
 	failsKnown := t.waitingKnown >= count && t.failsKnownClients(minPercentOfKnown)
 	failsMany := t.waiting >= count && 100*t.waiting >= minPercentOfAll*(t.waiting+t.countServed())
-	return hasSeveralClients && (failsKnown || failsMany)
+	return failsKnown || failsMany
 }
 
 // A streak sums up the rounds since a known client failed, until a failed client is answered or a whole
@@ -161,34 +137,50 @@ func (r *serviceRecord) endRound(hasServed bool) {
 	if r.hasRecovered() {
 		clear(r.rounds[:])
 	}
-	silence := r.rounds[:]
-	if i := slices.IndexFunc(silence, func(t tally) bool { return t.completed > 0 }); i >= 0 {
-		silence = silence[:i]
-	}
-	unanswered := sumUp(silence)
+	unanswered := sumUp(r.listSilentRounds())
 	r.isSilent = unanswered.waiting+unanswered.doubtful >= minWaitingForSilence
-
-	decided := r.rounds[maxAge:]
-	latest, earliest := findWaiting(decided)
-	failsInWindow := earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
 	r.streak.addRound(r.rounds[:])
-	burst := sumUp(silence[min(minFailureSpan, len(silence)):])
-	failsInBurst := max(burst.waitingKnown, burst.waitingRepeated) >= minFailuresInBurst
-	keepsFailing := failsInWindow || failsInBurst || r.streak.showsOutage()
+	keepsFailing := r.failsInWindow() || r.failsInBurst() || r.streak.showsOutage()
 	r.isFailing = keepsFailing && !r.hasOnlyNoise(hasServed)
 	// A public port stays so while an outage keeps its newcomers away.
 	if !r.isFailing || r.rounds[0].countServed() > 0 {
 		r.clients.newcomers -= r.clients.newcomers / newcomerRounds
 	}
+	if r.areAnswersOutdated() {
+		r.forgetAnswers()
+	}
+}
 
-	// A flood must not cancel the answer, so only clients that are known or that repeat their SYN do.
+// listSilentRounds returns the rounds since the last one with a completed handshake.
+func (r *serviceRecord) listSilentRounds() []tally {
+	if i := slices.IndexFunc(r.rounds[:], func(t tally) bool { return t.completed > 0 }); i >= 0 {
+		return r.rounds[:i]
+	}
+	return r.rounds[:]
+}
+
+// failsInWindow reports whether enough handshakes have failed, for longer than a failover takes.
+func (r *serviceRecord) failsInWindow() bool {
+	decided := r.rounds[maxAge:]
+	latest, earliest := findWaiting(decided)
+	return earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
+}
+
+// failsInBurst reports whether many handshakes failed some rounds ago, and none has completed since.
+func (r *serviceRecord) failsInBurst() bool {
+	silence := r.listSilentRounds()
+	burst := sumUp(silence[min(minFailureSpan, len(silence)):])
+	return max(burst.waitingKnown, burst.waitingRepeated) >= minFailuresInBurst
+}
+
+// areAnswersOutdated reports whether failures cancel the earlier answers. A flood must not do that, so
+// only clients count that are known or that repeat their SYN.
+func (r *serviceRecord) areAnswersOutdated() bool {
 	// The handshakes of the latest round may simply be under way.
 	overdue := sumUp(r.rounds[1 : maxAge+1])
 	isLoneLoss := overdue.waitingKnown == 1 && r.rounds[0].completed+r.rounds[1].completed > 0
 	failsKnownClients := overdue.failsKnownClients(minPercentOfAll) && !isLoneLoss
-	if failsKnownClients || r.failsEverybody() {
-		r.forgetAnswers()
-	}
+	return failsKnownClients || r.failsEverybody()
 }
 
 // hasOnlyNoise reports whether the failures are such as a healthy service has. They prevail on a quiet
@@ -201,7 +193,8 @@ func (r *serviceRecord) hasOnlyNoise(hasServed bool) bool {
 	failing := bits.OnesCount64(window.waitingClients | r.streak.sum.waitingClients)
 	areFewOfMany := 100*failing < minPercentOfAll*len(r.clients.servedAt)
 	mayBeChecks := window.waitingKnown == 0 && window.waitingRepeated == 0
-	if failing < severalClients && (areFewOfMany || mayBeChecks) {
+	seemHarmless := areFewOfMany || mayBeChecks
+	if failing < severalClients && seemHarmless {
 		return true
 	}
 	return !r.failsClients(hasServed)
@@ -213,7 +206,8 @@ func (r *serviceRecord) failsClients(hasServed bool) bool {
 	// The handshakes of the latest round may simply be under way.
 	failsKnown := sumUp(r.rounds[1:]).waitingKnown >= minFailuresInStreak || r.streak.showsOutage()
 	hasCeasedToServe := len(r.clients.servedAt) > 0 && r.isSilent && sumUp(r.rounds[:maxAge+1]).advancing == 0
-	return failsKnown || hasCeasedToServe || r.clients.isPublic() || !hasServed
+	mayAnybodyBeClient := r.clients.isPublic() || !hasServed
+	return failsKnown || hasCeasedToServe || mayAnybodyBeClient
 }
 
 func (r *serviceRecord) forgetAnswers() {
