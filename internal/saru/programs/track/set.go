@@ -159,7 +159,7 @@ func (s *Set) DependsOnOwner() bool {
 // failsOnlyForOwner reports whether the tracker fails in a way that is no fault on a standby.
 func (t *tracker) failsOnlyForOwner() bool {
 	_, withdraws := t.state.weigh(&t.config)
-	return t.config.IsOwnerOnly && t.state.isFailing && !withdraws
+	return t.config.IsOwnerOnly && t.state.phase == phaseFailing && !withdraws
 }
 
 func (s *Set) isIdleLocked(t *tracker) bool {
@@ -169,8 +169,11 @@ func (s *Set) isIdleLocked(t *tracker) bool {
 		}
 	}
 	// A former owner's server has stopped, however long the tracker takes to fall.
-	isFalling := !t.state.isFailing && t.state.contraryResults > 0
-	return t.config.IsOwnerOnly && isFalling || t.failsOnlyForOwner()
+	isFalling := t.state.phase != phaseFailing && t.state.contraryResults > 0
+	if isFalling {
+		return t.config.IsOwnerOnly
+	}
+	return t.failsOnlyForOwner()
 }
 
 // Faults returns the faults of a share's trackers, and a channel that is closed when they may have
@@ -180,7 +183,8 @@ func (s *Set) Faults(share int) (all []fault.Fault, changed <-chan struct{}) {
 	defer s.mu.Unlock()
 	var asConfigured []fault.Fault
 	for _, t := range s.trackers {
-		if t.config.Concerns(share) && (s.isOwned[share] || !t.failsOnlyForOwner()) {
+		isIdle := !s.isOwned[share] && t.failsOnlyForOwner()
+		if t.config.Concerns(share) && !isIdle {
 			config := t.config
 			asConfigured = append(asConfigured, t.state.faults(&config)...)
 			config.Effect = t.decideEffect(share, s.suspectsOfPeers)

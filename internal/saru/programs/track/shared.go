@@ -11,8 +11,12 @@ import (
 // that recovers first. A tracker that needs several results leaves time to tell the others that it
 // is suspect. While it is suspect on all that could take the clients, its failure only warns.
 
-// These leave one interval for the directors' different moments. The fall leaves another for the news to travel.
-const minFallToCompare, minRiseToCompare = 3, 2
+const (
+	// minRiseToCompare leaves one interval for the directors' different moments.
+	minRiseToCompare = 2
+	// minFallToCompare leaves another interval for the news to travel.
+	minFallToCompare = 3
+)
 
 func (t *tracker) isComparable() bool {
 	c := &t.config
@@ -22,7 +26,7 @@ func (t *tracker) isComparable() bool {
 // isSuspect reports whether the tracker has no result, may be about to fail, fails, or has just nearly failed.
 func (t *tracker) isSuspect() bool {
 	s := &t.state
-	isUnsteady := !s.hasResult || s.isFailing || s.contraryResults > 0 || s.passesToClear > 0
+	isUnsteady := s.phase != phasePassing || s.contraryResults > 0 || s.passesToClear > 0
 	return t.isComparable() && isUnsteady
 }
 
@@ -30,19 +34,30 @@ func (t *tracker) isSuspect() bool {
 // keeps it until it passes, so that the clients do not move back and forth.
 func (t *tracker) decideEffect(share int, suspectsOfPeers map[int][][]string) string {
 	lists, arePeersKnown := suspectsOfPeers[share]
-	isAnyPeerBetter := slices.ContainsFunc(lists, func(suspects []string) bool { return !slices.Contains(suspects, t.config.Name) })
-	isExcused := t.isComparable() && (t.state.last.passed || !isAnyPeerBetter)
 	switch {
-	case !t.state.isFailing:
+	case t.state.phase != phaseFailing:
 		delete(t.isInEffect, share)
 	case !arePeersKnown:
 		// A starting director must not take clients from a better one that it has yet to hear.
-	case isExcused && !t.isInEffect[share]:
+	case t.isExcused(lists) && !t.isInEffect[share]:
 		return settings.TrackWarn
 	default:
 		t.isInEffect[share] = true
 	}
 	return t.config.Effect
+}
+
+// isExcused reports whether a move would gain nothing, because the failing tracker is recovering, or is
+// suspect on all peers too.
+func (t *tracker) isExcused(suspectsOfPeers [][]string) bool {
+	switch {
+	case !t.isComparable():
+		return false
+	case t.state.last.passed:
+		return true
+	}
+	isBetter := func(suspects []string) bool { return !slices.Contains(suspects, t.config.Name) }
+	return !slices.ContainsFunc(suspectsOfPeers, isBetter)
 }
 
 // ListSuspects names a share's trackers that are suspect.

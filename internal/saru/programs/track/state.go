@@ -26,13 +26,22 @@ type result struct {
 // An obstacle keeps a check from seeing its subject.
 type obstacle struct{ cause, remedy string }
 
+// A phase is what a tracker's results add up to, after its rise and fall.
+type phase uint8
+
+const (
+	phasePending phase = iota // No check has ended yet.
+	phasePassing
+	phaseFailing
+)
+
 // A state follows a tracker's results. The zero state is pending.
 type state struct {
-	hasResult, isFailing bool
-	since                time.Time
-	// number is that of the last result that agrees with isFailing.
+	phase phase
+	since time.Time
+	// number is that of the last result that agrees with phase.
 	number int
-	// contraryResults counts the last results in a row that disagree with isFailing.
+	// contraryResults counts the last results in a row that disagree with phase.
 	contraryResults int
 	// passesToClear counts down from Rise after one more failure would have made the tracker fail.
 	// Another director may have seen that failure.
@@ -48,15 +57,18 @@ type state struct {
 func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bool) {
 	s.last = r
 	s.isLastCurrent = true
+	next := phasePassing
 	needed := t.Rise
 	if r.passed {
 		s.passedChecks++
 		s.passesToClear = max(0, s.passesToClear-1)
 	} else {
 		s.failedChecks++
-		s.lastFailure, needed = r, t.Fall
+		s.lastFailure = r
+		next = phaseFailing
+		needed = t.Fall
 	}
-	if s.hasResult && r.passed != s.isFailing {
+	if next == s.phase {
 		s.contraryResults = 0
 		s.number = r.number
 		return false
@@ -65,11 +77,10 @@ func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bo
 	if !r.passed && s.contraryResults == t.Fall-1 {
 		s.passesToClear = t.Rise
 	}
-	if s.hasResult && s.contraryResults < needed {
+	if s.phase != phasePending && s.contraryResults < needed {
 		return false
 	}
-	s.hasResult = true
-	s.isFailing = !r.passed
+	s.phase = next
 	s.since = now
 	s.number = r.number
 	s.contraryResults = 0
@@ -79,22 +90,24 @@ func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bo
 // faults returns the tracker's faults in this state.
 func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 	f := fault.Fault{Source: fault.SourceTracker, Subject: t.Name}
-	switch {
-	case !s.hasResult:
+	switch s.phase {
+	case phasePending:
 		f.Message = "waiting for the first result of tracker " + t.Name
 		f.JoinRule = fault.JoinNever
 		f.IsHiddenFromStatus = true
 		all = append(all, f)
-	case s.isFailing:
+	case phaseFailing:
 		f.Harm = fault.HarmLasting
 		switch _, withdraws := s.weigh(t); {
 		case t.Effect == settings.TrackClose, withdraws:
-			f.Harm, f.Impact = fault.HarmTotal, "a director takes no clients"
+			f.Harm = fault.HarmTotal
+			f.Impact = "a director takes no clients"
 		case t.Effect == settings.TrackWarn:
-			f.Harm, f.Impact = fault.HarmUnproven, "a director may fail the clients that it gets"
+			f.Harm = fault.HarmUnproven
+			f.Impact = "a director may fail the clients that it gets"
 		}
-		f.Message, f.Remedy = fmt.Sprintf("tracker %s fails: %s", t.Name, s.lastFailure.detail), s.lastFailure.remedy
-		f.Remedy = cmp.Or(f.Remedy, "repair what it tracks; the director returns by itself")
+		f.Message = fmt.Sprintf("tracker %s fails: %s", t.Name, s.lastFailure.detail)
+		f.Remedy = cmp.Or(s.lastFailure.remedy, "repair what it tracks; the director returns by itself")
 		all = append(all, f)
 	}
 	if o := s.last.obstacle; o.cause != "" {
@@ -111,9 +124,10 @@ func (s *state) status(t *settings.Tracker) api.TrackerStatus {
 		Name: t.Name, Kind: string(t.Kind), Effect: t.Effect, Weight: t.Weight, ShareIDs: t.ShareIDs, State: api.TrackerPending,
 		Since: s.since, Detail: s.last.detail, PassedChecks: s.passedChecks, FailedChecks: s.failedChecks,
 	}
-	if s.isFailing {
+	switch s.phase {
+	case phaseFailing:
 		st.State = api.TrackerFailing
-	} else if s.hasResult {
+	case phasePassing:
 		st.State = api.TrackerPassing
 	}
 	switch {

@@ -25,7 +25,7 @@ func TestRiseAndFallCountResultsInARow(t *testing.T) {
 		got := ""
 		for _, r := range results {
 			s.record(time.Now(), config, result{passed: r == '+'})
-			got += map[bool]string{false: "+", true: "-"}[s.isFailing]
+			got += map[bool]string{false: "+", true: "-"}[s.phase == phaseFailing]
 		}
 		if got != want {
 			t.Errorf("%s gives %s, want %s", results, got, want)

@@ -7,10 +7,10 @@ import (
 
 // weigh is settings.Tracker.Weigh for this state.
 func (s *state) weigh(t *settings.Tracker) (points int, withdraws bool) {
-	if !s.hasResult {
+	if s.phase == phasePending {
 		return 0, false
 	}
-	return t.Weigh(s.isFailing, s.number)
+	return t.Weigh(s.phase == phaseFailing, s.number)
 }
 
 // Weights adds up the weights of a share's trackers. The channel of Faults announces changes.
@@ -23,7 +23,7 @@ func (s *Set) Weights(share int) (w membership.TrackerWeights) {
 		}
 		points, _ := t.state.weigh(&t.config)
 		w.Sum += points
-		if t.state.isFailing && !t.config.IsOwnerOnly {
+		if t.state.phase == phaseFailing && !t.config.IsOwnerOnly {
 			w.Failed++
 		}
 	}
