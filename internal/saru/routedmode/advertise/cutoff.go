@@ -20,13 +20,14 @@ type CutOffWatch struct {
 // Judge reports whether syncd counts as cut off. isAnotherBetter means that another director has
 // its preferred route, and a syncd that hears a peer. Without one, moving the flows gains nothing.
 func (w *CutOffWatch) Judge(now time.Time, hearsNoPeer, isAnotherBetter bool) bool {
+	seemsCutOff := hearsNoPeer && isAnotherBetter
 	switch {
-	case w.isCutOff == (hearsNoPeer && isAnotherBetter):
+	case seemsCutOff == w.isCutOff:
 		w.doubtedSince = time.Time{}
 	case w.doubtedSince.IsZero():
 		w.doubtedSince = now
 	case now.Sub(w.doubtedSince) >= cutOffDelay:
-		*w = CutOffWatch{isCutOff: !w.isCutOff}
+		*w = CutOffWatch{isCutOff: seemsCutOff}
 	}
 	return w.isCutOff
 }

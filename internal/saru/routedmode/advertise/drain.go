@@ -40,19 +40,26 @@ const (
 
 // Judge returns the drain's progress. isLastDirector means that the routers have no better route.
 func (d Drain) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress {
-	patience := routerPatience
-	if isLastDirector {
-		patience = lastDirectorPatience
-	} else if d.IsStopping {
-		patience = stopPatience
-	}
+	patience := d.choosePatience(isLastDirector)
+	age := now.Sub(d.BeganAt)
+	isQuiet := now.Sub(lastPacketAt) >= d.Linger && lastPacketAt.Before(now)
 	switch {
-	case now.Before(d.TrustedUntil) && now.Sub(d.BeganAt) < patience:
+	case now.Before(d.TrustedUntil) && age < patience:
 		return DrainGoesOn
-	case now.Sub(d.BeganAt) >= d.Linger && now.Sub(lastPacketAt) >= d.Linger && lastPacketAt.Before(now):
+	case age >= d.Linger && isQuiet:
 		return DrainIsComplete
 	case lastPacketAt.Sub(d.BeganAt) >= patience:
 		return DrainIsStuck
 	}
 	return DrainGoesOn
+}
+
+func (d Drain) choosePatience(isLastDirector bool) time.Duration {
+	switch {
+	case isLastDirector:
+		return lastDirectorPatience
+	case d.IsStopping:
+		return stopPatience
+	}
+	return routerPatience
 }

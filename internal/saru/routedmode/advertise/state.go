@@ -121,80 +121,100 @@ const ReasonRestoring = "syncd is putting the connections into IPVS"
 
 // Decide returns the state for the facts.
 func Decide(f Facts) Decision {
-	d := Decision{Preferred: Remove, LastResort: Add, Local: Add}
-	isTrackerPending := f.PendingTracker != "" && !f.WasReady
-	switch {
-	case f.Services == ServicesMissing:
-		d.LastResort, d.Local = Remove, Remove
-	case f.IsWithdrawn || !f.LastResort:
-		d.LastResort = Remove
-	case f.Services == ServicesUnread || isTrackerPending:
-		d.LastResort = Leave
-	}
-	if f.Services == ServicesUnread {
-		d.Local = Leave
-	}
+	d := f.decideState()
+	d.LastResort = f.decideLastResort()
+	d.Local = f.decideLocal()
+	return d
+}
 
-	// unsure keeps a preferred route until it expires, and creates none.
-	unsure := func(state State, reason string) {
-		d.State = state
-		d.Reason = reason
-		d.Preferred = Leave
-		if f.HasPreferredRoute {
-			d.State = Ready
-		}
-	}
-	// Mirrored flows lose nothing by a move, but each new one would be lost when the route expires.
-	withoutSyncd := func(reason string) {
-		d.State, d.Reason = Degraded, reason
-		if !f.CanLeaveFlowsToOthers {
-			unsure(Degraded, reason)
-		}
-	}
+// decideState returns the state, its reason and the action for the preferred route.
+func (f *Facts) decideState() Decision {
+	isStarting := !f.WasReady && !f.HasPreferredRoute
 	switch {
 	case f.IsStopping:
-		d.State, d.Reason = Drained, "saru is stopping"
+		return withdrawRoute(Drained, "saru is stopping")
 	case f.IsDrained:
-		d.State = Drained
+		return withdrawRoute(Drained, "")
 	case f.Services == ServicesUnread:
-		unsure(Waiting, "reading IPVS")
+		return f.letRouteExpire(Waiting, "reading IPVS")
 	case f.Services == ServicesMissing:
-		d.State, d.Reason = Waiting, f.ServicesReason
+		return withdrawRoute(Waiting, f.ServicesReason)
 	case f.IsDegraded || f.IsWithdrawn:
-		d.State, d.Reason = Degraded, cmp.Or(f.DegradedReason, ReasonRecovering)
+		return withdrawRoute(Degraded, cmp.Or(f.DegradedReason, ReasonRecovering))
 	case f.Services == ServicesWithoutServer:
-		d.State, d.Reason = Joining, f.ServicesReason
+		return withdrawRoute(Joining, f.ServicesReason)
 	case f.FirstProbeFailure != "":
-		d.State, d.Reason = Joining, f.FirstProbeFailure
-	case f.IsSyncdCutOff && (f.WasReady || f.HasPreferredRoute):
-		d.State, d.Reason = Degraded, ReasonCutOff
+		return withdrawRoute(Joining, f.FirstProbeFailure)
+	case f.IsSyncdCutOff && !isStarting:
+		return withdrawRoute(Degraded, ReasonCutOff)
 	case f.HasGivenWayInVain:
-		d.State, d.Preferred = Ready, Add
+		return Decision{State: Ready, Preferred: Add}
 	case f.Syncd == SyncdUnasked:
-		unsure(Joining, "asking syncd")
+		return f.letRouteExpire(Joining, "asking syncd")
 	case f.Syncd == SyncdStopping:
-		withoutSyncd("syncd is stopping")
+		return f.decideWithoutSyncd("syncd is stopping")
 	case f.Syncd == SyncdSilent && f.WasReady:
-		withoutSyncd("syncd does not answer")
+		return f.decideWithoutSyncd("syncd does not answer")
 	case f.Syncd == SyncdSilent:
-		unsure(Joining, "syncd does not answer")
+		return f.letRouteExpire(Joining, "syncd does not answer")
 	case f.Syncd == SyncdUnsynced:
 		// A syncd that restarts finds its connections in the kernel, and is soon synced again.
-		unsure(Joining, "syncd is not synced yet")
-	case f.Syncd == SyncdAwaited && !f.HasPreferredRoute && !f.WasReady:
-		d.State, d.Reason = Joining, "no syncd answers yet"
-	case isTrackerPending:
-		unsure(Joining, f.PendingTracker)
+		return f.letRouteExpire(Joining, "syncd is not synced yet")
+	case f.Syncd == SyncdAwaited && isStarting:
+		return withdrawRoute(Joining, "no syncd answers yet")
+	case f.awaitsTracker():
+		return f.letRouteExpire(Joining, f.PendingTracker)
 	case f.IsProbePending && !f.WasReady:
-		unsure(Joining, "waiting for the first probe")
-	case f.StartObstacle != "" && !f.HasPreferredRoute && !f.WasReady:
-		d.State, d.Reason = Joining, f.StartObstacle
+		return f.letRouteExpire(Joining, "waiting for the first probe")
+	case f.StartObstacle != "" && isStarting:
+		return withdrawRoute(Joining, f.StartObstacle)
 	case f.HasSyncdFailedLately && !f.HasPreferredRoute:
-		d.State, d.Reason = Degraded, ReasonRecovering
+		return withdrawRoute(Degraded, ReasonRecovering)
 	case f.MayLackConnections && !f.HasPreferredRoute:
-		d.State, d.Reason = Joining, ReasonRestoring
-	default:
-		d.State, d.Preferred = Ready, Add
+		return withdrawRoute(Joining, ReasonRestoring)
 	}
-	return d
+	return Decision{State: Ready, Preferred: Add}
+}
+
+func (f *Facts) awaitsTracker() bool { return f.PendingTracker != "" && !f.WasReady }
+
+func withdrawRoute(state State, reason string) Decision {
+	return Decision{State: state, Reason: reason, Preferred: Remove}
+}
+
+// letRouteExpire keeps a preferred route until it expires, and creates none.
+func (f *Facts) letRouteExpire(state State, reason string) Decision {
+	if f.HasPreferredRoute {
+		state = Ready
+	}
+	return Decision{State: state, Reason: reason, Preferred: Leave}
+}
+
+// decideWithoutSyncd gives way at once if that is possible. Mirrored flows lose nothing by a move, but
+// each new one would be lost when the route expires.
+func (f *Facts) decideWithoutSyncd(reason string) Decision {
+	if f.CanLeaveFlowsToOthers {
+		return withdrawRoute(Degraded, reason)
+	}
+	return f.letRouteExpire(Degraded, reason)
+}
+
+func (f *Facts) decideLastResort() Action {
+	switch {
+	case !f.LastResort || f.IsWithdrawn || f.Services == ServicesMissing:
+		return Remove
+	case f.Services == ServicesUnread || f.awaitsTracker():
+		return Leave
+	}
+	return Add
+}
+
+func (f *Facts) decideLocal() Action {
+	switch f.Services {
+	case ServicesMissing:
+		return Remove
+	case ServicesUnread:
+		return Leave
+	}
+	return Add
 }

@@ -51,11 +51,21 @@ func (h *SyncdHistory) AddFacts(f *Facts, now time.Time, hysteresis time.Duratio
 	if f.Syncd == SyncdSilent && !hasAnotherSyncd {
 		h.keepsFlows = true
 	}
-	// Directors whose syncds restart together must not all rely on each other. Waiting for their reports
-	// costs nothing while syncd still mirrors, and without a last resort a mistake would cost all routes.
-	isUrgent := f.Syncd == SyncdSilent && f.LastResort
-	f.CanLeaveFlowsToOthers = hasAnotherSyncd && !h.keepsFlows && (isUrgent || now.Sub(h.leftAt) >= reportSpreadTime)
+	f.CanLeaveFlowsToOthers = hasAnotherSyncd && h.isTimeToGiveWay(f, now)
 	if f.CanLeaveFlowsToOthers && f.HasPreferredRoute {
 		h.gaveWayAt = now
 	}
+}
+
+// isTimeToGiveWay reports whether a director whose syncd is leaving may now rely on another director.
+func (h *SyncdHistory) isTimeToGiveWay(f *Facts, now time.Time) bool {
+	switch {
+	case h.keepsFlows:
+		return false
+	case f.Syncd == SyncdSilent && f.LastResort:
+		return true
+	}
+	// Directors whose syncds restart together must not all rely on each other. Waiting for their reports
+	// costs nothing while syncd still mirrors, and without a last resort a mistake would cost all routes.
+	return now.Sub(h.leftAt) >= reportSpreadTime
 }
