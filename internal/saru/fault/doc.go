@@ -3,7 +3,8 @@
 //
 // # A fault's path
 //
-// The files are in or below internal/saru. The example is a share for which IPVS has no service.
+// Each file is named by its package, in or below internal/saru. The example is a share for which IPVS
+// has no service.
 //
 //	a detector finds the fault                 services/readiness.go  WatchReadiness
 //	  │ or a value of the status shows it      fault/polled.go        Readings.Faults

@@ -60,8 +60,13 @@ func (f Fault) IsActive() bool { return f.Message != "" }
 // IsWarning reports whether the status lists f among its warnings. A fault that degrades the
 // director or keeps it from joining is shown as the reason for the director's state instead.
 func (f Fault) IsWarning() bool {
-	onlyWarns := f.Effect() == EffectWarn && f.JoinRule == JoinAlways
-	return f.IsActive() && !f.IsHiddenFromStatus && (onlyWarns || f.Effect() == EffectCloseShare)
+	switch {
+	case !f.IsActive() || f.IsHiddenFromStatus:
+		return false
+	case f.Effect() == EffectWarn:
+		return f.JoinRule == JoinAlways
+	}
+	return f.Effect() == EffectCloseShare
 }
 
 // Text returns the message, followed by the remedy.

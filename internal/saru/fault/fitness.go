@@ -69,7 +69,9 @@ func (t *Table) Fitness() Fitness {
 // director it would get all buckets, whatever its weight.
 func (f Fitness) AdvertisedWeight(weight, trialWeight uint16, hasHealthyPeer bool) (advertised uint16, degraded bool) {
 	switch {
-	case f.HasOutage, f.IsOnTrial && !hasHealthyPeer:
+	case f.HasOutage:
+		return 1, true
+	case f.IsOnTrial && !hasHealthyPeer:
 		return 1, true
 	case f.IsOnTrial:
 		return max(1, trialWeight), f.IsDegraded

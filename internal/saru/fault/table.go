@@ -46,7 +46,8 @@ func (t *Table) Set(now time.Time, f Fault) (previous Fault) {
 		t.faults = slices.Insert(t.faults, i, f)
 	}
 	if f.Effect() == EffectDegrade {
-		t.hasNewImmediateFault, t.degradedReason = true, f.Text()
+		t.hasNewImmediateFault = true
+		t.degradedReason = f.Text()
 	}
 	return previous
 }
@@ -92,8 +93,11 @@ func (t *Table) Tick(now time.Time) {
 		}
 	}
 	slices.Sort(definite)
-	t.hasNewImmediateFault, t.degradedReason = false, cmp.Or(strings.Join(definite, "; "), transient)
-	t.degradedDebouncer.stableValue = t.degradedDebouncer.stableValue || len(definite) > 0
+	t.hasNewImmediateFault = false
+	t.degradedReason = cmp.Or(strings.Join(definite, "; "), transient)
+	if len(definite) > 0 {
+		t.degradedDebouncer.stableValue = true
+	}
 	t.degradedDebouncer.addSample(now, t.degradedReason != "")
 }
 
@@ -114,7 +118,7 @@ func (t *Table) search(source Source, subject string) (index int, found bool) {
 // Hysteresis.
 type debouncer struct {
 	stableValue bool
-	// isChanging reports that all samples since changingSince have differed from value.
+	// isChanging means that all samples since changingSince have differed from stableValue.
 	isChanging    bool
 	changingSince time.Time
 }
@@ -125,8 +129,10 @@ func (d *debouncer) addSample(now time.Time, input bool) {
 		d.isChanging = false
 	case !d.isChanging:
 		// Count from this sample, not from the previous one: the machine may have stalled.
-		d.isChanging, d.changingSince = true, now
+		d.isChanging = true
+		d.changingSince = now
 	case now.Sub(d.changingSince) >= Hysteresis:
-		d.stableValue, d.isChanging = input, false
+		d.stableValue = input
+		d.isChanging = false
 	}
 }

@@ -26,7 +26,8 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 	case fault.SourceProbedServices.String():
 		// Probes are not merely blocked if another director's clients fail too.
 		isContradicted := cause.Kind == p.Kind && cause.Level > p.Level
-		return (isContradicted || cause.hasSource(fault.SourceServices)) && cause.isAbout(p.About...)
+		isMoreExact := isContradicted || cause.hasSource(fault.SourceServices)
+		return isMoreExact && cause.isAbout(p.About...)
 	case KindClientsUnanswered:
 		// A problem that fails clients stays, because the summary begins with its effect.
 		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)
@@ -34,7 +35,10 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 		// Handshakes know no cause, so they give way to whatever else fails these directors' clients.
 		failsClients := cause.Level == NotServed || cause.Kind == KindClientsUnanswered || cause.hasSource(fault.SourceListener)
 		namesServices := cause.hasSource(fault.SourceProbedServices) && cause.isAbout(p.About...)
-		return namesServices || failsClients && cause.Kind != p.Kind && cause.hasDirectorsOf(p)
+		if namesServices {
+			return true
+		}
+		return failsClients && cause.Kind != p.Kind && cause.hasDirectorsOf(p)
 	case fault.SourceFilter.String():
 		return cause.hasSource(fault.SourceFilterReplacements) && cause.hasDirectorsOf(p)
 	}

@@ -98,7 +98,8 @@ func (s *Share) findProbeProblems() (all []Problem) {
 			p.Effect = "clients may get nothing"
 		}
 		if probes.LikelyCause != "" {
-			p.Cause, p.Remedy = "probably "+probes.LikelyCause, probes.Remedy
+			p.Cause = "probably " + probes.LikelyCause
+			p.Remedy = probes.Remedy
 		} else if probes.Remedy != "" {
 			p.Remedy = probes.Remedy
 		}
@@ -110,22 +111,29 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	for _, m := range s.sortMembersByName() {
 		p := Problem{Kind: KindClientsUnanswered, Level: Degraded, Directors: []string{m.Name}, Cause: m.Probes.Failure, Since: m.Probes.Since}
 		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
-		case m.isMissing() || doAllFail && m.hasClients():
+		case m.isMissing():
+			continue
+		case doAllFail && m.hasClients():
+			// The common problem names this director.
 			continue
 		case s.failsClients(&m):
 			p.Level = NotServed
 			p.Effect = s.describeLossThroughBlamed(serving, total)
 			p.Remedy = remedyForOne
 		case fails && m.hasClients():
-			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, remedyIfUnclear
+			p.Effect = "clients may get nothing through " + m.Name
+			p.Remedy = remedyIfUnclear
 		case fails:
-			p.Effect, p.Remedy = "clients would get nothing through "+m.Name, remedyForOne
+			p.Effect = "clients would get nothing through " + m.Name
+			p.Remedy = remedyForOne
 		case m.Probes.AreBlocked:
 			p.Kind = KindProbesBlocked
-			p.Effect, p.Cause = fault.ImpactOfBlockedProbes, "probes are blocked, while clients are answered"
+			p.Effect = fault.ImpactOfBlockedProbes
+			p.Cause = "probes are blocked, while clients are answered"
 			p.Remedy = fault.RemedyForBlockedProbes
 		case m.Probes.IsSilentAlone:
-			p.Effect, p.Cause = "clients may get nothing through "+m.Name, "nothing is answered there, not even at a closed port"
+			p.Effect = "clients may get nothing through " + m.Name
+			p.Cause = "nothing is answered there, not even at a closed port"
 			p.Remedy = "see whether a firewall there keeps clients out"
 		default:
 			continue
@@ -152,8 +160,13 @@ func (s *Share) failsClients(m *Member) bool {
 // trial, or has just got its clients back, and the other directors' probes will soon tell. Of a
 // director that is alone, its clients tell.
 func (s *Share) mayHaveRecovered(m *Member) bool {
-	awaitsEvidence := m.Probes.IsUnconfirmed && (m.State == stateReady || s.isAlone(m))
-	return m.Probes.IsAnsweredAgain || awaitsEvidence
+	switch {
+	case m.Probes.IsAnsweredAgain:
+		return true
+	case m.Probes.IsUnconfirmed:
+		return m.State == stateReady || s.isAlone(m)
+	}
+	return false
 }
 
 // isAlone reports whether no director is left that could probe the member.
@@ -192,7 +205,10 @@ func (s *Share) listServingMembers() []Member {
 		}
 	}
 	areAllTaken := taken > 0 && taken >= s.TotalBuckets
-	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return !m.hasClients() || m.isMissing() && areAllTaken })
+	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool {
+		isReplaced := m.isMissing() && areAllTaken
+		return !m.hasClients() || isReplaced
+	})
 }
 
 // sortMembersByName returns the members in an order that is the same on all directors.

@@ -215,10 +215,12 @@ func mergeAcrossDirectors(all []Problem) (merged []Problem) {
 		m := &merged[i]
 		m.Directors = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Directors, p.Directors))))
 		if p.Level > m.Level {
-			m.Level, m.Effect = p.Level, p.Effect
+			m.Level = p.Level
+			m.Effect = p.Effect
 			m.About = p.About
 		}
-		if m.Since.IsZero() || !p.Since.IsZero() && p.Since.Before(m.Since) {
+		beganEarlier := !p.Since.IsZero() && p.Since.Before(m.Since)
+		if m.Since.IsZero() || beganEarlier {
 			m.Since = p.Since
 		}
 	}

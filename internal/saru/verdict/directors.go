@@ -47,13 +47,17 @@ func describeMissingNodes(missing []MissingNode) (all []Problem) {
 		ifRemoved := fmt.Sprintf("if it was removed on purpose, run 'saru forget %s'", n.Label())
 		switch n.State {
 		case NodeNeverHeard:
-			p.Cause, p.Remedy = "is in cluster.join and was never heard", "start saru there and open its ports, or correct cluster.join and reload"
+			p.Cause = "is in cluster.join and was never heard"
+			p.Remedy = "start saru there and open its ports, or correct cluster.join and reload"
 		case NodeStopped:
-			p.Cause, p.Remedy = "is stopped", "start saru there; "+ifRemoved
+			p.Cause = "is stopped"
+			p.Remedy = "start saru there; " + ifRemoved
 		case NodeRejected:
-			p.Cause, p.Remedy = "runs, but is not part of the cluster", "see 'saru status' there"
+			p.Cause = "runs, but is not part of the cluster"
+			p.Remedy = "see 'saru status' there"
 		default:
-			p.Cause, p.Remedy = "is unreachable", "look at the machine, its cables and its saru; "+ifRemoved
+			p.Cause = "is unreachable"
+			p.Remedy = "look at the machine, its cables and its saru; " + ifRemoved
 		}
 		all = append(all, p)
 	}
@@ -106,7 +110,8 @@ func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
 	isLinkPoor := self.hasNamedPoorLink() || m.hasNamedPoorLink()
 	cannotFetch := self.LacksBindAddr || self.hasFault(fault.SourceGossip)
 	isKeptOut := m.State == stateForeign || m.State == stateUnheard
-	if !m.IsReportUnknown || isLinkPoor || cannotFetch || isKeptOut {
+	isExplained := isLinkPoor || cannotFetch || isKeptOut
+	if !m.IsReportUnknown || isExplained {
 		return p, false
 	}
 	if m.isReportOnItsWay {
@@ -135,6 +140,8 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 	}
 	for _, p := range m.Report.Problems {
 		isOutdated := p.IsDegrading && m.hasRecoveredSinceReport()
+		harmsNobody := !m.hasClients() || isOutdated
+		hasJoined := m.Report.State == stateJoining && m.State == stateReady
 		switch {
 		case isAnyNodeMissing && slices.Contains(kindsCausedByMissingNode, p.Kind):
 			continue
@@ -143,11 +150,12 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 			continue
 		case p.Kind == fault.SourceTracker.String() && m.hasClients() && m.State == stateDegraded:
 			p.Effect = "clients stay with a director that may fail them"
-		case p.Level == NotServed && p.IsDegrading && m.Report.State == stateJoining && m.State == stateReady:
+		case p.Level == NotServed && p.IsDegrading && hasJoined:
 			// The director has joined, so it no longer waits. Its next report is on the way.
 			continue
-		case p.Level == NotServed && (!m.hasClients() || isOutdated):
-			p.Level, p.Effect = Degraded, effectLessRedundancy
+		case p.Level == NotServed && harmsNobody:
+			p.Level = Degraded
+			p.Effect = effectLessRedundancy
 			if p.hasSource(fault.SourceServices) {
 				// Only the effect named the services, so the problem no longer stands for others that do.
 				p.About = nil
@@ -160,7 +168,13 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 
 // hasRecoveredSinceReport reports whether the heartbeats show a better state than the report.
 func (m *Member) hasRecoveredSinceReport() bool {
-	return m.Report.State == stateDegraded && m.State == stateReady || m.Report.State == stateJoining && m.State != stateJoining
+	switch m.Report.State {
+	case stateDegraded:
+		return m.State == stateReady
+	case stateJoining:
+		return m.State != stateJoining
+	}
+	return false
 }
 
 // kindsCausedByMissingNode lists the problems that every director has while a node is missing.
@@ -205,7 +219,8 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 		}
 		if reason == stateDegraded {
 			// The director gives no other reason once its faults are over.
-			p.Cause, reason = "is recovering from a fault, and soon takes clients again", ""
+			p.Cause = "is recovering from a fault, and soon takes clients again"
+			reason = ""
 		}
 	}
 	if reason != "" {

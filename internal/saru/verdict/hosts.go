@@ -19,7 +19,8 @@ func describeEachHostAlike(all []Problem) []Problem {
 	}
 	for i := range all {
 		if fullest, has := fullestByMAC[all[i].findClaimingMAC()]; has {
-			all[i].Cause, all[i].Remedy = fullest.Cause, fullest.Remedy
+			all[i].Cause = fullest.Cause
+			all[i].Remedy = fullest.Remedy
 			all[i].About = fullest.About
 		}
 	}

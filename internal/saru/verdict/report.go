@@ -74,7 +74,8 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 
 func (r *Report) isStateCausedBy(f fault.Fault) bool {
 	// A tracker with a weight only warns, but degrades while some director has no priority.
-	degrades := r.State == stateDegraded && (f.Degrades() || f.Source == fault.SourceTracker)
+	mayDegrade := f.Degrades() || f.Source == fault.SourceTracker
+	degrades := r.State == stateDegraded && mayDegrade
 	closesShare := r.State != stateReady && r.State != stateDraining && f.Effect() == fault.EffectCloseShare
 	delaysJoin := r.State == stateJoining && f.JoinRule != fault.JoinAlways
 	isReasonOfRoute := r.Route != nil && r.StateReason == f.Message
@@ -146,7 +147,8 @@ func ParseReport(encoded []byte) (*Report, error) {
 // Normalize cuts the report's lists and texts to their limits, and makes each text one printable
 // line. The sender calls it too, so that all directors decide on the same report.
 func (r *Report) Normalize() {
-	r.State, r.StateReason = limitText(r.State, maxNameBytes), limitText(r.StateReason, maxTextBytes)
+	r.State = limitText(r.State, maxNameBytes)
+	r.StateReason = limitText(r.StateReason, maxTextBytes)
 	for i := range r.Problems {
 		p := &r.Problems[i]
 		p.Kind = limitText(p.Kind, maxNameBytes)
@@ -169,7 +171,8 @@ func (r *Report) Normalize() {
 		})
 	}
 	if r.Route != nil {
-		r.Route.State, r.Route.Clients = limitText(r.Route.State, maxNameBytes), min(max(r.Route.Clients, 0), maxClientsInReport)
+		r.Route.State = limitText(r.Route.State, maxNameBytes)
+		r.Route.Clients = min(max(r.Route.Clients, 0), maxClientsInReport)
 	}
 	r.Missing = limitList(r.Missing)
 	r.Settings = limitList(r.Settings)

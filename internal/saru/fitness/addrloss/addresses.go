@@ -188,13 +188,16 @@ func DescribeLostAddrs(s *settings.Share, lost []LostAddr, lacksBindAddr, hasLos
 		names = append(names, fmt.Sprintf("%v on %s", a.Prefix, a.Device))
 		prefixes = append(prefixes, a.Prefix)
 	}
-	f.Harm = fault.HarmLasting
-	if !slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return !hasFamily(prefixes, v.Addr().Is4()) }) {
-		f.Harm = fault.HarmTotal
+	isAffected := func(vip netip.Prefix) bool { return hasFamily(prefixes, vip.Addr().Is4()) }
+	isSpared := func(vip netip.Prefix) bool { return !isAffected(vip) }
+	f.Harm = fault.HarmTotal
+	if slices.ContainsFunc(s.VIPs, isSpared) {
+		f.Harm = fault.HarmLasting
 	}
 	// An owner's virtual addresses bring a route to their own network along.
-	lacksRouteToVIPs := s.OwnerNetwork == nil && slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return hasFamily(prefixes, v.Addr().Is4()) })
-	f.FailsClients = s.HasAddresses() && (hasLostRoute || lacksRouteToVIPs)
+	lacksRouteToVIPs := s.OwnerNetwork == nil && slices.ContainsFunc(s.VIPs, isAffected)
+	lacksRoute := hasLostRoute || lacksRouteToVIPs
+	f.FailsClients = s.HasAddresses() && lacksRoute
 	f.Message = "it has lost its own address " + fault.List(names, len(names))
 	f.Remedy = "look at its DHCP client and its network configuration; if the address was removed on purpose, reload saru"
 	return f

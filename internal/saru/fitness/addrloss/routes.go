@@ -55,6 +55,15 @@ type routeState struct {
 	isExpected bool
 }
 
+// isLost reports whether the route was there, and is gone. A director that never had the route may
+// have only clients that need none.
+func (s routeState) isLost() bool { return s.isOwn && s.isMissing }
+
+// isWorseThanPeer reports whether the route stays lost, while another director has one.
+func (s routeState) isWorseThanPeer(now time.Time) bool {
+	return s.isLost() && s.isExpected && now.Sub(s.lastAsFitAt) >= routeReplacementTime
+}
+
 // RemoteClientOf returns an address of addr's family that only a default route reaches.
 func RemoteClientOf(addr netip.Addr) netip.Addr {
 	if addr.Is4() {
@@ -81,8 +90,8 @@ func (w *RouteWatcher) Update(now time.Time, s *settings.Share) (own []string, _
 		if err == nil || !state.isExpected {
 			state.lastAsFitAt = now
 		}
-		if err == nil {
-			state.isOwn = state.isOwn || !w.MayHaveRoleRoutes
+		if err == nil && !w.MayHaveRoleRoutes {
+			state.isOwn = true
 		}
 		if err == nil && state.isOwn {
 			own = append(own, f.name)
@@ -100,7 +109,7 @@ func (w *RouteWatcher) Expect(names []string) {
 
 // HasLostRoute reports whether a default route that this director had is gone.
 func (w *RouteWatcher) HasLostRoute() bool {
-	return slices.ContainsFunc(w.states[:], func(s routeState) bool { return s.isMissing && s.isOwn })
+	return slices.ContainsFunc(w.states[:], routeState.isLost)
 }
 
 // FindFault returns the director's fault, which has no message unless its answers to clients lack
@@ -110,9 +119,7 @@ func (w *RouteWatcher) FindFault(now time.Time, all []*settings.Share, sendsAnsw
 	f := fault.Fault{Source: fault.SourceDefaultRoute, Harm: fault.HarmLasting}
 	var missing []string
 	for i, family := range families {
-		state := w.states[i]
-		// A director that never had the route may have only clients that need none.
-		if state.isOwn && state.isMissing && state.isExpected && now.Sub(state.lastAsFitAt) >= routeReplacementTime && !family.mayHaveOtherRoute(all) {
+		if w.states[i].isWorseThanPeer(now) && !family.mayHaveOtherRoute(all) {
 			missing = append(missing, family.name)
 		}
 	}
@@ -132,7 +139,11 @@ func (f family) mayHaveOtherRoute(all []*settings.Share) bool {
 	isDefault := func(r iproute.Route) bool { return r.Destination.Bits() <= 1 && r.Destination.Addr().Is4() == is4 }
 	isOfFamily := func(r iproute.Rule) bool { return r.IsIPv6 != is4 }
 	for _, s := range all {
-		if n := s.OwnerNetwork; n != nil && (slices.ContainsFunc(n.Routes, isDefault) || slices.ContainsFunc(n.Rules, isOfFamily)) {
+		n := s.OwnerNetwork
+		if n == nil {
+			continue
+		}
+		if slices.ContainsFunc(n.Routes, isDefault) || slices.ContainsFunc(n.Rules, isOfFamily) {
 			return true
 		}
 	}

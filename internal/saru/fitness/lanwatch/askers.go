@@ -51,7 +51,8 @@ func (t *askerTable) noteRequest(now time.Time, a asker, isToSharedMAC bool) boo
 		return false
 	}
 	s, isKnown := t.seriesByAsker[a]
-	if t.seriesByAsker == nil || !isKnown && len(t.seriesByAsker) >= maxAskers {
+	lacksRoom := !isKnown && len(t.seriesByAsker) >= maxAskers
+	if t.seriesByAsker == nil || lacksRoom {
 		t.seriesByAsker = map[asker]requestSeries{}
 	}
 	switch pause := now.Sub(s.lastAt); {

@@ -69,7 +69,8 @@ func (l *AddressConflictList) add(addr netip.Addr, mac net.HardwareAddr, now tim
 	l.conflicts = slices.DeleteFunc(l.conflicts, func(o conflict) bool { return now.Sub(o.LastSeenAt) > conflictLifetime })
 	for i := range l.conflicts {
 		if o := &l.conflicts[i]; o.Addr == addr.String() && o.MAC == mac.String() {
-			o.LastSeenAt, o.longestPause = now, max(o.longestPause, now.Sub(o.LastSeenAt))
+			o.longestPause = max(o.longestPause, now.Sub(o.LastSeenAt))
+			o.LastSeenAt = now
 			return false
 		}
 	}

@@ -80,14 +80,7 @@ func (t *evidenceTally) add(now time.Duration, s lan.Sighting) {
 
 // findEvidence returns the strongest evidence that holds now.
 func (t *evidenceTally) findEvidence(now time.Duration, peers []membership.MemberInfo) membership.LANEvidence {
-	anyMissing, allHeard := false, true
-	for _, m := range peers {
-		// Directors of versions up to 0.2.0 announce no MAC, and do not show their presence.
-		if m.AreFramesMissing && m.MACs.Clients != [6]byte{} {
-			anyMissing, allHeard = true, allHeard && now < t.heardUntilByDirector[m.MACs.Clients]
-		}
-	}
-	if anyMissing && allHeard {
+	if t.hearsAllMissingPeers(now, peers) {
 		return membership.HearsAllDirectors
 	}
 	e := membership.HearsClients
@@ -95,6 +88,24 @@ func (t *evidenceTally) findEvidence(now time.Duration, peers []membership.Membe
 		e--
 	}
 	return e
+}
+
+// hearsAllMissingPeers reports whether the heartbeat frames of some peers are missing, while other
+// frames arrive from each of them.
+func (t *evidenceTally) hearsAllMissingPeers(now time.Duration, peers []membership.MemberInfo) bool {
+	isAnyHeard := false
+	for _, m := range peers {
+		switch {
+		case !m.AreFramesMissing:
+		case m.MACs.Clients == [6]byte{}:
+		// Directors of versions up to 0.2.0 announce no MAC, and do not show their presence.
+		case now < t.heardUntilByDirector[m.MACs.Clients]:
+			isAnyHeard = true
+		default:
+			return false
+		}
+	}
+	return isAnyHeard
 }
 
 // describeSplit returns this director's fault during a split of the LAN on device, or a fault
@@ -120,15 +131,18 @@ func describeSplit(members []membership.MemberInfo, device string) (f fault.Faul
 	switch {
 	case len(across) == 0:
 	case ours == membership.HearsClients && theirs == ours:
-		f.Impact, f.FailsClients = "clients get nothing from the directors on the other side", true
-		f.Message, isTie = split+", and both sides hear clients or their router", true
+		f.Impact = "clients get nothing from the directors on the other side"
+		f.FailsClients = true
+		f.Message = split + ", and both sides hear clients or their router"
+		isTie = true
 	case own.IsCutOff && anyServes:
 		f.Impact = "this director serves no clients, and cannot take over"
 		f.Message = "cut off from the clients' LAN on " + device + ": no frames arrive from " + joinNames(across) + ", where more of the LAN is heard"
 		f.Remedy = "check this director's switch port and VLAN, and its switch's uplink"
 	case ours == theirs && anyServes:
 		f.Impact = "new clients may fail until one side hears them"
-		f.Message, isTie = split+", and neither side hears clients or their router", true
+		f.Message = split + ", and neither side hears clients or their router"
+		isTie = true
 	}
 	return f, isTie
 }

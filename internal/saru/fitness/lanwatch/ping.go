@@ -77,7 +77,8 @@ type echoRound struct {
 func (p *Pinger) startRound(seq uint16) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.recentRounds[1], p.recentRounds[0] = p.recentRounds[0], echoRound{seq: seq}
+	p.recentRounds[1] = p.recentRounds[0]
+	p.recentRounds[0] = echoRound{seq: seq}
 	rand.Read(p.recentRounds[0].token[:])
 	return p.recentRounds[0].token[:]
 }
@@ -133,7 +134,8 @@ func (p *Pinger) applyNodes(nodes []netip.Addr) (err error) {
 			return fmt.Errorf("cluster.ping: %w", err)
 		}
 	}
-	p.pingNodes, p.missedRoundsByNode = nodes, make([]int, len(nodes))
+	p.pingNodes = nodes
+	p.missedRoundsByNode = make([]int, len(nodes))
 	return nil
 }
 
@@ -225,7 +227,8 @@ func (p *Pinger) reportReachableNodes(ctx context.Context) {
 		f := fault.Fault{Source: fault.SourcePing, IsHiddenFromStatus: true}
 		if unreached > 0 {
 			f.Message = fmt.Sprintf("%d of %d ping nodes do not reply", unreached, len(p.pingNodes))
-			f.Impact, f.Remedy = "a split of the network may be decided wrongly", "look at the link, or correct cluster.ping"
+			f.Impact = "a split of the network may be decided wrongly"
+			f.Remedy = "look at the link, or correct cluster.ping"
 		}
 		p.listener.SetFault(ctx, f)
 	}

@@ -48,7 +48,8 @@ func (c *stormControlCheck) compareByteCounts(own gossip.FloodedTraffic, peers m
 		}
 	}
 	if by == "" || most < minBytesToCompare || float64(own.Bytes) >= minNormalByteRatio*float64(most) {
-		c.lowTrafficWindows, c.faultMessage = 0, ""
+		c.lowTrafficWindows = 0
+		c.faultMessage = ""
 		return ""
 	}
 	c.lowTrafficWindows++

@@ -48,7 +48,8 @@ func (w *Watcher) WatchSubnets(ctx context.Context, device string, mode settings
 		f := fault.Fault{Source: fault.SourceSubnets}
 		suspects = behind
 		if len(names) > 0 {
-			f.Impact, f.Remedy = "most clients may get nothing", settings.AdviceForSeveralSubnets
+			f.Impact = "most clients may get nothing"
+			f.Remedy = settings.AdviceForSeveralSubnets
 			f.Message = fmt.Sprintf("a router is between %s and %s, and mode %s needs all directors on one LAN", device, joinNames(names), mode)
 		}
 		if f.Message != last.Message {

@@ -33,7 +33,9 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	}
 	// The core may not join the cluster before syncd was polled once. Its state is reported after
 	// every poll, so the join rules of other faults end within a second.
-	e.wasSyncdPolled = e.wasSyncdPolled || f.Source == fault.SourceSyncdState
+	if f.Source == fault.SourceSyncdState {
+		e.wasSyncdPolled = true
+	}
 	if f.Source == fault.SourceSyncdState || f.JoinRule > previous.JoinRule {
 		e.updateJoinGate(now)
 	}
@@ -135,9 +137,11 @@ func (e *Engine) servingWeight() uint16 {
 }
 
 func (e *Engine) hasHealthyPeer(now time.Duration) bool {
-	return slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
-		return m.Role == "director" && m.State == membership.Ready.String()
-	})
+	return slices.ContainsFunc(e.core.Snapshot(now).Members[1:], isReadyDirector)
+}
+
+func isReadyDirector(m membership.MemberInfo) bool {
+	return m.Role == "director" && m.State == membership.Ready.String()
 }
 
 // weightForTrial returns the weight that yields about bucketsDuringTrial buckets beside the peers.
@@ -145,7 +149,7 @@ func (e *Engine) hasHealthyPeer(now time.Duration) bool {
 func weightForTrial(peers []membership.MemberInfo, buckets int) int {
 	peersWeight := 0
 	for _, m := range peers {
-		if m.Role == "director" && m.State == membership.Ready.String() {
+		if isReadyDirector(m) {
 			peersWeight += m.Weight
 		}
 	}

@@ -15,11 +15,9 @@ func (e *Engine) SetTrackerFaults(ctx context.Context, faults []fault.Fault) {
 	e.queueCall(ctx, func(now time.Duration) {
 		before := e.faults.Fitness()
 		for _, old := range e.faults.All() {
-			isKept := slices.ContainsFunc(faults, func(f fault.Fault) bool {
-				// The wait for a first result must not pass its start time on to a failure.
-				return f.Source == old.Source && f.Subject == old.Subject && f.Degrades() == old.Degrades() && f.JoinRule == old.JoinRule
-			})
-			if !isKept && (old.Source == fault.SourceTracker || old.Source == fault.SourceTrackerSetup) {
+			isOfTracker := old.Source == fault.SourceTracker || old.Source == fault.SourceTrackerSetup
+			isKept := slices.ContainsFunc(faults, func(f fault.Fault) bool { return continuesFault(f, old) })
+			if isOfTracker && !isKept {
 				e.faults.Set(e.startedAt.Add(now), fault.Fault{Source: old.Source, Subject: old.Subject})
 			}
 		}
@@ -33,6 +31,13 @@ func (e *Engine) SetTrackerFaults(ctx context.Context, faults []fault.Fault) {
 		}
 		e.updateJoinGate(now)
 	})
+}
+
+// continuesFault reports whether f inherits the start time of old. The wait for a first result must
+// not pass its start time on to a failure.
+func continuesFault(f, old fault.Fault) bool {
+	hasSameSubject := f.Source == old.Source && f.Subject == old.Subject
+	return hasSameSubject && f.Degrades() == old.Degrades() && f.JoinRule == old.JoinRule
 }
 
 // SetTrackerWeights applies the trackers that change the priority.

@@ -94,7 +94,8 @@ func addFormerNodes(shortNames map[string]string, all []*observation) map[string
 		names[name] = true
 	}
 	for _, o := range all {
-		names[o.subject], names[o.log.director] = true, true
+		names[o.subject] = true
+		names[o.log.director] = true
 	}
 	namesByHost := map[string][]string{}
 	for name := range names {

@@ -51,10 +51,13 @@ func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (set
 			p.wasReturned = p.wasReturned || old.wasReturned
 			p.wasReturnedWithMoves = p.wasReturnedWithMoves || old.wasReturnedWithMoves
 		}
-		isNews := !p.wasReturned || c.hasMoves && !p.wasReturnedWithMoves
-		if isNews && (isAllSettled || now.Sub(p.textChangedAt) >= c.settleTime) {
+		hasNewMoves := c.hasMoves && !p.wasReturnedWithMoves
+		isNews := !p.wasReturned || hasNewMoves
+		hasSettled := isAllSettled || now.Sub(p.textChangedAt) >= c.settleTime
+		if isNews && hasSettled {
 			settled = append(settled, c)
-			p.wasReturned, p.wasReturnedWithMoves = true, c.hasMoves
+			p.wasReturned = true
+			p.wasReturnedWithMoves = c.hasMoves
 		}
 		for _, s := range c.sources {
 			next[s] = p

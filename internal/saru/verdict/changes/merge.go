@@ -24,7 +24,8 @@ func (g group) detail() (detail string) {
 		if o.isExplained {
 			return o.detail
 		}
-		if o.detail != "" && (detail == "" || o.subject == o.log.director) {
+		isPreferred := detail == "" || o.subject == o.log.director
+		if o.detail != "" && isPreferred {
 			detail = o.detail
 		}
 	}
@@ -63,7 +64,10 @@ func mergeLogs(all []*observation) (groups []group) {
 		// group keeps the order.
 		match := -1
 		for i := firstRecent; i < len(groups); i++ {
-			if groups[i].accepts(o) && (match < 0 || groups[i].distanceTo(o) < min(sameMoment, groups[match].distanceTo(o))) {
+			if !groups[i].accepts(o) {
+				continue
+			}
+			if match < 0 || groups[i].distanceTo(o) < min(sameMoment, groups[match].distanceTo(o)) {
 				match = i
 			}
 		}
@@ -78,8 +82,16 @@ func mergeLogs(all []*observation) (groups []group) {
 
 func (g group) accepts(o *observation) bool {
 	first := g[0]
-	return first.subject == o.subject && first.cause.family() == o.cause.family() && (o.cause >= causeDegraded || first.detail == o.detail && first.effect == o.effect) &&
-		!slices.ContainsFunc(g, func(other *observation) bool { return other.log == o.log })
+	switch {
+	case first.subject != o.subject || first.cause.family() != o.cause.family():
+		return false
+	case slices.ContainsFunc(g, func(other *observation) bool { return other.log == o.log }):
+		return false
+	case o.cause >= causeDegraded:
+		// The directors may give different reasons for one change of state.
+		return true
+	}
+	return first.detail == o.detail && first.effect == o.effect
 }
 
 func (g group) distanceTo(o *observation) time.Duration { return o.beganAt.Sub(g[len(g)-1].beganAt) }
@@ -98,14 +110,19 @@ func dropViewsOfIsolated(groups []group) []group {
 			continue
 		}
 		for _, o := range g {
-			o.isViewOfIsolated = o.isViewOfIsolated || o.log.director != o.subject && slices.ContainsFunc(failuresBySubject[o.log.director], func(own group) bool {
-				return isWithin(sameChange, own.beganAt(), g.beganAt()) && slices.Contains(own.observers(), o.subject) && len(own.observers()) > len(g.observers())
-			})
+			outweighs := func(own group) bool {
+				isMutual := isWithin(sameChange, own.beganAt(), g.beganAt()) && slices.Contains(own.observers(), o.subject)
+				return isMutual && len(own.observers()) > len(g.observers())
+			}
+			if o.log.director != o.subject && slices.ContainsFunc(failuresBySubject[o.log.director], outweighs) {
+				o.isViewOfIsolated = true
+			}
 		}
 	}
 	return slices.DeleteFunc(groups, func(g group) bool {
 		return !slices.ContainsFunc(g, func(o *observation) bool {
-			return !o.isViewOfIsolated && (o.previous == nil || !o.previous.isViewOfIsolated || o.cause != causeBack)
+			endsSuchView := o.cause == causeBack && o.previous != nil && o.previous.isViewOfIsolated
+			return !o.isViewOfIsolated && !endsSuchView
 		})
 	})
 }
@@ -124,7 +141,8 @@ next:
 			if !isWithin(window, earlier.beganAt(), g.beganAt()) {
 				break
 			}
-			if g[0].subject != "" && earlier.cause() == g.cause() && earlier.detail() == g.detail() && earlier[0].effect == g[0].effect && !slices.Contains(earlier.subjects(), g[0].subject) {
+			isAlike := earlier.cause() == g.cause() && earlier.detail() == g.detail() && earlier[0].effect == g[0].effect
+			if isAlike && g[0].subject != "" && !slices.Contains(earlier.subjects(), g[0].subject) {
 				merged[i] = append(earlier, g...)
 				continue next
 			}

@@ -166,23 +166,38 @@ func (r *logReader) readState(e *Event) {
 	if e.Kind == eventlog.KindClientService || c == causeStarted {
 		r.failsProbes[subject] = c == causeDegraded
 	}
-	if e.Kind == eventlog.KindClientService && o != nil && o.cause.isDeparture() && o.cause != causeDegraded {
+	isAway := o != nil && o.cause.isDeparture() && o.cause != causeDegraded
+	if e.Kind == eventlog.KindClientService && isAway {
 		// Probes say nothing new about a director that is dead or drained.
 		return
 	}
-	if o == nil || !o.isContinuedBy(e, c) || c == causeStopped && o.cause == causeDrained && r.wasDrainedByOperator(o, e.Time) {
+	if r.beginsNewChange(o, e, c) {
 		previous := o
 		o = r.add(e, subject, c, "")
-		o.previous, o.failsProbes = previous, r.failsProbes[subject]
+		o.previous = previous
+		o.failsProbes = r.failsProbes[subject]
 		r.statesBySubject[subject] = append(r.statesBySubject[subject], o)
 	}
 	o.cause = max(o.cause, c)
 	o.detail = cmp.Or(detail, o.detail)
 	o.isJoining = e.NewValue == "joining"
-	o.isProven = o.isProven || e.Kind == eventlog.KindClientService && c == causeRecovered
+	if e.Kind == eventlog.KindClientService && c == causeRecovered {
+		o.isProven = true
+	}
 	if own := r.stateAt(r.id.director, e.Time); c == causeUnreachable && own != nil {
 		o.isViewOfIsolated = own.cause == causeCannotServe && isWithin(sameChange, own.beganAt, e.Time)
 	}
+}
+
+// beginsNewChange reports whether e is no part of its subject's last change, which may be nil.
+func (r *logReader) beginsNewChange(last *observation, e *Event, c cause) bool {
+	switch {
+	case last == nil || !last.isContinuedBy(e, c):
+		return true
+	case c == causeStopped && last.cause == causeDrained:
+		return r.wasDrainedByOperator(last, e.Time)
+	}
+	return false
 }
 
 // wasDrainedByOperator tells a drain that a stop follows from a plain stop. Peers see the state
@@ -223,6 +238,7 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 		detail = cmp.Or(e.Detail, e.Reason)
 	}
 	was, is := e.OldValue, e.NewValue
+	mayBeStarting := is == "joining" || e.Node == e.Director
 	switch {
 	case is == "foreign":
 		return e.Node, causeCannotServe, e.Reason, true
@@ -230,7 +246,7 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 		return e.Node, causeUnreachable, "", true
 	case is == "left", is == "draining" && e.Code == eventlog.CodeStopped:
 		return e.Node, causeStopped, "", true
-	case e.Code == eventlog.CodeStarted, was == "left", was == "" && (is == "joining" || e.Node == e.Director):
+	case e.Code == eventlog.CodeStarted, was == "left", was == "" && mayBeStarting:
 		return e.Node, causeStarted, "", true
 	case was == "", was == "fenced" && is == "joining":
 		// The first is a newcomer's first sight of a peer, and the second is no recovery yet.
@@ -266,7 +282,8 @@ func (r *logReader) readMoves() {
 	var healedAt []time.Time
 	for _, e := range r.events {
 		isOwnFailure := e.Kind == membership.Moved.String() && e.FromNode == r.id.director && e.Code == eventlog.CodeUnreachable
-		if e.Kind == membership.Conflicted.String() || isOwnFailure && r.findState(e, e.FromNode, cause.isDeparture) == nil {
+		isFromOtherSide := isOwnFailure && r.findState(e, e.FromNode, cause.isDeparture) == nil
+		if e.Kind == membership.Conflicted.String() || isFromOtherSide {
 			healedAt = append(healedAt, e.Time)
 		}
 	}
@@ -282,7 +299,8 @@ func (r *logReader) readMoves() {
 // The loser closes its share too, but never logs a state in which it cannot serve.
 func (r *logReader) mayReplaceRivalAssignment(e *Event) bool {
 	hasFailed := r.findState(e, e.FromNode, func(c cause) bool { return c == causeCannotServe }) != nil
-	return e.Code == eventlog.CodeLeftOut || e.Code == eventlog.CodeCannotServe && !hasFailed
+	hasOnlyClosed := e.Code == eventlog.CodeCannotServe && !hasFailed
+	return e.Code == eventlog.CodeLeftOut || hasOnlyClosed
 }
 
 // explainMove returns the observation to which a move belongs.
@@ -294,7 +312,8 @@ func (r *logReader) explainMove(e *Event) *observation {
 		}
 		o := cmp.Or(r.findState(e, e.FromNode, func(own cause) bool { return own.family() == c.family() }), r.findState(e, e.FromNode, cause.isDeparture))
 		// A drained or degraded director serves until a fitter one arrives, which then causes the move.
-		if arrival := r.findArrivalAfter(o, e); arrival != nil && (c == causeDrained || c == causeDegraded) {
+		awaitsFitter := c == causeDrained || c == causeDegraded
+		if arrival := r.findArrivalAfter(o, e); arrival != nil && awaitsFitter {
 			return arrival
 		}
 		if o == nil {
@@ -309,7 +328,9 @@ func (r *logReader) explainMove(e *Event) *observation {
 		// A director in an outage or on trial lowers its own weight.
 		if o := r.findState(e, e.Subject, func(c cause) bool { return c == causeDegraded || c == causeRecovered }); o.isRecent(e) || o.isOnTrial() {
 			// The first move of a trial may be due to the weight too.
-			o.isProven = o.isProven || e.ToNode == o.subject && !isWithin(sameMoment, o.beganAt, e.Time)
+			if e.ToNode == o.subject && !isWithin(sameMoment, o.beganAt, e.Time) {
+				o.isProven = true
+			}
 			return o
 		}
 		return r.findOrAdd(e, e.Subject, causeWeight, strconv.Itoa(e.Weight))
@@ -322,7 +343,9 @@ func (r *logReader) explainMove(e *Event) *observation {
 		return o
 	}
 	// A director that has failed before may have to wait for minutes until it gets clients.
-	if o := r.findState(e, e.ToNode, cause.isArrival); o.isRecent(e) || o != nil && takesPart && len(o.moves) == 0 {
+	o := r.findState(e, e.ToNode, cause.isArrival)
+	getsFirstClients := o != nil && takesPart && len(o.moves) == 0
+	if o.isRecent(e) || getsFirstClients {
 		return o
 	}
 	return r.findOrAdd(e, "", causeMove, e.Reason)
@@ -332,7 +355,10 @@ func (r *logReader) explainMove(e *Event) *observation {
 // came clearly after departure. departure is nil if it is older than the log.
 func (r *logReader) findArrivalAfter(departure *observation, e *Event) *observation {
 	arrival := r.findState(e, e.ToNode, cause.isArrival)
-	if !arrival.isRecent(e) || departure != nil && arrival.beganAt.Sub(departure.beganAt) <= sameMoment {
+	if !arrival.isRecent(e) {
+		return nil
+	}
+	if departure != nil && arrival.beganAt.Sub(departure.beganAt) <= sameMoment {
 		return nil
 	}
 	return arrival
@@ -340,12 +366,22 @@ func (r *logReader) findArrivalAfter(departure *observation, e *Event) *observat
 
 // isOnTrial reports whether o exists, and is a recovery that may still wait for its whole weight.
 func (o *observation) isOnTrial() bool {
-	return o != nil && o.cause == causeRecovered && o.failsProbes && len(o.moves) > 0 && isWithin(sameMoment, o.beganAt, o.moves[len(o.moves)-1].Time)
+	if o == nil {
+		return false
+	}
+	return o.cause == causeRecovered && o.failsProbes && o.hasLastMovedNear(o.beganAt)
 }
 
 // isRecent reports whether o exists, and began or moved buckets shortly before e.
 func (o *observation) isRecent(e *Event) bool {
-	return o != nil && (isWithin(sameChange, o.beganAt, e.Time) || len(o.moves) > 0 && isWithin(sameMoment, o.moves[len(o.moves)-1].Time, e.Time))
+	if o == nil {
+		return false
+	}
+	return isWithin(sameChange, o.beganAt, e.Time) || o.hasLastMovedNear(e.Time)
+}
+
+func (o *observation) hasLastMovedNear(t time.Time) bool {
+	return len(o.moves) > 0 && isWithin(sameMoment, o.moves[len(o.moves)-1].Time, t)
 }
 
 // readNote reads the events that are neither states nor moves.
@@ -436,7 +472,8 @@ func (r *logReader) readProblem(e *Event) {
 			continue
 		}
 		if o := r.findStateCausedBy(e, subject, causeDegraded); o != nil && !o.isExplained {
-			o.detail, o.isExplained = e.NewValue, true
+			o.detail = e.NewValue
+			o.isExplained = true
 			continue
 		}
 		detail := e.NewValue
@@ -470,7 +507,9 @@ func (r *logReader) hasProblemAbout(e *Event) bool {
 func (r *logReader) findOwn(e *Event, matches func(cause) bool) (found *observation) {
 	nearest := sameMoment
 	for _, o := range r.all {
-		if distance := o.beganAt.Sub(e.Time).Abs(); (o.subject == r.id.director || o.subject == "") && matches(o.cause) && distance <= nearest {
+		isOwn := o.subject == r.id.director || o.subject == ""
+		distance := o.beganAt.Sub(e.Time).Abs()
+		if isOwn && matches(o.cause) && distance <= nearest {
 			found, nearest = o, distance
 		}
 	}

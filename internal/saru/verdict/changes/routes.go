@@ -19,8 +19,9 @@ func (s Share) concernsRoutes(e *Event) bool {
 		return s.TotalBuckets > 0 || !slices.Contains(protocolKinds, e.Kind)
 	}
 	_, c, _, _ := classifyState(e)
-	return c == causeStarted || c == causeStopped || c == causeUnreachable || e.NewValue == "foreign" ||
-		e.OldValue == "unreachable" || e.OldValue == "foreign"
+	arrives := c == causeStarted || e.OldValue == "unreachable" || e.OldValue == "foreign"
+	departs := c == causeStopped || c == causeUnreachable || e.NewValue == "foreign"
+	return arrives || departs
 }
 
 // classifyRoute is classifyState for an event of eventlog.KindRoute.

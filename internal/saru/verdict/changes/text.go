@@ -151,7 +151,12 @@ func (g group) sumMoves() map[int]transfer {
 			t.gainByNode[m.ToNode] += m.BucketCount
 			t.gainByNode[m.FromNode] -= m.BucketCount
 			gives, takes := slices.Contains(subjects, m.FromNode), slices.Contains(subjects, m.ToNode)
-			if c.isDeparture() && (!gives || takes) || c.isArrival() && (gives || !takes) {
+			isOutward := gives && !takes
+			isInward := takes && !gives
+			switch {
+			case c.isDeparture() && !isOutward:
+				continue
+			case c.isArrival() && !isInward:
 				continue
 			}
 			t.buckets += m.BucketCount

@@ -59,9 +59,15 @@ func (r *Recorder) Update(now time.Time, s *verdict.Share, v *verdict.Verdict) (
 
 	// A problem that only follows from another is not in the verdict, and gets no event.
 	isPending := func(director string, p *trackedProblem) bool {
-		return !isSameText(p.current, p.recorded) && (p.current.Cause == "" || slices.ContainsFunc(v.Problems, func(o verdict.Problem) bool {
+		switch {
+		case isSameText(p.current, p.recorded):
+			return false
+		case p.current.Cause == "":
+			return true
+		}
+		return slices.ContainsFunc(v.Problems, func(o verdict.Problem) bool {
 			return o.Kind == p.current.Kind && o.Cause == p.current.Cause && slices.Contains(o.Directors, director)
-		}))
+		})
 	}
 	names := slices.Sorted(maps.Keys(next))
 	for _, name := range names {
@@ -77,7 +83,8 @@ func (r *Recorder) Update(now time.Time, s *verdict.Share, v *verdict.Verdict) (
 			for _, director := range names {
 				for _, o := range next[director].problems {
 					if isPending(director, o) && isSameText(o.current, settled.current) && isSameText(o.recorded, settled.recorded) {
-						o.recorded, e.Nodes = o.current, append(e.Nodes, director)
+						o.recorded = o.current
+						e.Nodes = append(e.Nodes, director)
 					}
 				}
 			}
@@ -117,15 +124,19 @@ func (d *directorProblems) readReport(now time.Time, m *verdict.Member, isSelf b
 		} else {
 			d.problems = append(d.problems, p)
 		}
-		p.current, p.changedAt = found, now
-		if !isSelf && !wasReporting && !found.Since.IsZero() && now.Sub(found.Since) > maxNewsAge {
+		p.current = found
+		p.changedAt = now
+		isOld := !found.Since.IsZero() && now.Sub(found.Since) > maxNewsAge
+		if !isSelf && !wasReporting && isOld {
 			// The problem is news only to this director. The others have recorded its beginning.
 			p.recorded = found
 		}
 	}
 	for _, p := range gone {
-		if p.current.Cause != "" && (p.recorded.Cause == "" || now.Sub(d.absentAt) >= redetectionTime) {
-			p.current, p.changedAt = verdict.Problem{}, now
+		mayBeRedetected := p.recorded.Cause != "" && now.Sub(d.absentAt) < redetectionTime
+		if p.current.Cause != "" && !mayBeRedetected {
+			p.current = verdict.Problem{}
+			p.changedAt = now
 		}
 	}
 }
@@ -148,9 +159,10 @@ func (p *trackedProblem) kind() string { return cmp.Or(p.current.Kind, p.recorde
 
 // makeEvent returns the event for p's change, without the directors.
 func (p *trackedProblem) makeEvent() eventlog.Event {
+	endsDegradation := p.current.Cause == "" && p.recorded.IsDegrading
 	e := eventlog.Event{
 		Time: p.changedAt.Round(0), Kind: eventlog.KindProblem, Fault: p.kind(), OldValue: p.recorded.Cause, NewValue: p.current.Cause, About: p.current.About,
-		Effect: p.current.Effect, IsDegrading: p.current.IsDegrading || p.current.Cause == "" && p.recorded.IsDegrading, IsTrouble: p.current.Cause != "",
+		Effect: p.current.Effect, IsDegrading: p.current.IsDegrading || endsDegradation, IsTrouble: p.current.Cause != "",
 	}
 	e.Text = "resolved: " + e.OldValue
 	if e.IsTrouble {
