@@ -31,7 +31,7 @@
 // Bad input is refused before the kernel is touched. A clean stop leaves nothing in the kernel, unless
 // Options.KeepKernelState is set. These are the steps from start to stop:
 //
-//	check the machine, take the control sockets   process.go        Run, openShares
+//	check the machine, take the control sockets   process.go        Run, takeLocks
 //	open the sockets, a closed filter, the VIPs   share_running.go  open
 //	remove the leftovers of a crashed run         process.go        removeLeftoverKernelState
 //	or wait for an interface, an address, IPVS    share_waiting.go  waitForPrerequisitesAndOpen

@@ -122,7 +122,12 @@ func newProcess(cfg *settings.Config, o Options) *process {
 func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan os.Signal) error {
 	p.setLogLevel(cfg.Debug)
 	g, ctx := errgroup.WithContext(ctx)
-	opened, err := p.openShares(ctx, cfg)
+	var opened map[*share]*runningShare
+	unlock, err := p.takeLocks(cfg)
+	if err == nil {
+		defer unlock()
+		opened, err = p.openShares(ctx, cfg)
+	}
 	if err != nil {
 		for _, sh := range p.shares {
 			if rs := opened[sh]; rs != nil {
@@ -156,15 +161,24 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 	return g.Wait()
 }
 
-// openShares opens the shares whose interfaces and addresses exist, with filters that admit
-// nothing yet. It binds all control sockets first, since they are the lock against a second
-// saru process. After an error it returns the shares that are already open.
-func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened map[*share]*runningShare, err error) {
+// takeLocks fails beside another saru. The control sockets guard the state files, and the host's
+// lock guards the kernel state.
+func (p *process) takeLocks(cfg *settings.Config) (unlockHost func(), _ error) {
 	for _, sh := range p.shares {
 		if err := sh.openControlSocket(); err != nil {
 			return nil, err
 		}
 	}
+	hasKernelState := func(s *settings.Share) bool {
+		hasOwnerRoutes := s.OwnerNetwork != nil && len(s.OwnerNetwork.Entries()) > 0
+		return s.HasAddresses() || hasOwnerRoutes
+	}
+	return host.Lock(slices.ContainsFunc(cfg.Shares, hasKernelState))
+}
+
+// openShares opens the shares whose interfaces and addresses exist, with filters that admit
+// nothing yet. After an error it returns the shares that are already open.
+func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened map[*share]*runningShare, err error) {
 	if err := p.host.OpenStateFiles(p.Log, cfg.ControlSocket); err != nil {
 		return nil, err
 	}
