@@ -6,11 +6,11 @@ const (
 	tunesProtocol  = "they tune VRRP's own packets, which saru does not send"
 	tunesProcess   = "they tune keepalived's own processes and files"
 	moveToNetwork  = "move it to each director's network configuration"
-	announcements  = "a new owner announces its addresses at once and repeats that at growing intervals, which needs no setting"
-	refreshes      = "an owner announces its addresses every 30 s; if a switch forgets them sooner, call arping from a timer"
-	pacedAnnounces = "saru does not space its announcements by a setting; check that your switches take a burst of them"
-	becomesLease   = "[`timing.lease`](single.md#how-long-a-silent-owner-keeps-the-share) in mode single, up to 10 s; a note in the other modes"
-	dropsPackets   = "the owner accepts packets for its addresses, which keepalived dropped; if it must not, drop them in your firewall"
+	announcements  = "a new owner sends gratuitous ARP at once, and repeats it at growing intervals and [a limited rate](internals/saru.md#the-rate-of-arp)"
+	refreshes      = "the owner sends gratuitous ARP every 30 s; if a switch forgets the virtual IPs sooner, call arping from a timer"
+	pacedAnnounces = "saru has no setting for the pause between gratuitous ARP frames; check that your switches accept a burst of them"
+	becomesLease   = "[`timing.lease`](single.md#how-long-a-silent-owner-keeps-the-share) in mode single, up to 10 s; in the other modes the keyword gets a note"
+	dropsPackets   = "the owner accepts packets for the virtual IPs, while keepalived dropped them; to keep dropping them, add a firewall rule"
 	roleMail       = "[`notify.mail`](notify.md#mail) in saru.toml"
 	noPriorities   = "saru has no changing priority to report; `notify.run` in saru.toml is called when a director is degraded"
 	logsChanges    = "checkd logs changes of health, not each failed check; `checkd status` shows the last result"
@@ -40,7 +40,7 @@ var keepalivedSections = []section{
 	{"global_defs", "global_defs", false, []row{
 		converted("notification_email[] notification_email_from smtp_server smtp_alert_checker", "`[mail]` and alerts in checkd.toml, and `[share.notify]` in saru.toml"),
 		converted("script_user", "`user` of scripts and trackers"),
-		harmless("router_id lvs_id", "a director goes by its host name"),
+		harmless("router_id lvs_id", "a director is identified by its host name"),
 		harmless("smtp_connect_timeout", "checkd has its own timeout for mail"),
 		harmless("no_checker_emails", "checkd mails only changes of a server"),
 		harmless(`process_names process_name vrrp_process_name checker_process_name lvs_process_name bfd_process_name
@@ -56,10 +56,10 @@ var keepalivedSections = []section{
 		harmless(`snmp_socket snmp_vs_stats_update_interval snmp_rs_stats_update_interval dbus_service_name dbus_no_interface_name
 			notify_fifo_script vrrp_notify_fifo_script lvs_notify_fifo_script fifo_write_vrrp_states_on_reload
 			startup_script_timeout shutdown_script_timeout reload_repeat
-			nftables_ipvs_priority nftables_ipvs_start_fwmark`, "they only qualify another statement, which gets the note"),
+			nftables_ipvs_priority nftables_ipvs_start_fwmark`, "they are options of another keyword, and that keyword gets a note"),
 		namedIf(IfMailed, "smtp_helo_name", "the mail server is greeted with the host name; allow that name there"),
 		namedIf(IfMailed, "no_email_faults", "the role FAULT is mailed like the others"),
-		namedIf(IfScripts, "enable_script_security", "a script that others than root can change later still runs; keep scripts writable by root alone"),
+		namedIf(IfScripts, "enable_script_security", "a script still runs if it later becomes writable by other users; let only root write your scripts"),
 		namedIf(IfScripts, "umask", "scripts get the umask of the daemons; set `UMask=` in their units"),
 		harmless("set_supplementary_groups", "a script always has its user's groups"),
 		task("startup_script shutdown_script", "move it to `ExecStartPre=` or `ExecStopPost=` in the daemons' units"),
@@ -73,14 +73,14 @@ var keepalivedSections = []section{
 		namedIf(IfServices, "nftables_ipvs", "each address of a group becomes a service of its own; to keep persistence across them, mark their packets and use `mark`"),
 		task(`enable_traps enable_snmp_vrrp enable_snmp_keepalived enable_snmp_rfc enable_snmp_rfcv2 enable_snmp_rfcv3
 			enable_snmp_checker enable_dbus`, "the daemons speak neither SNMP nor D-Bus; monitor their metrics or `saru health`"),
-		task("reload_time_file", "nothing reloads by the clock; call `systemctl reload` from a timer"),
+		task("reload_time_file", "the daemons have no scheduled reload; call `systemctl reload` from a timer"),
 	}},
 	{"global_defs, for VRRP", "global_defs", true, []row{
-		converted("default_interface", "the interface of addresses without one"),
+		converted("default_interface", "the interface for addresses that name no interface"),
 		harmless(`vrrp_version vrrp_mcast_group4 vrrp_mcast_group6 vrrp_check_unicast_src vrrp_skip_check_adv_addr
 			vrrp_lower_prio_no_advert vrrp_higher_prio_send_advert vrrp_owner_ignore_adverts v3_checksum_as_v2 log_unknown_vrids`, tunesProtocol),
 		harmless(`vrrp_iptables vrrp_ipsets nftables nftables_priority nftables_ifindex nftables_counters disable_local_igmp
-			vmac_prefix vmac_addr_prefix`, "they only qualify `no_accept` and `use_vmac`, which get the note"),
+			vmac_prefix vmac_addr_prefix`, "they are options of `no_accept` and `use_vmac`, and those keywords get a note"),
 		namedIf(IfSyncOptions, "lvs_sync_daemon", "it becomes `[legacy]` in syncd.toml, but without `ttl` and `maxlen`; the old directors must be on one LAN with the new ones"),
 		namedIf(IfStrict, "vrrp_strict", dropsPackets),
 		converted("smtp_alert smtp_alert_vrrp", roleMail),
@@ -88,18 +88,18 @@ var keepalivedSections = []section{
 		converted("vrrp_down_timer_adverts", becomesLease),
 		harmless(`vrrp_garp_master_delay vrrp_garp_master_repeat vrrp_garp_lower_prio_delay vrrp_garp_lower_prio_repeat vrrp_min_garp`, announcements),
 		namedIf(IfBelowThirty, "vrrp_garp_master_refresh", refreshes),
-		harmless("vrrp_garp_master_refresh_repeat", "it only qualifies `vrrp_garp_master_refresh`"),
+		harmless("vrrp_garp_master_refresh_repeat", "it is an option of `vrrp_garp_master_refresh`"),
 		named("vrrp_garp_extra_if vrrp_vmac_garp_intvl", refreshes),
 		namedIf(IfAboveZero, "vrrp_garp_interval vrrp_gna_interval", pacedAnnounces),
 		task("vrrp_notify_fifo", "nothing writes to the FIFO; use `notify.run` in saru.toml"),
 		namedIf(IfOn, "vrrp_notify_priority_changes", noPriorities),
 		named("dynamic_interfaces", "the interfaces should exist when saru starts; order saru.service after what creates them"),
-		task("iproute_usr_dir iproute_etc_dir", "names of tables are not looked up there; write their numbers in `share.routes` and `share.rules`"),
+		task("iproute_usr_dir iproute_etc_dir", "saru does not look up names of routing tables in these directories; write their numbers in `share.routes` and `share.rules`"),
 	}},
 	{"vrrp_instance and vrrp_sync_group", "vrrp_instance vrrp_sync_group", true, []row{
 		converted("track_script[] track_process[] track_file[] track_interface[]", "`[[track]]`"),
 		converted("notify notify_master notify_backup notify_fault notify_stop", "[`[share.notify]`](notify.md#keepaliveds-scripts)"),
-		taskIf(IfNotEmpty, "track_bfd[]", "a failed BFD session moves no address; track a command that tests the neighbour"),
+		taskIf(IfNotEmpty, "track_bfd[]", "a failed BFD session causes no failover; track a command that tests the neighbour"),
 		converted("smtp_alert", roleMail),
 		namedIf(IfOn, "notify_priority_changes", noPriorities),
 	}},
@@ -120,19 +120,19 @@ var keepalivedSections = []section{
 		harmless(`version native_ipv6 mcast_src_ip mcast_dst_ip unicast_ttl unicast_fault_no_peer check_unicast_src
 			old_unicast_checksum v3_checksum_as_v2 skip_check_adv_addr lower_prio_no_advert higher_prio_send_advert
 			owner_ignore_adverts timer_expired_backup thread_timer_expired kernel_rx_buf_size vmac_xmit_base`, tunesProtocol),
-		harmless("accept", "the owner always accepts packets for its addresses"),
+		harmless("accept", "the owner always accepts packets for the virtual IPs"),
 		harmless("debug linkbeat_use_polling", tunesProcess),
-		named("use_vmac use_vmac_addr", "the addresses get the owner's own MAC and stay on the parent interface; update static ARP entries, and rules that name the VMAC interface"),
-		named("use_ipvlan", "the addresses stay on the parent interface; update rules that name the ipvlan interface"),
+		named("use_vmac use_vmac_addr", "the virtual IPs get the owner's own MAC and stay on the parent interface; update static ARP entries, and rules that name the VMAC interface"),
+		named("use_ipvlan", "the virtual IPs stay on the parent interface; update rules that name the ipvlan interface"),
 		task("no_accept", dropsPackets),
 		namedIf(IfOn, "strict_mode", dropsPackets),
 		named("dont_track_primary", "a director whose interface has no carrier gives its share away; keep that interface connected"),
-		named("track_src_ip", "the loss of the source address moves nothing by itself; track a command that tests for it"),
-		named("vrf", "the directors talk to each other outside this VRF; name addresses that they reach there with --peers"),
+		named("track_src_ip", "losing the source address causes no failover by itself; track a command that tests for the address"),
+		named("vrf", "the directors talk to each other outside this VRF; give --peers addresses that are reachable outside the VRF"),
 		named("promote_secondaries", "set the sysctl `promote_secondaries` of the interface on each director"),
 		harmless("garp_master_delay garp_master_repeat garp_lower_prio_delay garp_lower_prio_repeat", announcements),
 		namedIf(IfBelowThirty, "garp_master_refresh", refreshes),
-		harmless("garp_master_refresh_repeat", "it only qualifies `garp_master_refresh`"),
+		harmless("garp_master_refresh_repeat", "it is an option of `garp_master_refresh`"),
 		named("garp_extra_if vmac_garp_intvl", refreshes),
 		converted("notify_master_rx_lower_pri", "[`repeat`](single.md#a-floating-ip-in-a-cloud) if it is the command of `notify_master`, and otherwise a TO DO"),
 		named("notify_deleted", "saru has no such event; `notify.run` in saru.toml is called at every change"),
@@ -147,13 +147,13 @@ var keepalivedSections = []section{
 	{"track_file", "track_file vrrp_track_file", true, []row{
 		converted("file weight init_file", "`file` and `effect`"),
 	}},
-	{"authentication", "authentication", true, []row{harmless("auth_type auth_pass", "as their block")}},
-	{"auth_hmac", "auth_hmac", true, []row{harmless("key active_key time_window anti_replay mode", "as their block")}},
-	{"track_group", "track_group", true, []row{harmless("group[]", "as its block")}},
-	{"garp_group", "garp_group", true, []row{harmless("garp_interval gna_interval interface interfaces[]", "their block gets the note")}},
+	{"authentication", "authentication", true, []row{harmless("auth_type auth_pass", "the cluster's key replaces VRRP's authentication")}},
+	{"auth_hmac", "auth_hmac", true, []row{harmless("key active_key time_window anti_replay mode", "the cluster's key replaces VRRP's authentication")}},
+	{"track_group", "track_group", true, []row{harmless("group[]", "see `track_group` at the top level")}},
+	{"garp_group", "garp_group", true, []row{harmless("garp_interval gna_interval interface interfaces[]", "the enclosing block gets a note")}},
 	{"bfd_instance", "bfd_instance", true, []row{
 		harmless(`source_ip neighbor_ip neighbour_ip min_rx min_tx idle_tx multiplier passive ttl hoplimit max_hops multihop
-			weight vrrp checker`, "their block gets the note"),
+			weight vrrp checker`, "the enclosing block gets a note"),
 	}},
 	{"SSL", "SSL", false, []row{
 		converted("certificate key", "`tls` of HTTPS checks"),
@@ -169,7 +169,7 @@ var keepalivedSections = []section{
 		converted("sorry_server sorry_server_lvs_method", "`fallback`"),
 		harmless("hashed nat_mask", "they have no effect in keepalived either"),
 		named("omega", "no script runs for each server when checkd stops; use an alert with `on = \"stop\"`"),
-		named("ha_suspend", "all directors check the real servers, also without the address; let the servers admit each director"),
+		named("ha_suspend", "all directors check the real servers, even standbys; let the servers admit each director"),
 		named("sorry_server_inhibit", "checkd chooses itself whether an idle fallback stays in the table with weight 0; `checkd table` shows it"),
 		refused("laddr_group_name syn_proxy", dpvs),
 	}},
@@ -190,9 +190,9 @@ var keepalivedSections = []section{
 		namedIf(IfOff, "alpha", "a new server always waits for its first check, which needs no setting"),
 	}},
 	{"All checkers", "MISC_CHECK " + connectingCheckers, false, []row{namedIf(IfOn, "log_all_failures", logsChanges)}},
-	{"Checkers but MISC_CHECK", connectingCheckers, false, []row{
+	{"All checkers except MISC_CHECK", connectingCheckers, false, []row{
 		converted("connect_ip connect_port connect_timeout bindto bind_if fwmark", "`address`, `port`, `timeout`, `source`, `interface` and `mark`"),
-		namedIf(IfAboveZero, "bind_port", "checks come from any port; let the servers admit that"),
+		namedIf(IfAboveZero, "bind_port", "checks use any source port; let the servers accept all source ports"),
 	}},
 	{"HTTP_GET and SSL_GET", "HTTP_GET SSL_GET", false, []row{
 		converted("url{} nb_get_retry virtualhost", "one check for each URL, `fall` and `host`"),
@@ -214,6 +214,6 @@ var keepalivedSections = []section{
 		namedIf(IfAboveZero, "min_reply_length max_reply_length", "a reply of any length passes; describe it with `expect_hex`"),
 	}},
 	{"MISC_CHECK", "MISC_CHECK", false, []row{converted("misc_path misc_timeout misc_dynamic user", "`run`, `timeout`, `load` and `user`")}},
-	{"BFD_CHECK", "BFD_CHECK", false, []row{harmless("name alpha", "their block gets the note")}},
-	{"FILE_CHECK", "FILE_CHECK", false, []row{harmless("track_file weight", "their block gets the note")}},
+	{"BFD_CHECK", "BFD_CHECK", false, []row{harmless("name alpha", "the enclosing block gets a note")}},
+	{"FILE_CHECK", "FILE_CHECK", false, []row{harmless("track_file weight", "the enclosing block gets a note")}},
 }

@@ -69,13 +69,17 @@ Search this page for a keyword to see what ` + "`saru init --from` and `checkd i
 
 | result | meaning |
 |---|---|
-| converted | It has a counterpart. A value that has none gets a note. |
-| harmless | It is left out, and nothing changes for clients, neighbours or operators. |
-| note | It is left out, and a note names its file and line. |
-| to do | The same, but the service is not as before until you act on the note. |
+| converted | The keyword becomes the setting in the last column. If a value cannot be converted, the command prints a note. |
+| harmless | The keyword is left out. Nothing changes for clients, neighbours or operators. |
+| note | The keyword is left out. The command prints a note with the file, the line and what will differ. |
+| to do | The keyword is left out, and you must act on the note to get the old behaviour back. |
 | refused | The file is not converted. |
 
-An unknown keyword gets a note, as does one in a block where keepalived ignores it.
+An unknown keyword gets a note. A keyword also gets a note if it stands in a block where keepalived ignores it.
+
+In the tables, a *director* is a load balancer, and a *share* is a group of virtual IPs, like a VRRP instance.
+Mode single is active/standby, and the *owner* is its active director, like VRRP's MASTER.
+The *lease* is the time after which a silent director is replaced.
 `
 
 func formatPage() string {
