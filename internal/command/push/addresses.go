@@ -29,6 +29,9 @@ const maxConnectedClients = 100_000
 
 // countStrandedClients counts this director's clients at each virtual address that next lacks. The
 // counts are lower bounds, so what cannot be read is left out.
+//
+// saru remembers at most 500 sampled client addresses for each service. Versions up to 0.4.0 count
+// no clients.
 func countStrandedClients(ctx context.Context, running setup.RunningDaemons, next *settings.Config) map[netip.Addr]int {
 	var st api.Status
 	i := slices.IndexFunc(running, func(d setup.RunningDaemon) bool { return d.Name == "saru" })

@@ -145,6 +145,10 @@ func (m *Machine) compareWithOwnConfig(ctx context.Context, imported Files, dir 
 
 // guessGatewayFlag returns the --gateway that has made files in mode single, or "" if nothing shows one.
 // own is this director's conversion without that flag.
+//
+// The import can report a false difference if no service uses NAT, or if only the flag shows which
+// instance has the gateway. The guess can also hide a true difference: one address with a prefix
+// length that only the first director has, on the servers' LAN or on a LAN without services.
 func (c conversionResult) guessGatewayFlag(own *clusterSpec) string {
 	servers := serversBehindNAT(own.services...)
 	if len(servers) == 0 {

@@ -51,6 +51,11 @@ func (e *Engine) isFromLocalKernel(r *conntable.Record) bool {
 
 // isServedHere reports whether saru names this director as the owner of r's
 // connection.
+//
+// The answer can be outdated for ownershipPollInterval after a move or a split, and for 2 s after
+// saru has stalled. A connection that another director closed meanwhile, or during the split, can
+// then count as established until its timeout. A client that has already reused the port can lose
+// its new connection.
 func (e *Engine) isServedHere(r *conntable.Record) bool {
 	if e.isRouted(&r.Key) {
 		return false // This saves a lock for each of the peers' records.

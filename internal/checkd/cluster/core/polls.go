@@ -147,6 +147,9 @@ func (c *Core) handlePollAnswer(from *peer, b Ballot, now time.Time) {
 
 // countVotes counts the answers to a poll. This director's own vote is a yes. Voters that
 // cannot run the check abstain, and so do those that are silent after the deadline.
+//
+// A starting director is awaited too, so the first verdict on a hanging server can take one more
+// timeout of its check.
 func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 	for _, p := range c.voters {
 		switch answer, answered := v.answersByPeer[p.addr]; {
