@@ -39,7 +39,7 @@ SUITE = PATH="$$($(GO) env GOROOT)/bin:$$PATH" exec bin/suite -target $@ $(if $(
         -guests $(GUESTS) -timeout $(LAB_TIMEOUT) -module-kernels '$(MODULE_KERNELS)' -out '$(OUT)' \
         -only '$(value ONLY)' -shard '$(SHARD)' -args '$(ARGS)'
 
-# The backend of the shares that name none, in the tests of cmd/saru and test/e2e and in chaos.
+# The backend of the shares that name none, in the tests of test/saru and test/e2e and in chaos.
 # Without one, two thirds of the tests and seeds get auto, and the others nftables.
 export SARU_TEST_BACKEND = $(BACKEND)
 # The fast path in test/e2e and in chaos: tc, xdp or off. Without one, about a quarter of the tests and seeds get tc.

@@ -13,7 +13,7 @@
 //	# /etc/ha.d/ha.cf on d1 and d2
 //	node d1 d2
 //
-// A block that shows a file as "saru init" wrote it is not run. A test in cmd/saru compares
+// A block that shows a file as "saru init" wrote it is not run. A test in test/saru/install compares
 // the README's file with the real one.
 //
 // A director is a copy of a minimal Debian root with its own systemd and sshd, in a guest

@@ -28,6 +28,9 @@ const (
 const (
 	// PreparedEnv lists the make targets that were made, separated by spaces.
 	PreparedEnv = "SARU_TEST_PREPARED"
+	// ProgramEnv has the absolute path of the test binary of cmd/saru, which the tests below
+	// test/saru run as saru.
+	ProgramEnv = "SARU_TEST_PROGRAM"
 	// MeasureEnv is set by the targets that measure.
 	MeasureEnv = "SARU_MEASURE"
 	// ReleaseEnv is set by "make test-release".

@@ -54,6 +54,9 @@ func loadPackages(ctx context.Context, patterns ...string) (packages []*testPack
 	return packages, nil
 }
 
+// runsSaru reports whether the package is below test/saru, where tests run the test binary of cmd/saru.
+func (p *testPackage) runsSaru() bool { return path.Dir(p.ImportPath) == p.Module.Path+"/test/saru" }
+
 // listDebianPackages returns the Debian packages that any of the package's tests needs.
 func (p *testPackage) listDebianPackages() (all []string) {
 	for _, n := range p.needs {
@@ -69,6 +72,7 @@ func (s *suite) buildTests(ctx context.Context, jobs []job) error {
 	if _, err := commandOutput(ctx, "go", "build", "-o", dir+"/", "cmd/test2json"); err != nil {
 		return err
 	}
+	jobs, saru := addSaruBuild(jobs)
 	// One command builds many packages, but their tags must be equal and their names differ.
 	type build struct{ tag, dir string }
 	builds := map[build][]string{}
@@ -95,7 +99,25 @@ func (s *suite) buildTests(ctx context.Context, jobs []job) error {
 			return err
 		}
 	}
+	if saru != nil {
+		s.saruProgram = saru.binaries[""]
+	}
 	return nil
+}
+
+// addSaruBuild adds a job without tests for cmd/saru if another job runs that package's binary, and
+// then also returns the package.
+func addSaruBuild(jobs []job) ([]job, *testPackage) {
+	i := slices.IndexFunc(jobs, func(j job) bool { return j.pkg.runsSaru() })
+	if i < 0 {
+		return jobs, nil
+	}
+	saru := &testPackage{ImportPath: jobs[i].pkg.Module.Path + "/cmd/saru", binaries: map[string]string{}}
+	// If the package's own tests run too, one binary serves both uses.
+	if i := slices.IndexFunc(jobs, func(j job) bool { return j.pkg.ImportPath == saru.ImportPath }); i >= 0 {
+		saru = jobs[i].pkg
+	}
+	return append(slices.Clone(jobs), job{jobKey: jobKey{pkg: saru}}), saru
 }
 
 // commandOutput runs a program and returns its standard output.

@@ -48,6 +48,9 @@ func (s *suite) testEnv() []string {
 	for _, name := range inheritedVariables {
 		env = append(env, name+"="+os.Getenv(name))
 	}
+	if s.saruProgram != "" {
+		env = append(env, need.ProgramEnv+"="+s.saruProgram)
+	}
 	if isMeasuring(s.target) {
 		env = append(env, need.MeasureEnv+"=1")
 	}

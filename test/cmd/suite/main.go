@@ -40,6 +40,8 @@ type suite struct {
 
 	// prepared lists the targets that were made for need.Prepared.
 	prepared []string
+	// saruProgram is the value of need.ProgramEnv. It is empty until the tests are built.
+	saruProgram string
 	// stepOutput gets the output of the commands that prepare the tests.
 	stepOutput *os.File
 	// findStall returns the machine's longest stall between two times, or 0.

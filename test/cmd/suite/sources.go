@@ -70,8 +70,8 @@ func (s *sourceIndex) readTests(p *testPackage) error {
 			if err != nil {
 				return err
 			}
-			n.cluster = slices.Contains([]string{s.module + "/cmd", s.module + "/test"}, path.Dir(p.ImportPath))
-			n.harness = strings.HasPrefix(p.ImportPath, s.module+"/test/") && !strings.Contains(p.ImportPath, "/testdata/")
+			n.cluster = p.runsSaru() || slices.Contains([]string{s.module + "/cmd", s.module + "/test"}, path.Dir(p.ImportPath))
+			n.harness = !p.runsSaru() && strings.HasPrefix(p.ImportPath, s.module+"/test/") && !strings.Contains(p.ImportPath, "/testdata/")
 			p.tests = append(p.tests, test)
 			p.needs[test] = n
 		}

@@ -1,4 +1,4 @@
-package main
+package commands
 
 import (
 	"bytes"
@@ -10,96 +10,89 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/test/fixture/clitest"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
-
-// An operator who has just broken the configuration can still inspect the cluster and drain.
-func TestCommandsFindSocketInBrokenConfiguration(t *testing.T) {
-	clitest.CheckBrokenConfig(t, rootCommand,
-		[]string{"status"}, []string{"events"}, []string{"buckets"}, []string{"explain", "icmp", "198.51.100.7", "10.9.0.100"},
-		[]string{"weight", "50"}, []string{"drain"}, []string{"undrain"}, []string{"freeze"}, []string{"unfreeze"})
-}
 
 // Every command that asks the daemon works while the file is broken, and with --socket also
 // while it is gone.
 func TestCommandsWorkWithBrokenOrMissingFile(t *testing.T) {
-	l := newLab(t, 2, "")
-	d := l.nodes[0]
-	l.start()
+	l := sarulab.New(t, 2, "")
+	d := l.Nodes[0]
+	l.Start()
 	all := func(flags ...string) {
 		t.Helper()
 		for _, command := range []string{"status", "events", "buckets", "explain tcp 10.9.0.1:4000 10.9.0.100:80", "weight 100", "freeze", "unfreeze", "drain", "undrain"} {
-			l.must(d.command(append(strings.Fields(command), flags...)...))
+			l.Must(d.Command(append(strings.Fields(command), flags...)...))
 		}
 	}
-	l.editConfig("[share]", "wieght = 5\n[share")
-	d.signal(syscall.SIGHUP)
-	d.awaitHealth(1, hasProblem("reload_refused", d.name))
+	l.EditConfig("[share]", "wieght = 5\n[share")
+	d.Signal(syscall.SIGHUP)
+	d.AwaitHealth(1, sarulab.HasProblem("reload_refused", d.Name))
 	all()
-	l.must(os.Remove(d.conf))
-	all("--socket", l.dir+"/d1.sock")
+	l.Must(os.Remove(d.Conf))
+	all("--socket", l.Dir+"/d1.sock")
 }
 
 // Bad input ends with status 2 and one line, and leaves the kernel alone.
 func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
 	status := 2
 	refused := func(what, wantText string) {
 		t.Helper()
-		out, err := d.saru("run", "--log_facility", "-")
+		out, err := d.Saru("run", "--log_facility", "-")
 		var exit *exec.ExitError
 		if !errors.As(err, &exit) || exit.ExitCode() != status || !strings.Contains(out, wantText) || strings.Count(out, "\n") != 1 {
 			t.Errorf("%s: %v, %q; want status %d and one line with %q", what, err, out, status, wantText)
 		}
 	}
-	good, err := os.ReadFile(d.conf)
-	l.must(err)
+	good, err := os.ReadFile(d.Conf)
+	l.Must(err)
 	write := func(old, now string) {
-		l.must(os.WriteFile(d.conf, bytes.Replace(good, []byte(old), []byte(now), 1), 0o600))
+		l.Must(os.WriteFile(d.Conf, bytes.Replace(good, []byte(old), []byte(now), 1), 0o600))
 	}
 	write(`interface = "eth0"`, `interface = "eth0:1"`)
 	refused("a name that no interface can have", `share.interface = "eth0:1"`)
 	write(`target = "local"`, `target = "local"`+"\ncolour = 1")
 	refused("an unknown key", `"share.colour"`)
 	write(`target = "local"`, `target = "local"`)
-	l.must(os.Chmod(filepath.Join(l.dir, "key"), 0o640))
+	l.Must(os.Chmod(filepath.Join(l.Dir, "key"), 0o640))
 	refused("an open key file", "chmod 600")
-	if out, err := d.saru("check"); err == nil || !strings.Contains(out, "chmod 600") {
+	if out, err := d.Saru("check"); err == nil || !strings.Contains(out, "chmod 600") {
 		t.Errorf("check: %v, %q", err, out)
 	}
-	l.must(os.Chmod(filepath.Join(l.dir, "key"), 0o600))
-	l.checkKernelIsClean(d)
+	l.Must(os.Chmod(filepath.Join(l.Dir, "key"), 0o600))
+	l.CheckKernelIsClean(d)
 
-	d.start()
-	l.awaitBuckets("serves", l.sharedBy(1))
+	d.Start()
+	l.AwaitBuckets("serves", l.SharedBy(1))
 	refused("a second saru", "another saru answers")
-	write(d.name+".sock", "other.sock")
+	write(d.Name+".sock", "other.sock")
 	// The status is 1, because any user can hold such a port for a while, and the next start
 	// may succeed.
 	status = 1
 	refused("a second saru with another socket", "free it or choose another port")
 	write("", "")
-	if st, err := d.status(); err != nil || st.Share.OpenBuckets != 256 {
+	if st, err := d.Status(); err != nil || st.Share.OpenBuckets != 256 {
 		t.Errorf("the first saru after a second was refused: %+v, %v", st, err)
 	}
-	if out, err := d.saru("check", "--verbose"); err != nil || !strings.Contains(out, "nftables       yes") {
+	if out, err := d.Saru("check", "--verbose"); err != nil || !strings.Contains(out, "nftables       yes") {
 		t.Errorf("check: %v, %q", err, out)
 	}
-	d.signal(syscall.SIGTERM)
-	if code := d.wait(); code != 0 {
+	d.Signal(syscall.SIGTERM)
+	if code := d.Wait(); code != 0 {
 		t.Errorf("exit status %d after SIGTERM", code)
 	}
-	l.checkKernelIsClean(d)
+	l.CheckKernelIsClean(d)
 }
 
 func TestDrainOfARealServerPointsToCheckd(t *testing.T) {
-	l := newLab(t, 1, "")
-	l.start()
+	l := sarulab.New(t, 1, "")
+	l.Start()
 	for command, want := range map[string]string{"drain": "'checkd drain 10.9.0.21'", "undrain": "'checkd undrain 10.9.0.21'", "status": "'checkd explain 10.9.0.21'"} {
-		if out, err := l.nodes[0].saru(command, "10.9.0.21"); err == nil || !strings.Contains(out, want) {
+		if out, err := l.Nodes[0].Saru(command, "10.9.0.21"); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: %v, %q; want %s", command, err, out, want)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package commands
 
 import (
 	"encoding/json"
@@ -8,36 +8,28 @@ import (
 	"testing"
 
 	"saru/internal/saru/api"
+	"saru/test/saru/sarulab"
 )
-
-func (n *node) explain(args ...string) (*api.FlowExplanation, error) {
-	out, err := n.saru(append([]string{"explain", "--json"}, args...)...)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %s", err, out)
-	}
-	var e api.FlowExplanation
-	return &e, json.Unmarshal([]byte(out), &e)
-}
 
 // Every director names the same director for a flow, and that director really answers the
 // flow.
 func TestExplainNamesDirectorThatAnswers(t *testing.T) {
-	l := newLab(t, 2, "")
+	l := sarulab.New(t, 2, "")
 	// Probes would disturb the buckets' packet counts.
-	l.editConfig("[share]", "[share]\nprobe = \"off\"")
-	l.start()
-	servers := l.startNameServers("tcp4", "10.9.0.100:80")
-	defer servers.close()
-	client := l.newNS()
-	l.plug(client, "br0", "client", "10.9.0.1")
+	l.EditConfig("[share]", "[share]\nprobe = \"off\"")
+	l.Start()
+	servers := l.StartNameServers("tcp4", "10.9.0.100:80")
+	defer servers.Close()
+	client := l.NewNS()
+	l.Plug(client, "br0", "client", "10.9.0.1")
 	for port := 30000; port < 30012; port++ {
 		from := fmt.Sprintf("10.9.0.1:%d", port)
 		var explanations []*api.FlowExplanation
-		for _, n := range l.nodes {
-			e, err := n.explain("tcp", from, "10.9.0.100:80")
-			l.must(err)
-			if e.LocalDirector.Node != n.name || !e.LocalDirector.HasValidLease || e.LocalDirector.AdmitsNewFlows != (e.Owner == n.name) {
-				t.Errorf("%s says of itself %+v, owner %s", n.name, e.LocalDirector, e.Owner)
+		for _, n := range l.Nodes {
+			e, err := n.Explain("tcp", from, "10.9.0.100:80")
+			l.Must(err)
+			if e.LocalDirector.Node != n.Name || !e.LocalDirector.HasValidLease || e.LocalDirector.AdmitsNewFlows != (e.Owner == n.Name) {
+				t.Errorf("%s says of itself %+v, owner %s", n.Name, e.LocalDirector, e.Owner)
 			}
 			// The giver of the bucket may still linger.
 			e.LocalDirector, e.EstablishedFlowAcceptors = api.LocalFlowExplanation{}, nil
@@ -47,29 +39,29 @@ func TestExplainNamesDirectorThatAnswers(t *testing.T) {
 			t.Errorf("told\n%+v\nand\n%+v", explanations[0], explanations[1])
 		}
 		var by string
-		l.must(inNamespace(client, func() (err error) {
-			by, err = fetchName("tcp4", from, "10.9.0.100:80")
+		l.Must(sarulab.InNamespace(client, func() (err error) {
+			by, err = sarulab.FetchName("tcp4", from, "10.9.0.100:80")
 			return err
 		}))
 		if e := explanations[0]; by != e.Owner || len(e.NewFlowAcceptors) != 1 || e.NewFlowAcceptors[0] != by {
 			t.Errorf("%s took %s, explained as %+v", by, from, e)
 		}
 	}
-	out, err := l.nodes[0].saru("explain", "icmp", "10.9.0.1", "10.9.0.100")
+	out, err := l.Nodes[0].Saru("explain", "icmp", "10.9.0.1", "10.9.0.100")
 	if err != nil || !strings.Contains(out, "tcpdump -eni eth0 'icmp and (") || !strings.Contains(out, "no ports") {
 		t.Errorf("%v:\n%s", err, out)
 	}
 	t.Log("\n" + out)
 	// Both directors have counted the clients' packets by bucket.
 	sums := map[string]uint64{}
-	for _, n := range l.nodes {
-		out, err := n.saru("buckets", "--json")
-		l.must(err)
+	for _, n := range l.Nodes {
+		out, err := n.Saru("buckets", "--json")
+		l.Must(err)
 		var b api.BucketTable
-		l.must(json.Unmarshal([]byte(out), &b))
+		l.Must(json.Unmarshal([]byte(out), &b))
 		for _, s := range b.Buckets {
-			if s.Packets.NewFlowAdmitted > 0 && !s.AdmitsNewFlows || s.AdmitsNewFlows != (s.Owner == n.name) {
-				t.Errorf("%s: %+v", n.name, s)
+			if s.Packets.NewFlowAdmitted > 0 && !s.AdmitsNewFlows || s.AdmitsNewFlows != (s.Owner == n.Name) {
+				t.Errorf("%s: %+v", n.Name, s)
 			}
 			sums["admitted"] += s.Packets.NewFlowAdmitted
 			sums["refused"] += s.Packets.NewFlowRefused
@@ -80,21 +72,21 @@ func TestExplainNamesDirectorThatAnswers(t *testing.T) {
 	}
 	// The master does not hear itself.
 	served := 0
-	for _, n := range l.nodes {
-		out, err := n.saru("check", "--verbose")
-		l.must(err)
+	for _, n := range l.Nodes {
+		out, err := n.Saru("check", "--verbose")
+		l.Must(err)
 		switch {
 		case strings.Contains(out, "10.9.0.100: served with the shared MAC already"):
 			served++
 		case !strings.Contains(out, "10.9.0.100: no other host on eth0 answers for it"):
-			t.Errorf("check of %s:\n%s", n.name, out)
+			t.Errorf("check of %s:\n%s", n.Name, out)
 		}
 	}
 	if served != 1 {
 		t.Errorf("%d directors find the address served", served)
 	}
 	for _, bad := range [][]string{{"tcp", "10.9.0.1", "10.9.0.100:80"}, {"tcp"}, {"tcp", "10.9.0.1:1", "10.9.0.99:80"}} {
-		if out, err := l.nodes[0].saru(append([]string{"explain"}, bad...)...); err == nil || strings.Count(out, "\n") != 1 {
+		if out, err := l.Nodes[0].Saru(append([]string{"explain"}, bad...)...); err == nil || strings.Count(out, "\n") != 1 {
 			t.Errorf("%v: %v: %s", bad, err, out)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package commands
 
 import (
 	"context"
@@ -10,14 +10,15 @@ import (
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/daemon/control"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // A real server fails and returns, and then d2's checkd does. Each director's events have one
 // line for each of the four changes.
 func TestEachFaultAndItsEndAreOneLineOnEveryDirector(t *testing.T) {
 	need.Long(t)
-	l := newLab(t, 2, "")
-	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
+	l := sarulab.New(t, 2, "")
+	l.EditConfig(sarulab.Pace.Lease.String(), (3 * sarulab.Pace.Lease).String())
 	var isServerDown atomic.Bool
 	routes := http.NewServeMux()
 	routes.HandleFunc("POST /summary", func(w http.ResponseWriter, _ *http.Request) {
@@ -27,25 +28,25 @@ func TestEachFaultAndItsEndAreOneLineOnEveryDirector(t *testing.T) {
 		}
 		control.WriteJSON(w, s)
 	})
-	socketOf := func(n *node) string { return l.dir + "/checkd-" + n.name + ".sock" }
-	startCheckd := func(n *node) (stop func()) {
+	socketOf := func(n *sarulab.Node) string { return l.Dir + "/checkd-" + n.Name + ".sock" }
+	startCheckd := func(n *sarulab.Node) (stop func()) {
 		server, err := control.Listen("checkd", socketOf(n), routes)
-		l.must(err)
+		l.Must(err)
 		ctx, cancel := context.WithCancel(t.Context())
-		l.goUntilCleanup(cancel, func() { _ = server.Run(ctx) })
+		l.GoUntilCleanup(cancel, func() { _ = server.Run(ctx) })
 		return cancel
 	}
-	d1, d2 := l.nodes[0], l.nodes[1]
-	for _, n := range l.nodes {
-		n.editOwnConfig("[control]", "[control]\ncheckd = '"+socketOf(n)+"'")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	for _, n := range l.Nodes {
+		n.EditOwnConfig("[control]", "[control]\ncheckd = '"+socketOf(n)+"'")
 	}
 	startCheckd(d1)
 	stopCheckd := startCheckd(d2)
-	l.start()
+	l.Start()
 	awaitLine := func(text string) {
 		t.Helper()
-		for _, n := range l.nodes {
-			n.awaitExit("events", 0, text)
+		for _, n := range l.Nodes {
+			n.AwaitExit("events", 0, text)
 		}
 	}
 
@@ -58,7 +59,7 @@ func TestEachFaultAndItsEndAreOneLineOnEveryDirector(t *testing.T) {
 	startCheckd(d2)
 	awaitLine("  resolved on d2: checkd does not answer\n")
 
-	out, err := d1.saru("events", "--all")
+	out, err := d1.Saru("events", "--all")
 	if err != nil || strings.Count(out, "10.9.0.21") != 2 || strings.Count(out, "checkd") != 2 {
 		t.Errorf("%v; want two lines on the server and two on checkd:\n%s", err, out)
 	}

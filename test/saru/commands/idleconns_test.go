@@ -1,19 +1,21 @@
-package main
+package commands
 
 import (
 	"net"
 	"testing"
+
+	"saru/test/saru/sarulab"
 )
 
 // A local user of d2 holds more connections to d1's gossip port than d1 allows one address.
 func TestIdleConnectionsDoNotKeepRequestsOut(t *testing.T) {
-	l := newLab(t, 2, "")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.start()
-	d2.awaitGossip("d1")
-	l.must(inNamespace(d2.ns, func() error {
+	l := sarulab.New(t, 2, "")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.Start()
+	d2.AwaitGossip("d1")
+	l.Must(sarulab.InNamespace(d2.NS, func() error {
 		for range 200 {
-			c, err := net.Dial("tcp4", d1.addr+":7946")
+			c, err := net.Dial("tcp4", d1.Addr+":7946")
 			if err != nil {
 				return err
 			}
@@ -21,5 +23,5 @@ func TestIdleConnectionsDoNotKeepRequestsOut(t *testing.T) {
 		}
 		return nil
 	}))
-	l.must(d2.command("status", "d1"))
+	l.Must(d2.Command("status", "d1"))
 }

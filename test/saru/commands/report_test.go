@@ -1,4 +1,4 @@
-package main
+package commands
 
 import (
 	"context"
@@ -21,6 +21,7 @@ import (
 	"saru/internal/daemon/control"
 	"saru/test/fixture/writertest"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
@@ -89,19 +90,19 @@ virtual_server 10.9.0.102 80 { # zq7keepalivedcomment
 // echo them. syncd cannot run without IPVS, so only its check does.
 func TestReportShowsTheClusterWithoutItsSecrets(t *testing.T) {
 	need.Programs(t, "go")
-	l := newLab(t, 1, `checkd = "DIR/checkd.sock" # zq7sarucomment
+	l := sarulab.New(t, 1, `checkd = "DIR/checkd.sock" # zq7sarucomment
 [notify]
 run = "DIR/echo zq7notify"
 [[track]]
 name = "disk7"
 command = "DIR/echo zq7tracker"
 fall = 1`)
-	d := l.nodes[0]
-	l.editConfig("DIR/checkd.sock", l.dir+"/checkd.sock")
-	l.editConfig("DIR/echo zq7notify", l.dir+"/echo zq7notify")
-	l.editConfig("DIR/echo zq7tracker", l.dir+"/echo zq7tracker")
-	expand := strings.NewReplacer("DIR", l.dir, "PORT", startEchoingServer(l)).Replace
-	write := func(name, text string) { l.must(os.WriteFile(filepath.Join(l.dir, name), []byte(expand(text)), 0o700)) }
+	d := l.Nodes[0]
+	l.EditConfig("DIR/checkd.sock", l.Dir+"/checkd.sock")
+	l.EditConfig("DIR/echo zq7notify", l.Dir+"/echo zq7notify")
+	l.EditConfig("DIR/echo zq7tracker", l.Dir+"/echo zq7tracker")
+	expand := strings.NewReplacer("DIR", l.Dir, "PORT", startEchoingServer(l)).Replace
+	write := func(name, text string) { l.Must(os.WriteFile(filepath.Join(l.Dir, name), []byte(expand(text)), 0o700)) }
 	write("echo", "#!/bin/sh\necho \"zq7output $* $NAME\"; exit 1")
 	write("password", "zq7passwordfile")
 	write("checkd.toml", reportedCheckdFile)
@@ -109,21 +110,19 @@ fall = 1`)
 	write("syncd.toml", "control.socket = 'DIR/syncd.sock' # zq7syncd\nsync.key_file = 'DIR/key'\nsync.interface = zq7unquoted\n")
 	write("systemctl", "#!/bin/sh\necho ActiveState=active")
 	write("journalctl", "#!/bin/sh\nsed \"s/^/2026-01-02T03:04:05.000000+00:00 ${2%.service}[1234567]: /\" DIR/$2")
-	l.must(os.Symlink(d.conf+".log", l.dir+"/saru.service"))
-	if out, err := exec.Command("go", "build", "-o", l.dir, "../syncd", "../checkd").CombinedOutput(); err != nil {
+	l.Must(os.Symlink(d.Conf+".log", l.Dir+"/saru.service"))
+	if out, err := exec.Command("go", "build", "-o", l.Dir, "saru/cmd/syncd", "saru/cmd/checkd").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	self, err := os.Executable()
-	l.must(err)
-	l.must(os.Symlink(self, l.dir+"/saru"))
-	t.Setenv("PATH", l.dir+":"+os.Getenv("PATH"))
-	l.must(d.sh(`nft 'add table ip office { chain c { counter comment "zq7rule"; }; }'`))
-	key, err := os.ReadFile(l.dir + "/key")
-	l.must(err)
+	l.Must(os.Symlink(sarulab.Program(t), l.Dir+"/saru"))
+	t.Setenv("PATH", l.Dir+":"+os.Getenv("PATH"))
+	l.Must(d.Sh(`nft 'add table ip office { chain c { counter comment "zq7rule"; }; }'`))
+	key, err := os.ReadFile(l.Dir + "/key")
+	l.Must(err)
 
 	checkReport := func(when string, wanted ...string) {
 		t.Helper()
-		text, err := d.saru("report")
+		text, err := d.Saru("report")
 		if found := plantedPattern.FindAllString(text, -1); err != nil || found != nil || strings.Contains(text, string(key[:20])) {
 			t.Errorf("%s: %v; the report has the key or %v", when, err, found)
 		}
@@ -138,7 +137,6 @@ fall = 1`)
 				t.Errorf("%s: the report lacks %q", when, want)
 			}
 		}
-		os.WriteFile("/tmp/rev3-report-"+strings.ReplaceAll(when, " ", "_"), []byte(text), 0o600) // TMP
 		if t.Failed() {
 			t.Fatal(text)
 		}
@@ -151,11 +149,11 @@ fall = 1`)
 		}
 	}
 	readFile := func(name string) func() string {
-		return func() string { b, _ := os.ReadFile(filepath.Join(l.dir, name)); return string(b) }
+		return func() string { b, _ := os.ReadFile(filepath.Join(l.Dir, name)); return string(b) }
 	}
 	askCheckd := func(resource string) func() string {
 		return func() string {
-			body, err := control.NewClient(l.dir+"/checkd.sock").Do(t.Context(), "GET", resource, nil)
+			body, err := control.NewClient(l.Dir+"/checkd.sock").Do(t.Context(), "GET", resource, nil)
 			if err != nil {
 				return ""
 			}
@@ -165,7 +163,7 @@ fall = 1`)
 		}
 	}
 
-	d.start()
+	d.Start()
 	stopCheckd := startCheckdOnModel(l, "checkd.toml")
 	awaitQuoted("saru's log", readFile("saru.service"), "zq7notify")
 	awaitQuoted("checkd's log", readFile("checkd.service"), "zq7argument", "zq7alert")
@@ -176,10 +174,10 @@ fall = 1`)
 		"saru[1234567]: time=", "ActiveState=active", "UDP 7946-7947", "nftables       yes", "syncd.toml cannot be parsed at line 3", "syncd status: no daemon answers", "chain ip office c\n")
 
 	// The secrets of the old files are still in the logs, and the errors quote the new ones.
-	l.editConfig(`run = "`+l.dir+`/echo zq7notify"`, "zq7key = 'zq7new'")
-	d.signal(syscall.SIGHUP)
+	l.EditConfig(`run = "`+l.Dir+`/echo zq7notify"`, "zq7key = 'zq7new'")
+	d.Signal(syscall.SIGHUP)
 	write("checkd.toml", "control.socket = 'DIR/checkd.sock'\n[[service]]\nmark = 1\nservers = ['127.0.0.1 zq7option']\n")
-	if control.NewClient(l.dir+"/checkd.sock").Post(t.Context(), "/reload", struct{}{}, nil) == nil {
+	if control.NewClient(l.Dir+"/checkd.sock").Post(t.Context(), "/reload", struct{}{}, nil) == nil {
 		t.Fatal("checkd has accepted the file")
 	}
 	awaitQuoted("saru's log", readFile("saru.service"), "zq7key")
@@ -191,16 +189,16 @@ fall = 1`)
 	write("other.conf", "[control]\nmetrics = ''")
 	startCheckdOnModel(l, "other.conf")
 	write("other.conf", reportedKeepalivedFile)
-	d.kill()
+	d.Kill()
 	checkReport("with keepalived's file", "other.conf, as 'checkd import' converts it", `"10.9.0.102:80"`, "saru status: no daemon answers")
 }
 
 // startEchoingServer returns the port of a server that answers with a secret of its own, and
 // with what it was sent.
-func startEchoingServer(l *lab) (port string) {
+func startEchoingServer(l *sarulab.Lab) (port string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	l.must(err)
-	l.goUntilCleanup(func() { ln.Close() }, func() {
+	l.Must(err)
+	l.GoUntilCleanup(func() { ln.Close() }, func() {
 		for {
 			c, err := ln.Accept()
 			if err != nil {
@@ -219,14 +217,14 @@ func startEchoingServer(l *lab) (port string) {
 }
 
 // startCheckdOnModel runs checkd with a file of the lab, on a model of IPVS.
-func startCheckdOnModel(l *lab, file string) (stop func()) {
-	log, err := os.OpenFile(l.dir+"/checkd.service", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	l.must(err)
+func startCheckdOnModel(l *sarulab.Lab, file string) (stop func()) {
+	log, err := os.OpenFile(l.Dir+"/checkd.service", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	l.Must(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ready, ended := make(chan struct{}), make(chan error, 1)
 	go func() {
 		ended <- checkd.Run(ctx, slog.New(slog.NewTextHandler(log, nil)), checkd.Options{
-			ConfigPath: filepath.Join(l.dir, file), SocketPath: l.dir + "/checkd.sock", Loader: loader.Loader{Files: loader.OSFiles{}, Format: "toml"},
+			ConfigPath: filepath.Join(l.Dir, file), SocketPath: l.Dir + "/checkd.sock", Loader: loader.Loader{Files: loader.OSFiles{}, Format: "toml"},
 			Kernel: new(writertest.Kernel), OnReady: func() { close(ready) },
 		})
 	}()

@@ -1,4 +1,4 @@
-package main
+package datapath
 
 import (
 	"errors"
@@ -16,30 +16,16 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
-// awaitBackend waits until n admits packets by a backend, for a reason that has the text why.
-func (n *node) awaitBackend(backend, why string) {
-	n.Helper()
-	n.eventually(n.name+" serves by "+backend, func() string {
-		st, err := n.status()
-		if err != nil {
-			return err.Error()
-		}
-		if f := st.Filter; f.Backend != backend || !strings.Contains(f.BackendReason, why) || !f.IsIntact || st.Share.OpenBuckets == 0 || st.Share.LeaseLeftMS == 0 {
-			return fmt.Sprintf("%+v", f)
-		}
-		return ""
-	})
-}
-
 // awaitAdmission waits until n admits further packets.
-func (n *node) awaitAdmission() {
+func awaitAdmission(n *sarulab.Node) {
 	n.Helper()
-	before, err := n.status()
-	n.must(err)
-	n.eventually(n.name+" admits packets", func() string {
-		if st, err := n.status(); err != nil || st.Filter.AcceptedPackets <= before.Filter.AcceptedPackets {
+	before, err := n.Status()
+	n.Must(err)
+	n.Eventually(n.Name+" admits packets", func() string {
+		if st, err := n.Status(); err != nil || st.Filter.AcceptedPackets <= before.Filter.AcceptedPackets {
 			return fmt.Sprint("no more than before; ", err)
 		}
 		return ""
@@ -49,7 +35,7 @@ func (n *node) awaitAdmission() {
 // unitCapabilitiesWrapper returns a command that runs another one with the capabilities of saru.service.
 func unitCapabilitiesWrapper(t *testing.T) []string {
 	need.Programs(t, "setpriv")
-	set := strings.ReplaceAll(" "+strings.ToLower(unitValue(t, "CapabilityBoundingSet")), " cap_", ",+")
+	set := strings.ReplaceAll(" "+strings.ToLower(sarulab.UnitValue(t, "CapabilityBoundingSet")), " cap_", ",+")
 	return []string{"setpriv", "--no-new-privs", "--bounding-set", "-all" + set}
 }
 
@@ -57,29 +43,29 @@ func unitCapabilitiesWrapper(t *testing.T) []string {
 func TestAutoBackendKeepsBPFWithOnlyTheUnitsCapabilities(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.CountedClock)
-	l := newAddressLab(t, "backend = 'auto'")
-	for _, n := range l.nodes {
-		n.startWith(nil, unitCapabilitiesWrapper(t)...)
+	l := sarulab.NewAddressLab(t, "backend = 'auto'")
+	for _, n := range l.Nodes {
+		n.StartWith(nil, unitCapabilitiesWrapper(t)...)
 	}
-	l.awaitBuckets("all share", l.sharedBy(2))
-	d1 := l.nodes[0]
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d1.cmd.Process.Pid))
-	l.must(err)
+	l.AwaitBuckets("all share", l.SharedBy(2))
+	d1 := l.Nodes[0]
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d1.Cmd.Process.Pid))
+	l.Must(err)
 	if want := "CapPrm:\t0000008000807400"; !strings.Contains(string(status), want) {
 		t.Fatalf("want %s:\n%s", want, status)
 	}
 	// The second list is too long for the program's constants, and needs its maps.
-	for _, added := range [][]string{{vip6}, {"10.9.0.101", "10.9.0.102", "10.9.0.103", "10.9.0.104", "10.9.0.105"}} {
-		for _, n := range l.nodes {
-			l.reloadAddresses(n, `["`+vip4+`", "`+strings.Join(added, `", "`)+`"]`)
+	for _, added := range [][]string{{sarulab.VIP6}, {"10.9.0.101", "10.9.0.102", "10.9.0.103", "10.9.0.104", "10.9.0.105"}} {
+		for _, n := range l.Nodes {
+			l.ReloadAddresses(n, `["`+sarulab.VIP4+`", "`+strings.Join(added, `", "`)+`"]`)
 		}
-		l.awaitAnswers(2, vip4, added[len(added)-1])
+		l.AwaitAnswers(2, sarulab.VIP4, added[len(added)-1])
 	}
-	for _, n := range l.nodes {
-		n.awaitBackend("bpf", "allow it")
+	for _, n := range l.Nodes {
+		n.AwaitBackend("bpf", "allow it")
 	}
-	d1.awaitStatusText("auto, using bpf")
-	d1.checkOutput("check --verbose", 0, "auto takes bpf for share 1")
+	d1.AwaitStatusText("auto, using bpf")
+	d1.CheckOutput("check --verbose", 0, "auto takes bpf for share 1")
 }
 
 // Directors that chose differently form a healthy cluster, and each says why it chose so. A
@@ -87,39 +73,39 @@ func TestAutoBackendKeepsBPFWithOnlyTheUnitsCapabilities(t *testing.T) {
 func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	l := newLab(t, 3, "")
-	l.editConfig("[share]", "[share]\nbackend = 'auto'")
-	plain, crowded, unprivileged := l.nodes[0], l.nodes[1], l.nodes[2]
-	l.must(inNamespace(crowded.ns, func() error { return addForeignTCFilter(tcActUnspec) }))
+	l := sarulab.New(t, 3, "")
+	l.EditConfig("[share]", "[share]\nbackend = 'auto'")
+	plain, crowded, unprivileged := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	l.Must(sarulab.InNamespace(crowded.NS, func() error { return addForeignTCFilter(tcActUnspec) }))
 	const neighbour = "another tool has a tc program or filter at the ingress of eth0"
-	crowded.checkOutput("check --verbose", 0, "auto takes nftables for share 1: "+neighbour)
-	withoutBPF := func() { unprivileged.startWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin") }
-	plain.start()
-	crowded.start()
+	crowded.CheckOutput("check --verbose", 0, "auto takes nftables for share 1: "+neighbour)
+	withoutBPF := func() { unprivileged.StartWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin") }
+	plain.Start()
+	crowded.Start()
 	withoutBPF()
-	l.awaitBuckets("all share", l.sharedBy(3))
-	stop := l.startTraffic()
+	l.AwaitBuckets("all share", l.SharedBy(3))
+	stop := l.StartTraffic()
 	defer stop()
-	plain.awaitBackend("bpf", "allow it")
-	crowded.awaitBackend("nftables", neighbour)
-	crowded.awaitLogText(neighbour)
-	unprivileged.awaitBackend("nftables", "without CAP_BPF")
-	unprivileged.awaitStatusText("auto, using nftables: operation not permitted without CAP_BPF")
-	plain.awaitExit("health", 0, "")
+	plain.AwaitBackend("bpf", "allow it")
+	crowded.AwaitBackend("nftables", neighbour)
+	crowded.AwaitLogText(neighbour)
+	unprivileged.AwaitBackend("nftables", "without CAP_BPF")
+	unprivileged.AwaitStatusText("auto, using nftables: operation not permitted without CAP_BPF")
+	plain.AwaitExit("health", 0, "")
 
-	unprivileged.kill()
-	unprivileged.start()
-	unprivileged.awaitBackend("bpf", "allow it")
-	unprivileged.awaitAdmission()
-	if tables := l.run(unprivileged.ns, "nft list tables"); strings.Contains(tables, "netdev") {
+	unprivileged.Kill()
+	unprivileged.Start()
+	unprivileged.AwaitBackend("bpf", "allow it")
+	awaitAdmission(unprivileged)
+	if tables := l.RunIn(unprivileged.NS, "nft list tables"); strings.Contains(tables, "netdev") {
 		t.Errorf("a table of nftables is left:\n%s", tables)
 	}
-	unprivileged.kill()
+	unprivileged.Kill()
 	withoutBPF()
-	unprivileged.awaitBackend("nftables", "without CAP_BPF")
-	unprivileged.awaitAdmission()
+	unprivileged.AwaitBackend("nftables", "without CAP_BPF")
+	awaitAdmission(unprivileged)
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // An agent that is rolled out to all directors puts its program before saru's, and hides every frame
@@ -127,17 +113,17 @@ func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 func TestAutoBackendServesOnWhenAnotherToolHidesFramesEverywhere(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	l := newLab(t, 2, "")
-	l.editConfig("[share]", "[share]\nbackend = 'auto'")
-	l.start()
-	stop := l.startTraffic()
+	l := sarulab.New(t, 2, "")
+	l.EditConfig("[share]", "[share]\nbackend = 'auto'")
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
 	hide, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, tcActOK), asm.Return()}})
-	l.must(err)
+	l.Must(err)
 	defer hide.Close()
-	for _, n := range l.nodes {
-		n.awaitBackend("bpf", "allow it")
-		l.must(inNamespace(n.ns, func() error {
+	for _, n := range l.Nodes {
+		n.AwaitBackend("bpf", "allow it")
+		l.Must(sarulab.InNamespace(n.NS, func() error {
 			eth0, err := net.InterfaceByName("eth0")
 			if err != nil {
 				return err
@@ -152,13 +138,13 @@ func TestAutoBackendServesOnWhenAnotherToolHidesFramesEverywhere(t *testing.T) {
 			return err
 		}))
 	}
-	for _, n := range l.nodes {
-		n.awaitBackend("nftables", "another tool has a tc program")
-		n.awaitAdmission()
+	for _, n := range l.Nodes {
+		n.AwaitBackend("nftables", "another tool has a tc program")
+		awaitAdmission(n)
 	}
-	l.nodes[0].awaitExit("health", 0, "")
+	l.Nodes[0].AwaitExit("health", 0, "")
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // These verdicts of a tc program both let a frame pass. Only after the first do later programs see it.
@@ -193,21 +179,21 @@ func addForeignTCFilter(verdict int32) error {
 func TestAutoBackendChangesToNftablesWhenBPFFails(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	l := newLab(t, 2, "")
-	l.editConfig("[share]", "[share]\nbackend = 'auto'\nxdp = true")
-	l.start()
-	stop := l.startTraffic()
+	l := sarulab.New(t, 2, "")
+	l.EditConfig("[share]", "[share]\nbackend = 'auto'\nxdp = true")
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
-	d := l.nodes[1]
-	d.awaitBackend("bpf", "allow it")
+	d := l.Nodes[1]
+	d.AwaitBackend("bpf", "allow it")
 	const xdpPass = 2
 	pass, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.XDP, AttachType: ebpf.AttachXDP, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, xdpPass), asm.Return()}})
-	l.must(err)
+	l.Must(err)
 	defer pass.Close()
 	// The daemon is held, because it would restore its program between the two steps.
-	d.signal(syscall.SIGSTOP)
-	l.must(d.detachXDPProgram())
-	l.must(inNamespace(d.ns, func() error {
+	d.Signal(syscall.SIGSTOP)
+	l.Must(detachXDPProgram(d))
+	l.Must(sarulab.InNamespace(d.NS, func() error {
 		eth0, err := net.InterfaceByName("eth0")
 		if err != nil {
 			return err
@@ -218,22 +204,22 @@ func TestAutoBackendChangesToNftablesWhenBPFFails(t *testing.T) {
 		}
 		return err
 	}))
-	d.signal(syscall.SIGCONT)
-	d.awaitBackend("nftables", "BPF failed while saru ran: cannot attach an XDP program")
-	d.awaitAdmission()
-	l.nodes[0].awaitExit("health", 0, "")
+	d.Signal(syscall.SIGCONT)
+	d.AwaitBackend("nftables", "BPF failed while saru ran: cannot attach an XDP program")
+	awaitAdmission(d)
+	l.Nodes[0].AwaitExit("health", 0, "")
 
-	d.kill()
-	d.start()
-	d.awaitBackend("bpf", "without XDP: cannot attach an XDP program to eth0: it has one already")
-	d.awaitAdmission()
+	d.Kill()
+	d.Start()
+	d.AwaitBackend("bpf", "without XDP: cannot attach an XDP program to eth0: it has one already")
+	awaitAdmission(d)
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // detachXDPProgram detaches the XDP link that n's daemon holds.
-func (n *node) detachXDPProgram() error {
-	out, err := exec.Command("sh", "-c", fmt.Sprintf("grep -hs -A1 'link_type:.xdp' /proc/%d/fdinfo/*", n.cmd.Process.Pid)).Output()
+func detachXDPProgram(n *sarulab.Node) error {
+	out, err := exec.Command("sh", "-c", fmt.Sprintf("grep -hs -A1 'link_type:.xdp' /proc/%d/fdinfo/*", n.Cmd.Process.Pid)).Output()
 	var id link.ID
 	if _, scanErr := fmt.Sscanf(string(out), "link_type: xdp\nlink_id: %d", &id); scanErr != nil {
 		return fmt.Errorf("no XDP link in %q: %w; %w", out, scanErr, err)

@@ -1,4 +1,4 @@
-package main
+package datapath
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 )
 
 // A new division closes the share beside a director of 0.1.0, but not beside one of 0.2.0, nor
@@ -21,15 +22,15 @@ func TestDivisionChangesWhenPeerRunsOlderRelease(t *testing.T) {
 func testDivisionBesideReleased(t *testing.T, r released.Release) {
 	released.VariationUnlessNewest(t, r)
 	old := released.Binaries(t, r).Saru
-	l := newLab(t, 3, "")
-	l.editConfig(`target = "local"`, `target = "ipvs"`)
-	d1, d3 := l.nodes[0], l.nodes[2]
+	l := sarulab.New(t, 3, "")
+	l.EditConfig(`target = "local"`, `target = "ipvs"`)
+	d1, d3 := l.Nodes[0], l.Nodes[2]
 	services := 0
 	addService := func() {
 		services++
-		for _, n := range l.nodes {
-			l.run(n.ns, fmt.Sprintf("ipvsadm -A -t 10.9.0.100:%d -s rr -p 300", services))
-			l.run(n.ns, fmt.Sprintf("ipvsadm -a -t 10.9.0.100:%d -r %s -g", services, n.addr))
+		for _, n := range l.Nodes {
+			l.RunIn(n.NS, fmt.Sprintf("ipvsadm -A -t 10.9.0.100:%d -s rr -p 300", services))
+			l.RunIn(n.NS, fmt.Sprintf("ipvsadm -a -t 10.9.0.100:%d -r %s -g", services, n.Addr))
 		}
 	}
 	seen := 0
@@ -37,17 +38,17 @@ func testDivisionBesideReleased(t *testing.T, r released.Release) {
 	// the last call.
 	divided := func(when string) (news string) {
 		t.Helper()
-		l.eventually(when, func() string {
-			for _, n := range l.nodes {
-				if st, err := n.status(); err != nil || len(st.Share.Services) != services {
-					return fmt.Sprintf("%s: %+v, %v", n.name, st, err)
+		l.Eventually(when, func() string {
+			for _, n := range l.Nodes {
+				if st, err := n.Status(); err != nil || len(st.Share.Services) != services {
+					return fmt.Sprintf("%s: %+v, %v", n.Name, st, err)
 				}
 			}
 			return ""
 		})
-		l.awaitBuckets(when, l.sharedBy(3))
-		events, err := d1.saru("events", "--verbose")
-		l.must(err)
+		l.AwaitBuckets(when, l.SharedBy(3))
+		events, err := d1.Saru("events", "--verbose")
+		l.Must(err)
 		news, seen = events[seen:], len(events)
 		return news
 	}
@@ -58,12 +59,12 @@ func testDivisionBesideReleased(t *testing.T, r released.Release) {
 			t.Fatalf("%s: want no closing and %d switches:\n%s", when, changes, events)
 		}
 	}
-	startReleased := func() { d3.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old) }
-	stop := func() { d3.signal(syscall.SIGTERM); d3.wait() }
+	startReleased := func() { d3.StartWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old) }
+	stop := func() { d3.Signal(syscall.SIGTERM); d3.Wait() }
 
 	addService()
-	d1.start()
-	l.nodes[1].start()
+	d1.Start()
+	l.Nodes[1].Start()
 	startReleased()
 	undisturbed("at the start", 0)
 	addService()
@@ -79,7 +80,7 @@ func testDivisionBesideReleased(t *testing.T, r released.Release) {
 	}
 
 	stop()
-	d3.start()
+	d3.Start()
 	undisturbed("upgraded", 0)
 	addService()
 	undisturbed("changed after the upgrade", 1)

@@ -1,4 +1,4 @@
-package main
+package datapath
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 )
 
 func TestFastPathLosesNothingWhenAutoModeChanges(t *testing.T) {
@@ -16,31 +17,31 @@ func TestFastPathLosesNothingWhenAutoModeChanges(t *testing.T) {
 	for _, hook := range []string{"tc", "xdp"} {
 		t.Run(hook, func(t *testing.T) {
 			l := newFastPathPair(t, "auto", hook)
-			d1, d2 := l.nodes[0], l.nodes[1]
-			l.start()
-			d1.await(usesMode("flood"))
-			stop := l.startClient("client", "br0", "10.9.0.1")
+			d1, d2 := l.Nodes[0], l.Nodes[1]
+			l.Start()
+			d1.Await(sarulab.UsesMode("flood"))
+			stop := l.StartClient("client", "br0", "10.9.0.1")
 			defer stop()
-			d1.awaitFastPackets(hook)
+			awaitFastPackets(d1, hook)
 			began := time.Now()
-			l.checkFastPathCarriesMost("flood", hook, d1, d2)
+			checkFastPathCarriesMost(l, "flood", hook, d1, d2)
 
-			l.dropAtSwitch("ingress", arpWithSharedMAC, d1, d2)
-			l.checkFastPathCarriesMost("forward", hook, d1, d2)
+			l.DropAtSwitch("ingress", sarulab.ARPWithSharedMAC, d1, d2)
+			checkFastPathCarriesMost(l, "forward", hook, d1, d2)
 
-			l.stopDropping()
-			l.must(d1.command("check"))
-			l.must(d1.command("reload"))
-			l.checkFastPathCarriesMost("flood", hook, d1, d2)
-			if s := l.logTraffic("to forwarding and back", began); s.Lost > 0 {
+			l.StopDropping()
+			l.Must(d1.Command("check"))
+			l.Must(d1.Command("reload"))
+			checkFastPathCarriesMost(l, "flood", hook, d1, d2)
+			if s := l.LogTraffic("to forwarding and back", began); s.Lost > 0 {
 				t.Errorf("%d datagrams are lost", s.Lost)
 			}
 
 			// A lone director needs the fast path most.
-			l.stopCleanly(d2)
-			l.checkFastPathCarriesMost("forward", hook, d1)
+			l.StopCleanly(d2)
+			checkFastPathCarriesMost(l, "forward", hook, d1)
 			stop()
-			l.checkNoDuplicates()
+			l.CheckNoDuplicates()
 		})
 	}
 }
@@ -50,61 +51,61 @@ func TestFastPathInAutoModeWorksBesideRelease(t *testing.T) {
 	need.BPF(t)
 	need.Long(t)
 	l := newFastPathPair(t, "auto", "tc")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d2.editOwnConfig(`fast_path = "tc"`, "")
-	d1.start()
-	d2.startRelease(released.V040)
-	l.awaitBuckets("both share", l.sharedBy(2))
-	d1.await(usesMode("flood"))
-	stop := l.startClient("client", "br0", "10.9.0.1")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d2.EditOwnConfig(`fast_path = "tc"`, "")
+	d1.Start()
+	d2.StartRelease(released.V040)
+	l.AwaitBuckets("both share", l.SharedBy(2))
+	d1.Await(sarulab.UsesMode("flood"))
+	stop := l.StartClient("client", "br0", "10.9.0.1")
 	defer stop()
-	d1.awaitFastPackets("tc")
+	awaitFastPackets(d1, "tc")
 	began := time.Now()
-	l.checkFastPathCarriesMost("flood", "tc", d1)
-	if s := l.logTraffic("beside 0.4.0", began); s.Lost > 0 || len(s.By) != 2 {
+	checkFastPathCarriesMost(l, "flood", "tc", d1)
+	if s := l.LogTraffic("beside 0.4.0", began); s.Lost > 0 || len(s.By) != 2 {
 		t.Errorf("both must serve without loss: %+v", s)
 	}
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // newFastPathPair gives each director a real server of its own, whose datagrams show what it has forwarded.
-func newFastPathPair(t *testing.T, mode, hook string) *lab {
-	l := newLab(t, 2, "")
-	l.editConfig(`target = "local"`, fmt.Sprintf("mode = %q\nbackend = 'bpf'\nfast_path = %q", mode, hook))
-	for i, n := range l.nodes {
+func newFastPathPair(t *testing.T, mode, hook string) *sarulab.Lab {
+	l := sarulab.New(t, 2, "")
+	l.EditConfig(`target = "local"`, fmt.Sprintf("mode = %q\nbackend = 'bpf'\nfast_path = %q", mode, hook))
+	for i, n := range l.Nodes {
 		if hook == "xdp" {
-			n.useBondForXDP()
+			useBondForXDP(n)
 		}
-		n.addRealServer(n.name, fmt.Sprint("10.9.0.", 21+i))
+		addRealServer(n, n.Name, fmt.Sprint("10.9.0.", 21+i))
 	}
 	// So few flows send often enough for the fast path, and both directors get some.
-	l.ledger.Flows = 20
+	l.Ledger.Flows = 20
 	return l
 }
 
 // checkFastPathCarriesMost waits for a mode. It checks that the client follows that mode, and that most of
 // each director's datagrams bypass IPVS.
-func (l *lab) checkFastPathCarriesMost(mode, hook string, directors ...*node) {
+func checkFastPathCarriesMost(l *sarulab.Lab, mode, hook string, directors ...*sarulab.Node) {
 	l.Helper()
 	for _, n := range directors {
-		n.await(usesMode(mode), hasFastPathHook(hook))
+		n.Await(sarulab.UsesMode(mode), hasFastPathHook(hook))
 	}
 	var handedOn uint64
 	for _, n := range directors {
-		before, err := n.status()
-		l.must(err)
+		before, err := n.Status()
+		l.Must(err)
 		began := time.Now()
 		time.Sleep(2 * time.Second)
-		arrived := uint64(len(l.ledger.ArrivedAt(n.name, began)))
-		after, err := n.status()
-		l.must(err)
+		arrived := uint64(len(l.Ledger.ArrivedAt(n.Name, began)))
+		after, err := n.Status()
+		l.Must(err)
 		handedOn += after.Filter.ForwardedPackets - before.Filter.ForwardedPackets
 		if fast := after.Share.FastPath.Packets - before.Share.FastPath.Packets; fast <= arrived/2 {
-			l.Errorf("using %s, %d of %s's %d datagrams took the fast path", mode, fast, n.name, arrived)
+			l.Errorf("using %s, %d of %s's %d datagrams took the fast path", mode, fast, n.Name, arrived)
 		}
 	}
-	isHandingOn := handedOn > uint64(pace.rate/10)
+	isHandingOn := handedOn > uint64(sarulab.Pace.Rate/10)
 	if len(directors) > 1 && isHandingOn != (mode == "forward") {
 		l.Errorf("using %s, the master handed on %d packets", mode, handedOn)
 	}

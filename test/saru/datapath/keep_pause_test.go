@@ -1,16 +1,14 @@
-package main
+package datapath
 
 import (
 	"syscall"
 	"testing"
 	"time"
 
-	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
-
-func hasAllBuckets(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets }
 
 // d1 has connections in its own buckets, and kept ones in those of d2.
 func TestProxysConnectionsSurvivePause(t *testing.T) {
@@ -20,17 +18,17 @@ func TestProxysConnectionsSurvivePause(t *testing.T) {
 				need.LongCase(t)
 			}
 			t.Parallel()
-			l := newKeepLab(t, 2, mode, "")
-			l.serveOnAllInGo()
-			d1, d2 := l.startAndHold()
-			d1.awaitGossip("d2")
-			d2.awaitGossip("d1")
-			l.talk()
-			d1.signal(syscall.SIGSTOP)
-			d2.awaitShare("has taken over", hasAllBuckets)
-			d1.signal(syscall.SIGCONT)
-			l.awaitBuckets("both serve again", l.isEvenlyShared)
-			l.checkHeld("/")
+			l := sarulab.NewKeepLab(t, 2, mode, "")
+			l.ServeOnAllInGo()
+			d1, d2 := l.StartAndHold()
+			d1.AwaitGossip("d2")
+			d2.AwaitGossip("d1")
+			l.Talk()
+			d1.Signal(syscall.SIGSTOP)
+			d2.AwaitShare("has taken over", sarulab.HasAllBuckets)
+			d1.Signal(syscall.SIGCONT)
+			l.AwaitBuckets("both serve again", l.IsEvenlyShared)
+			l.CheckHeld("/")
 		})
 	}
 }
@@ -39,17 +37,17 @@ func TestProxysConnectionsSurvivePause(t *testing.T) {
 func TestDeafDirectorResetsNoConnectionOfItsSuccessor(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "")
-	l.serveOnAllInGo()
-	_, d2 := l.startAndHold()
-	l.held = nil
-	time.Sleep(pastLingering)
-	l.run(l.switchNS, "nft add table bridge deaf { chain frames { type filter hook forward priority 0 ; oifname d1 drop ; } ; }")
-	d2.awaitShare("has taken over", hasAllBuckets)
-	l.hold(d2)
+	l := sarulab.NewKeepLab(t, 2, "flood", "")
+	l.ServeOnAllInGo()
+	_, d2 := l.StartAndHold()
+	l.Held = nil
+	time.Sleep(sarulab.PastLingering)
+	l.RunIn(l.SwitchNS, "nft add table bridge deaf { chain frames { type filter hook forward priority 0 ; oifname d1 drop ; } ; }")
+	d2.AwaitShare("has taken over", sarulab.HasAllBuckets)
+	l.Hold(d2)
 	time.Sleep(settings.LocalResetDelay)
-	l.run(l.switchNS, "nft insert rule bridge deaf frames tcp dport "+keptPort+" accept")
+	l.RunIn(l.SwitchNS, "nft insert rule bridge deaf frames tcp dport "+sarulab.KeptPort+" accept")
 	for range 2 {
-		l.checkHeld("/")
+		l.CheckHeld("/")
 	}
 }

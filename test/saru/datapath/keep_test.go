@@ -1,4 +1,4 @@
-package main
+package datapath
 
 import (
 	"errors"
@@ -13,6 +13,7 @@ import (
 	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 )
 
 // The buckets go from d1 to d2 and d3, and back, while nginx has busy and idle connections on each.
@@ -45,52 +46,52 @@ func TestProxysConnectionsSurvivePlannedMoves(t *testing.T) {
 				need.NFQueue(t)
 			}
 			t.Parallel()
-			l := newKeepLab(t, 3, c.mode, keys)
-			d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
-			d1.startNginx()
-			d2.startNginx()
-			d3.startNginx()
-			d1.start()
-			l.awaitBuckets("d1 serves", l.sharedBy(1))
-			l.hold(d1)
-			l.talk()
+			l := sarulab.NewKeepLab(t, 3, c.mode, keys)
+			d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+			d1.StartNginx()
+			d2.StartNginx()
+			d3.StartNginx()
+			d1.Start()
+			l.AwaitBuckets("d1 serves", l.SharedBy(1))
+			l.Hold(d1)
+			l.Talk()
 
-			d2.start()
-			l.awaitBuckets("d2 has joined", l.sharedBy(2))
-			l.hold(d1, d2)
-			d3.start()
-			l.awaitBuckets("d3 has joined", l.sharedBy(3))
-			l.hold(d1, d2, d3)
-			l.talk()
+			d2.Start()
+			l.AwaitBuckets("d2 has joined", l.SharedBy(2))
+			l.Hold(d1, d2)
+			d3.Start()
+			l.AwaitBuckets("d3 has joined", l.SharedBy(3))
+			l.Hold(d1, d2, d3)
+			l.Talk()
 
 			// The master of mode forward now hands each packet on to two directors.
-			l.must(d2.command("drain", "--wait", "0s"))
-			l.hold(d1, d3)
-			l.must(d1.command("drain", "--wait", "0s"))
-			l.hold(d3)
-			l.talk()
-			time.Sleep(pastLingering)
-			l.checkHeld("/")
+			l.Must(d2.Command("drain", "--wait", "0s"))
+			l.Hold(d1, d3)
+			l.Must(d1.Command("drain", "--wait", "0s"))
+			l.Hold(d3)
+			l.Talk()
+			time.Sleep(sarulab.PastLingering)
+			l.CheckHeld("/")
 
 			// A new address makes the directors edit their rules.
-			l.editConfig(`"`+vip4+`"`, `"`+vip4+`", "10.9.0.101"`)
-			for _, n := range l.nodes {
-				l.must(n.command("reload"))
+			l.EditConfig(`"`+sarulab.VIP4+`"`, `"`+sarulab.VIP4+`", "10.9.0.101"`)
+			for _, n := range l.Nodes {
+				l.Must(n.Command("reload"))
 			}
-			for _, n := range l.nodes {
-				n.awaitShare("has the new address", func(s *api.ShareStatus) bool { return len(s.VIPs) == 3 })
+			for _, n := range l.Nodes {
+				n.AwaitShare("has the new address", func(s *api.ShareStatus) bool { return len(s.VIPs) == 3 })
 			}
-			l.checkHeld("/")
+			l.CheckHeld("/")
 
-			l.must(d1.command("undrain"))
-			l.must(d2.command("undrain"))
-			l.must(d1.command("weight", "300"))
-			l.awaitBuckets("d1 has the most", func(open map[string]int) bool { return l.sharedBy(3)(open) && open["d1"] > 150 })
-			time.Sleep(pastLingering)
-			l.checkHeld("/")
-			for _, n := range l.nodes {
-				if out, _ := n.saru("events", "--json"); strings.Contains(out, `"`+eventlog.KindKernelState+`"`) {
-					t.Errorf("%s has taken its own rules for damaged:\n%s", n.name, out)
+			l.Must(d1.Command("undrain"))
+			l.Must(d2.Command("undrain"))
+			l.Must(d1.Command("weight", "300"))
+			l.AwaitBuckets("d1 has the most", func(open map[string]int) bool { return l.SharedBy(3)(open) && open["d1"] > 150 })
+			time.Sleep(sarulab.PastLingering)
+			l.CheckHeld("/")
+			for _, n := range l.Nodes {
+				if out, _ := n.Saru("events", "--json"); strings.Contains(out, `"`+eventlog.KindKernelState+`"`) {
+					t.Errorf("%s has taken its own rules for damaged:\n%s", n.Name, out)
 				}
 			}
 		})
@@ -99,19 +100,19 @@ func TestProxysConnectionsSurvivePlannedMoves(t *testing.T) {
 
 func TestDrainWaitsForKeptConnectionsAndCountsThem(t *testing.T) {
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "")
-	l.serveOnAllInGo()
-	d1, d2 := l.startAndHold()
-	d2.awaitGossip("d1")
-	d1.awaitGossip("d2")
+	l := sarulab.NewKeepLab(t, 2, "flood", "")
+	l.ServeOnAllInGo()
+	d1, d2 := l.StartAndHold()
+	d2.AwaitGossip("d1")
+	d1.AwaitGossip("d2")
 	// Without a drain a limit applies only if the key is set, even to its default.
 	const key = "\nkeep_connections = '15m'"
-	d1.editOwnConfig("[timing]", "[timing]"+key)
-	l.must(d1.command("reload"))
-	d1.awaitShare("has a limit", func(s *api.ShareStatus) bool { return s.KeptLeftMS > 0 })
-	d1.editOwnConfig(key, "")
-	l.must(d1.command("reload"))
-	d1.awaitShare("has no limit", func(s *api.ShareStatus) bool { return s.KeptConns > 0 && s.KeptLeftMS == 0 })
+	d1.EditOwnConfig("[timing]", "[timing]"+key)
+	l.Must(d1.Command("reload"))
+	d1.AwaitShare("has a limit", func(s *api.ShareStatus) bool { return s.KeptLeftMS > 0 })
+	d1.EditOwnConfig(key, "")
+	l.Must(d1.Command("reload"))
+	d1.AwaitShare("has no limit", func(s *api.ShareStatus) bool { return s.KeptConns > 0 && s.KeptLeftMS == 0 })
 
 	type result struct {
 		out string
@@ -119,27 +120,27 @@ func TestDrainWaitsForKeptConnectionsAndCountsThem(t *testing.T) {
 	}
 	drained := make(chan result, 1)
 	go func() {
-		out, err := d2.saru("drain", "d1")
+		out, err := d2.Saru("drain", "d1")
 		drained <- result{out, err}
 	}()
-	d1.awaitShare("keeps all its connections", func(s *api.ShareStatus) bool { return s.OpenBuckets == 0 && s.KeptConns == len(l.held) })
-	time.Sleep(pastLingering)
-	l.checkHeld("/")
-	for _, c := range l.held[1:] {
+	d1.AwaitShare("keeps all its connections", func(s *api.ShareStatus) bool { return s.OpenBuckets == 0 && s.KeptConns == len(l.Held) })
+	time.Sleep(sarulab.PastLingering)
+	l.CheckHeld("/")
+	for _, c := range l.Held[1:] {
 		c.Close()
 	}
-	d1.awaitShare("keeps one connection", func(s *api.ShareStatus) bool { return s.KeptBuckets == 1 && s.KeptConns == 1 && s.KeptLeftMS > 0 })
+	d1.AwaitShare("keeps one connection", func(s *api.ShareStatus) bool { return s.KeptBuckets == 1 && s.KeptConns == 1 && s.KeptLeftMS > 0 })
 	if len(drained) > 0 {
 		t.Fatalf("the drain has not waited: %v", <-drained)
 	}
-	l.must(l.held[0].check("/"))
-	l.held[0].Close()
+	l.Must(l.Held[0].Check("/"))
+	l.Held[0].Close()
 	if r := <-drained; r.err != nil || !strings.Contains(r.out, "60 connections are left") {
 		t.Errorf("saru drain: %v\n%s", r.err, r.out)
 	}
-	for _, n := range l.nodes {
-		n.eventually(n.name+" resets unknown connections again", func() string {
-			if st, err := n.status(); err != nil || st.Share.KeptBuckets+st.Filter.BucketsSuppressingResets > 0 {
+	for _, n := range l.Nodes {
+		n.Eventually(n.Name+" resets unknown connections again", func() string {
+			if st, err := n.Status(); err != nil || st.Share.KeptBuckets+st.Filter.BucketsSuppressingResets > 0 {
 				return fmt.Sprintf("%+v, %v", st.Filter, err)
 			}
 			return ""
@@ -148,10 +149,10 @@ func TestDrainWaitsForKeptConnectionsAndCountsThem(t *testing.T) {
 }
 
 // checkHeldAreReset checks that no held connection is answered, and that none hangs.
-func (l *keepLab) checkHeldAreReset() {
+func checkHeldAreReset(l *sarulab.KeepLab) {
 	l.Helper()
-	for _, c := range l.held {
-		if err := c.check("/"); !errors.Is(err, syscall.ECONNRESET) {
+	for _, c := range l.Held {
+		if err := c.Check("/"); !errors.Is(err, syscall.ECONNRESET) {
 			l.Fatalf("got %v, want a reset", err)
 		}
 	}
@@ -159,24 +160,24 @@ func (l *keepLab) checkHeldAreReset() {
 
 // However the keeping ends, the clients learn that their connections are gone.
 func TestConnectionsThatAreNoLongerKeptAreReset(t *testing.T) {
-	for name, end := range map[string]func(*keepLab, *node){
-		"death": func(_ *keepLab, n *node) { n.kill() },
+	for name, end := range map[string]func(*sarulab.KeepLab, *sarulab.Node){
+		"death": func(_ *sarulab.KeepLab, n *sarulab.Node) { n.Kill() },
 		// The lab waits as long as systemd's TimeoutStopSec.
-		"stop": func(l *keepLab, n *node) { l.stopCleanly(n) },
-		"time": func(l *keepLab, n *node) {
-			n.editOwnConfig("[timing]", "[timing]\nkeep_connections = '5s'")
-			l.must(n.command("reload"))
-			l.drain(n)
+		"stop": func(l *sarulab.KeepLab, n *sarulab.Node) { l.StopCleanly(n) },
+		"time": func(l *sarulab.KeepLab, n *sarulab.Node) {
+			n.EditOwnConfig("[timing]", "[timing]\nkeep_connections = '5s'")
+			l.Must(n.Command("reload"))
+			l.Drain(n)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newKeepLab(t, 2, "flood", "")
-			l.serveOnAllInGo()
-			d1, d2 := l.startAndHold()
+			l := sarulab.NewKeepLab(t, 2, "flood", "")
+			l.ServeOnAllInGo()
+			d1, d2 := l.StartAndHold()
 			end(l, d1)
-			d2.awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
-			l.checkHeldAreReset()
+			d2.AwaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
+			checkHeldAreReset(l)
 		})
 	}
 }
@@ -185,21 +186,21 @@ func TestConnectionsThatAreNoLongerKeptAreReset(t *testing.T) {
 func TestConnectionsOfDirectorThatCannotAnswerAreReset(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
-	l.serveOnAllInGo()
-	l.client = l.newNS()
-	l.linkNamespaces(l.host, l.client, "10.77.0", "2001:db8:77:")
-	for _, n := range l.nodes {
-		l.must(n.sh(addDefaultRoute4 + "; " + addDefaultRoute6))
+	l := sarulab.NewKeepLab(t, 2, "flood", "probe_ports = [8080]")
+	l.ServeOnAllInGo()
+	l.Client = l.NewNS()
+	l.LinkNamespaces(l.Host, l.Client, "10.77.0", "2001:db8:77:")
+	for _, n := range l.Nodes {
+		l.Must(n.Sh(sarulab.AddDefaultRoute4 + "; " + sarulab.AddDefaultRoute6))
 	}
-	d1, d2 := l.startAndHold()
-	d1.awaitVerdict(verdict.Healthy)
-	l.must(d1.sh("ip route del default; ip -6 route del default"))
-	d2.awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
+	d1, d2 := l.StartAndHold()
+	d1.AwaitVerdict(verdict.Healthy)
+	l.Must(d1.Sh("ip route del default; ip -6 route del default"))
+	d2.AwaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
 	// A trial would give d1 a few buckets again, in which nobody resets a connection.
-	l.must(d2.command("freeze"))
-	time.Sleep(pastLingering)
-	l.checkHeldAreReset()
+	l.Must(d2.Command("freeze"))
+	time.Sleep(sarulab.PastLingering)
+	checkHeldAreReset(l)
 }
 
 // A proxy that stops gently refuses new connections, and finishes the others. So does a stateful firewall.
@@ -212,18 +213,18 @@ func TestConnectionsAreKeptWhileNewOnesAreRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
-			l.serveOnAllInGo()
+			l := sarulab.NewKeepLab(t, 2, "flood", "probe_ports = [8080]")
+			l.ServeOnAllInGo()
 			// Connections are tracked only once a rule asks for their state.
-			l.must(l.nodes[0].sh(addRule("input", "ct state established accept")))
-			d1, d2 := l.startAndHold()
-			d1.awaitVerdict(verdict.Healthy)
+			l.Must(l.Nodes[0].Sh(sarulab.AddRule("input", "ct state established accept")))
+			d1, d2 := l.StartAndHold()
+			d1.AwaitVerdict(verdict.Healthy)
 			// ACK probes, which find a director silent, begin only some time after a move.
-			time.Sleep(probeVerdictTime)
-			l.must(d1.sh("nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i tcp dport 8080 " + rule + "'"))
-			d2.awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
-			time.Sleep(pastLingering)
-			l.checkHeld("/")
+			time.Sleep(sarulab.ProbeVerdictTime)
+			l.Must(d1.Sh("nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i tcp dport 8080 " + rule + "'"))
+			d2.AwaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == s.TotalBuckets })
+			time.Sleep(sarulab.PastLingering)
+			l.CheckHeld("/")
 		})
 	}
 }
@@ -231,33 +232,33 @@ func TestConnectionsAreKeptWhileNewOnesAreRefused(t *testing.T) {
 func TestUndrainEndsTheWaitForKeptConnections(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "")
-	l.serveOnAllInGo()
-	d1, _ := l.startAndHold()
+	l := sarulab.NewKeepLab(t, 2, "flood", "")
+	l.ServeOnAllInGo()
+	d1, _ := l.StartAndHold()
 	drained := make(chan error, 1)
-	go func() { drained <- d1.command("drain") }()
-	d1.awaitShare("has no buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == 0 })
-	time.Sleep(pastLingering)
-	l.must(d1.command("undrain"))
+	go func() { drained <- d1.Command("drain") }()
+	d1.AwaitShare("has no buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == 0 })
+	time.Sleep(sarulab.PastLingering)
+	l.Must(d1.Command("undrain"))
 	if err := <-drained; err == nil {
 		t.Error("the cancelled drain has succeeded")
 	}
-	l.checkHeld("/")
+	l.CheckHeld("/")
 }
 
 // The servers run in containers with a published port, so the directors have no sockets for the
 // connections, and only route the containers' resets.
 func TestContainersConnectionsSurvivePlannedMoves(t *testing.T) {
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "")
-	for _, n := range l.nodes {
-		l.serveInContainer(n)
+	l := sarulab.NewKeepLab(t, 2, "flood", "")
+	for _, n := range l.Nodes {
+		l.ServeInContainer(n)
 	}
-	d1, d2 := l.startAndHold()
-	l.hold(d1, d2)
-	l.talk()
-	time.Sleep(pastLingering)
-	l.checkHeld("/")
+	d1, d2 := l.StartAndHold()
+	l.Hold(d1, d2)
+	l.Talk()
+	time.Sleep(sarulab.PastLingering)
+	l.CheckHeld("/")
 }
 
 // The first large answer after the move meets a narrow link, so its sender needs the router's
@@ -267,23 +268,23 @@ func TestKeptConnectionsLearnTheirPathMTU(t *testing.T) {
 		t.Run(c[0]+" "+c[1], func(t *testing.T) {
 			need.BPF(t)
 			t.Parallel()
-			l := newKeepLab(t, 2, c[0], fmt.Sprintf("backend = '%s'", c[1]))
-			l.serveOnAllInGo()
-			l.client = l.newNS()
-			l.linkNamespaces(l.host, l.client, "10.77.0", "2001:db8:77:")
-			l.run(l.host, "ip link set down0 mtu 1280")
-			for _, n := range l.nodes {
-				l.must(n.sh("ip route add default via 10.9.0.9; ip route add default via 2001:db8:9::9"))
+			l := sarulab.NewKeepLab(t, 2, c[0], fmt.Sprintf("backend = '%s'", c[1]))
+			l.ServeOnAllInGo()
+			l.Client = l.NewNS()
+			l.LinkNamespaces(l.Host, l.Client, "10.77.0", "2001:db8:77:")
+			l.RunIn(l.Host, "ip link set down0 mtu 1280")
+			for _, n := range l.Nodes {
+				l.Must(n.Sh("ip route add default via 10.9.0.9; ip route add default via 2001:db8:9::9"))
 			}
 			// In mode forward d1 is the master, and must hand the errors on to d2.
-			d1, d2 := l.startAndHold()
-			l.held = nil
-			l.must(d1.command("drain", "--wait", "0s"))
-			l.hold(d2)
-			l.must(d1.command("undrain"))
-			l.awaitBuckets("both serve", l.isEvenlyShared)
-			l.must(d2.command("drain", "--wait", "0s"))
-			l.checkHeld("/large")
+			d1, d2 := l.StartAndHold()
+			l.Held = nil
+			l.Must(d1.Command("drain", "--wait", "0s"))
+			l.Hold(d2)
+			l.Must(d1.Command("undrain"))
+			l.AwaitBuckets("both serve", l.IsEvenlyShared)
+			l.Must(d2.Command("drain", "--wait", "0s"))
+			l.CheckHeld("/large")
 		})
 	}
 }
@@ -292,19 +293,19 @@ func TestKeptConnectionsLearnTheirPathMTU(t *testing.T) {
 func TestProbesFindSilentDirectorWhileConnectionsAreKept(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "buckets = 4")
-	l.serveOnAllInGo()
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.start()
-	d1.awaitShare("serves", func(s *api.ShareStatus) bool { return s.OpenBuckets == 4 })
-	l.hold(d1)
-	d2.start()
-	d1.awaitShare("keeps the buckets of d2", func(s *api.ShareStatus) bool { return s.KeptBuckets == 2 })
-	time.Sleep(2 * pastLingering)
-	d1.awaitExit("health", 0, "")
-	l.must(d2.sh("nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i tcp dport { 9, 8080 } drop'"))
-	d1.awaitShare("has all buckets again", func(s *api.ShareStatus) bool { return s.OpenBuckets == 4 })
-	l.checkHeld("/")
+	l := sarulab.NewKeepLab(t, 2, "flood", "buckets = 4")
+	l.ServeOnAllInGo()
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
+	d1.AwaitShare("serves", func(s *api.ShareStatus) bool { return s.OpenBuckets == 4 })
+	l.Hold(d1)
+	d2.Start()
+	d1.AwaitShare("keeps the buckets of d2", func(s *api.ShareStatus) bool { return s.KeptBuckets == 2 })
+	time.Sleep(2 * sarulab.PastLingering)
+	d1.AwaitExit("health", 0, "")
+	l.Must(d2.Sh("nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i tcp dport { 9, 8080 } drop'"))
+	d1.AwaitShare("has all buckets again", func(s *api.ShareStatus) bool { return s.OpenBuckets == 4 })
+	l.CheckHeld("/")
 }
 
 // A release before 0.4.0 hands no packets on to a director that keeps connections. So none are kept
@@ -315,26 +316,26 @@ func TestNoConnectionsAreKeptBesideEarlierRelease(t *testing.T) {
 			need.LongCase(t)
 		}
 		t.Parallel()
-		l := newKeepLab(t, 2, "forward", "")
-		l.serveOnAllInGo()
-		old, d2 := l.nodes[0], l.nodes[1]
-		old.startRelease(r)
-		l.awaitBuckets("the release serves", l.sharedBy(1))
-		d2.start()
-		l.awaitBuckets("both serve", l.isEvenlyShared)
-		d2.awaitGossip("d1")
+		l := sarulab.NewKeepLab(t, 2, "forward", "")
+		l.ServeOnAllInGo()
+		old, d2 := l.Nodes[0], l.Nodes[1]
+		old.StartRelease(r)
+		l.AwaitBuckets("the release serves", l.SharedBy(1))
+		d2.Start()
+		l.AwaitBuckets("both serve", l.IsEvenlyShared)
+		d2.AwaitGossip("d1")
 		// A release suppresses resets for a minute in buckets that return while they linger.
-		l.awaitSettled()
-		for _, c := range l.open(40) {
-			if c.director == d2.name {
-				l.held = append(l.held, c)
+		l.AwaitSettled()
+		for _, c := range l.Open(40) {
+			if c.Director == d2.Name {
+				l.Held = append(l.Held, c)
 			}
 		}
-		l.must(d2.command("drain", "--wait", "30s"))
-		if st, err := d2.status(); err != nil || st.Share.KeptBuckets > 0 {
+		l.Must(d2.Command("drain", "--wait", "30s"))
+		if st, err := d2.Status(); err != nil || st.Share.KeptBuckets > 0 {
 			t.Errorf("d2 keeps %d buckets: %v", st.Share.KeptBuckets, err)
 		}
-		l.checkHeldAreReset()
+		checkHeldAreReset(l)
 	})
 }
 
@@ -343,22 +344,22 @@ func TestConnectionsAreKeptBesideRelease(t *testing.T) {
 	released.Since(released.V040).ForEach(t, func(t *testing.T, r released.Release) {
 		released.LongUnlessNewest(t, r)
 		t.Parallel()
-		l := newKeepLab(t, 2, "forward", "")
-		l.serveOnAllInGo()
-		old, d2 := l.nodes[0], l.nodes[1]
-		old.startRelease(r)
-		l.awaitBuckets("the release serves", l.sharedBy(1))
-		d2.start()
-		l.awaitBuckets("both serve", l.isEvenlyShared)
-		d2.awaitGossip("d1")
-		old.awaitGossip("d2")
-		l.hold(old, d2)
-		for _, n := range []*node{d2, old} {
-			l.must(n.command("drain", "--wait", "0s"))
-			time.Sleep(pastLingering)
-			l.checkHeld("/")
-			l.must(n.command("undrain"))
-			l.awaitBuckets("both serve again", l.isEvenlyShared)
+		l := sarulab.NewKeepLab(t, 2, "forward", "")
+		l.ServeOnAllInGo()
+		old, d2 := l.Nodes[0], l.Nodes[1]
+		old.StartRelease(r)
+		l.AwaitBuckets("the release serves", l.SharedBy(1))
+		d2.Start()
+		l.AwaitBuckets("both serve", l.IsEvenlyShared)
+		d2.AwaitGossip("d1")
+		old.AwaitGossip("d2")
+		l.Hold(old, d2)
+		for _, n := range []*sarulab.Node{d2, old} {
+			l.Must(n.Command("drain", "--wait", "0s"))
+			time.Sleep(sarulab.PastLingering)
+			l.CheckHeld("/")
+			l.Must(n.Command("undrain"))
+			l.AwaitBuckets("both serve again", l.IsEvenlyShared)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package main
+package datapath
 
 import (
 	"strconv"
@@ -9,6 +9,7 @@ import (
 
 	kernel "saru/test/lab"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // The fast path forwards established flows only within the lease, although its entries last longer.
@@ -25,27 +26,27 @@ func TestFastPathForwardsOnlyWithinLease(t *testing.T) {
 			}
 			mode, hook, _ := strings.Cut(name, "/")
 			l := newFastPathPair(t, mode, hook)
-			l.start()
+			l.Start()
 			if mode == "auto" {
-				l.nodes[1].await(usesMode("flood"))
+				l.Nodes[1].Await(sarulab.UsesMode("flood"))
 			}
-			stop := l.startClient("client", "br0", "10.9.0.1")
+			stop := l.StartClient("client", "br0", "10.9.0.1")
 			defer stop()
-			v := l.nodes[1].asVictim()
-			v.awaitFastPackets(hook)
-			v.checkFailure("SIGSTOP", func() {
-				v.signalBesideFastPath(syscall.SIGSTOP)
-				v.signal(syscall.SIGCONT)
+			v := l.Nodes[1].AsVictim()
+			awaitFastPackets(v.Node, hook)
+			v.CheckFailure("SIGSTOP", func() {
+				signalBesideFastPath(v, syscall.SIGSTOP)
+				v.Signal(syscall.SIGCONT)
 			})
-			v.awaitFastPackets(hook)
-			v.checkFailure("SIGKILL", func() {
-				v.signalBesideFastPath(syscall.SIGKILL)
-				v.wait()
-				v.start()
+			awaitFastPackets(v.Node, hook)
+			v.CheckFailure("SIGKILL", func() {
+				signalBesideFastPath(v, syscall.SIGKILL)
+				v.Wait()
+				v.Start()
 			})
 			stop()
-			l.checkNoDuplicates()
-			t.Logf("the oldest grant that a datagram was forwarded under was %v old; the lease is %v", v.oldestGrant, pace.lease)
+			l.CheckNoDuplicates()
+			t.Logf("the oldest grant that a datagram was forwarded under was %v old; the lease is %v", v.OldestGrant, sarulab.Pace.Lease)
 		})
 	}
 }
@@ -53,26 +54,26 @@ func TestFastPathForwardsOnlyWithinLease(t *testing.T) {
 // signalBesideFastPath sends a signal, and waits until the other director has taken over and every
 // entry has expired. The fast path must have forwarded meanwhile, or its bound is not tested. Only a
 // kill may end it at once, because a program that is attached by a link goes with the process.
-func (v *victim) signalBesideFastPath(s syscall.Signal) {
+func signalBesideFastPath(v *sarulab.Victim, s syscall.Signal) {
 	v.Helper()
-	before := v.countIPVSPackets()
-	v.signal(s)
+	before := countIPVSPackets(v.Node)
+	v.Signal(s)
 	signalledAt := time.Now()
-	time.Sleep(3*pace.lease + time.Second)
-	forwarded, byIPVS := len(v.ledger.ArrivedAt(v.name, signalledAt)), v.countIPVSPackets()-before
-	v.Logf("%v: %s went on to forward %d datagrams, at most %d of them by IPVS", s, v.name, forwarded, byIPVS)
-	hasClsactFilter := strings.Contains(v.run(v.ns, "tc filter show dev eth0 ingress"), "saru_admit")
+	time.Sleep(3*sarulab.Pace.Lease + time.Second)
+	forwarded, byIPVS := len(v.Ledger.ArrivedAt(v.Name, signalledAt)), countIPVSPackets(v.Node)-before
+	v.Logf("%v: %s went on to forward %d datagrams, at most %d of them by IPVS", s, v.Name, forwarded, byIPVS)
+	hasClsactFilter := strings.Contains(v.RunIn(v.NS, "tc filter show dev eth0 ingress"), "saru_admit")
 	if (s != syscall.SIGKILL || hasClsactFilter) && forwarded <= byIPVS {
 		v.Error("the test proves nothing of the fast path")
 	}
-	if by := v.ledger.Between(signalledAt.Add(3*pace.lease), time.Now().Add(-pace.lease/6)); by.Lost > 0 || len(by.By) != 1 {
+	if by := v.Ledger.Between(signalledAt.Add(3*sarulab.Pace.Lease), time.Now().Add(-sarulab.Pace.Lease/6)); by.Lost > 0 || len(by.By) != 1 {
 		v.Errorf("%v: the other director has not taken over: %+v", s, by)
 	}
 }
 
 // countIPVSPackets adds up the processors' counts of incoming packets, which have no lag.
-func (n *node) countIPVSPackets() (sum int) {
-	rows, _, _ := strings.Cut(n.run(n.ns, "cat /proc/net/ip_vs_stats_percpu"), "~")
+func countIPVSPackets(n *sarulab.Node) (sum int) {
+	rows, _, _ := strings.Cut(n.RunIn(n.NS, "cat /proc/net/ip_vs_stats_percpu"), "~")
 	for row := range strings.Lines(rows) {
 		if fields := strings.Fields(row); len(fields) > 2 {
 			// The rows of the head have no number there.
@@ -84,9 +85,9 @@ func (n *node) countIPVSPackets() (sum int) {
 }
 
 // useBondForXDP makes eth0 a bond over the veth, since the fast path uses no XDP on a veth itself.
-func (n *node) useBondForXDP() {
+func useBondForXDP(n *sarulab.Node) {
 	n.Helper()
-	n.script(n.ns, `ip addr flush dev eth0; ip link set eth0 down; ip link set eth0 name card
-		ip link add eth0 up type bond mode balance-xor; ip link set card master eth0; ip addr add %s/24 dev eth0`, n.addr)
-	n.must(inNamespace(n.switchNS, func() error { return kernel.PreparePeerForXDP(n.name) }))
+	n.Script(n.NS, `ip addr flush dev eth0; ip link set eth0 down; ip link set eth0 name card
+		ip link add eth0 up type bond mode balance-xor; ip link set card master eth0; ip addr add %s/24 dev eth0`, n.Addr)
+	n.Must(sarulab.InNamespace(n.SwitchNS, func() error { return kernel.PreparePeerForXDP(n.Name) }))
 }

@@ -1,4 +1,4 @@
-package main
+package datapath
 
 import (
 	"fmt"
@@ -10,19 +10,20 @@ import (
 	"github.com/vishvananda/netns"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // NAT directors are their servers' router too. What 'saru check' does not warn of must work.
 func TestNATDirectorsRouteBesideOperatorsRules(t *testing.T) {
 	need.IPVS(t, need.Cluster)
-	t.Run("single", func(t *testing.T) { testNATRouter(t, natSites["IPv4"], true) })
+	t.Run("single", func(t *testing.T) { testNATRouter(t, sarulab.NATSites["IPv4"], true) })
 	t.Run("flood", func(t *testing.T) {
 		need.LongCase(t)
-		testNATRouter(t, natSites["IPv4"], false)
+		testNATRouter(t, sarulab.NATSites["IPv4"], false)
 	})
 	t.Run("single IPv6", func(t *testing.T) {
 		need.LongCase(t)
-		testNATRouter(t, natSites["IPv6"], true)
+		testNATRouter(t, sarulab.NATSites["IPv6"], true)
 	})
 }
 
@@ -34,43 +35,43 @@ table %[1]s operator {
 }
 END`
 
-func testNATRouter(t *testing.T, s natSite, isSingle bool) {
-	l, client, servers := s.build(t, 2)
-	server := fmt.Sprintf(s.serverFormat, 21)
-	outside := strings.TrimSuffix(s.vip, "100")
-	l.serveHTTP(servers[0], ":22", "ssh")
-	l.serveHTTP(client, ":444", "outside")
-	l.echoDatagrams(servers[0], ":53")
-	l.echoDatagrams(servers[0], ":161")
-	for _, n := range l.nodes {
-		l.script(n.ns, operatorsNAT, s.nftFamily, fmt.Sprintf(s.hostFormat, server), s.vip)
-		l.script(n.ns, "ipvsadm -A -u %[1]s -s rr --ops; ipvsadm -a -u %[1]s -r %s -m", s.hostPort(s.vip, 53), s.hostPort(server, 53))
+func testNATRouter(t *testing.T, s sarulab.NATSite, isSingle bool) {
+	l, client, servers := s.Build(t, 2)
+	server := fmt.Sprintf(s.ServerFormat, 21)
+	outside := strings.TrimSuffix(s.VIP, "100")
+	l.ServeHTTP(servers[0], ":22", "ssh")
+	l.ServeHTTP(client, ":444", "outside")
+	echoDatagrams(l, servers[0], ":53")
+	echoDatagrams(l, servers[0], ":161")
+	for _, n := range l.Nodes {
+		l.Script(n.NS, operatorsNAT, s.NFTFamily, fmt.Sprintf(s.HostFormat, server), s.VIP)
+		l.Script(n.NS, "ipvsadm -A -u %[1]s -s rr --ops; ipvsadm -a -u %[1]s -r %s -m", s.HostPort(s.VIP, 53), s.HostPort(server, 53))
 	}
 	forwardedPorts := []int{2222}
 	routedPorts := []int{22}
 	routers := []string{outside + "2", outside + "3"}
-	sourceByPort := map[int]string{443: s.vip, 444: s.vip}
+	sourceByPort := map[int]string{443: s.VIP, 444: s.VIP}
 	if isSingle {
-		l.editConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
-		l.startEach()
-		l.nodes[0].await(isServedBy("d1"), hasStandby("d2"))
+		l.EditConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
+		l.StartEach()
+		l.Nodes[0].Await(sarulab.IsServedBy("d1"), sarulab.HasStandby("d2"))
 		forwardedPorts = append(forwardedPorts, 8021)
 		routedPorts = append(routedPorts, 8080)
-		routers = append(routers, s.vip)
+		routers = append(routers, s.VIP)
 		sourceByPort[444] = outside + "2"
 	} else {
-		l.start()
+		l.Start()
 	}
-	if out, _ := l.nodes[0].saru("check"); strings.Contains(out, "port forwards") == isSingle {
+	if out, _ := l.Nodes[0].Saru("check"); strings.Contains(out, "port forwards") == isSingle {
 		t.Errorf("saru check says:\n%s", out)
 	}
 
 	// Each call is repeated, since its source port may choose the director.
 	call := func(what string, from netns.NsHandle, fetch func(to string) (string, error), addr string, port int, want string) {
 		t.Helper()
-		l.must(inNamespace(from, func() error {
+		l.Must(sarulab.InNamespace(from, func() error {
 			for range 8 {
-				if got, err := fetch(s.hostPort(addr, port)); err != nil || !strings.HasPrefix(got, want) {
+				if got, err := fetch(s.HostPort(addr, port)); err != nil || !strings.HasPrefix(got, want) {
 					t.Errorf("%s, port %d: got %q, %v; want %q", what, port, got, err, want)
 					break
 				}
@@ -78,36 +79,36 @@ func testNATRouter(t *testing.T, s natSite, isSingle bool) {
 			return nil
 		}))
 	}
-	fetchPage := func(to string) (string, error) { return fetchName("tcp", ":0", to) }
-	call("one-packet service", client, fetchEcho, s.vip, 53, "")
+	fetchPage := func(to string) (string, error) { return sarulab.FetchName("tcp", ":0", to) }
+	call("one-packet service", client, fetchEcho, s.VIP, 53, "")
 	for _, port := range forwardedPorts {
-		call("port forward", client, fetchPage, s.vip, port, "")
+		call("port forward", client, fetchPage, s.VIP, port, "")
 	}
 	for _, router := range routers {
-		l.run(client, "ip route replace "+s.inside+" via "+router)
+		l.RunIn(client, "ip route replace "+s.Inside+" via "+router)
 		for _, port := range routedPorts {
 			call("routed via "+router, client, fetchPage, server, port, "")
 		}
 		call("routed via "+router, client, fetchEcho, server, 161, "")
-		if err := (&node{ns: client}).sh("ping -c 1 -W 5 " + server); err != nil {
+		if err := (&sarulab.Node{NS: client}).Sh("ping -c 1 -W 5 " + server); err != nil {
 			t.Errorf("routed via %s: %v", router, err)
 		}
 	}
 	for port, source := range sourceByPort {
-		call("outgoing", servers[0], fetchPage, s.client, port, "outside to "+fmt.Sprintf(s.hostFormat, source)+":")
+		call("outgoing", servers[0], fetchPage, s.Client, port, "outside to "+fmt.Sprintf(s.HostFormat, source)+":")
 	}
-	for _, n := range l.nodes {
-		call("from "+n.name, n.ns, fetchPage, s.vip, 80, "r2")
+	for _, n := range l.Nodes {
+		call("from "+n.Name, n.NS, fetchPage, s.VIP, 80, "r2")
 	}
 }
 
-func (l *lab) echoDatagrams(ns netns.NsHandle, addr string) {
+func echoDatagrams(l *sarulab.Lab, ns netns.NsHandle, addr string) {
 	var c net.PacketConn
-	l.must(inNamespace(ns, func() (err error) {
+	l.Must(sarulab.InNamespace(ns, func() (err error) {
 		c, err = net.ListenPacket("udp", addr)
 		return err
 	}))
-	l.goUntilCleanup(func() { c.Close() }, func() {
+	l.GoUntilCleanup(func() { c.Close() }, func() {
 		b := make([]byte, 16)
 		for {
 			n, from, err := c.ReadFrom(b)
@@ -130,7 +131,7 @@ func fetchEcho(to string) (string, error) {
 	if _, err := c.Write(b); err != nil {
 		return "", err
 	}
-	if err := c.SetDeadline(time.Now().Add(answerTimeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(sarulab.AnswerTimeout)); err != nil {
 		return "", err
 	}
 	n, err := c.Read(b)

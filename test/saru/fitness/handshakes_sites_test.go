@@ -1,4 +1,4 @@
-package main
+package fitness
 
 import (
 	"fmt"
@@ -7,25 +7,26 @@ import (
 
 	"saru/internal/saru/verdict"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
 func TestOwnContainerDoesNotExcuseAnUnreachableOwner(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newRemoteClientLab(t, 2, ownerKeys)
-	d1, container := l.nodes[0], l.newNS()
-	l.editConfig(fmt.Sprintf(", '%s/64'", vip6), "")
-	testnet.AddVeth(t, testnet.Handle(t, d1.ns), "docker0", container, "eth0")
-	testnet.LinkUp(t, testnet.Handle(t, d1.ns), "docker0", "172.17.0.1/16")
+	l := sarulab.NewRemoteClientLab(t, 2, sarulab.OwnerKeys)
+	d1, container := l.Nodes[0], l.NewNS()
+	l.EditConfig(fmt.Sprintf(", '%s/64'", sarulab.VIP6), "")
+	testnet.AddVeth(t, testnet.Handle(t, d1.NS), "docker0", container, "eth0")
+	testnet.LinkUp(t, testnet.Handle(t, d1.NS), "docker0", "172.17.0.1/16")
 	testnet.LinkUp(t, testnet.Handle(t, container), "eth0", "172.17.0.2/16")
-	l.run(container, "ip route add default via 172.17.0.1")
-	l.startHealthy()
-	l.keepCalling(container, "", vip4, 80)
-	d1.await(hasAnsweredClients, answersClients)
-	l.must(d1.sh(addRule("input", "iif eth0 tcp dport 80 drop")))
-	l.keepCalling(l.host, remoteClient4, vip4, 80)
-	l.awaitBuckets("the standby takes over", servedWithout(d1))
+	l.RunIn(container, "ip route add default via 172.17.0.1")
+	l.StartHealthy()
+	l.KeepCalling(container, "", sarulab.VIP4, 80)
+	d1.Await(hasAnsweredClients, sarulab.AnswersClients)
+	l.Must(d1.Sh(sarulab.AddRule("input", "iif eth0 tcp dport 80 drop")))
+	l.KeepCalling(l.Host, sarulab.RemoteClient4, sarulab.VIP4, 80)
+	l.AwaitBuckets("the standby takes over", sarulab.ServedWithout(d1))
 }
 
 func TestClientsAreEvidenceWithIPVS(t *testing.T) {
@@ -34,29 +35,29 @@ func TestClientsAreEvidenceWithIPVS(t *testing.T) {
 	// TestUnansweredClientsAreReportedInAllModes shows this natively, and
 	// TestPushUndoesServiceChangeThatFailsClients with IPVS.
 	need.Variation(t)
-	for name, options := range map[string]graySiteOptions{
-		"NAT, flood":           {method: "-m"},
-		"tunnel, forward":      {method: "-i", shareKeys: forwardModeKey},
-		"direct, single, IPv6": {method: "-g", ipv6: true, shareKeys: "mode = 'single'\nprefer = ['d1']"},
+	for name, options := range map[string]sarulab.GraySiteOptions{
+		"NAT, flood":           {Method: "-m"},
+		"tunnel, forward":      {Method: "-i", ShareKeys: sarulab.ForwardModeKey},
+		"direct, single, IPv6": {Method: "-g", IPv6: true, ShareKeys: "mode = 'single'\nprefer = ['d1']"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newGraySite(t, options)
-			d1, d2 := s.nodes[0], s.nodes[1]
+			s := sarulab.NewGraySite(t, options)
+			d1, d2 := s.Nodes[0], s.Nodes[1]
 			source := "ip saddr "
-			if options.ipv6 {
+			if options.IPv6 {
 				source = "ip6 saddr "
 			}
-			d1.start()
-			d2.start()
-			d2.await(isHealthy, answersClients)
-			s.keepCalling(s.client, "", s.addrs.vip, 80)
-			s.checkVerdictStays(8*time.Second, verdict.Healthy)
-			s.checkUnansweredClientsAreReported(addRule("input", source+s.addrs.client+" tcp dport 80 drop"), deleteRule)
+			d1.Start()
+			d2.Start()
+			d2.Await(sarulab.IsHealthy, sarulab.AnswersClients)
+			s.KeepCalling(s.Client, "", s.Addrs.VIP, 80)
+			s.CheckVerdictStays(8*time.Second, verdict.Healthy)
+			checkUnansweredClientsAreReported(s.Lab, sarulab.AddRule("input", source+s.Addrs.Client+" tcp dport 80 drop"), deleteRule)
 
-			s.checkVerdictStays(3*time.Second, verdict.Healthy)
-			s.must(d1.sh(addRule("input", source+"!= "+s.addrs.client+" tcp dport 80 drop")))
-			s.checkClientsStay(10 * time.Second)
-			d2.awaitVerdict(verdict.Degraded, "probes_blocked d1")
+			s.CheckVerdictStays(3*time.Second, verdict.Healthy)
+			s.Must(d1.Sh(sarulab.AddRule("input", source+"!= "+s.Addrs.Client+" tcp dport 80 drop")))
+			checkClientsStay(s.Lab, 10*time.Second)
+			d2.AwaitVerdict(verdict.Degraded, "probes_blocked d1")
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package fitness
 
 import (
 	"fmt"
@@ -9,15 +9,16 @@ import (
 
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 )
 
 // A splitSite has a cluster network, and a second switch on the clients' LAN with the first
 // directors. The client is on the first switch.
 type splitSite struct {
-	*graySite
+	*sarulab.GraySite
 	splitSiteOptions
 	// cutOff has the directors on the second switch, and connected has the others.
-	cutOff, connected []*node
+	cutOff, connected []*sarulab.Node
 }
 
 type splitSiteOptions struct {
@@ -35,51 +36,51 @@ type splitSiteOptions struct {
 
 func newSplitSite(t *testing.T, o splitSiteOptions) *splitSite {
 	t.Helper()
-	s := &splitSite{splitSiteOptions: o, graySite: newGraySite(t, graySiteOptions{
-		directors: o.directors, shareKeys: fmt.Sprintf("mode = %q", o.mode), clusterNetwork: true, noProbePorts: o.isUDPOnly, ipv6: o.isIPv6,
+	s := &splitSite{splitSiteOptions: o, GraySite: sarulab.NewGraySite(t, sarulab.GraySiteOptions{
+		Directors: o.directors, ShareKeys: fmt.Sprintf("mode = %q", o.mode), ClusterNetwork: true, NoProbePorts: o.isUDPOnly, IPv6: o.isIPv6,
 	})}
-	s.cutOff, s.connected = s.nodes[:o.cutOff], s.nodes[o.cutOff:]
+	s.cutOff, s.connected = s.Nodes[:o.cutOff], s.Nodes[o.cutOff:]
 	// The test counts fences, so a busy machine must cause none.
-	s.editConfig(fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = %q", min(3*pace.lease, 6*time.Second)))
-	s.addBridge("br2")
-	s.run(s.switchNS, "ip link add up0 type veth peer name up2")
-	s.run(s.switchNS, "ip link set up0 master br0 up")
-	s.run(s.switchNS, "ip link set up2 master br2 up")
+	s.EditConfig(fmt.Sprintf("lease = %q", sarulab.Pace.Lease), fmt.Sprintf("lease = %q", min(3*sarulab.Pace.Lease, 6*time.Second)))
+	s.AddBridge("br2")
+	s.RunIn(s.SwitchNS, "ip link add up0 type veth peer name up2")
+	s.RunIn(s.SwitchNS, "ip link set up0 master br0 up")
+	s.RunIn(s.SwitchNS, "ip link set up2 master br2 up")
 	for _, n := range s.cutOff {
-		s.run(s.switchNS, "ip link set "+n.name+" master br2")
+		s.RunIn(s.SwitchNS, "ip link set "+n.Name+" master br2")
 	}
 	if o.isHelped {
-		s.editConfig("[cluster]", "[cluster]\nping = ['10.9.0.1']")
-		s.run(s.neighbourNS, "sysctl -qw net.ipv4.ip_forward=1")
-		for _, n := range s.nodes {
-			s.run(n.ns, "ip route add default via 10.9.0.1")
+		s.EditConfig("[cluster]", "[cluster]\nping = ['10.9.0.1']")
+		s.RunIn(s.NeighbourNS, "sysctl -qw net.ipv4.ip_forward=1")
+		for _, n := range s.Nodes {
+			s.RunIn(n.NS, "ip route add default via 10.9.0.1")
 		}
 	}
 	if o.hasServerBehind {
-		server := s.newNS()
-		s.plug(server, "br2", "server", "10.9.0.21")
-		s.serveHTTP(server, ":80", "server")
+		server := s.NewNS()
+		s.Plug(server, "br2", "server", "10.9.0.21")
+		s.ServeHTTP(server, ":80", "server")
 		for _, n := range s.cutOff {
-			s.countAnswers(n.ns, "tcp4", n.addr, "10.9.0.21:80", 0, 0)
+			s.CountAnswers(n.NS, "tcp4", n.Addr, "10.9.0.21:80", 0, 0)
 		}
 	}
 	if o.isUDPOnly {
-		for _, n := range s.nodes {
-			n.echoDatagrams()
+		for _, n := range s.Nodes {
+			echoDatagrams(n)
 		}
 	}
 	return s
 }
 
 // echoDatagrams answers the datagrams to port 53 of the virtual address.
-func (n *node) echoDatagrams() {
-	n.lab.run(n.ns, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
+func echoDatagrams(n *sarulab.Node) {
+	n.Lab.RunIn(n.NS, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
 	var c net.PacketConn
-	n.must(inNamespace(n.ns, func() (err error) {
-		c, err = net.ListenPacket("udp4", vip4+":53")
+	n.Must(sarulab.InNamespace(n.NS, func() (err error) {
+		c, err = net.ListenPacket("udp4", sarulab.VIP4+":53")
 		return err
 	}))
-	n.goUntilCleanup(func() { c.Close() }, func() {
+	n.GoUntilCleanup(func() { c.Close() }, func() {
 		for b := make([]byte, 16); ; {
 			size, from, err := c.ReadFrom(b)
 			if err != nil {
@@ -91,13 +92,13 @@ func (n *node) echoDatagrams() {
 	})
 }
 
-// findUnservedClient is that of a graySite, by UDP if the site has nothing else.
+// FindUnservedClient is that of a GraySite, by UDP if the site has nothing else.
 func (s *splitSite) findUnservedClient() string {
 	if !s.isUDPOnly {
-		return s.graySite.findUnservedClient()
+		return s.GraySite.FindUnservedClient()
 	}
 	ask := func() error {
-		c, err := net.Dial("udp4", vip4+":53")
+		c, err := net.Dial("udp4", sarulab.VIP4+":53")
 		if err != nil {
 			return err
 		}
@@ -105,12 +106,12 @@ func (s *splitSite) findUnservedClient() string {
 		if _, err := c.Write([]byte("?")); err != nil {
 			return err
 		}
-		s.must(c.SetDeadline(time.Now().Add(250 * time.Millisecond)))
+		s.Must(c.SetDeadline(time.Now().Add(250 * time.Millisecond)))
 		_, err = c.Read(make([]byte, 16))
 		return err
 	}
 	for range 40 {
-		if err := inNamespace(s.client, ask); err != nil {
+		if err := sarulab.InNamespace(s.Client, ask); err != nil {
 			return err.Error()
 		}
 	}
@@ -120,34 +121,35 @@ func (s *splitSite) findUnservedClient() string {
 // start starts d1 first, so that the master or owner is on the second switch.
 func (s *splitSite) start() {
 	s.Helper()
-	s.nodes[0].start()
-	s.awaitBuckets("d1 serves", s.sharedBy(1))
-	for _, n := range s.nodes[1:] {
-		n.start()
+	s.Nodes[0].Start()
+	s.AwaitBuckets("d1 serves", s.SharedBy(1))
+	for _, n := range s.Nodes[1:] {
+		n.Start()
 	}
 	s.awaitAllReady()
 }
 
 func (s *splitSite) awaitAllReady() {
 	s.Helper()
-	s.awaitBuckets("all take part", func(open map[string]int) bool {
-		return s.isEvenlyShared(open) || s.mode == "single" && len(open) == len(s.nodes)
+	s.AwaitBuckets("all take part", func(open map[string]int) bool {
+		return s.IsEvenlyShared(open) || s.mode == "single" && len(open) == len(s.Nodes)
 	})
 }
 
 // The uplink fails without any loss of carrier, so the first switch keeps sending frames for
 // the MACs that it has learnt into it.
-func (s *splitSite) cutUplink()    { s.run(s.switchNS, "ip link set up2 nomaster") }
-func (s *splitSite) repairUplink() { s.run(s.switchNS, "ip link set up2 master br2") }
+func (s *splitSite) cutUplink() { s.RunIn(s.SwitchNS, "ip link set up2 nomaster") }
+
+func (s *splitSite) repairUplink() { s.RunIn(s.SwitchNS, "ip link set up2 master br2") }
 
 // checkNeverGaveWay checks that the directors were neither fenced for lost frames nor blamed.
-func (s *splitSite) checkNeverGaveWay(nodes []*node) {
+func (s *splitSite) checkNeverGaveWay(nodes []*sarulab.Node) {
 	s.Helper()
 	for _, n := range nodes {
-		st, err := n.status()
-		s.must(err)
-		if c := n.clientsOf(n.name); st.ProtocolStats.FramesLost > 0 || c.FailureCount > 0 {
-			s.Errorf("%s was fenced %d times, and blamed %d times", n.name, st.ProtocolStats.FramesLost, c.FailureCount)
+		st, err := n.Status()
+		s.Must(err)
+		if c := n.ClientsOf(n.Name); st.ProtocolStats.FramesLost > 0 || c.FailureCount > 0 {
+			s.Errorf("%s was fenced %d times, and blamed %d times", n.Name, st.ProtocolStats.FramesLost, c.FailureCount)
 		}
 	}
 }
@@ -180,31 +182,31 @@ func TestDirectorsThatHearClientsServeWhenLANSplits(t *testing.T) {
 			t.Parallel()
 			s := newSplitSite(t, c.splitSiteOptions)
 			// The client learns the address from d1 alone, before the others can hear it ask.
-			s.nodes[0].start()
-			s.eventually("d1 serves the client", s.findUnservedClient)
-			for _, n := range s.nodes[1:] {
-				n.start()
+			s.Nodes[0].Start()
+			s.Eventually("d1 serves the client", s.findUnservedClient)
+			for _, n := range s.Nodes[1:] {
+				n.Start()
 			}
 			s.awaitAllReady()
-			s.eventually("all clients are served", s.findUnservedClient)
+			s.Eventually("all clients are served", s.findUnservedClient)
 			s.cutUplink()
 			cutAt := time.Now()
-			s.eventually("all clients are served after the cut", s.findUnservedClient)
+			s.Eventually("all clients are served after the cut", s.findUnservedClient)
 			t.Logf("served %.1f s after the cut", time.Since(cutAt).Seconds())
 			for _, n := range s.cutOff {
-				n.awaitLANFault("cut off", "eth0", s.connected[0].name, "uplink")
+				n.AwaitLANFault("cut off", "eth0", s.connected[0].Name, "uplink")
 			}
 			// Probes would have blamed a director by now.
 			time.Sleep(5 * time.Second)
 			for _, n := range s.connected {
-				n.awaitLANFault()
+				n.AwaitLANFault()
 			}
-			s.eventually("all clients are still served", s.findUnservedClient)
+			s.Eventually("all clients are still served", s.findUnservedClient)
 			s.repairUplink()
 			s.awaitAllReady()
-			s.eventually("all clients are served after the repair", s.findUnservedClient)
-			for _, n := range s.nodes {
-				n.awaitLANFault()
+			s.Eventually("all clients are served after the repair", s.findUnservedClient)
+			for _, n := range s.Nodes {
+				n.AwaitLANFault()
 			}
 			s.checkNeverGaveWay(s.connected)
 		})
@@ -218,12 +220,12 @@ func TestIdleClusterMovesNothingWhenLANSplits(t *testing.T) {
 	s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 3, cutOff: 2})
 	s.start()
 	s.cutUplink()
-	for _, n := range s.nodes {
-		n.awaitLANFault("split", "neither side hears clients")
+	for _, n := range s.Nodes {
+		n.AwaitLANFault("split", "neither side hears clients")
 	}
-	s.awaitBuckets("nothing has moved", s.isEvenlyShared)
-	s.checkNeverGaveWay(s.nodes)
-	s.eventually("the first client is served", s.findUnservedClient)
+	s.AwaitBuckets("nothing has moved", s.IsEvenlyShared)
+	s.checkNeverGaveWay(s.Nodes)
+	s.Eventually("the first client is served", s.findUnservedClient)
 }
 
 // Only the side with the real server hears anybody, until a client calls on the other side.
@@ -233,28 +235,28 @@ func TestFirstClientOutranksRealServerWhenLANSplits(t *testing.T) {
 	s := newSplitSite(t, splitSiteOptions{mode: "forward", directors: 2, cutOff: 1, hasServerBehind: true})
 	s.start()
 	s.cutUplink()
-	s.connected[0].awaitLANFault("cut off")
+	s.connected[0].AwaitLANFault("cut off")
 	calledAt := time.Now()
-	s.eventually("the first client is served", s.findUnservedClient)
+	s.Eventually("the first client is served", s.findUnservedClient)
 	t.Logf("served %.1f s after the first call", time.Since(calledAt).Seconds())
-	s.cutOff[0].awaitLANFault("cut off")
+	s.cutOff[0].AwaitLANFault("cut off")
 }
 
 func TestNothingMovesWhenBothSidesOfSplitLANHaveClients(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 2, cutOff: 1})
-	second := s.newNS()
-	s.plug(second, "br2", "second", "10.9.0.9")
+	second := s.NewNS()
+	s.Plug(second, "br2", "second", "10.9.0.9")
 	s.start()
-	s.countAnswers(second, "tcp4", "10.9.0.9", vip4+":80", 0, 0)
-	s.eventually("all clients are served", s.findUnservedClient)
+	s.CountAnswers(second, "tcp4", "10.9.0.9", sarulab.VIP4+":80", 0, 0)
+	s.Eventually("all clients are served", s.findUnservedClient)
 	s.cutUplink()
-	for _, n := range s.nodes {
-		n.awaitLANFault("split", "both sides hear clients")
+	for _, n := range s.Nodes {
+		n.AwaitLANFault("split", "both sides hear clients")
 	}
-	s.awaitBuckets("nothing has moved", s.isEvenlyShared)
-	s.checkNeverGaveWay(s.nodes)
+	s.AwaitBuckets("nothing has moved", s.IsEvenlyShared)
+	s.checkNeverGaveWay(s.Nodes)
 }
 
 // A switch that drops only the directors' frames has not split the LAN.
@@ -262,17 +264,17 @@ func TestLANThatDropsOnlyHeartbeatFramesIsNotSplit(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	s := newSplitSite(t, splitSiteOptions{mode: "forward", directors: 2, cutOff: 1})
-	s.dropAtSwitch("ingress", "ether type 0x88b5", s.nodes...)
+	s.DropAtSwitch("ingress", "ether type 0x88b5", s.Nodes...)
 	s.start()
 	for end := time.Now().Add(6 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
-		s.eventually("all clients are served", s.findUnservedClient)
+		s.Eventually("all clients are served", s.findUnservedClient)
 	}
-	for _, n := range s.nodes {
-		if st, err := n.status(); err != nil || strings.Contains(strings.Join(st.LANFaults, ""), "split") {
-			t.Errorf("%s warns of %q (%v)", n.name, st.LANFaults, err)
+	for _, n := range s.Nodes {
+		if st, err := n.Status(); err != nil || strings.Contains(strings.Join(st.LANFaults, ""), "split") {
+			t.Errorf("%s warns of %q (%v)", n.Name, st.LANFaults, err)
 		}
 	}
-	s.checkNeverGaveWay(s.nodes)
+	s.checkNeverGaveWay(s.Nodes)
 }
 
 // A released director reports no evidence. It must keep its share beside two that hear nobody.
@@ -285,13 +287,28 @@ func TestDirectorOfOlderReleaseIsNotFencedByCutOffMajority(t *testing.T) {
 		s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 3, cutOff: 2, isHelped: true, isUDPOnly: true})
 		old := s.connected[0]
 		// Release 0.1.0 has no backend bpf.
-		old.editOwnConfig("[share]", "[share]\nbackend = 'nftables'")
-		old.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, saru)
+		old.EditOwnConfig("[share]", "[share]\nbackend = 'nftables'")
+		old.StartWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, saru)
 		for _, n := range s.cutOff {
-			n.start()
+			n.Start()
 		}
 		s.awaitAllReady()
 		s.cutUplink()
-		s.eventually("all clients are served after the cut", s.findUnservedClient)
+		s.Eventually("all clients are served after the cut", s.findUnservedClient)
 	})
+}
+
+func TestPulledCableIsNoSplitOfTheLAN(t *testing.T) {
+	s := newSplitSite(t, splitSiteOptions{mode: "single", directors: 2})
+	d1 := s.Nodes[0]
+	s.StartEach()
+	d1.Await(sarulab.HasAnyStandby)
+	s.RunIn(s.SwitchNS, "ip link set d1 down")
+	d1.AwaitStatusText("interface eth0 is without a carrier")
+	s.Eventually("clients are served", s.findUnservedClient)
+	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+		if out, _ := d1.Saru("health"); strings.Contains(out, "cut off from") {
+			t.Fatalf("saru health: %s", out)
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package main
+package fitness
 
 import (
 	"testing"
@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/saru/verdict"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // A director that still receives on the clients' LAN, and cannot send there, gets no answer to
@@ -16,23 +17,23 @@ func TestDirectorThatCannotSendIsTheOneThatGivesWay(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			s := newSplitSite(t, splitSiteOptions{mode: mode, directors: 2})
-			healthy, mute := s.nodes[0], s.nodes[1]
+			healthy, mute := s.Nodes[0], s.Nodes[1]
 			s.start()
-			s.eventually("all clients are served", s.findUnservedClient)
-			s.eventually("the probes through d1 are answered", func() string {
-				if c := mute.clientsOf(healthy.name); c.Result != "answered" {
+			s.Eventually("all clients are served", s.findUnservedClient)
+			s.Eventually("the probes through d1 are answered", func() string {
+				if c := mute.ClientsOf(healthy.Name); c.Result != "answered" {
 					return c.Result
 				}
 				return ""
 			})
-			s.dropAtSwitch("ingress", "", mute)
-			s.eventually("all clients are served after the failure", s.findUnservedClient)
+			s.DropAtSwitch("ingress", "", mute)
+			s.Eventually("all clients are served after the failure", s.findUnservedClient)
 			for end := time.Now().Add(12 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
-				if st, err := healthy.status(); err == nil && st.Share.OpenBuckets == 0 {
-					t.Fatalf("%s has lost its share", healthy.name)
+				if st, err := healthy.Status(); err == nil && st.Share.OpenBuckets == 0 {
+					t.Fatalf("%s has lost its share", healthy.Name)
 				}
 			}
-			s.eventually("all clients are still served", s.findUnservedClient)
+			s.Eventually("all clients are still served", s.findUnservedClient)
 		})
 	}
 }
@@ -45,18 +46,18 @@ func TestStandbyWithOneWayLinkIsBlamedBesideClusterNetwork(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSplitSite(t, splitSiteOptions{mode: "single", directors: 2})
-			owner, standby := s.nodes[0], s.nodes[1]
-			for _, n := range s.nodes {
-				s.run(n.ns, "ip route add default via 10.9.0.1")
+			owner, standby := s.Nodes[0], s.Nodes[1]
+			for _, n := range s.Nodes {
+				s.RunIn(n.NS, "ip route add default via 10.9.0.1")
 			}
 			s.start()
-			owner.await(isHealthy)
+			owner.Await(sarulab.IsHealthy)
 			time.Sleep(3 * time.Second)
-			s.dropAtSwitch(hook, "", standby)
-			owner.await(hasLevel(verdict.Degraded))
-			for end := time.Now().Add(12 * time.Second); time.Now().Before(end); time.Sleep(pace.pollInterval) {
-				st, err := owner.status()
-				s.must(err)
+			s.DropAtSwitch(hook, "", standby)
+			owner.Await(sarulab.HasLevel(verdict.Degraded))
+			for end := time.Now().Add(12 * time.Second); time.Now().Before(end); time.Sleep(sarulab.Pace.PollInterval) {
+				st, err := owner.Status()
+				s.Must(err)
 				if st.Verdict.Level != verdict.Degraded || st.Share.OpenBuckets == 0 {
 					t.Fatalf("the owner has %d buckets, and says %+v", st.Share.OpenBuckets, st.Verdict)
 				}

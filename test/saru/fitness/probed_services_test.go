@@ -1,4 +1,4 @@
-package main
+package fitness
 
 import (
 	"fmt"
@@ -9,15 +9,16 @@ import (
 	"time"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // awaitMoreProbes waits until the directors together have had count more outcomes of probes.
-func (l *lab) awaitMoreProbes(count uint64) {
+func awaitMoreProbes(l *sarulab.Lab, count uint64) {
 	l.Helper()
 	total := func() (sum uint64) {
-		for _, n := range l.nodes {
-			st, err := n.status()
-			l.must(err)
+		for _, n := range l.Nodes {
+			st, err := n.Status()
+			l.Must(err)
 			for _, c := range st.ProbeCountByOutcome {
 				sum += c
 			}
@@ -25,7 +26,7 @@ func (l *lab) awaitMoreProbes(count uint64) {
 		return sum
 	}
 	want := total() + count
-	l.eventually("more probes are sent", func() string {
+	l.Eventually("more probes are sent", func() string {
 		if got := total(); got < want {
 			return fmt.Sprintf("%d are missing", want-got)
 		}
@@ -34,14 +35,14 @@ func (l *lab) awaitMoreProbes(count uint64) {
 }
 
 // checkNobodyWasBlamed checks that no director has given its share away, or was said to fail.
-func (l *lab) checkNobodyWasBlamed() {
+func checkNobodyWasBlamed(l *sarulab.Lab) {
 	l.Helper()
-	for _, n := range l.nodes {
-		log, err := os.ReadFile(n.conf + ".log")
-		l.must(err)
+	for _, n := range l.Nodes {
+		log, err := os.ReadFile(n.Conf + ".log")
+		l.Must(err)
 		for line := range strings.Lines(string(log)) {
 			if strings.Contains(line, "gives its share to other directors") || strings.Contains(line, "clients get nothing through a director") {
-				l.Errorf("%s logged: %s", n.name, line)
+				l.Errorf("%s logged: %s", n.Name, line)
 			}
 		}
 	}
@@ -55,30 +56,30 @@ func TestIdleAddressesAreNamedAndBlameNoDirector(t *testing.T) {
 	for _, mode := range []string{"single", "flood"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t, 2, "")
-			l.editConfig("[share]", fmt.Sprintf("[share]\nmode = %q\nprobe_ports = [80, 443]", mode))
+			l := sarulab.New(t, 2, "")
+			l.EditConfig("[share]", fmt.Sprintf("[share]\nmode = %q\nprobe_ports = [80, 443]", mode))
 			var addrs []string
 			for i := range 10 {
 				addrs = append(addrs, fmt.Sprintf(`"10.9.0.%d"`, 100+i))
 			}
-			l.editConfig(`"10.9.0.100"`, strings.Join(addrs, ", "))
-			for _, n := range l.nodes {
-				l.run(n.ns, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
+			l.EditConfig(`"10.9.0.100"`, strings.Join(addrs, ", "))
+			for _, n := range l.Nodes {
+				l.RunIn(n.NS, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
 				for i := range 5 {
-					l.serveHTTP(n.ns, fmt.Sprintf("10.9.0.%d:80", 100+i), n.name)
-					l.serveHTTP(n.ns, fmt.Sprintf("10.9.0.%d:443", 100+i), n.name)
+					l.ServeHTTP(n.NS, fmt.Sprintf("10.9.0.%d:80", 100+i), n.Name)
+					l.ServeHTTP(n.NS, fmt.Sprintf("10.9.0.%d:443", 100+i), n.Name)
 				}
 			}
-			l.startEach()
-			defer l.checkNobodyWasBlamed()
-			for _, n := range l.nodes {
-				n.awaitExit("health", 1, "nothing answers at 10.9.0.105:80, 10.9.0.105:443, 10.9.0.106:80")
+			l.StartEach()
+			defer checkNobodyWasBlamed(l)
+			for _, n := range l.Nodes {
+				n.AwaitExit("health", 1, "nothing answers at 10.9.0.105:80, 10.9.0.105:443, 10.9.0.106:80")
 			}
-			for _, n := range l.nodes {
-				n.blockVIP("tcp dport 443")
+			for _, n := range l.Nodes {
+				n.BlockVIP("tcp dport 443")
 			}
-			for _, n := range l.nodes {
-				n.awaitExit("health", 2, "connections to 10.9.0.100:443 are accepted through no director")
+			for _, n := range l.Nodes {
+				n.AwaitExit("health", 2, "connections to 10.9.0.100:443 are accepted through no director")
 			}
 		})
 	}
@@ -88,23 +89,23 @@ func TestIdleAddressesAreNamedAndBlameNoDirector(t *testing.T) {
 // virtual address.
 func TestSteadyPartOfUnansweredHandshakesIsReported(t *testing.T) {
 	t.Parallel()
-	s := newGraySite(t, graySiteOptions{})
-	s.startAndAwaitProbes()
-	defer s.checkNobodyWasBlamed()
-	for _, n := range s.nodes {
-		n.blockVIP("tcp flags syn numgen inc mod 2 0")
+	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{})
+	s.StartAndAwaitProbes()
+	defer checkNobodyWasBlamed(s.Lab)
+	for _, n := range s.Nodes {
+		n.BlockVIP("tcp flags syn numgen inc mod 2 0")
 	}
 	mark := time.Now()
-	for _, n := range s.nodes {
-		n.awaitExit("health", 2, "a steady part of the connections to 10.9.0.100:80")
+	for _, n := range s.Nodes {
+		n.AwaitExit("health", 2, "a steady part of the connections to 10.9.0.100:80")
 	}
 	named := time.Since(mark)
-	for _, n := range s.nodes {
-		n.unblockVIP()
+	for _, n := range s.Nodes {
+		unblockVIP(n)
 	}
 	mark = time.Now()
-	for _, n := range s.nodes {
-		n.awaitExit("health", 0, "")
+	for _, n := range s.Nodes {
+		n.AwaitExit("health", 0, "")
 	}
 	t.Logf("reported after %.1f s, healthy %.1f s after the repair", named.Seconds(), time.Since(mark).Seconds())
 }
@@ -117,22 +118,22 @@ func TestRouterOfProbingDirectorCountsAgainstNobody(t *testing.T) {
 	for name, forwardsAtFirst := range map[string]int{"from the start": 0, "later": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newGraySite(t, graySiteOptions{})
-			other := s.newNS()
-			s.plug(other, "br0", "router", "10.9.0.252")
-			s.run(s.neighbourNS, "sysctl -qw net.ipv4.ip_forward=1")
-			s.run(other, fmt.Sprint("sysctl -qw net.ipv4.ip_forward=", forwardsAtFirst))
-			s.run(s.nodes[0].ns, "ip route add default via 10.9.0.1")
-			s.run(s.nodes[1].ns, "ip route add default via 10.9.0.252")
-			s.startAndAwaitProbes()
-			for _, n := range s.nodes[:1+forwardsAtFirst] {
-				n.awaitLogText("the router passes probes on")
+			s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{})
+			other := s.NewNS()
+			s.Plug(other, "br0", "router", "10.9.0.252")
+			s.RunIn(s.NeighbourNS, "sysctl -qw net.ipv4.ip_forward=1")
+			s.RunIn(other, fmt.Sprint("sysctl -qw net.ipv4.ip_forward=", forwardsAtFirst))
+			s.RunIn(s.Nodes[0].NS, "ip route add default via 10.9.0.1")
+			s.RunIn(s.Nodes[1].NS, "ip route add default via 10.9.0.252")
+			s.StartAndAwaitProbes()
+			for _, n := range s.Nodes[:1+forwardsAtFirst] {
+				n.AwaitLogText("the router passes probes on")
 			}
-			s.run(other, "sysctl -qw net.ipv4.ip_forward=0")
-			s.awaitMoreProbes(50)
-			s.checkNobodyWasBlamed()
-			for _, n := range s.nodes {
-				n.awaitExit("health", 0, "")
+			s.RunIn(other, "sysctl -qw net.ipv4.ip_forward=0")
+			awaitMoreProbes(s.Lab, 50)
+			checkNobodyWasBlamed(s.Lab)
+			for _, n := range s.Nodes {
+				n.AwaitExit("health", 0, "")
 			}
 		})
 	}
@@ -141,23 +142,23 @@ func TestRouterOfProbingDirectorCountsAgainstNobody(t *testing.T) {
 // The virtual address belongs to eth0's network, and share.interface names eth1.
 func TestVIPInNetworkOfAnotherInterfaceIsReported(t *testing.T) {
 	t.Parallel()
-	s := newGraySite(t, graySiteOptions{clusterNetwork: true})
-	s.editConfig(`interface = "eth0"`, `interface = "eth1"`)
-	s.startEach()
-	for _, n := range s.nodes {
-		n.awaitExit("health", 2, "10.9.0.100 is in the network of eth0")
+	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{ClusterNetwork: true})
+	s.EditConfig(`interface = "eth0"`, `interface = "eth1"`)
+	s.StartEach()
+	for _, n := range s.Nodes {
+		n.AwaitExit("health", 2, "10.9.0.100 is in the network of eth0")
 	}
 }
 
 // readServerCounts returns the active and inactive connections of the last real server in a
 // director's IPVS.
-func (s *graySite) readServerCounts(n *node) (active, inactive int) {
+func readServerCounts(s *sarulab.GraySite, n *sarulab.Node) (active, inactive int) {
 	s.Helper()
-	table := strings.Fields(s.run(n.ns, "ipvsadm -Ln"))
+	table := strings.Fields(s.RunIn(n.NS, "ipvsadm -Ln"))
 	active, err := strconv.Atoi(table[len(table)-2])
-	s.must(err)
+	s.Must(err)
 	inactive, err = strconv.Atoi(table[len(table)-1])
-	s.must(err)
+	s.Must(err)
 	return active, inactive
 }
 
@@ -166,43 +167,43 @@ func (s *graySite) readServerCounts(n *node) (active, inactive int) {
 func TestProbesTakeNoPlacesAtRealServer(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
-	s := newGraySite(t, graySiteOptions{method: "-g"})
-	s.start()
-	s.awaitMoreProbes(20)
-	for _, n := range s.nodes {
+	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{Method: "-g"})
+	s.Start()
+	awaitMoreProbes(s.Lab, 20)
+	for _, n := range s.Nodes {
 		// One probe may be under way, and one may have been answered late.
-		if active, inactive := s.readServerCounts(n); active > 2 || active+inactive == 0 {
-			t.Errorf("probes hold %d active and %d inactive entries on %s", active, inactive, n.name)
+		if active, inactive := readServerCounts(s, n); active > 2 || active+inactive == 0 {
+			t.Errorf("probes hold %d active and %d inactive entries on %s", active, inactive, n.Name)
 		}
-		s.run(n.ns, "ipvsadm -e -t 10.9.0.100:80 -r 10.9.0.21:80 -g -x 5")
+		s.RunIn(n.NS, "ipvsadm -e -t 10.9.0.100:80 -r 10.9.0.21:80 -g -x 5")
 	}
-	s.eventually("probes hold no entries", func() string {
-		for _, n := range s.nodes {
-			if active, inactive := s.readServerCounts(n); active+inactive > 0 {
-				return fmt.Sprintf("%d active and %d inactive on %s", active, inactive, n.name)
+	s.Eventually("probes hold no entries", func() string {
+		for _, n := range s.Nodes {
+			if active, inactive := readServerCounts(s, n); active+inactive > 0 {
+				return fmt.Sprintf("%d active and %d inactive on %s", active, inactive, n.Name)
 			}
 		}
 		return ""
 	})
-	s.checkNobodyWasBlamed()
+	checkNobodyWasBlamed(s.Lab)
 }
 
 // Scheduler sh sends one of two directors to a dead real server, through either director.
 func TestSourceHashingToDeadServerBlamesNeitherOfTwo(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
-	s := newGraySite(t, graySiteOptions{method: "-g"})
-	for _, n := range s.nodes {
-		s.run(n.ns, "ipvsadm -E -s sh -t 10.9.0.100:80")
+	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{Method: "-g"})
+	for _, n := range s.Nodes {
+		s.RunIn(n.NS, "ipvsadm -E -s sh -t 10.9.0.100:80")
 		// No machine has this address.
-		s.run(n.ns, "ipvsadm -a -t 10.9.0.100:80 -r 10.9.0.22:80 -g")
+		s.RunIn(n.NS, "ipvsadm -a -t 10.9.0.100:80 -r 10.9.0.22:80 -g")
 	}
-	s.start()
-	defer s.checkNobodyWasBlamed()
-	for _, n := range s.nodes {
-		n.awaitExit("health", 2, "checkd check --probe")
+	s.Start()
+	defer checkNobodyWasBlamed(s.Lab)
+	for _, n := range s.Nodes {
+		n.AwaitExit("health", 2, "checkd check --probe")
 	}
-	s.awaitMoreProbes(10)
+	awaitMoreProbes(s.Lab, 10)
 }
 
 // A switch that has never flooded is the first cause that health names, and the servers are not
@@ -210,12 +211,12 @@ func TestSourceHashingToDeadServerBlamesNeitherOfTwo(t *testing.T) {
 func TestHealthBeginsWithSwitchThatDoesNotFlood(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	s := newGraySite(t, graySiteOptions{})
-	s.dropAtSwitch("egress", "ether daddr 02:00:5e:00:01:01", s.nodes...)
-	s.startEach()
-	for _, n := range s.nodes {
-		n.awaitExit("health", 2, "probably the switch does not flood")
-		if out, _ := n.saru("health"); strings.Contains(out, "server") {
+	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{})
+	s.DropAtSwitch("egress", "ether daddr 02:00:5e:00:01:01", s.Nodes...)
+	s.StartEach()
+	for _, n := range s.Nodes {
+		n.AwaitExit("health", 2, "probably the switch does not flood")
+		if out, _ := n.Saru("health"); strings.Contains(out, "server") {
 			t.Errorf("health suspects the servers: %s", out)
 		}
 	}
@@ -236,21 +237,21 @@ func TestOutageOfRouterCountsAgainstNobody(t *testing.T) {
 }
 
 func checkOutagesOfRouter(t *testing.T, lease string) {
-	s := newGraySite(t, graySiteOptions{shareKeys: "mode = 'single'\nprefer = ['d1']"})
-	s.editConfig(fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = %q", lease))
-	router := s.newNS()
-	s.plug(router, "br0", "router", "10.9.0.252")
-	s.run(router, "sysctl -qw net.ipv4.ip_forward=1")
-	for _, n := range s.nodes {
-		s.run(n.ns, "ip route add default via 10.9.0.252")
+	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{ShareKeys: "mode = 'single'\nprefer = ['d1']"})
+	s.EditConfig(fmt.Sprintf("lease = %q", sarulab.Pace.Lease), fmt.Sprintf("lease = %q", lease))
+	router := s.NewNS()
+	s.Plug(router, "br0", "router", "10.9.0.252")
+	s.RunIn(router, "sysctl -qw net.ipv4.ip_forward=1")
+	for _, n := range s.Nodes {
+		s.RunIn(n.NS, "ip route add default via 10.9.0.252")
 	}
-	s.startEach()
-	s.nodes[1].awaitLogText("the router passes probes on")
+	s.StartEach()
+	s.Nodes[1].AwaitLogText("the router passes probes on")
 	for i := range 3 {
 		time.Sleep(7*time.Second + time.Duration(i)*time.Second)
-		s.run(s.switchNS, "ip link set router nomaster")
+		s.RunIn(s.SwitchNS, "ip link set router nomaster")
 		time.Sleep(6 * time.Second)
-		s.run(s.switchNS, "ip link set router master br0")
+		s.RunIn(s.SwitchNS, "ip link set router master br0")
 	}
-	s.checkNobodyWasBlamed()
+	checkNobodyWasBlamed(s.Lab)
 }

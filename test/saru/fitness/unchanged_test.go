@@ -1,4 +1,4 @@
-package main
+package fitness
 
 import (
 	"net"
@@ -7,6 +7,7 @@ import (
 
 	"saru/internal/saru/verdict"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // The installations of this file work under 0.3.0, and must stay healthy.
@@ -15,46 +16,46 @@ import (
 func TestDirectorThatNeverNeededDefaultRouteKeepsClients(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newRemoteClientLab(t, 2, "mode = 'flood'")
-	l.must(l.nodes[1].sh("ip route del default; ip route add 198.51.100.0/24 via 10.9.0.9"))
-	l.startEach()
-	time.Sleep(pastLingering)
-	l.checkVerdictStays(3*time.Second, verdict.Healthy)
-	l.awaitRemoteClientsServedBy("d1", "d2")
+	l := sarulab.NewRemoteClientLab(t, 2, "mode = 'flood'")
+	l.Must(l.Nodes[1].Sh("ip route del default; ip route add 198.51.100.0/24 via 10.9.0.9"))
+	l.StartEach()
+	time.Sleep(sarulab.PastLingering)
+	l.CheckVerdictStays(3*time.Second, verdict.Healthy)
+	awaitRemoteClientsServedBy(l, "d1", "d2")
 }
 
 func TestDirectorThatServesWithoutListenerKeepsClients(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "probe_ports = [8080]")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.serveInContainer(d1)
-	l.serveInGo(d2.ns, d2.name)
-	d1.start()
-	l.awaitBuckets("d1 serves", l.sharedBy(1))
-	l.hold(d1)
-	d2.start()
-	time.Sleep(pastLingering)
-	l.checkVerdictStays(3*time.Second, verdict.Healthy)
-	l.hold(d1, d2)
+	l := sarulab.NewKeepLab(t, 2, "flood", "probe_ports = [8080]")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.ServeInContainer(d1)
+	l.ServeInGo(d2.NS, d2.Name)
+	d1.Start()
+	l.AwaitBuckets("d1 serves", l.SharedBy(1))
+	l.Hold(d1)
+	d2.Start()
+	time.Sleep(sarulab.PastLingering)
+	l.CheckVerdictStays(3*time.Second, verdict.Healthy)
+	l.Hold(d1, d2)
 }
 
 // Clients call port 7000. Only d1 also has an administrator's web page.
 func TestUnrelatedListenerOfOneDirectorIsNotMissedOnOther(t *testing.T) {
 	need.Long(t)
 	l := newOwnerLab(t, 2, "", "")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	defer l.startNameServers("tcp4", ":7000").close()
-	l.serveHTTP(d1.ns, ":8080", "admin")
-	l.must(d2.sh("echo 0 >/proc/sys/net/ipv4/ip_forward"))
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	defer l.StartNameServers("tcp4", ":7000").Close()
+	l.ServeHTTP(d1.NS, ":8080", "admin")
+	l.Must(d2.Sh("echo 0 >/proc/sys/net/ipv4/ip_forward"))
 	l.startInOrder()
-	d2.awaitLevel(verdict.Healthy)
+	d2.AwaitLevel(verdict.Healthy)
 	l.checkShareStaysAt(d1, 5*time.Second)
-	l.must(d1.command("move", "1", "d2"))
+	l.Must(d1.Command("move", "1", "d2"))
 	l.checkShareStaysAt(d2, 8*time.Second)
-	l.must(inNamespace(l.client, func() error {
-		_, err := fetchName("tcp4", ":0", net.JoinHostPort(vip4, "7000"))
+	l.Must(sarulab.InNamespace(l.client, func() error {
+		_, err := sarulab.FetchName("tcp4", ":0", net.JoinHostPort(sarulab.VIP4, "7000"))
 		return err
 	}))
-	l.checkVerdictStays(time.Second, verdict.Healthy)
+	l.CheckVerdictStays(time.Second, verdict.Healthy)
 }

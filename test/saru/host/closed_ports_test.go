@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"regexp"
@@ -6,20 +6,21 @@ import (
 	"testing"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
 	need.Packages(t, "nftables")
 	t.Parallel()
-	l := newLab(t, 2, "")
-	l.writeBesideConfig("syncd.toml", "sync = { peers = ['10.9.0.2', '10.9.0.3'], key_file = '"+l.dir+"/key' }")
-	d1 := l.nodes[0]
+	l := sarulab.New(t, 2, "")
+	l.WriteBesideConfig("syncd.toml", "sync = { peers = ['10.9.0.2', '10.9.0.3'], key_file = '"+l.Dir+"/key' }")
+	d1 := l.Nodes[0]
 	load := func(rules string) {
-		l.script(d1.ns, "nft 'flush ruleset; table inet wall { chain inward { type filter hook input priority 0; %s; }; }'", rules)
+		l.Script(d1.NS, "nft 'flush ruleset; table inet wall { chain inward { type filter hook input priority 0; %s; }; }'", rules)
 	}
 	findClosed := func() string {
 		// The kernel may lack IPVS, which makes the check fail for another reason.
-		out, _ := d1.saru("check")
+		out, _ := d1.Saru("check")
 		if !strings.Contains(out, "UDP 8848 on lo") {
 			t.Fatalf("the openings lack lo:\n%s", out)
 		}
@@ -42,10 +43,10 @@ func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
 	}
 
 	// The remedy must reach that chain, although its policy accepts.
-	rules, err := d1.saru("check", "--firewall", "nft")
-	l.must(err)
-	l.writeBesideConfig("rules.nft", rules)
-	l.run(d1.ns, "nft -f "+l.dir+"/rules.nft")
+	rules, err := d1.Saru("check", "--firewall", "nft")
+	l.Must(err)
+	l.WriteBesideConfig("rules.nft", rules)
+	l.RunIn(d1.NS, "nft -f "+l.Dir+"/rules.nft")
 	if got := findClosed(); got != "" {
 		t.Errorf("with the printed rules, closed are %s:\n%s", got, rules)
 	}
@@ -53,13 +54,13 @@ func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
 
 func TestRulesForClosedPortsKeepBansAndCanBeRenewed(t *testing.T) {
 	need.Packages(t, "nftables")
-	l := newLab(t, 2, "")
-	d1 := l.nodes[0]
-	l.script(d1.ns, "nft 'table inet filter { chain input { type filter hook input priority 0; ip saddr 192.0.2.1 drop; udp dport 7947 drop; }; }'")
+	l := sarulab.New(t, 2, "")
+	d1 := l.Nodes[0]
+	l.Script(d1.NS, "nft 'table inet filter { chain input { type filter hook input priority 0; ip saddr 192.0.2.1 drop; udp dport 7947 drop; }; }'")
 	// The rules are printed again after each new node, when the earlier ones are in force.
 	for _, round := range []string{"at first", "with the rules in force"} {
-		rules, err := d1.saru("check", "--firewall", "nft")
-		l.must(err)
+		rules, err := d1.Saru("check", "--firewall", "nft")
+		l.Must(err)
 		if !strings.Contains(rules, "insert rule inet filter input jump") || !strings.Contains(rules, "7946-7947") {
 			t.Fatalf("%s: the port stays closed:\n%s", round, rules)
 		}
@@ -68,7 +69,7 @@ func TestRulesForClosedPortsKeepBansAndCanBeRenewed(t *testing.T) {
 				t.Errorf("%s: a banned host passes by: %s", round, line)
 			}
 		}
-		l.writeBesideConfig("rules.nft", rules)
-		l.run(d1.ns, "nft -f "+l.dir+"/rules.nft")
+		l.WriteBesideConfig("rules.nft", rules)
+		l.RunIn(d1.NS, "nft -f "+l.Dir+"/rules.nft")
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"encoding/binary"
@@ -14,16 +14,17 @@ import (
 	"github.com/vishvananda/netns"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // A firewallStarter starts a real firewall on a director, which drops all that it is not told to
 // accept. It returns a function that applies printed rules.
-type firewallStarter func(n *node) (apply func(rules string))
+type firewallStarter func(n *sarulab.Node) (apply func(rules string))
 
 // startNftFirewall makes two tables that drop, one by its policy and one by its last rule. A third
 // only bans a host.
-func startNftFirewall(n *node) func(string) {
-	load := func(rules string) { n.must(n.sh("nft -f - <<'END'\n" + rules + "\nEND")) }
+func startNftFirewall(n *sarulab.Node) func(string) {
+	load := func(rules string) { n.Must(n.Sh("nft -f - <<'END'\n" + rules + "\nEND")) }
 	load(`table inet mine {
 		chain incoming { type filter hook input priority 0; policy drop; ct state invalid drop; }
 		chain passing { type filter hook forward priority 0; policy drop; ct state invalid drop; }
@@ -34,56 +35,49 @@ func startNftFirewall(n *node) func(string) {
 	return load
 }
 
-func startIptablesFirewall(n *node) func(string) {
-	n.must(n.sh("iptables -t raw -A PREROUTING -s 10.9.0.66 -j DROP"))
-	n.must(n.sh(`for p in iptables ip6tables; do for c in INPUT FORWARD OUTPUT; do $p -P $c DROP; $p -A $c -m conntrack --ctstate INVALID -j DROP; done; done`))
+func startIptablesFirewall(n *sarulab.Node) func(string) {
+	n.Must(n.Sh("iptables -t raw -A PREROUTING -s 10.9.0.66 -j DROP"))
+	n.Must(n.Sh(`for p in iptables ip6tables; do for c in INPUT FORWARD OUTPUT; do $p -P $c DROP; $p -A $c -m conntrack --ctstate INVALID -j DROP; done; done`))
 	isApplied := false
 	return func(rules string) {
 		if !isApplied {
-			n.must(n.sh(rules))
+			n.Must(n.Sh(rules))
 			isApplied = true
 			return
 		}
 		// A client would be refused if any command of the repetition left other rules behind.
-		n.exec("bash", "-ec", `list() { iptables -S; ip6tables -S; }; before=$(list); trap '[ "$(list)" = "$before" ] || exit 1' DEBUG`+"\n"+rules+"\ntrue")
+		n.Exec("bash", "-ec", `list() { iptables -S; ip6tables -S; }; before=$(list); trap '[ "$(list)" = "$before" ] || exit 1' DEBUG`+"\n"+rules+"\ntrue")
 	}
 }
 
-func startUfw(n *node) func(string) {
+func startUfw(n *sarulab.Node) func(string) {
 	dir := n.TempDir()
-	n.must(n.sh("cp -a /etc/ufw/. " + dir))
+	n.Must(n.Sh("cp -a /etc/ufw/. " + dir))
 	run := func(script string) {
-		n.exec("unshare", "--mount", "sh", "-ec", "mount --bind "+dir+" /etc/ufw; mount -t tmpfs none /run\n"+script)
+		n.Exec("unshare", "--mount", "sh", "-ec", "mount --bind "+dir+" /etc/ufw; mount -t tmpfs none /run\n"+script)
 	}
 	run("ufw deny from 10.9.0.66; ufw --force enable")
 	return run
 }
 
-func startFirewalld(n *node) func(string) {
-	config, bus := n.TempDir(), "unix:path="+filepath.Join(n.dir, "bus")
+func startFirewalld(n *sarulab.Node) func(string) {
+	config, bus := n.TempDir(), "unix:path="+filepath.Join(n.Dir, "bus")
 	setBus := "export DBUS_SYSTEM_BUS_ADDRESS=" + bus + "\n"
 	// firewalld sets the mode of its log to 0640, even if that is /dev/null.
-	firewalld := "firewalld --nofork --nopid --log-file " + filepath.Join(n.dir, "firewalld.log") + " --system-config " + config
+	firewalld := "firewalld --nofork --nopid --log-file " + filepath.Join(n.Dir, "firewalld.log") + " --system-config " + config
 	for _, command := range []string{"dbus-daemon --session --nofork --nopidfile --address=" + bus, firewalld} {
 		cmd := exec.Command("sh", "-c", setBus+"exec "+command)
-		n.must(inNamespace(n.ns, cmd.Start))
+		n.Must(sarulab.InNamespace(n.NS, cmd.Start))
 		n.Cleanup(func() {
 			// The process may have ended already.
 			_ = cmd.Process.Kill()
 			_ = cmd.Wait()
 		})
-		n.eventually("the bus exists", func() string { return complaintOf(n.sh("test -S " + filepath.Join(n.dir, "bus"))) })
+		n.Eventually("the bus exists", func() string { return sarulab.ComplaintOf(n.Sh("test -S " + filepath.Join(n.Dir, "bus"))) })
 	}
-	n.eventually("firewalld runs", func() string { return complaintOf(n.sh(setBus + "sleep 2; firewall-cmd --state")) })
-	n.must(n.sh(setBus + `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address=10.9.0.66 drop'`))
-	return func(rules string) { n.must(n.sh(setBus + rules)) }
-}
-
-func complaintOf(err error) string {
-	if err != nil {
-		return err.Error()
-	}
-	return ""
+	n.Eventually("firewalld runs", func() string { return sarulab.ComplaintOf(n.Sh(setBus + "sleep 2; firewall-cmd --state")) })
+	n.Must(n.Sh(setBus + `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address=10.9.0.66 drop'`))
+	return func(rules string) { n.Must(n.Sh(setBus + rules)) }
 }
 
 // A testSegment is a TCP segment that belongs to no connection.
@@ -132,10 +126,10 @@ func (s *testSegment) send() error {
 }
 
 // checkSegments sends the testSegments, and sees which of them get as far as IPVS's place in the hooks.
-func (n *node) checkSegments(host netns.NsHandle, isOpen bool) {
+func checkSegments(n *sarulab.Node, host netns.NsHandle, isOpen bool) {
 	n.Helper()
 	const sets = "set before { type inet_service . inet_service; flags dynamic; }; set after { type inet_service . inet_service; flags dynamic; };"
-	n.must(n.sh(`nft -f - <<'END'
+	n.Must(n.Sh(`nft -f - <<'END'
 add table ip watch; delete table ip watch
 table ip watch { ` + sets + `
 	chain pre { type filter hook prerouting priority -400; add @before { tcp sport . tcp dport }; }
@@ -146,12 +140,12 @@ END`))
 	key := func(s testSegment) string {
 		return fmt.Sprint(" ", netip.MustParseAddrPort(s.from).Port(), " . ", netip.MustParseAddrPort(s.to).Port())
 	}
-	list := func(set string) string { return unwrap(n.run(n.ns, "nft list set ip watch "+set)) }
-	n.eventually("the segments arrive", func() string {
+	list := func(set string) string { return sarulab.Unwrap(n.RunIn(n.NS, "nft list set ip watch "+set)) }
+	n.Eventually("the segments arrive", func() string {
 		arrived, missing := list("before"), ""
 		for _, s := range testSegments {
 			if !strings.Contains(arrived, key(s)) {
-				n.must(inNamespace(host, s.send))
+				n.Must(sarulab.InNamespace(host, s.send))
 				missing = s.name
 			}
 		}
@@ -167,16 +161,16 @@ END`))
 
 // checkReachesServer connects to a real server as a check does. Under NAT the answer has the same
 // source as the replies to clients.
-func (n *node) checkReachesServer(server netns.NsHandle, addr string) {
+func checkReachesServer(n *sarulab.Node, server netns.NsHandle, addr string) {
 	n.Helper()
-	n.must(inNamespace(server, func() error {
+	n.Must(sarulab.InNamespace(server, func() error {
 		ln, err := net.Listen("tcp", addr)
 		if err == nil {
 			n.Cleanup(func() { ln.Close() })
 		}
 		return err
 	}))
-	n.must(inNamespace(n.ns, func() error {
+	n.Must(sarulab.InNamespace(n.NS, func() error {
 		c, err := net.DialTimeout("tcp", addr, 20*time.Second)
 		if err != nil {
 			return err
@@ -213,25 +207,25 @@ func TestPrintedFirewallRulesSufficeForFirewalld(t *testing.T) {
 func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewallStarter) {
 	need.Target(t, "test-firewalls")
 	t.Parallel()
-	l := newLab(t, 2, "")
-	l.editConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'auto'\nprobe_ports = [80]")
+	l := sarulab.New(t, 2, "")
+	l.EditConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'auto'\nprobe_ports = [80]")
 	for name, text := range map[string]string{
 		"syncd.toml": "sync = { peers = ['10.9.0.2', '10.9.0.4'], key_file = 'KEY' }\ncontrol.metrics = '10.9.0.2:9647'\nlegacy.interface = 'eth0'",
 		"checkd.toml": `cluster = { peers = ['10.9.0.2', '10.9.0.3', '10.9.0.4'], key_file = 'KEY' }
 			service = [{ listen = ['10.9.0.101:443', '10.9.0.102:21'], servers = '10.9.0.22' }, { mark = 5, servers = '10.9.0.22 forward=tun' },
 				{ listen = '10.9.0.101:8443', servers = '10.9.0.21:8080', forward = 'nat' }, { listen = '10.9.0.101:99', protocol = 'sctp', servers = '10.9.0.22' }]`,
 	} {
-		l.writeBesideConfig(name, strings.ReplaceAll(text, "KEY", filepath.Join(l.dir, "key")))
+		l.WriteBesideConfig(name, strings.ReplaceAll(text, "KEY", filepath.Join(l.Dir, "key")))
 	}
-	d1, d2, host := l.nodes[0], l.nodes[1], l.newNS()
-	l.plug(host, "br0", "host", "10.9.0.50")
-	l.script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 10.9.0.66/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
-	l.script(d1.ns, "ip addr add 10.9.0.101/32 dev lo; ip addr add 10.9.0.102/32 dev lo; ip route add 198.51.100.0/24 dev eth0; sysctl -w net.ipv4.ip_forward=1")
-	for i, n := range l.nodes {
-		l.script(n.ns, "ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2)
+	d1, d2, host := l.Nodes[0], l.Nodes[1], l.NewNS()
+	l.Plug(host, "br0", "host", "10.9.0.50")
+	l.Script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 10.9.0.66/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
+	l.Script(d1.NS, "ip addr add 10.9.0.101/32 dev lo; ip addr add 10.9.0.102/32 dev lo; ip route add 198.51.100.0/24 dev eth0; sysctl -w net.ipv4.ip_forward=1")
+	for i, n := range l.Nodes {
+		l.Script(n.NS, "ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2)
 	}
-	printRules := func(n *node, format string) string {
-		rules, err := n.saru("check", "--firewall", format)
+	printRules := func(n *sarulab.Node, format string) string {
+		rules, err := n.Saru("check", "--firewall", format)
 		if err != nil {
 			t.Fatalf("%v: %s", err, rules)
 		}
@@ -239,29 +233,29 @@ func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewall
 	}
 
 	apply := startFirewall(d1)
-	d1.checkSegments(host, false)
+	checkSegments(d1, host, false)
 	rules := printRules(d1, format)
 	// A second time must do no harm.
 	apply(rules)
 	apply(rules)
-	d1.checkSegments(host, true)
-	d1.checkReachesServer(host, "10.9.0.21:8080")
+	checkSegments(d1, host, true)
+	checkReachesServer(d1, host, "10.9.0.21:8080")
 	if strings.Contains(rules, "bans") {
 		t.Errorf("the rules overrule a list of banned hosts:\n%s", rules)
 	}
 
 	applyOnD2 := startNftFirewall(d2)
 	applyOnD2(printRules(d2, "nft"))
-	l.startNameServers("tcp", ":80")
-	l.start()
-	for _, n := range l.nodes {
-		n.awaitHealth(0, answersClients)
+	l.StartNameServers("tcp", ":80")
+	l.Start()
+	for _, n := range l.Nodes {
+		n.AwaitHealth(0, sarulab.AnswersClients)
 	}
 	for from, to := range map[string]string{"10.9.0.50": "10.9.0.100:80", "[2001:db8:9::50]": "[2001:db8:9::100]:80"} {
 		first := 20000
-		l.eventually("both answer at "+to, func() string {
+		l.Eventually("both answer at "+to, func() string {
 			first += 30
-			if by := l.countAnswers(host, "tcp", from, to, first, first+29); len(by) != 2 || by["d1"] == 0 || by["d2"] == 0 {
+			if by := l.CountAnswers(host, "tcp", from, to, first, first+29); len(by) != 2 || by["d1"] == 0 || by["d2"] == 0 {
 				return fmt.Sprint(by)
 			}
 			return ""

@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"bufio"
@@ -12,6 +12,7 @@ import (
 
 	"saru/test/datagrams"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // The real firewalld starts beside saru, is reloaded and exits. Its rules come and go in
@@ -23,16 +24,16 @@ func TestFirewalldDoesNotDisturbShare(t *testing.T) {
 	need.Packages(t, "firewalld", "dbus-daemon", "iptables")
 	need.Long(t)
 	need.Target(t, "test-firewalls")
-	l := newLab(t, 2, "")
-	l.start()
-	before := l.admittedPackets()
-	stop := l.startTraffic()
+	l := sarulab.New(t, 2, "")
+	l.Start()
+	before := admittedPackets(l)
+	stop := l.StartTraffic()
 	defer stop()
-	d1 := l.nodes[0]
-	closed := d1.watchTable("firewalld_policy_drop")
-	config, bus := filepath.Join(l.dir, "firewalld"), "unix:path="+filepath.Join(l.dir, "bus")
-	l.must(os.Mkdir(config, 0o755))
-	for _, port := range []string{fmt.Sprintf("%d/udp", servicePort), "7946/tcp", "7946/udp", "7947/udp"} {
+	d1 := l.Nodes[0]
+	closed := watchTable(d1, "firewalld_policy_drop")
+	config, bus := filepath.Join(l.Dir, "firewalld"), "unix:path="+filepath.Join(l.Dir, "bus")
+	l.Must(os.Mkdir(config, 0o755))
+	for _, port := range []string{fmt.Sprintf("%d/udp", sarulab.ServicePort), "7946/tcp", "7946/udp", "7947/udp"} {
 		out, err := exec.Command("firewall-offline-cmd", "--system-config", config, "--zone=public", "--add-port="+port).CombinedOutput()
 		if err != nil {
 			t.Fatalf("firewall-offline-cmd: %v: %s", err, out)
@@ -41,7 +42,7 @@ func TestFirewalldDoesNotDisturbShare(t *testing.T) {
 	daemon := func(args ...string) *exec.Cmd {
 		cmd := exec.Command(args[0], args[1:]...)
 		cmd.Env = append(os.Environ(), "DBUS_SYSTEM_BUS_ADDRESS="+bus)
-		l.must(inNamespace(d1.ns, cmd.Start))
+		l.Must(sarulab.InNamespace(d1.NS, cmd.Start))
 		t.Cleanup(func() {
 			// The process may have ended already.
 			_ = cmd.Process.Kill()
@@ -60,50 +61,50 @@ func TestFirewalldDoesNotDisturbShare(t *testing.T) {
 		return nil
 	}
 	mark := time.Now()
-	l.eventually("firewalld runs", func() string {
+	l.Eventually("firewalld runs", func() string {
 		if err := ask("--state"); err != nil {
 			return err.Error()
 		}
 		return ""
 	})
 	for _, how := range []string{"--reload", "--complete-reload", "--reload"} {
-		l.must(ask(how))
+		l.Must(ask(how))
 	}
-	l.must(firewalld.Process.Signal(os.Interrupt))
+	l.Must(firewalld.Process.Signal(os.Interrupt))
 	// Its exit status does not matter.
 	_ = firewalld.Wait()
-	l.awaitBuckets("two share still", l.sharedBy(2))
-	whole := l.logTraffic("firewalld", mark)
+	l.AwaitBuckets("two share still", l.SharedBy(2))
+	whole := l.LogTraffic("firewalld", mark)
 	stop()
 	var during datagrams.Summary
 	spans := closed()
 	for _, c := range spans {
 		// late is by how much 'nft monitor' may be late.
 		const late = 50 * time.Millisecond
-		s := l.ledger.Between(c[0].Add(-late), c[1].Add(late))
+		s := l.Ledger.Between(c[0].Add(-late), c[1].Add(late))
 		during.Sent, during.Lost = during.Sent+s.Sent, during.Lost+s.Lost
 	}
-	sent, _ := l.ledger.Counts()
+	sent, _ := l.Ledger.Counts()
 	t.Logf("firewalld closed %d times; %d of %d datagrams were lost meanwhile, %d of %d at other times; %d of %d were admitted",
-		len(spans), during.Lost, during.Sent, whole.Lost-during.Lost, whole.Sent-during.Sent, l.admittedPackets()-before, sent)
+		len(spans), during.Lost, during.Sent, whole.Lost-during.Lost, whole.Sent-during.Sent, admittedPackets(l)-before, sent)
 	if other := whole.Lost - during.Lost; whole.By["d1"] == 0 || other > whole.Sent/200 {
 		t.Errorf("%d of %d datagrams lost while firewalld was not loading rules, accepted by %v", other, whole.Sent-during.Sent, whole.By)
 	}
-	if refused := sent - int(l.admittedPackets()-before); refused > sent/200 {
+	if refused := sent - int(admittedPackets(l)-before); refused > sent/200 {
 		t.Errorf("%d of %d datagrams were not admitted", refused, sent)
 	}
-	if st, err := d1.status(); err != nil || st.Filter.TimesReplaced > 0 || !st.Filter.IsIntact {
+	if st, err := d1.Status(); err != nil || st.Filter.TimesReplaced > 0 || !st.Filter.IsIntact {
 		t.Errorf("firewalld touched the table: %+v, %v", st.Filter, err)
 	}
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // admittedPackets returns how many packets the directors' filters have admitted.
-func (l *lab) admittedPackets() (n uint64) {
+func admittedPackets(l *sarulab.Lab) (n uint64) {
 	l.Helper()
-	for _, d := range l.nodes {
-		st, err := d.status()
-		l.must(err)
+	for _, d := range l.Nodes {
+		st, err := d.Status()
+		l.Must(err)
 		n += st.Filter.AcceptedPackets
 	}
 	return n
@@ -111,12 +112,12 @@ func (l *lab) admittedPackets() (n uint64) {
 
 // watchTable records the periods in which n's kernel has the named table of family inet. The
 // returned function ends the watch, and returns the periods.
-func (n *node) watchTable(name string) (spans func() [][2]time.Time) {
+func watchTable(n *sarulab.Node, name string) (spans func() [][2]time.Time) {
 	n.Helper()
 	cmd := exec.Command("nft", "monitor", "tables")
 	out, err := cmd.StdoutPipe()
-	n.must(err)
-	n.must(inNamespace(n.ns, cmd.Start))
+	n.Must(err)
+	n.Must(sarulab.InNamespace(n.NS, cmd.Start))
 	done := make(chan struct{})
 	var all [][2]time.Time
 	go func() {

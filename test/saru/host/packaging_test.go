@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"errors"
@@ -12,30 +12,8 @@ import (
 	"testing"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
-
-const packagingDir = "../../packaging"
-
-// unitValue returns the value of a key of saru's systemd unit.
-func unitValue(t *testing.T, key string) string {
-	t.Helper()
-	return systemdValue(t, "saru.service", key)
-}
-
-func systemdValue(t *testing.T, file, key string) string {
-	t.Helper()
-	b, err := os.ReadFile(packagingDir + "/systemd/" + file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(b)) {
-		if value, ok := strings.CutPrefix(strings.TrimSpace(line), key+"="); ok {
-			return value
-		}
-	}
-	t.Fatalf("%s has no %s", file, key)
-	return ""
-}
 
 // unitMountWrapper returns a command that runs another one with /proc/sys mounted as under the
 // unit: read-only (ProtectKernelTunables), except for some folders.
@@ -44,10 +22,10 @@ func unitMountWrapper(t *testing.T) []string {
 	mount := func(path, mode string) {
 		fmt.Fprintf(&steps, "mount --bind %[1]s %[1]s && mount -o remount,bind,%[2]s %[1]s && ", path, mode)
 	}
-	if unitValue(t, "ProtectKernelTunables") == "yes" {
+	if sarulab.UnitValue(t, "ProtectKernelTunables") == "yes" {
 		mount("/proc/sys", "ro")
 	}
-	for _, path := range strings.Fields(unitValue(t, "ReadWritePaths")) {
+	for _, path := range strings.Fields(sarulab.UnitValue(t, "ReadWritePaths")) {
 		if strings.HasPrefix(path, "/proc/sys/") {
 			mount(path, "rw")
 		}
@@ -60,7 +38,7 @@ func unitMountWrapper(t *testing.T) []string {
 // write sysctls outside the network's.
 func TestDaemonServesInSystemdUnitSandbox(t *testing.T) {
 	const key = "CapabilityBoundingSet"
-	unit, dropIn := unitValue(t, key), systemdValue(t, "saru-bpf.conf", key)
+	unit, dropIn := sarulab.UnitValue(t, key), sarulab.SystemdValue(t, "saru-bpf.conf", key)
 	t.Run("nftables", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'nftables'", unit) })
 	t.Run("bpf", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit) })
 	t.Run("bpf with the drop-in", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
@@ -68,45 +46,42 @@ func TestDaemonServesInSystemdUnitSandbox(t *testing.T) {
 
 func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {
 	need.Programs(t, "setpriv")
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	l.editConfig("[share]", "[share]\n"+share)
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	l.EditConfig("[share]", "[share]\n"+share)
 	var caps []string
 	for _, c := range strings.Fields(capabilities) {
 		caps = append(caps, "+"+strings.ToLower(strings.TrimPrefix(c, "CAP_")))
 	}
-	expect := d.startNotifying(append(unitMountWrapper(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
+	expect := d.StartNotifying(append(unitMountWrapper(t), "setpriv", "--no-new-privs", "--bounding-set", "-all,"+strings.Join(caps, ","))...)
 	expect("READY=1")
-	l.awaitBuckets("serves", l.sharedBy(1))
+	l.AwaitBuckets("serves", l.SharedBy(1))
 	expect(strings.Repeat("WATCHDOG=1\n", 3))
 	expect("STATUS=healthy")
-	if st, err := d.status(); err != nil || !st.Engine.HasRealtimePriority {
+	if st, err := d.Status(); err != nil || !st.Engine.HasRealtimePriority {
 		t.Errorf("no real-time class under the unit's rules: %+v, %v", st, err)
 	}
-	pattern, err := os.OpenFile(fmt.Sprintf("/proc/%d/root/proc/sys/kernel/core_pattern", d.cmd.Process.Pid), os.O_WRONLY|os.O_APPEND, 0)
+	pattern, err := os.OpenFile(fmt.Sprintf("/proc/%d/root/proc/sys/kernel/core_pattern", d.Cmd.Process.Pid), os.O_WRONLY|os.O_APPEND, 0)
 	if !errors.Is(err, syscall.EROFS) {
 		t.Errorf("saru can set the program that a crash runs: %v", err)
 		pattern.Close()
 	}
-	d.signal(syscall.SIGTERM)
+	d.Signal(syscall.SIGTERM)
 	expect("STOPPING=1")
-	if code := d.wait(); code != 0 {
+	if code := d.Wait(); code != 0 {
 		t.Errorf("exit status %d after SIGTERM", code)
 	}
-	l.checkKernelIsClean(d)
+	l.CheckKernelIsClean(d)
 }
 
 // systemd itself finds nothing wrong with the unit.
 func TestUnitsPassSystemdAnalyze(t *testing.T) {
 	need.Packages(t, "systemd")
-	b, err := os.ReadFile(packagingDir + "/systemd/saru.service")
+	b, err := os.ReadFile(sarulab.PackagingDir + "/systemd/saru.service")
 	if err != nil {
 		t.Fatal(err)
 	}
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	exe := sarulab.Program(t)
 	unit := filepath.Join(t.TempDir(), "saru.service")
 	text := strings.ReplaceAll(string(b), "/usr/sbin/saru", exe)
 	if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {
@@ -129,7 +104,7 @@ func TestUnitsPassSystemdAnalyze(t *testing.T) {
 // as the binary. It returns the unit's path.
 func writeSleepUnit(t *testing.T, dir, exe string) string {
 	t.Helper()
-	b, err := os.ReadFile(packagingDir + "/systemd/saru-sleep.service")
+	b, err := os.ReadFile(sarulab.PackagingDir + "/systemd/saru-sleep.service")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,16 +118,15 @@ func writeSleepUnit(t *testing.T, dir, exe string) string {
 // The script for SysV init starts saru, shows its status, and stops it.
 func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 	need.Programs(t, "start-stop-daemon")
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	exe, err := os.Executable()
-	l.must(err)
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	exe := sarulab.Program(t)
 	script := func(args ...string) (string, int) {
-		cmd := exec.Command("sh", append([]string{packagingDir + "/sysv/saru"}, args...)...)
-		cmd.Env = append(os.Environ(), runMainEnv+"=1", "DAEMON="+exe, "CONFIG="+d.conf, "PIDFILE="+l.dir+"/pid")
+		cmd := exec.Command("sh", append([]string{sarulab.PackagingDir + "/sysv/saru"}, args...)...)
+		cmd.Env = append(os.Environ(), sarulab.RunMainEnv+"=1", "DAEMON="+exe, "CONFIG="+d.Conf, "PIDFILE="+l.Dir+"/pid")
 		var out strings.Builder
 		cmd.Stdout, cmd.Stderr = &out, &out
-		if err := inNamespace(d.ns, cmd.Run); err != nil && cmd.ProcessState == nil {
+		if err := sarulab.InNamespace(d.NS, cmd.Run); err != nil && cmd.ProcessState == nil {
 			t.Fatal(err)
 		}
 		return out.String(), cmd.ProcessState.ExitCode()
@@ -161,14 +135,14 @@ func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 		t.Errorf("status before the start: %d %s", code, out)
 	}
 	// A late address must not hold up the boot.
-	l.run(d.ns, "ip addr flush dev eth0")
+	l.RunIn(d.NS, "ip addr flush dev eth0")
 	if out, code := script("start"); code != 0 {
 		t.Fatalf("start: %d %s", code, out)
 	}
 	t.Cleanup(func() { script("stop") })
-	l.run(d.ns, "ip addr add 10.9.0.2/24 dev eth0")
-	l.awaitBuckets("serves", func(map[string]int) bool {
-		st, err := d.status()
+	l.RunIn(d.NS, "ip addr add 10.9.0.2/24 dev eth0")
+	l.AwaitBuckets("serves", func(map[string]int) bool {
+		st, err := d.Status()
 		return err == nil && st.Share.OpenBuckets == 256
 	})
 	for _, args := range []string{"status", "start", "reload"} {
@@ -176,7 +150,7 @@ func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 			t.Errorf("%s: %d %s", args, code, out)
 		}
 	}
-	if out, err := d.saru("events"); err != nil || !strings.Contains(out, "saru.toml was reloaded") {
+	if out, err := d.Saru("events"); err != nil || !strings.Contains(out, "saru.toml was reloaded") {
 		t.Errorf("after a reload: %v %s", err, out)
 	}
 	if out, code := script("stop"); code != 0 {
@@ -185,10 +159,10 @@ func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 	if out, code := script("status"); code == 0 {
 		t.Errorf("status after the stop: %d %s", code, out)
 	}
-	l.checkKernelIsClean(d)
-	b, err := os.ReadFile(d.conf)
-	l.must(err)
-	l.must(os.WriteFile(d.conf, append(b, "colour = 1\n"...), 0o600))
+	l.CheckKernelIsClean(d)
+	b, err := os.ReadFile(d.Conf)
+	l.Must(err)
+	l.Must(os.WriteFile(d.Conf, append(b, "colour = 1\n"...), 0o600))
 	if out, code := script("start"); code != 2 || !strings.Contains(out, "colour") {
 		t.Errorf("start with a bad configuration: %d %s", code, out)
 	}
@@ -197,7 +171,7 @@ func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 // packagedWords returns the words of all lines of a packaged file that begin with key.
 func packagedWords(t *testing.T, file, key string) (words []string) {
 	t.Helper()
-	text, err := os.ReadFile(packagingDir + "/" + file)
+	text, err := os.ReadFile(sarulab.PackagingDir + "/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}

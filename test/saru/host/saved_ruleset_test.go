@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"testing"
@@ -6,6 +6,7 @@ import (
 	"saru/internal/saru/verdict"
 	"saru/test/fixture/nfttest"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // The ruleset is saved while d1 has all buckets, and loaded when it has none.
@@ -15,29 +16,29 @@ func TestDirectorReplacesSavedCopyOfItsTables(t *testing.T) {
 	for name, keys := range map[string]string{"single": "mode = 'single'\nlocal = 'owner'", "auto": "mode = 'auto'"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newModeLab(t, 2, keys)
-			d1, d2 := l.nodes[0], l.nodes[1]
-			drain := func(drained, other *node) {
-				l.must(drained.command("drain"))
-				l.checkServedBy(other, vip4)
-				l.checkServedBy(other, vip6)
+			l := sarulab.NewModeLab(t, 2, keys)
+			d1, d2 := l.Nodes[0], l.Nodes[1]
+			drain := func(drained, other *sarulab.Node) {
+				l.Must(drained.Command("drain"))
+				l.CheckServedBy(other, sarulab.VIP4)
+				l.CheckServedBy(other, sarulab.VIP6)
 			}
-			l.startHealthy()
+			l.StartHealthy()
 			drain(d2, d1)
-			saved := l.run(d1.ns, "nft list ruleset")
-			if err := inNamespace(d1.ns, func() error { return nfttest.CheckListingLoads("eth0") }); err != nil {
+			saved := l.RunIn(d1.NS, "nft list ruleset")
+			if err := sarulab.InNamespace(d1.NS, func() error { return nfttest.CheckListingLoads("eth0") }); err != nil {
 				t.Fatal(err)
 			}
-			l.must(d2.command("undrain"))
-			d2.awaitVerdict(verdict.Healthy)
+			l.Must(d2.Command("undrain"))
+			d2.AwaitVerdict(verdict.Healthy)
 			drain(d1, d2)
 
-			if err := inNamespace(d1.ns, func() error { return nfttest.Load("flush ruleset\n" + saved) }); err != nil {
+			if err := sarulab.InNamespace(d1.NS, func() error { return nfttest.Load("flush ruleset\n" + saved) }); err != nil {
 				t.Fatal(err)
 			}
-			l.checkServedBy(d2, vip4)
-			l.must(d1.command("undrain"))
-			d1.awaitVerdict(verdict.Healthy)
+			l.CheckServedBy(d2, sarulab.VIP4)
+			l.Must(d1.Command("undrain"))
+			d1.AwaitVerdict(verdict.Healthy)
 			drain(d2, d1)
 		})
 	}

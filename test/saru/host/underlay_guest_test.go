@@ -1,9 +1,10 @@
-package main
+package host
 
 import (
 	"testing"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
@@ -12,19 +13,19 @@ func TestGuestReachesOwnerThroughStandbysBridge(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)
 	l := newBridgeLab(t, "single", "nftables")
-	l.editConfig("mode = 'single'", "mode = 'single'\nlocal = 'owner'\nprefer = ['d1']\nfailback = true")
-	d1 := l.nodes[0]
-	l.client = l.newNS()
-	testnet.AddPort(t, testnet.Handle(t, d1.ns), "eth0", "guest", l.client, "eth0")
-	testnet.LinkUp(t, testnet.Handle(t, l.client), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
-	l.script(d1.ns, `nft 'add chain inet docker guests { type filter hook forward priority 0; }
+	l.EditConfig("mode = 'single'", "mode = 'single'\nlocal = 'owner'\nprefer = ['d1']\nfailback = true")
+	d1 := l.Nodes[0]
+	l.Client = l.NewNS()
+	testnet.AddPort(t, testnet.Handle(t, d1.NS), "eth0", "guest", l.Client, "eth0")
+	testnet.LinkUp(t, testnet.Handle(t, l.Client), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
+	l.Script(d1.NS, `nft 'add chain inet docker guests { type filter hook forward priority 0; }
 		add rule inet docker guests meta l4proto { tcp, udp } ct state untracked drop'`)
 	l.startHealthy()
 	l.checkServedOnce()
 	l.saveUnderlayTables(d1)
 
-	l.must(d1.command("drain", "--wait", "0s"))
-	testnet.Await(t, "the move", func() bool { return d1.sh("ip addr show eth0 | grep -q "+vip4) != nil })
-	l.nodes[1].await(answersClients)
+	l.Must(d1.Command("drain", "--wait", "0s"))
+	testnet.Await(t, "the move", func() bool { return d1.Sh("ip addr show eth0 | grep -q "+sarulab.VIP4) != nil })
+	l.Nodes[1].Await(sarulab.AnswersClients)
 	l.checkDatagramsArriveOnce()
 }

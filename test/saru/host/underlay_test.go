@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"fmt"
@@ -15,29 +15,30 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
 // An underlayLab has two directors whose service is a container's published port.
 type underlayLab struct {
-	*keepLab
+	*sarulab.KeepLab
 	mode string
 	// datagramCount counts the datagrams that all containers have received.
 	datagramCount atomic.Int64
 }
 
 func newUnderlayLab(t *testing.T, mode, backend string) *underlayLab {
-	l := &underlayLab{keepLab: newKeepLab(t, 2, mode, fmt.Sprintf("backend = %q\nprobe_ports = [%s]", backend, keptPort)), mode: mode}
+	l := &underlayLab{KeepLab: sarulab.NewKeepLab(t, 2, mode, fmt.Sprintf("backend = %q\nprobe_ports = [%s]", backend, sarulab.KeptPort)), mode: mode}
 	if need.InGuest() {
 		// Four times the lease of a guest would exceed the limit.
-		l.editConfig((4 * pace.lease).String(), pace.lease.String())
+		l.EditConfig((4 * sarulab.Pace.Lease).String(), sarulab.Pace.Lease.String())
 	}
-	for _, n := range l.nodes {
-		container := l.newNS()
-		l.serveInGo(container, n.name)
+	for _, n := range l.Nodes {
+		container := l.NewNS()
+		l.ServeInGo(container, n.Name)
 		l.countDatagramsIn(container)
-		l.linkNamespaces(n.ns, container, "172.17.0", "fd00:17:")
-		l.script(n.ns, `nft 'add table inet docker; add chain inet docker ports { type nat hook prerouting priority -100; }
+		l.LinkNamespaces(n.NS, container, "172.17.0", "fd00:17:")
+		l.Script(n.NS, `nft 'add table inet docker; add chain inet docker ports { type nat hook prerouting priority -100; }
 			add rule inet docker ports fib daddr type local meta l4proto { tcp, udp } th dport 8080 dnat ip to 172.17.0.2
 			add rule inet docker ports fib daddr type local meta l4proto { tcp, udp } th dport 8080 dnat ip6 to fd00:17::2'`)
 	}
@@ -47,11 +48,11 @@ func newUnderlayLab(t *testing.T, mode, backend string) *underlayLab {
 func (l *underlayLab) countDatagramsIn(ns netns.NsHandle) {
 	for _, network := range []string{"udp4", "udp6"} {
 		var c net.PacketConn
-		l.must(inNamespace(ns, func() (err error) {
-			c, err = net.ListenPacket(network, ":"+keptPort)
+		l.Must(sarulab.InNamespace(ns, func() (err error) {
+			c, err = net.ListenPacket(network, ":"+sarulab.KeptPort)
 			return err
 		}))
-		l.goUntilCleanup(func() { c.Close() }, func() {
+		l.GoUntilCleanup(func() { c.Close() }, func() {
 			for {
 				if _, _, err := c.ReadFrom(make([]byte, 1)); err != nil {
 					return
@@ -65,23 +66,23 @@ func (l *underlayLab) countDatagramsIn(ns netns.NsHandle) {
 // stackInterfaces gives each director a new eth0 of some kind, on top of the former eth0, which it
 // renames to lower. A bond also gets port1.
 func (l *underlayLab) stackInterfaces(kind, lower string) {
-	for i, n := range l.nodes {
-		l.script(n.ns, "ip addr flush eth0; ip link set eth0 down; ip link set eth0 name %s", lower)
+	for i, n := range l.Nodes {
+		l.Script(n.NS, "ip addr flush eth0; ip link set eth0 down; ip link set eth0 name %s", lower)
 		if kind == "vlan" {
-			l.script(n.ns, "ip link add eth0 link %s type vlan id 7", lower)
-			l.script(l.switchNS, "for port in %s %[1]sb; do bridge vlan add dev $port vid 7; done", n.name)
+			l.Script(n.NS, "ip link add eth0 link %s type vlan id 7", lower)
+			l.Script(l.SwitchNS, "for port in %s %[1]sb; do bridge vlan add dev $port vid 7; done", n.Name)
 		} else {
-			l.script(n.ns, "ip link add eth0 address 02:00:00:00:%02x:0%d type %s; ip link set %s master eth0", lower[0], i+2, kind, lower)
+			l.Script(n.NS, "ip link add eth0 address 02:00:00:00:%02x:0%d type %s; ip link set %s master eth0", lower[0], i+2, kind, lower)
 		}
-		l.script(n.ns, `ip link set %s up; ip link set eth0 up
+		l.Script(n.NS, `ip link set %s up; ip link set eth0 up
 			ip addr add 10.9.0.%d/24 dev eth0; ip addr add 2001:db8:9::%[2]d/64 dev eth0 nodad`, lower, i+2)
 		if strings.HasPrefix(kind, "bond") {
-			testnet.AddPort(l.T, testnet.Handle(l.T, l.switchNS), "br0", n.name+"b", n.ns, "port1")
-			l.run(n.ns, "ip link set port1 master eth0")
+			testnet.AddPort(l.T, testnet.Handle(l.T, l.SwitchNS), "br0", n.Name+"b", n.NS, "port1")
+			l.RunIn(n.NS, "ip link set port1 master eth0")
 		}
 	}
 	if kind == "vlan" {
-		l.script(l.switchNS, "ip link set br0 type bridge vlan_filtering 1; bridge vlan add dev host vid 7 pvid untagged")
+		l.Script(l.SwitchNS, "ip link set br0 type bridge vlan_filtering 1; bridge vlan add dev host vid 7 pvid untagged")
 	}
 }
 
@@ -105,34 +106,34 @@ func needBridgeNetfilter(t *testing.T) {
 
 // saveUnderlayTables returns a file with n's tables for bridges. It checks that the file loads on
 // top of those, and at a boot before any interface exists.
-func (l *underlayLab) saveUnderlayTables(n *node) string {
+func (l *underlayLab) saveUnderlayTables(n *sarulab.Node) string {
 	l.Helper()
-	file := filepath.Join(l.dir, "saved.nft")
-	l.script(n.ns, "nft list tables | grep underlay | while read table; do nft list $table; done >%s; unshare -n nft -f %[1]s; nft -c -f %[1]s", file)
+	file := filepath.Join(l.Dir, "saved.nft")
+	l.Script(n.NS, "nft list tables | grep underlay | while read table; do nft list $table; done >%s; unshare -n nft -f %[1]s; nft -c -f %[1]s", file)
 	return file
 }
 
-func (l *underlayLab) checkNoProgramIsLeft(n *node) {
+func (l *underlayLab) checkNoProgramIsLeft(n *sarulab.Node) {
 	l.Helper()
-	if left := l.run(n.ns, "tc qdisc show"); strings.Contains(left, "clsact") {
+	if left := l.RunIn(n.NS, "tc qdisc show"); strings.Contains(left, "clsact") {
 		l.Errorf("left in traffic control: %s", left)
 	}
 }
 
 func (l *underlayLab) setBridgeNetfilter(value int) {
-	for _, n := range l.nodes {
-		l.script(n.ns, "sysctl -w net.bridge.bridge-nf-call-iptables=%d net.bridge.bridge-nf-call-ip6tables=%[1]d", value)
+	for _, n := range l.Nodes {
+		l.Script(n.NS, "sysctl -w net.bridge.bridge-nf-call-iptables=%d net.bridge.bridge-nf-call-ip6tables=%[1]d", value)
 	}
 }
 
 func (l *underlayLab) startHealthy() {
 	l.Helper()
 	if l.mode == "single" {
-		l.startEach()
+		l.StartEach()
 	} else {
-		l.start()
+		l.Start()
 	}
-	l.nodes[0].await(isHealthy, answersClients)
+	l.Nodes[0].Await(sarulab.IsHealthy, sarulab.AnswersClients)
 }
 
 // checkServedOnce checks that connections are divided as the mode says, and that each datagram
@@ -141,16 +142,16 @@ func (l *underlayLab) checkServedOnce() {
 	l.Helper()
 	const count = 32
 	directors := map[string]bool{}
-	for _, c := range l.open(count) {
-		directors[c.director] = true
+	for _, c := range l.Open(count) {
+		directors[c.Director] = true
 		c.Close()
 	}
 	if (len(directors) == 1) != (l.mode == "single") {
 		l.Fatalf("connections went to %v", directors)
 	}
 	l.checkDatagramsArriveOnce()
-	for _, n := range l.nodes {
-		n.await(isHealthy)
+	for _, n := range l.Nodes {
+		n.Await(sarulab.IsHealthy)
 	}
 }
 
@@ -159,8 +160,8 @@ func (l *underlayLab) checkDatagramsArriveOnce() {
 	const count = 32
 	l.datagramCount.Store(0)
 	for i := range count {
-		l.must(inNamespace(l.client, func() error {
-			c, err := net.Dial("udp", net.JoinHostPort([]string{vip4, vip6}[i%2], keptPort))
+		l.Must(sarulab.InNamespace(l.Client, func() error {
+			c, err := net.Dial("udp", net.JoinHostPort([]string{sarulab.VIP4, sarulab.VIP6}[i%2], sarulab.KeptPort))
 			if err != nil {
 				return err
 			}
@@ -169,11 +170,11 @@ func (l *underlayLab) checkDatagramsArriveOnce() {
 			return err
 		}))
 	}
-	for end := time.Now().Add(3 * answerTimeout); l.datagramCount.Load() < count && time.Now().Before(end); {
-		time.Sleep(pace.pollInterval)
+	for end := time.Now().Add(3 * sarulab.AnswerTimeout); l.datagramCount.Load() < count && time.Now().Before(end); {
+		time.Sleep(sarulab.Pace.PollInterval)
 	}
 	// Further copies get time to arrive.
-	time.Sleep(pace.lease)
+	time.Sleep(sarulab.Pace.Lease)
 	if got := l.datagramCount.Load(); got != count {
 		l.Fatalf("%d datagrams arrived %d times", count, got)
 	}
@@ -194,90 +195,90 @@ func TestPublishedPortIsServedOnceOnBridge(t *testing.T) {
 			}
 			mode, backend, _ := strings.Cut(name, "-")
 			l := newBridgeLab(t, mode, backend)
-			d1 := l.nodes[0]
+			d1 := l.Nodes[0]
 			l.setBridgeNetfilter(0)
-			guest := l.newNS()
-			testnet.AddPort(t, testnet.Handle(t, d1.ns), "eth0", "guest", guest, "eth0")
+			guest := l.NewNS()
+			testnet.AddPort(t, testnet.Handle(t, d1.NS), "eth0", "guest", guest, "eth0")
 			testnet.LinkUp(t, testnet.Handle(t, guest), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
 			l.startHealthy()
 			if mode == "auto" {
-				d1.await(usesMode("flood"))
+				d1.Await(sarulab.UsesMode("flood"))
 			}
 			l.checkServedOnce()
 
 			l.setBridgeNetfilter(1)
 			l.checkServedOnce()
 			if mode == "auto" {
-				d1.await(usesMode("forward"))
+				d1.Await(sarulab.UsesMode("forward"))
 			}
 
 			saved := l.saveUnderlayTables(d1)
-			l.run(d1.ns, "nft delete table bridge saru_underlay_1")
-			testnet.Await(t, "the repair", func() bool { return d1.sh("nft list table bridge saru_underlay_1") == nil })
-			l.client = guest
+			l.RunIn(d1.NS, "nft delete table bridge saru_underlay_1")
+			testnet.Await(t, "the repair", func() bool { return d1.Sh("nft list table bridge saru_underlay_1") == nil })
+			l.Client = guest
 			l.checkServedOnce()
-			l.client = l.host
+			l.Client = l.Host
 
 			if mode == "flood" {
 				l.checkStoppedHostTakesNothing(d1)
 			} else {
-				l.stopCleanly(d1)
+				l.StopCleanly(d1)
 			}
 			l.checkNoProgramIsLeft(d1)
 
 			// The host boots with the saved tables, and another program has the addresses.
-			l.nodes[1].kill()
-			l.nodes[1].setLink(false)
-			l.script(d1.ns, "nft -f %s; ip addr add %s dev eth0; ip addr add %s dev eth0 nodad", saved, vip4, vip6)
-			l.run(l.client, "ip neigh flush all")
-			l.open(2)
+			l.Nodes[1].Kill()
+			l.Nodes[1].SetLink(false)
+			l.Script(d1.NS, "nft -f %s; ip addr add %s dev eth0; ip addr add %s dev eth0 nodad", saved, sarulab.VIP4, sarulab.VIP6)
+			l.RunIn(l.Client, "ip neigh flush all")
+			l.Open(2)
 		})
 	}
 }
 
 // checkStoppedHostTakesNothing stops n, whose rule for the port names the virtual address, as after
 // 'docker run -p ADDRESS:8080:8080'. Such a rule also matches when the host lacks the address.
-func (l *underlayLab) checkStoppedHostTakesNothing(n *node) {
+func (l *underlayLab) checkStoppedHostTakesNothing(n *sarulab.Node) {
 	l.Helper()
-	l.script(n.ns, "nft add rule inet docker ports ip daddr %s udp dport 8080 dnat ip to 172.17.0.2", vip4)
-	n.signal(syscall.SIGTERM)
-	if code := n.wait(); code != 0 {
+	l.Script(n.NS, "nft add rule inet docker ports ip daddr %s udp dport 8080 dnat ip to 172.17.0.2", sarulab.VIP4)
+	n.Signal(syscall.SIGTERM)
+	if code := n.Wait(); code != 0 {
 		l.Errorf("exit status %d after SIGTERM", code)
 	}
-	l.nodes[1].awaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == 256 })
+	l.Nodes[1].AwaitShare("has all buckets", func(s *api.ShareStatus) bool { return s.OpenBuckets == 256 })
 	l.checkDatagramsArriveOnce()
-	l.script(n.ns, "nft list table bridge saru_underlay_1 | unshare -n nft -f -; nft delete table bridge saru_underlay_1")
-	l.checkKernelIsClean(n)
+	l.Script(n.NS, "nft list table bridge saru_underlay_1 | unshare -n nft -f -; nft delete table bridge saru_underlay_1")
+	l.CheckKernelIsClean(n)
 }
 
 // No probe precedes the clients of a UDP service.
 func TestFirstDatagramReachesContainerOnBridge(t *testing.T) {
 	need.Long(t)
 	l := newBridgeLab(t, "forward", "nftables")
-	l.editConfig("probe_ports = ["+keptPort+"]", "")
-	l.start()
+	l.EditConfig("probe_ports = ["+sarulab.KeptPort+"]", "")
+	l.Start()
 	l.checkDatagramsArriveOnce()
-	l.saveUnderlayTables(l.nodes[0])
+	l.saveUnderlayTables(l.Nodes[0])
 }
 
 // A hypervisor starts its guests after saru. Its NAT rules do not concern the virtual addresses.
 func TestGuestsPacketsStayTrackedOnBridge(t *testing.T) {
 	need.Long(t)
 	l := newBridgeLab(t, "auto", "nftables")
-	for _, n := range l.nodes {
-		l.script(n.ns, `nft 'insert rule inet docker ports accept
+	for _, n := range l.Nodes {
+		l.Script(n.NS, `nft 'insert rule inet docker ports accept
 			add chain inet docker guests { type filter hook forward priority 0; }; add rule inet docker guests meta l4proto tcp ct state untracked drop'`)
-		l.serveInGo(n.ns, n.name)
-		l.countDatagramsIn(n.ns)
+		l.ServeInGo(n.NS, n.Name)
+		l.countDatagramsIn(n.NS)
 	}
 	l.startHealthy()
 	l.checkServedOnce()
-	for _, n := range l.nodes {
-		l.client = l.newNS()
-		testnet.AddPort(t, testnet.Handle(t, n.ns), "eth0", "guest", l.client, "eth0")
+	for _, n := range l.Nodes {
+		l.Client = l.NewNS()
+		testnet.AddPort(t, testnet.Handle(t, n.NS), "eth0", "guest", l.Client, "eth0")
 	}
-	testnet.LinkUp(t, testnet.Handle(t, l.client), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
-	l.nodes[0].await(usesMode("flood"))
+	testnet.LinkUp(t, testnet.Handle(t, l.Client), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
+	l.Nodes[0].Await(sarulab.UsesMode("flood"))
 	l.checkServedOnce()
 }
 
@@ -289,14 +290,14 @@ func TestHostsOwnServerIsServedOnceOnBridge(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			mode, backend, _ := strings.Cut(name, "-")
 			l := newBridgeLab(t, mode, backend)
-			for _, n := range l.nodes {
-				l.script(n.ns, "nft 'flush ruleset; add table inet fw; add chain inet fw c; add rule inet fw c ct state new'")
-				l.serveInGo(n.ns, n.name)
-				l.countDatagramsIn(n.ns)
+			for _, n := range l.Nodes {
+				l.Script(n.NS, "nft 'flush ruleset; add table inet fw; add chain inet fw c; add rule inet fw c ct state new'")
+				l.ServeInGo(n.NS, n.Name)
+				l.countDatagramsIn(n.NS)
 			}
 			l.startHealthy()
 			l.checkServedOnce()
-			l.stopCleanly(l.nodes[0])
+			l.StopCleanly(l.Nodes[0])
 		})
 	}
 }
@@ -329,43 +330,43 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 			}
 			needBridgeNetfilter(t)
 			l := newUnderlayLab(t, c.mode, c.backend)
-			d1 := l.nodes[0]
-			l.setFlooding("on", l.nodes...)
-			l.script(l.switchNS, "sysctl -w net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0")
+			d1 := l.Nodes[0]
+			l.SetFlooding("on", l.Nodes...)
+			l.Script(l.SwitchNS, "sysctl -w net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0")
 			kind := "bond miimon 100 mode " + c.bond
 			l.stackInterfaces(kind, "port0")
 			if c.above != "" {
 				l.stackInterfaces(c.above, "bond0")
 			}
 			if c.isAggregated {
-				l.script(l.switchNS, `for d in d1 d2; do ip link add lag$d up master br0 type %s
+				l.Script(l.SwitchNS, `for d in d1 d2; do ip link add lag$d up master br0 type %s
 					for port in $d ${d}b; do ip link set $port down; ip link set $port master lag$d; done; done`, kind)
 			}
 			l.startHealthy()
 			if c.mode == "auto" && c.bond != "balance-xor" {
-				d1.await(usesMode("flood"))
+				d1.Await(sarulab.UsesMode("flood"))
 			}
 			l.checkServedOnce()
 			l.saveUnderlayTables(d1)
 
 			// The active ports fail and return.
 			for _, isUp := range []bool{false, true} {
-				for _, n := range l.nodes {
-					n.setLink(isUp)
+				for _, n := range l.Nodes {
+					n.SetLink(isUp)
 				}
 				time.Sleep(time.Second)
 			}
-			for _, n := range l.nodes {
-				n.await(isHealthy, answersClients)
+			for _, n := range l.Nodes {
+				n.Await(sarulab.IsHealthy, sarulab.AnswersClients)
 			}
 			if c.mode != "single" {
-				l.awaitBuckets("both serve", l.isEvenlyShared)
+				l.AwaitBuckets("both serve", l.IsEvenlyShared)
 			}
 			l.checkServedOnce()
-			l.run(l.client, "ip neigh flush all")
-			l.open(8)
-			d1.signal(syscall.SIGTERM)
-			d1.wait()
+			l.RunIn(l.Client, "ip neigh flush all")
+			l.Open(8)
+			d1.Signal(syscall.SIGTERM)
+			d1.Wait()
 			l.checkNoProgramIsLeft(d1)
 		})
 	}
@@ -374,20 +375,20 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 // The switch delivers flooded frames twice, as to a bond whose ports it does not aggregate.
 func TestFloodingThatDuplicatesIsAvoidedOrReported(t *testing.T) {
 	need.Long(t)
-	for mode, want := range map[string]statusCondition{
-		"flood": func(st *api.Status) bool { return !isHealthy(st) },
-		"auto":  usesMode("forward"),
+	for mode, want := range map[string]sarulab.StatusCondition{
+		"flood": func(st *api.Status) bool { return !sarulab.IsHealthy(st) },
+		"auto":  sarulab.UsesMode("forward"),
 	} {
 		t.Run(mode, func(t *testing.T) {
 			l := newUnderlayLab(t, mode, "nftables")
 			l.startHealthy()
 			if mode == "auto" {
-				l.nodes[0].await(usesMode("flood"))
+				l.Nodes[0].Await(sarulab.UsesMode("flood"))
 			}
-			l.script(l.switchNS, `nft 'add table netdev twice; add chain netdev twice c { type filter hook ingress devices = { d1, host } priority 0; }
+			l.Script(l.SwitchNS, `nft 'add table netdev twice; add chain netdev twice c { type filter hook ingress devices = { d1, host } priority 0; }
 				add rule netdev twice c ether daddr & ff:ff:ff:00:00:00 == 02:00:5e:00:00:00 dup to d2'`)
-			for _, n := range l.nodes {
-				n.await(want)
+			for _, n := range l.Nodes {
+				n.Await(want)
 			}
 			if mode == "auto" {
 				l.checkServedOnce()

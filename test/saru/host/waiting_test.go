@@ -1,49 +1,15 @@
-package main
+package host
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
-
-// startNotifying starts the daemon with systemd's environment. The function that it returns
-// waits for a notification that contains text.
-func (n *node) startNotifying(by ...string) (notified func(text string)) {
-	path := n.conf + ".notify"
-	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	n.must(err)
-	var mu sync.Mutex
-	var all strings.Builder
-	n.goUntilCleanup(func() { socket.Close() }, func() {
-		for buf := make([]byte, 4096); ; {
-			size, err := socket.Read(buf)
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			fmt.Fprintf(&all, "%s\n", buf[:size])
-			mu.Unlock()
-		}
-	})
-	n.startWith([]string{"NOTIFY_SOCKET=" + path, "WATCHDOG_USEC=900000"}, by...)
-	return func(text string) {
-		n.Helper()
-		n.eventually("systemd gets "+text, func() string {
-			mu.Lock()
-			defer mu.Unlock()
-			if strings.Contains(all.String(), text) {
-				return ""
-			}
-			return "it got " + all.String()
-		})
-	}
-}
 
 // A lateResource is something that a machine may lack when saru starts.
 type lateResource struct {
@@ -61,23 +27,23 @@ type lateResource struct {
 // testWaitAndStart starts saru without the resource. saru must name it wherever an operator
 // looks, let the boot go on, and start in the same process when the resource appears.
 func (c lateResource) testWaitAndStart(t *testing.T) {
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	l.editConfig(c.oldConfig, c.newConfig)
-	d.exec("sh", "-ec", c.remove)
-	notified := d.startNotifying()
-	d.awaitExit("health", c.healthStatus, c.wantText)
-	d.awaitExit("status", 0, c.wantText)
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	l.EditConfig(c.oldConfig, c.newConfig)
+	d.Exec("sh", "-ec", c.remove)
+	notified := d.StartNotifying()
+	d.AwaitExit("health", c.healthStatus, c.wantText)
+	d.AwaitExit("status", 0, c.wantText)
 	if c.checkStatus != 0 {
-		d.awaitExit("check", c.checkStatus, c.wantText)
+		d.AwaitExit("check", c.checkStatus, c.wantText)
 	}
-	d.awaitWarning(c.wantText)
+	d.AwaitWarning(c.wantText)
 	for _, text := range []string{"READY=1", "WATCHDOG=1", c.wantText} {
 		notified(text)
 	}
-	d.exec("sh", "-ec", c.add)
-	l.eventually("saru starts", func() string {
-		st, err := d.status()
+	d.Exec("sh", "-ec", c.add)
+	l.Eventually("saru starts", func() string {
+		st, err := d.Status()
 		if err != nil {
 			return err.Error()
 		}
@@ -86,11 +52,11 @@ func (c lateResource) testWaitAndStart(t *testing.T) {
 		}
 		return ""
 	})
-	d.signal(syscall.SIGTERM)
-	if status := d.wait(); status != 0 {
+	d.Signal(syscall.SIGTERM)
+	if status := d.Wait(); status != 0 {
 		t.Errorf("exit status %d after SIGTERM", status)
 	}
-	l.checkKernelIsClean(d)
+	l.CheckKernelIsClean(d)
 }
 
 const (
@@ -117,7 +83,7 @@ func TestShareWaitsForLateNetwork(t *testing.T) {
 		{"own address", `"eth0"`, `"eth1"`, addEth1Wired + "ip addr add 10.9.0.100/24 dev eth1", "ip addr flush dev eth1", "this machine's own address on eth1", 1, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if !emulated {
+			if !sarulab.Emulated {
 				t.Parallel()
 			}
 			c.testWaitAndStart(t)
@@ -143,22 +109,22 @@ func TestShareWaitsForIPVSPrerequisites(t *testing.T) {
 func TestShareWaitingToStartDoesNotDelayOtherShares(t *testing.T) {
 	for serving, ids := range [][2]int{{1, 2}, {2, 1}} {
 		t.Run(fmt.Sprint("share ", ids[1]), func(t *testing.T) {
-			l := newLab(t, 1, "")
-			d := l.nodes[0]
-			l.editConfig("[share]", fmt.Sprintf("[[share]]\nid = %d\naddresses = ['10.8.0.100']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]\nid = %d", ids[1], ids[0]))
+			l := sarulab.New(t, 1, "")
+			d := l.Nodes[0]
+			l.EditConfig("[share]", fmt.Sprintf("[[share]]\nid = %d\naddresses = ['10.8.0.100']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]\nid = %d", ids[1], ids[0]))
 			serves := func(share int) {
-				l.eventually("a share is served", func() string {
-					if st, err := d.status(); err != nil || st.Shares[share].Share.OpenBuckets != 256 {
+				l.Eventually("a share is served", func() string {
+					if st, err := d.Status(); err != nil || st.Shares[share].Share.OpenBuckets != 256 {
 						return fmt.Sprint(st, err)
 					}
 					return ""
 				})
 			}
-			d.start()
-			d.awaitExit("health", 2, "no such interface")
-			d.awaitExit("status", 0, "no such interface")
+			d.Start()
+			d.AwaitExit("health", 2, "no such interface")
+			d.AwaitExit("status", 0, "no such interface")
 			serves(serving)
-			d.exec("sh", "-ec", addEth1Wired)
+			d.Exec("sh", "-ec", addEth1Wired)
 			serves(1 - serving)
 		})
 	}
@@ -166,63 +132,63 @@ func TestShareWaitingToStartDoesNotDelayOtherShares(t *testing.T) {
 
 // A waiting saru can be stopped, drained and reloaded.
 func TestShareWaitingToStartAcceptsCommands(t *testing.T) {
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	l.editConfig(`"eth0"`, `"eht0"`)
-	d.start()
-	d.awaitExit("events", 0, "waiting to start")
-	if out, err := d.saru("status", "--json"); err != nil || strings.Contains(out, "null") {
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	l.EditConfig(`"eth0"`, `"eht0"`)
+	d.Start()
+	d.AwaitExit("events", 0, "waiting to start")
+	if out, err := d.Saru("status", "--json"); err != nil || strings.Contains(out, "null") {
 		t.Errorf("status --json: %v, %s", err, out)
 	}
-	l.checkKernelIsClean(d)
-	d.signal(syscall.SIGTERM)
-	if status := d.wait(); status != 0 {
+	l.CheckKernelIsClean(d)
+	d.Signal(syscall.SIGTERM)
+	if status := d.Wait(); status != 0 {
 		t.Errorf("exit status %d after SIGTERM", status)
 	}
 
-	d.start()
-	d.awaitExit("freeze", 1, "no such interface")
-	d.awaitExit("drain", 0, "")
-	l.editConfig(`"eht0"`, `eth0`)
-	d.signal(syscall.SIGHUP)
-	d.awaitExit("status", 0, "the last reload was refused")
-	l.editConfig(`eth0`, `"eth0"`)
-	d.signal(syscall.SIGHUP)
-	d.awaitExit("status", 0, "d1 is drain")
+	d.Start()
+	d.AwaitExit("freeze", 1, "no such interface")
+	d.AwaitExit("drain", 0, "")
+	l.EditConfig(`"eht0"`, `eth0`)
+	d.Signal(syscall.SIGHUP)
+	d.AwaitExit("status", 0, "the last reload was refused")
+	l.EditConfig(`eth0`, `"eth0"`)
+	d.Signal(syscall.SIGHUP)
+	d.AwaitExit("status", 0, "d1 is drain")
 }
 
 // A killed keepalived leaves the virtual addresses on the LAN interface.
 func TestVIPLeftOnInterfaceIsReportedAtStart(t *testing.T) {
 	for _, left := range []string{"10.9.0.100/24", "2001:db8::100/64"} {
 		t.Run(left, func(t *testing.T) {
-			l := newLab(t, 1, "")
-			d := l.nodes[0]
-			l.editConfig(`"10.9.0.100"`, `"10.9.0.100", "2001:db8::100"`)
-			l.run(d.ns, "ip addr add "+left+" dev eth0")
+			l := sarulab.New(t, 1, "")
+			d := l.Nodes[0]
+			l.EditConfig(`"10.9.0.100"`, `"10.9.0.100", "2001:db8::100"`)
+			l.RunIn(d.NS, "ip addr add "+left+" dev eth0")
 			remedy := "ip addr del " + left + " dev eth0"
-			d.awaitExit("check", 1, remedy)
-			d.start()
-			d.awaitWarning("ip addr del")
-			d.awaitExit("health", 1, "ip addr del")
-			l.run(d.ns, remedy)
-			d.awaitExit("check", 0, "")
+			d.AwaitExit("check", 1, remedy)
+			d.Start()
+			d.AwaitWarning("ip addr del")
+			d.AwaitExit("health", 1, "ip addr del")
+			l.RunIn(d.NS, remedy)
+			d.AwaitExit("check", 0, "")
 		})
 	}
 }
 
 // An empty file, or the reference file as it is installed, gives saru nothing to do.
 func TestBlankConfigurationIsRefused(t *testing.T) {
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	reference, err := os.ReadFile(packagingDir + "/saru.toml")
-	l.must(err)
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	reference, err := os.ReadFile(sarulab.PackagingDir + "/saru.toml")
+	l.Must(err)
 	for _, text := range [][]byte{nil, reference} {
-		l.must(os.WriteFile(d.conf, text, 0o600))
+		l.Must(os.WriteFile(d.Conf, text, 0o600))
 		// The default socket is in /run, which must not be the machine's.
-		d.startWith(nil, "unshare", "--mount", "sh", "-c", `mount -t tmpfs none /run && exec "$@"`, "sh")
-		if status := d.wait(); status != 2 {
+		d.StartWith(nil, "unshare", "--mount", "sh", "-c", `mount -t tmpfs none /run && exec "$@"`, "sh")
+		if status := d.Wait(); status != 2 {
 			t.Errorf("exit status %d, want 2", status)
 		}
-		d.checkOutput("check", 2, `^[^\n]*saru keygen[^\n]*\n$`)
+		d.CheckOutput("check", 2, `^[^\n]*saru keygen[^\n]*\n$`)
 	}
 }

@@ -1,30 +1,32 @@
-package main
+package install
 
 import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"saru/test/saru/sarulab"
 )
 
 // 'saru init' and 'saru check' run while keepalived still serves the addresses. An operator who
 // removes them as told takes the service down, and one with many addresses must find the advice.
 func TestCheckBesideKeepalivedIsShortAndSaysToLeaveItsAddresses(t *testing.T) {
-	l, _ := newManyAddressesLab(t, 100, "mode = \"single\"\nlocal = \"owner\"")
-	active := l.nodes[0]
+	l, _ := sarulab.NewManyAddressesLab(t, 100, "mode = \"single\"\nlocal = \"owner\"")
+	active := l.Nodes[0]
 	for i := 1; i < 20; i++ {
-		l.run(active.ns, fmt.Sprintf("ip addr add 10.10.0.%d/16 dev eth0", 1+2*i))
+		l.RunIn(active.NS, fmt.Sprintf("ip addr add 10.10.0.%d/16 dev eth0", 1+2*i))
 	}
-	for n, wants := range map[*node][]string{
+	for n, wants := range map[*sarulab.Node][]string{
 		active:     {"and 4 more are on eth0", "if keepalived or heartbeat serves them, leave them", "ip addr del 10.10.0.3/16 dev eth0"},
-		l.nodes[1]: {"and 4 more: answered by " + fmt.Sprint(active.macOf("eth0")), "no other host on eth0 answers for them"},
+		l.Nodes[1]: {"and 4 more: answered by " + fmt.Sprint(active.MACOf("eth0")), "no other host on eth0 answers for them"},
 	} {
-		out, _ := n.saru("check", "--verbose")
+		out, _ := n.Saru("check", "--verbose")
 		if findings, _, _ := strings.Cut(out, "\nfirewall "); strings.Count(findings, "\n") > 20 {
-			t.Errorf("%s prints too many lines:\n%s", n.name, out)
+			t.Errorf("%s prints too many lines:\n%s", n.Name, out)
 		}
 		for _, want := range wants {
 			if !strings.Contains(out, want) {
-				t.Errorf("%s does not say %q:\n%.2000s", n.name, want, out)
+				t.Errorf("%s does not say %q:\n%.2000s", n.Name, want, out)
 			}
 		}
 	}

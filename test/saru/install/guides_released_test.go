@@ -1,4 +1,4 @@
-package main
+package install
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ import (
 
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
@@ -42,7 +43,7 @@ func TestGuidesOfReleasesStillWork(t *testing.T) {
 	need.Programs(t, "curl", "ipvsadm")
 	forEachGuide(t, func(t *testing.T, r released.Release, g *guide) {
 		released.VariationUnlessNewest(t, r)
-		bin, err := filepath.Abs("../../bin")
+		bin, err := filepath.Abs("../../../bin")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,15 +75,14 @@ func TestReleasedGuidesBeginWithAnInitThatSucceeds(t *testing.T) {
 			only = ""
 		}
 		site := newGuideSite(t, g.hosts, only, "")
-		exe, err := os.Executable()
-		site.must(err)
+		exe := sarulab.Program(t)
 		for _, s := range g.steps[:i] {
 			if s.host == first.host || pipe != "" && s.input != "" {
 				site.take(s)
 			}
 		}
 		flags = strings.ReplaceAll(flags, " --start", "")
-		site.take(guideStep{host: first.host, status: first.status, command: pipe + runMainEnv + "=1 " + exe + " init --dry_run" + flags})
+		site.take(guideStep{host: first.host, status: first.status, command: pipe + sarulab.RunMainEnv + "=1 " + exe + " init --dry_run" + flags})
 	})
 }
 
@@ -191,42 +191,42 @@ done
 `
 
 // A guideSite has the machines of a guide. Each has its own /etc, /run, /usr/local and host name.
-type guideSite struct{ *lab }
+type guideSite struct{ *sarulab.Lab }
 
 // newGuideSite makes the machines, or only the named one. bin is the folder of the three programs.
 func newGuideSite(t *testing.T, hosts [][]string, only, bin string) guideSite {
-	s := guideSite{newLab(t, 0, "")}
-	s.addBridge("br1")
-	ssh := fmt.Sprintf(guideSSH, s.dir, cmp.Or(bin, "/nonexistent"))
+	s := guideSite{sarulab.New(t, 0, "")}
+	s.AddBridge("br1")
+	ssh := fmt.Sprintf(guideSSH, s.Dir, cmp.Or(bin, "/nonexistent"))
 	s.write("ssh", ssh)
 	names := "127.0.0.1 localhost\n"
 	for _, h := range hosts {
 		if addr, _, found := strings.Cut(h[1], "/"); found {
 			names += addr + " " + h[0] + "\n"
-			s.must(os.Symlink(h[0], filepath.Join(s.dir, addr)))
+			s.Must(os.Symlink(h[0], filepath.Join(s.Dir, addr)))
 		}
 	}
 	for _, h := range hosts {
 		if only != "" && h[0] != only {
 			continue
 		}
-		name, ns := h[0], s.newNS()
+		name, ns := h[0], s.NewNS()
 		for file, text := range map[string]string{
 			"etc/hostname": name + "\n", "etc/hosts": names, "etc/passwd": "root:x:0:0::/:/bin/sh\n", "etc/group": "root:x:0:\n",
 			"usr/local/bin/ssh": ssh, "usr/local/bin/systemctl": guideSystemctl, "run/saru/.keep": "",
 		} {
 			s.write(name+"/"+file, text)
 		}
-		s.must(os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns)), filepath.Join(s.dir, name, "net")))
+		s.Must(os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns)), filepath.Join(s.Dir, name, "net")))
 		for i, addr := range h[1:] {
 			if addr == "-" {
 				continue
 			}
 			device, port := fmt.Sprint("eth", i), fmt.Sprint(name, "-", i)
-			sw := testnet.Handle(t, s.switchNS)
+			sw := testnet.Handle(t, s.SwitchNS)
 			testnet.AddVeth(t, sw, port, ns, device)
 			testnet.LinkUp(t, testnet.Handle(t, ns), device, addr)
-			s.run(s.switchNS, fmt.Sprintf("ip link set %s master br%d up", port, i))
+			s.RunIn(s.SwitchNS, fmt.Sprintf("ip link set %s master br%d up", port, i))
 		}
 		if name == "r1" || name == "r2" {
 			s.serveTestPage(ns)
@@ -237,25 +237,25 @@ func newGuideSite(t *testing.T, hosts [][]string, only, bin string) guideSite {
 }
 
 func (s guideSite) write(path, text string) {
-	path = filepath.Join(s.dir, path)
-	s.must(os.MkdirAll(filepath.Dir(path), 0o755))
-	s.must(os.WriteFile(path, []byte(text), 0o755))
+	path = filepath.Join(s.Dir, path)
+	s.Must(os.MkdirAll(filepath.Dir(path), 0o755))
+	s.Must(os.WriteFile(path, []byte(text), 0o755))
 }
 
 func (s guideSite) serveTestPage(ns netns.NsHandle) {
 	var ln net.Listener
-	s.must(inNamespace(ns, func() (err error) {
+	s.Must(sarulab.InNamespace(ns, func() (err error) {
 		ln, err = net.Listen("tcp", ":80")
 		return err
 	}))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "Test Page\n") })}
-	s.goUntilCleanup(func() { server.Close() }, func() { server.Serve(ln) })
+	s.GoUntilCleanup(func() { server.Close() }, func() { server.Serve(ln) })
 }
 
 func (s guideSite) stopDaemons(host string) {
 	for _, daemon := range []string{"saru", "syncd", "checkd"} {
-		path := filepath.Join(s.dir, host, "run", daemon)
-		killByPIDFile(path + ".pid")
+		path := filepath.Join(s.Dir, host, "run", daemon)
+		sarulab.KillByPIDFile(path + ".pid")
 		if text, err := os.ReadFile(path + ".log"); err == nil && s.Failed() {
 			s.Logf("log of %s's %s:\n%s", host, daemon, text)
 		}
@@ -266,15 +266,15 @@ func (s guideSite) stopDaemons(host string) {
 func (s guideSite) take(step guideStep) {
 	s.Helper()
 	s.Logf("%s# %s", step.host, step.command)
-	for end := time.Now().Add(pace.timeout); ; time.Sleep(2 * time.Second) {
-		cmd := exec.Command(filepath.Join(s.dir, "ssh"), step.host, step.command)
+	for end := time.Now().Add(sarulab.Pace.Timeout); ; time.Sleep(2 * time.Second) {
+		cmd := exec.Command(filepath.Join(s.Dir, "ssh"), step.host, step.command)
 		cmd.Stdin = strings.NewReader(step.input)
 		out, err := cmd.CombinedOutput()
 		if cmd.ProcessState == nil {
 			s.Fatal(err)
 		}
 		status := cmd.ProcessState.ExitCode()
-		if status == step.status && strings.Contains(wrappedLinePattern.ReplaceAllString(string(out), " "), step.output) {
+		if status == step.status && strings.Contains(sarulab.WrappedLinePattern.ReplaceAllString(string(out), " "), step.output) {
 			return
 		}
 		if !step.repeats || time.Now().After(end) {

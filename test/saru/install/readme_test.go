@@ -1,10 +1,12 @@
-package main
+package install
 
 import (
 	"os"
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"saru/test/saru/sarulab"
 )
 
 var (
@@ -15,18 +17,17 @@ var (
 func TestREADMEShowsTheFileThatItsInitWrites(t *testing.T) {
 	t.Parallel()
 	site := newGuideSite(t, [][]string{{"d1", "10.9.0.2/24"}}, "", "")
-	page, err := os.ReadFile("../../README.md")
-	site.must(err)
+	page, err := os.ReadFile("../../../README.md")
+	site.Must(err)
 	command := readmeInitPattern.FindStringSubmatch(string(page))
 	shown := readmeFilePattern.FindStringSubmatch(string(page))
 	if command == nil || shown == nil {
 		t.Fatal("the README lacks the line of 'saru init', or saru.toml")
 	}
-	exe, err := os.Executable()
-	site.must(err)
-	site.take(guideStep{host: "d1", command: runMainEnv + "=1 " + exe + " " + command[1]})
-	written, err := os.ReadFile(filepath.Join(site.dir, "d1/etc/saru/saru.toml"))
-	site.must(err)
+	exe := sarulab.Program(t)
+	site.take(guideStep{host: "d1", command: sarulab.RunMainEnv + "=1 " + exe + " " + command[1]})
+	written, err := os.ReadFile(filepath.Join(site.Dir, "d1/etc/saru/saru.toml"))
+	site.Must(err)
 	if string(written) != shown[1] {
 		t.Errorf("the README shows:\n%s\nbut 'saru %s' writes:\n%s", shown[1], command[1], written)
 	}

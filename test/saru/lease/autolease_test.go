@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"fmt"
@@ -7,76 +7,77 @@ import (
 	"time"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // The leases of these tests are long enough for a busy machine.
 var (
-	longLease  = min(10*time.Second, 8*pace.lease)
+	longLease  = min(10*time.Second, 8*sarulab.Pace.Lease)
 	shortLease = longLease / 5
 )
 
-func newAutoLeaseLab(t *testing.T, directors int, share, timing string) *lab {
-	l := newLab(t, directors, "")
-	l.editConfig(fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = 'auto'\nmax_lease = '%v'\n%s", longLease, timing))
-	l.editConfig("[share]", "[share]\n"+share)
+func newAutoLeaseLab(t *testing.T, directors int, share, timing string) *sarulab.Lab {
+	l := sarulab.New(t, directors, "")
+	l.EditConfig(fmt.Sprintf("lease = %q", sarulab.Pace.Lease), fmt.Sprintf("lease = 'auto'\nmax_lease = '%v'\n%s", longLease, timing))
+	l.EditConfig("[share]", "[share]\n"+share)
 	return l
 }
 
 // newestLease returns the lease of the last heartbeat that was sent by time t, and when it was
 // sent.
-func (c *capture) newestLease(t time.Time) (lease time.Duration, sent time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for b, at := range c.sentAt {
+func newestLease(c *sarulab.Capture, t time.Time) (lease time.Duration, sent time.Time) {
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
+	for b, at := range c.SentAt {
 		if !at.After(t) && at.After(sent) {
-			lease, sent = c.leases[b], at
+			lease, sent = c.Leases[b], at
 		}
 	}
 	return lease, sent
 }
 
 // awaitLease waits until the director's heartbeats carry the given lease.
-func (v *victim) awaitLease(want time.Duration) {
+func awaitLease(v *sarulab.Victim, want time.Duration) {
 	v.Helper()
-	v.awaitBuckets(fmt.Sprint("a lease of ", want), func(map[string]int) bool { got, _ := v.capture.newestLease(time.Now()); return got == want })
+	v.AwaitBuckets(fmt.Sprint("a lease of ", want), func(map[string]int) bool { got, _ := newestLease(v.Capture, time.Now()); return got == want })
 }
 
 // A failure begins when it is called, and lasts until end is called.
-type failure func(n *node) (end func())
+type failure func(n *sarulab.Node) (end func())
 
-func pauseDaemon(n *node) (end func()) {
-	n.signal(syscall.SIGSTOP)
-	return func() { n.signal(syscall.SIGCONT) }
+func pauseDaemon(n *sarulab.Node) (end func()) {
+	n.Signal(syscall.SIGSTOP)
+	return func() { n.Signal(syscall.SIGCONT) }
 }
 
-func dropOutgoingFrames(n *node) (end func()) {
-	n.exec("nft", "table netdev mute { chain out { type filter hook egress device eth0 priority 0; policy drop; }; }")
-	return func() { n.exec("nft", "delete table netdev mute") }
+func dropOutgoingFrames(n *sarulab.Node) (end func()) {
+	n.Exec("nft", "table netdev mute { chain out { type filter hook egress device eth0 priority 0; policy drop; }; }")
+	return func() { n.Exec("nft", "delete table netdev mute") }
 }
 
 // failUntilTakeover makes the director fail until others serve its share and its longest lease
 // has ended. It asserts B1: the kernel accepts nothing after the lease of the newest
 // heartbeat, which is all that the voters wait for. It returns the time until the takeover.
-func (v *victim) failUntilTakeover(how failure) time.Duration {
+func failUntilTakeover(v *sarulab.Victim, how failure) time.Duration {
 	v.Helper()
-	v.awaitServing()
-	defer how(v.node)()
+	awaitServing(v)
+	defer how(v.Node)()
 	at := time.Now()
-	v.eventually("taken over", func() string {
-		if v.ledger.Takeover(v.name, at).IsZero() || time.Since(at) < longLease {
+	v.Eventually("taken over", func() string {
+		if v.Ledger.Takeover(v.Name, at).IsZero() || time.Since(at) < longLease {
 			return "not yet"
 		}
 		return ""
 	})
 	var lease, age time.Duration
-	for _, t := range v.ledger.ArrivedAt(v.name, at) {
+	for _, t := range v.Ledger.ArrivedAt(v.Name, at) {
 		var sent time.Time
-		lease, sent = v.capture.newestLease(t)
-		if age = t.Sub(sent); age > lease+timerSlack {
-			v.Fatalf("%s accepted a datagram %v after a heartbeat with a lease of %v", v.name, age, lease)
+		lease, sent = newestLease(v.Capture, t)
+		if age = t.Sub(sent); age > lease+sarulab.TimerSlack {
+			v.Fatalf("%s accepted a datagram %v after a heartbeat with a lease of %v", v.Name, age, lease)
 		}
 	}
-	took := v.ledger.Takeover(v.name, at).Sub(at)
+	took := v.Ledger.Takeover(v.Name, at).Sub(at)
 	v.Logf("the last datagram came %v after a lease of %v began; taken over after %v", age, lease, took)
 	return took
 }
@@ -88,34 +89,34 @@ func TestAutoLeaseShortensFailover(t *testing.T) {
 	for backend, how := range map[string]failure{"nftables": pauseDaemon, "bpf": pauseDaemon, "nfqueue": dropOutgoingFrames} {
 		t.Run(backend, func(t *testing.T) {
 			l := newAutoLeaseLab(t, 4, fmt.Sprintf("backend = %q", backend), "")
-			first, second := l.nodes[3].asVictim(), l.nodes[2].asVictim()
-			l.start()
-			stop := l.startTraffic()
+			first, second := l.Nodes[3].AsVictim(), l.Nodes[2].AsVictim()
+			l.Start()
+			stop := l.StartTraffic()
 			defer stop()
-			first.awaitLease(shortLease)
-			first.checkOutput("status --verbose", 0, fmt.Sprintf(`lease +%d ms`, shortLease.Milliseconds()))
-			first.failUntilTakeover(how)
+			awaitLease(first, shortLease)
+			first.CheckOutput("status --verbose", 0, fmt.Sprintf(`lease +%d ms`, shortLease.Milliseconds()))
+			failUntilTakeover(first, how)
 			// Without a restart it would remember its stall, and wait longer for others too.
-			first.restartCleanly()
-			first.awaitLease(shortLease)
-			second.awaitLease(shortLease)
-			if took := second.failUntilTakeover(how); took >= longLease*2/3 {
+			first.RestartCleanly()
+			awaitLease(first, shortLease)
+			awaitLease(second, shortLease)
+			if took := failUntilTakeover(second, how); took >= longLease*2/3 {
 				t.Errorf("taken over after %v, as with the long lease", took)
 			}
-			l.awaitBuckets("all share again", l.sharedBy(4))
+			l.AwaitBuckets("all share again", l.SharedBy(4))
 			stop()
-			l.checkNoDuplicates()
+			l.CheckNoDuplicates()
 		})
 	}
 }
 
 // awaitServing waits until the director has accepted datagrams, and every flow has shown its
 // owner.
-func (v *victim) awaitServing() {
+func awaitServing(v *sarulab.Victim) {
 	v.Helper()
 	since := time.Now()
-	v.awaitBuckets(v.name+" accepts", func(map[string]int) bool {
-		return len(v.ledger.ArrivedAt(v.name, since)) > clientPorts/2 && v.ledger.Between(since, time.Now()).Sent > clientPorts
+	v.AwaitBuckets(v.Name+" accepts", func(map[string]int) bool {
+		return len(v.Ledger.ArrivedAt(v.Name, since)) > sarulab.ClientPorts/2 && v.Ledger.Between(since, time.Now()).Sent > sarulab.ClientPorts
 	})
 }
 
@@ -123,18 +124,18 @@ func (v *victim) awaitServing() {
 func TestAutoLeaseShortensFailoverOfTwoDirectors(t *testing.T) {
 	need.Long(t)
 	l := newAutoLeaseLab(t, 2, "mode = 'single'\nprefer = ['d1']", "trust_ping = true")
-	l.editConfig("[cluster]", "[cluster]\nping = ['10.9.0.1']")
-	v := l.nodes[0].asVictim()
-	for _, n := range l.nodes {
-		n.start()
+	l.EditConfig("[cluster]", "[cluster]\nping = ['10.9.0.1']")
+	v := l.Nodes[0].AsVictim()
+	for _, n := range l.Nodes {
+		n.Start()
 	}
-	stop := l.startTraffic()
+	stop := l.StartTraffic()
 	defer stop()
-	v.awaitLease(shortLease)
-	if took := v.failUntilTakeover(pauseDaemon); took >= longLease*2/3 {
+	awaitLease(v, shortLease)
+	if took := failUntilTakeover(v, pauseDaemon); took >= longLease*2/3 {
 		t.Errorf("taken over after %v, as with the long lease", took)
 	}
-	v.awaitServing()
+	awaitServing(v)
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }

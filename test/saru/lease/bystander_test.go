@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"context"
@@ -15,12 +15,13 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/seal"
+	"saru/test/saru/sarulab"
 )
 
 // A bystander is a host on the directors' LAN that has many addresses and no key. It also acts
 // as an unprivileged user of d1.
 type bystander struct {
-	*lab
+	*sarulab.Lab
 	addrs []netip.Addr
 	// onHost runs f in the host's namespace.
 	onHost func(f func() error) error
@@ -28,13 +29,13 @@ type bystander struct {
 	onD1 func(f func() error) error
 }
 
-func (l *lab) newBystander() *bystander {
-	ns := l.newNS()
-	l.plug(ns, "br0", "bystander", "10.9.0.60")
-	b := &bystander{lab: l, addrs: []netip.Addr{netip.MustParseAddr("10.9.0.60")}}
-	b.onHost = func(f func() error) error { return inNamespace(ns, f) }
-	b.onD1 = func(f func() error) error { return inNamespace(l.nodes[0].ns, f) }
-	l.must(b.onHost(func() error {
+func newBystander(l *sarulab.Lab) *bystander {
+	ns := l.NewNS()
+	l.Plug(ns, "br0", "bystander", "10.9.0.60")
+	b := &bystander{Lab: l, addrs: []netip.Addr{netip.MustParseAddr("10.9.0.60")}}
+	b.onHost = func(f func() error) error { return sarulab.InNamespace(ns, f) }
+	b.onD1 = func(f func() error) error { return sarulab.InNamespace(l.Nodes[0].NS, f) }
+	l.Must(b.onHost(func() error {
 		eth, err := netlink.LinkByName("eth0")
 		for i := range 160 {
 			a := netip.AddrFrom4([4]byte{10, 9, 0, byte(61 + i)})
@@ -55,7 +56,7 @@ var virtualAddr = netip.MustParseAddr("10.9.0.100")
 
 // holdMetricsConns opens connections to the metrics port that send one request and stay open.
 func (b *bystander) holdMetricsConns(count int) (release func()) {
-	b.must(b.onD1(func() error {
+	b.Must(b.onD1(func() error {
 		var conns []net.Conn
 		for range count {
 			c, err := net.Dial("tcp", metricsAddr)
@@ -77,7 +78,7 @@ func (b *bystander) holdMetricsConns(count int) (release func()) {
 
 // floodMetricsRequests requests the metrics many times on one connection.
 func (b *bystander) floodMetricsRequests(count int) (release func()) {
-	b.must(b.onD1(func() error {
+	b.Must(b.onD1(func() error {
 		c, err := net.Dial("tcp", metricsAddr)
 		if err != nil {
 			return err
@@ -100,10 +101,10 @@ func (b *bystander) holdGossipConns(count int) (release func()) {
 	ctx, cancel := context.WithTimeout(b.Context(), 10*time.Second)
 	defer cancel()
 	var conns []net.Conn
-	b.must(b.onHost(func() error {
+	b.Must(b.onHost(func() error {
 		for i := range count {
 			d := net.Dialer{LocalAddr: &net.TCPAddr{IP: b.addrs[i%len(b.addrs)].AsSlice()}}
-			c, err := d.DialContext(ctx, "tcp", b.nodes[0].addr+":7946")
+			c, err := d.DialContext(ctx, "tcp", b.Nodes[0].Addr+":7946")
 			if err != nil {
 				return fmt.Errorf("connection %d: %w", i, err)
 			}
@@ -120,8 +121,8 @@ func (b *bystander) holdGossipConns(count int) (release func()) {
 
 // floodGossipPort sends meaningless datagrams to the gossip port.
 func (b *bystander) floodGossipPort(count int) (release func()) {
-	b.must(b.onHost(func() error {
-		c, err := net.Dial("udp", b.nodes[0].addr+":7946")
+	b.Must(b.onHost(func() error {
+		c, err := net.Dial("udp", b.Nodes[0].Addr+":7946")
 		if err != nil {
 			return err
 		}
@@ -137,10 +138,10 @@ func (b *bystander) floodGossipPort(count int) (release func()) {
 
 // sendToHeartbeatPort sends one message to the heartbeats' port from each address in turn.
 func (b *bystander) sendToHeartbeatPort(count int, message func() []byte) (release func()) {
-	b.must(b.onHost(func() error {
+	b.Must(b.onHost(func() error {
 		for i := range count {
 			from := &net.UDPAddr{IP: b.addrs[i%len(b.addrs)].AsSlice()}
-			c, err := net.DialUDP("udp", from, &net.UDPAddr{IP: net.ParseIP(b.nodes[0].addr), Port: heartbeatPort})
+			c, err := net.DialUDP("udp", from, &net.UDPAddr{IP: net.ParseIP(b.Nodes[0].Addr), Port: sarulab.HeartbeatPort})
 			if err != nil {
 				return err
 			}
@@ -168,8 +169,8 @@ func (b *bystander) sendForeignHeartbeats(count int) (release func()) {
 // forgeHeartbeats sends heartbeats of ever new senders from one address. They have the id of
 // the directors' key, which anybody on the LAN can read.
 func (b *bystander) forgeHeartbeats(count int) (release func()) {
-	keys, err := seal.LoadKeyring(b.dir + "/key")
-	b.must(err)
+	keys, err := seal.LoadKeyring(b.Dir + "/key")
+	b.Must(err)
 	m, _ := seal.NewSealer(keys, "heartbeat").Seal(nil, make([]byte, 200))
 	one := *b
 	one.addrs = b.addrs[:1]
@@ -183,11 +184,11 @@ func (b *bystander) forgeHeartbeats(count int) (release func()) {
 // claimVIP announces the virtual address for many MACs. The frames go to the directors only,
 // since clients would believe them.
 func (b *bystander) claimVIP(count int) (release func()) {
-	b.must(b.onHost(func() error {
+	b.Must(b.onHost(func() error {
 		for i := range count {
-			frame := arpAnnouncement(virtualAddr, net.HardwareAddr{2, 0, 0, 1, 0, byte(i)})
-			copy(frame, sharedMAC)
-			if err := sendFrame(frame); err != nil {
+			frame := sarulab.ARPAnnouncement(virtualAddr, net.HardwareAddr{2, 0, 0, 1, 0, byte(i)})
+			copy(frame, sarulab.SharedMAC)
+			if err := sarulab.SendFrame(frame); err != nil {
 				return err
 			}
 		}
@@ -198,11 +199,11 @@ func (b *bystander) claimVIP(count int) (release func()) {
 
 // floodARPRequests sends ARP requests for the virtual address.
 func (b *bystander) floodARPRequests(count int) (release func()) {
-	question := arpAnnouncement(virtualAddr, net.HardwareAddr{2, 0, 0, 2, 0, 0})
-	copy(question, sharedMAC)
+	question := sarulab.ARPAnnouncement(virtualAddr, net.HardwareAddr{2, 0, 0, 2, 0, 0})
+	copy(question, sarulab.SharedMAC)
 	// The sender has no address yet.
 	copy(question[28:32], net.IPv4zero.To4())
-	b.must(b.onHost(func() error { return sendFrames(question, count) }))
+	b.Must(b.onHost(func() error { return sarulab.SendFrames(question, count) }))
 	return func() {}
 }
 
@@ -210,14 +211,14 @@ func (b *bystander) floodARPRequests(count int) (release func()) {
 // second, until release is called. To a starting director that looks like a host that serves
 // the share.
 func (b *bystander) poseAsDirector(perSecond int) (release func()) {
-	frame := append(append([]byte(nil), sharedMAC...), 2, 0, 0, 0, 0, 0x77)
-	frame = append(binary.BigEndian.AppendUint16(frame, heartbeatEtherType), foreignKeyMessage()...)
+	frame := append(append([]byte(nil), sarulab.SharedMAC...), 2, 0, 0, 0, 0, 0x77)
+	frame = append(binary.BigEndian.AppendUint16(frame, sarulab.HeartbeatEtherType), foreignKeyMessage()...)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() {
 		done <- b.onHost(func() error {
 			for task.Pause(ctx, time.Second/time.Duration(perSecond)) {
-				if err := sendFrame(frame); err != nil {
+				if err := sarulab.SendFrame(frame); err != nil {
 					return err
 				}
 			}
@@ -226,6 +227,6 @@ func (b *bystander) poseAsDirector(perSecond int) (release func()) {
 	}()
 	return func() {
 		cancel()
-		b.must(<-done)
+		b.Must(<-done)
 	}
 }

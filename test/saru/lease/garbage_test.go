@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"encoding/binary"
@@ -11,62 +11,63 @@ import (
 
 	"saru/internal/seal"
 	"saru/membership"
+	"saru/test/saru/sarulab"
 )
 
 // Invalid messages arrive at the heartbeats' port and at the shared MAC, as fast as a host can
 // send them. They change nothing, and are counted by reason.
 func TestInvalidHeartbeatsAreCountedAndIgnored(t *testing.T) {
-	l := newLab(t, 3, "")
-	l.start()
-	stop := l.startTraffic()
+	l := sarulab.New(t, 3, "")
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
-	recorded := l.nodes[1].startCapture().collectSealed(100)
-	bad := l.newNS()
-	l.plug(bad, "br0", "bad", "10.9.0.66")
-	salvo := l.invalidMessages(recorded)
+	recorded := l.Nodes[1].StartCapture().CollectSealed(100)
+	bad := l.NewNS()
+	l.Plug(bad, "br0", "bad", "10.9.0.66")
+	salvo := invalidMessages(l, recorded)
 
 	type facts struct {
 		epoch                     uint64
 		buckets                   int
 		fences, mutes, lostGrants uint64
 	}
-	look := func(n *node) (facts, map[string]uint64) {
-		st, err := n.status()
-		l.must(err)
+	look := func(n *sarulab.Node) (facts, map[string]uint64) {
+		st, err := n.Status()
+		l.Must(err)
 		p := &st.ProtocolStats
 		return facts{st.Epoch, st.Share.OpenBuckets, p.Fences, p.Mutes, p.LostGrants}, st.Engine.DroppedMessagesByReason
 	}
 	var before []facts
 	var counted []map[string]uint64
-	for _, n := range l.nodes {
+	for _, n := range l.Nodes {
 		f, drops := look(n)
 		before, counted = append(before, f), append(counted, drops)
 	}
 	mark, sent := time.Now(), 0
-	l.must(inNamespace(bad, func() (err error) { sent, err = l.floodDirectors(salvo, 3*time.Second); return err }))
+	l.Must(sarulab.InNamespace(bad, func() (err error) { sent, err = floodDirectors(l, salvo, 3*time.Second); return err }))
 	t.Logf("%d messages in %v", sent, time.Since(mark).Round(time.Millisecond))
-	l.checkSeamless("garbage", mark)
-	for i, n := range l.nodes {
+	l.CheckSeamless("garbage", mark)
+	for i, n := range l.Nodes {
 		after, drops := look(n)
 		if after != before[i] {
-			t.Errorf("%s was %+v, and is %+v", n.name, before[i], after)
+			t.Errorf("%s was %+v, and is %+v", n.Name, before[i], after)
 		}
 		for _, why := range []error{
 			seal.ErrTooShort, seal.ErrVersion, seal.ErrUnknownKey, seal.ErrForged, seal.ErrReplay,
 			membership.ErrTruncated, membership.ErrMalformed, membership.ErrVersion,
 		} {
 			if drops[why.Error()] == counted[i][why.Error()] {
-				t.Errorf("%s has counted nothing as %q: %v", n.name, why, drops)
+				t.Errorf("%s has counted nothing as %q: %v", n.Name, why, drops)
 			}
 		}
 	}
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // invalidMessages returns invalid messages of every kind, some of them made from the valid
 // messages in good.
-func (l *lab) invalidMessages(good [][]byte) (all [][]byte) {
+func invalidMessages(l *sarulab.Lab, good [][]byte) (all [][]byte) {
 	r := rand.New(rand.NewPCG(1, 2))
 	noise := func(n int) []byte {
 		b := make([]byte, n)
@@ -75,10 +76,10 @@ func (l *lab) invalidMessages(good [][]byte) (all [][]byte) {
 		}
 		return b
 	}
-	keys, err := seal.LoadKeyring(l.dir + "/key")
-	l.must(err)
+	keys, err := seal.LoadKeyring(l.Dir + "/key")
+	l.Must(err)
 	foreign, err := seal.ParseKeyring([]byte(seal.NewKey()))
-	l.must(err)
+	l.Must(err)
 	ours, theirs := seal.NewSealer(keys, "heartbeat"), seal.NewSealer(foreign, "heartbeat")
 	sealed := func(by *seal.Sealer, plain []byte) []byte {
 		b, _ := by.Seal(nil, plain)
@@ -102,7 +103,7 @@ func (l *lab) invalidMessages(good [][]byte) (all [][]byte) {
 
 // floodDirectors sends all messages to each director and to the shared MAC, over and over for
 // the given duration. It returns how many it sent.
-func (l *lab) floodDirectors(all [][]byte, duration time.Duration) (sent int, err error) {
+func floodDirectors(l *sarulab.Lab, all [][]byte, duration time.Duration) (sent int, err error) {
 	ifi, err := net.InterfaceByName("eth0")
 	if err != nil {
 		return 0, err
@@ -118,16 +119,16 @@ func (l *lab) floodDirectors(all [][]byte, duration time.Duration) (sent int, er
 	}
 	defer unix.Close(raw)
 	link := &unix.SockaddrLinklayer{Ifindex: ifi.Index, Halen: 6}
-	head := append(append([]byte(nil), sharedMAC...), ifi.HardwareAddr...)
-	head = binary.BigEndian.AppendUint16(head, heartbeatEtherType)
+	head := append(append([]byte(nil), sarulab.SharedMAC...), ifi.HardwareAddr...)
+	head = binary.BigEndian.AppendUint16(head, sarulab.HeartbeatEtherType)
 	for end := time.Now().Add(duration); time.Now().Before(end); {
 		for _, b := range all {
-			for i := range l.nodes {
+			for i := range l.Nodes {
 				// A message that finds no room is lost, which does not matter here.
-				_ = unix.Sendto(udp, b, 0, &unix.SockaddrInet4{Port: heartbeatPort, Addr: [4]byte{10, 9, 0, byte(2 + i)}})
+				_ = unix.Sendto(udp, b, 0, &unix.SockaddrInet4{Port: sarulab.HeartbeatPort, Addr: [4]byte{10, 9, 0, byte(2 + i)}})
 			}
 			_ = unix.Sendto(raw, append(head, b...), 0, link)
-			sent += 1 + len(l.nodes)
+			sent += 1 + len(l.Nodes)
 		}
 	}
 	return sent, nil

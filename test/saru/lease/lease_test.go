@@ -1,10 +1,7 @@
-package main
+package lease
 
 import (
-	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // These tests check invariants 1 to 3 with packet captures, whatever is done to a director.
@@ -25,98 +21,27 @@ import (
 // granted by then. A heartbeat needs no grant if the others had fallen silent. No datagram is
 // accepted twice, and soon all are accepted again.
 
-// timerSlack is by how much a kernel timer may be late: 6 jiffies at 250 Hz.
-const timerSlack = 24 * time.Millisecond
-
-// A victim is a director that a test makes fail, with a capture of its heartbeats.
-type victim struct {
-	*node
-	capture *capture
-	// ageAt returns the age of the grant under which a packet was accepted at the given time.
-	ageAt  func(time.Time) time.Duration
-	clocks *clockStalls
-	// failureStart is when the current failure began.
-	failureStart time.Time
-	// oldestGrant is the greatest result of ageAt so far.
-	oldestGrant time.Duration
-	// worstOverrun is the longest overrun of a lease that a stall of the clocks has excused.
-	worstOverrun time.Duration
-}
-
-func (n *node) asVictim() *victim {
-	c := n.startCapture()
-	v := &victim{node: n, capture: c, ageAt: c.grantAge, clocks: n.watchClocks()}
-	// Every lease that is valid after this pause was granted while the capture ran.
-	time.Sleep(2 * pace.lease)
-	return v
-}
-
 // labWithVictim starts three directors under traffic, and picks one as the victim. stop ends
 // the traffic.
-func labWithVictim(t *testing.T) (l *lab, v *victim, stop func()) {
+func labWithVictim(t *testing.T) (l *sarulab.Lab, v *sarulab.Victim, stop func()) {
 	t.Helper()
-	l = newLab(t, 3, "")
-	l.start()
-	stop = l.startTraffic()
-	return l, l.nodes[1].asVictim(), stop
-}
-
-// beginFailure marks the start of one failure.
-func (v *victim) beginFailure() {
-	v.failureStart = time.Now()
-	v.capture.forgetBefore(v.failureStart.Add(-2 * pace.lease))
-}
-
-// checkLeaseBound checks that v had a valid lease for every datagram that it has accepted
-// since beginFailure.
-func (v *victim) checkLeaseBound(what string) {
-	v.Helper()
-	late := 0
-	for _, t := range v.ledger.ArrivedAt(v.name, v.failureStart) {
-		age := v.ageAt(t)
-		v.oldestGrant = max(v.oldestGrant, age)
-		if !v.isLeaseOverdue(t, age) {
-			continue
-		}
-		if late++; late <= 5 {
-			v.Errorf("%s: %s accepted a datagram at %s, when the newest heartbeat granted to it was sent %v before; the clocks had stood still for %v",
-				what, v.name, formatSeconds(t), age, v.clocks.stallAt(t))
-		}
-	}
-	if late > 0 {
-		v.Errorf("%s: so it did with %d datagrams in all; the capture missed %d frames", what, late, v.capture.missedFrames())
-	}
-}
-
-// isLeaseOverdue reports whether every lease must have ended at t, given the age of the newest
-// grant. It allows for the stalls of an emulated machine's clocks.
-func (v *victim) isLeaseOverdue(t time.Time, age time.Duration) bool {
-	over := age - pace.lease - timerSlack
-	if over <= 0 || !emulated {
-		return over > 0
-	}
-	stood := v.clocks.stallAt(t)
-	if over <= stood {
-		v.worstOverrun = max(v.worstOverrun, over)
-	}
-	return over > stood
+	l = sarulab.New(t, 3, "")
+	l.Start()
+	stop = l.StartTraffic()
+	return l, l.Nodes[1].AsVictim(), stop
 }
 
 // repetitions returns how often a failure is repeated, each time at another moment of the
 // daemon's work.
 func repetitions(t *testing.T, brief, all int) int {
 	switch {
-	case emulated:
+	case sarulab.Emulated:
 		return brief / 2
 	case !need.LongForm(t):
 		return brief
 	}
 	return all
 }
-
-// randomDuration returns a duration below most. Waiting for it lets a failure hit any moment
-// of the daemon's work.
-func randomDuration(most time.Duration) time.Duration { return time.Duration(rand.Int64N(int64(most))) }
 
 func TestDirectorAcceptsOnlyWithinLease(t *testing.T) {
 	need.Quick(t)
@@ -127,30 +52,30 @@ func TestDirectorAcceptsOnlyWithinLease(t *testing.T) {
 	for i, n := 0, repetitions(t, 4, 40); i < n; i++ {
 		// The pauses range from one that nobody notices to one that costs the director its
 		// share.
-		hold := 3 * pace.lease * time.Duration(i+1) / time.Duration(n)
-		v.checkFailure(fmt.Sprintf("SIGSTOP for %v", hold.Round(time.Millisecond)), func() {
-			v.signal(syscall.SIGSTOP)
+		hold := 3 * sarulab.Pace.Lease * time.Duration(i+1) / time.Duration(n)
+		v.CheckFailure(fmt.Sprintf("SIGSTOP for %v", hold.Round(time.Millisecond)), func() {
+			v.Signal(syscall.SIGSTOP)
 			time.Sleep(hold)
-			v.signal(syscall.SIGCONT)
+			v.Signal(syscall.SIGCONT)
 		})
-		if hold > pace.lease && i < n-1 {
+		if hold > sarulab.Pace.Lease && i < n-1 {
 			// A director that loses its lease repeatedly waits longer each time.
-			v.restartCleanly()
+			v.RestartCleanly()
 		}
 	}
 	for range repetitions(t, 2, 20) {
-		v.checkFailure("SIGKILL", func() {
-			v.kill()
-			l.awaitBuckets("taken over", l.sharedBy(2))
-			v.start()
+		v.CheckFailure("SIGKILL", func() {
+			v.Kill()
+			l.AwaitBuckets("taken over", l.SharedBy(2))
+			v.Start()
 		})
 	}
 	for range repetitions(t, 2, 20) {
-		v.checkFailure("nft flush ruleset", func() { v.exec("nft", "flush", "ruleset") })
+		v.CheckFailure("nft flush ruleset", func() { v.Exec("nft", "flush", "ruleset") })
 	}
 	stop()
-	l.checkNoDuplicates()
-	t.Logf("the oldest grant that a datagram was accepted under was %v old; the lease is %v, and its clocks had stood still for up to %v more than that", v.oldestGrant, pace.lease, v.worstOverrun)
+	l.CheckNoDuplicates()
+	t.Logf("the oldest grant that a datagram was accepted under was %v old; the lease is %v, and its clocks had stood still for up to %v more than that", v.OldestGrant, sarulab.Pace.Lease, v.WorstOverrun)
 }
 
 // All other directors stall at once, as on a busy machine. The remaining one serves without
@@ -159,61 +84,36 @@ func TestLastDirectorAcceptsOnlyWithinLease(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
 	l, v, stop := labWithVictim(t)
 	defer stop()
-	v.beginFailure()
-	l.nodes[0].signal(syscall.SIGSTOP)
-	l.nodes[2].signal(syscall.SIGSTOP)
-	time.Sleep(5 * pace.lease)
-	if by := l.ledger.Between(v.failureStart.Add(3*pace.lease), time.Now()).By; by[v.name] == 0 || len(by) > 1 {
-		t.Errorf("three leases after the others stood still %v accept; want %s alone", by, v.name)
+	v.BeginFailure()
+	l.Nodes[0].Signal(syscall.SIGSTOP)
+	l.Nodes[2].Signal(syscall.SIGSTOP)
+	time.Sleep(5 * sarulab.Pace.Lease)
+	if by := l.Ledger.Between(v.FailureStart.Add(3*sarulab.Pace.Lease), time.Now()).By; by[v.Name] == 0 || len(by) > 1 {
+		t.Errorf("three leases after the others stood still %v accept; want %s alone", by, v.Name)
 	}
-	v.signal(syscall.SIGSTOP)
-	time.Sleep(3 * pace.lease)
-	for _, n := range l.nodes {
-		n.signal(syscall.SIGCONT)
+	v.Signal(syscall.SIGSTOP)
+	time.Sleep(3 * sarulab.Pace.Lease)
+	for _, n := range l.Nodes {
+		n.Signal(syscall.SIGCONT)
 	}
-	l.awaitBuckets("all share again", l.sharedBy(3))
-	v.checkLeaseBound("the others stand still")
+	l.AwaitBuckets("all share again", l.SharedBy(3))
+	v.CheckLeaseBound("the others stand still")
 	stop()
-	l.checkNoDuplicates()
-	t.Logf("the oldest grant was %v old", v.oldestGrant)
-}
-
-// checkFailure makes v fail at a random moment, and checks the lease bound until all directors
-// share again.
-func (v *victim) checkFailure(what string, happen func()) {
-	v.Helper()
-	v.beginFailure()
-	time.Sleep(randomDuration(pace.lease / 3))
-	happen()
-	time.Sleep(2 * pace.lease)
-	v.awaitBuckets("all share again after "+what, v.sharedBy(len(v.nodes)))
-	v.checkFailoverGap(what, v.failureStart)
-	v.checkLeaseBound(what)
-}
-
-// restartCleanly stops v by SIGTERM and starts it again. It does not look for leftovers: while
-// a test reloads nftables in a loop, nft would wait for minutes to read an unchanged ruleset.
-func (v *victim) restartCleanly() {
-	v.Helper()
-	v.signal(syscall.SIGTERM)
-	if code := v.wait(); code != 0 {
-		v.Errorf("exit status %d after SIGTERM", code)
-	}
-	v.start()
-	v.awaitBuckets("all share after a restart", v.sharedBy(len(v.nodes)))
+	l.CheckNoDuplicates()
+	t.Logf("the oldest grant was %v old", v.OldestGrant)
 }
 
 // writeBlocklistScript writes an nft script that replaces a set of many elements, and returns
 // its path.
-func (l *lab) writeBlocklistScript(elements int) string {
+func writeBlocklistScript(l *sarulab.Lab, elements int) string {
 	var b strings.Builder
 	b.WriteString("table inet blocklist\ndelete table inet blocklist\ntable inet blocklist {\nset s {\ntype ipv4_addr\nelements = {")
 	for i := range elements {
 		fmt.Fprintf(&b, "172.%d.%d.%d,", 16+i>>16, i>>8&255, i&255)
 	}
 	b.WriteString("172.30.0.1 }\n}\n}\n")
-	path := filepath.Join(l.dir, "blocklist.nft")
-	l.must(os.WriteFile(path, []byte(b.String()), 0o600))
+	path := filepath.Join(l.Dir, "blocklist.nft")
+	l.Must(os.WriteFile(path, []byte(b.String()), 0o600))
 	return path
 }
 
@@ -223,15 +123,15 @@ func (l *lab) writeBlocklistScript(elements int) string {
 // is only logged.
 func TestNftablesReloadsDoNotExtendLease(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
-	l := newLab(t, 2, "")
-	l.start()
-	stop := l.startTraffic()
+	l := sarulab.New(t, 2, "")
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
-	v := l.nodes[0].asVictim()
+	v := l.Nodes[0].AsVictim()
 	// If the only other director stalls too, this one goes on alone, and its heartbeats need
 	// no grant.
-	v.ageAt = v.capture.sentAge
-	script, quit := l.writeBlocklistScript(pace.setSize), make(chan struct{})
+	v.AgeAt = v.Capture.SentAge
+	script, quit := writeBlocklistScript(l, sarulab.Pace.SetSize), make(chan struct{})
 	var reloads int
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -241,132 +141,102 @@ func TestNftablesReloadsDoNotExtendLease(t *testing.T) {
 				return
 			default:
 			}
-			if err := inNamespace(v.ns, exec.Command("nft", "-f", script).Run); err == nil {
+			if err := sarulab.InNamespace(v.NS, exec.Command("nft", "-f", script).Run); err == nil {
 				reloads++
 			}
 		}
 	})
-	before, err := v.status()
-	l.must(err)
-	v.beginFailure()
+	before, err := v.Status()
+	l.Must(err)
+	v.BeginFailure()
 	time.Sleep(time.Duration(repetitions(t, 6, 30)) * time.Second)
-	v.checkLeaseBound("reloads")
-	gap := l.logTraffic("reloads", v.failureStart).Gap
-	after, err := v.status()
-	l.must(err)
+	v.CheckLeaseBound("reloads")
+	gap := l.LogTraffic("reloads", v.FailureStart).Gap
+	after, err := v.Status()
+	l.Must(err)
 	t.Logf("beside reloads: %d fences, a gap of %v, the worst tick %g ms late, %d turns by stand-ins",
 		after.ProtocolStats.Fences-before.ProtocolStats.Fences, gap.Round(time.Millisecond), after.Engine.MaxTickDelayMS, after.Engine.BackupThreadTurns)
 	// A director that is stopped during the reloads still stops accepting in time.
 	for i, n := 0, repetitions(t, 2, 10); i < n; i++ {
-		v.checkFailure("SIGSTOP among reloads", func() {
-			v.signal(syscall.SIGSTOP)
-			time.Sleep(2 * pace.lease)
-			v.signal(syscall.SIGCONT)
+		v.CheckFailure("SIGSTOP among reloads", func() {
+			v.Signal(syscall.SIGSTOP)
+			time.Sleep(2 * sarulab.Pace.Lease)
+			v.Signal(syscall.SIGCONT)
 		})
 		if i < n-1 {
-			v.restartCleanly()
+			v.RestartCleanly()
 		}
 	}
 	close(quit)
 	wg.Wait()
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 	if reloads == 0 {
 		t.Error("no reload was done: the test proves nothing")
 	}
-	t.Logf("%d reloads of %d elements; the oldest grant in use was %v old", reloads, pace.setSize, v.oldestGrant)
+	t.Logf("%d reloads of %d elements; the oldest grant in use was %v old", reloads, sarulab.Pace.SetSize, v.OldestGrant)
 }
 
 // A firewall blocks all IP traffic of a director except the service. Heartbeats still pass as
 // Ethernet frames, so the director is not taken for dead.
 func TestFirewalledDirectorIsNotTakenForDead(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
-	l := newLab(t, 3, "")
+	l := sarulab.New(t, 3, "")
 	// This firewall lets no answer to a client out.
-	l.editConfig("[share]", "[share]\nprobe = \"show\"")
-	l.start()
-	stop := l.startTraffic()
+	l.EditConfig("[share]", "[share]\nprobe = \"show\"")
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
-	v := l.nodes[1].asVictim()
-	v.beginFailure()
-	v.exec("nft", fmt.Sprintf("add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; };"+
-		"add rule inet fw in udp dport %d accept; add chain inet fw out { type filter hook output priority 0; policy drop; }", servicePort))
-	time.Sleep(5 * pace.lease)
-	l.awaitBuckets("three share still", l.sharedBy(3))
-	v.checkLeaseBound("a firewall")
-	l.checkSeamless("a firewall", v.failureStart)
-	if by := l.ledger.Between(v.failureStart.Add(3*pace.lease), time.Now()).By; by[v.name] == 0 {
-		t.Errorf("%s accepts nothing any more: %v", v.name, by)
+	v := l.Nodes[1].AsVictim()
+	v.BeginFailure()
+	v.Exec("nft", fmt.Sprintf("add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; };"+
+		"add rule inet fw in udp dport %d accept; add chain inet fw out { type filter hook output priority 0; policy drop; }", sarulab.ServicePort))
+	time.Sleep(5 * sarulab.Pace.Lease)
+	l.AwaitBuckets("three share still", l.SharedBy(3))
+	v.CheckLeaseBound("a firewall")
+	l.CheckSeamless("a firewall", v.FailureStart)
+	if by := l.Ledger.Between(v.FailureStart.Add(3*sarulab.Pace.Lease), time.Now()).By; by[v.Name] == 0 {
+		t.Errorf("%s accepts nothing any more: %v", v.Name, by)
 	}
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // One frame from the shared MAC makes the switch send all clients' frames to one port. The
 // directors that no longer hear such frames give their shares to the one that does.
 func TestShareMovesWhenSwitchLearnsSharedMAC(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
-	l := newLab(t, 3, "")
-	l.start()
-	stop := l.startTraffic()
+	l := sarulab.New(t, 3, "")
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
-	there, v := l.nodes[0], l.nodes[1].asVictim()
-	v.beginFailure()
-	l.must(inNamespace(there.ns, func() error { return sendFrameFrom(sharedMAC) }))
-	l.awaitBuckets("who gets the frames has all", func(open map[string]int) bool { return open["d1"] == 256 && len(open) == 1 })
-	l.checkFailoverGap("a poisoned switch", v.failureStart)
-	v.checkLeaseBound("a poisoned switch")
-	l.awaitBuckets("the status says why", func(map[string]int) bool {
-		st, err := v.status()
+	there, v := l.Nodes[0], l.Nodes[1].AsVictim()
+	v.BeginFailure()
+	l.Must(sarulab.InNamespace(there.NS, func() error { return sarulab.SendFrameFrom(sarulab.SharedMAC) }))
+	l.AwaitBuckets("who gets the frames has all", func(open map[string]int) bool { return open["d1"] == 256 && len(open) == 1 })
+	l.CheckFailoverGap("a poisoned switch", v.FailureStart)
+	v.CheckLeaseBound("a poisoned switch")
+	l.AwaitBuckets("the status says why", func(map[string]int) bool {
+		st, err := v.Status()
 		return err == nil && strings.Contains(st.StateReason, "hears no frames to the shared MAC")
 	})
-	v.beginFailure()
-	l.must(inNamespace(l.switchNS, func() error {
-		return exec.Command("bridge", "fdb", "del", sharedMAC.String(), "dev", "d1", "master").Run()
+	v.BeginFailure()
+	l.Must(sarulab.InNamespace(l.SwitchNS, func() error {
+		return exec.Command("bridge", "fdb", "del", sarulab.SharedMAC.String(), "dev", "d1", "master").Run()
 	}))
-	l.awaitBuckets("three share again", l.sharedBy(3))
-	l.checkFailoverGap("the switch has forgotten", v.failureStart)
+	l.AwaitBuckets("three share again", l.SharedBy(3))
+	l.CheckFailoverGap("the switch has forgotten", v.FailureStart)
 	stop()
-	l.checkNoDuplicates()
-}
-
-var sharedMAC = net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x01, 0x01}
-
-// sendFrameFrom sends one frame with the given source MAC to a MAC that nobody has.
-func sendFrameFrom(mac net.HardwareAddr) error {
-	frame := append(net.HardwareAddr{2, 0, 0, 0, 0, 9}, mac...)
-	frame = append(frame, 0x88, 0xb6) // local experimental 2 (IEEE Std 802)
-	return sendFrame(append(frame, make([]byte, 46)...))
-}
-
-// sendFrame sends an Ethernet frame out of eth0.
-func sendFrame(frame []byte) error { return sendFrames(frame, 1) }
-
-// sendFrames sends the same frame many times.
-func sendFrames(frame []byte, count int) error {
-	ifi, err := net.InterfaceByName("eth0")
-	if err != nil {
-		return err
-	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	for range count {
-		err = errors.Join(err, unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: ifi.Index, Halen: 6}))
-	}
-	return err
+	l.CheckNoDuplicates()
 }
 
 // Code that first runs when a peer dies must not have to wait for a disk.
 func TestExecutableIsResidentInMemory(t *testing.T) {
-	l := newLab(t, 1, "")
-	l.start()
-	exe, err := os.Executable()
-	l.must(err)
-	smaps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", l.nodes[0].cmd.Process.Pid))
-	l.must(err)
+	l := sarulab.New(t, 1, "")
+	l.Start()
+	exe := sarulab.Program(t)
+	smaps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", l.Nodes[0].Cmd.Process.Pid))
+	l.Must(err)
 	mapping := regexp.MustCompile(`(?s)` + regexp.QuoteMeta(exe) + `\nSize: +(\d+).*?\nRss: +(\d+)`)
 	all := mapping.FindAllStringSubmatch(string(smaps), -1)
 	if len(all) == 0 {

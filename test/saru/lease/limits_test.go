@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"os"
@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"saru/test/saru/sarulab"
 )
 
 // limits lists saru's limits on unauthenticated traffic. Each also has a line in countLimitHits
@@ -33,27 +35,27 @@ var limits = []struct {
 // Clients lose nothing, a new director takes its share, and the directors still notice a dead
 // one although they have few file descriptors.
 func TestUnauthenticatedFloodIsLimitedWithoutHarmingClients(t *testing.T) {
-	l := newLab(t, 3, "")
-	start := func(n *node) { n.startWith(nil, "prlimit", "--nofile=256:256") }
-	start(l.nodes[0])
-	start(l.nodes[1])
-	l.awaitBuckets("two share", l.sharedBy(2))
-	stop := l.startTraffic()
+	l := sarulab.New(t, 3, "")
+	start := func(n *sarulab.Node) { n.StartWith(nil, "prlimit", "--nofile=256:256") }
+	start(l.Nodes[0])
+	start(l.Nodes[1])
+	l.AwaitBuckets("two share", l.SharedBy(2))
+	stop := l.StartTraffic()
 	defer stop()
-	b := l.newBystander()
+	b := newBystander(l)
 	mark := time.Now()
 	var all sync.WaitGroup
 	for _, limit := range limits {
 		all.Go(func() { b.Cleanup(limit.exceed(b, 10*limit.value)) })
 	}
 	all.Wait()
-	start(l.nodes[2])
-	l.awaitBuckets("a newcomer shares", l.sharedBy(3))
-	l.checkSeamless("unauthenticated load", mark)
+	start(l.Nodes[2])
+	l.AwaitBuckets("a newcomer shares", l.SharedBy(3))
+	l.CheckSeamless("unauthenticated load", mark)
 	var met map[string]uint64
 	defer func() { t.Log(met) }()
-	l.awaitBuckets("all limits were met", func(map[string]int) bool {
-		st, err := l.nodes[0].status()
+	l.AwaitBuckets("all limits were met", func(map[string]int) bool {
+		st, err := l.Nodes[0].Status()
 		met = st.HitCountByLimit
 		for _, limit := range limits {
 			if err != nil || met[limit.name] == 0 {
@@ -63,12 +65,12 @@ func TestUnauthenticatedFloodIsLimitedWithoutHarmingClients(t *testing.T) {
 		return true
 	})
 	mark = time.Now()
-	l.nodes[1].signal(syscall.SIGKILL)
-	l.nodes[1].wait()
-	l.awaitBuckets("the others have all", func(open map[string]int) bool { return open["d1"]+open["d3"] == 256 })
-	l.checkFailoverGap("a director dies under unauthenticated load", mark)
+	l.Nodes[1].Signal(syscall.SIGKILL)
+	l.Nodes[1].Wait()
+	l.AwaitBuckets("the others have all", func(open map[string]int) bool { return open["d1"]+open["d3"] == 256 })
+	l.CheckFailoverGap("a director dies under unauthenticated load", mark)
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // The limits that are tested, counted and documented are the same.
@@ -79,8 +81,8 @@ func TestEveryTrafficLimitIsTestedCountedAndDocumented(t *testing.T) {
 	}
 	slices.Sort(tested)
 	for _, path := range []struct{ file, line string }{
-		{"../../docs/internals/strangers.md", `(?m)^\| .* \| ` + "`saru_limited_total\\{limit=\"(\\w+)\"\\}`" + ` \|$`},
-		{"../../internal/saru/status.go", `(?m)^\t\t"(\w+)": `},
+		{"../../../docs/internals/strangers.md", `(?m)^\| .* \| ` + "`saru_limited_total\\{limit=\"(\\w+)\"\\}`" + ` \|$`},
+		{"../../../internal/saru/status.go", `(?m)^\t\t"(\w+)": `},
 	} {
 		text, err := os.ReadFile(path.file)
 		if err != nil {

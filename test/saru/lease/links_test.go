@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"bytes"
@@ -12,57 +12,58 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // One of two directors loses its carrier, and the other takes all buckets. With a ping node
 // the same happens when a director hears nothing, or no longer reaches the ping node.
 func TestDirectorWithBrokenLinkLosesShare(t *testing.T) {
-	l := newLab(t, 2, "")
-	d1 := l.nodes[0]
-	for _, n := range l.nodes {
-		b, err := os.ReadFile(n.conf)
-		l.must(err)
-		l.must(os.WriteFile(n.conf, bytes.Replace(b, []byte("[share]"), []byte("ping = [\"10.9.0.1\"]\n[share]"), 1), 0o600))
-		n.start()
+	l := sarulab.New(t, 2, "")
+	d1 := l.Nodes[0]
+	for _, n := range l.Nodes {
+		b, err := os.ReadFile(n.Conf)
+		l.Must(err)
+		l.Must(os.WriteFile(n.Conf, bytes.Replace(b, []byte("[share]"), []byte("ping = [\"10.9.0.1\"]\n[share]"), 1), 0o600))
+		n.Start()
 	}
-	l.awaitBuckets("two share", l.sharedBy(2))
-	stop := l.startTraffic()
+	l.AwaitBuckets("two share", l.SharedBy(2))
+	stop := l.StartTraffic()
 	defer stop()
 	mark := time.Now()
-	d1.setLink(false)
-	l.awaitBuckets("the other has all", func(open map[string]int) bool { return open["d2"] == 256 && open["d1"] == 0 })
-	l.logTraffic("cable pulled", mark)
+	d1.SetLink(false)
+	l.AwaitBuckets("the other has all", func(open map[string]int) bool { return open["d2"] == 256 && open["d1"] == 0 })
+	l.LogTraffic("cable pulled", mark)
 	mark = time.Now()
-	d1.setLink(true)
-	l.awaitBuckets("two share again", l.sharedBy(2))
-	l.logTraffic("cable back", mark)
+	d1.SetLink(true)
+	l.AwaitBuckets("two share again", l.SharedBy(2))
+	l.LogTraffic("cable back", mark)
 
 	// d1 still sends, but hears nothing.
 	mark = time.Now()
-	l.must(inNamespace(d1.ns, func() error {
+	l.Must(sarulab.InNamespace(d1.NS, func() error {
 		return exec.Command("nft", "add table netdev deaf; add chain netdev deaf in { type filter hook ingress device eth0 priority -500; policy drop; }").Run()
 	}))
-	l.awaitBuckets("the hearing one has all", func(open map[string]int) bool { return open["d2"] == 256 })
-	l.logTraffic("deaf", mark)
-	l.checkNoDuplicates()
+	l.AwaitBuckets("the hearing one has all", func(open map[string]int) bool { return open["d2"] == 256 })
+	l.LogTraffic("deaf", mark)
+	l.CheckNoDuplicates()
 
 	// d1 has concluded that it is alone. After the repair both directors accept until the
 	// first heartbeat is handled, as docs/internals/protocol.md describes for quorum lan.
 	mark = time.Now()
-	l.must(inNamespace(d1.ns, func() error { return exec.Command("nft", "delete table netdev deaf").Run() }))
+	l.Must(sarulab.InNamespace(d1.NS, func() error { return exec.Command("nft", "delete table netdev deaf").Run() }))
 	time.Sleep(500 * time.Millisecond)
-	l.awaitBuckets("two share once more", l.sharedBy(2))
-	l.logTraffic("hears again", mark)
+	l.AwaitBuckets("two share once more", l.SharedBy(2))
+	l.LogTraffic("hears again", mark)
 
 	// d1 no longer reaches the ping node that d2 reaches.
 	mark = time.Now()
-	l.must(inNamespace(d1.ns, func() error {
+	l.Must(sarulab.InNamespace(d1.NS, func() error {
 		return exec.Command("nft", "add table inet blind; add chain inet blind in { type filter hook input priority -500; }; add rule inet blind in icmp type echo-reply drop").Run()
 	}))
-	l.awaitBuckets("who reaches more has all", func(open map[string]int) bool { return open["d2"] == 256 && open["d1"] == 0 })
-	l.logTraffic("ping node out of reach", mark)
+	l.AwaitBuckets("who reaches more has all", func(open map[string]int) bool { return open["d2"] == 256 && open["d1"] == 0 })
+	l.LogTraffic("ping node out of reach", mark)
 	stop()
-	first, last, n := l.duplicates()
+	first, last, n := l.Duplicates()
 	t.Logf("%d datagrams were accepted twice at the healing, within %v", n, last.Sub(first))
 	if n > 0 && last.Sub(first) > 500*time.Millisecond {
 		t.Errorf("two acceptors for %v after the healing", last.Sub(first))
@@ -75,11 +76,11 @@ func TestDirectorWithBrokenLinkLosesShare(t *testing.T) {
 // conflict is counted.
 func TestSplitLANServesBothHalvesAndHeals(t *testing.T) {
 	need.Quick(t)
-	l := newLab(t, 2, "")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.addBridge("br1")
+	l := sarulab.New(t, 2, "")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.AddBridge("br1")
 	trunk := func(up bool) {
-		l.must(inNamespace(l.switchNS, func() error {
+		l.Must(sarulab.InNamespace(l.SwitchNS, func() error {
 			port, err := netlink.LinkByName("trunk")
 			if err != nil {
 				return err
@@ -90,7 +91,7 @@ func TestSplitLANServesBothHalvesAndHeals(t *testing.T) {
 			return netlink.LinkSetDown(port)
 		}))
 	}
-	l.must(inNamespace(l.switchNS, func() error {
+	l.Must(sarulab.InNamespace(l.SwitchNS, func() error {
 		pair := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "trunk"}, PeerName: "trunk1"}
 		if err := netlink.LinkAdd(pair); err != nil {
 			return err
@@ -110,37 +111,37 @@ func TestSplitLANServesBothHalvesAndHeals(t *testing.T) {
 		}
 		return nil
 	}))
-	d1.start()
-	d2.start()
-	l.awaitBuckets("two share", l.sharedBy(2))
-	stop := l.startTraffic()
+	d1.Start()
+	d2.Start()
+	l.AwaitBuckets("two share", l.SharedBy(2))
+	stop := l.StartTraffic()
 	defer stop()
-	stopFar := l.startClient("far", "br1", "10.9.0.12")
+	stopFar := l.StartClient("far", "br1", "10.9.0.12")
 	defer stopFar()
-	time.Sleep(2 * pace.lease)
+	time.Sleep(2 * sarulab.Pace.Lease)
 
 	mark := time.Now()
 	trunk(false)
-	l.awaitBuckets("each half has all", func(open map[string]int) bool { return open["d1"] == 256 && open["d2"] == 256 })
-	l.checkFailoverGap("the split", mark)
-	l.checkNoDuplicates()
-	time.Sleep(pace.lease)
+	l.AwaitBuckets("each half has all", func(open map[string]int) bool { return open["d1"] == 256 && open["d2"] == 256 })
+	l.CheckFailoverGap("the split", mark)
+	l.CheckNoDuplicates()
+	time.Sleep(sarulab.Pace.Lease)
 
 	mark = time.Now()
 	trunk(true)
-	l.awaitBuckets("two share again", l.sharedBy(2))
-	l.checkFailoverGap("healed", mark)
+	l.AwaitBuckets("two share again", l.SharedBy(2))
+	l.CheckFailoverGap("healed", mark)
 	stop()
 	stopFar()
-	first, last, n := l.duplicates()
+	first, last, n := l.Duplicates()
 	both := last.Sub(first)
 	// It takes one interval until a heartbeat passes, and one until the loser has closed. On a
 	// busy machine the delay of the ticks is added.
-	may := pace.lease / 3
+	may := sarulab.Pace.Lease / 3
 	var conflicts uint64
-	for _, d := range l.nodes {
-		st, err := d.status()
-		l.must(err)
+	for _, d := range l.Nodes {
+		st, err := d.Status()
+		l.Must(err)
 		may += time.Duration(st.Engine.MaxTickDelayMS * float64(time.Millisecond))
 		conflicts += st.ProtocolStats.Conflicts
 	}
@@ -159,33 +160,33 @@ func TestSplitLANServesBothHalvesAndHeals(t *testing.T) {
 func TestDirectorRejoinsOnRecreatedInterface(t *testing.T) {
 	for _, mode := range []string{"flood", "forward"} {
 		t.Run(mode, func(t *testing.T) {
-			l := newLab(t, 2, "")
-			l.editConfig("[share]", fmt.Sprintf("[share]\nmode = %q", mode))
-			d1, d2, client := l.nodes[0], l.nodes[1], l.newNS()
-			l.plug(client, "br0", "client", "10.9.0.1")
-			l.start()
-			servers := l.startNameServers("tcp4", ":80")
-			defer servers.close()
+			l := sarulab.New(t, 2, "")
+			l.EditConfig("[share]", fmt.Sprintf("[share]\nmode = %q", mode))
+			d1, d2, client := l.Nodes[0], l.Nodes[1], l.NewNS()
+			l.Plug(client, "br0", "client", "10.9.0.1")
+			l.Start()
+			servers := l.StartNameServers("tcp4", ":80")
+			defer servers.Close()
 			// The interface flaps.
 			for range 5 {
-				l.run(d1.ns, "ip link del eth0")
-				l.plug(d1.ns, "br0", d1.name, d1.addr)
-				time.Sleep(pace.pollInterval)
+				l.RunIn(d1.NS, "ip link del eth0")
+				l.Plug(d1.NS, "br0", d1.Name, d1.Addr)
+				time.Sleep(sarulab.Pace.PollInterval)
 			}
-			l.run(d1.ns, "ip link del eth0")
-			l.awaitBuckets("the other has all", func(open map[string]int) bool { return open["d2"] == 256 })
-			l.plug(d1.ns, "br0", d1.name, "192.0.2.9")
+			l.RunIn(d1.NS, "ip link del eth0")
+			l.AwaitBuckets("the other has all", func(open map[string]int) bool { return open["d2"] == 256 })
+			l.Plug(d1.NS, "br0", d1.Name, "192.0.2.9")
 			time.Sleep(time.Second)
-			l.run(d1.ns, "ip addr add 10.9.0.2/24 dev eth0")
-			l.awaitBuckets("both share again", l.sharedBy(2))
-			l.stopCleanly(d2)
-			l.awaitBuckets("it has all", l.sharedBy(1))
-			l.run(client, "ip neigh flush dev eth0")
-			if by := l.countAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30009); by["d1"] != 10 {
+			l.RunIn(d1.NS, "ip addr add 10.9.0.2/24 dev eth0")
+			l.AwaitBuckets("both share again", l.SharedBy(2))
+			l.StopCleanly(d2)
+			l.AwaitBuckets("it has all", l.SharedBy(1))
+			l.RunIn(client, "ip neigh flush dev eth0")
+			if by := l.CountAnswers(client, "tcp4", "10.9.0.1", "10.9.0.100:80", 30000, 30009); by["d1"] != 10 {
 				t.Errorf("answered by %v", by)
 			}
-			l.stopCleanly(d1)
-			l.checkKernelIsClean(d1)
+			l.StopCleanly(d1)
+			l.CheckKernelIsClean(d1)
 		})
 	}
 }

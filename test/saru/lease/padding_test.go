@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"cmp"
@@ -12,23 +12,24 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/sock"
+	"saru/test/saru/sarulab"
 )
 
 // padCable puts a cable between a director and the switch that pads short frames to 60
 // bytes, as Ethernet does and veth does not. It returns the number of frames padded.
-func (n *node) padCable() *atomic.Int64 {
+func padCable(n *sarulab.Node) *atomic.Int64 {
 	const (
 		minimum = 60 // ETH_ZLEN
 		// offload is the size of struct virtio_net_hdr, which marks a checksum that is still
 		// to be computed.
 		offload = 10
 	)
-	for _, command := range []string{"set " + n.name + " nomaster", "add cable type veth peer name jack", "set jack master br0 up", "set cable up"} {
-		n.lab.run(n.switchNS, "ip link "+command)
+	for _, command := range []string{"set " + n.Name + " nomaster", "add cable type veth peer name jack", "set jack master br0 up", "set cable up"} {
+		n.Lab.RunIn(n.SwitchNS, "ip link "+command)
 	}
 	var ends [2]*os.File
-	for i, name := range []string{n.name, "cable"} {
-		n.must(inNamespace(n.switchNS, func() error {
+	for i, name := range []string{n.Name, "cable"} {
+		n.Must(sarulab.InNamespace(n.SwitchNS, func() error {
 			ifi, err := net.InterfaceByName(name)
 			if err != nil {
 				return err
@@ -42,7 +43,7 @@ func (n *node) padCable() *atomic.Int64 {
 	}
 	var padded atomic.Int64
 	for i, from := range ends {
-		n.goUntilCleanup(func() { from.Close() }, func() {
+		n.GoUntilCleanup(func() { from.Close() }, func() {
 			buf := make([]byte, 1<<17)
 			for size, err := from.Read(buf); err == nil; size, err = from.Read(buf) {
 				if size < offload+minimum {
@@ -61,30 +62,30 @@ func (n *node) padCable() *atomic.Int64 {
 // Every kind of frame that saru sends or reads is understood with Ethernet's padding:
 // those of 'saru check', heartbeats and their answers, ARP, probes, and clients' packets.
 func TestFramesWithEthernetPaddingAreParsed(t *testing.T) {
-	for _, setup := range []string{setupFlood, setupForward, setupNfqueue} {
+	for _, setup := range []string{sarulab.SetupFlood, sarulab.SetupForward, sarulab.SetupNfqueue} {
 		t.Run(setup, func(t *testing.T) {
-			s := newSite(t, setup)
+			s := sarulab.NewRepairSite(t, setup)
 			// Without this option a bare ACK is short, too.
-			s.run(s.clientNS, "sysctl -qw net.ipv4.tcp_timestamps=0")
-			padded := s.victim.padCable()
-			s.eventually("two checks hear each other", func() string {
+			s.RunIn(s.ClientNS, "sysctl -qw net.ipv4.tcp_timestamps=0")
+			padded := padCable(s.Victim)
+			s.Eventually("two checks hear each other", func() string {
 				var other sync.WaitGroup
 				defer other.Wait()
-				other.Go(func() { s.nodes[1].saru("check") })
-				if out, _ := s.victim.saru("check", "--verbose"); !strings.Contains(out, `a check on "d2"`) {
+				other.Go(func() { s.Nodes[1].Saru("check") })
+				if out, _ := s.Victim.Saru("check", "--verbose"); !strings.Contains(out, `a check on "d2"`) {
 					return out
 				}
 				return ""
 			})
-			s.start()
-			s.awaitServed("the start", 2)
-			for _, n := range s.nodes {
-				s.awaitClientsStatus("probes are answered through "+n.name, n.name, isAnswered)
-				st, err := n.status()
-				s.must(err)
+			s.Start()
+			s.AwaitServed("the start", 2)
+			for _, n := range s.Nodes {
+				s.AwaitClientsStatus("probes are answered through "+n.Name, n.Name, sarulab.IsAnswered)
+				st, err := n.Status()
+				s.Must(err)
 				for _, p := range st.HeartbeatPaths {
 					if p.Name == "frame" && (p.MessagesReceived == 0 || p.MessagesRefused > 0) {
-						t.Errorf("%s: %+v", n.name, p)
+						t.Errorf("%s: %+v", n.Name, p)
 					}
 				}
 			}

@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"fmt"
@@ -14,23 +14,24 @@ import (
 	"saru/membership"
 	"saru/test/fixture/sealtest"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
 // 'make test-machines' restores a real snapshot.
 func TestRestoredDirectorStartsAnew(t *testing.T) {
 	t.Parallel()
-	for name, keys := range map[string]string{"single": singleOwnerKeys, "auto": "mode = 'auto'\n"} {
+	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "auto": "mode = 'auto'\n"} {
 		t.Run(name, func(t *testing.T) {
-			s := newCalmSite(t, keys+namedPortKey)
-			good, restored := s.nodes[0], s.nodes[1]
-			restored.sendFutureHeartbeatsTo("10.9.0.2")
-			good.awaitLogText("d2 repeats old messages, so it was probably restored from a snapshot")
-			restored.awaitLogText("restarting the share")
-			s.awaitSettled()
-			good.awaitLevel(verdict.Healthy)
-			st, err := good.status()
-			s.must(err)
+			s := sarulab.NewCalmSite(t, keys+sarulab.NamedPortKey)
+			good, restored := s.Nodes[0], s.Nodes[1]
+			sendFutureHeartbeatsTo(restored, "10.9.0.2")
+			good.AwaitLogText("d2 repeats old messages, so it was probably restored from a snapshot")
+			restored.AwaitLogText("restarting the share")
+			s.AwaitSettled()
+			good.AwaitLevel(verdict.Healthy)
+			st, err := good.Status()
+			s.Must(err)
 			if st.ProtocolStats.FramesLost > 0 {
 				t.Error("the good director has taken itself for deaf")
 			}
@@ -39,62 +40,62 @@ func TestRestoredDirectorStartsAnew(t *testing.T) {
 }
 
 func TestRestoredDirectorWithdrawsItsRouteFirst(t *testing.T) {
-	l := newRoutedLab(t, 2, "")
-	l.startReady()
-	restored := l.nodes[1]
-	describeInterface := func() string { return l.run(restored.ns, "ip -o link show saru-fit") }
+	l := sarulab.NewRoutedLab(t, 2, "")
+	l.StartReady()
+	restored := l.Nodes[1]
+	describeInterface := func() string { return l.RunIn(restored.NS, "ip -o link show saru-fit") }
 	before := describeInterface()
-	restored.sendFutureHeartbeatsTo("10.1.1.2")
-	restored.awaitLogText("restarting the share")
-	restored.await(hasState("ready"))
+	sendFutureHeartbeatsTo(restored, "10.1.1.2")
+	restored.AwaitLogText("restarting the share")
+	restored.Await(sarulab.HasState("ready"))
 	if describeInterface() == before {
 		t.Error("the snapshot's preferred route has stayed")
 	}
-	restored.awaitRoutes(routedVIP, routedVIP)
+	restored.AwaitRoutes(sarulab.RoutedVIP, sarulab.RoutedVIP)
 }
 
 // sendFutureHeartbeatsTo makes the node at addr believe that n's sequence numbers have gone back.
-func (n *node) sendFutureHeartbeatsTo(addr string) {
-	key, err := os.ReadFile(n.dir + "/key")
-	n.must(err)
+func sendFutureHeartbeatsTo(n *sarulab.Node, addr string) {
+	key, err := os.ReadFile(n.Dir + "/key")
+	n.Must(err)
 	keys, err := seal.ParseKeyring(key)
-	n.must(err)
+	n.Must(err)
 	var conn net.Conn
-	n.must(inNamespace(n.ns, func() (err error) {
-		conn, err = net.Dial("udp", net.JoinHostPort(addr, fmt.Sprint(heartbeatPort)))
+	n.Must(sarulab.InNamespace(n.NS, func() (err error) {
+		conn, err = net.Dial("udp", net.JoinHostPort(addr, fmt.Sprint(sarulab.HeartbeatPort)))
 		return err
 	}))
 	defer conn.Close()
-	for _, sealed := range n.startCapture().collectSealed(20) {
+	for _, sealed := range n.StartCapture().CollectSealed(20) {
 		plain, _, _, err := seal.NewOpener(keys, transport.HeartbeatKeyPurpose).Open(nil, sealed)
-		n.must(err)
+		n.Must(err)
 		m, err := new(membership.Decoder).Decode(plain)
-		n.must(err)
-		if membership.SenderOf(m) == membership.ID(n.name) {
-			_, err := conn.Write(sealtest.SealFromFuture(n, string(key), transport.HeartbeatKeyPurpose, sealed))
-			n.must(err)
+		n.Must(err)
+		if membership.SenderOf(m) == membership.ID(n.Name) {
+			_, err := conn.Write(sealtest.SealFromFuture(n.T, string(key), transport.HeartbeatKeyPurpose, sealed))
+			n.Must(err)
 		}
 	}
 }
 
 // systemd sends SIGABRT when the clock jumps at a restore, maybe before a peer has answered.
 func TestAbortedDirectorRetiresItsBootIDs(t *testing.T) {
-	s := newCalmSite(t, singleOwnerKeys+namedPortKey)
-	good, aborted := s.nodes[0], s.nodes[1]
+	s := sarulab.NewCalmSite(t, sarulab.SingleOwnerKeys+sarulab.NamedPortKey)
+	good, aborted := s.Nodes[0], s.Nodes[1]
 	hasSeenRetirement := func() bool {
-		st, err := good.status()
-		s.must(err)
+		st, err := good.Status()
+		s.Must(err)
 		return st.Engine.DroppedMessagesByReason[seal.ErrRetired.Error()] > 0
 	}
-	s.stopCleanly(aborted)
-	aborted.startWith([]string{"WATCHDOG_USEC=30000000"})
-	s.awaitSettled()
+	s.StopCleanly(aborted)
+	aborted.StartWith([]string{"WATCHDOG_USEC=30000000"})
+	s.AwaitSettled()
 	if hasSeenRetirement() {
 		t.Error("an ordinary restart has retired a boot ID")
 	}
-	aborted.signal(syscall.SIGABRT)
-	aborted.wait()
-	aborted.awaitLogText("SIGABRT: abort")
+	aborted.Signal(syscall.SIGABRT)
+	aborted.Wait()
+	aborted.AwaitLogText("SIGABRT: abort")
 	testnet.Await(t, "the peer refuses the old boot IDs", hasSeenRetirement)
 }
 
@@ -103,19 +104,19 @@ func TestAbortedStandbyIsNotPromotedBesideAnAbortedOwner(t *testing.T) {
 	need.Native(t)
 	need.RealTime(t, "the default lease")
 	promotions := filepath.Join(t.TempDir(), "promotions")
-	s := newBadLinkSite(t, "auto", "10.9.0.254")
-	s.editConfig(`mode = "auto"`, singleOwnerKeys+fmt.Sprintf("notify.master = 'touch %s'", promotions))
-	for _, n := range s.nodes {
-		n.startNotifying()
-		n.await(hasState("ready"))
+	s := sarulab.NewBadLinkSite(t, "auto", "10.9.0.254")
+	s.EditConfig(`mode = "auto"`, sarulab.SingleOwnerKeys+fmt.Sprintf("notify.master = 'touch %s'", promotions))
+	for _, n := range s.Nodes {
+		n.StartNotifying()
+		n.Await(sarulab.HasState("ready"))
 	}
-	s.awaitSettled()
+	s.AwaitSettled()
 	testnet.Await(t, "the owner's script has run", func() bool { return os.Remove(promotions) == nil })
-	for _, n := range s.nodes {
-		n.signal(syscall.SIGABRT)
+	for _, n := range s.Nodes {
+		n.Signal(syscall.SIGABRT)
 	}
-	for _, n := range s.nodes {
-		n.wait()
+	for _, n := range s.Nodes {
+		n.Wait()
 	}
 	if os.Remove(promotions) == nil {
 		t.Error("the standby has run notify.master")

@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // Sixteen directors, the most that saru is designed for, start at once and share the buckets
@@ -24,14 +25,14 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	if need.HasRaceDetector {
 		directors, failing = 8, 3
 	}
-	l := newLab(t, directors, "")
-	for _, n := range l.nodes {
-		b, err := os.ReadFile(n.conf)
-		l.must(err)
+	l := sarulab.New(t, directors, "")
+	for _, n := range l.Nodes {
+		b, err := os.ReadFile(n.Conf)
+		l.Must(err)
 		// The lease is long, since two processors do the work of thirty-two.
-		text := strings.Replace(string(b), fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = %q", 4*time.Second), 1)
-		l.must(os.WriteFile(n.conf, []byte(text), 0o600))
-		n.start()
+		text := strings.Replace(string(b), fmt.Sprintf("lease = %q", sarulab.Pace.Lease), fmt.Sprintf("lease = %q", 4*time.Second), 1)
+		l.Must(os.WriteFile(n.Conf, []byte(text), 0o600))
+		n.Start()
 	}
 	evenly := func(k int) func(map[string]int) bool {
 		return func(open map[string]int) bool {
@@ -45,16 +46,16 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 			return len(open) == k && sum == 256
 		}
 	}
-	l.awaitBuckets("all share", evenly(directors))
-	out, err := l.nodes[7].saru("status")
-	l.must(err)
+	l.AwaitBuckets("all share", evenly(directors))
+	out, err := l.Nodes[7].Saru("status")
+	l.Must(err)
 	t.Logf("saru status:\n%s", out)
-	stop := l.startTraffic()
+	stop := l.StartTraffic()
 	defer stop()
 
 	sentCounts := func() (group, beats uint64) {
-		st, err := l.nodes[7].status()
-		l.must(err)
+		st, err := l.Nodes[7].Status()
+		l.Must(err)
 		at := slices.IndexFunc(st.HeartbeatPaths, func(p api.HeartbeatPathStatus) bool { return p.Name == "group" })
 		return st.HeartbeatPaths[at].MessagesSent, st.Engine.LastHeartbeatNumber
 	}
@@ -66,39 +67,39 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	if g, b := sentCounts(); g-group > 2*(b-beats)+2 {
 		t.Errorf("%d messages to the group beside %d heartbeats: what is for one director goes to all", g-group, b-beats)
 	}
-	if s := l.logTraffic("steady", mark); len(s.By) != directors {
+	if s := l.LogTraffic("steady", mark); len(s.By) != directors {
 		t.Errorf("datagrams are accepted by %v; want all %d", s.By, directors)
 	}
-	dead := l.nodes[:failing]
+	dead := l.Nodes[:failing]
 	mark = time.Now()
 	for _, n := range dead {
-		n.setLink(false)
-		n.signal(syscall.SIGKILL)
+		n.SetLink(false)
+		n.Signal(syscall.SIGKILL)
 	}
 	for _, n := range dead {
-		n.wait()
+		n.Wait()
 	}
-	l.awaitBuckets("the others have all", evenly(directors-len(dead)))
-	l.logTraffic("some lose their power", mark)
+	l.AwaitBuckets("the others have all", evenly(directors-len(dead)))
+	l.LogTraffic("some lose their power", mark)
 	mark = time.Now()
 	for _, n := range dead {
-		n.setLink(true)
-		n.start()
+		n.SetLink(true)
+		n.Start()
 	}
-	l.awaitBuckets("all share again", evenly(directors))
-	l.logTraffic("they return", mark)
+	l.AwaitBuckets("all share again", evenly(directors))
+	l.LogTraffic("they return", mark)
 	mark = time.Now()
-	for _, n := range l.nodes[1:] {
-		n.signal(syscall.SIGTERM)
+	for _, n := range l.Nodes[1:] {
+		n.Signal(syscall.SIGTERM)
 	}
-	for _, n := range l.nodes[1:] {
-		if code := n.wait(); code != 0 {
-			t.Errorf("%s: exit status %d after SIGTERM", n.name, code)
+	for _, n := range l.Nodes[1:] {
+		if code := n.Wait(); code != 0 {
+			t.Errorf("%s: exit status %d after SIGTERM", n.Name, code)
 		}
-		l.checkKernelIsClean(n)
+		l.CheckKernelIsClean(n)
 	}
-	l.awaitBuckets("the last one has all", evenly(1))
-	l.logTraffic("all but one leave at once", mark)
+	l.AwaitBuckets("the last one has all", evenly(1))
+	l.LogTraffic("all but one leave at once", mark)
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }

@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"fmt"
@@ -6,14 +6,15 @@ import (
 	"time"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // countDatagramsPerHeartbeat returns how many datagrams a director sends for each of its heartbeats
 // during the next two seconds.
-func (l *lab) countDatagramsPerHeartbeat(n *node) float64 {
+func countDatagramsPerHeartbeat(l *sarulab.Lab, n *sarulab.Node) float64 {
 	read := func() (datagrams, heartbeats uint64) {
-		st, err := n.status()
-		l.must(err)
+		st, err := n.Status()
+		l.Must(err)
 		for _, p := range st.HeartbeatPaths {
 			if p.Name != "frame" {
 				datagrams += p.MessagesSent
@@ -31,27 +32,27 @@ func (l *lab) countDatagramsPerHeartbeat(n *node) float64 {
 // over before any client notices.
 func TestSteadyClusterFallsBackFromFramesToDatagrams(t *testing.T) {
 	need.Native(t)
-	l := newLab(t, 3, "")
-	l.start()
+	l := sarulab.New(t, 3, "")
+	l.Start()
 	awaitOnePath := func() {
-		l.eventually("the cluster sends on one path", func() string {
-			if got := l.countDatagramsPerHeartbeat(l.nodes[0]); got > 0.5 {
+		l.Eventually("the cluster sends on one path", func() string {
+			if got := countDatagramsPerHeartbeat(l, l.Nodes[0]); got > 0.5 {
 				return fmt.Sprintf("%.1f datagrams for each heartbeat", got)
 			}
 			return ""
 		})
 	}
 	awaitOnePath()
-	stop := l.startTraffic()
+	stop := l.StartTraffic()
 	defer stop()
 	mark := time.Now()
-	l.dropAtSwitch("ingress", "ether type 0x88b5", l.nodes[1])
+	l.DropAtSwitch("ingress", "ether type 0x88b5", l.Nodes[1])
 	// That is the group, two heartbeats and two acks.
-	if got := l.countDatagramsPerHeartbeat(l.nodes[0]); got < 4 {
+	if got := countDatagramsPerHeartbeat(l, l.Nodes[0]); got < 4 {
 		t.Errorf("%.1f datagrams for each heartbeat while frames are lost, want 5", got)
 	}
-	l.checkSeamless("the frames of one director are lost", mark)
-	l.stopDropping()
+	l.CheckSeamless("the frames of one director are lost", mark)
+	l.StopDropping()
 	awaitOnePath()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }

@@ -1,4 +1,4 @@
-package main
+package lease
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"saru/test/fixture/nfttest"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // nft begins its reading again after each transaction, so it never gets through a large blocklist
@@ -24,26 +25,26 @@ func TestSteadyDirectorLeavesRulesetToNft(t *testing.T) {
 					need.LongCase(t)
 				}
 				t.Parallel()
-				l := newModeLab(t, 2, fmt.Sprintf("mode = %q\nbackend = %q", mode, backend))
+				l := sarulab.NewModeLab(t, 2, fmt.Sprintf("mode = %q\nbackend = %q", mode, backend))
 				if mode == "flood" {
-					l.setFlooding("on", l.nodes...)
+					l.SetFlooding("on", l.Nodes...)
 				}
-				l.startHealthy()
-				l.awaitNoTransactions("while idle")
-				stop := l.startTraffic()
+				l.StartHealthy()
+				awaitNoTransactions(l.Lab, "while idle")
+				stop := l.StartTraffic()
 				defer stop()
-				l.awaitNoTransactions("under traffic")
-				l.must(inNamespace(l.nodes[0].ns, func() error { return nfts.CheckRuleset("eth0") }))
+				awaitNoTransactions(l.Lab, "under traffic")
+				l.Must(sarulab.InNamespace(l.Nodes[0].NS, func() error { return nfts.CheckRuleset("eth0") }))
 			})
 		}
 	}
 }
 
 // awaitNoTransactions waits for three seconds in which no director's ruleset changes.
-func (l *lab) awaitNoTransactions(when string) {
+func awaitNoTransactions(l *sarulab.Lab, when string) {
 	sumGenerations := func() (sum uint32) {
-		for _, n := range l.nodes {
-			l.must(inNamespace(n.ns, func() error {
+		for _, n := range l.Nodes {
+			l.Must(sarulab.InNamespace(n.NS, func() error {
 				generation, err := new(nftables.Conn).GetGen()
 				if err == nil {
 					sum += generation.ID
@@ -53,7 +54,7 @@ func (l *lab) awaitNoTransactions(when string) {
 		}
 		return sum
 	}
-	l.eventually("the directors commit nothing "+when, func() string {
+	l.Eventually("the directors commit nothing "+when, func() string {
 		before := sumGenerations()
 		time.Sleep(3 * time.Second)
 		if count := sumGenerations() - before; count > 0 {

@@ -1,4 +1,4 @@
-package main
+package modes
 
 import (
 	"fmt"
@@ -14,6 +14,7 @@ import (
 	"saru/internal/kernel/sock"
 	"saru/test/datagrams"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // A sentARP is an ARP frame that a director's port of the switch has received.
@@ -23,16 +24,16 @@ type sentARP struct {
 }
 
 func (f sentARP) String() string {
-	return fmt.Sprintf("\n%s %v > %v", formatSeconds(f.at), f.sender, f.target)
+	return fmt.Sprintf("\n%s %v > %v", sarulab.FormatSeconds(f.at), f.sender, f.target)
 }
 
 // captureARP returns a function that lists the ARP frames that n has sent since this call, with
 // those of its kernel.
-func (n *node) captureARP() (list func() []sentARP) {
+func captureARP(n *sarulab.Node) (list func() []sentARP) {
 	const frameLen = 42
 	var fd int
-	n.must(inNamespace(n.switchNS, func() error {
-		port, err := net.InterfaceByName(n.name)
+	n.Must(sarulab.InNamespace(n.SwitchNS, func() error {
+		port, err := net.InterfaceByName(n.Name)
 		if err != nil {
 			return err
 		}
@@ -46,7 +47,7 @@ func (n *node) captureARP() (list func() []sentARP) {
 		return err
 	}))
 	n.Cleanup(func() { unix.Close(fd) })
-	n.must(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1))
+	n.Must(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1))
 	var all []sentARP
 	return func() []sentARP {
 		frame, control := make([]byte, frameLen), make([]byte, 128)
@@ -62,9 +63,9 @@ func (n *node) captureARP() (list func() []sentARP) {
 }
 
 // checkARPRate waits until each address has been announced several times, and checks the busiest second.
-func (l *lab) checkARPRate(when string, list func() []sentARP, vips []string) {
+func checkARPRate(l *sarulab.Lab, when string, list func() []sentARP, vips []string) {
 	l.Helper()
-	l.eventually("the announcements are repeated "+when, func() string {
+	l.Eventually("the announcements are repeated "+when, func() string {
 		counts := map[string]int{}
 		for _, f := range list() {
 			if f.sender == f.target {
@@ -98,31 +99,31 @@ func (l *lab) checkARPRate(when string, list func() []sentARP, vips []string) {
 func TestPairStaysBelowTheRateOfARPInspection(t *testing.T) {
 	need.Native(t)
 	need.Long(t)
-	vips := []string{vip4, "10.9.0.101", "10.9.0.102", "10.9.0.103", "10.9.0.104"}
+	vips := []string{sarulab.VIP4, "10.9.0.101", "10.9.0.102", "10.9.0.103", "10.9.0.104"}
 	for _, c := range []struct {
 		mode   string
 		shares int
 	}{{"single", 1}, {"auto", 1}, {"single", 5}} {
 		t.Run(fmt.Sprintf("%s, %d shares", c.mode, c.shares), func(t *testing.T) {
-			s := newBadLinkSite(t, c.mode, "10.9.0.254")
+			s := sarulab.NewBadLinkSite(t, c.mode, "10.9.0.254")
 			ofFirstShare := len(vips) + 1 - c.shares
-			s.editConfig(`["`+vip4+`"]`, `["`+strings.Join(vips[:ofFirstShare], `", "`)+`"]`)
+			s.EditConfig(`["`+sarulab.VIP4+`"]`, `["`+strings.Join(vips[:ofFirstShare], `", "`)+`"]`)
 			var furtherShares strings.Builder
 			for i, vip := range vips[ofFirstShare:] {
 				fmt.Fprintf(&furtherShares, "[[share]]\nid = %d\nmode = %q\naddresses = [%q]\ninterface = 'eth0'\ntarget = 'local'\n", i+2, c.mode, vip)
 			}
-			s.editConfig("[share]", furtherShares.String()+"[[share]]\nid = 1")
-			d1, d2 := s.nodes[0], s.nodes[1]
-			ofD1, ofD2 := d1.captureARP(), d2.captureARP()
-			d1.start()
-			s.checkARPRate("at the start", ofD1, vips)
-			d2.start()
-			s.awaitSettledPair()
+			s.EditConfig("[share]", furtherShares.String()+"[[share]]\nid = 1")
+			d1, d2 := s.Nodes[0], s.Nodes[1]
+			ofD1, ofD2 := captureARP(d1), captureARP(d2)
+			d1.Start()
+			checkARPRate(s.Lab, "at the start", ofD1, vips)
+			d2.Start()
+			s.AwaitSettledPair()
 			// The standby resolves the virtual addresses meanwhile.
-			d2.awaitARPRequests(s.neighbour, "10.9.0.254", 8, "accept")
-			s.checkARPRate("until the partner has joined", ofD1, vips)
-			d1.setLink(false)
-			s.checkARPRate("at the failover", ofD2, vips)
+			awaitARPRequests(d2, s.Neighbour, "10.9.0.254", 8, "accept")
+			checkARPRate(s.Lab, "until the partner has joined", ofD1, vips)
+			d1.SetLink(false)
+			checkARPRate(s.Lab, "at the failover", ofD2, vips)
 		})
 	}
 }

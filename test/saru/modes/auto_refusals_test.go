@@ -1,4 +1,4 @@
-package main
+package modes
 
 import (
 	"net"
@@ -12,16 +12,19 @@ import (
 
 	"saru/internal/kernel/sock"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // dropOnWayToHost puts a filter on the client's port alone, where no sample meets it.
-func (l *modeLab) dropOnWayToHost(match string) { l.dropAtSwitch("egress", match, &node{name: "host"}) }
+func dropOnWayToHost(l *sarulab.ModeLab, match string) {
+	l.DropAtSwitch("egress", match, &sarulab.Node{Name: "host"})
+}
 
 // connectAfresh connects from a client that has forgotten the MAC of vip, as after its reboot.
-func (l *modeLab) connectAfresh(vip string) error {
-	l.run(l.host, "ip neigh flush dev eth0")
-	return inNamespace(l.host, func() error {
-		c, err := net.DialTimeout("tcp", net.JoinHostPort(vip, "80"), pace.timeout)
+func connectAfresh(l *sarulab.ModeLab, vip string) error {
+	l.RunIn(l.Host, "ip neigh flush dev eth0")
+	return sarulab.InNamespace(l.Host, func() error {
+		c, err := net.DialTimeout("tcp", net.JoinHostPort(vip, "80"), sarulab.Pace.Timeout)
 		if err != nil {
 			return err
 		}
@@ -32,64 +35,64 @@ func (l *modeLab) connectAfresh(vip string) error {
 // requestSeriesPause is long enough to part two series of ARP requests.
 const requestSeriesPause = 3 * time.Second
 
-func (l *modeLab) checkHasKeptFlooding(n *node) {
+func checkHasKeptFlooding(l *sarulab.ModeLab, n *sarulab.Node) {
 	l.Helper()
-	if n.countLogText("using mode forward") > 0 {
-		l.Errorf("%s has left flooding", n.name)
+	if n.CountLogText("using mode forward") > 0 {
+		l.Errorf("%s has left flooding", n.Name)
 	}
 }
 
 func TestAutoModeServesHostThatMissesSharedMAC(t *testing.T) {
 	need.Long(t)
 	for name, c := range map[string]struct{ vip, match string }{
-		"IPv4": {vip4, arpWithSharedMAC},
-		"IPv6": {vip6, advertisementWithSharedMAC},
+		"IPv4": {sarulab.VIP4, sarulab.ARPWithSharedMAC},
+		"IPv6": {sarulab.VIP6, sarulab.AdvertisementWithSharedMAC},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newModeLab(t, 2, "mode = 'auto'")
-			d1 := l.nodes[0]
-			l.dropOnWayToHost(c.match)
-			l.startFloodingPair()
-			d1.await(usesMode("flood"))
+			l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+			d1 := l.Nodes[0]
+			dropOnWayToHost(l, c.match)
+			startFloodingPair(l)
+			d1.Await(sarulab.UsesMode("flood"))
 			for range 2 {
-				l.must(l.connectAfresh(c.vip))
+				l.Must(connectAfresh(l, c.vip))
 				time.Sleep(requestSeriesPause)
 			}
-			l.awaitNeighbourMAC(l.host, c.vip, d1.macOf("eth0"))
-			l.checkHasKeptFlooding(d1)
+			l.AwaitNeighbourMAC(l.Host, c.vip, d1.MACOf("eth0"))
+			checkHasKeptFlooding(l, d1)
 		})
 	}
 }
 
 func TestAutoModeKeepsFloodingWhileHostAsksForOtherReasons(t *testing.T) {
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'auto'")
-	d1 := l.nodes[0]
-	l.startFloodingPair()
-	d1.await(usesMode("flood"))
+	l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+	d1 := l.Nodes[0]
+	startFloodingPair(l)
+	d1.Await(sarulab.UsesMode("flood"))
 	// A host that hears no answer at all asks three times, as a scanner or a booting router may.
-	l.dropOnWayToHost("ether type arp")
+	dropOnWayToHost(l, "ether type arp")
 	for range 3 {
-		if l.connectAfresh(vip4) == nil {
+		if connectAfresh(l, sarulab.VIP4) == nil {
 			t.Fatal("the host has heard an answer")
 		}
 		time.Sleep(requestSeriesPause)
 	}
-	l.stopDropping()
+	l.StopDropping()
 	for range 3 {
-		l.must(l.connectAfresh(vip4))
+		l.Must(connectAfresh(l, sarulab.VIP4))
 		time.Sleep(requestSeriesPause)
 	}
-	l.checkServedByAll(sharedMAC.String())
-	l.checkHasKeptFlooding(d1)
+	l.CheckServedByAll(sarulab.SharedMAC.String())
+	checkHasKeptFlooding(l, d1)
 }
 
-// askLikeArping sends the client's requests for vip4 to a MAC, a second apart. It returns the MACs
+// askLikeArping sends the client's requests for VIP4 to a MAC, a second apart. It returns the MACs
 // that the answers name.
-func (l *modeLab) askLikeArping(to [6]byte, count int) (named []string) {
+func askLikeArping(l *sarulab.ModeLab, to [6]byte, count int) (named []string) {
 	const senderMACOffset, senderIPOffset = 22, 28
-	vip := netip.MustParseAddr(vip4)
-	l.must(inNamespace(l.host, func() error {
+	vip := netip.MustParseAddr(sarulab.VIP4)
+	l.Must(sarulab.InNamespace(l.Host, func() error {
 		ifi, err := net.InterfaceByName("eth0")
 		if err != nil {
 			return err
@@ -105,7 +108,7 @@ func (l *modeLab) askLikeArping(to [6]byte, count int) (named []string) {
 			if _, err := socket.Write(request.AppendFrame(nil, to, own)); err != nil {
 				return err
 			}
-			socket.SetReadDeadline(time.Now().Add(pace.timeout))
+			socket.SetReadDeadline(time.Now().Add(sarulab.Pace.Timeout))
 			frame := make([]byte, 64)
 			for [6]byte(frame) != own || [4]byte(frame[senderIPOffset:]) != vip.As4() {
 				if _, err := socket.Read(frame); err != nil {
@@ -122,103 +125,103 @@ func (l *modeLab) askLikeArping(to [6]byte, count int) (named []string) {
 
 func TestArpingDoesNotEndFlooding(t *testing.T) {
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'auto'")
-	l.startFloodingPair()
-	l.nodes[0].await(usesMode("flood"))
-	for i, mac := range l.askLikeArping([6]byte(sharedMAC), 4) {
-		if mac != sharedMAC.String() {
+	l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+	startFloodingPair(l)
+	l.Nodes[0].Await(sarulab.UsesMode("flood"))
+	for i, mac := range askLikeArping(l, [6]byte(sarulab.SharedMAC), 4) {
+		if mac != sarulab.SharedMAC.String() {
 			t.Errorf("request %d to the shared MAC got %s", i+1, mac)
 		}
 	}
 	time.Sleep(requestSeriesPause)
 	for _, count := range []int{3, 2} {
-		l.askLikeArping([6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, count)
+		askLikeArping(l, [6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, count)
 		time.Sleep(requestSeriesPause)
 	}
-	l.checkHasKeptFlooding(l.nodes[0])
+	checkHasKeptFlooding(l, l.Nodes[0])
 }
 
 // Nobody asks for an address that is routed through another, so ARP inspection need not know it.
 func TestAutoModeFloodsIfOnlyRoutedAddressIsFiltered(t *testing.T) {
 	need.Long(t)
 	const routed = "192.0.2.7"
-	l := newModeLab(t, 2, "mode = 'auto'")
-	l.editConfig(vip6, routed)
-	l.dropAtSwitch("ingress", "arp saddr ip "+routed, l.nodes...)
-	l.startFloodingPair()
-	l.nodes[0].await(usesMode("flood"))
+	l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+	l.EditConfig(sarulab.VIP6, routed)
+	l.DropAtSwitch("ingress", "arp saddr ip "+routed, l.Nodes...)
+	startFloodingPair(l)
+	l.Nodes[0].Await(sarulab.UsesMode("flood"))
 	// Two addresses would each have had a turn in this time.
 	time.Sleep(14 * time.Second)
-	l.checkHasKeptFlooding(l.nodes[0])
+	checkHasKeptFlooding(l, l.Nodes[0])
 }
 
 // The host keeps the first master's MAC and never asks again, so nothing shows the filter.
 func TestHostThatMissesSharedMACLearnsOfNextMaster(t *testing.T) {
 	need.Long(t)
-	l := newModeLab(t, 3, "mode = 'auto'")
-	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
-	l.dropOnWayToHost(arpWithSharedMAC)
-	l.startFloodingPair()
-	d3.start()
-	l.awaitBuckets("all share", l.sharedBy(3))
-	for _, n := range l.nodes {
-		n.await(usesMode("flood"))
+	l := sarulab.NewModeLab(t, 3, "mode = 'auto'")
+	d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	dropOnWayToHost(l, sarulab.ARPWithSharedMAC)
+	startFloodingPair(l)
+	d3.Start()
+	l.AwaitBuckets("all share", l.SharedBy(3))
+	for _, n := range l.Nodes {
+		n.Await(sarulab.UsesMode("flood"))
 	}
 	// IPv6 passes the filter, and so stands for all other hosts.
-	for _, vip := range []string{vip4, vip6} {
-		l.run(l.host, "ip neigh replace "+vip+" nud stale dev eth0 lladdr "+d1.macOf("eth0"))
+	for _, vip := range []string{sarulab.VIP4, sarulab.VIP6} {
+		l.RunIn(l.Host, "ip neigh replace "+vip+" nud stale dev eth0 lladdr "+d1.MACOf("eth0"))
 	}
-	d1.kill()
-	l.eventually("the host has the next master's MAC", func() string {
-		entry := l.run(l.host, "ip neigh show "+vip4)
-		if strings.Contains(entry, d2.macOf("eth0")) || strings.Contains(entry, d3.macOf("eth0")) {
+	d1.Kill()
+	l.Eventually("the host has the next master's MAC", func() string {
+		entry := l.RunIn(l.Host, "ip neigh show "+sarulab.VIP4)
+		if strings.Contains(entry, d2.MACOf("eth0")) || strings.Contains(entry, d3.MACOf("eth0")) {
 			return ""
 		}
 		return entry
 	})
-	l.awaitNeighbourMAC(l.host, vip6, sharedMAC.String())
+	l.AwaitNeighbourMAC(l.Host, sarulab.VIP6, sarulab.SharedMAC.String())
 }
 
 func TestAutoModeForwardsIfOnlySecondAddressIsFiltered(t *testing.T) {
 	need.Long(t)
 	const second = "10.9.0.101"
-	l := newModeLab(t, 2, "mode = 'auto'")
-	l.editConfig(vip6, second)
-	d2 := l.nodes[1]
-	l.dropAtSwitch("ingress", arpWithSharedMAC+" arp saddr ip "+second, l.nodes[0])
-	l.startFloodingPair()
-	d2.await(forwardsBecause("in which d1 names the shared MAC"))
+	l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+	l.EditConfig(sarulab.VIP6, second)
+	d2 := l.Nodes[1]
+	l.DropAtSwitch("ingress", sarulab.ARPWithSharedMAC+" arp saddr ip "+second, l.Nodes[0])
+	startFloodingPair(l)
+	d2.Await(forwardsBecause("in which d1 names the shared MAC"))
 	// The samples must not go on to the address that passes.
-	before := d2.countLogText("using mode flood")
+	before := d2.CountLogText("using mode flood")
 	time.Sleep(10 * time.Second)
-	if d2.countLogText("using mode flood") > before {
+	if d2.CountLogText("using mode flood") > before {
 		t.Error("flooding has come back beside the filter")
 	}
-	l.must(l.connectAfresh(second))
-	l.stopDropping()
-	d2.await(usesMode("flood"))
+	l.Must(connectAfresh(l, second))
+	l.StopDropping()
+	d2.Await(sarulab.UsesMode("flood"))
 }
 
 // This router passes probes on, and no client sends anything.
 func TestAutoModeServesRouterAfterRebootAndBehindFilter(t *testing.T) {
 	need.Long(t)
-	s := newCalmSite(t, "mode = 'auto'\n"+namedPortKey)
-	d1 := s.nodes[0]
-	d1.await(usesMode("flood"))
-	before := d1.countLogText("using mode forward")
-	s.run(s.neighbour, "ip link set eth0 down")
-	time.Sleep(probeVerdictTime)
-	s.run(s.neighbour, "ip link set eth0 up")
-	time.Sleep(probeVerdictTime)
-	if d1.countLogText("using mode forward") > before {
+	s := sarulab.NewCalmSite(t, "mode = 'auto'\n"+sarulab.NamedPortKey)
+	d1 := s.Nodes[0]
+	d1.Await(sarulab.UsesMode("flood"))
+	before := d1.CountLogText("using mode forward")
+	s.RunIn(s.Neighbour, "ip link set eth0 down")
+	time.Sleep(sarulab.ProbeVerdictTime)
+	s.RunIn(s.Neighbour, "ip link set eth0 up")
+	time.Sleep(sarulab.ProbeVerdictTime)
+	if d1.CountLogText("using mode forward") > before {
 		t.Fatal("the router's reboot has ended the flooding")
 	}
 
-	s.dropAtSwitch("egress", arpWithSharedMAC, &node{name: "neighbour"})
+	s.DropAtSwitch("egress", sarulab.ARPWithSharedMAC, &sarulab.Node{Name: "neighbour"})
 	for range 2 {
-		s.run(s.neighbour, "ip neigh flush to "+vip4)
-		s.must(s.connect().Close())
+		s.RunIn(s.Neighbour, "ip neigh flush to "+sarulab.VIP4)
+		s.Must(s.Connect().Close())
 		time.Sleep(requestSeriesPause)
 	}
-	s.awaitNeighbourMAC(s.neighbour, vip4, d1.macOf("eth0"))
+	s.AwaitNeighbourMAC(s.Neighbour, sarulab.VIP4, d1.MACOf("eth0"))
 }

@@ -1,95 +1,70 @@
-package main
+package modes
 
 import (
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"saru/internal/saru/api"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
-
-// checkServedByAll waits until the client sends to mac, and checks that every director
-// answers.
-func (l *modeLab) checkServedByAll(mac string) {
-	l.Helper()
-	l.awaitBuckets("all share", l.sharedBy(len(l.nodes)))
-	for _, vip := range []string{vip4, vip6} {
-		l.awaitNeighbourMAC(l.host, vip, mac)
-		by := map[string]int{}
-		for range 60 {
-			for name := range l.countAnswers(l.host, "tcp", "", net.JoinHostPort(vip, "80"), 0, 0) {
-				by[name]++
-			}
-		}
-		if len(by) != len(l.nodes) {
-			l.Errorf("%s at %s is answered by %v, want all", vip, mac, by)
-		}
-	}
-}
 
 // The directors use flooding only while it reaches all of them, and all are in mode auto.
 func TestAutoModeFloodsOnlyWhileFloodingReachesAllDirectors(t *testing.T) {
 	need.Target(t, "test-modes", need.CountedClock)
 	need.Long(t)
-	l := newModeLab(t, 3, "mode = 'auto'")
-	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
+	l := sarulab.NewModeLab(t, 3, "mode = 'auto'")
+	d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	agree := func(mode string) {
 		t.Helper()
-		for _, n := range l.nodes {
-			n.await(usesMode(mode))
+		for _, n := range l.Nodes {
+			n.Await(sarulab.UsesMode(mode))
 		}
 	}
-	d1.start()
-	l.awaitBuckets("the master serves", l.sharedBy(1))
-	d2.start()
-	d3.start()
+	d1.Start()
+	l.AwaitBuckets("the master serves", l.SharedBy(1))
+	d2.Start()
+	d3.Start()
 	agree("forward")
-	l.checkServedByAll(d1.macOf("eth0"))
-	stop := l.startTraffic()
+	l.CheckServedByAll(d1.MACOf("eth0"))
+	stop := l.StartTraffic()
 	defer stop()
 
 	mark := time.Now()
-	l.setFlooding("on", l.nodes...)
+	l.SetFlooding("on", l.Nodes...)
 	agree("flood")
-	l.checkServedByAll(sharedMAC.String())
-	l.logTraffic("the switch floods", mark)
+	l.CheckServedByAll(sarulab.SharedMAC.String())
+	l.LogTraffic("the switch floods", mark)
 
 	mark = time.Now()
-	l.setFlooding("off", d2)
+	l.SetFlooding("off", d2)
 	agree("forward")
-	d3.awaitStatusText("flooding does not work for d2")
-	l.checkServedByAll(d1.macOf("eth0"))
-	l.logTraffic("it floods to two of three", mark)
-	l.checkNoLANFaults()
+	d3.AwaitStatusText("flooding does not work for d2")
+	l.CheckServedByAll(d1.MACOf("eth0"))
+	l.LogTraffic("it floods to two of three", mark)
+	l.CheckNoLANFaults()
 
-	l.stopCleanly(d3)
-	d3.editOwnConfig("'auto'", "'forward'")
-	d3.start()
-	l.awaitBuckets("mode forward works beside auto", l.sharedBy(3))
-	l.setFlooding("on", d2)
-	d2.awaitStatusText("no flooded frames arrive from d3")
-	l.checkServedByAll(d1.macOf("eth0"))
+	l.StopCleanly(d3)
+	d3.EditOwnConfig("'auto'", "'forward'")
+	d3.Start()
+	l.AwaitBuckets("mode forward works beside auto", l.SharedBy(3))
+	l.SetFlooding("on", d2)
+	d2.AwaitStatusText("no flooded frames arrive from d3")
+	l.CheckServedByAll(d1.MACOf("eth0"))
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
-
-// These match what libvirt's filter no-arp-mac-spoofing drops, and its equivalent for IPv6.
-const (
-	arpWithSharedMAC           = "arp saddr ether 02:00:5e:00:01:01"
-	advertisementWithSharedMAC = "icmpv6 type nd-neighbor-advert @th,208,48 0x02005e000101"
-)
 
 // startFloodingPair starts two directors behind a switch that floods. d1 becomes the master.
-func (l *modeLab) startFloodingPair() {
-	l.setFlooding("on", l.nodes...)
-	l.nodes[0].start()
-	l.awaitBuckets("the master serves", l.sharedBy(1))
-	l.nodes[1].start()
+func startFloodingPair(l *sarulab.ModeLab) {
+	l.SetFlooding("on", l.Nodes...)
+	l.Nodes[0].Start()
+	l.AwaitBuckets("the master serves", l.SharedBy(1))
+	l.Nodes[1].Start()
 }
 
-func forwardsBecause(reason string) statusCondition {
+func forwardsBecause(reason string) sarulab.StatusCondition {
 	return func(st *api.Status) bool { return strings.Contains(st.Share.NoFloodingReason, reason) }
 }
 
@@ -99,18 +74,18 @@ func TestAutoModeNeverFloodsWhereSharedMACCannotBeAnnounced(t *testing.T) {
 		match    string
 		filtered int
 	}{
-		"ARP of the master":           {arpWithSharedMAC, 0},
-		"advertisements of the other": {advertisementWithSharedMAC, 1},
+		"ARP of the master":           {sarulab.ARPWithSharedMAC, 0},
+		"advertisements of the other": {sarulab.AdvertisementWithSharedMAC, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newModeLab(t, 2, "mode = 'auto'")
-			l.dropAtSwitch("ingress", c.match, l.nodes[c.filtered])
-			l.startFloodingPair()
-			l.nodes[1-c.filtered].await(forwardsBecause("in which " + l.nodes[c.filtered].name + " names the shared MAC"))
-			l.checkServedByAll(l.nodes[0].macOf("eth0"))
-			for _, n := range l.nodes {
-				if n.countLogText("using mode flood") > 0 {
-					t.Errorf("%s has used flooding", n.name)
+			l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+			l.DropAtSwitch("ingress", c.match, l.Nodes[c.filtered])
+			startFloodingPair(l)
+			l.Nodes[1-c.filtered].Await(forwardsBecause("in which " + l.Nodes[c.filtered].Name + " names the shared MAC"))
+			l.CheckServedByAll(l.Nodes[0].MACOf("eth0"))
+			for _, n := range l.Nodes {
+				if n.CountLogText("using mode flood") > 0 {
+					t.Errorf("%s has used flooding", n.Name)
 				}
 			}
 		})
@@ -119,28 +94,28 @@ func TestAutoModeNeverFloodsWhereSharedMACCannotBeAnnounced(t *testing.T) {
 
 func TestAutoModeFollowsARPFilterThatComesAndGoes(t *testing.T) {
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'auto'")
-	d1 := l.nodes[0]
+	l := sarulab.NewModeLab(t, 2, "mode = 'auto'")
+	d1 := l.Nodes[0]
 	// A filter of source MACs is no obstacle, since no frame comes from the shared MAC.
-	l.dropAtSwitch("ingress", "ether saddr "+sharedMAC.String(), l.nodes...)
-	l.startFloodingPair()
-	d1.await(usesMode("flood"))
-	l.dropAtSwitch("ingress", arpWithSharedMAC, l.nodes...)
-	d1.await(usesMode("forward"))
-	l.checkServedByAll(d1.macOf("eth0"))
-	l.stopDropping()
-	d1.await(usesMode("flood"))
-	l.checkServedByAll(sharedMAC.String())
+	l.DropAtSwitch("ingress", "ether saddr "+sarulab.SharedMAC.String(), l.Nodes...)
+	startFloodingPair(l)
+	d1.Await(sarulab.UsesMode("flood"))
+	l.DropAtSwitch("ingress", sarulab.ARPWithSharedMAC, l.Nodes...)
+	d1.Await(sarulab.UsesMode("forward"))
+	l.CheckServedByAll(d1.MACOf("eth0"))
+	l.StopDropping()
+	d1.Await(sarulab.UsesMode("flood"))
+	l.CheckServedByAll(sarulab.SharedMAC.String())
 }
 
 func TestFloodModeBehindARPFilterAdvisesModeForward(t *testing.T) {
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'flood'")
-	l.dropAtSwitch("ingress", arpWithSharedMAC, l.nodes...)
-	l.startFloodingPair()
-	l.nodes[0].await(hasProblem("arp", "d2"))
-	out, _ := l.nodes[0].saru("health")
-	if out = unwrap(out); !strings.Contains(out, `share.mode = "forward"`) || strings.Contains(out, "probes are accepted") {
+	l := sarulab.NewModeLab(t, 2, "mode = 'flood'")
+	l.DropAtSwitch("ingress", sarulab.ARPWithSharedMAC, l.Nodes...)
+	startFloodingPair(l)
+	l.Nodes[0].Await(sarulab.HasProblem("arp", "d2"))
+	out, _ := l.Nodes[0].Saru("health")
+	if out = sarulab.Unwrap(out); !strings.Contains(out, `share.mode = "forward"`) || strings.Contains(out, "probes are accepted") {
 		t.Errorf("saru health says: %s", out)
 	}
 }

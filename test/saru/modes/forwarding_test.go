@@ -1,4 +1,4 @@
-package main
+package modes
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // The master answers its own clients and probes, but what it forwards is lost. No router passes
@@ -18,27 +19,27 @@ func TestMasterThatDoesNotForwardIsReported(t *testing.T) {
 		{"IPv4", "", false},
 		{"IPv6", "", true},
 		{"nftables", `backend = "nftables"`, false},
-		{"nfqueue", nfqueueKey, false},
+		{"nfqueue", sarulab.NfqueueKey, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.name != "IPv4" {
 				need.LongCase(t)
 			}
 			t.Parallel()
-			s := newGraySite(t, graySiteOptions{shareKeys: forwardModeKey + "\n" + c.keys, ipv6: c.ipv6})
-			master, other := s.startAndAwaitProbes()
+			s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{ShareKeys: sarulab.ForwardModeKey + "\n" + c.keys, IPv6: c.ipv6})
+			master, other := s.StartAndAwaitProbes()
 			// This is long enough for a false alarm.
 			time.Sleep(5 * time.Second)
-			s.checkNoLANFaults()
-			match := fmt.Sprintf("ip daddr %s ip saddr != %s", vip4, master.addr)
+			s.CheckNoLANFaults()
+			match := fmt.Sprintf("ip daddr %s ip saddr != %s", sarulab.VIP4, master.Addr)
 			if c.ipv6 {
-				match = fmt.Sprintf("ip6 daddr %s ip6 saddr != 2001:db8:9::%s", s.addrs.vip, master.addr[len("10.9.0."):])
+				match = fmt.Sprintf("ip6 daddr %s ip6 saddr != 2001:db8:9::%s", s.Addrs.VIP, master.Addr[len("10.9.0."):])
 			}
-			s.dropAtSwitch("ingress", match, master)
-			other.awaitLANFault("the master " + master.name + " does not pass")
-			s.stopDropping()
-			other.awaitLANFault()
-			s.awaitAllClientsServed()
+			s.DropAtSwitch("ingress", match, master)
+			other.AwaitLANFault("the master " + master.Name + " does not pass")
+			s.StopDropping()
+			other.AwaitLANFault()
+			s.AwaitAllClientsServed()
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package programs
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // notifyScripts log their calls to $0.log. The resource takes time to stop. Field 41 of
@@ -26,45 +27,45 @@ echo "$SARU_NODE $*" >>"$0.log"`,
 func TestNotifyProgramsFollowStateChanges(t *testing.T) {
 	need.Quick(t)
 	dir := t.TempDir()
-	l := newLab(t, 2, fmt.Sprintf("[notify]\nrun = '%s/change'\nkeepalived = '%[1]s/role'\nresources = ['%[1]s/resource::db']", dir))
-	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
+	l := sarulab.New(t, 2, fmt.Sprintf("[notify]\nrun = '%s/change'\nkeepalived = '%[1]s/role'\nresources = ['%[1]s/resource::db']", dir))
+	l.EditConfig(sarulab.Pace.Lease.String(), (3 * sarulab.Pace.Lease).String())
 	for name, text := range notifyScripts {
-		l.must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
+		l.Must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
 	}
 	logs := func(script, pattern string) {
 		t.Helper()
-		l.eventually(script+" logs "+pattern, func() string {
+		l.Eventually(script+" logs "+pattern, func() string {
 			if text, _ := os.ReadFile(filepath.Join(dir, script+".log")); !regexp.MustCompile(pattern).Match(text) {
 				return "it has: " + string(text)
 			}
 			return ""
 		})
 	}
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.start()
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
 	logs("role", "^d1 INSTANCE VI_1 BACKUP 100\nd1 INSTANCE VI_1 MASTER 100\n$")
 	logs("resource", "^d1 db start\n$")
-	d2.start()
-	l.awaitBuckets("both share", l.sharedBy(2))
-	d2.awaitGossip("d1")
+	d2.Start()
+	l.AwaitBuckets("both share", l.SharedBy(2))
+	d2.AwaitGossip("d1")
 
-	l.must(d1.command("drain"))
+	l.Must(d1.Command("drain"))
 	logs("resource", "^d1 db start\nd1 db stop\nd2 db start\n$")
 	logs("change", "d1 released d1 10.9.0.100 policy 0: d1 drains")
 
-	d2.kill()
+	d2.Kill()
 	logs("resource", "d2 db start\nd1 db start\n$")
 	logs("change", "(?s)d1 member_down d2 .*d1 taken")
 
-	d1.setLink(false)
+	d1.SetLink(false)
 	logs("change", "d1 lost d1")
 	logs("role", "d1 INSTANCE VI_1 FAULT 100\n$")
 	logs("resource", "d1 db stop\n$")
-	d1.setLink(true)
-	l.must(d1.command("undrain"))
+	d1.SetLink(true)
+	l.Must(d1.Command("undrain"))
 	logs("resource", "d1 db start\n$")
 
-	l.stopCleanly(d1)
+	l.StopCleanly(d1)
 	logs("resource", "d1 db stop\n$")
 	logs("role", "d1 INSTANCE VI_1 STOP 100\n$")
 }
@@ -72,13 +73,13 @@ func TestNotifyProgramsFollowStateChanges(t *testing.T) {
 // The director takes its share and reports a failed program, while another program still
 // hangs.
 func TestHangingNotifyProgramDoesNotBlockShare(t *testing.T) {
-	l := newLab(t, 1, `[notify]
+	l := sarulab.New(t, 1, `[notify]
 run = "sh -c 'while kill -0 $PPID; do sleep 1; done'"
 master = "sh -c 'echo no mail server; exit 3'"
 timeout = "10m"`)
-	l.start()
-	l.nodes[0].awaitExit("health", 1, "notify.master: sh: exit status 3: no mail server")
-	if st, err := l.nodes[0].status(); err != nil || st.Notify.RunCountByOutcome["succeeded"] != 0 {
+	l.Start()
+	l.Nodes[0].AwaitExit("health", 1, "notify.master: sh: exit status 3: no mail server")
+	if st, err := l.Nodes[0].Status(); err != nil || st.Notify.RunCountByOutcome["succeeded"] != 0 {
 		t.Errorf("%+v, %v; want notify.run to hang", st.Notify, err)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package programs
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 )
 
 // unitScript behaves like a unit of systemd: a stop takes 4 s, and goes on when its caller is
@@ -30,26 +31,26 @@ esac`
 
 // newUnitLab returns a pair in mode single whose share 2 prefers d1, and has one resource.
 func newUnitLab(t *testing.T) *resourceLab {
-	l := &resourceLab{lab: newLab(t, 2, ""), script: filepath.Join(t.TempDir(), "unit")}
-	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
-	l.editConfig("[share]", "[[share]]\nid = 2\nmode = 'single'\nprefer = ['d1']")
-	l.editConfig("[timing]", fmt.Sprintf("[share.notify]\nresources = ['%s']\ntimeout = '10m'\n[timing]", l.script))
-	l.must(os.WriteFile(l.script, []byte(unitScript), 0o700))
+	l := &resourceLab{Lab: sarulab.New(t, 2, ""), script: filepath.Join(t.TempDir(), "unit")}
+	l.EditConfig(sarulab.Pace.Lease.String(), (3 * sarulab.Pace.Lease).String())
+	l.EditConfig("[share]", "[[share]]\nid = 2\nmode = 'single'\nprefer = ['d1']")
+	l.EditConfig("[timing]", fmt.Sprintf("[share.notify]\nresources = ['%s']\ntimeout = '10m'\n[timing]", l.script))
+	l.Must(os.WriteFile(l.script, []byte(unitScript), 0o700))
 	return l
 }
 
 func (l *resourceLab) startOwnerThenStandby() {
 	l.Helper()
-	l.nodes[0].start()
+	l.Nodes[0].Start()
 	l.awaitCalls("d1 runs")
-	l.nodes[1].start()
-	l.nodes[0].await(hasStandbyIn(2, "d2"))
-	l.nodes[1].await(hasStandbyIn(2, "d2"))
+	l.Nodes[1].Start()
+	l.Nodes[0].Await(sarulab.HasStandbyIn(2, "d2"))
+	l.Nodes[1].Await(sarulab.HasStandbyIn(2, "d2"))
 }
 
 func (l *resourceLab) blockGossipPort() {
-	for _, n := range l.nodes {
-		l.run(n.ns, "nft add table ip operator { chain in { type filter hook input priority 0 ; tcp dport 7946 drop ; udp dport 7946 drop ; } ; }")
+	for _, n := range l.Nodes {
+		l.RunIn(n.NS, "nft add table ip operator { chain in { type filter hook input priority 0 ; tcp dport 7946 drop ; udp dport 7946 drop ; } ; }")
 	}
 }
 
@@ -59,7 +60,7 @@ func TestResourcesDoNotOverlapAtACleanStopWithoutGossip(t *testing.T) {
 	l := newUnitLab(t)
 	l.blockGossipPort()
 	l.startOwnerThenStandby()
-	l.stopCleanly(l.nodes[0])
+	l.StopCleanly(l.Nodes[0])
 	l.awaitCalls("d1 ended", "d2 runs")
 }
 
@@ -69,11 +70,11 @@ func TestResourcesFollowPlannedMovesWithoutGossip(t *testing.T) {
 	l := newUnitLab(t)
 	l.blockGossipPort()
 	l.startOwnerThenStandby()
-	l.must(l.nodes[0].command("drain"))
+	l.Must(l.Nodes[0].Command("drain"))
 	l.awaitCalls("d1 ended", "d2 runs")
-	l.must(l.nodes[0].command("undrain"))
+	l.Must(l.Nodes[0].Command("undrain"))
 	l.awaitCalls("d2 ended", "d1 runs")
-	l.must(l.nodes[0].command("move", "2", "d2"))
+	l.Must(l.Nodes[0].Command("move", "2", "d2"))
 	l.awaitCalls("d1 ended", "d2 runs")
 }
 
@@ -82,13 +83,13 @@ func TestResourcesDoNotOverlapWhileAnotherShareIsRemoved(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
 	l := newUnitLab(t)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.editOwnConfig("[[share]]", "[[share]]\nid = 1\naddresses = ['10.9.0.101']\ninterface = 'eth0'\ntarget = 'local'\nmode = 'single'\n[[share]]")
-	d1.start()
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.EditOwnConfig("[[share]]", "[[share]]\nid = 1\naddresses = ['10.9.0.101']\ninterface = 'eth0'\ntarget = 'local'\nmode = 'single'\n[[share]]")
+	d1.Start()
 	l.awaitCalls("d1 runs")
-	d2.start()
-	d2.await(hasStandbyIn(2, "d2"))
-	l.stopCleanly(d1)
+	d2.Start()
+	d2.Await(sarulab.HasStandbyIn(2, "d2"))
+	l.StopCleanly(d1)
 	l.awaitCalls("d1 ended", "d2 runs")
 }
 
@@ -96,13 +97,13 @@ func TestResourceStopThatTimesOutIsRepeated(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
 	l := newUnitLab(t)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.editConfig("'10m'", "'1s'")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.EditConfig("'10m'", "'1s'")
 	l.startOwnerThenStandby()
-	l.must(d1.command("move", "2", "d2"))
+	l.Must(d1.Command("move", "2", "d2"))
 	l.awaitCalls("d1 ended", "d2 runs")
-	d1.awaitLogText("stop: timed out")
-	l.stopCleanly(d2)
+	d1.AwaitLogText("stop: timed out")
+	l.StopCleanly(d2)
 	l.awaitCalls("d2 ended", "d1 runs")
 }
 
@@ -116,22 +117,22 @@ func TestResourcesDoNotOverlapBesideAReleasedDirector(t *testing.T) {
 func testResourcesBesideRelease(t *testing.T, r released.Release) {
 	old := released.Binaries(t, r).Saru
 	l := newUnitLab(t)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	startOld := func() { d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old) }
-	d1.start()
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	startOld := func() { d2.StartWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old) }
+	d1.Start()
 	l.awaitCalls("d1 runs")
 	startOld()
-	d1.awaitGossip("d2")
-	d1.await(hasStandbyIn(2, "d2"))
-	l.stopCleanly(d1)
+	d1.AwaitGossip("d2")
+	d1.Await(sarulab.HasStandbyIn(2, "d2"))
+	l.StopCleanly(d1)
 	l.awaitCalls("d1 ended", "d2 runs")
-	d1.start()
+	d1.Start()
 	l.awaitCalls("d2 ended", "d1 runs")
-	l.must(d1.command("move", "2", "d2"))
+	l.Must(d1.Command("move", "2", "d2"))
 	l.awaitCalls("d1 ended", "d2 runs")
-	d2.signal(syscall.SIGTERM)
+	d2.Signal(syscall.SIGTERM)
 	l.awaitCalls("d2 ended", "d1 runs")
-	if text, _ := os.ReadFile(d1.conf + ".log"); strings.Contains(string(text), "did not say") {
+	if text, _ := os.ReadFile(d1.Conf + ".log"); strings.Contains(string(text), "did not say") {
 		t.Error("d1 passed over d2")
 	}
 }

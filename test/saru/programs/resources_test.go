@@ -1,4 +1,4 @@
-package main
+package programs
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/saru/settings"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // resourceScript takes time to stop, and cannot start where a file forbids it.
@@ -23,7 +24,7 @@ echo "$SARU_NODE $*" >>"$0.log"`
 
 // A resourceLab is a pair in mode single that prefers d1, with the resources disk and db.
 type resourceLab struct {
-	*lab
+	*sarulab.Lab
 	script string
 	// calls lists the script's calls that are expected so far.
 	calls []string
@@ -32,10 +33,10 @@ type resourceLab struct {
 func newResourceLab(t *testing.T) *resourceLab {
 	need.Long(t)
 	l := &resourceLab{script: filepath.Join(t.TempDir(), "resource")}
-	l.lab = newLab(t, 2, fmt.Sprintf("[notify]\nresources = ['%s::disk', '%[1]s::db']", l.script))
-	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
-	l.editConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
-	l.must(os.WriteFile(l.script, []byte(resourceScript), 0o700))
+	l.Lab = sarulab.New(t, 2, fmt.Sprintf("[notify]\nresources = ['%s::disk', '%[1]s::db']", l.script))
+	l.EditConfig(sarulab.Pace.Lease.String(), (3 * sarulab.Pace.Lease).String())
+	l.EditConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
+	l.Must(os.WriteFile(l.script, []byte(resourceScript), 0o700))
 	return l
 }
 
@@ -43,7 +44,7 @@ func newResourceLab(t *testing.T) *resourceLab {
 func (l *resourceLab) awaitCalls(calls ...string) {
 	l.Helper()
 	l.calls = append(l.calls, calls...)
-	l.eventually(strings.Join(calls, ", "), func() string {
+	l.Eventually(strings.Join(calls, ", "), func() string {
 		if text, _ := os.ReadFile(l.script + ".log"); string(text) != strings.Join(l.calls, "\n")+"\n" {
 			return "the calls are: " + strings.ReplaceAll(string(text), "\n", ", ")
 		}
@@ -55,23 +56,23 @@ func (l *resourceLab) awaitCalls(calls ...string) {
 func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.editConfig("prefer = ['d1']", "failback = false")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.EditConfig("prefer = ['d1']", "failback = false")
 	// With this quorum no resource starts before the directors have met.
-	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
-	for _, n := range l.nodes {
-		l.run(n.ns, fmt.Sprintf("nft add table ip slow ; add chain ip slow in { type filter hook input priority 0 ; } ; add rule ip slow in udp dport %d drop", settings.DefaultPort))
+	l.EditConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
+	for _, n := range l.Nodes {
+		l.RunIn(n.NS, fmt.Sprintf("nft add table ip slow ; add chain ip slow in { type filter hook input priority 0 ; } ; add rule ip slow in udp dport %d drop", settings.DefaultPort))
 	}
-	l.startEach()
-	d1.await(hasAnyStandby)
-	st, err := d1.status()
-	l.must(err)
-	giver, taker := d1.name, d2.name
+	l.StartEach()
+	d1.Await(sarulab.HasAnyStandby)
+	st, err := d1.Status()
+	l.Must(err)
+	giver, taker := d1.Name, d2.Name
 	if st.Share.Owner == taker {
 		giver, taker = taker, giver
 	}
 	l.awaitCalls(giver+" disk start", giver+" db start")
-	l.must(d1.command("move", "1", taker))
+	l.Must(d1.Command("move", "1", taker))
 	l.awaitCalls(giver+" db stop", giver+" disk stop", taker+" disk start", taker+" db start")
 }
 
@@ -79,29 +80,29 @@ func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
 func TestFailedResourceScriptMovesTheShare(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.must(os.WriteFile(l.script+".db.d1.broken", nil, 0o600))
-	d1.start()
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.Must(os.WriteFile(l.script+".db.d1.broken", nil, 0o600))
+	d1.Start()
 	l.awaitCalls("d1 disk start")
-	d2.start()
+	d2.Start()
 	l.awaitCalls("d1 disk stop", "d2 disk start", "d2 db start")
-	d1.awaitStatusText("then reload saru")
+	d1.AwaitStatusText("then reload saru")
 
-	l.must(os.Remove(l.script + ".db.d1.broken"))
-	d1.signal(syscall.SIGHUP)
+	l.Must(os.Remove(l.script + ".db.d1.broken"))
+	d1.Signal(syscall.SIGHUP)
 	l.awaitCalls("d2 db stop", "d2 disk stop", "d1 disk start", "d1 db start")
 }
 
 func TestReloadAppliesChangedResourceScripts(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
-	d1 := l.nodes[0]
-	l.editConfig("resources =", "#resources =")
-	d1.start()
-	d1.await(isServedBy("d1"))
+	d1 := l.Nodes[0]
+	l.EditConfig("resources =", "#resources =")
+	d1.Start()
+	d1.Await(sarulab.IsServedBy("d1"))
 	reload := func(old, text string) {
-		l.editConfig(old, text)
-		d1.signal(syscall.SIGHUP)
+		l.EditConfig(old, text)
+		d1.Signal(syscall.SIGHUP)
 	}
 	reload("#resources =", "resources =")
 	l.awaitCalls("d1 disk start", "d1 db start")

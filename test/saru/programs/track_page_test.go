@@ -1,4 +1,4 @@
-package main
+package programs
 
 import (
 	"net"
@@ -8,6 +8,7 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // pageTracker is what 'saru init' offers.
@@ -16,11 +17,11 @@ const pageTracker = "[[track]]\ncommand = 'curl -fsk --noproxy localhost http://
 // pageHangs stands for no answer among the HTTP statuses.
 const pageHangs = 0
 
-func (n *node) servePage() (status *atomic.Int32) {
+func servePage(n *sarulab.Node) (status *atomic.Int32) {
 	status = new(atomic.Int32)
 	status.Store(http.StatusOK)
 	var ln net.Listener
-	n.must(inNamespace(n.ns, func() (err error) {
+	n.Must(sarulab.InNamespace(n.NS, func() (err error) {
 		ln, err = net.Listen("tcp4", "127.0.0.1:8080")
 		return err
 	}))
@@ -31,7 +32,7 @@ func (n *node) servePage() (status *atomic.Int32) {
 			w.WriteHeader(int(code))
 		}
 	})}
-	n.goUntilCleanup(func() { srv.Close() }, func() { srv.Serve(ln) })
+	n.GoUntilCleanup(func() { srv.Close() }, func() { srv.Serve(ln) })
 	return status
 }
 
@@ -41,22 +42,22 @@ func TestPageTrackerMovesClientsUnlessAllFail(t *testing.T) {
 	for name, failure := range map[string]int32{"hang": pageHangs, "502": http.StatusBadGateway} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newKeepLab(t, 2, "flood", "")
-			l.editConfig("[timing]", pageTracker+"[timing]")
-			d1, d2 := l.nodes[0], l.nodes[1]
-			page1, page2 := d1.servePage(), d2.servePage()
-			l.start()
-			l.awaitBuckets("both serve", l.isEvenlyShared)
+			l := sarulab.NewKeepLab(t, 2, "flood", "")
+			l.EditConfig("[timing]", pageTracker+"[timing]")
+			d1, d2 := l.Nodes[0], l.Nodes[1]
+			page1, page2 := servePage(d1), servePage(d2)
+			l.Start()
+			l.AwaitBuckets("both serve", l.IsEvenlyShared)
 			awaitWithoutMove := func(state string) {
-				l.eventually("the trackers are "+state, func() (lagging string) {
-					for _, n := range l.nodes {
-						st, err := n.status()
-						l.must(err)
+				l.Eventually("the trackers are "+state, func() (lagging string) {
+					for _, n := range l.Nodes {
+						st, err := n.Status()
+						l.Must(err)
 						if st.State != "ready" {
-							t.Fatalf("%s is %s", n.name, st.State)
+							t.Fatalf("%s is %s", n.Name, st.State)
 						}
 						if st.Trackers[0].State != state {
-							lagging = n.name
+							lagging = n.Name
 						}
 					}
 					return lagging
@@ -69,7 +70,7 @@ func TestPageTrackerMovesClientsUnlessAllFail(t *testing.T) {
 			page2.Store(http.StatusOK)
 			awaitWithoutMove(api.TrackerPassing)
 			page1.Store(failure)
-			d2.awaitShare("has all clients", hasAllBuckets)
+			d2.AwaitShare("has all clients", sarulab.HasAllBuckets)
 		})
 	}
 }
@@ -78,18 +79,18 @@ func TestOwnerStaysWhenPeerWithSameFailureStarts(t *testing.T) {
 	need.Long(t)
 	need.Packages(t, "curl")
 	t.Parallel()
-	l := newKeepLab(t, 2, "flood", "")
-	l.editConfig("[timing]", pageTracker+"[timing]")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.servePage().Store(http.StatusBadGateway)
-	page2 := d2.servePage()
+	l := sarulab.NewKeepLab(t, 2, "flood", "")
+	l.EditConfig("[timing]", pageTracker+"[timing]")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	servePage(d1).Store(http.StatusBadGateway)
+	page2 := servePage(d2)
 	page2.Store(http.StatusBadGateway)
 	isReady := func(st *api.Status) bool { return st.State == "ready" }
-	d1.start()
-	d1.await(isReady)
-	d2.start()
-	d2.await(func(st *api.Status) bool { return len(st.Trackers) > 0 && st.Trackers[0].FailedChecks >= 5 })
-	d1.await(isReady)
+	d1.Start()
+	d1.Await(isReady)
+	d2.Start()
+	d2.Await(func(st *api.Status) bool { return len(st.Trackers) > 0 && st.Trackers[0].FailedChecks >= 5 })
+	d1.Await(isReady)
 	page2.Store(http.StatusOK)
-	d2.awaitShare("has all clients", hasAllBuckets)
+	d2.AwaitShare("has all clients", sarulab.HasAllBuckets)
 }

@@ -1,4 +1,4 @@
-package main
+package reload
 
 import (
 	"bytes"
@@ -10,6 +10,7 @@ import (
 
 	"saru/partition/bpf"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // Each change of the addresses loads a new BPF program, which keeps the kernel's verifier busy for
@@ -22,61 +23,61 @@ import (
 func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
-	l := &addressLab{newModeLab(t, 2, "mode = 'auto'\nbackend = 'auto'"), map[*node]string{}}
-	l.editConfig(fmt.Sprintf("[%q, %q]", vip4, vip6), addressesThatStay)
-	l.setFlooding("on", l.nodes...)
+	l := &sarulab.AddressLab{ModeLab: sarulab.NewModeLab(t, 2, "mode = 'auto'\nbackend = 'auto'"), ListByNode: map[*sarulab.Node]string{}}
+	l.EditConfig(fmt.Sprintf("[%q, %q]", sarulab.VIP4, sarulab.VIP6), sarulab.AddressesThatStay)
+	l.SetFlooding("on", l.Nodes...)
 	began := time.Now()
-	l.must(bpf.Probe(bpf.Options{WithoutPerfmon: true}))
+	l.Must(bpf.Probe(bpf.Options{WithoutPerfmon: true}))
 	t.Logf("loading the program takes %v", time.Since(began))
-	loader, partner := l.nodes[0], l.nodes[1]
-	conf, err := os.ReadFile(partner.conf)
-	l.must(err)
-	l.must(os.WriteFile(partner.conf, bytes.Replace(conf, []byte("backend = 'auto'"), []byte("backend = 'nftables'"), 1), 0o600))
-	for _, n := range l.nodes {
-		l.listByNode[n] = addressesThatStay
-		n.start()
+	loader, partner := l.Nodes[0], l.Nodes[1]
+	conf, err := os.ReadFile(partner.Conf)
+	l.Must(err)
+	l.Must(os.WriteFile(partner.Conf, bytes.Replace(conf, []byte("backend = 'auto'"), []byte("backend = 'nftables'"), 1), 0o600))
+	for _, n := range l.Nodes {
+		l.ListByNode[n] = sarulab.AddressesThatStay
+		n.Start()
 	}
-	loader.awaitBackend("bpf", "")
-	partner.awaitBackend("nftables", "")
-	l.awaitBuckets("all share", l.sharedBy(2))
-	for _, n := range l.nodes {
-		n.await(usesMode("flood"))
+	loader.AwaitBackend("bpf", "")
+	partner.AwaitBackend("nftables", "")
+	l.AwaitBuckets("all share", l.SharedBy(2))
+	for _, n := range l.Nodes {
+		n.Await(sarulab.UsesMode("flood"))
 	}
-	defer l.startTraffic()()
+	defer l.StartTraffic()()
 	time.Sleep(time.Second)
 
 	since := time.Now()
-	eventsBefore := map[*node]string{}
-	readEvents := func(n *node) string {
-		events, err := n.saru("events")
-		l.must(err)
+	eventsBefore := map[*sarulab.Node]string{}
+	readEvents := func(n *sarulab.Node) string {
+		events, err := n.Saru("events")
+		l.Must(err)
 		return events
 	}
-	for _, n := range l.nodes {
+	for _, n := range l.Nodes {
 		eventsBefore[n] = readEvents(n)
 	}
-	for _, list := range []string{`["` + vip4 + `", "10.9.0.101"]`, addressesThatStay} {
-		for _, n := range l.nodes {
-			l.reloadAddresses(n, list)
+	for _, list := range []string{`["` + sarulab.VIP4 + `", "10.9.0.101"]`, sarulab.AddressesThatStay} {
+		for _, n := range l.Nodes {
+			l.ReloadAddresses(n, list)
 		}
 		// Queries would compete with the loads, so they wait.
 		time.Sleep(3 * time.Second)
-		if list != addressesThatStay {
-			l.awaitAnswers(2, "10.9.0.101")
+		if list != sarulab.AddressesThatStay {
+			l.AwaitAnswers(2, "10.9.0.101")
 		}
 	}
-	loader.awaitBackend("bpf", "")
-	for _, n := range l.nodes {
-		n.awaitNoTrace("10.9.0.101")
+	loader.AwaitBackend("bpf", "")
+	for _, n := range l.Nodes {
+		awaitNoTrace(n, "10.9.0.101")
 		if events := readEvents(n); strings.Count(events, "cannot serve") > strings.Count(eventsBefore[n], "cannot serve") {
-			t.Errorf("%s saw a director drop out:\n%s", n.name, events)
+			t.Errorf("%s saw a director drop out:\n%s", n.Name, events)
 		}
-		st, err := n.status()
-		l.must(err)
-		t.Logf("%s: ticks were late by up to %.0f ms", n.name, st.Engine.MaxTickDelayMS)
+		st, err := n.Status()
+		l.Must(err)
+		t.Logf("%s: ticks were late by up to %.0f ms", n.Name, st.Engine.MaxTickDelayMS)
 	}
-	if s := l.logTraffic("four reloads", since); s.Lost > 0 || s.Sent == 0 {
+	if s := l.LogTraffic("four reloads", since); s.Lost > 0 || s.Sent == 0 {
 		t.Errorf("the address that stays has lost %d of %d datagrams", s.Lost, s.Sent)
 	}
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }

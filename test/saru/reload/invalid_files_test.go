@@ -1,4 +1,4 @@
-package main
+package reload
 
 import (
 	"os"
@@ -8,50 +8,51 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 func TestFileThatPreventsAStartIsAProblemUntilMended(t *testing.T) {
 	need.Long(t)
-	all := newDirectors(t, 2)
+	all := sarulab.NewDirectors(t, 2)
 	d1, d2 := all[0], all[1]
 	for _, d := range all {
-		d.setJoin(all...)
-		d.startAll()
+		d.SetJoin(all...)
+		d.StartAll()
 	}
-	d2.awaitHealth(0, directorsServe(2, 2))
-	before, err := d2.status()
-	d2.must(err)
+	d2.AwaitHealth(0, sarulab.DirectorsServe(2, 2))
+	before, err := d2.Status()
+	d2.Must(err)
 	hasMovedNothing := func(st *api.Status) bool { return st.Epoch == before.Epoch }
 
-	var onBoth []statusCondition
+	var onBoth []sarulab.StatusCondition
 	for daemon, kind := range map[string]string{"saru": "file_invalid", "syncd": "syncd_degraded", "checkd": "checkd"} {
-		good := d1.read(daemon)
+		good := d1.Read(daemon)
 		for _, damage := range []func(){
-			func() { d1.write(daemon, good+"colour = 1\n") },
-			func() { d1.must(os.Remove(d1.file(daemon))) },
+			func() { d1.Write(daemon, good+"colour = 1\n") },
+			func() { d1.Must(os.Remove(d1.File(daemon))) },
 		} {
 			damage()
-			d2.awaitHealth(1, hasProblem(kind, "d1"))
-			d1.write(daemon, good)
-			d2.awaitHealth(0)
+			d2.AwaitHealth(1, sarulab.HasProblem(kind, "d1"))
+			d1.Write(daemon, good)
+			d2.AwaitHealth(0)
 		}
-		onBoth = append(onBoth, hasProblem(kind, "d1", "d2"))
+		onBoth = append(onBoth, sarulab.HasProblem(kind, "d1", "d2"))
 	}
 
-	cfg, err := settings.Read(d1.conf)
-	d1.must(err)
-	d1.must(os.Chmod(cfg.File.Cluster.KeyFile, 0o644))
-	d1.awaitHealth(1, onBoth...)
-	d1.must(os.Chmod(cfg.File.Cluster.KeyFile, 0o600))
-	d2.awaitHealth(0, hasMovedNothing)
+	cfg, err := settings.Read(d1.Conf)
+	d1.Must(err)
+	d1.Must(os.Chmod(cfg.File.Cluster.KeyFile, 0o644))
+	d1.AwaitHealth(1, onBoth...)
+	d1.Must(os.Chmod(cfg.File.Cluster.KeyFile, 0o600))
+	d2.AwaitHealth(0, hasMovedNothing)
 }
 
 func TestReloadWithoutAFileIsRefused(t *testing.T) {
-	d := newDirectors(t, 1)[0]
-	d.setJoin(d)
-	d.startAll()
-	d.awaitHealth(0)
-	socketByDaemon := map[string]string{"saru": d.dir + "/d1.sock", "syncd": d.socket("syncd"), "checkd": d.socket("checkd")}
+	d := sarulab.NewDirectors(t, 1)[0]
+	d.SetJoin(d)
+	d.StartAll()
+	d.AwaitHealth(0)
+	socketByDaemon := map[string]string{"saru": d.Dir + "/d1.sock", "syncd": d.Socket("syncd"), "checkd": d.Socket("checkd")}
 	checkReloads := func(situation string, wantRefusal bool) {
 		t.Helper()
 		for daemon, socket := range socketByDaemon {
@@ -60,15 +61,15 @@ func TestReloadWithoutAFileIsRefused(t *testing.T) {
 			}
 		}
 	}
-	good := d.read("saru")
-	d.write("saru", "# A copy was cut short.\n")
+	good := d.Read("saru")
+	d.Write("saru", "# A copy was cut short.\n")
 	checkReloads("with an empty saru.toml", true)
-	d.must(os.Remove(d.conf))
+	d.Must(os.Remove(d.Conf))
 	checkReloads("without saru.toml", true)
-	d.write("saru", good)
+	d.Write("saru", good)
 	checkReloads("with all files", false)
 	delete(socketByDaemon, "saru")
-	d.must(os.Remove(d.file("syncd")))
-	d.must(os.Remove(d.file("checkd")))
+	d.Must(os.Remove(d.File("syncd")))
+	d.Must(os.Remove(d.File("checkd")))
 	checkReloads("without its own file", true)
 }

@@ -1,48 +1,50 @@
-package main
+package reload
 
 import (
 	"syscall"
 	"testing"
+
+	"saru/test/saru/sarulab"
 )
 
 // A fourth director becomes a voter, and another one leaves for good, by reloads alone. Clients
 // notice neither. In the end two of the three voters are a majority.
 func TestVotersAreAddedAndRemovedByReload(t *testing.T) {
-	l := newLab(t, 4, "")
-	d1, d2, d3, d4 := l.nodes[0], l.nodes[1], l.nodes[2], l.nodes[3]
-	l.editConfig("[share]", "quorum = 'majority'\nvoters = ['d1', 'd2', 'd3']\n[share]")
-	reload := func(wantInLog string, nodes ...*node) {
+	l := sarulab.New(t, 4, "")
+	d1, d2, d3, d4 := l.Nodes[0], l.Nodes[1], l.Nodes[2], l.Nodes[3]
+	l.EditConfig("[share]", "quorum = 'majority'\nvoters = ['d1', 'd2', 'd3']\n[share]")
+	reload := func(wantInLog string, nodes ...*sarulab.Node) {
 		for _, n := range nodes {
-			n.signal(syscall.SIGHUP)
-			n.awaitLogText(wantInLog)
+			n.Signal(syscall.SIGHUP)
+			n.AwaitLogText(wantInLog)
 		}
 	}
-	for _, n := range l.nodes[:3] {
-		n.start()
+	for _, n := range l.Nodes[:3] {
+		n.Start()
 	}
-	l.awaitBuckets("three share", l.sharedBy(3))
-	stop := l.startTraffic()
+	l.AwaitBuckets("three share", l.SharedBy(3))
+	stop := l.StartTraffic()
 	defer stop()
 
-	d1.editOwnConfig("'d3'", "'d4'")
+	d1.EditOwnConfig("'d3'", "'d4'")
 	reload("more than one voter has changed", d1)
-	d1.editOwnConfig("'d4'", "'d3'")
+	d1.EditOwnConfig("'d4'", "'d3'")
 
-	l.editConfig("'d3'", "'d3', 'd4'")
-	l.editConfig(`"10.9.0.4"]`, `"10.9.0.4", "10.9.0.5"]`)
+	l.EditConfig("'d3'", "'d3', 'd4'")
+	l.EditConfig(`"10.9.0.4"]`, `"10.9.0.4", "10.9.0.5"]`)
 	reload("cluster.voters is [d1 d2 d3 d4]", d1, d2, d3)
-	d4.start()
-	l.awaitBuckets("four share", l.sharedBy(4))
-	d1.awaitHealth(0, directorsServe(4, 4))
+	d4.Start()
+	l.AwaitBuckets("four share", l.SharedBy(4))
+	d1.AwaitHealth(0, sarulab.DirectorsServe(4, 4))
 
-	l.stopCleanly(d3)
-	l.editConfig("'d3', ", "")
-	l.editConfig(`"10.9.0.4", `, "")
+	l.StopCleanly(d3)
+	l.EditConfig("'d3', ", "")
+	l.EditConfig(`"10.9.0.4", `, "")
 	reload("cluster.voters is [d1 d2 d4]", d1, d2, d4)
-	d1.awaitHealth(0, directorsServe(3, 3))
+	d1.AwaitHealth(0, sarulab.DirectorsServe(3, 3))
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 
-	d4.kill()
-	l.awaitBuckets("two of three voters serve", l.sharedBy(2))
+	d4.Kill()
+	l.AwaitBuckets("two of three voters serve", l.SharedBy(2))
 }

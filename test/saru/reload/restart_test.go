@@ -1,4 +1,4 @@
-package main
+package reload
 
 import (
 	"fmt"
@@ -10,39 +10,40 @@ import (
 	"testing"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
 // A share restarts on a changed interface with the configuration that is in force. A
 // mistake in the file must not keep it closed.
 func TestShareRestartsDespiteBrokenConfigFile(t *testing.T) {
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	d.start()
-	l.awaitBuckets("it serves", l.sharedBy(1))
-	l.editConfig(`"eth0"`, `eth0`)
-	d.signal(syscall.SIGHUP)
-	d.awaitHealth(1, hasProblem("reload_refused", d.name))
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	d.Start()
+	l.AwaitBuckets("it serves", l.SharedBy(1))
+	l.EditConfig(`"eth0"`, `eth0`)
+	d.Signal(syscall.SIGHUP)
+	d.AwaitHealth(1, sarulab.HasProblem("reload_refused", d.Name))
 
-	l.run(d.ns, "ip link del eth0")
-	l.plug(d.ns, "br0", d.name, d.addr)
-	d.awaitWarning("restarting the share")
-	l.awaitBuckets("it serves again", l.sharedBy(1))
-	d.awaitHealth(1, hasProblem("reload_refused", d.name))
+	l.RunIn(d.NS, "ip link del eth0")
+	l.Plug(d.NS, "br0", d.Name, d.Addr)
+	d.AwaitWarning("restarting the share")
+	l.AwaitBuckets("it serves again", l.SharedBy(1))
+	d.AwaitHealth(1, sarulab.HasProblem("reload_refused", d.Name))
 }
 
 // The flag --keep is for the exit. A filter that outlasted a restart of the share would hold on to the
 // socket of the lease.
 func TestShareRestartsDespiteKeepFlag(t *testing.T) {
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	d.startWith(nil, "sh", "-c", `exec "$@" --keep`, "sh")
-	d.awaitServedShares(1)
-	d.restartShareOnEth0()
-	d.awaitServedShares(1)
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	d.StartWith(nil, "sh", "-c", `exec "$@" --keep`, "sh")
+	awaitServedShares(d, 1)
+	restartShareOnEth0(d)
+	awaitServedShares(d, 1)
 
-	d.signal(syscall.SIGTERM)
-	d.wait()
-	if tables := l.run(d.ns, "nft list tables"); !strings.Contains(tables, " saru\n") {
+	d.Signal(syscall.SIGTERM)
+	d.Wait()
+	if tables := l.RunIn(d.NS, "nft list tables"); !strings.Contains(tables, " saru\n") {
 		t.Errorf("the table was not kept at the exit:\n%s", tables)
 	}
 }
@@ -50,17 +51,17 @@ func TestShareRestartsDespiteKeepFlag(t *testing.T) {
 // An operator drains a director to work on its network. The share restarts on the new
 // interface, and keeps the drain and the weight.
 func TestDrainAndWeightSurviveShareRestart(t *testing.T) {
-	l := newLab(t, 2, "")
-	d := l.nodes[1]
-	l.start()
-	_, err := d.saru("weight", "300")
-	l.must(err)
-	l.must(d.command("drain"))
-	l.run(d.ns, "ip link del eth0")
-	l.plug(d.ns, "br0", d.name, d.addr)
-	d.awaitLogText("restarting the share")
-	l.eventually("it has joined", func() string {
-		st, err := d.status()
+	l := sarulab.New(t, 2, "")
+	d := l.Nodes[1]
+	l.Start()
+	_, err := d.Saru("weight", "300")
+	l.Must(err)
+	l.Must(d.Command("drain"))
+	l.RunIn(d.NS, "ip link del eth0")
+	l.Plug(d.NS, "br0", d.Name, d.Addr)
+	d.AwaitLogText("restarting the share")
+	l.Eventually("it has joined", func() string {
+		st, err := d.Status()
 		if err != nil || st.State != "ready" && st.State != "draining" {
 			return "not yet"
 		}
@@ -69,51 +70,51 @@ func TestDrainAndWeightSurviveShareRestart(t *testing.T) {
 		}
 		return ""
 	})
-	l.must(d.command("undrain"))
-	l.awaitBuckets("it has three quarters", func(open map[string]int) bool { return open[d.name] == 192 })
+	l.Must(d.Command("undrain"))
+	l.AwaitBuckets("it has three quarters", func(open map[string]int) bool { return open[d.Name] == 192 })
 }
 
 // A reload arrives while the share restarts. The share applies it when it runs again. A notify
 // program prolongs the restart, since a share ends only after its last programs.
 func TestReloadDuringShareRestartIsAppliedAfterwards(t *testing.T) {
 	script := filepath.Join(t.TempDir(), "role")
-	l := newLab(t, 1, fmt.Sprintf("[notify]\nkeepalived = %q\ntimeout = '10m'", script))
-	l.must(os.WriteFile(script, []byte(`[ "$3" = STOP ] || exit 0
+	l := sarulab.New(t, 1, fmt.Sprintf("[notify]\nkeepalived = %q\ntimeout = '10m'", script))
+	l.Must(os.WriteFile(script, []byte(`[ "$3" = STOP ] || exit 0
 touch "$0.hold"
 while [ -e "$0.hold" ]; do sleep 0.1; done`), 0o700))
-	d := l.nodes[0]
+	d := l.Nodes[0]
 	// The second share keeps running, and shows when the process has handled the signal.
-	l.addBridge("br1")
-	l.plugInside(d.ns, "eth1", "far", "10.10.0.2")
-	l.editConfig("[share]", "[[share]]\nid = 7\naddresses = ['10.10.0.107']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]")
-	l.start()
+	l.AddBridge("br1")
+	l.PlugInside(d.NS, "eth1", "far", "10.10.0.2")
+	l.EditConfig("[share]", "[[share]]\nid = 7\naddresses = ['10.10.0.107']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]")
+	l.Start()
 
-	l.run(d.ns, "ip link del eth0")
-	l.plug(d.ns, "br0", d.name, d.addr)
-	l.eventually("the first share is stopping", func() string {
+	l.RunIn(d.NS, "ip link del eth0")
+	l.Plug(d.NS, "br0", d.Name, d.Addr)
+	l.Eventually("the first share is stopping", func() string {
 		if _, err := os.Stat(script + ".hold"); err != nil {
 			return err.Error()
 		}
 		return ""
 	})
-	l.editConfig("[cluster]", "[cluster]\nweight = 300")
-	d.signal(syscall.SIGHUP)
-	d.awaitLogText(`"the weight of this node is 300" share=7`)
-	l.must(os.Remove(script + ".hold"))
-	d.await(hasWeight(1, d.name, 300))
+	l.EditConfig("[cluster]", "[cluster]\nweight = 300")
+	d.Signal(syscall.SIGHUP)
+	d.AwaitLogText(`"the weight of this node is 300" share=7`)
+	l.Must(os.Remove(script + ".hold"))
+	d.Await(sarulab.HasWeight(1, d.Name, 300))
 }
 
 // Adding a share takes a restart of saru. The status must not list the new share when only an
 // existing share has restarted.
 func TestAddedShareIsNotListedAfterShareRestart(t *testing.T) {
-	l := newLab(t, 1, "")
-	d := l.nodes[0]
-	l.start()
-	l.editConfig("[share]", "[[share]]\nid = 7\n[[share]]")
-	d.signal(syscall.SIGHUP)
-	d.awaitLogText("share 7 is new")
-	d.restartShareOnEth0()
-	d.awaitServedShares(1)
+	l := sarulab.New(t, 1, "")
+	d := l.Nodes[0]
+	l.Start()
+	l.EditConfig("[share]", "[[share]]\nid = 7\n[[share]]")
+	d.Signal(syscall.SIGHUP)
+	d.AwaitLogText("share 7 is new")
+	restartShareOnEth0(d)
+	awaitServedShares(d, 1)
 }
 
 // A share's ports, control socket and table follow from its position among the shares. A
@@ -131,21 +132,21 @@ func TestRestartedShareKeepsItsPortsSocketAndTable(t *testing.T) {
 		{"removed", lower + restarting, restarting, []int{1, 7}, []string{"saru", "saru-7"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := newLab(t, 1, "")
-			d := l.nodes[0]
-			l.addBridge("br1")
-			l.plugInside(d.ns, "eth1", "far", "10.10.0.2")
-			l.editConfig("[share]", c.before)
-			d.start()
-			d.awaitServedShares(c.wantShares...)
-			l.editConfig(c.before, c.after)
+			l := sarulab.New(t, 1, "")
+			d := l.Nodes[0]
+			l.AddBridge("br1")
+			l.PlugInside(d.NS, "eth1", "far", "10.10.0.2")
+			l.EditConfig("[share]", c.before)
+			d.Start()
+			awaitServedShares(d, c.wantShares...)
+			l.EditConfig(c.before, c.after)
 			// The new weight shows in the status when the share has accepted the file.
-			l.editConfig("[cluster]", "[cluster]\nweight = 300")
-			d.signal(syscall.SIGHUP)
-			d.await(hasWeight(7, d.name, 300))
-			d.restartShareOnEth0()
-			d.awaitServedShares(c.wantShares...)
-			tables := l.run(d.ns, "nft list tables")
+			l.EditConfig("[cluster]", "[cluster]\nweight = 300")
+			d.Signal(syscall.SIGHUP)
+			d.Await(sarulab.HasWeight(7, d.Name, 300))
+			restartShareOnEth0(d)
+			awaitServedShares(d, c.wantShares...)
+			tables := l.RunIn(d.NS, "nft list tables")
 			for _, name := range c.wantTables {
 				if !strings.Contains(tables, " "+name+"\n") {
 					t.Errorf("table %s is missing:\n%s", name, tables)
@@ -156,19 +157,19 @@ func TestRestartedShareKeepsItsPortsSocketAndTable(t *testing.T) {
 }
 
 // restartShareOnEth0 recreates eth0, and waits until the share on it has stopped.
-func (n *node) restartShareOnEth0() {
+func restartShareOnEth0(n *sarulab.Node) {
 	n.Helper()
-	n.run(n.ns, "ip link del eth0")
-	n.plug(n.ns, "br0", n.name, n.addr)
-	n.awaitWarning("restarting the share")
+	n.RunIn(n.NS, "ip link del eth0")
+	n.Plug(n.NS, "br0", n.Name, n.Addr)
+	n.AwaitWarning("restarting the share")
 }
 
 // awaitServedShares waits until the status lists exactly the shares with the given ids, each
 // with all buckets open.
-func (n *node) awaitServedShares(ids ...int) {
+func awaitServedShares(n *sarulab.Node, ids ...int) {
 	n.Helper()
-	n.eventually(fmt.Sprint("the served shares are ", ids), func() string {
-		st, err := n.status()
+	n.Eventually(fmt.Sprint("the served shares are ", ids), func() string {
+		st, err := n.Status()
 		if err != nil {
 			return err.Error()
 		}
@@ -207,45 +208,45 @@ func TestShareRecoversOnRecreatedInterface(t *testing.T) {
 		kind     string
 		restored string
 	}{
-		{"vlan", setupFlood, "eth0", "link card type vlan id 20", "bridge fdb show dev eth0 | grep -q 02:00:5e:00:01"},
-		{"bond", setupForward, "eth0", "type bond mode active-backup", "tc filter show dev eth0 ingress | grep -q saru-fence"},
-		{"bridge", setupNfqueue, "eth0", "type bridge", "bridge fdb show dev eth0 | grep -q 02:00:5e:00:01"},
-		{"hotplug", setupForward, "eth0", "", "tc filter show dev eth0 ingress | grep -q saru-fence"},
-		{"cluster", setupFlood, "eth1", "", group},
-		{"inside", setupNAT, "eth1", "", group + "; bridge fdb show dev eth1 | grep -q 02:00:5e:00:02"},
+		{"vlan", sarulab.SetupFlood, "eth0", "link card type vlan id 20", "bridge fdb show dev eth0 | grep -q 02:00:5e:00:01"},
+		{"bond", sarulab.SetupForward, "eth0", "type bond mode active-backup", "tc filter show dev eth0 ingress | grep -q saru-fence"},
+		{"bridge", sarulab.SetupNfqueue, "eth0", "type bridge", "bridge fdb show dev eth0 | grep -q 02:00:5e:00:01"},
+		{"hotplug", sarulab.SetupForward, "eth0", "", "tc filter show dev eth0 ingress | grep -q saru-fence"},
+		{"cluster", sarulab.SetupFlood, "eth1", "", group},
+		{"inside", sarulab.SetupNAT, "eth1", "", group + "; bridge fdb show dev eth1 | grep -q 02:00:5e:00:02"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newSite(t, c.setup)
-			d := s.victim
-			address := map[string]string{"eth0": d.addr, "eth1": "192.168.6.2"}[c.device]
+			s := sarulab.NewRepairSite(t, c.setup)
+			d := s.Victim
+			address := map[string]string{"eth0": d.Addr, "eth1": "192.168.6.2"}[c.device]
 			up := fmt.Sprintf("; ip link set %s up; ip addr add %s/24 dev %[1]s", c.device, address)
 			// A card that visits another namespace returns with its index and its MAC.
 			recreate := fmt.Sprintf(`home=$$; unshare -n sh -ec "nsenter -t $home -n ip link set %s netns \$\$; ip link set %[1]s netns $home"`, c.device) + up
 			if c.kind != "" {
-				s.must(d.sh("ip addr flush dev eth0; ip link set eth0 down; ip link set eth0 name card"))
+				s.Must(d.Sh("ip addr flush dev eth0; ip link set eth0 down; ip link set eth0 name card"))
 				needLinkType(t, c.kind)
 				create := "ip link add name eth0 " + c.kind
 				if c.name == "vlan" {
 					for _, command := range []string{"set d1 nomaster", "add name d1.20 link d1 type vlan id 20", "set d1.20 master br0 up"} {
-						s.run(s.switchNS, "ip link "+command)
+						s.RunIn(s.SwitchNS, "ip link "+command)
 					}
 				} else {
 					create += "; ip link set card down; ip link set card master eth0"
 				}
 				create += "; ip link set card up" + up
-				s.must(d.sh(create))
+				s.Must(d.Sh(create))
 				recreate = "ip link del eth0; " + create
 			}
-			d.start()
-			s.awaitBuckets("it serves", s.sharedBy(1))
+			d.Start()
+			s.AwaitBuckets("it serves", s.SharedBy(1))
 			logged := "restarting the share"
 			if c.name == "cluster" {
 				logged = "multicast group"
 			}
-			s.awaitWarningAfter(logged, func() { s.must(d.sh(recreate)) })
-			s.awaitBuckets("it serves again", s.sharedBy(1))
-			s.awaitScriptSuccess(c.restored)
-			s.awaitAnswers("the interface's return")
+			s.AwaitWarningAfter(logged, func() { s.Must(d.Sh(recreate)) })
+			s.AwaitBuckets("it serves again", s.SharedBy(1))
+			s.AwaitScriptSuccess(c.restored)
+			s.AwaitAnswers("the interface's return")
 		})
 	}
 }
@@ -256,18 +257,18 @@ func TestCheckRefusesUnusableInterface(t *testing.T) {
 	need.Kernel(t, need.Cluster)
 	const enslave = "; ip link set eth0 down; ip link set eth0 master top"
 	for _, c := range []struct{ name, kind, then, device, mode, wantText string }{
-		{"bridge", "type bridge", enslave, "eth0", setupFlood, "name top"},
-		{"bond", "type bond", enslave, "eth0", setupForward, "name top"},
-		{"macvlan", "link eth0 type macvlan mode bridge", "", "top", setupFlood, "name its parent"},
-		{"macvlan in mode forward", "link eth0 type macvlan mode bridge", "", "top", setupForward, ""},
+		{"bridge", "type bridge", enslave, "eth0", sarulab.SetupFlood, "name top"},
+		{"bond", "type bond", enslave, "eth0", sarulab.SetupForward, "name top"},
+		{"macvlan", "link eth0 type macvlan mode bridge", "", "top", sarulab.SetupFlood, "name its parent"},
+		{"macvlan in mode forward", "link eth0 type macvlan mode bridge", "", "top", sarulab.SetupForward, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := newLab(t, 1, "")
-			d := l.nodes[0]
+			l := sarulab.New(t, 1, "")
+			d := l.Nodes[0]
 			needLinkType(t, c.kind)
-			l.must(d.sh("ip link add name top " + c.kind + c.then + "; ip link set top up"))
-			l.editConfig(`interface = "eth0"`, fmt.Sprintf("interface = %q\nmode = %q", c.device, c.mode))
-			if out, err := d.saru("check"); (err == nil) != (c.wantText == "") || !strings.Contains(out, c.wantText) {
+			l.Must(d.Sh("ip link add name top " + c.kind + c.then + "; ip link set top up"))
+			l.EditConfig(`interface = "eth0"`, fmt.Sprintf("interface = %q\nmode = %q", c.device, c.mode))
+			if out, err := d.Saru("check"); (err == nil) != (c.wantText == "") || !strings.Contains(out, c.wantText) {
 				t.Errorf("%v\n%s", err, out)
 			}
 		})

@@ -1,4 +1,4 @@
-package main
+package reload
 
 import (
 	"net"
@@ -7,20 +7,22 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"saru/test/saru/sarulab"
 )
 
 // Every user can read the line in 'systemctl status'.
 func TestRefusedReloadShowsNoCommandLine(t *testing.T) {
-	l := newLab(t, 1, "[notify]\nrun = 'true --token=hunter2'")
-	d := l.nodes[0]
-	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: l.dir + "/n", Net: "unixgram"})
-	l.must(err)
+	l := sarulab.New(t, 1, "[notify]\nrun = 'true --token=hunter2'")
+	d := l.Nodes[0]
+	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: l.Dir + "/n", Net: "unixgram"})
+	l.Must(err)
 	defer socket.Close()
-	d.startWith([]string{"NOTIFY_SOCKET=" + l.dir + "/n"})
-	l.awaitBuckets("it serves", l.sharedBy(1))
-	l.editConfig("hunter2'", "hunter2 > /dev/null'")
-	d.signal(syscall.SIGHUP)
-	l.must(socket.SetDeadline(time.Now().Add(pace.timeout)))
+	d.StartWith([]string{"NOTIFY_SOCKET=" + l.Dir + "/n"})
+	l.AwaitBuckets("it serves", l.SharedBy(1))
+	l.EditConfig("hunter2'", "hunter2 > /dev/null'")
+	d.Signal(syscall.SIGHUP)
+	l.Must(socket.SetDeadline(time.Now().Add(sarulab.Pace.Timeout)))
 	shown := ""
 	for buf := make([]byte, 4096); !strings.Contains(shown, "needs a shell"); {
 		size, err := socket.Read(buf)
@@ -28,9 +30,9 @@ func TestRefusedReloadShowsNoCommandLine(t *testing.T) {
 			t.Fatalf("%v after %s", err, shown)
 		}
 	}
-	status, _ := d.saru("status", "--json")
-	events, _ := d.saru("events")
-	log, _ := os.ReadFile(d.conf + ".log")
+	status, _ := d.Saru("status", "--json")
+	events, _ := d.Saru("events")
+	log, _ := os.ReadFile(d.Conf + ".log")
 	if all := shown + status + events + string(log); strings.Contains(all, "hunter2") {
 		t.Error(all)
 	}

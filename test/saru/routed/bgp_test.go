@@ -1,4 +1,4 @@
-package main
+package routed
 
 import (
 	"net"
@@ -6,30 +6,31 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
 // listenForBGP stands in for a BGP daemon without a session.
-func (n *node) listenForBGP() {
+func listenForBGP(n *sarulab.Node) {
 	var ln net.Listener
-	n.must(inNamespace(n.ns, func() (err error) { ln, err = net.Listen("tcp", ":179"); return err }))
+	n.Must(sarulab.InNamespace(n.NS, func() (err error) { ln, err = net.Listen("tcp", ":179"); return err }))
 	n.Cleanup(func() { ln.Close() })
 }
 
 // With static routes or OSPF, an idle BGP daemon says nothing about the routes.
 func TestDrainNeedsNoSessionOfOthersIfDirectorHasNone(t *testing.T) {
 	need.Long(t)
-	l := newRoutedLab(t, 2, "")
-	l.startReady()
-	d1 := l.nodes[0]
-	l.routeTo(d1)
-	stream := l.sendStream(1)
-	for _, n := range l.nodes {
-		n.listenForBGP()
+	l := sarulab.NewRoutedLab(t, 2, "")
+	l.StartReady()
+	d1 := l.Nodes[0]
+	l.RouteTo(d1)
+	stream := l.SendStream(1)
+	for _, n := range l.Nodes {
+		listenForBGP(n)
 	}
-	d1.awaitRouted("d2 gets no packets", func(st *api.Status) bool { return st.Members[1].Route.IsUnrouted })
-	stream.stop()
-	if out, err := d1.saru("drain"); err != nil {
+	d1.AwaitRouted("d2 gets no packets", func(st *api.Status) bool { return st.Members[1].Route.IsUnrouted })
+	stream.Stop()
+	if out, err := d1.Saru("drain"); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -39,16 +40,16 @@ func TestFitIsClosedToClientsWithoutBalancer(t *testing.T) {
 	need.Long(t)
 	for name, shareKeys := range map[string]string{"BGP": "", "floating address": `prefer = ["d1"]`} {
 		t.Run(name, func(t *testing.T) {
-			l := newRoutedLab(t, 1, shareKeys)
-			l.editConfig("[control]", "[control]\nmetrics = 'auto'")
-			d1 := l.nodes[0]
+			l := sarulab.NewRoutedLab(t, 1, shareKeys)
+			l.EditConfig("[control]", "[control]\nmetrics = 'auto'")
+			d1 := l.Nodes[0]
 			if shareKeys == "" {
-				d1.listenForBGP()
+				listenForBGP(d1)
 			}
-			l.startEach()
-			l.routeTo(d1)
-			testnet.Await(t, "the director's own address answers", func() bool { return l.askAsBalancer(d1.addr, "/fit") == 200 })
-			testnet.Await(t, "the virtual address does not", func() bool { return l.askAsBalancer(routedVIP, "/fit") == 0 })
+			l.StartEach()
+			l.RouteTo(d1)
+			testnet.Await(t, "the director's own address answers", func() bool { return askAsBalancer(l, d1.Addr, "/fit") == 200 })
+			testnet.Await(t, "the virtual address does not", func() bool { return askAsBalancer(l, sarulab.RoutedVIP, "/fit") == 0 })
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package routed
 
 import (
 	"bufio"
@@ -12,13 +12,14 @@ import (
 
 	"saru/internal/base/task"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 	"saru/test/testnet"
 )
 
 // askAsBalancer returns the status of a GET from the router to port 9646, or 0.
-func (l *routedLab) askAsBalancer(host, path string) (status int) {
-	_ = inNamespace(l.switchNS, func() error {
-		c, err := net.DialTimeout("tcp", net.JoinHostPort(host, "9646"), pace.timeout)
+func askAsBalancer(l *sarulab.RoutedLab, host, path string) (status int) {
+	_ = sarulab.InNamespace(l.SwitchNS, func() error {
+		c, err := net.DialTimeout("tcp", net.JoinHostPort(host, "9646"), sarulab.Pace.Timeout)
 		if err != nil {
 			return err
 		}
@@ -35,14 +36,14 @@ func (l *routedLab) askAsBalancer(host, path string) (status int) {
 
 func TestDrainWaitsForBalancerThatChecksVirtualAddress(t *testing.T) {
 	need.Long(t)
-	l := newRoutedLab(t, 2, "")
-	l.editConfig("[control]", "[control]\nmetrics = 'auto'")
-	l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
-	l.startReady()
-	d1 := l.nodes[0]
-	l.routeTo(d1)
-	for _, host := range []string{routedVIP, "2001:db8::10", "2001:db8:100::"} {
-		if fit, metrics := l.askAsBalancer(host, "/fit"), l.askAsBalancer(host, "/metrics"); fit != 200 || metrics != 404 {
+	l := sarulab.NewRoutedLab(t, 2, "")
+	l.EditConfig("[control]", "[control]\nmetrics = 'auto'")
+	l.EditConfig(`["192.0.2.10"]`, sarulab.AllRoutedVIPs)
+	l.StartReady()
+	d1 := l.Nodes[0]
+	l.RouteTo(d1)
+	for _, host := range []string{sarulab.RoutedVIP, "2001:db8::10", "2001:db8:100::"} {
+		if fit, metrics := askAsBalancer(l, host, "/fit"), askAsBalancer(l, host, "/metrics"); fit != 200 || metrics != 404 {
 			t.Fatalf("%s answers /fit with %d, and /metrics with %d", host, fit, metrics)
 		}
 	}
@@ -51,13 +52,13 @@ func TestDrainWaitsForBalancerThatChecksVirtualAddress(t *testing.T) {
 	t.Cleanup(probers.Wait)
 	probers.Go(func() {
 		for task.Pause(t.Context(), 300*time.Millisecond) {
-			l.askAsBalancer("2001:db8::10", "/fit")
+			askAsBalancer(l, "2001:db8::10", "/fit")
 		}
 	})
 	var passed, failed atomic.Int32
 	probers.Go(func() {
 		for task.Pause(t.Context(), 2*time.Second) {
-			switch l.askAsBalancer(routedVIP, "/fit") {
+			switch askAsBalancer(l, sarulab.RoutedVIP, "/fit") {
 			case http.StatusOK:
 				passed.Add(1)
 			case http.StatusServiceUnavailable:
@@ -66,7 +67,7 @@ func TestDrainWaitsForBalancerThatChecksVirtualAddress(t *testing.T) {
 		}
 	})
 	testnet.Await(t, "a check passes", func() bool { return passed.Load() > 0 })
-	if out, err := d1.saru("drain"); err != nil || failed.Load() < 2 {
+	if out, err := d1.Saru("drain"); err != nil || failed.Load() < 2 {
 		t.Errorf("the drain has ended after %d failed checks: %v: %s", failed.Load(), err, out)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package routed
 
 import (
 	"fmt"
@@ -12,32 +12,33 @@ import (
 
 	"saru/internal/saru/verdict"
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
-// A cloudLab is a routedLab with a mock of a provider's API, which moves the router's route. A
+// A cloudLab is a RoutedLab with a mock of a provider's API, which moves the router's route. A
 // director's notify.master calls it. It waits for the seconds in the file NAME.delay, and fails
 // while NAME.fail exists. The last call to end wins.
 type cloudLab struct {
-	*routedLab
+	*sarulab.RoutedLab
 	mu sync.Mutex
 	// target is the director that the floating address leads to.
 	target string
 }
 
 func newCloudLab(t *testing.T, quorum string) *cloudLab {
-	l := &cloudLab{routedLab: newRoutedLab(t, 3, `prefer = ["d1", "d2", "d3"]`)}
-	call, calls := filepath.Join(l.dir, "call"), filepath.Join(l.dir, "calls")
-	l.must(os.WriteFile(call, fmt.Appendf(nil, `#!/bin/sh
+	l := &cloudLab{RoutedLab: sarulab.NewRoutedLab(t, 3, `prefer = ["d1", "d2", "d3"]`)}
+	call, calls := filepath.Join(l.Dir, "call"), filepath.Join(l.Dir, "calls")
+	l.Must(os.WriteFile(call, fmt.Appendf(nil, `#!/bin/sh
 [ ! -e "$1.fail" ] || { echo quota exceeded; exit 1; }
 [ ! -e "$1.delay" ] || sleep "$(cat "$1.delay")"
 echo "${1##*/}" >>%s
 `, calls), 0o700))
-	l.editConfig("[timing]", quorum+"\n[timing]")
-	for _, n := range l.nodes {
-		n.editOwnConfig("[share]", fmt.Sprintf("[notify]\nmaster = '%s %s/%s'\ntimeout = '8s'\nrepeat = '1h'\n[share]", call, l.dir, n.name))
+	l.EditConfig("[timing]", quorum+"\n[timing]")
+	for _, n := range l.Nodes {
+		n.EditOwnConfig("[share]", fmt.Sprintf("[notify]\nmaster = '%s %s/%s'\ntimeout = '8s'\nrepeat = '1h'\n[share]", call, l.Dir, n.Name))
 	}
 	done := make(chan struct{})
-	l.goUntilCleanup(func() { close(done) }, func() {
+	l.GoUntilCleanup(func() { close(done) }, func() {
 		for tick := time.Tick(20 * time.Millisecond); ; {
 			select {
 			case <-done:
@@ -57,8 +58,8 @@ echo "${1##*/}" >>%s
 func (l *cloudLab) moveAddress(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.IndexFunc(l.nodes, func(n *node) bool { return n.name == name }); i >= 0 && name != l.target {
-		if err := (&node{ns: l.switchNS}).sh("ip route replace " + routedVIP + " via " + l.nodes[i].addr); err != nil {
+	if i := slices.IndexFunc(l.Nodes, func(n *sarulab.Node) bool { return n.Name == name }); i >= 0 && name != l.target {
+		if err := (&sarulab.Node{NS: l.SwitchNS}).Sh("ip route replace " + sarulab.RoutedVIP + " via " + l.Nodes[i].Addr); err != nil {
 			l.Error(err)
 		}
 		l.target = name
@@ -67,7 +68,7 @@ func (l *cloudLab) moveAddress(name string) {
 
 func (l *cloudLab) awaitAddressAt(name string) {
 	l.Helper()
-	l.eventually("the address leads to "+name, func() string {
+	l.Eventually("the address leads to "+name, func() string {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.target != name {
@@ -78,7 +79,7 @@ func (l *cloudLab) awaitAddressAt(name string) {
 }
 
 func (l *cloudLab) setAPI(file, text string) {
-	l.must(os.WriteFile(filepath.Join(l.dir, file), []byte(text), 0o600))
+	l.Must(os.WriteFile(filepath.Join(l.Dir, file), []byte(text), 0o600))
 }
 
 // isolateD3 is a script for the router. It takes "add" or "del".
@@ -88,37 +89,37 @@ const majorityOfThree = "quorum = 'majority'\nvoters = ['d1', 'd2', 'd3']"
 
 func TestFloatingAddressFollowsTheElectedDirectorWithoutLoss(t *testing.T) {
 	l := newCloudLab(t, majorityOfThree)
-	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
-	l.startReady()
+	d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	l.StartReady()
 	l.awaitAddressAt("d1")
-	d2.await(hasElected("d1"))
-	stream := l.sendStream(4)
+	d2.Await(sarulab.HasElected("d1"))
+	stream := l.SendStream(4)
 
 	// The former owner forwards while a slow call is under way.
 	l.setAPI("d3.delay", "2")
-	d1.checkOutput("move 1 d3", 0, "d3 has share 1")
+	d1.CheckOutput("move 1 d3", 0, "d3 has share 1")
 	l.awaitAddressAt("d3")
-	d3.checkOutput("drain", 0, "")
+	d3.CheckOutput("drain", 0, "")
 	l.awaitAddressAt("d1")
-	l.checkNothingWasLost(stream)
+	l.CheckNothingWasLost(stream)
 
 	l.setAPI("d2.fail", "")
-	d1.kill()
-	d3.awaitRoutedProblem("the floating address may lead to another director, even a dead one")
-	l.must(os.Remove(filepath.Join(l.dir, "d2.fail")))
+	d1.Kill()
+	d3.AwaitRoutedProblem("the floating address may lead to another director, even a dead one")
+	l.Must(os.Remove(filepath.Join(l.Dir, "d2.fail")))
 	l.awaitAddressAt("d2")
 }
 
 // A director's route is ready up to a lease before it can be elected.
 func TestFloatingAddressMovesToANewDirectorAsSoonAsAllIsHealthy(t *testing.T) {
 	l := newCloudLab(t, majorityOfThree)
-	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
-	d1.start()
-	d2.start()
+	d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	d1.Start()
+	d2.Start()
 	l.awaitAddressAt("d1")
-	d3.start()
-	d1.await(isHealthy, directorsServe(3, 3))
-	d1.checkOutput("move 1 d3", 0, "d3 has share 1")
+	d3.Start()
+	d1.Await(sarulab.IsHealthy, sarulab.DirectorsServe(3, 3))
+	d1.CheckOutput("move 1 d3", 0, "d3 has share 1")
 	l.awaitAddressAt("d3")
 }
 
@@ -126,25 +127,25 @@ func TestFloatingAddressMovesToANewDirectorAsSoonAsAllIsHealthy(t *testing.T) {
 func TestFloatingAddressMovesToAReturnedDirectorAsSoonAsAllIsHealthy(t *testing.T) {
 	need.Long(t)
 	l := newCloudLab(t, majorityOfThree)
-	d1 := l.nodes[0]
-	l.startReady()
+	d1 := l.Nodes[0]
+	l.StartReady()
 	l.awaitAddressAt("d1")
-	l.script(l.switchNS, isolateD3, "add")
-	d1.await(misses("d3", verdict.NodeUnreachable))
-	l.script(l.switchNS, isolateD3, "del")
-	d1.await(isHealthy, directorsServe(3, 3))
-	d1.checkOutput("move 1 d3", 0, "d3 has share 1")
+	l.Script(l.SwitchNS, isolateD3, "add")
+	d1.Await(sarulab.Misses("d3", verdict.NodeUnreachable))
+	l.Script(l.SwitchNS, isolateD3, "del")
+	d1.Await(sarulab.IsHealthy, sarulab.DirectorsServe(3, 3))
+	d1.CheckOutput("move 1 d3", 0, "d3 has share 1")
 }
 
 func TestFloatingAddressReturnsAfterACallThatWasOvertaken(t *testing.T) {
 	need.Long(t)
 	l := newCloudLab(t, majorityOfThree)
-	d1 := l.nodes[0]
-	l.startReady()
+	d1 := l.Nodes[0]
+	l.StartReady()
 	l.awaitAddressAt("d1")
 	l.setAPI("d2.delay", "4")
-	d1.checkOutput("move 1 d2", 0, "")
-	d1.checkOutput("move 1 d3", 0, "")
+	d1.CheckOutput("move 1 d2", 0, "")
+	d1.CheckOutput("move 1 d3", 0, "")
 	for _, name := range []string{"d3", "d2", "d3"} {
 		l.awaitAddressAt(name)
 	}
@@ -153,31 +154,31 @@ func TestFloatingAddressReturnsAfterACallThatWasOvertaken(t *testing.T) {
 func TestFloatingAddressReturnsAfterASplit(t *testing.T) {
 	need.Long(t)
 	l := newCloudLab(t, "")
-	l.startReady()
+	l.StartReady()
 	l.awaitAddressAt("d1")
 	// The repetition that follows d1's election must be over.
 	time.Sleep(9 * time.Second)
-	l.script(l.switchNS, isolateD3, "add")
+	l.Script(l.SwitchNS, isolateD3, "add")
 	l.awaitAddressAt("d3")
-	l.script(l.switchNS, isolateD3, "del")
+	l.Script(l.SwitchNS, isolateD3, "del")
 	l.awaitAddressAt("d1")
 }
 
 func TestClusterThatCanElectNobodyIsNotHealthy(t *testing.T) {
 	l := newCloudLab(t, majorityOfThree)
-	d1 := l.nodes[0]
-	d1.start()
-	d1.await(hasProblem("clients_unassigned"), hasElected(""))
+	d1 := l.Nodes[0]
+	d1.Start()
+	d1.Await(sarulab.HasProblem("clients_unassigned"), sarulab.HasElected(""))
 }
 
 func TestDrainWithoutTrafficFailsWhileTheDirectorStaysElected(t *testing.T) {
-	l := newRoutedLab(t, 2, `prefer = ["d1", "d2"]`)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.startReady()
-	d1.await(hasElected("d1"))
-	d2.checkOutput("drain", 0, "")
-	d1.checkOutput("drain", 1, "still elected.*no other director is ready")
-	d2.checkOutput("undrain", 0, "")
-	d2.await(hasElected("d2"))
-	d1.checkOutput("drain", 0, "")
+	l := sarulab.NewRoutedLab(t, 2, `prefer = ["d1", "d2"]`)
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.StartReady()
+	d1.Await(sarulab.HasElected("d1"))
+	d2.CheckOutput("drain", 0, "")
+	d1.CheckOutput("drain", 1, "still elected.*no other director is ready")
+	d2.CheckOutput("undrain", 0, "")
+	d2.Await(sarulab.HasElected("d2"))
+	d1.CheckOutput("drain", 0, "")
 }

@@ -1,4 +1,4 @@
-package main
+package sarulab
 
 import (
 	"errors"
@@ -16,9 +16,9 @@ import (
 	"saru/internal/saru/api"
 )
 
-// eventually waits until f returns "". After a minute it fails the test with f's last
+// Eventually waits until f returns "". After a minute it fails the test with f's last
 // complaint.
-func (l *lab) eventually(what string, f func() (complaint string)) {
+func (l *Lab) Eventually(what string, f func() (complaint string)) {
 	l.Helper()
 	complaint := ""
 	for end := time.Now().Add(60 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
@@ -29,36 +29,36 @@ func (l *lab) eventually(what string, f func() (complaint string)) {
 	l.Fatalf("%s: not within a minute: %s", what, complaint)
 }
 
-// awaitSettled waits until no director suppresses the resets of connections that IPVS does not
+// AwaitSettled waits until no director suppresses the resets of connections that IPVS does not
 // know. A director that is its own real server has such connections.
-func (l *lab) awaitSettled() {
+func (l *Lab) AwaitSettled() {
 	l.Helper()
-	l.eventually("settled", func() string {
-		for _, n := range l.nodes {
-			if st, err := n.status(); err != nil || st.Filter.BucketsSuppressingResets > 0 || st.Share.IsDivisionChanging {
-				return fmt.Sprintf("%s: %+v, %v", n.name, st, err)
+	l.Eventually("settled", func() string {
+		for _, n := range l.Nodes {
+			if st, err := n.Status(); err != nil || st.Filter.BucketsSuppressingResets > 0 || st.Share.IsDivisionChanging {
+				return fmt.Sprintf("%s: %+v, %v", n.Name, st, err)
 			}
 		}
 		return ""
 	})
 }
 
-// awaitBuckets waits until f accepts the numbers of open buckets, by director. Only directors
+// AwaitBuckets waits until f accepts the numbers of open buckets, by director. Only directors
 // that are ready or degraded are listed.
-func (l *lab) awaitBuckets(what string, f func(open map[string]int) bool) {
+func (l *Lab) AwaitBuckets(what string, f func(open map[string]int) bool) {
 	l.Helper()
 	start := time.Now()
 	var open map[string]int
-	for time.Since(start) < pace.timeout {
+	for time.Since(start) < Pace.Timeout {
 		open = map[string]int{}
-		for _, n := range l.nodes {
-			if n.cmd == nil || n.paused {
+		for _, n := range l.Nodes {
+			if n.Cmd == nil || n.paused {
 				continue
 			}
-			if st, err := n.status(); err == nil && (st.State == "ready" || st.State == "degraded") {
-				open[n.name] = st.Share.OpenBuckets
-				if n.backend != "" && st.Share.OpenBuckets > 0 && st.Filter.Backend != "none" {
-					l.must(n.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP))
+			if st, err := n.Status(); err == nil && (st.State == "ready" || st.State == "degraded") {
+				open[n.Name] = st.Share.OpenBuckets
+				if n.Backend != "" && st.Share.OpenBuckets > 0 && st.Filter.Backend != "none" {
+					l.Must(n.Backend.CheckInUse(st.Filter.Backend, st.Filter.XDP))
 				}
 			}
 		}
@@ -66,14 +66,14 @@ func (l *lab) awaitBuckets(what string, f func(open map[string]int) bool) {
 			l.Logf("%s after %v: %v", what, time.Since(start).Round(10*time.Millisecond), open)
 			return
 		}
-		time.Sleep(pace.pollInterval)
+		time.Sleep(Pace.PollInterval)
 	}
 	l.Fatalf("not %s: %v", what, open)
 }
 
-// sharedBy returns a condition for awaitBuckets: exactly k directors serve, and together they
+// SharedBy returns a condition for AwaitBuckets: exactly k directors serve, and together they
 // have all buckets.
-func (l *lab) sharedBy(k int) func(map[string]int) bool {
+func (l *Lab) SharedBy(k int) func(map[string]int) bool {
 	return func(open map[string]int) bool {
 		sum := 0
 		for _, b := range open {
@@ -86,77 +86,77 @@ func (l *lab) sharedBy(k int) func(map[string]int) bool {
 	}
 }
 
-// servedWithout returns a condition for awaitBuckets: the directors other than bad have all
+// ServedWithout returns a condition for AwaitBuckets: the directors other than bad have all
 // buckets.
-func servedWithout(bad *node) func(map[string]int) bool {
+func ServedWithout(bad *Node) func(map[string]int) bool {
 	return func(open map[string]int) bool {
 		sum := 0
 		for _, b := range open {
 			sum += b
 		}
-		return open[bad.name] == 0 && sum == 256
+		return open[bad.Name] == 0 && sum == 256
 	}
 }
 
-// isEvenlyShared is a condition for awaitBuckets: every director has its full share, so none
+// IsEvenlyShared is a condition for AwaitBuckets: every director has its full share, so none
 // is out or on trial.
-func (l *lab) isEvenlyShared(open map[string]int) bool {
-	return l.sharedBy(len(l.nodes))(open) && !slices.ContainsFunc(l.nodes, func(n *node) bool { return open[n.name] < 256/len(l.nodes) })
+func (l *Lab) IsEvenlyShared(open map[string]int) bool {
+	return l.SharedBy(len(l.Nodes))(open) && !slices.ContainsFunc(l.Nodes, func(n *Node) bool { return open[n.Name] < 256/len(l.Nodes) })
 }
 
-// awaitStatusText waits until the screen of 'saru status' contains text. It is for tests of
+// AwaitStatusText waits until the screen of 'saru status' contains text. It is for tests of
 // wording, such as a cause or a remedy. Tests of behaviour use await.
-func (n *node) awaitStatusText(text string) {
+func (n *Node) AwaitStatusText(text string) {
 	n.Helper()
-	n.eventually(fmt.Sprintf("the status of %s has %q", n.name, text), func() string {
-		st, err := n.status()
+	n.Eventually(fmt.Sprintf("the status of %s has %q", n.Name, text), func() string {
+		st, err := n.Status()
 		if err != nil {
 			return err.Error()
 		}
 		st.RecentEvents = nil
 		var out strings.Builder
-		if n.must(st.Print(&out)); strings.Contains(unwrap(out.String()), unwrap(text)) {
+		if n.Must(st.Print(&out)); strings.Contains(Unwrap(out.String()), Unwrap(text)) {
 			return ""
 		}
 		return out.String()
 	})
 }
 
-// unwrap joins the lines and columns of a screen with single spaces.
-func unwrap(screen string) string { return strings.Join(strings.Fields(screen), " ") }
+// Unwrap joins the lines and columns of a screen with single spaces.
+func Unwrap(screen string) string { return strings.Join(strings.Fields(screen), " ") }
 
-// awaitLogText waits until a director's log contains text. It is for tests of wording, and for
+// AwaitLogText waits until a director's log contains text. It is for tests of wording, and for
 // steps that only the log shows.
-func (n *node) awaitLogText(text string) {
+func (n *Node) AwaitLogText(text string) {
 	n.Helper()
-	n.eventually("the log of "+n.name, func() string {
-		if b, err := os.ReadFile(n.conf + ".log"); err != nil || !strings.Contains(string(b), text) {
+	n.Eventually("the log of "+n.Name, func() string {
+		if b, err := os.ReadFile(n.Conf + ".log"); err != nil || !strings.Contains(string(b), text) {
 			return "lacks " + text
 		}
 		return ""
 	})
 }
 
-// countLogText returns how often text stands in the log.
-func (n *node) countLogText(text string) int {
+// CountLogText returns how often text stands in the log.
+func (n *Node) CountLogText(text string) int {
 	n.Helper()
-	b, err := os.ReadFile(n.conf + ".log")
-	n.must(err)
+	b, err := os.ReadFile(n.Conf + ".log")
+	n.Must(err)
 	return strings.Count(string(b), text)
 }
 
-// awaitExit repeats a subcommand until it exits with status and prints text. A text is for tests
-// of wording; see awaitHealth.
-func (n *node) awaitExit(command string, status int, text string) {
+// AwaitExit repeats a subcommand until it exits with status and prints text. A text is for tests
+// of wording; see AwaitHealth.
+func (n *Node) AwaitExit(command string, status int, text string) {
 	n.Helper()
-	n.eventually(fmt.Sprintf("'saru %s' exits with %d and prints %q", command, status, text), func() string {
+	n.Eventually(fmt.Sprintf("'saru %s' exits with %d and prints %q", command, status, text), func() string {
 		select {
 		case err := <-n.done:
-			n.cmd = nil
+			n.Cmd = nil
 			n.Fatalf("the daemon has exited: %v", err)
 		default:
 		}
-		out, err := n.saru(command)
+		out, err := n.Saru(command)
 		got := 0
 		if exit, is := errors.AsType[*exec.ExitError](err); is {
 			got = exit.ExitCode()
@@ -168,12 +168,12 @@ func (n *node) awaitExit(command string, status int, text string) {
 	})
 }
 
-// awaitWarning is awaitLogText for the wording of a warning.
-func (n *node) awaitWarning(text string) {
+// AwaitWarning is AwaitLogText for the wording of a warning.
+func (n *Node) AwaitWarning(text string) {
 	n.Helper()
-	n.eventually("a warning with "+text, func() string {
-		log, err := os.ReadFile(n.conf + ".log")
-		n.must(err)
+	n.Eventually("a warning with "+text, func() string {
+		log, err := os.ReadFile(n.Conf + ".log")
+		n.Must(err)
 		for line := range strings.Lines(string(log)) {
 			if strings.Contains(line, "level=WARN") && strings.Contains(line, text) {
 				return ""
@@ -183,10 +183,10 @@ func (n *node) awaitWarning(text string) {
 	})
 }
 
-// checkOutput runs a command once, and checks its exit status and its output.
-func (n *node) checkOutput(command string, status int, pattern string) {
+// CheckOutput runs a command once, and checks its exit status and its output.
+func (n *Node) CheckOutput(command string, status int, pattern string) {
 	n.Helper()
-	out, err := n.saru(strings.Fields(command)...)
+	out, err := n.Saru(strings.Fields(command)...)
 	got := 0
 	if exit, is := errors.AsType[*exec.ExitError](err); is {
 		got = exit.ExitCode()
@@ -196,12 +196,12 @@ func (n *node) checkOutput(command string, status int, pattern string) {
 	}
 }
 
-// awaitGossip waits until gossip has brought the others' addresses, which may come later than
+// AwaitGossip waits until gossip has brought the others' addresses, which may come later than
 // their heartbeats. It returns a client of n's control socket.
-func (n *node) awaitGossip(others ...string) api.Client {
+func (n *Node) AwaitGossip(others ...string) api.Client {
 	n.Helper()
-	c := api.Client{LocalDaemon: control.NewClient(n.dir + "/" + n.name + ".sock")}
-	n.eventually("gossip has the others", func() string {
+	c := api.Client{LocalDaemon: control.NewClient(n.Dir + "/" + n.Name + ".sock")}
+	n.Eventually("gossip has the others", func() string {
 		for _, name := range others {
 			if _, err := c.Status(n.Context(), name); err != nil && strings.Contains(err.Error(), "unreachable") {
 				return err.Error()
@@ -212,15 +212,35 @@ func (n *node) awaitGossip(others ...string) api.Client {
 	return c
 }
 
-// awaitNeighbourMAC waits until a host's neighbour entry for addr has mac, if there is an
+// AwaitNeighbourMAC waits until a host's neighbour entry for addr has mac, if there is an
 // entry at all. The host sends nothing meanwhile, so it can only learn the MAC from an
 // announcement.
-func (l *lab) awaitNeighbourMAC(host netns.NsHandle, addr, mac string) {
+func (l *Lab) AwaitNeighbourMAC(host netns.NsHandle, addr, mac string) {
 	l.Helper()
-	l.eventually(addr+" is at "+mac, func() string {
-		if entry := l.run(host, "ip neigh show "+addr); strings.Contains(entry, "lladdr") && !strings.Contains(entry, mac) {
+	l.Eventually(addr+" is at "+mac, func() string {
+		if entry := l.RunIn(host, "ip neigh show "+addr); strings.Contains(entry, "lladdr") && !strings.Contains(entry, mac) {
 			return entry
 		}
 		return ""
+	})
+}
+
+// ComplaintOf turns an error into the result that Eventually expects.
+func ComplaintOf(err error) string {
+	if err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// AwaitStatus waits until n's status satisfies ok.
+func (n *Node) AwaitStatus(what string, ok func(*api.Status) bool) {
+	n.Helper()
+	n.Eventually(n.Name+": "+what, func() string {
+		st, err := n.Status()
+		if err == nil && ok(st) {
+			return ""
+		}
+		return fmt.Sprintf("%+v, %v", st, err)
 	})
 }

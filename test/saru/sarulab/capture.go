@@ -1,4 +1,4 @@
-package main
+package sarulab
 
 import (
 	"bytes"
@@ -18,18 +18,18 @@ import (
 	"saru/test/datagrams"
 )
 
-// A capture listens at a director's port of the switch, and opens the messages there with the
+// A Capture listens at a director's port of the switch, and opens the messages there with the
 // cluster's key. It records when each heartbeat was sent, when its first grant came, and when
 // other directors were heard. All times are the kernel's timestamps.
-type capture struct {
+type Capture struct {
 	raw syscall.RawConn
 	// missed counts the frames that the kernel had no room for.
 	missed int
 
-	mu        sync.Mutex
+	Mu        sync.Mutex
 	id        membership.NodeID
-	sentAt    map[heartbeatID]time.Time
-	leases    map[heartbeatID]time.Duration
+	SentAt    map[heartbeatID]time.Time
+	Leases    map[heartbeatID]time.Duration
 	grantedAt map[heartbeatID]time.Time
 	// peerHeartbeats lists the times at which other directors' heartbeats came.
 	peerHeartbeats []time.Time
@@ -41,37 +41,37 @@ type capture struct {
 type heartbeatID struct{ inc, n uint64 }
 
 const (
-	heartbeatEtherType = 0x88b5
-	heartbeatPort      = 7947
+	HeartbeatEtherType = 0x88b5
+	HeartbeatPort      = 7947
 )
 
 // heartbeatFilter passes heartbeat frames, and UDP datagrams to the heartbeats' port.
 var heartbeatFilter = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: 12, Size: 2},
-	bpf.JumpIf{Cond: bpf.JumpEqual, Val: heartbeatEtherType, SkipTrue: 7},
+	bpf.JumpIf{Cond: bpf.JumpEqual, Val: HeartbeatEtherType, SkipTrue: 7},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_IP, SkipTrue: 7},
 	bpf.LoadAbsolute{Off: 23, Size: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_UDP, SkipTrue: 5},
 	bpf.LoadMemShift{Off: 14},
 	bpf.LoadIndirect{Off: 16, Size: 2},
-	bpf.JumpIf{Cond: bpf.JumpEqual, Val: heartbeatPort, SkipTrue: 1},
+	bpf.JumpIf{Cond: bpf.JumpEqual, Val: HeartbeatPort, SkipTrue: 1},
 	bpf.Jump{Skip: 1},
 	bpf.RetConstant{Val: 1 << 16},
 	bpf.RetConstant{Val: 0},
 }
 
-// startCapture begins to listen at n's port.
-func (n *node) startCapture() *capture {
+// StartCapture begins to listen at n's port.
+func (n *Node) StartCapture() *Capture {
 	n.Helper()
-	c := &capture{id: membership.ID(n.name), sentAt: map[heartbeatID]time.Time{}, grantedAt: map[heartbeatID]time.Time{}}
-	c.leases = map[heartbeatID]time.Duration{}
-	keys, err := seal.LoadKeyring(n.dir + "/key")
-	n.must(err)
+	c := &Capture{id: membership.ID(n.Name), SentAt: map[heartbeatID]time.Time{}, grantedAt: map[heartbeatID]time.Time{}}
+	c.Leases = map[heartbeatID]time.Duration{}
+	keys, err := seal.LoadKeyring(n.Dir + "/key")
+	n.Must(err)
 	filter, err := bpf.Assemble(heartbeatFilter)
-	n.must(err)
+	n.Must(err)
 	var file *os.File
-	n.must(inNamespace(n.switchNS, func() error {
-		port, err := net.InterfaceByName(n.name)
+	n.Must(InNamespace(n.SwitchNS, func() error {
+		port, err := net.InterfaceByName(n.Name)
 		if err != nil {
 			return err
 		}
@@ -95,8 +95,8 @@ func (n *node) startCapture() *capture {
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: port.Index})
 	}))
 	c.raw, err = file.SyscallConn()
-	n.must(err)
-	n.goUntilCleanup(func() { file.Close() }, func() { c.readPackets(keys) })
+	n.Must(err)
+	n.GoUntilCleanup(func() { file.Close() }, func() { c.readPackets(keys) })
 	return c
 }
 
@@ -110,7 +110,7 @@ func sockFilters(raw []bpf.RawInstruction) *unix.SockFilter {
 
 // readPackets records packets until the socket is closed. Each direction and each path has a
 // replay window of its own.
-func (c *capture) readPackets(keys *seal.Keyring) {
+func (c *Capture) readPackets(keys *seal.Keyring) {
 	var openers [2][2]*seal.Opener
 	for i := range openers {
 		openers[i] = [2]*seal.Opener{seal.NewOpener(keys, "heartbeat"), seal.NewOpener(keys, "heartbeat")}
@@ -137,7 +137,7 @@ func (c *capture) readPackets(keys *seal.Keyring) {
 		if link.Pkttype == unix.PACKET_OUTGOING {
 			out = 1
 		}
-		if binary.BigEndian.Uint16(buf[12:]) == heartbeatEtherType {
+		if binary.BigEndian.Uint16(buf[12:]) == HeartbeatEtherType {
 			frame, sealed = 1, buf[14:k]
 		}
 		plain, _, _, err := openers[out][frame].Open(nil, sealed)
@@ -151,17 +151,17 @@ func (c *capture) readPackets(keys *seal.Keyring) {
 	}
 }
 
-func (c *capture) recordMessage(m membership.Message, at time.Time, sealed []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (c *Capture) recordMessage(m membership.Message, at time.Time, sealed []byte) {
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
 	if len(c.sealedMessages) < c.keepCount {
 		c.sealedMessages = append(c.sealedMessages, bytes.Clone(sealed))
 	}
 	switch m := m.(type) {
 	case *membership.Heartbeat:
 		if m.From == c.id {
-			keepEarliest(c.sentAt, heartbeatID{m.Inc, m.N}, at)
-			c.leases[heartbeatID{m.Inc, m.N}] = m.Lease
+			keepEarliest(c.SentAt, heartbeatID{m.Inc, m.N}, at)
+			c.Leases[heartbeatID{m.Inc, m.N}] = m.Lease
 		} else {
 			c.peerHeartbeats = append(c.peerHeartbeats, at)
 		}
@@ -180,13 +180,13 @@ func keepEarliest(m map[heartbeatID]time.Time, b heartbeatID, at time.Time) {
 
 // grantAge returns how long before t the newest heartbeat was sent that had its grant by then.
 // That is the age of the grant under which a packet was accepted at t.
-func (c *capture) grantAge(t time.Time) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (c *Capture) grantAge(t time.Time) time.Duration {
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
 	// The two paths leave the times slightly out of order.
 	slices.SortFunc(c.peerHeartbeats, time.Time.Compare)
 	age := time.Hour
-	for b, sent := range c.sentAt {
+	for b, sent := range c.SentAt {
 		if sent.After(t) || t.Sub(sent) >= age {
 			continue
 		}
@@ -201,26 +201,26 @@ func (c *capture) grantAge(t time.Time) time.Duration {
 // no other director was heard for an interval. That happens when all stall at once. A director
 // that keeps its share stops waiting for a peer's answer after two ticks without its heartbeat
 // (membership, Slow machines), and two ticks are at least about an interval apart.
-func (c *capture) grantNeedlessFrom(t time.Time) time.Time {
+func (c *Capture) grantNeedlessFrom(t time.Time) time.Time {
 	i, _ := slices.BinarySearchFunc(c.peerHeartbeats, t, time.Time.Compare)
 	last := time.Time{}
 	if i > 0 {
 		last = c.peerHeartbeats[i-1]
 	}
 	for _, next := range c.peerHeartbeats[i:] {
-		if next.Sub(last) > pace.lease/6 {
+		if next.Sub(last) > Pace.Lease/6 {
 			break
 		}
 		last = next
 	}
-	if end := last.Add(pace.lease / 6); end.After(t) {
+	if end := last.Add(Pace.Lease / 6); end.After(t) {
 		return end
 	}
 	return t
 }
 
 // missedFrames returns how many frames the kernel had no room for.
-func (c *capture) missedFrames() int {
+func (c *Capture) missedFrames() int {
 	_ = c.raw.Control(func(fd uintptr) {
 		// Reading the counters resets them (packet(7)).
 		if st, err := unix.GetsockoptTpacketStats(int(fd), unix.SOL_PACKET, unix.PACKET_STATISTICS); err == nil {
@@ -230,12 +230,12 @@ func (c *capture) missedFrames() int {
 	return c.missed
 }
 
-// sentAge returns how long before t the newest heartbeat was sent.
-func (c *capture) sentAge(t time.Time) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// SentAge returns how long before t the newest heartbeat was sent.
+func (c *Capture) SentAge(t time.Time) time.Duration {
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
 	age := time.Hour
-	for _, sent := range c.sentAt {
+	for _, sent := range c.SentAt {
 		if !sent.After(t) {
 			age = min(age, t.Sub(sent))
 		}
@@ -243,16 +243,16 @@ func (c *capture) sentAge(t time.Time) time.Duration {
 	return age
 }
 
-// collectSealed returns the next n messages that pass, still sealed.
-func (c *capture) collectSealed(n int) [][]byte {
-	c.mu.Lock()
+// CollectSealed returns the next n messages that pass, still sealed.
+func (c *Capture) CollectSealed(n int) [][]byte {
+	c.Mu.Lock()
 	c.keepCount, c.sealedMessages = n, nil
-	c.mu.Unlock()
+	c.Mu.Unlock()
 	for {
-		time.Sleep(pace.lease / 6)
-		c.mu.Lock()
+		time.Sleep(Pace.Lease / 6)
+		c.Mu.Lock()
 		kept := c.sealedMessages
-		c.mu.Unlock()
+		c.Mu.Unlock()
 		if len(kept) == n {
 			return kept
 		}
@@ -261,14 +261,14 @@ func (c *capture) collectSealed(n int) [][]byte {
 
 // forgetBefore drops the records before t. They must be too old to justify any packet from now
 // on.
-func (c *capture) forgetBefore(t time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for b, at := range c.sentAt {
+func (c *Capture) forgetBefore(t time.Time) {
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
+	for b, at := range c.SentAt {
 		if at.Before(t) {
-			delete(c.sentAt, b)
+			delete(c.SentAt, b)
 			delete(c.grantedAt, b)
-			delete(c.leases, b)
+			delete(c.Leases, b)
 		}
 	}
 	c.peerHeartbeats = slices.DeleteFunc(c.peerHeartbeats, t.After)

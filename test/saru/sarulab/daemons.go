@@ -1,4 +1,4 @@
-package main
+package sarulab
 
 import (
 	"context"
@@ -27,8 +27,8 @@ import (
 	"saru/test/fixture/writertest"
 )
 
-// otherDaemonEnv makes the test's program run as the syncd or checkd of the file that it names.
-const otherDaemonEnv = "SARU_TEST_OTHER_DAEMON"
+// OtherDaemonEnv makes the test's program run as the syncd or checkd of the file that it names.
+const OtherDaemonEnv = "SARU_TEST_OTHER_DAEMON"
 
 // runOtherDaemon runs all of syncd or checkd but IPVS, which is a model, and returns the exit status.
 func runOtherDaemon(path string) int {
@@ -49,109 +49,109 @@ func runOtherDaemon(path string) int {
 	return config.ExitStatus(err)
 }
 
-// A director is a node with a folder of three files, of which only saru.toml names directors.
-type director struct {
-	*node
-	// clusterAddr is a second address of eth0, which no route has as its source.
-	clusterAddr string
-	others      map[string]*exec.Cmd
+// A Director is a node with a folder of three files, of which only saru.toml names directors.
+type Director struct {
+	*Node
+	// ClusterAddr is a second address of eth0, which no route has as its source.
+	ClusterAddr string
+	Others      map[string]*exec.Cmd
 }
 
-// newDirectors returns directors that have not started, each with an empty cluster.join.
-func newDirectors(t *testing.T, count int) (all []*director) {
-	l := newLab(t, count, "")
-	for i, n := range l.nodes {
-		d := &director{node: n, clusterAddr: fmt.Sprintf("10.9.0.%d", 11+i), others: map[string]*exec.Cmd{}}
-		n.exec("ip", "address", "add", d.clusterAddr+"/24", "dev", "eth0")
-		text, err := os.ReadFile(n.conf)
-		l.must(err)
-		n.conf = filepath.Join(l.dir, n.name, "saru.toml")
-		l.must(os.Mkdir(filepath.Dir(n.conf), 0o700))
-		d.write("saru", strings.NewReplacer(
-			fmt.Sprintf("bind = %q", n.addr), "bind = 'auto'",
-			`syncd = "/nonexistent"`, fmt.Sprintf("syncd = %q\ncheckd = %q\nexpect = ['syncd', 'checkd']", d.socket("syncd"), d.socket("checkd")),
+// NewDirectors returns directors that have not started, each with an empty cluster.join.
+func NewDirectors(t *testing.T, count int) (all []*Director) {
+	l := New(t, count, "")
+	for i, n := range l.Nodes {
+		d := &Director{Node: n, ClusterAddr: fmt.Sprintf("10.9.0.%d", 11+i), Others: map[string]*exec.Cmd{}}
+		n.Exec("ip", "address", "add", d.ClusterAddr+"/24", "dev", "eth0")
+		text, err := os.ReadFile(n.Conf)
+		l.Must(err)
+		n.Conf = filepath.Join(l.Dir, n.Name, "saru.toml")
+		l.Must(os.Mkdir(filepath.Dir(n.Conf), 0o700))
+		d.Write("saru", strings.NewReplacer(
+			fmt.Sprintf("bind = %q", n.Addr), "bind = 'auto'",
+			`syncd = "/nonexistent"`, fmt.Sprintf("syncd = %q\ncheckd = %q\nexpect = ['syncd', 'checkd']", d.Socket("syncd"), d.Socket("checkd")),
 		).Replace(string(text)))
-		d.write("syncd", fmt.Sprintf("[control]\nsocket = %q\nsaru = %q\n", d.socket("syncd"), l.dir+"/"+n.name+".sock"))
-		d.write("checkd", fmt.Sprintf("[control]\nsocket = %q\n", d.socket("checkd")))
-		d.setJoin()
+		d.Write("syncd", fmt.Sprintf("[control]\nsocket = %q\nsaru = %q\n", d.Socket("syncd"), l.Dir+"/"+n.Name+".sock"))
+		d.Write("checkd", fmt.Sprintf("[control]\nsocket = %q\n", d.Socket("checkd")))
+		d.SetJoin()
 		all = append(all, d)
 	}
 	return all
 }
 
-func (d *director) file(daemon string) string {
-	return filepath.Join(filepath.Dir(d.conf), daemon+".toml")
+func (d *Director) File(daemon string) string {
+	return filepath.Join(filepath.Dir(d.Conf), daemon+".toml")
 }
 
-func (d *director) socket(daemon string) string { return d.dir + "/" + d.name + daemon + ".sock" }
+func (d *Director) Socket(daemon string) string { return d.Dir + "/" + d.Name + daemon + ".sock" }
 
-func (d *director) write(daemon, text string) {
-	d.must(os.WriteFile(d.file(daemon), []byte(text), 0o600))
+func (d *Director) Write(daemon, text string) {
+	d.Must(os.WriteFile(d.File(daemon), []byte(text), 0o600))
 }
 
-func (d *director) read(daemon string) string {
-	text, err := os.ReadFile(d.file(daemon))
-	d.must(err)
+func (d *Director) Read(daemon string) string {
+	text, err := os.ReadFile(d.File(daemon))
+	d.Must(err)
 	return string(text)
 }
 
-func (d *director) setJoin(nodes ...*director) {
+func (d *Director) SetJoin(nodes ...*Director) {
 	var entries []string
 	for _, n := range nodes {
-		entries = append(entries, "'"+n.clusterAddr+"'")
+		entries = append(entries, "'"+n.ClusterAddr+"'")
 	}
-	d.write("saru", regexp.MustCompile(`join = .*`).ReplaceAllString(d.read("saru"), "join = ["+strings.Join(entries, ", ")+"]"))
+	d.Write("saru", regexp.MustCompile(`join = .*`).ReplaceAllString(d.Read("saru"), "join = ["+strings.Join(entries, ", ")+"]"))
 }
 
-// startOther starts syncd or checkd, and waits until it has its socket.
-func (d *director) startOther(daemon string) {
+// StartOther starts syncd or checkd, and waits until it has its socket.
+func (d *Director) StartOther(daemon string) {
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Env = append(os.Environ(), otherDaemonEnv+"="+d.file(daemon))
+	cmd.Env = append(os.Environ(), OtherDaemonEnv+"="+d.File(daemon))
 	var log strings.Builder
 	cmd.Stderr = &log
-	d.must(inNamespace(d.ns, cmd.Start))
-	d.others[daemon] = cmd
+	d.Must(InNamespace(d.NS, cmd.Start))
+	d.Others[daemon] = cmd
 	d.Cleanup(func() {
-		if d.killOther(daemon); d.Failed() {
-			d.Logf("log of %s's %s:\n%s", d.name, daemon, log.String())
+		if d.KillOther(daemon); d.Failed() {
+			d.Logf("log of %s's %s:\n%s", d.Name, daemon, log.String())
 		}
 	})
-	d.eventually(daemon+" answers", func() string {
-		if err := control.NewClient(d.socket(daemon)).Get(d.Context(), "/status", new(any)); err != nil {
+	d.Eventually(daemon+" answers", func() string {
+		if err := control.NewClient(d.Socket(daemon)).Get(d.Context(), "/status", new(any)); err != nil {
 			return err.Error()
 		}
 		return ""
 	})
 }
 
-func (d *director) killOther(daemon string) {
-	if cmd := d.others[daemon]; cmd != nil {
+func (d *Director) KillOther(daemon string) {
+	if cmd := d.Others[daemon]; cmd != nil {
 		cmd.Process.Kill()
 		cmd.Wait()
-		delete(d.others, daemon)
+		delete(d.Others, daemon)
 	}
 }
 
-func (d *director) startAll() {
-	d.startOther("checkd")
-	d.startOther("syncd")
-	d.start()
+func (d *Director) StartAll() {
+	d.StartOther("checkd")
+	d.StartOther("syncd")
+	d.Start()
 }
 
-func (d *director) stopAll() {
-	d.stopCleanly(d.node)
-	d.killOther("syncd")
-	d.killOther("checkd")
+func (d *Director) StopAll() {
+	d.StopCleanly(d.Node)
+	d.KillOther("syncd")
+	d.KillOther("checkd")
 }
 
-// awaitPeers waits until syncd and checkd hear exactly the named directors, and miss none.
-func (d *director) awaitPeers(names ...string) {
+// AwaitPeers waits until syncd and checkd hear exactly the named directors, and miss none.
+func (d *Director) AwaitPeers(names ...string) {
 	d.Helper()
-	d.eventually(fmt.Sprintf("%s has the peers %v", d.name, names), func() string {
+	d.Eventually(fmt.Sprintf("%s has the peers %v", d.Name, names), func() string {
 		var s syncdapi.Status
 		var c checkdapi.Status
-		d.must(control.NewClient(d.socket("syncd")).Get(d.Context(), "/status", &s))
-		d.must(control.NewClient(d.socket("checkd")).Get(d.Context(), "/status", &c))
+		d.Must(control.NewClient(d.Socket("syncd")).Get(d.Context(), "/status", &s))
+		d.Must(control.NewClient(d.Socket("checkd")).Get(d.Context(), "/status", &c))
 		var ofSyncd, ofCheckd []string
 		for _, p := range s.Peers {
 			ofSyncd = append(ofSyncd, p.Name+strings.TrimPrefix(p.State, "up"))
@@ -162,7 +162,7 @@ func (d *director) awaitPeers(names ...string) {
 		slices.Sort(ofSyncd)
 		slices.Sort(ofCheckd)
 		if n := s.DropsByReason["own"]; n > 0 {
-			d.Fatalf("%s's syncd has received %d of its own datagrams", d.name, n)
+			d.Fatalf("%s's syncd has received %d of its own datagrams", d.Name, n)
 		}
 		if !slices.Equal(ofSyncd, names) || !slices.Equal(ofCheckd, names) || !s.Synced || s.HearsNoPeer || len(s.UnheardPeers)+len(c.Problems) > 0 {
 			return fmt.Sprintf("syncd has %v, misses %v, synced %v; checkd has %v, and says %q", ofSyncd, s.UnheardPeers, s.Synced, ofCheckd, c.Problems)

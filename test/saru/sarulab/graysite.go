@@ -1,4 +1,4 @@
-package main
+package sarulab
 
 import (
 	"cmp"
@@ -14,164 +14,164 @@ import (
 	"saru/test/need"
 )
 
-// graySiteOptions describes a site for gray failures, in which a director is alive and its
+// GraySiteOptions describes a site for gray failures, in which a director is alive and its
 // clients get no answer. The zero value means two directors in mode flood that answer IPv4
 // clients themselves.
-type graySiteOptions struct {
-	directors int
-	// method is ipvsadm's flag for the forwarding method (-g, -i or -m), or "" for target
+type GraySiteOptions struct {
+	Directors int
+	// Method is ipvsadm's flag for the forwarding method (-g, -i or -m), or "" for target
 	// local.
-	method string
-	// shareKeys holds additional lines for [share].
-	shareKeys string
-	ipv6      bool
-	// noProbePorts leaves probe_ports out, with target local.
-	noProbePorts bool
-	// clusterNetwork gives the cluster a network of its own.
-	clusterNetwork bool
-	// routed puts the client behind a router.
-	routed bool
+	Method string
+	// ShareKeys holds additional lines for [share].
+	ShareKeys string
+	IPv6      bool
+	// NoProbePorts leaves probe_ports out, with target local.
+	NoProbePorts bool
+	// ClusterNetwork gives the cluster a network of its own.
+	ClusterNetwork bool
+	// Routed puts the client behind a router.
+	Routed bool
 }
 
-// A graySite is a lab with a client and running servers.
-type graySite struct {
-	*lab
-	graySiteOptions
-	addrs natSite
-	// neighbourNS is the host on the directors' LAN: the client, or its router.
-	neighbourNS netns.NsHandle
-	client      netns.NsHandle
-	// servers is set with target local only.
-	servers *nameServers
+// A GraySite is a lab with a client and running servers.
+type GraySite struct {
+	*Lab
+	GraySiteOptions
+	Addrs NATSite
+	// NeighbourNS is the host on the directors' LAN: the client, or its router.
+	NeighbourNS netns.NsHandle
+	Client      netns.NsHandle
+	// Servers is set with target local only.
+	Servers *NameServers
 }
 
-func newGraySite(t *testing.T, p graySiteOptions) *graySite {
+func NewGraySite(t *testing.T, p GraySiteOptions) *GraySite {
 	t.Helper()
-	if p.method != "" {
+	if p.Method != "" {
 		need.Modules(t, "ip_vs")
 	}
-	s := &graySite{lab: newLab(t, cmp.Or(p.directors, 2), ""), graySiteOptions: p, addrs: natSites["IPv4"]}
-	if strings.Contains(p.shareKeys, "nfqueue") {
+	s := &GraySite{Lab: New(t, cmp.Or(p.Directors, 2), ""), GraySiteOptions: p, Addrs: NATSites["IPv4"]}
+	if strings.Contains(p.ShareKeys, "nfqueue") {
 		need.NFQueue(t)
 	}
-	s.editConfig("[share]", "[share]\n"+p.shareKeys)
-	s.neighbourNS = s.newNS()
-	s.plug(s.neighbourNS, "br0", "client", "10.9.0.1")
-	s.client = s.neighbourNS
-	if p.ipv6 {
-		s.addrs = natSites["IPv6"]
-		s.editConfig(`"10.9.0.100"`, fmt.Sprintf("%q", s.addrs.vip))
-		s.run(s.neighbourNS, s.addrs.addAddressCommand(s.addrs.client+"/64", "eth0"))
-		for i, n := range s.nodes {
-			s.run(n.ns, s.addrs.addAddressCommand(fmt.Sprintf("2001:db8:9::%d/64", i+2), "eth0"))
+	s.EditConfig("[share]", "[share]\n"+p.ShareKeys)
+	s.NeighbourNS = s.NewNS()
+	s.Plug(s.NeighbourNS, "br0", "client", "10.9.0.1")
+	s.Client = s.NeighbourNS
+	if p.IPv6 {
+		s.Addrs = NATSites["IPv6"]
+		s.EditConfig(`"10.9.0.100"`, fmt.Sprintf("%q", s.Addrs.VIP))
+		s.RunIn(s.NeighbourNS, s.Addrs.addAddressCommand(s.Addrs.Client+"/64", "eth0"))
+		for i, n := range s.Nodes {
+			s.RunIn(n.NS, s.Addrs.addAddressCommand(fmt.Sprintf("2001:db8:9::%d/64", i+2), "eth0"))
 		}
 	}
-	if p.clusterNetwork {
-		s.lab.addClusterNetwork()
+	if p.ClusterNetwork {
+		s.Lab.AddClusterNetwork()
 	}
-	if p.routed {
+	if p.Routed {
 		s.addRouter()
 	}
-	if p.method != "" {
+	if p.Method != "" {
 		s.addRealServer()
 		return s
 	}
-	if !p.noProbePorts {
-		s.editConfig("[share]", "[share]\nprobe_ports = [80]")
+	if !p.NoProbePorts {
+		s.EditConfig("[share]", "[share]\nprobe_ports = [80]")
 	}
-	s.servers = s.startNameServers(s.addrs.network, ":80")
-	t.Cleanup(s.servers.close)
+	s.Servers = s.StartNameServers(s.Addrs.Network, ":80")
+	t.Cleanup(s.Servers.Close)
 	return s
 }
 
 // addRouter moves the client behind a router.
-func (s *graySite) addRouter() {
-	a := &s.addrs
-	s.client = s.newNS()
-	s.addBridge("br1")
-	s.plugInside(s.neighbourNS, "eth1", "router", "192.168.6.1")
-	s.plugInside(s.client, "eth0", "far", "192.168.6.9")
-	s.run(s.neighbourNS, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 1), "eth1"))
-	s.run(s.client, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 9), "eth0"))
-	s.run(s.neighbourNS, "sysctl -qw "+a.forwarding)
-	s.run(s.client, "ip route add default via "+a.gateway)
-	for _, n := range s.nodes {
-		s.run(n.ns, "ip route add default via "+a.client)
+func (s *GraySite) addRouter() {
+	a := &s.Addrs
+	s.Client = s.NewNS()
+	s.AddBridge("br1")
+	s.PlugInside(s.NeighbourNS, "eth1", "router", "192.168.6.1")
+	s.PlugInside(s.Client, "eth0", "far", "192.168.6.9")
+	s.RunIn(s.NeighbourNS, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 1), "eth1"))
+	s.RunIn(s.Client, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 9), "eth0"))
+	s.RunIn(s.NeighbourNS, "sysctl -qw "+a.forwarding)
+	s.RunIn(s.Client, "ip route add default via "+a.Gateway)
+	for _, n := range s.Nodes {
+		s.RunIn(n.NS, "ip route add default via "+a.Client)
 	}
 }
 
 // addRealServer adds a real server: on a LAN of its own under LVS-NAT, and on the clients' LAN
 // otherwise.
-func (s *graySite) addRealServer() {
-	a, ns := &s.addrs, s.newNS()
+func (s *GraySite) addRealServer() {
+	a, ns := &s.Addrs, s.NewNS()
 	target := `target = "ipvs"`
-	if s.method == "-m" {
-		target += fmt.Sprintf("\n[share.inside]\ninterface = \"eth1\"\naddress = %q\nnetworks = [%q]", a.gateway, a.inside)
-		s.addBridge("br1")
-		for i, n := range s.nodes {
-			s.plugInside(n.ns, "eth1", n.name+"-in", fmt.Sprint("192.168.6.", i+2))
-			s.run(n.ns, a.addAddressCommand(fmt.Sprintf(a.directorFormat, i+2), "eth1"))
-			s.run(n.ns, "sysctl -qw "+a.forwarding)
+	if s.Method == "-m" {
+		target += fmt.Sprintf("\n[share.inside]\ninterface = \"eth1\"\naddress = %q\nnetworks = [%q]", a.Gateway, a.Inside)
+		s.AddBridge("br1")
+		for i, n := range s.Nodes {
+			s.PlugInside(n.NS, "eth1", n.Name+"-in", fmt.Sprint("192.168.6.", i+2))
+			s.RunIn(n.NS, a.addAddressCommand(fmt.Sprintf(a.directorFormat, i+2), "eth1"))
+			s.RunIn(n.NS, "sysctl -qw "+a.forwarding)
 		}
-		s.plugInside(ns, "eth0", "server", "192.168.6.21")
-		s.run(ns, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 21), "eth0"))
-		s.run(ns, "ip route add default via "+a.gateway)
+		s.PlugInside(ns, "eth0", "server", "192.168.6.21")
+		s.RunIn(ns, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 21), "eth0"))
+		s.RunIn(ns, "ip route add default via "+a.Gateway)
 	} else {
-		s.plug(ns, "br0", "server", "10.9.0.21")
-		s.run(ns, "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2")
-		s.run(ns, "ip addr add 2001:db8:9::21/64 dev eth0 nodad")
-		s.run(ns, a.addAddressCommand(a.vip, "lo"))
+		s.Plug(ns, "br0", "server", "10.9.0.21")
+		s.RunIn(ns, "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2")
+		s.RunIn(ns, "ip addr add 2001:db8:9::21/64 dev eth0 nodad")
+		s.RunIn(ns, a.addAddressCommand(a.VIP, "lo"))
 	}
-	if s.method == "-i" {
-		s.run(ns, "modprobe ipip")
-		s.run(ns, "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.tunl0.rp_filter=0")
-		s.run(ns, "ip link set tunl0 up")
+	if s.Method == "-i" {
+		s.RunIn(ns, "modprobe ipip")
+		s.RunIn(ns, "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.tunl0.rp_filter=0")
+		s.RunIn(ns, "ip link set tunl0 up")
 	}
-	s.editConfig(`target = "local"`, target)
-	s.serveHTTP(ns, ":80", "server")
-	for _, n := range s.nodes {
-		s.addService(n)
+	s.EditConfig(`target = "local"`, target)
+	s.ServeHTTP(ns, ":80", "server")
+	for _, n := range s.Nodes {
+		s.AddService(n)
 	}
 }
 
-// addService adds the virtual service and its real server to a director's IPVS.
-func (s *graySite) addService(n *node) {
-	a := &s.addrs
-	server := strings.TrimSuffix(a.vip, "100") + "21"
-	if s.method == "-m" {
-		server = fmt.Sprintf(a.serverFormat, 21)
+// AddService adds the virtual service and its real server to a director's IPVS.
+func (s *GraySite) AddService(n *Node) {
+	a := &s.Addrs
+	server := strings.TrimSuffix(a.VIP, "100") + "21"
+	if s.Method == "-m" {
+		server = fmt.Sprintf(a.ServerFormat, 21)
 	}
-	s.run(n.ns, "ipvsadm -A -s rr -t "+a.hostPort(a.vip, 80))
-	s.run(n.ns, fmt.Sprintf("ipvsadm -a -t %s -r %s %s", a.hostPort(a.vip, 80), a.hostPort(server, 80), s.method))
+	s.RunIn(n.NS, "ipvsadm -A -s rr -t "+a.HostPort(a.VIP, 80))
+	s.RunIn(n.NS, fmt.Sprintf("ipvsadm -a -t %s -r %s %s", a.HostPort(a.VIP, 80), a.HostPort(server, 80), s.Method))
 }
 
-// startAndAwaitProbes starts the directors, and returns the master and another one once all
+// StartAndAwaitProbes starts the directors, and returns the master and another one once all
 // probes are answered.
-func (s *graySite) startAndAwaitProbes() (master, other *node) {
+func (s *GraySite) StartAndAwaitProbes() (master, other *Node) {
 	s.Helper()
-	s.start()
-	s.awaitProbing()
-	for _, n := range s.nodes {
-		if s.routed {
-			n.awaitLogText("the router passes probes on")
+	s.Start()
+	s.AwaitProbing()
+	for _, n := range s.Nodes {
+		if s.Routed {
+			n.AwaitLogText("the router passes probes on")
 		}
 	}
-	s.awaitAllClientsServed()
-	st, err := s.nodes[0].status()
-	s.must(err)
-	i := slices.IndexFunc(s.nodes, func(n *node) bool { return n.name == st.Master })
-	return s.nodes[i], s.nodes[(i+1)%len(s.nodes)]
+	s.AwaitAllClientsServed()
+	st, err := s.Nodes[0].Status()
+	s.Must(err)
+	i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Name == st.Master })
+	return s.Nodes[i], s.Nodes[(i+1)%len(s.Nodes)]
 }
 
-// awaitAllClientsServed waits until forty connections in a row are accepted at the first SYN.
+// AwaitAllClientsServed waits until forty connections in a row are accepted at the first SYN.
 // The first of them has to resolve the virtual address.
-func (s *graySite) awaitAllClientsServed() {
+func (s *GraySite) AwaitAllClientsServed() {
 	s.Helper()
-	s.run(s.neighbourNS, "ip neigh flush to "+s.addrs.vip)
-	s.eventually("all clients are served", func() string {
-		err := inNamespace(s.client, func() error {
+	s.RunIn(s.NeighbourNS, "ip neigh flush to "+s.Addrs.VIP)
+	s.Eventually("all clients are served", func() string {
+		err := InNamespace(s.Client, func() error {
 			for range 40 {
-				c, err := net.DialTimeout(s.addrs.network, s.addrs.hostPort(s.addrs.vip, 80), 900*time.Millisecond)
+				c, err := net.DialTimeout(s.Addrs.Network, s.Addrs.HostPort(s.Addrs.VIP, 80), 900*time.Millisecond)
 				if err != nil {
 					return err
 				}
@@ -186,15 +186,39 @@ func (s *graySite) awaitAllClientsServed() {
 	})
 }
 
-// dropAtSwitch has the switch drop the matching frames that come from directors (ingress), or
-// go to them (egress), until stopDropping is called.
-func (l *lab) dropAtSwitch(hook, match string, at ...*node) {
+// DropAtSwitch has the switch drop the matching frames that come from directors (ingress), or
+// go to them (egress), until StopDropping is called.
+func (l *Lab) DropAtSwitch(hook, match string, at ...*Node) {
 	l.Helper()
 	chains := ""
 	for _, n := range at {
-		chains += fmt.Sprintf("chain %s { type filter hook %s device %[1]q priority 0 ; %[3]s drop ; } ; ", n.name, hook, match)
+		chains += fmt.Sprintf("chain %s { type filter hook %s device %[1]q priority 0 ; %[3]s drop ; } ; ", n.Name, hook, match)
 	}
-	l.run(l.switchNS, "nft add table netdev switch { "+chains+"}")
+	l.RunIn(l.SwitchNS, "nft add table netdev switch { "+chains+"}")
 }
 
-func (l *lab) stopDropping() { l.run(l.switchNS, "nft delete table netdev switch") }
+func (l *Lab) StopDropping() { l.RunIn(l.SwitchNS, "nft delete table netdev switch") }
+
+const (
+	ForwardModeKey = `mode = "forward"`
+	NfqueueKey     = `backend = "nfqueue"`
+)
+
+// FindUnservedClient makes forty connections from the site's client. It returns the first
+// error as a text, or "". Unlike AwaitAllClientsServed it leaves the client's ARP entry alone.
+func (s *GraySite) FindUnservedClient() string {
+	err := InNamespace(s.Client, func() error {
+		for range 40 {
+			c, err := net.DialTimeout(s.Addrs.Network, s.Addrs.HostPort(s.Addrs.VIP, 80), 250*time.Millisecond)
+			if err != nil {
+				return err
+			}
+			c.Close()
+		}
+		return nil
+	})
+	if err != nil {
+		return err.Error()
+	}
+	return ""
+}

@@ -1,4 +1,4 @@
-package main
+package sarulab
 
 import (
 	"bufio"
@@ -12,26 +12,26 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// nameServers holds a TCP server on each director, which answers with the director's name.
-type nameServers struct {
+// NameServers holds a TCP server on each director, which answers with the director's name.
+type NameServers struct {
 	listeners []net.Listener
 	done      []chan struct{}
 }
 
-func (l *lab) startNameServers(network, addr string) *nameServers {
+func (l *Lab) StartNameServers(network, addr string) *NameServers {
 	l.Helper()
-	g := &nameServers{listeners: make([]net.Listener, len(l.nodes)), done: make([]chan struct{}, len(l.nodes))}
-	for i, n := range l.nodes {
-		g.start(l, n, i, network, addr)
+	g := &NameServers{listeners: make([]net.Listener, len(l.Nodes)), done: make([]chan struct{}, len(l.Nodes))}
+	for i, n := range l.Nodes {
+		g.Start(l, n, i, network, addr)
 	}
 	return g
 }
 
-// start starts the server of one director.
-func (g *nameServers) start(l *lab, n *node, i int, network, addr string) {
+// Start starts the server of one director.
+func (g *NameServers) Start(l *Lab, n *Node, i int, network, addr string) {
 	l.Helper()
 	var ln net.Listener
-	l.must(inNamespace(n.ns, func() (err error) {
+	l.Must(InNamespace(n.NS, func() (err error) {
 		ln, err = net.Listen(network, addr)
 		return err
 	}))
@@ -45,35 +45,35 @@ func (g *nameServers) start(l *lab, n *node, i int, network, addr string) {
 				return
 			}
 			// The server speaks HTTP, so that curl can be its client too.
-			_ = c.SetDeadline(time.Now().Add(answerTimeout))
+			_ = c.SetDeadline(time.Now().Add(AnswerTimeout))
 			if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
-				fmt.Fprintf(c, "HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(n.name), n.name)
+				fmt.Fprintf(c, "HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(n.Name), n.Name)
 			}
 			c.Close()
 		}
 	}()
 }
 
-// stop ends the server of one director.
-func (g *nameServers) stop(i int) {
+// Stop ends the server of one director.
+func (g *NameServers) Stop(i int) {
 	g.listeners[i].Close()
 	<-g.done[i]
 }
 
-func (g *nameServers) close() {
+func (g *NameServers) Close() {
 	for i := range g.listeners {
-		g.stop(i)
+		g.Stop(i)
 	}
 }
 
-// fetchName connects from one address to another, and returns the name of the server that
+// FetchName connects from one address to another, and returns the name of the server that
 // answers.
-func fetchName(network, from, to string) (string, error) {
+func FetchName(network, from, to string) (string, error) {
 	local, err := net.ResolveTCPAddr(network, from)
 	if err != nil {
 		return "", err
 	}
-	c, err := (&net.Dialer{LocalAddr: local, Timeout: answerTimeout}).Dial(network, to)
+	c, err := (&net.Dialer{LocalAddr: local, Timeout: AnswerTimeout}).Dial(network, to)
 	if err != nil {
 		return "", err
 	}
@@ -84,10 +84,10 @@ func fetchName(network, from, to string) (string, error) {
 	return readLastLine(c)
 }
 
-const answerTimeout = 5 * time.Second
+const AnswerTimeout = 5 * time.Second
 
 func readLastLine(c net.Conn) (string, error) {
-	if err := c.SetDeadline(time.Now().Add(answerTimeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(AnswerTimeout)); err != nil {
 		return "", err
 	}
 	b, err := io.ReadAll(c)
@@ -95,14 +95,14 @@ func readLastLine(c net.Conn) (string, error) {
 	return text[strings.LastIndex(text, "\n")+1:], err
 }
 
-// countAnswers connects from a range of ports, and counts the answers by server. It fails the
+// CountAnswers connects from a range of ports, and counts the answers by server. It fails the
 // test if a connection gets no answer.
-func (l *lab) countAnswers(ns netns.NsHandle, network, from, to string, first, last int) map[string]int {
+func (l *Lab) CountAnswers(ns netns.NsHandle, network, from, to string, first, last int) map[string]int {
 	l.Helper()
 	by := map[string]int{}
-	l.must(inNamespace(ns, func() error {
+	l.Must(InNamespace(ns, func() error {
 		for port := first; port <= last; port++ {
-			who, err := fetchName(network, fmt.Sprintf("%s:%d", from, port), to)
+			who, err := FetchName(network, fmt.Sprintf("%s:%d", from, port), to)
 			if err != nil {
 				return err
 			}
@@ -113,11 +113,11 @@ func (l *lab) countAnswers(ns netns.NsHandle, network, from, to string, first, l
 	return by
 }
 
-// serveHTTP answers requests with name. The server named "outside" adds the client's address.
-func (l *lab) serveHTTP(ns netns.NsHandle, addr, name string) {
+// ServeHTTP answers requests with name. The server named "outside" adds the client's address.
+func (l *Lab) ServeHTTP(ns netns.NsHandle, addr, name string) {
 	l.Helper()
 	var ln net.Listener
-	l.must(inNamespace(ns, func() (err error) {
+	l.Must(InNamespace(ns, func() (err error) {
 		ln, err = net.Listen("tcp", addr)
 		return err
 	}))
@@ -139,5 +139,19 @@ func (l *lab) serveHTTP(ns netns.NsHandle, addr, name string) {
 	l.Cleanup(func() {
 		srv.Close()
 		<-done
+	})
+}
+
+func DialFrom(host netns.NsHandle, addr string) error {
+	return DialFromWithin(host, addr, Pace.Timeout/4)
+}
+
+func DialFromWithin(host netns.NsHandle, addr string, timeout time.Duration) error {
+	return InNamespace(host, func() error {
+		c, err := net.DialTimeout("tcp", net.JoinHostPort(addr, "80"), timeout)
+		if err != nil {
+			return err
+		}
+		return c.Close()
 	})
 }

@@ -1,4 +1,4 @@
-package main
+package sarulab
 
 import (
 	"context"
@@ -14,47 +14,47 @@ import (
 )
 
 const (
-	// servicePort is the UDP port that clients send to.
-	servicePort = 9000
-	// clientPorts is how many source ports a client uses. Each is a flow.
-	clientPorts = 300
+	// ServicePort is the UDP port that clients send to.
+	ServicePort = 9000
+	// ClientPorts is how many source ports a client uses. Each is a flow.
+	ClientPorts = 300
 )
 
-// recordDatagrams records the datagrams that n's kernel accepts for the service.
-func (n *node) recordDatagrams() { n.recordDatagramsIn(n.ns, n.name) }
+// RecordDatagrams records the datagrams that n's kernel accepts for the service.
+func (n *Node) RecordDatagrams() { n.RecordDatagramsIn(n.NS, n.Name) }
 
-// recordDatagramsIn records the service's datagrams in a namespace as accepted by name.
-func (l *lab) recordDatagramsIn(ns netns.NsHandle, name string) {
+// RecordDatagramsIn records the service's datagrams in a namespace as accepted by name.
+func (l *Lab) RecordDatagramsIn(ns netns.NsHandle, name string) {
 	var c *net.UDPConn
-	l.must(inNamespace(ns, func() (err error) {
-		c, err = datagrams.Listen(servicePort)
+	l.Must(InNamespace(ns, func() (err error) {
+		c, err = datagrams.Listen(ServicePort)
 		return err
 	}))
-	l.goUntilCleanup(func() { c.Close() }, func() { l.ledger.Receive(c, name) })
+	l.GoUntilCleanup(func() { c.Close() }, func() { l.Ledger.Receive(c, name) })
 }
 
-// startTraffic adds a client that sends numbered datagrams from many ports until stop is
+// StartTraffic adds a client that sends numbered datagrams from many ports until stop is
 // called, and records which directors accept them.
-func (l *lab) startTraffic() (stop func()) {
-	for _, n := range l.nodes {
-		n.recordDatagrams()
+func (l *Lab) StartTraffic() (stop func()) {
+	for _, n := range l.Nodes {
+		n.RecordDatagrams()
 	}
-	return l.startClient("client", "br0", "10.9.0.1")
+	return l.StartClient("client", "br0", "10.9.0.1")
 }
 
-// startClient adds a host that sends numbered datagrams until stop is called.
-func (l *lab) startClient(name, bridge, addr string) (stop func()) {
+// StartClient adds a host that sends numbered datagrams until stop is called.
+func (l *Lab) StartClient(name, bridge, addr string) (stop func()) {
 	l.Helper()
-	ns := l.newNS()
-	l.plug(ns, bridge, name, addr)
+	ns := l.NewNS()
+	l.Plug(ns, bridge, name, addr)
 	var flows []*net.UDPConn
-	l.must(inNamespace(ns, func() (err error) {
-		flows, err = l.ledger.Dial(netip.MustParseAddrPort("10.9.0.100:9000"))
+	l.Must(InNamespace(ns, func() (err error) {
+		flows, err = l.Ledger.Dial(netip.MustParseAddrPort("10.9.0.100:9000"))
 		return err
 	}))
 	ctx, cancel := context.WithCancel(l.Context())
 	done := make(chan struct{})
-	go func() { defer close(done); l.ledger.Send(ctx, flows, pace.rate) }()
+	go func() { defer close(done); l.Ledger.Send(ctx, flows, Pace.Rate) }()
 	return sync.OnceFunc(func() {
 		cancel()
 		<-done
@@ -64,10 +64,10 @@ func (l *lab) startClient(name, bridge, addr string) (stop func()) {
 	})
 }
 
-// duplicates counts the datagrams that were accepted more than once, and returns when the
+// Duplicates counts the datagrams that were accepted more than once, and returns when the
 // first and the last of them were sent.
-func (l *lab) duplicates() (first, last time.Time, n int) {
-	for _, a := range l.ledger.Duplicates() {
+func (l *Lab) Duplicates() (first, last time.Time, n int) {
+	for _, a := range l.Ledger.Duplicates() {
 		if n == 0 || a.Sent.Before(first) {
 			first = a.Sent
 		}
@@ -79,54 +79,88 @@ func (l *lab) duplicates() (first, last time.Time, n int) {
 	return first, last, n
 }
 
-func (l *lab) checkNoDuplicates() {
+func (l *Lab) CheckNoDuplicates() {
 	l.Helper()
-	twice := l.ledger.Duplicates()
+	twice := l.Ledger.Duplicates()
 	for _, a := range twice[:min(10, len(twice))] {
 		l.Errorf("datagram %d, sent at %s, was accepted by %s at %s and by %s at %s",
-			a.Number, formatSeconds(a.Sent), a.First.By, formatSeconds(a.First.At), a.By, formatSeconds(a.At))
+			a.Number, FormatSeconds(a.Sent), a.First.By, FormatSeconds(a.First.At), a.By, FormatSeconds(a.At))
 	}
-	sent, accepted := l.ledger.Counts()
+	sent, accepted := l.Ledger.Counts()
 	l.Logf("%d datagrams sent, %d accepted, %d of them more than once", sent, accepted, len(twice))
 }
 
-func formatSeconds(t time.Time) string { return t.Format("05.000000") }
+func FormatSeconds(t time.Time) string { return t.Format("05.000000") }
 
-// logTraffic logs and returns what became of the datagrams since a time.
-func (l *lab) logTraffic(what string, since time.Time) datagrams.Summary {
+// LogTraffic logs and returns what became of the datagrams since a time.
+func (l *Lab) LogTraffic(what string, since time.Time) datagrams.Summary {
 	l.Helper()
-	s := l.ledger.Between(since, time.Now().Add(-50*time.Millisecond))
+	s := l.Ledger.Between(since, time.Now().Add(-50*time.Millisecond))
 	l.Logf("%-28s %d of %d datagrams lost, longest gap %v, of a port %v, accepted %v",
 		what+":", s.Lost, s.Sent, s.Outage.Round(time.Millisecond), s.Gap.Round(time.Millisecond), s.By)
 	return s
 }
 
-// checkFailoverGap checks the gap after a failure. Flows may be unserved for the lease wait
+// CheckFailoverGap checks the gap after a failure. Flows may be unserved for the lease wait
 // and a few heartbeats.
-func (l *lab) checkFailoverGap(what string, since time.Time) {
-	l.checkGap(what, since, membership.LeaseWait(pace.lease)+pace.lease)
+func (l *Lab) CheckFailoverGap(what string, since time.Time) {
+	l.CheckGap(what, since, membership.LeaseWait(Pace.Lease)+Pace.Lease)
 }
 
-// checkSeamless checks the gap of a planned move. Flows may be unserved for two transactions,
+// CheckSeamless checks the gap of a planned move. Flows may be unserved for two transactions,
 // two heartbeats and the settling between them.
-func (l *lab) checkSeamless(what string, since time.Time) { l.checkGap(what, since, pace.lease/3) }
+func (l *Lab) CheckSeamless(what string, since time.Time) { l.CheckGap(what, since, Pace.Lease/3) }
 
-// checkGap checks that no flow was unserved for longer than limit. It allows for three late
+// CheckGap checks that no flow was unserved for longer than limit. It allows for three late
 // ticks on a busy machine: on the director that noticed, on the master, and on the director
 // that took over.
-func (l *lab) checkGap(what string, since time.Time, limit time.Duration) {
+func (l *Lab) CheckGap(what string, since time.Time, limit time.Duration) {
 	l.Helper()
 	late := time.Duration(0)
-	for _, n := range l.nodes {
-		if n.cmd == nil || n.wasPaused {
+	for _, n := range l.Nodes {
+		if n.Cmd == nil || n.wasPaused {
 			continue
 		}
-		if st, err := n.status(); err == nil {
+		if st, err := n.Status(); err == nil {
 			late = max(late, time.Duration(st.Engine.MaxTickDelayMS*float64(time.Millisecond)))
 		}
 	}
-	s := l.logTraffic(what, since)
-	if gap := max(s.Gap, s.Outage); gap > limit+3*late && !emulated {
+	s := l.LogTraffic(what, since)
+	if gap := max(s.Gap, s.Outage); gap > limit+3*late && !Emulated {
 		l.Errorf("%s: flows had no acceptor for %v; the bound is %v, and ticks were late by up to %v", what, gap, limit, late)
 	}
+}
+
+// CheckPlannedMove has a director give its share away as planned, and take one again. No flow
+// may notice either move.
+func (l *Lab) CheckPlannedMove(what string, do func(), back string, undo func()) {
+	l.Helper()
+	all, mark := len(l.Nodes), time.Now()
+	do()
+	l.AwaitBuckets("given away by "+what, l.SharedBy(all-1))
+	l.CheckSeamless(what, mark)
+	mark = time.Now()
+	undo()
+	l.AwaitBuckets("all share after "+back, l.SharedBy(all))
+	l.CheckSeamless(back, mark)
+}
+
+// CheckFailover makes one director fail, and checks that the others soon have its share and
+// that it accepts nothing. Then it lets the director return, which must be a planned move.
+func (l *Lab) CheckFailover(what string, fail func(), back string, restore func()) {
+	l.Helper()
+	all, mark := len(l.Nodes), time.Now()
+	fail()
+	l.AwaitBuckets("taken over after "+what, l.SharedBy(all-1))
+	time.Sleep(2 * Pace.Lease)
+	l.CheckFailoverGap(what, mark)
+	mark = time.Now()
+	time.Sleep(Pace.Lease)
+	if s := l.Ledger.Between(mark, time.Now().Add(-50*time.Millisecond)); len(s.By) != all-1 {
+		l.Errorf("long after %s datagrams are accepted by %v", what, s.By)
+	}
+	mark = time.Now()
+	restore()
+	l.AwaitBuckets("all share after "+back, l.SharedBy(all))
+	l.CheckSeamless(back, mark)
 }

@@ -1,4 +1,4 @@
-package main
+package single
 
 import (
 	"fmt"
@@ -16,11 +16,11 @@ func TestFirewallReloadKeepsOwnersNetworkAndRunsNoScript(t *testing.T) {
 	need.Packages(t, "nftables")
 	t.Parallel()
 	l := newOwnerNetworkLab(t, 1)
-	d1 := l.nodes[0]
-	roles := filepath.Join(l.dir, "roles")
-	d1.editOwnConfig("[timing]", fmt.Sprintf("[notify]\nkeepalived = \"sh -c 'echo $3 >>%s' sh\"\n[timing]", roles))
+	d1 := l.Nodes[0]
+	roles := filepath.Join(l.Dir, "roles")
+	d1.EditOwnConfig("[timing]", fmt.Sprintf("[notify]\nkeepalived = \"sh -c 'echo $3 >>%s' sh\"\n[timing]", roles))
 	awaitRoles := func(suffix string) (all string) {
-		l.eventually("the script was told "+suffix, func() string {
+		l.Eventually("the script was told "+suffix, func() string {
 			text, _ := os.ReadFile(roles)
 			if all = string(text); !strings.HasSuffix(all, suffix) {
 				return "it was told " + all
@@ -29,23 +29,23 @@ func TestFirewallReloadKeepsOwnersNetworkAndRunsNoScript(t *testing.T) {
 		})
 		return all
 	}
-	d1.start()
-	l.checkOwner(d1)
+	d1.Start()
+	l.CheckOwner(d1)
 	before := awaitRoles("MASTER\n")
-	d1.exec("ip", "route", "add", "172.29.9.0/24", "via", "10.60.0.9", "src", "10.60.0.1")
+	d1.Exec("ip", "route", "add", "172.29.9.0/24", "via", "10.60.0.9", "src", "10.60.0.1")
 
-	d1.exec("nft", "flush", "ruleset")
-	l.eventually("the filter is back", func() string {
-		if tables := l.run(d1.ns, "nft list tables"); !strings.Contains(tables, "inet saru") {
+	d1.Exec("nft", "flush", "ruleset")
+	l.Eventually("the filter is back", func() string {
+		if tables := l.RunIn(d1.NS, "nft list tables"); !strings.Contains(tables, "inet saru") {
 			return "the tables are " + tables
 		}
 		return ""
 	})
-	l.checkOwner(d1)
-	if text := d1.showNetwork(); !strings.Contains(text, "172.29.9.0/24") {
+	l.CheckOwner(d1)
+	if text := d1.ShowNetwork(); !strings.Contains(text, "172.29.9.0/24") {
 		t.Errorf("the operator's route is gone:\n%s", text)
 	}
-	l.stopCleanly(d1)
+	l.StopCleanly(d1)
 	if later := strings.TrimPrefix(awaitRoles("STOP\n"), before); strings.Contains(later, "MASTER") {
 		t.Errorf("after the reload the script was told %q", later)
 	}

@@ -1,4 +1,4 @@
-package main
+package single
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"saru/test/saru/sarulab"
 )
 
 // ownerNetworkKeys replaces the lab's addresses with a network that only the owner has.
@@ -25,19 +27,10 @@ var ownerNetworkLines = []string{
 	"2001:db8:77::/48 via 2001:db8:9::9", "from 10.9.0.100 lookup 7",
 }
 
-const showNetworkCommand = "ip address; ip route show table all; ip rule"
-
-func newOwnerNetworkLab(t *testing.T, directors int) *modeLab {
-	l := newModeLab(t, directors, "")
-	l.editConfig(fmt.Sprintf("[%q, %q]", vip4, vip6), ownerNetworkKeys)
+func newOwnerNetworkLab(t *testing.T, directors int) *sarulab.ModeLab {
+	l := sarulab.NewModeLab(t, directors, "")
+	l.EditConfig(fmt.Sprintf("[%q, %q]", sarulab.VIP4, sarulab.VIP6), ownerNetworkKeys)
 	return l
-}
-
-func (n *node) showNetwork() (text string) {
-	for command := range strings.SplitSeq(showNetworkCommand, "; ") {
-		text += n.run(n.ns, command)
-	}
-	return text
 }
 
 // addressMark matches what newer versions of ip(8) show between an address's scope and its label.
@@ -54,84 +47,84 @@ func compareOwnerNetwork(text string, wantsAll bool) string {
 	return ""
 }
 
-func (n *node) awaitOwnerNetwork(wantsAll bool) {
+func awaitOwnerNetwork(n *sarulab.Node, wantsAll bool) {
 	n.Helper()
-	n.eventually(n.name+" has the owner's network only as the owner", func() string { return compareOwnerNetwork(n.showNetwork(), wantsAll) })
+	n.Eventually(n.Name+" has the owner's network only as the owner", func() string { return compareOwnerNetwork(n.ShowNetwork(), wantsAll) })
 }
 
 func TestOnlyOwnerHasAddressesRoutesAndRules(t *testing.T) {
 	l := newOwnerNetworkLab(t, 2)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	seenByScript := filepath.Join(l.dir, "seen")
-	d2.editOwnConfig("[timing]", fmt.Sprintf("[notify]\nmaster = \"sh -c '(%s) >%s.new; mv %[2]s.new %[2]s'\"\n[timing]", showNetworkCommand, seenByScript))
-	l.run(l.host, "ip addr add 10.60.0.9/28 dev eth0")
-	d1.start()
-	l.checkOwner(d1)
-	d2.start()
-	d2.await(isServedBy("d1"), hasStandby("d2"))
-	d1.awaitOwnerNetwork(true)
-	d2.awaitOwnerNetwork(false)
-	for _, to := range []string{vip4 + ":80", "[" + vip6 + "]:80"} {
-		if by := l.countAnswers(d2.ns, "tcp", "", to, 0, 0); by["d1"] != 1 {
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	seenByScript := filepath.Join(l.Dir, "seen")
+	d2.EditOwnConfig("[timing]", fmt.Sprintf("[notify]\nmaster = \"sh -c '(%s) >%s.new; mv %[2]s.new %[2]s'\"\n[timing]", sarulab.ShowNetworkCommand, seenByScript))
+	l.RunIn(l.Host, "ip addr add 10.60.0.9/28 dev eth0")
+	d1.Start()
+	l.CheckOwner(d1)
+	d2.Start()
+	d2.Await(sarulab.IsServedBy("d1"), sarulab.HasStandby("d2"))
+	awaitOwnerNetwork(d1, true)
+	awaitOwnerNetwork(d2, false)
+	for _, to := range []string{sarulab.VIP4 + ":80", "[" + sarulab.VIP6 + "]:80"} {
+		if by := l.CountAnswers(d2.NS, "tcp", "", to, 0, 0); by["d1"] != 1 {
 			t.Errorf("a program on the standby that calls %s is answered by %v, want the owner", to, by)
 		}
 	}
-	l.checkServedBy(d1, "10.60.0.1")
-	d1.awaitExit("health", 0, "")
-	if out, err := d1.saru("check"); err != nil || strings.Contains(out, "gets all clients") {
+	l.CheckServedBy(d1, "10.60.0.1")
+	d1.AwaitExit("health", 0, "")
+	if out, err := d1.Saru("check"); err != nil || strings.Contains(out, "gets all clients") {
 		t.Errorf("saru check on the owner: %v\n%s", err, out)
 	}
 
 	// A planned move takes everything along, and the script finds it in place.
-	if out, err := d1.saru("move", "1", "d2"); err != nil {
+	if out, err := d1.Saru("move", "1", "d2"); err != nil {
 		t.Fatalf("saru move: %v: %s", err, out)
 	}
-	l.checkOwner(d2)
-	d1.awaitOwnerNetwork(false)
-	l.eventually("the master's script has seen the network", func() string {
+	l.CheckOwner(d2)
+	awaitOwnerNetwork(d1, false)
+	l.Eventually("the master's script has seen the network", func() string {
 		seen, _ := os.ReadFile(seenByScript)
 		return compareOwnerNetwork(string(seen), true)
 	})
 
 	// What another program removes comes back.
-	d2.exec("ip", "address", "del", "10.60.0.1/28", "dev", "eth0")
-	d2.exec("ip", "rule", "del", "from", vip4)
-	d2.awaitOwnerNetwork(true)
+	d2.Exec("ip", "address", "del", "10.60.0.1/28", "dev", "eth0")
+	d2.Exec("ip", "rule", "del", "from", sarulab.VIP4)
+	awaitOwnerNetwork(d2, true)
 
 	// A director that wakes up without its lease gives everything up.
-	d2.signal(syscall.SIGSTOP)
-	l.awaitFenced(d2)
-	d1.awaitOwnerNetwork(true)
-	d2.signal(syscall.SIGCONT)
-	d2.awaitOwnerNetwork(false)
-	l.checkOwner(d1)
+	d2.Signal(syscall.SIGSTOP)
+	l.AwaitFenced(d2)
+	awaitOwnerNetwork(d1, true)
+	d2.Signal(syscall.SIGCONT)
+	awaitOwnerNetwork(d2, false)
+	l.CheckOwner(d1)
 
-	l.stopCleanly(d1)
-	if complaint := compareOwnerNetwork(d1.showNetwork(), false); complaint != "" {
+	l.StopCleanly(d1)
+	if complaint := compareOwnerNetwork(d1.ShowNetwork(), false); complaint != "" {
 		t.Error("after a stop: ", complaint)
 	}
-	l.checkOwner(d2)
+	l.CheckOwner(d2)
 }
 
 // After a crash the next start removes the owner's network, even if its configuration has none.
 // The operator's own addresses and routes stay, however similar they are.
 func TestStartRemovesCrashedOwnersNetworkAndNothingElse(t *testing.T) {
 	l := newOwnerNetworkLab(t, 1)
-	d1 := l.nodes[0]
-	d1.exec("ip", "route", "add", "198.51.100.0/24", "via", "10.9.0.8", "table", "7")
-	d1.exec("sysctl", "-w", "net.ipv4.conf.all.promote_secondaries=0", "net.ipv4.conf.eth0.promote_secondaries=0")
-	d1.start()
-	d1.awaitOwnerNetwork(true)
-	if route := l.run(d1.ns, "ip route get 198.51.100.1 from "+vip4); !strings.Contains(route, "via 10.9.0.9") {
+	d1 := l.Nodes[0]
+	d1.Exec("ip", "route", "add", "198.51.100.0/24", "via", "10.9.0.8", "table", "7")
+	d1.Exec("sysctl", "-w", "net.ipv4.conf.all.promote_secondaries=0", "net.ipv4.conf.eth0.promote_secondaries=0")
+	d1.Start()
+	awaitOwnerNetwork(d1, true)
+	if route := l.RunIn(d1.NS, "ip route get 198.51.100.1 from "+sarulab.VIP4); !strings.Contains(route, "via 10.9.0.9") {
 		t.Errorf("the owner's route does not take precedence: %s", route)
 	}
-	d1.exec("ip", "address", "add", "10.60.0.5/28", "dev", "eth0")
-	d1.kill()
-	d1.editOwnConfig(ownerNetworkKeys, `["10.9.0.101"]`)
-	d1.start()
-	d1.awaitOwnerNetwork(false)
+	d1.Exec("ip", "address", "add", "10.60.0.5/28", "dev", "eth0")
+	d1.Kill()
+	d1.EditOwnConfig(ownerNetworkKeys, `["10.9.0.101"]`)
+	d1.Start()
+	awaitOwnerNetwork(d1, false)
 	for _, line := range []string{"inet 10.60.0.5/28", "inet 10.9.0.2/24", "198.51.100.0/24 via 10.9.0.8 dev eth0 table 7"} {
-		if text := d1.showNetwork(); !strings.Contains(text, line) {
+		if text := d1.ShowNetwork(); !strings.Contains(text, line) {
 			t.Errorf("%q is gone:\n%s", line, text)
 		}
 	}
@@ -139,15 +132,15 @@ func TestStartRemovesCrashedOwnersNetworkAndNothingElse(t *testing.T) {
 
 func TestRouteThatKernelRefusesIsReportedUntilItWorks(t *testing.T) {
 	l := newOwnerNetworkLab(t, 1)
-	d1 := l.nodes[0]
-	l.editConfig(`routes = [`, `routes = ["172.29.5.0/24 via 10.61.0.1", `)
-	d1.start()
-	l.checkOwner(d1)
-	d1.awaitExit("health", 1, "cannot add the route 172.29.5.0/24 via 10.61.0.1")
-	d1.awaitOwnerNetwork(true)
-	d1.exec("ip", "address", "add", "10.61.0.2/24", "dev", "eth0")
-	l.eventually("the route is added, and the problem is over", func() string {
-		if out, _ := d1.saru("health"); strings.Contains(out, "cannot add") || !strings.Contains(d1.showNetwork(), "172.29.5.0/24") {
+	d1 := l.Nodes[0]
+	l.EditConfig(`routes = [`, `routes = ["172.29.5.0/24 via 10.61.0.1", `)
+	d1.Start()
+	l.CheckOwner(d1)
+	d1.AwaitExit("health", 1, "cannot add the route 172.29.5.0/24 via 10.61.0.1")
+	awaitOwnerNetwork(d1, true)
+	d1.Exec("ip", "address", "add", "10.61.0.2/24", "dev", "eth0")
+	l.Eventually("the route is added, and the problem is over", func() string {
+		if out, _ := d1.Saru("health"); strings.Contains(out, "cannot add") || !strings.Contains(d1.ShowNetwork(), "172.29.5.0/24") {
 			return out
 		}
 		return ""
@@ -157,23 +150,23 @@ func TestRouteThatKernelRefusesIsReportedUntilItWorks(t *testing.T) {
 // A script for BACKUP may call the virtual address, to make its database follow the new owner.
 func TestFormerOwnersScriptFindsNoVirtualAddress(t *testing.T) {
 	l := newOwnerNetworkLab(t, 2)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	seenByScript := filepath.Join(l.dir, "seen")
-	d1.editOwnConfig("[timing]", fmt.Sprintf("[notify]\nbackup = \"sh -c '(%s) >%s.new; mv %[2]s.new %[2]s'\"\n[timing]", showNetworkCommand, seenByScript))
-	d1.start()
-	l.checkOwner(d1)
-	d2.start()
-	l.eventually("d2 stands by", func() string {
-		if st, err := d2.status(); err != nil || st.State != "ready" {
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	seenByScript := filepath.Join(l.Dir, "seen")
+	d1.EditOwnConfig("[timing]", fmt.Sprintf("[notify]\nbackup = \"sh -c '(%s) >%s.new; mv %[2]s.new %[2]s'\"\n[timing]", sarulab.ShowNetworkCommand, seenByScript))
+	d1.Start()
+	l.CheckOwner(d1)
+	d2.Start()
+	l.Eventually("d2 stands by", func() string {
+		if st, err := d2.Status(); err != nil || st.State != "ready" {
 			return fmt.Sprint(st.State, err)
 		}
 		return ""
 	})
-	l.must(os.RemoveAll(seenByScript))
+	l.Must(os.RemoveAll(seenByScript))
 
-	l.must(d1.command("move", "1", "d2"))
+	l.Must(d1.Command("move", "1", "d2"))
 	var seen []byte
-	l.eventually("the script has run", func() (complaint string) {
+	l.Eventually("the script has run", func() (complaint string) {
 		if seen, _ = os.ReadFile(seenByScript); seen == nil {
 			return "no file"
 		}

@@ -1,4 +1,4 @@
-package main
+package single
 
 import (
 	"strings"
@@ -6,35 +6,36 @@ import (
 	"time"
 
 	"saru/test/need"
+	"saru/test/saru/sarulab"
 )
 
-// startPairBesideRouter returns a routerLab whose directors can check their links, with d1 as the owner.
-func startPairBesideRouter(t *testing.T) *routerLab {
+// startPairBesideRouter returns a RouterLab whose directors can check their links, with d1 as the owner.
+func startPairBesideRouter(t *testing.T) *sarulab.RouterLab {
 	need.Long(t)
 	need.Native(t)
-	l := newRouterLab(t, "")
-	for _, n := range l.nodes {
-		l.run(n.ns, "ip route add default via 10.9.0.9")
+	l := sarulab.NewRouterLab(t, "")
+	for _, n := range l.Nodes {
+		l.RunIn(n.NS, "ip route add default via 10.9.0.9")
 	}
-	l.startEach()
-	l.checkOwner(l.nodes[0])
-	l.nodes[0].await(hasStandby("d2"))
+	l.StartEach()
+	l.CheckOwner(l.Nodes[0])
+	l.Nodes[0].Await(sarulab.HasStandby("d2"))
 	return l
 }
 
 // misleadFarHost gives the far host the MAC of the standby d2.
-func (l *routerLab) misleadFarHost() {
-	l.run(l.far, "ip neigh replace "+farVIP4+" nud stale dev eth0 lladdr "+l.nodes[1].macOf("eth1"))
+func misleadFarHost(l *sarulab.RouterLab) {
+	l.RunIn(l.Far, "ip neigh replace "+sarulab.FarVIP4+" nud stale dev eth0 lladdr "+l.Nodes[1].MACOf("eth1"))
 }
 
 // predictAnnouncement returns when d1 will next announce its addresses, which is at least 3 s from now.
 // The pauses between announcements double.
-func (l *routerLab) predictAnnouncement() time.Time {
+func predictAnnouncement(l *sarulab.RouterLab) time.Time {
 	var last time.Time
 	var pause time.Duration
 	for pause < 1500*time.Millisecond {
-		l.misleadFarHost()
-		l.awaitNeighbourMAC(l.far, farVIP4, l.nodes[0].macOf("eth1"))
+		misleadFarHost(l)
+		l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, l.Nodes[0].MACOf("eth1"))
 		if !last.IsZero() {
 			pause = time.Since(last)
 		}
@@ -47,19 +48,19 @@ func (l *routerLab) predictAnnouncement() time.Time {
 // other interfaces still work, so an announcement there would draw the hosts away from the new owner.
 func TestOwnerThatHearsNothingAnnouncesNothing(t *testing.T) {
 	l := startPairBesideRouter(t)
-	newMAC := l.nodes[1].macOf("eth1")
-	due := l.predictAnnouncement()
+	newMAC := l.Nodes[1].MACOf("eth1")
+	due := predictAnnouncement(l)
 	time.Sleep(time.Until(due) - 1600*time.Millisecond)
-	l.run(l.switchNS, "ip link set d1 nomaster")
-	l.awaitNeighbourMAC(l.far, farVIP4, newMAC)
+	l.RunIn(l.SwitchNS, "ip link set d1 nomaster")
+	l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, newMAC)
 	for ; time.Since(due) < 2*time.Second; time.Sleep(20 * time.Millisecond) {
-		if entry := l.run(l.far, "ip neigh show "+farVIP4); !strings.Contains(entry, newMAC) {
+		if entry := l.RunIn(l.Far, "ip neigh show "+sarulab.FarVIP4); !strings.Contains(entry, newMAC) {
 			t.Fatalf("the host has left the new owner: %s", entry)
 		}
 	}
 
-	l.run(l.switchNS, "ip link set d1 master br0")
-	l.checkOwner(l.nodes[0])
+	l.RunIn(l.SwitchNS, "ip link set d1 master br0")
+	l.CheckOwner(l.Nodes[0])
 }
 
 // Both would answer the hosts of the LAN that still works.
@@ -67,26 +68,26 @@ func TestCutOffOwnerClosesWhenItSeesItsSuccessorOnAnotherLAN(t *testing.T) {
 	l := startPairBesideRouter(t)
 	// The router is asked once a second.
 	time.Sleep(3 * time.Second)
-	l.run(l.switchNS, "ip link set d1 nomaster")
-	l.nodes[1].await(isServedBy("d2"))
-	l.nodes[0].await(hasState("joining"))
-	l.run(l.switchNS, "ip link set d1 master br0")
-	l.checkOwner(l.nodes[0])
+	l.RunIn(l.SwitchNS, "ip link set d1 nomaster")
+	l.Nodes[1].Await(sarulab.IsServedBy("d2"))
+	l.Nodes[0].Await(sarulab.HasState("joining"))
+	l.RunIn(l.SwitchNS, "ip link set d1 master br0")
+	l.CheckOwner(l.Nodes[0])
 }
 
 func TestAnnouncementIsMadeUpForAfterPauseOfLAN(t *testing.T) {
 	l := startPairBesideRouter(t)
-	due := l.predictAnnouncement()
+	due := predictAnnouncement(l)
 	time.Sleep(time.Until(due) - 1200*time.Millisecond)
-	l.misleadFarHost()
-	for _, n := range l.nodes {
-		l.run(l.switchNS, "ip link set "+n.name+" nomaster")
+	misleadFarHost(l)
+	for _, n := range l.Nodes {
+		l.RunIn(l.SwitchNS, "ip link set "+n.Name+" nomaster")
 	}
 	time.Sleep(time.Until(due) + 500*time.Millisecond)
-	for _, n := range l.nodes {
-		l.run(l.switchNS, "ip link set "+n.name+" master br0")
+	for _, n := range l.Nodes {
+		l.RunIn(l.SwitchNS, "ip link set "+n.Name+" master br0")
 	}
-	l.awaitNeighbourMAC(l.far, farVIP4, l.nodes[0].macOf("eth1"))
+	l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, l.Nodes[0].MACOf("eth1"))
 	// The next regular announcement comes after 6.4 s at the earliest.
 	if late := time.Since(due); late > 5*time.Second {
 		t.Errorf("the host was corrected %v after the announcement was due", late)

@@ -1,9 +1,8 @@
-package main
+package single
 
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -13,91 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netns"
-
 	"saru/internal/saru/api"
 	"saru/partition/lan"
 	"saru/test/need"
 	"saru/test/released"
+	"saru/test/saru/sarulab"
 )
-
-const vip4, vip6 = "10.9.0.100", "2001:db8:9::100"
-
-// A modeLab has a client, and a server on each director, with IPv4 and IPv6.
-type modeLab struct {
-	*lab
-	// host is the client's namespace.
-	host netns.NsHandle
-}
-
-// newModeLab builds a modeLab with additional keys in [share]. Its switch floods nothing.
-func newModeLab(t *testing.T, directors int, keys string) *modeLab {
-	l := &modeLab{lab: newLab(t, directors, "")}
-	l.editConfig(`["`+vip4+`"]`, fmt.Sprintf("[%q, %q]\n%s", vip4, vip6, keys))
-	l.host = l.newNS()
-	l.plug(l.host, "br0", "host", "10.9.0.9")
-	l.run(l.host, "ip addr add 2001:db8:9::9/64 dev eth0 nodad")
-	l.setFlooding("off", l.nodes...)
-	t.Cleanup(l.startNameServers("tcp4", ":80").close)
-	t.Cleanup(l.startNameServers("tcp6", "[::]:80").close)
-	for i, n := range l.nodes {
-		l.run(n.ns, fmt.Sprintf("ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2))
-	}
-	return l
-}
-
-func (l *modeLab) setFlooding(state string, to ...*node) {
-	for _, n := range to {
-		l.run(l.switchNS, "bridge link set dev "+n.name+" flood "+state)
-	}
-}
-
-// checkOwner waits until n has the share, and checks that it answers the client.
-func (l *modeLab) checkOwner(n *node) {
-	l.Helper()
-	n.await(isServedBy(n.name))
-	l.checkServedBy(n, vip4)
-	l.checkServedBy(n, vip6)
-}
-
-func (l *modeLab) checkServedBy(n *node, vip string) {
-	l.Helper()
-	l.awaitNeighbourMAC(l.host, vip, n.macOf("eth0"))
-	if by := l.countAnswers(l.host, "tcp", "", netip.AddrPortFrom(netip.MustParseAddr(vip), 80).String(), 0, 0); by[n.name] != 1 {
-		l.Fatalf("%s is answered by %v, want %s", vip, by, n.name)
-	}
-}
-
-// awaitFenced waits until n ignores a client that still sends to its MAC.
-func (l *modeLab) awaitFenced(n *node) {
-	l.Helper()
-	for _, vip := range []string{vip4, vip6} {
-		l.run(l.host, "ip neigh replace "+vip+" nud permanent dev eth0 lladdr "+n.macOf("eth0"))
-		l.eventually(n.name+" is fenced", func() string {
-			err := inNamespace(l.host, func() error {
-				c, err := net.DialTimeout("tcp", net.JoinHostPort(vip, "80"), pace.lease)
-				if err != nil {
-					return err
-				}
-				return c.Close()
-			})
-			if os.IsTimeout(err) {
-				return ""
-			}
-			return fmt.Sprintf("it answers for %s: %v", vip, err)
-		})
-		l.run(l.host, "ip neigh change "+vip+" nud stale dev eth0")
-	}
-}
-
-func (l *lab) checkNoLANFaults() {
-	l.Helper()
-	for _, n := range l.nodes {
-		if st, err := n.status(); err != nil || len(st.AddressConflicts)+len(st.LANFaults) > 0 || st.Filter.PacketsToOwnMAC > 0 {
-			l.Errorf("%s reports %v, %v and %d misdirected packets: %v", n.name, st.AddressConflicts, st.LANFaults, st.Filter.PacketsToOwnMAC, err)
-		}
-	}
-}
 
 // The share follows the preference through a hang, a crash, a move and a stop.
 func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
@@ -108,43 +28,43 @@ func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 			if backend != "nftables" {
 				need.LongCase(t)
 			}
-			l := newModeLab(t, 2, fmt.Sprintf("mode = 'single'\nprefer = ['d2', 'd1']\nbackend = %q", backend))
-			d1, d2 := l.nodes[0], l.nodes[1]
-			sysctls := l.readSysctls(d1)
-			l.startEach()
-			d1.await(isServedBy("d2"), hasStandby("d1"))
-			l.checkOwner(d2)
-			l.awaitFenced(d1)
+			l := sarulab.NewModeLab(t, 2, fmt.Sprintf("mode = 'single'\nprefer = ['d2', 'd1']\nbackend = %q", backend))
+			d1, d2 := l.Nodes[0], l.Nodes[1]
+			sysctls := l.ReadSysctls(d1)
+			l.StartEach()
+			d1.Await(sarulab.IsServedBy("d2"), sarulab.HasStandby("d1"))
+			l.CheckOwner(d2)
+			l.AwaitFenced(d1)
 
-			d2.signal(syscall.SIGSTOP)
-			l.awaitFenced(d2)
+			d2.Signal(syscall.SIGSTOP)
+			l.AwaitFenced(d2)
 			// The stopped daemon cannot repair this.
-			l.run(d2.ns, "tc qdisc del dev eth0 clsact")
-			l.awaitFenced(d2)
-			l.checkOwner(d1)
-			d2.signal(syscall.SIGCONT)
-			d1.await(isServedBy("d2"))
-			l.checkOwner(d2)
+			l.RunIn(d2.NS, "tc qdisc del dev eth0 clsact")
+			l.AwaitFenced(d2)
+			l.CheckOwner(d1)
+			d2.Signal(syscall.SIGCONT)
+			d1.Await(sarulab.IsServedBy("d2"))
+			l.CheckOwner(d2)
 
-			d2.kill()
-			l.checkOwner(d1)
-			l.run(d2.ns, "nft flush ruleset")
-			l.awaitFenced(d2)
-			d2.start()
-			l.checkOwner(d2)
+			d2.Kill()
+			l.CheckOwner(d1)
+			l.RunIn(d2.NS, "nft flush ruleset")
+			l.AwaitFenced(d2)
+			d2.Start()
+			l.CheckOwner(d2)
 
-			l.run(d1.ns, "tc qdisc del dev eth0 clsact")
-			l.awaitFenced(d1)
-			d2.await(hasStandby("d1"))
-			l.must(d2.command("move", vip4, "10.9.0.2"))
-			l.checkOwner(d1)
-			d1.awaitStatusText("single, owner d1; pinned to d1; prefer d2, d1; failback true")
-			l.checkNoLANFaults()
+			l.RunIn(d1.NS, "tc qdisc del dev eth0 clsact")
+			l.AwaitFenced(d1)
+			d2.Await(sarulab.HasStandby("d1"))
+			l.Must(d2.Command("move", sarulab.VIP4, "10.9.0.2"))
+			l.CheckOwner(d1)
+			d1.AwaitStatusText("single, owner d1; pinned to d1; prefer d2, d1; failback true")
+			l.CheckNoLANFaults()
 
-			l.stopCleanly(d1)
-			l.checkOwner(d2)
-			l.stopCleanly(d2)
-			l.checkNoLeftovers(d1, sysctls)
+			l.StopCleanly(d1)
+			l.CheckOwner(d2)
+			l.StopCleanly(d2)
+			l.CheckNoLeftovers(d1, sysctls)
 		})
 	}
 }
@@ -153,29 +73,29 @@ func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 // over, since no majority is left, so any answer is wrong.
 func TestSingleModeOwnerAnswersNoARPWithoutLease(t *testing.T) {
 	need.Target(t, "test-modes")
-	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
-	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
-	d1, d2 := l.nodes[0], l.nodes[1]
+	l := sarulab.NewModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
+	l.EditConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
 	answers := func() (n int) {
-		l.must(inNamespace(l.host, func() error {
-			found, err := lan.Probe(t.Context(), "eth0", []netip.Addr{netip.MustParseAddr(vip4), netip.MustParseAddr(vip6)}, 3*pace.lease)
+		l.Must(sarulab.InNamespace(l.Host, func() error {
+			found, err := lan.Probe(t.Context(), "eth0", []netip.Addr{netip.MustParseAddr(sarulab.VIP4), netip.MustParseAddr(sarulab.VIP6)}, 3*sarulab.Pace.Lease)
 			n = len(found)
 			return err
 		}))
 		return n
 	}
-	l.startEach()
-	l.checkOwner(d1)
+	l.StartEach()
+	l.CheckOwner(d1)
 	if n := answers(); n != 2 {
 		t.Errorf("the owner answers for %d of 2 addresses", n)
 	}
-	d1.signal(syscall.SIGSTOP)
+	d1.Signal(syscall.SIGSTOP)
 	if n := answers(); n > 0 {
 		t.Errorf("%d answers while the owner hangs", n)
 	}
-	d2.kill()
+	d2.Kill()
 	// d1 wakes up while the client listens.
-	wake := time.AfterFunc(pace.lease, func() { d1.cmd.Process.Signal(syscall.SIGCONT) })
+	wake := time.AfterFunc(sarulab.Pace.Lease, func() { d1.Cmd.Process.Signal(syscall.SIGCONT) })
 	defer wake.Stop()
 	if n := answers(); n > 0 {
 		t.Errorf("%d answers from the owner that woke up", n)
@@ -186,17 +106,17 @@ func TestSingleModeOwnerAnswersNoARPWithoutLease(t *testing.T) {
 func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
-	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
-	l.startEach()
-	for _, n := range l.nodes {
-		n.await(isServedBy("d1"), hasStandby("d2"), hasStandby("d3"))
+	l := sarulab.NewModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
+	l.StartEach()
+	for _, n := range l.Nodes {
+		n.Await(sarulab.IsServedBy("d1"), sarulab.HasStandby("d2"), sarulab.HasStandby("d3"))
 	}
-	for i, asked := range l.nodes {
-		to := l.nodes[(i+1)%len(l.nodes)].name
-		l.must(asked.command("move", "1", to))
-		for _, n := range l.nodes {
-			n.await(isServedBy(to))
-			n.checkOutput("events", 0, "move requested; 100 % .*to "+to)
+	for i, asked := range l.Nodes {
+		to := l.Nodes[(i+1)%len(l.Nodes)].Name
+		l.Must(asked.Command("move", "1", to))
+		for _, n := range l.Nodes {
+			n.Await(sarulab.IsServedBy(to))
+			n.CheckOutput("events", 0, "move requested; 100 % .*to "+to)
 		}
 	}
 }
@@ -206,19 +126,19 @@ func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'single'\nfailback = false")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.start()
-	l.checkOwner(d1)
-	d2.start()
-	d1.await(hasStandby("d2"))
-	d1.signal(syscall.SIGSTOP)
-	l.checkOwner(d2)
+	l := sarulab.NewModeLab(t, 2, "mode = 'single'\nfailback = false")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
+	l.CheckOwner(d1)
+	d2.Start()
+	d1.Await(sarulab.HasStandby("d2"))
+	d1.Signal(syscall.SIGSTOP)
+	l.CheckOwner(d2)
 	misled := func(then func()) time.Duration {
-		l.run(l.host, "ip neigh replace "+vip4+" nud stale dev eth0 lladdr "+d1.macOf("eth0"))
+		l.RunIn(l.Host, "ip neigh replace "+sarulab.VIP4+" nud stale dev eth0 lladdr "+d1.MACOf("eth0"))
 		start := time.Now()
 		then()
-		l.awaitNeighbourMAC(l.host, vip4, d2.macOf("eth0"))
+		l.AwaitNeighbourMAC(l.Host, sarulab.VIP4, d2.MACOf("eth0"))
 		return time.Since(start)
 	}
 	// pause is the time between two announcements, which doubles each time.
@@ -226,7 +146,7 @@ func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 	for i := 0; i < 100 && pause < 5*time.Second; i++ {
 		pause = misled(func() {})
 	}
-	took := misled(func() { d1.signal(syscall.SIGCONT) })
+	took := misled(func() { d1.Signal(syscall.SIGCONT) })
 	if t.Logf("corrected after %v", took); took > pause {
 		t.Error("only the next regular announcement corrected it")
 	}
@@ -241,49 +161,49 @@ func TestSingleModeFailsOverWithWitnessOfOlderRelease(t *testing.T) {
 
 func testSingleBesideReleasedWitness(t *testing.T, r released.Release) {
 	old := released.Binaries(t, r).Saru
-	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
-	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
-	d1, d2, witness := l.nodes[0], l.nodes[1], l.nodes[2]
-	conf, err := os.ReadFile(witness.conf)
-	l.must(err)
-	witness.editOwnConfig(regexp.MustCompile(`(?s)\[share\].*?\n\[`).FindString(string(conf)), "role = 'witness'\n[")
-	witness.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
-	d1.start()
-	d2.start()
-	d1.await(isServedBy("d1"), hasStandby("d2"))
-	l.must(d1.command("move", "1", "d2"))
-	l.checkOwner(d2)
-	d2.kill()
-	l.checkOwner(d1)
+	l := sarulab.NewModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
+	l.EditConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
+	d1, d2, witness := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	conf, err := os.ReadFile(witness.Conf)
+	l.Must(err)
+	witness.EditOwnConfig(regexp.MustCompile(`(?s)\[share\].*?\n\[`).FindString(string(conf)), "role = 'witness'\n[")
+	witness.StartWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
+	d1.Start()
+	d2.Start()
+	d1.Await(sarulab.IsServedBy("d1"), sarulab.HasStandby("d2"))
+	l.Must(d1.Command("move", "1", "d2"))
+	l.CheckOwner(d2)
+	d2.Kill()
+	l.CheckOwner(d1)
 }
 
 // Two shares prefer different directors, and only one fails back.
 func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 	need.Target(t, "test-modes")
 	const second = "10.9.0.101"
-	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
-	l.editConfig("[share]", "[[share]]\nid = 2\naddresses = ['"+second+"']\ninterface = 'eth0'\ntarget = 'local'\n"+
+	l := sarulab.NewModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
+	l.EditConfig("[share]", "[[share]]\nid = 2\naddresses = ['"+second+"']\ninterface = 'eth0'\ntarget = 'local'\n"+
 		"mode = 'single'\nprefer = ['d2', 'd9']\nfailback = false\n[[share]]")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.start()
-	d1.await(hasOwnerAndPreference(2, "d1", "d2", "d9"))
-	d2.start()
-	d2.await(isReadyWith(1, "d1", 256), isReadyWith(2, "d1", 256))
-	d2.await(hasStandbyIn(1, "d2"), hasStandbyIn(2, "d2"))
-	l.checkServedBy(d1, second)
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
+	d1.Await(sarulab.HasOwnerAndPreference(2, "d1", "d2", "d9"))
+	d2.Start()
+	d2.Await(sarulab.IsReadyWith(1, "d1", 256), sarulab.IsReadyWith(2, "d1", 256))
+	d2.Await(sarulab.HasStandbyIn(1, "d2"), sarulab.HasStandbyIn(2, "d2"))
+	l.CheckServedBy(d1, second)
 
-	l.editConfig("failback = false", "failback = true")
-	d1.signal(syscall.SIGHUP)
-	d2.signal(syscall.SIGHUP)
-	d2.awaitStatusText("owner d2; prefer d2, d9 (no such member); failback true")
-	l.checkServedBy(d2, second)
-	l.checkOwner(d1)
+	l.EditConfig("failback = false", "failback = true")
+	d1.Signal(syscall.SIGHUP)
+	d2.Signal(syscall.SIGHUP)
+	d2.AwaitStatusText("owner d2; prefer d2, d9 (no such member); failback true")
+	l.CheckServedBy(d2, second)
+	l.CheckOwner(d1)
 
-	l.must(d2.command("move", "2", "D1"))
-	l.checkServedBy(d1, second)
+	l.Must(d2.Command("move", "2", "D1"))
+	l.CheckServedBy(d1, second)
 	refused := func(status int, text string, args ...string) {
 		t.Helper()
-		out, err := d2.saru(append([]string{"move"}, args...)...)
+		out, err := d2.Saru(append([]string{"move"}, args...)...)
 		if exit, is := errors.AsType[*exec.ExitError](err); !is || exit.ExitCode() != status || !strings.Contains(out, text) {
 			t.Errorf("move %v: %v, %q; want status %d and %q", args, err, out, status, text)
 		}
@@ -292,9 +212,9 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 	refused(2, "no such share", "3", "d1")
 	refused(2, "no such share", "d1", "1")
 	refused(2, "write 'saru move SHARE DIRECTOR'", "d1")
-	l.must(d2.command("drain"))
+	l.Must(d2.Command("drain"))
 	refused(1, "d2 is draining", "1", "d2")
-	l.must(d2.command("freeze"))
+	l.Must(d2.Command("freeze"))
 	refused(1, "saru unfreeze", "1", "d1")
 }
 
@@ -302,21 +222,21 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 	need.Target(t, "test-modes")
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.startEach()
-	d1.await(isServedBy("d1"), hasStandby("d2"), answersClients)
-	l.keepCalling(l.host, "", vip4, 80)
-	d1.blockVIP("")
-	l.checkOwner(d2)
-	d1.await(hasState("degraded"), func(st *api.Status) bool {
-		return st.Members[0].ProbeStatus.IsAtFault || hasProblem("probes", "d1")(st)
+	l := sarulab.NewModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.StartEach()
+	d1.Await(sarulab.IsServedBy("d1"), sarulab.HasStandby("d2"), sarulab.AnswersClients)
+	l.KeepCalling(l.Host, "", sarulab.VIP4, 80)
+	d1.BlockVIP("")
+	l.CheckOwner(d2)
+	d1.Await(sarulab.HasState("degraded"), func(st *api.Status) bool {
+		return st.Members[0].ProbeStatus.IsAtFault || sarulab.HasProblem("probes", "d1")(st)
 	})
-	l.awaitClientsStatus("clients are answered through d2", "d2", isAnswered)
-	l.awaitClientsStatus("the failure is counted", "d1", func(c api.ProbeStatus) bool { return c.FailureCount > 0 })
-	d1.await(hasStandby("d1"))
-	d2.await(hasElected("d2"), isPinnedTo("d2"))
-	l.checkOwner(d2)
+	l.AwaitClientsStatus("clients are answered through d2", "d2", sarulab.IsAnswered)
+	l.AwaitClientsStatus("the failure is counted", "d1", func(c api.ProbeStatus) bool { return c.FailureCount > 0 })
+	d1.Await(sarulab.HasStandby("d1"))
+	d2.Await(sarulab.HasElected("d2"), sarulab.IsPinnedTo("d2"))
+	l.CheckOwner(d2)
 }
 
 // The mode changes as the manual describes: stop all directors but one, restart that one,
@@ -324,40 +244,40 @@ func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 func TestModeChangesByDocumentedProcedure(t *testing.T) {
 	need.Target(t, "test-modes", need.CountedClock)
 	need.Long(t)
-	l := newModeLab(t, 2, "mode = 'flood'")
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.setFlooding("on", d1, d2)
-	l.start()
-	stop := l.startTraffic()
+	l := sarulab.NewModeLab(t, 2, "mode = 'flood'")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.SetFlooding("on", d1, d2)
+	l.Start()
+	stop := l.StartTraffic()
 	defer stop()
-	l.checkServedByAll(sharedMAC.String())
+	l.CheckServedByAll(sarulab.SharedMAC.String())
 	was := "flood"
 	for _, mode := range []string{"single", "forward", "single", "flood"} {
-		l.editConfig("'"+was+"'", "'"+mode+"'")
-		l.stopCleanly(d2)
+		l.EditConfig("'"+was+"'", "'"+mode+"'")
+		l.StopCleanly(d2)
 		// This start comes too early: d1 still has the old mode.
-		d2.start()
-		d2.awaitStatusText("another version or share configuration")
-		l.stopCleanly(d2)
+		d2.Start()
+		d2.AwaitStatusText("another version or share configuration")
+		l.StopCleanly(d2)
 		mark := time.Now()
-		l.stopCleanly(d1)
-		d1.start()
-		l.awaitBuckets("the first serves", l.sharedBy(1))
-		d2.start()
+		l.StopCleanly(d1)
+		d1.Start()
+		l.AwaitBuckets("the first serves", l.SharedBy(1))
+		d2.Start()
 		switch mode {
 		case "single":
-			d2.await(hasStandby("d2"))
-			l.checkOwner(d1)
+			d2.Await(sarulab.HasStandby("d2"))
+			l.CheckOwner(d1)
 		case "forward":
-			l.checkServedByAll(d1.macOf("eth0"))
+			l.CheckServedByAll(d1.MACOf("eth0"))
 		case "flood":
-			l.checkServedByAll(sharedMAC.String())
+			l.CheckServedByAll(sarulab.SharedMAC.String())
 		}
-		l.logTraffic(was+" to "+mode, mark)
+		l.LogTraffic(was+" to "+mode, mark)
 		was = mode
 	}
 	stop()
-	l.checkNoDuplicates()
+	l.CheckNoDuplicates()
 }
 
 // The real servers' gateway moves with the share, on a LAN of its own.
@@ -366,31 +286,31 @@ func TestNATGatewayMovesWithShareInSingleMode(t *testing.T) {
 	need.Long(t)
 	// TestSingleModeKeepsConnections moves the gateway under IPv4.
 	need.Variation(t)
-	s := natSites["IPv6"]
-	l, client, servers := s.build(t, 2)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	l.editConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
-	d2.editOwnConfig("[share]", "[share]\nbackend = 'bpf'")
-	servedBy := func(n *node) {
+	s := sarulab.NATSites["IPv6"]
+	l, client, servers := s.Build(t, 2)
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.EditConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']")
+	d2.EditOwnConfig("[share]", "[share]\nbackend = 'bpf'")
+	servedBy := func(n *sarulab.Node) {
 		t.Helper()
-		l.awaitNeighbourMAC(client, s.vip, n.macOf("eth0"))
+		l.AwaitNeighbourMAC(client, s.VIP, n.MACOf("eth0"))
 		for _, r := range servers {
-			l.awaitNeighbourMAC(r, s.gateway, n.macOf("eth1"))
+			l.AwaitNeighbourMAC(r, s.Gateway, n.MACOf("eth1"))
 		}
-		if by := l.countAnswers(client, s.network, "", s.hostPort(s.vip, 80), 0, 0); by["r21"]+by["r22"] != 1 {
-			t.Errorf("through %s: answered by %v", n.name, by)
+		if by := l.CountAnswers(client, s.Network, "", s.HostPort(s.VIP, 80), 0, 0); by["r21"]+by["r22"] != 1 {
+			t.Errorf("through %s: answered by %v", n.Name, by)
 		}
-		if out := l.run(servers[0], "curl -sg -m 10 http://"+s.hostPort(s.client, 443)+"/"); !strings.Contains(out, s.vip) {
-			t.Errorf("through %s: a real server asked outside and got %q", n.name, out)
+		if out := l.RunIn(servers[0], "curl -sg -m 10 http://"+s.HostPort(s.Client, 443)+"/"); !strings.Contains(out, s.VIP) {
+			t.Errorf("through %s: a real server asked outside and got %q", n.Name, out)
 		}
 	}
-	l.startEach()
-	d1.await(isServedBy("d1"), hasStandby("d2"))
+	l.StartEach()
+	d1.Await(sarulab.IsServedBy("d1"), sarulab.HasStandby("d2"))
 	servedBy(d1)
 	// The standby's health checks must reach the real servers.
-	l.run(d2.ns, "curl -sg -m 10 http://"+s.hostPort(fmt.Sprintf(s.serverFormat, 21), 8080)+"/")
-	l.checkNoLANFaults()
-	l.run(l.switchNS, "ip link set d1-in down")
-	d2.await(isServedBy("d2"))
+	l.RunIn(d2.NS, "curl -sg -m 10 http://"+s.HostPort(fmt.Sprintf(s.ServerFormat, 21), 8080)+"/")
+	l.CheckNoLANFaults()
+	l.RunIn(l.SwitchNS, "ip link set d1-in down")
+	d2.Await(sarulab.IsServedBy("d2"))
 	servedBy(d2)
 }

@@ -1,31 +1,33 @@
-package main
+package single
 
 import (
 	"syscall"
 	"testing"
+
+	"saru/test/saru/sarulab"
 )
 
 func TestModeSingleFencesAFrozenOwnerWithoutBPF(t *testing.T) {
 	l := newOwnerNetworkLab(t, 2)
-	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.startWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin")
-	l.checkOwner(d1)
-	d1.awaitLogText("nftables alone")
-	d2.start()
-	d2.await(isServedBy("d1"))
-	d1.signal(syscall.SIGSTOP)
-	defer d1.signal(syscall.SIGCONT)
-	l.awaitFenced(d1)
-	l.checkOwner(d2)
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.StartWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin")
+	l.CheckOwner(d1)
+	d1.AwaitLogText("nftables alone")
+	d2.Start()
+	d2.Await(sarulab.IsServedBy("d1"))
+	d1.Signal(syscall.SIGSTOP)
+	defer d1.Signal(syscall.SIGCONT)
+	l.AwaitFenced(d1)
+	l.CheckOwner(d2)
 }
 
 // The crashed run's relabeler gives frames a MAC for which the new filter has no lease.
 func TestModeSingleServesWithoutBPFAfterACrashWithIt(t *testing.T) {
 	l := newOwnerNetworkLab(t, 1)
-	d1 := l.nodes[0]
-	d1.start()
-	l.checkOwner(d1)
-	d1.kill()
-	d1.startWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin")
-	l.checkOwner(d1)
+	d1 := l.Nodes[0]
+	d1.Start()
+	l.CheckOwner(d1)
+	d1.Kill()
+	d1.StartWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin")
+	l.CheckOwner(d1)
 }
