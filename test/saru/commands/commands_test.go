@@ -3,6 +3,7 @@ package commands
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -70,10 +71,13 @@ func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 	l.AwaitBuckets("serves", l.SharedBy(1))
 	refused("a second saru", "another saru answers")
 	write(d.Name+".sock", "other.sock")
-	// The status is 1, because any user can hold such a port for a while, and the next start
+	// The status is 1, because any user can hold such a lock for a while, and the next start
 	// may succeed.
 	status = 1
-	refused("a second saru with another socket", "free it or choose another port")
+	refused("a second saru with another socket", "another saru serves")
+	const withoutShare = "cluster.bind = '127.0.0.1:17946'\ncontrol = {socket = '%s/other.sock', metrics = ''}\n"
+	l.Must(os.WriteFile(d.Conf, fmt.Appendf(nil, withoutShare, l.Dir), 0o600))
+	refused("a second saru without a share, on other ports", "another saru serves")
 	write("", "")
 	if st, err := d.Status(); err != nil || st.Share.OpenBuckets != 256 {
 		t.Errorf("the first saru after a second was refused: %+v, %v", st, err)
