@@ -494,7 +494,7 @@ func (*Path) Validate() error { return nil }
 // only that address is tested.
 func (c *TargetCheckBuilder) ForPath(server Real, virtual ServiceID) (*TargetCheck, error) {
 	if _, is := c.Protocol.(*Path); !is || server.Forward == NAT || !virtual.Addr.IsValid() {
-		return nil, errors.New("a path leads to a virtual address, by direct routing or through a tunnel")
+		return nil, errors.New("a path leads to a virtual IP, by direct routing or through a tunnel")
 	}
 	p := &TargetCheck{Check: c.Check, Target: netip.AddrPortFrom(server.Addr.Addr(), virtual.Addr.Port()), Service: virtual}
 	if server.Forward == Tunneling {

@@ -43,7 +43,7 @@ func (d *Divider) formatVIPs() string {
 // is not for a virtual address of the plan.
 func (d *Divider) Explain(f Flow) (Explanation, error) {
 	if !d.IsVIP(f.VIP.Addr()) {
-		return Explanation{}, fmt.Errorf("%v is no virtual address of this share, which has %s", f.VIP.Addr(), d.formatVIPs())
+		return Explanation{}, fmt.Errorf("%v is no virtual IP of this share, which has %s", f.VIP.Addr(), d.formatVIPs())
 	}
 	p := Packet{
 		Src: f.Client.Addr(), Dst: f.VIP.Addr(), Proto: f.Proto,

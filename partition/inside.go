@@ -98,7 +98,7 @@ func (p *Plan) checkRealServerSide() error {
 // because a real server's reply contains neither.
 func checkHashesOnlyClientFields(d Division) error {
 	if d.Sense&(DstAddr|DstPort) != 0 {
-		return fmt.Errorf("sense %v: a real server's reply does not show which virtual address and port it belongs to; "+
+		return fmt.Errorf("sense %v: a real server's reply does not show which virtual IP and port it belongs to; "+
 			"under LVS-NAT use src-port, src-addr or both", d.Sense)
 	}
 	return nil

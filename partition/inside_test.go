@@ -83,12 +83,12 @@ func TestNATFlowHasOneBucketInBothDirections(t *testing.T) {
 
 func TestInvalidNATPlanIsRejected(t *testing.T) {
 	for what, change := range map[string]func(p *Plan){
-		"sense of the virtual address": func(p *Plan) { p.Default.Sense = SrcPort | DstPort },
-		"no networks":                  func(p *Plan) { p.Inside.Networks = nil },
-		"overlapping networks":         func(p *Plan) { p.Inside.Networks = append(p.Inside.Networks, p.Inside.Networks[0]) },
-		"port 0":                       func(p *Plan) { p.Inside.Replies[0].Port = 0 },
-		"ICMP":                         func(p *Plan) { p.Inside.Replies[0].Proto = 1 },
-		"twice":                        func(p *Plan) { p.Inside.Replies = append(p.Inside.Replies, p.Inside.Replies[0]) },
+		"sense of the virtual IP": func(p *Plan) { p.Default.Sense = SrcPort | DstPort },
+		"no networks":             func(p *Plan) { p.Inside.Networks = nil },
+		"overlapping networks":    func(p *Plan) { p.Inside.Networks = append(p.Inside.Networks, p.Inside.Networks[0]) },
+		"port 0":                  func(p *Plan) { p.Inside.Replies[0].Port = 0 },
+		"ICMP":                    func(p *Plan) { p.Inside.Replies[0].Proto = 1 },
+		"twice":                   func(p *Plan) { p.Inside.Replies = append(p.Inside.Replies, p.Inside.Replies[0]) },
 	} {
 		p := natPlan()
 		change(&p)

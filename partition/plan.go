@@ -101,14 +101,14 @@ func (s Service) check(vips []netip.Prefix) error {
 		return fmt.Errorf("protocol %d has no ports: use TCP, UDP, SCTP or all", s.Proto)
 	}
 	if !s.VIP.IsValid() {
-		return errors.New("no virtual address given")
+		return errors.New("no virtual IP given")
 	}
 	for _, v := range vips {
 		if v.Bits() <= s.VIP.Bits() && v.Contains(s.VIP.Addr()) {
 			return s.Division.check()
 		}
 	}
-	return fmt.Errorf("%v is no virtual address of this share", s.VIP)
+	return fmt.Errorf("%v is no virtual IP of this share", s.VIP)
 }
 
 // String names the service: "tcp 10.9.0.100:80", with * for all.
@@ -144,16 +144,16 @@ func ProtoName(proto uint8) string {
 
 func (p *Plan) check() error {
 	if len(p.VIPs) == 0 {
-		return errors.New("no virtual address given")
+		return errors.New("no virtual IP given")
 	}
 	for i, v := range p.VIPs {
 		if !v.IsValid() || v.Addr().Is4In6() || v.Addr().Zone() != "" {
-			return fmt.Errorf("virtual address %v: use an address such as 10.9.0.100 or 2001:db8::100, or a network", v)
+			return fmt.Errorf("virtual IP %v: use an address such as 10.9.0.100 or 2001:db8::100, or a network", v)
 		}
 		p.VIPs[i] = v.Masked()
 		for _, w := range p.VIPs[:i] {
 			if w.Overlaps(v) {
-				return fmt.Errorf("virtual addresses %v and %v overlap: name each address once", w, v)
+				return fmt.Errorf("virtual IPs %v and %v overlap: name each address once", w, v)
 			}
 		}
 	}

@@ -66,16 +66,16 @@ func TestMostSpecificServiceWins(t *testing.T) {
 // NewDivider rejects an invalid plan with an error that names the mistake.
 func TestInvalidPlanErrorNamesTheMistake(t *testing.T) {
 	for want, change := range map[string]func(*Plan){
-		"no virtual address": func(p *Plan) { p.VIPs = nil },
-		"overlap":            func(p *Plan) { p.VIPs = parsePrefixes("10.9.0.100", "10.9.0.0/24") },
-		"::ffff:10.9.0.1":    func(p *Plan) { p.VIPs = parsePrefixes("::ffff:10.9.0.1/128") },
-		"100 buckets":        func(p *Plan) { p.Buckets = 100 },
-		"sense 0":            func(p *Plan) { p.Default = Division{} },
-		"one field":          func(p *Plan) { p.Default = Division{Sense: SrcPort | SrcAddr, Method: ByBlock} },
-		"method 7":           func(p *Plan) { p.Default.Method = 7 },
-		"netmask of 33":      func(p *Plan) { p.Default.Bits4 = 33 },
-		"netmask of 129":     func(p *Plan) { p.Default.Bits6 = 129 },
-		"no virtual address of this share": func(p *Plan) {
+		"no virtual IP":   func(p *Plan) { p.VIPs = nil },
+		"overlap":         func(p *Plan) { p.VIPs = parsePrefixes("10.9.0.100", "10.9.0.0/24") },
+		"::ffff:10.9.0.1": func(p *Plan) { p.VIPs = parsePrefixes("::ffff:10.9.0.1/128") },
+		"100 buckets":     func(p *Plan) { p.Buckets = 100 },
+		"sense 0":         func(p *Plan) { p.Default = Division{} },
+		"one field":       func(p *Plan) { p.Default = Division{Sense: SrcPort | SrcAddr, Method: ByBlock} },
+		"method 7":        func(p *Plan) { p.Default.Method = 7 },
+		"netmask of 33":   func(p *Plan) { p.Default.Bits4 = 33 },
+		"netmask of 129":  func(p *Plan) { p.Default.Bits6 = 129 },
+		"no virtual IP of this share": func(p *Plan) {
 			p.Services = []Service{{VIP: parsePrefixes("10.9.0.101")[0], Division: p.Default}}
 		},
 		"protocol 1": func(p *Plan) {

@@ -29,7 +29,7 @@ func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
 This changes nothing.
 
 --probe also runs each health check once. It tries whether the servers under
-direct routing and behind tunnels answer for the virtual address.`,
+direct routing and behind tunnels answer for the virtual IP.`,
 		Example: `  checkd check --probe
   checkd check --offline new.toml
   checkd check /etc/keepalived/keepalived.conf`,

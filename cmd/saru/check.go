@@ -27,7 +27,7 @@ may be running. Problems and warnings come first. The last lines list what a
 firewall on this machine must accept, and --firewall prints that as rules.
 
 The exit status is 2 if a configuration is wrong or missing. It is 1 if a daemon
-would have to wait, or if a virtual address is on the LAN interface. syncd and
+would have to wait, or if a virtual IP is on the LAN interface. syncd and
 checkd count for it only if control.expect names them; else they get warnings.`,
 		Example: `  saru check
   saru check --firewall nft

@@ -20,7 +20,7 @@ func explainCommand(f *cli.Flags) *cobra.Command {
 		Long: `Show which director serves a client's connection, and why.
 
 PROTOCOL is tcp, udp, sctp, icmp or a number. CLIENT is the client's address,
-and VIP the virtual address. Give both with a port for tcp, udp and sctp, and
+and VIP the virtual IP. Give both with a port for tcp, udp and sctp, and
 without one otherwise.`,
 		Example: `  saru explain tcp 198.51.100.7:40312 10.9.0.100:80
   saru explain udp [2001:db8::7]:5353 [2001:db8::100]:53

@@ -24,10 +24,10 @@ func main() { os.Exit(cli.Main(rootCommand())) }
 func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
-		Name: "saru", ShortHelp: "Divide the clients of a virtual address between all directors of a cluster",
-		LongHelp: `saru makes two to sixteen Linux directors active at once. It divides the
-clients of a virtual address between them, and when a director fails, the
-others take its clients. Begin with 'saru init'.
+		Name: "saru", ShortHelp: "Divide the clients of a virtual IP between all directors of a cluster",
+		LongHelp: `saru keeps a virtual IP available on two to sixteen Linux load balancers, called
+directors. They serve active/active, or active/standby in mode single. At a
+failover the others take the failed director's clients. Begin with 'saru init'.
 
 Two more daemons run beside it: syncd mirrors IPVS connections, so that they
 survive a failover, and checkd checks the real servers and fills IPVS. saru's

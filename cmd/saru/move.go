@@ -21,7 +21,7 @@ import (
 func moveCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "move SHARE DIRECTOR",
-		Short: "In mode single: choose the director that serves an address",
+		Short: "In mode single: fail a virtual IP over to a chosen director",
 		Long: `Move a share in mode single to a director, and wait until it has moved.
 
 SHARE is the share's id, or one of its addresses. The share stays pinned there,

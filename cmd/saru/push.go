@@ -23,7 +23,7 @@ If a daemon refuses the files, or clients or a director are worse off, all
 directors get their old files back, and your edit is kept as NAME.rejected. A
 push that loses its terminal goes on, and leaves its report in push.log.
 
-If the edit removes a virtual address that has clients, the push warns. On a
+If the edit removes a virtual IP that has clients, the push warns. On a
 terminal it also asks, unless --no_undo is given.
 
 A director keeps its own node, bind, listen, weight and metrics address, and a
@@ -50,7 +50,7 @@ The exit status is 0 only if every director has accepted the files.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director; then test the virtual address")
+	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director; then test the virtual IP")
 	flags.BoolVar(&c.DryRun, "dry_run", false, "validate on all directors, show the differences, and change nothing")
 	flags.BoolVar(&c.Force, "force", false, "also replace files from a push that this director has missed, and a director's own edits")
 	flags.BoolVar(&c.NoUndo, "no_undo", false, "change all directors at once, and keep the change whatever follows")

@@ -20,7 +20,7 @@ func initCommand(f *cli.Flags) *cobra.Command {
 		Long: `Set up a cluster: write the key, saru.toml, syncd.toml and checkd.toml, which
 fit all directors. Then check them, and print the next commands. On a terminal
 init asks for what the options leave open. Commas separate the values of a
-list. With --start it ends with a test of the virtual addresses, which takes up
+list. With --start it ends with a test of the virtual IPs, which takes up
 to 30 s and does not change the exit status.
 
 An existing key is kept, and so are the files that an earlier version wrote for
@@ -32,7 +32,7 @@ and keeps the old ones as NAME.old. This director keeps its node, bind, listen,
 weight and metrics address. With --import it also reloads the running daemons;
 changing their key needs --ignore key.
 
-Unless --ignore is given, init adds a TO DO if a virtual address lies in the
+Unless --ignore is given, init adds a TO DO if a virtual IP lies in the
 network of another interface, or if the other directors run with another key.
 --force stops at such a key, and at such an address unless saru.toml has it on
 that interface already. With another key, --start only enables the
@@ -61,7 +61,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.Var(c.FromFlag(), "from", "take over another program's `file`, or with \"ipvs\" the kernel's table; repeat it as DIRECTOR=FILE for a copy of each other director's keepalived.conf")
-	flags.Var(&c.VirtualAddrs, "address", "virtual addresses, with the ports of their services, as in 10.9.0.100:80 or 10.9.0.100:53/udp")
+	flags.Var(&c.VirtualAddrs, "address", "virtual IPs, with the ports of their services, as in 10.9.0.100:80 or 10.9.0.100:53/udp")
 	flags.Var(&c.Servers, "servers", "real servers; they get a connect check")
 	flags.Var(&c.Peers, "peers", "the other directors; a director without others names itself; a port, as in 10.9.0.3:17946, replaces 7946 on all")
 	flags.StringVar(&c.Interface, "interface", "", "`name` or network of the interface of the clients' LAN (default: auto, on each director the one in the address's network)")

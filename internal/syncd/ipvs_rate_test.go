@@ -111,7 +111,7 @@ func measureRate(t *testing.T, way string, synchronise func(*realLAN)) (r rateRe
 		if l.flowsAt(0) < rateFlows {
 			t.Fatalf("only %d flows were made", l.flowsAt(0))
 		}
-		t.Logf("processor time for each flow: %v", parts)
+		t.Logf("CPU time for each flow: %v", parts)
 		t.Logf("%d flows sent in %v; %d came within %v, %.0f/s; busy %v", rateFlows, sent, r.arrived, r.took, r.perSecond(), r.busy)
 		for i := range 2 {
 			if l.procs[i] != nil {

@@ -20,7 +20,7 @@ import (
 func (l *mixLAN) templateAt(i int) string {
 	rows, _ := l.procRows(i)
 	for key, r := range rows {
-		f := strings.Fields(key) // TCP, client, 0, virtual address, port
+		f := strings.Fields(key) // TCP, client, 0, virtual IP, port
 		if f[1] == "0A610003" && f[2] == "0000" && f[4] == "0051" {
 			return strings.Fields(r.fields)[0]
 		}

@@ -62,7 +62,7 @@ func measureEvents(t *testing.T, n int, every time.Duration, others int) {
 		took[i] = at[c.Key].Sub(sent[i])
 	}
 	slices.Sort(took)
-	t.Logf("%d connections: p50 %v, p99 %v, max %v; %v of processor time each, both nodes and the test",
+	t.Logf("%d connections: p50 %v, p99 %v, max %v; %v of CPU time each, both nodes and the test",
 		next, took[n/2], took[n*99/100], took[n-1], used/time.Duration(next))
 }
 

@@ -91,7 +91,7 @@ groups:
         expr: saru_worst_tick_seconds > saru_lease_seconds / 2 and changes(saru_worst_tick_seconds[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} stalled for over half its lease; give it more processor time or a longer lease"
+          summary: "{{ $labels.instance }} stalled for over half its lease; give it more CPU time or a longer lease"
 
       - alert: SaruLANFault
         expr: saru_lan_troubles > 0
@@ -104,7 +104,7 @@ groups:
         expr: increase(saru_stranger_claims_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Another host claims a virtual address; 'saru status' on {{ $labels.instance }} names it"
+          summary: "Another host claims a virtual IP; 'saru status' on {{ $labels.instance }} names it"
 
       - alert: SaruFilterFlushed
         expr: increase(saru_filter_resets_total[10m]) > 0

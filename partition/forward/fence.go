@@ -134,7 +134,7 @@ func Tidy(needed func(device string, share int) bool) (removed []string, err err
 func loadProgram(code []byte) (fd int, err error) {
 	// A jump's distance has 16 bits.
 	if len(code)/insnSize > math.MaxInt16 {
-		return -1, errors.New("forward: too many virtual addresses for one fence")
+		return -1, errors.New("forward: too many virtual IPs for one fence")
 	}
 	fd, errno := loadProgramWithLog(code, nil)
 	if errno == 0 {

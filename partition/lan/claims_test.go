@@ -130,7 +130,7 @@ func (n *neighbourhood) routerKnows(addr string) bool {
 func (n *neighbourhood) checkNoClaim() {
 	n.Helper()
 	if n.routerKnows(vip.String()) || n.routerKnows(vip6.String()) {
-		n.Errorf("the router has learnt a virtual address:\n%s", n.onRouter("ip neigh"))
+		n.Errorf("the router has learnt a virtual IP:\n%s", n.onRouter("ip neigh"))
 	}
 }
 

@@ -85,7 +85,7 @@ func FuzzParseND(f *testing.F) {
 // An advertisement carries the shared MAC, and is sent from the interface's own MAC. The
 // kernel sends no advertisement itself.
 func TestAdvertisementCarriesSharedMAC(t *testing.T) {
-	t.Run("virtual address", func(t *testing.T) { testSolicitationIsAnswered(t, false, 0x20) })
+	t.Run("virtual IP", func(t *testing.T) { testSolicitationIsAnswered(t, false, 0x20) })
 	t.Run("gateway", func(t *testing.T) { testSolicitationIsAnswered(t, true, 0xa0) })
 }
 

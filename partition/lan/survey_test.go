@@ -56,7 +56,7 @@ func FuzzParseSighting(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		if seen, ok := s.parseSighting(frame); ok && s.isVIP(seen.Addr) {
-			t.Errorf("a virtual address counts as a host: %+v", seen)
+			t.Errorf("a virtual IP counts as a host: %+v", seen)
 		}
 	})
 }

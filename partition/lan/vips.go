@@ -117,7 +117,7 @@ func (l *LAN) replaceSocketFilter(socket *os.File, filterFor func(ifindex int, a
 func checkVIPs(vips []netip.Prefix) error {
 	for _, v := range vips {
 		if !v.IsValid() || v != v.Masked() || v.Addr().Is4In6() {
-			return fmt.Errorf("lan: virtual address %v: use an address or a network", v)
+			return fmt.Errorf("lan: virtual IP %v: use an address or a network", v)
 		}
 	}
 	return nil

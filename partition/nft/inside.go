@@ -217,9 +217,9 @@ func (in *Inside) check(c *Config, d *partition.Divider) error {
 	case len(in.MAC) != 6 || in.MAC[0]&1 != 0 || bytes.Equal(in.MAC, make([]byte, 6)):
 		return fmt.Errorf("nft: inside: shared MAC %q: use a unicast Ethernet address such as 02:00:5e:00:01:ca", in.MAC)
 	case bytes.Equal(in.MAC, c.MAC):
-		return fmt.Errorf("nft: inside: shared MAC %v is that of the virtual addresses: use another", in.MAC)
+		return fmt.Errorf("nft: inside: shared MAC %v is that of the virtual IPs: use another", in.MAC)
 	case !d.IsVIP(in.From):
-		return fmt.Errorf("nft: inside: %v is no virtual address", in.From)
+		return fmt.Errorf("nft: inside: %v is no virtual IP", in.From)
 	}
 	ifi, err := net.InterfaceByName(in.Interface)
 	if err != nil {

@@ -73,7 +73,7 @@ func policyObstacle(ch *nftables.Chain, nat bool) (o Obstacle, is bool) {
 	}
 	switch {
 	case nftable.HasHook(ch, nftables.ChainHookInput):
-		return Obstacle{describeChain(ch), "its policy is drop: it must accept what goes to the virtual addresses, as if this host itself served them"}, true
+		return Obstacle{describeChain(ch), "its policy is drop: it must accept what goes to the virtual IPs, as if this host itself served them"}, true
 	case nftable.HasHook(ch, nftables.ChainHookForward) && nat:
 		return Obstacle{describeChain(ch), "its policy is drop: it must accept what real servers send, and what goes to them"}, true
 	}

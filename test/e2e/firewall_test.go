@@ -96,7 +96,7 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 			}
 			awaitResult(d1, "so far so good.*all real servers pass")
 			start(d2, "iptables")
-			awaitResult(d2, "passed: connections to the virtual address are answered through")
+			awaitResult(d2, "passed: connections to the virtual IP are answered through")
 			f.eventually("the cluster is healthy", func() error {
 				_, err := d1.Run(t.Context(), strings.Fields(saru+" health")...)
 				return err

@@ -48,7 +48,7 @@ func Remedy(kind string, addresses int) string {
 		_, limit := readConntrackUsage()
 		return fmt.Sprintf("set the sysctl net.netfilter.nf_conntrack_max=%d", 2*max(limit, 1<<15))
 	case CPUTime:
-		return "its processor is busy or throttled, or the machine was paused; give checkd more processor time, or use longer intervals or cheaper patterns"
+		return "its CPU is busy or throttled, or the machine was paused; give checkd more CPU time, or use longer intervals or cheaper patterns"
 	case FileDescriptors:
 		return fmt.Sprintf("set LimitNOFILE=%d in checkd's unit, and see that the sysctl fs.file-max is larger", max(2*readDescriptorLimit(), 1<<19))
 	case LocalPorts:

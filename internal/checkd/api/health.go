@@ -41,7 +41,7 @@ func JudgeHealth(s *Summary, problems []string) (h Health) {
 	addSample(Degraded, "all real servers fail their checks, but stay in use, for", s.SuspectServices)
 	addSample(Degraded, "the fallback server has the clients of", s.FallbackServices)
 	addSample(Degraded, "down:", s.DownServers)
-	addSample(Degraded, "no answer for the virtual address from", s.MisconfiguredServers)
+	addSample(Degraded, "no answer for the virtual IP from", s.MisconfiguredServers)
 	addSample(Degraded, "drained:", s.DrainedServers)
 	addSample(Degraded, "only other directors reach", s.MissedServers)
 	for _, problem := range printable.Abbreviate(problems) {

@@ -24,7 +24,7 @@ func (b *builder) refuseKeysInvalidForPathCheck(f *Check) {
 // buildPathTargetCheck applies a path check to a server, or remarks why it cannot and returns nil.
 func (b *builder) buildPathTargetCheck(at FileLine, c *definedCheck, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
 	if server.Forward == health.NAT {
-		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual address", c.Name)
+		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual IP", c.Name)
 		return nil, nil
 	}
 	addr := id.Addr.Addr()
@@ -37,7 +37,7 @@ func (b *builder) buildPathTargetCheck(at FileLine, c *definedCheck, server heal
 	virtual := health.ServiceID{Protocol: cmp.Or(id.Protocol, "tcp"), Addr: netip.AddrPortFrom(addr, cmp.Or(c.section.Port, id.Addr.Port())), IPv6: id.IPv6}
 	switch {
 	case !addr.IsValid():
-		b.Remarkf(at, "check %q leaves out services of a firewall mark; give it their virtual address as address", c.Name)
+		b.Remarkf(at, "check %q leaves out services of a firewall mark; give it their virtual IP as address", c.Name)
 		return nil, nil
 	case addr.Is6() != id.IPv6:
 		return nil, fmt.Errorf("the address of check %q and its service differ in address family; use a check for each family", c.Name)

@@ -33,7 +33,7 @@ func FRR(ownAS uint32) string {
 // Both preferences are above 240, which a direct protocol of the operator has by default.
 const birdFormat = `# Exports the addresses of saru's mode routed. Include this file in bird.conf, which also needs:
 #
-#   router id OWN-ADDRESS;   # by default it may be a virtual address, which all directors have
+#   router id OWN-ADDRESS;   # by default it may be a virtual IP, which all directors have
 #   protocol device {}
 #   protocol bfd { interface "*" { interval 100 ms; multiplier 3; }; }
 #
@@ -93,7 +93,7 @@ const frrFormat = `! Exports the addresses of saru's mode routed. Add these line
 ! External peers need a route-map "out" that permits these routes, or "no bgp ebgp-requires-policy".
 ! Without BFD, a dead director gets packets until the hold time ends. With graceful restart, the
 ! router keeps its route. The router needs BFD too, and must spread flows over equal paths (ECMP).
-! Without a router-id, FRR may take a virtual address, which all directors have.
+! Without a router-id, FRR may take a virtual IP, which all directors have.
 ! Do not put the addresses on lo as well: FRR would export none of them.
 route-map saru permit 10
  match interface %s

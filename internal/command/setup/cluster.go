@@ -162,7 +162,7 @@ func (cs *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error
 		return blame(config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err), askPeers)
 	}
 	if i := slices.IndexFunc(cs.directors, cs.isVirtualAddr); i >= 0 {
-		return blame(config.Invalidf("%v is named both as a virtual address and as a director; give the clients an address that no machine has", cs.directors[i]), askAddress, askPeers)
+		return blame(config.Invalidf("%v is named both as a virtual IP and as a director; give the clients an address that no machine has", cs.directors[i]), askAddress, askPeers)
 	}
 	if !slices.ContainsFunc(cs.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(cs.directors, a.Addr()) }) {
 		own, found := cs.chooseOwnAddress()

@@ -13,12 +13,12 @@ func TestWrongAnswerIsAskedAgainAndTheOthersAreKept(t *testing.T) {
 	must(t, err)
 	for answers, message := range map[string]string{
 		"10.9.0.1000:80\n" + address + servers + peers:             "not an IP address",
-		"\n" + address + servers + peers:                           "name the virtual address",
+		"\n" + address + servers + peers:                           "name the virtual IP",
 		"10.9.0.100\n" + servers + address + peers:                 "needs the service's port",
 		address + "10.9.0.2.1\n" + servers + peers:                 "10.9.0.2.1",
 		address + servers + "wnedy\n10.9.0.300\n\n" + peers:        "10.9.0.300",
 		"10.8.0.100:80\n" + servers + peers + "wlan\n\n" + address: `no interface "wlan"`,
-		address + servers + "10.9.0.100\n" + "\n" + peers:          "both as a virtual address",
+		address + servers + "10.9.0.100\n" + "\n" + peers:          "both as a virtual IP",
 	} {
 		var out strings.Builder
 		got, _, err := GenerateFiles(t.Context(), newMachine(nil), Request{}, &Dialog{In: bufio.NewReader(strings.NewReader(answers)), Out: &out}, "/")

@@ -122,7 +122,7 @@ func judgeFirstRequest(st *api.Status, services []checkdapi.Service, directors i
 	case countActiveDirectors(st) < directors:
 		r.text = fmt.Sprintf("not finished: only %d of %d directors take part; see 'saru status'", countActiveDirectors(st), directors)
 	case len(e.answered) > 0 && !e.hasUntested:
-		r.text, r.isFinal = fmt.Sprintf("passed: connections to the virtual address are answered through %s%s", printable.JoinAbbreviated(e.answered), servers), true
+		r.text, r.isFinal = fmt.Sprintf("passed: connections to the virtual IP are answered through %s%s", printable.JoinAbbreviated(e.answered), servers), true
 	case len(st.Members) == 1 && st.Share.Route == nil:
 		r.text, r.isFinal = "so far so good: this director takes the clients"+servers+
 			". No request has gone through it yet, because that test needs a second director", true

@@ -21,7 +21,7 @@ func TestFirstRequestPassesOnlyOnEvidence(t *testing.T) {
 		want    string
 		isFinal bool
 	}{
-		"both are answered":        {func(*state) {}, "passed: connections to the virtual address are answered through d1, d2", true},
+		"both are answered":        {func(*state) {}, "passed: connections to the virtual IP are answered through d1, d2", true},
 		"one is not probed":        {func(s *state) { s.Members[1].ProbeStatus.Result = "not tried" }, "not complete", false},
 		"no TCP service":           {func(s *state) { s.Members[1].ProbeStatus.Result = api.ProbeResultReached }, "not complete", true},
 		"one is not answered":      {func(s *state) { s.Members[1].ProbeStatus.Result = "not answered" }, "FAILED: d2: ", false},

@@ -51,7 +51,7 @@ func (cs *clusterSpec) checkFullNATFlag() error {
 				lan, isNear := longestPrefixMatch(cs.ownAddrs, server)
 				isSource := func(v virtualAddr) bool { return v.device == lan.device && v.Is4() == server.Is4() }
 				if isNear && !cs.isOwnAddr(server) && !slices.ContainsFunc(s.addrs, isSource) {
-					return blame(config.Invalidf("--full_nat: %v is on %s, where its replies need a virtual address too; name all with --address, and add a free one of %v without a port",
+					return blame(config.Invalidf("--full_nat: %v is on %s, where its replies need a virtual IP too; name all with --address, and add a free one of %v without a port",
 						server, lan.device, lan.Masked()), askAddress)
 				}
 			}

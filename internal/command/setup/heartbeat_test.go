@@ -81,7 +81,7 @@ func TestHAConfWithoutNodesIsNamed(t *testing.T) {
 
 func TestUnusableHeartbeatFilesGetATrueMessage(t *testing.T) {
 	for _, c := range [][3]string{
-		{"", "# nothing\n", "haresources has no virtual address"},
+		{"", "# nothing\n", "haresources has no virtual IP"},
 		{"include ha.cf", "walter 10.9.0.100", "ha.cf:3: more than 64 files"},
 		{"", "walter 10.9.0.100/33", "haresources:1: "},
 		{"", "walter 10.9.0.100/24/eth0/10.9.0", "haresources:1: "},

@@ -30,7 +30,7 @@ func TestHugeOldConfigurationIsRefusedInOneLine(t *testing.T) {
 		{"ha.cf", withComments, "ha.cf:5: the files of heartbeat have more than 2,000,000 lines"},
 		{"ha.cf", heartbeatFiles("", address+strings.Repeat(" ldirectord::www.cf", 100)), "more than 64 files"},
 		{"ha.cf", heartbeatFiles(repeatWithAddrs("ping 10.8.%\n", 1001), address), "more than 1,000 hosts"},
-		{"l.cf", fakeDisk{"l.cf": "virtual=10.8.0.1:80\n\treal=10.9.0.7:80 gate\n" + repeatWithAddrs("virtual=10.7.%:80\n\tchecktype=on\n", 16<<10)}, "more than 16,384 virtual addresses"},
+		{"l.cf", fakeDisk{"l.cf": "virtual=10.8.0.1:80\n\treal=10.9.0.7:80 gate\n" + repeatWithAddrs("virtual=10.7.%:80\n\tchecktype=on\n", 16<<10)}, "more than 16,384 virtual IPs"},
 	} {
 		_, _, err := GenerateFiles(t.Context(), newMachine(c.disk), Request{ConvertFrom: c.from, Peers: ListFlag{"wendy"}}, nil, "/")
 		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "\n") {

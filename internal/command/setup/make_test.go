@@ -174,7 +174,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "}\nvirtual_ipaddress_excluded {\nfe80::1/64\n2001:db8::1", 1)}, r: flood, want: []string{
 			`["10.9.0.100", "2001:db8::1"]`, "k:19: TO DO: fe80::1 is not taken",
 		}},
-		"network of the virtual address alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: flood, want: []string{
+		"network of the virtual IP alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: flood, want: []string{
 			"route to 203.0.113.0/28", "!route to 10.9",
 		}},
 		"check from this director": {disk: fakeDisk{"k": vrrp + strings.Replace(virtualServer, "}", "TCP_CHECK {\nbindto 10.9.0.2\n}\n}", 1)}, r: k, want: []string{
@@ -241,7 +241,7 @@ func TestGenerateFilesErrorsNameTheRemedy(t *testing.T) {
 	}{
 		{fakeDisk{"/etc/ha.d/ha.cf": ""}, Request{}, "--from /etc/ha.d/ha.cf"},
 		{nil, Request{ConvertFrom: "nothing"}, "name a keepalived.conf"},
-		{nil, Request{ConvertFrom: fromKernelTable}, "has no virtual address"},
+		{nil, Request{ConvertFrom: fromKernelTable}, "has no virtual IP"},
 		{fakeDisk{"k": formatInstance("A", "VIP")}, Request{ConvertFrom: "k"}, `k:5: "VIP" is not taken`},
 		{nil, Request{VirtualAddrs: vip}, "--peers"},
 		{nil, Request{VirtualAddrs: vip, Peers: ListFlag{"wnedy"}}, `"wnedy" is not`},

@@ -69,7 +69,7 @@ func (cs *clusterSpec) noteCallsFromVirtualAddrs() {
 	if cs.isRouted() {
 		remedy = "let it use the director's own address"
 	}
-	cs.addRemarkf(saruFileName, "outgoing connections from a virtual address can fail, because their answers may reach another director; if a program binds them to it, as a mail server may, %s", remedy)
+	cs.addRemarkf(saruFileName, "outgoing connections from a virtual IP can fail, because their answers may reach another director; if a program binds them to it, as a mail server may, %s", remedy)
 }
 
 // chooseLANMode chooses the mode in which all directors serve, unless --mode or the old
@@ -138,7 +138,7 @@ func (cs *clusterSpec) findSingleOwnerNeeds() {
 	// With --target ipvs another program fills IPVS, so there are real servers.
 	if !hasServices && !cs.hadAllDirectorsServing && (cs.Target == "" || cs.Target == targetLocal) {
 		cs.needSingleOwner(cs.groups[0].at, "there are no real servers, so the directors answer clients themselves",
-			"the programs of all directors get clients at once, and no packets are routed through a virtual address")
+			"the programs of all directors get clients at once, and no packets are routed through a virtual IP")
 	}
 	gateway := cs.NATGateway
 	// A guess must not choose the mode. Only the line of the released guides for heartbeat relies on one.
@@ -204,7 +204,7 @@ func (cs *clusterSpec) findNeedsOfAddrs(gateway string) {
 					"an address without a virtual service is no gateway, and may lead to any director")
 			}
 			if cs.lacksRouteTo(v) {
-				cs.needSingleOwner(v.at, "only the owner of "+v.String()+" has a route to its network", "a virtual address brings no route")
+				cs.needSingleOwner(v.at, "only the owner of "+v.String()+" has a route to its network", "a virtual IP brings no route")
 			}
 		}
 	}

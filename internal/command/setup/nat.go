@@ -33,7 +33,7 @@ func (cs *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 		if cs.NATGateway == "" {
 			cs.NATGateway = askForGateway(d)
 		} else if len(cs.groups) > 0 {
-			cs.Remarkf(cs.groups[0].at, "%s is taken for the real servers' gateway, so all directors answer at it, and nothing is routed through the other virtual addresses; "+
+			cs.Remarkf(cs.groups[0].at, "%s is taken for the real servers' gateway, so all directors answer at it, and nothing is routed through the other virtual IPs; "+
 				"if it leads to a program on the owner, or hosts use such a route, add --mode single --force", cs.NATGateway)
 		}
 		if cs.NATGateway == "" {

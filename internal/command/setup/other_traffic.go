@@ -25,7 +25,7 @@ func (cs *clusterSpec) planCallsOfLocalServers(m *Machine, dir string) {
 	if cs.Target != targetLocal || cs.isLocalOnOwner() || cs.isRouted() {
 		return
 	}
-	const limit = "a director's calls of a virtual address reach only its own server, even if that is down; "
+	const limit = "a director's calls of a virtual IP reach only its own server, even if that is down; "
 	switch {
 	case !cs.isSingle():
 		cs.addRemarkf(saruFileName, limit+"if they must fail over, as a kubelet's, use --mode single")
@@ -36,7 +36,7 @@ func (cs *clusterSpec) planCallsOfLocalServers(m *Machine, dir string) {
 		cs.addRemarkf(saruFileName, limit+`share.local = "owner" would need a kernel with CONFIG_NF_TABLES_ARP`)
 	default:
 		cs.keepsAddrsOffStandbys = true
-		cs.addRemarkf(saruFileName, "only the owner has the virtual addresses, so a server that binds to one needs the sysctl ip_nonlocal_bind = 1")
+		cs.addRemarkf(saruFileName, "only the owner has the virtual IPs, so a server that binds to one needs the sysctl ip_nonlocal_bind = 1")
 	}
 }
 

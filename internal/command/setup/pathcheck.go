@@ -29,7 +29,7 @@ func (cs *clusterSpec) addPathCheck() {
 		}
 	}
 	if cs.checkdConfig.AddPathCheck() && cs.isConversion() {
-		cs.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
+		cs.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual IP or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
 }

@@ -77,12 +77,12 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	}
 	asksForService := len(s.virtualAddrs)+len(s.groups)+len(r.VirtualAddrs) == 0
 	if asksForService {
-		d.askList(askAddress, &r.VirtualAddrs, "Virtual addresses with ports, such as 10.9.0.100:80")
+		d.askList(askAddress, &r.VirtualAddrs, "Virtual IPs with ports, such as 10.9.0.100:80")
 		if len(r.VirtualAddrs) == 0 {
 			if r.ConvertFrom != "" && r.ConvertFrom != valueNone {
-				return nil, blame(config.Invalidf("%s has no virtual address; name it with --address%s", cmp.Or(s.addrsFile, r.ConvertFrom), s.listTasks()), askAddress)
+				return nil, blame(config.Invalidf("%s has no virtual IP; name it with --address%s", cmp.Or(s.addrsFile, r.ConvertFrom), s.listTasks()), askAddress)
 			}
-			return nil, blame(config.Invalidf("name the virtual address, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf")), askAddress)
+			return nil, blame(config.Invalidf("name the virtual IP, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf")), askAddress)
 		}
 	}
 	if !asksForService {
@@ -111,7 +111,7 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 		return nil, blame(config.Invalidf("name the other directors by IPv4, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address"), askPeers)
 	}
 	if len(r.VirtualAddrs) == 0 && len(s.virtualAddrs) > maxNetworkLines {
-		return nil, config.Invalidf("%s has more than %s virtual addresses; divide it between clusters", r.ConvertFrom, input.FormatCount(maxNetworkLines))
+		return nil, config.Invalidf("%s has more than %s virtual IPs; divide it between clusters", r.ConvertFrom, input.FormatCount(maxNetworkLines))
 	}
 	return s, nil
 }

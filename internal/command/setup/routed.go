@@ -100,7 +100,7 @@ func (cs *clusterSpec) buildRoutedShare() error {
 		return config.Invalidf("no router forwards to a link-local address; name another one with --address")
 	}
 	if len(s.addrs) == 0 {
-		return config.Invalidf("%s has no virtual address that can be routed; name one with --address", cs.ConvertFrom)
+		return config.Invalidf("%s has no virtual IP that can be routed; name one with --address", cs.ConvertFrom)
 	}
 	if len(onLAN) > 0 {
 		cs.addRemarkf(saruFileName, "%v is in a network of this director, whose hosts ask for it by ARP and use no route; unless a cloud routes it, take an address outside, or another mode", onLAN[0])
@@ -170,7 +170,7 @@ func (cs *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, error) {
 	for _, peer := range cs.directors {
 		switch a := m.findSource(peer); {
 		case cs.isVirtualAddr(a):
-			err = config.Invalidf("this director reaches the others from %v, which is named as a virtual address; give clients another one, or name all directors with --peers, this one too", a)
+			err = config.Invalidf("this director reaches the others from %v, which is named as a virtual IP; give clients another one, or name all directors with --peers, this one too", a)
 		case a.Is4():
 			return a, nil
 		}

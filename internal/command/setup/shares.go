@@ -68,7 +68,7 @@ func (cs *clusterSpec) buildShares(d *Dialog) error {
 	}
 	if len(unshared) > 0 {
 		slices.SortFunc(unshared, netip.Addr.Compare)
-		cs.addRemarkf(saruFileName, "there are services, but no virtual addresses, at %s; add those that the directors share",
+		cs.addRemarkf(saruFileName, "there are services, but no virtual IPs, at %s; add those that the directors share",
 			printable.JoinAbbreviated(printable.Strings(slices.Compact(unshared))))
 	}
 	switch {
@@ -164,7 +164,7 @@ func (cs *clusterSpec) buildSharesByInterface(d *Dialog) error {
 			return err
 		}
 		if cs.lacksRouteTo(v) {
-			cs.addTaskf(v.at, "a virtual address brings no route to %v; let each director run 'ip route add %[1]v dev %s' at boot", v.network(), v.device)
+			cs.addTaskf(v.at, "a virtual IP brings no route to %v; let each director run 'ip route add %[1]v dev %s' at boot", v.network(), v.device)
 		}
 		i := slices.IndexFunc(cs.shares, func(s *shareSpec) bool { return s.device == v.device })
 		if i < 0 {
@@ -174,9 +174,9 @@ func (cs *clusterSpec) buildSharesByInterface(d *Dialog) error {
 	}
 	switch {
 	case len(cs.shares) == 0 && in != nil:
-		return config.Invalidf("the real servers' gateway is the only virtual address; name the clients' with --address")
+		return config.Invalidf("the real servers' gateway is the only virtual IP; name the clients' with --address")
 	case len(cs.shares) == 0:
-		return config.Invalidf("%s has no virtual address; name it with --address, or use --mode single", cs.ConvertFrom)
+		return config.Invalidf("%s has no virtual IP; name it with --address, or use --mode single", cs.ConvertFrom)
 	}
 	if err := cs.attachNATInside(in); err != nil {
 		return err

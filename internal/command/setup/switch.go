@@ -101,7 +101,7 @@ func (c *Command) printSwitchSteps(shares []*settings.Share) (includesStart bool
 	case first.OwnerNetwork != nil:
 		c.printLabelled("to switch", "stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first. Clients wait for one lease and 2 s")
 	case !first.Mode.IsRouted():
-		c.printLabelled("to switch", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
+		c.printLabelled("to switch", "leave the virtual IPs where keepalived or heartbeat serves them; stopping it removes them")
 	}
 	killsKeepalived := includesStart && first.OwnerNetwork != nil
 	switch {

@@ -40,12 +40,12 @@ func (cs *clusterSpec) remarkOnRepeats() {
 		switch scripts := s.listMasterScripts(); {
 		case !cs.isSingle() || len(scripts) == 0:
 		case s.repeatsMasterScripts():
-			cs.Remarkf(scripts[0].at, "the owner runs this script again after a split, and now also every %s, by share.notify.repeat", repeatInterval)
+			cs.Remarkf(scripts[0].at, "the owner runs this script again after a split brain, and now also every %s, by share.notify.repeat", repeatInterval)
 		case slices.ContainsFunc(scripts, func(c roleScript) bool { return c.isRepeatable }):
 			cs.addTaskf(scripts[0].at, "notify_master_rx_lower_pri is not taken, because saru would repeat each notify_master of this share; "+
 				"if that does no harm, set share.notify.repeat = %q", repeatInterval)
 		case cs.hasUnicastPeers:
-			cs.Remarkf(scripts[0].at, "if this script claims a floating address, set share.notify.repeat = %q, so that the owner claims it again after a split", repeatInterval)
+			cs.Remarkf(scripts[0].at, "if this script claims a floating address, set share.notify.repeat = %q, so that the owner claims it again after a split brain", repeatInterval)
 		}
 	}
 }

@@ -13,13 +13,13 @@ type Source uint8
 const (
 	SourceReload             Source = iota + 1 // The last reload was refused.
 	SourceFile                                 // The next start would refuse the files on disk.
-	SourceAddressConflict                      // Another host claims a virtual address.
+	SourceAddressConflict                      // Another host claims a virtual IP.
 	SourceRejectedPeer                         // A sender's heartbeats are rejected.
 	SourceDivision                             // The division cannot follow the services in IPVS.
 	SourceMetrics                              // The port of the metrics cannot be opened.
 	SourceRealtimePriority                     // The daemon has no real-time priority.
 	SourceVoters                               // Nodes of cluster.voters are not heard.
-	SourceARP                                  // Requests for a virtual address get no reply.
+	SourceARP                                  // Requests for a virtual IP get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
 	SourceDuplicates                           // Flooded frames arrive twice.
@@ -55,14 +55,14 @@ const (
 	SourceFilterReplacements                   // Another program keeps changing the filter.
 	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.
 	SourceProbedServices                       // Probes of some services fail, and no director is to blame.
-	SourceInterface                            // A virtual address belongs to the network of another interface.
+	SourceInterface                            // A virtual IP belongs to the network of another interface.
 	SourceForeignDirector                      // A director of cluster.join has another key, cluster.name or share.id.
 	SourceForeignCluster                       // This director stays out, because a foreign cluster serves the share.
 	SourceRouters                              // The clients' packets do not follow this director's route, in mode routed.
 	SourceBGPSession                           // The routing daemon has no session, in mode routed.
 	SourceHandshakes                           // Clients' handshakes arrive, and are not completed.
 	SourceFastPath                             // The fast path is configured, and does not work everywhere.
-	SourceLateTicks                            // The daemon gets too little processor time.
+	SourceLateTicks                            // The daemon gets too little CPU time.
 	SourceFilter                               // A reading of the filter shows that it may drop clients' packets.
 
 	sourceCount

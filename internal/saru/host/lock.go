@@ -11,7 +11,7 @@ import (
 // the network namespace. The kernel frees it when the process ends.
 var lockAddr = &net.UnixAddr{Net: "unixgram", Name: "@saru-director"}
 
-var errSecondSaru = errors.New("another saru serves virtual addresses on this machine, and a second one would remove them; " +
+var errSecondSaru = errors.New("another saru serves virtual IPs on this machine, and a second one would remove them; " +
 	"stop it first, or run this one on another machine or in a network namespace of its own")
 
 // Lock keeps any further saru from starting in this network namespace, until unlock is called. A saru

@@ -190,7 +190,7 @@ type strayVIPCheck struct {
 	isLocalOnOwner bool
 }
 
-func (s *strayVIPCheck) String() string { return "virtual addresses of " + s.lan.String() }
+func (s *strayVIPCheck) String() string { return "virtual IPs of " + s.lan.String() }
 
 // AreChangesReported implements desired.ReportedObject.
 func (s *strayVIPCheck) AreChangesReported() bool { return true }

@@ -209,7 +209,7 @@ func (m *Mode) warnOfFirewallAndLargeNetworks() {
 	}
 	for _, v := range tooLarge {
 		m.Log.Warn("a virtual network on the LAN is too large to be announced when the master changes; "+
-			"use a smaller one, or one outside of the LAN's subnet with a route via a single virtual address", "network", v)
+			"use a smaller one, or one outside of the LAN's subnet with a route via a single virtual IP", "network", v)
 	}
 }
 

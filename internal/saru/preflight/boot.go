@@ -31,7 +31,7 @@ func adviseNonlocalBind(l *checklist.List, shares []*settings.Share) {
 	}
 	needed = slices.DeleteFunc(needed, func(key string) bool { return sysctl.Value(strings.ReplaceAll(key, ".", "/")) != "0" })
 	if len(needed) > 0 {
-		l.Notef("servers", "one that binds to a virtual address may start before it is there: put %s=1 into /etc/sysctl.d", strings.Join(needed, "=1 and "))
+		l.Notef("servers", "one that binds to a virtual IP may start before it is there: put %s=1 into /etc/sysctl.d", strings.Join(needed, "=1 and "))
 	}
 }
 
@@ -53,6 +53,6 @@ func noteSavedTables(l *checklist.List, file string) {
 	}
 	slices.Sort(names)
 	// The script has no space, at which the line could be wrapped.
-	l.Notef("firewall", `%s has a copy of saru's tables, which blocks the virtual addresses without saru, and may not load before their `+
+	l.Notef("firewall", `%s has a copy of saru's tables, which blocks the virtual IPs without saru, and may not load before their `+
 		`interface exists; remove the copy with: sed -Ei '/^table\s\w+\s(%s)\s\{$/,/^\}/d' %[1]s`, file, strings.Join(slices.Compact(names), "|"))
 }

@@ -9,8 +9,8 @@ import "saru/internal/saru/settings"
 func DescribeGatewayLimits(shares []*settings.Share) string {
 	for _, s := range shares {
 		if s.RealServerSide != nil && !s.Mode.HasSingleOwner() {
-			return "while all directors serve NAT, routes through a virtual address fail, and so do port forwards (DNAT) and routed connections " +
-				"to a server's port that a service uses too; other port forwards need the first virtual address, " +
+			return "while all directors serve NAT, routes through a virtual IP fail, and so do port forwards (DNAT) and routed connections " +
+				"to a server's port that a service uses too; other port forwards need the first virtual IP, " +
 				"and other routed connections a director's own address and no stateful or masquerading rule; " +
 				"if you need more, run 'saru init' with --mode single --force"
 		}

@@ -30,7 +30,7 @@ func (d *daemonSet) warnOfServicesUnderNAT(l *checklist.List) {
 				continue
 			}
 			if id.Protocol == "tcp" && id.Addr.Port() == ftpPort {
-				warnOnce("FTP logins at %s hang after a failover or a drain if ip_vs_ftp has rewritten their commands; let the servers name the virtual address, and use a firewall mark", id.Label())
+				warnOnce("FTP logins at %s hang after a failover or a drain if ip_vs_ftp has rewritten their commands; let the servers name the virtual IP, and use a firewall mark", id.Label())
 			}
 			if !s.Mode.HasSingleOwner() && s.RealServerSide == nil {
 				warnOnce("all directors serve %s without a shared gateway, so each start or drain ends connections; run 'saru init' with --full_nat or --gateway", id.Label())

@@ -37,7 +37,7 @@ func (m *Mode) serveFitAtVIPs(ctx context.Context) error {
 			}
 			err := listener.Set(vips)
 			if err != nil && !hasFailed {
-				m.Log.Warn("/fit does not answer at all virtual addresses", "err", err)
+				m.Log.Warn("/fit does not answer at all virtual IPs", "err", err)
 			}
 			hasFailed = err != nil
 			if !task.AwaitNextPeriod(ctx, time.Second) {

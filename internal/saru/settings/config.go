@@ -269,7 +269,7 @@ func checkNoRealServerSideConflict(a, b *Share) error {
 		for _, n := range in.Networks {
 			for _, v := range other.VIPs {
 				if n.Overlaps(v) {
-					return config.Invalidf("share.inside.networks = %q of share %d: the virtual address %s of share %d is in it", n, pair[0].ID, VIPText(v), other.ID)
+					return config.Invalidf("share.inside.networks = %q of share %d: the virtual IP %s of share %d is in it", n, pair[0].ID, VIPText(v), other.ID)
 				}
 			}
 		}

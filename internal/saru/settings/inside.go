@@ -23,13 +23,13 @@ func (f *File) validateRealServerSide(s *Share) (err error) {
 	out := &RealServerSide{Interface: in.Interface}
 	switch {
 	case s.OnlyElects():
-		return config.Invalidf("share.inside: LVS-NAT needs a virtual address; name share.addresses, or remove the section")
+		return config.Invalidf("share.inside: LVS-NAT needs a virtual IP; name share.addresses, or remove the section")
 	case !s.HasShare():
 		return config.Invalidf("share.inside: there is no share; name share.addresses, or remove the section")
 	case !s.UsesIPVS:
 		return config.Invalidf("share.inside: LVS-NAT needs share.target = \"ipvs\"; remove the section, or change the target")
 	case s.HashedField&(partition.DstAddr|partition.DstPort) != 0:
-		return config.Invalidf("share.sense = %q: a real server's reply does not show the virtual address and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.HashedField)
+		return config.Invalidf("share.sense = %q: a real server's reply does not show the virtual IP and port; with share.inside use \"src-port\", \"src-addr\" or both", f.Share.HashedField)
 	}
 	ifi, err := s.validateInterface("share.inside.interface", in.Interface)
 	if err == nil {
@@ -62,13 +62,13 @@ func (f *File) validateRealServerSide(s *Share) (err error) {
 		}
 		for _, v := range s.VIPs {
 			if n.Overlaps(v) {
-				return config.Invalidf("share.inside.networks = %q: the virtual address %s is in it; real servers and virtual addresses must not share a network", t, VIPText(v))
+				return config.Invalidf("share.inside.networks = %q: the virtual IP %s is in it; real servers and virtual IPs must not share a network", t, VIPText(v))
 			}
 		}
 		out.Networks = append(out.Networks, n)
 	}
 	if slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(out.GatewayAddr) }) {
-		return config.Invalidf("share.inside.address = %q is a virtual address of the share, too; use another", in.Address)
+		return config.Invalidf("share.inside.address = %q is a virtual IP of the share, too; use another", in.Address)
 	}
 	if !slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.IsSingleIP() && v.Addr().Is4() == out.GatewayAddr.Is4() }) {
 		return config.Invalidf("share.inside.address = %q: share.addresses has no single address of its family", in.Address)

@@ -70,7 +70,7 @@ func (r InterfaceRef) explainAbsence() error {
 	case r.Value != InterfaceAuto:
 		return config.NotReadyf("%s = %q: no interface of this machine has an address of its own in this network; add one, or give the interface's name", r.Key, r.Value)
 	case len(r.Addrs) == 0:
-		return config.Invalidf("%s = %q: there is no virtual address to find the interface from; %s", r.Key, r.Value, remedy)
+		return config.Invalidf("%s = %q: there is no virtual IP to find the interface from; %s", r.Key, r.Value, remedy)
 	}
 	return config.NotReadyf("%s = %q: no network of this machine contains %s; if none will, %s", r.Key, r.Value, printable.JoinAbbreviated(printable.Strings(r.Addrs)), remedy)
 }

@@ -48,7 +48,7 @@ func TestUnusableInterfacesAndKeysWithoutAddressAreRefused(t *testing.T) {
 		"interface = 'lo'":                     "",
 		"interface = 'a b'":                    "not the name of an interface",
 		"target = 'local'; probe_ports = [80]": "no address to probe",
-		"inside.interface = 'none1'":           "needs a virtual address",
+		"inside.interface = 'none1'":           "needs a virtual IP",
 	} {
 		_, err := loadSingleShare(t, "local = 'owner'; "+keys)
 		if (err == nil) != (want == "") || err != nil && (config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), want)) {

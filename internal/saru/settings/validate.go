@@ -273,7 +273,7 @@ func (f *File) validateControl(s *Share) error {
 	}
 	at, err := netip.ParseAddrPort(s.MetricsAddr)
 	if err == nil && s.IsVIP(at.Addr()) {
-		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.MetricsAddr)
+		return config.Invalidf("control.metrics = %q: is a virtual IP, which clients reach on any director; use this node's own", s.MetricsAddr)
 	}
 	if err == nil && s.HasRoutes() && !s.ElectsOwner() && !at.Addr().IsLoopback() {
 		s.FitPort = at.Port()

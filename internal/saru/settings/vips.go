@@ -91,7 +91,7 @@ func checkNoOwnAddressInVIPNetworks(key string, vips []netip.Prefix) error {
 	for _, a := range all {
 		for _, v := range vips {
 			if !v.IsSingleIP() && v.Contains(a) && !routed[a] {
-				return config.Invalidf("%s = %q: this machine's own address %v is in the network; use one that holds virtual addresses only", key, v, a)
+				return config.Invalidf("%s = %q: this machine's own address %v is in the network; use one that holds virtual IPs only", key, v, a)
 			}
 		}
 	}

@@ -263,11 +263,11 @@ func TestLegacyRecordsOfUnknownServicesAreRefused(t *testing.T) {
 			change func(*conntable.Connection)
 			taken  bool
 		}{
-			"real server":     {func(c *conntable.Connection) { c.Dest = other }, false},
-			"virtual address": {func(c *conntable.Connection) { c.Virtual = other }, false},
-			"mark":            {func(c *conntable.Connection) { c.Virtual = other; c.FWMark = 6 }, false},
-			"method":          {func(c *conntable.Connection) { c.Flags |= 7 }, false},
-			"marked service":  {func(c *conntable.Connection) { c.Virtual = other; c.FWMark = 5 }, true},
+			"real server":    {func(c *conntable.Connection) { c.Dest = other }, false},
+			"virtual IP":     {func(c *conntable.Connection) { c.Virtual = other }, false},
+			"mark":           {func(c *conntable.Connection) { c.Virtual = other; c.FWMark = 6 }, false},
+			"method":         {func(c *conntable.Connection) { c.Flags |= 7 }, false},
+			"marked service": {func(c *conntable.Connection) { c.Virtual = other; c.FWMark = 5 }, true},
 			"marked template": {func(c *conntable.Connection) {
 				c.Protocol, c.Template, c.State = 0, true, 0
 				c.Virtual = netip.MustParseAddrPort("0.0.0.5:0")

@@ -68,7 +68,7 @@ type Entry struct {
 // it is kept outside IPVS.
 var CommonLimitations = []string{
 	"FTP through LVS-NAT: conntrack holds a control connection's sequence offsets, so it outlives its director only " +
-		"if the virtual address has as many digits as the real server's",
+		"if the virtual IP has as many digits as the real server's",
 }
 
 // Stats holds a Kernel's health and counters.

@@ -244,7 +244,7 @@ func TestSwitchFaultAffectingAllDirectorsMovesNoShare(t *testing.T) {
 	for _, c := range []struct{ name, hook, match, wantText string }{
 		{"no flooding", "egress", "ether daddr 02:00:5e:00:01:01", "probably the switch does not flood"},
 		{"routed to none", "egress", "ether daddr 02:00:5e:00:01:01 ip ttl 63", "are not answered there (IPv4 through the router)"},
-		{"ARP inspection", "ingress", "arp saddr ip 10.9.0.100", "probably requests for a virtual address get no answer"},
+		{"ARP inspection", "ingress", "arp saddr ip 10.9.0.100", "probably requests for a virtual IP get no answer"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -98,7 +98,7 @@ var testSegments = []testSegment{
 	{"syncd", "10.9.0.4:1005", "10.9.0.2:8849", segmentSYN, true},
 	{"checkd", "10.9.0.4:1006", "10.9.0.2:7944", segmentSYN, true},
 	{"metrics", "10.9.0.50:1007", "10.9.0.2:9647", segmentSYN, true},
-	{"another port of a virtual address", "10.9.0.50:1008", "10.9.0.101:23", segmentSYN, false},
+	{"another port of a virtual IP", "10.9.0.50:1008", "10.9.0.101:23", segmentSYN, false},
 	{"a banned client", "10.9.0.66:1013", "10.9.0.101:443", segmentSYN, false},
 	{"a stranger at saru", "10.9.0.50:1009", "10.9.0.2:7946", segmentSYN, false},
 	{"a stranger at syncd", "10.9.0.50:1010", "10.9.0.2:8849", segmentSYN, false},

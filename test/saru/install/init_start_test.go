@@ -53,5 +53,5 @@ func TestInitStartsDirectorsAndTestsARequest(t *testing.T) {
 	const command = "saru init --address 10.9.0.100:80 --peers 10.9.0.3"
 	check(runAsInstalled(d1, command), `enable --now saru.target.*saru push --start.*saru health\n  curl -I 'http://10.9.0.100:80/'\n$`)
 	check(runAsInstalled(d1, command+" --start; saru init --export | cat >../export"), `started +saru\n.*No request has gone through it yet.*saru push --start`)
-	check(runAsInstalled(d2, "saru init --import --start <../export"), `test +passed: connections to the virtual address are answered through \S+, \S+\n`)
+	check(runAsInstalled(d2, "saru init --import --start <../export"), `test +passed: connections to the virtual IP are answered through \S+, \S+\n`)
 }

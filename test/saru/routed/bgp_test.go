@@ -49,7 +49,7 @@ func TestFitIsClosedToClientsWithoutBalancer(t *testing.T) {
 			l.StartEach()
 			l.RouteTo(d1)
 			testnet.Await(t, "the director's own address answers", func() bool { return askAsBalancer(l, d1.Addr, "/fit") == 200 })
-			testnet.Await(t, "the virtual address does not", func() bool { return askAsBalancer(l, sarulab.RoutedVIP, "/fit") == 0 })
+			testnet.Await(t, "the virtual IP does not", func() bool { return askAsBalancer(l, sarulab.RoutedVIP, "/fit") == 0 })
 		})
 	}
 }

@@ -78,7 +78,7 @@ func (c *arpCheck) findFault(responder string, losesOwnPackets bool) fault.Fault
 	}
 	// A later loss of this director's own must not end the fault.
 	c.missedRepliesByAddr[c.vips[i]] = missedARPRepliesOnLossyLink
-	f.Impact = "clients and routers may not find the virtual address"
+	f.Impact = "clients and routers may not find the virtual IP"
 	if c.vips[i].Is6() {
 		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s", c.vips[i], responder)
 		f.Remedy = "if the switches snoop MLD, switch a querier on"

@@ -159,7 +159,7 @@ func (c *floodVoteCounter) findReasonAgainstFlooding(now time.Duration, others [
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.voteByDirector)) {
 		if c.voteByDirector[name].HasTranslatingBridge {
-			return false, "the bridge of " + name + " applies NAT rules to the virtual address"
+			return false, "the bridge of " + name + " applies NAT rules to the virtual IP"
 		}
 	}
 	for _, name := range others {

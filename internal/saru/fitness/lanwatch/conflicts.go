@@ -188,7 +188,7 @@ func (w *Watcher) listConflict(addr netip.Addr, mac net.HardwareAddr) {
 	if !w.AddressConflicts.add(addr, mac, time.Now()) {
 		return
 	}
-	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
+	w.Log.Warn("somebody else answers for a virtual IP", "address", addr, "mac", mac)
 	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
 	w.Engine.LookUpDirector(mac, func(name string, _ bool) {
 		s.Director = name

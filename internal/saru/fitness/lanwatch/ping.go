@@ -227,7 +227,7 @@ func (p *Pinger) reportReachableNodes(ctx context.Context) {
 		f := fault.Fault{Source: fault.SourcePing, IsHiddenFromStatus: true}
 		if unreached > 0 {
 			f.Message = fmt.Sprintf("%d of %d ping nodes do not reply", unreached, len(p.pingNodes))
-			f.Impact = "a split of the network may be decided wrongly"
+			f.Impact = "the wrong director may win a split brain"
 			f.Remedy = "look at the link, or correct cluster.ping"
 		}
 		p.listener.SetFault(ctx, f)

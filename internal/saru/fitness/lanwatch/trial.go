@@ -156,7 +156,7 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 func (d *FloodDetector) findObstacle(votesArriveTwice bool) string {
 	switch {
 	case d.HasTranslatingBridge():
-		return "the bridge applies NAT rules to the virtual address"
+		return "the bridge applies NAT rules to the virtual IP"
 	case votesArriveTwice:
 		return duplicatesMessage
 	}

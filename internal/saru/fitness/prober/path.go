@@ -183,13 +183,13 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		vips = prefix.Intersect(vips, *p.commonVIPs)
 		if len(vips) == 0 {
 			p.targets = nil
-			p.disabledReason = "it knows of no virtual address that all directors have"
+			p.disabledReason = "it knows of no virtual IP that all directors have"
 			return
 		}
 	}
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Addr().Is4() == p.is4 }) {
 		p.targets = nil
-		p.disabledReason = "probes are sent on " + s.Interface + ", which has no such virtual address"
+		p.disabledReason = "probes are sent on " + s.Interface + ", which has no such virtual IP"
 		return
 	}
 	// A reply is a martian only where the virtual address is local.
@@ -217,7 +217,7 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 	}
 	p.targets = p.selectTargets(vips, all, s.ProbePorts)
 	if len(p.targets) == 0 {
-		p.disabledReason = "every port of the virtual addresses may be persistent in IPVS, or have a limit of connections"
+		p.disabledReason = "every port of the virtual IPs may be persistent in IPVS, or have a limit of connections"
 	}
 }
 

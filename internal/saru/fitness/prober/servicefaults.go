@@ -164,7 +164,7 @@ func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS b
 		f.Message = "a steady part of the connections to " + names + " is not accepted"
 		f.Remedy = "see that their servers run on every director, and that no link loses packets"
 		if usesIPVS {
-			f.Message += ", probably by a real server that is dead or lacks the virtual address"
+			f.Message += ", probably by a real server that is dead or lacks the virtual IP"
 			f.Remedy = "'checkd check --probe' names it, and checkd's path check keeps it out"
 		}
 	}

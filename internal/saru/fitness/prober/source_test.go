@@ -35,7 +35,7 @@ func TestProbesComeFromAddressThatGetsReplies(t *testing.T) {
 		flags int
 	}{
 		{"the own address", own, unix.IFA_F_NODAD},
-		{"another share's virtual address", otherSharesVIP, unix.IFA_F_NODAD},
+		{"another share's virtual IP", otherSharesVIP, unix.IFA_F_NODAD},
 		{"a tentative address", netip.MustParseAddr("2001:db8::3"), 0},
 	} {
 		addr := &netlink.Addr{IPNet: netlink.NewIPNet(c.addr.AsSlice()), Flags: c.flags}

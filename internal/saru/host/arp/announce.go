@@ -196,7 +196,7 @@ func (a *Announcer) sendDue() (pause time.Duration) {
 	}
 	a.queue = append(waiting, sent...)
 	if firstErr != nil {
-		a.config.Log.Warn("cannot announce the virtual addresses", "on", a.port.config.Device, "err", firstErr)
+		a.config.Log.Warn("cannot announce the virtual IPs", "on", a.port.config.Device, "err", firstErr)
 	}
 	pause = refreshInterval
 	for _, s := range a.queue {

@@ -105,7 +105,7 @@ func (k *Keeper) Run(ctx context.Context, setFault func(context.Context, fault.F
 		k.mu.Unlock()
 		setFault(ctx, fault.Fault{
 			Source: fault.SourceKernelState, Subject: "the owner's addresses", Message: summarize(last.addressErrs),
-			Impact: "clients of a virtual address get nothing", FailsClients: true,
+			Impact: "clients of a virtual IP get nothing", FailsClients: true,
 		})
 		setFault(ctx, fault.Fault{
 			Source: fault.SourceKernelState, Subject: "the owner's routes", Message: summarize(last.otherErrs),

@@ -61,7 +61,7 @@ func isKernelPreemptible() bool {
 // Ready is closed when ticks are watched.
 func (b *backupThread) Ready() <-chan struct{} { return b.ready }
 
-func (b *backupThread) String() string { return fmt.Sprintf("backup thread on processor %d", b.cpu) }
+func (b *backupThread) String() string { return fmt.Sprintf("backup thread on CPU %d", b.cpu) }
 
 // Run watches the ticks until ctx ends.
 func (b *backupThread) Run(ctx context.Context) error {

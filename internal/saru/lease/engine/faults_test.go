@@ -31,10 +31,10 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 	}
 	expect(1, selfCheckCounters{}, "")
 	expect(2, selfCheckCounters{lateTicks: 24}, "")
-	expect(3, selfCheckCounters{lateTicks: 25}, "too little processor time")
-	expect(4, selfCheckCounters{lateTicks: 25}, "too little processor time")
-	expect(5, selfCheckCounters{lateTicks: 25}, "too little processor time")
-	expect(6, selfCheckCounters{lateTicks: 25}, "too little processor time")
+	expect(3, selfCheckCounters{lateTicks: 25}, "too little CPU time")
+	expect(4, selfCheckCounters{lateTicks: 25}, "too little CPU time")
+	expect(5, selfCheckCounters{lateTicks: 25}, "too little CPU time")
+	expect(6, selfCheckCounters{lateTicks: 25}, "too little CPU time")
 	expect(7, selfCheckCounters{lateTicks: 25}, "") // The late ticks have left the window.
 	expect(8, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program has changed")
 	table.Set(time.Time{}, fault.Fault{Source: fault.SourceSyncdHealth, Harm: fault.HarmPassing, Message: "syncd: capture"})
@@ -46,7 +46,7 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 	expect(25, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "")
 	expect(26, selfCheckCounters{lateTicks: 2, filterReplacements: 1, queueOverruns: 9}, "") // A new core counts from 0.
 	expect(27, selfCheckCounters{lateTicks: 24, filterReplacements: 1, queueOverruns: 9}, "")
-	expect(28, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "too little processor time")
+	expect(28, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "too little CPU time")
 }
 
 // With a weight of 1 a trial is the whole share. A dead director gets that once a minute.

@@ -73,7 +73,7 @@ func (s *selfCheck) detectFaults(now time.Duration, c selfCheckCounters) []fault
 		report(fault.SourceQueueOverruns, s.queueOverruns.update(now, c.queueOverruns),
 			"its clients lose packets", "packets arrive faster than the nfqueue backend can filter them", "use another share.backend, or add a director"),
 		report(fault.SourceLateTicks, float64(late) >= maxLateTickFraction*ticks,
-			"a false failover may happen", "too little processor time: saru's heartbeats are often late", "lower the machine's load, or raise timing.lease"),
+			"a false failover may happen", "too little CPU time: saru's heartbeats are often late", "lower the machine's load, or raise timing.lease"),
 	}
 }
 

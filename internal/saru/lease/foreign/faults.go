@@ -54,7 +54,7 @@ func startFault(d decision, all []Director, keyFile string) fault.Fault {
 	f := fault.Fault{
 		Source: fault.SourceForeignCluster, JoinRule: fault.JoinNever, About: fault.NewNames(listAddrs(all)...),
 		Impact:  "redundancy is reduced",
-		Message: "stays out: " + Describe(all) + ", and that cluster serves the virtual addresses",
+		Message: "stays out: " + Describe(all) + ", and that cluster serves the virtual IPs",
 		Remedy:  remedy(all[0].Difference, keyFile, all[0].Addr.Addr().String(), "this director"),
 	}
 	if doubt := all[0].DescribeDoubt(); doubt != "" {
@@ -89,7 +89,7 @@ func twoClustersFault(all []Director, keyFile string) fault.Fault {
 	return fault.Fault{
 		Source: fault.SourceForeignDirector, FailsClients: true, About: fault.NewNames(listAddrs(all)...),
 		Impact:  "two clusters accept the same clients, whose connections fail",
-		Message: cause + ", and that cluster serves the virtual addresses too",
+		Message: cause + ", and that cluster serves the virtual IPs too",
 		Remedy:  "stop saru on one side; then " + remedy(difference, keyFile, "the other side", "that side"),
 	}
 }

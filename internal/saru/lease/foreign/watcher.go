@@ -150,7 +150,7 @@ func (w *watcher) foundAgain(found []Director) []Director {
 func (w *watcher) isShareAnswered(ctx context.Context) bool {
 	isAnswered, err := isShareAnswered(ctx, w.settings)
 	if err != nil && ctx.Err() == nil {
-		w.log.Debug("cannot ask who answers for the virtual addresses", "err", err)
+		w.log.Debug("cannot ask who answers for the virtual IPs", "err", err)
 	}
 	return isAnswered
 }

@@ -57,7 +57,7 @@ func (s *summary) measure(variant chaos.Variant, runSeeds func()) {
 	runSeeds()
 	used = processorTime() - used
 	seeds := len(s.plans(variant))
-	s.costs = append(s.costs, fmt.Sprintf("%s: %d seeds in %v, with %.1f s of processor time for each",
+	s.costs = append(s.costs, fmt.Sprintf("%s: %d seeds in %v, with %.1f s of CPU time for each",
 		variant, seeds, time.Since(began).Round(time.Second), used.Seconds()/float64(seeds)))
 }
 
