@@ -35,6 +35,9 @@
 //	recent.go       the changes that are still under way, and so are no fault yet
 //	causes.go       the problems that only follow from others; daemons.go has those of the daemons
 //
+// In mode single, failed probes of a named port give "not served" even if the share stays with its
+// owner because no client's packet arrives.
+//
 // # Packages below
 //
 //	changes   one line for each thing that happened, from the directors' events

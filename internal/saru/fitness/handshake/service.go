@@ -185,6 +185,9 @@ func (r *serviceRecord) areAnswersOutdated() bool {
 
 // hasOnlyNoise reports whether the failures are such as a healthy service has. They prevail on a quiet
 // night: those of a banned client, of half-open health checks, and of a few strangers.
+//
+// One or two failing clients among many recent clients therefore look like banned hosts, and do
+// not make 'saru push' undo a change.
 func (r *serviceRecord) hasOnlyNoise(hasServed bool) bool {
 	window := sumUp(r.rounds[:])
 	if window.waiting+window.doubtful >= minFailuresOfStrangers {

@@ -34,6 +34,9 @@ const (
 
 // ReplyTimeout returns a probe's timeout. A long lease means that the machines may stall, so
 // replies may be late.
+//
+// Blaming a silent director takes at least two timeouts. It takes five or more at a closed port,
+// if the director has only just got its share, or if its firewall drops ACK probes.
 func ReplyTimeout(lease time.Duration) time.Duration {
 	return min(max(MinReplyTimeout, lease/2), MaxReplyTimeout)
 }

@@ -23,6 +23,11 @@ const (
 
 // A leaseRevoker ends the leases of silent peers, which may be paused: see package revocation.
 // A nil leaseRevoker does nothing.
+//
+// A revocation can come too late. A network card's other receive queues can run ahead of it. If the
+// hypervisor has dropped the frame, the peer accepts packets for up to revocationInterval after it
+// wakes. After a restore or a pause of more than 4 s, the peer then accepts packets until the next
+// heartbeat. The backend nfqueue and versions up to 0.4.0 ignore revocations.
 type leaseRevoker struct {
 	key       revocation.Key
 	path      *transport.Path
