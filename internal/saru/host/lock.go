@@ -12,7 +12,7 @@ import (
 var lockAddr = &net.UnixAddr{Net: "unixgram", Name: "@saru-director"}
 
 var errSecondSaru = errors.New("another saru serves virtual IPs on this machine, and a second one would remove them; " +
-	"stop it first, or run this one on another machine or in a network namespace of its own")
+	"stop it first ('ss -xap | grep saru-director' names it), or run this one on another machine or in a network namespace of its own")
 
 // Lock keeps any further saru from starting in this network namespace, until unlock is called. A saru
 // that starts takes all of saru's kernel state for the leftovers of a crash.

@@ -123,6 +123,7 @@ func (s *routeState) isPreferred(now time.Time) bool { return now.Before(s.Expir
 func New(c mode.Config, interfaces *advertise.Interfaces, loadStatus func(context.Context) (*api.Status, error)) *Mode {
 	m := &Mode{interfaces: interfaces, loadStatus: loadStatus, handOverRequests: make(chan struct{}, 1), restoreRequests: make(chan struct{}, 1)}
 	m.Config = c
+	m.FastPath.AllowXDPWhile(func() bool { return !m.wasReady.Load() })
 	m.selfProbe.Store(&selfProbeState{})
 	return m
 }

@@ -44,7 +44,6 @@ func (m *Mode) updateRoute(ctx context.Context) error {
 	m.appliedAt = now
 	hadBeenReady := m.wasReady.Swap(m.wasReady.Load() || next.Preferred == advertise.Add)
 	if !hadBeenReady && next.Preferred == advertise.Add {
-		m.FastPath.NoteReady()
 		m.unmarkStart()
 	}
 	next.Outcome, err = m.interfaces.Apply(m.Settings.Start.ID, m.Settings.VIPs(), s.Hold, next.Decision)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"saru/test/need"
 	"saru/test/saru/sarulab"
+	"saru/test/testnet"
 )
 
 // Every command that asks the daemon works while the file is broken, and with --socket also
@@ -89,6 +91,14 @@ func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 	if code := d.Wait(); code != 0 {
 		t.Errorf("exit status %d after SIGTERM", code)
 	}
+	l.Must(testnet.Within(d.NS, func() error {
+		other, err := net.ListenPacket("udp", ":7946")
+		if err == nil {
+			t.Cleanup(func() { other.Close() })
+		}
+		return err
+	}))
+	refused("a port in use", "free it or choose another port")
 	l.CheckKernelIsClean(d)
 }
 

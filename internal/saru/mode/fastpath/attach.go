@@ -69,9 +69,9 @@ func (a *attachment) noteEnd(now time.Time, took time.Duration) {
 }
 
 // mayAddXDP reports whether a routed share wants XDP, and has not been ready yet. Later a link that goes
-// down would take clients along. On a LAN the filter attaches XDP.
+// down would take clients along.
 func (f *Manager) mayAddXDP() bool {
-	return f.live.Start.HasRoutes() && f.wantsXDP() && !f.wasReady.Load()
+	return f.wantsXDP() && f.isXDPAllowed != nil && f.isXDPAllowed()
 }
 
 // listWantedInterfaces returns the indexes of the interfaces that lead to real servers, and of those

@@ -27,6 +27,8 @@ func TestRoutedDirectorAddsXDPOnlyUntilItIsReady(t *testing.T) {
 	need.Capabilities(t, unix.CAP_SYS_ADMIN)
 	s := &settings.Share{ID: 1, Mode: settings.ModeRouted, FastPath: settings.FastPathXDP, VIPs: partition.Hosts(netip.MustParseAddr("192.0.2.10"))}
 	f := NewManager(slog.New(slog.DiscardHandler), settings.NewLive(s, nil), services.NewReader())
+	wasReady := false
+	f.AllowXDPWhile(func() bool { return !wasReady })
 	err := testnet.Within(testnet.NewNamespace(t), func() error {
 		f.Open()
 		if !f.isOpen() {
@@ -37,7 +39,7 @@ func TestRoutedDirectorAddsXDPOnlyUntilItIsReady(t *testing.T) {
 			if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 				t.Errorf("%s: %v: %s", script, err, out)
 			}
-			f.attachment.isOutdated = f.wasReady.Load()
+			f.attachment.isOutdated = wasReady
 			f.attachIfDue()
 			f.attachment.pause = 0
 			if got := f.listHooks(); !maps.Equal(got, want) {
@@ -48,7 +50,7 @@ func TestRoutedDirectorAddsXDPOnlyUntilItIsReady(t *testing.T) {
 		// The route may be the last thing that a starting director lacks.
 		f.attachment.pause = time.Hour
 		expectHooks(fmt.Sprintf(routeByNewCard, "early"), map[string]string{"early": "xdp"})
-		f.NoteReady()
+		wasReady = true
 		expectHooks(fmt.Sprintf(routeByNewCard, "late"), map[string]string{"early": "xdp", "late": "tc"})
 		expectHooks("ip link set early down", map[string]string{"early": "xdp", "late": "tc"})
 		expectHooks("ip link set early up", map[string]string{"early": "xdp", "late": "tc"})

@@ -32,8 +32,8 @@ type Manager struct {
 	openError error
 	// findFilterHook is nil in mode routed, which has no filter.
 	findFilterHook func() kernelpath.Hook
-	// wasReady is set once a routed director has had clients.
-	wasReady atomic.Bool
+	// isXDPAllowed is nil on a LAN, where the filter attaches XDP.
+	isXDPAllowed func() bool
 	// hookByInterface is nil while no packet takes the fast path.
 	hookByInterface atomic.Pointer[map[string]string]
 
@@ -71,10 +71,10 @@ func (f *Manager) SetFilterHook(find func() kernelpath.Hook) {
 	}
 }
 
-// NoteReady says that the routers send clients to this director from now on.
-func (f *Manager) NoteReady() {
+// AllowXDPWhile lets the Manager attach XDP while hasNoClients returns true. Call it before Open.
+func (f *Manager) AllowXDPWhile(hasNoClients func() bool) {
 	if f != nil {
-		f.wasReady.Store(true)
+		f.isXDPAllowed = hasNoClients
 	}
 }
 
