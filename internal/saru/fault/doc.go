@@ -3,31 +3,32 @@
 //
 // # A fault's path
 //
-// Each file is named by its package, in or below internal/saru. The example is a share for which IPVS
-// has no service.
+// The paths are relative to internal/saru, and saru/ stands for that folder itself. The example is a
+// share for which IPVS has no service.
 //
-//	a detector finds the fault                 services/readiness.go  WatchReadiness
-//	  │ or a value of the status shows it      fault/polled.go        Readings.Faults
-//	the engine takes it                        engine/faults.go       SetFault, SetPolledFaults
+//	a detector finds the fault                 host/services/readiness.go    WatchReadiness
+//	  │ or a value of the status shows it      fault/polled.go               Readings.Faults
+//	the engine takes it                        lease/engine/faults.go        SetFault, SetPolledFaults
 //	  │
-//	the table holds it                         fault/table.go         Table.Set, Table.ReplacePolled
-//	  ├─► does it move clients?                fault/effect.go        Fault.Effect
-//	  ├─► does the director stay fit?          fault/fitness.go       Table.Fitness
-//	  │   if not, its heartbeats say so        engine/faults.go       advertiseFitness
-//	each second it goes into the report        saru/reports.go        makeReport
-//	  │ as a problem                           verdict/report.go      Report.AddFaults
-//	gossip spreads the report's digest         saru/reports.go        publishReport
+//	the table holds it                         fault/table.go                Table.Set, Table.ReplacePolled
+//	  ├─► does it move clients?                fault/effect.go               Fault.Effect
+//	  ├─► does the director stay fit?          fault/fitness.go              Table.Fitness
+//	  │   if not, its heartbeats say so        lease/engine/faults.go        advertiseFitness
+//	each second it goes into the report        saru/status_verdict.go        makeReport
+//	  │ as a problem                           verdict/report.go             Report.AddFaults
+//	gossip spreads the report's digest         verdict/reports/exchange.go   Exchange.Publish
 //	  │
-//	the other directors fetch the report       saru/reports.go        fetchReport
-//	  │                                        verdict/inbox.go       Inbox.Add
-//	each adds heartbeats and probes            saru/verdict.go        newVerdictInput, addReports
+//	the other directors fetch the report       verdict/reports/exchange.go   Exchange.Fetch
+//	  │                                        verdict/inbox.go              Inbox.Add
+//	each adds heartbeats and probes            api/verdict.go                NewVerdictInput
+//	  │ to the reports                         saru/status_verdict.go        addReports
 //	  │
-//	and decides on the share                   verdict/decide.go      Decide
-//	  ├─► has a fault begun or ended?          faultlog/recorder.go   Recorder.Update
+//	and decides on the share                   verdict/decide.go             Decide
+//	  ├─► has a fault begun or ended?          verdict/faultlog/recorder.go  Recorder.Update
 //	  │   'saru events' shows that
-//	GET /status has the verdict on all shares  saru/router.go         addShareSummaries
+//	GET /status has the verdict on all shares  saru/control_dispatch.go      addShareSummaries
 //	  │
-//	'saru health' prints it                    api/health.go          Status.Health
+//	'saru health' prints it                    api/health.go                 Status.Health
 //
 // # What must hold
 //

@@ -37,7 +37,7 @@ import (
 // the checks of the LAN.
 type Mode struct {
 	mode.Base
-	// Prober exists from Connect on.
+	// Prober is nil until Connect is called.
 	Prober *prober.Monitor
 	// DivisionUpdater is nil unless the plan depends on the services in IPVS.
 	DivisionUpdater *services.DivisionUpdater

@@ -50,7 +50,7 @@ func (*Observer) Open(ctx context.Context, c *engine.Config) (context.Context, e
 // A Mode is the mode.Mode of a routed director.
 type Mode struct {
 	Observer
-	// interfaces are those that all routed shares have in common.
+	// interfaces are the dummy interfaces, which all routed shares use together.
 	interfaces *advertise.Interfaces
 	loadStatus func(context.Context) (*api.Status, error)
 	reconciler *desired.Reconciler

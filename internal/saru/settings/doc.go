@@ -1,5 +1,6 @@
 // Package settings reads saru.toml (File) and validates it into a Config, which has
-// one Share for each configured share.
+// one Share for each configured share. The parts of a running share read their settings
+// through Live.
 //
 // What must hold:
 //

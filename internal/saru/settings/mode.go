@@ -16,8 +16,8 @@ import (
 // this file asks a Mode for the property that it depends on, and does not compare modes.
 type Mode uint8
 
-// The values of share.mode. A new mode needs a constant, a row in modes, and a file
-// mode_NAME.go in package saru.
+// The values of share.mode. A new mode needs a constant and a row in modes. The comment of
+// package mode has the further steps.
 const (
 	// ModeFlood has the switches flood every frame to all directors. It is the default.
 	ModeFlood Mode = iota

@@ -2,7 +2,7 @@ package verdict
 
 // A Route is what a director tells the others about its route, in mode routed.
 type Route struct {
-	// State is a advertise.State.
+	// State is an advertise.State.
 	State string `json:"state"`
 	// IsPreferred and IsLastResort say which of its two routes the director announces.
 	IsPreferred  bool `json:"preferred"`

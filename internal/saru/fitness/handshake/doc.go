@@ -14,6 +14,8 @@
 //	  ├─► failing services are a fault             ledger.go   Findings.Fault
 //	  └─► answers outrank failed probes            answers.go  ProbeCheck; no I/O
 //
+// The Watcher in watch.go runs these steps for one share.
+//
 // constants.go has the times and counts by which services are judged. maxAge in sample.go says when
 // one handshake has failed.
 //

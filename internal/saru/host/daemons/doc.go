@@ -14,9 +14,10 @@
 //
 // # Files
 //
-//	presence.go  decides whether a daemon is expected, and whether it is gone
-//	reporter.go  delays findings, and sets and clears their faults
-//	syncd.go     polls syncd, and holds a starting director back; syncd_faults.go words its faults
-//	checkd.go    polls checkd; checkd_faults.go words its faults
-//	barrier.go   waits for a peer's connections before a bucket moves
+//	presence.go   decides whether a daemon is expected, and whether it is gone
+//	reporter.go   delays findings, and sets and clears their faults
+//	syncd.go      polls syncd, and holds a starting director back; syncd_faults.go words its faults
+//	checkd.go     polls checkd; checkd_faults.go words its faults
+//	barrier.go    waits for a peer's connections before a bucket moves
+//	witnesses.go  tells both daemons which nodes are witnesses
 package daemons

@@ -62,7 +62,7 @@ func (r Reporter) reportRepair(ctx context.Context, o Object, outcome desired.Ou
 	r.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: o.String(), Harm: o.HarmWhileBroken, IsHiddenFromStatus: o.IsHiddenFromStatus, Message: message})
 }
 
-// LogRepair records that saru has restored what.
+// LogRepair records that saru has restored a piece of kernel state.
 func LogRepair(log *slog.Logger, events *eventlog.Log, what string) {
 	log.Warn("restored kernel state that another program changed", "state", what)
 	events.Note(eventlog.KindKernelState, "restored kernel state that another program changed: %s", what)

@@ -20,6 +20,7 @@
 // # Files
 //
 //	set.go        all trackers of the process: reloads, faults and status
+//	follow.go     passes the faults to the engine of one share
 //	state.go      rise and fall; no I/O
 //	shared.go     a failure that the other directors have too
 //	weight.go     what the trackers add to the priority
