@@ -98,7 +98,7 @@ func (t *evidenceTally) hearsAllMissingPeers(now time.Duration, peers []membersh
 		switch {
 		case !m.AreFramesMissing:
 		case m.MACs.Clients == [6]byte{}:
-		// Directors of versions up to 0.2.0 announce no MAC, and do not show their presence.
+			// Directors of versions up to 0.2.0 announce no MAC, and do not show their presence.
 		case now < t.heardUntilByDirector[m.MACs.Clients]:
 			isAnyHeard = true
 		default:

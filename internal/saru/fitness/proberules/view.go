@@ -406,7 +406,7 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 	case isSilenceTelling && r.isSilent(now):
 		r.view = ViewSilent
 	case isSilenceTelling && r.ackTimeouts != 0:
-	// The director may be falling silent, so the real servers get no blame yet.
+		// The director may be falling silent, so the real servers get no blame yet.
 	case r.mayServersFail():
 		r.view = r.viewAfterFailedSYNs(now)
 	}
