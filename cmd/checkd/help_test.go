@@ -6,10 +6,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/checkd"
+	"saru/internal/checkd/commands"
 	"saru/test/fixture/clitest"
 )
 
-func newRootCommand() *cobra.Command { return rootCommand(new(checkd.Options)) }
+func newRootCommand() *cobra.Command { return commands.NewRoot(version, new(checkd.Options)) }
 
 func TestEveryCommandHasHelpAndAValidExample(t *testing.T) { clitest.CheckHelp(t, newRootCommand) }
 

@@ -4,22 +4,14 @@
 package main
 
 import (
-	"context"
-	"log/slog"
 	"net"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"runtime/debug"
-	"strings"
-	"syscall"
-
-	"github.com/spf13/cobra"
 
 	"saru/internal/checkd"
+	"saru/internal/checkd/commands"
 	"saru/internal/checkd/loader"
 	"saru/internal/daemon/cli"
-	"saru/internal/daemon/heap"
 	"saru/internal/daemon/program"
 )
 
@@ -28,10 +20,8 @@ var version string
 
 func init() { version = cli.Version(version) }
 
-const defaultConfigPath = "/etc/saru/checkd.toml"
-
 func main() {
-	root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, LookUpUser: lookUpUser}})
+	root := commands.NewRoot(version, &checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, LookUpUser: lookUpUser}})
 	if filepath.Base(os.Args[0]) == "ldirectord" {
 		root.SetArgs(append([]string{"ldirectord"}, os.Args[1:]...))
 	}
@@ -41,64 +31,4 @@ func main() {
 func lookUpUser(name string) error {
 	_, err := program.LookupCredential(name)
 	return err
-}
-
-func rootCommand(o *checkd.Options) *cobra.Command {
-	p := &cli.Program{
-		Name: "checkd", ShortHelp: "Keep virtual services and their healthy real servers in IPVS",
-		LongHelp: `checkd puts the virtual services of its configuration into IPVS, checks their
-real servers, and sets the weights. The directors agree on which servers are
-up, and have equal tables. checkd reads its own TOML, ldirectord.cf,
-keepalived.conf and mon.cf.
-
-'saru init' sets checkd up, and 'saru status' says whether it works. The
-commands below are for the real servers.`,
-		Example: `  checkd status
-  checkd drain 10.9.0.21 --wait 10m`,
-		RunHelp: `At the start checkd adopts the kernel's table, and it leaves the table when it
-stops. It undoes changes that other programs make to its services, and touches
-no other service.`,
-		Hints: map[string]string{
-			"init":    "'saru init' sets up all three daemons",
-			"report":  "'saru report' covers checkd too",
-			"disable": "'checkd drain' takes a real server out of service",
-			"up":      "use 'checkd force up', or 'checkd undrain'",
-			"down":    "use 'checkd force down', or 'checkd drain'",
-			"weight":  "a real server's weight is in the configuration; 'saru weight' sets that of a director",
-			"conns":   "'syncd conns' lists the connections",
-		},
-		Version: version, DefaultConfigPath: defaultConfigPath,
-		Run: func(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-			hangup := make(chan os.Signal, 1)
-			signal.Notify(hangup, syscall.SIGHUP)
-			defer signal.Stop(hangup)
-			o.ConfigPath = f.ConfigPath
-			o.SocketPath = f.ControlSocket
-			o.Version = version
-			o.ReloadSignals = hangup
-			// The heap only grows during the start. Collecting it as usual takes a quarter of
-			// the time.
-			usual := debug.SetGCPercent(5000)
-			o.OnReady = func() {
-				debug.SetGCPercent(usual)
-				ready()
-				heap.Trim()
-			}
-			return checkd.Run(ctx, log, *o)
-		},
-	}
-	f, l := new(cli.Flags), &o.Loader
-	root := p.DaemonCommand(f)
-	// Without a host name, no @ condition of keepalived.conf matches.
-	host, _ := os.Hostname()
-	host, _, _ = strings.Cut(host, ".")
-	root.PersistentFlags().StringVar(&f.ControlSocket, "socket", "", "`path` of the control socket (default: control.socket)")
-	root.PersistentFlags().StringVar(&l.Format, "format", "", "`format` of the configuration: toml, ldirectord, keepalived or mon (default: by the file's content)")
-	root.PersistentFlags().StringVar(&l.KeepalivedID, "id", host, "`name` for the @ conditions of keepalived.conf (default: the host's name)")
-	d := remoteDaemon{f}
-	cli.AddGroup(root, "Watch the real servers", d.statusCommand(), d.healthCommand(), d.explainCommand(), d.eventsCommand())
-	cli.AddGroup(root, "Maintain the real servers", d.drainCommand(), d.undrainCommand(), d.forceCommand())
-	cli.AddGroup(root, "Change the configuration", checkCommand(l, f), tableCommand(l), d.reloadCommand())
-	cli.AddGroup(root, "Replace another program", importCommand(l), ldirectordCommand(l))
-	return root
 }

@@ -9,6 +9,7 @@ import (
 	"testing/fstest"
 
 	"saru/internal/checkd"
+	"saru/internal/checkd/commands"
 	"saru/internal/checkd/loader"
 	"saru/internal/daemon/cli"
 )
@@ -23,7 +24,7 @@ func TestFileCommandsGiveExpectedOutputAndExitStatus(t *testing.T) {
 	run := func(line string) (status int, stdout, stderr string) {
 		var out, errs strings.Builder
 		// No file here has a name to resolve, so there is no resolver.
-		root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}}})
+		root := commands.NewRoot(version, &checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}}})
 		root.SetArgs(strings.Fields(line))
 		root.SetOut(&out)
 		root.SetErr(&errs)

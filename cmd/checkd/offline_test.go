@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/checkd"
+	"saru/internal/checkd/commands"
 	"saru/internal/checkd/loader"
 	"saru/test/fixture/clitest"
 )
@@ -13,7 +14,7 @@ import (
 func TestOfflineCheckJudgesOnlyTheFile(t *testing.T) {
 	// Without a resolver, a lookup would panic.
 	root := func() *cobra.Command {
-		return rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}}})
+		return commands.NewRoot(version, &checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}}})
 	}
 	const (
 		service = "[[service]]\nlisten = 'www.invalid:80'\n"

@@ -23,6 +23,7 @@
 //
 // A package imports only those in lower rows.
 //
+//	commands                    the command line
 //	checkd                      start, reload, stop; the control socket; "checkd check"
 //	alert    cluster  loader    mail and programs; sockets and lock of the core; file formats
 //	settings          writer    checkd.toml, validated; the table into IPVS
@@ -56,7 +57,7 @@
 //	a key of one check type     its struct in health/protocols.go, with json:",omitzero"
 //	a field of the status       api/status.go and api/text.go; fill it in status.go
 //	a metric                    metrics.go, from the status
-//	a route                     routes.go and api/doc.go; its command in cmd/checkd
+//	a route                     routes.go and api/doc.go; its command in package commands
 //
 // A check type needs three places:
 //

@@ -18,7 +18,8 @@
 //	Long           -            -                everywhere
 //	Measurement    -            -                -
 //
-// "make test" has the tests of "make check" outside of test/ and in test/saru, and those that declare Quick.
+// "make test" has the tests of "make check" outside of test/, in test/saru and in test/checkd,
+// and those that declare Quick.
 // "make test-release" has those of "make test-long" in fewer places, without any Variation, and
 // with each Sample.
 //

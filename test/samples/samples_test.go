@@ -17,7 +17,7 @@ func TestRaceInSaru(t *testing.T) {
 }
 
 func TestRaceInSyncdAndCheckd(t *testing.T) {
-	runMake(t, "race", "TESTS=./cmd/syncd ./internal/syncd ./internal/syncd/source ./cmd/checkd ./internal/checkd ./health/checker")
+	runMake(t, "race", "TESTS=./cmd/syncd ./internal/syncd ./internal/syncd/source ./cmd/checkd ./test/checkd ./internal/checkd ./health/checker")
 }
 
 func TestFuzzing(t *testing.T) { runMake(t, "fuzz", "FUZZTIME=2s") }

@@ -57,6 +57,11 @@ func loadPackages(ctx context.Context, patterns ...string) (packages []*testPack
 // runsSaru reports whether the package is below test/saru, where tests run the test binary of cmd/saru.
 func (p *testPackage) runsSaru() bool { return path.Dir(p.ImportPath) == p.Module.Path+"/test/saru" }
 
+// testsOneDaemon reports whether the package is test/checkd or below test/saru.
+func (p *testPackage) testsOneDaemon() bool {
+	return p.runsSaru() || p.ImportPath == p.Module.Path+"/test/checkd"
+}
+
 // listDebianPackages returns the Debian packages that any of the package's tests needs.
 func (p *testPackage) listDebianPackages() (all []string) {
 	for _, n := range p.needs {

@@ -21,7 +21,7 @@ type needs struct {
 	// cluster is set in the packages whose tests run whole daemons.
 	cluster bool
 	// harness is set below test/, where unit tests are about the lab and not about the product.
-	// test/saru is the exception.
+	// test/saru and test/checkd are the exceptions.
 	harness bool
 	// kernelFeature is set if the test skips on a kernel that is too old, or lacks an option.
 	kernelFeature bool

@@ -1,4 +1,4 @@
-package main
+package checkd
 
 import (
 	"encoding/json"

@@ -1,4 +1,4 @@
-package main
+package checkd
 
 import (
 	"context"
@@ -20,6 +20,7 @@ import (
 
 	"saru/internal/checkd"
 	"saru/internal/checkd/api"
+	"saru/internal/checkd/commands"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
@@ -146,7 +147,8 @@ func (d *director) start() error {
 func (d *director) run(line string, status int, parts ...string) string {
 	d.Helper()
 	var out strings.Builder
-	root, args := rootCommand(d.options()), []string{"--config", d.path("c.toml")}
+	root := commands.NewRoot("test", d.options())
+	args := []string{"--config", d.path("c.toml")}
 	for word := range strings.FieldsSeq(line) {
 		args = append(args, strings.ReplaceAll(word, "~", " "))
 	}

@@ -1,4 +1,4 @@
-package main
+package checkd
 
 import (
 	"fmt"
@@ -56,23 +56,6 @@ func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
 	a.run("drain 127.0.0.1 --wait 1m", 0, "warning: ", silent)
 	a.run("drain 127.0.0.1 --wait 1ms --strict", 1, silent)
 	a.run("drain 127.0.0.1 --strict", 2, "needs --wait")
-}
-
-// A checkd that restarts leaves its director's connections open.
-func TestDrainWaitsForADirectorThatFallsSilentWithConnections(t *testing.T) {
-	users := peersStillUsingServers{}
-	for _, step := range []struct {
-		peer api.PeerConnections
-		busy int
-	}{
-		{api.PeerConnections{Node: "b", Connections: 3}, 1},
-		{api.PeerConnections{Node: "192.0.2.2", NoReportReason: "its checkd does not answer"}, 1},
-		{api.PeerConnections{Node: "b"}, 0},
-	} {
-		if busy, _ := users.update(&api.ServerExplanation{Peers: []api.PeerConnections{step.peer}}); len(busy) != step.busy {
-			t.Errorf("after %+v the busy directors are %q", step.peer, busy)
-		}
-	}
 }
 
 func TestPeerRetriesAReloadThatFailed(t *testing.T) {

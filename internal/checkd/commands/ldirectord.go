@@ -1,4 +1,4 @@
-package main
+package commands
 
 import (
 	"fmt"
@@ -17,7 +17,7 @@ const ldirectordActions = "start|stop|restart|try-restart|reload|force-reload|st
 
 // ldirectordCommand has the actions, status texts and exit statuses of ld_init in
 // ldirectord 4.12.0. Only the actions that start a daemon read the file.
-func ldirectordCommand(l *loader.Loader) *cobra.Command {
+func ldirectordCommand(version string, l *loader.Loader) *cobra.Command {
 	c := &cobra.Command{
 		Use: "ldirectord [CONFIG] ACTION", Version: version,
 		Short: "Act as ldirectord, for its init scripts and for heartbeat",
