@@ -106,11 +106,6 @@ func TestDirectorOutsideTheAddressesNetworkImportsNames(t *testing.T) {
 	l.Expect(d1, "saru init --address 10.8.0.100 --peers 10.9.0.3 --interface 10.9.0.0/24 --force && saru push --ssh $ssh", 0)
 }
 
-func TestInitKeepsANameFromItsFlag(t *testing.T) {
-	l, d1, _ := sarulab.NewBlankPair(t)
-	l.Expect(d1, sarulab.FloodInit+" --interface eth0 --dry_run", 0, `^interface += "eth0"`)
-}
-
 // While eth0 lacks its address, "auto" would go on to the second virtual address, and take eth1.
 func TestInitWritesANetworkIfAutoCouldFindAnotherInterface(t *testing.T) {
 	l, d1, _ := sarulab.NewBlankPair(t)

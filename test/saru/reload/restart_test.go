@@ -104,22 +104,10 @@ while [ -e "$0.hold" ]; do sleep 0.1; done`), 0o700))
 	d.Await(sarulab.HasWeight(1, d.Name, 300))
 }
 
-// Adding a share takes a restart of saru. The status must not list the new share when only an
-// existing share has restarted.
-func TestAddedShareIsNotListedAfterShareRestart(t *testing.T) {
-	l := sarulab.New(t, 1, "")
-	d := l.Nodes[0]
-	l.Start()
-	l.EditConfig("[share]", "[[share]]\nid = 7\n[[share]]")
-	d.Signal(syscall.SIGHUP)
-	d.AwaitLogText("share 7 is new")
-	restartShareOnEth0(d)
-	awaitServedShares(d, 1)
-}
-
 // A share's ports, control socket and table follow from its position among the shares. A
 // reload that adds or removes a share with a lower id must not move them when the share
 // restarts. The share would lose its peers, or wait for ever for the socket of another share.
+// Adding a share takes a restart of saru, so the status must not list the new share either.
 func TestRestartedShareKeepsItsPortsSocketAndTable(t *testing.T) {
 	const lower = "[[share]]\nid = 1\naddresses = ['10.10.0.101']\ninterface = 'eth1'\ntarget = 'local'\n"
 	const restarting = "[[share]]\nid = 7"
