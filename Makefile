@@ -102,9 +102,7 @@ check: suite ## unit and simulation tests; needs no root, packages or emulator (
 lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 	@bad=$$($(GO) run $(GOFUMPT) -l $(filter-out bin/ out/ $(OUT)/,$(wildcard */))) || exit; test -z "$$bad" || { echo "gofumpt would change:"; echo "$$bad"; exit 1; }
 	$(GO) vet ./...
-	$(GO) vet -tags mutants ./membership
 	$(GO) run $(STATICCHECK) ./...
-	$(GO) run $(STATICCHECK) -tags mutants ./membership
 
 .PHONY: test test-full test-rest
 test: ## the product's unit tests, a dozen cluster tests, and failovers on real IPVS; as root it installs QEMU (TESTS, ONLY)

@@ -108,7 +108,8 @@ func (c *Core) confirmWindow(s *sentHeartbeat) time.Duration {
 // only briefly, because the daemon is then building tables and reading connections.
 func (c *Core) recordDelay(by time.Duration) {
 	for i := range c.adaptiveLease.shortLeaseBackoffs {
-		b, lease := &c.adaptiveLease.shortLeaseBackoffs[i], shortLease(c.cfg.Lease, i)
+		b := &c.adaptiveLease.shortLeaseBackoffs[i]
+		lease := shortLease(c.cfg.Lease, i)
 		switch {
 		case by <= lease/3:
 			return
@@ -139,7 +140,11 @@ func (c *Core) recordAckDelay(s *sentHeartbeat) {
 		c.recordDelay(c.now - c.lease.startedAt - c.lease.length/ticksPerShortLease)
 	}
 	if s.sentAt > c.adaptiveLease.linkEvidence.lastAckedHeartbeatSentAt {
-		c.adaptiveLease.linkEvidence = linkEvidence{lastAckedHeartbeatSentAt: s.sentAt, lastAckedLease: s.lease, pingsAnsweredUntil: s.sentAt}
+		c.adaptiveLease.linkEvidence = linkEvidence{
+			lastAckedHeartbeatSentAt: s.sentAt,
+			lastAckedLease:           s.lease,
+			pingsAnsweredUntil:       s.sentAt,
+		}
 	}
 }
 
@@ -147,17 +152,30 @@ func (c *Core) recordAckDelay(s *sentHeartbeat) {
 // support short leases and hear each other. There must also be a third node or a ping node, to
 // distinguish a peer's death from a network split.
 func (c *Core) mayShortenLease() bool {
-	unfit := func(p *peer) bool {
-		// A newcomer must hear the long lease first, so that it can pass it on (rule V3).
-		newcomer := c.now-p.heardSince < c.cfg.Lease
-		lacksContact := p.hasFlag(FlagCut) || p.lastHeardAt-p.echoedHeartbeatSentAt > c.deafTimeout()
-		return p.isHeard && (newcomer || lacksContact || !p.hasFlag(FlagAdaptive))
-	}
-	if !c.state.isActive() || c.health.missesSomeDirectors.isOn || slices.ContainsFunc(c.peers, unfit) {
+	if !c.state.isActive() || c.health.missesSomeDirectors.isOn || slices.ContainsFunc(c.peers, c.needsLongLease) {
 		return false
 	}
-	heard := c.countVerifiedPeers()
-	return heard > 1 || heard == 1 && c.cfg.TrustPing && c.health.reachablePingNodes > 0
+	switch c.countVerifiedPeers() {
+	case 0:
+		return false
+	case 1:
+		return c.cfg.TrustPing && c.health.reachablePingNodes > 0
+	}
+	return true
+}
+
+// needsLongLease reports whether this node must keep its long lease for the sake of p.
+func (c *Core) needsLongLease(p *peer) bool {
+	switch {
+	case !p.isHeard():
+		return false
+	case c.now-p.heardSince < c.cfg.Lease:
+		// A newcomer must hear the long lease first, so that it can pass it on (rule V3).
+		return true
+	case p.hasFlag(FlagCut), p.lastHeardAt-p.echoedHeartbeatSentAt > c.deafTimeout():
+		return true
+	}
+	return !p.hasFlag(FlagAdaptive)
 }
 
 // chooseLeaseLength chooses the lease, at each tick (rule B2).
@@ -165,9 +183,11 @@ func (c *Core) chooseLeaseLength() {
 	if !c.cfg.Adaptive {
 		return
 	}
-	s, lease := &c.adaptiveLease, c.cfg.Lease
-	if i := slices.IndexFunc(s.shortLeaseBackoffs[:], func(b leaseBackoff) bool { return b.suspendedUntil <= c.now }); i >= 0 && c.mayShortenLease() {
-		lease = shortLease(lease, i)
+	s := &c.adaptiveLease
+	lease := c.cfg.Lease
+	shortest := slices.IndexFunc(s.shortLeaseBackoffs[:], func(b leaseBackoff) bool { return b.suspendedUntil <= c.now })
+	if shortest >= 0 && c.mayShortenLease() {
+		lease = shortLease(lease, shortest)
 	}
 	if min(lease, s.currentLease) < c.cfg.Lease {
 		s.lastShortLeaseAt = c.now
@@ -175,7 +195,8 @@ func (c *Core) chooseLeaseLength() {
 	if lease < s.currentLease {
 		// Count from now and not from the last tick, because a stall may have delayed the
 		// arming.
-		s.previousLease, s.previousLeaseEndsAt = c.announcedLease(), max(s.previousLeaseEndsAt, c.now+LeaseWait(s.currentLease))
+		s.previousLease = c.announcedLease()
+		s.previousLeaseEndsAt = max(s.previousLeaseEndsAt, c.now+LeaseWait(s.currentLease))
 	}
 	if lease != s.currentLease {
 		c.addEvent(Event{Kind: LeaseChanged, Was: s.currentLease.String(), Is: lease.String()})
@@ -186,25 +207,32 @@ func (c *Core) chooseLeaseLength() {
 // announcedLease returns the lease that a heartbeat announces now. It ends no earlier than any
 // lease under which the kernel may still admit packets (rule B1).
 func (c *Core) announcedLease() time.Duration {
-	if c.now >= c.adaptiveLease.previousLeaseEndsAt || c.hasBug(bugAnnouncesShortLeaseTooEarly) {
+	if c.now >= c.adaptiveLease.previousLeaseEndsAt {
 		return c.adaptiveLease.currentLease
 	}
 	return max(c.adaptiveLease.currentLease, c.adaptiveLease.previousLease)
 }
 
-// hasShortLeaseExpired reports whether this node is paused: its short lease has run out, so
-// that the kernel admits nothing, but it has not given up its buckets yet.
+// hasShortLeaseExpired reports whether this node is paused (rule B3): its short lease has run out,
+// so that the kernel admits nothing, but it has not given up its buckets yet.
 func (c *Core) hasShortLeaseExpired() bool {
 	l := &c.lease
-	return c.holdsBuckets() && l.lastConfirmedSeq != 0 && l.length < c.cfg.Lease && l.startedAt+l.length > l.holdsBucketsSince && c.now > l.startedAt+l.length
+	if l.lastConfirmedSeq == 0 || l.length >= c.cfg.Lease || !c.holdsBuckets() {
+		return false
+	}
+	endsAt := l.startedAt + l.length
+	return l.holdsBucketsSince < endsAt && endsAt < c.now
 }
 
 // wasReplacedAfterShortLease reports whether this node's short lease has run out, and a peer
 // has since opened some of its buckets (rule B3).
 func (c *Core) wasReplacedAfterShortLease() bool {
 	return c.hasShortLeaseExpired() && slices.ContainsFunc(c.peers, func(p *peer) bool {
+		if !p.isHeardDirector() || !c.isVerifiedAlive(p) || p.hasFlag(FlagPaused) {
+			return false
+		}
 		both := c.kernel.openBuckets.Intersect(p.heartbeat.Open)
-		return p.isHeardDirector() && p.lastHeardAt > c.lease.startedAt && c.isVerifiedAlive(p) && !p.hasFlag(FlagPaused) && !both.Empty()
+		return p.lastHeardAt > c.lease.startedAt && !both.Empty()
 	})
 }
 
@@ -221,7 +249,8 @@ func (c *Core) bucketsLostAfterShortLease(hb *Heartbeat) (s partition.Set) {
 	if !c.wasLeaseRecentlyShort() || hb.Flags&FlagPaused != 0 {
 		return s
 	}
-	if mayStillServe := c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen(); mayStillServe {
+	mayStillServe := c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen()
+	if mayStillServe {
 		return s
 	}
 	return c.bucketsPromisedToSelf(hb.Open)

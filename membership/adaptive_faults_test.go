@@ -105,7 +105,7 @@ func TestCommonOutageUnderShortLeaseClosesNothing(t *testing.T) {
 // A director may lengthen its lease with the grant of one voter. If that voter restarts, it
 // can learn only from the other nodes for how long it must not vote (V3).
 func TestRestartedVoterLearnsLongestLeaseFromPeers(t *testing.T) {
-	w := newWorld(7, 2, faults{adaptive: true, majority: true, witnesses: 1}, 0)
+	w := newWorld(7, 2, faults{adaptive: true, majority: true, witnesses: 1})
 	long, voter := w.nodes[0], w.nodes[2]
 	long.lease, long.interval, long.arm = 3*simLease/2, 3*simInterval/2, 3*simArm/2
 	w.settle(t, 5*time.Second)
@@ -124,7 +124,7 @@ func TestRestartedVoterLearnsLongestLeaseFromPeers(t *testing.T) {
 
 // Nodes that restart one after another must not forget the longest lease (V3).
 func TestLongestLeaseIsRememberedThroughRollingRestart(t *testing.T) {
-	w := newWorld(7, 4, faults{adaptive: true, majority: true}, 0)
+	w := newWorld(7, 4, faults{adaptive: true, majority: true})
 	long := w.nodes[0]
 	long.lease, long.interval, long.arm = 3*simLease/2, 3*simInterval/2, 3*simArm/2
 	w.settle(t, 3*time.Second)
@@ -142,7 +142,7 @@ func TestLongestLeaseIsRememberedThroughRollingRestart(t *testing.T) {
 // overlapsAfterCuts cuts random paths between directors for a while. The cuts depend on the
 // seed, but not on f. It reports whether two directors admitted the same bucket.
 func overlapsAfterCuts(seed uint64, f faults, lasts time.Duration) bool {
-	w, r := newWorld(seed, 2+int(seed%4), f, 0), rand.New(rand.NewPCG(seed, 2))
+	w, r := newWorld(seed, 2+int(seed%4), f), rand.New(rand.NewPCG(seed, 2))
 	w.run(3 * time.Second)
 	phases := time.Duration(1 + r.IntN(2))
 	for range phases {
@@ -208,7 +208,7 @@ func TestReturnFromBriefOutageCostsOthersNoBucket(t *testing.T) {
 		f.changingServices = true
 		for seed := first; seed < first+n; seed++ {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
-				w := newWorld(seed, f.nodes, f, 0)
+				w := newWorld(seed, f.nodes, f)
 				w.settle(t, 4*time.Second)
 				for _, n := range w.nodes {
 					n.core.stats, n.core.cfg.BarrierWait = Stats{}, 250*time.Millisecond

@@ -43,11 +43,13 @@ func (c *Core) wasLeaseRecentlyShort() bool {
 
 // canRenewShortLease reports whether s has enough acks to renew a short lease (rule B4).
 func (c *Core) canRenewShortLease(s *sentHeartbeat) bool {
-	missing := slices.IndexFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && c.isVerifiedAlive(p) && !s.isAckedBy(p.id) })
-	if missing < 0 || c.hasBug(bugRenewsShortLeaseWithoutAck) {
+	missing := slices.IndexFunc(c.peers, func(p *peer) bool {
+		return p.isHeardDirector() && c.isVerifiedAlive(p) && !s.isAckedBy(p.id)
+	})
+	if missing < 0 {
 		return true
 	}
-	if c.hasShortLeaseExpired() && !c.hasBug(bugResumesWithOneAck) {
+	if c.hasShortLeaseExpired() {
 		return false
 	}
 	for i := range s.acks {
@@ -62,38 +64,42 @@ func (c *Core) canRenewShortLease(s *sentHeartbeat) bool {
 // ended.
 func (c *Core) mayTimeOutAfterShortLease(p *peer) bool {
 	// A node that started later may never have heard p's long lease.
-	short := p.hasFlag(FlagAdaptive) && p.heartbeat.Lease < max(p.longestLease, c.cfg.Lease)
-	return c.cfg.Adaptive && short && (c.usesMajorityQuorum() || c.isOnlySilentPeer(p) || c.pingsShowPeerDead(p))
+	hasShortLease := p.hasFlag(FlagAdaptive) && p.heartbeat.Lease < max(p.longestLease, c.cfg.Lease)
+	if !c.cfg.Adaptive || !hasShortLease {
+		return false
+	}
+	return c.usesMajorityQuorum() || c.isOnlySilentPeer(p) || c.pingsShowPeerDead(p)
 }
 
 // mayRenewLeaseOf reports whether the node q was alive so recently that its acks may still be
 // renewing the short lease of p.
 func (c *Core) mayRenewLeaseOf(q, p *peer) bool {
-	wasHeardLately := q.hasHeartbeat && !q.hasLeft && c.silentFor(q) <= c.maxLeaseWait
-	return q != p && (q.isHeard || wasHeardLately)
+	wasHeardLately := q.hasHeartbeat && !q.hasLeft() && c.silentFor(q) <= c.maxLeaseWait
+	return q != p && (q.isHeard() || wasHeardLately)
 }
 
 // isOnlySilentPeer reports whether there are peers besides p, and all of them have answered
 // this node since p fell silent. A peer that still hears p refuses p's buckets (rule B4).
 func (c *Core) isOnlySilentPeer(p *peer) bool {
-	alone := false
+	hasThirdNode := false
 	for _, q := range c.peers {
 		if !c.mayRenewLeaseOf(q, p) {
 			continue
 		}
-		alone = q.isHeard && q.echoedHeartbeatSentAt > p.lastHeardAt+p.heartbeat.Lease/2
-		if !alone {
-			break
+		hasAnswered := q.isHeard() && q.echoedHeartbeatSentAt > p.lastHeardAt+p.heartbeat.Lease/2
+		if !hasAnswered {
+			return false
 		}
+		hasThirdNode = true
 	}
-	return alone && !c.listsUnheardNode(p) || c.hasBug(bugReplacesSilentPeersTooSoon)
+	return hasThirdNode && !c.listsUnheardNode(p)
 }
 
 // listsUnheardNode reports whether p lists a node that this node does not hear.
 func (c *Core) listsUnheardNode(p *peer) bool {
 	return slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool {
 		q := c.peer(e.Node)
-		return e.Node != c.id && (q == nil || !q.isHeard)
+		return e.Node != c.id && (q == nil || !q.isHeard())
 	})
 }
 
@@ -101,16 +107,25 @@ func (c *Core) listsUnheardNode(p *peer) bool {
 // break since p stopped both answering and sending (rule B5).
 func (c *Core) pingsShowPeerDead(p *peer) bool {
 	link := c.adaptiveLease.linkEvidence
-	return link.pingsAnsweredUntil > link.lastAckedHeartbeatSentAt && link.hasNoGapUntil(c.now) && p.lastHeardAt < link.lastAckedHeartbeatSentAt+link.lastAckedLease/3 &&
-		!c.listsUnheardNode(p) && !slices.ContainsFunc(c.peers, func(q *peer) bool { return c.mayRenewLeaseOf(q, p) })
+	hasLinkWorked := link.pingsAnsweredUntil > link.lastAckedHeartbeatSentAt && link.hasNoGapUntil(c.now)
+	hasStoppedSending := p.lastHeardAt < link.lastAckedHeartbeatSentAt+link.lastAckedLease/3
+	if !hasLinkWorked || !hasStoppedSending {
+		return false
+	}
+	hasThirdNode := slices.ContainsFunc(c.peers, func(q *peer) bool { return c.mayRenewLeaseOf(q, p) })
+	return !hasThirdNode && !c.listsUnheardNode(p)
 }
 
 // askPingNodes asks the caller to ping the ping nodes together with heartbeat n, if the only
 // peer has left an earlier heartbeat unanswered. A reply shows that this node's own link
 // works.
 func (c *Core) askPingNodes(n uint64) {
+	if !c.cfg.TrustPing || !c.wasLeaseRecentlyShort() {
+		return
+	}
 	link := c.adaptiveLease.linkEvidence
-	if c.cfg.TrustPing && c.wasLeaseRecentlyShort() && c.now-link.lastAckedHeartbeatSentAt > link.lastAckedLease/3 && c.countVerifiedPeers() == 1 {
+	isAckOverdue := c.now-link.lastAckedHeartbeatSentAt > link.lastAckedLease/3
+	if isAckOverdue && c.countVerifiedPeers() == 1 {
 		c.addAction(Action{Kind: Ping, N: n})
 	}
 }
@@ -118,8 +133,9 @@ func (c *Core) askPingNodes(n uint64) {
 // Pinged records a ping node's reply to the action Ping. n is that action's N.
 func (c *Core) Pinged(now time.Duration, n uint64) {
 	c.beginInput(now)
-	link, s := &c.adaptiveLease.linkEvidence, &c.lease.sentHeartbeats[n%sentHeartbeatRingSize]
-	if s.seq == n && (link.hasNoGapUntil(now) || c.hasBug(bugIgnoresPingGap)) {
+	link := &c.adaptiveLease.linkEvidence
+	s := &c.lease.sentHeartbeats[n%sentHeartbeatRingSize]
+	if s.seq == n && link.hasNoGapUntil(now) {
 		link.pingsAnsweredUntil = max(link.pingsAnsweredUntil, s.sentAt)
 	}
 	c.finishInput()

@@ -94,8 +94,8 @@ func TestPeerWithFixedLeaseKeepsAllLeasesLong(t *testing.T) {
 
 // deathWhileShortening kills a director between its first short heartbeat and the answers. Its
 // kernel still has the long lease.
-func deathWhileShortening(_ *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{adaptive: true}, mut)
+func deathWhileShortening(_ *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{adaptive: true})
 	n := w.nodes[0]
 	for w.run(time.Second); n.core.adaptiveLease.currentLease == simLease && len(w.failures) == 0; w.run(w.now + 20*time.Microsecond) {
 		if w.now > 10*time.Second {
@@ -109,8 +109,8 @@ func deathWhileShortening(_ *testing.T, seed uint64, mut mutant) *world {
 
 // splitBriefly cuts one or two directors off from the others, for less than the long lease.
 // With a fixed lease that never leads to an overlap, so no overlap is excused.
-func splitBriefly(_ *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 4, faults{adaptive: true}, mut)
+func splitBriefly(_ *testing.T, seed uint64) *world {
+	w := newWorld(seed, 4, faults{adaptive: true})
 	w.run(4 * time.Second)
 	side := 1 + int(seed%2)
 	w.lose = func(from, to *simNode, _ []byte) bool { return (from.index < side) != (to.index < side) }
@@ -123,8 +123,8 @@ func splitBriefly(_ *testing.T, seed uint64, mut mutant) *world {
 
 // directorChangesSides cuts one director off until it is replaced. Then a second director
 // joins its side, with promises that have lapsed. All this happens within the long lease.
-func directorChangesSides(_ *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 4, faults{adaptive: true, single: true, preference: &Preference{Order: []string{"d0", "d3"}, Failback: true}}, mut)
+func directorChangesSides(_ *testing.T, seed uint64) *world {
+	w := newWorld(seed, 4, faults{adaptive: true, single: true, preference: &Preference{Order: []string{"d0", "d3"}, Failback: true}})
 	w.run(6 * time.Second)
 	for _, sides := range [][4]int{{1, 0, 0, 0}, {1, 2, 0, 0}, {1, 1, 0, 0}} {
 		w.lose = func(from, to *simNode, _ []byte) bool {
@@ -139,8 +139,8 @@ func directorChangesSides(_ *testing.T, seed uint64, mut mutant) *world {
 
 // switchStopsBriefly stops the switch between two directors. Their ping node answers again
 // before they hear each other.
-func switchStopsBriefly(_ *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{adaptive: true, pings: true, trustPing: true}, mut)
+func switchStopsBriefly(_ *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{adaptive: true, pings: true, trustPing: true})
 	w.run(4 * time.Second)
 	w.lose = func(_, _ *simNode, _ []byte) bool { return true }
 	for _, answers := range []int{0, 2} {

@@ -71,7 +71,7 @@ func (p *peer) knowsAddresslessShapes() bool { return p.heartbeat.moreFlags&more
 // of its addresses, or returns "". Such a node runs a release up to 0.2.0 (rule A2).
 func (c *Core) NodeWithFixedAddresses() string {
 	for _, p := range c.peers {
-		if p.isHeard && !p.knowsAddresslessShapes() && !c.isReplay(p) {
+		if p.isHeard() && !p.knowsAddresslessShapes() && !c.isReplay(p) {
 			return c.nameOf(p.id)
 		}
 	}
@@ -83,7 +83,8 @@ func (c *Core) NodeWithFixedAddresses() string {
 // A1). Call it only while no other division is prepared: see Withdraw.
 func (c *Core) SetAddresses(now time.Duration, shape, base uint64) {
 	c.beginInput(now)
-	c.cfg.Shape, c.cfg.Base = shape, base
+	c.cfg.Shape = shape
+	c.cfg.Base = base
 	c.finishInput()
 }
 
@@ -94,7 +95,8 @@ func (c *Core) DirectorsWithOtherAddresses() map[string]uint64 {
 	others := map[string]uint64{}
 	for _, p := range c.peers {
 		hb := &p.heartbeat
-		hasSameList := hb.Shape == c.cfg.Shape || c.cfg.Base != 0 && hb.Change.Base == c.cfg.Base
+		hasSameBase := c.cfg.Base != 0 && hb.Change.Base == c.cfg.Base
+		hasSameList := hb.Shape == c.cfg.Shape || hasSameBase
 		if !c.cfg.Witness && !hasSameList && c.isLiveDirector(p) {
 			others[c.nameOf(p.id)] = cmp.Or(hb.Change.Base, hb.Shape)
 		}

@@ -41,6 +41,13 @@ type candidate struct {
 // servesClients is false for a director with an outage, which announces the least weight.
 func (c *candidate) servesClients() bool { return c.rank == rankHealthy || c.Weight > 1 }
 
+// hasSeat reports whether the director is in the current assignment.
+func (c *candidate) hasSeat() bool { return c.Since != noSeniority }
+
+func isCandidate(cs []candidate, id NodeID) bool {
+	return slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == id })
+}
+
 // A fitnessRank says how fit a director is to serve, and lower is better. The directors of the
 // best rank get the buckets, so the last remaining director serves even if it is in poor
 // health.
@@ -64,7 +71,7 @@ func (c *Core) rankOf(s State, flags uint16) fitnessRank {
 	switch {
 	case flags&(FlagWitness|FlagGoing|FlagLeave) != 0, !s.isActive():
 		return rankUnfit
-	case c.usesMajorityQuorum() && flags&noQuorum == noQuorum && !c.hasBug(bugGetsBucketsWithoutQuorum):
+	case c.usesMajorityQuorum() && flags&noQuorum == noQuorum:
 		return rankNoQuorum
 	case s == Draining:
 		return rankDrained
@@ -85,31 +92,21 @@ var noSeniority = Epoch{Term: 1<<32 - 1, Counter: 1<<32 - 1}
 func (c *Core) rankDirectors() []candidate {
 	cs := c.master.candidateBuf[:0]
 	if r := c.rankOf(c.state, c.heartbeatFlags()); r != rankUnfit {
-		cs = append(cs, candidate{
-			Seat: c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
-			failedTrackers: c.countFailedTrackers(), delaysFailback: c.delaysFailback(),
-			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.isCut() || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.isCut(),
-			reachesPingNode: c.health.reachablePingNodes > 0, lacksConnections: c.health.lacksConnections,
-		})
+		cs = append(cs, c.ownCandidate(r))
 	}
 	for _, p := range c.peers {
 		if !c.isInContact(p) {
 			continue
 		}
 		if r := c.rankOf(p.heartbeat.State, p.heartbeat.Flags); r != rankUnfit {
-			cs = append(cs, candidate{
-				Seat: c.seatFor(p.id, p.incarnation, p.heartbeat.Weight), name: p.heartbeat.Name, rank: r,
-				failedTrackers: p.heartbeat.failedTrackers(), delaysFailback: p.heartbeat.moreFlags&moreFlagDelaysFailback != 0,
-				hasOpenBuckets: !p.heartbeat.Open.Empty(), missesSomeDirectors: p.hasFlag(FlagCut), canGainBuckets: c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
-				reachesPingNode: p.heartbeat.Reach > 0, lacksConnections: p.heartbeat.moreFlags&moreFlagLacksConnections != 0,
-			})
+			cs = append(cs, c.peerCandidate(p, r))
 		}
 	}
 	if c.cfg.Single && c.usesMajorityQuorum() {
 		ignoreBucketsOfReplacedOwner(cs)
 	}
 	for i := range cs {
-		if cs[i].rank == rankDrained && !c.ownsAnyBucket(&cs[i].Seat) && !c.hasBug(bugRefillsDrainedDirector) {
+		if cs[i].rank == rankDrained && !c.ownsAnyBucket(&cs[i].Seat) {
 			cs[i].rank = rankDrainedWithoutBuckets
 		}
 	}
@@ -120,22 +117,54 @@ func (c *Core) rankDirectors() []candidate {
 		}
 		return cmp.Compare(a.name, b.name)
 	})
-	c.master.candidateBuf, c.master.seniorFullyConnected = cs[:0], candidate{}
+	c.master.candidateBuf = cs[:0]
+	c.master.seniorFullyConnected = candidate{}
 	if i := slices.IndexFunc(cs, func(s candidate) bool { return !s.missesSomeDirectors }); i >= 0 {
 		c.master.seniorFullyConnected = cs[i]
 	}
 	return cs
 }
 
+func (c *Core) ownCandidate(rank fitnessRank) candidate {
+	return candidate{
+		Seat:                c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight),
+		name:                c.cfg.Node,
+		rank:                rank,
+		failedTrackers:      c.countFailedTrackers(),
+		delaysFailback:      c.delaysFailback(),
+		hasOpenBuckets:      !c.kernel.openBuckets.Empty(),
+		missesSomeDirectors: c.isCut() || c.health.noQuorum.isOn,
+		canGainBuckets:      c.canGainBuckets(),
+		lacksConnections:    c.health.lacksConnections,
+		reachesPingNode:     c.health.reachablePingNodes > 0,
+	}
+}
+
+func (c *Core) peerCandidate(p *peer, rank fitnessRank) candidate {
+	hb := &p.heartbeat
+	return candidate{
+		Seat:                c.seatFor(p.id, p.incarnation, hb.Weight),
+		name:                hb.Name,
+		rank:                rank,
+		failedTrackers:      hb.failedTrackers(),
+		delaysFailback:      hb.moreFlags&moreFlagDelaysFailback != 0,
+		hasOpenBuckets:      !hb.Open.Empty(),
+		missesSomeDirectors: p.hasFlag(FlagCut),
+		canGainBuckets:      c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
+		lacksConnections:    hb.moreFlags&moreFlagLacksConnections != 0,
+		reachesPingNode:     hb.Reach > 0,
+	}
+}
+
 // ignoreBucketsOfReplacedOwner treats directors without a seat as empty while one with a seat has
 // the share. A majority allows one owner only, but a machine that was paused announces its old
 // buckets once more.
 func ignoreBucketsOfReplacedOwner(cs []candidate) {
-	if !slices.ContainsFunc(cs, func(s candidate) bool { return s.Since != noSeniority && s.hasOpenBuckets }) {
+	if !slices.ContainsFunc(cs, func(s candidate) bool { return s.hasSeat() && s.hasOpenBuckets }) {
 		return
 	}
 	for i := range cs {
-		if cs[i].Since == noSeniority {
+		if !cs[i].hasSeat() {
 			cs[i].hasOpenBuckets = false
 		}
 	}
@@ -182,39 +211,47 @@ func promoteReplacementsForOutage(cs []candidate) {
 func (c *Core) chooseCandidates() []candidate {
 	cs := c.rankDirectors()
 	promoteReplacementsForOutage(cs)
-	// best is the best rank among the directors that can gain buckets, or among all if none
-	// can.
-	best, anyCanGain := rankUnfit, false
-	// fittest is the best rank among all directors.
-	fittest := rankUnfit
-	degradedIsHandingOver := false
-	for i := range cs {
-		fittest = min(fittest, cs[i].rank)
-		switch {
-		case cs[i].canGainBuckets == anyCanGain:
-			best = min(best, cs[i].rank)
-		case !anyCanGain:
-			best, anyCanGain = cs[i].rank, true
-		}
-		degradedIsHandingOver = degradedIsHandingOver || cs[i].rank == rankDegraded && cs[i].Since == noSeniority && cs[i].hasOpenBuckets
-	}
-	needsSpares := c.usesMajorityQuorum() || best > fittest && c.hasStrandedBuckets(cs)
-	out := cs[:0]
+	fittest, best := findBestRanks(cs)
+	needsFallbacks := c.usesMajorityQuorum() || (best > fittest && c.hasStrandedBuckets(cs))
+	isDegradedHandingOver := slices.ContainsFunc(cs, func(s candidate) bool {
+		return s.rank == rankDegraded && !s.hasSeat() && s.hasOpenBuckets
+	})
+	chosen := cs[:0]
 	for _, s := range cs {
-		if best == rankHealthy && s.rank == rankDegraded && s.Since != noSeniority {
-			if degradedIsHandingOver {
-				out = append(out, s)
-			}
+		switch {
+		case s.rank == fittest:
+			chosen = append(chosen, s)
+		case best == rankHealthy && s.rank == rankDegraded && s.hasSeat():
 			// Degraded directors hand over one at a time.
-			degradedIsHandingOver = true
-			continue
-		}
-		s.isFallback = s.rank > fittest
-		if s.rank <= best && (!s.isFallback || needsSpares || s.Since != noSeniority) {
-			out = append(out, s)
+			if isDegradedHandingOver {
+				chosen = append(chosen, s)
+			}
+			isDegradedHandingOver = true
+		case s.rank > best:
+		// A fitter director can take the buckets.
+		case needsFallbacks, s.hasSeat():
+			s.isFallback = true
+			chosen = append(chosen, s)
 		}
 	}
-	return out
+	return chosen
+}
+
+// findBestRanks returns the best rank among all of cs, and among the directors that can gain buckets.
+// If no director can, both results are the same.
+func findBestRanks(cs []candidate) (ofAll, ofGainers fitnessRank) {
+	ofAll = rankUnfit
+	ofGainers = rankUnfit
+	for i := range cs {
+		ofAll = min(ofAll, cs[i].rank)
+		if cs[i].canGainBuckets {
+			ofGainers = min(ofGainers, cs[i].rank)
+		}
+	}
+	if ofGainers == rankUnfit {
+		return ofAll, ofAll
+	}
+	return ofAll, ofGainers
 }
 
 // candidatesUnderFreeze returns the directors that the next assignment includes while the
@@ -223,34 +260,30 @@ func (c *Core) chooseCandidates() []candidate {
 // directors that can are added as fallbacks.
 func (c *Core) candidatesUnderFreeze() []candidate {
 	cs := c.rankDirectors()
-	best := rankUnfit
-	anySeated := false
-	seatedCanGain := false
-	for i := range cs {
-		member := cs[i].Since != noSeniority
-		anySeated = anySeated || member
-		if cs[i].canGainBuckets {
-			best, seatedCanGain = min(best, cs[i].rank), seatedCanGain || member
-		}
-	}
-	needsSpares := anySeated && !seatedCanGain && c.hasStrandedBuckets(cs)
-	out := cs[:0]
+	_, best := findBestRanks(cs)
+	isAnySeated := slices.ContainsFunc(cs, func(s candidate) bool { return s.hasSeat() })
+	canSeatedGain := slices.ContainsFunc(cs, func(s candidate) bool { return s.hasSeat() && s.canGainBuckets })
+	needsFallbacks := isAnySeated && !canSeatedGain && c.hasStrandedBuckets(cs)
+	chosen := cs[:0]
 	for _, s := range cs {
-		s.isFallback = s.Since == noSeniority && needsSpares && s.canGainBuckets && s.rank == best
-		// After a split, the owner may lack a seat in the assignment that has prevailed. An
-		// unhealthy one lacks it because it is handing over.
-		mayBeOwner := c.cfg.Single && s.hasOpenBuckets && s.rank == rankHealthy
-		if s.Since == noSeniority && !s.isFallback && !mayBeOwner || s.rank == rankNoQuorum && !s.hasOpenBuckets {
-			continue
+		if seat := c.assignment.current.findSeat(s.Node, s.Inc); seat != nil {
+			s.Weight = seat.Weight
 		}
-		for i := range c.assignment.current.Seats {
-			if q := &c.assignment.current.Seats[i]; q.Node == s.Node && q.Inc == s.Inc {
-				s.Weight = q.Weight
-			}
+		switch {
+		case s.rank == rankNoQuorum && !s.hasOpenBuckets:
+		// This director serves nothing, and can open nothing.
+		case s.hasSeat():
+			chosen = append(chosen, s)
+		case needsFallbacks && s.canGainBuckets && s.rank == best:
+			s.isFallback = true
+			chosen = append(chosen, s)
+		case c.cfg.Single && s.hasOpenBuckets && s.rank == rankHealthy:
+			// After a split, the owner may lack a seat in the assignment that has prevailed. An
+			// unhealthy one lacks it because it is handing over.
+			chosen = append(chosen, s)
 		}
-		out = append(out, s)
 	}
-	return out
+	return chosen
 }
 
 // canEmptyDrainedDirector reports whether a drained director has taken buckets because no
@@ -258,9 +291,12 @@ func (c *Core) candidatesUnderFreeze() []candidate {
 // and no planned move, so a freeze does not prevent it.
 func (c *Core) canEmptyDrainedDirector(cs []candidate) bool {
 	for _, p := range c.peers {
-		if p.wasDrainedEmpty && c.isInContact(p) && c.assignment.current.findSeat(p.id, p.incarnation) != nil && !p.heartbeat.Open.Empty() &&
-			!slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == p.id }) {
-			return !c.hasBug(bugFreezeKeepsBucketsOnDrained)
+		if !p.wasDrainedEmpty || !c.isInContact(p) || p.heartbeat.Open.Empty() {
+			continue
+		}
+		hasSeat := c.assignment.current.findSeat(p.id, p.incarnation) != nil
+		if hasSeat && !isCandidate(cs, p.id) {
+			return true
 		}
 	}
 	return false

@@ -40,13 +40,13 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 			return Unknown
 		case p.incarnation != s.Inc:
 			return WasRestarted
-		case p.hasLeft && p.hasFlag(FlagAside) && p.hearsNothing():
+		case p.hasLeft() && p.hasFlag(FlagAside) && p.hearsNothing():
 			return IsDeaf
-		case p.hasLeft && p.hasFlag(FlagAside):
+		case p.hasLeft() && p.hasFlag(FlagAside):
 			return WasSlow
-		case p.hasLeft:
+		case p.hasLeft():
 			return HasLeft
-		case !p.isHeard || c.isHeartbeatOverdue(p):
+		case !p.isHeard() || c.isHeartbeatOverdue(p):
 			return IsUnreachable
 		case c.isDeafForWholeLease(p):
 			return IsDeaf

@@ -19,8 +19,8 @@ type clockState struct {
 	socketsDrained bool
 }
 
-// listeningTime returns the monotonic time minus this node's own stalls. A peer's silence is
-// measured by this listening clock, so that a stall here does not make the peer look dead.
+// listeningTime returns the monotonic time minus this node's own stalls. A peer's silence is measured
+// by this listening clock, so that a stall here does not make the peer look dead (rule H8).
 func (c *Core) listeningTime() time.Duration {
 	now := c.now
 	if c.isTickLate(now) {
@@ -32,7 +32,7 @@ func (c *Core) listeningTime() time.Duration {
 // isTickLate reports whether a tick at time now comes so late that others may have
 // waited for it.
 func (c *Core) isTickLate(now time.Duration) bool {
-	return now-c.clock.lastTickAt >= 2*c.Interval() && !c.hasBug(bugCountsOwnStallAsPeerSilence)
+	return now-c.clock.lastTickAt >= 2*c.Interval()
 }
 
 // recordTick updates the listening clock at the start of a tick, and reports whether the tick
@@ -46,10 +46,6 @@ func (c *Core) recordTick() (late bool) {
 		c.clock.ticksOnTimeSince = c.now
 	}
 	c.clock.lastTickAt = c.now
-	if late && c.hasBug(bugLateTickResetsSilence) {
-		c.restartSilenceTimers()
-		c.join.listeningBeganAt = c.listeningTime()
-	}
 	return late
 }
 
@@ -66,7 +62,7 @@ func (c *Core) restartSilenceTimers() {
 // heartbeat resets the count. So does a late tick, because this node may then be at fault.
 func (c *Core) countMissedTicks(late bool) {
 	for _, p := range c.peers {
-		if !p.isHeard {
+		if !p.isHeard() {
 			continue
 		}
 		p.missedTicks++
@@ -77,16 +73,17 @@ func (c *Core) countMissedTicks(late bool) {
 }
 
 // expireSilentPeers marks the peers as unheard that have been silent for too long by the
-// listening clock (rule H8), unless this node's own link may be the cause (rule H10).
+// listening clock (rule H8), unless this node's own link may be the cause (rule H10). A planned
+// move makes no exception (rule S6).
 func (c *Core) expireSilentPeers() {
 	for _, p := range c.peers {
-		if !p.isHeard || c.silentFor(p) <= c.silenceTimeout(p) {
+		if !p.isHeard() || c.silentFor(p) <= c.silenceTimeout(p) {
 			continue
 		}
 		if c.mayBeOwnFault(p, 0) {
 			c.detectSilentLink(p)
 		} else {
-			p.isHeard = false
+			p.markUnheard()
 		}
 	}
 }
@@ -96,21 +93,10 @@ func (c *Core) silentFor(p *peer) time.Duration {
 	return c.listeningTime() - p.listeningTimes.lastHeardAt
 }
 
-// silenceTimeout returns for how long p may be silent before it counts as dead.
-func (c *Core) silenceTimeout(p *peer) time.Duration {
-	if c.hasBug(bugShortPromises) {
-		return 3 * c.cfg.Interval
-	}
-	if p.isHeard && c.mayTimeOutAfterShortLease(p) {
-		return LeaseWait(max(p.heartbeat.Lease, c.adaptiveLease.currentLease))
-	}
-	return LeaseWait(max(p.longestLease, c.cfg.Lease))
-}
-
 // wakeWhenPeerTimesOut asks for a Wake when a heard peer will have been silent for too long.
 func (c *Core) wakeWhenPeerTimesOut() {
 	for _, p := range c.peers {
-		if at := c.now + c.silenceTimeout(p) - c.silentFor(p); p.isHeard && at > c.now {
+		if at := c.now + c.silenceTimeout(p) - c.silentFor(p); p.isHeard() && at > c.now {
 			c.requestWake(at + time.Microsecond)
 		}
 	}

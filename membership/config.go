@@ -22,11 +22,6 @@ const (
 	DefaultHysteresis  = 10 * time.Second
 )
 
-// LeaseWait returns the lease wait, L_w in docs/internals/protocol.md: how long other nodes must wait
-// until a lease of this length has surely ended. It allows for a late kernel timer, and for
-// each clock to be off by 1 %.
-func LeaseWait(lease time.Duration) time.Duration { return (lease + maxTimerLateness) * 103 / 100 }
-
 // A Config describes a Core's node and share.
 type Config struct {
 	// Node is this node's name, of at most MaxName bytes.
@@ -129,10 +124,6 @@ type Config struct {
 	// TrustAfter is for how long a short lease is not used after a tick or an ack was late by
 	// more than that lease's whole length.
 	TrustAfter time.Duration
-
-	// bugs are the mutants that a test has switched on. There are none without the build tag
-	// "mutants".
-	bugs injectedBugs
 }
 
 func (c *Config) applyDefaults() {

@@ -26,25 +26,21 @@ func (c *Core) resolveConflicts() {
 	if c.now > c.conflict.ignoreRefusalsUntil {
 		c.conflict.wonBuckets = partition.Set{}
 	}
-	if c.usesMajorityQuorum() || c.kernel.openBuckets.Empty() || c.kernel.mustCloseAll || c.hasShortLeaseExpired() {
+	if c.usesMajorityQuorum() {
+		return
+	}
+	if c.kernel.openBuckets.Empty() || c.kernel.mustCloseAll || c.hasShortLeaseExpired() {
 		return
 	}
 	var won, lost partition.Set
 	for _, p := range c.peers {
-		if !p.isHeardDirector() || !c.hasFreshEcho(p) && !c.hasWorseLinkThan(p) || p.hasFlag(FlagPaused) {
-			continue
-		}
-		both := c.kernel.openBuckets.Intersect(p.heartbeat.Open)
-		if c.hasOtherDivision(p) && !p.heartbeat.Open.Empty() {
-			// Under different divisions any open bucket may share flows with p's buckets (rule
-			// R9).
-			both = c.kernel.openBuckets
-		}
+		both := c.bucketsInConflictWith(p)
 		if both.Empty() {
 			continue
 		}
 		w := c.bucketsWonAgainst(p, both)
-		won, lost = won.Union(w), lost.Union(both.Minus(w))
+		won = won.Union(w)
+		lost = lost.Union(both.Minus(w))
 		if c.conflict.startedAt == 0 {
 			c.addEvent(Event{Kind: Conflicted, Node: p.heartbeat.Name, Buckets: both})
 		}
@@ -62,6 +58,21 @@ func (c *Core) resolveConflicts() {
 	c.requestClose(lost, reasonLostConflict)
 }
 
+// bucketsInConflictWith returns the open buckets whose flows p admits too. Under different divisions
+// any open bucket may share flows with p's buckets (rule R9).
+func (c *Core) bucketsInConflictWith(p *peer) partition.Set {
+	switch {
+	case !p.isHeardDirector(), p.hasFlag(FlagPaused):
+		return partition.Set{}
+	case !c.hasFreshEcho(p) && !c.hasWorseLinkThan(p):
+		// The heartbeat of p may be outdated.
+		return partition.Set{}
+	case c.hasOtherDivision(p) && !p.heartbeat.Open.Empty():
+		return c.kernel.openBuckets
+	}
+	return c.kernel.openBuckets.Intersect(p.heartbeat.Open)
+}
+
 // recordConflict updates the counters of conflicts. both are the buckets in conflict now.
 func (c *Core) recordConflict(both partition.Set) {
 	switch {
@@ -77,23 +88,26 @@ func (c *Core) recordConflict(both partition.Set) {
 // bucketsWonAgainst returns those buckets of both that this node keeps in a conflict with p.
 // The two sides decide by the same facts: their newest heartbeats.
 func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
-	if p.heartbeat.State == Fenced || c.hasBug(bugBothWinConflict) {
+	if p.heartbeat.State == Fenced {
 		return both
 	}
-	var win, lose partition.Set
 	switch d := c.compareOwners(c.id, p.id); {
 	case d > 0:
 		return both
 	case d < 0:
 		return partition.Set{}
 	}
-	if own, hash := c.currentEpoch(); own == p.heartbeat.Epoch && hash == p.heartbeat.Hash && c.assignment.current != nil && !c.hasOtherDivision(p) {
-		win, lose = both.Intersect(c.assignment.ownedBuckets), both.Intersect(c.assignment.current.Owned(p.id, p.incarnation))
+	epoch, hash := c.currentEpoch()
+	hasSameAssignment := c.assignment.current != nil && epoch == p.heartbeat.Epoch && hash == p.heartbeat.Hash
+	var assignedHere, assignedToPeer partition.Set
+	if hasSameAssignment && !c.hasOtherDivision(p) {
+		assignedHere = c.assignment.ownedBuckets
+		assignedToPeer = c.assignment.current.Owned(p.id, p.incarnation)
 	}
 	if c.outranks(p) {
-		return both.Minus(lose)
+		return both.Minus(assignedToPeer)
 	}
-	return win
+	return both.Intersect(assignedHere)
 }
 
 // compareOwners is positive if director a keeps a bucket that b has open too, and negative if b
@@ -106,7 +120,8 @@ func (c *Core) compareOwners(a, b NodeID) int {
 // degraded side of a split may have been cut off from the clients, and then lacks their newer
 // connections. The result is 0 beside version 0.2.0, which does not know this rule.
 func (c *Core) compareDegradation(a, b NodeID) int {
-	x, y := c.heartbeatOf(a).Flags, c.heartbeatOf(b).Flags
+	x := c.heartbeatOf(a).Flags
+	y := c.heartbeatOf(b).Flags
 	if x&y&flagMore == 0 {
 		return 0
 	}

@@ -8,7 +8,7 @@ import (
 // splitOffTwo returns a world in which d0 has been apart from d1 and d2 for a while. Only d0 has
 // had clients, so the others lack its newer connections.
 func splitOffTwo(seed uint64, areDegraded bool) *world {
-	w := newWorld(seed, 3, faults{cuts: true, moves: true}, 0)
+	w := newWorld(seed, 3, faults{cuts: true, moves: true})
 	w.run(4 * time.Second)
 	w.cutOff(0, 1, 2)
 	w.run(w.now + 2*time.Second)

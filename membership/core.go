@@ -3,9 +3,6 @@ package membership
 import "time"
 
 const (
-	// maxTimerLateness is how late a kernel timer may expire: 6 jiffies at HZ=250. LeaseWait
-	// allows for it.
-	maxTimerLateness = 24 * time.Millisecond
 	// sentHeartbeatRingSize is how many sent heartbeats are remembered.
 	sentHeartbeatRingSize = 64
 	// maxPeers bounds the table of nodes ever heard.
@@ -126,8 +123,9 @@ func New(cfg Config, now time.Duration) *Core {
 // machine's health, and the operator's drain, freeze and pin.
 func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	next := New(cfg, now)
-	next.join.hasSyncedConnections, next.join.mayStartWithoutConnections = c.join.hasSyncedConnections, c.join.mayStartWithoutConnections
-	h, was := &next.health, &c.health
+	next.join.connections = c.join.connections
+	h := &next.health
+	was := &c.health
 	h.reachablePingNodes = was.reachablePingNodes
 	h.lastPingReplyAt = was.lastPingReplyAt
 	h.fewerPingNodes = was.fewerPingNodes
@@ -135,7 +133,9 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	h.degraded = was.degraded
 	h.trackers = was.trackers
 	h.lacksConnections = was.lacksConnections
-	next.operator = operatorState{drainRequested: c.operator.drainRequested, freezeToggleCount: c.operator.freezeToggleCount, pin: c.operator.pin}
+	next.operator.drainRequested = c.operator.drainRequested
+	next.operator.freezeToggleCount = c.operator.freezeToggleCount
+	next.operator.pin = c.operator.pin
 	next.SetResourceClaim(now, c.claimsResources())
 	next.reporting.lastReported.freezeToggleCount = c.reporting.lastReported.freezeToggleCount
 	next.adaptiveLease.shortLeaseBackoffs = c.adaptiveLease.shortLeaseBackoffs
@@ -152,7 +152,8 @@ const (
 // slice is valid until the next input.
 func (c *Core) Actions() []Action {
 	out := c.outbox.actions
-	c.outbox.actions, c.outbox.spareActions = c.outbox.spareActions[:0], out
+	c.outbox.actions = c.outbox.spareActions[:0]
+	c.outbox.spareActions = out
 	return out
 }
 
@@ -167,31 +168,14 @@ func (c *Core) StepCount() uint64 { return c.stepCount }
 // usesMajorityQuorum reports whether the quorum is majority, and not lan.
 func (c *Core) usesMajorityQuorum() bool { return len(c.cfg.Voters) > 0 }
 
-// maxHoldWithoutRenewal returns how long buckets stay open after the last granted heartbeat was
-// sent (rule H4). The kernel closes them after a whole lease in any case. Under quorum majority
-// this node closes them after half, which leaves time to announce the release. Under quorum lan
-// it waits longer, because an early release would only turn a short stall into a loss of its
-// buckets.
-func (c *Core) maxHoldWithoutRenewal() time.Duration {
-	if c.usesMajorityQuorum() || c.hasBug(bugClosesAfterShortStall) {
-		return c.cfg.Lease / 2
-	}
-	// The margin keeps this close before the lapse of the lease, which would fence the node.
-	return c.cfg.Lease - min(c.cfg.Interval, c.cfg.Lease/100+2*maxTimerLateness)
-}
-
-// deafTimeout returns for how long a peer may fail to confirm this node's heartbeats before it
-// counts as deaf, which means unable to hear this node. The timeout is shorter than the
-// kernel's lease, so that a deaf peer's missing acks do not end the lease.
-func (c *Core) deafTimeout() time.Duration { return c.cfg.Lease * 5 / 12 }
-
 // beginInput is called first by the methods that pass an input to the Core. It sets the current
 // time, and closes all buckets if the daemon was stalled for longer than a lease. That must
 // happen before the Core acts on messages that were queued during the stall (rule H7).
 func (c *Core) beginInput(now time.Duration) {
-	c.now, c.clock.socketsDrained = now, false
+	c.now = now
+	c.clock.socketsDrained = false
 	c.recordDelay(now - c.clock.lastTickAt - c.Interval())
-	if now-max(c.clock.lastTickAt, c.clock.ticksOnTimeSince) > c.cfg.Lease && !c.hasBug(bugCountsOwnStallAsPeerSilence) {
+	if now-max(c.clock.lastTickAt, c.clock.ticksOnTimeSince) > c.cfg.Lease {
 		c.restartSilenceTimers()
 		c.fence(reasonStalled)
 	}
@@ -202,7 +186,8 @@ func (c *Core) beginInput(now time.Duration) {
 func (c *Core) Tick(now time.Duration) {
 	c.beginInput(now)
 	c.clock.socketsDrained = true
-	c.outbox.heartbeatsSinceTick, c.outbox.proofsSinceTick = 0, 0
+	c.outbox.heartbeatsSinceTick = 0
+	c.outbox.proofsSinceTick = 0
 	late := c.recordTick()
 
 	// Find out which peers are alive, and how fit this node is.

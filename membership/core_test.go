@@ -13,7 +13,7 @@ import (
 // without a fault.
 func settledWorld(t *testing.T, directors int, f faults) *world {
 	t.Helper()
-	w := newWorld(7, directors, f, 0)
+	w := newWorld(7, directors, f)
 	w.after(0, w.monitor)
 	w.settle(t, 5*time.Second)
 	return w
@@ -62,9 +62,9 @@ func TestFailoverEndsWithinLeaseWait(t *testing.T) {
 		if need.LongForm(t) {
 			runs = 40
 		}
-		w := newWorld(0, 3, f, 0)
+		w := newWorld(0, 3, f)
 		for seed := range uint64(runs) {
-			w = newWorld(seed, 3, f, 0)
+			w = newWorld(seed, 3, f)
 			w.settle(t, 5*time.Second+w.randomDuration(0, w.interval))
 			dead := w.nodes[seed%3]
 			dead.kill()
@@ -184,7 +184,7 @@ func TestHandedOverBucketsAreNotAnnouncedAsSynced(t *testing.T) {
 
 // The operator's script for a stop runs after the leave, so a long lease must not prolong that.
 func TestLeaveDoesNotWaitForTicks(t *testing.T) {
-	w := newWorld(1, 2, faults{single: true, preference: &Preference{}}, 0)
+	w := newWorld(1, 2, faults{single: true, preference: &Preference{}})
 	w.lease, w.interval, w.arm = 10*simLease, 10*simInterval, 10*simArm
 	w.settle(t, 20*time.Second)
 	standby := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.kernel.open.Empty() })]

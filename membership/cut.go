@@ -15,6 +15,10 @@ import (
 // isCut reports whether this node announces that it neither leads nor gains buckets (rule M5).
 func (c *Core) isCut() bool { return c.health.missesSomeDirectors.isOn || c.mustGiveWay() }
 
+// canGainBuckets reports whether this node could get the votes to open a further bucket, as far as
+// cuts decide that.
+func (c *Core) canGainBuckets() bool { return c.usesMajorityQuorum() || !c.isCut() }
+
 // hasGivenWay reports whether the sender blames its own link for a lack of contact. The other
 // directors then need not announce a cut, which would leave the share without a master.
 func (h *Heartbeat) hasGivenWay() bool {
@@ -23,7 +27,7 @@ func (h *Heartbeat) hasGivenWay() bool {
 
 // hasGivenWay reports whether p, which may be nil, is heard and has given way. An unheard peer may
 // have recovered or restarted since its last heartbeat.
-func (p *peer) hasGivenWay() bool { return p != nil && p.isHeard && p.heartbeat.hasGivenWay() }
+func (p *peer) hasGivenWay() bool { return p != nil && p.isHeard() && p.heartbeat.hasGivenWay() }
 
 // hasGivenWayToThisNode reports whether p, which may be nil, has given way and knows of this node.
 // Otherwise this node still needs its grant.
@@ -34,7 +38,10 @@ func (c *Core) hasGivenWayToThisNode(p *peer) bool {
 // willCountAsDeaf reports whether the ping nodes show that p hears nobody, and only a recent leave
 // delays that conclusion. The announcement of a cut would outlast the delay.
 func (c *Core) willCountAsDeaf(p *peer) bool {
-	return len(p.heartbeat.Heard) == 0 && c.pingsShowPeerDeaf(p) && c.leaveExplainsEmptyHeardList(p) && !c.usesMajorityQuorum()
+	if c.usesMajorityQuorum() {
+		return false
+	}
+	return len(p.heartbeat.Heard) == 0 && c.pingsShowPeerDeaf(p) && c.leaveExplainsEmptyHeardList(p)
 }
 
 // hearsAllDirectors reports whether this node has two-way contact with every director that it
@@ -52,7 +59,7 @@ func (c *Core) hearsAllDirectors() bool {
 			if e.Node == c.id || c.isVoteUnneeded(e) || c.hasGivenWayToThisNode(q) {
 				continue
 			}
-			if q == nil || !q.isHeard || c.isDeafForWholeLease(q) {
+			if q == nil || !q.isHeard() || c.isDeafForWholeLease(q) {
 				return false
 			}
 		}
@@ -61,8 +68,8 @@ func (c *Core) hearsAllDirectors() bool {
 }
 
 // chooseMaster returns the most senior director that hears all others, and prefers one of the
-// candidates cs. If no director hears all, there is no master under quorum lan, where nothing
-// could be gained. Under quorum majority the most senior candidate is the master then.
+// candidates cs (rule M1). If no director hears all, there is no master under quorum lan, where
+// nothing could be gained. Under quorum majority the most senior candidate is the master then.
 func (c *Core) chooseMaster(cs []candidate) *candidate {
 	for i := range cs {
 		if !cs[i].missesSomeDirectors {
@@ -80,7 +87,7 @@ func (c *Core) chooseMaster(cs []candidate) *candidate {
 
 // isInContact reports whether p is verified, and p and this node hear each other.
 func (c *Core) isInContact(p *peer) bool {
-	return p.isHeard && c.isVerifiedAlive(p) && !c.isDeafForWholeLease(p)
+	return p.isHeard() && c.isVerifiedAlive(p) && !c.isDeafForWholeLease(p)
 }
 
 // hasStrandedBuckets reports whether some bucket is unserved because its assigned director
@@ -93,7 +100,8 @@ func (c *Core) hasStrandedBuckets(cs []candidate) bool {
 // strandedBuckets returns the unserved buckets whose assigned director cannot get the votes to
 // open them. It returns none if all of cs can open further buckets.
 func (c *Core) strandedBuckets(cs []candidate) partition.Set {
-	if c.usesMajorityQuorum() || c.assignment.current == nil || !slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGainBuckets }) {
+	canAllGain := !slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGainBuckets })
+	if c.usesMajorityQuorum() || c.assignment.current == nil || canAllGain {
 		return partition.Set{}
 	}
 	idle := partition.FullSet(c.cfg.Buckets).Minus(c.kernel.openBuckets)
@@ -117,7 +125,8 @@ func (c *candidate) mayGetMoreBuckets(cs []candidate) bool {
 		return c.canGainBuckets
 	}
 	return c.canGainBuckets && !slices.ContainsFunc(cs, func(o candidate) bool {
-		return o.canGainBuckets && !o.lacksConnections && o.rank <= c.rank && o.failedTrackers <= c.failedTrackers && o.servesClients()
+		isAsFit := o.rank <= c.rank && o.failedTrackers <= c.failedTrackers && o.servesClients()
+		return isAsFit && o.canGainBuckets && !o.lacksConnections
 	})
 }
 
@@ -126,7 +135,7 @@ func allMayGetMoreBuckets(cs []candidate) bool {
 }
 
 // redirectToDirectorsThatCanGain corrects the proposed owners, so that buckets move only to
-// directors that may get more, in equal parts. prev has the previous owners.
+// directors that may get more, in equal parts (rule M5). prev has the previous owners.
 func (c *Core) redirectToDirectorsThatCanGain(owners, prev []string, cs []candidate) []string {
 	// load counts the buckets of each director that may get more.
 	load := map[string]int{}
@@ -151,10 +160,13 @@ func (c *Core) redirectToDirectorsThatCanGain(owners, prev []string, cs []candid
 			prevOwner = prev[b]
 		}
 		_, able := load[o]
+		mayKeepBucket := func(s candidate) bool { return s.Node.String() == prevOwner && !s.isPassedOver(cs) }
 		switch {
-		case able, o == prevOwner && !stranded.Has(b):
+		case able:
 			continue
-		case !stranded.Has(b) && slices.ContainsFunc(cs, func(s candidate) bool { return s.Node.String() == prevOwner && !s.isPassedOver(cs) }):
+		case !stranded.Has(b) && o == prevOwner:
+			continue
+		case !stranded.Has(b) && slices.ContainsFunc(cs, mayKeepBucket):
 			owners[b] = prevOwner
 		default:
 			owners[b] = leastLoadedDirector(load, cs)

@@ -10,25 +10,31 @@ import (
 // where the master does not (rule M6).
 
 // appendUnreachableDirectors appends to cs the directors of the current assignment that have a
-// quorum, but no contact with this node. Otherwise this node and such a director would take
-// turns at issuing assignments without the other.
+// quorum, but no contact with this node (rule M6). Otherwise this node and such a director would
+// take turns at issuing assignments without the other.
 func (c *Core) appendUnreachableDirectors(cs []candidate) []candidate {
 	if !c.usesMajorityQuorum() || c.assignment.current == nil {
 		return cs
 	}
 	for _, s := range c.assignment.current.Seats {
 		p := c.peer(s.Node)
-		hasLeft := p != nil && p.hasLeft && p.incarnation == s.Inc
-		if s.Node == c.id || hasLeft || p != nil && c.isInContact(p) {
+		hasLeft := p != nil && p.hasLeft() && p.incarnation == s.Inc
+		isInContact := p != nil && c.isInContact(p)
+		if s.Node == c.id || hasLeft || isInContact {
 			continue
 		}
 		// Assume the best of a director that is not heard.
-		r, open := rankHealthy, true
-		if p != nil && p.isHeard {
-			r, open = c.rankOf(p.heartbeat.State, p.heartbeat.Flags), !p.heartbeat.Open.Empty()
+		r := rankHealthy
+		open := true
+		if p != nil && p.isHeard() {
+			r = c.rankOf(p.heartbeat.State, p.heartbeat.Flags)
+			open = !p.heartbeat.Open.Empty()
 		}
 		if r != rankUnfit && c.isHeardByMajority(&s) && !c.isSeatVacant(&s) {
-			cs = append(cs, candidate{Seat: s, name: c.nameOf(s.Node), rank: r, hasOpenBuckets: open, missesSomeDirectors: true, isUnreachable: true})
+			cs = append(cs, candidate{
+				Seat: s, name: c.nameOf(s.Node), rank: r,
+				hasOpenBuckets: open, missesSomeDirectors: true, isUnreachable: true,
+			})
 		}
 	}
 	return cs
@@ -42,11 +48,15 @@ func (c *Core) isHeardByMajority(s *Seat) bool {
 		n++
 	}
 	p := c.peer(s.Node)
-	silent := p != nil && !p.isHeard
+	isSilentHere := p != nil && !p.isHeard()
+	showsDirectorHeard := func(e Echo) bool {
+		if e.Node != s.Node || e.Inc != s.Inc {
+			return false
+		}
+		return !isSilentHere || !c.hasHeardEchoedHeartbeat(e)
+	}
 	for _, q := range c.peers {
-		if q.isHeard && c.isVoter(q.id) && slices.ContainsFunc(q.heartbeat.Heard, func(e Echo) bool {
-			return e.Node == s.Node && e.Inc == s.Inc && !(silent && c.hasHeardEchoedHeartbeat(e))
-		}) {
+		if q.isHeard() && c.isVoter(q.id) && slices.ContainsFunc(q.heartbeat.Heard, showsDirectorHeard) {
 			n++
 		}
 	}
@@ -59,7 +69,7 @@ func (c *Core) isHeardByMajority(s *Seat) bool {
 // directors makes the claims, once the owners have had time to open the buckets.
 func (c *Core) chooseVacancyProbes() {
 	c.master.vacancyProbeBuckets = partition.Set{}
-	if !c.usesMajorityQuorum() || c.assignment.current == nil || c.now-c.assignment.adoptedAt <= c.maxLeaseWait || c.hasBug(bugSkipsVacancyProbes) {
+	if !c.usesMajorityQuorum() || c.assignment.current == nil || c.now-c.assignment.adoptedAt <= c.maxLeaseWait {
 		return
 	}
 	var owned partition.Set

@@ -59,7 +59,7 @@ func TestDirectorWithoutQuorumLosesItsBuckets(t *testing.T) {
 func TestSplitVotesAreResolved(t *testing.T) {
 	need.Slow(t)
 	for seed := range uint64(20) {
-		w := newWorld(seed, 3, faults{majority: true, witnesses: 2}, 0)
+		w := newWorld(seed, 3, faults{majority: true, witnesses: 2})
 		w.after(0, w.monitor)
 		w.settle(t, 6*time.Second)
 		w.cutOff(0, 1)
@@ -114,7 +114,7 @@ func TestNoBucketOpensTwiceWhenThirdDirectorLeavesDuringOneWayCut(t *testing.T) 
 	} {
 		t.Run(how, func(t *testing.T) {
 			for seed := range uint64(6) {
-				w := newWorld(seed, 3, faults{cuts: true}, 0)
+				w := newWorld(seed, 3, faults{cuts: true})
 				w.after(0, w.monitor)
 				w.settle(t, 6*time.Second)
 				w.loseFrom(0, 1)
@@ -134,7 +134,7 @@ func TestNoBucketOpensTwiceWhenThirdDirectorLeavesDuringOneWayCut(t *testing.T) 
 func TestFullyConnectedDirectorTakesOverDeadDirectorsBuckets(t *testing.T) {
 	need.Slow(t)
 	for seed := range uint64(12) {
-		w := newWorld(seed, 4+int(seed%4), faults{cuts: true}, 0)
+		w := newWorld(seed, 4+int(seed%4), faults{cuts: true})
 		w.after(0, w.monitor)
 		w.settle(t, 6*time.Second)
 		for range 1 + w.IntN(3) {
@@ -169,7 +169,7 @@ func TestFullyConnectedDirectorTakesOverDeadDirectorsBuckets(t *testing.T) {
 func TestNoBucketOpensTwiceWhenLeaveIsNotHeardByAll(t *testing.T) {
 	for seed := range uint64(4) {
 		for wait := LeaseWait(simLease) / 2; wait < 2*LeaseWait(simLease); wait += LeaseWait(simLease) / 2 {
-			w := newWorld(seed, 4, faults{cuts: true}, 0)
+			w := newWorld(seed, 4, faults{cuts: true})
 			w.after(0, w.monitor)
 			w.settle(t, 6*time.Second)
 			w.nodes[3].call(func(c *Core, now time.Duration) { c.Drain(now, true) })
@@ -210,7 +210,7 @@ func TestDirectorsCutOffFromEachOtherAgreeOnMaster(t *testing.T) {
 // take over as soon as it would without the cut.
 func TestDeathOfDeafDirectorDoesNotDelayFailover(t *testing.T) {
 	for seed := range uint64(3) {
-		w := newWorld(seed, 2, faults{cuts: true}, 0)
+		w := newWorld(seed, 2, faults{cuts: true})
 		w.after(0, w.monitor)
 		w.settle(t, 6*time.Second)
 		w.loseFrom(0, 1)
@@ -267,7 +267,7 @@ func TestDeafDirectorIsReplaced(t *testing.T) {
 // d0 drained before d1, and stays empty through a cut in which d1 keeps its quorum.
 func TestDrainedDirectorGetsNoBucketsDuringNetworkCut(t *testing.T) {
 	for seed := range uint64(4) {
-		w := newWorld(seed+5, 2, faults{majority: true, witnesses: 1}, 0)
+		w := newWorld(seed+5, 2, faults{majority: true, witnesses: 1})
 		w.after(0, w.monitor)
 		w.settle(t, 5*time.Second)
 		for i := range 2 {
@@ -285,8 +285,8 @@ func TestDrainedDirectorGetsNoBucketsDuringNetworkCut(t *testing.T) {
 
 // splitDuringFreeze runs a world in which a drained director is cut off for a second while
 // planned moves are frozen. The director takes all buckets, and must give them back.
-func splitDuringFreeze(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2+int(seed%2), faults{cuts: true}, mut)
+func splitDuringFreeze(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2+int(seed%2), faults{cuts: true})
 	w.after(0, w.monitor)
 	w.settle(t, 5*time.Second)
 	w.setDrain(0, true)
@@ -307,9 +307,9 @@ func splitDuringFreeze(t *testing.T, seed uint64, mut mutant) *world {
 // leasesAreShortened runs a world in which one director after another restarts with a shorter
 // lease. The failover after a death beside a cut must then be as fast as the short lease
 // allows.
-func leasesAreShortened(t *testing.T, seed uint64, mut mutant) *world {
+func leasesAreShortened(t *testing.T, seed uint64) *world {
 	const long = 3 * time.Second
-	w := newWorld(seed, 4, faults{cuts: true}, mut)
+	w := newWorld(seed, 4, faults{cuts: true})
 	for _, n := range w.nodes {
 		n.lease, n.interval, n.arm = long, long/6, long/3
 	}

@@ -21,7 +21,8 @@ func (r *messageReader) readEpoch() Epoch { return Epoch{r.Uint32(), r.Uint32(),
 // whether it is in range.
 func (r *messageReader) readSetWords() (int, bool) {
 	w := int(r.Uint8())
-	return w, r.Failed() || w >= 1 && w <= MaxBuckets/64
+	isInRange := w >= 1 && w <= MaxBuckets/64
+	return w, r.Failed() || isInRange
 }
 
 // A Decoder parses messages. A message is valid until the next call, except for an
@@ -70,14 +71,17 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	ok := false
 	switch Type(b[0]) {
 	case TypeHeartbeat:
-		m, ok = &d.heartbeat, d.decodeHeartbeat(h, &r)
+		m = &d.heartbeat
+		ok = d.decodeHeartbeat(h, &r)
 	case TypeAck:
-		m, ok = &d.ack, d.decodeAck(h, &r)
+		m = &d.ack
+		ok = d.decodeAck(h, &r)
 	case TypeAssign:
 		m, ok = decodeAssignment(h, &r)
 	case TypeFetch:
 		d.fetch = Fetch{h, r.readEpoch()}
-		m, ok = &d.fetch, true
+		m = &d.fetch
+		ok = true
 	}
 	switch {
 	case r.Failed():
@@ -102,7 +106,8 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 		return false
 	}
 	hb.Open = r.readBucketSet(hb.Words, &partition.Set{})
-	hb.Want, hb.Rest = r.readBucketSet(hb.Words, &hb.Open), r.readBucketSet(hb.Words, &hb.Open)
+	hb.Want = r.readBucketSet(hb.Words, &hb.Open)
+	hb.Rest = r.readBucketSet(hb.Words, &hb.Open)
 	n := int(r.Uint8())
 	if !r.Failed() && (n < 1 || n > MaxName) {
 		return false
@@ -190,9 +195,12 @@ func (d *Decoder) decodeAck(h Header, r *messageReader) (ok bool) {
 
 func decodeAssignment(h Header, r *messageReader) (*Assignment, bool) {
 	a := &Assignment{Header: h, Epoch: r.readEpoch(), Hash: r.Uint64(), Shape: r.Uint64()}
-	var seats int
-	a.Buckets, seats = int(r.Uint16()), int(r.Uint8())
-	if a.Buckets < 2 || a.Buckets > MaxBuckets || seats < 1 || seats > MaxNodes {
+	a.Buckets = int(r.Uint16())
+	seats := int(r.Uint8())
+	if a.Buckets < 2 || a.Buckets > MaxBuckets {
+		return nil, false
+	}
+	if seats < 1 || seats > MaxNodes {
 		return nil, false
 	}
 	for range seats {
@@ -212,7 +220,8 @@ func decodeAssignment(h Header, r *messageReader) (*Assignment, bool) {
 	}
 	a.Owner = make([]uint8, owners)
 	for i, v := range r.Bytes(owners / 2) {
-		a.Owner[2*i], a.Owner[2*i+1] = v>>4, v&15
+		a.Owner[2*i] = v >> 4
+		a.Owner[2*i+1] = v & 15
 		if int(v>>4) >= seats || int(v&15) >= seats {
 			return nil, false
 		}

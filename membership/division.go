@@ -138,8 +138,14 @@ type Division struct {
 
 // Division returns the state of this node's division.
 func (c *Core) Division() Division {
-	d := Division{Shape: c.cfg.Shape, Next: c.division.nextShape.full, UnderWay: c.division.isChangeUnderWay(), Cut: !c.canCompleteDivisionChange()}
-	d.AddresslessShape, d.AddresslessNext = c.cfg.Addressless.Shape, c.division.nextShape.addressless
+	d := Division{
+		Shape:            c.cfg.Shape,
+		Next:             c.division.nextShape.full,
+		AddresslessShape: c.cfg.Addressless.Shape,
+		AddresslessNext:  c.division.nextShape.addressless,
+		UnderWay:         c.division.isChangeUnderWay(),
+		Cut:              !c.canCompleteDivisionChange(),
+	}
 	if p := c.findPeerWithoutDivisionChange(); p != nil {
 		d.Rigid = c.nameOf(p.id)
 	}
@@ -194,35 +200,55 @@ func (c *Core) sendPendingStageRequest() {
 }
 
 // activateNextDivision makes the kernel use the next division besides the current one, once all
-// directors have loaded it and have each other's connections (rules R1, R2).
+// directors are able to (rule R2).
 func (c *Core) activateNextDivision() {
-	d := &c.division
-	least := StepAble
-	most := StepSettled
-	punctual := true
-	for _, p := range c.peers {
-		if c.takesPartInDivisionChange(p) {
-			step := c.divisionStepOf(p)
-			least = min(least, step)
-			most = max(most, step)
-			punctual = punctual && p.missedTicks < suspectAfterMissedTicks
-		}
-	}
+	peers := c.surveyDivisionSteps()
 	// Once others use both divisions, they refuse some flows until this node follows.
-	begun := d.step == StepAble && most >= StepBoth
-	mayGoOn := begun || !c.Frozen() && c.canCompleteDivisionChange()
-	if least == StepSettled || !mayGoOn || c.findPeerWithoutDivisionChange() != nil {
-		d.step, d.barriersStarted = StepPrepared, false
+	mustFollow := c.division.step == StepAble && peers.most >= StepBoth
+	c.updateAbility(peers.least, mustFollow)
+	if c.division.step != StepAble || peers.least != StepAble {
 		return
 	}
-	if d.step == StepPrepared && c.advanceDivisionBarriers(false) {
-		c.setDivisionStep(StepAble)
-	}
-	if d.step == StepAble && least == StepAble && (punctual || begun) {
+	if mustFollow || !peers.isAnyLate {
 		c.requestDivisionStage(partition.Both, "")
-		if c.hasBug(bugAnnouncesBothDivisionsEarly) {
-			c.setDivisionStep(StepBoth)
+	}
+}
+
+// A divisionSurvey sums up the peers that take part in a change of division.
+type divisionSurvey struct {
+	// least is the step of the slowest peer, up to StepAble. most is the step of the fastest.
+	least, most Step
+	// isAnyLate is set if the heartbeats of some peer are missing.
+	isAnyLate bool
+}
+
+func (c *Core) surveyDivisionSteps() divisionSurvey {
+	s := divisionSurvey{least: StepAble, most: StepSettled}
+	for _, p := range c.peers {
+		if !c.takesPartInDivisionChange(p) {
+			continue
 		}
+		step := c.divisionStepOf(p)
+		s.least = min(s.least, step)
+		s.most = max(s.most, step)
+		if p.missedTicks >= suspectAfterMissedTicks {
+			s.isAnyLate = true
+		}
+	}
+	return s
+}
+
+// updateAbility moves this node between StepPrepared and StepAble. It is able while all directors
+// have loaded the next division, and once it has their connections (rule R1).
+func (c *Core) updateAbility(slowestPeer Step, mustFollow bool) {
+	d := &c.division
+	mayGoOn := mustFollow || (!c.Frozen() && c.canCompleteDivisionChange())
+	switch {
+	case slowestPeer == StepSettled, !mayGoOn, c.findPeerWithoutDivisionChange() != nil:
+		d.step = StepPrepared
+		d.barriersStarted = false
+	case d.step == StepPrepared && c.advanceDivisionBarriers(false):
+		c.setDivisionStep(StepAble)
 	}
 }
 
@@ -230,8 +256,14 @@ func (c *Core) activateNextDivision() {
 // divisions, and so takes part in the change. A newcomer that has only the next division just
 // waits.
 func (c *Core) takesPartInDivisionChange(p *peer) bool {
-	has := p.heartbeat.activeShapes()
-	return c.isLiveDirector(p) && (has.has(c.currentShape()) || p.mayAdmitPackets() && has.intersects(c.activeShapes()))
+	shapes := p.heartbeat.activeShapes()
+	switch {
+	case !c.isLiveDirector(p):
+		return false
+	case shapes.has(c.currentShape()):
+		return true
+	}
+	return p.mayAdmitPackets() && shapes.intersects(c.activeShapes())
 }
 
 // mayAdmitPackets reports whether p has open buckets, or may claim some.
@@ -242,17 +274,19 @@ func (p *peer) mayAdmitPackets() bool {
 // divisionStepOf returns p's step towards this node's next division, and StepSettled if p is not
 // on the way there.
 func (c *Core) divisionStepOf(p *peer) Step {
-	if !p.heartbeat.currentShape().matches(c.currentShape()) || !p.heartbeat.nextShape().matches(c.division.nextShape) || p.heartbeat.Change.Step == StepAsksBack {
+	hb := &p.heartbeat
+	isSameChange := hb.currentShape().matches(c.currentShape()) && hb.nextShape().matches(c.division.nextShape)
+	if !isSameChange || hb.Change.Step == StepAsksBack {
 		return StepSettled
 	}
-	return p.heartbeat.Change.Step
+	return hb.Change.Step
 }
 
 // findPeerWithoutDivisionChange returns a peer that cannot use two divisions at once, because
 // it runs release 0.1.0 or has no Config.Base. It returns nil if there is none (rule R8).
 func (c *Core) findPeerWithoutDivisionChange() *peer {
 	for _, p := range c.peers {
-		isPresent := p.isHeard || p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout
+		isPresent := p.isHeard() || c.isRecentForeigner(p)
 		if isPresent && !p.hasFlag(FlagChange) && !c.isReplay(p) {
 			return p
 		}
@@ -264,13 +298,13 @@ func (c *Core) findPeerWithoutDivisionChange() *peer {
 // directors that any peer lists. Otherwise a change could begin, but not end.
 func (c *Core) canCompleteDivisionChange() bool {
 	for _, p := range c.peers {
-		if !p.isHeard || !p.hasFlag(FlagWitness) || c.isReplay(p) {
+		if !p.isHeard() || !p.hasFlag(FlagWitness) || c.isReplay(p) {
 			continue
 		}
 		for _, e := range p.heartbeat.Heard {
 			q := c.peer(e.Node)
-			isHidden := q == nil || !q.isHeard && !q.isForeign()
-			if e.Node != c.id && isHidden && !c.isVoteUnneeded(e) {
+			isKnown := q != nil && (q.isHeard() || q.isForeign())
+			if e.Node != c.id && !isKnown && !c.isVoteUnneeded(e) {
 				return false
 			}
 		}
@@ -282,13 +316,13 @@ func (c *Core) canCompleteDivisionChange() bool {
 // each step of a change. It reports whether all these barriers have ended (rule R7). back gives
 // the direction, like Action.Back.
 func (c *Core) advanceDivisionBarriers(back bool) bool {
-	d, all := &c.division, true
+	d := &c.division
 	if !d.barriersStarted {
 		c.addAction(Action{Kind: AnnounceHalfOpen})
 	}
 	for _, p := range c.peers {
 		switch {
-		case !c.isLiveDirector(p) || p.heartbeat.Open.Empty() || c.hasBug(bugChangesDivisionWithoutSync):
+		case !c.isLiveDirector(p) || p.heartbeat.Open.Empty():
 			p.divisionBarrier = syncBarrier{}
 		case !d.barriersStarted:
 			c.startBarrier(p, &p.divisionBarrier, partition.Set{}, back)
@@ -296,10 +330,9 @@ func (c *Core) advanceDivisionBarriers(back bool) bool {
 			c.reportBarrierTimeout(p)
 			p.divisionBarrier = syncBarrier{}
 		}
-		all = all && p.divisionBarrier.token == 0
 	}
 	d.barriersStarted = true
-	return all
+	return !slices.ContainsFunc(c.peers, func(p *peer) bool { return p.divisionBarrier.token != 0 })
 }
 
 // The reasons for giving a change up.
@@ -321,9 +354,8 @@ func (c *Core) keepOneDivision() {
 	}
 	c.setDivisionStep(c.chooseDivisionToKeep())
 	switch {
-	case c.hasBug(bugSwitchesDivisionWithoutGrant):
-		c.switchDivision()
 	case !c.maySwitchDivision():
+		// The heartbeats go on asking.
 	case d.step == StepAsksNext:
 		c.switchDivision()
 	default:
@@ -340,7 +372,8 @@ func (c *Core) countDivisionTimeouts() int {
 
 // chooseDivisionToKeep returns which division to ask for, or StepBoth to wait (rule R4).
 func (c *Core) chooseDivisionToKeep() Step {
-	peerLacksNext, goBack := false, false
+	peerLacksNext := false
+	goBack := false
 	for _, p := range c.peers {
 		if !c.takesPartInDivisionChange(p) || !p.mayAdmitPackets() {
 			continue
@@ -350,8 +383,12 @@ func (c *Core) chooseDivisionToKeep() Step {
 			// p has switched already.
 			return StepAsksNext
 		}
-		peerLacksNext = peerLacksNext || !has.has(c.division.nextShape)
-		goBack = goBack || c.divisionStepOf(p) < StepAble
+		if !has.has(c.division.nextShape) {
+			peerLacksNext = true
+		}
+		if c.divisionStepOf(p) < StepAble {
+			goBack = true
+		}
 	}
 	if late := c.countDivisionTimeouts(); late > 0 {
 		// The voters know of a director that this node does not hear, or their votes are
@@ -391,37 +428,22 @@ func (c *Core) finishDivisionChange() {
 	if !d.isChangeUnderWay() || d.pendingStageToken != 0 {
 		return
 	}
-	if c.state == Joining || c.now-d.stageRequestedAt >= c.cfg.Linger && c.advanceDivisionBarriers(true) {
+	switch {
+	case c.state == Joining:
+		// This node serves no established flows.
+		*d = divisionState{}
+	case c.now-d.stageRequestedAt >= c.cfg.Linger && c.advanceDivisionBarriers(true):
 		*d = divisionState{}
 	}
 }
 
 // changeDivisionWhileClosed changes the division of a director that admits nothing, and so
-// needs no grant (rule R3). The director follows the directors that serve. If none serves, all
-// must want the same division.
+// needs no grant (rule R3).
 func (c *Core) changeDivisionWhileClosed() {
-	d := &c.division
-	anyServes := false
-	serversHaveNext := true
-	allWantNext := c.hasQuorum()
-	for _, p := range c.peers {
-		if !c.isLiveDirector(p) {
-			continue
-		}
-		has := p.heartbeat.activeShapes().has(d.nextShape)
-		allWantNext = allWantNext && (has || p.heartbeat.nextShape().matches(d.nextShape))
-		if p.mayAdmitPackets() {
-			anyServes, serversHaveNext = true, serversHaveNext && has
-		}
-	}
-	isNextAgreed := allWantNext
-	if anyServes {
-		isNextAgreed = serversHaveNext
-	}
 	switch {
-	case isNextAgreed && c.findPeerWithoutDivisionChange() == nil:
+	case c.isNextDivisionAgreed() && c.findPeerWithoutDivisionChange() == nil:
 		c.switchDivision()
-	case d.isChangeUnderWay():
+	case c.division.isChangeUnderWay():
 		c.revertDivision(reasonPeerKeptOldDivision)
 	default:
 		// No connections need to be synchronised here, because a joining node waits for them
@@ -430,6 +452,32 @@ func (c *Core) changeDivisionWhileClosed() {
 		return
 	}
 	c.join.listeningBeganAt = c.listeningTime()
+}
+
+// isNextDivisionAgreed reports whether all directors that serve have this node's next division. If
+// none serves, all must want that division.
+func (c *Core) isNextDivisionAgreed() bool {
+	next := c.division.nextShape
+	var serving, servingWithoutNext, unwilling int
+	for _, p := range c.peers {
+		if !c.isLiveDirector(p) {
+			continue
+		}
+		hasNext := p.heartbeat.activeShapes().has(next)
+		switch {
+		case p.mayAdmitPackets():
+			serving++
+			if !hasNext {
+				servingWithoutNext++
+			}
+		case !hasNext && !p.heartbeat.nextShape().matches(next):
+			unwilling++
+		}
+	}
+	if serving > 0 {
+		return servingWithoutNext == 0
+	}
+	return unwilling == 0 && c.hasQuorum()
 }
 
 // hasOtherDivision reports whether p may admit packets, and has no division in common with

@@ -89,7 +89,7 @@ func TestStallDuringDivisionChangeCostsOthersNoBucket(t *testing.T) {
 func TestFencedDirectorRefusesNoDivisionThatItMissed(t *testing.T) { stallDuringDivisionChange(t, 812) }
 
 func stallDuringDivisionChange(t *testing.T, seed uint64) {
-	w := newWorld(seed, 3, faults{changingServices: true, adaptive: seed%4 != 0, majority: seed%3 == 0, skew: time.Millisecond}, 0)
+	w := newWorld(seed, 3, faults{changingServices: true, adaptive: seed%4 != 0, majority: seed%3 == 0, skew: time.Millisecond})
 	w.settle(t, 4*time.Second)
 	w.setAllServices(1)
 	for _, n := range w.nodes {
@@ -159,8 +159,8 @@ func TestDivisionChangeSurvivesEncoding(t *testing.T) {
 
 // otherServicesBehindCut restarts a director with other services, while only a witness hears
 // both directors.
-func otherServicesBehindCut(_ *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{changingServices: true, majority: true, witnesses: 1}, mut)
+func otherServicesBehindCut(_ *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{changingServices: true, majority: true, witnesses: 1})
 	w.run(3 * time.Second)
 	n := w.nodes[1]
 	w.setCut(w.nodes[0], n, true)
@@ -175,8 +175,8 @@ func otherServicesBehindCut(_ *testing.T, seed uint64, mut mutant) *world {
 // requestsAlternate cuts two directors apart that both have two divisions. Each changes the
 // division that it requests every few milliseconds. Only the witness keeps them from switching
 // to different ones.
-func requestsAlternate(_ *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{changingServices: true, majority: true, witnesses: 1, skew: time.Millisecond}, mut)
+func requestsAlternate(_ *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{changingServices: true, majority: true, witnesses: 1, skew: time.Millisecond})
 	w.after(0, w.monitor)
 	w.run(3 * time.Second)
 	w.setAllServices(1)

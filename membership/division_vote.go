@@ -77,48 +77,62 @@ type divisionPromise struct {
 // another director than hb's sender. A promise to an earlier run of the sender on the same
 // host does not bind, because the new run has closed that run's buckets.
 func (c *Core) isDivisionPromiseBinding(p *divisionPromise, hb *Heartbeat) bool {
-	return c.now <= p.expiresAt && (p.holder != hb.From || p.holderIncarnation != hb.Inc && p.holderHost != hb.Host)
+	switch {
+	case c.now > p.expiresAt:
+		return false
+	case p.holder != hb.From:
+		return true
+	}
+	return p.holderIncarnation != hb.Inc && p.holderHost != hb.Host
 }
 
 // allowsDivisions reports whether this voter's promises allow hb's sender to use the divisions
 // s.
 func (c *Core) allowsDivisions(hb *Heartbeat, s shapeSet) bool {
-	return !slices.ContainsFunc(c.voter.divisionPromises, func(p divisionPromise) bool { return c.isDivisionPromiseBinding(&p, hb) && !p.shapes.intersects(s) })
+	return !slices.ContainsFunc(c.voter.divisionPromises, func(p divisionPromise) bool {
+		return c.isDivisionPromiseBinding(&p, hb) && !p.shapes.intersects(s)
+	})
 }
 
 // mayHaveMissedDivisionSwitch reports whether hb's sender may have switched its division while
 // this node was stalled, or its short lease had run out (rule B3). This node's promises about
 // divisions are outdated then, so it abstains. A refusal would close the sender's buckets.
 func (c *Core) mayHaveMissedDivisionSwitch(hb *Heartbeat) bool {
-	away := !c.state.isActive() || c.wasLeaseRecentlyShort() && (c.hasShortLeaseExpired() || c.isClaimingWithNothingOpen())
-	return away && hb.Flags&FlagPaused == 0 && !c.allowsDivisions(hb, hb.activeShapes())
+	hasLostShortLease := c.wasLeaseRecentlyShort() && (c.hasShortLeaseExpired() || c.isClaimingWithNothingOpen())
+	if c.state.isActive() && !hasLostShortLease {
+		return false
+	}
+	return hb.Flags&FlagPaused == 0 && !c.allowsDivisions(hb, hb.activeShapes())
 }
 
 // promiseDivisions records, as a voter, which divisions hb's sender uses (rule R5). fits
 // reports whether every other holder has a division in common with the sender. answer is the
 // reply if the sender asks to drop one of its divisions.
 func (c *Core) promiseDivisions(hb *Heartbeat, hasClaims bool) (fits bool, answer Consent) {
-	has, requested := hb.activeShapes(), hb.requestedShape()
+	has := hb.activeShapes()
+	requested := hb.requestedShape()
 	switch {
 	case !requested.isSet():
+		answer = NoAnswer
 	case c.mayHavePreRestartPromises() || !c.allowsDivisions(hb, singleShapeSet(requested)):
 		answer = Objects
-	case c.hasBug(bugForgetsDivisionConsent):
-		answer = Consents
 	default:
-		answer, has = Consents, singleShapeSet(requested)
+		answer = Consents
+		has = singleShapeSet(requested)
 	}
-	if hasClaims && !c.allowsDivisions(hb, has) && !c.hasBug(bugIgnoresDivisions) {
+	if hasClaims && !c.allowsDivisions(hb, has) {
 		// The last promise to the sender stands, as the sender's lease may still be running.
 		return false, answer
 	}
-	c.voter.divisionPromises = slices.DeleteFunc(c.voter.divisionPromises, func(p divisionPromise) bool { return !c.isDivisionPromiseBinding(&p, hb) })
+	c.voter.divisionPromises = slices.DeleteFunc(c.voter.divisionPromises, func(p divisionPromise) bool {
+		return !c.isDivisionPromiseBinding(&p, hb)
+	})
 	if len(c.voter.divisionPromises) >= maxPeers {
 		c.stats.TooManyNodes++
 		return false, Objects
 	}
 	if hasClaims || answer == Consents {
-		p := promise{hb.From, hb.Inc, hb.Host, c.now + c.promiseLength(hb.Lease)}
+		p := promise{hb.From, hb.Inc, hb.Host, c.now + LeaseWait(hb.Lease)}
 		c.voter.divisionPromises = append(c.voter.divisionPromises, divisionPromise{p, has})
 	}
 	return true, answer
@@ -145,8 +159,9 @@ func (c *Core) hasDivisionSwitchConsent(s *sentHeartbeat) bool {
 	}
 	for i := range s.acks {
 		a := &s.acks[i]
-		back := a.divisionConsent == NoAnswer && s.requestedShape == s.activeShapes[0] && a.grantedBuckets == s.openBuckets.Union(s.wantedBuckets)
-		if c.isVoter(a.from) && (a.divisionConsent == Consents || back) {
+		asksBack := s.requestedShape == s.activeShapes[0]
+		consentsByGrant := asksBack && a.divisionConsent == NoAnswer && a.grantedBuckets == s.claims()
+		if c.isVoter(a.from) && (a.divisionConsent == Consents || consentsByGrant) {
 			count++
 		}
 	}
@@ -156,8 +171,11 @@ func (c *Core) hasDivisionSwitchConsent(s *sentHeartbeat) bool {
 // grantMatchesActiveDivisions reports whether the kernel still has the divisions for which s
 // was granted. Only then may s open buckets or renew the lease (rule R6).
 func (c *Core) grantMatchesActiveDivisions(s *sentHeartbeat, v *voteResult) bool {
-	has := c.activeShapes()
-	return has.contains(s.activeShapes) || v.divisionSwitchGranted && has.has(s.requestedShape)
+	shapes := c.activeShapes()
+	if shapes.contains(s.activeShapes) {
+		return true
+	}
+	return v.divisionSwitchGranted && shapes.has(s.requestedShape)
 }
 
 // maySwitchDivision reports whether the current request has been granted for Config.Settle
@@ -171,7 +189,7 @@ func (c *Core) maySwitchDivision() bool {
 	if d.maySwitchAt == 0 {
 		d.maySwitchAt = c.now + c.cfg.Settle
 	}
-	if c.now < d.maySwitchAt && !c.hasBug(bugSwitchesDivisionWithoutDelay) {
+	if c.now < d.maySwitchAt {
 		c.requestWake(d.maySwitchAt + time.Microsecond)
 		return false
 	}
@@ -183,7 +201,7 @@ func (c *Core) maySwitchDivision() bool {
 // heartbeat has requested anything else.
 func (c *Core) isDivisionSwitchGranted() bool {
 	for s := range c.confirmableHeartbeats {
-		if s.seq < c.lease.lastConfirmedSeq || s.seq < c.division.firstHeartbeatOfStep && !c.hasBug(bugUsesStaleDivisionConsent) {
+		if s.seq < c.lease.lastConfirmedSeq || s.seq < c.division.firstHeartbeatOfStep {
 			break
 		}
 		if s.requestedShape.isSet() && c.canCountVotes(s) && c.countVotes(s).divisionSwitchGranted {

@@ -4,7 +4,7 @@
 // Directors claim buckets in their heartbeats. A voter promises a bucket to one
 // director at a time. A director opens a bucket only when its quorum has granted it.
 // The kernel closes the bucket by itself when the lease ends. docs/internals/protocol.md has the
-// rules that comments cite (H1, V3, ...), their reasons and their limits.
+// rules that comments cite (H1, V3, ...), their reasons and their limits, and names each rule's function.
 // docs/internals/glossary.md defines the terms, and section 2 of docs/internals/formats.md draws
 // the messages.
 //
@@ -44,6 +44,7 @@
 // # Files
 //
 //	core.go, inputs.go, config.go   the Core, its inputs and its actions
+//	timing.go                       the times that decide a failover
 //	state.go, fitness.go            this node's states, with a diagram, and its fitness
 //	lansplit.go                     which side of a split clients' LAN serves (H9)
 //	heartbeat.go, quorum.go         claiming buckets, and counting the votes (rules H)
@@ -69,7 +70,7 @@
 //	wire.go, decode.go, sets.go     the messages; macs.go has the directors' MACs
 //	snapshot.go                     the status
 //	event.go, cause.go, overlap.go  events for the log
-//	mutant.go                       deliberate bugs that the tests must catch
 //
-// The simulation that tests the protocol begins in sim_world_test.go.
+// The simulation that tests the protocol begins in sim_world_test.go. testdata/mutants.txt has the
+// deliberate bugs that the simulation must catch.
 package membership

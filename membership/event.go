@@ -220,7 +220,8 @@ type lastReportedState struct {
 // further events are dropped and counted. The slice is valid until the next input.
 func (c *Core) Events() []Event {
 	out := c.reporting.events
-	c.reporting.events, c.reporting.spareEvents = c.reporting.spareEvents[:0], out
+	c.reporting.events = c.reporting.spareEvents[:0]
+	c.reporting.spareEvents = out
 	return out
 }
 
@@ -240,7 +241,8 @@ func (c *Core) reportStateChanges() {
 		if c.reporting.lastReported.hasState {
 			was = c.reporting.lastReported.state.String()
 		}
-		c.reporting.lastReported.state, c.reporting.lastReported.hasState = s, true
+		c.reporting.lastReported.state = s
+		c.reporting.lastReported.hasState = true
 		e := Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String()}
 		e.Why, e.Motive = c.explainState()
 		if e.Motive == ClosesBuckets {
@@ -255,10 +257,12 @@ func (c *Core) reportStateChanges() {
 		}
 		e := Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.reportedState, Is: is, Why: why}
 		if p.incarnation != p.reportedIncarnation && p.reportedIncarnation != 0 {
-			e.Motive, e.Why = Restarted, "restarted"
+			e.Motive = Restarted
+			e.Why = "restarted"
 		}
 		c.addEvent(e)
-		p.reportedState, p.reportedIncarnation = is, p.incarnation
+		p.reportedState = is
+		p.reportedIncarnation = p.incarnation
 	}
 	if c.operator.freezeToggleCount != c.reporting.lastReported.freezeToggleCount {
 		was := c.reporting.lastReported.freezeToggleCount%2 == 1
@@ -305,7 +309,8 @@ func (c *Core) reportMoves(before *Assignment) {
 		move := [2]int{-1, int(to)}
 		if before != nil {
 			move[0] = int(before.Owner[b])
-			from, to := &before.Seats[move[0]], &current.Seats[move[1]]
+			from := &before.Seats[move[0]]
+			to := &current.Seats[move[1]]
 			if from.Node == to.Node && from.Inc == to.Inc {
 				continue
 			}
@@ -343,7 +348,8 @@ func (c *Core) issuerName(a *Assignment) string {
 
 // explainMove sets the reason why the current assignment moves e's buckets between two seats.
 func (c *Core) explainMove(e *Event, before *Assignment, from, to *Seat) {
-	kept, had := c.assignment.current.findSeat(from.Node, from.Inc), before.findSeat(to.Node, to.Inc)
+	kept := c.assignment.current.findSeat(from.Node, from.Inc)
+	had := before.findSeat(to.Node, to.Inc)
 	open := c.kernel.openBuckets
 	if p := c.peer(from.Node); p != nil {
 		open = p.heartbeat.Open
@@ -354,15 +360,18 @@ func (c *Core) explainMove(e *Event, before *Assignment, from, to *Seat) {
 		if e.Cause == Unknown {
 			e.Cause = c.causeOfLostSeat(from)
 		}
-		e.Motive, e.Why = LeftOut, e.From+" "+e.Cause.String()
+		e.Motive = LeftOut
+		e.Why = e.From + " " + e.Cause.String()
 	case c.cfg.Single && to.Node == c.operator.pin.Node:
-		e.Motive, e.Why = Pinned, "on request"
+		e.Motive = Pinned
+		e.Why = "on request"
 	case c.cfg.Single:
 		e.Why = c.electionReason(from.Node, to.Node)
 	case c.failedTrackersOf(from.Node) > c.failedTrackersOf(to.Node):
 		e.Why = e.To + " is fitter"
 	case had == nil:
-		e.Motive, e.Why = TakesPart, e.To+" takes part"
+		e.Motive = TakesPart
+		e.Why = e.To + " takes part"
 	case kept.Weight != from.Weight:
 		e.explainByWeight(e.From, from.Weight, kept.Weight)
 	case had.Weight != to.Weight:
@@ -375,8 +384,10 @@ func (c *Core) explainMove(e *Event, before *Assignment, from, to *Seat) {
 }
 
 func (e *Event) explainByWeight(node string, was, is uint16) {
-	e.Node, e.Weight = node, is
-	e.Motive, e.Why = Reweighted, fmt.Sprintf("the weight of %s is %d, was %d", node, is, was)
+	e.Node = node
+	e.Weight = is
+	e.Motive = Reweighted
+	e.Why = fmt.Sprintf("the weight of %s is %d, was %d", node, is, was)
 }
 
 // nameOf returns the name of a node, or its id when none was heard.

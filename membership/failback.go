@@ -44,10 +44,17 @@ func (c *Core) updateFailback() {
 		f.fitSince = c.now
 	}
 	f.isFit = isFit
-	if c.cfg.Single && c.assignment.current == nil && slices.ContainsFunc(c.peers, (*peer).isHeardDirector) &&
-		!slices.ContainsFunc(c.peers, func(p *peer) bool { return p.heartbeat.Epoch != Epoch{} }) {
+	if c.cfg.Single && c.isColdStart() {
 		f.coldStartEndsAt = c.now + c.maxLeaseWait + coldStartTolerance
 	}
+}
+
+// isColdStart reports whether this node hears other directors, and nobody has an assignment yet.
+func (c *Core) isColdStart() bool {
+	if c.assignment.current != nil || c.isAlone() {
+		return false
+	}
+	return !slices.ContainsFunc(c.peers, func(p *peer) bool { return p.heartbeat.Epoch != Epoch{} })
 }
 
 // isFitForFailback reports whether this director's delay runs. With failing trackers it runs
@@ -60,9 +67,13 @@ func (c *Core) isFitForFailback() bool {
 	if failed == 0 {
 		return c.State() == Ready
 	}
-	return c.state == Ready && !c.health.trackers.isWithdrawn && !slices.ContainsFunc(c.peers, func(p *peer) bool {
-		other := candidate{Seat: Seat{Weight: p.heartbeat.Weight}, rank: c.rankOf(p.heartbeat.State, p.heartbeat.Flags)}
-		return c.isInContact(p) && other.rank <= rankDegraded && other.servesClients() && p.heartbeat.failedTrackers() < failed
+	if c.state != Ready || c.health.trackers.isWithdrawn {
+		return false
+	}
+	return !slices.ContainsFunc(c.peers, func(p *peer) bool {
+		other := c.peerCandidate(p, c.rankOf(p.heartbeat.State, p.heartbeat.Flags))
+		canServe := c.isInContact(p) && other.rank <= rankDegraded && other.servesClients()
+		return canServe && other.failedTrackers < failed
 	})
 }
 
@@ -79,11 +90,17 @@ func (c *Core) failbackDelay() time.Duration {
 
 // delaysFailback reports whether this director must not take the share from an equally fit owner.
 func (c *Core) delaysFailback() bool {
-	f, delay := &c.failback, c.failbackDelay()
-	if !c.cfg.Single || delay <= 0 {
+	f := &c.failback
+	delay := c.failbackDelay()
+	switch {
+	case !c.cfg.Single, delay <= 0:
+		return false
+	case !f.isFit:
+		return true
+	case f.fitSince < f.coldStartEndsAt:
 		return false
 	}
-	return !f.isFit || f.fitSince >= f.coldStartEndsAt && c.now-f.fitSince < delay
+	return c.now-f.fitSince < delay
 }
 
 // delayedFailback returns the director that would get the share now but for its delay, or "".
@@ -100,7 +117,9 @@ func (c *Core) delayedFailback() (name string, left time.Duration) {
 	for i := range cs {
 		// A director that is not fit has not begun to wait, unless it is for its trackers. Then it
 		// wins only if no other director does better.
-		cs[i].delaysFailback = cs[i].delaysFailback && cs[i].rank != rankHealthy && cs[i].failedTrackers == 0
+		if cs[i].rank == rankHealthy || cs[i].failedTrackers > 0 {
+			cs[i].delaysFailback = false
+		}
 	}
 	switch next := c.electOwner(cs, true); next {
 	case owner:
@@ -123,7 +142,8 @@ func (c *Core) awaitsPreferredDirector() bool {
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
 		hb := &p.heartbeat
 		isFit := c.rankOf(Ready, hb.Flags) == rankHealthy && hb.failedTrackers() <= c.countFailedTrackers()
-		return c.isInContact(p) && hb.State == Joining && isFit && c.wouldFailBackTo(p)
+		isJoining := c.isInContact(p) && hb.State == Joining
+		return isJoining && isFit && c.wouldFailBackTo(p)
 	})
 }
 

@@ -1,6 +1,9 @@
 package membership
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // These delays are how long a node must reach fewer ping nodes than others (be impaired), or
 // as many again, before it announces the change.
@@ -57,7 +60,8 @@ func (d *debouncer) update(now time.Duration, condition bool, onDelay, offDelay 
 	case condition == d.isOn:
 		d.conditionChangedAt = now
 	case now-d.conditionChangedAt >= delay:
-		d.isOn, d.conditionChangedAt = condition, now
+		d.isOn = condition
+		d.conditionChangedAt = now
 	}
 }
 
@@ -69,22 +73,9 @@ func (c *Core) updateFitness() {
 	c.health.degraded.update(c.now, c.health.degradeRequested, c.cfg.Hysteresis, c.cfg.Hysteresis)
 	c.health.fewerPingNodes.update(c.now, c.reachesFewerPingNodes(), c.impairedDelay(), impairedRecoveryDelay)
 	// A director without a quorum can open nothing, and must not block others.
-	c.health.noQuorum.update(c.now, c.state != Joining && !c.hasQuorum() && !c.hasBug(bugStaysAssignedWithoutQuorum), c.cfg.Lease/2, c.maxLeaseWait)
-	// A death looks like a cut until all nodes have noticed it, so a cut is announced only
-	// after that time. A lone director ends the announcement at once, as it need not wait for
-	// anybody.
-	cutDelay := LeaseWait(c.cfg.Lease)
-	for _, p := range c.peers {
-		cutDelay = max(cutDelay, LeaseWait(p.longestVerifiedLease))
-	}
-	if c.hasBug(bugUsesOldLongLease) {
-		cutDelay = c.maxLeaseWait
-	}
-	healDelay := cutDelay
-	if c.countVerifiedPeers() == 0 {
-		healDelay = 0
-	}
-	c.health.missesSomeDirectors.update(c.now, c.join.firstHeartbeatSentAt != 0 && !c.hearsAllDirectors() && !c.hasBug(bugIgnoresNetworkCuts), cutDelay, healDelay)
+	lacksQuorum := c.state != Joining && !c.hasQuorum()
+	c.health.noQuorum.update(c.now, lacksQuorum, c.cfg.Lease/2, c.maxLeaseWait)
+	c.detectCut()
 	c.compareLANEvidence()
 	c.health.missesSharedMACFrames = c.areSharedMACFramesLost()
 	switch {
@@ -93,6 +84,22 @@ func (c *Core) updateFitness() {
 	case c.health.missesSharedMACFrames:
 		c.stayClosed(reasonSharedMACFramesLost)
 	}
+}
+
+// detectCut decides whether this node announces that it lacks contact with some director (rule M5).
+// A death looks like a cut until all nodes have noticed it, so a cut is announced only after that
+// time. A lone director ends the announcement at once, as it need not wait for anybody.
+func (c *Core) detectCut() {
+	cutDelay := LeaseWait(c.cfg.Lease)
+	for _, p := range c.peers {
+		cutDelay = max(cutDelay, LeaseWait(p.longestVerifiedLease))
+	}
+	healDelay := cutDelay
+	if c.countVerifiedPeers() == 0 {
+		healDelay = 0
+	}
+	lacksContact := c.sendsHeartbeats() && !c.hearsAllDirectors()
+	c.health.missesSomeDirectors.update(c.now, lacksContact, cutDelay, healDelay)
 }
 
 // stayClosed fences a node that the clients' packets do not reach, and keeps it from joining.
@@ -104,20 +111,21 @@ func (c *Core) stayClosed(reason string) {
 	c.join.listeningBeganAt = c.listeningTime()
 }
 
+// isIneligible reports whether this node announces FlagIneligible.
+func (c *Core) isIneligible() bool { return c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn }
+
 // impairedDelay returns how long another director must reach more ping nodes before this node
 // counts as impaired. Each director pings every third of a lease, so they notice a failure at
 // different times.
 func (c *Core) impairedDelay() time.Duration {
-	if c.hasBug(bugImpairedTooSoon) {
-		return minImpairedDelay
-	}
 	return max(minImpairedDelay, c.cfg.Lease)
 }
 
 // reachesFewerPingNodes reports whether another director reaches more ping nodes.
 func (c *Core) reachesFewerPingNodes() bool {
 	for _, p := range c.peers {
-		if p.isHeardDirector() && p.heartbeat.State == Ready && c.hasFreshEcho(p) && p.heartbeat.Reach > c.health.reachablePingNodes {
+		isReady := p.isHeardDirector() && p.heartbeat.State == Ready && c.hasFreshEcho(p)
+		if isReady && p.heartbeat.Reach > c.health.reachablePingNodes {
 			return true
 		}
 	}
@@ -145,14 +153,27 @@ func (c *Core) areSharedMACFramesLost() bool {
 	if c.checksLink() && c.countVerifiedPeers() == 1 && missingFor <= c.loneSenderTimeout() {
 		return false
 	}
-	for _, p := range c.peers {
+	return slices.ContainsFunc(c.peers, c.showsThatFramesShouldArrive)
+}
+
+// showsThatFramesShouldArrive reports whether p receives frames to the shared MAC, and nothing but a
+// fault of this node explains why the frames of p are missing here.
+func (c *Core) showsThatFramesShouldArrive(p *peer) bool {
+	switch {
+	case !p.isHeardDirector(), !c.hasFreshEcho(p), p.hasGivenWay():
+		return false
+	case c.state.isActive() && c.now-p.heardSince <= 3*c.cfg.Interval:
 		// A peer that has just returned sent no frames before, and its first one may still be on its way.
-		if c.state.isActive() && c.now-p.heardSince <= 3*c.cfg.Interval {
-			continue
-		}
-		if p.isHeardDirector() && p.hasFlag(FlagFrames) && !p.hasGivenWay() && c.hasFreshEcho(p) && !(p.areFramesMissing && c.hearsClientsSide()) {
-			return true
-		}
+		return false
+	case p.areFramesMissing && c.hearsClientsSide():
+		return false
 	}
-	return false
+	return p.hasFlag(FlagFrames)
+}
+
+// receivesFrames reports whether this node announces FlagFrames.
+func (c *Core) receivesFrames() bool {
+	lastAt := c.health.lastSharedMACFrameAt
+	hasRecentFrame := lastAt > c.startedAt && c.now-lastAt <= 3*c.longestInterval()
+	return c.cfg.Frames && hasRecentFrame && !c.mayBeCutOff()
 }

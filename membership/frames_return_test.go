@@ -15,7 +15,7 @@ func TestPeersSilenceDoesNotCountAsLostFrames(t *testing.T) {
 		t.Error("the frames of a peer that was heard all the time are not missed")
 	}
 	p := c.peers[0]
-	p.isHeard = false
+	p.markUnheard()
 	next := p.heartbeat
 	next.N++
 	c.Receive(c.now, &next)

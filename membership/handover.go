@@ -44,38 +44,52 @@ type handoverState struct {
 // prepareTakeovers requests the connections of buckets that are assigned to this node and still
 // open at a peer (rule S1).
 func (c *Core) prepareTakeovers() {
-	c.handover.incomingBuckets = c.handover.incomingBuckets.Minus(c.kernel.openBuckets)
-	if c.now-c.assignment.adoptedAt > c.cfg.Lease {
-		// If a newer assignment gives an incoming bucket to another director, this node goes on
-		// taking it, but only for one lease (rule S3). The giver may have released the bucket,
-		// and no other node is ready for it.
-		c.handover.incomingBuckets = c.handover.incomingBuckets.Intersect(c.assignment.ownedBuckets)
-	} else if old := c.handover.incomingBuckets.Minus(c.assignment.ownedBuckets); !old.Empty() {
-		// The move ends at once if the bucket's next owner is ready.
+	h := &c.handover
+	h.incomingBuckets = h.incomingBuckets.Minus(c.kernel.openBuckets)
+	c.endReassignedTakeovers()
+	switch {
+	case !c.mayHoldBuckets():
+		h.incomingBuckets = partition.Set{}
+		c.cancelTakeoverBarriers()
+	case c.refusesBuckets():
+		// A node that is leaving or withdrawn begins no move.
+		c.cancelTakeoverBarriers()
+	default:
+		// A bucket may have a new holder by now, whose connections this node lacks.
 		for _, p := range c.peers {
-			if p.isHeardDirector() && !c.isDeafForWholeLease(p) {
-				c.handover.incomingBuckets = c.handover.incomingBuckets.Minus(old.Intersect(p.heartbeat.Rest).Intersect(c.assignment.current.Owned(p.id, p.incarnation)))
+			if !h.incomingBuckets.Empty() && c.isLiveDirector(p) {
+				h.incomingBuckets = h.incomingBuckets.Minus(p.heartbeat.Open.Minus(p.syncedBuckets))
 			}
 		}
+		c.advanceTakeoverBarriers()
 	}
-	stops := !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed
-	if stops {
-		c.handover.incomingBuckets = partition.Set{}
-	}
-	// A node that is leaving or withdrawn begins no move.
-	if stops || c.refusesBuckets() {
-		for _, p := range c.peers {
-			p.takeoverBarrier = syncBarrier{}
-		}
+}
+
+// endReassignedTakeovers gives up the incoming buckets that a newer assignment gives to another
+// director. It waits until that director is ready, for one lease at most (rule S3): the giver may
+// have released the bucket, and no other node is ready for it.
+func (c *Core) endReassignedTakeovers() {
+	h := &c.handover
+	if c.now-c.assignment.adoptedAt > c.cfg.Lease {
+		h.incomingBuckets = h.incomingBuckets.Intersect(c.assignment.ownedBuckets)
 		return
 	}
-	// A bucket may have a new holder by now, whose connections this node lacks.
+	reassigned := h.incomingBuckets.Minus(c.assignment.ownedBuckets)
+	if reassigned.Empty() {
+		return
+	}
 	for _, p := range c.peers {
-		if !c.handover.incomingBuckets.Empty() && c.isLiveDirector(p) {
-			c.handover.incomingBuckets = c.handover.incomingBuckets.Minus(p.heartbeat.Open.Minus(p.syncedBuckets))
+		if p.isHeardDirector() && !c.isDeafForWholeLease(p) {
+			ready := p.heartbeat.Rest.Intersect(c.assignment.current.Owned(p.id, p.incarnation))
+			h.incomingBuckets = h.incomingBuckets.Minus(reassigned.Intersect(ready))
 		}
 	}
-	c.advanceTakeoverBarriers()
+}
+
+func (c *Core) cancelTakeoverBarriers() {
+	for _, p := range c.peers {
+		p.takeoverBarrier = syncBarrier{}
+	}
 }
 
 // advanceTakeoverBarriers starts to fetch the connections of each peer that has buckets open
@@ -84,31 +98,22 @@ func (c *Core) prepareTakeovers() {
 func (c *Core) advanceTakeoverBarriers() {
 	missing := c.assignment.ownedBuckets.Minus(c.kernel.openBuckets).Minus(c.handover.incomingBuckets)
 	for _, p := range c.peers {
-		if p.takeoverBarrier.token != 0 && (!p.isHeard || c.now-p.takeoverBarrier.startedAt >= c.cfg.BarrierWait) {
-			if p.isHeard {
-				c.reportBarrierTimeout(p)
-			}
+		if c.giveUpOnBarrier(p, &p.takeoverBarrier) {
 			c.endTakeoverBarrier(p)
 			missing = c.assignment.ownedBuckets.Minus(c.kernel.openBuckets).Minus(c.handover.incomingBuckets)
 		}
-		if !p.isHeard {
+		if !p.isHeard() {
 			continue
 		}
 		if p.takeoverBarrier.token == 0 && !missing.Empty() {
 			need := missing.Intersect(p.heartbeat.Open)
-			if need.Empty() || c.hasJustLostShare() || !c.isLiveDirector(p) {
-				continue
-			}
-			if canGetVotes := c.hasQuorum() && (c.usesMajorityQuorum() || c.hearsAllDirectors()); !canGetVotes {
-				continue
-			}
-			if c.hasBug(bugSkipsBarrier) {
-				c.handover.incomingBuckets, missing = c.handover.incomingBuckets.Union(need), missing.Minus(need)
+			if need.Empty() || !c.mayBeginTakeoverFrom(p) {
 				continue
 			}
 			if c.cfg.HasLocalConns {
 				// There are no connections to fetch.
-				p.takeoverBarrier.buckets, missing = need, missing.Minus(need)
+				p.takeoverBarrier.buckets = need
+				missing = missing.Minus(need)
 				c.endTakeoverBarrier(p)
 				continue
 			}
@@ -120,6 +125,17 @@ func (c *Core) advanceTakeoverBarriers() {
 	}
 }
 
+// mayBeginTakeoverFrom reports whether p serves, and this node could get the votes for p's buckets.
+func (c *Core) mayBeginTakeoverFrom(p *peer) bool {
+	switch {
+	case c.hasJustLostShare(), !c.isLiveDirector(p):
+		return false
+	case c.usesMajorityQuorum():
+		return c.hasQuorum()
+	}
+	return c.hearsAllDirectors()
+}
+
 // halfOpenAnnounceInterval is how often a giver announces its half-open connections during a
 // move. It is shorter than the second after which a client repeats a SYN.
 const halfOpenAnnounceInterval = 500 * time.Millisecond
@@ -127,10 +143,11 @@ const halfOpenAnnounceInterval = 500 * time.Millisecond
 // announceHalfOpenConns asks the caller to send this node's half-open connections to the
 // peers, again and again while the taker of a bucket may be waiting for them.
 func (c *Core) announceHalfOpenConns() {
-	if c.kernel.openBuckets.Empty() || c.assignment.ownedBuckets.Contains(c.kernel.openBuckets) || c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait {
+	if c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait || c.assignment.ownedBuckets.Contains(c.kernel.openBuckets) {
 		return
 	}
-	if c.handover.halfOpenAnnouncedAt < c.assignment.adoptedAt || c.now-c.handover.halfOpenAnnouncedAt >= halfOpenAnnounceInterval {
+	lastAt := c.handover.halfOpenAnnouncedAt
+	if lastAt < c.assignment.adoptedAt || c.now-lastAt >= halfOpenAnnounceInterval {
 		c.handover.halfOpenAnnouncedAt = c.now
 		c.addAction(Action{Kind: AnnounceHalfOpen})
 	}
@@ -144,6 +161,21 @@ func (c *Core) startBarrier(p *peer, b *syncBarrier, set partition.Set, back boo
 	c.addAction(Action{Kind: Barrier, N: c.handover.lastActionToken, To: p.id, Back: back})
 }
 
+// giveUpOnBarrier reports whether the wait b for p must end without an answer. It makes an event of
+// a timeout.
+func (c *Core) giveUpOnBarrier(p *peer, b *syncBarrier) bool {
+	switch {
+	case b.token == 0:
+		return false
+	case !p.isHeard():
+		return true
+	case c.now-b.startedAt >= c.cfg.BarrierWait:
+		c.reportBarrierTimeout(p)
+		return true
+	}
+	return false
+}
+
 func (c *Core) reportBarrierTimeout(p *peer) {
 	c.stats.BarrierTimeouts++
 	c.addEvent(Event{Kind: BarrierLate, Node: p.heartbeat.Name})
@@ -153,7 +185,8 @@ func (c *Core) reportBarrierTimeout(p *peer) {
 // set. After a timeout some connections are still missing. The filter then drops their packets
 // without a reset.
 func (c *Core) endTakeoverBarrier(p *peer) {
-	c.handover.incomingBuckets = c.handover.incomingBuckets.Union(p.takeoverBarrier.buckets.Intersect(c.assignment.ownedBuckets).Minus(c.kernel.openBuckets))
+	stillMissing := p.takeoverBarrier.buckets.Intersect(c.assignment.ownedBuckets).Minus(c.kernel.openBuckets)
+	c.handover.incomingBuckets = c.handover.incomingBuckets.Union(stillMissing)
 	p.syncedBuckets = p.syncedBuckets.Union(p.takeoverBarrier.buckets.Intersect(p.heartbeat.Open))
 	p.takeoverBarrier = syncBarrier{}
 }
@@ -161,7 +194,7 @@ func (c *Core) endTakeoverBarrier(p *peer) {
 // endLingerBarrier ends the wait until p has this node's connections. This node then stops
 // admitting the established flows of the buckets that p has taken over.
 func (c *Core) endLingerBarrier(p *peer) {
-	if p.isHeard {
+	if p.isHeard() {
 		c.handover.lingeringBuckets = c.handover.lingeringBuckets.Minus(p.lingerBarrier.buckets.Intersect(p.heartbeat.Open))
 	}
 	p.lingerBarrier = syncBarrier{}
@@ -171,9 +204,6 @@ func (c *Core) endLingerBarrier(p *peer) {
 // which it has all connections. It omits buckets that it has handed over, whose newer
 // connections are unknown here (rule S2), unless the connections are local.
 func (c *Core) fullySyncedBuckets() partition.Set {
-	if c.hasBug(bugLingeringIsReady) {
-		return c.kernel.establishedBuckets
-	}
 	announced := c.kernel.openBuckets.Union(c.handover.incomingBuckets)
 	if c.cfg.HasLocalConns {
 		// The peers must know where this node lingers, so that they leave its connections alone
@@ -190,11 +220,12 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 		return s
 	}
 	surplus := c.kernel.openBuckets.Minus(c.assignment.ownedBuckets)
-	if c.hasBug(bugReleaseWithoutTaker) {
-		return surplus
-	}
 	for _, p := range c.peers {
-		if !p.isHeardDirector() || c.isDeaf(p) && !c.canGainLate(p) || !p.heartbeat.State.isActive() {
+		if !p.isHeardDirector() || !p.heartbeat.State.isActive() {
+			continue
+		}
+		if c.isDeaf(p) && !c.canGainLate(p) {
+			// p would not get this node's grant.
 			continue
 		}
 		if epoch, _ := c.currentEpoch(); c.cfg.HasLocalConns && p.heartbeat.Epoch != epoch {
@@ -218,7 +249,7 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 // bucket that it hands over (rule S5). A single owner's local connections gain nothing by that,
 // because their packets go to the new owner alone.
 func (c *Core) lingersAfterRelease() bool {
-	return (!c.cfg.Single || !c.cfg.HasLocalConns) && !c.hasBug(bugSkipsLinger)
+	return !c.cfg.Single || !c.cfg.HasLocalConns
 }
 
 // endLingering stops admitting the established flows of buckets that were handed over (rule
@@ -248,10 +279,7 @@ func (c *Core) endLingering() {
 		}
 	}
 	for _, p := range c.peers {
-		if p.lingerBarrier.token != 0 && (!p.isHeard || c.now-p.lingerBarrier.startedAt >= c.cfg.BarrierWait) {
-			if p.isHeard {
-				c.reportBarrierTimeout(p)
-			}
+		if c.giveUpOnBarrier(p, &p.lingerBarrier) {
 			c.endLingerBarrier(p)
 		}
 		if !p.isHeardDirector() || p.lingerBarrier.token != 0 {
@@ -269,17 +297,21 @@ func (c *Core) finishLeaving() {
 	if !c.operator.leaveRequested || c.kernel.mustCloseAll {
 		return
 	}
-	idle := c.kernel.openBuckets.Empty() && c.handover.lingeringBuckets.Empty() && c.handover.incomingBuckets.Empty() && !c.kernel.applyPending
-	if idle || !c.canAnyPeerTakeOver() || c.now-c.operator.leaveRequestedAt > c.cfg.LeaveWithin {
-		c.handover.incomingBuckets, c.handover.lingeringBuckets = partition.Set{}, partition.Set{}
-		c.kernel.mustCloseAll, c.reporting.closeReason = true, reasonLeaving
+	isMoving := !c.handover.lingeringBuckets.Empty() || !c.handover.incomingBuckets.Empty()
+	isDone := c.kernel.openBuckets.Empty() && !isMoving && !c.kernel.applyPending
+	if isDone || !c.canAnyPeerTakeOver() || c.now-c.operator.leaveRequestedAt > c.cfg.LeaveWithin {
+		c.handover.incomingBuckets = partition.Set{}
+		c.handover.lingeringBuckets = partition.Set{}
+		c.kernel.mustCloseAll = true
+		c.reporting.closeReason = reasonLeaving
 	}
 }
 
 // canAnyPeerTakeOver reports whether some director could take the share.
 func (c *Core) canAnyPeerTakeOver() bool {
 	for _, p := range c.peers {
-		if p.isHeardDirector() && !c.isDeafForWholeLease(p) && !p.hasFlag(FlagGoing) && p.heartbeat.State.isActive() {
+		acceptsBuckets := p.heartbeat.State.isActive() && !p.hasFlag(FlagGoing)
+		if p.isHeardDirector() && acceptsBuckets && !c.isDeafForWholeLease(p) {
 			return true
 		}
 	}

@@ -51,33 +51,34 @@ func (s *sentHeartbeat) isAckedBy(id NodeID) bool {
 	return false
 }
 
+func (s *sentHeartbeat) claims() partition.Set { return s.openBuckets.Union(s.wantedBuckets) }
+
+// asksForMore reports whether s claims a further bucket, or asks to drop a division. Both need the
+// quorum for a gain.
+func (s *sentHeartbeat) asksForMore() bool {
+	return !s.wantedBuckets.Empty() || s.requestedShape.isSet()
+}
+
 func (c *Core) newestSentHeartbeat() *sentHeartbeat {
 	return &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
 }
 
 // wantedBuckets returns the buckets to claim besides the open ones. It omits buckets that a
-// peer has open or was promised: an early claim could take them from their holder.
+// peer has open or was promised: an early claim could take them from their holder. So a taker
+// claims a bucket only once it is free, like any other director (rule S3).
 func (c *Core) wantedBuckets() partition.Set {
-	if !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed || c.health.trackers.isWithdrawn {
+	if !c.mayHoldBuckets() || c.health.trackers.isWithdrawn {
 		return partition.Set{}
 	}
 	want := c.assignment.ownedBuckets.Union(c.handover.incomingBuckets).Union(c.master.vacancyProbeBuckets)
 	want = want.Minus(c.kernel.openBuckets).Minus(c.kernel.bucketsToClose).Minus(c.claims.withdrawnBuckets)
-	if want.Empty() || !c.hasQuorum() || c.isCut() && !c.usesMajorityQuorum() {
+	if want.Empty() || !c.hasQuorum() || !c.canGainBuckets() {
 		// A claim that cannot be granted would only block other directors.
 		return partition.Set{}
 	}
 	for _, p := range c.peers {
-		if c.isLiveDirector(p) && (p.heartbeat.State == Ready || !c.hasBug(bugIgnoresUnreadyClaims)) {
-			want = want.Minus(p.heartbeat.Open)
-			// Do not claim buckets whose connections the peer has already fetched. If both
-			// have them, the lower id wins.
-			if peerIsTaking := p.heartbeat.Want.Intersect(p.heartbeat.Rest); !peerIsTaking.Empty() {
-				if p.id > c.id {
-					peerIsTaking = peerIsTaking.Minus(c.fullySyncedBuckets())
-				}
-				want = want.Minus(peerIsTaking)
-			}
+		if c.isLiveDirector(p) {
+			want = want.Minus(p.heartbeat.Open).Minus(c.bucketsLeftToTaker(p))
 		}
 	}
 	for b := range want.All() {
@@ -88,18 +89,30 @@ func (c *Core) wantedBuckets() partition.Set {
 	return want
 }
 
+// bucketsLeftToTaker returns the buckets that p claims, and whose connections p has already fetched.
+// If this node has the connections too, the lower id wins.
+func (c *Core) bucketsLeftToTaker(p *peer) partition.Set {
+	taking := p.heartbeat.Want.Intersect(p.heartbeat.Rest)
+	if c.id < p.id && !taking.Empty() {
+		return taking.Minus(c.fullySyncedBuckets())
+	}
+	return taking
+}
+
 // withdrawClaimsWithSplitVotes withdraws the claims that some voters granted and others
 // refused. It does so at random, and only until the next tick (rule H5). Otherwise two
 // directors with some votes each would block each other for ever.
 func (c *Core) withdrawClaimsWithSplitVotes() {
 	c.claims.withdrawnBuckets = partition.Set{}
 	s := c.newestSentHeartbeat()
-	if !c.usesMajorityQuorum() || !s.hasRefusal || c.hasBug(bugKeepsClaimsWithSplitVotes) || c.cfg.Incarnation>>(c.lease.lastSentSeq%64)&1 == 0 {
+	randomBit := c.cfg.Incarnation >> (c.lease.lastSentSeq % 64) & 1
+	if !c.usesMajorityQuorum() || !s.hasRefusal || randomBit == 0 {
 		return
 	}
 	var granted, refused partition.Set
 	for i := range s.acks {
-		granted, refused = granted.Union(s.acks[i].grantedBuckets), refused.Union(s.acks[i].refusedBuckets)
+		granted = granted.Union(s.acks[i].grantedBuckets)
+		refused = refused.Union(s.acks[i].refusedBuckets)
 	}
 	for b := range s.wantedBuckets.Intersect(granted).Intersect(refused).All() {
 		if s.seq-c.claims.lastUnclaimedInHeartbeat[b] > maxHeartbeatsBetweenTicks {
@@ -113,17 +126,20 @@ func (c *Core) withdrawClaimsWithSplitVotes() {
 func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
-		Header: c.newHeader(), N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
-		State: c.state, Flags: c.heartbeatFlags(), moreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs, standing: c.standing.announced, LAN: c.lanSplit.report,
+		Header: c.newHeader(), Name: c.cfg.Node, Host: c.cfg.Host, MACs: c.cfg.MACs,
+		N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(),
+		Shape: c.cfg.Shape, Change: c.currentDivisionChange(), Voters: c.cfg.Voters,
+		State: c.state, Flags: c.heartbeatFlags(), moreFlags: c.moreHeartbeatFlags(),
+		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, standing: c.standing.announced, LAN: c.lanSplit.report,
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
-		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin, Change: c.currentDivisionChange(),
-		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
+		Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin,
+		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(),
 	}
 	hb.Epoch, hb.Hash = c.currentEpoch()
 	hb.addressless = c.announcedAddresslessShapes()
 	hb.priority = c.ownPriority()
 	lease := c.longestLeaseOfOthers()
-	if lease > c.cfg.Lease && !c.hasBug(bugForgetsLongLeases) {
+	if lease > c.cfg.Lease {
 		hb.Longer = uint8(min(255, (lease+longerLeaseUnit-1)/longerLeaseUnit))
 	}
 	if c.assignment.current != nil {
@@ -144,15 +160,25 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 		hb.State = Left
 	}
 	for _, p := range c.peers {
-		// A peer that left stays listed for as long as other nodes must wait for the nodes that
-		// it listed (rule H6).
-		isListed := p.isHeard && !c.link.hearsNothing || !c.usesMajorityQuorum() && c.hasJustLeft(p)
-		if isListed && c.isVerifiedAlive(p) && len(heard) < MaxNodes-1 {
+		if c.listsAsHeard(p) && len(heard) < MaxNodes-1 {
 			heard = append(heard, Echo{p.id, p.incarnation, p.heartbeat.N})
 		}
 	}
 	hb.Heard = heard
 	hb.shrinkToFit()
+}
+
+// listsAsHeard reports whether this node's heartbeats echo p.
+func (c *Core) listsAsHeard(p *peer) bool {
+	switch {
+	case !c.isVerifiedAlive(p):
+		return false
+	case p.isHeard():
+		return !c.link.hearsNothing()
+	}
+	// A peer that left stays listed for as long as other nodes must wait for the nodes that
+	// it listed (rule H6).
+	return !c.usesMajorityQuorum() && c.hasJustLeft(p)
 }
 
 func (c *Core) heartbeatFlags() uint16 {
@@ -163,7 +189,8 @@ func (c *Core) heartbeatFlags() uint16 {
 		}
 	}
 	set(c.refusesBuckets(), FlagGoing)
-	set(c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed() && !c.claimsResources(), FlagLeave)
+	hasClosedToLeave := c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed()
+	set(hasClosedToLeave && !c.claimsResources(), FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
 	set(c.cfg.Witness || c.cfg.Base != 0, FlagChange)
 	set(c.cfg.Adaptive, FlagAdaptive)
@@ -171,9 +198,9 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.operator.pin.Serial != 0, FlagPin)
 	set(c.probation.absenceHeartbeatsLeft > 0, FlagAside)
 	set(c.isDegraded(), FlagDegraded)
-	set(c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn, FlagIneligible)
+	set(c.isIneligible(), FlagIneligible)
 	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
-	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.longestInterval() && c.health.lastSharedMACFrameAt > c.startedAt && !c.mayBeCutOff(), FlagFrames)
+	set(c.receivesFrames(), FlagFrames)
 	return f
 }
 
@@ -212,7 +239,7 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.hasLostHosts() {
 		f |= moreFlagLostHosts
 	}
-	if c.link.hearsNothing {
+	if c.link.hearsNothing() {
 		f |= moreFlagHearsNothing
 	}
 	if c.checksLink() && c.mayTakeOverSoon() {
@@ -224,7 +251,8 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 // needsImmediateHeartbeat reports whether the next heartbeat would differ from the last in a
 // way that must not wait for a tick.
 func (c *Core) needsImmediateHeartbeat() bool {
-	next, last := &c.outbox.draftHeartbeat, &c.outbox.lastHeartbeat
+	next := &c.outbox.draftHeartbeat
+	last := &c.outbox.lastHeartbeat
 	if last.N == 0 || c.division.mustRepeatSwitchRequest {
 		return true
 	}
@@ -236,10 +264,16 @@ func (c *Core) needsImmediateHeartbeat() bool {
 // learn of at once.
 func (h *Heartbeat) announcesChangeFrom(last *Heartbeat) bool {
 	const urgent = FlagLeave | FlagAside | FlagGoing | FlagDegraded | FlagIneligible | FlagCut
-	bucketsDiffer := h.Open != last.Open || h.Want != last.Want || h.Rest != last.Rest
-	statesDiffer := h.State != last.State || (h.Flags^last.Flags)&urgent != 0 || h.moreFlags != last.moreFlags || h.priority != last.priority
-	plansDiffer := h.Epoch != last.Epoch || h.Freeze != last.Freeze || h.Pin != last.Pin || h.Change != last.Change
-	if bucketsDiffer || statesDiffer || plansDiffer || len(h.Heard) != len(last.Heard) {
+	switch {
+	case h.Open != last.Open, h.Want != last.Want, h.Rest != last.Rest:
+		return true
+	case h.State != last.State, h.priority != last.priority:
+		return true
+	case h.Flags&urgent != last.Flags&urgent, h.moreFlags != last.moreFlags:
+		return true
+	case h.Epoch != last.Epoch, h.Freeze != last.Freeze, h.Pin != last.Pin, h.Change != last.Change:
+		return true
+	case len(h.Heard) != len(last.Heard):
 		return true
 	}
 	for i := range h.Heard {
@@ -267,7 +301,7 @@ func (c *Core) sendHeartbeat() {
 	c.addAction(Action{Kind: Arm, N: hb.N, Lease: s.lease})
 	c.addAction(Action{Kind: Send, Message: hb, IsOnePath: isOnePath})
 	c.askPingNodes(hb.N)
-	if v := c.countVotes(s); v.quorumAnswered && (c.holdsBuckets() || !s.wantedBuckets.Empty() || s.requestedShape.isSet()) {
+	if c.countVotes(s).quorumAnswered && (c.holdsBuckets() || s.asksForMore()) {
 		// The heartbeat needs no ack, so it can be confirmed at once.
 		c.requestWake(c.now)
 	}
@@ -277,7 +311,8 @@ func (c *Core) sendHeartbeat() {
 // buckets from hb that the ledger does not grant. It returns the ledger's answer to a request
 // for a division.
 func (c *Core) voteOnOwnClaims(hb *Heartbeat) Consent {
-	selfGranted, consent := hb.Open, NoAnswer
+	selfGranted := hb.Open
+	consent := NoAnswer
 	if c.kernel.mustCloseAll {
 		// Others may own the closing buckets by now. A new promise to this node would
 		// block their claims.
@@ -307,8 +342,9 @@ func (c *Core) recordSentHeartbeat(hb *Heartbeat, consent Consent) *sentHeartbea
 	}
 	s := &c.lease.sentHeartbeats[hb.N%sentHeartbeatRingSize]
 	*s = sentHeartbeat{
-		seq: hb.N, sentAt: c.now, sentAtListeningTime: c.listeningTime(), selfVoted: !c.mayHavePreRestartPromises() && !c.kernel.mustCloseAll,
-		lease: c.adaptiveLease.currentLease, openBuckets: hb.Open, wantedBuckets: hb.Want, acks: s.acks[:0],
+		seq: hb.N, sentAt: c.now, sentAtListeningTime: c.listeningTime(), lease: c.adaptiveLease.currentLease,
+		selfVoted:   !c.mayHavePreRestartPromises() && !c.kernel.mustCloseAll,
+		openBuckets: hb.Open, wantedBuckets: hb.Want, acks: s.acks[:0],
 		activeShapes: hb.activeShapes(), requestedShape: hb.requestedShape(), ownDivisionConsent: consent,
 	}
 	heard := append(c.outbox.lastHeartbeat.Heard[:0], hb.Heard...)
@@ -334,7 +370,7 @@ func (c *Core) tryStartHeartbeats() bool {
 	if c.isDisplacedByClone() {
 		return false
 	}
-	if c.join.firstHeartbeatSentAt == 0 {
+	if !c.sendsHeartbeats() {
 		isStillListening := c.now-c.startedAt <= 2*c.longestInterval()
 		wouldWithholdVote := c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isAnyPeerAboutToServe())
 		if isStillListening || wouldWithholdVote || c.wouldDelayPeers() {
@@ -363,7 +399,8 @@ func (c *Core) handleAck(a *Ack) bool {
 		return false
 	}
 	s := &c.lease.sentHeartbeats[a.N%sentHeartbeatRingSize]
-	if s.seq != a.N || a.N == 0 || s.isAckedBy(a.From) || len(s.acks) >= maxPeers {
+	isRemembered := a.N != 0 && s.seq == a.N
+	if !isRemembered || s.isAckedBy(a.From) || len(s.acks) >= maxPeers {
 		c.stats.StaleAcks++
 		return false
 	}
@@ -382,19 +419,26 @@ func (c *Core) handleAck(a *Ack) bool {
 		// allows it, so repeat it at once.
 		c.division.mustRepeatSwitchRequest = true
 	}
-	s.hasRefusal = s.hasRefusal || !a.Refused.Empty()
-	if c.claims.retryAt == 0 {
-		for b := range a.Refused.Intersect(c.outbox.lastHeartbeat.Want).Minus(c.claims.everWithdrawnBuckets).All() {
-			// The claim may have reached this voter before the previous holder's release did
-			// (rule S3), so retry soon. That does not explain repeated refusals.
-			if a.N-c.claims.lastUnclaimedInHeartbeat[b] <= maxHeartbeatsBetweenTicks || c.hasBug(bugRetriesForever) {
-				c.claims.retryAt = c.now + c.cfg.Settle/2
-				break
-			}
-		}
+	if !a.Refused.Empty() {
+		s.hasRefusal = true
+		c.scheduleClaimRetry(a)
 	}
 	if p := c.peer(a.From); p != nil {
 		c.fetchAssignmentIfNewer(p, a.Epoch)
 	}
 	return true
+}
+
+// scheduleClaimRetry has a new claim repeated soon if a refuses it. The claim may have reached the
+// voter before the previous holder's release did (rule S3). That does not explain repeated refusals.
+func (c *Core) scheduleClaimRetry(a *Ack) {
+	if c.claims.retryAt != 0 {
+		return
+	}
+	for b := range a.Refused.Intersect(c.outbox.lastHeartbeat.Want).Minus(c.claims.everWithdrawnBuckets).All() {
+		if a.N-c.claims.lastUnclaimedInHeartbeat[b] <= maxHeartbeatsBetweenTicks {
+			c.claims.retryAt = c.now + c.cfg.Settle/2
+			return
+		}
+	}
 }

@@ -91,22 +91,33 @@ func (c *Core) BarrierDone(now time.Duration, token uint64) {
 // if no other node serves.
 func (c *Core) SetGate(now time.Duration, full, cold bool) {
 	c.now = now
-	c.join.hasSyncedConnections = full
-	c.join.mayStartWithoutConnections = cold
+	switch {
+	case full:
+		c.join.connections = connectionsSynced
+	case cold:
+		c.join.connections = connectionsOptional
+	default:
+		c.join.connections = connectionsAwaited
+	}
 }
 
 // PingOK records that a ping node answered, which shows that this node can send.
-func (c *Core) PingOK(now time.Duration) { c.now, c.health.lastPingReplyAt = now, now }
+func (c *Core) PingOK(now time.Duration) {
+	c.now = now
+	c.health.lastPingReplyAt = now
+}
 
 // SetReach sets how many ping nodes answer. A director that reaches fewer than another
 // is not eligible, as with Linux-HA's ipfail.
 func (c *Core) SetReach(now time.Duration, nodes int) {
-	c.now, c.health.reachablePingNodes = now, uint8(min(nodes, 255))
+	c.now = now
+	c.health.reachablePingNodes = uint8(min(nodes, 255))
 }
 
 // SetDegraded sets whether this node would serve worse than a healthy one.
 func (c *Core) SetDegraded(now time.Duration, on bool) {
-	c.now, c.health.degradeRequested = now, on
+	c.now = now
+	c.health.degradeRequested = on
 	// A node that has never served has nothing to keep steady, and would join with a false alarm.
 	if !on && c.probation.becameReadyAt == 0 {
 		c.health.degraded = debouncer{conditionChangedAt: now}
@@ -121,7 +132,10 @@ func (c *Core) SetLacksConnections(now time.Duration, on bool) {
 }
 
 // SetWeight changes this node's weight.
-func (c *Core) SetWeight(now time.Duration, w uint16) { c.now, c.cfg.Weight = now, w }
+func (c *Core) SetWeight(now time.Duration, w uint16) {
+	c.now = now
+	c.cfg.Weight = w
+}
 
 // Freeze stops or resumes all planned moves in the cluster.
 func (c *Core) Freeze(now time.Duration, on bool) {
@@ -152,7 +166,7 @@ func (c *Core) Drain(now time.Duration, on bool) {
 func (c *Core) Fence(now time.Duration) {
 	c.beginInput(now)
 	reason := reasonFenceRequested
-	if c.link.hearsNothing {
+	if c.link.hearsNothing() {
 		reason = reasonHearsNobody
 	}
 	c.fence(reason)
@@ -172,7 +186,8 @@ func (c *Core) Suspended(now time.Duration) {
 func (c *Core) Leave(now time.Duration) {
 	c.beginInput(now)
 	if !c.operator.leaveRequested {
-		c.operator.leaveRequested, c.operator.leaveRequestedAt = true, now
+		c.operator.leaveRequested = true
+		c.operator.leaveRequestedAt = now
 	}
 	if c.state == Ready {
 		c.changeState(Draining)

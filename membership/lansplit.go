@@ -2,6 +2,7 @@ package membership
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -93,7 +94,8 @@ type lanSplitState struct {
 func (c *Core) NoteUnicastFrame(now time.Duration, m Message) {
 	if h := m.header(); h.Cluster == c.clusterID && h.Share == c.cfg.Share {
 		if p := c.peer(h.From); p != nil {
-			c.now, p.lastFrameAt = now, now
+			c.now = now
+			p.lastFrameAt = now
 		}
 	}
 }
@@ -107,30 +109,34 @@ func (c *Core) NeedsLANEvidence() bool { return c.lanSplit.report.Evidence != No
 func (c *Core) SetLANEvidence(now time.Duration, e LANEvidence, clientHost netip.Addr) {
 	c.now = now
 	if c.NeedsLANEvidence() {
-		c.lanSplit.report.Evidence, c.lanSplit.report.ClientHost = max(e, HearsNobody), clientHost
+		c.lanSplit.report.Evidence = max(e, HearsNobody)
+		c.lanSplit.report.ClientHost = clientHost
 	}
 }
 
 // areFramesMissingFrom reports whether p's heartbeats have arrived for half a lease, and no frame
 // of p has. A silent peer's frames are not missing, so a death looks like no split.
 func (c *Core) areFramesMissingFrom(p *peer) bool {
-	return c.cfg.Frames && c.cfg.HasOwnNetwork && p.isHeardDirector() && c.isVerifiedAlive(p) &&
-		p.lastHeardAt-max(p.lastFrameAt, p.heardSince) > max(c.cfg.Lease, p.longestLease)/2
+	if !c.cfg.Frames || !c.cfg.HasOwnNetwork {
+		return false
+	}
+	missingFor := p.lastHeardAt - max(p.lastFrameAt, p.heardSince)
+	return p.isHeardDirector() && c.isVerifiedAlive(p) && missingFor > max(c.cfg.Lease, p.longestLease)/2
 }
 
 // isAcrossSplit reports whether p and this node both find the LAN split between them.
 func (c *Core) isAcrossSplit(p *peer) bool {
-	return p.areFramesMissing && p.isHeard && p.heartbeat.LAN.Evidence.showsSplit() && c.lanSplit.report.Evidence.showsSplit()
+	bothFindSplit := p.heartbeat.LAN.Evidence.showsSplit() && c.lanSplit.report.Evidence.showsSplit()
+	return p.isHeard() && p.areFramesMissing && bothFindSplit
 }
 
-// compareLANEvidence decides whether this node is cut off from the clients, at each tick.
+// compareLANEvidence decides whether this node is cut off from the clients, at each tick (rule H9).
 func (c *Core) compareLANEvidence() {
-	s, anyMissing := &c.lanSplit, false
+	s := &c.lanSplit
 	for _, p := range c.peers {
 		p.areFramesMissing = c.areFramesMissingFrom(p)
-		anyMissing = anyMissing || p.areFramesMissing
 	}
-	if !anyMissing {
+	if !slices.ContainsFunc(c.peers, func(p *peer) bool { return p.areFramesMissing }) {
 		*s = lanSplitState{}
 		return
 	}
@@ -139,22 +145,35 @@ func (c *Core) compareLANEvidence() {
 		s.beganAt = c.now
 		s.cutOff.conditionChangedAt = c.now
 	}
-	own, other := s.report.Evidence, NoFramesMissing
+	own, other := c.findEvidenceOfSides()
+	s.sideEvidence = own
+	s.isOutranked = other > own
+	isCutOff := s.isOutranked
+	if other == own {
+		// A tie changes nothing. So a node stays cut off when the other side's clients pause.
+		isCutOff = s.cutOff.isOn
+	}
+	s.cutOff.update(c.now, isCutOff, c.outrankedDelay(), 0)
+	s.report.IsCutOff = s.cutOff.isOn || c.health.linkDown
+}
+
+// findEvidenceOfSides returns the strongest evidence on this node's side of the split, and on the other.
+func (c *Core) findEvidenceOfSides() (own, other LANEvidence) {
+	own = c.lanSplit.report.Evidence
 	for _, p := range c.peers {
 		switch l := &p.heartbeat.LAN; {
-		case !c.hasFreshEcho(p) || !l.Evidence.showsSplit():
+		case !c.hasFreshEcho(p), !l.Evidence.showsSplit():
+		// p has no current evidence.
 		case !p.areFramesMissing:
 			own = max(own, l.Evidence)
+		case l.Evidence < HearsPingNodes && !p.heartbeat.State.isActive():
 		// Neighbours alone are too weak a reason to leave the share to a director that may never
 		// take it.
-		case c.isAcrossSplit(p) && !l.IsCutOff && (l.Evidence >= HearsPingNodes || p.heartbeat.State.isActive()):
+		case c.isAcrossSplit(p) && !l.IsCutOff:
 			other = max(other, l.Evidence)
 		}
 	}
-	s.sideEvidence, s.isOutranked = own, other > own
-	// A tie changes nothing. So a node stays cut off when the other side's clients pause.
-	s.cutOff.update(c.now, s.isOutranked || s.cutOff.isOn && other == own, c.outrankedDelay(), 0)
-	s.report.IsCutOff = s.cutOff.isOn || c.health.linkDown
+	return own, other
 }
 
 // outrankedDelay is how long this node must be outranked before it closes. The frames have been missing
@@ -165,7 +184,11 @@ func (c *Core) outrankedDelay() time.Duration { return max(minOutrankedDelay, c.
 // would otherwise take buckets from the directors that have the clients.
 func (c *Core) mustAwaitLANEvidence() bool {
 	s := &c.lanSplit
-	return s.isOutranked || s.sideEvidence.showsSplit() && s.sideEvidence < HearsClients && c.now-s.beganAt < 2*c.outrankedDelay()
+	if s.isOutranked {
+		return true
+	}
+	canBeOutranked := s.sideEvidence.showsSplit() && s.sideEvidence < HearsClients
+	return canBeOutranked && c.now-s.beganAt < 2*c.outrankedDelay()
 }
 
 // hearsClientsSide reports whether the LAN is split, and this node has good evidence that the

@@ -81,7 +81,7 @@ func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 	p.acks.hasLateConsent = a.Consent == Consents && s.seq >= c.division.firstHeartbeatOfStep
 	p.acks.lateGrantsExpireAt = s.sentAt + c.cfg.Lease
 	for b := range a.Granted.All() {
-		if c.claims.lastUnclaimedInHeartbeat[b] > s.seq {
+		if c.wasGivenUpSince(b, s) {
 			p.acks.lateGrants.Remove(b)
 		}
 	}
@@ -90,11 +90,15 @@ func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 // isLeavingBucketsAlone reports whether p's newest messages show that p still counts this node as
 // a member or hears nothing, and will give notice before it takes over.
 func (c *Core) isLeavingBucketsAlone(p *peer) bool {
-	if !c.checksLink() || !p.checksLink() || p.acks.refusesOpenBuckets || c.wasLeaseRecentlyShort() {
+	switch {
+	case !c.checksLink(), !p.checksLink(), c.wasLeaseRecentlyShort():
+		// Rule H11 does not apply.
+		return false
+	case p.acks.refusesOpenBuckets:
 		return false
 	}
 	hasGivenNotice := p.heartbeat.moreFlags&moreFlagMissesPeer != 0
-	return (c.isListedBy(p) || p.hearsNothing()) && !hasGivenNotice || c.hasBug(bugIgnoresTakeoverNotice)
+	return !hasGivenNotice && (c.isListedBy(p) || p.hearsNothing())
 }
 
 // isListedBy reports whether p's newest heartbeat lists this run of this node as heard.
@@ -110,7 +114,10 @@ func (c *Core) hasStalledSince(then time.Duration) bool {
 
 // hasLateAck reports whether a late ack of p counts for s. p may be nil.
 func (c *Core) hasLateAck(p *peer, s *sentHeartbeat) bool {
-	return p != nil && p.isHeard && p.acks.lateAckCountsFor == s.seq && c.isLeavingBucketsAlone(p)
+	if p == nil || !p.isHeard() {
+		return false
+	}
+	return p.acks.lateAckCountsFor == s.seq && c.isLeavingBucketsAlone(p)
 }
 
 // validLateGrants returns the buckets that p's last late ack allows this node to open. Two directors
@@ -123,7 +130,7 @@ func (c *Core) validLateGrants(p *peer) partition.Set {
 }
 
 // canRenewWithoutAck reports whether s may renew the lease although p has not acked it, because
-// this node's own link has worked since p's last timely ack, or p blames its own.
+// this node's own link has worked since p's last timely ack, or p blames its own (rule H11).
 func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	overdueAt := p.acks.lastInTimeAt + c.cfg.Interval*3/2
 	if s.sentAt < overdueAt || !c.isLeavingBucketsAlone(p) {
@@ -131,16 +138,16 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	}
 	askedAt := c.link.answeredRequestAt
 	hasHostAnswered := askedAt >= overdueAt && s.sentAt-askedAt <= c.deafTimeout()
-	return len(s.acks) > 0 || hasHostAnswered || p.hasGivenWay() || c.awaitsFirstAck(p)
+	hasOwnLinkWorked := len(s.acks) > 0 || hasHostAnswered
+	return hasOwnLinkWorked || p.hasGivenWay() || c.awaitsFirstAck(p)
 }
 
 // awaitsFirstAck reports whether p is a newcomer that claims nothing, and whose late echoes show that
 // it hears this node. Its acks begin a round trip after it was verified, which may outlast the lease.
 // After a stall of this node the echo may have waited in the socket, and shows nothing about the present.
 func (c *Core) awaitsFirstAck(p *peer) bool {
-	hasStalled := c.hasStalledSince(p.echoedHeartbeatSentAt)
-	claimsNothing := p.heartbeat.Open.Empty() && p.heartbeat.Want.Empty()
-	return p.acks.newestSeq == 0 && claimsNothing && !hasStalled && c.hearsWithDelay(p, c.deafTimeout())
+	isIdleNewcomer := p.acks.newestSeq == 0 && p.heartbeat.Open.Empty() && p.heartbeat.Want.Empty()
+	return isIdleNewcomer && !c.hasStalledSince(p.echoedHeartbeatSentAt) && c.hearsWithDelay(p, c.deafTimeout())
 }
 
 // canGainWithoutAck reports whether this node may open buckets without the grant of p, which may be
@@ -148,7 +155,7 @@ func (c *Core) awaitsFirstAck(p *peer) bool {
 // That holds only if the peer cannot take this node for one that has given way, by an old heartbeat,
 // and has seen its return if it has stepped aside.
 func (c *Core) canGainWithoutAck(p *peer) bool {
-	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval && !c.hasBug(bugBothTakeOtherForGivenWay)
+	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval
 	if !p.hasGivenWay() || hasGivenWayLately {
 		return false
 	}
@@ -172,13 +179,17 @@ func (c *Core) lacksLateConsent(p *peer, s *sentHeartbeat) bool {
 // canGainLate reports whether p knows of its poor link, is still the best director for some buckets,
 // and gets late acks soon enough to open them.
 func (c *Core) canGainLate(p *peer) bool {
-	return p.hasPoorLink() && !p.hasGivenWay() && c.now-p.echoedHeartbeatSentAt < c.cfg.Lease && c.hearsWithDelay(p, c.deafTimeout())
+	if !p.hasPoorLink() || p.hasGivenWay() {
+		return false
+	}
+	return c.now-p.echoedHeartbeatSentAt < c.cfg.Lease && c.hearsWithDelay(p, c.deafTimeout())
 }
 
 // recordUnbackedRenewal notes the peers without whose ack s has just renewed the lease.
 func (c *Core) recordUnbackedRenewal(s *sentHeartbeat) {
 	for _, p := range c.peers {
-		p.acks.isLeaseUnbacked = p.isHeardDirector() && !s.isAckedBy(p.id) && !c.isSuspectedDead(p) && c.isLeavingBucketsAlone(p)
+		isAckMissing := p.isHeardDirector() && !s.isAckedBy(p.id) && !c.isSuspectedDead(p)
+		p.acks.isLeaseUnbacked = isAckMissing && c.isLeavingBucketsAlone(p)
 	}
 }
 
@@ -188,7 +199,10 @@ func (c *Core) recordUnbackedRenewal(s *sentHeartbeat) {
 func (c *Core) leaseBackedSince() time.Duration {
 	since := c.lease.startedAt
 	for _, p := range c.peers {
-		if p.acks.isLeaseUnbacked && p.isHeardDirector() && !c.isLeavingBucketsAlone(p) && !c.isHeardByNodeOtherThan(p) && !c.hasBug(bugKeepsUnbackedLease) {
+		if !p.acks.isLeaseUnbacked || !p.isHeardDirector() {
+			continue
+		}
+		if !c.isLeavingBucketsAlone(p) && !c.isHeardByNodeOtherThan(p) {
 			// The ack may have been under way for long, so a whole interval is kept in reserve.
 			reserve := c.maxHoldWithoutRenewal() - (c.cfg.Lease - c.longestInterval())
 			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt)-reserve)

@@ -30,9 +30,6 @@ const (
 	// hostsSilentAfterMisses is the number of unanswered requests in a row after which the hosts
 	// no longer count as evidence, if the peers answered meanwhile.
 	hostsSilentAfterMisses = 2
-	// minPoorLinkSilence is how long a node waits for a silent peer while its link stays poor. It
-	// is VRRP's default of three advertisements (RFC 9568, section 6.1).
-	minPoorLinkSilence = 3 * time.Second
 	// minLinkMissMemory is for how long at least an unanswered request counts against the link.
 	minLinkMissMemory = 10 * time.Second
 	// minPoorLinkCheckInterval limits the requests on a poor link, however short the lease is.
@@ -46,8 +43,17 @@ const (
 	// link counts as good again. A silent peer counts as dead after as long without a miss, or after
 	// minPoorLinkSilence without one.
 	linkRecoveryLeases = 3
-	// takeoverNoticeTicks is for how many ticks a node gives notice before it takes a director for dead.
-	takeoverNoticeTicks = 3
+)
+
+// A reception says for how long nothing has arrived on this node's link. The comment above has the
+// consequences of each state.
+type reception uint8
+
+const (
+	// linkReceives is the state of a good link, and of a poor one. Any arrival restores it.
+	linkReceives reception = iota
+	linkSilent
+	linkDeaf
 )
 
 // linkState holds what the requests to other hosts have shown about this node's link.
@@ -85,9 +91,8 @@ type linkState struct {
 	lastMissAt time.Duration
 	// missesRepeatedly is set by the second such miss, until the link has recovered.
 	missesRepeatedly bool
-	// hearsNothing is set while the link is silent, and isDeaf once that has lasted.
-	hearsNothing, isDeaf bool
-	// silenceEndedAt is when hearsNothing was first cleared after a peer had been heard. The further
+	reception        reception
+	// silenceEndedAt is when a silence first ended after a peer had been heard. The further
 	// replies of a slow router leave it alone.
 	silenceEndedAt time.Duration
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
@@ -107,11 +112,15 @@ type linkState struct {
 
 func newLinkState() linkState {
 	return linkState{
-		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo, lastMissAt: longAgo, lastAckAt: longAgo,
-		lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastHostMissAt: longAgo, hostsLostAt: longAgo, silenceEndedAt: longAgo,
-		pauseEndedAt: longAgo, carrierMissingAt: longAgo,
+		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo,
+		pauseEndedAt: longAgo, carrierMissingAt: longAgo, hostsLostAt: longAgo, lastHostMissAt: longAgo,
+		lastMissAt: longAgo, silenceEndedAt: longAgo, lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastAckAt: longAgo,
 	}
 }
+
+func (l *linkState) hearsNothing() bool { return l.reception != linkReceives }
+
+func (l *linkState) isDeaf() bool { return l.reception == linkDeaf }
 
 // checksLink reports whether the rules H10 and H11 apply. Quorum majority needs neither.
 func (c *Core) checksLink() bool {
@@ -162,18 +171,23 @@ func (c *Core) evaluateLink(late bool) {
 	if !l.hostsAnswer && !mayGetLateReplies {
 		l.hostsLostAt = c.now
 	}
-	hasRecovered := c.now-l.ackedInTimeSince > linkRecoveryLeases*c.cfg.Lease
 	hasJustLackedCarrier := c.health.linkDown || c.now-l.carrierMissingAt <= c.maxLeaseWait
-	isPortStillBlocked := hasJustLackedCarrier && l.hearsNothing
+	isPortStillBlocked := hasJustLackedCarrier && l.hearsNothing()
 	if c.health.linkDown || isPortStillBlocked {
 		l.carrierMissingAt = c.now
 	}
 	// A lost carrier must not count against the link when it is back, and a peer's death not at all.
 	// The ports of a restarted switch come up one after another, so the first requests may be lost too.
-	if hasRecovered || hasJustLackedCarrier || c.isAlone() || c.now-l.lastMissAt > max(minLinkMissMemory, linkRecoveryLeases*c.cfg.Lease) {
+	if hasJustLackedCarrier || c.isAlone() || c.hasLinkRecovered() {
 		l.missesRepeatedly = false
 		l.lastMissAt = longAgo
 	}
+}
+
+// hasLinkRecovered reports whether all acks have long been in time, or the last miss is too old to count.
+func (c *Core) hasLinkRecovered() bool {
+	recoveryTime := linkRecoveryLeases * c.cfg.Lease
+	return c.now-c.link.ackedInTimeSince > recoveryTime || c.now-c.link.lastMissAt > max(minLinkMissMemory, recoveryTime)
 }
 
 // isAlone reports whether this node hears no other director.
@@ -194,7 +208,7 @@ func (c *Core) countUnansweredRequest() {
 	}
 	c.countLoss()
 	hadContact := l.ackedInTimeSince < l.askedAt-c.cfg.Lease
-	if c.join.firstHeartbeatSentAt == 0 {
+	if !c.sendsHeartbeats() {
 		// A node that sends no heartbeats gets no acks.
 		hadContact = c.hasJustHeardPeerOtherThan(nil)
 	}
@@ -227,7 +241,7 @@ func (c *Core) checkLinkIfDue() {
 func (c *Core) linkCheckInterval() time.Duration {
 	l := &c.link
 	switch {
-	case l.isDeaf:
+	case l.isDeaf():
 		return deafLinkCheckInterval
 	case !l.hostsAnswer:
 		return routineLinkCheckInterval
@@ -265,7 +279,7 @@ func (c *Core) linkCheckJitter() time.Duration {
 // isUnanswered reports whether the peers have failed to answer since the last tick, and none of them
 // has explained that.
 func (c *Core) isUnanswered() bool {
-	if c.join.firstHeartbeatSentAt == 0 {
+	if !c.sendsHeartbeats() {
 		return !c.isAlone() && !c.hasJustHeardPeerOtherThan(nil)
 	}
 	return c.link.lastAckAt < c.link.previousTickAt && slices.ContainsFunc(c.peers, func(p *peer) bool {
@@ -278,7 +292,7 @@ func (c *Core) isUnanswered() bool {
 // peer than p, which may be nil.
 func (c *Core) hasJustHeardPeerOtherThan(p *peer) bool {
 	return slices.ContainsFunc(c.peers, func(q *peer) bool {
-		return q != p && q.isHeard && c.now-q.lastHeardAt < 2*c.longestInterval()
+		return q != p && q.isHeard() && c.now-q.lastHeardAt < 2*c.longestInterval()
 	})
 }
 
@@ -288,12 +302,12 @@ func (c *Core) HasPoorLink() bool {
 	l := &c.link
 	isStillUnanswered := l.lastMissAt > max(l.lastAckAt, l.lastReplyAt)
 	losesRequests := l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered)
-	return l.hearsNothing || losesRequests || c.hasLostClientsLAN()
+	return l.hearsNothing() || losesRequests || c.hasLostClientsLAN()
 }
 
 // HearsNothing reports whether neither a peer nor another host has been heard for a lease wait.
 // The peers may have taken this node's buckets then.
-func (c *Core) HearsNothing() bool { return c.link.hearsNothing }
+func (c *Core) HearsNothing() bool { return c.link.hearsNothing() }
 
 // hasLostClientsLAN reports whether the hosts have stopped answering while frames between the
 // directors are missing too. A network of the directors' own still carries the acks then.
@@ -333,7 +347,8 @@ func (c *Core) compareLinks(a, b NodeID) int { return c.compareLinkFaults(a, b, 
 // compareLinkFaults is positive if only director b has announced the fault, and negative if only a
 // has. It is 0 unless both check their links.
 func (c *Core) compareLinkFaults(a, b NodeID, fault uint16) int {
-	x, y := c.heartbeatOf(a).moreFlags, c.heartbeatOf(b).moreFlags
+	x := c.heartbeatOf(a).moreFlags
+	y := c.heartbeatOf(b).moreFlags
 	if x&y&moreFlagChecksLink == 0 {
 		return 0
 	}
@@ -344,23 +359,37 @@ func (c *Core) compareLinkFaults(a, b NodeID, fault uint16) int {
 // lead. If all links are poor, none of the directors gives way.
 func (c *Core) mustGiveWay() bool {
 	return c.HasPoorLink() && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		isAsFit := p.heartbeat.State == Ready && !p.hasFlag(FlagGoing) && (!p.hasFlag(FlagDegraded) || c.isDegraded())
 		canLead := p.isHeardDirector() && !p.hasFlag(FlagCut)
-		return canLead && c.hasWorseLinkThan(p) && (isAsFit || c.link.hearsNothing)
+		switch {
+		case !canLead, !c.hasWorseLinkThan(p):
+			return false
+		case c.link.hearsNothing():
+			// Even an unfit director serves better than one that gets no packets.
+			return true
+		case p.hasFlag(FlagDegraded) && !c.isDegraded():
+			return false
+		}
+		return p.heartbeat.State == Ready && !p.hasFlag(FlagGoing)
 	})
 }
 
 // losesConflictByLink reports whether this node's link makes it lose every conflict with p. In mode
 // single the standings come before the hosts.
 func (c *Core) losesConflictByLink(p *peer) bool {
-	return c.hasWorseLinkThan(p) || c.compareHosts(c.id, p.id) < 0 && c.compareOwners(c.id, p.id) < 0
+	if c.hasWorseLinkThan(p) {
+		return true
+	}
+	return c.compareHosts(c.id, p.id) < 0 && c.compareOwners(c.id, p.id) < 0
 }
 
 // hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node, and hears no
 // host although this node does. Such a peer has been deaf since its start. If p hears hosts, only the
 // way between the two is broken, and p may be serving clients.
 func (c *Core) hostsShowPeerDeaf(p *peer) bool {
-	return p != nil && !c.isVerifiedAlive(p) && p.heartbeat.moreFlags&moreFlagLostHosts != 0 && c.link.hostsAnswer && !c.HasPoorLink()
+	if p == nil || c.isVerifiedAlive(p) {
+		return false
+	}
+	return p.heartbeat.moreFlags&moreFlagLostHosts != 0 && c.link.hostsAnswer && !c.HasPoorLink()
 }
 
 // hasHeardHostSince reports whether a host has answered since p's heartbeat became overdue.
@@ -370,7 +399,7 @@ func (c *Core) hasHeardHostSince(p *peer) bool { return c.link.lastReplyAt > c.h
 func (c *Core) heartbeatOverdueAt(p *peer) time.Duration { return p.lastHeardAt + c.cfg.Interval*3/2 }
 
 // mayBeOwnFault reports whether this node's own link may be the cause of p's silence, and will
-// still count as such after the time ahead. p does not count as dead meanwhile.
+// still count as such after the time ahead. p does not count as dead meanwhile (rule H10).
 func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	l := &c.link
 	silence := c.silentFor(p) + ahead
@@ -379,9 +408,15 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	hasJustHeardClone := c.now-p.cloneHeardAt < 2*c.longestInterval()
 	hasJustHeardOthers := c.hasJustHeardPeerOtherThan(p) || hasJustHeardClone || c.now-l.lastAckAt < 2*c.cfg.Interval
 	switch {
-	case !l.hostsAnswer, c.mayTimeOutAfterShortLease(p), c.hasBug(bugIgnoresOwnLink):
+	case !l.hostsAnswer:
+		// There is no evidence about the link.
 		return false
-	case l.hearsNothing, !hasJustHeardOthers && !c.hasHeardHostSince(p):
+	case c.mayTimeOutAfterShortLease(p):
+		// A third node or a ping node has shown that the link works.
+		return false
+	case l.hearsNothing():
+		return true
+	case !hasJustHeardOthers && !c.hasHeardHostSince(p):
 		return true
 	case l.missesRepeatedly && c.now-l.silenceEndedAt+ahead < (takeoverNoticeTicks+2)*c.cfg.Interval:
 		// A host's reply may have left a long queue just ahead of p's next heartbeat.
@@ -397,7 +432,8 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 func (c *Core) mayTakeOverSoon() bool {
 	notice := takeoverNoticeTicks * c.cfg.Interval
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
-		return p.isHeardDirector() && c.silentFor(p)+notice > LeaseWait(max(p.longestLease, c.cfg.Lease)) && !c.mayBeOwnFault(p, notice)
+		willTimeOut := c.silentFor(p)+notice > LeaseWait(max(p.longestLease, c.cfg.Lease))
+		return p.isHeardDirector() && willTimeOut && !c.mayBeOwnFault(p, notice)
 	})
 }
 
@@ -420,9 +456,10 @@ func (c *Core) deafnessTimeout(p *peer) time.Duration {
 // finds out whether all other peers and the hosts are silent too.
 func (c *Core) detectSilentLink(p *peer) {
 	l := &c.link
-	silence, timeout := c.silentFor(p), c.silenceTimeout(p)
+	silence := c.silentFor(p)
+	timeout := c.silenceTimeout(p)
 	for _, q := range c.peers {
-		if q.isHeard {
+		if q.isHeard() {
 			silence = min(silence, c.silentFor(q))
 			timeout = max(timeout, c.silenceTimeout(q))
 		}
@@ -431,16 +468,16 @@ func (c *Core) detectSilentLink(p *peer) {
 	if l.lastArrivalAt > c.heartbeatOverdueAt(p) {
 		silence = min(silence, c.now-l.lastArrivalAt)
 	}
-	if silence <= timeout || l.askedAt < p.lastHeardAt {
-		return
-	}
-	l.hearsNothing = true
-	if silence <= c.deafnessTimeout(p) {
-		return
-	}
-	l.isDeaf = true
-	if c.state.isActive() && c.mustStepAsideWhenDeaf() {
-		c.fence(reasonHearsNobody)
+	switch {
+	case silence <= timeout, l.askedAt < p.lastHeardAt:
+	// Something has arrived, or no host has been asked yet.
+	case silence > c.deafnessTimeout(p):
+		l.reception = linkDeaf
+		if c.state.isActive() && c.mustStepAsideWhenDeaf() {
+			c.fence(reasonHearsNobody)
+		}
+	case l.reception == linkReceives:
+		l.reception = linkSilent
 	}
 }
 
@@ -475,21 +512,20 @@ func (c *Core) awaitsPeersAfterPause() bool {
 // endDeafness is called whenever something arrives. The peers of a node that was deaf get their
 // whole time to be heard again.
 func (c *Core) endDeafness() {
-	if c.now-c.link.lastArrivalAt > c.cfg.Lease/2 {
-		c.link.pauseEndedAt = c.now
+	l := &c.link
+	if c.now-l.lastArrivalAt > c.cfg.Lease/2 {
+		l.pauseEndedAt = c.now
 	}
-	c.link.lastArrivalAt = c.now
-	if c.link.hearsNothing && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.lastHeardAt > c.link.silenceEndedAt }) {
-		c.link.silenceEndedAt = c.now
+	l.lastArrivalAt = c.now
+	if l.hearsNothing() && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.lastHeardAt > l.silenceEndedAt }) {
+		l.silenceEndedAt = c.now
 	}
-	c.link.hearsNothing = false
-	if !c.link.isDeaf {
-		return
-	}
-	c.link.isDeaf = false
-	for _, p := range c.peers {
-		if p.isHeard {
-			p.listeningTimes.lastHeardAt = c.listeningTime()
+	if l.isDeaf() {
+		for _, p := range c.peers {
+			if p.isHeard() {
+				p.listeningTimes.lastHeardAt = c.listeningTime()
+			}
 		}
 	}
+	l.reception = linkReceives
 }

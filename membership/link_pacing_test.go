@@ -6,7 +6,7 @@ import (
 )
 
 func TestOtherSharesRepliesReplaceRoutineLinkChecks(t *testing.T) {
-	w, owner, _ := pairWithRouter(t, 1, 0)
+	w, owner, _ := pairWithRouter(t, 1)
 	for i := range 30 {
 		if i == 10 {
 			owner.linkChecks = 0

@@ -20,7 +20,7 @@ type linkPair struct {
 
 func newLinkPair(t *testing.T, seed uint64, lease time.Duration, checksLink bool) linkPair {
 	t.Helper()
-	w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, 0)
+	w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}})
 	w.lease, w.interval, w.arm = lease, lease/6, lease/3
 	w.faults.quickTicks = lease >= 10*simLease
 	w.run(time.Second)
@@ -305,7 +305,7 @@ func TestSurvivorBesideRateLimitingRouterKeepsServing(t *testing.T) {
 // one, which must go on leading, and must also serve after a restart of its own.
 func TestHealthyDirectorIgnoresPeerThatStartedDeaf(t *testing.T) {
 	for seed := range uint64(6) {
-		w := newWorld(seed, 2+int(seed%2), faults{router: true, cuts: true, single: seed > 3, preference: &Preference{}}, 0)
+		w := newWorld(seed, 2+int(seed%2), faults{router: true, cuts: true, single: seed > 3, preference: &Preference{}})
 		w.settle(t, 5*time.Second)
 		deaf, healthy := w.nodes[0], w.nodes[1:]
 		w.deafen(deaf.index)
@@ -363,7 +363,7 @@ func TestRepairOfDirectorThatStartedDeafClosesNothingElsewhere(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		lost := 0
 		for seed := range uint64(6) {
-			w := newWorld(seed, 2, faults{router: true, cuts: true}, 0)
+			w := newWorld(seed, 2, faults{router: true, cuts: true})
 			w.settle(t, 5*time.Second)
 			deaf, healthy := w.nodes[seed%2], w.nodes[1-seed%2]
 			deaf.kill()
@@ -451,7 +451,7 @@ func TestNewcomerDoesNotTakeCongestedOwnerForDeaf(t *testing.T) {
 // show that the owner's link works, so the earlier run must time out.
 func TestRebootedPeerIsHeardBesideSilentRouter(t *testing.T) {
 	for seed := range uint64(8) {
-		w, owner, standby := pairWithRouter(t, seed, 0)
+		w, owner, standby := pairWithRouter(t, seed)
 		if seed%2 == 0 {
 			owner.stalledUntil = w.now + 3*time.Second
 		}

@@ -7,9 +7,9 @@ import (
 
 // pairWithRouter returns a settled pair in mode single, with its owner and its standby. The seed
 // shifts the present moment against the ticks.
-func pairWithRouter(t *testing.T, seed uint64, mut mutant) (w *world, owner, standby *simNode) {
+func pairWithRouter(t *testing.T, seed uint64) (w *world, owner, standby *simNode) {
 	t.Helper()
-	w = newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, mut)
+	w = newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}})
 	w.after(0, w.monitor)
 	w.settle(t, w.randomDuration(4*time.Second, 5*time.Second))
 	if w.nodes[0].kernel.open.Empty() {
@@ -20,8 +20,8 @@ func pairWithRouter(t *testing.T, seed uint64, mut mutant) (w *world, owner, sta
 
 // oneWayCutWithRouter stops the owner's messages to the standby, while both reach the router. The
 // standby takes over, and the owner must have closed by then.
-func oneWayCutWithRouter(t *testing.T, seed uint64, mut mutant) *world {
-	w, owner, standby := pairWithRouter(t, seed, mut)
+func oneWayCutWithRouter(t *testing.T, seed uint64) *world {
+	w, owner, standby := pairWithRouter(t, seed)
 	w.loseFrom(owner.index, standby.index)
 	if both := w.runMeasuringOverlap(3 * time.Second); both > 0 {
 		w.fail("both accept for %v", both)
@@ -32,8 +32,8 @@ func oneWayCutWithRouter(t *testing.T, seed uint64, mut mutant) *world {
 
 // rivalClaimsBehindQueues gives two directors assignments that contradict each other, while the
 // messages of both take longer than a lease.
-func rivalClaimsBehindQueues(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{router: true, queues: true, rogueMaster: true, skew: time.Millisecond}, mut)
+func rivalClaimsBehindQueues(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{router: true, queues: true, rogueMaster: true, skew: time.Millisecond})
 	w.after(0, w.monitor)
 	w.settle(t, 3*time.Second)
 	for _, n := range w.nodes {
@@ -46,20 +46,20 @@ func rivalClaimsBehindQueues(t *testing.T, seed uint64, mut mutant) *world {
 
 func TestRivalClaimsBehindQueuesMakeNoSecondAcceptor(t *testing.T) {
 	for seed := range uint64(3) {
-		if w := rivalClaimsBehindQueues(t, seed, 0); len(w.failures) > 0 {
+		if w := rivalClaimsBehindQueues(t, seed); len(w.failures) > 0 {
 			t.Errorf("seed %d: %v", seed, w.failures)
 		}
 	}
 }
 
 // standbyTurnsDeaf is a world of TestOneDirectorsTroubleCostsOnlyItsOwnClients, for the mutants.
-func standbyTurnsDeaf(_ *testing.T, seed uint64, mut mutant) *world {
-	return simulateTrouble(seed, troubles["deaf"], mut)
+func standbyTurnsDeaf(_ *testing.T, seed uint64) *world {
+	return simulateTrouble(seed, troubles["deaf"])
 }
 
 func TestOneWayCutWithRouterMakesNoSecondAcceptor(t *testing.T) {
 	for seed := range uint64(20) {
-		if w := oneWayCutWithRouter(t, seed, 0); len(w.failures) > 0 {
+		if w := oneWayCutWithRouter(t, seed); len(w.failures) > 0 {
 			t.Errorf("seed %d: %v", seed, w.failures)
 		}
 	}
@@ -70,7 +70,7 @@ func TestOneWayCutWithRouterMakesNoSecondAcceptor(t *testing.T) {
 func TestUnbackedLeaseOverlapsForLessThanALease(t *testing.T) {
 	var longest time.Duration
 	for seed := range uint64(30) {
-		w, owner, standby := pairWithRouter(t, seed, 0)
+		w, owner, standby := pairWithRouter(t, seed)
 		w.loseFrom(owner.index, standby.index)
 		w.run(w.now + w.randomDuration(0, simLease))
 		owner.kill()
@@ -87,7 +87,7 @@ func (n *simNode) notePingReply() { n.call(func(c *Core, now time.Duration) { c.
 // With ping nodes, an owner that hears nobody must not stay the primary of a database for long.
 func TestCutOffOwnerWithPingNodesStepsAside(t *testing.T) {
 	for seed := range uint64(20) {
-		w, owner, _ := pairWithRouter(t, seed, 0)
+		w, owner, _ := pairWithRouter(t, seed)
 		owner.notePingReply()
 		owner.inbound.loss, owner.outbound.loss = 1, 1
 		if w.run(w.now + minPoorLinkSilence + simLease); !owner.kernel.open.Empty() {
@@ -103,7 +103,7 @@ func TestCutOffOwnerWithPingNodesStepsAside(t *testing.T) {
 func TestRouterDoesNotDelayFailover(t *testing.T) {
 	for name, routerDiesBefore := range map[string]time.Duration{"answering": 0, "dead for two seconds": 2 * time.Second} {
 		for seed := range uint64(10) {
-			w, owner, _ := pairWithRouter(t, seed, 0)
+			w, owner, _ := pairWithRouter(t, seed)
 			w.faults.router = routerDiesBefore == 0
 			w.settle(t, routerDiesBefore)
 			owner.kill()
@@ -117,7 +117,7 @@ func TestRouterDoesNotDelayFailover(t *testing.T) {
 
 // The last director needs no router, however long it is alone.
 func TestLoneDirectorServesWithoutRouter(t *testing.T) {
-	w, owner, standby := pairWithRouter(t, 1, 0)
+	w, owner, standby := pairWithRouter(t, 1)
 	standby.kill()
 	w.settle(t, time.Second)
 	w.faults.router = false
@@ -129,7 +129,7 @@ func TestLoneDirectorServesWithoutRouter(t *testing.T) {
 // If the owner and every known host die together, the standby cannot tell that from its own
 // deafness. It takes over once any host answers.
 func TestStandbyTakesOverWhenRouterReturns(t *testing.T) {
-	w, owner, standby := pairWithRouter(t, 1, 0)
+	w, owner, standby := pairWithRouter(t, 1)
 	w.faults.router = false
 	owner.kill()
 	if w.run(w.now + 20*time.Second); !standby.kernel.open.Empty() {
@@ -141,7 +141,7 @@ func TestStandbyTakesOverWhenRouterReturns(t *testing.T) {
 
 func TestPairRecoversFromOutageOfWholeLAN(t *testing.T) {
 	for seed := range uint64(10) {
-		w, _, _ := pairWithRouter(t, seed, 0)
+		w, _, _ := pairWithRouter(t, seed)
 		for _, n := range w.nodes {
 			n.inbound.loss = 1
 		}
@@ -158,7 +158,7 @@ func TestPairRecoversFromOutageOfWholeLAN(t *testing.T) {
 // Clients may fill the owner's own port. A move would only take that load along.
 func TestCongestedOwnerKeepsShare(t *testing.T) {
 	for seed := range uint64(20) {
-		w, owner, standby := pairWithRouter(t, seed, 0)
+		w, owner, standby := pairWithRouter(t, seed)
 		queue := linkFault{delay: w.randomDuration(simArm, 3*simLease), since: w.now, fillTime: 2 * time.Second}
 		if seed%2 == 0 {
 			owner.inbound = queue
@@ -175,7 +175,7 @@ func TestCongestedOwnerKeepsShare(t *testing.T) {
 func TestQueueThatFillsAtOnceOverlapsForOneRoundTrip(t *testing.T) {
 	const delay = 375 * time.Millisecond
 	for seed := range uint64(10) {
-		w := newWorld(seed, 2, faults{router: true}, 0)
+		w := newWorld(seed, 2, faults{router: true})
 		w.settle(t, w.randomDuration(5*time.Second, 6*time.Second))
 		w.nodes[seed%2].inbound = linkFault{delay: delay}
 		if both := w.runMeasuringOverlap(LeaseWait(simLease) - simInterval); both > 0 {
@@ -189,7 +189,7 @@ func TestQueueThatFillsAtOnceOverlapsForOneRoundTrip(t *testing.T) {
 
 // Switches that inspect ARP disable a port that sends too many requests.
 func TestLinkChecksAreRare(t *testing.T) {
-	w, owner, standby := pairWithRouter(t, 1, 0)
+	w, owner, standby := pairWithRouter(t, 1)
 	checkRate := func(when string, atLeast, atMost int) {
 		t.Helper()
 		const seconds = 10
@@ -210,7 +210,7 @@ func TestLinkChecksAreRare(t *testing.T) {
 // Two directors behind a dead uplink have had no clients, although they are the larger side.
 func TestSideWithRouterKeepsItsBucketsAfterSplit(t *testing.T) {
 	for seed := range uint64(10) {
-		w := newWorld(seed, 3, faults{router: true, cuts: true, syncedTicks: true}, 0)
+		w := newWorld(seed, 3, faults{router: true, cuts: true, syncedTicks: true})
 		w.after(0, w.monitor)
 		w.settle(t, w.randomDuration(5*time.Second, 6*time.Second))
 		serving := w.nodes[seed%3]
@@ -241,7 +241,7 @@ func TestSideWithRouterKeepsItsBucketsAfterSplit(t *testing.T) {
 // Each reply then arrives just after a later request.
 func TestQueueAsLongAsTheRequestsIntervalKeepsTheLinkPoor(t *testing.T) {
 	for delay := routineLinkCheckInterval; delay < routineLinkCheckInterval+3*simInterval; delay += simInterval / 2 {
-		w := newWorld(1, 2, faults{router: true}, 0)
+		w := newWorld(1, 2, faults{router: true})
 		w.run(8 * time.Second)
 		sick := w.nodes[1]
 		sick.inbound = linkFault{delay: delay, since: w.now, fillTime: 4 * time.Second}
@@ -256,13 +256,13 @@ func TestQueueAsLongAsTheRequestsIntervalKeepsTheLinkPoor(t *testing.T) {
 
 // The router's first reply leaves a long queue just ahead of the owner's heartbeat.
 func TestEndOfStandbysSilenceDoesNotCloseOwner(t *testing.T) {
-	if w := simulateTrouble(704, troubles["congested in"], 0); len(w.failures) > 0 {
+	if w := simulateTrouble(704, troubles["congested in"]); len(w.failures) > 0 {
 		t.Error(w.failures)
 	}
 }
 
 func TestRoutersDeathAfterCongestionDoesNotCloseSurvivor(t *testing.T) {
-	w, owner, standby := pairWithRouter(t, 1, 0)
+	w, owner, standby := pairWithRouter(t, 1)
 	for range 2 {
 		standby.inbound = linkFault{delay: simLease, since: w.now, fillTime: time.Second}
 		w.run(w.now + 3*time.Second)
@@ -276,7 +276,7 @@ func TestRoutersDeathAfterCongestionDoesNotCloseSurvivor(t *testing.T) {
 }
 
 func TestLateAckOfDirectorThatGaveWayDelaysNoMove(t *testing.T) {
-	if w := simulateTrouble(195, troubles["congested both"], 0); len(w.failures) > 0 {
+	if w := simulateTrouble(195, troubles["congested both"]); len(w.failures) > 0 {
 		t.Error(w.failures)
 	}
 }
@@ -287,7 +287,7 @@ func TestPairsBehindQueuesOverlapOnlyWithinKnownLimits(t *testing.T) {
 	f := profiles["queues"]
 	f.nodes = 2
 	for _, seed := range []uint64{223, 270} {
-		if w := simulate(seed, f, 0); len(w.failures) > 0 {
+		if w := simulate(seed, f); len(w.failures) > 0 {
 			t.Errorf("seed %d: %v", seed, w.failures)
 		}
 	}

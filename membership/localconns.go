@@ -20,7 +20,7 @@ func (c *Core) Lingering() (buckets partition.Set, lastReleasedAt time.Duration)
 }
 
 // EndUnusedLingering ends the lingering of the buckets that are not in use, and of those that
-// were released more than limit ago. The caller began to look for the buckets in use at
+// were released more than limit ago (rule S7). The caller began to look for the buckets in use at
 // searchedAt. Each bucket lingers for Config.Linger in any case, because a handshake may have no
 // socket yet. EndUnusedLingering is for Config.HasLocalConns, and returns the buckets that it
 // ended although they are in use.
@@ -29,11 +29,13 @@ func (c *Core) EndUnusedLingering(now, searchedAt time.Duration, inUse partition
 	lingering, _ := c.Lingering()
 	for b := range lingering.All() {
 		age := searchedAt - c.handover.releasedAtByBucket[b]
-		if age < c.cfg.Linger || inUse.Has(b) && age < limit {
-			continue
-		}
-		c.handover.lingeringBuckets.Remove(b)
-		if inUse.Has(b) {
+		switch {
+		case age < c.cfg.Linger:
+		// A handshake may be under way.
+		case !inUse.Has(b):
+			c.handover.lingeringBuckets.Remove(b)
+		case age >= limit:
+			c.handover.lingeringBuckets.Remove(b)
 			expired.Add(b)
 		}
 	}
@@ -75,7 +77,7 @@ func (c *Core) resumeLingering(gained partition.Set) {
 // canRenewLease reports whether the quorum has answered this node since it last had to close a
 // bucket. To linger without that would only end in another lapse of the lease.
 func (c *Core) canRenewLease() bool {
-	if !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed {
+	if !c.mayHoldBuckets() {
 		return false
 	}
 	for s := range c.confirmableHeartbeats {

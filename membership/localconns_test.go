@@ -29,7 +29,7 @@ func TestKeptConnectionsBreakNoRule(t *testing.T) {
 		{localConns: true, stalls: true, cuts: true, majority: true, witnesses: 1},
 	} {
 		for seed := range uint64(4) {
-			if w := simulate(seed, f, 0); len(w.failures) > 0 {
+			if w := simulate(seed, f); len(w.failures) > 0 {
 				t.Errorf("seed %d: %v", seed, w.failures)
 			}
 		}

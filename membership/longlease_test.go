@@ -12,7 +12,7 @@ const convertedLease = 3400 * time.Millisecond
 func newConvertedPair(t *testing.T, seed uint64, hasOwnNetwork bool) linkPair {
 	t.Helper()
 	f := faults{router: true, cuts: true, single: true, quickTicks: true, splitLAN: hasOwnNetwork, preference: &Preference{}}
-	w := newWorld(seed, 2, f, 0)
+	w := newWorld(seed, 2, f)
 	w.lease, w.interval, w.arm = convertedLease, convertedLease/6, convertedLease/3
 	w.settle(t, 10*w.lease+w.randomDuration(0, time.Second))
 	if w.nodes[0].kernel.open.Empty() {
@@ -95,7 +95,7 @@ func TestLANThatReturnsAsBothTurnDeafMakesNoSecondAcceptor(t *testing.T) {
 			p.owner.notePingReply()
 		}
 		p.owner.inbound.loss, p.standby.inbound.loss = 1, 1
-		for end := p.now + 3*convertedLease; !p.owner.core.link.isDeaf || !p.standby.core.link.isDeaf; p.run(p.now + time.Millisecond) {
+		for end := p.now + 3*convertedLease; !p.owner.core.link.isDeaf() || !p.standby.core.link.isDeaf(); p.run(p.now + time.Millisecond) {
 			if p.now > end {
 				t.Fatalf("seed %d: the directors do not turn deaf", seed)
 			}

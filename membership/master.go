@@ -80,7 +80,8 @@ func (c *Core) handleFetch(f *Fetch) {
 func (c *Core) sendAssignment(to NodeID) {
 	for first := 0; first < c.assignment.current.Buckets; first += bucketsPerAssignmentPart {
 		part := *c.assignment.current
-		part.Header, part.First = c.newHeader(), first
+		part.Header = c.newHeader()
+		part.First = first
 		part.Owner = c.assignment.current.Owner[first:min(first+bucketsPerAssignmentPart, part.Buckets)]
 		c.send(to, &part)
 	}
@@ -93,7 +94,10 @@ func (c *Core) isForThisShare(a *Assignment) bool {
 		return true
 	}
 	p := c.peer(a.From)
-	return p != nil && p.incarnation == a.Inc && !p.isForeign() && c.dividesSameShare(&p.heartbeat)
+	if p == nil || p.incarnation != a.Inc {
+		return false
+	}
+	return !p.isForeign() && c.dividesSameShare(&p.heartbeat)
 }
 
 // collectAssignmentParts reassembles the newest assignment from the messages that carry it. It
@@ -109,7 +113,8 @@ func (c *Core) collectAssignmentParts(a *Assignment) *Assignment {
 		return nil
 	case partial == nil || partial.Epoch != a.Epoch || partial.Hash != a.Hash:
 		whole := *a
-		whole.First, whole.Owner = 0, make([]uint8, a.Buckets)
+		whole.First = 0
+		whole.Owner = make([]uint8, a.Buckets)
 		partial = &whole
 		c.assignment.partlyReceived = &whole
 		c.assignment.partlyReceivedBuckets = partition.Set{}
@@ -190,23 +195,13 @@ func (c *Core) assignIfMaster() {
 		return
 	}
 	highest, ok := c.highestKnownEpoch()
-	// Without a quorum this node could not have any bucket opened.
-	if !ok || c.isSeniorPeerMaster() || !c.hasQuorum() {
-		return
-	}
-	if highest == (Epoch{}) && c.awaitsPreferredDirector() || c.awaitsOperatorChoices() {
-		return
-	}
-	if c.awaitsRejoiningHolder() || c.awaitsRecoveringHolder() {
+	if !ok || c.isSeniorPeerMaster() || c.mustPostponeAssignment(highest) {
 		return
 	}
 	cs := c.chooseCandidates()
 	current := c.assignment.current
 	issuedHere := current != nil && current.Epoch.Issuer == c.cfg.Incarnation && current.Epoch == highest
-	// A master that does not hear all directors stays the master until another director has
-	// made an assignment. A director of a release without FlagCut would never take over.
-	staysMaster := issuedHere && c.usesMajorityQuorum() && len(cs) > 0 && cs[0].Node == c.id
-	if m := c.chooseMaster(cs); !staysMaster && (m == nil || m.Node != c.id) {
+	if !c.actsAsMaster(cs, issuedHere) {
 		return
 	}
 	if next := c.assignment.adoptedAt + 2*c.cfg.Interval; current != nil && !issuedHere && c.now < next {
@@ -215,40 +210,87 @@ func (c *Core) assignIfMaster() {
 		return
 	}
 	if c.Frozen() && current != nil && !c.canEmptyDrainedDirector(cs) {
-		if survivors := c.candidatesUnderFreeze(); len(survivors) > 0 {
-			hasNewcomer := slices.ContainsFunc(survivors, func(s candidate) bool { return s.Since == noSeniority })
-			if len(survivors) == len(current.Seats) && !hasNewcomer && !c.hasStrandedBuckets(survivors) {
-				c.resignIfLossy(highest, survivors)
-				return
-			}
-			cs = survivors
-		} else {
+		cs = c.candidatesUnderFreeze()
+		switch {
+		case len(cs) == 0:
+			// No director with a seat is left, so there is nothing to keep frozen.
 			cs = c.chooseCandidates()
+		case c.hasSameMembers(cs) && !c.hasStrandedBuckets(cs):
+			c.resignIfLossy(highest, cs)
+			return
 		}
 	}
 	c.expirePin(cs)
-	// A director without FlagChange adopts only assignments of its own shape (rule R8).
-	isCurrent := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs)
-	unchanged := isCurrent && !c.shouldChangeOwner(cs) && (c.cfg.Single || c.master.passedOverDigest == digestPassedOver(cs))
-	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) {
+	isUpToDate := issuedHere && c.isAssignmentUpToDate(cs)
+	mustRebalance := c.isRebalanceDue(cs)
+	switch {
+	case isUpToDate && !mustRebalance && !c.hasStrandedBuckets(cs):
 		c.resignIfLossy(highest, cs)
-		return
+	case c.hasContactToAssign():
+		owners := c.chooseOwners(cs, issuedHere)
+		c.master.passedOverDigest = digestPassedOver(cs)
+		c.issueAssignment(c.nextEpoch(highest, issuedHere), cs, owners)
 	}
-	if !c.hearsAllDirectors() && (!c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn) {
-		// This node does not know which buckets the others hold, or they do not know the
-		// master yet.
-		return
+}
+
+// mustPostponeAssignment reports whether an assignment would be useless now, or soon be undone.
+func (c *Core) mustPostponeAssignment(highest Epoch) bool {
+	switch {
+	case !c.hasQuorum():
+		// This node could not have any bucket opened.
+		return true
+	case highest == (Epoch{}) && c.awaitsPreferredDirector():
+		return true
 	}
-	owners := c.chooseOwners(cs, issuedHere)
-	c.master.passedOverDigest = digestPassedOver(cs)
-	next := Epoch{highest.Term, highest.Counter + 1, c.cfg.Incarnation}
-	if !issuedHere {
-		next = Epoch{highest.Term + 1, 1, c.cfg.Incarnation}
+	return c.awaitsOperatorChoices() || c.awaitsRejoiningHolder() || c.awaitsRecoveringHolder()
+}
+
+// actsAsMaster reports whether this node may issue an assignment for the candidates cs.
+func (c *Core) actsAsMaster(cs []candidate, issuedHere bool) bool {
+	if m := c.chooseMaster(cs); m != nil && m.Node == c.id {
+		return true
 	}
-	if c.hasBug(bugReusesEpoch) && issuedHere {
-		next = highest
+	// A master that does not hear all directors stays the master until another director has
+	// made an assignment. A director of a release without FlagCut would never take over.
+	isMostSenior := len(cs) > 0 && cs[0].Node == c.id
+	return c.usesMajorityQuorum() && issuedHere && isMostSenior
+}
+
+// hasSameMembers reports whether cs are the directors of the current assignment.
+func (c *Core) hasSameMembers(cs []candidate) bool {
+	hasNewcomer := slices.ContainsFunc(cs, func(s candidate) bool { return !s.hasSeat() })
+	return !hasNewcomer && len(cs) == len(c.assignment.current.Seats)
+}
+
+// isAssignmentUpToDate reports whether this master's own assignment still fits the candidates cs.
+func (c *Core) isAssignmentUpToDate(cs []candidate) bool {
+	switch {
+	case c.assignment.current.Shape != c.cfg.Shape:
+		// A director without FlagChange adopts only assignments of its own shape (rule R8).
+		return false
+	case !c.matchesCurrentAssignment(cs):
+		return false
+	case c.cfg.Single:
+		return !c.shouldChangeOwner(cs)
 	}
-	c.issueAssignment(next, cs, owners)
+	return c.master.passedOverDigest == digestPassedOver(cs)
+}
+
+// hasContactToAssign reports whether this master knows which buckets the other directors hold. Under
+// quorum majority it is enough that the master has announced its cut, so that all know who leads.
+func (c *Core) hasContactToAssign() bool {
+	if c.hearsAllDirectors() {
+		return true
+	}
+	return c.usesMajorityQuorum() && c.health.missesSomeDirectors.isOn
+}
+
+// nextEpoch returns the epoch after highest. A new master begins a new term.
+func (c *Core) nextEpoch(highest Epoch, issuedHere bool) Epoch {
+	if issuedHere {
+		return Epoch{highest.Term, highest.Counter + 1, c.cfg.Incarnation}
+	}
+	return Epoch{highest.Term + 1, 1, c.cfg.Incarnation}
 }
 
 // highestKnownEpoch returns the highest epoch that this node has heard of. ok is false if this
@@ -277,7 +319,10 @@ func (c *Core) isSeniorPeerMaster() bool {
 	}
 	first := &c.assignment.current.Seats[0]
 	p := c.peer(first.Node)
-	if p == nil || p.incarnation != first.Inc || !c.isInContact(p) || p.hasFlag(FlagCut) || c.rankOf(p.heartbeat.State, p.heartbeat.Flags) != rankHealthy {
+	if p == nil || p.incarnation != first.Inc || !c.isInContact(p) {
+		return false
+	}
+	if p.hasFlag(FlagCut) || c.rankOf(p.heartbeat.State, p.heartbeat.Flags) != rankHealthy {
 		return false
 	}
 	return cmp.Or(first.Since.Compare(c.assignment.seniority), cmp.Compare(p.heartbeat.Name, c.cfg.Node)) < 0
@@ -350,7 +395,7 @@ func (c *Core) issueAssignment(e Epoch, cs []candidate, owners []string) {
 	a := &Assignment{Header: c.newHeader(), Epoch: e, Shape: c.cfg.Shape, Buckets: c.cfg.Buckets, Owner: make([]uint8, c.cfg.Buckets)}
 	index := map[string]uint8{}
 	for i, s := range cs {
-		if s.Since == noSeniority {
+		if !s.hasSeat() {
 			s.Since = Epoch{Term: e.Term, Counter: e.Counter}
 		}
 		a.Seats = append(a.Seats, s.Seat)
@@ -362,9 +407,6 @@ func (c *Core) issueAssignment(e Epoch, cs []candidate, owners []string) {
 	a.Gone = c.lostSeats(c.assignment.current, a.Seats)
 	a.Hash = a.contentHash()
 	c.stats.AssignmentsMade++
-	if c.hasBug(bugReusesEpoch) && c.assignment.current != nil && c.assignment.current.Epoch == e {
-		c.assignment.current = nil
-	}
 	c.adoptAssignment(a)
 	c.sendAssignment(0)
 }

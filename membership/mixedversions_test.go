@@ -54,7 +54,7 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 	for _, f := range []faults{{}, {majority: true, witnesses: 1}, {adaptive: true}} {
 		for seed := range uint64(2) {
 			directors := 2 + int(seed)
-			w := newWorld(seed, directors, f, 0)
+			w := newWorld(seed, directors, f)
 			for i, n := range w.nodes {
 				if i%2 == int(seed) {
 					n.release = r
@@ -93,7 +93,7 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 
 // A release before 0.4.0 sends no further heartbeat when an ack is lost, so all paths stay in use beside it.
 func testAllPathsBesideRelease(t *testing.T, r *release) {
-	w := newWorld(1, 3, faults{}, 0)
+	w := newWorld(1, 3, faults{})
 	w.nodes[0].release = r
 	if got := w.measureOnePathFraction(t, 8*time.Second); got != 0 {
 		t.Errorf("%.3f of the messages take one path", got)
@@ -102,7 +102,7 @@ func testAllPathsBesideRelease(t *testing.T, r *release) {
 
 // Each version must see that the other is steady, or both would keep all paths in use.
 func testOnePathBesideRelease(t *testing.T, r *release) {
-	w := newWorld(1, 3, faults{}, 0)
+	w := newWorld(1, 3, faults{})
 	w.nodes[0].release = r
 	w.settle(t, 10*time.Second)
 	if got := w.measureOnePathFraction(t, 4*time.Second); got < 0.95 {
@@ -122,7 +122,7 @@ func testBadLinkBesideRelease(t *testing.T, r *release) {
 	}
 	for name, begin := range faultByName {
 		for seed := range uint64(4) {
-			w := newWorld(seed, 2, faults{router: true, cuts: true}, 0)
+			w := newWorld(seed, 2, faults{router: true, cuts: true})
 			w.nodes[0].release = r
 			w.settle(t, 6*time.Second)
 			sick := w.nodes[seed%2]
@@ -142,7 +142,7 @@ func testBadLinkBesideRelease(t *testing.T, r *release) {
 // clients' side keeps its buckets, and no bucket is open twice or stays closed.
 func testSplitLAN(t *testing.T, r *release) {
 	for side := 1; side < 0b111; side++ {
-		w := newWorld(uint64(side), 3, faults{splitLAN: true}, 0)
+		w := newWorld(uint64(side), 3, faults{splitLAN: true})
 		old := w.nodes[0]
 		old.release = r
 		var survey func()
@@ -174,7 +174,7 @@ func testSplitLAN(t *testing.T, r *release) {
 // while one of these dies.
 func testReleaseJoinsShortLeases(t *testing.T) {
 	for seed := range uint64(4) {
-		w := newWorld(seed, 4, faults{adaptive: true, majority: seed%2 == 1}, 0)
+		w := newWorld(seed, 4, faults{adaptive: true, majority: seed%2 == 1})
 		w.run(time.Second)
 		old := w.nodes[3]
 		old.kill()
@@ -203,7 +203,7 @@ func (w *world) wantEvenShares(t *testing.T, when string) {
 // director must be the master, whichever of them run the release (o) or this version (n).
 func testDeathBesideACut(t *testing.T, r *release) {
 	for _, versions := range []string{"nnon", "onnn", "nooo"} {
-		w := newWorld(7, 4, faults{majority: true, witnesses: 1}, 0)
+		w := newWorld(7, 4, faults{majority: true, witnesses: 1})
 		for i, v := range versions {
 			if v == 'o' {
 				w.nodes[i].release = r

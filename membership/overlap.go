@@ -61,7 +61,8 @@ type overlapTracker struct {
 // than two lease waits. A shorter overlap may come only from an old heartbeat, such as that of
 // a dead director, or of a giver whose next heartbeat was lost.
 func (c *Core) reportOverlap() {
-	w, twice := &c.reporting.overlap, c.bucketsOpenOnSeveralDirectors()
+	w := &c.reporting.overlap
+	twice := c.bucketsOpenOnSeveralDirectors()
 	if w.wasReported && !twice.Empty() {
 		return
 	}

@@ -13,7 +13,7 @@ func (w *world) checkOverlapReported(a, b *simNode, both bool) {
 	since := &w.overlapSince[a.index][b.index]
 	// No client reaches a director that has rightly said that it hears nothing, or not even the router.
 	isSilent := func(n *simNode) bool {
-		return n.hearsNothing() && n.core.link.hearsNothing || n.deaf && w.faults.router
+		return n.hearsNothing() && n.core.link.hearsNothing() || n.deaf && w.faults.router
 	}
 	if !both || isSilent(a) || isSilent(b) {
 		*since = w.now

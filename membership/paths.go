@@ -45,7 +45,7 @@ type pathState struct {
 // IsReachedByFrames reports whether the one path to a node is the frames: see Action.IsOnePath.
 func (c *Core) IsReachedByFrames(id NodeID) bool {
 	p := c.peer(id)
-	return p != nil && p.isHeard && p.hasFlag(FlagFrames) && c.hasRecentFrameOf(p)
+	return p != nil && p.isHeard() && p.hasFlag(FlagFrames) && c.hasRecentFrameOf(p)
 }
 
 // hasRecentFrameOf reports whether p's frames arrive. That of its newest heartbeat may still be on
@@ -60,16 +60,14 @@ func (c *Core) isSteady() bool { return c.outbox.lastHeartbeat.Flags&flagSteady 
 // areAllPeersSteady reports whether the newest heartbeats of all heard peers said so too. One node's
 // doubt thus restores all paths everywhere. Versions up to 0.3.0 are never steady.
 func (c *Core) areAllPeersSteady() bool {
-	return !slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeard && !p.hasFlag(flagSteady) })
+	return !slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeard() && !p.hasFlag(flagSteady) })
 }
 
-// choosePaths sets flagSteady in hb if that applies, and reports whether one path suffices for hb.
-// hb is about to be sent.
+// choosePaths sets flagSteady in hb if that applies, and reports whether one path suffices for hb
+// (rule H12). hb is about to be sent.
 func (c *Core) choosePaths(hb *Heartbeat) (isOnePath bool) {
 	s := &c.paths
-	isRoutine := c.outbox.heartbeatsSinceTick == 0 && hb.State.isActive() && hb.Want.Empty() && hb.repeats(&c.outbox.lastHeartbeat)
-	isLinkInOrder := !c.HasPoorLink() && !c.NeedsLANEvidence()
-	if !isRoutine || !isLinkInOrder || c.clock.ticksOnTimeSince == c.now || !c.areAllPeersPunctual() {
+	if c.hasReasonForDoubt(hb) {
 		c.recordDoubt()
 	}
 	// A witness holds no lease, and may be far away.
@@ -86,6 +84,22 @@ func (c *Core) choosePaths(hb *Heartbeat) (isOnePath bool) {
 	return isOnePath
 }
 
+// hasReasonForDoubt reports whether anything has changed or was late since the heartbeat before hb.
+func (c *Core) hasReasonForDoubt(hb *Heartbeat) bool {
+	switch {
+	case c.outbox.heartbeatsSinceTick > 0, !hb.repeats(&c.outbox.lastHeartbeat):
+		return true
+	case !hb.State.isActive(), !hb.Want.Empty():
+		return true
+	case c.HasPoorLink(), c.NeedsLANEvidence():
+		return true
+	case c.clock.ticksOnTimeSince == c.now:
+		// This tick is late.
+		return true
+	}
+	return !c.areAllPeersPunctual()
+}
+
 // repeats reports whether h has no news since the heartbeat last, on which a peer would act.
 func (h *Heartbeat) repeats(last *Heartbeat) bool {
 	hasSameFitness := h.Weight == last.Weight && h.Reach == last.Reach && h.Flags|flagSteady == last.Flags|flagSteady
@@ -95,14 +109,16 @@ func (h *Heartbeat) repeats(last *Heartbeat) bool {
 // areAllPeersPunctual reports whether this node has peers, and each of them has acked its newest
 // heartbeat and sends its own on time. A peer that is silent without having left may return on any path.
 func (c *Core) areAllPeersPunctual() bool {
-	newest, hasPeer := c.newestSentHeartbeat(), false
+	newest := c.newestSentHeartbeat()
+	hasPeer := false
 	for _, p := range c.peers {
 		if p.hasFlag(FlagLeave) {
 			continue
 		}
 		areFramesLost := p.hasFlag(FlagFrames) && c.cfg.Frames && !c.hasRecentFrameOf(p)
-		if !c.hasFreshEcho(p) || c.isHeartbeatOverdue(p) || !newest.isAckedBy(p.id) || areFramesLost {
-			return c.hasBug(bugKeepsOnePath) && c.isSteady()
+		isPunctual := c.hasFreshEcho(p) && !c.isHeartbeatOverdue(p) && newest.isAckedBy(p.id)
+		if !isPunctual || areFramesLost {
+			return false
 		}
 		hasPeer = true
 	}
@@ -149,9 +165,6 @@ func (c *Core) checkPromptAcks() (mustRepeat bool) {
 		return false
 	}
 	c.paths.isAckCheckPending = false
-	if c.hasBug(bugAwaitsTickAfterLostAck | bugKeepsOnePath) {
-		return false
-	}
 	c.recordDoubt()
 	if newest := c.newestSentHeartbeat(); c.isSteady() && len(newest.acks) == 0 {
 		// The repeat stands for this tick's heartbeat: one lost path says nothing against the link.

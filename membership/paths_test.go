@@ -18,7 +18,7 @@ func TestSteadyClusterSendsOnOnePath(t *testing.T) {
 		"flood": {router: true}, "ticks in step": {syncedTicks: true}, "single": {single: true}, "short leases": {adaptive: true},
 		"no frames": {noFrames: true}, "a witness": {majority: true, witnesses: 1}, "an own network": {splitLAN: true},
 	} {
-		w := newWorld(1, 3, f, 0)
+		w := newWorld(1, 3, f)
 		w.settle(t, 10*time.Second)
 		if got := w.measureOnePathFraction(t, 4*time.Second); got < 0.95 || got == 1 {
 			t.Errorf("%s: %.3f of the messages take one path, want all but a heartbeat a second", name, got)
@@ -30,7 +30,7 @@ func TestSteadyClusterSendsOnOnePath(t *testing.T) {
 func TestSteadyNodeNeedsFewStepsAndNoWake(t *testing.T) {
 	const directors, ticks = 8, 100
 	for _, f := range []faults{{}, {syncedTicks: true}} {
-		w := newWorld(1, directors, f, 0)
+		w := newWorld(1, directors, f)
 		w.settle(t, 10*time.Second)
 		before := w.nodes[0].core.StepCount()
 		w.paths.wakes = 0
@@ -44,7 +44,7 @@ func TestSteadyNodeNeedsFewStepsAndNoWake(t *testing.T) {
 // A tick may fall between the datagram and the frame of a peer's heartbeat.
 func TestFaultlessClusterStaysSteady(t *testing.T) {
 	for seed := range uint64(3) {
-		w := newWorld(seed, 8, faults{plannedOnly: true, syncedTicks: true}, 0)
+		w := newWorld(seed, 8, faults{plannedOnly: true, syncedTicks: true})
 		w.settle(t, 10*time.Second)
 		calmSince := w.now
 		w.settle(t, 20*time.Second)
@@ -58,7 +58,7 @@ func TestFaultlessClusterStaysSteady(t *testing.T) {
 
 // Where the frames never arrive, the one path is the datagrams.
 func TestSteadyClusterSendsOnOnePathWhereFramesDoNotFlood(t *testing.T) {
-	w := newWorld(1, 3, faults{}, 0)
+	w := newWorld(1, 3, faults{})
 	for a := range w.nodes {
 		for b := range w.nodes {
 			w.cut[1][a][b] = true
@@ -72,7 +72,7 @@ func TestSteadyClusterSendsOnOnePathWhereFramesDoNotFlood(t *testing.T) {
 }
 
 func TestAttemptsWithDeadPathBecomeRare(t *testing.T) {
-	w := newWorld(1, 3, faults{noFrames: true}, 0)
+	w := newWorld(1, 3, faults{noFrames: true})
 	w.blocksUnicast = true
 	w.settle(t, 4*time.Second)
 	w.paths.maxHeartbeatGap = simInterval * 3 / 2
@@ -84,7 +84,7 @@ func TestAttemptsWithDeadPathBecomeRare(t *testing.T) {
 
 // Stalls are no fault of the path, so they must not lengthen the wait for the next attempt.
 func TestOnePathReturnsSoonAfterRepeatedStalls(t *testing.T) {
-	w := newWorld(1, 3, faults{}, 0)
+	w := newWorld(1, 3, faults{})
 	w.settle(t, 6*time.Second)
 	for range 10 {
 		w.nodes[0].stalledUntil = w.now + simInterval*3/2
@@ -95,7 +95,7 @@ func TestOnePathReturnsSoonAfterRepeatedStalls(t *testing.T) {
 }
 
 func TestChangeAtOneNodeRestoresAllPathsEverywhere(t *testing.T) {
-	w := newWorld(1, 3, faults{}, 0)
+	w := newWorld(1, 3, faults{})
 	w.settle(t, 6*time.Second)
 	w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, true) })
 	w.run(w.now + time.Millisecond)
@@ -105,7 +105,7 @@ func TestChangeAtOneNodeRestoresAllPathsEverywhere(t *testing.T) {
 }
 
 func TestMasterActsAtOnceOnNewWeightOfSteadyPeer(t *testing.T) {
-	w := newWorld(1, 3, faults{}, 0)
+	w := newWorld(1, 3, faults{})
 	w.settle(t, 10*time.Second)
 	for _, n := range w.nodes {
 		if n.core.IsMaster() {
@@ -123,7 +123,7 @@ func TestMasterActsAtOnceOnNewWeightOfSteadyPeer(t *testing.T) {
 
 // A dead director may be behind a split, which may heal on any path. One that has left is not.
 func TestOnlySilentPeerKeepsAllPathsInUse(t *testing.T) {
-	w := newWorld(1, 4, faults{}, 0)
+	w := newWorld(1, 4, faults{})
 	w.settle(t, 6*time.Second)
 	w.nodes[3].call((*Core).Leave)
 	w.settle(t, 8*time.Second)

@@ -18,7 +18,7 @@ func TestPauseOfWholeLANMovesNoBucket(t *testing.T) {
 			f.preference = &Preference{}
 		}
 		f.quickTicks = seed/2%2 == 0
-		w := newWorld(seed, 2+int(seed/4%3), f, 0)
+		w := newWorld(seed, 2+int(seed/4%3), f)
 		if f.quickTicks {
 			w.lease, w.interval, w.arm = convertedLease, convertedLease/6, convertedLease/3
 		}
@@ -56,7 +56,7 @@ func (w *world) pauseLAN(d time.Duration) {
 }
 
 func TestOwnerOutlivesStandbyAndRouter(t *testing.T) {
-	w, owner, standby := pairWithRouter(t, 1, 0)
+	w, owner, standby := pairWithRouter(t, 1)
 	w.faults.router = false
 	standby.kill()
 	if gap := w.runMeasuringGaps(20 * time.Second); gap > 0 || owner.core.stats.Fences > 0 {
@@ -70,7 +70,7 @@ func TestOwnerOutlivesStandbyAndRouter(t *testing.T) {
 // The owner cannot tell its own cut from a pause of the LAN. It learns that from the first heartbeat.
 func TestCutOffOwnerYieldsToDirectorThatServed(t *testing.T) {
 	for seed := range uint64(20) {
-		w, owner, standby := pairWithRouter(t, seed, 0)
+		w, owner, standby := pairWithRouter(t, seed)
 		owner.inbound.loss, owner.outbound.loss = 1, 1
 		w.run(w.now + w.randomDuration(4*time.Second, 15*time.Second))
 		if owner.kernel.open.Empty() || standby.kernel.open.Empty() {
@@ -86,7 +86,7 @@ func TestCutOffOwnerYieldsToDirectorThatServed(t *testing.T) {
 }
 
 func TestDeafOwnerStepsAsideForDirectorThatChecksNoLink(t *testing.T) {
-	w, owner, standby := pairWithRouter(t, 1, 0)
+	w, owner, standby := pairWithRouter(t, 1)
 	standby.core.cfg.ChecksLink = false
 	w.settle(t, time.Second)
 	owner.inbound.loss = 1
@@ -98,7 +98,7 @@ func TestDeafOwnerStepsAsideForDirectorThatChecksNoLink(t *testing.T) {
 
 func TestDeafOwnerClosesOnlyIfItClaimsResources(t *testing.T) {
 	for _, claims := range []bool{false, true} {
-		w, owner, standby := pairWithRouter(t, 1, 0)
+		w, owner, standby := pairWithRouter(t, 1)
 		owner.core.SetResourceClaim(owner.core.now, claims)
 		owner.inbound.loss = 1
 		w.run(w.now + 2*minPoorLinkSilence)

@@ -8,15 +8,9 @@ import (
 	"saru/partition"
 )
 
-const (
-	// suspectAfterMissedTicks is the number of ticks without a heartbeat after which renewals no
-	// longer wait for a peer. After a third tick the remainder of the kernel's lease would be
-	// too short to survive a stall of this node.
-	suspectAfterMissedTicks = 2
-	// conflictingNodeTimeout is for how long a foreign node, a clone or an address conflict
-	// keeps this node from joining.
-	conflictingNodeTimeout = 5 * time.Second
-)
+// conflictingNodeTimeout is for how long a foreign node, a clone or an address conflict
+// keeps this node from joining.
+const conflictingNodeTimeout = 5 * time.Second
 
 // longerLeaseUnit is the unit in which Heartbeat.Longer states a lease.
 const longerLeaseUnit = 40 * time.Millisecond
@@ -28,11 +22,7 @@ type peer struct {
 	// heartbeat is the peer's newest heartbeat, if hasHeartbeat is set.
 	heartbeat    Heartbeat
 	hasHeartbeat bool
-	// isHeard is set while the peer is a member: it is compatible, has not left, and has not
-	// been silent for too long.
-	isHeard bool
-	// hasLeft is set if the peer has left or stepped aside.
-	hasLeft bool
+	presence     presence
 	// wasDrainedEmpty is set if the peer drains, and has been without open buckets at some time
 	// since it began to.
 	wasDrainedEmpty bool
@@ -97,6 +87,29 @@ type peer struct {
 	votersBuf [MaxNodes]NodeID
 }
 
+// A presence says whether a peer is a member. Each heartbeat that is acted on sets it anew.
+type presence uint8
+
+const (
+	// peerUnheard means that the peer has been silent for too long, or is foreign.
+	peerUnheard presence = iota
+	// peerHeard means that the peer is a member.
+	peerHeard
+	// peerLeft means that the peer has said that it leaves or steps aside.
+	peerLeft
+)
+
+func (p *peer) isHeard() bool { return p.presence == peerHeard }
+
+func (p *peer) hasLeft() bool { return p.presence == peerLeft }
+
+// markUnheard ends p's membership. A peer that has left goes on counting as such.
+func (p *peer) markUnheard() {
+	if p.presence == peerHeard {
+		p.presence = peerUnheard
+	}
+}
+
 // listeningTimes holds the times of events that concern one peer. They are readings of the
 // listening clock, which leaves out this node's own stalls.
 type listeningTimes struct {
@@ -120,7 +133,7 @@ type listeningTimes struct {
 	unverifiedSince time.Duration
 }
 
-// A incompatibility is the reason why a peer is foreign, so that this node cannot divide the share
+// An incompatibility is the reason why a peer is foreign, so that this node cannot divide the share
 // with it.
 type incompatibility uint8
 
@@ -152,14 +165,19 @@ func (p *peer) storeHeartbeat(hb *Heartbeat) {
 	p.hasHeartbeat = true
 	p.longestLease = max(p.longestLease, hb.Lease)
 	p.heartbeat.Heard = append(p.echoBuf[:0], hb.Heard...)
-	p.wasDrainedEmpty = hb.State == Draining && (p.wasDrainedEmpty || hb.Open.Empty())
 	p.heartbeat.Voters = append(p.votersBuf[:0], hb.Voters...)
+	switch {
+	case hb.State != Draining:
+		p.wasDrainedEmpty = false
+	case hb.Open.Empty():
+		p.wasDrainedEmpty = true
+	}
 }
 
 func (p *peer) hasFlag(flag uint16) bool { return p.heartbeat.Flags&flag != 0 }
 
 // isHeardDirector reports whether p is heard and is no witness.
-func (p *peer) isHeardDirector() bool { return p.isHeard && !p.hasFlag(FlagWitness) }
+func (p *peer) isHeardDirector() bool { return p.isHeard() && !p.hasFlag(FlagWitness) }
 
 // peer returns the peer with that id, or nil.
 func (c *Core) peer(id NodeID) *peer {
@@ -181,7 +199,7 @@ func (c *Core) addPeer(id NodeID) *peer {
 	if len(c.peers) >= maxPeers {
 		oldest := -1
 		for i, p := range c.peers {
-			if !p.isHeard && (oldest < 0 || p.lastHeardAt < c.peers[oldest].lastHeardAt) {
+			if !p.isHeard() && (oldest < 0 || p.lastHeardAt < c.peers[oldest].lastHeardAt) {
 				oldest = i
 			}
 		}
@@ -204,7 +222,7 @@ func (c *Core) addPeer(id NodeID) *peer {
 func (c *Core) countVerifiedPeers() int {
 	n := 0
 	for _, p := range c.peers {
-		if p.isHeard && c.isVerifiedAlive(p) {
+		if p.isHeard() && c.isVerifiedAlive(p) {
 			n++
 		}
 	}
@@ -227,7 +245,7 @@ func (c *Core) isDeafForWholeLease(p *peer) bool {
 // hasFreshEcho reports whether p is heard and lists a recent heartbeat of this node, so that
 // the two nodes hear each other now.
 func (c *Core) hasFreshEcho(p *peer) bool {
-	return p.isHeard && c.now-p.echoedHeartbeatSentAt <= c.deafTimeout()
+	return p.isHeard() && c.now-p.echoedHeartbeatSentAt <= c.deafTimeout()
 }
 
 // wakeWhenPeerTurnsDeaf asks for a Wake when a peer becomes deaf. The lease can then be renewed
@@ -249,37 +267,58 @@ func (c *Core) isHeardByNodeOtherThan(p *peer) bool {
 	if c.pingsShowPeerDeaf(p) || c.hostsShowPeerDeaf(p) {
 		return true
 	}
+	needsRecentEcho := p != nil && c.isVerifiedAlive(p)
 	for _, q := range c.peers {
-		// Another run of p than the one that sends its heartbeats counts as another node.
-		other := q != p || q.liveness.verifiedIncarnation != q.heartbeat.Inc
-		confirmedAt := max(q.listeningTimes.echoedHeartbeatSentAt, q.listeningTimes.ackedHeartbeatSentAt)
-		isOutdated := q.hasLeft || c.listeningTime()-confirmedAt > c.deafTimeout()
-		if p != nil && q != p && isOutdated && c.isVerifiedAlive(p) && !c.hasBug(bugTrustsOldEchoes) {
-			// q heard this node no later than p did, so perhaps nobody hears this node now.
-			continue
-		}
-		if q != p && c.hasFreshEcho(q) || other && c.now-q.liveness.lastProofAt < c.cfg.Lease {
+		hasAnswered := c.now-q.liveness.lastProofAt < c.cfg.Lease
+		switch {
+		case q == p:
+			// Another run of p than the one that sends its heartbeats counts as another node.
+			if hasAnswered && q.liveness.verifiedIncarnation != q.heartbeat.Inc {
+				return true
+			}
+		case needsRecentEcho && c.isEchoOutdated(q):
+		// q heard this node no later than p did, so perhaps nobody hears this node now.
+		case hasAnswered, c.hasFreshEcho(q):
 			return true
 		}
 	}
 	return false
 }
 
+// isEchoOutdated reports whether p's echoes and acks no longer show that this node can send.
+func (c *Core) isEchoOutdated(p *peer) bool {
+	confirmedAt := max(p.listeningTimes.echoedHeartbeatSentAt, p.listeningTimes.ackedHeartbeatSentAt)
+	return p.hasLeft() || c.listeningTime()-confirmedAt > c.deafTimeout()
+}
+
 // pingsShowPeerDeaf reports whether the ping nodes show that p is deaf: they answer this node, but
 // not p. If they answer both, only the path between the two is broken.
 func (c *Core) pingsShowPeerDeaf(p *peer) bool {
 	isAnswered := c.health.lastPingReplyAt > 0 && c.now-c.health.lastPingReplyAt <= c.deafTimeout()
-	return isAnswered && (p == nil || !c.isVerifiedAlive(p) || p.heartbeat.Reach == 0 || c.hasBug(bugPingProvesDeafness))
+	isPeerAnswered := p != nil && c.isVerifiedAlive(p) && p.heartbeat.Reach > 0
+	return isAnswered && !isPeerAnswered
 }
 
 // hearsNobody reports whether p receives nothing at all. Then it serves no clients
 // either, as their frames take the same path as heartbeats.
 func (c *Core) hearsNobody(p *peer) bool {
-	if p.isHeard && c.hasOfferedBuckets(p) {
+	switch {
+	case !p.isHeard():
+		return false
+	case c.hasOfferedBuckets(p):
 		return true
+	case len(p.heartbeat.Heard) > 0, !c.isDeaf(p):
+		return false
+	case !c.hasProvenSendingFor(p, c.deafTimeout()):
+		// The fault may be this node's.
+		return false
 	}
-	return p.isHeard && len(p.heartbeat.Heard) == 0 && c.isDeaf(p) && c.isHeardByNodeOtherThan(p) &&
-		c.listeningTime()-p.listeningTimes.ownSendingUnprovenAt > c.deafTimeout() && !c.leaveExplainsEmptyHeardList(p)
+	return !c.leaveExplainsEmptyHeardList(p)
+}
+
+// hasProvenSendingFor reports whether others than p have shown for longer than d that this node can send.
+func (c *Core) hasProvenSendingFor(p *peer, d time.Duration) bool {
+	return c.isHeardByNodeOtherThan(p) && c.listeningTime()-p.listeningTimes.ownSendingUnprovenAt > d
 }
 
 // isLiveDirector reports whether p is a director whose open buckets serve clients. Such a
@@ -297,7 +336,7 @@ func (c *Core) leaveExplainsEmptyHeardList(p *peer) bool {
 		return false
 	}
 	for _, q := range c.peers {
-		if q != p && q.hasLeft && c.silentFor(q) <= c.silenceTimeout(q) {
+		if q != p && q.hasLeft() && c.silentFor(q) <= c.silenceTimeout(q) {
 			return true
 		}
 	}
@@ -318,15 +357,11 @@ func (c *Core) isHeartbeatOverdue(p *peer) bool {
 	return p.missedTicks >= suspectAfterMissedTicks && c.now-p.lastHeardAt > c.longestInterval()*5/4
 }
 
-// longestInterval returns the longest time between two heartbeats of a peer with the same lease.
-// Versions up to 0.3.0 tick six times in a lease, even if this node ticks more often.
-func (c *Core) longestInterval() time.Duration { return max(c.cfg.Interval, c.cfg.Lease/6) }
-
 // PunctualPeers returns the number of peers whose heartbeats arrive on time. It falls within
 // three ticks of a peer's death.
 func (c *Core) PunctualPeers() (peers int) {
 	for _, p := range c.peers {
-		if p.isHeard && !c.isHeartbeatOverdue(p) {
+		if p.isHeard() && !c.isHeartbeatOverdue(p) {
 			peers++
 		}
 	}
@@ -338,7 +373,8 @@ func (c *Core) PunctualPeers() (peers int) {
 // cold start.
 func (c *Core) anyPeerServes() bool {
 	for _, p := range c.peers {
-		if p.isHeard && (!p.heartbeat.Open.Empty() || !p.heartbeat.Rest.Empty()) && !c.isReplay(p) {
+		holdsBuckets := !p.heartbeat.Open.Empty() || !p.heartbeat.Rest.Empty()
+		if p.isHeard() && holdsBuckets && !c.isReplay(p) {
 			return true
 		}
 	}
@@ -348,10 +384,11 @@ func (c *Core) anyPeerServes() bool {
 // isAnyPeerAboutToServe reports whether a peer claims buckets, or is ready to take
 // over from this node's earlier run. It must not have to wait for a newcomer's vote.
 func (c *Core) isAnyPeerAboutToServe() bool {
+	isEarlierRun := func(e Echo) bool { return e.Node == c.id && e.Inc != c.cfg.Incarnation }
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
 		isClaiming := !p.heartbeat.Want.Empty()
-		awaitsEarlierRun := slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool { return e.Node == c.id && e.Inc != c.cfg.Incarnation })
-		return p.isHeard && (isClaiming || awaitsEarlierRun && p.heartbeat.State.isActive())
+		awaitsEarlierRun := p.heartbeat.State.isActive() && slices.ContainsFunc(p.heartbeat.Heard, isEarlierRun)
+		return p.isHeard() && (isClaiming || awaitsEarlierRun)
 	})
 }
 
@@ -359,7 +396,7 @@ func (c *Core) isAnyPeerAboutToServe() bool {
 // recently. A newcomer does not join meanwhile.
 func (c *Core) hasConflictingNode() bool {
 	for _, p := range c.peers {
-		if p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout && !c.isReplay(p) {
+		if c.isRecentForeigner(p) && !c.isReplay(p) {
 			return true
 		}
 	}
@@ -378,15 +415,15 @@ func (c *Core) isDisplacedByClone() bool { return c.isOwnNameUsedElsewhere() && 
 // isBlockedByForeignNode reports whether a foreign node may have buckets open. This node then gains
 // none.
 func (c *Core) isBlockedByForeignNode() bool {
-	for _, p := range c.peers {
-		if c.isServingForeigner(p) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.peers, c.isServingForeigner)
 }
 
 // isServingForeigner reports whether p is foreign, was heard lately, and may have buckets open.
 func (c *Core) isServingForeigner(p *peer) bool {
-	return p.isForeign() && p.foreignMayHoldBuckets && c.now-p.lastHeardAt < conflictingNodeTimeout && !c.isReplay(p)
+	return c.isRecentForeigner(p) && p.foreignMayHoldBuckets && !c.isReplay(p)
+}
+
+// isRecentForeigner reports whether p is foreign, and was heard lately.
+func (c *Core) isRecentForeigner(p *peer) bool {
+	return p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout
 }

@@ -111,6 +111,19 @@ func (c *Core) priorityOf(id NodeID) priorityReport {
 	return priorityReport{}
 }
 
+// rateByPriority takes the place of rateByPreference while all directors have priorities (rule M9).
+func (c *Core) rateByPriority(s *candidate, incumbent NodeID, isIncumbentFit bool) penalties {
+	isIncumbent := s.Node == incumbent
+	priority := c.priorityOf(s.Node)
+	mayPreempt := priority.preempts && !s.delaysFailback && s.servesClients()
+	return penalties{
+		penaltyUnless(isIncumbent || mayPreempt || !isIncumbentFit),
+		-int(priority.value),
+		penaltyUnless(isIncumbent),
+		c.positionOf(s.Node, s.name),
+	}
+}
+
 // outranksOwner reports whether no director has the share that is fitter, or has at least this
 // one's priority.
 func (c *Core) outranksOwner() bool {

@@ -34,7 +34,7 @@ type probationState struct {
 
 // isOnProbation reports whether this node must still prove that it is fast enough.
 func (c *Core) isOnProbation() bool {
-	return c.anyPeerServes() && c.now-c.clock.ticksOnTimeSince < max(c.probation.length, c.maxLeaseWait) && !c.hasBug(bugSkipsProbation)
+	return c.anyPeerServes() && c.now-c.clock.ticksOnTimeSince < max(c.probation.length, c.maxLeaseWait)
 }
 
 // extendProbation doubles the probation of a node that is fenced soon after it became
@@ -53,21 +53,28 @@ func (c *Core) extendProbation() {
 // acks. Under quorum majority it does nothing: the peers never wait, and may need this node's
 // vote.
 func (c *Core) announceTemporaryAbsence() {
-	if c.join.firstHeartbeatSentAt != 0 && c.wouldDelayPeers() {
+	if c.sendsHeartbeats() && c.wouldDelayPeers() {
 		c.probation.absenceHeartbeatsLeft = leaveHeartbeatCount
 	}
 }
 
 // wouldDelayPeers reports whether peers that heard this node would wait in vain for its acks.
 func (c *Core) wouldDelayPeers() bool {
-	return !c.usesMajorityQuorum() && !c.cfg.Witness && (c.isOnProbation() || c.isIsolated())
+	if c.usesMajorityQuorum() || c.cfg.Witness {
+		return false
+	}
+	return c.isOnProbation() || c.isIsolated()
 }
 
 // isIsolated reports whether this node's interface is unusable, and no path brings it
 // heartbeats, or whether it is deaf (rule H10). The node may still be heard: an interface that was
 // added to a bridge sends, but receives nothing.
 func (c *Core) isIsolated() bool {
-	return c.link.isDeaf || c.health.linkDown && !slices.ContainsFunc(c.peers, func(p *peer) bool { return c.now-p.lastHeardAt < p.longestVerifiedLease/3 })
+	if c.link.isDeaf() {
+		return true
+	}
+	wasJustHeard := func(p *peer) bool { return c.now-p.lastHeardAt < p.longestVerifiedLease/3 }
+	return c.health.linkDown && !slices.ContainsFunc(c.peers, wasJustHeard)
 }
 
 // announceAbsenceIfIsolated tells the peers not to wait for this node's acks, if it is joining

@@ -31,24 +31,30 @@ type livenessState struct {
 
 // isVerifiedAlive reports whether p has shown that it is alive.
 func (c *Core) isVerifiedAlive(p *peer) bool {
-	return p.liveness.verifiedIncarnation != 0 && p.liveness.verifiedIncarnation == p.heartbeat.Inc || c.hasBug(bugTrustsReplays)
+	return p.liveness.verifiedIncarnation != 0 && p.liveness.verifiedIncarnation == p.heartbeat.Inc
+}
+
+// clearReplaySuspicion must be called once p is verified.
+func (p *peer) clearReplaySuspicion() {
+	p.listeningTimes.unverifiedSince = -1
+	p.liveness.onlyReplaysHeard = false
 }
 
 // recordLivenessProof records that p's run inc is alive: a message of that run has named this
 // node's random incarnation, which no replay could.
 func (c *Core) recordLivenessProof(p *peer, inc uint64) {
 	p.liveness.lastProofAt = c.now
-	if c.now-p.cloneHeardAt < conflictingNodeTimeout && c.isVerifiedAlive(p) && !c.hasBug(bugLastCloneWins) {
+	if c.now-p.cloneHeardAt < conflictingNodeTimeout && c.isVerifiedAlive(p) {
 		// Two machines answer under p's name. The one that was heard first counts.
 		return
 	}
-	if inc == p.liveness.replacedIncarnation && p.isHeard && c.isVerifiedAlive(p) {
+	if inc == p.liveness.replacedIncarnation && p.isHeard() && c.isVerifiedAlive(p) {
 		// The earlier run's last answers have waited in a queue.
 		return
 	}
 	p.liveness.verifiedIncarnation = inc
 	if inc == p.heartbeat.Inc {
-		p.listeningTimes.unverifiedSince, p.liveness.onlyReplaysHeard = -1, false
+		p.clearReplaySuspicion()
 	}
 }
 
@@ -59,15 +65,14 @@ func (c *Core) recordLivenessProof(p *peer, inc uint64) {
 func (c *Core) verifyListedPeers(hb *Heartbeat) {
 	for _, e := range hb.Heard {
 		p := c.peer(e.Node)
-		if p == nil || !p.isHeard || c.isVerifiedAlive(p) {
+		if p == nil || !p.isHeard() || c.isVerifiedAlive(p) {
 			continue
 		}
 		// After a restart, the new run may answer a Challenge before it sends heartbeats.
 		hasOtherRunAnswered := p.liveness.lastProofAt > p.lastHeardAt
 		if p.heartbeat.Inc == e.Inc && p.heartbeat.N >= e.N && !hasOtherRunAnswered {
 			p.liveness.verifiedIncarnation = e.Inc
-			p.listeningTimes.unverifiedSince = -1
-			p.liveness.onlyReplaysHeard = false
+			p.clearReplaySuspicion()
 		}
 	}
 }
@@ -77,7 +82,9 @@ func (c *Core) verifyListedPeers(hb *Heartbeat) {
 // this one, is not mistaken for a replay.
 func (c *Core) echoesRecentThirdNodeHeartbeat(hb *Heartbeat) bool {
 	for _, e := range hb.Heard {
-		if q := c.peer(e.Node); q != nil && q.heartbeat.Inc == e.Inc && e.N+2 >= q.heartbeat.N && c.isVerifiedAlive(q) {
+		q := c.peer(e.Node)
+		isRecent := q != nil && q.heartbeat.Inc == e.Inc && e.N+2 >= q.heartbeat.N
+		if isRecent && c.isVerifiedAlive(q) {
 			return true
 		}
 	}
@@ -88,7 +95,7 @@ func (c *Core) echoesRecentThirdNodeHeartbeat(hb *Heartbeat) bool {
 // than inc. A message of inc may then be a replay, and must not get p marked as incompatible.
 // In that case it sends p a Challenge to find out.
 func (c *Core) challengeIfOtherIncarnation(p *peer, inc uint64) bool {
-	if !p.isHeard || !c.isVerifiedAlive(p) || inc == p.heartbeat.Inc {
+	if !p.isHeard() || !c.isVerifiedAlive(p) || inc == p.heartbeat.Inc {
 		return false
 	}
 	c.sendChallenge(p)
@@ -99,7 +106,7 @@ func (c *Core) challengeIfOtherIncarnation(p *peer, inc uint64) bool {
 // has been unverified.
 func (c *Core) challengeIfUnverified(p *peer) {
 	if c.isVerifiedAlive(p) {
-		p.listeningTimes.unverifiedSince, p.liveness.onlyReplaysHeard = -1, false
+		p.clearReplaySuspicion()
 		return
 	}
 	if p.listeningTimes.unverifiedSince < 0 {
@@ -119,8 +126,9 @@ func (c *Core) sendChallenge(p *peer) {
 // isReplay reports whether only replays of p are heard. That conclusion stands until p is
 // verified.
 func (c *Core) isReplay(p *peer) bool {
-	p.liveness.onlyReplaysHeard = p.liveness.onlyReplaysHeard ||
-		c.isLivenessProofOverdue(p) && c.isHeardByNodeOtherThan(p) && c.listeningTime()-p.listeningTimes.ownSendingUnprovenAt > c.maxLeaseWait
+	if c.isLivenessProofOverdue(p) && c.hasProvenSendingFor(p, c.maxLeaseWait) {
+		p.liveness.onlyReplaysHeard = true
+	}
 	return p.liveness.onlyReplaysHeard
 }
 
@@ -128,14 +136,17 @@ func (c *Core) isReplay(p *peer) bool {
 // not. Nothing is concluded while p sends messages of an unknown version. p.incompatibility
 // does not show whether it does, because a replay from before an upgrade clears that field.
 func (c *Core) isLivenessProofOverdue(p *peer) bool {
-	return !c.isVerifiedAlive(p) && c.now-p.liveness.unknownVersionHeardAt >= conflictingNodeTimeout &&
-		p.listeningTimes.unverifiedSince >= 0 && c.listeningTime()-p.listeningTimes.unverifiedSince > c.maxLeaseWait
+	if c.isVerifiedAlive(p) || c.now-p.liveness.unknownVersionHeardAt < conflictingNodeTimeout {
+		return false
+	}
+	since := p.listeningTimes.unverifiedSince
+	return since >= 0 && c.listeningTime()-since > c.maxLeaseWait
 }
 
 // hasPossibleReplay reports whether some peer is either a replay or does not hear this node.
 func (c *Core) hasPossibleReplay() bool {
 	for _, p := range c.peers {
-		if p.isHeard && c.isLivenessProofOverdue(p) && !c.isReplay(p) {
+		if p.isHeard() && c.isLivenessProofOverdue(p) && !c.isReplay(p) {
 			return true
 		}
 	}
@@ -146,8 +157,8 @@ func (c *Core) hasPossibleReplay() bool {
 // heartbeats yet challenges all peers, to learn whether it can send.
 func (c *Core) challengePeers() {
 	for _, p := range c.peers {
-		recent := p.isHeard || p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout
-		if recent && (c.join.firstHeartbeatSentAt == 0 || !c.isVerifiedAlive(p)) {
+		recent := p.isHeard() || c.isRecentForeigner(p)
+		if recent && (!c.sendsHeartbeats() || !c.isVerifiedAlive(p)) {
 			c.sendChallenge(p)
 		}
 	}
@@ -198,7 +209,8 @@ func (c *Core) handleMessageWithOwnName(m Message) {
 		return
 	}
 	c.stats.OwnName++
-	cloneWins, verified := hb.Host < c.cfg.Host, c.verifyClone(hb.Inc)
+	cloneWins := hb.Host < c.cfg.Host
+	verified := c.verifyClone(hb.Inc)
 	switch {
 	case c.state == Joining:
 		switch {
@@ -218,7 +230,7 @@ func (c *Core) handleMessageWithOwnName(m Message) {
 // not, verifyClone sends it a Challenge.
 func (c *Core) verifyClone(inc uint64) bool {
 	clone := &c.clone
-	if clone.verifiedIncarnation == inc || c.hasBug(bugTrustsReplays) {
+	if clone.verifiedIncarnation == inc {
 		return true
 	}
 	if clone.incarnation == 0 {

@@ -79,13 +79,12 @@ func TestReplaysOfDeadDirectorChangeNothing(t *testing.T) {
 // newcomerHearsReplays runs a world in which a newcomer hears replays of a dead director. If
 // they counted, they would keep the newcomer from getting buckets. Random worlds show that too
 // seldom.
-func newcomerHearsReplays(t *testing.T, _ uint64, mut mutant) *world {
+func newcomerHearsReplays(t *testing.T, _ uint64) *world {
 	w := settledWorld(t, 3, faults{replays: true})
 	r := w.captureOf(w.nodes[0])
 	w.nodes[0].kill()
 	w.nodes[1].kill()
 	w.settle(t, time.Second)
-	w.mutant = mut
 	w.replay(r)
 	w.nodes[1].start()
 	w.run(w.now + 4*time.Second)
@@ -200,7 +199,7 @@ func TestReplayedOldConfigDoesNotMarkPeerIncompatible(t *testing.T) {
 	}
 	c, other := p.cores[0], p.cores[1]
 	b := c.peer(other.id)
-	if !b.isHeard || !c.isVerifiedAlive(b) || other.kernel.openBuckets.Len() != 8 {
+	if !b.isHeard() || !c.isVerifiedAlive(b) || other.kernel.openBuckets.Len() != 8 {
 		t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 	}
 	old := Heartbeat{
@@ -213,13 +212,13 @@ func TestReplayedOldConfigDoesNotMarkPeerIncompatible(t *testing.T) {
 		"of another version":             func() { c.NoteUnknownVersion(p.now, &Fetch{Header: old.Header}) },
 	} {
 		recorded()
-		if !b.isHeard || b.isForeign() {
+		if !b.isHeard() || b.isForeign() {
 			t.Errorf("a replay %s makes a living director a foreigner", what)
 		}
 		farewell := old
 		farewell.Shape, farewell.N, farewell.State, farewell.Flags = c.cfg.Shape, 6, Left, FlagLeave
 		c.Receive(p.now, &farewell)
-		if !b.isHeard || b.incarnation != other.cfg.Incarnation {
+		if !b.isHeard() || b.incarnation != other.cfg.Incarnation {
 			t.Errorf("a replay of its farewell, after one %s, is believed", what)
 		}
 		for bucket := range other.kernel.openBuckets.All() {
@@ -231,7 +230,7 @@ func TestReplayedOldConfigDoesNotMarkPeerIncompatible(t *testing.T) {
 	// A run that proves itself counts.
 	c.Receive(p.now, &Proof{Header: old.Header, To: c.id, ToInc: c.cfg.Incarnation})
 	c.Receive(p.now, &shape)
-	if !b.isForeign() || b.isHeard {
+	if !b.isForeign() || b.isHeard() {
 		t.Error("a director that was started again with another share configuration is not taken for a foreigner")
 	}
 }
@@ -270,7 +269,7 @@ func TestReplayedLongLeaseIsIgnored(t *testing.T) {
 // round trips, and after a reboot until the earlier run has timed out.
 func TestStalledOwnerOpensNothingBesideRestartedStandby(t *testing.T) {
 	for seed := range uint64(16) {
-		w, owner, standby := pairWithRouter(t, seed, 0)
+		w, owner, standby := pairWithRouter(t, seed)
 		owner.stalledUntil = w.now + 3*time.Second
 		standby.kill()
 		w.run(w.now + time.Second)

@@ -29,9 +29,6 @@ func (c *Core) countVotes(s *sentHeartbeat) voteResult {
 	if c.isBlockedByForeignNode() {
 		v.bucketsToGain = partition.Set{}
 	}
-	if c.hasBug(bugIgnoresRefusals) {
-		v.refusedBuckets = partition.Set{}
-	}
 	return v
 }
 
@@ -39,10 +36,11 @@ func (c *Core) countVotes(s *sentHeartbeat) voteResult {
 // of which this node may be one.
 func (c *Core) countMajorityVotes(s *sentHeartbeat) voteResult {
 	var yes, no bucketTally
-	count, need := 0, c.majoritySize()
+	count := 0
+	need := c.majoritySize()
 	if s.selfVoted && c.isVoter(c.id) {
 		count++
-		yes.add(s.openBuckets.Union(s.wantedBuckets), need)
+		yes.add(s.claims(), need)
 	}
 	for i := range s.acks {
 		a := &s.acks[i]
@@ -50,19 +48,18 @@ func (c *Core) countMajorityVotes(s *sentHeartbeat) voteResult {
 			continue
 		}
 		count++
-		granted := a.grantedBuckets
-		if c.hasBug(bugIgnoresRefusals) {
-			granted = granted.Union(a.refusedBuckets)
-		}
-		yes.add(granted, need)
+		yes.add(a.grantedBuckets, need)
 		if s.hasRefusal {
 			no.add(a.refusedBuckets, need)
 		}
 	}
 	grantedByMajority := yes.countedAtLeast(need)
 	return voteResult{
-		quorumAnswered: count >= need, bucketsToKeep: s.openBuckets.Intersect(grantedByMajority), bucketsToGain: s.wantedBuckets.Intersect(grantedByMajority),
-		refusedBuckets: no.countedAtLeast(len(c.cfg.Voters) - need + 1), divisionSwitchGranted: c.hasDivisionSwitchConsent(s),
+		quorumAnswered:        count >= need,
+		bucketsToKeep:         s.openBuckets.Intersect(grantedByMajority),
+		bucketsToGain:         s.wantedBuckets.Intersect(grantedByMajority),
+		refusedBuckets:        no.countedAtLeast(len(c.cfg.Voters) - need + 1),
+		divisionSwitchGranted: c.hasDivisionSwitchConsent(s),
 	}
 }
 
@@ -88,76 +85,132 @@ func (t *bucketTally) countedAtLeast(n int) partition.Set { return t.bucketsByMi
 // and not suspected. Gaining one needs the grant of every peer, and of every node that a peer
 // lists. Rule H11 makes the exceptions for late and lost acks.
 func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
-	v := voteResult{quorumAnswered: true, bucketsToKeep: s.openBuckets, bucketsToGain: s.wantedBuckets}
-	mayGain := !s.wantedBuckets.Empty() || s.requestedShape.isSet()
-	for i := range s.acks {
-		a := &s.acks[i]
-		if !mayGain && !s.hasRefusal {
-			// This is the usual case, and operations on sets are expensive.
+	v := voteResult{bucketsToGain: s.wantedBuckets}
+	mayKeep := true
+	mayGain := s.asksForMore()
+	// Usually neither holds, and operations on sets are expensive.
+	if mayGain || s.hasRefusal {
+		c.applyTimelyAcks(&v, s)
+	}
+	for _, p := range c.peers {
+		if !mayKeep && !mayGain {
 			break
 		}
-		if p := c.peer(a.from); p != nil && (p.hasLeft || p.hasFlag(FlagWitness) || c.hasBug(bugIgnoresUnreadyClaims) && p.isHeard && p.heartbeat.State != Ready) {
+		if !p.isHeardDirector() && !c.hasJustLeft(p) {
+			continue
+		}
+		isReplay := c.isReplay(p)
+		answer := c.answerOf(p, s)
+		if answer == ackMissing && c.needsAckToKeep(p, s) {
+			mayKeep = false
+		}
+		if mayGain && !isReplay {
+			mayGain = c.allowsGain(p, s, answer)
+		}
+		if mayGain {
+			v.bucketsToGain = c.limitGain(v.bucketsToGain, p, answer)
+		}
+	}
+	if c.wasLeaseRecentlyShort() {
+		mayKeep = c.canRenewShortLease(s)
+	}
+	if mayKeep {
+		v.quorumAnswered = true
+		v.bucketsToKeep = s.openBuckets.Minus(v.refusedBuckets)
+	}
+	if mayGain {
+		v.divisionSwitchGranted = c.hasDivisionSwitchConsent(s)
+	} else {
+		v.bucketsToGain = partition.Set{}
+	}
+	return v
+}
+
+// applyTimelyAcks limits v's gain to the buckets that each director's ack of s grants, and collects
+// the refusals.
+func (c *Core) applyTimelyAcks(v *voteResult, s *sentHeartbeat) {
+	for i := range s.acks {
+		a := &s.acks[i]
+		if p := c.peer(a.from); p != nil && (p.hasLeft() || p.hasFlag(FlagWitness)) {
 			continue
 		}
 		v.refusedBuckets = v.refusedBuckets.Union(a.refusedBuckets)
-		yes := a.grantedBuckets
-		if c.hasBug(bugIgnoresRefusals) {
-			yes = yes.Union(a.refusedBuckets)
-		}
-		v.bucketsToGain = v.bucketsToGain.Intersect(yes)
+		v.bucketsToGain = v.bucketsToGain.Intersect(a.grantedBuckets)
 	}
-	for _, p := range c.peers {
-		justLeft := c.hasJustLeft(p)
-		if !p.isHeardDirector() && !justLeft || p.heartbeat.State != Ready && c.hasBug(bugIgnoresUnreadyClaims) {
-			continue
-		}
-		if !v.quorumAnswered && !mayGain {
-			break
-		}
-		replayed := c.isReplay(p)
-		switch {
-		case justLeft, s.isAckedBy(p.id):
-		case c.hasLateAck(p, s):
-			// A late ack must not allow less than none.
-			if !c.canGainWithoutAck(p) {
-				v.bucketsToGain = v.bucketsToGain.Intersect(c.validLateGrants(p))
-			}
-		default:
-			if !c.canRenewWithoutDeafPeer(p, s) && !c.isSuspectedDead(p) && c.isVerifiedAlive(p) && !c.canRenewWithoutAck(p, s) {
-				v.quorumAnswered = false
-			}
-			if mayGain && !c.isConfirmedDeaf(p) && !replayed && !c.canGainWithoutAck(p) {
-				mayGain = false
-			}
-		}
-		if mayGain && c.canGainWithoutAck(p) && !s.isAckedBy(p.id) && c.isLiveDirector(p) {
-			// Such a peer keeps its buckets, and this node may have claimed them while it seemed deaf.
-			v.bucketsToGain = v.bucketsToGain.Minus(p.heartbeat.Open)
-		}
-		for _, e := range p.heartbeat.Heard {
-			if !mayGain {
-				break
-			}
-			listed := c.peer(e.Node)
-			isSettled := s.isAckedBy(e.Node) || c.hasLateAck(listed, s) || c.canGainWithoutAck(listed)
-			if e.Node != c.id && !replayed && !isSettled && !c.isVoteUnneeded(e) && !(justLeft && c.hasHeardEchoedHeartbeat(e)) {
-				mayGain = false
-			}
-		}
-	}
-	if !mayGain {
-		v.bucketsToGain = partition.Set{}
-	}
-	v.divisionSwitchGranted = mayGain && c.hasDivisionSwitchConsent(s)
 	v.refusedBuckets = v.refusedBuckets.Minus(c.conflict.wonBuckets)
-	if c.wasLeaseRecentlyShort() {
-		v.quorumAnswered = c.canRenewShortLease(s)
+}
+
+// A peerAnswer says how a director has answered one heartbeat, under quorum lan.
+type peerAnswer uint8
+
+const (
+	ackMissing peerAnswer = iota
+	// ackLate means that the ack of an earlier heartbeat counts for this one (rule H11).
+	ackLate
+	ackTimely
+	// ackUnneeded means that the director has left.
+	ackUnneeded
+)
+
+func (c *Core) answerOf(p *peer, s *sentHeartbeat) peerAnswer {
+	switch {
+	case p.hasLeft():
+		return ackUnneeded
+	case s.isAckedBy(p.id):
+		return ackTimely
+	case c.hasLateAck(p, s):
+		return ackLate
 	}
-	if !v.quorumAnswered {
-		v.bucketsToKeep = partition.Set{}
+	return ackMissing
+}
+
+// needsAckToKeep reports whether p's missing ack keeps s from renewing the lease.
+func (c *Core) needsAckToKeep(p *peer, s *sentHeartbeat) bool {
+	switch {
+	case !c.isVerifiedAlive(p):
+		// A replay must not close a holder.
+		return false
+	case c.isSuspectedDead(p), c.canRenewWithoutDeafPeer(p, s):
+		return false
 	}
-	v.bucketsToKeep = v.bucketsToKeep.Minus(v.refusedBuckets)
-	return v
+	return !c.canRenewWithoutAck(p, s)
+}
+
+// allowsGain reports whether p, and every node that p lists, has answered s or need not answer.
+func (c *Core) allowsGain(p *peer, s *sentHeartbeat, answer peerAnswer) bool {
+	if answer == ackMissing && !c.isConfirmedDeaf(p) && !c.canGainWithoutAck(p) {
+		return false
+	}
+	for _, e := range p.heartbeat.Heard {
+		switch listed := c.peer(e.Node); {
+		case e.Node == c.id, s.isAckedBy(e.Node), c.hasLateAck(listed, s):
+		// The listed node has voted.
+		case c.canGainWithoutAck(listed), c.isVoteUnneeded(e):
+		// The listed node need not vote.
+		case p.hasLeft() && c.hasHeardEchoedHeartbeat(e):
+		// This node knows as much about the listed node as p did when it left.
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// limitGain returns the buckets of gain that p leaves to this node, given its answer.
+func (c *Core) limitGain(gain partition.Set, p *peer, answer peerAnswer) partition.Set {
+	switch {
+	case answer == ackTimely, answer == ackUnneeded:
+	// applyTimelyAcks has counted all there is.
+	case c.canGainWithoutAck(p):
+		// This comes first, because a late ack must not allow less than none. Such a peer keeps its
+		// buckets, and this node may have claimed them while the peer seemed deaf.
+		if c.isLiveDirector(p) {
+			return gain.Minus(p.heartbeat.Open)
+		}
+	case answer == ackLate:
+		return gain.Intersect(c.validLateGrants(p))
+	}
+	return gain
 }
 
 // isConfirmedDeaf reports whether p hears nobody, and still listed nobody after it could have
@@ -165,21 +218,31 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 // that served alone lists nobody either. It may have stalled with a live lease before it could
 // answer a newcomer.
 func (c *Core) isConfirmedDeaf(p *peer) bool {
-	return c.hearsNobody(p) && (p.lastHeardAt-max(c.join.firstHeartbeatSentAt, p.heardSince) > c.silenceTimeout(p) || c.hasBug(bugTakesStalledDirectorForDeaf))
+	couldHearFor := p.lastHeardAt - max(c.join.firstHeartbeatSentAt, p.heardSince)
+	return c.hearsNobody(p) && couldHearFor > c.silenceTimeout(p)
 }
 
 // hasJustLeft reports whether p is a director that left, or announced a temporary absence,
 // within the last lease wait. The nodes that it listed as heard may still have a lease (rule
 // H6).
 func (c *Core) hasJustLeft(p *peer) bool {
-	return p.hasLeft && !c.hasBug(bugIgnoresNodesHeardByLeaver) && !p.hasFlag(FlagWitness) && c.silentFor(p) <= c.silenceTimeout(p)
+	return p.hasLeft() && !p.hasFlag(FlagWitness) && c.silentFor(p) <= c.silenceTimeout(p)
 }
 
 // hasHeardEchoedHeartbeat reports whether this node has heard the heartbeat that e names, or a
 // newer one. This node can then rely on its own count of the sender's silence.
 func (c *Core) hasHeardEchoedHeartbeat(e Echo) bool {
+	p := c.echoedPeer(e)
+	return p != nil && p.heartbeat.N >= e.N
+}
+
+// echoedPeer returns the peer that e names, or nil unless this node knows the same run of it.
+func (c *Core) echoedPeer(e Echo) *peer {
 	p := c.peer(e.Node)
-	return p != nil && p.hasHeartbeat && p.incarnation == e.Inc && p.heartbeat.N >= e.N
+	if p == nil || !p.hasHeartbeat || p.incarnation != e.Inc {
+		return nil
+	}
+	return p
 }
 
 // canRenewWithoutDeafPeer reports whether the heartbeat s may renew the lease without p's ack,
@@ -190,17 +253,22 @@ func (c *Core) canRenewWithoutDeafPeer(p *peer, s *sentHeartbeat) bool {
 	if !c.isDeaf(p) || !c.isHeardByNodeOtherThan(p) {
 		return false
 	}
-	return !c.isDeafForWholeLease(p) || c.hasBug(bugTrustsOldEchoes) || c.pingsShowPeerDeaf(p) || len(s.acks) > 0
+	return !c.isDeafForWholeLease(p) || c.pingsShowPeerDeaf(p) || len(s.acks) > 0
 }
 
 // isVoteUnneeded reports whether quorum lan can do without the vote of a node that a peer
 // lists. It can if the node has left, is a witness, or hears nobody.
 func (c *Core) isVoteUnneeded(e Echo) bool {
-	p := c.peer(e.Node)
-	if p == nil || !p.hasHeartbeat || p.incarnation != e.Inc {
+	switch p := c.echoedPeer(e); {
+	case p == nil:
 		return false
+	case p.hasFlag(FlagWitness):
+		return true
+	case p.hasLeft():
+		// A director that stepped aside may have returned where this node cannot hear it.
+		hasReturned := !p.hasFlag(FlagLeave) && e.N >= p.heartbeat.N+leaveHeartbeatCount
+		return !hasReturned
+	default:
+		return c.hearsNobody(p)
 	}
-	// A director that stepped aside may have returned where this node cannot hear it.
-	hasReturned := !p.hasFlag(FlagLeave) && e.N >= p.heartbeat.N+leaveHeartbeatCount
-	return p.hasLeft && !hasReturned || p.hasFlag(FlagWitness) || c.hearsNobody(p) && !c.hasBug(bugWaitsForDeafVoter)
 }

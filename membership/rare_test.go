@@ -9,7 +9,7 @@ import (
 )
 
 // rareScenarios are the situations that random worlds produce too seldom.
-var rareScenarios = map[string]func(*testing.T, uint64, mutant) *world{
+var rareScenarios = map[string]func(*testing.T, uint64) *world{
 	"all drain":    allDirectorsDrain,
 	"both reach":   oneWayCutWithPingNode,
 	"one way":      oneWayCutWithRouter,
@@ -39,8 +39,8 @@ var rareScenarios = map[string]func(*testing.T, uint64, mutant) *world{
 
 // loneDirectorStallsWhileTwoJoin lets a director that serves alone stall at about the time at which
 // two newcomers begin to send. It has listed nobody, like a deaf one, but its lease is alive.
-func loneDirectorStallsWhileTwoJoin(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{skew: time.Millisecond}, mut)
+func loneDirectorStallsWhileTwoJoin(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{skew: time.Millisecond})
 	w.after(0, w.monitor)
 	w.settle(t, 3*time.Second)
 	for _, n := range w.nodes[1:] {
@@ -58,8 +58,8 @@ func loneDirectorStallsWhileTwoJoin(t *testing.T, seed uint64, mut mutant) *worl
 
 // pingNodeFailsForAll runs a world with long leases, in which the only ping node fails. Each
 // director notices within a third of a lease, and no bucket may move.
-func pingNodeFailsForAll(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{}, mut)
+func pingNodeFailsForAll(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{})
 	w.lease, w.interval, w.arm = 10*time.Second, 10*time.Second/6, 10*time.Second/3
 	w.after(0, w.monitor)
 	w.settle(t, 100*time.Second)
@@ -77,8 +77,8 @@ func pingNodeFailsForAll(t *testing.T, seed uint64, mut mutant) *world {
 // thirdDirectorLeaves runs a world in which everything from d0 to d1 is lost. d2 hears both
 // and has no buckets. It leaves just when d1 concludes that d0 is dead. Random worlds seldom
 // hit that moment, as d1 soon learns that it does not hear all directors.
-func thirdDirectorLeaves(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{cuts: true}, mut)
+func thirdDirectorLeaves(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{cuts: true})
 	w.after(0, w.monitor)
 	w.settle(t, 6*time.Second)
 	w.nodes[2].call(func(c *Core, now time.Duration) { c.Drain(now, true) })
@@ -93,8 +93,8 @@ func thirdDirectorLeaves(t *testing.T, seed uint64, mut mutant) *world {
 // votesSplit runs a world in which two directors that do not hear each other claim all buckets
 // at once. Each of two witnesses hears a different director first. So each director has two of
 // the three votes that it needs.
-func votesSplit(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{majority: true, witnesses: 2}, mut)
+func votesSplit(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{majority: true, witnesses: 2})
 	w.after(0, w.monitor)
 	w.settle(t, 6*time.Second)
 	one, two, dead := w.nodes[0], w.nodes[1], w.nodes[2]
@@ -121,8 +121,8 @@ func votesSplit(t *testing.T, seed uint64, mut mutant) *world {
 // directorIsHeardButDeaf runs a world in which the witness hears d0, and d0 hears nobody. d1
 // does not hear d0 either. It learns from the witness that d0 is there, but nobody reports
 // that d0 has closed its buckets.
-func directorIsHeardButDeaf(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{majority: true, witnesses: 1}, mut)
+func directorIsHeardButDeaf(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{majority: true, witnesses: 1})
 	w.after(0, w.monitor)
 	w.settle(t, 6*time.Second)
 	w.setCut(w.nodes[0], w.nodes[1], true)
@@ -136,8 +136,8 @@ func directorIsHeardButDeaf(t *testing.T, seed uint64, mut mutant) *world {
 
 // drainedBesideNoQuorum runs a world in which one director is drained, and the other loses its
 // quorum. The latter can open nothing, so the drained director must serve.
-func drainedBesideNoQuorum(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{majority: true, witnesses: 3}, mut)
+func drainedBesideNoQuorum(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{majority: true, witnesses: 3})
 	w.after(0, w.monitor)
 	w.settle(t, 6*time.Second)
 	w.nodes[1].call(func(c *Core, now time.Duration) { c.Drain(now, true) })
@@ -152,8 +152,8 @@ func drainedBesideNoQuorum(t *testing.T, seed uint64, mut mutant) *world {
 
 // allDirectorsDrain runs a world in which three directors drain, one after another. The last
 // one keeps all buckets. The others get them only when the last one dies or leaves.
-func allDirectorsDrain(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{majority: seed%2 == 1}, mut)
+func allDirectorsDrain(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{majority: seed%2 == 1})
 	w.after(0, w.monitor)
 	w.settle(t, 6*time.Second)
 	var last *simNode
@@ -181,8 +181,8 @@ func allDirectorsDrain(t *testing.T, seed uint64, mut mutant) *world {
 
 // clonesAreCutApart runs a world in which two machines have one name, and do not hear each
 // other. All other nodes hear both, and must stay with one of them.
-func clonesAreCutApart(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{majority: true, witnesses: 1, clone: true}, mut)
+func clonesAreCutApart(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{majority: true, witnesses: 1, clone: true})
 	w.after(0, w.monitor)
 	w.cutOff(0, 2)
 	w.run(10 * time.Second)
@@ -194,8 +194,8 @@ func clonesAreCutApart(t *testing.T, seed uint64, mut mutant) *world {
 
 // cloneStartsLate runs a world in which a second machine starts under the name of a director that
 // serves, and does not hear it. The director must keep its buckets.
-func cloneStartsLate(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 3, faults{majority: true, witnesses: 1, clone: true}, mut)
+func cloneStartsLate(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 3, faults{majority: true, witnesses: 1, clone: true})
 	first, clone := w.nodes[0], w.nodes[2]
 	w.after(0, w.monitor)
 	w.cutOff(0, 2)
@@ -218,8 +218,8 @@ func cloneStartsLate(t *testing.T, seed uint64, mut mutant) *world {
 
 // voterForgetsLongLease runs a world in which a witness restarts while it owes d0 a promise
 // for ten times its own lease, and no longer hears d0. d1 still knows how long d0's lease is.
-func voterForgetsLongLease(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{majority: true, witnesses: 1}, mut)
+func voterForgetsLongLease(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{majority: true, witnesses: 1})
 	w.lease, w.arm = 10*simLease, 10*simArm
 	short := func(n *simNode) {
 		cfg := n.core.cfg
@@ -246,9 +246,9 @@ func voterForgetsLongLease(t *testing.T, seed uint64, mut mutant) *world {
 
 // unheardGiverLeaves runs a world in which d0 leaves, and d1, which takes its buckets over,
 // does not hear it. A client's frame reaches the two up to faults.skew apart.
-func unheardGiverLeaves(t *testing.T, seed uint64, mut mutant) *world {
+func unheardGiverLeaves(t *testing.T, seed uint64) *world {
 	skew := time.Duration(1+seed%9) * time.Millisecond
-	w := newWorld(seed, 2, faults{majority: true, witnesses: 1, skew: skew}, mut)
+	w := newWorld(seed, 2, faults{majority: true, witnesses: 1, skew: skew})
 	w.after(0, w.monitor)
 	w.settle(t, 5*time.Second)
 	w.cutOff(0, 1)
@@ -261,8 +261,8 @@ func unheardGiverLeaves(t *testing.T, seed uint64, mut mutant) *world {
 // oneWayCutWithPingNode runs a world in which everything from d0 to d1 is lost, and both reach
 // a ping node. d1 hears nobody and takes all buckets. The ping node shows d0 that it can send,
 // but not that d1 is deaf to the clients.
-func oneWayCutWithPingNode(t *testing.T, seed uint64, mut mutant) *world {
-	w := newWorld(seed, 2, faults{cuts: true}, mut)
+func oneWayCutWithPingNode(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{cuts: true})
 	w.after(0, w.monitor)
 	var ping func()
 	ping = func() {
@@ -289,7 +289,7 @@ func TestRareScenariosPass(t *testing.T) {
 	for name, scenario := range rareScenarios {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(12) {
-				if w := scenario(t, seed, 0); len(w.failures) > 0 {
+				if w := scenario(t, seed); len(w.failures) > 0 {
 					t.Errorf("seed %d: %v", seed, w.failures)
 				}
 			}

@@ -31,7 +31,9 @@ func (c *Core) Receive(now time.Duration, m Message) {
 		return
 	}
 	c.endDeafness()
-	fences, isNew, isRoutine := c.stats.Fences, true, c.isRoutine(m)
+	fences := c.stats.Fences
+	isNew := true
+	isRoutine := c.isRoutine(m)
 	switch m := m.(type) {
 	case *Heartbeat:
 		isNew = c.handleHeartbeat(m)
@@ -57,18 +59,23 @@ func (c *Core) Receive(now time.Duration, m Message) {
 // the due steps are thus taken at the tick, and at the acks that renew the lease and complete it.
 func (c *Core) isRoutine(m Message) bool {
 	p := c.peer(m.header().From)
-	if p == nil || !c.isSteady() || c.state == Fenced || c.state == Joining || c.now >= c.nextWakeAt || c.isTickLate(c.now) {
+	if p == nil || !c.isSteady() || !c.state.isActive() {
+		return false
+	}
+	if c.now >= c.nextWakeAt || c.isTickLate(c.now) {
 		return false
 	}
 	switch m := m.(type) {
 	case *Heartbeat:
+		isNext := p.isHeard() && m.Inc == p.incarnation && m.N == p.heartbeat.N+1
 		// A heartbeat that announces a change has no flagSteady.
-		isUnchanged := m.Flags&p.heartbeat.Flags&flagSteady != 0 && p.isHeard && m.Inc == p.incarnation && m.N == p.heartbeat.N+1
+		isUnchanged := isNext && m.Flags&p.heartbeat.Flags&flagSteady != 0
 		// Its echo may make a Wake needless, which would cost more than the steps do.
 		maySaveWake := !c.paths.isAckCheckPending && c.nextWakeAt < c.clock.lastTickAt+c.Interval()
 		return isUnchanged && !maySaveWake
 	case *Ack:
-		return c.paths.isAckCheckPending && m.N == c.lease.lastSentSeq && m.Refused.Empty() && c.isAckFromOtherMissing(p) && !c.mayNextAckRenewLease()
+		isPromptGrant := c.paths.isAckCheckPending && m.N == c.lease.lastSentSeq && m.Refused.Empty()
+		return isPromptGrant && c.isAckFromOtherMissing(p) && !c.mayNextAckRenewLease()
 	}
 	return false
 }
@@ -97,7 +104,8 @@ func (c *Core) mayNextAckRenewLease() bool {
 // that the clients' packets arrive too, as they take the same path.
 func (c *Core) NoteFrame(now time.Duration, m Message) {
 	if h := m.header(); h.Cluster == c.clusterID && h.Share == c.cfg.Share && h.From != c.id {
-		c.now, c.health.lastSharedMACFrameAt = now, now
+		c.now = now
+		c.health.lastSharedMACFrameAt = now
 		c.NoteUnicastFrame(now, m)
 	}
 }
@@ -115,7 +123,7 @@ func (c *Core) NoteUnknownVersion(now time.Duration, m Message) {
 		p.incompatibility = versionMismatch
 		p.foreignMayHoldBuckets = true
 		p.lastHeardAt = now
-		p.isHeard = false
+		p.markUnheard()
 		p.liveness.unknownVersionHeardAt = now
 	}
 }
@@ -123,7 +131,10 @@ func (c *Core) NoteUnknownVersion(now time.Duration, m Message) {
 // NoteAddressConflict records that some host serves the share without sending heartbeats. For
 // example, the host answers ARP for a virtual address. A node that is joining then waits for
 // some seconds.
-func (c *Core) NoteAddressConflict(now time.Duration) { c.now, c.join.addressConflictAt = now, now }
+func (c *Core) NoteAddressConflict(now time.Duration) {
+	c.now = now
+	c.join.addressConflictAt = now
+}
 
 // handleHeartbeat acts on a peer's heartbeat. It returns false for a copy or an older
 // heartbeat, which changes nothing.
@@ -139,24 +150,22 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 	}
 	echoed := c.echoedHeartbeat(hb)
 	fresh := echoed != nil && c.now-echoed.sentAt <= c.maxLeaseWait
-	if p.isHeard && p.incarnation != hb.Inc && p.heartbeat.Host != hb.Host && c.isVerifiedAlive(p) {
+	isOtherRun := p.isHeard() && p.incarnation != hb.Inc
+	if isOtherRun && p.heartbeat.Host != hb.Host && c.isVerifiedAlive(p) {
 		// This comes before the proof, which would let a clone's first heartbeat displace the peer.
 		p.cloneHeardAt = c.now
 	}
 	if fresh {
 		c.recordLivenessProof(p, hb.Inc)
 	}
-	if p.hasHeartbeat && !p.isForeign() {
-		if p.incarnation == hb.Inc && hb.N <= p.heartbeat.N {
-			c.stats.OldHeartbeats++
-			return false
-		}
-		if p.incarnation != hb.Inc && p.isHeard && !c.acceptOtherIncarnation(p, hb, fresh) {
-			c.keepJoiningIfOtherRunServes(p, hb)
-			return true
-		}
-	}
-	if !p.isHeard && c.countVerifiedPeers() >= MaxNodes-1 {
+	switch {
+	case p.isOldHeartbeat(hb):
+		c.stats.OldHeartbeats++
+		return false
+	case isOtherRun && !c.acceptOtherIncarnation(p, hb, fresh):
+		c.keepJoiningIfOtherRunServes(p, hb)
+		return true
+	case !p.isHeard() && c.countVerifiedPeers() >= MaxNodes-1:
 		c.stats.TooManyNodes++
 		return true
 	}
@@ -170,15 +179,26 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 		c.adoptPin(hb.Pin)
 		c.verifyListedPeers(hb)
 	}
-	if p.hasLeft || c.hasOfferedBuckets(p) {
+	switch {
+	case p.hasLeft(), c.hasOfferedBuckets(p):
 		c.grantClaims(hb, partition.Set{})
-	} else if echoed != nil && (c.now-echoed.sentAt <= c.cfg.Lease/2 || c.hearsWithDelay(p, c.cfg.Lease/2)) {
-		// A peer that does not hear this node gets no promise. It would not learn of the
-		// promise, and a deaf node's claims must not keep a bucket from the others.
+	case echoed == nil:
+	// A peer that does not hear this node gets no promise. It would not learn of the
+	// promise, and a deaf node's claims must not keep a bucket from the others.
+	case c.now-echoed.sentAt <= c.cfg.Lease/2, c.hearsWithDelay(p, c.cfg.Lease/2):
 		c.answerHeartbeat(hb)
 	}
 	c.fetchAssignmentIfNewer(p, hb.Epoch)
 	return true
+}
+
+// isOldHeartbeat reports whether hb is no newer than a heartbeat of the same run that this node has
+// acted on. p may have given up the claims of hb since (rule V2).
+func (p *peer) isOldHeartbeat(hb *Heartbeat) bool {
+	if !p.hasHeartbeat || p.isForeign() {
+		return false
+	}
+	return p.incarnation == hb.Inc && hb.N <= p.heartbeat.N
 }
 
 // handleForeignHeartbeat marks p as foreign because its heartbeat hb is incompatible. It does
@@ -191,7 +211,7 @@ func (c *Core) handleForeignHeartbeat(p *peer, hb *Heartbeat) {
 	p.storeHeartbeat(hb)
 	p.incompatibility = shapeMismatch
 	p.lastHeardAt = c.now
-	p.isHeard = false
+	p.markUnheard()
 	p.foreignMayHoldBuckets = hb.State != Joining || !hb.Open.Empty()
 	c.challengeIfUnverified(p)
 }
@@ -231,9 +251,12 @@ func (c *Core) acceptOtherIncarnation(p *peer, hb *Heartbeat, fresh bool) bool {
 // restarted during this node's stall. The silent run then times out just when the listening ends,
 // and this node would take itself for alone.
 func (c *Core) keepJoiningIfOtherRunServes(p *peer, hb *Heartbeat) {
+	if c.state != Joining || c.usesMajorityQuorum() || hb.Open.Empty() {
+		return
+	}
 	// A run with a longer lease seems overdue between any two of its heartbeats.
 	hasFallenSilent := c.isHeartbeatOverdue(p) && c.now-p.lastHeardAt > p.longestLease/4
-	if c.state == Joining && !c.usesMajorityQuorum() && !hb.Open.Empty() && c.isVerifiedAlive(p) && hasFallenSilent {
+	if hasFallenSilent && c.isVerifiedAlive(p) {
 		c.join.listeningBeganAt = c.listeningTime()
 	}
 }
@@ -241,7 +264,7 @@ func (c *Core) keepJoiningIfOtherRunServes(p *peer, hb *Heartbeat) {
 // updatePeer makes hb the newest heartbeat of p, and updates p's times. echoed is the
 // heartbeat of this node that hb lists, or nil.
 func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
-	firstHeard := !p.isHeard || p.incarnation != hb.Inc
+	firstHeard := !p.isHeard() || p.incarnation != hb.Inc
 	if firstHeard || len(hb.Heard) > 0 {
 		p.listeningTimes.lastListedAnyNodeAt = c.listeningTime()
 	}
@@ -249,7 +272,8 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 		p.heardSince = c.now
 		p.echoedHeartbeatSentAt = longAgo
 		p.listeningTimes.echoedHeartbeatSentAt = c.listeningTime()
-		p.takeoverBarrier, p.lingerBarrier = syncBarrier{}, syncBarrier{}
+		p.takeoverBarrier = syncBarrier{}
+		p.lingerBarrier = syncBarrier{}
 		p.acks = ackState{arrivedAt: longAgo, lastInTimeAt: longAgo}
 	}
 	if echoed != nil {
@@ -261,12 +285,15 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 		p.liveness.replacedIncarnation = p.incarnation
 	}
 	p.storeHeartbeat(hb)
-	p.incarnation, p.incompatibility = hb.Inc, noMismatch
+	p.incarnation = hb.Inc
+	p.incompatibility = noMismatch
 	p.lastHeardAt = c.now
 	p.listeningTimes.lastHeardAt = c.listeningTime()
 	p.missedTicks = 0
-	p.hasLeft = p.hasFlag(FlagLeave) || p.hasFlag(FlagAside)
-	p.isHeard = !p.hasLeft
+	p.presence = peerHeard
+	if p.hasFlag(FlagLeave) || p.hasFlag(FlagAside) {
+		p.presence = peerLeft
+	}
 	p.syncedBuckets = p.syncedBuckets.Intersect(hb.Open)
 }
 
@@ -308,7 +335,10 @@ func (c *Core) isCompatible(hb *Heartbeat) bool {
 // and its addresses, and only as far as both can change these while they serve.
 func (c *Core) dividesSameShare(hb *Heartbeat) bool {
 	twins := c.announcedAddresslessShapes()
-	return hb.currentShape().matches(shapeID{c.cfg.Shape, twins.current}) || c.cfg.Base != 0 && hb.baseShape().matches(shapeID{c.cfg.Base, twins.base})
+	if hb.currentShape().matches(shapeID{c.cfg.Shape, twins.current}) {
+		return true
+	}
+	return c.cfg.Base != 0 && hb.baseShape().matches(shapeID{c.cfg.Base, twins.base})
 }
 
 // echoedHeartbeat returns this node's heartbeat that hb lists as heard, or nil.
@@ -332,7 +362,7 @@ func (c *Core) recordReleasedBuckets(p *peer, hb *Heartbeat) {
 	}
 	released := p.heartbeat.Open
 	// A peer that was not heard may have had any bucket meanwhile.
-	if !p.isHeard && !c.hasBug(bugSettlesOnlyAfterHeardRelease) {
+	if !p.isHeard() {
 		released = partition.FullSet(c.cfg.Buckets).Minus(hb.Open)
 	}
 	if p.incarnation == hb.Inc {

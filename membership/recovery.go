@@ -21,7 +21,7 @@ func (c *Core) awaitsRejoiningHolder() bool {
 	}
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
 		seat := c.seatFor(p.id, p.incarnation, 0)
-		return p.isHeard && p.heartbeat.State == Joining && c.ownsAnyBucket(&seat)
+		return p.isHeard() && p.heartbeat.State == Joining && c.ownsAnyBucket(&seat)
 	})
 }
 
@@ -30,7 +30,8 @@ func (c *Core) awaitsRejoiningHolder() bool {
 func (c *Core) countDegradedSeats() (degraded int) {
 	able := 0
 	for _, s := range c.rankDirectors() {
-		if s.Since == noSeniority || s.rank > rankDegraded || !s.servesClients() || s.failedTrackers > 0 || s.missesSomeDirectors {
+		hasWorseTrouble := s.rank > rankDegraded || !s.servesClients() || s.missesSomeDirectors
+		if !s.hasSeat() || hasWorseTrouble || s.failedTrackers > 0 {
 			continue
 		}
 		able++

@@ -11,7 +11,7 @@ func TestRestartOfSwitchMovesNoBucket(t *testing.T) {
 	need.Slow(t)
 	for seed := range uint64(96) {
 		isSingle := seed < 24
-		w := newWorld(seed, 2+int(seed%2), faults{router: true, localConns: true, quickTicks: isSingle, single: isSingle, preference: &Preference{}}, 0)
+		w := newWorld(seed, 2+int(seed%2), faults{router: true, localConns: true, quickTicks: isSingle, single: isSingle, preference: &Preference{}})
 		if isSingle {
 			w.lease, w.interval, w.arm = convertedLease, convertedLease/6, convertedLease/3
 		}

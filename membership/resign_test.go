@@ -28,7 +28,7 @@ func (w *world) measureLead(n *simNode, within time.Duration, routerLoss float64
 
 func TestLossyMasterLeavesTheLeadToItsPeer(t *testing.T) {
 	for seed := range uint64(8) {
-		w := newWorld(seed, 2+int(seed%2), faults{router: true}, 0)
+		w := newWorld(seed, 2+int(seed%2), faults{router: true})
 		w.settle(t, 5*time.Second)
 		sick := w.findMaster()
 		isFrozen := seed >= 4
@@ -46,7 +46,7 @@ func TestLossyStandbyHandsTheLeadBackBesideUnreliableRouter(t *testing.T) {
 	need.Slow(t)
 	for _, loss := range []float64{0.1, 0.25} {
 		for seed := range uint64(8) {
-			w := newWorld(seed, 2, faults{router: true}, 0)
+			w := newWorld(seed, 2, faults{router: true})
 			w.settle(t, 5*time.Second)
 			sick := w.nodes[1-w.findMaster().index]
 			sick.inbound.loss, sick.outbound.loss = loss, loss
@@ -60,7 +60,7 @@ func TestLossyStandbyHandsTheLeadBackBesideUnreliableRouter(t *testing.T) {
 }
 
 func TestLossyStandbyOfOlderReleaseGetsNoLead(t *testing.T) {
-	w := newWorld(1, 2, faults{router: true}, 0)
+	w := newWorld(1, 2, faults{router: true})
 	w.settle(t, 5*time.Second)
 	sick := w.nodes[1-w.findMaster().index]
 	sick.core.cfg.ChecksLink = false
@@ -72,7 +72,7 @@ func TestLossyStandbyOfOlderReleaseGetsNoLead(t *testing.T) {
 
 func TestUnreliableRouterDoesNotMoveTheLead(t *testing.T) {
 	for directors := 2; directors <= 3; directors++ {
-		w := newWorld(1, directors, faults{router: true}, 0)
+		w := newWorld(1, directors, faults{router: true})
 		w.settle(t, 5*time.Second)
 		w.run(w.now + 5*time.Second)
 		before, _ := w.nodes[0].core.currentEpoch()
@@ -89,7 +89,7 @@ func TestUnreliableRouterDoesNotMoveTheLead(t *testing.T) {
 // The successor then stays behind in the order of candidates, whatever its seniority.
 func TestAssignmentsEndBesideOutageAndBadLink(t *testing.T) {
 	for _, link := range []linkFault{{delay: simLease / 2}, {loss: 0.3}} {
-		w := newWorld(1, 2, faults{router: true, moves: true, preference: &Preference{}}, 0)
+		w := newWorld(1, 2, faults{router: true, moves: true, preference: &Preference{}})
 		w.settle(t, 5*time.Second)
 		w.outageBesidePingLoss(t, 1, true)
 		w.nodes[0].inbound = link

@@ -38,7 +38,7 @@ func (c *Core) claimsResources() bool { return c.operator.resourcesClaimedSince 
 
 func (c *Core) resourceClaimOf(p *peer) ResourceClaim {
 	switch {
-	case !p.isHeard || c.isReplay(p) || !p.hasFlag(flagMore):
+	case !p.isHeard() || c.isReplay(p) || !p.hasFlag(flagMore):
 		return ClaimUnknown
 	case p.heartbeat.moreFlags&moreFlagResources != 0:
 		return ClaimHeld

@@ -33,7 +33,8 @@ func chooseRiceParam(s *partition.Set) (k, count, size int) {
 		return 0, 0, 0
 	}
 	k = min(maxRiceParam, max(0, bits.Len(uint((last+1)/count))-1))
-	size, last = count*(k+1), -1
+	size = count * (k + 1)
+	last = -1
 	for b := range s.All() {
 		size += (b - last - 1) >> k
 		last = b
@@ -56,7 +57,8 @@ func appendBucketSet(dst []byte, s *partition.Set, words int, flag byte) []byte 
 	dst = append(dst, byte(k)|flag, byte(count>>8), byte(count))
 	// The lowest pendingBits bits of acc are not written yet.
 	var acc uint64
-	pendingBits, last := 0, -1
+	pendingBits := 0
+	last := -1
 	put := func(v uint64, n int) {
 		acc = acc<<n | v
 		for pendingBits += n; pendingBits >= 8; pendingBits -= 8 {
@@ -101,7 +103,8 @@ func (r *messageReader) readBucketSet(words int, first *partition.Set) (s partit
 
 func (r *messageReader) readRiceCodedSet(words, k int) (s partition.Set) {
 	count := int(r.Uint16())
-	b, at := -1, 0
+	b := -1
+	at := 0
 	bit := func() int {
 		if at/8 >= r.Len() {
 			r.Fail()
@@ -112,7 +115,8 @@ func (r *messageReader) readRiceCodedSet(words, k int) (s partition.Set) {
 		return int(v)
 	}
 	for range count {
-		gap, low := 0, 0
+		gap := 0
+		low := 0
 		for bit() == 1 {
 			gap++
 			if gap<<k >= words*64 {

@@ -95,9 +95,7 @@ func (n *simNode) perform(run int, a simAction) {
 	case Confirm:
 		k.updateAdmitTimes(w.now)
 		was := k.admittedBuckets(w.now)
-		if w.mutant&bugFullLeaseAtWrite != 0 {
-			k.leaseEndsAt = w.now + trueDuration(n.lease, k.clockRate) + jiffies()
-		} else if k.armedUntil[a.n] >= w.now {
+		if k.armedUntil[a.n] >= w.now {
 			k.leaseEndsAt = w.now + trueDuration(confirmed, k.clockRate) + jiffies()
 		}
 		w.checkNoOverlap(n, was)

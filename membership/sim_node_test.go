@@ -147,7 +147,7 @@ func (n *simNode) start() {
 		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: !n.w.faults.noFrames, HasOwnNetwork: n.w.faults.splitLAN, ChecksLink: true,
 		// These timeouts are short enough to expire within a world.
 		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second,
-		Voters: n.w.configuredVoters(), bugs: inject(n.w.mutant),
+		Voters: n.w.configuredVoters(),
 	}
 	cfg.HasLocalConns = n.w.faults.localConns
 	if n.w.faults.moves {
@@ -229,9 +229,7 @@ func (n *simNode) tick(run int) {
 		n.w.at(max(n.stalledUntil, n.w.now+100*time.Microsecond), func() { n.tick(run) })
 		return
 	}
-	if n.w.mutant&bugCountsOwnStallAsPeerSilence == 0 {
-		n.drainInbox()
-	}
+	n.drainInbox()
 	if n.isBusy() {
 		n.w.after(100*time.Microsecond, func() { n.tick(run) })
 		return
@@ -397,12 +395,6 @@ func (n *simNode) performPending(run int) {
 		n.perform(run, a)
 	}
 	n.pending = nil
-	if n.w.mutant&bugCountsOwnStallAsPeerSilence != 0 && n.activeCore().NextWake() <= n.localTime() {
-		// The bug is that the timer is served before the socket.
-		n.activeCore().Wake(n.localTime())
-		n.takeActions()
-		return
-	}
 	if at := n.activeCore().NextWake(); at != never && at != n.wakeAt {
 		n.wakeAt = at
 		n.w.at(time.Duration(float64(at+n.clockLag)/n.clockRate)+time.Microsecond, func() {

@@ -263,7 +263,7 @@ func (w *world) dump() string {
 		fmt.Fprintf(&b, "   shape %d %+v\n", c.cfg.Shape, c.division)
 		fmt.Fprintf(&b, "   able %v deaf %v cut to %v pings %d\n", n.canServe(), n.deaf, w.cut[0][n.index][:len(w.nodes)], n.pingReplies())
 		for _, p := range c.peers {
-			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d verified %v replay %v\n", p.heartbeat.Name, p.incarnation, p.isHeard, p.missedTicks, c.isDeaf(p), p.heartbeat.Epoch, p.heartbeat.State, p.heartbeat.Open, p.heartbeat.Rest, len(p.heartbeat.Heard), c.isVerifiedAlive(p), p.liveness.onlyReplaysHeard)
+			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d verified %v replay %v\n", p.heartbeat.Name, p.incarnation, p.isHeard(), p.missedTicks, c.isDeaf(p), p.heartbeat.Epoch, p.heartbeat.State, p.heartbeat.Open, p.heartbeat.Rest, len(p.heartbeat.Heard), c.isVerifiedAlive(p), p.liveness.onlyReplaysHeard)
 		}
 		fmt.Fprintf(&b, "   %+v\n", c.stats)
 	}

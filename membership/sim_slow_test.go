@@ -132,8 +132,8 @@ func (w *world) rejoinRepeatedly(n *simNode) {
 	})
 }
 
-func (s slowWorld) run(seed uint64, mut mutant) *world {
-	w := newWorld(seed, s.nodes, faults{load: &s.load}, mut)
+func (s slowWorld) run(seed uint64) *world {
+	w := newWorld(seed, s.nodes, faults{load: &s.load})
 	for _, n := range w.nodes {
 		if n.isLoaded() {
 			w.stallRepeatedly(n)
@@ -182,7 +182,7 @@ func TestSlowMachines(t *testing.T) {
 	sums := map[string]*slowMeasures{}
 	s := search{
 		test:   "TestSlowMachines",
-		run:    func(name string, seed uint64) *world { return slowWorlds[name].run(seed, 0) },
+		run:    func(name string, seed uint64) *world { return slowWorlds[name].run(seed) },
 		onDone: func(j simJob, w *world) { sums[j.profile].add(w) },
 	}
 	for seed := first; seed < first+n; seed++ {

@@ -115,7 +115,7 @@ const (
 )
 
 // simulate runs one random world to its end. The world's failures list what went wrong.
-func simulate(seed uint64, f faults, mut mutant) *world {
+func simulate(seed uint64, f faults) *world {
 	nodes := 2 + int(seed%4)
 	if f.oneCut || f.adaptive && !f.majority && !f.trustPing || f.clone || f.replays {
 		nodes = 3 + int(seed%3)
@@ -127,7 +127,7 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 	nodes = cmp.Or(*simNodes, f.nodes, nodes)
 	// Half of the worlds of each size have a router.
 	f.router = (seed+seed/4)%2 == 0
-	w := newWorld(seed, nodes, f, mut)
+	w := newWorld(seed, nodes, f)
 	// With longer leases everything takes longer.
 	long := max(1, w.lease/simLease)
 	ends, duration := long*faultsEndAt, long*(faultsSettleAt+recoveryTime)
@@ -192,7 +192,7 @@ func TestSimulation(t *testing.T) {
 	first, n := seedRange(t, 3)
 	s := search{
 		test: "TestSimulation",
-		run:  func(profile string, seed uint64) *world { return simulate(seed, profiles[profile], 0) },
+		run:  func(profile string, seed uint64) *world { return simulate(seed, profiles[profile]) },
 	}
 	names := selectedProfiles(profiles)
 	// The most expensive come first, so that no core works alone at the end.
@@ -212,7 +212,7 @@ func TestSimulation(t *testing.T) {
 func TestShortSimulation(t *testing.T) {
 	s := search{
 		test: "TestSimulation",
-		run:  func(profile string, seed uint64) *world { return simulate(seed, profiles[profile], 0) },
+		run:  func(profile string, seed uint64) *world { return simulate(seed, profiles[profile]) },
 	}
 	for _, name := range selectedProfiles(profiles) {
 		if !profiles[name].isExpensive() {
@@ -228,7 +228,7 @@ func (f faults) isExpensive() bool { return f.nodes == maxSimNodes || f.changing
 // A seed must always give the same world. Otherwise no failure could be reproduced.
 func TestSimulationIsDeterministic(t *testing.T) {
 	for _, p := range []string{"lossy", "mcuts", "majority"} {
-		a, b := simulate(5, profiles[p], 0), simulate(5, profiles[p], 0)
+		a, b := simulate(5, profiles[p]), simulate(5, profiles[p])
 		if !slices.Equal(a.trace, b.trace) || a.seq != b.seq {
 			t.Errorf("%s: the same seed makes two worlds, of %d and %d events", p, a.seq, b.seq)
 		}
@@ -237,7 +237,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 
 // regressionSeeds lists the random worlds that once showed a bug in the protocol. A change of
 // the protocol changes what a seed leads to, so these bugs also have mutants and scenarios of
-// their own: see mutantCases.
+// their own: see testdata/mutants.txt.
 var regressionSeeds = map[string][]uint64{
 	// A third director leaves.
 	// In 216 a holder stalls between a notice and its close, which is a known limit.
@@ -294,7 +294,7 @@ func TestRegressionSeedsPass(t *testing.T) {
 	need.Slow(t)
 	for profile, seeds := range regressionSeeds {
 		for _, seed := range seeds {
-			if w := simulate(seed, profiles[profile], 0); len(w.failures) > 0 {
+			if w := simulate(seed, profiles[profile]); len(w.failures) > 0 {
 				t.Errorf("%s, seed %d: %v", profile, seed, w.failures)
 			}
 		}

@@ -214,9 +214,9 @@ const (
 
 // simulateTrouble runs a world in which one director has the trouble. In mode single that director
 // is a standby, unless the trouble must cost it its clients.
-func simulateTrouble(seed uint64, kind trouble, mut mutant) *world {
+func simulateTrouble(seed uint64, kind trouble) *world {
 	f := faults{router: true, single: (seed+seed/4)%2 == 0, preference: &Preference{}, syncedTicks: seed/8%2 == 1, skew: time.Millisecond}
-	w := newWorld(seed, 2+int(seed%4), f, mut)
+	w := newWorld(seed, 2+int(seed%4), f)
 	if seed%5 == 4 {
 		// This is about the lease of a converted pair.
 		w.lease, w.interval, w.arm = 10*simLease, 10*simInterval, 10*simArm
@@ -334,7 +334,7 @@ func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duratio
 		if hasStalledInGap && n.localTime()-p.lastHeardAt < LeaseWait(t.lease)+gapBound {
 			return LeaseWait(t.lease) + gapBound
 		}
-		if !p.isHeard {
+		if !p.isHeard() {
 			continue
 		}
 		if heardFor := n.localTime() - p.heardSince; heardFor < t.now-t.lastServedAt[bucket]+t.lease {
@@ -350,7 +350,7 @@ func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {
 	var unlucky []simJob
 	s := search{
 		test: t.Name(),
-		run:  func(name string, seed uint64) *world { return simulateTrouble(seed, troubles[name], 0) },
+		run:  func(name string, seed uint64) *world { return simulateTrouble(seed, troubles[name]) },
 		onDone: func(j simJob, w *world) {
 			if w.hasClosedByChance {
 				unlucky = append(unlucky, j)
@@ -374,7 +374,7 @@ func TestOneDirectorsTroubleCostsOnlyItsOwnClients(t *testing.T) {
 // These worlds meet known limits of the protocol, which are too rare for the first seeds.
 func TestTroublesAtKnownLimitsStayWithinTheirBounds(t *testing.T) {
 	for name, seed := range map[string]uint64{"congested both": 404, "stalls at times": 881} {
-		if w := simulateTrouble(seed, troubles[name], 0); len(w.failures) > 0 {
+		if w := simulateTrouble(seed, troubles[name]); len(w.failures) > 0 {
 			t.Errorf("%s, seed %d: %v", name, seed, w.failures)
 		}
 	}
@@ -384,7 +384,7 @@ func TestTroublesAtKnownLimitsStayWithinTheirBounds(t *testing.T) {
 // accepted the frames for all others.
 func TestQueueExcusesOnlyBucketsThatWereTaken(t *testing.T) {
 	for bucket, isExcused := range []bool{true, false} {
-		w := newWorld(0, 2, faults{}, 0)
+		w := newWorld(0, 2, faults{})
 		queued, taker := w.nodes[0], w.nodes[1]
 		queued.inbound.delay = time.Minute
 		queued.lastReceivedAt = time.Hour

@@ -146,7 +146,6 @@ type world struct {
 	faults     faults
 	// voterList, if not nil, replaces the voters of the nodes that start from now on.
 	voterList []NodeID
-	mutant    mutant
 	// cut[path][from][to] is set if that path loses everything. Path 0 carries datagrams, and
 	// path 1 frames.
 	cut   [2][maxSimNodes][maxSimNodes]bool
@@ -213,8 +212,8 @@ func (w *world) logf(n *simNode, format string, args ...any) {
 	}
 }
 
-func newWorld(seed uint64, nodes int, f faults, mut mutant) *world {
-	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), faults: f, mutant: mut, hash: newBehaviourHash()}
+func newWorld(seed uint64, nodes int, f faults) *world {
+	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), faults: f, hash: newBehaviourHash()}
 	w.lease, w.interval, w.arm = simLease, simInterval, simArm
 	if f.shortLease {
 		w.lease, w.interval, w.arm = simLease/5, simInterval/5, simArm/5

@@ -140,7 +140,7 @@ func (c *Core) awaitsOperatorChoices() bool {
 // expirePin ends the pin of a director that is no candidate. Otherwise the share would return
 // to that director whenever it recovers, perhaps weeks later.
 func (c *Core) expirePin(cs []candidate) {
-	if !slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == c.operator.pin.Node }) {
+	if !isCandidate(cs, c.operator.pin.Node) {
 		c.setPin(0)
 	}
 }
@@ -172,79 +172,85 @@ func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 	var holder *candidate
 	for i := range cs {
 		s := &cs[i]
-		if !s.hasOpenBuckets || s.isUnreachable && s.Node != assignee {
+		switch {
+		case !s.hasOpenBuckets:
 			continue
-		}
-		if holder == nil {
+		case s.isUnreachable && s.Node != assignee:
+			// The open buckets of such a director may be only assumed.
+			continue
+		case holder == nil, c.compareOwners(s.Node, holder.Node) > 0:
 			holder = s
-		} else if d := c.compareOwners(s.Node, holder.Node); d > 0 || d == 0 && holder.Node != assignee {
+		case holder.Node != assignee && c.compareOwners(s.Node, holder.Node) == 0:
 			holder = s
 		}
 	}
-	isMoving := issuedHere && slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == assignee })
-	if holder == nil || isMoving && holder.Since != noSeniority {
+	switch {
+	case holder == nil:
+		return assignee
+	case issuedHere && isCandidate(cs, assignee) && holder.hasSeat():
+		// This master is moving the share.
 		return assignee
 	}
 	return holder.Node
 }
 
-// electOwner returns the candidate that shall own the share (rule M7).
+// electOwner is electOwnerWithPin for the pin in force.
 func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
 	return c.electOwnerWithPin(cs, issuedHere, c.operator.pin.Node)
 }
 
-// electOwnerWithPin is electOwner for a given pin. It compares lists of penalties, the most
-// important first. Seniority breaks a tie.
+// electOwnerWithPin returns the candidate that shall own the share (rule M7). Fitness decides first,
+// then the priorities or the preference. Seniority breaks a tie.
 func (c *Core) electOwnerWithPin(cs []candidate, issuedHere bool, pinned NodeID) NodeID {
-	incumbent, stuck := c.incumbentOwner(cs, issuedHere), c.hasStrandedBuckets(cs)
-	fitness := func(s *candidate) [6]int {
-		stays := s.Node == incumbent
-		return [...]int{
-			penaltyUnless(s.canGainBuckets || stays && !stuck),
-			penaltyUnless(stays && c.Frozen()),
+	incumbent := c.incumbentOwner(cs, issuedHere)
+	isStranded := c.hasStrandedBuckets(cs)
+	byFitness := func(s *candidate) penalties {
+		isIncumbent := s.Node == incumbent
+		canKeepShare := isIncumbent && !isStranded
+		return penalties{
+			penaltyUnless(s.canGainBuckets || canKeepShare),
+			penaltyUnless(isIncumbent && c.Frozen()),
 			int(s.rank),
 			penaltyUnless(s.servesClients()),
 			int(s.failedTrackers),
 			penaltyUnless(s.Node == pinned),
 		}
 	}
-	best, isIncumbentBest := fitness(&cs[0]), false
-	for i := range cs {
-		f := fitness(&cs[i])
-		if slices.Compare(f[:], best[:]) < 0 {
-			best, isIncumbentBest = f, false
+	fittest := slices.MinFunc(cs, func(a, b candidate) int { return byFitness(&a).compare(byFitness(&b)) })
+	best := byFitness(&fittest)
+	isIncumbentFit := slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == incumbent && byFitness(&s) == best })
+	byChoice := func(s *candidate) penalties {
+		if c.priorityOf(s.Node).value > 0 {
+			return c.rateByPriority(s, incumbent, isIncumbentFit)
 		}
-		isIncumbentBest = isIncumbentBest || cs[i].Node == incumbent && f == best
-	}
-	penalties := func(s *candidate) [5]int {
-		stays := s.Node == incumbent
-		if priority := c.priorityOf(s.Node); priority.value > 0 {
-			mayPreempt := priority.preempts && !s.delaysFailback && s.servesClients()
-			return [...]int{
-				penaltyUnless(fitness(s) == best),
-				penaltyUnless(stays || mayPreempt || !isIncumbentBest),
-				-int(priority.value),
-				penaltyUnless(stays),
-				c.positionOf(s.Node, s.name),
-			}
-		}
-		// A failback to a director that serves no client gains nothing, and probes could no longer
-		// show when the owner is repaired.
-		failsBack := c.cfg.Preference.Failback && s.servesClients()
-		return [...]int{
-			penaltyUnless(fitness(s) == best),
-			penaltyUnless(stays && !failsBack),
-			// The delay holds a director back only from an owner that is as fit.
-			penaltyUnless(stays || !s.delaysFailback || !isIncumbentBest),
-			c.positionOf(s.Node, s.name),
-			penaltyUnless(stays),
-		}
+		return c.rateByPreference(s, incumbent, isIncumbentFit)
 	}
 	return slices.MinFunc(cs, func(a, b candidate) int {
-		x, y := penalties(&a), penalties(&b)
-		return slices.Compare(x[:], y[:])
+		return cmp.Or(byFitness(&a).compare(byFitness(&b)), byChoice(&a).compare(byChoice(&b)))
 	}).Node
 }
+
+// rateByPreference rates one of the fittest directors by Config.Preference. isIncumbentFit is set if
+// the incumbent is among the fittest too.
+func (c *Core) rateByPreference(s *candidate, incumbent NodeID, isIncumbentFit bool) penalties {
+	isIncumbent := s.Node == incumbent
+	// A failback to a director that serves no client gains nothing, and probes could no longer
+	// show when the owner is repaired.
+	failsBack := c.cfg.Preference.Failback && s.servesClients()
+	// The delay holds a director back only from an owner that is as fit.
+	mustWait := s.delaysFailback && isIncumbentFit
+	return penalties{
+		penaltyUnless(isIncumbent && !failsBack),
+		penaltyUnless(isIncumbent || !mustWait),
+		c.positionOf(s.Node, s.name),
+		penaltyUnless(isIncumbent),
+	}
+}
+
+// penalties rate a candidate, the most important first. Lower is better.
+type penalties [6]int
+
+func (p penalties) compare(o penalties) int { return slices.Compare(p[:], o[:]) }
 
 // penaltyUnless returns 0 if good is set, and otherwise 1.
 func penaltyUnless(good bool) int {
@@ -258,7 +264,7 @@ func penaltyUnless(good bool) int {
 // than the owner in this master's assignment. After a new pin it waits until a heartbeat has
 // announced the pin, so that all directors know the reason for the move.
 func (c *Core) shouldChangeOwner(cs []candidate) bool {
-	return c.cfg.Single && c.outbox.lastHeartbeat.Pin == c.operator.pin && c.electOwner(cs, true) != c.assignedOwner()
+	return c.outbox.lastHeartbeat.Pin == c.operator.pin && c.electOwner(cs, true) != c.assignedOwner()
 }
 
 // electionReason returns why the share moves to a director from one that keeps its seat.
@@ -280,12 +286,15 @@ func (c *Core) electionReason(from, to NodeID) string {
 // Bucket 0 stands for the share, so there is one owner even while buckets move in parts.
 func (c *Core) OwnsUntil() time.Duration {
 	k := &c.kernel
-	closing := k.mustCloseAll || k.readBackFailed || k.bucketsToClose.Has(0) || k.applyPending && !k.pendingOpen.Has(0)
-	if !c.cfg.Single || !k.readBackOpen.Has(0) || closing || c.lease.lastConfirmedSeq == 0 {
+	switch {
+	case !c.cfg.Single, c.lease.lastConfirmedSeq == 0:
 		return 0
-	}
-	if c.hasBug(bugOwnsWithoutLease) {
-		return never
+	case k.readBackFailed, !k.readBackOpen.Has(0):
+		return 0
+	case k.mustCloseAll, k.bucketsToClose.Has(0):
+		return 0
+	case k.applyPending && !k.pendingOpen.Has(0):
+		return 0
 	}
 	return c.lease.startedAt + c.lease.length
 }

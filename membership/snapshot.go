@@ -93,26 +93,29 @@ type MemberInfo struct {
 func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
-		State: c.State(), Master: c.Master(), Open: c.kernel.openBuckets, Rest: c.kernel.establishedBuckets, Assigned: c.assignment.ownedBuckets,
-		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.lastSentSeq, Stats: c.stats, Overlap: c.reportedOverlap(),
+		State: c.State(), Master: c.Master(), Frozen: c.Frozen(),
+		Open: c.kernel.openBuckets, Rest: c.kernel.establishedBuckets, Assigned: c.assignment.ownedBuckets,
+		Policy: "lan", Have: 1, Need: 1, N: c.lease.lastSentSeq, Stats: c.stats, Overlap: c.reportedOverlap(),
 	}
 	s.Why, s.Motive = c.explainState()
 	s.Epoch, _ = c.currentEpoch()
 	s.Lease = c.adaptiveLease.currentLease
-	s.Pinned, s.Preference = c.pinnedName(), c.cfg.Preference
+	s.Pinned = c.pinnedName()
+	s.Preference = c.cfg.Preference
 	s.DelayedFailback, s.FailbackDelayLeft = c.delayedFailback()
 	if c.lease.lastConfirmedSeq > 0 && c.holdsBuckets() {
 		s.LeaseLeft = max(0, c.lease.startedAt+c.lease.length-now)
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
+		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(),
+		Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
 		FailedTrackers: int(c.countFailedTrackers()), RefusesBuckets: c.refusesBuckets(), HasPoorLink: c.HasPoorLink(),
 		Priority: int(c.priorityOf(c.id).value), FailedWeights: int(c.priorityOf(c.id).failedWeights),
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
-		if p.isHeardDirector() && c.isVerifiedAlive(p) && !c.link.isDeaf {
+		if p.isHeardDirector() && c.isVerifiedAlive(p) && !c.link.isDeaf() {
 			s.Have++
 		}
 	}
@@ -133,7 +136,10 @@ func roleName(witness bool) string {
 
 func (c *Core) memberInfo(p *peer) MemberInfo {
 	// A deaf node takes no peer for dead, but knows nothing about them either.
-	m := MemberInfo{Node: p.id, Heard: p.isHeard && !c.link.isDeaf, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p)}
+	m := MemberInfo{
+		Node: p.id, Heard: p.isHeard() && !c.link.isDeaf(), Voter: c.isVoter(p.id),
+		Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p),
+	}
 	if p.hasHeartbeat {
 		m.Name = p.heartbeat.Name
 		m.Role = roleName(p.hasFlag(FlagWitness))
@@ -143,7 +149,8 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.MACs = p.heartbeat.MACs
 		m.Priority = int(c.priorityOf(p.id).value)
 		m.FailedWeights = int(c.priorityOf(p.id).failedWeights)
-		m.FailedTrackers, m.RefusesBuckets = int(p.heartbeat.failedTrackers()), p.hasFlag(FlagGoing)
+		m.FailedTrackers = int(p.heartbeat.failedTrackers())
+		m.RefusesBuckets = p.hasFlag(FlagGoing)
 		m.HasPoorLink = p.hasPoorLink()
 		m.LAN = p.heartbeat.LAN
 		m.AreFramesMissing = p.areFramesMissing
@@ -152,7 +159,8 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 	}
 	m.State, m.Why = c.describePeer(p)
 	if isGone := !m.Heard && !p.isForeign(); isGone || c.hasOfferedBuckets(p) {
-		m.Open, m.Rest = 0, 0
+		m.Open = 0
+		m.Rest = 0
 	}
 	return m
 }
@@ -165,22 +173,25 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		return "foreign", "speaks another version of the protocol; one of the two must be upgraded"
 	case p.isForeign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
-	case p.hasLeft && p.hasFlag(FlagAside) && p.hearsNothing():
+	case p.hasLeft() && p.hasFlag(FlagAside) && p.hearsNothing():
 		return p.heartbeat.State.String(), reasonHearsNobody
-	case p.hasLeft && p.hasFlag(FlagAside):
+	case p.hasLeft() && p.hasFlag(FlagAside):
 		return p.heartbeat.State.String(), "was too slow and is on probation, or its interface is unusable"
-	case p.hasLeft:
+	case p.hasLeft():
 		return Left.String(), ""
-	case !p.isHeard, c.link.isDeaf:
+	case !p.isHeard(), c.link.isDeaf():
 		return "unreachable", "no heartbeat for longer than its lease"
 	case c.isReplay(p):
 		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"
 	case c.isAcrossSplit(p) && p.heartbeat.LAN.IsCutOff:
-		state, why = p.heartbeat.State.String(), "is cut off from the clients' LAN"
+		state = p.heartbeat.State.String()
+		why = "is cut off from the clients' LAN"
 	case p.heartbeat.State == Ready && p.hasFlag(FlagIneligible):
-		state, why = Degraded.String(), ReachesLess.String()
+		state = Degraded.String()
+		why = ReachesLess.String()
 	case p.heartbeat.State == Ready && p.hasFlag(FlagDegraded):
-		state, why = Degraded.String(), "says that it is degraded"
+		state = Degraded.String()
+		why = "says that it is degraded"
 	default:
 		state = p.heartbeat.State.String()
 	}
@@ -208,17 +219,19 @@ const reasonPoorLink = "its link loses or delays packets, so it takes no more cl
 func (c *Core) explainState() (why string, motive Motive) {
 	switch {
 	case c.operator.leaveRequested:
-		why, motive = "leaving", Leaves
+		why = "leaving"
+		motive = Leaves
 	case c.health.linkDown:
 		why = reasonLinkDown
-	case c.link.hearsNothing:
+	case c.link.hearsNothing():
 		why = reasonHearsNobody
 	case c.lanSplit.cutOff.isOn, c.health.missesSharedMACFrames && c.mayBeCutOff():
 		why = reasonCutOffFromClients
 	case c.health.missesSharedMACFrames:
 		why = "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
-		why, motive = "closing its buckets: "+c.reporting.fenceReason, ClosesBuckets
+		why = "closing its buckets: " + c.reporting.fenceReason
+		motive = ClosesBuckets
 	case c.state == Ready && c.health.noQuorum.isOn:
 		why = "hears no majority of the voters, or is not heard by one"
 	case c.state == Ready && c.mustGiveWay():
@@ -228,7 +241,8 @@ func (c *Core) explainState() (why string, motive Motive) {
 	case c.state == Ready && c.health.fewerPingNodes.isOn:
 		why = "reaches fewer ping nodes than others"
 	case c.state == Ready && c.isDegraded():
-		why, motive = "degraded", DeclaredDegraded
+		why = "degraded"
+		motive = DeclaredDegraded
 	case !c.cfg.Witness && c.kernel.openBuckets.Empty() && c.hasPossibleReplay():
 		why = "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
 	case c.state != Joining || c.cfg.Witness:
@@ -247,7 +261,7 @@ func (c *Core) explainState() (why string, motive Motive) {
 		why = "listening for others"
 	case c.isOnProbation():
 		why = "was too slow, and is on probation while others serve"
-	case !c.join.hasSyncedConnections:
+	case c.join.connections != connectionsSynced:
 		why = "waiting for the cluster's connections (syncd, or timing.delay without one)"
 	}
 	return why, motive
@@ -255,7 +269,7 @@ func (c *Core) explainState() (why string, motive Motive) {
 
 // State returns this node's state.
 func (c *Core) State() State {
-	if c.state == Ready && (c.isDegraded() || c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn) {
+	if c.state == Ready && (c.isDegraded() || c.isIneligible()) {
 		return Degraded
 	}
 	return c.state
@@ -320,7 +334,7 @@ func (c *Core) Bucket(now time.Duration, b int) BucketInfo {
 		info.Rest = append(info.Rest, c.cfg.Node)
 	}
 	for _, p := range c.peers {
-		if !p.isHeard || !p.hasHeartbeat {
+		if !p.isHeard() || !p.hasHeartbeat {
 			continue
 		}
 		if p.heartbeat.Open.Has(b) {

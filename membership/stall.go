@@ -57,7 +57,7 @@ func (c *Core) restoreFormerOwners(owners []string, cs []candidate) []string {
 	owners = slices.Clone(owners)
 	for _, s := range cs {
 		p := c.peer(s.Node)
-		if p == nil || s.Since != noSeniority || c.now >= p.expectedUntil {
+		if p == nil || s.hasSeat() || c.now >= p.expectedUntil {
 			continue
 		}
 		for b := range p.formerBuckets.All() {

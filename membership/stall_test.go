@@ -7,7 +7,7 @@ import (
 
 func TestBriefStallIsUndoneWhileItIsProvisional(t *testing.T) {
 	for seed := range uint64(36) {
-		w := newWorld(seed, 2+int(seed%2), faults{router: true, localConns: true}, 0)
+		w := newWorld(seed, 2+int(seed%2), faults{router: true, localConns: true})
 		w.settle(t, 10*time.Second)
 		stalled := w.nodes[w.IntN(len(w.nodes))]
 		var hadBucketZero []bool

@@ -35,7 +35,11 @@ type standing struct {
 
 // compare is positive if s is better evidence than o.
 func (s standing) compare(o standing) int {
-	return cmp.Or(cmp.Compare(s.reachesPingNode, o.reachesPingNode), cmp.Compare(s.clientRecency, o.clientRecency), cmp.Compare(s.ownedSeconds, o.ownedSeconds))
+	return cmp.Or(
+		cmp.Compare(s.reachesPingNode, o.reachesPingNode),
+		cmp.Compare(s.clientRecency, o.clientRecency),
+		cmp.Compare(s.ownedSeconds, o.ownedSeconds),
+	)
 }
 
 // standingState holds this node's standing, and what it follows from.
@@ -65,7 +69,8 @@ func (c *Core) updateStanding() {
 	s := &c.standing
 	s.reachesPingNode.update(c.now, c.health.reachablePingNodes > 0, pingNodeReturnDelay, 0)
 	if c.kernel.openBuckets.Empty() {
-		s.announced, s.lastWithoutShareAt = standing{}, c.now
+		s.announced = standing{}
+		s.lastWithoutShareAt = c.now
 		return
 	}
 	if slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && !p.heartbeat.Open.Empty() }) {
@@ -110,10 +115,14 @@ func (c *Core) hasJustLostShare() bool {
 }
 
 // isSplitHealing reports whether a director has only just come to be heard, in mode single or
-// while only that director is degraded or has lost its hosts. Its refusal may overtake the heartbeat that shows the
-// conflict, which a third director may send a whole tick later, and the winner must not close for it. A refusal still keeps the lease from being renewed.
+// while only that director is degraded or has lost its hosts. Its refusal may overtake the heartbeat
+// that shows the conflict, which a third director may send a whole tick later, and the winner must
+// not close for it. A refusal still keeps the lease from being renewed.
 func (c *Core) isSplitHealing() bool {
 	return !c.usesMajorityQuorum() && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		return p.isHeardDirector() && c.now-p.heardSince <= 2*c.longestInterval() && (c.cfg.Single || cmp.Or(c.compareHosts(c.id, p.id), c.compareDegradation(c.id, p.id)) > 0)
+		if !p.isHeardDirector() || c.now-p.heardSince > 2*c.longestInterval() {
+			return false
+		}
+		return c.cfg.Single || cmp.Or(c.compareHosts(c.id, p.id), c.compareDegradation(c.id, p.id)) > 0
 	})
 }

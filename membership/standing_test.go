@@ -11,7 +11,7 @@ import (
 
 // splitWorld returns a world in mode single without failback, in which one director is preferred.
 func splitWorld(seed uint64, directors int, preferred string, pings bool) *world {
-	w := newWorld(seed, directors, faults{single: true, cuts: true, moves: true, pings: pings, preference: &Preference{Order: []string{preferred}}}, 0)
+	w := newWorld(seed, directors, faults{single: true, cuts: true, moves: true, pings: pings, preference: &Preference{Order: []string{preferred}}})
 	w.after(0, w.monitor)
 	return w
 }
@@ -100,7 +100,7 @@ func TestSuccessorKeepsShareAfterShortSilenceOfOwnersLink(t *testing.T) {
 	for seed := range uint64(24) {
 		isFrozen := seed%2 == 1
 		t.Run(fmt.Sprintf("seed %d, frozen %v", seed, isFrozen), func(t *testing.T) {
-			w, owner, standby := pairWithRouter(t, seed, 0)
+			w, owner, standby := pairWithRouter(t, seed)
 			for _, n := range w.nodes {
 				n.call(func(c *Core, now time.Duration) {
 					c.SetPreference(now, Preference{Order: []string{owner.name}, Failback: isFrozen})
@@ -121,7 +121,7 @@ func TestSuccessorKeepsShareAfterShortSilenceOfOwnersLink(t *testing.T) {
 func TestSideWithRouterKeepsShareBetweenEqualStandings(t *testing.T) {
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}}, 0)
+			w := newWorld(seed, 2, faults{router: true, cuts: true, single: true, preference: &Preference{}})
 			w.after(0, w.monitor)
 			served, other := w.nodes[seed%2], w.nodes[1-seed%2]
 			w.setCut(served, other, true)
@@ -200,7 +200,7 @@ func TestFrozenOwnerKeepsShareAfterSplit(t *testing.T) {
 // A standby that was cut off has ended the pin. It is then heard again, but stays deaf.
 func TestDeafStandbyEndsNoPin(t *testing.T) {
 	for seed := range uint64(8) {
-		w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, preference: &Preference{Order: []string{"d0"}, Failback: true}}, 0)
+		w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, preference: &Preference{Order: []string{"d0"}, Failback: true}})
 		w.after(0, w.monitor)
 		w.runWithClientsAt(3*time.Second, w.nodes...)
 		w.nodes[0].call(func(c *Core, now time.Duration) { c.Pin(now, ID("d1")) })
@@ -271,7 +271,7 @@ func TestDrainedOwnerGivesShareBackUnderFreeze(t *testing.T) {
 func TestResumedOwnerTakesNothingBackUnderMajority(t *testing.T) {
 	for _, frozen := range []bool{true, false} {
 		for _, seed := range []uint64{1, 2, 11, 23, 35} {
-			w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, majority: true, preference: &Preference{Order: []string{"d0"}}}, 0)
+			w := newWorld(seed, 3, faults{single: true, cuts: true, moves: true, majority: true, preference: &Preference{Order: []string{"d0"}}})
 			w.after(0, w.monitor)
 			w.runWithClientsAt(3*time.Second, w.nodes...)
 			w.nodes[0].call(func(c *Core, now time.Duration) { c.Freeze(now, frozen) })
@@ -300,7 +300,7 @@ func TestOwnerKeepsShareAfterSplitAroundWitness(t *testing.T) {
 	need.Slow(t)
 	for _, frozen := range []bool{true, false} {
 		for seed := range uint64(4) {
-			w := newWorld(seed, 4, faults{single: true, cuts: true, moves: true, majority: true, witnesses: 1, preference: &Preference{Order: []string{"d0"}}}, 0)
+			w := newWorld(seed, 4, faults{single: true, cuts: true, moves: true, majority: true, witnesses: 1, preference: &Preference{Order: []string{"d0"}}})
 			w.after(0, w.monitor)
 			directors := w.nodes[:4]
 			w.runWithClientsAt(4*time.Second, directors...)

@@ -119,7 +119,7 @@ func TestRollingUpgradeLeavesNoGap(t *testing.T) {
 // One voter is added, and then another is removed, on one node after another. Any two
 // majorities always share a voter, and a majority is always available.
 func TestVotersChangeOneAtATime(t *testing.T) {
-	w := newWorld(3, 3, faults{majority: true, witnesses: 1, plannedOnly: true}, 0)
+	w := newWorld(3, 3, faults{majority: true, witnesses: 1, plannedOnly: true})
 	lists := [][]NodeID{
 		{ID("d0"), ID("d1"), ID("d2")},
 		{ID("d0"), ID("d1"), ID("d2"), ID("d3")}, // the witness is added
@@ -145,7 +145,7 @@ func TestVotersChangeOneAtATime(t *testing.T) {
 // the promises to the dead one have lapsed.
 func TestReplacementMachineServesUnderTheSameName(t *testing.T) {
 	for _, f := range []faults{{clone: true}, {clone: true, majority: true}} {
-		w := newWorld(5, 3, f, 0)
+		w := newWorld(5, 3, f)
 		spare := w.nodes[2]
 		// The spare machine has a name of its own until it is needed.
 		spare.name = "d9"

@@ -13,17 +13,25 @@ type joinState struct {
 	// firstHeartbeatSentAt is when this node began to send heartbeats. It is 0 while the node sends
 	// none.
 	firstHeartbeatSentAt time.Duration
-	// hasSyncedConnections is set if this node has the cluster's connections.
-	// mayStartWithoutConnections is set if it may start without them while no other node
-	// serves.
-	hasSyncedConnections       bool
-	mayStartWithoutConnections bool
+	connections          connectionSync
 	// cloneHeardAt is when another machine was last heard under this node's name.
 	cloneHeardAt time.Duration
 	// addressConflictAt is when a host that sends no heartbeats was last seen to serve a
 	// virtual address.
 	addressConflictAt time.Duration
 }
+
+// A connectionSync says whether a joining node has the cluster's connections. SetGate sets it.
+type connectionSync uint8
+
+const (
+	connectionsAwaited connectionSync = iota
+	// connectionsOptional means that the node may start without them while no other node serves.
+	connectionsOptional
+	connectionsSynced
+)
+
+func (c *Core) sendsHeartbeats() bool { return c.join.firstHeartbeatSentAt != 0 }
 
 // changeState is the only function that changes this node's state.
 //
@@ -56,18 +64,7 @@ func (s State) isActive() bool { return s == Ready || s == Draining }
 
 // finishJoining ends the state Joining once all conditions are met (H7, SetGate).
 func (c *Core) finishJoining() {
-	if c.state != Joining || c.operator.leaveRequested || c.health.linkDown || c.link.isDeaf || c.kernel.mustCloseAll || !c.isFilterKnownClosed() {
-		return
-	}
-	hasListened := c.listeningTime()-c.join.listeningBeganAt > c.maxLeaseWait
-	hasAnnounced := c.join.firstHeartbeatSentAt != 0 && c.now-c.join.firstHeartbeatSentAt > 3*c.cfg.Interval
-	if !hasListened || !hasAnnounced || c.areSharedMACFramesLost() || c.mustAwaitLANEvidence() {
-		return
-	}
-	if !c.cfg.Witness && (c.hasConflictingNode() || c.mustWaitForConnectionSync()) {
-		return
-	}
-	if c.isOnProbation() || !c.cfg.Witness && !c.hasQuorum() {
+	if c.state != Joining || !c.mayJoin() {
 		return
 	}
 	c.changeState(Ready)
@@ -76,10 +73,38 @@ func (c *Core) finishJoining() {
 	}
 }
 
+func (c *Core) mayJoin() bool {
+	hasListened := c.listeningTime()-c.join.listeningBeganAt > c.maxLeaseWait
+	hasAnnounced := c.sendsHeartbeats() && c.now-c.join.firstHeartbeatSentAt > 3*c.cfg.Interval
+	switch {
+	case c.operator.leaveRequested, !c.Closed():
+		return false
+	case c.health.linkDown, c.link.isDeaf():
+		return false
+	case !hasListened, !hasAnnounced:
+		// This node and the others may not know of each other yet.
+		return false
+	case c.areSharedMACFramesLost(), c.mustAwaitLANEvidence():
+		// The clients' packets may not arrive here.
+		return false
+	case c.cfg.Witness:
+		return !c.isOnProbation()
+	case c.hasConflictingNode(), c.mustWaitForConnectionSync(), c.isOnProbation():
+		return false
+	}
+	return c.hasQuorum()
+}
+
 // mustWaitForConnectionSync reports whether this node lacks the cluster's connections, and may
 // not serve without them.
 func (c *Core) mustWaitForConnectionSync() bool {
-	return !c.join.hasSyncedConnections && (!c.join.mayStartWithoutConnections || c.anyPeerServes())
+	switch c.join.connections {
+	case connectionsSynced:
+		return false
+	case connectionsOptional:
+		return c.anyPeerServes()
+	}
+	return true
 }
 
 // fence closes all of this node's buckets, and makes it join the cluster again (rule H7).
@@ -93,7 +118,8 @@ func (c *Core) fence(reason string) {
 		c.noteMissedRenewal()
 	}
 	c.extendProbation()
-	c.reporting.fenceReason, c.reporting.closeReason = reason, reason
+	c.reporting.fenceReason = reason
+	c.reporting.closeReason = reason
 	c.join.listeningBeganAt = c.listeningTime()
 	c.lease.minConfirmableSeq = c.lease.lastSentSeq + 1
 	c.interruptEstablishedFlows(partition.FullSet(MaxBuckets))

@@ -38,7 +38,8 @@ func (c *Core) SetTrackerResults(now time.Duration, failed int, withdraw bool) {
 	if withdraw && !t.isWithdrawn {
 		t.withdrawnAt = now
 	}
-	t.failedCount, t.isWithdrawn = uint8(min(max(failed, 0), maxFailedTrackers)), withdraw
+	t.failedCount = uint8(min(max(failed, 0), maxFailedTrackers))
+	t.isWithdrawn = withdraw
 	c.updateFailback()
 	c.finishInput()
 }
@@ -61,8 +62,8 @@ func (c *Core) isDegraded() bool {
 // IsDegradedOnlyByTrackers reports whether this node is degraded for no other reason than
 // trackers that let it serve.
 func (c *Core) IsDegradedOnlyByTrackers() bool {
-	h := &c.health
-	return c.State() == Degraded && !h.trackers.isWithdrawn && !h.degraded.isOn && !h.fewerPingNodes.isOn && !h.noQuorum.isOn
+	hasOtherReason := c.health.trackers.isWithdrawn || c.health.degraded.isOn || c.isIneligible()
+	return c.State() == Degraded && !hasOtherReason
 }
 
 // refusesBuckets reports whether this node announces FlagGoing.
@@ -105,11 +106,12 @@ func (c *Core) closeIfWithdrawn() {
 }
 
 // isPassedOver reports whether another candidate can serve the clients of c, and has fewer
-// failed trackers. Such a director keeps its seat, so that versions without trackers agree on
-// the master.
+// failed trackers (rule M8). Such a director keeps its seat, so that versions without trackers
+// agree on the master.
 func (c *candidate) isPassedOver(cs []candidate) bool {
 	return c.failedTrackers > 0 && slices.ContainsFunc(cs, func(o candidate) bool {
-		return o.failedTrackers < c.failedTrackers && o.servesClients() && o.canGainBuckets && !o.isFallback
+		canTakeOver := o.servesClients() && o.canGainBuckets && !o.isFallback
+		return canTakeOver && o.failedTrackers < c.failedTrackers
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 
 // settledBesideRelease returns a pair in which d0 is of a release.
 func settledBesideRelease(t *testing.T, r *release, f faults) *world {
-	w := newWorld(1, 2, f, 0)
+	w := newWorld(1, 2, f)
 	w.nodes[0].release = r
 	w.after(0, w.monitor)
 	w.settle(t, 20*simLease)
@@ -86,7 +86,7 @@ func testPrioritiesBesideRelease(t *testing.T, r *release) {
 func testOutageAndPingLossBesideRelease(t *testing.T, r *release) {
 	for released := range 2 {
 		for _, isOutageFirst := range []bool{false, true} {
-			w := newWorld(1, 2, faults{single: r != release010, preference: &Preference{[]string{"d0"}, true}}, 0)
+			w := newWorld(1, 2, faults{single: r != release010, preference: &Preference{[]string{"d0"}, true}})
 			w.nodes[released].release = r
 			w.after(0, w.monitor)
 			w.settle(t, 20*simLease)

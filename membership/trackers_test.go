@@ -105,7 +105,7 @@ func TestWithdrawnDirectorHandsOverWithoutAGap(t *testing.T) {
 
 // delayedWorld returns three settled directors with a failback delay. d2 is preferred, then d1.
 func delayedWorld(t *testing.T, seed uint64) *world {
-	w := newWorld(seed, 3, faults{single: true, moves: true, preference: &Preference{[]string{"d2", "d1"}, true}, failbackDelay: simFailbackDelay}, 0)
+	w := newWorld(seed, 3, faults{single: true, moves: true, preference: &Preference{[]string{"d2", "d1"}, true}, failbackDelay: simFailbackDelay})
 	w.after(0, w.monitor)
 	w.settle(t, 5*time.Second+simFailbackDelay)
 	return w
@@ -140,7 +140,7 @@ func TestFailbackDelaySurvivesAChangeOfMaster(t *testing.T) {
 // The preferred director starts a moment after the other one, which may get the share first.
 func TestColdStartDoesNotDelayThePreferredDirector(t *testing.T) {
 	for lag, want := range map[time.Duration]string{0: "d1", simLease / 2: "d1", 3 * time.Second: "d0"} {
-		w := newWorld(3, 2, faults{single: true, preference: &Preference{[]string{"d1"}, true}, failbackDelay: time.Hour}, 0)
+		w := newWorld(3, 2, faults{single: true, preference: &Preference{[]string{"d1"}, true}, failbackDelay: time.Hour})
 		w.queue = nil
 		w.at(0, w.nodes[0].start)
 		w.at(lag, w.nodes[1].start)

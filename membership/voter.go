@@ -29,14 +29,6 @@ type voterState struct {
 	unheardNodes []NodeID
 }
 
-// promiseLength returns how long a promise lasts if its holder has the given lease.
-func (c *Core) promiseLength(lease time.Duration) time.Duration {
-	if c.hasBug(bugShortPromises) {
-		return 3 * c.cfg.Interval
-	}
-	return LeaseWait(lease)
-}
-
 // promisableBucketCount is how many buckets may be promised. A witness does not know the share's
 // number of buckets.
 func (c *Core) promisableBucketCount() int {
@@ -46,10 +38,13 @@ func (c *Core) promisableBucketCount() int {
 	return c.cfg.Buckets
 }
 
-// mayPromiseBucketTo reports whether b may be promised to the incarnation inc of id.
+// mayPromiseBucketTo reports whether b may be promised to the incarnation inc of id. The assignment
+// has no say in that (rule V4).
 func (c *Core) mayPromiseBucketTo(b int, id NodeID, inc uint64) bool {
 	p := &c.voter.promiseByBucket[b]
-	return p.holder == 0 || c.now > p.expiresAt || p.holder == id && p.holderIncarnation == inc
+	isFree := p.holder == 0 || c.now > p.expiresAt
+	isRenewal := p.holder == id && p.holderIncarnation == inc
+	return isFree || isRenewal
 }
 
 // grantClaims records the claims of one incarnation's newest heartbeat (rule V1). It frees the
@@ -61,10 +56,7 @@ func (c *Core) grantClaims(hb *Heartbeat, claims partition.Set) (granted partiti
 	if !fits {
 		return granted, answer
 	}
-	until := c.now + c.promiseLength(hb.Lease)
-	if s := c.echoedHeartbeat(hb); s != nil && c.hasBug(bugPromiseCountsFromEcho) {
-		until = s.sentAt + hb.Lease
-	}
+	until := c.now + LeaseWait(hb.Lease)
 	for b := range claims.All() {
 		if b < c.promisableBucketCount() && c.mayPromiseBucketTo(b, hb.From, hb.Inc) {
 			c.voter.promiseByBucket[b] = promise{hb.From, hb.Inc, hb.Host, until}
@@ -94,7 +86,7 @@ func (c *Core) freeUnclaimedBuckets(id NodeID, inc, host uint64, claims partitio
 // mayHavePreRestartPromises reports whether this voter may still be bound by promises that it
 // made before its restart. It grants nothing meanwhile (rule V3).
 func (c *Core) mayHavePreRestartPromises() bool {
-	return c.now-c.startedAt <= c.maxLeaseWait && !c.hasBug(bugVotesAfterRestart)
+	return c.now-c.startedAt <= c.maxLeaseWait
 }
 
 // recordReportedLease records what the verified heartbeat hb says about the leases of other
@@ -116,9 +108,13 @@ func (c *Core) recordReportedLease(hb *Heartbeat) {
 
 // recordIfUnheard adds id to unheardNodes if this node does not know its lease.
 func (c *Core) recordIfUnheard(id NodeID) {
-	v, p := &c.voter, c.peer(id)
-	isKnown := id == c.id || p != nil && p.longestVerifiedLease > 0
-	if !isKnown && len(v.unheardNodes) < maxPeers && !slices.Contains(v.unheardNodes, id) {
+	v := &c.voter
+	p := c.peer(id)
+	isLeaseKnown := p != nil && p.longestVerifiedLease > 0
+	if id == c.id || isLeaseKnown {
+		return
+	}
+	if len(v.unheardNodes) < maxPeers && !slices.Contains(v.unheardNodes, id) {
 		v.unheardNodes = append(v.unheardNodes, id)
 	}
 }
@@ -149,9 +145,6 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 		_, ack.Consent = c.grantClaims(hb, hb.Open)
 	} else {
 		claims := hb.Claims()
-		if c.hasBug(bugIgnoresUnreadyClaims) && hb.State != Ready {
-			claims = partition.Set{}
-		}
 		ack.Granted, ack.Consent = c.grantClaims(hb, claims)
 		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostAfterShortLease(hb))
 		if p := c.peer(hb.From); !ack.Refused.Empty() && c.losesConflictByLink(p) {
@@ -180,22 +173,19 @@ func (c *Core) bucketsPromisedToSelf(buckets partition.Set) (s partition.Set) {
 func (c *Core) majoritySize() int { return len(c.cfg.Voters)/2 + 1 }
 
 // isVoter reports whether id is a voter.
-func (c *Core) isVoter(id NodeID) bool {
-	for _, v := range c.cfg.Voters {
-		if v == id {
-			return true
-		}
-	}
-	return false
-}
+func (c *Core) isVoter(id NodeID) bool { return slices.Contains(c.cfg.Voters, id) }
 
 // countVotersInContact returns how many voters hear this node and are heard by it. This node
 // counts too if it is a voter.
 func (c *Core) countVotersInContact() int {
 	n := 0
 	for _, v := range c.cfg.Voters {
-		p := c.peer(v)
-		if v == c.id || p != nil && p.isHeard && c.now-p.echoedHeartbeatSentAt <= max(c.cfg.Lease, p.heartbeat.Lease)*5/12 {
+		switch p := c.peer(v); {
+		case v == c.id:
+			n++
+		case p == nil, !p.isHeard():
+			continue
+		case c.now-p.echoedHeartbeatSentAt <= deafTimeoutFor(max(c.cfg.Lease, p.heartbeat.Lease)):
 			n++
 		}
 	}

@@ -10,9 +10,9 @@ import (
 
 // measurePromise returns for how long a voter refuses a holder's bucket to another director,
 // counted from when it read the holder's last heartbeat.
-func measurePromise(mut mutant) time.Duration {
+func measurePromise() time.Duration {
 	c := New(Config{
-		Node: "w", Incarnation: 9, Host: 9, Cluster: "c", Share: 1, Witness: true, Lease: simLease, Interval: simInterval, Arm: simArm, bugs: inject(mut),
+		Node: "w", Incarnation: 9, Host: 9, Cluster: "c", Share: 1, Witness: true, Lease: simLease, Interval: simInterval, Arm: simArm,
 	}, 0)
 	var now, read time.Duration
 	var sent Echo
@@ -60,7 +60,7 @@ func measurePromise(mut mutant) time.Duration {
 // A promise outlasts the lease of a holder whose heartbeat was read late: it
 // counts from the reading (V2).
 func TestPromiseRunsFromWhenVoterReadsHeartbeat(t *testing.T) {
-	if d := measurePromise(0); d < LeaseWait(simLease) || d > LeaseWait(simLease)+2*simInterval {
+	if d := measurePromise(); d < LeaseWait(simLease) || d > LeaseWait(simLease)+2*simInterval {
 		t.Errorf("a voter refuses for %v, want %v", d, LeaseWait(simLease))
 	}
 }
@@ -91,9 +91,9 @@ func (n *simNode) assignAllToSelf() {
 // grantIsConfirmedLate makes a world in which a holder's last heartbeat has an old echo of the
 // voter. Its grant is confirmed as late as possible, while another director claims the
 // same buckets. Random worlds do that too seldom.
-func grantIsConfirmedLate(t *testing.T, seed uint64, mut mutant) *world {
+func grantIsConfirmedLate(t *testing.T, seed uint64) *world {
 	t.Helper()
-	w := newWorld(seed, 2, faults{majority: true, witnesses: 1}, mut)
+	w := newWorld(seed, 2, faults{majority: true, witnesses: 1})
 	w.after(0, w.monitor)
 	w.settle(t, 5*time.Second)
 	holder, taker, voter := w.nodes[0], w.nodes[1], w.nodes[2]

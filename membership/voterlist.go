@@ -43,7 +43,8 @@ func (c *Core) SetVoters(now time.Duration, voters []NodeID) error {
 			return fmt.Errorf("%s has not followed the last change of the voters; reload it first", c.nameOf(p.id))
 		}
 	}
-	old, hadQuorum := c.cfg.Voters, c.hasQuorum()
+	old := c.cfg.Voters
+	hadQuorum := c.hasQuorum()
 	c.cfg.Voters = voters
 	if hadQuorum && !c.hasQuorum() {
 		c.cfg.Voters = old

@@ -473,7 +473,8 @@ func (h *Heartbeat) appendEstablishedSet(b []byte) []byte {
 // size returns how many bytes Append appends.
 func (h *Heartbeat) size() int {
 	diff := h.Rest.Minus(h.Open).Union(h.Open.Minus(h.Rest))
-	return h.sizeWithoutSets() + encodedSetSize(&h.Open, h.Words) + encodedSetSize(&h.Want, h.Words) + min(encodedSetSize(&diff, h.Words), encodedSetSize(&h.Rest, h.Words))
+	restSize := min(encodedSetSize(&diff, h.Words), encodedSetSize(&h.Rest, h.Words))
+	return h.sizeWithoutSets() + encodedSetSize(&h.Open, h.Words) + encodedSetSize(&h.Want, h.Words) + restSize
 }
 
 // sizeWithoutSets returns the heartbeat's size without the sets.
