@@ -8,7 +8,7 @@ import (
 )
 
 // This file has gray failures: heartbeats pass, but clients get no answer. The directors probe
-// each other with package probe, whose conclusions move real buckets, as in the daemon.
+// each other with package proberules, whose conclusions move real buckets, as in the daemon.
 
 const (
 	// grayDuration is long enough for a director to get its buckets back twice.

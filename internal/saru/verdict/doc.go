@@ -31,7 +31,7 @@
 //	directors.go    the problems of single directors, such as a missing one
 //	routes.go       which directors may get packets, in mode routed
 //	hosts.go        other hosts that claim an address, or run with another key
-//	differences.go  the settings and daemons in which directors differ
+//	differences.go  compares the directors' daemons, and the settings that reports/settings.go lists
 //	recent.go       the changes that are still under way, and so are no fault yet
 //	causes.go       the problems that only follow from others; daemons.go has those of the daemons
 //
