@@ -7,6 +7,9 @@
 // (membership/division.go). If a node runs version 0.1.0, the DivisionUpdater closes the share,
 // replaces the division and rejoins instead.
 //
+// A Reader lists the services once for all shares. Real servers cost one request for each service, so
+// each detector uses a Lister of its own, and reads only the real servers that it needs.
+//
 // What must hold:
 //
 //   - DeriveSettings does no I/O. Its result does not depend on the order of the services,

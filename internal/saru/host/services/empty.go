@@ -2,7 +2,6 @@ package services
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -30,7 +29,7 @@ type Checkd interface {
 
 // An emptyServiceScanner finds the services in IPVS that have no real server with a weight.
 type emptyServiceScanner struct {
-	serviceLister
+	Lister
 	// nextIndex is the index of the service that has the next turn.
 	nextIndex int
 	// emptyScansByName counts the scans in a row in which a service had no server.
@@ -44,7 +43,7 @@ func (s *emptyServiceScanner) scan(all []ipvs.Service) (empty []string, err erro
 	read := func(service ipvs.Service) (rows int) {
 		var dests []ipvs.Dest
 		if err == nil {
-			err = s.withConn(func() (err error) { dests, err = s.ipvs.Dests(service); return err })
+			dests, err = s.ListRealServers(service)
 		}
 		if name := serviceLabel(service); slices.ContainsFunc(dests, func(d ipvs.Dest) bool { return d.Weight > 0 }) {
 			delete(counts, name)
@@ -114,9 +113,9 @@ func emptyServicesFault(names []string, count int, hasCheckd bool) fault.Fault {
 
 // WatchEmptyServices reports the share's services that have no real server, until ctx ends. It
 // reads the real servers from IPVS only if checkd cannot tell.
-func WatchEmptyServices(ctx context.Context, log *slog.Logger, vips func() []netip.Prefix, reader *Reader, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
-	scanner := emptyServiceScanner{serviceLister: serviceLister{dial: dialIPVS}}
-	defer func() { err = errors.Join(err, scanner.close()) }()
+func WatchEmptyServices(ctx context.Context, log *slog.Logger, vips func() []netip.Prefix, reader *Reader, checkd Checkd, report func(context.Context, fault.Fault)) error {
+	var scanner emptyServiceScanner
+	defer scanner.Close()
 	last := emptyServicesFault(nil, 0, false)
 	for task.AwaitNextPeriod(ctx, ReadInterval) {
 		names, count, isKnown := checkd.ServicesWithoutServers()

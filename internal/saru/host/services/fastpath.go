@@ -1,14 +1,12 @@
 package services
 
 import (
-	"errors"
 	"maps"
 	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
 
-	"saru/conntable"
 	"saru/internal/kernel/fastpath"
 	"saru/ipvs"
 )
@@ -50,24 +48,24 @@ func ListFastPathTargets(vips []netip.Prefix, all []VirtualService) (targets []f
 // ListFastPathServers reads the addresses of the real servers for vips whose packets IPVS does not translate.
 func ListFastPathServers(vips []netip.Prefix) ([]netip.Addr, error) {
 	isServer := map[netip.Addr]bool{}
-	l := serviceLister{dial: dialIPVS}
-	err := l.withConn(func() error {
-		all, err := l.ipvs.Services()
-		for _, s := range all {
-			if !IsServiceOfVIPs(vips, s) {
-				continue
-			}
-			// A service that is gone by now has no servers.
-			servers, _ := l.ipvs.Dests(s)
-			for _, server := range servers {
-				if server.Forward&conntable.FlagFwdMask != conntable.FlagFwdMasq {
-					isServer[server.Addr.Addr()] = true
-				}
+	var l Lister
+	defer l.Close()
+	all, err := l.listServices()
+	for _, s := range all {
+		if !IsServiceOfVIPs(vips, s) {
+			continue
+		}
+		var servers []ipvs.Dest
+		if servers, err = l.ListRealServers(s); err != nil {
+			break
+		}
+		for _, server := range servers {
+			if !isUnderNAT(server) {
+				isServer[server.Addr.Addr()] = true
 			}
 		}
-		return err
-	})
-	return slices.Collect(maps.Keys(isServer)), errors.Join(err, l.close())
+	}
+	return slices.Collect(maps.Keys(isServer)), err
 }
 
 // mayShareFlows reports whether a flow may match two different services. A mark may stand for any

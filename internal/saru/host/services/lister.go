@@ -1,7 +1,6 @@
 package services
 
 import (
-	"errors"
 	"slices"
 
 	"saru/conntable"
@@ -15,62 +14,71 @@ type ipvsClient interface {
 	Close() error
 }
 
-func dialIPVS() (ipvsClient, error) { return ipvs.Dial() }
-
-// A serviceLister lists services over a connection to IPVS that it keeps open.
-type serviceLister struct {
+// A Lister reads IPVS over a connection that it opens at its first use. After an error it connects
+// again, because a reloaded ip_vs has a new netlink family (genl_register_family in
+// net/netlink/genetlink.c). The zero value is ready for use.
+type Lister struct {
+	// dial replaces ipvs.Dial if it is set.
 	dial func() (ipvsClient, error)
-	// ipvs is nil while the lister is not connected.
+	// ipvs is nil while the Lister is not connected.
 	ipvs ipvsClient
 }
 
-// withConn connects if necessary, and calls f. After an error the next call connects again,
-// because a reloaded ip_vs has a new netlink family (genl_register_family in
-// net/netlink/genetlink.c).
-func (l *serviceLister) withConn(f func() error) error {
+// queryIPVS connects if necessary, and makes one request.
+func queryIPVS[T any](l *Lister, request func(ipvsClient) ([]T, error)) ([]T, error) {
+	if l.dial == nil {
+		l.dial = func() (ipvsClient, error) { return ipvs.Dial() }
+	}
 	if l.ipvs == nil {
 		c, err := l.dial()
 		if err != nil {
-			return err
+			return nil, err
 		}
 		l.ipvs = c
 	}
-	if err := f(); err != nil {
-		return errors.Join(err, l.close())
+	rows, err := request(l.ipvs)
+	if err != nil {
+		l.Close()
 	}
-	return nil
+	return rows, err
 }
 
-func (l *serviceLister) close() (err error) {
+// Close closes the connection, if there is one.
+func (l *Lister) Close() {
 	if l.ipvs != nil {
-		err, l.ipvs = l.ipvs.Close(), nil
+		_ = l.ipvs.Close() // Nothing was written.
+		l.ipvs = nil
 	}
-	return err
 }
 
-// listServices lists the services. If withPorts is set, it also lists their real servers'
-// ports.
-func (l *serviceLister) listServices(withPorts bool) (all []VirtualService, err error) {
-	err = l.withConn(func() error {
-		services, err := l.ipvs.Services()
-		all = make([]VirtualService, len(services))
-		for i := 0; i < len(all) && err == nil; i++ {
-			all[i].Service = services[i]
-			if withPorts {
-				all[i].RealServerPorts, err = l.natRealServerPorts(services[i])
-			}
-		}
-		return err
-	})
+func (l *Lister) listServices() ([]ipvs.Service, error) { return queryIPVS(l, ipvsClient.Services) }
+
+// ListRealServers returns the real servers of s. A service that is gone has none.
+func (l *Lister) ListRealServers(s ipvs.Service) ([]ipvs.Dest, error) {
+	return queryIPVS(l, func(c ipvsClient) ([]ipvs.Dest, error) { return c.Dests(s) })
+}
+
+// listVirtualServices lists the services. If withPorts is set, it also lists their real servers' ports.
+func (l *Lister) listVirtualServices(withPorts bool) ([]VirtualService, error) {
+	services, err := l.listServices()
 	if err != nil {
 		return nil, err
+	}
+	all := make([]VirtualService, len(services))
+	for i, s := range services {
+		all[i].Service = s
+		if withPorts {
+			if all[i].RealServerPorts, err = l.natRealServerPorts(s); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return all, nil
 }
 
 // natRealServerPorts returns the ports of a service's real servers under LVS-NAT, sorted.
-func (l *serviceLister) natRealServerPorts(s ipvs.Service) (ports []uint16, err error) {
-	dests, err := l.ipvs.Dests(s)
+func (l *Lister) natRealServerPorts(s ipvs.Service) (ports []uint16, err error) {
+	dests, err := l.ListRealServers(s)
 	for _, d := range dests {
 		if isUnderNAT(d) {
 			ports = append(ports, d.Addr.Port())

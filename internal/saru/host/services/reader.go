@@ -1,7 +1,6 @@
 package services
 
 import (
-	"errors"
 	"net/netip"
 	"slices"
 	"sync"
@@ -40,12 +39,13 @@ type Reader struct {
 func NewReader() *Reader {
 	r := &Reader{natShareAdded: make(chan struct{}), watchRequests: make(chan struct{}, 1)}
 	r.readServices = func() ([]VirtualService, error) {
-		l := serviceLister{dial: dialIPVS}
-		all, err := l.listServices(r.hasNATShare())
+		var l Lister
+		defer l.Close()
+		all, err := l.listVirtualServices(r.hasNATShare())
 		if r.hasNATShare() {
 			addConfiguredPorts(all, natports.Read(natports.Dir))
 		}
-		return all, errors.Join(err, l.close())
+		return all, err
 	}
 	return r
 }
@@ -104,18 +104,16 @@ func (r *Reader) HasNATServer(vips []netip.Prefix, counts func(netip.Addr) bool)
 	if err != nil {
 		return false, err
 	}
-	l := serviceLister{dial: dialIPVS}
-	err = l.withConn(func() error {
-		for _, s := range own {
-			dests, err := l.ipvs.Dests(s)
-			isFound = slices.ContainsFunc(dests, func(d ipvs.Dest) bool { return isUnderNAT(d) && counts(d.Addr.Addr()) })
-			if isFound || err != nil {
-				return err
-			}
+	var l Lister
+	defer l.Close()
+	for _, s := range own {
+		dests, err := l.ListRealServers(s)
+		isFound = slices.ContainsFunc(dests, func(d ipvs.Dest) bool { return isUnderNAT(d) && counts(d.Addr.Addr()) })
+		if isFound || err != nil {
+			return isFound, err
 		}
-		return nil
-	})
-	return isFound, errors.Join(err, l.close())
+	}
+	return false, nil
 }
 
 // A VirtualService is a virtual service in IPVS. Under LVS-NAT it includes its real servers'

@@ -48,7 +48,7 @@ func TestAllSharesUseOneReadOfIPVSServices(t *testing.T) {
 // A share that waited, or restarts, may come with LVS-NAT that it did not have at first.
 func TestShareThatGainsNATGetsRealServerPorts(t *testing.T) {
 	r, e := NewReader(), &editedIPVS{port: 8080}
-	r.readServices = func() ([]VirtualService, error) { return (&serviceLister{ipvs: e}).listServices(r.hasNATShare()) }
+	r.readServices = func() ([]VirtualService, error) { return (&Lister{ipvs: e}).listVirtualServices(r.hasNATShare()) }
 	for _, inside := range []*settings.RealServerSide{nil, {}, {}} {
 		r.AddShare(&settings.Share{RealServerSide: inside})
 		if all, err := r.Services(); err != nil || (len(all[0].RealServerPorts) == 1) != (inside != nil) {

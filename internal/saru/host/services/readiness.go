@@ -2,7 +2,6 @@ package services
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -61,7 +60,7 @@ const readinessPollInterval = 200 * time.Millisecond
 // A readinessReader reads a share's Readiness. While IPVS is ready it queries only one
 // service, as there may be thousands.
 type readinessReader struct {
-	serviceLister
+	Lister
 	vips []netip.Prefix
 
 	readiness Readiness
@@ -72,15 +71,13 @@ type readinessReader struct {
 }
 
 // read updates r.readiness. An error leaves it as it was.
-func (r *readinessReader) read() error { return r.withConn(r.update) }
-
-func (r *readinessReader) update() error {
+func (r *readinessReader) read() error {
 	if r.readiness == IPVSReady && IsServiceOfVIPs(r.vips, r.readyService) {
 		if ok, err := r.hasUsableRealServer(r.readyService); ok || err != nil {
 			return err
 		}
 	}
-	all, err := r.ipvs.Services()
+	all, err := r.listServices()
 	if err != nil {
 		return err
 	}
@@ -107,14 +104,14 @@ func (r *readinessReader) update() error {
 }
 
 func (r *readinessReader) hasUsableRealServer(s ipvs.Service) (bool, error) {
-	all, err := r.ipvs.Dests(s)
+	all, err := r.ListRealServers(s)
 	return slices.ContainsFunc(all, func(d ipvs.Dest) bool { return d.Weight > 0 }), err
 }
 
 // WatchReadiness reports the fault of a share's IPVS at each change, until ctx ends.
-func WatchReadiness(ctx context.Context, log *slog.Logger, vips func() []netip.Prefix, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
-	r := readinessReader{serviceLister: serviceLister{dial: dialIPVS}, readiness: NoServices}
-	defer func() { err = errors.Join(err, r.close()) }()
+func WatchReadiness(ctx context.Context, log *slog.Logger, vips func() []netip.Prefix, checkd Checkd, report func(context.Context, fault.Fault)) error {
+	r := readinessReader{readiness: NoServices}
+	defer r.Close()
 	var last fault.Fault
 	for isFirst := true; ; isFirst = false {
 		r.vips = vips()

@@ -2,17 +2,14 @@ package services
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"time"
 
-	"saru/conntable"
 	"saru/internal/base/task"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
-	"saru/ipvs"
 )
 
 // rulesPauseFactor is how many times longer than a reading of all real servers the pause after it
@@ -21,24 +18,21 @@ const rulesPauseFactor = 200
 
 // ReadRoutedServices reads all services and their real servers from IPVS.
 func ReadRoutedServices() (all []RoutedService, err error) {
-	c, err := ipvs.Dial()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, c.Close()) }()
-	services, err := c.Services()
+	var l Lister
+	defer l.Close()
+	services, err := l.listServices()
 	if err != nil {
 		return nil, err
 	}
 	for _, service := range services {
-		dests, err := c.Dests(service)
+		dests, err := l.ListRealServers(service)
 		if err != nil {
 			return nil, err
 		}
 		v := RoutedService{Service: service}
 		for _, d := range dests {
 			v.HasUsableServer = v.HasUsableServer || d.Weight > 0
-			if d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq {
+			if isUnderNAT(d) {
 				v.addNATServer(d.Addr.Addr())
 			}
 		}

@@ -56,7 +56,7 @@ func (e *editedIPVS) Close() error { return nil }
 
 // startWatching returns a reader that has watched e for a while.
 func startWatching(t *testing.T, e *editedIPVS) *Reader {
-	r := &Reader{readServices: func() ([]VirtualService, error) { return (&serviceLister{ipvs: e}).listServices(true) }}
+	r := &Reader{readServices: func() ([]VirtualService, error) { return (&Lister{ipvs: e}).listVirtualServices(true) }}
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { r.watch(ctx, e.digest) })
