@@ -76,7 +76,7 @@ type probePath struct {
 	disabledReason string
 	targets        []probeTarget
 	// listRealServers returns the real servers of a service in IPVS. It may be nil.
-	listRealServers func(ipvs.Service) []ipvs.Dest
+	listRealServers func(ipvs.Service) ([]ipvs.Dest, error)
 	// targetsRefreshedAt is when sourceAddr and targets were read, or 0.
 	targetsRefreshedAt time.Duration
 	// resetTTLByDirector has the TTL with which each director's own resets arrive.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
@@ -153,10 +154,10 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 			h.movingPerSecond[0] = h.movingNow
 		}
 	}
-	var servers realServerLister
-	defer servers.close()
+	var servers services.Lister
+	defer servers.Close()
 	for _, p := range m.paths {
-		p.listRealServers = servers.list
+		p.listRealServers = servers.ListRealServers
 		p.setRouter(m.neighbours.routerMAC(p.is4))
 		if p.isViaRouter && p.routerMAC == [6]byte{} {
 			continue

@@ -31,7 +31,7 @@ type SelfProber struct {
 	// Services returns the services in IPVS.
 	Services func() ([]services.VirtualService, error)
 
-	lister realServerLister
+	lister services.Lister
 	rounds int
 	// hasFailedByFamily is true for a proberules.SelfResult.Family whose last round has failed.
 	hasFailedByFamily [2]bool
@@ -48,7 +48,7 @@ type SelfRound struct {
 }
 
 // Close releases the connection to IPVS.
-func (p *SelfProber) Close() { p.lister.close() }
+func (p *SelfProber) Close() { p.lister.Close() }
 
 // Probe runs one round, which takes less than a second. After an error nothing is known.
 func (p *SelfProber) Probe(s *settings.Share) (round SelfRound, err error) {
@@ -111,12 +111,12 @@ func (p *SelfProber) Probe(s *settings.Share) (round SelfRound, err error) {
 // from. It returns none if this director has no address that a real server could answer.
 func (p *SelfProber) selectTargets(s *settings.Share, all []ipvs.Service, is4 bool) (targets []probeTarget, source netip.Addr) {
 	var server netip.Addr
-	path := probePath{is4: is4, listRealServers: func(v ipvs.Service) []ipvs.Dest {
-		servers := p.lister.list(v)
+	path := probePath{is4: is4, listRealServers: func(v ipvs.Service) ([]ipvs.Dest, error) {
+		servers, err := p.lister.ListRealServers(v)
 		if i := slices.IndexFunc(servers, func(d ipvs.Dest) bool { return d.Weight > 0 && d.Addr.Addr().Is4() == is4 }); i >= 0 && !server.IsValid() {
 			server = servers[i].Addr.Addr()
 		}
-		return servers
+		return servers, err
 	}}
 	targets = slices.DeleteFunc(path.selectTargets(s.VIPs, all, s.ProbePorts), func(t probeTarget) bool {
 		// The guard holds back the reset of a closed port. A service without servers has its own fault.

@@ -74,7 +74,9 @@ func (p *probePath) realServersOf(s ipvs.Service) []ipvs.Dest {
 	if p.listRealServers == nil {
 		return nil
 	}
-	return p.listRealServers(s)
+	// After an error the service or IPVS is gone, which the next reading of the services shows.
+	servers, _ := p.listRealServers(s)
+	return servers
 }
 
 // isPlainTCP reports whether s is a TCP service of one port that makes no templates. The flag for
@@ -117,28 +119,4 @@ func hashActiveServers(servers []ipvs.Dest) (sum uint32) {
 		}
 	}
 	return sum
-}
-
-// A realServerLister reads real servers from IPVS. It connects when it is first used.
-type realServerLister struct{ client *ipvs.Client }
-
-// list returns the real servers of s. After an error it returns none: the service or IPVS is gone,
-// which the next reading of the services shows.
-func (l *realServerLister) list(s ipvs.Service) []ipvs.Dest {
-	if l.client == nil {
-		client, err := ipvs.Dial()
-		if err != nil {
-			return nil
-		}
-		l.client = client
-	}
-	servers, _ := l.client.Dests(s)
-	return servers
-}
-
-func (l *realServerLister) close() {
-	if l.client != nil {
-		_ = l.client.Close() // Nothing was written.
-		l.client = nil
-	}
 }

@@ -36,13 +36,13 @@ func TestProbeTargetsDependOnSchedulerAndThresholds(t *testing.T) {
 		{"dh", 0, two, pinned},
 		{"lblc", 0, two, pinned},
 	} {
-		p := &probePath{is4: true, listRealServers: func(ipvs.Service) []ipvs.Dest { return c.servers }}
+		p := &probePath{is4: true, listRealServers: func(ipvs.Service) ([]ipvs.Dest, error) { return c.servers, nil }}
 		service := ipvs.Service{Family: unix.AF_INET, Protocol: partition.TCP, Addr: web, Scheduler: c.scheduler, Flags: c.flags}
 		if got := p.selectTargets(vips, []ipvs.Service{service}, nil); len(got) != 1 || got[0] != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}
-	p := &probePath{is4: true, listRealServers: func(ipvs.Service) []ipvs.Dest { return limited }}
+	p := &probePath{is4: true, listRealServers: func(ipvs.Service) ([]ipvs.Dest, error) { return limited, nil }}
 	if got := p.selectTargets(vips, []ipvs.Service{{Family: unix.AF_INET, FWMark: 1}}, nil); len(got) > 0 {
 		t.Errorf("a firewall mark with a threshold may get the probes to %v", got)
 	}
