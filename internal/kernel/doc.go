@@ -13,6 +13,7 @@
 //	rawsys       system calls that leave the Go runtime's monitor asleep, and the kernel's clocks
 //	revocation   the frame that ends a paused director's lease
 //	sock         packet and multicast sockets, socket filters, and the Internet checksum
+//	sockfilter   eBPF socket filters that observe the packets to a set of addresses
 //	spawn        starts a program without waiting for its exec
 //	sysctl       reads, writes and restores the settings in /proc/sys
 //	tablesize    how large the connection table of IPVS can become

@@ -1,7 +1,7 @@
 package handshake
 
 import (
-	"encoding/binary"
+	"net"
 	"slices"
 	"time"
 
@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/sock"
+	"saru/internal/kernel/sockfilter"
 )
 
 const (
@@ -26,10 +27,8 @@ const (
 
 // These are offsets in the stack.
 const (
-	// No prefix covers the bytes that follow an IPv4 address in this addressKey.
-	stackKeyBits, stackKeyAddr = -addressKeySize, -addressKeySize + 8
-	stackSlotIndex             = stackKeyBits - 8
-	stackFlags                 = stackSlotIndex - 8
+	stackSlotIndex = -sockfilter.AddressKeySize - 8
+	stackFlags     = stackSlotIndex - 8
 	// stackSequence is the value for a free slot's slotSequence.
 	stackSequence = stackFlags - 8
 )
@@ -117,31 +116,20 @@ func findSlot(tableFD int) asm.Instructions {
 // fillFreeSlot notes a segment from another host to a virtual address. R0 has the value for
 // slotSequence. The ports are written last, because they hand the slot to the daemon.
 func fillFreeSlot(addressesFD int) asm.Instructions {
-	return asm.Instructions{
+	locateDestination := asm.Instructions{
 		asm.StoreMem(asm.RFP, stackSequence, asm.R0, asm.DWord).WithSymbol("fill"),
 		asm.LoadMem(asm.R0, regPacket, skbIfindex, asm.Word),
 		asm.JEq.Imm(asm.R0, loopbackIndex, "done"),
 
-		// Without CAP_PERFMON the verifier does not trust a helper to fill the stack.
-		asm.Mov.Imm(asm.R0, 0),
-		asm.StoreMem(asm.RFP, stackKeyAddr, asm.R0, asm.DWord),
-		asm.StoreMem(asm.RFP, stackKeyAddr+8, asm.R0, asm.DWord),
 		asm.LoadMem(asm.R0, regPacket, skbProtocol, asm.Word),
-		asm.LoadImm(asm.R1, encodeKeyHead(unix.ETH_P_IP), asm.DWord),
+		asm.LoadImm(asm.R1, sockfilter.EncodeKeyHead(net.IPv4len), asm.DWord),
 		asm.Mov.Imm(asm.R2, ipv4Destination),
 		asm.JEq.Imm(asm.R0, int32(sock.NetworkOrder(unix.ETH_P_IP)), "look up"),
-		asm.LoadImm(asm.R1, encodeKeyHead(unix.ETH_P_IPV6), asm.DWord),
+		asm.LoadImm(asm.R1, sockfilter.EncodeKeyHead(net.IPv6len), asm.DWord),
 		asm.Mov.Imm(asm.R2, ipv6Destination),
-		asm.StoreMem(asm.RFP, stackKeyBits, asm.R1, asm.DWord).WithSymbol("look up"),
-		asm.Mov.Reg(asm.R1, regPacket),
-		asm.Mov.Reg(asm.R3, asm.RFP),
-		asm.Add.Imm(asm.R3, stackKeyAddr),
-		asm.Mov.Imm(asm.R4, 16),
-		asm.FnSkbLoadBytes.Call(),
-		asm.LoadMapPtr(asm.R1, addressesFD),
-		asm.Mov.Reg(asm.R2, asm.RFP),
-		asm.Add.Imm(asm.R2, stackKeyBits),
-		asm.FnMapLookupElem.Call(),
+	}
+	// No prefix covers the bytes that follow an IPv4 address in the key.
+	return slices.Concat(locateDestination, sockfilter.LookUpAddress(addressesFD, net.IPv6len), asm.Instructions{
 		asm.JEq.Imm(asm.R0, 0, "done"),
 		asm.LoadMem(asm.R0, asm.R0, 0, asm.Word),
 		asm.StoreMem(regSlot, slotShare, asm.R0, asm.Word),
@@ -159,15 +147,7 @@ func fillFreeSlot(addressesFD int) asm.Instructions {
 		asm.StoreMem(regSlot, slotSequence, asm.R0, asm.Word),
 		asm.StoreImm(regSlot, slotWasACKed, 0, asm.Word),
 		asm.StoreMem(regSlot, slotPorts, regPorts, asm.Word),
-	}
-}
-
-// encodeKeyHead returns the first two fields of an addressKey as one word. Without CAP_PERFMON,
-// Linux 6.1 refuses a store to one half of a stack slot whose other half has a constant.
-func encodeKeyHead(etherType uint16) int64 {
-	head := binary.NativeEndian.AppendUint32(nil, etherTypeBits+128)
-	head = binary.NativeEndian.AppendUint32(head, uint32(sock.NetworkOrder(etherType)))
-	return int64(binary.NativeEndian.Uint64(head))
+	})
 }
 
 // markHandshake notes a SYN, or what follows it. R0 has the segment's flags.

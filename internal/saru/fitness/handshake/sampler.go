@@ -11,35 +11,14 @@ import (
 	"unsafe"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/capability"
 	"saru/internal/kernel/rawsys"
-	"saru/internal/kernel/sock"
+	"saru/internal/kernel/sockfilter"
 )
 
-const (
-	addressKeySize = 24
-	etherTypeBits  = 32
-	// maxAddresses costs no memory until it is used.
-	maxAddresses = 1 << 20
-)
-
-// An addressKey is a virtual address as a key of a BPF_MAP_TYPE_LPM_TRIE.
-type addressKey struct {
-	Bits, EtherType uint32
-	Addr            [16]byte
-}
-
-func newAddressKey(vip netip.Prefix) *addressKey {
-	key := &addressKey{Bits: uint32(etherTypeBits + vip.Bits()), EtherType: uint32(sock.NetworkOrder(unix.ETH_P_IPV6))}
-	if vip.Addr().Is4() {
-		key.EtherType = uint32(sock.NetworkOrder(unix.ETH_P_IP))
-	}
-	copy(key.Addr[:], vip.Addr().AsSlice())
-	return key
-}
+// maxAddresses costs no memory until it is used.
+const maxAddresses = 1 << 20
 
 // A Sampler samples the handshakes with the virtual addresses. It sees the packets of all interfaces as
 // tcpdump does: before traffic control, firewalls and any translation. All shares use one Sampler, so
@@ -114,7 +93,7 @@ func (s *Sampler) openLocked() error {
 	}
 	defer table.Close()
 	s.addresses, err = ebpf.NewMap(&ebpf.MapSpec{
-		Name: "saru_sampled", Type: ebpf.LPMTrie, KeySize: addressKeySize, ValueSize: 4, MaxEntries: maxAddresses, Flags: unix.BPF_F_NO_PREALLOC,
+		Name: "saru_sampled", Type: ebpf.LPMTrie, KeySize: sockfilter.AddressKeySize, ValueSize: 4, MaxEntries: maxAddresses, Flags: unix.BPF_F_NO_PREALLOC,
 	})
 	if err != nil {
 		return err
@@ -122,28 +101,12 @@ func (s *Sampler) openLocked() error {
 	if s.table, err = unix.Mmap(table.FD(), 0, tableSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
 		return errors.Join(err, s.addresses.Close())
 	}
-	if s.socket, err = openSocket(table, s.addresses); err != nil {
+	filter := assembleProgram(table.FD(), s.addresses.FD())
+	if s.socket, err = sockfilter.Open("saru_sample", filter, unix.ETH_P_ALL); err != nil {
 		return errors.Join(err, s.addresses.Close(), unix.Munmap(s.table))
 	}
 	s.vipsByShare = map[int][]netip.Prefix{}
 	return nil
-}
-
-func openSocket(table, addresses *ebpf.Map) (fd int, err error) {
-	program, err := capability.LoadProgram(&ebpf.ProgramSpec{Name: "saru_sample", Type: ebpf.SocketFilter, Instructions: assembleProgram(table.FD(), addresses.FD())})
-	if err != nil {
-		return -1, err
-	}
-	defer program.Close()
-	dropAll := []bpf.Instruction{bpf.RetConstant{}}
-	fd, err = sock.PacketSocket{EtherType: unix.ETH_P_ALL, Filter: dropAll, OmitsLinkHeader: true, IgnoresOutgoing: true}.Open()
-	if err != nil {
-		return -1, err
-	}
-	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ATTACH_BPF, program.FD()); err != nil {
-		return -1, errors.Join(err, unix.Close(fd))
-	}
-	return fd, nil
 }
 
 func (s *Sampler) setAddressesLocked(share int, vips []netip.Prefix) error {
@@ -153,12 +116,12 @@ func (s *Sampler) setAddressesLocked(share int, vips []netip.Prefix) error {
 	for _, vip := range s.vipsByShare[share] {
 		// Another share may have taken the address over.
 		var owner uint32
-		if key := newAddressKey(vip); s.addresses.Lookup(key, &owner) == nil && int(owner) == share {
+		if key := sockfilter.NewAddressKey(vip); s.addresses.Lookup(key, &owner) == nil && int(owner) == share {
 			_ = s.addresses.Delete(key) // This fails only if the key is gone.
 		}
 	}
 	for _, vip := range vips {
-		if err := s.addresses.Put(newAddressKey(vip), uint32(share)); err != nil {
+		if err := s.addresses.Put(sockfilter.NewAddressKey(vip), uint32(share)); err != nil {
 			return err
 		}
 	}

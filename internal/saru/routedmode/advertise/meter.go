@@ -11,13 +11,12 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/google/nftables"
-	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/capability"
 	"saru/internal/kernel/nftable"
 	"saru/internal/kernel/rawsys"
 	"saru/internal/kernel/sock"
+	"saru/internal/kernel/sockfilter"
 )
 
 const (
@@ -85,31 +84,19 @@ func (m *Meter) open(fitPort uint16) (err error) {
 		return err
 	}
 	m.addresses, err = ebpf.NewMap(&ebpf.MapSpec{
-		Name: "saru_metered", Type: ebpf.LPMTrie, KeySize: addressKeySize, ValueSize: 1, MaxEntries: maxMeteredAddresses, Flags: unix.BPF_F_NO_PREALLOC,
+		Name: "saru_metered", Type: ebpf.LPMTrie, KeySize: sockfilter.AddressKeySize, ValueSize: 1, MaxEntries: maxMeteredAddresses, Flags: unix.BPF_F_NO_PREALLOC,
 	})
+	if err != nil {
+		return err
+	}
 	for _, l := range ipLayouts {
-		if err == nil {
-			err = m.openSocket(l, fitPort)
+		fd, err := sockfilter.Open("saru_meter", assembleMeter(l, m.addresses.FD(), m.groups.FD(), fitPort), l.etherType)
+		if err != nil {
+			return err
 		}
+		m.sockets = append(m.sockets, fd)
 	}
-	return err
-}
-
-func (m *Meter) openSocket(l ipLayout, fitPort uint16) error {
-	program, err := capability.LoadProgram(&ebpf.ProgramSpec{
-		Name: "saru_meter", Type: ebpf.SocketFilter, Instructions: assembleMeter(l, m.addresses.FD(), m.groups.FD(), fitPort),
-	})
-	if err != nil {
-		return err
-	}
-	defer program.Close()
-	dropAll := []bpf.Instruction{bpf.RetConstant{}}
-	fd, err := sock.PacketSocket{EtherType: l.etherType, Filter: dropAll, OmitsLinkHeader: true}.Open()
-	if err != nil {
-		return err
-	}
-	m.sockets = append(m.sockets, fd)
-	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ATTACH_BPF, program.FD())
+	return nil
 }
 
 // Read implements PacketCounter.
@@ -139,11 +126,11 @@ func (m *Meter) setVIPsLocked(vips []netip.Prefix) error {
 	isWanted := prefixSet{}.add(vips)
 	for _, vip := range m.vips {
 		if !isWanted[vip] {
-			_ = m.addresses.Delete(newAddressKey(vip)) // This fails only if the key is gone.
+			_ = m.addresses.Delete(sockfilter.NewAddressKey(vip)) // This fails only if the key is gone.
 		}
 	}
 	for _, vip := range vips {
-		if err := m.addresses.Put(newAddressKey(vip), uint8(1)); err != nil {
+		if err := m.addresses.Put(sockfilter.NewAddressKey(vip), uint8(1)); err != nil {
 			return fmt.Errorf("add %v to the socket filter: %w", vip, err)
 		}
 	}

@@ -1,12 +1,12 @@
 package advertise
 
 import (
-	"encoding/binary"
-	"net/netip"
 	"slices"
 
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/sockfilter"
 )
 
 // An ipLayout says where the packets of IPv4 or IPv6 have their fields. The destination follows the source.
@@ -16,20 +16,6 @@ type ipLayout struct {
 }
 
 var ipLayouts = [...]ipLayout{{unix.ETH_P_IP, 9, 12, 4}, {unix.ETH_P_IPV6, 6, 8, 16}}
-
-// An addressKey is a virtual address as a key of a BPF_MAP_TYPE_LPM_TRIE. Bits includes AddrLen.
-type addressKey struct {
-	Bits, AddrLen uint32
-	Addr          [16]byte
-}
-
-const addressKeySize, addrLenBits = 24, 32
-
-func newAddressKey(vip netip.Prefix) *addressKey {
-	key := &addressKey{Bits: uint32(addrLenBits + vip.Bits())}
-	key.AddrLen = uint32(copy(key.Addr[:], vip.Addr().AsSlice()))
-	return key
-}
 
 // These registers survive calls, and loads from the packet.
 const regPacket, regKept = asm.R6, asm.R7
@@ -47,40 +33,17 @@ func assembleMeter(l ipLayout, addressesFD, countsFD int, fitPort uint16) asm.In
 func requireVIP(l ipLayout, addressesFD int) asm.Instructions {
 	// These are offsets in struct __sk_buff.
 	const skbPacketType, skbIfindex = 4, 40
-	const key, keyAddr = -addressKeySize, -addressKeySize + 8
-	return asm.Instructions{
+	return slices.Concat(asm.Instructions{
 		asm.Mov.Reg(regPacket, asm.R1),
 		asm.LoadMem(asm.R0, regPacket, skbPacketType, asm.Word),
 		asm.JNE.Imm(asm.R0, unix.PACKET_HOST, "done"),
 		asm.LoadMem(asm.R0, regPacket, skbIfindex, asm.Word),
 		asm.JEq.Imm(asm.R0, loopbackIndex, "done"),
-
-		// Without CAP_PERFMON, Linux 6.1 refuses a store to one half of a stack slot whose other half
-		// has a constant, and does not trust a helper to fill the stack.
-		asm.LoadImm(asm.R0, encodeKeyHead(l), asm.DWord),
-		asm.StoreMem(asm.RFP, key, asm.R0, asm.DWord),
-		asm.Mov.Imm(asm.R0, 0),
-		asm.StoreMem(asm.RFP, keyAddr, asm.R0, asm.DWord),
-		asm.StoreMem(asm.RFP, keyAddr+8, asm.R0, asm.DWord),
-		asm.Mov.Reg(asm.R1, regPacket),
+		asm.LoadImm(asm.R1, sockfilter.EncodeKeyHead(l.addrLen), asm.DWord),
 		asm.Mov.Imm(asm.R2, l.sourceOffset+l.addrLen),
-		asm.Mov.Reg(asm.R3, asm.RFP),
-		asm.Add.Imm(asm.R3, keyAddr),
-		asm.Mov.Imm(asm.R4, l.addrLen),
-		asm.FnSkbLoadBytes.Call(),
-		asm.LoadMapPtr(asm.R1, addressesFD),
-		asm.Mov.Reg(asm.R2, asm.RFP),
-		asm.Add.Imm(asm.R2, key),
-		asm.FnMapLookupElem.Call(),
+	}, sockfilter.LookUpAddress(addressesFD, l.addrLen), asm.Instructions{
 		asm.JEq.Imm(asm.R0, 0, "done"),
-	}
-}
-
-// encodeKeyHead returns the first two fields of a packet's addressKey as one word.
-func encodeKeyHead(l ipLayout) int64 {
-	head := binary.NativeEndian.AppendUint32(nil, uint32(addrLenBits+8*l.addrLen))
-	head = binary.NativeEndian.AppendUint32(head, uint32(l.addrLen))
-	return int64(binary.NativeEndian.Uint64(head))
+	})
 }
 
 func skipFitPort(l ipLayout, port uint16) asm.Instructions {
@@ -106,7 +69,7 @@ func skipFitPort(l ipLayout, port uint16) asm.Instructions {
 func countInGroup(l ipLayout, countsFD int) asm.Instructions {
 	// goldenRatio is the multiplier of hash_32 in include/linux/hash.h.
 	const goldenRatio = 0x61c88647
-	const index, counterSize = -addressKeySize - 8, 8
+	const index, counterSize = -sockfilter.AddressKeySize - 8, 8
 	program := asm.Instructions{asm.Mov.Imm(regKept, 0).WithSymbol("count")}
 	for word := range l.addrLen / 4 {
 		program = append(program,
