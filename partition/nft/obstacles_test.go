@@ -42,6 +42,8 @@ func TestObstaclesFindsOtherProgramsRulesThatDropPackets(t *testing.T) {
 		"all but invalid":      {`table inet f { chain transit { type filter hook forward priority 0; ct state != invalid drop; ct state != { invalid, new } drop; ct state ! invalid drop; }; }`, true, nil},
 		"another field":        {`table inet f { chain transit { type filter hook forward priority 0; ct state new meta mark != 7 drop; ct state != new ct state != invalid drop; }; }`, true, nil},
 		"invalid, to a port":   {`table inet f { chain transit { type filter hook forward priority 0; ct state invalid tcp dport 80 meta mark & 2 == 2 drop; }; }`, true, []string{"chain transit"}},
+		"mark map":             {`table inet f { chain transit { type filter hook forward priority 0; ct state invalid meta mark set ip saddr map { 10.9.0.1 : 1 } drop; }; }`, true, []string{"chain transit"}},
+		"empty set":            {`table inet f { set s { type ct_state; }; chain transit { type filter hook forward priority 0; ct state != @s drop; }; }`, true, []string{"chain transit"}},
 		"accepts":              {`table inet f { chain transit { type filter hook forward priority 0; ct state invalid accept; ct state new drop; }; }`, true, nil},
 		"synproxy":             {`table inet f { chain inward { type filter hook input priority 0; tcp dport 80 ct state invalid,untracked synproxy mss 1460 wscale 7 timestamp sack-perm; }; }`, false, []string{"chain inward"}},
 		"without NAT":          {`table inet f { chain transit { type filter hook forward priority 0; policy drop; ct state invalid drop; }; }`, false, nil},
