@@ -55,10 +55,8 @@ func ListFastPathServers(vips []netip.Prefix) ([]netip.Addr, error) {
 		if !IsServiceOfVIPs(vips, s) {
 			continue
 		}
-		var servers []ipvs.Dest
-		if servers, err = l.ListRealServers(s); err != nil {
-			break
-		}
+		// A service that cannot be read must not hide the servers of the others.
+		servers, _ := l.ListRealServers(s)
 		for _, server := range servers {
 			if !isUnderNAT(server) {
 				isServer[server.Addr.Addr()] = true
