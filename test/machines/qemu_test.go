@@ -91,6 +91,10 @@ func (m *machine) powerOn(t *testing.T, files ...string) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	must(t, testnet.Within(m.network["switch"], cmd.Start))
 	m.qemu = cmd
+	// The guest's clock also runs while QEMU waits for a CPU, so other work on the host must give way.
+	if err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", cmd.Process.Pid), []byte("-15"), 0); err != nil {
+		t.Logf("other work on this host will slow %s down: %v", m.name, err)
+	}
 }
 
 func (m *machine) cutPower() {
