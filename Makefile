@@ -83,9 +83,10 @@ demo: deps build ## three directors, six power cuts, every flow must live (KERNE
 	bin/demo --host --kernel $(KERNEL) --sync $(SYNC) --backend $(or $(BACKEND),auto) --source $(SOURCE) --out $(CURDIR)/$(OUT)/demo-$(KERNEL)-$(SYNC)
 
 .PHONY: generated
-generated: ## rewrite the committed files that follow from the code, such as the manual pages
+generated: ## rewrite the generated files that are committed, such as the manual pages and the charts
 	$(GO) test -run '^TestManualPage' ./cmd/saru ./cmd/syncd ./cmd/checkd -update
 	$(GO) test -run '^TestWordList' ./internal/command/report -update
+	$(GO) run ./test/cmd/charts
 
 .PHONY: clean
 clean: ## remove what was built, and the lab's output; keep .cache
