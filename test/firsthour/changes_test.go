@@ -55,6 +55,8 @@ func TestGuidesForNewClusterAndChangesKeepConnections(t *testing.T) {
 	s.awaitMirrored("d2", conns)
 	s.unplug("d1")
 	s.assertConnsAlive(conns)
+	s.page = "docs/guide-new.md"
+	s.runSections("At a failure")
 	s.mustRun("switch", "ip link set d1-eth0 up")
 	s.repeatUntil("d2", "saru health", "healthy: 2 of 2 directors serve")
 
@@ -73,7 +75,7 @@ func (s *site) runChanges(title string, conns *[]net.Conn, checks ...func()) {
 		began := time.Now()
 		out := s.runStep(st)
 		s.Logf("%s# %s (%.0f s)\n%s", st.Host, st.Command, time.Since(began).Seconds(), out)
-		if strings.HasPrefix(st.Command, "sed ") {
+		if isEdit(st) {
 			continue
 		}
 		if strings.HasPrefix(st.Command, "saru push") && !strings.Contains(st.Command, "--dry_run") {

@@ -13,8 +13,17 @@
 //	# /etc/ha.d/ha.cf on d1 and d2
 //	node d1 d2
 //
-// A block that shows a file as "saru init" wrote it is not run. A test in test/saru/install compares
-// the README's file with the real one.
+// If the lines of a file are those of a diff, the tests edit the file:
+//
+//	# /etc/saru/saru.toml on d1
+//	 [control]
+//	+metrics = "auto"
+//
+// A block that begins with "# Made by 'saru init'" is not run, but compared with the real file.
+// files_test.go does that for the guides.
+//
+// A block between lines of tildes shows output, and the tests ignore it. Copy such output from
+// "make test-guides V=1".
 //
 // A director is a copy of a minimal Debian root with its own systemd and sshd, in a guest
 // of the lab. testdata/director.sh has the few settings that the emulator needs. Only the

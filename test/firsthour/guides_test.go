@@ -46,7 +46,7 @@ func TestREADMECommandsBuildAWorkingCluster(t *testing.T) {
 
 func TestGuideFromHeartbeatEndsWithWorkingFailover(t *testing.T) {
 	const vip = "172.17.60.201"
-	s := newSite(t, "docs/guide-heartbeat.md")
+	s := newSite(t, heartbeatGuide)
 	s.addHost("client", "172.17.60.254")
 	s.addHost("walter", "172.17.60.202", "192.168.6.2")
 	s.addHost("wendy", "172.17.60.203", "192.168.6.3")
@@ -57,13 +57,13 @@ func TestGuideFromHeartbeatEndsWithWorkingFailover(t *testing.T) {
 	s.startWebServer("r1")
 	r2 := s.startWebServer("r2")
 	s.bootDirectors("bookworm-lvs", "walter", "wendy")
-	s.runSections("Before")
+	s.runSections("From heartbeat with ldirectord")
 	for _, name := range []string{"walter", "wendy"} {
 		s.mustRun(name, `sysctl net.ipv4.ip_forward=1; systemd-tmpfiles --create --prefix /run
 			umask 077; printf 'auth 1\n1 crc\n' >/etc/ha.d/authkeys; systemctl start heartbeat`)
 	}
 	s.awaitConnsTo(vip, "r1", "r2")
-	s.runSections("Prepare", "Switch")
+	s.runSections("Convert the load balancers", "Switch the load balancers")
 
 	conns := s.awaitConnsTo(vip, "r1", "r2")
 	s.awaitMirrored("wendy", conns)

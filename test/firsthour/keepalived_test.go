@@ -11,7 +11,7 @@ import (
 )
 
 // The guide's check needs only a process of that name.
-const startProxy = "systemd-run --unit proxy /usr/local/bin/haproxy infinity"
+const startProxy = "systemd-run --unit haproxy /usr/local/bin/haproxy infinity"
 
 // newProxyPair boots two directors with their own web servers. They need no IPVS, and so no emulator.
 func newProxyPair(t *testing.T) *site {
@@ -45,7 +45,7 @@ func TestChangeoverOfAddressesLeavesNothingOfKeepalived(t *testing.T) {
 	s.runStep(step{Host: "d1", Command: countOwnersEntries, WantOutput: "<4>"})
 	s.assertStoppedOwnerIsFenced()
 
-	s.mustRun("d1", "systemctl stop proxy")
+	s.mustRun("d1", "systemctl stop haproxy")
 	s.awaitConnsTo(vip, "d2")
 	s.repeatUntil("d1", countOwnersEntries, "<0>")
 	s.mustRun("d1", startProxy)

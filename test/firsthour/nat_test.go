@@ -17,6 +17,7 @@ func TestGuideToNATKeepsConnections(t *testing.T) {
 		conns := s.awaitConnsTo(vip, "r1", "r2")
 		s.mustRun("d1", stopAndForget)
 		s.assertConnsAlive(conns)
+		s.runSections("At a failure")
 		s.repeatUntil("d1", "sysctl net.ipv4.vs.conntrack", "= 0")
 		s.mustRun("d2", stopAndForget)
 	}

@@ -13,20 +13,24 @@ type step = pagetest.Step
 // readSteps returns the commands of a page's sections with the given titles, or of all.
 func readSteps(t *testing.T, page string, titles ...string) []step {
 	t.Helper()
-	return pagetest.ReadSteps(t, repoPath(t, page), titles...)
+	steps := pagetest.ReadSteps(t, repoPath(t, page), titles...)
+	for i := range steps {
+		steps[i].Command = translateDiff(steps[i].Command)
+	}
+	return steps
 }
 
 // testedSections has the sections whose commands the tests run, by page.
 var testedSections = map[string][]string{
 	"README.md":                {"Try and test", "A pair"},
 	"docs/installing.md":       {"From the source", "From a tarball", "Upgrading", "Removing"},
-	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance"},
+	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance", "At a failure"},
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/keys.md":             {"Changing the key"},
-	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
-	"docs/guide-heartbeat.md":  {"Before", "Prepare", "Switch"},
-	"docs/guide-nat.md":        {"Full NAT", "NAT"},
-	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "Clouds"},
+	"docs/guide-keepalived.md": {"A new pair", "At a failure", "An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
+	"docs/guide-heartbeat.md":  {"A new pair", "At a failure", "From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
+	"docs/guide-nat.md":        {"Full NAT", "NAT", "At a failure"},
+	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "At a failure", "Clouds"},
 }
 
 func TestEveryCommandInTheGuidesIsTested(t *testing.T) {

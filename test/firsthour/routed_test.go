@@ -40,6 +40,7 @@ func TestGuideForRoutedDirectorsWorks(t *testing.T) {
 	// The router keeps its carrier, so BFD must find the failure.
 	s.mustRun("d1", "ip address flush dev eth0")
 	s.assertConnsAlive(conns)
+	s.runSections("At a failure")
 
 	s.mustRun("d2", `sed -i '/^\[\[service\]\]/a persistent = "5m"' /etc/saru/checkd.toml`)
 	const complaint = "a client of tcp 192.0.2.10:80 may meet several real servers"
