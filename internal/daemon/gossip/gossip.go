@@ -77,6 +77,8 @@ type Node struct {
 	knownAddrByName map[string]netip.AddrPort
 	// joinsInProgress has the addresses for which a join is in progress.
 	joinsInProgress map[string]bool
+	// postponedResends has the addresses whose join in progress may have sent older metadata.
+	postponedResends []string
 }
 
 // Ready returns a channel that is closed once Run has begun to look for members.
@@ -119,16 +121,26 @@ func (node *Node) Run(ctx context.Context) error {
 func (node *Node) reserveAddrsToJoin() []string {
 	node.mu.Lock()
 	defer node.mu.Unlock()
-	var out []string
+	var out, postponed []string
 	for _, a := range slices.Concat(node.seeds, mapValues(node.knownAddrByName)) {
 		at := netip.AddrPortFrom(a.Addr(), a.Port()+1)
 		there := slices.ContainsFunc(mapValues(node.peersByName), func(p Peer) bool { return p.Addr == at })
-		if text := a.String(); (!there || node.mayBeUnsent) && !node.joinsInProgress[text] {
+		text := a.String()
+		needsResend := node.mayBeUnsent || slices.Contains(node.postponedResends, text)
+		switch {
+		case slices.Contains(out, text):
+			// A seed may also be a member.
+		case node.joinsInProgress[text]:
+			if needsResend {
+				postponed = append(postponed, text)
+			}
+		case needsResend || !there:
 			node.joinsInProgress[text] = true
 			out = append(out, text)
 		}
 	}
 	node.mayBeUnsent = false
+	node.postponedResends = postponed
 	return out
 }
 

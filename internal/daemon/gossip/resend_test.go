@@ -52,3 +52,19 @@ func TestUnconfirmedMetadataIsResentToEachMemberOnce(t *testing.T) {
 		t.Errorf("resent again to %v", addrs)
 	}
 }
+
+// A join that is in progress may have sent the older metadata.
+func TestMetadataThatChangesDuringAResendIsResentAgain(t *testing.T) {
+	g := newOfflineNode()
+	g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, "d2", "10.9.0.2"))
+	for range 2 {
+		g.mayBeUnsent = true
+		g.reserveAddrsToJoin()
+	}
+	for _, want := range []int{1, 0} {
+		clear(g.joinsInProgress)
+		if addrs := g.reserveAddrsToJoin(); len(addrs) != want {
+			t.Errorf("resent to %v, want %d members", addrs, want)
+		}
+	}
+}
