@@ -2,6 +2,7 @@ package fitness
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -53,8 +54,9 @@ func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 			out, err = l.Nodes[2].Saru("events", "--verbose")
 			l.Must(err)
 			// Just after a move no ACK probes are sent, so the first event may blame the server instead.
-			for _, want := range []string{"clients get nothing through d2: connections from d1 and d3 are ", "connections are accepted through d2 again"} {
-				if strings.Count(out, want) != 1 {
+			// If only one of the two directors does so, the event names the other.
+			for _, want := range []string{"clients get nothing through d2: connections from (d1 and d3 are |d[13] are not answered)", "connections are accepted through d2 again"} {
+				if len(regexp.MustCompile(want).FindAllString(out, -1)) != 1 {
 					t.Errorf("%q is not among the events once:\n%s", want, out)
 				}
 			}
