@@ -92,13 +92,13 @@ func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 		t.Errorf("exit status %d after SIGTERM", code)
 	}
 	l.Must(testnet.Within(d.NS, func() error {
-		other, err := net.ListenPacket("udp", ":7946")
+		other, err := net.ListenPacket("udp", ":7947")
 		if err == nil {
 			t.Cleanup(func() { other.Close() })
 		}
 		return err
 	}))
-	refused("a port in use", "free it or choose another port")
+	refused("the heartbeats' port in use", "free it or choose another port")
 	l.CheckKernelIsClean(d)
 }
 
