@@ -278,7 +278,9 @@ func (a *Announcer) send(s *series) error {
 
 func (a *Announcer) chooseMAC(s *series) [6]byte {
 	c := &a.config.LAN
-	if c.Flooded != nil && s.ownMACsLeft == 0 && c.Floods() {
+	// The own MAC would draw the other directors' clients through a link that loses frames.
+	prefersOwnMAC := s.ownMACsLeft > 0 && !a.port.HasLostRequests()
+	if c.Flooded != nil && !prefersOwnMAC && c.Floods() {
 		return [6]byte(c.Flooded)
 	}
 	return [6]byte(c.MAC)
