@@ -111,7 +111,7 @@ func TestReferenceStatesTheLimits(t *testing.T) {
 		"a file": FormatSize(MaxFileSize), "the key file": FormatSize(MaxKeyFileSize), "a file with the secret": FormatSize(MaxSecretSize),
 		"the input of": FormatSize(MaxExportSize), "a line": FormatSize(MaxLineSize), "lines": FormatCount(MaxLines), "depth": FormatCount(MaxDepth),
 		"sections": FormatCount(MaxSections), "values": FormatCount(MaxValues), "different keys": FormatCount(MaxDistinctKeys),
-		"of these": FormatCount(MaxSectionKeys), "keepalived.conf: unknown": FormatCount(MaxUnknownKeywords),
+		"different TOML keys in one": FormatCount(MaxSectionKeys), "different TOML keys outside": FormatCount(MaxSectionKeys), "keepalived.conf: unknown": FormatCount(MaxUnknownKeywords),
 		"keepalived.conf: size": FormatSize(MaxExpandedSize), "keepalived.conf: words": FormatCount(MaxWords),
 		"keepalived.conf: includes": FormatCount(MaxIncludes), "keepalived.conf: repetitions": FormatCount(MaxRepetitions), "entries of a directory": FormatCount(MaxDirEntries),
 	} {
