@@ -268,8 +268,7 @@ func TestPlanWithThousandsOfServicesLoads(t *testing.T) {
 	if ok, err := f.Verify(); !ok {
 		t.Errorf("Verify: %v", err)
 	}
-	// The keys are raw parts of the header, so nft prints the addresses in hexadecimal.
-	h.sh(`nft list map inet saru-1 services_ip_1 | grep -o '0xa08[0-9a-f]* \. 53' | sort -u | wc -l | grep -x 2500`)
+	h.sh(`nft list map inet saru-1 services_ip_1 | grep -o '10\.8\.[0-9.]* \. 53' | sort -u | wc -l | grep -x 2500`)
 	r := newProgramRunner(t, p)
 	r.shared.storeBuckets(allBucketsOpen)
 	for _, vip := range p.VIPs {
