@@ -17,6 +17,8 @@ func TestStartingProgramsDoesNotStallTheEngine(t *testing.T) {
 	need.Long(t)
 	need.Native(t)
 	need.RealTimeClass(t)
+	// The daemons of other tests have the engine's real-time priority, and would delay its ticks too.
+	need.Alone(t)
 	const busyLoops, reloads = 150, 8
 	l := sarulab.New(t, 1, "[notify]\nresources = ['/bin/true::0']")
 	d, pinned := l.Nodes[0], []string{"nice", "-n", "19", "taskset", "-c", "0"}
