@@ -270,8 +270,7 @@ func TestPushUndoesRouteThatOwnerCannotAdd(t *testing.T) {
 	need.Long(t)
 	l, d1, d2 := sarulab.NewBlankPair(t)
 	l.Expect(d1, "saru init --mode single --address 10.9.0.100 --peers 10.9.0.3", 0)
-	l.Edit(d1, "[share]", "[share]\nlocal = 'owner'\nroutes = ['10.7.0.0/24 via 10.9.0.4']")
-	l.Edit(d1, `"3s"`, `"1s"`)
+	l.Edit(d1, "[share]", "[share]\nroutes = ['10.7.0.0/24 via 10.9.0.4']")
 	l.Expect(d1, sarulab.PushLine, 0)
 	l.StartDaemons(d1, d2)
 	for _, n := range []*sarulab.Node{d1, d2} {
