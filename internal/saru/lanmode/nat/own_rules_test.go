@@ -12,6 +12,7 @@ import (
 
 func TestTrackingGetsLiberalOnlyWhereConnectionsCanReturn(t *testing.T) {
 	need.IPVS(t, need.Plain)
+	need.Modules(t, "ip_vs")
 	for name, c := range map[string]struct {
 		conntrack                        string
 		hasNATServer, lacksCommonGateway bool
