@@ -27,6 +27,12 @@ saru 2>/tmp/said || status=$?
 grep "saru init" /tmp/said
 dpkg --purge saru
 
+# A question would fail the upgrade, because there is no terminal.
+dpkg --install old.deb
+apt-get install -y ./new.deb
+[ -z "$(sed '/^#/d' $conffile)" ]
+dpkg --purge saru
+
 dpkg --install old.deb
 ip link add eth0 up type veth peer name eth1
 ip address add 10.9.0.2/24 dev eth0
@@ -35,7 +41,8 @@ sha256sum /etc/saru/* >/tmp/mine
 systemctl enable saru
 echo '# mine' >>$conffile
 
-apt-get install -y ./new.deb
+# This file has changed since the releases, so dpkg asks about the edit. The option is the default answer.
+apt-get install -y -o Dpkg::Options::=--force-confold ./new.deb
 [ "$(saru version)" = "saru $version" ]
 [ "$(enabled saru) $(enabled syncd)" = "enabled disabled" ]
 ls /etc/rc2.d/S??saru
