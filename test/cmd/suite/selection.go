@@ -129,11 +129,12 @@ func (s *selection) namedPlaces(n needs, added need.Kind) []place {
 	return append(places, s.guestPlaces(n, added)...)
 }
 
-// hostPlaces returns a test's places outside of the lab's guests.
+// hostPlaces returns a test's places that do not depend on the target's kernels.
 func hostPlaces(n needs) []place {
 	switch {
 	case n.withoutBTF:
-		return []place{{debian: debian12, withoutBTF: true}}
+		// Debian 12's User-Mode Linux crashes on a processor with AMX, so it gets an emulated one.
+		return []place{{kernel: defaultKernel, kind: need.CountedClock, debian: debian12, withoutBTF: true}}
 	case n.onlyGuest:
 		return nil
 	case len(n.packages) > 0:
