@@ -29,7 +29,7 @@ dpkg --purge saru
 
 # A question would fail the upgrade, because there is no terminal.
 dpkg --install old.deb
-apt-get install -y ./new.deb
+dpkg --install new.deb
 [ -z "$(sed '/^#/d' $conffile)" ]
 dpkg --purge saru
 
