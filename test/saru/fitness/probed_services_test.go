@@ -200,7 +200,8 @@ func TestProbesTakeNoPlacesAtRealServer(t *testing.T) {
 		}
 		s.RunIn(n.NS, "ipvsadm -e -t 10.9.0.100:80 -r 10.9.0.21:80 -g -x 5")
 	}
-	s.Eventually("probes hold no entries", func() string {
+	// If IPVS has missed a probe's last reset, the entry stays for two minutes.
+	s.EventuallyWithin(150*time.Second, "probes hold no entries", func() string {
 		for _, n := range s.Nodes {
 			if active, inactive := readServerCounts(s, n); active+inactive > 0 {
 				return fmt.Sprintf("%d active and %d inactive on %s", active, inactive, n.Name)

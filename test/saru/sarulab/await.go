@@ -20,13 +20,19 @@ import (
 // complaint.
 func (l *Lab) Eventually(what string, f func() (complaint string)) {
 	l.Helper()
+	l.EventuallyWithin(time.Minute, what, f)
+}
+
+// EventuallyWithin is like Eventually, with another limit.
+func (l *Lab) EventuallyWithin(limit time.Duration, what string, f func() (complaint string)) {
+	l.Helper()
 	complaint := ""
-	for end := time.Now().Add(60 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if complaint = f(); complaint == "" {
 			return
 		}
 	}
-	l.Fatalf("%s: not within a minute: %s", what, complaint)
+	l.Fatalf("%s: not within %v: %s", what, limit, complaint)
 }
 
 // AwaitSettled waits until no director suppresses the resets of connections that IPVS does not
