@@ -14,7 +14,7 @@ import (
 	"saru/test/need"
 )
 
-// checkChainsPassed fails unless the packets that IPVS forwards pass just these base chains.
+// checkChainsPassed fails unless the clients' packets that IPVS forwards pass just these base chains.
 func checkChainsPassed(d *lab.Director, want ...string) error {
 	var chains []*nftables.Chain
 	if err := d.Do(func() (err error) { chains, err = new(nftables.Conn).ListChains(); return err }); err != nil {
@@ -24,6 +24,11 @@ func checkChainsPassed(d *lab.Director, want ...string) error {
 	for _, ch := range chains {
 		// The families arp and netdev number their hooks otherwise.
 		if ch.Hooknum == nil || ch.Table.Family == nftables.TableFamilyARP {
+			continue
+		}
+		// IPVS takes a client's packet at the input hook, and sends it through the output hook
+		// (ip_vs_send_or_cont in ip_vs_xmit.c). Only replies under NAT pass the forward hook.
+		if nftable.HasHook(ch, nftables.ChainHookForward) {
 			continue
 		}
 		isBehindIPVS := ch.Table.Family != nftables.TableFamilyNetdev && nftable.HasHook(ch, nftables.ChainHookInput) && *ch.Priority >= nftable.BehindIPVS
