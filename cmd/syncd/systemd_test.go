@@ -211,7 +211,7 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	s.awaitSource("daemon")
 	s.systemctl(true, "stop", "syncd")
 
-	configuration("[kernel]\nlimit = 0\n")
+	configuration("[kernel]\nlimit = -1\n")
 	s.systemctl(false, "start", "syncd")
 	time.Sleep(3 * time.Second) // longer than RestartSec
 	if state, status := s.property("ActiveState"), s.property("ExecMainStatus"); state != "failed" || status != "2" {
