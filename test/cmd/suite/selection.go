@@ -133,7 +133,8 @@ func (s *selection) namedPlaces(n needs, added need.Kind) []place {
 func hostPlaces(n needs) []place {
 	switch {
 	case n.withoutBTF:
-		// Debian 12's User-Mode Linux crashes on a processor with AMX, so it gets an emulated one.
+		// Debian 12's User-Mode Linux panics on some processors, probably those with AMX. A guest's
+		// emulated processor is the same on every host.
 		return []place{{kernel: defaultKernel, kind: need.CountedClock, debian: debian12, withoutBTF: true}}
 	case n.onlyGuest:
 		return nil
