@@ -63,14 +63,19 @@ files-for-machines: .cache/machine/disk
 	@test/install.sh e2fsprogs
 	unshare --mount --pid --net --fork --kill-child $< .cache/roots/bookworm-machine $(@D)
 
-# The next two targets keep what one test has made, for tests that cannot make it in their own
-# place. Both tests also run by their declarations, and then keep nothing.
+# The next three targets each keep what one test has made, for tests that cannot make it in their own
+# place. The three tests also run by their declarations, and then keep nothing.
 
 # The files that installing the package adds to each root.
 .PHONY: layers-for-guides
 layers-for-guides: package-for-guides
-	rm -rf out/test-guides/layers
 	SARU_TEST_PREPARED=$< $(GO) test -count=1 -run '^TestPackageInstallsInDirectorsRoots$$' ./test/firsthour \
+		-layers '$(CURDIR)/out/test-guides/layers'
+
+# The files that "make install" in a clone adds to a root.
+.PHONY: layer-from-clone
+layer-from-clone: build
+	SARU_TEST_PREPARED=$< $(GO) test -count=1 -run '^TestCloneBuildsAndInstallsAsDocumented$$' ./test/firsthour \
 		-layers '$(CURDIR)/out/test-guides/layers'
 
 # What three directors with all daemons answer, for the browser. A guest is too slow for that.

@@ -30,12 +30,23 @@ func newDirectRoutingSite(t *testing.T, page, root string, directors ...string) 
 // For a release, test/machines runs the same commands.
 func TestREADMECommandsBuildAWorkingCluster(t *testing.T) {
 	need.Variation(t)
-	s, _ := newDirectRoutingSite(t, "README.md", "bookworm", "d1", "d2")
+	testREADMEPair(t, "bookworm")
+}
+
+// The programs and their units are below /usr/local, where systemd and the ssh of "saru push" must find them.
+func TestPairInstalledFromCloneKeepsConnections(t *testing.T) {
+	need.Variation(t)
+	need.Prepared(t, "layer-from-clone")
+	testREADMEPair(t, cloneLayer)
+}
+
+func testREADMEPair(t *testing.T, root string) {
+	s, _ := newDirectRoutingSite(t, "README.md", root, "d1", "d2")
 	began := time.Now()
 	s.runSections("A pair")
 	conns := s.awaitConnsTo(vip, "r1", "r2")
 	took := time.Since(began).Round(time.Second)
-	if t.Logf("from installed packages to a working pair: %v", took); took > 5*time.Minute {
+	if t.Logf("from installed programs to a working pair: %v", took); took > 5*time.Minute {
 		t.Error("that is more than five minutes")
 	}
 	s.mustRun("d2", "test -L /etc/systemd/system/multi-user.target.wants/saru.service")

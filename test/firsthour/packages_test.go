@@ -3,6 +3,7 @@ package firsthour
 import (
 	"flag"
 	"fmt"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -115,7 +116,8 @@ func TestTarballInstallsAsDocumented(t *testing.T) {
 
 // runInClone runs a page's commands, and then a last one, in a new clone of the repository. The
 // clone has only what is committed, and shares the downloads in .cache. The test is root already.
-func runInClone(t *testing.T, steps []step, last string) string {
+// "make install" puts its files below destDir.
+func runInClone(t *testing.T, steps []step, last string) (destDir, output string) {
 	need.Long(t)
 	need.Root(t)
 	// This keeps a plain "go test" from running commands that install packages.
@@ -129,19 +131,25 @@ func runInClone(t *testing.T, steps []step, last string) string {
 		ln -s "$1/.cache" .cache
 		sudo() { "$@"; }
 		unset MAKEFLAGS ONLY SHARD ARGS OUT
-		export DESTDIR=$PWD/../root LEVEL=0 TESTS=./internal/seal
+		export DESTDIR=$2 LEVEL=0 TESTS=./internal/seal
 `
-	return sh(t, t.TempDir(), prelude+joinSteps(steps)+last, repoPath(t, "."))
+	destDir = filepath.Join(t.TempDir(), "root")
+	return destDir, sh(t, t.TempDir(), prelude+joinSteps(steps)+last, repoPath(t, "."), destDir)
 }
 
+// cloneLayer names the layer of the root "bookworm" that has the files of "make install".
+const cloneLayer = "bookworm@clone"
+
+// "make layer-from-clone" keeps the installed files for a cluster, which runs when the clone is gone.
 func TestCloneBuildsAndInstallsAsDocumented(t *testing.T) {
-	runInClone(t, readSteps(t, "docs/installing.md", "From the source"), "$DESTDIR/usr/local/sbin/saru version")
+	destDir, _ := runInClone(t, readSteps(t, "docs/installing.md", "From the source"), "$DESTDIR/usr/local/sbin/saru version")
+	keepLayer(t, destDir, cloneLayer)
 }
 
 // TESTS limits the suites to one small package.
 func TestREADMECommandsWorkInClone(t *testing.T) {
 	need.RealTime(t, "make try runs real daemons")
-	out := runInClone(t, readSteps(t, "README.md", "Try and test"), "ls out/dist/saru_*.deb")
+	_, out := runInClone(t, readSteps(t, "README.md", "Try and test"), "ls out/dist/saru_*.deb")
 	if !strings.Contains(out, "100 of 100 connections survived") {
 		t.Error(out)
 	}
@@ -152,6 +160,13 @@ func TestREADMECommandsWorkInClone(t *testing.T) {
 const installCommand = "apt install ./saru_*.deb"
 
 var layersFlag = flag.String("layers", "", "the `folder` that keeps the layers of the directors' roots")
+
+// keepLayer moves a folder of installed files to the folder of the flag -layers, if that flag is set.
+func keepLayer(t *testing.T, dir, layer string) {
+	if *layersFlag != "" {
+		sh(t, "/", `mkdir -p "$2"; rm -rf "$2/$3"; mv -T "$1" "$2/$3"`, dir, *layersFlag, layer)
+	}
+}
 
 // The files that the installation changes become a layer of the directors' roots.
 // "make layers-for-guides" keeps them for the tests of the guides.
@@ -174,9 +189,7 @@ func TestPackageInstallsInDirectorsRoots(t *testing.T) {
 			shared := t.TempDir()
 			sh(t, shared, `cp "$1"/saru_*.deb .`, packageDir)
 			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, layer), shared, "sh", "-ec", commands)...)
-			if *layersFlag != "" {
-				sh(t, shared, `mkdir -p "$1"; mv -T layer "$1/$2"`, *layersFlag, layer)
-			}
+			keepLayer(t, filepath.Join(shared, "layer"), layer)
 		})
 	}
 }
