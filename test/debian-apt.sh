@@ -40,8 +40,8 @@ update() {
 	[ -n "$(apt-get indextargets)" ] || [ "$(id -u)" != 0 ] || apt-get update -qq || true
 	link_keys
 	echo "deb [arch=$arch] $(mirror Debian debian) $suite main" >"$state/sources.list"
-	if [ "$suite" = bookworm ]; then
-		# Linux 6.12 and the newest 6.1 are there.
+	if [ "$suite" = bookworm ] || [ "$suite" = bullseye ]; then
+		# Linux 6.12 is there, and so are the newest 6.1 and 5.10. saru does not support the 5.10 of bullseye itself.
 		echo "deb [arch=$arch] $(mirror Debian-Security debian-security) $suite-security main" >>"$state/sources.list"
 	fi
 	: >"$state/status"

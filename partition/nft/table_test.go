@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -146,6 +147,27 @@ func TestApplyRepairsMapsThatAnotherProgramChanged(t *testing.T) {
 		if s, err := d.filter.Stats(); err != nil || s.Open != want.Open || s.Rest != want.Rest || !s.Intact {
 			t.Errorf("after %s: open %v, rest %v, intact %v, %v", edit, s.Open, s.Rest, s.Intact, err)
 		}
+	}
+}
+
+// Each bucket gets new counters at the start and at each move. Before Linux 5.10.224 and 6.1.105,
+// nft_counter_clone took them from a small reserve. A real-time thread, such as saru's, kept the
+// kernel's worker from refilling that reserve, and the transaction failed.
+func TestRealTimeThreadMovesAllBucketsAtOnce(t *testing.T) {
+	need.EveryKernel(t)
+	need.RealTimeClass(t)
+	// The thread stays locked, so it ends with the test.
+	runtime.LockOSThread()
+	must(t, unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_RR, Priority: 1}, 0))
+	cfg := testConfig(time.Second)
+	cfg.Plan.Buckets = partition.MaxBuckets
+	filter := newNetwork(t, 1, cfg).directors[0].filter
+	all := partition.FullSet(partition.MaxBuckets)
+	must(t, filter.Apply(nft.Desired{Rest: all}))
+	stats, err := filter.Stats()
+	must(t, err)
+	if stats.Open.Len() != 0 || stats.Rest != all {
+		t.Errorf("%d buckets admit new flows and %d established ones, want 0 and %d", stats.Open.Len(), stats.Rest.Len(), all.Len())
 	}
 }
 

@@ -295,7 +295,5 @@ func Preload(programs ...string) error {
 // loadModules ignores errors: not every kernel has every module, and a daemon reports a
 // missing one itself.
 var loadModules = sync.OnceFunc(func() {
-	// If two namespaces make Linux 5.10 load nft_counter on demand, its use count can end up too low.
-	// The kernel then refuses all counters once the last one is gone.
-	_ = exec.Command("modprobe", "--all", "ip_vs_rr", "veth", "bridge", "nfnetlink_queue", "nft_queue", "nft_fib_inet", "nft_counter").Run()
+	_ = exec.Command("modprobe", "--all", "ip_vs_rr", "veth", "bridge", "nfnetlink_queue", "nft_queue", "nft_fib_inet").Run()
 })
