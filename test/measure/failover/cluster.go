@@ -123,20 +123,22 @@ func (c *cluster) awaitServing(ctx context.Context) error {
 	return sleep(ctx, c.settleTime)
 }
 
-// cutPower cuts a director's power, and returns how long it took until another director
-// accepted one of its flows. It holds cutLock during the measurement, and leaves the director
-// off.
-func (c *cluster) cutPower(ctx context.Context, d *lab.Director, cutLock *sync.Mutex) (time.Duration, error) {
+// cutPower cuts the power of the busiest director. It returns that director, and how long it took
+// until another director accepted one of its flows. It holds cutLock during the measurement, and
+// leaves the director off.
+func (c *cluster) cutPower(ctx context.Context, cutLock *sync.Mutex) (*lab.Director, time.Duration, error) {
 	// The cut must fall anywhere between two of keepalived's advertisements.
 	if err := sleep(ctx, rand.N(time.Second)); err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 	cutLock.Lock()
 	measured := sync.OnceFunc(cutLock.Unlock)
 	defer measured()
+	// With short timing, the address may have moved during the wait for the lock.
+	d := c.busiestDirector()
 	at := time.Now()
 	if err := d.CutLink(); err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 	var gone sync.WaitGroup
 	var goneErr error
@@ -153,10 +155,10 @@ func (c *cluster) cutPower(ctx context.Context, d *lab.Director, cutLock *sync.M
 			measured()
 			// This can take seconds.
 			gone.Wait()
-			return first.Sub(at.Round(0)), goneErr
+			return d, first.Sub(at.Round(0)), goneErr
 		}
 		if err := sleep(ctx, 5*time.Millisecond); err != nil {
-			return 0, fmt.Errorf("%s: nobody took over from %s: %w", c.Name, d.Name, err)
+			return nil, 0, fmt.Errorf("%s: nobody took over from %s: %w", c.Name, d.Name, err)
 		}
 	}
 }

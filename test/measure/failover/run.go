@@ -61,8 +61,7 @@ func Run(ctx context.Context, w io.Writer, dir string, kills int, systems ...Sys
 
 func (c *cluster) measureFailovers(ctx context.Context, cutLock *sync.Mutex, kills int, report func(time.Duration)) error {
 	for range kills {
-		v := c.busiestDirector()
-		took, err := c.cutPower(ctx, v, cutLock)
+		v, took, err := c.cutPower(ctx, cutLock)
 		if err != nil {
 			return err
 		}
