@@ -64,17 +64,20 @@ files-for-machines: .cache/machine/disk
 	unshare --mount --pid --net --fork --kill-child $< .cache/roots/bookworm-machine $(@D)
 
 # The next three targets each keep what one test has made, for tests that cannot make it in their own
-# place. The three tests also run by their declarations, and then keep nothing.
+# place. The three tests also run by their declarations, and then keep nothing. A test that skips
+# writes nothing, so each target first removes what an earlier run has kept.
 
 # The files that installing the package adds to each root.
 .PHONY: layers-for-guides
 layers-for-guides: package-for-guides
+	rm -rf $(filter-out %@clone,$(wildcard out/test-guides/layers/*))
 	SARU_TEST_PREPARED=$< $(GO) test -count=1 -run '^TestPackageInstallsInDirectorsRoots$$' ./test/firsthour \
 		-layers '$(CURDIR)/out/test-guides/layers'
 
 # The files that "make install" in a clone adds to a root.
 .PHONY: layer-from-clone
 layer-from-clone: build
+	rm -rf out/test-guides/layers/*@clone
 	SARU_TEST_PREPARED=$< $(GO) test -count=1 -run '^TestCloneBuildsAndInstallsAsDocumented$$' ./test/firsthour \
 		-layers '$(CURDIR)/out/test-guides/layers'
 

@@ -164,7 +164,7 @@ var layersFlag = flag.String("layers", "", "the `folder` that keeps the layers o
 // keepLayer moves a folder of installed files to the folder of the flag -layers, if that flag is set.
 func keepLayer(t *testing.T, dir, layer string) {
 	if *layersFlag != "" {
-		sh(t, "/", `mkdir -p "$2"; rm -rf "$2/$3"; mv -T "$1" "$2/$3"`, dir, *layersFlag, layer)
+		sh(t, "/", `mkdir -p "$2"; mv -T "$1" "$2/$3"`, dir, *layersFlag, layer)
 	}
 }
 
