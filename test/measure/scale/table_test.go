@@ -189,12 +189,30 @@ func (r tableRun) measureDeletion() {
 func (r tableRun) recordDelays(row string, length time.Duration) {
 	var delays []time.Duration
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		arrived := r.standby.countConns(timedPort)
-		start := time.Now()
-		r.sendSegments(arrived, timedPort, opening...)
-		r.await("the standby has a new connection", 2*time.Millisecond, func() bool { return r.standby.countConns(timedPort) > arrived })
-		delays = append(delays, time.Since(start))
+		delays = append(delays, r.timeNewConn())
 	}
 	slices.Sort(delays)
 	r.record(row, "%d, %d ms", delays[len(delays)/2].Milliseconds(), slices.Max(delays).Milliseconds())
+}
+
+// timeNewConn opens a connection, and returns how long it took to reach the standby's kernel.
+//
+// A large deletion can stall the directors' one processor until the owner's lease ends, and the owner
+// then drops packets. Like TCP, the client sends them again, but only if the owner lacks the
+// connection. So a connection that the replication loses still fails the test.
+func (r tableRun) timeNewConn() time.Duration {
+	const retransmitTimeout = time.Second
+	opened := r.owner.countConns(timedPort)
+	arrived := r.standby.countConns(timedPort)
+	sentAt := time.Now()
+	r.sendSegments(arrived, timedPort, opening...)
+	r.await("the standby has a new connection", 2*time.Millisecond, func() bool {
+		if time.Since(sentAt) > retransmitTimeout && r.owner.countConns(timedPort) == opened {
+			r.t.Log("the owner has dropped a new connection's packets; they are sent again")
+			sentAt = time.Now()
+			r.sendSegments(arrived, timedPort, opening...)
+		}
+		return r.standby.countConns(timedPort) > arrived
+	})
+	return time.Since(sentAt)
 }
