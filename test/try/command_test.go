@@ -49,12 +49,12 @@ func newTryCommand(t *testing.T, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// findProcesses returns the names, by process ID, of the processes that have tmp as TMPDIR.
+// findProcesses returns the names, by process ID, of the processes whose TMPDIR is in tmp.
 func findProcesses(tmp string) map[int]string {
 	found := map[int]string{}
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {
-		if env, _ := os.ReadFile(dir + "/environ"); bytes.Contains(env, []byte("TMPDIR="+tmp+"\x00")) {
+		if env, _ := os.ReadFile(dir + "/environ"); bytes.Contains(env, []byte("TMPDIR="+tmp)) {
 			pid, _ := strconv.Atoi(filepath.Base(dir))
 			name, _ := os.ReadFile(dir + "/comm")
 			found[pid] = strings.TrimSpace(string(name))

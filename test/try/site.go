@@ -38,7 +38,6 @@ type site struct {
 func newSite(bin string, v variant) (s *site, err error) {
 	s = &site{variant: v, servers: map[*lab.Node]*lab.Process{}}
 	if isHiddenFromNodes(os.TempDir()) {
-		// The programs on the nodes inherit the variable.
 		if err := os.Unsetenv("TMPDIR"); err != nil {
 			return nil, err
 		}
@@ -46,6 +45,11 @@ func newSite(bin string, v variant) (s *site, err error) {
 	dir, err := os.MkdirTemp("", "saru-try")
 	if err != nil {
 		return nil, err
+	}
+	// The programs on the nodes inherit the variable. A "saru init" that is killed at an early exit
+	// cannot remove its temporary folder, which must therefore be in ours.
+	if err := os.Setenv("TMPDIR", dir); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	topology := lab.Topology{Directors: directorCount, Clients: 1}
 	if s.hasIPVS() {

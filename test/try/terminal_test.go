@@ -1,7 +1,9 @@
 package main_test
 
 import (
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -128,6 +130,23 @@ func TestTryRestoresTerminalAtEveryExit(t *testing.T) {
 			})
 		}
 	}
+}
+
+// An early exit kills "saru init", which then cannot remove its temporary folder.
+func TestTryLeavesNoFileOfAnInterruptedInit(t *testing.T) {
+	made := filepath.Join(t.TempDir(), "made")
+	bin := replaceDaemons(t, map[string]string{"saru": "mktemp -d && touch " + made + " && exec sleep 60"})
+	term, finish := startOnTerminal(t, newTryCommand(t, "-bin", bin, "-variant", "alone"))
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(10 * time.Millisecond) {
+		if _, err := os.Stat(made); err == nil {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("saru init has made no folder")
+		}
+	}
+	term.press("\x03")
+	must(t, finish())
 }
 
 func TestTryRestoresTerminalAndQuotesTheLogWhenADaemonEnds(t *testing.T) {
