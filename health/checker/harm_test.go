@@ -113,7 +113,7 @@ func testHarm(t *testing.T, c harmCase) {
 		}
 		expectUnharmed(p, "healthy")
 		must(t, syscall.Kill(-s.pid, syscall.SIGSTOP))
-		runMany(t, withChange(p, func(c *health.Check) { c.Timeout = 50 * time.Millisecond }), whileWaiting, 0)
+		runMany(t, withChange(p, func(c *health.Check) { c.Timeout = chooseStalledTimeout(p) }), whileWaiting, 0)
 		must(t, syscall.Kill(-s.pid, syscall.SIGCONT))
 		time.Sleep(c.backlogTime)
 		expectUnharmed(p, "stalled")
@@ -126,6 +126,15 @@ func testHarm(t *testing.T, c harmCase) {
 		}
 		expectUnharmed(p, "refusing")
 	}
+}
+
+// chooseStalledTimeout returns how long a check waits for a stalled server. A program must first
+// start, twenty at a time, or the server would never get its request.
+func chooseStalledTimeout(p *health.TargetCheck) time.Duration {
+	if _, isProgram := p.Check.Protocol.(*health.Program); isProgram {
+		return 2 * time.Second
+	}
+	return 50 * time.Millisecond
 }
 
 // runMany runs a check runsPerState times, and counts the passes.
