@@ -67,7 +67,7 @@ type Forwarder struct {
 const MaxPeers = 31
 
 // RoutesTTL is how long a Forwarder counts its process as alive after each Set. If it expires
-// while the process lives, packets are only copied needlessly.
+// while the process lives, whole packets are copied needlessly, and some fragments miss their director.
 const RoutesTTL = 1200 * time.Millisecond
 
 // A MAC is an Ethernet address.
