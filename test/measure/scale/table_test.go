@@ -164,7 +164,7 @@ func (r tableRun) measureRestart() {
 // another service's connections from their first packet to the standby's kernel.
 func (r tableRun) measureDeletion() {
 	// If the owner lost its checkd first, the clients would move. A timed connection whose packets
-	// meet that gap never arrives.
+	// meet that gap would be a second late.
 	both := []*director{r.standby, r.owner}
 	for _, d := range both {
 		must(r.t, d.Sysctl("net.ipv4.vs.expire_nodest_conn", "1"))
@@ -204,7 +204,8 @@ func (r tableRun) timeNewConn() time.Duration {
 	const retransmitTimeout = time.Second
 	opened := r.owner.countConns(timedPort)
 	arrived := r.standby.countConns(timedPort)
-	sentAt := time.Now()
+	start := time.Now()
+	sentAt := start
 	r.sendSegments(arrived, timedPort, opening...)
 	r.await("the standby has a new connection", 2*time.Millisecond, func() bool {
 		if time.Since(sentAt) > retransmitTimeout && r.owner.countConns(timedPort) == opened {
@@ -214,5 +215,5 @@ func (r tableRun) timeNewConn() time.Duration {
 		}
 		return r.standby.countConns(timedPort) > arrived
 	})
-	return time.Since(sentAt)
+	return time.Since(start)
 }
