@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/test/lab"
 	"saru/test/need"
 )
 
@@ -47,6 +48,17 @@ func newTryCommand(t *testing.T, args ...string) *exec.Cmd {
 		}
 	})
 	return cmd
+}
+
+// prepareCountedClock keeps a guest's clock from leaping to the next timer, which it does while the
+// guest waits for a file of the host.
+func prepareCountedClock(t *testing.T) {
+	go func() {
+		for t.Context().Err() == nil {
+			time.Sleep(time.Millisecond)
+		}
+	}()
+	must(t, lab.Preload(builtPath(t, "try"), builtPath(t, "saru"), builtPath(t, "syncd"), builtPath(t, "checkd")))
 }
 
 // findProcesses returns the names, by process ID, of the processes whose TMPDIR is in tmp.

@@ -88,8 +88,7 @@ func TestTryRunsSaruAloneWhereNoEmulatorCanBeInstalled(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			// On a kernel with IPVS the failed check is the first obstacle.
-			bin := replaceDaemons(t, map[string]string{"saru": fmt.Sprintf(`[ "$3" != check ] && exec '%s' "$@"`, builtPath(t, "saru"))})
-			cmd := newTryCommand(t, "-bin", bin)
+			cmd := newTryCommand(t, "-bin", breakSaruCheck(t))
 			path := t.TempDir()
 			if c.aptGet != "" {
 				need.Programs(t, "qemu-system-x86_64")
@@ -102,6 +101,20 @@ func TestTryRunsSaruAloneWhereNoEmulatorCanBeInstalled(t *testing.T) {
 				`Without IPVS a connection ends on its director`)
 		})
 	}
+}
+
+func TestTryFallsBackAfterAFailedStartOnTheMachinesIPVS(t *testing.T) {
+	need.Guest(t, need.CountedClock)
+	cmd := newTryCommand(t, "-bin", breakSaruCheck(t))
+	cmd.Env = append(cmd.Env, "PATH="+t.TempDir(), "SARU_LAB_CACHE="+t.TempDir())
+	prepareCountedClock(t)
+	out, _ := cmd.CombinedOutput()
+	checkLines(t, cmd, out, 0, `The directors do not start on this kernel.*with saru alone.*, \d\d of 100 connections survived`)
+}
+
+// breakSaruCheck returns a folder with the programs, in which "saru check" fails.
+func breakSaruCheck(t *testing.T) string {
+	return replaceDaemons(t, map[string]string{"saru": fmt.Sprintf(`[ "$3" != check ] && exec '%s' "$@"`, builtPath(t, "saru"))})
 }
 
 // At a kernel's first boot xz leaves some of its input unread, which raises this signal.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"sync"
@@ -35,6 +36,8 @@ type scenario struct {
 // runScenario runs the directors on this kernel until ctx ends or something fails. The calls
 // of publish do not overlap.
 func runScenario(ctx context.Context, bin string, v variant, requests <-chan request, publish func(report)) (err error) {
+	// A site makes its own folder the temporary one, and removes it. Another variant may follow.
+	defer os.Setenv("TMPDIR", os.TempDir())
 	site, err := newSite(bin, v)
 	if err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"saru/test/lab"
 	"saru/test/need"
 )
 
@@ -19,13 +18,7 @@ func TestTryKeepsAllConnectionsOnTheMachinesIPVS(t *testing.T) {
 	need.Variation(t)
 	need.Guest(t, need.CountedClock)
 	cmd := newTryCommand(t)
-	// While the guest waits for a file of the host, its clock leaps to the next timer.
-	go func() {
-		for t.Context().Err() == nil {
-			time.Sleep(time.Millisecond)
-		}
-	}()
-	must(t, lab.Preload(builtPath(t, "try"), builtPath(t, "saru"), builtPath(t, "syncd"), builtPath(t, "checkd")))
+	prepareCountedClock(t)
 	if summary := playWithIPVS(t, cmd); strings.Contains(summary, "Emulated") {
 		t.Error("it ran in an emulator, although the kernel has IPVS")
 	}
