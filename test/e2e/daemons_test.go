@@ -45,7 +45,7 @@ servers = "10.9.0.21-22"`, echoPort)+f.clusterSection())
 			return st.Verdict.Owner == "d1" && slices.ContainsFunc(st.Members, func(m api.MemberStatus) bool { return m.Name == "d2" && m.State == "ready" })
 		}
 	}
-	f.awaitHealth("the start", waitTimeout, 0, whoServes)
+	f.awaitHealth("the start", waitTimeout, 0, whoServes, isSynced)
 	return f, config
 }
 
@@ -98,6 +98,10 @@ func allServe(count int) statusCondition {
 		return st.Verdict.ServingDirectors == count && st.Verdict.ExpectedDirectors == count
 	}
 }
+
+// isSynced holds once saru has seen its syncd synced. A new cluster is healthy a little earlier, but
+// until then saru takes a syncd that dies for one that is slow to start.
+func isSynced(st *api.Status) bool { return st.SyncdStatus == "synced" }
 
 // hasProblem holds if the verdict has a problem of that kind on exactly those directors.
 func hasProblem(kind string, directors ...string) statusCondition {

@@ -1,6 +1,7 @@
 package daemons
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -60,5 +61,32 @@ func TestLateSyncdDelaysTheJoinWithoutDegradingTheDirector(t *testing.T) {
 	d.pass(time.Second, hearsOnlyD2, nil)
 	if d.table.Fitness().JoinRule != fault.JoinAlways || d.isDegraded() {
 		t.Errorf("when syncd is synced: %+v", d.table.Fitness())
+	}
+}
+
+// At a joint boot a director may be ready before its syncd is synced, so the delay must end.
+func TestSyncdThatDiesBeforeItIsSyncedDegradesTheDirectorLater(t *testing.T) {
+	for _, c := range []struct {
+		name          string
+		lastStatus    *syncdStatus
+		isDegradedAt8 bool
+	}{
+		{"synced", hearsOnlyD2, true},
+		{"not synced", &syncdStatus{Peers: hearsOnlyD2.Peers}, false},
+	} {
+		d := newDirector(t)
+		d.pass(time.Second, syncedAlone, nil)
+		d.restartSaru()
+		// The end of timing.delay would also end the start.
+		d.syncd.maxWaitForSyncd = math.MaxInt64
+		d.otherDirectors, d.givers = 1, []string{"d2"}
+		d.pass(2*time.Second, c.lastStatus, nil)
+		d.pass(6*time.Second, nil, nil)
+		if d.isDegraded() != c.isDegradedAt8 {
+			t.Errorf("%s: 8 s after the start, degraded is %v", c.name, d.isDegraded())
+		}
+		if d.pass(3*time.Second, nil, nil); !d.isDegraded() {
+			t.Errorf("%s: it is not degraded 11 s after the start", c.name)
+		}
 	}
 }
