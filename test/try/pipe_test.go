@@ -104,6 +104,7 @@ func TestTryRunsSaruAloneWhereNoEmulatorCanBeInstalled(t *testing.T) {
 }
 
 func TestTryFallsBackAfterAFailedStartOnTheMachinesIPVS(t *testing.T) {
+	need.Variation(t)
 	need.Guest(t, need.CountedClock)
 	cmd := newTryCommand(t, "-bin", breakSaruCheck(t))
 	cmd.Env = append(cmd.Env, "PATH="+t.TempDir(), "SARU_LAB_CACHE="+t.TempDir())
