@@ -103,6 +103,7 @@ func TestTryRunsSaruAloneWhereNoEmulatorCanBeInstalled(t *testing.T) {
 	}
 }
 
+// This is the fallback of the test above, on a kernel where the directors are started first.
 func TestTryFallsBackAfterAFailedStartOnTheMachinesIPVS(t *testing.T) {
 	need.Variation(t)
 	need.Guest(t, need.CountedClock)
