@@ -219,10 +219,19 @@ func (nd *Node) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 		return nil, ctx.Err()
 	case <-peer.closed:
 		return nil, fmt.Errorf("%v: %w", to, errRefused)
-	case peer.accept <- &stream{Conn: theirs, net: nd.net, from: nd.addr}:
-		return ours, nil
+	case peer.accept <- &stream{Conn: pipeEnd{theirs}, net: nd.net, from: nd.addr}:
+		return pipeEnd{ours}, nil
 	}
 }
+
+// A pipeEnd is one end of a net.Pipe that accepts deadlines after the other end has closed, as TCP
+// does. The pipe alone refuses them, which hides the io.EOF from a caller that sets one before each
+// read. Its only error says that an end is closed, and the next read or write reports that too.
+type pipeEnd struct{ net.Conn }
+
+func (p pipeEnd) SetDeadline(t time.Time) error      { _ = p.Conn.SetDeadline(t); return nil }
+func (p pipeEnd) SetReadDeadline(t time.Time) error  { _ = p.Conn.SetReadDeadline(t); return nil }
+func (p pipeEnd) SetWriteDeadline(t time.Time) error { _ = p.Conn.SetWriteDeadline(t); return nil }
 
 // A stream is the server's end of a connection.
 type stream struct {
