@@ -23,7 +23,8 @@ func (s *Session) SetKeys(kr *seal.Keyring) { s.keys.Replace(kr) }
 func (s *Session) KeyFingerprints() *seal.Fingerprints { return s.keys.Fingerprints() }
 
 // CheckNextKeys returns an error if SetKeys(next) would cut this node off from a peer that is up.
-// It works with peers of all releases, and takes at most two seconds.
+// It works with peers of all releases, and takes at most two seconds. A peer that does not answer
+// over TCP is assumed to have the key that seals in next.
 func (s *Session) CheckNextKeys(ctx context.Context, next *seal.Keyring) error {
 	if next.OnlyAddsKeysTo(s.keys) {
 		return nil
