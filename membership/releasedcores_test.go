@@ -11,6 +11,7 @@ import (
 	v020 "saru/test/released/v020/membership"
 	v030 "saru/test/released/v030/membership"
 	v040 "saru/test/released/v040/membership"
+	v050 "saru/test/released/v050/membership"
 )
 
 // A core010 is a Core of version 0.1.0.
@@ -191,6 +192,58 @@ func (c *core040) SetTrackerWeights(now time.Duration, w TrackerWeights) {
 	c.Core.SetTrackerWeights(now, released.Convert[v040.TrackerWeights](w))
 }
 
+// A core050 is a Core of version 0.5.0.
+type core050 struct {
+	*v050.Core
+	decoder v050.Decoder
+}
+
+var release050 = &release{
+	changesDivision: true,
+	newCore: func(cfg Config, now time.Duration) simCore {
+		return &core050{Core: v050.New(released.Convert[v050.Config](cfg), now)}
+	},
+}
+
+func (c *core050) Actions() (as []Action) {
+	for _, a := range c.Core.Actions() {
+		as = append(as, Action{
+			Kind: Kind(a.Kind), N: a.N, To: NodeID(a.To), Message: releasedMessage{encoder: a.Message},
+			Open: a.Open, Rest: a.Rest, Gained: a.Gained, Back: a.Back, Lease: a.Lease, Stage: a.Stage, IsOnePath: a.IsOnePath,
+		})
+	}
+	return as
+}
+
+func (c *core050) receiveBytes(now time.Duration, frame bool, b []byte) {
+	m, err := c.decoder.Decode(b)
+	if err != nil {
+		panic(err)
+	}
+	if frame {
+		c.NoteFrame(now, m)
+	}
+	c.Receive(now, m)
+}
+
+func (c *core050) Division() Division {
+	d := c.Core.Division()
+	return Division{
+		Shape: d.Shape, Next: d.Next, UnderWay: d.UnderWay, Rigid: d.Rigid, Cut: d.Cut,
+		AddresslessShape: d.AddresslessShape, AddresslessNext: d.AddresslessNext,
+	}
+}
+
+func (c *core050) SetLANEvidence(now time.Duration, e LANEvidence, clientHost netip.Addr) {
+	c.Core.SetLANEvidence(now, v050.LANEvidence(e), clientHost)
+}
+
+func (c *core050) IsReachedByFrames(id NodeID) bool { return c.Core.IsReachedByFrames(v050.NodeID(id)) }
+
+func (c *core050) SetTrackerWeights(now time.Duration, w TrackerWeights) {
+	c.Core.SetTrackerWeights(now, released.Convert[v050.TrackerWeights](w))
+}
+
 // A reportingCore takes the inputs that are new in version 0.3.0.
 type reportingCore interface {
 	SetLANEvidence(now time.Duration, e LANEvidence, clientHost netip.Addr)
@@ -208,6 +261,7 @@ func (n *simNode) report(f func(c reportingCore, now time.Duration)) {
 // simReleases has the code of each release.
 var simReleases = map[released.Release]*release{
 	released.V010: release010, released.V020: release020, released.V030: release030, released.V040: release040,
+	released.V050: release050,
 }
 
 // A releasedMessage is a message that a release encodes.

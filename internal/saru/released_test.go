@@ -22,11 +22,13 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/host"
 	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
+	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/released"
 )
@@ -37,7 +39,7 @@ func TestReleasedFields(t *testing.T) {
 		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.FlowExplanation{}, "buckets": api.BucketTable{}, "weight": api.SetWeightRequest{}, "ownership": ownership.Report{},
 		"cluster": api.ClusterStatus{}, "move": api.MoveRequest{}, "director's event": api.Event{},
 		"forget": api.ForgetRequest{}, "reload": control.ReloadResult{}, "director's report": verdict.Report{}, "director's addresses": addrlist.Report{},
-		"file": control.LoadedFile{},
+		"file": control.LoadedFile{}, "clients": handshake.Summary{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
 	}
@@ -83,7 +85,7 @@ func TestReleasedRoutes(t *testing.T) {
 	}
 
 	// The list cannot have these routes, because a wrong method reaches another handler.
-	for path, method := range map[string]string{"/file": http.MethodGet, "/syncd-stop": http.MethodPost} {
+	for path, method := range map[string]string{"/clients": http.MethodGet, "/file": http.MethodGet, "/syncd-stop": http.MethodPost} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(method, path, nil))
 		if w.Code != http.StatusOK {
@@ -169,7 +171,7 @@ func TestReleasedHeartbeat(t *testing.T) {
 // The test data has one datagram of each size that a director of 0.2.0 sent to another: in
 // mode auto with an automatic lease and a drain, and then in mode single with a move.
 // That of 0.3.0 has one for each type, state and set of flags. Its directors also had a failing
-// tracker, resources and a witness, and their LAN was split. Those of 0.4.0 had priorities too.
+// tracker, resources and a witness, and their LAN was split. From 0.4.0 on they had priorities too.
 func TestReleasedMessages(t *testing.T) {
 	released.Since(released.V020).ForEach(t, testReleasedMessages)
 }
@@ -186,6 +188,16 @@ func testReleasedMessages(t *testing.T, r released.Release) {
 		all = append(all, released.FieldValues(name, m)...)
 	}
 	released.CheckOffered(t, r.Version+"/contents", all)
+}
+
+// A director sends this datagram when it was restored from a snapshot, or when the watchdog aborts it.
+func TestReleasedFinalDatagramRetiresItsSender(t *testing.T) {
+	released.Since(released.V050).ForEach(t, func(t *testing.T, r released.Release) {
+		opener := seal.NewOpener(released.Keyring(t), transport.HeartbeatKeyPurpose)
+		if _, _, _, err := opener.Open(nil, released.Datagrams(t, r.Version+"/final")[0]); !errors.Is(err, seal.ErrRetired) {
+			t.Errorf("got %v, want %v", err, seal.ErrRetired)
+		}
+	})
 }
 
 func TestReleasedGossip(t *testing.T) { released.Since(released.V020).ForEach(t, testReleasedGossip) }

@@ -18,6 +18,7 @@ func TestReleasedState(t *testing.T) {
 		},
 		"0.3.0": since030,
 		"0.4.0": since030,
+		"0.5.0": since030,
 	} {
 		text, err := os.ReadFile("testdata/released/" + version + "/saru.lan.json")
 		if err != nil {

@@ -21,6 +21,8 @@ import (
 	v030 "saru/test/released/v030/syncproto/peer"
 	seal040 "saru/test/released/v040/seal"
 	v040 "saru/test/released/v040/syncproto/peer"
+	seal050 "saru/test/released/v050/seal"
+	v050 "saru/test/released/v050/syncproto/peer"
 )
 
 // anySession is a Session of any version.
@@ -89,6 +91,15 @@ func newMirror(t *testing.T, network *peertest.Network, i int, version string) *
 			t.Fatal(err)
 		}
 		m.anySession = v040.NewSession(v040.Config{
+			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
+			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
+		})
+	case "0.5.0":
+		keys, err := seal050.ParseKeyring([]byte(keyA))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.anySession = v050.NewSession(v050.Config{
 			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
 			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
 		})

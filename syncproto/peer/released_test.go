@@ -14,7 +14,7 @@ import (
 )
 
 // releasedRecords returns the records in the captured datagrams, one of each kind.
-func releasedRecords() []conntable.Record {
+func releasedRecords(r released.Release) []conntable.Record {
 	v4, v6, template, mixed, seq, gone := newRecord("10.1.0.1:40000", 1), newRecord("10.1.0.2:40000", 4), newRecord("10.1.0.3:0", 0), newRecord("10.1.0.4:40000", 1), newRecord("10.1.0.5:40000", 1), newRecord("10.1.0.1:40000", 1)
 	v6.Client, v6.Virtual, v6.Dest = netip.MustParseAddrPort("[2001:db8::7]:40000"), netip.MustParseAddrPort("[2001:db8::100]:80"), netip.MustParseAddrPort("[2001:db8::1]:80")
 	template.Template, template.Flags, template.FWMark = true, template.Flags|conntable.FlagTemplate, 5
@@ -22,12 +22,20 @@ func releasedRecords() []conntable.Record {
 	mixed.Dest = v6.Dest
 	seq.Seq = &conntable.SeqPair{In: conntable.Seq{Init: 1, Delta: 2, Prev: 3}}
 	gone.Deleted = true
-	return []conntable.Record{v4, v6, template, mixed, seq, gone}
+	all := []conntable.Record{v4, v6, template, mixed, seq, gone}
+	if r.Before(released.V050) {
+		return all
+	}
+	fullNAT4, fullNAT6 := newRecord("10.1.0.6:40000", 1), v6
+	fullNAT4.Source = netip.MustParseAddrPort("192.168.6.1:50000")
+	fullNAT6.Client = netip.MustParseAddrPort("[2001:db8::8]:40000")
+	fullNAT6.Source = netip.MustParseAddrPort("[2001:db8::100]:50000")
+	return append(all, fullNAT4, fullNAT6)
 }
 
 // The datagrams of each release are understood. A capture has all that a session d1 sent to d2
 // under keyA: d1 announced releasedRecords one by one, missed datagrams of d2, and waited
-// until both nodes had caught up.
+// until both nodes had caught up. From 0.5.0 on, d1 then began to shed.
 func TestReleasedVersionsDatagramsAreUnderstood(t *testing.T) { released.ForEach(t, replayDatagrams) }
 
 func replayDatagrams(t *testing.T, release released.Release) {
@@ -43,7 +51,7 @@ func replayDatagrams(t *testing.T, release released.Release) {
 				t.Errorf("%d dropped: %v", n, why)
 			}
 		}
-		want := releasedRecords()
+		want := releasedRecords(release)
 		if len(*got) != len(want) {
 			t.Fatalf("%d records came, want %d", len(*got), len(want))
 		}
@@ -56,6 +64,11 @@ func replayDatagrams(t *testing.T, release released.Release) {
 		}
 		if p := s.Peers(); len(p) != 1 || p[0].Name != "d1" || p[0].Version != 2 {
 			t.Errorf("the sender is taken for %+v", p)
+		}
+		for _, p := range s.peers {
+			if want := !release.Before(released.V050); p.isShedding != want {
+				t.Errorf("the sender sheds: %t, want %t", p.isShedding, want)
+			}
 		}
 	})
 }

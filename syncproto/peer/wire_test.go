@@ -16,6 +16,7 @@ import (
 	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/vectors"
+	"saru/test/released"
 )
 
 const testNode = conntable.NodeID(0x01020304)
@@ -327,7 +328,7 @@ func TestResendRingKeepsNewestDatagrams(t *testing.T) {
 }
 
 func FuzzRecords(f *testing.F) {
-	for _, r := range releasedRecords() {
+	for _, r := range releasedRecords(released.V050) {
 		b, clock := encode(f, r, r, newRecord("10.1.0.2:40001", 4))
 		f.Add(b, clock)
 		f.Add(b[:len(b)-1], clock)

@@ -71,7 +71,7 @@ func TestFlowsSurvivePowerCutOfEachDirector(t *testing.T) {
 // Each director is drained and restarted, one after another, under load.
 func TestFlowsOutliveARollingRestart(t *testing.T) {
 	need.Long(t)
-	// TestRollingUpgradeFromV040LosesNoConnection also restarts each director under load.
+	// TestRollingUpgradeFromV050LosesNoConnection also restarts each director under load.
 	need.Variation(t)
 	need.Target(t, "rolling")
 	runDemo(t, demo.RollingPlan())

@@ -54,7 +54,7 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 // old directors to new ones and from new ones to old ones.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 	need.Long(t)
-	// TestRollingUpgradeFromV040LosesNoConnection shows this with the packages.
+	// TestRollingUpgradeFromV050LosesNoConnection shows this with the packages.
 	need.Variation(t)
 	released.ForEach(t, testRollingUpgrade)
 }

@@ -19,10 +19,15 @@ func TestRollingUpgradeFromV030LosesNoConnection(t *testing.T) {
 	testRollingUpgrade(t, released.V030)
 }
 
-// For a release, test/machines makes the same upgrade.
 func TestRollingUpgradeFromV040LosesNoConnection(t *testing.T) {
 	need.Variation(t)
 	testRollingUpgrade(t, released.V040)
+}
+
+// For a release, test/machines makes the same upgrade.
+func TestRollingUpgradeFromV050LosesNoConnection(t *testing.T) {
+	need.Variation(t)
+	testRollingUpgrade(t, released.V050)
 }
 
 func testRollingUpgrade(t *testing.T, old released.Release) {

@@ -56,7 +56,7 @@ func TestWholeMachinesKeepTheirConnections(t *testing.T) {
 		})
 	}
 	if slices.Contains(names, upgradeEvent) {
-		t.Run(upgradeEvent, func(t *testing.T) { testUpgrade(t, released.V040, current) })
+		t.Run(upgradeEvent, func(t *testing.T) { testUpgrade(t, released.V050, current) })
 	}
 }
 

@@ -106,6 +106,19 @@ func CheckAnswersPing(t *testing.T, list string, from, to netip.AddrPort, open f
 // the captured frames in a list to eth1.
 func ReplayFrames(t *testing.T, list string, etherType uint16, open func() error) {
 	t.Helper()
+	replay(t, list, open, func(source net.HardwareAddr) []byte {
+		return binary.BigEndian.AppendUint16(append(bytes.Repeat([]byte{0xff}, 6), source...), etherType)
+	})
+}
+
+// ReplayWholeFrames is ReplayFrames for frames that were captured with their Ethernet headers.
+func ReplayWholeFrames(t *testing.T, list string, open func() error) {
+	t.Helper()
+	replay(t, list, open, func(net.HardwareAddr) []byte { return nil })
+}
+
+func replay(t *testing.T, list string, open func() error, buildHeader func(source net.HardwareAddr) []byte) {
+	t.Helper()
 	ns, lan := testnet.NewNamespace(t), testnet.NewNamespace(t)
 	for _, device := range []string{"eth0", "eth1"} {
 		testnet.AddVeth(t, testnet.Handle(t, ns), device, lan, device)
@@ -126,7 +139,7 @@ func ReplayFrames(t *testing.T, list string, etherType uint16, open func() error
 			return err
 		}
 		defer unix.Close(fd)
-		header := binary.BigEndian.AppendUint16(append(bytes.Repeat([]byte{0xff}, 6), port.HardwareAddr...), etherType)
+		header := buildHeader(port.HardwareAddr)
 		for _, frame := range frames {
 			if err := unix.Sendto(fd, slices.Concat(header, frame), 0, &unix.SockaddrLinklayer{Ifindex: port.Index}); err != nil {
 				return err

@@ -23,8 +23,9 @@ var (
 	V020 = Release{"0.2.0", "ab61ca1"}
 	V030 = Release{"0.3.0", "3ea2e26"}
 	V040 = Release{"0.4.0", "b8db15b5"}
+	V050 = Release{"0.5.0", "46f3de1e"}
 
-	releases = List{V010, V020, V030, V040}
+	releases = List{V010, V020, V030, V040, V050}
 )
 
 // Before reports whether r is older than another release.

@@ -23,6 +23,8 @@ import (
 	settings030 "saru/test/released/v030/checkd/settings"
 	v040 "saru/test/released/v040/checkd/cluster"
 	settings040 "saru/test/released/v040/checkd/settings"
+	v050 "saru/test/released/v050/checkd/cluster"
+	settings050 "saru/test/released/v050/checkd/settings"
 )
 
 // startReleased starts a director of version 0.2.0.
@@ -97,7 +99,7 @@ type releasedNode struct {
 type peerConns struct{ Connections int }
 
 var startByRelease = map[released.Release]func(*site, settings.Cluster) releasedNode{
-	released.V030: (*site).start030, released.V040: (*site).start040,
+	released.V030: (*site).start030, released.V040: (*site).start040, released.V050: (*site).start050,
 }
 
 func (s *site) start030(c settings.Cluster) releasedNode {
@@ -126,6 +128,26 @@ func (s *site) start040(c settings.Cluster) releasedNode {
 	n, err := v040.Open(s.Context(), v040.Options{
 		Log: slog.New(slog.DiscardHandler), Settings: released.Convert[settings040.Cluster](c), Checker: onLoopback{checks},
 		CountConns: func(context.Context, health.Selector) v040.ConnCount { return v040.ConnCount{Connections: 3} },
+	})
+	must(s, err)
+	s.runReleased(n, checks)
+	return releasedNode{
+		commonNode: n,
+		countPeers: func() int { return len(n.Status().Peers) },
+		drops:      func() map[string]uint64 { return n.Status().DropsByReason },
+		readNote:   func(subject string) uint32 { return n.Note(subject).Count },
+		countConns: func(of ...health.Selector) []peerConns {
+			return released.Convert[[]peerConns](n.CountConnsOnPeers(s.Context(), of))
+		},
+	}
+}
+
+func (s *site) start050(c settings.Cluster) releasedNode {
+	var n *v050.Node
+	checks := checker.NewScheduler(func(r checker.Result) { n.ReportResult(r) })
+	n, err := v050.Open(s.Context(), v050.Options{
+		Log: slog.New(slog.DiscardHandler), Settings: released.Convert[settings050.Cluster](c), Checker: onLoopback{checks},
+		CountConns: func(context.Context, health.Selector) v050.ConnCount { return v050.ConnCount{Connections: 3} },
 	})
 	must(s, err)
 	s.runReleased(n, checks)

@@ -23,7 +23,7 @@ func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
 // The capture has one datagram of each size that a director of 0.2.0 sent to another while
 // a server failed and came back, and while it drained one, forced a verdict and wrote a note.
 // That of 0.3.0 has one for each kind of item, with maintenance, endpoints and counts of connections.
-// That of 0.4.0 also has a leaving server.
+// That of 0.4.0 also has a leaving server. That of 0.5.0 has the same kinds of item, but no note.
 func TestReleasedDatagramsStillParse(t *testing.T) {
 	released.Since(released.V020).ForEach(t, parseReleasedDatagrams)
 }

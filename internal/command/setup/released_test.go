@@ -89,6 +89,11 @@ func testReleasedConfigurations(t *testing.T, r released.Release) {
 			if !r.Before(released.V040) {
 				note("saru", struct{ Interface, Priorities, Mail any }{s.Interface, s.File.Share.Priorities, s.Notify.Mail})
 			}
+			if !r.Before(released.V050) {
+				note("saru", struct{ FullNAT, FastPath, Unmatched, Timeout any }{
+					s.File.Share.FullNAT, s.File.Share.FastPath, s.File.Control.UnmatchedAddrs, s.Notify.Timeout,
+				})
+			}
 			if files[syncdFileName] == nil {
 				return nil
 			}
@@ -105,6 +110,9 @@ func testReleasedConfigurations(t *testing.T, r released.Release) {
 				return err
 			}
 			note("checkd", struct{ Peers, Digest any }{c.Cluster.Peers, core.ConfigDigest(&c.Config)})
+			if !r.Before(released.V050) {
+				note("checkd", struct{ Timeouts any }{c.Timeouts})
+			}
 			return nil
 		}))
 	}
@@ -165,6 +173,29 @@ func TestReleasedFilesAreKeptByTheSameLine(t *testing.T) {
 					t.Errorf("the files are now %s, %v", got, err)
 				}
 			})
+		}
+	})
+}
+
+// By this record a later init knows that the files stem from the same line, and are unedited.
+func TestReleasedRecordOfInputsIsUnchanged(t *testing.T) {
+	t.Parallel()
+	peer := ListFlag{"10.9.0.3"}
+	requests := map[string]Request{
+		"fast-path": {VirtualAddrs: ListFlag{"10.9.0.100:80"}, Servers: ListFlag{"10.9.0.21", "10.9.0.22"}, Peers: peer, FastPath: "tc"},
+		"full-nat": {
+			VirtualAddrs: ListFlag{"10.9.0.100:80", "192.168.6.1"}, Servers: ListFlag{"192.168.6.21", "192.168.6.22"}, Peers: peer,
+			PreferredDirectors: ListFlag{"10.9.0.2"}, HasFullNAT: true,
+		},
+	}
+	released.Since(released.V050).ForEach(t, func(t *testing.T, r released.Release) {
+		for name, request := range requests {
+			want, err := os.ReadFile(filepath.Join(releasedDir(r), name, inputsFileName))
+			must(t, err)
+			must(t, request.applyFullNATFlag())
+			if got := formatInputsRecord(request.digestInputs(nil), readReleased(t, r, name).WithoutKey()); !bytes.Equal(got, want) {
+				t.Errorf("%s: the record is now %q, want %q", name, got, want)
+			}
 		}
 	})
 }

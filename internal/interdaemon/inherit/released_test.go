@@ -15,3 +15,10 @@ func TestReleasedWitnessFileIsRead(t *testing.T) {
 		}
 	})
 }
+
+// A saru and a syncd of 0.5.0 keep their claims of sysctls in this folder, and a newer daemon must join them.
+func TestReleasedFolderOfClaimsIsUnchanged(t *testing.T) {
+	if got := SysctlClaimsDir("/run/saru/saru.sock"); got != "/run/saru/saru.sock.sysctls" {
+		t.Errorf("the folder is now %s", got)
+	}
+}

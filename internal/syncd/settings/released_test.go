@@ -16,6 +16,13 @@ func TestReleasedKeys(t *testing.T) {
 	released.CheckOffered(t, "keys", released.ConfigDefaults(t, f))
 }
 
+// From 0.5.0 on, the default limit is one connection for each 512 bytes of memory.
+func TestReleasedLimitGrowsWithMemory(t *testing.T) {
+	if got := DefaultMirrorLimit(8 << 30); got != 1<<24 {
+		t.Errorf("the limit for 8 GiB is now %d", got)
+	}
+}
+
 // Each line of the list sets keys to values that a release's packaging/syncd.toml names. The
 // values must still be valid, and have an effect.
 func TestReleasedValues(t *testing.T) {

@@ -28,7 +28,7 @@ import (
 // exit statuses that its programs give. Those for installing a package are left out. The lines are:
 //
 //	host NAME ETH0 [ETH1]   a machine, and its addresses on two LANs; "-" for none.
-//	                        r1 and r2 have a web server.
+//	                        r1 and r2 have a web server. A last word :PORT gives another machine one.
 //	on NAME...              the machines for the next lines, one after another
 //	file PATH               writes the lines that follow behind "| "
 //	STATUS COMMAND          a shell command. It may end with the page's own comment:
@@ -178,11 +178,14 @@ start() {
 	echo $! >/run/$1.pid
 	until [ -S /run/saru/$1.sock ]; do runs $1 || exit 1; sleep 1; done
 }
+stop() { runs $1 && kill $pid; while runs $1; do sleep 1; done; }
 for unit; do
 	case "$verb $unit" in
 	"start saru.target") for d in checkd syncd saru; do [ ! -e /etc/saru/$d.toml ] || start $d; done ;;
 	start*) start $unit ;;
-	restart*) runs $unit && kill $pid; while runs $unit; do sleep 1; done; start $unit ;;
+	"stop saru.target") for d in saru syncd checkd; do stop $d; done ;;
+	stop*) stop $unit ;;
+	restart*) stop $unit; start $unit ;;
 	reload*) runs $unit && kill -HUP $pid || exit ;;
 	disable*) ;;
 	*) exit 1 ;;
@@ -222,6 +225,10 @@ func newGuideSite(t *testing.T, hosts [][]string, only, bin string) guideSite {
 			if addr == "-" {
 				continue
 			}
+			if strings.HasPrefix(addr, ":") {
+				s.serveTestPage(ns, addr)
+				continue
+			}
 			device, port := fmt.Sprint("eth", i), fmt.Sprint(name, "-", i)
 			sw := testnet.Handle(t, s.SwitchNS)
 			testnet.AddVeth(t, sw, port, ns, device)
@@ -229,7 +236,7 @@ func newGuideSite(t *testing.T, hosts [][]string, only, bin string) guideSite {
 			s.RunIn(s.SwitchNS, fmt.Sprintf("ip link set %s master br%d up", port, i))
 		}
 		if name == "r1" || name == "r2" {
-			s.serveTestPage(ns)
+			s.serveTestPage(ns, ":80")
 		}
 		t.Cleanup(func() { s.stopDaemons(name) })
 	}
@@ -242,10 +249,10 @@ func (s guideSite) write(path, text string) {
 	s.Must(os.WriteFile(path, []byte(text), 0o755))
 }
 
-func (s guideSite) serveTestPage(ns netns.NsHandle) {
+func (s guideSite) serveTestPage(ns netns.NsHandle, addr string) {
 	var ln net.Listener
 	s.Must(sarulab.InNamespace(ns, func() (err error) {
-		ln, err = net.Listen("tcp", ":80")
+		ln, err = net.Listen("tcp", addr)
 		return err
 	}))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "Test Page\n") })}

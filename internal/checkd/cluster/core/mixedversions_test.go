@@ -15,6 +15,7 @@ import (
 	v020 "saru/test/released/v020/checkd/cluster/core"
 	v030 "saru/test/released/v030/checkd/cluster/core"
 	v040 "saru/test/released/v040/checkd/cluster/core"
+	v050 "saru/test/released/v050/checkd/cluster/core"
 )
 
 // downgrade replaces d's Core by one of version 0.2.0, which reaches all servers that are not dead.
@@ -100,7 +101,7 @@ type releasedCore struct {
 type dueCheck struct{ TargetCheck *health.TargetCheck }
 
 var newCoreByRelease = map[released.Release]func(Options, *health.Config, time.Time) releasedCore{
-	released.V030: newCore030, released.V040: newCore040,
+	released.V030: newCore030, released.V040: newCore040, released.V050: newCore050,
 }
 
 func newCore030(o Options, config *health.Config, now time.Time) releasedCore {
@@ -131,6 +132,23 @@ func newCore040(o Options, config *health.Config, now time.Time) releasedCore {
 		listChecks:         func() []dueCheck { return released.Convert[[]dueCheck](c.ScheduledChecks()) },
 		drops:              func() map[string]uint64 { return c.Status().DropsByReason },
 		setLeaving:         func(all []LeavingServer) { c.SetLeavingServers(released.Convert[[]v040.LeavingServer](all)) },
+		listLeavingOnPeers: func() []LeavingServer { return released.Convert[[]LeavingServer](c.ServersLeavingOnPeers()) },
+	}
+}
+
+func newCore050(o Options, config *health.Config, now time.Time) releasedCore {
+	c := v050.New(v050.Options{Name: o.Name, Addr: o.Addr, Incarnation: o.Incarnation, Send: o.Send, RunCheckNow: o.RunCheckNow}, now)
+	c.Configure(config, v050.IdentifyConfig(config), nil, now)
+	return releasedCore{
+		commonCore: c,
+		report:     func(r CheckResult, now time.Time) { c.ReportResult(new(released.Convert[v050.CheckResult](r)), now) },
+		tick: func(now time.Time) {
+			c.Tick(now)
+			c.TakeEvents()
+		},
+		listChecks:         func() []dueCheck { return released.Convert[[]dueCheck](c.ScheduledChecks()) },
+		drops:              func() map[string]uint64 { return c.Status().DropsByReason },
+		setLeaving:         func(all []LeavingServer) { c.SetLeavingServers(released.Convert[[]v050.LeavingServer](all)) },
 		listLeavingOnPeers: func() []LeavingServer { return released.Convert[[]LeavingServer](c.ServersLeavingOnPeers()) },
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"saru/test/testnet"
 )
 
-// A director in mode auto sent these, for flooding and against it.
+// A director in mode auto sent these, for flooding and against it. From 0.5.0 on they tell of samples.
 func TestReleasedFloodVoteFormatIsStillRead(t *testing.T) {
 	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
 		var got []floodVote
@@ -24,8 +24,18 @@ func TestReleasedFloodVoteFormatIsStillRead(t *testing.T) {
 			}
 			got = append(got, b)
 		}
-		for _, yes := range []bool{false, true} {
-			if want := (floodVote{ShareID: 1, From: "d1", ReceivesAllVotes: yes}); !slices.Contains(got, want) {
+		votes := []floodVote{{}, {ReceivesAllVotes: true}}
+		if !r.Before(released.V050) {
+			votes = []floodVote{
+				{AwaitsSamples: true},
+				{ReceivesAllVotes: true, WantsSamples: true, AwaitsSamples: true},
+				{ReceivesAllVotes: true, WantsSamples: true, FollowsSamples: true},
+			}
+		}
+		for _, want := range votes {
+			want.ShareID = 1
+			want.From = "d1"
+			if !slices.Contains(got, want) {
 				t.Errorf("the ballots are read as %+v, without %+v", got, want)
 			}
 		}

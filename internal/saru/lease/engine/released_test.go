@@ -1,10 +1,16 @@
 package engine
 
 import (
+	"bytes"
+	"net/netip"
+	"sync/atomic"
 	"testing"
 
+	"saru/internal/saru/lease/transport"
+	"saru/internal/saru/settings"
 	"saru/internal/seal"
 	"saru/membership"
+	"saru/test/released"
 )
 
 // The texts of these errors are keys of engine.drops in the JSON status of commit 78f6e5f.
@@ -23,4 +29,27 @@ func TestReleasedDropReasonsKeepTheirText(t *testing.T) {
 			t.Errorf("the key %q has become %q", key, err)
 		}
 	}
+}
+
+// A director revoked the lease that a silent peer had earned with the captured heartbeat. The peer's
+// filter obeys only if both versions compute the same token, and put it into the same frame.
+func TestReleasedRevocationIsUnchanged(t *testing.T) {
+	released.Since(released.V050).ForEach(t, func(t *testing.T, r released.Release) {
+		m, err := membership.Decode(released.OpenDatagrams(t, r.Version+"/revoked-heartbeat", transport.HeartbeatKeyPurpose)[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		heartbeat := m.(*membership.Heartbeat)
+		want := released.Datagrams(t, r.Version+"/revocation")[0]
+		share := settings.Share{Keys: released.Keyring(t), SharedMAC: want[:6], BindAddr: netip.MustParseAddrPort("10.9.0.2:7946")}
+		paths := []*transport.Path{{FD: -1, EthernetHeader: want[:transport.EthernetHeaderSize]}}
+		revoker := newLeaseRevoker(&share, paths, new(atomic.Uint32))
+		revoker.notePeerHeartbeat(0, heartbeat)
+		revoker.revokeEndedLeases(2*heartbeat.Lease, map[membership.NodeID]peerAddresses{
+			heartbeat.From: {udpAddr: netip.MustParseAddrPort("10.9.0.3:7947")},
+		})
+		if got := revoker.frames[heartbeat.From]; !bytes.Equal(got, want) {
+			t.Errorf("the frame is now\n%x, want\n%x", got, want)
+		}
+	})
 }
