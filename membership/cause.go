@@ -1,5 +1,7 @@
 package membership
 
+import "saru/internal/primary"
+
 // A Cause is the reason why the master has left a director out of a new assignment.
 type Cause uint8
 
@@ -16,12 +18,13 @@ const (
 	ReachesLess
 	IsDegraded
 	WasSlow
+	IsNotPrimary
 	numCauses
 )
 
 var causeText = [numCauses]string{
 	"has no share by the master's view", "has left", "is unreachable", "does not hear the master", "was restarted", "is leaving", "drains",
-	"had to close its share", "reaches fewer ping nodes or voters than others", "is degraded", "was too slow",
+	"had to close its share", "reaches fewer ping nodes or voters than others", "is degraded", "was too slow", "is not the primary",
 }
 
 func (c Cause) String() string { return causeText[min(c, numCauses)%numCauses] }
@@ -61,6 +64,8 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 		return WasRestarted
 	case failedTrackers > 0 && flags&FlagLeave == 0 && state == Ready:
 		return IsDegraded
+	case c.primaryStateOf(s.Node) == primary.Standby && flags&FlagLeave == 0:
+		return IsNotPrimary
 	case flags&(FlagGoing|FlagLeave) != 0:
 		return IsLeaving
 	case state == Draining:

@@ -286,6 +286,7 @@ func (c *Core) takeDueSteps() {
 		c.finishLeaving()
 		return
 	}
+	c.updateWithdrawal()
 	c.assignIfMaster()
 	c.resolveConflicts()
 	c.closeOnLeaseExpiry()

@@ -160,6 +160,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.moreFlags&moreFlagPriority != 0 {
 		hb.priority = r.readPriority()
 	}
+	if hb.Flags&flagPrimary != 0 {
+		hb.primary = r.readPrimary()
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

@@ -62,6 +62,7 @@
 //	single.go                       one director at a time (M7); failback.go delays its return
 //	priority.go                     priorities, and the weights of trackers (M9)
 //	trackers.go                     directors whose trackers fail (M8)
+//	primary.go                      a share that follows a database's primary (M10)
 //	cut.go, cut_majority.go         directors that do not hear each other (M5, M6)
 //	handover.go                     planned moves, with a diagram (S)
 //	localconns.go                   lingering for local connections (S7)

@@ -3,6 +3,7 @@ package membership
 import (
 	"time"
 
+	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -138,6 +139,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	hb.Epoch, hb.Hash = c.currentEpoch()
 	hb.addressless = c.announcedAddresslessShapes()
 	hb.priority = c.ownPriority()
+	hb.primary = c.ownPrimaryReport()
 	lease := c.longestLeaseOfOthers()
 	if lease > c.cfg.Lease {
 		hb.Longer = uint8(min(255, (lease+longerLeaseUnit-1)/longerLeaseUnit))
@@ -201,6 +203,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.isIneligible(), FlagIneligible)
 	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
 	set(c.receivesFrames(), FlagFrames)
+	set(c.primaryStateOf(c.id) != primary.Untracked, flagPrimary)
 	return f
 }
 
@@ -267,7 +270,7 @@ func (h *Heartbeat) announcesChangeFrom(last *Heartbeat) bool {
 	switch {
 	case h.Open != last.Open, h.Want != last.Want, h.Rest != last.Rest:
 		return true
-	case h.State != last.State, h.priority != last.priority:
+	case h.State != last.State, h.priority != last.priority, h.primary.state != last.primary.state:
 		return true
 	case h.Flags&urgent != last.Flags&urgent, h.moreFlags != last.moreFlags:
 		return true

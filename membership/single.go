@@ -101,6 +101,10 @@ func (c *Core) Pin(now time.Duration, to NodeID) {
 // as this node can tell. It would not if another director is fitter. It also reports false if
 // more trackers with a weight fail there than on the owner.
 func (c *Core) WouldFollowPin(to NodeID) bool {
+	if c.primaryStateOf(to).Passes() {
+		// A second primary is no candidate until it is pinned.
+		return true
+	}
 	if c.priorityOf(to).failedWeights > c.priorityOf(c.assignedOwner()).failedWeights {
 		return false
 	}
@@ -140,7 +144,7 @@ func (c *Core) awaitsOperatorChoices() bool {
 // expirePin ends the pin of a director that is no candidate. Otherwise the share would return
 // to that director whenever it recovers, perhaps weeks later.
 func (c *Core) expirePin(cs []candidate) {
-	if !isCandidate(cs, c.operator.pin.Node) {
+	if !isCandidate(cs, c.operator.pin.Node) && !c.hasPinnedPrimaryYetToAnswer() {
 		c.setPin(0)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -74,6 +75,8 @@ type MemberInfo struct {
 	Priority, FailedWeights int
 	// RefusesBuckets is set if the node is leaving, or a tracker has withdrawn it.
 	RefusesBuckets bool
+	// Primary is what the node's tracker for the primary has shown, if the node is heard.
+	Primary primary.State
 	// HasPoorLink is set if the node finds that its own link loses or delays packets.
 	HasPoorLink bool
 	// Resources is a peer's claim on the resources.
@@ -111,7 +114,7 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(),
 		Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
 		FailedTrackers: int(c.countFailedTrackers()), RefusesBuckets: c.refusesBuckets(), HasPoorLink: c.HasPoorLink(),
-		Priority: int(c.priorityOf(c.id).value), FailedWeights: int(c.priorityOf(c.id).failedWeights),
+		Priority: int(c.priorityOf(c.id).value), FailedWeights: int(c.priorityOf(c.id).failedWeights), Primary: c.primaryStateOf(c.id),
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
@@ -151,6 +154,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.FailedWeights = int(c.priorityOf(p.id).failedWeights)
 		m.FailedTrackers = int(p.heartbeat.failedTrackers())
 		m.RefusesBuckets = p.hasFlag(FlagGoing)
+		m.Primary = c.primaryStateOf(p.id)
 		m.HasPoorLink = p.hasPoorLink()
 		m.LAN = p.heartbeat.LAN
 		m.AreFramesMissing = p.areFramesMissing

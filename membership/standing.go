@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"saru/internal/primary"
 )
 
 // When a split heals in mode single, two directors have the share. The one that served the
@@ -93,6 +95,10 @@ func (c *Core) compareStandings(a, b NodeID) int {
 	y, bHasOne := c.standingOf(b)
 	if !aHasOne || !bHasOne {
 		return 0
+	}
+	if c.primaryStateOf(a) == primary.Primary && c.primaryStateOf(b) == primary.Primary {
+		// The later owner was promoted to replace the earlier one.
+		x.ownedSeconds, y.ownedSeconds = y.ownedSeconds, x.ownedSeconds
 	}
 	return x.compare(y)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -18,12 +19,19 @@ const (
 	withdrawalHandoverTime = time.Second
 )
 
-// trackerState holds the last values of SetTrackerResults and SetTrackerWeights.
+// trackerState holds the last values of SetTrackerResults, SetTrackerWeights and SetPrimaryResult.
 type trackerState struct {
 	failedCount uint8
+	// hasClosingFailure is set while a tracker fails that forbids this director to serve.
+	hasClosingFailure bool
+	weights           TrackerWeights
+
+	primaryRule         primary.Rule
+	primaryCheckBeganAt time.Duration
+
+	// isWithdrawn is set while hasClosingFailure or primaryRule forbids this director to serve.
 	isWithdrawn bool
 	withdrawnAt time.Duration
-	weights     TrackerWeights
 }
 
 // SetTrackerResults sets how many of the operator's trackers fail. With any, this director is
@@ -35,13 +43,21 @@ type trackerState struct {
 func (c *Core) SetTrackerResults(now time.Duration, failed int, withdraw bool) {
 	c.beginInput(now)
 	t := &c.health.trackers
-	if withdraw && !t.isWithdrawn {
-		t.withdrawnAt = now
-	}
 	t.failedCount = uint8(min(max(failed, 0), maxFailedTrackers))
-	t.isWithdrawn = withdraw
+	t.hasClosingFailure = withdraw
+	c.updateWithdrawal()
 	c.updateFailback()
 	c.finishInput()
+}
+
+// updateWithdrawal decides whether the trackers let this director serve.
+func (c *Core) updateWithdrawal() {
+	t := &c.health.trackers
+	mustWithdraw := !c.mayServeAsPrimary() || t.hasClosingFailure
+	if mustWithdraw && !t.isWithdrawn {
+		t.withdrawnAt = c.now
+	}
+	t.isWithdrawn = mustWithdraw
 }
 
 // countFailedTrackers returns how many trackers degrade this director. Those with a weight do so
@@ -56,13 +72,13 @@ func (c *Core) countFailedTrackers() uint8 {
 
 // isDegraded reports whether this node announces FlagDegraded.
 func (c *Core) isDegraded() bool {
-	return c.health.degraded.isOn || c.countFailedTrackers() > 0 || c.health.trackers.isWithdrawn
+	return c.health.degraded.isOn || c.countFailedTrackers() > 0 || c.health.trackers.hasClosingFailure
 }
 
 // IsDegradedOnlyByTrackers reports whether this node is degraded for no other reason than
 // trackers that let it serve.
 func (c *Core) IsDegradedOnlyByTrackers() bool {
-	hasOtherReason := c.health.trackers.isWithdrawn || c.health.degraded.isOn || c.isIneligible()
+	hasOtherReason := c.health.trackers.hasClosingFailure || c.health.degraded.isOn || c.isIneligible()
 	return c.State() == Degraded && !hasOtherReason
 }
 

@@ -25,6 +25,7 @@ const (
 	moreFlagsSize      = 2
 	standingSize       = 7
 	prioritySize       = 2
+	primarySize        = 5
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
@@ -158,7 +159,7 @@ const (
 	// FlagLeave means that the sender has closed everything and sends nothing more.
 	FlagLeave = 1 << iota
 	// FlagGoing means that the sender gives its share away, in order to leave or because a
-	// tracker has withdrawn it.
+	// tracker has withdrawn it. A director that is not the primary always sets it.
 	FlagGoing
 	// FlagWitness means that the sender votes and never gets buckets.
 	FlagWitness
@@ -192,6 +193,8 @@ const (
 	// flagSteady means that nothing has changed or been late at the sender for a while, and that it
 	// sends another heartbeat at once if an ack is missing (rule H12).
 	flagSteady
+	// flagPrimary means that Heartbeat.primary follows the fields of the moreFlags.
+	flagPrimary
 )
 
 // The flags of Heartbeat.moreFlags.
@@ -301,6 +304,8 @@ type Heartbeat struct {
 	addressless addresslessShapes
 	// priority is sent only with moreFlagPriority.
 	priority priorityReport
+	// primary is sent only with flagPrimary.
+	primary primaryReport
 }
 
 // Claims returns what the heartbeat claims.
@@ -457,6 +462,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 			b = h.priority.append(b)
 		}
 	}
+	if h.Flags&flagPrimary != 0 {
+		b = h.primary.append(b)
+	}
 	return b
 }
 
@@ -503,6 +511,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 		if h.moreFlags&moreFlagPriority != 0 {
 			size += prioritySize
 		}
+	}
+	if h.Flags&flagPrimary != 0 {
+		size += primarySize
 	}
 	return size
 }
