@@ -183,7 +183,7 @@ func (rs *runningShare) connectToDirectors() {
 
 // connectPrograms creates the parts that run the operator's programs.
 func (rs *runningShare) connectPrograms(leaveCtx context.Context) {
-	rs.trackers = &track.Follower{Trackers: rs.process.trackers, Share: rs.live.Start, Engine: rs.engine, Reports: rs.reports}
+	rs.trackers = &track.Follower{Trackers: rs.process.trackers, Share: rs.live.Start, Engine: rs.engine, Reports: rs.reports, Events: &rs.events}
 	rs.trackers.HoldJoin(leaveCtx)
 	rs.notifier = notify.New(rs.log, &rs.events, rs.live.Start, notifyClusterAdapter{rs, leaveCtx})
 	rs.notifier.CurrentSettings = rs.live.Load

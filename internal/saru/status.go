@@ -114,7 +114,7 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 		ms := api.MemberStatus{
 			Name: m.Name, Addr: snap.AddrByNode[m.Node], Role: m.Role, State: m.State, StateReason: m.Why, Weight: m.Weight,
 			OpenBuckets: m.Open, SinceLastHeardMS: api.Milliseconds(m.Silent), Version: g.Version, ProbeStatus: found[m.Name],
-			MakesNoReports: i > 0 && isGossiped && g.ReportDigest == "", HasPoorLink: m.HasPoorLink,
+			MakesNoReports: i > 0 && isGossiped && g.ReportDigest == "", HasPoorLink: m.HasPoorLink, Primary: m.Primary.String(),
 		}
 		if m.Name == "" {
 			ms.Name = m.Node.String()

@@ -25,7 +25,7 @@ var harmlessKeysByTable = map[string]string{
 	"share.notify": harmlessNotifyKeys,
 	"notify":       harmlessNotifyKeys,
 	"timing":       "profile lease max_lease trust_ping delay reset_delay keep_connections",
-	"track":        "name min_count max_count full_command match file interface connect interval retry_interval timeout rise fall user invert effect weight owner_only shares directors",
+	"track":        "name min_count max_count full_command match file interface connect interval retry_interval timeout rise fall user invert effect weight owner_only primary shares directors",
 
 	"share.override":        "directors addresses interface routes rules failback failback_delay",
 	"share.override.notify": harmlessNotifyKeys,

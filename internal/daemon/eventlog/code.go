@@ -12,6 +12,8 @@ const (
 	CodeDrained     Code = "drained"
 	CodeCannotServe Code = "cannot_serve"
 	CodeDegraded    Code = "degraded"
+	// CodeNotPrimary means that the giver's tracker with primary = true fails.
+	CodeNotPrimary Code = "not_primary"
 	// CodeLeftOut means that the master has given no reason.
 	CodeLeftOut Code = "left_out"
 )

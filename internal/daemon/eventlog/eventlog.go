@@ -94,6 +94,8 @@ const (
 	KindDivisionChange  = "redivide"
 	// KindRestore marks that Subject was restored from a snapshot.
 	KindRestore = "restore"
+	// KindPrimary marks a change of what this director's tracker for the primary has shown.
+	KindPrimary = "primary"
 	// KindRoute marks a change of a director's state in mode routed.
 	KindRoute = "route"
 	// KindCondition marks a change of this node's Condition that leaves its state as it is.

@@ -12,7 +12,7 @@ const (
 	TrackerPending = "pending"
 	TrackerPassing = "passing"
 	TrackerFailing = "failing"
-	// TrackerIdle is a tracker with owner_only that fails on a standby, as it should.
+	// TrackerIdle is a tracker with owner_only or primary that fails on a standby, as it should.
 	TrackerIdle = "idle"
 )
 
@@ -23,6 +23,8 @@ type TrackerStatus struct {
 	Kind   string `json:"kind"`
 	Effect string `json:"effect"`
 	Weight int    `json:"weight,omitempty"`
+	// IsPrimary is track.primary.
+	IsPrimary bool `json:"primary,omitempty"`
 	// ShareIDs is empty if the tracker concerns all shares.
 	ShareIDs []int `json:"shares,omitempty"`
 	// State is the state after rise and fall, and Since is when it began.

@@ -89,6 +89,7 @@ type TrackSection struct {
 	Effect        string          `toml:"effect"`
 	Weight        *int            `toml:"weight"`
 	IsOwnerOnly   bool            `toml:"owner_only"`
+	IsPrimary     bool            `toml:"primary"`
 	ShareIDs      []int           `toml:"shares"`
 	Directors     Directors       `toml:"directors"`
 }
@@ -123,6 +124,8 @@ type Tracker struct {
 	Weight int
 	// IsOwnerOnly means that a failure on a standby is no fault. Its weight counts all the same.
 	IsOwnerOnly bool
+	// IsPrimary means that the tracker normally passes on one director, which alone may have the share.
+	IsPrimary bool
 	// ShareIDs is empty if the tracker concerns all shares.
 	ShareIDs []int
 }
@@ -143,6 +146,11 @@ func (t *Tracker) Weigh(isFailing bool, fileNumber int) (points int, withdraws b
 		return t.Weight, false
 	}
 	return 0, false
+}
+
+// FollowsPrimary reports whether one of the share's trackers has primary = true.
+func (s *Share) FollowsPrimary() bool {
+	return slices.ContainsFunc(s.Trackers, func(t Tracker) bool { return t.IsPrimary })
 }
 
 // validateTrackers validates all sections [[track]], and gives each share of c its own.
@@ -174,6 +182,10 @@ func (c *Config) validateTrackers() error {
 				return config.Invalidf("[[track]] number %d: weight = %d: share %d has no priority to change; set share.priorities in mode single, or remove the key", i+1, t.Weight, s.ID)
 			case t.IsOwnerOnly && !s.Mode.HasSingleOwner():
 				return config.Invalidf("[[track]] number %d: owner_only = true: all directors serve share %d; set share.mode = %q, or remove the key", i+1, s.ID, ModeSingle)
+			case t.IsPrimary && !s.Mode.HasSingleOwner():
+				return config.Invalidf("[[track]] number %d: primary = true: all directors serve share %d; set share.mode = %q, or remove the key", i+1, s.ID, ModeSingle)
+			case t.IsPrimary && s.FollowsPrimary():
+				return config.Invalidf("[[track]] number %d: primary = true: share %d has such a tracker already; remove one, or give each its own shares", i+1, s.ID)
 			default:
 				s.Trackers = append(s.Trackers, t)
 			}
@@ -184,7 +196,7 @@ func (c *Config) validateTrackers() error {
 
 // validate validates the section. Its errors quote no command line, which may hold a secret.
 func (s *TrackSection) validate() (t Tracker, err error) {
-	t = Tracker{User: s.User, Invert: s.Invert, IsOwnerOnly: s.IsOwnerOnly, ShareIDs: s.ShareIDs}
+	t = Tracker{User: s.User, Invert: s.Invert, IsOwnerOnly: s.IsOwnerOnly, IsPrimary: s.IsPrimary, ShareIDs: s.ShareIDs}
 	for _, check := range []func(*Tracker) error{s.validateSubject, s.validateProcess, s.validateTimes, s.validateEffect} {
 		if err := check(&t); err != nil {
 			return t, err
@@ -266,6 +278,13 @@ func (t *Tracker) parseConnect() error {
 
 // validateEffect validates the keys that say what a failure does.
 func (s *TrackSection) validateEffect(t *Tracker) error {
+	if s.IsPrimary {
+		t.Effect = cmp.Or(s.Effect, TrackClose)
+		if t.Effect != TrackClose || s.Weight != nil || s.IsOwnerOnly {
+			return errors.New("primary = true lets only the director serve on which the tracker passes; remove effect, weight and owner_only")
+		}
+		return nil
+	}
 	t.Effect = cmp.Or(s.Effect, TrackDegrade)
 	if s.Weight != nil {
 		t.Weight = *s.Weight
@@ -283,7 +302,7 @@ func (s *TrackSection) validateEffect(t *Tracker) error {
 	case t.Weight != 0 && t.Kind == TrackFile && t.Invert:
 		return errors.New("invert = true: a file's number is multiplied by the weight; change the weight's sign instead")
 	case t.IsOwnerOnly && t.Effect != TrackWarn:
-		return fmt.Errorf("owner_only = true: with effect %q a director would be fit again as soon as it has handed over; set a weight or effect = %q, or use share.probe_ports", t.Effect, TrackWarn)
+		return fmt.Errorf("owner_only = true: with effect %q a director would be fit again as soon as it has handed over; set a weight or effect = %q, use share.probe_ports, or for a database write primary = true instead", t.Effect, TrackWarn)
 	}
 	return nil
 }

@@ -28,6 +28,8 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 		isContradicted := cause.Kind == p.Kind && cause.Level > p.Level
 		isMoreExact := isContradicted || cause.hasSource(fault.SourceServices)
 		return isMoreExact && cause.isAbout(p.About...)
+	case KindClientsUnassigned:
+		return cause.Level == NotServed && (cause.Kind == KindNoPrimary || cause.Kind == KindSecondPrimary)
 	case KindClientsUnanswered:
 		// A problem that fails clients stays, because the summary begins with its effect.
 		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)

@@ -245,7 +245,7 @@ func (s *Share) describeWhoServes(v *Verdict) (text, owner string) {
 	}
 	var standbys []string
 	for _, m := range s.sortMembersByName() {
-		if !m.IsWitness && m.State == stateReady && !m.hasClients() {
+		if !m.IsWitness && m.State == stateReady && !m.hasClients() && !m.isPrimary() {
 			standbys = append(standbys, m.Name)
 		}
 	}

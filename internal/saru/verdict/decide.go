@@ -68,6 +68,8 @@ type Member struct {
 	// ElectionObstacle says why the member is not ready to be elected in a routed share, or is "".
 	ElectionObstacle string
 	Probes           ProbeResult
+	// Primary is the name of the member's primary.State.
+	Primary string
 
 	// Report is nil if the member runs a release that makes none, or if IsReportUnknown.
 	Report          *Report
@@ -124,7 +126,7 @@ func Decide(s *Share) *Verdict {
 		// This director's own fault may be why it hears nobody.
 		first, second = second, first
 	}
-	all := slices.Concat(s.findClientProblems(), first, second, s.findDifferences())
+	all := slices.Concat(s.findPrimaryProblems(), s.findClientProblems(), first, second, s.findDifferences())
 	if s.awaitsFirstHeartbeats(v.Missing) {
 		all = []Problem{{
 			Kind: KindDirectorNotReady, Level: Degraded, Directors: []string{s.Members[0].Name},

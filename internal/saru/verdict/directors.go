@@ -142,6 +142,9 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 		isOutdated := p.IsDegrading && m.hasRecoveredSinceReport()
 		harmsNobody := !m.hasClients() || isOutdated
 		hasJoined := m.Report.State == stateJoining && m.State == stateReady
+		if p.hasSource(fault.SourceListener) && m.Primary != "" {
+			p.Remedy = remedyForStoppedDatabase
+		}
 		switch {
 		case isAnyNodeMissing && slices.Contains(kindsCausedByMissingNode, p.Kind):
 			continue

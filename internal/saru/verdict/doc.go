@@ -29,6 +29,7 @@
 //	decide.go       the verdict on one share, and on all
 //	clients.go      the problems that leave clients unserved, and the summary: "2 of 3 directors serve"
 //	directors.go    the problems of single directors, such as a missing one
+//	primary.go      a share that follows a database's primary, and finds none or several
 //	routes.go       which directors may get packets, in mode routed
 //	hosts.go        other hosts that claim an address, or run with another key
 //	differences.go  compares the directors' daemons, and the settings that reports/settings.go lists

@@ -168,6 +168,8 @@ const (
 	KindSettingsDiffer    = "settings_differ"
 	KindDaemonMissing     = "daemon_missing"
 	KindFrozen            = "frozen"
+	KindNoPrimary         = "no_primary"
+	KindSecondPrimary     = "second_primary"
 	// KindOther is for the faults of a daemon of an earlier release, which are only texts.
 	KindOther = "other"
 )

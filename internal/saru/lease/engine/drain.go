@@ -131,8 +131,11 @@ func isLastToServe(members []membership.MemberInfo, probed map[string]api.ProbeS
 
 // canTakeShare reports whether m may take this node's share.
 func canTakeShare(m membership.MemberInfo) bool {
-	hasJoined := m.State == membership.Ready.String() || m.State == membership.Degraded.String()
-	return m.Heard && m.Role == "director" && hasJoined && !m.RefusesBuckets
+	return m.Heard && m.Role == "director" && hasJoined(m) && !m.RefusesBuckets
+}
+
+func hasJoined(m membership.MemberInfo) bool {
+	return m.State == membership.Ready.String() || m.State == membership.Degraded.String()
 }
 
 // StartDrained makes an engine that does not run yet start without taking a share.

@@ -21,7 +21,7 @@ var (
 		membership.HasLeft: eventlog.CodeStopped, membership.IsLeaving: eventlog.CodeStopped, membership.WasRestarted: eventlog.CodeStopped,
 		membership.HadToClose: eventlog.CodeCannotServe, membership.WasSlow: eventlog.CodeCannotServe,
 		membership.IsDegraded: eventlog.CodeDegraded, membership.ReachesLess: eventlog.CodeDegraded,
-		membership.Drains: eventlog.CodeDrained, membership.Unknown: eventlog.CodeLeftOut,
+		membership.Drains: eventlog.CodeDrained, membership.Unknown: eventlog.CodeLeftOut, membership.IsNotPrimary: eventlog.CodeNotPrimary,
 	}
 )
 

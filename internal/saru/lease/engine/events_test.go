@@ -19,7 +19,8 @@ func TestTypedFieldsOfEventsAgreeWithTheReleasedSentences(t *testing.T) {
 		{Kind: membership.StateChanged, Node: "d1", Motive: membership.Restarted, Why: "restarted"},
 		{Kind: membership.StateChanged, Node: "d1", Motive: membership.ClosesBuckets, Detail: "on request", Why: "closing its buckets: on request"},
 	}
-	for c := membership.Unknown; c == membership.Unknown || c.String() != membership.Unknown.String(); c++ {
+	// The releases that log only sentences know no later cause, and refuse the key that leads to one.
+	for c := membership.Unknown; c <= membership.WasSlow; c++ {
 		events = append(events, membership.Event{Kind: membership.Moved, From: "d1", To: "d2", Motive: membership.LeftOut, Cause: c, Why: "d1 " + c.String()})
 	}
 	for _, e := range events {

@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/config"
+	"saru/internal/primary"
 	"saru/membership"
 )
 
@@ -176,7 +177,9 @@ func findMoveTarget(s *membership.Snapshot, name string) (to membership.MemberIn
 		return to, config.Invalidf("director %q: several have this host name; use one of %s", name, strings.Join(named, ", "))
 	case s.Frozen:
 		return to, errors.New("not moved: planned moves are stopped; run 'saru unfreeze' first")
-	case !canTakeShare(to):
+	case to.Primary == primary.Standby:
+		return to, fmt.Errorf("not moved: %s is not the primary; promote its database, and the virtual IP follows", to.Name)
+	case !canTakeShare(to) && !(to.Primary.Passes() && hasJoined(to)):
 		return to, fmt.Errorf("not moved: %s is %s; it must be ready", to.Name, to.State)
 	}
 	return to, nil

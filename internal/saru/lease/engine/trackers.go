@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/primary"
 	"saru/internal/saru/fault"
 	"saru/membership"
 )
@@ -43,6 +44,21 @@ func continuesFault(f, old fault.Fault) bool {
 // SetTrackerWeights applies the trackers that change the priority.
 func (e *Engine) SetTrackerWeights(ctx context.Context, w membership.TrackerWeights) {
 	e.queueCall(ctx, func(now time.Duration) { e.core.SetTrackerWeights(now, w) })
+}
+
+// SetPrimaryResult applies a result of the tracker that finds the primary, and returns this director's
+// state. passedCheckBeganAt is when the tracker's last check began that passed.
+func (e *Engine) SetPrimaryResult(ctx context.Context, result primary.State, passedCheckBeganAt time.Time) (primary.State, error) {
+	return queryEngine(ctx, e, func(now time.Duration) primary.State {
+		e.core.SetPrimaryResult(now, result, now-time.Since(passedCheckBeganAt))
+		return e.core.Snapshot(now).Members[0].Primary
+	})
+}
+
+// StartAsSecondPrimary makes an engine that does not run yet go on as the second primary that an
+// earlier process was.
+func (e *Engine) StartAsSecondPrimary(ctx context.Context) {
+	e.queueCall(ctx, func(now time.Duration) { e.core.SetPrimaryResult(now, primary.Second, 0) })
 }
 
 // pendingTrackerReason names a tracker whose first result a starting director waits for, or

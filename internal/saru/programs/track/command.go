@@ -26,8 +26,10 @@ func checkCommand(ctx context.Context, t *settings.Tracker, box sandbox) result 
 	switch {
 	case err != nil:
 		r.detail = fmt.Sprintf("%s: %v", name, err)
+		r.isInconclusive = true
 	case ran.ExitStatus == exitNotExecutable || ran.ExitStatus == exitNotFound:
 		r.detail += ": a program is missing or not executable"
+		r.isInconclusive = true
 	}
 	// The output is no guide to whether the sandbox is the cause, since most scripts discard it.
 	if box.isActive {

@@ -24,6 +24,7 @@
 //	state.go      rise and fall; no I/O
 //	shared.go     a failure that the other directors have too
 //	weight.go     what the trackers add to the priority
+//	primary.go    the tracker that finds the primary, and the file that marks a second one
 //	run.go        the interval and the timeout
 //	command.go, process.go, file.go, interface.go, connect.go   the checks
 //	sandbox.go    what systemd's sandbox hides from a check

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/daemon/eventlog"
+	"saru/internal/primary"
 	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict/reports"
@@ -20,6 +22,10 @@ type Follower struct {
 	Share    *settings.Share
 	Engine   *engine.Engine
 	Reports  *reports.Exchange
+	Events   *eventlog.Log
+
+	// primaryState is the state that the engine has last reported.
+	primaryState primary.State
 }
 
 // HoldJoin gives a new engine the trackers' faults before it runs. It then cannot
@@ -28,6 +34,7 @@ func (f *Follower) HoldJoin(ctx context.Context) {
 	if !f.Share.IsWitness {
 		faults, _ := f.Trackers.Faults(f.Share.ID)
 		f.Engine.SetTrackerFaults(ctx, faults)
+		f.restoreSecondPrimary(ctx)
 	}
 }
 
@@ -52,7 +59,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		f.updateSuspectsOfPeers(ctx)
 		trackers.SetOwned(f.Share.ID, f.Engine.AnswersForVIPs())
 		faults, changed := trackers.Faults(f.Share.ID)
-		// The weights come first, because the faults may end the wait of a starting director.
+		// The faults come last, because they may end the wait of a starting director.
+		f.passPrimaryResult(ctx)
 		f.Engine.SetTrackerWeights(ctx, trackers.Weights(f.Share.ID))
 		f.Engine.SetTrackerFaults(ctx, faults)
 		if suspects := trackers.ListSuspects(f.Share.ID); !slices.Equal(suspects, reportedSuspects) {

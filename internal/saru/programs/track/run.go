@@ -58,11 +58,17 @@ func repeatCheck(ctx context.Context, t *settings.Tracker, check check, report f
 	failures := 0
 	for {
 		var r result
+		beganAt := time.Now()
 		r, overdue = checkOnce(ctx, t, check, overdue)
 		if ctx.Err() != nil {
 			return
 		}
+		r.beganAt = beganAt
 		r.passed = r.passed != t.Invert
+		if t.IsPrimary && r.isInconclusive {
+			// With invert, a check that hangs would otherwise make a primary of any director.
+			r.passed = false
+		}
 		report(r)
 		failures++
 		if r.passed {
@@ -92,7 +98,7 @@ func choosePause(t *settings.Tracker, failures int) time.Duration {
 func checkOnce(ctx context.Context, t *settings.Tracker, check check, overdue <-chan result) (r result, stillOverdue <-chan result) {
 	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
 	defer cancel()
-	timedOut := result{detail: fmt.Sprintf("the check timed out after %v", t.Timeout), remedy: "repair what it tracks, or raise its timeout"}
+	timedOut := result{detail: fmt.Sprintf("the check timed out after %v", t.Timeout), remedy: "repair what it tracks, or raise its timeout", isInconclusive: true}
 	if overdue != nil {
 		select {
 		case <-overdue:

@@ -29,7 +29,8 @@ type Set struct {
 	isOwned map[int]bool
 	// suspectsOfPeers has the lists of SetSuspectsOfPeers, by share id.
 	suspectsOfPeers map[int][][]string
-	// changed is closed and replaced whenever the faults, the suspects or the weights change.
+	// changed is closed and replaced whenever the faults, the suspects or the weights change, and at
+	// each result for the primary.
 	changed chan struct{}
 }
 
@@ -62,7 +63,8 @@ func (s *Set) Start() {
 }
 
 // Configure replaces the trackers. A changed tracker keeps the state of the one with its name, so
-// that an edit does not make a failing director fit.
+// that an edit does not make a failing director fit. The results of an ordinary tracker say nothing about
+// the primary, so a change of that key begins anew.
 func (s *Set) Configure(configs []settings.Tracker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +74,7 @@ func (s *Set) Configure(configs []settings.Tracker) {
 		if i := slices.IndexFunc(s.trackers, func(o *tracker) bool { return o.config.Name == config.Name }); i >= 0 {
 			if old := s.trackers[i]; reflect.DeepEqual(old.config, config) {
 				t = old
-			} else {
+			} else if old.config.IsPrimary == config.IsPrimary {
 				t.state = old.state
 				t.isInEffect = old.isInEffect
 				t.state.isLastCurrent = false
@@ -120,7 +122,7 @@ func (s *Set) record(t *tracker, r result) {
 	changed := !t.isRemoved && t.state.record(time.Now(), &t.config, r)
 	isIdle := s.isIdleLocked(t)
 	hasOtherFaults := !slices.Equal(before.faults(&t.config), t.state.faults(&t.config))
-	if hasOtherFaults || before.number != t.state.number || wasSuspect != t.isSuspect() {
+	if hasOtherFaults || before.number != t.state.number || wasSuspect != t.isSuspect() || t.config.IsPrimary {
 		s.announceChangeLocked()
 	}
 	s.mu.Unlock()
@@ -149,11 +151,11 @@ func (s *Set) SetOwned(share int, isOwned bool) {
 	s.isOwned[share] = isOwned
 }
 
-// DependsOnOwner reports whether SetOwned could change the faults, the status or the log.
+// DependsOnOwner reports whether a change of the owner could matter to a tracker.
 func (s *Set) DependsOnOwner() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.trackers, func(t *tracker) bool { return t.config.IsOwnerOnly })
+	return slices.ContainsFunc(s.trackers, func(t *tracker) bool { return t.config.IsOwnerOnly || t.config.IsPrimary })
 }
 
 // failsOnlyForOwner reports whether the tracker fails in a way that is no fault on a standby.
@@ -163,6 +165,9 @@ func (t *tracker) failsOnlyForOwner() bool {
 }
 
 func (s *Set) isIdleLocked(t *tracker) bool {
+	if t.config.IsPrimary {
+		return t.state.showsStandby(&t.config)
+	}
 	for share, isOwned := range s.isOwned {
 		if isOwned && t.config.Concerns(share) {
 			return false

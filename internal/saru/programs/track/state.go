@@ -21,6 +21,9 @@ type result struct {
 	remedy string
 	// obstacle is set if the check could not see its subject, so that passed may be wrong.
 	obstacle obstacle
+	// isInconclusive is set if the check timed out or could not run.
+	isInconclusive bool
+	beganAt        time.Time
 }
 
 // An obstacle keeps a check from seeing its subject.
@@ -46,6 +49,8 @@ type state struct {
 	// passesToClear counts down from Rise after one more failure would have made the tracker fail.
 	// Another director may have seen that failure.
 	passesToClear int
+	// passedCheckBeganAt is when the last check began that passed.
+	passedCheckBeganAt time.Time
 	// last is the last result, and lastFailure the last one that did not pass.
 	last, lastFailure          result
 	passedChecks, failedChecks uint64
@@ -61,6 +66,7 @@ func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bo
 	needed := t.Rise
 	if r.passed {
 		s.passedChecks++
+		s.passedCheckBeganAt = r.beganAt
 		s.passesToClear = max(0, s.passesToClear-1)
 	} else {
 		s.failedChecks++
@@ -87,6 +93,11 @@ func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bo
 	return true
 }
 
+// showsStandby reports whether a tracker with primary = true fails as it should on a standby.
+func (s *state) showsStandby(t *settings.Tracker) bool {
+	return t.IsPrimary && s.phase == phaseFailing && !s.lastFailure.isInconclusive
+}
+
 // faults returns the tracker's faults in this state.
 func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 	f := fault.Fault{Source: fault.SourceTracker, Subject: t.Name}
@@ -97,8 +108,15 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 		f.IsHiddenFromStatus = true
 		all = append(all, f)
 	case phaseFailing:
+		if s.showsStandby(t) {
+			break
+		}
 		f.Harm = fault.HarmLasting
 		switch _, withdraws := s.weigh(t); {
+		case t.IsPrimary:
+			// The engine withdraws the director by Set.PrimaryResult.
+			f.Harm = fault.HarmUnproven
+			f.Impact = "the virtual IP would not follow the primary there"
 		case t.Effect == settings.TrackClose, withdraws:
 			f.Harm = fault.HarmTotal
 			f.Impact = "a director takes no clients"
@@ -121,7 +139,7 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 
 func (s *state) status(t *settings.Tracker) api.TrackerStatus {
 	st := api.TrackerStatus{
-		Name: t.Name, Kind: string(t.Kind), Effect: t.Effect, Weight: t.Weight, ShareIDs: t.ShareIDs, State: api.TrackerPending,
+		Name: t.Name, Kind: string(t.Kind), Effect: t.Effect, Weight: t.Weight, ShareIDs: t.ShareIDs, IsPrimary: t.IsPrimary, State: api.TrackerPending,
 		Since: s.since, Detail: s.last.detail, PassedChecks: s.passedChecks, FailedChecks: s.failedChecks,
 	}
 	switch s.phase {

@@ -338,6 +338,9 @@ func (r *logReader) explainMove(e *Event) *observation {
 	if e.Code == eventlog.CodePinned {
 		return r.add(e, "", causeMove, "move requested")
 	}
+	if e.Code == eventlog.CodeNotPrimary {
+		return r.add(e, "", causeMove, e.Reason)
+	}
 	takesPart := e.FromNode == "" || e.Code == eventlog.CodeTakesPart
 	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) && !takesPart {
 		return o

@@ -43,6 +43,7 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 		all = append(all, verdict.NewSetting("share.prefer", strings.ToLower(fmt.Sprint(s.OwnerPreference.Order))))
 	}
 	if s.ElectsOwner() {
+		all = append(all, verdict.NewSetting("track.primary", fmt.Sprint(s.FollowsPrimary())))
 		// The resources' arguments may differ by machine, and may hold secrets.
 		all = append(all, verdict.NewSetting("the number of notify.resources", fmt.Sprint(len(s.Notify.ResourceScripts))))
 	}
