@@ -71,6 +71,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single or routed (default: single if --from or --full_nat needs it; else that of the present file; flood under NAT; else auto)")
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
+	flags.StringVar(&c.PrimaryCheck, "primary_check", "", "for a database on the directors: the virtual IP goes to the one on which this `command` succeeds")
 	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
 	flags.StringVar(&c.FastPath, "fast_path", "", "let established flows bypass IPVS and the firewall, at this `hook`: tc or xdp (default: off)")
 	flags.Var(&c.Ignore, "ignore", `take the "interface" or the "key" as right, although it seems wrong`)

@@ -139,6 +139,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.chooseLANMode(m, dir)
 	p.noteDirectorsAsRealServers()
 	p.chooseLease()
+	p.addPrimaryTracker()
 	p.offerPageTracker(m)
 	if err := cmp.Or(p.checkFastPathFlag(), p.checkFullNATFlag()); err != nil {
 		return nil, err

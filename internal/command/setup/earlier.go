@@ -51,6 +51,9 @@ func (r *Request) digestInputs(sourceDigests map[string]bool) string {
 	if r.HasFullNAT {
 		inputs = append(inputs, "full_nat")
 	}
+	if r.PrimaryCheck != "" {
+		inputs = append(inputs, "primary_check", r.PrimaryCheck)
+	}
 	inputs = append(inputs, slices.Sorted(maps.Keys(sourceDigests))...)
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(inputs, "\x00"))))
 }
@@ -122,6 +125,11 @@ func (r *Request) listRequestedValues(f Files) map[string]bool {
 	cluster, shares := f.WithInterfaceNames().peekShares()
 	add("name", cluster.Name)
 	add("join", cluster.JoinAddrs)
+	for _, t := range peekConversion(f[saruFileName]).trackers {
+		if t.IsPrimary && r.PrimaryCheck != "" {
+			add("primary_check", t.Command)
+		}
+	}
 	for _, s := range shares {
 		for _, text := range s.Addresses {
 			address, _, _ := strings.Cut(text, " ")

@@ -34,7 +34,7 @@ func (cs *clusterSpec) choosePreferredDirectors() error {
 		switch {
 		case len(cs.PreferredDirectors) > 0:
 			s.preferred = cs.PreferredDirectors
-		case len(others) == 0:
+		case len(others) == 0, cs.PrimaryCheck != "":
 		case slices.Contains(s.preferred, thisDirector):
 			s.preferred[slices.Index(s.preferred, thisDirector)] = own[0]
 		case s.ownRank == rankFirst:

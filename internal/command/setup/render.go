@@ -120,7 +120,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 			t.writeKey("local", settings.LocalOnOwner)
 		}
 	}
-	if cs.isSingle() {
+	if cs.isSingle() && cs.PrimaryCheck == "" {
 		t.writeKey("prefer", s.preferred)
 		t.writeKey("priorities", s.fitPriorities())
 		t.writeKey("failback", !s.noFailback)

@@ -24,6 +24,8 @@ type Request struct {
 	ClusterName, Mode, Target    string
 	// FastPath is share.fast_path, or "".
 	FastPath string
+	// PrimaryCheck is the command of a tracker with primary = true, or "".
+	PrimaryCheck string
 	// HasFullNAT is share.full_nat.
 	HasFullNAT bool
 	// IsRouted stands for the Mode "routed".
@@ -61,11 +63,14 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	if err := r.applyModeFlags(); err != nil {
 		return nil, err
 	}
+	if err := r.applyPrimaryFlag(); err != nil {
+		return nil, err
+	}
 	if err := r.applyInterfaceFlag(m); err != nil {
 		return nil, err
 	}
 	likely := ""
-	if r.ConvertFrom == "" && len(r.VirtualAddrs) == 0 {
+	if r.ConvertFrom == "" && len(r.VirtualAddrs) == 0 && r.PrimaryCheck == "" {
 		likely = m.findExistingConfig()
 		if likely != "" {
 			r.ConvertFrom = d.ask(askFrom, `Configuration to take over, or "none"`, likely)
