@@ -55,12 +55,12 @@ func TestAlarmIsFalseUnlessClientsFail(t *testing.T) {
 }
 
 func TestKindsAreSelectedByTheirBeginnings(t *testing.T) {
-	got, err := ParseKinds("switch,allow-list")
+	got, err := ParseKinds("switch,allow-list", ListKinds())
 	if want := []Kind{SwitchPauses, SwitchRestarts, AllowList}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %v and error %v, want %v", got, err, want)
 	}
-	for _, list := range []string{"", "switch,", "swatch"} {
-		if _, err := ParseKinds(list); err == nil {
+	for _, list := range []string{"", "switch,", "swatch", "overload"} {
+		if _, err := ParseKinds(list, ListKinds()); err == nil {
 			t.Errorf("%q was accepted", list)
 		}
 	}

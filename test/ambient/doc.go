@@ -4,7 +4,7 @@
 //	far client, strangers ── 10.8.0.0/24 ── router ── the lab's LAN ── near client, directors
 //
 // event.go draws an event, and kinds.go says what each kind costs under any program. site.go runs an
-// event by the actions in network.go, directors.go and strangers.go. polls.go finds moves and false alarms.
+// event by the actions in network.go, directors.go, strangers.go and overload.go. polls.go finds moves and false alarms.
 //
 // What must hold:
 //

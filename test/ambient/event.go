@@ -74,6 +74,9 @@ func Draw(r *rand.Rand, kind Kind) Event {
 	case StrangersKnock, StrangersWithoutStandby:
 		e.HasStrangers = true
 	}
+	if kind.Traits().IsOverload {
+		e.Far = Connects
+	}
 	return e
 }
 

@@ -39,6 +39,13 @@ const (
 	ClientBanned            Kind = "client-banned"
 	StrangersKnock          Kind = "strangers-knock"
 	StrangersWithoutStandby Kind = "strangers-without-standby"
+
+	OverloadProxyFull     Kind = "overload-proxy-full"
+	OverloadPeak          Kind = "overload-peak"
+	OverloadConntrackFull Kind = "overload-conntrack-full"
+	OverloadServersSlow   Kind = "overload-servers-slow"
+	OverloadServersHang   Kind = "overload-servers-hang"
+	OverloadServersDie    Kind = "overload-servers-die"
 )
 
 // A Harm says which clients an event itself fails, whatever runs on the directors.
@@ -72,6 +79,8 @@ type Traits struct {
 	NeedsSecondLAN bool
 	// NeedsLocalServers is set if the servers must run on the directors.
 	NeedsLocalServers bool
+	// IsOverload is set if the directors cannot keep up with the clients. Such an event needs Director.SetLoad.
+	IsOverload bool
 
 	// shortest and longest bound the event's length. Both are 0 for the usual bounds.
 	shortest, longest time.Duration
@@ -107,31 +116,43 @@ var allTraits = []Traits{
 	{Kind: ClientBanned, act: (*run).banVisitor},
 	{Kind: StrangersKnock, act: (*run).awaitEnd},
 	{Kind: StrangersWithoutStandby, act: (*run).killStandby, Kills: []Role{Standby}},
+
+	{Kind: OverloadProxyFull, act: loadServers(IsFull), Harm: HarmsAllClients, IsOverload: true},
+	{Kind: OverloadPeak, act: (*run).causePeak, Harm: HarmsAllClients, IsOverload: true, shortest: 30 * time.Second, longest: 45 * time.Second},
+	{Kind: OverloadConntrackFull, act: (*run).fillConntrack, Harm: HarmsAllClients, IsOverload: true},
+	{Kind: OverloadServersSlow, act: loadServers(IsSlow), Harm: HarmsAllClients, IsOverload: true},
+	{Kind: OverloadServersHang, act: loadServers(Hangs), Harm: HarmsAllClients, IsOverload: true},
+	{Kind: OverloadServersDie, act: loadServers(IsDead), Harm: HarmsAllClients, IsOverload: true},
 }
 
-// ListKinds returns all kinds.
-func ListKinds() (kinds []Kind) {
+// ListAllKinds returns all kinds.
+func ListAllKinds() (kinds []Kind) {
 	for _, t := range allTraits {
 		kinds = append(kinds, t.Kind)
 	}
 	return kinds
 }
 
-// ParseKinds reads a list such as "allow-list,router". A word selects the kinds that begin with
-// it, and "all" selects all.
-func ParseKinds(list string) (kinds []Kind, err error) {
+// ListKinds returns the kinds without overload, which only a comparison with another program can judge.
+func ListKinds() []Kind {
+	return slices.DeleteFunc(ListAllKinds(), func(k Kind) bool { return k.Traits().IsOverload })
+}
+
+// ParseKinds reads a list such as "allow-list,router". A word selects the known kinds that begin
+// with it, and "all" selects all of them.
+func ParseKinds(list string, known []Kind) (kinds []Kind, err error) {
 	if list == "all" {
-		return ListKinds(), nil
+		return known, nil
 	}
 	for word := range strings.SplitSeq(list, ",") {
-		matching := slices.DeleteFunc(ListKinds(), func(k Kind) bool { return !strings.HasPrefix(string(k), word) })
+		matching := slices.DeleteFunc(slices.Clone(known), func(k Kind) bool { return !strings.HasPrefix(string(k), word) })
 		if word == "" || len(matching) == 0 {
-			return nil, fmt.Errorf("kind %q: give all, or the beginning of one of %v", word, ListKinds())
+			return nil, fmt.Errorf("kind %q: give all, or the beginning of one of %v", word, known)
 		}
 		kinds = append(kinds, matching...)
 	}
 	return kinds, nil
 }
 
-// Traits returns the traits of one of ListKinds.
-func (k Kind) Traits() Traits { return allTraits[slices.Index(ListKinds(), k)] }
+// Traits returns the traits of one of ListAllKinds.
+func (k Kind) Traits() Traits { return allTraits[slices.Index(ListAllKinds(), k)] }

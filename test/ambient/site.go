@@ -42,6 +42,8 @@ type Director struct {
 	ReloadFirewall func() error
 	// ReloadServer closes the server's listener and opens a new one. The connections stay.
 	ReloadServer func() error
+	// SetLoad changes how the server copes.
+	SetLoad func(Load) error
 }
 
 // A Record is an event that has happened.

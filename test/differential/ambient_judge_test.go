@@ -21,6 +21,8 @@ type ambientCost struct {
 	// longestWait is the most time that an answer on a pool's connection has taken.
 	longestWait time.Duration
 	falseAlarms []ambient.Alarm
+	// hasEndedFlooding means that mode auto has changed to forwarding.
+	hasEndedFlooding bool
 	// unrest says why the site is not yet as it was before the event, or is empty.
 	unrest string
 }
@@ -61,6 +63,9 @@ func (m ambientMeasurement) judge(c ambientCase) (problems []string) {
 	}
 	if len(got.moves) > 0 && len(oracle.moves) == 0 && !c.justifiesMoves() {
 		add("clients moved %d times, and never under keepalived", len(got.moves))
+	}
+	if got.hasEndedFlooding && c.event.Kind.Traits().IsOverload {
+		add("mode auto ended flooding, although the LAN is as it was")
 	}
 	for i, name := range clientNames {
 		lost, lostByOracle := c.countAvoidableLosses(got, i), c.countAvoidableLosses(oracle, i)
@@ -136,7 +141,7 @@ func formatAmbientResults(results []ambientResult) string {
 	text.WriteString("Two numbers are those of keepalived / saru.\n")
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "event\tmode\tevents\tlost requests\tended connections\towner's scripts\tmoves\tfalse alarms\tsaru worse")
-	for _, kind := range ambient.ListKinds() {
+	for _, kind := range ambient.ListAllKinds() {
 		for _, mode := range ambientModes {
 			matching := slices.DeleteFunc(slices.Clone(results), func(r ambientResult) bool { return r.event.Kind != kind || r.mode != mode })
 			if len(matching) > 0 {
@@ -215,6 +220,7 @@ func TestAmbientJudgeAllowsOnlyWhatKeepalivedDoesToo(t *testing.T) {
 		"new clients leave a paused proxy":  {ambient.MachinePauses, "auto", waits, moves, true},
 		"a paused proxy loses a connection": {ambient.MachinePauses, "auto", waits, resets, false},
 		"a paused owner loses the share":    {ambient.MachinePauses, "single", waits, moves, false},
+		"hung servers end flooding":         {ambient.OverloadServersHang, "auto", waits, ambientCost{hasEndedFlooding: true}, false},
 		"an outage without effect":          {ambient.SwitchPauses, "single", nothing, nothing, false},
 	} {
 		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru}

@@ -148,6 +148,7 @@ func (m *ambientMeter) newAmbientSite() *ambient.Site {
 			Resume:         apply(resume),
 			ReloadFirewall: apply(shellEvent("flush the ruleset of", "nft flush ruleset")),
 			ReloadServer:   func() error { return d.server.reload() },
+			SetLoad:        d.setLoad,
 		})
 	}
 	return around
@@ -199,7 +200,7 @@ func askSaru(ctx context.Context, daemon *lab.Process) ambient.Answer {
 		return ambient.Answer{Level: int(api.ClientsUnserved), Reason: err.Error()}
 	}
 	health := status.Health()
-	answer := ambient.Answer{Level: int(health.Level), Reason: health.Reason}
+	answer := ambient.Answer{Level: int(health.Level), Reason: health.Reason, IsForwarding: status.Share.ModeInUse == "forward"}
 	copy(answer.Buckets[:], served)
 	for i, bits := range moving {
 		answer.Buckets[i] &^= bits
@@ -212,6 +213,7 @@ func (m *ambientMeter) readAmbientCost(record ambient.Record) ambientCost {
 	polls := slices.Clone(m.polls)
 	m.mu.Unlock()
 	c := ambientCost{cost: m.readCost(), record: record, moves: ambient.FindMoves(polls)}
+	c.hasEndedFlooding = !polls[0].Answers[ambient.Owner].IsForwarding && slices.ContainsFunc(polls, func(p ambient.Poll) bool { return p.Answers[ambient.Owner].IsForwarding })
 	c.falseAlarms = record.FindFalseAlarms(polls, slices.Concat(c.lost[:]...))
 	for _, conn := range slices.Concat(m.pools[0].listConns(), m.pools[1].listConns()) {
 		c.longestWait = max(c.longestWait, conn.longestWait)

@@ -18,7 +18,7 @@ var (
 	ambientModes = []string{"single", "auto"}
 
 	ambientFirst    = flag.Uint64("ambient.first", 1, "the first seed of the events around a healthy pair")
-	ambientEvents   = flag.Int("ambient.events", len(ambientModes)*len(ambient.ListKinds()), "the number of those events")
+	ambientEvents   = flag.Int("ambient.events", len(ambientModes)*len(ambient.ListAllKinds()), "the number of those events")
 	ambientKinds    = flag.String("ambient.kinds", "all", "take only the seeds of the kinds that begin with these words, separated by commas")
 	ambientList     = flag.String("ambient.list", "", "seeds separated by commas, in place of -ambient.first, -ambient.events and -ambient.kinds")
 	ambientParallel = flag.Int("ambient.parallel", 12, "the number of those events that run side by side")
@@ -38,7 +38,7 @@ func (c ambientCase) String() string {
 
 // chooseAmbientCase derives everything from the seed. Seeds take the modes and the kinds in turn.
 func chooseAmbientCase(seed uint64) ambientCase {
-	kinds := ambient.ListKinds()
+	kinds := ambient.ListAllKinds()
 	modes := uint64(len(ambientModes))
 	kind := kinds[(seed-1)/modes%uint64(len(kinds))]
 	return ambientCase{seed, ambientModes[(seed-1)%modes], ambient.Draw(rand.New(rand.NewPCG(seed, 0)), kind)}
@@ -51,7 +51,7 @@ func listAmbientCases(t *testing.T) (cases []ambientCase) {
 	if len(cases) > 0 {
 		return cases
 	}
-	kinds, err := ambient.ParseKinds(*ambientKinds)
+	kinds, err := ambient.ParseKinds(*ambientKinds, ambient.ListAllKinds())
 	must(t, err)
 	for seed := *ambientFirst; len(cases) < *ambientEvents; seed++ {
 		if c := chooseAmbientCase(seed); slices.Contains(kinds, c.event.Kind) {
@@ -66,7 +66,7 @@ func TestHealthyPairDoesNothing(t *testing.T) {
 	need.Long(t)
 	need.Target(t, "test-ambient")
 	need.Programs(t, "nft")
-	need.KernelOptions(t, "NF_TABLES_ARP", "NF_TABLES_BRIDGE", "NFT_LIMIT")
+	need.KernelOptions(t, "NF_TABLES_ARP", "NF_TABLES_BRIDGE", "NFT_LIMIT", "NFT_CT")
 	program := findSaru(t)
 	if *ambientBin != "" {
 		program = filepath.Join(*ambientBin, "saru")

@@ -98,7 +98,7 @@ func parseFlags() (o options, err error) {
 		return err
 	})
 	flag.Func("kinds", "run only events around the cluster: all, or the kinds that begin with words such as router,allow-list", func(list string) (err error) {
-		o.kinds, err = ambient.ParseKinds(list)
+		o.kinds, err = ambient.ParseKinds(list, ambient.ListKinds())
 		return err
 	})
 	flag.DurationVar(&o.soakDuration, "soak", 0, "run each seed as a soak of this length, in a guest")
