@@ -126,6 +126,7 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 	unlock, err := p.takeLocks(cfg)
 	if err == nil {
 		defer unlock()
+		defer p.releaseSysctls()
 		opened, err = p.openShares(ctx, cfg)
 	}
 	if err != nil {
@@ -185,6 +186,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 	fastpath.RemoveLeftovers(p.Log)
 	opened = map[*share]*runningShare{}
 	for _, sh := range p.shares {
+		sh.allowNonlocalBind(sh.settings())
 		if len(sh.settings().MissingPrerequisites) > 0 {
 			continue
 		}
@@ -198,6 +200,18 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 		p.Log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
 	}
 	return opened, nil
+}
+
+// releaseSysctls restores what share.nonlocal_bind has changed.
+func (p *process) releaseSysctls() {
+	if p.KeepKernelState {
+		return
+	}
+	for _, sh := range p.shares {
+		if err := sh.nonlocalBind.Release(); err != nil {
+			p.Log.Warn("cannot restore a sysctl", "err", err)
+		}
+	}
 }
 
 // addStatus fills in the fields of st that describe the whole process rather than one share.

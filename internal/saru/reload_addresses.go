@@ -160,6 +160,8 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	rs.addresses.isIncomplete = true
 	rs.share.recordHeldAddresses(prefix.Union(rs.share.heldAddresses.Load().VIPs, next.VIPs))
 	if len(added) > 0 {
+		// A reload may add the first address of a family. The reconciler reports a failure.
+		_ = rs.reconciler.WhilePaused(func() error { return rs.share.nonlocalBind.Claim(next) })
 		if err := rs.mode.SetFilteredVIPs(ctx, old, both); err != nil {
 			return err
 		}

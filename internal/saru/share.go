@@ -14,6 +14,7 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fitness/addrloss"
+	"saru/internal/saru/host"
 	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/routedmode"
 	"saru/internal/saru/settings"
@@ -55,6 +56,9 @@ type share struct {
 	// routed is set once a share in mode routed is open.
 	routed atomic.Pointer[routedmode.Mode]
 
+	// nonlocalBind outlasts a restart of the share, during which a server may start.
+	nonlocalBind host.NonlocalBind
+
 	hostNetwork addrloss.HostNetwork
 	// isRestarting is true if the last runningShare has ended only to start anew. Only
 	// the goroutine of run uses it.
@@ -83,6 +87,7 @@ func newShare(p *process, cfg *settings.Config, s *settings.Share) *share {
 	if len(cfg.Shares) > 1 {
 		sh.log = p.Log.With("share", s.ID)
 	}
+	sh.nonlocalBind.Dir = p.host.SysctlClaimsDir
 	sh.acceptedConfig.Store(cfg)
 	sh.startSettings.Store(s)
 	sh.expectListedNodes(s)
@@ -178,6 +183,7 @@ func (sh *share) reopen(ctx context.Context, s *settings.Share, drained bool) (*
 	s.UseKeys(sh.process.keys)
 	sh.startSettings.Store(s)
 	sh.expectListedNodes(s)
+	sh.allowNonlocalBind(s)
 	sh.process.setLogLevel(sh.acceptedConfig.Load().Debug)
 	if err := sh.openControlSocket(); err != nil {
 		return nil, err
@@ -197,6 +203,12 @@ func (sh *share) open(ctx context.Context) (*runningShare, error) {
 		return nil, errors.Join(err, rs.close())
 	}
 	return rs, nil
+}
+
+// allowNonlocalBind applies share.nonlocal_bind to the addresses of s.
+func (sh *share) allowNonlocalBind(s *settings.Share) {
+	// saru serves without the sysctls. The reconciler tries again, and reports a failure.
+	_ = sh.nonlocalBind.Claim(s)
 }
 
 func (sh *share) openControlSocket() (err error) {

@@ -145,6 +145,9 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []repair
 		all = append(all, repair.Object{Object: repair.WatchedCarrier{Device: device, LoadSettings: rs.live.Load}, HarmWhileBroken: fault.HarmUnsafe})
 	}
 	all = append(all, rs.mode.KernelObjects(ctx)...)
+	if s.File.Share.NonlocalBind {
+		all = append(all, repair.Object{Object: &rs.share.nonlocalBind, HarmWhileBroken: fault.HarmUnproven})
+	}
 	for _, p := range rs.heartbeatPaths {
 		if p.IsMulticast {
 			all = append(all, repair.Object{Object: transport.NewMulticastMembership(p, s.BindAddr.Addr()), HarmWhileBroken: fault.HarmUnproven, IsHiddenFromStatus: true})

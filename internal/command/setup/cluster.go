@@ -31,7 +31,8 @@ type clusterSpec struct {
 	// interfacesWithoutMAC cannot be a share.interface.
 	interfacesWithoutMAC []string
 	hasInterface         func(name string) bool
-	// keepsAddrsOffStandbys gives a new cluster local = "owner". For a conversion see isLocalOnOwner.
+	// keepsAddrsOffStandbys gives a new cluster local = "owner", and nonlocal_bind for the standbys' servers.
+	// For a conversion see isLocalOnOwner.
 	keepsAddrsOffStandbys bool
 	// inputsDigest identifies the flags, the answers and the old configuration.
 	inputsDigest string

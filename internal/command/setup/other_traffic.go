@@ -36,7 +36,6 @@ func (cs *clusterSpec) planCallsOfLocalServers(m *Machine, dir string) {
 		cs.addRemarkf(saruFileName, limit+`share.local = "owner" would need a kernel with CONFIG_NF_TABLES_ARP`)
 	default:
 		cs.keepsAddrsOffStandbys = true
-		cs.addRemarkf(saruFileName, "only the owner has the virtual IPs, so a server that binds to one needs the sysctl ip_nonlocal_bind = 1")
 	}
 }
 

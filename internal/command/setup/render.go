@@ -118,6 +118,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeKey("mode", cs.Mode)
 		if cs.keepsAddrsOffStandbys {
 			t.writeKey("local", settings.LocalOnOwner)
+			t.writeKey("nonlocal_bind", true)
 		}
 	}
 	if cs.isSingle() && cs.PrimaryCheck == "" {

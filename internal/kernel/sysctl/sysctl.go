@@ -8,6 +8,7 @@ package sysctl
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
 	"syscall"
@@ -23,6 +24,14 @@ const IPVSConntrack = IPVS + "conntrack"
 // read-only and refuse mounts below it. Lifting that altogether would also open
 // kernel.core_pattern, which names a program that the host runs as root.
 const hostPrefix = "/host"
+
+// NonlocalBindKey returns the key that lets programs bind to an absent address of a's family.
+func NonlocalBindKey(a netip.Addr) string {
+	if a.Is4() {
+		return "net/ipv4/ip_nonlocal_bind"
+	}
+	return "net/ipv6/ip_nonlocal_bind"
+}
 
 // Path returns the file of a key.
 func Path(key string) string { return "/proc/sys/" + key }
@@ -44,6 +53,19 @@ func Read(key string) (string, error) {
 	}
 	whole, err := os.ReadFile(path)
 	return strings.TrimSpace(string(whole)), err
+}
+
+// ReadAll returns the present values of the keys of wanted.
+func ReadAll(wanted map[string]string) (map[string]string, error) {
+	found := map[string]string{}
+	for key := range wanted {
+		value, err := Read(key)
+		if err != nil {
+			return nil, err
+		}
+		found[key] = value
+	}
+	return found, nil
 }
 
 // Value is like Read, but returns "" for a key that cannot be read.

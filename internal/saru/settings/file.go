@@ -82,6 +82,7 @@ type ShareSection struct {
 	Priorities            []int           `toml:"priorities"`
 	FailbackDelay         config.Duration `toml:"failback_delay"`
 	LocalOn               string          `toml:"local"`
+	NonlocalBind          bool            `toml:"nonlocal_bind"`
 	Routes                []string        `toml:"routes"`
 	Rules                 []string        `toml:"rules"`
 	Backend               string          `toml:"backend"`

@@ -53,17 +53,7 @@ func (s *Sysctls) Wanted() desired.State {
 }
 
 // Found implements desired.Object.
-func (s *Sysctls) Found() (desired.State, error) {
-	found := desired.State{}
-	for key := range s.Wanted() {
-		value, err := sysctl.Read(key)
-		if err != nil {
-			return nil, err
-		}
-		found[key] = value
-	}
-	return found, nil
-}
+func (s *Sysctls) Found() (desired.State, error) { return sysctl.ReadAll(s.Wanted()) }
 
 // Restore implements desired.Object.
 func (s *Sysctls) Restore() (err error) {
