@@ -2,6 +2,7 @@ package settings
 
 import (
 	"crypto/sha256"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -36,6 +37,8 @@ type File struct {
 	// ReplacesVRRP is true if keepalived's VRRP or heartbeat is converted too. The remarks then name what that
 	// conversion loses.
 	ReplacesVRRP bool `toml:"-"`
+	// LoneFallbacks has the sorry servers of the services that were left out for lack of real servers.
+	LoneFallbacks []netip.Addr `toml:"-" json:"-"`
 
 	// checkNameByDigest has the names of the added checks by the hash of their content.
 	checkNameByDigest map[[sha256.Size]byte]string

@@ -46,8 +46,10 @@ type clusterSpec struct {
 	// lease is the tolerance for a silent owner, or 0 for the default.
 	lease time.Duration
 	// hadAllDirectorsServing is set if the old program balanced over the directors' own servers, and
-	// dividesByClientAddr if it kept each client with one of them.
-	hadAllDirectorsServing, dividesByClientAddr bool
+	// hadOneActiveServer if one of those had all clients of a service.
+	hadAllDirectorsServing, hadOneActiveServer bool
+	// dividesByClientAddr is set by --sticky, or if the old program kept each client with one director.
+	dividesByClientAddr bool
 }
 
 // A natInsideSpec describes the real servers' side of a share under LVS-NAT: the address that
@@ -96,7 +98,9 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.placeAddedAddrs()
 	p.requestedServices = s.services
 	alerts := listAlerts(s.checkdConfig)
-	p.takeOverLocalServices(ctx, m)
+	peers := p.resolvePeers(ctx, m)
+	p.findServicesOfOneDirector(m, peers)
+	p.takeOverLocalServices(m, peers)
 	p.inspectServiceScripts(m)
 	p.compareServices(p.requestedServices, alerts)
 	p.keepPresentGateway(m, dir)
@@ -117,6 +121,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 		return nil, config.Invalidf("ping node: %w", err)
 	}
 	p.chooseLocalOrIPVSTarget()
+	p.noteOwnAddrAsOnlyServer()
 	p.markSharesWithoutServices()
 	if err := p.proposeModeSingle(m, d, dir); err != nil {
 		return nil, err
@@ -181,6 +186,18 @@ func (cs *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error
 	}
 	slices.SortFunc(cs.directors, netip.Addr.Compare)
 	return nil
+}
+
+// resolvePeers returns the other directors in order, before the shares exist. findDirectors reports
+// wrong peers.
+func (cs *clusterSpec) resolvePeers(ctx context.Context, m *Machine) []netip.Addr {
+	if len(cs.services)+len(cs.partners) == 0 {
+		return nil
+	}
+	hosts, _ := cs.takePortFromPeers()
+	others, _ := resolveHosts(ctx, m, hosts)
+	slices.SortFunc(others, netip.Addr.Compare)
+	return slices.DeleteFunc(others, cs.isOwnAddr)
 }
 
 // takePortFromPeers sets the port, and returns the peers without it.

@@ -224,7 +224,8 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []checks.Re
 	}
 	if !c.Force && !c.DryRun {
 		if earlier, reason := c.findEarlierFiles(ctx, m, p, files); earlier != nil {
-			return earlier, newNotes(reason + "; --force adds today's settings, and --dry_run shows them"), nil
+			notes := newNotes(reason + "; --force adds today's settings, and --dry_run shows them")
+			return earlier, append(notes, p.warnOfEarlierMode(earlier)...), nil
 		}
 	}
 	return files, p.sortedRemarks(), nil

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"context"
 	"net/netip"
 	"slices"
 
@@ -14,7 +13,7 @@ import (
 // Each director may be its own only real server, as is common for databases. There IPVS balances
 // nothing, and the virtual server exists for its check, whose failure stops keepalived. Or the owner
 // may balance over all directors. saru drops such packets, but can divide the clients itself.
-func (cs *clusterSpec) takeOverLocalServices(ctx context.Context, m *Machine) {
+func (cs *clusterSpec) takeOverLocalServices(m *Machine, peers []netip.Addr) {
 	mayBeLocal := cs.Target == "" || cs.Target == targetLocal
 	if len(cs.groups) == 0 || len(cs.services) == 0 || !mayBeLocal || len(cs.Servers) > 0 {
 		return
@@ -25,7 +24,7 @@ func (cs *clusterSpec) takeOverLocalServices(ctx context.Context, m *Machine) {
 	case !slices.ContainsFunc(cs.services, func(s health.Service) bool { return !cs.isLocalService(s) }):
 		cs.Remarkf(at, "the only real server is this director itself, so each director now answers with its own, "+
 			"and hands over while that fails; the virtual server's %s", rest)
-	case !cs.isRouted() && cs.balancesOverDirectors(ctx, m):
+	case !cs.isRouted() && cs.balancesOverDirectors(peers):
 		// With --target local and no --mode, such a file has always given mode single.
 		cs.hadAllDirectorsServing = cs.Target == ""
 		cs.findNeedsOfAddrs("")
@@ -68,9 +67,6 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 			cs.addTaskf(at, "the check of %s tested more than that its port is open, and is not taken; write a [[track]] with a command that tests the same", service.ID.Label())
 		}
 	}
-	if isBalanced && (service.Scheduler == "fo" || service.Scheduler == "ovf") {
-		cs.needSingleOwner(at, "the scheduler of "+service.ID.Label()+" kept the clients on one server", "a client may reach any director")
-	}
 	if isBalanced && (service.Persistent != 0 || service.Scheduler == "sh" || service.Scheduler == "mh") {
 		cs.dividesByClientAddr = true
 	}
@@ -103,12 +99,7 @@ func (cs *clusterSpec) watchServer(g *failoverGroup, service netip.AddrPort, tra
 
 // balancesOverDirectors reports whether each service routes its clients directly to all directors,
 // and to no other server.
-func (cs *clusterSpec) balancesOverDirectors(ctx context.Context, m *Machine) bool {
-	// findDirectors reports wrong peers.
-	hosts, _ := cs.takePortFromPeers()
-	others, _ := resolveHosts(ctx, m, hosts)
-	others = slices.DeleteFunc(others, cs.isOwnAddr)
-	slices.SortFunc(others, netip.Addr.Compare)
+func (cs *clusterSpec) balancesOverDirectors(peers []netip.Addr) bool {
 	for _, s := range cs.services {
 		var remote []netip.Addr
 		for _, server := range s.Servers {
@@ -120,7 +111,7 @@ func (cs *clusterSpec) balancesOverDirectors(ctx context.Context, m *Machine) bo
 			}
 		}
 		slices.SortFunc(remote, netip.Addr.Compare)
-		if !cs.canBeProbed(s) || len(s.Servers) != len(remote)+1 || !slices.Equal(remote, others) {
+		if !cs.canBeProbed(s) || len(s.Servers) != len(remote)+1 || !slices.Equal(remote, peers) {
 			return false
 		}
 	}

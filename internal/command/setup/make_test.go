@@ -48,6 +48,7 @@ func newMachine(d fakeDisk) *Machine {
 		addresses:     []interfaceAddr{{p("10.9.0.100/32"), "eth0"}, {p("10.9.0.2/24"), "eth0"}, {p("192.168.6.2/24"), "eth1"}, {p("192.168.6.1/24"), "eth1"}},
 		readIPVSTable: func() ([]*checks.Service, error) { return nil, nil },
 		hasInterface:  func(name string) bool { return strings.HasPrefix(name, "eth") },
+		findSource:    func(netip.Addr) netip.Addr { return netip.Addr{} },
 		findProgram: func(name string) programFile {
 			text, isScript := d[name]
 			isBinary := strings.HasPrefix(name, "/bin/") && !strings.HasSuffix(name, "\r") || name == "pidof"

@@ -24,15 +24,15 @@ func (cs *clusterSpec) chooseMode() {
 		first := cs.singleOwnerNeeds[0]
 		cs.Mode = settings.ModeSingle.String()
 		addRemark := cs.Detailf
-		if cs.hadAllDirectorsServing {
-			// The standbys' servers had clients before.
+		if cs.hadAllDirectorsServing || len(cs.groups) == 0 {
+			// The standbys' servers had clients before, or the source shows no standby.
 			addRemark = cs.Remarkf
 		}
 		addRemark(first.at, "the mode is single, one director at a time, because %s", first.reason)
 		return
 	}
 	if len(cs.groups) > 0 && cs.Mode == "" {
-		cs.Remarkf(cs.groups[0].at, "all directors now serve at once, so none is preferred; for one at a time, use --mode single")
+		cs.Remarkf(cs.groups[0].at, "all directors now serve at once, so none is preferred; for one at a time, as a database on the directors needs, use --mode single")
 	}
 	for _, need := range cs.singleOwnerNeeds {
 		cs.Remarkf(need.at, "in mode %s %s; to keep that as it was, use --mode single", cs.Mode, need.loss)
@@ -136,9 +136,9 @@ func (cs *clusterSpec) findSingleOwnerNeeds() {
 	}
 	hasServices := len(cs.services) > 0 && cs.Target != targetLocal
 	// With --target ipvs another program fills IPVS, so there are real servers.
-	if !hasServices && !cs.hadAllDirectorsServing && (cs.Target == "" || cs.Target == targetLocal) {
+	if !hasServices && !cs.hadAllDirectorsServing && !cs.hadOneActiveServer && (cs.Target == "" || cs.Target == targetLocal) {
 		cs.needSingleOwner(cs.groups[0].at, "there are no real servers, so the directors answer clients themselves",
-			"the programs of all directors get clients at once, and no packets are routed through a virtual IP")
+			lossOfOneActiveServer+", and no packets are routed through a virtual IP")
 	}
 	gateway := cs.NATGateway
 	// A guess must not choose the mode. Only the line of the released guides for heartbeat relies on one.
@@ -180,10 +180,7 @@ func (cs *clusterSpec) findNeedsOfServices(gateway string) {
 	for _, service := range cs.services {
 		for _, server := range service.Servers {
 			if a := server.Addr.Addr(); cs.isOwnAddr(a) {
-				cs.needSingleOwner(cs.groups[0].at, "this director is its own real server, "+a.String(), "the directors, which are real servers too, all get clients")
-				if len(service.Servers) == 1 {
-					cs.addTaskf(cs.groups[0].at, "all directors get this director, %v, as the only real server of %s; if each had itself, run init again with --target local --force", a, service.ID.Label())
-				}
+				cs.needOneActiveServer(cs.groups[0].at, "this director is its own real server, "+a.String())
 			}
 		}
 	}
@@ -201,7 +198,7 @@ func (cs *clusterSpec) findNeedsOfAddrs(gateway string) {
 			}
 			if !hasMarks && !cs.hasService(v.Addr) {
 				cs.needSingleOwner(v.at, v.String()+" has no virtual service, so it is a gateway or leads to the director's own programs",
-					"an address without a virtual service is no gateway, and may lead to any director")
+					"an address without a virtual service is no gateway, and may lead to any director, so two databases there would both take writes")
 			}
 			if cs.lacksRouteTo(v) {
 				cs.needSingleOwner(v.at, "only the owner of "+v.String()+" has a route to its network", "a virtual IP brings no route")

@@ -21,6 +21,9 @@ func (r *reader) readService(n *statement) {
 	reals := r.realServersOf(n)
 	if len(reals) == 0 {
 		r.Remarkf(n.at, "a virtual_server without real servers is left out, as in keepalived")
+		if sorry, err := netip.ParseAddr(n.lastChild("sorry_server").arg(0)); err == nil {
+			r.file.LoneFallbacks = append(r.file.LoneFallbacks, sorry)
+		}
 		return
 	}
 	s := &settings.Service{
