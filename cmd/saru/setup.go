@@ -73,6 +73,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
 	flags.StringVar(&c.PrimaryCheck, "primary_check", "", "for a database on the directors: the virtual IP goes to the one on which this `command` succeeds")
 	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
+	flags.BoolVar(&c.IsSticky, "sticky", false, "keep each client address on one director, as a proxy's rate limits and TLS sessions need (default: divide connections by the client's port)")
 	flags.StringVar(&c.FastPath, "fast_path", "", "let established flows bypass IPVS and the firewall, at this `hook`: tc or xdp (default: off)")
 	flags.Var(&c.Ignore, "ignore", `take the "interface" or the "key" as right, although it seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations; check and write nothing")

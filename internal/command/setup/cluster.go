@@ -144,6 +144,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.noteDirectorsOffLAN()
 	p.chooseLANMode(m, dir)
 	p.noteDirectorsAsRealServers()
+	p.planDivisionOfClients()
 	p.chooseLease()
 	p.addPrimaryTracker()
 	p.offerPageTracker(m)

@@ -54,6 +54,9 @@ func (r *Request) digestInputs(sourceDigests map[string]bool) string {
 	if r.PrimaryCheck != "" {
 		inputs = append(inputs, "primary_check", r.PrimaryCheck)
 	}
+	if r.IsSticky {
+		inputs = append(inputs, "sticky")
+	}
 	inputs = append(inputs, slices.Sorted(maps.Keys(sourceDigests))...)
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(inputs, "\x00"))))
 }
@@ -153,6 +156,9 @@ func (r *Request) listRequestedValues(f Files) map[string]bool {
 		}
 		if len(r.PreferredDirectors) > 0 {
 			add("prefer", s.PreferredOwners)
+		}
+		if r.IsSticky {
+			add("sense", s.HashedField)
 		}
 		add("fast_path", s.FastPath)
 		add("full_nat", s.FullNAT)

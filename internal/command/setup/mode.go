@@ -40,10 +40,10 @@ func (cs *clusterSpec) chooseMode() {
 }
 
 // proposeModeSingle asks an operator who has answered that there are no real servers. A line of
-// flags is never asked, and neither is a director whose file has another mode.
+// flags is never asked, and neither is a director whose file has another mode. --sticky is an answer.
 func (cs *clusterSpec) proposeModeSingle(m *Machine, d *Dialog, dir string) error {
 	single := settings.ModeSingle.String()
-	if cs.Mode != "" || cs.Target != targetLocal || !d.hasAsked(askServers) {
+	if cs.Mode != "" || cs.IsSticky || cs.Target != targetLocal || !d.hasAsked(askServers) {
 		return nil
 	}
 	if present, isPresent := readPresentMode(m, dir); isPresent && present != single {

@@ -28,6 +28,8 @@ type Request struct {
 	PrimaryCheck string
 	// HasFullNAT is share.full_nat.
 	HasFullNAT bool
+	// IsSticky divides the clients by their addresses alone.
+	IsSticky bool
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
 
