@@ -2,6 +2,7 @@
 
 # Minimal Debian roots, below .cache. The -lvs one has the programs that saru replaces, -bird has BIRD, and -nft has nft.
 root-bookworm-lvs: IN_ROOT = keepalived heartbeat ldirectord net-tools
+root-bookworm-proxy: IN_ROOT = haproxy openssl keepalived
 root-bookworm-bird: IN_ROOT = bird2
 root-bookworm-nft root-trixie-nft: IN_ROOT = nftables
 root-bookworm-ansible: IN_ROOT = ansible-core python3-apt needrestart
@@ -48,7 +49,7 @@ packages-for-tests: build root-bookworm root-trixie
 
 # The Debian package, uncompressed because an emulated director unpacks it.
 .PHONY: package-for-guides
-package-for-guides: root-bookworm root-bookworm-lvs root-bookworm-bird
+package-for-guides: root-bookworm root-bookworm-lvs root-bookworm-proxy root-bookworm-bird
 	rm -f out/test-guides/*.deb
 	$(MAKE) deb DIST=out/test-guides LEVEL=0
 

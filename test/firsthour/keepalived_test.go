@@ -10,28 +10,6 @@ import (
 	"saru/test/need"
 )
 
-// The guide's check needs only a process of that name.
-const startProxy = "systemd-run --unit haproxy /usr/local/bin/haproxy infinity"
-
-// newProxyPair boots two directors with their own web servers. They need no IPVS, and so no emulator.
-func newProxyPair(t *testing.T) *site {
-	need.Long(t)
-	need.Root(t)
-	need.RealTime(t, "the clients' waits")
-	need.Prepared(t, "layers-for-guides")
-	need.Target(t, "test-guides")
-	s := newSiteOnAnyKernel(t, keepalivedGuide)
-	s.addHost("client", "10.9.0.11")
-	for i, name := range []string{"d1", "d2"} {
-		s.addHost(name, fmt.Sprint("10.9.0.", i+2))
-		s.startWebServer(name)
-	}
-	sh(t, s.home, `cp "$1" .`, repoPath(t, "test/firsthour/testdata/native.sh"))
-	s.bootHosts(rootWithPackage(t, "bookworm-lvs"), "./native.sh", "d1", "d2")
-	s.runOnPair("cp /bin/sleep /usr/local/bin/haproxy; " + startProxy)
-	return s
-}
-
 const (
 	addRoutesAndRule = `/virtual_router_id/a virtual_routes {\n10.77.0.0/24 via 10.9.0.11\n10.78.0.0/24 dev eth0 table 7\n}\nvirtual_rules {\nfrom 10.79.0.0/24 table 7\n}`
 	// countOwnersEntries counts those, and the address.
@@ -48,7 +26,7 @@ func TestChangeoverOfAddressesLeavesNothingOfKeepalived(t *testing.T) {
 	s.mustRun("d1", "systemctl stop haproxy")
 	s.awaitConnsTo(vip, "d2")
 	s.repeatUntil("d1", countOwnersEntries, "<0>")
-	s.mustRun("d1", startProxy)
+	s.mustRun("d1", "systemctl start haproxy")
 	c.conns = s.awaitConnsTo(vip, "d1")
 	c.goBack()
 }

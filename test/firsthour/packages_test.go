@@ -176,7 +176,7 @@ func TestPackageInstallsInDirectorsRoots(t *testing.T) {
 	need.Prepared(t, "package-for-guides")
 	need.Target(t, "test-guides")
 	packageDirs := map[string]string{}
-	for _, root := range []string{"bookworm", "bookworm-lvs", "bookworm-bird"} {
+	for _, root := range []string{"bookworm", "bookworm-lvs", "bookworm-proxy", "bookworm-bird"} {
 		packageDirs[root] = repoPath(t, "out/test-guides")
 	}
 	for _, r := range packagedReleases {

@@ -27,7 +27,7 @@ var testedSections = map[string][]string{
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance", "At a failure"},
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/keys.md":             {"Changing the key"},
-	"docs/guide-keepalived.md": {"A new pair", "At a failure", "An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
+	"docs/guide-keepalived.md": {"A new pair", "At a failure", "An active/active pair", "An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
 	"docs/guide-heartbeat.md":  {"A new pair", "At a failure", "From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
 	"docs/guide-nat.md":        {"Full NAT", "NAT", "At a failure"},
 	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "At a failure", "Clouds"},

@@ -7,16 +7,6 @@ import (
 
 const heartbeatGuide = "docs/guide-heartbeat.md"
 
-func TestGuideForNewProxyPairFailsOverAndBack(t *testing.T) {
-	s := newProxyPair(t)
-	s.runSections("A new pair")
-	s.awaitConnsTo(vip, "d1")
-	s.runSections("At a failure")
-	s.awaitConnsTo(vip, "d2")
-	s.mustRun("d1", startProxy)
-	s.awaitConnsTo(vip, "d1")
-}
-
 // newDatabasePair has a stand-in for PostgreSQL: an open port, and a psql that leaves a file behind.
 func newDatabasePair(t *testing.T) *site {
 	s := newProxyPair(t)
