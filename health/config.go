@@ -165,6 +165,10 @@ type Service struct {
 	SlowStart time.Duration
 	// ByLoad scales each server's weight by the load that the server reports (Load.Percent).
 	ByLoad bool
+
+	// HasOnePrimary is true if the checks normally pass on exactly one server. Only the server in
+	// State.Primaries then gets clients. It excludes FailOpen and Hysteresis.
+	HasOnePrimary bool `json:",omitzero"`
 }
 
 // Scale returns the factor by which configured weights are multiplied in IPVS. It is 100 if

@@ -14,7 +14,8 @@
 //   - A server that is drained or forced down has weight 0, even if the service fails open
 //     or the server is its fallback.
 //   - Every configured service is in every table. No LVS-NAT server is Absent: saru divides
-//     the answers by these servers' ports.
+//     the answers by these servers' ports. The exception is a service with one primary, which
+//     has at most one server in the table.
 //   - A row of weight 0 is meant to get no new clients. Where weight 0 does not achieve that
 //     in IPVS, checkd deletes the server even if the row is not Absent.
 //   - Load and slow start never take a server below a tenth of its weight.

@@ -25,6 +25,7 @@ type LoneVerdicts map[TargetCheckID]uint64
 // out of use within GuardWindow, and a server with more than half of the weight stays in use
 // that long. They remove the last server only if the service then uses its fallback. The limit
 // does not apply while a service fails open, because it then uses all its servers anyway.
+// Nor does it apply to a service with one primary, whose clients a failed server would harm.
 func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entry {
 	strict, spared := s.Entry(st, now), s.failuresStillInUse(st, lone, now)
 	if len(spared) == 0 || slices.ContainsFunc(strict.Rows, func(r Row) bool { return r.Reason == FailedOpen }) {
@@ -66,7 +67,7 @@ type unconfirmedFailure struct {
 // failuresStillInUse schedules the removal of the servers that only one director found down,
 // within the limit of GuardWindow. It returns the servers that stay in use at the given time.
 func (s *Service) failuresStillInUse(st *State, lone LoneVerdicts, now time.Time) []unconfirmedFailure {
-	if len(lone) == 0 {
+	if len(lone) == 0 || s.HasOnePrimary {
 		return nil
 	}
 	var suspects []unconfirmedFailure

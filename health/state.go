@@ -43,12 +43,18 @@ type State struct {
 	// the map.
 	Readmitted map[Member]time.Time
 
+	// Primaries has the server that may have the clients of each service with HasOnePrimary.
+	// SecondPrimaries has the servers that are refused although they pass.
+	Primaries       map[ServiceID]netip.AddrPort
+	SecondPrimaries map[ServiceID][]netip.AddrPort
+
 	// hasAssumedStatus is true if Assume made this state. The entry of Forced that matches all
 	// servers is then no command of the operator.
 	hasAssumedStatus bool
 }
 
-// Assume returns a state in which every server has the given status.
+// Assume returns a state in which every server has the given status. A service with one
+// primary uses its first server that is up.
 func Assume(status Status) *State {
 	return &State{Forced: map[Selector]Status{{}: status}, hasAssumedStatus: true}
 }

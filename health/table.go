@@ -17,6 +17,8 @@ type Entry struct {
 	Quorate bool
 	// Rows is sorted by address, and has each address once.
 	Rows []Row
+	// HasOnePrimary is that of the Service. A server that leaves the table loses its connections.
+	HasOnePrimary bool `json:",omitzero"`
 }
 
 // Row returns the row of a server.
@@ -79,17 +81,22 @@ func (c *Config) Table(st *State, now time.Time) Table {
 
 // Entry returns the service's part of the table, which depends on no other service.
 func (s *Service) Entry(st *State, now time.Time) Entry {
-	e := Entry{Virtual: s.Virtual, Rows: make([]Row, len(s.Servers), len(s.Servers)+1)}
+	e := Entry{Virtual: s.Virtual, Rows: make([]Row, len(s.Servers), len(s.Servers)+1), HasOnePrimary: s.HasOnePrimary}
+	for i := range s.Servers {
+		e.Rows[i] = s.computeRow(&s.Servers[i], st, now)
+	}
+	if s.HasOnePrimary {
+		s.keepOnlyPrimary(e.Rows, st)
+	}
 	var usable int64
 	// hasUnchecked is true if a server may yet turn out to work.
 	hasUnchecked := false
-	for i := range s.Servers {
-		row := s.computeRow(&s.Servers[i], st, now)
+	for i := range e.Rows {
+		row := &e.Rows[i]
 		if row.Weight > 0 {
 			usable += int64(s.Servers[i].Weight)
 		}
 		hasUnchecked = hasUnchecked || row.Reason == Unchecked
-		e.Rows[i] = row
 	}
 	e.Quorate = usable >= s.weightNeededForQuorum(st.Quorate[s.ID])
 	s.disableUnneededBackups(e.Rows, max(int64(s.Quorum), 1))
@@ -195,7 +202,7 @@ func (e *Entry) addFallbackRow(fallback Real, inUse bool) {
 	if !inUse {
 		row.Weight = 0
 		row.Reason = Standby
-		row.Absent = fallback.Forward != NAT
+		row.Absent = fallback.Forward != NAT || e.HasOnePrimary
 	}
 	i, isServer := e.findRow(row.Addr)
 	switch {

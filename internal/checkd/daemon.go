@@ -120,7 +120,8 @@ func runOnce(ctx context.Context, log *slog.Logger, o Options) error {
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
 		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.checkScheduler,
-		SavedOrders: d.state.get().Orders, SavedAgentFlags: d.state.get().AgentFlags, CountConns: d.countConnsForPeer,
+		SavedOrders: d.state.get().Orders, SavedAgentFlags: d.state.get().AgentFlags, SavedChoices: d.state.get().Choices,
+		CountConns: d.countConnsForPeer,
 	})
 	if err != nil {
 		return err

@@ -28,6 +28,7 @@
 //	alert    cluster  loader    mail and programs; sockets and lock of the core; file formats
 //	settings          writer    checkd.toml, validated; the table into IPVS
 //	cluster/core  names  api    votes and shared records; DNS; JSON and text of the socket
+//	choice                      which server has the clients of a service with one primary
 //	health/checker              exported: runs the checks
 //	health                      exported: the table from verdicts
 //
@@ -42,7 +43,7 @@
 //	state.go        what a run leaves for the next
 //	incomplete.go   keeps a half-written file from changing the table
 //	routes.go       the control socket; selection.go resolves its arguments
-//	status.go       "checkd status"; metrics.go, orders.go and shortages.go add to it
+//	status.go       "checkd status"; metrics.go, orders.go, primary.go and shortages.go add to it
 //	summary.go      what saru learns of the services and the daemon
 //	explain.go      "checkd explain"; results.go and pathcheck.go add to it
 //	events.go       "checkd events"

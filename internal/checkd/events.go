@@ -51,7 +51,10 @@ func (e *eventLogger) logVerdict(v cluster.VerdictEvent) {
 		Text: fmt.Sprintf("%s is %v by check %s", settings.FormatServer(v.TargetCheck.Target), v.Status, v.TargetCheck.Check.Name),
 	}
 	if v.Status == health.Down {
-		level, event.Text = slog.LevelWarn, event.Text+": "+v.Cause
+		event.Text += ": " + v.Cause
+	}
+	if v.Status == health.Down && !v.MayFailNormally {
+		level = slog.LevelWarn
 	}
 	e.add(level, event)
 }
@@ -62,7 +65,13 @@ func (e *eventLogger) logEntryChange(old, next *health.Entry) {
 	for _, row := range next.Rows {
 		before, _ := old.Row(row.Addr)
 		checked = checked && before.Reason != health.Unchecked
-		if before.Reason != row.Reason && (isReasonWorthLogging(before.Reason) || isReasonWorthLogging(row.Reason)) {
+		switch {
+		case before.Reason == row.Reason:
+		case row.Reason == health.SecondPrimary:
+			e.warn(eventKindService, "%s: %v is %s", next.ID.Label(), row.Addr, row.Reason)
+		case next.HasOnePrimary && row.Reason == health.Healthy:
+			e.info(eventKindService, "%s: %v is the primary", next.ID.Label(), row.Addr)
+		case isReasonWorthLogging(before.Reason) || isReasonWorthLogging(row.Reason):
 			e.info(eventKindService, "%s: %v has weight %d: %s", next.ID.Label(), row.Addr, row.Weight, row.Reason)
 		}
 	}

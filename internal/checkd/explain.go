@@ -43,6 +43,7 @@ var serverStateByWeightReason = map[health.Reason]string{
 	health.Failed: api.ServerDown, health.FailedOpen: api.ServerDown, health.Spared: api.ServerDown, health.Withdrawn: api.ServerDown,
 	health.Unchecked: api.ServerUnchecked, health.Adopted: api.ServerUnchecked,
 	health.FallenBack: api.ServerFallback, health.Standby: api.ServerFallback,
+	health.NotPrimary: api.ServerStandby, health.SecondPrimary: api.ServerStandby,
 	health.Drained: api.ServerDrained,
 }
 

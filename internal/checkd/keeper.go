@@ -3,6 +3,7 @@ package checkd
 import (
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -181,6 +182,9 @@ func (k *tableKeeper) writeChangesLocked() {
 	}
 	if flags := k.node.AgentFlags(); !maps.Equal(flags, k.state.get().AgentFlags) {
 		k.state.update(func(s *savedState) { s.AgentFlags = flags })
+	}
+	if choices := k.node.Choices(); !reflect.DeepEqual(choices, k.state.get().Choices) {
+		k.state.update(func(s *savedState) { s.Choices = choices })
 	}
 	k.afterWrite()
 }

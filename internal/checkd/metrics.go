@@ -25,7 +25,10 @@ func (d *daemon) collectMetrics(s *metrics.Sink) error {
 	s.Gauge("peers", "Other directors whose checkd answers.", float64(len(st.Peers)))
 	s.Gauge("checks", "Distinct health checks in the configuration.", float64(t.Checks))
 	s.Gauge("checks_here", "Health checks that this director runs.", float64(t.ChecksRunHere))
-	for state, n := range map[string]int{api.ServerUp: t.ServersUp, api.ServerDown: t.ServersDown, api.ServerDrained: t.ServersDrained, api.ServerUnchecked: t.ServersUnchecked} {
+	for state, n := range map[string]int{
+		api.ServerUp: t.ServersUp, api.ServerDown: t.ServersDown, api.ServerDrained: t.ServersDrained,
+		api.ServerUnchecked: t.ServersUnchecked, api.ServerStandby: t.ServersStandby,
+	} {
 		s.Gauge("servers", "Real servers, counted once for each of their services.", float64(n), "state", state)
 	}
 	counters := func(name, help, label string, values map[string]uint64) {

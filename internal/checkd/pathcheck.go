@@ -46,7 +46,7 @@ func (d *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.Ta
 }
 
 // isPathCheckProblem reports whether a server needs the remedy of a path check. A drained server
-// does only if it takes clients away from the directors.
+// or a standby does only if it takes clients away from the directors.
 func isPathCheckProblem(r *api.Server) bool {
 	return r.RemedyCommands != nil && (r.State == api.ServerDown || clientpath.Fault(r.StateCause).DivertsClients())
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,8 +18,8 @@ import (
 )
 
 // RunChecksOnce runs each check once and prints the results, for "checkd check --probe". It
-// fails if any check does. It also tries the path to the servers that have no path check, but
-// only warns of what it finds there.
+// fails if any check does, except on the standbys of one primary. It also tries the path to the
+// servers that have no path check, but only warns of what it finds there.
 func RunChecksOnce(ctx context.Context, out io.Writer, s *settings.Settings) error {
 	checks := slices.Concat(s.Probes, missingPathChecks(&s.Config))
 	results := make([]checker.Result, len(checks))
@@ -34,19 +35,64 @@ func RunChecksOnce(ctx context.Context, out io.Writer, s *settings.Settings) err
 		return err
 	}
 	failed := 0
+	outcomes := map[health.TargetCheckID]checker.Outcome{}
+	mustPass := listChecksThatMustPass(&s.Config)
 	for _, r := range results[:len(s.Probes)] {
 		fmt.Fprintf(out, "check          %s of %s, %v: %s\n",
 			r.Probe.Check.Name, describeTarget(r.Probe), r.Duration.Round(time.Millisecond/10), cmp.Or(r.Cause, "passed"))
 		printRemedy(out, &r)
-		if r.Outcome != checker.Passed {
+		outcomes[r.Probe.ID] = r.Outcome
+		mayBeStandby := r.Outcome == checker.Failed && !mustPass[r.Probe.ID]
+		if r.Outcome != checker.Passed && !mayBeStandby {
 			failed++
 		}
 	}
+	primaryErr := printPrimaries(out, &s.Config, outcomes)
 	printExtraPathCheckResults(out, results[len(s.Probes):])
 	if failed > 0 {
 		return fmt.Errorf("%d of %d checks did not pass", failed, len(s.Probes))
 	}
-	return nil
+	return primaryErr
+}
+
+// listChecksThatMustPass returns all checks but those that a standby normally fails.
+func listChecksThatMustPass(c *health.Config) map[health.TargetCheckID]bool {
+	mustPass := map[health.TargetCheckID]bool{}
+	for _, service := range c.Services {
+		for _, server := range service.Servers {
+			for _, p := range server.Probes {
+				if !service.HasOnePrimary || isPathCheck(p) {
+					mustPass[p.ID] = true
+				}
+			}
+		}
+	}
+	return mustPass
+}
+
+// printPrimaries names the servers that pass in each service with one primary. It returns an error
+// for the first service in which that is not exactly one.
+func printPrimaries(out io.Writer, c *health.Config, outcomes map[health.TargetCheckID]checker.Outcome) (err error) {
+	fails := func(p *health.TargetCheck) bool { return outcomes[p.ID] != checker.Passed }
+	for _, service := range c.Services {
+		if !service.HasOnePrimary {
+			continue
+		}
+		var primaries, standbys []string
+		for _, server := range service.Servers {
+			if slices.ContainsFunc(server.Probes, fails) {
+				standbys = append(standbys, settings.FormatServer(server.Addr))
+			} else {
+				primaries = append(primaries, settings.FormatServer(server.Addr))
+			}
+		}
+		list := func(servers []string) string { return cmp.Or(strings.Join(servers, ", "), "none") }
+		fmt.Fprintf(out, "primary        of %s: %s; standbys: %s\n", service.ID.Label(), list(primaries), list(standbys))
+		if len(primaries) != 1 && err == nil {
+			err = fmt.Errorf("%s has %d primaries; make sure that there is exactly one, and that the check passes only there", service.ID.Label(), len(primaries))
+		}
+	}
+	return err
 }
 
 // missingPathChecks returns a path check for each server that could have one, and has none.

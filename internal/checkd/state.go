@@ -31,6 +31,8 @@ type savedState struct {
 
 	// AgentFlags has the down and drain flags that agents on the real servers have set.
 	AgentFlags cluster.AgentFlags `json:"words,omitempty"`
+	// Choices has the primary of each service with primary = true, and the servers that are barred.
+	Choices []cluster.SavedChoice `json:"primaries,omitempty"`
 	// EndpointsByDNSName has the last endpoints of each name with resolve=.
 	EndpointsByDNSName map[string][]string `json:"names,omitempty"`
 	// IncompleteDigest is the digest of the configuration in use if its file may be incomplete,

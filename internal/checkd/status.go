@@ -100,6 +100,9 @@ func (d *daemon) status(withServices bool) *api.Status {
 	for _, s := range snap.services {
 		v := e.describeService(&s)
 		paths.add(&v)
+		if p := d.findPrimaryProblem(&s.wantedEntry); p != nil {
+			st.Problems = append(st.Problems, p.String())
+		}
 		st.Totals.Add(&v)
 		if withServices {
 			st.Services = append(st.Services, v)

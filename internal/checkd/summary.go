@@ -70,7 +70,7 @@ func (d *daemon) summarize(request api.SummaryRequest) *api.Summary {
 		s.HasPeerWithOtherConfig = s.HasPeerWithOtherConfig || p.HasOtherConfig
 	}
 
-	servers := serverTally{describer: serviceDescriber{daemon: d}, isUpByAddr: map[netip.Addr]bool{}}
+	servers := serverTally{describer: serviceDescriber{daemon: d}, stateByAddr: map[netip.Addr]string{}}
 	var unshared []*serviceSnapshot
 	for i := range snap.services {
 		if service := &snap.services[i]; isServiceOfAddrs(service.ID, request.Addresses) {
@@ -95,6 +95,8 @@ func (t *serverTally) addUnsharedServices(s *api.Summary, services []*serviceSna
 		ids[i] = service.ID
 		if t.selectSampleIfFailing(s, service) != nil {
 			s.DownUnsharedServices.Add(service.ID.Label)
+		} else if p := t.describer.findPrimaryProblem(&service.wantedEntry); p != nil && !p.FailsClients {
+			s.AddPrimaryProblem(*p)
 		}
 	}
 	if others.WantsUnknown {
@@ -121,8 +123,8 @@ func isServiceOfAddrs(id health.ServiceID, addrs []netip.Prefix) bool {
 type serverTally struct {
 	describer                    serviceDescriber
 	down, drained, misconfigured []netip.Addr
-	// isUpByAddr has each server, and whether it is up in all its services.
-	isUpByAddr map[netip.Addr]bool
+	// stateByAddr has each server's worst state in any service. Up counts as worse than standby.
+	stateByAddr map[netip.Addr]string
 	// firstMisconfigured is the lowest address in misconfigured, and firstCause is its cause.
 	firstMisconfigured netip.Addr
 	firstCause         string
@@ -137,6 +139,12 @@ type serverTally struct {
 func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapshot) {
 	if s.KernelError == "" && service.kernelError != "" {
 		s.KernelError = formatKernelError(service.ID, service.kernelError)
+	}
+	if p := t.describer.findPrimaryProblem(&service.wantedEntry); p != nil {
+		s.AddPrimaryProblem(*p)
+		if p.FailsClients {
+			return
+		}
 	}
 	if sample := t.selectSampleIfFailing(s, service); sample != nil {
 		sample.Add(service.ID.Label)
@@ -201,9 +209,10 @@ func (t *serverTally) addService(service *serviceSnapshot) {
 	for i := range service.wantedEntry.Rows {
 		row := &service.wantedEntry.Rows[i]
 		addr, state := row.Addr.Addr(), cmp.Or(serverStateByWeightReason[row.Reason], api.ServerUp)
-		if state != api.ServerFallback && state != api.ServerLeaving {
-			wasUp, isKnown := t.isUpByAddr[addr]
-			t.isUpByAddr[addr] = state == api.ServerUp && (wasUp || !isKnown)
+		switch was := t.stateByAddr[addr]; {
+		case state == api.ServerFallback:
+		case was == "", was == api.ServerStandby, was == api.ServerUp && state != api.ServerStandby:
+			t.stateByAddr[addr] = state
 		}
 		switch {
 		case row.Status == health.Down && t.addIfMisconfigured(service, row, state):
@@ -240,10 +249,13 @@ func (t *serverTally) fillSummary(s *api.Summary) {
 	s.DownServers = api.SampleAddrs(t.down)
 	s.DrainedServers = api.SampleAddrs(t.drained)
 	s.MisconfiguredServers = api.SampleAddrs(t.misconfigured)
-	s.PathCheckCause, s.ServerCount = t.firstCause, len(t.isUpByAddr)
-	for _, isUp := range t.isUpByAddr {
-		if isUp {
+	s.PathCheckCause, s.ServerCount = t.firstCause, len(t.stateByAddr)
+	for _, state := range t.stateByAddr {
+		switch state {
+		case api.ServerUp:
 			s.UpServerCount++
+		case api.ServerStandby:
+			s.StandbyServerCount++
 		}
 	}
 }

@@ -98,7 +98,7 @@ func (t *subjectTracker) observeTable(table health.Table, now time.Time) {
 				status = row.Status
 			}
 			t.setStatus(health.Member{Service: e.ID, Server: row.Addr}, status, row.Reason, now)
-			anyUp = anyUp || status == health.Up
+			anyUp = anyUp || status == health.Up && row.Reason != health.NotPrimary
 			unchecked = unchecked || row.Reason == health.Unchecked || row.Reason == health.Adopted
 		}
 		if e.Quorate && anyUp {
@@ -127,7 +127,10 @@ func alertStatusForReason(r health.Reason) health.Status {
 	// server's.
 	case health.Healthy, health.Starting, health.Loaded, health.NoQuorum, health.Missed:
 		return health.Up
-	case health.Failed, health.FailedOpen, health.Spared, health.Withdrawn:
+	// A standby is as it should be, which also ends the outage of a former or second primary.
+	case health.NotPrimary:
+		return health.Up
+	case health.Failed, health.FailedOpen, health.Spared, health.Withdrawn, health.SecondPrimary:
 		return health.Down
 	}
 	return health.Unknown

@@ -28,6 +28,12 @@ func (a *alert) summary() string {
 	if a.countInOutage > 1 {
 		still = "still "
 	}
+	switch a.reason {
+	case health.NotPrimary:
+		return what + " is a standby"
+	case health.SecondPrimary:
+		return fmt.Sprintf("%s is %sa second primary", what, still)
+	}
 	return fmt.Sprintf("%s is %s%v", what, still, a.status)
 }
 

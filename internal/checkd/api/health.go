@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"saru/internal/base/printable"
@@ -38,6 +39,9 @@ func JudgeHealth(s *Summary, problems []string) (h Health) {
 	add(NotServed, s.ReachesNoServer, "this director reaches no real server")
 	addSample(NotServed, "no real server is up for", s.EmptyServices)
 	addSample(NotServed, "no real server accepts connections for", s.FailedServices)
+	for _, p := range s.PrimaryProblems {
+		add(NotServed, p.FailsClients, p.String())
+	}
 	addSample(Degraded, "all real servers fail their checks, but stay in use, for", s.SuspectServices)
 	addSample(Degraded, "the fallback server has the clients of", s.FallbackServices)
 	addSample(Degraded, "down:", s.DownServers)
@@ -45,10 +49,10 @@ func JudgeHealth(s *Summary, problems []string) (h Health) {
 	addSample(Degraded, "drained:", s.DrainedServers)
 	addSample(Degraded, "only other directors reach", s.MissedServers)
 	for _, problem := range printable.Abbreviate(problems) {
-		add(Degraded, true, problem)
+		add(Degraded, !slices.Contains(h.Reasons, problem), problem)
 	}
 	add(Degraded, s.IsStarting, "checkd has not finished its start")
-	add(Healthy, !s.IsStarting, fmt.Sprintf("%d of %d real servers are up", s.UpServerCount, s.ServerCount))
+	add(Healthy, !s.IsStarting, fmt.Sprintf("%d of %d real servers are up%s", s.UpServerCount, s.ServerCount, formatStandbys(s.StandbyServerCount)))
 	return h
 }
 

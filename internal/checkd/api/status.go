@@ -87,6 +87,7 @@ type Totals struct {
 	ServersDown      int `json:"servers_down"`
 	ServersDrained   int `json:"servers_drained"`
 	ServersUnchecked int `json:"servers_unchecked"`
+	ServersStandby   int `json:"servers_standby,omitempty"`
 	Checks           int `json:"checks"`
 	// ChecksRunHere counts the checks that this director runs.
 	ChecksRunHere int `json:"checks_here"`
@@ -98,7 +99,10 @@ func (t *Totals) Add(s *Service) {
 	if !s.Up {
 		t.ServicesDown++
 	}
-	counts := map[string]*int{ServerUp: &t.ServersUp, ServerDown: &t.ServersDown, ServerDrained: &t.ServersDrained, ServerUnchecked: &t.ServersUnchecked}
+	counts := map[string]*int{
+		ServerUp: &t.ServersUp, ServerDown: &t.ServersDown, ServerDrained: &t.ServersDrained,
+		ServerUnchecked: &t.ServersUnchecked, ServerStandby: &t.ServersStandby,
+	}
 	for _, r := range s.Servers {
 		if count := counts[r.State]; count != nil {
 			*count++
@@ -142,6 +146,8 @@ const (
 	ServerDown      = "down"
 	ServerDrained   = "drained"
 	ServerUnchecked = "unchecked"
+	// A ServerStandby server is not the one that has the clients of a service with one primary.
+	ServerStandby = "standby"
 	// A ServerFallback server is in use if it has a weight.
 	ServerFallback = "fallback"
 	// A ServerLeaving server is no longer configured, and finishes its connections.

@@ -50,11 +50,17 @@ type Summary struct {
 	// interface. Both need SummaryRequest.Others.
 	DownUnsharedServices Sample `json:"down_unshared_services,omitzero"`
 	UnknownAddrs         Sample `json:"unknown_addresses,omitzero"`
+	// PrimaryProblems has the first few services that should have one primary, and have none or
+	// several. Those that fail clients come first, and are in none of the share's samples above.
+	PrimaryProblems []PrimaryProblem `json:"primary_problems,omitempty"`
 
 	// ServerCount counts the addresses of the real servers, without fallbacks. UpServerCount
 	// counts those that are up in all their services.
 	ServerCount   int `json:"servers"`
 	UpServerCount int `json:"servers_up"`
+	// StandbyServerCount counts those that are a standby in all their services. A standby in only
+	// some of them counts by its state in the others.
+	StandbyServerCount int `json:"servers_standby,omitempty"`
 	// DownServers, DrainedServers and MisconfiguredServers name each address once. The last are
 	// those that fail the path check. PathCheckCause explains the first of them.
 	DownServers          Sample `json:"down_servers,omitzero"`
@@ -91,6 +97,28 @@ type Summary struct {
 	SilentPeers Sample `json:"silent_peers,omitzero"`
 	// HasPeerWithOtherConfig is true if the directors' configurations differ.
 	HasPeerWithOtherConfig bool `json:"other_config,omitempty"`
+}
+
+// A PrimaryProblem describes a service that should have one primary, and has none or several.
+type PrimaryProblem struct {
+	Service string `json:"service"`
+	Message string `json:"message"`
+	Remedy  string `json:"remedy"`
+	// FailsClients is true if no primary has the clients.
+	FailsClients bool `json:"fails_clients,omitempty"`
+}
+
+// String returns the problem as Status.Problems has it.
+func (p *PrimaryProblem) String() string { return p.Service + ": " + p.Message + "; " + p.Remedy }
+
+// AddPrimaryProblem adds a problem, unless it is less urgent than a few others.
+func (s *Summary) AddPrimaryProblem(p PrimaryProblem) {
+	at := slices.IndexFunc(s.PrimaryProblems, func(other PrimaryProblem) bool { return p.FailsClients && !other.FailsClients })
+	if at < 0 {
+		at = len(s.PrimaryProblems)
+	}
+	all := slices.Insert(s.PrimaryProblems, at, p)
+	s.PrimaryProblems = all[:min(len(all), maxSampleSize)]
 }
 
 // A Sample counts things, and names the first few.

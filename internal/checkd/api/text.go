@@ -32,8 +32,15 @@ func formatTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 // Summary returns the totals as one line.
 func (t *Totals) Summary() string {
-	return fmt.Sprintf("%d of %d services up; real servers: %d up, %d down, %d drained, %d unchecked",
-		t.Services-t.ServicesDown, t.Services, t.ServersUp, t.ServersDown, t.ServersDrained, t.ServersUnchecked)
+	return fmt.Sprintf("%d of %d services up; real servers: %d up%s, %d down, %d drained, %d unchecked",
+		t.Services-t.ServicesDown, t.Services, t.ServersUp, formatStandbys(t.ServersStandby), t.ServersDown, t.ServersDrained, t.ServersUnchecked)
+}
+
+func formatStandbys(count int) string {
+	if count == 0 {
+		return ""
+	}
+	return ", " + printable.Count(count, "standby", "standbys")
 }
 
 // Print writes the status as text.

@@ -19,6 +19,7 @@ type (
 	Status        = core.Status
 	CheckStatus   = core.CheckStatus
 	AgentFlags    = core.AgentFlags
+	SavedChoice   = core.SavedChoice
 	ConnCount     = core.ConnCount
 	PeerConnCount = core.PeerConnCount
 	LeavingServer = core.LeavingServer
@@ -54,6 +55,10 @@ func (n *Node) Orders() []Order { return withCore(n, (*core.Core).Orders) }
 // AgentFlags returns the down and drain flags that agents on the real servers have set. The
 // daemon saves them, and passes them in Options.SavedAgentFlags after a restart.
 func (n *Node) AgentFlags() AgentFlags { return withCore(n, (*core.Core).AgentFlags) }
+
+// Choices returns the primary of each service that has one. The daemon saves them, and passes them
+// in Options.SavedChoices after a restart.
+func (n *Node) Choices() []SavedChoice { return withCore(n, (*core.Core).Choices) }
 
 // OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now.
 func (n *Node) OrdersInForce() []Order { return withCore(n, (*core.Core).OrdersInForce) }

@@ -32,9 +32,10 @@ type Options struct {
 	Settings settings.Cluster
 	Version  string
 	Checker  Checker
-	// SavedOrders and SavedAgentFlags are those that the previous run saved.
+	// SavedOrders, SavedAgentFlags and SavedChoices are those that the previous run saved.
 	SavedOrders     []Order
 	SavedAgentFlags AgentFlags
+	SavedChoices    []SavedChoice
 
 	// CountConns returns the selected servers' connections on this director, for a peer that
 	// waits for the end of a drain. It may call the Node.
@@ -90,6 +91,7 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	n.core = core.New(self, time.Now())
 	n.core.RestoreOrders(o.SavedOrders)
 	n.core.RestoreAgentFlags(o.SavedAgentFlags)
+	n.core.RestoreChoices(o.SavedChoices, time.Now())
 	n.applySettings(at)
 	return n, nil
 }

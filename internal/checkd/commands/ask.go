@@ -77,7 +77,10 @@ For maintenance use 'checkd drain', which lets connections finish.`,
 		makeServerCommand(&cobra.Command{
 			Use: "up", Short: "Count a real server as healthy",
 			Long: `Count a real server as healthy on all directors, whatever its checks say, until
-'checkd undrain'. Use it while a check is wrong.`,
+'checkd undrain'. Use it while a check is wrong.
+
+In a service with primary = true, this makes the server the primary. After
+'checkd undrain' it keeps the clients for as long as its check passes.`,
 			Example: `  checkd force up 10.9.0.21`,
 		}, d.newPostAction("/force/up")),
 		makeServerCommand(&cobra.Command{

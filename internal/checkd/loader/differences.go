@@ -13,7 +13,7 @@ func RemarkOnGeneralRules(f *settings.File, services []health.Service, at settin
 	if slices.ContainsFunc(services, hasChecks) {
 		report.Remarkf(at, "a lone director takes out at most half of a service in %v, and a failed last server only if there is a fallback", health.GuardWindow)
 	}
-	const remedy = `for a database, set persistent = "1s" to cut them off`
+	const remedy = "for a database with one primary, set primary = true to cut them off"
 	if slices.ContainsFunc(services, keepsFailedNATServer) {
 		report.Remarkf(at, "under NAT, open connections now stay on a failed server; %s", remedy)
 	}

@@ -11,10 +11,18 @@ import (
 const (
 	service = "[[service]]|listen = '10.0.0.1:80'|"
 	check   = "[check.c]|connect = {}|"
+	primary = check + service + "primary = true|check = 'c'|"
 	virtual = "virtual=10.0.0.1:80|\t"
 	block   = "virtual_server 10.0.0.1 80 {|real_server 10.0.0.2 80 {|"
 	watch   = "watch 10.0.0.2|service s|"
 )
+
+func TestMisspeltCheckOfAPrimaryIsTheOnlyError(t *testing.T) {
+	_, err := load(FormatTOML, strings.ReplaceAll(service+"primary = true|check = 'x'|servers = '10.0.0.2'", "|", "\n"))
+	if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), `unknown check "x"`) {
+		t.Error(err)
+	}
+}
 
 func TestErrorsNameLineAndCause(t *testing.T) {
 	for _, tc := range [][2]string{
@@ -42,6 +50,18 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{service + "fallback = '10.0.0.2-3'", "f:3: fallback"},
 		{service + "check = 'web'", `f:3: unknown check "web"`},
 		{service + "scheduler = 'mh'|slow_start = '9s'", "f:4: slow_start does not work"},
+		{primary + "servers = '10.0.0.2-3'|fail_open = true", "f:8: fail_open = true would send"},
+		{primary + "servers = '10.0.0.2-3'|quorum = 2", "f:8: a service with primary = true uses only one server; remove quorum"},
+		{primary + "servers = '10.0.0.2-3'|hysteresis = 1", "f:8: a service with primary = true uses only one server; remove hysteresis"},
+		{primary + "servers = '10.0.0.2-3'|slow_start = '9s'", "f:8: with primary = true, a new primary gets all clients at once"},
+		{primary + "servers = '10.0.0.2-3'|quiesce = true", "f:8: with primary = true, quiesce"},
+		{primary + "servers = '10.0.0.2-3 quiesce=true'", "with primary = true, quiesce"},
+		{primary + "servers = '10.0.0.2-3'|fallback = '10.0.0.3'", "f:8: with primary = true, a fallback among the servers"},
+		{primary + "servers = '10.0.0.2-18'", "f:7: a service with primary = true has 17 servers"},
+		{primary + "servers = 'db.example.com resolve=all'", "f:7: primary = true does not work with resolve="},
+		{primary + "servers = ['10.0.0.2', '10.0.0.3 check=none']", "f:5: primary = true needs a check"},
+		{primary + "servers = '10.0.0.2-3 check=c,a'|[check.a]|agent = {}|port = 9", "remove the check that reports a load"},
+		{primary + "servers = '10.0.0.2-3 check=h'|[check.h]|http = {}|connects = 2", "remove connects"},
 		{service + "one_packet = true", "f:3: one_packet needs UDP"},
 		{service + "netmask = '33'", "f:3: netmask"},
 		{service + "persistent = 300", "f:3: service.persistent = 300 has no unit"},

@@ -130,7 +130,7 @@ func describeChanges(have *writer.Service, want *health.Entry) (all []string) {
 			add("forwards to %v by %v, not %v", server.Addr, row.Forward, server.Forward)
 		case row.Tunnel != server.Tunnel || row.Upper != server.Upper || row.Lower != server.Lower:
 			add("gives %v another tunnel or other thresholds", server.Addr)
-		case row.Weight != server.Weight && server.Weight > 0 && row.Reason != health.Standby:
+		case row.Weight != server.Weight && server.Weight > 0 && row.Reason != health.Standby && row.Reason != health.NotPrimary:
 			add("gives %v weight %d, not %d", server.Addr, row.Weight, server.Weight)
 		}
 	}
@@ -172,7 +172,9 @@ func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []st
 				isDeletedAtFailure := r.Removable() || s.Scheduler == "dh" || wouldKeepClients
 				return len(r.Probes) > 0 && h.applies(s, isDeletedAtFailure)
 			}
-			if s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || !slices.ContainsFunc(s.Servers, applies) {
+			// In these services checkd itself ends the connections of a failed server.
+			endsConnections := s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || s.HasOnePrimary
+			if endsConnections || !slices.ContainsFunc(s.Servers, applies) {
 				continue
 			}
 			if isOff(h.sysctl) {

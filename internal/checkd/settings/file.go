@@ -152,6 +152,7 @@ type Service struct {
 	ForwardingMethod   string           `toml:"forward,omitempty"`
 	CheckNames         StringList       `toml:"check,omitempty"`
 	CheckPort          uint16           `toml:"port,omitempty"`
+	HasOnePrimary      bool             `toml:"primary,omitempty"`
 	Quiesce            *bool            `toml:"quiesce,omitempty"`
 	FailOpen           *bool            `toml:"fail_open,omitempty"`
 	Quorum             uint32           `toml:"quorum,omitempty"`

@@ -39,11 +39,14 @@ func (b *builder) addServices(f *Service) {
 			return
 		}
 		s := health.Service{
-			Virtual: b.buildVirtual(f, id), Name: f.Name,
-			FailOpen: valueOr(f.FailOpen, true), Quorum: cmp.Or(f.Quorum, 1), Hysteresis: f.Hysteresis,
+			Virtual: b.buildVirtual(f, id), Name: f.Name, HasOnePrimary: f.HasOnePrimary,
+			FailOpen: valueOr(f.FailOpen, !f.HasOnePrimary), Quorum: cmp.Or(f.Quorum, 1), Hysteresis: f.Hysteresis,
 		}
 		s.Servers, s.Fallback = b.buildServers(f, id)
 		b.setLoadWeightingAndSlowStart(f, &s)
+		if s.HasOnePrimary {
+			b.validateOnePrimary(f, &s)
+		}
 		b.result.Services = append(b.result.Services, s)
 	}
 	for _, a := range f.Alerts {

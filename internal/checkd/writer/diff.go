@@ -110,9 +110,9 @@ type serviceEdit struct {
 	// changes that delete a server only to add it again all come before it.
 	firstDeletionIndex            int
 	reordersServers, hasDeletions bool
-	// deletesServerWithFlows is true if a deleted server may have flows, which must get another
-	// server.
-	deletesServerWithFlows bool
+	// mustDropEntries is true if a deleted server may have flows, which must get another server, or
+	// is a former primary, whose connections must not resume if it returns.
+	mustDropEntries bool
 
 	rules              serviceRules
 	mayReorder         bool
@@ -123,7 +123,7 @@ type serviceEdit struct {
 // diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
 func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *serviceEdit {
 	e := &serviceEdit{
-		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
+		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, want.HasOnePrimary, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
 		// The first slot is reserved for the change of the service itself. That change is
 		// computed last, but may have to be applied first.
 		changes:          append(changes, ipvs.Change{}),
@@ -131,6 +131,9 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 	}
 	for i := range have.Servers {
 		e.lastInsertionOrder = max(e.lastInsertionOrder, have.Servers[i].insertionOrder)
+	}
+	if want.HasOnePrimary {
+		e.closeFormerPrimaries(&have, want)
 	}
 	e.addAndUpdateServers(&have, want, c.now)
 	e.resetRoutes(c.now)
@@ -143,7 +146,7 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 			e.keepLeavingServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
-			e.deletesServerWithFlows = e.deletesServerWithFlows || e.rules.mayHaveFlows() && s.flows != noFlows
+			e.mustDropEntries = e.mustDropEntries || want.HasOnePrimary || e.rules.mayHaveFlows() && s.flows != noFlows
 		}
 	}
 	e.addServersLeavingOnPeers(&have, want, c)
@@ -160,6 +163,17 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 
 func (e *serviceEdit) addChange(op ipvs.Op, r health.Real) {
 	e.changes = append(e.changes, ipvs.Change{Op: op, Service: e.service, Dest: toDest(r)})
+}
+
+// closeFormerPrimaries takes the weight from the servers that are about to be deleted, so that new
+// clients never have two servers.
+func (e *serviceEdit) closeFormerPrimaries(have *Service, want *health.Entry) {
+	for _, s := range have.Servers {
+		if row, listed := want.Row(s.Addr); s.Weight > 0 && (!listed || row.Absent) {
+			s.Weight = 0
+			e.addChange(ipvs.SetDest, s.Real)
+		}
+	}
 }
 
 // addAndUpdateServers adds and updates the servers that belong in the kernel. Weights fall last.

@@ -20,6 +20,7 @@
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers. It also
 //     sets a server again for some minutes after a change to direct routing (see method.go).
 //   - Within a service, weights rise before others fall, so it is never empty by accident.
+//     With one primary it is the other way round, and a server that must go loses its connections.
 //   - A working server that must go keeps its connections for up to MaxLeavingTime, where weight 0
 //     keeps new clients away and refuses none. Connections on other directors count too.
 //   - A change that the kernel refuses holds up no other.

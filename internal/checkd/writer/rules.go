@@ -15,6 +15,8 @@ type serviceRules struct {
 	expiresTemplates bool
 	// isNewService is true if the kernel lacks the service.
 	isNewService bool
+	// hasOnePrimary is true if a server that must go has to lose its connections at once.
+	hasOnePrimary bool
 
 	// deletedForFlows has the failed servers that were deleted because they had UDP or SCTP
 	// flows. They must not be added again with weight 0.
@@ -84,6 +86,9 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 // which each director deletes it. An operator who has set the flag sh-fallback accepts that
 // for as long as the server has connections.
 func (r serviceRules) mayFinishConnections(s *Server, row *health.Row) bool {
+	if r.hasOnePrimary {
+		return false
+	}
 	why := row.Reason
 	// A backup leaves whenever a primary returns, so no operator can drain it first. Unlike the
 	// fallback, which has no verdict, it serves the clients that stay with it.
@@ -117,7 +122,7 @@ func PreviewKernelEntry(want *health.Entry) health.Entry {
 		}
 	}
 	next := diff(nil, have, want, diffConditions{now: time.Now()}).resultingService
-	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, Rows: make([]health.Row, len(want.Rows))}
+	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, HasOnePrimary: want.HasOnePrimary, Rows: make([]health.Row, len(want.Rows))}
 	for i, row := range want.Rows {
 		_, held := next.Server(row.Addr)
 		row.Real, row.Absent = serviceRules{Virtual: &want.Virtual}.serverForKernel(&row), !held

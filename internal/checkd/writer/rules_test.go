@@ -222,3 +222,41 @@ func TestServersAreReorderedOnlyIfTheyKeepTheirConnections(t *testing.T) {
 	h.readOnly = false
 	set(stateWithFailed(), true, nil)
 }
+
+// A weightWatcher fails the test if two servers have a weight after any single change.
+type weightWatcher struct {
+	*modelHost
+	t *testing.T
+}
+
+func (w weightWatcher) Apply(changes []ipvs.Change) (map[int]error, error) {
+	for _, c := range changes {
+		refused, _ := w.modelHost.Apply([]ipvs.Change{c})
+		must(w.t, refused[0])
+		dests, _ := w.Dests(c.Service)
+		if dests = slices.DeleteFunc(dests, func(d ipvs.Dest) bool { return d.Weight == 0 }); len(dests) > 1 {
+			w.t.Errorf("two servers get clients: %v", dests)
+		}
+	}
+	return map[int]error{}, nil
+}
+
+func TestFormerPrimaryLosesItsConnectionsAtOnce(t *testing.T) {
+	for _, keys := range []string{"", "forward='nat'", "persistent='1m'", "scheduler='mh'"} {
+		h := newModelHost()
+		w := New(weightWatcher{h, t})
+		// The first server fails, then the second, then the first replaces the fallback and is removed.
+		for i, step := range []struct {
+			servers string
+			failed  []int
+		}{{"1-2", []int{2}}, {"1-2", []int{1}}, {"1-2", []int{1, 2}}, {"1-2", []int{2}}, {"2", nil}} {
+			want := entryInState(t, stateWithFailed(step.failed...), fmt.Sprintf(
+				"listen='10.0.0.1:80'; primary=true; servers='10.1.0.%s'; fallback='10.1.0.9'; check='c'; %s; [check.c]; ping={}", step.servers, keys))
+			_, err := w.Set(want, epoch)
+			must(t, err)
+			if have, _ := w.Service(want.ID); len(have.Servers) != 1 || len(h.flushed) != i || h.on[SysctlExpireConnections] {
+				t.Errorf("%s, step %d: the kernel has %+v, and has dropped the entries of %v", keys, i, have.Servers, h.flushed)
+			}
+		}
+	}
+}

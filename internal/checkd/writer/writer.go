@@ -205,9 +205,9 @@ func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	return made, errors.Join(refused[first], w.ReadServers(want.ID, now))
 }
 
-// apply makes the changes of a serviceEdit. Servers that may have flows are deleted with
-// SysctlExpireConnections on. Otherwise the kernel would discard each flow's packets until its entry
-// timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
+// apply makes the changes of a serviceEdit. Former primaries and servers that may have flows are
+// deleted with SysctlExpireConnections on. Otherwise the kernel would discard each flow's packets
+// until its entry timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
 func (w *Writer) apply(e *serviceEdit, expiry *expirySysctl, now time.Time) (map[int]error, error) {
 	if !e.hasDeletions {
 		return w.kernel.Apply(e.changes)
@@ -216,7 +216,7 @@ func (w *Writer) apply(e *serviceEdit, expiry *expirySysctl, now time.Time) (map
 	if err != nil {
 		return nil, err
 	}
-	if flush := e.deletesServerWithFlows || expiry.wasOn(); flush && expiry.set(true, "move the flows of deleted servers") {
+	if flush := e.mustDropEntries || expiry.wasOn(); flush && expiry.set(true, "end the connections and flows of deleted servers") {
 		w.connFlushEndsAt = now.Add(connFlushDuration)
 	}
 	later, err := w.kernel.Apply(e.changes[e.firstDeletionIndex:])

@@ -61,7 +61,7 @@ func newObservation(st *api.Status) *observation {
 		if c := s.Daemons.Servers; c != nil {
 			o.Servers.Up += c.Up
 			o.Servers.Down += c.Down
-			o.Servers.Unchecked += max(0, c.Total-c.Up-c.Down-c.Drained)
+			o.Servers.Unchecked += max(0, c.Total-c.Up-c.Standby-c.Down-c.Drained)
 		}
 	}
 	return o

@@ -38,6 +38,8 @@ type ServerCounts struct {
 	Drained int `json:"drained"`
 	// Up counts the servers that are up in all their services.
 	Up int `json:"up"`
+	// Standby counts the servers that only wait to become a service's primary.
+	Standby int `json:"standby,omitempty"`
 }
 
 // describeSyncd returns syncd's state in a few words.
@@ -88,6 +90,9 @@ func (st *Status) describeServers() string {
 			continue
 		}
 		text := fmt.Sprintf("%d of %d up", c.Up, c.Total)
+		if c.Standby > 0 {
+			text += fmt.Sprintf(", %d standby", c.Standby)
+		}
 		if c.Down > 0 {
 			text += fmt.Sprintf(", %d down", c.Down)
 		}

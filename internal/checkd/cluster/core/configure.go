@@ -1,6 +1,7 @@
 package core
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -94,6 +95,9 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 		Verdicts: make(map[health.TargetCheckID]health.Verdict, len(config.Probes)),
 		Loads:    map[health.Member]health.Load{},
 		Quorate:  map[health.ServiceID]bool{},
+
+		Primaries:       map[health.ServiceID]netip.AddrPort{},
+		SecondPrimaries: map[health.ServiceID][]netip.AddrPort{},
 	}
 	c.unconfirmedFailures = health.LoneVerdicts{}
 	c.indexChecks(config.Probes)
@@ -108,6 +112,7 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 			c.adoptVerdict(p, p.verdict)
 		}
 	}
+	c.adoptPrimaries(now)
 	c.restoreLoads(agentFlags, now)
 	c.updateGroup()
 	c.updateServerReachability()
@@ -153,6 +158,10 @@ func (c *Core) indexServices(services []health.Service) {
 		if s.SlowStart > 0 {
 			value := readmissionNoteValue(s.ID)
 			c.slowStartServicesByNote[value], s.hasNewReadmissionNote = append(c.slowStartServicesByNote[value], s), c.store.countByKind[kindNote] > 0
+		}
+		if s.HasOnePrimary {
+			s.quorumKey = choiceKey(s.ID)
+			c.servicesByQuorumKey[s.quorumKey] = s
 		}
 		if s.Hysteresis > 0 {
 			s.quorumKey = recordKey(kindQuorum, s.ID.String())

@@ -30,6 +30,7 @@
 //	store.go        the records under their checksums
 //	orders.go       drains and forced verdicts
 //	maintenance.go  drains by files in maintenance_dir
+//	primary.go      the server that has the clients of a service with one primary
 //	loads.go        loads that agents and programs report
 //	endpoints.go    addresses of DNS names
 //	notes.go        alerts that were sent, and the starts of slow starts
@@ -50,9 +51,9 @@
 //     its effect.
 //   - Tables differ only by facts about one director: its local checks, and the checks
 //     that it misses.
-//   - A director without a group fails no server before something else has answered it.
-//     Its failures never overrule the verdicts of directors that it meets later. Those of a
-//     group do only where the check does not pass.
+//   - A director without a group fails no server before something else has answered it,
+//     except a primary. Its failures never overrule the verdicts of directors that it meets
+//     later. Those of a group do only where the check does not pass.
 //   - Times travel as ages. Wall clocks only break ties between concurrent versions.
 //   - A datagram counts only if it echoes a recent stamp of this run.
 //   - The configuration or a constant bounds every queue and map.

@@ -113,6 +113,9 @@ func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]hea
 		if s.Fallback != nil {
 			b = appendRealServer(b, s.Fallback)
 		}
+		if s.HasOnePrimary {
+			b = append(b, "primary"...)
+		}
 		sum += xxhash.Sum64(b)
 	}
 	return sum | 1

@@ -183,11 +183,16 @@ func (c *Core) selectsPartOfDrain(s health.Selector) bool {
 }
 
 // ForceVerdict overrules the checks of the selected servers. The status Unknown ends that.
+// A server that is forced up becomes the primary, and stays that after the order has ended.
 func (c *Core) ForceVerdict(s health.Selector, status health.Status, now time.Time) error {
 	if status == health.Unknown {
 		return c.endForcedVerdicts(s, now)
 	}
-	return c.issueOrder(orderTopicForce, s, status.String(), now)
+	err := c.issueOrder(orderTopicForce, s, status.String(), now)
+	if err == nil && status == health.Up {
+		c.forcePrimaries(s, now)
+	}
+	return err
 }
 
 // endForcedVerdicts cancels the forced verdicts of the servers that s selects. Version 0.2.0

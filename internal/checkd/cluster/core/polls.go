@@ -192,9 +192,9 @@ func (c *Core) tallyPoll(v *poll, now time.Time) {
 		// nothing, and an unchanged verdict is written again only when a second director first
 		// confirms a failure.
 		p.resetPolls()
-	case !v.proposesUp && c.advanceIsolationGuard(p, now):
+	case !v.proposesUp && c.advanceIsolationGuard(p, now) && !p.findsPrimary():
 		// The failure may be this director's own, so the poll stays open until its network
-		// is seen to work.
+		// is seen to work. But a server that may no longer be the primary must lose its clients.
 		c.holdBackFailure(p, now)
 	default:
 		// The poll is won, and the finding becomes the verdict.

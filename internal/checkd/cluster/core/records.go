@@ -26,6 +26,11 @@ func (c *Core) writeRecord(key Key, value string, now time.Time) bool {
 // The random step keeps two writers from giving versions of different ages the same serial.
 func (c *Core) publishRecord(r record, now time.Time) bool {
 	r.serial = min(max(c.highestRecordSerial+1+c.random.Uint64N(1<<16), uint64(max(now.UnixMicro(), 0))), maxRecordSerial)
+	return c.shareRecord(r, now)
+}
+
+// shareRecord stores and sends a record that has its serial.
+func (c *Core) shareRecord(r record, now time.Time) bool {
 	if !c.storeRecord(r) {
 		return false
 	}

@@ -22,6 +22,8 @@ type VerdictEvent struct {
 	At          time.Time
 	// IsFirstVerdict is true if this director had no verdict before.
 	IsFirstVerdict bool
+	// MayFailNormally is true if the check only tells a primary from its standbys.
+	MayFailNormally bool
 }
 
 func (c *Core) addEvent(e VerdictEvent) {

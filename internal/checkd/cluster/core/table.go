@@ -11,9 +11,10 @@ import (
 type serviceState struct {
 	*health.Service
 	tableEntry *health.Entry
-	// quorumKey is the key of the record that shares whether the service has its quorum. It is
-	// zero without hysteresis.
+	// quorumKey is the key of the record that shares whether the service has its quorum. With one
+	// primary, that record has the choice instead. It is zero without either that or hysteresis.
 	quorumKey    Key
+	choice       sharedChoice
 	isEntryStale bool
 	// isTimeDependent is true if the entry may change merely because time passes.
 	isTimeDependent bool
@@ -58,6 +59,9 @@ func (c *Core) recomputeEntries(now time.Time) {
 	for i := 0; i < len(c.staleServices); i++ {
 		s := c.staleServices[i]
 		c.shareSlowStartTimes(s, now)
+		if s.HasOnePrimary {
+			c.updateChoice(s, now)
+		}
 		e := s.GuardedEntry(&c.state, c.unconfirmedFailures, now)
 		s.serversInUse = serverCount{}
 		if s.hasLocallyFailingCheck {
@@ -77,7 +81,7 @@ func (c *Core) recomputeEntries(now time.Time) {
 		case unrecorded && c.isElectedWriter(s.quorumKey.ID, nil):
 			c.writeRecord(s.quorumKey, string([]byte{packFlags(e.Quorate)}), now)
 		}
-		s.isTimeDependent = s.hasLocallyFailingCheck || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
+		s.isTimeDependent = s.hasLocallyFailingCheck || s.HasOnePrimary || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
 		s.isEntryStale = false
 	}
 	c.staleServices = c.staleServices[:0]
@@ -102,6 +106,9 @@ func (c *Core) invalidateHysteresisEntries() {
 
 func (c *Core) applyQuorumRecord(r *record) bool {
 	s := c.servicesByQuorumKey[r.Key]
+	if s != nil && s.HasOnePrimary {
+		return c.applyChoiceRecord(s, r)
+	}
 	if s == nil || len(r.value) != 1 {
 		return false
 	}

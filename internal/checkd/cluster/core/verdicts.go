@@ -69,6 +69,9 @@ type checkState struct {
 	isolationGuard   isolationGuard
 	inquiry          inquiry
 	otherServerProof otherServerProof
+	// lastRunStartedAt is when the run with lastResult began. sameResultSince is when the first of
+	// the consecutive runs with that result ended.
+	lastRunStartedAt, sameResultSince time.Time
 	// didServerAnswer is true if the server sent something in the latest run.
 	didServerAnswer bool
 
@@ -189,10 +192,12 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 		p.otherServerProof = otherServerProof{}
 		p.consecutivePasses = 0
 		p.passesSinceDoubt = 0
+		p.sameResultSince = now
 		p.resetPolls()
 	}
 	p.lastResult = r.Status
 	p.lastResultAt = now
+	p.lastRunStartedAt = r.StartedAt
 	p.didServerAnswer = r.DidServerAnswer
 	if !passed || !p.failsOnlyHere {
 		p.lastCause = r.Cause
@@ -217,6 +222,7 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 		c.announceRetry(p, now)
 	}
 	c.openPollIfNeeded(p, now)
+	c.reportRunToChoices(p)
 }
 
 // decideVerdict makes this director's finding the verdict, with the given votes.
@@ -290,7 +296,7 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 		c.unconfirmedFailures[p.ID] = r.serial
 	}
 	if v.Status != p.verdictStatus() {
-		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown})
+		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown, p.mayFailNormally()})
 		p.resetPolls()
 		p.inquiry = inquiry{}
 		p.otherServerProof = otherServerProof{}

@@ -46,6 +46,7 @@ type director struct {
 	kernel          health.Table
 	savedOrders     []Order
 	savedAgentFlags AgentFlags
+	savedChoices    []SavedChoice
 	// side is the director's side of a split.
 	side   int
 	frozen bool
@@ -159,11 +160,13 @@ func (w *world) start(d *director) {
 	d.SetPeerAddrs(all)
 	d.RestoreOrders(d.savedOrders)
 	d.RestoreAgentFlags(d.savedAgentFlags)
+	d.RestoreChoices(d.savedChoices, w.clock(d))
 	w.configure(d)
 	w.tick(d)
 }
 
 func (d *director) stop() {
+	d.savedChoices = d.Choices()
 	d.savedOrders, d.savedAgentFlags, d.Core, d.scheduled = d.Orders(), d.AgentFlags(), nil, nil
 }
 

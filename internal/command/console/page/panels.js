@@ -20,6 +20,7 @@ export function services({ totals, problems, services: all = [], omitted }) {
     figures({
       "Services up": `${count(totals.services - totals.services_down)} of ${count(totals.services)}`,
       "Servers up": `${count(totals.servers_up)} of ${count(totals.servers)}`,
+      ...totals.servers_standby && { "Standbys": count(totals.servers_standby) },
       "Down": count(totals.servers_down),
       "Drained": count(totals.servers_drained),
     }),

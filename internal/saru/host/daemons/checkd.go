@@ -81,7 +81,10 @@ func (m *CheckdMonitor) CountServers() *api.ServerCounts {
 	if s == nil || s.ServerCount == 0 {
 		return nil
 	}
-	return &api.ServerCounts{Total: s.ServerCount, Up: s.UpServerCount, Down: s.DownServers.Count + s.MisconfiguredServers.Count, Drained: s.DrainedServers.Count}
+	return &api.ServerCounts{
+		Total: s.ServerCount, Up: s.UpServerCount, Standby: s.StandbyServerCount,
+		Down: s.DownServers.Count + s.MisconfiguredServers.Count, Drained: s.DrainedServers.Count,
+	}
 }
 
 // Run polls until ctx ends.

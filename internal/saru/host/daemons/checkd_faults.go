@@ -25,6 +25,20 @@ func findKernelError(s *checkdapi.Summary) (f finding) {
 	return f
 }
 
+func wordPrimaryProblem(p checkdapi.PrimaryProblem) fault.Fault {
+	f := fault.Fault{
+		Source: fault.SourceRealServers, Subject: "primary of " + p.Service,
+		Impact: "the databases of " + p.Service + " may diverge", Message: p.Message, Remedy: p.Remedy,
+	}
+	if p.FailsClients {
+		f.Source = fault.SourceServices
+		f.FailsClients = true
+		f.About = fault.ListServiceAddrs([]string{p.Service}, 1)
+		f.Impact = "clients of " + p.Service + " reach no primary"
+	}
+	return f
+}
+
 // findCheckdFaults words checkd's summary as faults. The texts on servers and services are the
 // same on all directors, so that the verdict shows each fact once.
 func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
@@ -55,6 +69,9 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 		Source: fault.SourceServices, Subject: "fallback", About: addrs(s.FallbackServices),
 		Impact: "clients of " + list(s.FallbackServices) + " get the fallback server", Message: "too few real servers are up", Remedy: seeStatus,
 	})
+	for _, p := range s.PrimaryProblems {
+		add(true, 0, wordPrimaryProblem(p))
+	}
 
 	// These fail no client of a share, so the cluster is only degraded.
 	add(s.DownUnsharedServices.Count > 0, unsharedServiceDelay, fault.Fault{

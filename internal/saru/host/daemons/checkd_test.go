@@ -94,6 +94,8 @@ func TestCheckdSummaryBecomesFaults(t *testing.T) {
 		{checkdapi.Summary{SchedulerProblem: "2 get no clients"}, "2 get no clients", false},
 		{checkdapi.Summary{FailedServices: one}, "clients of a get no answer", false},
 		{checkdapi.Summary{FallbackServices: one}, "get the fallback server", false},
+		{checkdapi.Summary{PrimaryProblems: []checkdapi.PrimaryProblem{{Service: "a", Message: "none", FailsClients: true}}}, "clients of a reach no primary", false},
+		{checkdapi.Summary{PrimaryProblems: []checkdapi.PrimaryProblem{{Service: "a", Message: "two", Remedy: "stop one"}}}, "two; stop one", false},
 		{checkdapi.Summary{ReloadError: "line 3"}, "refused a reload: line 3", false},
 		{checkdapi.Summary{SilentPeers: one}, "does not hear the checkd at a", false},
 		{checkdapi.Summary{HasPeerWithOtherConfig: true}, "differs between directors", false},
