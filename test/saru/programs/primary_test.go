@@ -2,6 +2,7 @@ package programs
 
 import (
 	"os"
+	"syscall"
 	"testing"
 	"time"
 
@@ -111,4 +112,31 @@ func TestStandbyWhoseCheckCannotRunIsReported(t *testing.T) {
 	d2.AwaitHealth(verdict.Degraded, sarulab.IsServedBy("d2"), sarulab.HasProblem("tracker", "d1"))
 	setPrimary(d1, false)
 	awaitSoundPair(d2, d1)
+}
+
+// The standby is preferred, so it takes the share if it counts as fit while its check runs.
+func TestReloadThatRemovesOrAddsTheKeyLeavesTheStandbyOut(t *testing.T) {
+	t.Parallel()
+	for name, keys := range map[string][2]string{"removes": {"primary = true", "effect = 'close'"}, "adds": {"effect = 'close'", "primary = true"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, d1, d2 := newPrimaryPair(t)
+			reload := func(old, key string) {
+				l.EditConfig(old, key)
+				for _, n := range l.Nodes {
+					n.Signal(syscall.SIGHUP)
+					n.Await(func(st *api.Status) bool { return st.Trackers[0].IsPrimary == (key == "primary = true") })
+				}
+			}
+			if name == "adds" {
+				reload(keys[1], keys[0])
+				d1.Await(sarulab.HasTracker("database", api.TrackerFailing))
+				d2.Await(sarulab.IsServedBy("d2"))
+			}
+			d1.WriteTrackedFile(".check", "exec sleep 60")
+			reload(keys[0], keys[1])
+			time.Sleep(3 * time.Second)
+			d1.Await(sarulab.HasTracker("database", api.TrackerPending), sarulab.IsServedBy("d2"))
+		})
+	}
 }

@@ -26,6 +26,8 @@ type Follower struct {
 
 	// primaryState is the state that the engine has last reported.
 	primaryState primary.State
+	// hasHadResults is set once the wait for the first results after the start has ended.
+	hasHadResults bool
 }
 
 // HoldJoin gives a new engine the trackers' faults before it runs. It then cannot

@@ -11,20 +11,23 @@ import (
 )
 
 // PrimaryResult returns what a share's tracker with primary = true has found, and when its last check
-// began that passed. isPending means that there is such a tracker, and that it has no result yet.
+// began that passed. isPending means that it has no result yet. Without such a tracker, isPending means
+// that another has none, which may have replaced it.
 func (s *Set) PrimaryResult(share int) (result primary.State, passedCheckBeganAt time.Time, isPending bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, t := range s.trackers {
-		if !t.config.IsPrimary || !t.config.Concerns(share) {
-			continue
-		}
-		if t.state.phase == phasePassing {
+		switch {
+		case !t.config.Concerns(share):
+		case !t.config.IsPrimary:
+			isPending = isPending || t.state.phase == phasePending
+		case t.state.phase == phasePassing:
 			return primary.Primary, t.state.passedCheckBeganAt, false
+		default:
+			return primary.Standby, time.Now(), t.state.phase == phasePending
 		}
-		return primary.Standby, time.Now(), t.state.phase == phasePending
 	}
-	return primary.Untracked, time.Now(), false
+	return primary.Untracked, time.Now(), isPending
 }
 
 // secondPrimaryPath names the empty file that marks this director as a second primary. Without it, a
@@ -44,7 +47,14 @@ func (f *Follower) restoreSecondPrimary(ctx context.Context) {
 // director a second primary.
 func (f *Follower) passPrimaryResult(ctx context.Context) {
 	result, passedCheckBeganAt, isPending := f.Trackers.PrimaryResult(f.Share.ID)
-	if isPending || result == primary.Untracked && f.primaryState == primary.Untracked {
+	f.hasHadResults = f.hasHadResults || !isPending
+	// A starting director waits for its trackers. After a reload that adds the key, a director without
+	// the share must count as a standby until its first result, or a replica could take the share.
+	isAddedOnStandby := f.hasHadResults && f.primaryState == primary.Untracked && !f.Engine.AnswersForVIPs()
+	if isPending && !isAddedOnStandby {
+		return
+	}
+	if result == primary.Untracked && f.primaryState == primary.Untracked {
 		return
 	}
 	state, err := f.Engine.SetPrimaryResult(ctx, result, passedCheckBeganAt)
