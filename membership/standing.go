@@ -98,6 +98,9 @@ func (c *Core) compareStandings(a, b NodeID) int {
 	}
 	if c.primaryStateOf(a) == primary.Primary && c.primaryStateOf(b) == primary.Primary {
 		// The later owner was promoted to replace the earlier one.
+		//
+		// BUG: An old primary that starts during a split is the later owner too. It wins if the
+		// promoted one has seen no client since it opened the share.
 		x.ownedSeconds, y.ownedSeconds = y.ownedSeconds, x.ownedSeconds
 	}
 	return x.compare(y)
