@@ -27,5 +27,6 @@
 //
 // A director is a copy of a minimal Debian root with its own systemd and sshd, in a guest
 // of the lab. testdata/director.sh has the few settings that the emulator needs. Only the
-// first installation runs outside of the guest.
+// first installation runs outside of the guest. The hosts of a database need no guest, and keep their
+// files over a reboot; see testdata/machine.sh.
 package firsthour

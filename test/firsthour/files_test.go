@@ -65,7 +65,7 @@ func TestEditsInTheGuidesGiveValidFiles(t *testing.T) {
 		"docs/changes.md":      {"docs/guide-new.md", "d1", "10.9.0.2", []string{"Directors"}},
 		"docs/guide-routed.md": {"docs/guide-routed.md", "d1", "10.1.1.2", []string{"Directors"}},
 		keepalivedGuide:        {keepalivedGuide, "d1", "10.9.0.2", []string{"A new pair"}},
-		heartbeatGuide:         {heartbeatGuide, "d1", "10.9.0.2", []string{"A new pair"}},
+		databaseGuide:          {databaseGuide, "d1", "10.9.0.2", []string{"By hand"}},
 	} {
 		var edits []string
 		for _, st := range readSteps(t, page) {

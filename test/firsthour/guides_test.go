@@ -9,7 +9,10 @@ import (
 	"saru/test/need"
 )
 
-const vip = "10.9.0.100"
+const (
+	vip            = "10.9.0.100"
+	heartbeatGuide = "docs/guide-heartbeat.md"
+)
 
 // newDirectRoutingSite builds the LAN that most pages assume. It also returns r2's web server.
 func newDirectRoutingSite(t *testing.T, page, root string, directors ...string) (*site, *http.Server) {
@@ -82,4 +85,12 @@ func TestGuideFromHeartbeatEndsWithWorkingFailover(t *testing.T) {
 	s.assertConnsAlive(conns)
 	r2.Close()
 	s.awaitConnsTo(vip, "r1")
+}
+
+func TestGuideFromHeartbeatLeavesResourcesCommentedOut(t *testing.T) {
+	s := newDatabasePair(t, "d1", "d2")
+	s.page = heartbeatGuide
+	s.runOnPair("mkdir /etc/ha.d")
+	s.runSections("From heartbeat with resources")
+	s.runOnPair("grep '^#resources.*postgresql' /etc/saru/saru.toml")
 }

@@ -28,7 +28,8 @@ var testedSections = map[string][]string{
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/keys.md":             {"Changing the key"},
 	"docs/guide-keepalived.md": {"A new pair", "At a failure", "An active/active pair", "An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
-	"docs/guide-heartbeat.md":  {"A new pair", "At a failure", "From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
+	"docs/guide-heartbeat.md":  {"From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
+	"docs/guide-database.md":   {"With Patroni", "A switchover with Patroni", "By hand", "A switchover by hand", "A failover by hand", "The old primary's return", "Two primaries", "Promoting from a notify script"},
 	"docs/guide-nat.md":        {"Full NAT", "NAT", "At a failure"},
 	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "At a failure", "Clouds"},
 }

@@ -14,11 +14,9 @@ import (
 )
 
 // startWebServer starts a web server on a host. Its Server header has the host's name.
-func (s *site) startWebServer(name string) *http.Server { return s.startWebServerAt(name, ":80") }
-
-func (s *site) startWebServerAt(name, address string) *http.Server {
+func (s *site) startWebServer(name string) *http.Server {
 	var l net.Listener
-	must(s.T, testnet.Within(s.hosts[name].net, func() (err error) { l, err = net.Listen("tcp4", address); return err }))
+	must(s.T, testnet.Within(s.hosts[name].net, func() (err error) { l, err = net.Listen("tcp4", ":80"); return err }))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Server", name)
 		fmt.Fprintln(w, "Test Page")

@@ -9,6 +9,7 @@ mknod /dev/net/tun c 10 200
 cp -p /root/.ssh/id_ed25519 /etc/ssh/ssh_host_ed25519_key
 printf 'HostKey /etc/ssh/ssh_host_ed25519_key\nKexAlgorithms curve25519-sha256\n' >/etc/ssh/sshd_config
 rm -f /etc/ssh/*.pub
+[ ! -d disks ] || exec ./machine.sh "$1"
 
 # The emulator is slow: boot only sshd and the journal. Without SysV scripts systemctl
 # runs no Perl; lifecycle.sh enables a daemon with them.
