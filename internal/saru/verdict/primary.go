@@ -31,7 +31,7 @@ func (s *Share) findPrimaryProblems() []Problem {
 	case len(primaries) > 1 && len(serving) > 0:
 		p.Level = Degraded
 		p.Effect = "the databases may diverge"
-		p.Remedy = fmt.Sprintf("keep the database on %s, which has the clients, and rebuild the other as a replica; if the other has the newest data, run 'saru move %d DIRECTOR'", serving[0].Name, s.ID)
+		p.Remedy = fmt.Sprintf("keep the one that was promoted last, and rebuild the other as a replica; if %s, which has the clients, is the old primary, first run 'saru move %d DIRECTOR'", serving[0].Name, s.ID)
 	case len(primaries) > 1:
 		p.Remedy = fmt.Sprintf("run 'saru move %d DIRECTOR' for the one with the newest data, and rebuild the other as a replica", s.ID)
 	case len(serving) > 0, s.LacksMajority:
