@@ -236,6 +236,13 @@ func TestRareChanges(t *testing.T) {
 			at(0, "d1", move("d1", "d2", 256, "on request")), at(0, "d2", move("d1", "d2", 256, "on request")),
 			at(1, "d1", move("d2", "d3", 256, "on request")), at(1, "d2", move("d2", "d3", 256, "on request")),
 		},
+		"! d1 unreachable\nd2: is the primary\nd1 is unreachable; 100 % went from d1 to d2": {
+			at(0, "d2", state("d1", "ready", "unreachable", "")),
+			at(60, "d2", eventlog.Event{Kind: eventlog.KindPrimary, Text: "d2 is the primary"}), at(61, "d2", move("d1", "d2", 256, "d1 is unreachable")),
+		},
+		"d2 started": {
+			at(0, "d2", state("d2", "", "joining", "")), at(4, "d2", move("d2", "d2", 256, "d2 was restarted")),
+		},
 		"! d1: stopped serving clients: the lease lapsed": {
 			at(0, "d1", eventlog.Event{Kind: "closed", Reason: "the lease lapsed", IsTrouble: true}),
 		},

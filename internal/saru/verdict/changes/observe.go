@@ -305,6 +305,13 @@ func (r *logReader) mayReplaceRivalAssignment(e *Event) bool {
 
 // explainMove returns the observation to which a move belongs.
 func (r *logReader) explainMove(e *Event) *observation {
+	if o := r.findState(e, e.ToNode, cause.isArrival); o != nil && e.FromNode == e.ToNode {
+		// Nobody took the share while its director restarted.
+		return o
+	}
+	if e.Code == eventlog.CodeNotPrimary || r.followsPromotion(e) {
+		return r.add(e, "", causeMove, e.Reason)
+	}
 	if c := causeByMoveCode[e.Code]; c != causeNote {
 		// Directors that start together may each make an assignment, of which one wins.
 		if start := r.stateAt(e.FromNode, e.Time); start.isRecent(e) && start.cause == causeStarted && r.mayReplaceRivalAssignment(e) {
@@ -338,9 +345,6 @@ func (r *logReader) explainMove(e *Event) *observation {
 	if e.Code == eventlog.CodePinned {
 		return r.add(e, "", causeMove, "move requested")
 	}
-	if e.Code == eventlog.CodeNotPrimary {
-		return r.add(e, "", causeMove, e.Reason)
-	}
 	takesPart := e.FromNode == "" || e.Code == eventlog.CodeTakesPart
 	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) && !takesPart {
 		return o
@@ -352,6 +356,15 @@ func (r *logReader) explainMove(e *Event) *observation {
 		return o
 	}
 	return r.findOrAdd(e, "", causeMove, e.Reason)
+}
+
+// followsPromotion reports whether a move had to wait for this director to become the primary. Nobody
+// had the clients meanwhile, so the move must not get the time of the giver's departure.
+func (r *logReader) followsPromotion(move *Event) bool {
+	departure := r.findState(move, move.FromNode, cause.isDeparture)
+	return departure != nil && slices.ContainsFunc(r.events, func(e *Event) bool {
+		return e.Kind == eventlog.KindPrimary && e.Time.After(departure.beganAt) && isWithin(sameChange, e.Time, move.Time)
+	})
 }
 
 // findArrivalAfter returns the arrival of the director that gets the buckets of the move e, if that
