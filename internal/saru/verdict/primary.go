@@ -42,7 +42,7 @@ func (s *Share) findPrimaryProblems() []Problem {
 	case len(primaries) == 0 && slices.ContainsFunc(s.Members, func(m Member) bool { return m.Primary == primary.Standby.String() }):
 		p.Kind = KindNoPrimary
 		p.Cause = "no director that is heard is the primary"
-		p.Remedy = "bring the primary back, or promote a replica once the old primary is surely off; if there is a primary, run the tracker's check there by hand"
+		p.Remedy = "if there is a primary, run the tracker's check there by hand; otherwise bring the primary back, since promoting a replica loses any commits that it lacks"
 	default:
 		return nil
 	}

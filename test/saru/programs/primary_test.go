@@ -53,6 +53,8 @@ func TestShareFollowsThePrimaryAndItsStandbyIsHealthy(t *testing.T) {
 	d1.Await(sarulab.HasTracker("database", api.TrackerIdle))
 	d2.CheckOutput("move 1 d1", 1, "d1 is not the primary")
 	d1.CheckOutput("move 1 d2", 0, "d2")
+	d2.CheckOutput("drain", 1, "stays with the primary")
+	d2.CheckOutput("undrain", 0, "")
 
 	// With its fall, the old primary's tracker notices the switchover last.
 	setPrimary(d2, false)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/primary"
 	"saru/internal/saru/api"
 	"saru/membership"
 )
@@ -25,6 +26,7 @@ const (
 // These errors explain why a drain cannot go on. The director stays draining.
 var (
 	errNoDirectorToTakeOver = errors.New("no other director is ready to take the share; it stays here until one is, or run 'saru undrain' to cancel the drain")
+	errDirectorIsPrimary    = errors.New("the share stays with the primary; switch the database over, or run 'saru undrain' to cancel the drain")
 	errPlannedMovesFrozen   = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
 )
 
@@ -86,6 +88,8 @@ func (e *Engine) AwaitDrain(ctx context.Context) error {
 // that has begun.
 func whyDrainIsBlocked(s *membership.Snapshot) error {
 	switch {
+	case s.Members[0].Primary == primary.Primary:
+		return errDirectorIsPrimary
 	case s.Frozen && !s.Assigned.Empty():
 		return errPlannedMovesFrozen
 	case !slices.ContainsFunc(s.Members[1:], canTakeShare):
