@@ -104,6 +104,19 @@ func TestStartWithoutAnyListenerIsNoFault(t *testing.T) {
 	}
 }
 
+// Divided by address, the probes reach a director only by chance.
+func TestPairDividedByAddressReportsServersThatNeverListened(t *testing.T) {
+	t.Parallel()
+	l := sarulab.New(t, 2, "")
+	l.EditConfig("[timing]", "sense = 'src-addr'\nprobe_ports = [80]\n[timing]")
+	l.Start()
+	l.Nodes[0].AwaitHealth(verdict.NotServed, sarulab.HasProblem("server_not_listening", "d1", "d2"))
+	for _, n := range l.Nodes {
+		l.ServeHTTP(n.NS, ":80", n.Name)
+	}
+	l.Nodes[0].AwaitVerdict(verdict.Healthy)
+}
+
 func TestLastDirectorReportsServerThatNeverListened(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

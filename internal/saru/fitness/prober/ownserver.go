@@ -8,6 +8,7 @@ import (
 	"saru/internal/kernel/nftable"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/proberules"
+	"saru/partition"
 )
 
 // noticeLifetime is how long a notice may take to arrive, after a start or a lapse of gossip.
@@ -47,6 +48,8 @@ type ownServerInput struct {
 	mayUseDNAT bool
 	// areProbesAccepted means that some server answers the other directors here.
 	areProbesAccepted bool
+	// mayMissProbes means that the division leaves the other directors no choice of whom they probe.
+	mayMissProbes bool
 	// peers has the notices that have arrived, and lacksNotices means that some or all have not.
 	peers        []proberules.OwnerNotice
 	lacksNotices bool
@@ -95,10 +98,16 @@ func (g *ownServerGate) decideWithClients(now time.Duration, in *ownServerInput)
 		return gateClosed
 	case isPeerBetter && isDead:
 		return gateClosed
-	case isDead:
+	case isDead, in.hasNeverServed():
 		return gateRefusing
 	}
 	return gateOpen
+}
+
+// hasNeverServed reports whether the server has not started, and probes cannot be relied on to find that.
+func (in *ownServerInput) hasNeverServed() bool {
+	mayServeOtherwise := in.mayUseDNAT || in.areProbesAccepted
+	return in.mayMissProbes && !mayServeOtherwise && in.server.MissedFor() >= proberules.ServerStartTime
 }
 
 // isServerDead reports whether the server has stopped for too long, and nothing answers in its place.
@@ -116,7 +125,7 @@ func (m *Monitor) updateOwnServerGate(ctx context.Context, reportSets map[string
 	if m.settings.UsesIPVS {
 		return
 	}
-	in := ownServerInput{server: m.namedServer()}
+	in := ownServerInput{server: m.namedServer(), mayMissProbes: m.settings.HashedField&partition.SrcPort == 0}
 	in.areProbesAccepted = slices.ContainsFunc(own, func(a proberules.Assessment) bool {
 		return a.View == proberules.ViewServing || a.View == proberules.ViewDoubtful
 	})

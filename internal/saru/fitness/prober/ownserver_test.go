@@ -38,6 +38,26 @@ func TestLastDirectorWithDeadServerGivesWayToReturningPeer(t *testing.T) {
 	}
 }
 
+// With a division by address alone, no probe may land anywhere, so nothing else would tell.
+func TestServerThatNeverListenedIsReportedWhereProbesCannotReachIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		in   ownServerInput
+		want gateState
+	}{
+		"out of the probes' reach": {ownServerInput{mayMissProbes: true}, gateRefusing},
+		"probes will tell":         {ownServerInput{}, gateOpen},
+		"a container may serve":    {ownServerInput{mayMissProbes: true, mayUseDNAT: true}, gateOpen},
+		"something answers":        {ownServerInput{mayMissProbes: true, areProbesAccepted: true}, gateOpen},
+	} {
+		var g ownServerGate
+		c.in.peers = []proberules.OwnerNotice{{}}
+		c.in.server.Update(time.Minute, proberules.ServerReading{Listener: proberules.NotListening, HasClients: true})
+		if g.update(time.Minute, c.in); g.state != c.want {
+			t.Errorf("%s: the gate's state is %d, want %d", name, g.state, c.want)
+		}
+	}
+}
+
 // A firewall may keep the probes out, and a container may have replaced the server.
 func TestStoppedServerClosesGateUnlessProbesAreAccepted(t *testing.T) {
 	for areProbesAccepted, want := range map[bool]gateState{false: gateClosed, true: gateOpen} {
