@@ -46,3 +46,13 @@ func TestCheckForThePrimaryDatabaseMayFailOnAStandby(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckForThePrimaryWithoutAWeightGetsANoteOnTheKey(t *testing.T) {
+	text := "vrrp_script s {\nscript /opt/s\n}\n" + formatInstance("A", "10.9.0.100", "track_script {\ns\n}")
+	for path, want := range map[string]bool{"primary": true, "health": false} {
+		_, remarks := convertKeepalived(t, newMachine(fakeDisk{"/opt/s": "#!/bin/sh\ncurl -f http://localhost:8008/" + path}), Request{}, text)
+		if strings.Contains(remarks, "primary = true") != want {
+			t.Errorf("a check of /%s gives\n%s", path, remarks)
+		}
+	}
+}
