@@ -12,12 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/saru/verdict"
-	"saru/test/need"
 )
 
 // The former primary still answers, as a demoted database does. No sysctl is set.
 func TestConnectionsOfAFormerPrimaryAreReset(t *testing.T) {
-	need.Long(t)
 	f := newCheckedSite(t, "primary", 2)
 	f.startServers()
 	m := &matrix{checkedSite: f, closeHealthPort: map[string]func(){}}
