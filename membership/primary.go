@@ -55,7 +55,7 @@ func (c *Core) primaryStateOf(id NodeID) primary.State {
 	return primary.Untracked
 }
 
-// mayServeAsPrimary applies the rule to what this node knows now.
+// mayServeAsPrimary applies rule M10 to what this node knows now.
 func (c *Core) mayServeAsPrimary() bool {
 	var rivals primary.Rivals
 	for _, p := range c.peers {
