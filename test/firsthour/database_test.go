@@ -170,6 +170,11 @@ func TestDatabaseScriptsRefuseToLoseCommits(t *testing.T) {
 		p.mustRun("d2", "systemctl start ssh")
 		p.follow("The old primary's return")
 	})
+	p.assertNoPromotion("a rebuild after a lost terminal has ended the copy", func() {
+		const hangUp = `until [ -e /var/lib/postgresql/15/new/base ]; do sleep 0.01; done; kill -HUP $(pgrep -x pg_basebackup)`
+		p.mustRun("d1", "become-replica d2 & "+hangUp+"; ! wait $!")
+		p.mustRun("d1", "become-replica d2")
+	})
 }
 
 // newPromotingPair returns the pair of the guide of saru 0.5.0.
@@ -197,14 +202,11 @@ func TestPromotingNotifyScriptLosesCommitsInAnUpgrade(t *testing.T) {
 func TestPromotingPairChangesOverWithoutLoss(t *testing.T) {
 	p := newPromotingPair(t)
 	p.assertNoPromotion("changeover", func() {
-		steps := readSteps(t, p.page, "Promoting from a notify script")
-		// The page has the upgrade before its last command.
-		last := len(steps) - 1
-		for _, st := range steps[:last] {
+		// No command may leave the virtual IP on the replica, where clients cannot write.
+		for _, st := range readSteps(t, p.page, "Promoting from a notify script") {
 			p.runStep(st)
+			p.awaitCommits("c1", "c2")
 		}
-		p.upgradeSaru()
-		p.runStep(steps[last])
 		p.runSections("By hand")
 	})
 	p.assertNoPromotion("upgrade of saru", p.upgradeSaru)
