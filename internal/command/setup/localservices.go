@@ -6,6 +6,7 @@ import (
 
 	"saru/health"
 	checks "saru/internal/checkd/settings"
+	"saru/internal/saru/settings"
 )
 
 // takeOverLocalServices replaces IPVS where all real servers are directors. There are two cases.
@@ -56,8 +57,19 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 		if isBalanced && testsOnlyPort {
 			continue
 		}
+		asksForPrimary := cs.checksForPrimary(m, p)
+		if asksForPrimary {
+			cs.needOneActiveServer(at, "only the primary database passes the check of "+service.ID.Label())
+		}
 		switch tracker, ok := cs.convertOwnCheck(m, at, p); {
 		case ok:
+			// The check may be all that kept clients from a replica. But a closed director has no other service either.
+			if asksForPrimary || isBalanced && len(cs.services) == 1 {
+				tracker.addKey("effect", settings.TrackClose)
+			}
+			if asksForPrimary {
+				cs.Remarkf(at, noteOnCheckForPrimary, tracker.name)
+			}
 			trackers = append(trackers, tracker)
 		case testsOnlyPort:
 			needsProbe = true

@@ -54,6 +54,19 @@ func (cs *clusterSpec) convertOwnCheck(m *Machine, at checks.FileLine, p *health
 	return spec, true
 }
 
+// checksForPrimary reports whether a health check asks a database whether it is the primary.
+func (cs *clusterSpec) checksForPrimary(m *Machine, p *health.TargetCheck) bool {
+	switch protocol := p.Check.Protocol.(type) {
+	case *health.Program:
+		words, _ := health.SplitCommand(protocol.Run) // A command that cannot be split has no words.
+		c := &vrrpConverter{importedConfig: cs.importedConfig, machine: m}
+		return slices.ContainsFunc(c.listStatements(words), primaryTestPattern.MatchString)
+	case *health.HTTP:
+		return primaryTestPattern.MatchString(fmt.Sprintf(":%d%s", p.Target.Port(), protocol.Path))
+	}
+	return false
+}
+
 // nameOnAllDirectors returns what stands for an own address in a file that all directors share.
 func (cs *clusterSpec) nameOnAllDirectors(a netip.Addr) (text string, ok bool) {
 	if a.IsLoopback() {

@@ -76,3 +76,34 @@ func TestOwnRealServerKeepsItsTimeForARestart(t *testing.T) {
 		t.Errorf("%s\n%s", file, remarks)
 	}
 }
+
+// Such a check may be all that kept clients from a replica, so a director on which it fails must not serve.
+func TestConvertedCheckKeepsClientsFromServersThatFailIt(t *testing.T) {
+	page := func(path string) string { return "HTTP_GET {\nurl {\npath " + path + "\n}\nconnect_port 8008\n}" }
+	both := func(check string) string { return formatServiceOn("", check, "10.9.0.2", "10.9.0.3") }
+	replicas := strings.ReplaceAll(both(page("/replica")), " 80 ", " 81 ")
+	for name, c := range map[string]struct {
+		services, mode string
+		// effects has those of the trackers.
+		effects   string
+		isPrimary bool
+	}{
+		"Patroni":               {both(page("/primary")), "single", "close,", true},
+		"only its own server":   {formatServiceOn("", page("/primary"), "10.9.0.2"), "single", "close,", true},
+		"a script for the role": {both("MISC_CHECK {\nmisc_path /opt/role\n}"), "single", "close,", true},
+		"beside a read service": {both(page("/primary")) + replicas, "single", "close,,", true},
+		"an unknown check":      {both(page("/up")), "auto", "close,", false},
+		"one of two services":   {both(page("/up")) + replicas, "auto", ",,", false},
+	} {
+		disk := fakeDisk{"curl": "", "/opt/role": "#!/bin/sh\nmysql -Ne 'select @@read_only' | grep 0"}
+		file, remarks := convertKeepalived(t, newMachine(disk), Request{}, formatInstance("A", "10.9.0.110", "state MASTER")+c.services)
+		shares, trackers := parseSaruTOML(t, file)
+		effects := ""
+		for _, tracker := range trackers {
+			effects += tracker.Effect + ","
+		}
+		if shares[0].Mode != c.mode || effects != c.effects || strings.Contains(remarks, "primary = true") != c.isPrimary {
+			t.Errorf("%s:\n%s\n%s", name, file, remarks)
+		}
+	}
+}

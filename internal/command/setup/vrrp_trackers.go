@@ -76,7 +76,7 @@ func (c *vrrpConverter) convertTracker(t keepalived.Tracker, from *keepalived.Gr
 	case t.Weight == 0:
 		spec.addEffect(t.IsReversed, settings.TrackClose)
 		if c.asksForPrimary(&t) {
-			c.Remarkf(t.At, "%s seems to pass only at the primary database, so saru would report each standby; if so, add primary = true to its [[track]]", t.Name)
+			c.Remarkf(t.At, noteOnCheckForPrimary, t.Name)
 		}
 	case stopsKeepalived:
 		// The stop moved the addresses, whatever the weight.

@@ -25,6 +25,8 @@ var (
 		local log null opt pgrep pid pidof pkill run sbin script scripts service sudo systemctl then tmp usr var start stop state status`)
 )
 
+const noteOnCheckForPrimary = "%s seems to pass only at the primary database, so saru would report each standby; if so, add primary = true to its [[track]]"
+
 // isStoppedOnStandby reports whether a script for BACKUP stops something that a tracker names.
 func (c *vrrpConverter) isStoppedOnStandby(t *keepalived.Tracker, notifications []keepalived.Notification) bool {
 	if t.IsReversed || t.Kind != keepalived.TrackScript && t.Kind != keepalived.TrackProcess {
