@@ -88,7 +88,7 @@ func (f *Follower) logPrimaryChange(previous, state primary.State) {
 	case state == primary.Primary:
 		e.Text = "is the primary"
 	default:
-		e.Text = "is no longer a primary"
+		e.Text = "no longer passes the check for the primary"
 	}
 	e.Text = f.Share.NodeName + " " + e.Text
 	f.Events.Add(e)
