@@ -63,12 +63,19 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 		}
 		switch tracker, ok := cs.convertOwnCheck(m, at, p); {
 		case ok:
-			// The check may be all that kept clients from a replica. But a closed director has no other service either.
-			if asksForPrimary || isBalanced && len(cs.services) == 1 {
+			switch {
+			case cs.runsProgramsAtTakeover():
+				// The check may pass only after a program has promoted the standby, which a closed director never runs.
+				if asksForPrimary {
+					cs.Remarkf(at, "%s seems to pass only at the primary database, but a replica can still take over; "+
+						"unless a script promotes it, add primary = true to the [[track]]", tracker.name)
+				}
+			case asksForPrimary:
 				tracker.addKey("effect", settings.TrackClose)
-			}
-			if asksForPrimary {
 				cs.Remarkf(at, noteOnCheckForPrimary, tracker.name)
+			case isBalanced && cs.hasOnlyOneService():
+				// The check may be all that kept clients from a replica, and closing stops no other service.
+				tracker.addKey("effect", settings.TrackClose)
 			}
 			trackers = append(trackers, tracker)
 		case testsOnlyPort:
@@ -90,6 +97,19 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 			}
 		}
 	}
+}
+
+// runsProgramsAtTakeover reports whether a director that becomes MASTER runs a script or starts resources.
+func (cs *clusterSpec) runsProgramsAtTakeover() bool {
+	isForMaster := func(s roleScript) bool { return s.keyword == "notify" || s.keyword == "notify_master" }
+	return slices.ContainsFunc(cs.listGroupsOfAllDirectors(), func(g *failoverGroup) bool {
+		return len(g.resources) > 0 || slices.ContainsFunc(g.scripts, isForMaster)
+	})
+}
+
+// hasOnlyOneService reports whether there is one virtual service, and no virtual IP beside it.
+func (cs *clusterSpec) hasOnlyOneService() bool {
+	return len(cs.services) == 1 && len(cs.virtualAddrSet) == 1
 }
 
 // watchServer gives a group the trackers and the probe of a service, if it has the address.

@@ -107,3 +107,26 @@ func TestConvertedCheckKeepsClientsFromServersThatFailIt(t *testing.T) {
 		}
 	}
 }
+
+// keepalived's checks of real servers never kept a director from becoming MASTER.
+func TestConvertedCheckDoesNotBlockATakeoverThatWorked(t *testing.T) {
+	const role, unknown = "MISC_CHECK {\nmisc_path /opt/role\n}", "MISC_CHECK {\nmisc_path /opt/up\n}"
+	own := formatServiceOn("", role, "10.9.0.2")
+	both := formatServiceOn("", unknown, "10.9.0.2", "10.9.0.3")
+	for name, c := range map[string]struct{ text, effect string }{
+		"a script promotes":         {formatInstance("A", "10.9.0.110", "notify_master /opt/promote") + own, ""},
+		"a script for all roles":    {formatInstance("A", "10.9.0.110", "notify /opt/promote") + both, ""},
+		"an address has other uses": {formatInstance("A", "10.9.0.110\n10.9.0.111") + both, ""},
+		"no script for MASTER":      {formatInstance("A", "10.9.0.110", "notify_fault /opt/up") + own, "close"},
+	} {
+		disk := fakeDisk{"/opt/role": "#!/bin/sh\nmysql -Ne 'select @@read_only' | grep 0", "/opt/up": "#!/bin/sh", "/opt/promote": "#!/bin/sh"}
+		file, remarks := convertKeepalived(t, newMachine(disk), Request{}, c.text)
+		shares, trackers := parseSaruTOML(t, file)
+		if shares[0].Mode != "single" || len(trackers) != 1 || trackers[0].Effect != c.effect {
+			t.Errorf("%s:\n%s\n%s", name, file, remarks)
+		}
+		if strings.Contains(remarks, "unless a script promotes") != (name == "a script promotes") {
+			t.Errorf("%s has the notes\n%s", name, remarks)
+		}
+	}
+}
