@@ -243,6 +243,10 @@ func TestRareChanges(t *testing.T) {
 		"d2 started": {
 			at(0, "d2", state("d2", "", "joining", "")), at(4, "d2", move("d2", "d2", 256, "d2 was restarted")),
 		},
+		"d3 has weight 50 at the request of d1": {
+			at(0, "d3", eventlog.Event{Kind: eventlog.KindOperatorCommand, Code: "weight", Subject: "d1", Text: `weight was requested from "d1"`}),
+			at(0, "d3", eventlog.Event{Kind: eventlog.KindSettings, Code: eventlog.CodeWeight, Weight: 50}),
+		},
 		"! d1: stopped serving clients: the lease lapsed": {
 			at(0, "d1", eventlog.Event{Kind: "closed", Reason: "the lease lapsed", IsTrouble: true}),
 		},

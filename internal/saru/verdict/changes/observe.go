@@ -110,7 +110,16 @@ func observeLog(id logID, events []*Event) []*observation {
 		r.readState(e)
 	}
 	r.readMoves()
+	// A command is logged before its effect, which may be a note too.
+	var commands []*Event
 	for _, e := range events {
+		if e.Kind == eventlog.KindOperatorCommand {
+			commands = append(commands, e)
+		} else {
+			r.readNote(e)
+		}
+	}
+	for _, e := range commands {
 		r.readNote(e)
 	}
 	return r.all
