@@ -55,6 +55,8 @@ var applyFuncByKey = map[string]applyFunc{
 	"control.unmatched": applyNothing,
 	"share.addresses":   applyNothing, "share.routes": applyNothing, "share.rules": applyNothing,
 	"share.notify": applyNothing, "notify": applyNothing, "track": applyNothing,
+	// The observers read these keys from the accepted configuration.
+	"share.services": applyNothing, "share.probe_ports": applyNothing,
 	// Package routedmode reads this section from the accepted configuration.
 	"share.route": applyNothing,
 	// Package lanmode reads this key from the accepted configuration.

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync/atomic"
+	"time"
 
 	"saru/internal/daemon/eventlog"
 	"saru/internal/daemon/gossip"
@@ -211,6 +212,7 @@ func (rs *runningShare) connectMode() {
 		Engine: rs.engine, Gossip: rs.gossip, Reports: rs.reports, AddressLists: rs.addressLists,
 		Handshakes: rs.handshakes, LANWatcher: rs.lanWatcher, Notifier: rs.notifier,
 		SyncdMonitor: rs.syncdMonitor, CheckdMonitor: rs.checkdMonitor,
+		AreTrackersDeciding: func(since time.Time) bool { return rs.process.trackers.AreDeciding(rs.share.id, since) },
 	})
 	switch m := rs.mode.(type) {
 	case *lanmode.Mode:

@@ -14,8 +14,7 @@ const (
 	ClassFact
 	// ClassOrder is the operator's own check, and acts as it is configured.
 	ClassOrder
-	// ClassComparison is a test that fails through this director and succeeds through another. For
-	// probes, a [Comparison] decides whether that holds.
+	// ClassComparison is a test that fails through this director and succeeds through another.
 	ClassComparison
 )
 
@@ -78,30 +77,3 @@ func (f Fault) Effect() Effect {
 
 // Degrades reports whether f makes the director less fit than a healthy one, and leaves it open.
 func (f Fault) Degrades() bool { return f.Effect() != EffectWarn && f.Effect() != EffectCloseShare }
-
-// A Comparison is what else is known when probes fail through this director.
-type Comparison struct {
-	// AreClientsServed means that this director's clients complete handshakes, or get data.
-	AreClientsServed bool
-	// SucceedsElsewhere means that the same test succeeds through another director at the same time.
-	SucceedsElsewhere bool
-	// HasUntestedStandby means that the other directors have no clients, and so cannot be probed.
-	HasUntestedStandby bool
-	// IsServiceNamed means that the probes go straight to a port that the operator has named, and
-	// DoClientsFail that real clients fail there too.
-	IsServiceNamed, DoClientsFail bool
-}
-
-// MovesClients reports whether the failed probes count against this director.
-func (c Comparison) MovesClients() bool {
-	switch {
-	case c.AreClientsServed:
-		return false
-	case c.SucceedsElsewhere:
-		return true
-	case c.HasUntestedStandby:
-		// Unknown is not better, unless nothing is left to lose.
-		return c.IsServiceNamed && c.DoClientsFail
-	}
-	return false
-}

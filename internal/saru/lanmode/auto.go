@@ -32,7 +32,7 @@ func (m *autoMode) open() (deliveryHooks, error) {
 func (m *autoMode) tasks() []task.Task {
 	common := m.common
 	m.floodDetector = &lanwatch.FloodDetector{
-		Log: common.Log, Events: common.Events, Settings: common.Settings.Start, Engine: common.Engine, AreProbesFailing: common.Prober.HasFailingDirector, OnResultChanged: common.requestVIPAnnouncement,
+		Log: common.Log, Events: common.Events, Settings: common.Settings.Start, Engine: common.Engine, AreProbesFailing: common.Prober.FailsOnlyThroughRouter, OnResultChanged: common.requestVIPAnnouncement,
 		HasTranslatingBridge: common.underlay.HasTranslatingBridge, ARP: common.linkChecker, VIPs: common.Settings.VIPs, ListSubnets: common.clientLANs[0].Addrs,
 	}
 	isForwarding := func() bool { return !m.floodDetector.IsLANFlooding() }

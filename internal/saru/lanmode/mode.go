@@ -202,8 +202,9 @@ func (m *Mode) Connect(p mode.Parts) {
 	m.Prober = prober.NewMonitor(prober.Config{
 		Log: m.Log, Events: m.Events, Engine: m.Engine, Gossip: m.Gossip,
 		Settings: m.Settings.Load, CommonVIPs: m.AddressLists.FindCommonVIPs, Services: m.Host.ServiceReader.Services, FilterStats: m.filter.Stats, Diagnose: m.diagnoseProbeFailure,
-		LacksBindAddr: m.HostNetwork.LacksBindAddr, HasPoorLink: m.Engine.HasPoorLink, OwnerEngine: m.Engine, ServerStarter: m.Notifier,
-		LosesOwnPackets: m.linkChecker.HasLostRequests, Handshakes: m.Handshakes.Findings, WatchHandshakesClosely: m.Handshakes.Sampler.WatchClosely,
+		LacksBindAddr: m.HostNetwork.LacksBindAddr, HasPoorLink: m.Engine.HasPoorLink, Programs: m.Notifier, ReportOf: m.Reports.ReportOf,
+		LosesOwnPackets: m.linkChecker.HasLostRequests, Handshakes: m.Handshakes, NamedServices: m.Settings.NamedServices,
+		IsTracked: func(v settings.Service) bool { return m.Settings.Reloaded().IsTracked(v) }, AreTrackersDeciding: m.AreTrackersDeciding,
 		IsReadingOutdated: func(readAt time.Time) bool { return m.reconciler.IsOutdated(readAt) },
 		IsVirtual:         m.Host.IsVIP,
 		ARP:               m.linkChecker,

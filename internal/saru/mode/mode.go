@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"time"
 
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
@@ -102,4 +103,6 @@ type Parts struct {
 	Notifier      *notify.Notifier
 	SyncdMonitor  *daemons.SyncdMonitor
 	CheckdMonitor *daemons.CheckdMonitor
+	// AreTrackersDeciding is track.Set.AreDeciding for the share.
+	AreTrackersDeciding func(since time.Time) bool
 }

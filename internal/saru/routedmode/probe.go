@@ -58,7 +58,7 @@ func (m *Mode) probeSelf(ctx context.Context) error {
 		now := time.Now()
 		check.NoteProbes(now, f.IsActive())
 		switch {
-		case f.IsActive() && check.IsOutrankedBy(m.Handshakes.Findings(), now, m.findLatestAnswerLike(state.FailingTarget)):
+		case f.IsActive() && check.IsOutrankedBy(m.sumUpClientsLike(state.FailingTarget), now):
 			f.FailsClients = false
 			f.Impact, f.Remedy = fault.ImpactOfBlockedProbes, fault.RemedyForBlockedProbes
 			f.Message = "its own probes are blocked, while clients are answered"
@@ -82,14 +82,13 @@ func (m *Mode) probeSelf(ctx context.Context) error {
 	}
 }
 
-// findLatestAnswerLike returns when a client was last answered by one of the services for which a
-// target of the probes stands.
-func (m *Mode) findLatestAnswerLike(target netip.AddrPort) time.Time {
-	s := m.Settings.Load()
-	return m.Handshakes.Findings().FindLatestAnswer(func(service netip.AddrPort) bool {
-		isProbed := s.UsesIPVS || slices.Contains(s.ProbePorts, service.Port())
+// sumUpClientsLike returns the facts of the services for which a target of the probes stands.
+func (m *Mode) sumUpClientsLike(target netip.AddrPort) handshake.Facts {
+	usesIPVS := m.Settings.Start.UsesIPVS
+	return m.Handshakes.Findings().SumUp(func(service netip.AddrPort) bool {
+		isProbed := usesIPVS || service.Port() != 0
 		return isProbed && service.Addr().Is4() == target.Addr().Is4()
-	}, s.UsesIPVS).ToAnyClient
+	})
 }
 
 // describeSelfProbeFault returns the fault for a target that does not answer, or its end if there is none.

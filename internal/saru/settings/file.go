@@ -92,6 +92,7 @@ type ShareSection struct {
 	TrafficTarget         string          `toml:"target"`
 	MaxFragmentsPerSecond int             `toml:"fragments"`
 	ProbeMode             string          `toml:"probe"`
+	Services              []string        `toml:"services"`
 	ProbePorts            []int           `toml:"probe_ports"`
 	Inside                *struct {
 		Interface string   `toml:"interface"`

@@ -57,7 +57,8 @@ type Share struct {
 	MaxFragmentsPerSecond int
 	// ProbeMode is ProbeAndGiveShareAway, ProbeAndReportOnly or ProbeOff.
 	ProbeMode string
-	// ProbePorts lists the TCP ports to probe if the directors answer clients themselves.
+	// Services and ProbePorts name the servers on the directors: see NamedServices.
+	Services   []Service
 	ProbePorts []uint16
 	// UnmatchedAddrs is control.unmatched, which all shares have in common.
 	UnmatchedAddrs []netip.Prefix

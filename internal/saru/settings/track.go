@@ -302,7 +302,7 @@ func (s *TrackSection) validateEffect(t *Tracker) error {
 	case t.Weight != 0 && t.Kind == TrackFile && t.Invert:
 		return errors.New("invert = true: a file's number is multiplied by the weight; change the weight's sign instead")
 	case t.IsOwnerOnly && t.Effect != TrackWarn:
-		return fmt.Errorf("owner_only = true: with effect %q a director would be fit again as soon as it has handed over; set a weight or effect = %q, use share.probe_ports, or for a database write primary = true instead", t.Effect, TrackWarn)
+		return fmt.Errorf("owner_only = true: with effect %q a director would be fit again as soon as it has handed over; set a weight or effect = %q, use share.services, or for a database write primary = true instead", t.Effect, TrackWarn)
 	}
 	return nil
 }

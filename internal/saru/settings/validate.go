@@ -220,6 +220,9 @@ func (f *File) validateShare(s *Share) (err error) {
 	if err := f.validateAddresses(s); err != nil {
 		return err
 	}
+	if err := f.validateServices(s); err != nil {
+		return err
+	}
 	if err := s.checkNoDirectorAddress(); err != nil {
 		return err
 	}
@@ -335,30 +338,4 @@ func (f *File) nodeName(s *Share) string {
 		return s.NodeName
 	}
 	return config.DefaultNodeName(s.NodeName, s.BindAddr.Addr())
-}
-
-// maxProbePorts is how many ports share.probe_ports can name.
-const maxProbePorts = 16
-
-// validateProbe validates share.probe and share.probe_ports.
-func (f *File) validateProbe(s *Share) error {
-	switch f.Share.ProbeMode {
-	case ProbeAndGiveShareAway, ProbeAndReportOnly, ProbeOff:
-		s.ProbeMode = f.Share.ProbeMode
-	default:
-		return config.Invalidf("share.probe = %q: no such value; use %q, %q or %q", f.Share.ProbeMode, ProbeAndGiveShareAway, ProbeAndReportOnly, ProbeOff)
-	}
-	switch all := f.Share.ProbePorts; {
-	case len(all) > maxProbePorts:
-		return config.Invalidf("share.probe_ports names %d ports; use at most %d", len(all), maxProbePorts)
-	case len(all) > 0 && s.UsesIPVS:
-		return config.Invalidf("share.probe_ports = %v: with share.target = \"ipvs\" saru probes the services in IPVS; remove the key", all)
-	}
-	for _, port := range f.Share.ProbePorts {
-		if port < 1 || port > 65535 {
-			return config.Invalidf("share.probe_ports = %v: %d is not a TCP port; use 1 to 65535", f.Share.ProbePorts, port)
-		}
-		s.ProbePorts = append(s.ProbePorts, uint16(port))
-	}
-	return nil
 }

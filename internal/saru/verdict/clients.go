@@ -136,6 +136,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 			p.Effect = fault.ImpactOfBlockedProbes
 			p.Cause = "probes are blocked, while clients are answered"
 			p.Remedy = fault.RemedyForBlockedProbes
+			if m.Probes.LikelyCause != "" {
+				p.Effect = "new clients may get nothing through " + m.Name
+				p.Cause = "probes fail while clients are answered, probably because " + m.Probes.LikelyCause
+				p.Remedy = m.Probes.Remedy
+			}
 		case m.Probes.IsSilentAlone:
 			p.Effect = "clients may get nothing through " + m.Name
 			p.Cause = "nothing is answered there, not even at a closed port"

@@ -48,7 +48,7 @@ type Report struct {
 	Daemons []string `json:"daemons,omitempty"`
 	// DefaultRoutes names the address families in which the director has a default route.
 	DefaultRoutes []string `json:"default_routes,omitempty"`
-	// UsedServices lists services that no configuration names, and whose clients the director has answered.
+	// UsedServices is sent by releases 0.4.0 and 0.5.0, and is ignored.
 	UsedServices []netip.AddrPort `json:"used_services,omitempty"`
 	// Route is set in mode routed.
 	Route *Route `json:"route,omitempty"`

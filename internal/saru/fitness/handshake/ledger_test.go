@@ -54,88 +54,112 @@ func strangers(round, count int, state State) (all []Sample) {
 	return all
 }
 
-func TestOnlyLastingFailuresOfCredibleClientsAreReported(t *testing.T) {
+func areNoProbesAccepted(netip.AddrPort) bool { return false }
+
+func isReported(f *Findings) bool { return f.Fault(areNoProbesAccepted).IsActive() }
+
+func TestServiceFailsOnlyIfKnownClientsFailAndNobodyIsServed(t *testing.T) {
 	steady := func(all ...[]Sample) func(int) []Sample { return func(int) []Sample { return slices.Concat(all...) } }
+	every := func(rounds int, rare, usual []Sample) func(int) []Sample {
+		return func(i int) []Sample {
+			if i%rounds == rounds-1 {
+				return rare
+			}
+			return usual
+		}
+	}
 	for name, c := range map[string]struct {
 		traffic func(round int) []Sample
-		fails   bool
+		// others is how many further clients were served before.
+		others                 int
+		knownFail, clientsFail bool
 	}{
-		"all clients fail":        {steady(calls(1, 10, Waiting)), true},
-		"one failure a second":    {steady(calls(1, 1, Waiting)), true},
-		"one in twenty fails":     {steady(calls(1, 19, Completed), calls(1, 1, Waiting)), true},
-		"only a new client fails": {steady(calls(1, 5, Completed), calls(2, 5, Waiting)), true},
-		"each client fails once":  {func(i int) []Sample { return strangers(i, 10, Waiting) }, true},
-		"no clients":              {steady(), false},
-		"one in a hundred fails":  {steady(calls(1, 99, Completed), calls(1, 1, Waiting)), false},
-		"half-open checks":        {steady(calls(1, 10, Aborted)), false},
-		"scanners":                {func(i int) []Sample { return strangers(i, 1, Waiting) }, false},
-		"a flood beside clients":  {func(i int) []Sample { return append(strangers(i, 120, Waiting), calls(1, 1, Completed)...) }, false},
-		"one of many is banned":   {func(i int) []Sample { return append(strangers(i, 9, Completed), calls(1, 9, Waiting)...) }, false},
-		"short restarts": {func(i int) []Sample {
-			if i%7 < minFailureSpan {
-				return calls(1, 10, Waiting)
-			}
-			return calls(1, 10, Completed)
-		}, false},
+		"all clients fail":           {steady(calls(1, 10, Waiting)), 0, true, true},
+		"one failure a second":       {steady(calls(1, 1, Waiting)), 0, true, true},
+		"a rare client fails":        {every(3, calls(1, 1, Waiting), nil), 0, true, true},
+		"a few of many fail":         {steady(strangers(99, 5, Waiting)), 50, true, true},
+		"new clients come in vain":   {func(i int) []Sample { return strangers(i, 10, Waiting) }, 0, false, true},
+		"no clients":                 {steady(), 0, false, false},
+		"a full server":              {steady(calls(1, 1, Advancing), calls(1, 50, Waiting)), 0, false, false},
+		"a server admits a few":      {every(4, calls(1, 1, Completed), calls(1, 50, Waiting)), 0, false, false},
+		"half-open checks":           {steady(calls(1, 10, Aborted)), 0, false, false},
+		"scanners":                   {func(i int) []Sample { return strangers(i, 1, Waiting) }, 0, false, false},
+		"a flood beside clients":     {func(i int) []Sample { return append(strangers(i, 120, Waiting), calls(1, 1, Completed)...) }, 0, false, false},
+		"one is banned during night": {steady(calls(1, 1, Waiting)), 50, false, false},
 	} {
-		s := newScene(Offered)
-		s.play(calls(1, 100, Completed))
+		s := newScene(Named)
+		s.play(calls(1, 100, Completed), strangers(99, c.others, Completed))
 		for i := range 40 {
-			isDue := !c.fails || i >= 6
-			if got := s.play(c.traffic(i)).Fault(); isDue && got.IsActive() != c.fails || got.FailsClients {
-				t.Errorf("%s: after %d s the fault is %+v", name, i+1, got)
+			f := s.play(c.traffic(i))
+			facts := f.FactsByService[web]
+			isDue := !c.clientsFail || i >= 12
+			if isDue && (isReported(f) != c.knownFail || facts.DoClientsFail != c.clientsFail) {
+				t.Errorf("%s: after %d s the facts are %+v", name, i+1, facts)
 				break
 			}
 		}
 	}
 }
 
+func TestFailingClientsAreAnOutageUnlessProbesAreAccepted(t *testing.T) {
+	s := newScene(Named)
+	s.failForLong()
+	f := s.play()
+	if !f.Fault(areNoProbesAccepted).FailsClients || f.Fault(func(netip.AddrPort) bool { return true }).FailsClients {
+		t.Errorf("the fault is %+v", f.Fault(areNoProbesAccepted))
+	}
+}
+
+func TestRecentClientsAreCounted(t *testing.T) {
+	s := newScene(Unnamed)
+	if got := s.play(strangers(0, 7, Completed)).Summary.CountByAddr[web.Addr()]; got != 7 {
+		t.Errorf("counted %d clients", got)
+	}
+	s.now = s.now.Add(recentClientTime)
+	if got := s.play().Summary.CountByAddr[web.Addr()]; got != 0 {
+		t.Errorf("counted %d old clients", got)
+	}
+}
+
 func TestSlowClientsAreAnswered(t *testing.T) {
-	s := newScene(Offered)
+	s := newScene(Named)
 	for range 20 {
 		for i := range s.waiting {
 			if s.waiting[i].Age == maxAge {
 				s.waiting[i].State = Completed
 			}
 		}
-		if f := s.play(calls(1, 10, Waiting)); f.Fault().IsActive() || f.Unanswered > 0 {
+		if f := s.play(calls(1, 10, Waiting)); isReported(f) || f.Unanswered > 0 {
 			t.Fatalf("found %+v", f)
 		}
 	}
 }
 
-func (s *scene) failForLong() (isReported bool) {
+// failForLong serves a client, and then lets it fail.
+func (s *scene) failForLong() (wasReported bool) {
+	s.play(calls(1, 1, Completed))
 	for range windowRounds {
-		isReported = s.play(calls(1, 10, Waiting)).Fault().IsActive()
+		wasReported = isReported(s.play(calls(1, 10, Waiting)))
 	}
-	return isReported
+	return wasReported
 }
 
-func TestOnlyServicesCanFail(t *testing.T) {
-	s, other := newScene(MaybeOffered), newScene(MaybeOffered)
-	s.round.HasNamedServices = true
-	if s.failForLong() {
-		t.Error("a port fails that has never answered")
-	}
-	other.play(calls(1, 1, Completed))
-	s.round.UsedElsewhere = other.play(calls(1, 1, Completed)).Used
-	if !s.failForLong() || !other.failForLong() {
-		t.Error("a port does not fail that has answered on some director")
-	}
-	s.offer = NotOffered
-	if s.failForLong() {
-		t.Error("a service fails that was removed")
+func TestOnlyNamedServicesCanFail(t *testing.T) {
+	for offer, want := range map[Offer]bool{Named: true, NamedByMark: true, Unnamed: false, NotOffered: false} {
+		if got := newScene(offer).failForLong(); got != want {
+			t.Errorf("offer %d: reported %v", offer, got)
+		}
 	}
 }
 
 func TestFaultEndsWithAnswersOrWithTheShare(t *testing.T) {
-	s := newScene(Offered)
-	if !s.failForLong() || s.play(calls(1, 10, Completed)).Fault().IsActive() {
+	s := newScene(Named)
+	if !s.failForLong() || isReported(s.play(calls(1, 10, Completed))) {
 		t.Error("the fault does not end with a round of answers")
 	}
 	s.failForLong()
 	s.round.IsStandingBy = true
-	if s.play().Fault().IsActive() {
+	if isReported(s.play()) {
 		t.Error("a standby keeps the fault")
 	}
 }
@@ -145,13 +169,13 @@ func TestServicesAreBounded(t *testing.T) {
 	for i := range samples {
 		samples[i].Service = netip.AddrPortFrom(web.Addr(), uint16(i))
 	}
-	if f := newScene(MaybeOffered).play(samples); len(f.AnswerByService) != maxServices || f.Skipped != 5 || len(f.Used) > 0 {
-		t.Errorf("%d services, %d skipped, %d in use", len(f.AnswerByService), f.Skipped, len(f.Used))
+	if f := newScene(Named).play(samples); len(f.FactsByService) != maxServices || f.Skipped != 5 {
+		t.Errorf("%d services, %d skipped", len(f.FactsByService), f.Skipped)
 	}
 }
 
 func TestAnswersOutrankProbesUntilClientsFail(t *testing.T) {
-	s := newScene(Offered)
+	s := newScene(Named)
 	check := ProbeCheck{haveWorked: true}
 	expect := func(what string, want bool, rounds int, traffic []Sample) {
 		t.Helper()
@@ -160,7 +184,7 @@ func TestAnswersOutrankProbesUntilClientsFail(t *testing.T) {
 			f = s.play(traffic)
 			check.NoteProbes(s.now, true)
 		}
-		if got := check.IsOutrankedBy(f, s.now, f.AnswerByService[web].ToAnyClient); got != want {
+		if got := check.IsOutrankedBy(f.FactsByService[web], s.now); got != want {
 			t.Errorf("after %s the probes are outranked: %v", what, got)
 		}
 	}
@@ -169,7 +193,7 @@ func TestAnswersOutrankProbesUntilClientsFail(t *testing.T) {
 	expect("a later answer", true, 1, calls(1, 1, Completed))
 	expect("a pause", true, 60, nil)
 	expect("a flood", true, 60, calls(2, 100, Waiting))
-	expect("a client's failure", false, 2, calls(1, 1, Waiting))
+	expect("a client's failure", false, 6, calls(1, 1, Waiting))
 	expect("a recovery", true, 3, calls(1, 1, Completed))
 	expect("a quiet night", true, 8*3600, nil)
 }
@@ -204,7 +228,7 @@ func FuzzParseSlot(f *testing.F) {
 		if ok != s.Client.IsValid() || s.Client.Addr().BitLen() != s.Service.Addr().BitLen() {
 			t.Fatalf("%x is %+v, %v", slot, s, ok)
 		}
-		if newScene(Offered).play([]Sample{s}).Fault().IsActive() {
+		if isReported(newScene(Named).play([]Sample{s})) {
 			t.Errorf("the one sample %+v makes a fault", s)
 		}
 	})

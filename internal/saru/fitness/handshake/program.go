@@ -3,7 +3,6 @@ package handshake
 import (
 	"net"
 	"slices"
-	"time"
 
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
@@ -21,8 +20,6 @@ const (
 	goldenRatio = 0x61c88647
 	// maxSequenceAdvance tells a connection's segments from those of another client with the same port.
 	maxSequenceAdvance = 1 << 16
-	// minRepeatDelay tells a repeated SYN from one that passes a port, and then its bond or bridge.
-	minRepeatDelay = 200 * time.Millisecond
 )
 
 // These are offsets in the stack.
@@ -141,8 +138,6 @@ func fillFreeSlot(addressesFD int) asm.Instructions {
 		asm.Add.Imm(asm.R3, slotIPHeader),
 		asm.Mov.Imm(asm.R4, slotSize-slotIPHeader),
 		asm.FnSkbLoadBytes.Call(),
-		asm.FnKtimeGetNs.Call(),
-		asm.StoreMem(regSlot, slotTime, asm.R0, asm.DWord),
 		asm.LoadMem(asm.R0, asm.RFP, stackSequence, asm.DWord),
 		asm.StoreMem(regSlot, slotSequence, asm.R0, asm.Word),
 		asm.StoreImm(regSlot, slotWasACKed, 0, asm.Word),
@@ -169,21 +164,13 @@ func markHandshake() asm.Instructions {
 		asm.Sub.Reg32(asm.R0, asm.R1),
 		asm.JGT.Imm(asm.R0, maxSequenceAdvance, "done"),
 		asm.JSet.Imm(regFlags, flagRST, "reset"),
-		asm.JSet.Imm(regFlags, flagSYN, "SYN"),
+		asm.JSet.Imm(regFlags, flagSYN, "done"),
 		asm.And.Imm(regFlags, flagACK),
 		asm.JEq.Imm(regFlags, 0, "done"),
 		asm.StoreImm(regSlot, slotWasACKed, 1, asm.Byte),
 		asm.Ja.Label("done"),
 
 		asm.StoreImm(regSlot, slotWasReset, 1, asm.Byte).WithSymbol("reset"),
-		asm.Ja.Label("done"),
-
-		asm.JNE.Imm(asm.R0, 0, "done").WithSymbol("SYN"),
-		asm.FnKtimeGetNs.Call(),
-		asm.LoadMem(asm.R1, regSlot, slotTime, asm.DWord),
-		asm.Sub.Reg(asm.R0, asm.R1),
-		asm.JLT.Imm(asm.R0, int32(minRepeatDelay), "done"),
-		asm.StoreImm(regSlot, slotRepeated, 1, asm.Byte),
 		asm.Ja.Label("done"),
 	}
 }

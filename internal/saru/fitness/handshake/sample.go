@@ -12,10 +12,8 @@ const (
 	slotPorts    = 0  // The source port is in the upper 16 bits. A free slot has 0.
 	slotSequence = 4  // This is the SYN's sequence number, or what the open connection has acknowledged.
 	slotShare    = 8  // This is the id of the share that has the destination.
-	slotWasACKed = 12 // This byte and the next two are 0 or 1.
+	slotWasACKed = 12 // This byte and the next are 0 or 1.
 	slotWasReset = 13
-	slotRepeated = 14
-	slotTime     = 16 // The SYN came at this time, in the kernel's nanoseconds.
 	slotIPHeader = 24
 
 	slotSizeBits = 6
@@ -35,10 +33,10 @@ const (
 
 // These are offsets in the headers of RFC 791, 8200 and 9293.
 const (
-	ipv4Fragment, ipv4TTL, ipv4Source, ipv4Destination        = 6, 8, 12, 16
-	ipv6NextHeader, ipv6HopLimit, ipv6Source, ipv6Destination = 6, 7, 8, 24
-	ipv6HeaderSize                                            = 40
-	tcpSequence, tcpAcknowledged, tcpFlags                    = 4, 8, 13
+	ipv4Fragment, ipv4Source, ipv4Destination   = 6, 12, 16
+	ipv6NextHeader, ipv6Source, ipv6Destination = 6, 8, 24
+	ipv6HeaderSize                              = 40
+	tcpSequence, tcpAcknowledged, tcpFlags      = 4, 8, 13
 )
 
 // A State is how far a connection has come.
@@ -63,34 +61,24 @@ type Sample struct {
 	State           State
 	// Age counts the earlier rounds in which the handshake was collected.
 	Age int
-	// WasRepeated means that the same SYN came again, as from a real client's TCP.
-	WasRepeated bool
-	// IsRemote means that the SYN has passed a router.
-	IsRemote bool
 }
 
 // parseSlot decodes a slot. ok is false if it has no IP header.
 func parseSlot(slot *[slotSize]byte, isOpenConn bool) (s Sample, ok bool) {
 	var client, service netip.Addr
-	var ttl byte
 	switch ip := slot[slotIPHeader:]; ip[0] >> 4 {
 	case 4:
 		client = netip.AddrFrom4([4]byte(ip[ipv4Source:]))
 		service = netip.AddrFrom4([4]byte(ip[ipv4Destination:]))
-		ttl = ip[ipv4TTL]
 	case 6:
 		client = netip.AddrFrom16([16]byte(ip[ipv6Source:]))
 		service = netip.AddrFrom16([16]byte(ip[ipv6Destination:]))
-		ttl = ip[ipv6HopLimit]
 	default:
 		return s, false
 	}
 	ports := binary.NativeEndian.Uint32(slot[slotPorts:])
 	s.Client = netip.AddrPortFrom(client, uint16(ports>>16))
 	s.Service = netip.AddrPortFrom(service, uint16(ports))
-	s.WasRepeated = slot[slotRepeated] != 0
-	// All common systems begin with one of these values.
-	s.IsRemote = ttl != 64 && ttl != 128 && ttl != 255
 	switch {
 	case isOpenConn && slot[slotWasACKed] != 0:
 		s.State = Advancing

@@ -106,22 +106,19 @@ func TestSamplerNotesWhatFollowsSYN(t *testing.T) {
 		for name, c := range map[string]struct {
 			flags byte
 			seq   uint32
-			pause time.Duration
 			want  State
 		}{
-			"ACK":                      {flagACK, 0, 0, Completed},
-			"reset":                    {flagRST | flagACK, 0, 0, Aborted},
-			"a probe's FIN":            {flagFIN, 0, 0, Waiting},
-			"another connection's ACK": {flagACK, 1 << 31, 0, Waiting},
-			"the SYN on a bridge":      {flagSYN, lastSeq, 0, Waiting},
-			"a repeated SYN":           {flagSYN, lastSeq, minRepeatDelay, Waiting},
+			"ACK":                      {flagACK, 0, Completed},
+			"reset":                    {flagRST | flagACK, 0, Aborted},
+			"a probe's FIN":            {flagFIN, 0, Waiting},
+			"another connection's ACK": {flagACK, 1 << 31, Waiting},
+			"a repeated SYN":           {flagSYN, lastSeq, Waiting},
 		} {
 			for _, to := range []netip.AddrPort{web, web6} {
 				w.send(makeSegment(port, to, flagSYN, lastSeq))
-				time.Sleep(c.pause)
 				w.send(makeSegment(port, to, c.flags, c.seq))
 				for age := range maxAge + 2 {
-					want := []Sample{{netip.AddrPortFrom(to.Addr().Next(), port), to, c.want, age, c.pause > 0, to == web}}
+					want := []Sample{{netip.AddrPortFrom(to.Addr().Next(), port), to, c.want, age}}
 					if age > maxAge || age > 0 && c.want != Waiting {
 						want = nil
 					}
@@ -164,7 +161,7 @@ func TestSamplerNotesOpenConnectionsThatGetData(t *testing.T) {
 					got = append(got, w.collect(1, testVIPs)...)
 				}
 				if c.advances {
-					want = []Sample{{Client: netip.AddrPortFrom(to.Addr().Next(), port), Service: to, State: Advancing, IsRemote: to == web}}
+					want = []Sample{{Client: netip.AddrPortFrom(to.Addr().Next(), port), Service: to, State: Advancing}}
 				}
 				if !slices.Equal(got, want) {
 					t.Errorf("%s: got %+v, want %+v", name, got, want)

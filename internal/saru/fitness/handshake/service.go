@@ -6,261 +6,132 @@ import (
 	"time"
 )
 
-// A tally counts handshakes, by the round in which they began.
-type tally struct {
-	completed int
-	// advancing counts the open connections that got data. They are the same in each round, so a sum
-	// has the largest count.
-	advancing int
-	// waiting counts the credible handshakes that have not completed. waitingKnown counts those of
-	// them whose clients have been answered before, and waitingRepeated those with a repeated SYN.
-	waiting, waitingKnown, waitingRepeated int
-	// doubtful counts the other handshakes that have not completed.
-	doubtful int
-	// These have a bit for each client, by a hash.
-	completedClients, advancingClients, waitingClients, waitingKnownClients uint64
+const (
+	// windowRounds is for how many rounds a failed handshake counts.
+	windowRounds = 15
+	// minFailures is more than a single lost packet causes.
+	minFailures = 3
+	// minFailureAge is how many rounds ago the first failure must be. A failover or a server's restart is
+	// over sooner.
+	minFailureAge = 2
+	// minFailuresOfStrangers applies to addresses that were never served, because some always knock at
+	// a port that a firewall guards.
+	minFailuresOfStrangers = 20
+	// One banned client is no outage. So severalClients must fail, or a quarter of all.
+	severalClients = 3
+
+	// A client stays known for clientMemory after it was served, and counts in a Summary for recentClientTime.
+	clientMemory, recentClientTime = time.Hour, 5 * time.Minute
+	maxClientsOfService            = 500
+)
+
+// Facts are what the clients of one service have shown.
+type Facts struct {
+	// ServedAt is a time after which a client was served. It is zero once known clients fail.
+	ServedAt time.Time
+	// DoKnownClientsFail means that clients fail which were served before, and that nobody is served.
+	DoKnownClientsFail bool
+	// DoClientsFail also holds if those who come in vain are new. That is enough to confirm failed probes,
+	// and too little for an alarm.
+	DoClientsFail bool
 }
 
-func sumUp(rounds []tally) (sum tally) {
-	for _, t := range rounds {
-		sum.completed += t.completed
-		sum.advancing = max(sum.advancing, t.advancing)
-		sum.waiting += t.waiting
-		sum.doubtful += t.doubtful
-		sum.waitingKnown += t.waitingKnown
-		sum.waitingRepeated += t.waitingRepeated
-		sum.completedClients |= t.completedClients
-		sum.advancingClients |= t.advancingClients
-		sum.waitingKnownClients |= t.waitingKnownClients
-		sum.waitingClients |= t.waitingClients
-	}
-	return sum
+// failures counts the handshakes that failed in one round.
+type failures struct {
+	all, ofKnownClients int
+	// knownClients has a bit for each of those clients, by a hash.
+	knownClients uint64
 }
 
-// countServed returns the number against which failures are weighed. Open connections do not count
-// if their own clients cannot open new ones, as behind a stateful firewall with a mistake.
-func (t tally) countServed() int {
-	failing := bits.OnesCount64(t.advancingClients & t.waitingKnownClients)
-	if 100*failing >= minPercentOfAll*bits.OnesCount64(t.advancingClients) {
-		return t.completed
-	}
-	return max(t.completed, t.advancing)
-}
-
-// admitsSeveral reports whether new connections are accepted, and more clients than a monitor or two
-// are served without any failure.
-func (t tally) admitsSeveral() bool {
-	return t.completed > 0 && t.countUnharmedClients() >= severalClients
-}
-
-func (t tally) countUnharmedClients() int {
-	return bits.OnesCount64((t.completedClients | t.advancingClients) &^ t.waitingKnownClients)
-}
-
-func (t tally) failsKnownClients(percent int) bool {
-	return t.waitingKnown > 0 && 100*t.waitingKnown >= percent*(t.waitingKnown+t.countServed())
-}
-
-// showsOutage reports whether enough clients wait, with at least count handshakes.
-func (t tally) showsOutage(count int) bool {
-	failing := bits.OnesCount64(t.waitingClients)
-	all := bits.OnesCount64(t.waitingClients | t.completedClients)
-	hasSeveralClients := failing >= severalClients || 100*failing >= minPercentOfAll*all
-	if !hasSeveralClients {
-		return false
-	}
-	failsKnown := t.waitingKnown >= count && t.failsKnownClients(minPercentOfKnown)
-	failsMany := t.waiting >= count && 100*t.waiting >= minPercentOfAll*(t.waiting+t.countServed())
-	return failsKnown || failsMany
-}
-
-// A streak sums up the rounds since a known client failed, until a failed client is answered or a whole
-// window has no such failure. It finds the outages of clients that are too rare to fill a window.
-type streak struct {
-	sum tally
-	// length counts the rounds, and span those before the latest failure.
-	length, span int
-}
-
-// addRound takes a service's window, in which one more round has been decided.
-func (s *streak) addRound(rounds []tally) {
-	decided := rounds[maxAge]
-	s.sum = sumUp([]tally{s.sum, decided})
-	if decided.waitingKnown > 0 {
-		s.span = s.length
-	}
-	s.length++
-	isAnsweredAgain := sumUp(rounds[:maxAge+1]).completedClients&s.sum.waitingClients != 0
-	if isAnsweredAgain || s.sum.waitingKnown == 0 || sumUp(rounds).waitingKnown == 0 {
-		*s = streak{}
-	}
-}
-
-func (s *streak) showsOutage() bool {
-	return s.span >= minFailureSpan && s.sum.waitingKnown >= minFailuresInStreak && s.sum.showsOutage(minFailuresInStreak)
-}
-
-// A serviceRecord has the recent handshakes with one port of one address.
+// A serviceRecord has the clients of one service, and its failures since the last of them was served.
 type serviceRecord struct {
-	// rounds is indexed by age.
-	rounds    [windowRounds]tally
-	streak    streak
-	clients   clientSet
-	isFailing bool
-	// answer is about handshakes, and progress about open connections.
-	answer, progress Answer
-	// admission is like answer, but outlasts the failures of some clients while others are answered.
-	admission Answer
-	// isSilent means that many handshakes have begun since the last round with a completed one.
-	isSilent bool
-	// completedAt is the last round with a completed handshake. isInUse means that there was an earlier
-	// one too, which is not so for a port of passive FTP.
-	completedAt time.Time
-	isInUse     bool
-	// knownAt is when the service was last known to exist.
-	knownAt time.Time
-	// isPresumed means that nothing but unanswered clients suggests that the service exists.
-	isPresumed bool
+	Facts
+	// servedAtByClient has Unix seconds, by the hash of the client's address.
+	servedAtByClient map[uint64]int64
+	// failures has the latest round first.
+	failures [windowRounds]failures
+	// unservedRounds counts the rounds since a client was served.
+	unservedRounds int
 }
 
-// beginRound ages the tallies. Handshakes that still wait are about to be counted again.
+func newServiceRecord() *serviceRecord {
+	return &serviceRecord{servedAtByClient: map[uint64]int64{}, unservedRounds: maxAge + 1}
+}
+
 func (r *serviceRecord) beginRound() {
-	copy(r.rounds[1:], r.rounds[:])
-	r.rounds[0] = tally{}
-	for age, t := range r.rounds[:maxAge+1] {
-		r.rounds[age] = tally{completed: t.completed, advancing: t.advancing, completedClients: t.completedClients, advancingClients: t.advancingClients}
+	copy(r.failures[1:], r.failures[:])
+	r.failures[0] = failures{}
+	r.unservedRounds++
+}
+
+func (r *serviceRecord) addServedClient(roundBeganAt time.Time, client uint64) {
+	r.ServedAt = roundBeganAt
+	r.servedAtByClient[client] = roundBeganAt.Unix()
+	r.unservedRounds = 0
+}
+
+func (r *serviceRecord) addFailure(client uint64) {
+	f := &r.failures[0]
+	f.all++
+	if _, isKnown := r.servedAtByClient[client]; isKnown {
+		f.ofKnownClients++
+		f.knownClients |= 1 << (client % 64)
 	}
 }
 
-// endRound draws the conclusions. hasServed is as in Ledger.
-func (r *serviceRecord) endRound(hasServed bool) {
-	if r.hasRecovered() {
-		clear(r.rounds[:])
+// endRound updates the Facts.
+func (r *serviceRecord) endRound() {
+	// The handshakes that fail now began maxAge rounds ago, and a client was served since.
+	if r.unservedRounds <= maxAge {
+		clear(r.failures[:])
 	}
-	unanswered := sumUp(r.listSilentRounds())
-	r.isSilent = unanswered.waiting+unanswered.doubtful >= minWaitingForSilence
-	r.streak.addRound(r.rounds[:])
-	keepsFailing := r.failsInWindow() || r.failsInBurst() || r.streak.showsOutage()
-	r.isFailing = keepsFailing && !r.hasOnlyNoise(hasServed)
-	// A public port stays so while an outage keeps its newcomers away.
-	if !r.isFailing || r.rounds[0].countServed() > 0 {
-		r.clients.newcomers -= r.clients.newcomers / newcomerRounds
+	var sum failures
+	hasLasted := false
+	for age, f := range r.failures {
+		sum.all += f.all
+		sum.ofKnownClients += f.ofKnownClients
+		sum.knownClients |= f.knownClients
+		if f.all > 0 && age >= minFailureAge {
+			hasLasted = true
+		}
 	}
-	if r.areAnswersOutdated() {
-		r.forgetAnswers()
+	failing, known := bits.OnesCount64(sum.knownClients), len(r.servedAtByClient)
+	areSeveral := failing >= severalClients || 4*failing >= known
+	r.DoKnownClientsFail = hasLasted && areSeveral && sum.ofKnownClients >= minFailures
+	needed := minFailuresOfStrangers
+	if known == 0 {
+		needed = minFailures
 	}
-}
-
-// listSilentRounds returns the rounds since the last one with a completed handshake.
-func (r *serviceRecord) listSilentRounds() []tally {
-	if i := slices.IndexFunc(r.rounds[:], func(t tally) bool { return t.completed > 0 }); i >= 0 {
-		return r.rounds[:i]
-	}
-	return r.rounds[:]
-}
-
-// failsInWindow reports whether enough handshakes have failed, for longer than a failover takes.
-func (r *serviceRecord) failsInWindow() bool {
-	decided := r.rounds[maxAge:]
-	latest, earliest := findWaiting(decided)
-	return earliest-latest >= minFailureSpan && sumUp(decided[:earliest+1]).showsOutage(minFailures)
-}
-
-// failsInBurst reports whether many handshakes failed some rounds ago, and none has completed since.
-func (r *serviceRecord) failsInBurst() bool {
-	silence := r.listSilentRounds()
-	burst := sumUp(silence[min(minFailureSpan, len(silence)):])
-	return max(burst.waitingKnown, burst.waitingRepeated) >= minFailuresInBurst
-}
-
-// areAnswersOutdated reports whether failures cancel the earlier answers. A flood must not do that, so
-// only clients count that are known or that repeat their SYN.
-func (r *serviceRecord) areAnswersOutdated() bool {
-	// The handshakes of the latest round may simply be under way.
-	overdue := sumUp(r.rounds[1 : maxAge+1])
-	isLoneLoss := overdue.waitingKnown == 1 && r.rounds[0].completed+r.rounds[1].completed > 0
-	failsKnownClients := overdue.failsKnownClients(minPercentOfAll) && !isLoneLoss
-	return failsKnownClients || r.failsEverybody()
-}
-
-// hasOnlyNoise reports whether the failures are such as a healthy service has. They prevail on a quiet
-// night: those of a banned client, of half-open health checks, and of a few strangers.
-//
-// One or two failing clients among many recent clients therefore look like banned hosts, and do
-// not make 'saru push' undo a change.
-func (r *serviceRecord) hasOnlyNoise(hasServed bool) bool {
-	window := sumUp(r.rounds[:])
-	if window.waiting+window.doubtful >= minFailuresOfStrangers {
-		return false
-	}
-	failing := bits.OnesCount64(window.waitingClients | r.streak.sum.waitingClients)
-	areFewOfMany := 100*failing < minPercentOfAll*len(r.clients.servedAt)
-	mayBeChecks := window.waitingKnown == 0 && window.waitingRepeated == 0
-	seemHarmless := areFewOfMany || mayBeChecks
-	if failing < severalClients && seemHarmless {
-		return true
-	}
-	return !r.failsClients(hasServed)
-}
-
-// failsClients reports whether those who fail may be the service's clients, rather than strangers
-// whom a firewall keeps out.
-func (r *serviceRecord) failsClients(hasServed bool) bool {
-	// The handshakes of the latest round may simply be under way.
-	failsKnown := sumUp(r.rounds[1:]).waitingKnown >= minFailuresInStreak || r.streak.showsOutage()
-	hasCeasedToServe := len(r.clients.servedAt) > 0 && r.isSilent && sumUp(r.rounds[:maxAge+1]).advancing == 0
-	mayAnybodyBeClient := r.clients.isPublic() || !hasServed
-	return failsKnown || hasCeasedToServe || mayAnybodyBeClient
-}
-
-func (r *serviceRecord) forgetAnswers() {
-	r.answer = Answer{}
-	r.progress = Answer{}
-	if sumUp(r.rounds[:maxAge+1]).completed == 0 {
-		r.admission = Answer{}
+	r.DoClientsFail = r.DoKnownClientsFail || hasLasted && sum.all >= needed
+	if r.DoKnownClientsFail {
+		r.ServedAt = time.Time{}
 	}
 }
 
-// failsEverybody reports whether many clients repeat their SYNs, while none is served.
-func (r *serviceRecord) failsEverybody() bool {
-	window := sumUp(r.rounds[:])
-	return window.waitingRepeated >= minFailuresOfStrangers && window.countServed() == 0
+// standBy forgets all but the clients, which may return with the share.
+func (r *serviceRecord) standBy() {
+	r.ServedAt = time.Time{}
+	clear(r.failures[:])
 }
 
-// isSuspect reports whether the service fails, or will if its handshakes go on like this.
+// forgetOldClients forgets the clients that are too old or too many, and counts the recent ones.
+func (r *serviceRecord) forgetOldClients(now time.Time) (recent int) {
+	for client, at := range r.servedAtByClient {
+		age := time.Duration(now.Unix()-at) * time.Second
+		if age > clientMemory || len(r.servedAtByClient) > maxClientsOfService {
+			delete(r.servedAtByClient, client)
+		} else if age <= recentClientTime {
+			recent++
+		}
+	}
+	return recent
+}
+
+// isSuspect reports whether known clients have begun to fail.
 func (r *serviceRecord) isSuspect() bool {
-	return r.isFailing || sumUp(r.rounds[1:maxAge+1]).showsOutage(1)
+	return slices.ContainsFunc(r.failures[:], func(f failures) bool { return f.ofKnownClients > 0 })
 }
 
-// failsMostClients reports whether failures prevail, among the addresses and among the handshakes.
-// Strangers count only if nobody is served.
-func (r *serviceRecord) failsMostClients() bool {
-	// The handshakes of the latest round may simply be under way.
-	window := sumUp(r.rounds[1:])
-	failing := bits.OnesCount64(window.waitingKnownClients)
-	failsKnownClients := failing > window.countUnharmedClients() && window.waitingKnown >= window.countServed()
-	return failsKnownClients || r.failsEverybody()
-}
-
-func (r *serviceRecord) hasRecovered() bool {
-	latest, earliest := findWaiting(r.rounds[:])
-	during := sumUp(r.rounds[latest : earliest+1])
-	since := sumUp(r.rounds[:latest])
-	// The answers to other clients do not show that those which failed would be answered now.
-	areSameClients := since.completedClients&during.waitingClients != 0
-	return areSameClients && since.completed*during.waiting >= failuresMissedForRecovery*(during.waiting+during.completed)
-}
-
-// findWaiting returns the first and the last index with waiting handshakes, or zeros.
-func findWaiting(rounds []tally) (first, last int) {
-	for i, t := range rounds {
-		if t.waiting == 0 {
-			continue
-		}
-		last = i
-		if rounds[first].waiting == 0 {
-			first = i
-		}
-	}
-	return first, last
+func (r *serviceRecord) isEmpty() bool {
+	return len(r.servedAtByClient) == 0 && r.ServedAt.IsZero() && r.failures == [windowRounds]failures{}
 }

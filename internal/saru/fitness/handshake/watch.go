@@ -42,6 +42,8 @@ type Watcher struct {
 	ListProbeSources func() []netip.Addr
 
 	findings atomic.Pointer[Findings]
+	// acceptedProbes is the list of NoteAcceptedProbes.
+	acceptedProbes atomic.Pointer[[]netip.AddrPort]
 
 	// The other fields belong to Run.
 	ledger  Ledger
@@ -62,6 +64,17 @@ func (w *Watcher) Findings() *Findings {
 	return &Findings{}
 }
 
+// WatchClosely is Sampler.WatchClosely.
+func (w *Watcher) WatchClosely() { w.Sampler.WatchClosely() }
+
+// NoteAcceptedProbes takes the services at which probes through this director are accepted.
+func (w *Watcher) NoteAcceptedProbes(services []netip.AddrPort) { w.acceptedProbes.Store(&services) }
+
+func (w *Watcher) areProbesAccepted(service netip.AddrPort) bool {
+	accepted := w.acceptedProbes.Load()
+	return accepted != nil && slices.Contains(*accepted, service)
+}
+
 // Run finds out whether this director's clients are answered, until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
 	reported := fault.Fault{Source: fault.SourceHandshakes}
@@ -80,7 +93,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if findings.IsAnySuspect {
 			w.Sampler.WatchClosely()
 		}
-		if f := findings.Fault(); f != reported {
+		if f := findings.Fault(w.areProbesAccepted); f != reported {
 			reported = f
 			w.Engine.SetFault(ctx, f)
 			w.Reports.RequestRenewal()
@@ -93,20 +106,13 @@ func (w *Watcher) Run(ctx context.Context) error {
 
 // gatherRound keeps the samples of this director's own clients, and adds what is known of the services.
 func (w *Watcher) gatherRound(ctx context.Context, s *settings.Share, samples []Sample) Round {
-	round := Round{Samples: samples, FindOffer: w.newOfferFinder(s)}
-	round.HasNamedServices = s.UsesIPVS || len(s.ProbePorts) > 0
-	snap, err := w.Engine.Snapshot(ctx)
-	if err != nil {
-		return Round{FindOffer: round.FindOffer} // The share is stopping.
-	}
-	round.IsAlone = !slices.ContainsFunc(snap.Members[1:], func(m membership.MemberInfo) bool { return m.Heard && m.Role == "director" })
-	for _, m := range snap.Members[1:] {
-		if r := w.Reports.ReportOf(m.Name); r != nil && m.Heard {
-			round.UsedElsewhere = append(round.UsedElsewhere, r.UsedServices...)
-		}
-	}
+	round := Round{Samples: samples, FindOffer: w.newOfferFinder(s, w.Settings.NamedServices())}
 	if !s.HasLAN() {
 		return round
+	}
+	snap, err := w.Engine.Snapshot(ctx)
+	if err != nil {
+		return Round{} // The share is stopping.
 	}
 	if s != w.dividedSettings {
 		// The plan was validated when the share adopted it.
@@ -120,41 +126,47 @@ func (w *Watcher) gatherRound(ctx context.Context, s *settings.Share, samples []
 	// The call fails only when the share is stopping.
 	holdings, _, _, _ := w.Engine.OpenBucketsByDirector(ctx)
 	moving := membership.MovingBuckets(holdings)
-	round.Samples = slices.DeleteFunc(samples, func(sample Sample) bool {
-		return slices.Contains(directors, sample.Client.Addr()) || !w.buckets.Covers(w.divider, moving, sample)
-	})
-	if len(round.Samples) > 0 && time.Since(w.sideNetworksReadAt) >= sideNetworksInterval {
-		w.sideNetworks = listSideNetworks(s.Interface)
+	if len(samples) > 0 && time.Since(w.sideNetworksReadAt) >= sideNetworksInterval {
+		w.sideNetworks = listSideNetworks(s.Interfaces())
 		w.sideNetworksReadAt = time.Now()
 	}
-	round.SideNetworks = w.sideNetworks
+	round.Samples = slices.DeleteFunc(samples, func(sample Sample) bool {
+		from := sample.Client.Addr()
+		isFromSide := slices.ContainsFunc(w.sideNetworks, func(p netip.Prefix) bool { return p.Contains(from) })
+		return isFromSide || slices.Contains(directors, from) || !w.buckets.Covers(w.divider, moving, sample)
+	})
 	return round
 }
 
-// listSideNetworks returns the subnets that this machine has only on other interfaces than the one that
-// is probed. After an error it returns none, so that all clients count.
-func listSideNetworks(probedInterface string) []netip.Prefix {
-	probed, err := nl.InterfaceByName(probedInterface)
-	if err != nil {
-		return nil
+// listSideNetworks returns the subnets that this machine has only on other interfaces than the share's.
+// Their hosts, such as its own containers, are served even if the director is cut off, so they are no
+// clients. After an error it returns none.
+func listSideNetworks(shareInterfaces []string) []netip.Prefix {
+	isOfShareByIndex := map[int]bool{}
+	for _, name := range shareInterfaces {
+		ifi, err := nl.InterfaceByName(name)
+		if err != nil {
+			return nil
+		}
+		isOfShareByIndex[ifi.Index] = true
 	}
 	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil
 	}
-	isProbedBySubnet := map[netip.Prefix]bool{}
+	isOfShareBySubnet := map[netip.Prefix]bool{}
 	for _, a := range addrs {
 		if bits, size := a.Mask.Size(); bits < size {
 			subnet := netip.PrefixFrom(nl.AddrOf(a.IP), bits).Masked()
-			isProbedBySubnet[subnet] = isProbedBySubnet[subnet] || a.LinkIndex == probed.Index
+			isOfShareBySubnet[subnet] = isOfShareBySubnet[subnet] || isOfShareByIndex[a.LinkIndex]
 		}
 	}
-	maps.DeleteFunc(isProbedBySubnet, func(_ netip.Prefix, isProbed bool) bool { return isProbed })
-	return slices.Collect(maps.Keys(isProbedBySubnet))
+	maps.DeleteFunc(isOfShareBySubnet, func(_ netip.Prefix, isOfShare bool) bool { return isOfShare })
+	return slices.Collect(maps.Keys(isOfShareBySubnet))
 }
 
 // newOfferFinder returns a Round.FindOffer. It reads IPVS only if it is called.
-func (w *Watcher) newOfferFinder(s *settings.Share) func(netip.AddrPort) Offer {
+func (w *Watcher) newOfferFinder(s *settings.Share, named []settings.Service) func(netip.AddrPort) Offer {
 	readIPVS := sync.OnceValues(func() (isListed map[netip.AddrPort]bool, mayHaveOthers bool) {
 		all, err := w.ServiceReader.Services()
 		isListed = map[netip.AddrPort]bool{}
@@ -168,25 +180,20 @@ func (w *Watcher) newOfferFinder(s *settings.Share) func(netip.AddrPort) Offer {
 		return isListed, mayHaveOthers || err != nil
 	})
 	return func(service netip.AddrPort) Offer {
-		if slices.Contains(s.ProbePorts, service.Port()) {
-			return Offered
-		}
-		unnamed := MaybeOffered
-		if len(s.ProbePorts) > 0 {
-			unnamed = Unlisted
-		}
-		if service.Port() == s.FitPort {
+		switch {
+		case slices.ContainsFunc(named, func(v settings.Service) bool { return v.Covers(service) }):
+			return Named
+		case service.Port() == s.FitPort:
 			// saru itself answers a balancer there, whatever becomes of the clients.
-			unnamed = NotOffered
-		}
-		if !s.UsesIPVS {
-			return unnamed
+			return NotOffered
+		case !s.UsesIPVS:
+			return Unnamed
 		}
 		switch isListed, mayHaveOthers := readIPVS(); {
 		case isListed[service]:
-			return Offered
+			return Named
 		case mayHaveOthers:
-			return unnamed
+			return NamedByMark
 		}
 		return NotOffered
 	}

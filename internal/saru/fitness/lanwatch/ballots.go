@@ -15,10 +15,11 @@ const (
 	// floodAgreementDuration is how long all directors must vote yes before the LAN counts as
 	// flooding.
 	floodAgreementDuration = 3 * time.Second
-	// minFloodVetoDuration is how long a director votes against flooding after probes failed
-	// while flooding was in use. The time doubles with each failure, up to
-	// maxFloodVetoDuration, because each failed attempt interrupts clients for some seconds.
-	minFloodVetoDuration, maxFloodVetoDuration = 10 * time.Minute, 24 * time.Hour
+	// floodVetoDuration is how long a director votes against flooding after probes failed while
+	// flooding was in use. Each failed attempt interrupts clients for some seconds.
+	floodVetoDuration = 10 * time.Minute
+	// bridgeVoteLifetime applies to a vote with HasTranslatingBridge.
+	bridgeVoteLifetime = 24 * time.Hour
 	// maxFloodVotes bounds the stored votes. It is twice the cluster's size limit, to leave
 	// room for directors that are about to join.
 	maxFloodVotes = 2 * membership.MaxNodes
@@ -38,7 +39,7 @@ type floodVote struct {
 	AwaitsSamples bool `json:"awaits_samples,omitempty"`
 	// FollowsSamples means that the director has just sent its samples.
 	FollowsSamples bool `json:"sampled,omitempty"`
-	// HasTranslatingBridge makes the vote last for maxFloodVetoDuration, since that host takes
+	// HasTranslatingBridge makes the vote last for bridgeVoteLifetime, since that host takes
 	// flooded packets while its saru is stopped.
 	HasTranslatingBridge bool `json:"translates,omitempty"`
 
@@ -60,11 +61,9 @@ type floodVoteCounter struct {
 	voteByEncoding map[string]floodVote
 	// lastReasonAgainstAt is when findReasonAgainstFlooding last found a reason.
 	lastReasonAgainstAt time.Duration
-	// lastVetoDuration is for how long this director last refused flooding after failed
-	// probes.
-	lastVetoDuration time.Duration
-	vetoUntil        time.Duration
-	isLANFlooding    bool
+	// vetoUntil is when this director ceases to refuse flooding after failed probes.
+	vetoUntil     time.Duration
+	isLANFlooding bool
 	// obstacle is why this host cannot use flooding although the votes arrive, or "".
 	obstacle string
 	// sampledVIPs has a virtual address of each family whose samples must arrive.
@@ -110,13 +109,12 @@ func (c *floodVoteCounter) add(now time.Duration, b floodVote) {
 func (c *floodVoteCounter) countVotes(now time.Duration, others []string, clientsFail bool) (yes bool, whyNot string) {
 	maps.DeleteFunc(c.voteByDirector, func(_ string, b floodVote) bool {
 		if b.HasTranslatingBridge {
-			return now-b.receivedAt > maxFloodVetoDuration
+			return now-b.receivedAt > bridgeVoteLifetime
 		}
 		return now-b.receivedAt > c.voteLifetime
 	})
 	if clientsFail && c.isLANFlooding {
-		c.lastVetoDuration = min(max(minFloodVetoDuration, 2*c.lastVetoDuration), maxFloodVetoDuration)
-		c.vetoUntil = now + c.lastVetoDuration
+		c.vetoUntil = now + floodVetoDuration
 	}
 	yes, whyNot = c.findReasonAgainstFlooding(now, others, clientsFail)
 	// Older directors are left out, since a cluster that floods must go on doing so during an upgrade.

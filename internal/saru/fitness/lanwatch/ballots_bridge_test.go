@@ -17,7 +17,7 @@ func TestStoppedDirectorWithTranslatingBridgePreventsFlooding(t *testing.T) {
 		if floodsAt(time.Hour) == translates {
 			t.Errorf("translates = %t, and after an hour floods = %[1]t", translates)
 		}
-		if !floodsAt(maxFloodVetoDuration + time.Hour) {
+		if !floodsAt(bridgeVoteLifetime + time.Hour) {
 			t.Errorf("translates = %t, and the vote never expires", translates)
 		}
 	}

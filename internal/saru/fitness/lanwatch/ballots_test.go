@@ -29,10 +29,10 @@ func TestLANFloodsOnlyAfterAllDirectorsAgree(t *testing.T) {
 		{"the frames stop", 5 * floodVoteInterval, two, nil, false, false, false},
 		{"they are back", floodAgreementDuration, two, yes, false, true, true},
 		{"clients fail", time.Second, two, yes, true, false, false},
-		{"the veto holds", minFloodVetoDuration - time.Minute, two, yes, false, false, false},
+		{"the veto holds", floodVetoDuration - time.Minute, two, yes, false, false, false},
 		{"it ends", 2 * time.Minute, two, yes, false, true, true},
 		{"clients fail again", time.Second, two, yes, true, false, false},
-		{"the veto is longer", 2*minFloodVetoDuration - time.Minute, two, yes, false, false, false},
+		{"the veto does not grow", floodVetoDuration + time.Minute, two, yes, false, true, true},
 	} {
 		vote, whyNot := false, ""
 		for range step.lasts / floodVoteInterval {

@@ -62,7 +62,7 @@ type FloodDetector struct {
 	VIPs func() []netip.Prefix
 	// ListSubnets returns the subnets of the interface.
 	ListSubnets func() ([]netip.Prefix, error)
-	// AreProbesFailing reports whether probes through some director fail.
+	// AreProbesFailing reports whether probes show that routed frames are not flooded to this director.
 	AreProbesFailing func() bool
 	// HasTranslatingBridge reports whether NAT under br_netfilter applies to a virtual address.
 	HasTranslatingBridge func() bool

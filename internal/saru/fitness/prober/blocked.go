@@ -6,15 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/fitness/proberules"
 )
 
 // A clientEvidence is what this director's clients say against the probes of one path.
 type clientEvidence struct {
-	fault.Comparison
-	check handshake.ProbeCheck
+	// areServed means that clients outrank the probes, and doFail that they confirm a failure of a named service.
+	areServed, doFail bool
+	check             handshake.ProbeCheck
 	// blockedServices has the services at which probes fail, and which answer clients here.
 	blockedServices proberules.ServiceSet
 	// failingServices has those at which clients fail here too.
@@ -27,43 +27,29 @@ type clientEvidence struct {
 	connsListedAt time.Time
 }
 
-// compareProbesWithClients updates the clientEvidence of the path with that index. assessment is
-// what the others' probes say of this director.
-func (m *Monitor) compareProbesWithClients(index int, assessment proberules.Assessment) {
-	if m.cfg.Handshakes == nil {
-		return
-	}
+// compareProbesWithClients updates the clientEvidence of the path with that index. own is what the
+// others' probes say of this director.
+func (m *Monitor) compareProbesWithClients(index int, own proberules.View) {
 	now := time.Now()
-	own := assessment.View
-	findings := m.cfg.Handshakes()
-	p := m.paths[index]
-	// The path without the router comes first. It has the targets even if only the others have a router.
-	direct := p
-	if p.isViaRouter {
-		direct = m.paths[index-1]
-	}
-	withOpenConns := !m.server.HasStopped()
+	findings := m.cfg.Handshakes.Findings()
+	p, direct := m.paths[index], m.directPathOf(index)
+	clients := findings.SumUp(direct.standsFor)
 	e := &p.clients
 	if own != proberules.ViewUnknown {
 		e.check.NoteProbes(now, own.IsFailing())
 	}
-	e.AreClientsServed = m.mayProbesFail(own) && p.doClientsOutrankProbes(now, direct, findings, assessment, withOpenConns)
-	e.HasUntestedStandby = p.cluster.HasSingleOwner
-	// A closed port stands for the services of IPVS that cannot be probed, if their clients can be seen.
-	standsForIPVS := !p.directorsAreServers() && !findings.IsBlind
-	testsService := p.cluster.ExpectsSYNACK || standsForIPVS
-	e.IsServiceNamed = testsService && !p.isViaRouter
+	e.areServed = m.mayProbesFail(own) && e.check.IsOutrankedBy(clients, now)
 	// Without a sampler the probes are the only clients that are known.
-	e.DoClientsFail = findings.IsBlind || findings.DoClientsFail(direct.standsFor)
+	e.doFail = clients.DoClientsFail || findings.IsBlind && direct.cluster.ExpectsSYNACK
 	lacksReplies := own > proberules.ViewServing && own != proberules.ViewRefusing
-	testsOwnServer := direct.clients.IsServiceNamed && p.directorsAreServers()
-	e.mayBeIdle = lacksReplies && testsOwnServer && !e.AreClientsServed
+	testsOwnServer := direct.cluster.ExpectsSYNACK && p.directorsAreServers()
+	e.mayBeIdle = lacksReplies && testsOwnServer && !e.areServed
 	// A closed port may be silent for good, which harms nobody.
-	isAccused := own.IsFailing() && direct.cluster.ExpectsSYNACK && !e.AreClientsServed
+	isAccused := own.IsFailing() && direct.cluster.ExpectsSYNACK && !e.areServed
 	if own == proberules.ViewDoubtful || isAccused {
-		m.cfg.WatchHandshakesClosely()
+		m.cfg.Handshakes.WatchClosely()
 	}
-	p.compareServicesWithClients(now, findings, withOpenConns, m.lacksServerAt)
+	p.compareServicesWithClients(now, findings)
 }
 
 // mayProbesFail reports whether the probes through this director may be failing. It does not wait for
@@ -78,71 +64,43 @@ func (m *Monitor) mayProbesFail(own proberules.View) bool {
 	return true
 }
 
-// doClientsOutrankProbes reports whether this director's clients show that the path works, whatever
-// the probes say. direct is the path of the same address family without the router.
-func (p *probePath) doClientsOutrankProbes(
-	now time.Time, direct *probePath, findings *handshake.Findings, assessment proberules.Assessment, withOpenConns bool,
-) bool {
-	answer := findings.FindLatestAnswer(direct.standsFor, withOpenConns)
-	answeredAt := answer.ToAnyClient
-	admission := findings.FindLatestAdmission(direct.standsFor)
-	admittedAt := admission.ToAnyClient
-	// Clients on the LAN say nothing about the router, unless the probes fail without it too, or the
-	// router has brought no client and treats all directors alike.
-	doesRouterMatter := !answer.ToRemoteClient.IsZero() || !admission.ToRemoteClient.IsZero() || assessment.IsAtFault
-	if p.isViaRouter && !direct.clients.AreClientsServed && doesRouterMatter {
-		answeredAt = answer.ToRemoteClient
-		admittedAt = admission.ToRemoteClient
-	}
-	check := &p.clients.check
-	switch {
-	case !assessment.IsAtFault && check.IsOutrankedBy(findings, now, admittedAt):
-		// Those who fail may be kept out on purpose. They outweigh the admitted clients only if another
-		// director is known to do better.
-		return true
-	case !check.IsOutrankedBy(findings, now, answeredAt):
-		return false
-	case check.HaveWorked() || assessment.IsAtFault:
-		// A mistaken firewall may still admit some client, such as a monitor, and that is no excuse.
-		return !findings.AreClientsTimingOut(direct.standsFor)
-	}
-	// A firewall that is meant to keep strangers out has done so from the start, and on all directors.
-	return true
-}
-
-// compareServicesWithClients finds out what the clients say about the single services at which some or
-// all probes fail. A limit for each address hits only the probes.
-func (p *probePath) compareServicesWithClients(
-	now time.Time, findings *handshake.Findings, withOpenConns bool, lacksServerAt func(port uint16) bool,
-) {
+// compareServicesWithClients finds out what the clients say about the single services at which probes fail.
+func (p *probePath) compareServicesWithClients(now time.Time, findings *handshake.Findings) {
 	e := &p.clients
 	services, reported, _ := p.scheduler.ServiceResults()
 	checks := map[netip.AddrPort]handshake.ProbeCheck{}
 	e.blockedServices = 0
 	e.failingServices = 0
 	for i, s := range services {
-		works := reported.Answered.Has(i) && !reported.Failing.Has(i)
-		if reported.Answered|reported.Failing == 0 || works {
-			continue
-		}
 		check := e.checkByService[s.Addr]
-		check.NoteProbes(now, reported.Failing.Has(i))
+		if reported.Answered.Has(i) || reported.Failing.Has(i) {
+			check.NoteProbes(now, reported.Failing.Has(i))
+		}
 		checks[s.Addr] = check
-		isService := func(a netip.AddrPort) bool { return a == s.Addr }
-		switch {
-		case slices.Contains(findings.Failing, s.Addr) && findings.DoClientsFail(isService):
+		switch clients := findings.FactsByService[s.Addr]; {
+		case !reported.Failing.Has(i):
+		case clients.DoKnownClientsFail:
 			e.failingServices |= 1 << i
-		case reported.Answered.Has(i) && findings.DoSomeHandshakesFail(s.Addr):
-			// A part of the probes fails, and so does a part of the clients.
-			e.failingServices |= 1 << i
-		case reported.Answered.Has(i) && lacksServerAt(s.Addr.Port()):
-			// The clients that another director's server answers are no excuse for this director.
-			e.failingServices |= 1 << i
-		case check.IsOutrankedBy(findings, now, findings.FindLatestAnswer(isService, withOpenConns).ToAnyClient):
+		case check.IsOutrankedBy(clients, now):
 			e.blockedServices |= 1 << i
 		}
 	}
 	e.checkByService = checks
+}
+
+// noteAcceptedProbes tells the sampler at which services the probes through this director are accepted.
+func (m *Monitor) noteAcceptedProbes() {
+	var accepted []netip.AddrPort
+	for _, p := range m.listDirectPaths() {
+		view := proberules.Assess(m.ownName, p.reportByDirector).View
+		services, reported, _ := p.scheduler.ServiceResults()
+		for i, s := range services {
+			if view != proberules.ViewUnknown && !view.IsFailing() && reported.Answered.Has(i) {
+				accepted = append(accepted, s.Addr)
+			}
+		}
+	}
+	m.cfg.Handshakes.NoteAcceptedProbes(accepted)
 }
 
 // standsFor reports whether the path's probes are meant to show that a service works. Those to a
@@ -152,7 +110,7 @@ func (p *probePath) standsFor(service netip.AddrPort) bool {
 		if t.expectsSYNACK {
 			return t.addr == service
 		}
-		return t.addr.Addr() == service.Addr()
+		return service.Addr().Is4() == p.is4
 	})
 }
 
@@ -164,7 +122,7 @@ func (m *Monitor) dropOutrankedViews(index int, reportSets map[string]reportSet)
 	for name, set := range reportSets {
 		areAnswered := set.notes.areClientsServedByPath[index]
 		if name == m.ownName {
-			areAnswered = p.clients.AreClientsServed
+			areAnswered = p.clients.areServed
 		}
 		if !areAnswered {
 			continue

@@ -11,6 +11,16 @@ import (
 	"saru/internal/saru/settings"
 )
 
+// knownClients is a ClientWatcher with fixed findings.
+type knownClients struct {
+	findings   *handshake.Findings
+	isWatching bool
+}
+
+func (c *knownClients) Findings() *handshake.Findings       { return c.findings }
+func (c *knownClients) WatchClosely()                       { c.isWatching = true }
+func (c *knownClients) NoteAcceptedProbes([]netip.AddrPort) {}
+
 // A director without a default router on share.interface has no targets on the path through the
 // router. The other directors probe it on that path all the same.
 func TestClientsOutrankProbesThroughOthersRouter(t *testing.T) {
@@ -30,12 +40,12 @@ func TestClientsOutrankProbesThroughOthersRouter(t *testing.T) {
 		findings := &handshake.Findings{}
 		if areClientsAnswered {
 			// An answer in the future stays fresh, however slow the machine is.
-			findings.AnswerByService = map[netip.AddrPort]handshake.Answer{service: {ToAnyClient: time.Now().Add(time.Hour)}}
+			findings.FactsByService = map[netip.AddrPort]handshake.Facts{service: {ServedAt: time.Now().Add(time.Hour)}}
 		}
-		s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
+		s := &settings.Share{NodeName: "d1", UsesIPVS: true, VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
 		m := NewMonitor(Config{
 			Log: slog.New(slog.DiscardHandler), Settings: func() *settings.Share { return s },
-			Handshakes: func() *handshake.Findings { return findings }, WatchHandshakesClosely: func() {},
+			Handshakes: &knownClients{findings: findings},
 		})
 		m.settings = s
 		m.paths[0].targets = []probeTarget{{addr: service, expectsSYNACK: true}}
@@ -51,18 +61,18 @@ func TestClientsOutrankProbesThroughOthersRouter(t *testing.T) {
 // A busy director samples its clients, so it must look closely before it trusts failed probes.
 func TestFailedProbesThroughOthersRouterStartCloseWatch(t *testing.T) {
 	service := netip.MustParseAddrPort("10.9.0.100:80")
-	s := &settings.Share{NodeName: "d1", VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
-	isWatching := false
+	s := &settings.Share{NodeName: "d1", UsesIPVS: true, VIPs: []netip.Prefix{netip.PrefixFrom(service.Addr(), 32)}}
+	clients := &knownClients{findings: &handshake.Findings{}}
 	m := NewMonitor(Config{
 		Log: slog.New(slog.DiscardHandler), Settings: func() *settings.Share { return s },
-		Handshakes: func() *handshake.Findings { return &handshake.Findings{} }, WatchHandshakesClosely: func() { isWatching = true },
+		Handshakes: clients,
 	})
 	m.paths[0].targets = []probeTarget{{addr: service, expectsSYNACK: true}}
 	for _, p := range m.paths {
 		p.updateCluster(0, nil, nil)
 	}
-	m.compareProbesWithClients(1, proberules.Assessment{View: proberules.ViewSilent, IsAtFault: true})
-	if !isWatching {
+	m.compareProbesWithClients(1, proberules.ViewSilent)
+	if !clients.isWatching {
 		t.Error("the director does not watch its clients closely")
 	}
 }

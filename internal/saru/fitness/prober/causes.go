@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/check/shortage"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/proberules"
 )
@@ -89,4 +90,20 @@ func findCauseBeforeServers(view proberules.View, causes []string) (cause, remed
 		}
 	}
 	return cause, remedy
+}
+
+// These texts are for a director with Monitor.isOverloaded.
+const (
+	causeOverload     = "its server or its conntrack table is full"
+	remedyForOverload = "see whether the server hangs or has reached a limit, such as maxconn or net.netfilter.nf_conntrack_max"
+)
+
+// updateOverload looks for overload while any probes may be failing. Whether this director's do does not
+// matter, since an overloaded director is not known to be better than another.
+func (m *Monitor) updateOverload() {
+	mayProbesFail := slices.ContainsFunc(m.paths, func(p *probePath) bool {
+		_, reported, _ := p.scheduler.ServiceResults()
+		return reported.Failing != 0 || p.scheduler.HasDoubts()
+	})
+	m.isOverloaded = mayProbesFail && (m.server.isBusy || shortage.ConntrackIsFull())
 }

@@ -13,7 +13,7 @@
 //     accepted probe is no active connection in IPVS.
 //   - The probes' sockets are open only while a reply is awaited. So they cost clients'
 //     packets nothing in between, and a recreated interface needs no care.
-//   - Known causes explain a fault. They never decide one.
+//   - Known causes explain a fault, and overload excuses one. They never decide one.
 //
 // # From a probe to a smaller share
 //
@@ -32,13 +32,11 @@
 // notes.go tells the other directors of both.
 //
 // router.go decides which reports count on the path through the router. servicefaults.go reports
-// the services that fail while no director does, and interface.go a wrong share.interface.
+// the services that fail while others work, and interface.go a wrong share.interface.
 //
-// listener.go observes the director's own server, in all modes on a LAN.
+// listener.go compares the listeners of the directors' own servers, in all modes on a LAN.
 //
-// In mode single, single.go applies the owner's rules, with the evidence of firewall.go.
-//
-// In the active modes, ownserver.go keeps a director out until its own server listens.
+// In mode single, single.go decides whether the owner tries a standby.
 //
 // In mode routed each director probes only itself: self.go, with the sockets of stack.go.
 //

@@ -15,10 +15,10 @@ const connListInterval = 5 * time.Second
 // connected and none is seen to fail. That lowers the alarm, and prevents no move.
 func (m *Monitor) hasIdleClients() bool {
 	hasOtherCause := m.causeLetters != "" && m.causeLetters != causeFirewall
-	if hasOtherCause || m.server.HasStopped() {
+	if hasOtherCause || m.server.HasAbsent {
 		return false
 	}
-	doClientsFail := slices.ContainsFunc(m.paths, func(p *probePath) bool { return !p.isViaRouter && p.clients.DoClientsFail })
+	doClientsFail := slices.ContainsFunc(m.paths, func(p *probePath) bool { return !p.isViaRouter && p.clients.doFail })
 	return !doClientsFail && slices.ContainsFunc(m.paths, func(p *probePath) bool { return p.clients.mayBeIdle && p.hasOpenConns() })
 }
 

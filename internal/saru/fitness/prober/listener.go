@@ -4,145 +4,148 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"saru/internal/kernel/nftable"
-	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/tcpconns"
 	"saru/internal/saru/settings"
 )
 
-// serverGuessInterval is how often all listeners are read where share.probe_ports names none.
-const serverGuessInterval = time.Second
+// noticesArriveWithin is how long after its start a director may lack the others' notices.
+const noticesArriveWithin = 5 * time.Second
 
-// observeServer looks at this director's own server. Without share.probe_ports the probes go to a
-// closed port, which replies without any server, so a server that seems to be missing gives a warning.
-func (m *Monitor) observeServer(ctx context.Context, reportSets map[string]reportSet) {
-	s, programs := m.settings, m.cfg.ServerStarter
-	own := m.bucketHistoryByDirector[m.ownName]
+// An ownServer is what is known of the named servers on this director.
+type ownServer struct {
+	observer proberules.ServerObserver
+	proberules.ServerState
+	// hasBacklog means that connections waited for a server at the last look, and isBusy that they did at
+	// the one before too.
+	hasBacklog, isBusy bool
+	// awaitsNotices means that a starting director does not know yet whether it needs a listener.
+	awaitsNotices bool
+	// leavesClients means that the director leaves its clients to one that has a missing listener.
+	leavesClients bool
+	reported      fault.Fault
+}
+
+// observeServer looks at the listeners of the named services, and compares them with the other directors'.
+func (m *Monitor) observeServer(reportSets map[string]reportSet) {
 	r := proberules.ServerReading{
-		Listener: findListener(s), HasClients: own != nil && !own.openNow.Empty(),
-		MayStartServer: programs.MayStartServer(), HasOnlyResources: programs.HasOnlyResources(),
-		IsStartingServer: programs.IsStarting(), AreProgramsStopped: programs.RunsNoServer(),
+		HasClients: m.hasClients(), HasSingleOwner: m.settings.Mode.HasSingleOwner(),
+		IsStarting: m.cfg.Programs.IsStarting(), HasNATRules: sync.OnceValue(nftable.HasNATRules),
 	}
-	if r.Listener == proberules.NotListening && !r.HasClients && m.mayBindAtTakeover() {
-		r.Listener = proberules.ListenerUnknown
-	}
-	isUnnamed := !s.UsesIPVS && len(s.ProbePorts) == 0
-	if isUnnamed && s.HasAddresses() && m.IsProbing() {
-		r.Listener = m.guessListener(reportSets)
-	} else {
-		m.serverGuess = proberules.ServerGuess{}
-	}
-	m.server.Update(m.now(), r)
-	if r.HasClients {
-		m.lackedListenerAsOwner = m.server.AbsentFor() >= proberules.ServerRestartTime
-	}
-
-	f := fault.Fault{Source: fault.SourceListener, Subject: "unnamed ports"}
-	if isUnnamed && m.server.MissedFor() >= proberules.ServerStartTime {
-		f.Impact = "clients that reach it may be refused"
-		f.Remedy = "start the server; if clients do not need it, set share.probe_ports or restart saru on the directors"
-		f.Message = "no server listens there, unlike on another director"
-		if ports := m.serverGuess.Ports; len(ports) > 0 {
-			f.Message = "no server listens any more on its TCP port " + listPorts(ports)
+	lacksNotices := len(reportSets) == 1
+	for name, set := range reportSets {
+		if name != m.ownName {
+			r.Peers = append(r.Peers, set.notes.notice)
+			lacksNotices = lacksNotices || set.isEmpty()
 		}
 	}
-	if f.Message != m.unnamedServerMessage {
-		m.unnamedServerMessage = f.Message
+	hasBacklog, mayNeedListener := false, false
+	for _, v := range m.named {
+		found, err := tcpconns.FindListener(v, m.settings.VIPs)
+		if err != nil {
+			m.log.Debug("cannot look for a listener", "service", v, "err", err)
+			continue
+		}
+		l := proberules.Listener{Service: v.String(), IsListening: found.Addr.IsValid(), IsTracked: m.cfg.IsTracked(v)}
+		if !l.IsListening {
+			l.IsAnswered = m.isAnsweredAnywhere(v)
+			l.MayStartAtTakeover = r.HasSingleOwner && m.mayStartAtTakeover(v)
+			mayNeedListener = mayNeedListener || !l.MayStartAtTakeover
+		}
+		r.Listeners = append(r.Listeners, l)
+		hasBacklog = hasBacklog || found.HasBacklog
+	}
+	s := &m.server
+	s.ServerState = s.observer.Update(m.now(), r)
+	s.isBusy = hasBacklog && s.hasBacklog
+	s.hasBacklog = hasBacklog
+	s.awaitsNotices = mayNeedListener && lacksNotices && !r.HasClients && m.now() < noticesArriveWithin
+	switch {
+	case !s.IsWorseThanPeer || !m.mayGiveShareAway.Load():
+		s.leavesClients = false
+	case !r.HasClients || !m.areTrackersDecidingOnServer():
+		s.leavesClients = true
+	}
+}
+
+func (m *Monitor) areTrackersDecidingOnServer() bool {
+	return m.cfg.AreTrackersDeciding(m.startedAt.Add(m.server.AbsentSince))
+}
+
+// mayStartAtTakeover reports whether a standby may get the listener of a service with the share. A
+// program of the operator may start the server. And BIND and dnsmasq bind each address as it appears. On
+// other ports, a listener at the director's own address is more likely the backend of a dead proxy.
+func (m *Monitor) mayStartAtTakeover(v settings.Service) bool {
+	const dnsPort = 53
+	if m.cfg.Programs.MayStartServer() {
+		return true
+	}
+	if m.settings.OwnerNetwork == nil || v.Port != dnsPort {
+		return false
+	}
+	v.Addr = m.settings.BindAddr.Addr()
+	// After an error nothing speaks for a name server.
+	found, _ := tcpconns.FindListener(v, nil)
+	return found.Addr.IsValid()
+}
+
+// reportServer reports the services without a listener. failedAsOwner has those that this director
+// lacked when it last had the share, if it stays out for that.
+func (m *Monitor) reportServer(ctx context.Context, failedAsOwner []string) {
+	s := &m.server
+	f := fault.Fault{Source: fault.SourceListener}
+	switch {
+	case len(failedAsOwner) > 0:
+		f = DescribeMissingListeners(failedAsOwner)
+		f.Harm = fault.HarmTotal
+	case len(s.Missing) > 0:
+		f = DescribeMissingListeners(s.Missing)
+		if s.leavesClients {
+			f.Harm = fault.HarmTotal
+		}
+	case s.awaitsNotices && m.mayGiveShareAway.Load():
+		f.JoinRule = fault.JoinIfAlone
+		f.Message = "waiting to learn whether its server listens, like those of the other directors"
+		f.IsHiddenFromStatus = true
+	}
+	if f != s.reported {
+		s.reported = f
 		m.cfg.Engine.SetFault(ctx, f)
 	}
 }
 
-// mayBindAtTakeover reports whether this standby runs a name server that may listen on the virtual
-// IPs once they are here. BIND and dnsmasq bind each address as it appears. On other ports, a
-// listener at the director's own address is more likely the backend of a dead proxy.
-func (m *Monitor) mayBindAtTakeover() bool {
-	const dnsPort = 53
-	s := m.settings
-	if s.OwnerNetwork == nil || !slices.Contains(s.ProbePorts, dnsPort) {
-		return false
+// DescribeMissingListeners returns the warning that no server listens for some services, which are
+// results of settings.Service.String.
+func DescribeMissingListeners(services []string) fault.Fault {
+	f := fault.Fault{
+		Source: fault.SourceListener, FailsClients: true, About: fault.NewNames(fault.SelectListed(services, len(services))...),
+		Impact: "clients that reach it are refused", Remedy: "start the server on that director",
+		Message: "no server listens on its TCP port " + fault.List(services, len(services)),
 	}
-	own := netip.AddrPortFrom(s.BindAddr.Addr(), dnsPort)
-	isRunning := false
-	err := tcpconns.VisitListeners(func(l netip.AddrPort) { isRunning = isRunning || l == own })
-	if err == nil && !isRunning {
-		// The next server that starts gets a new chance.
-		m.lackedListenerAsOwner = false
+	if slices.ContainsFunc(services, func(s string) bool { return strings.Contains(s, ":") }) {
+		f.Message = "no server listens at " + fault.List(services, len(services))
 	}
-	return isRunning && !m.lackedListenerAsOwner
+	return f
 }
 
-// namedServer returns what is known of the server at share.probe_ports. A guess moves no clients.
-func (m *Monitor) namedServer() proberules.ServerObserver {
-	server := m.server
-	if len(m.settings.ProbePorts) == 0 {
-		server.Listener = proberules.ListenerUnknown
-		server.Update(m.now(), server.ServerReading)
-	}
-	return server
-}
-
-func (m *Monitor) guessListener(reportSets map[string]reportSet) proberules.ListenerState {
-	if m.now()-m.serverGuessedAt < serverGuessInterval-assessJitter {
-		return m.server.Listener
-	}
-	m.serverGuessedAt = m.now()
-	ports, err := listPortsOfVIPs(m.settings)
-	if err != nil {
-		return proberules.ListenerUnknown
-	}
-	peerHadServer := false
-	for _, set := range reportSets {
-		if !m.serverGuess.HasServedClients && set.notes.notice.HadUnnamedServer {
-			// A gateway, or a director with DNAT to a container, need not have what another one has.
-			forwarding, _ := sysctl.Read("net/ipv4/ip_forward")
-			peerHadServer = forwarding == "0"
-		}
-	}
-	return m.serverGuess.FindListener(m.now(), ports, &m.server, peerHadServer)
-}
-
-// findListener reports whether a server on this machine listens on one of share.probe_ports, for
-// a virtual address. It asks the kernel instead of connecting, so the server notices nothing.
-// The state is unknown without probe_ports, and in a kernel without CONFIG_INET_DIAG.
-func findListener(s *settings.Share) proberules.ListenerState {
-	if len(s.ProbePorts) == 0 {
-		return proberules.ListenerUnknown
-	}
-	// This spares the usual case a walk through the kernel's table.
-	if len(s.VIPs) > 0 && tcpconns.HasListener(netip.AddrPortFrom(s.VIPs[0].Addr(), s.ProbePorts[0])) {
-		return proberules.Listening
-	}
-	ports, err := listPortsOfVIPs(s)
-	if err != nil {
-		return proberules.ListenerUnknown
-	}
-	if slices.ContainsFunc(ports, func(port uint16) bool { return slices.Contains(s.ProbePorts, port) }) {
-		return proberules.Listening
-	}
-	return proberules.NotListening
-}
-
-// lacksServerAt reports whether this director keeps its clients because it listens on another of
-// share.probe_ports, while neither a listener nor DNAT can serve them at port.
-func (m *Monitor) lacksServerAt(port uint16) bool {
-	if m.settings.UsesIPVS || !m.server.HasClients || m.namedServer().Listener != proberules.Listening {
-		return false
-	}
-	ports, err := listPortsOfVIPs(m.settings)
-	return err == nil && !slices.Contains(ports, port) && !nftable.HasNATRules()
-}
-
-// listPortsOfVIPs returns the TCP ports on which a server listens for a virtual address.
-func listPortsOfVIPs(s *settings.Share) (ports []uint16, err error) {
-	err = tcpconns.VisitListeners(func(l netip.AddrPort) {
-		isVIP := slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(l.Addr()) })
-		if isVIP || l.Addr().IsUnspecified() {
-			ports = append(ports, l.Port())
-		}
+// lacksListenerAt reports whether the listener of a probed service is known to be missing here.
+func (m *Monitor) lacksListenerAt(addr netip.AddrPort) bool {
+	return slices.ContainsFunc(m.named, func(v settings.Service) bool {
+		return v.Covers(addr) && slices.Contains(m.server.Missing, v.String())
 	})
-	return ports, err
+}
+
+// awaitsTrackers reports whether the operator's trackers decide on probes that have failed since that
+// time. A director that does not answer at all has another fault than its server.
+func (m *Monitor) awaitsTrackers(view proberules.View, since time.Time) bool {
+	if view == proberules.ViewSilent {
+		return false
+	}
+	return m.server.HasTrackedAbsent || m.cfg.AreTrackersDeciding(since)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -24,6 +25,7 @@ import (
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
 	"saru/membership"
 	"saru/partition/nft"
 )
@@ -34,7 +36,22 @@ type Engine interface {
 	OpenBucketsByDirector(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, mayHaveLostLAN bool, err error)
 	SetFault(ctx context.Context, f fault.Fault)
 	IsTrialCostly(ctx context.Context) (bool, error)
+	PreventFailback(ctx context.Context) error
 	CountDroppedMessages(ctx context.Context, why error, n uint64)
+}
+
+// A ClientWatcher knows what this director's clients have shown. *handshake.Watcher is one.
+type ClientWatcher interface {
+	Findings() *handshake.Findings
+	WatchClosely()
+	NoteAcceptedProbes([]netip.AddrPort)
+}
+
+// A ServerStarter runs the operator's programs, which may start the server that clients call.
+// *notify.Notifier is one.
+type ServerStarter interface {
+	MayStartServer() bool
+	IsStarting() bool
 }
 
 // A Config connects a Monitor to the rest of the director.
@@ -62,17 +79,19 @@ type Config struct {
 	HasPoorLink func() bool
 	// LosesOwnPackets gives proberules.Cluster.LosesOwnPackets, which needs less evidence. It may be nil.
 	LosesOwnPackets func() bool
-	// Handshakes returns what this director's clients have shown. It may be nil.
-	Handshakes func() *handshake.Findings
-	// WatchHandshakesClosely is called while probes fail and no client contradicts them.
-	WatchHandshakesClosely func()
+	Handshakes      ClientWatcher
 	// IsReadingOutdated reports whether links or addresses may have changed since readAt. It may be nil.
 	IsReadingOutdated func(readAt time.Time) bool
 	// IsVirtual reports whether an address belongs to any share, and so may move away. It may be nil.
 	IsVirtual func(netip.Addr) bool
-	// OwnerEngine and ServerStarter are used in mode single, and where the directors are the servers.
-	OwnerEngine   OwnerEngine
-	ServerStarter ServerStarter
+	Programs  ServerStarter
+	// NamedServices returns the servers on the directors, and IsTracked whether a tracker watches one's port.
+	NamedServices func() []settings.Service
+	IsTracked     func(settings.Service) bool
+	// AreTrackersDeciding is track.Set.AreDeciding for the share.
+	AreTrackersDeciding func(since time.Time) bool
+	// ReportOf returns another director's report, or nil.
+	ReportOf func(name string) *verdict.Report
 }
 
 const (
@@ -113,33 +132,27 @@ type Monitor struct {
 	packetsToOwnMAC uint64
 	// breaker decides from the probe results whether this director keeps its buckets.
 	breaker proberules.CircuitBreaker
-	// singleModeBreaker replaces breaker in mode single.
-	singleModeBreaker proberules.SingleModeBreaker
-	// server observes the director's own server.
-	server proberules.ServerObserver
-	// serverGuess finds that server while share.probe_ports is empty, last at serverGuessedAt.
-	serverGuess     proberules.ServerGuess
-	serverGuessedAt time.Duration
-	// unnamedServerMessage is that of the guess's warning in effect, or "".
-	unnamedServerMessage string
-	// lackedListenerAsOwner prevents repeated failbacks to a name server that ignores new addresses.
-	lackedListenerAsOwner bool
-	// ownServerGate keeps this director out while its server does not listen, in the active modes.
-	ownServerGate ownServerGate
-	// serviceFaults turns the results for single services into faults.
-	serviceFaults serviceFaultTracker
-	// ownLossFault stands in for the failures that this director's own link may explain.
-	ownLossFault delayedFault
+	// ownership replaces breaker in mode single.
+	ownership ownership
+	// named is the last result of Config.NamedServices.
+	named  []settings.Service
+	server ownServer
+	// isOverloaded means that probes may be failing, and that a server or the conntrack table is full here.
+	isOverloaded           bool
+	serviceFaultBySubject  map[string]delayedFault
+	failsOnlyThroughRouter atomic.Bool
+	// failedServices words the services for which this director was last at fault, or is "" for all.
+	failedServices string
+	// excusedAt is when failed probes last had a reason not to count.
+	excusedAt time.Duration
+	// blamelessAt is when the probes last did not find this director at fault.
+	blamelessAt time.Time
 	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
 	interfaceFault     fault.Fault
 	interfaceCheckedAt time.Duration
 	interfaceChecker   ifcheck.Checker
 	// checkByFurtherInterface has the like for the share's other interfaces.
 	checkByFurtherInterface map[string]*interfaceCheck
-	// ownerState is the state of singleModeBreaker that is in effect.
-	ownerState proberules.OwnerState
-	// firewall has the rules with which this director last failed as the owner.
-	firewall firewallRecord
 	// faultyPathIndex is the index of the path on which this director was last at fault.
 	faultyPathIndex int
 	// causeLetters has the letters of the known causes that this director finds while any probes
@@ -182,7 +195,7 @@ func NewMonitor(cfg Config) *Monitor {
 		checkByFurtherInterface: map[string]*interfaceCheck{},
 		lastSeenBySourceAddr:    map[netip.Addr]time.Duration{},
 		statusByDirector:        map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
-		ownerFailureByDirector: map[string]ownerFailure{},
+		ownerFailureByDirector: map[string]ownerFailure{}, serviceFaultBySubject: map[string]delayedFault{},
 	}
 	m.SetMode(s.ProbeMode)
 	m.makePaths(s, s.VIPs)
@@ -211,6 +224,31 @@ func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
 			}
 		}
 	}
+}
+
+// listDirectPaths yields the paths without the router, with their indexes.
+func (m *Monitor) listDirectPaths() iter.Seq2[int, *probePath] {
+	return func(yield func(int, *probePath) bool) {
+		for i, p := range m.paths {
+			if !p.isViaRouter && !yield(i, p) {
+				return
+			}
+		}
+	}
+}
+
+// directPathOf returns the path without the router for the family of the path with that index. It has
+// the targets even if only the other directors have a router.
+func (m *Monitor) directPathOf(index int) *probePath {
+	if m.paths[index].isViaRouter {
+		return m.paths[index-1]
+	}
+	return m.paths[index]
+}
+
+func (m *Monitor) hasClients() bool {
+	own := m.bucketHistoryByDirector[m.ownName]
+	return own != nil && !own.openNow.Empty()
 }
 
 // SetMode applies share.probe.
@@ -268,8 +306,10 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	reportSets := m.exchangeReports(ctx)
 	m.recordSourceAddrs(reportSets)
 	m.recordLostBindAddrs(reportSets)
-	m.observeServer(ctx, reportSets)
+	m.observeServer(reportSets)
 	assessments, own := m.assessAllDirectors(reportSets)
+	m.updateOverload()
+	m.noteAcceptedProbes()
 	m.reportServiceFaults(ctx)
 	m.reportWrongInterface(ctx)
 	switch failing := m.updateStatuses(assessments, reportSets); {
@@ -282,25 +322,37 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	if m.settings.Mode.HasSingleOwner() {
 		return proberules.AssessInterval, m.updateOwnerState(ctx, reportSets)
 	}
-	m.updateOwnServerGate(ctx, reportSets, own)
-	if m.ownServerGate.state == gateClosed && m.allowance == proberules.NoShare {
-		// A trial has to wait for the server.
-		return proberules.AssessInterval, nil
-	}
+	m.reportServer(ctx, nil)
 	// Remember the path on which this director failed. It regains its buckets only once probes
 	// succeed on that same path.
 	if i := slices.IndexFunc(own, func(f proberules.Assessment) bool { return f.IsAtFault }); i >= 0 {
 		m.faultyPathIndex = i
+		m.failedServices = m.paths[i].describeServices(own[i].FailedServices)
+	} else {
+		m.blamelessAt = time.Now()
 	}
-	if !m.mayGiveShareAway.Load() {
+	a := own[m.faultyPathIndex]
+	if a.IsAtFault && m.awaitsTrackers(a.View, m.blamelessAt.Add(-proberules.ServerRestartTime)) {
+		m.excusedAt = m.now()
+	}
+	if m.allowance == proberules.FullShare && m.isStillExcused() {
+		a.IsAtFault = false
+	}
+	// The listener's return shows a repair, so a missing one needs no trial.
+	if !m.mayGiveShareAway.Load() || m.server.leavesClients {
 		m.breaker = proberules.CircuitBreaker{}
-		own[m.faultyPathIndex] = proberules.Assessment{}
+		a = proberules.Assessment{}
 	}
 	interval = proberules.AssessInterval
 	if m.mayLoseShareSoon(assessments[m.settings.NodeName]) {
 		interval = proberules.UrgentAssessInterval
 	}
-	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), own[m.faultyPathIndex]))
+	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), a))
+}
+
+// isStillExcused reports whether the reports may still show failures from before excusedAt.
+func (m *Monitor) isStillExcused() bool {
+	return m.now()-m.excusedAt < proberules.StaleViewTime+2*m.paths[0].scheduler.ProbeInterval()
 }
 
 // mayLoseShareSoon reports whether the next reports may take this director's share away.
@@ -323,6 +375,7 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 	reduced := map[string]bool{}
 	assessments = map[string]pathAssessment{}
 	own = make([]proberules.Assessment, len(m.paths))
+	failsOnlyThroughRouter := false
 	for i, p := range m.paths {
 		reports := map[string]proberules.Report{}
 		for name, set := range reportSets {
@@ -332,6 +385,7 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 			}
 		}
 		p.dropReportsOnOtherRouters(reports)
+		m.directPathOf(i).softenForeignViews(reports)
 		wasUsable := p.isUsable
 		p.updateCluster(m.now(), m.bucketHistoryByDirector, reports)
 		p.cluster.LosesOwnPackets = m.cfg.LosesOwnPackets != nil && m.cfg.LosesOwnPackets()
@@ -341,11 +395,17 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		if !wasUsable {
 			m.log.Info("the router passes probes on; also probing through it", "way", p)
 		}
-		m.compareProbesWithClients(i, proberules.Assess(m.ownName, reports))
+		if m.hasNoNamedPort(i) {
+			continue
+		}
+		raw := proberules.Assess(m.ownName, reports)
+		if p.isViaRouter && raw.IsAtFault && own[i-1].View == proberules.ViewServing {
+			failsOnlyThroughRouter = true
+		}
+		m.compareProbesWithClients(i, raw.View)
 		outranked := m.dropOutrankedViews(i, reportSets)
 		for _, name := range names {
-			assessment := proberules.Assess(name, p.reportByDirector)
-			shown := pathAssessment{Assessment: assessment, path: p}
+			shown := pathAssessment{Assessment: excuseOverload(name, proberules.Assess(name, p.reportByDirector), reportSets), path: p}
 			if a, is := outranked[name]; is {
 				shown.Assessment = proberules.Assessment{View: proberules.ViewUnclear, Reporters: a.Reporters}
 				shown.isBlocked = a.View > proberules.ViewUnclear
@@ -353,14 +413,27 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 			worst := worseOf(assessments[name], shown)
 			worst.hasReducedShare = reduced[name]
 			assessments[name] = worst
-			if name == m.settings.NodeName {
-				p.clients.SucceedsElsewhere = assessment.IsAtFault
-				own[i] = assessment
-				own[i].IsAtFault = p.clients.MovesClients()
-			}
 		}
+		own[i] = excuseOverload(m.ownName, proberules.AssessByService(m.ownName, p.reportByDirector), reportSets)
 	}
+	m.failsOnlyThroughRouter.Store(failsOnlyThroughRouter)
 	return assessments, own
+}
+
+// excuseOverload ends the blame of an overloaded director, unless the one that answers has no overload.
+func excuseOverload(name string, a proberules.Assessment, reportSets map[string]reportSet) proberules.Assessment {
+	if a.IsAtFault && reportSets[name].notes.isOverloaded && reportSets[a.WorkingPeer].notes.isOverloaded {
+		a.IsAtFault = false
+	}
+	return a
+}
+
+// hasNoNamedPort reports whether the path with that index has only ports of share.probe_ports that
+// addresses of the other family have, and that never answered in its own.
+func (m *Monitor) hasNoNamedPort(index int) bool {
+	services, _, everAnswered := m.directPathOf(index).scheduler.ServiceResults()
+	hasOwnService := slices.ContainsFunc(services, func(s proberules.Service) bool { return !m.isPortOfOtherAddress(s.Addr) })
+	return len(services) > 0 && everAnswered == 0 && !hasOwnService
 }
 
 // setAllowance changes how much of its share this director may have.
@@ -380,7 +453,7 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance proberules.ShareAl
 	}
 	m.log.Log(ctx, level, "this director "+text)
 	m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Code: eventlog.CodeOwnShare, Text: m.ownName + " " + text})
-	m.cfg.Engine.SetFault(ctx, faultForAllowance(allowance))
+	m.cfg.Engine.SetFault(ctx, faultForAllowance(allowance, m.failedServices))
 	costly, err := m.cfg.Engine.IsTrialCostly(ctx)
 	if err == nil {
 		m.breaker.IsTrialCostly = costly
@@ -389,13 +462,17 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance proberules.ShareAl
 }
 
 // faultForAllowance returns the fault that makes the engine give up all buckets for NoShare,
-// or most for TrialShare. For FullShare it returns one that clears the fault.
-func faultForAllowance(allowance proberules.ShareAllowance) fault.Fault {
+// or most for TrialShare. For FullShare it returns one that clears the fault. services is
+// Monitor.failedServices.
+func faultForAllowance(allowance proberules.ShareAllowance, services string) fault.Fault {
 	f := fault.Fault{Source: fault.SourceProbes}
 	switch allowance {
 	case proberules.NoShare:
 		f.Harm = fault.HarmTotal
 		f.Message = "clients get nothing through it"
+		if services != "" {
+			f.Message = "clients of " + services + " get nothing through it"
+		}
 		f.Remedy = "look at its firewall, its links and its way to the servers"
 	case proberules.TrialShare:
 		f.Harm = fault.HarmPast

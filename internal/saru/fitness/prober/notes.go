@@ -11,12 +11,14 @@ import (
 type directorNotes struct {
 	// causeLetters has the letter of each of the knownFailureCauses that the director has found.
 	causeLetters string
-	notice       proberules.OwnerNotice
+	notice       proberules.Notice
 	// lacksBindAddr means that the director has lost the address of cluster.bind. It has no gossip
 	// then, and only the frames of frames.go can tell the others why.
 	lacksBindAddr bool
 	// hasIdleClients is the result of Monitor.hasIdleClients.
 	hasIdleClients bool
+	// isOverloaded is Monitor.isOverloaded.
+	isOverloaded bool
 	// areClientsServedByPath is true where clients are answered, while the probes do not show that.
 	areClientsServedByPath [len(servedClientsLetters)]bool
 }
@@ -25,11 +27,16 @@ type directorNotes struct {
 const (
 	letterLacksBindAddr  = "b"
 	letterIdleClients    = "i"
+	letterOverloaded     = "o"
 	servedClientsLetters = "wxyz"
 )
 
-func (n directorNotes) text() string {
-	text := n.causeLetters + n.notice.Text()
+func (n directorNotes) text() (text, listeners string) {
+	text, listeners = n.notice.Text()
+	text = n.causeLetters + text
+	if n.isOverloaded {
+		text += letterOverloaded
+	}
 	if n.lacksBindAddr {
 		text += letterLacksBindAddr
 	}
@@ -41,13 +48,14 @@ func (n directorNotes) text() string {
 			text += string(letter)
 		}
 	}
-	return text
+	return text, listeners
 }
 
 // parseNotes decodes the result of directorNotes.text.
-func parseNotes(text string) directorNotes {
+func parseNotes(text, listeners string) directorNotes {
 	n := directorNotes{
-		notice:         proberules.ParseOwnerNotice(text),
+		notice:         proberules.ParseNotice(text, listeners),
+		isOverloaded:   strings.Contains(text, letterOverloaded),
 		lacksBindAddr:  strings.Contains(text, letterLacksBindAddr),
 		hasIdleClients: strings.Contains(text, letterIdleClients),
 	}
@@ -64,18 +72,20 @@ func parseNotes(text string) directorNotes {
 
 // composeNotes returns this director's notes.
 func (m *Monitor) composeNotes() directorNotes {
-	n := directorNotes{causeLetters: m.causeLetters}
-	if m.cfg.Settings().Mode.HasSingleOwner() {
-		n.notice = m.singleModeBreaker.Notice()
-	} else {
-		n.notice.IsListening = m.server.Listener == proberules.Listening
-		n.notice.ListensWithoutPrograms = m.server.RunsWithoutClients
+	n := directorNotes{causeLetters: m.causeLetters, isOverloaded: m.isOverloaded}
+	if m.settings.Mode.HasSingleOwner() {
+		n.notice = proberules.Notice{State: m.ownership.state, AnsweredPaths: m.ownership.answeredPaths, IsStartingServer: m.cfg.Programs.IsStarting()}
+		if m.server.leavesClients {
+			n.notice.State = proberules.OwnerServerDown
+		}
 	}
-	n.notice.HadUnnamedServer = m.serverGuess.HasServedClients
+	if !m.settings.UsesIPVS {
+		m.server.observer.AddListeners(&n.notice)
+	}
 	n.lacksBindAddr = m.cfg.LacksBindAddr != nil && m.cfg.LacksBindAddr()
 	n.hasIdleClients = m.hasIdleClients()
 	for i, p := range m.paths {
-		n.areClientsServedByPath[i] = p.clients.AreClientsServed
+		n.areClientsServedByPath[i] = p.clients.areServed
 	}
 	return n
 }

@@ -75,6 +75,8 @@ type probePath struct {
 	// disabledReason explains why no probes are sent, or is "".
 	disabledReason string
 	targets        []probeTarget
+	// named is Monitor.named.
+	named []settings.Service
 	// listRealServers returns the real servers of a service in IPVS. It may be nil.
 	listRealServers func(ipvs.Service) ([]ipvs.Dest, error)
 	// targetsRefreshedAt is when sourceAddr and targets were read, or 0.
@@ -109,6 +111,35 @@ func (p *probePath) describe() string {
 		return fmt.Sprintf("%v, to the closed TCP port %d", p, discardPort)
 	}
 	return p.String()
+}
+
+// describeServices words some of the path's services, or returns "".
+func (p *probePath) describeServices(set proberules.ServiceSet) string {
+	var addrs []netip.AddrPort
+	for i, t := range p.targets {
+		if set.Has(i) {
+			addrs = append(addrs, t.addr)
+		}
+	}
+	if len(addrs) == 0 {
+		return ""
+	}
+	return listServices(addrs)
+}
+
+// softenForeignViews keeps a director from being blamed for services that it does not know of yet, as
+// after a reload elsewhere, and by release 0.2.0, which notices too late that dead servers are back.
+func (p *probePath) softenForeignViews(reports map[string]proberules.Report) {
+	_, own, _ := p.scheduler.ServiceResults()
+	for _, r := range reports {
+		hasOtherList := p.directorsAreServers() && len(p.targets) > 0 && r.Services.ListID != own.ListID
+		for name, v := range r.ViewByDirector {
+			isForeign := hasOtherList || r.Services.ListID == 0 && v == proberules.ViewNoRealServer
+			if isForeign && v.IsFinal() && v != proberules.ViewSilent {
+				r.ViewByDirector[name] = proberules.ViewUnclear
+			}
+		}
+	}
 }
 
 func (p *probePath) probesClosedPort() bool { return len(p.targets) > 0 && !p.cluster.ExpectsSYNACK }
@@ -215,7 +246,7 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 			return
 		}
 	}
-	p.targets = p.selectTargets(vips, all, s.ProbePorts)
+	p.targets = p.selectTargets(vips, all, p.named)
 	if len(p.targets) == 0 {
 		p.disabledReason = "every port of the virtual IPs may be persistent in IPVS, or have a limit of connections"
 	}

@@ -154,10 +154,12 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 			h.movingPerSecond[0] = h.movingNow
 		}
 	}
+	m.named = m.cfg.NamedServices()
 	var servers services.Lister
 	defer servers.Close()
 	for _, p := range m.paths {
 		p.listRealServers = servers.ListRealServers
+		p.named = m.named
 		p.setRouter(m.neighbours.routerMAC(p.is4))
 		if p.isViaRouter && p.routerMAC == [6]byte{} {
 			continue

@@ -159,6 +159,7 @@ func TestRoutersOutageShowsWithinLongTimeout(t *testing.T) {
 	within(owner, exec.Command("ip", "addr", "del", "10.9.0.252/32", "dev", "eth0").Run)
 	within(standby, func() error {
 		for _, p := range m.paths {
+			p.named = s.NamedServices()
 			p.refreshTargets(s, nil, m.now(), true)
 			p.updateCluster(m.now(), m.bucketHistoryByDirector, nil)
 		}

@@ -14,31 +14,38 @@ import (
 	"saru/internal/saru/fitness/proberules"
 )
 
-// A reportSet is all that one director publishes about its probes. It is encoded as three
-// fields separated by spaces, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
+// A reportSet is all that one director publishes about its probes. It is encoded as three or four
+// fields separated by spaces, as in "0tw3fa9c1s/ fL 10.9.0.2 =0b77d2+". Further fields are ignored.
 type reportSet struct {
 	// reportByPath has a proberules.Report.Text for each probePath, or "" where the director does not
 	// probe.
 	reportByPath []string
 	notes        directorNotes
-	// encodedNotes is the text of notes. It may have further letters, from other versions.
-	encodedNotes string
+	// encodedNotes and encodedListeners are the texts of notes, and the second and the fourth field. The
+	// former may have further letters, from other versions.
+	encodedNotes, encodedListeners string
 	// sourceAddrs has the source address of the director's probes, one for each family.
 	sourceAddrs []netip.Addr
 }
 
 // isEmpty reports whether nothing is known of the director.
-func (s reportSet) isEmpty() bool { return s.encodedNotes == "" && len(s.sourceAddrs) == 0 }
+func (s reportSet) isEmpty() bool {
+	return s.encodedNotes == "" && s.encodedListeners == "" && len(s.sourceAddrs) == 0
+}
 
 func (s reportSet) text() string {
 	from := printable.Strings(s.sourceAddrs)
-	return strings.Join(s.reportByPath, "/") + " " + s.encodedNotes + " " + strings.Join(from, ",")
+	text := strings.Join(s.reportByPath, "/") + " " + s.encodedNotes + " " + strings.Join(from, ",")
+	if s.encodedListeners != "" {
+		text += " " + s.encodedListeners
+	}
+	return text
 }
 
 // parseReportSet decodes the result of reportSet.text. It skips malformed parts.
 func parseReportSet(text string) reportSet {
-	fields := append(strings.Split(text, " "), "", "")
-	s := reportSet{reportByPath: strings.Split(fields[0], "/"), notes: parseNotes(fields[1]), encodedNotes: fields[1]}
+	fields := append(strings.Split(text, " "), "", "", "")
+	s := reportSet{reportByPath: strings.Split(fields[0], "/"), notes: parseNotes(fields[1], fields[3]), encodedNotes: fields[1], encodedListeners: fields[3]}
 	for t := range strings.SplitSeq(fields[2], ",") {
 		if a, err := netip.ParseAddr(t); err == nil && len(s.sourceAddrs) < 2 {
 			s.sourceAddrs = append(s.sourceAddrs, a)
@@ -58,7 +65,8 @@ func (s reportSet) reportForPath(path int) string {
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
 	notes := m.composeNotes()
-	set := reportSet{reportByPath: make([]string, len(m.paths)), notes: notes, encodedNotes: notes.text()}
+	set := reportSet{reportByPath: make([]string, len(m.paths)), notes: notes}
+	set.encodedNotes, set.encodedListeners = notes.text()
 	for i, p := range m.paths {
 		if !p.canProbe() {
 			continue
@@ -70,6 +78,7 @@ func (m *Monitor) publishReports() reportSet {
 			r.LANReach = m.neighbours.currentLANReach()
 			set.sourceAddrs = append(set.sourceAddrs, p.sourceAddr)
 		} else {
+			r.FailedByDirector = nil
 			p.completeRouterReport(&r)
 		}
 		set.reportByPath[i] = r.Text()

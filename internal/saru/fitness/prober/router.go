@@ -20,7 +20,7 @@ func (p *probePath) setRouter(mac [6]byte) {
 		p.isUsable = false
 		p.testProbesSent = 0
 		p.testProbesPausedUntil = 0
-		p.clients.AreClientsServed = false
+		p.clients.areServed = false
 		p.scheduler.ForgetResults()
 	}
 }

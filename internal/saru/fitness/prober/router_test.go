@@ -39,13 +39,13 @@ func TestNewRouterEndsExcuseByClients(t *testing.T) {
 	p := newProbePath("d1", 1, true, true)
 	p.setRouter([6]byte{2, 1})
 	p.isUsable = true
-	p.clients.AreClientsServed = true
+	p.clients.areServed = true
 	p.setRouter([6]byte{2, 1})
-	if !p.clients.AreClientsServed {
+	if !p.clients.areServed {
 		t.Error("the clients' evidence was lost without a change of the router")
 	}
 	p.setRouter([6]byte{2, 2})
-	if p.clients.AreClientsServed {
+	if p.clients.areServed {
 		t.Error("the clients of the old router still outrank the probes")
 	}
 }

@@ -118,7 +118,7 @@ func (p *SelfProber) selectTargets(s *settings.Share, all []ipvs.Service, is4 bo
 		}
 		return servers, err
 	}}
-	targets = slices.DeleteFunc(path.selectTargets(s.VIPs, all, s.ProbePorts), func(t probeTarget) bool {
+	targets = slices.DeleteFunc(path.selectTargets(s.VIPs, all, s.NamedServices()), func(t probeTarget) bool {
 		// The guard holds back the reset of a closed port. A service without servers has its own fault.
 		lacksServers := s.UsesIPVS && t.serversID == 0
 		return !t.expectsSYNACK || lacksServers

@@ -87,20 +87,9 @@ func (m *Monitor) Status() (found map[string]api.ProbeStatus, probes map[string]
 	return maps.Clone(m.statusByDirector), maps.Clone(m.outcomeCounts)
 }
 
-// HasFailingDirector reports whether clients get nothing through some director, for a reason that may
-// lie in the LAN. A refusal by a director's own server shows that the clients' frames arrive.
-func (m *Monitor) HasFailingDirector() bool {
-	usesIPVS := m.cfg.Settings().UsesIPVS
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, s := range m.statusByDirector {
-		isRefusedByOwnServer := !usesIPVS && s.Result == proberules.ViewRefusing.String()
-		if s.IsUnanswered() && !isRefusedByOwnServer {
-			return true
-		}
-	}
-	return false
-}
+// FailsOnlyThroughRouter reports whether probes through this director fail by way of the router, and
+// succeed directly and through another director. So the switch does not flood routed frames to it.
+func (m *Monitor) FailsOnlyThroughRouter() bool { return m.failsOnlyThroughRouter.Load() }
 
 // updateStatuses updates the status of each director, and logs changes. It reports whether any
 // probes fail.
@@ -121,6 +110,9 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 			status.PossibleCauses = possibleFailureCauses(name, reportSets)
 			failing = true
 			status.LikelyCause, status.Remedy = findCauseBeforeServers(assessment.View, status.PossibleCauses)
+		}
+		if status.FailingRoute != "" && reportSets[name].notes.isOverloaded {
+			status.LikelyCause, status.Remedy = causeOverload, remedyForOverload
 		}
 		status.HasIdleClients = reportSets[name].notes.hasIdleClients
 		if name == m.ownName {
@@ -152,7 +144,7 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 const reportArrivesWithin = 5 * time.Second
 
 // An ownerFailure records that the last probes through an owner failed. The director's own
-// proberules.OwnerNotice cannot replace it: OwnerServerDown is also the state of a mere standby.
+// proberules.Notice cannot replace it: OwnerServerDown is also the state of a mere standby.
 type ownerFailure struct {
 	// expiresAt is the time from which the record is dropped if the director stands by.
 	expiresAt time.Duration

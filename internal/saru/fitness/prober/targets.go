@@ -1,6 +1,7 @@
 package prober
 
 import (
+	"cmp"
 	"hash/crc32"
 	"net/netip"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/services"
+	"saru/internal/saru/settings"
 	"saru/ipvs"
 	"saru/partition"
 )
@@ -30,9 +32,9 @@ type probeTarget struct {
 
 // selectTargets returns the TCP services to probe. It skips those in which a probe would leave a
 // template, or take a client's place. If none is left, it returns a closed port, which the director
-// resets unless a firewall hides it. ports lists the ports that the directors serve themselves,
+// resets unless a firewall hides it. named lists the services that the directors serve themselves,
 // without IPVS.
-func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []probeTarget) {
+func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, named []settings.Service) (targets []probeTarget) {
 	vips = slices.DeleteFunc(slices.Clone(vips), func(v netip.Prefix) bool { return v.Addr().Is4() != p.is4 })
 	candidates := slices.DeleteFunc(slices.Clone(all), func(s ipvs.Service) bool { return !isPlainTCP(s) || !services.IsServiceOfVIPs(vips, s) })
 	slices.SortFunc(candidates, func(a, b ipvs.Service) int { return a.Addr.Compare(b.Addr) })
@@ -44,12 +46,16 @@ func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports
 			targets = append(targets, probeTarget{s.Addr, true, pinsProbesToOneServer(s, servers), hashActiveServers(servers)})
 		}
 	}
-	for _, v := range vips {
-		for _, port := range ports {
-			targets = append(targets, probeTarget{addr: netip.AddrPortFrom(v.Addr(), port), expectsSYNACK: true})
+	for _, v := range named {
+		for _, vip := range vips {
+			addr := cmp.Or(v.Addr, vip.Addr())
+			if vip.Contains(addr) && !v.IsUDP {
+				targets = append(targets, probeTarget{addr: netip.AddrPortFrom(addr, v.Port), expectsSYNACK: true})
+			}
 		}
 	}
 	slices.SortFunc(targets, func(a, b probeTarget) int { return a.addr.Compare(b.addr) })
+	targets = slices.Compact(targets)
 	if len(targets) == 0 {
 		targets = p.selectClosedPorts(vips, all)
 	}

@@ -29,6 +29,9 @@ type Report struct {
 	HasReducedShare bool
 	// Services has the results for the single services.
 	Services ServiceResults
+	// FailedByDirector has those services of the list that fail through a director, and are answered
+	// through another.
+	FailedByDirector map[string]ServiceSet
 	// BlockedServices has those of Services' list at which probes fail, and which answer the sender's clients.
 	BlockedServices ServiceSet
 	// RouterID identifies the router that the probes were handed to. It is 0 if there is none, and
@@ -48,6 +51,8 @@ type Assessment struct {
 	// WorkingPeer is set if IsAtFault is. It names another director that answers probes or
 	// hears LAN hosts, which shows that the failure is not common to all.
 	WorkingPeer string
+	// FailedServices is set if the director is at fault only because of these services.
+	FailedServices ServiceSet
 	// AllDirectorsFail means that the director fails, and so do all that have their full
 	// share. So the service is down.
 	AllDirectorsFail bool
@@ -63,6 +68,47 @@ func Assess(name string, reports map[string]Report) Assessment {
 	failsWithoutBlame := a.View.IsFailing() && !a.IsAtFault
 	hasLostLAN := reports[name].LANReach == HearsNoLANHost
 	a.AllDirectorsFail = failsWithoutBlame && !hasLostLAN && allOthersFail(name, reports)
+	return a
+}
+
+// ListFailedServices returns the services that all probers of a director find to fail through it, while
+// they are answered through another director, and serve no client here.
+func ListFailedServices(name string, reports map[string]Report) ServiceSet {
+	own := reports[name]
+	failed, probers := ^own.BlockedServices, 0
+	for _, r := range reports {
+		if _, hasView := r.ViewByDirector[name]; hasView && r.Services.ListID == own.Services.ListID {
+			failed &= r.FailedByDirector[name]
+			probers++
+		}
+	}
+	if probers == 0 || probers < min(2, len(reports)-1) {
+		return 0
+	}
+	return failed
+}
+
+// AssessByService is like Assess, but also finds a director at fault for single services. That takes
+// a director through which no service fails, and no sign of dead real servers.
+func AssessByService(name string, reports map[string]Report) Assessment {
+	a := Assess(name, reports)
+	failed := ListFailedServices(name, reports)
+	all := slices.Collect(maps.Values(reports))
+	mayServersBeDead := slices.ContainsFunc(all, func(r Report) bool { return r.Services.HasScatteredFailures })
+	if a.View.IsFailing() || failed == 0 {
+		return a
+	}
+	// Such a director must not pass a trial.
+	a.View = ViewDoubtful
+	if mayServersBeDead {
+		return a
+	}
+	for _, peer := range slices.Sorted(maps.Keys(reports)) {
+		failsAny := slices.ContainsFunc(all, func(r Report) bool { return r.FailedByDirector[peer] != 0 })
+		if !failsAny && !reports[peer].HasReducedShare && combineViews(peer, reports).View == ViewServing {
+			return Assessment{IsAtFault: true, View: ViewNoRealServer, Reporters: a.Reporters, WorkingPeer: peer, FailedServices: failed}
+		}
+	}
 	return a
 }
 

@@ -83,12 +83,7 @@ func (sc *Scheduler) planWhileAnswered(now time.Duration, r *peerRecord, b *batc
 	addExtra(next, 1)
 	b.needed = len(b.probes)
 	if service, ok := sc.findUndecidedService(r); ok {
-		count := smallBatchSize
-		if s := &r.services[service]; s.isFailing && s.acceptedRun() > smallBatchSize+acceptedRunForHope {
-			// The service has very likely recovered, and health should say so soon.
-			count = burstSize
-		}
-		addExtra(service, count)
+		addExtra(service, smallBatchSize)
 	} else if sc.needsComparison(now) {
 		b.addSYNsTo(likely.firstFrom(r.lastAnsweredService), max(1, smallBatchSize/len(sc.recordByDirector)))
 	} else if service, ok := sc.findServiceToRecheck(r); ok && service != next {
@@ -112,9 +107,9 @@ func (sc *Scheduler) planAfterFailure(now time.Duration, r *peerRecord, b *batch
 		return service
 	}
 	switch {
-	case r.consecutiveFailedSYNs < smallBatchSize && !r.view.isFinal():
+	case r.consecutiveFailedSYNs < smallBatchSize && !r.view.IsFinal():
 		b.addSYNs(smallBatchSize, nextLikely)
-	case !r.hasFailedEverywhere() && !r.view.isFinal():
+	case !r.hasFailedEverywhere() && !r.view.IsFinal():
 		b.addSYNs(burstSize/3, nextLikely)
 		b.addSYNs(max(burstSize-burstSize/3, (len(sc.services)+burstsToTryAll-1)/burstsToTryAll), nextOther)
 	default:
@@ -134,7 +129,7 @@ func (sc *Scheduler) planAfterFailure(now time.Duration, r *peerRecord, b *batch
 // likelyServices returns the services that are most likely to accept a connection through a
 // director. The set is never empty.
 func (sc *Scheduler) likelyServices(r *peerRecord) ServiceSet {
-	own := r.servicesWhere(func(s *serviceRecord) bool { return s.wasLastAccepted && !s.isFailing })
+	own := r.servicesWhere((*serviceRecord).isAnswered)
 	for _, set := range []ServiceSet{own, sc.reported.Answered &^ sc.reported.Failing, sc.reported.Answered, sc.everAnswered} {
 		if set != 0 {
 			return set
@@ -143,10 +138,19 @@ func (sc *Scheduler) likelyServices(r *peerRecord) ServiceSet {
 	return sc.allServices()
 }
 
-// findUndecidedService returns a service that may have begun to fail, or to recover. It stays
+// listUndecidedServices returns the services that deserve more probes. While some real servers are dead,
+// there would always be one.
+func (sc *Scheduler) listUndecidedServices(r *peerRecord) ServiceSet {
+	if sc.reported.HasScatteredFailures {
+		return 0
+	}
+	return r.servicesWhere((*serviceRecord).isUndecided)
+}
+
+// findUndecidedService returns a service that may have begun to fail. It stays
 // with one service until that is decided, so that the first result comes soon.
 func (sc *Scheduler) findUndecidedService(r *peerRecord) (service int, ok bool) {
-	undecided := r.servicesWhere((*serviceRecord).isUndecided)
+	undecided := sc.listUndecidedServices(r)
 	if undecided == 0 {
 		return 0, false
 	}
@@ -158,7 +162,8 @@ func (sc *Scheduler) findUndecidedService(r *peerRecord) (service int, ok bool) 
 // any director. Otherwise a change there would be noticed only at the service's turn.
 func (sc *Scheduler) findServiceToRecheck(r *peerRecord) (service int, ok bool) {
 	// The results of a service that is both answered and failing may be outdated, so it goes first.
-	for _, set := range []ServiceSet{sc.reported.Failing & sc.reported.Answered, sc.reported.Failing | sc.ExcusedServices()} {
+	answered := sc.reported.Answered | r.servicesWhere((*serviceRecord).isAnswered)
+	for _, set := range []ServiceSet{sc.reported.Failing & answered, sc.reported.Failing} {
 		for i := range r.services {
 			last := r.services[i].lastBatch
 			isLeastRecent := !ok || last < r.services[service].lastBatch

@@ -79,7 +79,7 @@ func (b *CircuitBreaker) Update(now time.Duration, a Assessment) ShareAllowance 
 	}
 	switch b.allowance {
 	case FullShare:
-		if b.hasLastingFault(now) {
+		if b.hasLastingFault(now, a) {
 			b.trippedAt = now
 			b.setAllowance(now, NoShare)
 		}
@@ -95,7 +95,10 @@ func (b *CircuitBreaker) Update(now time.Duration, a Assessment) ShareAllowance 
 	return b.allowance
 }
 
-func (b *CircuitBreaker) hasLastingFault(now time.Duration) bool {
+func (b *CircuitBreaker) hasLastingFault(now time.Duration, a Assessment) bool {
+	if a.FailedServices != 0 {
+		return now-b.lastHealthyAt >= minServiceFaultDuration
+	}
 	return now-b.lastHealthyAt >= minFaultDuration
 }
 
@@ -120,7 +123,7 @@ func (b *CircuitBreaker) continueTrial(now time.Duration, a Assessment) {
 		b.failingSince = now
 	}
 	switch {
-	case b.hasFailedTrial(now):
+	case b.hasFailedTrial(now, a):
 		b.setAllowance(now, NoShare)
 	case b.hasPassedTrial(now) && b.mayRegainFullShare(now):
 		b.hasRegainedFullShare = true
@@ -129,8 +132,8 @@ func (b *CircuitBreaker) continueTrial(now time.Duration, a Assessment) {
 	}
 }
 
-func (b *CircuitBreaker) hasFailedTrial(now time.Duration) bool {
-	hasNewFault := b.hasLastingFault(now) && now-b.allowanceChangedAt >= minTimeToFaultInTrial
+func (b *CircuitBreaker) hasFailedTrial(now time.Duration, a Assessment) bool {
+	hasNewFault := b.hasLastingFault(now, a) && now-b.allowanceChangedAt >= minTimeToFaultInTrial
 	return hasNewFault || now-b.failingSince >= failingTimeToFailTrial
 }
 

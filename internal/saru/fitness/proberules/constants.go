@@ -35,10 +35,7 @@ const (
 	failuresBesideDeadServers = 150
 	// minFailureDuration is how long the failures must have lasted before the View becomes final.
 	minFailureDuration = 2 * time.Second
-	// minFailureDurationBesideSlowProber replaces it for ViewNoRealServer beside release 0.2.0,
-	// which needs that long to notice that the real servers are dead for its peers too.
-	minFailureDurationBesideSlowProber = 6 * time.Second
-	// minRefusalDuration replaces it too if real servers have refused most of the SYNs. The director
+	// minRefusalDuration replaces it for ViewNoRealServer if real servers have refused most of the SYNs. The director
 	// does reach them, and a health check is about to take them out. Until then one such server can
 	// get all new connections, because under NAT it has the fewest.
 	minRefusalDuration = 6 * time.Second
@@ -54,10 +51,14 @@ const (
 	// minFaultDuration is how long a fault must last before it counts. It lets all reports arrive,
 	// since the other directors may be failing too.
 	minFaultDuration = 500 * time.Millisecond
-	// In mode single, views from before a change, such as a new owner, are replaced after two rounds of
-	// probes and staleViewTime. A server that a program has started gets serverWarmUpTime more to listen.
-	staleViewTime    = 2 * time.Second
-	serverWarmUpTime = 2 * time.Second
+	// minServiceFaultDuration replaces it if only some services fail. Each takes its turn, so the other
+	// directors' results for them come later.
+	minServiceFaultDuration = 3 * time.Second
+	// Views from before a change, such as a new owner, are replaced after two rounds of probes and StaleViewTime.
+	StaleViewTime = 2 * time.Second
+	// HealthCheckTime is how long an owner waits if its own kernel answers, and no real server does. By then
+	// the standby's health checks have found a failure of the servers.
+	HealthCheckTime = 30 * time.Second
 	// ClientNewsTime is how long a director takes to learn of failed probes, and to answer with news of
 	// its clients. If only probes through the router fail, its clients count as idle meanwhile.
 	ClientNewsTime = 4 * AssessInterval
@@ -67,8 +68,10 @@ const (
 const (
 	// ServerRestartTime is for how long a server may be gone without any effect.
 	ServerRestartTime = 2 * time.Second
-	// ServerStartTime is how long a server may take to start, or the probes to find it dead.
+	// ServerStartTime is how long a server may take to start or to stop after the operator's program has ended.
 	ServerStartTime = 5 * time.Second
+	// lateServerTime is how long a starting director waits for its server, if it may also serve by DNAT.
+	lateServerTime = 30 * time.Second
 	// maxSelfFailures is how many rounds in a row must fail to find this director at fault.
 	maxSelfFailures = 3
 	// maxPinnedSelfFailures replaces it if all probes go to one real server, which may be dead. It

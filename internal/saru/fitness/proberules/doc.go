@@ -23,7 +23,8 @@
 //   - A single prober whose own address selects the real server finds no director at fault
 //     for that server.
 //   - A service counts as failing only by SYNs that failed while others through the same
-//     director were accepted. A loss of one probe in fifty makes no service fail.
+//     director were accepted. It puts that director at fault only if it is answered through one
+//     that fails no service.
 //   - One lost packet puts no director at fault. It takes several in a row, for two seconds.
 //   - When all directors recover from a common failure, some watchers notice that first.
 //     That puts no director at fault.
@@ -45,7 +46,6 @@
 // [CircuitBreaker] then allows it its whole share, none, or a few buckets for a trial.
 //
 // A report also states which services are answered, and which fail ([ServiceResults]).
-// That moves no share. It tells the probers where to look, and the operator what to repair.
 //
 // If two directors get no reply through each other, one of them may have lost the
 // clients' LAN. That director hears no other host there either, while its peer does
@@ -53,7 +53,10 @@
 // a director receives and cannot send, or beside version 0.2.0. Otherwise directors do not probe
 // each other across a split of the LAN.
 //
-// In mode single a [SingleModeBreaker] takes the place of Assess and CircuitBreaker.
+// In mode single a [SingleModeBreaker] takes the place of the CircuitBreaker.
+//
+// Where the directors are the servers, a [ServerObserver] compares their listeners, which each
+// director announces in a [Notice].
 //
 // constants.go has the times and counts that lead to a failover.
 package proberules

@@ -1,80 +1,115 @@
 package proberules
 
-import "strings"
+import (
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strings"
+)
 
-// An OwnerNotice is what a director in mode single tells the others besides its reports. The
+// A Notice is what a director tells the others of its servers, and in mode single of its state. The
 // zero value stands for a director that tells nothing, as versions up to 0.2.0 do.
-type OwnerNotice struct {
-	State            OwnerState
-	IsListening      bool
-	IsStartingServer bool
-	// ListensWithoutPrograms means that the server listened while no program had started it.
-	ListensWithoutPrograms bool
-	// ProgramsStartServer means that some director's server began to listen as it got the share.
-	ProgramsStartServer bool
-	// HadUnnamedServer is ServerGuess.HasServedClients. It is sent in all modes.
-	HadUnnamedServer bool
+type Notice struct {
+	State OwnerState
+	// Listeners is true for a service that listens, and false for one that is missing. Its keys are
+	// results of hashService. It is nil in the notices of releases up to 0.5.0.
+	Listeners map[string]bool
+	// IsListening means that some service listens, and IsStartingServer that a program may be starting
+	// one. Releases up to 0.5.0 go by these.
+	IsListening, IsStartingServer bool
 	// AnsweredPaths has bit i set if a probe was ever answered on path i.
 	AnsweredPaths uint8
 }
 
-// A notice is encoded as a set of capital letters and digits, as in "FL02".
-//
-//	D, F, U  the state: server down, failed, unproven
-//	L        a server listens
-//	S        a server is being started
-//	W        a server listens without the programs
-//	P        the programs start the server
-//	H        a server that share.probe_ports does not name has had clients
-//	A        reserved: release 0.4.0 sends it after a failure on some paths only
-//	0 to 7   a path that was answered
-//
-// Other characters are ignored, so a notice can share a field with small letters.
+type listenerState uint8
+
 const (
-	stateLetters = " DFU"
-	pathDigits   = "01234567"
+	listenerUnknown listenerState = iota
+	listenerMissing
+	listenerPresent
 )
 
+func (n *Notice) listenerOf(service string) listenerState {
+	isListening, isKnown := n.Listeners[hashService(service)]
+	if n.Listeners == nil {
+		isListening = n.IsListening
+		isKnown = n.IsListening || n.State == OwnerServerDown
+	}
+	switch {
+	case !isKnown:
+		return listenerUnknown
+	case isListening:
+		return listenerPresent
+	}
+	return listenerMissing
+}
+
+// A notice is encoded as two words. The first is a set of capital letters and digits, as in "FL02".
+//
+//	D, F, U     the state: server down, failed, unproven
+//	L           a server listens
+//	S           a server is being started
+//	0 to 7      a path that was answered
+//	A, H, P, W  reserved: earlier releases send them
+//
+// Other characters are ignored, so the word can share a field with small letters.
+//
+// The second has the listeners, as in "=3fa9c1+0b77d2-". Each is a hash of the service, followed by +
+// if it listens, and by - if it is missing.
+const (
+	stateLetters    = " DFU"
+	pathDigits      = "01234567"
+	listenersPrefix = "="
+	serviceHashSize = 6
+)
+
+func hashService(service string) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(service)))[:serviceHashSize]
+}
+
 // Text encodes the notice.
-func (n OwnerNotice) Text() string {
-	var b []byte
+func (n Notice) Text() (letters, listeners string) {
 	add := func(on bool, c byte) {
 		if on {
-			b = append(b, c)
+			letters += string(c)
 		}
 	}
 	add(n.State != OwnerFit, stateLetters[n.State])
 	add(n.IsListening, 'L')
 	add(n.IsStartingServer, 'S')
-	add(n.ListensWithoutPrograms, 'W')
-	add(n.ProgramsStartServer, 'P')
-	add(n.HadUnnamedServer, 'H')
 	for i := range pathDigits {
 		add(n.AnsweredPaths>>i&1 != 0, pathDigits[i])
 	}
-	return string(b)
+	if n.Listeners != nil {
+		listeners = listenersPrefix
+	}
+	for _, hash := range slices.Sorted(maps.Keys(n.Listeners)) {
+		sign := "-"
+		if n.Listeners[hash] {
+			sign = "+"
+		}
+		listeners += hash + sign
+	}
+	return letters, listeners
 }
 
-// ParseOwnerNotice decodes the result of OwnerNotice.Text.
-func ParseOwnerNotice(text string) (n OwnerNotice) {
-	for _, c := range text {
+// ParseNotice decodes the results of Notice.Text.
+func ParseNotice(letters, listeners string) (n Notice) {
+	for _, c := range letters {
 		if i := strings.IndexRune(stateLetters, c); i > 0 {
 			n.State = OwnerState(i)
 		}
 		if i := strings.IndexRune(pathDigits, c); i >= 0 {
 			n.AnsweredPaths |= 1 << i
 		}
-		switch c {
-		case 'L':
-			n.IsListening = true
-		case 'S':
-			n.IsStartingServer = true
-		case 'W':
-			n.ListensWithoutPrograms = true
-		case 'P':
-			n.ProgramsStartServer = true
-		case 'H':
-			n.HadUnnamedServer = true
+	}
+	n.IsListening = strings.Contains(letters, "L")
+	n.IsStartingServer = strings.Contains(letters, "S")
+	if rest, ok := strings.CutPrefix(listeners, listenersPrefix); ok {
+		n.Listeners = map[string]bool{}
+		for ; len(rest) > serviceHashSize; rest = rest[serviceHashSize+1:] {
+			n.Listeners[rest[:serviceHashSize]] = rest[serviceHashSize] == '+'
 		}
 	}
 	return n

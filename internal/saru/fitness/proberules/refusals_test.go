@@ -16,7 +16,7 @@ func TestRefusingRealServerBlamesNoDirectorBeforeHealthChecksAct(t *testing.T) {
 			for _, a := range w.DueProbes(now, c) {
 				w.RecordOutcome(now, a, o)
 			}
-			if o != OutcomeAccepted && w.Report(now).ViewByDirector["d2"].isFinal() {
+			if o != OutcomeAccepted && w.Report(now).ViewByDirector["d2"].IsFinal() {
 				break
 			}
 		}

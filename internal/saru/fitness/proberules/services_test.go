@@ -49,9 +49,9 @@ func TestServicesWithoutServersBlameNoDirector(t *testing.T) {
 	for _, dead := range []ServiceSet{firstServices(32), ^firstServices(32), ^ServiceSet(1 << 40)} {
 		forEachWorld(t, MaxServices, func(t *testing.T, w *world) {
 			w.deadServices = dead
-			w.run(4*time.Minute, func() {
+			w.run(8*time.Minute, func() {
 				for _, n := range w.nodes {
-					check(t, w, "nobody fails", !Assess(n.name, w.publishedReports()).View.isFinal())
+					check(t, w, "nobody fails", !Assess(n.name, w.publishedReports()).View.IsFinal())
 				}
 			})
 			for _, n := range w.nodes {
@@ -92,81 +92,68 @@ func TestDeadServerThatOneDirectorPrefersMovesNoShareAtOnce(t *testing.T) {
 	})
 }
 
-// The scheduler gives one director's probes to a dead real server. That is nobody's fault, even
-// with two directors, but a part of the clients fails.
-func TestSourceHashingToDeadServerIsReportedWithoutBlame(t *testing.T) {
+// The scheduler gives one director's probes to a dead real server. That is nobody's fault, even with two.
+func TestSourceHashingToDeadServerBlamesNobody(t *testing.T) {
 	forEachWorld(t, 1, func(t *testing.T, w *world) {
 		w.pinsProbes = true
 		w.warmUp(t)
 		w.nodes[0].hashedToDeadServer = true
 		w.runWithoutBlame(t, time.Minute)
+	})
+}
+
+// A service that fails everywhere is found within some seconds, and so is its repair.
+func TestFailingServiceIsFoundAndCleared(t *testing.T) {
+	forEachWorld(t, 3, func(t *testing.T, w *world) {
 		w.lossRate = 0
-		w.runWithoutBlame(t, 5*time.Second)
-		w.checkServices(t, "while it is dead", 0, 1)
-		w.nodes[0].hashedToDeadServer = false
+		w.warmUp(t)
+		w.deadServices = 2
+		w.runWithoutBlame(t, 8*time.Second)
+		w.checkServices(t, "after 8 s", 2, 0)
+		w.runWithoutBlame(t, time.Minute)
+		w.checkServices(t, "after a minute", 2, 0)
+		w.deadServices = 0
 		w.runWithoutBlame(t, 5*time.Second)
 		w.checkServices(t, "after the repair", 0, 0)
 	})
 }
 
-// A failing service is found within some seconds, and so is its repair.
-func TestFailingServiceIsFoundAndCleared(t *testing.T) {
-	for name, c := range map[string]struct {
-		fail          func(w *world)
-		dead, partial ServiceSet
-	}{
-		"dead everywhere":      {func(w *world) { w.deadServices = 2 }, 2, 0},
-		"dead at one director": {func(w *world) { w.nodes[0].deadServices = 2 }, 0, 2},
-	} {
-		t.Run(name, func(t *testing.T) {
-			forEachWorld(t, 3, func(t *testing.T, w *world) {
-				w.lossRate = 0
-				w.warmUp(t)
-				c.fail(w)
-				w.runWithoutBlame(t, 7*time.Second)
-				w.checkServices(t, "after 7 s", c.dead, c.partial)
-				w.runWithoutBlame(t, time.Minute)
-				w.checkServices(t, "after a minute", c.dead, c.partial)
-				w.deadServices, w.nodes[0].deadServices = 0, 0
-				w.runWithoutBlame(t, 7*time.Second)
-				w.checkServices(t, "after the repair", 0, 0)
-			})
+// Another service has no server anywhere, which must not hide the difference.
+func TestDirectorThatFailsOneServiceLosesShareUntilRepair(t *testing.T) {
+	forEachWorld(t, 4, func(t *testing.T, w *world) {
+		w.deadServices = 8
+		w.warmUp(t)
+		bad := w.nodes[0]
+		bad.deadServices = 2
+		others := func() { check(t, w, "the others", othersHaveFullShare(w, bad)) }
+		w.run(15*time.Second, others)
+		w.run(2*time.Minute, func() {
+			others()
+			check(t, w, "it stays out", bad.breaker.Allowance() != FullShare)
 		})
-	}
+		bad.deadServices = 0
+		w.run(20*time.Second, others)
+		check(t, w, "after the repair", bad.breaker.Allowance() == FullShare)
+	})
 }
 
-// One of two, or one of four, real servers answers nothing. That is found, and stays so until the
-// repair.
-func TestSteadyPartOfFailuresIsFoundAndCleared(t *testing.T) {
-	for rate, within := range map[float64]time.Duration{0.5: 8 * time.Second, 0.25: 25 * time.Second} {
-		t.Run(fmt.Sprint(rate), func(t *testing.T) {
-			forEachWorld(t, 1, func(t *testing.T, w *world) {
-				w.warmUp(t)
-				w.deadServerRate = rate
-				w.runWithoutBlame(t, within)
-				w.run(2*time.Minute, func() {
-					_, r, _ := w.nodes[0].watcher.ServiceResults()
-					check(t, w, "the service fails", r.Failing == 1)
-				})
-				w.checkServices(t, "while it lasts", 0, 1)
-				w.deadServerRate, w.lossRate = 0, 0
-
-				// A director that watches three others has fewer probes to spare.
-				w.runWithoutBlame(t, time.Duration(max(8, 3*len(w.nodes)-2))*time.Second)
-				w.checkServices(t, "after the repair", 0, 0)
-			})
-		})
-	}
+func TestDirectorsThatFailDifferentServicesKeepTheirShares(t *testing.T) {
+	forEachWorld(t, 4, func(t *testing.T, w *world) {
+		w.warmUp(t)
+		for i, n := range w.nodes {
+			n.deadServices = 1 << i
+		}
+		w.runWithoutBlame(t, time.Minute)
+	})
 }
 
 // When a health check takes the dead real server out, its failures are forgotten at once. A director
 // that fails next is found as soon as ever.
-func TestRemovalOfDeadServerEndsPartialFailure(t *testing.T) {
+func TestRemovalOfDeadServerEndsDoubt(t *testing.T) {
 	forEachWorld(t, 1, func(t *testing.T, w *world) {
 		w.warmUp(t)
 		w.deadServerRate = 0.5
 		w.runWithoutBlame(t, 10*time.Second)
-		w.checkServices(t, "while it is in IPVS", 0, 1)
 		w.deadServerRate, w.lossRate, w.serversID = 0, 0, 1
 		w.runWithoutBlame(t, 2*time.Second)
 		w.checkServices(t, "after its removal", 0, 0)
@@ -203,18 +190,29 @@ func TestLostPacketsAndFailingDirectorsBlameNoService(t *testing.T) {
 
 // Release 0.2.0 notices late that the real servers have died. Its outdated view must not put the
 // blame on it.
-func TestNoRealServerViewWaitsForSlowProber(t *testing.T) {
+func TestOldProberIsNotBlamedForRealServers(t *testing.T) {
 	c := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, Directors: []Director{{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true}}}
 	old, _ := ParseReport("0tw"+shortDirectorID("d1")+"s", []string{"d1"})
 	w, now := NewScheduler("d1", 1), step
-	for ; w.Report(now).ViewByDirector["d2"] != ViewNoRealServer && now < time.Minute; now += step {
+	for ; now < time.Minute; now += step {
 		w.NoteReports(now, map[string]Report{"d2": old})
 		for _, a := range w.DueProbes(now, c) {
 			w.RecordOutcome(now, a, OutcomeNoReply)
 		}
 	}
-	if now < 5*time.Second || now > 8*time.Second {
-		t.Errorf("the view is final after %v", now)
+	if got := w.Report(now).ViewByDirector["d2"]; got != ViewUnclear {
+		t.Errorf("the view is %v", got)
+	}
+}
+
+func TestFailedServicesSurviveEncodingBesideUnknownDirector(t *testing.T) {
+	r := Report{
+		ViewByDirector: map[string]View{"d1": ViewServing, "d2": ViewServing, "d3": ViewDoubtful}, Services: ServiceResults{ListID: 1},
+		FailedByDirector: map[string]ServiceSet{"d1": 5, "d2": 1 << 63},
+	}
+	got, _ := ParseReport(r.Text(), []string{"d2", "d3"})
+	if len(got.FailedByDirector) != 1 || got.FailedByDirector["d2"] != 1<<63 || got.BlockedServices != 0 {
+		t.Errorf("%q is %+v", r.Text(), got)
 	}
 }
 

@@ -82,8 +82,8 @@ func (v View) String() string {
 // IsFailing reports whether the last connections were not accepted, whatever the cause.
 func (v View) IsFailing() bool { return v >= ViewUnclear }
 
-// isFinal reports whether more failed probes would add nothing to the view.
-func (v View) isFinal() bool { return v >= ViewNoRealServer }
+// IsFinal reports whether more failed probes would add nothing to the view.
+func (v View) IsFinal() bool { return v >= ViewNoRealServer }
 
 // When something that all directors need comes back, such as the router, their probes succeed
 // again one after another. So a director that has just recovered is reported as ViewDoubtful
@@ -93,26 +93,26 @@ const (
 	// The wait is longer while the director serves only a part of its connections, because one of
 	// ten real servers may come back long before the others.
 	doubtfulRoundsAfterPartialRecovery = 15
-	// Release 0.2.0 sends one SYN at a time, so it may find the one real server of ten that is back
-	// much later. Beside it, the wait after ViewNoRealServer is longer.
-	doubtfulRoundsBesideSlowProber = 15
 )
 
-// A director's scatter counts failures between accepted connections, with the weights of a
-// service's score. It reaches scatterForDoubt at two failures close together, and
-// scatterForDeadServers at three.
+// A director's scatter counts failures between accepted connections. Such a failure adds failureWeight,
+// and an accepted connection subtracts 1. So the scatter sinks while fewer than one in thirteen fail. It
+// reaches scatterForDoubt at two failures close together, and scatterForDeadServers at three.
 const (
+	failureWeight         = 12
 	scatterForDoubt       = failureWeight * 3 / 2
 	scatterForDeadServers = 2*failureWeight + 1
-	maxScatter            = acceptedRunToRecover
+	maxScatter            = 40
 )
+
+// maxOwnLossesInRow is the longest run of failed SYNs that the prober's own lossy link explains.
+const maxOwnLossesInRow = 12
 
 // viewRules are the thresholds that depend on the cluster.
 type viewRules struct {
 	expectsSYNACK bool
-	// losesOwnPackets is set on a standby with Cluster.LosesOwnPackets. doubtsOwnLink is also set while
-	// that evidence may still come.
-	losesOwnPackets, doubtsOwnLink bool
+	// losesOwnPackets is set on a standby with Cluster.LosesOwnPackets, whose loss harms no client.
+	losesOwnPackets bool
 	// timeoutsForSilence is timeoutsForSilentView, or more if the prober's link loses packets.
 	timeoutsForSilence int
 	// lacksACKProbes is set if the closed port is probed by SYNs alone, because the director
@@ -121,10 +121,8 @@ type viewRules struct {
 	// failuresForNoRealServer is 0 if no number of failures shows that the director reaches no real
 	// server.
 	failuresForNoRealServer int
-	durationForNoRealServer time.Duration
-	// doubtAfterRecovery and doubtAfterServerRecovery are for how long a director that has
-	// recovered is reported as ViewDoubtful.
-	doubtAfterRecovery, doubtAfterServerRecovery time.Duration
+	// doubtAfterRecovery is for how long a director that has recovered is reported as ViewDoubtful.
+	doubtAfterRecovery time.Duration
 }
 
 // A result is a probe with its outcome.
@@ -160,8 +158,6 @@ type peerRecord struct {
 	nextServiceIndex, nextLikelyService, examinedService int
 	// scatter rises with each failure of a service that worked, while other SYNs are accepted.
 	scatter int
-	// lastWithoutPartialFailureAt is when a batch was last sent while no service failed in part.
-	lastWithoutPartialFailureAt time.Duration
 	// lastAnsweredService is the service that replied last. ACK probes go there.
 	lastAnsweredService int
 	// lastOutcomeAt is when a probe last had an outcome.
@@ -244,20 +240,17 @@ func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
 		}
 		s := &r.services[p.ServiceIndex]
 		s.wasLastAccepted = p.outcome == OutcomeAccepted
-		if !s.wasLastAccepted {
-			s.attributeFailure(p.outcome, r.rules.doubtsOwnLink)
-		}
 		switch {
 		case s.wasLastAccepted:
-			s.addAcceptance()
+			s.failures = 0
 			r.scatter = max(0, r.scatter-1)
 		case wasAnyAccepted:
-			s.addFailure()
+			s.failures++
 			if worked.Has(p.ServiceIndex) {
 				r.scatter = min(r.scatter+failureWeight, maxScatter)
 			}
 		case isFirstFailure && !p.isExtra:
-			s.addFailure()
+			s.failures++
 			isFirstFailure = false
 		}
 	}
@@ -279,10 +272,8 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 		return
 	}
 	r.lastOutcomeAt = now
-	if r.view == ViewNoRealServer {
-		r.reportDoubtfulUntil = now + r.rules.doubtAfterServerRecovery
-	} else if r.view.IsFailing() {
-		r.reportDoubtfulUntil = max(r.reportDoubtfulUntil, now+r.rules.doubtAfterRecovery)
+	if r.view.IsFailing() {
+		r.reportDoubtfulUntil = now + r.rules.doubtAfterRecovery
 	}
 	if o == OutcomeNoReply {
 		r.addTimeout(now, a)
@@ -354,10 +345,10 @@ func (r *peerRecord) mayServersFail() bool {
 // viewAfterFailedSYNs returns the view after several SYNs that no real server accepted.
 func (r *peerRecord) viewAfterFailedSYNs(now time.Duration) View {
 	needed := r.rules.failuresForNoRealServer
-	duration := r.rules.durationForNoRealServer
+	duration := minFailureDuration
 	areMostRefused := 5*r.synsResetByServer >= 4*r.consecutiveFailedSYNs
 	if areMostRefused {
-		duration = max(duration, minRefusalDuration)
+		duration = minRefusalDuration
 	}
 	hasEnoughFailures := needed > 0 && r.consecutiveFailedSYNs >= needed
 	hasLasted := now-r.firstFailedSYNSentAt >= duration
@@ -375,7 +366,7 @@ func (r *peerRecord) hasFailedEverywhere() bool {
 // awaitsMoreFailures reports whether the last SYNs failed, and more failures would change the View.
 func (r *peerRecord) awaitsMoreFailures() bool {
 	switch {
-	case r.consecutiveFailedSYNs == 0 || r.view.isFinal():
+	case r.consecutiveFailedSYNs == 0 || r.view.IsFinal():
 		return false
 	case r.view == ViewUnclear && r.rules.failuresForNoRealServer == 0:
 		// No number of failures blames the director, but the search for a working service goes on.

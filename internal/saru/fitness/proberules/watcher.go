@@ -25,6 +25,9 @@ const (
 	// ackAnswerLifetime is how long an answered ACK probe counts for Report.WasACKProbeAnswered.
 	ackAnswerLifetime = time.Minute
 
+	// freshAnswerBatches is for how many batches an answer counts, if the service fails through some director.
+	freshAnswerBatches = 3
+
 	// probersPerDirector is how many reporting directors probe each director.
 	probersPerDirector = 3
 	// After roundsUntilViewExpires rounds of probes without an outcome, a director's View
@@ -54,7 +57,7 @@ type Cluster struct {
 	IsPathUnproven bool
 	// HasSingleOwner means that one director at a time has all buckets.
 	HasSingleOwner bool
-	// LosesOwnPackets means that this director has lately lost packets to other hosts: see ownloss.go.
+	// LosesOwnPackets means that this director has lately lost packets to other hosts.
 	LosesOwnPackets bool
 }
 
@@ -95,15 +98,11 @@ type Scheduler struct {
 	listID   uint16
 	// everAnswered has the services that any director has ever found to work.
 	everAnswered ServiceSet
-	// recoveryRun counts the SYNs that failing services have accepted since any SYN last failed.
-	recoveryRun int
 
 	// The remaining fields follow from the reports that NoteReports got last.
 	reports map[string]Report
 	// reported is the union of their results for the services.
 	reported ServiceResults
-	// hasSlowProber means that a director of release 0.2.0 probes too.
-	hasSlowProber bool
 	// hurryUntil is when the haste ends that a worse View has caused.
 	hurryUntil time.Duration
 }
@@ -172,9 +171,7 @@ func (sc *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		if !isDue || sc.budget.available(now) < minBatchBudget {
 			continue
 		}
-		r.rules = sc.rulesFor(name, c)
-		r.rules.lacksACKProbes = !c.ExpectsSYNACK && !d.ResetsUnknownConns
-		sc.setOwnLossRules(now, r, &c)
+		r.rules = sc.rulesFor(d, c)
 		b := sc.planBatch(now, r, d, c)
 		probes := b.probes[:min(len(b.probes), max(b.needed, sc.budget.spare(now)), sc.budget.available(now))]
 		sc.budget.spend(now, len(probes))
@@ -215,8 +212,15 @@ func (sc *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Direct
 		lifetime = delayBeforeTrial - time.Second
 	}
 	if now-r.lastOutcomeAt >= lifetime && r.awaited == 0 {
+		// A trial is too short to find the failed services again, so they must pass it.
+		services := make([]serviceRecord, len(sc.services))
+		for i, s := range r.services {
+			if s.isUnanswered() && !c.HasSingleOwner {
+				services[i] = s
+			}
+		}
 		*r = peerRecord{
-			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: make([]serviceRecord, len(sc.services)),
+			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: services,
 			firewallDropsACKProbes: r.firewallDropsACKProbes, hasClosedPortReplied: r.hasClosedPortReplied,
 		}
 	}
@@ -227,9 +231,12 @@ func (sc *Scheduler) setServices(services []Service) {
 	old := sc.services
 	sc.services = services
 	if slices.EqualFunc(old, services, func(a, b Service) bool { return a.Addr == b.Addr }) {
-		for i := range services {
-			if services[i].ServersID != old[i].ServersID {
-				sc.forgetPartialFailure(i)
+		// A health check has probably taken the dead real server out, which the batches under way may have met.
+		if !slices.Equal(old, services) {
+			for _, r := range sc.recordByDirector {
+				r.scatter = 0
+				r.awaited = 0
+				r.results = nil
 			}
 		}
 		return
@@ -273,26 +280,32 @@ func (sc *Scheduler) pinningServices() (set ServiceSet) {
 	return set
 }
 
-// rulesFor returns the thresholds for the View of the director called name.
-func (sc *Scheduler) rulesFor(name string, c Cluster) viewRules {
+// rulesFor returns the thresholds for the View of a director.
+func (sc *Scheduler) rulesFor(probed Director, c Cluster) viewRules {
 	rules := viewRules{
-		expectsSYNACK:            c.ExpectsSYNACK,
-		failuresForNoRealServer:  failuresForNoRealServerView,
-		durationForNoRealServer:  minFailureDuration,
-		doubtAfterRecovery:       doubtfulRoundsAfterRecovery * sc.roundInterval,
-		doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * sc.roundInterval,
+		expectsSYNACK:           c.ExpectsSYNACK,
+		lacksACKProbes:          !c.ExpectsSYNACK && !probed.ResetsUnknownConns,
+		timeoutsForSilence:      timeoutsForSilentView,
+		failuresForNoRealServer: failuresForNoRealServerView,
+		doubtAfterRecovery:      doubtfulRoundsAfterRecovery * sc.roundInterval,
 	}
-	if sc.hasSlowProber {
-		rules.durationForNoRealServer = minFailureDurationBesideSlowProber
-		rules.doubtAfterServerRecovery = doubtfulRoundsBesideSlowProber * sc.roundInterval
+	isStandby := slices.ContainsFunc(c.Directors, func(d Director) bool { return d.Name == sc.ownName && !d.HasBuckets })
+	rules.losesOwnPackets = c.LosesOwnPackets && isStandby
+	if c.LosesOwnPackets && c.ExpectsSYNACK {
+		// Bursts reach this number anyway, unless the losses have used up the budget.
+		rules.timeoutsForSilence = 2 * maxOwnLossesInRow
 	}
 	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool {
-		return d.SendsReports && d.Name != name && d.Name != sc.ownName
+		return d.SendsReports && d.Name != probed.Name && d.Name != sc.ownName
 	})
+	theirs, hasReported := sc.reports[probed.Name]
 	working := cmp.Or(sc.reported.Answered, sc.allServices())
 	switch {
 	case !c.ExpectsSYNACK:
 		// A closed port has no real server.
+		rules.failuresForNoRealServer = 0
+	case hasReported && theirs.Services.ListID == 0 && len(theirs.ViewByDirector) > 0:
+		// Release 0.2.0 notices too late that the real servers are dead for its peers too.
 		rules.failuresForNoRealServer = 0
 	case isOnlyProber && working&^sc.pinningServices() == 0:
 		// This director's own address may lead to a dead real server, and
@@ -309,8 +322,8 @@ func (sc *Scheduler) rulesFor(name string, c Cluster) viewRules {
 // failed at once, an outdated ViewServing of one would put the blame on the director that was
 // probed first.
 func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
+	wasAnswered := sc.reported.Answered
 	sc.reported = ServiceResults{ListID: sc.listID}
-	sc.hasSlowProber = false
 	for by, report := range reports {
 		for of, v := range report.ViewByDirector {
 			if v >= ViewDoubtful && v != sc.reports[by].ViewByDirector[of] {
@@ -318,9 +331,6 @@ func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
 			}
 		}
 		results := report.Services
-		if results.ListID == 0 && len(report.ViewByDirector) > 0 {
-			sc.hasSlowProber = true
-		}
 		sc.reported.HasScatteredFailures = sc.reported.HasScatteredFailures || results.HasScatteredFailures
 		if results.ListID == sc.listID {
 			sc.reported.Answered |= results.Answered & sc.allServices()
@@ -330,9 +340,13 @@ func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
 	sc.reports = reports
 	sc.everAnswered |= sc.reported.Answered
 	for _, r := range sc.recordByDirector {
+		r.doubtFailures(sc.reported.Answered &^ wasAnswered)
 		sc.bringNextBatchForward(now, r)
 	}
 }
+
+// ProbeInterval returns the usual time between two probes of one director.
+func (sc *Scheduler) ProbeInterval() time.Duration { return sc.roundInterval }
 
 // IsHurried reports whether a View has changed lately, so that a director may be about to be found
 // at fault.
@@ -372,7 +386,7 @@ func (sc *Scheduler) shouldSpendSpareProbes(now time.Duration, r *peerRecord) bo
 	case r.consecutiveFailedSYNs > 0:
 		return sc.IsHurried(now) || sc.reported.HasScatteredFailures
 	}
-	return sc.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
+	return sc.needsComparison(now) || sc.listUndecidedServices(r) != 0
 }
 
 // RecordOutcome records the outcome of a probe.
@@ -382,16 +396,10 @@ func (sc *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
 		// The director is not watched any more, or the services have changed.
 		return
 	}
-	if a.Kind == SYNProbe {
-		sc.updateRecoveryRun(&r.services[a.ServiceIndex], o)
-	}
 	r.results = append(r.results, result{a, o})
 	r.awaited--
 	if r.awaited == 0 {
 		r.addBatch(now, r.results)
-		for _, p := range r.results {
-			sc.clearRecoveredService(p.ServiceIndex)
-		}
 		r.results = r.results[:0]
 		sc.bringNextBatchForward(now, r)
 	}
@@ -424,25 +432,30 @@ func (sc *Scheduler) Report(now time.Duration) Report {
 		if record.ackAnsweredAt != 0 && now-record.ackAnsweredAt < ackAnswerLifetime {
 			r.WasACKProbeAnswered = true
 		}
-		if record.hasBuckets && !sc.reports[name].HasReducedShare {
-			sc.addServiceResults(&r.Services, record)
+		if record.hasBuckets && !record.view.IsFinal() {
+			sc.addServiceResults(&r, name, record)
 		}
 	}
 	return r
 }
 
 // addServiceResults adds what the probes through one director show about the services.
-func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
-	suspectsServers := r.view == ViewUnclear || r.view == ViewNoRealServer
-	if r.hasFailedEverywhere() && suspectsServers {
-		// The clients that are hashed like this director fail, whoever is to blame.
-		results.Failing |= sc.pinningServices()
+func (sc *Scheduler) addServiceResults(report *Report, name string, r *peerRecord) {
+	unanswered := r.servicesWhere((*serviceRecord).isUnanswered)
+	// A service that pins the probes may have given those of this director to a dead real server.
+	if r.view != ViewUnknown {
+		// A service that pins the probes may have given those of this director to a dead real server.
+		report.setFailedServices(name, unanswered&sc.reported.Answered&^sc.pinningServices())
 	}
-	if !r.view.isFinal() {
-		results.Answered |= r.servicesWhere((*serviceRecord).isAnswered)
-		results.Failing |= r.servicesWhere(func(s *serviceRecord) bool { return s.isFailing && !s.isExcused() })
-		results.HasScatteredFailures = results.HasScatteredFailures || r.scatter >= scatterForDeadServers
+	if sc.reports[name].HasReducedShare {
+		return
 	}
+	// An old answer is no evidence against a director that fails now.
+	stale := r.servicesWhere(func(s *serviceRecord) bool { return r.batchesSent-s.lastBatch > freshAnswerBatches })
+	results := &report.Services
+	results.Answered |= r.servicesWhere((*serviceRecord).isAnswered) &^ (stale & sc.reported.Failing)
+	results.Failing |= unanswered
+	results.HasScatteredFailures = results.HasScatteredFailures || r.scatter >= scatterForDeadServers
 }
 
 // isUnfitForComparison reports whether a director that serves only a part of its connections must
@@ -451,13 +464,18 @@ func (sc *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
 func (sc *Scheduler) isUnfitForComparison(now time.Duration, r *peerRecord) bool {
 	hasJustRecovered := now < r.reportDoubtfulUntil+doubtfulRoundsAfterPartialRecovery*sc.roundInterval
 	mayReportsLag := sc.IsHurried(now) || hasJustRecovered
-	return r.scatter >= scatterForDoubt && mayReportsLag && sc.isAnyViewReported(ViewNoRealServer)
+	return r.scatter >= scatterForDoubt && mayReportsLag && sc.isAnyViewReported(func(v View) bool { return v == ViewNoRealServer })
 }
 
-func (sc *Scheduler) isAnyViewReported(view View) bool {
+// HasDoubts reports whether some of the last probes through any director have failed.
+func (sc *Scheduler) HasDoubts() bool {
+	return sc.isAnyViewReported(func(v View) bool { return v >= ViewDoubtful })
+}
+
+func (sc *Scheduler) isAnyViewReported(matches func(View) bool) bool {
 	for _, r := range sc.reports {
 		for _, v := range r.ViewByDirector {
-			if v == view {
+			if matches(v) {
 				return true
 			}
 		}

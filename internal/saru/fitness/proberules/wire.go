@@ -20,7 +20,8 @@ import (
 //
 // A semicolon and five numbers in base 36 may follow, as in ";1ekf,v,w,0,0": the ListID, Answered,
 // Failing and HasScatteredFailures of the ServiceResults, and the RouterID. Release 0.2.0 skips
-// them as unknown directors. BlockedServices is a sixth number, unless it is empty.
+// them as unknown directors. BlockedServices is a sixth number, and FailedByDirector gives one more for
+// each director, in the order of the views. Zeros at the end of these are left out.
 //
 // Further numbers, and unknown letters, are reserved for later versions.
 const (
@@ -47,10 +48,15 @@ func (r Report) Text() string {
 	if r.HasReducedShare {
 		b[2] = 'o'
 	}
+	sets := []ServiceSet{r.BlockedServices}
 	for _, name := range slices.Sorted(maps.Keys(r.ViewByDirector)) {
 		if l, known := letterByView[r.ViewByDirector[name]]; known {
 			b = append(append(b, shortDirectorID(name)...), l)
+			sets = append(sets, r.FailedByDirector[name])
 		}
+	}
+	for len(sets) > 0 && sets[len(sets)-1] == 0 {
+		sets = sets[:len(sets)-1]
 	}
 	if s := r.Services; s.ListID != 0 {
 		scattered, separator := uint64(0), byte(';')
@@ -60,8 +66,8 @@ func (r Report) Text() string {
 		for _, n := range []uint64{uint64(s.ListID), uint64(s.Answered), uint64(s.Failing), scattered, uint64(r.RouterID)} {
 			b, separator = strconv.AppendUint(append(b, separator), n, numberBase), ','
 		}
-		if r.BlockedServices != 0 {
-			b = strconv.AppendUint(append(b, separator), uint64(r.BlockedServices), numberBase)
+		for _, set := range sets {
+			b = strconv.AppendUint(append(b, separator), uint64(set), numberBase)
 		}
 	}
 	return string(b)
@@ -78,8 +84,11 @@ func ParseReport(text string, names []string) (r Report, ok bool) {
 		r.LANReach = reach
 	}
 	text, numbers, _ := strings.Cut(text[reportHeaderSize:], ";")
-	r.parseNumbers(numbers)
+	numbers = r.parseNumbers(numbers)
+	r.BlockedServices, numbers = cutServiceSet(numbers)
 	for ; len(text) >= encodedViewSize; text = text[encodedViewSize:] {
+		var failed ServiceSet
+		failed, numbers = cutServiceSet(numbers)
 		i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(text, shortDirectorID(name)) })
 		if i < 0 {
 			continue
@@ -87,28 +96,46 @@ func ParseReport(text string, names []string) (r Report, ok bool) {
 		for v, l := range letterByView {
 			if l == text[directorIDSize] {
 				r.ViewByDirector[names[i]] = v
+				r.setFailedServices(names[i], failed)
 			}
 		}
 	}
 	return r, true
 }
 
-// parseNumbers decodes what follows the semicolon. It ignores malformed text.
-func (r *Report) parseNumbers(text string) {
+// parseNumbers decodes the five numbers after the semicolon, and returns the rest. It ignores malformed text.
+func (r *Report) parseNumbers(text string) string {
 	var n [5]uint64
 	for i, bitSize := range [...]int{16, 64, 64, 64, 16} {
 		field, rest, _ := strings.Cut(text, ",")
 		number, err := strconv.ParseUint(field, numberBase, bitSize)
 		lacksListID := i == 0 && number == 0
 		if err != nil || lacksListID {
-			return
+			return ""
 		}
 		n[i], text = number, rest
 	}
 	r.Services = ServiceResults{ListID: uint16(n[0]), Answered: ServiceSet(n[1]), Failing: ServiceSet(n[2]), HasScatteredFailures: n[3]&1 != 0}
 	r.RouterID = uint16(n[4])
-	field, _, _ := strings.Cut(text, ",")
-	if blocked, err := strconv.ParseUint(field, numberBase, 64); err == nil {
-		r.BlockedServices = ServiceSet(blocked)
+	return text
+}
+
+// cutServiceSet decodes the next number. The set is empty if there is none.
+func cutServiceSet(text string) (_ ServiceSet, rest string) {
+	field, rest, _ := strings.Cut(text, ",")
+	set, err := strconv.ParseUint(field, numberBase, 64)
+	if err != nil {
+		return 0, rest
 	}
+	return ServiceSet(set), rest
+}
+
+func (r *Report) setFailedServices(name string, failed ServiceSet) {
+	if failed == 0 {
+		return
+	}
+	if r.FailedByDirector == nil {
+		r.FailedByDirector = map[string]ServiceSet{}
+	}
+	r.FailedByDirector[name] = failed
 }

@@ -196,7 +196,7 @@ func (w *world) updateBreakers() {
 		}
 		n.watcher.NoteReports(w.now, all)
 		was := n.breaker.Allowance()
-		if is := n.breaker.Update(w.now, Assess(n.name, all)); is != was {
+		if is := n.breaker.Update(w.now, AssessByService(n.name, all)); is != was {
 			n.enteredAt[is] = w.now
 			if is == FullShare {
 				n.returns = append(n.returns, w.now)

@@ -4,12 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"math"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
-
-	"saru/internal/kernel/nl"
 )
 
 // These describe struct inet_diag_sockid, and its place in a request.
@@ -34,36 +31,6 @@ func (w *PortWatcher) IsStillConnected() (isConnected bool) {
 		isConnected = len(m) >= diagMessageSize && m[diagStateOffset] == unix.BPF_TCP_ESTABLISHED
 	})
 	return isConnected
-}
-
-// HasListener reports whether a TCP socket listens for an address. That takes one lookup in the kernel,
-// and no walk through its table. The result is false after an error, and for a socket that is bound to
-// an interface.
-func HasListener(at netip.AddrPort) bool {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return false
-	}
-	defer unix.Close(fd)
-	var lookup [diagRequestSize]byte
-	lookup[0], lookup[1] = byte(nl.FamilyOf(at.Addr())), unix.IPPROTO_TCP
-	id := lookup[diagRequestIDOffset:]
-	binary.BigEndian.PutUint16(id, at.Port())
-	copy(id[diagLocalAddrOffset-diagLocalPortOffset:], at.Addr().AsSlice())
-	// The identifier ends in a cookie, and INET_DIAG_NOCOOKIE matches any socket.
-	binary.NativeEndian.PutUint64(id[diagIDSize-8:], math.MaxUint64)
-	request, start := nl.BeginMessage(nil, nl.Header{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST})
-	if _, err := unix.Write(fd, nl.EndMessage(append(request, lookup[:]...), start)); err != nil {
-		return false
-	}
-	// The kernel has answered by the time that the write returns.
-	var answer [1024]byte
-	n, err := unix.Read(fd, answer[:])
-	if err != nil {
-		return false
-	}
-	h, m, _, ok := nl.CutMessage(answer[:n])
-	return ok && h.Type == unix.SOCK_DIAG_BY_FAMILY && len(m) >= diagMessageSize && m[diagStateOffset] == unix.BPF_TCP_LISTEN
 }
 
 // Search looks for an established connection, and for a listener.

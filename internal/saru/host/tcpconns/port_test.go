@@ -3,7 +3,6 @@ package tcpconns
 import (
 	"errors"
 	"net"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -89,32 +88,4 @@ func TestClientsSourcePortMakesNoPeer(t *testing.T) {
 	}
 	connect(host, 0, other, "192.0.2.2:179")
 	expectPeers(1)
-}
-
-func TestListenerIsFoundByLookup(t *testing.T) {
-	need.KernelOptions(t, "INET_DIAG")
-	for _, c := range []struct {
-		network, bound, asked string
-		want                  bool
-	}{
-		{"tcp4", "127.0.0.77:0", "127.0.0.77", true},
-		{"tcp4", "127.0.0.77:0", "127.0.0.78", false},
-		{"tcp4", "0.0.0.0:0", "192.0.2.1", true},
-		{"tcp", ":0", "192.0.2.1", true},
-		{"tcp6", "[::]:0", "2001:db8::1", true},
-		{"tcp6", "[::1]:0", "2001:db8::1", false},
-	} {
-		ln, err := net.Listen(c.network, c.bound)
-		if err != nil {
-			t.Fatal(err)
-		}
-		at := netip.AddrPortFrom(netip.MustParseAddr(c.asked), ln.Addr().(*net.TCPAddr).AddrPort().Port())
-		if HasListener(at) != c.want {
-			t.Errorf("%+v: wrong result", c)
-		}
-		ln.Close()
-		if HasListener(at) {
-			t.Errorf("%+v: found after its end", c)
-		}
-	}
 }

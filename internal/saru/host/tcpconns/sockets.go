@@ -16,6 +16,7 @@ const (
 	diagStateOffset                           = 1
 	diagLocalPortOffset, diagRemotePortOffset = 4, 6
 	diagLocalAddrOffset, diagRemoteAddrOffset = 8, 24
+	diagReceiveQueueOffset                    = 56
 	diagInodeOffset, diagMessageSize          = 68, 72
 )
 

@@ -84,10 +84,6 @@ type Notifier struct {
 
 	// startingWorkers counts the workers that may be starting a server: see IsStarting.
 	startingWorkers atomic.Int32
-	// areResourcesStopped is set while this director is known to run no resource.
-	areResourcesStopped atomic.Bool
-	// hasBeenMaster is set before the first program learns of the role MASTER.
-	hasBeenMaster atomic.Bool
 
 	mu                sync.Mutex
 	runCountByOutcome map[string]uint64
@@ -173,9 +169,6 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		events, more := n.events.EventsAfter(seq, eventlog.MaxEvents)
 		for _, e := range events {
 			c := t.applyEvent(&e)
-			if c.role() == roleMaster {
-				n.hasBeenMaster.Store(true)
-			}
 			n.queueStatusChange(c)
 			if c.eventName == "member_up" {
 				// That director may have been cut off rather than dead, and have taken the role.

@@ -84,7 +84,6 @@ func (n *Notifier) manageResources(ctx context.Context) {
 
 // applyRole starts or stops the configured resources for c's role.
 func (g *resourceGroup) applyRole(ctx context.Context, c statusChange) error {
-	g.areResourcesStopped.Store(false)
 	if err := g.setScripts(ctx, c, g.config().ResourceScripts); err != nil {
 		return err
 	}
@@ -96,7 +95,6 @@ func (g *resourceGroup) applyRole(ctx context.Context, c statusChange) error {
 		return err
 	}
 	g.isSoleClaimant = false
-	g.areResourcesStopped.Store(true)
 	g.setClaimsResources(false)
 	return nil
 }

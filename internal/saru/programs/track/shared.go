@@ -2,6 +2,7 @@ package track
 
 import (
 	"slices"
+	"time"
 
 	"saru/internal/saru/settings"
 )
@@ -77,4 +78,22 @@ func (s *Set) SetSuspectsOfPeers(share int, lists [][]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.suspectsOfPeers[share] = lists
+}
+
+// maxWaitForCheck is how long saru's own tests wait for a tracker's next check.
+const maxWaitForCheck = 5 * time.Second
+
+// AreDeciding reports whether a share's trackers have yet to decide on a failure that saru's own tests
+// have seen since that time. A tracker that sees it too gets its whole fall.
+func (s *Set) AreDeciding(share int, since time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.trackers, func(t *tracker) bool {
+		mayWatchServer := t.config.Kind != settings.TrackFile && t.config.Kind != settings.TrackInterface
+		if !mayWatchServer || !t.config.Concerns(share) || t.state.phase != phasePassing {
+			return false
+		}
+		hasYetToCheck := t.state.last.beganAt.Before(since) && time.Since(since) < maxWaitForCheck
+		return t.state.contraryResults > 0 || hasYetToCheck
+	})
 }

@@ -30,6 +30,7 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 		verdict.NewSetting("share.method", s.BucketMethod.String()),
 		verdict.NewSetting("share.buckets", fmt.Sprint(s.BucketCount)),
 		verdict.NewSetting("share.gather", s.Gather.String()),
+		verdict.NewSetting("share.services", formatSet(s.Services)),
 		verdict.NewSetting("share.probe_ports", formatSet(s.ProbePorts)),
 	}
 	if checkdDigest != "" {
