@@ -47,6 +47,8 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
       --peers 10.9.0.3 --start
   saru init --routed --address 192.0.2.10:80 --servers 10.2.1.2 \
       --peers 10.1.2.2 --start
+  saru init --routed --target local --peers 10.1.2.2 \
+      --address 198.51.100.0/24,198.51.100.10:53,198.51.100.10:53/udp
   saru init --from /etc/keepalived/keepalived.conf --dry_run
   saru init --from /etc/keepalived/keepalived.conf --from 10.9.0.3=d2.conf
   saru init --export | ssh 10.9.0.3 saru init --import --start`,

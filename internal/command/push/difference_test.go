@@ -24,6 +24,7 @@ func TestDifferencesShowNoSecretAndChooseTheStrategy(t *testing.T) {
 		{"saru.toml", "# SECRET", "[[track]]\ncommand = '/bin/check -p SECRET' # SECRET", `+ saru.toml: track[#1].command = "/bin/check ..."`, oneByOne},
 		{"saru.toml", "notify.run = 'x SECRET'", "#", "- saru.toml: notify.run = (hidden)", oneByOne},
 		{"saru.toml", "share.prefer = ['a', 'b']", "share.prefer = ['b', 'a']", `+ saru.toml: share.prefer = "b", "a"`, firstThenRest},
+		{"saru.toml", "#", "share.services = ['10.9.0.100:53/udp']", `+ saru.toml: share.services = "10.9.0.100:53/udp"`, firstThenRest},
 		{"checkd.toml", "check.c.http.password = 'SECRET1'", "check.c.http.password = 'SECRET2'", "+ checkd.toml: check.c.http.password = (hidden)", firstThenRest},
 		{"checkd.toml", "password = 'SECRET", web, "not TOML", firstThenRest},
 		{"checkd.toml", web, strings.Replace(web, "'d'", "'d', 'e'", 1), `+ checkd.toml: service[10.9.0.100:80].servers = ..., "e"`, firstThenRest},

@@ -312,11 +312,8 @@ func (cs *clusterSpec) chooseLocalOrIPVSTarget() {
 			cs.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
 		}
 	}
-	lacksProbePorts := slices.ContainsFunc(cs.shares, func(s *shareSpec) bool {
-		return len(s.addrs) > 0 && len(s.probePorts()) == 0 && !slices.ContainsFunc(s.trackers, func(t trackerSpec) bool { return t.watchesServer })
-	})
-	if cs.Target == targetLocal && lacksProbePorts {
-		cs.Detailf(inFile(saruFileName), "set share.probe_ports, so that a director whose server fails gives its share away")
+	if cs.Target == targetLocal {
+		cs.remarkOnUnnamedServices()
 	}
 }
 

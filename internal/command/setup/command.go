@@ -220,7 +220,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []checks.Re
 		c.serverSetups = p.listServerSetups()
 	}
 	if len(p.virtualAddrs) > 0 {
-		c.firstService = p.virtualAddrs[0]
+		c.firstService = p.virtualAddrs[max(0, slices.IndexFunc(p.virtualAddrs, virtualAddr.hasPort))]
 	}
 	if !c.Force && !c.DryRun {
 		if earlier, reason := c.findEarlierFiles(ctx, m, p, files); earlier != nil {

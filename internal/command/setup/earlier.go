@@ -97,7 +97,7 @@ func (c *Command) findEarlierFiles(ctx context.Context, m *Machine, cs *clusterS
 		return nil, ""
 	case !keepsIPVS && present.usesIPVS() != files.usesIPVS():
 		return nil, ""
-	case !maps.Equal(c.listRequestedValues(present), c.listRequestedValues(files)):
+	case !c.haveSameRequestedValues(present, files):
 		return nil, ""
 	}
 	if keepsIPVS || files[checkdFileName] != nil {
@@ -120,9 +120,16 @@ func (f Files) usesIPVS() bool {
 	return slices.ContainsFunc(shares, func(s settings.ShareSection) bool { return s.TrafficTarget != targetLocal })
 }
 
+func (r *Request) haveSameRequestedValues(present, planned Files) bool {
+	// Releases up to 0.5.0 kept only the services' TCP ports.
+	_, shares := present.peekShares()
+	comparesServices := slices.ContainsFunc(shares, func(s settings.ShareSection) bool { return len(s.Services) > 0 })
+	return maps.Equal(r.listRequestedValues(present, comparesServices), r.listRequestedValues(planned, comparesServices))
+}
+
 // listRequestedValues returns the values of saru.toml that follow from the request in any release.
 // It ignores which share has them.
-func (r *Request) listRequestedValues(f Files) map[string]bool {
+func (r *Request) listRequestedValues(f Files, listsServices bool) map[string]bool {
 	values := map[string]bool{}
 	add := func(key string, value any) { values[fmt.Sprintln(key, value)] = true }
 	cluster, shares := f.WithInterfaceNames().peekShares()
@@ -149,7 +156,17 @@ func (r *Request) listRequestedValues(f Files) map[string]bool {
 			add("mode", cmp.Or(s.Mode, settings.ModeFlood.String()))
 		}
 		if !r.isConversion() {
-			add("probe_ports", s.ProbePorts)
+			for _, port := range s.ProbePorts {
+				add("port", port)
+			}
+			for _, text := range s.Services {
+				// The daemon reports a text that is no service.
+				if v, _ := settings.ParseService(text); listsServices {
+					add("service", v)
+				} else if !v.IsUDP {
+					add("port", v.Port)
+				}
+			}
 		}
 		if r.Interface != "" {
 			add("interface", s.Interface)

@@ -72,7 +72,7 @@ type trackerSpec struct {
 	keys string
 	// needsDropIn is set if the tracker may not work in the sandbox of saru.service.
 	needsDropIn bool
-	// watchesServer is set if the tracker stands in for share.probe_ports.
+	// watchesServer is set if the tracker is a converted check of the director's own server.
 	watchesServer bool
 	// isScript is set for a vrrp_script, which keepalived ran once for all instances.
 	isScript bool

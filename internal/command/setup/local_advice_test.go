@@ -49,6 +49,7 @@ func TestPageTrackerIsOfferedForUncheckedLocalServer(t *testing.T) {
 		{Request{VirtualAddrs: ListFlag{"10.9.0.110:8443"}, Target: "local"}, "https://localhost:8443/"},
 		{Request{VirtualAddrs: ListFlag{"10.9.0.110:3306"}, Target: "local"}, ""},
 		{Request{VirtualAddrs: ListFlag{"10.9.0.110:25", "10.9.0.110:8080"}, Target: "local"}, "http://localhost:8080/"},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:53/udp"}, Target: "local"}, ""},
 		{Request{ConvertFrom: "plain"}, "http://localhost/"},
 		{Request{ConvertFrom: "checked"}, ""},
 	} {

@@ -43,17 +43,19 @@ func (cs *clusterSpec) takeOverLocalServices(m *Machine, peers []netip.Addr) {
 }
 
 // takeOverLocalService replaces a service's checks. A lone server gets trackers, which allow it the
-// same time for a restart. One of several gets a probe too, since its clients can go elsewhere.
+// same time for a restart. It is not named if only commands watch it, since saru waits only a few
+// seconds for their next run. One of several is always named, since its clients can go elsewhere.
 func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, service health.Service) {
 	server := service.Servers[slices.IndexFunc(service.Servers, func(s health.Server) bool { return cs.isOwnAddr(s.Addr.Addr()) })]
 	if server.Forward == health.NAT {
 		cs.Remarkf(at, "without NAT the server gets its clients at %v, so it must listen there or on all addresses", service.ID.Addr)
 	}
 	isBalanced := len(service.Servers) > 1
-	needsProbe := isBalanced || len(server.Probes) == 0
+	isNamed := isBalanced || len(server.Probes) == 0
 	var trackers []trackerSpec
 	for _, p := range server.Probes {
 		testsOnlyPort := p.Check.Kind == "connect" && p.Target.Port() == service.ID.Addr.Port()
+		isNamed = isNamed || testsOnlyPort
 		if isBalanced && testsOnlyPort {
 			continue
 		}
@@ -79,10 +81,9 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 			}
 			trackers = append(trackers, tracker)
 		case testsOnlyPort:
-			needsProbe = true
 			cs.Remarkf(at, "a probe without the check's retries watches %s, so a restart of the server may move the address", service.ID.Label())
 		default:
-			needsProbe = true
+			isNamed = true
 			cs.addTaskf(at, "the check of %s tested more than that its port is open, and is not taken; write a [[track]] with a command that tests the same", service.ID.Label())
 		}
 	}
@@ -90,10 +91,10 @@ func (cs *clusterSpec) takeOverLocalService(m *Machine, at checks.FileLine, serv
 		cs.dividesByClientAddr = true
 	}
 	for _, g := range cs.groups {
-		cs.watchServer(g, service.ID.Addr, trackers, needsProbe)
+		cs.watchServer(g, service.ID.Addr, trackers, isNamed)
 		for _, counterpart := range g.counterparts {
 			if counterpart != nil {
-				cs.watchServer(counterpart, service.ID.Addr, trackers, needsProbe)
+				cs.watchServer(counterpart, service.ID.Addr, trackers, isNamed)
 			}
 		}
 	}
@@ -112,16 +113,17 @@ func (cs *clusterSpec) hasOnlyOneService() bool {
 	return len(cs.services) == 1 && len(cs.virtualAddrSet) == 1
 }
 
-// watchServer gives a group the trackers and the probe of a service, if it has the address.
-func (cs *clusterSpec) watchServer(g *failoverGroup, service netip.AddrPort, trackers []trackerSpec, needsProbe bool) {
+// watchServer gives a group the trackers of a service and its name, if it has the address.
+func (cs *clusterSpec) watchServer(g *failoverGroup, service netip.AddrPort, trackers []trackerSpec, isNamed bool) {
 	i := slices.IndexFunc(g.addrs, func(v virtualAddr) bool { return v.Addr == service.Addr() })
 	if i < 0 {
 		return
 	}
 	g.trackers = append(g.trackers, trackers...)
-	if needsProbe {
+	if isNamed {
 		withPort := g.addrs[i]
 		withPort.port = service.Port()
+		withPort.otherProtocol = ""
 		g.addrs = append(g.addrs, withPort)
 		if slices.Contains(cs.groups, g) {
 			cs.virtualAddrs = append(cs.virtualAddrs, withPort)

@@ -59,7 +59,7 @@ func TestDirectorsThatAreTheRealServersAnswerThemselves(t *testing.T) {
 		text := formatInstance("A", "10.9.0.110", "state MASTER") + formatServiceOn(c.options, c.check, "10.9.0.2", c.other)
 		file, remarks := convertKeepalived(t, newMachine(fakeDisk{"curl": ""}), Request{}, text)
 		parseSaruTOML(t, file)
-		if !strings.Contains(file, c.want) || strings.Contains(file, "probe_ports = [80]") != c.isLocal || c.isLocal && strings.Contains(remarks, taskPrefix) {
+		if !strings.Contains(file, c.want) || strings.Contains(file, `services  = ["10.9.0.110:80"]`) != c.isLocal || c.isLocal && strings.Contains(remarks, taskPrefix) {
 			t.Errorf("%s:\n%s\n%s", name, file, remarks)
 		}
 	}
@@ -72,7 +72,7 @@ func TestOwnRealServerKeepsItsTimeForARestart(t *testing.T) {
 	file, remarks := convertAll(t, format("10.9.0.2"), format("10.9.0.3"))
 	_, trackers := parseSaruTOML(t, file)
 	got := fmt.Sprintln(trackers[0].Connect, trackers[0].Interval, trackers[0].RetryInterval, *trackers[0].Fall)
-	if got != "10.9.0.0/24:80 6s 4s 6\n" || strings.Contains(file+remarks, "probe_ports") || strings.Contains(remarks, taskPrefix) {
+	if got != "10.9.0.0/24:80 6s 4s 6\n" || !strings.Contains(file, `services  = ["10.9.0.110:80"]`) || strings.Contains(remarks, taskPrefix) {
 		t.Errorf("%s\n%s", file, remarks)
 	}
 }

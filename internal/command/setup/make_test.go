@@ -134,7 +134,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 			`join = ["10.9.0.2", "10.9.0.3"]`, `interface = "eth0" mac = "02:73:0a:09:00:64"`, "10.9.0.21-22", "connect", "!peers", "!target", "!inside",
 			"[check.path] path = {}", "check = ['connect-1', 'path']", "!is new", `expect = ["syncd", "checkd"]`,
 		}},
-		"no servers":       {r: Request{VirtualAddrs: vip, Peers: peer}, want: []string{`target = "local" probe_ports = [80]`, "![sync]", "--target ipvs"}},
+		"no servers":       {r: Request{VirtualAddrs: vip, Peers: peer}, want: []string{`target = "local" services = ["10.9.0.100:80"]`, "![sync]", "--target ipvs"}},
 		"another checker":  {r: Request{VirtualAddrs: vip, Peers: peer, Target: "ipvs"}, want: []string{"The directors and the key are those of saru.toml", "!peers", `expect = ["syncd"]`, "!checkd"}},
 		"own among peers":  {r: Request{VirtualAddrs: vip, Peers: ListFlag{"10.9.0.3", "192.168.6.2", "wendy"}}, want: []string{`join = ["10.9.0.3", "192.168.6.2"]`}},
 		"text stays text":  {r: Request{VirtualAddrs: vip, Peers: peer, ClusterName: "a\",\nb"}, want: []string{`name = "a\",\nb"`}},

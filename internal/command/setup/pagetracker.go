@@ -24,7 +24,7 @@ func (cs *clusterSpec) offerPageTracker(m *Machine) {
 		return
 	}
 	for _, s := range cs.shares {
-		if url := guessPageURL(m, s.probePorts()); url != "" && s.lacksServerCheck() {
+		if url := guessPageURL(m, s); url != "" && s.lacksServerCheck() {
 			cs.addRemarkf(saruFileName, `a web server that hangs or answers 502 keeps its clients; to move them, add a [[track]] with command = "curl -fsk %s", interval = "2s", fall = 3, rise = 3`, url)
 			return
 		}
@@ -36,9 +36,10 @@ func (s *shareSpec) lacksServerCheck() bool {
 }
 
 // guessPageURL returns "" if nothing suggests a web server, as on a database or a router.
-func guessPageURL(m *Machine, ports []int) string {
+func guessPageURL(m *Machine, s *shareSpec) string {
+	ports := listTCPPorts(s.listNamedServices())
 	isInstalled := func(name string) bool { return m.findProgram(name).isExecutable }
-	if len(ports) == 0 && slices.ContainsFunc(webServers, isInstalled) {
+	if !slices.ContainsFunc(s.addrs, virtualAddr.hasPort) && slices.ContainsFunc(webServers, isInstalled) {
 		ports = []int{80}
 	}
 	for _, page := range webPages {

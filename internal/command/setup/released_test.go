@@ -177,6 +177,30 @@ func TestReleasedFilesAreKeptByTheSameLine(t *testing.T) {
 	})
 }
 
+// The releases wrote probe_ports for this line.
+func TestReleasedFilesWithProbePortsAreKeptByTheSameLine(t *testing.T) {
+	t.Parallel()
+	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
+		ns := newReleasedMachine(t)
+		dir, want := installReleased(t, r, "local")
+		run := func(address string) error {
+			request := Request{VirtualAddrs: ListFlag{address}, Peers: ListFlag{"10.9.0.3"}, Target: targetLocal}
+			cluster, shares := want.peekShares()
+			request.ClusterName = cluster.Name
+			request.Mode = shares[0].Mode
+			c := Command{Request: request, ConfigPath: filepath.Join(dir, saruFileName), Ignore: ListFlag{mistakeKey}, Out: new(bytes.Buffer)}
+			return testnet.Within(ns, func() error { return c.Run(t.Context()) })
+		}
+		if err := run("10.9.0.100:81"); config.ExitStatus(err) != config.BadInputStatus {
+			t.Errorf("a line with another port gives %v", err)
+		}
+		must(t, run("10.9.0.100:80"))
+		if got, err := ReadFiles(dir); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("the files are now %s, %v", got, err)
+		}
+	})
+}
+
 // By this record a later init knows that the files stem from the same line, and are unedited.
 func TestReleasedRecordOfInputsIsUnchanged(t *testing.T) {
 	t.Parallel()

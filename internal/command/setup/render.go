@@ -143,7 +143,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	}
 	t.writeKey("target", target)
 	if target == targetLocal {
-		t.writeKey("probe_ports", s.probePorts())
+		cs.renderNamedServices(t, s)
 	} else if !cs.isSingle() {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
 		t.writeKey("gather", settings.GatherMarks.String())
@@ -166,8 +166,7 @@ func (s *shareSpec) formatOwnerAddrs() (all []string) {
 			text += "/" + strconv.Itoa(v.prefixLen)
 		}
 		// Without further words, the first address of a network would stand for all of it.
-		isFirstOfNetwork := v.prefixLen > 0 && v.prefixLen < v.BitLen() && v.network().Addr() == v.Addr
-		if v.device != s.device || isFirstOfNetwork {
+		if v.device != s.device || v.isFirstOfNetwork() {
 			text += " dev " + v.device
 		}
 		all = append(all, strings.TrimSpace(text+" "+v.options))

@@ -69,10 +69,31 @@ func (cs *clusterSpec) noteDirectorsOffLAN() {
 // routedPrefix returns the network that --address names by its first address, or else v alone.
 // In an old configuration a prefix length describes the LAN.
 func (cs *clusterSpec) routedPrefix(v virtualAddr) netip.Prefix {
-	if len(cs.VirtualAddrs) > 0 && v.prefixLen > 0 && v.network().Addr() == v.Addr {
+	if len(cs.VirtualAddrs) > 0 && v.isFirstOfNetwork() {
 		return v.network()
 	}
 	return netip.PrefixFrom(v.Addr, v.BitLen())
+}
+
+// listRoutedPrefixes returns what the directors announce. An address inside one of the networks only
+// says where a service is.
+func (cs *clusterSpec) listRoutedPrefixes(s *shareSpec) (all []netip.Prefix) {
+	var networks []netip.Prefix
+	for _, v := range s.addrs {
+		if p := cs.routedPrefix(v); !p.IsSingleIP() {
+			networks = append(networks, p)
+		}
+	}
+	isListed := map[netip.Addr]bool{}
+	for _, v := range s.addrs {
+		p := cs.routedPrefix(v)
+		isInsideNetwork := p.IsSingleIP() && slices.ContainsFunc(networks, p.Overlaps)
+		if !isInsideNetwork && !isListed[v.Addr] {
+			isListed[v.Addr] = true
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
 func (cs *clusterSpec) isInRoutedNetwork(a netip.Addr) bool {
@@ -133,10 +154,7 @@ func (cs *clusterSpec) remarkOnRoutedServices() {
 	if cs.Target == targetLocal {
 		return
 	}
-	defaults := settings.Share{HashedField: partition.SrcPort}
-	for _, v := range cs.shares[0].addrs {
-		defaults.VIPs = append(defaults.VIPs, cs.routedPrefix(v))
-	}
+	defaults := settings.Share{HashedField: partition.SrcPort, VIPs: cs.listRoutedPrefixes(cs.shares[0])}
 	for _, f := range services.CheckRoutedRules(&defaults, services.FromConfigured(cs.services), services.SloppyMode{}) {
 		if f.IsActive() {
 			cs.addTaskf(inFile(checkdFileName), "%s: %s", f.Impact, f.Text())
@@ -150,16 +168,12 @@ func (cs *clusterSpec) remarkOnRoutedServices() {
 }
 
 func (cs *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
-	var prefixes []netip.Prefix
-	for _, v := range s.distinctAddrs() {
-		prefixes = append(prefixes, cs.routedPrefix(v))
-	}
-	t.writeList("addresses", settings.VIPTexts(prefixes))
+	t.writeList("addresses", settings.VIPTexts(cs.listRoutedPrefixes(s)))
 	t.writeKey("mode", cs.Mode)
 	t.writeKey("prefer", s.preferred)
 	t.writeKey("target", cs.Target)
 	if cs.Target == targetLocal {
-		t.writeKey("probe_ports", s.probePorts())
+		cs.renderNamedServices(t, s)
 	}
 	cs.renderFastPath(t, s)
 }

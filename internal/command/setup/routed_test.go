@@ -28,8 +28,15 @@ func TestRoutedClusterIsSetUpWithoutALAN(t *testing.T) {
 		"networks": {r: Request{Mode: "routed", VirtualAddrs: ListFlag{"198.51.100.0/24", "2001:db8::10", "192.0.2.10/24"}, Peers: peer, Target: "ipvs"}, want: []string{
 			`addresses = ["198.51.100.0/24", "2001:db8::10", "192.0.2.10"]`,
 		}},
+		"service inside a network": {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"198.51.100.10:53/udp", "198.51.100.0/24", "2001:db8::/48", "[2001:db8::]:80"}, Peers: peer, Target: "local"}, want: []string{
+			`addresses = ["198.51.100.0/24", "2001:db8::/48"]`, `services  = ["198.51.100.10:53/udp", "[2001:db8::]:80"]`,
+		}},
+		"real servers for an address inside a network": {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"198.51.100.0/24", "198.51.100.10:80"}, Peers: peer, Servers: servers}, want: []string{
+			`addresses = ["198.51.100.0/24"]`, "listen = ['198.51.100.10:80']", "!services  =", "!unmatched", "!TO DO",
+		}},
+		"real servers for a bare network": {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"198.51.100.0/24"}, Peers: peer, Servers: servers}, want: []string{"error: --servers needs the service's port"}},
 		"floating address": {r: Request{IsRouted: true, VirtualAddrs: vip, Peers: peer, Target: "local", PreferredDirectors: peer}, want: []string{
-			`prefer    = ["10.1.2.2"]`, "probe_ports = [80]", "TO DO: set notify.master", `lease     = "3.4s"`,
+			`prefer    = ["10.1.2.2"]`, `services  = ["192.0.2.10:80"]`, "TO DO: set notify.master", `lease     = "3.4s"`,
 		}},
 		"script that moves an address": {disk: floating, r: Request{IsRouted: true, ConvertFrom: "k", Peers: peer, PreferredDirectors: peer}, want: []string{
 			"\nmaster    = \"/opt/claim\"", dropInRequest, "runs it again each minute", "!is a comment", "!set notify.master",

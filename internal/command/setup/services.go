@@ -85,9 +85,13 @@ func (ic *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *R
 	if len(ic.services) > 0 || r.Target == targetLocal {
 		return config.Invalidf("--servers goes neither with --target local nor with the services of --from; leave one out")
 	}
-	// Under full NAT, an address without a port is the source on the real servers' LAN.
-	hasPort := slices.ContainsFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port != 0 })
-	if i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 && !(r.HasFullNAT && hasPort) {
+	hasService := slices.ContainsFunc(ic.virtualAddrs, virtualAddr.hasPort)
+	lacksPort := func(v virtualAddr) bool {
+		// Under full NAT, an address without a port is the source on the real servers' LAN.
+		hasOtherPurpose := r.HasFullNAT || r.isRouted() && v.isFirstOfNetwork()
+		return !v.hasPort() && !(hasService && hasOtherPurpose)
+	}
+	if i := slices.IndexFunc(ic.virtualAddrs, lacksPort); i >= 0 {
 		return blame(config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(ic.virtualAddrs[i].Addr, 80)), askAddress)
 	}
 	ic.checkdConfig.Services = nil
@@ -180,7 +184,7 @@ func (ic *importedConfig) explainIgnoredPorts(r *Request) {
 	for _, text := range r.Servers {
 		// buildServices has accepted the port.
 		hosts, port, _ := checks.SplitPort(text)
-		i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.port != port })
+		i := slices.IndexFunc(ic.virtualAddrs, func(v virtualAddr) bool { return v.hasPort() && v.port != port })
 		if port != 0 && i >= 0 && len(serversBehindNAT(ic.services...)) == 0 {
 			ic.addTaskf(serversFlagLocation, "%s gets clients on port %d, and only its check goes to %d, because only NAT changes ports; make it listen on %[2]d, %[4]s",
 				hosts, ic.virtualAddrs[i].port, port, remedy)

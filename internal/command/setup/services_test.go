@@ -38,7 +38,6 @@ func TestAddressesTakeProtocolsAndBothFamilies(t *testing.T) {
 	m := newMachine(nil)
 	checkNewCluster(t, m, requestFor("10.9.0.100:53/UDP 10.9.0.100:53/tcp", "10.9.0.21"),
 		`addresses = ["10.9.0.100"]`, "listen = ['10.9.0.100:53'] protocol = 'udp' check = ['udp-1', 'path']", "listen = ['10.9.0.100:53'] check = ['connect-2', 'path']")
-	checkNewCluster(t, m, requestFor("10.9.0.100:53/udp 10.9.0.100:80", ""), "probe_ports = [80]")
 	checkNewCluster(t, m, requestFor("10.9.0.100:53/udp", "10.9.0.21"), "udp = {}", "!empty datagrams")
 	checkNewCluster(t, m, requestFor("10.9.0.100:53/udp", "10.9.0.21:5300"), "udp = {payload = '0001", "!empty datagrams")
 	checkNewCluster(t, m, requestFor("10.9.0.100:514/udp", "10.9.0.21"), "udp = {}", "empty datagrams")

@@ -44,15 +44,6 @@ func (s *shareSpec) distinctAddrs() (all []virtualAddr) {
 	return all
 }
 
-func (s *shareSpec) probePorts() (ports []int) {
-	for _, v := range s.addrs {
-		if v.port != 0 && v.otherProtocol == "" {
-			ports = appendUnique(ports, int(v.port))
-		}
-	}
-	return ports
-}
-
 // isLocalOnOwner reports whether only a share's owner has its addresses, as under keepalived and
 // heartbeat.
 func (cs *clusterSpec) isLocalOnOwner() bool {
@@ -91,12 +82,12 @@ func (cs *clusterSpec) listUnmatchedAddrs() []string {
 	var vips, known []netip.Prefix
 	single := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	for _, s := range cs.shares {
+		if cs.isRouted() {
+			vips = cs.listRoutedPrefixes(s)
+			continue
+		}
 		for _, v := range s.distinctAddrs() {
-			if cs.isRouted() {
-				vips = append(vips, cs.routedPrefix(v))
-			} else {
-				vips = append(vips, single(v.Addr))
-			}
+			vips = append(vips, single(v.Addr))
 		}
 		if s.natInside != nil {
 			known = append(known, single(s.natInside.Addr))

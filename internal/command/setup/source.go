@@ -79,6 +79,12 @@ type virtualAddr struct {
 
 func (v virtualAddr) network() netip.Prefix { return netip.PrefixFrom(v.Addr, v.prefixLen).Masked() }
 
+func (v virtualAddr) isFirstOfNetwork() bool {
+	return v.prefixLen > 0 && v.prefixLen < v.BitLen() && v.network().Addr() == v.Addr
+}
+
+func (v virtualAddr) hasPort() bool { return v.port != 0 }
+
 func (m *Machine) importConfig(ctx context.Context, from string, partners []partner) (*importedConfig, error) {
 	s := &importedConfig{partners: partners, checkdConfig: &checks.File{IsImporting: m.IsImporting}}
 	var err error

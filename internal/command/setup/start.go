@@ -153,13 +153,13 @@ func (c *Command) printStep(text string, commands ...string) {
 }
 
 // suggestRequest returns a command that calls a virtual address, or "" if there is none. v is
-// the first address of --address, and may be zero.
+// the first service of --address, and may be zero.
 func suggestRequest(cfg *settings.Config, v virtualAddr) string {
 	at := netip.AddrPortFrom(v.Addr, v.port)
 	switch i := slices.IndexFunc(cfg.Shares, (*settings.Share).HasAddresses); {
 	case i < 0:
 		return ""
-	case v.port == 53:
+	case v.port == dnsPort:
 		return fmt.Sprintf("dig @%v", v.Addr)
 	case v.port == 0 || v.otherProtocol != "":
 		return fmt.Sprintf("# your client program, with %s", settings.VIPText(cfg.Shares[i].VIPs[0]))

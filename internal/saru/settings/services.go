@@ -109,7 +109,7 @@ func (f *File) validateServices(s *Share) error {
 		return config.Invalidf("share.services: with share.target = \"ipvs\" saru tests the services in IPVS; remove the key, or set target = \"local\" if the servers run on the directors")
 	}
 	for _, text := range f.Share.Services {
-		v, ok := parseService(text)
+		v, ok := ParseService(text)
 		if !ok {
 			return config.Invalidf("share.services: %q is no service; write it as in \"10.9.0.100:80\", \"10.9.0.100:53/udp\" or \"[2001:db8::100]:443\"", text)
 		}
@@ -123,7 +123,8 @@ func (f *File) validateServices(s *Share) error {
 	return nil
 }
 
-func parseService(text string) (v Service, ok bool) {
+// ParseService parses an entry of share.services.
+func ParseService(text string) (v Service, ok bool) {
 	at, protocol, hasProtocol := strings.Cut(strings.ToLower(strings.TrimSpace(text)), "/")
 	if hasProtocol && protocol != "tcp" && protocol != "udp" {
 		return v, false

@@ -55,6 +55,7 @@ syncd   = "/run/saru/syncd.sock"
 
 func FuzzSettings(f *testing.F) {
 	f.Add(fullConfig)
+	f.Add(formatServices("local", `"10.9.0.100:80", "[2001:db8::100]:53/udp"`))
 	f.Add(fullConfig + "[[share]]\nid = 2\n")
 	f.Add("[cluster]\nkey_file = \"KEY\"\n[[share]]\nid = 1\n[[share]]\nid = 2\naddresses = [\"10.9.0.100\"]\n")
 	f.Fuzz(func(t *testing.T, text string) {

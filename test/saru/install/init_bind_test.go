@@ -78,6 +78,7 @@ func TestNonlocalBindChangesOnlyWhatTheFileAsksFor(t *testing.T) {
 	l, d1, d2, _ := newDualStackPair(t)
 	const secondFamily = `, "` + sarulab.VIP6 + `"]`
 	l.Edit(d1, secondFamily, "]")
+	l.Edit(d1, `, "[`+sarulab.VIP6+`]:80"`, "")
 	l.Edit(d2, "nonlocal_bind = true\n", "")
 
 	// A server that starts after saru must find the sysctl set, even if the share still waits.

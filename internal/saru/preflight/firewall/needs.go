@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// probePort is the closed port that directors probe if they know no service.
+	// probePort is the closed port that directors probe in a family without a TCP service.
 	probePort = 9
 	// bgpPort is that of RFC 4271, and bfdPort that of RFC 5881.
 	bgpPort, bfdPort = 179, 3784
@@ -75,7 +75,7 @@ func Openings(d *Director) []Opening {
 func Gaps(d *Director) (gaps []string) {
 	isLocal := func(s *settings.Share) bool { return s.HasAddresses() && !s.UsesIPVS }
 	if slices.ContainsFunc(d.Saru.Shares, isLocal) {
-		gaps = append(gaps, "open the ports that this machine's own servers have besides share.probe_ports")
+		gaps = append(gaps, "open the ports that this machine's own servers have besides share.services")
 	}
 	if len(d.Services) == 0 && slices.ContainsFunc(d.Saru.Shares, func(s *settings.Share) bool { return s.HasAddresses() && s.UsesIPVS }) {
 		gaps = append(gaps, "no virtual service is known yet; ask again when IPVS has them")
@@ -320,7 +320,16 @@ func (l *lister) addShare(s *settings.Share) {
 	if !s.HasAddresses() {
 		return
 	}
-	if !s.UsesIPVS && len(s.ProbePorts) > 0 {
+	named := portMap{}
+	for _, v := range s.Services {
+		protocol := tcp
+		if v.IsUDP {
+			protocol = udp
+		}
+		named[v.Addr] = append(named[v.Addr], onePort(protocol, v.Port))
+	}
+	l.addGrouped(Opening{Purpose: "clients", Hook: Input}, named)
+	if len(s.ProbePorts) > 0 {
 		var ports []Ports
 		for _, port := range s.ProbePorts {
 			ports = append(ports, onePort(tcp, port))

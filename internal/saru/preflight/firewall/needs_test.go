@@ -56,6 +56,14 @@ func TestOpeningsFollowTheConfiguration(t *testing.T) {
 		"own network for the cluster": {func(_ *Director, s *settings.Share) {
 			s.BindAddr, s.JoinAddrs = at("192.168.6.2:7946"), []netip.AddrPort{at("192.168.6.3:7946")}
 		}, []string{"from 192.168.6.2, 192.168.6.3\n", "TCP 9 from 10.9.0.0/24"}},
+		"named services": {func(_ *Director, s *settings.Share) {
+			s.UsesIPVS = false
+			s.VIPs = append(s.VIPs, network("198.51.100.0/24"))
+			for _, text := range []string{"10.9.0.100:80", "198.51.100.10:53/udp"} {
+				v, _ := settings.ParseService(text)
+				s.Services = append(s.Services, v)
+			}
+		}, []string{"clients: TCP 80 to 10.9.0.100\n", "clients: UDP 53 to 198.51.100.10\n", "!TCP 53", "TCP 9 from"}},
 		"no probes": {func(_ *Director, s *settings.Share) { s.ProbeMode = settings.ProbeOff }, []string{"!TCP 9"}},
 		"routed": {func(d *Director, s *settings.Share) {
 			s.Mode = settings.ModeRouted

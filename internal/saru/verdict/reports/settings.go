@@ -31,7 +31,11 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 		verdict.NewSetting("share.buckets", fmt.Sprint(s.BucketCount)),
 		verdict.NewSetting("share.gather", s.Gather.String()),
 		verdict.NewSetting("share.services", formatSet(s.Services)),
-		verdict.NewSetting("share.probe_ports", formatSet(s.ProbePorts)),
+	}
+	// The same line of 'saru init' gave probe_ports up to 0.5.0, and gives services now. A director that
+	// runs such a release cannot take the new key, so that difference would have no remedy.
+	if len(s.Services) == 0 || len(s.ProbePorts) > 0 {
+		all = append(all, verdict.NewSetting("share.probe_ports", formatSet(s.ProbePorts)))
 	}
 	if checkdDigest != "" {
 		all = append(all, verdict.NewOpaqueSetting(verdict.CheckdSettingName, checkdDigest))
