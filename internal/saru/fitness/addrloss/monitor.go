@@ -192,19 +192,22 @@ func (m *Monitor) sendsAnswers() bool {
 	return hasNATServer
 }
 
-// expectDefaultRoutesOf tells the watcher in which families other directors have default routes, if
-// there is a report of any.
+// expectDefaultRoutesOf tells the watcher in which families the directors that are heard have default routes.
 func (m *Monitor) expectDefaultRoutesOf(peers []membership.MemberInfo) {
 	var families []string
 	isKnown := false
 	for _, peer := range peers {
-		if r := m.Reports.ReportOf(peer.Name); r != nil && peer.Heard && peer.Role == "director" {
+		isPresent := peer.Heard && peer.State != membership.Left.String()
+		if r := m.Reports.ReportOf(peer.Name); r != nil && isPresent && peer.Role == "director" {
 			families = append(families, r.DefaultRoutes...)
 			isKnown = true
 		}
 	}
-	if isKnown {
-		m.Network.routes.Expect(families)
+	// Across routers the lost route may be why nobody is heard, while the routers still send clients here.
+	routes := &m.Network.routes
+	routes.isCutOff = !isKnown && routes.HasLostRoute() && m.Settings.Start.HasRoutes()
+	if !routes.isCutOff {
+		routes.Expect(families)
 	}
 }
 

@@ -43,6 +43,8 @@ type RouteWatcher struct {
 	MayHaveRoleRoutes bool
 
 	states [len(families)]routeState
+	// isCutOff means that the other directors' routes are those from before this one lost its own.
+	isCutOff bool
 }
 
 type routeState struct {
@@ -51,7 +53,7 @@ type routeState struct {
 	isMissing   bool
 	// isOwn means that the route was seen while no role can have brought it.
 	isOwn bool
-	// isExpected means that another director has one. It outlasts that director's report.
+	// isExpected means that another director has one.
 	isExpected bool
 }
 
@@ -127,6 +129,9 @@ func (w *RouteWatcher) FindFault(now time.Time, all []*settings.Share, sendsAnsw
 		f.FailsClients = true
 		f.Impact = "clients behind a router get no answer from it"
 		f.Message = "it has no default route for " + strings.Join(missing, " and ") + ", unlike another director"
+		if w.isCutOff {
+			f.Message = "it has lost its default route for " + strings.Join(missing, " and ") + ", and reaches no other director"
+		}
 		f.Remedy = "add the route there, and compare the directors' network configurations"
 	}
 	return f
