@@ -101,10 +101,10 @@ func (t *Table) Tick(now time.Time) {
 	t.degradedDebouncer.addSample(now, t.degradedReason != "")
 }
 
-// EndRecovery makes a director fit at once if the last Tick found its faults over.
+// EndRecovery makes a director fit at once if its faults are over.
 func (t *Table) EndRecovery() {
-	if t.degradedReason == "" {
-		t.degradedDebouncer = debouncer{}
+	if !slices.ContainsFunc(t.faults, func(f Fault) bool { return f.Effect() == EffectDegrade || f.Effect() == EffectDegradeLater }) {
+		*t = Table{faults: t.faults}
 	}
 }
 

@@ -5,7 +5,9 @@
 //	route.go    gathers the facts, and keeps the routes in line with them
 //	drain.go    'saru drain', and the drain before a stop
 //	guard.go    tells the guard of the services
-//	probe.go    the director's probes of itself
+//	probe.go    the director's tests of its own services
+//	observe.go  one round of those tests: listeners and probes
+//	judge.go    which of their failures cost the route; no I/O
 //	syncd.go    syncd's state, its end, and the connections before a route begins
 //	status.go   the status, the report, and the warnings about packets
 //	events.go   the events of all directors' routes

@@ -97,6 +97,8 @@ type Mode struct {
 	cutOff       advertise.CutOffWatch
 	appliedAt    time.Time
 	kernelFault  string
+	// wasOutageCommon means that no director had a preferred route at some time since this one lost its own.
+	wasOutageCommon bool
 
 	// trafficMu guards the next fields.
 	trafficMu sync.Mutex

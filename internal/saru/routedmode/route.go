@@ -91,6 +91,7 @@ func (m *Mode) SwitchAddresses(ctx context.Context, _, next *settings.Share) err
 func (m *Mode) gatherFacts(ctx context.Context, old *routeState, s settings.Route) (advertise.Facts, error) {
 	// These are read first, so that the engine's answer includes their faults.
 	wasIPVSRead, probed := m.wasIPVSRead.Load(), m.selfProbe.Load()
+	m.endNeedlessRecovery(ctx, old)
 	fit, err := m.Engine.LocalFitness(ctx)
 	if err != nil {
 		return advertise.Facts{}, err
@@ -102,7 +103,7 @@ func (m *Mode) gatherFacts(ctx context.Context, old *routeState, s settings.Rout
 		Services: advertise.ServicesUsable, ServicesReason: fit.IPVSFault.Message, Syncd: m.describeSyncd(now),
 		IsDegraded: fit.IsDegraded || fit.HasOutage || fit.FailedTrackers > 0, IsWithdrawn: fit.IsWithdrawn || fit.MustCloseShare,
 		DegradedReason: fit.DegradedReason, PendingTracker: fit.PendingTracker,
-		IsProbePending: !probed.IsDecided, FirstProbeFailure: probed.failure,
+		IsProbePending: !probed.isDecided, FirstProbeFailure: probed.failure,
 	}
 	switch {
 	case !m.Settings.Start.UsesIPVS:
@@ -118,6 +119,9 @@ func (m *Mode) gatherFacts(ctx context.Context, old *routeState, s settings.Rout
 	}
 	f.MayLackConnections = f.Syncd == advertise.SyncdSynced && m.serviceGaps.Load() != m.restoredGaps.Load()
 	m.syncdHistory.AddFacts(&f, now, fault.Hysteresis, (f.Syncd.IsLeaving() || !f.HasPreferredRoute) && m.canOthersServeMirroredFlows(ctx))
+	if m.wasOutageCommon {
+		f.HasSyncdFailedLately = false
+	}
 	var others otherRoutes
 	hearsNoPeer := m.SyncdMonitor.LastPoll().HearsNoPeer
 	if hearsNoPeer {
@@ -130,6 +134,21 @@ func (m *Mode) gatherFacts(ctx context.Context, old *routeState, s settings.Rout
 		f.StartObstacle = advertise.ReasonCutOff
 	}
 	return f, nil
+}
+
+// endNeedlessRecovery skips the wait after a fault if no director had a preferred route meanwhile. That
+// wait only keeps clients on a better director. The caller holds m.updateMu.
+func (m *Mode) endNeedlessRecovery(ctx context.Context, state *routeState) {
+	if state.isPreferred(time.Now()) {
+		m.wasOutageCommon = false
+		return
+	}
+	if others := m.surveyOthers(ctx); others.ready+others.unreported == 0 {
+		m.wasOutageCommon = true
+	}
+	if m.wasOutageCommon {
+		m.Engine.EndRecovery(ctx)
+	}
 }
 
 // watchStrayAddresses warns of a virtual address on another interface, until ctx ends.

@@ -10,7 +10,6 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
-	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/tcpconns"
 	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/verdict"
@@ -127,6 +126,9 @@ type otherRoutes struct {
 	withSyncd int
 	// speakBGP means that at least one does.
 	speakBGP bool
+	// reported counts those whose report has a route, and workingServices lists the services that work on any.
+	reported        int
+	workingServices []string
 }
 
 func (m *Mode) surveyOthers(ctx context.Context) (o otherRoutes) {
@@ -143,6 +145,8 @@ func (m *Mode) surveyOthers(ctx context.Context) (o otherRoutes) {
 		if !isPresent || r == nil || r.Route == nil {
 			continue
 		}
+		o.reported++
+		o.workingServices = append(o.workingServices, r.Route.WorkingServices...)
 		o.clients += r.Route.Clients
 		o.speakBGP = o.speakBGP || r.Route.SpeaksBGP
 		if r.Route.IsUnrouted {
@@ -181,11 +185,9 @@ func (m *Mode) describeOwnRoute() *api.RouteStatus {
 	}
 	st.LacksSyncd = m.describeSyncd(now).IsLeaving()
 	st.Guard = m.guardStatus()
-	if probed := m.selfProbe.Load(); probed.FailingTarget.IsValid() {
-		st.Probe = proberules.ViewSilent.String()
-	} else if probed.IsAnswered {
-		st.Probe = proberules.ViewServing.String()
-	}
+	probed := m.selfProbe.Load()
+	st.Probe = probed.view
+	st.WorkingServices = slices.Clone(probed.working)
 	if st.IsPreferred {
 		st.LifetimeLeftMS = api.Milliseconds(state.ExpiresAt.Sub(now))
 	}

@@ -14,6 +14,8 @@ type Route struct {
 	// SpeaksBGP and IsUnrouted are those of advertise.SessionState.
 	SpeaksBGP  bool `json:"speaks_bgp,omitempty"`
 	IsUnrouted bool `json:"unrouted,omitempty"`
+	// WorkingServices lists the named servers on the director that are known to work.
+	WorkingServices []string `json:"working_services,omitempty"`
 	// PacketsPerSecond and Clients describe what the director gets. Clients is a lower bound. In
 	// a report both follow only large changes, and by some seconds.
 	PacketsPerSecond uint64 `json:"packets_per_second"`

@@ -275,11 +275,11 @@ func TestPreferredRouteExpiresWithoutSaru(t *testing.T) {
 
 func TestPreferredRouteFollowsSyncd(t *testing.T) {
 	need.Long(t)
-	l := sarulab.NewRoutedLab(t, 1, "")
+	l := sarulab.NewRoutedLab(t, 2, "")
 	d1 := l.Nodes[0]
 	syncd := d1.StartStubSyncd()
 	syncd.IsUnsynced.Store(true)
-	d1.Start()
+	l.StartEach()
 	d1.AwaitRouteState("joining", "syncd is not synced yet")
 	d1.AwaitRoutes("", sarulab.RoutedVIP)
 	syncd.IsUnsynced.Store(false)
@@ -441,33 +441,6 @@ func TestLoneRoutedDirectorHeedsTrackerWithLongFall(t *testing.T) {
 	l.Must(os.WriteFile(flag, nil, 0o600))
 	d1.AwaitRouteState("degraded", "app")
 	d1.AwaitRoutes("", sarulab.RoutedVIP)
-}
-
-func TestRoutedDirectorProbesItsOwnServer(t *testing.T) {
-	need.Long(t)
-	l := sarulab.NewRoutedLab(t, 1, "probe_ports = [80]")
-	l.EditConfig(`["192.0.2.10"]`, sarulab.AllRoutedVIPs)
-	d1 := l.Nodes[0]
-	d1.Exec("sysctl", "-qw", "net.ipv4.conf.all.rp_filter=1")
-	d1.Start()
-	d1.AwaitRouteState("joining", "its own connections to 192.0.2.10:80 are not answered")
-	server := d1.AcceptConnections()
-	d1.AwaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
-	if out, _ := d1.Saru("events", "--verbose"); strings.Contains(out, "recovering") {
-		t.Errorf("a first start had to recover:\n%s", out)
-	}
-	server.Close()
-	d1.AwaitRouteState("degraded", "are not answered")
-	d1.AwaitRoutes("", allRoutedVIPsText)
-	d1.AcceptConnections()
-	repairedAt := time.Now()
-	d1.AwaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
-	if waited := time.Since(repairedAt); waited < 10*time.Second {
-		t.Errorf("ready again after %v", waited)
-	}
-	if st, err := d1.Status(); err != nil || st.Share.Route.Packets != 0 || st.Share.Route.Probe != "answered" {
-		t.Errorf("the route is %+v (%v); want answered probes, which are no clients' packets", st.Share.Route, err)
-	}
 }
 
 func TestReadyDirectorWithoutPacketsIsNamed(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"saru/internal/kernel/nl"
-	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -24,87 +23,72 @@ const (
 	selfProbeBurst = 8
 )
 
-// A SelfProber sends probes from this director to its own virtual addresses, in mode routed. They
-// pass IPVS and the tunnel to a real server, but not the director's input firewall. It is not safe
-// for concurrent use.
+// A SelfProber sends probes from this director to its own services in IPVS, in mode routed. They
+// pass the tunnel to a real server, but not the director's input firewall. It is not safe for
+// concurrent use.
 type SelfProber struct {
 	// Services returns the services in IPVS.
 	Services func() ([]services.VirtualService, error)
 
 	lister services.Lister
 	rounds int
-	// hasFailedByFamily is true for a proberules.SelfResult.Family whose last round has failed.
-	hasFailedByFamily [2]bool
-	// ownSourceByFamily, if valid, replaces the loopback address in probes of a local server.
-	ownSourceByFamily [2]netip.Addr
+	last   []SelfResult
 }
 
-// A SelfRound is the result of one round of probes.
-type SelfRound struct {
-	// Results has an entry for each address family in which there is something to probe.
-	Results []proberules.SelfResult
-	// Sources lists the addresses from which the probes have passed IPVS.
-	Sources []netip.Addr
+// A SelfResult is one round of probes in one address family.
+type SelfResult struct {
+	Source netip.Addr
+	// Target is the first of the services, and stands for all in messages.
+	Target     netip.AddrPort
+	IsAnswered bool
+	// IsPinned is proberules.Service.PinsProbesToOneServer of all the services.
+	IsPinned bool
 }
 
 // Close releases the connection to IPVS.
 func (p *SelfProber) Close() { p.lister.Close() }
 
-// Probe runs one round, which takes less than a second. After an error nothing is known.
-func (p *SelfProber) Probe(s *settings.Share) (round SelfRound, err error) {
+// Probe runs one round, which takes less than a second, and notes for each probed service whether it has
+// accepted. Each family with something to probe has a result. After an error nothing is known.
+func (p *SelfProber) Probe(s *settings.Share, isAccepted map[netip.AddrPort]bool) (results []SelfResult, _ error) {
+	found, err := p.Services()
+	if err != nil {
+		return nil, err
+	}
 	var all []ipvs.Service
-	if s.UsesIPVS {
-		found, err := p.Services()
-		if err != nil {
-			return round, err
-		}
-		for _, v := range found {
-			all = append(all, v.Service)
-		}
+	for _, v := range found {
+		all = append(all, v.Service)
 	}
 	p.rounds++
 	var requests []Request
-	for family, is4 := range []bool{true, false} {
+	for _, is4 := range []bool{true, false} {
 		targets, source := p.selectTargets(s, all, is4)
 		if len(targets) == 0 {
 			continue
 		}
-		if !s.UsesIPVS {
-			source = cmp.Or(p.selectOwnSource(s, family, is4), source)
-		}
 		count := 1
-		if p.hasFailedByFamily[family] {
+		if slices.ContainsFunc(p.last, func(r SelfResult) bool { return r.Source == source && !r.IsAnswered }) {
 			count = selfProbeBurst
 		}
 		for i := range count {
-			from := netip.AddrPortFrom(source, uint16(firstSourcePort+rand.IntN(sourcePortCount)))
-			requests = append(requests, Request{From: from, To: targets[(p.rounds+i)%len(targets)].addr, IsSYN: true, PassesIPVS: s.UsesIPVS})
+			requests = append(requests, newOwnRequest(s, source, targets[(p.rounds+i)%len(targets)].addr))
 		}
-		round.Results = append(round.Results, proberules.SelfResult{
-			Family: family, Target: targets[0].addr, IsPinned: !slices.ContainsFunc(targets, func(t probeTarget) bool { return !t.pinsProbesToOneServer }),
-		})
-		if s.UsesIPVS {
-			round.Sources = append(round.Sources, source)
-		}
+		isSpread := slices.ContainsFunc(targets, func(t probeTarget) bool { return !t.pinsProbesToOneServer })
+		results = append(results, SelfResult{Source: source, Target: targets[0].addr, IsPinned: !isSpread})
 	}
 	replies, err := sendThroughOwnStack(requests, selfProbeTimeout)
 	if err != nil {
-		return SelfRound{}, err
+		return nil, err
 	}
-	p.hasFailedByFamily = [2]bool{}
-	for i := range round.Results {
-		r := &round.Results[i]
-		for j, reply := range replies {
-			// A real server's reset has come through the tunnel too, and checkd looks after that server.
-			isAnswer := reply.IsSYNACK || s.UsesIPVS
-			isOfFamily := requests[j].To.Addr().Is4() == r.Target.Addr().Is4()
-			if reply.WasReceived && isAnswer && isOfFamily {
-				r.IsAnswered = true
-			}
+	for j, q := range requests {
+		isAccepted[q.To] = replies[j].IsSYNACK
+		// A real server's reset has come through the tunnel too, and checkd looks after that server.
+		if replies[j].WasReceived {
+			results[slices.IndexFunc(results, func(r SelfResult) bool { return r.Source == q.From.Addr() })].IsAnswered = true
 		}
-		p.hasFailedByFamily[r.Family] = !r.IsAnswered
 	}
-	return round, nil
+	p.last = results
+	return results, nil
 }
 
 // selectTargets returns the services of one family that must answer, and the address to probe them
@@ -118,22 +102,14 @@ func (p *SelfProber) selectTargets(s *settings.Share, all []ipvs.Service, is4 bo
 		}
 		return servers, err
 	}}
-	targets = slices.DeleteFunc(path.selectTargets(s.VIPs, all, s.NamedServices()), func(t probeTarget) bool {
-		// The guard holds back the reset of a closed port. A service without servers has its own fault.
-		lacksServers := s.UsesIPVS && t.serversID == 0
-		return !t.expectsSYNACK || lacksServers
-	})
-	switch {
-	case len(targets) == 0:
-	case !s.UsesIPVS && is4:
-		source = netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	case !s.UsesIPVS:
-		source = netip.IPv6Loopback()
-	case server.IsValid():
-		source = findSourceFor(server)
+	// The guard holds back the reset of a closed port. A service without servers has its own fault.
+	targets = slices.DeleteFunc(path.selectTargets(s.VIPs, all, nil), func(t probeTarget) bool { return t.serversID == 0 })
+	if len(targets) == 0 || !server.IsValid() {
+		return nil, source
 	}
+	source = findSourceFor(server)
 	// Without a route to the server the probe fails, as it should.
-	if bind := s.BindAddr.Addr(); !source.IsValid() && server.IsValid() && bind.Is4() == is4 {
+	if bind := s.BindAddr.Addr(); !source.IsValid() && bind.Is4() == is4 {
 		source = bind
 	}
 	if !source.IsValid() || source.IsLinkLocalUnicast() || s.IsVIP(source) {
@@ -142,19 +118,31 @@ func (p *SelfProber) selectTargets(s *settings.Share, all []ipvs.Service, is4 bo
 	return targets, source
 }
 
-// selectOwnSource returns the source for probes of a local server, or the zero address for the
-// loopback address. That one passes most firewalls, but cannot reach a container behind a published
-// port. So each failed round changes between it and another address of this host.
-func (p *SelfProber) selectOwnSource(s *settings.Share, family int, is4 bool) netip.Addr {
-	source := &p.ownSourceByFamily[family]
-	switch {
-	case !p.hasFailedByFamily[family]:
-	case source.IsValid():
-		*source = netip.Addr{}
-	default:
-		*source = findHostAddr(s, is4)
+// ProbeOwnServers returns those of the targets on this director that accept a SYN, within half a second.
+// The loopback address passes most firewalls, but only fromHostAddr reaches a container behind a published port.
+func ProbeOwnServers(s *settings.Share, targets []netip.AddrPort, fromHostAddr bool) (accepted []netip.AddrPort, _ error) {
+	sourceByIs4 := map[bool]netip.Addr{true: netip.AddrFrom4([4]byte{127, 0, 0, 1}), false: netip.IPv6Loopback()}
+	for is4, loopback := range sourceByIs4 {
+		if fromHostAddr {
+			sourceByIs4[is4] = cmp.Or(findHostAddr(s, is4), loopback)
+		}
 	}
-	return *source
+	var requests []Request
+	for _, to := range targets {
+		requests = append(requests, newOwnRequest(s, sourceByIs4[to.Addr().Is4()], to))
+	}
+	replies, err := sendThroughOwnStack(requests, selfProbeTimeout/2)
+	for i, reply := range replies {
+		if reply.IsSYNACK {
+			accepted = append(accepted, targets[i])
+		}
+	}
+	return accepted, err
+}
+
+func newOwnRequest(s *settings.Share, source netip.Addr, to netip.AddrPort) Request {
+	from := netip.AddrPortFrom(source, uint16(firstSourcePort+rand.IntN(sourcePortCount)))
+	return Request{From: from, To: to, IsSYN: true, PassesIPVS: s.UsesIPVS}
 }
 
 // findHostAddr returns a routable address of this host that is not virtual, or the zero address.

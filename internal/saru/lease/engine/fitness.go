@@ -28,6 +28,14 @@ func (e *Engine) LocalFitness(ctx context.Context) (LocalFitness, error) {
 	})
 }
 
+// EndRecovery makes this director fit at once if its faults are over.
+func (e *Engine) EndRecovery(ctx context.Context) {
+	e.queueCall(ctx, func(now time.Duration) {
+		e.faults.EndRecovery()
+		e.advertiseFitness(now)
+	})
+}
+
 // SetDrained begins or ends a drain, and does not wait for its effect.
 func (e *Engine) SetDrained(ctx context.Context, on bool) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) { e.core.Drain(now, on) })
