@@ -67,8 +67,6 @@ type ambientExpectation struct {
 	harm ambient.Harm
 	// movesNothing is set if every bucket must stay with its director.
 	movesNothing bool
-	// mustSeeHandshakesFail is set if the clients' handshakes rule out health 0 during the event.
-	mustSeeHandshakesFail bool
 }
 
 // expectAmbient returns what must hold at the step with that index, which is an event around the cluster.
@@ -80,8 +78,6 @@ func expectAmbient(p Plan, step int) expectation {
 	e.harm = traits.Harm
 	e.movesNothing = true
 	switch kind {
-	case ambient.RouterDropsAnswers:
-		e.mustSeeHandshakesFail = true
 	case ambient.RouterIgnoresARP, ambient.RouterLimitsARP:
 		// Forwarded packets do not confirm a neighbour, so such a kernel loses the router by itself.
 		if p.forwardsAnswers() {
@@ -163,7 +159,7 @@ func (j *judge) listAmbientChecks() []func() *violation {
 	}
 	checkAlarms := func() *violation { return j.checkAlarms(failedAt) }
 	return []func() *violation{
-		j.checkScripts, j.checkMoves, j.checkAcceptors, j.checkNewClients, j.checkConnections, checkAlarms, j.checkWarning, j.checkRecovery,
+		j.checkScripts, j.checkMoves, j.checkAcceptors, j.checkNewClients, j.checkConnections, checkAlarms, j.checkRecovery,
 	}
 }
 
@@ -208,19 +204,4 @@ func (j *judge) checkAlarms(failedAt []time.Duration) *violation {
 	}
 	return violationf(checkAlarms, "%d polls gave health 2 while all clients were served, first d%d at %s: %s",
 		len(alarms), j.directorOf[first.Role]+1, seconds(first.At), first.Reason)
-}
-
-func (j *judge) checkWarning() *violation {
-	if !j.mustSeeHandshakesFail {
-		return nil
-	}
-	for _, p := range j.listPolls() {
-		isDue := p.At > j.event.Began+healthLimit+reportDelay && p.At < j.event.Repaired
-		role := slices.IndexFunc(p.Answers, func(a ambient.Answer) bool { return a.Level == 0 })
-		if isDue && role >= 0 {
-			return violationf(checkHealth, "d%d reported health 0 at %s, although the far client's handshakes had failed since %s",
-				j.directorOf[role]+1, seconds(p.At), seconds(j.event.Began))
-		}
-	}
-	return nil
 }

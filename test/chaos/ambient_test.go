@@ -40,7 +40,6 @@ func TestJudgeAllowsOnlyTheHarmOfAnAmbientEventItself(t *testing.T) {
 		"a pause resets a connection":           {ambient.MachinePauses, reset, checkConnections},
 		"an alarm in an outage":                 {ambient.SwitchPauses, alarm, ""},
 		"an alarm for strangers":                {ambient.StrangersKnock, alarm, checkAlarms},
-		"failed handshakes go unreported":       {ambient.RouterDropsAnswers, nothing, checkHealth},
 	} {
 		o := observeFor(40*time.Second, 0)
 		o.acted = o.began + 20*time.Second

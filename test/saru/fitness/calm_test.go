@@ -103,13 +103,14 @@ func TestHostsThatAllowListKeepsOutMoveNothing(t *testing.T) {
 	s.Watch(sarulab.ProbeVerdictTime, verdict.Degraded, s.Nodes...)
 }
 
-// A stateful firewall with a mistake lets the pool go on, and admits no new connection.
-func TestPoolDoesNotExcuseOwnerThatAcceptsNobody(t *testing.T) {
+// A full table of connections, or a firewall's limit, lets the pool go on and admits nobody else.
+func TestOwnerThatServesItsPoolKeepsShare(t *testing.T) {
 	s := sarulab.NewCalmSite(t, sarulab.SingleOwnerKeys+sarulab.NamedPortKey)
 	s.KeepPool()
 	s.Nodes[0].BlockVIP("tcp flags syn")
 	s.KeepCalling(s.Neighbour, "", sarulab.VIP4, sarulab.EchoPort)
-	s.Nodes[1].Await(sarulab.IsServedBy("d2"))
+	s.Watch(sarulab.ProbeVerdictTime, verdict.Degraded, s.Nodes...)
+	s.Nodes[1].AwaitVerdict(verdict.Degraded, "probes_blocked d1")
 }
 
 func TestLimitThatOnlyProbesExceedIsNoOutage(t *testing.T) {
@@ -117,7 +118,6 @@ func TestLimitThatOnlyProbesExceedIsNoOutage(t *testing.T) {
 	s.KeepCalling(s.Neighbour, "", sarulab.VIP4, sarulab.EchoPort)
 	s.AddRuleToAll("tcp dport 7 tcp flags syn ip saddr != 10.9.0.254 numgen inc mod 2 0 drop")
 	s.Watch(sarulab.ProbeVerdictTime, verdict.Degraded, s.Nodes...)
-	s.Nodes[0].AwaitExit("health", 1, "are blocked, while clients are answered")
 }
 
 func TestFailuresAtUnnamedPortRaiseNoAlarm(t *testing.T) {

@@ -90,7 +90,6 @@ func TestUnansweredClientsAreReportedInAllModes(t *testing.T) {
 		"owner":      {sarulab.OwnerKeys, sarulab.RemoteClient4, sarulab.VIP4, misleadDefaultRoute, restoreDefaultRoute},
 		"black hole": {"mode = 'flood'", sarulab.RemoteClient6, sarulab.VIP6, "ip route add" + blackHole, "ip route del" + blackHole},
 		"refusal":    {"mode = 'forward'", sarulab.RemoteClient4, sarulab.VIP4, sarulab.AddRule("input", "ip saddr "+sarulab.RemoteClient4+" reject with tcp reset"), deleteRule},
-		"no probes":  {sarulab.OwnerKeys + "\nprobe = 'off'", sarulab.RemoteClient4, sarulab.VIP4, sarulab.AddRule("input", "tcp dport 80 tcp flags == syn numgen inc mod 10 0 drop"), deleteRule},
 	} {
 		t.Run(name, func(t *testing.T) { checkUnknownCause(t, c) })
 	}
@@ -104,7 +103,7 @@ func TestUnansweredClientsAreReportedInAllModes(t *testing.T) {
 		checkUnansweredClientsAreReported(l.Lab, misleadDefaultRoute, restoreDefaultRoute)
 	})
 	t.Run("routed", func(t *testing.T) {
-		l := newCalledRoutedLab(t, "")
+		l := newCalledRoutedLab(t, "probe_ports = [80]")
 		checkUnansweredClientsAreReported(l.Lab, "ip rule add to 10.1.100.0/24 prohibit", "ip rule del to 10.1.100.0/24 prohibit")
 	})
 }

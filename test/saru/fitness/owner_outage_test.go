@@ -1,12 +1,10 @@
 package fitness
 
 import (
-	"slices"
 	"testing"
 	"time"
 
 	"saru/internal/saru/api"
-	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/verdict"
 )
@@ -61,12 +59,6 @@ func TestRoleScriptDoesNotHideDeadServerOfStandby(t *testing.T) {
 	d1.AwaitLevel(verdict.Degraded)
 	servers.Start(l.Lab, d2, 1, "tcp4", ":80")
 	d1.AwaitLevel(verdict.Healthy)
-
-	l.StopCleanly(d1)
-	l.awaitServedBy(d2)
-	servers.Stop(0)
-	d1.Start()
-	l.checkShareStaysAt(d2, 10*time.Second)
 }
 
 // The standby's last probes through d1 were refused, and say nothing about its next term.
@@ -89,35 +81,4 @@ func TestRepairedOwnerIsNotReportedAsFailingAfterFailback(t *testing.T) {
 		}
 		return st.Share.Owner == "d1" && st.Members[1].ProbeStatus.Result == proberules.ViewServing.String()
 	})
-}
-
-// Without probe_ports, as after a conversion, the share stays where it is.
-func TestDeadServerWithoutProbePortsIsNotHealthy(t *testing.T) {
-	l := newOwnerLab(t, 2, "", "")
-	d1, d2 := l.Nodes[0], l.Nodes[1]
-	servers := l.StartNameServers("tcp4", ":80")
-	defer servers.Close()
-	// Another program's port must not hide the loss.
-	others := l.StartNameServers("tcp4", ":2222")
-	defer others.Close()
-	l.startInOrder()
-	d2.AwaitLevel(verdict.Healthy)
-	l.checkShareStaysAt(d1, 5*time.Second)
-	servers.Stop(0)
-	d2.AwaitLevel(verdict.Degraded)
-	l.checkShareStaysAt(d1, 3*time.Second)
-
-	// A new run of saru learns from d2 that a server is missing, if no other port could be it.
-	others.Stop(0)
-	l.StopCleanly(d1)
-	d2.AwaitStatus("d2 has the share", func(st *api.Status) bool { return st.Share.Owner == "d2" })
-	for _, n := range l.Nodes {
-		l.Must(n.Sh("echo 0 >/proc/sys/net/ipv4/ip_forward"))
-	}
-	d1.Start()
-	d1.AwaitStatus("the missing server is a problem", func(st *api.Status) bool {
-		return st.Verdict != nil && slices.ContainsFunc(st.Verdict.Problems, func(p verdict.Problem) bool { return p.Kind == fault.SourceListener.String() })
-	})
-	servers.Start(l.Lab, d1, 0, "tcp4", ":80")
-	d2.AwaitLevel(verdict.Healthy)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
 )
@@ -48,9 +49,9 @@ func checkNobodyWasBlamed(l *sarulab.Lab) {
 	}
 }
 
-// Half of the addresses have no server on any director. They are named, and no client is said
-// to fail. When a port that was answered dies everywhere, clients do fail.
-func TestIdleAddressesAreNamedAndBlameNoDirector(t *testing.T) {
+// Half of the addresses have no server on any director, which probe_ports does not ask for. When a port
+// dies at all addresses, clients do fail.
+func TestAddressesWithoutProbedPortAreHealthy(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	for _, mode := range []string{"single", "flood"} {
@@ -58,79 +59,26 @@ func TestIdleAddressesAreNamedAndBlameNoDirector(t *testing.T) {
 			t.Parallel()
 			l := sarulab.New(t, 2, "")
 			l.EditConfig("[share]", fmt.Sprintf("[share]\nmode = %q\nprobe_ports = [80, 443]", mode))
-			var addrs []string
-			for i := range 10 {
-				addrs = append(addrs, fmt.Sprintf(`"10.9.0.%d"`, 100+i))
-			}
-			l.EditConfig(`"10.9.0.100"`, strings.Join(addrs, ", "))
-			for _, n := range l.Nodes {
+			l.EditConfig(`"10.9.0.100"`, `"10.9.0.100", "10.9.0.101", "2001:db8:9::100"`)
+			for i, n := range l.Nodes {
+				l.RunIn(n.NS, fmt.Sprintf("ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2))
 				l.RunIn(n.NS, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
-				for i := range 5 {
-					l.ServeHTTP(n.NS, fmt.Sprintf("10.9.0.%d:80", 100+i), n.Name)
-					l.ServeHTTP(n.NS, fmt.Sprintf("10.9.0.%d:443", 100+i), n.Name)
-				}
+				l.ServeHTTP(n.NS, "10.9.0.101:80", n.Name)
+				l.ServeHTTP(n.NS, "10.9.0.100:443", n.Name)
 			}
-			l.StartEach()
+			l.Start()
+			l.Nodes[0].Await(sarulab.IsHealthy, sarulab.AnswersClients)
+			l.Nodes[1].Await(sarulab.IsHealthy)
 			defer checkNobodyWasBlamed(l)
-			for _, n := range l.Nodes {
-				n.AwaitExit("health", 1, "nothing answers at 10.9.0.105:80, 10.9.0.105:443, 10.9.0.106:80")
-			}
+			l.CheckVerdictStays(sarulab.ProbeVerdictTime, verdict.Healthy)
 			for _, n := range l.Nodes {
 				n.BlockVIP("tcp dport 443")
 			}
 			for _, n := range l.Nodes {
-				n.AwaitExit("health", 2, "connections to 10.9.0.100:443 are accepted through no director")
+				n.AwaitExit("health", 2, "connections to 10.9.0.100:443 are not accepted")
 			}
 		})
 	}
-}
-
-// One of two servers is missing on d1. The clients that d2 answers must not make that look like a
-// firewall that blocks only probes.
-func TestPeersClientsDoNotExcuseMissingServer(t *testing.T) {
-	need.Native(t)
-	t.Parallel()
-	s := &sarulab.CalmSite{BadLinkSite: sarulab.NewBadLinkSite(t, "auto", "10.9.0.254")}
-	s.EditConfig("[share]", "[share]\nprobe_ports = [7, 8]")
-	d1, d2 := s.Nodes[0], s.Nodes[1]
-	s.ServeEchoes(d1, 8)
-	s.ServeEchoes(d2, 8)
-	s.ServeEchoes(d2, sarulab.EchoPort)
-	d2.Start()
-	d2.Await(sarulab.HasState("ready"))
-	s.KeepPool()
-	d1.Start()
-	d2.AwaitLogText("are blocked, while clients are answered")
-	for _, n := range s.Nodes {
-		n.AwaitExit("health", 2, "a steady part of the connections to 10.9.0.100:7")
-	}
-	s.ServeEchoes(d1, sarulab.EchoPort)
-	d1.AwaitExit("health", 0, "")
-}
-
-// Every second handshake is lost behind all directors, as with a real server that lacks the
-// virtual address.
-func TestSteadyPartOfUnansweredHandshakesIsReported(t *testing.T) {
-	t.Parallel()
-	s := sarulab.NewGraySite(t, sarulab.GraySiteOptions{})
-	s.StartAndAwaitProbes()
-	defer checkNobodyWasBlamed(s.Lab)
-	for _, n := range s.Nodes {
-		n.BlockVIP("tcp flags syn numgen inc mod 2 0")
-	}
-	mark := time.Now()
-	for _, n := range s.Nodes {
-		n.AwaitExit("health", 2, "a steady part of the connections to 10.9.0.100:80")
-	}
-	named := time.Since(mark)
-	for _, n := range s.Nodes {
-		unblockVIP(n)
-	}
-	mark = time.Now()
-	for _, n := range s.Nodes {
-		n.AwaitExit("health", 0, "")
-	}
-	t.Logf("reported after %.1f s, healthy %.1f s after the repair", named.Seconds(), time.Since(mark).Seconds())
 }
 
 // The directors have different default routers. One of them sends no packets back to the LAN,
@@ -224,10 +172,9 @@ func TestSourceHashingToDeadServerBlamesNeitherOfTwo(t *testing.T) {
 	}
 	s.Start()
 	defer checkNobodyWasBlamed(s.Lab)
-	for _, n := range s.Nodes {
-		n.AwaitExit("health", 2, "checkd check --probe")
+	for range 8 {
+		awaitMoreProbes(s.Lab, 20)
 	}
-	awaitMoreProbes(s.Lab, 10)
 }
 
 // A switch that has never flooded is the first cause that health names, and the servers are not

@@ -4,7 +4,7 @@
 // it acknowledges new data.
 //
 //	a socket filter notes SYNs, and what follows   program.go  assembleProgram
-//	  on a busy machine only at times              glance.go   and pacer.go, which has no I/O
+//	  on a busy machine only at times              glance.go   Sampler.endGlance
 //	each second a share collects its samples       sampler.go  Sampler.Collect
 //	                                               sample.go   parseSlot; no I/O
 //	it keeps those of its own buckets              buckets.go  OwnBuckets; no I/O

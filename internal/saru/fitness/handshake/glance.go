@@ -8,11 +8,23 @@ import (
 	"saru/internal/kernel/sock"
 )
 
+const (
+	// A machine is busy from busyPacketRate packets a second. The sampler then listens only for the
+	// first glanceTime of each round, because even a filter that does nothing costs each packet some time.
+	busyPacketRate = 2000
+	glanceTime     = RoundInterval / 10
+	// watchTime is how long the sampler listens without a pause when it has a reason. By then a Ledger
+	// has seen clients fail.
+	watchTime = (maxAge + 2) * RoundInterval
+	// After maxWatchInterval it does so without a reason, since glances hide one service behind another.
+	maxWatchInterval = 2 * time.Minute
+)
+
 // WatchClosely makes the sampler listen without a pause for some seconds, however busy the machine is.
 func (s *Sampler) WatchClosely() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pacer.watch(time.Now())
+	s.watchUntil = time.Now().Add(watchTime)
 	s.setPausedLocked(false)
 }
 
@@ -23,46 +35,42 @@ func (s *Sampler) beginRoundLocked(now time.Time) {
 		return
 	}
 	if s.isPaused {
-		if listened.Round(RoundInterval) < s.glanceLength*(RoundInterval/glanceTime) {
-			return
-		}
-		listened = s.glanceLength
+		listened = glanceTime
 	}
 	packets := s.wordAt(packetCountOffset).Swap(0)
 	s.roundBeganAt = now
 	s.setPausedLocked(false)
 	if float64(packets) >= busyPacketRate*min(listened.Seconds(), 1) {
-		time.AfterFunc(glanceTime, func() { s.endGlance(glanceTime, new([slotCount]bool)) })
+		time.AfterFunc(glanceTime, s.endGlance)
 	}
 }
 
-// endGlance pauses until the next glance, unless the pacer objects. Only the handshakes of the first
-// glanceTime count, and isCounted marks their slots.
-func (s *Sampler) endGlance(length time.Duration, isCounted *[slotCount]bool) {
+// endGlance pauses until the next round. A glance cannot tell a failed handshake from a slow one, so
+// the sampler listens on if this is the first glance at which clients come and none is served.
+func (s *Sampler) endGlance() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	waiting, all := 0, 0
-	s.visitSlotsLocked(func(index, _ int, sample Sample) (keeps bool) {
-		if length == glanceTime {
-			isCounted[index] = sample.Age == 0 && index < handshakeSlots
-		}
-		if isCounted[index] && sample.State != Aborted {
-			all++
-			if sample.State == Waiting {
-				waiting++
-			}
-		}
+	isAnyWaiting, isAnyServed := false, false
+	s.visitSlotsLocked(func(_, _ int, sample Sample) (keeps bool) {
+		isAnyWaiting = isAnyWaiting || sample.State == Waiting
+		isAnyServed = isAnyServed || sample.isServed()
 		return true
 	})
-	switch now := time.Now(); {
-	case s.pacer.needsLongerGlance(now, length, waiting, all):
-		time.AfterFunc(glanceTime, func() { s.endGlance(length+glanceTime, isCounted) })
-	case s.pacer.mayPause(now, waiting, all):
-		s.glanceLength = length
-		s.setPausedLocked(true)
-		// The ends of these handshakes will not be seen.
-		s.visitSlotsLocked(func(_, _ int, sample Sample) (keeps bool) { return sample.State != Waiting })
+	now := time.Now()
+	if now.Before(s.watchUntil) {
+		return
 	}
+	hasCeasedToServe := s.hasGlanceSeenService && isAnyWaiting && !isAnyServed
+	if isAnyWaiting || isAnyServed {
+		s.hasGlanceSeenService = isAnyServed
+	}
+	if hasCeasedToServe || now.Sub(s.watchUntil) >= maxWatchInterval {
+		s.watchUntil = now.Add(watchTime)
+		return
+	}
+	s.setPausedLocked(true)
+	// The ends of these handshakes will not be seen.
+	s.visitSlotsLocked(func(_, _ int, sample Sample) (keeps bool) { return sample.State != Waiting })
 }
 
 // setPausedLocked takes the socket out of the packets' way, or puts it back. A packet socket cannot be

@@ -98,9 +98,8 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 }
 
 func (l *Ledger) addSample(s Sample, offer Offer) {
-	isServed := s.State == Completed || s.State == Advancing
 	hasFailed := s.State == Waiting && s.Age == maxAge && offer != Unnamed
-	isUndecided := !isServed && !hasFailed
+	isUndecided := !s.isServed() && !hasFailed
 	if isUndecided || offer == NotOffered {
 		return
 	}

@@ -63,6 +63,8 @@ type Sample struct {
 	Age int
 }
 
+func (s *Sample) isServed() bool { return s.State == Completed || s.State == Advancing }
+
 // parseSlot decodes a slot. ok is false if it has no IP header.
 func parseSlot(slot *[slotSize]byte, isOpenConn bool) (s Sample, ok bool) {
 	var client, service netip.Addr

@@ -32,11 +32,10 @@ type Sampler struct {
 	table       []byte
 	ageBySlot   [slotCount]uint8
 
-	pacer        pacer
-	isPaused     bool
-	roundBeganAt time.Time
-	// glanceLength is for how long the sampler listened before its pause.
-	glanceLength time.Duration
+	isPaused                 bool
+	roundBeganAt, watchUntil time.Time
+	// hasGlanceSeenService means that a client was served at the last glance that saw any.
+	hasGlanceSeenService bool
 }
 
 // Collect returns a share's samples of this round, and samples vips from now on. The first call opens

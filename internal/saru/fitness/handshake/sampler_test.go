@@ -203,9 +203,9 @@ func TestSamplerIgnoresTruncatedPackets(t *testing.T) {
 
 func TestPauseLeavesNoHandshakeWaiting(t *testing.T) {
 	withWire(t, func(w *wire) {
-		w.sampler.pacer = pacer{watchUntil: time.Now(), pastWaiting: 40, pastAll: 100}
+		w.sampler.watchUntil = time.Now()
 		w.send(makeSegment(1, web, flagSYN, 0))
-		w.sampler.endGlance(glanceTime, new([slotCount]bool))
+		w.sampler.endGlance()
 		w.send(makeSegment(2, web, flagSYN, 0))
 		w.sampler.WatchClosely()
 		w.send(makeSegment(3, web, flagSYN, 0))
@@ -215,8 +215,25 @@ func TestPauseLeavesNoHandshakeWaiting(t *testing.T) {
 	})
 }
 
+func TestSamplerListensOnWhenGlanceCeasesToSeeService(t *testing.T) {
+	withWire(t, func(w *wire) {
+		for i, step := range []struct{ isServed, pauses bool }{{true, true}, {false, false}, {false, true}} {
+			w.sampler.WatchClosely()
+			w.sampler.watchUntil = time.Now()
+			w.send(makeSegment(uint16(i+1), web, flagSYN, 0))
+			if step.isServed {
+				w.send(makeSegment(uint16(i+1), web, flagACK, 1))
+			}
+			if w.sampler.endGlance(); w.sampler.isPaused != step.pauses {
+				t.Errorf("glance %d: paused: %v", i, w.sampler.isPaused)
+			}
+			w.collect(1, testVIPs)
+		}
+	})
+}
+
 // BenchmarkCostPerPacket sends and receives segments of 1,000 flows, between handshakes. An iteration is one round of
-// a busy machine, and 124 are a whole cycle of the pacer. The cost is the difference between the median
+// a busy machine, and 124 are a whole cycle of glances and a watch. The cost is the difference between the median
 // batches with and without a pause, which other load hardly moves.
 func BenchmarkCostPerPacket(b *testing.B) {
 	for _, roundTrip := range []time.Duration{time.Millisecond, 150 * time.Millisecond} {

@@ -180,8 +180,6 @@ type Monitor struct {
 	statusByDirector map[string]api.ProbeStatus
 	// failureLoggedByDirector has the directors whose present failure was logged.
 	failureLoggedByDirector map[string]bool
-	// ownerFailureByDirector outlasts the results that mode single forgets with the share.
-	ownerFailureByDirector map[string]ownerFailure
 	// outcomeCounts counts the probes by outcome.
 	outcomeCounts map[string]uint64
 }
@@ -195,7 +193,7 @@ func NewMonitor(cfg Config) *Monitor {
 		checkByFurtherInterface: map[string]*interfaceCheck{},
 		lastSeenBySourceAddr:    map[netip.Addr]time.Duration{},
 		statusByDirector:        map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
-		ownerFailureByDirector: map[string]ownerFailure{}, serviceFaultBySubject: map[string]delayedFault{},
+		serviceFaultBySubject: map[string]delayedFault{},
 	}
 	m.SetMode(s.ProbeMode)
 	m.makePaths(s, s.VIPs)

@@ -54,9 +54,6 @@ type probePath struct {
 	routerMAC [6]byte
 	// routerID is the proberules.Report.RouterID of the last router that was known, or 0.
 	routerID uint16
-	// provenReporters has the directors of release 0.2.0 that were answered through their router.
-	// They do not say which one that is.
-	provenReporters map[string]bool
 	// isUsable means that failures on this path count against directors. The path through the
 	// router becomes usable once a probe was answered on it.
 	isUsable bool
@@ -91,7 +88,7 @@ type probePath struct {
 }
 
 func newProbePath(node string, shares int, is4, routed bool) *probePath {
-	return &probePath{is4: is4, isViaRouter: routed, isUsable: !routed, scheduler: proberules.NewScheduler(node, max(1, shares)), resetTTLByDirector: map[string]uint8{}, provenReporters: map[string]bool{}}
+	return &probePath{is4: is4, isViaRouter: routed, isUsable: !routed, scheduler: proberules.NewScheduler(node, max(1, shares)), resetTTLByDirector: map[string]uint8{}}
 }
 
 func (p *probePath) String() string {

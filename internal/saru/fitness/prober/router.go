@@ -45,16 +45,10 @@ func (p *probePath) dropReportsOnOtherRouters(reports map[string]proberules.Repo
 	if !p.isViaRouter {
 		return
 	}
-	maps.DeleteFunc(p.provenReporters, func(name string, _ bool) bool { _, ok := reports[name]; return !ok })
 	total := len(reports)
-	maps.DeleteFunc(reports, func(name string, r proberules.Report) bool {
-		if r.RouterID != 0 {
-			return p.routerID != 0 && r.RouterID != p.routerID
-		}
-		if slices.Contains(slices.Collect(maps.Values(r.ViewByDirector)), proberules.ViewServing) {
-			p.provenReporters[name] = true
-		}
-		return !p.provenReporters[name]
+	maps.DeleteFunc(reports, func(_ string, r proberules.Report) bool {
+		// Release 0.2.0 does not name its router.
+		return r.RouterID == 0 || p.routerID != 0 && r.RouterID != p.routerID
 	})
 	if len(reports) == 1 && total > 1 {
 		for _, r := range reports {

@@ -6,9 +6,8 @@ import (
 	"saru/internal/saru/fitness/proberules"
 )
 
-// Failures through a router count only if that router is this director's too, or if a director of
-// release 0.2.0 was answered through it before.
-func TestReportsCountOnlyForSameOrProvenRouter(t *testing.T) {
+// Failures through a router count only if that router is this director's too.
+func TestReportsCountOnlyForSameRouter(t *testing.T) {
 	p := newProbePath("d1", 1, true, true)
 	p.setRouter([6]byte{2, 1})
 	for i, c := range []struct {
@@ -19,8 +18,6 @@ func TestReportsCountOnlyForSameOrProvenRouter(t *testing.T) {
 		{p.routerID, proberules.ViewSilent, true},
 		{p.routerID + 1, proberules.ViewSilent, false},
 		{0, proberules.ViewSilent, false},
-		{0, proberules.ViewServing, true},
-		{0, proberules.ViewSilent, true},
 	} {
 		reports := map[string]proberules.Report{"d2": {RouterID: c.routerID, ViewByDirector: map[string]proberules.View{"d1": c.view}}}
 		if p.dropReportsOnOtherRouters(reports); (len(reports) == 1) != c.counts {

@@ -10,6 +10,7 @@ import (
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/proberules"
+	"saru/partition"
 )
 
 // A pathAssessment is the assessment of one director on one path.
@@ -100,7 +101,6 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.statusByDirector, func(name string, _ api.ProbeStatus) bool { return m.bucketHistoryByDirector[name] == nil })
 	maps.DeleteFunc(m.failureLoggedByDirector, func(name string, _ bool) bool { return m.bucketHistoryByDirector[name] == nil })
-	maps.DeleteFunc(m.ownerFailureByDirector, func(name string, _ ownerFailure) bool { return m.bucketHistoryByDirector[name] == nil })
 	for name, assessment := range assessments {
 		status := nextStatus(m.statusByDirector[name], assessment, time.Now().Round(0))
 		if assessment.path.cluster.HasSingleOwner {
@@ -139,48 +139,17 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 	return failing
 }
 
-// reportArrivesWithin is how long after its last failed probes an owner may report that it has given
-// way. The share often moves before that report arrives.
-const reportArrivesWithin = 5 * time.Second
-
-// An ownerFailure records that the last probes through an owner failed. The director's own
-// proberules.Notice cannot replace it: OwnerServerDown is also the state of a mere standby.
-type ownerFailure struct {
-	// expiresAt is the time from which the record is dropped if the director stands by.
-	expiresAt time.Duration
-	// isCounted means that FailureCount includes this failure.
-	isCounted bool
-}
-
-// markFailedOwner sets HasFailedAsOwner in a director's next status, and counts each failure once.
-// Assess seldom finds an owner at fault: its results are forgotten before the next owner is answered.
+// markFailedOwner sets HasFailedAsOwner in a director's next status, and counts each such failure. Assess
+// seldom finds an owner at fault: its results are forgotten before the next owner is answered.
 func (m *Monitor) markFailedOwner(name string, next *api.ProbeStatus, assessments map[string]pathAssessment) {
-	a := assessments[name]
 	previous := m.statusByDirector[name]
-	failure, isRecorded := m.ownerFailureByDirector[name]
-	isPending := a.hasReducedShare || m.now() < failure.expiresAt
-	switch {
-	case a.View.IsFailing() || a.View == proberules.ViewDoubtful:
-		// An owner without a listener gives way before all of the last probes have failed.
-		failure.expiresAt = m.now() + reportArrivesWithin
-	case a.View != proberules.ViewUnknown || !isRecorded || !isPending:
-		delete(m.ownerFailureByDirector, name)
-		return
-	}
-	if a.hasReducedShare {
-		// The report has arrived, so the failure ends as soon as the director stands by again.
-		failure.expiresAt = 0
-	}
-	isAnyAnswered := slices.ContainsFunc(slices.Collect(maps.Values(assessments)), func(o pathAssessment) bool { return o.View == proberules.ViewServing })
-	wasFailureItsOwn := isAnyAnswered || previous.HasFailedAsOwner
-	next.HasFailedAsOwner = a.hasReducedShare && wasFailureItsOwn
-	// IsAtFault and HasFailedAsOwner may show the same failure at different times, so the count of
-	// nextStatus is replaced.
+	history := m.bucketHistoryByDirector[name]
+	wasOwnerLately := history != nil && slices.ContainsFunc(history.openPerSecond, func(s partition.Set) bool { return !s.Empty() })
+	isAnyAnswered := slices.ContainsFunc(slices.Collect(maps.Values(assessments)), func(a pathAssessment) bool { return a.View == proberules.ViewServing })
+	wasFailureItsOwn := previous.HasFailedAsOwner || wasOwnerLately && isAnyAnswered
+	next.HasFailedAsOwner = assessments[name].hasReducedShare && wasFailureItsOwn
 	next.FailureCount = previous.FailureCount
-	isBlamed := next.IsAtFault || next.HasFailedAsOwner
-	if isBlamed && !failure.isCounted {
-		failure.isCounted = true
+	if next.HasFailedAsOwner && !previous.HasFailedAsOwner {
 		next.FailureCount++
 	}
-	m.ownerFailureByDirector[name] = failure
 }

@@ -12,6 +12,7 @@ import (
 	"saru/internal/daemon/metrics"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/proberules"
+	"saru/partition"
 )
 
 // A fault is counted once. It stays in the status and the metrics while the director has no
@@ -86,7 +87,7 @@ func TestProbeFaultOfFormerOwnerIsForgotten(t *testing.T) {
 // newMonitorOfTwo returns a Monitor that can keep the statuses of d1 and d2.
 func newMonitorOfTwo() *Monitor {
 	return &Monitor{
-		startedAt: time.Now(), statusByDirector: map[string]api.ProbeStatus{}, ownerFailureByDirector: map[string]ownerFailure{},
+		startedAt: time.Now(), statusByDirector: map[string]api.ProbeStatus{},
 		bucketHistoryByDirector: map[string]*bucketHistory{"d1": {}, "d2": {}},
 		log:                     slog.New(slog.DiscardHandler), cfg: Config{Events: &eventlog.Log{}},
 		failureLoggedByDirector: map[string]bool{},
@@ -96,42 +97,18 @@ func newMonitorOfTwo() *Monitor {
 // assessTwo gives m one round of assessments in mode single, and returns the status of d1.
 func assessTwo(m *Monitor, d1 proberules.Assessment, isD1Out bool, d2 proberules.View) api.ProbeStatus {
 	path := &probePath{is4: true, cluster: proberules.Cluster{ExpectsSYNACK: true, HasSingleOwner: true}}
+	// The history has d1's buckets for three further rounds.
+	h := m.bucketHistoryByDirector["d1"]
+	h.openPerSecond = append(h.openPerSecond, partition.Set{})
+	if d1.View != proberules.ViewUnknown {
+		h.openPerSecond[len(h.openPerSecond)-1].Add(0)
+	}
+	h.openPerSecond = h.openPerSecond[max(0, len(h.openPerSecond)-4):]
 	m.updateStatuses(map[string]pathAssessment{
 		"d1": {Assessment: d1, path: path, hasReducedShare: isD1Out},
 		"d2": {Assessment: proberules.Assessment{View: d2}, path: path},
 	}, nil)
 	return m.statusByDirector["d1"]
-}
-
-func TestFailureOfOwnerIsCountedOnce(t *testing.T) {
-	atFault := proberules.Assessment{IsAtFault: true, View: proberules.ViewSilent}
-	for _, isReportLate := range []bool{false, true} {
-		m := newMonitorOfTwo()
-		assessTwo(m, atFault, !isReportLate, proberules.ViewUnknown)
-		assessTwo(m, proberules.Assessment{}, !isReportLate, proberules.ViewUnknown)
-		if got := assessTwo(m, proberules.Assessment{}, true, proberules.ViewServing); !got.HasFailedAsOwner || got.FailureCount != 1 {
-			t.Errorf("at fault first, report is late: %v: %+v", isReportLate, got)
-		}
-	}
-	m := newMonitorOfTwo()
-	assessTwo(m, proberules.Assessment{View: proberules.ViewDoubtful}, true, proberules.ViewServing)
-	if got := assessTwo(m, atFault, true, proberules.ViewServing); got.FailureCount != 1 {
-		t.Errorf("at fault last: %+v", got)
-	}
-}
-
-// An owner loses a probe just before a planned move. Its server is stopped a minute later.
-func TestLostProbeCountsOnlyAgainstDirectorThatGaveWay(t *testing.T) {
-	for _, hasGivenWay := range []bool{false, true} {
-		m := newMonitorOfTwo()
-		assessTwo(m, proberules.Assessment{View: proberules.ViewDoubtful}, false, proberules.ViewUnknown)
-		assessTwo(m, proberules.Assessment{}, hasGivenWay, proberules.ViewServing)
-		m.startedAt = m.startedAt.Add(-time.Minute)
-		assessTwo(m, proberules.Assessment{}, hasGivenWay, proberules.ViewServing)
-		if got := assessTwo(m, proberules.Assessment{}, true, proberules.ViewServing); got.HasFailedAsOwner != hasGivenWay || (got.FailureCount > 0) != hasGivenWay {
-			t.Errorf("it has given way: %v: %+v", hasGivenWay, got)
-		}
-	}
 }
 
 // The alert SaruClientsFail must name a former owner that failed, although its results are forgotten.
@@ -143,15 +120,14 @@ func TestMetricsNameFormerOwnerThatFailed(t *testing.T) {
 		isOut         bool
 		fails, faults string
 	}{
-		{"it serves", proberules.ViewServing, proberules.ViewUnknown, false, "0", "0"},
-		{"it is out, and no probe has failed", proberules.ViewUnknown, proberules.ViewServing, true, "0", "0"},
+		{"it is out as a standby", proberules.ViewUnknown, proberules.ViewServing, true, "0", "0"},
 		{"it fails as the owner", proberules.ViewRefusing, proberules.ViewUnknown, false, "0", "0"},
 		{"the share moves before its report arrives", proberules.ViewUnknown, proberules.ViewUnknown, false, "0", "0"},
 		{"the next owner fails too", proberules.ViewUnknown, proberules.ViewRefusing, true, "0", "0"},
 		{"the next owner is answered", proberules.ViewUnknown, proberules.ViewServing, true, "1", "1"},
 		{"the next owner loses a probe", proberules.ViewUnknown, proberules.ViewDoubtful, true, "1", "1"},
 		{"it stands by again", proberules.ViewUnknown, proberules.ViewServing, false, "0", "1"},
-		{"it is out again, without a new probe", proberules.ViewUnknown, proberules.ViewServing, true, "0", "1"},
+		{"it is out again, as a standby", proberules.ViewUnknown, proberules.ViewServing, true, "0", "1"},
 		{"its server stops while it is the owner", proberules.ViewDoubtful, proberules.ViewUnknown, false, "0", "1"},
 		{"it has given way for that", proberules.ViewUnknown, proberules.ViewServing, true, "1", "2"},
 	} {
