@@ -11,7 +11,6 @@ import (
 
 func TestJudgeAllowsOnlyTheHarmOfAnAmbientEventItself(t *testing.T) {
 	nearClient := netip.MustParseAddr("10.9.0.11")
-	nothing := func(*observations) {}
 	fail := func(client netip.Addr, second time.Duration) func(*observations) {
 		return func(o *observations) {
 			*o = failing(*o, second)

@@ -156,6 +156,7 @@ func (e expectation) String() string {
 	add(slices.Contains(e.mustGiveWay[:], true), "gives its share away")
 	add(e.canServe && !e.outage.isNone(), e.outage.String())
 	add(!e.canServe, "health 2 while clients fail")
+	add(e.mustWarn, "health not 0")
 	add(e.recoveryLimit > 0 && !e.isQuiet, fmt.Sprintf("health 0 in %v", e.recoveryLimit))
 	l := e.mayLose
 	add(l.all, "may lose any connection")
