@@ -23,7 +23,7 @@ func TestOwnContainerDoesNotExcuseAnUnreachableOwner(t *testing.T) {
 	l.RunIn(container, "ip route add default via 172.17.0.1")
 	l.StartHealthy()
 	l.KeepCalling(container, "", sarulab.VIP4, 80)
-	d1.Await(hasAnsweredClients, sarulab.AnswersClients)
+	d1.Await(sarulab.AnswersClients)
 	l.Must(d1.Sh(sarulab.AddRule("input", "iif eth0 tcp dport 80 drop")))
 	l.KeepCalling(l.Host, sarulab.RemoteClient4, sarulab.VIP4, 80)
 	l.AwaitBuckets("the standby takes over", sarulab.ServedWithout(d1))

@@ -66,7 +66,7 @@ func TestAddressesWithoutProbedPortAreHealthy(t *testing.T) {
 				l.ServeHTTP(n.NS, "10.9.0.101:80", n.Name)
 				l.ServeHTTP(n.NS, "10.9.0.100:443", n.Name)
 			}
-			l.Start()
+			l.StartEach()
 			l.Nodes[0].Await(sarulab.IsHealthy, sarulab.AnswersClients)
 			l.Nodes[1].Await(sarulab.IsHealthy)
 			defer checkNobodyWasBlamed(l)

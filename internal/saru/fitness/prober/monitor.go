@@ -426,12 +426,16 @@ func excuseOverload(name string, a proberules.Assessment, reportSets map[string]
 	return a
 }
 
-// hasNoNamedPort reports whether the path with that index has only ports of share.probe_ports that
-// addresses of the other family have, and that never answered in its own.
+// hasNoNamedPort reports whether the path with that index has only ports of share.probe_ports, which have
+// been answered in the other address family alone.
 func (m *Monitor) hasNoNamedPort(index int) bool {
-	services, _, everAnswered := m.directPathOf(index).scheduler.ServiceResults()
-	hasOwnService := slices.ContainsFunc(services, func(s proberules.Service) bool { return !m.isPortOfOtherAddress(s.Addr) })
-	return len(services) > 0 && everAnswered == 0 && !hasOwnService
+	own := m.directPathOf(index)
+	hasService := func(v settings.Service) bool { return v.Addr.IsValid() && v.Addr.Is4() == own.is4 }
+	isPort := func(v settings.Service) bool { return !v.Addr.IsValid() }
+	if slices.ContainsFunc(m.named, hasService) || !slices.ContainsFunc(m.named, isPort) {
+		return false
+	}
+	return !own.wasEverAnswered() && slices.ContainsFunc(m.paths, (*probePath).wasEverAnswered)
 }
 
 // setAllowance changes how much of its share this director may have.

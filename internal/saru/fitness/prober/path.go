@@ -139,6 +139,11 @@ func (p *probePath) softenForeignViews(reports map[string]proberules.Report) {
 	}
 }
 
+func (p *probePath) wasEverAnswered() bool {
+	_, _, everAnswered := p.scheduler.ServiceResults()
+	return everAnswered != 0
+}
+
 func (p *probePath) probesClosedPort() bool { return len(p.targets) > 0 && !p.cluster.ExpectsSYNACK }
 
 // canProbe reports whether this director can send probes on the path.
