@@ -33,7 +33,7 @@ type grayFault struct {
 	wantStatus string
 	// notMaster applies the fault to another director than the master, which also answers ARP.
 	notMaster bool
-	// isFoundWithoutProbes means that the directors' missing frames show the fault.
+	// isFoundWithoutProbes means that the director finds the fault by itself.
 	isFoundWithoutProbes bool
 }
 
@@ -66,7 +66,7 @@ var (
 		repair: func(s *sarulab.GraySite, bad *sarulab.Node) {
 			s.Servers.Start(s.Lab, bad, slices.Index(s.Nodes, bad), s.Addrs.Network, ":80")
 		},
-		wantStatus: "no server listens on its TCP port 80",
+		wantStatus: "no server listens on its TCP port 80", isFoundWithoutProbes: true,
 	}
 	noReturnRoute = grayFault{
 		inject: func(s *sarulab.GraySite, bad *sarulab.Node) {
@@ -177,7 +177,7 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 			}
 			checkRecovery(s, c.fault, bad)
 			if c.fault.isFoundWithoutProbes {
-				bad.AwaitWarning("cut off from the clients' LAN")
+				bad.AwaitWarning(c.fault.wantStatus)
 				return
 			}
 			other.AwaitLogText(`level=WARN msg="clients get nothing through a director" director=` + bad.Name)
