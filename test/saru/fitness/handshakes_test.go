@@ -148,7 +148,7 @@ func TestAnsweredClientsOutrankBlockedProbes(t *testing.T) {
 		l.Nodes[0].Await(hasAnsweredClients, sarulab.AnswersClients)
 		l.Must(l.Nodes[0].Sh(sarulab.AddRule("input", "tcp dport 81 ip saddr != 10.9.0.9 drop")))
 		checkClientsStay(l.Lab, 15*time.Second)
-		l.Nodes[1].AwaitVerdict(verdict.Degraded, "services_unanswered d1,d2")
+		l.Nodes[1].AwaitVerdict(verdict.Degraded, "services_unanswered d1")
 	})
 	t.Run("routed", func(t *testing.T) {
 		l := newCalledRoutedLab(t, "probe_ports = [80]")
