@@ -137,8 +137,10 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, snap 
 	return verdict.Decide(s), nil
 }
 
-// addReports gives each member of s its report, and notes which have lost the address of cluster.bind.
+// addReports gives each member of s its report, and adds what else the status lacks.
 func (rs *runningShare) addReports(s *verdict.Share, own *verdict.Report) {
+	voters := rs.listVoters()
+	s.NeedsOwnVote = len(voters) == 2 && slices.Contains(voters, rs.live.Start.NodeName)
 	s.Members[0].LacksBindAddr = rs.share.hostNetwork.LacksBindAddr()
 	for i := 1; i < len(s.Members); i++ {
 		s.Members[i].LacksBindAddr = rs.prober.LacksBindAddr(s.Members[i].Name)

@@ -17,8 +17,12 @@ groups:
         annotations:
           summary: "No director of {{ $labels.cluster }} answers"
 
+      # A director that misses the others cannot know whether they serve, so it reports only 1.
       - alert: SaruClientsNotServed
-        expr: min by (cluster, rank) (saru_health{job!="witness"}) == 2
+        expr: >-
+          min by (cluster, rank) (saru_health{job!="witness"}) == 2
+          or min by (cluster, rank) (saru_problem{job!="witness", kind="clients_unassigned"})
+          and sum by (cluster, rank) (saru_share_buckets) < max by (cluster, rank) (saru_share_buckets_all)
         for: 30s
         labels: {severity: critical}
         annotations:

@@ -32,11 +32,11 @@ func TestHealthLevelAndReason(t *testing.T) {
 			st.Filter.PacketsToOwnMAC, st.Filter.RateLimitedFragments, st.Filter.QueueOverrunPackets = 3, 4, 5
 		}, Healthy, "2 of 2"},
 		"a dead director":        {func(st *Status) { gone(st); st.Members[0].OpenBuckets = 256 }, Degraded, "d2 is unreachable"},
-		"its share is not taken": {gone, ClientsUnserved, "not served: 50 % of the clients get nothing"},
+		"its share is not taken": {gone, Degraded, "it is not known whether all clients are served"},
 		"this node is degraded":  {func(st *Status) { st.State, st.StateReason = "degraded", "syncd is late" }, Degraded, "d1 is degraded: syncd is late"},
 		"nobody serves": {func(st *Status) {
 			gone(st)
-			st.State, st.StateReason, st.Members[0].OpenBuckets = "fenced", "no carrier", 0
+			st.State, st.StateReason, st.Members[0].OpenBuckets = "degraded", "a tracker fails", 0
 		}, ClientsUnserved, "not served: clients get nothing (no director serves); 0 of 2 directors serve"},
 		"a director fails clients": {func(st *Status) {
 			st.Members[1].ProbeStatus.Result, st.Members[1].ProbeStatus.IsAtFault = "not answered", true

@@ -40,6 +40,7 @@ func NewVerdictInput(st *Status) *verdict.Share {
 				IsUnconfirmed: p.IsUnconfirmed, IsAnsweredAgain: p.IsAnsweredAgain, IsPortClosed: p.IsPortClosed,
 				IsSilentAlone: isAnyReached && p.Result == ProbeResultUnclear, Failure: p.FailureText(), Since: p.ResultChangedAt,
 				LikelyCause: p.LikelyCause, Remedy: p.Remedy, AreBlocked: p.Result == ProbeResultBlocked, HasIdleClients: p.HasIdleClients,
+				CrossPoorLinks: haveOnlyPoorLinks(p.ProbingDirectors, st.Members),
 			},
 		})
 	}
@@ -59,6 +60,12 @@ func NewVerdictInput(st *Status) *verdict.Share {
 		s.OverlappingBuckets, s.OverlappingDirectors = o.OverlappingBuckets, o.Directors
 	}
 	return s
+}
+
+// haveOnlyPoorLinks reports whether there are names, and all those members lose packets.
+func haveOnlyPoorLinks(names []string, members []MemberStatus) bool {
+	hasGoodLink := func(m MemberStatus) bool { return !m.HasPoorLink && slices.Contains(names, m.Name) }
+	return len(names) > 0 && !slices.ContainsFunc(members, hasGoodLink)
 }
 
 // ListRouterTargets names the directors to which the routers should send clients. They choose the

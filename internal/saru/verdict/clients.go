@@ -10,6 +10,7 @@ import (
 
 const (
 	effectNoClientServed = "clients get nothing"
+	causeNoMajority      = "this node hears no majority of cluster.voters"
 	// These two end a summary. They claim no more, because a server that hangs accepts probes too.
 	answersThroughOwner = "probes are accepted"
 	answersThroughEach  = "probes are accepted through each"
@@ -18,7 +19,7 @@ const (
 
 // findClientProblems returns the problems that heartbeats and probes show: clients that no
 // director serves, or several, or that get no answer.
-func (s *Share) findClientProblems() (all []Problem) {
+func (s *Share) findClientProblems(mayOthersServe bool) (all []Problem) {
 	self := s.Members[0]
 	switch {
 	case s.NotRunningReason != "":
@@ -38,16 +39,16 @@ func (s *Share) findClientProblems() (all []Problem) {
 	}
 	open, total := s.countBuckets()
 	isAnyServing := len(s.listServingMembers()) > 0
+	lacksDirector := open < total || !isAnyServing
 	switch {
 	case open < total && s.IsMoving:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "new connections may wait for a moment", Cause: "clients are moving between directors"})
+	case lacksDirector && mayOthersServe:
+		all = append(all, s.describeUnknownService())
 	case !isAnyServing && s.OnlyElects:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: "the owner's programs run nowhere", Cause: "no director has the share"})
 	case !isAnyServing && s.LacksMajority:
-		all = append(all, Problem{
-			Kind: KindClientsUnassigned, Level: NotServed, Effect: "clients get nothing here", Cause: "this node hears no majority of cluster.voters",
-			Remedy: "see whether the other directors serve",
-		})
+		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: causeNoMajority})
 	case !isAnyServing:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
 	case open < total:
@@ -153,16 +154,21 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	return all
 }
 
-// mayOnlyProbesFail reports whether the members look like those with an idle pool behind an
-// allow-list. The whole pool may be on one of them.
+// mayOnlyProbesFail reports whether failed probes leave it open that clients are served. An idle pool
+// behind an allow-list may be on only one of the members.
 func mayOnlyProbesFail(serving []Member) bool {
 	doClientsFail := slices.ContainsFunc(serving, func(m Member) bool { return m.hasFault(fault.SourceHandshakes) && !m.Probes.HasIdleClients })
-	return !doClientsFail && slices.ContainsFunc(serving, func(m Member) bool { return m.Probes.HasIdleClients })
+	return !doClientsFail && slices.ContainsFunc(serving, func(m Member) bool { return m.Probes.isInconclusive() })
+}
+
+// isInconclusive reports whether a failure of the probes is not known to be that of a named service.
+func (p *ProbeResult) isInconclusive() bool {
+	return p.IsPortClosed || p.HasIdleClients || p.CrossPoorLinks
 }
 
 // failsClients reports whether the member has clients, and fails the probes of a named service.
 func (s *Share) failsClients(m *Member) bool {
-	isServiceFailing := m.Probes.IsAtFault && !m.Probes.IsPortClosed && !m.Probes.HasIdleClients
+	isServiceFailing := m.Probes.IsAtFault && !m.Probes.isInconclusive()
 	return isServiceFailing && m.hasClients() && !s.mayHaveRecovered(m)
 }
 

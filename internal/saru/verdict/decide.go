@@ -11,6 +11,7 @@ import (
 const (
 	stateReady       = "ready"
 	stateJoining     = "joining"
+	stateFenced      = "fenced"
 	stateDegraded    = "degraded"
 	stateDraining    = "draining"
 	stateLeft        = "left"
@@ -37,6 +38,8 @@ type Share struct {
 	LacksElectedDirector bool
 	// LacksMajority means that this director hears too few voters. Those that it misses may have a majority.
 	LacksMajority bool
+	// NeedsOwnVote means that this node is one of two voters, so that nobody has a majority without it.
+	NeedsOwnVote bool
 	// HasJustStarted means that this director may not have heard the others yet.
 	HasJustStarted bool
 
@@ -98,6 +101,8 @@ type ProbeResult struct {
 	IsUnconfirmed, IsAnsweredAgain bool
 	// IsPortClosed means that the probes go to a closed port, for lack of a named service.
 	IsPortClosed bool
+	// CrossPoorLinks means that every director that sends the probes loses packets itself.
+	CrossPoorLinks bool
 	// AreBlocked means that the probes fail, while the director's clients are answered.
 	AreBlocked bool
 	// HasIdleClients means that the probes get no reply, while clients are connected and none is seen to fail.
@@ -126,7 +131,8 @@ func Decide(s *Share) *Verdict {
 		// This director's own fault may be why it hears nobody.
 		first, second = second, first
 	}
-	all := slices.Concat(s.findPrimaryProblems(), s.findClientProblems(), first, second, s.findDifferences())
+	mayOthersServe := s.mayUnheardDirectorServe(v.Missing)
+	all := slices.Concat(s.findPrimaryProblems(mayOthersServe), s.findClientProblems(mayOthersServe), first, second, s.findDifferences())
 	if s.awaitsFirstHeartbeats(v.Missing) {
 		all = []Problem{{
 			Kind: KindDirectorNotReady, Level: Degraded, Directors: []string{s.Members[0].Name},

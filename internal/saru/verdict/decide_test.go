@@ -78,8 +78,16 @@ func TestVerdictNamesEffectCauseAndRemedy(t *testing.T) {
 			Degraded, 1, "2 of 3 directors serve; probes are accepted through each; redundancy is reduced (d3 is unreachable): look at the machine",
 		},
 		"a director died, and its clients have not moved": {
-			func(s *Share) { lose(s, 2) }, NotServed, 2, "33 % of the clients get nothing (no director has taken them over); 2 of 3 directors serve",
+			func(s *Share) { lose(s, 2) }, Degraded, 2, "2 of 3 directors serve; probes are accepted through each; it is not known whether all clients are served",
 		},
+		"all are heard, and some clients have no director": {
+			func(s *Share) { s.Members[2].OpenBuckets = 0 }, NotServed, 1, "33 % of the clients get nothing (no director has taken them over); 2 of 3 directors serve",
+		},
+		"only a lossy standby probes the owner": {func(s *Share) {
+			handOver(s, 1)
+			handOver(s, 2)
+			s.Members[0].Probes = ProbeResult{IsUnanswered: true, CrossPoorLinks: true}
+		}, Degraded, 1, "1 of 3 directors serve; clients may get nothing"},
 		"a planned move": {func(s *Share) { s.Members[0].OpenBuckets, s.IsMoving = 80, true }, Degraded, 1, "3 of 3 directors serve"},
 		"only another director lists a mistyped address": {
 			func(s *Share) {
@@ -210,7 +218,9 @@ func TestAllDirectorsAgreeOnRandomFaults(t *testing.T) {
 				want = NotServed
 			}
 		}
-		if open, total := s.countBuckets(); open < total {
+		isAnyReady := slices.ContainsFunc(s.Members, func(m Member) bool { return m.State == stateReady })
+		isFailingOver := isAnyReady && len(s.listMissingNodes()) > 0
+		if open, total := s.countBuckets(); open < total && !isFailingOver {
 			want = NotServed
 		}
 		v := Decide(s)

@@ -14,8 +14,8 @@
 //
 //   - The level is Healthy only if there is no [Problem]. A director that is expected and not
 //     heard is a problem, and so is one whose report is unknown.
-//   - The level is NotServed only if clients fail. So the fault of a director that has no
-//     clients only degrades the cluster.
+//   - The level is NotServed only if clients are known to fail. So the fault of a director that has no
+//     clients only degrades the cluster, and so do clients that a missing director may serve.
 //   - Directors that hear each other come to the same level.
 //   - One failure is one problem, however many directors and shares report it.
 //   - A report is bounded, and its texts are printable, whatever its sender put into it.
@@ -28,6 +28,7 @@
 //	roster.go       which nodes are expected and missing
 //	decide.go       the verdict on one share, and on all
 //	clients.go      the problems that leave clients unserved, and the summary: "2 of 3 directors serve"
+//	unheard.go      whether a missing director may be serving
 //	directors.go    the problems of single directors, such as a missing one
 //	primary.go      a share that follows a database's primary, and finds none or several
 //	routes.go       which directors may get packets, in mode routed

@@ -52,7 +52,7 @@ func TestDirectorWithoutCarrierNamesItFirstAndOnce(t *testing.T) {
 	for _, p := range Decide(s).Problems {
 		causes = append(causes, p.LocatedCause())
 	}
-	if got := strings.Join(causes, "; "); got != "no director serves; d1: eth0 has no carrier; d2 is unreachable; d3 is unreachable" {
+	if got := strings.Join(causes, "; "); got != "no director that this node hears has taken them over; d1: eth0 has no carrier; d2 is unreachable; d3 is unreachable" {
 		t.Error(got)
 	}
 }

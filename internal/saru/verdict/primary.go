@@ -16,7 +16,7 @@ func (m *Member) isPrimary() bool {
 }
 
 // findPrimaryProblems returns the problem of a share that follows a primary, and has none or several.
-func (s *Share) findPrimaryProblems() []Problem {
+func (s *Share) findPrimaryProblems(mayOthersServe bool) []Problem {
 	var primaries []string
 	hasSecond := false
 	for _, m := range s.sortMembersByName() {
@@ -32,6 +32,8 @@ func (s *Share) findPrimaryProblems() []Problem {
 		p.Level = Degraded
 		p.Effect = "the databases may diverge"
 		p.Remedy = fmt.Sprintf("keep the one that was promoted last, and rebuild the other as a replica; if %s, which has the clients, is the old primary, first run 'saru move %d DIRECTOR'", serving[0].Name, s.ID)
+	case mayOthersServe:
+		return nil
 	case len(primaries) > 1:
 		p.Remedy = fmt.Sprintf("run 'saru move %d DIRECTOR' for the one with the newest data, and rebuild the other as a replica", s.ID)
 	case len(serving) > 0, s.LacksMajority:

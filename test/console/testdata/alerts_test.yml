@@ -79,6 +79,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="SaruClientsNotServed"}', value: 2}
 
+  - name: the last voter is an outage, and the minority of a split is none
+    interval: 1m
+    input_series:
+      - {series: 'saru_problem{cluster="last", instance="d2", kind="clients_unassigned"}', values: 1x10}
+      - {series: 'saru_share_buckets{cluster="last", instance="d2"}', values: 0x10}
+      - {series: 'saru_share_buckets_all{cluster="last", instance="d2"}', values: 256x10}
+      - {series: 'saru_share_buckets_all{cluster="split", instance="d2"}', values: 256x10}
+      - {series: 'saru_problem{cluster="split", instance="d2", kind="clients_unassigned"}', values: 1x10}
+      - {series: 'saru_share_buckets{cluster="split", instance="d2"}', values: 0x10}
+      - {series: 'saru_share_buckets{cluster="split", instance="d1"}', values: 256x10}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SaruClientsNotServed"}', value: 1}
+          - {labels: '{alertname="SaruUnhealthy"}', value: 2}
+
   - name: a failed server calls once, also where servers have no series of their own
     interval: 1m
     input_series:

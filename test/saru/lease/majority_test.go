@@ -51,6 +51,7 @@ func TestOnlyDirectorWithMajorityServes(t *testing.T) {
 	d2.SetLink(false)
 	l.AwaitBuckets("who reaches the witness has all", has(256, 0))
 	l.LogTraffic("split, with the witness", mark)
+	d2.AwaitExit("health", 1, "it is not known whether all clients are served")
 	mark = time.Now()
 	d2.SetLink(true)
 	l.AwaitBuckets("two share again", has(128, 128))
