@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"fmt"
+	"net"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -202,9 +204,49 @@ func TestOnlyDirectorThatAloneMissesServersLosesShare(t *testing.T) {
 	f.awaitHealth("the dead servers", 3*time.Second, 2, hasWording("clients of tcp 10.9.0.100:80 get no answer"))
 }
 
+// checkServersAtUpperThreshold fills the real servers of one service, and then lifts their limit.
+func (f *checkedSite) checkServersAtUpperThreshold(config string) {
+	service := fmt.Sprint("10.9.0.100:", echoPort)
+	edit := func(old, text string) {
+		content, err := os.ReadFile(config)
+		f.must(err)
+		f.must(os.WriteFile(config, []byte(strings.Replace(string(content), old, text, 1)), 0o600))
+	}
+	reload := func() {
+		for _, d := range f.lab.Directors {
+			f.runOn(d.Node, f.checkd, "reload")
+		}
+	}
+	edit(`, "`+service+`"`, "")
+	edit("[[service]]", "[[service]]\nlisten = '"+service+"'\nscheduler = 'rr'\ncheck = 'web'\nservers = '10.9.0.21-22 upper=20'\n[[service]]")
+	reload()
+	f.awaitHealth("the limit", waitTimeout, 0)
+	f.assertShareStays("the rush of clients", func() {
+		var err error
+		for i := 0; i < 100 && err == nil; i++ {
+			err = f.lab.Clients[0].Do(func() error {
+				c, err := net.DialTimeout("tcp4", service, silenceLimit)
+				if err == nil {
+					f.t.Cleanup(func() { c.Close() })
+				}
+				return err
+			})
+		}
+		if err == nil {
+			f.t.Fatal("IPVS refuses no connection")
+		}
+	})
+	f.awaitHealth("the full servers", waitTimeout, 2, hasWording("new connections to tcp "+service+" fail"), hasWording("upper threshold"))
+	edit("upper=20", "upper=200")
+	reload()
+	f.awaitHealth("the higher limit", waitTimeout, 0)
+}
+
 func TestHealthNamesMisconfiguredServersAndServices(t *testing.T) {
-	f, _ := startDefaultPair(t, "mistakes", "")
+	f, config := startDefaultPair(t, "mistakes", "")
 	d1 := f.lab.Directors[0]
+	f.checkServersAtUpperThreshold(config)
+
 	f.runOn(f.lab.RealServers[1], "ip", "address", "del", "10.9.0.100/32", "dev", "lo")
 	f.awaitHealth("the missing address", 10*time.Second, 1, hasWording("10.9.0.22 fails the path check: lacks the virtual address"), hasWording("checkd explain 10.9.0.22"))
 

@@ -31,10 +31,10 @@ func TestServiceWithoutServersIsFoundWithBoundedWork(t *testing.T) {
 		for port := range size {
 			kernel.services = append(kernel.services, ipvs.Service{Protocol: unix.IPPROTO_UDP, Addr: netip.AddrPortFrom(netip.MustParseAddr("10.9.0.100"), port+1)})
 		}
-		scanner := emptyServiceScanner{Lister: Lister{ipvs: kernel}}
+		scanner := serviceScanner{Lister: Lister{ipvs: kernel}}
 		scan := func() []string {
 			kernel.requests = 0
-			empty, err := scanner.scan(kernel.services)
+			empty, _, err := scanner.scan(kernel.services)
 			if err != nil || kernel.requests > maxRowsPerScan {
 				t.Fatalf("%d requests: %v", kernel.requests, err)
 			}
@@ -50,6 +50,33 @@ func TestServiceWithoutServersIsFoundWithBoundedWork(t *testing.T) {
 		}
 		if kernel.quiescedPort = 0; scan() != nil {
 			t.Errorf("of %d services, one stays empty although it has a server", size)
+		}
+	}
+}
+
+func TestServiceIsFullWhileIPVSRefusesAllItsServers(t *testing.T) {
+	var f finding
+	for i, step := range []struct {
+		first, second uint32
+		isFull        bool
+	}{
+		{99, 99, false},
+		{100, 99, false},
+		{90, 100, true},
+		{75, 100, true},
+		{74, 100, false},
+		{100, 100, true},
+		{80, 100, true},
+		// The first server has taken a connection, so it was below the lower threshold in between.
+		{81, 100, false},
+	} {
+		server := func(port uint16, conns uint32) ipvs.Dest {
+			return ipvs.Dest{Addr: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Weight: 1, Upper: 100, Active: 10, Inactive: conns - 10}
+		}
+		drained := ipvs.Dest{}
+		f, _ = f.next([]ipvs.Dest{server(1, step.first), server(2, step.second), drained})
+		if (f.fullScans > 0) != step.isFull {
+			t.Errorf("step %d: %+v", i, f)
 		}
 	}
 }
