@@ -23,7 +23,8 @@
 //   - Without --force a push replaces neither a push that its source has missed, nor an edit that a
 //     director has got since its last push.
 //   - Only what has become worse counts against a change, so a push can repair a cluster.
-//   - What the edit cannot affect does not count, and neither do strangers at a guarded port.
+//   - Only failures count: a fact about a director, the operator's own checks, or a named service that
+//     is known to fail. Other warnings do not, and neither does what the edit cannot affect.
 //   - An undo keeps the operator's edit, and every failure says which directors have which files.
 //   - A receiver ignores fields that it does not know, and refuses a step that it does not know.
 //

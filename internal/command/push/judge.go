@@ -3,7 +3,6 @@ package push
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"saru/internal/base/printable"
@@ -38,6 +37,7 @@ type observation struct {
 	Trackers    []api.TrackerStatus `json:"trackers,omitempty"`
 	Servers     serverCounts        `json:"servers"`
 	// FailsOnlyStrangers means that the failed handshakes, if any, are known not to be those of clients.
+	// Only saru 0.5.0 reports such handshakes as a problem.
 	FailsOnlyStrangers bool `json:"fails_only_strangers,omitempty"`
 }
 
@@ -91,9 +91,7 @@ func findHarm(before, now *observation, s scope) []harm {
 	}
 	for _, p := range now.Verdict.Problems {
 		switch {
-		case before.explains(&p), before.warnsOfSamePorts(&p):
-		case p.Kind == fault.SourceHandshakes.String() && now.FailsOnlyStrangers && before.HasClients:
-			// A firewall may keep them out on purpose. To a former standby, all clients are strangers.
+		case before.explains(&p), now.concernsOnlyStrangers(&p):
 		case p.Level == verdict.NotServed:
 			all = append(all, harm{p.Text(), outageTolerance})
 		case now.isWeakenedBy(&p):
@@ -194,23 +192,9 @@ func (o *observation) explains(p *verdict.Problem) bool {
 	})
 }
 
-// warnsOfSamePorts reports whether a later warning is only about ports that probes did not reach in o
-// either. A firewall that guards a port also does so at a new address.
-func (o *observation) warnsOfSamePorts(p *verdict.Problem) bool {
-	if p.Kind != fault.SourceProbedServices.String() || p.Level != verdict.Degraded || len(p.About) == 0 {
-		return false
-	}
-	portOf := func(service string) string { return service[strings.LastIndexByte(service, ':')+1:] }
-	wasUnreached := map[string]bool{}
-	for _, old := range o.Verdict.Problems {
-		if old.Kind != p.Kind || old.Level != p.Level {
-			continue
-		}
-		for _, service := range old.About {
-			wasUnreached[portOf(service)] = true
-		}
-	}
-	return !slices.ContainsFunc(p.About, func(service string) bool { return !wasUnreached[portOf(service)] })
+// concernsOnlyStrangers reports whether p is about hosts that a firewall may keep out on purpose.
+func (o *observation) concernsOnlyStrangers(p *verdict.Problem) bool {
+	return p.Kind == fault.SourceHandshakes.String() && o.FailsOnlyStrangers && o.has(p)
 }
 
 // countUnmatched counts the warnings of an address without a service, and of a service without a share.
@@ -233,13 +217,16 @@ func (o *observation) has(p *verdict.Problem) bool {
 	return len(p.Directors) == 0 || slices.Contains(p.Directors, o.Node)
 }
 
-// weakeningKinds lists the warnings that a wrong setting can cause, and that cost clients now or at the
-// next failover. Other warnings come with load, or belong to a change that takes several steps.
+// weakeningKinds lists the failures that a wrong setting can cause without a known outage. Other
+// warnings come with load or a firewall, or belong to a change that takes several steps.
 var weakeningKinds = []string{
-	verdict.KindClientsUnanswered, verdict.KindDirectorCutOff,
-	fault.SourceServices.String(), fault.SourceProbedServices.String(), fault.SourceAddressConflict.String(),
-	fault.SourcePing.String(), fault.SourceResourceScripts.String(), fault.SourceSyncd.String(), fault.SourceCheckdState.String(),
-	fault.SourceKernelState.String(), fault.SourceRoutedServices.String(), fault.SourceHandshakes.String(),
+	// These are facts about a director.
+	fault.SourceAddressConflict.String(), fault.SourceKernelState.String(), fault.SourceRoutedServices.String(),
+	fault.SourceSyncd.String(), fault.SourceCheckdState.String(),
+	// These are the operator's own checks and programs.
+	fault.SourceServices.String(), fault.SourcePing.String(), fault.SourceResourceScripts.String(),
+	// The clients of a named service fail, although its probes are accepted.
+	fault.SourceHandshakes.String(),
 }
 
 func (o *observation) isWeakenedBy(p *verdict.Problem) bool {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
-	"saru/internal/saru/fault"
 	"saru/internal/saru/verdict"
 )
 
@@ -55,8 +54,14 @@ func TestOnlyWhatBecomesWorseCounts(t *testing.T) {
 		"fallback":              {well, problem(2, verdict.Degraded, "services", "a"), worse},
 		"handshakes fail":       {well, handshakesFail, worse},
 		"they fail at lone one": {well, problem(1, verdict.NotServed, "handshakes", "a"), worse},
-		"strangers fail":        {observation{HasClients: true}, strangersFail, noWorse},
-		"strangers of standby":  {well, strangersFail, worse},
+		"strangers fail":        {well, strangersFail, noWorse},
+		"probes are blocked":    {well, problem(2, verdict.Degraded, verdict.KindProbesBlocked), noWorse},
+		"port never answered":   {well, problem(2, verdict.Degraded, "services_unanswered", "a"), noWorse},
+		"port has no listener":  {well, problem(2, verdict.NotServed, "server_not_listening", "a"), worse},
+		"port stops answering":  {well, problem(2, verdict.NotServed, "services_unanswered", "a"), worse},
+		"nothing is answered":   {well, problem(2, verdict.NotServed, verdict.KindClientsUnanswered), worse},
+		"probes are in doubt":   {well, problem(2, verdict.Degraded, verdict.KindClientsUnanswered), noWorse},
+		"link is congested":     {well, problem(2, verdict.Degraded, verdict.KindDirectorCutOff), noWorse},
 		"flood goes on":         {handshakesFail, handshakesFail, noWorse},
 		"route is not added":    {well, problem(2, verdict.Degraded, "kernel_state"), worse},
 		"NAT in mode routed":    {well, problem(2, verdict.Degraded, "routed_services"), worse},
@@ -130,25 +135,5 @@ func TestRisingTrackerOfNewOwnerIsNoHarm(t *testing.T) {
 	owner := []api.TrackerStatus{{Name: "database", State: api.TrackerFailing, LastResult: api.TrackerPassing}}
 	if found := findTrackerHarm(standby, owner); len(found) > 0 {
 		t.Errorf("the harm is %v", found)
-	}
-}
-
-func TestPortThatProbesNeverReachedMayBeSilentAtNewAddress(t *testing.T) {
-	observe := func(level verdict.Level, services ...string) *observation {
-		p := verdict.Problem{Kind: fault.SourceProbedServices.String(), Level: level, About: services}
-		return &observation{Verdict: verdict.Verdict{Problems: []verdict.Problem{p}}}
-	}
-	before := observe(verdict.Degraded, "10.9.0.100:8404")
-	for name, c := range map[string]struct {
-		now     *observation
-		isWorse bool
-	}{
-		"the same port": {observe(verdict.Degraded, "10.9.0.100:8404", "[fd09::1]:8404"), false},
-		"another port":  {observe(verdict.Degraded, "10.9.0.101:80", "10.9.0.101:8404"), true},
-		"an outage":     {observe(verdict.NotServed, "10.9.0.101:8404"), true},
-	} {
-		if got := findHarm(before, c.now, wholeVerdict); (len(got) > 0) != c.isWorse {
-			t.Errorf("%s: the harm is %v", name, got)
-		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
 )
 
 // A reach is what an edit can affect. Other trouble during the push is a coincidence, which an undo
@@ -16,6 +17,9 @@ type reach struct {
 	// mayFailClients is false if the edit changes only what is reported.
 	mayFailClients bool
 	mayFailChecks  bool
+	// mayFailProbes is false if the edit only names other services to be tested. Probes that then
+	// fail have never been answered, so a firewall may keep them out.
+	mayFailProbes bool
 	// mayFailTracked means that the edit may break what an unchanged tracker looks at.
 	mayFailTracked bool
 	// changedTrackers names the trackers that are new, edited or removed.
@@ -49,6 +53,9 @@ func (r *reach) addDifference(d *difference) {
 		return
 	}
 	r.mayFailClients = true
+	if !d.concerns("share.services", "share.probe_ports") {
+		r.mayFailProbes = true
+	}
 	if d.mayFailChecks() {
 		r.mayFailChecks = true
 	}
@@ -74,6 +81,7 @@ func (r *reach) addChangedTrackers(before, after []settings.TrackSection) {
 		r.changedTrackers = append(r.changedTrackers, t.TrackerName())
 		if t.Effect != settings.TrackWarn || t.Weight != nil {
 			r.mayFailClients = true
+			r.mayFailProbes = true
 		}
 	}
 }
@@ -82,6 +90,10 @@ func (r *reach) addChangedTrackers(before, after []settings.TrackSection) {
 func (r *reach) findHarm(before, now *observation, s scope) []harm {
 	if !r.mayFailClients {
 		s = ownChecks
+	}
+	if !r.mayFailProbes {
+		before = before.omitFailedProbes()
+		now = now.omitFailedProbes()
 	}
 	affected := *now
 	if !r.mayFailChecks {
@@ -104,4 +116,13 @@ func (r *reach) findHarm(before, now *observation, s scope) []harm {
 		}
 	}
 	return findHarm(before, &affected, s)
+}
+
+// omitFailedProbes returns a copy without the problems that say no more than that probes fail.
+func (o *observation) omitFailedProbes() *observation {
+	rest := *o
+	rest.Verdict.Problems = slices.DeleteFunc(slices.Clone(o.Verdict.Problems), func(p verdict.Problem) bool {
+		return p.Kind == verdict.KindClientsUnanswered
+	})
+	return &rest
 }

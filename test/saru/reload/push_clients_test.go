@@ -59,3 +59,25 @@ func TestUnchangedTrackerDoesNotUndoPush(t *testing.T) {
 	l.Edit(d1, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
 	l.Expect(d1, "saru push --ssh trip", 0, "now degraded")
 }
+
+// A firewall may keep the probes from a port, so only a missing listener shows a mistake.
+func TestPushUndoesMistypedServiceAndKeepsGuardedOne(t *testing.T) {
+	need.Long(t)
+	need.Programs(t, "nft")
+	l, d1, d2, _ := sarulab.NewPushLab(t)
+	t.Cleanup(l.StartNameServers("tcp4", ":80").Close)
+	for _, n := range []*sarulab.Node{d1, d2} {
+		l.Edit(n, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
+		l.Expect(n, "nft 'table inet own { chain in { type filter hook input priority 0; tcp dport 80 drop; }; }'", 0)
+	}
+	for _, n := range l.Nodes {
+		l.Expect(n, "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind", 0)
+	}
+	t.Cleanup(l.StartNameServers("tcp4", "10.9.0.100:81").Close)
+	startPair(l, d1, d2)
+	l.Edit(d1, "[share]", "[share]\nservices = ['10.9.0.100:80']")
+	l.Expect(d1, sarulab.PushLine, 0)
+	for _, mistyped := range []string{"10.9.0.100:88", "10.9.0.101:81"} {
+		expectUndo(l, d1, func() { l.Edit(d1, ":80'", ":80', '"+mistyped+"'") }, "FAILED: .*no server listens at "+mistyped)
+	}
+}
