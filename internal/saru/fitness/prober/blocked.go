@@ -17,8 +17,6 @@ type clientEvidence struct {
 	check             handshake.ProbeCheck
 	// blockedServices has the services at which probes fail, and which answer clients here.
 	blockedServices proberules.ServiceSet
-	// failingServices has those at which clients fail here too.
-	failingServices proberules.ServiceSet
 	checkByService  map[netip.AddrPort]handshake.ProbeCheck
 	// mayBeIdle means that probes get no reply from a server on this director, and no client is active.
 	mayBeIdle bool
@@ -70,18 +68,13 @@ func (p *probePath) compareServicesWithClients(now time.Time, findings *handshak
 	services, reported, _ := p.scheduler.ServiceResults()
 	checks := map[netip.AddrPort]handshake.ProbeCheck{}
 	e.blockedServices = 0
-	e.failingServices = 0
 	for i, s := range services {
 		check := e.checkByService[s.Addr]
 		if reported.Answered.Has(i) || reported.Failing.Has(i) {
 			check.NoteProbes(now, reported.Failing.Has(i))
 		}
 		checks[s.Addr] = check
-		switch clients := findings.FactsByService[s.Addr]; {
-		case !reported.Failing.Has(i):
-		case clients.DoKnownClientsFail:
-			e.failingServices |= 1 << i
-		case check.IsOutrankedBy(clients, now):
+		if reported.Failing.Has(i) && check.IsOutrankedBy(findings.FactsByService[s.Addr], now) {
 			e.blockedServices |= 1 << i
 		}
 	}
@@ -146,13 +139,12 @@ func (m *Monitor) dropOutrankedViews(index int, reportSets map[string]reportSet)
 	return outranked
 }
 
-// findBlockedServices returns the blockedServices of all directors that probe the list with that id,
-// less those whose clients fail here.
+// findBlockedServices returns the blockedServices of all directors that probe the list with that id.
 func (p *probePath) findBlockedServices(listID uint16) (all proberules.ServiceSet) {
 	for _, r := range p.reportByDirector {
 		if r.Services.ListID == listID {
 			all |= r.BlockedServices
 		}
 	}
-	return all &^ p.clients.failingServices
+	return all
 }

@@ -24,9 +24,9 @@
 //	                                     send.go      Send
 //	exchange results by gossip           reports.go   exchangeReports
 //	or in frames, where gossip fails     frames.go    exchange
-//	assess every director                monitor.go   assessAllDirectors
+//	assess every director                assess.go    assessAllDirectors
 //	show the result, with known causes   status.go    updateStatuses
-//	report this director's fault         monitor.go   setAllowance
+//	report this director's fault         active.go    updateAllowance
 //
 // blocked.go lets answered clients outrank failed probes, and idle.go lets idle ones lower the alarm.
 // notes.go tells the other directors of both.

@@ -62,7 +62,12 @@ func (m *Monitor) observeServer(reportSets map[string]reportSet) {
 		hasBacklog = hasBacklog || found.HasBacklog
 	}
 	s := &m.server
+	hadAbsent, absentSince := s.HasAbsent, s.AbsentSince
 	s.ServerState = s.observer.Update(m.now(), r)
+	if s.HasAbsent != hadAbsent || s.AbsentSince != absentSince {
+		// If the others have just lost their servers too, they must not take this director for a better one.
+		m.publishReports()
+	}
 	s.isBusy = hasBacklog && s.hasBacklog
 	s.hasBacklog = hasBacklog
 	s.awaitsNotices = mayNeedListener && lacksNotices && !r.HasClients && m.now() < noticesArriveWithin

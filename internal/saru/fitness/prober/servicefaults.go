@@ -12,32 +12,24 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// serviceFaultDelay is for how long the services of a fault must be the same before the fault is set or
-// reworded. It lets the reports of all directors arrive.
+// serviceFaultDelay is for how long a fault of services must last before it is set or reworded. It lets
+// the reports of all directors arrive.
 const serviceFaultDelay = 2 * time.Second
 
-// A delayedFault holds a fault back until it has been the same for serviceFaultDelay.
+// A delayedFault holds a fault back for serviceFaultDelay.
 type delayedFault struct {
-	reported, pending      fault.Fault
-	activeSince, pendingAt time.Duration
+	reported, pending fault.Fault
+	pendingAt         time.Duration
 }
 
-// update returns whether f is to be reported now. The end of a fault always is. A fault that keeps
-// changing is reported once, and reworded when it has settled.
+// update returns whether f is to be reported now. The end of a fault always is.
 func (d *delayedFault) update(now time.Duration, f fault.Fault) (isDue bool) {
-	if !d.pending.IsActive() {
-		d.activeSince = now
-	}
-	if f != d.pending {
-		d.pending = f
+	if d.pending == d.reported {
 		d.pendingAt = now
 	}
-	since := d.pendingAt
-	if !d.reported.IsActive() {
-		since = d.activeSince
-	}
-	isTooNew := f.IsActive() && now-since < serviceFaultDelay
-	if f.Message == d.reported.Message || isTooNew {
+	d.pending = f
+	isTooNew := f.IsActive() && now-d.pendingAt < serviceFaultDelay
+	if f == d.reported || isTooNew {
 		return false
 	}
 	d.reported = f

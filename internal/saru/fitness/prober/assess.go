@@ -1,0 +1,81 @@
+package prober
+
+import (
+	"maps"
+	"slices"
+
+	"saru/internal/saru/fitness/proberules"
+	"saru/internal/saru/settings"
+)
+
+// assessAllDirectors returns the worst assessment of each director, and this director's own on each
+// path.
+func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessments map[string]pathAssessment, own []proberules.Assessment) {
+	names := slices.Sorted(maps.Keys(reportSets))
+	reduced := map[string]bool{}
+	assessments = map[string]pathAssessment{}
+	own = make([]proberules.Assessment, len(m.paths))
+	failsOnlyThroughRouter := false
+	for i, p := range m.paths {
+		reports := map[string]proberules.Report{}
+		for name, set := range reportSets {
+			if r, ok := proberules.ParseReport(set.reportForPath(i), names); ok {
+				reports[name] = r
+				reduced[name] = r.HasReducedShare
+			}
+		}
+		p.dropReportsOnOtherRouters(reports)
+		m.directPathOf(i).softenForeignViews(reports)
+		wasUsable := p.isUsable
+		p.updateCluster(m.now(), m.bucketHistoryByDirector, reports)
+		p.cluster.LosesOwnPackets = m.cfg.LosesOwnPackets != nil && m.cfg.LosesOwnPackets()
+		if !p.isUsable {
+			continue
+		}
+		if !wasUsable {
+			m.log.Info("the router passes probes on; also probing through it", "way", p)
+		}
+		if m.hasNoNamedPort(i) {
+			continue
+		}
+		raw := proberules.Assess(m.ownName, reports)
+		if p.isViaRouter && raw.IsAtFault && own[i-1].View == proberules.ViewServing {
+			failsOnlyThroughRouter = true
+		}
+		m.compareProbesWithClients(i, raw.View)
+		outranked := m.dropOutrankedViews(i, reportSets)
+		for _, name := range names {
+			shown := pathAssessment{Assessment: excuseOverload(name, proberules.Assess(name, p.reportByDirector), reportSets), path: p}
+			if a, is := outranked[name]; is {
+				shown.Assessment = proberules.Assessment{View: proberules.ViewUnclear, Reporters: a.Reporters}
+				shown.isBlocked = a.View > proberules.ViewUnclear
+			}
+			worst := worseOf(assessments[name], shown)
+			worst.hasReducedShare = reduced[name]
+			assessments[name] = worst
+		}
+		own[i] = excuseOverload(m.ownName, proberules.AssessByService(m.ownName, p.reportByDirector), reportSets)
+	}
+	m.failsOnlyThroughRouter.Store(failsOnlyThroughRouter)
+	return assessments, own
+}
+
+// excuseOverload ends the blame of an overloaded director, unless the one that answers has no overload.
+func excuseOverload(name string, a proberules.Assessment, reportSets map[string]reportSet) proberules.Assessment {
+	if a.IsAtFault && reportSets[name].notes.isOverloaded && reportSets[a.WorkingPeer].notes.isOverloaded {
+		a.IsAtFault = false
+	}
+	return a
+}
+
+// hasNoNamedPort reports whether the path with that index has only ports of share.probe_ports, which have
+// been answered in the other address family alone.
+func (m *Monitor) hasNoNamedPort(index int) bool {
+	own := m.directPathOf(index)
+	hasService := func(v settings.Service) bool { return v.Addr.IsValid() && v.Addr.Is4() == own.is4 }
+	isPort := func(v settings.Service) bool { return !v.Addr.IsValid() }
+	if slices.ContainsFunc(m.named, hasService) || !slices.ContainsFunc(m.named, isPort) {
+		return false
+	}
+	return !own.wasEverAnswered() && slices.ContainsFunc(m.paths, (*probePath).wasEverAnswered)
+}
