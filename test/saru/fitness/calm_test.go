@@ -118,6 +118,7 @@ func TestLimitThatOnlyProbesExceedIsNoOutage(t *testing.T) {
 	s.KeepCalling(s.Neighbour, "", sarulab.VIP4, sarulab.EchoPort)
 	s.AddRuleToAll("tcp dport 7 tcp flags syn ip saddr != 10.9.0.254 numgen inc mod 2 0 drop")
 	s.Watch(sarulab.ProbeVerdictTime, verdict.Degraded, s.Nodes...)
+	s.Nodes[0].AwaitExit("health", 1, "a part of the probes is not accepted")
 }
 
 func TestFailuresAtUnnamedPortRaiseNoAlarm(t *testing.T) {

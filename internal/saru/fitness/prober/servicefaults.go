@@ -12,23 +12,27 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// serviceFaultDelay is for how long a fault of services must last before it is set or reworded. It lets
-// the reports of all directors arrive.
-const serviceFaultDelay = 2 * time.Second
+const (
+	// serviceFaultDelay is for how long a fault of services must last before it is set or reworded. It
+	// lets the reports of all directors arrive.
+	serviceFaultDelay = 2 * time.Second
+	// scatterFaultDelay replaces it for scattered failures, so that a short burst raises no alarm.
+	scatterFaultDelay = 12 * time.Second
+)
 
-// A delayedFault holds a fault back for serviceFaultDelay.
+// A delayedFault holds a fault back for some time.
 type delayedFault struct {
 	reported, pending fault.Fault
 	pendingAt         time.Duration
 }
 
 // update returns whether f is to be reported now. The end of a fault always is.
-func (d *delayedFault) update(now time.Duration, f fault.Fault) (isDue bool) {
+func (d *delayedFault) update(now time.Duration, f fault.Fault, delay time.Duration) (isDue bool) {
 	if d.pending == d.reported {
 		d.pendingAt = now
 	}
 	d.pending = f
-	isTooNew := f.IsActive() && now-d.pendingAt < serviceFaultDelay
+	isTooNew := f.IsActive() && now-d.pendingAt < delay
 	if f == d.reported || isTooNew {
 		return false
 	}
@@ -85,10 +89,13 @@ func (m *Monitor) isAnsweredAnywhere(v settings.Service) bool {
 // have found, because in mode single the one that has the clients sends no probes.
 func (m *Monitor) reportServiceFaults(ctx context.Context) {
 	var idle, down, blocked []netip.AddrPort
+	isScattered := false
 	for _, p := range m.listDirectPaths() {
 		if !p.canProbe() {
 			continue
 		}
+		_, reported, _ := p.scheduler.ServiceResults()
+		isScattered = isScattered || reported.HasScatteredFailures
 		for _, s := range m.listUnansweredServices(p) {
 			switch {
 			case s.isBlocked:
@@ -117,6 +124,13 @@ func (m *Monitor) reportServiceFaults(ctx context.Context) {
 		Subject: "blocked", Impact: fault.ImpactOfBlockedProbes,
 		Message: "probes of " + listServices(blocked) + " are blocked, while clients are answered", Remedy: fault.RemedyForBlockedProbes,
 	})
+	scattered := fault.Fault{Source: fault.SourceProbedServices, Subject: "partial"}
+	if isScattered {
+		scattered.Impact = "some clients may fail"
+		scattered.Message = "a part of the probes is not accepted"
+		scattered.Remedy = "look for a link that loses packets, a full server, or a dead real server"
+	}
+	m.reportDelayed(ctx, scattered, scatterFaultDelay)
 }
 
 // reportServices reports f about some services, or its end if there are none.
@@ -126,8 +140,12 @@ func (m *Monitor) reportServices(ctx context.Context, addrs []netip.AddrPort, f 
 	}
 	f.Source = fault.SourceProbedServices
 	f.About = fault.NewNames(fault.SelectListed(printable.Strings(addrs), len(addrs))...)
+	m.reportDelayed(ctx, f, serviceFaultDelay)
+}
+
+func (m *Monitor) reportDelayed(ctx context.Context, f fault.Fault, delay time.Duration) {
 	delayed := m.serviceFaultBySubject[f.Subject]
-	if delayed.update(m.now(), f) {
+	if delayed.update(m.now(), f, delay) {
 		m.cfg.Engine.SetFault(ctx, f)
 	}
 	m.serviceFaultBySubject[f.Subject] = delayed

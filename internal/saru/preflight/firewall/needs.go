@@ -320,20 +320,18 @@ func (l *lister) addShare(s *settings.Share) {
 	if !s.HasAddresses() {
 		return
 	}
-	named := portMap{}
-	for _, v := range s.Services {
-		protocol := tcp
+	// A server often listens at all addresses, also at one that is added later without a service's name.
+	var ports []Ports
+	for _, v := range s.NamedServices() {
+		port := onePort(tcp, v.Port)
 		if v.IsUDP {
-			protocol = udp
+			port = onePort(udp, v.Port)
 		}
-		named[v.Addr] = append(named[v.Addr], onePort(protocol, v.Port))
+		if !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
 	}
-	l.addGrouped(Opening{Purpose: "clients", Hook: Input}, named)
-	if len(s.ProbePorts) > 0 {
-		var ports []Ports
-		for _, port := range s.ProbePorts {
-			ports = append(ports, onePort(tcp, port))
-		}
+	if len(ports) > 0 {
 		l.add(Opening{Purpose: "clients", Hook: Input, Ports: ports, To: s.VIPs})
 	}
 	// IPVS passes errors on to the real servers, whose path MTU discovery needs them.

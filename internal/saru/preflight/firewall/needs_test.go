@@ -63,7 +63,7 @@ func TestOpeningsFollowTheConfiguration(t *testing.T) {
 				v, _ := settings.ParseService(text)
 				s.Services = append(s.Services, v)
 			}
-		}, []string{"clients: TCP 80 to 10.9.0.100\n", "clients: UDP 53 to 198.51.100.10\n", "!TCP 53", "TCP 9 from"}},
+		}, []string{"clients: TCP 80, UDP 53 to 10.9.0.100, 198.51.100.0/24\n", "!TCP 53", "TCP 9 from"}},
 		"no probes": {func(_ *Director, s *settings.Share) { s.ProbeMode = settings.ProbeOff }, []string{"!TCP 9"}},
 		"routed": {func(d *Director, s *settings.Share) {
 			s.Mode = settings.ModeRouted
