@@ -88,7 +88,9 @@ func (s *site) describeMisplaced(latest sample) string {
 func (s *site) describeMisplacedAddresses(latest sample) string {
 	for i, d := range s.directors {
 		isOwner := latest.buckets[i].count() == numBuckets
-		isVIPLocal, hasGroup := isOwner || !s.config.HasGroup && !s.config.IsConverted, isOwner && s.config.HasGroup
+		// 'saru init' keeps the address off the standbys of a proxy.
+		isOwnersOnly := s.config.HasGroup || s.config.IsConverted || isSingle(s.config) && withoutIPVS(s.config)
+		isVIPLocal, hasGroup := isOwner || !isOwnersOnly, isOwner && s.config.HasGroup
 		want := map[netip.Addr]bool{s.lab.Topology.VIP: isVIPLocal, secondVIP: isVIPLocal && s.hasSecondVIP, groupVIP: hasGroup}
 		err := d.Do(func() error {
 			addrs, err := netlink.AddrList(nil, unix.AF_INET)

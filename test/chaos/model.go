@@ -53,9 +53,9 @@ type expectation struct {
 	isQuiet bool
 	// sparesOwner is set in mode single while the episode has given the share no reason to move.
 	sparesOwner bool
-	// mayNeedMove is set after a repair on the switch, which a former owner in mode single cannot
-	// see. The operator then tries that director with 'saru move'.
-	mayNeedMove bool
+	// mayNeedMove marks the directors that may have failed their probes as the owner in mode single. They
+	// cannot see the repair, so the operator tries them with 'saru move'.
+	mayNeedMove [numDirectors]bool
 	// isDeaf marks the directors that hear nothing, and so must not become MASTER.
 	isDeaf [numDirectors]bool
 	// awaitsGossip adds a lease to healthLimit, since gossip pings about once in a long lease.
@@ -381,10 +381,6 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	}
 	e.awaitsGossip = s.Kind == blockGossip
 	e.healsSplit = s.IsRepair && (s.cutsOff() || s.isOneWay()) && !e.sparesOwner
-	if isSingle(ep.config) && s.IsRepair && !e.sparesOwner && (s.isOneWay() || s.dropsSomePackets()) && ep.failsProbes(s) {
-		e.mayNeedMove = true
-		e.mayLose.all = e.mayLose.all || withoutIPVS(ep.config)
-	}
 	recovery := recoveryLimit
 	for _, event := range ep.events {
 		e.mayOverlapResources = e.mayOverlapResources || ep.leavesResourcesRunning(event)
@@ -392,6 +388,10 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 			recovery = trialRecoveryLimit
 			for _, role := range event.roles() {
 				e.mayBeOnTrial[role] = !isSingle(ep.config)
+				isRepairSeen := event.Kind == deadLocalServer || event.Kind == allServersDead
+				if isSingle(ep.config) && len(ep.faults) == 0 && !isRepairSeen {
+					e.mayNeedMove[role] = true
+				}
 			}
 		}
 	}

@@ -291,9 +291,16 @@ func (r *run) watchStep(ctx context.Context, step Step, e expectation, o observa
 		if err := r.awaitSample(ctx); err != nil {
 			return nil, err
 		}
-		if e.mayNeedMove && r.clock() > nextMove {
+		for role, mayNeedMove := range e.mayNeedMove {
+			if !mayNeedMove || r.clock() < nextMove || !r.site.directors[r.directorOf[role]].isUnproven(ctx) {
+				continue
+			}
 			// saru refuses the move while the director is still degraded.
-			e.mayNeedMove = r.site.perform(ctx, Step{Kind: move, Target: step.Target}, r.directorOf, r.untouched) != nil
+			if r.site.perform(ctx, Step{Kind: move, Target: role}, r.directorOf, r.untouched) == nil {
+				e.mayNeedMove[role] = false
+				e.sparesOwner = false
+				e.mayLose.all = e.mayLose.all || withoutIPVS(r.site.config)
+			}
 			nextMove = r.clock() + holdTime
 		}
 		pending, v, err := judge()

@@ -15,6 +15,8 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/verdict"
 	"saru/test/cluster"
 	"saru/test/lab"
 )
@@ -111,6 +113,18 @@ func (d *director) onlyLingers(ctx context.Context) bool {
 		return false
 	}
 	return !slices.ContainsFunc(table.Buckets, func(b api.BucketStatus) bool { return b.AdmitsNewFlows })
+}
+
+// isUnproven reports whether the director says that its probes failed.
+func (d *director) isUnproven(ctx context.Context) bool {
+	var st api.Status
+	saru := d.Process("saru")
+	if saru == nil || querySaru(ctx, saru, "/status", &st) != nil {
+		return false
+	}
+	return slices.ContainsFunc(st.ClusterVerdict().Problems, func(p verdict.Problem) bool {
+		return p.Kind == fault.SourceProbes.String() && slices.Contains(p.Directors, st.Node)
+	})
 }
 
 func (w *watcher) add(s sample) {

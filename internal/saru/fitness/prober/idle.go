@@ -11,15 +11,18 @@ import (
 // connListInterval is long because the kernel walks all its connections for a list.
 const connListInterval = 5 * time.Second
 
-// hasIdleClients reports whether the probes through this director get no reply, while its clients are
-// connected and none is seen to fail. That lowers the alarm, and prevents no move.
+// hasIdleClients reports whether the probes through this director get no reply, while no client is seen
+// to fail, and either clients are connected or the probes never worked. That lowers the alarm, and prevents no move.
 func (m *Monitor) hasIdleClients() bool {
 	hasOtherCause := m.causeLetters != "" && m.causeLetters != causeFirewall
 	if hasOtherCause || m.server.HasAbsent {
 		return false
 	}
 	doClientsFail := slices.ContainsFunc(m.paths, func(p *probePath) bool { return !p.isViaRouter && p.clients.doFail })
-	return !doClientsFail && slices.ContainsFunc(m.paths, func(p *probePath) bool { return p.clients.mayBeIdle && p.hasOpenConns() })
+	mayBeAllowList := !slices.ContainsFunc(m.paths, (*probePath).wasEverAnswered)
+	return !doClientsFail && slices.ContainsFunc(m.paths, func(p *probePath) bool {
+		return p.clients.mayBeIdle && (mayBeAllowList || p.hasOpenConns())
+	})
 }
 
 // hasOpenConns reports whether another host has a connection that ends at a probed service here.

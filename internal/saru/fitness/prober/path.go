@@ -124,15 +124,18 @@ func (p *probePath) describeServices(set proberules.ServiceSet) string {
 	return listServices(addrs)
 }
 
-// softenForeignViews keeps a director from being blamed for services that it does not know of yet, as
-// after a reload elsewhere, and by release 0.2.0, which notices too late that dead servers are back.
+// softenForeignViews keeps directors from being compared by different services, as during a reload, and
+// from being blamed by release 0.2.0, which notices too late that dead servers are back.
 func (p *probePath) softenForeignViews(reports map[string]proberules.Report) {
 	_, own, _ := p.scheduler.ServiceResults()
 	for _, r := range reports {
-		hasOtherList := p.directorsAreServers() && len(p.targets) > 0 && r.Services.ListID != own.ListID
+		isOld := r.Services.ListID == 0
+		hasOtherList := !isOld && p.directorsAreServers() && len(p.targets) > 0 && r.Services.ListID != own.ListID
 		for name, v := range r.ViewByDirector {
-			isForeign := hasOtherList || r.Services.ListID == 0 && v == proberules.ViewNoRealServer
-			if isForeign && v.IsFinal() && v != proberules.ViewSilent {
+			switch {
+			case hasOtherList && v == proberules.ViewServing:
+				r.ViewByDirector[name] = proberules.ViewDoubtful
+			case hasOtherList && v.IsFinal(), isOld && v == proberules.ViewNoRealServer:
 				r.ViewByDirector[name] = proberules.ViewUnclear
 			}
 		}

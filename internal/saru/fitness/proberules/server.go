@@ -39,7 +39,7 @@ type ServerState struct {
 	// MayPeerBeBetter means that a director does not know yet whether it can serve one of those.
 	MayPeerBeBetter bool
 	// AbsentSince is when the last listener went that is still gone. HasAbsent means that there is one,
-	// and HasTrackedAbsent that a tracker watches one.
+	// or that one is being started, and HasTrackedAbsent that a tracker watches one.
 	AbsentSince                 time.Duration
 	HasAbsent, HasTrackedAbsent bool
 }
@@ -84,13 +84,17 @@ func (o *ServerObserver) Update(now time.Duration, r ServerReading) (s ServerSta
 	for _, l := range r.Listeners {
 		records[l.Service] = o.updateRecord(now, l, &r)
 		s.HasTrackedAbsent = s.HasTrackedAbsent || l.IsTracked && !l.IsListening
+		isAwaited := l.MayStartAtTakeover && !l.IsListening && r.HasClients && now-o.roleChangedAt < ServerStartTime
+		s.HasAbsent = s.HasAbsent || isAwaited
 	}
 	o.recordByService = records
 
 	for _, l := range r.Listeners {
 		record := records[l.Service]
 		isOnBetterPeer, mayBeOnPeer := o.compareWithPeers(l.Service, r.Peers)
-		if !record.isMissing || !isOnBetterPeer {
+		// A server that all have lost may return a moment later here.
+		isMissingOnPeer := slices.ContainsFunc(r.Peers, func(n Notice) bool { return n.listenerOf(l.Service) == listenerMissing })
+		if isMissingOnPeer && !isOnBetterPeer {
 			record.worseSince = now
 		}
 		if !record.isMissing || isBesideOlderRelease && !isOnBetterPeer {
