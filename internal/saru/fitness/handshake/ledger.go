@@ -93,7 +93,10 @@ func (l *Ledger) AddRound(now time.Time, round Round) *Findings {
 		f.Summary.FailsClients = f.Summary.FailsClients || r.DoKnownClientsFail
 		f.IsAnySuspect = f.IsAnySuspect || r.isSuspect()
 	}
-	maps.DeleteFunc(l.recordByService, func(_ netip.AddrPort, r *serviceRecord) bool { return r.isEmpty() })
+	maps.DeleteFunc(l.recordByService, func(service netip.AddrPort, r *serviceRecord) bool {
+		isGone := len(r.servedAtByClient) == 0 && service.Port() != 0 && round.FindOffer(service) != Named
+		return isGone || r.isEmpty()
+	})
 	return f
 }
 

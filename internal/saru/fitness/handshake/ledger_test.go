@@ -233,3 +233,14 @@ func FuzzParseSlot(f *testing.F) {
 		}
 	})
 }
+
+func TestRemovedServiceIsForgotten(t *testing.T) {
+	s := newScene(Named)
+	s.play(calls(1, 1, Completed))
+	s.offer = NotOffered
+	s.now = s.now.Add(2 * clientMemory)
+	s.play()
+	if f := s.play(); len(f.FactsByService) > 0 {
+		t.Errorf("found %+v", f.FactsByService)
+	}
+}

@@ -99,7 +99,7 @@ func (r *serviceRecord) endRound() {
 	areSeveral := failing >= severalClients || 4*failing >= known
 	r.DoKnownClientsFail = hasLasted && areSeveral && sum.ofKnownClients >= minFailures
 	needed := minFailuresOfStrangers
-	if known == 0 {
+	if known == 0 && r.ServedAt.IsZero() {
 		needed = minFailures
 	}
 	r.DoClientsFail = r.DoKnownClientsFail || hasLasted && sum.all >= needed

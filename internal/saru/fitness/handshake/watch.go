@@ -112,7 +112,7 @@ func (w *Watcher) gatherRound(ctx context.Context, s *settings.Share, samples []
 	}
 	snap, err := w.Engine.Snapshot(ctx)
 	if err != nil {
-		return Round{} // The share is stopping.
+		return Round{FindOffer: round.FindOffer} // The share is stopping.
 	}
 	if s != w.dividedSettings {
 		// The plan was validated when the share adopted it.

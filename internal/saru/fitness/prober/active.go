@@ -22,7 +22,7 @@ func (m *Monitor) updateAllowance(ctx context.Context, own []proberules.Assessme
 		m.blamelessAt = time.Now()
 	}
 	a := own[m.faultyPathIndex]
-	if a.IsAtFault && m.awaitsTrackers(a.View, m.blamelessAt.Add(-proberules.ServerRestartTime)) {
+	if m.server.leavesClients || a.IsAtFault && m.awaitsTrackers(a.View, m.blamelessAt.Add(-proberules.ServerRestartTime)) {
 		m.excusedAt = m.now()
 	}
 	if m.allowance == proberules.FullShare && m.isStillExcused() {

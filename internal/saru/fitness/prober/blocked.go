@@ -34,7 +34,7 @@ func (m *Monitor) compareProbesWithClients(index int, own proberules.View) {
 	clients := findings.SumUp(direct.standsFor)
 	e := &p.clients
 	if own != proberules.ViewUnknown {
-		e.check.NoteProbes(now, own.IsFailing())
+		e.check.NoteProbes(now, own != proberules.ViewServing)
 	}
 	e.areServed = m.mayProbesFail(own) && e.check.IsOutrankedBy(clients, now)
 	// Without a sampler the probes are the only clients that are known.

@@ -52,7 +52,7 @@ func (m *Monitor) observeServer(reportSets map[string]reportSet) {
 			m.log.Debug("cannot look for a listener", "service", v, "err", err)
 			continue
 		}
-		l := proberules.Listener{Service: v.String(), IsListening: found.Addr.IsValid(), IsTracked: m.cfg.IsTracked(v)}
+		l := proberules.Listener{Service: v.String(), IsListening: found.Addr.IsValid(), IsUDP: v.IsUDP, IsTracked: m.cfg.IsTracked(v)}
 		if !l.IsListening {
 			l.IsAnswered = m.isAnsweredAnywhere(v)
 			l.MayStartAtTakeover = r.HasSingleOwner && m.mayStartAtTakeover(v)

@@ -61,7 +61,7 @@ func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]re
 func (m *Monitor) gatherOwnerInput(reportSets map[string]reportSet) proberules.OwnerInput {
 	o := &m.ownership
 	in := proberules.OwnerInput{IsOwner: m.hasClients()}
-	in.IsServerBack = len(o.missing) > 0 && m.server.observer.HasAllListeners(o.missing)
+	in.IsServerBack = len(o.missing) > 0 && m.server.observer.AreServersBack(o.missing)
 	for name, set := range reportSets {
 		o.answeredPaths |= set.notes.notice.AnsweredPaths
 		if m.bucketHistoryByDirector[name] == nil || m.bucketHistoryByDirector[name].openNow.Empty() {

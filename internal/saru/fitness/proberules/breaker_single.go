@@ -43,11 +43,11 @@ type OwnerInput struct {
 // A SingleModeBreaker replaces CircuitBreaker where one director has the whole share. A standby accepts
 // no probes, so only a move can show whether it is better. Each director makes that move once in an outage:
 //
-//	            it serves nobody                     a minute later
+//	            it serves nobody           a minute later, or the next owner fails too
 //	OwnerFit ─────────────────────► OwnerFailed ───────────────────► OwnerUnproven
 //	   ▲                                 │                                 │
 //	   └─────────────────────────────────┴─────────────────────────────────┘
-//	     it is answered as the owner, its server is back, or the next owner fails too
+//	     its server is back, or an owner is answered that had failed too
 //
 // So if the new owner fails alike, the share goes back and stays. The breaker only says how fit this
 // director is, and the master moves the share. So a drain or a freeze needs no rule here.
@@ -59,7 +59,9 @@ type SingleModeBreaker struct {
 	hasGivenWay bool
 	// wasOwnerAnswered is the last result of the probes through an owner.
 	wasOwnerAnswered bool
-	wasOwner         bool
+	// wasFailureCommon means that the next owner has failed too.
+	wasFailureCommon          bool
+	wasOwner, wasEverAnswered bool
 	// These are the last times at which this director had the share, at which it had no reason to try a
 	// standby, and at which the owner was not answered.
 	hadShareAt, lastBlamelessAt, lastUnansweredAt time.Duration
@@ -75,6 +77,7 @@ func (b *SingleModeBreaker) Update(now time.Duration, in OwnerInput) (state Owne
 		b.state = OwnerFailed
 		b.hasGivenWay = true
 		b.wasOwnerAnswered = false
+		b.wasFailureCommon = false
 	case b.state == OwnerFit || in.ShouldTryStandby:
 	case in.IsServerBack:
 		b.state = OwnerFit
@@ -84,8 +87,11 @@ func (b *SingleModeBreaker) Update(now time.Duration, in OwnerInput) (state Owne
 		// The failure has ended before any standby took the share.
 		b.state = OwnerFit
 		b.hasGivenWay = false
-	case in.IsOwner && in.IsOwnerAnswered, !in.IsOwner && in.DoesOwnerFail:
+	case in.IsOwnerAnswered && (in.IsOwner || b.wasFailureCommon):
 		b.state = OwnerFit
+	case !in.IsOwner && in.DoesOwnerFail:
+		b.state = OwnerUnproven
+		b.wasFailureCommon = true
 	case now-b.hadShareAt >= delayBeforeStandingByAgain:
 		b.state = OwnerUnproven
 	}
@@ -100,7 +106,8 @@ func (b *SingleModeBreaker) noteOwner(now time.Duration, in OwnerInput) {
 	if !in.ShouldTryStandby {
 		b.lastBlamelessAt = now
 	}
-	if !in.IsOwnerAnswered {
+	b.wasEverAnswered = b.wasEverAnswered || in.IsOwnerAnswered
+	if in.ShouldTryStandby || b.wasEverAnswered && !in.IsOwnerAnswered {
 		b.lastUnansweredAt = now
 	}
 	// The operator or a fact has taken the share from an owner that worked, which is worth going back to.

@@ -116,3 +116,23 @@ func TestEachDirectorGivesWayOnceInAnOutage(t *testing.T) {
 		}
 	}
 }
+
+// A script starts a UDP server, and the firewall hides the closed port, so no probe is ever answered.
+func TestOutageEndsWithoutProbes(t *testing.T) {
+	var b SingleModeBreaker
+	now := time.Duration(0)
+	run := func(d time.Duration, in OwnerInput) (state OwnerState) {
+		for end := now + d; now < end; now += AssessInterval {
+			state, _ = b.Update(now, in)
+		}
+		return state
+	}
+	run(time.Hour, OwnerInput{IsOwner: true})
+	run(2*time.Second, OwnerInput{IsOwner: true, ShouldTryStandby: true})
+	run(24*time.Hour, OwnerInput{})
+	run(time.Second, OwnerInput{DoesOwnerFail: true})
+	run(24*time.Hour, OwnerInput{IsOwner: true})
+	if state := run(time.Minute, OwnerInput{IsOwner: true, ShouldTryStandby: true}); state != OwnerFailed {
+		t.Errorf("without probes, the owner is %v two days after its last failure", state)
+	}
+}

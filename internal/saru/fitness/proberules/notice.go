@@ -12,9 +12,8 @@ import (
 // zero value stands for a director that tells nothing, as versions up to 0.2.0 do.
 type Notice struct {
 	State OwnerState
-	// Listeners is true for a service that listens, and false for one that is missing. Its keys are
-	// results of hashService. It is nil in the notices of releases up to 0.5.0.
-	Listeners map[string]bool
+	// Listeners has the results of hashService as keys. It is nil in the notices of releases up to 0.5.0.
+	Listeners map[string]ListenerState
 	// IsListening means that some service listens, and IsStartingServer that a program may be starting
 	// one. Releases up to 0.5.0 go by these.
 	IsListening, IsStartingServer bool
@@ -22,27 +21,27 @@ type Notice struct {
 	AnsweredPaths uint8
 }
 
-type listenerState uint8
+// A ListenerState is what a director tells of one service. The zero value tells nothing.
+type ListenerState byte
 
+// The values are those on the wire.
 const (
-	listenerUnknown listenerState = iota
-	listenerMissing
-	listenerPresent
+	listenerPresent ListenerState = '+'
+	listenerMissing ListenerState = '-'
+	// listenerMayStart is Listener.MayStartAtTakeover.
+	listenerMayStart ListenerState = '?'
 )
 
-func (n *Notice) listenerOf(service string) listenerState {
-	isListening, isKnown := n.Listeners[hashService(service)]
-	if n.Listeners == nil {
-		isListening = n.IsListening
-		isKnown = n.IsListening || n.State == OwnerServerDown
-	}
+func (n *Notice) listenerOf(service string) ListenerState {
 	switch {
-	case !isKnown:
-		return listenerUnknown
-	case isListening:
+	case n.Listeners != nil:
+		return n.Listeners[hashService(service)]
+	case n.IsListening:
 		return listenerPresent
+	case n.State == OwnerServerDown:
+		return listenerMissing
 	}
-	return listenerMissing
+	return listenerMayStart
 }
 
 // A notice is encoded as two words. The first is a set of capital letters and digits, as in "FL02".
@@ -55,8 +54,8 @@ func (n *Notice) listenerOf(service string) listenerState {
 //
 // Other characters are ignored, so the word can share a field with small letters.
 //
-// The second has the listeners, as in "=3fa9c1+0b77d2-". Each is a hash of the service, followed by +
-// if it listens, and by - if it is missing.
+// The second has the listeners, as in "=3fa9c1+0b77d2-". Each is a hash of the service, followed by its
+// ListenerState.
 const (
 	stateLetters    = " DFU"
 	pathDigits      = "01234567"
@@ -85,11 +84,7 @@ func (n Notice) Text() (letters, listeners string) {
 		listeners = listenersPrefix
 	}
 	for _, hash := range slices.Sorted(maps.Keys(n.Listeners)) {
-		sign := "-"
-		if n.Listeners[hash] {
-			sign = "+"
-		}
-		listeners += hash + sign
+		listeners += hash + string([]byte{byte(n.Listeners[hash])})
 	}
 	return letters, listeners
 }
@@ -107,9 +102,9 @@ func ParseNotice(letters, listeners string) (n Notice) {
 	n.IsListening = strings.Contains(letters, "L")
 	n.IsStartingServer = strings.Contains(letters, "S")
 	if rest, ok := strings.CutPrefix(listeners, listenersPrefix); ok {
-		n.Listeners = map[string]bool{}
+		n.Listeners = map[string]ListenerState{}
 		for ; len(rest) > serviceHashSize; rest = rest[serviceHashSize+1:] {
-			n.Listeners[rest[:serviceHashSize]] = rest[serviceHashSize] == '+'
+			n.Listeners[rest[:serviceHashSize]] = ListenerState(rest[serviceHashSize])
 		}
 	}
 	return n

@@ -111,3 +111,117 @@ func FuzzNoticeSurvivesEncoding(f *testing.F) {
 		}
 	})
 }
+
+// A loneObserver feeds one ServerObserver.
+type loneObserver struct {
+	ServerObserver
+	ServerState
+	now time.Duration
+}
+
+func (o *loneObserver) run(d time.Duration, r ServerReading, listeners ...Listener) {
+	r.Listeners = listeners
+	if r.HasNATRules == nil {
+		r.HasNATRules = func() bool { return false }
+	}
+	for end := o.now + d; o.now < end; o.now += AssessInterval {
+		o.ServerState = o.Update(o.now, r)
+	}
+}
+
+func peerListeningFor(service string) []Notice {
+	return []Notice{{IsListening: true, Listeners: map[string]ListenerState{hashService(service): listenerPresent}}}
+}
+
+// A standby's BIND never listens at the virtual IP, and shows itself only by MayStartAtTakeover.
+func TestStandbyReturnsAfterRestartOfNameServer(t *testing.T) {
+	const dns = "10.9.0.100:53"
+	var o loneObserver
+	r := ServerReading{HasSingleOwner: true, Peers: peerListeningFor(dns)}
+	o.run(time.Minute, r, Listener{Service: dns, MayStartAtTakeover: true})
+	o.run(time.Second, r, Listener{Service: dns})
+	o.run(time.Hour, r, Listener{Service: dns, MayStartAtTakeover: true})
+	if o.IsWorseThanPeer {
+		t.Errorf("an hour after the restart: %+v", o.ServerState)
+	}
+}
+
+func TestOwnerTriesStandbyIfItsScriptStartsNothingAfterColdStart(t *testing.T) {
+	p := serverPair{isSingle: true, hasScript: true, d1: serverHost{hasClients: true}}
+	p.run(time.Minute)
+	// HasAbsent explains the refused probes, so they move nothing either.
+	if !p.d1.MayPeerBeBetter && p.d1.HasAbsent {
+		t.Errorf("the owner keeps the share without any server: %+v", p.d1.ServerState)
+	}
+}
+
+func TestStandbyWhoseScriptStartsServerIsTriedAlthoughItWasStoppedByHand(t *testing.T) {
+	p := serverPair{isSingle: true, hasScript: true, d1: serverHost{hasClients: true, listens: "ab"}}
+	p.run(time.Minute)
+	p.d2.listens = "ab"
+	p.run(time.Minute)
+	p.d2.listens = ""
+	p.run(time.Hour)
+	p.d1.listens = ""
+	p.run(time.Hour)
+	if !p.d1.MayPeerBeBetter || p.d2.IsWorseThanPeer {
+		t.Errorf("the owner has %+v, and the standby %+v", p.d1.ServerState, p.d2.ServerState)
+	}
+}
+
+func TestServerThatAllLackMovesNothing(t *testing.T) {
+	for name, change := range map[string]func(*serverPair){
+		"saru restarts on the standby": func(p *serverPair) {
+			p.d2 = serverHost{listens: "a"}
+			p.run(10 * time.Second)
+		},
+		"the standby is the first to drop the service": func(p *serverPair) {
+			r := ServerReading{HasClients: true, HasSingleOwner: true, Peers: peerListeningFor("a")}
+			r.Listeners = []Listener{{Service: "a", IsListening: true}, {Service: "b"}}
+			p.d1.ServerState = p.d1.Update(p.now, r)
+		},
+	} {
+		p := serverPair{isSingle: true, d1: serverHost{hasClients: true, listens: "ab"}, d2: serverHost{listens: "ab"}}
+		p.run(time.Minute)
+		p.d1.listens, p.d2.listens = "a", "a"
+		p.run(time.Minute)
+		change(&p)
+		if p.d1.MayPeerBeBetter {
+			t.Errorf("%s: the owner gives way: %+v", name, p.d1.ServerState)
+		}
+	}
+}
+
+func TestDirectorWithOneServerIsBetterThanOneWithNone(t *testing.T) {
+	p := serverPair{d1: serverHost{hasClients: true, listens: "ab"}, d2: serverHost{hasClients: true, listens: "ab"}}
+	p.run(time.Minute)
+	p.d1.listens = "b"
+	p.run(10 * time.Second)
+	p.d1.hasClients = false
+	p.d2.listens = ""
+	p.run(time.Hour)
+	if p.d1.IsWorseThanPeer {
+		t.Errorf("both have an outage: d1 has %+v, and d2 %+v", p.d1.ServerState, p.d2.ServerState)
+	}
+}
+
+// No probe tests UDP, and firewalld and Docker both make NAT rules.
+func TestNATRulesDoNotExcuseMissingUDPServerThatPeerHas(t *testing.T) {
+	const dns = "10.9.0.100:53/udp"
+	var o loneObserver
+	r := ServerReading{Peers: peerListeningFor(dns), HasNATRules: func() bool { return true }}
+	o.run(time.Minute, r, Listener{Service: dns, IsUDP: true})
+	if len(o.Missing) == 0 {
+		t.Errorf("the director takes clients, and nothing warns: %+v", o.ServerState)
+	}
+}
+
+func TestServerThatMovedIntoContainerIsNotMissing(t *testing.T) {
+	var o loneObserver
+	r := ServerReading{HasClients: true, HasNATRules: func() bool { return true }}
+	o.run(time.Minute, r, Listener{Service: "a", IsListening: true})
+	o.run(time.Hour, r, Listener{Service: "a", IsAnswered: true})
+	if len(o.Missing) > 0 {
+		t.Errorf("although probes are accepted: %+v", o.ServerState)
+	}
+}
