@@ -51,7 +51,7 @@ type Fault struct {
 // These texts are for probes that fail while clients are answered.
 const (
 	ImpactOfBlockedProbes  = "a failure may be noticed late"
-	RemedyForBlockedProbes = "let the firewalls admit the directors' own addresses to the services"
+	RemedyForBlockedProbes = "see whether the server is full, and let the firewalls admit the directors' own addresses to the services"
 )
 
 // IsActive reports whether f is a fault, rather than the end of one.

@@ -160,3 +160,35 @@ func TestShareGoesBackAndStaysIfStandbyFailsAlike(t *testing.T) {
 		}
 	}
 }
+
+func TestDirectorKeepsShareWhenItsServerReturnsLast(t *testing.T) {
+	p := newPair(t, activeKeys+"services = ['"+sarulab.VIP4+":80']\n", "")
+	web := p.StartNameServers("tcp4", ":80")
+	defer web.Close()
+	p.start()
+	p.checkNobodyGivesWay(5 * time.Second)
+	web.Stop(0)
+	web.Stop(1)
+	p.checkNobodyGivesWay(6 * time.Second)
+	web.Start(p.Lab, p.d2, 1, "tcp4", ":80")
+	p.AwaitBuckets("d2 has all", sarulab.ServedWithout(p.d1))
+	time.Sleep(time.Second)
+	web.Start(p.Lab, p.d1, 0, "tcp4", ":80")
+	time.Sleep(2 * time.Second)
+	p.checkNobodyGivesWay(6 * time.Second)
+}
+
+func TestServerThatKeepsCrashingGetsOneFailback(t *testing.T) {
+	p := newPair(t, sarulab.SingleOwnerKeys+"probe_ports = [80]\n", "")
+	web := p.StartNameServers("tcp4", ":80")
+	defer web.Close()
+	p.start()
+	for range 2 {
+		p.awaitServedBy(p.d1)
+		web.Stop(0)
+		p.awaitServedBy(p.d2)
+		web.Start(p.Lab, p.d1, 0, "tcp4", ":80")
+	}
+	p.d2.Await(sarulab.HasStandby("d1"))
+	p.checkShareStaysAt(p.d2, 3*time.Second)
+}

@@ -40,9 +40,12 @@ func (m *Monitor) observeServer(reportSets map[string]reportSet) {
 	}
 	lacksNotices := len(reportSets) == 1
 	for name, set := range reportSets {
-		if name != m.ownName {
+		switch {
+		case name == m.ownName:
+		case set.isEmpty():
+			lacksNotices = true
+		default:
 			r.Peers = append(r.Peers, set.notes.notice)
-			lacksNotices = lacksNotices || set.isEmpty()
 		}
 	}
 	hasBacklog, mayNeedListener := false, false
@@ -50,7 +53,11 @@ func (m *Monitor) observeServer(reportSets map[string]reportSet) {
 		found, err := tcpconns.FindListener(v, m.settings.VIPs)
 		if err != nil {
 			m.log.Debug("cannot look for a listener", "service", v, "err", err)
-			continue
+			if v.IsUDP {
+				// The kernel may lack only the option for UDP.
+				continue
+			}
+			return
 		}
 		l := proberules.Listener{Service: v.String(), IsListening: found.Addr.IsValid(), IsUDP: v.IsUDP, IsTracked: m.cfg.IsTracked(v)}
 		if !l.IsListening {

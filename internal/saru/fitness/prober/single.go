@@ -13,6 +13,9 @@ import (
 	"saru/internal/saru/verdict"
 )
 
+// A director that loses the share twice within repeatedLossWithin does not take it back.
+const repeatedLossWithin = 10 * time.Minute
+
 // An ownership is this director's state in mode single.
 type ownership struct {
 	breaker proberules.SingleModeBreaker
@@ -22,6 +25,9 @@ type ownership struct {
 	missing []string
 	// answeredPaths is proberules.Notice.AnsweredPaths. All directors remember it, so it outlasts a restart.
 	answeredPaths uint8
+	// mayRepeatUntil is until when a further loss of the share counts as a repeated one. isRepeated means that it was.
+	mayRepeatUntil time.Duration
+	isRepeated     bool
 }
 
 // updateOwnerState applies the rules of proberules.SingleModeBreaker to this director.
@@ -33,7 +39,9 @@ func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]re
 		state = proberules.OwnerFit
 		mustNotFailBack = false
 	}
-	if mustNotFailBack {
+	// A server that keeps crashing would otherwise pass the share to and fro.
+	isComingBack := m.allowance == proberules.NoShare && !m.server.leavesClients && state == proberules.OwnerFit
+	if mustNotFailBack || isComingBack && o.isRepeated {
 		if err := m.cfg.Engine.PreventFailback(ctx); err != nil {
 			return err
 		}
@@ -164,6 +172,12 @@ func (m *Monitor) announceAllowance(ctx context.Context) {
 		allowance, level, text = proberules.FullShare, slog.LevelInfo, "stands by again"
 	}
 	if allowance != m.allowance {
+		if o := &m.ownership; allowance == proberules.NoShare {
+			o.isRepeated = m.hasClients() && m.now() < o.mayRepeatUntil
+			if m.hasClients() {
+				o.mayRepeatUntil = m.now() + repeatedLossWithin
+			}
+		}
 		m.allowance = allowance
 		m.log.Log(ctx, level, "this director "+text)
 		m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Code: eventlog.CodeOwnShare, Text: m.ownName + " " + text})

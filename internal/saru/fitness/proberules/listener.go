@@ -42,8 +42,7 @@ func surveyPeers(service string, r *ServerReading) peerSurvey {
 
 // A listenerRecord follows the listener of one service on this director.
 type listenerRecord struct {
-	last  Listener
-	peers peerSurvey
+	last Listener
 
 	hasListened, hasListenedOnPeer bool
 	// isAwaited means that this owner's programs still have time to start the server. wasAwaited stays.
@@ -57,6 +56,8 @@ type listenerRecord struct {
 	missingSince time.Duration
 	// worseSince is since when the listener is missing here alone.
 	worseSince time.Duration
+	// peersFailSince is since when another director lacks this listener, or all lack another.
+	peersFailSince time.Duration
 	// isLeftToPeer lasts until the listener is back, so that the clients do not return when the other
 	// director loses its server too.
 	isLeftToPeer bool
@@ -64,9 +65,11 @@ type listenerRecord struct {
 
 // update takes the next look. isSettled means that no program has had a reason to start or stop the server lately.
 func (record *listenerRecord) update(now time.Duration, l Listener, r *ServerReading, peers peerSurvey, isSettled bool) {
+	if !peers.isMissing && !peers.areAllWorse {
+		record.peersFailSince = now
+	}
 	record.noteChanges(now, l, r, peers, isSettled)
 	record.last = l
-	record.peers = peers
 	wasMissing := record.isMissing
 	record.isMissing = !l.IsListening && !l.IsTracked && record.isListenerNeeded(now, r)
 	if !wasMissing {
@@ -79,11 +82,16 @@ func (record *listenerRecord) update(now time.Duration, l Listener, r *ServerRea
 	// A director that comes without its server must not get clients for a moment.
 	hasNothingToLose := !record.hasListened && !r.HasClients
 	switch {
-	case !record.isMissing, peers.areAllWorse:
+	case !record.isMissing, peers.areAllWorse && record.havePeersFailed(now):
 		record.isLeftToPeer = false
 	case peers.isBetter && (hasNothingToLose || now-record.worseSince >= ServerRestartTime):
 		record.isLeftToPeer = true
 	}
+}
+
+// havePeersFailed reports whether the other directors' trouble has outlasted a restart of their servers.
+func (record *listenerRecord) havePeersFailed(now time.Duration) bool {
+	return now-record.peersFailSince >= ServerStartTime
 }
 
 // noteChanges compares a look with the last one.
@@ -94,7 +102,7 @@ func (record *listenerRecord) noteChanges(now time.Duration, l Listener, r *Serv
 	record.wasAwaited = record.wasAwaited || record.isAwaited
 	record.hasJustRestarted = l.MayStartAtTakeover && !record.last.MayStartAtTakeover && !record.last.IsListening
 	missingFor := now - record.missingSince
-	hasOwnerFailedLater := peers.isMissing && !record.peers.isMissing && record.isMissing && missingFor > commonLossWithin
+	hasOwnerFailedLater := record.isMissing && record.havePeersFailed(now) && record.peersFailSince-record.missingSince > commonLossWithin
 	switch {
 	case l.IsListening || r.HasClients:
 		record.hasStoppedByItself = false

@@ -22,7 +22,7 @@ type Listener struct {
 // A ServerReading is all that a ServerObserver decides by.
 type ServerReading struct {
 	Listeners []Listener
-	// Peers has the notices of the other directors that are heard.
+	// Peers has the notices that have arrived from the other directors that are heard.
 	Peers                      []Notice
 	HasClients, HasSingleOwner bool
 	// IsStarting means that a program of the operator runs, or waits for its turn.
@@ -64,9 +64,10 @@ func (o *ServerObserver) Update(now time.Duration, r ServerReading) (s ServerSta
 	records := map[string]*listenerRecord{}
 	for _, l := range r.Listeners {
 		record := cmp.Or(o.recordByService[l.Service], &listenerRecord{})
-		record.update(now, l, &r, surveyPeers(l.Service, &r), now-o.roleChangedAt >= ServerStartTime)
+		peers := surveyPeers(l.Service, &r)
+		record.update(now, l, &r, peers, now-o.roleChangedAt >= ServerStartTime)
 		records[l.Service] = record
-		s.HasTrackedAbsent = s.HasTrackedAbsent || l.IsTracked && !l.IsListening
+		s.HasTrackedAbsent = s.HasTrackedAbsent || l.IsTracked && record.hasListened && !l.IsListening
 		s.HasAbsent = s.HasAbsent || record.isMissing || record.isAwaited
 		if !record.isMissing {
 			continue
@@ -82,7 +83,7 @@ func (o *ServerObserver) Update(now time.Duration, r ServerReading) (s ServerSta
 			s.IsWorseThanPeer = s.IsWorseThanPeer || record.isLeftToPeer
 			// A service that was only just named, or is the only one missing, may have no server anywhere.
 			hasFailedToStart := record.wasAwaited && !isAnyListening
-			if record.peers.mayStart && (hasExisted || hasFailedToStart) {
+			if peers.mayStart && (hasExisted || hasFailedToStart) {
 				s.MayPeerBeBetter = true
 			}
 		}

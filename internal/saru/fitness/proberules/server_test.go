@@ -63,7 +63,7 @@ func TestDirectorLeavesClientsOnlyToOneWithBetterListeners(t *testing.T) {
 		"each lacks another":          {steps: []step{{"ab", "ab", long, ""}, {"a", "b", long, ""}}},
 		"one is deployed nowhere":     {steps: []step{{"a", "a", long, ""}, {"", "a", long, "d1"}, {"a", "a", short, ""}}},
 		"the second dies later":       {steps: []step{{"ab", "ab", long, ""}, {"", "ab", long, "d1"}, {"", "", long, "d1"}, {"ab", "", long, "d2"}}},
-		"beside 0.5.0":                {serverPair{isD2Old: true}, []step{{"a", "a", long, ""}, {"", "a", long, "d1"}, {"a", "a", short, ""}}},
+		"beside 0.5.0":                {serverPair{isD2Old: true}, []step{{"a", "a", long, ""}, {"", "a", long, "d1"}, {"a", "a", long, ""}}},
 		"a container on d1":           {serverPair{d1: serverHost{hasNAT: true}}, []step{{"", "ab", long, ""}}},
 		"a standby without server":    {serverPair{isSingle: true}, []step{{"ab", "", short, "d2"}}},
 		"a script may start it":       {serverPair{isSingle: true, hasScript: true}, []step{{"ab", "", long, ""}}},
@@ -223,5 +223,31 @@ func TestServerThatMovedIntoContainerIsNotMissing(t *testing.T) {
 	o.run(time.Hour, r, Listener{Service: "a", IsAnswered: true})
 	if len(o.Missing) > 0 {
 		t.Errorf("although probes are accepted: %+v", o.ServerState)
+	}
+}
+
+func TestRestartOfLastServerBringsNoBrokenDirectorBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		pair serverPair
+		left string
+	}{
+		"d1 has a script":    {serverPair{isSingle: true, hasScript: true}, ""},
+		"d1 has another one": {serverPair{}, "b"},
+	} {
+		p := c.pair
+		p.d1 = serverHost{hasClients: true, listens: "ab"}
+		p.d2 = serverHost{hasClients: !p.isSingle, listens: "ab"}
+		p.run(time.Minute)
+		p.d1.listens = c.left
+		p.run(3 * time.Second)
+		p.d1.hasClients, p.d2.hasClients = false, true
+		p.run(time.Minute)
+		p.d2.listens = ""
+		p.run(time.Second)
+		p.d2.listens = "ab"
+		p.run(time.Second)
+		if !p.d1.IsWorseThanPeer {
+			t.Errorf("%s: d1 takes clients again: %+v", name, p.d1.ServerState)
+		}
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// forEachWorld runs f in healthy worlds of two to four directors, with 1 % loss. A thirtieth of
+// forEachWorld runs f in healthy worlds of two to four directors, with 1 % loss. A fifteenth of
 // -seeds is tried for each size.
 func forEachWorld(t *testing.T, services int, f func(t *testing.T, w *world)) {
 	for n := 2; n <= 4; n++ {
-		for seed := range uint64(max(1, *seeds/30)) {
+		for seed := range uint64(max(1, *seeds/15)) {
 			t.Run(fmt.Sprintf("%d services, %d directors, seed %d", services, n, seed), func(t *testing.T) {
 				w := newWorld(seed, n)
 				w.services, w.lossRate = services, 0.01

@@ -98,6 +98,8 @@ type Scheduler struct {
 	listID   uint16
 	// everAnswered has the services that any director has ever found to work.
 	everAnswered ServiceSet
+	// answeredAt is when each service was last reported to work.
+	answeredAt [MaxServices]time.Duration
 
 	// The remaining fields follow from the reports that NoteReports got last.
 	reports map[string]Report
@@ -322,7 +324,6 @@ func (sc *Scheduler) rulesFor(probed Director, c Cluster) viewRules {
 // failed at once, an outdated ViewServing of one would put the blame on the director that was
 // probed first.
 func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
-	wasAnswered := sc.reported.Answered
 	sc.reported = ServiceResults{ListID: sc.listID}
 	for by, report := range reports {
 		for of, v := range report.ViewByDirector {
@@ -339,8 +340,18 @@ func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
 	}
 	sc.reports = reports
 	sc.everAnswered |= sc.reported.Answered
+	var answeredAgain ServiceSet
+	for i := range sc.services {
+		if sc.reported.Answered.Has(i) {
+			// One lost probe is no outage.
+			if now-sc.answeredAt[i] > minServiceFaultDuration {
+				answeredAgain |= 1 << i
+			}
+			sc.answeredAt[i] = now
+		}
+	}
 	for _, r := range sc.recordByDirector {
-		r.doubtFailures(sc.reported.Answered &^ wasAnswered)
+		r.doubtFailures(answeredAgain)
 		sc.bringNextBatchForward(now, r)
 	}
 }
@@ -442,7 +453,6 @@ func (sc *Scheduler) Report(now time.Duration) Report {
 // addServiceResults adds what the probes through one director show about the services.
 func (sc *Scheduler) addServiceResults(report *Report, name string, r *peerRecord) {
 	unanswered := r.servicesWhere((*serviceRecord).isUnanswered)
-	// A service that pins the probes may have given those of this director to a dead real server.
 	if r.view != ViewUnknown {
 		// A service that pins the probes may have given those of this director to a dead real server.
 		report.setFailedServices(name, unanswered&sc.reported.Answered&^sc.pinningServices())
