@@ -59,7 +59,8 @@ func (m *Monitor) listUnansweredServices(p *probePath) (all []unansweredService)
 		case m.lacksListenerAt(s.Addr):
 		case here.Has(i):
 			all = append(all, unansweredService{s.Addr, true, false})
-		case everywhere.Has(i) && !m.isPortOfOtherAddress(s.Addr), p.clients.blockedServices.Has(i):
+		case !everywhere.Has(i):
+		case !m.isPortOfOtherAddress(s.Addr), p.clients.blockedServices.Has(i):
 			all = append(all, unansweredService{s.Addr, everAnswered.Has(i), blocked.Has(i)})
 		}
 	}
@@ -85,7 +86,7 @@ func (m *Monitor) isAnsweredAnywhere(v settings.Service) bool {
 	return false
 }
 
-// reportServiceFaults reports the services that fail while others work. Every director reports what all
+// reportServiceFaults reports the services that fail while others work. A director reports what all
 // have found, because in mode single the one that has the clients sends no probes.
 func (m *Monitor) reportServiceFaults(ctx context.Context) {
 	var idle, down, blocked []netip.AddrPort
@@ -98,6 +99,8 @@ func (m *Monitor) reportServiceFaults(ctx context.Context) {
 		isScattered = isScattered || reported.HasScatteredFailures
 		for _, s := range m.listUnansweredServices(p) {
 			switch {
+			case !m.hasClients():
+				// The probes say nothing about a standby.
 			case s.isBlocked:
 				blocked = append(blocked, s.addr)
 			case s.wasEverAnswered || m.settings.UsesIPVS:
