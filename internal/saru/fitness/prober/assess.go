@@ -61,6 +61,8 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 }
 
 // excuseOverload ends the blame of an overloaded director, unless the one that answers has no overload.
+//
+// BUG(overload): Only the first director that answers is asked, so a third one without overload is overlooked.
 func excuseOverload(name string, a proberules.Assessment, reportSets map[string]reportSet) proberules.Assessment {
 	if a.IsAtFault && reportSets[name].notes.isOverloaded && reportSets[a.WorkingPeer].notes.isOverloaded {
 		a.IsAtFault = false

@@ -52,6 +52,9 @@ type Reply struct {
 //
 // The replies come to this director's own address from a virtual address, which is also its
 // own. The IP layer drops such packets, so Send reads them from a packet socket.
+//
+// BUG(neighbours): A standby that lacks the virtual address resets each reply itself, and so keeps a
+// neighbour entry for that address.
 func Send(device string, requests []Request, timeout time.Duration) (replies []Reply, err error) {
 	b := probeBatch{requests: requests, replies: make([]Reply, len(requests)), sentSegments: make([]segment, len(requests))}
 	defer func() { err = errors.Join(err, b.close()) }()
