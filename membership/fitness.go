@@ -5,13 +5,6 @@ import (
 	"time"
 )
 
-// These delays are how long a node must reach fewer ping nodes than others (be impaired), or
-// as many again, before it announces the change.
-const (
-	minImpairedDelay      = time.Second
-	impairedRecoveryDelay = 10 * time.Second
-)
-
 // loneSenderLeaseWaits is for how many lease waits the frames of an only peer must be missing before
 // that counts against this node. That peer's link may lose a few frames in a row by chance.
 const loneSenderLeaseWaits = 3
@@ -71,7 +64,7 @@ func (c *Core) updateFitness() {
 		return
 	}
 	c.health.degraded.update(c.now, c.health.degradeRequested, c.cfg.Hysteresis, c.cfg.Hysteresis)
-	c.health.fewerPingNodes.update(c.now, c.reachesFewerPingNodes(), c.impairedDelay(), impairedRecoveryDelay)
+	c.comparePingNodes()
 	// A director without a quorum can open nothing, and must not block others.
 	lacksQuorum := c.state != Joining && !c.hasQuorum()
 	c.health.noQuorum.update(c.now, lacksQuorum, c.cfg.Lease/2, c.maxLeaseWait)
@@ -113,24 +106,6 @@ func (c *Core) stayClosed(reason string) {
 
 // isIneligible reports whether this node announces FlagIneligible.
 func (c *Core) isIneligible() bool { return c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn }
-
-// impairedDelay returns how long another director must reach more ping nodes before this node
-// counts as impaired. Each director pings every third of a lease, so they notice a failure at
-// different times.
-func (c *Core) impairedDelay() time.Duration {
-	return max(minImpairedDelay, c.cfg.Lease)
-}
-
-// reachesFewerPingNodes reports whether another director reaches more ping nodes.
-func (c *Core) reachesFewerPingNodes() bool {
-	for _, p := range c.peers {
-		isReady := p.isHeardDirector() && p.heartbeat.State == Ready && c.hasFreshEcho(p)
-		if isReady && p.heartbeat.Reach > c.health.reachablePingNodes {
-			return true
-		}
-	}
-	return false
-}
 
 // loneSenderTimeout returns for how long the frames of an only peer must be missing. If the hosts
 // have fallen silent at the same time, a long lease need not be waited out three times.
