@@ -194,7 +194,8 @@ func (node *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	node.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{
 		Name: n.Name, Addr: at, Role: m.Role, Weight: m.Weight, State: m.State, Version: m.Version, WantedShape: m.WantedShape,
 		MAC: m.MAC, InsideMAC: m.InsideMAC, FloodedTraffic: m.FloodedTraffic, ProbeResults: m.ProbeResults,
-		AcceptsRequests: m.AcceptsRequests, RunsResources: m.RunsResources, ReportDigest: m.ReportDigest, LANHost: m.LANHost, KeepsConns: m.KeepsConns,
+		AcceptsRequests: m.AcceptsRequests, RunsResources: m.RunsResources, ReportDigest: m.ReportDigest, KeepsConns: m.KeepsConns,
+		LANHost: m.LANHost, IsLANHostClient: m.IsLANHostClient,
 	})
 	node.listener.Discovered(ctx, n.Name, at)
 }
@@ -254,7 +255,12 @@ func (node *Node) NotifyConflict(existing, other *memberlist.Node) {
 func (node *Node) SetWeight(weight int) { node.updateMetadata(func(m *metadata) { m.Weight = weight }) }
 
 // SetLANHost announces a host on the clients' LAN that answers this node, or none.
-func (node *Node) SetLANHost(a netip.Addr) { node.updateMetadata(func(m *metadata) { m.LANHost = a }) }
+func (node *Node) SetLANHost(a netip.Addr, isClient bool) {
+	node.updateMetadata(func(m *metadata) {
+		m.LANHost = a
+		m.IsLANHostClient = isClient
+	})
+}
 
 // SetFloodedTraffic announces how many bytes this node has received at the shared MAC, to
 // which switches flood the clients' frames.

@@ -33,6 +33,8 @@ type Peer struct {
 	ReportDigest string
 	// LANHost is a host on the clients' LAN that the member would ask if no router answered.
 	LANHost netip.Addr
+	// IsLANHostClient is set if LANHost is known to be a client. Versions up to 0.5.0 do not say so.
+	IsLANHostClient bool
 	// KeepsConns is set if the member keeps its local connections when buckets move, and leaves
 	// those of others alone. Versions up to 0.3.0 do neither.
 	KeepsConns bool
@@ -62,8 +64,9 @@ type metadata struct {
 	RunsResources   bool `json:"res,omitempty"`
 	KeepsConns      bool `json:"keep,omitempty"`
 
-	ReportDigest string     `json:"rep,omitempty"`
-	LANHost      netip.Addr `json:"host,omitzero"`
+	ReportDigest    string     `json:"rep,omitempty"`
+	LANHost         netip.Addr `json:"host,omitzero"`
+	IsLANHostClient bool       `json:"cl,omitempty"`
 	// ShareID is 0 from checkd, and from versions up to 0.2.0.
 	ShareID int `json:"share,omitempty"`
 }

@@ -3,6 +3,7 @@ package lanmode
 import (
 	"context"
 	"net/netip"
+	"slices"
 
 	"saru/internal/base/task"
 	"saru/internal/saru/host/arp"
@@ -30,7 +31,9 @@ func (m *Mode) openARPPorts() error {
 }
 
 func (m *Mode) addClientsAndPingNodes(byRole map[arp.Role][]netip.Addr) {
-	byRole[arp.Client] = m.splitWatcher.ListClientHosts()
+	// A client need never ask for a virtual address again, because TCP confirms its neighbour entry.
+	connected := slices.DeleteFunc(m.Handshakes.ListRecentClients(), m.linkChecker.IsElsewhere)
+	byRole[arp.Client] = slices.Concat(m.splitWatcher.ListClientHosts(), connected, byRole[arp.Client])
 	byRole[arp.PingNode] = m.Settings.Reloaded().PingNodes
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/fitness/lanwatch"
 	"saru/internal/saru/host/arp"
 	"saru/internal/saru/mode"
@@ -18,6 +19,7 @@ func TestSplitIsJudgedByReloadedPingNodes(t *testing.T) {
 	cfg := &settings.Config{Shares: []*settings.Share{old}}
 	m := New(mode.Config{Settings: settings.NewLive(old, func() *settings.Config { return cfg })})
 	m.splitWatcher = new(lanwatch.SplitWatcher)
+	m.Handshakes = new(handshake.Watcher)
 
 	cfg = &settings.Config{Shares: []*settings.Share{next}}
 	byRole := map[arp.Role][]netip.Addr{}

@@ -39,7 +39,7 @@ func (m *Base) OpenMulticastHeartbeatPath(c *engine.Config) {
 func (m *Base) ConfigureARP(device string) arp.Config {
 	return arp.Config{
 		Device: device, FindHosts: m.FindHostsByGossip, IsVirtual: m.Host.IsVIP,
-		OnStandInChanged: func(a netip.Addr) { m.Gossip.SetLANHost(a) },
+		OnStandInChanged: func(h arp.StandIn) { m.Gossip.SetLANHost(h.Addr, h.Role == arp.Client) },
 	}
 }
 
@@ -48,12 +48,16 @@ func (m *Base) FindHostsByGossip() (byRole map[arp.Role][]netip.Addr, directors 
 	for _, a := range m.Settings.JoinAddrs() {
 		directors = append(directors, a.Addr())
 	}
-	var named []netip.Addr
+	byRole = map[arp.Role][]netip.Addr{}
 	for _, p := range m.Gossip.Members() {
 		directors = append(directors, p.Addr.Addr())
-		named = append(named, p.LANHost)
+		role := arp.Neighbour
+		if p.IsLANHostClient {
+			role = arp.Client
+		}
+		byRole[role] = append(byRole[role], p.LANHost)
 	}
-	return map[arp.Role][]netip.Addr{arp.Neighbour: named}, directors
+	return byRole, directors
 }
 
 // TasksForWatchingIPVS returns the tasks that look for missing services and real servers.

@@ -55,13 +55,36 @@ func TestStandbyServesWhenOwnerAndRouterDieTogether(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	s := sarulab.NewBadLinkSite(t, "single", "10.9.0.254")
-	owner, standby := s.Nodes[0], s.Nodes[1]
+	owner := s.Nodes[0]
 	client := s.NewNS()
 	s.Plug(client, "br0", "client", "10.9.0.11")
 	owner.Start()
 	s.AwaitBuckets("d1 serves", s.SharedBy(1))
 	s.RunIn(client, "ip neigh replace "+sarulab.VIP4+" dev eth0 use nud none")
 	s.AwaitNeighbourMAC(client, sarulab.VIP4, owner.MACOf("eth0"))
+	checkStandbyOutlivesOwnerAndRouter(s, client)
+}
+
+// A host that resolved the address before saru ran need never ask again, because TCP confirms its entry.
+func TestClientThatNeverAsksStandsInForDeadRouter(t *testing.T) {
+	need.Native(t)
+	need.Long(t)
+	t.Parallel()
+	s := sarulab.NewBadLinkSite(t, "single", "10.9.0.254")
+	owner := s.Nodes[0]
+	client := s.NewNS()
+	s.Plug(client, "br0", "client", "10.9.0.11")
+	s.RunIn(client, "sysctl -qw net.ipv4.neigh.eth0.delay_first_probe_time=3600")
+	s.RunIn(client, "ip neigh replace "+sarulab.VIP4+" dev eth0 nud stale lladdr "+owner.MACOf("eth0"))
+	s.ServeHTTP(owner.NS, ":80", "d1")
+	owner.Start()
+	s.AwaitBuckets("d1 serves", s.SharedBy(1))
+	s.KeepCalling(client, "10.9.0.11", sarulab.VIP4, 80)
+	checkStandbyOutlivesOwnerAndRouter(s, client)
+}
+
+func checkStandbyOutlivesOwnerAndRouter(s *sarulab.BadLinkSite, client netns.NsHandle) {
+	standby := s.Nodes[1]
 	standby.Start()
 	s.AwaitSettledPair()
 	awaitARPRequests(standby, client, "10.9.0.11", 1, "accept")

@@ -29,6 +29,9 @@ const samplerRetryInterval = time.Minute
 // sideNetworksInterval is how often the machine's addresses are read while clients come.
 const sideNetworksInterval = 5 * time.Second
 
+// maxRecentClients bounds the result of ListRecentClients.
+const maxRecentClients = 8
+
 // A Watcher judges the handshakes of one share.
 type Watcher struct {
 	Log           *slog.Logger
@@ -41,7 +44,8 @@ type Watcher struct {
 	// ListProbeSources returns the addresses from which the directors probe, which are no clients.
 	ListProbeSources func() []netip.Addr
 
-	findings atomic.Pointer[Findings]
+	findings      atomic.Pointer[Findings]
+	recentClients atomic.Pointer[[]netip.Addr]
 	// acceptedProbes is the list of NoteAcceptedProbes.
 	acceptedProbes atomic.Pointer[[]netip.AddrPort]
 
@@ -62,6 +66,26 @@ func (w *Watcher) Findings() *Findings {
 		return f
 	}
 	return &Findings{}
+}
+
+// ListRecentClients returns some clients of the last round in which any was served.
+func (w *Watcher) ListRecentClients() []netip.Addr {
+	if clients := w.recentClients.Load(); clients != nil {
+		return slices.Clone(*clients)
+	}
+	return nil
+}
+
+func (w *Watcher) noteRecentClients(samples []Sample) {
+	var clients []netip.Addr
+	for _, s := range samples {
+		if s.isServed() && len(clients) < maxRecentClients && !slices.Contains(clients, s.Client.Addr()) {
+			clients = append(clients, s.Client.Addr())
+		}
+	}
+	if len(clients) > 0 {
+		w.recentClients.Store(&clients)
+	}
 }
 
 // WatchClosely is Sampler.WatchClosely.
@@ -87,7 +111,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 			logOnce.Do(func() { w.Log.Info("cannot watch the clients' handshakes, so the probes alone decide", "err", err) })
 			interval = samplerRetryInterval
 		}
-		findings := w.ledger.AddRound(time.Now(), w.gatherRound(ctx, s, samples))
+		round := w.gatherRound(ctx, s, samples)
+		w.noteRecentClients(round.Samples)
+		findings := w.ledger.AddRound(time.Now(), round)
 		findings.IsBlind = err != nil
 		w.findings.Store(findings)
 		if findings.IsAnySuspect {

@@ -48,7 +48,7 @@ func (a *agent) now() time.Duration { return time.Since(a.epoch) }
 // A Role says how a host is known. A lower one is better evidence that clients reach this director.
 type Role uint8
 
-// These are the roles. A Client has asked some director for a virtual address.
+// These are the roles. A Client has asked some director for a virtual address, or has connected to one.
 const (
 	Router Role = iota
 	Client
@@ -107,6 +107,20 @@ type hostList struct {
 	hosts []host
 	// ownIPv4 has the interface's own addresses, with the lengths of their subnets.
 	ownIPv4 []netip.Prefix
+	// hasNoClients is set if the shares on the interface only elect owners, and so learn of no client.
+	hasNoClients bool
+}
+
+// forLinkCheck returns the hosts whose answers show that clients reach this director. A mere neighbour,
+// such as a real server, may be cut off together with the director, which would then depose a peer that
+// serves. So neighbours count only where no better host is known.
+func (l *hostList) forLinkCheck() hostList {
+	isKnown := func(h host) bool { return h.role == Router || h.role < Neighbour && h.answeredAt.get() > 0 }
+	firstNeighbour := slices.IndexFunc(l.hosts, func(h host) bool { return h.role == Neighbour })
+	if firstNeighbour < 0 || l.hasNoClients || l.find(isKnown) == nil {
+		return *l
+	}
+	return hostList{hosts: l.hosts[:firstNeighbour]}
 }
 
 // find returns the first host that matches, or nil.
@@ -168,17 +182,26 @@ func (a *agent) setFindings(p *Port, found []host, ownIPv4 []netip.Prefix) {
 }
 
 func (a *agent) mergeFindingsLocked(ownIPv4 []netip.Prefix) {
+	next := &hostList{ownIPv4: ownIPv4, hasNoClients: true}
 	var all []host
 	for _, port := range a.ports {
 		all = append(all, port.findings...)
+		if !port.config.NeedsRouter {
+			next.hasNoClients = false
+		}
 	}
 	old := a.list.Load()
 	// The kernel forgets idle neighbours, and gossip forgets what a dead peer has named.
-	if last, _ := old.findLastAnswerer(); last != nil {
-		all = append(all, host{addr: last.addr, role: Neighbour})
+	checked := old.forLinkCheck()
+	if last, _ := checked.findLastAnswerer(); last != nil {
+		kept := host{addr: last.addr, role: Neighbour}
+		// A former router still leads to clients, but must not pass for the default router.
+		if last.role <= Client {
+			kept.role = Client
+		}
+		all = append(all, kept)
 	}
 	slices.SortStableFunc(all, func(x, y host) int { return cmp.Compare(x.role, y.role) })
-	next := &hostList{ownIPv4: ownIPv4}
 	for _, h := range all {
 		if next.findAddr(h.addr) != nil {
 			continue

@@ -59,7 +59,7 @@ func (p *Port) lacksNeededRouter() bool {
 // does nothing and returns false if the previous check of any share is younger than gap.
 func (p *Port) checkLink(now, gap time.Duration) bool {
 	a := p.agent
-	list := a.list.Load()
+	list := a.list.Load().forLinkCheck()
 	previousAt := a.checkedAt.get()
 	last, answeredAt := list.findLastAnswerer()
 	wasAnswered := last != nil && answeredAt >= previousAt
@@ -92,23 +92,30 @@ func (p *Port) checkLink(now, gap time.Duration) bool {
 }
 
 func (p *Port) askAnotherHost(now time.Duration, urgency priority) bool {
-	h := p.agent.list.Load().findLikeliest(now, func(h host) bool {
+	list := p.agent.list.Load().forLinkCheck()
+	h := list.findLikeliest(now, func(h host) bool {
 		mayStillAnswer := h.isAwaited.Load() && !h.isSilent(now)
 		return h.askedAt.get() < now && !mayStillAnswer
 	})
 	return h != nil && p.askHost(h, urgency)
 }
 
-// ReadReply reads what has arrived, and reports whether a host has answered.
+// ReadReply reads what has arrived, and reports whether a host of the link check has answered.
 func (p *Port) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered bool) {
 	for range maxReadsPerCall {
 		r, ok := p.receive()
 		if !ok {
 			break
 		}
-		if h := p.agent.list.Load().findAddr(r.addr); h != nil && !isDirector(r.source) {
-			p.lastReplyAt = p.agent.now()
-			h.noteAnswer(p.lastReplyAt, r.mac)
+		list := p.agent.list.Load()
+		h := list.findAddr(r.addr)
+		if h == nil || isDirector(r.source) {
+			continue
+		}
+		now := p.agent.now()
+		h.noteAnswer(now, r.mac)
+		if checked := list.forLinkCheck(); checked.findAddr(r.addr) != nil {
+			p.lastReplyAt = now
 			isAnswered = true
 		}
 	}

@@ -74,6 +74,80 @@ func TestNewClientStandsInForLostHost(t *testing.T) {
 	})
 }
 
+// addNeighbour lists a host as a mere neighbour, and lets it alone answer.
+func addNeighbour(l *testLAN, p *Port) {
+	l.agent.setFindings(p, append(p.findings, host{addr: addrOf(30), role: Neighbour}), nil)
+	l.answering = []netip.Addr{addrOf(30)}
+}
+
+func TestNeighbourShowsALinkOnlyWhereNoBetterHostIsKnown(t *testing.T) {
+	for name, c := range map[string]struct {
+		hosts                           []netip.Addr
+		haveAnswered, onlyElects, wants bool
+	}{
+		"a router":                         {hosts: []netip.Addr{addrOf(1)}, haveAnswered: true},
+		"a router that has never answered": {hosts: []netip.Addr{addrOf(1)}},
+		"a client":                         {hosts: []netip.Addr{addrOf(2)}, haveAnswered: true},
+		"a client that has never answered": {hosts: []netip.Addr{addrOf(2)}, wants: true},
+		"a share without addresses":        {hosts: []netip.Addr{addrOf(1)}, haveAnswered: true, onlyElects: true, wants: true},
+		"no other host":                    {wants: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newTestLAN(t, 2)
+			p := l.addPort(c.hosts...)
+			p.config.NeedsRouter = c.onlyElects
+			if c.haveAnswered {
+				l.check(p, 0)
+			}
+			addNeighbour(l, p)
+			for range 20 {
+				l.check(p, time.Second)
+			}
+			if _, got := l.check(p, time.Second); got != c.wants {
+				t.Errorf("%s: the link check is answered: %t", name, got)
+			}
+			// A survey asks neighbours too.
+			l.reply(addrOf(30))
+			if got := p.ReadReply(isNoDirector); got != c.wants {
+				t.Errorf("%s: the neighbour's reply counts: %t", name, got)
+			}
+		})
+	}
+}
+
+func TestLinkCheckFollowsChangedDefaultRoute(t *testing.T) {
+	runBesideRouter(t, 2, func(t *testing.T, l *testLAN, p *Port) {
+		l.agent.setFindings(p, nil, nil)
+		addNeighbour(l, p)
+		l.answering = l.hosts
+		if _, isAnswered := l.check(p, time.Second); !isAnswered || p.RouterMAC(true) != [6]byte{} {
+			t.Errorf("without a route the check is answered: %t, and the router has the MAC %x", isAnswered, p.RouterMAC(true))
+		}
+		l.agent.setFindings(p, []host{{addr: l.hosts[1], role: Router}}, nil)
+		l.answering = l.hosts[1:]
+		l.check(p, time.Second)
+		if frames, isAnswered := l.check(p, 2*tick); !isAnswered {
+			t.Errorf("the new router is not asked: %v", frames)
+		}
+	})
+}
+
+func TestClientReplacesNeighbourAsStandIn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestLAN(t, 2)
+		p := l.addPort()
+		addNeighbour(l, p)
+		l.check(p, time.Second)
+		if got := p.chooseStandIn(t.Context()); got != (StandIn{addrOf(30), Neighbour}) {
+			t.Errorf("without a client the stand-in is %v", got)
+		}
+		l.agent.setFindings(p, append(p.findings, host{addr: addrOf(2), role: Client}), nil)
+		if got := p.chooseStandIn(t.Context()); got != (StandIn{addrOf(2), Client}) {
+			t.Errorf("beside a client the stand-in is %v", got)
+		}
+	})
+}
+
 func TestDeafDirectorAsksEveryHostAtALimitedRate(t *testing.T) {
 	runBesideRouter(t, 20, func(t *testing.T, l *testLAN, p *Port) {
 		l.answering = nil

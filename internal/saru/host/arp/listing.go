@@ -28,9 +28,15 @@ const (
 // are looked up. Nothing is sent to them.
 var exampleClients = []netip.Addr{netip.MustParseAddr("203.0.113.255"), netip.MustParseAddr("2001:db8:ffff:ffff::")}
 
+// A StandIn is a host to ask if the routers fail. The zero value names none.
+type StandIn struct {
+	Addr netip.Addr
+	Role Role
+}
+
 // Run keeps the hosts, the routers' MACs and the stand-in current, until ctx ends.
 func (p *Port) Run(ctx context.Context) error {
-	var named netip.Addr
+	var named StandIn
 	for ctx.Err() == nil {
 		p.ListHosts()
 		p.AskRouters(ctx, minRoutineAge)
@@ -48,25 +54,29 @@ func (p *Port) Run(ctx context.Context) error {
 	return nil
 }
 
-// chooseStandIn returns a host that would outlive the routers, or the invalid address. It asks that
+// chooseStandIn returns a host that would outlive the routers, if possible a client. It asks that
 // host now and then, so that one which has left the LAN is replaced.
-func (p *Port) chooseStandIn(ctx context.Context) netip.Addr {
+func (p *Port) chooseStandIn(ctx context.Context) StandIn {
 	now := p.agent.now()
-	list := p.agent.list.Load()
-	standIn := list.findLikeliest(now, func(h host) bool {
+	list := p.agent.list.Load().forLinkCheck()
+	outlivesRouters := func(h host) bool {
 		routerWithSameMAC := list.find(func(r host) bool { return r.role == Router && r.mac() == h.mac() })
 		return h.role != Router && (routerWithSameMAC == nil || h.mac() == [6]byte{})
-	})
+	}
+	standIn := list.findLikeliest(now, func(h host) bool { return h.role == Client && !h.isSilent(now) && outlivesRouters(h) })
+	if standIn == nil {
+		standIn = list.findLikeliest(now, outlivesRouters)
+	}
 	if standIn == nil || p.lacksNeededRouter() {
-		return netip.Addr{}
+		return StandIn{}
 	}
 	if p.agent.standInAskedAt.renew(now, minRoutineAge) {
 		retry(ctx, func() bool { return p.askHost(standIn, paced) })
 	}
 	if standIn.isSilent(now) {
-		return netip.Addr{}
+		return StandIn{}
 	}
-	return standIn.addr
+	return StandIn{Addr: standIn.addr, Role: standIn.role}
 }
 
 // ListHosts gives the agent the hosts that the share and the kernel know now.
@@ -85,7 +95,7 @@ func (p *Port) ListHosts() {
 	}
 	add(Router, routers)
 	add(Client, byRole[Client])
-	add(PingNode, slices.DeleteFunc(slices.Clone(byRole[PingNode]), p.isElsewhere))
+	add(PingNode, slices.DeleteFunc(slices.Clone(byRole[PingNode]), p.IsElsewhere))
 	add(Neighbour, slices.Concat(byRole[Neighbour], neighbours))
 	p.agent.setFindings(p, found, ownIPv4)
 }
@@ -117,8 +127,8 @@ func (p *Port) findRouters() (routers []netip.Addr) {
 	return routers
 }
 
-// isElsewhere reports whether a host is behind a router, or on another interface.
-func (p *Port) isElsewhere(a netip.Addr) bool {
+// IsElsewhere reports whether a host is behind a router, or on another interface.
+func (p *Port) IsElsewhere(a netip.Addr) bool {
 	route, err := nl.FindRoute(a, nil)
 	return err == nil && (route.LinkIndex != p.ifindex || route.Gateway.IsValid())
 }

@@ -51,9 +51,8 @@ type Config struct {
 	FindHosts func() (byRole map[Role][]netip.Addr, directors []netip.Addr)
 	// IsVirtual reports whether an address is a virtual one.
 	IsVirtual func(netip.Addr) bool
-	// OnStandInChanged is called with a host to ask if the router fails, or with the invalid address.
-	// A standby may learn of such a host in no other way.
-	OnStandInChanged func(netip.Addr)
+	// OnStandInChanged names the stand-in to the peers. A standby may learn of such a host in no other way.
+	OnStandInChanged func(StandIn)
 	// NeedsRouter turns the link check off unless a default router is on the interface.
 	NeedsRouter bool
 }

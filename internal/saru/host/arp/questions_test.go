@@ -16,7 +16,7 @@ func TestStandInThatHasLeftIsReplaced(t *testing.T) {
 	runBesideRouter(t, 3, func(t *testing.T, l *testLAN, p *Port) {
 		l.answering = []netip.Addr{l.hosts[0], l.hosts[2]}
 		for _, want := range []netip.Addr{l.hosts[1], l.hosts[2], l.hosts[2]} {
-			if got := p.chooseStandIn(t.Context()); got != want {
+			if got := p.chooseStandIn(t.Context()); got.Addr != want {
 				t.Errorf("the stand-in is %v, want %v", got, want)
 			}
 			l.check(p, listInterval)
