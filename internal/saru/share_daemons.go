@@ -6,6 +6,7 @@ import (
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/api"
 	"saru/internal/saru/host/daemons"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
 	"saru/membership"
 )
@@ -14,6 +15,7 @@ import (
 func (rs *runningShare) openDaemonMonitors() {
 	s := rs.live.Start
 	c := daemons.Config{Log: rs.log, Events: &rs.events, SetFault: rs.engine.SetFault, MarkerPrefix: s.ControlSocket}
+	c.CountUnguardedServices = rs.countUnguardedServices
 	if s.UsesIPVS {
 		c.IPVSAddrs = rs.live.VIPs
 		c.HasFullNAT = rs.live.Start.HasFullNAT
@@ -23,6 +25,21 @@ func (rs *runningShare) openDaemonMonitors() {
 	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, s.ExpectsDaemon("checkd")
 	c.OtherAddrs = rs.listOtherAddrs
 	rs.checkdMonitor = daemons.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
+}
+
+func (rs *runningShare) countUnguardedServices() (count int) {
+	if !rs.live.Start.UsesIPVS || rs.checkdMonitor.IsExpected() {
+		return 0
+	}
+	// A table that cannot be read counts as lost.
+	all, _ := rs.process.host.ServiceReader.Services()
+	vips := rs.live.VIPs()
+	for _, s := range all {
+		if services.IsServiceOfVIPs(vips, s.Service) {
+			count++
+		}
+	}
+	return count
 }
 
 // listOtherAddrs tells checkd which of its services outside this share need attention.

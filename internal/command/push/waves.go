@@ -11,8 +11,8 @@ const (
 	// firstThenRest is for settings that must be equal. The verdict is bad while they differ, so only the
 	// first director's trackers and checks are judged before the rest follows.
 	firstThenRest
-	// allAtOnce is for a change of the virtual services. A director that lacks another one's service
-	// gives its clients away, so they must not differ even for seconds.
+	// allAtOnce is for a change of the virtual services. A new service fails on the directors that lack it,
+	// and those of releases up to 0.5.0 give their clients away.
 	allAtOnce
 )
 

@@ -22,14 +22,15 @@ var (
 
 // A director has both monitors, their table of faults and a simulated clock.
 type director struct {
-	t              *testing.T
-	config         Config
-	now            time.Time
-	table          fault.Table
-	otherDirectors int
-	givers         []string
-	syncd          *SyncdMonitor
-	checkd         *CheckdMonitor
+	t                 *testing.T
+	config            Config
+	now               time.Time
+	table             fault.Table
+	otherDirectors    int
+	givers            []string
+	unguardedServices int
+	syncd             *SyncdMonitor
+	checkd            *CheckdMonitor
 }
 
 func newDirector(t *testing.T) *director {
@@ -38,6 +39,7 @@ func newDirector(t *testing.T) *director {
 		Log: slog.New(slog.DiscardHandler), Events: new(eventlog.Log), SetFault: func(_ context.Context, f fault.Fault) { d.table.Set(d.now, f) },
 		Socket: filepath.Join(dir, "d.sock"), MarkerPrefix: filepath.Join(dir, "saru.sock"), IPVSAddrs: func() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")} },
 	}
+	d.config.CountUnguardedServices = func() int { return d.unguardedServices }
 	d.restartSaru()
 	return d
 }

@@ -35,6 +35,8 @@ type Config struct {
 	MarkerPrefix string
 	// IPVSAddrs returns the share's virtual addresses. It is nil unless IPVS serves them.
 	IPVSAddrs func() []netip.Prefix
+	// CountUnguardedServices returns how many services IPVS has for the share, or 0 if checkd belongs here.
+	CountUnguardedServices func() int
 	// HasFullNAT is share.full_nat.
 	HasFullNAT bool
 	// OtherAddrs returns the director's addresses outside the share. It may be nil.

@@ -53,6 +53,7 @@ type SyncdMonitor struct {
 	lastUndegradedAt time.Time
 	// lastAnswer is nil while syncd is gone or has never answered.
 	lastAnswer *syncdStatus
+	services   serviceHistory
 }
 
 // OtherDirectors is what saru knows of the other directors, apart from syncd's status.
@@ -171,6 +172,7 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	if last := m.lastAnswer; last != nil {
 		restartKeys = last.RestartKeys
 		findings = findSyncdFaults(last, m.config.listIPVSAddrs(), others)
+		m.excuseChangeOfServices(now, findings)
 		if m.config.HasFullNAT && last.Synced && !last.HasFullNAT {
 			findings = append(findings, finding{Fault: fault.Fault{
 				Source: fault.SourceSyncdHealth, Subject: "full NAT", Impact: losesConnections,
