@@ -43,6 +43,7 @@ type Core struct {
 	lanSplit  lanSplitState
 	paths     pathState
 	operator  operatorState
+	fileChangeSlot
 
 	// peers are the other nodes, sorted by id.
 	peers []*peer
@@ -124,6 +125,7 @@ func New(cfg Config, now time.Duration) *Core {
 func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	next := New(cfg, now)
 	next.join.connections = c.join.connections
+	next.fileChangeSlot = c.fileChangeSlot
 	h := &next.health
 	was := &c.health
 	h.reachablePingNodes = was.reachablePingNodes

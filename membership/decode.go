@@ -163,6 +163,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.Flags&flagPrimary != 0 {
 		hb.primary = r.readPrimary()
 	}
+	if hb.Flags&flagFile != 0 {
+		hb.file = r.readFileReport()
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

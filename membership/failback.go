@@ -26,6 +26,8 @@ type failbackState struct {
 	// assignment. A director that is fit by then does not wait: the directors started together,
 	// and only chance made another one the first owner. VRRP elects the preferred one then, too.
 	coldStartEndsAt time.Duration
+	// awaitsPriorities is filechange.Report.AwaitsPriorities.
+	awaitsPriorities bool
 }
 
 // SetFailbackDelay replaces Config.FailbackDelay. The time for which this director has been fit
@@ -38,6 +40,7 @@ func (c *Core) SetFailbackDelay(now, delay time.Duration) {
 
 // updateFailback must be called whenever this node's state or fitness may have changed.
 func (c *Core) updateFailback() {
+	c.comparePriorities()
 	f := &c.failback
 	isFit := c.isFitForFailback()
 	if isFit && !f.isFit {

@@ -140,6 +140,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	hb.addressless = c.announcedAddresslessShapes()
 	hb.priority = c.ownPriority()
 	hb.primary = c.ownPrimaryReport()
+	hb.file = c.ownFileReport()
 	lease := c.longestLeaseOfOthers()
 	if lease > c.cfg.Lease {
 		hb.Longer = uint8(min(255, (lease+longerLeaseUnit-1)/longerLeaseUnit))
@@ -204,6 +205,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
 	set(c.receivesFrames(), FlagFrames)
 	set(c.primaryStateOf(c.id) != primary.Untracked, flagPrimary)
+	set(c.hasFileReport(), flagFile)
 	return f
 }
 

@@ -1,6 +1,11 @@
 package membership
 
-import "time"
+import (
+	"slices"
+	"time"
+
+	"saru/internal/filechange"
+)
 
 // This file compares the ping nodes that the directors reach.
 
@@ -13,7 +18,12 @@ const (
 
 // comparePingNodes decides whether this director announces that it reaches fewer ping nodes.
 func (c *Core) comparePingNodes() {
-	c.health.fewerPingNodes.update(c.now, c.reachesFewerPingNodes(), c.impairedDelay(), impairedRecoveryDelay)
+	reachesFewer := c.reachesFewerPingNodes()
+	c.health.fewerPingNodes.update(c.now, reachesFewer, c.impairedDelay(), impairedRecoveryDelay)
+	pings := &filechange.Of(c).Pings
+	if pings.Report().LostPingNodes > 0 && !reachesFewer && c.havePeersSamePingList() {
+		pings.ExcuseLosses()
+	}
 }
 
 // impairedDelay returns how long another director must reach more ping nodes before this node
@@ -23,13 +33,22 @@ func (c *Core) impairedDelay() time.Duration {
 	return max(minImpairedDelay, c.cfg.Lease)
 }
 
-// reachesFewerPingNodes reports whether another director reaches more ping nodes.
+// reachesFewerPingNodes reports whether another director reaches more ping nodes, and not merely because
+// it has another list.
 func (c *Core) reachesFewerPingNodes() bool {
-	for _, p := range c.peers {
-		isReady := p.isHeardDirector() && p.heartbeat.State == Ready && c.hasFreshEcho(p)
-		if isReady && p.heartbeat.Reach > c.health.reachablePingNodes {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.peers, func(p *peer) bool {
+		reachesMore := c.isReadyDirector(p) && p.heartbeat.Reach > c.health.reachablePingNodes
+		return reachesMore && !filechange.Of(c).Pings.IsExplainedByList(p.heartbeat.file)
+	})
+}
+
+// havePeersSamePingList reports whether other directors are ready, and all have this one's ping nodes.
+func (c *Core) havePeersSamePingList() bool {
+	listID := filechange.Of(c).Pings.Report().PingListID
+	hasOtherList := func(p *peer) bool { return c.isReadyDirector(p) && p.heartbeat.file.PingListID != listID }
+	return slices.ContainsFunc(c.peers, c.isReadyDirector) && !slices.ContainsFunc(c.peers, hasOtherList)
+}
+
+func (c *Core) isReadyDirector(p *peer) bool {
+	return p.isHeardDirector() && p.heartbeat.State == Ready && c.hasFreshEcho(p)
 }

@@ -3,6 +3,8 @@ package membership
 import (
 	"slices"
 	"time"
+
+	"saru/internal/filechange"
 )
 
 // This file chooses among equally fit directors by numbers, as VRRP does (rule M9). Each director
@@ -59,15 +61,20 @@ func (c *Core) SetPriorities(now time.Duration, priorities []int) {
 	c.finishInput()
 }
 
-// SetTrackerWeights applies the trackers that have a weight. A loss ends this director's pin,
-// which would otherwise keep the clients with a dead server.
+// SetTrackerWeights applies the trackers that have a weight. A failure ends this director's pin,
+// and its wait for changed priorities. Either would keep the clients with a dead server.
 func (c *Core) SetTrackerWeights(now time.Duration, w TrackerWeights) {
+	priorities := &filechange.Of(c).Priorities
+	hasFileChanged := priorities.ApplyWeights()
 	if w == c.health.trackers.weights {
 		return
 	}
 	c.beginInput(now)
-	if w.Sum < c.health.trackers.weights.Sum && c.operator.pin.Node == c.id {
-		c.setPin(0)
+	if w.Sum < c.health.trackers.weights.Sum && !hasFileChanged {
+		priorities.ForgetStandbys()
+		if c.operator.pin.Node == c.id {
+			c.setPin(0)
+		}
 	}
 	c.health.trackers.weights = w
 	c.updateFailback()
@@ -124,8 +131,29 @@ func (c *Core) rateByPriority(s *candidate, incumbent NodeID, isIncumbentFit boo
 	}
 }
 
-// outranksOwner reports whether no director has the share that is fitter, or has at least this
-// one's priority.
+// comparePriorities decides whether this director announces that a change of the priorities has reached
+// only some directors.
+func (c *Core) comparePriorities() {
+	priorities := &filechange.Of(c).Priorities
+	c.failback.awaitsPriorities = false
+	if !c.hasPriority() || c.assignedOwner() != c.id {
+		priorities.ForgetStandbys()
+		return
+	}
+	ownID := priorities.ID(c.cfg.Priorities)
+	for _, p := range c.peers {
+		if !p.isHeardDirector() || p.heartbeat.State != Ready {
+			continue
+		}
+		hasSameID := p.heartbeat.file.PrioritiesID == ownID
+		if priorities.CompareStandby(uint64(p.id), hasSameID, c.wouldFailBackTo(p)) {
+			c.failback.awaitsPriorities = true
+		}
+	}
+}
+
+// outranksOwner reports whether no director has the share that is fitter, has at least this
+// one's priority, or waits for changed priorities.
 func (c *Core) outranksOwner() bool {
 	rank := c.rankOf(c.state, c.heartbeatFlags())
 	return rank != rankUnfit && !slices.ContainsFunc(c.peers, func(p *peer) bool {
@@ -134,6 +162,6 @@ func (c *Core) outranksOwner() bool {
 			return false
 		}
 		isFitter := c.rankOf(hb.State, hb.Flags) < rank || hb.failedTrackers() < c.countFailedTrackers()
-		return isFitter || hb.priority.value >= c.ownPriority().value
+		return isFitter || hb.file.AwaitsPriorities || hb.priority.value >= c.ownPriority().value
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"saru/internal/filechange"
 	"saru/partition"
 )
 
@@ -26,6 +27,7 @@ const (
 	standingSize       = 7
 	prioritySize       = 2
 	primarySize        = 5
+	fileReportSize     = 10
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
@@ -195,6 +197,8 @@ const (
 	flagSteady
 	// flagPrimary means that Heartbeat.primary follows the fields of the moreFlags.
 	flagPrimary
+	// flagFile means that Heartbeat.file follows the primary.
+	flagFile
 )
 
 // The flags of Heartbeat.moreFlags.
@@ -306,6 +310,8 @@ type Heartbeat struct {
 	priority priorityReport
 	// primary is sent only with flagPrimary.
 	primary primaryReport
+	// file is sent only with flagFile.
+	file filechange.Report
 }
 
 // Claims returns what the heartbeat claims.
@@ -465,6 +471,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 	if h.Flags&flagPrimary != 0 {
 		b = h.primary.append(b)
 	}
+	if h.Flags&flagFile != 0 {
+		b = appendFileReport(b, h.file)
+	}
 	return b
 }
 
@@ -514,6 +523,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 	}
 	if h.Flags&flagPrimary != 0 {
 		size += primarySize
+	}
+	if h.Flags&flagFile != 0 {
+		size += fileReportSize
 	}
 	return size
 }

@@ -107,7 +107,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), trackers: track.NewSet(o.Log, cfg)}
 	p.host = &host.Machine{ServiceReader: services.NewReader(), SysctlClaimsDir: inherit.SysctlClaimsDir(cfg.ControlSocket), IsVIP: p.isVirtualAddress}
 	p.verdictChanges = make(chan struct{}, 1)
 	p.files = filewatch.New(o.Log, o.ConfigPath, p.validateFiles)

@@ -136,7 +136,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result r
 	for _, key := range restartKeys {
 		result.RestartKeys = append(result.RestartKeys, rs.process.nameShareOfKey(sh.id, key, key))
 	}
-	rs.process.trackers.Configure(req.config.Trackers)
+	rs.process.trackers.Configure(req.config)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
 	sh.hostNetwork.NoteReload()

@@ -163,7 +163,7 @@ func (sh *share) revalidateSettings() (*settings.Share, error) {
 		cfg.Path = accepted.Path
 		cfg.Text = accepted.Text
 		sh.acceptedConfig.Store(cfg)
-		sh.process.trackers.Configure(cfg.Trackers)
+		sh.process.trackers.Configure(cfg)
 	}
 	s, err := cfg.ShareAtSamePosition(sh.settings())
 	if err != nil {

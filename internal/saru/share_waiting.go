@@ -127,7 +127,7 @@ func (ws *waitingShare) reload(req reloadRequest) (result reloadAnswer, _ error)
 		return result, config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
 	previous := ws.share.acceptedConfig.Swap(req.config).Share(ws.share.id)
-	ws.share.process.trackers.Configure(req.config.Trackers)
+	ws.share.process.trackers.Configure(req.config)
 	result.appliedChanges = settings.ChangedKeys(&previous.File, &s.File)
 	if _, missing := ws.checkPrerequisites(); missing != nil {
 		ws.setWaitReason(missing)

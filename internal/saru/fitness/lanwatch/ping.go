@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sync/errgroup"
 
+	"saru/internal/filechange"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )
@@ -30,8 +32,8 @@ type PingListener interface {
 	NotePingReply(ctx context.Context)
 	// NoteUrgentPingReply is called for each reply to PingNow(n).
 	NoteUrgentPingReply(ctx context.Context, n uint64)
-	// SetReachablePingNodes is called after each round with the number of nodes that reply.
-	SetReachablePingNodes(ctx context.Context, nodes int)
+	// SetPingResult is called after each round.
+	SetPingResult(ctx context.Context, r filechange.PingResult)
 	SetFault(ctx context.Context, f fault.Fault)
 }
 
@@ -42,12 +44,14 @@ type PingListener interface {
 // What must hold:
 //
 //   - Only a reply with the random token of one of the last two requests counts.
-//   - A newly configured node counts as reached at first, so a reload moves no share.
+//   - A changed list has no result until each node has had the time to reply.
 type Pinger struct {
 	log       *slog.Logger
 	pingNodes []netip.Addr
 	// missedRoundsByNode has, for each node, the number of rounds since it last replied.
 	missedRoundsByNode []int
+	// unsettledRounds is how many rounds a changed list still needs for its first result.
+	unsettledRounds int
 	// unreachableCount is how many ping nodes did not reply when a fault was last reported.
 	unreachableCount int
 	roundInterval    time.Duration
@@ -172,13 +176,15 @@ func (p *Pinger) runRounds(ctx context.Context) error {
 	for seq := uint16(1); ctx.Err() == nil; seq = max(1, seq+1) {
 		select {
 		case nodes := <-p.nodeListUpdates:
-			p.replaceNodes(ctx, nodes)
+			p.replaceNodes(nodes)
 		default:
 		}
 		if len(p.pingNodes) == 0 {
+			p.unsettledRounds = 0
+			p.reportReachableNodes(ctx)
 			select {
 			case nodes := <-p.nodeListUpdates:
-				p.replaceNodes(ctx, nodes)
+				p.replaceNodes(nodes)
 			case <-ctx.Done():
 			}
 			continue
@@ -195,16 +201,20 @@ func (p *Pinger) runRounds(ctx context.Context) error {
 	return nil
 }
 
-// replaceNodes replaces the nodes. They count as reached for some rounds, so that the change
-// moves no share.
-func (p *Pinger) replaceNodes(ctx context.Context, nodes []netip.Addr) {
+func (p *Pinger) replaceNodes(nodes []netip.Addr) {
 	if err := p.applyNodes(nodes); err != nil {
 		p.log.Error("cannot change the ping nodes", "err", err)
 		return
 	}
-	if len(nodes) == 0 {
-		p.reportReachableNodes(ctx)
+	p.unsettledRounds = maxMissedRounds
+}
+
+// listID returns filechange.Report.PingListID. That depends on no order.
+func (p *Pinger) listID() (id uint32) {
+	for _, node := range p.pingNodes {
+		id += crc32.ChecksumIEEE(node.AsSlice())
 	}
+	return id
 }
 
 // maxMissedRounds is the number of unanswered rounds in a row after which a node counts as
@@ -220,7 +230,11 @@ func (p *Pinger) reportReachableNodes(ctx context.Context) {
 			p.missedRoundsByNode[i]++
 		}
 	}
-	p.listener.SetReachablePingNodes(ctx, reached)
+	if p.unsettledRounds > 0 {
+		p.unsettledRounds--
+		return
+	}
+	p.listener.SetPingResult(ctx, filechange.PingResult{ListID: p.listID(), Listed: len(p.pingNodes), Reached: reached})
 	// The fault itself moves no share. The protocol compares the directors' counts.
 	if unreached := len(p.pingNodes) - reached; unreached != p.unreachableCount {
 		p.unreachableCount = unreached

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"saru/internal/filechange"
 	"saru/internal/kernel/rawsys"
 	"saru/internal/saru/lease/transport"
 	"saru/membership"
@@ -97,9 +98,12 @@ func (e *Engine) NoteUrgentPingReply(ctx context.Context, n uint64) {
 	e.queueCall(ctx, func(now time.Duration) { e.core.Pinged(now, n) })
 }
 
-// SetReachablePingNodes records how many ping nodes answer.
-func (e *Engine) SetReachablePingNodes(ctx context.Context, nodes int) {
-	e.queueCall(ctx, func(now time.Duration) { e.core.SetReach(now, nodes) })
+// SetPingResult records how many ping nodes answer.
+func (e *Engine) SetPingResult(ctx context.Context, r filechange.PingResult) {
+	e.queueCall(ctx, func(now time.Duration) {
+		filechange.Of(e.core).Pings.Record(r)
+		e.core.SetReach(now, r.Reached)
+	})
 }
 
 // CountDroppedMessages counts n messages that another socket dropped, for the status.

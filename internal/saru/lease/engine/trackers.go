@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/filechange"
 	"saru/internal/primary"
 	"saru/internal/saru/fault"
 	"saru/membership"
@@ -41,9 +42,12 @@ func continuesFault(f, old fault.Fault) bool {
 	return hasSameSubject && f.Degrades() == old.Degrades() && f.JoinRule == old.JoinRule
 }
 
-// SetTrackerWeights applies the trackers that change the priority.
-func (e *Engine) SetTrackerWeights(ctx context.Context, w membership.TrackerWeights) {
-	e.queueCall(ctx, func(now time.Duration) { e.core.SetTrackerWeights(now, w) })
+// SetTrackerWeights applies the trackers that change the priority. id is filechange.Priorities.WeightsID.
+func (e *Engine) SetTrackerWeights(ctx context.Context, w membership.TrackerWeights, id uint32) {
+	e.queueCall(ctx, func(now time.Duration) {
+		filechange.Of(e.core).Priorities.WeightsID = id
+		e.core.SetTrackerWeights(now, w)
+	})
 }
 
 // SetPrimaryResult applies a result of the tracker that finds the primary, and returns this director's

@@ -63,7 +63,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		faults, changed := trackers.Faults(f.Share.ID)
 		// The faults come last, because they may end the wait of a starting director.
 		f.passPrimaryResult(ctx)
-		f.Engine.SetTrackerWeights(ctx, trackers.Weights(f.Share.ID))
+		weights, weightsID := trackers.sumWeights(f.Share.ID)
+		f.Engine.SetTrackerWeights(ctx, weights, weightsID)
 		f.Engine.SetTrackerFaults(ctx, faults)
 		if suspects := trackers.ListSuspects(f.Share.ID); !slices.Equal(suspects, reportedSuspects) {
 			reportedSuspects = suspects

@@ -25,6 +25,8 @@ type Set struct {
 	mu        sync.Mutex
 	isStarted bool
 	trackers  []*tracker
+	// fileWeightsID is the result of hashWeights.
+	fileWeightsID uint32
 	// isOwned says by share id whether this director is the owner.
 	isOwned map[int]bool
 	// suspectsOfPeers has the lists of SetSuspectsOfPeers, by share id.
@@ -46,11 +48,11 @@ type tracker struct {
 }
 
 // NewSet returns a set of pending trackers. They run once Run and Start have been called.
-func NewSet(log *slog.Logger, configs []settings.Tracker) *Set {
+func NewSet(log *slog.Logger, c *settings.Config) *Set {
 	checks := &checker{sandbox: sync.OnceValue(detectSandbox)}
 	s := &Set{log: log, isOwned: map[int]bool{}, newCheck: checks.newCheck, updateRequests: make(chan struct{}, 1), changed: make(chan struct{})}
 	s.suspectsOfPeers = map[int][][]string{}
-	s.Configure(configs)
+	s.Configure(c)
 	return s
 }
 
@@ -65,11 +67,12 @@ func (s *Set) Start() {
 // Configure replaces the trackers. A changed tracker keeps the state of the one with its name, so
 // that an edit does not make a failing director fit. The results of an ordinary tracker say nothing about
 // the primary, so a change of that key begins anew.
-func (s *Set) Configure(configs []settings.Tracker) {
+func (s *Set) Configure(c *settings.Config) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.fileWeightsID = hashWeights(c.File.Track)
 	var next []*tracker
-	for _, config := range configs {
+	for _, config := range c.Trackers {
 		t := &tracker{config: config, isInEffect: map[int]bool{}}
 		if i := slices.IndexFunc(s.trackers, func(o *tracker) bool { return o.config.Name == config.Name }); i >= 0 {
 			if old := s.trackers[i]; reflect.DeepEqual(old.config, config) {

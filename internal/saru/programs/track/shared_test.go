@@ -24,7 +24,7 @@ func TestFailureTakesEffectOnlyIfThePeerIsBetter(t *testing.T) {
 	} {
 		config := []settings.Tracker{{Name: "page", Effect: settings.TrackDegrade, Fall: c.fall, Rise: 3}}
 		log := slog.New(slog.DiscardHandler)
-		sets := []*Set{NewSet(log, config), NewSet(log, config)}
+		sets := []*Set{newSetOf(log, config), newSetOf(log, config)}
 		tookEffect := false
 		for turn := range 2 * len(c.own) {
 			checking := sets[turn%2]
@@ -44,7 +44,7 @@ func TestFailureTakesEffectOnlyIfThePeerIsBetter(t *testing.T) {
 func TestFailureWithoutPeerWaitsForBetterOne(t *testing.T) {
 	config := []settings.Tracker{{Name: "page", Effect: settings.TrackDegrade, Fall: 3, Rise: 3}}
 	log := slog.New(slog.DiscardHandler)
-	own, peer := NewSet(log, config), NewSet(log, config)
+	own, peer := newSetOf(log, config), newSetOf(log, config)
 	expect := func(what string, s *Set, degrades bool, lists ...[]string) {
 		t.Helper()
 		s.SetSuspectsOfPeers(1, lists)
@@ -67,7 +67,7 @@ func TestFailureWithoutPeerWaitsForBetterOne(t *testing.T) {
 
 // The peer's page may be in effect, and the flag must still leave this director with more failures.
 func TestSharedFailureCountsBesideAnotherOne(t *testing.T) {
-	s := NewSet(slog.New(slog.DiscardHandler), []settings.Tracker{
+	s := newSetOf(slog.New(slog.DiscardHandler), []settings.Tracker{
 		{Name: "page", Effect: settings.TrackDegrade, Fall: 3, Rise: 3},
 		{Name: "flag", Effect: settings.TrackDegrade, Fall: 1, Rise: 1},
 	})

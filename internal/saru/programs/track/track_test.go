@@ -39,7 +39,7 @@ func fakeTracker(name string) settings.Tracker {
 
 // startSet runs a set whose trackers all call f, until the test ends.
 func startSet(t *testing.T, f func(context.Context, *settings.Tracker) bool, configs ...settings.Tracker) *Set {
-	s := NewSet(slog.New(slog.DiscardHandler), configs)
+	s := newSetOf(slog.New(slog.DiscardHandler), configs)
 	s.newCheck = func(config *settings.Tracker) check {
 		return func(ctx context.Context) result { return result{passed: f(ctx, config), detail: "fake"} }
 	}
@@ -101,7 +101,7 @@ func TestReloadKeepsStatesAndRhythm(t *testing.T) {
 		s := startSet(t, func(_ context.Context, c *settings.Tracker) bool { return c.Name == "kept" }, kept, changed, removed)
 		wantStates(t, s, "kept passing, changed failing, removed failing")
 		changed.Invert, changed.Rise, added.Invert = true, 2, true
-		s.Configure([]settings.Tracker{added, kept, changed})
+		s.Configure(&settings.Config{Trackers: []settings.Tracker{added, kept, changed}})
 		wantStates(t, s, "added passing, kept passing, changed failing")
 		if faults, _ := s.Faults(1); s.Status()[1].PassedChecks != 1 || slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.Subject != "changed" }) {
 			t.Errorf("%+v with the faults %v", s.Status(), faults)

@@ -18,7 +18,7 @@ import (
 )
 
 func TestOwnerOnlyTrackerIsIdleOnAStandby(t *testing.T) {
-	s := NewSet(slog.New(slog.DiscardHandler), []settings.Tracker{{Name: "proxy", Effect: settings.TrackWarn, Weight: -10, IsOwnerOnly: true}})
+	s := newSetOf(slog.New(slog.DiscardHandler), []settings.Tracker{{Name: "proxy", Effect: settings.TrackWarn, Weight: -10, IsOwnerOnly: true}})
 	s.record(s.trackers[0], result{})
 	for isOwned, want := range map[bool]string{false: api.TrackerIdle, true: api.TrackerFailing} {
 		s.SetOwned(1, isOwned)
@@ -32,7 +32,7 @@ func TestOwnerOnlyTrackerIsIdleOnAStandby(t *testing.T) {
 // The script for BACKUP stops the server. Neither the log nor a push may take that for a failure.
 func TestOwnerOnlyTrackerIsIdleFromItsFirstFailureAfterAMove(t *testing.T) {
 	var log strings.Builder
-	s := NewSet(slog.New(slog.NewTextHandler(&log, nil)), []settings.Tracker{{Name: "proxy", Effect: settings.TrackWarn, Fall: 2, IsOwnerOnly: true}})
+	s := newSetOf(slog.New(slog.NewTextHandler(&log, nil)), []settings.Tracker{{Name: "proxy", Effect: settings.TrackWarn, Fall: 2, IsOwnerOnly: true}})
 	s.SetOwned(1, true)
 	s.record(s.trackers[0], result{passed: true})
 	if !s.DependsOnOwner() {
@@ -90,4 +90,28 @@ func FuzzParseNumber(f *testing.F) {
 			t.Errorf("%d times a weight may overflow", n)
 		}
 	})
+}
+
+func newSetOf(log *slog.Logger, trackers []settings.Tracker) *Set {
+	return NewSet(log, &settings.Config{Trackers: trackers})
+}
+
+func TestWeightsIDFollowsTheFileOnceAllWeightsCount(t *testing.T) {
+	weight := 20
+	file := settings.File{Track: []settings.TrackSection{{Weight: &weight}}}
+	idOf := func(s *Set) uint32 {
+		_, id := s.sumWeights(1)
+		return id
+	}
+	log := slog.New(slog.DiscardHandler)
+	// The section of the file names only one of the directors.
+	named := NewSet(log, &settings.Config{File: file, Trackers: []settings.Tracker{{Name: "proxy", Weight: weight}}})
+	other := NewSet(log, &settings.Config{File: file})
+	if idOf(named) == idOf(other) {
+		t.Error("a weight without a result counts as applied")
+	}
+	named.record(named.trackers[0], result{passed: true})
+	if idOf(named) != idOf(other) || idOf(other) == idOf(newSetOf(log, nil)) {
+		t.Errorf("the IDs are %x and %x, want the same one, and another than without trackers", idOf(named), idOf(other))
+	}
 }
