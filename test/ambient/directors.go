@@ -68,13 +68,41 @@ func Relisten(old net.Listener, listen func() error) (err error) {
 	return err
 }
 
-// pauseOwner stops a whole machine, as a snapshot or a live migration does.
-func (r *run) pauseOwner() error {
-	d := r.Directors[Owner]
-	return r.withFilter(r.newPauseFilter(d.Node), func() error {
-		return errors.Join(d.Suspend(), r.sleep(r.Length), d.Resume())
-	})
+// pauseMachines returns a stop of whole machines, as in a snapshot or a live migration.
+func pauseMachines(roles ...Role) func(*run) error {
+	return func(r *run) error {
+		return r.withFilter(r.newPauseFilter(roles), func() error { return r.stallDaemons(roles...) })
+	}
 }
+
+func (r *run) stallOwner() error { return r.stallDaemons(Owner) }
+
+func (r *run) stallDaemons(roles ...Role) (err error) {
+	for _, role := range roles {
+		err = errors.Join(err, r.Directors[role].Suspend())
+	}
+	err = errors.Join(err, r.sleep(r.Length))
+	for _, role := range roles {
+		err = errors.Join(err, r.Directors[role].Resume())
+	}
+	return err
+}
+
+// restartVoters restarts all daemons but the owner's, as a tool does that waits only until each is up.
+func (r *run) restartVoters() error {
+	if err := r.Directors[Standby].Restart(); err != nil || r.RestartWitness == nil {
+		return err
+	}
+	return errors.Join(r.sleep(r.Gap), r.RestartWitness())
+}
+
+// addPingNode changes the standby's file first, and the owner's at the event's end.
+func (r *run) addPingNode() error {
+	return errors.Join(r.Directors[Standby].AddPingNode(r.Router.Addr), r.awaitEnd(), r.Directors[Owner].AddPingNode(r.Router.Addr))
+}
+
+// changeOwnerMAC does what a bond with fail_over_mac=active does when it changes ports.
+func (r *run) changeOwnerMAC() error { return changeMAC(r.Directors[Owner].Node) }
 
 func (r *run) killStandby() error {
 	d := r.Directors[Standby]

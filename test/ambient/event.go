@@ -30,8 +30,15 @@ func (h Habit) String() string { return [...]string{"connects", "only keeps", "i
 
 // An Event is a kind with all that chance adds to it.
 type Event struct {
-	Kind   Kind
+	Kind Kind
+	// Length is that of each round.
 	Length time.Duration
+	// NumRounds is how often the trouble occurs, or 0 for a kind that does not repeat.
+	NumRounds int
+	// Gap is the time between two rounds, or between the steps of a kind that has several.
+	Gap time.Duration
+	// Delay is how long a frame waits in a full queue.
+	Delay time.Duration
 	// Near is the habit of the client on the LAN, and Far that of the client behind the router.
 	Near, Far Habit
 	// HasStrangers lets strangers knock at an open, a closed and a filtered port meanwhile.
@@ -40,6 +47,15 @@ type Event struct {
 
 func (e Event) String() string {
 	text := fmt.Sprintf("%s for %v (near client %v, far client %v", e.Kind, e.Length, e.Near, e.Far)
+	if e.NumRounds > 0 {
+		text += fmt.Sprintf(", %d rounds", e.NumRounds)
+	}
+	if e.Gap > 0 {
+		text += fmt.Sprint(", gap ", e.Gap)
+	}
+	if e.Delay > 0 {
+		text += fmt.Sprint(", delay ", e.Delay)
+	}
 	if e.HasStrangers {
 		text += ", strangers"
 	}
@@ -48,7 +64,7 @@ func (e Event) String() string {
 
 // Draw returns a random event of a kind.
 func Draw(r *rand.Rand, kind Kind) Event {
-	e := Event{Kind: kind, Length: drawLength(r, kind.Traits()), HasStrangers: r.IntN(4) == 0}
+	e := Event{Kind: kind, Length: drawLength(r, kind.Traits()), NumRounds: kind.Traits().rounds, HasStrangers: r.IntN(4) == 0}
 	if r.IntN(2) == 0 {
 		e.Near = OnlyKeeps
 		e.Far = OnlyKeeps
@@ -73,6 +89,18 @@ func Draw(r *rand.Rand, kind Kind) Event {
 		e.Far = IsSilent
 	case StrangersKnock, StrangersWithoutStandby:
 		e.HasStrangers = true
+	case DirectorsSplit:
+		// Only new connections show which director has the clients.
+		e.Near = Connects
+		e.Far = Connects
+	case QueuesFill:
+		e.Delay = drawBetween(r, 400*time.Millisecond, 600*time.Millisecond)
+		e.Far = Connects
+	case VotersRestart:
+		e.Gap = drawBetween(r, 0, 500*time.Millisecond)
+	}
+	if gap := kind.Traits().gap; gap > 0 {
+		e.Gap = drawBetween(r, gap, gap+time.Second)
 	}
 	if kind.Traits().IsOverload {
 		e.Far = Connects
@@ -84,7 +112,9 @@ func drawLength(r *rand.Rand, t Traits) time.Duration {
 	if t.IsInstant {
 		return instantLength
 	}
-	shortest := cmp.Or(t.shortest, usualShortest)
-	spread := cmp.Or(t.longest, usualLongest) - shortest
-	return shortest + time.Duration(r.Float64()*float64(spread)).Round(100*time.Millisecond)
+	return drawBetween(r, cmp.Or(t.shortest, usualShortest), cmp.Or(t.longest, usualLongest))
+}
+
+func drawBetween(r *rand.Rand, least, most time.Duration) time.Duration {
+	return least + time.Duration(r.Float64()*float64(most-least)).Round(100*time.Millisecond)
 }

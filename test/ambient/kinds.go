@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"saru/test/lab"
 )
 
 // A Kind is a kind of event. docs/internals/testing.md describes each.
@@ -46,6 +48,19 @@ const (
 	OverloadServersSlow   Kind = "overload-servers-slow"
 	OverloadServersHang   Kind = "overload-servers-hang"
 	OverloadServersDie    Kind = "overload-servers-die"
+
+	QueuesFill         Kind = "queues-fill"
+	DaemonStallsOften  Kind = "daemon-stalls-often"
+	DaemonStallsOnce   Kind = "daemon-stalls-once"
+	DirectorsPause     Kind = "directors-pause"
+	DirectorsSplit     Kind = "directors-split"
+	SwitchStutters     Kind = "switch-stutters"
+	TrunkDropsInbound  Kind = "trunk-drops-inbound"
+	TrunkDropsOutbound Kind = "trunk-drops-outbound"
+	TrunkFlaps         Kind = "trunk-flaps"
+	VotersRestart      Kind = "voters-restart"
+	PingNodeAdded      Kind = "ping-node-added"
+	OwnerChangesMAC    Kind = "owner-changes-mac"
 )
 
 // A Harm says which clients an event itself fails, whatever runs on the directors.
@@ -77,6 +92,8 @@ type Traits struct {
 	Kills []Role
 	// NeedsSecondLAN is set if the event needs Site.SecondLAN.
 	NeedsSecondLAN bool
+	// NeedsTrunk is set if the standby and Site.Neighbor must be behind the lab's trunk. The event cuts them off.
+	NeedsTrunk bool
 	// NeedsLocalServers is set if the servers must run on the directors.
 	NeedsLocalServers bool
 	// IsOverload is set if the directors cannot keep up with the clients. Such an event needs Director.SetLoad.
@@ -84,11 +101,16 @@ type Traits struct {
 
 	// shortest and longest bound the event's length. Both are 0 for the usual bounds.
 	shortest, longest time.Duration
-	act               func(*run) error
+	// rounds, unless it is 0, is how often the trouble occurs, at least gap apart.
+	rounds int
+	gap    time.Duration
+	act    func(*run) error
 }
 
 // Seeds take these kinds in turn. So a new kind changes the meaning of every seed.
-var allTraits = []Traits{
+var allTraits = slices.Concat(surroundingTraits, heartbeatTraits)
+
+var surroundingTraits = []Traits{
 	{Kind: RouterReboots, act: (*run).rebootRouter, Harm: HarmsFarClient},
 	{Kind: RouterChangesMAC, act: (*run).changeRouterMAC, Harm: HarmsFarClient, IsInstant: true},
 	{Kind: RouterLimitsARP, act: dropARPAtRouter("limit rate over 1/second burst 1 packets")},
@@ -109,7 +131,7 @@ var allTraits = []Traits{
 	{Kind: FirewallsReload, act: (*run).reloadFirewalls, IsInstant: true},
 	{Kind: ServersReload, act: (*run).reloadServers, Harm: HarmsAllClients, IsInstant: true, NeedsLocalServers: true},
 	{Kind: PortRetired, act: (*run).retirePort, NeedsLocalServers: true},
-	{Kind: MachinePauses, act: (*run).pauseOwner, Harm: HarmsAllClients, NeedsLocalServers: true, shortest: time.Second, longest: time.Second},
+	{Kind: MachinePauses, act: pauseMachines(Owner), Harm: HarmsAllClients, NeedsLocalServers: true, shortest: time.Second, longest: time.Second},
 
 	{Kind: ClientsOnlyKeep, act: (*run).awaitEnd},
 	{Kind: ClientsFallSilent, act: (*run).awaitEnd},
@@ -125,6 +147,22 @@ var allTraits = []Traits{
 	{Kind: OverloadServersDie, act: loadServers(IsDead), Harm: HarmsAllClients, IsOverload: true},
 }
 
+// These kinds delay, interrupt or change what the directors hear from each other.
+var heartbeatTraits = []Traits{
+	{Kind: QueuesFill, act: (*run).fillQueues, shortest: 6 * time.Second, longest: 12 * time.Second, rounds: 3, gap: 4 * time.Second},
+	{Kind: DaemonStallsOften, act: (*run).stallOwner, shortest: 400 * time.Millisecond, longest: 600 * time.Millisecond, rounds: 7, gap: 4 * time.Second},
+	{Kind: DaemonStallsOnce, act: (*run).stallOwner, shortest: 1800 * time.Millisecond, longest: 2200 * time.Millisecond},
+	{Kind: DirectorsPause, act: pauseMachines(Owner, Standby), Harm: HarmsAllClients, shortest: 3500 * time.Millisecond, longest: 6 * time.Second},
+	{Kind: DirectorsSplit, act: (*run).splitDirectors, shortest: 30 * time.Second, longest: 40 * time.Second},
+	{Kind: SwitchStutters, act: (*run).pauseSwitch, Harm: HarmsAllClients, shortest: 2 * time.Second, longest: 4 * time.Second, rounds: 4, gap: 8 * time.Second},
+	{Kind: TrunkDropsInbound, act: dropAtSwitch("oifname " + lab.Trunk), NeedsTrunk: true},
+	{Kind: TrunkDropsOutbound, act: dropAtSwitch("oifname " + lab.FarTrunk), NeedsTrunk: true},
+	{Kind: TrunkFlaps, act: dropAtSwitch("oifname " + bothTrunks), NeedsTrunk: true, shortest: 1300 * time.Millisecond, longest: 1700 * time.Millisecond, rounds: 6, gap: 3500 * time.Millisecond},
+	{Kind: VotersRestart, act: (*run).restartVoters, IsInstant: true},
+	{Kind: PingNodeAdded, act: (*run).addPingNode, shortest: 4 * time.Second, longest: 10 * time.Second},
+	{Kind: OwnerChangesMAC, act: (*run).changeOwnerMAC, Harm: HarmsAllClients, IsInstant: true},
+}
+
 // ListAllKinds returns all kinds.
 func ListAllKinds() (kinds []Kind) {
 	for _, t := range allTraits {
@@ -133,9 +171,15 @@ func ListAllKinds() (kinds []Kind) {
 	return kinds
 }
 
-// ListKinds returns the kinds without overload, which only a comparison with another program can judge.
-func ListKinds() []Kind {
-	return slices.DeleteFunc(ListAllKinds(), func(k Kind) bool { return k.Traits().IsOverload })
+// ListKinds leaves out overload and the trouble with heartbeats, which only a comparison with another
+// program can judge.
+func ListKinds() (kinds []Kind) {
+	for _, t := range surroundingTraits {
+		if !t.IsOverload {
+			kinds = append(kinds, t.Kind)
+		}
+	}
+	return kinds
 }
 
 // ParseKinds reads a list such as "allow-list,router". A word selects the known kinds that begin

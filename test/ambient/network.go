@@ -17,7 +17,10 @@ import (
 
 // This file has the events at the router and at the switch.
 
-const farInterface = "far0"
+const (
+	farInterface = "far0"
+	bothTrunks   = "{ " + lab.Trunk + ", " + lab.FarTrunk + " }"
+)
 
 var (
 	// FarClient is the address of the client behind the router.
@@ -90,12 +93,15 @@ func (r *run) rebootRouter() error {
 	})
 }
 
-// changeRouterMAC announces the new address once, as a spare router does when it takes over.
-func (r *run) changeRouterMAC() error {
-	if err := r.Router.Sysctl("net.ipv4.conf."+lab.Interface+".arp_notify", "1"); err != nil {
+// changeRouterMAC does what a spare router does when it takes over.
+func (r *run) changeRouterMAC() error { return changeMAC(r.Router) }
+
+// changeMAC announces the new address once.
+func changeMAC(n *lab.Node) error {
+	if err := n.Sysctl("net.ipv4.conf."+lab.Interface+".arp_notify", "1"); err != nil {
 		return err
 	}
-	return r.Router.Do(func() error {
+	return n.Do(func() error {
 		link, err := netlink.LinkByName(lab.Interface)
 		if err != nil {
 			return err
@@ -126,6 +132,16 @@ func (r *run) newSwitchFilter(match string) filter {
 // pausePorts makes the switch drop the matching frames until the event ends. The carriers stay.
 func (r *run) pausePorts(match string) error {
 	return r.withFilter(r.newSwitchFilter(match), r.awaitEnd)
+}
+
+func dropAtSwitch(match string) func(*run) error {
+	return func(r *run) error { return r.pausePorts(match) }
+}
+
+// splitDirectors cuts the directors from each other. Both still reach all other hosts.
+func (r *run) splitDirectors() error {
+	ports := formatSet([]string{r.Directors[Owner].Node.Name, r.Directors[Standby].Node.Name})
+	return r.pausePorts("iifname " + ports + " oifname " + ports)
 }
 
 func (r *run) pauseSwitch() error { return r.pausePorts("") }
@@ -162,12 +178,16 @@ func (r *run) restartSwitch() error {
 	})
 }
 
-// newPauseFilter returns a filter for all frames to and from a director. The kernel ends its
+// newPauseFilter returns a filter for all frames to and from some directors. The kernel ends its
 // effect after the event's length, so that a busy machine cannot stretch a short pause.
-func (r *run) newPauseFilter(director *lab.Node) filter {
-	ports := []string{director.Name}
-	for _, network := range r.Lab.Topology.Networks {
-		ports = append(ports, network.PortName(director))
+func (r *run) newPauseFilter(roles []Role) filter {
+	var ports []string
+	for _, role := range roles {
+		director := r.Directors[role].Node
+		ports = append(ports, director.Name)
+		for _, network := range r.Lab.Topology.Networks {
+			ports = append(ports, network.PortName(director))
+		}
 	}
 	f := r.newSwitchFilter("iifname != @paused oifname != @paused accept;")
 	f.sets = fmt.Sprintf("set paused { type ifname; timeout %dms; elements = %s; };", r.Length.Milliseconds(), formatSet(ports))

@@ -25,6 +25,10 @@ type Site struct {
 	Service   netip.AddrPort
 	// SecondLAN is one of the lab's networks that the clients' packets do not pass, if there is one.
 	SecondLAN lab.Network
+	// Neighbor is a further host behind the trunk, beside the standby. Only kinds that need a trunk use it.
+	Neighbor *lab.Node
+	// RestartWitness is nil on a site without a witness. It returns when the daemon is up.
+	RestartWitness func() error
 	// SetHabits tells the judge's clients what to do from now on.
 	SetHabits func(near, far Habit)
 	// Clock gives the times of a Record.
@@ -38,6 +42,10 @@ type Director struct {
 	CutPower, Boot func() error
 	// Suspend and Resume act on the daemon.
 	Suspend, Resume func() error
+	// Restart stops the daemon in order, and returns when the new one is up.
+	Restart func() error
+	// AddPingNode changes the daemon's file, and reloads it.
+	AddPingNode func(netip.Addr) error
 	// ReloadFirewall flushes the ruleset, and loads the host's own rules.
 	ReloadFirewall func() error
 	// ReloadServer closes the server's listener and opens a new one. The connections stay.
@@ -49,14 +57,21 @@ type Director struct {
 // A Record is an event that has happened.
 type Record struct {
 	Event
+	// Began and Repaired enclose all rounds.
 	Began, Repaired time.Duration
+	Rounds          []Round
 }
+
+// A Round is one occurrence of an event's trouble. Most kinds have only one.
+type Round struct{ Began, Repaired time.Duration }
 
 // A run is an event in progress.
 type run struct {
 	*Site
 	Record
 	ctx context.Context
+	// roundEnd is when the current round has lasted for the event's length.
+	roundEnd time.Duration
 }
 
 // Run carries out an event and its repair. Afterwards the clients connect again.
@@ -64,11 +79,15 @@ func (s *Site) Run(ctx context.Context, e Event) (Record, error) {
 	r := &run{Site: s, Record: Record{Event: e}, ctx: ctx}
 	s.SetHabits(e.Near, e.Far)
 	defer s.SetHabits(Connects, Connects)
+	perform := r.perform
+	if e.Kind.Traits().NeedsTrunk {
+		perform = func() error { return r.withNeighbor(r.perform) }
+	}
 	var err error
 	if e.HasStrangers {
-		err = r.withStrangers(r.perform)
+		err = r.withStrangers(perform)
 	} else {
-		err = r.perform()
+		err = perform()
 	}
 	if err != nil {
 		return r.Record, fmt.Errorf("%s: %w", e.Kind, err)
@@ -77,14 +96,23 @@ func (s *Site) Run(ctx context.Context, e Event) (Record, error) {
 }
 
 func (r *run) perform() error {
-	if err := r.sleep(leadTime); err != nil {
-		return err
+	wait := leadTime
+	for round := range max(1, r.NumRounds) {
+		if err := r.sleep(wait); err != nil {
+			return err
+		}
+		began := r.Clock()
+		if round == 0 {
+			r.Began = began
+		}
+		r.roundEnd = began + r.Length
+		if err := r.Kind.Traits().act(r); err != nil {
+			return err
+		}
+		r.Repaired = r.Clock()
+		r.Rounds = append(r.Rounds, Round{began, r.Repaired})
+		wait = r.Gap
 	}
-	r.Began = r.Clock()
-	if err := r.Kind.Traits().act(r); err != nil {
-		return err
-	}
-	r.Repaired = r.Clock()
 	return r.awaitEnd()
 }
 
@@ -97,8 +125,8 @@ func (r *run) sleep(d time.Duration) error {
 	}
 }
 
-// awaitEnd waits until the event has lasted for its length.
-func (r *run) awaitEnd() error { return r.sleep(r.Began + r.Length - r.Clock()) }
+// awaitEnd waits until the round has lasted for the event's length.
+func (r *run) awaitEnd() error { return r.sleep(r.roundEnd - r.Clock()) }
 
 // A place runs a function in one of the lab's namespaces.
 type place func(func() error) error
@@ -108,15 +136,18 @@ func (r *run) runTool(places []place, argv ...string) error {
 	var group errgroup.Group
 	for _, do := range places {
 		group.Go(func() error {
-			return do(func() error {
-				if out, err := exec.CommandContext(r.ctx, argv[0], argv[1:]...).CombinedOutput(); err != nil {
-					return fmt.Errorf("%q: %w: %s", argv, err, out)
-				}
-				return nil
-			})
+			return do(func() error { return runProgram(r.ctx, argv...) })
 		})
 	}
 	return group.Wait()
+}
+
+// runProgram runs a program in the namespace of the calling thread.
+func runProgram(ctx context.Context, argv ...string) error {
+	if out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%q: %w: %s", argv, err, out)
+	}
+	return nil
 }
 
 // A filter is an nftables table that drops the matching packets at some hooks.

@@ -99,7 +99,23 @@ func (r *run) withKnocks(hosts netip.Prefix, ports []uint16, during func() error
 	return errors.Join(err, knocking.Wait())
 }
 
-func keepKnocking(ctx context.Context, hosts netip.Prefix, vip netip.Addr, ports []uint16) error {
+// withNeighbor runs during while the neighbor calls each director's own address, as a monitor does.
+func (r *run) withNeighbor(during func() error) error {
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	var knocking errgroup.Group
+	neighbor := netip.PrefixFrom(r.Neighbor.Addr, r.Neighbor.Addr.BitLen())
+	for _, d := range r.Directors {
+		knocking.Go(func() error {
+			return r.Neighbor.Do(func() error { return keepKnocking(ctx, neighbor, d.Node.Addr, []uint16{r.Service.Port()}) })
+		})
+	}
+	err := errors.Join(r.sleep(visitTime), during())
+	cancel()
+	return errors.Join(err, knocking.Wait())
+}
+
+func keepKnocking(ctx context.Context, hosts netip.Prefix, target netip.Addr, ports []uint16) error {
 	var open []int
 	closeAllBut := func(newest int) {
 		for len(open) > newest {
@@ -113,7 +129,7 @@ func keepKnocking(ctx context.Context, hosts netip.Prefix, vip netip.Addr, ports
 			host = hosts.Addr()
 		}
 		for _, port := range ports {
-			fd, err := knock(host, netip.AddrPortFrom(vip, port))
+			fd, err := knock(host, netip.AddrPortFrom(target, port))
 			if err != nil {
 				return fmt.Errorf("knock from %v: %w", host, err)
 			}

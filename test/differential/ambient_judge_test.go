@@ -16,6 +16,9 @@ type ambientCost struct {
 	cost
 	record ambient.Record
 	moves  []time.Duration
+	// changes is how often a client's new connections reached another director than before. It
+	// means nothing in mode auto, which spreads them.
+	changes int
 	// ended describes the pools' connections that have ended or hang, although their director lives.
 	ended []string
 	// longestWait is the most time that an answer on a pool's connection has taken.
@@ -37,12 +40,14 @@ func (c ambientCost) countOwnersScripts() (count int) {
 }
 
 func (c ambientCost) String() string {
-	return fmt.Sprintf("\n\tevent: from %.2f to %.2f s%v\n\tmoves: %v\n\tended connections: %d\n\tfalse alarms: %d",
-		c.record.Began.Seconds(), c.record.Repaired.Seconds(), c.cost, c.moves, len(c.ended), len(c.falseAlarms))
+	return fmt.Sprintf("\n\tevent: from %.2f to %.2f s%v\n\tmoves: %v\n\tchanges of director: %d\n\tended connections: %d\n\tfalse alarms: %d",
+		c.record.Began.Seconds(), c.record.Repaired.Seconds(), c.cost, c.moves, c.changes, len(c.ended), len(c.falseAlarms))
 }
 
 type ambientMeasurement struct {
 	keepalived, saru ambientCost
+	// lease is that of saru's site.
+	lease time.Duration
 	// stall is the longest time for which the machine stood still.
 	stall time.Duration
 }
@@ -54,22 +59,31 @@ func (m ambientMeasurement) judge(c ambientCase) (problems []string) {
 	if len(got.ended) > 0 && len(oracle.ended) == 0 {
 		add("%d connections ended, and none under keepalived; one %s", len(got.ended), got.ended[0])
 	}
-	if n := got.countOwnersScripts(); n > 0 && oracle.countOwnersScripts() == 0 {
+	if n := got.countOwnersScripts(); n > 0 && oracle.countOwnersScripts() == 0 && !m.mayCloseOwner(c) {
 		add("the owner ran %d scripts, and none under keepalived", n)
+	}
+	if c.hasWitness && !slices.Contains(c.event.Kind.Traits().Kills, ambient.Owner) {
+		if n := got.countPromotions(int(ambient.Standby)); n > 0 || len(got.moves) > 0 {
+			add("despite the witness, the standby became MASTER %d times and clients moved %d times", n, len(got.moves))
+		}
+	}
+	// One change and one back may differ by chance, because the last announcement wins.
+	if c.event.Kind == ambient.DirectorsSplit && got.changes > oracle.changes+2 {
+		add("a client changed director %d times, and %d times under keepalived", got.changes, oracle.changes)
 	}
 	if n := len(got.falseAlarms); n > 0 {
 		first := got.falseAlarms[0]
 		add("%d polls gave level 2 while all clients were served, first d%d at %.2f s: %s", n, first.Role+1, first.At.Seconds(), first.Reason)
 	}
-	if len(got.moves) > 0 && len(oracle.moves) == 0 && !c.justifiesMoves() {
+	if len(got.moves) > 0 && len(oracle.moves) == 0 && !m.justifiesMoves(c) {
 		add("clients moved %d times, and never under keepalived", len(got.moves))
 	}
 	if got.hasEndedFlooding && c.event.Kind.Traits().IsOverload {
 		add("mode auto ended flooding, although the LAN is as it was")
 	}
 	for i, name := range clientNames {
-		lost, lostByOracle := c.countAvoidableLosses(got, i), c.countAvoidableLosses(oracle, i)
-		if lost > lostByOracle+c.countSpareRequests() {
+		lost, lostByOracle := m.countAvoidableLosses(c, got, i), m.countAvoidableLosses(c, oracle, i)
+		if lost > lostByOracle+c.countSpareRequests(len(got.record.Rounds)) {
 			add("the client %s lost %d requests that the event does not explain, and %d under keepalived", name, lost, lostByOracle)
 		}
 	}
@@ -92,30 +106,57 @@ func (c ambientCase) isOutage() bool {
 }
 
 // justifiesMoves reports whether the event takes away a director that has clients.
-func (c ambientCase) justifiesMoves() bool {
-	kind := c.event.Kind
-	return c.mode == "auto" && (kind == ambient.MachinePauses || len(kind.Traits().Kills) > 0)
+func (m ambientMeasurement) justifiesMoves(c ambientCase) bool {
+	if c.mode != "auto" {
+		return false
+	}
+	switch c.event.Kind {
+	case ambient.MachinePauses, ambient.DaemonStallsOften, ambient.DaemonStallsOnce:
+		return m.outlastsLease(c)
+	}
+	traits := c.event.Kind.Traits()
+	return traits.NeedsTrunk || len(traits.Kills) > 0
 }
+
+// mayCloseOwner reports whether the event leaves the owner without a majority for a lease. It must close then.
+func (m ambientMeasurement) mayCloseOwner(c ambientCase) bool {
+	switch c.event.Kind {
+	case ambient.SwitchPauses, ambient.SwitchRestarts, ambient.SwitchStutters, ambient.DirectorsPause:
+		return c.hasWitness && m.outlastsLease(c)
+	}
+	return false
+}
+
+// outlastsLease reports whether a lease can end in a round. It counts from the last heartbeat before
+// the round, and the next heartbeat comes only some time after the round.
+func (m ambientMeasurement) outlastsLease(c ambientCase) bool { return c.event.Length > m.lease*3/4 }
 
 // countAvoidableLosses leaves out the requests that a client has sent while the event cut it off. On
 // a busy machine that time differs between the sites.
-func (c ambientCase) countAvoidableLosses(site ambientCost, client int) (count int) {
+func (m ambientMeasurement) countAvoidableLosses(c ambientCase, site ambientCost, client int) (count int) {
 	const farClient = 1
 	isCutOff := c.isOutage() && (client == farClient || c.event.Kind.Traits().Harm == ambient.HarmsAllClients)
+	// In mode auto some clients belong to the director behind the trunk, until its lease has ended.
+	losesDirector := c.mode == "auto" && c.event.Kind.Traits().NeedsTrunk
 	for _, sent := range site.lost[client] {
-		isDuringEvent := site.record.Began <= sent && sent <= site.record.Repaired
-		if !isCutOff || !isDuringEvent {
+		explains := func(r ambient.Round) bool {
+			if sent < r.Began || sent > r.Repaired {
+				return false
+			}
+			return isCutOff || losesDirector && sent <= r.Began+m.lease
+		}
+		if !slices.ContainsFunc(site.record.Rounds, explains) {
 			count++
 		}
 	}
 	return count
 }
 
-// countSpareRequests returns how many more requests a client may lose than under keepalived. After an
+// countSpareRequests returns how many more requests a client may lose than under keepalived. After each
 // outage chance adds up to a second, because a host repeats its ARP request only that often.
-func (c ambientCase) countSpareRequests() int {
+func (c ambientCase) countSpareRequests(rounds int) int {
 	if c.isOutage() {
-		return 2 * requestsPerSecond
+		return (1 + rounds) * requestsPerSecond
 	}
 	return requestsPerSecond
 }
@@ -135,18 +176,16 @@ func (r ambientResult) listProblems() []string {
 	return r.measurement.judge(r.ambientCase)
 }
 
-// formatAmbientResults returns a table by kind and mode, the stalled attempts, and the failures.
+// formatAmbientResults returns a table by kind and setup, the stalled attempts, and the failures.
 func formatAmbientResults(results []ambientResult) string {
 	var text strings.Builder
 	text.WriteString("Two numbers are those of keepalived / saru.\n")
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "event\tmode\tevents\tlost requests\tended connections\towner's scripts\tmoves\tfalse alarms\tsaru worse")
-	for _, kind := range ambient.ListAllKinds() {
-		for _, mode := range ambientModes {
-			matching := slices.DeleteFunc(slices.Clone(results), func(r ambientResult) bool { return r.event.Kind != kind || r.mode != mode })
-			if len(matching) > 0 {
-				fmt.Fprintf(table, "%s\t%s\t%s\n", kind, mode, formatAmbientSums(matching))
-			}
+	fmt.Fprintln(table, "event\tsetup\tevents\tlost requests\tended connections\towner's scripts\tstandby MASTER\tmoves\tfalse alarms\tsaru worse")
+	for _, p := range listPairings() {
+		matching := slices.DeleteFunc(slices.Clone(results), func(r ambientResult) bool { return p != pairing{r.event.Kind, r.setup} })
+		if len(matching) > 0 {
+			fmt.Fprintf(table, "%s\t%v\t%s\n", p.kind, p.setup, formatAmbientSums(matching))
 		}
 	}
 	fmt.Fprintf(table, "all\t\t%s\n", formatAmbientSums(results))
@@ -170,7 +209,7 @@ func formatAmbientResults(results []ambientResult) string {
 
 // formatAmbientSums returns the cells of a row from "events" on.
 func formatAmbientSums(results []ambientResult) string {
-	var lost, ended, scripts, moves [2]int
+	var lost, ended, scripts, promotions, moves [2]int
 	var alarms, worse int
 	for _, r := range results {
 		if len(r.listProblems()) > 0 {
@@ -184,11 +223,12 @@ func formatAmbientSums(results []ambientResult) string {
 			lost[i] += c.countLost()
 			ended[i] += len(c.ended)
 			scripts[i] += c.countOwnersScripts()
+			promotions[i] += c.countPromotions(int(ambient.Standby))
 			moves[i] += len(c.moves)
 		}
 	}
 	cells := fmt.Sprint(len(results))
-	for _, sums := range [][2]int{lost, ended, scripts, moves} {
+	for _, sums := range [][2]int{lost, ended, scripts, promotions, moves} {
 		cells += fmt.Sprintf("\t%d / %d", sums[0], sums[1])
 	}
 	return cells + fmt.Sprintf("\t%d\t%d", alarms, worse)
@@ -223,8 +263,50 @@ func TestAmbientJudgeAllowsOnlyWhatKeepalivedDoesToo(t *testing.T) {
 		"hung servers end flooding":         {ambient.OverloadServersHang, "auto", waits, ambientCost{hasEndedFlooding: true}, false},
 		"an outage without effect":          {ambient.SwitchPauses, "single", nothing, nothing, false},
 	} {
-		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru}
-		if problems := m.judge(ambientCase{mode: c.mode, event: ambient.Event{Kind: c.kind}}); (len(problems) == 0) != c.passes {
+		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru, lease: defaultLease}
+		if problems := m.judge(ambientCase{setup: setup{mode: c.mode}, event: ambient.Event{Kind: c.kind, Length: time.Second}}); (len(problems) == 0) != c.passes {
+			t.Errorf("%s: problems %q, want a pass: %t", name, problems, c.passes)
+		}
+	}
+}
+
+func TestAmbientJudgeExcusesOnlyWhatTheLeaseRequires(t *testing.T) {
+	const s = time.Second
+	loseFor := func(length time.Duration) (c ambientCost) {
+		c.record.Rounds = []ambient.Round{{Began: 0, Repaired: 20 * s}}
+		for at := time.Duration(0); at < length; at += requestInterval {
+			c.lost[0] = append(c.lost[0], at)
+		}
+		return c
+	}
+	var (
+		nothing  ambientCost
+		waits    = ambientCost{longestWait: s}
+		moves    = ambientCost{moves: []time.Duration{0}}
+		closes   = ambientCost{cost: cost{scripts: []script{{director: 0, role: "fault"}}}}
+		promotes = ambientCost{longestWait: s, cost: cost{scripts: []script{{director: 1, role: "master"}}}}
+	)
+	for name, c := range map[string]struct {
+		kind             ambient.Kind
+		length           time.Duration
+		setup            setup
+		keepalived, saru ambientCost
+		passes           bool
+	}{
+		"a long pause closes the owner":          {ambient.SwitchPauses, 5 * s, pairWithWitness, waits, closes, true},
+		"it closes an owner without a witness":   {ambient.SwitchPauses, 5 * s, singlePair, waits, closes, false},
+		"a short pause closes the owner":         {ambient.SwitchPauses, 2 * s, pairWithWitness, waits, closes, false},
+		"a long pause promotes the standby":      {ambient.SwitchPauses, 5 * s, pairWithWitness, promotes, promotes, false},
+		"the owner's death promotes the standby": {ambient.RouterDiesWithOwner, 20 * s, pairWithWitness, promotes, promotes, true},
+		"a stall within the lease moves clients": {ambient.DaemonStallsOnce, 2 * s, autoPair, nothing, moves, false},
+		"clients change there and back":          {ambient.DirectorsSplit, 30 * s, singlePair, nothing, ambientCost{changes: 2}, true},
+		"clients alternate":                      {ambient.DirectorsSplit, 30 * s, singlePair, ambientCost{changes: 2}, ambientCost{changes: 6}, false},
+		"a cut costs a director's lease":         {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, loseFor(3 * s), true},
+		"a cut costs more":                       {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, loseFor(6 * s), false},
+		"a cut of the standby costs a lease":     {ambient.TrunkDropsInbound, 20 * s, singlePair, nothing, loseFor(3 * s), false},
+	} {
+		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru, lease: 3400 * time.Millisecond}
+		if problems := m.judge(ambientCase{setup: c.setup, event: ambient.Event{Kind: c.kind, Length: c.length}}); (len(problems) == 0) != c.passes {
 			t.Errorf("%s: problems %q, want a pass: %t", name, problems, c.passes)
 		}
 	}

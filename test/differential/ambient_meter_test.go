@@ -37,7 +37,7 @@ var callFromLAN = event{"call", func(d *director) {
 type ambientMeter struct {
 	meter
 	pools [2]pool
-	// daemons has each director's daemon, or nil while its power is off.
+	// daemons has each director's daemon, or nil while it is down.
 	daemons [2]atomic.Pointer[lab.Process]
 
 	mu    sync.Mutex
@@ -55,7 +55,7 @@ func measureAmbient(t *testing.T, program string, c ambientCase, stalls *stall.M
 		meters[i].startHealthyPair()
 		costs[i] = meters[i].measure(c.event)
 	})
-	return ambientMeasurement{costs[0], costs[1], stalls.LongestBetween(meters[1].began, time.Now())}
+	return ambientMeasurement{costs[0], costs[1], sites[1].readLease(), stalls.LongestBetween(meters[1].began, time.Now())}
 }
 
 func (m *ambientMeter) clock() time.Duration { return time.Since(m.began) }
@@ -99,7 +99,7 @@ func (m *ambientMeter) measure(e ambient.Event) ambientCost {
 	for i, name := range [2]string{"c1", "c3"} {
 		node := m.site.node(name)
 		must(t, m.pools[i].open(ctx, node, &background))
-		// No event slows a link down, so a late answer only shows that this process was starved.
+		// No event delays an answer by seconds, so a late one only shows that this process was starved.
 		m.clients[i].replyTimeout = answerTimeout
 		background.Go(func() {
 			if err := m.clients[i].run(ctx, node, time.Now()); err != nil {
@@ -130,6 +130,12 @@ func (m *ambientMeter) newAmbientSite() *ambient.Site {
 		Lab: s.lab, Near: s.node("c1"), Router: s.node("c2"), Far: s.node("c3"), SecondLAN: secondLAN,
 		Service: netip.AddrPortFrom(netip.MustParseAddr(vip), answerPort), Clock: m.clock, SetHabits: m.setHabits,
 	}
+	if s.lab.Topology.Clients > withRouter.Clients {
+		around.Neighbor = s.node(neighborNode)
+	}
+	if s.witness != nil {
+		around.RestartWitness = s.witness.restart
+	}
 	for i, d := range s.directors {
 		// An event fails the test by itself.
 		apply := func(e event) func() error {
@@ -142,16 +148,30 @@ func (m *ambientMeter) newAmbientSite() *ambient.Site {
 		around.Directors = append(around.Directors, ambient.Director{
 			Node: d.Node,
 			// The daemon must not notice the end of the link, nor the clients that of the server.
-			CutPower:       apply(suspend.then(cutLink).then(cutPower)),
-			Boot:           apply(boot.then(start)),
-			Suspend:        apply(suspend),
-			Resume:         apply(resume),
+			CutPower: apply(suspend.then(cutLink).then(cutPower)),
+			Boot:     apply(boot.then(start)),
+			Suspend:  apply(suspend),
+			Resume:   apply(resume),
+			Restart:  apply(event{"restart", m.restart}),
+			AddPingNode: func(host netip.Addr) error {
+				s.product.addPingNode(d, host)
+				return nil
+			},
 			ReloadFirewall: apply(shellEvent("flush the ruleset of", "nft flush ruleset")),
 			ReloadServer:   func() error { return d.server.reload() },
 			SetLoad:        d.setLoad,
 		})
 	}
 	return around
+}
+
+// restart keeps the polls from a daemon that is not up.
+func (m *ambientMeter) restart(d *director) {
+	m.daemons[d.index].Store(nil)
+	stop.then(start).apply(d)
+	if _, isSaru := m.site.product.(*saru); isSaru {
+		awaitSaru(m.site.t, d.daemon)
+	}
 }
 
 func (m *ambientMeter) setHabits(near, far ambient.Habit) {
@@ -178,7 +198,11 @@ func (m *ambientMeter) askDirectors() []ambient.Answer {
 		switch daemon := m.daemons[i].Load(); {
 		case daemon == nil:
 		case isSaru:
-			answers[i] = askSaru(m.site.t.Context(), daemon)
+			answer := askSaru(m.site.t.Context(), daemon)
+			// The event may have stopped the daemon meanwhile.
+			if m.daemons[i].Load() == daemon {
+				answers[i] = answer
+			}
 		case d.findLastRole() == "master":
 			answers[i].Buckets[0] = 1
 		}
@@ -186,11 +210,15 @@ func (m *ambientMeter) askDirectors() []ambient.Answer {
 	return answers
 }
 
+func connectToSaru(daemon *lab.Process) *control.Client {
+	return control.NewClient(fmt.Sprintf("/proc/%d/root/run/saru/saru.sock", daemon.Pid()))
+}
+
 // askSaru gives a daemon that does not answer level 2, as 'saru health' does.
 func askSaru(ctx context.Context, daemon *lab.Process) ambient.Answer {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	socket := control.NewClient(fmt.Sprintf("/proc/%d/root/run/saru/saru.sock", daemon.Pid()))
+	socket := connectToSaru(daemon)
 	var status api.Status
 	var report ownership.Report
 	err := errors.Join(socket.Get(ctx, "/status", &status), socket.Get(ctx, "/ownership", &report))
@@ -214,13 +242,16 @@ func (m *ambientMeter) readAmbientCost(record ambient.Record) ambientCost {
 	m.mu.Unlock()
 	c := ambientCost{cost: m.readCost(), record: record, moves: ambient.FindMoves(polls)}
 	c.hasEndedFlooding = !polls[0].Answers[ambient.Owner].IsForwarding && slices.ContainsFunc(polls, func(p ambient.Poll) bool { return p.Answers[ambient.Owner].IsForwarding })
+	c.changes = max(m.clients[0].countChanges(), m.clients[1].countChanges())
 	c.falseAlarms = record.FindFalseAlarms(polls, slices.Concat(c.lost[:]...))
 	for _, conn := range slices.Concat(m.pools[0].listConns(), m.pools[1].listConns()) {
 		c.longestWait = max(c.longestWait, conn.longestWait)
 		isItsDirector := func(role ambient.Role) bool { return m.site.directors[role].Name == conn.director }
-		switch {
-		case slices.ContainsFunc(record.Kind.Traits().Kills, isItsDirector):
+		switch traits := record.Kind.Traits(); {
+		case slices.ContainsFunc(traits.Kills, isItsDirector):
 			// No program can keep the connections of a dead server.
+		case traits.NeedsTrunk && isItsDirector(ambient.Standby):
+			// The clients of a server that is cut off must move, which ends their connections.
 		case conn.err != nil:
 			c.ended = append(c.ended, fmt.Sprintf("on %s at %.2f s: %v", conn.director, conn.endedAt.Sub(m.began).Seconds(), conn.err))
 		case time.Since(conn.answeredAt) > replyTimeout:

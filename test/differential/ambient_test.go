@@ -9,39 +9,50 @@ import (
 	"testing"
 
 	"saru/test/ambient"
-	"saru/test/lab"
 	"saru/test/need"
 	"saru/test/stall"
 )
 
 var (
-	ambientModes = []string{"single", "auto"}
-
 	ambientFirst    = flag.Uint64("ambient.first", 1, "the first seed of the events around a healthy pair")
-	ambientEvents   = flag.Int("ambient.events", len(ambientModes)*len(ambient.ListAllKinds()), "the number of those events")
+	ambientEvents   = flag.Int("ambient.events", len(listPairings()), "the number of those events")
 	ambientKinds    = flag.String("ambient.kinds", "all", "take only the seeds of the kinds that begin with these words, separated by commas")
 	ambientList     = flag.String("ambient.list", "", "seeds separated by commas, in place of -ambient.first, -ambient.events and -ambient.kinds")
 	ambientParallel = flag.Int("ambient.parallel", 12, "the number of those events that run side by side")
 	ambientBin      = flag.String("ambient.bin", "", "the absolute path of a folder with another saru for those events")
 )
 
-// An ambientCase is an event around a healthy pair, and the mode that saru meets it in.
+// A pairing is a kind of event, and a setup that meets it.
+type pairing struct {
+	kind  ambient.Kind
+	setup setup
+}
+
+func listPairings() (pairings []pairing) {
+	for _, kind := range ambient.ListAllKinds() {
+		for _, s := range listSetups(kind) {
+			pairings = append(pairings, pairing{kind, s})
+		}
+	}
+	return pairings
+}
+
+// An ambientCase is an event around a healthy pair, and the setup that saru meets it in.
 type ambientCase struct {
-	seed  uint64
-	mode  string
+	seed uint64
+	setup
 	event ambient.Event
 }
 
 func (c ambientCase) String() string {
-	return fmt.Sprintf("seed %d, mode %s: %v", c.seed, c.mode, c.event)
+	return fmt.Sprintf("seed %d, setup %v: %v", c.seed, c.setup, c.event)
 }
 
-// chooseAmbientCase derives everything from the seed. Seeds take the modes and the kinds in turn.
+// chooseAmbientCase derives everything from the seed. Seeds take the pairings in turn.
 func chooseAmbientCase(seed uint64) ambientCase {
-	kinds := ambient.ListAllKinds()
-	modes := uint64(len(ambientModes))
-	kind := kinds[(seed-1)/modes%uint64(len(kinds))]
-	return ambientCase{seed, ambientModes[(seed-1)%modes], ambient.Draw(rand.New(rand.NewPCG(seed, 0)), kind)}
+	pairings := listPairings()
+	p := pairings[(seed-1)%uint64(len(pairings))]
+	return ambientCase{seed, p.setup, ambient.Draw(rand.New(rand.NewPCG(seed, 0)), p.kind)}
 }
 
 func listAmbientCases(t *testing.T) (cases []ambientCase) {
@@ -65,8 +76,8 @@ func listAmbientCases(t *testing.T) (cases []ambientCase) {
 func TestHealthyPairDoesNothing(t *testing.T) {
 	need.Long(t)
 	need.Target(t, "test-ambient")
-	need.Programs(t, "nft")
-	need.KernelOptions(t, "NF_TABLES_ARP", "NF_TABLES_BRIDGE", "NFT_LIMIT", "NFT_CT")
+	need.Programs(t, "nft", "tc")
+	need.KernelOptions(t, "NF_TABLES_ARP", "NF_TABLES_BRIDGE", "NFT_LIMIT", "NFT_CT", "NET_SCH_TBF")
 	program := findSaru(t)
 	if *ambientBin != "" {
 		program = filepath.Join(*ambientBin, "saru")
@@ -105,22 +116,4 @@ func compareAmbient(t *testing.T, program string, c ambientCase, stalls *stall.M
 		})
 	}
 	return r
-}
-
-// newAmbientSites returns a usual pair of keepalived, and a pair that 'saru init' makes for the
-// same address. A second LAN is saru's own network.
-func newAmbientSites(t *testing.T, program string, c ambientCase) [2]*site {
-	topology := withRouter
-	first, second := "10.9.0.2", "10.9.0.3"
-	if c.event.Kind.Traits().NeedsSecondLAN {
-		topology.Networks = []lab.Network{secondLAN}
-		first, second = "10.9.1.2", "10.9.1.3"
-	}
-	flags := []string{"--address", fmt.Sprint(vip, ":", answerPort), "--target", "local", "--mode", c.mode, "--peers", second}
-	if c.mode == "single" {
-		flags = append(flags, "--prefer", first)
-	}
-	sc := pair(block("global_defs", "router_id director"), preferD1, "advert_int 1")
-	sc.atBoot = addRoute
-	return newSites(t, topology, &sc, &saru{program: program, initFlags: flags})
 }

@@ -29,7 +29,8 @@
 //
 // TestHealthyPairDoesNothing runs the events of package ambient on such sites. There saru has the files
 // of a new cluster in mode single or auto, and the clients also keep connections (pool_test.go).
-// ambient_meter_test.go runs an event, and ambient_judge_test.go has the rules and the table.
+// ambient_setup_test.go has the variants of those files, one with a witness. ambient_meter_test.go runs
+// an event, and ambient_judge_test.go has the rules and the table.
 //
 // The flag -keepalived.twice runs keepalived in saru's place, which tests the cases themselves.
 package differential

@@ -2,7 +2,6 @@ package differential
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os/exec"
@@ -10,9 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
+	"saru/test/ambient"
 	"saru/test/lab"
 )
 
@@ -78,9 +75,9 @@ func congest(delay time.Duration, ways []direction) event {
 		for _, way := range ways {
 			loads = append(loads, func(ctx context.Context) error {
 				if way == outbound {
-					return d.Do(func() error { return fillQueue(ctx, lab.Interface, delay) })
+					return d.Do(func() error { return ambient.FillQueue(ctx, lab.Interface, delay) })
 				}
-				return d.DoAtSwitchPort(func(port string) error { return fillQueue(ctx, port, delay) })
+				return d.DoAtSwitchPort(func(port string) error { return ambient.FillQueue(ctx, port, delay) })
 			})
 		}
 		d.startLoad(loads...)
@@ -103,65 +100,3 @@ func (d *director) startLoad(loads ...func(context.Context) error) {
 }
 
 var endLoad = event{"end the load of", func(d *director) { d.stopLoad() }}
-
-// fillQueue limits the rate of an interface, and keeps its queue at a length until ctx ends.
-// Then it lets the queue drain, since removing a queue drops its frames.
-func fillQueue(ctx context.Context, device string, delay time.Duration) error {
-	const (
-		bytesPerSecond = 125_000
-		frameSize      = 1000
-		fillInterval   = 20 * time.Millisecond
-		bufferSize     = 8 << 20
-	)
-	link, err := netlink.LinkByName(device)
-	if err != nil {
-		return err
-	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	err = errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, bufferSize),
-		runTool("tc", "qdisc", "add", "dev", device, "root", "tbf", "rate", fmt.Sprint(bytesPerSecond, "bps"), "burst", "1600", "limit", fmt.Sprint(bufferSize)))
-	if err != nil {
-		return err
-	}
-	// No bridge forwards to this destination, and the type is reserved for experiments.
-	frame := make([]byte, frameSize)
-	copy(frame, "\x01\x80\xc2\x00\x00\x0e"+"\x02\x00\x00\x00\x00\x01"+"\x88\xb5")
-	wanted, longest := int(delay.Seconds()*bytesPerSecond), 0
-	for ; ctx.Err() == nil; time.Sleep(fillInterval) {
-		backlog, err := readBacklog(link)
-		if err != nil {
-			return err
-		}
-		longest = max(longest, backlog)
-		for ; backlog < wanted; backlog += frameSize {
-			if err := unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: link.Attrs().Index}); err != nil {
-				return fmt.Errorf("fill the queue of %s: %w", device, err)
-			}
-		}
-	}
-	if longest < wanted/2 {
-		return fmt.Errorf("the queue of %s reached only %d of %d bytes", device, longest, wanted)
-	}
-	for deadline := time.Now().Add(2 * delay); time.Now().Before(deadline); time.Sleep(fillInterval) {
-		if backlog, err := readBacklog(link); err != nil || backlog == 0 {
-			break
-		}
-	}
-	return runTool("tc", "qdisc", "delete", "dev", device, "root")
-}
-
-// readBacklog returns the number of bytes in the interface's queue.
-func readBacklog(link netlink.Link) (int, error) {
-	qdiscs, err := netlink.QdiscList(link)
-	for _, q := range qdiscs {
-		if q.Type() == "tbf" {
-			return int(q.Attrs().Statistics.Queue.Backlog), nil
-		}
-	}
-	return 0, errors.Join(fmt.Errorf("%s has no queue", link.Attrs().Name), err)
-}

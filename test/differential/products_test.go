@@ -2,6 +2,7 @@ package differential
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -23,6 +24,8 @@ type product interface {
 	command(d *director) []string
 	// addAddress lists another address after an existing one, and reloads the daemon.
 	addAddress(d *director, existing, added string)
+	// addPingNode makes the daemon ping a host, and reloads it.
+	addPingNode(d *director, host netip.Addr)
 	// workerName is the name of the process that the director tracks.
 	workerName(d *director) string
 }
@@ -56,6 +59,11 @@ func (keepalived) addAddress(d *director, existing, added string) {
 	must(d.site.t, unix.Kill(d.daemon.Pid(), unix.SIGHUP))
 }
 
+// keepalived has no ping nodes, so it only reloads.
+func (keepalived) addPingNode(d *director, _ netip.Addr) {
+	must(d.site.t, unix.Kill(d.daemon.Pid(), unix.SIGHUP))
+}
+
 // keepalived sees the processes of all directors, so each tracks another name.
 func (k keepalived) workerName(d *director) string { return k.workerPrefix + d.Name }
 
@@ -64,6 +72,10 @@ type saru struct {
 	directors cluster.Cluster
 	// initFlags, if there are any, make a new cluster instead of a conversion.
 	initFlags []string
+	// edits change the file of a new cluster, as cluster.SetKeys does.
+	edits []string
+	// hasWitness gives a new cluster a witness.
+	hasWitness bool
 	// initOutput is what "saru init" printed.
 	initOutput string
 }
@@ -83,6 +95,10 @@ func (p *saru) install(s *site) {
 		p.runInit(s, p.initFlags...)
 		for _, role := range []string{"master", "backup", "fault", "stop"} {
 			must(s.t, p.directors[0].Set("saru", fmt.Sprintf("notify.%s = '%s/role VI_1 %[1]s'", role, siteDir)))
+		}
+		must(s.t, p.directors[0].Set("saru", p.edits...))
+		if p.hasWitness {
+			p.addWitness(s)
 		}
 	}
 	file := s.run(d1.Node, "grep -v -e '^#' -e '^$' saru.toml")
@@ -108,6 +124,11 @@ func (p *saru) command(d *director) []string { return p.directors[d.index].Comma
 
 func (p *saru) addAddress(d *director, existing, added string) {
 	replaceInFile(d, "saru.toml", strconv.Quote(existing), strconv.Quote(existing)+", "+strconv.Quote(added))
+	must(d.site.t, unix.Kill(d.daemon.Pid(), unix.SIGHUP))
+}
+
+func (p *saru) addPingNode(d *director, host netip.Addr) {
+	must(d.site.t, p.directors[d.index].Set("saru", fmt.Sprintf("cluster.ping = [%q]", host)))
 	must(d.site.t, unix.Kill(d.daemon.Pid(), unix.SIGHUP))
 }
 

@@ -36,6 +36,9 @@ type client struct {
 	mu sync.Mutex
 	// lost has the times at which the unanswered requests were sent.
 	lost []time.Time
+	// answerer is the node that gave the last answer, and changes counts how often that was another than before.
+	answerer string
+	changes  int
 }
 
 type request struct {
@@ -89,7 +92,9 @@ func sendRequest(port int) (request, error) {
 func (c *client) closeIfDecided(r request) bool {
 	age := time.Since(r.sent)
 	var name [len("d1")]byte
-	if n, _ := unix.Read(r.fd, name[:]); n <= 0 {
+	if n, _ := unix.Read(r.fd, name[:]); n > 0 {
+		c.noteAnswer(string(name[:n]))
+	} else {
 		timeout := connectTimeout
 		if _, err := unix.Getpeername(r.fd); err == nil {
 			timeout = cmp.Or(c.replyTimeout, replyTimeout)
@@ -103,6 +108,21 @@ func (c *client) closeIfDecided(r request) bool {
 	}
 	unix.Close(r.fd)
 	return true
+}
+
+func (c *client) noteAnswer(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.answerer != "" && node != c.answerer {
+		c.changes++
+	}
+	c.answerer = node
+}
+
+func (c *client) countChanges() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.changes
 }
 
 // listLost returns the times of the lost requests in order.

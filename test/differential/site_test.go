@@ -28,6 +28,8 @@ type site struct {
 	product   product
 	lab       *lab.Lab
 	directors [2]*director
+	// witness is nil unless saru runs with one.
+	witness *witness
 }
 
 // A director is a node and what runs on it.
@@ -180,13 +182,13 @@ func (d *director) startProcess(name string, argv ...string) *lab.Process {
 
 func (s *site) printLogs() {
 	const tail = 60
-	for _, d := range s.lab.Directors {
-		text, err := os.ReadFile(filepath.Join(d.Dir, "daemon.log"))
+	for _, n := range s.lab.Nodes() {
+		text, err := os.ReadFile(filepath.Join(n.Dir, "daemon.log"))
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
 		lines := strings.Split(string(text), "\n")
-		s.t.Logf("%v on %s:\n%s", s.product, d.Name, strings.Join(lines[max(0, len(lines)-tail):], "\n"))
+		s.t.Logf("%v on %s:\n%s", s.product, n.Name, strings.Join(lines[max(0, len(lines)-tail):], "\n"))
 	}
 }
 

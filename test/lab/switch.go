@@ -186,6 +186,25 @@ func (l *Lab) Split(nodes ...*Node) error {
 	return l.setFarNodes(far)
 }
 
+// Trunk and FarTrunk are the ports of the cable that AddTrunk lays, on the near and the far half.
+const Trunk, FarTrunk = "trunk", "far-trunk"
+
+// AddTrunk makes the halves two switches with a cable between them, and moves the named nodes to the far one.
+func (l *Lab) AddTrunk(nodes ...*Node) error {
+	err := l.switchNS.do(func() error {
+		attrs := netlink.NewLinkAttrs()
+		attrs.Name = Trunk
+		cable := &netlink.Veth{LinkAttrs: attrs, PeerName: FarTrunk}
+		farEnd := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: FarTrunk}}
+		return errors.Join(netlink.LinkAdd(cable), setBridge(Trunk, nearBridge), setBridge(FarTrunk, farBridge),
+			netlink.LinkSetUp(cable), netlink.LinkSetUp(farEnd))
+	})
+	if err != nil {
+		return fmt.Errorf("trunk: %w", err)
+	}
+	return l.Split(nodes...)
+}
+
 // Heal joins the halves again.
 func (l *Lab) Heal() error { return l.setFarNodes(map[string]bool{}) }
 
