@@ -17,6 +17,10 @@ const coldStartTolerance = 2 * time.Second
 // short failure should not send the share to and fro. A backup of VRRP waits about as long.
 const minDelayWhileTrackersFail = 4 * time.Second
 
+// failbackSkew is how much longer a standby waits if another one is preferred to it. Their delays begin
+// at slightly different moments, and the share must not make a detour. VRRP has its skew time for that.
+const failbackSkew = time.Second
+
 // failbackState holds what decides whether this director may take the share by preference.
 type failbackState struct {
 	// fitSince is when this director last became fit. It means nothing unless isFit is set.
@@ -82,13 +86,28 @@ func (c *Core) isFitForFailback() bool {
 
 // failbackDelay returns how long this director must have been fit for a failback.
 func (c *Core) failbackDelay() time.Duration {
-	if c.usesPriorities() {
-		return c.cfg.FailbackDelay + preemptionDelay
+	delay := c.cfg.FailbackDelay
+	switch {
+	case c.usesPriorities():
+		delay += preemptionDelay
+	case c.countFailedTrackers() > 0:
+		delay = max(delay, minDelayWhileTrackersFail)
 	}
-	if c.countFailedTrackers() > 0 {
-		return max(c.cfg.FailbackDelay, minDelayWhileTrackersFail)
+	if c.hasPreferredStandby() {
+		delay += failbackSkew
 	}
-	return c.cfg.FailbackDelay
+	return delay
+}
+
+// hasPreferredStandby reports whether this director stands by, beside another standby that is preferred to it.
+func (c *Core) hasPreferredStandby() bool {
+	owner := c.assignedOwner()
+	if !c.cfg.Single || owner == 0 || owner == c.id {
+		return false
+	}
+	return slices.ContainsFunc(c.peers, func(p *peer) bool {
+		return p.id != owner && p.isHeardDirector() && c.wouldFailBackTo(p)
+	})
 }
 
 // delaysFailback reports whether this director must not take the share from an equally fit owner.
