@@ -36,7 +36,4 @@ type deliveryHooks struct {
 	// wrapPlanLoader wraps the functions that load a new plan into the filter, so that they
 	// load it into the mode's rules too.
 	wrapPlanLoader func(services.PlanLoader) services.PlanLoader
-	// announcesVIPsWithBackoff makes the ARP announcements of the virtual addresses repeat at
-	// doubling intervals, instead of only a few times.
-	announcesVIPsWithBackoff bool
 }

@@ -54,9 +54,7 @@ func (m *singleMode) open() (deliveryHooks, error) {
 			common.requestVIPAnnouncement()
 			m.noteOwner(all)
 		},
-		// Nobody forwards the packets of a host that has missed an announcement.
-		announcesVIPsWithBackoff: true,
-		wrapPlanLoader:           m.wrapPlanLoader,
+		wrapPlanLoader: m.wrapPlanLoader,
 	}
 	if filter.RunsWithoutRelabeler(s) {
 		return hooks, nil

@@ -149,7 +149,7 @@ func (m *Mode) requestVIPAnnouncement() {
 // newAnnouncer returns the announcer of a LAN. Its functions need the engine, which is opened later.
 func (m *Mode) newAnnouncer(l *lan.LAN, c lan.Config) *arp.Announcer {
 	return m.arpPortByDevice[c.Interface].NewAnnouncer(arp.AnnouncerConfig{
-		Log: m.Log, LAN: c, BacksOff: m.deliveryHooks.announcesVIPsWithBackoff,
+		Log: m.Log, LAN: c,
 		ListAddrs:      func() []netip.Addr { return listAnnouncedAddrs(l, c.Own) },
 		IsOwner:        func() bool { return m.Engine.AnswersForVIPs() },
 		CountTakeovers: func() uint64 { return m.Engine.CountTakeovers() },

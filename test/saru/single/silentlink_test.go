@@ -28,20 +28,17 @@ func misleadFarHost(l *sarulab.RouterLab) {
 	l.RunIn(l.Far, "ip neigh replace "+sarulab.FarVIP4+" nud stale dev eth0 lladdr "+l.Nodes[1].MACOf("eth1"))
 }
 
-// predictAnnouncement returns when d1 will next announce its addresses, which is at least 3 s from now.
-// The pauses between announcements double.
+// predictAnnouncement returns when d1 will next announce its addresses. After an announcement that
+// follows a pause, the next one is a refresh.
 func predictAnnouncement(l *sarulab.RouterLab) time.Time {
-	var last time.Time
-	var pause time.Duration
-	for pause < 1500*time.Millisecond {
+	for {
 		misleadFarHost(l)
+		misledAt := time.Now()
 		l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, l.Nodes[0].MACOf("eth1"))
-		if !last.IsZero() {
-			pause = time.Since(last)
+		if time.Since(misledAt) > 1500*time.Millisecond {
+			return time.Now().Add(30 * time.Second)
 		}
-		last = time.Now()
 	}
-	return last.Add(min(2*pause, 30*time.Second))
 }
 
 // An owner whose link has died silently keeps the share at first, since its partner may be dead. Its
@@ -88,7 +85,7 @@ func TestAnnouncementIsMadeUpForAfterPauseOfLAN(t *testing.T) {
 		l.RunIn(l.SwitchNS, "ip link set "+n.Name+" master br0")
 	}
 	l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, l.Nodes[0].MACOf("eth1"))
-	// The next regular announcement comes after 6.4 s at the earliest.
+	// The next regular announcement comes after 30 s.
 	if late := time.Since(due); late > 5*time.Second {
 		t.Errorf("the host was corrected %v after the announcement was due", late)
 	}

@@ -149,11 +149,13 @@ func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 		l.AwaitNeighbourMAC(l.Host, sarulab.VIP4, d2.MACOf("eth0"))
 		return time.Since(start)
 	}
-	// pause is the time between two announcements, which doubles each time.
+	// After the first long pause between two announcements, only refreshes follow.
 	var pause time.Duration
-	for i := 0; i < 100 && pause < 5*time.Second; i++ {
+	for i := 0; i < 100 && pause < 3*time.Second; i++ {
 		pause = misled(func() {})
 	}
+	// That announcement's second form must pass too.
+	time.Sleep(time.Second)
 	took := misled(func() { d1.Signal(syscall.SIGCONT) })
 	if t.Logf("corrected after %v", took); took > pause {
 		t.Error("only the next regular announcement corrected it")

@@ -6,7 +6,7 @@ const (
 	tunesProtocol  = "they tune VRRP's own packets, which saru does not send"
 	tunesProcess   = "they tune keepalived's own processes and files"
 	moveToNetwork  = "move it to each director's network configuration"
-	announcements  = "a new owner sends gratuitous ARP at once, and repeats it at growing intervals and [a limited rate](internals/saru.md#the-rate-of-arp)"
+	announcements  = "a new owner sends gratuitous ARP at once, and again after 5 s, at [a limited rate](internals/saru.md#the-rate-of-arp)"
 	refreshes      = "the owner sends gratuitous ARP every 30 s; if a switch forgets the virtual IPs sooner, call arping from a timer"
 	pacedAnnounces = "saru has no setting for the pause between gratuitous ARP frames; check that your switches accept a burst of them"
 	becomesLease   = "[`timing.lease`](single.md#how-long-a-silent-owner-keeps-the-share) in mode single, up to 10 s; in the other modes the keyword gets a note"

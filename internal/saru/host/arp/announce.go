@@ -23,6 +23,10 @@ const (
 	// misses the frame keeps sending to the old MAC.
 	quickAnnouncements = 4
 	quickInterval      = 100 * time.Millisecond
+	// lateRepeatDelay is the pause before one more announcement, for a switch that was not forwarding
+	// yet. It is keepalived's garp_master_delay. Further repeats would make clients alternate between
+	// the two owners of a split.
+	lateRepeatDelay = 5 * time.Second
 	// In mode auto a new master names its own MAC in the first ownMACAnnouncements, which have both
 	// forms. A host that does not take the shared MAC would otherwise keep the last master's.
 	ownMACAnnouncements = 2
@@ -50,8 +54,6 @@ type AnnouncerConfig struct {
 	MustWait func() bool
 	// BeforeFrames is called before each batch of announcements.
 	BeforeFrames func()
-	// BacksOff continues a series at doubling intervals.
-	BacksOff bool
 }
 
 // An Announcer tells the hosts on a LAN the MAC of some virtual addresses.
@@ -73,9 +75,9 @@ type Announcer struct {
 
 // A series is the schedule of one address.
 type series struct {
-	addr         netip.Addr
-	sentCount    int
-	dueAt, pause time.Duration
+	addr      netip.Addr
+	sentCount int
+	dueAt     time.Duration
 	// ownMACsLeft is how many of the ownMACAnnouncements are still to be sent.
 	ownMACsLeft int
 	// lastMAC is the MAC that the last announcement named.
@@ -191,7 +193,7 @@ func (a *Announcer) sendDue() (pause time.Duration) {
 			continue
 		}
 		firstErr = cmp.Or(firstErr, err)
-		s.advance(now, a.config.BacksOff)
+		s.advance(now)
 		sent = append(sent, s)
 	}
 	a.queue = append(waiting, sent...)
@@ -226,21 +228,19 @@ func (a *Announcer) maySend(now time.Duration, s *series) bool {
 func (s *series) isReplyNext() bool { return s.addr.Is4() && s.sentCount%2 == 1 }
 
 // advance schedules the next announcement.
-func (s *series) advance(now time.Duration, backsOff bool) {
+func (s *series) advance(now time.Duration) {
 	s.sentCount++
 	s.ownMACsLeft = max(0, s.ownMACsLeft-1)
 	switch {
 	case s.sentCount < quickAnnouncements:
-		s.pause = quickInterval
-	case s.pause == refreshInterval && s.isReplyNext():
-		// Each refresh has both forms.
-		return
-	case backsOff:
-		s.pause = min(2*s.pause, refreshInterval)
+		s.dueAt = now + quickInterval
+	case s.sentCount == quickAnnouncements:
+		s.dueAt = now + lateRepeatDelay
+	case s.isReplyNext():
+		// The late repeat and each refresh have both forms.
 	default:
-		s.pause = refreshInterval
+		s.dueAt = now + refreshInterval
 	}
-	s.dueAt = now + s.pause
 }
 
 // prepareFrames calls BeforeFrames, and finds out whether the interface forwards IPv6. After an error

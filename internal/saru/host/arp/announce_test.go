@@ -37,6 +37,28 @@ func TestEveryAddressIsAnnouncedAtOnceAndRefreshedInBothForms(t *testing.T) {
 	}
 }
 
+// In a split both owners announce, and each announcement turns the router round.
+func TestSeriesIsRepeatedOnceAndThenOnlyRefreshed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestLAN(t, 0)
+		a := newAnnouncer(l.addPort())
+		start := l.agent.now()
+		a.startSeries([]netip.Addr{addrOf(100)})
+		for l.agent.now()-start < 70*time.Second {
+			pause := a.sendDue()
+			l.deliver()
+			time.Sleep(pause)
+		}
+		var seconds []int
+		for _, f := range l.sent {
+			seconds = append(seconds, int((f.at-start)/time.Second))
+		}
+		if want := []int{0, 0, 0, 0, 5, 5, 35, 35, 65, 65}; !slices.Equal(seconds, want) {
+			t.Errorf("announced in the seconds %v, want %v", seconds, want)
+		}
+	})
+}
+
 func TestOnlyClaimedAddressIsAnnouncedAgainAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLAN(t, 0)

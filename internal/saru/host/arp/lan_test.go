@@ -123,7 +123,7 @@ func (l *testLAN) checkRate() {
 // newAnnouncer returns an announcer that the test drives by startSeries and sendDue.
 func newAnnouncer(p *Port) *Announcer {
 	return p.NewAnnouncer(AnnouncerConfig{
-		Log: slog.Default(), LAN: lan.Config{MAC: []byte{2, 0, 0, 0, 0, 250}}, BacksOff: true,
+		Log: slog.Default(), LAN: lan.Config{MAC: []byte{2, 0, 0, 0, 0, 250}},
 		IsOwner: func() bool { return true }, MustWait: func() bool { return false }, BeforeFrames: func() {},
 	})
 }
