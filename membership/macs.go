@@ -14,6 +14,9 @@ type MACs struct {
 	Inside [6]byte
 }
 
+// SetMACs replaces Config.MACs, from the next heartbeat on.
+func (c *Core) SetMACs(m MACs) { c.cfg.MACs = m }
+
 func (m *MACs) append(b []byte) []byte { return append(append(b, m.Clients[:]...), m.Inside[:]...) }
 
 func (r *messageReader) readMACs() MACs {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/fastpath"
+	"saru/internal/kernel/nl"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -173,7 +174,15 @@ func (f *Filter) loadProgramsForInterfaces(c *partition.Change, slot uint8) (*eb
 	if err != nil {
 		return nil, err
 	}
-	return loadPrograms(f.maps, c, slot, lanConstants(&f.cfg, inside, f.companionTable.Pass()), f.options)
+	cfg := f.cfg
+	if cfg.Own {
+		ifi, err := nl.InterfaceByName(cfg.Interface)
+		if err != nil {
+			return nil, fmt.Errorf("bpf: interface %q: %w", cfg.Interface, err)
+		}
+		cfg.MAC = ifi.HardwareAddr
+	}
+	return loadPrograms(f.maps, c, slot, lanConstants(&cfg, inside, f.companionTable.Pass()), f.options)
 }
 
 // attach replaces the programs on all interfaces. If it fails, it closes all buckets.

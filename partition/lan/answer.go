@@ -56,15 +56,15 @@ func (l *LAN) advertisedMAC() [6]byte {
 	if len(l.cfg.Flooded) == 6 && l.cfg.Floods() {
 		return [6]byte(l.cfg.Flooded)
 	}
-	return l.vipMAC
+	return l.vipMAC()
 }
 
 // chooseAnswerMAC returns the MAC for the answer to sender's request for vip.
 func (l *LAN) chooseAnswerMAC(request []byte, sender, vip netip.Addr) [6]byte {
 	mac := l.advertisedMAC()
-	hasChoice := mac != l.vipMAC && l.cfg.NeedsOwnMAC != nil && !sender.IsUnspecified()
+	hasChoice := mac != l.vipMAC() && l.cfg.NeedsOwnMAC != nil && !sender.IsUnspecified()
 	if hasChoice && l.cfg.NeedsOwnMAC([6]byte(request[6:]), vip, [6]byte(request) == mac) {
-		return l.vipMAC
+		return l.vipMAC()
 	}
 	return mac
 }
@@ -72,7 +72,7 @@ func (l *LAN) chooseAnswerMAC(request []byte, sender, vip netip.Addr) [6]byte {
 // isOurMAC reports whether mac is one that this director gives out for the virtual addresses:
 // Config.MAC or Config.Flooded.
 func (l *LAN) isOurMAC(mac [6]byte) bool {
-	return mac == l.vipMAC || slices.Equal(mac[:], l.cfg.Flooded)
+	return mac == l.vipMAC() || slices.Equal(mac[:], l.cfg.Flooded)
 }
 
 // reportConflict counts and reports another host's claim to a virtual address.
@@ -172,7 +172,7 @@ func (l *LAN) sourceMAC() (own [6]byte, err error) {
 		return own, fmt.Errorf("lan: interface %s: %w", l.cfg.Interface, err)
 	}
 	mac := link.Attrs().HardwareAddr
-	if len(mac) != 6 || [6]byte(mac) == l.vipMAC && !l.cfg.Own {
+	if len(mac) != 6 || [6]byte(mac) == l.vipMAC() && !l.cfg.Own {
 		return own, fmt.Errorf("lan: interface %s has the address %v: nothing may be sent from the shared MAC", l.cfg.Interface, mac)
 	}
 	return [6]byte(mac), nil

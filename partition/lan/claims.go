@@ -37,7 +37,7 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 			c.claimFilter.AllowUnchangedRequests()
 		}
 		vips, exemptable = append(vips, l.VIPs()...), append(exemptable, l.vipsOnLo()...)
-		if lan := (claimfilter.Interface{Index: l.ifindex, MAC: [6]byte(l.ownMAC)}); !slices.Contains(lans, lan) {
+		if lan := (claimfilter.Interface{Index: l.ifindex, MAC: l.ownMAC()}); !slices.Contains(lans, lan) {
 			lans = append(lans, lan)
 		}
 	}

@@ -101,10 +101,9 @@ type LAN struct {
 	cfg Config
 	// vips takes the place of cfg.VIPs, since SetVIPs changes it.
 	vips    atomic.Pointer[vipList]
-	vipMAC  [6]byte
 	ifindex int
-	// ownMAC is the interface's MAC at the time of Open.
-	ownMAC net.HardwareAddr
+	// knownMAC is the interface's MAC at the time of Open, or of the last Restore.
+	knownMAC atomic.Pointer[[6]byte]
 	// driverListsSharedMAC is set if the shared MAC appears in the interface's list of unicast
 	// addresses. Only then can its removal be detected.
 	driverListsSharedMAC bool
@@ -143,7 +142,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if len(cfg.MAC) != 6 || cfg.MAC[0]&1 != 0 {
 		return nil, fmt.Errorf("lan: shared MAC %q: use a unicast Ethernet address such as 02:00:5e:00:01:c9", cfg.MAC)
 	}
-	l := &LAN{cfg: cfg, vipMAC: [6]byte(cfg.MAC), ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
+	l := &LAN{cfg: cfg, ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
 	l.ndSocketOpened = make(chan struct{})
 	l.vips.Store(newVIPList(cfg.VIPs))
 	if err := checkVIPs(cfg.VIPs); err != nil {
@@ -156,7 +155,8 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if len(ifi.HardwareAddr) != 6 {
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", cfg.Interface)
 	}
-	l.ifindex, l.ownMAC = ifi.Index, ifi.HardwareAddr
+	l.ifindex = ifi.Index
+	l.knownMAC.Store(new([6]byte(ifi.HardwareAddr)))
 	if l.netns, err = sysctl.NetNamespaceID(); err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
@@ -168,7 +168,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if l.netlinkHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("lan: open a netlink socket: %w", err)
 	}
-	if l.arpSocket, err = openARPSocket(ifi, l.vipMAC, cfg.VIPs...); err != nil {
+	if l.arpSocket, err = openARPSocket(ifi, l.vipMAC(), cfg.VIPs...); err != nil {
 		return nil, fmt.Errorf("lan: join %v on %s: %w", cfg.MAC, cfg.Interface, err)
 	}
 	if l.netlinkDumpConn, err = nl.Dial(); err == nil {
@@ -194,6 +194,16 @@ func Open(cfg Config) (_ *LAN, err error) {
 		err = l.changes.undoCrashLeftovers(l)
 	}
 	return l, err
+}
+
+func (l *LAN) ownMAC() [6]byte { return *l.knownMAC.Load() }
+
+// vipMAC returns Config.MAC, which follows the interface's if Config.Own is set.
+func (l *LAN) vipMAC() [6]byte {
+	if l.cfg.Own {
+		return l.ownMAC()
+	}
+	return [6]byte(l.cfg.MAC)
 }
 
 // requiredSysctls returns the sysctls that the virtual addresses need.

@@ -27,7 +27,7 @@ const LinkGone = "gone"
 const LinkReplaced = "deleted and made again"
 
 // LinkNewMAC is the state of an interface whose MAC has changed since Open. Bonds and
-// bridges change theirs with their ports. The LAN has to be opened again.
+// bridges change theirs with their ports. Call Restore, or open the LAN again.
 const LinkNewMAC = "using a new MAC"
 
 // Link returns the interface's state: LinkUp, LinkGone, LinkReplaced, LinkNewMAC, or a description
@@ -53,7 +53,7 @@ func (l *LAN) Link() (status string, err error) {
 		return "", err
 	case master != nil:
 		return describePortOf(master), nil
-	case !bytes.Equal(link.Attrs().HardwareAddr, l.ownMAC):
+	case !bytes.Equal(link.Attrs().HardwareAddr, l.knownMAC.Load()[:]):
 		return LinkNewMAC, nil
 	}
 	switch vlan, err := findVLANWithoutReorderHdr(l.netlinkHandle, link); {

@@ -103,7 +103,7 @@ func (l *LAN) hasSharedMAC() (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("list the MACs of %s: %w", l.cfg.Interface, err)
 	}
-	return slices.Contains(macs, l.vipMAC), nil
+	return slices.Contains(macs, l.vipMAC()), nil
 }
 
 // rejoinMACAndGroups renews the memberships that the interface has lost. The socket must drop
@@ -134,8 +134,8 @@ func (l *LAN) rejoinSharedMAC() error {
 	}
 	closed := raw.Control(func(fd uintptr) {
 		err = cmp.Or(
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, sock.MACMembership(l.ifindex, l.vipMAC[:])),
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, sock.MACMembership(l.ifindex, l.vipMAC[:])))
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, sock.MACMembership(l.ifindex, l.cfg.MAC)),
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, sock.MACMembership(l.ifindex, l.cfg.MAC)))
 	})
 	return cmp.Or(closed, err)
 }

@@ -91,9 +91,13 @@ func (l *LAN) Found() (desired.State, error) {
 }
 
 // Restore puts back the addresses, sysctls and memberships, and waits briefly until they take
-// effect. It implements desired.Object.
+// effect. It also adopts a new MAC of the interface. It implements desired.Object.
 func (l *LAN) Restore() error {
 	l.repairCount.Add(1)
+	// Link reports an interface that is gone, or has the shared MAC.
+	if mac, err := l.sourceMAC(); err == nil {
+		l.knownMAC.Store(&mac)
+	}
 	if err := l.inOwnNamespace(func() error { return errors.Join(l.changes.reapply(l), l.rejoinMACAndGroups()) }); err != nil {
 		return err
 	}

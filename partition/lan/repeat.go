@@ -128,7 +128,7 @@ func (r *requestRepeater) bind(receives bool) error {
 
 // repeat sends a request of the kernel again, from a virtual address, or passes its reply on.
 func (r *requestRepeater) repeat(frame []byte) error {
-	l, own := r.lan, [6]byte(r.lan.ownMAC)
+	l, own := r.lan, r.lan.ownMAC()
 	if p, err := parseARP(frame); err == nil && p.op == arpOpRequest && p.senderMAC == own {
 		p.senderIP = r.chooseSender(p.targetIP)
 		if p.senderIP.IsValid() {
@@ -171,7 +171,7 @@ func (r *requestRepeater) recordNeighbour(p *ndPacket, frameSource [6]byte) {
 // request must not be repeated. The kernel would ignore a reply to a shared MAC.
 func (r *requestRepeater) chooseSender(target netip.Addr) (best netip.Addr) {
 	l := r.lan
-	if target.IsUnspecified() || l.isVIP(target) || l.advertisedMAC() != [6]byte(l.ownMAC) {
+	if target.IsUnspecified() || l.isVIP(target) || l.advertisedMAC() != l.ownMAC() {
 		return best
 	}
 	commonBits := -1

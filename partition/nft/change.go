@@ -37,6 +37,7 @@ type stageTracker struct {
 // partition.Prepared. The share stays open, and loses no packet. from must be the only plan
 // that decides new flows now. A plan that only still admits established flows is forgotten, so
 // Prepare(p, p) ends a change. from may have other virtual addresses, which apply at once.
+// With Config.Own, so does a new MAC of the interface.
 //
 // Apply and Settle can run during Prepare, and wait for at most one of its transactions.
 // Reset, Replan and Close wait until it returns. After an error from is still the only ruling
@@ -53,6 +54,7 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	if err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
+	f.cfg.followOwnMAC(f.netns)
 	next := newTable(f.cfg.Name, change, f.table.editCount+1, f.cfg.Queues != nil)
 	next.buildChains(&f.cfg, f.secrets, f.canDefragIPv6)
 	// Verify first, because the edit could hide another program's damage.

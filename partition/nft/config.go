@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/nftables/expr"
 
+	"saru/internal/kernel/sysctl"
 	"saru/partition"
 )
 
@@ -120,6 +121,18 @@ func (c *Config) armTimeout() time.Duration { return (c.Lease / 3).Truncate(time
 // that is Config.Lease.
 func (c *Config) leaseTimeout() time.Duration {
 	return c.Lease.Truncate(time.Millisecond) - c.armTimeout()
+}
+
+// followOwnMAC gives MAC the interface's present address if Own is set. It does nothing outside the
+// network namespace netns, where another interface may have the same name.
+func (c *Config) followOwnMAC(netns string) {
+	if here, err := sysctl.NetNamespaceID(); err != nil || here != netns || !c.Own {
+		return
+	}
+	// The caller notices in other ways that the interface is gone.
+	if ifi, err := net.InterfaceByName(c.Interface); err == nil && len(ifi.HardwareAddr) == 6 {
+		c.MAC = ifi.HardwareAddr
+	}
 }
 
 // matchNoSharedMAC matches frames to none of the shared MACs.

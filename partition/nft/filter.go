@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/sysctl"
 	"saru/partition"
 )
 
@@ -61,6 +62,8 @@ type Filter struct {
 	lastArmedHeartbeat atomic.Uint64
 	planChangeStage    stageTracker
 
+	// netns identifies the network namespace of Open. It is empty if that is unknown.
+	netns string
 	// canDefragIPv6 is set if the kernel can reassemble IPv6 before the input hook.
 	canDefragIPv6 bool
 
@@ -124,6 +127,7 @@ func Open(cfg Config) (_ *Filter, err error) {
 		replacedBucketStats: make([]BucketStats, cfg.Plan.Buckets), currentBucketCounts: make([]bucketCount, cfg.Plan.Buckets),
 		settlingUntil: map[int]time.Time{}, canDefragIPv6: canDefragIPv6(), planChangeStage: stageTracker{ignoresSendErrors: cfg.isCompanion},
 	}
+	f.netns, _ = sysctl.NetNamespaceID()
 	f.table.buildChains(&cfg, f.secrets, f.canDefragIPv6)
 	if f.leaseRenewer, err = newLeaseRenewer(cfg.leaseRenewalAddr(), f.secrets.renewalKey); err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/sysctl"
 	"saru/partition"
 )
 
@@ -39,6 +40,8 @@ import (
 type Forwarder struct {
 	// forwarderTable is replaced only while both rulesMu and mu are held.
 	forwarderTable
+	// netns identifies the network namespace of OpenForwarder. It is empty if that is unknown.
+	netns string
 
 	// rulesMu serialises everything that writes or reads rules. It is taken before mu.
 	rulesMu        sync.Mutex
@@ -107,6 +110,7 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 		return nil, fmt.Errorf("nft: interface %q: %w", cfg.Interface, err)
 	}
 	f := &Forwarder{forwarderTable: forwarderTable{cfg: cfg}}
+	f.netns, _ = sysctl.NetNamespaceID()
 	if f.livenessSocket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
 		return nil, fmt.Errorf("nft: open a packet socket: %w", err)
 	}
@@ -157,6 +161,7 @@ func (f *Forwarder) Prepare(from, to partition.Plan) error {
 		return errClosed
 	}
 	next := f.forwarderTable
+	next.cfg.followOwnMAC(f.netns)
 	next.build(change, f.table.editCount+1)
 	e := tableEdit{
 		conn: f.editConn, tamperDetector: &f.tamperDetector, writeMu: &f.mu,

@@ -254,6 +254,14 @@ func (node *Node) NotifyConflict(existing, other *memberlist.Node) {
 // SetWeight announces this node's weight.
 func (node *Node) SetWeight(weight int) { node.updateMetadata(func(m *metadata) { m.Weight = weight }) }
 
+// SetMACs replaces Settings.MAC and Settings.InsideMAC.
+func (node *Node) SetMACs(mac, insideMAC string) {
+	node.updateMetadata(func(m *metadata) {
+		m.MAC = mac
+		m.InsideMAC = insideMAC
+	})
+}
+
 // SetLANHost announces a host on the clients' LAN that answers this node, or none.
 func (node *Node) SetLANHost(a netip.Addr, isClient bool) {
 	node.updateMetadata(func(m *metadata) {

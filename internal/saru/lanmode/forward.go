@@ -130,6 +130,8 @@ func (m *forwardMode) updateRoutes(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.holdingsChanged:
+			// If no bucket has moved, some director has a new MAC.
+			isRefreshDue = slices.Equal(m.copyHoldings(), m.lastRoutes.holdings)
 		case <-time.After(task.UntilNextPeriod(routeRenewalInterval)):
 			renewals++
 			isRefreshDue = renewals%2 == 0

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -53,6 +54,11 @@ type Mode struct {
 	// arpPortByDevice has a port for each LAN. linkChecker is the one on share.interface.
 	arpPortByDevice map[string]*arp.Port
 	linkChecker     *arp.Port
+	// macByDevice has the MAC of each LAN's interface that is in use. Only followOwnMACs changes it.
+	macByDevice map[string][6]byte
+	// filteredVIPs has the addresses that the filter has. filterMu is held while they are loaded.
+	filterMu     sync.Mutex
+	filteredVIPs []netip.Prefix
 	// clientLANs has a LAN for each of the share's interfaces, beginning with share.interface.
 	clientLANs []*lan.LAN
 	// ownerMACs is nil unless the share has further interfaces.
@@ -156,6 +162,7 @@ func (m *Mode) openFilterAndLANs(c *engine.Config) (err error) {
 	if err := m.openARPPorts(); err != nil {
 		return err
 	}
+	m.filteredVIPs = m.Settings.Load().VIPs
 	cfg := m.Settings.Load().FilterConfig()
 	cfg.RevocationToken = m.revocationToken
 	cfg.AwaitsRelabeler = &m.servesLeftovers
@@ -243,6 +250,8 @@ func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
 	add("interfaces", m.awaitRestartRequest)
 	linkChanges := m.reconciler.Subscribe()
 	add("bridges and bonds", func(ctx context.Context) error { return m.underlay.Follow(ctx, linkChanges) })
+	macChanges := m.reconciler.Subscribe()
+	add("own MACs", func(ctx context.Context) error { return m.followOwnMACs(ctx, macChanges) })
 	add("link check", m.linkChecker.Run)
 	add("LAN split check", m.splitWatcher.Run)
 	if s.Mode.NeedsOneLAN() {
@@ -301,7 +310,14 @@ func (m *Mode) Drain(ctx context.Context) error {
 
 // SetFilteredVIPs loads vips into the filter and the other rules.
 func (m *Mode) SetFilteredVIPs(ctx context.Context, s *settings.Share, vips []netip.Prefix) error {
-	p := s.WithAddressesOf(&settings.Share{VIPs: vips, OwnerNetwork: s.OwnerNetwork}).Plan()
+	m.filterMu.Lock()
+	defer m.filterMu.Unlock()
+	m.filteredVIPs = vips
+	return m.loadFilteredVIPsLocked(ctx, s)
+}
+
+func (m *Mode) loadFilteredVIPsLocked(ctx context.Context, s *settings.Share) error {
+	p := s.WithAddressesOf(&settings.Share{VIPs: m.filteredVIPs, OwnerNetwork: s.OwnerNetwork}).Plan()
 	if err := m.planLoader().PreparePlan(ctx, p, p); err != nil {
 		return fmt.Errorf("cannot change the filter: %w", err)
 	}
@@ -340,6 +356,9 @@ func (m *Mode) setVIPsOfLANs(vipsOn func(device string) []netip.Prefix) error {
 func (m *Mode) AddCounters(st *api.Status) *fault.FilterReading {
 	filter.AddStatus(st, m.filter, len(m.clientLANs) > 1)
 	m.delivery.addStatus(st)
+	if m.Settings.Start.Mode.UsesOwnMAC() {
+		st.Share.MAC = formatMAC(m.linkChecker.FollowOwnMAC())
+	}
 	for _, l := range m.openedLANs() {
 		st.HitCountByLimit["lan_messages"] += l.Stats().Delayed
 	}

@@ -13,6 +13,7 @@ import (
 // openARPPorts opens a port on each of the share's LANs. Only that on share.interface looks for hosts.
 func (m *Mode) openARPPorts() error {
 	m.arpPortByDevice = map[string]*arp.Port{}
+	m.macByDevice = map[string][6]byte{}
 	for _, device := range m.Settings.Start.LANInterfaces() {
 		c := m.ConfigureARP(device)
 		c.FindHosts = func() (map[arp.Role][]netip.Addr, []netip.Addr) {
@@ -25,6 +26,7 @@ func (m *Mode) openARPPorts() error {
 			return err
 		}
 		m.arpPortByDevice[device] = port
+		m.macByDevice[device] = port.FollowOwnMAC()
 	}
 	m.linkChecker = m.arpPortByDevice[m.Settings.Start.Interface]
 	return nil

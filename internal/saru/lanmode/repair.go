@@ -59,8 +59,7 @@ func (m *Mode) KernelObjects(ctx context.Context) (all []repair.Object) {
 // A watchedInterface is a network interface of the share, as a desired.Object. saru cannot
 // repair a lost link. But it can recover when the interface was recreated, by a restart of the
 // network or a driver's reload. Sockets, multicast memberships and hooks are lost then, so the
-// share restarts as soon as the addresses are back. It also restarts when the MAC changes,
-// since frames and rules contain it.
+// share restarts as soon as the addresses are back.
 type watchedInterface struct {
 	device string
 	lan    *lan.LAN
@@ -80,6 +79,13 @@ func (i *watchedInterface) Wanted() desired.State { return desired.State{i.Strin
 
 func (i *watchedInterface) Found() (desired.State, error) {
 	state, err := i.lan.Link()
+	if state == lan.LinkNewMAC {
+		// Mode.followOwnMACs adopts it, unless the settings forbid it.
+		if _, invalid := i.revalidateSettings(); invalid != nil {
+			return desired.State{i.String(): state + ": " + invalid.Error()}, nil
+		}
+		state = lan.LinkUp
+	}
 	if i.isUnused() && !i.needsRestart(state) {
 		state = lan.LinkUp
 	}
@@ -92,7 +98,7 @@ func (i *watchedInterface) isUnused() bool { return i.isOptional && len(i.lan.VI
 // needsRestart reports whether a restart of the share ends that state of the link. The filter has
 // hooks on an unused interface too, and only a restart lets it do without them.
 func (i *watchedInterface) needsRestart(state string) bool {
-	return state == lan.LinkReplaced || state == lan.LinkNewMAC || state == lan.LinkGone && i.isUnused()
+	return state == lan.LinkReplaced || state == lan.LinkGone && i.isUnused()
 }
 
 func (i *watchedInterface) Restore() error {

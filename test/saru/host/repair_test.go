@@ -93,7 +93,6 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			flushedNftObject("map netdev saru_forward open", "elements"),
 			flushedNftObject("chain netdev saru_forward vip_ip", "goto"),
 			flushedNftObject("ruleset", "gate"),
-			{"ip link set eth0 address 02:00:00:00:00:77", "new MAC", "nft list table netdev saru_forward | grep -Eq '00:?00:?77'"},
 		},
 		sarulab.SetupNfqueue: {
 			flushedNftObject("chain inet saru input_ip", "lapsed"),

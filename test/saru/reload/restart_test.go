@@ -107,7 +107,8 @@ while [ -e "$0.hold" ]; do sleep 0.1; done`), 0o700))
 	l.EditConfig("[share]", "[[share]]\nid = 7\naddresses = ['10.10.0.107']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]")
 	l.Start()
 
-	l.RunIn(d.NS, "ip link set eth0 address 02:00:00:00:01:01")
+	l.RunIn(d.NS, "ip link del eth0")
+	l.Plug(d.NS, "br0", d.Name, d.Addr)
 	l.Eventually("the first share is stopping", func() string {
 		if _, err := os.Stat(script + ".hold"); err != nil {
 			return err.Error()

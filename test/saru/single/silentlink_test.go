@@ -72,6 +72,20 @@ func TestCutOffOwnerClosesWhenItSeesItsSuccessorOnAnotherLAN(t *testing.T) {
 	l.CheckOwner(l.Nodes[0])
 }
 
+func TestNewMACOfFurtherInterfaceIsAnnouncedAndMovesNothing(t *testing.T) {
+	l := startPairBesideRouter(t)
+	owner := l.Nodes[0]
+	const mac = "02:00:00:00:77:01"
+	misleadFarHost(l)
+	l.RunIn(owner.NS, "ip link set eth1 address "+mac)
+	l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, mac)
+	l.CheckOwner(owner)
+	l.CheckNoConflicts()
+	if owner.CountLogText("kind=closed") > 0 {
+		t.Error("the owner has closed")
+	}
+}
+
 func TestAnnouncementIsMadeUpForAfterPauseOfLAN(t *testing.T) {
 	l := startPairBesideRouter(t)
 	due := predictAnnouncement(l)

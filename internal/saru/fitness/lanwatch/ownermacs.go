@@ -97,6 +97,7 @@ func (o *OwnerMACs) Send() {
 	payload := make([]byte, max(minPayloadSize, len(o.header)+6))
 	copy(payload, o.header)
 	for _, c := range o.conns {
+		c.FollowOwnMAC()
 		copy(payload[len(o.header):], c.EthernetHeader[6:12])
 		c.Send(payload, nil)
 	}

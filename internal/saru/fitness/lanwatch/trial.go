@@ -145,6 +145,7 @@ func (d *FloodDetector) Run(ctx context.Context) (err error) {
 		})
 		// A ballot always marshals.
 		plain, _ := json.Marshal(vote)
+		conn.FollowOwnMAC()
 		conn.Send(plain, nil)
 		d.publishResult(whyNot)
 		if !task.AwaitNextPeriod(ctx, floodVoteInterval) {

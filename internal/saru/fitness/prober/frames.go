@@ -138,6 +138,7 @@ func (t *reportFrameTransport) exchange(now time.Duration, heard map[string]*buc
 	refused = t.conn.ReadWaitingFrames(func(plain []byte) { t.receive(now, plain, heard) })
 	for name, h := range heard {
 		if b := t.frameFor(name, own); b != nil && h.directorMAC != [6]byte{} {
+			t.conn.FollowOwnMAC()
 			t.conn.SendFrame(b, h.directorMAC)
 		}
 	}

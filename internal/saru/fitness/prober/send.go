@@ -128,12 +128,12 @@ func (b *probeBatch) listen(device string, to netip.Addr) error {
 		return err
 	}
 	b.fds = append(b.fds, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
-	name, err := unix.Getsockname(fd)
-	if at, ok := name.(*unix.SockaddrLinklayer); ok && at.Halen == 6 {
-		b.ownMAC = [6]byte(at.Addr[:6])
-		return nil
+	mac, ok := sock.ReadOwnMAC(fd)
+	if !ok {
+		return errNotEthernet
 	}
-	return errors.Join(err, errNotEthernet)
+	b.ownMAC = mac
+	return nil
 }
 
 var errNotEthernet = errors.New("not an Ethernet interface")

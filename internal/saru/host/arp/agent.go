@@ -72,7 +72,7 @@ type record struct {
 	// firstAskedAt is the time of the first request since the last answer, if isAwaited is set.
 	firstAskedAt instant
 	isAwaited    atomic.Bool
-	packedMAC    atomic.Uint64
+	answeredMAC  atomicMAC
 }
 
 func (r *record) noteRequest(now time.Duration) {
@@ -84,17 +84,26 @@ func (r *record) noteRequest(now time.Duration) {
 }
 
 func (r *record) noteAnswer(now time.Duration, mac [6]byte) {
-	var b [8]byte
-	copy(b[:], mac[:])
-	r.packedMAC.Store(binary.BigEndian.Uint64(b[:]))
+	r.answeredMAC.set(mac)
 	r.answeredAt.set(now)
 	r.isAwaited.Store(false)
 }
 
 // mac returns the MAC of the last answer, or zero.
-func (r *record) mac() [6]byte {
+func (r *record) mac() [6]byte { return r.answeredMAC.get() }
+
+// An atomicMAC is a MAC for concurrent use.
+type atomicMAC struct{ packed atomic.Uint64 }
+
+func (m *atomicMAC) set(mac [6]byte) {
 	var b [8]byte
-	binary.BigEndian.PutUint64(b[:], r.packedMAC.Load())
+	copy(b[:], mac[:])
+	m.packed.Store(binary.BigEndian.Uint64(b[:]))
+}
+
+func (m *atomicMAC) get() [6]byte {
+	var b [8]byte
+	binary.BigEndian.PutUint64(b[:], m.packed.Load())
 	return [6]byte(b[:])
 }
 

@@ -63,11 +63,15 @@ type Announcer struct {
 	requests chan struct{}
 	// seriesByAddr lets NoteClaim find the *series of an address.
 	seriesByAddr sync.Map
+	// nextMAC replaces mac when the next series begins.
+	nextMAC atomicMAC
 
 	// Only Run uses these fields. queue begins with the address that has waited longest.
 	queue        []*series
 	ipv4Count    int64
 	forwardsIPv6 bool
+	// mac is LAN.MAC, or the interface's new one.
+	mac [6]byte
 	// These are the results of CountTakeovers and LAN.Floods when the last series began.
 	takeovers  uint64
 	isFlooding bool
@@ -88,7 +92,17 @@ type series struct {
 
 // NewAnnouncer returns an Announcer that is silent until Announce is called.
 func (p *Port) NewAnnouncer(c AnnouncerConfig) *Announcer {
-	return &Announcer{port: p, config: c, requests: make(chan struct{}, 1)}
+	a := &Announcer{port: p, config: c, requests: make(chan struct{}, 1), mac: [6]byte(c.LAN.MAC)}
+	a.nextMAC.set(a.mac)
+	return a
+}
+
+// AnnounceOwnMAC starts a series with the interface's present MAC, unless hosts send to a shared one.
+func (a *Announcer) AnnounceOwnMAC() {
+	if a.config.LAN.Own {
+		a.nextMAC.set(a.port.ownMAC.get())
+		a.Announce()
+	}
 }
 
 // Announce starts a series for each address. It never blocks.
@@ -140,11 +154,14 @@ func (a *Announcer) startSeries(addrs []netip.Addr) {
 		a.takeovers = a.config.CountTakeovers()
 		a.isFlooding = a.config.LAN.Floods()
 	}
-	isChanged := a.takeovers != lastTakeovers || a.isFlooding != wasFlooding
+	lastMAC := a.mac
+	a.mac = a.nextMAC.get()
+	isOwnMACNew := a.takeovers != lastTakeovers || a.mac != lastMAC
+	isChanged := isOwnMACNew || a.isFlooding != wasFlooding
 	for _, addr := range addrs {
 		known, _ := a.seriesByAddr.LoadOrStore(addr, &series{addr: addr})
 		s := known.(*series)
-		if a.takeovers != lastTakeovers {
+		if isOwnMACNew {
 			s.ownMACsLeft = ownMACAnnouncements
 		}
 		// The step from a new master's own MAC to the shared one is not urgent.
@@ -281,7 +298,7 @@ func (a *Announcer) chooseMAC(s *series) [6]byte {
 	if c.Flooded != nil && s.ownMACsLeft == 0 && c.Floods() {
 		return [6]byte(c.Flooded)
 	}
-	return [6]byte(c.MAC)
+	return a.mac
 }
 
 func (a *Announcer) makeFrame(s *series, mac [6]byte) []byte {
@@ -291,12 +308,12 @@ func (a *Announcer) makeFrame(s *series, mac [6]byte) []byte {
 		if c.Router || a.forwardsIPv6 {
 			p.Flags |= ndFlagRouter
 		}
-		return p.AppendFrame(nil, allNodesMAC, a.port.ownMAC)
+		return p.AppendFrame(nil, allNodesMAC, a.port.ownMAC.get())
 	}
 	p := sock.ARP{Op: sock.ARPRequest, SenderMAC: mac, SenderIP: s.addr, TargetIP: s.addr}
 	if s.isReplyNext() {
 		p.Op = sock.ARPReply
 		p.TargetMAC = mac
 	}
-	return p.AppendFrame(nil, broadcastMAC, a.port.ownMAC)
+	return p.AppendFrame(nil, broadcastMAC, a.port.ownMAC.get())
 }

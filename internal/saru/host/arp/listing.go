@@ -38,6 +38,7 @@ type StandIn struct {
 func (p *Port) Run(ctx context.Context) error {
 	var named StandIn
 	for ctx.Err() == nil {
+		p.FollowOwnMAC()
 		p.ListHosts()
 		p.AskRouters(ctx, minRoutineAge)
 		if standIn := p.chooseStandIn(ctx); standIn != named {

@@ -63,7 +63,7 @@ type Port struct {
 	agent   *agent
 	config  Config
 	ifindex int
-	ownMAC  [6]byte
+	ownMAC  atomicMAC
 	// ndFD is -1 on a kernel without IPv6.
 	arpFD, ndFD int
 	listNeeded  chan struct{}
@@ -84,16 +84,25 @@ func (all *Agents) Open(c Config) (*Port, error) {
 		return nil, fmt.Errorf("ARP on %s: not an Ethernet interface", c.Device)
 	}
 	p := &Port{
-		agent: all.agentOf(c.Device), config: c, ifindex: ifi.Index, ownMAC: [6]byte(ifi.HardwareAddr),
+		agent: all.agentOf(c.Device), config: c, ifindex: ifi.Index,
 		ndFD: -1, listNeeded: make(chan struct{}, 1),
 	}
 	if err := errors.Join(p.openARP(), p.openND()); err != nil {
 		return nil, fmt.Errorf("ARP on %s: %w", c.Device, errors.Join(err, p.Close()))
 	}
+	p.FollowOwnMAC()
 	p.agent.mu.Lock()
 	defer p.agent.mu.Unlock()
 	p.agent.ports = append(p.agent.ports, p)
 	return p, nil
+}
+
+// FollowOwnMAC makes the Port send from the interface's present MAC, which it returns.
+func (p *Port) FollowOwnMAC() [6]byte {
+	if mac, ok := sock.ReadOwnMAC(p.arpFD); ok {
+		p.ownMAC.set(mac)
+	}
+	return p.ownMAC.get()
 }
 
 // openARP opens a socket for the replies to this host, so that a busy LAN does not wake the engine.
@@ -156,15 +165,16 @@ func (p *Port) askHost(h *host, urgency priority) bool {
 // sendRequest asks for the MAC of target. source and destination are for IPv4. A request that cannot
 // be sent is lost, as on the network.
 func (p *Port) sendRequest(source, target netip.Addr, destination [6]byte) {
+	own := p.ownMAC.get()
 	if target.Is4() {
 		var buf [arpFrameLen]byte
-		request := sock.ARP{Op: sock.ARPRequest, SenderMAC: p.ownMAC, SenderIP: source, TargetIP: target}
-		_ = rawsys.Send(p.arpFD, request.AppendFrame(buf[:0], destination, p.ownMAC))
+		request := sock.ARP{Op: sock.ARPRequest, SenderMAC: own, SenderIP: source, TargetIP: target}
+		_ = rawsys.Send(p.arpFD, request.AppendFrame(buf[:0], destination, own))
 		return
 	}
 	// A solicitation to the host's group comes from the link-local address, and so never from a
 	// virtual one. Its answer always names the host's MAC.
-	request := sock.ND{Type: sock.NeighbourSolicitation, Target: target, MAC: p.ownMAC}
+	request := sock.ND{Type: sock.NeighbourSolicitation, Target: target, MAC: own}
 	group := &unix.SockaddrInet6{Addr: sock.SolicitedNodeGroup(target).As16(), ZoneId: uint32(p.ifindex)}
 	_ = unix.Sendto(p.ndFD, request.Append(nil), 0, group)
 }

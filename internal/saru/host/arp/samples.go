@@ -88,7 +88,7 @@ func (c *SampleConn) Send(vips []netip.Addr) bool {
 	}
 	// The samples of many shares must not use up the interface's budget.
 	c.nextAt = now + time.Duration(c.countOtherShares())*time.Second
-	own, shared := c.port.ownMAC, c.sharedMAC
+	own, shared := c.port.ownMAC.get(), c.sharedMAC
 	for _, vip := range vips {
 		if vip.Is4() {
 			reply := sock.ARP{Op: sock.ARPReply, SenderMAC: shared, SenderIP: vip, TargetMAC: shared, TargetIP: cmp.Or(c.ownIPv4, vip)}

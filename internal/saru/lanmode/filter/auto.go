@@ -11,6 +11,7 @@ import (
 
 	"saru/internal/daemon/eventlog"
 	"saru/internal/kernel/capability"
+	"saru/internal/kernel/nl"
 	"saru/internal/saru/settings"
 	"saru/partition"
 	"saru/partition/bpf"
@@ -121,6 +122,10 @@ func tryBPF(cfg nft.Config, o bpf.Options) (*backendChoice, error) {
 }
 
 func openNftablesInstead(cfg nft.Config, why string) (*backendChoice, error) {
+	// The interface may have got a new MAC since the start. Open reports one that is gone.
+	if ifi, err := nl.InterfaceByName(cfg.Interface); err == nil && cfg.Own {
+		cfg.MAC = ifi.HardwareAddr
+	}
 	f, err := nft.Open(cfg)
 	if err != nil {
 		return nil, err

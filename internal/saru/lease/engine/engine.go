@@ -199,6 +199,8 @@ func (e *Engine) now() time.Duration { return time.Since(e.startedAt) }
 
 // A peerAddresses holds a node's addresses, learnt from its authenticated messages.
 type peerAddresses struct {
+	// announcedMACs are those of the node's last heartbeat.
+	announcedMACs membership.MACs
 	// udpAddr is the source of the node's UDP datagrams.
 	udpAddr netip.AddrPort
 	// udpAddrSeenAt is when a datagram or gossip last showed the node at udpAddr.

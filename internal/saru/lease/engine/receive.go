@@ -57,6 +57,7 @@ func (e *Engine) receive(p *transport.Path, d transport.Datagram) {
 	now := e.now()
 	if hb, is := m.(*membership.Heartbeat); is && hb.From != e.nodeID && e.isForThisShare(m) {
 		e.revoker.notePeerHeartbeat(now, hb)
+		e.notePeerMACs(hb)
 	}
 	if p.IsFlooded(d) {
 		e.lastFloodedFrameAt = now

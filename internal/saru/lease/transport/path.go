@@ -125,6 +125,13 @@ func OpenFramePath(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, s
 	return p, nil
 }
 
+// FollowOwnMAC makes a path of frames send from the interface's present MAC.
+func (p *Path) FollowOwnMAC() {
+	if mac, ok := sock.ReadOwnMAC(p.FD); ok {
+		copy(p.EthernetHeader[6:12], mac[:])
+	}
+}
+
 // IsUnicast reports whether this is the UDP path, which sends a datagram to each address.
 func (p *Path) IsUnicast() bool { return p.EthernetHeader == nil && !p.IsMulticast }
 
@@ -213,7 +220,7 @@ func (p *Path) joinGroup(at netip.Addr) error {
 
 // ErrInterfaceRecreated means that the sockets on an interface are useless. The share must
 // restart.
-var ErrInterfaceRecreated = errors.New("the interface was recreated, or has a new MAC")
+var ErrInterfaceRecreated = errors.New("the interface was recreated")
 
 // NeedsRestart reports whether a share that has ended with err starts again in the same process.
 func NeedsRestart(err error) bool {
