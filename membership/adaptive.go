@@ -20,6 +20,10 @@ import (
 // This file chooses the length. adaptive_lan.go has the quorum for a short lease under quorum
 // lan.
 
+// backoffResetFactor says when a suspension of a short lease starts from its shortest length again:
+// after the node has run well for this many times the current length.
+const backoffResetFactor = 20
+
 // Defaults for how long a delay rules out a short lease (rule B2).
 const (
 	// DefaultCalmAfter is for how long a short lease is not used after a small delay, which at

@@ -35,14 +35,13 @@ type Core struct {
 	adaptiveLease adaptiveLeaseState
 
 	// state is set only by changeState.
-	state     State
-	join      joinState
-	probation probationState
-	health    healthState
-	link      linkState
-	lanSplit  lanSplitState
-	paths     pathState
-	operator  operatorState
+	state    State
+	join     joinState
+	health   healthState
+	link     linkState
+	lanSplit lanSplitState
+	paths    pathState
+	operator operatorState
 	fileChangeSlot
 
 	// peers are the other nodes, sorted by id.

@@ -203,8 +203,11 @@ type reportState struct {
 	closeReason string
 	// fenceReason is why this node was last fenced.
 	fenceReason string
-	// provisionalUntil is the result of ProvisionalUntil.
+	// provisionalUntil is until when a stalled director may get its former buckets back.
 	provisionalUntil time.Duration
+	// resumeExpectedUntil is until when this node may go on with the assignment that it had before
+	// its own stall.
+	resumeExpectedUntil time.Duration
 }
 
 // lastReportedState is this node's state as the latest events described it. A new event is

@@ -158,7 +158,7 @@ func (c *Core) delayedFailback() (name string, left time.Duration) {
 // MASTER only because it has started a moment earlier. The wait lasts no longer than the other
 // director listens, since that one may never become ready.
 func (c *Core) awaitsPreferredDirector() bool {
-	if !c.cfg.Single || c.now-c.probation.becameReadyAt > c.maxLeaseWait {
+	if !c.cfg.Single || c.now-c.join.becameReadyAt > c.maxLeaseWait {
 		return false
 	}
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {

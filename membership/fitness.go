@@ -33,6 +33,8 @@ type healthState struct {
 	fewerPingNodes debouncer
 	// noQuorum is on while this node has no quorum.
 	noQuorum debouncer
+	// lackedQuorumAt is the last tick without a quorum.
+	lackedQuorumAt time.Duration
 	// missesSomeDirectors is on while this node lacks two-way contact with some director.
 	missesSomeDirectors debouncer
 }
@@ -65,9 +67,7 @@ func (c *Core) updateFitness() {
 	}
 	c.health.degraded.update(c.now, c.health.degradeRequested, c.cfg.Hysteresis, c.cfg.Hysteresis)
 	c.comparePingNodes()
-	// A director without a quorum can open nothing, and must not block others.
-	lacksQuorum := c.state != Joining && !c.hasQuorum()
-	c.health.noQuorum.update(c.now, lacksQuorum, c.cfg.Lease/2, c.maxLeaseWait)
+	c.detectLossOfQuorum()
 	c.detectCut()
 	c.compareLANEvidence()
 	c.health.missesSharedMACFrames = c.areSharedMACFramesLost()
@@ -77,6 +77,21 @@ func (c *Core) updateFitness() {
 	case c.health.missesSharedMACFrames:
 		c.stayClosed(reasonSharedMACFramesLost)
 	}
+}
+
+// detectLossOfQuorum decides whether this node announces that it lacks a quorum. Such a director can
+// open nothing, and must not block others. One whose buckets still wait for it is back at once, so that
+// a loss that all directors shared does not rank it below the others.
+func (c *Core) detectLossOfQuorum() {
+	lacksQuorum := !c.hasQuorum()
+	if lacksQuorum {
+		c.health.lackedQuorumAt = c.now
+	}
+	returnDelay := c.maxLeaseWait
+	if !c.assignment.ownedBuckets.Empty() {
+		returnDelay = 0
+	}
+	c.health.noQuorum.update(c.listeningTime(), lacksQuorum && c.state != Joining, c.cfg.Lease/2, returnDelay)
 }
 
 // detectCut decides whether this node announces that it lacks contact with some director (rule M5).

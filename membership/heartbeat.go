@@ -199,7 +199,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.cfg.Adaptive, FlagAdaptive)
 	set(c.hasShortLeaseExpired(), FlagPaused)
 	set(c.operator.pin.Serial != 0, FlagPin)
-	set(c.probation.absenceHeartbeatsLeft > 0, FlagAside)
+	set(c.join.absenceHeartbeatsLeft > 0, FlagAside)
 	set(c.isDegraded(), FlagDegraded)
 	set(c.isIneligible(), FlagIneligible)
 	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
@@ -377,7 +377,9 @@ func (c *Core) tryStartHeartbeats() bool {
 	}
 	if !c.sendsHeartbeats() {
 		isStillListening := c.now-c.startedAt <= 2*c.longestInterval()
-		wouldWithholdVote := c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isAnyPeerAboutToServe())
+		// Under quorum majority nobody waits for a single vote, and a holder may need this one.
+		isVoteAwaited := !c.usesMajorityQuorum() && (c.anyPeerServes() || c.isAnyPeerAboutToServe())
+		wouldWithholdVote := c.mayHavePreRestartPromises() && isVoteAwaited
 		if isStillListening || wouldWithholdVote || c.wouldDelayPeers() {
 			return false
 		}

@@ -119,7 +119,7 @@ func (c *Core) SetDegraded(now time.Duration, on bool) {
 	c.now = now
 	c.health.degradeRequested = on
 	// A node that has never served has nothing to keep steady, and would join with a false alarm.
-	if !on && c.probation.becameReadyAt == 0 {
+	if !on && c.join.becameReadyAt == 0 {
 		c.health.degraded = debouncer{conditionChangedAt: now}
 	}
 }

@@ -31,12 +31,12 @@ type ackState struct {
 	// lateAckCountsFor is the number of the heartbeat for which the peer's last late ack counts.
 	lateAckCountsFor uint64
 	// lateGrants are the buckets that this late ack granted, and that this node has claimed ever
-	// since.
+	// since. This node's own ledger has refused them to the peer for as long, so they do not expire.
 	lateGrants partition.Set
 	// hasLateConsent is set if that ack allowed the switch of division that this node still asks for.
 	hasLateConsent bool
-	// lateGrantsExpireAt is when the peer's promise of these buckets may end.
-	lateGrantsExpireAt time.Duration
+	// lateConsentExpiresAt is when the peer may forget that.
+	lateConsentExpiresAt time.Duration
 
 	// isLeaseUnbacked is set if the lease was last renewed without a timely ack of the peer,
 	// although the peer was heard.
@@ -79,9 +79,11 @@ func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 	p.acks.lateAckCountsFor = newest.seq
 	p.acks.lateGrants = a.Granted
 	p.acks.hasLateConsent = a.Consent == Consents && s.seq >= c.division.firstHeartbeatOfStep
-	p.acks.lateGrantsExpireAt = s.sentAt + c.cfg.Lease
+	p.acks.lateConsentExpiresAt = s.sentAt + c.cfg.Lease
+	// A peer takes the buckets of a node that hears nothing without asking it.
+	mayHaveOffered := s.sentAt < c.link.pauseEndedAt
 	for b := range a.Granted.All() {
-		if c.wasGivenUpSince(b, s) {
+		if mayHaveOffered || c.wasGivenUpSince(b, s) {
 			p.acks.lateGrants.Remove(b)
 		}
 	}
@@ -120,20 +122,15 @@ func (c *Core) hasLateAck(p *peer, s *sentHeartbeat) bool {
 	return p.acks.lateAckCountsFor == s.seq && c.isLeavingBucketsAlone(p)
 }
 
-// validLateGrants returns the buckets that p's last late ack allows this node to open. Two directors
-// could otherwise each open a bucket with the other's old grant.
-func (c *Core) validLateGrants(p *peer) partition.Set {
-	if c.now >= p.acks.lateGrantsExpireAt {
-		return partition.Set{}
-	}
-	return p.acks.lateGrants
-}
-
 // canRenewWithoutAck reports whether s may renew the lease although p has not acked it, because
 // this node's own link has worked since p's last timely ack, or p blames its own (rule H11).
 func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	overdueAt := p.acks.lastInTimeAt + c.cfg.Interval*3/2
 	if s.sentAt < overdueAt || !c.isLeavingBucketsAlone(p) {
+		return false
+	}
+	if taken := p.heartbeat.Open.Intersect(s.openBuckets); !taken.Empty() && !p.hasPoorLink() {
+		// p has taken over during a cut, and only its ack shows who keeps the buckets.
 		return false
 	}
 	askedAt := c.link.answeredRequestAt
@@ -171,13 +168,13 @@ func (c *Core) lacksLateConsent(p *peer, s *sentHeartbeat) bool {
 	case s.isAckedBy(p.id), c.isConfirmedDeaf(p):
 		return false
 	case c.hasLateAck(p, s):
-		return !p.acks.hasLateConsent || c.now >= p.acks.lateGrantsExpireAt
+		return !p.acks.hasLateConsent || c.now >= p.acks.lateConsentExpiresAt
 	}
 	return c.canGainWithoutAck(p)
 }
 
 // canGainLate reports whether p knows of its poor link, is still the best director for some buckets,
-// and gets late acks soon enough to open them.
+// and gets late acks soon enough for a planned move.
 func (c *Core) canGainLate(p *peer) bool {
 	if !p.hasPoorLink() || p.hasGivenWay() {
 		return false

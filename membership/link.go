@@ -95,6 +95,8 @@ type linkState struct {
 	// silenceEndedAt is when a silence first ended after a peer had been heard. The further
 	// replies of a slow router leave it alone.
 	silenceEndedAt time.Duration
+	// deafnessEndedAt is when something last arrived at a deaf node.
+	deafnessEndedAt time.Duration
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
 	lastGaveWayAt time.Duration
 	// lastAsideAt is when a heartbeat last said that this node steps aside.
@@ -115,6 +117,7 @@ func newLinkState() linkState {
 		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo,
 		pauseEndedAt: longAgo, carrierMissingAt: longAgo, hostsLostAt: longAgo, lastHostMissAt: longAgo,
 		lastMissAt: longAgo, silenceEndedAt: longAgo, lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastAckAt: longAgo,
+		deafnessEndedAt: longAgo,
 	}
 }
 
@@ -282,10 +285,19 @@ func (c *Core) isUnanswered() bool {
 	if !c.sendsHeartbeats() {
 		return !c.isAlone() && !c.hasJustHeardPeerOtherThan(nil)
 	}
+	if slices.ContainsFunc(c.peers, c.isSilentWithoutWordOfHosts) {
+		return true
+	}
 	return c.link.lastAckAt < c.link.previousTickAt && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p)
+		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p) || c.hostsShowPeerDeaf(p)
 		return p.isHeardDirector() && (!isExplained || c.isHeartbeatOverdue(p))
 	})
+}
+
+// isSilentWithoutWordOfHosts reports whether p is a director that has fallen silent, and no host has
+// answered since. This node's switch may have lost its uplink then, whoever else answers.
+func (c *Core) isSilentWithoutWordOfHosts(p *peer) bool {
+	return p.isHeardDirector() && c.isHeartbeatOverdue(p) && !c.hasHeardHostSince(p)
 }
 
 // hasJustHeardPeerOtherThan reports whether a heartbeat has arrived within two ticks from another
@@ -382,15 +394,23 @@ func (c *Core) losesConflictByLink(p *peer) bool {
 	return c.compareHosts(c.id, p.id) < 0 && c.compareOwners(c.id, p.id) < 0
 }
 
-// hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node, and hears no
-// host although this node does. Such a peer has been deaf since its start. If p hears hosts, only the
-// way between the two is broken, and p may be serving clients.
+// hostsShowPeerDeaf reports whether p, which may be nil, hears neither this node nor any host, although
+// hosts answer here. p has been deaf since its start, or has lost both at once, as behind a trunk that
+// only sends. If p hears hosts, only the way between the two is broken, and p may be serving clients.
 func (c *Core) hostsShowPeerDeaf(p *peer) bool {
-	if p == nil || c.isVerifiedAlive(p) {
+	if p == nil || !p.hasLostHosts() || !c.link.hostsAnswer || c.HasPoorLink() {
 		return false
 	}
-	return p.heartbeat.moreFlags&moreFlagLostHosts != 0 && c.link.hostsAnswer && !c.HasPoorLink()
+	return !c.isVerifiedAlive(p) || c.hasLostHostsWithThisNode(p)
 }
+
+// hasLostHostsWithThisNode reports whether p has stopped hearing this node, and then its hosts.
+func (c *Core) hasLostHostsWithThisNode(p *peer) bool {
+	return p.hasLostHosts() && p.hadHostsAtLastEcho && c.isDeaf(p) && !c.hearsWithDelay(p, c.cfg.Lease)
+}
+
+// hasLostHosts reports whether p has announced that no host answers it.
+func (p *peer) hasLostHosts() bool { return p.heartbeat.moreFlags&moreFlagLostHosts != 0 }
 
 // hasHeardHostSince reports whether a host has answered since p's heartbeat became overdue.
 func (c *Core) hasHeardHostSince(p *peer) bool { return c.link.lastReplyAt > c.heartbeatOverdueAt(p) }
@@ -417,6 +437,9 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	case l.hearsNothing():
 		return true
 	case !hasJustHeardOthers && !c.hasHeardHostSince(p):
+		return true
+	case !c.hasHeardHostSince(p) && silence < c.silenceTimeout(p)+(takeoverNoticeTicks+1)*c.cfg.Interval:
+		// p must learn first that the hosts are silent too. It may be well, and have the clients.
 		return true
 	case l.missesRepeatedly && c.now-l.silenceEndedAt+ahead < (takeoverNoticeTicks+2)*c.cfg.Interval:
 		// A host's reply may have left a long queue just ahead of p's next heartbeat.
@@ -493,6 +516,17 @@ func (c *Core) mustStepAsideWhenDeaf() bool {
 	return !c.holdsBuckets() || hasPingNodes || blocksSuccessor
 }
 
+// mustPauseWhileDeaf reports whether this node keeps its buckets and its role, but lets the kernel's
+// lease run out. After a repair it would otherwise accept flooded frames until it hears of its successor.
+// In mode single the frames go to one MAC.
+func (c *Core) mustPauseWhileDeaf() bool { return c.link.isDeaf() && !c.cfg.Single }
+
+// awaitsAcksAfterDeafness reports whether such a pause has only just lost its cause. A host may answer
+// before the successor does.
+func (c *Core) awaitsAcksAfterDeafness() bool {
+	return !c.cfg.Single && c.now-c.link.deafnessEndedAt < 2*c.cfg.Interval
+}
+
 // hasOfferedBuckets reports whether p says that it hears nothing, so that its buckets serve no
 // client. That means nothing to a node whose own link is in doubt, as after a pause of the whole LAN.
 func (c *Core) hasOfferedBuckets(p *peer) bool {
@@ -500,10 +534,12 @@ func (c *Core) hasOfferedBuckets(p *peer) bool {
 }
 
 // awaitsPeersAfterPause reports whether some director has not yet confirmed that it hears this node,
-// just after a time in which nothing arrived here. If the whole LAN has paused, that director is well,
+// during or just after a time in which nothing arrived here. If the whole LAN has paused, that director is well,
 // and the old assignment must stand.
 func (c *Core) awaitsPeersAfterPause() bool {
-	if !c.checksLink() || c.now-c.link.pauseEndedAt > c.deafTimeout() {
+	isPaused := c.now-c.link.lastArrivalAt > c.cfg.Lease/2
+	hasJustPaused := c.now-c.link.pauseEndedAt <= c.deafTimeout()
+	if !c.checksLink() || !isPaused && !hasJustPaused {
 		return false
 	}
 	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && !c.hasFreshEcho(p) })
@@ -521,6 +557,7 @@ func (c *Core) endDeafness() {
 		l.silenceEndedAt = c.now
 	}
 	if l.isDeaf() {
+		l.deafnessEndedAt = c.now
 		for _, p := range c.peers {
 			if p.isHeard() {
 				p.listeningTimes.lastHeardAt = c.listeningTime()

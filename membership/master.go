@@ -153,6 +153,9 @@ func (c *Core) adoptAssignment(a *Assignment) {
 	c.master.vacancyProbeBuckets = partition.Set{}
 	c.assignment.ownedBuckets = a.Owned(c.id, c.cfg.Incarnation)
 	c.assignment.seniority = c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
+	if c.assignment.ownedBuckets.Empty() {
+		c.reporting.resumeExpectedUntil = 0
+	}
 	c.noteAbsentPeers(before)
 	c.reportMoves(before)
 	c.announceHalfOpenConns()
@@ -374,6 +377,20 @@ func (c *Core) currentOwners(issuedHere bool) []string {
 	return prev
 }
 
+// restoreWinnersOfSplit enters into owners the open buckets of the directors that return from a split,
+// and win their conflicts with this node. Their side has served the clients.
+func (c *Core) restoreWinnersOfSplit(owners []string, cs []candidate) {
+	for _, s := range cs {
+		p := c.peer(s.Node)
+		if p == nil || len(owners) == 0 || c.compareOwners(p.id, c.id) <= 0 || s.hasSeat() {
+			continue
+		}
+		for b := range p.heartbeat.Open.All() {
+			owners[min(b, len(owners)-1)] = p.id.String()
+		}
+	}
+}
+
 // chooseOwners returns each bucket's next owner. It moves as few buckets as possible.
 func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 	if c.cfg.Single {
@@ -386,6 +403,7 @@ func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 		}
 	}
 	prev := c.currentOwners(issuedHere)
+	c.restoreWinnersOfSplit(prev, cs)
 	owners := partition.Assign(c.restoreFormerOwners(prev, cs), members, c.cfg.Buckets)
 	return c.redirectToDirectorsThatCanGain(owners, prev, cs)
 }

@@ -23,6 +23,7 @@ func testBesideRelease(t *testing.T, version released.Release) {
 	run("a split LAN", testSplitLAN)
 	run("a death beside a cut", testDeathBesideACut)
 	run("a bad link", testBadLinkBesideRelease)
+	run("slow moments and random faults", testRandomWorldsBesideRelease)
 	run("trackers", testTrackersBesideRelease)
 	run("an outage beside a missed ping node", testOutageAndPingLossBesideRelease)
 	if version == released.V010 {
@@ -86,6 +87,28 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 				n.start()
 				w.settle(t, 5*time.Second)
 				w.wantEvenShares(t, "after a death")
+			}
+		}
+	}
+}
+
+// testRandomWorldsBesideRelease checks that no bucket is open twice, and that all are served in the end.
+func testRandomWorldsBesideRelease(t *testing.T, r *release) {
+	first, n := seedRange(t, 1)
+	for seed := first; seed < first+n; seed++ {
+		for name, kind := range moments {
+			kind.release = r
+			if w := simulateMoment(seed, kind); len(w.failures) > 0 {
+				t.Errorf("%s, seed %d: %v\n%s", name, seed, w.failures, w.traceTail(20))
+			}
+		}
+		for _, name := range []string{"amnesia", "majority", "mmaster", "hung", "sleepy"} {
+			f := profiles[name]
+			f.release = r
+			// The adapters of released cores lack the input for a replaced table.
+			f.flush = false
+			if w := simulate(seed, f); len(w.failures) > 0 {
+				t.Errorf("%s, seed %d: %v\n%s", name, seed, w.failures, w.traceTail(20))
 			}
 		}
 	}

@@ -199,6 +199,8 @@ func findFailure(t *testing.T, name string, seed uint64) string {
 		}
 	case rareScenarios[name] != nil:
 		w = rareScenarios[name](t, seed)
+	case moments[name].happen != nil:
+		w = simulateMoment(seed, moments[name])
 	case isRandom:
 		w = simulate(seed, f)
 	default:

@@ -44,6 +44,10 @@ type peer struct {
 	// echoedHeartbeatSentAt is when this node sent the newest heartbeat that the peer has listed as
 	// heard.
 	echoedHeartbeatSentAt time.Duration
+	// hadHostsAtLastEcho is set if a host answered the peer when it first listed that heartbeat.
+	hadHostsAtLastEcho bool
+	// lastSeemedCutOffAt is when a heartbeat last showed that the peer hears neither this node nor a host.
+	lastSeemedCutOffAt time.Duration
 	// cloneHeardAt is when another machine was last heard under the peer's name.
 	cloneHeardAt time.Duration
 	// lastFrameAt is when a frame of the peer last arrived, to any MAC. areFramesMissing is the
@@ -306,6 +310,9 @@ func (c *Core) hearsNobody(p *peer) bool {
 	case !p.isHeard():
 		return false
 	case c.hasOfferedBuckets(p):
+		return true
+	case c.isVerifiedAlive(p) && c.hostsShowPeerDeaf(p):
+		// p may hear the directors on its own switch.
 		return true
 	case len(p.heartbeat.Heard) > 0, !c.isDeaf(p):
 		return false

@@ -1,60 +1,26 @@
 package membership
 
-import (
-	"slices"
-	"time"
-)
+import "slices"
 
 // This file implements probation (rule H7). Under quorum lan every director waits for the acks
 // of all others. So a director sends heartbeats only after its ticks have been on time for a
-// while, and steps aside after it was fenced. The probation doubles with each quick repeat.
-// There is no probation while no other director serves.
+// lease wait, and steps aside after it was fenced. There is no probation while no other director
+// serves, or while its own buckets wait for it.
 
-const (
-	// maxProbation bounds the probation.
-	maxProbation = 30 * time.Second
-	// backoffResetFactor says when a backoff starts from its shortest length again: after the
-	// node has run well for this many times the backoff's current length. It applies to the
-	// probation and to the suspension of a short lease.
-	backoffResetFactor = 20
-	// leaveHeartbeatCount is how many heartbeats announce that a node leaves or steps aside.
-	leaveHeartbeatCount = 3
-)
-
-// probationState tracks a node that was too slow.
-type probationState struct {
-	// length is for how long the node's ticks must be on time before it takes part again. It
-	// counts only if it is longer than the lease wait.
-	length time.Duration
-	// becameReadyAt is when the node last finished joining.
-	becameReadyAt time.Duration
-	// absenceHeartbeatsLeft is the number of heartbeats with FlagAside that are still to be sent.
-	absenceHeartbeatsLeft int
-}
+// leaveHeartbeatCount is how many heartbeats announce that a node leaves or steps aside.
+const leaveHeartbeatCount = 3
 
 // isOnProbation reports whether this node must still prove that it is fast enough.
 func (c *Core) isOnProbation() bool {
-	return c.anyPeerServes() && c.now-c.clock.ticksOnTimeSince < max(c.probation.length, c.maxLeaseWait)
-}
-
-// extendProbation doubles the probation of a node that is fenced soon after it became
-// ready.
-func (c *Core) extendProbation() {
-	switch {
-	case !c.state.isActive():
-	case c.now-c.probation.becameReadyAt > backoffResetFactor*max(c.probation.length, c.maxLeaseWait):
-		c.probation.length = 0
-	default:
-		c.probation.length = min(2*max(c.probation.length, c.maxLeaseWait), maxProbation)
-	}
+	return c.anyPeerServes() && !c.join.mayResume && c.now-c.clock.ticksOnTimeSince < c.maxLeaseWait
 }
 
 // announceTemporaryAbsence makes the next heartbeats tell the peers not to wait for this node's
 // acks. Under quorum majority it does nothing: the peers never wait, and may need this node's
-// vote.
+// vote. All buckets must be closed, because the peers end their promises at once.
 func (c *Core) announceTemporaryAbsence() {
 	if c.sendsHeartbeats() && c.wouldDelayPeers() {
-		c.probation.absenceHeartbeatsLeft = leaveHeartbeatCount
+		c.join.absenceHeartbeatsLeft = leaveHeartbeatCount
 	}
 }
 
@@ -80,7 +46,7 @@ func (c *Core) isIsolated() bool {
 // announceAbsenceIfIsolated tells the peers not to wait for this node's acks, if it is joining
 // and its interface is unusable. It runs at each tick.
 func (c *Core) announceAbsenceIfIsolated() {
-	if c.state == Joining && c.probation.absenceHeartbeatsLeft == 0 && c.isIsolated() {
+	if c.state == Joining && c.join.absenceHeartbeatsLeft == 0 && c.isIsolated() {
 		c.announceTemporaryAbsence()
 	}
 }
@@ -88,9 +54,9 @@ func (c *Core) announceAbsenceIfIsolated() {
 // countAbsenceHeartbeat counts a heartbeat with FlagAside. After the last one this node sends no
 // heartbeats until tryStartHeartbeats allows them again.
 func (c *Core) countAbsenceHeartbeat() {
-	if c.probation.absenceHeartbeatsLeft > 0 {
-		c.probation.absenceHeartbeatsLeft--
-		if c.probation.absenceHeartbeatsLeft == 0 {
+	if c.join.absenceHeartbeatsLeft > 0 {
+		c.join.absenceHeartbeatsLeft--
+		if c.join.absenceHeartbeatsLeft == 0 {
 			c.join.firstHeartbeatSentAt = 0
 		}
 	}

@@ -170,6 +170,8 @@ func (c *Core) needsAckToKeep(p *peer, s *sentHeartbeat) bool {
 	case !c.isVerifiedAlive(p):
 		// A replay must not close a holder.
 		return false
+	case c.awaitsAcksAfterDeafness():
+		return true
 	case c.isSuspectedDead(p), c.canRenewWithoutDeafPeer(p, s):
 		return false
 	}
@@ -208,7 +210,7 @@ func (c *Core) limitGain(gain partition.Set, p *peer, answer peerAnswer) partiti
 			return gain.Minus(p.heartbeat.Open)
 		}
 	case answer == ackLate:
-		return gain.Intersect(c.validLateGrants(p))
+		return gain.Intersect(p.acks.lateGrants)
 	}
 	return gain
 }
@@ -253,7 +255,8 @@ func (c *Core) canRenewWithoutDeafPeer(p *peer, s *sentHeartbeat) bool {
 	if !c.isDeaf(p) || !c.isHeardByNodeOtherThan(p) {
 		return false
 	}
-	return !c.isDeafForWholeLease(p) || c.pingsShowPeerDeaf(p) || len(s.acks) > 0
+	isPeerAtFault := c.pingsShowPeerDeaf(p) || c.hostsShowPeerDeaf(p)
+	return !c.isDeafForWholeLease(p) || isPeerAtFault || len(s.acks) > 0
 }
 
 // isVoteUnneeded reports whether quorum lan can do without the vote of a node that a peer

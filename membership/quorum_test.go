@@ -136,8 +136,8 @@ func TestClusterRecoversWithinFiveSecondsOfHealing(t *testing.T) {
 	}
 }
 
-// Under majority a director that gets no grants closes its buckets after half its lease (H4).
-func TestHolderWithoutGrantsClosesAtHalfTheLease(t *testing.T) {
+// Under majority a director that gets no grants closes its buckets just before its lease ends (H4).
+func TestHolderWithoutGrantsClosesBeforeItsLeaseEnds(t *testing.T) {
 	// A majority of two voters needs both.
 	w := settledWorld(t, 2, faults{majority: true})
 	n := w.nodes[0]
@@ -149,7 +149,8 @@ func TestHolderWithoutGrantsClosesAtHalfTheLease(t *testing.T) {
 			since = n.core.lease.startedAt
 		}
 	}
-	if held := n.localTime() - since; held < simLease/2 || held > simLease/2+10*time.Millisecond {
-		t.Errorf("closed %v after the last granted heartbeat, want %v", held, simLease/2)
+	const want = simLease - simInterval
+	if held := n.localTime() - since; held < want || held > want+10*time.Millisecond {
+		t.Errorf("closed %v after the last granted heartbeat, want %v", held, want)
 	}
 }

@@ -10,31 +10,32 @@ import (
 
 // rareScenarios are the situations that random worlds produce too seldom.
 var rareScenarios = map[string]func(*testing.T, uint64) *world{
-	"all drain":    allDirectorsDrain,
-	"both reach":   oneWayCutWithPingNode,
-	"one way":      oneWayCutWithRouter,
-	"turns deaf":   standbyTurnsDeaf,
-	"lone stall":   loneDirectorStallsWhileTwoJoin,
-	"both queue":   rivalClaimsBehindQueues,
-	"frozen split": splitDuringFreeze,
-	"granted late": grantIsConfirmedLate,
-	"under replay": newcomerHearsReplays,
-	"last resort":  drainedBesideNoQuorum,
-	"long lease":   voterForgetsLongLease,
-	"only heard":   directorIsHeardButDeaf,
-	"pinged late":  pingNodeFailsForAll,
-	"shortening":   deathWhileShortening,
-	"brief split":  splitBriefly,
-	"side changed": directorChangesSides,
-	"link flaps":   switchStopsBriefly,
-	"shortened":    leasesAreShortened,
-	"third goes":   thirdDirectorLeaves,
-	"fickle":       requestsAlternate,
-	"kept apart":   otherServicesBehindCut,
-	"late twin":    cloneStartsLate,
-	"twins":        clonesAreCutApart,
-	"two claim":    votesSplit,
-	"unheard":      unheardGiverLeaves,
+	"all drain":     allDirectorsDrain,
+	"both reach":    oneWayCutWithPingNode,
+	"one way":       oneWayCutWithRouter,
+	"turns deaf":    standbyTurnsDeaf,
+	"lone stall":    loneDirectorStallsWhileTwoJoin,
+	"both queue":    rivalClaimsBehindQueues,
+	"frozen split":  splitDuringFreeze,
+	"granted late":  grantIsConfirmedLate,
+	"under replay":  newcomerHearsReplays,
+	"last resort":   drainedBesideNoQuorum,
+	"long lease":    voterForgetsLongLease,
+	"only heard":    directorIsHeardButDeaf,
+	"pinged late":   pingNodeFailsForAll,
+	"shortening":    deathWhileShortening,
+	"brief split":   splitBriefly,
+	"side changed":  directorChangesSides,
+	"link flaps":    switchStopsBriefly,
+	"shortened":     leasesAreShortened,
+	"slow survivor": survivorIsOftenLate,
+	"third goes":    thirdDirectorLeaves,
+	"fickle":        requestsAlternate,
+	"kept apart":    otherServicesBehindCut,
+	"late twin":     cloneStartsLate,
+	"twins":         clonesAreCutApart,
+	"two claim":     votesSplit,
+	"unheard":       unheardGiverLeaves,
 }
 
 // loneDirectorStallsWhileTwoJoin lets a director that serves alone stall at about the time at which
@@ -240,7 +241,23 @@ func voterForgetsLongLease(t *testing.T, seed uint64) *world {
 	w.nodes[2].kill()
 	w.nodes[2].start()
 	short(w.nodes[2])
+	// As the master, d1 would wait for d0.
+	w.nodes[1].assignAllToSelf()
 	w.run(w.now + 10*time.Second)
+	return w
+}
+
+// survivorIsOftenLate kills one of two directors, while the other misses a tick in every lease.
+func survivorIsOftenLate(t *testing.T, seed uint64) *world {
+	w := newWorld(seed, 2, faults{})
+	w.after(0, w.monitor)
+	w.settle(t, 5*time.Second)
+	w.nodes[0].kill()
+	for range 10 {
+		w.nodes[1].stalledUntil = w.now + 2*simInterval
+		w.run(w.now + 5*simInterval)
+	}
+	w.checkAllServed()
 	return w
 }
 

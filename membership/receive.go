@@ -264,6 +264,9 @@ func (c *Core) keepJoiningIfOtherRunServes(p *peer, hb *Heartbeat) {
 // updatePeer makes hb the newest heartbeat of p, and updates p's times. echoed is the
 // heartbeat of this node that hb lists, or nil.
 func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
+	if c.hasLostHostsWithThisNode(p) {
+		p.lastSeemedCutOffAt = c.now
+	}
 	firstHeard := !p.isHeard() || p.incarnation != hb.Inc
 	if firstHeard || len(hb.Heard) > 0 {
 		p.listeningTimes.lastListedAnyNodeAt = c.listeningTime()
@@ -271,6 +274,7 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	if firstHeard {
 		p.heardSince = c.now
 		p.echoedHeartbeatSentAt = longAgo
+		p.hadHostsAtLastEcho = false
 		p.listeningTimes.echoedHeartbeatSentAt = c.listeningTime()
 		p.takeoverBarrier = syncBarrier{}
 		p.lingerBarrier = syncBarrier{}
@@ -278,6 +282,9 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	}
 	if echoed != nil {
 		c.recordLateEcho(p, echoed)
+		if echoed.sentAt > p.echoedHeartbeatSentAt {
+			p.hadHostsAtLastEcho = hb.moreFlags&moreFlagLostHosts == 0
+		}
 		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.sentAt)
 		p.listeningTimes.echoedHeartbeatSentAt = max(p.listeningTimes.echoedHeartbeatSentAt, echoed.sentAtListeningTime)
 	}

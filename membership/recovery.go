@@ -11,17 +11,26 @@ import (
 // maxRecoverySpread is how far apart directors recover that each look at their faults once a second.
 const maxRecoverySpread = 3 * time.Second
 
-// awaitsRejoiningHolder reports whether all directors had to close, as at a restart of their switch,
-// and one that had buckets is still joining. The wait is limited, since it may never become ready.
+// awaitsRejoiningHolder reports whether this node has only just rejoined or regained its quorum, and a
+// director that the assignment gives buckets is not back yet. The trouble may have been that of all
+// directors, as when their switch restarts. The wait is limited, since the other may never return.
 func (c *Core) awaitsRejoiningHolder() bool {
-	readyAt := c.probation.becameReadyAt
+	readyAt := c.join.becameReadyAt
 	hasKeptSeat := c.assignment.seniority != noSeniority && c.assignment.adoptedAt < readyAt
-	if !hasKeptSeat || c.now-readyAt > c.maxLeaseWait {
+	hasJustRejoined := hasKeptSeat && c.now-readyAt <= c.maxLeaseWait
+	hasJustRegainedQuorum := c.usesMajorityQuorum() && c.now-c.health.lackedQuorumAt <= c.maxLeaseWait
+	if !hasJustRejoined && !hasJustRegainedQuorum {
 		return false
 	}
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
 		seat := c.seatFor(p.id, p.incarnation, 0)
-		return p.isHeard() && p.heartbeat.State == Joining && c.ownsAnyBucket(&seat)
+		switch {
+		case p.hasLeft(), !c.ownsAnyBucket(&seat):
+			return false
+		case !c.isInContact(p):
+			return hasJustRegainedQuorum
+		}
+		return !p.heartbeat.State.isActive() || c.rankOf(p.heartbeat.State, p.heartbeat.Flags) == rankNoQuorum
 	})
 }
 
@@ -48,7 +57,7 @@ func (c *Core) countDegradedSeats() (degraded int) {
 // noteSharedDegradation runs at each tick.
 func (c *Core) noteSharedDegradation() {
 	a := c.assignment.current
-	if c.isDegraded() && c.dividesShare(a) && c.countDegradedSeats() == len(a.Seats) {
+	if c.isDegraded() && a != nil && len(a.Seats) > 1 && c.countDegradedSeats() == len(a.Seats) {
 		c.master.recoveryExpectedUntil = c.now + maxRecoverySpread
 	}
 }

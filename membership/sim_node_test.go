@@ -417,7 +417,7 @@ func (n *simNode) performPending(run int) {
 func (n *simNode) performBarrier(run int, a *Action) {
 	w := n.w
 	d := w.randomDuration(0, 200*time.Millisecond)
-	if !w.faults.plannedOnly && w.chance(0.1) {
+	if !w.faults.plannedOnly && !w.faults.soundMirror && w.chance(0.1) {
 		return
 	}
 	w.after(d, func() {

@@ -91,7 +91,7 @@ func (w *world) isOneWayOverlapExcused(a, b *simNode) bool {
 	if b.core.peer(a.id()).acks.isLeaseUnbacked && w.now < b.stalledUntil+quickWrite {
 		return true
 	}
-	if e := w.arrived[a.index][b.index]; w.now-e.last > w.interval*5/4 || e.missed > w.arrived[b.index][a.index].last || w.now-w.arrived[b.index][a.index].last > a.localTime()-a.core.probation.becameReadyAt {
+	if e := w.arrived[a.index][b.index]; w.now-e.last > w.interval*5/4 || e.missed > w.arrived[b.index][a.index].last || w.now-w.arrived[b.index][a.index].last > a.localTime()-a.core.join.becameReadyAt {
 		return true
 	}
 	for _, o := range w.nodes {

@@ -53,13 +53,13 @@ func (u baseline) tolerance(n float64) float64 { return u.stddev * (0.5 + 4/math
 
 // slowWorlds are the slow clusters, by name. Their baselines were measured over 40 worlds each.
 var slowWorlds = map[string]slowWorld{
-	"one slow":    {load{stallEvery: 400 * time.Millisecond, minStall: 0.5, maxStall: 2, lastNodeOnly: true}, 3, baseline{99.4, 0.3}, baseline{13, 2.7}, baseline{0, 0.3}},
-	"slow joiner": {load{stallEvery: 10 * time.Second, minStall: 0.1, maxStall: 0.5, maxMessageCost: 12 * time.Millisecond, lastNodeOnly: true}, 3, baseline{99.8, 0.3}, baseline{9.1, 2.2}, baseline{0, 0.3}},
-	"all short":   {load{stallEvery: 300 * time.Millisecond, minStall: 0.1, maxStall: 0.5}, 5, baseline{99.9, 0.3}, baseline{5.3, 1}, baseline{0.2, 1.2}},
-	"all long":    {load{stallEvery: 2 * time.Second, minStall: 0.1, maxStall: 2}, 3, baseline{94, 2.1}, baseline{22.6, 3.5}, baseline{13.9, 2.1}},
-	"overload":    {load{stallEvery: 20 * time.Second, minStall: 0.1, maxStall: 0.5, maxMessageCost: 6 * time.Millisecond}, 5, baseline{99, 0.9}, baseline{15, 6.1}, baseline{4.1, 2.1}},
-	"crawl":       {load{stallEvery: 150 * time.Millisecond, minStall: 0.34, maxStall: 1.1}, 3, baseline{50.7, 6.2}, baseline{43, 5.7}, baseline{32.6, 3.7}},
-	"late ticks":  {load{stallEvery: 200 * time.Millisecond, minStall: 0.34, maxStall: 0.6}, 3, baseline{98.6, 1.3}, baseline{4.5, 2.5}, baseline{4.3, 2.9}},
+	"one slow":    {load{stallEvery: 400 * time.Millisecond, minStall: 0.5, maxStall: 2, lastNodeOnly: true}, 3, baseline{98.8, 0.3}, baseline{23.1, 4.2}, baseline{0, 0.3}},
+	"slow joiner": {load{stallEvery: 10 * time.Second, minStall: 0.1, maxStall: 0.5, maxMessageCost: 12 * time.Millisecond, lastNodeOnly: true}, 3, baseline{99.7, 0.3}, baseline{16.4, 4.6}, baseline{0, 0.3}},
+	"all short":   {load{stallEvery: 300 * time.Millisecond, minStall: 0.1, maxStall: 0.5}, 5, baseline{99.9, 0.3}, baseline{5.1, 0.5}, baseline{0.2, 0.5}},
+	"all long":    {load{stallEvery: 2 * time.Second, minStall: 0.1, maxStall: 2}, 3, baseline{93.9, 2}, baseline{35.1, 5.8}, baseline{23, 8.7}},
+	"overload":    {load{stallEvery: 20 * time.Second, minStall: 0.1, maxStall: 0.5, maxMessageCost: 6 * time.Millisecond}, 5, baseline{97.3, 1.8}, baseline{29.6, 13.8}, baseline{7.8, 3.7}},
+	"crawl":       {load{stallEvery: 150 * time.Millisecond, minStall: 0.34, maxStall: 1.1}, 3, baseline{55, 5.8}, baseline{33.8, 5.5}, baseline{47.2, 5}},
+	"late ticks":  {load{stallEvery: 200 * time.Millisecond, minStall: 0.34, maxStall: 0.6}, 3, baseline{98.8, 0.5}, baseline{3.9, 1.7}, baseline{3.9, 2.1}},
 }
 
 // slowSeeds is the default number of worlds for each of slowWorlds.

@@ -241,7 +241,10 @@ func TestSimulationIsDeterministic(t *testing.T) {
 var regressionSeeds = map[string][]uint64{
 	// A third director leaves.
 	// In 216 a holder stalls between a notice and its close, which is a known limit.
-	"cuts": {9, 216, 254, 289, 362, 393, 457, 557, 573, 605},
+	// In 2040 a holder resumed without the ack of the director that had taken over.
+	"cuts": {9, 216, 254, 289, 362, 393, 457, 557, 573, 605, 2040},
+	// A fenced director stepped aside before it had closed.
+	"fast": {2004, 2018},
 	// The final check ran in the middle of a move.
 	"sixteen": {78},
 	// A director is deaf during a second fault.

@@ -239,12 +239,12 @@ func simulateTrouble(seed uint64, kind trouble) *world {
 		return w
 	}
 	w.logf(sick, "is repaired")
-	if sick.inbound.loss == 1 {
-		// A deaf holder learns of the takeover from the next heartbeat, as after a split ("Known limits").
+	if sick.inbound.loss == 1 && f.single {
+		// A deaf owner learns of the takeover from the next heartbeat, as after a split ("Known limits").
 		sick.olderFramesUntil = w.now + sick.interval + overlapBound - simInterval
 	}
 	sick.inbound, sick.outbound = linkFault{}, linkFault{}
-	w.run(w.now + troubleRecoveryLeases*w.lease + sick.core.probation.length)
+	w.run(w.now + troubleRecoveryLeases*w.lease)
 	w.checkAllServed()
 	if sick.core.State() != Ready || sick.core.isCut() {
 		w.fail("%s is %v after its repair: %s", sick.name, sick.core.State(), sick.core.Why())

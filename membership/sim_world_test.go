@@ -76,6 +76,8 @@ type faults struct {
 	// mixedVersions makes the second node, and most restarted ones, send the next version of
 	// the wire format.
 	mixedVersions bool
+	// release, if not nil, is the version of every second node. The seed chooses the first.
+	release *release
 	// clone gives the last director the name of the first.
 	clone bool
 	// load makes machines too slow for their work, if it is not nil.
@@ -88,6 +90,8 @@ type faults struct {
 	replays bool
 	// plannedOnly means that nothing fails, so no established flow may notice a move.
 	plannedOnly bool
+	// soundMirror makes syncd answer every Barrier.
+	soundMirror bool
 	// gray makes directors fail their clients while heartbeats pass. The directors probe each
 	// other.
 	gray bool
@@ -206,6 +210,10 @@ func (w *world) fail(format string, args ...any) {
 }
 
 func (w *world) logf(n *simNode, format string, args ...any) {
+	if len(w.failures) > 0 {
+		// The trace ends with the failure.
+		return
+	}
 	w.trace = append(w.trace, fmt.Sprintf("%9.1fms %s %s", float64(w.now)/1e6, n.name, fmt.Sprintf(format, args...)))
 	if len(w.trace) > 400 {
 		w.trace = append(w.trace[:0], w.trace[200:]...)
@@ -226,6 +234,9 @@ func newWorld(seed uint64, nodes int, f faults) *world {
 	for i := range nodes + f.witnesses {
 		n := &simNode{w: w, index: i, name: fmt.Sprintf("d%d", i), clockRate: w.randomClockRate(), witness: i >= nodes}
 		n.pingNodes = 2
+		if i%2 == int(seed/16%2) {
+			n.release = f.release
+		}
 		n.kernel.armedUntil, n.kernel.clockRate = map[uint64]time.Duration{}, w.randomClockRate()
 		for b := range n.kernel.lastAdmittedAt {
 			n.kernel.lastAdmittedAt[b] = -time.Hour

@@ -14,28 +14,37 @@ const maxBriefAbsence = minPoorLinkSilence
 // ProvisionalUntil returns the time until which a stalled director's return may undo the last change
 // of this node's state, or of the holder of bucket 0. The time ends on the stalled director first. So
 // if that director has bucket 0 again in time, the change has become final nowhere.
-//
-// Under quorum majority it returns 0, because a MASTER must step down before its successor starts.
 func (c *Core) ProvisionalUntil() time.Duration {
-	if c.usesMajorityQuorum() {
-		return 0
-	}
-	return c.reporting.provisionalUntil
+	return max(c.reporting.provisionalUntil, c.reporting.resumeExpectedUntil)
 }
 
 // dividesShare reports whether a, which may be nil, lets several directors serve.
 func (c *Core) dividesShare(a *Assignment) bool { return !c.cfg.Single && a != nil && len(a.Seats) > 1 }
 
-// noteMissedRenewal must be called before this node closes for want of a lease.
+// noteMissedRenewal must be called before this node closes for want of a lease. Under quorum majority
+// a MASTER must step down before its successor starts, unless a stall has made that impossible.
 func (c *Core) noteMissedRenewal() {
-	if c.dividesShare(c.assignment.current) && !c.kernel.openBuckets.Empty() {
+	mayKeepRole := !c.usesMajorityQuorum() || c.hasJustStalled()
+	if mayKeepRole && c.dividesShare(c.assignment.current) && !c.kernel.openBuckets.Empty() {
 		c.reporting.provisionalUntil = c.lease.startedAt + maxBriefAbsence
+	}
+	c.expectToResume()
+}
+
+// expectToResume keeps the role of a holder that has just stalled, until it can know whether the other
+// directors have stalled too. An assignment without buckets for it ends that time.
+func (c *Core) expectToResume() {
+	if c.hasJustStalled() && !c.kernel.openBuckets.Empty() && !c.assignment.ownedBuckets.Empty() {
+		c.reporting.resumeExpectedUntil = c.now + c.maxLeaseWait + 3*c.cfg.Interval
 	}
 }
 
+func (c *Core) hasJustStalled() bool { return c.hasStalledSince(c.now - c.cfg.Interval) }
+
 // noteAbsentPeers remembers the buckets of the peers that may have lost their seats by a stall.
 func (c *Core) noteAbsentPeers(before *Assignment) {
-	if !c.dividesShare(before) {
+	// An assignment without this node may come from the far side of a split.
+	if !c.dividesShare(before) || before.findSeat(c.id, c.cfg.Incarnation) == nil {
 		return
 	}
 	for _, gone := range c.assignment.current.Gone {

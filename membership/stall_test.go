@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -46,15 +47,32 @@ func TestLongStallIsFinal(t *testing.T) {
 }
 
 // A majority is the operator's way to have a MASTER step down before its successor starts.
-func TestNoRoleIsProvisionalUnderMajority(t *testing.T) {
-	w := settledWorld(t, 3, faults{majority: true})
-	for _, stalled := range w.nodes {
-		stalled.stalledUntil = w.now + 3*w.lease
-		w.run(w.now + 2*maxBriefAbsence)
+func TestHolderThatIsCutOffStepsDownAtOnceUnderMajority(t *testing.T) {
+	for _, single := range []bool{false, true} {
+		w := settledWorld(t, 3, faults{majority: true, single: single})
+		holder := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.kernel.open.Has(0) })]
+		holder.inbound.loss, holder.outbound.loss = 1, 1
+		w.runUntil(t, "the holder closes", func() bool { return !holder.reportedOpen.Has(0) })
+		if left := holder.core.ProvisionalUntil() - holder.localTime(); left > 0 {
+			t.Errorf("single: %t: its role waits for %v", single, left)
+		}
+		if slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.kernel.open.Has(0) }) {
+			t.Errorf("single: %t: the successor has started already", single)
+		}
 	}
-	for _, n := range w.nodes {
-		if n.core.ProvisionalUntil() != 0 {
-			t.Errorf("the role of %s has waited", n.name)
+}
+
+// An owner that has stalled keeps its role only until it hears of its successor.
+func TestStalledOwnerStepsDownWhenItHearsOfTakeover(t *testing.T) {
+	for _, f := range []faults{{router: true}, {majority: true, witnesses: 1}} {
+		f.single = true
+		f.preference = &Preference{}
+		w := settledWorld(t, 2, f)
+		owner := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.kernel.open.Has(0) })]
+		owner.stalledUntil = w.now + 3*w.lease
+		w.settle(t, 3*w.lease+w.interval)
+		if left := owner.core.ProvisionalUntil() - owner.localTime(); left > 0 {
+			t.Errorf("majority: %t: its role waits for %v", f.majority, left)
 		}
 	}
 }

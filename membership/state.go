@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"time"
 
 	"saru/partition"
@@ -13,7 +14,16 @@ type joinState struct {
 	// firstHeartbeatSentAt is when this node began to send heartbeats. It is 0 while the node sends
 	// none.
 	firstHeartbeatSentAt time.Duration
-	connections          connectionSync
+	// absenceHeartbeatsLeft is the number of heartbeats with FlagAside that are still to be sent.
+	absenceHeartbeatsLeft int
+	// becameReadyAt is when the node last finished joining.
+	becameReadyAt time.Duration
+	// fencedAt is when the node last had to close all buckets.
+	fencedAt time.Duration
+	// mayResume is set while the node joins after it has lost its lease, and the assignment still
+	// gives it buckets. The other nodes may have paused too.
+	mayResume   bool
+	connections connectionSync
 	// cloneHeardAt is when another machine was last heard under this node's name.
 	cloneHeardAt time.Duration
 	// addressConflictAt is when a host that sends no heartbeats was last seen to serve a
@@ -55,7 +65,8 @@ func (c *Core) changeState(to State) {
 		c.join.listeningBeganAt = c.listeningTime()
 		c.announceTemporaryAbsence()
 	case to == Ready && from == Joining:
-		c.probation.becameReadyAt = c.now
+		c.join.becameReadyAt = c.now
+		c.join.mayResume = false
 	}
 }
 
@@ -64,7 +75,14 @@ func (s State) isActive() bool { return s == Ready || s == Draining }
 
 // finishJoining ends the state Joining once all conditions are met (H7, SetGate).
 func (c *Core) finishJoining() {
-	if c.state != Joining || !c.mayJoin() {
+	if c.state != Joining {
+		return
+	}
+	if c.join.mayResume && c.assignment.ownedBuckets.Empty() {
+		c.join.mayResume = false
+		c.announceTemporaryAbsence()
+	}
+	if !c.mayJoin() {
 		return
 	}
 	c.changeState(Ready)
@@ -81,7 +99,7 @@ func (c *Core) mayJoin() bool {
 		return false
 	case c.health.linkDown, c.link.isDeaf():
 		return false
-	case !hasListened, !hasAnnounced:
+	case !hasListened && !c.haveAllAnswered(), !hasAnnounced:
 		// This node and the others may not know of each other yet.
 		return false
 	case c.areSharedMACFramesLost(), c.mustAwaitLANEvidence():
@@ -93,6 +111,21 @@ func (c *Core) mayJoin() bool {
 		return false
 	}
 	return c.hasQuorum()
+}
+
+// haveAllAnswered reports whether a node that may resume has heard from all other directors since it
+// closed, and none has a newer assignment. It need not listen any longer then (rule H7). A director that
+// has started meanwhile answers the first heartbeat that it gets, so one more tick is time enough.
+func (c *Core) haveAllAnswered() bool {
+	if !c.join.mayResume || c.isAlone() || c.listeningTime()-c.join.listeningBeganAt < c.cfg.Interval {
+		return false
+	}
+	own, _ := c.currentEpoch()
+	return !slices.ContainsFunc(c.peers, func(p *peer) bool {
+		isExpected := p.isHeardDirector() || c.assignment.current.findSeat(p.id, p.incarnation) != nil
+		hasAnswered := p.echoedHeartbeatSentAt >= c.join.fencedAt && p.heartbeat.Epoch.Compare(own) <= 0
+		return isExpected && !hasAnswered
+	})
 }
 
 // mustWaitForConnectionSync reports whether this node lacks the cluster's connections, and may
@@ -114,10 +147,19 @@ func (c *Core) fence(reason string) {
 		// The answers that never came count as a delay.
 		c.recordDelay(c.now - c.lease.startedAt)
 	}
-	if reason == reasonStalled || reason == reasonLeaseLapsed {
+	hasLostOnlyLease := true
+	switch reason {
+	case reasonStalled, reasonLeaseLapsed:
 		c.noteMissedRenewal()
+	case reasonSuspended:
+		c.expectToResume()
+	default:
+		hasLostOnlyLease = false
+		c.reporting.resumeExpectedUntil = 0
 	}
-	c.extendProbation()
+	hadJoined := c.state.isActive() || c.join.mayResume
+	c.join.mayResume = hasLostOnlyLease && hadJoined && !c.assignment.ownedBuckets.Empty()
+	c.join.fencedAt = c.now
 	c.reporting.fenceReason = reason
 	c.reporting.closeReason = reason
 	c.join.listeningBeganAt = c.listeningTime()

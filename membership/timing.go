@@ -7,9 +7,8 @@ import "time"
 //
 //	2 ticks  suspectAfterMissedTicks  the peers renew their leases without a silent director
 //	125 ms   deafTimeout              or without a director that does not hear them
-//	150 ms   maxHoldWithoutRenewal    a holder without grants closes, under quorum majority
 //	184 ms   takeoverNoticeTicks      the peers give notice of a takeover, under quorum lan
-//	250 ms   maxHoldWithoutRenewal    a holder without grants closes, under quorum lan
+//	250 ms   maxHoldWithoutRenewal    a holder without grants closes
 //	273 ms   fenceTimeout             a holder that has not closed yet must join again
 //	300 ms   Config.Lease             the kernel's lease is over, whatever the daemon does
 //	334 ms   LeaseWait                the promises end, and the peers take the buckets
@@ -44,10 +43,6 @@ func deafTimeoutFor(lease time.Duration) time.Duration { return lease * 5 / 12 }
 // maxHoldWithoutRenewal returns how long buckets stay open after the last granted heartbeat was
 // sent (rule H4).
 func (c *Core) maxHoldWithoutRenewal() time.Duration {
-	if c.usesMajorityQuorum() {
-		// That leaves time to announce the release.
-		return c.cfg.Lease / 2
-	}
 	// An early release would only turn a short stall into a loss of the buckets. The margin keeps
 	// this close before fenceTimeout.
 	return c.cfg.Lease - min(c.cfg.Interval, c.cfg.Lease/100+2*maxTimerLateness)

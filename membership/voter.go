@@ -89,6 +89,14 @@ func (c *Core) mayHavePreRestartPromises() bool {
 	return c.now-c.startedAt <= c.maxLeaseWait
 }
 
+// mayRenewAfterRestart reports whether a voter that has just started may grant the buckets that a
+// claimant has open, under quorum majority (rule V3). A grant of its earlier run can count only within
+// Config.Arm. If it has given another director a majority by then, the claimant's lease had ended, and
+// the claimant renews nothing.
+func (c *Core) mayRenewAfterRestart() bool {
+	return c.usesMajorityQuorum() && c.now-c.startedAt > max(c.cfg.Arm, c.maxLeaseWait/3)
+}
+
 // recordReportedLease records what the verified heartbeat hb says about the leases of other
 // nodes. Only quorum majority needs that.
 func (c *Core) recordReportedLease(hb *Heartbeat) {
@@ -142,7 +150,10 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 	*ack = Ack{Header: c.newHeader(), To: hb.From, ToInc: hb.Inc, N: hb.N, Words: hb.Words}
 	ack.Epoch, ack.Hash = c.currentEpoch()
 	if c.mayHavePreRestartPromises() {
-		_, ack.Consent = c.grantClaims(hb, hb.Open)
+		ack.Granted, ack.Consent = c.grantClaims(hb, hb.Open)
+		if !c.mayRenewAfterRestart() {
+			ack.Granted = partition.Set{}
+		}
 	} else {
 		claims := hb.Claims()
 		ack.Granted, ack.Consent = c.grantClaims(hb, claims)

@@ -145,3 +145,25 @@ func TestReportedLeaseIsPassedOnUntilAllVotersAreHeard(t *testing.T) {
 		t.Errorf("the node has heard all voters, and still announces %d units", got)
 	}
 }
+
+// A grant of the voter's earlier run may still count for another director within Config.Arm.
+func TestRestartedVoterRenewsSoonButNotAtOnce(t *testing.T) {
+	w := settledWorld(t, 2, faults{majority: true, witnesses: 1})
+	holder, voter := w.nodes[0], w.nodes[2]
+	// With a shorter lease the voter sends heartbeats sooner.
+	voter.lease, voter.interval, voter.arm = simLease/10, simInterval/10, simArm/10
+	voter.kill()
+	voter.start()
+	firstGrantAfter := never
+	w.lose = func(from, to *simNode, b []byte) bool {
+		m, _ := Decode(b)
+		if ack, ok := m.(*Ack); ok && from == voter && to == holder && !ack.Granted.Empty() {
+			firstGrantAfter = min(firstGrantAfter, w.now-voter.startedAt)
+		}
+		return false
+	}
+	w.settle(t, simLease)
+	if firstGrantAfter < simArm || firstGrantAfter > simArm+2*simInterval {
+		t.Errorf("the voter renews %v after its start, want soon after %v", firstGrantAfter, simArm)
+	}
+}

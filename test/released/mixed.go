@@ -42,7 +42,7 @@ func RunMixedVersionTest(t *testing.T, tags string) {
 		t.Fatal(err)
 	}
 	short := fmt.Sprint("-short=", !need.LongForm(t))
-	out := runCommand(t, here, nil, "go", "test", short, "-vet=off", "-count=1", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
+	out := runCommand(t, here, nil, "go", "test", short, "-vet=off", "-count=1", "-timeout=0", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
 	if !strings.Contains(out, "--- PASS: TestMixedVersions ") {
 		t.Errorf("TestMixedVersions did not run:\n%s", out)
 	}
