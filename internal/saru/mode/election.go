@@ -46,6 +46,8 @@ func (m *Election) checkLinkOfHeartbeats() error {
 	}
 	c := m.ConfigureARP(ifi.Name)
 	c.NeedsRouter = true
+	// Without addresses the share learns of no client that could stand in for a dead router.
+	c.TrustsNeighbours = true
 	m.linkChecker, err = m.Host.ARPAgents.Open(c)
 	return err
 }

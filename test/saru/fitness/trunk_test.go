@@ -31,7 +31,7 @@ func cutWayToSecondSwitch(s *sarulab.BadLinkSite) {
 func TestOwnerDoesNotCloseForStandbyThatHearsOnlyAServer(t *testing.T) {
 	need.Native(t)
 	need.Long(t)
-	for name, router := range map[string]string{"IPv4 router": "10.9.0.254", "no router": ""} {
+	for name, router := range map[string]string{"IPv4 router": "10.9.0.254", "IPv6 router": "fe80::254", "no router": ""} {
 		t.Run(name, func(t *testing.T) {
 			s := newTrunkSite(t, "single", router)
 			stopClient := s.Start()
@@ -48,7 +48,8 @@ func TestOwnerDoesNotCloseForStandbyThatHearsOnlyAServer(t *testing.T) {
 	}
 }
 
-// That client's frames reach both directors, so d1 must not take the buckets that d2 has open.
+// That client's frames reach both directors, so d1 must not take the buckets that d2 has open. Both
+// have started since the client asked for the address.
 func TestClientBehindOneWayTrunkIsNotAcceptedTwice(t *testing.T) {
 	need.Native(t)
 	need.Long(t)
@@ -56,10 +57,14 @@ func TestClientBehindOneWayTrunkIsNotAcceptedTwice(t *testing.T) {
 	for _, n := range s.Nodes {
 		n.RecordDatagrams()
 	}
-	s.Lab.Start()
-	s.AwaitSettledPair()
+	s.Nodes[0].Start()
+	s.AwaitBuckets("d1 serves", s.SharedBy(1))
 	stopClient := s.StartClient("client", "br2", "10.9.0.11")
 	defer stopClient()
+	time.Sleep(time.Second)
+	s.Nodes[0].Kill()
+	s.Lab.Start()
+	s.AwaitSettledPair()
 	time.Sleep(3 * time.Second)
 	cutWayToSecondSwitch(s)
 	time.Sleep(5 * time.Second)

@@ -116,8 +116,8 @@ type hostList struct {
 	hosts []host
 	// ownIPv4 has the interface's own addresses, with the lengths of their subnets.
 	ownIPv4 []netip.Prefix
-	// hasNoClients is set if the shares on the interface only elect owners, and so learn of no client.
-	hasNoClients bool
+	// trustsNeighbours is set if any share on the interface has Config.TrustsNeighbours.
+	trustsNeighbours bool
 }
 
 // forLinkCheck returns the hosts whose answers show that clients reach this director. A mere neighbour,
@@ -126,7 +126,7 @@ type hostList struct {
 func (l *hostList) forLinkCheck() hostList {
 	isKnown := func(h host) bool { return h.role == Router || h.role < Neighbour && h.answeredAt.get() > 0 }
 	firstNeighbour := slices.IndexFunc(l.hosts, func(h host) bool { return h.role == Neighbour })
-	if firstNeighbour < 0 || l.hasNoClients || l.find(isKnown) == nil {
+	if firstNeighbour < 0 || l.trustsNeighbours || l.find(isKnown) == nil {
 		return *l
 	}
 	return hostList{hosts: l.hosts[:firstNeighbour]}
@@ -191,12 +191,12 @@ func (a *agent) setFindings(p *Port, found []host, ownIPv4 []netip.Prefix) {
 }
 
 func (a *agent) mergeFindingsLocked(ownIPv4 []netip.Prefix) {
-	next := &hostList{ownIPv4: ownIPv4, hasNoClients: true}
+	next := &hostList{ownIPv4: ownIPv4}
 	var all []host
 	for _, port := range a.ports {
 		all = append(all, port.findings...)
-		if !port.config.NeedsRouter {
-			next.hasNoClients = false
+		if port.config.TrustsNeighbours {
+			next.trustsNeighbours = true
 		}
 	}
 	old := a.list.Load()

@@ -8,7 +8,8 @@
 //
 //   - No entry of the kernel's neighbour table is written. The kernel only sees the replies.
 //   - No director's answer counts, because a director's death must not look like a broken link.
-//   - A mere neighbour's answer does not count for the link check where a router or a client is known.
+//   - A mere neighbour's answer does not count for the link check where a router or a client is known,
+//     except with Config.TrustsNeighbours.
 //   - The budget refuses no link check, since that would look like a lost one. The shares send
 //     theirs together, and all other frames give way to them. Only a LAN that has been silent
 //     for seconds is asked less often.

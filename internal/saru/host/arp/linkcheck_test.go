@@ -82,20 +82,20 @@ func addNeighbour(l *testLAN, p *Port) {
 
 func TestNeighbourShowsALinkOnlyWhereNoBetterHostIsKnown(t *testing.T) {
 	for name, c := range map[string]struct {
-		hosts                           []netip.Addr
-		haveAnswered, onlyElects, wants bool
+		hosts                       []netip.Addr
+		haveAnswered, trusts, wants bool
 	}{
 		"a router":                         {hosts: []netip.Addr{addrOf(1)}, haveAnswered: true},
 		"a router that has never answered": {hosts: []netip.Addr{addrOf(1)}},
 		"a client":                         {hosts: []netip.Addr{addrOf(2)}, haveAnswered: true},
 		"a client that has never answered": {hosts: []netip.Addr{addrOf(2)}, wants: true},
-		"a share without addresses":        {hosts: []netip.Addr{addrOf(1)}, haveAnswered: true, onlyElects: true, wants: true},
+		"a share that trusts neighbours":   {hosts: []netip.Addr{addrOf(1)}, haveAnswered: true, trusts: true, wants: true},
 		"no other host":                    {wants: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newTestLAN(t, 2)
 			p := l.addPort(c.hosts...)
-			p.config.NeedsRouter = c.onlyElects
+			p.config.TrustsNeighbours = c.trusts
 			if c.haveAnswered {
 				l.check(p, 0)
 			}

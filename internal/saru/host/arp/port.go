@@ -55,6 +55,8 @@ type Config struct {
 	OnStandInChanged func(StandIn)
 	// NeedsRouter turns the link check off unless a default router is on the interface.
 	NeedsRouter bool
+	// TrustsNeighbours lets any neighbour's answer count for the link check of all shares on the interface.
+	TrustsNeighbours bool
 }
 
 // A Port is one share's access to the agent of an interface. Every Port receives every reply, so no
