@@ -309,6 +309,10 @@ func (s *site) editConfigs(d *director) error {
 			// The guide ends with this edit.
 			text = cluster.SetKeys(text, fmt.Sprintf("share.probe_ports = [%d]", servicePort))
 		}
+		if !c.IsConverted && !isSingle(c) && !isRouted(c) {
+			// The servers on the directors stand in for IPVS, which has the default lease.
+			text = cluster.SetKeys(text, "timing.lease =")
+		}
 		text = cluster.SetKeys(text, "[share]\n"+s.fastPath.ConfigLine())
 		return s.setAddresses(setBackend(text, s.backend), s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
 	})

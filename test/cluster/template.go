@@ -44,7 +44,7 @@ func NewTemplate(ctx context.Context, flags setup.Request, keyFile string) (*Tem
 	var removals []string
 	if !flags.IsRouted {
 		flags.Mode = "flood"
-		removals = []string{DefaultsOnLAN, "share.mode ="}
+		removals = []string{DefaultsOnLAN, "share.mode =", "timing.lease ="}
 	}
 	files, err := writeInitFiles(ctx, flags, dir)
 	if err != nil {

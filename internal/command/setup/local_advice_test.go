@@ -11,8 +11,8 @@ import (
 	"saru/test/testnet"
 )
 
-func TestOnlyOwnerWithLocalServerGetsTolerantLease(t *testing.T) {
-	for _, c := range []struct{ mode, target, want string }{{"single", "local", "3.4s"}, {"single", "ipvs", ""}, {"auto", "local", ""}} {
+func TestOnlyLocalServersGetTolerantLease(t *testing.T) {
+	for _, c := range []struct{ mode, target, want string }{{"single", "local", "3.4s"}, {"single", "ipvs", ""}, {"auto", "local", "3.4s"}, {"auto", "ipvs", ""}} {
 		r := Request{VirtualAddrs: ListFlag{"10.9.0.110"}, Peers: ListFlag{"wendy"}, Mode: c.mode, Target: c.target}
 		if lease, remarks := convertLease(t, fakeDisk{}, r); lease != c.want || (remarks == "") != (c.want == "") {
 			t.Errorf("%+v: the lease is %q, with the remarks %q", c, lease, remarks)

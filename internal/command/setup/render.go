@@ -82,8 +82,8 @@ func (cs *clusterSpec) renderTiming(t *tomlWriter) {
 		return
 	}
 	t.writeSectionHeader("[timing]")
-	if cs.lease > 0 && cs.ConvertFrom == "" {
-		t.WriteString("# A silent owner keeps its share and its connections this long. A shorter lease fails over sooner.\n")
+	if cs.lease > 0 && len(cs.silenceTolerances) == 0 {
+		t.WriteString("# A silent director keeps its clients and its connections this long. A shorter lease fails over sooner.\n")
 		t.writeKey("lease", cs.lease.String())
 	} else if cs.lease > 0 {
 		t.WriteString("# A silent owner keeps its share this long, as before. A shorter lease fails over sooner.\n")

@@ -39,8 +39,8 @@ func (ic *importedConfig) noteVRRPTolerance(g *failoverGroup, instances []*keepa
 	ic.silenceTolerances = append(ic.silenceTolerances, silenceTolerance{g.at, g.name, longest})
 }
 
-// chooseLease keeps the old program's tolerance where one director is elected, and otherwise names
-// the difference. All shares have one lease, so the longest tolerance counts.
+// chooseLease keeps the old program's tolerance where one director is elected or the servers are local, and
+// otherwise names the difference. All shares have one lease, so the longest tolerance counts.
 func (cs *clusterSpec) chooseLease() {
 	if len(cs.silenceTolerances) == 0 {
 		cs.chooseLeaseOfNewCluster()
@@ -52,7 +52,7 @@ func (cs *clusterSpec) chooseLease() {
 	if longest.duration <= defaultLease {
 		return
 	}
-	if !cs.electsOwner() {
+	if !cs.electsOwner() && !cs.doesLeaseGuardLocalServers() {
 		cs.Remarkf(longest.at, "%s waited %v for a silent director, and saru waits only for timing.lease; raise that if the machines stall", longest.source, longest.duration)
 		return
 	}
@@ -73,12 +73,18 @@ func (cs *clusterSpec) chooseLease() {
 // before a heartbeat is due.
 const tolerantLease = 3400 * time.Millisecond
 
-// chooseLeaseOfNewCluster gives a single owner with its own server time to wake. The packets of its
-// connections reach only the next owner, so they cannot be kept as in the other modes.
+// doesLeaseGuardLocalServers reports whether the end of a lease can end the connections to a server on a
+// director. In mode routed without an election, the routers decide.
+func (cs *clusterSpec) doesLeaseGuardLocalServers() bool {
+	return cs.Target == targetLocal && (!cs.isRouted() || cs.electsOwner())
+}
+
+// chooseLeaseOfNewCluster gives a director with its own server time to wake. In the active modes its
+// connections outlast a single stall anyway, but not a lasting lack of CPU.
 func (cs *clusterSpec) chooseLeaseOfNewCluster() {
-	if cs.ConvertFrom != "" || cs.Target != targetLocal || !cs.electsOwner() {
+	if !cs.doesLeaseGuardLocalServers() {
 		return
 	}
 	cs.lease = tolerantLease
-	cs.addRemarkf(saruFileName, "timing.lease is %v, because a failover ends the owner's connections, and a short stall should not; for a quicker failover, lower it", cs.lease)
+	cs.addRemarkf(saruFileName, "timing.lease is %v, because a failover ends that director's connections, and a short stall should not; for a quicker failover, lower it", cs.lease)
 }

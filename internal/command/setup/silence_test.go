@@ -39,7 +39,8 @@ func TestConversionKeepsKeepalivedsToleranceForSilence(t *testing.T) {
 		{"beyond the limit", instance("advert_int 5"), "", "10s", "waited 15.4s"},
 		{"within the default lease", instance("advert_int 0.05\nversion 3"), "", "", ""},
 		{"two shares", instance("") + formatInstance("B", "10.9.0.111", "advert_int 2"), "", "6.4s", "vrrp_instance A failed over after 3.4s"},
-		{"all directors serve", instance(""), "flood", "", "waited 3.4s"},
+		{"all directors have a server", instance(""), "flood", "3.4s", "lower it"},
+		{"all directors balance", formatInstance("A", "10.9.0.100", "") + virtualServer, "flood", "", "waited 3.4s"},
 	} {
 		lease, remarks := convertLease(t, fakeDisk{"k": c.file}, Request{ConvertFrom: "k", Peers: ListFlag{"wendy"}, Mode: c.mode})
 		if lease != c.lease || !strings.Contains(remarks, c.remark) || c.remark == "" && remarks != "" {
