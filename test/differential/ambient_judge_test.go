@@ -16,9 +16,9 @@ type ambientCost struct {
 	cost
 	record ambient.Record
 	moves  []time.Duration
-	// changes is how often a client's new connections reached another director than before. It
-	// means nothing in mode auto, which spreads them.
-	changes int
+	// changes has, for each of clientNames, the times at which a new connection reached another
+	// director than before. It means nothing in mode auto, which spreads the connections.
+	changes [2][]time.Duration
 	// ended describes the pools' connections that have ended or hang, although their director lives.
 	ended []string
 	// longestWait is the most time that an answer on a pool's connection has taken.
@@ -40,8 +40,8 @@ func (c ambientCost) countOwnersScripts() (count int) {
 }
 
 func (c ambientCost) String() string {
-	return fmt.Sprintf("\n\tevent: from %.2f to %.2f s%v\n\tmoves: %v\n\tchanges of director: %d\n\tended connections: %d\n\tfalse alarms: %d",
-		c.record.Began.Seconds(), c.record.Repaired.Seconds(), c.cost, c.moves, c.changes, len(c.ended), len(c.falseAlarms))
+	return fmt.Sprintf("\n\tevent: from %.2f to %.2f s%v\n\tmoves: %v\n\tended connections: %d\n\tfalse alarms: %d",
+		c.record.Began.Seconds(), c.record.Repaired.Seconds(), c.cost, c.moves, len(c.ended), len(c.falseAlarms))
 }
 
 type ambientMeasurement struct {
@@ -67,21 +67,23 @@ func (m ambientMeasurement) judge(c ambientCase) (problems []string) {
 			add("despite the witness, the standby became MASTER %d times and clients moved %d times", n, len(got.moves))
 		}
 	}
-	// One change and one back may differ by chance, because the last announcement wins.
-	if c.event.Kind == ambient.DirectorsSplit && got.changes > oracle.changes+2 {
-		add("a client changed director %d times, and %d times under keepalived", got.changes, oracle.changes)
-	}
+	// In a split both directors hold the address, so only the clients can tell how often they have moved.
+	isSplit := c.event.Kind == ambient.DirectorsSplit
 	if n := len(got.falseAlarms); n > 0 {
 		first := got.falseAlarms[0]
 		add("%d polls gave level 2 while all clients were served, first d%d at %.2f s: %s", n, first.Role+1, first.At.Seconds(), first.Reason)
 	}
-	if len(got.moves) > 0 && len(oracle.moves) == 0 && !m.justifiesMoves(c) {
+	if len(got.moves) > 0 && len(oracle.moves) == 0 && !isSplit && !m.justifiesMoves(c) {
 		add("clients moved %d times, and never under keepalived", len(got.moves))
 	}
 	if got.hasEndedFlooding && c.event.Kind.Traits().IsOverload {
 		add("mode auto ended flooding, although the LAN is as it was")
 	}
 	for i, name := range clientNames {
+		// One change and one back may differ by chance, because the last announcement wins.
+		if isSplit && len(got.changes[i]) > len(oracle.changes[i])+2 {
+			add("the client %s changed director at %v, and under keepalived at %v", name, got.changes[i], oracle.changes[i])
+		}
 		lost, lostByOracle := m.countAvoidableLosses(c, got, i), m.countAvoidableLosses(c, oracle, i)
 		if lost > lostByOracle+c.countSpareRequests(len(got.record.Rounds)) {
 			add("the client %s lost %d requests that the event does not explain, and %d under keepalived", name, lost, lostByOracle)
@@ -272,6 +274,9 @@ func TestAmbientJudgeAllowsOnlyWhatKeepalivedDoesToo(t *testing.T) {
 
 func TestAmbientJudgeExcusesOnlyWhatTheLeaseRequires(t *testing.T) {
 	const s = time.Second
+	change := func(times int) ambientCost {
+		return ambientCost{changes: [2][]time.Duration{make([]time.Duration, times)}}
+	}
 	loseFor := func(length time.Duration) (c ambientCost) {
 		c.record.Rounds = []ambient.Round{{Began: 0, Repaired: 20 * s}}
 		for at := time.Duration(0); at < length; at += requestInterval {
@@ -299,8 +304,8 @@ func TestAmbientJudgeExcusesOnlyWhatTheLeaseRequires(t *testing.T) {
 		"a long pause promotes the standby":      {ambient.SwitchPauses, 5 * s, pairWithWitness, promotes, promotes, false},
 		"the owner's death promotes the standby": {ambient.RouterDiesWithOwner, 20 * s, pairWithWitness, promotes, promotes, true},
 		"a stall within the lease moves clients": {ambient.DaemonStallsOnce, 2 * s, autoPair, nothing, moves, false},
-		"clients change there and back":          {ambient.DirectorsSplit, 30 * s, singlePair, nothing, ambientCost{changes: 2}, true},
-		"clients alternate":                      {ambient.DirectorsSplit, 30 * s, singlePair, ambientCost{changes: 2}, ambientCost{changes: 6}, false},
+		"clients change there and back":          {ambient.DirectorsSplit, 30 * s, singlePair, nothing, change(2), true},
+		"clients alternate":                      {ambient.DirectorsSplit, 30 * s, singlePair, change(2), change(6), false},
 		"a cut costs a director's lease":         {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, loseFor(3 * s), true},
 		"a cut costs more":                       {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, loseFor(6 * s), false},
 		"a cut of the standby costs a lease":     {ambient.TrunkDropsInbound, 20 * s, singlePair, nothing, loseFor(3 * s), false},

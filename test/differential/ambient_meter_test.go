@@ -242,7 +242,11 @@ func (m *ambientMeter) readAmbientCost(record ambient.Record) ambientCost {
 	m.mu.Unlock()
 	c := ambientCost{cost: m.readCost(), record: record, moves: ambient.FindMoves(polls)}
 	c.hasEndedFlooding = !polls[0].Answers[ambient.Owner].IsForwarding && slices.ContainsFunc(polls, func(p ambient.Poll) bool { return p.Answers[ambient.Owner].IsForwarding })
-	c.changes = max(m.clients[0].countChanges(), m.clients[1].countChanges())
+	for i := range m.clients {
+		for _, at := range m.clients[i].listChanges() {
+			c.changes[i] = append(c.changes[i], at.Sub(m.began).Round(requestInterval))
+		}
+	}
 	c.falseAlarms = record.FindFalseAlarms(polls, slices.Concat(c.lost[:]...))
 	for _, conn := range slices.Concat(m.pools[0].listConns(), m.pools[1].listConns()) {
 		c.longestWait = max(c.longestWait, conn.longestWait)

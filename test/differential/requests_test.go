@@ -36,9 +36,9 @@ type client struct {
 	mu sync.Mutex
 	// lost has the times at which the unanswered requests were sent.
 	lost []time.Time
-	// answerer is the node that gave the last answer, and changes counts how often that was another than before.
+	// answerer is the node that gave the last answer, and changes has the times at which that was another than before.
 	answerer string
-	changes  int
+	changes  []time.Time
 }
 
 type request struct {
@@ -114,15 +114,15 @@ func (c *client) noteAnswer(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.answerer != "" && node != c.answerer {
-		c.changes++
+		c.changes = append(c.changes, time.Now())
 	}
 	c.answerer = node
 }
 
-func (c *client) countChanges() int {
+func (c *client) listChanges() []time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.changes
+	return slices.Clone(c.changes)
 }
 
 // listLost returns the times of the lost requests in order.
