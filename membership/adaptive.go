@@ -3,8 +3,6 @@ package membership
 import (
 	"slices"
 	"time"
-
-	"saru/partition"
 )
 
 // With Config.Adaptive a punctual node asks for a short lease, and ticks faster (rules B).
@@ -98,13 +96,12 @@ func (c *Core) Interval() time.Duration {
 	return c.adaptiveLease.currentLease / ticksPerShortLease
 }
 
-// confirmWindow returns for how long after its sending the heartbeat s can still renew the
-// lease.
-func (c *Core) confirmWindow(s *sentHeartbeat) time.Duration {
-	if s.lease == c.cfg.Lease {
+// confirmWindow returns for how long after its sending the next heartbeat can renew the lease.
+func (c *Core) confirmWindow() time.Duration {
+	if c.adaptiveLease.currentLease == c.cfg.Lease {
 		return c.cfg.Arm
 	}
-	return s.lease / 3
+	return c.adaptiveLease.currentLease / 3
 }
 
 // recordDelay records that a tick or an ack was late by the given time, and suspends the use of
@@ -135,19 +132,19 @@ func (c *Core) recordDelay(by time.Duration) {
 // recordAckDelay records the delay of the newest ack of s, if a short lease depends on that
 // ack.
 func (c *Core) recordAckDelay(s *sentHeartbeat) {
-	if len(s.acks) != max(1, c.majoritySize()-1) {
+	if len(s.Acks()) != max(1, c.majoritySize()-1) {
 		return
 	}
-	c.recordDelay(c.now - s.sentAt)
+	c.recordDelay(c.now - s.SentAt())
 	// A pause means that earlier heartbeats were lost.
 	if c.hasShortLeaseExpired() {
-		c.recordDelay(c.now - c.lease.startedAt - c.lease.length/ticksPerShortLease)
+		c.recordDelay(c.now - c.holder.Lease().StartedAt - c.holder.Lease().Length/ticksPerShortLease)
 	}
-	if s.sentAt > c.adaptiveLease.linkEvidence.lastAckedHeartbeatSentAt {
+	if s.SentAt() > c.adaptiveLease.linkEvidence.lastAckedHeartbeatSentAt {
 		c.adaptiveLease.linkEvidence = linkEvidence{
-			lastAckedHeartbeatSentAt: s.sentAt,
-			lastAckedLease:           s.lease,
-			pingsAnsweredUntil:       s.sentAt,
+			lastAckedHeartbeatSentAt: s.SentAt(),
+			lastAckedLease:           s.Lease(),
+			pingsAnsweredUntil:       s.SentAt(),
 		}
 	}
 }
@@ -220,12 +217,12 @@ func (c *Core) announcedLease() time.Duration {
 // hasShortLeaseExpired reports whether this node is paused (rule B3): its short lease has run out,
 // so that the kernel admits nothing, but it has not given up its buckets yet.
 func (c *Core) hasShortLeaseExpired() bool {
-	l := &c.lease
-	if l.lastConfirmedSeq == 0 || l.length >= c.cfg.Lease || !c.holdsBuckets() {
+	l := c.holder.Lease()
+	if l.Seq == 0 || l.Length >= c.cfg.Lease || !c.holder.HoldsBuckets() {
 		return false
 	}
-	endsAt := l.startedAt + l.length
-	return l.holdsBucketsSince < endsAt && endsAt < c.now
+	endsAt := l.StartedAt + l.Length
+	return c.holder.HeldSince() < endsAt && endsAt < c.now
 }
 
 // wasReplacedAfterShortLease reports whether this node's short lease has run out, and a peer
@@ -235,27 +232,22 @@ func (c *Core) wasReplacedAfterShortLease() bool {
 		if !p.isHeardDirector() || !c.isVerifiedAlive(p) || p.hasFlag(FlagPaused) {
 			return false
 		}
-		both := c.kernel.openBuckets.Intersect(p.heartbeat.Open)
-		return p.lastHeardAt > c.lease.startedAt && !both.Empty()
+		both := c.holder.Open().Intersect(p.heartbeat.Open)
+		return p.lastHeardAt > c.holder.Lease().StartedAt && !both.Empty()
 	})
 }
 
 // isClaimingWithNothingOpen reports whether this node has no open bucket, and claims some. That
 // is its state after a short lease could not be renewed for a long time (rule H4).
 func (c *Core) isClaimingWithNothingOpen() bool {
-	return c.kernel.openBuckets.Empty() && !c.outbox.lastHeartbeat.Want.Empty()
+	return !c.holder.HasOpen() && !c.outbox.lastHeartbeat.Want.Empty()
 }
 
-// bucketsLostAfterShortLease returns the buckets that hb's sender took over after this node's
-// short lease ran out, and that this node's own ledger still reserves for itself. This node
-// must not refuse them: it has lost them, and a refusal would close them at the sender too.
-func (c *Core) bucketsLostAfterShortLease(hb *Heartbeat) (s partition.Set) {
+// hasLostBucketsAfterShortLease reports whether hb's sender may have taken over after this node's short
+// lease ran out, while this node's own ledger still reserves the buckets for itself.
+func (c *Core) hasLostBucketsAfterShortLease(hb *Heartbeat) bool {
 	if !c.wasLeaseRecentlyShort() || hb.Flags&FlagPaused != 0 {
-		return s
+		return false
 	}
-	mayStillServe := c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen()
-	if mayStillServe {
-		return s
-	}
-	return c.bucketsPromisedToSelf(hb.Open)
+	return !c.state.isActive() || c.wasReplacedAfterShortLease() || c.isClaimingWithNothingOpen()
 }

@@ -52,12 +52,12 @@ func (c *Core) canRenewShortLease(s *sentHeartbeat) bool {
 	if c.hasShortLeaseExpired() {
 		return false
 	}
-	for i := range s.acks {
-		if s.acks[i].grantedBuckets.Contains(s.openBuckets) {
+	for i := range s.Acks() {
+		if s.Acks()[i].Granted.Contains(s.Open()) {
 			return true
 		}
 	}
-	return c.adaptiveLease.linkEvidence.pingsAnsweredUntil >= s.sentAt && c.pingsShowPeerDead(c.peers[missing])
+	return c.adaptiveLease.linkEvidence.pingsAnsweredUntil >= s.SentAt() && c.pingsShowPeerDead(c.peers[missing])
 }
 
 // mayTimeOutAfterShortLease reports whether p may count as dead as soon as its short lease has
@@ -134,9 +134,8 @@ func (c *Core) askPingNodes(n uint64) {
 func (c *Core) Pinged(now time.Duration, n uint64) {
 	c.beginInput(now)
 	link := &c.adaptiveLease.linkEvidence
-	s := &c.lease.sentHeartbeats[n%sentHeartbeatRingSize]
-	if s.seq == n && link.hasNoGapUntil(now) {
-		link.pingsAnsweredUntil = max(link.pingsAnsweredUntil, s.sentAt)
+	if s := c.holder.Find(n); s != nil && link.hasNoGapUntil(now) {
+		link.pingsAnsweredUntil = max(link.pingsAnsweredUntil, s.SentAt())
 	}
 	c.finishInput()
 }

@@ -132,7 +132,7 @@ func (c *Core) ownCandidate(rank fitnessRank) candidate {
 		rank:                rank,
 		failedTrackers:      c.countFailedTrackers(),
 		delaysFailback:      c.delaysFailback(),
-		hasOpenBuckets:      !c.kernel.openBuckets.Empty(),
+		hasOpenBuckets:      c.holder.HasOpen(),
 		missesSomeDirectors: c.isCut() || c.health.noQuorum.isOn,
 		canGainBuckets:      c.canGainBuckets(),
 		lacksConnections:    c.health.lacksConnections,

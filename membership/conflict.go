@@ -29,7 +29,7 @@ func (c *Core) resolveConflicts() {
 	if c.usesMajorityQuorum() {
 		return
 	}
-	if c.kernel.openBuckets.Empty() || c.kernel.mustCloseAll || c.hasShortLeaseExpired() {
+	if !c.holder.HasOpen() || c.holder.IsClosingAll() || c.hasShortLeaseExpired() {
 		return
 	}
 	var won, lost partition.Set
@@ -47,7 +47,7 @@ func (c *Core) resolveConflicts() {
 	}
 	c.recordConflict(won.Union(lost))
 	won = won.Minus(lost)
-	if !won.Empty() && c.now-c.lease.startedAt <= c.cfg.Lease/2 {
+	if !won.Empty() && c.now-c.holder.Lease().StartedAt <= c.cfg.Lease/2 {
 		c.conflict.wonBuckets = c.conflict.wonBuckets.Union(won)
 		c.conflict.ignoreRefusalsUntil = c.now + 2*c.longestInterval()
 	}
@@ -68,9 +68,9 @@ func (c *Core) bucketsInConflictWith(p *peer) partition.Set {
 		// The heartbeat of p may be outdated.
 		return partition.Set{}
 	case c.hasOtherDivision(p) && !p.heartbeat.Open.Empty():
-		return c.kernel.openBuckets
+		return c.holder.Open()
 	}
-	return c.kernel.openBuckets.Intersect(p.heartbeat.Open)
+	return c.holder.Open().Intersect(p.heartbeat.Open)
 }
 
 // recordConflict updates the counters of conflicts. both are the buckets in conflict now.

@@ -3,6 +3,8 @@ package membership
 import (
 	"testing"
 	"time"
+
+	"saru/internal/claim"
 )
 
 // splitOffTwo returns a world in which d0 has been apart from d1 and d2 for a while. Only d0 has
@@ -41,8 +43,8 @@ func TestBucketInConflictIsNotHandedOver(t *testing.T) {
 	w.run(w.now + 4*time.Second)
 	c := w.nodes[0].core
 	taker := c.peers[0]
-	c.kernel.openBuckets = w.allBuckets
-	c.echoedHeartbeat(&taker.heartbeat).openBuckets = w.allBuckets
+	c.holder.RecordReadBack(c.now, &claim.Filter{Open: w.allBuckets, Established: w.allBuckets})
+	taker.heartbeat.Heard[0] = Echo{c.id, c.cfg.Incarnation, c.holder.RecordHeartbeat(c.now, &claim.Heartbeat{Open: w.allBuckets}).Seq()}
 	if s := c.bucketsToRelease(); taker.heartbeat.Open.Empty() || !s.Empty() {
 		t.Errorf("%d buckets are released to directors that have them open", s.Len())
 	}

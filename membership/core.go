@@ -1,10 +1,12 @@
 package membership
 
-import "time"
+import (
+	"time"
+
+	"saru/internal/claim"
+)
 
 const (
-	// sentHeartbeatRingSize is how many sent heartbeats are remembered.
-	sentHeartbeatRingSize = 64
 	// maxPeers bounds the table of nodes ever heard.
 	maxPeers = 64
 	// maxHeartbeatsBetweenTicks bounds the heartbeats that are sent between two ticks.
@@ -53,8 +55,7 @@ type Core struct {
 
 	// These fields track the buckets that this node claims, opens and hands over (rules H, S
 	// and R in docs/internals/protocol.md).
-	kernel   kernelState
-	lease    leaseState
+	holder   *claim.Holder
 	claims   claimState
 	conflict conflictState
 	standing standingState
@@ -64,9 +65,12 @@ type Core struct {
 
 	// These fields hold this node's promises as a voter (rules V), and its view of the
 	// assignment and the master (rules M).
-	voter      voterState
-	assignment assignmentState
-	master     masterState
+	voter *claim.Voter
+	// divisionPromises records which divisions each holder uses. It has at most maxPeers elements.
+	divisionPromises []divisionPromise
+	leaseReports     leaseReports
+	assignment       assignmentState
+	master           masterState
 
 	// These fields hold the output that waits for the caller.
 	outbox    outbox
@@ -84,6 +88,7 @@ type outbox struct {
 	draftHeartbeat Heartbeat
 	// lastHeartbeat is the newest heartbeat that was sent.
 	lastHeartbeat    Heartbeat
+	sentHeartbeats   [claim.RememberedRounds]sentHeartbeat
 	heartbeatBuffers [messageBuffersPerType]Heartbeat
 	ackBuffers       [messageBuffersPerType]Ack
 	acksSent         int
@@ -106,7 +111,8 @@ func New(cfg Config, now time.Duration) *Core {
 		health:        healthState{lastSharedMACFrameAt: now},
 		link:          newLinkState(),
 		paths:         pathState{lastDoubtAt: now, steadyDelay: minSteadyDelay},
-		lease:         leaseState{holdsBucketsSince: now},
+		holder:        claim.NewHolder(now, cfg.Buckets, cfg.Lease),
+		voter:         newVoter(&cfg, now),
 		assignment:    assignmentState{seniority: noSeniority},
 		// Tokens begin at a random value, so that a late BarrierDone of an earlier run matches
 		// none.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/claim"
 	"saru/partition"
 	"saru/test/need"
 )
@@ -125,7 +126,7 @@ func TestSmallestAndLargestBucketCountsWork(t *testing.T) {
 
 func TestLeaseWaitOutlastsTheLease(t *testing.T) {
 	for _, lease := range []time.Duration{60 * time.Millisecond, simLease, 3 * time.Second} {
-		slow := time.Duration(float64(lease)/0.99) + maxTimerLateness
+		slow := time.Duration(float64(lease)/0.99) + claim.MaxTimerLateness
 		if fast := time.Duration(float64(LeaseWait(lease)) / 1.01); fast <= slow {
 			t.Errorf("lease %v may last %v, and a watcher waits %v", lease, slow, fast)
 		}
@@ -172,10 +173,11 @@ func TestHandedOverBucketsAreNotAnnouncedAsSynced(t *testing.T) {
 	n.call(func(c *Core, now time.Duration) { c.Drain(now, true) })
 	w.settle(t, DefaultLinger/2)
 	c := n.core
-	if !c.kernel.openBuckets.Empty() || c.kernel.establishedBuckets.Empty() {
-		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.kernel.openBuckets, c.kernel.establishedBuckets)
+	if c.holder.HasOpen() || new(c.holder.ReadBack().Established).Empty() {
+		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.holder.Open(), c.holder.ReadBack().Established)
 	}
-	c.kernel.applyPending, c.kernel.pendingEstablished, c.handover.lingeringBuckets = true, c.kernel.establishedBuckets, partition.Set{}
+	c.holder.Apply(c.now, &claim.Change{AlsoEstablished: w.allBuckets})
+	c.handover.lingeringBuckets = partition.Set{}
 	var hb Heartbeat
 	if c.composeHeartbeat(&hb); !hb.Rest.Empty() {
 		t.Errorf("%s says that it is ready for %s", n.name, hb.Rest)

@@ -104,7 +104,7 @@ func (c *Core) strandedBuckets(cs []candidate) partition.Set {
 	if c.usesMajorityQuorum() || c.assignment.current == nil || canAllGain {
 		return partition.Set{}
 	}
-	idle := partition.FullSet(c.cfg.Buckets).Minus(c.kernel.openBuckets)
+	idle := partition.FullSet(c.cfg.Buckets).Minus(c.holder.Open())
 	for _, p := range c.peers {
 		if c.isLiveDirector(p) {
 			idle = idle.Minus(p.heartbeat.Open)

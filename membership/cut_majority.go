@@ -92,11 +92,11 @@ func (c *Core) isSeatVacant(s *Seat) bool {
 	}
 	owned := c.assignment.current.Owned(s.Node, s.Inc).Intersect(c.master.vacancyProbeBuckets)
 	for h := range c.confirmableHeartbeats {
-		if h.wantedBuckets.Minus(owned) == h.wantedBuckets {
+		if h.Wanted().Minus(owned) == h.Wanted() {
 			// This heartbeat claimed none of the seat's buckets.
 			continue
 		}
-		if got := c.countVotes(h).bucketsToGain; got.Minus(owned) != got {
+		if got := c.countVotes(h).Gain; got.Minus(owned) != got {
 			return true
 		}
 	}

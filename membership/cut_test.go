@@ -95,9 +95,9 @@ func TestRefusedClaimsAreRepeatedOnlyAtTicks(t *testing.T) {
 			w := settledWorld(t, 3-f.witnesses, f)
 			w.cutOff(0, 1)
 			w.settle(t, time.Second)
-			before := w.nodes[0].core.lease.lastSentSeq
+			before := w.nodes[0].core.holder.LastSeq()
 			w.settle(t, 10*time.Second)
-			if perSecond := (w.nodes[0].core.lease.lastSentSeq - before) / 10; perSecond > 25 {
+			if perSecond := (w.nodes[0].core.holder.LastSeq() - before) / 10; perSecond > 25 {
 				t.Errorf("%d heartbeats a second, with 20 ticks", perSecond)
 			}
 		})

@@ -162,7 +162,7 @@ func (c *Core) advanceDivisionChange() {
 	switch {
 	case d.step == StepSettled:
 		c.finishDivisionChange()
-	case c.state == Joining && c.isFilterKnownClosed():
+	case c.state == Joining && c.holder.IsKnownClosed():
 		c.changeDivisionWhileClosed()
 	case d.isChangeUnderWay():
 		c.keepOneDivision()
@@ -174,7 +174,7 @@ func (c *Core) advanceDivisionChange() {
 func (c *Core) setDivisionStep(to Step) {
 	if d := &c.division; d.step != to {
 		d.step = to
-		d.firstHeartbeatOfStep = c.lease.lastSentSeq + 1
+		d.firstHeartbeatOfStep = c.holder.LastSeq() + 1
 		d.maySwitchAt = 0
 		d.barriersStarted = false
 	}
@@ -506,7 +506,7 @@ func (c *Core) keepJoiningIfDivisionDiffers() {
 // conflict (rule R9).
 func (c *Core) mustYieldToDivisionOf(p *peer) bool {
 	ally := func(q *peer) bool { return c.isLiveDirector(q) && !c.hasOtherDivision(q) && !q.heartbeat.Open.Empty() }
-	if !c.kernel.openBuckets.Empty() || slices.ContainsFunc(c.peers, ally) {
+	if c.holder.HasOpen() || slices.ContainsFunc(c.peers, ally) {
 		return false
 	}
 	canServe := p.heartbeat.State.isActive() && !p.hasFlag(FlagPaused) && c.hasFreshEcho(p)

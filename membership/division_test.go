@@ -187,11 +187,10 @@ func requestsAlternate(_ *testing.T, seed uint64) *world {
 	// Act as if each director's promise to the other had lapsed. The acks that gave it then count no
 	// more, including those that are still under way.
 	w.run(w.now + time.Millisecond)
-	for n, other := range map[*simNode]NodeID{a: b.id(), b: a.id()} {
-		n.core.voter.divisionPromises = nil
-		for i := range n.core.lease.sentHeartbeats {
-			s := &n.core.lease.sentHeartbeats[i]
-			s.acks = slices.DeleteFunc(s.acks, func(v vote) bool { return v.from == other })
+	for _, n := range []*simNode{a, b} {
+		n.core.divisionPromises = nil
+		for i := range n.core.outbox.sentHeartbeats {
+			n.core.outbox.sentHeartbeats[i].ownDivisionConsent = NoAnswer
 		}
 	}
 	w.faults.delay = 0.3
@@ -216,7 +215,7 @@ func requestsAlternate(_ *testing.T, seed uint64) *world {
 func TestVoterEnsuresDirectorsHaveCommonDivision(t *testing.T) {
 	const old, next = 1, 2
 	voter := settledWorld(t, 2, faults{}).nodes[0].core
-	voter.voter.divisionPromises = nil
+	voter.divisionPromises = nil
 	for _, c := range []struct {
 		what   string
 		from   NodeID

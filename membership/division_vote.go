@@ -3,6 +3,8 @@ package membership
 import (
 	"slices"
 	"time"
+
+	"saru/internal/claim"
 )
 
 // The voters ensure that any two directors that may admit packets have a division in common
@@ -69,8 +71,9 @@ const (
 // A divisionPromise is a voter's promise to a holder: the voter grants nothing to a director
 // that has none of the holder's divisions.
 type divisionPromise struct {
-	promise
-	shapes shapeSet
+	holder    claim.Claimant
+	expiresAt time.Duration
+	shapes    shapeSet
 }
 
 // isDivisionPromiseBinding reports whether the promise p is still in force, and was made to
@@ -80,16 +83,16 @@ func (c *Core) isDivisionPromiseBinding(p *divisionPromise, hb *Heartbeat) bool 
 	switch {
 	case c.now > p.expiresAt:
 		return false
-	case p.holder != hb.From:
+	case p.holder.Node != uint64(hb.From):
 		return true
 	}
-	return p.holderIncarnation != hb.Inc && p.holderHost != hb.Host
+	return p.holder.Incarnation != hb.Inc && p.holder.Host != hb.Host
 }
 
 // allowsDivisions reports whether this voter's promises allow hb's sender to use the divisions
 // s.
 func (c *Core) allowsDivisions(hb *Heartbeat, s shapeSet) bool {
-	return !slices.ContainsFunc(c.voter.divisionPromises, func(p divisionPromise) bool {
+	return !slices.ContainsFunc(c.divisionPromises, func(p divisionPromise) bool {
 		return c.isDivisionPromiseBinding(&p, hb) && !p.shapes.intersects(s)
 	})
 }
@@ -124,16 +127,15 @@ func (c *Core) promiseDivisions(hb *Heartbeat, hasClaims bool) (fits bool, answe
 		// The last promise to the sender stands, as the sender's lease may still be running.
 		return false, answer
 	}
-	c.voter.divisionPromises = slices.DeleteFunc(c.voter.divisionPromises, func(p divisionPromise) bool {
+	c.divisionPromises = slices.DeleteFunc(c.divisionPromises, func(p divisionPromise) bool {
 		return !c.isDivisionPromiseBinding(&p, hb)
 	})
-	if len(c.voter.divisionPromises) >= maxPeers {
+	if len(c.divisionPromises) >= maxPeers {
 		c.stats.TooManyNodes++
 		return false, Objects
 	}
 	if hasClaims || answer == Consents {
-		p := promise{hb.From, hb.Inc, hb.Host, c.now + LeaseWait(hb.Lease)}
-		c.voter.divisionPromises = append(c.voter.divisionPromises, divisionPromise{p, has})
+		c.divisionPromises = append(c.divisionPromises, divisionPromise{hb.claimant(), c.now + LeaseWait(hb.Lease), has})
 	}
 	return true, answer
 }
@@ -150,18 +152,18 @@ func (c *Core) hasDivisionSwitchConsent(s *sentHeartbeat) bool {
 		return false
 	}
 	if !c.usesMajorityQuorum() {
-		hasObjection := slices.ContainsFunc(s.acks, func(a vote) bool { return a.divisionConsent == Objects })
+		hasObjection := slices.ContainsFunc(s.Acks(), func(a claim.Ack) bool { return Consent(a.DivisionConsent) == Objects })
 		return !hasObjection && !slices.ContainsFunc(c.peers, func(p *peer) bool { return c.lacksLateConsent(p, s) })
 	}
 	count := 0
 	if c.isVoter(c.id) {
 		count++
 	}
-	for i := range s.acks {
-		a := &s.acks[i]
+	for i := range s.Acks() {
+		a := &s.Acks()[i]
 		asksBack := s.requestedShape == s.activeShapes[0]
-		consentsByGrant := asksBack && a.divisionConsent == NoAnswer && a.grantedBuckets == s.claims()
-		if c.isVoter(a.from) && (a.divisionConsent == Consents || consentsByGrant) {
+		consentsByGrant := asksBack && Consent(a.DivisionConsent) == NoAnswer && a.Granted == s.Claims()
+		if c.isVoter(NodeID(a.From)) && (Consent(a.DivisionConsent) == Consents || consentsByGrant) {
 			count++
 		}
 	}
@@ -201,7 +203,7 @@ func (c *Core) maySwitchDivision() bool {
 // heartbeat has requested anything else.
 func (c *Core) isDivisionSwitchGranted() bool {
 	for s := range c.confirmableHeartbeats {
-		if s.seq < c.lease.lastConfirmedSeq || s.seq < c.division.firstHeartbeatOfStep {
+		if s.Seq() < c.holder.Lease().Seq || s.Seq() < c.division.firstHeartbeatOfStep {
 			break
 		}
 		if s.requestedShape.isSet() && c.canCountVotes(s) && c.countVotes(s).divisionSwitchGranted {

@@ -3,7 +3,8 @@
 //
 // Directors claim buckets in their heartbeats. A voter promises a bucket to one
 // director at a time. A director opens a bucket only when its quorum has granted it.
-// The kernel closes the bucket by itself when the lease ends. docs/internals/protocol.md has the
+// The kernel closes the bucket by itself when the lease ends. Package internal/claim holds these four
+// rules with their state, and a Core only asks it. docs/internals/protocol.md has the
 // rules that comments cite (H1, V3, ...), their reasons and their limits, and names each rule's function.
 // docs/internals/glossary.md defines the terms, and section 2 of docs/internals/formats.md draws
 // the messages.
@@ -12,7 +13,7 @@
 //
 //   - No error or race in the choice of the master, in epochs or in assignments opens a
 //     bucket twice. These only decide what the directors claim.
-//   - Nothing is stored across a restart. A restarted voter grants nothing until its
+//   - Nothing is stored across a restart. A restarted voter grants no further bucket until its
 //     earlier promises have ended.
 //   - A Core claims every bucket that the kernel may have open.
 //   - Any two directors that may admit packets have a division in common.
@@ -35,7 +36,7 @@
 //	the holder claims buckets in heartbeat n  heartbeat.go  composeHeartbeat
 //	it arms the lease for n, and sends n      heartbeat.go  sendHeartbeat
 //	a voter receives n                        receive.go    Receive, handleHeartbeat
-//	it promises the buckets, and acks n       voter.go      answerHeartbeat, grantClaims
+//	it promises the buckets, and acks n       voter.go      answerHeartbeat
 //	the holder records the ack                heartbeat.go  handleAck
 //	it finds that the quorum has granted n    quorum.go     countVotes
 //	an Apply opens the gained buckets         holder.go     reconcileFilter
@@ -55,9 +56,9 @@
 //	paths.go                        one path for the messages of a steady cluster (H12)
 //	adaptive.go, adaptive_lan.go    short leases for punctual machines (B)
 //	receive.go, peer.go, proof.go   the other nodes, and the defence against replays
-//	voter.go                        promises (V)
+//	voter.go                        answering claims (V)
 //	master.go, candidates.go        assignments (M)
-//	stall.go                        the same buckets for a director that is soon back (M2)
+//	stall.go                        the same buckets and role for a director that is soon back (M2)
 //	recovery.go                     no move when a fault of all directors ends (M4)
 //	single.go                       one director at a time (M7); failback.go delays its return
 //	priority.go                     priorities, and the weights of trackers (M9)

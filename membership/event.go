@@ -353,7 +353,7 @@ func (c *Core) issuerName(a *Assignment) string {
 func (c *Core) explainMove(e *Event, before *Assignment, from, to *Seat) {
 	kept := c.assignment.current.findSeat(from.Node, from.Inc)
 	had := before.findSeat(to.Node, to.Inc)
-	open := c.kernel.openBuckets
+	open := c.holder.Open()
 	if p := c.peer(from.Node); p != nil {
 		open = p.heartbeat.Open
 	}

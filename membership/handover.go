@@ -45,7 +45,7 @@ type handoverState struct {
 // open at a peer (rule S1).
 func (c *Core) prepareTakeovers() {
 	h := &c.handover
-	h.incomingBuckets = h.incomingBuckets.Minus(c.kernel.openBuckets)
+	h.incomingBuckets = h.incomingBuckets.Minus(c.holder.Open())
 	c.endReassignedTakeovers()
 	switch {
 	case !c.mayHoldBuckets():
@@ -96,11 +96,11 @@ func (c *Core) cancelTakeoverBarriers() {
 // which are assigned to this node. It stops waiting for a peer after Config.BarrierWait, or
 // when the peer is no longer heard.
 func (c *Core) advanceTakeoverBarriers() {
-	missing := c.assignment.ownedBuckets.Minus(c.kernel.openBuckets).Minus(c.handover.incomingBuckets)
+	missing := c.assignment.ownedBuckets.Minus(c.holder.Open()).Minus(c.handover.incomingBuckets)
 	for _, p := range c.peers {
 		if c.giveUpOnBarrier(p, &p.takeoverBarrier) {
 			c.endTakeoverBarrier(p)
-			missing = c.assignment.ownedBuckets.Minus(c.kernel.openBuckets).Minus(c.handover.incomingBuckets)
+			missing = c.assignment.ownedBuckets.Minus(c.holder.Open()).Minus(c.handover.incomingBuckets)
 		}
 		if !p.isHeard() {
 			continue
@@ -143,7 +143,7 @@ const halfOpenAnnounceInterval = 500 * time.Millisecond
 // announceHalfOpenConns asks the caller to send this node's half-open connections to the
 // peers, again and again while the taker of a bucket may be waiting for them.
 func (c *Core) announceHalfOpenConns() {
-	if c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait || c.assignment.ownedBuckets.Contains(c.kernel.openBuckets) {
+	if c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait || c.assignment.ownedBuckets.Contains(c.holder.Open()) {
 		return
 	}
 	lastAt := c.handover.halfOpenAnnouncedAt
@@ -185,7 +185,7 @@ func (c *Core) reportBarrierTimeout(p *peer) {
 // set. After a timeout some connections are still missing. The filter then drops their packets
 // without a reset.
 func (c *Core) endTakeoverBarrier(p *peer) {
-	stillMissing := p.takeoverBarrier.buckets.Intersect(c.assignment.ownedBuckets).Minus(c.kernel.openBuckets)
+	stillMissing := p.takeoverBarrier.buckets.Intersect(c.assignment.ownedBuckets).Minus(c.holder.Open())
 	c.handover.incomingBuckets = c.handover.incomingBuckets.Union(stillMissing)
 	p.syncedBuckets = p.syncedBuckets.Union(p.takeoverBarrier.buckets.Intersect(p.heartbeat.Open))
 	p.takeoverBarrier = syncBarrier{}
@@ -204,22 +204,22 @@ func (c *Core) endLingerBarrier(p *peer) {
 // which it has all connections. It omits buckets that it has handed over, whose newer
 // connections are unknown here (rule S2), unless the connections are local.
 func (c *Core) fullySyncedBuckets() partition.Set {
-	announced := c.kernel.openBuckets.Union(c.handover.incomingBuckets)
+	announced := c.holder.Open().Union(c.handover.incomingBuckets)
 	if c.cfg.HasLocalConns {
 		// The peers must know where this node lingers, so that they leave its connections alone
 		// (rule S7). For a bucket that is assigned here, they would take that for readiness.
 		announced = announced.Union(c.handover.lingeringBuckets.Minus(c.assignment.ownedBuckets))
 	}
-	return c.kernel.establishedBuckets.Intersect(announced)
+	return c.holder.ReadBack().Established.Intersect(announced)
 }
 
 // bucketsToRelease returns the open buckets that their next owner is ready for (rule S2). A
 // bucket without a taker stays open.
 func (c *Core) bucketsToRelease() (s partition.Set) {
-	if c.assignment.current == nil || c.assignment.ownedBuckets.Contains(c.kernel.openBuckets) {
+	if c.assignment.current == nil || c.assignment.ownedBuckets.Contains(c.holder.Open()) {
 		return s
 	}
-	surplus := c.kernel.openBuckets.Minus(c.assignment.ownedBuckets)
+	surplus := c.holder.Open().Minus(c.assignment.ownedBuckets)
 	for _, p := range c.peers {
 		if !p.isHeardDirector() || !p.heartbeat.State.isActive() {
 			continue
@@ -239,7 +239,7 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 		}
 		// A bucket opened after p became ready has connections that p lacks.
 		if heard := c.echoedHeartbeat(&p.heartbeat); heard != nil {
-			s = s.Union(ready.Intersect(heard.openBuckets).Intersect(c.assignment.current.Owned(p.id, p.incarnation)))
+			s = s.Union(ready.Intersect(heard.Open()).Intersect(c.assignment.current.Owned(p.id, p.incarnation)))
 		}
 	}
 	return s
@@ -256,10 +256,10 @@ func (c *Core) lingersAfterRelease() bool {
 // S5). That happens after Config.Linger if the taker serves and has this node's connections,
 // and after Config.LingerMax in any case.
 func (c *Core) endLingering() {
-	open := c.kernel.openBuckets
-	if c.kernel.applyPending {
+	open := c.holder.Open()
+	if c.holder.IsApplying() {
 		// kernel.openBuckets still has a released bucket until the read-back.
-		open = c.kernel.pendingOpen
+		open = c.holder.Pending().Open
 	}
 	c.handover.lingeringBuckets = c.handover.lingeringBuckets.Minus(open)
 	if c.handover.lingeringBuckets.Empty() {
@@ -294,15 +294,15 @@ func (c *Core) endLingering() {
 // finishLeaving ends a leave by closing everything. It does so once all buckets are handed
 // over, or if no taker exists, or when Config.LeaveWithin has passed.
 func (c *Core) finishLeaving() {
-	if !c.operator.leaveRequested || c.kernel.mustCloseAll {
+	if !c.operator.leaveRequested || c.holder.IsClosingAll() {
 		return
 	}
 	isMoving := !c.handover.lingeringBuckets.Empty() || !c.handover.incomingBuckets.Empty()
-	isDone := c.kernel.openBuckets.Empty() && !isMoving && !c.kernel.applyPending
+	isDone := !c.holder.HasOpen() && !isMoving && !c.holder.IsApplying()
 	if isDone || !c.canAnyPeerTakeOver() || c.now-c.operator.leaveRequestedAt > c.cfg.LeaveWithin {
 		c.handover.incomingBuckets = partition.Set{}
 		c.handover.lingeringBuckets = partition.Set{}
-		c.kernel.mustCloseAll = true
+		c.holder.CloseAll()
 		c.reporting.closeReason = reasonLeaving
 	}
 }

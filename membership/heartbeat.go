@@ -3,6 +3,7 @@ package membership
 import (
 	"time"
 
+	"saru/internal/claim"
 	"saru/internal/primary"
 	"saru/partition"
 )
@@ -11,18 +12,10 @@ import (
 
 // A sentHeartbeat is a heartbeat that this node has sent, with the acks so far.
 type sentHeartbeat struct {
-	seq    uint64
-	sentAt time.Duration
+	*claim.Round
 	// sentAtListeningTime is the time of sending by the listening clock, which leaves out this
 	// node's stalls.
 	sentAtListeningTime time.Duration
-	// lease is the length of the kernel's lease if the heartbeat is confirmed.
-	lease time.Duration
-	// selfVoted is set if this node's own vote counts for the heartbeat's claims.
-	selfVoted     bool
-	openBuckets   partition.Set
-	wantedBuckets partition.Set
-	acks          []vote
 
 	activeShapes shapeSet
 	// requestedShape is the hash of the division that the heartbeat asked to keep when
@@ -30,38 +23,30 @@ type sentHeartbeat struct {
 	requestedShape shapeID
 	// ownDivisionConsent is this node's own answer, as a voter, to the request for requestedShape.
 	ownDivisionConsent Consent
-
-	// hasRefusal is set once an ack has refused some bucket.
-	hasRefusal bool
 }
 
-// A vote is the content of one ack.
-type vote struct {
-	from            NodeID
-	grantedBuckets  partition.Set
-	refusedBuckets  partition.Set
-	divisionConsent Consent
-}
-
-func (s *sentHeartbeat) isAckedBy(id NodeID) bool {
-	for i := range s.acks {
-		if s.acks[i].from == id {
-			return true
-		}
-	}
-	return false
-}
-
-func (s *sentHeartbeat) claims() partition.Set { return s.openBuckets.Union(s.wantedBuckets) }
+func (s *sentHeartbeat) isAckedBy(id NodeID) bool { return s.IsAckedBy(uint64(id)) }
 
 // asksForMore reports whether s claims a further bucket, or asks to drop a division. Both need the
 // quorum for a gain.
 func (s *sentHeartbeat) asksForMore() bool {
-	return !s.wantedBuckets.Empty() || s.requestedShape.isSet()
+	return s.WantsBuckets() || s.requestedShape.isSet()
 }
 
-func (c *Core) newestSentHeartbeat() *sentHeartbeat {
-	return &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
+func (c *Core) sentHeartbeatOf(r *claim.Round) *sentHeartbeat {
+	s := &c.outbox.sentHeartbeats[r.Seq()%claim.RememberedRounds]
+	s.Round = r
+	return s
+}
+
+func (c *Core) newestSentHeartbeat() *sentHeartbeat { return c.sentHeartbeatOf(c.holder.Newest()) }
+
+// findSentHeartbeat returns the heartbeat with the number seq, or nil if it is not remembered.
+func (c *Core) findSentHeartbeat(seq uint64) *sentHeartbeat {
+	if r := c.holder.Find(seq); r != nil {
+		return c.sentHeartbeatOf(r)
+	}
+	return nil
 }
 
 // wantedBuckets returns the buckets to claim besides the open ones. It omits buckets that a
@@ -72,7 +57,7 @@ func (c *Core) wantedBuckets() partition.Set {
 		return partition.Set{}
 	}
 	want := c.assignment.ownedBuckets.Union(c.handover.incomingBuckets).Union(c.master.vacancyProbeBuckets)
-	want = want.Minus(c.kernel.openBuckets).Minus(c.kernel.bucketsToClose).Minus(c.claims.withdrawnBuckets)
+	want = want.Minus(c.holder.Open()).Minus(c.holder.Closing()).Minus(c.claims.withdrawnBuckets)
 	if want.Empty() || !c.hasQuorum() || !c.canGainBuckets() {
 		// A claim that cannot be granted would only block other directors.
 		return partition.Set{}
@@ -83,7 +68,7 @@ func (c *Core) wantedBuckets() partition.Set {
 		}
 	}
 	for b := range want.All() {
-		if !c.mayPromiseBucketTo(b, c.id, c.cfg.Incarnation) {
+		if !c.voter.IsFreeFor(c.now, b, c.claimant()) {
 			want.Remove(b)
 		}
 	}
@@ -106,17 +91,17 @@ func (c *Core) bucketsLeftToTaker(p *peer) partition.Set {
 func (c *Core) withdrawClaimsWithSplitVotes() {
 	c.claims.withdrawnBuckets = partition.Set{}
 	s := c.newestSentHeartbeat()
-	randomBit := c.cfg.Incarnation >> (c.lease.lastSentSeq % 64) & 1
-	if !c.usesMajorityQuorum() || !s.hasRefusal || randomBit == 0 {
+	randomBit := c.cfg.Incarnation >> (c.holder.LastSeq() % 64) & 1
+	if !c.usesMajorityQuorum() || !s.HasRefusal() || randomBit == 0 {
 		return
 	}
 	var granted, refused partition.Set
-	for i := range s.acks {
-		granted = granted.Union(s.acks[i].grantedBuckets)
-		refused = refused.Union(s.acks[i].refusedBuckets)
+	for i := range s.Acks() {
+		granted = granted.Union(s.Acks()[i].Granted)
+		refused = refused.Union(s.Acks()[i].Refused)
 	}
-	for b := range s.wantedBuckets.Intersect(granted).Intersect(refused).All() {
-		if s.seq-c.claims.lastUnclaimedInHeartbeat[b] > maxHeartbeatsBetweenTicks {
+	for b := range s.Wanted().Intersect(granted).Intersect(refused).All() {
+		if s.Seq()-c.holder.LastUnclaimedIn(b) > maxHeartbeatsBetweenTicks {
 			c.claims.withdrawnBuckets.Add(b)
 		}
 	}
@@ -128,13 +113,13 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
 		Header: c.newHeader(), Name: c.cfg.Node, Host: c.cfg.Host, MACs: c.cfg.MACs,
-		N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(),
+		N: c.holder.LastSeq() + 1, Lease: c.announcedLease(),
 		Shape: c.cfg.Shape, Change: c.currentDivisionChange(), Voters: c.cfg.Voters,
 		State: c.state, Flags: c.heartbeatFlags(), moreFlags: c.moreHeartbeatFlags(),
 		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, standing: c.standing.announced, LAN: c.lanSplit.report,
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
 		Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin,
-		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(),
+		Words: c.bucketSetWords, Open: c.holder.Claimed(c.now), Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(),
 	}
 	hb.Epoch, hb.Hash = c.currentEpoch()
 	hb.addressless = c.announcedAddresslessShapes()
@@ -148,16 +133,13 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	if c.assignment.current != nil {
 		hb.Seats = uint8(len(c.assignment.current.Seats))
 	}
-	if c.hasLeaseLapsed() {
-		hb.Open = partition.Set{}
-	}
 	switch {
-	case c.kernel.readBackFailed:
+	case c.holder.IsUnknown():
 		// Announcing buckets in Rest promises that their established flows are served. That is
 		// not known until the kernel's filter has been read back.
 		hb.Rest = partition.Set{}
-	case c.kernel.applyPending:
-		hb.Rest = hb.Rest.Intersect(c.kernel.pendingEstablished)
+	case c.holder.IsApplying():
+		hb.Rest = hb.Rest.Intersect(c.holder.Pending().Established)
 	}
 	if hb.Flags&FlagLeave != 0 {
 		hb.State = Left
@@ -192,7 +174,7 @@ func (c *Core) heartbeatFlags() uint16 {
 		}
 	}
 	set(c.refusesBuckets(), FlagGoing)
-	hasClosedToLeave := c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed()
+	hasClosedToLeave := c.operator.leaveRequested && c.holder.IsClosingAll() && c.holder.IsKnownClosed()
 	set(hasClosedToLeave && !c.claimsResources(), FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
 	set(c.cfg.Witness || c.cfg.Base != 0, FlagChange)
@@ -291,67 +273,66 @@ func (h *Heartbeat) announcesChangeFrom(last *Heartbeat) bool {
 
 // sendHeartbeat arms and sends the next heartbeat (rule H2), and votes for its claims.
 func (c *Core) sendHeartbeat() {
-	hb := &c.outbox.heartbeatBuffers[(c.lease.lastSentSeq+1)%messageBuffersPerType]
+	hb := &c.outbox.heartbeatBuffers[(c.holder.LastSeq()+1)%messageBuffersPerType]
 	c.composeHeartbeat(hb)
 	isOnePath := c.choosePaths(hb)
-	c.lease.lastSentSeq = hb.N
 	c.claims.retryAt = 0
 	c.division.mustRepeatSwitchRequest = false
-	consent := c.voteOnOwnClaims(hb)
+	lost, consent := c.voteOnOwnClaims(hb)
 	s := c.recordSentHeartbeat(hb, consent)
+	if !lost.Empty() {
+		c.stats.LostGrants += uint64(lost.Len())
+		c.requestClose(lost, reasonPromisedElsewhere)
+	}
 	if !c.tryStartHeartbeats() {
 		return
 	}
 	c.countAbsenceHeartbeat()
-	c.addAction(Action{Kind: Arm, N: hb.N, Lease: s.lease})
+	c.addAction(Action{Kind: Arm, N: hb.N, Lease: s.Lease()})
 	c.addAction(Action{Kind: Send, Message: hb, IsOnePath: isOnePath})
 	c.askPingNodes(hb.N)
-	if c.countVotes(s).quorumAnswered && (c.holdsBuckets() || s.asksForMore()) {
+	if c.countVotes(s).IsAnswered && (c.holder.HoldsBuckets() || s.asksForMore()) {
 		// The heartbeat needs no ack, so it can be confirmed at once.
 		c.requestWake(c.now)
 	}
 }
 
 // voteOnOwnClaims enters the claims of hb into this node's own ledger, and removes the wanted
-// buckets from hb that the ledger does not grant. It returns the ledger's answer to a request
-// for a division.
-func (c *Core) voteOnOwnClaims(hb *Heartbeat) Consent {
+// buckets from hb that the ledger does not grant. It returns the open buckets that the ledger has
+// promised to another director, and its answer to a request for a division.
+func (c *Core) voteOnOwnClaims(hb *Heartbeat) (lost partition.Set, consent Consent) {
 	selfGranted := hb.Open
-	consent := NoAnswer
-	if c.kernel.mustCloseAll {
+	if c.holder.IsClosingAll() {
 		// Others may own the closing buckets by now. A new promise to this node would
 		// block their claims.
-		c.freeUnclaimedBuckets(c.id, c.cfg.Incarnation, c.cfg.Host, hb.Claims())
+		c.voter.Release(c.claimant(), hb.Claims())
 	} else if !c.cfg.Witness {
-		selfGranted, consent = c.grantClaims(hb, hb.Claims())
+		var request claim.Request
+		request, consent = c.checkDivisions(hb, hb.Claims())
+		selfGranted = c.voter.AnswerSelf(c.now, &request)
 	}
-	if lost := hb.Open.Minus(selfGranted); !lost.Empty() && !c.mayHavePreRestartPromises() {
-		c.stats.LostGrants += uint64(lost.Len())
-		c.requestClose(lost, reasonPromisedElsewhere)
+	if !c.mayHavePreRestartPromises() {
+		lost = hb.Open.Minus(selfGranted)
 	}
 	hb.Want = hb.Want.Intersect(selfGranted)
 	c.claims.everWithdrawnBuckets = c.claims.everWithdrawnBuckets.Intersect(hb.Want.Union(c.claims.withdrawnBuckets))
 	if c.mayHavePreRestartPromises() && !c.usesMajorityQuorum() {
 		hb.Want = partition.Set{}
 	}
-	return consent
+	return lost, consent
 }
 
 // recordSentHeartbeat remembers hb as the newest heartbeat of this node, and returns the record
 // that collects its acks.
 func (c *Core) recordSentHeartbeat(hb *Heartbeat, consent Consent) *sentHeartbeat {
-	for b := range c.cfg.Buckets {
-		if !hb.Open.Has(b) && !hb.Want.Has(b) {
-			c.claims.lastUnclaimedInHeartbeat[b] = hb.N
-		}
-	}
-	s := &c.lease.sentHeartbeats[hb.N%sentHeartbeatRingSize]
-	*s = sentHeartbeat{
-		seq: hb.N, sentAt: c.now, sentAtListeningTime: c.listeningTime(), lease: c.adaptiveLease.currentLease,
-		selfVoted:   !c.mayHavePreRestartPromises() && !c.kernel.mustCloseAll,
-		openBuckets: hb.Open, wantedBuckets: hb.Want, acks: s.acks[:0],
-		activeShapes: hb.activeShapes(), requestedShape: hb.requestedShape(), ownDivisionConsent: consent,
-	}
+	s := c.sentHeartbeatOf(c.holder.RecordHeartbeat(c.now, &claim.Heartbeat{
+		Open: hb.Open, Wanted: hb.Want, Lease: c.adaptiveLease.currentLease, Window: c.confirmWindow(),
+		HasOwnVote: !c.mayHavePreRestartPromises() && !c.holder.IsClosingAll(),
+	}))
+	s.sentAtListeningTime = c.listeningTime()
+	s.activeShapes = hb.activeShapes()
+	s.requestedShape = hb.requestedShape()
+	s.ownDivisionConsent = consent
 	heard := append(c.outbox.lastHeartbeat.Heard[:0], hb.Heard...)
 	c.outbox.lastHeartbeat = *hb
 	c.outbox.lastHeartbeat.Heard = heard
@@ -394,7 +375,7 @@ func (c *Core) isClaimRetryDue() bool {
 	if c.claims.retryAt == 0 || c.now < c.claims.retryAt {
 		return false
 	}
-	if s := c.newestSentHeartbeat(); c.usesMajorityQuorum() && c.countVotes(s).bucketsToGain == s.wantedBuckets {
+	if s := c.newestSentHeartbeat(); c.usesMajorityQuorum() && c.countVotes(s).Gain == s.Wanted() {
 		c.claims.retryAt = 0
 	}
 	return c.claims.retryAt != 0
@@ -405,9 +386,8 @@ func (c *Core) handleAck(a *Ack) bool {
 	if a.To != c.id || a.ToInc != c.cfg.Incarnation {
 		return false
 	}
-	s := &c.lease.sentHeartbeats[a.N%sentHeartbeatRingSize]
-	isRemembered := a.N != 0 && s.seq == a.N
-	if !isRemembered || s.isAckedBy(a.From) || len(s.acks) >= maxPeers {
+	s := c.findSentHeartbeat(a.N)
+	if s == nil || s.isAckedBy(a.From) || len(s.Acks()) >= maxPeers {
 		c.stats.StaleAcks++
 		return false
 	}
@@ -419,15 +399,14 @@ func (c *Core) handleAck(a *Ack) bool {
 			p.listeningTimes.ackedHeartbeatSentAt = max(p.listeningTimes.ackedHeartbeatSentAt, s.sentAtListeningTime)
 		}
 	}
-	s.acks = append(s.acks, vote{a.From, a.Granted, a.Refused, a.Consent})
+	s.AddAck(&claim.Ack{From: uint64(a.From), Granted: a.Granted, Refused: a.Refused, DivisionConsent: uint8(a.Consent)})
 	c.recordAckDelay(s)
-	if a.Consent == Objects && a.N == c.lease.lastSentSeq && a.N <= c.division.firstHeartbeatOfStep+1 {
+	if a.Consent == Objects && a.N == c.holder.LastSeq() && a.N <= c.division.firstHeartbeatOfStep+1 {
 		// The request may have reached the voter before a third director's heartbeat that
 		// allows it, so repeat it at once.
 		c.division.mustRepeatSwitchRequest = true
 	}
 	if !a.Refused.Empty() {
-		s.hasRefusal = true
 		c.scheduleClaimRetry(a)
 	}
 	if p := c.peer(a.From); p != nil {
@@ -443,7 +422,7 @@ func (c *Core) scheduleClaimRetry(a *Ack) {
 		return
 	}
 	for b := range a.Refused.Intersect(c.outbox.lastHeartbeat.Want).Minus(c.claims.everWithdrawnBuckets).All() {
-		if a.N-c.claims.lastUnclaimedInHeartbeat[b] <= maxHeartbeatsBetweenTicks {
+		if a.N-c.holder.LastUnclaimedIn(b) <= maxHeartbeatsBetweenTicks {
 			c.claims.retryAt = c.now + c.cfg.Settle/2
 			return
 		}

@@ -3,6 +3,7 @@ package membership
 import (
 	"time"
 
+	"saru/internal/claim"
 	"saru/partition"
 )
 
@@ -29,41 +30,38 @@ type operatorState struct {
 // read back from the kernel's filter. known is false if that reading failed.
 func (c *Core) Applied(now time.Duration, open, established partition.Set, known bool) {
 	c.beginInput(now)
-	if !c.kernel.applyPending {
+	if !c.holder.IsApplying() {
 		return
 	}
-	c.kernel.applyPending = false
-	c.kernel.readBackFailed = !known
 	if known {
-		if open != c.kernel.pendingOpen || established != c.kernel.pendingEstablished {
-			c.stats.ApplyFailures++
-		}
-		c.reportOpenedAndClosed(c.kernel.readBackOpen, open)
-		c.kernel.readBackOpen = open
-		if released := c.kernel.openBuckets.Minus(open).Intersect(established); !released.Empty() {
-			c.addAction(Action{Kind: AnnounceHalfOpen})
-		}
-		c.setHeldBuckets(open, established)
-		if c.kernel.bucketsToClose.Intersect(open) != c.kernel.bucketsToClose {
-			c.lease.minConfirmableSeq = c.lease.lastSentSeq + 1
-		}
-		c.kernel.bucketsToClose = c.kernel.bucketsToClose.Intersect(open)
+		c.recordReadBack(&claim.Filter{Open: open, Established: established})
 	} else {
 		c.stats.ApplyFailures++
+		c.holder.RecordFailedReadBack()
 	}
 	c.finishCloseAll()
 	c.finishInput()
+}
+
+func (c *Core) recordReadBack(f *claim.Filter) {
+	if *f != c.holder.Pending() {
+		c.stats.ApplyFailures++
+	}
+	c.reportOpenedAndClosed(c.holder.ReadBack().Open, f.Open)
+	if released := c.holder.Open().Minus(f.Open).Intersect(f.Established); !released.Empty() {
+		c.addAction(Action{Kind: AnnounceHalfOpen})
+	}
+	c.holder.RecordReadBack(c.now, f)
 }
 
 // NoteTableReplaced records that another program changed the kernel's table, and that the
 // caller has replaced it with a closed table.
 func (c *Core) NoteTableReplaced(now time.Duration) {
 	c.beginInput(now)
-	if !c.kernel.applyPending {
+	if !c.holder.IsApplying() {
 		c.reporting.closeReason = reasonTableReplaced
-		c.reportOpenedAndClosed(c.kernel.readBackOpen, partition.Set{})
-		c.kernel.readBackOpen = partition.Set{}
-		c.setHeldBuckets(partition.Set{}, partition.Set{})
+		c.reportOpenedAndClosed(c.holder.ReadBack().Open, partition.Set{})
+		c.holder.RecordEmptyTable(now)
 	}
 	c.finishInput()
 }
@@ -208,7 +206,7 @@ func (c *Core) leaveRepeatAt() time.Duration {
 	if c.operator.leaveHeartbeatsSent == 0 || c.HasLeft() || c.cfg.Interval <= maxLeaveRepeatInterval {
 		return never
 	}
-	return c.newestSentHeartbeat().sentAt + maxLeaveRepeatInterval
+	return c.newestSentHeartbeat().SentAt() + maxLeaveRepeatInterval
 }
 
 func (c *Core) isLeaveRepeatDue() bool { return c.now >= c.leaveRepeatAt() }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/claim"
 	"saru/partition"
 )
 
@@ -49,20 +50,20 @@ func (p *peer) checksLink() bool { return p.heartbeat.moreFlags&moreFlagChecksLi
 // recordAck records p's ack a of the heartbeat s.
 func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
 	c.link.lastAckAt = c.now
-	if s.seq <= p.acks.newestSeq {
+	if s.Seq() <= p.acks.newestSeq {
 		return
 	}
-	p.acks.newestSeq = s.seq
+	p.acks.newestSeq = s.Seq()
 	p.acks.arrivedAt = c.now
-	if c.hasStalledSince(s.sentAt) {
-		p.acks.arrivedAt = s.sentAt
+	if c.hasStalledSince(s.SentAt()) {
+		p.acks.arrivedAt = s.SentAt()
 	}
 	p.acks.refusesOpenBuckets = false
 	if !a.Refused.Empty() {
-		refused := a.Refused.Intersect(s.openBuckets)
+		refused := a.Refused.Intersect(s.Open())
 		p.acks.refusesOpenBuckets = !refused.Empty()
 	}
-	if c.now-s.sentAt < c.confirmWindow(s) {
+	if s.IsInTime(c.now) {
 		p.acks.lastInTimeAt = c.now
 	} else {
 		c.recordLateAck(p, s, a)
@@ -73,19 +74,16 @@ func (c *Core) recordAck(p *peer, s *sentHeartbeat, a *Ack) {
 // of this node the ack may have waited in the socket, and shows nothing about the present.
 func (c *Core) recordLateAck(p *peer, s *sentHeartbeat, a *Ack) {
 	newest := c.newestSentHeartbeat()
-	if c.hasStalledSince(s.sentAt) || newest.activeShapes != s.activeShapes {
+	if c.hasStalledSince(s.SentAt()) || newest.activeShapes != s.activeShapes {
 		return
 	}
-	p.acks.lateAckCountsFor = newest.seq
-	p.acks.lateGrants = a.Granted
-	p.acks.hasLateConsent = a.Consent == Consents && s.seq >= c.division.firstHeartbeatOfStep
-	p.acks.lateConsentExpiresAt = s.sentAt + c.cfg.Lease
-	// A peer takes the buckets of a node that hears nothing without asking it.
-	mayHaveOffered := s.sentAt < c.link.pauseEndedAt
-	for b := range a.Granted.All() {
-		if mayHaveOffered || c.wasGivenUpSince(b, s) {
-			p.acks.lateGrants.Remove(b)
-		}
+	p.acks.lateAckCountsFor = newest.Seq()
+	p.acks.lateGrants = c.holder.ClaimedSince(s.Round, a.Granted)
+	p.acks.hasLateConsent = a.Consent == Consents && s.Seq() >= c.division.firstHeartbeatOfStep
+	p.acks.lateConsentExpiresAt = s.SentAt() + c.cfg.Lease
+	if s.SentAt() < c.link.pauseEndedAt {
+		// A peer takes the buckets of a node that hears nothing without asking it.
+		p.acks.lateGrants = partition.Set{}
 	}
 }
 
@@ -119,23 +117,23 @@ func (c *Core) hasLateAck(p *peer, s *sentHeartbeat) bool {
 	if p == nil || !p.isHeard() {
 		return false
 	}
-	return p.acks.lateAckCountsFor == s.seq && c.isLeavingBucketsAlone(p)
+	return p.acks.lateAckCountsFor == s.Seq() && c.isLeavingBucketsAlone(p)
 }
 
 // canRenewWithoutAck reports whether s may renew the lease although p has not acked it, because
 // this node's own link has worked since p's last timely ack, or p blames its own (rule H11).
 func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	overdueAt := p.acks.lastInTimeAt + c.cfg.Interval*3/2
-	if s.sentAt < overdueAt || !c.isLeavingBucketsAlone(p) {
+	if s.SentAt() < overdueAt || !c.isLeavingBucketsAlone(p) {
 		return false
 	}
-	if taken := p.heartbeat.Open.Intersect(s.openBuckets); !taken.Empty() && !p.hasPoorLink() {
+	if taken := p.heartbeat.Open.Intersect(s.Open()); !taken.Empty() && !p.hasPoorLink() {
 		// p has taken over during a cut, and only its ack shows who keeps the buckets.
 		return false
 	}
 	askedAt := c.link.answeredRequestAt
-	hasHostAnswered := askedAt >= overdueAt && s.sentAt-askedAt <= c.deafTimeout()
-	hasOwnLinkWorked := len(s.acks) > 0 || hasHostAnswered
+	hasHostAnswered := askedAt >= overdueAt && s.SentAt()-askedAt <= c.deafTimeout()
+	hasOwnLinkWorked := len(s.Acks()) > 0 || hasHostAnswered
 	return hasOwnLinkWorked || p.hasGivenWay() || c.awaitsFirstAck(p)
 }
 
@@ -152,7 +150,7 @@ func (c *Core) awaitsFirstAck(p *peer) bool {
 // That holds only if the peer cannot take this node for one that has given way, by an old heartbeat,
 // and has seen its return if it has stepped aside.
 func (c *Core) canGainWithoutAck(p *peer) bool {
-	hasGivenWayLately := c.now-c.link.lastGaveWayAt < sentHeartbeatRingSize*c.cfg.Interval
+	hasGivenWayLately := c.now-c.link.lastGaveWayAt < claim.RememberedRounds*c.cfg.Interval
 	if !p.hasGivenWay() || hasGivenWayLately {
 		return false
 	}
@@ -194,7 +192,7 @@ func (c *Core) recordUnbackedRenewal(s *sentHeartbeat) {
 // without a renewal. That is the start of the lease, unless a peer has given notice whose ack the
 // lease lacks. The count then begins when that peer last heard this node.
 func (c *Core) leaseBackedSince() time.Duration {
-	since := c.lease.startedAt
+	since := c.holder.Lease().StartedAt
 	for _, p := range c.peers {
 		if !p.acks.isLeaseUnbacked || !p.isHeardDirector() {
 			continue
@@ -205,13 +203,13 @@ func (c *Core) leaseBackedSince() time.Duration {
 			since = min(since, max(p.acks.arrivedAt, p.echoedHeartbeatSentAt)-reserve)
 		}
 	}
-	return max(since, c.lease.holdsBucketsSince)
+	return max(since, c.holder.HeldSince())
 }
 
 // recordLateEcho notes that p still hears this node, if its heartbeat names a newer one of this
 // node than before, but an old one by now.
 func (c *Core) recordLateEcho(p *peer, echoed *sentHeartbeat) {
-	if c.checksLink() && echoed.sentAt > p.echoedHeartbeatSentAt && c.now-echoed.sentAt > c.deafTimeout() {
+	if c.checksLink() && echoed.SentAt() > p.echoedHeartbeatSentAt && c.now-echoed.SentAt() > c.deafTimeout() {
 		p.listeningTimes.lateEchoAt = c.listeningTime()
 	}
 }

@@ -198,8 +198,8 @@ func (c *Core) isAlone() bool { return !slices.ContainsFunc(c.peers, (*peer).isH
 
 // wasAcked reports whether any peer has acked the heartbeat with the number seq.
 func (c *Core) wasAcked(seq uint64) bool {
-	s := &c.lease.sentHeartbeats[seq%sentHeartbeatRingSize]
-	return s.seq == seq && len(s.acks) > 0
+	s := c.holder.Find(seq)
+	return s != nil && len(s.Acks()) > 0
 }
 
 // countUnansweredRequest blames the hosts for an unanswered request if the peers have been in
@@ -231,7 +231,7 @@ func (c *Core) checkLinkIfDue() {
 	l := &c.link
 	interval := c.linkCheckInterval()
 	l.previousTickAt = c.now
-	l.tickSeqs = [2]uint64{c.lease.lastSentSeq, l.tickSeqs[0]}
+	l.tickSeqs = [2]uint64{c.holder.LastSeq(), l.tickSeqs[0]}
 	if !c.checksLink() || l.isPending || c.now-l.askedAt < max(interval, c.linkCheckTimeout()) {
 		return
 	}
@@ -513,7 +513,7 @@ func (c *Core) mustStepAsideWhenDeaf() bool {
 	blocksOlderPeer := slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && !p.checksLink() })
 	// A successor that hears this node starts no resources while this node claims them.
 	blocksSuccessor := blocksOlderPeer || c.claimsResources()
-	return !c.holdsBuckets() || hasPingNodes || blocksSuccessor
+	return !c.holder.HoldsBuckets() || hasPingNodes || blocksSuccessor
 }
 
 // mustPauseWhileDeaf reports whether this node keeps its buckets and its role, but lets the kernel's

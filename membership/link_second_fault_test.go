@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/claim"
 	"saru/partition"
 	"saru/test/need"
 )
@@ -478,12 +479,12 @@ func TestBucketsOfPeerThatGaveWayAreNotGainedWithoutItsGrant(t *testing.T) {
 	p := c.peer(w.nodes[1].id())
 	p.heartbeat.Flags |= FlagCut
 	p.heartbeat.moreFlags |= moreFlagPoorLink
-	claim := &sentHeartbeat{seq: c.lease.lastSentSeq, sentAt: c.now, wantedBuckets: p.heartbeat.Open}
-	if gained := c.countLANVotes(claim).bucketsToGain; !gained.Empty() {
+	sent := c.sentHeartbeatOf(c.holder.RecordHeartbeat(c.now, &claim.Heartbeat{Wanted: p.heartbeat.Open}))
+	if gained := c.countLANVotes(sent).Gain; !gained.Empty() {
 		t.Errorf("gained %s, which the peer has open", gained)
 	}
 	p.heartbeat.Open = partition.Set{}
-	if gained := c.countLANVotes(claim).bucketsToGain; gained.Empty() || gained != claim.wantedBuckets {
-		t.Errorf("gained %s after the peer has closed them, want %s", gained, claim.wantedBuckets)
+	if gained := c.countLANVotes(sent).Gain; gained.Empty() || gained != sent.Wanted() {
+		t.Errorf("gained %s after the peer has closed them, want %s", gained, sent.Wanted())
 	}
 }

@@ -12,7 +12,7 @@ import (
 // Lingering returns the buckets that this node has given up and whose established flows it
 // still admits, and when it released the last of them.
 func (c *Core) Lingering() (buckets partition.Set, lastReleasedAt time.Duration) {
-	buckets = c.handover.lingeringBuckets.Minus(c.kernel.openBuckets)
+	buckets = c.handover.lingeringBuckets.Minus(c.holder.Open())
 	for b := range buckets.All() {
 		lastReleasedAt = max(lastReleasedAt, c.handover.releasedAtByBucket[b])
 	}
@@ -48,7 +48,7 @@ func (c *Core) EndUnusedLingering(now, searchedAt time.Duration, inUse partition
 func (c *Core) interruptEstablishedFlows(buckets partition.Set) {
 	h := &c.handover
 	if c.cfg.HasLocalConns && c.lingersAfterRelease() {
-		open := buckets.Intersect(c.kernel.openBuckets)
+		open := buckets.Intersect(c.holder.Open())
 		for b := range open.All() {
 			h.releasedAtByBucket[b] = c.now
 		}
@@ -66,7 +66,7 @@ func (c *Core) resumeLingering(gained partition.Set) {
 		h.interruptedBuckets = partition.Set{}
 	}
 	h.interruptedBuckets = h.interruptedBuckets.Minus(gained)
-	closed := h.interruptedBuckets.Minus(c.kernel.openBuckets)
+	closed := h.interruptedBuckets.Minus(c.holder.Open())
 	if closed.Empty() || !c.canRenewLease() {
 		return
 	}
@@ -81,7 +81,7 @@ func (c *Core) canRenewLease() bool {
 		return false
 	}
 	for s := range c.confirmableHeartbeats {
-		if s.seq >= c.lease.minConfirmableSeq && c.countVotes(s).quorumAnswered {
+		if !c.holder.IsVoid(s.Round) && c.countVotes(s).IsAnswered {
 			return true
 		}
 	}

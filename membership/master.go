@@ -371,7 +371,7 @@ func (c *Core) currentOwners(issuedHere bool) []string {
 		}
 	}
 	name := c.id.String()
-	for b := range c.kernel.openBuckets.All() {
+	for b := range c.holder.Open().All() {
 		prev[b] = name
 	}
 	return prev

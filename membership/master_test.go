@@ -74,7 +74,7 @@ func TestDegradedDirectorsHandOverOneAtATime(t *testing.T) {
 		look = func() {
 			moving := 0
 			for _, n := range w.nodes[:2] {
-				if n.core.health.degraded.isOn && n.core.assignment.seniority == noSeniority && !n.core.kernel.openBuckets.Empty() {
+				if n.core.health.degraded.isOn && n.core.assignment.seniority == noSeniority && n.core.holder.HasOpen() {
 					moving++
 				}
 			}

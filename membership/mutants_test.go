@@ -26,6 +26,8 @@ var activeMutant = flag.String("sim.mutant", "", "the mutant to try; only for th
 const (
 	// mutantSeeds is how many seeds of each world may be needed to catch a mutant.
 	mutantSeeds = 60
+	// claimDir is the package with the rules of safety, which has mutants too.
+	claimDir = "../internal/claim"
 	// caughtMark begins the line with which a process reports that it has caught its mutant.
 	caughtMark = "caught by "
 )
@@ -82,9 +84,13 @@ func applyMutants(t *testing.T, mutants []*mutant) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	claimNames, err := filepath.Glob(claimDir + "/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
 	changed := map[string]string{}
 	matches := map[*replacement]int{}
-	for _, name := range names {
+	for _, name := range append(names, claimNames...) {
 		text := readFile(t, name)
 		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
 		if err != nil {
@@ -149,9 +155,12 @@ func buildWithMutants(t *testing.T, mutants []*mutant) string {
 		}
 		return path
 	}
+	files := applyMutants(t, mutants)
+	files[claimDir+"/mutant.go"] = "package claim\nvar activeMutant = new(string)\nfunc SetMutant(name *string) { activeMutant = name }"
+	files["claim_test.go"] = "package membership\nimport \"saru/internal/claim\"\nfunc init() { claim.SetMutant(activeMutant) }"
 	paths := map[string]string{}
-	for name, text := range applyMutants(t, mutants) {
-		paths[name] = write(name, []byte(text))
+	for name, text := range files {
+		paths[name] = write(strings.ReplaceAll(name, "/", "-"), []byte(text))
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": paths})
 	if err != nil {

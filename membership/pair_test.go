@@ -45,7 +45,7 @@ func (p *corePair) performActions(i int) {
 			p.performActions(i)
 			return
 		case AnnounceHalfOpen:
-			p.openAtAnnounce[i] = append(p.openAtAnnounce[i], p.cores[i].kernel.readBackOpen.Len())
+			p.openAtAnnounce[i] = append(p.openAtAnnounce[i], new(p.cores[i].holder.ReadBack().Open).Len())
 		case Barrier:
 			p.cores[i].BarrierDone(p.now, a.N)
 			p.performActions(i)
@@ -87,7 +87,7 @@ func heartbeatsDoNotAllocate(t *testing.T, buckets int) {
 		p.runInterval()
 	}
 	for _, c := range p.cores {
-		if c.kernel.openBuckets.Len() != buckets/2 || c.lease.lastConfirmedSeq+1 < c.lease.lastSentSeq {
+		if new(c.holder.Open()).Len() != buckets/2 || c.holder.Lease().Seq+1 < c.holder.LastSeq() {
 			t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 		}
 	}
@@ -120,8 +120,8 @@ func TestEstablishedSetIncludesOpenBucketsAndFenceClosesBoth(t *testing.T) {
 		p.runInterval()
 	}
 	for _, c := range p.cores {
-		if c.handover.lingeringBuckets.Empty() && c.kernel.openBuckets != c.kernel.establishedBuckets {
-			t.Errorf("open %v, rest %v", c.kernel.openBuckets, c.kernel.establishedBuckets)
+		if c.handover.lingeringBuckets.Empty() && c.holder.Open() != c.holder.ReadBack().Established {
+			t.Errorf("open %v, rest %v", c.holder.Open(), c.holder.ReadBack().Established)
 		}
 	}
 	var none partition.Set
@@ -151,15 +151,15 @@ func TestOnlyDirectorHandingOverAnnouncesHalfOpenConns(t *testing.T) {
 	}
 	run(400)
 	giver, taker := 0, 1
-	if p.cores[0].kernel.openBuckets.Len() != 128 || p.cores[1].kernel.openBuckets.Len() != 128 {
-		t.Fatalf("%d and %d of 256 buckets are open after the start", p.cores[0].kernel.openBuckets.Len(), p.cores[1].kernel.openBuckets.Len())
+	if new(p.cores[0].holder.Open()).Len() != 128 || new(p.cores[1].holder.Open()).Len() != 128 {
+		t.Fatalf("%d and %d of 256 buckets are open after the start", new(p.cores[0].holder.Open()).Len(), new(p.cores[1].holder.Open()).Len())
 	}
 	gives = [2][]int{}
 	p.cores[giver].Drain(p.now, true)
 	p.performActions(giver)
 	run(400)
-	if p.cores[taker].kernel.openBuckets.Len() != 256 {
-		t.Fatalf("the taker has %d of 256 buckets", p.cores[taker].kernel.openBuckets.Len())
+	if new(p.cores[taker].holder.Open()).Len() != 256 {
+		t.Fatalf("the taker has %d of 256 buckets", new(p.cores[taker].holder.Open()).Len())
 	}
 	if g := gives[giver]; len(g) < 2 || g[0] != 128 || g[len(g)-1] != 0 {
 		t.Errorf("the giver had %v buckets open when it announced half-open connections; want 128 first and 0 at last", g)

@@ -141,7 +141,7 @@ func (c *Core) recordDoubt() {
 // ackDeadline returns by when the directors must ack the heartbeat of a tick. Half an interval is
 // the most by which a heartbeat can be late without its receivers seeming deaf.
 func (c *Core) ackDeadline() time.Duration {
-	return c.newestSentHeartbeat().sentAt + c.Interval()*2/5
+	return c.newestSentHeartbeat().SentAt() + c.Interval()*2/5
 }
 
 func (c *Core) wakeWhenAcksAreDue() {
@@ -166,9 +166,9 @@ func (c *Core) checkPromptAcks() (mustRepeat bool) {
 	}
 	c.paths.isAckCheckPending = false
 	c.recordDoubt()
-	if newest := c.newestSentHeartbeat(); c.isSteady() && len(newest.acks) == 0 {
+	if newest := c.newestSentHeartbeat(); c.isSteady() && len(newest.Acks()) == 0 {
 		// The repeat stands for this tick's heartbeat: one lost path says nothing against the link.
-		c.link.tickSeqs[0] = newest.seq + 1
+		c.link.tickSeqs[0] = newest.Seq() + 1
 	}
 	return c.isSteady()
 }

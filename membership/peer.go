@@ -255,7 +255,7 @@ func (c *Core) hasFreshEcho(p *peer) bool {
 // wakeWhenPeerTurnsDeaf asks for a Wake when a peer becomes deaf. The lease can then be renewed
 // without its ack; the next tick would be too late.
 func (c *Core) wakeWhenPeerTurnsDeaf() {
-	if c.kernel.openBuckets.Empty() || c.usesMajorityQuorum() {
+	if !c.holder.HasOpen() || c.usesMajorityQuorum() {
 		return
 	}
 	for _, p := range c.peers {

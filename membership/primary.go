@@ -69,7 +69,7 @@ func (c *Core) mayServeAsPrimary() bool {
 			rivals.OwnerCheckedAt = max(rivals.OwnerCheckedAt, checkedAt)
 		}
 	}
-	hasShare := !c.kernel.openBuckets.Empty()
+	hasShare := c.holder.HasOpen()
 	return c.health.trackers.primaryRule.Decide(rivals, hasShare, c.operator.pin.Node == c.id)
 }
 

@@ -199,7 +199,7 @@ func TestReplayedOldConfigDoesNotMarkPeerIncompatible(t *testing.T) {
 	}
 	c, other := p.cores[0], p.cores[1]
 	b := c.peer(other.id)
-	if !b.isHeard() || !c.isVerifiedAlive(b) || other.kernel.openBuckets.Len() != 8 {
+	if !b.isHeard() || !c.isVerifiedAlive(b) || new(other.holder.Open()).Len() != 8 {
 		t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 	}
 	old := Heartbeat{
@@ -221,8 +221,8 @@ func TestReplayedOldConfigDoesNotMarkPeerIncompatible(t *testing.T) {
 		if !b.isHeard() || b.incarnation != other.cfg.Incarnation {
 			t.Errorf("a replay of its farewell, after one %s, is believed", what)
 		}
-		for bucket := range other.kernel.openBuckets.All() {
-			if c.mayPromiseBucketTo(bucket, c.id, c.cfg.Incarnation) {
+		for bucket := range other.holder.Open().All() {
+			if c.voter.IsFreeFor(c.now, bucket, c.claimant()) {
 				t.Fatalf("and sets its bucket %d free", bucket)
 			}
 		}

@@ -1,95 +1,57 @@
 package membership
 
-import "saru/partition"
+import (
+	"saru/partition"
+
+	"saru/internal/claim"
+)
 
 // A voteResult is the outcome of the acks of one sent heartbeat.
 type voteResult struct {
-	// quorumAnswered is set if enough voters have answered to renew the lease.
-	quorumAnswered bool
-	// bucketsToKeep are the open buckets that may stay open.
-	bucketsToKeep partition.Set
-	// bucketsToGain are the wanted buckets that may be opened.
-	bucketsToGain partition.Set
-	// refusedBuckets are the buckets that the quorum refused.
-	refusedBuckets partition.Set
-
+	claim.Result
 	// divisionSwitchGranted is set if the voters allow the sender to drop one of its two
 	// divisions, as it asked.
 	divisionSwitchGranted bool
+}
+
+// A voteCounter is a Core as the quorum of its holder.
+type voteCounter Core
+
+func (c *Core) quorum() claim.Quorum { return (*voteCounter)(c) }
+
+func (q *voteCounter) Count(r *claim.Round) (claim.Result, bool) {
+	c := (*Core)(q)
+	s := c.sentHeartbeatOf(r)
+	if !c.canCountVotes(s) {
+		return claim.Result{}, false
+	}
+	v := c.countVotes(s)
+	return v.Result, c.grantMatchesActiveDivisions(s, &v)
 }
 
 // countVotes evaluates the acks of one sent heartbeat.
 func (c *Core) countVotes(s *sentHeartbeat) voteResult {
 	var v voteResult
 	if c.usesMajorityQuorum() {
-		v = c.countMajorityVotes(s)
+		v = voteResult{claim.CountMajority(s.Round, c.cfg.Voters, c.id), c.hasDivisionSwitchConsent(s)}
 	} else {
 		v = c.countLANVotes(s)
 	}
 	if c.isBlockedByForeignNode() {
-		v.bucketsToGain = partition.Set{}
+		v.Gain = partition.Set{}
 	}
 	return v
 }
-
-// countMajorityVotes applies rule H5: a bucket needs the grants of a majority of the voters,
-// of which this node may be one.
-func (c *Core) countMajorityVotes(s *sentHeartbeat) voteResult {
-	var yes, no bucketTally
-	count := 0
-	need := c.majoritySize()
-	if s.selfVoted && c.isVoter(c.id) {
-		count++
-		yes.add(s.claims(), need)
-	}
-	for i := range s.acks {
-		a := &s.acks[i]
-		if !c.isVoter(a.from) {
-			continue
-		}
-		count++
-		yes.add(a.grantedBuckets, need)
-		if s.hasRefusal {
-			no.add(a.refusedBuckets, need)
-		}
-	}
-	grantedByMajority := yes.countedAtLeast(need)
-	return voteResult{
-		quorumAnswered:        count >= need,
-		bucketsToKeep:         s.openBuckets.Intersect(grantedByMajority),
-		bucketsToGain:         s.wantedBuckets.Intersect(grantedByMajority),
-		refusedBuckets:        no.countedAtLeast(len(c.cfg.Voters) - need + 1),
-		divisionSwitchGranted: c.hasDivisionSwitchConsent(s),
-	}
-}
-
-// A bucketTally counts, for each bucket, the sets that contain it.
-type bucketTally struct {
-	setsAdded int
-	// bucketsByMinCount[i] holds the buckets that were counted more than i times.
-	bucketsByMinCount [MaxNodes/2 + 1]partition.Set
-}
-
-// add counts the buckets of one more set. No count rises above limit.
-func (t *bucketTally) add(s partition.Set, limit int) {
-	t.setsAdded++
-	for i := min(t.setsAdded, limit) - 1; i > 0; i-- {
-		t.bucketsByMinCount[i] = t.bucketsByMinCount[i].Union(t.bucketsByMinCount[i-1].Intersect(s))
-	}
-	t.bucketsByMinCount[0] = t.bucketsByMinCount[0].Union(s)
-}
-
-func (t *bucketTally) countedAtLeast(n int) partition.Set { return t.bucketsByMinCount[n-1] }
 
 // countLANVotes applies rule H6. Keeping a bucket needs the ack of every peer that is heard
 // and not suspected. Gaining one needs the grant of every peer, and of every node that a peer
 // lists. Rule H11 makes the exceptions for late and lost acks.
 func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
-	v := voteResult{bucketsToGain: s.wantedBuckets}
+	v := voteResult{Result: claim.Result{Gain: s.Wanted()}}
 	mayKeep := true
 	mayGain := s.asksForMore()
 	// Usually neither holds, and operations on sets are expensive.
-	if mayGain || s.hasRefusal {
+	if mayGain || s.HasRefusal() {
 		c.applyTimelyAcks(&v, s)
 	}
 	for _, p := range c.peers {
@@ -108,20 +70,20 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 			mayGain = c.allowsGain(p, s, answer)
 		}
 		if mayGain {
-			v.bucketsToGain = c.limitGain(v.bucketsToGain, p, answer)
+			v.Gain = c.limitGain(v.Gain, p, answer)
 		}
 	}
 	if c.wasLeaseRecentlyShort() {
 		mayKeep = c.canRenewShortLease(s)
 	}
 	if mayKeep {
-		v.quorumAnswered = true
-		v.bucketsToKeep = s.openBuckets.Minus(v.refusedBuckets)
+		v.IsAnswered = true
+		v.Keep = s.Open().Minus(v.Refused)
 	}
 	if mayGain {
 		v.divisionSwitchGranted = c.hasDivisionSwitchConsent(s)
 	} else {
-		v.bucketsToGain = partition.Set{}
+		v.Gain = partition.Set{}
 	}
 	return v
 }
@@ -129,15 +91,15 @@ func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 // applyTimelyAcks limits v's gain to the buckets that each director's ack of s grants, and collects
 // the refusals.
 func (c *Core) applyTimelyAcks(v *voteResult, s *sentHeartbeat) {
-	for i := range s.acks {
-		a := &s.acks[i]
-		if p := c.peer(a.from); p != nil && (p.hasLeft() || p.hasFlag(FlagWitness)) {
+	for i := range s.Acks() {
+		a := &s.Acks()[i]
+		if p := c.peer(NodeID(a.From)); p != nil && (p.hasLeft() || p.hasFlag(FlagWitness)) {
 			continue
 		}
-		v.refusedBuckets = v.refusedBuckets.Union(a.refusedBuckets)
-		v.bucketsToGain = v.bucketsToGain.Intersect(a.grantedBuckets)
+		v.Refused = v.Refused.Union(a.Refused)
+		v.Gain = v.Gain.Intersect(a.Granted)
 	}
-	v.refusedBuckets = v.refusedBuckets.Minus(c.conflict.wonBuckets)
+	v.Refused = v.Refused.Minus(c.conflict.wonBuckets)
 }
 
 // A peerAnswer says how a director has answered one heartbeat, under quorum lan.
@@ -256,7 +218,7 @@ func (c *Core) canRenewWithoutDeafPeer(p *peer, s *sentHeartbeat) bool {
 		return false
 	}
 	isPeerAtFault := c.pingsShowPeerDeaf(p) || c.hostsShowPeerDeaf(p)
-	return !c.isDeafForWholeLease(p) || isPeerAtFault || len(s.acks) > 0
+	return !c.isDeafForWholeLease(p) || isPeerAtFault || len(s.Acks()) > 0
 }
 
 // isVoteUnneeded reports whether quorum lan can do without the vote of a node that a peer

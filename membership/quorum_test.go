@@ -142,11 +142,11 @@ func TestHolderWithoutGrantsClosesBeforeItsLeaseEnds(t *testing.T) {
 	w := settledWorld(t, 2, faults{majority: true})
 	n := w.nodes[0]
 	w.nodes[1].kill()
-	since := n.core.lease.startedAt
-	for !n.core.kernel.readBackOpen.Empty() && n.localTime() < since+simLease {
+	since := n.core.holder.Lease().StartedAt
+	for !new(n.core.holder.ReadBack().Open).Empty() && n.localTime() < since+simLease {
 		w.run(w.now + time.Millisecond)
-		if n.core.lease.startedAt != since {
-			since = n.core.lease.startedAt
+		if n.core.holder.Lease().StartedAt != since {
+			since = n.core.holder.Lease().StartedAt
 		}
 	}
 	const want = simLease - simInterval

@@ -74,7 +74,7 @@ func (c *Core) isRoutine(m Message) bool {
 		maySaveWake := !c.paths.isAckCheckPending && c.nextWakeAt < c.clock.lastTickAt+c.Interval()
 		return isUnchanged && !maySaveWake
 	case *Ack:
-		isPromptGrant := c.paths.isAckCheckPending && m.N == c.lease.lastSentSeq && m.Refused.Empty()
+		isPromptGrant := c.paths.isAckCheckPending && m.N == c.holder.LastSeq() && m.Refused.Empty()
 		return isPromptGrant && c.isAckFromOtherMissing(p) && !c.mayNextAckRenewLease()
 	}
 	return false
@@ -90,12 +90,12 @@ func (c *Core) isAckFromOtherMissing(p *peer) bool {
 // mayNextAckRenewLease reports whether one more ack of the newest heartbeat may be a quorum, although
 // some directors have not answered.
 func (c *Core) mayNextAckRenewLease() bool {
-	if c.lease.lastConfirmedSeq == c.lease.lastSentSeq || !c.holdsBuckets() {
+	if c.holder.Lease().Seq == c.holder.LastSeq() || !c.holder.HoldsBuckets() {
 		return false
 	}
 	if c.usesMajorityQuorum() {
 		const ownAndNextVote = 2
-		return len(c.newestSentHeartbeat().acks)+ownAndNextVote >= c.majoritySize()
+		return len(c.newestSentHeartbeat().Acks())+ownAndNextVote >= c.majoritySize()
 	}
 	return c.wasLeaseRecentlyShort()
 }
@@ -149,7 +149,7 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 		return true
 	}
 	echoed := c.echoedHeartbeat(hb)
-	fresh := echoed != nil && c.now-echoed.sentAt <= c.maxLeaseWait
+	fresh := echoed != nil && c.now-echoed.SentAt() <= c.maxLeaseWait
 	isOtherRun := p.isHeard() && p.incarnation != hb.Inc
 	if isOtherRun && p.heartbeat.Host != hb.Host && c.isVerifiedAlive(p) {
 		// This comes before the proof, which would let a clone's first heartbeat displace the peer.
@@ -181,11 +181,11 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 	}
 	switch {
 	case p.hasLeft(), c.hasOfferedBuckets(p):
-		c.grantClaims(hb, partition.Set{})
+		c.endPromisesTo(hb)
 	case echoed == nil:
 	// A peer that does not hear this node gets no promise. It would not learn of the
 	// promise, and a deaf node's claims must not keep a bucket from the others.
-	case c.now-echoed.sentAt <= c.cfg.Lease/2, c.hearsWithDelay(p, c.cfg.Lease/2):
+	case c.now-echoed.SentAt() <= c.cfg.Lease/2, c.hearsWithDelay(p, c.cfg.Lease/2):
 		c.answerHeartbeat(hb)
 	}
 	c.fetchAssignmentIfNewer(p, hb.Epoch)
@@ -282,10 +282,10 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	}
 	if echoed != nil {
 		c.recordLateEcho(p, echoed)
-		if echoed.sentAt > p.echoedHeartbeatSentAt {
+		if echoed.SentAt() > p.echoedHeartbeatSentAt {
 			p.hadHostsAtLastEcho = hb.moreFlags&moreFlagLostHosts == 0
 		}
-		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.sentAt)
+		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.SentAt())
 		p.listeningTimes.echoedHeartbeatSentAt = max(p.listeningTimes.echoedHeartbeatSentAt, echoed.sentAtListeningTime)
 	}
 	if p.incarnation != hb.Inc {
@@ -322,7 +322,9 @@ func (c *Core) verifyPeer(p *peer, hb *Heartbeat, fresh bool) {
 	if c.isVerifiedAlive(p) {
 		p.longestVerifiedLease = p.longestLease
 		c.recordReportedLease(hb)
-		c.maxLeaseWait = max(c.maxLeaseWait, LeaseWait(hb.Lease), LeaseWait(time.Duration(hb.Longer)*longerLeaseUnit))
+		longest := max(hb.Lease, time.Duration(hb.Longer)*longerLeaseUnit)
+		c.maxLeaseWait = max(c.maxLeaseWait, LeaseWait(longest))
+		c.voter.NoteLease(longest)
 	}
 }
 
@@ -352,10 +354,7 @@ func (c *Core) dividesSameShare(hb *Heartbeat) bool {
 func (c *Core) echoedHeartbeat(hb *Heartbeat) *sentHeartbeat {
 	for _, e := range hb.Heard {
 		if e.Node == c.id && e.Inc == c.cfg.Incarnation {
-			if s := &c.lease.sentHeartbeats[e.N%sentHeartbeatRingSize]; s.seq == e.N && e.N != 0 {
-				return s
-			}
-			return nil
+			return c.findSentHeartbeat(e.N)
 		}
 	}
 	return nil

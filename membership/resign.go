@@ -41,9 +41,8 @@ func (c *Core) hasSkippedAck(p *peer) bool {
 	if !p.isHeardDirector() || !p.checksLink() || p.hasPoorLink() {
 		return false
 	}
-	for i := range c.lease.sentHeartbeats {
-		s := &c.lease.sentHeartbeats[i]
-		if s.sentAt > p.heardSince+c.cfg.Lease && s.seq < p.acks.newestSeq && !s.isAckedBy(p.id) {
+	for s := c.holder.Find(p.acks.newestSeq - 1); s != nil; s = c.holder.Find(s.Seq() - 1) {
+		if s.SentAt() > p.heardSince+c.cfg.Lease && !s.IsAckedBy(uint64(p.id)) {
 			return true
 		}
 	}

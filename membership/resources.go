@@ -30,7 +30,7 @@ func (c *Core) SetResourceClaim(now time.Duration, on bool) {
 	if !on {
 		c.operator.resourcesClaimedSince = 0
 	} else if !c.claimsResources() {
-		c.operator.resourcesClaimedSince = c.lease.lastSentSeq + 1
+		c.operator.resourcesClaimedSince = c.holder.LastSeq() + 1
 	}
 }
 
@@ -46,7 +46,7 @@ func (c *Core) resourceClaimOf(p *peer) ResourceClaim {
 	case !c.claimsResources() || c.isDeaf(p):
 		return ClaimNone
 	}
-	if echoed := c.echoedHeartbeat(&p.heartbeat); echoed != nil && echoed.seq >= c.operator.resourcesClaimedSince {
+	if echoed := c.echoedHeartbeat(&p.heartbeat); echoed != nil && echoed.Seq() >= c.operator.resourcesClaimedSince {
 		return ClaimNone
 	}
 	return ClaimUndecided

@@ -3,6 +3,7 @@ package membership
 import (
 	"time"
 
+	"saru/internal/claim"
 	"saru/partition"
 )
 
@@ -73,14 +74,14 @@ func (n *simNode) freezeMachine(d time.Duration) {
 		for m := range k.armedUntil {
 			k.armedUntil[m] += d
 		}
-		k.overdueLeaseEndsAt = w.now + n.w.lease + maxTimerLateness
+		k.overdueLeaseEndsAt = w.now + n.w.lease + claim.MaxTimerLateness
 		w.checkNoOverlap(n, partition.Set{})
 	})
 }
 
 func (n *simNode) perform(run int, a simAction) {
 	w, k := n.w, &n.kernel
-	jiffies := func() time.Duration { return w.randomDuration(0, maxTimerLateness/2) }
+	jiffies := func() time.Duration { return w.randomDuration(0, claim.MaxTimerLateness/2) }
 	armed, confirmed := n.kernelLease(a)
 	switch a.kind {
 	case Arm:
@@ -163,7 +164,7 @@ func (w *world) flushRuleset(n *simNode) {
 	clear(k.armedUntil)
 	run := n.run
 	w.after(w.randomDuration(0, time.Second), func() {
-		if run == n.run && !n.core.kernel.applyPending {
+		if run == n.run && !n.core.holder.IsApplying() {
 			k.updateAdmitTimes(w.now)
 			k.open, k.established = partition.Set{}, partition.Set{}
 			n.input(run, func() { n.core.NoteTableReplaced(n.localTime()) })

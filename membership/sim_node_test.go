@@ -329,8 +329,8 @@ func (n *simNode) checkEvents() {
 			*n.eventLog = append(*n.eventLog, e)
 		}
 	}
-	if n.reportedOpen != n.core.kernel.readBackOpen {
-		n.w.fail("%s has %s open, and its events report %s", n.name, n.core.kernel.readBackOpen, n.reportedOpen)
+	if n.reportedOpen != n.core.holder.ReadBack().Open {
+		n.w.fail("%s has %s open, and its events report %s", n.name, n.core.holder.ReadBack().Open, n.reportedOpen)
 	}
 	if n.core.stats.EventsLost > 0 {
 		n.w.fail("%s lost events", n.name)

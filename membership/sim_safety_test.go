@@ -259,7 +259,7 @@ func (w *world) dump() string {
 		e, _ := c.currentEpoch()
 		fmt.Fprintf(&b, "%s up %v %v (%s) master %s epoch %v kernel open %s rest %s lease %v; core open %s read back %s established %s owned %s want %s taking %s lingering %s toClose %s closeAll %v read-back failed %v applying %v confirmed %d of %d frozen %v\n",
 			n.name, n.up, c.state, c.Why(), c.Master(), e, n.kernel.open, n.kernel.established, n.kernel.leaseEndsAt > w.now,
-			c.kernel.openBuckets, c.kernel.readBackOpen, c.kernel.establishedBuckets, c.assignment.ownedBuckets, c.wantedBuckets(), c.handover.incomingBuckets, c.handover.lingeringBuckets, c.kernel.bucketsToClose, c.kernel.mustCloseAll, c.kernel.readBackFailed, c.kernel.applyPending, c.lease.lastConfirmedSeq, c.lease.lastSentSeq, c.Frozen())
+			c.holder.Open(), c.holder.ReadBack().Open, c.holder.ReadBack().Established, c.assignment.ownedBuckets, c.wantedBuckets(), c.handover.incomingBuckets, c.handover.lingeringBuckets, c.holder.Closing(), c.holder.IsClosingAll(), c.holder.IsUnknown(), c.holder.IsApplying(), c.holder.Lease().Seq, c.holder.LastSeq(), c.Frozen())
 		fmt.Fprintf(&b, "   shape %d %+v\n", c.cfg.Shape, c.division)
 		fmt.Fprintf(&b, "   able %v deaf %v cut to %v pings %d\n", n.canServe(), n.deaf, w.cut[0][n.index][:len(w.nodes)], n.pingReplies())
 		for _, p := range c.peers {

@@ -327,7 +327,7 @@ func (t *troubleWatch) check() {
 func (t *troubleWatch) moveGapBound(healthy []*simNode, bucket int) time.Duration {
 	for _, n := range healthy {
 		p := n.core.peer(t.sick.id())
-		if p == nil || !n.core.kernel.establishedBuckets.Has(bucket) {
+		if p == nil || !new(n.core.holder.ReadBack().Established).Has(bucket) {
 			continue
 		}
 		hasStalledInGap := t.sick.stalledUntil > t.lastServedAt[bucket]

@@ -289,16 +289,9 @@ func (c *Core) electionReason(from, to NodeID) string {
 //
 // Bucket 0 stands for the share, so there is one owner even while buckets move in parts.
 func (c *Core) OwnsUntil() time.Duration {
-	k := &c.kernel
-	switch {
-	case !c.cfg.Single, c.lease.lastConfirmedSeq == 0:
-		return 0
-	case k.readBackFailed, !k.readBackOpen.Has(0):
-		return 0
-	case k.mustCloseAll, k.bucketsToClose.Has(0):
-		return 0
-	case k.applyPending && !k.pendingOpen.Has(0):
+	lease := c.holder.Lease()
+	if !c.cfg.Single || lease.Seq == 0 || !c.holder.IsSurelyOpen(0) {
 		return 0
 	}
-	return c.lease.startedAt + c.lease.length
+	return lease.StartedAt + lease.Length
 }

@@ -97,8 +97,8 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
 		State: c.State(), Master: c.Master(), Frozen: c.Frozen(),
-		Open: c.kernel.openBuckets, Rest: c.kernel.establishedBuckets, Assigned: c.assignment.ownedBuckets,
-		Policy: "lan", Have: 1, Need: 1, N: c.lease.lastSentSeq, Stats: c.stats, Overlap: c.reportedOverlap(),
+		Open: c.holder.Open(), Rest: c.holder.ReadBack().Established, Assigned: c.assignment.ownedBuckets,
+		Policy: "lan", Have: 1, Need: 1, N: c.holder.LastSeq(), Stats: c.stats, Overlap: c.reportedOverlap(),
 	}
 	s.Why, s.Motive = c.explainState()
 	s.Epoch, _ = c.currentEpoch()
@@ -106,12 +106,12 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	s.Pinned = c.pinnedName()
 	s.Preference = c.cfg.Preference
 	s.DelayedFailback, s.FailbackDelayLeft = c.delayedFailback()
-	if c.lease.lastConfirmedSeq > 0 && c.holdsBuckets() {
-		s.LeaseLeft = max(0, c.lease.startedAt+c.lease.length-now)
+	if lease := c.holder.Lease(); lease.Seq > 0 && c.holder.HoldsBuckets() {
+		s.LeaseLeft = max(0, lease.StartedAt+lease.Length-now)
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(),
+		Weight: int(c.cfg.Weight), Open: s.Open.Len(), Rest: s.Rest.Len(),
 		Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
 		FailedTrackers: int(c.countFailedTrackers()), RefusesBuckets: c.refusesBuckets(), HasPoorLink: c.HasPoorLink(),
 		Priority: int(c.priorityOf(c.id).value), FailedWeights: int(c.priorityOf(c.id).failedWeights), Primary: c.primaryStateOf(c.id),
@@ -247,7 +247,7 @@ func (c *Core) explainState() (why string, motive Motive) {
 	case c.state == Ready && c.isDegraded():
 		why = "degraded"
 		motive = DeclaredDegraded
-	case !c.cfg.Witness && c.kernel.openBuckets.Empty() && c.hasPossibleReplay():
+	case !c.cfg.Witness && !c.holder.HasOpen() && c.hasPossibleReplay():
 		why = "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
 	case c.state != Joining || c.cfg.Witness:
 		// The remaining reasons keep a director from joining.
@@ -259,7 +259,7 @@ func (c *Core) explainState() (why string, motive Motive) {
 		why = "a node with another version or share configuration is heard; make the configurations equal"
 	case slices.ContainsFunc(c.peers, c.hasOtherDivision):
 		why = reasonOtherDivision
-	case c.kernel.readBackFailed || c.kernel.mustCloseAll || c.holdsBuckets():
+	case c.holder.IsUnknown() || c.holder.IsClosingAll() || c.holder.HoldsBuckets():
 		why = "the kernel's table is not known to be closed"
 	case c.listeningTime()-c.join.listeningBeganAt <= c.maxLeaseWait, c.mustAwaitLANEvidence():
 		why = "listening for others"
@@ -302,7 +302,7 @@ func (c *Core) Name(id NodeID) string {
 // Closed reports whether the kernel's table was read back as closed, and no change is
 // under way.
 func (c *Core) Closed() bool {
-	return c.isFilterKnownClosed() && !c.kernel.mustCloseAll
+	return c.holder.IsKnownClosed() && !c.holder.IsClosingAll()
 }
 
 // Draining reports whether the operator has asked this node, with Drain, to hand all its
@@ -331,10 +331,10 @@ func (c *Core) Bucket(now time.Duration, b int) BucketInfo {
 			info.Owner = c.nameOf(c.assignment.current.Seats[i].Node)
 		}
 	}
-	if c.kernel.openBuckets.Has(b) {
+	if open := c.holder.Open(); open.Has(b) {
 		info.Open = append(info.Open, c.cfg.Node)
 	}
-	if c.kernel.establishedBuckets.Has(b) {
+	if established := c.holder.ReadBack().Established; established.Has(b) {
 		info.Rest = append(info.Rest, c.cfg.Node)
 	}
 	for _, p := range c.peers {
@@ -363,7 +363,7 @@ type Holding struct {
 // AppendHoldings appends this node's Holding, and then that of each heard director. It leaves out
 // those that are deaf or have never answered, since no packet may be passed on to them.
 func (c *Core) AppendHoldings(all []Holding) []Holding {
-	all = append(all, Holding{c.cfg.Node, c.kernel.openBuckets, c.kernel.establishedBuckets})
+	all = append(all, Holding{c.cfg.Node, c.holder.Open(), c.holder.ReadBack().Established})
 	for _, p := range c.peers {
 		if c.isLiveDirector(p) && c.isVerifiedAlive(p) {
 			all = append(all, Holding{p.heartbeat.Name, p.heartbeat.Open, p.heartbeat.Rest})

@@ -25,8 +25,8 @@ func (c *Core) dividesShare(a *Assignment) bool { return !c.cfg.Single && a != n
 // a MASTER must step down before its successor starts, unless a stall has made that impossible.
 func (c *Core) noteMissedRenewal() {
 	mayKeepRole := !c.usesMajorityQuorum() || c.hasJustStalled()
-	if mayKeepRole && c.dividesShare(c.assignment.current) && !c.kernel.openBuckets.Empty() {
-		c.reporting.provisionalUntil = c.lease.startedAt + maxBriefAbsence
+	if mayKeepRole && c.dividesShare(c.assignment.current) && c.holder.HasOpen() {
+		c.reporting.provisionalUntil = c.holder.Lease().StartedAt + maxBriefAbsence
 	}
 	c.expectToResume()
 }
@@ -34,7 +34,7 @@ func (c *Core) noteMissedRenewal() {
 // expectToResume keeps the role of a holder that has just stalled, until it can know whether the other
 // directors have stalled too. An assignment without buckets for it ends that time.
 func (c *Core) expectToResume() {
-	if c.hasJustStalled() && !c.kernel.openBuckets.Empty() && !c.assignment.ownedBuckets.Empty() {
+	if c.hasJustStalled() && c.holder.HasOpen() && !c.assignment.ownedBuckets.Empty() {
 		c.reporting.resumeExpectedUntil = c.now + c.maxLeaseWait + 3*c.cfg.Interval
 	}
 }

@@ -70,7 +70,7 @@ func (c *Core) updateStanding() {
 	}
 	s := &c.standing
 	s.reachesPingNode.update(c.now, c.health.reachablePingNodes > 0, pingNodeReturnDelay, 0)
-	if c.kernel.openBuckets.Empty() {
+	if !c.holder.HasOpen() {
 		s.announced = standing{}
 		s.lastWithoutShareAt = c.now
 		return

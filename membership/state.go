@@ -145,7 +145,7 @@ func (c *Core) fence(reason string) {
 	c.stats.Fences++
 	if reason == reasonLeaseLapsed && c.hasShortLeaseExpired() {
 		// The answers that never came count as a delay.
-		c.recordDelay(c.now - c.lease.startedAt)
+		c.recordDelay(c.now - c.holder.Lease().StartedAt)
 	}
 	hasLostOnlyLease := true
 	switch reason {
@@ -163,23 +163,19 @@ func (c *Core) fence(reason string) {
 	c.reporting.fenceReason = reason
 	c.reporting.closeReason = reason
 	c.join.listeningBeganAt = c.listeningTime()
-	c.lease.minConfirmableSeq = c.lease.lastSentSeq + 1
+	c.holder.VoidGrants()
 	c.interruptEstablishedFlows(partition.FullSet(MaxBuckets))
-	if c.isFilterKnownClosed() {
+	if c.holder.IsKnownClosed() {
 		c.changeState(Joining)
 		return
 	}
 	c.changeState(Fenced)
-	c.kernel.mustCloseAll = true
+	c.holder.CloseAll()
 }
 
-// finishCloseAll clears mustCloseAll once the kernel's table is known to be closed.
+// finishCloseAll lets a fenced node join again once the kernel's table is known to be closed.
 func (c *Core) finishCloseAll() {
-	if !c.kernel.mustCloseAll || !c.isFilterKnownClosed() || c.operator.leaveRequested {
-		return
-	}
-	c.kernel.mustCloseAll = false
-	if c.state == Fenced {
+	if !c.operator.leaveRequested && c.holder.FinishCloseAll() && c.state == Fenced {
 		c.changeState(Joining)
 	}
 }

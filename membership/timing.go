@@ -1,6 +1,10 @@
 package membership
 
-import "time"
+import (
+	"time"
+
+	"saru/internal/claim"
+)
 
 // These times decide a failover. The figures are for saru's default lease of 300 ms, with a tick
 // every 50 ms. They count from the last heartbeat that got through.
@@ -9,13 +13,11 @@ import "time"
 //	125 ms   deafTimeout              or without a director that does not hear them
 //	184 ms   takeoverNoticeTicks      the peers give notice of a takeover, under quorum lan
 //	250 ms   maxHoldWithoutRenewal    a holder without grants closes
-//	273 ms   fenceTimeout             a holder that has not closed yet must join again
+//	273 ms   Holder.MayHaveLostLease  a holder that has not closed yet must join again
 //	300 ms   Config.Lease             the kernel's lease is over, whatever the daemon does
 //	334 ms   LeaseWait                the promises end, and the peers take the buckets
 //	3 s      minPoorLinkSilence       even a peer with a poor link takes the buckets
 const (
-	// maxTimerLateness is how late a kernel timer may expire: 6 jiffies at HZ=250.
-	maxTimerLateness = 24 * time.Millisecond
 	// suspectAfterMissedTicks is the number of ticks without a heartbeat after which renewals no
 	// longer wait for a peer. After a third tick the remainder of the kernel's lease would be
 	// too short to survive a stall of this node.
@@ -31,7 +33,7 @@ const (
 // LeaseWait returns the lease wait, L_w in docs/internals/protocol.md: how long other nodes must wait
 // until a lease of this length has surely ended. It allows for a late kernel timer, and for
 // each clock to be off by 1 %.
-func LeaseWait(lease time.Duration) time.Duration { return (lease + maxTimerLateness) * 103 / 100 }
+func LeaseWait(lease time.Duration) time.Duration { return claim.LeaseWait(lease) }
 
 // deafTimeout returns for how long a peer may fail to confirm this node's heartbeats before it
 // counts as deaf, which means unable to hear this node. The timeout is shorter than the
@@ -44,13 +46,9 @@ func deafTimeoutFor(lease time.Duration) time.Duration { return lease * 5 / 12 }
 // sent (rule H4).
 func (c *Core) maxHoldWithoutRenewal() time.Duration {
 	// An early release would only turn a short stall into a loss of the buckets. The margin keeps
-	// this close before fenceTimeout.
-	return c.cfg.Lease - min(c.cfg.Interval, c.cfg.Lease/100+2*maxTimerLateness)
+	// this close before the lease may be lost.
+	return c.cfg.Lease - min(c.cfg.Interval, c.cfg.Lease/100+2*claim.MaxTimerLateness)
 }
-
-// fenceTimeout returns after how long without a renewal a holder takes its lease for lost (rule H7).
-// That is the lease, less the errors of a clock and a timer.
-func (c *Core) fenceTimeout() time.Duration { return c.cfg.Lease - c.cfg.Lease/100 - maxTimerLateness }
 
 // silenceTimeout returns for how long p may be silent before it counts as dead: until the longer
 // of the two nodes' leases has surely ended.

@@ -116,7 +116,7 @@ func (c *Core) closeIfWithdrawn() {
 		return
 	}
 	// Buckets that are being handed over go on lingering.
-	if open := c.kernel.openBuckets.Minus(c.handover.lingeringBuckets); !open.Empty() {
+	if open := c.holder.Open().Minus(c.handover.lingeringBuckets); !open.Empty() {
 		c.requestClose(open, reasonTrackerFails)
 	}
 }

@@ -4,24 +4,12 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/claim"
 	"saru/partition"
 )
 
-// A promise reserves a bucket for one holder, until a deadline.
-type promise struct {
-	holder            NodeID
-	holderIncarnation uint64
-	holderHost        uint64
-	expiresAt         time.Duration
-}
-
-// voterState holds this node's promises.
-type voterState struct {
-	// promiseByBucket has the promise for each bucket.
-	promiseByBucket [MaxBuckets]promise
-	// divisionPromises records which divisions each holder of buckets uses. It has at most
-	// maxPeers elements.
-	divisionPromises []divisionPromise
+// leaseReports holds what peers have said about the leases of other nodes (rule V3).
+type leaseReports struct {
 	// reportedLease is the longest lease that a peer has announced in Heartbeat.Longer.
 	reportedLease time.Duration
 	// unheardNodes are the nodes that such a peer has named, and that this run has never heard.
@@ -29,78 +17,42 @@ type voterState struct {
 	unheardNodes []NodeID
 }
 
-// promisableBucketCount is how many buckets may be promised. A witness does not know the share's
-// number of buckets.
-func (c *Core) promisableBucketCount() int {
-	if c.cfg.Witness {
-		return MaxBuckets
+func newVoter(cfg *Config, now time.Duration) *claim.Voter {
+	buckets := cfg.Buckets
+	if cfg.Witness {
+		// A witness does not know the share's number of buckets.
+		buckets = MaxBuckets
 	}
-	return c.cfg.Buckets
+	return claim.NewVoter(now, claim.VoterConfig{Buckets: buckets, Lease: cfg.Lease, Window: cfg.Arm, IsInMajority: len(cfg.Voters) > 0})
 }
 
-// mayPromiseBucketTo reports whether b may be promised to the incarnation inc of id. The assignment
-// has no say in that (rule V4).
-func (c *Core) mayPromiseBucketTo(b int, id NodeID, inc uint64) bool {
-	p := &c.voter.promiseByBucket[b]
-	isFree := p.holder == 0 || c.now > p.expiresAt
-	isRenewal := p.holder == id && p.holderIncarnation == inc
-	return isFree || isRenewal
+func (c *Core) claimant() claim.Claimant {
+	return claim.Claimant{Node: uint64(c.id), Incarnation: c.cfg.Incarnation, Host: c.cfg.Host}
 }
 
-// grantClaims records the claims of one incarnation's newest heartbeat (rule V1). It frees the
-// buckets that are no longer claimed, and grants the claimed ones that are free. It grants none
-// if the sender has no division in common with some other holder (rule R5).
-func (c *Core) grantClaims(hb *Heartbeat, claims partition.Set) (granted partition.Set, answer Consent) {
-	c.freeUnclaimedBuckets(hb.From, hb.Inc, hb.Host, claims)
-	fits, answer := c.promiseDivisions(hb, !claims.Empty())
-	if !fits {
-		return granted, answer
-	}
-	until := c.now + LeaseWait(hb.Lease)
-	for b := range claims.All() {
-		if b < c.promisableBucketCount() && c.mayPromiseBucketTo(b, hb.From, hb.Inc) {
-			c.voter.promiseByBucket[b] = promise{hb.From, hb.Inc, hb.Host, until}
-			granted.Add(b)
-		}
-	}
-	return granted, answer
+func (h *Heartbeat) claimant() claim.Claimant {
+	return claim.Claimant{Node: uint64(h.From), Incarnation: h.Inc, Host: h.Host}
 }
 
-// freeUnclaimedBuckets ends the promises to the node id for the buckets that its incarnation
-// inc no longer claims. Promises to another incarnation end only if that one ran on the same
-// host, because the new one has then closed its buckets.
-func (c *Core) freeUnclaimedBuckets(id NodeID, inc, host uint64, claims partition.Set) {
-	for b := range c.promisableBucketCount() {
-		p := &c.voter.promiseByBucket[b]
-		if p.holder != id {
-			continue
-		}
-		isGivenUp := p.holderIncarnation == inc && !claims.Has(b)
-		isClosedByRestart := p.holderIncarnation != inc && p.holderHost == host
-		if isGivenUp || isClosedByRestart {
-			*p = promise{}
-		}
-	}
+// checkDivisions returns hb as a request to the voter. It bars a sender that has no division in common
+// with some other holder (rule R5). claims are the buckets that the voter may promise.
+func (c *Core) checkDivisions(hb *Heartbeat, claims partition.Set) (claim.Request, Consent) {
+	fits, consent := c.promiseDivisions(hb, !claims.Empty())
+	return claim.Request{From: hb.claimant(), Open: hb.Open, Wanted: hb.Want, Lease: hb.Lease, IsBarred: !fits}, consent
 }
 
-// mayHavePreRestartPromises reports whether this voter may still be bound by promises that it
-// made before its restart. It grants nothing meanwhile (rule V3).
-func (c *Core) mayHavePreRestartPromises() bool {
-	return c.now-c.startedAt <= c.maxLeaseWait
+// endPromisesTo ends all promises to hb's sender, which has left or serves no client.
+func (c *Core) endPromisesTo(hb *Heartbeat) {
+	c.voter.Release(hb.claimant(), partition.Set{})
+	c.promiseDivisions(hb, false)
 }
 
-// mayRenewAfterRestart reports whether a voter that has just started may grant the buckets that a
-// claimant has open, under quorum majority (rule V3). A grant of its earlier run can count only within
-// Config.Arm. If it has given another director a majority by then, the claimant's lease had ended, and
-// the claimant renews nothing.
-func (c *Core) mayRenewAfterRestart() bool {
-	return c.usesMajorityQuorum() && c.now-c.startedAt > max(c.cfg.Arm, c.maxLeaseWait/3)
-}
+func (c *Core) mayHavePreRestartPromises() bool { return c.voter.MayOwePromises(c.now) }
 
 // recordReportedLease records what the verified heartbeat hb says about the leases of other
 // nodes. Only quorum majority needs that.
 func (c *Core) recordReportedLease(hb *Heartbeat) {
-	v := &c.voter
+	v := &c.leaseReports
 	v.unheardNodes = slices.DeleteFunc(v.unheardNodes, func(id NodeID) bool { return id == hb.From })
 	if hb.Longer == 0 || !c.usesMajorityQuorum() {
 		return
@@ -116,7 +68,7 @@ func (c *Core) recordReportedLease(hb *Heartbeat) {
 
 // recordIfUnheard adds id to unheardNodes if this node does not know its lease.
 func (c *Core) recordIfUnheard(id NodeID) {
-	v := &c.voter
+	v := &c.leaseReports
 	p := c.peer(id)
 	isLeaseKnown := p != nil && p.longestVerifiedLease > 0
 	if id == c.id || isLeaseKnown {
@@ -131,8 +83,8 @@ func (c *Core) recordIfUnheard(id NodeID) {
 // V3). It passes a peer's report on only while that may be about a node that it has never heard.
 // Otherwise the nodes would remind each other for ever of a lease that none of them has any more.
 func (c *Core) longestLeaseOfOthers() (lease time.Duration) {
-	if len(c.voter.unheardNodes) > 0 {
-		lease = c.voter.reportedLease
+	if len(c.leaseReports.unheardNodes) > 0 {
+		lease = c.leaseReports.reportedLease
 	}
 	for _, p := range c.peers {
 		lease = max(lease, p.longestVerifiedLease)
@@ -149,39 +101,34 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 	ack := &c.outbox.ackBuffers[c.outbox.acksSent%messageBuffersPerType]
 	*ack = Ack{Header: c.newHeader(), To: hb.From, ToInc: hb.Inc, N: hb.N, Words: hb.Words}
 	ack.Epoch, ack.Hash = c.currentEpoch()
+	claims := hb.Claims()
 	if c.mayHavePreRestartPromises() {
-		ack.Granted, ack.Consent = c.grantClaims(hb, hb.Open)
-		if !c.mayRenewAfterRestart() {
-			ack.Granted = partition.Set{}
-		}
-	} else {
-		claims := hb.Claims()
-		ack.Granted, ack.Consent = c.grantClaims(hb, claims)
-		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostAfterShortLease(hb))
-		if p := c.peer(hb.From); !ack.Refused.Empty() && c.losesConflictByLink(p) {
-			// This node loses such a conflict, and a refusal would close the winner too.
-			ack.Refused = ack.Refused.Minus(c.bucketsPromisedToSelf(hb.Open))
-		}
-		if c.mayHaveMissedDivisionSwitch(hb) {
-			ack.Refused = ack.Refused.Minus(hb.Open)
-		}
+		claims = hb.Open
+	}
+	var request claim.Request
+	request, ack.Consent = c.checkDivisions(hb, claims)
+	ack.Granted, ack.Refused = c.voter.Answer(c.now, &request)
+	if !ack.Refused.Empty() {
+		ack.Refused = ack.Refused.Minus(c.bucketsToAbstainOn(hb))
 		c.stats.Refused += uint64(ack.Refused.Len())
 	}
 	c.addAction(Action{Kind: Send, To: hb.From, Message: ack, IsOnePath: c.isOnePathEnoughForAck(hb)})
 }
 
-// bucketsPromisedToSelf returns those of the buckets that this node's ledger reserves for itself.
-func (c *Core) bucketsPromisedToSelf(buckets partition.Set) (s partition.Set) {
-	for b := range buckets.All() {
-		if c.voter.promiseByBucket[b].holder == c.id {
-			s.Add(b)
-		}
+// bucketsToAbstainOn returns the open buckets of hb's sender that this node must not refuse, although
+// it cannot grant them. The refusal would close the rightful holder.
+func (c *Core) bucketsToAbstainOn(hb *Heartbeat) partition.Set {
+	switch {
+	case c.mayHaveMissedDivisionSwitch(hb):
+		return hb.Open
+	case c.hasLostBucketsAfterShortLease(hb), c.losesConflictByLink(c.peer(hb.From)):
+		return c.voter.LastPromisedTo(uint64(c.id), hb.Open)
 	}
-	return s
+	return partition.Set{}
 }
 
 // majoritySize returns how many voters are a majority.
-func (c *Core) majoritySize() int { return len(c.cfg.Voters)/2 + 1 }
+func (c *Core) majoritySize() int { return claim.MajoritySize(len(c.cfg.Voters)) }
 
 // isVoter reports whether id is a voter.
 func (c *Core) isVoter(id NodeID) bool { return slices.Contains(c.cfg.Voters, id) }

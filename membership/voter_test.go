@@ -101,8 +101,8 @@ func grantIsConfirmedLate(t *testing.T, seed uint64) *world {
 	w.settle(t, time.Second)
 	taker.assignAllToSelf()
 	sends := func(n *simNode) func() bool {
-		last := n.core.lease.lastSentSeq
-		return func() bool { return n.core.lease.lastSentSeq > last }
+		last := n.core.holder.LastSeq()
+		return func() bool { return n.core.holder.LastSeq() > last }
 	}
 	w.runUntil(t, "heard by the holder", sends(voter))
 	w.run(w.now + time.Millisecond)
@@ -115,9 +115,9 @@ func grantIsConfirmedLate(t *testing.T, seed uint64) *world {
 	// The ack arrives, and waits in the holder's socket.
 	w.run(w.now + 3*time.Millisecond)
 	w.setCut(holder, voter, true)
-	confirmed := holder.core.lease.lastConfirmedSeq
+	confirmed := holder.core.holder.Lease().Seq
 	// With some clock rates the heartbeat is never confirmed.
-	for end := w.now + simArm; holder.core.lease.lastConfirmedSeq == confirmed && w.now < end; {
+	for end := w.now + simArm; holder.core.holder.Lease().Seq == confirmed && w.now < end; {
 		w.run(w.now + time.Millisecond)
 	}
 	// The stall keeps the holder from closing its buckets itself.
