@@ -108,7 +108,7 @@ func New(cfg Config, now time.Duration) *Core {
 		clock:         clockState{lastTickAt: now, ticksOnTimeSince: now},
 		adaptiveLease: newAdaptiveLeaseState(&cfg, now),
 		join:          joinState{listeningBeganAt: now, cloneHeardAt: longAgo, addressConflictAt: longAgo},
-		health:        healthState{lastSharedMACFrameAt: now},
+		health:        healthState{lastSharedMACFrameAt: now, lackedQuorumAt: longAgo},
 		link:          newLinkState(),
 		paths:         pathState{lastDoubtAt: now, steadyDelay: minSteadyDelay},
 		holder:        claim.NewHolder(now, cfg.Buckets, cfg.Lease),

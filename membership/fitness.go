@@ -96,14 +96,15 @@ func (c *Core) detectLossOfQuorum() {
 
 // detectCut decides whether this node announces that it lacks contact with some director (rule M5).
 // A death looks like a cut until all nodes have noticed it, so a cut is announced only after that
-// time. A lone director ends the announcement at once, as it need not wait for anybody.
+// time. A lone director ends the announcement at once, as it need not wait for anybody. So does
+// one that has stepped aside: its cut may have been a pause of the whole LAN.
 func (c *Core) detectCut() {
 	cutDelay := LeaseWait(c.cfg.Lease)
 	for _, p := range c.peers {
 		cutDelay = max(cutDelay, LeaseWait(p.longestVerifiedLease))
 	}
 	healDelay := cutDelay
-	if c.countVerifiedPeers() == 0 {
+	if c.countVerifiedPeers() == 0 || !c.sendsHeartbeats() {
 		healDelay = 0
 	}
 	lacksContact := c.sendsHeartbeats() && !c.hearsAllDirectors()

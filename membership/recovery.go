@@ -11,26 +11,26 @@ import (
 // maxRecoverySpread is how far apart directors recover that each look at their faults once a second.
 const maxRecoverySpread = 3 * time.Second
 
-// awaitsRejoiningHolder reports whether this node has only just rejoined or regained its quorum, and a
+// awaitsRejoiningHolder reports whether this node has only just rejoined or regained contact, and a
 // director that the assignment gives buckets is not back yet. The trouble may have been that of all
 // directors, as when their switch restarts. The wait is limited, since the other may never return.
 func (c *Core) awaitsRejoiningHolder() bool {
 	readyAt := c.join.becameReadyAt
 	hasKeptSeat := c.assignment.seniority != noSeniority && c.assignment.adoptedAt < readyAt
 	hasJustRejoined := hasKeptSeat && c.now-readyAt <= c.maxLeaseWait
-	hasJustRegainedQuorum := c.usesMajorityQuorum() && c.now-c.health.lackedQuorumAt <= c.maxLeaseWait
-	if !hasJustRejoined && !hasJustRegainedQuorum {
+	hasJustRegainedContact := c.now-max(c.health.lackedQuorumAt, c.link.deafnessEndedAt) <= c.maxLeaseWait
+	if !hasJustRejoined && !hasJustRegainedContact {
 		return false
 	}
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {
 		seat := c.seatFor(p.id, p.incarnation, 0)
 		switch {
-		case p.hasLeft(), !c.ownsAnyBucket(&seat):
+		case p.hasFlag(FlagLeave), !c.ownsAnyBucket(&seat):
 			return false
 		case !c.isInContact(p):
-			return hasJustRegainedQuorum
+			return hasJustRegainedContact
 		}
-		return !p.heartbeat.State.isActive() || c.rankOf(p.heartbeat.State, p.heartbeat.Flags) == rankNoQuorum
+		return !p.heartbeat.State.isActive() || p.hasFlag(FlagCut)
 	})
 }
 

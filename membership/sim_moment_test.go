@@ -33,6 +33,8 @@ var moments = map[string]moment{
 	"all pause beside a witness":          {happen: (*momentWatch).pauseAll, hasWitness: true},
 	"switch pauses":                       {happen: (*momentWatch).pauseSwitch},
 	"switch pauses beside a witness":      {happen: (*momentWatch).pauseSwitch, hasWitness: true},
+	"switch fails":                        {happen: (*momentWatch).failSwitch},
+	"switch fails beside a witness":       {happen: (*momentWatch).failSwitch, hasWitness: true},
 	"voters restart":                      {happen: (*momentWatch).restartVoters, hasWitness: true},
 	"one-way trunk":                       {happen: (*momentWatch).cutTrunkOneWay},
 	"trunk fails":                         {happen: (*momentWatch).cutTrunkRepeatedly},
@@ -228,6 +230,30 @@ func (m *momentWatch) pauseSwitch() {
 		}
 		m.watchFor(pause + m.randomDuration(4*m.lease, 6*m.lease))
 	}
+}
+
+// failSwitch loses all frames for so long that the directors turn deaf. They close if they have ping
+// nodes, or lose their carriers.
+func (m *momentWatch) failSwitch() {
+	spread := m.lease / 4
+	outage := max(minPoorLinkSilence, 2*m.lease) + m.randomDuration(0, 4*m.lease)
+	m.maxGap = outage + spread + m.maxOutage()
+	m.forbidsMoves = true
+	m.faults.cuts = m.faults.release != nil && !m.faults.majority
+	hasPingNodes, losesCarriers := m.chance(0.5), m.chance(0.3) && m.faults.release == nil
+	m.logf(m.nodes[0], "and all others are cut off for %v; ping nodes: %t, carriers lost: %t", outage, hasPingNodes, losesCarriers)
+	for _, n := range m.nodes {
+		d := outage + m.randomDuration(0, spread)
+		m.blockPort(n, d)
+		if hasPingNodes {
+			n.notePingReply()
+		}
+		if losesCarriers {
+			m.after(m.randomDuration(0, spread), func() { n.call(func(c *Core, now time.Duration) { c.SetLink(now, false) }) })
+			m.after(d, func() { n.call(func(c *Core, now time.Duration) { c.SetLink(now, true) }) })
+		}
+	}
+	m.watchFor(outage)
 }
 
 // expectOldAssignment forbids moves, and allows the directors a few ticks to hear of each other.
