@@ -41,6 +41,9 @@ func readFunctionComments(t *testing.T, dir string) map[string]string {
 
 func TestEachRuleNamesItsFunction(t *testing.T) {
 	own := readFunctionComments(t, ".")
+	for name, comment := range readFunctionComments(t, "../internal/claim") {
+		own[name] += comment
+	}
 	daemon := readFunctionComments(t, "../internal/saru")
 	rows := ruleRow.FindAllStringSubmatch(readFile(t, "../docs/internals/protocol.md"), -1)
 	if len(rows) == 0 {
@@ -54,7 +57,7 @@ func TestEachRuleNamesItsFunction(t *testing.T) {
 					t.Errorf("protocol.md, rule %s: internal/saru has no function %q", label, name)
 				}
 			} else if !regexp.MustCompile(`\b` + label + `\b`).MatchString(own[name]) {
-				t.Errorf("protocol.md, rule %s: this package has no function %q whose comment cites the rule", label, name)
+				t.Errorf("protocol.md, rule %s: membership and claim have no function %q whose comment cites the rule", label, name)
 			}
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // simHashes serves refactorings. A change that must not alter the protocol's behaviour leaves
 // the output of this command as it was:
 //
-//	go test -tags sim ./membership -run 'TestSimulation$|TestSlowMachines' -v -sim.seeds 15 -sim.hashes | grep ^hash | sort
+//	go test -tags sim ./membership -run 'TestSimulation$|TestSlowM' -v -sim.seeds 15 -sim.hashes | grep ^hash | sort
 var simHashes = flag.Bool("sim.hashes", false, "print a hash of all that the cores did, for each world")
 
 // A behaviourHash covers all output of a world's cores, with its times: actions, bytes
