@@ -558,6 +558,11 @@ func (c *Core) endDeafness() {
 	}
 	if l.isDeaf() {
 		l.deafnessEndedAt = c.now
+		if !c.holder.HoldsBuckets() {
+			// The whole LAN may have paused. A holder keeps its misses, since they decide a conflict.
+			l.missesRepeatedly = false
+			l.lastMissAt = longAgo
+		}
 		for _, p := range c.peers {
 			if p.isHeard() {
 				p.listeningTimes.lastHeardAt = c.listeningTime()

@@ -237,8 +237,9 @@ func (m *momentWatch) pauseSwitch() {
 func (m *momentWatch) failSwitch() {
 	spread := m.lease / 4
 	outage := max(minPoorLinkSilence, 2*m.lease) + m.randomDuration(0, 4*m.lease)
-	m.maxGap = outage + spread + m.maxOutage()
-	m.forbidsMoves = true
+	// A director that has stepped aside announces itself for three ticks.
+	m.maxGap = outage + spread + 5*m.nodes[0].interval
+	m.expectOldAssignment()
 	m.faults.cuts = m.faults.release != nil && !m.faults.majority
 	hasPingNodes, losesCarriers := m.chance(0.5), m.chance(0.3) && m.faults.release == nil
 	m.logf(m.nodes[0], "and all others are cut off for %v; ping nodes: %t, carriers lost: %t", outage, hasPingNodes, losesCarriers)

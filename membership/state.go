@@ -20,8 +20,8 @@ type joinState struct {
 	becameReadyAt time.Duration
 	// fencedAt is when the node last had to close all buckets.
 	fencedAt time.Duration
-	// mayResume is set while the node joins after it has lost its lease, and the assignment still
-	// gives it buckets. The other nodes may have paused too.
+	// mayResume is set while the node joins after it has lost its lease or its link, and the assignment
+	// still gives it buckets. The other nodes may have had the same trouble.
 	mayResume   bool
 	connections connectionSync
 	// cloneHeardAt is when another machine was last heard under this node's name.
@@ -117,13 +117,16 @@ func (c *Core) mayJoin() bool {
 // closed, and none has a newer assignment. It need not listen any longer then (rule H7). A director that
 // has started meanwhile answers the first heartbeat that it gets, so one more tick is time enough.
 func (c *Core) haveAllAnswered() bool {
-	if !c.join.mayResume || c.isAlone() || c.listeningTime()-c.join.listeningBeganAt < c.cfg.Interval {
+	switch {
+	case !c.join.mayResume, c.isAlone(), c.join.absenceHeartbeatsLeft > 0:
+		return false
+	case c.listeningTime()-c.join.listeningBeganAt < c.cfg.Interval:
 		return false
 	}
 	own, _ := c.currentEpoch()
 	return !slices.ContainsFunc(c.peers, func(p *peer) bool {
 		isExpected := p.isHeardDirector() || c.assignment.current.findSeat(p.id, p.incarnation) != nil
-		hasAnswered := p.echoedHeartbeatSentAt >= c.join.fencedAt && p.heartbeat.Epoch.Compare(own) <= 0
+		hasAnswered := c.hasFreshEcho(p) && p.echoedHeartbeatSentAt >= c.join.fencedAt && p.heartbeat.Epoch.Compare(own) <= 0
 		return isExpected && !hasAnswered
 	})
 }
@@ -147,18 +150,18 @@ func (c *Core) fence(reason string) {
 		// The answers that never came count as a delay.
 		c.recordDelay(c.now - c.holder.Lease().StartedAt)
 	}
-	hasLostOnlyLease := true
+	mayConcernAll := true
 	switch reason {
 	case reasonStalled, reasonLeaseLapsed:
 		c.noteMissedRenewal()
 	case reasonSuspended:
 		c.expectToResume()
 	default:
-		hasLostOnlyLease = false
+		mayConcernAll = reason == reasonHearsNobody || reason == reasonLinkDown
 		c.reporting.resumeExpectedUntil = 0
 	}
 	hadJoined := c.state.isActive() || c.join.mayResume
-	c.join.mayResume = hasLostOnlyLease && hadJoined && !c.assignment.ownedBuckets.Empty()
+	c.join.mayResume = mayConcernAll && hadJoined && !c.assignment.ownedBuckets.Empty()
 	c.join.fencedAt = c.now
 	c.reporting.fenceReason = reason
 	c.reporting.closeReason = reason
