@@ -52,6 +52,7 @@
 //	holder.go, conflict.go          opening and closing buckets, also after a split (H)
 //	clock.go, probation.go          stalls and slow machines (H7, H8)
 //	link.go, lateacks.go            directors with a bad link, and their peers (H10, H11)
+//	uplink.go                       a switch that has lost its uplink (H10)
 //	resign.go                       why such a director does not lead (M1)
 //	paths.go                        one path for the messages of a steady cluster (H12)
 //	adaptive.go, adaptive_lan.go    short leases for punctual machines (B)

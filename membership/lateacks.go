@@ -134,7 +134,9 @@ func (c *Core) canRenewWithoutAck(p *peer, s *sentHeartbeat) bool {
 	askedAt := c.link.answeredRequestAt
 	hasHostAnswered := askedAt >= overdueAt && s.SentAt()-askedAt <= c.deafTimeout()
 	hasOwnLinkWorked := len(s.Acks()) > 0 || hasHostAnswered
-	return hasOwnLinkWorked || p.hasGivenWay() || c.awaitsFirstAck(p)
+	// Behind full queues even the hosts' replies are late.
+	areBothCongested := p.hasPoorLink() && c.now-c.link.lastReplyAt < c.cfg.Lease
+	return hasOwnLinkWorked || areBothCongested || p.hasGivenWay() || c.awaitsFirstAck(p)
 }
 
 // awaitsFirstAck reports whether p is a newcomer that claims nothing, and whose late echoes show that

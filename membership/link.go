@@ -20,7 +20,8 @@ import (
 //	         what it has: if it is really cut off, it gets no packets anyway.
 //
 // If no host answers while the peers do, there is no evidence, and the link counts as good.
-// lateacks.go has the other half: how a holder keeps its buckets beside a peer with a bad link.
+// uplink.go has the case that only a part of the LAN is silent, and lateacks.go how a holder keeps its
+// buckets beside a peer with a bad link.
 
 const (
 	// routineLinkCheckInterval is how often a host is asked while the peers answer.
@@ -66,6 +67,8 @@ type linkState struct {
 	answeredRequestAt time.Duration
 	// lastReplyAt is when the last reply arrived, however late it was.
 	lastReplyAt time.Duration
+	// lastNeighbourReplyAt is the time of the last NoteNeighbourReply.
+	lastNeighbourReplyAt time.Duration
 	// lastArrivalAt is when a reply or any message of another node last arrived.
 	lastArrivalAt time.Duration
 	// pauseEndedAt is when something last arrived after half a lease in which nothing did.
@@ -97,6 +100,10 @@ type linkState struct {
 	silenceEndedAt time.Duration
 	// deafnessEndedAt is when something last arrived at a deaf node.
 	deafnessEndedAt time.Duration
+	// uplinkSilentFor is for how long a peer and all hosts have been silent together, as of the last tick.
+	// hasLostUplink is set once this node has closed for that.
+	uplinkSilentFor time.Duration
+	hasLostUplink   bool
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.
 	lastGaveWayAt time.Duration
 	// lastAsideAt is when a heartbeat last said that this node steps aside.
@@ -117,7 +124,7 @@ func newLinkState() linkState {
 		askedAt: longAgo, answeredRequestAt: longAgo, lastReplyAt: longAgo, lastArrivalAt: longAgo,
 		pauseEndedAt: longAgo, carrierMissingAt: longAgo, hostsLostAt: longAgo, lastHostMissAt: longAgo,
 		lastMissAt: longAgo, silenceEndedAt: longAgo, lastGaveWayAt: longAgo, lastAsideAt: longAgo, lastAckAt: longAgo,
-		deafnessEndedAt: longAgo,
+		deafnessEndedAt: longAgo, lastNeighbourReplyAt: longAgo,
 	}
 }
 
@@ -135,6 +142,7 @@ func (c *Core) checksLink() bool {
 func (c *Core) NoteLinkReply(now time.Duration) {
 	c.beginInput(now)
 	l := &c.link
+	c.noteAnswerAfterSilence()
 	l.lastReplyAt = now
 	if l.isPending {
 		l.isPending = false
@@ -169,6 +177,7 @@ func (c *Core) evaluateLink(late bool) {
 		l.isPending = false
 		c.countUnansweredRequest()
 	}
+	c.detectLostUplink()
 	// A lone node blames the hosts for its own queue. A newcomer must not take it for deaf then.
 	mayGetLateReplies := c.isAlone() && c.now-l.lastReplyAt < lateReplyMemory
 	if !l.hostsAnswer && !mayGetLateReplies {
@@ -244,8 +253,10 @@ func (c *Core) checkLinkIfDue() {
 func (c *Core) linkCheckInterval() time.Duration {
 	l := &c.link
 	switch {
-	case l.isDeaf():
+	case l.isDeaf(), l.hasLostUplink:
 		return deafLinkCheckInterval
+	case l.uplinkSilentFor > 0 && !l.missesRepeatedly:
+		return 0
 	case !l.hostsAnswer:
 		return routineLinkCheckInterval
 	case l.hostMisses == 0 && !c.isUnanswered():
@@ -285,19 +296,10 @@ func (c *Core) isUnanswered() bool {
 	if !c.sendsHeartbeats() {
 		return !c.isAlone() && !c.hasJustHeardPeerOtherThan(nil)
 	}
-	if slices.ContainsFunc(c.peers, c.isSilentWithoutWordOfHosts) {
-		return true
-	}
 	return c.link.lastAckAt < c.link.previousTickAt && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p) || c.hostsShowPeerDeaf(p)
+		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p)
 		return p.isHeardDirector() && (!isExplained || c.isHeartbeatOverdue(p))
 	})
-}
-
-// isSilentWithoutWordOfHosts reports whether p is a director that has fallen silent, and no host has
-// answered since. This node's switch may have lost its uplink then, whoever else answers.
-func (c *Core) isSilentWithoutWordOfHosts(p *peer) bool {
-	return p.isHeardDirector() && c.isHeartbeatOverdue(p) && !c.hasHeardHostSince(p)
 }
 
 // hasJustHeardPeerOtherThan reports whether a heartbeat has arrived within two ticks from another
@@ -314,7 +316,7 @@ func (c *Core) HasPoorLink() bool {
 	l := &c.link
 	isStillUnanswered := l.lastMissAt > max(l.lastAckAt, l.lastReplyAt)
 	losesRequests := l.hostsAnswer && (l.missesRepeatedly || isStillUnanswered)
-	return l.hearsNothing() || losesRequests || c.hasLostClientsLAN()
+	return l.hearsNothing() || losesRequests || l.uplinkSilentFor > c.maxLeaseWait || c.hasLostClientsLAN()
 }
 
 // HearsNothing reports whether neither a peer nor another host has been heard for a lease wait.
@@ -394,23 +396,15 @@ func (c *Core) losesConflictByLink(p *peer) bool {
 	return c.compareHosts(c.id, p.id) < 0 && c.compareOwners(c.id, p.id) < 0
 }
 
-// hostsShowPeerDeaf reports whether p, which may be nil, hears neither this node nor any host, although
-// hosts answer here. p has been deaf since its start, or has lost both at once, as behind a trunk that
-// only sends. If p hears hosts, only the way between the two is broken, and p may be serving clients.
+// hostsShowPeerDeaf reports whether p, which may be nil, has never answered this node, and hears no
+// host although this node does. Such a peer has been deaf since its start. If p hears hosts, only the
+// way between the two is broken, and p may be serving clients.
 func (c *Core) hostsShowPeerDeaf(p *peer) bool {
-	if p == nil || !p.hasLostHosts() || !c.link.hostsAnswer || c.HasPoorLink() {
+	if p == nil || c.isVerifiedAlive(p) {
 		return false
 	}
-	return !c.isVerifiedAlive(p) || c.hasLostHostsWithThisNode(p)
+	return p.heartbeat.moreFlags&moreFlagLostHosts != 0 && c.link.hostsAnswer && !c.HasPoorLink()
 }
-
-// hasLostHostsWithThisNode reports whether p has stopped hearing this node, and then its hosts.
-func (c *Core) hasLostHostsWithThisNode(p *peer) bool {
-	return p.hasLostHosts() && p.hadHostsAtLastEcho && c.isDeaf(p) && !c.hearsWithDelay(p, c.cfg.Lease)
-}
-
-// hasLostHosts reports whether p has announced that no host answers it.
-func (p *peer) hasLostHosts() bool { return p.heartbeat.moreFlags&moreFlagLostHosts != 0 }
 
 // hasHeardHostSince reports whether a host has answered since p's heartbeat became overdue.
 func (c *Core) hasHeardHostSince(p *peer) bool { return c.link.lastReplyAt > c.heartbeatOverdueAt(p) }
@@ -424,22 +418,16 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 	l := &c.link
 	silence := c.silentFor(p) + ahead
 	sinceMiss := c.now - l.lastMissAt + ahead
-	// After a reboot, p's new run counts as a clone until the earlier one has timed out.
-	hasJustHeardClone := c.now-p.cloneHeardAt < 2*c.longestInterval()
-	hasJustHeardOthers := c.hasJustHeardPeerOtherThan(p) || hasJustHeardClone || c.now-l.lastAckAt < 2*c.cfg.Interval
 	switch {
-	case !l.hostsAnswer:
-		// There is no evidence about the link.
-		return false
 	case c.mayTimeOutAfterShortLease(p):
 		// A third node or a ping node has shown that the link works.
 		return false
+	case c.hasLostHostsAlongWith(p), c.now+ahead < p.sparedUntil:
+		return true
+	case !l.hostsAnswer:
+		// There is no evidence about the link.
+		return false
 	case l.hearsNothing():
-		return true
-	case !hasJustHeardOthers && !c.hasHeardHostSince(p):
-		return true
-	case !c.hasHeardHostSince(p) && silence < c.silenceTimeout(p)+(takeoverNoticeTicks+1)*c.cfg.Interval:
-		// p must learn first that the hosts are silent too. It may be well, and have the clients.
 		return true
 	case l.missesRepeatedly && c.now-l.silenceEndedAt+ahead < (takeoverNoticeTicks+2)*c.cfg.Interval:
 		// A host's reply may have left a long queue just ahead of p's next heartbeat.
@@ -494,6 +482,8 @@ func (c *Core) detectSilentLink(p *peer) {
 	switch {
 	case silence <= timeout, l.askedAt < p.lastHeardAt:
 	// Something has arrived, or no host has been asked yet.
+	case !l.hearsNothing() && l.lastNeighbourReplyAt > c.heartbeatOverdueAt(p):
+	// Clients' frames may arrive too, so the peers must not take the open buckets: see uplink.go.
 	case silence > c.deafnessTimeout(p):
 		l.reception = linkDeaf
 		if c.state.isActive() && c.mustStepAsideWhenDeaf() {

@@ -292,3 +292,18 @@ func TestPairsBehindQueuesOverlapOnlyWithinKnownLimits(t *testing.T) {
 		}
 	}
 }
+
+// Uploads fill the queues of both directors within a tick, so that neither hears anything for a while.
+func TestQueuesThatFillTogetherCloseNoOwner(t *testing.T) {
+	for seed := range uint64(20) {
+		w, owner, _ := pairWithRouter(t, seed)
+		events := owner.collectEvents()
+		for _, n := range w.nodes {
+			n.inbound = linkFault{delay: 500 * time.Millisecond, since: w.now, fillTime: simInterval}
+		}
+		w.run(w.now + 5*time.Second)
+		if closed := eventsOfKind(*events, Closed); len(closed) > 0 || len(w.failures) > 0 {
+			t.Errorf("seed %d: %v %v", seed, closed, w.failures)
+		}
+	}
+}

@@ -44,10 +44,10 @@ type peer struct {
 	// echoedHeartbeatSentAt is when this node sent the newest heartbeat that the peer has listed as
 	// heard.
 	echoedHeartbeatSentAt time.Duration
-	// hadHostsAtLastEcho is set if a host answered the peer when it first listed that heartbeat.
-	hadHostsAtLastEcho bool
-	// lastSeemedCutOffAt is when a heartbeat last showed that the peer hears neither this node nor a host.
-	lastSeemedCutOffAt time.Duration
+	// wasHeardWithHosts is set if some host was known to answer this node at lastHeardAt.
+	wasHeardWithHosts bool
+	// sparedUntil is until when the silent peer is not taken for dead, because a host has only just answered.
+	sparedUntil time.Duration
 	// cloneHeardAt is when another machine was last heard under the peer's name.
 	cloneHeardAt time.Duration
 	// lastFrameAt is when a frame of the peer last arrived, to any MAC. areFramesMissing is the
@@ -311,9 +311,6 @@ func (c *Core) hearsNobody(p *peer) bool {
 		return false
 	case c.hasOfferedBuckets(p):
 		return true
-	case c.isVerifiedAlive(p) && c.hostsShowPeerDeaf(p):
-		// p may hear the directors on its own switch.
-		return true
 	case len(p.heartbeat.Heard) > 0, !c.isDeaf(p):
 		return false
 	case !c.hasProvenSendingFor(p, c.deafTimeout()):
@@ -351,12 +348,11 @@ func (c *Core) leaveExplainsEmptyHeardList(p *peer) bool {
 }
 
 // isSuspectedDead reports whether p has missed so many heartbeats that this node renews its
-// lease without p's ack. A peer that did not hear this node when it was last heard is never
-// suspected: it may be taking over.
+// lease without p's ack. A peer that did not hear this node when it was last heard may be taking
+// over, unless it would have given notice of that.
 func (c *Core) isSuspectedDead(p *peer) bool {
 	heardInTime := p.lastHeardAt-p.echoedHeartbeatSentAt <= c.deafTimeout()
-	heardLate := p.listeningTimes.lastHeardAt-p.listeningTimes.lateEchoAt <= c.deafTimeout() && c.isLeavingBucketsAlone(p)
-	return c.isHeartbeatOverdue(p) && (heardInTime || heardLate)
+	return c.isHeartbeatOverdue(p) && (heardInTime || c.isLeavingBucketsAlone(p))
 }
 
 // isHeartbeatOverdue reports whether a heartbeat of p is missing.

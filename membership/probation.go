@@ -36,7 +36,7 @@ func (c *Core) wouldDelayPeers() bool {
 // heartbeats, or whether it is deaf (rule H10). The node may still be heard: an interface that was
 // added to a bridge sends, but receives nothing.
 func (c *Core) isIsolated() bool {
-	if c.link.isDeaf() {
+	if c.link.isDeaf() || c.link.hasLostUplink {
 		return true
 	}
 	wasJustHeard := func(p *peer) bool { return c.now-p.lastHeardAt < p.longestVerifiedLease/3 }

@@ -217,8 +217,7 @@ func (c *Core) canRenewWithoutDeafPeer(p *peer, s *sentHeartbeat) bool {
 	if !c.isDeaf(p) || !c.isHeardByNodeOtherThan(p) {
 		return false
 	}
-	isPeerAtFault := c.pingsShowPeerDeaf(p) || c.hostsShowPeerDeaf(p)
-	return !c.isDeafForWholeLease(p) || isPeerAtFault || len(s.Acks()) > 0
+	return !c.isDeafForWholeLease(p) || c.pingsShowPeerDeaf(p) || len(s.Acks()) > 0
 }
 
 // isVoteUnneeded reports whether quorum lan can do without the vote of a node that a peer

@@ -264,9 +264,6 @@ func (c *Core) keepJoiningIfOtherRunServes(p *peer, hb *Heartbeat) {
 // updatePeer makes hb the newest heartbeat of p, and updates p's times. echoed is the
 // heartbeat of this node that hb lists, or nil.
 func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
-	if c.hasLostHostsWithThisNode(p) {
-		p.lastSeemedCutOffAt = c.now
-	}
 	firstHeard := !p.isHeard() || p.incarnation != hb.Inc
 	if firstHeard || len(hb.Heard) > 0 {
 		p.listeningTimes.lastListedAnyNodeAt = c.listeningTime()
@@ -274,7 +271,6 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	if firstHeard {
 		p.heardSince = c.now
 		p.echoedHeartbeatSentAt = longAgo
-		p.hadHostsAtLastEcho = false
 		p.listeningTimes.echoedHeartbeatSentAt = c.listeningTime()
 		p.takeoverBarrier = syncBarrier{}
 		p.lingerBarrier = syncBarrier{}
@@ -282,9 +278,6 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	}
 	if echoed != nil {
 		c.recordLateEcho(p, echoed)
-		if echoed.SentAt() > p.echoedHeartbeatSentAt {
-			p.hadHostsAtLastEcho = hb.moreFlags&moreFlagLostHosts == 0
-		}
 		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.SentAt())
 		p.listeningTimes.echoedHeartbeatSentAt = max(p.listeningTimes.echoedHeartbeatSentAt, echoed.sentAtListeningTime)
 	}
@@ -297,6 +290,7 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	p.lastHeardAt = c.now
 	p.listeningTimes.lastHeardAt = c.listeningTime()
 	p.missedTicks = 0
+	p.wasHeardWithHosts = c.link.hostsAnswer
 	p.presence = peerHeard
 	if p.hasFlag(FlagLeave) || p.hasFlag(FlagAside) {
 		p.presence = peerLeft

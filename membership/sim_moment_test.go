@@ -49,12 +49,17 @@ type momentWatch struct {
 	// lastServedAt is when a director that clients reach last accepted each bucket.
 	lastServedAt [simBuckets]time.Duration
 
+	// hasFarNeighbour is set if the second switch has a host that is not known as a client.
+	hasFarNeighbour bool
+
 	// maxGap is for how long a bucket may be closed everywhere.
 	maxGap time.Duration
 	// untouched are the directors that must not close any of their former buckets.
 	untouched []*simNode
 	// forbidsMoves is set if no director may open another's bucket.
 	forbidsMoves bool
+	// forbidsOverlap is set if not even a split excuses two directors that accept one bucket.
+	forbidsOverlap bool
 	// forbidsScripts is set if no director's role may change.
 	forbidsScripts bool
 }
@@ -132,6 +137,12 @@ func (m *momentWatch) checkDirector(n *simNode) {
 	if slices.Contains(m.untouched, n) && !n.kernel.established.Contains(former) {
 		m.fail("%s has closed %s: %s", n.name, former.Minus(n.kernel.established), n.core.reporting.closeReason)
 	}
+	for _, o := range m.directors[:n.index] {
+		both := n.kernel.admittedBuckets(m.now).Intersect(o.kernel.admittedBuckets(m.now))
+		if m.forbidsOverlap && !both.Empty() {
+			m.fail("%s and %s both accept %s", n.name, o.name, both)
+		}
+	}
 	hasRoleChanged := n.reportedOpen.Has(0) != former.Has(0) || former.Has(0) && !n.core.state.isActive()
 	if m.forbidsScripts && hasRoleChanged && m.now > n.stalledUntil && n.localTime() >= n.core.ProvisionalUntil() {
 		m.fail("the role of %s has changed", n.name)
@@ -147,6 +158,9 @@ func (m *momentWatch) pickHolder() *simNode {
 // delayAll fills the queues of all directors to more than a lease, as uploads to a shared MAC do.
 func (m *momentWatch) delayAll() {
 	queue := linkFault{delay: m.randomDuration(m.lease, 2*m.lease), since: m.now, fillTime: m.randomDuration(0, 2*m.lease)}
+	if m.chance(0.3) {
+		queue.fillTime = 0
+	}
 	if m.chance(0.5) {
 		queue.loss = m.Float64() * 0.15
 	}
@@ -154,7 +168,7 @@ func (m *momentWatch) delayAll() {
 		n.inbound = queue
 	}
 	m.logf(m.nodes[0], "and all others have the queue %+v", queue)
-	// A director may close while the queues fill. It needs a few round trips to open again.
+	// A director may close while the delay grows, since no ack arrives then. It needs a few round trips to open again.
 	roundTrip := 2 * queue.delay
 	m.maxGap = m.maxOutage() + 3*roundTrip
 	m.watchFor(60 * m.lease)
@@ -299,13 +313,22 @@ func (m *momentWatch) splitSwitches() (near, far []*simNode) {
 	m.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 	count := 1 + m.IntN(len(order)-1)
 	m.logf(order[0], "is among %d directors on the router's switch", count)
-	return order[:count], order[count:]
+	near, far = order[:count], order[count:]
+	m.untouched = near
+	m.maxGap = m.maxOutage()
+	m.hasFarNeighbour = !m.faults.single && m.chance(0.5)
+	if len(far) > 1 || m.hasFarNeighbour {
+		// These directors cannot know that no client reaches them, and keep their buckets for a while.
+		m.maxGap += max(minPoorLinkSilence, 2*LeaseWait(m.lease))
+	}
+	return near, far
 }
 
 func (m *momentWatch) setTrunk(near, far []*simNode, passesToFar, passesToNear bool) {
 	for _, b := range far {
 		b.deaf = !passesToFar
 		b.missesRouter = !passesToFar || !passesToNear
+		b.hearsNeighbour = b.missesRouter && m.hasFarNeighbour
 		for _, a := range near {
 			m.setPaths(a, b, passesToFar)
 			m.setPaths(b, a, passesToNear)
@@ -323,9 +346,9 @@ func (m *momentWatch) keepOnlyRoles() {
 
 func (m *momentWatch) cutTrunkOneWay() {
 	near, far := m.splitSwitches()
-	m.maxGap = m.maxOutage()
-	m.untouched = near
 	passesToFar := m.chance(0.3)
+	// The frames of a client on the second switch reach all directors.
+	m.forbidsOverlap = !passesToFar && m.hasFarNeighbour
 	m.setTrunk(near, far, passesToFar, !passesToFar)
 	m.watchFor(m.randomDuration(5*m.lease, 30*m.lease))
 	m.keepOnlyRoles()
@@ -334,8 +357,6 @@ func (m *momentWatch) cutTrunkOneWay() {
 
 func (m *momentWatch) cutTrunkRepeatedly() {
 	near, far := m.splitSwitches()
-	m.maxGap = m.maxOutage()
-	m.untouched = near
 	m.keepOnlyRoles()
 	for range 4 {
 		m.setTrunk(near, far, false, false)

@@ -78,6 +78,8 @@ type simNode struct {
 	endedQueue linkFault
 	// missesRouter is set while a split keeps the node from the router.
 	missesRouter bool
+	// hearsNeighbour is set while a host that is no client answers instead.
+	hearsNeighbour bool
 	// linkChecks counts the actions CheckLink.
 	linkChecks int
 	// conflictUntil is until when an address conflict may keep the node from joining.

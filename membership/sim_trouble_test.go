@@ -46,6 +46,9 @@ func (l linkFault) delayAt(now time.Duration) time.Duration {
 func (n *simNode) performLinkCheck(run int) {
 	w := n.w
 	n.linkChecks++
+	if n.hearsNeighbour && n.releasedCore == nil {
+		w.after(time.Millisecond, func() { n.input(run, func() { n.core.NoteNeighbourReply(n.localTime()) }) })
+	}
 	if !w.faults.router || n.missesRouter || n.deaf || n.mute || n.noCarrier || w.chance(w.faults.drop) {
 		return
 	}

@@ -43,8 +43,7 @@ func (c *Core) hasJustStalled() bool { return c.hasStalledSince(c.now - c.cfg.In
 
 // noteAbsentPeers remembers the buckets of the peers that may have lost their seats by a stall.
 func (c *Core) noteAbsentPeers(before *Assignment) {
-	// An assignment without this node may come from the far side of a split.
-	if !c.dividesShare(before) || before.findSeat(c.id, c.cfg.Incarnation) == nil {
+	if !c.dividesShare(before) {
 		return
 	}
 	for _, gone := range c.assignment.current.Gone {

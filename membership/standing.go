@@ -123,13 +123,13 @@ func (c *Core) hasJustLostShare() bool {
 	return c.cfg.Single && c.conflict.lostAt != 0 && c.now-c.conflict.lostAt < 3*c.maxLeaseWait
 }
 
-// isSplitHealing reports whether a director has only just come to be heard or to hear, in mode single or
+// isSplitHealing reports whether a director has only just come to be heard, in mode single or
 // while only that director is degraded or has lost its hosts. Its refusal may overtake the heartbeat
 // that shows the conflict, which a third director may send a whole tick later, and the winner must
 // not close for it. A refusal still keeps the lease from being renewed.
 func (c *Core) isSplitHealing() bool {
 	return !c.usesMajorityQuorum() && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		if !p.isHeardDirector() || c.now-max(p.heardSince, p.lastSeemedCutOffAt) > 2*c.longestInterval() {
+		if !p.isHeardDirector() || c.now-p.heardSince > 2*c.longestInterval() {
 			return false
 		}
 		return c.cfg.Single || cmp.Or(c.compareHosts(c.id, p.id), c.compareDegradation(c.id, p.id)) > 0

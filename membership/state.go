@@ -97,7 +97,7 @@ func (c *Core) mayJoin() bool {
 	switch {
 	case c.operator.leaveRequested, !c.Closed():
 		return false
-	case c.health.linkDown, c.link.isDeaf():
+	case c.health.linkDown, c.link.isDeaf(), c.link.hasLostUplink:
 		return false
 	case !hasListened && !c.haveAllAnswered(), !hasAnnounced:
 		// This node and the others may not know of each other yet.

@@ -16,11 +16,9 @@ func (m *Mode) openARPPorts() error {
 	m.macByDevice = map[string][6]byte{}
 	for _, device := range m.Settings.Start.LANInterfaces() {
 		c := m.ConfigureARP(device)
-		// A director with a silent link keeps its buckets open, and its peers take them. Behind a one-way
-		// trunk, the flooded frames of a client that it does not know would then be accepted twice.
-		//
-		// BUG: in these modes such a director still makes its peers close, and the router's clients fail.
-		c.TrustsNeighbours = m.Settings.Start.Mode.UsesSharedMAC()
+		// Where a neighbour answers, the flooded frames of an unknown client may arrive too. The director
+		// must then close its buckets before its peers take them.
+		c.AsksNeighbours = m.Settings.Start.Mode.UsesSharedMAC()
 		c.FindHosts = func() (map[arp.Role][]netip.Addr, []netip.Addr) {
 			byRole, directors := m.FindHostsByGossip()
 			m.addClientsAndPingNodes(byRole)

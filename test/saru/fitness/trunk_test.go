@@ -48,6 +48,23 @@ func TestOwnerDoesNotCloseForStandbyThatHearsOnlyAServer(t *testing.T) {
 	}
 }
 
+func TestActiveDirectorTakesClientsOfPeerThatHearsOnlyAServer(t *testing.T) {
+	need.Native(t)
+	need.Long(t)
+	s := newTrunkSite(t, "flood", "10.9.0.254")
+	stopClient := s.Start()
+	defer stopClient()
+	cutWayToSecondSwitch(s)
+	s.AwaitBuckets("d1 has all buckets", func(open map[string]int) bool {
+		if open["d1"] < 128 {
+			s.Fatalf("d1 has no fault, but has %d buckets", open["d1"])
+		}
+		return open["d1"] == 256
+	})
+	stopClient()
+	s.CheckNoDuplicates()
+}
+
 // That client's frames reach both directors, so d1 must not take the buckets that d2 has open. Both
 // have started since the client asked for the address.
 func TestClientBehindOneWayTrunkIsNotAcceptedTwice(t *testing.T) {

@@ -142,7 +142,8 @@ func TestRoutersOutageShowsWithinLongTimeout(t *testing.T) {
 	})
 	testnet.Await(t, "the router's answer", func() bool {
 		port.AskRouters(t.Context(), time.Second)
-		return port.ReadReply(func([6]byte) bool { return false })
+		isAnswered, _ := port.ReadReply(func([6]byte) bool { return false })
+		return isAnswered
 	})
 	engine.owner.directorMAC = m.neighbours.routerMAC(true)
 	for b := range s.BucketCount {

@@ -118,6 +118,8 @@ type hostList struct {
 	ownIPv4 []netip.Prefix
 	// trustsNeighbours is set if any share on the interface has Config.TrustsNeighbours.
 	trustsNeighbours bool
+	// asksNeighbours is the same for Config.AsksNeighbours.
+	asksNeighbours bool
 }
 
 // forLinkCheck returns the hosts whose answers show that clients reach this director. A mere neighbour,
@@ -197,6 +199,9 @@ func (a *agent) mergeFindingsLocked(ownIPv4 []netip.Prefix) {
 		all = append(all, port.findings...)
 		if port.config.TrustsNeighbours {
 			next.trustsNeighbours = true
+		}
+		if port.config.AsksNeighbours {
+			next.asksNeighbours = true
 		}
 	}
 	old := a.list.Load()

@@ -75,7 +75,7 @@ func simulateFailover(t *testing.T, random *rand.Rand) {
 		l.deliver()
 		for i := range shares {
 			s := &shares[i]
-			if s.port.ReadReply(isNoDirector) || losesRouter {
+			if s.port.readAnswer(isNoDirector) || losesRouter {
 				s.pendingSince = 0
 			}
 			if s.pendingSince != 0 && n > s.pendingSince {

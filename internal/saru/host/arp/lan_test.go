@@ -104,7 +104,7 @@ func (l *testLAN) reply(from netip.Addr) {
 func (l *testLAN) check(p *Port, after time.Duration) (frames []sentFrame, isAnswered bool) {
 	time.Sleep(after)
 	p.Ask(tick)
-	return l.deliver(), p.ReadReply(isNoDirector)
+	return l.deliver(), p.readAnswer(isNoDirector)
 }
 
 func (l *testLAN) listFramesFor(a netip.Addr) []sentFrame {
@@ -126,4 +126,10 @@ func newAnnouncer(p *Port) *Announcer {
 		Log: slog.Default(), LAN: lan.Config{MAC: []byte{2, 0, 0, 0, 0, 250}},
 		IsOwner: func() bool { return true }, MustWait: func() bool { return false }, BeforeFrames: func() {},
 	})
+}
+
+// readAnswer is ReadReply without the neighbours.
+func (p *Port) readAnswer(isDirector func(mac [6]byte) bool) bool {
+	isAnswered, _ := p.ReadReply(isDirector)
+	return isAnswered
 }

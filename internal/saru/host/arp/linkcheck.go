@@ -76,23 +76,37 @@ func (p *Port) checkLink(now, gap time.Duration) bool {
 	}
 	task.Wake(p.listNeeded)
 	if isLANSilent {
-		p.askAnotherHost(now, mandatory)
+		p.askAnotherHost(now, list, mandatory)
 		return true
 	}
 	a.lostAt.set(now)
 	p.askHost(last, mandatory)
 	if now-a.searchedAt.get() >= time.Second {
-		for range extraHosts {
-			if p.askAnotherHost(now, urgent) {
-				a.searchedAt.set(now)
-			}
-		}
+		p.searchHosts(now, list)
 	}
 	return true
 }
 
-func (p *Port) askAnotherHost(now time.Duration, urgency priority) bool {
-	list := p.agent.list.Load().forLinkCheck()
+// searchHosts asks further hosts of the link check. Neighbours get the requests that are left, and at least one.
+func (p *Port) searchHosts(now time.Duration, checked hostList) {
+	asked := 0
+	for asked < extraHosts && p.askAnotherHost(now, checked, urgent) {
+		asked++
+	}
+	if all := p.agent.list.Load(); all.asksNeighbours {
+		neighbours := hostList{hosts: all.hosts[len(all.forLinkCheck().hosts):]}
+		for range max(1, extraHosts-asked) {
+			if p.askAnotherHost(now, neighbours, urgent) {
+				asked++
+			}
+		}
+	}
+	if asked > 0 {
+		p.agent.searchedAt.set(now)
+	}
+}
+
+func (p *Port) askAnotherHost(now time.Duration, list hostList, urgency priority) bool {
 	h := list.findLikeliest(now, func(h host) bool {
 		mayStillAnswer := h.isAwaited.Load() && !h.isSilent(now)
 		return h.askedAt.get() < now && !mayStillAnswer
@@ -100,8 +114,9 @@ func (p *Port) askAnotherHost(now time.Duration, urgency priority) bool {
 	return h != nil && p.askHost(h, urgency)
 }
 
-// ReadReply reads what has arrived, and reports whether a host of the link check has answered.
-func (p *Port) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered bool) {
+// ReadReply reads what has arrived, and reports whether a host of the link check has answered. With
+// Config.AsksNeighbours it also reports the answer of any other host.
+func (p *Port) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered, hasNeighbourAnswered bool) {
 	for range maxReadsPerCall {
 		r, ok := p.receive()
 		if !ok {
@@ -117,9 +132,11 @@ func (p *Port) ReadReply(isDirector func(mac [6]byte) bool) (isAnswered bool) {
 		if checked := list.forLinkCheck(); checked.findAddr(r.addr) != nil {
 			p.lastReplyAt = now
 			isAnswered = true
+		} else if p.config.AsksNeighbours {
+			hasNeighbourAnswered = true
 		}
 	}
-	return isAnswered && !p.lacksNeededRouter()
+	return isAnswered && !p.lacksNeededRouter(), hasNeighbourAnswered
 }
 
 // HasLostRequests reports whether the link or a host has lately lost a link check. Any goroutine may

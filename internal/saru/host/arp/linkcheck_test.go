@@ -108,7 +108,7 @@ func TestNeighbourShowsALinkOnlyWhereNoBetterHostIsKnown(t *testing.T) {
 			}
 			// A survey asks neighbours too.
 			l.reply(addrOf(30))
-			if got := p.ReadReply(isNoDirector); got != c.wants {
+			if got := p.readAnswer(isNoDirector); got != c.wants {
 				t.Errorf("%s: the neighbour's reply counts: %t", name, got)
 			}
 		})
@@ -166,11 +166,11 @@ func TestDeafDirectorAsksEveryHostAtALimitedRate(t *testing.T) {
 func TestRepliesOfUnlistedHostsAndDirectorsCountForNothing(t *testing.T) {
 	runBesideRouter(t, 1, func(t *testing.T, l *testLAN, p *Port) {
 		l.reply(addrOf(100))
-		if p.ReadReply(isNoDirector) {
+		if p.readAnswer(isNoDirector) {
 			t.Error("an unlisted host's reply counts")
 		}
 		l.reply(l.hosts[0])
-		if p.ReadReply(func(mac [6]byte) bool { return mac == [6]byte{6} }) {
+		if p.readAnswer(func(mac [6]byte) bool { return mac == [6]byte{6} }) {
 			t.Error("a director's reply counts")
 		}
 	})
@@ -200,10 +200,10 @@ func TestSharesUseEachOthersHostsUnlessTheyNeedARouter(t *testing.T) {
 	if frames, _ := l.check(election, 0); len(frames) > 0 {
 		t.Errorf("a share that must ask nobody sent %v", frames)
 	}
-	if _, isAnswered := l.check(without, 0); !isAnswered || !withHost.ReadReply(isNoDirector) {
+	if _, isAnswered := l.check(without, 0); !isAnswered || !withHost.readAnswer(isNoDirector) {
 		t.Error("the answer does not serve both shares")
 	}
-	if election.ReadReply(isNoDirector) {
+	if election.readAnswer(isNoDirector) {
 		t.Error("a share that must ask nobody takes another share's host")
 	}
 }
@@ -213,7 +213,7 @@ func TestLinkCheckDoesNotAllocate(t *testing.T) {
 	p := l.addPort(l.hosts...)
 	l.reply(l.hosts[0])
 	allocations := testing.AllocsPerRun(20, func() {
-		p.ReadReply(isNoDirector)
+		p.readAnswer(isNoDirector)
 		p.Ask(0)
 	})
 	if allocations > 0 {

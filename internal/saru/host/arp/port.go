@@ -57,6 +57,8 @@ type Config struct {
 	NeedsRouter bool
 	// TrustsNeighbours lets any neighbour's answer count for the link check of all shares on the interface.
 	TrustsNeighbours bool
+	// AsksNeighbours makes a failed link check ask neighbours too, although their answers do not count.
+	AsksNeighbours bool
 }
 
 // A Port is one share's access to the agent of an interface. Every Port receives every reply, so no

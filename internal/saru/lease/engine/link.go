@@ -17,12 +17,20 @@ type LinkChecker interface {
 	Ask(tick time.Duration) bool
 	// SendHeldRequest sends the request that Ask has put off until the next tick, if any.
 	SendHeldRequest()
-	// ReadReply reports whether a host has answered that is no director.
-	ReadReply(isDirector func(mac [6]byte) bool) bool
+	// ReadReply reports whether the router or a client has answered, and whether another host has that is
+	// no director.
+	ReadReply(isDirector func(mac [6]byte) bool) (isAnswered, hasNeighbourAnswered bool)
 }
 
 func (e *Engine) readLinkReply(readable *readableFDs) {
-	if slices.ContainsFunc(e.linkFDs, readable.has) && e.linkChecker.ReadReply(e.isDirectorMAC) {
+	if !slices.ContainsFunc(e.linkFDs, readable.has) {
+		return
+	}
+	isAnswered, hasNeighbourAnswered := e.linkChecker.ReadReply(e.isDirectorMAC)
+	if hasNeighbourAnswered {
+		e.core.NoteNeighbourReply(e.now())
+	}
+	if isAnswered {
 		e.core.NoteLinkReply(e.now())
 		e.performActions()
 	}
