@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/internal/base/task"
@@ -32,6 +33,8 @@ type singleMode struct {
 	common *Mode
 	// relabelers has one entry for each interface of the share.
 	relabelers []forward.Relabeler
+	// lastHolders has the directors with open buckets. Only the engine's turn uses it.
+	lastHolders []membership.Holding
 
 	// leftovers are the addresses of a killed keepalived. See single_leftovers.go.
 	leftovers     []iproute.Address
@@ -44,14 +47,22 @@ func newSingleMode(common *Mode) *singleMode {
 	return m
 }
 
+// announceIfHoldersChanged announces the addresses when buckets change hands. After a split or a stall,
+// hosts may have learnt the other holder's MAC.
+func (m *singleMode) announceIfHoldersChanged(all []membership.Holding) {
+	holders := slices.DeleteFunc(slices.Clone(all), func(h membership.Holding) bool { return h.Open.Empty() })
+	if !slices.Equal(holders, m.lastHolders) {
+		m.lastHolders = holders
+		m.common.requestVIPAnnouncement()
+	}
+}
+
 func (m *singleMode) open() (deliveryHooks, error) {
 	common, s := m.common, m.common.Settings.Start
 	hooks := deliveryHooks{
 		configureLAN: func(c *lan.Config) { c.Speaks = common.answersForVIPs },
-		// After a network split or a stall, hosts may have learnt another director's MAC. So
-		// announce again whenever buckets change hands.
 		onOpenBucketsChanged: func(all []membership.Holding) {
-			common.requestVIPAnnouncement()
+			m.announceIfHoldersChanged(all)
 			m.noteOwner(all)
 		},
 		wrapPlanLoader: m.wrapPlanLoader,

@@ -55,16 +55,13 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 // have changed.
 func (e *Engine) publishCoreChanges() {
 	events := e.core.Events()
-	// A director that was cut off has announced its own MAC, and hosts may still send there when
-	// it is back. So they need an announcement when it returns, and when it fails.
-	hasStateChanged := slices.ContainsFunc(events, func(event membership.Event) bool { return event.Kind == membership.StateChanged })
 	e.hearsNothing.Store(e.core.HearsNothing())
 	hasTakenVIPs := e.updateAnswersForVIPs()
 	hasReplacedMaster := e.detectTakeover(len(events) > 0)
 	if hasReplacedMaster {
 		e.takeovers.Add(1)
 	}
-	needsAnnouncement := hasTakenVIPs || hasReplacedMaster || hasStateChanged && e.AnswersForVIPs()
+	needsAnnouncement := hasTakenVIPs || hasReplacedMaster || e.AnswersForVIPs() && slices.ContainsFunc(events, e.callsForAnnouncement)
 	if needsAnnouncement && e.onVIPsTaken != nil {
 		e.onVIPsTaken()
 	}
@@ -95,6 +92,15 @@ func (e *Engine) publishCoreChanges() {
 		e.events.Add(event)
 	}
 	e.logConditionIfChanged(condition)
+}
+
+// callsForAnnouncement reports whether hosts may have the wrong MAC after an event. A director that was
+// cut off has announced its own MAC, and hosts may still send there when it returns, and when it fails.
+func (e *Engine) callsForAnnouncement(event membership.Event) bool {
+	// In mode single no host sends through a standby. One that falls silent may be taking over in a
+	// split, and two series at once would turn the clients round at each frame.
+	mayBeSplit := e.isSingleMode && event.Is == "unreachable" && !e.HearsNothing()
+	return event.Kind == membership.StateChanged && !mayBeSplit
 }
 
 // publishHoldings passes on the directors' buckets if they have changed.
