@@ -35,6 +35,7 @@ func NewVerdictInput(st *Status) *verdict.Share {
 		s.Members = append(s.Members, verdict.Member{
 			Name: m.Name, Addr: m.Addr, IsWitness: m.Role == "witness", State: m.State, StateReason: m.StateReason,
 			SinceLastHeard: time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)), HasPoorLink: m.HasPoorLink, Primary: m.Primary,
+			IsOverdue: m.SinceLastHeardMS > st.Share.LeaseMS,
 			Probes: verdict.ProbeResult{
 				IsAnswered: p.Result == ProbeResultServing, IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
 				IsUnconfirmed: p.IsUnconfirmed, IsAnsweredAgain: p.IsAnsweredAgain, IsPortClosed: p.IsPortClosed,

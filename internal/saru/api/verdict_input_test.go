@@ -37,6 +37,19 @@ func TestEarlierFailureOfProbesIsNoOutage(t *testing.T) {
 	}
 }
 
+// A director that has lost its uplink takes nobody for dead, so it keeps the others' last heartbeats.
+func TestOldHeartbeatShowsNoOutage(t *testing.T) {
+	for silentMS, want := range map[float64]verdict.Level{250: verdict.NotServed, 10_000: verdict.Degraded} {
+		st := &Status{State: "joining", Share: ShareStatus{VIPs: []string{"10.9.0.100/32"}, TotalBuckets: 256, LeaseMS: 3400}, Members: []MemberStatus{
+			{Name: "d2", State: "joining"},
+			{Name: "d1", State: "ready", OpenBuckets: 128, SinceLastHeardMS: silentMS},
+		}}
+		if v := verdict.Decide(NewVerdictInput(st)); v.Level != want {
+			t.Errorf("after %v ms of silence the verdict is %v: %s", silentMS, v.Level, v.Summary)
+		}
+	}
+}
+
 func TestProbeResultsAreTheNamesOfTheProbersViews(t *testing.T) {
 	for result, view := range map[string]proberules.View{
 		ProbeResultServing: proberules.ViewServing, ProbeResultUnclear: proberules.ViewUnclear, ProbeResultSilent: proberules.ViewSilent,

@@ -65,7 +65,9 @@ type Member struct {
 	// State and StateReason follow from the member's heartbeats.
 	State, StateReason string
 	SinceLastHeard     time.Duration
-	OpenBuckets        int
+	// IsOverdue means that the member's last heartbeat is older than a lease, so that its buckets may have changed.
+	IsOverdue   bool
+	OpenBuckets int
 	// HasBestRoute means that the routers should send the member clients, in mode routed.
 	HasBestRoute bool
 	// ElectionObstacle says why the member is not ready to be elected in a routed share, or is "".

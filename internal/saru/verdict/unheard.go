@@ -12,6 +12,10 @@ import (
 // mayUnheardDirectorServe reports whether a missing director may still have clients, or has only just
 // lost them to a director that takes over.
 func (s *Share) mayUnheardDirectorServe(missing []MissingNode) bool {
+	// A director that doubts its own link takes no silent director for missing.
+	if slices.ContainsFunc(s.Members, func(m Member) bool { return m.IsOverdue && !m.isMissing() && !m.IsWitness }) {
+		return true
+	}
 	return slices.ContainsFunc(missing, func(n MissingNode) bool {
 		switch {
 		case n.IsWitness || n.State == NodeStopped:

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/base/task"
+	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/arp"
 	"saru/membership"
@@ -99,6 +100,8 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {
 		case m.Open == 0 || !m.Heard || m.IsAcrossSplit:
+		case m.Why == api.ReasonDeafToThisNode:
+			// This director's requests may not arrive either.
 		case w.IsSingleMode && !m.WasHeardInFrames && w.HasOwnerProgram():
 			// A cloud passes no broadcasts, and the program tells the provider where the address is.
 			// Without a program, only ARP could move the address.

@@ -3,6 +3,7 @@ package lanwatch
 import (
 	"testing"
 
+	"saru/internal/saru/api"
 	"saru/membership"
 )
 
@@ -21,5 +22,13 @@ func TestARPIsCheckedUnlessAProgramMovesTheAddressWithoutBroadcasts(t *testing.T
 		if got := w.describeARPResponder(&membership.Snapshot{Master: "d1", Members: []membership.MemberInfo{{}, owner}}); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestARPIsNotCheckedAtOwnerThatDoesNotHearThisNode(t *testing.T) {
+	w := Watcher{IsSingleMode: true}
+	owner := membership.MemberInfo{Name: "d1", Open: 1, Heard: true, WasHeardInFrames: true, Why: api.ReasonDeafToThisNode}
+	if got := w.describeARPResponder(&membership.Snapshot{Members: []membership.MemberInfo{{}, owner}}); got != "" {
+		t.Errorf("%s is expected to answer", got)
 	}
 }

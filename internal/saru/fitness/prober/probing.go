@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
@@ -85,7 +86,8 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		o := proberules.OutcomeInconclusive
 		h := m.bucketHistoryByDirector[a.ToDirector]
 		hasBucketStayed := h != nil && h.openNow.Has(a.bucket)
-		mayBeOwnLoss := isLossOwnFault && !replies[i].WasReceived
+		mayNotHaveArrived := isLossOwnFault || isDeafToThisNode(snap.Members, a.ToDirector)
+		mayBeOwnLoss := mayNotHaveArrived && !replies[i].WasReceived
 		if hasBucketStayed && !mayBeOwnLoss {
 			o = a.path.classifyReply(a.Attempt, replies[i], h)
 		}
@@ -95,6 +97,11 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		a.path.recordOutcome(m.now(), a.Attempt, o)
 	}
 	return failed
+}
+
+// isDeafToThisNode reports whether this director's heartbeats do not reach the named one.
+func isDeafToThisNode(members []membership.MemberInfo, name string) bool {
+	return slices.ContainsFunc(members, func(m membership.MemberInfo) bool { return m.Name == name && m.Why == api.ReasonDeafToThisNode })
 }
 
 // hasPoorLink reports whether the protocol or the link check finds this director's own link poor.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/arp"
 	"saru/internal/saru/settings"
@@ -80,11 +81,12 @@ func TestProbesAcrossPoorLinkTellQueueFromSilenceInTime(t *testing.T) {
 // A standbyEngine hears the director d1, which has all buckets.
 type standbyEngine struct {
 	Engine
-	owner bucketHistory
+	owner       bucketHistory
+	ownerReason string
 }
 
-func (*standbyEngine) Snapshot(context.Context) (membership.Snapshot, error) {
-	return membership.Snapshot{Members: make([]membership.MemberInfo, 2)}, nil
+func (e *standbyEngine) Snapshot(context.Context) (membership.Snapshot, error) {
+	return membership.Snapshot{Members: []membership.MemberInfo{{Name: "d2"}, {Name: "d1", Why: e.ownerReason}}}, nil
 }
 
 func (e *standbyEngine) OpenBucketsByDirector(context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
@@ -175,5 +177,49 @@ func TestRoutersOutageShowsWithinLongTimeout(t *testing.T) {
 	}
 	if got := viaRouter.scheduler.Report(m.now()).ViewByDirector["d1"]; got.IsFailing() {
 		t.Errorf("through a router that is gone the owner is %q", got)
+	}
+}
+
+// Behind an uplink that sends nothing, a director hears the owner, and loses all its probes.
+func TestLostProbesShowNothingOfDirectorThatDoesNotHearThisNode(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	standby := testnet.NewNamespace(t)
+	nobody := testnet.NewNamespace(t)
+	testnet.AddVeth(t, testnet.Handle(t, standby), "eth0", nobody, "eth0")
+	testnet.LinkUp(t, testnet.Handle(t, standby), "eth0", "10.9.0.2/24")
+	testnet.LinkUp(t, testnet.Handle(t, nobody), "eth0")
+	testnet.AwaitCarrier(t, testnet.Handle(t, standby), "eth0")
+	s := &settings.Share{
+		NodeName: "d2", Interface: "eth0", Mode: settings.ModeSingle, Lease: 300 * time.Millisecond,
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), ProbePorts: []uint16{80}, BucketCount: 256,
+	}
+	s.HashedField, _ = partition.ParseSense("src-port")
+	s.BucketMethod, _ = partition.ParseMethod("hash")
+	for reason, want := range map[string]proberules.Outcome{"": proberules.OutcomeNoReply, api.ReasonDeafToThisNode: proberules.OutcomeInconclusive} {
+		engine := &standbyEngine{ownerReason: reason}
+		engine.owner.directorMAC = [6]byte{2, 5: 99}
+		for b := range s.BucketCount {
+			engine.owner.openNow.Add(b)
+		}
+		engine.owner.openPerSecond = slices.Repeat([]partition.Set{engine.owner.openNow}, minBucketOpenSecondsForACK)
+		m := NewMonitor(Config{Engine: engine, Settings: func() *settings.Share { return s }})
+		m.settings = s
+		m.bucketHistoryByDirector["d1"] = &engine.owner
+		m.bucketHistoryByDirector["d2"] = &bucketHistory{}
+		m.paths = m.paths[:1]
+		direct := m.paths[0]
+		err := testnet.Within(standby, func() error {
+			direct.named = s.NamedServices()
+			direct.refreshTargets(s, nil, m.now(), true)
+			direct.updateCluster(m.now(), m.bucketHistoryByDirector, nil)
+			m.sendDueProbes(t.Context())
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, counts := m.Status(); counts[want.String()] == 0 {
+			t.Errorf("with the reason %q the outcomes are %v, want %v", reason, counts, want)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/membership"
 )
@@ -32,6 +33,66 @@ func TestMasterAnnouncesAddressesAgainWhenPeerFails(t *testing.T) {
 		other.SetFault(t.Context(), fault.Fault{Source: fault.SourceKernelState, Harm: fault.HarmUnsafe, Message: "no carrier"})
 		if time.Sleep(time.Second); announcements.Load() == 0 || !master.IsMaster() {
 			t.Errorf("%d announcements; the master stayed: %t", announcements.Load(), master.IsMaster())
+		}
+	})
+}
+
+// A standby that falls silent may be taking over in a split. Two series of announcements at the same
+// time would turn the clients round at each frame.
+func TestOwnerStaysQuietWhenStandbyFallsSilent(t *testing.T) {
+	for _, isSingleMode := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newEnginePair(t)
+			var announcements atomic.Int32
+			for _, e := range p.engines {
+				e.isSingleMode = isSingleMode
+				e.coreConfig.Single = isSingleMode
+				e.core = membership.New(e.coreConfig, e.now())
+				e.core.SetGate(0, true, true)
+				e.onVIPsTaken = func() { announcements.Add(1) }
+			}
+			countAnnouncements := func(running ...*Engine) int32 {
+				announcements.Store(0)
+				takeTurnsFor(10*time.Second, running...)
+				return announcements.Load()
+			}
+			countAnnouncements(p.engines[:]...)
+			owner, standby := p.engines[0], p.engines[1]
+			if standby.AnswersForVIPs() {
+				owner, standby = standby, owner
+			}
+			if n := countAnnouncements(owner); (n == 0) != isSingleMode || !owner.AnswersForVIPs() {
+				t.Errorf("mode single is %t: %d announcements at the silence; the owner stayed: %t", isSingleMode, n, owner.AnswersForVIPs())
+			}
+			if countAnnouncements(owner, standby) == 0 {
+				t.Errorf("mode single is %t: no announcement at the standby's return", isSingleMode)
+			}
+		})
+	}
+}
+
+func takeTurnsFor(length time.Duration, engines ...*Engine) {
+	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		for _, e := range engines {
+			e.takeTurn()
+		}
+	}
+}
+
+// The prober and the check of ARP know such a peer by its reason.
+func TestSnapshotNamesPeerThatDoesNotHearThisNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newEnginePair(t)
+		mute := p.engines[0]
+		takeTurnsFor(10*time.Second, p.engines[:]...)
+		if why := mute.core.Snapshot(mute.now()).Members[1].Why; why != "" {
+			t.Errorf("a sound peer has the reason %q", why)
+		}
+		// Nothing is sent to a multicast group that was never set.
+		mute.heartbeatPaths[0].IsMulticast = true
+		takeTurnsFor(10*time.Second, p.engines[:]...)
+		if why := mute.core.Snapshot(mute.now()).Members[1].Why; why != api.ReasonDeafToThisNode {
+			t.Errorf("the reason is %q", why)
 		}
 	})
 }
