@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"saru/membership"
 	"saru/test/ambient"
 )
 
@@ -59,7 +60,7 @@ func (m ambientMeasurement) judge(c ambientCase) (problems []string) {
 	if len(got.ended) > 0 && len(oracle.ended) == 0 {
 		add("%d connections ended, and none under keepalived; one %s", len(got.ended), got.ended[0])
 	}
-	if n := got.countOwnersScripts(); n > 0 && oracle.countOwnersScripts() == 0 && !m.mayCloseOwner(c) {
+	if n := got.countOwnersScripts(); n > m.countExcusedScripts(c) && oracle.countOwnersScripts() == 0 && !m.mayCloseOwner(c) {
 		add("the owner ran %d scripts, and none under keepalived", n)
 	}
 	if c.hasWitness && !slices.Contains(c.event.Kind.Traits().Kills, ambient.Owner) {
@@ -129,6 +130,43 @@ func (m ambientMeasurement) mayCloseOwner(c ambientCase) bool {
 	return false
 }
 
+// countExcusedScripts returns how many scripts the owner may run under saru, although it runs none
+// under keepalived.
+func (m ambientMeasurement) countExcusedScripts(c ambientCase) int {
+	const scriptsPerClose = 2
+	switch roundTrip := 2 * c.event.Delay; {
+	case c.event.Kind == ambient.DirectorsSplit && m.saru.hasStandbyClientsAtRepair():
+		// The director that has the clients keeps them until the failback.
+		return scriptsPerClose
+	case c.event.Kind == ambient.QueuesFill && m.lease < roundTrip:
+		// Such a lease can end while the delay grows.
+		return scriptsPerClose * m.saru.countClosesEndedWithin(3*roundTrip)
+	}
+	return 0
+}
+
+// countClosesEndedWithin returns in how many rounds the owner has closed once, and has been MASTER
+// again within a limit from the round's start.
+func (c ambientCost) countClosesEndedWithin(limit time.Duration) (count int) {
+	for _, r := range c.record.Rounds {
+		early := slices.DeleteFunc(slices.Clone(c.scripts), func(s script) bool {
+			return s.director != int(ambient.Owner) || s.at < r.Began || s.at > r.Began+limit
+		})
+		if len(early) == 2 && early[1].role == "master" {
+			count++
+		}
+	}
+	return count
+}
+
+// hasStandbyClientsAtRepair reports whether some client's last connection before the repair reached the standby.
+func (c ambientCost) hasStandbyClientsAtRepair() bool {
+	return slices.ContainsFunc(c.changes[:], func(changes []time.Duration) bool {
+		earlierChanges, _ := slices.BinarySearch(changes, c.record.Repaired)
+		return earlierChanges%2 == 1
+	})
+}
+
 // outlastsLease reports whether a lease can end in a round. It counts from the last heartbeat before
 // the round, and the next heartbeat comes only some time after the round.
 func (m ambientMeasurement) outlastsLease(c ambientCase) bool { return c.event.Length > m.lease*3/4 }
@@ -138,20 +176,31 @@ func (m ambientMeasurement) outlastsLease(c ambientCase) bool { return c.event.L
 func (m ambientMeasurement) countAvoidableLosses(c ambientCase, site ambientCost, client int) (count int) {
 	const farClient = 1
 	isCutOff := c.isOutage() && (client == farClient || c.event.Kind.Traits().Harm == ambient.HarmsAllClients)
-	// In mode auto some clients belong to the director behind the trunk, until its lease has ended.
-	losesDirector := c.mode == "auto" && c.event.Kind.Traits().NeedsTrunk
-	for _, sent := range site.lost[client] {
-		explains := func(r ambient.Round) bool {
-			if sent < r.Began || sent > r.Repaired {
-				return false
-			}
-			return isCutOff || losesDirector && sent <= r.Began+m.lease
+	count = len(site.lost[client])
+	for _, r := range site.record.Rounds {
+		countLostUntil := func(end time.Duration) int {
+			isOutside := func(sent time.Duration) bool { return sent < r.Began || sent > end }
+			return len(slices.DeleteFunc(slices.Clone(site.lost[client]), isOutside))
 		}
-		if !slices.ContainsFunc(site.record.Rounds, explains) {
-			count++
+		switch {
+		case isCutOff:
+			count -= countLostUntil(r.Repaired)
+		case c.mode == "auto" && c.event.Kind.Traits().NeedsTrunk:
+			// Half of the requests belong to the director behind the trunk.
+			length := min(m.findTakeoverTime(c), r.Repaired-r.Began)
+			count -= min(countLostUntil(r.Began+length), int(length/requestInterval)/2)
 		}
 	}
 	return count
+}
+
+// findTakeoverTime returns for how long the director behind the trunk keeps its clients.
+func (m ambientMeasurement) findTakeoverTime(c ambientCase) time.Duration {
+	if c.event.Kind == ambient.TrunkDropsInbound {
+		// It is heard, and hears a neighbour, so it must close first: see "Bad links" in docs/limits.md.
+		return max(3*time.Second, 2*membership.LeaseWait(m.lease))
+	}
+	return m.lease
 }
 
 // countSpareRequests returns how many more requests a client may lose than under keepalived. After each
@@ -277,11 +326,17 @@ func TestAmbientJudgeExcusesOnlyWhatTheLeaseRequires(t *testing.T) {
 	change := func(times int) ambientCost {
 		return ambientCost{changes: [2][]time.Duration{make([]time.Duration, times)}}
 	}
-	loseFor := func(length time.Duration) (c ambientCost) {
+	lose := func(oneIn int, length time.Duration) (c ambientCost) {
 		c.record.Rounds = []ambient.Round{{Began: 0, Repaired: 20 * s}}
-		for at := time.Duration(0); at < length; at += requestInterval {
+		for at := time.Duration(0); at < length; at += time.Duration(oneIn) * requestInterval {
 			c.lost[0] = append(c.lost[0], at)
 		}
+		return c
+	}
+	stepDown := func(times int, changes ...time.Duration) (c ambientCost) {
+		c.record.Repaired = 30 * s
+		c.changes[0] = changes
+		c.scripts = make([]script, 2*times)
 		return c
 	}
 	var (
@@ -298,20 +353,47 @@ func TestAmbientJudgeExcusesOnlyWhatTheLeaseRequires(t *testing.T) {
 		keepalived, saru ambientCost
 		passes           bool
 	}{
-		"a long pause closes the owner":          {ambient.SwitchPauses, 5 * s, pairWithWitness, waits, closes, true},
-		"it closes an owner without a witness":   {ambient.SwitchPauses, 5 * s, singlePair, waits, closes, false},
-		"a short pause closes the owner":         {ambient.SwitchPauses, 2 * s, pairWithWitness, waits, closes, false},
-		"a long pause promotes the standby":      {ambient.SwitchPauses, 5 * s, pairWithWitness, promotes, promotes, false},
-		"the owner's death promotes the standby": {ambient.RouterDiesWithOwner, 20 * s, pairWithWitness, promotes, promotes, true},
-		"a stall within the lease moves clients": {ambient.DaemonStallsOnce, 2 * s, autoPair, nothing, moves, false},
-		"clients change there and back":          {ambient.DirectorsSplit, 30 * s, singlePair, nothing, change(2), true},
-		"clients alternate":                      {ambient.DirectorsSplit, 30 * s, singlePair, change(2), change(6), false},
-		"a cut costs a director's lease":         {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, loseFor(3 * s), true},
-		"a cut costs more":                       {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, loseFor(6 * s), false},
-		"a cut of the standby costs a lease":     {ambient.TrunkDropsInbound, 20 * s, singlePair, nothing, loseFor(3 * s), false},
+		"a long pause closes the owner":             {ambient.SwitchPauses, 5 * s, pairWithWitness, waits, closes, true},
+		"it closes an owner without a witness":      {ambient.SwitchPauses, 5 * s, singlePair, waits, closes, false},
+		"a short pause closes the owner":            {ambient.SwitchPauses, 2 * s, pairWithWitness, waits, closes, false},
+		"a long pause promotes the standby":         {ambient.SwitchPauses, 5 * s, pairWithWitness, promotes, promotes, false},
+		"the owner's death promotes the standby":    {ambient.RouterDiesWithOwner, 20 * s, pairWithWitness, promotes, promotes, true},
+		"a stall within the lease moves clients":    {ambient.DaemonStallsOnce, 2 * s, autoPair, nothing, moves, false},
+		"clients change there and back":             {ambient.DirectorsSplit, 30 * s, singlePair, nothing, change(2), true},
+		"clients alternate":                         {ambient.DirectorsSplit, 30 * s, singlePair, change(2), change(6), false},
+		"the standby has the clients at the repair": {ambient.DirectorsSplit, 30 * s, singlePair, nothing, stepDown(1, 4*s, 41*s), true},
+		"the owner has them, and steps down":        {ambient.DirectorsSplit, 30 * s, singlePair, nothing, stepDown(1, 4*s, 20*s), false},
+		"the owner steps down twice":                {ambient.DirectorsSplit, 30 * s, singlePair, nothing, stepDown(2, 4*s, 41*s), false},
+		"a mute director costs a lease":             {ambient.TrunkDropsOutbound, 20 * s, autoPair, nothing, lose(2, 3*s), true},
+		"a mute director costs two leases":          {ambient.TrunkDropsOutbound, 20 * s, autoPair, nothing, lose(2, 7*s), false},
+		"a deaf director costs two leases":          {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, lose(2, 7*s), true},
+		"a deaf director costs three leases":        {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, lose(2, 10*s), false},
+		"it costs the owner's clients too":          {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, lose(1, 7*s), false},
+		"a cut of the standby costs a lease":        {ambient.TrunkDropsInbound, 20 * s, singlePair, nothing, lose(2, 3*s), false},
 	} {
 		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru, lease: 3400 * time.Millisecond}
 		if problems := m.judge(ambientCase{setup: c.setup, event: ambient.Event{Kind: c.kind, Length: c.length}}); (len(problems) == 0) != c.passes {
+			t.Errorf("%s: problems %q, want a pass: %t", name, problems, c.passes)
+		}
+	}
+}
+
+func TestAmbientJudgeExcusesOnlyABriefCloseBehindFullQueues(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct {
+		lease, closedAt, openedAt time.Duration
+		passes                    bool
+	}{
+		"while the delay grows": {defaultLease, 1 * s, 2 * s, true},
+		"until the peak ends":   {defaultLease, 1 * s, 6 * s, false},
+		"under a steady delay":  {defaultLease, 4 * s, 5 * s, false},
+		"with a long lease":     {3400 * time.Millisecond, 1 * s, 2 * s, false},
+	} {
+		m := ambientMeasurement{lease: c.lease}
+		m.saru.record.Rounds = []ambient.Round{{Began: 0, Repaired: 6 * s}}
+		m.saru.scripts = []script{{at: c.closedAt, role: "backup"}, {at: c.openedAt, role: "master"}}
+		event := ambient.Event{Kind: ambient.QueuesFill, Delay: 600 * time.Millisecond}
+		if problems := m.judge(ambientCase{setup: singlePair, event: event}); (len(problems) == 0) != c.passes {
 			t.Errorf("%s: problems %q, want a pass: %t", name, problems, c.passes)
 		}
 	}

@@ -54,12 +54,14 @@ func listSetups(kind ambient.Kind) []setup {
 	switch kind {
 	case ambient.QueuesFill, ambient.TrunkFlaps, ambient.PingNodeAdded:
 		return []setup{singlePair, autoPair, pairWithWitness, quickSinglePair, quickAutoPair}
+	case ambient.DaemonStallsOften, ambient.DirectorsPause:
+		return []setup{singlePair, autoPair, pairWithWitness, quickAutoPair}
 	case ambient.DirectorsSplit, ambient.VotersRestart:
 		// In mode auto both sides of a split accept each packet, and a daemon that stops has clients.
 		return []setup{singlePair, pairWithWitness}
 	case ambient.RouterDiesWithOwner, ambient.RouterDiesWithStandby, ambient.StrangersWithoutStandby,
 		ambient.SwitchPauses, ambient.SwitchRestarts, ambient.SwitchStutters, ambient.TrunkDropsInbound, ambient.TrunkDropsOutbound,
-		ambient.MachinePauses, ambient.DirectorsPause, ambient.DaemonStallsOften, ambient.DaemonStallsOnce,
+		ambient.MachinePauses, ambient.DaemonStallsOnce,
 		ambient.FirewallsReload, ambient.OverloadConntrackFull, ambient.OwnerChangesMAC:
 		return []setup{singlePair, autoPair, pairWithWitness}
 	}
