@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -55,12 +56,25 @@ func chooseAmbientCase(seed uint64) ambientCase {
 	return ambientCase{seed, p.setup, ambient.Draw(rand.New(rand.NewPCG(seed, 0)), p.kind)}
 }
 
+// listEachKindOnce lets the kinds take their setups in turn.
+func listEachKindOnce() (cases []ambientCase) {
+	for i, kind := range ambient.ListAllKinds() {
+		setups := listSetups(kind)
+		index := slices.Index(listPairings(), pairing{kind, setups[i%len(setups)]})
+		cases = append(cases, chooseAmbientCase(uint64(index+1)))
+	}
+	return cases
+}
+
 func listAmbientCases(t *testing.T) (cases []ambientCase) {
 	for _, seed := range parseSeeds(t, *ambientList) {
 		cases = append(cases, chooseAmbientCase(seed))
 	}
 	if len(cases) > 0 {
 		return cases
+	}
+	if os.Getenv(need.ReleaseEnv) != "" {
+		return listEachKindOnce()
 	}
 	kinds, err := ambient.ParseKinds(*ambientKinds, ambient.ListAllKinds())
 	must(t, err)

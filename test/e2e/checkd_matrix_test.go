@@ -72,6 +72,8 @@ func TestCheckdGivesClientsOnlyToWorkingServers(t *testing.T) {
 
 func TestCheckdThatDeletesServersGivesClientsOnlyToWorkingOnes(t *testing.T) {
 	need.Long(t)
+	// TestCheckdGivesClientsOnlyToWorkingServers shows this with another setting.
+	need.Variation(t)
 	newMatrix(t, allCombinations("wlc sh", "NAT")).run(checkerSettings{checker: "checkd"})
 }
 

@@ -34,6 +34,8 @@ func (f *checkedSite) assertLackMovesNothing(d *lab.Director, change func()) {
 
 func TestServiceInOneCheckdFileMovesNoClient(t *testing.T) {
 	need.Long(t)
+	// TestOwnerFailsOverForALostServiceButNotForANewOne shows this in mode single, without checkd.
+	need.Variation(t)
 	for mode, shareConfig := range map[string]string{"single": ownedByD1, "active": ""} {
 		t.Run(mode, func(t *testing.T) {
 			options := siteOptions{manualStart: true, modules: []string{"ip_vs_rr"}, shareConfig: shareConfig}

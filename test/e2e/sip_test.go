@@ -25,6 +25,9 @@ const (
 // ip_vs_sip_ct_match compares the client's address too.
 func TestSIPCallsKeepTheirServerThroughPowerCuts(t *testing.T) {
 	need.Long(t)
+	// TestSIPCallsKeepTheirServerWhenDivisionChanges moves calls, and TestPersistentClientKeepsItsServer
+	// has templates at a power cut.
+	need.Variation(t)
 	s, c := startCalls(t)
 	for _, client := range s.lab.Clients {
 		used := map[string]bool{}

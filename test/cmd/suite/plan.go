@@ -95,10 +95,14 @@ func (j job) estimateTime() (sum time.Duration) {
 // above the means on two cores of 2 GHz.
 func (k jobKey) estimateTestTime(test string) time.Duration {
 	n := k.pkg.needs[test]
+	_, isAmbient := n.targets["test-ambient"]
 	estimate := 200 * time.Millisecond
 	switch {
 	case path.Base(k.pkg.ImportPath) == "machines":
 		return 30 * time.Minute
+	case isAmbient:
+		// This is the time in "make test-release", which runs each kind of event once.
+		return 6 * time.Minute
 	case n.sample:
 		estimate = 7 * time.Minute
 	case k.place.isGuest() && path.Base(k.pkg.ImportPath) == "firsthour": // Each director boots systemd.
