@@ -53,6 +53,11 @@ func (n *simNode) performLinkCheck(run int) {
 		return
 	}
 	lag, isLost := w.passLinks(n.outbound, n.inbound)
+	if w.routerReply != nil {
+		delay, isAnswered := w.routerReply()
+		lag += delay
+		isLost = isLost || !isAnswered
+	}
 	if isLost {
 		return
 	}

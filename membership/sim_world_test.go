@@ -156,6 +156,8 @@ type world struct {
 	paths pathMeasures
 	// blocksUnicast makes datagrams arrive only through the multicast group.
 	blocksUnicast bool
+	// routerReply, if not nil, decides whether the router answers a request, and how late.
+	routerReply func() (delay time.Duration, isAnswered bool)
 	// lose, if not nil, chooses further messages to lose.
 	lose func(from, to *simNode, b []byte) bool
 	// arrived[from][to] has the time of the last heartbeat, since when heartbeats have arrived

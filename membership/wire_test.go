@@ -139,7 +139,7 @@ func TestLargestMessagesFitOneFrame(t *testing.T) {
 		return &Heartbeat{
 			Words: MaxBuckets / 64, Name: strings.Repeat("x", MaxName), Heard: make([]Echo, nodes-1), Voters: make([]NodeID, nodes),
 			Open: open, Want: want, Rest: rest,
-			Flags: FlagPin | FlagChange | flagMore | flagPrimary, moreFlags: moreFlagMACs | moreFlagStanding | moreFlagLAN | moreFlagAddressless | moreFlagPriority,
+			Flags: FlagPin | FlagChange | flagMore | flagPrimary | flagFile, moreFlags: moreFlagMACs | moreFlagStanding | moreFlagLAN | moreFlagAddressless | moreFlagPriority,
 		}
 	}
 	for _, c := range []struct {
