@@ -86,6 +86,10 @@ func (c *Core) detectLossOfQuorum() {
 	lacksQuorum := !c.hasQuorum()
 	if lacksQuorum {
 		c.health.lackedQuorumAt = c.now
+	} else if c.usesMajorityQuorum() {
+		for _, p := range c.peers {
+			p.silenceWithQuorum += c.Interval()
+		}
 	}
 	returnDelay := c.maxLeaseWait
 	if !c.assignment.ownedBuckets.Empty() {

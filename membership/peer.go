@@ -55,8 +55,10 @@ type peer struct {
 	lastFrameAt      time.Duration
 	areFramesMissing bool
 	// missedTicks counts the ticks since the peer's last heartbeat.
-	missedTicks    int
-	listeningTimes listeningTimes
+	missedTicks int
+	// silenceWithQuorum adds up those ticks at which this node had a majority.
+	silenceWithQuorum time.Duration
+	listeningTimes    listeningTimes
 
 	// formerBuckets are the buckets that the peer gets back if it returns before expectedUntil.
 	formerBuckets partition.Set

@@ -290,6 +290,7 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 	p.lastHeardAt = c.now
 	p.listeningTimes.lastHeardAt = c.listeningTime()
 	p.missedTicks = 0
+	p.silenceWithQuorum = 0
 	p.wasHeardWithHosts = c.link.hostsAnswer
 	p.presence = peerHeard
 	if p.hasFlag(FlagLeave) || p.hasFlag(FlagAside) {

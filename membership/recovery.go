@@ -28,7 +28,8 @@ func (c *Core) awaitsRejoiningHolder() bool {
 		case p.hasFlag(FlagLeave), !c.ownsAnyBucket(&seat):
 			return false
 		case !c.isInContact(p):
-			return hasJustRegainedContact
+			// A majority that comes and goes must not prolong the wait for ever.
+			return hasJustRegainedContact && p.silenceWithQuorum <= c.maxLeaseWait+c.deafTimeout()
 		}
 		return !p.heartbeat.State.isActive() || p.hasFlag(FlagCut)
 	})
