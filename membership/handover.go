@@ -258,7 +258,7 @@ func (c *Core) lingersAfterRelease() bool {
 func (c *Core) endLingering() {
 	open := c.holder.Open()
 	if c.holder.IsApplying() {
-		// kernel.openBuckets still has a released bucket until the read-back.
+		// Holder.Open still has a released bucket until the read-back.
 		open = c.holder.Pending().Open
 	}
 	c.handover.lingeringBuckets = c.handover.lingeringBuckets.Minus(open)

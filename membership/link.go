@@ -222,7 +222,7 @@ func (c *Core) countUnansweredRequest() {
 	hadContact := l.ackedInTimeSince < l.askedAt-c.cfg.Lease
 	if !c.sendsHeartbeats() {
 		// A node that sends no heartbeats gets no acks.
-		hadContact = c.hasJustHeardPeerOtherThan(nil)
+		hadContact = c.hasJustHeardPeer()
 	}
 	if hadContact || c.isAlone() {
 		l.hostMisses++
@@ -294,7 +294,7 @@ func (c *Core) linkCheckJitter() time.Duration {
 // has explained that.
 func (c *Core) isUnanswered() bool {
 	if !c.sendsHeartbeats() {
-		return !c.isAlone() && !c.hasJustHeardPeerOtherThan(nil)
+		return !c.isAlone() && !c.hasJustHeardPeer()
 	}
 	return c.link.lastAckAt < c.link.previousTickAt && slices.ContainsFunc(c.peers, func(p *peer) bool {
 		isExplained := p.hasGivenWay() || !c.isVerifiedAlive(p)
@@ -302,12 +302,9 @@ func (c *Core) isUnanswered() bool {
 	})
 }
 
-// hasJustHeardPeerOtherThan reports whether a heartbeat has arrived within two ticks from another
-// peer than p, which may be nil.
-func (c *Core) hasJustHeardPeerOtherThan(p *peer) bool {
-	return slices.ContainsFunc(c.peers, func(q *peer) bool {
-		return q != p && q.isHeard() && c.now-q.lastHeardAt < 2*c.longestInterval()
-	})
+// hasJustHeardPeer reports whether a heartbeat has arrived within two ticks.
+func (c *Core) hasJustHeardPeer() bool {
+	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeard() && c.now-p.lastHeardAt < 2*c.longestInterval() })
 }
 
 // HasPoorLink reports whether this node's link loses or delays packets. A single miss counts only

@@ -20,7 +20,7 @@
 //	  │                                     membership/core.go       Tick
 //	claim buckets in heartbeat n            membership/heartbeat.go  sendHeartbeat
 //	  │
-//	vote for these claims                   membership/voter.go      grantClaims
+//	vote for these claims                   membership/heartbeat.go  voteOnOwnClaims
 //	  │
 //	arm n: its lease counts from now        turn.go                  performActions
 //	  │                                     nft/lease.go             Arm
@@ -34,7 +34,7 @@
 //	  │                                     membership/receive.go    Receive
 //	seen before?               yes: stop    membership/receive.go    handleHeartbeat
 //	  │
-//	grant or refuse each claim (V1)         membership/voter.go      answerHeartbeat, grantClaims
+//	grant or refuse each claim (V1)         membership/voter.go      answerHeartbeat
 //	  │
 //	send the ack                            turn.go                  performActions
 //	  │                                     send.go                  send, sendToNode
