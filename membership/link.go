@@ -426,9 +426,6 @@ func (c *Core) mayBeOwnFault(p *peer, ahead time.Duration) bool {
 		return false
 	case l.hearsNothing():
 		return true
-	case l.missesRepeatedly && c.now-l.silenceEndedAt+ahead < (takeoverNoticeTicks+2)*c.cfg.Interval:
-		// A host's reply may have left a long queue just ahead of p's next heartbeat.
-		return true
 	case l.missesRepeatedly:
 		return sinceMiss < min(linkRecoveryLeases*c.cfg.Lease, minPoorLinkSilence) && silence < c.poorLinkSilenceTimeout(p)
 	}
