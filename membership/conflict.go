@@ -17,6 +17,35 @@ type conflictState struct {
 	ignoreRefusalsUntil time.Duration
 	// lostAt is when this node last lost buckets in a conflict, or 0.
 	lostAt time.Duration
+	// searchedAt is when this node last challenged the directors that it takes for dead.
+	searchedAt time.Duration
+}
+
+// searchInterval bounds for how long two directors accept the same flooded frames after a split has healed.
+const searchInterval = 50 * time.Millisecond
+
+// searchForLostDirectors challenges the directors that have fallen silent, if ticks are too rare to end a
+// conflict with them soon. A Proof makes this node send a heartbeat at once.
+func (c *Core) searchForLostDirectors() {
+	if c.cfg.Interval <= searchInterval || c.cfg.Single || c.usesMajorityQuorum() || !c.holder.HasOpen() {
+		return
+	}
+	if c.now-c.conflict.searchedAt >= searchInterval {
+		for _, p := range c.peers {
+			if p.mayServeUnheard() {
+				c.conflict.searchedAt = c.now
+				c.send(p.id, &Challenge{c.newHeader(), p.id})
+			}
+		}
+	}
+	if next := c.conflict.searchedAt + searchInterval; next > c.now {
+		c.requestWake(next)
+	}
+}
+
+// mayServeUnheard reports whether p is a director that has fallen silent without leaving.
+func (p *peer) mayServeUnheard() bool {
+	return p.presence == peerUnheard && p.hasHeartbeat && !p.isForeign() && !p.hasFlag(FlagWitness)
 }
 
 // resolveConflicts decides who keeps the buckets that both this node and a peer have open, as

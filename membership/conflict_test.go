@@ -49,3 +49,18 @@ func TestBucketInConflictIsNotHandedOver(t *testing.T) {
 		t.Errorf("%d buckets are released to directors that have them open", s.Len())
 	}
 }
+
+// Under a long lease the next tick may be a quarter of a second away.
+func TestOverlapAfterSplitEndsSoonUnderLongLease(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newWorld(seed, 2, faults{router: true, cuts: true, quickTicks: true})
+		w.lease, w.interval, w.arm = convertedLease, convertedLease/6, convertedLease/3
+		w.settle(t, 10*w.lease)
+		w.cutOff(0, 1)
+		w.settle(t, w.randomDuration(2*w.lease, 3*w.lease))
+		w.heal()
+		if both := w.runMeasuringOverlap(w.lease); both == 0 || both > overlapBound {
+			t.Errorf("seed %d: both accept for %v", seed, both)
+		}
+	}
+}

@@ -94,6 +94,8 @@ type outbox struct {
 	acksSent         int
 	// heartbeatsSinceTick counts the heartbeats that were sent since the last tick.
 	heartbeatsSinceTick int
+	// isHeartbeatDue is set if a heartbeat must be sent at once, even if it has no news.
+	isHeartbeatDue bool
 	// proofsSinceTick counts the proofs that were sent since the last tick.
 	proofsSinceTick int
 }
@@ -304,6 +306,7 @@ func (c *Core) takeDueSteps() {
 	c.prepareTakeovers()
 	c.reconcileFilter()
 	c.renewLease()
+	c.searchForLostDirectors()
 	c.wakeWhenPeerTurnsDeaf()
 	c.wakeWhenPeerTimesOut()
 	if c.claims.retryAt > c.now {

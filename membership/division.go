@@ -71,8 +71,6 @@ type divisionState struct {
 	// maySwitchAt is when the kernel may drop one of its two divisions: Config.Settle after
 	// the voters granted that. It is 0 without a grant.
 	maySwitchAt time.Duration
-	// mustRepeatSwitchRequest is set if a refused request must be repeated at once.
-	mustRepeatSwitchRequest bool
 }
 
 // isChangeUnderWay reports whether the kernel uses two divisions, if only for established flows.

@@ -226,7 +226,7 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.hasLostHosts() {
 		f |= moreFlagLostHosts
 	}
-	if c.link.hearsNothing() {
+	if c.link.hearsNothing() || c.link.hasLostUplink {
 		f |= moreFlagHearsNothing
 	}
 	if c.checksLink() && c.mayTakeOverSoon() {
@@ -240,7 +240,7 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 func (c *Core) needsImmediateHeartbeat() bool {
 	next := &c.outbox.draftHeartbeat
 	last := &c.outbox.lastHeartbeat
-	if last.N == 0 || c.division.mustRepeatSwitchRequest {
+	if last.N == 0 || c.outbox.isHeartbeatDue {
 		return true
 	}
 	c.composeHeartbeat(next)
@@ -277,7 +277,7 @@ func (c *Core) sendHeartbeat() {
 	c.composeHeartbeat(hb)
 	isOnePath := c.choosePaths(hb)
 	c.claims.retryAt = 0
-	c.division.mustRepeatSwitchRequest = false
+	c.outbox.isHeartbeatDue = false
 	lost, consent := c.voteOnOwnClaims(hb)
 	s := c.recordSentHeartbeat(hb, consent)
 	if !lost.Empty() {
@@ -404,7 +404,7 @@ func (c *Core) handleAck(a *Ack) bool {
 	if a.Consent == Objects && a.N == c.holder.LastSeq() && a.N <= c.division.firstHeartbeatOfStep+1 {
 		// The request may have reached the voter before a third director's heartbeat that
 		// allows it, so repeat it at once.
-		c.division.mustRepeatSwitchRequest = true
+		c.outbox.isHeartbeatDue = true
 	}
 	if !a.Refused.Empty() {
 		c.scheduleClaimRetry(a)

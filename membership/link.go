@@ -101,7 +101,7 @@ type linkState struct {
 	// deafnessEndedAt is when something last arrived at a deaf node.
 	deafnessEndedAt time.Duration
 	// uplinkSilentFor is for how long a peer and all hosts have been silent together, as of the last tick.
-	// hasLostUplink is set once this node has closed for that.
+	// hasLostUplink is set once that has lasted too long.
 	uplinkSilentFor time.Duration
 	hasLostUplink   bool
 	// lastGaveWayAt is when a heartbeat last said that this node has given way.

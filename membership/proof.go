@@ -176,6 +176,9 @@ func (c *Core) handleChallenge(m *Challenge) {
 func (c *Core) handleProof(m *Proof) {
 	if p := c.peer(m.From); p != nil && m.To == c.id && m.ToInc == c.cfg.Incarnation {
 		c.recordLivenessProof(p, m.Inc)
+		if p.mayServeUnheard() && m.Inc == p.incarnation {
+			c.outbox.isHeartbeatDue = true
+		}
 	}
 }
 

@@ -380,3 +380,12 @@ func TestSlowMomentClosesNoHolder(t *testing.T) {
 	}
 	s.runAll(t)
 }
+
+// In these worlds the directors on the second switch have taken everything, and issue the next assignment.
+func TestSideWithRouterKeepsItsRoleWhenOneWayTrunkHeals(t *testing.T) {
+	for _, seed := range []uint64{46, 91, 97} {
+		if w := simulateMoment(seed, moments["one-way trunk"]); len(w.failures) > 0 {
+			t.Errorf("seed %d: %v", seed, w.failures)
+		}
+	}
+}

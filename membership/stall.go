@@ -39,7 +39,12 @@ func (c *Core) expectToResume() {
 	}
 }
 
-func (c *Core) hasJustStalled() bool { return c.hasStalledSince(c.now - c.cfg.Interval) }
+// hasJustStalled reports whether this node has just been late. Under quorum majority that counts only if
+// a successor may have started meanwhile.
+func (c *Core) hasJustStalled() bool {
+	canStepDownFirst := c.usesMajorityQuorum() && c.now-c.holder.Lease().StartedAt < LeaseWait(c.cfg.Lease)
+	return c.hasStalledSince(c.now-c.cfg.Interval) && !canStepDownFirst
+}
 
 // noteAbsentPeers remembers the buckets of the peers that may have lost their seats by a stall.
 func (c *Core) noteAbsentPeers(before *Assignment) {

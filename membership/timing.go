@@ -45,6 +45,10 @@ func deafTimeoutFor(lease time.Duration) time.Duration { return lease * 5 / 12 }
 // maxHoldWithoutRenewal returns how long buckets stay open after the last granted heartbeat was
 // sent (rule H4).
 func (c *Core) maxHoldWithoutRenewal() time.Duration {
+	if c.usesMajorityQuorum() && c.claimsResources() && !c.hasStalledSince(c.holder.Lease().StartedAt) {
+		// The successor of a holder that is cut off cannot hear its claim, so the resources need time to stop.
+		return c.cfg.Lease / 2
+	}
 	// An early release would only turn a short stall into a loss of the buckets. The margin keeps
 	// this close before the lease may be lost.
 	return c.cfg.Lease - min(c.cfg.Interval, c.cfg.Lease/100+2*claim.MaxTimerLateness)

@@ -1,11 +1,14 @@
 package membership
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // When a switch loses its uplink, its directors lose the router and the other directors at once. They
 // may still hear each other, or a real server. If the uplink only fails to receive, their takeover would
 // close the directors that have the clients. So they take nobody for dead until the router or a client
-// answers (rule H10). After some seconds they close, and so leave their buckets to the others.
+// answers (rule H10). After some seconds they leave their buckets to the others.
 
 // NoteNeighbourReply records that a host has answered which is neither a router nor a client. A caller
 // needs it where a client's frame can reach several directors.
@@ -19,7 +22,19 @@ func (c *Core) hasLostHostsAlongWith(p *peer) bool {
 	// After a reboot, p's new run counts as a clone until the earlier one has timed out.
 	hasJustHeardClone := c.now-p.cloneHeardAt < 2*c.longestInterval()
 	isSilent := p.isHeard() && c.now > c.heartbeatOverdueAt(p) && !hasJustHeardClone
-	return isSilent && p.wasHeardWithHosts && !c.hasHeardHostSince(p)
+	return isSilent && p.wasHeardWithHosts && !c.hasHeardHostSince(p) && !c.hasPeerHeardHostSince(p)
+}
+
+// hasPeerHeardHostSince reports whether a director that this node still hears takes p for dead, which it
+// does only after a host's answer. A router that limits ARP may answer only a few of many directors.
+func (c *Core) hasPeerHeardHostSince(p *peer) bool {
+	return slices.ContainsFunc(c.peers, func(q *peer) bool {
+		const doubts = moreFlagPoorLink | moreFlagLostHosts
+		isWell := q.isHeardDirector() && q.heartbeat.moreFlags&(moreFlagChecksLink|doubts) == moreFlagChecksLink
+		listsPeer := slices.ContainsFunc(q.heartbeat.Heard, func(e Echo) bool { return e.Node == p.id })
+		takesOver := !listsPeer || q.heartbeat.moreFlags&moreFlagMissesPeer != 0
+		return isWell && takesOver && q.lastHeardAt > c.heartbeatOverdueAt(p)
+	})
 }
 
 // noteAnswerAfterSilence must be called before a host's answer is recorded. The notice of a takeover
@@ -54,6 +69,9 @@ func (c *Core) detectLostUplink() {
 		l.hasLostUplink = false
 	case isLost && hasLongReceived && !l.hasLostUplink:
 		l.hasLostUplink = true
-		c.fence(reasonLostUplink)
+		// In mode single a frame reaches one director, so the owner can offer its buckets while they are open.
+		if !c.cfg.Single || c.mustStepAsideWhenDeaf() {
+			c.fence(reasonLostUplink)
+		}
 	}
 }

@@ -42,5 +42,6 @@ func (p *Pings) Report() Report {
 // IsExplainedByList reports whether another list explains that a peer reaches more ping nodes.
 func (p *Pings) IsExplainedByList(peer Report) bool {
 	hasOtherList := peer.PingListID != 0 && peer.PingListID != p.last.ListID
-	return hasOtherList && p.lost <= int(peer.LostPingNodes)
+	hasLostAll := p.last.Reached == 0 && p.lost > 0
+	return hasOtherList && !hasLostAll && p.lost <= int(peer.LostPingNodes)
 }

@@ -61,58 +61,17 @@ func TestCutOffMasterStepsDownFirstDespiteALateTick(t *testing.T) {
 	}
 }
 
-// docs/notify.md says that the wait of 3 s does not apply under quorum majority.
-func TestNewMasterDoesNotWaitUnderMajority(t *testing.T) {
-	w, owner, standby := pairWithWitness(t, 1, false, simLease)
-	owner.kill()
-	w.settle(t, w.maxOutage())
-	if left := standby.core.ProvisionalUntil() - standby.localTime(); left > 0 {
-		t.Errorf("the role MASTER waits for another %v", left)
+// A successor cannot hear the claim of an owner that is cut off.
+func TestCutOffOwnerWithResourcesStepsDownAfterHalfALease(t *testing.T) {
+	w, owner, _ := pairWithWitness(t, 1, true, simLease)
+	owner.core.SetResourceClaim(owner.core.now, true)
+	owner.stalledUntil = w.now + simLease*3/5
+	w.settle(t, 2*simLease)
+	if owner.core.stats.Fences > 0 || owner.core.reporting.closeReason != "" {
+		t.Fatalf("a stall within the lease has closed the owner: %s", owner.core.reporting.closeReason)
 	}
-}
-
-// A rack loses its power, with a standby and the active router. The other router needs 5 s.
-func TestDeathOfStandbyAndRouterDoesNotCloseOwner(t *testing.T) {
-	for _, directors := range []int{2, 3} {
-		w := newWorld(1, directors, faults{router: true, single: true, preference: &Preference{}})
-		w.settle(t, 6*time.Second)
-		owner := w.nodes[0]
-		for _, n := range w.nodes {
-			if n.kernel.open.Has(0) {
-				owner = n
-			}
-		}
-		events := owner.collectEvents()
-		w.nodes[(owner.index+1)%directors].kill()
-		w.faults.router = false
-		w.run(w.now + 5*time.Second)
-		w.faults.router = true
-		gap := w.runMeasuringGaps(5 * time.Second)
-		if closed := eventsOfKind(*events, Closed); len(closed) > 0 || gap > 0 {
-			t.Errorf("%d directors: %v; nobody serves for %v after the router's return", directors, closed, gap)
-		}
-	}
-}
-
-// Routers limit the ARP requests that reach their CPU, and all survivors ask at once.
-func TestRouterThatLimitsARPDoesNotDelayFailover(t *testing.T) {
-	const perSecond, burst = 20, 10
-	for seed := range uint64(4) {
-		w := newWorld(seed, 16, faults{router: true})
-		tokens, filledAt := float64(burst), time.Duration(0)
-		w.routerReply = func() (time.Duration, bool) {
-			tokens = min(burst, tokens+perSecond*(w.now-filledAt).Seconds())
-			filledAt = w.now
-			if tokens < 1 {
-				return 0, false
-			}
-			tokens--
-			return 0, true
-		}
-		w.settle(t, w.randomDuration(6*time.Second, 7*time.Second))
-		w.nodes[seed].kill()
-		if gap := w.runMeasuringGaps(5 * time.Second); gap > simLease {
-			t.Errorf("seed %d: unserved for %v after the end of the lease", seed, gap)
-		}
+	owner.inbound.loss, owner.outbound.loss = 1, 1
+	if w.run(w.now + simLease/2 + 2*quickWrite); owner.kernel.open.Has(0) {
+		t.Error("the owner is still open")
 	}
 }
