@@ -519,14 +519,18 @@ func (c *Core) hasOfferedBuckets(p *peer) bool {
 
 // awaitsPeersAfterPause reports whether some director has not yet confirmed that it hears this node,
 // during or just after a time in which nothing arrived here. If the whole LAN has paused, that director is well,
-// and the old assignment must stand.
+// and the old assignment must stand. So it must while this node's own link is poor.
 func (c *Core) awaitsPeersAfterPause() bool {
 	isPaused := c.now-c.link.lastArrivalAt > c.cfg.Lease/2
 	hasJustPaused := c.now-c.link.pauseEndedAt <= c.deafTimeout()
-	if !c.checksLink() || !isPaused && !hasJustPaused {
+	switch {
+	case !c.checksLink():
 		return false
+	case isPaused, hasJustPaused:
+		return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && !c.hasFreshEcho(p) })
 	}
-	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && !c.hasFreshEcho(p) })
+	// Behind a queue the news of the pause is late too.
+	return c.HasPoorLink() && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && !c.isInContact(p) })
 }
 
 // endDeafness is called whenever something arrives. The peers of a node that was deaf get their

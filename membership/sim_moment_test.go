@@ -171,7 +171,10 @@ func (m *momentWatch) delayAll() {
 	// A director may close while the delay grows, since no ack arrives then. It needs a few round trips to open again.
 	roundTrip := 2 * queue.delay
 	m.maxGap = m.maxOutage() + 3*roundTrip
-	m.watchFor(60 * m.lease)
+	m.watchFor(5 * m.lease)
+	// Another director may get the buckets of one that had to close.
+	m.forbidsMoves = !slices.ContainsFunc(m.directors, func(n *simNode) bool { return n.core.stats.Mutes > 0 })
+	m.watchFor(55 * m.lease)
 	for _, n := range m.directors {
 		n.inbound = linkFault{}
 	}

@@ -79,6 +79,9 @@ type MemberInfo struct {
 	Primary primary.State
 	// HasPoorLink is set if the node finds that its own link loses or delays packets.
 	HasPoorLink bool
+	// MissesThisNode is set if a peer has confirmed none of this node's heartbeats for a lease, and does not
+	// blame its own link. Nothing that this node sends may reach it.
+	MissesThisNode bool
 	// Resources is a peer's claim on the resources.
 	Resources ResourceClaim
 	// MACs is what the node's heartbeats announce.
@@ -138,9 +141,8 @@ func roleName(witness bool) string {
 }
 
 func (c *Core) memberInfo(p *peer) MemberInfo {
-	// A deaf node takes no peer for dead, but knows nothing about them either.
 	m := MemberInfo{
-		Node: p.id, Heard: p.isHeard() && !c.link.isDeaf(), Voter: c.isVoter(p.id),
+		Node: p.id, Heard: c.isKnownAlive(p), Voter: c.isVoter(p.id),
 		Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p),
 	}
 	if p.hasHeartbeat {
@@ -156,6 +158,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.RefusesBuckets = p.hasFlag(FlagGoing)
 		m.Primary = c.primaryStateOf(p.id)
 		m.HasPoorLink = p.hasPoorLink()
+		m.MissesThisNode = m.Heard && c.isDeafForWholeLease(p) && !p.hasGivenWay() && !c.hasOfferedBuckets(p)
 		m.LAN = p.heartbeat.LAN
 		m.AreFramesMissing = p.areFramesMissing
 		m.WasHeardInFrames = p.lastFrameAt != 0
@@ -167,6 +170,13 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.Rest = 0
 	}
 	return m
+}
+
+// isKnownAlive reports whether p is heard. A node that blames its own link takes no peer for dead, but
+// knows nothing about the silent ones either.
+func (c *Core) isKnownAlive(p *peer) bool {
+	isBehindLostUplink := c.link.hasLostUplink && c.hasLostHostsAlongWith(p)
+	return p.isHeard() && !c.link.isDeaf() && !isBehindLostUplink
 }
 
 // describePeer returns p's state as this node sees it, and the reason for that state if there
@@ -183,7 +193,7 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		return p.heartbeat.State.String(), "was too slow and is on probation, or its interface is unusable"
 	case p.hasLeft():
 		return Left.String(), ""
-	case !p.isHeard(), c.link.isDeaf():
+	case !c.isKnownAlive(p):
 		return "unreachable", "no heartbeat for longer than its lease"
 	case c.isReplay(p):
 		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"

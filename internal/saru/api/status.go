@@ -103,10 +103,6 @@ type QuorumStatus struct {
 	VotersNeeded int    `json:"need"`
 }
 
-// ReasonDeafToThisNode is the protocol's reason for a member that is heard, and has confirmed none of
-// this node's heartbeats for a whole lease.
-const ReasonDeafToThisNode = "does not hear this node"
-
 // MemberStatus is one director as this one sees it.
 type MemberStatus struct {
 	Name             string  `json:"name"`

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/base/task"
-	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/arp"
 	"saru/membership"
@@ -100,7 +99,7 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {
 		case m.Open == 0 || !m.Heard || m.IsAcrossSplit:
-		case m.Why == api.ReasonDeafToThisNode:
+		case m.MissesThisNode:
 			// This director's requests may not arrive either.
 		case w.IsSingleMode && !m.WasHeardInFrames && w.HasOwnerProgram():
 			// A cloud passes no broadcasts, and the program tells the provider where the address is.

@@ -3,7 +3,6 @@ package lanwatch
 import (
 	"testing"
 
-	"saru/internal/saru/api"
 	"saru/membership"
 )
 
@@ -27,7 +26,7 @@ func TestARPIsCheckedUnlessAProgramMovesTheAddressWithoutBroadcasts(t *testing.T
 
 func TestARPIsNotCheckedAtOwnerThatDoesNotHearThisNode(t *testing.T) {
 	w := Watcher{IsSingleMode: true}
-	owner := membership.MemberInfo{Name: "d1", Open: 1, Heard: true, WasHeardInFrames: true, Why: api.ReasonDeafToThisNode}
+	owner := membership.MemberInfo{Name: "d1", Open: 1, Heard: true, WasHeardInFrames: true, MissesThisNode: true}
 	if got := w.describeARPResponder(&membership.Snapshot{Members: []membership.MemberInfo{{}, owner}}); got != "" {
 		t.Errorf("%s is expected to answer", got)
 	}

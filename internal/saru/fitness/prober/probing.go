@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/settings"
@@ -101,7 +100,7 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 
 // isDeafToThisNode reports whether this director's heartbeats do not reach the named one.
 func isDeafToThisNode(members []membership.MemberInfo, name string) bool {
-	return slices.ContainsFunc(members, func(m membership.MemberInfo) bool { return m.Name == name && m.Why == api.ReasonDeafToThisNode })
+	return slices.ContainsFunc(members, func(m membership.MemberInfo) bool { return m.Name == name && m.MissesThisNode })
 }
 
 // hasPoorLink reports whether the protocol or the link check finds this director's own link poor.

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/host/arp"
 	"saru/internal/saru/settings"
@@ -81,12 +80,12 @@ func TestProbesAcrossPoorLinkTellQueueFromSilenceInTime(t *testing.T) {
 // A standbyEngine hears the director d1, which has all buckets.
 type standbyEngine struct {
 	Engine
-	owner       bucketHistory
-	ownerReason string
+	owner           bucketHistory
+	isMissedByOwner bool
 }
 
 func (e *standbyEngine) Snapshot(context.Context) (membership.Snapshot, error) {
-	return membership.Snapshot{Members: []membership.MemberInfo{{Name: "d2"}, {Name: "d1", Why: e.ownerReason}}}, nil
+	return membership.Snapshot{Members: []membership.MemberInfo{{Name: "d2"}, {Name: "d1", MissesThisNode: e.isMissedByOwner}}}, nil
 }
 
 func (e *standbyEngine) OpenBucketsByDirector(context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
@@ -195,8 +194,8 @@ func TestLostProbesShowNothingOfDirectorThatDoesNotHearThisNode(t *testing.T) {
 	}
 	s.HashedField, _ = partition.ParseSense("src-port")
 	s.BucketMethod, _ = partition.ParseMethod("hash")
-	for reason, want := range map[string]proberules.Outcome{"": proberules.OutcomeNoReply, api.ReasonDeafToThisNode: proberules.OutcomeInconclusive} {
-		engine := &standbyEngine{ownerReason: reason}
+	for isMissed, want := range map[bool]proberules.Outcome{false: proberules.OutcomeNoReply, true: proberules.OutcomeInconclusive} {
+		engine := &standbyEngine{isMissedByOwner: isMissed}
 		engine.owner.directorMAC = [6]byte{2, 5: 99}
 		for b := range s.BucketCount {
 			engine.owner.openNow.Add(b)
@@ -219,7 +218,7 @@ func TestLostProbesShowNothingOfDirectorThatDoesNotHearThisNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, counts := m.Status(); counts[want.String()] == 0 {
-			t.Errorf("with the reason %q the outcomes are %v, want %v", reason, counts, want)
+			t.Errorf("missed by the owner: %t: the outcomes are %v, want %v", isMissed, counts, want)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/membership"
 )
@@ -79,20 +78,20 @@ func takeTurnsFor(length time.Duration, engines ...*Engine) {
 	}
 }
 
-// The prober and the check of ARP know such a peer by its reason.
+// The prober and the check of ARP do not blame such a peer for their lost requests.
 func TestSnapshotNamesPeerThatDoesNotHearThisNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newEnginePair(t)
 		mute := p.engines[0]
 		takeTurnsFor(10*time.Second, p.engines[:]...)
-		if why := mute.core.Snapshot(mute.now()).Members[1].Why; why != "" {
-			t.Errorf("a sound peer has the reason %q", why)
+		if mute.core.Snapshot(mute.now()).Members[1].MissesThisNode {
+			t.Error("a sound peer misses this node")
 		}
 		// Nothing is sent to a multicast group that was never set.
 		mute.heartbeatPaths[0].IsMulticast = true
 		takeTurnsFor(10*time.Second, p.engines[:]...)
-		if why := mute.core.Snapshot(mute.now()).Members[1].Why; why != api.ReasonDeafToThisNode {
-			t.Errorf("the reason is %q", why)
+		if m := mute.core.Snapshot(mute.now()).Members[1]; !m.MissesThisNode {
+			t.Errorf("the peer is %+v", m)
 		}
 	})
 }

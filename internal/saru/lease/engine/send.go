@@ -114,6 +114,9 @@ func (e *Engine) sendToNodeOnOnePath(to membership.NodeID, plain []byte) {
 // node would have to decrypt every ack on those paths.
 func (e *Engine) sendToNode(to membership.NodeID, plain []byte) {
 	peer := e.addrsByPeer[to]
+	if e.isRemoved(peer) {
+		return
+	}
 	at := e.destinationBuf[:0]
 	if peer.udpAddr.IsValid() {
 		at = append(at, peer.udpAddr)
