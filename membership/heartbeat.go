@@ -226,7 +226,7 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.hasLostHosts() {
 		f |= moreFlagLostHosts
 	}
-	if c.link.hearsNothing() || c.link.hasLostUplink {
+	if c.HearsNothing() {
 		f |= moreFlagHearsNothing
 	}
 	if c.checksLink() && c.mayTakeOverSoon() {

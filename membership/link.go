@@ -316,9 +316,9 @@ func (c *Core) HasPoorLink() bool {
 	return l.hearsNothing() || losesRequests || l.uplinkSilentFor > c.maxLeaseWait || c.hasLostClientsLAN()
 }
 
-// HearsNothing reports whether neither a peer nor another host has been heard for a lease wait.
-// The peers may have taken this node's buckets then.
-func (c *Core) HearsNothing() bool { return c.link.hearsNothing() }
+// HearsNothing reports whether neither a peer nor another host has been heard for a lease wait, or this
+// node has lost its uplink. The peers may have taken this node's buckets then.
+func (c *Core) HearsNothing() bool { return c.link.hearsNothing() || c.link.hasLostUplink }
 
 // hasLostClientsLAN reports whether the hosts have stopped answering while frames between the
 // directors are missing too. A network of the directors' own still carries the acks then.
@@ -513,8 +513,9 @@ func (c *Core) awaitsAcksAfterDeafness() bool {
 
 // hasOfferedBuckets reports whether p says that it hears nothing, so that its buckets serve no
 // client. That means nothing to a node whose own link is in doubt, as after a pause of the whole LAN.
+// Nor does it if p hears this node: both have lost the router then, and p has yet to notice its return.
 func (c *Core) hasOfferedBuckets(p *peer) bool {
-	return p.hearsNothing() && c.checksLink() && !c.HasPoorLink()
+	return p.hearsNothing() && c.checksLink() && !c.HasPoorLink() && !c.hasFreshEcho(p)
 }
 
 // awaitsPeersAfterPause reports whether some director has not yet confirmed that it hears this node,

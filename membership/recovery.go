@@ -19,7 +19,9 @@ func (c *Core) awaitsRejoiningHolder() bool {
 	hasKeptSeat := c.assignment.seniority != noSeniority && c.assignment.adoptedAt < readyAt
 	hasJustRejoined := hasKeptSeat && c.now-readyAt <= c.maxLeaseWait
 	hasJustRegainedContact := c.now-max(c.health.lackedQuorumAt, c.link.deafnessEndedAt) <= c.maxLeaseWait
-	if !hasJustRejoined && !hasJustRegainedContact {
+	// A pause of all may have been just long enough to close the holder, but not this node.
+	hasJustPaused := c.now-c.link.pauseEndedAt <= c.maxLeaseWait
+	if !hasJustRejoined && !hasJustRegainedContact && !hasJustPaused {
 		return false
 	}
 	return slices.ContainsFunc(c.peers, func(p *peer) bool {

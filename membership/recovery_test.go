@@ -68,3 +68,17 @@ func TestFirstDirectorToRecoverWaitsForTheOthers(t *testing.T) {
 		}
 	}
 }
+
+// Such a pause ends the owner's lease, but is too short to make the standby join again.
+func TestPauseOfAllForJustUnderALeaseMovesNothing(t *testing.T) {
+	for seed := range uint64(40) {
+		w, owner := singleOwner(t, seed, 2+int(seed%2))
+		pause := w.randomDuration(simLease*3/4, simLease)
+		for _, n := range w.nodes {
+			n.stalledUntil = w.now + pause
+		}
+		if w.settle(t, 6*simLease); !owner.kernel.open.Has(0) {
+			t.Errorf("seed %d: a pause of %v has moved the share", seed, pause)
+		}
+	}
+}

@@ -40,10 +40,13 @@ func (c *Core) expectToResume() {
 }
 
 // hasJustStalled reports whether this node has just been late. Under quorum majority that counts only if
-// a successor may have started meanwhile.
+// the stall is why the votes are missing, or a successor may have started meanwhile.
 func (c *Core) hasJustStalled() bool {
-	canStepDownFirst := c.usesMajorityQuorum() && c.now-c.holder.Lease().StartedAt < LeaseWait(c.cfg.Lease)
-	return c.hasStalledSince(c.now-c.cfg.Interval) && !canStepDownFirst
+	lease := c.holder.Lease()
+	renewal := c.findSentHeartbeat(lease.Seq)
+	hasListenedInVain := renewal != nil && c.listeningTime()-renewal.sentAtListeningTime > c.deafTimeout()
+	mustStepDownFirst := c.usesMajorityQuorum() && hasListenedInVain && c.now-lease.StartedAt < LeaseWait(c.cfg.Lease)
+	return c.hasStalledSince(c.now-c.cfg.Interval) && !mustStepDownFirst
 }
 
 // noteAbsentPeers remembers the buckets of the peers that may have lost their seats by a stall.

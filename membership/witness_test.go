@@ -75,3 +75,25 @@ func TestCutOffOwnerWithResourcesStepsDownAfterHalfALease(t *testing.T) {
 		t.Error("the owner is still open")
 	}
 }
+
+// Longer and shorter stalls run no script either. In mode single all nodes stall, and otherwise only the MASTER.
+func TestStallOfAboutOneLeaseKeepsRoleBesideWitness(t *testing.T) {
+	for seed := range uint64(24) {
+		isSingle := seed%2 == 0
+		w, owner, _ := pairWithWitness(t, seed, isSingle, simLease)
+		stall := w.randomDuration(simLease*7/10, simLease*11/10)
+		for _, n := range w.nodes {
+			if isSingle || n == owner {
+				n.stalledUntil = w.now + stall
+			}
+		}
+		w.run(w.now + stall)
+		for end := w.now + 6*simLease; w.now < end; {
+			w.run(w.now + time.Millisecond)
+			if !owner.reportedOpen.Has(0) && owner.localTime() >= owner.core.ProvisionalUntil() {
+				t.Errorf("seed %d: the MASTER steps down after a stall of %v", seed, stall)
+				break
+			}
+		}
+	}
+}
