@@ -226,7 +226,9 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.hasLostHosts() {
 		f |= moreFlagLostHosts
 	}
-	if c.HearsNothing() {
+	// The peers open offered buckets at once. Without an uplink the lease still runs, so the kernel must
+	// have closed them, unless frames reach only one director.
+	if c.link.hearsNothing() || c.link.hasLostUplink && (c.cfg.Single || c.Closed()) {
 		f |= moreFlagHearsNothing
 	}
 	if c.checksLink() && c.mayTakeOverSoon() {

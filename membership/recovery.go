@@ -19,8 +19,9 @@ func (c *Core) awaitsRejoiningHolder() bool {
 	hasKeptSeat := c.assignment.seniority != noSeniority && c.assignment.adoptedAt < readyAt
 	hasJustRejoined := hasKeptSeat && c.now-readyAt <= c.maxLeaseWait
 	hasJustRegainedContact := c.now-max(c.health.lackedQuorumAt, c.link.deafnessEndedAt) <= c.maxLeaseWait
-	// A pause of all may have been just long enough to close the holder, but not this node.
-	hasJustPaused := c.now-c.link.pauseEndedAt <= c.maxLeaseWait
+	// A pause of all may have been just long enough to close the owner, but not this node. In the
+	// active modes such a holder gets its buckets back anyway.
+	hasJustPaused := c.cfg.Single && c.now-c.link.pauseEndedAt <= c.maxLeaseWait
 	if !hasJustRejoined && !hasJustRegainedContact && !hasJustPaused {
 		return false
 	}
