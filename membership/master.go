@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/deal"
 	"saru/partition"
 )
 
@@ -45,6 +46,10 @@ type masterState struct {
 	passedOverDigest NodeID
 	// recoveryExpectedUntil is maxRecoverySpread after all directors were last degraded.
 	recoveryExpectedUntil time.Duration
+	// groups is set by SetBucketGroups, and assignedGroups is its value at this node's last assignment.
+	groups, assignedGroups deal.Groups
+	// unusedBuckets have joined a group since the current assignment was adopted.
+	unusedBuckets partition.Set
 }
 
 // currentEpoch returns the epoch and the hash of the current assignment, or zeros.
@@ -151,6 +156,7 @@ func (c *Core) adoptAssignment(a *Assignment) {
 	c.assignment.current = a
 	c.assignment.adoptedAt = c.now
 	c.master.vacancyProbeBuckets = partition.Set{}
+	c.master.unusedBuckets = partition.Set{}
 	c.assignment.ownedBuckets = a.Owned(c.id, c.cfg.Incarnation)
 	c.assignment.seniority = c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
 	if c.assignment.ownedBuckets.Empty() {
@@ -232,6 +238,7 @@ func (c *Core) assignIfMaster() {
 	case c.hasContactToAssign():
 		owners := c.chooseOwners(cs, issuedHere)
 		c.master.passedOverDigest = digestPassedOver(cs)
+		c.master.assignedGroups = c.master.groups
 		c.issueAssignment(c.nextEpoch(highest, issuedHere), cs, owners)
 	}
 }
@@ -271,7 +278,7 @@ func (c *Core) isAssignmentUpToDate(cs []candidate) bool {
 	case c.assignment.current.Shape != c.cfg.Shape:
 		// A director without FlagChange adopts only assignments of its own shape (rule R8).
 		return false
-	case !c.matchesCurrentAssignment(cs):
+	case !c.matchesCurrentAssignment(cs), !c.master.groups.Equal(c.master.assignedGroups):
 		return false
 	case c.cfg.Single:
 		return !c.shouldChangeOwner(cs)
@@ -404,7 +411,7 @@ func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 	}
 	prev := c.currentOwners(issuedHere)
 	c.restoreWinnersOfSplit(prev, cs)
-	owners := partition.Assign(c.restoreFormerOwners(prev, cs), members, c.cfg.Buckets)
+	owners := c.master.groups.Assign(c.restoreFormerOwners(prev, cs), members, c.cfg.Buckets, c.master.unusedBuckets)
 	return c.redirectToDirectorsThatCanGain(owners, prev, cs)
 }
 

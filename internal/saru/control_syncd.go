@@ -99,16 +99,18 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 	return report, nil
 }
 
-// routedReport returns the report of a share in mode routed, whether it runs or not. It returns nil
-// for any other share.
+// routedReport returns the report of a share in which any director may get any packet, whether
+// it runs or not. It returns nil for any other share.
 func (sh *share) routedReport() *ownership.Report {
 	s := sh.settings()
-	if !s.HasRoutes() {
+	if !s.HasNoFilter() {
 		return nil
 	}
 	var probeSources []netip.Addr
 	if m := sh.routed.Load(); m != nil {
 		probeSources = m.ListProbeSources()
+	} else {
+		probeSources = sh.prober.Load().ProbeSourceAddrs()
 	}
 	return ownership.NewRoutedReport(s.VIPs, probeSources)
 }

@@ -144,7 +144,7 @@ func findMissingInterface(s *settings.Share) fault.Fault {
 // hasAddedAddresses reports whether next has an address on an interface where current lacks it.
 func hasAddedAddresses(current, next *settings.Share) bool {
 	return slices.ContainsFunc(next.AllInterfaces(), func(device string) bool {
-		return len(subtractVIPs(next.VIPsOn(device), current.VIPsOn(device))) > 0
+		return len(subtractVIPs(next.LANAddressesOn(device), current.LANAddressesOn(device))) > 0
 	})
 }
 
@@ -158,7 +158,7 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	added, removed := subtractVIPs(next.VIPs, old.VIPs), subtractVIPs(old.VIPs, next.VIPs)
 	wasIncomplete := rs.addresses.isIncomplete
 	rs.addresses.isIncomplete = true
-	rs.share.recordHeldAddresses(prefix.Union(rs.share.heldAddresses.Load().VIPs, next.VIPs))
+	rs.share.recordHeldAddresses(prefix.Union(rs.share.heldAddresses.Load().VIPs, next.ListLANAddresses()))
 	if len(added) > 0 {
 		// A reload may add the first address of a family. The reconciler reports a failure.
 		_ = rs.reconciler.WhilePaused(func() error { return rs.share.nonlocalBind.Claim(next) })
@@ -169,15 +169,17 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	if err := rs.mode.SwitchAddresses(ctx, old, next); err != nil {
 		return err
 	}
-	rs.logVIPs("added", added)
-	rs.logVIPs("removed", removed)
+	rs.logAddresses("share.addresses: added", added)
+	rs.logAddresses("share.addresses: removed", removed)
+	rs.logAddresses("share.next_hops: added", subtractVIPs(next.NextHops, old.NextHops))
+	rs.logAddresses("share.next_hops: removed", subtractVIPs(old.NextHops, next.NextHops))
 	if len(removed) > 0 || wasIncomplete {
 		if err := rs.mode.SetFilteredVIPs(ctx, next, next.VIPs); err != nil {
 			return err
 		}
 	}
 	rs.addresses.isIncomplete = false
-	rs.share.recordHeldAddresses(next.VIPs)
+	rs.share.recordHeldAddresses(next.ListLANAddresses())
 	return nil
 }
 
@@ -191,9 +193,9 @@ func (rs *runningShare) storeAddresses(next *settings.Share) {
 	}
 }
 
-func (rs *runningShare) logVIPs(verb string, vips []netip.Prefix) {
+func (rs *runningShare) logAddresses(change string, vips []netip.Prefix) {
 	for _, text := range printable.Abbreviate(settings.VIPTexts(vips)) {
-		rs.logSettingChange("share.addresses: %s %s", verb, text)
+		rs.logSettingChange("%s %s", change, text)
 	}
 }
 

@@ -53,7 +53,7 @@ var applyFuncByKey = map[string]applyFunc{
 	// Every reload applies these, whether they have changed or not.
 	"cluster.key_file": applyNothing, "cluster.voters": applyNothing, "control.expect": applyNothing,
 	"control.unmatched": applyNothing,
-	"share.addresses":   applyNothing, "share.routes": applyNothing, "share.rules": applyNothing,
+	"share.addresses":   applyNothing, "share.routes": applyNothing, "share.rules": applyNothing, "share.next_hops": applyNothing,
 	"share.notify": applyNothing, "notify": applyNothing, "track": applyNothing,
 	// The observers read these keys from the accepted configuration.
 	"share.services": applyNothing, "share.probe_ports": applyNothing,

@@ -14,6 +14,7 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/fitness/addrloss"
+	"saru/internal/saru/fitness/prober"
 	"saru/internal/saru/host"
 	"saru/internal/saru/lease/addrlist"
 	"saru/internal/saru/routedmode"
@@ -55,6 +56,8 @@ type share struct {
 	lastPlanID  atomic.Pointer[cachedPlanID]
 	// routed is set once a share in mode routed is open.
 	routed atomic.Pointer[routedmode.Mode]
+	// prober is set once a share in mode spread is open.
+	prober atomic.Pointer[prober.Monitor]
 
 	// nonlocalBind outlasts a restart of the share, during which a server may start.
 	nonlocalBind host.NonlocalBind

@@ -82,7 +82,7 @@ func newRunningShare(sh *share) *runningShare {
 		process: sh.process, share: sh, log: sh.log, live: settings.NewLive(s, sh.acceptedConfig.Load),
 		addresses: addressChanges{reloaded: make(chan *settings.Share, 1)},
 	}
-	sh.recordHeldAddresses(s.VIPs)
+	sh.recordHeldAddresses(s.ListLANAddresses())
 	if s.OwnerNetwork != nil {
 		rs.floatingIPs = &floatingip.Keeper{Log: rs.log, Events: &rs.events, Registry: sh.process.host.FloatingIPs, Settings: rs.live.Load}
 	}
@@ -198,7 +198,7 @@ func (rs *runningShare) connectObservers() {
 	s := rs.live.Start
 	rs.lanWatcher = &lanwatch.Watcher{
 		Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, HasOwnerProgram: rs.notifier.MayStartServer,
-		IsSingleMode: s.Mode.HasSingleOwner(), IsFloodMode: s.Mode == settings.ModeFlood,
+		IsSingleMode: s.Mode.HasSingleOwner(), IsFloodMode: s.Mode == settings.ModeFlood, IsSpreadMode: s.Mode.DealsAddresses(),
 	}
 	rs.handshakes = &handshake.Watcher{
 		Log: rs.log, Settings: rs.live, Engine: rs.engine, Reports: rs.reports,
@@ -217,6 +217,7 @@ func (rs *runningShare) connectMode() {
 	switch m := rs.mode.(type) {
 	case *lanmode.Mode:
 		rs.prober = m.Prober
+		rs.share.prober.Store(m.Prober)
 		rs.divisionUpdater = m.DivisionUpdater
 	case *routedmode.Mode:
 		// The first share's socket may ask the mode only now, since it needs the engine to answer.

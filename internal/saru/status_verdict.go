@@ -113,8 +113,8 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status, s *verdi
 		State: st.State, StateReason: st.StateReason, Missing: rs.share.findMissingNodes(s.Members[1:], st.RejectedPeers),
 		Settings: reports.ListSharedSettings(rs.live.LoadConfig(), rs.share.id, rs.checkdMonitor.ConfigDigest()),
 		Daemons:  rs.listExpectedDaemons(), DefaultRoutes: rs.share.hostNetwork.ListDefaultRoutes(),
-		Route: rs.mode.ReportRoute(st),
 	}
+	rs.mode.AddToReport(own, st)
 	own.AddFaults(faults)
 	own.SuspectTrackers = rs.process.trackers.ListSuspects(rs.share.id)
 	own.Normalize()

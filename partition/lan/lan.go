@@ -32,6 +32,9 @@ type Config struct {
 	// nil, no request is answered.
 	Answer func(sender netip.Addr) bool
 
+	// AnswersFor, unless nil, is asked after Answer, and can tell the virtual addresses apart.
+	AnswersFor func(vip, sender netip.Addr) bool
+
 	// Own makes answers carry the interface's own MAC instead of a shared one. The director
 	// that answers then receives all frames, and package forward passes them on.
 	Own bool

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
-	"saru/internal/saru/routedmode/guard"
+	"saru/internal/saru/mode/guard"
 	"saru/test/lab"
 	"saru/test/need"
 )

@@ -65,6 +65,24 @@ func Within(ns Namespace, do func() error) error {
 	return do()
 }
 
+// MustWithin is Within, and ends the test on an error.
+func MustWithin(t testing.TB, ns Namespace, do func() error) {
+	t.Helper()
+	if err := Within(ns, do); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// RunScript runs a shell script in ns, and returns its output. It ends the test if a command fails.
+func RunScript(t testing.TB, ns Namespace, script string) string {
+	t.Helper()
+	var out []byte
+	if err := Within(ns, func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return string(out)
+}
+
 // Handle returns a netlink handle for the namespace, usable from any thread.
 func Handle(t testing.TB, ns Namespace) *netlink.Handle {
 	t.Helper()

@@ -20,6 +20,8 @@ type FlowExplanation struct {
 	NewFlowAcceptors []string `json:"open_by"`
 	// EstablishedFlowAcceptors names the directors that admit the bucket's established flows.
 	EstablishedFlowAcceptors []string `json:"rest_by"`
+	// IsSpread is set in mode spread. Owner then answers for the virtual IP, and there is no bucket.
+	IsSpread bool `json:"spread,omitempty"`
 	// TcpdumpCommand is a command that shows the flow on a director.
 	TcpdumpCommand string               `json:"tcpdump"`
 	LocalDirector  LocalFlowExplanation `json:"here"`
@@ -52,6 +54,9 @@ func ExplainRequestPath(proto, client, vip string) string {
 func (e *FlowExplanation) Print(w io.Writer) error {
 	if e.LocalDirector.Route != nil {
 		return e.printRouted(w)
+	}
+	if e.IsSpread {
+		return e.printSpread(w)
 	}
 	here := "drops it"
 	switch {

@@ -8,7 +8,7 @@ import (
 )
 
 // GuardStatus counts what became of this director's resets of connections that it did not know,
-// in mode routed. A connection counts once for each of its packets.
+// in the modes routed and spread. A connection counts once for each of its packets.
 type GuardStatus struct {
 	// Held were dropped, since the connection's entry might be under way.
 	Held uint64 `json:"held"`
@@ -27,12 +27,23 @@ func (g *GuardStatus) text() string {
 	return text
 }
 
+// findGuard returns nil for a share without a guard.
+func (s *ShareStatus) findGuard() *GuardStatus {
+	switch {
+	case s.Route != nil:
+		return s.Route.Guard
+	case s.Spread != nil:
+		return s.Spread.Guard
+	}
+	return nil
+}
+
 // writeGuardMetrics adds the counts of each share that has a guard.
 func (st *Status) writeGuardMetrics(s *metrics.Sink) {
 	for _, share := range st.allShares() {
-		if r := share.Share.Route; r != nil && r.Guard != nil {
-			for outcome, n := range map[string]uint64{"held": r.Guard.Held, "sent": r.Guard.Sent, "overflowed": r.Guard.Overflowed} {
-				s.Counter("guard_resets_total", "Resets of unknown connections in mode routed, by outcome.", n, "share", strconv.Itoa(share.Share.ID), "outcome", outcome)
+		if g := share.Share.findGuard(); g != nil {
+			for outcome, n := range map[string]uint64{"held": g.Held, "sent": g.Sent, "overflowed": g.Overflowed} {
+				s.Counter("guard_resets_total", "Resets of unknown connections in the modes routed and spread, by outcome.", n, "share", strconv.Itoa(share.Share.ID), "outcome", outcome)
 			}
 		}
 	}

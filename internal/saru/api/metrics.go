@@ -51,6 +51,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	st.writeMemberMetrics(s)
 	st.writeProbeMetrics(s)
 	st.writeGuardMetrics(s)
+	st.writeSpreadMetrics(s)
 	st.writeFastPathMetrics(s)
 	for outcome, n := range st.HandshakeCountByOutcome {
 		s.Counter("sampled_handshakes_total", "Sampled TCP handshakes of this director's clients, by outcome.", n, "outcome", outcome)

@@ -27,6 +27,8 @@ type Node struct {
 	ClientPercent string `json:"percent"`
 	// Route is "preferred", "last resort", "none" or "-" for a director in mode routed.
 	Route string `json:"route,omitempty"`
+	// Addresses names those for which a director answers in mode spread.
+	Addresses string `json:"addresses,omitempty"`
 
 	member MemberStatus
 }
@@ -68,6 +70,9 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 		}
 		if !n.IsWitness && share.Share.IsRouted() {
 			n.addRoute(share)
+		}
+		if !n.IsWitness && share.Share.Spread != nil {
+			n.addSpread(share.Share.Spread)
 		}
 		if n.isNamedIn(v) {
 			n.StateReason = ""

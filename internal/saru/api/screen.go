@@ -190,11 +190,14 @@ func (st *Status) addOverview(p *page) {
 			}
 		}
 		p.addField(fmt.Sprint("share ", s.Share.ID), "%s", text)
+		if s.Share.Spread != nil {
+			st.addDeal(p, &s)
+		}
 		if s.Share.Route != nil {
 			p.addField("route", "%s", s.Share.Route.text())
-			if g := s.Share.Route.Guard; g != nil && *g != (GuardStatus{}) {
-				p.addField("resets", "%s", g.text())
-			}
+		}
+		if g := s.Share.findGuard(); g != nil && *g != (GuardStatus{}) {
+			p.addField("resets", "%s", g.text())
 		}
 		if f := s.Share.FastPath; f != nil {
 			p.addField("fast", "%s", f.text())

@@ -164,6 +164,9 @@ type ShareStatus struct {
 	// Route is set in mode routed, on a director whose share runs.
 	Route *RouteStatus `json:"route,omitempty"`
 
+	// Spread is set in mode spread, on a director whose share runs.
+	Spread *SpreadStatus `json:"spread,omitempty"`
+
 	// ModeInUse is "flood" or "forward" in mode auto, and empty in other modes.
 	ModeInUse string `json:"using,omitempty"`
 	// NoFloodingReason is the reason why mode auto does not flood.

@@ -4,13 +4,14 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/desired"
 	"saru/internal/saru/api"
+	"saru/internal/saru/host/repair"
 	"saru/internal/saru/host/services"
 	"saru/membership"
 	"saru/partition/lan"
 )
 
 // A delivery brings the clients' frames to the director that serves them. The modes flood,
-// forward, auto and single each have one, in a file of that name.
+// forward, auto, single and spread each have one, in a file of that name.
 type delivery interface {
 	// open installs the mode's rules in the kernel. It is called after the packet filter is
 	// installed, and before the virtual addresses, the engine and gossip exist.
@@ -28,6 +29,8 @@ type deliveryHooks struct {
 	// kernelRules lists the mode's kernel state. saru repairs it, and closes the share if the
 	// kernel refuses the repair.
 	kernelRules []desired.Object
+	// kernelObjects lists further kernel state, whose loss need not close the share.
+	kernelObjects []repair.Object
 	// configureLAN adjusts the configuration of each LAN before it is opened.
 	configureLAN func(*lan.Config)
 	// onOpenBucketsChanged is called by the engine when any director opens or closes buckets.

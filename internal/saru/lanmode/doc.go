@@ -1,6 +1,6 @@
 // Package lanmode implements the modes in which directors take their clients from a LAN. Mode has what
 // they have in common. They differ in their delivery, which brings a frame to the director that serves
-// it: see flood.go, forward.go, auto.go and single.go.
+// it: see flood.go, forward.go, auto.go, single.go and spread.go.
 //
 // A virtual address is local only while a filter guards it, so the filter opens first and closes last.
 //
@@ -18,4 +18,5 @@
 //
 //	filter  opens the packet filter that share.backend selects
 //	nat     keeps the sysctls that the translation of clients' addresses needs
+//	spread  has the rules of mode spread, which has no filter
 package lanmode

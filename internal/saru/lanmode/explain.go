@@ -25,6 +25,10 @@ func (m *Mode) ExplainFlow(ctx context.Context, f partition.Flow) (*api.FlowExpl
 	}
 	e := &api.FlowExplanation{Explanation: division, TcpdumpCommand: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, division.Capture)}
 	e.LocalDirector.Node = s.NodeName
+	if m.spread != nil {
+		m.spread.explainFlow(e, f.VIP.Addr())
+		return e, nil
+	}
 	var bucket membership.BucketInfo
 	err = m.Engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		bucket = c.Bucket(now, e.Bucket)

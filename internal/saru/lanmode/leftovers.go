@@ -27,8 +27,11 @@ func RemoveLeftovers(changes *lan.Changes, all []*settings.Share) (removed []str
 		if !s.HasAddresses() || s.HasRoutes() {
 			continue
 		}
-		filters = append(filters, s.TableName())
 		interfacesByShare[s.ID] = s.LANInterfaces()
+		if !s.HasFilter() {
+			continue
+		}
+		filters = append(filters, s.TableName())
 		var places []string
 		for _, device := range s.Interfaces() {
 			places = append(places, place(device, s.ID))

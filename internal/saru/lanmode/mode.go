@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,14 +29,15 @@ import (
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/mode"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
 	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/lan"
 )
 
 // A Mode is the mode.Mode of the directors that take their clients from a LAN. It has what
-// the modes flood, forward, auto and single have in common: the filter, the virtual addresses and
-// the checks of the LAN.
+// the modes flood, forward, auto, single and spread have in common: the filter, the virtual
+// addresses and the checks of the LAN.
 type Mode struct {
 	mode.Base
 	// Prober is nil until Connect is called.
@@ -48,9 +50,11 @@ type Mode struct {
 	servesLeftovers atomic.Bool
 	delivery        delivery
 	deliveryHooks   deliveryHooks
-	filter          filter.Backend
-	underlay        *underlay.Adapter
-	splitWatcher    *lanwatch.SplitWatcher
+	// spread is the delivery in mode spread, and nil otherwise.
+	spread       *spreadMode
+	filter       filter.Backend
+	underlay     *underlay.Adapter
+	splitWatcher *lanwatch.SplitWatcher
 	// arpPortByDevice has a port for each LAN. linkChecker is the one on share.interface.
 	arpPortByDevice map[string]*arp.Port
 	linkChecker     *arp.Port
@@ -75,6 +79,7 @@ type Mode struct {
 	// hasOpenBuckets belongs to the engine's turn. firstBucketsOpened gets a value when it becomes true.
 	hasOpenBuckets     bool
 	firstBucketsOpened chan struct{}
+	hasHadBuckets      atomic.Bool
 	// restartRequests receives the reason why the share must restart.
 	restartRequests chan error
 	// revocationToken connects the engine to the filter. It is nil unless the mode may flood.
@@ -95,6 +100,9 @@ func New(c mode.Config) *Mode {
 		m.revocationToken = new(atomic.Uint32)
 	case settings.ModeSingle:
 		m.delivery = newSingleMode(m)
+	case settings.ModeSpread:
+		m.spread = newSpreadMode(m)
+		m.delivery = m.spread
 	default:
 		panic("mode " + name.String() + " has no implementation")
 	}
@@ -166,7 +174,11 @@ func (m *Mode) openFilterAndLANs(c *engine.Config) (err error) {
 	cfg := m.Settings.Load().FilterConfig()
 	cfg.RevocationToken = m.revocationToken
 	cfg.AwaitsRelabeler = &m.servesLeftovers
-	m.filter, err = filter.Open(m.Log, m.Events, m.Settings.Load(), cfg, m.FastPath)
+	if s.HasFilter() {
+		m.filter, err = filter.Open(m.Log, m.Events, m.Settings.Load(), cfg, m.FastPath)
+	} else {
+		m.filter, err = filter.OpenNone(m.Log, m.Settings, m.FastPath)
+	}
 	if errors.Is(err, bpf.ErrXDP) {
 		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
 	}
@@ -228,6 +240,9 @@ func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
 	if queues, is := m.filter.(task.Task); is {
 		all = append(all, queues)
 	}
+	if none, is := m.filter.(*filter.None); is {
+		add("clients' packets", none.KeepCounting)
+	}
 	for _, l := range m.openedLANs() {
 		all = append(all, l)
 	}
@@ -238,7 +253,7 @@ func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
 	if s.UsesIPVS {
 		add("hook for resets", m.keepResetHook)
 	}
-	if s.UsesIPVS && !s.HasFullNAT {
+	if s.UsesIPVS && s.HasFilter() && !s.HasFullNAT {
 		isRemote := func(a netip.Addr) bool { return !a.IsLoopback() && a != s.BindAddr.Addr() && !m.Host.IsVIP(a) }
 		ownRules := &nat.OwnRules{
 			Log: m.Log, Claims: &m.natSysctls.Claims, SetFault: m.Engine.SetFault,
@@ -266,7 +281,11 @@ func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
 	for _, device := range s.Interfaces() {
 		add("ARP check on "+device, func(ctx context.Context) error {
 			return m.LANWatcher.WatchARP(ctx, device, m.arpPortByDevice[device], func() []netip.Prefix {
-				return prefix.Intersect(m.Settings.Load().VIPsOn(device), m.AddressLists.FindCommonVIPs(ctx))
+				common := prefix.Intersect(m.Settings.Load().VIPsOn(device), m.AddressLists.FindCommonVIPs(ctx))
+				if m.spread == nil {
+					return common
+				}
+				return slices.DeleteFunc(append(common, m.Settings.Load().NextHops...), func(p netip.Prefix) bool { return m.spread.isOwn(p.Addr()) })
 			}, m.linkChecker.HasLostRequests)
 		})
 	}
@@ -327,18 +346,30 @@ func (m *Mode) loadFilteredVIPsLocked(ctx context.Context, s *settings.Share) er
 
 // SwitchAddresses gives the LANs both lists of addresses while the engine changes over.
 func (m *Mode) SwitchAddresses(ctx context.Context, old, next *settings.Share) error {
-	bothOn := func(device string) []netip.Prefix { return prefix.Union(old.VIPsOn(device), next.VIPsOn(device)) }
+	bothOn := func(device string) []netip.Prefix {
+		return prefix.Union(old.LANAddressesOn(device), next.LANAddressesOn(device))
+	}
 	if err := m.setVIPsOfLANs(bothOn); err != nil {
-		return errors.Join(err, m.setVIPsOfLANs(old.VIPsOn))
+		return errors.Join(err, m.setVIPsOfLANs(old.LANAddressesOn))
 	}
 	if err := m.Base.SwitchAddresses(ctx, old, next); err != nil {
 		return err
 	}
-	if err := m.setVIPsOfLANs(next.VIPsOn); err != nil {
+	if err := m.setVIPsOfLANs(next.LANAddressesOn); err != nil {
 		return err
 	}
 	m.requestVIPAnnouncement()
+	if m.spread != nil {
+		return m.spread.updateDeal(ctx)
+	}
 	return nil
+}
+
+// AddToReport adds what the other directors need in mode spread.
+func (m *Mode) AddToReport(r *verdict.Report, _ *api.Status) {
+	if m.spread != nil {
+		r.Spread = m.spread.report()
+	}
 }
 
 func (m *Mode) setVIPsOfLANs(vipsOn func(device string) []netip.Prefix) error {

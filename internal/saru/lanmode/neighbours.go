@@ -47,6 +47,7 @@ func (m *Mode) noteOpenBuckets(all []membership.Holding) {
 	hadOpenBuckets := m.hasOpenBuckets
 	m.hasOpenBuckets = !all[0].Open.Empty()
 	if m.hasOpenBuckets && !hadOpenBuckets {
+		m.hasHadBuckets.Store(true)
 		task.Wake(m.firstBucketsOpened)
 	}
 	if notifyMode := m.deliveryHooks.onOpenBucketsChanged; notifyMode != nil {

@@ -53,7 +53,7 @@ func (m *Mode) KernelObjects(ctx context.Context) (all []repair.Object) {
 	for _, rules := range m.deliveryHooks.kernelRules {
 		all = append(all, repair.Object{Object: rules, HarmWhileBroken: fault.HarmUnsafe, FaultsOnlyIfRepairRefused: true})
 	}
-	return all
+	return append(all, m.deliveryHooks.kernelObjects...)
 }
 
 // A watchedInterface is a network interface of the share, as a desired.Object. saru cannot

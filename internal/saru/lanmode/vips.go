@@ -34,7 +34,7 @@ func (m *Mode) openedLANs() (all []*lan.LAN) {
 func (m *Mode) openClientLANs() (err error) {
 	s := m.Settings.Start
 	for _, device := range s.Interfaces() {
-		l, err := m.openLAN(device, s.VIPsOn(device), s.OwnMACOn(device))
+		l, err := m.openLAN(device, s.LANAddressesOn(device), s.OwnMACOn(device))
 		if err != nil {
 			return err
 		}
@@ -90,6 +90,9 @@ func (m *Mode) answersForVIPs() bool {
 	return m.servesLeftovers.Load() || m.Engine.AnswersForVIPs()
 }
 
+// isOwnAddress reports whether an address is among those for which this director answers, if it answers at all.
+func (m *Mode) isOwnAddress(a netip.Addr) bool { return m.spread == nil || m.spread.isOwn(a) }
+
 // handleForeignVIPClaim handles another host's claim that a virtual address is at mac.
 func (m *Mode) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	for _, a := range m.announcers {
@@ -102,7 +105,9 @@ func (m *Mode) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	// would look foreign.
 	case time.Since(m.startedAt) >= m.Settings.Start.Lease:
 		m.LANWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
-		m.Engine.DefendVIPs(mac)
+		if m.isOwnAddress(addr) {
+			m.Engine.DefendVIPs(mac)
+		}
 		if m.Engine.HearsNothing() {
 			m.Engine.YieldToSuccessor(mac, m.ownerMACs.Has(mac))
 		}
@@ -116,7 +121,7 @@ func (m *Mode) findHostAddrs() map[string]netip.Addr {
 	addrByMAC := map[string]netip.Addr{}
 	for _, port := range m.arpPortByDevice {
 		for addr, mac := range port.ListNeighbourMACs() {
-			isVirtual := slices.ContainsFunc(shares, func(s *settings.Share) bool { return s.IsVIP(addr) })
+			isVirtual := slices.ContainsFunc(shares, func(s *settings.Share) bool { return s.IsVIP(addr) || s.IsNextHop(addr) })
 			known, has := addrByMAC[mac]
 			isLowest := !has || addr.Less(known)
 			if addr.IsGlobalUnicast() && !isVirtual && isLowest {
@@ -150,7 +155,9 @@ func (m *Mode) requestVIPAnnouncement() {
 func (m *Mode) newAnnouncer(l *lan.LAN, c lan.Config) *arp.Announcer {
 	return m.arpPortByDevice[c.Interface].NewAnnouncer(arp.AnnouncerConfig{
 		Log: m.Log, LAN: c,
-		ListAddrs:      func() []netip.Addr { return listAnnouncedAddrs(l, c.Own) },
+		ListAddrs: func() []netip.Addr {
+			return slices.DeleteFunc(listAnnouncedAddrs(l, c.Own), func(a netip.Addr) bool { return !m.isOwnAddress(a) })
+		},
 		IsOwner:        func() bool { return m.Engine.AnswersForVIPs() },
 		CountTakeovers: func() uint64 { return m.Engine.CountTakeovers() },
 		// Such a director has probably been replaced. Wherever its frames still arrive, they

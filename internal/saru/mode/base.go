@@ -82,8 +82,8 @@ func (*Base) AddCounters(st *api.Status) *fault.FilterReading {
 	return nil
 }
 
-// ReportRoute returns nil.
-func (*Base) ReportRoute(*api.Status) *verdict.Route { return nil }
+// AddToReport adds nothing.
+func (*Base) AddToReport(*verdict.Report, *api.Status) {}
 
 // ExplainFlow returns ErrNoShare.
 func (*Base) ExplainFlow(context.Context, partition.Flow) (*api.FlowExplanation, error) {

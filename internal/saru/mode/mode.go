@@ -67,8 +67,8 @@ type Queries interface {
 	AddStatus(st *api.Status)
 	// AddCounters fills in the other fields. The result is nil if the mode has no filter.
 	AddCounters(st *api.Status) *fault.FilterReading
-	// ReportRoute returns the route for this director's report, or nil.
-	ReportRoute(st *api.Status) *verdict.Route
+	// AddToReport fills in the mode's fields of this director's report.
+	AddToReport(r *verdict.Report, st *api.Status)
 	ExplainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error)
 	BucketStatus(ctx context.Context) (*api.BucketTable, error)
 }

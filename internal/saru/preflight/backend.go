@@ -10,7 +10,7 @@ import (
 // listBackendChoice lists what backend auto would take for the share s, and why. Like the
 // daemon, it loads the program without CAP_PERFMON.
 func listBackendChoice(l *checklist.List, s *settings.Share) {
-	if s.Backend != settings.BackendAuto || !s.HasLAN() {
+	if s.Backend != settings.BackendAuto || !s.HasFilter() {
 		return
 	}
 	err := bpf.CheckInterfaces(s.FilterConfig())

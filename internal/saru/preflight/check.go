@@ -83,12 +83,15 @@ func listShare(l *checklist.List, s *settings.Share) {
 	}
 	label := fmt.Sprint("share ", s.ID)
 	l.Notef(label, "%s", describeShare(s))
-	if s.HasLAN() {
+	if s.HasFilter() {
 		mac := s.MAC
 		if s.Mode.UsesSharedMAC() {
 			mac = s.SharedMAC
 		}
 		l.Detailf(label, "MAC %v, %d buckets by %v", mac, s.BucketCount, s.HashedField)
+	}
+	if len(s.NextHops) > 0 {
+		l.Notef(label, "next hops %s", settings.JoinVIPs(s.NextHops))
 	}
 	if s.HasFastPath() {
 		l.Notef(label, "fast path in %s", s.FastPath)
@@ -238,7 +241,7 @@ func chooseProbeTime(addrCount int) time.Duration {
 // whether a director already serves with the shared MAC.
 func listAddressOwners(l *checklist.List, s *settings.Share, device string, how inspection) (served bool) {
 	var ask []netip.Addr
-	for _, v := range s.VIPsOn(device) {
+	for _, v := range s.LANAddressesOn(device) {
 		if v.IsSingleIP() {
 			ask = append(ask, v.Addr())
 		}
@@ -275,7 +278,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 			l.Detailf("addresses", "%v: served with the shared MAC already", a)
 		case s.Mode.HasSingleOwner():
 			l.Notef("addresses", "%v: answered by %v; is that the owner?", a, mac)
-		case s.Mode.ForwardsFrames():
+		case s.Mode.UsesOwnMAC():
 			l.Notef("addresses", "%v: answered by %v; is that a director of this cluster?", a, mac)
 		default:
 			l.Warnf("addresses", "%v: answered by %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients; %s",

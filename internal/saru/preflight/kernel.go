@@ -35,7 +35,7 @@ func CheckKernel(s *settings.Share) error {
 			return err
 		}
 	}
-	if s.Mode.UsesOwnMAC() && !filter.RunsWithoutRelabeler(s) {
+	if s.Mode.UsesOwnMAC() && s.HasFilter() && !filter.RunsWithoutRelabeler(s) {
 		err := forward.Probe()
 		if errors.Is(err, os.ErrPermission) {
 			err = fmt.Errorf("%w; without CAP_BPF on the host use mode flood, or mode single with one interface, no share.inside and backend auto or nftables", err)

@@ -36,6 +36,9 @@ func addressesByLAN(s *settings.Share) (all []lanAddresses) {
 	for _, device := range s.Interfaces() {
 		all = append(all, lanAddresses{"share.addresses", device, s.VIPsOn(device)})
 	}
+	if len(s.NextHops) > 0 {
+		all = append(all, lanAddresses{"share.next_hops", s.Interface, s.NextHops})
+	}
 	if in := s.RealServerSide; in != nil {
 		all = append(all, lanAddresses{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.GatewayAddr, in.GatewayAddr.BitLen())}})
 	}

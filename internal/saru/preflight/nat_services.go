@@ -26,7 +26,7 @@ func (d *daemonSet) warnOfServicesUnderNAT(l *checklist.List) {
 		sources := s.ListNATSources()
 		for _, service := range d.configuredServices() {
 			id, servers := service.ID, listRemoteNATServers(service)
-			if !s.UsesIPVS || !s.HasLAN() || !s.IsVIP(id.Addr.Addr()) || len(servers) == 0 {
+			if !s.UsesIPVS || !s.HasFilter() || !s.IsVIP(id.Addr.Addr()) || len(servers) == 0 {
 				continue
 			}
 			if id.Protocol == "tcp" && id.Addr.Port() == ftpPort {

@@ -12,13 +12,15 @@ import (
 	"saru/ipvs"
 )
 
-// checkRoutedServices returns an error for each rule of mode routed that a service breaks. configured
-// are the services of checkd's file, which IPVS lacks before checkd's start.
+// checkRoutedServices returns an error for each rule of the modes routed and spread that a service breaks.
+// configured are the services of checkd's file, which IPVS lacks before checkd's start.
 func checkRoutedServices(l *checklist.List, cfg *settings.Config, configured []health.Service) error {
-	isChecked := func(s *settings.Share) bool { return s.Mode.IsRouted() && s.UsesIPVS }
-	if !slices.ContainsFunc(cfg.Shares, isChecked) {
+	isChecked := func(s *settings.Share) bool { return s.HasNoFilter() && s.UsesIPVS }
+	first := slices.IndexFunc(cfg.Shares, isChecked)
+	if first < 0 {
 		return nil
 	}
+	mode := cfg.Shares[first].Mode
 	all, err := services.ReadRoutedServices()
 	if err != nil && !errors.Is(err, ipvs.ErrNotSupported) {
 		l.Notef("services", "in IPVS: not checked: %v", err)
@@ -28,24 +30,24 @@ func checkRoutedServices(l *checklist.List, cfg *settings.Config, configured []h
 	// A share on a LAN does not start in sloppy mode.
 	isSloppyAdvised := !sloppy.TCP
 	for _, s := range cfg.Shares {
-		isSloppyAdvised = isSloppyAdvised && (!s.UsesIPVS || isChecked(s) && services.GainsFromSloppyTCP(s, all))
+		isSloppyAdvised = isSloppyAdvised && (!s.UsesIPVS || s.Mode.IsRouted() && services.GainsFromSloppyTCP(s, all))
 		if !isChecked(s) {
 			continue
 		}
 		for _, f := range services.CheckRoutedRules(s, all, sloppy) {
 			if f.IsActive() {
-				errs = append(errs, config.Invalidf("in mode routed %s: %s", f.Impact, f.Text()))
+				errs = append(errs, config.Invalidf("in mode %s %s: %s", s.Mode, f.Impact, f.Text()))
 			}
 		}
 	}
 	switch {
 	case len(errs) > 0:
 	case len(all) == 0:
-		l.Notef("services", "none yet; check again once IPVS has them, since mode routed has rules for persistence, FTP and NAT")
+		l.Notef("services", "none yet; check again once IPVS has them, since mode %s has rules for persistence, FTP and NAT", mode)
 	case isSloppyAdvised:
 		l.Notef("services", "fit mode routed; all use mh for TCP, so net.ipv4.vs.sloppy_tcp = 1 would also save connections that the mirror misses")
 	default:
-		l.Detailf("services", "fit mode routed")
+		l.Detailf("services", "fit mode %s", mode)
 	}
 	return errors.Join(errs...)
 }

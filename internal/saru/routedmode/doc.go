@@ -4,7 +4,6 @@
 //	mode.go     opens, runs and closes the parts
 //	route.go    gathers the facts, and keeps the routes in line with them
 //	drain.go    'saru drain', and the drain before a stop
-//	guard.go    tells the guard of the services
 //	probe.go    the director's tests of its own services
 //	observe.go  one round of those tests: listeners and probes
 //	judge.go    which of their failures cost the route; no I/O
@@ -18,5 +17,4 @@
 //
 //	advertise  decides on the route, and sets the addresses that a routing daemon exports
 //	balancer   takes the health checks of a load balancer in front of the directors
-//	guard      holds back resets of connections whose entries may be under way
 package routedmode

@@ -16,12 +16,14 @@ import (
 	"saru/internal/desired"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/host/repair"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/mode"
+	"saru/internal/saru/mode/guard"
+	"saru/internal/saru/mode/meter"
 	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/routedmode/balancer"
-	"saru/internal/saru/routedmode/guard"
 	"saru/internal/saru/settings"
 )
 
@@ -61,11 +63,8 @@ type Mode struct {
 	// drained, and leaveCluster is called.
 	stopRequested <-chan struct{}
 	leaveCluster  context.CancelFunc
-	// guard is nil unless needsGuard.
-	guard *guard.Guard
-	// followMu is held during followServices, which two tasks call. It guards resetHook.
-	followMu  sync.Mutex
-	resetHook services.ResetHookChooser
+	// guard is nil unless the share uses IPVS.
+	guard *guard.Keeper
 	// isOpen is set once the share has a place on the process's interfaces.
 	isOpen bool
 	// wasIPVSRead is set once the table of faults has a true reading of IPVS.
@@ -102,7 +101,7 @@ type Mode struct {
 
 	// trafficMu guards the next fields.
 	trafficMu sync.Mutex
-	counter   advertise.PacketCounter
+	counter   meter.PacketCounter
 	traffic   advertise.Traffic
 	// uncountedAt is when packets may last have gone uncounted.
 	uncountedAt time.Time
@@ -157,10 +156,11 @@ func (m *Mode) Open(ctx context.Context, c *engine.Config) (context.Context, err
 
 func (m *Mode) openKernelState() (err error) {
 	s := m.Settings.Start
-	if m.counter, err = m.openCounter(); err != nil {
+	if m.counter, err = meter.Open(m.Log, s); err != nil {
 		return err
 	}
-	if err := m.openGuard(); err != nil {
+	// The guard must precede the routes, which bring the packets.
+	if m.guard, err = guard.OpenKeeper(m.Log, m.Settings); err != nil {
 		return err
 	}
 	m.isOpen = true
@@ -174,20 +174,6 @@ func (m *Mode) openKernelState() (err error) {
 	first := advertise.Decide(advertise.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
 	m.current.Store(&routeState{first, outcome, time.Now()})
 	return nil
-}
-
-func (m *Mode) openCounter() (advertise.PacketCounter, error) {
-	s := m.Settings.Start
-	meter, err := advertise.OpenMeter(s.TableName(), s.VIPs, s.FitPort, services.ReadPacketCount)
-	if err == nil {
-		return meter, nil
-	}
-	m.Log.Info("counting the clients' packets with nftables, which is slower", "err", err)
-	counter, err := advertise.OpenCounter(s.TableName(), s.VIPs, s.FitPort)
-	if err != nil {
-		return nil, err
-	}
-	return counter, nil
 }
 
 // startMarkerPath names a file that exists from a start until the director is ready.
@@ -252,7 +238,7 @@ func (m *Mode) Close(isRestarting bool) error {
 	if m.counter != nil {
 		err = errors.Join(err, m.counter.Close())
 	}
-	return errors.Join(err, m.closeGuard())
+	return errors.Join(err, m.guard.Close())
 }
 
 // setIPVSFault passes on a report of services.WatchReadiness.
@@ -261,12 +247,17 @@ func (m *Mode) setIPVSFault(ctx context.Context, f fault.Fault) {
 	m.wasIPVSRead.Store(true)
 }
 
+// KernelObjects lists the guard.
+func (m *Mode) KernelObjects(context.Context) []repair.Object { return m.guard.KernelObjects() }
+
+// SetFilteredVIPs makes the guard cover vips.
+func (m *Mode) SetFilteredVIPs(_ context.Context, _ *settings.Share, vips []netip.Prefix) error {
+	return m.guard.SetVIPs(vips)
+}
+
 // followServices acts on a reading of IPVS.
 func (m *Mode) followServices(all []services.RoutedService) {
-	m.followMu.Lock()
-	defer m.followMu.Unlock()
-	m.guardUDPServices(all)
-	m.chooseGuardHook(all)
+	m.guard.FollowServices(all)
 	m.withholdUnservedVIPs(all)
 }
 
@@ -286,15 +277,15 @@ func (m *Mode) withholdUnservedVIPs(all []services.RoutedService) {
 func RemoveLeftovers(interfaces *advertise.Interfaces, all []*settings.Share) (removed []string, err error) {
 	var counters, guards []string
 	for _, s := range all {
-		if s.HasRoutes() {
+		if s.HasNoFilter() {
 			counters = append(counters, s.TableName())
 		}
-		if needsGuard(s) {
+		if guard.IsNeeded(s) {
 			guards = append(guards, s.TableName())
 		}
 	}
 	oldRoutes, routesErr := interfaces.RemoveUnneeded()
-	oldCounters, countersErr := advertise.RemoveUnneededCounters(counters)
+	oldCounters, countersErr := meter.RemoveUnneededCounters(counters)
 	oldGuards, guardsErr := guard.Tidy(settings.TablePrefix, guards)
 	return slices.Concat(oldRoutes, oldCounters, oldGuards), errors.Join(routesErr, countersErr, guardsErr)
 }

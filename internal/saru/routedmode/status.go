@@ -11,6 +11,7 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/mode/meter"
 	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/verdict"
 	"saru/membership"
@@ -35,7 +36,7 @@ func (m *Mode) readTraffic() (now, lastPacketAt time.Time, err error) {
 	// A drain must see its last packet, whatever else IPVS forwards.
 	counts, hasGap, err := m.counter.Read(m.Settings.VIPs(), m.current.Load().State == advertise.Drained)
 	// The fast path takes its packets away before the counter sees them.
-	counts[advertise.Ungrouped] += m.FastPath.ReadStats().Packets
+	counts[meter.Ungrouped] += m.FastPath.ReadStats().Packets
 	now = time.Now()
 	if hasGap {
 		m.uncountedAt = now
@@ -184,7 +185,7 @@ func (m *Mode) describeOwnRoute() *api.RouteStatus {
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
 	}
 	st.LacksSyncd = m.describeSyncd(now).IsLeaving()
-	st.Guard = m.guardStatus()
+	st.Guard = m.guard.Status()
 	probed := m.selfProbe.Load()
 	st.Probe = probed.view
 	st.WorkingServices = slices.Clone(probed.working)
@@ -194,8 +195,8 @@ func (m *Mode) describeOwnRoute() *api.RouteStatus {
 	return st
 }
 
-// ReportRoute returns the route for this director's report. The traffic follows only large changes.
-func (m *Mode) ReportRoute(st *api.Status) *verdict.Route {
+// AddToReport adds the route. Its traffic follows only large changes.
+func (m *Mode) AddToReport(report *verdict.Report, st *api.Status) {
 	r := st.Share.Route.Route
 	m.trafficMu.Lock()
 	defer m.trafficMu.Unlock()
@@ -206,7 +207,7 @@ func (m *Mode) ReportRoute(st *api.Status) *verdict.Route {
 		m.reported = reportedTraffic{r.PacketsPerSecond, r.Clients, time.Now()}
 	}
 	r.PacketsPerSecond, r.Clients = m.reported.packetsPerSecond, m.reported.clients
-	return &r
+	report.Route = &r
 }
 
 // AddCounters adds a fresh count of the packets.

@@ -247,6 +247,13 @@ func checkNoShareConflict(a, b *Share) error {
 			}
 		}
 	}
+	for _, pair := range [][2]*Share{{a, b}, {b, a}} {
+		for _, hop := range pair[0].NextHops {
+			if slices.ContainsFunc(pair[1].ListLANAddresses(), hop.Overlaps) {
+				return config.Invalidf("share.next_hops: %v of share %d is an address of share %d too; give each share its own", hop.Addr(), pair[0].ID, pair[1].ID)
+			}
+		}
+	}
 	// Shares on one interface may all use that interface's own MAC.
 	if len(a.MAC) > 0 && !(a.Mode.UsesOwnMAC() && b.Mode.UsesOwnMAC()) && bytes.Equal(a.MAC, b.MAC) {
 		return config.Invalidf("share.mac = %q is used by shares %d and %d; give each its own", a.MAC, a.ID, b.ID)

@@ -24,7 +24,7 @@ func (f *File) validateFastPath(s *Share) error {
 		return nil
 	case !s.UsesIPVS:
 		return config.Invalidf("share.fast_path = %q: it repeats what IPVS does, and share.target is %q; remove the key", s.FastPath, f.Share.TrafficTarget)
-	case s.HasLAN() && !s.MayUseBPF():
+	case s.HasFilter() && !s.MayUseBPF():
 		return config.Invalidf("share.fast_path = %q: only with backend %q or %q; set one, or remove the key", s.FastPath, BackendAuto, BackendBPF)
 	}
 	return nil

@@ -85,6 +85,7 @@ type ShareSection struct {
 	NonlocalBind          bool            `toml:"nonlocal_bind"`
 	Routes                []string        `toml:"routes"`
 	Rules                 []string        `toml:"rules"`
+	NextHops              []string        `toml:"next_hops"`
 	Backend               string          `toml:"backend"`
 	XDP                   bool            `toml:"xdp"`
 	FastPath              string          `toml:"fast_path"`

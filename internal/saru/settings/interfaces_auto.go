@@ -87,6 +87,8 @@ func (s *ShareSection) MapInterfaces(replace func(InterfaceRef) string) ShareSec
 	if len(withoutDevice) == 0 {
 		withoutDevice = parseLeadingAddrs(s.Addresses...)
 	}
+	// Next hops are always on the LAN, and virtual IPs need not be.
+	withoutDevice = append(parseLeadingAddrs(s.NextHops...), withoutDevice...)
 	next.Interface = replace(InterfaceRef{"share.interface", s.Interface, withoutDevice})
 	if s.Inside != nil {
 		next.Inside = new(*s.Inside)
@@ -138,7 +140,7 @@ func parseLeadingAddrs(entries ...string) (all []netip.Addr) {
 func ListOwnAddrs(cluster *ClusterSection, shares ...ShareSection) (netif.Addrs, error) {
 	isVirtual, isInCluster := map[netip.Addr]bool{}, map[netip.Addr]bool{}
 	for _, s := range shares {
-		for _, a := range parseLeadingAddrs(s.Addresses...) {
+		for _, a := range parseLeadingAddrs(slices.Concat(s.Addresses, s.NextHops)...) {
 			isVirtual[a] = true
 		}
 	}

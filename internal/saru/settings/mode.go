@@ -29,18 +29,21 @@ const (
 	ModeSingle
 	// ModeRouted has routers spread the flows, and every director forward what it gets.
 	ModeRouted
+	// ModeSpread deals addresses of the LAN to the directors, and has every director forward what it gets.
+	ModeSpread
 )
 
 // modeProperties holds the name and the properties of each Mode. The methods of Mode explain them.
 var modeProperties = [...]struct {
-	name                                                       string
-	ownMAC, sharedMAC, forwards, relabels, singleOwner, routed bool
+	name                                                              string
+	ownMAC, sharedMAC, forwards, relabels, singleOwner, routed, deals bool
 }{
 	ModeFlood:   {name: "flood", sharedMAC: true},
 	ModeForward: {name: "forward", ownMAC: true, forwards: true},
 	ModeAuto:    {name: "auto", ownMAC: true, sharedMAC: true, forwards: true},
 	ModeSingle:  {name: "single", ownMAC: true, relabels: true, singleOwner: true},
 	ModeRouted:  {name: "routed", routed: true},
+	ModeSpread:  {name: "spread", ownMAC: true, deals: true},
 }
 
 func (m Mode) String() string { return modeProperties[m].name }
@@ -66,9 +69,15 @@ func (m Mode) HasSingleOwner() bool { return modeProperties[m].singleOwner }
 // IsRouted reports whether routers divide the packets. The share then has no LAN, filter or lease.
 func (m Mode) IsRouted() bool { return modeProperties[m].routed }
 
+// DealsAddresses reports whether each director answers ARP for some of the addresses, with its own MAC.
+// Buckets then stand for addresses, and not for flows.
+func (m Mode) DealsAddresses() bool { return modeProperties[m].deals }
+
 // NeedsOneLAN reports whether the directors reach each other's share.interface by frames. In mode
 // single a program of [notify] can move a route instead.
-func (m Mode) NeedsOneLAN() bool { return m.UsesSharedMAC() || m.ForwardsFrames() }
+func (m Mode) NeedsOneLAN() bool {
+	return m.UsesSharedMAC() || m.ForwardsFrames() || m.DealsAddresses()
+}
 
 // AdviceForSeveralSubnets is the remedy if directors in such a mode are on different LANs.
 const AdviceForSeveralSubnets = `use share.mode = "routed", or connect them to one LAN`
@@ -86,11 +95,19 @@ func ParseMode(text string) (Mode, error) {
 	return 0, config.Invalidf("share.mode = %q: no such value; use %s or %s", text, strings.Join(names[:last], ", "), names[last])
 }
 
-// HasLAN reports whether this node takes clients' frames from a LAN, through a filter.
+// HasLAN reports whether this node takes clients' frames from a LAN.
 func (s *Share) HasLAN() bool { return s.HasAddresses() && !s.Mode.IsRouted() }
 
 // HasRoutes reports whether this node draws clients' packets by a route for its addresses.
 func (s *Share) HasRoutes() bool { return s.HasAddresses() && s.Mode.IsRouted() }
+
+// HasNoFilter reports whether this node forwards every packet that it gets for its addresses.
+func (s *Share) HasNoFilter() bool {
+	return s.HasAddresses() && (s.Mode.IsRouted() || s.Mode.DealsAddresses())
+}
+
+// HasFilter reports whether a filter admits only the packets of this node's buckets.
+func (s *Share) HasFilter() bool { return s.HasAddresses() && !s.HasNoFilter() }
 
 // MayUseBPF reports whether share.backend allows the BPF program.
 func (s *Share) MayUseBPF() bool { return s.Backend == BackendBPF || s.Backend == BackendAuto }
@@ -115,6 +132,9 @@ func (f *File) validateMode(s *Share) (err error) {
 		return err
 	}
 	if err := f.validateRoute(s); err != nil {
+		return err
+	}
+	if err := f.validateSpreadKeys(s); err != nil {
 		return err
 	}
 	if err := c.validatePriorities(s.Mode); err != nil {
@@ -214,5 +234,5 @@ func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 // DependsOnIPVSServices reports whether the filter depends on the services in IPVS. A single
 // owner divides nothing, and needs only the real servers' ports under LVS-NAT.
 func (s *Share) DependsOnIPVSServices() bool {
-	return s.UsesIPVS && s.HasLAN() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
+	return s.UsesIPVS && s.HasFilter() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
 }

@@ -12,7 +12,7 @@ func TestKeyThatDoesNotFitModeIsRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		"mode = 'single'; prefer = ['d1', 'lb@10.9.0.3']; failback = false; backend = 'bpf'": "",
 		"mode = 'auto'; mac = '02:00:00:00:00:01'":                                           "",
-		"mode = 'vrrp'":                                     `"single" or "routed"`,
+		"mode = 'vrrp'":                                     `"single", "routed" or "spread"`,
 		"prefer = ['d1']":                                   "share.prefer",
 		"mode = 'auto'; failback = false":                   "share.failback",
 		"mode = 'auto'; backend = 'nfqueue'":                "share.backend",

@@ -19,6 +19,10 @@ func (s *Share) Plan() partition.Plan {
 		VIPs: s.VIPs, Buckets: s.BucketCount, Seed: s.HashSeed,
 		Default: partition.Division{Sense: s.HashedField, Method: s.BucketMethod}, Services: s.ServiceDivisions,
 	}
+	if s.Mode.DealsAddresses() {
+		// No packet depends on the plan. Probes need one in which their ports lead to every bucket.
+		p.Default = partition.Division{Sense: partition.SrcAddr | partition.SrcPort, Method: partition.ByHash}
+	}
 	s.addRealServerSide(&p)
 	return p
 }

@@ -73,6 +73,9 @@ type Share struct {
 	// FailbackDelay is how long this director must have been fit to take the share by preference.
 	FailbackDelay time.Duration
 
+	// NextHops are single addresses. They are used in mode spread only.
+	NextHops []netip.Prefix
+
 	// Route is used in mode routed only.
 	Route Route
 

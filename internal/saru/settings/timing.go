@@ -65,7 +65,7 @@ func (f *File) validateTiming(s *Share) error {
 // KeepsLocalConns reports whether the directors answer clients themselves, and keep their
 // connections when buckets move. That needs a mode in which packets can reach several directors.
 func (s *Share) KeepsLocalConns() bool {
-	return !s.UsesIPVS && s.HasLAN() && !s.Mode.HasSingleOwner()
+	return !s.UsesIPVS && s.HasFilter() && !s.Mode.HasSingleOwner()
 }
 
 // LimitsAllKeptConns reports whether timing.keep_connections applies to every move. Its default

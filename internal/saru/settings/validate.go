@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/daemon/metrics"
+	"saru/internal/deal"
 	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/membership"
@@ -195,6 +196,9 @@ func (f *File) validateShare(s *Share) (err error) {
 	if s.Mode.HasSingleOwner() {
 		s.HashedField, s.BucketMethod = partition.SrcAddr, partition.ByHash
 	}
+	if s.Mode.DealsAddresses() {
+		s.BucketCount = deal.Buckets
+	}
 	if !partition.ValidBuckets(s.BucketCount) || s.BucketCount < 2 || s.BucketCount > membership.MaxBuckets {
 		return config.Invalidf("share.buckets = %d: use a power of two from 2 to %d", s.BucketCount, membership.MaxBuckets)
 	}
@@ -218,6 +222,9 @@ func (f *File) validateShare(s *Share) (err error) {
 		return err
 	}
 	if err := f.validateAddresses(s); err != nil {
+		return err
+	}
+	if err := f.validateNextHops(s); err != nil {
 		return err
 	}
 	if err := f.validateServices(s); err != nil {
@@ -244,6 +251,9 @@ func (f *File) validateShare(s *Share) (err error) {
 		return err
 	}
 	if err := f.validateMACs(s, ifi); err != nil {
+		return err
+	}
+	if err := f.checkNextHopsAreOnLAN(s); err != nil {
 		return err
 	}
 	if err := s.validateFurtherInterfaces(); err != nil {

@@ -294,7 +294,7 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 	none := []string{}
 	want.Notify.MailRecipients = none
 	want.Share.Priorities = []int{}
-	want.Share.Services = none
+	want.Share.Services, want.Share.NextHops = none, none
 	want.Control.ExpectedDaemons, want.Control.UnmatchedAddrs = none, none
 	want.Notify.Resources, want.Share.PreferredOwners, want.Share.Routes, want.Share.Rules = none, none, none, none
 	want.Cluster.JoinAddrs, want.Cluster.Voters, want.Cluster.PingNodes, want.Share.Addresses, want.Share.ProbePorts = none, none, none, none, []int{}

@@ -52,6 +52,8 @@ type Report struct {
 	UsedServices []netip.AddrPort `json:"used_services,omitempty"`
 	// Route is set in mode routed.
 	Route *Route `json:"route,omitempty"`
+	// Spread is set in mode spread.
+	Spread *Spread `json:"spread,omitempty"`
 }
 
 // AddFaults adds a problem for each fault that concerns the operator. r.State must be set.
@@ -174,6 +176,9 @@ func (r *Report) Normalize() {
 		r.Route.State = limitText(r.Route.State, maxNameBytes)
 		r.Route.WorkingServices = limitNames(r.Route.WorkingServices)
 		r.Route.Clients = min(max(r.Route.Clients, 0), maxClientsInReport)
+	}
+	if r.Spread != nil {
+		r.Spread.normalize()
 	}
 	r.Missing = limitList(r.Missing)
 	r.Settings = limitList(r.Settings)

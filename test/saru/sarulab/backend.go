@@ -54,7 +54,7 @@ func (n *Node) useTestedBackend() kernel.Backend {
 	}
 	lines := markedKeys(b)
 	n.Must(os.WriteFile(n.Conf, []byte(shareSection.ReplaceAllStringFunc(withoutTestedBackend(conf), func(section string) string {
-		if strings.Contains(section, "backend") || strings.Contains(section, "routed") {
+		if strings.Contains(section, "backend") || strings.Contains(section, "routed") || strings.Contains(section, "spread") {
 			b = ""
 			return section
 		}

@@ -19,6 +19,7 @@ import (
 	"saru/internal/daemon/cli"
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
+	"saru/test/cluster"
 	kernel "saru/test/lab"
 	"saru/test/released"
 )
@@ -140,6 +141,14 @@ func (n *Node) SetLink(up bool) {
 func (n *Node) EditOwnConfig(old, text string) {
 	n.Helper()
 	(&Lab{T: n.T, Nodes: []*Node{n}}).EditConfig(old, text)
+}
+
+// SetKeys applies the edits of cluster.SetKeys to the configuration of this node alone.
+func (n *Node) SetKeys(edits ...string) {
+	n.Helper()
+	conf, err := os.ReadFile(n.Conf)
+	n.Must(err)
+	n.Must(os.WriteFile(n.Conf, []byte(cluster.SetKeys(string(conf), edits...)), 0o600))
 }
 
 // Exec runs a command in the director's namespace.

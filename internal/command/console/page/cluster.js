@@ -57,7 +57,7 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
     return [
       [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), " ", detail(notes.filter(Boolean).join(" · "))],
       [badge(n.state), " ", detail(n.why), isFirst && !n.missing && daemons(report), !n.missing && !n.witness && trackers(report, share)],
-      n.witness ? "–" : [n.percent, " ", !n.missing && !routed && detail(`weight ${m.weight}`)],
+      n.witness ? "–" : [n.percent, " ", !n.missing && !routed && detail([n.addresses, `weight ${m.weight}`].filter(Boolean).join(" · "))],
       n.missing ? "–" : routed ? route(n, report, share) : probes(m.clients),
       packets?.(n.name, colourOf(n)) ?? "–",
       ...connections ? [connections(n.name, colourOf(n))] : [],
@@ -67,14 +67,20 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
   // A routed share has no buckets. Its bar shows the packets, or else the directors that would get them.
   const rateOf = (n) => memberOf(n)?.route?.packets_per_second ?? 0;
   const best = ["preferred", "last resort"].find((kind) => nodes.some((n) => n.route === kind));
-  const partOf = (n) => !routed ? memberOf(n)?.buckets ?? 0 : nodes.some(rateOf) ? rateOf(n) : Number(!!best && n.route === best);
+  // In mode spread the bar shows the next hops, or without those the virtual IPs.
+  const dealt = share.spread?.addresses.filter((a, _, all) => a.next_hop || !all.some((b) => b.next_hop));
+  const partOf = (n) => {
+    if (dealt) return dealt.filter((a) => a.director === n.name).length;
+    if (!routed) return memberOf(n)?.buckets ?? 0;
+    return nodes.some(rateOf) ? rateOf(n) : Number(!!best && n.route === best);
+  };
   const facts = [share.interface, `mode ${share.mode}`, share.using && `using ${share.using}`, share.pinned && `pinned to ${share.pinned}`,
     share.failback_waiting && `the failback to ${share.failback_waiting} is waiting`];
   return el("section.card.share",
     el("header",
       el("h2", `Share ${share.id} `, el("code", share.addresses?.join(", "))),
       detail(members ? facts.filter(Boolean).join(" · ") : why)),
-    bar(byName.map((n) => ({ colour: colourOf(n), name: n.short_name, percent: n.percent, buckets: partOf(n) })), routed ? (byName.some(partOf) ? 0 : 1) : share.buckets_total),
+    bar(byName.map((n) => ({ colour: colourOf(n), name: n.short_name, percent: n.percent, buckets: partOf(n) })), routed ? (byName.some(partOf) ? 0 : 1) : dealt?.length ?? share.buckets_total),
     table(["Director", "State", "Clients", routed ? "Route" : "Probes", "Packets/s", ...connections ? ["Connections/s"] : [], ""], rows));
 }
 

@@ -159,7 +159,8 @@ func (w *Watcher) gatherRound(ctx context.Context, s *settings.Share, samples []
 	round.Samples = slices.DeleteFunc(samples, func(sample Sample) bool {
 		from := sample.Client.Addr()
 		isFromSide := slices.ContainsFunc(w.sideNetworks, func(p netip.Prefix) bool { return p.Contains(from) })
-		return isFromSide || slices.Contains(directors, from) || !w.buckets.Covers(w.divider, moving, sample)
+		isOfOtherDirector := s.HasFilter() && !w.buckets.Covers(w.divider, moving, sample)
+		return isFromSide || slices.Contains(directors, from) || isOfOtherDirector
 	})
 	return round
 }

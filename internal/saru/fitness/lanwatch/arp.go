@@ -104,6 +104,8 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 		case w.IsSingleMode && !m.WasHeardInFrames && w.HasOwnerProgram():
 			// A cloud passes no broadcasts, and the program tells the provider where the address is.
 			// Without a program, only ARP could move the address.
+		case w.IsSpreadMode:
+			return "the director that has it"
 		case w.IsSingleMode:
 			return "the owner " + m.Name
 		case m.Name == s.Master:

@@ -41,6 +41,8 @@ type Watcher struct {
 	IsSingleMode bool
 	// IsFloodMode means that the answers always name the shared MAC.
 	IsFloodMode bool
+	// IsSpreadMode means that each address has its own director, which answers for it.
+	IsSpreadMode bool
 	// HasOwnerProgram reports whether a program runs on a new owner. Mode single needs it.
 	HasOwnerProgram func() bool
 	// OnConflictEnded, unless nil, is called when no other host claims a virtual address any more.

@@ -213,6 +213,10 @@ func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
 	for _, is4 := range []bool{true, false} {
 		if slices.ContainsFunc(ofFamilies, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
 			for _, routed := range []bool{false, true} {
+				// In mode spread the router, and not a probe's bucket, chooses the director.
+				if routed && s.Mode.DealsAddresses() {
+					continue
+				}
 				p := newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed)
 				p.isReadingOutdated = m.cfg.IsReadingOutdated
 				p.isVirtual = m.cfg.IsVirtual

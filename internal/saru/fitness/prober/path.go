@@ -178,6 +178,10 @@ func (p *probePath) bucketsForACKProbes(h *bucketHistory) partition.Set {
 		}
 		return h.bucketsOpenForAtLeast(seconds).Minus(h.recentlyMovingBuckets())
 	}
+	if p.settings != nil && p.settings.HasNoFilter() {
+		// The guard holds back the reset of every unknown connection.
+		return partition.Set{}
+	}
 	return h.bucketsOpenForAtLeast(minBucketOpenSecondsForACK)
 }
 

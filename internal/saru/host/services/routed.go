@@ -14,8 +14,8 @@ import (
 	"saru/ipvs"
 )
 
-// This file has the rules that virtual services must keep in mode routed, where any director may
-// get any packet. It does no I/O.
+// This file has the rules that virtual services must keep in the modes routed and spread, where any
+// director may get any packet. It does no I/O.
 
 // maglevScheduler is the only scheduler that makes the same choice on all directors. The table of
 // sh depends on the order in which the real servers were added.
@@ -64,6 +64,10 @@ type routedRule struct {
 
 func listRoutedRules(s *settings.Share, sloppy SloppyMode) []routedRule {
 	const useMaglev = `use the scheduler "mh" without the flag mh-port`
+	natRemedy := "reach the real servers by tunnel"
+	if s.Mode.DealsAddresses() {
+		natRemedy = "use direct routing or a tunnel"
+	}
 	sloppyRule := func(name string, isOn bool, protocol uint8) routedRule {
 		return routedRule{
 			name:       name,
@@ -79,20 +83,23 @@ func listRoutedRules(s *settings.Share, sloppy SloppyMode) []routedRule {
 			isBrokenBy: func(v RoutedService) bool { return v.HasServerBehindNAT },
 			impact:     "clients of %s may wait or get no answer",
 			cause:      "under LVS-NAT a reply can reach a director that does not know its connection",
-			remedy:     "reach the real servers by tunnel",
+			remedy:     natRemedy,
 		},
 		{
 			// A peer's kernel does not use a mirrored template for the data connections.
-			name:       "ftp",
-			isBrokenBy: func(v RoutedService) bool { return IsFTP(v.Service) && !hashesClientAddress(v) },
-			impact:     "FTP transfers of %s may fail",
-			cause:      "a data connection can reach another director than its control connection, and so another real server",
-			remedy:     useMaglev,
+			name: "ftp",
+			isBrokenBy: func(v RoutedService) bool {
+				return IsFTP(v.Service) && isSplitByRouter(s, v) && !hashesClientAddress(v)
+			},
+			impact: "FTP transfers of %s may fail",
+			cause:  "a data connection can reach another director than its control connection, and so another real server",
+			remedy: useMaglev,
 		},
 		{
 			name: "persistence",
 			isBrokenBy: func(v RoutedService) bool {
-				return v.Flags&ipvs.ServicePersistent != 0 && !IsFTP(v.Service) && !hashesClientAddress(v) && !s.RoutersHashAddresses()
+				isPersistent := v.Flags&ipvs.ServicePersistent != 0 && !IsFTP(v.Service)
+				return isPersistent && isSplitByRouter(s, v) && !hashesClientAddress(v) && !s.RoutersHashAddresses()
 			},
 			impact: "a client of %s may meet several real servers",
 			cause:  "its first connections can reach different directors, and each chooses for itself",
@@ -101,6 +108,12 @@ func listRoutedRules(s *settings.Share, sloppy SloppyMode) []routedRule {
 		sloppyRule("sloppy_tcp", sloppy.TCP, unix.IPPROTO_TCP),
 		sloppyRule("sloppy_sctp", sloppy.SCTP, unix.IPPROTO_SCTP),
 	}
+}
+
+// isSplitByRouter reports whether the connections of one client can reach several directors. In mode
+// spread that takes next hops, or a firewall mark for several addresses.
+func isSplitByRouter(s *settings.Share, v RoutedService) bool {
+	return !s.Mode.DealsAddresses() || len(s.ListNextHopsFor(v.Addr.Addr())) > 0 || v.FWMark != 0 && len(s.VIPs) > 1
 }
 
 func hashesClientAddress(v RoutedService) bool {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/partition"
 )
@@ -86,5 +87,22 @@ func TestSloppyModeIsAdvisedOnlyIfNoTCPServiceSuffers(t *testing.T) {
 	}
 	if GainsFromSloppyTCP(s, []RoutedService{dns}) || GainsFromSloppyTCP(s, []RoutedService{web, service("192.0.2.11:80", "rr", unix.IPPROTO_TCP)}) {
 		t.Error("advised without a TCP service, or beside one that it harms")
+	}
+}
+
+func TestPersistenceNeedsMaglevInModeSpreadOnlyWithNextHops(t *testing.T) {
+	var service health.Service
+	service.ID = health.ServiceID{Protocol: "tcp", Addr: netip.MustParseAddrPort("192.0.2.10:80")}
+	service.Scheduler = "wlc"
+	service.Persistent = time.Hour
+	for hop, isBroken := range map[string]bool{"192.0.2.11": true, "2001:db8::11": false} {
+		s := &settings.Share{
+			Mode: settings.ModeSpread, HashedField: partition.SrcPort,
+			VIPs: partition.Hosts(service.ID.Addr.Addr()), NextHops: partition.Hosts(netip.MustParseAddr(hop)),
+		}
+		faults := CheckRoutedRules(s, FromConfigured([]health.Service{service}), SloppyMode{})
+		if got := slices.ContainsFunc(faults, fault.Fault.IsActive); got != isBroken {
+			t.Errorf("with the next hop %s: %+v", hop, faults)
+		}
 	}
 }

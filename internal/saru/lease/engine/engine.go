@@ -73,6 +73,9 @@ type Engine struct {
 	applier          *bucketApplier
 	// keeper is nil unless this director keeps its local connections when buckets move.
 	keeper *connKeeper
+	// dealsAddresses is set in mode spread. hasOpenBuckets is current only then.
+	dealsAddresses bool
+	hasOpenBuckets atomic.Bool
 	// syncdBarriers is nil unless IPVS serves the share. Without IPVS a moving bucket has no
 	// connections that syncd must copy first.
 	syncdBarriers *daemons.BarrierClient

@@ -109,6 +109,7 @@ func (e *Engine) publishHoldings() {
 		return
 	}
 	e.holdings, e.lastHoldings = e.core.AppendHoldings(e.lastHoldings[:0]), e.holdings
+	e.hasOpenBuckets.Store(!e.holdings[0].Open.Empty())
 	if e.keeper != nil {
 		moving := membership.MovingBuckets(e.holdings)
 		if e.core.HearsNothing() {

@@ -176,6 +176,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		e.coreConfig.Addressless.Shape = s.AddresslessShape()
 	}
 	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), hasLAN && !isOnInterface(s.BindAddr.Addr(), s.Interface)
+	e.dealsAddresses = s.Mode.DealsAddresses()
 	e.isSingleMode = s.ElectsOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
 	e.coreConfig.HasLocalConns = e.isSingleMode && !s.UsesIPVS || s.KeepsLocalConns()

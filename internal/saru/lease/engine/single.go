@@ -22,9 +22,12 @@ import (
 const MoveTimeout = 2*membership.DefaultBarrierWait + 4*time.Second
 
 // AnswersForVIPs reports whether this node answers ARP and NDP for the virtual addresses. That
-// is the master, or in mode single the owner. It never blocks. It reads the clock, so an owner
-// stops answering when its lease expires, even if the engine hangs.
+// is the master, in mode single the owner, and in mode spread every holder of buckets. It never blocks.
+// It reads the clock, so an owner stops answering when its lease expires, even if the engine hangs.
 func (e *Engine) AnswersForVIPs() bool {
+	if e.dealsAddresses {
+		return e.hasOpenBuckets.Load()
+	}
 	if e.isSingleMode {
 		return e.now() < time.Duration(e.ownerLeaseEnd.Load())
 	}

@@ -57,7 +57,7 @@ func (f *Manager) Open() {
 		return
 	}
 	s := f.live.Start
-	f.path, f.openError = kernelpath.Open(kernelpath.Config{ShareID: s.ID, HasFilter: s.HasLAN(), WantsXDP: f.wantsXDP()})
+	f.path, f.openError = kernelpath.Open(kernelpath.Config{ShareID: s.ID, HasFilter: s.HasFilter(), WantsXDP: f.wantsXDP()})
 	if f.isOpen() {
 		f.serviceReader.AddShare(s)
 		f.attachIfDue()

@@ -29,6 +29,4 @@
 //	hostroutes.go  what FRR 10 needs for host addresses
 //	strays.go      finds a virtual address on another interface
 //	netlink.go     the requests for links, addresses and local routes
-//	meter.go       counts the clients' packets, with the socket filter of meter_program.go
-//	counter.go     the nftables table that counts them where bpf(2) is not permitted
 package advertise

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -15,34 +14,18 @@ import (
 	"saru/test/testnet"
 )
 
-func runIn(t *testing.T, ns testnet.Namespace, script string) string {
-	t.Helper()
-	var out []byte
-	if err := testnet.Within(ns, func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
-		t.Fatalf("%s: %v: %s", script, err, out)
-	}
-	return string(out)
-}
-
-func mustWithin(t *testing.T, ns testnet.Namespace, do func() error) {
-	t.Helper()
-	if err := testnet.Within(ns, do); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // A local route for IPv4 would make the kernel validate every packet's source.
 func TestWithdrawnHostAddressStaysLocalWithoutLocalRoute(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	nodes := testnet.NewLAN(t, 2).Nodes
 	client, director := nodes[0], nodes[1]
-	runIn(t, client, "ip route add default via 10.97.0.2")
+	testnet.RunScript(t, client, "ip route add default via 10.97.0.2")
 	// Routers often have that sysctl, and release 0.3.0 leaves that route.
-	runIn(t, director, "ip link set lo up; echo 1 >/proc/sys/net/ipv4/conf/all/ignore_routes_with_linkdown; ip route add local 192.0.2.10 dev lo proto 203")
+	testnet.RunScript(t, director, "ip link set lo up; echo 1 >/proc/sys/net/ipv4/conf/all/ignore_routes_with_linkdown; ip route add local 192.0.2.10 dev lo proto 203")
 	vips := []netip.Prefix{netip.MustParsePrefix("192.0.2.10/32"), netip.MustParsePrefix("192.0.2.11/32")}
 	var in Interfaces
 	var server net.Listener
-	mustWithin(t, director, func() (err error) {
+	testnet.MustWithin(t, director, func() (err error) {
 		if server, err = net.Listen("tcp", ":80"); err == nil {
 			_, err = in.Open(1, vips, time.Minute, false)
 		}
@@ -51,14 +34,14 @@ func TestWithdrawnHostAddressStaysLocalWithoutLocalRoute(t *testing.T) {
 	defer server.Close()
 	in.UseLocalInterface(1)
 	for _, damage := range []string{"true", "ip link set saru-local up", "ip address flush dev saru-local", "ip link delete saru-local"} {
-		runIn(t, director, damage)
-		mustWithin(t, director, func() error {
+		testnet.RunScript(t, director, damage)
+		testnet.MustWithin(t, director, func() error {
 			_, announceErr := in.Apply(1, vips, time.Minute, Decision{Preferred: Add, LastResort: Add, Local: Add})
 			_, err := in.Apply(1, vips, time.Minute, Decision{Preferred: Remove, LastResort: Remove, Local: Add})
 			return errors.Join(announceErr, err)
 		})
 		for _, vip := range vips {
-			mustWithin(t, client, func() error {
+			testnet.MustWithin(t, client, func() error {
 				c, err := net.DialTimeout("tcp", vip.Addr().String()+":80", time.Minute)
 				if err == nil {
 					c.Close()
@@ -66,12 +49,12 @@ func TestWithdrawnHostAddressStaysLocalWithoutLocalRoute(t *testing.T) {
 				return err
 			})
 		}
-		if found := runIn(t, director, "ip -4 route show table local proto 203; ip address show up to 192.0.2.0/24"); found != "" {
+		if found := testnet.RunScript(t, director, "ip -4 route show table local proto 203; ip address show up to 192.0.2.0/24"); found != "" {
 			t.Errorf("after %q there is:\n%s", damage, found)
 		}
 	}
-	mustWithin(t, director, func() error { return in.Close(1) })
-	if left := runIn(t, director, "ip link; ip route show table local"); strings.Contains(left, "saru") || strings.Contains(left, "192.0.2.") {
+	testnet.MustWithin(t, director, func() error { return in.Close(1) })
+	if left := testnet.RunScript(t, director, "ip link; ip route show table local"); strings.Contains(left, "saru") || strings.Contains(left, "192.0.2.") {
 		t.Errorf("Close has left:\n%s", left)
 	}
 }
@@ -81,11 +64,11 @@ func TestWithdrawnHostAddressStaysLocalWithoutLocalRoute(t *testing.T) {
 func TestLocalServerAnswersLocalClientByInterfaceOfQuestion(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	ns := testnet.NewNamespace(t)
-	runIn(t, ns, "ip link set lo up")
+	testnet.RunScript(t, ns, "ip link set lo up")
 	vips := []netip.Prefix{netip.MustParsePrefix("192.0.2.10/32")}
 	var in Interfaces
 	var server *net.UDPConn
-	mustWithin(t, ns, func() (err error) {
+	testnet.MustWithin(t, ns, func() (err error) {
 		if server, err = net.ListenUDP("udp4", &net.UDPAddr{Port: 53}); err != nil {
 			return err
 		}
@@ -94,7 +77,7 @@ func TestLocalServerAnswersLocalClientByInterfaceOfQuestion(t *testing.T) {
 	})
 	defer server.Close()
 	for _, announcement := range []Action{Add, Remove} {
-		mustWithin(t, ns, func() error {
+		testnet.MustWithin(t, ns, func() error {
 			if _, err := in.Apply(1, vips, time.Minute, Decision{Preferred: announcement, LastResort: announcement, Local: Add}); err != nil {
 				return err
 			}

@@ -77,8 +77,8 @@ func TestLastResortIsRepeatedOnlyWithoutPauseAfterItsCreation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var in Interfaces
 			director := testnet.NewLAN(t, 1).Nodes[0]
-			runIn(t, director, "ip link set lo up")
-			mustWithin(t, director, func() error { return errors.Join(open(&in, 1, vips), renew(&in), c.afterStart(&in)) })
+			testnet.RunScript(t, director, "ip link set lo up")
+			testnet.MustWithin(t, director, func() error { return errors.Join(open(&in, 1, vips), renew(&in), c.afterStart(&in)) })
 			want := []string{settings.FitInterface}
 			if c.wantRepetition {
 				want = []string{settings.LastResortInterface, settings.FitInterface}
@@ -97,15 +97,15 @@ func listAnnouncingInterfaces(t *testing.T, ns testnet.Namespace, vip netip.Pref
 	t.Helper()
 	updates, done := make(chan netlink.AddrUpdate, 16), make(chan struct{})
 	defer close(done)
-	mustWithin(t, ns, func() error { return netlink.AddrSubscribe(updates, done) })
-	mustWithin(t, ns, change)
+	testnet.MustWithin(t, ns, func() error { return netlink.AddrSubscribe(updates, done) })
+	testnet.MustWithin(t, ns, change)
 	for !slices.Contains(names, settings.FitInterface) {
 		select {
 		case u := <-updates:
 			if u.LinkAddress.String() != vip.String() {
 				continue
 			}
-			mustWithin(t, ns, func() error {
+			testnet.MustWithin(t, ns, func() error {
 				link, err := netlink.LinkByIndex(u.LinkIndex)
 				if err == nil {
 					names = append(names, link.Attrs().Name)

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"saru/internal/saru/mode/meter"
 )
 
 func TestStateFollowsFromLocalFacts(t *testing.T) {
@@ -124,12 +126,12 @@ func TestSilenceCountsOnlyAgainstManyClients(t *testing.T) {
 
 func TestTrafficHasRateAndClients(t *testing.T) {
 	var traffic Traffic
-	traffic.Add(at(0), &Counts{})
-	traffic.Add(at(2), &Counts{3: 100, 9: 300})
+	traffic.Add(at(0), &meter.Counts{})
+	traffic.Add(at(2), &meter.Counts{3: 100, 9: 300})
 	if traffic.PacketsPerSecond != 200 || traffic.CountClients(at(2)) != 2 {
 		t.Errorf("%v packets a second from %d clients, want 200 from 2", traffic.PacketsPerSecond, traffic.CountClients(at(2)))
 	}
-	traffic.Add(at(20), &Counts{3: 100, 9: 300})
+	traffic.Add(at(20), &meter.Counts{3: 100, 9: 300})
 	if traffic.PacketsPerSecond != 0 || traffic.CountClients(at(20)) != 0 || !traffic.LastPacketAt.Equal(at(2)) {
 		t.Errorf("after a silence: %+v", traffic)
 	}

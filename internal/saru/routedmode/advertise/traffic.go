@@ -2,16 +2,12 @@ package advertise
 
 import (
 	"math"
-	"net/netip"
 	"time"
+
+	"saru/internal/saru/mode/meter"
 )
 
 const (
-	// ClientGroups is the number of groups into which clients are hashed by their address.
-	ClientGroups    = 1 << clientGroupBits
-	clientGroupBits = 6
-	// Ungrouped is the index in Counts of the packets whose clients are not known.
-	Ungrouped = ClientGroups
 	// clientWindow is how long a client counts after its last packet.
 	clientWindow = 10 * time.Second
 	// rateWindow is the least time over which the rate of packets is taken.
@@ -26,17 +22,6 @@ const (
 	falseAlarmChance = 1e-9
 )
 
-// Counts holds the packets of each group of clients, since the counter was installed.
-type Counts [ClientGroups + 1]uint64
-
-// A PacketCounter counts the packets that other hosts send to a share's addresses.
-type PacketCounter interface {
-	// Read returns the counts, and counts for vips from now on. hasGap means that packets may have
-	// gone uncounted just now. With mustBeExact, no other packets count until the next call.
-	Read(vips []netip.Prefix, mustBeExact bool) (_ Counts, hasGap bool, err error)
-	Close() error
-}
-
 // Traffic follows the clients' packets over successive readings of a counter. The zero Traffic
 // has seen none.
 type Traffic struct {
@@ -47,15 +32,15 @@ type Traffic struct {
 	// LastPacketAt is the time of the last reading that showed a packet.
 	LastPacketAt time.Time
 
-	counts          Counts
-	lastSeenByGroup [len(Counts{})]time.Time
+	counts          meter.Counts
+	lastSeenByGroup [len(meter.Counts{})]time.Time
 	// rateStart and packetsAtRateStart are the beginning of the next rate's period.
 	rateStart          time.Time
 	packetsAtRateStart uint64
 }
 
 // Add takes a reading. A count that has shrunk is from a new counter.
-func (t *Traffic) Add(now time.Time, counts *Counts) {
+func (t *Traffic) Add(now time.Time, counts *meter.Counts) {
 	for i, n := range counts {
 		if n >= t.counts[i] {
 			n -= t.counts[i]
@@ -77,7 +62,7 @@ func (t *Traffic) Add(now time.Time, counts *Counts) {
 
 // CountClients returns a lower bound on the number of clients that have sent packets lately.
 func (t *Traffic) CountClients(now time.Time) (n int) {
-	for _, at := range t.lastSeenByGroup[:ClientGroups] {
+	for _, at := range t.lastSeenByGroup[:meter.ClientGroups] {
 		if now.Sub(at) < clientWindow {
 			n++
 		}

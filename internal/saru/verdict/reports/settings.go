@@ -40,6 +40,9 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 	if checkdDigest != "" {
 		all = append(all, verdict.NewOpaqueSetting(verdict.CheckdSettingName, checkdDigest))
 	}
+	if s.Mode.DealsAddresses() {
+		all = append(all, verdict.NewSetting("share.next_hops", formatSet(settings.VIPTexts(s.NextHops))))
+	}
 	if s.Mode.UsesSharedMAC() {
 		all = append(all, verdict.NewSetting("share.mac", s.SharedMAC.String()))
 	}

@@ -1,5 +1,5 @@
-// Package guard keeps a director in mode routed from ending a connection that it does not know
-// yet.
+// Package guard keeps a director in the modes routed and spread from ending a connection that it
+// does not know yet.
 //
 // A router may hand a packet to this director before syncd has brought the connection's entry.
 // IPVS passes such a packet to the host, which would reset the connection. The guard is an

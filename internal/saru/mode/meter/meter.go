@@ -1,4 +1,4 @@
-package advertise
+package meter
 
 import (
 	"errors"
@@ -123,9 +123,8 @@ func (m *Meter) setVIPsLocked(vips []netip.Prefix) error {
 	if slices.Equal(vips, m.vips) {
 		return nil
 	}
-	isWanted := prefixSet{}.add(vips)
 	for _, vip := range m.vips {
-		if !isWanted[vip] {
+		if !slices.Contains(vips, vip) {
 			_ = m.addresses.Delete(sockfilter.NewAddressKey(vip)) // This fails only if the key is gone.
 		}
 	}

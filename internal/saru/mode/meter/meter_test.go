@@ -1,4 +1,4 @@
-package advertise
+package meter
 
 import (
 	"net"
@@ -36,10 +36,10 @@ func newCountingSite(t *testing.T, open func([]netip.Prefix) (PacketCounter, err
 	for _, vip := range vips {
 		s.vips = append(s.vips, netip.MustParsePrefix(vip))
 	}
-	runIn(t, s.client, "ip route add default via 10.97.0.2; ip route add ::/0 via 2001:db8:97::2")
-	runIn(t, s.director, "ip link set lo up; ip route add local 192.0.2.0/24 dev lo; ip route add local 2001:db8::/64 dev lo")
-	mustWithin(t, s.director, func() (err error) { s.counter, err = open(s.vips); return err })
-	t.Cleanup(func() { mustWithin(t, s.director, s.counter.Close) })
+	testnet.RunScript(t, s.client, "ip route add default via 10.97.0.2; ip route add ::/0 via 2001:db8:97::2")
+	testnet.RunScript(t, s.director, "ip link set lo up; ip route add local 192.0.2.0/24 dev lo; ip route add local 2001:db8::/64 dev lo")
+	testnet.MustWithin(t, s.director, func() (err error) { s.counter, err = open(s.vips); return err })
+	t.Cleanup(func() { testnet.MustWithin(t, s.director, s.counter.Close) })
 	return s
 }
 
@@ -53,7 +53,7 @@ func (s *countingSite) knock(from testnet.Namespace, addr string, port uint16) {
 
 func (s *countingSite) read(mustBeExact bool) (counts Counts, sum uint64) {
 	s.t.Helper()
-	mustWithin(s.t, s.director, func() (err error) { counts, _, err = s.counter.Read(s.vips, mustBeExact); return err })
+	testnet.MustWithin(s.t, s.director, func() (err error) { counts, _, err = s.counter.Read(s.vips, mustBeExact); return err })
 	for _, n := range counts {
 		sum += n
 	}
@@ -95,7 +95,7 @@ func TestOnlyClientsPacketsForTheAddressesAreCounted(t *testing.T) {
 				s.knock(s.client, "192.0.2.200", 80)
 				expect(3, "a packet to the new address")
 
-				runIn(t, s.director, "nft flush ruleset")
+				testnet.RunScript(t, s.director, "nft flush ruleset")
 				expect(3, "a flush of the ruleset")
 				s.knock(s.client, "192.0.2.200", 80)
 				expect(4, "the next packet")
@@ -108,7 +108,7 @@ func TestOnlyClientsPacketsForTheAddressesAreCounted(t *testing.T) {
 func (s *countingSite) sendUntil(sent *atomic.Uint64, isDone func() bool) {
 	s.t.Helper()
 	var c *net.UDPConn
-	mustWithin(s.t, s.client, func() (err error) { c, err = net.ListenUDP("udp4", nil); return err })
+	testnet.MustWithin(s.t, s.client, func() (err error) { c, err = net.ListenUDP("udp4", nil); return err })
 	defer c.Close()
 	for end := time.Now().Add(time.Minute); !isDone(); {
 		if time.Now().After(end) {
@@ -125,7 +125,7 @@ func (s *countingSite) sendUntil(sent *atomic.Uint64, isDone func() bool) {
 
 // isListening reports whether a packet socket of the director gets IPv4.
 func (s *countingSite) isListening() (is bool) {
-	mustWithin(s.t, s.director, func() error {
+	testnet.MustWithin(s.t, s.director, func() error {
 		sockets, err := os.ReadFile("/proc/thread-self/net/packet")
 		is = strings.Contains(string(sockets), " 0800 ")
 		return err

@@ -1,0 +1,252 @@
+package lanmode
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/base/prefix"
+	"saru/internal/base/printable"
+	"saru/internal/base/task"
+	"saru/internal/config"
+	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/host/arp"
+	"saru/internal/saru/host/services"
+	"saru/internal/saru/lanmode/spread"
+	"saru/internal/saru/mode/guard"
+	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
+	"saru/membership"
+	"saru/partition"
+	"saru/partition/lan"
+)
+
+// spreadMode implements mode spread, whose rules package spread has.
+type spreadMode struct {
+	common *Mode
+	// guard is nil unless the share uses IPVS.
+	guard  *guard.Keeper
+	routes spread.RouteWatch
+	// holdings is the engine's last list, after whose change dealRequests gets a value.
+	holdings     atomic.Pointer[[]membership.Holding]
+	dealRequests chan struct{}
+	// current is never nil.
+	current atomic.Pointer[dealState]
+	// mu is held during updateDeal.
+	mu sync.Mutex
+}
+
+// A dealState is a deal, and what it was made from.
+type dealState struct {
+	spread.Deal
+	settings *settings.Share
+	holdings *[]membership.Holding
+	// byAddr lets the answer to each request find its address.
+	byAddr prefix.Map[spread.Address]
+}
+
+func newSpreadMode(common *Mode) *spreadMode {
+	m := &spreadMode{common: common, dealRequests: make(chan struct{}, 1)}
+	m.holdings.Store(new([]membership.Holding))
+	m.current.Store(&dealState{holdings: m.holdings.Load()})
+	// Attaching XDP may take the link down, which only a director without clients can afford.
+	common.FastPath.AllowXDPWhile(func() bool { return !common.hasHadBuckets.Load() })
+	return m
+}
+
+func (m *spreadMode) open() (_ deliveryHooks, err error) {
+	if m.guard, err = guard.OpenKeeper(m.common.Log, m.common.Settings); err != nil {
+		return deliveryHooks{}, config.ListenErrorf(err, "share.mode = %q: %w", settings.ModeSpread, err)
+	}
+	return deliveryHooks{
+		kernelObjects: m.guard.KernelObjects(),
+		configureLAN:  func(c *lan.Config) { c.AnswersFor = m.noteRequestAndAnswer },
+		onOpenBucketsChanged: func(all []membership.Holding) {
+			m.holdings.Store(new(slices.Clone(all)))
+			task.Wake(m.dealRequests)
+		},
+		wrapPlanLoader: func(k services.PlanLoader) services.PlanLoader {
+			prepareFilter := k.PreparePlan
+			k.PreparePlan = func(ctx context.Context, from, to partition.Plan) error {
+				if err := m.guard.SetVIPs(from.VIPs); err != nil {
+					return err
+				}
+				return prepareFilter(ctx, from, to)
+			}
+			return k
+		},
+	}, nil
+}
+
+func (m *spreadMode) isOwn(a netip.Addr) bool {
+	found, _ := m.current.Load().byAddr.Get(a)
+	return found.Director == m.common.Settings.Start.NodeName
+}
+
+// noteRequestAndAnswer reports whether this director answers sender's request for addr.
+func (m *spreadMode) noteRequestAndAnswer(addr, sender netip.Addr) bool {
+	if m.common.linkChecker.RoleOf(sender) == arp.Router {
+		if found, _ := m.current.Load().byAddr.Get(addr); found.IsNextHop {
+			m.routes.NoteRequestForNextHop(addr)
+		} else if found.IsSingleIP() {
+			m.routes.NoteRequestOfRouter(time.Now(), addr)
+		}
+	}
+	return m.isOwn(addr)
+}
+
+func (m *spreadMode) tasks() []task.Task {
+	common := m.common
+	all := []task.Task{task.Func{Name: "deal", Do: m.followDeal}, task.Func{Name: "router's route", Do: m.watchRoute}}
+	if common.Settings.Start.UsesIPVS {
+		all = append(all, task.Func{Name: "rules for services", Do: func(ctx context.Context) error {
+			return services.WatchRoutedRules(ctx, common.Log, common.Settings.Load, common.Engine.SetFault, m.guard.FollowServices)
+		}})
+	}
+	return all
+}
+
+// followDeal keeps the deal current until ctx ends. The other directors' reports change unannounced.
+func (m *spreadMode) followDeal(ctx context.Context) error {
+	for ctx.Err() == nil && m.updateDeal(ctx) == nil {
+		select {
+		case <-ctx.Done():
+		case <-m.dealRequests:
+		case <-time.After(task.UntilNextPeriod(time.Second)):
+		}
+	}
+	return nil
+}
+
+// updateDeal follows the settings and the buckets, and announces the result. It fails only when ctx has ended.
+func (m *spreadMode) updateDeal(ctx context.Context) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	common, old := m.common, m.current.Load()
+	next := &dealState{Deal: old.Deal, settings: common.Settings.Load(), holdings: m.holdings.Load()}
+	if next.settings != old.settings {
+		next.Deal = spread.NewDeal(next.settings.VIPs, next.settings.NextHops)
+		groups := next.Groups()
+		if err := common.Engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.SetBucketGroups(now, groups) }); err != nil {
+			return err
+		}
+		common.Reports.RequestRenewal()
+	}
+	next.Deal = next.WithHolders(*next.holdings, func(director string, p netip.Prefix) bool {
+		r := m.findReportOf(director)
+		return r != nil && !r.Has(p)
+	})
+	for _, a := range next.Deal {
+		next.byAddr.Set(a.Prefix, a)
+	}
+	m.current.Store(next)
+	// After a split or a stall, hosts may have another director's MAC for an address that has stayed here.
+	hasSameBuckets := slices.EqualFunc(*next.holdings, *old.holdings, func(a, b membership.Holding) bool { return a.Name == b.Name && a.Open == b.Open })
+	if !hasSameBuckets || !slices.Equal(next.Deal, old.Deal) {
+		common.requestVIPAnnouncement()
+		m.logGains(old.Deal, next.Deal)
+	}
+	return nil
+}
+
+// findReportOf returns nil for this director, and for one whose report is unknown.
+func (m *spreadMode) findReportOf(director string) *verdict.Spread {
+	if r := m.common.Reports.ReportOf(director); r != nil {
+		return r.Spread
+	}
+	return nil
+}
+
+func (m *spreadMode) logGains(old, next spread.Deal) {
+	self := m.common.Settings.Start.NodeName
+	had := old.ListAddressesOf(self)
+	gained := slices.DeleteFunc(next.ListAddressesOf(self), func(p netip.Prefix) bool { return slices.Contains(had, p) })
+	if len(gained) > 0 {
+		m.common.Log.Info("this director now answers for " + settings.JoinVIPs(gained))
+		m.common.Events.Note(eventlog.KindLAN, "%s now answers for %s", self, settings.JoinVIPs(gained))
+	}
+}
+
+// listServedVIPs returns the virtual IPs of which this director has lately served a client.
+func (m *spreadMode) listServedVIPs() (served []netip.Addr) {
+	for service, facts := range m.common.Handshakes.Findings().FactsByService {
+		if time.Since(facts.ServedAt) < spread.ClientMemory {
+			served = append(served, service.Addr())
+		}
+	}
+	slices.SortFunc(served, netip.Addr.Compare)
+	return slices.Compact(served)
+}
+
+// watchRoute warns if the next hops get no clients, until ctx ends.
+func (m *spreadMode) watchRoute(ctx context.Context) error {
+	common := m.common
+	for reported := (fault.Fault{Source: fault.SourceRouters}); task.AwaitNextPeriod(ctx, time.Second); {
+		state, served := m.current.Load(), m.listServedVIPs()
+		servedElsewhere := map[netip.Addr]bool{}
+		for _, h := range *m.holdings.Load() {
+			if r := m.findReportOf(h.Name); r != nil {
+				for _, vip := range r.ServedThroughNextHops {
+					servedElsewhere[vip] = true
+				}
+			}
+		}
+		clients := common.Handshakes.Findings().Summary.CountByAddr
+		unrouted := m.routes.FindUnrouted(time.Now(), state.Deal, common.Settings.Start.NodeName, func(vip netip.Addr) spread.Traffic {
+			return spread.Traffic{IsServedHere: slices.Contains(served, vip), IsServedElsewhere: servedElsewhere[vip], Clients: clients[vip]}
+		})
+		f := fault.Fault{Source: fault.SourceRouters}
+		if len(unrouted) > 0 {
+			f.Impact = "one director carries all clients of " + printable.JoinAbbreviated(printable.Strings(unrouted))
+			f.Message = "the next hops get no traffic, because the router has no route through them"
+			f.Remedy = "add the route, on Linux with '" + state.settings.FormatLinuxRoute(netip.PrefixFrom(unrouted[0], unrouted[0].BitLen())) + "'"
+		}
+		if f != reported {
+			reported = f
+			common.Engine.SetFault(ctx, f)
+			common.Reports.RequestRenewal()
+		}
+	}
+	return nil
+}
+
+// report returns what the other directors need to know.
+func (m *spreadMode) report() *verdict.Spread {
+	s := m.common.Settings.Load()
+	r := &verdict.Spread{Addresses: s.ListLANAddresses()}
+	if len(s.NextHops) > 0 {
+		r.ServedThroughNextHops = slices.DeleteFunc(m.listServedVIPs(), m.isOwn)
+	}
+	return r
+}
+
+func (m *spreadMode) addStatus(st *api.Status) {
+	st.Filter.Backend = "none"
+	st.Share.Spread = &api.SpreadStatus{Guard: m.guard.Status(), Addresses: []api.DealtAddress{}}
+	for _, a := range m.current.Load().Deal {
+		st.Share.Spread.Addresses = append(st.Share.Spread.Addresses, api.DealtAddress{Addr: settings.VIPText(a.Prefix), IsNextHop: a.IsNextHop, Director: a.Director})
+	}
+}
+
+// explainFlow names the directors that a flow can reach.
+func (m *spreadMode) explainFlow(e *api.FlowExplanation, vip netip.Addr) {
+	state := m.current.Load()
+	own, _ := state.byAddr.Get(vip)
+	directors := []string{own.Director}
+	for _, hop := range state.ListNextHopsFor(vip) {
+		directors = append(directors, hop.Director)
+	}
+	slices.Sort(directors)
+	directors = slices.DeleteFunc(slices.Compact(directors), func(name string) bool { return name == "" })
+	e.Explanation = partition.Explanation{Flow: e.Flow, Capture: e.Capture}
+	e.Owner, e.IsSpread = own.Director, true
+	e.NewFlowAcceptors, e.EstablishedFlowAcceptors = directors, directors
+	e.LocalDirector.AdmitsNewFlows, e.LocalDirector.AdmitsEstablishedFlows = true, true
+}
+
+func (m *spreadMode) close(bool) error { return m.guard.Close() }

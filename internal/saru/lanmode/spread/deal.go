@@ -1,0 +1,107 @@
+// Package spread has the rules of mode spread. It does no I/O.
+//
+// Each virtual IP and each next hop has a bucket, and the director that has the bucket open answers ARP
+// for the address. So the protocol decides who is fit, and hands the connections over before a planned
+// move, as in the other modes on a LAN. But no packet depends on a bucket or on the lease: every
+// director forwards what it gets, and two that answer for one address for a moment do no harm.
+//
+//	deal.go   which director has which address
+//	route.go  whether the router uses the next hops
+package spread
+
+import (
+	"net/netip"
+	"slices"
+
+	"saru/internal/deal"
+	"saru/membership"
+)
+
+// An Address is a virtual address or network, or a next hop.
+type Address struct {
+	netip.Prefix
+	IsNextHop bool
+	// Director answers for the address. It is empty while none does.
+	Director string
+	bucket   int
+}
+
+// A Deal lists the virtual addresses and then the next hops, in the order of the configuration.
+type Deal []Address
+
+// NewDeal returns a Deal in which no address has a director.
+func NewDeal(vips, nextHops []netip.Prefix) (d Deal) {
+	all := slices.Concat(vips, nextHops)
+	bucketByAddr := deal.FindBuckets(all)
+	for i, p := range all {
+		d = append(d, Address{Prefix: p, IsNextHop: i >= len(vips), bucket: bucketByAddr[p]})
+	}
+	return d
+}
+
+// Groups returns the buckets that the master must divide evenly. The families are apart, since one
+// of them often has most clients.
+func (d Deal) Groups() deal.Groups {
+	groups := make(deal.Groups, 4)
+	for _, a := range d {
+		i := 0
+		if a.Addr().Is6() {
+			i++
+		}
+		if !a.IsNextHop {
+			i += 2
+		}
+		groups[i] = append(groups[i], a.bucket)
+	}
+	for _, buckets := range groups {
+		slices.Sort(buckets)
+	}
+	return groups
+}
+
+// WithHolders returns a copy of d with the directors that have the buckets open. This director is the
+// first of holdings. lacks reports whether another director is known to lack an address, as before its
+// reload. Such an address goes to the first director by name that has it.
+func (d Deal) WithHolders(holdings []membership.Holding, lacks func(director string, address netip.Prefix) bool) Deal {
+	var serving []string
+	for _, h := range holdings {
+		if !h.Open.Empty() {
+			serving = append(serving, h.Name)
+		}
+	}
+	slices.Sort(serving)
+	d = slices.Clone(d)
+	for i := range d {
+		a := &d[i]
+		a.Director = ""
+		for j := range holdings {
+			if holdings[j].Open.Has(a.bucket) {
+				a.Director = holdings[j].Name
+				break
+			}
+		}
+		if a.Director == "" || !lacks(a.Director, a.Prefix) {
+			continue
+		}
+		a.Director = ""
+		if j := slices.IndexFunc(serving, func(name string) bool { return !lacks(name, a.Prefix) }); j >= 0 {
+			a.Director = serving[j]
+		}
+	}
+	return d
+}
+
+// ListAddressesOf returns the addresses for which a director answers.
+func (d Deal) ListAddressesOf(director string) (all []netip.Prefix) {
+	for _, a := range d {
+		if a.Director == director {
+			all = append(all, a.Prefix)
+		}
+	}
+	return all
+}
+
+// ListNextHopsFor returns the next hops of the family of vip.
+func (d Deal) ListNextHopsFor(vip netip.Addr) Deal {
+	return slices.DeleteFunc(slices.Clone(d), func(a Address) bool { return !a.IsNextHop || a.Addr().Is4() != vip.Is4() })
+}

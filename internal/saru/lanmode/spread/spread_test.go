@@ -1,0 +1,92 @@
+package spread
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"saru/membership"
+	"saru/partition"
+)
+
+var (
+	vip        = netip.MustParseAddr("10.9.0.100")
+	hop1, hop2 = netip.MustParseAddr("10.9.0.101"), netip.MustParseAddr("10.9.0.102")
+)
+
+// dealTo returns the deal of vip, hop1 and hop2 in which these directors have their buckets open.
+func dealTo(lacks func(string, netip.Prefix) bool, directors ...string) Deal {
+	d := NewDeal(partition.Hosts(vip), partition.Hosts(hop1, hop2))
+	holdings := []membership.Holding{{Name: "d1"}, {Name: "d2"}, {Name: "d3"}}
+	for i, name := range directors {
+		if j := slices.IndexFunc(holdings, func(h membership.Holding) bool { return h.Name == name }); j >= 0 {
+			holdings[j].Open.Add(d[i].bucket)
+		}
+	}
+	return d.WithHolders(holdings, lacks)
+}
+
+func lacksNothing(string, netip.Prefix) bool { return false }
+
+func TestAddressThatItsHolderLacksGoesToServingDirectorThatHasIt(t *testing.T) {
+	for _, tc := range []struct {
+		lacking []string
+		want    string
+	}{
+		{nil, "d3"},
+		{[]string{"d3"}, "d2"},
+		// d1 has no bucket, so it is not fit.
+		{[]string{"d2", "d3"}, ""},
+	} {
+		lacks := func(director string, p netip.Prefix) bool {
+			return p.Addr() == vip && slices.Contains(tc.lacking, director)
+		}
+		if got := dealTo(lacks, "d3", "d2", "d3")[0].Director; got != tc.want {
+			t.Errorf("%v lack the address, and it goes to %q, want %q", tc.lacking, got, tc.want)
+		}
+	}
+}
+
+func TestMissingRouteNeedsEvidence(t *testing.T) {
+	askForVIP := func(w *RouteWatch, now time.Time) { w.NoteRequestOfRouter(now, vip) }
+	served := Traffic{IsServedHere: true, Clients: 1}
+	for name, tc := range map[string]struct {
+		directors []string
+		begin     func(*RouteWatch, time.Time)
+		traffic   Traffic
+		// want is when the alarm comes, or 0 for never.
+		want time.Duration
+	}{
+		"the router asks for the virtual IP": {begin: askForVIP, traffic: served, want: minSuspicion},
+		"many clients":                       {traffic: Traffic{IsServedHere: true, Clients: 30}, want: clientCountTime},
+		"few clients":                        {traffic: Traffic{IsServedHere: true, Clients: 29}},
+		"no client":                          {begin: askForVIP},
+		"another director has clients":       {begin: askForVIP, traffic: Traffic{IsServedHere: true, IsServedElsewhere: true, Clients: 1000}},
+		"this director has all next hops":    {directors: []string{"d1", "d1", "d1"}, begin: askForVIP, traffic: served},
+		"nobody has the other next hop":      {directors: []string{"d1", "d1", ""}, begin: askForVIP, traffic: served},
+		"another director has the address":   {directors: []string{"d2", "d1", "d2"}, begin: askForVIP, traffic: served},
+		"the router asks for a next hop later": {traffic: served, begin: func(w *RouteWatch, now time.Time) {
+			askForVIP(w, now)
+			w.NoteRequestForNextHop(hop2)
+		}},
+	} {
+		if tc.directors == nil {
+			tc.directors = []string{"d1", "d1", "d2"}
+		}
+		d, start := dealTo(lacksNothing, tc.directors...), time.Unix(1, 0)
+		var w RouteWatch
+		if tc.begin != nil {
+			tc.begin(&w, start)
+		}
+		var got time.Duration
+		for age := time.Duration(0); age < 2*clientCountTime && got == 0; age += time.Second {
+			if len(w.FindUnrouted(start.Add(age), d, "d1", func(netip.Addr) Traffic { return tc.traffic })) > 0 {
+				got = age
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s: the alarm comes after %v, want %v", name, got, tc.want)
+		}
+	}
+}
