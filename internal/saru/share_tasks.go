@@ -73,7 +73,7 @@ func (rs *runningShare) tasksOfEveryNode(stop context.CancelCauseFunc) []task.Ta
 			task.Func{Name: "the host's network", Do: func(ctx context.Context) error { return losses.Run(ctx, changes) }},
 			task.Func{Name: "checkd", Do: rs.checkdMonitor.Run},
 			task.Func{Name: "foreign directors", Do: func(ctx context.Context) error {
-				return foreign.Watch(ctx, rs.log, rs.live.Load, rs.live.JoinAddrs, rs.engine)
+				return foreign.Watch(ctx, rs.log, rs.live.Load, rs.live.JoinAddrs, rs.mode.IsOwnAddress, rs.engine)
 			}})
 	}
 	if rs.live.Start.HasAddresses() {

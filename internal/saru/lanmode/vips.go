@@ -90,8 +90,8 @@ func (m *Mode) answersForVIPs() bool {
 	return m.servesLeftovers.Load() || m.Engine.AnswersForVIPs()
 }
 
-// isOwnAddress reports whether an address is among those for which this director answers, if it answers at all.
-func (m *Mode) isOwnAddress(a netip.Addr) bool { return m.spread == nil || m.spread.isOwn(a) }
+// IsOwnAddress reports whether an address is among those for which this director answers, if it answers at all.
+func (m *Mode) IsOwnAddress(a netip.Addr) bool { return m.spread == nil || m.spread.isOwn(a) }
 
 // handleForeignVIPClaim handles another host's claim that a virtual address is at mac.
 func (m *Mode) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
@@ -105,7 +105,7 @@ func (m *Mode) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	// would look foreign.
 	case time.Since(m.startedAt) >= m.Settings.Start.Lease:
 		m.LANWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
-		if m.isOwnAddress(addr) {
+		if m.IsOwnAddress(addr) {
 			m.Engine.DefendVIPs(mac)
 		}
 		if m.Engine.HearsNothing() {
@@ -156,7 +156,7 @@ func (m *Mode) newAnnouncer(l *lan.LAN, c lan.Config) *arp.Announcer {
 	return m.arpPortByDevice[c.Interface].NewAnnouncer(arp.AnnouncerConfig{
 		Log: m.Log, LAN: c,
 		ListAddrs: func() []netip.Addr {
-			return slices.DeleteFunc(listAnnouncedAddrs(l, c.Own), func(a netip.Addr) bool { return !m.isOwnAddress(a) })
+			return slices.DeleteFunc(listAnnouncedAddrs(l, c.Own), func(a netip.Addr) bool { return !m.IsOwnAddress(a) })
 		},
 		IsOwner:        func() bool { return m.Engine.AnswersForVIPs() },
 		CountTakeovers: func() uint64 { return m.Engine.CountTakeovers() },

@@ -65,6 +65,9 @@ func (m *Base) SwitchAddresses(ctx context.Context, _, next *settings.Share) err
 	return m.Engine.SetAddresses(ctx, next)
 }
 
+// IsOwnAddress reports true, since a director answers for all addresses or for none.
+func (m *Base) IsOwnAddress(netip.Addr) bool { return true }
+
 // AddStatus lets a witness learn of mode routed from the directors' reports.
 func (m *Base) AddStatus(st *api.Status) {
 	reportsRoute := func(member api.MemberStatus) bool {

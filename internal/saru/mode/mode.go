@@ -71,6 +71,8 @@ type Queries interface {
 	AddToReport(r *verdict.Report, st *api.Status)
 	ExplainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error)
 	BucketStatus(ctx context.Context) (*api.BucketTable, error)
+	// IsOwnAddress reports whether an address is among those for which this director answers ARP, if it answers at all.
+	IsOwnAddress(a netip.Addr) bool
 }
 
 // Config is what a mode has from its creation on.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -13,6 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"saru/internal/saru/verdict"
+	"saru/internal/seal"
 	"saru/test/cluster"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
@@ -331,4 +333,20 @@ func TestSpreadCorrectsRouterAfterSplit(t *testing.T) {
 		t.Errorf("the router was corrected only by the periodic announcement, after %v", waited)
 	}
 	l.AwaitHealthEverywhere(verdict.Healthy)
+}
+
+// Several directors of one cluster answer ARP, each for its own addresses.
+func TestSpreadDoesNotTakePeerForSecondCluster(t *testing.T) {
+	l := newSpreadLab(t, 3, listAddrs(100, 1), nil)
+	d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
+	l.Must(os.WriteFile(d3.Dir+"/other.key", []byte(seal.NewKey()+"\n"), 0o600))
+	d3.EditOwnConfig(d3.Dir+"/key", d3.Dir+"/other.key")
+	d1.Start()
+	d2.Start()
+	l.awaitDeal(2, d1, d2)
+	d3.Start()
+	d1.AwaitExit("health", 1, "another key")
+	// Two surveys would confirm a second cluster.
+	time.Sleep(6 * time.Second)
+	d1.CheckOutput("health", 1, "another key")
 }

@@ -73,9 +73,9 @@ func FindDirectors(ctx context.Context, s *settings.Share, listed []netip.AddrPo
 	return all, hasOwnPeer
 }
 
-// isShareAnswered reports whether another host answers ARP or neighbour discovery for a virtual
+// isShareAnswered reports whether another host answers ARP or neighbour discovery for a selected
 // address. In every mode and release, a cluster that serves does so.
-func isShareAnswered(ctx context.Context, s *settings.Share) (bool, error) {
+func isShareAnswered(ctx context.Context, s *settings.Share, isSelected func(netip.Addr) bool) (bool, error) {
 	// All addresses have one owner, so one interface is enough.
 	devices := s.Interfaces()
 	i := slices.IndexFunc(devices, func(device string) bool { return len(s.VIPsOn(device)) > 0 })
@@ -83,10 +83,14 @@ func isShareAnswered(ctx context.Context, s *settings.Share) (bool, error) {
 		return false, nil
 	}
 	device := devices[i]
-	vips := s.VIPsOn(device)
 	var addrs []netip.Addr
-	for _, v := range vips[:min(len(vips), maxProbedAddresses)] {
-		addrs = append(addrs, v.Addr())
+	for _, v := range s.VIPsOn(device) {
+		if isSelected(v.Addr()) && len(addrs) < maxProbedAddresses {
+			addrs = append(addrs, v.Addr())
+		}
+	}
+	if len(addrs) == 0 {
+		return false, nil
 	}
 	found, err := lan.Probe(ctx, device, addrs, addressProbeTimeout)
 	return len(found) > 0, err

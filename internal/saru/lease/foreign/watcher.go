@@ -48,6 +48,8 @@ type watcher struct {
 	settings *settings.Share
 	engine   Engine
 	rule     *startRule
+	// isOwn selects the addresses for which this director answers. In mode spread its peers have the others.
+	isOwn func(netip.Addr) bool
 	// startedAt limits the wait for the first heartbeat of a director that has this one's key.
 	startedAt time.Time
 
@@ -65,9 +67,9 @@ type watcher struct {
 // Watch looks for foreign directors until ctx ends. It decides when the engine may first join,
 // and reports the faults. A reload may change what current and joinAddrs return: the share's
 // addresses, and cluster.join.
-func Watch(ctx context.Context, log *slog.Logger, current func() *settings.Share, joinAddrs func() []netip.AddrPort, e Engine) error {
+func Watch(ctx context.Context, log *slog.Logger, current func() *settings.Share, joinAddrs func() []netip.AddrPort, isOwn func(netip.Addr) bool, e Engine) error {
 	s := current()
-	w := &watcher{log: log, settings: s, engine: e, rule: newStartRule(s.BindAddr, s.Lease), startedAt: time.Now()}
+	w := &watcher{log: log, settings: s, engine: e, isOwn: isOwn, rule: newStartRule(s.BindAddr, s.Lease), startedAt: time.Now()}
 	for {
 		view, err := e.ForeignView(ctx)
 		if err != nil {
@@ -109,7 +111,8 @@ func (w *watcher) report(ctx context.Context, f fault.Fault) {
 func (w *watcher) surveyAtStart(ctx context.Context, view View, found []Director, hasUnheardPeer bool) fault.Fault {
 	// Without an address on a LAN nothing shows whether the other cluster serves, so assume that it does.
 	cannotAsk := w.settings.OnlyElects() || w.settings.Mode.IsRouted()
-	isAnswered := (len(found) > 0 || w.rule.hasMetForeignCluster) && (cannotAsk || w.isShareAnswered(ctx))
+	isAny := func(netip.Addr) bool { return true }
+	isAnswered := (len(found) > 0 || w.rule.hasMetForeignCluster) && (cannotAsk || w.isShareAnswered(ctx, isAny))
 	d := w.rule.decide(time.Now(), survey{running: found, isAnswered: isAnswered, hearsHeartbeats: view.HearsForeignHeartbeats})
 	awaitsHeartbeat := hasUnheardPeer && time.Since(w.startedAt) < w.rule.turnLength/2
 	w.engine.HoldFirstJoin(ctx, d != mayJoin || awaitsHeartbeat)
@@ -126,10 +129,10 @@ func (w *watcher) surveyAtStart(ctx context.Context, view View, found []Director
 // surveyAsMember returns the fault of a director that cannot be kept out any more.
 func (w *watcher) surveyAsMember(ctx context.Context, view View, found []Director) fault.Fault {
 	w.confirmed = w.foundAgain(found)
-	// Only one director of a cluster answers, so an answer to that director is another cluster's.
+	// Only one director of a cluster answers for an address, so an answer to that director is another cluster's.
 	// Two surveys rule out a change of master during the question.
 	suspectsOtherCluster := len(found) > 0 || view.HearsForeignHeartbeats
-	isAnsweredTwice := suspectsOtherCluster && w.engine.AnswersForVIPs() && w.isShareAnswered(ctx) && w.engine.AnswersForVIPs()
+	isAnsweredTwice := suspectsOtherCluster && w.engine.AnswersForVIPs() && w.isShareAnswered(ctx, w.isOwn) && w.engine.AnswersForVIPs()
 	isConfirmed := isAnsweredTwice && w.wasAnsweredTwice
 	w.wasAnsweredTwice = isAnsweredTwice
 	switch keyFile := w.settings.File.Cluster.KeyFile; {
@@ -147,8 +150,8 @@ func (w *watcher) foundAgain(found []Director) []Director {
 
 // isShareAnswered takes a failed question for no answer: a director that cannot use its interface
 // has another fault, and must not wait for ever because of this one.
-func (w *watcher) isShareAnswered(ctx context.Context) bool {
-	isAnswered, err := isShareAnswered(ctx, w.settings)
+func (w *watcher) isShareAnswered(ctx context.Context, isSelected func(netip.Addr) bool) bool {
+	isAnswered, err := isShareAnswered(ctx, w.settings, isSelected)
 	if err != nil && ctx.Err() == nil {
 		w.log.Debug("cannot ask who answers for the virtual IPs", "err", err)
 	}
