@@ -13,7 +13,7 @@ MEASURE = @$(SUITE) -v -timeout 1h -kernels $(KERNEL)
 
 # Each is a target bench-NAME. "make bench" without a name leaves out the last two.
 BENCHMARKS := go wire convergence mesh memory failover routed idle gray peers threads receive observer bulk scale \
-              checks checkd capacity compare admission busy
+              checks checkd capacity proxy compare admission busy
 
 ##@ Measure
 
@@ -113,6 +113,11 @@ bench-capacity: deps build fetch-$(KERNEL) #> clusters against one plain directo
 	$(GO) build -o bin/ ./test/measure/capacity/cmd/capacity
 	bin/capacity --kernel $(KERNEL) --out $(OUT)/capacity $(if $(BIN),--bin '$(BIN)') $(if $(filter-out 0,$(PROFILE)),--profile) \
 		$(if $(CLUSTERS),--clusters '$(CLUSTERS)') $(if $(KINDS),--kinds '$(KINDS)') $(if $(RATES),--rates '$(RATES)')
+
+.PHONY: bench-proxy
+bench-proxy: deps build #> HAProxy with TLS on two to four directors against a keepalived pair, as root; 13 minutes (ROUNDS=5)
+	$(GO) build -o bin/ ./test/measure/proxy/cmd/proxy
+	bin/proxy -out $(OUT)/proxy $(ROUNDS:%=-rounds %)
 
 .PHONY: bench-compare compare
 compare: bench-compare

@@ -11,6 +11,7 @@ PACKAGES := $(QUICK_PACKAGES) busybox-static iptables \
 lab-files bench-compare kmod kmod-debug kmod-deb: PACKAGES += gcc libc6-dev make binutils sparse
 kmod-deb: PACKAGES += dkms dpkg-dev
 bench-peers: PACKAGES += conntrackd conntrack
+bench-proxy: PACKAGES += haproxy wrk ethtool
 
 # What the BPF programs are compiled with.
 BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
