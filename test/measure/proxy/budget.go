@@ -40,6 +40,10 @@ func newBudget(pids ...int) (*budget, error) {
 	for _, pid := range pids {
 		writes = append(writes, [2]string{"cgroup.procs", strconv.Itoa(pid)})
 	}
+	// Enabling the controller would change how the whole machine is scheduled, so we only say how.
+	if enabled, err := os.ReadFile(root + "/cgroup.subtree_control"); err == nil && !slices.Contains(strings.Fields(string(enabled)), "cpu") {
+		return nil, fmt.Errorf("the cgroup controller cpu is off; run 'echo +cpu >%s/cgroup.subtree_control'", root)
+	}
 	dir, err := os.MkdirTemp(root, "saru-bench-")
 	if err != nil {
 		return nil, err
@@ -47,7 +51,7 @@ func newBudget(pids ...int) (*budget, error) {
 	b := &budget{dir: dir, pids: pids}
 	for _, w := range writes {
 		if err := os.WriteFile(filepath.Join(dir, w[0]), []byte(w[1]), 0o644); err != nil {
-			return nil, errors.Join(fmt.Errorf("set a budget, which needs the cgroup controller cpu: %w", err), b.remove())
+			return nil, errors.Join(fmt.Errorf("set a budget: %w", err), b.remove())
 		}
 	}
 	return b, nil
