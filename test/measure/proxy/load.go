@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +77,7 @@ func (s *site) measure(ctx context.Context, l load) (sample, error) {
 		return sample{}, err
 	}
 	result := subtractReadings(last, first)
-	return result, errors.Join(result.check(string(report)), s.check(ctx))
+	return result, cmp.Or(s.check(ctx), result.check(string(report)))
 }
 
 func (s *site) readAfter(ctx context.Context, wait time.Duration) (reading, error) {
@@ -111,6 +112,8 @@ func subtractReadings(last, first reading) sample {
 // wrk prints these lines only if there were errors, and exits with status 0 all the same.
 var wrkErrors = regexp.MustCompile(`(Socket errors|Non-2xx).*`)
 
+var errOtherLimit = errors.New("the budget was not the limit; is the machine busy?")
+
 // check returns an error unless all requests succeeded, and a director's budget was their limit.
 func (s sample) check(wrkReport string) error {
 	if line := wrkErrors.FindString(wrkReport); line != "" {
@@ -120,7 +123,7 @@ func (s sample) check(wrkReport string) error {
 		return errors.New("no request reached the web server")
 	}
 	if most := slices.Max(s.budgetsUsed); most < 0.9 || most > 1.1 {
-		return fmt.Errorf("the busiest director used %.0f %% of its budget, so the budget was not the limit; is the machine busy?", 100*most)
+		return fmt.Errorf("the busiest director used %.0f %% of its budget: %w", 100*most, errOtherLimit)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func Run(ctx context.Context, w io.Writer, dir, binDir string, rounds int) (err 
 	for round := 1; round <= rounds; round++ {
 		for _, l := range loads {
 			for _, s := range sites {
-				result, err := s.measure(ctx, l)
+				result, err := s.measureUndisturbed(ctx, w, l)
 				if err != nil {
 					return fmt.Errorf("round %d, %s, %v: %w", round, l.name, s.system, err)
 				}
@@ -60,6 +60,19 @@ func Run(ctx context.Context, w io.Writer, dir, binDir string, rounds int) (err 
 	}
 	printTable(w, rates)
 	return nil
+}
+
+// measureUndisturbed repeats a load during which other programs have taken the processors. One such
+// moment would otherwise cost the whole run.
+func (s *site) measureUndisturbed(ctx context.Context, w io.Writer, l load) (sample, error) {
+	const maxAttempts = 10
+	for attempt := 1; ; attempt++ {
+		result, err := s.measure(ctx, l)
+		if !errors.Is(err, errOtherLimit) || attempt == maxAttempts {
+			return result, err
+		}
+		fmt.Fprintf(w, "repeating %s on %v: %v\n", l.name, s.system, err)
+	}
 }
 
 // printTable divides within each round, because the machine's speed drifts between rounds.
