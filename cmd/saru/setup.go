@@ -45,6 +45,8 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 		Example: `  saru init
   saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 \
       --peers 10.9.0.3 --start
+  saru init --mode spread --address 10.9.0.100:80 --servers 10.9.0.21 \
+      --peers 10.9.0.3 --next_hops 10.9.0.201,10.9.0.202 --start
   saru init --routed --address 192.0.2.10:80 --servers 10.2.1.2 \
       --peers 10.1.2.2 --start
   saru init --routed --target local --peers 10.1.2.2 \
@@ -70,7 +72,8 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.StringVar(&c.NATGateway, "gateway", "", "for LVS-NAT: the `address` of the real servers' default gateway, which the directors share; or \"none\" if those of --from have none")
 	flags.BoolVar(&c.HasFullNAT, "full_nat", false, "translate the clients' addresses too, so that the real servers need no setup; one director serves at a time")
 	flags.StringVar(&c.ClusterName, "name", "", "`name` of the cluster")
-	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single or routed (default: single if --from or --full_nat needs it; else that of the present file; flood under NAT; else auto)")
+	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single, spread or routed (default: single if --from or --full_nat needs it; else that of the present file; flood under NAT; else auto)")
+	flags.Var(&c.NextHops, "next_hops", "for mode spread, which it implies: free addresses of the LAN, through which a router's route brings one virtual IP to all directors")
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
 	flags.StringVar(&c.PrimaryCheck, "primary_check", "", "for a database on the directors: the virtual IP goes to the one on which this `command` succeeds")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,11 +19,6 @@ func (n *Node) startFRR(ctx context.Context, c SpeakerConfig, s *Speaker) error 
 	if c.GracefulRestart != 0 {
 		return errors.New("the lab has graceful restart only for BIRD")
 	}
-	// FRR keeps buffers in /var/tmp/frr, and no option moves them.
-	err := n.Do(func() error { return unix.Mount("tmpfs", "/var/tmp", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "") })
-	if err != nil {
-		return fmt.Errorf("private /var/tmp: %w", err)
-	}
 	names := []string{"zebra", "bgpd"}
 	files := map[string]string{"zebra.conf": "", "bgpd.conf": c.bgpdConf()}
 	if slices.ContainsFunc(c.Neighbors, func(n Neighbor) bool { return n.Source.IsValid() }) {
@@ -31,6 +27,30 @@ func (n *Node) startFRR(ctx context.Context, c SpeakerConfig, s *Speaker) error 
 	if c.BFD != 0 {
 		names = slices.Insert(names, 1, "bfdd")
 		files["bfdd.conf"] = fmt.Sprintf("bfd\n profile saru\n  receive-interval %d\n  transmit-interval %[1]d\n  detect-multiplier 3\n", c.BFD.Milliseconds())
+	}
+	return n.startFRRDaemons(ctx, s, names, files)
+}
+
+// StartStaticFRR starts FRR without BGP, and gives it the text of an frr.conf. It ends with ctx.
+func (n *Node) StartStaticFRR(ctx context.Context, conf string) error {
+	names := []string{"zebra", "staticd"}
+	if _, err := os.Stat(frrPrograms + "mgmtd"); err == nil {
+		// Since FRR 9 this daemon reads the static routes.
+		names = slices.Insert(names, 0, "mgmtd")
+	}
+	files := map[string]string{"frr.conf": conf, "mgmtd.conf": "", "zebra.conf": "", "staticd.conf": ""}
+	if err := n.startFRRDaemons(ctx, &Speaker{node: n, daemon: FRR}, names, files); err != nil {
+		return err
+	}
+	_, err := n.RunWith(ctx, Options{Env: []string{"HOME=/run"}}, "vtysh", "--inputfile", "/run/frr/frr.conf")
+	return err
+}
+
+func (n *Node) startFRRDaemons(ctx context.Context, s *Speaker, names []string, files map[string]string) error {
+	// FRR keeps buffers in /var/tmp/frr, and no option moves them.
+	err := n.Do(func() error { return unix.Mount("tmpfs", "/var/tmp", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "") })
+	if err != nil {
+		return fmt.Errorf("private /var/tmp: %w", err)
 	}
 	if err := n.writePrivateFiles("/run/frr", files); err != nil {
 		return err

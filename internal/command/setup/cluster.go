@@ -143,6 +143,8 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.noteAssumptions()
 	p.noteDirectorsOffLAN()
 	p.chooseLANMode(m, dir)
+	p.remarkOnThroughput()
+	p.warnOfRemovedNextHops(m, dir)
 	p.noteDirectorsAsRealServers()
 	p.planDivisionOfClients()
 	p.chooseLease()

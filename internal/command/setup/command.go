@@ -161,6 +161,17 @@ func (c *Command) configure(ctx context.Context) error {
 			c.printLabelled("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
 		}
 	}
+	if err := c.finish(ctx, files, cfg, update, mistakes); err != nil {
+		return err
+	}
+	if !c.Import {
+		c.printRouterSetup(cfg.Shares)
+	}
+	return nil
+}
+
+// finish does what the flags ask for once the files are in place, and prints the directors' next steps.
+func (c *Command) finish(ctx context.Context, files Files, cfg *settings.Config, update *Update, mistakes likelyMistakes) error {
 	if c.DryRun {
 		if text := preflight.DescribeTakenPort(cfg.Shares...); text != "" {
 			c.printLabelled("WARNING", text)

@@ -8,6 +8,7 @@
 // An importedConfig has a failoverGroup for all that the old program moved as one. chooseMode
 // decides from the groups whether one director serves at a time, and buildShares then makes a
 // share for each group, or else for each interface. chooseLANMode prefers mode auto for the latter.
+// routed.go and spread.go have the rules of those two modes, which only a flag chooses.
 // from.go and partners*.go read the other directors' keepalived.conf, and write what differs there
 // as sections for those directors.
 // interfaces.go replaces this machine's names of interfaces by what fits all directors.

@@ -57,6 +57,9 @@ func (r *Request) digestInputs(sourceDigests map[string]bool) string {
 	if r.IsSticky {
 		inputs = append(inputs, "sticky")
 	}
+	if len(r.NextHops) > 0 {
+		inputs = append(inputs, "next_hops", r.NextHops.String())
+	}
 	inputs = append(inputs, slices.Sorted(maps.Keys(sourceDigests))...)
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(inputs, "\x00"))))
 }
@@ -148,6 +151,9 @@ func (r *Request) listRequestedValues(f Files, listsServices bool) map[string]bo
 				address, _, _ = strings.Cut(address, "/")
 			}
 			add("address", address)
+		}
+		for _, hop := range s.NextHops {
+			add("next_hop", hop)
 		}
 		if s.Inside != nil {
 			add("address", s.Inside.Address)

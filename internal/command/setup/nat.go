@@ -88,7 +88,7 @@ func (cs *clusterSpec) keepPresentGateway(m *Machine, dir string) {
 // connection by one director's address, so each further director that serves would end connections.
 func (cs *clusterSpec) chooseModeForMasquerading(m *Machine, d *Dialog, dir string) {
 	servers := serversBehindNAT(cs.services...)
-	if len(servers) == 0 || cs.HasFullNAT || cs.Target == targetLocal || cs.isRouted() {
+	if len(servers) == 0 || cs.HasFullNAT || cs.Target == targetLocal || cs.hasNoFilter() {
 		return
 	}
 	// Without groups findNATInside would ask, but too late for the mode.

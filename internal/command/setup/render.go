@@ -94,7 +94,7 @@ func (cs *clusterSpec) renderTiming(t *tomlWriter) {
 	if cs.Target == targetLocal {
 		// Without IPVS there are no connections to wait for.
 		t.writeKey("delay", "0s")
-	} else if !cs.isRouted() {
+	} else if !cs.hasNoFilter() {
 		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
 	}
 }
@@ -116,6 +116,9 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeKey("interface", s.device)
 		t.writeKey("mac", cs.deriveMAC(s.addrs[0].Addr))
 		t.writeKey("mode", cs.Mode)
+		if len(s.nextHops) > 0 {
+			t.writeList("next_hops", settings.VIPTexts(s.nextHops))
+		}
 		if cs.keepsAddrsOffStandbys {
 			t.writeKey("local", settings.LocalOnOwner)
 			t.writeKey("nonlocal_bind", true)
@@ -134,7 +137,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	}
 	if cs.getsFullNAT(s) {
 		t.writeKey("full_nat", true)
-	} else if len(s.addrs) > 0 {
+	} else if len(s.addrs) > 0 && !cs.isSpread() {
 		t.writeKey("backend", settings.BackendAuto)
 	}
 	target := cs.Target
@@ -144,7 +147,7 @@ func (cs *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	t.writeKey("target", target)
 	if target == targetLocal {
 		cs.renderNamedServices(t, s)
-	} else if !cs.isSingle() {
+	} else if !cs.isSingle() && !cs.isSpread() {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
 		t.writeKey("gather", settings.GatherMarks.String())
 	}
@@ -237,7 +240,7 @@ func (cs *clusterSpec) listTrackSections(form int) (all []trackSection) {
 // deriveMAC derives a locally administered MAC from an address, so that two clusters on one
 // LAN differ. It returns "" in the modes without a shared MAC.
 func (cs *clusterSpec) deriveMAC(a netip.Addr) string {
-	if cs.Mode == settings.ModeForward.String() || cs.Mode == settings.ModeSingle.String() {
+	if cs.Mode == settings.ModeForward.String() || cs.isSingle() || cs.isSpread() {
 		return ""
 	}
 	mac := net.HardwareAddr{0x02, 's', 0, 0, 0, 0}

@@ -19,7 +19,7 @@ const valueNone = "none"
 type Request struct {
 	ConvertFrom                  string
 	VirtualAddrs, Peers, Servers ListFlag
-	PreferredDirectors           ListFlag
+	PreferredDirectors, NextHops ListFlag
 	Interface, NATGateway        string
 	ClusterName, Mode, Target    string
 	// FastPath is share.fast_path, or "".

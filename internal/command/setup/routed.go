@@ -20,8 +20,8 @@ func (cs *clusterSpec) electsOwner() bool {
 	return cs.isSingle() || cs.isRouted() && len(cs.PreferredDirectors) > 0
 }
 
-// applyModeFlags validates --mode, on which the other flags depend. It turns --routed into the
-// mode, and refuses the flags of a LAN with it.
+// applyModeFlags validates --mode, on which the other flags depend. It turns --routed and
+// --next_hops into the mode, and refuses the flags that the modes routed and spread rule out.
 func (r *Request) applyModeFlags() error {
 	r.Mode = strings.ToLower(strings.TrimSpace(r.Mode))
 	if r.Mode != "" {
@@ -35,11 +35,17 @@ func (r *Request) applyModeFlags() error {
 		}
 		r.Mode = settings.ModeRouted.String()
 	}
+	if err := r.applyNextHopsFlag(); err != nil {
+		return err
+	}
+	hasGateway := r.NATGateway != "" && r.NATGateway != valueNone
 	switch {
+	case r.isSpread() && hasGateway:
+		return config.Invalidf("--gateway: LVS-NAT does not work in mode spread; leave the flag out for direct routing, or use --mode flood")
 	case !r.isRouted():
 	case r.Interface != "":
 		return config.Invalidf("--interface: in mode routed clients' packets may come by any interface; leave the flag out")
-	case r.NATGateway != "" && r.NATGateway != valueNone:
+	case hasGateway:
 		return config.Invalidf("--gateway: LVS-NAT does not work in mode routed; leave the flag out, and the real servers are reached by tunnel")
 	}
 	return r.applyFullNATFlag()
@@ -154,16 +160,27 @@ func (cs *clusterSpec) remarkOnRoutedServices() {
 	if cs.Target == targetLocal {
 		return
 	}
-	defaults := settings.Share{HashedField: partition.SrcPort, VIPs: cs.listRoutedPrefixes(cs.shares[0])}
-	for _, f := range services.CheckRoutedRules(&defaults, services.FromConfigured(cs.services), services.SloppyMode{}) {
-		if f.IsActive() {
-			cs.addTaskf(inFile(checkdFileName), "%s: %s", f.Impact, f.Text())
-		}
-	}
+	cs.addTasksForSplitClients(&settings.Share{Mode: settings.ModeRouted, VIPs: cs.listRoutedPrefixes(cs.shares[0])})
 	if slices.ContainsFunc(cs.services, func(s health.Service) bool {
 		return slices.ContainsFunc(s.Servers, func(r health.Server) bool { return r.Forward == health.DirectRouting })
 	}) {
 		cs.addRemarkf(checkdFileName, `direct routing needs every director on the real servers' LAN; otherwise set forward = "tun"`)
+	}
+}
+
+// addTasksForSplitClients names the services of s that break if a client's connections reach several directors.
+func (cs *clusterSpec) addTasksForSplitClients(s *settings.Share) {
+	if cs.Target == targetLocal {
+		return
+	}
+	s.HashedField = partition.SrcPort
+	if cs.isSpread() && cs.IsSticky {
+		s.HashedField = partition.SrcAddr
+	}
+	for _, f := range services.CheckRoutedRules(s, services.FromConfigured(cs.services), services.SloppyMode{}) {
+		if f.IsActive() {
+			cs.addTaskf(inFile(checkdFileName), "%s: %s", f.Impact, f.Text())
+		}
 	}
 }
 

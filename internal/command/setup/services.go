@@ -116,7 +116,7 @@ func (ic *importedConfig) applyServersFlag(ctx context.Context, m *Machine, r *R
 	if err := ic.buildServices(ctx, m, &checks.Report{OmitsIgnoredPorts: true}); err != nil {
 		return blame(err, askServers)
 	}
-	if r.NATGateway == valueNone && !r.HasFullNAT && !r.isRouted() {
+	if r.NATGateway == valueNone && !r.HasFullNAT && !r.hasNoFilter() {
 		ic.addRemarkf(checkdFileName, "with --gateway none the real servers get direct routing; for NAT without a gateway, use --full_nat")
 	}
 	ic.explainIgnoredPorts(r)
@@ -178,8 +178,8 @@ func (ic *importedConfig) addUDPCheck(servers checks.StringList) checks.StringLi
 // Whoever types such a port expects clients to go there.
 func (ic *importedConfig) explainIgnoredPorts(r *Request) {
 	remedy := "or use NAT, with --gateway or --full_nat"
-	if r.isRouted() {
-		remedy = "since mode routed has no NAT"
+	if r.hasNoFilter() {
+		remedy = "since mode " + r.Mode + " has no NAT"
 	}
 	for _, text := range r.Servers {
 		// buildServices has accepted the port.

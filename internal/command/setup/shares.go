@@ -16,6 +16,7 @@ import (
 type shareSpec struct {
 	failoverGroup
 	natInside *natInsideSpec
+	nextHops  []netip.Prefix
 	// onPartners has the share with each partner's interfaces, routes, trackers and scripts.
 	onPartners []*shareSpec
 	// lacksServices is set if there are virtual services, but none for this share's addresses.
@@ -69,8 +70,14 @@ func (cs *clusterSpec) buildShares(d *Dialog) error {
 		return cs.buildSharesByGroup(d)
 	case cs.isRouted():
 		return cs.buildRoutedShare()
+	case cs.isSpread():
+		return cs.buildSpreadShares(d)
 	}
-	return cs.buildSharesByInterface(d)
+	in, err := cs.findNATInside(d)
+	if err != nil {
+		return err
+	}
+	return cs.buildSharesByInterface(in, d)
 }
 
 // listUnmatchedAddrs returns control.unmatched, so that a converted installation with a gateway, or
@@ -135,11 +142,8 @@ func (cs *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
 	return "", blame(config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface, by name or network; if routers spread it over the directors, use --routed", v.Addr), askAddress, q)
 }
 
-func (cs *clusterSpec) buildSharesByInterface(d *Dialog) error {
-	in, err := cs.findNATInside(d)
-	if err != nil {
-		return err
-	}
+// buildSharesByInterface makes a share for each interface. in is nil without LVS-NAT.
+func (cs *clusterSpec) buildSharesByInterface(in *natInsideSpec, d *Dialog) (err error) {
 	for _, v := range cs.virtualAddrs {
 		if in != nil && v.Addr == in.Addr {
 			continue

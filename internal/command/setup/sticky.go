@@ -12,6 +12,11 @@ func (cs *clusterSpec) planDivisionOfClients() {
 		cs.addRemarkf(saruFileName, "--sticky changes nothing in mode single, where one director has all clients anyway")
 	case cs.IsSticky && cs.isRouted():
 		cs.addTaskf(inFile(saruFileName), "--sticky changes nothing in mode routed, where %s", adviceForRouters)
+	case cs.isSpread() && len(cs.NextHops) == 0:
+		// One director has all clients of a virtual IP.
+		if cs.IsSticky {
+			cs.addRemarkf(saruFileName, "--sticky changes nothing without --next_hops, since one director has all clients of a virtual IP")
+		}
 	case cs.IsSticky:
 		cs.dividesByClientAddr = true
 	case !hasOwnServers || cs.electsOwner():

@@ -37,6 +37,17 @@ func (st *Status) packetLossLines() (all []string) {
 	return all
 }
 
+// throughputLines mentions mode spread while IPVS forwards in mode auto. A lone director always does.
+func (st *Status) throughputLines() []string {
+	for _, s := range st.allShares() {
+		serving := slices.DeleteFunc(slices.Clone(s.Members), func(m MemberStatus) bool { return m.OpenBuckets == 0 })
+		if s.Share.ModeInUse == "forward" && s.Share.TrafficTarget != "local" && len(serving) > 1 {
+			return []string{"forwarding limits the throughput; without NAT, mode spread gives more"}
+		}
+	}
+	return nil
+}
+
 func (q *QuorumStatus) text() string {
 	if q.VotersNeeded > 1 {
 		return fmt.Sprintf("%s, %s heard, %d needed", q.Policy, printable.Count(q.VotersHeard, "voter", "voters"), q.VotersNeeded)

@@ -226,7 +226,7 @@ func (st *Status) addOverview(p *page) {
 	for _, t := range st.Trackers {
 		p.addField("tracker", "%s", t.text())
 	}
-	for _, text := range slices.Concat(st.restartLines(), st.packetLossLines()) {
+	for _, text := range slices.Concat(st.restartLines(), st.packetLossLines(), st.throughputLines()) {
 		p.addField("note", "%s", text)
 	}
 }

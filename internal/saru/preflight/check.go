@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -33,7 +34,8 @@ import (
 func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, configured []health.Service, how inspection) error {
 	s := cfg.Shares[0]
 	l.Detailf("node", "gossip %v, heartbeats UDP port %d, lease %v", s.BindAddr, s.BindAddr.Port()+1, s.Lease)
-	warnings := []string{SurveyKeys(ctx, s).DescribeWrongKey(false), DescribeGatewayLimits(cfg.Shares)}
+	keys := SurveyKeys(ctx, s)
+	warnings := []string{keys.DescribeWrongKey(false), DescribeGatewayLimits(cfg.Shares)}
 	for _, share := range cfg.Shares {
 		warnings = append(warnings, share.Warnings()...)
 		warnings = append(warnings, DescribeWrongInterface(ctx, []*settings.Share{share}), describeDirectorsBehindRouter(ctx, share))
@@ -63,6 +65,9 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		for _, device := range s.Interfaces()[1:] {
 			listAddressOwners(l, s, device, how)
 		}
+	}
+	for _, share := range cfg.Shares {
+		listNextHopOwners(ctx, l, share, keys.HasOwnPeer)
 	}
 	if s.HasAddresses() {
 		listDroppingFirewallRules(l, s)
@@ -241,7 +246,7 @@ func chooseProbeTime(addrCount int) time.Duration {
 // whether a director already serves with the shared MAC.
 func listAddressOwners(l *checklist.List, s *settings.Share, device string, how inspection) (served bool) {
 	var ask []netip.Addr
-	for _, v := range s.LANAddressesOn(device) {
+	for _, v := range s.VIPsOn(device) {
 		if v.IsSingleIP() {
 			ask = append(ask, v.Addr())
 		}
@@ -259,17 +264,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 		l.Notef("addresses", "not checked: %v", err)
 		return false
 	}
-	var macs []string
-	byMAC := map[string]addressList{}
-	for _, a := range ask {
-		mac := string(found[a])
-		if byMAC[mac] == nil {
-			macs = append(macs, mac)
-		}
-		byMAC[mac] = append(byMAC[mac], a)
-	}
-	for _, key := range macs {
-		a := byMAC[key]
+	for _, a := range groupByMAC(ask, found) {
 		switch mac := found[a[0]]; {
 		case mac == nil:
 			l.Detailf("addresses", "%v: no other host on %s answers for %s", a, device, a.choose("it", "them"))
@@ -286,6 +281,48 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 		}
 	}
 	return served
+}
+
+// listNextHopOwners lists the hosts that answer for next hops. Unlike a virtual IP, a next hop
+// cannot belong to the program that saru replaces, so only another director may have it.
+func listNextHopOwners(ctx context.Context, l *checklist.List, s *settings.Share, hasRunningPeer bool) {
+	const label = "next hops"
+	var hops []netip.Addr
+	for _, hop := range s.NextHops {
+		hops = append(hops, hop.Addr())
+	}
+	if len(hops) == 0 {
+		return
+	}
+	found, err := lan.Probe(ctx, s.Interface, hops, chooseProbeTime(len(hops)))
+	if err != nil {
+		l.Notef(label, "not checked: %v", err)
+		return
+	}
+	for _, a := range groupByMAC(hops, found) {
+		switch mac := found[a[0]]; {
+		case mac == nil:
+			l.Detailf(label, "%v: no other host on %s answers for %s", a, s.Interface, a.choose("it", "them"))
+		case hasRunningPeer:
+			l.Notef(label, "%v: answered by %v; is that a director of this cluster?", a, mac)
+		default:
+			l.Warnf(label, "%s %v: answered by %v, although no other director was found; saru would take that host's packets, so put free addresses into share.next_hops",
+				a.choose("next hop", "next hops"), a, mac)
+		}
+	}
+}
+
+// groupByMAC returns a list for each MAC that has answered, and one for the unanswered addresses.
+func groupByMAC(addrs []netip.Addr, macByAddr map[netip.Addr]net.HardwareAddr) (groups []addressList) {
+	for _, a := range addrs {
+		i := slices.IndexFunc(groups, func(g addressList) bool { return bytes.Equal(macByAddr[g[0]], macByAddr[a]) })
+		if i < 0 {
+			i = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[i] = append(groups[i], a)
+	}
+	return groups
 }
 
 // listDroppingFirewallRules lists firewall rules that drop the share's packets.

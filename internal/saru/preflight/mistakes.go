@@ -76,7 +76,8 @@ func describeDirectorsBehindRouter(ctx context.Context, s *settings.Share) strin
 // connections can reach another director, and otherwise "". With IPVS every director knows the
 // connection, and a floating address leads to one director only.
 func describePathMTURisk(s *settings.Share) string {
-	if !s.Mode.IsRouted() || !s.HasAddresses() || s.UsesIPVS || s.ElectsOwner() || sysctl.Value("net/ipv4/tcp_mtu_probing") != "0" {
+	isSplitByRouters := s.HasRoutes() || len(s.NextHops) > 0
+	if !isSplitByRouters || s.UsesIPVS || s.ElectsOwner() || sysctl.Value("net/ipv4/tcp_mtu_probing") != "0" {
 		return ""
 	}
 	return "large answers can hang on a path with a smaller MTU, because the routers may send its ICMP errors to another director; " +

@@ -30,7 +30,7 @@ type Directors struct {
 // a standby's server may be stopped, and some schedulers choose alike on all directors, or leave a
 // server idle.
 func (d Directors) DescribeUseAsRealServers(services []health.Service) (text string, isCertain bool) {
-	admitsOthersClients := d.Mode == settings.ModeRouted.String() || d.Mode == settings.ModeFlood.String()
+	admitsOthersClients := d.Mode == settings.ModeRouted.String() || d.Mode == settings.ModeSpread.String() || d.Mode == settings.ModeFlood.String()
 	for _, s := range services {
 		// The rule that sets a mark can exempt the packets from other directors.
 		mayBeScheduledAlike := s.ID.Mark != 0 || s.Scheduler == "mh" || len(s.Servers) == 1
