@@ -16,6 +16,8 @@ var kinds = flag.String("machines.kinds", "", "the events to run, separated by c
 type event struct {
 	name string
 	run  func(*testing.T, *pair)
+	// prepare, unless it is nil, changes the pair before the load begins.
+	prepare func(*testing.T, *pair)
 	// card is that of d2 when the event begins. d1 always has vmxnet3.
 	card card
 	// allowedNewLosses is 1 if a director vanishes, since it may not yet have mirrored the
@@ -24,7 +26,7 @@ type event struct {
 }
 
 // events share one pair, to save boots. The power cut changes d2's card, and only the last
-// event changes the files of "saru init".
+// two events change the files of "saru init".
 var events = []event{
 	{name: "pause", run: pauseEachDirector, card: virtio},
 	{name: "snapshot", run: restoreSnapshot, card: virtio, allowedNewLosses: 1},
@@ -33,6 +35,7 @@ var events = []event{
 	{name: "cable", run: pullEachCable, card: e1000e, allowedNewLosses: 1},
 	{name: "late-address", run: bootWithLateAddress, card: e1000e},
 	{name: "forward", run: forwardThroughEachDirector, card: e1000e},
+	{name: "spread", prepare: changeToSpread, run: cutPowerOfVirtualIP, card: e1000e, allowedNewLosses: 1},
 }
 
 // upgradeEvent needs a pair of its own.
@@ -81,6 +84,9 @@ func selectEventNames(t *testing.T) []string {
 func (p *pair) runEvent(t *testing.T, e event) {
 	if p.d2.card != e.card {
 		cutPowerAndChangeCard(t, p)
+	}
+	if e.prepare != nil {
+		e.prepare(t, p)
 	}
 	p.awaitHealthy(t)
 	t.Run(e.name, func(t *testing.T) {

@@ -128,9 +128,7 @@ func isHealthy(s *api.Status) bool {
 func (p *pair) awaitHealthy(t *testing.T) {
 	t.Helper()
 	for _, m := range p.machines() {
-		m.awaitStatus(t, "a healthy cluster", func(s *api.Status) bool {
-			return isHealthy(s) && s.Share.OpenBuckets == s.Share.TotalBuckets/2
-		})
+		m.awaitStatus(t, "a healthy cluster", func(s *api.Status) bool { return isHealthy(s) && hasHalfOfClients(s) })
 	}
 }
 
