@@ -18,7 +18,8 @@ import (
 // This file has the events at the router and at the switch.
 
 const (
-	farInterface = "far0"
+	// FarInterface is the router's interface to the far client.
+	FarInterface = "far0"
 	bothTrunks   = "{ " + lab.Trunk + ", " + lab.FarTrunk + " }"
 )
 
@@ -39,7 +40,7 @@ func toIPNet(addr netip.Addr, bits int) *net.IPNet {
 // ConnectRouter makes one host of the LAN a router, and moves another to its far side.
 func ConnectRouter(router, far *lab.Node) error {
 	configure := func(addr netip.Addr) error {
-		link := linkNamed(farInterface)
+		link := linkNamed(FarInterface)
 		return errors.Join(netlink.AddrAdd(link, &netlink.Addr{IPNet: toIPNet(addr, 24)}), netlink.LinkSetUp(link))
 	}
 	var namespace *os.File
@@ -60,14 +61,36 @@ func ConnectRouter(router, far *lab.Node) error {
 		router.Sysctl("net.ipv4.ip_forward", "1"),
 		router.Do(func() error {
 			attrs := netlink.NewLinkAttrs()
-			attrs.Name = farInterface
-			cable := &netlink.Veth{LinkAttrs: attrs, PeerName: farInterface, PeerNamespace: netlink.NsFd(namespace.Fd())}
+			attrs.Name = FarInterface
+			cable := &netlink.Veth{LinkAttrs: attrs, PeerName: FarInterface, PeerNamespace: netlink.NsFd(namespace.Fd())}
 			return errors.Join(netlink.LinkAdd(cable), configure(farGateway))
 		}),
 		far.Do(func() error {
 			return errors.Join(netlink.LinkSetDown(linkNamed(lab.Interface)), configure(FarClient),
 				netlink.RouteAdd(&netlink.Route{Gw: farGateway.AsSlice()}), netlink.RouteAdd(ownOtherHosts))
 		}),
+	)
+}
+
+// ListNextHops returns free addresses of the LAN for share.next_hops.
+func ListNextHops(count int) (hops []string) {
+	for i := range count {
+		hops = append(hops, fmt.Sprint("10.9.0.", 111+i))
+	}
+	return hops
+}
+
+// RouteThroughNextHops makes the router divide the flows to vip by their addresses and ports.
+func RouteThroughNextHops(router *lab.Node, vip netip.Addr, hops []string) error {
+	route := &netlink.Route{Dst: toIPNet(vip, vip.BitLen())}
+	for _, hop := range hops {
+		route.MultiPath = append(route.MultiPath, &netlink.NexthopInfo{Gw: net.ParseIP(hop)})
+	}
+	return errors.Join(
+		// Policy 1 would take over the hash of the client's socket, which no cable carries.
+		router.Sysctl("net.ipv4.fib_multipath_hash_policy", "3"),
+		router.Sysctl("net.ipv4.fib_multipath_hash_fields", "0x37"),
+		router.Do(func() error { return netlink.RouteAdd(route) }),
 	)
 }
 

@@ -97,8 +97,10 @@ func expectAmbient(p Plan, step int) expectation {
 		}
 	case ambient.FirewallsReload:
 		// This costs what flushNftables costs on one director, but moves nothing.
-		e.outage.lastsLease = true
-		e.mayLose.all = withoutIPVS(c) && !isSingle(c)
+		if !isSpread(c) {
+			e.outage.lastsLease = true
+			e.mayLose.all = withoutIPVS(c) && !isSingle(c)
+		}
 	case ambient.MachinePauses:
 		// In mode single the lease outlasts the pause.
 		if !isSingle(c) {
@@ -107,6 +109,9 @@ func expectAmbient(p Plan, step int) expectation {
 	}
 	for _, role := range traits.Kills {
 		e.allowDeath(c, role, step)
+	}
+	if isSpread(c) {
+		e.adaptToSpread()
 	}
 	return e
 }
@@ -124,7 +129,8 @@ func (e *expectation) allowMoves(c Config) {
 	e.movesNothing = false
 	e.sparesOwner = false
 	e.handovers = 2
-	e.mayLose.udp = withoutIPVS(c)
+	e.mayLose.udp = withoutIPVS(c) && !isSpread(c)
+	e.mayLose.ofMovedAddresses = withoutIPVS(c) && isSpread(c)
 }
 
 // allowDeath allows what a power cut and the following boot cost.

@@ -8,8 +8,8 @@
 //	                      │                                   │
 //	             the real directors ── clients, watcher ──> observations
 //
-// The plan (plan.go, pair.go, kinds.go), the model (model.go, routed.go) and the judge (judge.go,
-// outage.go, acceptors.go) are pure. The site (site.go, actions.go, lan.go, router.go) is a network of package lab,
+// The plan (plan.go, pair.go, kinds.go), the model (model.go, routed.go, spread.go) and the judge (judge.go,
+// outage.go, acceptors.go) are pure. The site (site.go, actions.go, lan.go, router.go, spread_site.go) is a network of package lab,
 // with the files that 'saru init' writes. Its directors run on different hosts (hosts.go, docker.go, dhcp.go).
 //
 // A plan consists of episodes. An episode begins in a healthy cluster, has one or two events,

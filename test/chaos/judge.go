@@ -92,6 +92,9 @@ type sample struct {
 	// In mode routed isNextHop takes the place of buckets. It comes from the router's table.
 	isRouted  bool
 	isNextHop [numDirectors]bool
+	// In mode spread each bucket stands for an address, and nextHops of them are next hops.
+	isSpread bool
+	nextHops int
 	// problems explains health. A short problem is over by the time a report is written.
 	problems [numDirectors]string
 }
@@ -106,6 +109,8 @@ func (s sample) describeShare(d int) string {
 	switch n := s.buckets[d].count(); {
 	case s.isNextHop[d]:
 		return "the route"
+	case n > 0 && s.isSpread:
+		return fmt.Sprintf("%d addresses", n)
 	case n > 0:
 		return fmt.Sprintf("%d buckets", n)
 	}
@@ -234,7 +239,7 @@ func (o *observations) isExcused(l lossAllowance, f flow) bool {
 			return true
 		}
 	}
-	return l.all || l.udp && f.isUDP ||
+	return l.all || l.udp && f.isUDP || l.ofMovedAddresses && o.hasAddressMoved(f) ||
 		slices.ContainsFunc(l.newestAtSteps, func(i int) bool { return (f.opened - o.stepBegan[i]).Abs() < mirrorLag }) ||
 		slices.ContainsFunc(l.sinceSteps, func(i int) bool { return f.opened > o.stepBegan[i]-mirrorLag })
 }
@@ -397,7 +402,7 @@ func (j *judge) checkUnfitDirectors() *violation {
 		for role, d := range j.directors() {
 			switch share := s.describeShare(d); {
 			case !j.mustGiveWay[role] || share == "":
-			case s.at > deadline+lingerLimit, s.at > deadline && !j.onlyLingers(d):
+			case s.at > deadline+lingerLimit, s.at > deadline && (s.isSpread || !j.onlyLingers(d)):
 				return violationf(checkUnfit, "d%d still had %s at %s", d+1, share, seconds(s.at))
 			case j.now-s.at < holdTime:
 				j.pending = "an unfit director serves"
@@ -451,6 +456,9 @@ func describeUnsettled(samples []sample, since time.Duration, directors int) str
 	}
 	if latest.isRouted {
 		return ""
+	}
+	if latest.isSpread {
+		return latest.describeUnevenDeal(directors)
 	}
 	var counts []int
 	sum := 0

@@ -110,7 +110,7 @@ var kindInfos = []kindInfo{
 	{kind: reloadWeight, weight: 1, hasRepair: true, minWatch: 5 * time.Second, fits: func(c Config) bool { return isOnLAN(c) && !isSingle(c) }},
 	{kind: refusedReload, target: onDaemon, weight: 2, hasRepair: true},
 	{kind: editedChecks, weight: 2, hasRepair: true, fits: withIPVS},
-	{kind: editedShare, weight: 1, hasRepair: true, minWatch: 20 * time.Second, fits: isOnLAN},
+	{kind: editedShare, weight: 1, hasRepair: true, minWatch: 20 * time.Second, fits: func(c Config) bool { return isOnLAN(c) && !isSpread(c) }},
 	// A stranger without the key can hold a start up for 15 s. The watch goes beyond that time.
 	{kind: otherKey, weight: 2, hasRepair: true, minWatch: 20 * time.Second},
 	{kind: stop, target: onDaemon, weight: 5, hasRepair: true},

@@ -132,6 +132,8 @@ type lossAllowance struct {
 	onServer [numDirectors]bool
 	// udp allows a UDP flow to get another server.
 	udp bool
+	// ofMovedAddresses allows, in mode spread, the local flows whose address has gone to another director.
+	ofMovedAddresses bool
 	// newestAtSteps lists the steps whose newest connections may not have been mirrored yet.
 	newestAtSteps []int
 	// sinceSteps lists the steps from which on connections were not mirrored.
@@ -160,7 +162,7 @@ func (e expectation) String() string {
 	add(e.recoveryLimit > 0 && !e.isQuiet, fmt.Sprintf("health 0 in %v", e.recoveryLimit))
 	l := e.mayLose
 	add(l.all, "may lose any connection")
-	add(!l.all && (l.udp || slices.Contains(l.onServer[:], true) || len(l.newestAtSteps)+len(l.sinceSteps) > 0), "may lose some connections")
+	add(!l.all && (l.udp || l.ofMovedAddresses || slices.Contains(l.onServer[:], true) || len(l.newestAtSteps)+len(l.sinceSteps) > 0), "may lose some connections")
 	return strings.Join(words, ", ")
 }
 
@@ -250,6 +252,8 @@ func expectations(p Plan) []expectation {
 		switch {
 		case isRouted(p.Config):
 			ep.allowRoutedLosses(i, s)
+		case isSpread(p.Config) && withoutIPVS(p.Config):
+			ep.allowLocalSpreadLosses(s)
 		case p.Config.Variant == Native:
 			ep.allowLocalLosses(s)
 		default:
@@ -414,6 +418,8 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 	}
 	if isRouted(ep.config) {
 		ep.adaptToRouted(s, &e)
+	} else if isSpread(ep.config) {
+		ep.adaptToSpread(s, &e)
 	}
 	return e
 }

@@ -15,7 +15,7 @@ func isPairSeed(seed uint64) bool {
 
 // newPairPlan returns a plan with its episodes in a random order.
 func newPairPlan(r *rand.Rand, variant Variant, seed uint64) Plan {
-	c := choosePairConfig(r, variant)
+	c := choosePairConfig(r, variant, seed)
 	episodes := [][]Step{
 		{{Kind: quiet}},
 		chooseTroubleEpisode(r, c), chooseTroubleEpisode(r, c),
@@ -29,9 +29,11 @@ func newPairPlan(r *rand.Rand, variant Variant, seed uint64) Plan {
 	return p
 }
 
-func choosePairConfig(r *rand.Rand, variant Variant) Config {
+func choosePairConfig(r *rand.Rand, variant Variant, seed uint64) Config {
 	c := chooseConfig(r, variant)
-	if r.IntN(3) == 0 {
+	if seed >= FirstSpreadSeed {
+		c = chooseSpreadConfig(r, variant, seed)
+	} else if r.IntN(3) == 0 {
 		c = Config{Variant: variant, Mode: "single", Forwarding: "local", IsConverted: true, HasPreference: true, Failback: r.IntN(3) > 0}
 		if variant == Guest {
 			c.Forwarding = "dr"

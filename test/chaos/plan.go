@@ -47,6 +47,8 @@ type Config struct {
 	IsPair bool
 	// IsConverted takes the files from a keepalived.conf with a notify script. It needs mode single.
 	IsConverted bool
+	// HasNextHops gives a share in mode spread next hops, through which the router sends the far client.
+	HasNextHops bool
 }
 
 func (c Config) countDirectors() int {
@@ -71,6 +73,7 @@ func (c Config) String() string {
 		{c.IsPair, "pair"},
 		{c.IsConverted, "converted"},
 		{c.HasOwnNetwork, "own-network"},
+		{c.HasNextHops, "next-hops"},
 		{c.HasPreference, "prefer"},
 		{c.Failback, "failback"},
 		{c.HasResources, "resources"},
@@ -95,8 +98,8 @@ func (c Config) daemons() []string {
 // A Step is one action, or the repair of an earlier one.
 type Step struct {
 	Kind Kind
-	// Target is the index of a real server, or the role of a director. In mode single the
-	// director that has the share at the start of the episode has role 0. Otherwise d1 has it.
+	// Target is the index of a real server, or the role of a director. Role 0 goes to the director that
+	// has the share in mode single, or the virtual IP in mode spread, at the start of the episode. Otherwise d1 has it.
 	Target int
 	// Daemon is set for the kinds that act on one daemon.
 	Daemon   string
@@ -154,6 +157,8 @@ func (p Plan) String() string {
 	names := [numDirectors]string{"d1", "d2", "d3"}
 	if isSingle(p.Config) {
 		names = [numDirectors]string{"owner", "standby-1", "standby-2"}
+	} else if isSpread(p.Config) {
+		names = [numDirectors]string{"holder", "other-1", "other-2"}
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s seed %d: %v, HOSTS=%s\n", p.Config.Variant, p.Seed, p.Config, p.DescribeHosts())
@@ -174,9 +179,12 @@ func NewPlan(variant Variant, seed uint64) Plan {
 func chooseConfigAndSteps(variant Variant, seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, uint64(len(variant))))
 	p := Plan{Seed: seed, Config: chooseConfig(r, variant)}
-	if seed >= FirstRoutedSeed {
+	if seed >= FirstSpreadSeed {
+		p.Config = chooseSpreadConfig(r, variant, seed)
+	} else if seed >= FirstRoutedSeed {
 		p.Config = chooseRoutedConfig(r, variant)
-	} else if isPairSeed(seed) {
+	}
+	if isOnLAN(p.Config) && isPairSeed(seed) {
 		return newPairPlan(r, variant, seed)
 	}
 	quietEpisode := r.IntN(3)
@@ -316,7 +324,7 @@ func chooseEvent(r *rand.Rand, c Config) Step {
 		s.Target = r.IntN(numServers)
 	case info.kind == move:
 		s.Target = choose(r, 1, c.countDirectors()-1)
-	case isSingle(c):
+	case isSingle(c), isSpread(c) && !c.HasNextHops:
 		s.Target = choose(r, 0, 0, 0, 1, c.countDirectors()-1)
 	default:
 		s.Target = r.IntN(c.countDirectors())

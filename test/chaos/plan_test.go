@@ -17,6 +17,7 @@ func forEachPlan(f func(Plan)) {
 		for seed := range uint64(testedSeeds) {
 			f(NewPlan(variant, seed))
 			f(NewPlan(variant, FirstRoutedSeed+seed))
+			f(NewPlan(variant, FirstSpreadSeed+seed))
 		}
 	}
 }
@@ -57,7 +58,7 @@ func TestPlansCoverEveryKindOfStepAndSite(t *testing.T) {
 		}
 	})
 	want := []string{"flood nat", "single nat", "routed local", "routed tun", "routed gue", "converted local", "converted dr"}
-	for _, mode := range []string{"flood", "forward", "auto", "single"} {
+	for _, mode := range []string{"flood", "forward", "auto", "single", "spread"} {
 		want = append(want, mode+" local", mode+" dr", mode+" tun", "pair "+mode)
 	}
 	for _, info := range kindInfos {

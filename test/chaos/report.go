@@ -54,6 +54,8 @@ func (r *run) writeTimeline(b *strings.Builder) {
 	shares := "buckets"
 	if isRouted(r.plan.Config) {
 		shares = "next hops"
+	} else if isSpread(r.plan.Config) {
+		shares = "addresses"
 	}
 	fmt.Fprintf(b, format, "from", "health", shares, "new flows", "their failures, and established flows that ended")
 	attempts, lost := r.clientHistory()

@@ -8,7 +8,7 @@ import (
 
 // This file has what the plan and the model know of mode routed.
 
-// FirstRoutedSeed is the first seed whose cluster is in mode routed. All later ones are too.
+// FirstRoutedSeed is the first seed whose cluster is in mode routed. All up to FirstSpreadSeed are too.
 const FirstRoutedSeed = 1_000_001
 
 const (

@@ -206,6 +206,8 @@ func (r *run) beginEpisode(steps []Step) {
 	for _, s := range samples {
 		if d := s.findOwner(); d >= 0 && isSingle(r.plan.Config) {
 			owner = d
+		} else if holders := s.findHolders(vipBucket); s.isSpread && len(holders) == 1 {
+			owner = holders[0]
 		}
 	}
 	r.untouched = r.site.directors[owner]

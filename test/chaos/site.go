@@ -93,6 +93,11 @@ func newSite(ctx context.Context, p Plan, binDir, dir string, clock func() time.
 			return s, fmt.Errorf("router: %w", err)
 		}
 	}
+	if c.HasNextHops {
+		if err := ambient.RouteThroughNextHops(s.router, l.Topology.VIP, c.listNextHops()); err != nil {
+			return s, fmt.Errorf("router: %w", err)
+		}
+	}
 	directors := cluster.New(l.Directors, binDir)
 	for i, d := range directors {
 		d.MountPoint = configDir
@@ -260,6 +265,9 @@ func (s *site) initArguments() ([]string, error) {
 		return append(args, "--from", path), err
 	}
 	args = append(args, "--address", s.service().String(), "--mode", s.config.Mode)
+	if s.config.HasNextHops {
+		args = append(args, "--next_hops", strings.Join(s.config.listNextHops(), ","))
+	}
 	if s.config.Variant == Guest {
 		args = append(args, "--servers", strings.Join(s.serverAddrs(), ","))
 	}

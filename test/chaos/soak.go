@@ -27,7 +27,9 @@ const (
 func NewSoak(seed uint64, duration time.Duration) Plan {
 	r := rand.New(rand.NewPCG(seed, uint64(len("soak"))))
 	p := Plan{Seed: seed, Config: Config{Variant: Guest, Mode: "auto", Forwarding: "dr"}, SoakDuration: duration}
-	if seed >= FirstRoutedSeed {
+	if seed >= FirstSpreadSeed {
+		p.Config = chooseSpreadConfig(r, Guest, seed)
+	} else if seed >= FirstRoutedSeed {
 		p.Config = chooseRoutedConfig(r, Guest)
 	}
 	p.Hosts = chooseHosts(p.Config, seed)

@@ -46,7 +46,8 @@ func (w *watcher) run(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		s := sample{at: w.clock(), isRouted: isRouted(w.site.config)}
+		c := w.site.config
+		s := sample{at: w.clock(), isRouted: isRouted(c), isSpread: isSpread(c), nextHops: len(c.listNextHops())}
 		if s.isRouted {
 			s.isNextHop = w.site.readNextHops(w.site.service().Addr())
 		}
@@ -57,13 +58,15 @@ func (w *watcher) run(ctx context.Context) {
 				// A step may have ended the daemon meanwhile.
 				if d.Process("saru") == p.saru {
 					s.health[i], s.problems[i], s.epoch[i] = level, problems, epoch
-					if !s.isRouted {
+					if s.isSpread {
+						s.buckets[i] = p.readDeal(ctx, w.site.listDealtAddrs())
+					} else if !s.isRouted {
 						s.buckets[i] = p.readBuckets(ctx)
 					}
 				}
 			}
 		}
-		if withoutIPVS(w.site.config) && !isSingle(w.site.config) {
+		if withoutIPVS(c) && !isSingle(c) && !isSpread(c) {
 			s.buckets = w.omitKeptBuckets(ctx, s.buckets)
 		}
 		w.add(s)
@@ -177,6 +180,9 @@ func (s *site) readLeaseAndForwarder(ctx context.Context, d *director) (lease ti
 
 // findBucket returns the bucket of a flow, or -1.
 func (s *site) findBucket(ctx context.Context, d *director, f flow) int {
+	if isSpread(s.config) {
+		return s.findDealtBucket(ctx, f)
+	}
 	var explanation api.FlowExplanation
 	path := api.ExplainRequestPath(f.protocol(), f.client.String(), s.service().String())
 	if querySaru(ctx, d.Process("saru"), path, &explanation) != nil {

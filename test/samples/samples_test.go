@@ -24,12 +24,12 @@ func TestFuzzing(t *testing.T) { runMake(t, "fuzz", "FUZZTIME=2s") }
 
 func TestSimulation(t *testing.T) { runMake(t, "sim", "SEEDS=50") }
 
-// The seeds from 1000001 on are in mode routed.
+// The seeds from 1000001 on are in mode routed, and those from 2000001 on in mode spread.
 func TestChaosInNamespaces(t *testing.T) {
-	runMake(t, "chaos", "VARIANT=native", "LIST=1,2,3,4,5,6,7,8,9,10,1000001,1000002")
+	runMake(t, "chaos", "VARIANT=native", "LIST=1,2,3,4,5,6,7,8,9,10,1000001,1000002,2000001,2000002")
 }
 
-func TestChaosInGuests(t *testing.T) { runMake(t, "chaos", "VARIANT=guest", "LIST=2,1000001") }
+func TestChaosInGuests(t *testing.T) { runMake(t, "chaos", "VARIANT=guest", "LIST=2,1000001,2000003") }
 
 // outerVariable matches what the make and the suite that run this test have meant for it alone.
 var outerVariable = regexp.MustCompile(`^(MAKE\w*|MFLAGS|` + need.PreparedEnv + `|` + need.ReleaseEnv + `)=`)

@@ -50,8 +50,8 @@ type options struct {
 
 var (
 	defaultSeeds = map[chaos.Variant]int{chaos.Native: 100, chaos.Guest: 20}
-	// defaultRoutedSeeds are added if no seeds are named.
-	defaultRoutedSeeds = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 4}
+	// defaultSeedsOfMode are added for each of the modes routed and spread, if no seeds are named.
+	defaultSeedsOfMode = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 4}
 	// More native seeds can saturate two cores. They then also wait for each other at the kernel's
 	// lock for network devices.
 	defaultParallel = map[chaos.Variant]int{chaos.Native: 12, chaos.Guest: 2}
@@ -80,8 +80,8 @@ func main() {
 
 func parseFlags() (o options, err error) {
 	variant := flag.String("variant", "both", "native, guest or both")
-	flag.Uint64Var(&o.first, "first", 1, fmt.Sprintf("the first seed; from %d on the clusters are in mode routed", chaos.FirstRoutedSeed))
-	flag.IntVar(&o.seeds, "seeds", 0, "the number of seeds (default 100 natively, 20 in guests; without -first also 20 and 4 routed ones)")
+	flag.Uint64Var(&o.first, "first", 1, fmt.Sprintf("the first seed; from %d on the clusters are in mode routed, and from %d on in mode spread", chaos.FirstRoutedSeed, chaos.FirstSpreadSeed))
+	flag.IntVar(&o.seeds, "seeds", 0, "the number of seeds (default 100 natively, 20 in guests; without -first also 20 and 4 in each of the modes routed and spread)")
 	flag.Func("list", "these seeds instead, separated by commas", func(list string) error {
 		for word := range strings.SplitSeq(list, ",") {
 			seed, err := strconv.ParseUint(word, 10, 64)
@@ -138,8 +138,8 @@ func (o options) plans(variant chaos.Variant) (plans []chaos.Plan) {
 			seeds = append(seeds, o.first+uint64(i))
 		}
 		if o.seeds == 0 && o.first == 1 {
-			for i := range defaultRoutedSeeds[variant] {
-				seeds = append(seeds, chaos.FirstRoutedSeed+uint64(i))
+			for i := range defaultSeedsOfMode[variant] {
+				seeds = append(seeds, chaos.FirstRoutedSeed+uint64(i), chaos.FirstSpreadSeed+uint64(i))
 			}
 		}
 	}
