@@ -46,9 +46,9 @@ $(PARTS_ON_KERNELS): suite
 $(PARTS_ON_ONE_KERNEL): suite
 	@$(SUITE) -kernels $(KERNEL) $(TESTS)
 
-test-ambient: ## events around a healthy pair, under saru and keepalived, as root; fails where saru does more harm (EVENTS=200, KINDS, FIRST, LIST, PARALLEL, BIN)
+test-ambient: ## events around a healthy pair, under saru and keepalived, as root; fails where saru does more harm (EVENTS=200, KINDS, MODE, FIRST, LIST, PARALLEL, BIN)
 test-ambient: V = 1
-test-ambient: override ARGS += -ambient.events $(or $(EVENTS),200) $(if $(KINDS),-ambient.kinds $(KINDS)) $(if $(FIRST),-ambient.first $(FIRST)) \
+test-ambient: override ARGS += -ambient.events $(or $(EVENTS),200) $(if $(KINDS),-ambient.kinds $(KINDS)) $(if $(MODE),-ambient.mode $(MODE)) $(if $(FIRST),-ambient.first $(FIRST)) \
         $(if $(LIST),-ambient.list $(LIST)) $(if $(PARALLEL),-ambient.parallel $(PARALLEL)) $(if $(BIN),-ambient.bin $(abspath $(BIN)))
 
 test-machines: ## two whole Debian machines in QEMU through reboots, pauses, a snapshot and an upgrade, as root (KINDS, SLOW)

@@ -57,7 +57,9 @@ type ambientMeasurement struct {
 func (m ambientMeasurement) judge(c ambientCase) (problems []string) {
 	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	got, oracle := m.saru, m.keepalived
-	if len(got.ended) > 0 && len(oracle.ended) == 0 {
+	// In mode spread a connection to a server on a director ends when its address moves.
+	mayEnd := c.mode == "spread" && m.justifiesMoves(c)
+	if len(got.ended) > 0 && len(oracle.ended) == 0 && !mayEnd {
 		add("%d connections ended, and none under keepalived; one %s", len(got.ended), got.ended[0])
 	}
 	if n := got.countOwnersScripts(); n > m.countExcusedScripts(c) && oracle.countOwnersScripts() == 0 && !m.mayCloseOwner(c) {
@@ -110,7 +112,7 @@ func (c ambientCase) isOutage() bool {
 
 // justifiesMoves reports whether the event takes away a director that has clients.
 func (m ambientMeasurement) justifiesMoves(c ambientCase) bool {
-	if c.mode != "auto" {
+	if c.mode == "single" {
 		return false
 	}
 	switch c.event.Kind {
@@ -185,7 +187,7 @@ func (m ambientMeasurement) countAvoidableLosses(c ambientCase, site ambientCost
 		switch {
 		case isCutOff:
 			count -= countLostUntil(r.Repaired)
-		case c.mode == "auto" && c.event.Kind.Traits().NeedsTrunk:
+		case c.mode != "single" && c.event.Kind.Traits().NeedsTrunk:
 			// Half of the requests belong to the director behind the trunk.
 			length := min(m.findTakeoverTime(c), r.Repaired-r.Began)
 			count -= min(countLostUntil(r.Began+length), int(length/requestInterval)/2)
@@ -310,6 +312,8 @@ func TestAmbientJudgeAllowsOnlyWhatKeepalivedDoesToo(t *testing.T) {
 		"a lasting warning":                 {ambient.AllowList, "single", nothing, ambientCost{unrest: "health is 1"}, false},
 		"new clients leave a paused proxy":  {ambient.MachinePauses, "auto", waits, moves, true},
 		"a paused proxy loses a connection": {ambient.MachinePauses, "auto", waits, resets, false},
+		"an address leaves a paused proxy":  {ambient.MachinePauses, "spread", waits, resets, true},
+		"a reset without a reason to move":  {ambient.AllowList, "spread", nothing, resets, false},
 		"a paused owner loses the share":    {ambient.MachinePauses, "single", waits, moves, false},
 		"hung servers end flooding":         {ambient.OverloadServersHang, "auto", waits, ambientCost{hasEndedFlooding: true}, false},
 		"an outage without effect":          {ambient.SwitchPauses, "single", nothing, nothing, false},

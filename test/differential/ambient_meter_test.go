@@ -233,6 +233,15 @@ func askSaru(ctx context.Context, daemon *lab.Process) ambient.Answer {
 	for i, bits := range moving {
 		answer.Buckets[i] &^= bits
 	}
+	if spread := status.Share.Spread; spread != nil {
+		// Each address counts as a bucket.
+		answer.Buckets = [32]byte{}
+		for i, a := range spread.Addresses {
+			if a.Director == status.Node {
+				answer.Buckets[i] = 1
+			}
+		}
+	}
 	return answer
 }
 

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,7 +38,12 @@ var (
 	pairWithWitness = setup{mode: "single", hasWitness: true}
 	quickSinglePair = setup{mode: "single", hasDefaultLease: true}
 	quickAutoPair   = setup{mode: "auto", hasDefaultLease: true}
+	spreadPair      = setup{mode: "spread"}
+	quickSpreadPair = setup{mode: "spread", hasDefaultLease: true}
 )
+
+// nextHops take the far client to both directors in mode spread. The near one reaches only one.
+var nextHops = ambient.ListNextHops(2)
 
 func (s setup) String() string {
 	switch {
@@ -53,19 +59,20 @@ func (s setup) String() string {
 func listSetups(kind ambient.Kind) []setup {
 	switch kind {
 	case ambient.QueuesFill, ambient.TrunkFlaps, ambient.PingNodeAdded:
-		return []setup{singlePair, autoPair, pairWithWitness, quickSinglePair, quickAutoPair}
+		return []setup{singlePair, autoPair, spreadPair, pairWithWitness, quickSinglePair, quickAutoPair, quickSpreadPair}
 	case ambient.DaemonStallsOften, ambient.DirectorsPause:
-		return []setup{singlePair, autoPair, pairWithWitness, quickAutoPair}
+		return []setup{singlePair, autoPair, spreadPair, pairWithWitness, quickAutoPair, quickSpreadPair}
 	case ambient.DirectorsSplit, ambient.VotersRestart:
 		// In mode auto both sides of a split accept each packet, and a daemon that stops has clients.
+		// In mode spread both sides announce all addresses, so clients alternate for some seconds.
 		return []setup{singlePair, pairWithWitness}
 	case ambient.RouterDiesWithOwner, ambient.RouterDiesWithStandby, ambient.StrangersWithoutStandby,
 		ambient.SwitchPauses, ambient.SwitchRestarts, ambient.SwitchStutters, ambient.TrunkDropsInbound, ambient.TrunkDropsOutbound,
 		ambient.MachinePauses, ambient.DaemonStallsOnce,
 		ambient.FirewallsReload, ambient.OverloadConntrackFull, ambient.OwnerChangesMAC:
-		return []setup{singlePair, autoPair, pairWithWitness}
+		return []setup{singlePair, autoPair, spreadPair, pairWithWitness}
 	}
-	return []setup{singlePair, autoPair}
+	return []setup{singlePair, autoPair, spreadPair}
 }
 
 // newAmbientSites returns a usual pair of keepalived, and the case's setup for the same address.
@@ -89,9 +96,15 @@ func newAmbientSites(t *testing.T, program string, c ambientCase) [2]*site {
 	if c.hasDefaultLease {
 		candidate.edits = []string{"timing.lease ="}
 	}
+	if c.mode == "spread" {
+		candidate.initFlags = append(candidate.initFlags, "--next_hops", strings.Join(nextHops, ","))
+	}
 	sc := pair(block("global_defs", "router_id director"), preferD1, "advert_int 1")
 	sc.atBoot = addRoute
 	sites := newSites(t, topology, &sc, candidate)
+	if c.mode == "spread" {
+		must(t, ambient.RouteThroughNextHops(sites[1].node("c2"), netip.MustParseAddr(vip), nextHops))
+	}
 	if traits.NeedsTrunk {
 		for _, s := range sites {
 			must(t, s.lab.AddTrunk(s.directors[ambient.Standby].Node, s.node(neighborNode)))

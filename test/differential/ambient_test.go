@@ -18,6 +18,7 @@ var (
 	ambientFirst    = flag.Uint64("ambient.first", 1, "the first seed of the events around a healthy pair")
 	ambientEvents   = flag.Int("ambient.events", len(listPairings()), "the number of those events")
 	ambientKinds    = flag.String("ambient.kinds", "all", "take only the seeds of the kinds that begin with these words, separated by commas")
+	ambientMode     = flag.String("ambient.mode", "", "take only the seeds in this mode")
 	ambientList     = flag.String("ambient.list", "", "seeds separated by commas, in place of -ambient.first, -ambient.events and -ambient.kinds")
 	ambientParallel = flag.Int("ambient.parallel", 12, "the number of those events that run side by side")
 	ambientBin      = flag.String("ambient.bin", "", "the absolute path of a folder with another saru for those events")
@@ -78,8 +79,14 @@ func listAmbientCases(t *testing.T) (cases []ambientCase) {
 	}
 	kinds, err := ambient.ParseKinds(*ambientKinds, ambient.ListAllKinds())
 	must(t, err)
+	isSelected := func(p pairing) bool {
+		return slices.Contains(kinds, p.kind) && (*ambientMode == "" || p.setup.mode == *ambientMode)
+	}
+	if !slices.ContainsFunc(listPairings(), isSelected) {
+		t.Fatalf("none of these kinds runs in mode %q", *ambientMode)
+	}
 	for seed := *ambientFirst; len(cases) < *ambientEvents; seed++ {
-		if c := chooseAmbientCase(seed); slices.Contains(kinds, c.event.Kind) {
+		if c := chooseAmbientCase(seed); isSelected(pairing{c.event.Kind, c.setup}) {
 			cases = append(cases, c)
 		}
 	}
