@@ -21,6 +21,7 @@ const (
 	FloodNft   System = "nftables"
 	Auto       System = "auto"
 	Forward    System = "forward"
+	Single     System = "single"
 	Routed     System = "routed"
 )
 
@@ -30,7 +31,7 @@ func (s System) hasBuckets() bool     { return s.floods() || s == Forward }
 func (s System) usesKernelSync() bool { return s == Kernel || s == KernelIPIP }
 
 // hasDaemons reports whether the directors run saru and syncd.
-func (s System) hasDaemons() bool { return s.hasBuckets() || s == Routed }
+func (s System) hasDaemons() bool { return s.hasBuckets() || s == Single || s == Routed }
 
 // mode returns share.mode of a system with daemons.
 func (s System) mode() string {
@@ -40,7 +41,7 @@ func (s System) mode() string {
 	return string(s)
 }
 
-// backend returns share.backend of a system with buckets.
+// backend returns the backend that a system with a filter must use.
 func (s System) backend() string {
 	if s == FloodNft {
 		return "nftables"
@@ -59,7 +60,11 @@ type Cluster struct {
 	FastPath string `json:"fast_path,omitempty"`
 	// HasLongWindow sets sync.max_delay to longWindow, with the scheduler mh and sloppy mode.
 	HasLongWindow bool `json:"long_window,omitempty"`
+	// HasFurtherShares adds furtherShares shares in mode single, which get no clients.
+	HasFurtherShares bool `json:"further_shares,omitempty"`
 }
+
+const furtherShares = 4
 
 func (c Cluster) String() string {
 	name := string(c.System)
@@ -71,6 +76,9 @@ func (c Cluster) String() string {
 	}
 	if c.HasLongWindow {
 		name += "+window"
+	}
+	if c.HasFurtherShares {
+		name += "+shares"
 	}
 	return fmt.Sprintf("%s:%d", name, c.Directors)
 }
@@ -88,7 +96,7 @@ func (c Cluster) plain() Cluster {
 
 // activeDirectors returns the number of directors that share the connections.
 func (c Cluster) activeDirectors() int {
-	if c.System.hasDaemons() {
+	if c.System.hasDaemons() && c.System != Single {
 		return c.Directors
 	}
 	return 1
@@ -110,7 +118,7 @@ func parseCluster(word string) (Cluster, error) {
 	var err error
 	c.Directors, err = strconv.Atoi(size)
 	if !c.System.hasDaemons() || err != nil || c.Directors < 1 || c.Directors > maxDirectors {
-		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, auto:N, forward:N or routed:N with 1 to %d directors", maxDirectors)
+		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, auto:N, forward:N, single:N or routed:N with 1 to %d directors", maxDirectors)
 	}
 	for _, variant := range parts[1:] {
 		switch {
@@ -118,8 +126,10 @@ func parseCluster(word string) (Cluster, error) {
 			c.FastPath = variant
 		case variant == "window" && c.System == Routed:
 			c.HasLongWindow = true
+		case variant == "shares" && c.System == Single:
+			c.HasFurtherShares = true
 		default:
-			return c, errors.New("give +tc or +xdp after routed, bpf, auto or forward, and +window after routed")
+			return c, errors.New("give +tc or +xdp after any mode but nftables, +window after routed, and +shares after single")
 		}
 	}
 	return c, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -99,7 +100,11 @@ func (s *site) startSyncd(ctx context.Context, d *director) error {
 func (s *site) startSaru(ctx context.Context, d *director) error {
 	keys := fmt.Sprintf("cluster.bind = %q\ncluster.join = %s", d.addr, s.listPeers(d))
 	if s.System != Routed {
-		keys += fmt.Sprintf("\nshare.mode = %q\nshare.backend = %q", s.System.mode(), s.System.backend())
+		keys += fmt.Sprintf("\nshare.mode = %q", s.System.mode())
+	}
+	// The others keep the backend that 'saru init' writes, and checkServing sees that it takes BPF.
+	if s.System == FloodNft {
+		keys += "\nshare.backend = 'nftables'"
 	}
 	if s.FastPath == "xdp" && s.System == FloodBPF {
 		keys += "\nshare.xdp = true"
@@ -110,7 +115,28 @@ func (s *site) startSaru(ctx context.Context, d *director) error {
 	} else if s.FastPath != "" {
 		keys += fmt.Sprintf("\nshare.fast_path = %q", s.FastPath)
 	}
-	return errors.Join(d.Configure("saru", keys), d.StartDaemon(ctx, "saru"))
+	if s.System == Single {
+		keys += fmt.Sprintf("\nshare.prefer = [%q]", s.measured().Name)
+	}
+	return errors.Join(d.Configure("saru", keys), s.addFurtherShares(d), d.StartDaemon(ctx, "saru"))
+}
+
+// addFurtherShares appends the shares of HasFurtherShares to the director's saru.toml. The measured
+// share has the highest id, so that its packets meet the other shares' programs first.
+func (s *site) addFurtherShares(d *director) error {
+	if !s.HasFurtherShares {
+		return nil
+	}
+	old, err := os.ReadFile(d.Path("saru.toml"))
+	if err != nil {
+		return err
+	}
+	text := strings.Replace(cluster.SetKeys(string(old), fmt.Sprint("share.id = ", furtherShares+1)), "\n[share]", "\n[[share]]", 1)
+	for i := range furtherShares {
+		text += fmt.Sprintf("\n[[share]]\nid = %d\naddresses = [%q]\ninterface = %q\nmode = 'single'\nbackend = 'auto'\ntarget = 'local'\n",
+			i+1, hostAddr(firstShareHost+i), tapName)
+	}
+	return d.WriteFile("saru.toml", text)
 }
 
 // assignClients gives each director of a serving cluster the clients of its buckets, and lets the
@@ -136,7 +162,9 @@ func (s *site) assignClients(ctx context.Context) error {
 	}
 	for i, d := range s.directors {
 		if d.simulated != nil {
-			d.simulated.echo.Store(&echo{clients: s.clients, director: i, node: conntable.NodeIDOf(d.Name)})
+			if i < s.activeDirectors() {
+				d.simulated.echo.Store(&echo{clients: s.clients, director: i, node: conntable.NodeIDOf(d.Name)})
+			}
 			// A starting syncd would have waited for a synced peer's checksums.
 			d.simulated.session.SetSynced(true)
 		}
@@ -195,25 +223,38 @@ func (s *site) readSyncd(ctx context.Context) (syncdState, error) {
 	}, nil
 }
 
+// A shareStatus is the part of saru's status that shows whether a share serves.
+type shareStatus struct {
+	Epoch uint64
+	Share struct {
+		Total     int    `json:"buckets_total"`
+		Open      int    `json:"buckets"`
+		ModeInUse string `json:"using"`
+	}
+	Filter struct{ Backend string }
+}
+
 // checkServing returns an error unless the director has its share or route. The epoch is 0 in mode
 // routed.
 func (s *site) checkServing(ctx context.Context, d *director) (epoch uint64, err error) {
 	if s.System == Routed {
 		return 0, d.Do(checkRoutePreferred)
 	}
-	var st struct {
-		Epoch uint64
-		Share struct {
-			Total     int    `json:"buckets_total"`
-			Open      int    `json:"buckets"`
-			ModeInUse string `json:"using"`
-		}
-		Filter struct{ Backend string }
+	var all struct {
+		shareStatus
+		Shares []shareStatus
 	}
-	if err := d.Ask(ctx, "saru", "/status", &st); err != nil {
+	if err := d.Ask(ctx, "saru", "/status", &all); err != nil {
 		return 0, err
 	}
-	if even := st.Share.Total / s.Directors; st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != s.System.backend() {
+	st := all.shareStatus
+	if s.HasFurtherShares {
+		st = all.Shares[len(all.Shares)-1]
+	}
+	if s.System == Single && d != s.measured() {
+		return st.Epoch, nil
+	}
+	if even := st.Share.Total / s.activeDirectors(); st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != s.System.backend() {
 		return 0, fmt.Errorf("saru has %d of %d buckets, with backend %s", st.Share.Open, st.Share.Total, st.Filter.Backend)
 	}
 	if s.System == Auto && st.Share.ModeInUse != "flood" {
@@ -269,7 +310,7 @@ func (s *site) checkSampleMirrored(g *generator) error {
 	}
 	for _, index := range g.sample {
 		conn := g.first + uint32(index)
-		for i, d := range s.directors {
+		for i, d := range s.directors[:s.activeDirectors()] {
 			client := s.clients.clientOf(conn + uint32(i))
 			if server, ok := servers[client]; !ok || server != servers[s.clients.clientOf(conn)] {
 				return fmt.Errorf("the kernel lacks %s's open connection of %v, or has another real server for it", d.Name, client)

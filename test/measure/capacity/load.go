@@ -87,7 +87,7 @@ func (s *site) play(g *generator, pause time.Duration) (usage, error) {
 // openWindow makes syncd as busy as it would be after a lasting load. Otherwise a load's first
 // connections would each get a record and a datagram.
 func (s *site) openWindow() error {
-	g := s.newGenerator(Short, leadInRate*s.Directors, s.leadInTime(), 0)
+	g := s.newGenerator(Short, leadInRate*s.activeDirectors(), s.leadInTime(), 0)
 	g.sendsForeign = false
 	_, err := s.play(g, leadInPause)
 	return err
@@ -109,7 +109,7 @@ func (s *site) keepSaruBusy(kind Kind, d time.Duration) error {
 		// saru does not see the two packets of six that take the fast path.
 		rate = busyRate * 6 / 4
 	}
-	g := s.newGenerator(kind, rate*s.Directors, d, 0)
+	g := s.newGenerator(kind, rate*s.activeDirectors(), d, 0)
 	g.sendsForeign = false
 	_, err := s.play(g, 0)
 	return err
@@ -119,7 +119,7 @@ func (s *site) keepSaruBusy(kind Kind, d time.Duration) error {
 // director has joined.
 func (s *site) awaitWindow(ctx context.Context) error {
 	for deadline := s.wire.now() + maxWindowPause; s.wire.now() < deadline; s.wait(time.Second) {
-		if _, err := s.play(s.newGenerator(Short, 2*minWindowRate*s.Directors, 100*time.Millisecond, 0), leadInPause); err != nil {
+		if _, err := s.play(s.newGenerator(Short, 2*minWindowRate*s.activeDirectors(), 100*time.Millisecond, 0), leadInPause); err != nil {
 			return err
 		}
 		if st, err := s.readSyncd(ctx); err != nil || st.isWindowOpen {
@@ -194,7 +194,7 @@ func (s *site) measureCell(ctx context.Context, kind Kind, wantedRate int, profi
 func (s *site) measureLoad(ctx context.Context, kind Kind, rate int, profile *profiler) (Load, error) {
 	sampleSize := 0
 	if kind != Short && s.System.hasDaemons() {
-		sampleSize = min(8, 1+rate/s.Directors/200)
+		sampleSize = min(8, 1+rate/s.activeDirectors()/200)
 	}
 	g := s.newGenerator(kind, rate, arrivalTime, sampleSize)
 	// Some of the daemons' tasks recur each second, so a load lasts whole seconds.
@@ -222,7 +222,10 @@ func (s *site) measureLoad(ctx context.Context, kind Kind, rate int, profile *pr
 		}
 	}
 
-	r := recording{connections: len(g.starts), idle: s.idle, tables: s.Directors / s.activeDirectors()}
+	r := recording{connections: len(g.starts), idle: s.idle, tables: 1}
+	if s.System.usesKernelSync() {
+		r.tables = s.Directors
+	}
 	var errActive, errExpiry error
 	errEnable := profile.enable()
 	r.active, errActive = s.play(g, settleTime)

@@ -46,7 +46,7 @@ func (c Cluster) leadInTime() time.Duration {
 
 // opensWindow reports whether the cluster's rate keeps syncd's window open.
 func (c Cluster) opensWindow(rate int) bool {
-	return c.System.hasDaemons() && rate/c.Directors >= minWindowRate
+	return c.System.hasDaemons() && rate/c.activeDirectors() >= minWindowRate
 }
 
 // guessRate returns the rate of a cell's first load. Its rough times are microseconds of the whole
@@ -65,6 +65,12 @@ func (c Cluster) guessRate(kind Kind, idleBusy float64) int {
 	perConn -= (packets - 4) * map[string]float64{"tc": 3, "xdp": 6}[c.FastPath]
 	if c.System.floods() {
 		perConn += peers * packets * map[string]float64{"": 4.5, "tc": 4.5, "xdp": 3}[c.FastPath]
+	}
+	if c.System == Single {
+		perConn += packets * 1.5
+	}
+	if c.HasFurtherShares {
+		perConn += packets * furtherShares * 2
 	}
 	if c.System == Forward {
 		perConn += peers * packets * (harnessPerPacket + plainPerPacket)

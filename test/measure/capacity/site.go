@@ -24,6 +24,7 @@ const (
 	routerHost        = 1
 	firstDirectorHost = 2
 	firstServerHost   = 21
+	firstShareHost    = 101
 	realServers       = 4
 )
 
