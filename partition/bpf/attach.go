@@ -53,7 +53,8 @@ type interfaceAttachment struct {
 	// clsactID is the ID of the program in clsact, or 0 if tcx is used.
 	clsactID int
 	// avoidsTCX is set if a program in clsact must run first: the Relabeler with Options.Late, or
-	// that of package underlay on a bridge.
+	// that of package underlay on a bridge. It is also set in mode single, where the lease may be
+	// long: the program then outlives a killed daemon, and serves until a standby may take over.
 	avoidsTCX bool
 }
 

@@ -31,9 +31,11 @@
 //
 // # Packets that also need the table
 //
-// To real servers' packets under LVS-NAT, and to all packets with Config.Own (mode forward),
-// the program only gives the accept tag. The table admits them; see nft.Companion. With
-// Config.Own the program runs before nft.Forwarder, so Stats.Foreign includes forwarded frames.
+// To real servers' packets under LVS-NAT the program only gives the accept tag. The table admits
+// them; see nft.Companion.
+//
+// With Config.Own (mode forward) the program drops no frame to the interface's own MAC, since
+// nft.Forwarder comes later. So Stats.Foreign includes forwarded frames.
 //
 // # The fast path
 //

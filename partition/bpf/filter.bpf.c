@@ -28,6 +28,7 @@
 #include <linux/pkt_cls.h>
 
 #define MAX_BUCKETS 4096
+#define VLAN_ID_MASK 0xfff
 
 /* Times are nanoseconds since the boot, suspends included. */
 #define SECOND 1000000000ULL
@@ -41,6 +42,9 @@
 #define REVOCATION_TTL_AT 22
 #define REVOCATION_TOKEN_AT 42
 #define TOKENS 8
+
+/* The programs of package forward run after this one, and leave a frame alone that has this value in cb[0]. */
+#define ADMITTED_BY_FILTER 0x73617275
 
 /* What becomes of a frame. nft.Stats explains the names. */
 enum fate {
@@ -67,6 +71,8 @@ struct lan {
 	__u32 pass;                   /* see nft.Companion */
 	bool forwards;                /* mode forward: shared_mac is the interface's own */
 	bool local;                   /* see nft.Config.Local */
+	enum { NOT_RELABELED, RELABELED, AWAITS_RELABELER } __attribute__((packed)) relabeling; /* see nft.Config */
+	bool is_last;                 /* see Options.SkipsLaterPrograms */
 };
 
 CONSTANT struct lan lan;
@@ -381,6 +387,15 @@ INLINE bool to_shared_mac(const struct ethhdr *eth)
 	return mac(eth->h_dest) == lan.shared_mac || mac(eth->h_dest) == lan.second_mac;
 }
 
+/*
+ * Would forward.Relabeler give this frame a shared MAC, if it is for a VIP? Such a frame is judged as it
+ * is, which saves rewriting it.
+ */
+INLINE bool is_for_relabeler(const struct __sk_buff *skb)
+{
+	return lan.relabeling && skb->pkt_type == PACKET_HOST && !(skb->vlan_present && skb->vlan_tci & VLAN_ID_MASK);
+}
+
 /* Does nft.Forwarder need this frame to a shared MAC? The flooded ones of mode auto reach their director anyway. */
 INLINE bool is_for_forwarder(const void *frame, const void *end)
 {
@@ -395,15 +410,24 @@ INLINE bool is_for_forwarder(const void *frame, const void *end)
 INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 {
 	count(fate, skb->len - ETH_HLEN);
-	if (fate >= FOREIGN && !is_for_forwarder(START(skb), END(skb)))
+	if (fate >= FOREIGN && lan.relabeling != AWAITS_RELABELER && !is_for_forwarder(START(skb), END(skb)))
 		return TC_ACT_SHOT;
-	if (lan.forwards && skb->pkt_type != PACKET_OTHERHOST)
-		bpf_skb_change_type(skb, PACKET_OTHERHOST);
-	if (fate != ACCEPTED && fate != FRAGMENT)
+	if (fate != ACCEPTED && fate != FRAGMENT) {
+		if (lan.forwards)
+			bpf_skb_change_type(skb, PACKET_OTHERHOST);
 		return TC_ACT_UNSPEC;
+	}
 	skb->priority = lan.pass;
-	if (!lan.forwards) /* The table's gate admits real servers' packets. */
-		bpf_skb_change_type(skb, sender == REAL_SERVER ? PACKET_OTHERHOST : PACKET_HOST);
+	if (sender == REAL_SERVER) { /* The table's gate admits it. */
+		bpf_skb_change_type(skb, PACKET_OTHERHOST);
+		return TC_ACT_UNSPEC;
+	}
+	if (skb->pkt_type != PACKET_HOST)
+		bpf_skb_change_type(skb, PACKET_HOST);
+	if (lan.is_last)
+		return TC_ACT_OK;
+	if (lan.forwards || lan.relabeling)
+		skb->cb[0] = ADMITTED_BY_FILTER;
 	return TC_ACT_UNSPEC;
 }
 
@@ -439,8 +463,12 @@ GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 	c.header = &p->header;
 	if (!read_ip(&c, skb->protocol, p) || bpf_skb_load_bytes(skb, 0, &p->header.eth, ETH_HLEN))
 		return TC_ACT_UNSPEC;
-	if (!to_shared_mac(&p->header.eth))
-		return to_vip(&p->flow) ? handle_other_mac(skb, &p->header.eth) : TC_ACT_UNSPEC;
+	if (!to_shared_mac(&p->header.eth)) {
+		if (!to_vip(&p->flow))
+			return TC_ACT_UNSPEC;
+		if (!is_for_relabeler(skb))
+			return handle_other_mac(skb, &p->header.eth);
+	}
 	sender = sender_of(p, skb->ifindex);
 	if (sender == STRANGER)
 		return TC_ACT_UNSPEC;
@@ -463,6 +491,8 @@ struct frame {
 	__u32 length;
 	__u32 ifindex;
 	bool takes_any_mac; /* not only a shared one */
+	bool in_tc;         /* only then is there an skb */
+	const struct __sk_buff *skb;
 };
 
 /* A glance is all that decides most frames. */
@@ -512,8 +542,12 @@ INLINE struct glance glance_at_ip(const struct frame *f, __u8 version, bool is_p
 		return (struct glance){ UNUSUAL };
 	if (is_plain && !to_inline_vip(&p.flow))
 		return (struct glance){ UNRELATED };
-	if (!f->takes_any_mac && !to_shared_mac(f->data))
-		return (struct glance){ is_plain || to_vip(&p.flow) ? UNUSUAL : UNRELATED };
+	if (!f->takes_any_mac && !to_shared_mac(f->data)) {
+		if (!is_plain && !to_vip(&p.flow))
+			return (struct glance){ UNRELATED };
+		if (!f->in_tc || !is_for_relabeler(f->skb))
+			return (struct glance){ UNUSUAL };
+	}
 	if (c.at != ETH_HLEN + ip_length || !is_usual(&p) || !glance_at_transport(f, &c, ip + ip_length, &p))
 		return (struct glance){ UNUSUAL };
 	if (is_plain) {
@@ -554,7 +588,7 @@ enum { UNDECIDED = TC_ACT_VALUE_MAX + 1 };
 
 INLINE struct frame frame_of(const struct __sk_buff *skb)
 {
-	return (struct frame){ (void *)(long)skb->data, (void *)(long)skb->data_end, skb->len, skb->ifindex };
+	return (struct frame){ (void *)(long)skb->data, (void *)(long)skb->data_end, skb->len, skb->ifindex, .in_tc = true, .skb = skb };
 }
 
 INLINE int enforce_glance(struct __sk_buff *skb, struct glance g)
@@ -622,14 +656,14 @@ INLINE int handle_if_undecided(struct __sk_buff *skb, int verdict)
  */
 INLINE int forward_if_admitted(struct __sk_buff *skb, int verdict)
 {
-	if (verdict != TC_ACT_UNSPEC || skb->priority != lan.pass)
+	int fast;
+
+	if (verdict == TC_ACT_SHOT || skb->priority != lan.pass || skb->pkt_type != PACKET_HOST)
 		return verdict;
-	if (!lan.forwards && skb->pkt_type != PACKET_HOST)
-		return verdict;
-	verdict = forward_in_tc(skb);
-	if (verdict == TC_ACT_REDIRECT)
+	fast = forward_in_tc(skb);
+	if (fast == TC_ACT_REDIRECT)
 		skb->priority = 0;
-	return verdict;
+	return fast == TC_ACT_UNSPEC ? verdict : fast;
 }
 
 /*

@@ -24,8 +24,13 @@ type Options struct {
 	XDP bool
 
 	// Late attaches the program with a late tc priority, so that it runs after a
-	// forward.Relabeler.
+	// forward.Relabeler. That is slower, and nft.Config.Relabeled does not need it.
 	Late bool
+
+	// SkipsLaterPrograms ends traffic control for a client's admitted packet. The programs of
+	// package forward and of other shares have nothing to do for it, but another tool's may.
+	// So a caller that sets this must watch Filter.CheckNeighbours.
+	SkipsLaterPrograms bool
 
 	// WithoutPerfmon loads the programs without CAP_PERFMON, even if the process has it. So root
 	// gets the same verdict and the same code, with barriers against Spectre, as a service that
@@ -221,7 +226,7 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	if f.options.Late {
 		place = lateClsactFilter
 	}
-	avoidsTCX := f.options.Late || device.Type() == "bridge"
+	avoidsTCX := f.options.Late || f.cfg.Relabeled || device.Type() == "bridge"
 	f.attachmentByInterface[name] = &interfaceAttachment{device: device, clsact: place.FilterOn(f.netlinkHandle, device, f.cfg.ShareID), avoidsTCX: avoidsTCX}
 	return ifindex, err
 }

@@ -49,6 +49,7 @@ var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 // and read the stage of the change from sharedMemory.stages[slot].
 func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o Options) (*ebpf.Collection, error) {
 	plan := planConstants(c, slot)
+	l.IsLast = o.SkipsLaterPrograms
 	spec := selectPrograms(s.spec, chooseAdmitForm(&plan, &l), o)
 	sharedMaps := maps.Clone(s.byName)
 	for _, name := range fastpath.MapNames {

@@ -60,8 +60,16 @@ type (
 		AcceptTag                  [4]byte
 		IsForwardMode              bool
 		IsLocal                    bool
-		_                          [2]byte
+		Relabeling                 uint8
+		IsLast                     bool
 	}
+)
+
+// These are the values of cLAN.Relabeling.
+const (
+	notRelabeled = iota
+	relabeled
+	awaitsRelabeler
 )
 
 const (
@@ -79,6 +87,14 @@ func lanConstants(cfg *nft.Config, insideIfindex int, pass [4]byte) cLAN {
 	l := cLAN{FragmentInterval: time.Second / time.Duration(cmp.Or(cfg.Fragments, nft.DefaultFragments))}
 	l.AcceptTag, l.IsForwardMode = pass, cfg.Own
 	l.IsLocal = cfg.Local
+	switch {
+	case !cfg.Relabeled:
+		l.Relabeling = notRelabeled
+	case cfg.AwaitsRelabeler != nil && cfg.AwaitsRelabeler.Load():
+		l.Relabeling = awaitsRelabeler
+	default:
+		l.Relabeling = relabeled
+	}
 	copy(l.SharedMAC[:], cfg.MAC)
 	l.SecondSharedMAC = l.SharedMAC
 	copy(l.SecondSharedMAC[:], cfg.Flooded)

@@ -10,8 +10,8 @@
 // What must hold:
 //
 //   - Receiving is not accepting. The Fence marks each frame for a virtual address as
-//     PACKET_OTHERHOST, and only partition/nft admits it, under the lease. After a flush of
-//     nftables nothing is accepted. Without the Fence the rules still decide.
+//     PACKET_OTHERHOST, and only the filter admits it, under the lease. Without the filter
+//     nothing is accepted. Without the Fence the filter still decides.
 //   - Forwarding admits nothing. The next director decides the frame under its own
 //     lease. A stale route can lose a packet, but never has it accepted twice.
 //   - No frame loops: a frame from a director is never forwarded again, except
@@ -21,7 +21,9 @@
 //   - Close leaves the interface as Open found it.
 //
 // The Fence is a traffic control program in the clsact hook, which runs before the ingress
-// hook of nftables:
+// hook of nftables. The filter of partition/bpf runs earlier still, so the Fence leaves the frames
+// alone which that filter has admitted:
 //
-//	clsact ─► VIP? OTHERHOST ─► nft: Forwarder ─► nft: Filter ─► gate: HOST
+//	nftables:               Fence: OTHERHOST ─► nft: Forwarder ─► nft: Filter ─► gate: HOST
+//	BPF:      filter: HOST ─► Fence: leaves it ─► nft: Forwarder
 package forward

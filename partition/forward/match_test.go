@@ -48,6 +48,8 @@ func interpretFence(t *testing.T, code []byte, dst netip.Addr) (isMarked bool, s
 			*to = imm
 		case op == opLoadMem && binary.NativeEndian.Uint16(insn[2:]) == skbPktTypeOffset:
 			*to = unix.PACKET_HOST
+		case op == opLoadMem && binary.NativeEndian.Uint16(insn[2:]) == skbControlBlockOffset:
+			*to = 0
 		case op == opLoadMem:
 			*to = uint32(binary.NativeEndian.Uint16([]byte(ether)))
 		case op == opLoadPacket:

@@ -11,7 +11,7 @@ import (
 // loads, which need no bounds checks. A load beyond the packet's end makes the program return
 // 0, "accept", and the IP layer then drops the truncated packet.
 //
-//	marked already? leave
+//	admitted by the BPF filter, or marked already? leave
 //	r6 = context
 //	IPv4: r0 = destination; in a VIP? mark
 //	IPv6: r7, r8, r9, r0 = destination; in a VIP? mark
@@ -55,6 +55,11 @@ const (
 	networkHeaderOffset = -0x100000 // SKF_NET_OFF
 	helperSkbChangeType = 32        // BPF_FUNC_skb_change_type
 	tcActionNextFilter  = -1        // TC_ACT_UNSPEC
+
+	// skbControlBlockOffset locates __sk_buff.cb[0], in which one tc program can leave a value for the next.
+	skbControlBlockOffset = 48
+	// admittedByFilter is ADMITTED_BY_FILTER of partition/bpf/filter.bpf.c.
+	admittedByFilter = 0x73617275
 )
 
 func (a *bpfAssembler) instructionCount() int { return len(a.bytecode) / insnSize }
@@ -79,11 +84,14 @@ func (a *bpfAssembler) patchJump(from, to int) {
 // assembleFence returns the program that marks packets for vips as PACKET_OTHERHOST.
 func assembleFence(vips []netip.Prefix) []byte {
 	p := &bpfAssembler{}
-	// Flooded frames have the mark already, and so have those that the BPF filter has judged.
+	p.emit(opLoadMem, r0, r1, skbControlBlockOffset, 0)
+	admittedJump := p.emitJump(opJumpIfEqual, r0, admittedByFilter)
+	// Flooded frames have the mark already, and so have those that the BPF filter has refused.
 	p.emit(opLoadMem, r0, r1, skbPktTypeOffset, 0)
-	leaveJump := p.emitJump(opJumpIfEqual, r0, unix.PACKET_OTHERHOST)
+	markedJump := p.emitJump(opJumpIfEqual, r0, unix.PACKET_OTHERHOST)
 	p.emitMarkVIPs(vips)
-	p.patchJump(leaveJump, p.instructionCount())
+	p.patchJump(admittedJump, p.instructionCount())
+	p.patchJump(markedJump, p.instructionCount())
 	return p.finish()
 }
 

@@ -14,7 +14,8 @@ import (
 // A Relabeler is the Fence of a director that forwards nothing (mode single). It readdresses
 // frames for a virtual address from the interface's own MAC to the Filter's MAC. So every
 // backend treats them like flooded frames, and without a Filter nothing admits them. The
-// Filter's MAC never appears on the LAN.
+// Filter's MAC never appears on the LAN. The filter of partition/bpf runs earlier, and decides such
+// frames as they are. The Relabeler leaves alone those which that filter has admitted.
 //
 // It is a desired.Object.
 type Relabeler struct{ *Fence }
@@ -54,7 +55,7 @@ const (
 
 // assembleRelabeler returns the Fence's program with a step before and after it:
 //
-//	tagged for a VLAN, or not PACKET_HOST? leave
+//	admitted by the BPF filter, tagged for a VLAN, or not PACKET_HOST? leave
 //	for a VIP? mark it PACKET_OTHERHOST
 //	marked? bpf_skb_store_bytes(r6, 0, to, 6, 0)
 func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
@@ -65,6 +66,7 @@ func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
 		leaveJumps = append(leaveJumps, p.instructionCount())
 		p.emit(test, r0, 0, 0, value)
 	}
+	leaveIf(r1, skbControlBlockOffset, opJumpIfEqual, admittedByFilter)
 	p.emit(opLoadMem, r0, r1, skbVLANPresentOffset, 0)
 	// Skip the tag of an untagged frame: on a VLAN interface that field still has the old
 	// value.

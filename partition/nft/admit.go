@@ -52,9 +52,6 @@ func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
 			t.chains = append(t.chains, t.fullNATChains(cfg.NATSources)...)
 		}
 	}
-	if cfg.Relabeled {
-		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))
-	}
 	if cfg.canMuteAtInput() {
 		t.chains = append(t.chains, t.muteAtInputChains(cfg)...)
 	}
@@ -159,25 +156,23 @@ func (t *table) dropWithoutLeaseRule() exprs {
 
 // setPacketHostChains returns the netdev table's chains: one for each interface.
 func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
-	// A Companion needs no such rule, since the BPF program gives fragments the accept tag.
-	var admitFragment []exprs
-	if !cfg.isCompanion {
-		// The tag stays for the chains of the prerouting hook, which clear it.
-		admitFragment = []exprs{rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost())}
-	}
-	all := []chain{setPacketHostChain("gate", cfg.Interface, s, admitFragment...)}
+	all := []chain{setPacketHostChain("gate", cfg.Interface, s)}
 	all = append(all, cfg.copyToFurtherInterfaces(all[0])...)
 	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
-		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s, admitFragment...))
+		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s))
 	}
 	return all
 }
 
 // setPacketHostChain returns the netdev chain that marks an interface's tagged packets as
 // PACKET_HOST, so that the IP layer takes them.
-func setPacketHostChain(name, device string, s filterSecrets, furtherRules ...exprs) chain {
-	rules := []exprs{rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost())}
-	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: append(rules, furtherRules...)}
+func setPacketHostChain(name, device string, s filterSecrets) chain {
+	rules := []exprs{
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost()),
+		// The tag stays for the chains of the prerouting hook, which clear it.
+		rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPacketHost()),
+	}
+	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: rules}
 }
 
 // admitFragmentRule returns the rule that admits a packet with the fragment tag, and clears the tag.
@@ -219,6 +214,7 @@ func (t *table) inputChains(cfg *Config, s filterSecrets) []chain {
 			goTo("judged_" + f.name),
 		}})
 	}
+	base.rules = append(base.rules, t.dropUnrelabeledRules(cfg, rule(incrementCounter(counterNoLease), drop()))...)
 	return append(chains, base)
 }
 
@@ -256,26 +252,23 @@ func defragRule() exprs {
 	)
 }
 
-// dropUnrelabeledChain returns the chain for Config.Relabeled. It drops packets for a VIP that
-// still have the interface's own MAC. The forward.Relabeler would have rewritten that MAC, so
-// it must be missing, and no lease was checked for these packets.
+// dropUnrelabeledRules returns the last rules of an input chain, for Config.Relabeled. They drop
+// packets for a VIP that still have the interface's own MAC. The forward.Relabeler would have
+// rewritten that MAC, so it must be missing, and no lease was checked for these packets. The
+// chain's earlier rules must have dealt with all packets to a shared MAC.
 //
-// The chain is in the input hook, because at ingress an interface also sees the frames of its
-// VLANs. It matches interfaces by name, so it also guards one that was recreated.
-func (t *table) dropUnrelabeledChain(cfg *Config) chain {
-	c := chain{name: "relabeled", hook: nftables.ChainHookInput, priority: inputPriority - 1}
-	if cfg.AwaitsRelabeler != nil && cfg.AwaitsRelabeler.Load() {
-		c.rules = append(c.rules, rule(accept()))
-	}
-	for _, mac := range cfg.sharedMACs() {
-		c.rules = append(c.rules, rule(matchDstMAC(mac, expr.CmpOpEq), accept()))
+// The rules are in the input hook, because at ingress an interface also sees the frames of its
+// VLANs. They match interfaces by name, so they also guard one that was recreated.
+func (t *table) dropUnrelabeledRules(cfg *Config, countAndDrop exprs) (rules []exprs) {
+	if !cfg.Relabeled || cfg.AwaitsRelabeler != nil && cfg.AwaitsRelabeler.Load() {
+		return nil
 	}
 	for _, device := range cfg.interfaces() {
 		var name [unix.IFNAMSIZ]byte
 		copy(name[:], device)
 		for _, f := range t.families {
-			c.rules = append(c.rules, f.vipRules(rule(matchMeta(expr.MetaKeyIIFNAME, name[:]...), incrementCounter(counterNoLease), drop()))...)
+			rules = append(rules, f.vipRules(rule(matchMeta(expr.MetaKeyIIFNAME, name[:]...), countAndDrop))...)
 		}
 	}
-	return c
+	return rules
 }

@@ -139,9 +139,9 @@ func TestAddingAddressThatIsInUseIsNoLossOfTags(t *testing.T) {
 	d.do(f.CheckTags)
 }
 
-// In mode single the table also drops the packets that no forward.Relabeler has readdressed: after its
-// removal, or until it knows a new address. They never had a tag, so they show no firewall rule.
-func TestPacketsThatMissRelabelerAreNoLossOfTags(t *testing.T) {
+// In mode single the program decides frames to the own MAC before any forward.Relabeler. So those that
+// it refuses never reach the table, and show no firewall rule.
+func TestOnlyAdmittedPacketsToOwnMACShowLossOfTags(t *testing.T) {
 	need.BPF(t)
 	client, d := newHost(t, "client"), newHost(t, "d1")
 	client.connect(d, "eth1")
@@ -150,7 +150,7 @@ func TestPacketsThatMissRelabelerAreNoLossOfTags(t *testing.T) {
 	d.run(fmt.Sprintf("ip address add %v/24 dev eth0", vip))
 	cfg := testConfig(time.Minute)
 	cfg.Relabeled = true
-	f := d.openLeasedFilter(t, openTC, cfg, partition.FullSet(cfg.Plan.Buckets)).(*bpf.Filter)
+	f := d.openLeasedFilter(t, openTC, cfg, partition.Set{}).(*bpf.Filter)
 	d.do(f.CheckTags)
 
 	client.run("ip address add 10.9.0.1/24 dev eth1")
@@ -164,16 +164,17 @@ func TestPacketsThatMissRelabelerAreNoLossOfTags(t *testing.T) {
 	// The link may take a while to come up.
 	(&network{t: t}).eventually(func() string {
 		_, sendErr := sender.Write([]byte("x"))
-		if s, err := f.Stats(); err != nil || s.Lapsed == 0 {
-			return fmt.Sprintf("the table has dropped no packet: %v", errors.Join(sendErr, err))
+		if s, err := f.Stats(); err != nil || s.Foreign == 0 {
+			return fmt.Sprintf("the program has dropped no packet: %v", errors.Join(sendErr, err))
 		}
 		return ""
 	})
 	d.do(f.CheckTags)
 
-	// Packets that the program has admitted still show such a rule.
+	// Packets that the program has admitted show such a rule.
 	d.run("nft add table ip shaper ; add chain ip shaper mark_all { type filter hook prerouting priority 0 ; } ; add rule ip shaper mark_all meta priority set 1:1")
-	client.run(fmt.Sprintf("ip neighbour replace %v lladdr %v dev eth1", vip, sharedMAC))
+	all := partition.FullSet(cfg.Plan.Buckets)
+	d.do(func() error { return f.Apply(nft.Desired{Open: all, Rest: all}) })
 	(&network{t: t}).eventually(func() string {
 		_, sendErr := sender.Write([]byte("x"))
 		var err error

@@ -20,15 +20,12 @@ import (
 // packets to a shared MAC. So nothing is accepted without the program, even on an interface
 // that marks every frame as PACKET_HOST, as a macvlan in mode passthru does.
 //
-// Two kinds of packets also need the netdev table to mark them as PACKET_HOST, and so stop
-// when the table is removed:
-//
-//   - real servers' packets, which must not leave untranslated;
-//   - all packets with Config.Own, which the kernel would otherwise accept unchecked.
+// Real servers' packets must not leave untranslated. So they also need the netdev table to mark
+// them as PACKET_HOST, and stop when the table is removed.
 type Companion interface {
 	// Pass returns the accept tag: the value of skb->priority that marks an admitted packet.
 	Pass() [4]byte
-	// Gone reports whether the table was removed, in the two cases above in which packets need
+	// Gone reports whether the table was removed, under LVS-NAT, where packets need
 	// it. Otherwise it returns false. It sends one datagram, as Arm does.
 	Gone() bool
 
@@ -71,7 +68,7 @@ type bpfCompanion struct{ *Filter }
 func (c bpfCompanion) Pass() [4]byte { return c.secrets.acceptTag }
 
 func (c bpfCompanion) Gone() bool {
-	if !c.cfg.Own && c.cfg.Inside == nil {
+	if c.cfg.Inside == nil {
 		return false
 	}
 	consumed, err := c.leaseRenewer.send(opArmLease, 0)
@@ -88,9 +85,6 @@ func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 	t.restBuckets = nil
 	t.chains = append(t.settleChains(cfg), t.dropUntaggedChain(cfg, s))
 	switch {
-	case cfg.Own:
-		t.netdevChains = setPacketHostChains(cfg, s)
-		t.chains = append(t.chains, t.leaseRenewalChains(cfg, s)...)
 	case cfg.Inside != nil:
 		ingress, gate := t.insideAdmissionChains(cfg.Inside, s)
 		t.netdevChains = []chain{gate}
@@ -110,6 +104,7 @@ func (t *table) dropUntaggedChain(cfg *Config, s filterSecrets) chain {
 			c.rules = append(c.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), countAndDrop))...)
 		}
 	}
+	c.rules = append(c.rules, t.dropUnrelabeledRules(cfg, countAndDrop)...)
 	return c
 }
 

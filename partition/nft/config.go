@@ -60,7 +60,8 @@ type Config struct {
 	Flooded net.HardwareAddr
 
 	// Relabeled is set if a forward.Relabeler readdresses all frames for a virtual address to
-	// MAC. Frames that still have the interface's own MAC are dropped.
+	// MAC. Frames that still have the interface's own MAC are dropped, unless the program of
+	// package bpf has admitted them.
 	Relabeled bool
 	// AwaitsRelabeler is optional. A table that is made while it is true serves those frames without
 	// a lease. Call Prepare after a change.

@@ -1,7 +1,12 @@
 package nft_test
 
 import (
+	"fmt"
 	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,63 +17,142 @@ import (
 	"saru/test/need"
 )
 
-// In mode forward the kernel would accept every frame. The BPF program, the Fence and the
-// table each prevent that on their own. Only the program and the table together admit a frame.
-func TestForwardModeAdmitsOnlyWithBothBPFProgramAndTable(t *testing.T) {
-	need.BPF(t)
-	const (
-		program = "tc filter del dev eth0 ingress pref 23553"
-		fence   = "tc filter del dev eth0 ingress pref 23041"
-		table   = "nft flush ruleset"
-	)
-	for _, c := range []struct {
-		removed []string
-		want    int
-	}{
-		{nil, 1},
-		{[]string{fence}, 1},
-		{[]string{program}, 0},
-		{[]string{table}, 0},
-		{[]string{program, fence}, 0},
-		{[]string{program, table}, 0},
-		{[]string{fence, table}, 0},
-	} {
-		d := &director{host: newHost(t, "d1"), received: map[uint32]int{}}
-		w := &network{t: t, client: newHost(t, "client"), directors: []*director{d}}
-		w.client.connect(d.host, "eth0")
-		w.client.run("ip addr add 10.9.0.1/24 dev eth0")
-		d.run("ip addr add 10.9.0.2/24 dev eth0")
-		d.run("ip addr add 10.9.0.100/32 dev lo")
-		d.serve()
-		cfg := testConfig(time.Hour)
-		cfg.Own, cfg.Flooded = true, sharedMAC
-		cfg.MAC, _ = net.ParseMAC(d.mac("eth0"))
-		d.openLeasedFilter(t, openInClsact, cfg, partition.FullSet(cfg.Plan.Buckets))
-		d.do(func() error {
-			f, err := forward.OpenFence("eth0", cfg.ShareID, cfg.Plan.VIPs)
-			if err == nil {
-				t.Cleanup(func() { f.Close() })
-			}
+// A layeredDirector has the BPF program, its table, and a Fence or a Relabeler.
+type layeredDirector struct {
+	*director
+	network *network
+	program *bpf.Filter
+	fence   *forward.Fence
+	// clientsMACs are the destinations of the clients' frames.
+	clientsMACs []net.HardwareAddr
+}
+
+// newLayeredDirector returns a director in mode auto or single, with all buckets and without a lease.
+func newLayeredDirector(t *testing.T, mode string, o bpf.Options, awaitsRelabeler *atomic.Bool) *layeredDirector {
+	d := &layeredDirector{director: &director{host: newHost(t, "d1"), received: map[uint32]int{}}}
+	d.network = &network{t: t, client: newHost(t, "client"), directors: []*director{d.director}}
+	d.network.client.connect(d.host, "eth0")
+	d.network.client.run("ip addr add 10.9.0.1/24 dev eth0")
+	d.run("ip addr add 10.9.0.2/24 dev eth0")
+	d.run("ip addr add 10.9.0.100/32 dev lo")
+	d.serve()
+	ownMAC, _ := net.ParseMAC(d.mac("eth0"))
+	d.clientsMACs = []net.HardwareAddr{ownMAC}
+	cfg := testConfig(time.Hour)
+	if mode == "auto" {
+		cfg.Own = true
+		cfg.MAC = ownMAC
+		cfg.Flooded = sharedMAC
+		d.clientsMACs = append(d.clientsMACs, sharedMAC)
+	} else {
+		cfg.Relabeled = true
+		cfg.AwaitsRelabeler = awaitsRelabeler
+	}
+	d.do(func() (err error) { d.program, err = bpf.Open(cfg, o); return err })
+	t.Cleanup(func() { d.program.Close() })
+	d.do(func() (err error) {
+		if mode == "auto" {
+			d.fence, err = forward.OpenFence("eth0", cfg.ShareID, cfg.Plan.VIPs)
 			return err
-		})
-		for _, command := range c.removed {
-			d.run(command)
 		}
-		// Wait until the link is up.
-		w.client.run("ping -c 1 -w 10 10.9.0.2")
-		var sent []uint32
-		for _, mac := range []net.HardwareAddr{cfg.MAC, cfg.Flooded} {
-			w.client.run("ip neigh replace 10.9.0.100 dev eth0 lladdr " + mac.String())
-			sent = append(sent, w.send(40001, 64), w.send(40001, 4000))
+		relabeler, err := forward.OpenRelabeler("eth0", cfg.ShareID, cfg.Plan.VIPs, sharedMAC)
+		d.fence = relabeler.Fence
+		return err
+	})
+	t.Cleanup(func() { d.fence.Close() })
+	all := partition.FullSet(cfg.Plan.Buckets)
+	d.do(func() error { return d.program.Apply(nft.Desired{Open: all, Rest: all}) })
+	// Wait until the link is up.
+	d.network.client.run("ping -c 1 -w 10 10.9.0.2")
+	return d
+}
+
+func (d *layeredDirector) renewLease() {
+	d.do(func() error { return d.program.Arm(1) })
+	d.do(func() error { return d.program.Confirm(1) })
+}
+
+func (d *layeredDirector) remove(layer string) {
+	switch layer {
+	case "program":
+		d.do(d.program.CloseButKeepTable)
+	case "fence":
+		d.do(d.fence.Close)
+	case "table":
+		d.run("nft flush ruleset")
+	}
+}
+
+// checkCopies sends a whole and a fragmented datagram to each of the clients' MACs.
+func (d *layeredDirector) checkCopies(when string, want int) {
+	d.t.Helper()
+	var sent []uint32
+	for _, mac := range d.clientsMACs {
+		d.network.client.run("ip neigh replace 10.9.0.100 dev eth0 lladdr " + mac.String())
+		sent = append(sent, d.network.send(40001, 64), d.network.send(40001, 4000))
+	}
+	patience := []time.Duration{100 * time.Millisecond, 10 * time.Second}[want]
+	for i, got := range d.network.awaitCopies(sent, patience) {
+		if got[0] != want {
+			d.t.Errorf("%s: %d copies of datagram %d, want %d", when, got[0], i, want)
 		}
-		patience := []time.Duration{100 * time.Millisecond, 10 * time.Second}[c.want]
-		for i, got := range w.awaitCopies(sent, patience) {
-			if got[0] != c.want {
-				t.Errorf("after %q: %d copies of datagram %d, want %d", c.removed, got[0], i, c.want)
+	}
+}
+
+// The kernel would accept every frame to the own MAC. The BPF program, the Fence or Relabeler, and the
+// table each prevent that on their own. Only the program admits a frame, and only under its lease.
+func TestFramesToOwnMACAreAdmittedOnlyByProgramWithLease(t *testing.T) {
+	need.BPF(t)
+	for _, mode := range []string{"auto", "single"} {
+		for _, o := range []bpf.Options{{}, {SkipsLaterPrograms: true}, {Late: true}} {
+			for _, removed := range [][]string{nil, {"fence"}, {"program"}, {"table"}, {"program", "fence"}, {"program", "table"}, {"fence", "table"}} {
+				d := newLayeredDirector(t, mode, o, nil)
+				hasProgram := !slices.Contains(removed, "program")
+				if !hasProgram {
+					d.renewLease()
+				}
+				for _, layer := range removed {
+					d.remove(layer)
+				}
+				when := fmt.Sprintf("mode %s, %+v, without %q", mode, o, removed)
+				d.checkCopies(when, 0)
+				if hasProgram {
+					d.renewLease()
+					d.checkCopies(when+", with a lease", 1)
+				}
 			}
 		}
 	}
 }
 
-// openInClsact puts the program where tc can remove it, on every kernel.
-func openInClsact(cfg nft.Config) (filter, error) { return bpf.Open(cfg, bpf.Options{Late: true}) }
+// The clients of a killed keepalived are served without a lease. From the moment that the Relabeler has
+// their address they need one, although the program and the table are still the old ones.
+func TestProgramLeavesRefusalToRelabelerThatItAwaits(t *testing.T) {
+	need.BPF(t)
+	var isAwaited atomic.Bool
+	isAwaited.Store(true)
+	d := newLayeredDirector(t, "single", bpf.Options{SkipsLaterPrograms: true}, &isAwaited)
+	d.checkCopies("with the address", 0)
+	d.do(func() error { return d.fence.SetVIPs(nil) })
+	d.checkCopies("without the address", 1)
+	d.do(func() error { return d.fence.SetVIPs(partition.Hosts(vip)) })
+	d.renewLease()
+	d.checkCopies("with the address and a lease", 1)
+}
+
+// Each chain with a hook costs every packet that passes the hook, also the packets of other shares.
+func TestTableBesideProgramHasOneChainOnPacketsWayIn(t *testing.T) {
+	need.BPF(t)
+	for _, mode := range []string{"auto", "single"} {
+		d := newLayeredDirector(t, mode, bpf.Options{}, nil)
+		var hooks []string
+		for _, m := range regexp.MustCompile(`hook (\w+)`).FindAllStringSubmatch(d.run("nft list ruleset"), -1) {
+			hooks = append(hooks, m[1])
+		}
+		slices.Sort(hooks)
+		// The chain at the output hook holds back resets, and MuteAtInput moves it.
+		if got := strings.Join(hooks, " "); got != "input output" {
+			t.Errorf("mode %s has chains at the hooks %s", mode, got)
+		}
+	}
+}

@@ -102,7 +102,8 @@ func (ft *kernelFeature) probe() error {
 	ch.enqueueDeclare(c, t.Table)
 	ch.enqueueRules(c, t.Table)
 	c.AddTable(t.netdevTable)
-	g := setPacketHostChain("gate", "lo", filterSecrets{}, admitFragmentRule(filterSecrets{}))
+	g := setPacketHostChain("gate", "lo", filterSecrets{})
+	g.rules = append(g.rules, admitFragmentRule(filterSecrets{}))
 	g.enqueueDeclare(c, t.netdevTable)
 	g.enqueueRules(c, t.netdevTable)
 	// Creating the table a second time makes the transaction fail with EEXIST. The kernel

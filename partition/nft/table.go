@@ -53,8 +53,8 @@ const (
 	counterUntranslatedDrops   = "leaks"
 	counterHeartbeatsArmed     = "armed"
 	counterHeartbeatsConfirmed = "confirmed"
-	// counterUntagged is not in Stats. It counts those packets of counterNoLease that came to a
-	// shared MAC, and reached a Companion's input chain without the accept tag.
+	// counterUntagged is not in Stats. It counts those packets of counterNoLease that reached a
+	// Companion's input chain without the accept tag.
 	counterUntagged = "untagged"
 )
 

@@ -21,7 +21,6 @@ func RemoveLeftovers(changes *lan.Changes, all []*settings.Share) (removed []str
 	var filters, forwarders []string
 	fences := map[string]bool{}
 	programs := map[string]bool{}
-	latePrograms := map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
 	for _, s := range all {
 		if !s.HasAddresses() || s.HasRoutes() {
@@ -41,9 +40,7 @@ func RemoveLeftovers(changes *lan.Changes, all []*settings.Share) (removed []str
 		}
 		for _, at := range places {
 			fences[at] = s.Mode.UsesOwnMAC() && !filter.RunsWithoutRelabeler(s)
-			if s.MayUseBPF() {
-				programs[at], latePrograms[at] = !s.Mode.RewritesDestinationMAC(), s.Mode.RewritesDestinationMAC()
-			}
+			programs[at] = s.MayUseBPF()
 		}
 		if s.Mode.ForwardsFrames() {
 			forwarders = append(forwarders, s.TableName())
@@ -52,7 +49,8 @@ func RemoveLeftovers(changes *lan.Changes, all []*settings.Share) (removed []str
 	addresses, aerr := changes.Tidy()
 	oldFences, ferr := forward.Tidy(func(device string, share int) bool { return fences[place(device, share)] })
 	oldPrograms, perr := bpf.Tidy(func(device string, share int) bool { return programs[place(device, share)] })
-	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return latePrograms[place(device, share)] })
+	// Only versions up to 0.5.0 attach late programs.
+	oldLate, lerr := bpf.TidyLate(func(string, int) bool { return false })
 	tables, terr := nft.Tidy(settings.TablePrefix, filters, forwarders)
 	oldUnderlay, uerr := underlay.RemoveLeftovers(interfacesByShare)
 	return slices.Concat(addresses, oldFences, oldPrograms, oldLate, oldUnderlay, tables), errors.Join(aerr, ferr, perr, lerr, uerr, terr)

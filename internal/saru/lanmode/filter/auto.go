@@ -106,6 +106,8 @@ func tryBPF(cfg nft.Config, o bpf.Options) (*backendChoice, error) {
 	}
 	why := BPFIsSafe
 	o.WithoutPerfmon = true
+	// Verify changes to nftables when another tool attaches a program.
+	o.SkipsLaterPrograms = true
 	f, err := bpf.Open(cfg, o)
 	if errors.Is(err, bpf.ErrXDP) {
 		o.XDP, why = false, "without XDP: "+DescribeBPFError(err)

@@ -39,7 +39,7 @@ type Backend interface {
 // Open installs the packet filter that share.backend selects. The filter admits no
 // packet at first. fast may be nil.
 func Open(log *slog.Logger, events *eventlog.Log, s *settings.Share, cfg nft.Config, fast *fastpath.Manager) (Backend, error) {
-	options := bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()}
+	options := bpf.Options{XDP: s.UsesXDP}
 	fast.AddToFilter(&options)
 	if RunsWithoutRelabeler(s) {
 		log.Warn("bpf(2) is not permitted, so nftables alone enforces the lease; while the ruleset is flushed, nothing does")
