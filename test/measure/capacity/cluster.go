@@ -22,6 +22,7 @@ const (
 	Auto       System = "auto"
 	Forward    System = "forward"
 	Single     System = "single"
+	Spread     System = "spread"
 	Routed     System = "routed"
 )
 
@@ -31,7 +32,7 @@ func (s System) hasBuckets() bool     { return s.floods() || s == Forward }
 func (s System) usesKernelSync() bool { return s == Kernel || s == KernelIPIP }
 
 // hasDaemons reports whether the directors run saru and syncd.
-func (s System) hasDaemons() bool { return s.hasBuckets() || s == Single || s == Routed }
+func (s System) hasDaemons() bool { return s.hasBuckets() || s == Single || s == Spread || s == Routed }
 
 // mode returns share.mode of a system with daemons.
 func (s System) mode() string {
@@ -118,7 +119,7 @@ func parseCluster(word string) (Cluster, error) {
 	var err error
 	c.Directors, err = strconv.Atoi(size)
 	if !c.System.hasDaemons() || err != nil || c.Directors < 1 || c.Directors > maxDirectors {
-		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, auto:N, forward:N, single:N or routed:N with 1 to %d directors", maxDirectors)
+		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, auto:N, forward:N, single:N, spread:N or routed:N with 1 to %d directors", maxDirectors)
 	}
 	for _, variant := range parts[1:] {
 		switch {

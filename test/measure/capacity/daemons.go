@@ -86,6 +86,15 @@ func (s *site) listPeers(d *director) string {
 	return "[" + strings.Join(peers, ", ") + "]"
 }
 
+// listNextHops returns one address for each director, in TOML.
+func (s *site) listNextHops() string {
+	var hops []string
+	for i := range s.directors {
+		hops = append(hops, fmt.Sprintf("%q", hostAddr(firstNextHopHost+i)))
+	}
+	return "[" + strings.Join(hops, ", ") + "]"
+}
+
 func (s *site) startSyncd(ctx context.Context, d *director) error {
 	keys := fmt.Sprintf("sync.interface = %q", tapName)
 	if s.System == Routed {
@@ -102,9 +111,12 @@ func (s *site) startSaru(ctx context.Context, d *director) error {
 	if s.System != Routed {
 		keys += fmt.Sprintf("\nshare.mode = %q", s.System.mode())
 	}
-	// The others keep the backend that 'saru init' writes, and checkServing sees that it takes BPF.
-	if s.System == FloodNft {
+	switch {
+	case s.System == FloodNft:
 		keys += "\nshare.backend = 'nftables'"
+	case s.System.hasBuckets() || s.System == Single:
+		// 'saru init' writes this backend. checkServing sees that it takes BPF.
+		keys += "\nshare.backend = 'auto'"
 	}
 	if s.FastPath == "xdp" && s.System == FloodBPF {
 		keys += "\nshare.xdp = true"
@@ -117,6 +129,9 @@ func (s *site) startSaru(ctx context.Context, d *director) error {
 	}
 	if s.System == Single {
 		keys += fmt.Sprintf("\nshare.prefer = [%q]", s.measured().Name)
+	}
+	if s.System == Spread {
+		keys += "\nshare.next_hops = " + s.listNextHops()
 	}
 	return errors.Join(d.Configure("saru", keys), s.addFurtherShares(d), d.StartDaemon(ctx, "saru"))
 }
@@ -230,6 +245,7 @@ type shareStatus struct {
 		Total     int    `json:"buckets_total"`
 		Open      int    `json:"buckets"`
 		ModeInUse string `json:"using"`
+		Spread    saruapi.SpreadStatus
 	}
 	Filter struct{ Backend string }
 }
@@ -251,6 +267,9 @@ func (s *site) checkServing(ctx context.Context, d *director) (epoch uint64, err
 	if s.HasFurtherShares {
 		st = all.Shares[len(all.Shares)-1]
 	}
+	if s.System == Spread {
+		return st.Epoch, checkHasNextHop(d.Name, st.Share.Spread.Addresses)
+	}
 	if s.System == Single && d != s.measured() {
 		return st.Epoch, nil
 	}
@@ -261,6 +280,13 @@ func (s *site) checkServing(ctx context.Context, d *director) (epoch uint64, err
 		return 0, errors.New("saru does not use flooding")
 	}
 	return st.Epoch, nil
+}
+
+func checkHasNextHop(director string, all []saruapi.DealtAddress) error {
+	if !slices.ContainsFunc(all, func(a saruapi.DealtAddress) bool { return a.IsNextHop && a.Director == director }) {
+		return errors.New("saru has no next hop")
+	}
+	return nil
 }
 
 // checkRoutePreferred looks where a routing daemon would.

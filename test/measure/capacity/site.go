@@ -25,6 +25,7 @@ const (
 	firstDirectorHost = 2
 	firstServerHost   = 21
 	firstShareHost    = 101
+	firstNextHopHost  = 201
 	realServers       = 4
 )
 
