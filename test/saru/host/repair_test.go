@@ -92,7 +92,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			dormantTable("netdev saru_forward"),
 			flushedNftObject("map netdev saru_forward open", "elements"),
 			flushedNftObject("chain netdev saru_forward vip_ip", "goto"),
-			flushedNftObject("ruleset", "gate"),
+			flushedNftObject("ruleset", byBackend(t, "gate", "mute")),
 		},
 		sarulab.SetupNfqueue: {
 			flushedNftObject("chain inet saru input_ip", "lapsed"),
