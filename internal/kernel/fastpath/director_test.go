@@ -281,7 +281,7 @@ func (d *director) openFilter(s setup, lease time.Duration) {
 		cfg.RevocationToken = &d.revocationToken
 	}
 	d.do(func() (err error) {
-		d.filter, err = bpf.Open(cfg, bpf.Options{WithoutPerfmon: true, FastPath: d.path, XDP: s.usesXDP, ForwardsInXDP: s.usesXDP})
+		d.filter, err = bpf.Open(cfg, bpf.Options{SkipsLaterPrograms: s.mode != "flood", WithoutPerfmon: true, FastPath: d.path, XDP: s.usesXDP, ForwardsInXDP: s.usesXDP})
 		return err
 	})
 	d.t.Cleanup(func() { d.do(d.filter.Close) })
