@@ -29,13 +29,14 @@ type budget struct {
 	pids []int
 }
 
-// newBudget uses cgroup v1 if that has the controller cpu, and otherwise v2.
+// newBudget uses cgroup v1 if that has the controller cpu, and otherwise v2. The budget has the
+// highest weight, so that other programs do not keep a director from using it.
 func newBudget(pids ...int) (*budget, error) {
 	root := "/sys/fs/cgroup"
-	writes := [][2]string{{"cpu.max", fmt.Sprint(quota.Microseconds(), period.Microseconds())}}
+	writes := [][2]string{{"cpu.max", fmt.Sprint(quota.Microseconds(), period.Microseconds())}, {"cpu.weight", "10000"}}
 	if _, err := os.Stat(root + "/cpu/cpu.cfs_quota_us"); err == nil {
 		root += "/cpu"
-		writes = [][2]string{{"cpu.cfs_period_us", fmt.Sprint(period.Microseconds())}, {"cpu.cfs_quota_us", fmt.Sprint(quota.Microseconds())}}
+		writes = [][2]string{{"cpu.cfs_period_us", fmt.Sprint(period.Microseconds())}, {"cpu.cfs_quota_us", fmt.Sprint(quota.Microseconds())}, {"cpu.shares", "102400"}}
 	}
 	for _, pid := range pids {
 		writes = append(writes, [2]string{"cgroup.procs", strconv.Itoa(pid)})
