@@ -33,8 +33,8 @@ With target "local" in modes flood, forward and auto, the director keeps its TCP
 connections until they end or timing.keep_connections is over. The command waits
 for that too, and shows how many are left.
 
-With target "local" in modes single and routed, a drain ends the connections to
-the director's own server, such as HAProxy or nginx.
+With target "local" in modes single, spread and routed, a drain ends the
+connections to the director's own server, such as HAProxy or nginx.
 
 DIRECTOR is a name or an address; the default is this director. If moves are
 frozen or no other director is ready, the command fails, and the clients move

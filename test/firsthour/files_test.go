@@ -19,6 +19,7 @@ type example struct {
 
 var examples = []example{
 	{"docs/guide-new.md", "d1", "10.9.0.2", []string{"Directors", "The files"}},
+	{"docs/guide-new.md", "d1", "10.9.0.2", []string{"More throughput"}},
 	{"docs/guide-nat.md", "d1", "10.9.0.2", []string{"NAT"}},
 	{"docs/guide-nat.md", "d1", "10.9.0.2", []string{"Full NAT"}},
 	{keepalivedGuide, "d1", "10.9.0.2", []string{"A new pair"}},

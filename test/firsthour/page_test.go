@@ -24,7 +24,7 @@ func readSteps(t *testing.T, page string, titles ...string) []step {
 var testedSections = map[string][]string{
 	"README.md":                {"Try and test", "A pair"},
 	"docs/installing.md":       {"From the source", "From a tarball", "Upgrading", "Removing"},
-	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance", "At a failure"},
+	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance", "At a failure", "More throughput", "Changing to mode spread", "The router's route"},
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/keys.md":             {"Changing the key"},
 	"docs/guide-keepalived.md": {"A new pair", "At a failure", "An active/active pair", "An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
