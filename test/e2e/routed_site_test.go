@@ -30,6 +30,8 @@ const (
 	stickyPort = 91
 	// hashedPort uses mh with the clients' ports.
 	hashedPort = 82
+	// directPort uses direct routing, and so needs a LAN.
+	directPort = 83
 	// dataPort has no service. IPVS takes it for a passive data connection of FTP.
 	dataPort = 30000
 )
@@ -71,25 +73,11 @@ type routedSite struct {
 func newRoutedSite(t *testing.T, o routedOptions) *routedSite {
 	t.Helper()
 	topology := lab.Topology{Name: "routed", Routed: true, IPv6: true, Directors: o.directors, RealServers: o.realServers, Clients: 2}
-	s := &routedSite{routedOptions: o, ctx: t.Context(), serverWeights: map[string]int{}}
-	s.checkedSite = asCheckedSite(newSite(t, topology, siteOptions{manualStart: true, ownFastPath: o.fastPath}))
+	s := newSiteWithServers(t, topology, o)
 	if !lab.BIRD.Installed() {
 		t.Fatal("BIRD is missing; run 'make deps'")
 	}
 	s.router = s.lab.Router
-	// A counted clock leaps ahead while the guest waits for a file.
-	s.must(exec.Command("modprobe", "--all", "dummy", "ip_vs_rr", "ip_vs_mh").Run())
-	for i, r := range s.lab.RealServers {
-		tunnel := lab.IPIP
-		if slices.Contains(o.ports, guePort) {
-			tunnel = lab.GUE // Its endpoint takes IPIP as well.
-		}
-		s.must(r.SetUpTunnel(tunnel))
-		s.serveName(r)
-		if i < o.realServers-o.spareServers {
-			s.serverWeights[r.Name] = 1
-		}
-	}
 	s.writeConfigs()
 	_, err := s.router.StartBGP(s.ctx, o.bfd)
 	s.must(err)
@@ -105,6 +93,27 @@ func newRoutedSite(t *testing.T, o routedOptions) *routedSite {
 		flows := s.openFlows(s.lab.Clients[0], "tcp", 1, s.services(ipipPort)...)
 		s.confirmFastPath()
 		flows.close()
+	}
+	return s
+}
+
+// newSiteWithServers returns a site whose real servers run, and whose directors have no files yet.
+func newSiteWithServers(t *testing.T, topology lab.Topology, o routedOptions) *routedSite {
+	t.Helper()
+	s := &routedSite{routedOptions: o, ctx: t.Context(), serverWeights: map[string]int{}}
+	s.checkedSite = asCheckedSite(newSite(t, topology, siteOptions{manualStart: true, ownFastPath: o.fastPath}))
+	// A counted clock leaps ahead while the guest waits for a file.
+	s.must(exec.Command("modprobe", "--all", "dummy", "ip_vs_rr", "ip_vs_mh").Run())
+	for i, r := range s.lab.RealServers {
+		tunnel := lab.IPIP
+		if slices.Contains(o.ports, guePort) {
+			tunnel = lab.GUE // Its endpoint takes IPIP as well.
+		}
+		s.must(r.SetUpTunnel(tunnel))
+		s.serveName(r)
+		if i < o.realServers-o.spareServers {
+			s.serverWeights[r.Name] = 1
+		}
 	}
 	return s
 }
@@ -175,6 +184,8 @@ func (s *routedSite) writeCheckdConfig() {
 		switch service.Port() {
 		case guePort:
 			keys = "forward = 'gue:6080'\nscheduler = 'rr'"
+		case directPort:
+			keys = "forward = 'dr'\nscheduler = 'rr'"
 		case hashedPort:
 			keys = "forward = 'tun'\nscheduler = 'mh'\nflags = ['mh-port']"
 		case stickyPort, ftpPort:

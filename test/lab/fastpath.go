@@ -34,7 +34,7 @@ func TestedFastPathOfSeed(seed uint64) FastPath {
 
 // ForShare returns f if a share with IPVS can have it in that mode and with that backend.
 func (f FastPath) ForShare(mode string, b Backend) FastPath {
-	if mode == "routed" || b.InUse() == "bpf" {
+	if mode == "routed" || mode == "spread" || b.InUse() == "bpf" {
 		return f
 	}
 	return ""

@@ -26,7 +26,7 @@ var tunnelEndpoints = map[Forward]struct {
 // itself for the services of its topology.
 func (n *Node) SetUpTunnel(f Forward) error {
 	endpoint := tunnelEndpoints[f]
-	if n.lab.Topology.Routed && n.lab.Topology.IPv6 {
+	if n.lab.Topology.IPv6 {
 		if err := n.setUpTunnel6(f); err != nil {
 			return err
 		}
