@@ -82,6 +82,8 @@ func (rs *runningShare) needsRestart(key string, next *settings.Share) bool {
 	switch key {
 	case "cluster.voters":
 		return !rs.canReloadVoters(next)
+	case "share.next_hops":
+		return next.Mode != rs.live.Start.Mode
 	case "share.prefer", "share.failback":
 		// All directors must agree on whether there is an election.
 		return !next.ElectsOwner() || !rs.live.Start.ElectsOwner()

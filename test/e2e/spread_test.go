@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"saru/internal/saru/verdict"
-	"saru/test/cluster"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -40,10 +39,10 @@ func newSpreadSite(t *testing.T, o routedOptions) spreadSite {
 	s.runOn(s.client, "sh", "-ec", fmt.Sprintf(`sysctl -w net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0 net.ipv6.conf.eth0.accept_redirects=0
 		ip route add %v via %v; ip route add %v via %v`, s.lab.Topology.VIP, router.Addr, lab.VIP6, router.Addr6))
 
-	s.must(s.cluster.SetUp(s.ctx, "--mode", "forward", "--address", fmt.Sprint(s.lab.Topology.VIP, ",", lab.VIP6), "--target", "ipvs"))
+	s.must(s.cluster.SetUp(s.ctx, "--mode", "spread", "--address", fmt.Sprint(s.lab.Topology.VIP, ",", lab.VIP6), "--target", "ipvs",
+		"--next_hops", strings.Join(slices.Concat(hops4, hops6), ",")))
 	for _, d := range s.lab.Directors {
 		own := s.cluster.Of(d)
-		s.must(own.Set("saru", "share.mode = 'spread'", "share.next_hops = "+cluster.List(slices.Concat(hops4, hops6))))
 		s.must(own.Set("saru", "[share]\n"+s.fastPathInMode(d, "spread").ConfigLine(), s.socketKeys(d, "saru")+"expect = ['syncd', 'checkd']"))
 		s.must(own.Set("syncd", fmt.Sprintf("kernel.source = %q", s.sourceFor(d)), s.socketKeys(d, "syncd")))
 	}

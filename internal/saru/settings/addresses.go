@@ -43,7 +43,7 @@ func (s *Share) WithDivision(d Division) *Share {
 func (s *Share) WithAddressesOf(o *Share) *Share {
 	next := *s
 	next.VIPs, next.OwnerNetwork = o.VIPs, o.OwnerNetwork
-	next.NextHops = o.NextHops
+	next.NextHops = s.chooseNextHops(o)
 	if slices.Equal(s.VIPs, o.VIPs) {
 		return &next
 	}
@@ -52,7 +52,7 @@ func (s *Share) WithAddressesOf(o *Share) *Share {
 
 // HasAddressesOf reports whether WithAddressesOf would change nothing.
 func (s *Share) HasAddressesOf(o *Share) bool {
-	return slices.Equal(s.VIPs, o.VIPs) && slices.Equal(s.NextHops, o.NextHops) && reflect.DeepEqual(s.OwnerNetwork, o.OwnerNetwork)
+	return slices.Equal(s.VIPs, o.VIPs) && slices.Equal(s.NextHops, s.chooseNextHops(o)) && reflect.DeepEqual(s.OwnerNetwork, o.OwnerNetwork)
 }
 
 // AddresslessShape is like Shape, but leaves out the list of virtual addresses. Directors with
@@ -73,8 +73,6 @@ func (s *Share) CheckAddressChange(next *Share) error {
 	switch {
 	case (s.OwnerNetwork == nil) != (next.OwnerNetwork == nil):
 		return errors.New("share.local has changed")
-	case len(next.NextHops) > 0 && !s.Mode.DealsAddresses():
-		return errors.New("share.mode has changed")
 	case s.HasAddresses() != next.HasAddresses():
 		return errors.New("the share gets its first address, or loses its last")
 	case !s.HasAddresses():

@@ -35,6 +35,14 @@ func (s *Share) ListNextHopsFor(vip netip.Addr) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(s.NextHops), func(hop netip.Prefix) bool { return hop.Addr().Is4() != vip.Is4() })
 }
 
+// chooseNextHops returns the next hops after a reload. Those of another mode wait for its restart.
+func (s *Share) chooseNextHops(reloaded *Share) []netip.Prefix {
+	if reloaded.Mode != s.Mode {
+		return s.NextHops
+	}
+	return reloaded.NextHops
+}
+
 // validateSpreadKeys refuses the keys of a filter in mode spread, and next hops in the other modes.
 func (f *File) validateSpreadKeys(s *Share) error {
 	c, defaults := &f.Share, DefaultFile().Share

@@ -195,8 +195,9 @@ func (s *Share) countBuckets() (open, total int) {
 	for _, m := range s.Members {
 		open += m.OpenBuckets
 	}
-	if s.Members[0].IsWitness {
-		// A witness does not know how many buckets there are.
+	servesOtherwise := func(m Member) bool { return m.State == stateForeign && m.OpenBuckets > 0 }
+	if s.Members[0].IsWitness || slices.ContainsFunc(s.Members, servesOtherwise) {
+		// A witness does not know how many buckets there are, and neither does a director with other settings.
 		return open, open
 	}
 	return open, s.TotalBuckets

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"
 	"saru/test/cluster"
@@ -349,4 +350,46 @@ func TestSpreadDoesNotTakePeerForSecondCluster(t *testing.T) {
 	// Two surveys would confirm a second cluster.
 	time.Sleep(6 * time.Second)
 	d1.CheckOutput("health", 1, "another key")
+}
+
+func TestChangeOfModeLeavesNextHopsAndVerdictRight(t *testing.T) {
+	hops := listAddrs(101, 2)
+	l := newSpreadLab(t, 2, listAddrs(100, 1), nil)
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	setMode := func(mode string, hops []string) {
+		for _, n := range l.Nodes {
+			n.SetKeys("share.mode = '" + mode + "'")
+			l.setAddresses(n, listAddrs(100, 1), hops)
+		}
+	}
+	reloadToMode := func(mode string, hops []string) {
+		setMode(mode, hops)
+		for _, n := range l.Nodes {
+			n.Signal(syscall.SIGHUP)
+			n.Await(sarulab.NeedsRestartFor("share.mode"))
+		}
+		time.Sleep(time.Second)
+	}
+	setMode("forward", nil)
+	l.StartHealthy()
+	reloadToMode("spread", hops)
+	if out, _ := d1.Saru("status"); strings.Contains(out, "share.addresses") {
+		t.Errorf("no virtual IP has changed, and the status says:\n%s", out)
+	}
+
+	// d1 serves everybody meanwhile.
+	l.StopCleanly(d2)
+	d2.Start()
+	d2.Await(sarulab.HasMember(1, "d1", func(m api.MemberStatus) bool { return m.State == "foreign" && m.OpenBuckets > 0 }))
+	time.Sleep(2 * time.Second)
+	if st, err := d2.Status(); err != nil || st.Verdict.Level != verdict.Degraded {
+		t.Errorf("the director that stays out says %+v, %v", st.Verdict, err)
+	}
+	l.StopCleanly(d1)
+	d1.Start()
+	l.awaitDeal(6, d1, d2)
+
+	// The router may still use the next hops.
+	reloadToMode("forward", nil)
+	l.checkServedAsDealt(l.awaitDeal(6, d1, d2))
 }
