@@ -64,7 +64,7 @@ func listSetups(kind ambient.Kind) []setup {
 		return []setup{singlePair, autoPair, spreadPair, pairWithWitness, quickAutoPair, quickSpreadPair}
 	case ambient.DirectorsSplit, ambient.VotersRestart:
 		// In mode auto both sides of a split accept each packet, and a daemon that stops has clients.
-		// In mode spread both sides announce all addresses, so clients alternate for some seconds.
+		// In mode spread the far client has connections on both sides, whose next hops they swap.
 		return []setup{singlePair, pairWithWitness}
 	case ambient.RouterDiesWithOwner, ambient.RouterDiesWithStandby, ambient.StrangersWithoutStandby,
 		ambient.SwitchPauses, ambient.SwitchRestarts, ambient.SwitchStutters, ambient.TrunkDropsInbound, ambient.TrunkDropsOutbound,

@@ -145,12 +145,17 @@ func (m *spreadMode) updateDeal(ctx context.Context) error {
 		next.byAddr.Set(a.Prefix, a)
 	}
 	m.current.Store(next)
-	// After a split or a stall, hosts may have another director's MAC for an address that has stayed here.
-	hasSameBuckets := slices.EqualFunc(*next.holdings, *old.holdings, func(a, b membership.Holding) bool { return a.Name == b.Name && a.Open == b.Open })
-	if !hasSameBuckets || !slices.Equal(next.Deal, old.Deal) {
+	switch {
+	case spread.HasOtherGained(*old.holdings, *next.holdings):
+		// After a split or a stall, hosts may have that director's MAC for an address that stays here.
 		common.requestVIPAnnouncement()
-		m.logGains(old.Deal, next.Deal)
+	case !slices.Equal(next.Deal, old.Deal):
+		// If both sides of a split announced every address, clients would alternate between them.
+		for _, a := range common.announcers {
+			a.AnnounceNew()
+		}
 	}
+	m.logGains(old.Deal, next.Deal)
 	return nil
 }
 

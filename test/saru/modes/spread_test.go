@@ -313,10 +313,18 @@ func TestSpreadCorrectsRouterAfterSplit(t *testing.T) {
 	l := newSpreadLab(t, 2, listAddrs(100, 2), nil)
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	l.StartHealthy()
-	l.checkServedAsDealt(l.awaitDeal(4, d1, d2))
+	before := l.awaitDeal(4, d1, d2)
+	l.checkServedAsDealt(before)
+	// Each series of announcements lasts 5 s.
+	time.Sleep(6 * time.Second)
 	l.Script(l.Host, "sysctl -w net.ipv4.neigh.eth0.delay_first_probe_time=600 net.ipv6.neigh.eth0.delay_first_probe_time=600")
 	isolate := func(state string) {
 		l.Script(l.SwitchNS, "bridge link set dev d1 isolated %s; bridge link set dev d2 isolated %[1]s", state)
+	}
+	// A director that announced the addresses which it keeps would compete with the other one.
+	for _, n := range l.Nodes {
+		l.Script(l.SwitchNS, `nft 'table netdev %s { chain c { type filter hook ingress device %[1]q priority 0; arp saddr ip %s arp daddr ip %[2]s counter; }; }'`,
+			n.Name, listAddrsOf(before, n)[0])
 	}
 	isolate("on")
 	l.awaitDeal(4, d1)
@@ -326,6 +334,9 @@ func TestSpreadCorrectsRouterAfterSplit(t *testing.T) {
 	}
 	// The series of announcements ends, so that only the repair can start another.
 	time.Sleep(6 * time.Second)
+	if counts := l.RunIn(l.SwitchNS, "nft list ruleset"); strings.Count(counts, "counter packets 0 ") != 2 {
+		t.Errorf("a director has announced an address that it had before the split:\n%s", counts)
+	}
 	isolate("off")
 	dealt := l.awaitDeal(4, d1, d2)
 	began := time.Now()

@@ -58,9 +58,10 @@ type AnnouncerConfig struct {
 
 // An Announcer tells the hosts on a LAN the MAC of some virtual addresses.
 type Announcer struct {
-	port     *Port
-	config   AnnouncerConfig
-	requests chan struct{}
+	port   *Port
+	config AnnouncerConfig
+	// requests restart every series, and additions only start those of new addresses.
+	requests, additions chan struct{}
 	// seriesByAddr lets NoteClaim find the *series of an address.
 	seriesByAddr sync.Map
 	// nextMAC replaces mac when the next series begins.
@@ -92,7 +93,7 @@ type series struct {
 
 // NewAnnouncer returns an Announcer that is silent until Announce is called.
 func (p *Port) NewAnnouncer(c AnnouncerConfig) *Announcer {
-	a := &Announcer{port: p, config: c, requests: make(chan struct{}, 1), mac: [6]byte(c.LAN.MAC)}
+	a := &Announcer{port: p, config: c, requests: make(chan struct{}, 1), additions: make(chan struct{}, 1), mac: [6]byte(c.LAN.MAC)}
 	a.nextMAC.set(a.mac)
 	return a
 }
@@ -108,6 +109,9 @@ func (a *Announcer) AnnounceOwnMAC() {
 // Announce starts a series for each address. It never blocks.
 func (a *Announcer) Announce() { task.Wake(a.requests) }
 
+// AnnounceNew is Announce for the addresses that ListAddrs has not listed before.
+func (a *Announcer) AnnounceNew() { task.Wake(a.additions) }
+
 // NoteClaim records that another host has claimed an address, so that its next announcement is urgent.
 func (a *Announcer) NoteClaim(addr netip.Addr) {
 	if s, ok := a.seriesByAddr.Load(addr); ok {
@@ -117,21 +121,23 @@ func (a *Announcer) NoteClaim(addr netip.Addr) {
 
 // Run sends the announcements until ctx ends.
 func (a *Announcer) Run(ctx context.Context) error {
-	defer a.startSeries(nil)
+	defer a.startSeries(nil, true)
 	// The other shares need the number of addresses before a takeover.
-	a.startSeries(a.config.ListAddrs())
+	a.startSeries(a.config.ListAddrs(), true)
 	for pause := refreshInterval; ; pause = a.sendDue() {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-a.requests:
-			a.startSeries(a.config.ListAddrs())
+			a.startSeries(a.config.ListAddrs(), true)
+		case <-a.additions:
+			a.startSeries(a.config.ListAddrs(), false)
 		case <-time.After(pause):
 		}
 	}
 }
 
-func (a *Announcer) startSeries(addrs []netip.Addr) {
+func (a *Announcer) startSeries(addrs []netip.Addr, restartsKnown bool) {
 	isListed := map[netip.Addr]bool{}
 	var ipv4Count int64
 	for _, addr := range addrs {
@@ -159,7 +165,7 @@ func (a *Announcer) startSeries(addrs []netip.Addr) {
 	isOwnMACNew := a.takeovers != lastTakeovers || a.mac != lastMAC
 	isChanged := isOwnMACNew || a.isFlooding != wasFlooding
 	for _, addr := range addrs {
-		known, _ := a.seriesByAddr.LoadOrStore(addr, &series{addr: addr})
+		known, isKnown := a.seriesByAddr.LoadOrStore(addr, &series{addr: addr})
 		s := known.(*series)
 		if isOwnMACNew {
 			s.ownMACsLeft = ownMACAnnouncements
@@ -168,7 +174,9 @@ func (a *Announcer) startSeries(addrs []netip.Addr) {
 		if isChanged && a.chooseMAC(s) != s.lastMAC {
 			s.freshUntil.set(0)
 		}
-		s.restart(a.port.agent.now())
+		if restartsKnown || !isKnown || isChanged {
+			s.restart(a.port.agent.now())
+		}
 		a.queue = append(a.queue, s)
 	}
 }

@@ -17,7 +17,7 @@ func TestEveryAddressIsAnnouncedAtOnceAndRefreshedInBothForms(t *testing.T) {
 			for i := range count {
 				vips = append(vips, addrOf(100+i))
 			}
-			a.startSeries(vips)
+			a.startSeries(vips, true)
 			a.sendDue()
 			if got := len(l.deliver()); got != count {
 				t.Errorf("%d of %d addresses were announced at once", got, count)
@@ -43,7 +43,7 @@ func TestSeriesIsRepeatedOnceAndThenOnlyRefreshed(t *testing.T) {
 		l := newTestLAN(t, 0)
 		a := newAnnouncer(l.addPort())
 		start := l.agent.now()
-		a.startSeries([]netip.Addr{addrOf(100)})
+		a.startSeries([]netip.Addr{addrOf(100)}, true)
 		for l.agent.now()-start < 70*time.Second {
 			pause := a.sendDue()
 			l.deliver()
@@ -64,11 +64,11 @@ func TestOnlyClaimedAddressIsAnnouncedAgainAtOnce(t *testing.T) {
 		l := newTestLAN(t, 0)
 		a := newAnnouncer(l.addPort())
 		vips := []netip.Addr{addrOf(100), addrOf(101)}
-		a.startSeries(vips)
+		a.startSeries(vips, true)
 		a.sendDue()
 		l.deliver()
 		a.NoteClaim(vips[1])
-		a.startSeries(vips)
+		a.startSeries(vips, true)
 		a.sendDue()
 		if got := l.deliver(); len(got) != 1 || got[0].target != vips[1] {
 			t.Errorf("sent %v", got)
@@ -80,7 +80,7 @@ func TestOwnerWhoseLeaseEndsMeanwhileAnnouncesNothing(t *testing.T) {
 	l := newTestLAN(t, 0)
 	a := newAnnouncer(l.addPort())
 	a.config.BeforeFrames = func() { a.config.IsOwner = func() bool { return false } }
-	a.startSeries([]netip.Addr{addrOf(100)})
+	a.startSeries([]netip.Addr{addrOf(100)}, true)
 	a.sendDue()
 	if got := l.deliver(); len(got) > 0 {
 		t.Errorf("sent %v", got)
@@ -93,7 +93,7 @@ func TestSecondSeriesDoesNotPutTheReplyOff(t *testing.T) {
 		l := newTestLAN(t, 0)
 		a := newAnnouncer(l.addPort())
 		for range 2 {
-			a.startSeries([]netip.Addr{addrOf(100)})
+			a.startSeries([]netip.Addr{addrOf(100)}, true)
 			a.sendDue()
 			l.deliver()
 			time.Sleep(time.Second)
@@ -113,7 +113,7 @@ func TestNewMACIsAnnouncedAtOnce(t *testing.T) {
 		vips := []netip.Addr{addrOf(100), addrOf(101)}
 		for _, floods := range []bool{true, false} {
 			a.config.LAN.Floods = func() bool { return floods }
-			a.startSeries(vips)
+			a.startSeries(vips, true)
 			a.sendDue()
 			if got := l.deliver(); len(got) != len(vips) {
 				t.Errorf("it floods: %t, and sent %v", floods, got)
@@ -140,7 +140,7 @@ func recordTakeover(t *testing.T, floodsFor time.Duration) (frames []sentFrame) 
 		}
 		for age := time.Duration(0); age < 8*time.Second; age = time.Since(start) {
 			if age == 0 || age == secondSeriesAt {
-				a.startSeries(vips)
+				a.startSeries(vips, true)
 			}
 			a.sendDue()
 			l.deliver()

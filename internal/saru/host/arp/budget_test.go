@@ -25,7 +25,7 @@ func (s *testShare) runTick(n int) {
 		s.pendingSince = n
 	}
 	if n == s.takesOverAt {
-		s.announcer.startSeries(s.vips)
+		s.announcer.startSeries(s.vips, true)
 	}
 	s.announcer.sendDue()
 }
@@ -100,7 +100,7 @@ func simulateFailover(t *testing.T, random *rand.Rand) {
 func (s *testShare) askOrAnnounceAtRandom(random *rand.Rand) {
 	switch random.IntN(20) {
 	case 0:
-		s.announcer.startSeries(s.vips)
+		s.announcer.startSeries(s.vips, true)
 	case 1:
 		s.announcer.NoteClaim(s.vips[0])
 	case 2:

@@ -105,3 +105,18 @@ func (d Deal) ListAddressesOf(director string) (all []netip.Prefix) {
 func (d Deal) ListNextHopsFor(vip netip.Addr) Deal {
 	return slices.DeleteFunc(slices.Clone(d), func(a Address) bool { return !a.IsNextHop || a.Addr().Is4() != vip.Is4() })
 }
+
+// HasOtherGained reports whether another director has a bucket open that it was not known to have. This
+// director is the first of both lists.
+func HasOtherGained(old, next []membership.Holding) bool {
+	for _, h := range next[min(1, len(next)):] {
+		gained := h.Open
+		if i := slices.IndexFunc(old, func(was membership.Holding) bool { return was.Name == h.Name }); i >= 0 {
+			gained = gained.Minus(old[i].Open)
+		}
+		if !gained.Empty() {
+			return true
+		}
+	}
+	return false
+}

@@ -61,7 +61,9 @@ func (e *Engine) publishCoreChanges() {
 	if hasReplacedMaster {
 		e.takeovers.Add(1)
 	}
-	needsAnnouncement := hasTakenVIPs || hasReplacedMaster || e.AnswersForVIPs() && slices.ContainsFunc(events, e.callsForAnnouncement)
+	// In mode spread the addresses do not follow the master.
+	hasNewAddresses := (hasTakenVIPs || hasReplacedMaster) && !e.dealsAddresses
+	needsAnnouncement := hasNewAddresses || e.AnswersForVIPs() && slices.ContainsFunc(events, e.callsForAnnouncement)
 	if needsAnnouncement && e.onVIPsTaken != nil {
 		e.onVIPsTaken()
 	}
@@ -97,9 +99,9 @@ func (e *Engine) publishCoreChanges() {
 // callsForAnnouncement reports whether hosts may have the wrong MAC after an event. A director that was
 // cut off has announced its own MAC, and hosts may still send there when it returns, and when it fails.
 func (e *Engine) callsForAnnouncement(event membership.Event) bool {
-	// In mode single no host sends through a standby. One that falls silent may be taking over in a
-	// split, and two series at once would turn the clients round at each frame.
-	mayBeSplit := e.isSingleMode && event.Is == "unreachable" && !e.HearsNothing()
+	// In the modes single and spread, no host sends to another director for this one's addresses. One that
+	// falls silent may be taking over in a split, and two series at once would turn the clients round at each frame.
+	mayBeSplit := (e.isSingleMode || e.dealsAddresses) && event.Is == "unreachable" && !e.HearsNothing()
 	return event.Kind == membership.StateChanged && !mayBeSplit
 }
 
