@@ -113,7 +113,12 @@ func listRoutedRules(s *settings.Share, sloppy SloppyMode) []routedRule {
 // isSplitByRouter reports whether the connections of one client can reach several directors. In mode
 // spread that takes next hops, or a firewall mark for several addresses.
 func isSplitByRouter(s *settings.Share, v RoutedService) bool {
-	return !s.Mode.DealsAddresses() || len(s.ListNextHopsFor(v.Addr.Addr())) > 0 || v.FWMark != 0 && len(s.VIPs) > 1
+	if !s.Mode.DealsAddresses() {
+		return true
+	}
+	isOfOtherFamily := func(p netip.Prefix) bool { return p.Addr().Is4() != (v.Family == unix.AF_INET) }
+	countInFamily := func(all []netip.Prefix) int { return len(slices.DeleteFunc(slices.Clone(all), isOfOtherFamily)) }
+	return countInFamily(s.NextHops) > 0 || v.FWMark != 0 && countInFamily(s.VIPs) > 1
 }
 
 func hashesClientAddress(v RoutedService) bool {

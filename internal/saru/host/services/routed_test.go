@@ -106,3 +106,33 @@ func TestPersistenceNeedsMaglevInModeSpreadOnlyWithNextHops(t *testing.T) {
 		}
 	}
 }
+
+// A service with a firewall mark has a family, and no address.
+func TestPersistentMarkNeedsMaglevInModeSpreadOnlyIfItsFamilyIsSplit(t *testing.T) {
+	var service health.Service
+	service.ID = health.ServiceID{Mark: 1}
+	service.Scheduler = "wlc"
+	service.Persistent = time.Hour
+	parse := func(texts []string) (all []netip.Prefix) {
+		for _, text := range texts {
+			all = append(all, partition.Hosts(netip.MustParseAddr(text))...)
+		}
+		return all
+	}
+	for _, c := range []struct {
+		vips, nextHops []string
+		isBroken       bool
+	}{
+		{[]string{"192.0.2.10"}, nil, false},
+		{[]string{"192.0.2.10"}, []string{"192.0.2.11", "192.0.2.12"}, true},
+		{[]string{"192.0.2.10", "192.0.2.20"}, nil, true},
+		{[]string{"192.0.2.10", "2001:db8::10"}, nil, false},
+		{[]string{"192.0.2.10", "2001:db8::10"}, []string{"2001:db8::11"}, false},
+	} {
+		s := &settings.Share{Mode: settings.ModeSpread, HashedField: partition.SrcPort, VIPs: parse(c.vips), NextHops: parse(c.nextHops)}
+		faults := CheckRoutedRules(s, FromConfigured([]health.Service{service}), SloppyMode{})
+		if got := slices.ContainsFunc(faults, fault.Fault.IsActive); got != c.isBroken {
+			t.Errorf("%v with the next hops %v: refused is %v", c.vips, c.nextHops, got)
+		}
+	}
+}
