@@ -338,6 +338,10 @@ func (l *lister) addShare(s *settings.Share) {
 	l.add(Opening{Purpose: "clients", Hook: Input, Ports: allICMP, To: s.VIPs, MayBeInvalid: s.UsesIPVS})
 	l.add(Opening{Purpose: "clients", Hook: Output, From: s.VIPs})
 	l.add(Opening{Purpose: "clients", Hook: Output, To: s.VIPs})
+	if len(s.NextHops) > 0 {
+		// Some routers use a next hop only while it answers pings.
+		l.add(Opening{Purpose: "next hops", Hook: Input, Ports: allICMP, To: s.NextHops})
+	}
 	if s.ProbeMode != settings.ProbeOff && !s.Mode.IsRouted() {
 		var probers, targets []netip.Prefix
 		for _, f := range []family{ipv4, ipv6} {
