@@ -90,12 +90,16 @@ func (m *spreadMode) isOwn(a netip.Addr) bool {
 
 // noteRequestAndAnswer reports whether this director answers sender's request for addr.
 func (m *spreadMode) noteRequestAndAnswer(addr, sender netip.Addr) bool {
-	if m.common.linkChecker.RoleOf(sender) == arp.Router {
-		if found, _ := m.current.Load().byAddr.Get(addr); found.IsNextHop {
-			m.routes.NoteRequestForNextHop(addr)
-		} else if found.IsSingleIP() {
-			m.routes.NoteRequestOfRouter(time.Now(), addr)
-		}
+	found, _ := m.current.Load().byAddr.Get(addr)
+	isFromRouter := m.common.linkChecker.RoleOf(sender) == arp.Router
+	switch {
+	case found.IsNextHop && isFromRouter:
+		m.routes.NoteRequestForNextHop(addr)
+	case found.IsNextHop, !found.IsSingleIP():
+	case isFromRouter:
+		m.routes.NoteRequestOfRouter(time.Now(), addr)
+	default:
+		m.routes.NoteRequestOfHost(time.Now(), addr, sender)
 	}
 	return m.isOwn(addr)
 }

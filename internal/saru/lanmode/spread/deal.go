@@ -101,6 +101,15 @@ func (d Deal) ListAddressesOf(director string) (all []netip.Prefix) {
 	return all
 }
 
+func (d Deal) countAddressesOf(director string) (count int) {
+	for _, a := range d {
+		if a.Director == director {
+			count++
+		}
+	}
+	return count
+}
+
 // ListNextHopsFor returns the next hops of the family of vip.
 func (d Deal) ListNextHopsFor(vip netip.Addr) Deal {
 	return slices.DeleteFunc(slices.Clone(d), func(a Address) bool { return !a.IsNextHop || a.Addr().Is4() != vip.Is4() })

@@ -3,6 +3,7 @@ package spread
 import (
 	"math"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 )
@@ -16,6 +17,8 @@ const (
 	clientCountTime = 5 * time.Minute
 	// falseAlarmChance bounds the chance that the router's hash sends all of those clients to one director.
 	falseAlarmChance = 1e-9
+	// minLANClients is how many hosts must ask for a virtual IP to be more than routers and a monitor.
+	minLANClients = 8
 )
 
 // Traffic describes the clients of one virtual IP.
@@ -29,6 +32,7 @@ type Traffic struct {
 // A RouteWatch finds the virtual IPs whose clients all come to the director that answers for them,
 // although other directors have next hops. A few clients may all hash to one director. So it needs a
 // router that resolves the virtual IP itself, which one with the route never does, or many clients.
+// Clients on the LAN bypass the router, so their number proves nothing.
 //
 // The zero value is ready, and safe for concurrent use.
 type RouteWatch struct {
@@ -41,6 +45,8 @@ type suspicion struct {
 	// isResolvedByRouter is set if a router has asked for the virtual IP later than anybody for a next hop.
 	isResolvedByRouter bool
 	isConfirmed        bool
+	// askers has the first minLANClients other hosts that have asked for the virtual IP.
+	askers []netip.Addr
 }
 
 // NoteRequestOfRouter records that a router has asked for a virtual IP.
@@ -48,6 +54,15 @@ func (w *RouteWatch) NoteRequestOfRouter(now time.Time, vip netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.suspicionOfLocked(now, vip).isResolvedByRouter = true
+}
+
+// NoteRequestOfHost records that a host other than the default routers has asked for a virtual IP.
+func (w *RouteWatch) NoteRequestOfHost(now time.Time, vip, host netip.Addr) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s := w.suspicionOfLocked(now, vip); len(s.askers) < minLANClients && !slices.Contains(s.askers, host) {
+		s.askers = append(s.askers, host)
+	}
 }
 
 func (w *RouteWatch) suspicionOfLocked(now time.Time, vip netip.Addr) *suspicion {
@@ -76,6 +91,7 @@ func (w *RouteWatch) FindUnrouted(now time.Time, d Deal, self string, trafficOf 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	current := map[netip.Addr]*suspicion{}
+	hopsByIs4 := map[bool]Deal{true: d.ListNextHopsFor(netip.IPv4Unspecified()), false: d.ListNextHopsFor(netip.IPv6Unspecified())}
 	for _, a := range d {
 		if a.IsNextHop || !a.IsSingleIP() {
 			continue
@@ -83,17 +99,18 @@ func (w *RouteWatch) FindUnrouted(now time.Time, d Deal, self string, trafficOf 
 		vip := a.Addr()
 		s := w.suspicionOfLocked(now, vip)
 		current[vip] = s
-		hops := d.ListNextHopsFor(vip)
-		ownHops := len(hops.ListAddressesOf(self))
+		hops := hopsByIs4[vip.Is4()]
+		ownHops := hops.countAddressesOf(self)
 		traffic := trafficOf(vip)
-		if a.Director != self || ownHops+len(hops.ListAddressesOf("")) == len(hops) || traffic.IsServedElsewhere {
+		if a.Director != self || ownHops+hops.countAddressesOf("") == len(hops) || traffic.IsServedElsewhere {
 			// The router's request stays valid, since it may come before the others' last clients are forgotten.
-			*s = suspicion{since: now, isResolvedByRouter: s.isResolvedByRouter}
+			s.since = now
+			s.isConfirmed = false
 			continue
 		}
 		age := now.Sub(s.since)
 		hasManyClients := age >= clientCountTime && math.Pow(float64(max(ownHops, 1))/float64(len(hops)), float64(traffic.Clients)) < falseAlarmChance
-		hasEvidence := hasManyClients || s.isResolvedByRouter && age >= minSuspicion
+		hasEvidence := hasManyClients && len(s.askers) < minLANClients || s.isResolvedByRouter && age >= minSuspicion
 		// A pause of the clients does not end the alarm.
 		s.isConfirmed = hasEvidence && (s.isConfirmed || traffic.IsServedHere)
 		if s.isConfirmed {

@@ -2,6 +2,7 @@ package spread
 
 import (
 	"net/netip"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -50,6 +51,13 @@ func TestAddressThatItsHolderLacksGoesToServingDirectorThatHasIt(t *testing.T) {
 
 func TestMissingRouteNeedsEvidence(t *testing.T) {
 	askForVIP := func(w *RouteWatch, now time.Time) { w.NoteRequestOfRouter(now, vip) }
+	askFromLAN := func(hosts int) func(*RouteWatch, time.Time) {
+		return func(w *RouteWatch, now time.Time) {
+			for i := range 100 {
+				w.NoteRequestOfHost(now, vip, netip.AddrFrom4([4]byte{10, 9, 0, byte(10 + i%hosts)}))
+			}
+		}
+	}
 	served := Traffic{IsServedHere: true, Clients: 1}
 	for name, tc := range map[string]struct {
 		directors []string
@@ -60,6 +68,8 @@ func TestMissingRouteNeedsEvidence(t *testing.T) {
 	}{
 		"the router asks for the virtual IP": {begin: askForVIP, traffic: served, want: minSuspicion},
 		"many clients":                       {traffic: Traffic{IsServedHere: true, Clients: 30}, want: clientCountTime},
+		"many clients on the LAN":            {begin: askFromLAN(30), traffic: Traffic{IsServedHere: true, Clients: 30}},
+		"a router asks from another address": {begin: askFromLAN(2), traffic: Traffic{IsServedHere: true, Clients: 30}, want: clientCountTime},
 		"few clients":                        {traffic: Traffic{IsServedHere: true, Clients: 29}},
 		"no client":                          {begin: askForVIP},
 		"another director has clients":       {begin: askForVIP, traffic: Traffic{IsServedHere: true, IsServedElsewhere: true, Clients: 1000}},
@@ -88,5 +98,22 @@ func TestMissingRouteNeedsEvidence(t *testing.T) {
 		if got != tc.want {
 			t.Errorf("%s: the alarm comes after %v, want %v", name, got, tc.want)
 		}
+	}
+}
+
+// The watch runs every second, and garbage collections can delay heartbeats.
+func TestRouteWatchMakesLittleGarbageWithManyAddresses(t *testing.T) {
+	var vips []netip.Prefix
+	for a := netip.MustParseAddr("10.8.0.1"); len(vips) < 1024; a = a.Next() {
+		vips = append(vips, partition.Hosts(a)...)
+	}
+	d := NewDeal(vips, partition.Hosts(hop1, hop2))
+	var w RouteWatch
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	w.FindUnrouted(time.Unix(1, 0), d, "d1", func(netip.Addr) Traffic { return Traffic{} })
+	runtime.ReadMemStats(&after)
+	if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 1<<20 {
+		t.Errorf("one round allocates %d bytes", bytes)
 	}
 }
