@@ -141,9 +141,12 @@ func (m *spreadMode) updateDeal(ctx context.Context) error {
 		}
 		common.Reports.RequestRenewal()
 	}
-	next.Deal = next.WithHolders(*next.holdings, func(director string, p netip.Prefix) bool {
-		r := m.findReportOf(director)
-		return r != nil && !r.Has(p)
+	own := slices.SortedFunc(slices.Values(next.settings.ListLANAddresses()), netip.Prefix.Compare)
+	next.Deal = next.WithHolders(*next.holdings, func(director string) []netip.Prefix {
+		if r := m.findReportOf(director); r != nil && !slices.Equal(r.Addresses, own) {
+			return r.Addresses
+		}
+		return nil
 	})
 	for _, a := range next.Deal {
 		next.byAddr.Set(a.Prefix, a)

@@ -10,16 +10,10 @@ const maxAddressesInReport = 2048
 
 // Spread is what a director tells the others in mode spread.
 type Spread struct {
-	// Addresses has the virtual addresses and next hops for which the director can answer.
+	// Addresses has the virtual addresses and next hops for which the director can answer, sorted.
 	Addresses []netip.Prefix `json:"addresses"`
 	// ServedThroughNextHops has the other directors' virtual IPs of which it has lately had clients.
 	ServedThroughNextHops []netip.Addr `json:"served_through_next_hops,omitempty"`
-}
-
-// Has reports whether p is in Addresses. The report must be normalized.
-func (s *Spread) Has(p netip.Prefix) bool {
-	_, has := slices.BinarySearchFunc(s.Addresses, p, netip.Prefix.Compare)
-	return has
 }
 
 func (s *Spread) normalize() {

@@ -404,3 +404,32 @@ func TestChangeOfModeLeavesNextHopsAndVerdictRight(t *testing.T) {
 	reloadToMode("forward", nil)
 	l.checkServedAsDealt(l.awaitDeal(6, d1, d2))
 }
+
+// The new address takes the bucket of 10.9.8.100, so the directors have different buckets for the old ones.
+func TestSpreadAgreesOnAddressesWhoseBucketsOneReloadHasShifted(t *testing.T) {
+	vips := []string{"10.9.8.100", "10.9.8.101"}
+	l := newSpreadLab(t, 2, vips, nil)
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
+	d2.Start()
+	l.awaitDeal(2, d1, d2)
+	l.setAddresses(d2, append(vips, sarulab.VIP4), nil)
+	d2.Signal(syscall.SIGHUP)
+	d2.Await(sarulab.HasAddresses(sarulab.VIP4))
+	l.EventuallyWithin(15*time.Second, "one director answers for each address", func() string {
+		for i, vip := range vips {
+			var answering []string
+			for _, n := range l.Nodes {
+				st, err := n.Status()
+				l.Must(err)
+				if len(st.Share.Spread.Addresses) == len(st.Share.VIPs) && st.Share.Spread.Addresses[i].Director == n.Name {
+					answering = append(answering, n.Name)
+				}
+			}
+			if len(answering) != 1 {
+				return fmt.Sprint(answering, " answer for ", vip)
+			}
+		}
+		return ""
+	})
+}

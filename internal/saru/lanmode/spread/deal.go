@@ -60,13 +60,21 @@ func (d Deal) Groups() deal.Groups {
 }
 
 // WithHolders returns a copy of d with the directors that have the buckets open. This director is the
-// first of holdings. lacks reports whether another director is known to lack an address, as before its
-// reload. Such an address goes to the first director by name that has it.
-func (d Deal) WithHolders(holdings []membership.Holding, lacks func(director string, address netip.Prefix) bool) Deal {
+// first of holdings. findOtherAddresses returns nil, unless a director is known to have other addresses
+// than this one, as before its reload.
+//
+// Other addresses may shift the bucket of a common one. So that of the first director by name that has
+// the address counts. That director also gets the address if the bucket's holder lacks it.
+func (d Deal) WithHolders(holdings []membership.Holding, findOtherAddresses func(director string) []netip.Prefix) Deal {
 	var serving []string
+	otherBucketsByDirector := map[string]map[netip.Prefix]int{}
 	for _, h := range holdings {
-		if !h.Open.Empty() {
-			serving = append(serving, h.Name)
+		if h.Open.Empty() {
+			continue
+		}
+		serving = append(serving, h.Name)
+		if other := findOtherAddresses(h.Name); other != nil {
+			otherBucketsByDirector[h.Name] = deal.FindBuckets(other)
 		}
 	}
 	slices.Sort(serving)
@@ -74,18 +82,26 @@ func (d Deal) WithHolders(holdings []membership.Holding, lacks func(director str
 	for i := range d {
 		a := &d[i]
 		a.Director = ""
+		hasAddress := func(director string) bool {
+			_, has := otherBucketsByDirector[director][a.Prefix]
+			return has || otherBucketsByDirector[director] == nil
+		}
+		first := slices.IndexFunc(serving, hasAddress)
+		if first < 0 {
+			continue
+		}
+		bucket, isOther := otherBucketsByDirector[serving[first]][a.Prefix]
+		if !isOther {
+			bucket = a.bucket
+		}
 		for j := range holdings {
-			if holdings[j].Open.Has(a.bucket) {
+			if holdings[j].Open.Has(bucket) {
 				a.Director = holdings[j].Name
 				break
 			}
 		}
-		if a.Director == "" || !lacks(a.Director, a.Prefix) {
-			continue
-		}
-		a.Director = ""
-		if j := slices.IndexFunc(serving, func(name string) bool { return !lacks(name, a.Prefix) }); j >= 0 {
-			a.Director = serving[j]
+		if !hasAddress(a.Director) {
+			a.Director = serving[first]
 		}
 	}
 	return d

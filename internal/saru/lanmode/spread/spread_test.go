@@ -17,7 +17,7 @@ var (
 )
 
 // dealTo returns the deal of vip, hop1 and hop2 in which these directors have their buckets open.
-func dealTo(lacks func(string, netip.Prefix) bool, directors ...string) Deal {
+func dealTo(findOtherAddresses func(string) []netip.Prefix, directors ...string) Deal {
 	d := NewDeal(partition.Hosts(vip), partition.Hosts(hop1, hop2))
 	holdings := []membership.Holding{{Name: "d1"}, {Name: "d2"}, {Name: "d3"}}
 	for i, name := range directors {
@@ -25,10 +25,10 @@ func dealTo(lacks func(string, netip.Prefix) bool, directors ...string) Deal {
 			holdings[j].Open.Add(d[i].bucket)
 		}
 	}
-	return d.WithHolders(holdings, lacks)
+	return d.WithHolders(holdings, findOtherAddresses)
 }
 
-func lacksNothing(string, netip.Prefix) bool { return false }
+func lacksNothing(string) []netip.Prefix { return nil }
 
 func TestAddressThatItsHolderLacksGoesToServingDirectorThatHasIt(t *testing.T) {
 	for _, tc := range []struct {
@@ -40,10 +40,13 @@ func TestAddressThatItsHolderLacksGoesToServingDirectorThatHasIt(t *testing.T) {
 		// d1 has no bucket, so it is not fit.
 		{[]string{"d2", "d3"}, ""},
 	} {
-		lacks := func(director string, p netip.Prefix) bool {
-			return p.Addr() == vip && slices.Contains(tc.lacking, director)
+		findOtherAddresses := func(director string) []netip.Prefix {
+			if slices.Contains(tc.lacking, director) {
+				return partition.Hosts(hop1, hop2)
+			}
+			return nil
 		}
-		if got := dealTo(lacks, "d3", "d2", "d3")[0].Director; got != tc.want {
+		if got := dealTo(findOtherAddresses, "d3", "d2", "d3")[0].Director; got != tc.want {
 			t.Errorf("%v lack the address, and it goes to %q, want %q", tc.lacking, got, tc.want)
 		}
 	}
