@@ -150,7 +150,9 @@ func (st *Status) shortenNamesIn(text string) string {
 func (st *Status) describeCluster() changes.Cluster {
 	c := changes.Cluster{ShortNames: st.shortenNames()}
 	for _, s := range st.allShares() {
-		c.Shares = append(c.Shares, changes.Share{ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted()})
+		c.Shares = append(c.Shares, changes.Share{
+			ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted(), DealsAddresses: s.Share.Spread != nil,
+		})
 	}
 	return c
 }

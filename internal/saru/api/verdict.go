@@ -56,6 +56,9 @@ func NewVerdictInput(st *Status) *verdict.Share {
 	s.HasSingleOwner, s.TotalBuckets = st.Share.Owner != "", st.Share.TotalBuckets
 	for i, m := range st.Members {
 		s.Members[i].OpenBuckets = m.OpenBuckets
+		if spread := st.Share.Spread; spread != nil {
+			s.Members[i].HasNoAddress = !slices.ContainsFunc(spread.Addresses, func(a DealtAddress) bool { return a.Director == m.Name })
+		}
 	}
 	if o := st.BucketOverlap; o != nil {
 		s.OverlappingBuckets, s.OverlappingDirectors = o.OverlappingBuckets, o.Directors

@@ -365,6 +365,13 @@ func (m *Mode) SwitchAddresses(ctx context.Context, old, next *settings.Share) e
 	return nil
 }
 
+// AddStatus adds the deal in mode spread.
+func (m *Mode) AddStatus(st *api.Status) {
+	if m.spread != nil {
+		m.spread.addDeal(st)
+	}
+}
+
 // AddToReport adds what the other directors need in mode spread.
 func (m *Mode) AddToReport(r *verdict.Report, _ *api.Status) {
 	if m.spread != nil {

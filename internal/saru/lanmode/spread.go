@@ -239,7 +239,12 @@ func (m *spreadMode) report() *verdict.Spread {
 
 func (m *spreadMode) addStatus(st *api.Status) {
 	st.Filter.Backend = "none"
-	st.Share.Spread = &api.SpreadStatus{Guard: m.guard.Status(), Addresses: []api.DealtAddress{}}
+	st.Share.Spread.Guard = m.guard.Status()
+}
+
+// addDeal adds which director has which address. It asks the kernel nothing.
+func (m *spreadMode) addDeal(st *api.Status) {
+	st.Share.Spread = &api.SpreadStatus{Addresses: []api.DealtAddress{}}
 	for _, a := range m.current.Load().Deal {
 		st.Share.Spread.Addresses = append(st.Share.Spread.Addresses, api.DealtAddress{Addr: settings.VIPText(a.Prefix), IsNextHop: a.IsNextHop, Director: a.Director})
 	}

@@ -126,7 +126,7 @@ func (s *Share) findProbeProblems() (all []Problem) {
 			p.Level = NotServed
 			p.Effect = s.describeLossThroughBlamed(serving, total)
 			p.Remedy = remedyForOne
-		case fails && m.hasClients():
+		case fails && m.hasClients() && !m.HasNoAddress:
 			p.Effect = "clients may get nothing through " + m.Name
 			p.Remedy = remedyIfUnclear
 		case fails:
@@ -169,7 +169,7 @@ func (p *ProbeResult) isInconclusive() bool {
 // failsClients reports whether the member has clients, and fails the probes of a named service.
 func (s *Share) failsClients(m *Member) bool {
 	isServiceFailing := m.Probes.IsAtFault && !m.Probes.isInconclusive()
-	return isServiceFailing && m.hasClients() && !s.mayHaveRecovered(m)
+	return isServiceFailing && m.hasClients() && !m.HasNoAddress && !s.mayHaveRecovered(m)
 }
 
 // mayHaveRecovered reports whether the member's earlier failure may be over. A ready member is on

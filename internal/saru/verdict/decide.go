@@ -68,6 +68,8 @@ type Member struct {
 	// IsOverdue means that the member's last heartbeat is older than a lease, so that its buckets may have changed.
 	IsOverdue   bool
 	OpenBuckets int
+	// HasNoAddress means that no client comes to the member in mode spread, whatever buckets it has.
+	HasNoAddress bool
 	// HasBestRoute means that the routers should send the member clients, in mode routed.
 	HasBestRoute bool
 	// ElectionObstacle says why the member is not ready to be elected in a routed share, or is "".

@@ -433,3 +433,37 @@ func TestSpreadAgreesOnAddressesWhoseBucketsOneReloadHasShifted(t *testing.T) {
 		return ""
 	})
 }
+
+// newSpreadLabWithIdleDirector returns a healthy pair with one virtual IP.
+func newSpreadLabWithIdleDirector(t *testing.T) (l spreadLab, busy, idle *sarulab.Node) {
+	l = newSpreadLab(t, 2, []string{sarulab.VIP4}, nil)
+	l.StartHealthy()
+	busy, idle = l.Nodes[0], l.Nodes[1]
+	if l.awaitDeal(1, l.Nodes...)[sarulab.VIP4] == idle.Name {
+		return l, idle, busy
+	}
+	return l, busy, idle
+}
+
+// The freeze makes the moment last in which the director fails its probes and still has buckets.
+func TestSpreadLosesNoClientsThroughDirectorWithoutAddress(t *testing.T) {
+	l, busy, idle := newSpreadLabWithIdleDirector(t)
+	l.Must(busy.Command("freeze"))
+	idle.Await(sarulab.IsFrozen)
+	idle.BlockVIP("")
+	busy.AwaitStatus("the probes fail", func(*api.Status) bool { return busy.ClientsOf(idle.Name).IsAtFault })
+	l.CheckServedBy(busy, sarulab.VIP4)
+	busy.CheckOutput("status", 0, "^degraded.*clients would get nothing through "+idle.Name)
+}
+
+func TestSpreadNamesMovedAddressesInsteadOfPartsOfBuckets(t *testing.T) {
+	l, busy, idle := newSpreadLabWithIdleDirector(t)
+	busy.Kill()
+	l.awaitDeal(1, idle)
+	idle.AwaitExit("events", 0, "now answers for "+sarulab.VIP4)
+	out, err := idle.Saru("events")
+	l.Must(err)
+	if strings.Contains(out, "50 %") {
+		t.Errorf("no director ever had half of the clients:\n%s", out)
+	}
+}

@@ -31,6 +31,8 @@ type Share struct {
 	ID, TotalBuckets int
 	// IsRouted means that buckets move no clients. TotalBuckets is then 0, unless they elect an owner.
 	IsRouted bool
+	// DealsAddresses means that the number of buckets says nothing about clients, as in mode spread.
+	DealsAddresses bool
 }
 
 // findShare returns the share that has an Event.ShareID. Of an unknown one it has only the id.

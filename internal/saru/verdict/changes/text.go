@@ -99,6 +99,10 @@ func (c Cluster) describeMoves(g group) (clauses []string) {
 	var withoutID []string
 	for _, id := range slices.Sorted(maps.Keys(transferByShare)) {
 		t, share := transferByShare[id], c.findShare(id)
+		if share.DealsAddresses {
+			// The directors that have gained addresses log which.
+			continue
+		}
 		part := "clients"
 		if share.TotalBuckets > 0 {
 			part = FormatPercent(t.buckets, share.TotalBuckets)
