@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"saru/internal/config"
+	"saru/internal/kernel/nl"
 	"saru/internal/netif"
 )
 
@@ -108,12 +109,25 @@ func (f *File) checkNextHopsAreOnLAN(s *Share) error {
 		if slices.ContainsFunc(subnets, func(own netif.Addr) bool { return own.Addr() == a }) {
 			return config.Invalidf("share.next_hops = %q: is this machine's own address on %s; use a free address of the LAN", a, s.Interface)
 		}
+		if isDefaultRouter(a) {
+			return config.Invalidf("share.next_hops = %q: is this machine's router, whose packets saru would take; use free addresses of the LAN, through which that router then reaches the directors", a)
+		}
 		if len(subnets) > 0 && !slices.ContainsFunc(subnets, func(own netif.Addr) bool { return own.Contains(a) }) {
 			// The network may still get its address.
 			return s.RecordIfMissingPrerequisite(config.NotReadyf("share.next_hops = %q: is in no subnet of %s; use a free address of %v", a, s.Interface, subnets[0].Masked()))
 		}
 	}
 	return nil
+}
+
+// isDefaultRouter asks for the route to an address of documentation (RFC 5737, RFC 3849).
+func isDefaultRouter(a netip.Addr) bool {
+	remote := netip.MustParseAddr("203.0.113.1")
+	if a.Is6() {
+		remote = netip.MustParseAddr("2001:db8:ffff::1")
+	}
+	route, err := nl.FindRoute(remote, nil)
+	return err == nil && route.Gateway == a
 }
 
 // FormatLinuxRoute returns the command that gives a Linux router its route to a virtual address.

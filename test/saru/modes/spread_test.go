@@ -467,3 +467,12 @@ func TestSpreadNamesMovedAddressesInsteadOfPartsOfBuckets(t *testing.T) {
 		t.Errorf("no director ever had half of the clients:\n%s", out)
 	}
 }
+
+// On a host "next hop" means its router. saru would announce that address to the whole LAN.
+func TestSpreadRefusesRouterAsNextHop(t *testing.T) {
+	l := newSpreadLab(t, 1, listAddrs(100, 1), nil)
+	for _, router := range listAddrs(9, 1) {
+		l.setAddresses(l.Nodes[0], listAddrs(100, 1), []string{router})
+		l.Nodes[0].CheckOutput("check", 2, "is this machine's router")
+	}
+}
