@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"saru/internal/base/input"
+	"saru/internal/base/printable"
 	"saru/internal/config"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/saru/settings"
@@ -190,7 +191,27 @@ func describeSettingChange(c settings.KeyChange) string {
 	if strings.Contains(c.Key, "notify") || c.Key == "track" || isAddressChange(c) {
 		return c.Key + " has changed"
 	}
+	if c.Key == "share.next_hops" {
+		return describeNextHopChange(c)
+	}
 	return fmt.Sprintf("%s is %v, was %v", c.Key, c.New, c.Old)
+}
+
+// describeNextHopChange says what the change means for the router's route, which saru cannot see.
+func describeNextHopChange(c settings.KeyChange) string {
+	before, _ := c.Old.([]string)
+	after, _ := c.New.([]string)
+	subtract := func(all, others []string) []string {
+		return slices.DeleteFunc(slices.Clone(all), func(hop string) bool { return slices.Contains(others, hop) })
+	}
+	var clauses []string
+	if lost := subtract(before, after); len(lost) > 0 {
+		clauses = append(clauses, fmt.Sprintf("share.next_hops has lost %s, so clients get no answer if the router's route still leads there", printable.JoinAbbreviated(lost)))
+	}
+	if gained := subtract(after, before); len(gained) > 0 {
+		clauses = append(clauses, fmt.Sprintf("share.next_hops has gained %s, so extend the router's route once all directors have reloaded", printable.JoinAbbreviated(gained)))
+	}
+	return cmp.Or(strings.Join(clauses, "; "), "share.next_hops has another order")
 }
 
 // canReloadVoters reports whether a reload applies next.Voters. It does not if the quorum policy
