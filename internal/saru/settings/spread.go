@@ -112,6 +112,9 @@ func (f *File) checkNextHopsAreOnLAN(s *Share) error {
 		if isDefaultRouter(a) {
 			return config.Invalidf("share.next_hops = %q: is this machine's router, whose packets saru would take; use free addresses of the LAN, through which that router then reaches the directors", a)
 		}
+		if slices.ContainsFunc(subnets, func(own netif.Addr) bool { return isBroadcastOf(own.Prefix, a) }) {
+			return config.Invalidf("share.next_hops = %q: is the broadcast address of %s, through which no router routes; use a free address of the LAN", a, s.Interface)
+		}
 		if len(subnets) > 0 && !slices.ContainsFunc(subnets, func(own netif.Addr) bool { return own.Contains(a) }) {
 			// The network may still get its address.
 			return s.RecordIfMissingPrerequisite(config.NotReadyf("share.next_hops = %q: is in no subnet of %s; use a free address of %v", a, s.Interface, subnets[0].Masked()))
@@ -128,6 +131,11 @@ func isDefaultRouter(a netip.Addr) bool {
 	}
 	route, err := nl.FindRoute(remote, nil)
 	return err == nil && route.Gateway == a
+}
+
+// isBroadcastOf reports whether a is the subnet's broadcast address. A subnet of two addresses has none (RFC 3021).
+func isBroadcastOf(subnet netip.Prefix, a netip.Addr) bool {
+	return a.Is4() && subnet.Bits() < 31 && subnet.Contains(a) && !subnet.Contains(a.Next())
 }
 
 // FormatLinuxRoute returns the command that gives a Linux router its route to a virtual address.
