@@ -22,6 +22,8 @@ type AddressConflict struct {
 	Director string `json:"director,omitempty"`
 	// HasEnded means that the host no longer claims the address. It stays listed for a while.
 	HasEnded bool `json:"ended,omitempty"`
+	// IsNextHop means that Addr is a next hop of mode spread, to which the host probably has the older right.
+	IsNextHop bool `json:"next_hop,omitempty"`
 }
 
 // Text describes the conflict and its remedy.
@@ -61,10 +63,14 @@ func describeConflicts(ofHost []AddressConflict) (cause, remedy, director string
 	if hostAddr != "" {
 		host = hostAddr + " at " + host
 	}
+	cause = fmt.Sprintf("%s claims %s but is not a director of this cluster", host, claimed)
+	claimsVIP := slices.ContainsFunc(ofHost, func(c AddressConflict) bool { return !c.IsNextHop })
+	if !claimsVIP {
+		return cause, fmt.Sprintf("replace %s with a free address in share.next_hops and in the router's route", claimed), ""
+	}
 	// The advice for IPv4 includes that for IPv6.
 	addr, _ := netip.ParseAddr(addrs[max(0, slices.IndexFunc(addrs, isIPv4))])
-	return fmt.Sprintf("%s claims %s but is not a director of this cluster", host, claimed),
-		AdviseRealServer(addr) + "; on any other host stop VRRP, or remove the address", ""
+	return cause, AdviseRealServer(addr) + "; on any other host stop VRRP, or remove the address", ""
 }
 
 func isIPv4(text string) bool {

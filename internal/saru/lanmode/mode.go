@@ -211,6 +211,7 @@ func (m *Mode) Connect(p mode.Parts) {
 		m.DivisionUpdater.FindDivisionToJoin = m.AddressLists.FindDivisionToJoin
 	}
 	m.Notifier.KeepsOldRole = m.servesLeftovers.Load
+	m.LANWatcher.AddressConflicts.IsNextHop = func(a netip.Addr) bool { return m.Settings.Load().IsNextHop(a) }
 	m.LANWatcher.OnConflictEnded = m.requestVIPAnnouncement
 	m.LANWatcher.FindHostAddrs, m.LANWatcher.OwnerMACs = m.findHostAddrs, m.ownerMACs
 	m.splitWatcher = &lanwatch.SplitWatcher{

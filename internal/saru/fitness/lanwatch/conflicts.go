@@ -51,6 +51,9 @@ func (c *conflict) hasEnded(now time.Time) bool {
 // An AddressConflictList lists the other hosts that claim a virtual address. It is safe for
 // concurrent use.
 type AddressConflictList struct {
+	// IsNextHop, unless nil, reports whether an address is in share.next_hops. It is set before the first use.
+	IsNextHop func(netip.Addr) bool
+
 	mu         sync.Mutex
 	conflicts  []conflict
 	claimCount uint64
@@ -58,6 +61,10 @@ type AddressConflictList struct {
 	unlistedClaimCount uint64
 	// heldSinceByClaim has the claims that may still turn out to be a director's.
 	heldSinceByClaim map[claim]time.Time
+}
+
+func (l *AddressConflictList) isNextHop(addr netip.Addr) bool {
+	return l.IsNextHop != nil && l.IsNextHop(addr)
 }
 
 // add records that the host with mac has claimed the virtual address addr. It reports whether
@@ -78,7 +85,7 @@ func (l *AddressConflictList) add(addr netip.Addr, mac net.HardwareAddr, now tim
 		l.unlistedClaimCount++
 		return false
 	}
-	l.conflicts = append(l.conflicts, conflict{AddressConflict: api.AddressConflict{Addr: addr.String(), MAC: mac.String(), LastSeenAt: now}, addr: addr})
+	l.conflicts = append(l.conflicts, conflict{AddressConflict: api.AddressConflict{Addr: addr.String(), MAC: mac.String(), LastSeenAt: now, IsNextHop: l.isNextHop(addr)}, addr: addr})
 	return true
 }
 
@@ -189,7 +196,7 @@ func (w *Watcher) listConflict(addr netip.Addr, mac net.HardwareAddr) {
 		return
 	}
 	w.Log.Warn("somebody else answers for a virtual IP", "address", addr, "mac", mac)
-	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
+	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String(), IsNextHop: w.AddressConflicts.isNextHop(addr)}
 	w.Engine.LookUpDirector(mac, func(name string, _ bool) {
 		s.Director = name
 		w.AddressConflicts.setDirector(s.MAC, s.Director)
