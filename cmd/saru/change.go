@@ -225,11 +225,11 @@ func sendCommandToDirector(cmd *cobra.Command, f *cli.Flags, args []string, body
 	return t, t.SendCommand(ctx, t.name, cmd.Name(), body)
 }
 
-// remarkIfFrozen returns a note that no bucket will move, to be appended to a command's
+// remarkIfFrozen returns a note that no clients will move, to be appended to a command's
 // result, if 'saru freeze' is in force. Otherwise it returns "".
 func (t targetDirector) remarkIfFrozen(ctx context.Context) string {
 	if st, err := t.Status(ctx, ""); err == nil && st.PlannedMovesFrozen {
-		return "; no bucket moves until 'saru unfreeze'"
+		return "; no clients move until 'saru unfreeze'"
 	}
 	return ""
 }

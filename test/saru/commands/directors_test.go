@@ -30,7 +30,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	d1.CheckOutput("freeze", 0, "stopped on all directors")
 	l.Nodes[1].Await(sarulab.IsFrozen, sarulab.HasProblem("frozen"))
 	d1.CheckOutput("drain d2", 1, "d2: .*saru unfreeze")
-	d1.CheckOutput("undrain d2", 0, "no bucket moves until 'saru unfreeze'")
+	d1.CheckOutput("undrain d2", 0, "no clients move until 'saru unfreeze'")
 	d1.CheckOutput("unfreeze", 0, "resume")
 
 	d1.CheckOutput("drain d2", 0, "d2 is drained until 'saru undrain d2'")
