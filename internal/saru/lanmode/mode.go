@@ -341,12 +341,15 @@ func (m *Mode) loadFilteredVIPsLocked(ctx context.Context, s *settings.Share) er
 	if err := m.planLoader().PreparePlan(ctx, p, p); err != nil {
 		return fmt.Errorf("cannot change the filter: %w", err)
 	}
-	m.underlay.SetVIPs(m.withGatewayAddr(p.VIPs))
+	m.underlay.SetVIPs(m.listUnderlayAddrs(m.filteredVIPs, s.NextHops))
 	return nil
 }
 
 // SwitchAddresses gives the LANs both lists of addresses while the engine changes over.
 func (m *Mode) SwitchAddresses(ctx context.Context, old, next *settings.Share) error {
+	if !slices.Equal(old.NextHops, next.NextHops) {
+		m.underlay.SetVIPs(m.listUnderlayAddrs(prefix.Union(old.VIPs, next.VIPs), next.NextHops))
+	}
 	bothOn := func(device string) []netip.Prefix {
 		return prefix.Union(old.LANAddressesOn(device), next.LANAddressesOn(device))
 	}

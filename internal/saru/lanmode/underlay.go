@@ -15,7 +15,7 @@ import (
 // openUnderlay installs the rules for the bridges and bonds beneath the share's interfaces.
 func (m *Mode) openUnderlay() (err error) {
 	s := m.Settings.Load()
-	c := underlay.Config{ShareID: s.ID, Interfaces: s.LANInterfaces(), VIPs: m.withGatewayAddr(s.Plan().VIPs), AlwaysFloods: s.Mode == settings.ModeFlood}
+	c := underlay.Config{ShareID: s.ID, Interfaces: s.LANInterfaces(), VIPs: m.listUnderlayAddrs(s.VIPs, s.NextHops), AlwaysFloods: s.Mode == settings.ModeFlood}
 	c.IsLocalOnOwnerOnly = s.OwnerNetwork != nil
 	c.UsesIPVS = s.UsesIPVS
 	c.OnUnsupported = func(err error) {
@@ -31,12 +31,13 @@ func (m *Mode) openUnderlay() (err error) {
 	return err
 }
 
-// withGatewayAddr returns vips, and under LVS-NAT also the real servers' gateway.
-func (m *Mode) withGatewayAddr(vips []netip.Prefix) []netip.Prefix {
+// listUnderlayAddrs returns all addresses for which this director may answer. Under LVS-NAT that
+// includes the real servers' gateway.
+func (m *Mode) listUnderlayAddrs(vips, nextHops []netip.Prefix) []netip.Prefix {
 	if inside := m.Settings.Start.RealServerSide; inside != nil {
 		return slices.Concat(vips, partition.Hosts(inside.GatewayAddr))
 	}
-	return vips
+	return slices.Concat(vips, nextHops)
 }
 
 // underlayRules makes an Adapter a desired.Object.

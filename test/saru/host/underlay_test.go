@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"saru/internal/saru/api"
+	"saru/test/cluster"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
 	"saru/test/testnet"
@@ -369,6 +371,42 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 			d1.Wait()
 			l.checkNoProgramIsLeft(d1)
 		})
+	}
+}
+
+// A bond in mode balance-alb would put its ports' MACs into the answers, which the peer takes for a conflict.
+func TestNextHopsHaveMACOfBond(t *testing.T) {
+	need.Long(t)
+	need.Kernel(t, need.CountedClock)
+	need.LinkType(t, "bond")
+	need.BPF(t)
+	l := newUnderlayLab(t, "spread", "auto")
+	l.stackInterfaces("bond miimon 100 mode balance-alb", "port0")
+	var hops []string
+	for _, added := range [][]string{{"10.9.0.201", "10.9.0.202"}, {"10.9.0.203", "10.9.0.204"}} {
+		isRunning := len(hops) > 0
+		hops = append(hops, added...)
+		for _, n := range l.Nodes {
+			n.SetKeys("share.next_hops = " + cluster.List(hops))
+			if isRunning {
+				n.Signal(syscall.SIGHUP)
+				n.AwaitLogText("share.next_hops: added " + added[1])
+			}
+		}
+		if !isRunning {
+			l.StartHealthy()
+		}
+		// The bond chooses the port by the asker's address.
+		for host := 30; host < 34; host++ {
+			l.Script(l.Client, "ip -4 address flush eth0; ip address add 10.9.0.%d/24 dev eth0", host)
+			for _, hop := range added {
+				l.RunIn(l.Client, "ping -c 1 -w 30 "+hop)
+				entry := l.RunIn(l.Client, "ip neigh show "+hop)
+				if !slices.ContainsFunc(l.Nodes, func(n *sarulab.Node) bool { return strings.Contains(entry, n.MACOf("eth0")) }) {
+					t.Fatalf("host %d has a port's MAC: %s", host, entry)
+				}
+			}
+		}
 	}
 }
 
