@@ -1,16 +1,11 @@
 package push
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"maps"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
-
-	"golang.org/x/sys/unix"
 
 	"saru/internal/base/printable"
 	"saru/internal/command/setup"
@@ -106,38 +101,11 @@ func (r *run) confirmRemovalOfBusyAddresses(ctx context.Context) error {
 	warning := "WARNING: the edit removes what clients have just used: " + printable.JoinAbbreviated(texts)
 	r.journal.record(warning)
 	fmt.Fprintln(r.Err, warning)
-	if r.DryRun || r.NoUndo || !r.isInteractive() {
+	if r.DryRun || r.NoUndo || !cli.IsInteractive(r.In, r.Err) {
 		return nil
 	}
-	if !r.askOperator(ctx, "These clients will get nothing. Push anyway?") {
+	if !cli.Confirm(ctx, r.In, r.Err, "These clients will get nothing. Push anyway?") {
 		return config.Invalidf("nothing was changed; correct share.addresses, and push again")
 	}
 	return nil
-}
-
-func (c *Command) isInteractive() bool {
-	in, isFile := c.In.(*os.File)
-	if !isFile || !cli.IsTerminal(in) || !cli.IsTerminal(c.Err) {
-		return false
-	}
-	// A job in the background would be stopped by reading its terminal.
-	foreground, err := unix.IoctlGetUint32(int(in.Fd()), unix.TIOCGPGRP)
-	return err != nil || int(foreground) == unix.Getpgrp()
-}
-
-// askOperator reports whether the answer is yes.
-func (c *Command) askOperator(ctx context.Context, question string) bool {
-	fmt.Fprint(c.Err, question, " [y/N] ")
-	answers := make(chan string, 1)
-	// The read cannot be cancelled. After an interrupt it ends with the process.
-	go func() {
-		line, _ := bufio.NewReader(c.In).ReadString('\n')
-		answers <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case answer := <-answers:
-		return answer == "y" || answer == "yes"
-	case <-ctx.Done():
-		return false
-	}
 }
