@@ -169,6 +169,9 @@ type Service struct {
 	// HasOnePrimary is true if the checks normally pass on exactly one server. Only the server in
 	// State.Primaries then gets clients. It excludes FailOpen and Hysteresis.
 	HasOnePrimary bool `json:",omitzero"`
+	// EndsConnections ends the open connections of a server that fails, and those of the fallback
+	// when it is no longer needed.
+	EndsConnections bool `json:",omitzero"`
 }
 
 // Scale returns the factor by which configured weights are multiplied in IPVS. It is 100 if

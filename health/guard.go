@@ -42,6 +42,8 @@ func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entr
 	for i := range e.Rows {
 		if row := &e.Rows[i]; forced[Selector{s.ID, row.Addr}] == Up && row.Weight > 0 && row.Reason != FallenBack {
 			row.Reason, row.Status = Spared, Down
+			failed, _ := strict.Row(row.Addr)
+			row.RefusesClients = failed.RefusesClients
 		}
 	}
 	return e

@@ -2,7 +2,6 @@ package health
 
 import (
 	"net/netip"
-	"slices"
 	"time"
 )
 
@@ -22,6 +21,8 @@ type Selector Member
 // The zero value describes a start with an empty kernel table.
 type State struct {
 	Verdicts map[TargetCheckID]Verdict
+	// Symptoms describes the failed checks. It is this director's own, unlike Verdicts.
+	Symptoms map[TargetCheckID]Symptoms
 	Loads    map[Member]Load
 	// Drains has the servers that the operator has drained, so that they get no new clients.
 	// The value false exempts a server from a drain with a wider Selector.
@@ -80,36 +81,6 @@ func (st *State) isForcedDownByAddress(m Member) bool {
 		}
 	}
 	return false
-}
-
-// mayFailOpen reports whether a failed server may be used when no other one is usable. While
-// another server awaits its first verdict, only a server that has been in use qualifies.
-func (st *State) mayFailOpen(m Member, checks []*TargetCheck, hasUnchecked bool) bool {
-	wasUp := func(p *TargetCheck) bool { v := st.Verdicts[p.ID]; return v.Status == Down && !v.First }
-	return !st.isForcedDown(m) && (!hasUnchecked || st.Adopted[m] > 0 || slices.ContainsFunc(checks, wasUp))
-}
-
-// UpdateReadmissions updates st.Readmitted for the service's servers, so that a slow start
-// begins when a drain ends. Call it after each change of the state, before Entry.
-func (s *Service) UpdateReadmissions(st *State, now time.Time) {
-	if s.SlowStart == 0 {
-		return
-	}
-	if st.Readmitted == nil {
-		st.Readmitted = map[Member]time.Time{}
-	}
-	for i := range s.Servers {
-		m := Member{s.ID, s.Servers[i].Addr}
-		reason := s.computeRow(&s.Servers[i], st, now).Reason
-		switch readmittedAt, noted := st.Readmitted[m]; {
-		case reason == Drained || reason == Withdrawn || st.isForcedDown(m):
-			st.Readmitted[m] = time.Time{}
-		case noted && readmittedAt.IsZero():
-			st.Readmitted[m] = now
-		case noted && now.Sub(readmittedAt) >= s.SlowStart:
-			delete(st.Readmitted, m)
-		}
-	}
 }
 
 // lookupNarrowestSelector returns the value of the narrowest selector that matches m, or the zero

@@ -19,6 +19,8 @@ type Entry struct {
 	Rows []Row
 	// HasOnePrimary is that of the Service. A server that leaves the table loses its connections.
 	HasOnePrimary bool `json:",omitzero"`
+	// EndsConnections is that of the Service.
+	EndsConnections bool `json:",omitzero"`
 }
 
 // Row returns the row of a server.
@@ -44,6 +46,8 @@ type Row struct {
 	Status Status
 	// Configured is the server's weight in the configuration.
 	Configured uint32
+	// RefusesClients is true if a failed check shows that clients cannot connect either.
+	RefusesClients bool `json:",omitzero"`
 }
 
 // A Reason explains to people why a real server has its weight in the table.
@@ -81,7 +85,7 @@ func (c *Config) Table(st *State, now time.Time) Table {
 
 // Entry returns the service's part of the table, which depends on no other service.
 func (s *Service) Entry(st *State, now time.Time) Entry {
-	e := Entry{Virtual: s.Virtual, Rows: make([]Row, len(s.Servers), len(s.Servers)+1), HasOnePrimary: s.HasOnePrimary}
+	e := Entry{Virtual: s.Virtual, Rows: make([]Row, len(s.Servers), len(s.Servers)+1), HasOnePrimary: s.HasOnePrimary, EndsConnections: s.EndsConnections}
 	for i := range s.Servers {
 		e.Rows[i] = s.computeRow(&s.Servers[i], st, now)
 	}
@@ -102,18 +106,15 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 	s.disableUnneededBackups(e.Rows, max(int64(s.Quorum), 1))
 
 	fallBack := !e.Quorate && s.canUseFallbackServer(st)
-	failOpen := s.FailOpen && s.Fallback == nil && usable == 0
 	for i := range e.Rows {
-		switch row, server := &e.Rows[i], &s.Servers[i]; {
-		case fallBack && row.Weight > 0:
+		if row := &e.Rows[i]; fallBack && row.Weight > 0 {
 			row.Weight = 0
 			row.Reason = NoQuorum
-			row.Absent = server.Removable()
-		case failOpen && row.Reason == Failed && st.mayFailOpen(Member{s.ID, server.Addr}, server.Probes, hasUnchecked):
-			row.Weight = server.Weight * s.Scale()
-			row.Reason = FailedOpen
-			row.Absent = false
+			row.Absent = s.Servers[i].Removable()
 		}
+	}
+	if s.FailOpen && s.Fallback == nil && usable == 0 {
+		s.failOpen(e.Rows, st, hasUnchecked)
 	}
 	if s.Fallback != nil {
 		e.addFallbackRow(*s.Fallback, fallBack)
@@ -154,6 +155,7 @@ func (s *Service) computeRow(server *Server, st *State, now time.Time) Row {
 
 	row := Row{Real: server.Real, Status: status, Configured: server.Weight}
 	row.Weight = 0
+	row.RefusesClients = status == Down && st.rateFailure(server) == refusesClients
 	if load.MaxConn > 0 {
 		row.Upper, row.Lower = load.MaxConn, min(row.Lower, load.MaxConn)
 	}
@@ -173,28 +175,10 @@ func (s *Service) computeRow(server *Server, st *State, now time.Time) Row {
 		_, inKernel := st.Adopted[m]
 		row.Reason, row.Absent = Unchecked, !inKernel && server.Removable()
 	}
+	if s.EndsConnections && (load.Down || status == Down) {
+		row.Absent = true
+	}
 	return row
-}
-
-// effectiveWeight returns the weight of a server that has been up for the given time, after
-// load and slow start.
-func (s *Service) effectiveWeight(configured uint32, load Load, up time.Duration) (uint32, Reason) {
-	if s.Scale() == 1 {
-		return configured, Healthy
-	}
-	percent, reason := uint32(fullWeightPercent), Healthy
-	if s.ByLoad && load.Percent > 0 && load.Percent < percent {
-		percent, reason = max(load.Percent, minWeightPercent), Loaded
-	}
-	up = max(up, 0)
-	if up < s.SlowStart {
-		// Coarse steps keep the directors' tables equal although their clocks differ a little.
-		const steps = (fullWeightPercent - minWeightPercent) / maxWeightStep
-		if ramp := minWeightPercent + maxWeightStep*uint32(steps*up/s.SlowStart); ramp < percent {
-			percent, reason = ramp, Starting
-		}
-	}
-	return configured * percent, reason
 }
 
 func (e *Entry) addFallbackRow(fallback Real, inUse bool) {
@@ -202,7 +186,7 @@ func (e *Entry) addFallbackRow(fallback Real, inUse bool) {
 	if !inUse {
 		row.Weight = 0
 		row.Reason = Standby
-		row.Absent = fallback.Forward != NAT || e.HasOnePrimary
+		row.Absent = fallback.Forward != NAT || e.HasOnePrimary || e.EndsConnections
 	}
 	i, isServer := e.findRow(row.Addr)
 	switch {

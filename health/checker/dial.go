@@ -12,7 +12,7 @@ import (
 	"saru/health"
 )
 
-// stepConnect never changes, because other directors read it; see older.SaysConnectFailed.
+// stepConnect never changes, because directors of release 0.5.0 read it in the cause of a verdict.
 const stepConnect = "connect"
 
 // A connectFunc connects to a port of the check's target by "tcp" or "udp". The deadline also

@@ -45,6 +45,9 @@ type Result struct {
 	// Answered is true if the target sent something, if only a refusal. For a program it is
 	// true if the program passed.
 	Answered bool
+	// CannotConnect is true if the run has failed because the target's port is closed or out of
+	// reach. For a path check that is the port at the virtual address.
+	CannotConnect bool
 	// Requested is true if the run answers a call of Scheduler.RunNow, and began after that
 	// call.
 	Requested bool

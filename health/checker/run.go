@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/internal/check/clientpath"
 	"saru/internal/check/shortage"
 )
 
@@ -126,6 +127,7 @@ func (cc *compiledCheck) run(ctx context.Context, p *health.TargetCheck, h *runH
 	}
 	s.Outcome, s.Cause = s.classifyError(err)
 	s.Answered = s.hasTargetAnswered(err)
+	s.CannotConnect = s.Outcome == Failed && s.isPortUnusable(err)
 	h.add(s.Result)
 	h.timeoutExtension, h.lastSYNWasUnanswered = s.nextTimeoutExtension, s.synUnanswered
 	return s.Result
@@ -184,6 +186,16 @@ func (s *session) classifyError(err error) (Outcome, string) {
 		cause = s.currentStep + ": " + cause
 	}
 	return outcome, sanitizeCause(cause, s.secretsToRedact)
+}
+
+// isPortUnusable reports whether a run has failed as a client's attempt at that port would.
+func (s *session) isPortUnusable(err error) bool {
+	if _, is := s.Probe.Check.Protocol.(*health.Path); is {
+		return !clientpath.Fault(s.Cause).DivertsClients()
+	}
+	// A closed UDP port shows only after the request.
+	_, isClosed := errors.AsType[cachedICMPError](err)
+	return s.currentStep == stepConnect || isClosed || errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // hasTargetAnswered reports whether the server sent anything in this run, if only a refusal.

@@ -10,11 +10,9 @@ import (
 
 	"saru/health"
 	"saru/internal/base/printable"
-	"saru/internal/check/clientpath"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/writer"
 	"saru/internal/daemon/control"
-	"saru/internal/daemon/older"
 	"saru/internal/interdaemon/unmatched"
 )
 
@@ -72,9 +70,14 @@ func (d *daemon) summarize(request api.SummaryRequest) *api.Summary {
 
 	servers := serverTally{describer: serviceDescriber{daemon: d}, stateByAddr: map[netip.Addr]string{}}
 	var unshared []*serviceSnapshot
+	var working, dead []health.ServiceID
 	for i := range snap.services {
 		if service := &snap.services[i]; isServiceOfAddrs(service.ID, request.Addresses) {
-			servers.addServiceIfFailing(s, service)
+			if sample := servers.addServiceIfFailing(s, service); sample == &s.EmptyServices || sample == &s.FailedServices {
+				dead = append(dead, service.ID)
+			} else {
+				working = append(working, service.ID)
+			}
 			servers.addService(service)
 			s.SchedulerProblem = cmp.Or(s.SchedulerProblem, writer.DescribeServersWithoutBuckets(&service.wantedEntry))
 		} else if request.Others != nil && !isServiceOfAddrs(service.ID, request.Others.Shared) {
@@ -82,10 +85,24 @@ func (d *daemon) summarize(request api.SummaryRequest) *api.Summary {
 		}
 	}
 	servers.fillSummary(s)
+	s.UnservedAddrs = findUnservedAddrs(request.Addresses, dead, working)
 	if len(unshared) > 0 {
 		servers.addUnsharedServices(s, unshared, request.Others)
 	}
 	return s
+}
+
+// findUnservedAddrs returns the addresses that have a dead service, and no working one. A firewall
+// mark may stand for any address of its family, so it never counts against one.
+func findUnservedAddrs(addrs []netip.Prefix, dead, working []health.ServiceID) (unserved []netip.Prefix) {
+	for _, p := range addrs {
+		isDeadHere := func(id health.ServiceID) bool { return p.Contains(id.Addr.Addr()) }
+		worksHere := func(id health.ServiceID) bool { return isServiceOfAddrs(id, []netip.Prefix{p}) }
+		if slices.ContainsFunc(dead, isDeadHere) && !slices.ContainsFunc(working, worksHere) {
+			unserved = append(unserved, p)
+		}
+	}
+	return unserved
 }
 
 // addUnsharedServices adds what is wrong with the services that no share's summary has.
@@ -93,7 +110,7 @@ func (t *serverTally) addUnsharedServices(s *api.Summary, services []*serviceSna
 	ids := make([]health.ServiceID, len(services))
 	for i, service := range services {
 		ids[i] = service.ID
-		if t.selectSampleIfFailing(s, service) != nil {
+		if selectSampleIfFailing(s, service) != nil {
 			s.DownUnsharedServices.Add(service.ID.Label)
 		} else if p := t.describer.findPrimaryProblem(&service.wantedEntry); p != nil && !p.FailsClients {
 			s.AddPrimaryProblem(*p)
@@ -128,32 +145,32 @@ type serverTally struct {
 	// firstMisconfigured is the lowest address in misconfigured, and firstCause is its cause.
 	firstMisconfigured netip.Addr
 	firstCause         string
-	// examined and examinedInUse count the failed servers whose checks were looked at, by
-	// addIfMisconfigured and by turnsClientsAway.
-	examined, examinedInUse int
-	lastTurnedAway          bool
+	// examined counts the failed servers whose checks addIfMisconfigured has looked at.
+	examined int
 }
 
 // addServiceIfFailing adds a service that has no working server of its own, or that the kernel
-// refuses.
-func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapshot) {
+// refuses. It returns the sample of s to which it has added the service, or nil.
+func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapshot) *api.Sample {
 	if s.KernelError == "" && service.kernelError != "" {
 		s.KernelError = formatKernelError(service.ID, service.kernelError)
 	}
 	if p := t.describer.findPrimaryProblem(&service.wantedEntry); p != nil {
 		s.AddPrimaryProblem(*p)
 		if p.FailsClients {
-			return
+			return nil
 		}
 	}
-	if sample := t.selectSampleIfFailing(s, service); sample != nil {
+	sample := selectSampleIfFailing(s, service)
+	if sample != nil {
 		sample.Add(service.ID.Label)
 	}
+	return sample
 }
 
 // selectSampleIfFailing returns the sample of s that describes a service without a working server
 // of its own. It returns nil for any other service.
-func (t *serverTally) selectSampleIfFailing(s *api.Summary, service *serviceSnapshot) *api.Sample {
+func selectSampleIfFailing(s *api.Summary, service *serviceSnapshot) *api.Sample {
 	sample, hasUnchecked := &s.EmptyServices, false
 	for i := range service.wantedEntry.Rows {
 		switch row := &service.wantedEntry.Rows[i]; {
@@ -164,7 +181,7 @@ func (t *serverTally) selectSampleIfFailing(s *api.Summary, service *serviceSnap
 		case row.Reason != health.Spared && row.Reason != health.FailedOpen:
 			return nil
 		case sample == &s.SuspectServices:
-		case t.turnsClientsAway(service, row):
+		case row.RefusesClients:
 			sample = &s.FailedServices
 		default:
 			sample = &s.SuspectServices
@@ -174,27 +191,6 @@ func (t *serverTally) selectSampleIfFailing(s *api.Summary, service *serviceSnap
 		return nil
 	}
 	return sample
-}
-
-// turnsClientsAway reports whether a failed check of a server shows that clients fail too: the
-// check has taken their path, or could not connect to their port. Servers beyond
-// maxExaminedServers are taken to be like the last one examined.
-func (t *serverTally) turnsClientsAway(service *serviceSnapshot, row *health.Row) bool {
-	t.examinedInUse++
-	if t.examinedInUse > maxExaminedServers {
-		return t.lastTurnedAway
-	}
-	t.lastTurnedAway = slices.ContainsFunc(service.checksOf(row), func(p *health.TargetCheck) bool {
-		switch v := t.describer.node.CheckStatus(p.ID); {
-		case v.Status != health.Down:
-			return false
-		case isPathCheck(p):
-			return !clientpath.Fault(v.Cause).DivertsClients()
-		default:
-			return p.Target == row.Addr && older.SaysConnectFailed(v.Cause)
-		}
-	})
-	return t.lastTurnedAway
 }
 
 // checksOf returns the checks of a row's server. A fallback server has none.

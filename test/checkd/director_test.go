@@ -35,6 +35,7 @@ type director struct {
 	*testing.T
 	dir, port string
 	kernel    writertest.Kernel
+	servers   [4]*http.Server
 	broken    [4]atomic.Bool
 	noDNS     atomic.Bool
 	// lookups steers a lookup of the name "slow", which sends nil and then receives its error.
@@ -60,6 +61,7 @@ func newDirector(t *testing.T) *director {
 				w.WriteHeader(http.StatusServiceUnavailable)
 			}
 		})}
+		d.servers[n] = server
 		go server.Serve(ln)
 		t.Cleanup(func() { server.Close() })
 	}

@@ -62,7 +62,9 @@ func TestSummaryKnowsThatClientsFailIfServersRefuseTheirPort(t *testing.T) {
 	const service = "[[service]]\nlisten = '10.97.0.100:80'\nservers = '10.97.0.2'\n"
 	s.configure("check.own = { connect = {}, interval = '100ms', timeout = '1s' }\n" + service + "check = 'own'\n")
 	s.must(s.start())
-	s.awaitSummary(share, "the refused port", func(s *api.Summary) bool { return slices.Equal(s.FailedServices.Names, []string{"tcp 10.97.0.100:80"}) })
+	s.awaitSummary(share, "the refused port", func(s *api.Summary) bool {
+		return slices.Equal(s.FailedServices.Names, []string{"tcp 10.97.0.100:80"}) && fmt.Sprint(s.UnservedAddrs) == "["+share+"]"
+	})
 
 	s.listen(":80")
 	s.configure("check.path = { path = {}, interval = '100ms', timeout = '200ms' }\n" + service + "check = 'path'\n")

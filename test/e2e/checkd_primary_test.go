@@ -1,11 +1,9 @@
 package e2e
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"testing"
 	"time"
 
@@ -35,23 +33,9 @@ primary = true`, healthPort, echoPort)+f.clusterSection())
 	f.awaitHealth("one primary", time.Minute, verdict.Healthy)
 	f.assertServedBy("r1")
 
-	echo := func(c net.Conn) error {
-		c.SetDeadline(time.Now().Add(time.Minute))
-		fmt.Fprintln(c, "write")
-		_, err := bufio.NewReader(c).ReadString('\n')
-		return err
-	}
 	var pool []net.Conn
 	for range 8 {
-		f.must(f.lab.Clients[0].Do(func() error {
-			c, err := net.Dial("tcp4", netip.AddrPortFrom(f.lab.Topology.VIP, echoPort).String())
-			if err != nil {
-				return err
-			}
-			t.Cleanup(func() { c.Close() })
-			pool = append(pool, c)
-			return echo(c)
-		}))
+		pool = append(pool, f.openEcho())
 	}
 
 	m.setHealthy("r1", "r2")
@@ -59,7 +43,7 @@ primary = true`, healthPort, echoPort)+f.clusterSection())
 	t.Log(f.runSaru(f.lab.Directors[0], "status"))
 	f.assertServedBy("r1")
 	for _, c := range pool {
-		f.must(echo(c))
+		f.must(askForEcho(c))
 	}
 
 	m.setHealthy()
@@ -69,7 +53,7 @@ primary = true`, healthPort, echoPort)+f.clusterSection())
 	f.awaitHealth("a new primary", time.Minute, verdict.Healthy)
 	f.assertServedBy("r2")
 	for _, c := range pool {
-		if err := echo(c); !errors.Is(err, unix.ECONNRESET) {
+		if err := askForEcho(c); !errors.Is(err, unix.ECONNRESET) {
 			t.Errorf("a write to the former primary ends with %v, want a reset", err)
 		}
 	}

@@ -27,7 +27,7 @@ type OtherAddresses struct {
 }
 
 // A Summary tells saru what is wrong with checkd and with the services of one share. Its size
-// does not depend on the configuration's.
+// does not depend on that of checkd's configuration.
 type Summary struct {
 	// ConfigDigest identifies the services and checks.
 	ConfigDigest string `json:"digest"`
@@ -43,6 +43,8 @@ type Summary struct {
 	// former accept no connection at the clients' port. With the latter, the check may be wrong.
 	FailedServices  Sample `json:"failed_services,omitzero"`
 	SuspectServices Sample `json:"suspect_services,omitzero"`
+	// UnservedAddrs are those of the request that have services, all of which are empty or failed.
+	UnservedAddrs []netip.Prefix `json:"unserved_addresses,omitempty"`
 	// FallbackServices use their fallback server.
 	FallbackServices Sample `json:"fallback_services,omitzero"`
 	// DownUnsharedServices belong to no share that uses IPVS, and would else be in one of the four

@@ -52,16 +52,6 @@ ten results on this director.`,
 	}, d.explain)
 }
 
-func (d remoteDaemon) undrainCommand() *cobra.Command {
-	return makeServerCommand(&cobra.Command{
-		Use: "undrain", Aliases: []string{"enable"}, Short: "End a drain or a forced verdict (also called enable)",
-		Long: `Let the checks decide again whether a real server gets clients, on all
-directors. This ends a drain, a forced verdict, and what the server's agent has
-asked for. For a director use 'saru undrain'.`,
-		Example: `  checkd undrain 10.9.0.21`,
-	}, d.newPostAction("/enable"))
-}
-
 func (d remoteDaemon) forceCommand() *cobra.Command {
 	force := &cobra.Command{
 		Use: "force up|down [SERVER[:PORT]]", Short: "Overrule the checks of a real server",

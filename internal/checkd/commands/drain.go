@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"saru/internal/base/task"
 	"saru/internal/checkd/api"
 	"saru/internal/config"
+	"saru/internal/daemon/cli"
 )
 
 func (d remoteDaemon) drainCommand() (c *cobra.Command) {
@@ -24,6 +26,9 @@ func (d remoteDaemon) drainCommand() (c *cobra.Command) {
 		Long: `Give a real server no new connections on any director, until 'checkd undrain'.
 Its open connections go on. For a director use 'saru drain'.
 
+If a service would have no working server left, the command warns. On a
+terminal it asks first.
+
 With --wait, the command returns when the connections have ended on all
 directors, and fails after that time; the drain stays in force. A director that
 cannot report is named in a warning.`,
@@ -33,6 +38,9 @@ cannot report is named in a warning.`,
 		func(ctx context.Context, s api.ServerSelection) (api.ServerExplanation, error) {
 			if strict && wait <= 0 {
 				return api.ServerExplanation{}, config.Invalidf("--strict needs --wait, such as --wait 10m")
+			}
+			if err := d.confirmDrain(ctx, c, s); err != nil {
+				return api.ServerExplanation{}, err
 			}
 			e, err := d.newPostAction("/drain")(ctx, s)
 			if err != nil || wait <= 0 {
@@ -47,6 +55,51 @@ cannot report is named in a warning.`,
 	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` for its connections to end on all directors, such as 10m")
 	c.Flags().BoolVar(&strict, "strict", false, "with --wait: wait also for directors that cannot report, instead of warning about them")
 	return c
+}
+
+// confirmDrain warns if a drain would take a service's last working servers. It returns an error if the
+// operator declines.
+func (d remoteDaemon) confirmDrain(ctx context.Context, c *cobra.Command, s api.ServerSelection) error {
+	selected, err := d.explain(ctx, s)
+	if err != nil {
+		return err
+	}
+	var all api.Status
+	if err := d.call(ctx, "/status", nil, &all); err != nil {
+		return err
+	}
+	emptied := listEmptiedServices(all.Services, selected.Services)
+	if emptied == nil {
+		return nil
+	}
+	c.PrintErrf("warning: this drain leaves no working real server for %s\n", printable.JoinAbbreviated(emptied))
+	if cli.IsInteractive(c.InOrStdin(), c.ErrOrStderr()) && !cli.Confirm(ctx, c.InOrStdin(), c.ErrOrStderr(), "Drain anyway?") {
+		return errors.New("nothing was drained; 'checkd status' shows the other servers")
+	}
+	return nil
+}
+
+// listEmptiedServices returns the services whose clients have only the selected servers.
+func listEmptiedServices(all, selected []api.Service) (ids []string) {
+	works := func(r api.Server) bool {
+		isIdleBackup := r.State == api.ServerFallback && r.DNSName != ""
+		return r.State == api.ServerUp || r.State == api.ServerUnchecked && r.Weight > 0 || isIdleBackup
+	}
+	serversByService := map[string][]api.Server{}
+	for _, service := range all {
+		serversByService[service.ID] = service.Servers
+	}
+	for _, service := range selected {
+		goesOn := func(r api.Server) bool {
+			return works(r) && !slices.ContainsFunc(service.Servers, func(drained api.Server) bool { return drained.Address == r.Address })
+		}
+		// A failed server has clients while its service fails open.
+		hasClients := func(r api.Server) bool { return r.Weight > 0 }
+		if slices.ContainsFunc(service.Servers, hasClients) && !slices.ContainsFunc(serversByService[service.ID], goesOn) {
+			ids = append(ids, service.ID)
+		}
+	}
+	return ids
 }
 
 // awaitDrain waits until no director is known to use the selected servers, and describes the

@@ -13,7 +13,7 @@ func RemarkOnGeneralRules(f *settings.File, services []health.Service, at settin
 	if slices.ContainsFunc(services, hasChecks) {
 		report.Remarkf(at, "a lone director takes out at most half of a service in %v, and a failed last server only if there is a fallback", health.GuardWindow)
 	}
-	const remedy = "for a database with one primary, set primary = true to cut them off"
+	const remedy = "set end_connections = true to cut them off, or primary = true for a database"
 	if slices.ContainsFunc(services, keepsFailedNATServer) {
 		report.Remarkf(at, "under NAT, open connections now stay on a failed server; %s", remedy)
 	}
@@ -37,7 +37,7 @@ func hasChecks(s health.Service) bool {
 // UDP and SCTP make checkd delete the server, as the old programs did.
 func keepsUnusedServers(s health.Service) bool {
 	mayCarryTCP := s.ID.Protocol == "tcp" || s.ID.Mark != 0
-	return mayCarryTCP && s.Persistent == 0 && hasChecks(s)
+	return mayCarryTCP && s.Persistent == 0 && hasChecks(s) && !s.EndsConnections
 }
 
 func keepsFailedNATServer(s health.Service) bool {

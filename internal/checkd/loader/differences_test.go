@@ -39,3 +39,32 @@ func TestConversionNamesConnectionsThatStayOnAnUnusedServer(t *testing.T) {
 		}
 	}
 }
+
+func TestConversionEndsConnectionsWhereOldProgramDeletedServers(t *testing.T) {
+	const sorry = "\nsorry_server 10.9.0.22 3306"
+	for _, c := range []struct {
+		service             string
+		kernelExpires, want bool
+	}{
+		{"lb_kind NAT", false, true},
+		{"lb_kind DR" + sorry, false, true},
+		{"lb_kind DR", true, true},
+		{"lb_kind DR", false, false},
+		{"lb_kind DR\nsorry_server 127.0.0.1 3306", false, false},
+		{"lb_kind NAT\ninhibit_on_failure", true, false},
+		{"lb_kind DR\nsorry_server_inhibit" + sorry, true, false},
+	} {
+		text := fmt.Sprintf("virtual_server 10.9.0.100 3306 {\nprotocol TCP\n%s\nreal_server 10.9.0.21 3306 {\nTCP_CHECK {\n}\n}\n}\n", c.service)
+		for _, isImporting := range []bool{true, false} {
+			l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, IsImporting: isImporting, KernelExpiresConnections: c.kernelExpires}
+			r, err := l.Load(t.Context(), "f")
+			if err != nil {
+				t.Fatal(err)
+			}
+			// A file that checkd runs as it is must mean what it means to older directors.
+			if got := r.Services[0].EndsConnections; got != (c.want && isImporting) {
+				t.Errorf("%+v, importing %t: end_connections is %t", c, isImporting, got)
+			}
+		}
+	}
+}

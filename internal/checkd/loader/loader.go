@@ -37,6 +37,8 @@ type Loader struct {
 	// IsImporting is true if another program's file is read to be written as TOML, by "checkd
 	// import". See settings.File.IsImporting.
 	IsImporting bool
+	// KernelExpiresConnections is the sysctl expire_nodest_conn, which matters only for an import.
+	KernelExpiresConnections bool
 	// ReplacesVRRP is true for "saru init". See settings.File.ReplacesVRRP.
 	ReplacesVRRP bool
 
@@ -102,6 +104,11 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	}
 	if report.HasExceededLimit() {
 		return nil, report.Err()
+	}
+	for _, s := range f.Services {
+		if f.IsImporting {
+			report.EndConnectionsAsBefore(s, l.KernelExpiresConnections)
+		}
 	}
 	resolver := l.Resolver
 	if l.IsOffline {

@@ -155,7 +155,7 @@ var sysctlHazards = []struct {
 	{
 		writer.SysctlExpireConnections,
 		func(_ *health.Service, removable bool) bool { return removable },
-		"connections to a failed server hang until they time out; set the sysctl net.ipv4.vs.expire_nodest_conn=1",
+		"connections to a failed server hang until they time out; set end_connections = true, or the sysctl net.ipv4.vs.expire_nodest_conn=1",
 	},
 }
 
@@ -173,7 +173,7 @@ func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []st
 				return len(r.Probes) > 0 && h.applies(s, isDeletedAtFailure)
 			}
 			// In these services checkd itself ends the connections of a failed server.
-			endsConnections := s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || s.HasOnePrimary
+			endsConnections := s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || s.HasOnePrimary || s.EndsConnections
 			if endsConnections || !slices.ContainsFunc(s.Servers, applies) {
 				continue
 			}

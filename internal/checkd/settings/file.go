@@ -153,6 +153,7 @@ type Service struct {
 	CheckNames         StringList       `toml:"check,omitempty"`
 	CheckPort          uint16           `toml:"port,omitempty"`
 	HasOnePrimary      bool             `toml:"primary,omitempty"`
+	EndsConnections    bool             `toml:"end_connections,omitempty"`
 	Quiesce            *bool            `toml:"quiesce,omitempty"`
 	FailOpen           *bool            `toml:"fail_open,omitempty"`
 	Quorum             uint32           `toml:"quorum,omitempty"`
@@ -161,6 +162,11 @@ type Service struct {
 	Fallback           string           `toml:"fallback,omitempty"`
 	Servers            StringList       `toml:"servers,omitempty,multiline"`
 	Alerts             []*Alert         `toml:"alert,omitempty"`
+
+	// These describe a service of another program. KeptConnections is true if that program has left a
+	// failed server or the idle fallback in IPVS. needsKeyToDelete is true if checkd would.
+	KeptConnections             bool `toml:"-"`
+	needsKeyToDelete, hasChecks bool
 }
 
 // AlertTimeout bounds one mail, or one run of an alert's program.

@@ -89,7 +89,7 @@ func parseForward(s string) (health.Forward, health.Tunnel, error) {
 
 func (b *builder) buildServers(f *Service, id health.ServiceID) (all []health.Server, fallback *health.Real) {
 	defaults := Server{
-		ForwardingMethod: cmp.Or(f.ForwardingMethod, "dr"), Weight: 1, Quiesce: valueOr(f.Quiesce, !f.HasOnePrimary),
+		ForwardingMethod: cmp.Or(f.ForwardingMethod, "dr"), Weight: 1, Quiesce: valueOr(f.Quiesce, !f.HasOnePrimary && !f.EndsConnections),
 		Checks: b.knownChecks(f.KeyLine("check"), f.CheckNames),
 	}
 	if _, _, err := parseForward(defaults.ForwardingMethod); !b.reportIfError(f.KeyLine("forward"), err) {

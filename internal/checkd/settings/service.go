@@ -39,13 +39,15 @@ func (b *builder) addServices(f *Service) {
 			return
 		}
 		s := health.Service{
-			Virtual: b.buildVirtual(f, id), Name: f.Name, HasOnePrimary: f.HasOnePrimary,
+			Virtual: b.buildVirtual(f, id), Name: f.Name, HasOnePrimary: f.HasOnePrimary, EndsConnections: f.EndsConnections,
 			FailOpen: valueOr(f.FailOpen, !f.HasOnePrimary), Quorum: cmp.Or(f.Quorum, 1), Hysteresis: f.Hysteresis,
 		}
 		s.Servers, s.Fallback = b.buildServers(f, id)
 		b.setLoadWeightingAndSlowStart(f, &s)
 		if s.HasOnePrimary {
 			b.validateOnePrimary(f, &s)
+		} else if s.EndsConnections && slices.ContainsFunc(s.Servers, func(r health.Server) bool { return r.Quiesce }) {
+			b.Errorf(f.KeyLine("end_connections"), "quiesce = true keeps the connections of a failed server, and end_connections = true ends them; remove one")
 		}
 		b.result.Services = append(b.result.Services, s)
 	}
@@ -159,7 +161,11 @@ func (b *builder) setLoadWeightingAndSlowStart(f *Service, s *health.Service) {
 	}
 	s.SlowStart = b.validateDuration(&f.SectionOrigin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
 	if s.SlowStart > 0 && !s.Proportional() {
-		b.Errorf(f.KeyLine("slow_start"), "slow_start does not work with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
+		b.Errorf(f.KeyLine("slow_start"), "slow_start does not work with scheduler %s; use wrr", s.Scheduler)
+	} else if s.SlowStart > 0 && f.SlowStart != nil && s.Scheduler != "wrr" {
+		// The others even out the servers' connections, closed ones too. Using wrr only meanwhile would not
+		// do: IPVS refuses clients while a service changes its scheduler (ip_vs_edit_service in ip_vs_ctl.c).
+		b.Remarkf(f.KeyLine("slow_start"), `with scheduler %s a returning server gets all new connections despite its slow start; set scheduler = "wrr"`, s.Scheduler)
 	}
 	if most := math.MaxInt32 / int64(s.Scale()); heaviest > most {
 		b.Errorf(f.KeyLine("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)

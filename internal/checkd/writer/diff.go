@@ -111,7 +111,7 @@ type serviceEdit struct {
 	firstDeletionIndex            int
 	reordersServers, hasDeletions bool
 	// mustDropEntries is true if a deleted server may have flows, which must get another server, or
-	// is a former primary, whose connections must not resume if it returns.
+	// has connections that must not resume if it returns.
 	mustDropEntries bool
 
 	rules              serviceRules
@@ -123,7 +123,7 @@ type serviceEdit struct {
 // diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
 func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *serviceEdit {
 	e := &serviceEdit{
-		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, want.HasOnePrimary, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
+		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, want.HasOnePrimary, want.EndsConnections, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
 		// The first slot is reserved for the change of the service itself. That change is
 		// computed last, but may have to be applied first.
 		changes:          append(changes, ipvs.Change{}),
@@ -146,7 +146,7 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 			e.keepLeavingServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
-			e.mustDropEntries = e.mustDropEntries || want.HasOnePrimary || e.rules.mayHaveFlows() && s.flows != noFlows
+			e.mustDropEntries = e.mustDropEntries || e.rules.mustEndConnections(&row) || e.rules.mayHaveFlows() && s.flows != noFlows
 		}
 	}
 	e.addServersLeavingOnPeers(&have, want, c)

@@ -19,7 +19,8 @@
 //   - A table that is already right causes no change, except that a Writer sets a server of
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers. It also
 //     sets a server again for some minutes after a change to direct routing (see method.go).
-//   - Within a service, weights rise before others fall, so it is never empty by accident.
+//   - Within a service, weights rise before others fall, so it is never empty by accident. Servers
+//     that a reload replaces stay in use until their successors are checked.
 //     With one primary it is the other way round, and a server that must go loses its connections.
 //   - A working server that must go keeps its connections for up to MaxLeavingTime, where weight 0
 //     keeps new clients away and refuses none. Connections on other directors count too.

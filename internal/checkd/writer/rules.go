@@ -15,8 +15,8 @@ type serviceRules struct {
 	expiresTemplates bool
 	// isNewService is true if the kernel lacks the service.
 	isNewService bool
-	// hasOnePrimary is true if a server that must go has to lose its connections at once.
-	hasOnePrimary bool
+	// hasOnePrimary and endsConnections are those of the health.Entry.
+	hasOnePrimary, endsConnections bool
 
 	// deletedForFlows has the failed servers that were deleted because they had UDP or SCTP
 	// flows. They must not be added again with weight 0.
@@ -86,7 +86,7 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 // which each director deletes it. An operator who has set the flag sh-fallback accepts that
 // for as long as the server has connections.
 func (r serviceRules) mayFinishConnections(s *Server, row *health.Row) bool {
-	if r.hasOnePrimary {
+	if r.mustEndConnections(row) {
 		return false
 	}
 	why := row.Reason
@@ -100,6 +100,15 @@ func (r serviceRules) mayFinishConnections(s *Server, row *health.Row) bool {
 	keepsClients := r.keepsClientsAtWeightZero() || s.flows == someFlows
 	refusesClients := r.Scheduler != "mh" && r.RefusesAtWeightZero()
 	return works && !keepsClients && !refusesClients
+}
+
+// mustEndConnections reports whether a server that must go has to lose its connections at once. The
+// row is zero for a server that is not configured.
+func (r serviceRules) mustEndConnections(row *health.Row) bool {
+	hasFailed := row.Status == health.Down || row.Reason == health.Withdrawn
+	// A backup that stands by has a verdict, and the fallback has none.
+	isIdleFallback := row.Reason == health.Standby && row.Status == health.Unknown
+	return r.hasOnePrimary || r.endsConnections && (hasFailed || isIdleFallback)
 }
 
 // serverForKernel returns a row's server as the kernel must get it. IPVS drops the packets of
@@ -122,7 +131,7 @@ func PreviewKernelEntry(want *health.Entry) health.Entry {
 		}
 	}
 	next := diff(nil, have, want, diffConditions{now: time.Now()}).resultingService
-	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, HasOnePrimary: want.HasOnePrimary, Rows: make([]health.Row, len(want.Rows))}
+	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, HasOnePrimary: want.HasOnePrimary, EndsConnections: want.EndsConnections, Rows: make([]health.Row, len(want.Rows))}
 	for i, row := range want.Rows {
 		_, held := next.Server(row.Addr)
 		row.Real, row.Absent = serviceRules{Virtual: &want.Virtual}.serverForKernel(&row), !held

@@ -172,6 +172,7 @@ func (w *Writer) serversWithFwmarkFlows() (map[netip.Addr]bool, error) {
 // made, and its first refusal.
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	have := w.services[want.ID]
+	want = keepPredecessors(&have, want)
 	c := diffConditions{now, w.expiresTemplates, !now.Before(w.connFlushEndsAt), w.leavingOnPeers[want.ID]}
 	e := diff(w.changeBuffer[:0], have, want, c)
 	w.changeBuffer = e.changes
@@ -205,8 +206,8 @@ func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	return made, errors.Join(refused[first], w.ReadServers(want.ID, now))
 }
 
-// apply makes the changes of a serviceEdit. Former primaries and servers that may have flows are
-// deleted with SysctlExpireConnections on. Otherwise the kernel would discard each flow's packets
+// apply makes the changes of a serviceEdit. Servers whose connections must end, or that may have flows,
+// are deleted with SysctlExpireConnections on. Otherwise the kernel would discard each flow's packets
 // until its entry timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
 func (w *Writer) apply(e *serviceEdit, expiry *expirySysctl, now time.Time) (map[int]error, error) {
 	if !e.hasDeletions {

@@ -41,7 +41,7 @@ var harmlessKeysByTable = map[string]string{
 	"alert":         harmlessAlertKeys,
 	"service.alert": harmlessAlertKeys,
 	"service": `name listen mark ipv6 protocol scheduler flags one_packet persistent netmask persistence_engine forward check port
-		primary quiesce fail_open quorum hysteresis slow_start fallback servers`,
+		primary end_connections quiesce fail_open quorum hysteresis slow_start fallback servers`,
 	"check.*":       "address port interval retry_interval timeout fall rise damping connects source interface mark proxy_protocol",
 	"check.*.*":     "tries reply method host status follow http2 starttls type tcp udp arp convention load password_file secret_file",
 	"check.*.*.tls": "verify server_name ca_file cert_file key_file alpn",

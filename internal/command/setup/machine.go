@@ -11,6 +11,7 @@ import (
 
 	"saru/internal/checkd/loader"
 	checks "saru/internal/checkd/settings"
+	"saru/internal/checkd/writer"
 	"saru/internal/daemon/program"
 	"saru/internal/saru/preflight"
 )
@@ -51,6 +52,7 @@ func InspectMachine() (*Machine, error) {
 	// Without a host name, no name matches this machine.
 	host, _ := os.Hostname()
 	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortHostName(host), IsImporting: true}, readIPVSTable: readIPVSServices, findSource: findSourceAddr, tryForwarding: preflight.TryForwarding}
+	m.KernelExpiresConnections = writer.System{}.IsSysctlOn(writer.SysctlExpireConnections)
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)

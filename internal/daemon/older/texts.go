@@ -134,10 +134,6 @@ func SaysLoopbackBlocked(degradedReason string) bool {
 	return strings.Contains(degradedReason, "did not arrive over lo")
 }
 
-// SaysConnectFailed reports whether a health check could not connect. The released record of a
-// verdict has only the cause's text, so today's checks keep this beginning too.
-func SaysConnectFailed(cause string) bool { return strings.HasPrefix(cause, "connect:") }
-
 // FindOnlyThere returns the items that only a peer has, by the lines of its drift in syncd's status.
 func FindOnlyThere(drift []string, peer string) (names []string) {
 	for _, line := range drift {

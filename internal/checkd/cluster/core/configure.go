@@ -93,6 +93,7 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 	c.state = health.State{
 		Drains: c.state.Drains, Forced: c.state.Forced, Adopted: adopted, Readmitted: c.state.Readmitted,
 		Verdicts: make(map[health.TargetCheckID]health.Verdict, len(config.Probes)),
+		Symptoms: map[health.TargetCheckID]health.Symptoms{},
 		Loads:    map[health.Member]health.Load{},
 		Quorate:  map[health.ServiceID]bool{},
 

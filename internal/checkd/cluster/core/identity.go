@@ -116,6 +116,9 @@ func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]hea
 		if s.HasOnePrimary {
 			b = append(b, "primary"...)
 		}
+		if s.EndsConnections {
+			b = append(b, "end_connections"...)
+		}
 		sum += xxhash.Sum64(b)
 	}
 	return sum | 1

@@ -40,8 +40,10 @@ type CheckResult struct {
 	WasRunOnDemand bool
 	// DidServerAnswer is true if the server sent something.
 	DidServerAnswer bool
-	Cause, Output   string
-	ExitStatus      int
+	// CannotConnect is true if the check's port was closed or out of reach.
+	CannotConnect bool
+	Cause, Output string
+	ExitStatus    int
 	// Shortage is the kind of resource that this machine lacked, or "".
 	Shortage string
 }
@@ -74,6 +76,7 @@ type checkState struct {
 	lastRunStartedAt, sameResultSince time.Time
 	// didServerAnswer is true if the server sent something in the latest run.
 	didServerAnswer bool
+	symptoms        symptomCounts
 
 	// inconclusiveRuns counts the latest consecutive inconclusive runs.
 	inconclusiveRuns int
@@ -199,6 +202,8 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	p.lastResultAt = now
 	p.lastRunStartedAt = r.StartedAt
 	p.didServerAnswer = r.DidServerAnswer
+	p.symptoms.add(r)
+	c.updateSymptoms(p)
 	if !passed || !p.failsOnlyHere {
 		p.lastCause = r.Cause
 	}
@@ -313,6 +318,7 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 		v.Since = time.Time{}
 	}
 	c.state.Verdicts[p.ID] = v
+	c.updateSymptoms(p)
 	for _, u := range p.dependentServers {
 		c.invalidateEntry(u.service)
 	}

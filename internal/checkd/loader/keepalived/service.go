@@ -48,6 +48,7 @@ func (r *reader) readService(n *statement) {
 	if sorry := n.lastChild("sorry_server"); sorry.arg(0) != "" {
 		method := cmp.Or(n.lastChild("sorry_server_lvs_method"), n.lastChild("lvs_method", "lb_kind"))
 		s.SetFallback(sorry.at, joinHostPort(sorry.arg(0), sorry.arg(1)), r.readForward(method))
+		s.KeptConnections = s.KeptConnections || n.lastChild("sorry_server_inhibit") != nil
 	}
 	r.readPersistence(n, s)
 	otherMarks := r.readListen(n, s, r.isIPv6(n, reals))

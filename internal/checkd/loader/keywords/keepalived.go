@@ -174,7 +174,7 @@ var keepalivedSections = []section{
 		refused("laddr_group_name syn_proxy", dpvs),
 	}},
 	{"virtual_server and real_server", "virtual_server real_server", false, []row{
-		converted("weight lvs_method inhibit_on_failure", "`weight`, `forward` and `quiesce`"),
+		converted("weight lvs_method inhibit_on_failure", "`weight`, `forward`, and `quiesce` or `end_connections`"),
 		converted("connect_timeout virtualhost", "`timeout` and `host` of the checks"),
 		converted("smtp_alert snmp_name", "an alert, and the service's `name`"),
 	}},

@@ -1,0 +1,40 @@
+package health
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+func TestFailingOpenUsesOnlyTheServersThatMostLikelyServe(t *testing.T) {
+	// A server answers wrongly (w), is off (s), or refuses its own port (r) or another one (o). With p it
+	// refuses its own address, and passes the path check.
+	for servers, want := range map[string]string{
+		"wws": "2 2 -", "wr": "2 -", "wo": "2 -", "sor": "2 2 -", "rr": "2 2", "pw": "2 2", "ps": "2 -",
+	} {
+		s, st := serviceWithStatuses(strings.Repeat("d", len(servers)))
+		s.FailOpen, st.Symptoms = true, map[TargetCheckID]Symptoms{}
+		for i, letter := range servers {
+			p := s.Servers[i].Probes[0]
+			p.Target = serverAddr(i)
+			if letter == 's' || letter == 'o' {
+				p.Target = netip.AddrPortFrom(p.Target.Addr(), 8008)
+			}
+			st.Symptoms[p.ID] = Symptoms{IsSilent: letter == 's', CannotConnect: letter != 'w'}
+			if letter == 'p' {
+				path := &TargetCheck{ID: TargetCheckID{9}, Check: &Check{Protocol: &Path{}}}
+				s.Servers[i].Probes = append(s.Servers[i].Probes, path)
+				st.Verdicts[path.ID] = Verdict{Status: Up}
+			}
+		}
+		e := s.Entry(st, at(0))
+		if got := weights(e); got != want {
+			t.Errorf("%s: weights %s, want %s", servers, got, want)
+		}
+		for i, row := range e.Rows {
+			if row.RefusesClients != (servers[i] == 'r') {
+				t.Errorf("%s: row %d is %+v", servers, i, row)
+			}
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package checkd
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestDrainOfLastWorkingServerWarns(t *testing.T) {
+	d := startWithThreeServers(t)
+	d.broken[1].Store(true)
+	d.awaitTable("1: 1=0 2=1 3=1")
+	for _, server := range []string{"127.0.0.2", "127.0.0.1"} {
+		if out := d.run("drain "+server, 0); strings.Contains(out, "warning") {
+			t.Errorf("another server works, and the drain says: %s", out)
+		}
+	}
+	d.run("drain 127.0.0.3", 0, "warning: this drain leaves no working real server for fwm 1")
+	d.expectTable("1: 1=0 2=0 3=0")
+}
+
+func TestUndrainWaitsUntilServerIsUp(t *testing.T) {
+	d := startWithThreeServers(t)
+	d.run("drain 127.0.0.1", 0)
+	// The verdict is still "up" when the command begins.
+	d.broken[1].Store(true)
+	d.run("undrain 127.0.0.1 --wait 3s", 1, "127.0.0.1:0 in fwm 1 is down", "503")
+	d.expectTable("1: 1=0 2=1 3=1")
+
+	repair := time.AfterFunc(time.Second, func() { d.broken[1].Store(false) })
+	defer repair.Stop()
+	d.run("undrain 127.0.0.1 --wait 1m", 0)
+	d.expectTable("1: 1=1 2=1 3=1")
+}
+
+func TestReplacedServersStayUntilSuccessorIsChecked(t *testing.T) {
+	d := startWithThreeServers(t)
+	const fallback = "fallback = '127.0.0.9'\n"
+	d.configure(webService(1, "127.0.0.4 check=hangs") + fallback)
+	d.run("reload", 0)
+	d.expectTable("1: 1=1 2=1 3=1 4=0")
+	d.run("force up 127.0.0.4", 0)
+	d.awaitTable("1: 4=1")
+}
+
+func TestCheckNamesSchedulerThatDefeatsSlowStart(t *testing.T) {
+	d := newDirector(t)
+	for scheduler, warns := range map[string]bool{"": true, "sed": true, "wrr": false} {
+		d.configure(webService(1, "127.0.0.1-3") + "slow_start = '30s'\nscheduler = '" + scheduler + "'\n")
+		if out := d.run("check --offline", 0); strings.Contains(out, `set scheduler = "wrr"`) != warns {
+			t.Errorf("with the scheduler %q: %s", scheduler, out)
+		}
+	}
+}
