@@ -52,6 +52,8 @@ type routedOptions struct {
 	ports        []uint16
 	bfd          time.Duration
 	hasOnlyTCP   bool
+	// isAnycast turns the last resort off.
+	isAnycast bool
 	// maxDelay is syncd's sync.max_delay, or 0 for the default. A long window needs the source bpf.
 	maxDelay time.Duration
 	// fastPath is siteOptions.ownFastPath.
@@ -153,7 +155,7 @@ func (s *routedSite) writeConfigs() {
 	s.must(s.cluster.SetUp(s.ctx, "--routed", "--name", "routed", "--address", fmt.Sprint(s.lab.Topology.VIP, ",", lab.VIP6), "--target", "ipvs"))
 	for _, d := range s.lab.Directors {
 		own := s.cluster.Of(d)
-		s.must(own.Set("saru", "share.route.linger = '1s'",
+		s.must(own.Set("saru", "share.route.linger = '1s'", fmt.Sprint("share.route.last_resort = ", !s.isAnycast),
 			"[share]\n"+s.fastPathInMode(d, "routed").ConfigLine(),
 			s.socketKeys(d, "saru")+"metrics = ''\nexpect = ['syncd', 'checkd']"))
 		s.must(own.Set("syncd", fmt.Sprintf("kernel.source = %q", s.sourceFor(d)), "sync.peers = "+cluster.List(own.Peers()),

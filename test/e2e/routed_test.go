@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	checkdapi "saru/internal/checkd/api"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -164,4 +165,24 @@ func (s *routedSite) awaitPreferredWithAllConnections(d *lab.Director, flows rou
 		s.t.Errorf("the router uses %v, which lacks the connections of %v", d, missing)
 	}
 	s.awaitNextHops(s.lab.Directors...)
+}
+
+// checkd's file fails open, as that of 'saru init' does.
+func TestAnycastSiteWithoutWorkingServerWithdraws(t *testing.T) {
+	need.Long(t)
+	need.Target(t, "test-routed")
+	s := newRoutedSite(t, routedOptions{
+		directors: 2, realServers: 2, ports: []uint16{ipipPort}, bfd: 300 * time.Millisecond, hasOnlyTCP: true, isAnycast: true,
+	})
+	var repairs []func()
+	for _, r := range s.lab.RealServers {
+		s.awaitNextHops(s.lab.Directors...)
+		repairs = append(repairs, s.block(r, "input", "meta l4proto tcp"))
+		s.awaitCheckd(s.lab.Directors[0], func(st *checkdapi.Status) bool { return st.Totals.ServersDown >= 2*len(repairs) })
+	}
+	s.await("the withdrawal", func() error { return s.checkNextHops() })
+	s.awaitWeights()
+	repairs[0]()
+	s.awaitNextHops(s.lab.Directors...)
+	s.openFlows(s.lab.Clients[0], "tcp", 5, s.services(ipipPort)...)
 }

@@ -38,6 +38,8 @@ type SpeakerConfig struct {
 	// them on. Otherwise it is a director, and exports what the snippet of 'saru routes' selects.
 	IsRouter  bool
 	Neighbors []Neighbor
+	// UsesOSPF replaces BGP by OSPF for IPv4. A router must then run BIRD.
+	UsesOSPF bool
 	// BFD is the interval of BFD, which gives up after three. Zero turns BFD off.
 	BFD time.Duration
 	// HoldTime is that of BGP: whole seconds, at least 3. The default is 90 s.

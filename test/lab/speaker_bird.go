@@ -32,6 +32,10 @@ func (c SpeakerConfig) birdConf() string {
 	} else {
 		b.WriteString(bgpconf.BIRD(c.snippetAS()))
 	}
+	if c.UsesOSPF {
+		fmt.Fprintf(&b, "protocol ospf { merge external on; ipv4 { %s }; area 0 { interface \"d*\", %q { type ptp; hello 1; dead 6; }; }; }\n", policy, Interface)
+		return b.String()
+	}
 	bfd, restart := "off", "off"
 	if c.BFD != 0 {
 		bfd = "on"

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,6 +19,9 @@ const frrPrograms = "/usr/lib/frr/"
 func (n *Node) startFRR(ctx context.Context, c SpeakerConfig, s *Speaker) error {
 	if c.GracefulRestart != 0 {
 		return errors.New("the lab has graceful restart only for BIRD")
+	}
+	if c.UsesOSPF {
+		return n.startFRRDaemons(ctx, s, []string{"zebra", "ospfd"}, map[string]string{"zebra.conf": "", "ospfd.conf": c.ospfdConf()})
 	}
 	names := []string{"zebra", "bgpd"}
 	files := map[string]string{"zebra.conf": "", "bgpd.conf": c.bgpdConf()}
@@ -66,6 +70,20 @@ func (n *Node) startFRRDaemons(ctx context.Context, s *Speaker, names []string, 
 		}
 	}
 	return nil
+}
+
+// ospfdConf has the lines of the snippet that vtysh would pass to ospfd.
+func (c SpeakerConfig) ospfdConf() string {
+	snippet := regexp.MustCompile(`(?m)^ set (origin|community|as-path) .*\n`).ReplaceAllString(bgpconf.FRR(0), "")
+	return snippet + fmt.Sprintf(`interface %s
+ ip ospf area 0
+ ip ospf network point-to-point
+ ip ospf hello-interval 1
+ ip ospf dead-interval 6
+router ospf
+ ospf router-id %v
+ redistribute connected route-map saru
+`, Interface, c.RouterID)
 }
 
 // bgpdConf follows the comments of the snippet, with shorter waits between attempts.

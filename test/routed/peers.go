@@ -30,6 +30,8 @@ const (
 	Tiers
 	// Multihop has IPv4 alone. Like a route server, the router speaks from another subnet: the client's.
 	Multihop
+	// OSPF has IPv4 alone, and no BGP. The router runs BIRD.
+	OSPF
 )
 
 const routerAS, directorAS = 65000, 65001
@@ -38,8 +40,11 @@ const routerAS, directorAS = 65000, 65001
 var tierAS = []uint32{65100, 65101}
 
 func (s *Site) speakerConfig(as uint32, isRouter bool, neighbors ...lab.Neighbor) lab.SpeakerConfig {
+	if s.Peers == OSPF && isRouter {
+		return lab.SpeakerConfig{IsRouter: true, UsesOSPF: true}
+	}
 	return lab.SpeakerConfig{
-		Daemon: s.Daemon, AS: as, IsRouter: isRouter, Neighbors: neighbors,
+		UsesOSPF: s.Peers == OSPF, Daemon: s.Daemon, AS: as, IsRouter: isRouter, Neighbors: neighbors,
 		BFD: s.BFD, HoldTime: s.HoldTime, GracefulRestart: s.GracefulRestart,
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"saru/test/lab"
 	"saru/test/need"
@@ -81,5 +82,18 @@ func TestFitDirectorBehindOtherRoutersIsPreferred(t *testing.T) {
 		s.must(s.Await(func() error { return s.CheckAnswers(Address4, "d2") }))
 		s.drainLast(s.d2)
 		s.awaitServedBy("d1")
+	})
+}
+
+// d1 runs BIRD in both cases, so the two snippets must give equal metrics.
+func TestLastResortLosesUnderOSPF(t *testing.T) {
+	need.Long(t)
+	withEachDaemon(t, Config{Peers: OSPF, DaemonOfFirst: lab.BIRD, Addresses: []string{Address4}, HoldTime: time.Minute}, func(s *scene) {
+		s.command(s.d1, "drain")
+		s.awaitServedBy("d2 d3")
+		s.command(s.d2, "drain")
+		s.awaitServedBy("d3")
+		s.drainLast(s.d3)
+		s.awaitServedBy(all)
 	})
 }

@@ -8,5 +8,5 @@
 //   - A route of the last resort loses against a preferred route at any router. Its origin is
 //     INCOMPLETE instead of IGP, which every router compares (RFC 4271, 9.1.2.2), with internal
 //     peers too. It has the community GRACEFUL_SHUTDOWN (RFC 8326), and with an AS number a
-//     longer path, which also outweighs a detour through other routers.
+//     longer path, which also outweighs a detour through other routers. Under OSPF it has the higher metric.
 package bgpconf

@@ -47,6 +47,7 @@ const birdFormat = `# Exports the addresses of saru's mode routed. Include this 
 #   ipv6 { import none; export filter saru; };
 #
 # The router needs BFD too, and must spread flows over equal paths (ECMP).
+# For OSPF instead of BGP, put the same "export filter saru" into "protocol ospf".
 # Do not export saru_fit and saru_last to a "protocol kernel".
 protocol direct saru_fit { interface "%s"; ipv4 { preference 250; }; ipv6 { preference 250; }; }
 protocol direct saru_last { interface "%s"; ipv4 { preference 245; }; ipv6 { preference 245; }; }
@@ -54,18 +55,22 @@ protocol direct saru_last { interface "%s"; ipv4 { preference 245; }; ipv6 { pre
 filter saru {
 	if proto = "saru_fit" then {
 		bgp_origin = ORIGIN_IGP;
+		ospf_metric2 = 20;
 		accept;
 	}
 	if proto != "saru_last" then reject;
 	# The last resort: routers use it only while no director is fit.
+	ospf_metric2 = 10000;
+	bgp_med = 10000;
 	bgp_origin = ORIGIN_INCOMPLETE;
 	bgp_community.add((65535, 0)); # GRACEFUL_SHUTDOWN
 %s	accept;
 }
 `
 
-// Without "set metric 0", FRR would send the metric of the address as the MED. BIRD sends none,
-// which counts as 0, and routers share flows only between routes with the same MED.
+// FRR has one metric for OSPF and for BGP's MED, and without "set metric" takes that of the address.
+// Routers share flows only between routes with the same metric, so BIRD's snippet has FRR's values.
+// ospfd takes 0 for its default, which is 20.
 const frrFormat = `! Exports the addresses of saru's mode routed. Add these lines to frr.conf. Set bgpd=yes and
 ! bfdd=yes in /etc/frr/daemons. frr.conf also needs:
 !
@@ -94,6 +99,7 @@ const frrFormat = `! Exports the addresses of saru's mode routed. Add these line
 ! Without BFD, a dead director gets packets until the hold time ends. With graceful restart, the
 ! router keeps its route. The router needs BFD too, and must spread flows over equal paths (ECMP).
 ! Without a router-id, FRR may take a virtual IP, which all directors have.
+! For OSPF instead of BGP, put the same "redistribute" line under "router ospf".
 ! Do not put the addresses on lo as well: FRR would export none of them.
 route-map saru permit 10
  match interface %s
@@ -104,7 +110,7 @@ exit
 route-map saru permit 20
  match interface %s
  set origin incomplete
- set metric 0
+ set metric 10000
  set community graceful-shutdown
 %sexit
 `

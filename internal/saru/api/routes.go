@@ -6,7 +6,9 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
+	"saru/internal/base/printable"
 	"saru/internal/daemon/metrics"
 	"saru/internal/saru/verdict"
 	"saru/internal/saru/verdict/changes"
@@ -91,6 +93,17 @@ func (n *Node) addRoute(share *ShareSummary) {
 	n.Route, n.ClientPercent = describeAnnouncement(n.member.Route), ""
 	if all > 0 {
 		n.ClientPercent = changes.FormatPercent(int(own), int(all))
+	}
+}
+
+// addBGPPeers adds a line for each director that has had a BGP session.
+func (st *Status) addBGPPeers(p *page, share *ShareSummary) {
+	label := "BGP"
+	for _, n := range st.ListNodes(share) {
+		if r := n.member.Route; !n.IsMissing && r != nil && len(r.BGPPeers) > 0 {
+			p.addField(label, "%s: %s", n.ShortName, strings.Join(printable.Strings(r.BGPPeers), ", "))
+			label = ""
+		}
 	}
 }
 

@@ -195,6 +195,7 @@ func (st *Status) addOverview(p *page) {
 		}
 		if s.Share.Route != nil {
 			p.addField("route", "%s", s.Share.Route.text())
+			st.addBGPPeers(p, &s)
 		}
 		if g := s.Share.findGuard(); g != nil && *g != (GuardStatus{}) {
 			p.addField("resets", "%s", g.text())

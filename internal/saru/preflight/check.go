@@ -72,6 +72,7 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 	if s.HasAddresses() {
 		listDroppingFirewallRules(l, s)
 	}
+	listStrictFilters(l, cfg)
 	servicesErr := checkRoutedServices(l, cfg, configured)
 	for _, share := range cfg.Shares {
 		if err := checkMachine(share, how); err != nil {

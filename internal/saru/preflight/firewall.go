@@ -149,7 +149,7 @@ func readOwnAddrs(cfg *settings.Config) (map[string][]netip.Prefix, error) {
 		}
 		for _, a := range addrs {
 			p, err := netip.ParsePrefix(a.String())
-			isVirtual := ifi.Name == settings.LastResortInterface || ifi.Name == settings.LocalInterface ||
+			isVirtual := slices.Contains(settings.RouteInterfaces, ifi.Name) ||
 				slices.ContainsFunc(cfg.Shares, func(s *settings.Share) bool { return s.IsVIP(p.Addr()) })
 			if err == nil && !p.Addr().IsLoopback() && !isVirtual {
 				all[ifi.Name] = append(all[ifi.Name], p)

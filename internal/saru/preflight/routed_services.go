@@ -2,12 +2,15 @@ package preflight
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 
 	"saru/health"
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
 	"saru/internal/saru/host/services"
+	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
 )
@@ -50,4 +53,21 @@ func checkRoutedServices(l *checklist.List, cfg *settings.Config, configured []h
 		l.Detailf("services", "fit mode %s", mode)
 	}
 	return errors.Join(errs...)
+}
+
+// listStrictFilters warns of a reverse path filter that drops the clients of a routed share.
+func listStrictFilters(l *checklist.List, cfg *settings.Config) {
+	var vips []netip.Prefix
+	for _, s := range cfg.Shares {
+		if s.HasRoutes() {
+			vips = append(vips, s.VIPs...)
+		}
+	}
+	if vips == nil {
+		return
+	}
+	peers, _ := tcpconns.ListPeers(advertise.BGPPort) // Without peers there is nothing to tell.
+	if impact, cause, remedy := advertise.DescribeStrictFilter(vips, peers); cause != "" {
+		l.Warnf("routing", "%s: %s; %s", impact, cause, remedy)
+	}
 }

@@ -25,7 +25,7 @@ type observation struct {
 	mayBeTranslated bool
 	// isTracked means that a tracker decides instead.
 	isTracked bool
-	// mayBeUnused is set for the services that the operator has named.
+	// mayBeUnused means that the service costs no route if it has never worked on any director.
 	mayBeUnused bool
 }
 

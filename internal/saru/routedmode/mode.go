@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"saru/internal/base/prefix"
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/desired"
@@ -106,7 +107,7 @@ type Mode struct {
 	// uncountedAt is when packets may last have gone uncounted.
 	uncountedAt time.Time
 	reported    reportedTraffic
-	session     advertise.SessionState
+	session     sessionView
 }
 
 // A routeState is a decision, and what the kernel has made of it.
@@ -266,7 +267,7 @@ func (m *Mode) followServices(all []services.RoutedService) {
 func (m *Mode) withholdUnservedVIPs(all []services.RoutedService) {
 	var unserved []netip.Prefix
 	if !m.loadSettings().LastResort {
-		unserved = services.FindUnservedVIPs(m.Settings.VIPs(), all)
+		unserved = prefix.Union(services.FindUnservedVIPs(m.Settings.VIPs(), all), m.CheckdMonitor.ListUnservedAddrs())
 	}
 	if m.interfaces.Withhold(m.Settings.Start.ID, unserved) {
 		m.Log.Info("the list of addresses that are not announced for lack of a real server has changed", "addresses", unserved)

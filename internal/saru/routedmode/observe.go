@@ -39,7 +39,9 @@ func (t *selfTester) observeServers(s *settings.Share) (round []observation, _ e
 	var targets []netip.AddrPort
 	for _, v := range named {
 		found, err := tcpconns.FindListener(v, s.VIPs)
-		o := observation{name: v.String(), isListening: found.Addr.IsValid(), isTracked: t.loadShareSettings().IsTracked(v), mayBeUnused: true}
+		o := observation{name: v.String(), isListening: found.Addr.IsValid(), isTracked: t.loadShareSettings().IsTracked(v)}
+		// Under anycast another site has the service. probe_ports stays lenient, as in the releases.
+		o.mayBeUnused = s.Route.LastResort || !v.Addr.IsValid()
 		o.lacksListener = !o.isListening && err == nil
 		o.mayBeTranslated = o.lacksListener && hasNATRules()
 		switch {

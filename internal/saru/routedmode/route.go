@@ -2,6 +2,8 @@ package routedmode
 
 import (
 	"context"
+	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +48,7 @@ func (m *Mode) updateRoute(ctx context.Context) error {
 	if !hadBeenReady && next.Preferred == advertise.Add {
 		m.unmarkStart()
 	}
+	m.interfaces.SetServerAddrs(m.Settings.Start.ID, m.listServerAddrs())
 	next.Outcome, err = m.interfaces.Apply(m.Settings.Start.ID, m.Settings.VIPs(), s.Hold, next.Decision)
 	if next.State != old.State {
 		next.since = now
@@ -63,6 +66,20 @@ func (m *Mode) updateRoute(ctx context.Context) error {
 		m.announceStateChange(old, &next, hadBeenReady)
 	}
 	return nil
+}
+
+// listServerAddrs returns the host addresses at which servers on this director must be able to listen.
+func (m *Mode) listServerAddrs() []netip.Prefix {
+	if m.Settings.Start.UsesIPVS {
+		return nil
+	}
+	addrs := slices.DeleteFunc(slices.Clone(m.Settings.VIPs()), func(p netip.Prefix) bool { return !p.IsSingleIP() })
+	for _, service := range m.Settings.NamedServices() {
+		if p := netip.PrefixFrom(service.Addr, service.Addr.BitLen()); p.IsValid() && !slices.Contains(addrs, p) {
+			addrs = append(addrs, p)
+		}
+	}
+	return addrs
 }
 
 // holdElection keeps a starting director from taking the floating address away from another, or

@@ -64,7 +64,7 @@ func (m *Mode) watchTraffic(ctx context.Context) error {
 			task.Wake(m.handOverRequests)
 		}
 		session := sessions.Judge(now, lastPacketAt, others.speakBGP, sockets)
-		m.reportSession(ctx, session)
+		m.reportSessions(ctx, sessionView{SessionState: session, peers: sessions.ListPeers(now)}, others, sessions.IsSettled(now))
 		f := fault.Fault{Source: fault.SourceRouters}
 		switch finding := watch.Judge(advertise.Observation{
 			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.Settings.Start.ElectsOwner(),
@@ -90,30 +90,6 @@ func (m *Mode) watchTraffic(ctx context.Context) error {
 	return nil
 }
 
-// reportSession passes a change of the routing daemon's state on to the report and the table of faults.
-func (m *Mode) reportSession(ctx context.Context, session advertise.SessionState) {
-	m.trafficMu.Lock()
-	old := m.session
-	m.session = session
-	m.trafficMu.Unlock()
-	if session == old {
-		return
-	}
-	f := fault.Fault{Source: fault.SourceBGPSession}
-	if session.IsMissing {
-		f.Impact, f.Message = "the routers do not learn its route", "it has no BGP session"
-		f.Remedy = "start its routing daemon, or look at the daemon's sessions"
-	}
-	m.Engine.SetFault(ctx, f)
-	m.Reports.RequestRenewal()
-}
-
-func (m *Mode) loadSession() advertise.SessionState {
-	m.trafficMu.Lock()
-	defer m.trafficMu.Unlock()
-	return m.session
-}
-
 // otherRoutes sums up the routes of the other directors that are heard.
 type otherRoutes struct {
 	ready, lastResorts, clients int
@@ -127,6 +103,9 @@ type otherRoutes struct {
 	withSyncd int
 	// speakBGP means that at least one does.
 	speakBGP bool
+	// peers has the BGP peers of all, and peersOfReady those of each ready one.
+	peers        []verdict.BGPPeer
+	peersOfReady [][]verdict.BGPPeer
 	// reported counts those whose report has a route, and workingServices lists the services that work on any.
 	reported        int
 	workingServices []string
@@ -150,6 +129,7 @@ func (m *Mode) surveyOthers(ctx context.Context) (o otherRoutes) {
 		o.workingServices = append(o.workingServices, r.Route.WorkingServices...)
 		o.clients += r.Route.Clients
 		o.speakBGP = o.speakBGP || r.Route.SpeaksBGP
+		o.peers = append(o.peers, r.Route.BGPPeers...)
 		if r.Route.IsUnrouted {
 			if r.Route.IsPreferred {
 				o.unrouted++
@@ -158,6 +138,7 @@ func (m *Mode) surveyOthers(ctx context.Context) (o otherRoutes) {
 		}
 		if r.Route.IsPreferred {
 			o.ready++
+			o.peersOfReady = append(o.peersOfReady, r.Route.BGPPeers)
 			if !r.Route.LacksSyncd {
 				o.withSyncd++
 			}
@@ -180,7 +161,7 @@ func (m *Mode) describeOwnRoute() *api.RouteStatus {
 		Route: verdict.Route{
 			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort, SyncdHearsPeer: m.SyncdMonitor.LastPoll().HearsPeer,
 			PacketsPerSecond: uint64(math.Ceil(m.traffic.PacketsPerSecond)), Clients: m.traffic.CountClients(now),
-			SpeaksBGP: m.session.SpeaksBGP, IsUnrouted: m.session.IsUnrouted,
+			SpeaksBGP: m.session.SpeaksBGP, IsUnrouted: m.session.IsUnrouted, BGPPeers: slices.Clone(m.session.peers),
 		},
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
 	}

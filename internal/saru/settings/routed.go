@@ -25,6 +25,13 @@ const (
 // down, so that no routing daemon exports them from there.
 const LocalInterface = "saru-local"
 
+// IdleInterface has the addresses of servers on the director that are not announced as such. Some
+// servers, such as BIND, listen only at the addresses of interfaces that are up.
+const IdleInterface = "saru-idle"
+
+// RouteInterfaces are all interfaces of mode routed.
+var RouteInterfaces = []string{FitInterface, LastResortInterface, LocalInterface, IdleInterface}
+
 const (
 	// minRouteHold lets two renewals be late. They come each second, and the kernel counts
 	// lifetimes in whole seconds.
@@ -114,7 +121,7 @@ func (f *File) validateRoute(s *Share) error {
 // its interfaces. A virtual network is there by its first address.
 func listAddrsOnRouteInterfaces() map[netip.Addr]bool {
 	found := map[netip.Addr]bool{}
-	for _, name := range []string{FitInterface, LastResortInterface, LocalInterface} {
+	for _, name := range RouteInterfaces {
 		ifi, err := nl.InterfaceByName(name)
 		if err != nil {
 			continue

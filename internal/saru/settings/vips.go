@@ -83,7 +83,7 @@ func checkNoOwnAddressInVIPNetworks(key string, vips []netip.Prefix) error {
 		return nil
 	}
 	// A routed share has put its networks on these, in this run or an earlier one.
-	all, err := lan.HostAddrsExceptOn(FitInterface, LastResortInterface, LocalInterface)
+	all, err := lan.HostAddrsExceptOn(RouteInterfaces...)
 	if err != nil {
 		return err
 	}

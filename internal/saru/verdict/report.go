@@ -175,6 +175,7 @@ func (r *Report) Normalize() {
 	if r.Route != nil {
 		r.Route.State = limitText(r.Route.State, maxNameBytes)
 		r.Route.WorkingServices = limitNames(r.Route.WorkingServices)
+		r.Route.BGPPeers = limitList(r.Route.BGPPeers)
 		r.Route.Clients = min(max(r.Route.Clients, 0), maxClientsInReport)
 	}
 	if r.Spread != nil {

@@ -1,5 +1,10 @@
 package verdict
 
+import (
+	"net/netip"
+	"slices"
+)
+
 // A Route is what a director tells the others about its route, in mode routed.
 type Route struct {
 	// State is an advertise.State.
@@ -14,12 +19,35 @@ type Route struct {
 	// SpeaksBGP and IsUnrouted are those of advertise.SessionState.
 	SpeaksBGP  bool `json:"speaks_bgp,omitempty"`
 	IsUnrouted bool `json:"unrouted,omitempty"`
+	// BGPPeers is empty for a director before release 0.6.0.
+	BGPPeers []BGPPeer `json:"bgp_peers,omitempty"`
 	// WorkingServices lists the named servers on the director that are known to work.
 	WorkingServices []string `json:"working_services,omitempty"`
 	// PacketsPerSecond and Clients describe what the director gets. Clients is a lower bound. In
 	// a report both follow only large changes, and by some seconds.
 	PacketsPerSecond uint64 `json:"packets_per_second"`
 	Clients          int    `json:"clients"`
+}
+
+// A BGPPeer is a host with which a director's routing daemon has or has had a session.
+type BGPPeer struct {
+	Addr netip.Addr `json:"address"`
+	IsUp bool       `json:"up"`
+}
+
+func (p BGPPeer) String() string {
+	if p.IsUp {
+		return p.Addr.String() + " is up"
+	}
+	return p.Addr.String() + " is down"
+}
+
+// HasSessionFor reports whether a director with its own peers can announce the family of vip. all has the
+// peers of all directors. Only where none of those has that family does a session of the other carry it.
+func HasSessionFor(vip netip.Addr, own, all []BGPPeer) bool {
+	isOfFamily := func(p BGPPeer) bool { return p.Addr.Is4() == vip.Is4() }
+	needsFamily := slices.ContainsFunc(all, isOfFamily)
+	return slices.ContainsFunc(own, func(p BGPPeer) bool { return p.IsUp && (isOfFamily(p) || !needsFamily) })
 }
 
 // mayGetPackets reports whether m is a living director that has not reported a lack of clients.

@@ -75,6 +75,15 @@ func (m *CheckdMonitor) ServicesWithoutServers() (firstNames []string, count int
 	return nil, 0, false
 }
 
+// ListUnservedAddrs returns the share's addresses at which no real server takes clients, although
+// fail_open may have left them their weights.
+func (m *CheckdMonitor) ListUnservedAddrs() []netip.Prefix {
+	if s := m.summary.Load(); s != nil && s.OwnsAllServices {
+		return s.UnservedAddrs
+	}
+	return nil
+}
+
 // CountServers returns the numbers of the share's real servers, or nil if checkd gives none.
 func (m *CheckdMonitor) CountServers() *api.ServerCounts {
 	s := m.summary.Load()

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -12,56 +14,62 @@ import (
 // These describe struct inet_diag_sockid, and its place in a request.
 const diagRequestIDOffset, diagIDSize = 8, 48
 
-// A PortWatcher follows whether this machine has a TCP connection to a port, its own or another
-// host's.
+// MaxWatchedPeers bounds the work of a PortWatcher.
+const MaxWatchedPeers = 32
+
+// A PortWatcher follows this machine's TCP connections to a port, its own or another host's.
 type PortWatcher struct {
 	Port uint16
-	// lookup asks for the connection that Search has found, or is nil.
-	lookup []byte
+	// lookups ask for the connections that Search has found.
+	lookups [][]byte
 }
 
-// IsStillConnected reports whether the connection that Search has found is established. Unlike
+// AreStillConnected reports whether Search has found connections, and all are established. Unlike
 // Search, it does not make the kernel walk its table.
-func (w *PortWatcher) IsStillConnected() (isConnected bool) {
-	if w.lookup == nil {
-		return false
+func (w *PortWatcher) AreStillConnected() bool {
+	established := 0
+	for _, lookup := range w.lookups {
+		// The kernel answers with an error if the socket is gone.
+		_ = query(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_ACK, lookup, func(m []byte) {
+			if len(m) >= diagMessageSize && m[diagStateOffset] == unix.BPF_TCP_ESTABLISHED {
+				established++
+			}
+		})
 	}
-	// The kernel answers with an error if the socket is gone.
-	_ = query(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_ACK, w.lookup, func(m []byte) {
-		isConnected = len(m) >= diagMessageSize && m[diagStateOffset] == unix.BPF_TCP_ESTABLISHED
-	})
-	return isConnected
+	return established > 0 && established == len(w.lookups)
 }
 
-// Search looks for an established connection, and for a listener.
-func (w *PortWatcher) Search() (isConnected, isListening bool, err error) {
-	w.lookup = nil
+// Search returns the hosts with an established connection, up to MaxWatchedPeers, and looks for a listener.
+func (w *PortWatcher) Search() (peers []netip.Addr, isListening bool, err error) {
+	w.lookups = nil
 	isListenedOn, err := listListeningPorts()
 	if err != nil {
-		return false, false, err
+		return nil, false, err
 	}
-	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+	for family, addrSize := range map[byte]int{unix.AF_INET: net.IPv4len, unix.AF_INET6: net.IPv6len} {
 		for _, portOffset := range []int{diagLocalPortOffset, diagRemotePortOffset} {
 			request := make([]byte, diagRequestSize)
 			request[0], request[1] = family, unix.IPPROTO_TCP
 			binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], 1<<unix.BPF_TCP_ESTABLISHED)
 			binary.BigEndian.PutUint16(request[diagRequestIDOffset+portOffset-diagLocalPortOffset:], w.Port)
 			err := dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
-				if len(m) < diagMessageSize {
+				if len(m) < diagMessageSize || len(peers) == MaxWatchedPeers {
 					return
 				}
-				local, remote := binary.BigEndian.Uint16(m[diagLocalPortOffset:]), binary.BigEndian.Uint16(m[diagRemotePortOffset:])
-				if isConnectionOfPort(w.Port, local, remote, isListenedOn) {
-					w.lookup = bytes.Clone(request)
-					copy(w.lookup[diagRequestIDOffset:], m[diagLocalPortOffset:][:diagIDSize])
+				remote := toAddrPort(m[diagRemoteAddrOffset:][:addrSize], binary.BigEndian.Uint16(m[diagRemotePortOffset:]))
+				if isConnectionOfPort(w.Port, binary.BigEndian.Uint16(m[diagLocalPortOffset:]), remote.Port(), isListenedOn) && !slices.Contains(peers, remote.Addr()) {
+					lookup := bytes.Clone(request)
+					copy(lookup[diagRequestIDOffset:], m[diagLocalPortOffset:][:diagIDSize])
+					w.lookups = append(w.lookups, lookup)
+					peers = append(peers, remote.Addr())
 				}
 			})
 			if err != nil {
-				return false, false, fmt.Errorf("list the sockets: %w", err)
+				return nil, false, fmt.Errorf("list the sockets: %w", err)
 			}
 		}
 	}
-	return w.lookup != nil, isListenedOn[w.Port], nil
+	return peers, isListenedOn[w.Port], nil
 }
 
 // isConnectionOfPort reports whether a connection leads to port, on this machine or on another. The

@@ -3,6 +3,8 @@ package tcpconns
 import (
 	"errors"
 	"net"
+	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,9 +19,10 @@ func TestPortWatcherFollowsConnection(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:179", "[::1]:179"} {
 		w := PortWatcher{Port: 179}
 		expect := func(wantConnected, wantListening bool) {
-			isConnected, isListening, err := w.Search()
-			if err != nil || isConnected != wantConnected || isListening != wantListening || w.IsStillConnected() != wantConnected {
-				t.Errorf("%s: found %v, %v, %v; want %v, %v", addr, isConnected, isListening, err, wantConnected, wantListening)
+			peers, isListening, err := w.Search()
+			isConnected := slices.Equal(peers, []netip.Addr{netip.MustParseAddrPort(addr).Addr()})
+			if err != nil || isConnected != wantConnected || isListening != wantListening || w.AreStillConnected() != wantConnected {
+				t.Errorf("%s: found %v, %v, %v; want %v, %v", addr, peers, isListening, err, wantConnected, wantListening)
 			}
 		}
 		err := testnet.Within(ns, func() error {
@@ -36,7 +39,7 @@ func TestPortWatcherFollowsConnection(t *testing.T) {
 			}
 			expect(true, true)
 			c.Close()
-			testnet.Await(t, "the connection's end is seen", func() bool { return !w.IsStillConnected() })
+			testnet.Await(t, "the connection's end is seen", func() bool { return !w.AreStillConnected() })
 			return nil
 		})
 		if err != nil {
@@ -72,10 +75,10 @@ func TestClientsSourcePortMakesNoPeer(t *testing.T) {
 	expectPeers := func(want int) {
 		t.Helper()
 		within(host, func() error {
-			isConnected, isListening, err := (&PortWatcher{Port: 179}).Search()
+			connected, isListening, err := (&PortWatcher{Port: 179}).Search()
 			peers, listErr := ListPeers(179)
-			if isConnected != (want > 0) || isListening || len(peers) != want {
-				t.Errorf("found %v, %v and the peers %v; want %d peers", isConnected, isListening, peers, want)
+			if len(connected) != want || isListening || len(peers) != want {
+				t.Errorf("found %v, %v and the peers %v; want %d peers", connected, isListening, peers, want)
 			}
 			return errors.Join(err, listErr)
 		})

@@ -5,7 +5,7 @@
 //
 //	local facts ──Decide──► Decision ──Interfaces.Apply──► saru-fit   preferred, with a lifetime
 //	                                                       saru-last  last resort, permanent
-//	                                                       saru-local and lo: local, never exported
+//	                                                       saru-local, saru-idle and lo: never exported
 //
 // What must hold:
 //
@@ -22,9 +22,11 @@
 //	cutoff.go      when a syncd that hears no peer is at fault; no I/O
 //	drain.go       when a drain is complete; no I/O. Its linger is in settings/routed.go
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
-//	session.go     whether the routing daemon has a session; no I/O
+//	session.go     which sessions the routing daemon has; no I/O
+//	rpfilter.go    finds a reverse path filter that drops the clients' packets
 //	interfaces.go  the interfaces, and each share's addresses on them
 //	local.go       what keeps the addresses local
+//	idle.go        what lets a server listen at an address that is not announced
 //	order.go       the order of changes that FRR 8.4 needs
 //	hostroutes.go  what FRR 10 needs for host addresses
 //	strays.go      finds a virtual address on another interface

@@ -19,8 +19,6 @@ const (
 	lastResortMetric = 20
 )
 
-var interfaceNames = []string{settings.FitInterface, settings.LastResortInterface, settings.LocalInterface}
-
 var lastResortAddress = address{lifetime: forever, metric: lastResortMetric}
 
 func preferredFor(lifetime time.Duration) address {
@@ -52,6 +50,8 @@ type shareState struct {
 	hasLastResort, isLocal bool
 	// usesLocalInterface is set by UseLocalInterface.
 	usesLocalInterface bool
+	// serverAddrs is set by SetServerAddrs.
+	serverAddrs []netip.Prefix
 	// withheld has the addresses of the last Withhold, and wasWithheld those that the last Apply knew.
 	withheld, wasWithheld prefixSet
 }
@@ -90,8 +90,10 @@ func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration, mayR
 	if err != nil {
 		return Outcome{}, err
 	}
-	if _, err := readDevice(c, settings.LocalInterface); err != nil {
-		return Outcome{}, err
+	for _, name := range []string{settings.LocalInterface, settings.IdleInterface} {
+		if _, err := readDevice(c, name); err != nil {
+			return Outcome{}, err
+		}
 	}
 	for _, p := range vips {
 		found, has := fit.addresses[p]
@@ -161,6 +163,9 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	if d.Local != Remove {
 		u.updateLocal(s, d.Local)
 	}
+	if d.Preferred == Add || d.LastResort == Add {
+		u.updateIdle(s, true)
+	}
 	hasLastResort := s.hasLastResort
 	last, isLastRead := u.readDevice(settings.LastResortInterface)
 	if isLastRead {
@@ -175,6 +180,9 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	u.updatePreferred(s, d.Preferred, hold)
 	if isLastRead && s.hasLastResort && !s.expiresAt.IsZero() {
 		u.reannounceIPv6Hosts(&last)
+	}
+	if d.Preferred != Add && d.LastResort != Add {
+		u.updateIdle(s, hasLastResort || !s.expiresAt.IsZero())
 	}
 	if d.Local == Remove {
 		u.updateLocal(s, Remove)
@@ -214,7 +222,7 @@ func (in *Interfaces) RemoveUnneeded() (removed []string, err error) {
 	}
 	defer c.Close()
 	u := in.newUpdate(c, 0, nil)
-	for _, name := range interfaceNames {
+	for _, name := range settings.RouteInterfaces {
 		if len(in.shareByID) > 0 {
 			if d, ok := u.readDevice(name); ok {
 				in.updateRepeatDeadline(&d)
@@ -257,7 +265,7 @@ func (in *Interfaces) newUpdate(c kernelConn, id int, vips []netip.Prefix) *upda
 		if otherID == id {
 			u.former.add(listLocalPrefixes(s.vips))
 		} else {
-			u.others.add(listLocalPrefixes(s.vips))
+			u.others.add(listLocalPrefixes(s.vips)).add(s.serverAddrs)
 		}
 	}
 	return u

@@ -1,6 +1,15 @@
 package advertise
 
-import "time"
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/verdict"
+)
 
 // BGPPort is the TCP port of RFC 4271.
 const BGPPort = 179
@@ -13,12 +22,16 @@ const (
 	packetGap, longPacketGap = 6 * time.Second, 30 * time.Second
 	// Where nobody has spoken BGP for eagerSearchTime, a session is sought only each lazySearchInterval.
 	eagerSearchTime, lazySearchInterval = time.Minute, 30 * time.Second
+	// Beside working sessions, further ones are sought each peerSearchInterval while they are likely.
+	peerSearchInterval = 3 * time.Second
+	// minSessionAge tells a peer from a stranger, whose connection a routing daemon closes at once.
+	minSessionAge = 2 * time.Second
 )
 
 // Sockets shows this machine's TCP sockets of BGPPort. *tcpconns.PortWatcher is one.
 type Sockets interface {
-	IsStillConnected() bool
-	Search() (isConnected, isListening bool, err error)
+	AreStillConnected() bool
+	Search() (peers []netip.Addr, isListening bool, err error)
 }
 
 // A SessionState is what a director knows of its routing daemon.
@@ -36,6 +49,35 @@ type SessionState struct {
 type SessionWatch struct {
 	speaksBGP                            bool
 	startedAt, searchedAt, lastPresentAt time.Time
+	// connected is the result of the last search.
+	connected  []netip.Addr
+	seenByPeer map[netip.Addr]timeSpan
+}
+
+type timeSpan struct{ first, last time.Time }
+
+// ListPeers returns the hosts with which this director has had a session since saru's start.
+func (w *SessionWatch) ListPeers(now time.Time) (peers []verdict.BGPPeer) {
+	for _, addr := range slices.SortedFunc(maps.Keys(w.seenByPeer), netip.Addr.Compare) {
+		if seen := w.seenByPeer[addr]; seen.last.Sub(seen.first) >= minSessionAge {
+			peers = append(peers, verdict.BGPPeer{Addr: addr, IsUp: now.Sub(seen.last) < sessionGap})
+		}
+	}
+	return peers
+}
+
+// IsSettled reports whether the routing daemon has had the time to open all of its sessions.
+func (w *SessionWatch) IsSettled(now time.Time) bool { return now.Sub(w.startedAt) >= eagerSearchTime }
+
+func (w *SessionWatch) notePeers(now time.Time) {
+	maps.DeleteFunc(w.seenByPeer, func(addr netip.Addr, seen timeSpan) bool {
+		return seen.last.Sub(seen.first) < minSessionAge && !slices.Contains(w.connected, addr)
+	})
+	for _, addr := range w.connected {
+		if seen, isKnown := w.seenByPeer[addr]; isKnown || len(w.seenByPeer) < tcpconns.MaxWatchedPeers {
+			w.seenByPeer[addr] = timeSpan{cmp.Or(seen.first, now), now}
+		}
+	}
 }
 
 // Judge returns the state as of now. Call it each second.
@@ -43,6 +85,7 @@ func (w *SessionWatch) Judge(now, lastPacketAt time.Time, othersSpeakBGP bool, s
 	if w.startedAt.IsZero() {
 		w.startedAt = now
 		w.lastPresentAt = now
+		w.seenByPeer = map[netip.Addr]timeSpan{}
 	}
 	gap := packetGap
 	if lastPacketAt.Sub(w.lastPresentAt) >= packetGap {
@@ -51,17 +94,24 @@ func (w *SessionWatch) Judge(now, lastPacketAt time.Time, othersSpeakBGP bool, s
 	isSilent := now.Sub(lastPacketAt) >= gap
 	// Unlike the others, this director may get its packets in another way.
 	shouldSpeakBGP := othersSpeakBGP && isSilent
-	isSearchDue := w.speaksBGP || shouldSpeakBGP || now.Sub(w.startedAt) < eagerSearchTime || now.Sub(w.searchedAt) >= lazySearchInterval
-	if sockets.IsStillConnected() {
-		w.lastPresentAt = now
-	} else if isSearchDue {
-		isConnected, isListening, err := sockets.Search()
+	var searchInterval time.Duration
+	switch isUnchanged := sockets.AreStillConnected(); {
+	case isUnchanged && (!w.IsSettled(now) || len(w.connected) < len(w.seenByPeer)):
+		searchInterval = peerSearchInterval
+	case isUnchanged, !w.speaksBGP && !shouldSpeakBGP && w.IsSettled(now):
+		searchInterval = lazySearchInterval
+	}
+	var err error
+	if now.Sub(w.searchedAt) >= searchInterval {
+		var isListening bool
+		w.connected, isListening, err = sockets.Search()
 		w.searchedAt = now
-		w.speaksBGP = w.speaksBGP || isConnected || isListening
-		// A kernel without CONFIG_INET_DIAG gives no evidence.
-		if isConnected || err != nil {
-			w.lastPresentAt = now
-		}
+		w.speaksBGP = w.speaksBGP || len(w.connected) > 0 || isListening
+	}
+	w.notePeers(now)
+	// A kernel without CONFIG_INET_DIAG gives no evidence.
+	if len(w.connected) > 0 || err != nil {
+		w.lastPresentAt = now
 	}
 	isMissing := (w.speaksBGP || shouldSpeakBGP) && now.Sub(w.lastPresentAt) >= sessionGap
 	return SessionState{SpeaksBGP: w.speaksBGP, IsMissing: isMissing, IsUnrouted: isMissing && isSilent}

@@ -1,6 +1,7 @@
 package advertise
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 )
@@ -10,12 +11,15 @@ type fakeSockets struct {
 	searches              int
 }
 
-func (s *fakeSockets) IsStillConnected() bool { return s.wasFound && s.isConnected }
+func (s *fakeSockets) AreStillConnected() bool { return s.wasFound && s.isConnected }
 
-func (s *fakeSockets) Search() (isConnected, isListening bool, err error) {
+func (s *fakeSockets) Search() (peers []netip.Addr, isListening bool, err error) {
 	s.searches++
 	s.wasFound = s.isConnected
-	return s.isConnected, false, nil
+	if s.isConnected {
+		peers = append(peers, netip.MustParseAddr("10.1.1.1"))
+	}
+	return peers, false, nil
 }
 
 func TestSessionIsMissedOnlyWhereBGPIsSpoken(t *testing.T) {
@@ -33,7 +37,7 @@ func TestSessionIsMissedOnlyWhereBGPIsSpoken(t *testing.T) {
 		{"no BGP for long", false, false, false, SessionState{}, 2},
 		{"another way to get packets", false, true, true, SessionState{}, 2},
 		{"a daemon that never started", false, false, true, SessionState{IsMissing: true, IsUnrouted: true}, 60},
-		{"a session", true, false, true, SessionState{SpeaksBGP: true}, 1},
+		{"a session", true, false, true, SessionState{SpeaksBGP: true}, 2},
 		{"a graceful restart", false, true, false, SessionState{SpeaksBGP: true, IsMissing: true}, 60},
 		{"a dead daemon", false, false, false, SessionState{SpeaksBGP: true, IsMissing: true, IsUnrouted: true}, 60},
 	} {

@@ -7,6 +7,7 @@ import (
 	links "github.com/vishvananda/netlink"
 
 	"saru/internal/kernel/nl"
+	"saru/internal/saru/settings"
 )
 
 // FindStrayAddress returns one of vips that another interface has too, with that interface's name.
@@ -28,7 +29,7 @@ func FindStrayAddress(vips []netip.Prefix) (stray netip.Prefix, device string, e
 				nameByIndex[a.LinkIndex] = link.Attrs().Name
 			}
 		}
-		if name := nameByIndex[a.LinkIndex]; name != "" && !slices.Contains(interfaceNames, name) {
+		if name := nameByIndex[a.LinkIndex]; name != "" && !slices.Contains(settings.RouteInterfaces, name) {
 			return p, name, nil
 		}
 	}
