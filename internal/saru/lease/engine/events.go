@@ -90,6 +90,11 @@ func (e *Engine) publishCoreChanges() {
 			// Only the other directors' presence matters then. This one's state is that of its route.
 			level = slog.LevelDebug
 		}
+		isOfBuckets := slices.Contains([]membership.EventKind{membership.Assigned, membership.Moved, membership.Opened, membership.Closed}, events[i].Kind)
+		if e.dealsAddresses && isOfBuckets && !events[i].Trouble() {
+			// The numbers of buckets mean nothing to an operator there. The mode logs the addresses.
+			level = slog.LevelDebug
+		}
 		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
 		e.events.Add(event)
 	}
