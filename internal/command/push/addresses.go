@@ -22,28 +22,48 @@ import (
 // maxConnectedClients bounds the memory for counting the clients with open connections.
 const maxConnectedClients = 100_000
 
+// findRemovals returns what the running saru has, and next lacks.
+func findRemovals(ctx context.Context, running setup.RunningDaemons, next *settings.Config) (strandedClients map[netip.Addr]int, nextHops []netip.Addr) {
+	var st api.Status
+	i := slices.IndexFunc(running, func(d setup.RunningDaemon) bool { return d.Name == "saru" })
+	if i < 0 || askDaemon(ctx, running[i], "/status", &st) != nil {
+		return nil, nil
+	}
+	return countStrandedClients(ctx, running[i], &st, next), listRemovedNextHops(&st, next)
+}
+
+func listRemovedNextHops(st *api.Status, next *settings.Config) (removed []netip.Addr) {
+	for _, share := range st.Shares {
+		if share.Share.Spread == nil {
+			continue
+		}
+		for _, a := range share.Share.Spread.Addresses {
+			hop, err := netip.ParseAddr(a.Addr)
+			if a.IsNextHop && err == nil && !slices.ContainsFunc(next.Shares, func(s *settings.Share) bool { return s.IsNextHop(hop) }) {
+				removed = append(removed, hop)
+			}
+		}
+	}
+	return removed
+}
+
 // countStrandedClients counts this director's clients at each virtual address that next lacks. The
 // counts are lower bounds, so what cannot be read is left out.
 //
 // saru remembers at most 500 sampled client addresses for each service. Versions up to 0.4.0 count
 // no clients.
-func countStrandedClients(ctx context.Context, running setup.RunningDaemons, next *settings.Config) map[netip.Addr]int {
-	var st api.Status
-	i := slices.IndexFunc(running, func(d setup.RunningDaemon) bool { return d.Name == "saru" })
-	if i < 0 || askDaemon(ctx, running[i], "/status", &st) != nil {
-		return nil
-	}
+func countStrandedClients(ctx context.Context, saru setup.RunningDaemon, st *api.Status, next *settings.Config) map[netip.Addr]int {
 	var kept []netip.Prefix
 	for _, s := range next.Shares {
 		kept = append(kept, s.VIPs...)
 	}
-	changed := slices.DeleteFunc(listVIPs(&st), func(p netip.Prefix) bool { return slices.Contains(kept, p) })
+	changed := slices.DeleteFunc(listVIPs(st), func(p netip.Prefix) bool { return slices.Contains(kept, p) })
 	if len(changed) == 0 {
 		return nil
 	}
 	isRemoved := func(a netip.Addr) bool { return containsAddr(changed, a) && !containsAddr(kept, a) }
 	counts := countConnectedClients(isRemoved)
-	for addr, recent := range askForClients(ctx, running[i]).CountByAddr {
+	for addr, recent := range askForClients(ctx, saru).CountByAddr {
 		if isRemoved(addr) {
 			counts[addr] = max(counts[addr], recent)
 		}
@@ -98,14 +118,30 @@ func (r *run) confirmRemovalOfBusyAddresses(ctx context.Context) error {
 	for _, addr := range slices.SortedFunc(maps.Keys(counts), netip.Addr.Compare) {
 		texts = append(texts, fmt.Sprintf("%v (at least %s)", addr, printable.Count(counts[addr], "client", "clients")))
 	}
-	warning := "WARNING: the edit removes what clients have just used: " + printable.JoinAbbreviated(texts)
-	r.journal.record(warning)
-	fmt.Fprintln(r.Err, warning)
-	if r.DryRun || r.NoUndo || !cli.IsInteractive(r.In, r.Err) {
-		return nil
-	}
-	if !cli.Confirm(ctx, r.In, r.Err, "These clients will get nothing. Push anyway?") {
+	if !r.warnAndConfirm(ctx, "the edit removes what clients have just used: "+printable.JoinAbbreviated(texts), "These clients will get nothing. Push anyway?") {
 		return config.Invalidf("nothing was changed; correct share.addresses, and push again")
 	}
 	return nil
+}
+
+// confirmRemovalOfNextHops is like confirmRemovalOfBusyAddresses. A packet does not show by which next
+// hop it came, so only the operator knows whether the router still uses one.
+func (r *run) confirmRemovalOfNextHops(ctx context.Context) error {
+	var hops []netip.Addr
+	for _, d := range r.directors {
+		hops = append(hops, d.plan.RemovedNextHops...)
+	}
+	slices.SortFunc(hops, netip.Addr.Compare)
+	warning := "the edit removes next hops, which the router's route must no longer have: " + printable.JoinAbbreviated(printable.Strings(slices.Compact(hops)))
+	if len(hops) > 0 && !r.warnAndConfirm(ctx, warning, "Clients that the router sends there will get nothing. Push anyway?") {
+		return config.Invalidf("nothing was changed; change the router's route first, and push again")
+	}
+	return nil
+}
+
+// warnAndConfirm reports whether the push may go on.
+func (r *run) warnAndConfirm(ctx context.Context, warning, question string) bool {
+	r.journal.record("WARNING: " + warning)
+	fmt.Fprintln(r.Err, "WARNING:", warning)
+	return r.DryRun || r.NoUndo || !cli.IsInteractive(r.In, r.Err) || cli.Confirm(ctx, r.In, r.Err, question)
 }

@@ -77,6 +77,8 @@ type reply struct {
 	Rejected []string `json:"rejected,omitempty"`
 	// StrandedClients counts the clients of the virtual addresses that the push removes. 0.4.0 counts none.
 	StrandedClients map[netip.Addr]int `json:"stranded,omitempty"`
+	// RemovedNextHops has the addresses that the push takes from share.next_hops.
+	RemovedNextHops []netip.Addr `json:"removed_next_hops,omitempty"`
 
 	// isLost means that the director has not answered.
 	isLost bool

@@ -159,6 +159,9 @@ func (r *run) takeSteps(ctx context.Context) error {
 	if err := r.confirmRemovalOfBusyAddresses(ctx); err != nil {
 		return err
 	}
+	if err := r.confirmRemovalOfNextHops(ctx); err != nil {
+		return err
+	}
 	if r.DryRun {
 		r.printLines(r.describePlan)
 		r.printLeftOut()

@@ -123,7 +123,7 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	}
 	if r.request.Step == stepValidate && r.request.RecordsDigests {
 		r.takeSnapshot(ctx, u)
-		r.reply.StrandedClients = countStrandedClients(ctx, u.Running, cfg)
+		r.reply.StrandedClients, r.reply.RemovedNextHops = findRemovals(ctx, u.Running, cfg)
 	}
 	if err := r.requireNoNewerFiles(u); err != nil {
 		return nil, err

@@ -13,10 +13,7 @@ func TestPushAsksBeforeItRemovesBusyAddress(t *testing.T) {
 	need.BPF(t)
 	need.Files(t, "/dev/ptmx", "/usr/bin/script")
 	const warning = `WARNING: .*: 10.9.0.101 \(at least 1 client\)`
-	onTerminal := func(answer string) string {
-		return "echo " + answer + ` | SHELL=/bin/sh script -qec "` + sarulab.PushLine + `" /dev/null`
-	}
-	for name, accepted := range map[string]string{"terminal": onTerminal("y"), "script": sarulab.PushLine} {
+	for name, accepted := range map[string]string{"terminal": pushOnTerminal("y"), "script": sarulab.PushLine} {
 		t.Run(name, func(t *testing.T) {
 			l, d1, d2, client := sarulab.NewPushLab(t)
 			for _, n := range []*sarulab.Node{d1, d2} {
@@ -26,7 +23,7 @@ func TestPushAsksBeforeItRemovesBusyAddress(t *testing.T) {
 			startPair(l, d1, d2)
 			// Nobody is asked about an address without clients.
 			l.Edit(d1, `, "10.9.0.102"`, "")
-			l.Expect(d1, onTerminal("n"), 0)
+			l.Expect(d1, pushOnTerminal("n"), 0)
 
 			l.Eventually("a client is counted", func() string {
 				l.Must(sarulab.InNamespace(client.NS, func() error {
@@ -42,7 +39,7 @@ func TestPushAsksBeforeItRemovesBusyAddress(t *testing.T) {
 				return ""
 			})
 			l.Edit(d1, "10.9.0.101", "10.9.0.110")
-			l.ExpectNoChange(d1, onTerminal(""), 2, warning, "nothing was changed")
+			l.ExpectNoChange(d1, pushOnTerminal(""), 2, warning, "nothing was changed")
 			l.Expect(d1, accepted, 0, warning)
 		})
 	}
@@ -80,4 +77,25 @@ func TestPushUndoesMistypedServiceAndKeepsGuardedOne(t *testing.T) {
 	for _, mistyped := range []string{"10.9.0.100:88", "10.9.0.101:81"} {
 		expectUndo(l, d1, func() { l.Edit(d1, ":80'", ":80', '"+mistyped+"'") }, "FAILED: .*no server listens at "+mistyped)
 	}
+}
+
+// pushOnTerminal returns a command line that gives a push's question that answer.
+func pushOnTerminal(answer string) string {
+	return "echo " + answer + ` | SHELL=/bin/sh script -qec "` + sarulab.PushLine + `" /dev/null`
+}
+
+func TestPushAsksBeforeItRemovesNextHop(t *testing.T) {
+	need.Long(t)
+	need.Files(t, "/dev/ptmx", "/usr/bin/script")
+	l, d1, d2, _ := sarulab.NewPushLab(t)
+	for _, n := range []*sarulab.Node{d1, d2} {
+		l.Edit(n, "[share]", "[share]\nmode = 'spread'\nnext_hops = ['10.9.0.101', '10.9.0.102']")
+	}
+	startPair(l, d1, d2)
+	l.Edit(d1, "'10.9.0.102'", "'10.9.0.102', '10.9.0.103'")
+	l.Expect(d1, pushOnTerminal("n"), 0)
+	l.Edit(d1, "'10.9.0.102', ", "")
+	l.Expect(d1, pushOnTerminal("n"), 2, `WARNING: .*: 10.9.0.102\b`, "nothing was changed")
+	l.RequireInConfig(d2, "10.9.0.102")
+	l.Expect(d1, pushOnTerminal("y"), 0)
 }
