@@ -10,11 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // The new address has a persistent service, and so needs another division. The connections to the
 // old address must survive that, a restart with the old file, and a failover afterwards.
 func TestReloadAddsAddressWithPersistentServiceUnderDirectRouting(t *testing.T) {
+	need.Variation(t)
 	const added = "10.9.0.101"
 	f, config := startDefaultPair(t, "addresses", "")
 	d1, d2, client := f.lab.Directors[0], f.lab.Directors[1], f.lab.Clients[0]

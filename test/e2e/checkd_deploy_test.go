@@ -139,6 +139,7 @@ func TestRollingDeployAndBlueGreenSwitchFailNoRequest(t *testing.T) {
 
 // The failed server still answers. No sysctl is set.
 func TestEndConnectionsResetsClientsOfFailedServerAndOfFallback(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	for _, method := range []string{"dr", "nat"} {
 		t.Run(method, func(t *testing.T) {

@@ -169,6 +169,7 @@ func (s *routedSite) awaitPreferredWithAllConnections(d *lab.Director, flows rou
 
 // checkd's file fails open, as that of 'saru init' does.
 func TestAnycastSiteWithoutWorkingServerWithdraws(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	need.Target(t, "test-routed")
 	s := newRoutedSite(t, routedOptions{

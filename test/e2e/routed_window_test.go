@@ -16,6 +16,7 @@ import (
 // With sloppy mode and mh, a director finds the real server of a connection that it was never
 // told of. So the longest window loses nothing at a power cut, while the servers stay as they are.
 func TestRoutedYoungConnectionsSurvivePowerCutWithMaglevAndSloppyMode(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	need.Target(t, "test-routed")
 	need.BPF(t)

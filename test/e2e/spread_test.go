@@ -85,6 +85,7 @@ func (s spreadSite) assertAllForward(when string, flows routedFlows) {
 
 // Each director returns with an empty kernel, and rr would choose other real servers.
 func TestSpreadConnectionsSurviveTenPowerCuts(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	need.Target(t, "test-modes")
 	s := newSpreadSite(t, routedOptions{directors: 3, realServers: 3, ports: []uint16{ipipPort, directPort}, hasOnlyTCP: true})
@@ -126,6 +127,7 @@ func TestSpreadLosesNoFlowAtDrainsRestartsAndSplits(t *testing.T) {
 }
 
 func TestSpreadLosesNoFlowOnFastPath(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	need.Target(t, "test-modes")
 	for _, hook := range []lab.FastPath{"tc", "xdp"} {

@@ -9,6 +9,7 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // awaitState waits until a director is in that state.
@@ -100,6 +101,7 @@ func TestReturningDirectorTakesNoClientsWithoutTheirConnections(t *testing.T) {
 
 // syncd cannot hand connections over without the address, and the move must not wait for that.
 func TestIPVSOwnerWithoutOwnAddressGivesShareAway(t *testing.T) {
+	need.Variation(t)
 	f, _ := startDefaultPair(t, "noaddr", "mode = \"single\"\nprefer = [\"d1\", \"d2\"]")
 	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
 	talks.openFlows(f.lab.Clients[0], 8)
@@ -111,6 +113,7 @@ func TestIPVSOwnerWithoutOwnAddressGivesShareAway(t *testing.T) {
 
 // A pair with LVS-NAT in mode single needs no [share.inside], so only IPVS knows who answers the clients.
 func TestIPVSOwnerNeedsDefaultRouteOnlyForNAT(t *testing.T) {
+	need.Variation(t)
 	f, _ := startDefaultPair(t, "noroute", "mode = \"single\"\nprefer = [\"d1\", \"d2\"]")
 	d1, d2 := f.lab.Directors[0], f.lab.Directors[1]
 	f.assertShareStays("the new default routes", func() {

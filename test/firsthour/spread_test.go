@@ -3,6 +3,8 @@ package firsthour
 import (
 	"net"
 	"testing"
+
+	"saru/test/need"
 )
 
 // newSpreadSite builds the LAN of the guide for web servers, with the client behind a router.
@@ -44,6 +46,7 @@ func TestGuideForModeSpreadUsesBothDirectors(t *testing.T) {
 }
 
 func TestGuideChangesToModeSpreadAndKeepsConnections(t *testing.T) {
+	need.Variation(t)
 	s := newSpreadSite(t)
 	s.runSections("Directors")
 	conns := s.awaitConnsTo(vip, "r1", "r2")

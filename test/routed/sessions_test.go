@@ -82,6 +82,7 @@ func TestEachFamilyNeedsItsSession(t *testing.T) {
 
 // One session carries both families.
 func TestUnnumberedSessionSufficesForBothFamilies(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	s := newScene(t, Config{Daemon: lab.BIRD, Peers: Unnumbered})
 	s.awaitStatusText(s.d3, "d1: fe80:")

@@ -376,6 +376,7 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 
 // A bond in mode balance-alb would put its ports' MACs into the answers, which the peer takes for a conflict.
 func TestNextHopsHaveMACOfBond(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	need.Kernel(t, need.CountedClock)
 	need.LinkType(t, "bond")

@@ -85,6 +85,7 @@ func pushOnTerminal(answer string) string {
 }
 
 func TestPushAsksBeforeItRemovesNextHop(t *testing.T) {
+	need.Variation(t)
 	need.Long(t)
 	need.Files(t, "/dev/ptmx", "/usr/bin/script")
 	l, d1, d2, _ := sarulab.NewPushLab(t)
