@@ -26,7 +26,9 @@ func keepPredecessors(have *Service, want *health.Entry) *health.Entry {
 	e := *want
 	for _, row := range want.Rows {
 		if s, _ := have.Server(row.Addr); row.Reason == health.FallenBack && s.Weight == 0 {
-			row.Weight, row.Reason, row.Absent = 0, health.Standby, true
+			row.Weight = 0
+			row.Reason = health.Standby
+			row.Absent = true
 		}
 		kept = append(kept, row)
 	}
