@@ -205,7 +205,9 @@ func TestSpreadDividesOneVirtualIPThroughNextHops(t *testing.T) {
 	l.Must(d1.Command("undrain"))
 	l.awaitAnswersBy("d1", "d2", "d3")
 	l.AwaitHealthEverywhere(verdict.Healthy)
-	// Some routers use a next hop only while it answers.
+	// Some routers use a next hop only while it answers. The routes go first, because they take
+	// a virtual IP to any director.
+	l.Script(l.Host, "ip route del %s; ip route del %s", sarulab.VIP4, sarulab.VIP6)
 	l.checkServedAsDealt(l.awaitDeal(14, d1, d2, d3))
 }
 
