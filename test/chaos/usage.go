@@ -19,8 +19,8 @@ type resource struct {
 	tolerance int
 }
 
-// maxHeapGrowthKiB bounds the tolerance of a heap. saru's includes a ballast of a random size,
-// which must not make room for a leak.
+// maxHeapGrowthKiB bounds the tolerance of a heap. saru's includes a ballast of a random size from
+// 8 to 10 MiB, which must not make room for a leak. This is about the tolerance with the smallest.
 const maxHeapGrowthKiB = 1280
 
 // heapResource is the name of a daemon's live heap.

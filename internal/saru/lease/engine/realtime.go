@@ -16,11 +16,11 @@ import (
 // realtimePriority is the lowest real-time priority, so all other real-time threads go first.
 const realtimePriority = 1
 
-// gcBallast makes garbage collections rarer. Go's sweeper spins while another thread sweeps
+// gcBallast makes garbage collections rare. Go's sweeper spins while another thread sweeps
 // (bgsweep in runtime/mgcsweep.go). If that thread finds no free processor, it waits for the
 // spinner's SCHED_RR slice of 100 ms. The size is random, so that directors do not collect
 // at the same moments. As much garbage gathers between two collections, and stays resident.
-var gcBallast = sync.OnceValue(func() []byte { return heap.NewBallast(1<<20 + rand.N(1<<19)) })
+var gcBallast = sync.OnceValue(func() []byte { return heap.NewBallast(8<<20 + rand.N(2<<20)) })
 
 // prepareHeap frees the garbage of the start, which would stay for ever once it is locked. A later
 // share must not collect again, since that could stall the heartbeats of the others.
