@@ -284,6 +284,9 @@ func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.
 				a = found[0].Unmap()
 			}
 		}
+		if a.IsLinkLocalUnicast() {
+			return nil, config.Invalidf("%v is a link-local address, which is not supported", a)
+		}
 		if !a.Is4() || !a.IsGlobalUnicast() {
 			return nil, config.Invalidf("%q is not the IPv4 address or the name of a host", host)
 		}

@@ -18,3 +18,14 @@ func TestIPv6PeersAreLeftOut(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestLinkLocalPeerIsRefusedAsSuch(t *testing.T) {
+	text := formatInstance("A", "10.9.0.110", "unicast_peer {\n169.254.1.3\n}")
+	_, _, err := GenerateFiles(t.Context(), newMachine(fakeDisk{"k": text}), Request{ConvertFrom: "k"}, nil, "/")
+	if err == nil || !strings.Contains(err.Error(), "link-local") || !strings.Contains(err.Error(), "--peers") {
+		t.Error(err)
+	}
+	if file, _ := convertKeepalived(t, newMachine(fakeDisk{}), Request{Peers: ListFlag{"10.9.0.3"}}, text); !strings.Contains(file, `["10.9.0.2", "10.9.0.3"]`) {
+		t.Error(file)
+	}
+}

@@ -22,9 +22,11 @@ const (
 	stopSyncDaemonCommand = "for role in master backup; do ipvsadm --stop-daemon $role || true; done"
 )
 
-// An oldProgram has the facts of the converted file on which the steps depend.
+// An oldProgram has the facts on which the steps depend.
 type oldProgram struct {
-	usesVRRP, hasSyncDaemon bool
+	// runsVRRPOnHost is false if the steps cannot reach keepalived, as in a container.
+	runsVRRPOnHost bool
+	hasSyncDaemon  bool
 	// hasVirtualInterfaces is set for use_vmac and use_ipvlan, whose addresses saru cannot adopt.
 	hasVirtualInterfaces bool
 	// hasStopScript is set if keepalived runs a script when it stops in order.
@@ -47,7 +49,7 @@ func (old oldProgram) listSwitchSteps(shares []*settings.Share) []switchStep {
 		return s.OwnerNetwork == nil || !s.HasAddresses() || old.hasVirtualInterfaces
 	}
 	switch first := shares[0]; {
-	case !old.usesVRRP, first.Mode.IsRouted():
+	case !old.runsVRRPOnHost, first.Mode.IsRouted():
 		return nil
 	case !slices.ContainsFunc(shares, cannotAdopt):
 		return listHandOverSteps(shares, stopSyncDaemon)
@@ -65,16 +67,11 @@ func (old oldProgram) listSwitchSteps(shares []*settings.Share) []switchStep {
 func listHandOverSteps(shares []*settings.Share, stopSyncDaemon []string) []switchStep {
 	prepare := []string{spareServersCommand, disableKeepalivedCommand}
 	kill := append([]string{killKeepalivedCommand}, stopSyncDaemon...)
-	owners := map[string]bool{}
-	for _, s := range shares {
-		if order := s.OwnerPreference.Order; len(order) > 0 {
-			owners[order[0]] = true
-		}
-	}
-	if len(owners) > 1 {
+	// No file tells which director is the MASTER of an instance now.
+	if len(shares) > 1 {
 		return []switchStep{
 			{"on each director:", prepare},
-			{"on all directors within the same second, because each is the standby of another:", []string{strings.Join(append(kill, startCommand), " && ")}},
+			{"on all directors within the same second, because each may be the MASTER of an instance:", []string{strings.Join(append(kill, startCommand), " && ")}},
 		}
 	}
 	return []switchStep{

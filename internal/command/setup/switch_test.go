@@ -18,7 +18,12 @@ func TestStepsFitTheConvertedFile(t *testing.T) {
 		service    = "virtual_server 10.97.0.100 80 {\nlb_kind DR\nreal_server 10.97.0.21 80 {\n}\n}\n"
 	)
 	s := newSite(t)
-	for name, c := range map[string]struct{ lines, rest, mode, want, unwanted string }{
+	for name, c := range map[string]struct {
+		lines, rest, mode, want, unwanted string
+		isUnseen                          bool
+	}{
+		"two instances":             {lines: "state MASTER", rest: formatInstance("B", "10.97.0.101", "state MASTER"), want: "same second", unwanted: "then on the active"},
+		"keepalived in a container": {isUnseen: true, want: "stop keepalived", unwanted: "systemctl"},
 		"addresses":                 {want: kill, unwanted: "notify_stop"},
 		"a stop script":             {lines: stopScript, want: "notify_stop", unwanted: "TO DO"},
 		"a virtual MAC":             {lines: "use_vmac\n" + stopScript, want: "TO DO", unwanted: kill},
@@ -35,6 +40,7 @@ func TestStepsFitTheConvertedFile(t *testing.T) {
 			if err != nil {
 				return err
 			}
+			m.runsKeepalived = !c.isUnseen
 			files, _, err := line.makeFiles(t.Context(), m)
 			if err != nil {
 				return err

@@ -29,7 +29,7 @@ type vrrpConverter struct {
 func (ic *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
 	c := &vrrpConverter{importedConfig: ic, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
 	ic.peers, ic.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
-	ic.oldProgram = oldProgram{usesVRRP: len(vrrp.Groups) > 0, hasSyncDaemon: vrrp.SyncDaemon.Interface != ""}
+	ic.oldProgram = oldProgram{runsVRRPOnHost: len(vrrp.Groups) > 0 && m.runsKeepalived, hasSyncDaemon: vrrp.SyncDaemon.Interface != ""}
 	ic.hasUnicastPeers = len(vrrp.Peers) > 0
 	ic.hasScriptSecurity = vrrp.HasScriptSecurity
 	lines, parts := 0, 0

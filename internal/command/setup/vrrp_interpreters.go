@@ -34,8 +34,6 @@ type scriptFlaw struct {
 	text, remedy string
 	// starts is false if keepalived could not even start the script, which counted as a success.
 	starts bool
-	// needsInstallation means that the script would work on a machine with its interpreter.
-	needsInstallation bool
 }
 
 // findFlaw looks at the first line of a script. It adds a remark if only /bin/sh can start the script.
@@ -64,7 +62,6 @@ func (c *vrrpConverter) findFlaw(at checks.FileLine, p programFile) (f scriptFla
 		f.text, f.remedy = "has CR LF line ends", "save it with LF"
 	case namesMissingProgram:
 		f.text, f.remedy = "names an interpreter that is missing here", "install that, or correct the first line"
-		f.needsInstallation = true
 	case hasLine:
 	case !f.starts:
 		f.text, f.remedy = "has no valid #! line", "begin it with one, such as #!/bin/bash,"
@@ -82,7 +79,7 @@ func (c *vrrpConverter) addFlawTask(at checks.FileLine, path string, f scriptFla
 }
 
 // checkStart names a script that cannot work as it is saved. It reports false if
-// keepalived could not even start the script. That counted as a success there, while here it
+// the script cannot even start. keepalived counts that as a success, while here it
 // would fail, and could keep all directors from serving.
 func (c *vrrpConverter) checkStart(command keepalived.Command, what string) bool {
 	p := c.machine.findProgram(command.Words[0])
@@ -97,20 +94,6 @@ func (c *vrrpConverter) checkStart(command keepalived.Command, what string) bool
 		c.addFlawTask(command.At, p.path, flaw)
 		return true
 	}
-	addRemark := c.Remarkf
-	if flaw.needsInstallation {
-		addRemark = c.remarkOnInstallationf
-	}
-	addRemark(command.At, "%s is not taken: %s %s, so keepalived cannot run it here either; to run it, %s and convert again with --force", what, p.path, flaw.text, flaw.remedy)
+	c.addTaskf(command.At, "%s is not taken: %s %s; to run it, %s and convert again with --force", what, p.path, flaw.text, flaw.remedy)
 	return false
-}
-
-// remarkOnInstallationf names a program that this machine cannot run. If keepalived runs here, it
-// does without that program too. Otherwise the old director may have had it, so this is a task.
-func (c *vrrpConverter) remarkOnInstallationf(at checks.FileLine, format string, args ...any) {
-	if c.machine.runsKeepalived {
-		c.Remarkf(at, format, args...)
-	} else {
-		c.addTaskf(at, format, args...)
-	}
 }

@@ -32,7 +32,7 @@ func TestScriptThatCannotWorkAsItIsSavedIsNamed(t *testing.T) {
 		m.needsInterpreterLine, m.isShBash = func() bool { return c.needsLine }, c.isBash
 		file, remarks := convertKeepalived(t, m, Request{}, "vrrp_script s {\nscript /s\n}\n"+formatInstance("A", "10.9.0.110", "state MASTER", "track_script {\ns\n}", "notify_master /s"))
 		shares, trackers := parseSaruTOML(t, file)
-		if len(trackers) == 1 != c.taken || shares[0].Notify != nil != c.taken || strings.Contains(remarks, "TO DO") != (c.taken && c.task != "" || c.task == "interpreter") || !strings.Contains(remarks, c.task) {
+		if len(trackers) == 1 != c.taken || shares[0].Notify != nil != c.taken || strings.Contains(remarks, "TO DO") != (c.task != "") || !strings.Contains(remarks, c.task) {
 			t.Errorf("%+v:\n%s\n%s", c, remarks, file)
 		}
 	}

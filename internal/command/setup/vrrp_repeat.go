@@ -37,15 +37,21 @@ func (s *shareSpec) repeatsMasterScripts() bool {
 
 func (cs *clusterSpec) remarkOnRepeats() {
 	for _, s := range cs.shares {
+		forAllRoles := slices.IndexFunc(s.scripts, func(c roleScript) bool { return c.keyword == "notify" })
 		switch scripts := s.listMasterScripts(); {
-		case !cs.isSingle() || len(scripts) == 0:
+		case !cs.isSingle():
 		case s.repeatsMasterScripts():
 			cs.Remarkf(scripts[0].at, "the owner runs this script again after a split brain, and now also every %s, by share.notify.repeat", repeatInterval)
 		case slices.ContainsFunc(scripts, func(c roleScript) bool { return c.isRepeatable }):
 			cs.addTaskf(scripts[0].at, "notify_master_rx_lower_pri is not taken, because saru would repeat each notify_master of this share; "+
 				"if that does no harm, set share.notify.repeat = %q", repeatInterval)
-		case cs.hasUnicastPeers:
+		case !cs.hasUnicastPeers:
+			// Clouds carry no multicast.
+		case len(scripts) > 0:
 			cs.Remarkf(scripts[0].at, "if this script claims a floating address, set share.notify.repeat = %q, so that the owner claims it again after a split brain", repeatInterval)
+		case forAllRoles >= 0:
+			cs.Remarkf(s.scripts[forAllRoles].at, "if this script claims a floating address, also call it from share.notify.master, and set share.notify.repeat = %q, "+
+				"so that the owner claims it again after a split brain", repeatInterval)
 		}
 	}
 }

@@ -16,6 +16,8 @@ func TestOnlyAScriptThatKeepalivedRepeatedIsRepeated(t *testing.T) {
 		{lines: master + again, remark: "every 30s", repeats: true},
 		{lines: master},
 		{lines: master + "unicast_peer {\n10.9.0.3\n}", remark: "if this script claims"},
+		{lines: "notify /bin/claim\nunicast_peer {\n10.9.0.3\n}", remark: "if this script claims"},
+		{lines: "notify_backup /bin/demote\nunicast_peer {\n10.9.0.3\n}"},
 		{lines: again, remark: task},
 		{lines: again + "notify_master /bin/promote", remark: task},
 		{lines: master + again, rest: group, remark: task},

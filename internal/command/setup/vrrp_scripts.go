@@ -17,6 +17,8 @@ import (
 // defaultScriptUser runs keepalived's scripts if it exists and the file names no user.
 const defaultScriptUser = "keepalived_script"
 
+const missingScriptTask = "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived"
+
 // convertNotifications reports whether it has left out a script that needs a repair.
 func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failoverGroup) (awaitsRepair bool) {
 	for _, n := range from.Notifications {
@@ -29,7 +31,7 @@ func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failover
 			continue
 		}
 		if !c.machine.findProgram(n.Words[0]).isExecutable {
-			c.remarkOnInstallationf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", program.NameForLog(n.Words[0]))
+			c.addTaskf(n.At, missingScriptTask, program.NameForLog(n.Words[0]))
 		}
 		scripts := c.readScripts(n.At, n.Words)
 		c.remarkOnVirtualInterfaces(n.At, scripts)
@@ -73,11 +75,12 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) string {
 	}
 	c.remarkOnShellSyntax(t.Script)
 	if p := c.machine.findProgram(words[0]); !p.isExecutable {
-		// A failing tracker could keep all directors from serving, and another one may have the program.
+		// A failing tracker could keep all directors from serving. Another director may have the program,
+		// and so may a container in which keepalived runs.
 		if p.text != "" || p.isBinary {
-			c.remarkOnInstallationf(at, "%s is not executable, so the tracker has no effect, as under keepalived; to use it, run 'chmod +x %[1]s' on all directors, and convert again with --force", p.path)
+			c.addTaskf(at, "%s is not executable, so the tracker has no effect; to use it, run 'chmod +x %[1]s' on all directors, and convert again with --force", p.path)
 		} else {
-			c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", program.NameForLog(words[0]))
+			c.addTaskf(at, "%s is missing here or not executable, so it was not seen; install it on all directors and convert again with --force, or the tracker has no effect", program.NameForLog(words[0]))
 		}
 		if t.Weight > 0 && !t.IsReversed {
 			c.Remarkf(at, "%s now adds its weight also on a director that cannot run it, which may change the owner; install it on all directors or on none", t.Name)
@@ -104,8 +107,8 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) string {
 	return formatCommand(words)
 }
 
-// findScriptUser returns the user of a command, or "" for root. It reports false, with a remark,
-// if keepalived refused to run the command.
+// findScriptUser returns the user of a command, or "" for root. It reports false, with a task,
+// if keepalived would refuse the command on this machine. In a container it may have run all the same.
 func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) (user string, ok bool) {
 	user = command.User
 	if user == "" && (c.vrrp.HasScriptSecurity || c.machine.lookUpUser(defaultScriptUser) == nil) {
@@ -129,11 +132,11 @@ func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) 
 			cause = "its user or group is unknown"
 			remedy += ", or move the word after the command into its quotes if it is an argument"
 		}
-		c.Remarkf(command.At, "%s is not taken: %s, so keepalived did not run it here either; to run it, %s", what, cause, remedy)
+		c.addTaskf(command.At, "%s is not taken: %s; to run it, %s", what, cause, remedy)
 		return "", false
 	}
 	if p := c.machine.findProgram(command.Words[0]); c.vrrp.HasScriptSecurity && user == "" && p.isOpenToOthers {
-		c.Remarkf(command.At, "%s is not taken: users other than root can change %s, so keepalived did not run it either", what, p.path)
+		c.addTaskf(command.At, "%s is not taken: users other than root can change %s, which enable_script_security forbids; to run it, correct that and convert again with --force", what, p.path)
 		return "", false
 	}
 	return user, true
@@ -289,7 +292,7 @@ func (cs *clusterSpec) inspectServiceScripts(m *Machine) {
 			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
 				c.remarkOnRootsRights(alert.Start, alert.User, words[0])
 				if !c.machine.findProgram(words[0]).isExecutable {
-					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(words[0]))
+					c.addTaskf(alert.Start, missingScriptTask, program.NameForLog(words[0]))
 				}
 				c.remarkOnUseOfKeepalived(alert.Start, c.readScripts(alert.Start, words), "; to give the addresses away, call 'saru drain'")
 			}
@@ -304,7 +307,7 @@ func (c *vrrpConverter) inspectCheckProgram(at checks.FileLine, p *health.Progra
 	if err != nil {
 		return
 	}
-	const effect = "keepalived left such a check out, but now it never passes"
+	const effect = "keepalived leaves such a check out, but now it never passes"
 	switch script := c.machine.findProgram(words[0]); {
 	case c.machine.lookUpUser(p.User) != nil:
 		c.addTaskf(at, "this check's user or group is unknown here; %s; add the user on all directors, or remove the check from the new files", effect)
@@ -321,7 +324,7 @@ func (c *vrrpConverter) inspectCheckProgram(at checks.FileLine, p *health.Progra
 // remarkOnRootsRights names a virtual server's script that keepalived did not run as root. The default
 // user is not written, because checkd would start on a director that lacks it, and fail each check there.
 func (c *vrrpConverter) remarkOnRootsRights(at checks.FileLine, user, name string) {
-	const task = "keepalived left this script out, because %s; it now runs as root, so see that it is safe and works, or remove it from the new files"
+	const task = "keepalived leaves such a script out, because %s; it now runs as root, so see that it is safe and works, or remove it from the new files"
 	switch {
 	case user == "" && c.machine.lookUpUser(defaultScriptUser) == nil:
 		c.Remarkf(at, "this script now runs as root, and keepalived ran it as %s; if all directors have that user, add 'script_user %[1]s' to global_defs and convert again with --force", defaultScriptUser)

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"errors"
 	"strings"
 	"testing"
 )
@@ -111,6 +112,30 @@ func TestOnlyCheckProgramsThatStillRunAreInspected(t *testing.T) {
 		file, remarks := convertKeepalived(t, newMachine(fakeDisk{}), Request{}, text)
 		if strings.Contains(string(file), "/bin/check") != isTracker || strings.Contains(remarks, "now runs as root") != isTracker {
 			t.Errorf("%s gives\n%s\n%s", run, file, remarks)
+		}
+	}
+}
+
+// keepalived may run in a container, which has programs and users of its own.
+func TestScriptThatCannotRunHereGetsATask(t *testing.T) {
+	for _, script := range []string{"/opt/missing", "/opt/python", "/opt/windows", "/bin/true stranger", "/home/check root"} {
+		check := "vrrp_script c {\nscript " + strings.Replace(script, " ", "\nuser ", 1) + "\n}\n"
+		for _, text := range []string{
+			check + formatInstance("A", "10.9.0.110", "state MASTER\ntrack_script {\nc\n}"),
+			formatInstance("A", "10.9.0.110", "state MASTER\nnotify_backup "+script),
+		} {
+			m := newMachine(fakeDisk{"/opt/python": "#!/usr/bin/python\n", "/opt/windows": "#!/bin/sh\r\n", "/home/check": "#!/bin/sh\n"})
+			m.runsKeepalived = true
+			m.lookUpUser = func(name string) error {
+				if name == "stranger" {
+					return errors.New("no such user")
+				}
+				return nil
+			}
+			_, remarks := convertKeepalived(t, m, Request{}, "global_defs {\nenable_script_security\nscript_user root\n}\n"+text)
+			if !strings.Contains(remarks, taskPrefix) || strings.Contains(remarks, "as under keepalived") || strings.Contains(remarks, "either") {
+				t.Errorf("%s gives\n%s", text, remarks)
+			}
 		}
 	}
 }
