@@ -47,8 +47,8 @@ type File struct {
 	isOffline bool
 	// awaitsOwnAddress means that the sections may be another director's.
 	awaitsOwnAddress bool
-	// setsKeepConns tells timing.keep_connections from a default of the same value.
-	setsKeepConns bool
+	// These tell timing.keep_connections and notify.repeat from defaults of the same values.
+	setsKeepConns, setsRepeat bool
 }
 
 // A ClusterSection holds the keys of the section [cluster] of saru.toml.
@@ -193,8 +193,20 @@ func readFile(path string) (_ File, text []byte, err error) {
 		return File{}, nil, err
 	}
 	f, err := parseFile(path, text)
-	f.setsKeepConns = setsKeepConns(text)
+	f.noteWrittenKeys(text)
 	return f, text, err
+}
+
+func (f *File) noteWrittenKeys(text []byte) {
+	var keys struct {
+		Timing struct {
+			KeepConnsFor any `toml:"keep_connections"`
+		}
+		Notify struct{ Repeat any }
+	}
+	config.Peek(text, &keys)
+	f.setsKeepConns = keys.Timing.KeepConnsFor != nil
+	f.setsRepeat = keys.Notify.Repeat != nil
 }
 
 func parseFile(path string, text []byte) (File, error) {

@@ -64,7 +64,9 @@ type Notify struct {
 	HasKeepalivedRoles bool
 	// Repeat is how often the elected director runs notify.master again, or 0 for never.
 	Repeat time.Duration
-	Mail   Mail
+	// ignoresRepeat is set if the file has a repeat that this share takes for never.
+	ignoresRepeat bool
+	Mail          Mail
 }
 
 func (f *File) validateNotify(s *Share) (err error) {
@@ -88,6 +90,8 @@ func (f *File) validateNotify(s *Share) (err error) {
 	case repeat == defaultNotifyRepeat:
 		// Copies of the reference file have this value. Their script may promote a database, and
 		// must not begin to repeat after an upgrade.
+		isWritten := n.Repeat != nil && (f.Share.Notify != nil || f.setsRepeat)
+		s.Notify.ignoresRepeat = isWritten && s.ElectsOwner()
 	case s.ElectsOwner():
 		s.Notify.Repeat = repeat
 	case f.Share.Notify != nil:
@@ -165,12 +169,15 @@ func parseResource(word string) ([]string, error) {
 	return args, nil
 }
 
-// warnings names programs that are missing or unsafe. Neither keeps a director from serving.
+// warnings names programs that are missing, unsafe or not repeated. None of that keeps a director from serving.
 func (n *Notify) warnings() (all []string) {
 	for _, args := range slices.AppendSeq(slices.Clone(n.ResourceScripts), maps.Values(n.ProgramByKey)) {
 		if warning := programWarning(args[0]); warning != "" {
 			all = append(all, "notify: "+warning)
 		}
+	}
+	if n.ignoresRepeat && n.ProgramByKey["master"] != nil {
+		all = append(all, `notify.repeat: in mode single, 60 s means never; to repeat notify.master write "30s", and otherwise remove the key`)
 	}
 	slices.Sort(all)
 	return slices.Compact(all)

@@ -72,17 +72,6 @@ func (s *Share) KeepsLocalConns() bool {
 // applies only to drains, because nobody waits for the end of another move.
 func (f *File) LimitsAllKeptConns() bool { return f.setsKeepConns }
 
-// setsKeepConns reports whether a file's text has timing.keep_connections.
-func setsKeepConns(text []byte) bool {
-	var keys struct {
-		Timing struct {
-			KeepConnsFor any `toml:"keep_connections"`
-		}
-	}
-	config.Peek(text, &keys)
-	return keys.Timing.KeepConnsFor != nil
-}
-
 // TickInterval returns the time between two heartbeats. It is a sixth of a short lease, and a twelfth
 // of a long one. An owner is sure to outlast only a stall of the lease less one interval, and a long
 // lease is chosen for the sake of such stalls.

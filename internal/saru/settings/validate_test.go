@@ -279,7 +279,9 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if setsKeepConns(text) {
+	var written File
+	written.noteWrittenKeys(text)
+	if written.setsKeepConns {
 		t.Error("timing.keep_connections is set, so it limits more than its default does")
 	}
 	whole := filepath.Join(t.TempDir(), "saru.toml")
