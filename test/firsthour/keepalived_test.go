@@ -80,16 +80,17 @@ func TestStopDuringChangeoverRemovesTheAddress(t *testing.T) {
 	s.runStep(step{Host: "d1", Command: countOwnersEntries, WantOutput: "<0>"})
 }
 
+// The files prefer d1 for both instances, and d1 starts first.
 func TestChangeoverOfCrossedInstancesMovesNoAddress(t *testing.T) {
 	s := newProxyPair(t)
 	c := s.startKeepalived("An active and a standby", "")
-	const addInstance = `printf 'vrrp_instance VI_2 {\ninterface eth0\nvirtual_router_id 52\npriority %d\nvirtual_ipaddress {\n10.9.0.101/24\n}\n}\n' >>%s; systemctl reload keepalived`
-	s.mustRun("d2", fmt.Sprintf(addInstance, 150, keepalivedConf))
+	const addInstance = `printf 'vrrp_instance VI_2 {\ninterface eth0\nvirtual_router_id 52\nnopreempt\npriority %d\nvirtual_ipaddress {\n10.9.0.101/24\n}\n}\n' >>%s; systemctl reload keepalived`
+	s.mustRun("d2", fmt.Sprintf(addInstance, 50, keepalivedConf))
 	c.conns = append(s.awaitConnsTo("10.9.0.101", "d2")[:4], c.conns...)
 	s.mustRun("d1", fmt.Sprintf(addInstance, 100, keepalivedConf))
 	line := regexp.MustCompile("kill -s KILL.*saru.target").FindString(c.convert(""))
 	l := c.runUnderLoad([]step{
-		{Host: "d1", Command: fmt.Sprintf("ssh d2 '%s' & sleep 1; %[1]s; wait", line)},
+		{Host: "d1", Command: fmt.Sprintf("%s & sleep 1; ssh d2 '%[1]s'; wait", line)},
 		{Host: "d1", Command: "saru health", WantOutput: "healthy", Repeat: true},
 	})
 	c.assertShortWaits(l)

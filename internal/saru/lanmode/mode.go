@@ -22,6 +22,7 @@ import (
 	"saru/internal/saru/fitness/lanwatch"
 	"saru/internal/saru/fitness/prober"
 	"saru/internal/saru/host/arp"
+	"saru/internal/saru/host/floatingip"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lanmode/filter"
 	"saru/internal/saru/lanmode/nat"
@@ -130,6 +131,8 @@ func (m *Mode) Open(ctx context.Context, c *engine.Config) (context.Context, err
 	c.RevocationToken = m.revocationToken
 	c.OnVIPsTaken = m.requestVIPAnnouncement
 	c.OnOpenBucketsChanged = m.noteOpenBuckets
+	// When all directors change over at once, the one that has the addresses must get the share.
+	c.YieldsFirstJoin = s.OwnerNetwork != nil && !m.servesLeftovers.Load() && floatingip.ReadVRRPState() == floatingip.VRRPKilled
 	if s.KeepsLocalConns() {
 		c.LocalConns = &localConnSource{mode: m}
 	}

@@ -14,9 +14,10 @@ import (
 // director has the share. That admits nothing that the machine did not admit before the start.
 // Meanwhile the relabelers have no addresses, the LANs answer ARP, and no role script runs.
 
-// noteOwner wakes adoptLeftovers if any director has open buckets.
+// noteOwner wakes adoptLeftovers if there is an owner. This director's own holding comes first, and counts
+// only once the filter has it in Rest. Until then FloatingIPs knows of no owner, and would remove the addresses.
 func (m *singleMode) noteOwner(all []membership.Holding) {
-	if slices.ContainsFunc(all, func(h membership.Holding) bool { return !h.Open.Empty() }) {
+	if !all[0].Rest.Empty() || slices.ContainsFunc(all[1:], func(h membership.Holding) bool { return !h.Open.Empty() }) {
 		task.Wake(m.ownerAppeared)
 	}
 }

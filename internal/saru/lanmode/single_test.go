@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"saru/membership"
+	"saru/partition"
 )
 
 func TestPacketsThatMayBeProbesCountAsOlder(t *testing.T) {
@@ -31,5 +32,26 @@ func TestPacketsThatMayBeProbesCountAsOlder(t *testing.T) {
 	lateHandshake := ownerTraffic{packets: earlier.packets, handshakes: earlier.handshakes + 1}
 	if _, hasPackets := lateHandshake.judgeSince(earlier, nil); hasPackets {
 		t.Error("a handshake from before a cut counts, although no packet came")
+	}
+}
+
+// An adoption removes the addresses unless the filter has reported that this director is the owner.
+func TestLeftoversAreNotAdoptedWhileOwnFilterOpens(t *testing.T) {
+	var bucket partition.Set
+	bucket.Add(0)
+	for name, c := range map[string]struct {
+		own, other membership.Holding
+		adopts     bool
+	}{
+		"no owner":                {},
+		"the filter is opening":   {own: membership.Holding{Open: bucket}},
+		"the filter is open":      {own: membership.Holding{Open: bucket, Rest: bucket}, adopts: true},
+		"another director serves": {other: membership.Holding{Open: bucket}, adopts: true},
+	} {
+		m := &singleMode{ownerAppeared: make(chan struct{}, 1)}
+		m.noteOwner([]membership.Holding{c.own, c.other})
+		if adopts := len(m.ownerAppeared) > 0; adopts != c.adopts {
+			t.Errorf("%s: adopts: %t", name, adopts)
+		}
 	}
 }

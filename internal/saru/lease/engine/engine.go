@@ -158,6 +158,7 @@ type Engine struct {
 	// wasSyncdPolled is true once syncd's state has been reported.
 	wasSyncdPolled    bool
 	firstJoin         firstJoinHold
+	yield             firstJoinYield
 	addressComparison addressComparison
 
 	// These fields are used to send and receive heartbeats and acks.

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/internal/saru/fault"
@@ -42,6 +43,27 @@ func (e *Engine) endFirstJoinHoldIfDue(now time.Duration) {
 	}
 }
 
+// A firstJoinYield lets another director join first, and so get the share: see Config.YieldsFirstJoin.
+type firstJoinYield struct {
+	isOn                    bool
+	couldJoinSince, maxWait time.Duration
+}
+
+// yieldMargin is how much later than this director the other one may have started. That one then listens for a lease.
+const yieldMargin = 2 * time.Second
+
+func (e *Engine) isYielding() bool { return e.yield.isOn && e.core.PunctualPeers() > 0 }
+
+// endYieldIfDue runs in each turn.
+func (e *Engine) endYieldIfDue(now time.Duration) {
+	if !e.yield.isOn {
+		return
+	}
+	hasOwner := slices.ContainsFunc(e.holdings, func(h membership.Holding) bool { return !h.Open.Empty() })
+	e.yield.isOn = !hasOwner && now-e.yield.couldJoinSince < e.yield.maxWait
+	e.updateJoinGate(now)
+}
+
 // updateJoinGate tells the core whether a director that is joining may take buckets. It may not
 // before syncd was polled once.
 func (e *Engine) updateJoinGate(now time.Duration) {
@@ -52,11 +74,20 @@ func (e *Engine) updateJoinGate(now time.Duration) {
 	if e.firstJoin.isOn || !e.wasSyncdPolled {
 		rule = fault.JoinNever
 	}
+	if rule == fault.JoinNever {
+		// The other director is likely to wait for its trackers too.
+		e.yield.couldJoinSince = now
+	} else if e.isYielding() {
+		rule = fault.JoinNever
+	}
 	e.core.SetGate(now, rule == fault.JoinAlways, rule != fault.JoinNever)
 }
 
 // firstJoinHoldReason returns why the hold keeps this director out, or "".
 func (e *Engine) firstJoinHoldReason() string {
+	if e.isYielding() {
+		return "waiting for the director that was keepalived's MASTER"
+	}
 	if !e.firstJoin.isOn {
 		return ""
 	}

@@ -42,6 +42,9 @@ type Config struct {
 	UseRealtimePriority bool
 	// HoldsFirstJoin keeps the director out until HoldFirstJoin lets it join.
 	HoldsFirstJoin bool
+	// YieldsFirstJoin makes the director wait some seconds for an owner, if it hears another node.
+	// It needs OnOpenBucketsChanged.
+	YieldsFirstJoin bool
 	// PacketsNeedNoLease means that no packet depends on the buckets or the lease. Late ticks are
 	// then no fault, and most events of the protocol are not worth a line in the log.
 	PacketsNeedNoLease bool
@@ -78,6 +81,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	e.packetsNeedNoLease = c.PacketsNeedNoLease
 	e.wantsRealtime = c.UseRealtimePriority
 	e.firstJoin = firstJoinHold{isPossible: c.HoldsFirstJoin, isOn: c.HoldsFirstJoin}
+	e.yield = firstJoinYield{isOn: c.YieldsFirstJoin, maxWait: s.Lease + yieldMargin}
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.UsesIPVS, e.newApplierAccess())
 	}

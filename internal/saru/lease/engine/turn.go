@@ -106,6 +106,7 @@ func (e *Engine) takeTurn() {
 	if steps := e.core.StepCount(); hasRunCalls || steps != e.publishedStepCount {
 		e.publishedStepCount = steps
 		e.endFirstJoinHoldIfDue(e.now())
+		e.endYieldIfDue(e.now())
 		e.holdJoinForAddressComparison(e.now())
 		e.publishCoreChanges()
 	}
