@@ -55,11 +55,16 @@ func (n localNode) take(ctx context.Context, st step) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	folder, err := lockFolder(ctx, filepath.Dir(path))
+	folder, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return nil, err
 	}
 	defer folder.Close()
+	unlock, err := lockFolder(ctx, folder)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	if len(st.To) > 0 {
 		if err := rewriteKeyFile(folder, path, st); err != nil {
 			return nil, err
@@ -72,22 +77,16 @@ func (n localNode) take(ctx context.Context, st step) (*state, error) {
 	return n.readState(ctx, s)
 }
 
-// lockFolder opens a folder and locks it until it is closed. The key file cannot carry the lock,
-// because each step replaces it.
-func lockFolder(ctx context.Context, path string) (*os.File, error) {
-	folder, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
+// lockFolder waits for the lock. The key file cannot carry it, because each step replaces that file.
+func lockFolder(ctx context.Context, folder *os.File) (unlock func(), _ error) {
 	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
 	for {
-		if err = syscall.Flock(int(folder.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
-			return folder, nil
+		if unlock, ok := setup.TryLockFolder(folder); ok {
+			return unlock, nil
 		}
-		if err != syscall.EWOULDBLOCK || !task.Pause(ctx, 50*time.Millisecond) {
-			folder.Close()
-			return nil, fmt.Errorf("cannot lock %s, as when another 'saru rekey' runs: %w", path, err)
+		if !task.Pause(ctx, 50*time.Millisecond) {
+			return nil, fmt.Errorf("cannot lock %s, as when another 'saru rekey' runs", folder.Name())
 		}
 	}
 }

@@ -31,9 +31,11 @@ func (u *Update) Apply() (err error) {
 		return err
 	}
 	defer folder.Close()
-	if err := unix.Flock(int(folder.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+	unlock, ok := TryLockFolder(folder)
+	if !ok {
 		return NotWrittenError{fmt.Errorf("another command is changing %s; try again", u.dir)}
 	}
+	defer unlock()
 	if now, err := ReadFiles(u.dir); err != nil {
 		return err
 	} else if !maps.EqualFunc(now, u.present, bytes.Equal) {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -20,5 +21,39 @@ func TestUpdateKeepsACL(t *testing.T) {
 	got := make([]byte, len(acl))
 	if _, err := unix.Getxattr(path, attribute, got); err != nil || string(got) != acl {
 		t.Errorf("the ACL is %q: %v", got, err)
+	}
+}
+
+// Every user can lock a folder that all may read.
+func TestUpdateIsWrittenWhileTheFolderItselfIsLocked(t *testing.T) {
+	dir := t.TempDir()
+	folder, err := os.Open(dir)
+	must(t, err)
+	defer folder.Close()
+	must(t, unix.Flock(int(folder.Fd()), unix.LOCK_EX))
+	applyUpdate(t, dir, Files{saruFileName: []byte("# a")})
+}
+
+func TestFolderLockKeepsOutOtherCommandsAndLeavesNoFile(t *testing.T) {
+	dir := t.TempDir()
+	open := func() *os.File {
+		folder, err := os.Open(dir)
+		must(t, err)
+		t.Cleanup(func() { folder.Close() })
+		return folder
+	}
+	unlock, _ := TryLockFolder(open())
+	if _, ok := TryLockFolder(open()); ok {
+		t.Error("two commands have the lock")
+	}
+	if !isLockedByOther(open()) {
+		t.Error("a command of release 0.5.0 gets its lock")
+	}
+	if info, err := os.Stat(filepath.Join(dir, lockFileName)); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("other users can open the lock: %v, %v", info, err)
+	}
+	unlock()
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("%v is left", left)
 	}
 }
