@@ -1,4 +1,4 @@
-package tcpconns
+package nl
 
 import (
 	"errors"
@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"saru/internal/kernel/nl"
 	"saru/internal/kernel/rawsys"
 )
 
@@ -18,20 +17,20 @@ var dumpBuffers = sync.Pool{New: func() any { return new([dumpBufferSize]byte) }
 
 var errMalformedDump = errors.New("malformed netlink message")
 
-// dump requests a dump, and calls visit with the body of each message. visit must not keep it.
-func dump(protocol int, kind uint16, body []byte, visit func(body []byte)) error {
-	return query(protocol, kind, unix.NLM_F_DUMP, body, visit)
+// Dump requests a dump, and calls visit with the body of each message. visit must not keep it.
+func Dump(protocol int, kind uint16, body []byte, visit func(body []byte)) error {
+	return Query(protocol, kind, unix.NLM_F_DUMP, body, visit)
 }
 
-// query is like dump. flags must make the kernel mark its answer's end, as NLM_F_ACK does.
-func query(protocol int, kind, flags uint16, body []byte, visit func(body []byte)) error {
+// Query is like Dump. flags must make the kernel mark its answer's end, as NLM_F_ACK does.
+func Query(protocol int, kind, flags uint16, body []byte, visit func(body []byte)) error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, protocol)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	request, start := nl.BeginMessage(nil, nl.Header{Type: kind, Flags: unix.NLM_F_REQUEST | flags})
-	request = nl.EndMessage(append(request, body...), start)
+	request, start := BeginMessage(nil, Header{Type: kind, Flags: unix.NLM_F_REQUEST | flags})
+	request = EndMessage(append(request, body...), start)
 	// The kernel walks its whole table in these calls, which must not keep heartbeats waiting.
 	return rawsys.RunWithoutRealTime(func() error {
 		if err := unix.Sendto(fd, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
@@ -56,12 +55,12 @@ func query(protocol int, kind, flags uint16, body []byte, visit func(body []byte
 // visitMessages visits the messages of one piece, and reports whether it ends the dump.
 func visitMessages(piece []byte, visit func(body []byte)) (isLast bool, _ error) {
 	for len(piece) > 0 {
-		h, body, rest, ok := nl.CutMessage(piece)
+		h, body, rest, ok := CutMessage(piece)
 		if !ok {
 			return true, errMalformedDump
 		}
 		if h.Type == unix.NLMSG_DONE || h.Type == unix.NLMSG_ERROR {
-			if code := int32(nl.AttrValue(body).Uint32()); code < 0 {
+			if code := int32(AttrValue(body).Uint32()); code < 0 {
 				return true, unix.Errno(-code)
 			}
 			return true, nil

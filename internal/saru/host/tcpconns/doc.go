@@ -4,7 +4,6 @@
 //	translated.go  those whose destination is translated, as for a container's published port
 //	port.go        whether there is one with a certain port
 //	listeners.go   whether a server listens for a virtual address, by TCP or UDP
-//	dump.go        reads a netlink dump piece by piece
 //
 // What must hold:
 //

@@ -47,7 +47,7 @@ func FindListener(v settings.Service, vips []netip.Prefix) (found Listener, _ er
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		request[0] = family
-		err := dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
+		err := nl.Dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
 			if len(m) < diagMessageSize || binary.BigEndian.Uint16(m[diagLocalPortOffset:]) != v.Port {
 				return
 			}

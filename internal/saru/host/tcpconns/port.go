@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nl"
 )
 
 // These describe struct inet_diag_sockid, and its place in a request.
@@ -30,7 +32,7 @@ func (w *PortWatcher) AreStillConnected() bool {
 	established := 0
 	for _, lookup := range w.lookups {
 		// The kernel answers with an error if the socket is gone.
-		_ = query(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_ACK, lookup, func(m []byte) {
+		_ = nl.Query(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_ACK, lookup, func(m []byte) {
 			if len(m) >= diagMessageSize && m[diagStateOffset] == unix.BPF_TCP_ESTABLISHED {
 				established++
 			}
@@ -52,7 +54,7 @@ func (w *PortWatcher) Search() (peers []netip.Addr, isListening bool, err error)
 			request[0], request[1] = family, unix.IPPROTO_TCP
 			binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], 1<<unix.BPF_TCP_ESTABLISHED)
 			binary.BigEndian.PutUint16(request[diagRequestIDOffset+portOffset-diagLocalPortOffset:], w.Port)
-			err := dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
+			err := nl.Dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
 				if len(m) < diagMessageSize || len(peers) == MaxWatchedPeers {
 					return
 				}

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 
 	"golang.org/x/sys/unix"
+
+	"saru/internal/kernel/nl"
 )
 
 // These describe struct inet_diag_req_v2 and struct inet_diag_msg: see sock_diag(7).
@@ -76,7 +78,7 @@ func visitSockets(family byte, states uint32, visit func(client, service netip.A
 	if family == unix.AF_INET6 {
 		addrSize = net.IPv6len
 	}
-	return dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
+	return nl.Dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
 		if len(m) < diagMessageSize {
 			return
 		}

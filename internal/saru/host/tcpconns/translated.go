@@ -6,6 +6,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/kernel/nl"
+
 	"saru/internal/kernel/conntrack"
 	"saru/internal/kernel/sysctl"
 )
@@ -17,7 +19,7 @@ func visitTranslated(visit func(client, service netip.AddrPort)) error {
 		return nil
 	}
 	const wanted = conntrack.StatusSeenReply | conntrack.StatusDestNAT
-	err := dump(unix.NETLINK_NETFILTER, conntrack.MessageGet, conntrack.NewDumpRequest(wanted), func(m []byte) {
+	err := nl.Dump(unix.NETLINK_NETFILTER, conntrack.MessageGet, conntrack.NewDumpRequest(wanted), func(m []byte) {
 		e := conntrack.ParseEntry(m)
 		isOpen := e.TCPState >= conntrack.TCPSynRecv && e.TCPState <= conntrack.TCPLastAck
 		if e.Status&wanted == wanted && isOpen {
