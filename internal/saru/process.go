@@ -98,7 +98,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 		if err := preflight.CheckKernel(s); err != nil {
 			return err
 		}
-		if err := preflight.RecordMissingPrerequisites(s); err != nil {
+		if err := recordMissingPrerequisites(s); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"saru/internal/daemon/eventlog"
 	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/ownership"
+	"saru/internal/netif"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/preflight"
@@ -109,10 +111,15 @@ func (ws *waitingShare) checkPrerequisites() (*settings.Share, error) {
 	if s == nil {
 		return nil, err
 	}
-	if err := preflight.RecordMissingPrerequisites(s); err != nil {
+	if err := recordMissingPrerequisites(s); err != nil {
 		return nil, err
 	}
 	return s, errors.Join(s.MissingPrerequisites...)
+}
+
+// recordMissingPrerequisites also tries the share's ports, which only the daemon itself may do.
+func recordMissingPrerequisites(s *settings.Share) error {
+	return cmp.Or(preflight.RecordMissingPrerequisites(s), s.RecordIfMissingPrerequisite(netif.RequireNoOutgoingConn(s.BindAddr, 2)))
 }
 
 // reload accepts the whole new configuration, so that correcting a mistyped interface or

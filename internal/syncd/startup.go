@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -65,7 +66,7 @@ func (h *startupHandler) serveReload(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// awaitNetwork waits for the interfaces, carrier and address that s needs, and names what is
+// awaitNetwork waits for the interfaces, carrier, address and port that s needs, and names what is
 // missing in the log, in the status and to systemd. A syncd that started without its network
 // would hear no peer and call itself synced.
 //
@@ -75,6 +76,9 @@ func (h *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 	wait := task.NetworkWait{Log: log}
 	for {
 		place, err := s.LocateInterface()
+		if err == nil {
+			err = netif.RequireNoOutgoingConn(netip.AddrPortFrom(place.Addr, s.UDP.Group.Port()), 1)
+		}
 		if !config.IsNotReady(err) {
 			return place, err
 		}

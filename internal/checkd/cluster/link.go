@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
 	"saru/internal/daemon/gossip"
+	"saru/internal/netif"
 	"saru/internal/seal"
 )
 
@@ -48,7 +50,7 @@ type peerTransport struct {
 	sendBuffer []byte
 }
 
-// CheckSettings returns an error of config.NotReadyf while this machine lacks the address that s needs.
+// CheckSettings returns an error of config.NotReadyf while this machine lacks the address or the ports that s needs.
 func CheckSettings(ctx context.Context, s settings.Cluster) error {
 	at, err := resolveSettings(ctx, s)
 	if err != nil || !at.gossipAddr.IsValid() {
@@ -58,7 +60,7 @@ func CheckSettings(ctx context.Context, s settings.Cluster) error {
 	if err != nil {
 		return err
 	}
-	return conn.Close()
+	return cmp.Or(conn.Close(), netif.RequireNoOutgoingConn(at.gossipAddr, 2))
 }
 
 func (at *resolvedSettings) listen(addr netip.AddrPort) (*net.UDPConn, error) {
