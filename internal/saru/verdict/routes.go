@@ -44,10 +44,15 @@ func (p BGPPeer) String() string {
 
 // HasSessionFor reports whether a director with its own peers can announce the family of vip. all has the
 // peers of all directors. Only where none of those has that family does a session of the other carry it.
+// The exception is an unnumbered session (RFC 8950) of a director that has no other for IPv4.
 func HasSessionFor(vip netip.Addr, own, all []BGPPeer) bool {
 	isOfFamily := func(p BGPPeer) bool { return p.Addr.Is4() == vip.Is4() }
 	needsFamily := slices.ContainsFunc(all, isOfFamily)
-	return slices.ContainsFunc(own, func(p BGPPeer) bool { return p.IsUp && (isOfFamily(p) || !needsFamily) })
+	hasOwnOfFamily := slices.ContainsFunc(own, isOfFamily)
+	return slices.ContainsFunc(own, func(p BGPPeer) bool {
+		isUnnumbered := p.Addr.Is6() && p.Addr.IsLinkLocalUnicast() && !hasOwnOfFamily
+		return p.IsUp && (isOfFamily(p) || !needsFamily || isUnnumbered)
+	})
 }
 
 // mayGetPackets reports whether m is a living director that has not reported a lack of clients.
