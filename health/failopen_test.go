@@ -38,3 +38,14 @@ func TestFailingOpenUsesOnlyTheServersThatMostLikelyServe(t *testing.T) {
 		}
 	}
 }
+
+// Under anycast the site must withdraw, although a lone director never takes its last server out.
+func TestSparedServerStillCountsAsRefusing(t *testing.T) {
+	s, st := serviceWithStatuses("d")
+	p := s.Servers[0].Probes[0]
+	p.Target = serverAddr(0)
+	st.Symptoms = map[TargetCheckID]Symptoms{p.ID: {CannotConnect: true}}
+	if row := s.GuardedEntry(st, LoneVerdicts{p.ID: 1}, at(60)).Rows[0]; row.Reason != Spared || !row.RefusesClients {
+		t.Errorf("the row is %+v", row)
+	}
+}

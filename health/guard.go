@@ -24,7 +24,7 @@ type LoneVerdicts map[TargetCheckID]uint64
 // Failures that no second director has confirmed take at most half of the configured weight
 // out of use within GuardWindow, and a server with more than half of the weight stays in use
 // that long. They remove the last server only if the service then uses its fallback. The limit
-// does not apply while a service fails open, because it then uses all its servers anyway.
+// does not apply while a service fails open, because it then keeps servers in use anyway.
 // Nor does it apply to a service with one primary, whose clients a failed server would harm.
 func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entry {
 	strict, spared := s.Entry(st, now), s.failuresStillInUse(st, lone, now)

@@ -51,6 +51,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{service + "check = 'web'", `f:3: unknown check "web"`},
 		{service + "scheduler = 'mh'|slow_start = '9s'", "f:4: slow_start does not work"},
 		{primary + "servers = '10.0.0.2-3'|fail_open = true", "f:8: fail_open = true would send"},
+		{service + "servers = '10.0.0.2'|quiesce = true|end_connections = true", "f:5: quiesce = true keeps the connections of a failed server"},
 		{primary + "servers = '10.0.0.2-3'|quorum = 2", "f:8: a service with primary = true uses only one server; remove quorum"},
 		{primary + "servers = '10.0.0.2-3'|hysteresis = 1", "f:8: a service with primary = true uses only one server; remove hysteresis"},
 		{primary + "servers = '10.0.0.2-3'|slow_start = '9s'", "f:8: with primary = true, a new primary gets all clients at once"},

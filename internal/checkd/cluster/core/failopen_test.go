@@ -44,3 +44,29 @@ func TestSlowStartBeginsAfterADrain(t *testing.T) {
 		w.expectWeights(30*second, "[100 100]")
 	})
 }
+
+func TestFailingOpenKeepsServerThatMissesOneCheck(t *testing.T) {
+	file := farm(1, 2)
+	file.Services[0].FailOpen = true
+	w := newWorld(t, 1, 1, file)
+	d := w.directors[0]
+	w.dead[server(0, 0)], w.dead[server(0, 1)] = true, true
+	w.run(20 * second)
+	w.expectWeights(0, "[1 1]")
+	silence := CheckResult{CheckID: file.Probes[0].ID, Status: health.Down, StartedAt: w.clock(d), CannotConnect: true}
+	for run := 1; run <= connectCheck.Fall; run++ {
+		w.deliverInput(d, func(now time.Time) { d.ReportResult(&silence, now) })
+		d.Tick(w.clock(d))
+		if isOut := d.table[0].Rows[0].Weight == 0; isOut != (run == connectCheck.Fall) {
+			t.Errorf("after %d of %d runs the row is %+v", run, connectCheck.Fall, d.table[0].Rows[0])
+		}
+	}
+}
+
+func TestDirectorsMustAgreeOnEndingConnections(t *testing.T) {
+	other := farm(1, 2)
+	other.Services[0].EndsConnections = true
+	if ConfigDigest(other) == ConfigDigest(farm(1, 2)) {
+		t.Error("end_connections does not change the digest")
+	}
+}

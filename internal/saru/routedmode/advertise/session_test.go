@@ -1,6 +1,7 @@
 package advertise
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -71,6 +72,21 @@ func TestRareClientsShowARouteWithoutASession(t *testing.T) {
 				t.Errorf("after %d s: %+v", second, got)
 				break
 			}
+		}
+	}
+}
+
+// A routing daemon closes a port scanner's connection at once.
+func TestOnlyLastingConnectionMakesAPeer(t *testing.T) {
+	for connectedSeconds, want := range map[int64]string{1: "[]", 10: "[10.1.1.1 is down]", 30: "[10.1.1.1 is up]"} {
+		var w SessionWatch
+		var now time.Time
+		for second := range int64(30) {
+			now = time.Unix(1e9+second, 0)
+			w.Judge(now, now, false, &fakeSockets{isConnected: second < connectedSeconds})
+		}
+		if got := fmt.Sprint(w.ListPeers(now)); got != want {
+			t.Errorf("after a connection of %d s the peers are %s, want %s", connectedSeconds, got, want)
 		}
 	}
 }
