@@ -134,6 +134,10 @@ func (st *Status) DrainProgress() string {
 		return st.Kept().String()
 	case open == 0:
 		return "serving old connections until the others have them"
+	case st.Share.Spread != nil && st.PlannedMovesFrozen:
+		return "its addresses wait for 'saru unfreeze'"
+	case st.Share.Spread != nil:
+		return "handing its addresses over"
 	case st.PlannedMovesFrozen:
 		return fmt.Sprintf("%s for 'saru unfreeze'", printable.Count(open, "bucket waits", "buckets wait"))
 	}

@@ -60,6 +60,12 @@ func NewVerdictInput(st *Status) *verdict.Share {
 			s.Members[i].HasNoAddress = !slices.ContainsFunc(spread.Addresses, func(a DealtAddress) bool { return a.Director == m.Name })
 		}
 	}
+	if spread := st.Share.Spread; spread != nil {
+		vips, _ := spread.list("", false)
+		hops, _ := spread.list("", true)
+		s.DealsAddresses = true
+		s.UnansweredAddrs = slices.Concat(vips, hops)
+	}
 	if o := st.BucketOverlap; o != nil {
 		s.OverlappingBuckets, s.OverlappingDirectors = o.OverlappingBuckets, o.Directors
 	}

@@ -10,6 +10,7 @@ import (
 
 const (
 	effectNoClientServed = "clients get nothing"
+	effectSomeNotServed  = "some clients get nothing"
 	causeNoMajority      = "this node hears no majority of cluster.voters"
 	// These two end a summary. They claim no more, because a server that hangs accepts probes too.
 	answersThroughOwner = "probes are accepted"
@@ -39,9 +40,10 @@ func (s *Share) findClientProblems(mayOthersServe bool) (all []Problem) {
 	}
 	open, total := s.countBuckets()
 	isAnyServing := len(s.listServingMembers()) > 0
-	lacksDirector := open < total || !isAnyServing
+	areSomeUnassigned := open < total && (!s.DealsAddresses || len(s.UnansweredAddrs) > 0)
+	lacksDirector := areSomeUnassigned || !isAnyServing
 	switch {
-	case open < total && s.IsMoving:
+	case areSomeUnassigned && s.IsMoving:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "new connections may wait for a moment", Cause: "clients are moving between directors"})
 	case lacksDirector && mayOthersServe:
 		all = append(all, s.describeUnknownService())
@@ -51,7 +53,12 @@ func (s *Share) findClientProblems(mayOthersServe bool) (all []Problem) {
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: causeNoMajority})
 	case !isAnyServing:
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
-	case open < total:
+	case areSomeUnassigned && s.DealsAddresses:
+		all = append(all, Problem{
+			Kind: KindClientsUnassigned, Level: NotServed, Effect: effectSomeNotServed,
+			Cause: "no director answers for " + fault.List(s.UnansweredAddrs, len(s.UnansweredAddrs)),
+		})
+	case areSomeUnassigned:
 		all = append(all, Problem{
 			Kind: KindClientsUnassigned, Level: NotServed, Effect: describeUnassignedLoss(s.listServingMembers(), total-open, total), Cause: "no director has taken them over",
 		})
@@ -63,11 +70,17 @@ func (s *Share) findClientProblems(mayOthersServe bool) (all []Problem) {
 		})
 	}
 	if s.OverlappingBuckets > 0 {
-		all = append(all, Problem{
+		p := Problem{
 			Kind: KindClientsOverlap, Level: NotServed, Directors: s.OverlappingDirectors,
 			Effect: formatClientsPart(s.OverlappingBuckets, s.TotalBuckets) + " reach more than one director", Cause: "these directors do not all hear each other",
 			Remedy: "repair the network between them, or stop saru on one side",
-		})
+		}
+		if s.DealsAddresses {
+			// A frame still reaches only one director.
+			p.Level = Degraded
+			p.Effect = "clients may alternate between directors"
+		}
+		all = append(all, p)
 	}
 	if s.IsFrozen {
 		all = append(all, Problem{

@@ -34,6 +34,10 @@ type Share struct {
 	IsFrozen                 bool
 	// IsRouted means that routers divide the clients. The share and its members then have no buckets.
 	IsRouted bool
+	// DealsAddresses means that numbers of buckets say nothing about clients, as in mode spread.
+	// UnansweredAddrs then has the addresses without a director.
+	DealsAddresses  bool
+	UnansweredAddrs []string
 	// LacksElectedDirector means that a routed share should elect a director, and has none.
 	LacksElectedDirector bool
 	// LacksMajority means that this director hears too few voters. Those that it misses may have a majority.

@@ -31,7 +31,11 @@ func (s *Share) describeLossThroughBlamed(serving []Member, totalBuckets int) st
 			mayOthersFail = true
 		}
 	}
-	return describeLoss(buckets, totalBuckets, mayOthersFail) + " through " + strings.Join(names, ", ")
+	loss := describeLoss(buckets, totalBuckets, mayOthersFail)
+	if s.DealsAddresses {
+		loss = effectNoClientServed
+	}
+	return loss + " through " + strings.Join(names, ", ")
 }
 
 // describeUnassignedLoss returns the effect of buckets that have no director.
