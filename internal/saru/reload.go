@@ -186,13 +186,13 @@ func (rs *runningShare) logChangesNeedingRestart(cfg *settings.Config, restartKe
 
 // describeSettingChange words a change for the log and for 'saru reload'.
 func describeSettingChange(c settings.KeyChange) string {
+	if c.Key == "share.next_hops" {
+		return describeNextHopChange(c)
+	}
 	// Programs' command lines may hold secrets, and the lists of addresses may be long.
 	// applyReloadedAddresses logs what it has done, or what it waits for.
 	if strings.Contains(c.Key, "notify") || c.Key == "track" || isAddressChange(c) {
 		return c.Key + " has changed"
-	}
-	if c.Key == "share.next_hops" {
-		return describeNextHopChange(c)
 	}
 	return fmt.Sprintf("%s is %v, was %v", c.Key, c.New, c.Old)
 }

@@ -11,6 +11,7 @@ import (
 
 	"saru/internal/base/prefix"
 	"saru/internal/base/printable"
+	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lease/addrlist"
@@ -120,6 +121,13 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 	if added := subtractVIPs(next.VIPs, current.VIPs); len(added) > 0 {
 		if f := rs.addressLists.FindOtherShareWith(ctx, added); f.IsActive() {
 			return f, addrlist.ComparisonInterval
+		}
+	}
+	if current.Mode.DealsAddresses() {
+		var st api.Status
+		rs.mode.AddStatus(&st)
+		if err := preflight.CheckAddedNextHops(ctx, current.WithAddressesOf(next), st.Share.Spread); err != nil {
+			return fault.Fault{Message: err.Error()}, addressRetryInterval
 		}
 	}
 	switch err := rs.divisionUpdater.ChangeAddresses(ctx, func() error { return rs.changeAddresses(ctx, next) }); {

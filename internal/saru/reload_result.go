@@ -177,5 +177,5 @@ func (rs *runningShare) awaitAddressChange(ctx context.Context, next *settings.S
 }
 
 func isAddressChange(c settings.KeyChange) bool {
-	return c.Key == "share.addresses" || c.Key == "share.routes" || c.Key == "share.rules"
+	return c.Key == "share.addresses" || c.Key == "share.next_hops" || c.Key == "share.routes" || c.Key == "share.rules"
 }

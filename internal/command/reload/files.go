@@ -98,6 +98,9 @@ func Prepare(ctx context.Context, configPath string) (*Plan, error) {
 		if err == nil {
 			err = conf.Inherit(inherit.Read(path))
 		}
+		if err == nil {
+			err = services.CheckServersAreNoNextHops(cfg, conf.Services)
+		}
 		if err == nil && syncdSettings != nil && first.ExpectsDaemon("syncd") {
 			err = syncdpreflight.CheckServers(syncdSettings, conf.Services)
 		}

@@ -159,7 +159,7 @@ func (c *Command) printRouterSetup(shares []*settings.Share) {
 			countByIs6[is6]++
 			switch count := countByIs6[is6]; {
 			case count <= maxPrintedRoutes:
-				sysctls = appendUnique(sysctls, formatHashPolicy(is6, s.RoutersHashAddresses()))
+				sysctls = appendUnique(sysctls, s.FormatLinuxHashPolicy(is6))
 				linux = append(linux, s.FormatLinuxRoute(vip))
 				frr = append(frr, formatFRRRoutes(s, vip)...)
 			case count == maxPrintedRoutes+1:
@@ -174,21 +174,6 @@ func (c *Command) printRouterSetup(shares []*settings.Share) {
 	}
 	c.printStep("Once the directors serve, run this on a Linux router, and keep it over reboots:", slices.Concat(sysctls, linux)...)
 	c.printStep("If that router has FRR, run only the sysctl, and add this to its frr.conf:", frr...)
-}
-
-// formatHashPolicy returns the command that makes a Linux router hash the ports too, or only the addresses.
-func formatHashPolicy(is6, hashesOnlyAddresses bool) string {
-	switch {
-	case is6 && hashesOnlyAddresses:
-		// Policy 0 would hash the flow label, which differs between a client's connections. The
-		// fields are the source and the destination address (Documentation/networking/ip-sysctl.rst).
-		return "sysctl net.ipv6.fib_multipath_hash_fields=3 net.ipv6.fib_multipath_hash_policy=3"
-	case is6:
-		return "sysctl net.ipv6.fib_multipath_hash_policy=1"
-	case hashesOnlyAddresses:
-		return "sysctl net.ipv4.fib_multipath_hash_policy=0"
-	}
-	return "sysctl net.ipv4.fib_multipath_hash_policy=1"
 }
 
 // formatFRRRoutes returns a line for each next hop. FRR joins them into one route.

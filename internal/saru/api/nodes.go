@@ -72,7 +72,7 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 			n.addRoute(share)
 		}
 		if !n.IsWitness && share.Share.Spread != nil {
-			n.addSpread(share.Share.Spread)
+			n.addSpread(share)
 		}
 		if n.isNamedIn(v) {
 			n.StateReason = ""

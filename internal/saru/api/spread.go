@@ -16,6 +16,8 @@ import (
 type SpreadStatus struct {
 	// Addresses has the virtual addresses, and then the next hops.
 	Addresses []DealtAddress `json:"addresses"`
+	// PeerMACs has the MACs with which the other directors answer.
+	PeerMACs []string `json:"peer_macs,omitempty"`
 	// Guard is nil with target = "local".
 	Guard *GuardStatus `json:"guard,omitempty"`
 }
@@ -57,8 +59,8 @@ func (s *SpreadStatus) describeAddressesOf(director string) string {
 
 // addSpread describes a director of a share in mode spread. Its part of the clients is that of the
 // next hops, or without those that of the virtual addresses.
-func (n *Node) addSpread(s *SpreadStatus) {
-	name := n.Name
+func (n *Node) addSpread(share *ShareSummary) {
+	s, name := share.Share.Spread, n.Name
 	if n.IsMissing {
 		// A director that was never heard has no name, like the holder of an unanswered address.
 		name = "-"
@@ -69,6 +71,10 @@ func (n *Node) addSpread(s *SpreadStatus) {
 	}
 	n.ClientPercent = changes.FormatPercent(len(own), total)
 	n.Addresses = s.describeAddressesOf(name)
+	ready := slices.DeleteFunc(slices.Clone(share.Members), func(m MemberStatus) bool { return m.State != "ready" || m.Role == "witness" })
+	if n.State == "ready" && n.StateReason == "" && n.Addresses == "" && total < len(ready) {
+		n.StateReason = "stands by; to give it clients, add addresses to share.next_hops"
+	}
 }
 
 // addDeal adds a line for each director that answers for addresses.

@@ -254,7 +254,7 @@ func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
 		add("services", m.adaptDivisionToIPVS)
 	}
 	all = append(all, m.TasksForWatchingIPVS(m.Engine.SetFault)...)
-	if s.UsesIPVS {
+	if s.UsesIPVS && s.HasFilter() {
 		add("hook for resets", m.keepResetHook)
 	}
 	if s.UsesIPVS && s.HasFilter() && !s.HasFullNAT {

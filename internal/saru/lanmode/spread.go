@@ -2,6 +2,7 @@ package lanmode
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -216,7 +217,8 @@ func (m *spreadMode) watchRoute(ctx context.Context) error {
 		if len(unrouted) > 0 {
 			f.Impact = "one director carries all clients of " + printable.JoinAbbreviated(printable.Strings(unrouted))
 			f.Message = "the next hops get no traffic, because the router has no route through them"
-			f.Remedy = "add the route, on Linux with '" + state.settings.FormatLinuxRoute(netip.PrefixFrom(unrouted[0], unrouted[0].BitLen())) + "'"
+			vip := netip.PrefixFrom(unrouted[0], unrouted[0].BitLen())
+			f.Remedy = fmt.Sprintf("add the route, on Linux with '%s' and '%s'", state.settings.FormatLinuxHashPolicy(vip.Addr().Is6()), state.settings.FormatLinuxRoute(vip))
 		}
 		if f != reported {
 			reported = f
@@ -248,6 +250,12 @@ func (m *spreadMode) addDeal(st *api.Status) {
 	for _, a := range m.current.Load().Deal {
 		st.Share.Spread.Addresses = append(st.Share.Spread.Addresses, api.DealtAddress{Addr: settings.VIPText(a.Prefix), IsNextHop: a.IsNextHop, Director: a.Director})
 	}
+	for _, peer := range m.common.Gossip.Members() {
+		if peer.MAC != "" && peer.Name != m.common.Settings.Start.NodeName {
+			st.Share.Spread.PeerMACs = append(st.Share.Spread.PeerMACs, peer.MAC)
+		}
+	}
+	slices.Sort(st.Share.Spread.PeerMACs)
 }
 
 // explainFlow names the directors that a flow can reach.

@@ -20,6 +20,7 @@ import (
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/floatingip"
 	"saru/internal/saru/host/ifcheck"
+	"saru/internal/saru/host/services"
 	"saru/internal/saru/mode/fastpath"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -66,20 +67,21 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 			listAddressOwners(l, s, device, how)
 		}
 	}
+	errs := []error{services.CheckServersAreNoNextHops(cfg, configured)}
 	for _, share := range cfg.Shares {
-		listNextHopOwners(ctx, l, share, keys.HasOwnPeer)
+		errs = append(errs, checkNextHops(ctx, l, share, keys.HasOwnPeer))
 	}
 	if s.HasAddresses() {
 		listDroppingFirewallRules(l, s)
 	}
 	listStrictFilters(l, cfg)
-	servicesErr := checkRoutedServices(l, cfg, configured)
+	errs = append(errs, checkRoutedServices(l, cfg, configured))
 	for _, share := range cfg.Shares {
 		if err := checkMachine(share, how); err != nil {
-			return errors.Join(err, servicesErr)
+			return errors.Join(err, errors.Join(errs...))
 		}
 	}
-	return servicesErr
+	return errors.Join(errs...)
 }
 
 func listShare(l *checklist.List, s *settings.Share) {
@@ -282,35 +284,6 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 		}
 	}
 	return served
-}
-
-// listNextHopOwners lists the hosts that answer for next hops. Unlike a virtual IP, a next hop
-// cannot belong to the program that saru replaces, so only another director may have it.
-func listNextHopOwners(ctx context.Context, l *checklist.List, s *settings.Share, hasRunningPeer bool) {
-	const label = "next hops"
-	var hops []netip.Addr
-	for _, hop := range s.NextHops {
-		hops = append(hops, hop.Addr())
-	}
-	if len(hops) == 0 {
-		return
-	}
-	found, err := lan.Probe(ctx, s.Interface, hops, chooseProbeTime(len(hops)))
-	if err != nil {
-		l.Notef(label, "not checked: %v", err)
-		return
-	}
-	for _, a := range groupByMAC(hops, found) {
-		switch mac := found[a[0]]; {
-		case mac == nil:
-			l.Detailf(label, "%v: no other host on %s answers for %s", a, s.Interface, a.choose("it", "them"))
-		case hasRunningPeer:
-			l.Notef(label, "%v: answered by %v; is that a director of this cluster?", a, mac)
-		default:
-			l.Warnf(label, "%s %v: answered by %v, although no other director was found; saru would take that host's packets, so put free addresses into share.next_hops",
-				a.choose("next hop", "next hops"), a, mac)
-		}
-	}
 }
 
 // groupByMAC returns a list for each MAC that has answered, and one for the unanswered addresses.

@@ -146,3 +146,19 @@ func (s *Share) FormatLinuxRoute(vip netip.Prefix) string {
 	}
 	return command
 }
+
+// FormatLinuxHashPolicy returns the command that makes a Linux router hash the ports too, or only the addresses.
+func (s *Share) FormatLinuxHashPolicy(is6 bool) string {
+	hashesOnlyAddresses := s.RoutersHashAddresses()
+	switch {
+	case is6 && hashesOnlyAddresses:
+		// Policy 0 would hash the flow label, which differs between a client's connections. The
+		// fields are the source and the destination address (Documentation/networking/ip-sysctl.rst).
+		return "sysctl net.ipv6.fib_multipath_hash_fields=3 net.ipv6.fib_multipath_hash_policy=3"
+	case is6:
+		return "sysctl net.ipv6.fib_multipath_hash_policy=1"
+	case hashesOnlyAddresses:
+		return "sysctl net.ipv4.fib_multipath_hash_policy=0"
+	}
+	return "sysctl net.ipv4.fib_multipath_hash_policy=1"
+}

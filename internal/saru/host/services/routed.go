@@ -9,6 +9,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/writer"
+	"saru/internal/config"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -50,6 +51,18 @@ func FromConfigured(configured []health.Service) []RoutedService {
 		}
 	}
 	return all
+}
+
+// CheckServersAreNoNextHops returns an error if a real server of checkd's file has the address of a next hop.
+func CheckServersAreNoNextHops(cfg *settings.Config, configured []health.Service) error {
+	for _, service := range configured {
+		for _, server := range service.Servers {
+			if a := server.Addr.Addr(); slices.ContainsFunc(cfg.Shares, func(s *settings.Share) bool { return s.IsNextHop(a) }) {
+				return config.Invalidf("%v is a real server and in share.next_hops, so the directors would take its packets; use a free address of the LAN for one of them", a)
+			}
+		}
+	}
+	return nil
 }
 
 // SloppyMode says for which protocols IPVS schedules a packet from the middle of a connection.
