@@ -68,3 +68,17 @@ func TestConversionEndsConnectionsWhereOldProgramDeletedServers(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedMasqServerIsSaidToStayOnlyWhereItDoes(t *testing.T) {
+	const text = "quiescent=no\nvirtual=10.9.0.100:80\n\treal=10.9.0.21:80 masq\n\tprotocol=tcp\n\tchecktype=connect\n"
+	for _, isImporting := range []bool{true, false} {
+		l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, IsImporting: isImporting}
+		r, err := l.Load(t.Context(), "f")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if ends := r.Services[0].EndsConnections; strings.Contains(fmt.Sprint(r.Remarks), "is not deleted") == ends {
+			t.Errorf("end_connections is %t, and the remarks are %q", ends, r.Remarks)
+		}
+	}
+}

@@ -49,7 +49,8 @@ func (r *reader) readService(v *virtualSection) {
 		if !ok || c.checktype == "off" {
 			continue
 		}
-		if !quiesce && server.ForwardingMethod == "nat" {
+		// An import writes end_connections instead.
+		if !quiesce && server.ForwardingMethod == "nat" && !r.file.IsImporting {
 			r.Remarkf(cmp.Or(quiescent, v.virtualDirective).at, "a failed masq server gets weight 0 and is not deleted, despite quiescent=no")
 		}
 		server.Quiesce, server.Checks = quiesce, c.checksFor(server.Address, e)
