@@ -133,6 +133,7 @@ func runOnce(ctx context.Context, log *slog.Logger, o Options) error {
 	d.tableKeeper = newTableKeeper(d.Kernel, d.node, d.state, d.events, d.prepareFirstTable, d.alerts.Wake)
 	if o.Kernel == nil {
 		d.tableKeeper.natPortsFile = natports.FilePath(natports.Dir, socket)
+		d.tableKeeper.sysctls.Dir = strings.TrimSuffix(socket, ".sock") + ".sysctls"
 	}
 	routes.Handler = d.routes()
 	return d.run(ctx, conf, startFiles, server)

@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/interdaemon/natports"
+	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
 )
 
@@ -46,6 +47,10 @@ type tableKeeper struct {
 	servicesToDelete []health.ServiceID
 	// kernelErrorByService has the kernel's last error for each service that has one.
 	kernelErrorByService map[health.ServiceID]string
+	// sysctls has no folder for a table that is not this machine's.
+	sysctls sysctl.Claims
+	// isDeploying is true from a drain until no server is drained or failed any more.
+	isDeploying bool
 	// counters has only the counters that concern the kernel.
 	counters api.Counters
 }
@@ -70,7 +75,9 @@ func (k *tableKeeper) Run(ctx context.Context) error {
 	for task.Await(ctx, k.node.TableChanged()) {
 		k.writeChanges()
 	}
-	return nil
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.sysctls.Release()
 }
 
 // Ready is closed when the first table is in the kernel.
@@ -159,6 +166,7 @@ func (k *tableKeeper) writeChangesLocked() {
 	if k.table == nil {
 		k.table = health.Table{}
 	}
+	k.followDeployLocked(old == nil)
 	var changed []int
 	for i := range k.table {
 		if old == nil {
@@ -187,6 +195,30 @@ func (k *tableKeeper) writeChangesLocked() {
 		k.state.update(func(s *savedState) { s.Choices = choices })
 	}
 	k.afterWrite()
+}
+
+// followDeployLocked keeps expire_nodest_conn on during a deploy. Without it, a client that reuses a port
+// reaches its last server even at weight 0 (ip_vs_in_hook in ip_vs_core.c). The sysctl acts on all
+// services, so at other times it is the operator's.
+func (k *tableKeeper) followDeployLocked(isFirstTable bool) {
+	isOut := func(r health.Row) bool {
+		// A server may still be starting when its drain ends.
+		return r.Configured > 0 && (r.Reason == health.Drained || r.Reason == health.Failed && k.isDeploying)
+	}
+	isDeploying := slices.ContainsFunc(k.table, func(e health.Entry) bool { return slices.ContainsFunc(e.Rows, isOut) })
+	if k.sysctls.Dir == "" || isDeploying == k.isDeploying && !isFirstTable {
+		return
+	}
+	k.isDeploying = isDeploying
+	var err error
+	if isDeploying {
+		err = k.sysctls.Set(sysctl.IPVS+writer.SysctlExpireConnections, "1")
+	} else {
+		err = k.sysctls.Release()
+	}
+	if err != nil {
+		k.events.warn(eventlog.KindKernelState, "cannot switch the sysctl that keeps clients from a drained server: %v", err)
+	}
 }
 
 // hasSameRows reports whether two entries share one slice of rows. That means that the service

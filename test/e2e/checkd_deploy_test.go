@@ -137,6 +137,45 @@ func TestRollingDeployAndBlueGreenSwitchFailNoRequest(t *testing.T) {
 	assertAnswersOnlyBy("after the switch", "r5", "r6")
 }
 
+// Like a busy proxy, the client uses its port again while IPVS still has the port's entry.
+func TestReusedPortDoesNotReachServerDuringItsDeploy(t *testing.T) {
+	need.Variation(t)
+	need.Long(t)
+	f := newCheckedSite(t, "reuse", 1)
+	f.startServers()
+	d := f.lab.Directors[0]
+	f.runOn(d.Node, "ip", "address", "add", f.lab.Topology.VIP.String(), "dev", lab.Interface)
+	config := f.writeFile("checkd.toml", "check.web = { http = {} }\n[[service]]\nlisten = '10.9.0.100:80'\nservers = '10.9.0.21-22'\ncheck = 'web'\n")
+	f.startChecker(d, "checkd", config)
+	order := func(command, server, weights string) {
+		f.runOn(d.Node, f.checkd, "--config", config, command, server)
+		f.awaitAllWeights(80, weights)
+	}
+	assertAnswer := func(port, want string) {
+		t.Helper()
+		if got, err := f.lab.Clients[0].Run(t.Context(), "curl", "-sSm10", "--http1.0", "--ignore-content-length", "--local-port", port, "10.9.0.100"); got != want {
+			t.Errorf("port %s is answered by %q, want %s: %v", port, got, want, err)
+		}
+	}
+	f.awaitAllWeights(80, "[1 1]")
+	order("drain", "10.9.0.22", "[1 0]")
+	assertAnswer("20001", "r1")
+	assertAnswer("20002", "r1")
+	order("undrain", "10.9.0.22", "[1 1]")
+	if out := f.runOn(d.Node, "sysctl", "-n", "net.ipv4.vs.expire_nodest_conn"); out != "0\n" {
+		t.Errorf("after a deploy, expire_nodest_conn is %q", out)
+	}
+
+	order("drain", "10.9.0.21", "[0 1]")
+	assertAnswer("20001", "r2")
+	// The new version has not started yet when the drain ends.
+	f.signalNginx("r1", unix.SIGKILL)
+	time.Sleep(10 * time.Second)
+	f.runOn(d.Node, f.checkd, "--config", config, "undrain", "10.9.0.21")
+	f.awaitCheckd(d, hasServersDown(1))
+	assertAnswer("20002", "r2")
+}
+
 // The failed server still answers. No sysctl is set.
 func TestEndConnectionsResetsClientsOfFailedServerAndOfFallback(t *testing.T) {
 	need.Variation(t)
