@@ -28,6 +28,7 @@ var examples = []example{
 	{heartbeatGuide, "d1", "10.9.0.2", []string{"From heartbeat with resources"}},
 	{heartbeatGuide, "walter", "172.17.60.202", []string{"From heartbeat with ldirectord", "Convert the load balancers"}},
 	{"docs/guide-routed.md", "d1", "10.1.1.2", []string{"Directors"}},
+	{"docs/guide-routed.md", "d1", "10.1.1.2", []string{"Anycast"}},
 }
 
 var (

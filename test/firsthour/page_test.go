@@ -31,7 +31,7 @@ var testedSections = map[string][]string{
 	"docs/guide-heartbeat.md":  {"From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
 	"docs/guide-database.md":   {"With Patroni", "A switchover with Patroni", "By hand", "A switchover by hand", "A failover by hand", "The old primary's return", "Two primaries", "Promoting from a notify script"},
 	"docs/guide-nat.md":        {"Full NAT", "NAT", "At a failure"},
-	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "At a failure", "Clouds"},
+	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "At a failure", "Anycast", "Clouds"},
 }
 
 func TestEveryCommandInTheGuidesIsTested(t *testing.T) {
