@@ -40,7 +40,7 @@ func (s *routedSite) serveName(r *lab.Node) {
 			if err != nil {
 				return err
 			}
-			s.serveConns(ln, func(c net.Conn) { answerRequests(c, r.Name) })
+			s.serveConns(slowListener{ln, s.acceptInterval}, func(c net.Conn) { answerRequests(c, r.Name) })
 		}
 		for _, service := range s.services(ports...) {
 			c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(service))
@@ -51,6 +51,17 @@ func (s *routedSite) serveName(r *lab.Node) {
 		}
 		return nil
 	}))
+}
+
+// A slowListener pauses before it accepts a connection.
+type slowListener struct {
+	net.Listener
+	pause time.Duration
+}
+
+func (l slowListener) Accept() (net.Conn, error) {
+	time.Sleep(l.pause)
+	return l.Listener.Accept()
 }
 
 func answerRequests(c net.Conn, name string) {

@@ -54,6 +54,8 @@ type routedOptions struct {
 	hasOnlyTCP   bool
 	// isAnycast turns the last resort off.
 	isAnycast bool
+	// acceptInterval makes the real servers slow, and gives them a short queue.
+	acceptInterval time.Duration
 	// maxDelay is syncd's sync.max_delay, or 0 for the default. A long window needs the source bpf.
 	maxDelay time.Duration
 	// fastPath is siteOptions.ownFastPath.
@@ -112,6 +114,9 @@ func newSiteWithServers(t *testing.T, topology lab.Topology, o routedOptions) *r
 			tunnel = lab.GUE // Its endpoint takes IPIP as well.
 		}
 		s.must(r.SetUpTunnel(tunnel))
+		if o.acceptInterval > 0 {
+			s.must(r.Sysctl("net.core.somaxconn", "4"))
+		}
 		s.serveName(r)
 		if i < o.realServers-o.spareServers {
 			s.serverWeights[r.Name] = 1

@@ -3,7 +3,9 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"net"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -183,7 +185,43 @@ func TestAnycastSiteWithoutWorkingServerWithdraws(t *testing.T) {
 	}
 	s.await("the withdrawal", func() error { return s.checkNextHops() })
 	s.awaitWeights()
+	s.await("the status", func() error {
+		if problems := fmt.Sprint(s.saruStatus(s.lab.Directors[0]).Verdict.Problems); !strings.Contains(problems, "does not announce") {
+			return errors.New(problems)
+		}
+		return nil
+	})
 	repairs[0]()
 	s.awaitNextHops(s.lab.Directors...)
 	s.openFlows(s.lab.Clients[0], "tcp", 5, s.services(ipipPort)...)
+}
+
+// The servers' queues are full, so that checks and probes time out, while some clients are served.
+func TestOverloadedAnycastSiteKeepsItsRoutes(t *testing.T) {
+	need.Variation(t)
+	need.Long(t)
+	need.Target(t, "test-routed")
+	s := newRoutedSite(t, routedOptions{
+		directors: 2, realServers: 2, ports: []uint16{ipipPort}, bfd: 300 * time.Millisecond, hasOnlyTCP: true, isAnycast: true,
+		acceptInterval: 250 * time.Millisecond,
+	})
+	services := s.services(ipipPort)
+	s.repeat(15*time.Millisecond, func(i int) {
+		// Most clients fail.
+		_ = s.lab.Clients[0].Do(func() error {
+			c, err := net.DialTimeout("tcp", services[i%len(services)].String(), 100*time.Millisecond)
+			if err != nil {
+				return err
+			}
+			return c.Close()
+		})
+	})
+	s.awaitCheckd(s.lab.Directors[0], hasServersUp(0))
+	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(250 * time.Millisecond) {
+		for _, vip := range s.vips() {
+			if hops, err := s.router.NextHops(vip); len(hops) == 0 {
+				t.Fatalf("%v has no route: %v", vip, err)
+			}
+		}
+	}
 }

@@ -3,6 +3,7 @@
 //
 //	mode.go     opens, runs and closes the parts
 //	route.go    gathers the facts, and keeps the routes in line with them
+//	anycast.go  withholds the addresses that have no real server
 //	drain.go    'saru drain', and the drain before a stop
 //	probe.go    the director's tests of its own services
 //	observe.go  one round of those tests: listeners and probes

@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"saru/internal/base/prefix"
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/desired"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/host/repair"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lease/engine"
@@ -90,6 +90,9 @@ type Mode struct {
 	selfProbe atomic.Pointer[selfProbeState]
 	// current is never nil after open.
 	current atomic.Pointer[routeState]
+
+	// checksByVIP compares checkd's verdicts with the clients. Only followServices uses it.
+	checksByVIP map[netip.Prefix]handshake.ProbeCheck
 
 	// updateMu is held during updateRoute, and guards the next fields.
 	updateMu     sync.Mutex
@@ -260,18 +263,6 @@ func (m *Mode) SetFilteredVIPs(_ context.Context, _ *settings.Share, vips []neti
 func (m *Mode) followServices(all []services.RoutedService) {
 	m.guard.FollowServices(all)
 	m.withholdUnservedVIPs(all)
-}
-
-// withholdUnservedVIPs leaves an anycast address without real servers to the other sites, while the
-// share's other addresses stay announced.
-func (m *Mode) withholdUnservedVIPs(all []services.RoutedService) {
-	var unserved []netip.Prefix
-	if !m.loadSettings().LastResort {
-		unserved = prefix.Union(services.FindUnservedVIPs(m.Settings.VIPs(), all), m.CheckdMonitor.ListUnservedAddrs())
-	}
-	if m.interfaces.Withhold(m.Settings.Start.ID, unserved) {
-		m.Log.Info("the list of addresses that are not announced for lack of a real server has changed", "addresses", unserved)
-	}
 }
 
 // RemoveLeftovers removes the routes, counters and guards of an earlier process that none of the shares has now.
