@@ -132,6 +132,11 @@ func TestAnsibleRoleUndrainsAfterRefusedReload(t *testing.T) {
 	playWithoutDirectors(t, "-i localhost, -c local restore.yml")
 }
 
+func TestAnsibleRoleNeverRestartsLastServingDirector(t *testing.T) {
+	need.Variation(t)
+	playWithoutDirectors(t, "-i d1, -c local last.yml")
+}
+
 func TestAnsibleRoleLiftsSandboxOnlyForConvertedScripts(t *testing.T) {
 	playWithoutDirectors(t, "-i localhost, -c local sandbox.yml")
 }

@@ -43,7 +43,12 @@
           exit 1
         fi
         {% endif %}
-        {% if saru_states | intersect(['ready', 'draining']) and saru_status.role == 'director' and saru_status.verdict.expected > 1 %}
+        {% if saru_status and saru_status.quorum.policy == 'majority' and saru_status.quorum.have == saru_status.quorum.need and saru_status.verdict.missing %}
+        echo "a restart would end the majority; first start the missing node" >&2
+        exit 1
+        {% endif %}
+        {# A degraded director has the clients too, if no better one runs. #}
+        {% if saru_states | intersect(['ready', 'degraded', 'draining']) and saru_status.role == 'director' and saru_status.verdict.expected > 1 %}
         touch {{ saru_backup }}/drained
         saru drain --wait {{ saru_drain_wait }}
         {% endif %}

@@ -13,6 +13,17 @@ saru_old: >-
      | map(attribute='stdout') | select | first | default('{}') | from_json }}
 saru_new: "{{ saru_after.stdout | default('{}', true) | from_json }}"
 
+# This is blank unless this director serves the clients, and all its partners are down.
+saru_serves_alone: |
+  {% set able = [] %}
+  {% for answer in saru_all.results if answer.stdout | default('') is match('{') %}
+    {% set status = answer.stdout | from_json %}
+    {% if status.role == 'director' and status.state in ['ready', 'degraded'] %}
+      {{ able.append(answer.item == inventory_hostname and status.verdict.level < 2 and status.verdict.expected > 1) or '' }}
+    {% endif %}
+  {% endfor %}
+  {{ 'It does.' if able == [true] else '' }}
+
 # These problems are normal while the directors' files differ, so they count only after the last director.
 saru_rollout_kinds: [addresses, checkd_files, daemon_missing, division_blocked, settings_differ]
 # These are normal for a new director, until the others list it.
