@@ -99,14 +99,27 @@ func acceptLocalPath(where string) string { return ipv4SysctlPath(where, "accept
 
 func (l *LAN) needsAcceptLocal() bool { return l.cfg.CallsFrom == l.cfg.Interface && l.hasIPv4VIP() }
 
+// NoteAdoption makes Config.CallsFrom also apply to addresses that another program has added, and
+// that the caller will delete. list returns those. It must not use the Changes or a LAN.
+func (c *Changes) NoteAdoption(list func() map[netip.Addr]bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.listAdopted = list
+	c.areCallsOutdated = true
+}
+
 func (c *Changes) setCallRoutesLocked() (err error) {
+	var isAdopted map[netip.Addr]bool
+	if c.listAdopted != nil {
+		isAdopted = c.listAdopted()
+	}
 	want := map[netip.Addr]owncalls.Route{}
 	for _, l := range c.openLANs {
 		if l.cfg.CallsFrom == "" {
 			continue
 		}
 		// A missing interface has a fault of its own.
-		if listErr := l.addCallRoutesTo(want); !errors.Is(listErr, unix.ENODEV) {
+		if listErr := l.addCallRoutesTo(want, isAdopted); !errors.Is(listErr, unix.ENODEV) {
 			err = cmp.Or(err, listErr)
 		}
 	}
@@ -114,7 +127,7 @@ func (c *Changes) setCallRoutesLocked() (err error) {
 }
 
 // addCallRoutesTo adds a route for each virtual address that the machine has now.
-func (l *LAN) addCallRoutesTo(want map[netip.Addr]owncalls.Route) error {
+func (l *LAN) addCallRoutesTo(want map[netip.Addr]owncalls.Route, isAdopted map[netip.Addr]bool) error {
 	link, err := l.netlinkDumpConn.Link(l.cfg.CallsFrom)
 	if err != nil {
 		return err
@@ -132,15 +145,16 @@ func (l *LAN) addCallRoutesTo(want map[netip.Addr]owncalls.Route) error {
 	for _, v := range l.VIPs() {
 		isVIP[v.Addr()] = v.IsSingleIP() && v.Addr().IsGlobalUnicast()
 	}
+	isSarus := func(a nl.Addr) bool { return isAddedBySaru(a) || isAdopted[a.Addr()] }
 	// For IPv6, the flag of a secondary address marks a temporary one.
 	const unfit = unix.IFA_F_SECONDARY | unix.IFA_F_TENTATIVE | unix.IFA_F_DEPRECATED
 	own = slices.DeleteFunc(own, func(a nl.Addr) bool {
-		return isVIP[a.Addr()] || isAddedBySaru(a) || a.Flags&unfit != 0 || a.Scope != unix.RT_SCOPE_UNIVERSE
+		return isVIP[a.Addr()] || isSarus(a) || a.Flags&unfit != 0 || a.Scope != unix.RT_SCOPE_UNIVERSE
 	})
 	for _, a := range held {
 		vip := a.Addr()
 		// Elsewhere a route would outlast saru, or hide another program's address from VIPsOnInterface.
-		mayHaveRoute := isAddedBySaru(a) || vip.Is4() && holder == loIndex
+		mayHaveRoute := isSarus(a) || vip.Is4() && holder == loIndex
 		if source := chooseCallSource(own, vip); isVIP[vip] && mayHaveRoute && source.IsValid() {
 			want[vip] = owncalls.Route{LinkIndex: holder, Source: source}
 		}

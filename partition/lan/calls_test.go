@@ -2,6 +2,7 @@ package lan
 
 import (
 	"fmt"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -137,4 +138,28 @@ func TestRouteFromVIPEndsWithVIP(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOwnCallsReachAddressOfAnotherProgramOnceItIsAdopted(t *testing.T) {
+	inNeighbourhood(t, func(n *neighbourhood) {
+		n.run(addOwnAddrs + "; ip addr add 10.9.0.100 dev eth0")
+		changes, err := OpenChanges("")
+		must(t, err)
+		vips := hostPrefixes(vip)
+		l, err := Open(Config{Interface: "eth0", VIPs: vips, MAC: sharedMAC, CallsFrom: "eth0", CallerMakesVIPsLocal: true, Changes: changes, Kept: true})
+		must(t, err)
+		defer l.Close()
+		callsFromVIP := func() bool {
+			_, err := desired.Reconcile(l)
+			must(t, err)
+			return strings.Contains(n.run("ip route get 10.9.0.100"), "src 10.9.0.100")
+		}
+		if !callsFromVIP() {
+			t.Error("another program's address has got a route")
+		}
+		changes.NoteAdoption(func() map[netip.Addr]bool { return map[netip.Addr]bool{vips[0].Addr(): true} })
+		if callsFromVIP() {
+			t.Error("a real server would answer its own address")
+		}
+	})
 }

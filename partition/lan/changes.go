@@ -34,6 +34,8 @@ type Changes struct {
 	calls *ownCalls
 	// areCallsOutdated is set if a LAN or an address may have changed since calls was updated.
 	areCallsOutdated bool
+	// listAdopted is nil until NoteAdoption is called.
+	listAdopted func() map[netip.Addr]bool
 
 	// OwnCallsFailed, unless nil, is called when the kernel begins to refuse what Config.CallsFrom
 	// needs. Set it before a LAN is opened. It must not use the Changes or a LAN.

@@ -148,7 +148,7 @@ func TestChangeoverWithSyncDaemonKeepsConnections(t *testing.T) {
 func TestChangeoverOfNATKeepsConnections(t *testing.T) {
 	need.Variation(t)
 	s := newNATPair(t)
-	s.changeVirtualServerOver(changeToNAT+addSyncDaemon, "Hand over", "")
+	s.changeVirtualServerOver(changeToNAT+"s,100/24,100,\n"+addSyncDaemon, "Hand over", "")
 }
 
 func TestChangeoverToActiveActiveNATKeepsConnections(t *testing.T) {
@@ -171,6 +171,8 @@ func (s *site) changeVirtualServerOver(edits, section, initFlags string) {
 	c := s.startKeepalived("With virtual servers", addPersistence+edits)
 	assertUnmoved := c.addPersistentClients()
 	c.goToSaru(section, initFlags)
+	// A real server could not answer the director's own calls from the virtual IP.
+	s.repeatUntil("d1", "ip route get "+vip+" | grep -v 'src "+vip+"'", " src ")
 	for _, st := range c.listFittingSteps("Clean up") {
 		s.runStep(st)
 	}

@@ -36,6 +36,7 @@ func (m *singleMode) adoptLeftovers(ctx context.Context) error {
 	if err := common.FloatingIPs.Adopt(m.leftovers); err != nil {
 		common.Log.Warn("cannot take over all that keepalived has left; compare 'ip route' and 'ip rule' with the configuration", "err", err)
 	}
+	common.Host.LANChanges.NoteAdoption(common.Host.FloatingIPs.AddedAddrs)
 	for ctx.Err() == nil {
 		err := common.DivisionUpdater.ChangeAddresses(ctx, func() error { return m.enforceLease(ctx) })
 		if err == nil {
