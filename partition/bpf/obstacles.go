@@ -84,9 +84,9 @@ func (f *Filter) CheckNeighbours() error {
 	return nil
 }
 
-// ErrTagLost reports that admitted packets lose the accept tag before the input hook, and are
-// dropped there. The nftables backend decides such packets once more instead.
-var ErrTagLost = errors.New("a firewall rule or another tool sets the priority of arriving packets")
+// ErrTagLost reports that packets lack the accept tag at the input hook, and are dropped there. They
+// have lost it, or the program has not seen them as packets for a VIP. The nftables backend decides such packets once more instead.
+var ErrTagLost = errors.New("a firewall rule sets the priority of arriving packets or redirects them to a virtual IP, or they come by another interface with the same MAC")
 
 // CheckTags returns ErrTagLost if that has happened since its last call. Any other error is
 // inconclusive. Call it in the network namespace of Open.

@@ -24,3 +24,18 @@ func TestAutoBackendLeavesBPFWhenFirewallSetsPriority(t *testing.T) {
 		})
 	}
 }
+
+// In mode forward every frame to the interface's own MAC needs the accept tag.
+func TestAutoBackendServesPacketsThatAreRedirectedToVIP(t *testing.T) {
+	need.BPF(t)
+	need.Long(t)
+	need.Variation(t)
+	l := sarulab.NewAddressLab(t, "backend = 'auto'\nmode = 'forward'")
+	l.Start()
+	l.AwaitAnswers(2, sarulab.VIP4)
+	d := l.Nodes[0]
+	d.AwaitBackend("bpf", "allow it")
+	l.Script(d.NS, `nft 'table ip redirect_in { chain c { type nat hook prerouting priority dstnat; ip daddr %s tcp dport 80 dnat to %s; }; }'`, d.Addr, sarulab.VIP4)
+	l.AwaitAnswers(1, d.Addr)
+	d.AwaitBackend("nftables", "redirects them")
+}
