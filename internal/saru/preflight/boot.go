@@ -8,6 +8,7 @@ import (
 
 	"saru/internal/daemon/checklist"
 	"saru/internal/kernel/sysctl"
+	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 )
 
@@ -32,10 +33,7 @@ func adviseNonlocalBind(l *checklist.List, shares []*settings.Share) {
 	}
 }
 
-// ownTableNames matches the names of the daemons' tables. packaging/nftables/load-firewall has a copy.
-const ownTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
-
-var savedTable = regexp.MustCompile(`(?m)^table \w+ (` + ownTableNames + `) \{$`)
+var savedTable = regexp.MustCompile(`(?m)^table \w+ (` + firewall.OwnTableNames + `) \{$`)
 
 // noteSavedTables tells how to remove a copy of the daemons' tables from a file of nft.
 func noteSavedTables(l *checklist.List, file string) {

@@ -10,7 +10,7 @@ import (
 // iptables-restore replaces a chain at once, so no client is refused while the rules are applied again.
 func renderIptables(p *Plan) string {
 	s := newScript(p, "Run this in a shell. To keep it, save your rules as usual, for example with",
-		"'netfilter-persistent save'.")
+		"'netfilter-persistent save'. These rules come first in their chains. To ban", "clients of the virtual IPs, use the table raw.")
 	for _, f := range familiesOf(p.Openings) {
 		program := f.choose("iptables", "ip6tables")
 		for _, hook := range allHooks {

@@ -15,13 +15,20 @@ const DaemonsChain = "saru_daemons"
 // and the file needs all its jumps at a boot.
 const loadNftCommand = `awk '!/^insert/ || system("nft list chain "$3" "$4" "$5" 2>&1 | grep -qw "$7)' FILE | nft -f -`
 
+// OwnTableNames matches the names of the daemons' tables. packaging/nftables/load-firewall has a copy.
+const OwnTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
+
+// listOwnRulesCommand leaves out the daemons' tables, whose copies block the virtual IPs or may not load.
+const listOwnRulesCommand = `{ echo flush ruleset; nft list ruleset | sed -E '/^table \w+ (` + OwnTableNames + `) \{$/,/^\}/d'; }`
+
 // renderNft adds a chain to each table that drops, and jumps there from the top of the base chain.
 func renderNft(p *Plan) string {
 	s := newScript(p, "Save this as FILE. This command loads it, and repeats no jump of earlier rules:", "  "+loadNftCommand,
 		"To keep it, include FILE at the end of /etc/nftables.conf. It goes into your",
 		"own tables, because an accept in another table would not overrule their drop.",
 		"If that file does not make all of these tables, no rule at all loads at a",
-		"boot: try 'nft -c -f' on it.")
+		"boot: try 'nft -c -f' on it. Or save the whole ruleset, without saru's tables:", "  "+listOwnRulesCommand+" >/etc/nftables.conf",
+		"These rules come first in a chain that drops by default. To ban clients of the", "virtual IPs, use a table of its own.")
 	for _, hook := range allHooks {
 		openings := selectHook(p.Openings, hook)
 		if len(openings) == 0 {
