@@ -26,16 +26,26 @@ func TestAutoBackendLeavesBPFWhenFirewallSetsPriority(t *testing.T) {
 }
 
 // In mode forward every frame to the interface's own MAC needs the accept tag.
-func TestAutoBackendServesPacketsThatAreRedirectedToVIP(t *testing.T) {
+func TestAutoBackendNamesRedirectionToVIPAsItsReason(t *testing.T) {
 	need.BPF(t)
 	need.Long(t)
 	need.Variation(t)
 	l := sarulab.NewAddressLab(t, "backend = 'auto'\nmode = 'forward'")
-	l.Start()
-	l.AwaitAnswers(2, sarulab.VIP4)
+	// Alone, the director has the bucket of every connection.
 	d := l.Nodes[0]
+	d.Start()
+	l.AwaitAnswers(1, sarulab.VIP4)
 	d.AwaitBackend("bpf", "allow it")
 	l.Script(d.NS, `nft 'table ip redirect_in { chain c { type nat hook prerouting priority dstnat; ip daddr %s tcp dport 80 dnat to %s; }; }'`, d.Addr, sarulab.VIP4)
-	l.AwaitAnswers(1, d.Addr)
+	l.Eventually("a redirected connection is answered", func() string {
+		err := sarulab.InNamespace(l.Host, func() error {
+			_, err := sarulab.FetchName("tcp", ":0", d.Addr+":80")
+			return err
+		})
+		if err != nil {
+			return err.Error()
+		}
+		return ""
+	})
 	d.AwaitBackend("nftables", "redirects them")
 }
