@@ -7,26 +7,33 @@ import (
 	"slices"
 )
 
-// Buckets is the number of buckets of a share that deals addresses. About half of them may stand for one.
-const Buckets = 2048
+const (
+	// Buckets is the number of buckets of a share that deals addresses. Each heartbeat costs time for each.
+	Buckets = 512
+	// addressBuckets leaves two buckets that stand for no address to each of sixteen directors.
+	addressBuckets = Buckets - 32
+)
 
 // FindBuckets returns the bucket of each address or network. Neighbouring addresses never collide, so
-// a bucket seldom depends on the other addresses, and a reload leaves it as it is.
+// a bucket seldom depends on the other addresses, and a reload leaves it as it is. Addresses share
+// buckets only if there are too few.
 //
 // All directors must compute the same buckets, so this function may never change.
 func FindBuckets(addrs []netip.Prefix) map[netip.Prefix]int {
 	bucketByAddr := map[netip.Prefix]int{}
-	var isTaken [Buckets]bool
-	for _, p := range slices.SortedFunc(slices.Values(addrs), netip.Prefix.Compare) {
-		bytes := p.Addr().As16()
-		network := fnv.New32a()
-		network.Write(bytes[:14])
-		b := int((network.Sum32() + uint32(binary.BigEndian.Uint16(bytes[14:]))) % Buckets)
-		for tries := 0; isTaken[b] && tries < Buckets; tries++ {
-			b = (b + 1) % Buckets
+	for round := range slices.Chunk(slices.SortedFunc(slices.Values(addrs), netip.Prefix.Compare), addressBuckets) {
+		var isTaken [addressBuckets]bool
+		for _, p := range round {
+			bytes := p.Addr().As16()
+			network := fnv.New32a()
+			network.Write(bytes[:14])
+			b := int((network.Sum32()%addressBuckets + uint32(binary.BigEndian.Uint16(bytes[14:]))) % addressBuckets)
+			for isTaken[b] {
+				b = (b + 1) % addressBuckets
+			}
+			isTaken[b] = true
+			bucketByAddr[p] = b
 		}
-		isTaken[b] = true
-		bucketByAddr[p] = b
 	}
 	return bucketByAddr
 }

@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/deal"
 	"saru/membership"
+	"saru/partition"
 )
 
 // An Address is a virtual address or network, or a next hop.
@@ -40,10 +41,15 @@ func NewDeal(vips, nextHops []netip.Prefix) (d Deal) {
 }
 
 // Groups returns the buckets that the master must divide evenly. The families are apart, since one
-// of them often has most clients.
+// of them often has most clients. A shared bucket counts for its next hop.
 func (d Deal) Groups() deal.Groups {
 	groups := make(deal.Groups, 4)
-	for _, a := range d {
+	var grouped partition.Set
+	for _, a := range slices.Backward(d) {
+		if grouped.Has(a.bucket) {
+			continue
+		}
+		grouped.Add(a.bucket)
 		i := 0
 		if a.Addr().Is6() {
 			i++

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/deal"
 	"saru/membership"
 	"saru/partition"
 )
@@ -118,5 +119,26 @@ func TestRouteWatchMakesLittleGarbageWithManyAddresses(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 1<<20 {
 		t.Errorf("one round allocates %d bytes", bytes)
+	}
+}
+
+func TestMoreAddressesThanBucketsAreDealtAboutEvenly(t *testing.T) {
+	var vips []netip.Prefix
+	for a := netip.MustParseAddr("10.8.0.1"); len(vips) < 1024; a = a.Next() {
+		vips = append(vips, partition.Hosts(a)...)
+	}
+	d := NewDeal(vips, partition.Hosts(hop1, hop2))
+	owners := d.Groups().Assign(nil, []partition.Member{{Name: "d1", Weight: 1}, {Name: "d2", Weight: 1}}, deal.Buckets, partition.Set{})
+	count := 0
+	for _, a := range d {
+		if owners[a.bucket] == "d1" {
+			count++
+		}
+	}
+	if count < len(d)*45/100 || count > len(d)*55/100 {
+		t.Errorf("d1 has %d of %d addresses", count, len(d))
+	}
+	if hops := d[len(vips):]; owners[hops[0].bucket] == owners[hops[1].bucket] {
+		t.Error("one director has both next hops")
 	}
 }
