@@ -113,7 +113,9 @@ func (s *script) addFirewalldExemptions(openings []Opening, f family) {
 			}
 		}
 	}
-	if len(matches) == 0 {
+	// Exemptions of an earlier setup would keep packets from being translated.
+	hasNAT := slices.ContainsFunc(openings, func(o Opening) bool { return o.Hook == Forward && len(o.expand(f)) > 0 })
+	if len(matches) == 0 && !hasNAT {
 		return
 	}
 	direct := func(option, rest string) {

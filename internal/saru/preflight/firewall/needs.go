@@ -287,6 +287,9 @@ func (l *lister) addServices() {
 				replies[a] = append(replies[a], onePort(id.Protocol, s.Addr.Port()))
 			}
 		}
+		if l.isUnderFullNAT(service) {
+			mayBeInvalid = false
+		}
 		if a := id.Addr.Addr(); id.Mark == 0 {
 			clients[mayBeInvalid][a], destinations = append(clients[mayBeInvalid][a], portsOfService(id)...), append(destinations, hosts(a)...)
 		} else if !isMarkListed[id.Mark] {
@@ -305,6 +308,26 @@ func (l *lister) addServices() {
 	if len(destinations) > 0 {
 		l.add(Opening{Purpose: "real servers", Hook: Output, To: destinations})
 	}
+}
+
+func hasNATServer(s health.Service) bool {
+	return slices.ContainsFunc(s.Servers, func(r health.Server) bool { return r.Forward == health.NAT })
+}
+
+// isServiceOf takes a firewall mark for a service of every share.
+func isServiceOf(s *settings.Share, service health.Service) bool {
+	return service.ID.Mark != 0 || s.IsVIP(service.ID.Addr.Addr())
+}
+
+func (l *lister) isUnderFullNAT(service health.Service) bool {
+	return hasNATServer(service) && slices.ContainsFunc(l.Saru.Shares, func(s *settings.Share) bool { return s.HasFullNAT && isServiceOf(s, service) })
+}
+
+// tracksErrors reports whether connection tracking must see the ICMP errors of a share's connections.
+// It translates the addresses that they quote, under full NAT and under an operator's masquerading.
+func (l *lister) tracksErrors(s *settings.Share) bool {
+	isUnderNAT := func(service health.Service) bool { return isServiceOf(s, service) && hasNATServer(service) }
+	return !s.UsesIPVS || s.HasFullNAT || l.IPVSUsesConntrack && slices.ContainsFunc(l.Services, isUnderNAT)
 }
 
 var allICMP = []Ports{{Protocol: icmp}, {Protocol: icmpv6}}
@@ -335,7 +358,7 @@ func (l *lister) addShare(s *settings.Share) {
 		l.add(Opening{Purpose: "clients", Hook: Input, Ports: ports, To: s.VIPs})
 	}
 	// IPVS passes errors on to the real servers, whose path MTU discovery needs them.
-	l.add(Opening{Purpose: "clients", Hook: Input, Ports: allICMP, To: s.VIPs, MayBeInvalid: s.UsesIPVS})
+	l.add(Opening{Purpose: "clients", Hook: Input, Ports: allICMP, To: s.VIPs, MayBeInvalid: !l.tracksErrors(s)})
 	l.add(Opening{Purpose: "clients", Hook: Output, From: s.VIPs})
 	l.add(Opening{Purpose: "clients", Hook: Output, To: s.VIPs})
 	if len(s.NextHops) > 0 {

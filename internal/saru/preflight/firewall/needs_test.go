@@ -119,6 +119,23 @@ func TestNATStaysTrackedIfIPVSUsesConntrack(t *testing.T) {
 	}
 }
 
+// An untracked packet is not translated. That includes the errors of path MTU discovery.
+func TestNothingThatNATTranslatesIsExemptedFromTracking(t *testing.T) {
+	for _, hasFullNAT := range []bool{false, true} {
+		d := newDirector()
+		addService(d, "10.9.0.100:80", "192.168.6.21:8080", health.NAT)
+		d.IPVSUsesConntrack = true
+		if hasFullNAT {
+			d.Saru.Shares[0].HasFullNAT = true
+			d.Services[0].Fallback = &health.Real{Addr: at("127.0.0.1:80"), Forward: health.DirectRouting}
+		}
+		rules := renderFirewalld(&Plan{Openings: Openings(d)})
+		if strings.Contains(rules, "--notrack") || !strings.Contains(rules, "--remove-rules ipv4 raw saru") {
+			t.Errorf("full NAT %t: want no exemption, and the removal of earlier ones:\n%s", hasFullNAT, rules)
+		}
+	}
+}
+
 func TestNftLeavesTheTablesOfOtherProgramsAlone(t *testing.T) {
 	rules := renderNft(&Plan{Openings: Openings(newDirector()), DroppingChains: []Chain{{"inet", "firewalld", "filter_INPUT", Input}, {"ip", "filter", "INPUT", Input}}})
 	if strings.Contains(rules, "INPUT jump") || !strings.Contains(rules, "use --firewall firewalld") || !strings.Contains(rules, "use --firewall iptables") {
