@@ -202,7 +202,7 @@ func listAnnouncedAddrs(l *lan.LAN, usesOwnMAC bool) (addrs []netip.Addr) {
 // logFirewallRulesAndLargeNetworks logs firewall rules that drop the share's packets, and
 // networks too large to announce.
 func (m *Mode) logFirewallRulesAndLargeNetworks() {
-	all, err := nft.Obstacles(settings.TablePrefix, m.Settings.Start.RealServerSide != nil)
+	all, err := nft.Obstacles(settings.TablePrefix, m.Settings.Start.ForwardsReplies())
 	if err != nil {
 		m.Log.Warn("cannot read the firewall rules", "err", err)
 	}
@@ -224,7 +224,7 @@ func (m *Mode) logFirewallRulesAndLargeNetworks() {
 // diagnoseProbeFailure checks this machine for common reasons why probes fail: a firewall that
 // drops by default, LAN faults, a stale virtual address, or another tool's tc program.
 func (m *Mode) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
-	drops, err := nft.PolicyObstacles(settings.TablePrefix, m.Settings.Start.RealServerSide != nil || m.Settings.Start.HasFullNAT)
+	drops, err := nft.PolicyObstacles(settings.TablePrefix, m.Settings.Start.ForwardsReplies())
 	claims, _ := m.LANWatcher.AddressConflicts.Recent(time.Now())
 	own, _ := m.Host.FindStrayVIPs(m.clientLANs[0]) // The reconciler reports the error.
 	bpfFilter := filter.AsBPF(m.filter)

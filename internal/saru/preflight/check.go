@@ -301,7 +301,7 @@ func groupByMAC(addrs []netip.Addr, macByAddr map[netip.Addr]net.HardwareAddr) (
 
 // listDroppingFirewallRules lists firewall rules that drop the share's packets.
 func listDroppingFirewallRules(l *checklist.List, s *settings.Share) {
-	all, err := nft.Obstacles(settings.TablePrefix, s.RealServerSide != nil)
+	all, err := nft.Obstacles(settings.TablePrefix, s.ForwardsReplies())
 	switch {
 	case err != nil:
 		l.Notef("other rules", "not read: %v", err)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/daemon/checklist"
 	"saru/internal/saru/preflight/firewall"
 	"saru/internal/saru/settings"
 	"saru/test/need"
@@ -79,4 +80,22 @@ func TestNftRulesThatAreLoadedAgainKeepOneJump(t *testing.T) {
 	requireJumps("after a change")
 	runShell(t, "nft flush ruleset; "+makeFirewall+"; nft -f "+file)
 	requireJumps("after a boot")
+}
+
+func TestCheckNamesForwardChainThatDropsRepliesOfFullNAT(t *testing.T) {
+	need.Root(t)
+	need.Packages(t, "nftables")
+	if !testnet.RunInOwnNamespace(t) {
+		return
+	}
+	runShell(t, `nft 'table ip docker { chain onward { type filter hook forward priority 0; policy drop; }; }'`)
+	for _, hasFullNAT := range []bool{false, true} {
+		var out strings.Builder
+		l := new(checklist.List)
+		listDroppingFirewallRules(l, &settings.Share{HasFullNAT: hasFullNAT})
+		l.PrintAll(&out)
+		if strings.Contains(out.String(), "onward") != hasFullNAT {
+			t.Errorf("full NAT %t:\n%s", hasFullNAT, &out)
+		}
+	}
 }

@@ -35,6 +35,9 @@ func (f *File) validateFullNAT(s *Share) error {
 	return nil
 }
 
+// ForwardsReplies reports whether the settings show that real servers' replies pass the forward hook.
+func (s *Share) ForwardsReplies() bool { return s.RealServerSide != nil || s.HasFullNAT }
+
 // ListNATSources returns the sources of full NAT: on each interface, the first address of each family.
 func (s *Share) ListNATSources() (all []nft.NATSource) {
 	if !s.HasFullNAT {

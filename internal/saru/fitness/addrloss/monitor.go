@@ -181,7 +181,7 @@ func (m *Monitor) checkHostNetwork(ctx context.Context, reading *hostNetworkRead
 // and tunnelling the real servers send them.
 func (m *Monitor) sendsAnswers() bool {
 	s := m.Settings.Load()
-	if !s.UsesIPVS || s.RealServerSide != nil {
+	if !s.UsesIPVS || s.ForwardsReplies() {
 		return true
 	}
 	// Mode single needs no [share.inside] for LVS-NAT.
