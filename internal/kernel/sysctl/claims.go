@@ -52,6 +52,11 @@ func (c *Claims) Set(key, value string) error {
 	if err != nil || old == value {
 		return err
 	}
+	// A claim that changes its value keeps the operator's original.
+	saved, _ := os.ReadFile(path)
+	if original, claimed, _ := strings.Cut(string(saved), " "); claimed == old {
+		old = original
+	}
 	if err := os.WriteFile(path, []byte(old+" "+value), 0o600); err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ func TestLastClaimRestoresOnlyItsOwnValue(t *testing.T) {
 		}, "0"},
 		"a crash":           {func(a, b *Claims) error { return errors.Join(a.Set(key, "1"), a.lockByKey[key].Close(), b.Release()) }, "0"},
 		"a repair":          {func(a, _ *Claims) error { return errors.Join(a.Set(key, "1"), Write(key, "0"), a.Set(key, "1")) }, "1"},
+		"a raised claim":    {func(a, _ *Claims) error { return errors.Join(a.Set(key, "1"), a.Set(key, "2"), a.Release()) }, "0"},
 		"the operator's":    {func(a, _ *Claims) error { return errors.Join(Write(key, "1"), a.Set(key, "1"), a.Release()) }, "1"},
 		"changed meanwhile": {func(a, _ *Claims) error { return errors.Join(a.Set(key, "1"), Write(key, "2"), a.Release()) }, "2"},
 		"Docker came later": {func(a, _ *Claims) error {

@@ -9,10 +9,13 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"saru/internal/desired"
 	"saru/internal/kernel/sysctl"
+	"saru/ipvs"
 	"saru/partition/nft"
 )
 
@@ -37,11 +40,13 @@ func (*Sysctls) String() string { return "the sysctls of full NAT" }
 // Wanted implements desired.Object.
 func (s *Sysctls) Wanted() desired.State {
 	want := desired.State{sysctl.IPVSConntrack: "1", keyLiberalTCP: "1"}
-	// After a move the kernel cannot follow the window, and may take data for unacknowledged for ever. It
-	// would then forget the source of a connection that is idle for five minutes.
-	established := sysctl.Value(keyTCPTimeout + "established")
-	want[keyTCPTimeout+"unacknowledged"] = established
-	want[keyTCPTimeout+"max_retrans"] = established
+	// An idle connection must keep its source for as long as IPVS keeps the connection. After a move the
+	// kernel cannot follow the window, and may take data for unacknowledged for ever.
+	seconds, _ := strconv.Atoi(sysctl.Value(keyTCPTimeout + "established"))
+	seconds = max(seconds, int(readIPVSTimeout()/time.Second))
+	for _, state := range []string{"established", "unacknowledged", "max_retrans"} {
+		want[keyTCPTimeout+state] = strconv.Itoa(seconds)
+	}
 	for _, source := range s.Sources {
 		if source.Addr.Is4() {
 			want["net/ipv4/conf/"+source.Interface+"/forwarding"] = "1"
@@ -50,6 +55,17 @@ func (s *Sysctls) Wanted() desired.State {
 		}
 	}
 	return want
+}
+
+// readIPVSTimeout returns IPVS's timeout of established TCP connections, or 0 if it cannot be read.
+func readIPVSTimeout() time.Duration {
+	c, err := ipvs.Dial()
+	if err != nil {
+		return 0
+	}
+	defer c.Close()
+	timeouts, _ := c.Timeouts() // The next round of repairs asks again.
+	return timeouts.TCP
 }
 
 // Found implements desired.Object.
