@@ -36,7 +36,7 @@ const (
 // These are bits of Entry.Status (linux/netfilter/nf_conntrack_common.h).
 const (
 	StatusSeenReply = 1 << 1
-	statusAssured   = 1 << 2
+	StatusAssured   = 1 << 2
 	statusConfirmed = 1 << 3
 	StatusSourceNAT = 1 << 4
 	StatusDestNAT   = 1 << 5
@@ -62,7 +62,8 @@ type Tuple struct {
 // An Entry is a tracked connection.
 type Entry struct {
 	Original, Reply Tuple
-	// Status is only read from the kernel.
+	// Of Status only StatusAssured is written to the kernel. A full table evicts no entry that has it,
+	// and an update cannot take it away.
 	Status uint32
 	// TCPState is 0 for other protocols.
 	TCPState uint8
@@ -136,10 +137,10 @@ func appendSourceNAT(b []byte, e *Entry) []byte {
 	return nl.EndAttr(nl.EndAttr(b, ports), nat)
 }
 
-// appendState appends what can change in an entry. A full table evicts no entry that is assured.
+// appendState appends what can change in an entry.
 func appendState(b []byte, e *Entry) []byte {
 	b = nl.AppendBigEndian32(b, attrTimeout, uint32(e.Timeout/time.Second))
-	b = nl.AppendBigEndian32(b, attrStatus, StatusSeenReply|statusAssured|statusConfirmed)
+	b = nl.AppendBigEndian32(b, attrStatus, StatusSeenReply|statusConfirmed|e.Status&StatusAssured)
 	if e.Original.Protocol != unix.IPPROTO_TCP {
 		return b
 	}

@@ -77,10 +77,16 @@ func (t *translations) findSource(c *conntable.Connection) netip.AddrPort {
 	return entry.Reply.To
 }
 
-// injectTranslation gives the kernel the translation of r, if r has one.
+// injectTranslation gives the kernel the translation of r, or removes one that r's flow has lost.
 func (e *Engine) injectTranslation(r *conntable.Record) {
 	t := e.translations
-	if t == nil || !r.Source.IsValid() {
+	if t == nil {
+		return
+	}
+	if !r.Source.IsValid() {
+		if r.Protocol == source.UDP && t.findSource(&r.Connection).IsValid() && !e.isServedHere(r) {
+			_ = t.table.Delete(tupleOf(&r.Key)) // It fails if the entry has just gone.
+		}
 		return
 	}
 	if err := e.writeTranslation(r); err != nil {
@@ -102,6 +108,10 @@ func (e *Engine) writeTranslation(r *conntable.Record) (err error) {
 	if hasEnded(&r.Connection) {
 		want.TCPState = conntrack.TCPTimeWait
 	}
+	// A copy must not take room that its original would give up.
+	if r.Protocol == source.TCP && r.State != source.TCPSynRecv && !hasEnded(&r.Connection) {
+		want.Status = conntrack.StatusAssured
+	}
 	for range maxWriteAttempts {
 		if err = table.CreateSourceNAT(&want); !errors.Is(err, unix.EEXIST) {
 			return err
@@ -111,6 +121,7 @@ func (e *Engine) writeTranslation(r *conntable.Record) (err error) {
 			// The client has used its port again. The next attempt shows whether the deletion failed.
 			_ = table.Delete(want.Original)
 		case holder.Original == want.Original:
+			want.Status |= holder.Status
 			if table.Update(&want) == nil {
 				return nil
 			}
@@ -155,10 +166,21 @@ func (e *Engine) needsTranslation(r *conntable.Record) bool {
 func (e *Engine) watchTranslations(ctx context.Context) error {
 	var r conntable.Record
 	return e.translations.table.WatchRemovals(ctx, func(entry conntrack.Entry) {
-		if e.lookUpTranslation(entry, &r) && e.needsTranslation(&r) {
+		switch {
+		case !e.lookUpTranslation(entry, &r):
+		case e.needsTranslation(&r):
 			e.translations.noteLoss(r.Key)
+		case r.Protocol == source.UDP && r.Remaining > nearExpiry && e.isServedHere(&r):
+			e.announceLostSource(&r)
 		}
 	}, e.translations.noteUnknownLoss)
+}
+
+// announceLostSource makes the peers' copies of a translation go with the original. Connection tracking
+// forgets an idle UDP flow long before IPVS does, and a standby would hold ten times as many.
+func (e *Engine) announceLostSource(r *conntable.Record) {
+	e.translations.readSource(&r.Connection)
+	e.announceRefresh(r, e.clock.Now())
 }
 
 func (e *Engine) runTranslationRepair(ctx context.Context) error {
