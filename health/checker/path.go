@@ -42,6 +42,9 @@ func (s *session) checkPath() error {
 		return localError{err}
 	}
 	s.passedWithoutReply = fault == clientpath.Unreachable || fault == clientpath.NoAnswer
+	if clientpath.TestsNATSource(s.Probe) {
+		s.passedWithoutReply = fault == ""
+	}
 	s.hasConnected = fault != "" && !s.passedWithoutReply
 	switch {
 	case udp && fault == clientpath.NotListening:

@@ -85,10 +85,19 @@ func (s *natSite) echoDatagrams(c *net.UDPConn) {
 // openFlows opens flows from so many client addresses, which all use the same source ports.
 func (s *natSite) openFlows(network string, vip netip.Addr, addrs, ports int) {
 	s.t.Helper()
+	s.openFlowsFrom(network, vip, 0, addrs, ports)
+}
+
+// openFlowsFrom is openFlows without the first client addresses.
+func (s *natSite) openFlowsFrom(network string, vip netip.Addr, skipped, addrs, ports int) {
+	s.t.Helper()
 	s.must(s.lab.Clients[0].Do(func() error {
 		from := natClients4.Addr()
 		if vip.Is6() {
 			from = natClients6.Addr()
+		}
+		for range skipped {
+			from = from.Next()
 		}
 		for range addrs {
 			from = from.Next()

@@ -30,6 +30,7 @@
 //   - Sockets for IP are open only during a batch of checks, so clients' packets do not pay for them in between.
 //
 //     run.go        one run of a check: which packets it sends, and when
+//     fullnat.go    the test of a server under full NAT
 //     evidence.go   what the answers show, and the fault that follows
 //     fault.go      the faults and their remedies
 //     prober.go     the sockets and ports that checks share

@@ -30,6 +30,7 @@ const (
 	AnswersARPForVIP           Fault = "answers ARP for the virtual address"
 	AnswersSolicitationsForVIP Fault = "answers neighbour solicitations for the virtual address"
 	SendsARPFromVIP            Fault = "sends ARP requests from the virtual address"
+	HasSourceOfFullNAT         Fault = "has the virtual address, so it drops the packets that full NAT sends from that address"
 )
 
 // DivertsClients reports whether the server draws clients away from the directors, whatever its weight.
@@ -55,6 +56,8 @@ func Remedy(p *health.TargetCheck, cause string) []string {
 		return append(ServerSetupCommands(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
 	case SendsARPFromVIP:
 		return []string{arpSysctlCommand}
+	case HasSourceOfFullNAT:
+		return []string{fmt.Sprintf("ip address flush to %v", virtual)}
 	case NotListening:
 		return []string{
 			fmt.Sprintf("# make the program listen on %v, or on all addresses; this shows where it listens:", p.Service.Addr),

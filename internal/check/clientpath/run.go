@@ -108,6 +108,9 @@ func (p *Prober) runOnRoute(ctx context.Context, probe *health.TargetCheck, watc
 			cleanup()
 		}
 	}()
+	if TestsNATSource(probe) {
+		return r.testNATSource(ctx)
+	}
 	r.route = cached
 	r.isRouteCached = cached != nil
 	if !r.isRouteCached {
@@ -233,7 +236,7 @@ func (r *checkRun) prepareFlowsAndSockets(ctx context.Context) error {
 	}
 	r.cleanups = append(r.cleanups, release)
 	virtual, source := r.Service.Addr.Addr(), r.Check.Source
-	if !source.IsValid() {
+	if !source.IsValid() || source == virtual {
 		if source, err = r.chooseSourceAddr(); err != nil {
 			return err
 		}

@@ -42,6 +42,24 @@ func TestRemedyFixesServerWithoutVirtualAddress(t *testing.T) {
 	})
 }
 
+func TestServerWithSourceOfFullNATFails(t *testing.T) {
+	inBothFamilies(t, func(l *lan, f family) {
+		p := l.probe("tcp", f.virtual, f.server, nil)
+		p.Check.Source = f.virtual
+		l.listen(l.server, "tcp", "")
+		// A host of containers would route the test back to the director, which has the address.
+		l.sysctl(l.server, "ipv4/ip_forward=1", "ipv6/conf/all/forwarding=1")
+		l.expect(p, "")
+		l.setUpServer(l.server, f)
+		testnet.Await(l.T, "the server fails", func() bool {
+			fault, _ := l.run(p)
+			return fault == HasSourceOfFullNAT
+		})
+		l.shell(l.server, Remedy(p, string(HasSourceOfFullNAT))...)
+		l.expect(p, "")
+	})
+}
+
 func TestServerListeningOnlyOnOwnAddressFails(t *testing.T) {
 	inBothFamilies(t, func(l *lan, f family) {
 		l.setUpServer(l.server, f)

@@ -21,7 +21,7 @@ import (
 )
 
 // A Loader reads configurations. All its I/O goes through Files, Resolver and LookUpUser, except
-// that port names come from /etc/services.
+// that port names come from /etc/services, and the shares with full NAT from saru.toml.
 type Loader struct {
 	Files    keepalived.Files
 	Resolver settings.Resolver
@@ -110,6 +110,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 			report.EndConnectionsAsBefore(s, l.KernelExpiresConnections)
 		}
 	}
+	f.FullNAT = inherit.Read(name).ListFullNATShares()
 	resolver := l.Resolver
 	if l.IsOffline {
 		resolver = new(settings.OfflineResolver)

@@ -16,6 +16,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/mail"
 	"saru/internal/daemon/metrics"
+	"saru/internal/interdaemon/inherit"
 	"saru/internal/seal"
 	"saru/ipvs"
 )
@@ -68,6 +69,7 @@ type builder struct {
 	entryCount int
 	// isOffline is true if the addresses of names are invented.
 	isOffline bool
+	fullNAT   inherit.FullNAT
 
 	lookupHost         func(hostQuery) ([]netip.Addr, error)
 	hostAnswers        map[hostQuery]hostAnswer
@@ -89,6 +91,7 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 	offline, isOffline := resolver.(*OfflineResolver)
 	b := &builder{
 		isOffline:          isOffline,
+		fullNAT:            f.FullNAT,
 		Report:             r,
 		lookupHost:         func(q hostQuery) ([]netip.Addr, error) { return resolver.LookupNetIP(ctx, q.network, q.name) },
 		hostAnswers:        map[hostQuery]hostAnswer{},

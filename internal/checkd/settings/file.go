@@ -37,6 +37,8 @@ type File struct {
 	// ReplacesVRRP is true if keepalived's VRRP or heartbeat is converted too. The remarks then name what that
 	// conversion loses.
 	ReplacesVRRP bool `toml:"-"`
+	// FullNAT comes from saru.toml.
+	FullNAT inherit.FullNAT `toml:"-" json:"-"`
 	// LoneFallbacks has the sorry servers of the services that were left out for lack of real servers.
 	LoneFallbacks []netip.Addr `toml:"-" json:"-"`
 

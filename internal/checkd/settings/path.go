@@ -23,6 +23,9 @@ func (b *builder) refuseKeysInvalidForPathCheck(f *Check) {
 
 // buildPathTargetCheck applies a path check to a server, or remarks why it cannot and returns nil.
 func (b *builder) buildPathTargetCheck(at FileLine, c *definedCheck, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
+	if source := b.fullNAT.FindSource(id.Addr.Addr()); server.Forward == health.NAT && source.IsValid() {
+		return b.buildNATSourceCheck(c, server, source)
+	}
 	if server.Forward == health.NAT {
 		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual IP", c.Name)
 		return nil, nil
@@ -55,9 +58,24 @@ func (b *builder) buildPathTargetCheck(at FileLine, c *definedCheck, server heal
 	return b.internCheck(p), nil
 }
 
+// buildNATSourceCheck returns the path check of a server under full NAT. See clientpath.TestsNATSource.
+func (b *builder) buildNATSourceCheck(c *definedCheck, server health.Real, source netip.Addr) (*health.TargetCheck, error) {
+	check := *c.Check
+	check.Source = source
+	// The test reaches the server by its MAC.
+	server.Forward = health.DirectRouting
+	builder := health.TargetCheckBuilder{Check: &check}
+	p, err := builder.ForPath(server, health.ServiceID{Protocol: "tcp", Addr: netip.AddrPortFrom(source, 0), IPv6: source.Is6()})
+	if err != nil {
+		return nil, err
+	}
+	return b.internCheck(p), nil
+}
+
 // AddPathCheck gives a path check to all servers that can have one, and reports whether there
-// were any. It leaves a file alone that has such a check already.
-func (f *File) AddPathCheck() (added bool) {
+// were any. It leaves a file alone that has such a check already. Servers under NAT get it only if
+// includesNAT is set.
+func (f *File) AddPathCheck(includesNAT bool) (added bool) {
 	for _, c := range f.Checks {
 		if c.Path != nil {
 			return false
@@ -68,7 +86,7 @@ func (f *File) AddPathCheck() (added bool) {
 		name += "_"
 	}
 	for _, s := range f.Services {
-		added = len(s.Marks) == 0 && s.addCheckToNonNATServers(name) || added
+		added = len(s.Marks) == 0 && s.addCheck(name, includesNAT) || added
 	}
 	if added && f.Checks == nil {
 		f.Checks = map[string]*Check{}
@@ -105,13 +123,13 @@ func (c *Check) longestTimeToFall() time.Duration {
 	return c.Interval.Std() + c.Timeout.Std() + retries*(pause+c.Timeout.Std())
 }
 
-// addCheckToNonNATServers adds a check to the service, or to the servers that have their own list.
-func (s *Service) addCheckToNonNATServers(name string) (added bool) {
+// addCheck adds a check to the service, or to the servers that have their own list.
+func (s *Service) addCheck(name string, includesNAT bool) (added bool) {
 	with := func(checks []string) StringList {
 		return append(slices.DeleteFunc(slices.Clone(checks), func(c string) bool { return c == noCheckName }), name)
 	}
 	inherited := slices.Clone(s.CheckNames)
-	if s.ForwardingMethod != "nat" && len(s.Servers) > 0 {
+	if (includesNAT || s.ForwardingMethod != "nat") && len(s.Servers) > 0 {
 		s.CheckNames, added = with(inherited), true
 	}
 	for i, line := range s.Servers {
@@ -128,7 +146,7 @@ func (s *Service) addCheckToNonNATServers(name string) (added bool) {
 			}
 			words = append(words, word)
 		}
-		if forward != "nat" {
+		if includesNAT || forward != "nat" {
 			checks, added = with(checks), true
 		}
 		if !slices.Equal(checks, s.CheckNames) {

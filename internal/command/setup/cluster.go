@@ -129,7 +129,7 @@ func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir 
 	p.noteCallsFromVirtualAddrs()
 	p.planCallsOfLocalServers(m, dir)
 	p.removeDirectorSpecificCheckSources()
-	p.addPathCheck()
+	p.addPathCheck(m, dir)
 	p.remarkOnRulesOfCheckd()
 	p.noteServersOffLAN()
 	p.remarkOnResources()

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"path/filepath"
 	"slices"
 
 	"saru/internal/config"
@@ -59,6 +60,21 @@ func (cs *clusterSpec) checkFullNATFlag() error {
 	}
 	cs.addRemarkf(saruFileName, "with full NAT the real servers do not see their clients' addresses, and the directors forward packets as routers do; see guide-nat.md")
 	return nil
+}
+
+// needsPathCheckUnderNAT reports whether full NAT sends from the clients' virtual IP, which the servers
+// may still have from direct routing. A line that is repeated on the files of 0.5.0 must give those again.
+func (cs *clusterSpec) needsPathCheckUnderNAT(m *Machine, dir string) bool {
+	if !cs.HasFullNAT || cs.isConversion() || len(cs.shares) != 1 {
+		return false
+	}
+	s := cs.shares[0]
+	if slices.ContainsFunc(s.addrs, func(v virtualAddr) bool { return v.device != s.device }) {
+		return false
+	}
+	var present struct{ Check map[string]any }
+	text, err := m.Files.ReadFile(filepath.Join(dir, checkdFileName))
+	return err != nil || !config.Peek(text, &present) || present.Check["path"] != nil
 }
 
 func (cs *clusterSpec) getsFullNAT(s *shareSpec) bool {

@@ -15,7 +15,7 @@ import (
 )
 
 // addPathCheck makes checkd test that the real servers answer for the virtual addresses.
-func (cs *clusterSpec) addPathCheck() {
+func (cs *clusterSpec) addPathCheck(m *Machine, dir string) {
 	if cs.Target == targetLocal || cs.omitsPathCheck {
 		return
 	}
@@ -28,7 +28,7 @@ func (cs *clusterSpec) addPathCheck() {
 			}
 		}
 	}
-	if cs.checkdConfig.AddPathCheck() && cs.isConversion() {
+	if cs.checkdConfig.AddPathCheck(cs.needsPathCheckUnderNAT(m, dir)) && cs.isConversion() {
 		cs.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual IP or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
