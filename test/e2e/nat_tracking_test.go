@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/conntrack"
+	"saru/internal/kernel/sysctl"
 	"saru/test/cluster"
 	"saru/test/need"
 )
@@ -121,7 +122,11 @@ func TestFullNATBesideDockersRulesAndWithoutFreePorts(t *testing.T) {
 		return err
 	}))
 	defer table.Close()
-	taken := s.takeAllSourcePorts(table, "192.168.6.21", "192.168.6.22")
+	const limitKey = "net/netfilter/nf_conntrack_max"
+	defer sysctl.Write(limitKey, sysctl.Value(limitKey))
+	s.must(sysctl.Write(limitKey, "262144"))
+	s.shell(s.d1.Node, "%s drain 192.168.6.22", strings.Join(s.d1.Command("checkd"), " "))
+	taken := s.takeAllSourcePorts(table, netip.MustParseAddr("192.168.6.21"))
 	s.must(s.lab.Clients[0].Do(func() error {
 		if c, err := net.DialTimeout("tcp", netip.AddrPortFrom(natVIP4, echoPort).String(), natReplyTimeout); err == nil {
 			return errors.Join(errors.New("a new connection has got a port that is in use"), c.Close())
@@ -141,19 +146,17 @@ func TestFullNATBesideDockersRulesAndWithoutFreePorts(t *testing.T) {
 
 // takeAllSourcePorts tracks a TCP connection for each port that the open flows have left. Real
 // connections would take too long under emulation.
-func (s *natSite) takeAllSourcePorts(table *conntrack.Table, servers ...string) (taken []conntrack.Tuple) {
-	for _, server := range servers {
-		addr := netip.MustParseAddr(server)
-		for port := 1024; port <= math.MaxUint16; port++ {
-			e := conntrack.Entry{
-				Original: conntrack.Tuple{Protocol: unix.IPPROTO_TCP, From: netip.AddrPortFrom(addr, uint16(port)), To: netip.AddrPortFrom(natVIP4, echoPort)},
-				Reply:    conntrack.Tuple{Protocol: unix.IPPROTO_TCP, From: netip.AddrPortFrom(addr, echoPort), To: netip.AddrPortFrom(natInsideVIP, uint16(port))},
-				Status:   conntrack.StatusAssured, TCPState: conntrack.TCPEstablished, Timeout: time.Hour,
-			}
-			if err := table.CreateSourceNAT(&e); !errors.Is(err, unix.EEXIST) {
-				s.must(err)
-				taken = append(taken, e.Original)
-			}
+func (s *natSite) takeAllSourcePorts(table *conntrack.Table, server netip.Addr) (taken []conntrack.Tuple) {
+	for port := 1024; port <= math.MaxUint16; port++ {
+		client := netip.AddrPortFrom(natClients4.Addr(), uint16(port))
+		e := conntrack.Entry{
+			Original: conntrack.Tuple{Protocol: unix.IPPROTO_TCP, From: client, To: netip.AddrPortFrom(natVIP4, echoPort)},
+			Reply:    conntrack.Tuple{Protocol: unix.IPPROTO_TCP, From: netip.AddrPortFrom(server, echoPort), To: netip.AddrPortFrom(natInsideVIP, uint16(port))},
+			Status:   conntrack.StatusAssured, TCPState: conntrack.TCPEstablished, Timeout: time.Hour,
+		}
+		if err := table.CreateSourceNAT(&e); !errors.Is(err, unix.EEXIST) {
+			s.must(err)
+			taken = append(taken, e.Original)
 		}
 	}
 	return taken
