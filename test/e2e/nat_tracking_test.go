@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/conntrack"
-	"saru/internal/kernel/sysctl"
 	"saru/test/cluster"
 	"saru/test/need"
 )
@@ -122,9 +121,7 @@ func TestFullNATBesideDockersRulesAndWithoutFreePorts(t *testing.T) {
 		return err
 	}))
 	defer table.Close()
-	const limitKey = "net/netfilter/nf_conntrack_max"
-	defer sysctl.Write(limitKey, sysctl.Value(limitKey))
-	s.must(sysctl.Write(limitKey, "262144"))
+	// The table has room for the ports of one server.
 	s.shell(s.d1.Node, "%s drain 192.168.6.22", strings.Join(s.d1.Command("checkd"), " "))
 	taken := s.takeAllSourcePorts(table, netip.MustParseAddr("192.168.6.21"))
 	s.must(s.lab.Clients[0].Do(func() error {
