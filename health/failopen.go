@@ -30,6 +30,8 @@ func (st *State) rateFailure(server *Server) failureRank {
 			continue
 		}
 		switch _, isPath := p.Check.Protocol.(*Path); {
+		case isPath && status == Up && p.Check.Source == p.Service.Addr.Addr() && p.Check.Source.IsValid():
+			// Under full NAT this check passes by silence, so a dead server passes too.
 		case isPath && status == Up:
 			// This check has connected as a client does.
 			return answersWrongly

@@ -8,21 +8,24 @@ import (
 
 func TestFailingOpenUsesOnlyTheServersThatMostLikelyServe(t *testing.T) {
 	// A server answers wrongly (w), is off (s), or refuses its own port (r) or another one (o). With p it
-	// refuses its own address, and passes the path check.
+	// refuses its own address, and passes the path check. With n it is off, and passes that of full NAT.
 	for servers, want := range map[string]string{
-		"wws": "2 2 -", "wr": "2 -", "wo": "2 -", "sor": "2 2 -", "rr": "2 2", "pw": "2 2", "ps": "2 -",
+		"wws": "2 2 -", "wr": "2 -", "wo": "2 -", "sor": "2 2 -", "rr": "2 2", "pw": "2 2", "ps": "2 -", "wn": "2 -",
 	} {
 		s, st := serviceWithStatuses(strings.Repeat("d", len(servers)))
 		s.FailOpen, st.Symptoms = true, map[TargetCheckID]Symptoms{}
 		for i, letter := range servers {
 			p := s.Servers[i].Probes[0]
 			p.Target = serverAddr(i)
-			if letter == 's' || letter == 'o' {
+			if letter == 's' || letter == 'o' || letter == 'n' {
 				p.Target = netip.AddrPortFrom(p.Target.Addr(), 8008)
 			}
-			st.Symptoms[p.ID] = Symptoms{IsSilent: letter == 's', CannotConnect: letter != 'w'}
-			if letter == 'p' {
-				path := &TargetCheck{ID: TargetCheckID{9}, Check: &Check{Protocol: &Path{}}}
+			st.Symptoms[p.ID] = Symptoms{IsSilent: letter == 's' || letter == 'n', CannotConnect: letter != 'w'}
+			if letter == 'p' || letter == 'n' {
+				path := &TargetCheck{ID: TargetCheckID{9}, Check: &Check{Protocol: &Path{}}, Service: ServiceID{Addr: netip.MustParseAddrPort("10.9.0.100:0")}}
+				if letter == 'n' {
+					path.Check.Source = path.Service.Addr.Addr()
+				}
 				s.Servers[i].Probes = append(s.Servers[i].Probes, path)
 				st.Verdicts[path.ID] = Verdict{Status: Up}
 			}
