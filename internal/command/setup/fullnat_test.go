@@ -10,10 +10,12 @@ func TestNATWithoutGatewayGetsOneOwnerOrARefusal(t *testing.T) {
 	const service = "virtual_server 10.9.0.110 80 {\nprotocol TCP\nlb_kind %s\nreal_server 10.9.0.21 80 {\n}\n}\n"
 	instance := formatInstance("OUT", "10.9.0.110", "priority 150")
 	disk := fakeDisk{
-		"nat.conf":       "global_defs {\nlvs_timeouts tcp 7200 soon\nlvs_timeouts udp 60\n}\n" + instance + fmt.Sprintf(service, "NAT"),
-		"dr.conf":        instance + fmt.Sprintf(service, "DR"),
-		"ldirectord.cf":  "virtual=10.9.0.110:80\n\treal=10.9.0.21:80 masq\n",
-		"/old/saru.toml": "[share]\naddresses = ['10.9.0.110']\n",
+		"nat.conf":      "global_defs {\nlvs_timeouts tcp 7200 soon\nlvs_timeouts udp 60\n}\n" + instance + fmt.Sprintf(service, "NAT"),
+		"dr.conf":       instance + fmt.Sprintf(service, "DR"),
+		"ldirectord.cf": "virtual=10.9.0.110:80\n\treal=10.9.0.21:80 masq\n",
+
+		"/0.5.0/checkd.toml": "[check.connect-1]\nconnect = {}\n",
+		"/old/saru.toml":     "[share]\naddresses = ['10.9.0.110']\n",
 	}
 	vip, near, inside := ListFlag{"10.9.0.110:80"}, ListFlag{"10.9.0.21"}, ListFlag{"192.168.6.21"}
 	const single, fullNAT = `mode = "single"`, "full_nat = true"
@@ -28,7 +30,9 @@ func TestNATWithoutGatewayGetsOneOwnerOrARefusal(t *testing.T) {
 		"servers without gateway": {r: Request{VirtualAddrs: vip, Servers: near, NATGateway: "none"}, has: "get direct routing", lack: single},
 		"timeouts":                {r: Request{ConvertFrom: "nat.conf"}, has: `[timeouts] tcp = '2h0m0s' udp = '1m0s'|"soon" is not taken`, lack: "ipvsadm"},
 
-		"a new cluster":   {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: near}, has: single + "|" + fullNAT + "|forward = 'nat'", lack: taskPrefix},
+		"a new cluster":   {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: near}, has: single + "|" + fullNAT + "|forward = 'nat'|path = {}", lack: taskPrefix},
+		"on the director": {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: ListFlag{"10.9.0.2-3"}}, has: fullNAT, lack: "path = {}"},
+		"files of 0.5.0":  {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: near}, dir: "/0.5.0", has: fullNAT, lack: "path = {}"},
 		"behind a router": {r: Request{HasFullNAT: true, VirtualAddrs: vip, Servers: ListFlag{"10.55.0.21:8080"}}, has: fullNAT, lack: taskPrefix},
 		"keepalived":      {r: Request{HasFullNAT: true, ConvertFrom: "nat.conf"}, has: fullNAT},
 		"ldirectord":      {r: Request{HasFullNAT: true, ConvertFrom: "ldirectord.cf"}, has: fullNAT},

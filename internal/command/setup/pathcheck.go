@@ -19,16 +19,17 @@ func (cs *clusterSpec) addPathCheck(m *Machine, dir string) {
 	if cs.Target == targetLocal || cs.omitsPathCheck {
 		return
 	}
+	includesNAT := cs.needsPathCheckUnderNAT(m, dir)
 	for _, service := range cs.services {
 		for _, server := range service.Servers {
-			// The server's IPVS would take the check's packets, and its saru may answer ARP.
-			if server.Forward != health.NAT && len(cs.directors) > 1 && cs.isDirector(server.Addr.Addr()) {
+			// The server's IPVS would take the check's packets, and its saru may answer ARP or pings.
+			if (includesNAT || server.Forward != health.NAT) && len(cs.directors) > 1 && cs.isDirector(server.Addr.Addr()) {
 				cs.Detailf(inFile(checkdFileName), "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
 				return
 			}
 		}
 	}
-	if cs.checkdConfig.AddPathCheck(cs.needsPathCheckUnderNAT(m, dir)) && cs.isConversion() {
+	if cs.checkdConfig.AddPathCheck(includesNAT) && cs.isConversion() {
 		cs.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual IP or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
