@@ -2,6 +2,7 @@ package loader
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -47,6 +48,20 @@ func TestPathCheckTakesAddressAndPortFromItsService(t *testing.T) {
 	} {
 		if _, err := load("", lines(text)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: the error is %v, want %q", text, err, want)
+		}
+	}
+}
+
+// A service that was changed from direct routing may have relied on its path check.
+func TestPathCheckAloneGetsARemarkUnderFullNAT(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("saru.toml", []byte(lines("[share]|full_nat = true|addresses = ['10.0.0.1']")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for checks, wantsRemark := range map[string]bool{"'p'": true, "['p', 'c']": false} {
+		r := mustLoad(t, lines("check.p.path = {}|check.c.connect = {}|[[service]]|listen = '10.0.0.1:80'|forward = 'nat'|servers = '10.0.0.2'|check = "+checks))
+		if strings.Contains(fmt.Sprint(r.Remarks), "dead server") != wantsRemark {
+			t.Errorf("%s: the remarks are %q", checks, r.Remarks)
 		}
 	}
 }

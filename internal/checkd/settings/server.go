@@ -180,6 +180,9 @@ func (b *builder) appendServers(all []health.Server, at FileLine, line string, d
 				s.Probes = append(s.Probes, p)
 			}
 		}
+		if forward == health.NAT && len(s.Probes) == 1 && s.Probes[0].Check.Kind == "path" {
+			b.Remarkf(at, "under full NAT, check %q does not notice a dead server; add another check", s.Probes[0].Check.Name)
+		}
 		all = append(all, s)
 	}
 	return all
