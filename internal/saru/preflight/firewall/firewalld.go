@@ -36,7 +36,8 @@ func renderFirewalld(p *Plan) string {
 	s := newScript(p, "Run this in a shell. It lasts beyond a reboot. It needs firewalld 0.9 and",
 		"iptables. Drain a serving director first: the reload drops packets briefly.",
 		"It also forgets all that is not permanent, perhaps the port of your ssh;",
-		"'firewall-cmd --runtime-to-permanent' keeps that.")
+		"'firewall-cmd --runtime-to-permanent' keeps that.",
+		"On RHEL 10, install kernel-modules-extra first, or the reload can fail.")
 	families := familiesOf(p.Openings)
 	openings := slices.DeleteFunc(slices.Clone(p.Openings), func(o Opening) bool {
 		if o.Mark != 0 {

@@ -136,6 +136,12 @@ func TestNothingThatNATTranslatesIsExemptedFromTracking(t *testing.T) {
 	}
 }
 
+func TestFirewalldScriptNamesTheModulesThatRHELLacks(t *testing.T) {
+	if rules := renderFirewalld(&Plan{Openings: Openings(newDirector())}); !strings.Contains(rules, "kernel-modules-extra") {
+		t.Errorf("the package is not named:\n%s", rules)
+	}
+}
+
 func TestNftLeavesTheTablesOfOtherProgramsAlone(t *testing.T) {
 	rules := renderNft(&Plan{Openings: Openings(newDirector()), DroppingChains: []Chain{{"inet", "firewalld", "filter_INPUT", Input}, {"ip", "filter", "INPUT", Input}}})
 	if strings.Contains(rules, "INPUT jump") || !strings.Contains(rules, "use --firewall firewalld") || !strings.Contains(rules, "use --firewall iptables") {
