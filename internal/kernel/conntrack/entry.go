@@ -67,7 +67,7 @@ type Entry struct {
 	Status uint32
 	// TCPState is 0 for other protocols.
 	TCPState uint8
-	// Timeout is only written to the kernel, in whole seconds.
+	// Timeout is the time left, in whole seconds. Old kernels leave it out when they report a removal.
 	Timeout time.Duration
 }
 
@@ -79,11 +79,14 @@ func NewDumpRequest(status uint32) []byte {
 
 // ParseEntry decodes the body of a message. Missing fields stay zero.
 func ParseEntry(body []byte) Entry {
-	var attrs [attrProtoInfo + 1]nl.AttrValue
+	var attrs [attrTimeout + 1]nl.AttrValue
 	nl.IndexAttrs(body[min(len(body), headerSize):], attrs[:])
 	e := Entry{Original: parseTuple(attrs[attrTupleOrig]), Reply: parseTuple(attrs[attrTupleReply])}
 	if status := attrs[attrStatus]; len(status) == 4 {
 		e.Status = binary.BigEndian.Uint32(status)
+	}
+	if timeout := attrs[attrTimeout]; len(timeout) == 4 {
+		e.Timeout = time.Duration(binary.BigEndian.Uint32(timeout)) * time.Second
 	}
 	e.TCPState = nl.FindAttr(nl.FindAttr(attrs[attrProtoInfo], attrProtoInfoTCP), attrTCPState).Uint8()
 	return e

@@ -368,18 +368,12 @@ func (a *audit) announceEntry(k *source.Entry, r *conntable.Record) {
 	a.incrementCounter(&a.counts.ChangesAnnounced)
 }
 
-// isServedElsewhere reports whether saru names another director as the owner of k.
-func (a *audit) isServedElsewhere(k *source.Entry) bool {
-	owner, _ := a.engine.ownership.OwnerOf(time.Now(), &k.Key)
-	return owner == ownership.OwnedElsewhere
-}
-
 // repairKernelEntry makes the kernel's entry k agree with the mirror's record r of a
 // connection that a peer serves: it deletes, replaces or injects the entry again. A deadline
 // that is too late in the kernel does no harm, and stays.
 func (a *audit) repairKernelEntry(k *source.Entry, r *conntable.Record) {
 	switch {
-	case r.Deleted && a.wasUsedAfter(k, r) && !a.isServedElsewhere(k):
+	case r.Deleted && a.wasUsedAfter(k, r) && !a.engine.isServedElsewhere(&k.Key):
 		// A handshake from a reused port stays too, and is reported when it completes.
 		if isStateReportedBySyncThreads(k) {
 			a.announceEntry(k, r)

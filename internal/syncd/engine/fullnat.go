@@ -84,7 +84,7 @@ func (e *Engine) injectTranslation(r *conntable.Record) {
 		return
 	}
 	if !r.Source.IsValid() {
-		if r.Protocol == source.UDP && t.findSource(&r.Connection).IsValid() && !e.isServedHere(r) {
+		if r.Protocol == source.UDP && e.isServedElsewhere(&r.Key) && t.findSource(&r.Connection).IsValid() {
 			_ = t.table.Delete(tupleOf(&r.Key)) // It fails if the entry has just gone.
 		}
 		return
@@ -170,10 +170,17 @@ func (e *Engine) watchTranslations(ctx context.Context) error {
 		case !e.lookUpTranslation(entry, &r):
 		case e.needsTranslation(&r):
 			e.translations.noteLoss(r.Key)
-		case r.Protocol == source.UDP && r.Remaining > nearExpiry && e.isServedHere(&r):
+		case entry.Status&conntrack.StatusAssured != 0 && entry.Timeout > 0:
+			// The flow is alive. If IPVS was flushed, a new version would keep resolveExpiries from restoring it.
+		case e.mayLoseSource(&r):
 			e.announceLostSource(&r)
 		}
 	}, e.translations.noteUnknownLoss)
+}
+
+// mayLoseSource reports whether r is a UDP flow of this director that would outlast its translation.
+func (e *Engine) mayLoseSource(r *conntable.Record) bool {
+	return r.Protocol == source.UDP && r.Source.IsValid() && !r.Deleted && r.Remaining > nearExpiry && e.isServedHere(r)
 }
 
 // announceLostSource makes the peers' copies of a translation go with the original. Connection tracking
@@ -209,6 +216,8 @@ func (e *Engine) requeueLostTranslations() {
 	requeue := func(r *conntable.Record) bool {
 		if e.needsTranslation(r) && t.findSource(&r.Connection) != r.Source {
 			e.restoreToKernel(r)
+		} else if mayBeAllLost && e.mayLoseSource(r) && t.findSource(&r.Connection) != r.Source {
+			e.announceLostSource(r)
 		}
 		return true
 	}

@@ -3,12 +3,15 @@ package engine
 import (
 	"math/rand/v2"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
 	"saru/conntable"
+	"saru/internal/interdaemon/ownership"
 	"saru/internal/kernel/conntrack"
 	"saru/internal/syncd/source"
+	"saru/partition"
 	"saru/test/fixture/sourcetest"
 	"saru/test/testnet"
 )
@@ -76,6 +79,90 @@ func TestOnlyEstablishedConnectionsAreAssured(t *testing.T) {
 		}
 		if got, err := table.Find(tupleOf(&r.Key)); err != nil || got.Status&conntrack.StatusAssured != 0 != c.isAssured {
 			t.Errorf("%+v: got status %b and error %v", c, got.Status, err)
+		}
+	}
+}
+
+// A natDirector is an engine with a real tracking table.
+type natDirector struct {
+	*Engine
+	t *testing.T
+}
+
+func newNATDirector(t *testing.T) natDirector {
+	e := benchEngine("d1", 0, newNullTransport(nil))
+	e.SetKernel(sourcetest.New())
+	e.MirrorTranslations(openTrackingTable(t))
+	return natDirector{e, t}
+}
+
+// settleWith makes the director serve these buckets, for a minute of the test and long enough before.
+func (d natDirector) settleWith(buckets partition.Set) {
+	for at := -2 * ownership.SettleTime; at < time.Minute; at += time.Second {
+		must(d.t, d.ownership.Update(time.Now().Add(at), ownership.NewReport(sharePlan, buckets)))
+	}
+}
+
+// addFlow puts a UDP flow into the mirror and the tracking table.
+func (d natDirector) addFlow(client int, status uint32) *conntable.Record {
+	r := &conntable.Record{Connection: tcp(client, 0, time.Hour), Remaining: time.Hour, Version: d.clock.Next()}
+	r.Protocol = source.UDP
+	r.Flags &^= conntable.FlagFwdMask
+	r.Source = netip.AddrPortFrom(r.Virtual.Addr(), uint16(2000+client))
+	d.mirror.Apply(r, 0)
+	must(d.t, d.translations.table.CreateSourceNAT(&conntrack.Entry{
+		Original: tupleOf(&r.Key), Reply: conntrack.Tuple{Protocol: r.Protocol, From: r.Dest, To: r.Source}, Status: status, Timeout: time.Hour,
+	}))
+	return r
+}
+
+func (d natDirector) announcesSource(flow *conntable.Record) bool {
+	var r conntable.Record
+	return d.mirror.Lookup(flow.Key, &r) && r.Source.IsValid()
+}
+
+// A flush of IPVS removes the translations too. The record of a live flow must stay as it is, so that
+// syncd restores the flow.
+func TestOnlyShortOrIdleFlowsLoseTheirSource(t *testing.T) {
+	d := newNATDirector(t)
+	d.settleWith(partition.FullSet(sharePlan.Buckets))
+	live, short := d.addFlow(1, conntrack.StatusAssured), d.addFlow(2, 0)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { _ = d.watchTranslations(t.Context()) })
+	t.Cleanup(watcher.Wait)
+	must(t, d.translations.table.Delete(tupleOf(&live.Key)))
+	must(t, d.translations.table.Delete(tupleOf(&short.Key)))
+	testnet.Await(t, "the short flow loses its source", func() bool { return !d.announcesSource(short) })
+	if !d.announcesSource(live) {
+		t.Error("the live flow has lost its source")
+	}
+}
+
+// The kernel removes idle flows in bursts, which can overflow the socket of its events.
+func TestSourcesAreLostEvenIfTheirEventsAre(t *testing.T) {
+	d := newNATDirector(t)
+	d.settleWith(partition.FullSet(sharePlan.Buckets))
+	live, idle := d.addFlow(1, 0), d.addFlow(2, 0)
+	must(t, d.translations.table.Delete(tupleOf(&idle.Key)))
+	d.translations.noteUnknownLoss()
+	d.requeueLostTranslations()
+	if !d.announcesSource(live) || d.announcesSource(idle) {
+		t.Errorf("the live flow has a source: %t; the idle one: %t", d.announcesSource(live), d.announcesSource(idle))
+	}
+}
+
+// After a move or a start, a director serves flows before it is sure of that.
+func TestOnlyAStandbyRemovesATranslation(t *testing.T) {
+	for _, isStandby := range []bool{false, true} {
+		d := newNATDirector(t)
+		if isStandby {
+			d.settleWith(partition.Set{})
+		}
+		r := d.addFlow(1, 0)
+		r.Source = netip.AddrPort{}
+		d.injectTranslation(r)
+		if _, err := d.translations.table.Find(tupleOf(&r.Key)); (err != nil) != isStandby {
+			t.Errorf("standby %t: the search for the translation gives %v", isStandby, err)
 		}
 	}
 }

@@ -64,6 +64,12 @@ func (e *Engine) isServedHere(r *conntable.Record) bool {
 	return owner == ownership.OwnedHere
 }
 
+// isServedElsewhere reports whether saru names another director as the owner of k.
+func (e *Engine) isServedElsewhere(k *conntable.Key) bool {
+	owner, _ := e.ownership.OwnerOf(time.Now(), k)
+	return owner == ownership.OwnedElsewhere
+}
+
 // isContested reports whether a peer's record r must be rejected although its version is
 // newer: r would delete a connection or overwrite a local update, but this director served the
 // connection when r was made. The mirror's record is copied to old.
