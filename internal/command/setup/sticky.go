@@ -22,7 +22,7 @@ func (cs *clusterSpec) planDivisionOfClients() {
 	case !hasOwnServers || cs.electsOwner():
 		// No proxy shares its clients with another.
 	case cs.isRouted():
-		cs.addRemarkf(saruFileName, "%s", adviceForRouters)
+		cs.addRemarkf(saruFileName, "--sticky is for a LAN; here %s", adviceForRouters)
 	case cs.dividesByClientAddr:
 		cs.addRemarkf(saruFileName, "each client stays on one director, as before and as with --sticky")
 	default:
