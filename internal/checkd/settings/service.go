@@ -162,10 +162,10 @@ func (b *builder) setLoadWeightingAndSlowStart(f *Service, s *health.Service) {
 	s.SlowStart = b.validateDuration(&f.SectionOrigin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
 	if s.SlowStart > 0 && !s.Proportional() {
 		b.Errorf(f.KeyLine("slow_start"), "slow_start does not work with scheduler %s; use wrr", s.Scheduler)
-	} else if s.SlowStart > 0 && s.Scheduler != "wrr" {
+	} else if s.SlowStart > 0 && f.SlowStart != nil && s.Scheduler != "wrr" {
 		// The others even out the servers' connections, closed ones too. Using wrr only meanwhile would not
 		// do: IPVS refuses clients while a service changes its scheduler (ip_vs_edit_service in ip_vs_ctl.c).
-		b.Remarkf(f.KeyLine("slow_start"), `with scheduler %s a returning server gets all new connections despite its slow start; set scheduler = "wrr", or slow_start = "0s"`, s.Scheduler)
+		b.Remarkf(f.KeyLine("slow_start"), `with scheduler %s a returning server gets all new connections despite its slow start; set scheduler = "wrr"`, s.Scheduler)
 	}
 	if most := math.MaxInt32 / int64(s.Scale()); heaviest > most {
 		b.Errorf(f.KeyLine("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)
