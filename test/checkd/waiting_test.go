@@ -1,6 +1,7 @@
 package checkd
 
 import (
+	"net"
 	"os"
 	"testing"
 
@@ -22,7 +23,11 @@ func TestCheckdWaitsForItsAddress(t *testing.T) {
 			started := make(chan error, 1)
 			go func() { started <- d.start() }()
 			testnet.Await(t, "the control socket", func() bool {
-				_, err := os.Stat(d.path("c.sock"))
+				// The file exists before the daemon listens.
+				c, err := net.Dial("unix", d.path("c.sock"))
+				if err == nil {
+					c.Close()
+				}
 				return err == nil || len(started) > 0
 			})
 			d.run("status", 1, "checkd is waiting for the network: cluster."+name)
