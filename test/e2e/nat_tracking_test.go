@@ -135,6 +135,7 @@ func TestFullNATBesideDockersRulesAndWithoutFreePorts(t *testing.T) {
 		s.must(table.Delete(tuple))
 	}
 	s.openFlowsFrom("tcp", natVIP4, 10, 2, 5)
+	s.shell(s.d1.Node, "%s undrain 192.168.6.22", strings.Join(s.d1.Command("checkd"), " "))
 	s.awaitHealthy()
 	s.must(s.d1.PowerCut())
 	s.awaitOwner(s.d2)
