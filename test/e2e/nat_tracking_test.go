@@ -120,7 +120,6 @@ func TestFullNATBesideDockersRulesAndWithoutFreePorts(t *testing.T) {
 		table, err = conntrack.Open()
 		return err
 	}))
-	defer table.Close()
 	// The table has room for the ports of one server.
 	s.shell(s.d1.Node, "%s drain 192.168.6.22", strings.Join(s.d1.Command("checkd"), " "))
 	taken := s.takeAllSourcePorts(table, netip.MustParseAddr("192.168.6.21"))
@@ -134,6 +133,8 @@ func TestFullNATBesideDockersRulesAndWithoutFreePorts(t *testing.T) {
 	for _, tuple := range taken {
 		s.must(table.Delete(tuple))
 	}
+	// Its sockets would keep d1's namespace beyond the power cut.
+	s.must(table.Close())
 	s.openFlowsFrom("tcp", natVIP4, 10, 2, 5)
 	s.shell(s.d1.Node, "%s undrain 192.168.6.22", strings.Join(s.d1.Command("checkd"), " "))
 	s.awaitHealthy()
