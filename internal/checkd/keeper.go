@@ -200,6 +200,9 @@ func (k *tableKeeper) writeChangesLocked() {
 // followDeployLocked keeps expire_nodest_conn on during a deploy. Without it, a client that reuses a port
 // reaches its last server even at weight 0 (ip_vs_in_hook in ip_vs_core.c). The sysctl acts on all
 // services, so at other times it is the operator's.
+//
+// BUG(deploy): A server that a reload removes, or that fails without a drain, gets no such claim. A client
+// that reuses a port then hangs, unless the operator has set the sysctl.
 func (k *tableKeeper) followDeployLocked(isFirstTable bool) {
 	isOut := func(r health.Row) bool {
 		// A server may still be starting when its drain ends.
