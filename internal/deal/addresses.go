@@ -12,6 +12,9 @@ const (
 	Buckets = 512
 	// addressBuckets leaves two buckets that stand for no address to each of sixteen directors.
 	addressBuckets = Buckets - 32
+	// collisionStep is the distance to the next bucket that an address tries. With a step of 1, an address
+	// would displace its neighbour, and so a whole range. The step has no factor in common with addressBuckets.
+	collisionStep = 181
 )
 
 // FindBuckets returns the bucket of each address or network. Neighbouring addresses never collide, so
@@ -29,7 +32,7 @@ func FindBuckets(addrs []netip.Prefix) map[netip.Prefix]int {
 			network.Write(bytes[:14])
 			b := int((network.Sum32()%addressBuckets + uint32(binary.BigEndian.Uint16(bytes[14:]))) % addressBuckets)
 			for isTaken[b] {
-				b = (b + 1) % addressBuckets
+				b = (b + collisionStep) % addressBuckets
 			}
 			isTaken[b] = true
 			bucketByAddr[p] = b

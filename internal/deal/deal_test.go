@@ -133,9 +133,33 @@ func TestRandomWeightsGiveStableDeal(t *testing.T) {
 func TestBucketsOfAddressesNeverChange(t *testing.T) {
 	want := map[netip.Prefix]int{
 		netip.MustParsePrefix("10.9.0.100/32"): 306, netip.MustParsePrefix("10.9.0.101/32"): 307,
-		netip.MustParsePrefix("10.9.2.68/32"): 308, netip.MustParsePrefix("2001:db8::100/128"): 431,
+		netip.MustParsePrefix("10.9.2.68/32"): 7, netip.MustParsePrefix("2001:db8::100/128"): 431,
 	}
 	if got := FindBuckets(slices.Collect(maps.Keys(want))); !maps.Equal(got, want) {
 		t.Errorf("got %v", got)
+	}
+}
+
+// An address whose bucket changes may go to another director, which ends its local connections.
+func TestFurtherAddressShiftsFewBuckets(t *testing.T) {
+	listRange := func(first string, count int) (all []netip.Prefix) {
+		for a := netip.MustParseAddr(first); len(all) < count; a = a.Next() {
+			all = append(all, partition.Hosts(a)...)
+		}
+		return all
+	}
+	const count = 20
+	for network := range 200 {
+		addrs := slices.Concat(listRange(fmt.Sprintf("2001:db8:%x::100", network), count), listRange("10.9.0.100", count+1))
+		before, after := FindBuckets(addrs[:2*count]), FindBuckets(addrs)
+		shifted := 0
+		for p, bucket := range before {
+			if after[p] != bucket {
+				shifted++
+			}
+		}
+		if shifted > 1 {
+			t.Errorf("beside %v, one more address shifts %d of %d", addrs[0], shifted, len(before))
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/deal"
 	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/internal/seal"
@@ -407,9 +409,14 @@ func TestChangeOfModeLeavesNextHopsAndVerdictRight(t *testing.T) {
 	l.checkServedAsDealt(l.awaitDeal(6, d1, d2))
 }
 
-// The new address takes the bucket of 10.9.8.100, so the directors have different buckets for the old ones.
+// The new address takes the bucket of the first old one, so the directors have different buckets for the old ones.
 func TestSpreadAgreesOnAddressesWhoseBucketsOneReloadHasShifted(t *testing.T) {
-	vips := []string{"10.9.8.100", "10.9.8.101"}
+	first, second := netip.MustParsePrefix("10.9.2.68/32"), netip.MustParsePrefix("10.9.2.249/32")
+	old := []netip.Prefix{first, second}
+	if deal.FindBuckets(append(old, netip.MustParsePrefix(sarulab.VIP4+"/32")))[first] != deal.FindBuckets(old)[second] {
+		t.Fatal("choose other addresses: the new one must shift the first into the bucket of the second")
+	}
+	vips := []string{first.Addr().String(), second.Addr().String()}
 	l := newSpreadLab(t, 2, vips, nil)
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	d1.Start()
