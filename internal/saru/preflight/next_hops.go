@@ -41,6 +41,9 @@ func checkNextHops(ctx context.Context, l *checklist.List, s *settings.Share, ha
 
 // CheckAddedNextHops returns an error if a host other than a director answers for a next hop that s
 // has, and the running share lacks.
+//
+// BUG(saru): A start takes such a next hop, and only raises an alarm. It cannot tell a host from a
+// director before gossip has brought the directors' MACs.
 func CheckAddedNextHops(ctx context.Context, s *settings.Share, running *api.SpreadStatus) error {
 	var added []netip.Addr
 	for _, hop := range s.NextHops {
