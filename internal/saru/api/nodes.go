@@ -71,7 +71,7 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 		if !n.IsWitness && share.Share.IsRouted() {
 			n.addRoute(share)
 		}
-		if !n.IsWitness && share.Share.Spread != nil {
+		if !n.IsWitness && share.Share.dealsAddresses() {
 			n.addSpread(share)
 		}
 		if n.isNamedIn(v) {
@@ -151,7 +151,7 @@ func (st *Status) describeCluster() changes.Cluster {
 	c := changes.Cluster{ShortNames: st.shortenNames()}
 	for _, s := range st.allShares() {
 		c.Shares = append(c.Shares, changes.Share{
-			ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted(), DealsAddresses: s.Share.Spread != nil,
+			ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted(), DealsAddresses: s.Share.dealsAddresses(),
 		})
 	}
 	return c

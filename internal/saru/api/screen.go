@@ -60,7 +60,7 @@ func (st *Status) hasOneAcceptorForEachBucket() bool {
 	for _, m := range st.Members {
 		open += m.OpenBuckets
 	}
-	return open > 0 && open == st.Share.TotalBuckets && st.BucketOverlap == nil && !st.Share.IsRouted() && st.Share.Spread == nil
+	return open > 0 && open == st.Share.TotalBuckets && st.BucketOverlap == nil && !st.Share.IsRouted() && !st.Share.dealsAddresses()
 }
 
 // A ProblemText is a problem as the status and the console show it.

@@ -30,6 +30,9 @@ type DealtAddress struct {
 	Director string `json:"director"`
 }
 
+// dealsAddresses reports whether the share is in mode spread. A witness knows that, but has no SpreadStatus.
+func (s *ShareStatus) dealsAddresses() bool { return s.Mode == "spread" }
+
 // list returns the next hops or the virtual addresses of a director, and how many all directors have.
 func (s *SpreadStatus) list(director string, wantsNextHops bool) (own []string, total int) {
 	for _, a := range s.Addresses {
@@ -61,6 +64,10 @@ func (s *SpreadStatus) describeAddressesOf(director string) string {
 // next hops, or without those that of the virtual addresses.
 func (n *Node) addSpread(share *ShareSummary) {
 	s, name := share.Share.Spread, n.Name
+	if s == nil {
+		n.ClientPercent = "-"
+		return
+	}
 	if n.IsMissing {
 		// A director that was never heard has no name, like the holder of an unanswered address.
 		name = "-"

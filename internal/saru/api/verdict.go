@@ -60,10 +60,10 @@ func NewVerdictInput(st *Status) *verdict.Share {
 			s.Members[i].HasNoAddress = !slices.ContainsFunc(spread.Addresses, func(a DealtAddress) bool { return a.Director == m.Name })
 		}
 	}
+	s.DealsAddresses = st.Share.dealsAddresses()
 	if spread := st.Share.Spread; spread != nil {
 		vips, _ := spread.list("", false)
 		hops, _ := spread.list("", true)
-		s.DealsAddresses = true
 		s.UnansweredAddrs = slices.Concat(vips, hops)
 	}
 	if o := st.BucketOverlap; o != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"slices"
 
 	"saru/internal/base/task"
 	"saru/internal/desired"
@@ -68,14 +67,20 @@ func (m *Base) SwitchAddresses(ctx context.Context, _, next *settings.Share) err
 // IsOwnAddress reports true, since a director answers for all addresses or for none.
 func (m *Base) IsOwnAddress(netip.Addr) bool { return true }
 
-// AddStatus lets a witness learn of mode routed from the directors' reports.
+// AddStatus lets a witness learn of the modes routed and spread from the directors' reports.
 func (m *Base) AddStatus(st *api.Status) {
-	reportsRoute := func(member api.MemberStatus) bool {
-		r := m.Reports.ReportOf(member.Name)
-		return r != nil && r.Route != nil
+	if !m.Settings.Start.IsWitness {
+		return
 	}
-	if m.Settings.Start.IsWitness && slices.ContainsFunc(st.Members, reportsRoute) {
-		m.AddRoutesToStatus(st)
+	for _, member := range st.Members {
+		switch r := m.Reports.ReportOf(member.Name); {
+		case r == nil:
+		case r.Route != nil:
+			m.AddRoutesToStatus(st)
+			return
+		case r.Spread != nil:
+			st.Share.Mode = settings.ModeSpread.String()
+		}
 	}
 }
 

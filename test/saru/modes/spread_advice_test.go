@@ -2,6 +2,7 @@ package modes
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -68,4 +69,26 @@ func TestSpreadBlamesNoFilterForPulledCable(t *testing.T) {
 	if out, _ := busy.Saru("events"); strings.Contains(out, "its filter") {
 		t.Errorf("the events say:\n%s", out)
 	}
+}
+
+// Each director has half of the buckets, and one has all clients.
+func TestSpreadWitnessTakesNoBucketsForClients(t *testing.T) {
+	l := newSpreadLab(t, 3, []string{sarulab.VIP4}, nil)
+	l.EditConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
+	witness := l.Nodes[2]
+	conf, err := os.ReadFile(witness.Conf)
+	l.Must(err)
+	witness.EditOwnConfig(regexp.MustCompile(`(?s)\[share\].*?\n\[`).FindString(string(conf)), "role = 'witness'\n[")
+	for _, n := range l.Nodes {
+		n.Start()
+	}
+	witness.Await(sarulab.IsHealthy, sarulab.DirectorsServe(2, 2))
+	l.Eventually("the witness names no parts of the clients", func() string {
+		out, err := witness.Saru("status")
+		l.Must(err)
+		if strings.Contains(out, "%") || strings.Contains(out, "bucket") {
+			return out
+		}
+		return ""
+	})
 }
