@@ -95,8 +95,9 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string, mistakes 
 }
 
 func (c *Command) inspect(ctx context.Context, cfg *settings.Config) (*preflight.Report, error) {
-	if c.isBrief() && !c.StartDaemons {
-		// printSwitchSteps says what becomes of the old program's addresses.
+	isCopyBesideKeepalived := c.Import && floatingip.ReadVRRPState() == floatingip.VRRPRunning
+	if (c.isBrief() || isCopyBesideKeepalived) && !c.StartDaemons {
+		// The conversion's steps say what becomes of the old program's addresses.
 		return preflight.InspectBeforeSwitch(ctx, cfg)
 	}
 	return preflight.Inspect(ctx, cfg, false)

@@ -138,9 +138,10 @@ type strayVIP struct {
 }
 
 // adviceToLeaveAddresses goes before the advice to remove addresses. During a migration the old
-// software still serves them, and removing them would take the service down.
+// software still serves them, and removing them would take the service down. So would a normal stop of
+// that software, which is why the advice names no step itself.
 func adviceToLeaveAddresses(pronoun string) string {
-	return fmt.Sprintf("if keepalived or heartbeat serves %s, leave %[1]s, and stop that program right before saru starts", pronoun)
+	return fmt.Sprintf("if keepalived or heartbeat serves %s, leave %[1]s, and follow the conversion's steps", pronoun)
 }
 
 // findStrayVIPs returns the addresses of vips that are on an interface with neighbours.

@@ -2,6 +2,7 @@ package install
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -17,7 +18,7 @@ func TestCheckBesideKeepalivedIsShortAndSaysToLeaveItsAddresses(t *testing.T) {
 		l.RunIn(active.NS, fmt.Sprintf("ip addr add 10.10.0.%d/16 dev eth0", 1+2*i))
 	}
 	for n, wants := range map[*sarulab.Node][]string{
-		active:     {"and 4 more are on eth0", "if keepalived or heartbeat serves them, leave them", "ip addr del 10.10.0.3/16 dev eth0"},
+		active:     {"and 4 more are on eth0", "if keepalived or heartbeat serves them, leave them, and follow the conversion's steps", "ip addr del 10.10.0.3/16 dev eth0"},
 		l.Nodes[1]: {"and 4 more: answered by " + fmt.Sprint(active.MACOf("eth0")), "no other host on eth0 answers for them"},
 	} {
 		out, _ := n.Saru("check", "--verbose")
@@ -30,4 +31,14 @@ func TestCheckBesideKeepalivedIsShortAndSaysToLeaveItsAddresses(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The director that gets the copy can be the MASTER, as after a failover with nopreempt.
+func TestImportOnKeepalivedsMasterDoesNotObjectToItsAddress(t *testing.T) {
+	l, d1, d2, _ := newInitLab(t)
+	l.Expect(d1, "saru init --mode single --address 10.9.0.100:80 --target local --peers 10.9.0.3", 0)
+	l.RunIn(d2.NS, "ip address add 10.9.0.100/24 dev eth0")
+	l.Expect(d1, sarulab.ImportOnSecond, 0, "BEFORE A START 10.9.0.100 is on eth0")
+	l.Write(d2, "/run/vrrp.pid", fmt.Sprintln(os.Getpid()))
+	l.Expect(d1, sarulab.ImportOnSecond+" >/run/out; cat /run/out; ! grep 'is on eth0' /run/out", 0, "keepalived runs here")
 }
