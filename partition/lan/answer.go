@@ -85,16 +85,16 @@ func (l *LAN) reportConflict(addr netip.Addr, mac [6]byte) {
 
 // shouldAnswer counts a request for a virtual address, and reports whether this director
 // answers it.
-func (l *LAN) shouldAnswer(vip, sender netip.Addr) bool {
+func (l *LAN) shouldAnswer(request []byte, vip, sender netip.Addr) bool {
 	l.vipRequestsSeen.Add(1)
-	return l.answersFor(vip, sender)
+	return l.answersFor(vip, sender, [6]byte(request[6:]))
 }
 
-func (l *LAN) answersFor(vip, sender netip.Addr) bool {
+func (l *LAN) answersFor(vip, sender netip.Addr, host [6]byte) bool {
 	if l.cfg.Answer == nil || !l.cfg.Answer(sender) {
 		return false
 	}
-	return l.cfg.AnswersFor == nil || l.cfg.AnswersFor(vip, sender)
+	return l.cfg.AnswersFor == nil || l.cfg.AnswersFor(vip, sender, host)
 }
 
 func (l *LAN) answerARP(frame []byte) error {
@@ -107,7 +107,7 @@ func (l *LAN) answerARP(frame []byte) error {
 		l.reportConflict(p.senderIP, p.senderMAC)
 		return nil
 	}
-	if p.op != arpOpRequest || p.senderIP == p.targetIP || !l.isVIP(p.targetIP) || !isUnicast(p.senderMAC) || !l.shouldAnswer(p.targetIP, p.senderIP) {
+	if p.op != arpOpRequest || p.senderIP == p.targetIP || !l.isVIP(p.targetIP) || !isUnicast(p.senderMAC) || !l.shouldAnswer(frame, p.targetIP, p.senderIP) {
 		return nil
 	}
 	reply := arpPacket{op: arpOpReply, senderMAC: l.chooseAnswerMAC(frame, p.senderIP, p.targetIP), senderIP: p.targetIP, targetMAC: p.senderMAC, targetIP: p.senderIP}
@@ -134,7 +134,7 @@ func (l *LAN) answerND(frame []byte) error {
 		l.reportConflict(claimed, p.mac)
 		return nil
 	}
-	if p.icmpType != neighbourSolicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(p.target, p.src) {
+	if p.icmpType != neighbourSolicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(frame, p.target, p.src) {
 		return nil
 	}
 	reply := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagSolicited | l.advertisementFlags(), src: p.target, dst: p.src, target: p.target, mac: l.chooseAnswerMAC(frame, p.src, p.target)}

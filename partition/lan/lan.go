@@ -33,7 +33,8 @@ type Config struct {
 	Answer func(sender netip.Addr) bool
 
 	// AnswersFor, unless nil, is asked after Answer, and can tell the virtual addresses apart.
-	AnswersFor func(vip, sender netip.Addr) bool
+	// host is the source of the request's frame, or zero if nobody has asked.
+	AnswersFor func(vip, sender netip.Addr, host [6]byte) bool
 
 	// Own makes answers carry the interface's own MAC instead of a shared one. The director
 	// that answers then receives all frames, and package forward passes them on.

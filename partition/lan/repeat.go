@@ -181,7 +181,7 @@ func (r *requestRepeater) chooseSender(target netip.Addr) (best netip.Addr) {
 		}
 	}
 	unspecified := netip.PrefixFrom(target, 0).Masked().Addr()
-	if !best.IsValid() || !l.answersFor(best, unspecified) {
+	if !best.IsValid() || !l.answersFor(best, unspecified, [6]byte{}) {
 		return netip.Addr{}
 	}
 	return best

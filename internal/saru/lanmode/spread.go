@@ -89,10 +89,20 @@ func (m *spreadMode) isOwn(a netip.Addr) bool {
 	return found.Director == m.common.Settings.Start.NodeName
 }
 
+// isRouter reports whether a request comes from a default router. With IPv6 a router asks from its
+// link-local address, which a static default route need not name, so its MAC counts too.
+func (m *spreadMode) isRouter(sender netip.Addr, host [6]byte) bool {
+	port := m.common.linkChecker
+	if port.RoleOf(sender) == arp.Router {
+		return true
+	}
+	return sender.Is6() && sender.IsLinkLocalUnicast() && host != [6]byte{} && host == port.RouterMAC(false)
+}
+
 // noteRequestAndAnswer reports whether this director answers sender's request for addr.
-func (m *spreadMode) noteRequestAndAnswer(addr, sender netip.Addr) bool {
+func (m *spreadMode) noteRequestAndAnswer(addr, sender netip.Addr, host [6]byte) bool {
 	found, _ := m.current.Load().byAddr.Get(addr)
-	isFromRouter := m.common.linkChecker.RoleOf(sender) == arp.Router
+	isFromRouter := m.isRouter(sender, host)
 	switch {
 	case found.IsNextHop && isFromRouter:
 		m.routes.NoteRequestForNextHop(addr)

@@ -227,6 +227,18 @@ func TestSpreadReportsMissingRoute(t *testing.T) {
 	l.AwaitHealthEverywhere(verdict.Healthy)
 }
 
+// The router asks from its link-local address, while the directors' default routes name its global one.
+func TestSpreadReportsMissingIPv6Route(t *testing.T) {
+	hops := listAddrs(101, 2)
+	l := newSpreadLab(t, 2, listAddrs(100, 1), hops)
+	l.StartHealthy()
+	dealt := l.awaitDeal(6, l.Nodes...)
+	l.KeepCalling(l.client, sarulab.RemoteClient6, sarulab.VIP6, 80)
+	l.Nodes[0].Await(sarulab.HasLevel(verdict.Degraded), sarulab.HasProblem("routers", dealt[sarulab.VIP6]))
+	l.addRoutes(hops)
+	l.AwaitHealthEverywhere(verdict.Healthy)
+}
+
 // The router hashes only addresses, so its one client reaches one director.
 func TestSpreadDoesNotMissRouteThatOneClientUses(t *testing.T) {
 	hops := listAddrs(101, 2)
