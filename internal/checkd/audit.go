@@ -65,7 +65,17 @@ func (k *tableKeeper) auditEverySecond(ctx context.Context) error {
 		}
 		k.reportServersKeepingClients()
 		k.exchangeLeavingServers()
+		k.noticeEndOfDeploy()
 	})
+}
+
+// noticeEndOfDeploy is needed because a removed server leaves the kernel without a new table.
+func (k *tableKeeper) noticeEndOfDeploy() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.isDeploying {
+		k.followDeployLocked(false)
+	}
 }
 
 // reportServersKeepingClients tells the node which of the servers that this director misses keep

@@ -49,7 +49,8 @@ type tableKeeper struct {
 	kernelErrorByService map[health.ServiceID]string
 	// sysctls has no folder for a table that is not this machine's.
 	sysctls sysctl.Claims
-	// isDeploying is true from a drain until no server is drained or failed any more.
+	// isDeploying is true from a drain or the removal of a server until that server has left, and
+	// none is drained or failed any more.
 	isDeploying bool
 	// counters has only the counters that concern the kernel.
 	counters api.Counters
@@ -166,7 +167,6 @@ func (k *tableKeeper) writeChangesLocked() {
 	if k.table == nil {
 		k.table = health.Table{}
 	}
-	k.followDeployLocked(old == nil)
 	var changed []int
 	for i := range k.table {
 		if old == nil {
@@ -177,6 +177,7 @@ func (k *tableKeeper) writeChangesLocked() {
 		}
 	}
 	k.deleteUnconfiguredServicesLocked()
+	k.followDeployLocked(old == nil)
 
 	// The kernel is up to date. Only now is there time for the log and the state file.
 	for _, v := range k.node.TakeEvents() {
@@ -200,15 +201,14 @@ func (k *tableKeeper) writeChangesLocked() {
 // followDeployLocked keeps expire_nodest_conn on during a deploy. Without it, a client that reuses a port
 // reaches its last server even at weight 0 (ip_vs_in_hook in ip_vs_core.c). The sysctl acts on all
 // services, so at other times it is the operator's.
-//
-// BUG(deploy): A server that a reload removes, or that fails without a drain, gets no such claim. A client
-// that reuses a port then hangs, unless the operator has set the sysctl.
 func (k *tableKeeper) followDeployLocked(isFirstTable bool) {
 	isOut := func(r health.Row) bool {
 		// A server may still be starting when its drain ends.
 		return r.Configured > 0 && (r.Reason == health.Drained || r.Reason == health.Failed && k.isDeploying)
 	}
-	isDeploying := slices.ContainsFunc(k.table, func(e health.Entry) bool { return slices.ContainsFunc(e.Rows, isOut) })
+	isDeploying := slices.ContainsFunc(k.table, func(e health.Entry) bool {
+		return slices.ContainsFunc(e.Rows, isOut) || k.writer.KeepsRemovedServer(&e)
+	})
 	if k.sysctls.Dir == "" || isDeploying == k.isDeploying && !isFirstTable {
 		return
 	}
@@ -220,7 +220,7 @@ func (k *tableKeeper) followDeployLocked(isFirstTable bool) {
 		err = k.sysctls.Release()
 	}
 	if err != nil {
-		k.events.warn(eventlog.KindKernelState, "cannot switch the sysctl that keeps clients from a drained server: %v", err)
+		k.events.warn(eventlog.KindKernelState, "cannot switch the sysctl that keeps clients from a drained or removed server: %v", err)
 	}
 }
 

@@ -76,8 +76,6 @@ func TestRollingDeployAndBlueGreenSwitchFailNoRequest(t *testing.T) {
 	need.Long(t)
 	f := asCheckedSite(newSite(t, lab.Topology{Name: "deploy", Directors: 2, RealServers: 6, Clients: 1}, siteOptions{
 		manualStart: true, modules: []string{"ip_vs_wrr"},
-		// The manual asks for this where one address has many clients, whose ports are soon used again.
-		sysctls: map[string]string{"net.ipv4.vs.expire_nodest_conn": "1"},
 	}))
 	f.startServers()
 	writeConfig := func(servers string) string {
@@ -151,29 +149,74 @@ func TestReusedPortDoesNotReachServerDuringItsDeploy(t *testing.T) {
 		f.runOn(d.Node, f.checkd, "--config", config, command, server)
 		f.awaitAllWeights(80, weights)
 	}
-	assertAnswer := func(port, want string) {
-		t.Helper()
-		if got, err := f.lab.Clients[0].Run(t.Context(), "curl", "-sSm10", "--http1.0", "--ignore-content-length", "--local-port", port, "10.9.0.100"); got != want {
-			t.Errorf("port %s is answered by %q, want %s: %v", port, got, want, err)
-		}
-	}
 	f.awaitAllWeights(80, "[1 1]")
 	order("drain", "10.9.0.22", "[1 0]")
-	assertAnswer("20001", "r1")
-	assertAnswer("20002", "r1")
+	f.assertPortIsAnsweredBy("20001", "r1")
+	f.assertPortIsAnsweredBy("20002", "r1")
 	order("undrain", "10.9.0.22", "[1 1]")
 	if out := f.runOn(d.Node, "sysctl", "-n", "net.ipv4.vs.expire_nodest_conn"); out != "0\n" {
 		t.Errorf("after a deploy, expire_nodest_conn is %q", out)
 	}
 
 	order("drain", "10.9.0.21", "[0 1]")
-	assertAnswer("20001", "r2")
+	f.assertPortIsAnsweredBy("20001", "r2")
 	// The new version has not started yet when the drain ends.
 	f.signalNginx("r1", unix.SIGKILL)
 	time.Sleep(10 * time.Second)
 	f.runOn(d.Node, f.checkd, "--config", config, "undrain", "10.9.0.21")
 	f.awaitCheckd(d, hasServersDown(1))
-	assertAnswer("20002", "r2")
+	f.assertPortIsAnsweredBy("20002", "r2")
+}
+
+func TestReusedPortDoesNotReachServerThatReloadHasRemoved(t *testing.T) {
+	need.Variation(t)
+	need.Long(t)
+	f := newCheckedSite(t, "removed", 1)
+	f.startServers()
+	d := f.lab.Directors[0]
+	f.runOn(d.Node, "ip", "address", "add", f.lab.Topology.VIP.String(), "dev", lab.Interface)
+	writeConfig := func(keys string) string {
+		return f.writeFile("checkd.toml", "check.web = { http = {} }\n[[service]]\nlisten = '10.9.0.100:80'\ncheck = 'web'\n"+keys)
+	}
+	reload := func(keys, weights string) {
+		f.runOn(d.Node, f.checkd, "--config", writeConfig(keys), "reload")
+		f.awaitAllWeights(80, weights)
+	}
+	f.startChecker(d, "checkd", writeConfig("servers = '10.9.0.21'"))
+	f.awaitAllWeights(80, "[1]")
+	f.assertPortIsAnsweredBy("20001", "r1")
+	f.assertPortIsAnsweredBy("20002", "r1")
+
+	// An open connection keeps the removed server in the kernel.
+	var open net.Conn
+	f.must(f.lab.Clients[0].Do(func() (err error) {
+		open, err = net.Dial("tcp4", "10.9.0.100:80")
+		return err
+	}))
+	defer open.Close()
+	reload("servers = '10.9.0.22'", "[0 1]")
+	f.assertPortIsAnsweredBy("20001", "r2")
+	open.Close()
+	f.awaitAllWeights(80, "[1]")
+	f.assertPortIsAnsweredBy("20002", "r2")
+	if out := f.runOn(d.Node, "sh", "-c", "sleep 5; sysctl -n net.ipv4.vs.expire_nodest_conn"); out != "0\n" {
+		t.Errorf("after the removed server has gone, expire_nodest_conn is %q", out)
+	}
+
+	// A persistent service loses its server at once.
+	f.runOn(d.Node, f.checkd, "--config", writeConfig("servers = '10.9.0.21'\npersistent = '1m'"), "reload")
+	f.runOn(d.Node, "timeout", "60", "sh", "-c", "while ipvsadm -Ln | grep -q 10.9.0.22; do sleep 1; done")
+	f.awaitAllWeights(80, "[1]")
+	f.assertPortIsAnsweredBy("20002", "r1")
+}
+
+// assertPortIsAnsweredBy makes a request from a port of the client, and lets the server close first.
+func (f *checkedSite) assertPortIsAnsweredBy(port, want string) {
+	f.t.Helper()
+	got, err := f.lab.Clients[0].Run(f.t.Context(), "curl", "-sSm10", "--http1.0", "--ignore-content-length", "--local-port", port, "10.9.0.100")
+	if got != want {
+		f.t.Errorf("port %s is answered by %q, want %s: %v", port, got, want, err)
+	}
 }
 
 // The failed server still answers. No sysctl is set.

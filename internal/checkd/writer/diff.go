@@ -111,7 +111,8 @@ type serviceEdit struct {
 	firstDeletionIndex            int
 	reordersServers, hasDeletions bool
 	// mustDropEntries is true if a deleted server may have flows, which must get another server, or
-	// has connections that must not resume if it returns.
+	// has connections that must not resume if it returns. It is also true for a server that is no longer
+	// configured, because each of its entries would hang a client that uses the port again.
 	mustDropEntries bool
 
 	rules              serviceRules
@@ -146,7 +147,8 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 			e.keepLeavingServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
-			e.mustDropEntries = e.mustDropEntries || e.rules.mustEndConnections(&row) || e.rules.mayHaveFlows() && s.flows != noFlows
+			hasFlows := e.rules.mayHaveFlows() && s.flows != noFlows
+			e.mustDropEntries = e.mustDropEntries || !listed || hasFlows || e.rules.mustEndConnections(&row)
 		}
 	}
 	e.addServersLeavingOnPeers(&have, want, c)
