@@ -15,7 +15,7 @@ import (
 
 // NAT directors are their servers' router too. What 'saru check' does not warn of must work.
 func TestNATDirectorsRouteBesideOperatorsRules(t *testing.T) {
-	need.IPVS(t, need.Cluster)
+	need.IPVS(t, need.CountedClock)
 	t.Run("single", func(t *testing.T) { testNATRouter(t, sarulab.NATSites["IPv4"], true) })
 	t.Run("flood", func(t *testing.T) {
 		need.LongCase(t)

@@ -10,7 +10,7 @@ import (
 
 // Under direct routing each director reaches the virtual service, whether it has clients or not.
 func TestDirectorsCallVirtualService(t *testing.T) {
-	need.IPVS(t, need.Cluster)
+	need.IPVS(t, need.CountedClock)
 	const single = "mode = 'single'\nprefer = ['d1']\n"
 	for name, options := range map[string]sarulab.GraySiteOptions{
 		"auto":       {ShareKeys: "mode = 'auto'"},

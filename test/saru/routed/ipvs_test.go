@@ -14,7 +14,7 @@ import (
 // The director's probes pass its IPVS and the tunnel, with the default of accept_local and a strict
 // rp_filter. Services that cannot be probed raise no alarm.
 func TestRoutedDirectorProbesItsTunnel(t *testing.T) {
-	need.IPVS(t, need.Cluster)
+	need.IPVS(t, need.CountedClock)
 	const vips = allRoutedVIPsText
 	l := sarulab.NewRoutedLab(t, 1, "")
 	l.EditConfig(`target = "local"`, "")
