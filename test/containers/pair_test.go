@@ -1,10 +1,13 @@
 package containers
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"saru/internal/saru/verdict"
 	"saru/test/lab"
@@ -18,9 +21,15 @@ func TestPairSurvivesKilledContainerInEachMode(t *testing.T) {
 			s := newPodmanSite(t, lab.Topology{}, "--mode", mode)
 			for _, h := range s.hosts {
 				serveEcho(t, h.Node)
+			}
+			s.hosts[0].giveNameOfLockToOtherUser()
+			for _, h := range s.hosts {
 				h.create("saru")
 			}
 			s.awaitHealth()
+			for _, h := range s.hosts {
+				h.assertRefusesSecondSaru()
+			}
 			load := startLoad(t, s.Clients[0])
 			victim, survivor := s.sortByShare()
 			if status := victim.status(); status.Filter.Backend != "bpf" || !status.Engine.HasRealtimePriority {
@@ -43,6 +52,32 @@ func TestPairSurvivesKilledContainerInEachMode(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (h *host) giveNameOfLockToOtherUser() {
+	const nobody = 65534
+	must(h.t, h.Do(func() error {
+		fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		h.t.Cleanup(func() { unix.Close(fd) })
+		return errors.Join(unix.Fchown(fd, nobody, nobody), unix.Bind(fd, &unix.SockaddrUnix{Name: "@saru-director"}))
+	}))
+}
+
+// assertRefusesSecondSaru starts a container that has a /run/saru of its own, so that only the lock
+// tells it of the first.
+func (h *host) assertRefusesSecondSaru() {
+	saru := readService(h.t, "saru")
+	saru.Restart = "no"
+	saru.Volumes[slices.Index(saru.Volumes, "/run/saru:/run/saru")] = h.t.TempDir() + ":/run/saru"
+	h.createWith("second", saru)
+	await(h.t, "the second saru fails", func() bool { return h.hasFailed("second") })
+	if log := h.run("podman", "logs", h.container("second")); !strings.Contains(log, "another saru serves") {
+		h.t.Errorf("the second saru fails for another reason:\n%s", log)
+	}
+	h.destroy("second")
 }
 
 func (h *host) awaitLevel(level verdict.Level) {

@@ -8,9 +8,38 @@ import (
 	"saru/internal/saru/api"
 )
 
+// prepareBootScript sets two sysctls whose modules the kernel does not load by itself. It also lets
+// another user have the name of saru's lock when saru starts.
+const prepareBootScript = `
+printf '%s\n' net.netfilter.nf_conntrack_max=123456 net.ipv4.vs.conntrack=1 >/etc/sysctl.d/90-nat.conf
+cat >/etc/systemd/system/other-user.service <<'END'
+[Unit]
+Before=saru.service
+[Service]
+User=nobody
+ExecStart=systemd-socket-activate --datagram --listen @saru-director true
+ExecStartPost=sh -c 'until grep -q @saru-director /proc/net/unix; do sleep 1; done'
+[Install]
+WantedBy=multi-user.target
+END
+systemctl enable other-user`
+
+// secondSaruScript starts a saru that has neither a port nor a file in common with the first.
+const secondSaruScript = `
+printf '%s\n' "cluster.bind = '127.0.0.1:17946'" "control = {socket = '/root/second.sock', metrics = ''}" >second.toml
+timeout 20 saru run --config second.toml --log_facility - || true`
+
 func rebootDirector(t *testing.T, p *pair) {
+	p.d1.mustRun(t, prepareBootScript)
 	p.d1.reboot(t)
 	p.d1.assertCleanStart(t)
+	if got := p.d1.mustRun(t, "sysctl -n net.netfilter.nf_conntrack_max net.ipv4.vs.conntrack"); got != "123456\n1" {
+		t.Errorf("the settings of /etc/sysctl.d are lost: got %q", got)
+	}
+	p.d1.mustRun(t, "systemctl is-active other-user; systemctl disable --now other-user; rm /etc/sysctl.d/90-nat.conf; sysctl net.ipv4.vs.conntrack=0")
+	if out := p.d1.mustRun(t, secondSaruScript); !strings.Contains(out, "another saru serves") {
+		t.Errorf("a second saru is not refused:\n%s", out)
+	}
 }
 
 func cutPowerAndChangeCard(t *testing.T, p *pair) {
