@@ -203,17 +203,16 @@ func addDroppingChains(plan *firewall.Plan) error {
 			continue
 		}
 		found := firewall.Chain{Family: nftable.FamilyName(ch.Table), Table: ch.Table.Name, Name: ch.Name, Hook: hooks[*ch.Hooknum]}
-		if nftable.DropsByPolicy(ch) {
-			plan.DroppingChains = append(plan.DroppingChains, found)
-			continue
-		}
 		rules, err := c.GetRules(ch.Table, ch)
-		if err != nil {
+		if err != nil && !nftable.DropsByPolicy(ch) {
 			return fmt.Errorf("table %s, chain %s: %w", ch.Table.Name, ch.Name, err)
 		}
 		// The rules that were printed earlier must be printed again, as for a new node.
-		rules = slices.DeleteFunc(rules, jumpsToDaemonsChain)
-		if len(rules) > 0 && dropsAll(rules[len(rules)-1]) {
+		rules = slices.DeleteFunc(rules, jumpsToOwnChain)
+		if nftable.DropsByPolicy(ch) || len(rules) > 0 && dropsAll(rules[len(rules)-1]) {
+			if n := countUntilLastBanOrAccept(c, rules); err != nil || n < len(rules) {
+				found.ClientsIndex = n + 1
+			}
 			plan.DroppingChains = append(plan.DroppingChains, found)
 		} else if len(findClosedPorts(c, ch, rules, plan.Openings)) > 0 {
 			plan.PortClosingChains = append(plan.PortClosingChains, found)
@@ -222,11 +221,34 @@ func addDroppingChains(plan *firewall.Plan) error {
 	return nil
 }
 
-func jumpsToDaemonsChain(r *nftables.Rule) bool {
+func jumpsToOwnChain(r *nftables.Rule) bool {
 	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
 		verdict, is := e.(*expr.Verdict)
-		return is && verdict.Chain == firewall.DaemonsChain
+		return is && slices.Contains([]string{firewall.DaemonsChain, firewall.InputChain, firewall.ClientsChain}, verdict.Chain)
 	})
+}
+
+// countUntilLastBanOrAccept returns how many rules there are up to the last that accepts or reads the
+// source address. A jump counts as the last rule of its target.
+func countUntilLastBanOrAccept(c *nftables.Conn, rules []*nftables.Rule) int {
+	const ipv4SourceOffset, ipv6SourceOffset = 12, 8
+	for i, r := range slices.Backward(rules) {
+		for _, e := range r.Exprs {
+			if p, is := e.(*expr.Payload); is && p.Base == expr.PayloadBaseNetworkHeader && (p.Offset == ipv4SourceOffset || p.Offset == ipv6SourceOffset) {
+				return i + 1
+			}
+			v, is := e.(*expr.Verdict)
+			if is && (v.Kind == expr.VerdictAccept || v.Kind == expr.VerdictReturn) {
+				return i + 1
+			}
+			if is && v.Kind == expr.VerdictJump {
+				if target, err := c.GetRules(r.Table, &nftables.Chain{Name: v.Chain}); err == nil && countUntilLastBanOrAccept(c, target) == len(target) {
+					return i + 1
+				}
+			}
+		}
+	}
+	return 0
 }
 
 // dropsAll reports whether a rule drops or rejects without a condition.

@@ -44,7 +44,7 @@ func TestNftRulesThatAreLoadedAgainKeepOneJump(t *testing.T) {
 	if !testnet.RunInOwnNamespace(t) {
 		return
 	}
-	const makeFirewall = `nft 'table ip mine { chain incoming { type filter hook input priority 0; policy drop; ip saddr 192.0.2.1 jump saru_bans; }; chain saru_bans { drop; }; }'`
+	const makeFirewall = `nft 'table ip mine { chain incoming { type filter hook input priority 0; policy drop; ip saddr 192.0.2.1 jump saru_bans; reject; }; chain saru_bans { drop; }; }'`
 	runShell(t, makeFirewall)
 	file := filepath.Join(t.TempDir(), "rules.nft")
 	plan := new(firewall.Plan)
@@ -71,6 +71,9 @@ func TestNftRulesThatAreLoadedAgainKeepOneJump(t *testing.T) {
 	}
 	requireJumps := func(when string) {
 		ruleset := runShell(t, "nft list ruleset")
+		if !strings.Contains(ruleset, "jump saru_bans\n\t\tjump saru_clients\n\t\treject\n") {
+			t.Errorf("%s: want the clients between the ban and the last rule in\n%s", when, ruleset)
+		}
 		for _, chain := range []string{"saru_input", "saru_forward", "saru_bans"} {
 			if strings.Count(ruleset, "jump "+chain) != 1 {
 				t.Errorf("%s: want one jump to %s in\n%s", when, chain, ruleset)

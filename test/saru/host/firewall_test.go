@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -21,23 +23,39 @@ import (
 // accept. It returns a function that applies printed rules.
 type firewallStarter func(n *sarulab.Node) (apply func(rules string))
 
-// startNftFirewall makes two tables that drop, one by its policy and one by its last rule. A third
-// only bans a host.
+// startNftFirewall makes two tables that drop, one by its policy and one by its last rules. Each bans
+// a host, and a third table does nothing else.
 func startNftFirewall(n *sarulab.Node) func(string) {
 	load := func(rules string) { n.Must(n.Sh("nft -f - <<'END'\n" + rules + "\nEND")) }
 	load(`table inet mine {
-		chain incoming { type filter hook input priority 0; policy drop; ct state invalid drop; }
+		chain incoming { type filter hook input priority 0; policy drop; ct state invalid drop; jump banned; }
+		chain banned { ip saddr 10.9.0.67 drop; }
 		chain passing { type filter hook forward priority 0; policy drop; ct state invalid drop; }
 		chain outgoing { type filter hook output priority 0; policy drop; ct state invalid drop; }
 	}
-	table ip more { chain incoming { type filter hook input priority 5; counter drop; }; }
+	table ip more {
+		chain incoming {
+			type filter hook input priority 5; tcp flags != syn ct state new drop; tcp dport 22 accept; ip saddr 10.9.0.68 drop
+			iifname "eth0" meta l4proto tcp drop; jump refused; counter drop
+		}
+		chain refused { counter; drop; }
+	}
 	table ip bans { chain incoming { type filter hook input priority -1; ip saddr 10.9.0.66 drop; }; }`)
-	return load
+	return func(rules string) {
+		file := filepath.Join(n.Dir, n.Name+".nft")
+		n.Must(os.WriteFile(file, []byte(rules), 0o600))
+		command := regexp.MustCompile(`(?m)^#   (awk .*)`).FindStringSubmatch(rules)[1]
+		n.Must(n.Sh(strings.ReplaceAll(command, "FILE", file)))
+	}
 }
 
 func startIptablesFirewall(n *sarulab.Node) func(string) {
 	n.Must(n.Sh("iptables -t raw -A PREROUTING -s 10.9.0.66 -j DROP"))
 	n.Must(n.Sh(`for p in iptables ip6tables; do for c in INPUT FORWARD OUTPUT; do $p -P $c DROP; $p -A $c -m conntrack --ctstate INVALID -j DROP; done; done`))
+	// The first line is what fail2ban does.
+	n.Must(n.Sh(`iptables -N f2b-web; iptables -A f2b-web -j RETURN; iptables -I INPUT -p tcp -m multiport --dports 80,443 -j f2b-web; iptables -I f2b-web -s 10.9.0.67 -j REJECT
+		iptables -A INPUT -p tcp ! --syn -m conntrack --ctstate NEW -j DROP; iptables -A INPUT -p tcp --dport 22 -j ACCEPT; iptables -A INPUT -s 10.9.0.68 -j DROP
+		iptables -N refused; iptables -A refused -j DROP; iptables -A INPUT -i eth0 -p tcp -j DROP; iptables -A INPUT -j refused`))
 	isApplied := false
 	return func(rules string) {
 		if !isApplied {
@@ -56,7 +74,7 @@ func startUfw(n *sarulab.Node) func(string) {
 	run := func(script string) {
 		n.Exec("unshare", "--mount", "sh", "-ec", "mount --bind "+dir+" /etc/ufw; mount -t tmpfs none /run\n"+script)
 	}
-	run("ufw deny from 10.9.0.66; ufw --force enable")
+	run("ufw deny from 10.9.0.64/29; ufw --force enable")
 	return run
 }
 
@@ -76,7 +94,7 @@ func startFirewalld(n *sarulab.Node) func(string) {
 		n.Eventually("the bus exists", func() string { return sarulab.ComplaintOf(n.Sh("test -S " + filepath.Join(n.Dir, "bus"))) })
 	}
 	n.Eventually("firewalld runs", func() string { return sarulab.ComplaintOf(n.Sh(setBus + "sleep 2; firewall-cmd --state")) })
-	n.Must(n.Sh(setBus + `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address=10.9.0.66 drop'`))
+	n.Must(n.Sh(setBus + `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address=10.9.0.64/29 drop'`))
 	return func(rules string) { n.Must(n.Sh(setBus + rules)) }
 }
 
@@ -88,11 +106,12 @@ type testSegment struct {
 	passes   bool
 }
 
-const segmentSYN, segmentFINACK, segmentSYNACK = 0x02, 0x11, 0x12
+const segmentSYN, segmentACK, segmentFINACK, segmentSYNACK = 0x02, 0x10, 0x11, 0x12
 
 var testSegments = []testSegment{
 	{"a client's first packet", "10.9.0.50:1001", "10.9.0.101:443", segmentSYN, true},
 	{"a client's last packet, which is invalid", "10.9.0.50:1002", "10.9.0.101:443", segmentFINACK, true},
+	{"a client's packet after a failover", "10.9.0.50:1016", "10.9.0.101:443", segmentACK, true},
 	{"a passive FTP connection", "10.9.0.50:1003", "10.9.0.102:40000", segmentFINACK, true},
 	{"a reply under NAT, which is invalid", "10.9.0.21:8080", "198.51.100.7:1004", segmentSYNACK, true},
 	{"syncd", "10.9.0.4:1005", "10.9.0.2:8849", segmentSYN, true},
@@ -100,6 +119,8 @@ var testSegments = []testSegment{
 	{"metrics", "10.9.0.50:1007", "10.9.0.2:9647", segmentSYN, true},
 	{"another port of a virtual IP", "10.9.0.50:1008", "10.9.0.101:23", segmentSYN, false},
 	{"a banned client", "10.9.0.66:1013", "10.9.0.101:443", segmentSYN, false},
+	{"a client that another chain bans", "10.9.0.67:1014", "10.9.0.101:443", segmentSYN, false},
+	{"a client that the input chain bans", "10.9.0.68:1015", "10.9.0.101:443", segmentSYN, false},
 	{"a stranger at saru", "10.9.0.50:1009", "10.9.0.2:7946", segmentSYN, false},
 	{"a stranger at syncd", "10.9.0.50:1010", "10.9.0.2:8849", segmentSYN, false},
 	{"a stranger at checkd", "10.9.0.50:1011", "10.9.0.2:7944", segmentSYN, false},
@@ -219,7 +240,8 @@ func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewall
 	}
 	d1, d2, host := l.Nodes[0], l.Nodes[1], l.NewNS()
 	l.Plug(host, "br0", "host", "10.9.0.50")
-	l.Script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 10.9.0.66/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
+	l.Script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
+	l.Script(host, "ip addr add 10.9.0.66/24 dev eth0; ip addr add 10.9.0.67/24 dev eth0; ip addr add 10.9.0.68/24 dev eth0")
 	l.Script(d1.NS, "ip addr add 10.9.0.101/32 dev lo; ip addr add 10.9.0.102/32 dev lo; ip route add 198.51.100.0/24 dev eth0; sysctl -w net.ipv4.ip_forward=1")
 	for i, n := range l.Nodes {
 		l.Script(n.NS, "ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2)
@@ -240,7 +262,7 @@ func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewall
 	apply(rules)
 	checkSegments(d1, host, true)
 	checkReachesServer(d1, host, "10.9.0.21:8080")
-	if strings.Contains(rules, "bans") {
+	if strings.Contains(rules, "ip bans") {
 		t.Errorf("the rules overrule a list of banned hosts:\n%s", rules)
 	}
 

@@ -11,6 +11,7 @@
 //     none, they are open to the network in which the nodes must be.
 //   - Packets of IPVS are accepted before a rule can drop them as invalid. IPVS sees one direction
 //     only, or bypasses connection tracking, and after a failover it starts in mid-connection.
+//   - A client's first packet passes the operator's bans before it is accepted.
 //   - The rules go into the firewall that drops. With nftables an accept in another table would
 //     not overrule that drop.
 //   - Applying the rules again does no harm. What a firewall cannot express becomes a comment that

@@ -143,7 +143,7 @@ func TestFirewalldScriptNamesTheModulesThatRHELLacks(t *testing.T) {
 }
 
 func TestNftLeavesTheTablesOfOtherProgramsAlone(t *testing.T) {
-	rules := renderNft(&Plan{Openings: Openings(newDirector()), DroppingChains: []Chain{{"inet", "firewalld", "filter_INPUT", Input}, {"ip", "filter", "INPUT", Input}}})
+	rules := renderNft(&Plan{Openings: Openings(newDirector()), DroppingChains: []Chain{{"inet", "firewalld", "filter_INPUT", Input, 0}, {"ip", "filter", "INPUT", Input, 0}}})
 	if strings.Contains(rules, "INPUT jump") || !strings.Contains(rules, "use --firewall firewalld") || !strings.Contains(rules, "use --firewall iptables") {
 		t.Error(rules)
 	}

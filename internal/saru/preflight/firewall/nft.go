@@ -8,12 +8,16 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// DaemonsChain names the chain that has the rules for Plan.PortClosingChains.
-const DaemonsChain = "saru_daemons"
+const (
+	// DaemonsChain has the rules for Plan.PortClosingChains.
+	DaemonsChain = "saru_daemons"
+	// InputChain and ClientsChain have the rules before and behind the bans of an input chain that drops.
+	InputChain, ClientsChain = "saru_input", "saru_clients"
+)
 
 // loadNftCommand leaves out each jump that its base chain has already. nft has no condition for that,
 // and the file needs all its jumps at a boot.
-const loadNftCommand = `awk '!/^insert/ || system("nft list chain "$3" "$4" "$5" 2>&1 | grep -qw "$7)' FILE | nft -f -`
+const loadNftCommand = `awk '!/^(add|insert) rule/ || system("nft list chain "$3" "$4" "$5" 2>&1 | grep -qw "$NF)' FILE | nft -f -`
 
 // OwnTableNames matches the names of the daemons' tables. packaging/nftables/load-firewall has a copy.
 const OwnTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
@@ -22,13 +26,14 @@ const OwnTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|-traffic|_u
 const listOwnRulesCommand = `{ echo flush ruleset; nft list ruleset | sed -E '/^table \w+ (` + OwnTableNames + `) \{$/,/^\}/d'; }`
 
 // renderNft adds a chain to each table that drops, and jumps there from the top of the base chain.
+// Clients are accepted further down, behind the bans. Connection tracking does not follow the connections
+// of IPVS, so their later packets take a shortcut past the rules that drop stray packets.
 func renderNft(p *Plan) string {
 	s := newScript(p, "Save this as FILE. This command loads it, and repeats no jump of earlier rules:", "  "+loadNftCommand,
 		"To keep it, include FILE at the end of /etc/nftables.conf. It goes into your",
 		"own tables, because an accept in another table would not overrule their drop.",
 		"If that file does not make all of these tables, no rule at all loads at a",
-		"boot: try 'nft -c -f' on it. Or save the whole ruleset, without saru's tables:", "  "+listOwnRulesCommand+" >/etc/nftables.conf",
-		"These rules come first in a chain that drops by default. To ban clients of the", "virtual IPs, use a table of its own.")
+		"boot: try 'nft -c -f' on it. Or save the whole ruleset, without saru's tables:", "  "+listOwnRulesCommand+" >/etc/nftables.conf")
 	for _, hook := range allHooks {
 		openings := selectHook(p.Openings, hook)
 		if len(openings) == 0 {
@@ -44,16 +49,23 @@ func renderNft(p *Plan) string {
 		})
 		if len(chains) == 0 && hook != Output {
 			s.addf("\n# No %s chain of yours drops by default now, so these are the usual names.", hook)
-			chains = []Chain{{"inet", "filter", string(hook), hook}}
+			chains = []Chain{{Family: "inet", Table: "filter", Name: string(hook), Hook: hook}}
 			s.addf("add table inet filter\nadd chain inet filter %s { type filter hook %[1]s priority filter; }", hook)
 		}
 		for _, c := range chains {
-			name, wanted := "saru_"+string(hook), openings
+			name := "saru_" + string(hook)
+			first, late := splitAtBans(openings)
 			if slices.Contains(p.PortClosingChains, c) {
 				s.addf("\n# Chain %s accepts by default. It gets only the daemons' rules, so that its bans keep their effect.", c.Name)
-				name, wanted = DaemonsChain, slices.DeleteFunc(slices.Clone(openings), func(o Opening) bool { return !o.IsOfDaemon() && o.Interface != "lo" })
+				name, late = DaemonsChain, nil
+				first = slices.DeleteFunc(first, func(o Opening) bool { return !o.IsOfDaemon() && o.Interface != "lo" })
 			}
-			s.addNftChain(c, name, wanted, familiesOf(p.Openings))
+			s.addNftChain(c, name, first, familiesOf(p.Openings))
+			s.addf("insert rule %s %s %s jump %s", c.Family, c.Table, c.Name, name)
+			if len(late) > 0 {
+				s.addNftChain(c, ClientsChain, late, familiesOf(p.Openings))
+				s.addNftJumpsToClients(c)
+			}
 		}
 	}
 	return s.String()
@@ -88,7 +100,19 @@ func (s *script) addNftChain(base Chain, name string, openings []Opening, famili
 			}
 		}
 	}
-	s.addf("\t}\n}\ninsert rule %s %s jump %s", table, base.Name, name)
+	s.addf("\t}\n}")
+}
+
+func (s *script) addNftJumpsToClients(base Chain) {
+	table := base.Family + " " + base.Table
+	s.addf("table %s {\n\tchain %s {\n\t\tct state invalid jump %s\n\t\tct state new tcp flags & syn == 0 jump %[3]s\n\t}\n}", table, InputChain, ClientsChain)
+	if base.ClientsIndex == 0 {
+		s.addf("add rule %s %s jump %s", table, base.Name, ClientsChain)
+		return
+	}
+	s.addf("# This place is behind your bans, and before your last rules, which drop the rest.\n"+
+		"# If you include this file, print it again when you change chain %s.", base.Name)
+	s.addf("insert rule %s %s index %d jump %s", table, base.Name, base.ClientsIndex, ClientsChain)
 }
 
 func (r *rule) formatNft() string {

@@ -49,6 +49,18 @@ func (o *Opening) IsOfDaemon() bool {
 	return o.Purpose == "saru" || o.Purpose == "syncd" || o.Purpose == "checkd"
 }
 
+// splitAtBans returns the openings that come first in a chain, and those that follow the operator's bans.
+func splitAtBans(openings []Opening) (first, late []Opening) {
+	for _, o := range openings {
+		if o.Hook == Input && (o.Purpose == "clients" || o.Purpose == "metrics" || o.IsReply) {
+			late = append(late, o)
+		} else {
+			first = append(first, o)
+		}
+	}
+	return first, late
+}
+
 // Ports is a range of ports of a protocol, or the whole protocol if First is 0. For ICMPv6 it
 // is a range of types, which only an opening with IsUsual may have.
 type Ports struct {

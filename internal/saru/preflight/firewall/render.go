@@ -13,6 +13,9 @@ type Chain struct {
 	// Family is "inet", "ip" or "ip6".
 	Family, Table, Name string
 	Hook                Hook
+	// ClientsIndex is the place of the jump to ClientsChain, once the jump to InputChain is the first
+	// rule. Zero means the chain's end.
+	ClientsIndex int
 }
 
 // A Plan is all that the rules are made from.
