@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/daemon/checklist"
 	"saru/internal/kernel/conntrack"
 	"saru/test/cluster"
 	"saru/test/need"
@@ -55,6 +56,12 @@ func TestFullNATKeepsTrackingInStepWithIPVS(t *testing.T) {
 	wrong := s.lab.RealServers[0]
 	s.shell(wrong, "ip address add %v dev lo; ip address add %v dev lo nodad", natVIP4, natVIP6)
 	s.setUpFullNATOnOneLAN()
+	s.eventually("saru check names the server once for each family", func() error {
+		if out := checklist.Unwrap(s.saruOn(s.d1, "check")); strings.Count(out, "still has the virtual IP") != 2 || !strings.Contains(out, wrong.Addr.String()+" still has") {
+			return errors.New(out)
+		}
+		return nil
+	})
 	s.start(s.d1, s.d2)
 	s.awaitOwner(s.d1)
 	s.eventually("the status names the server", func() error {

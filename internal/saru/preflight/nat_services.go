@@ -1,13 +1,16 @@
 package preflight
 
 import (
+	"context"
 	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"saru/health"
+	"saru/internal/check/clientpath"
 	"saru/internal/daemon/checklist"
 	"saru/partition/nft"
 )
@@ -48,6 +51,33 @@ func (d *daemonSet) warnOfServicesUnderNAT(l *checklist.List) {
 					warnOnce("%v is reached by %s, where full NAT has no source, so its replies may get lost; add a free address on %[2]s to share.addresses", server, device)
 				}
 			}
+		}
+	}
+}
+
+// warnOfServersWithNATSource names the servers that the path check will take out under full NAT. That is
+// no error, because a cluster with direct routing needs the address there until it has been changed.
+func (d *daemonSet) warnOfServersWithNATSource(ctx context.Context, l *checklist.List) {
+	if d.checkd == nil {
+		return
+	}
+	prober := clientpath.NewProber()
+	faults := make([]clientpath.Fault, len(d.checkd.Probes))
+	var g errgroup.Group
+	g.SetLimit(256)
+	for i, p := range d.checkd.Probes {
+		if p.Check.Kind == "path" && clientpath.TestsNATSource(p) {
+			g.Go(func() (err error) {
+				faults[i], err = prober.Run(ctx, p, false)
+				return err
+			})
+		}
+	}
+	// checkd reports a check that cannot run.
+	_ = g.Wait()
+	for i, p := range d.checkd.Probes {
+		if faults[i] == clientpath.HasSourceOfFullNAT {
+			l.Warnf("NAT", "real server %v still has the virtual IP %v, so it cannot answer under full NAT; remove the address there when direct routing has ended", p.Target.Addr(), p.Check.Source)
 		}
 	}
 }

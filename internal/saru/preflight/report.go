@@ -55,6 +55,7 @@ func inspect(ctx context.Context, cfg *settings.Config, how inspection) (*Report
 	}
 	saruErr := checkSaru(ctx, &r.list, cfg, d.configuredServices(), how)
 	d.warnOfTakenPorts(&r.list)
+	d.warnOfServersWithNATSource(ctx, &r.list)
 	r.Err = errors.Join(saruErr, d.checkReadable(ctx, &r.list), d.check(&r.list, saruErr != nil, how.isVerbose))
 	if d.loadError() == nil {
 		r.plan = d.planFirewall()
