@@ -129,6 +129,7 @@ func Open(cfg Config) (_ *Filter, err error) {
 	}
 	f.netns, _ = sysctl.NetNamespaceID()
 	f.table.buildChains(&cfg, f.secrets, f.canDefragIPv6)
+	f.table.countBypassing(&cfg)
 	if f.leaseRenewer, err = newLeaseRenewer(cfg.leaseRenewalAddr(), f.secrets.renewalKey); err != nil {
 		return nil, err
 	}
@@ -225,6 +226,7 @@ func (f *Filter) Replan(p partition.Plan) error {
 	cfg.Plan = divider.Plan
 	next := newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil)
 	next.buildChains(&cfg, f.secrets, f.canDefragIPv6)
+	next.countBypassing(&cfg)
 	was, wasPlan := f.table, f.cfg.Plan
 	f.table, f.cfg.Plan = next, cfg.Plan
 	if err = f.resetLocked(); err != nil && !errors.Is(err, ErrUnknown) {

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"net"
 	"slices"
+
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 )
 
 // This file extends a filter to Config.FurtherInterfaces.
@@ -49,4 +52,31 @@ func (c *Config) checkFurtherInterfaces() error {
 		}
 	}
 	return nil
+}
+
+// countBypassing adds the rules for Stats.Bypassing to the finished chains. They count the untagged packets
+// to the own MAC as they reach the input hook, and again if they are served. The length leaves out
+// reassembled datagrams, which every director gets.
+//
+// BUG(forward): Packets that DNAT redirects to a VIP, or that come by another interface with the same MAC,
+// are only reported. They cannot be told from frames that have passed a missing Fence, and a VLAN on
+// Interface undoes the Fence's mark (vlan_do_receive in net/8021q/vlan_core.c).
+func (t *table) countBypassing(cfg *Config) {
+	if !cfg.Own || cfg.Queues != nil {
+		return
+	}
+	const longest = 511
+	isShort := exprs{&expr.Meta{Key: expr.MetaKeyLEN, Register: unix.NFT_REG_1}, andMask(unix.NFT_REG_1, nativeUint32(^uint32(longest))), compare(expr.CmpOpEq, nativeUint32(0)...)}
+	match := rule(matchMeta(expr.MetaKeyPRIORITY, nativeUint32(0)...), isShort, matchDstMAC(cfg.MAC, expr.CmpOpEq))
+	for i := range t.chains {
+		// The first rule of both chains ends them for the packets that were decided at ingress.
+		switch c := &t.chains[i]; c.name {
+		case "input":
+			for _, f := range t.families {
+				c.rules = slices.Insert(c.rules, 1, f.vipRules(rule(match, incrementCounter(counterBypassing)))...)
+			}
+		case chainOwnedBucket:
+			c.rules = slices.Insert(c.rules, 1, rule(match, incrementCounter(counterBypassingServed)))
+		}
+	}
 }

@@ -48,6 +48,9 @@ type Stats struct {
 	// Leaks counts the real servers' packets that were dropped because nothing translated
 	// them.
 	Leaks uint64
+	// Bypassing counts, with Config.Own, the short packets that were dropped because they reached a VIP
+	// past the Forwarder. AddCounts leaves it out, since another backend may serve such packets.
+	Bypassing uint64
 	// Armed counts the heartbeats that were armed.
 	Armed uint64
 	// Confirmed counts the renewals of the lease.
@@ -204,12 +207,14 @@ func (f *Filter) readStats() (Stats, error) {
 	if err := f.readCounters(); err != nil {
 		return s, err
 	}
+	var bypassingServed uint64
 	for i, to := range [...]*uint64{
 		&s.Accepted, &s.Fragments, &s.Flood, &s.Pieces, &s.Malformed, &s.Broadcast, &s.Lapsed, &s.Own, &s.Neighbour,
-		&s.Superseding, &s.Superseded, &s.Silenced, &s.Armed, &s.Confirmed, &s.Leaks,
+		&s.Superseding, &s.Superseded, &s.Silenced, &s.Armed, &s.Confirmed, &s.Leaks, &s.Bypassing, &bypassingServed,
 	} {
 		*to = f.replacedTableCounts[i] + f.currentTableCounts[i]
 	}
+	s.Bypassing -= min(bypassingServed, s.Bypassing)
 	d, err := f.readBucketsWithRetry()
 	if err != nil {
 		return s, f.wrapError("read buckets", err)

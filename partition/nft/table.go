@@ -53,6 +53,8 @@ const (
 	counterUntranslatedDrops   = "leaks"
 	counterHeartbeatsArmed     = "armed"
 	counterHeartbeatsConfirmed = "confirmed"
+	// Stats.Bypassing is the difference of these two.
+	counterBypassing, counterBypassingServed = "bypassing", "bypassing_served"
 	// counterUntagged is not in Stats. It counts those packets of counterNoLease that reached a
 	// Companion's input chain without the accept tag.
 	counterUntagged = "untagged"
@@ -60,8 +62,8 @@ const (
 
 var counterNames = [...]string{
 	counterAccepted, counterFragments, counterFragmentFlood, counterUnreassembled, counterMalformed, counterBroadcast, counterNoLease, counterOwnMAC, counterNeighbourDiscovery,
-	counterSupersedingOpens, counterSupersededDrops, counterResetsSuppressed, counterHeartbeatsArmed, counterHeartbeatsConfirmed, counterUntranslatedDrops, counterResetsUndelayed,
-	counterUntagged,
+	counterSupersedingOpens, counterSupersededDrops, counterResetsSuppressed, counterHeartbeatsArmed, counterHeartbeatsConfirmed, counterUntranslatedDrops, counterBypassing,
+	counterBypassingServed, counterResetsUndelayed, counterUntagged,
 }
 
 // A table describes a Filter's two nftables tables: their chains, rules and sets.

@@ -30,6 +30,8 @@ func (st *Status) packetLossLines() (all []string) {
 	// In mode single the owner's own MAC is the right one. The filter forgets a sender after an hour.
 	add(st.Filter.LastSenderToOwnMAC != "" && st.Share.Mode != "single", "%s to this node's own MAC, last from %s: that host has a stale ARP entry",
 		printable.Count(st.Filter.PacketsToOwnMAC, "packet came", "packets came"), st.Filter.LastSenderToOwnMAC)
+	add(st.Filter.BypassingPackets > 0, "%s dropped that came to a virtual IP by DNAT or by another interface with the same MAC; "+
+		"redirect to another address, give that interface its own MAC, or use mode flood", printable.Count(st.Filter.BypassingPackets, "packet was", "packets were"))
 	add(st.Filter.QueueOverrunPackets > 0, "%s dropped because the queues were full",
 		printable.Count(st.Filter.QueueOverrunPackets, "packet was", "packets were"))
 	add(st.Filter.RateLimitedFragments > 0, "%s dropped by the rate limit share.fragments; raise it if they come from clients",

@@ -231,6 +231,9 @@ type FilterStatus struct {
 	FloodedBytes uint64 `json:"flooded_bytes"`
 	// ForwardedPackets counts the packets that were passed on to the director of their bucket.
 	ForwardedPackets uint64 `json:"forwarded_packets"`
+	// BypassingPackets counts the short packets that were dropped because DNAT or another interface
+	// led them past the forwarding.
+	BypassingPackets uint64 `json:"bypassing_packets,omitempty"`
 	// ForwardedFragments counts the copies of fragments that were forwarded.
 	ForwardedFragments uint64 `json:"forwarded_fragments"`
 	// QueueOverrunPackets counts the packets that were dropped because the queues were full.

@@ -20,6 +20,7 @@ func AddStatus(st *api.Status, b Backend, hasSeveralLANs bool) {
 	o.DroppedPackets = f.Dropped()
 	o.PacketsDroppedWithoutLease = f.Lapsed
 	o.PacketsToOwnMAC = f.Own
+	o.BypassingPackets = f.Bypassing
 	o.PacketsDroppedWithoutReset = f.Silenced
 	o.QueuedPackets = f.Waiting
 	o.QueueOverrunPackets = f.Overruns
