@@ -222,9 +222,14 @@ func (t *table) inputChains(cfg *Config, s filterSecrets) []chain {
 // packets and packets from lo.
 func baseInputChain(s filterSecrets) chain {
 	return chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []exprs{
-		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), replacePriority([4]byte{}), accept()),
+		acceptTaggedRule(s),
 		rule(matchFromLoopback(), accept()),
 	}}
+}
+
+// acceptTaggedRule returns the rule that accepts a packet with the accept tag, and clears the tag.
+func acceptTaggedRule(s filterSecrets) exprs {
+	return rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), replacePriority([4]byte{}), accept())
 }
 
 func matchFromLoopback() exprs {

@@ -83,7 +83,7 @@ func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 	t.bucketCounters = nil
 	t.openBuckets = nil
 	t.restBuckets = nil
-	t.chains = append(t.settleChains(cfg), t.dropUntaggedChain(cfg, s))
+	t.chains = append(t.settleChains(cfg), t.dropUntaggedChains(cfg, s)...)
 	switch {
 	case cfg.Inside != nil:
 		ingress, gate := t.insideAdmissionChains(cfg.Inside, s)
@@ -94,25 +94,28 @@ func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 	}
 }
 
-// dropUntaggedChain returns the input chain that drops packets for a VIP unless they have the
-// accept tag. It is bound to no interface, so it also guards an interface that was recreated.
-func (t *table) dropUntaggedChain(cfg *Config, s filterSecrets) chain {
-	c := baseInputChain(s)
+// dropUntaggedChains returns the chains of the input hook, which drop packets for a VIP unless they
+// have the accept tag. They are bound to no interface, so they also guard one that was recreated.
+// The packets of all other shares pass the first chain, so it tests only the tag and the address.
+func (t *table) dropUntaggedChains(cfg *Config, s filterSecrets) []chain {
+	untagged := chain{name: "untagged", rules: []exprs{rule(matchFromLoopback(), accept())}}
 	countAndDrop := rule(incrementCounter(counterNoLease), incrementCounter(counterUntagged), drop())
-	for _, f := range t.families {
-		for _, mac := range cfg.sharedMACs() {
-			c.rules = append(c.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), countAndDrop))...)
-		}
+	for _, mac := range cfg.sharedMACs() {
+		untagged.rules = append(untagged.rules, rule(matchDstMAC(mac, expr.CmpOpEq), countAndDrop))
 	}
-	c.rules = append(c.rules, t.dropUnrelabeledRules(cfg, countAndDrop)...)
-	return c
+	untagged.rules = append(untagged.rules, t.dropUnrelabeledRules(cfg, countAndDrop)...)
+	base := chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []exprs{acceptTaggedRule(s)}}
+	for _, f := range t.families {
+		base.rules = append(base.rules, f.vipRules(goTo(untagged.name))...)
+	}
+	return []chain{untagged, base}
 }
 
 // insideAdmissionChains returns the chains that admit the real servers' packets which the BPF
 // program has tagged: one chain for the inet table and one for the netdev table. Such a packet
 // needs both: the first replaces its accept tag with the fragment tag, which the second
 // admits. A packet for a VIP is already PACKET_HOST, and keeps its accept tag for
-// dropUntaggedChain.
+// dropUntaggedChains.
 func (t *table) insideAdmissionChains(in *Inside, s filterSecrets) (ingress, gate chain) {
 	hook := inetIngressHook
 	device := in.Interface

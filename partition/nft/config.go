@@ -91,6 +91,11 @@ type Config struct {
 	// a container behind a translated port. A Forwarder heeds Routes.AlsoRest.
 	Local bool
 
+	// ResetsAtOnce leaves out the chain that drops this host's resets, which every outgoing packet
+	// passes. Settle then protects no connection. That suits a single owner's local connections,
+	// which never move. It has no effect with Backstop or Queues.
+	ResetsAtOnce bool
+
 	// ResetDelay holds back the host's resets of each unknown TCP connection for this long
 	// after the first, in all buckets. IPVS may have lost the connection a moment ago, and
 	// there is then time to restore it or to call Settle. The client gets its reset when it

@@ -156,3 +156,20 @@ func TestTableBesideProgramHasOneChainOnPacketsWayIn(t *testing.T) {
 		}
 	}
 }
+
+// The packets of all other shares pass a share's hooked chains, and pay for each rule there.
+func TestSingleOwnersLocalShareHasTwoRulesInOtherPacketsWay(t *testing.T) {
+	d := newHost(t, "d1")
+	newHost(t, "client").connect(d, "eth0")
+	cfg := testConfig(time.Minute)
+	cfg.Plan.VIPs = partition.Hosts(vip)
+	cfg.Relabeled = true
+	cfg.ResetsAtOnce = true
+	var table nft.Companion
+	d.do(func() (err error) { table, err = nft.OpenCompanion(cfg); return err })
+	t.Cleanup(func() { table.Close() })
+	hooked := regexp.MustCompile(`(?s)hook (\w+)[^\n]*\n(.*?)\n\t}`).FindAllStringSubmatch(d.run("nft list ruleset"), -1)
+	if len(hooked) != 1 || hooked[0][1] != "input" || strings.Count(hooked[0][2], "\n") != 1 {
+		t.Errorf("the hooked chains are %q", hooked)
+	}
+}

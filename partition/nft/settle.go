@@ -21,6 +21,9 @@ func (t *table) settleChains(cfg *Config) []chain {
 	if cfg.Backstop {
 		return append(t.dropResetChains(cfg), t.dropUnknownSCTPChains()...)
 	}
+	if cfg.ResetsAtOnce {
+		return nil
+	}
 	return t.dropResetChains(cfg)
 }
 

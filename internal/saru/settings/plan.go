@@ -126,6 +126,7 @@ func (s *Share) FilterConfig() nft.Config {
 	}
 	c.NATSources = s.ListNATSources()
 	c.Local = s.KeepsLocalConns()
+	c.ResetsAtOnce = !s.UsesIPVS && s.Mode.HasSingleOwner()
 	if s.UsesIPVS {
 		c.ResetDelay = s.TCPResetDelay
 	}

@@ -88,6 +88,23 @@ func TestResetDelayReachesTheFilter(t *testing.T) {
 	}
 }
 
+// Connections move with IPVS, and stay behind in a moving bucket where several directors serve.
+func TestOnlySingleOwnerOfLocalConnectionsResetsAtOnce(t *testing.T) {
+	for _, mode := range []Mode{ModeFlood, ModeAuto, ModeForward, ModeSingle} {
+		for _, usesIPVS := range []bool{true, false} {
+			s, err := loadFirstShare(t, fullConfig)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.Mode = mode
+			s.UsesIPVS = usesIPVS
+			if got := s.FilterConfig().ResetsAtOnce; got != (mode == ModeSingle && !usesIPVS) {
+				t.Errorf("mode %v, IPVS %t: resets at once: %t", mode, usesIPVS, got)
+			}
+		}
+	}
+}
+
 func TestAutoLeaseKeysAreValidated(t *testing.T) {
 	need.TimerFrequency(t, assumedHZ)
 	for keys, want := range map[string]string{
