@@ -14,6 +14,9 @@ func TestsNATSource(p *health.TargetCheck) bool { return p.Check.Source == p.Ser
 // routing. A packet from that source cannot show it, because the answer would reach only the active
 // director. So the test is a ping to the source, which the server cannot forward. All other faults
 // are left to the ordinary checks.
+//
+// BUG(fullnat): A server whose firewall or routes shut out only that source passes all checks. To find
+// it, the active director would have to test it alone, and outvote the standbys.
 func (r *checkRun) testNATSource(ctx context.Context) (Fault, error) {
 	if fault, err := r.lookUpRoute(ctx); fault != "" || err != nil || r.route.isLocal || !r.isServerOnLink() {
 		return "", err
