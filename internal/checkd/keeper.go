@@ -49,8 +49,9 @@ type tableKeeper struct {
 	kernelErrorByService map[health.ServiceID]string
 	// sysctls has no folder for a table that is not this machine's.
 	sysctls sysctl.Claims
-	// isDeploying is true from a drain or the removal of a server until that server has left, and
-	// none is drained or failed any more.
+	// followsDrain is true from a drain until no server is drained or failed any more.
+	followsDrain bool
+	// isDeploying is true with followsDrain, and while a removed server is leaving.
 	isDeploying bool
 	// counters has only the counters that concern the kernel.
 	counters api.Counters
@@ -204,11 +205,10 @@ func (k *tableKeeper) writeChangesLocked() {
 func (k *tableKeeper) followDeployLocked(isFirstTable bool) {
 	isOut := func(r health.Row) bool {
 		// A server may still be starting when its drain ends.
-		return r.Configured > 0 && (r.Reason == health.Drained || r.Reason == health.Failed && k.isDeploying)
+		return r.Configured > 0 && (r.Reason == health.Drained || r.Reason == health.Failed && k.followsDrain)
 	}
-	isDeploying := slices.ContainsFunc(k.table, func(e health.Entry) bool {
-		return slices.ContainsFunc(e.Rows, isOut) || k.writer.KeepsRemovedServer(&e)
-	})
+	k.followsDrain = slices.ContainsFunc(k.table, func(e health.Entry) bool { return slices.ContainsFunc(e.Rows, isOut) })
+	isDeploying := k.followsDrain || slices.ContainsFunc(k.table, func(e health.Entry) bool { return k.writer.KeepsRemovedServer(&e) })
 	if k.sysctls.Dir == "" || isDeploying == k.isDeploying && !isFirstTable {
 		return
 	}

@@ -187,17 +187,18 @@ func TestReusedPortDoesNotReachServerThatReloadHasRemoved(t *testing.T) {
 	f.assertPortIsAnsweredBy("20001", "r1")
 	f.assertPortIsAnsweredBy("20002", "r1")
 
-	// An open connection keeps the removed server in the kernel.
+	// An open connection keeps the removed server in the kernel. A dead one does not prolong the deploy.
 	var open net.Conn
 	f.must(f.lab.Clients[0].Do(func() (err error) {
 		open, err = net.Dial("tcp4", "10.9.0.100:80")
 		return err
 	}))
 	defer open.Close()
-	reload("servers = '10.9.0.22'", "[0 1]")
+	reload("servers = ['10.9.0.22', '10.9.0.29']", "[0 1 0]")
 	f.assertPortIsAnsweredBy("20001", "r2")
+	f.awaitCheckd(d, hasServersDown(1))
 	open.Close()
-	f.awaitAllWeights(80, "[1]")
+	f.awaitAllWeights(80, "[1 0]")
 	f.assertPortIsAnsweredBy("20002", "r2")
 	if out := f.runOn(d.Node, "sh", "-c", "sleep 5; sysctl -n net.ipv4.vs.expire_nodest_conn"); out != "0\n" {
 		t.Errorf("after the removed server has gone, expire_nodest_conn is %q", out)
