@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // listKeys returns the dotted names of all keys and sections of the struct type t. The user
@@ -256,8 +257,8 @@ func findUnitlessDuration(v reflect.Value, at string) (key string, n int64) {
 			}
 		}
 	case reflect.Int64:
-		if d, is := v.Interface().(Duration); is && d != 0 && d.Std().Abs() < minDuration {
-			return at, int64(d)
+		if d, is := v.Interface().(interface{ Std() time.Duration }); is && d.Std() != 0 && d.Std().Abs() < minDuration {
+			return at, int64(d.Std())
 		}
 	}
 	return "", 0

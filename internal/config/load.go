@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"io/fs"
+	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -29,6 +31,9 @@ func Load(path string, v any) error {
 // ReadFile reads the file that --config names.
 func ReadFile(path string) ([]byte, error) {
 	text, err := input.ReadFile(path, input.MaxFileSize)
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return nil, Invalidf("configuration: %w; run the command as root, as with sudo", err)
+	}
 	if err != nil {
 		return nil, Invalidf("configuration: %w; name the file with --config", err)
 	}

@@ -43,13 +43,15 @@ func TestPageTrackerIsOfferedForUncheckedLocalServer(t *testing.T) {
 		request Request
 		wantURL string
 	}{
-		{Request{VirtualAddrs: ListFlag{"10.9.0.110:8080"}, Target: "local"}, "http://localhost:8080/"},
-		{Request{VirtualAddrs: ListFlag{"10.9.0.110:443"}, Target: "local"}, "https://localhost/"},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:8080"}, Target: "local"}, "http://10.9.0.110:8080/"},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:443"}, Target: "local"}, "https://10.9.0.110/"},
 		{Request{VirtualAddrs: ListFlag{"10.9.0.110"}, Target: "ipvs"}, ""},
-		{Request{VirtualAddrs: ListFlag{"10.9.0.110:8443"}, Target: "local"}, "https://localhost:8443/"},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:8443"}, Target: "local"}, "https://10.9.0.110:8443/"},
 		{Request{VirtualAddrs: ListFlag{"10.9.0.110:3306"}, Target: "local"}, ""},
-		{Request{VirtualAddrs: ListFlag{"10.9.0.110:25", "10.9.0.110:8080"}, Target: "local"}, "http://localhost:8080/"},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:25", "10.9.0.110:8080"}, Target: "local"}, "http://10.9.0.110:8080/"},
 		{Request{VirtualAddrs: ListFlag{"10.9.0.110:53/udp"}, Target: "local"}, ""},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:25", "10.9.0.111:80"}, Target: "local"}, "http://10.9.0.111/"},
+		{Request{VirtualAddrs: ListFlag{"10.9.0.110:80"}, Target: "local", Mode: "single"}, "http://localhost/"},
 		{Request{ConvertFrom: "plain"}, "http://localhost/"},
 		{Request{ConvertFrom: "checked"}, ""},
 	} {

@@ -109,7 +109,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in io.Reader) (io.
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, os.ErrNotExist):
 		return nil, fmt.Errorf("%w on %s: %s", ErrNotRunning, c.socketPath, c.NotRunningAdvice)
 	case errors.Is(err, os.ErrPermission):
-		return nil, fmt.Errorf("%s: only root may ask the daemon: %w", c.socketPath, os.ErrPermission)
+		return nil, fmt.Errorf("%s: only root may ask the daemon, so use sudo: %w", c.socketPath, os.ErrPermission)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.socketPath, err)

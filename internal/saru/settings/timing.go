@@ -151,6 +151,9 @@ func (l *LeaseDuration) UnmarshalText(b []byte) error {
 // MarshalText is the inverse of UnmarshalText.
 func (l LeaseDuration) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
+// Std lets package config recognize a number whose unit was forgotten.
+func (l LeaseDuration) Std() time.Duration { return time.Duration(l) }
+
 func (l LeaseDuration) String() string {
 	if l == autoLease {
 		return "auto"

@@ -165,6 +165,7 @@ func TestInvalidValueIsRefusedWithItsKey(t *testing.T) {
 		{`lease = "60ms"`, `lease = "soon"`, `lease`},
 		{`delay = "5s"`, `delay = "-1s"`, `timing.delay`},
 		{`delay = "5s"`, `reset_delay = "1s"`, `timing.reset_delay = "1s": use "0s", or "3s" to "1m"`},
+		{`lease = "60ms"`, `lease = 3`, `timing.lease = 3 has no unit`},
 		{`delay = "5s"`, `delay = 5`, `timing.delay = 5 has no unit`},
 		{`delay = "5s"`, `delay = [5]`, `write a duration`},
 		{`name     = "web"`, `name = "our web"`, `cluster.name = "our web": use 1 to 63 printable`},
