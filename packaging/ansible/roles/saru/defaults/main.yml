@@ -16,5 +16,5 @@ saru_wait_seconds: 60
 # In modes single and routed the drain ends them at once.
 saru_drain_wait: 5m
 
-# true restarts in place of a reload, as a change of [control] in checkd.toml needs.
+# true restarts in place of a reload, as a change of control.socket in checkd.toml needs.
 saru_restart: false
