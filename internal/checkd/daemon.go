@@ -60,6 +60,7 @@ type daemon struct {
 	dns            *dnsUpdater
 	hostWatcher    *hostWatcher
 	files          *filewatch.Watcher
+	metricsServer  *metrics.Server
 	// endStart ends the keep-alives that systemd gets before the first table.
 	endStart func()
 }
@@ -157,15 +158,15 @@ func (d *daemon) run(ctx context.Context, conf *loader.LoadedConfig, startFiles 
 		d.taskAfterFirstTable("maintenance", d.maintenance.run),
 		d.taskAfterFirstTable("watchdog", d.feedWatchdog),
 	}
-	if at := conf.MetricsAddr; at != "" {
-		m, err := metrics.Listen(d.events.log, at, metrics.Handler("checkd", d.collectMetrics))
-		if err != nil {
-			return err
-		}
-		defer m.Close()
-		tasks = append(tasks, m)
+	metricsAddr, err := conf.ResolveMetricsAddr(ctx)
+	if err != nil {
+		return err
 	}
-	err := task.Run(ctx, d.OnReady, tasks...)
+	if d.metricsServer, err = metrics.Listen(d.events.log, metricsAddr, metrics.Handler("checkd", d.collectMetrics)); err != nil {
+		return err
+	}
+	defer d.metricsServer.Close()
+	err = task.Run(ctx, d.OnReady, append(tasks, d.metricsServer)...)
 	d.events.log.Info("stop; the table stays in the kernel", "err", err)
 	return err
 }

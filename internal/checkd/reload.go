@@ -203,8 +203,12 @@ func (r *reloader) reloadWithPeer(ctx context.Context) {
 
 // awaitPeersAndApply waits until the peers are ready for conf, and then applies it.
 func (r *reloader) awaitPeersAndApply(ctx context.Context, conf *loader.LoadedConfig) error {
-	if old := r.activeConfig.Load(); conf.SocketPath != old.SocketPath || conf.MetricsAddr != old.MetricsAddr {
-		return fmt.Errorf("%s: [control] cannot change at a reload; restart checkd, which disturbs no traffic", r.source.path)
+	if conf.SocketPath != r.activeConfig.Load().SocketPath {
+		return fmt.Errorf("%s: control.socket cannot change at a reload; restart checkd, which disturbs no traffic", r.source.path)
+	}
+	metricsAddr, err := conf.ResolveMetricsAddr(ctx)
+	if err != nil {
+		return err
 	}
 	if err := r.daemon.state.refuseIncomplete(conf); err != nil {
 		return err
@@ -221,7 +225,11 @@ func (r *reloader) awaitPeersAndApply(ctx context.Context, conf *loader.LoadedCo
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return r.apply(conf)
+	if err := r.apply(conf); err != nil {
+		return err
+	}
+	r.daemon.metricsServer.SetAddress(metricsAddr)
+	return nil
 }
 
 func (r *reloader) apply(conf *loader.LoadedConfig) error {
@@ -300,6 +308,7 @@ func listChanges(before, after *activeConfig) []string {
 	add(!reflect.DeepEqual(before.Alerts, after.Alerts) || before.Mail != after.Mail, "the alerts have changed")
 	add(!reflect.DeepEqual(before.DNS, after.DNS), "[dns] has changed")
 	add(before.MaintenanceDir != after.MaintenanceDir, "maintenance_dir has changed")
+	add(before.MetricsAddr != after.MetricsAddr, "control.metrics has changed")
 	add(before.MaxPrograms != after.MaxPrograms, "max_programs has changed")
 	add(before.Timeouts != after.Timeouts, "timeouts has changed")
 	return changes

@@ -49,6 +49,10 @@ var applyFuncByKey = map[string]applyFunc{
 		rs.process.setLogLevel(next.File.Control.Debug)
 		return nil
 	},
+	"control.metrics": func(_ context.Context, rs *runningShare, next *settings.Share) error {
+		rs.metricsServer.SetAddress(next.MetricsAddr)
+		return nil
+	},
 
 	// Every reload applies these, whether they have changed or not.
 	"cluster.key_file": applyNothing, "cluster.voters": applyNothing, "control.expect": applyNothing,
@@ -82,6 +86,9 @@ func (rs *runningShare) needsRestart(key string, next *settings.Share) bool {
 	switch key {
 	case "cluster.voters":
 		return !rs.canReloadVoters(next)
+	case "control.metrics":
+		// The packet counters have the port of /fit in their programs.
+		return next.FitPort != rs.live.Start.FitPort
 	case "share.next_hops":
 		return next.Mode != rs.live.Start.Mode
 	case "share.prefer", "share.failback":

@@ -105,6 +105,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	}
 	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
 	r := &reloader{Options: o, log: log, engine: d.engine, files: d.files, setPeers: d.setPeers, calls: d.controlHandler.reloadCalls, current: s}
+	r.moveMetrics = func(next *settings.Settings) { d.metricsServer.SetAddress(next.ResolveMetricsAddr(place.Addr)) }
 	r.recordLoadedFile(s)
 	d.controlHandler.engineHandler.Store(new(r.addRoutes(d.engine.Handler())))
 	r.setLogLevel(s.LogLevel)
@@ -119,10 +120,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	if d.legacyBridge != nil {
 		tasks = append(tasks, d.legacyBridge)
 	}
-	if d.metricsServer != nil {
-		tasks = append(tasks, d.metricsServer)
-	}
-	tasks = append(tasks, task.Func{Name: "watchdog", Do: func(ctx context.Context) error { return feedWatchdog(ctx, log, d.engine) }})
+	tasks = append(tasks, d.metricsServer, task.Func{Name: "watchdog", Do: func(ctx context.Context) error { return feedWatchdog(ctx, log, d.engine) }})
 	endStart()
 	err = task.Run(ctx, o.OnReady, tasks...)
 	notifySystemd(log, systemdStateStopping)
@@ -163,10 +161,8 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err
 	}
-	if s.MetricsAddr != "" {
-		if d.metricsServer, err = metrics.Listen(log, s.MetricsAddr, metrics.Handler("syncd", d.writeMetrics)); err != nil {
-			return err
-		}
+	if d.metricsServer, err = metrics.Listen(log, s.ResolveMetricsAddr(place.Addr), metrics.Handler("syncd", d.writeMetrics)); err != nil {
+		return err
 	}
 	if o.Kernel != nil {
 		d.engine.SetKernel(o.Kernel)

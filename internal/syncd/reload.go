@@ -30,6 +30,8 @@ type reloader struct {
 	files  *filewatch.Watcher
 	// setPeers applies sync.peers, and reports whether that works without a restart.
 	setPeers func(*peer.UDPConfig) bool
+	// moveMetrics applies control.metrics.
+	moveMetrics func(*settings.Settings)
 	// calls has the requests of POST /reload.
 	calls <-chan reloadCall
 	// current holds the settings in force.
@@ -100,6 +102,11 @@ func (r *reloader) reload(ctx context.Context, guardsKeys bool) (result control.
 	if s.LogLevel != r.current.LogLevel {
 		r.setLogLevel(s.LogLevel)
 		applied = append(applied, "control.debug")
+	}
+	if s.MetricsAddr != r.current.MetricsAddr {
+		r.moveMetrics(s)
+		r.current.MetricsAddr = s.MetricsAddr
+		applied = append(applied, "control.metrics")
 	}
 	r.engine.SetKeys(s.Keys)
 	if !s.Keys.Equal(r.current.Keys) {

@@ -40,6 +40,7 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		var level slog.LevelVar
 		log := slog.New(slog.NewTextHandler(&out, nil))
 		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: log, engine: a.Engine, setPeers: func(*peer.UDPConfig) bool { return false }, current: s}
+		r.moveMetrics = func(*settings.Settings) {}
 		reloadAndWantLog := func(want string) {
 			t.Helper()
 			out.Reset()
@@ -69,7 +70,7 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 			t.Errorf("status does not say that a reload was refused: %q", a.Status().Warnings)
 		}
 		put("node = \"d9\"\npeers = [\"10.9.0.3\"]\n", "[kernel]\nlimit = 7\n[legacy]\ninterface = \"lo\"\n[control]\nmetrics = \"\"\n")
-		reloadAndWantLog(`keys="[sync.node sync.peers kernel.limit legacy control.metrics]"`)
+		reloadAndWantLog(`keys="[sync.node sync.peers kernel.limit legacy]"`)
 		if a.Status().Filter != "" || level.Level() != slog.LevelInfo || refused() {
 			t.Errorf("filter %q, level %v, warnings %q", a.Status().Filter, level.Level(), a.Status().Warnings)
 		}
@@ -141,6 +142,7 @@ func TestReferenceFileMarksTheKeysThatAReloadApplies(t *testing.T) {
 			s, err := settings.Load(path)
 			must(t, err)
 			r := &reloader{Options: Options{ConfigPath: path}, log: slog.New(slog.DiscardHandler), engine: a.Engine, setPeers: func(*peer.UDPConfig) bool { return true }, current: s}
+			r.moveMetrics = func(*settings.Settings) {}
 			edited := maps.Clone(base)
 			edited[key] = changed[key]
 			write(edited)

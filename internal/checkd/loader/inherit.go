@@ -1,6 +1,10 @@
 package loader
 
-import "saru/internal/interdaemon/inherit"
+import (
+	"saru/internal/config"
+	"saru/internal/daemon/metrics"
+	"saru/internal/interdaemon/inherit"
+)
 
 // Inherit fills in the keys of [cluster] that the file leaves open, if saru.toml expects checkd.
 // "peers = []" is not open: it keeps checkd alone. A file in another program's format has no
@@ -26,6 +30,9 @@ func (c *LoadedConfig) Inherit(saru *inherit.File) (err error) {
 		c.Cluster.InheritedDirectors = v
 	}
 	if len(own.Peers) == 0 && own.Listen == "" && c.Cluster.InheritedDirectors == nil {
+		if c.MetricsAddr == metrics.Auto {
+			return config.Invalidf("%s: control.metrics = %q: a checkd without peers has no address of its own; write an address and a port", path, metrics.Auto)
+		}
 		// A checkd that is alone reads no key.
 		key.Value = ""
 		if own.Peers == nil && saru.LeavesOut("checkd") {

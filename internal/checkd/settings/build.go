@@ -33,7 +33,7 @@ type Settings struct {
 	Timeouts   ipvs.Timeouts `json:",omitzero"`
 	Cluster    Cluster
 	SocketPath string
-	// MetricsAddr is the address at which metrics are served, or "" for none.
+	// MetricsAddr is the address at which metrics are served, metrics.Auto, or "" for none.
 	MetricsAddr string
 	Mail        Mail
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"saru/internal/config"
+	"saru/internal/daemon/metrics"
 	"saru/internal/netif"
 )
 
@@ -49,6 +50,15 @@ func (c *Cluster) ResolveAddrs(ctx context.Context) (own netip.AddrPort, peers [
 		own, err = findOwnAddress(peers)
 	}
 	return own, peers, err
+}
+
+// ResolveMetricsAddr returns where the metrics are served, or "".
+func (s *Settings) ResolveMetricsAddr(ctx context.Context) (string, error) {
+	if s.MetricsAddr != metrics.Auto {
+		return s.MetricsAddr, nil
+	}
+	own, _, err := s.Cluster.ResolveAddrs(ctx)
+	return metrics.ResolveAuto(s.MetricsAddr, own.Addr(), defaultMetricsAddr), err
 }
 
 func resolveGossipAddr(ctx context.Context, key, text string, defaultPort uint16) (netip.AddrPort, error) {

@@ -179,6 +179,7 @@ func (d *difference) concerns(keys ...string) bool {
 // isRefusedUntilRestart reports whether a running daemon refuses the change, however right it is.
 func (d *difference) isRefusedUntilRestart() bool {
 	removesShare := d.key == "share.id" && d.before != nil || d.key == "share.addresses" && d.after == nil
+	// A checkd up to 0.5.0 cannot move its metrics.
 	return removesShare || d.key == "control.socket" || d.file == "checkd.toml" && d.key == "control.metrics"
 }
 

@@ -134,3 +134,37 @@ func TestServerRetriesPortInUse(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestServerFollowsItsAddress(t *testing.T) {
+	holder, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// While the test holds the port at one address, nobody else gets it at the others by chance.
+	defer holder.Close()
+	_, port, _ := net.SplitHostPort(holder.Addr().String())
+	first, second := "127.0.0.2:"+port, "127.0.0.3:"+port
+	s, err := metrics.Listen(slog.New(slog.DiscardHandler), "", http.NotFoundHandler())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- s.Run(ctx) }()
+	isServed := func(at string) bool {
+		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+		a, err := client.Get("http://" + at + "/metrics")
+		return err == nil && a.Body.Close() == nil
+	}
+	for _, at := range []string{first, second, holder.Addr().String(), first, ""} {
+		s.SetAddress(at)
+		testnet.Await(t, "the metrics are only at "+at, func() bool {
+			hasFailed := s.ListenFailure() != ""
+			return isServed(first) == (at == first) && isServed(second) == (at == second) && hasFailed == (at == holder.Addr().String())
+		})
+	}
+	cancel()
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}

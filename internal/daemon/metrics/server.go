@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/daemon/control"
@@ -26,37 +28,52 @@ var scrapeLimits = control.Limits{MaxConns: 16, AcceptsPerSecond: 200, RequestsP
 // program holds.
 const listenRetryInterval = time.Second
 
-// A Server serves Prometheus metrics over HTTP at one address. It implements task.Task.
-type Server struct {
-	log     *slog.Logger
-	addr    string
-	handler http.Handler
-	// httpServer is nil until the server listens.
-	httpServer atomic.Pointer[control.Server]
-	// listenFailure is the error text of the last failed attempt to listen.
-	listenFailure atomic.Pointer[string]
-	ready         chan struct{}
+// Auto is the value of control.metrics that stands for the default port at the address by which the
+// other directors reach the daemon. So the line can be the same on all directors.
+const Auto = "auto"
+
+// ResolveAuto returns addr, unless that is Auto. Then it returns own with the port of defaultAddr.
+func ResolveAuto(addr string, own netip.Addr, defaultAddr string) string {
+	if addr != Auto {
+		return addr
+	}
+	return netip.AddrPortFrom(own, netip.MustParseAddrPort(defaultAddr).Port()).String()
 }
 
-// CheckAddress validates control.metrics: "" for none, or one address of this machine and a
+// CheckAddress validates control.metrics: "" for none, Auto, or one address of this machine and a
 // port. The wildcard address is refused, because it includes the virtual addresses, which
 // clients can reach.
 func CheckAddress(addr, example string) error {
-	if addr == "" {
+	if addr == "" || addr == Auto {
 		return nil
 	}
 	a, err := netip.ParseAddrPort(addr)
 	if err != nil || a.Addr().IsUnspecified() || a.Addr().IsMulticast() || a.Port() == 0 {
-		return config.Invalidf("control.metrics = %q: use one address of this machine and a port, such as %q, or \"\" for none", addr, example)
+		return config.Invalidf("control.metrics = %q: use one address of this machine and a port, such as %q, \"auto\", or \"\" for none", addr, example)
 	}
 	return nil
 }
 
-// Listen opens the address that control.metrics names. Any user can hold such a port, and an
-// address may come late at boot. Neither is an error: Run keeps trying while the daemon does
-// its work.
+// A Server serves Prometheus metrics over HTTP at one address, or at none. It implements task.Task.
+type Server struct {
+	log     *slog.Logger
+	handler http.Handler
+	addr    atomic.Pointer[string]
+	// addrChanged wakes Run.
+	addrChanged chan struct{}
+	// httpServer is nil while the server does not listen.
+	httpServer atomic.Pointer[control.Server]
+	// listenFailure is the error text of the last attempt to listen, or nil if that has not failed.
+	listenFailure atomic.Pointer[string]
+	ready         chan struct{}
+}
+
+// Listen opens the address that control.metrics names, unless that is "". Any user can hold such a
+// port, and an address may come late at boot. Neither is an error: Run keeps trying while the daemon
+// does its work.
 func Listen(log *slog.Logger, addr string, h http.Handler) (*Server, error) {
-	s := &Server{log: log, addr: addr, handler: h, ready: make(chan struct{})}
+	s := &Server{log: log, handler: h, addrChanged: make(chan struct{}, 1), ready: make(chan struct{})}
+	s.addr.Store(&addr)
 	err := s.listen()
 	if err != nil && !errors.Is(err, syscall.EADDRINUSE) && !errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return nil, config.ListenErrorf(err, "control.metrics = %q: %w; name another port, or \"\" for none", addr, err)
@@ -64,37 +81,73 @@ func Listen(log *slog.Logger, addr string, h http.Handler) (*Server, error) {
 	return s, nil
 }
 
-func (s *Server) listen() error {
-	ln, err := net.Listen("tcp", s.addr)
-	if err != nil {
-		s.listenFailure.Store(new(err.Error()))
-		return err
+// SetAddress makes Run go on at another address, or at none.
+func (s *Server) SetAddress(addr string) {
+	if old := s.addr.Swap(&addr); *old != addr {
+		task.Wake(s.addrChanged)
 	}
-	s.httpServer.Store(control.NewServer("metrics", ln, s.handler, scrapeLimits))
+}
+
+func (s *Server) listen() error {
+	if addr := *s.addr.Load(); addr != "" {
+		ln, err := net.Listen("tcp", addr)
+		if err != nil {
+			s.listenFailure.Store(new(err.Error()))
+			return err
+		}
+		s.httpServer.Store(control.NewServer("metrics", ln, s.handler, scrapeLimits))
+	}
+	s.listenFailure.Store(nil)
 	return nil
 }
 
-// ListenFailure returns why the server does not listen yet, or "" if it does.
+// ListenFailure returns why the server cannot listen, or "".
 func (s *Server) ListenFailure() string {
-	if s.httpServer.Load() != nil {
-		return ""
+	if text := s.listenFailure.Load(); text != nil {
+		return *text
 	}
-	return *s.listenFailure.Load()
+	return ""
 }
 
 // Run serves until ctx ends, and waits for the port first if need be.
 func (s *Server) Run(ctx context.Context) error {
 	close(s.ready)
-	if s.httpServer.Load() == nil {
-		s.log.Warn("no metrics: another program holds their port, or no interface has their address; trying again", "address", s.addr, "every", listenRetryInterval)
-		for s.listen() != nil {
-			if !task.Pause(ctx, listenRetryInterval) {
-				return nil
-			}
+	for s.awaitPort(ctx) {
+		if err := s.serveUntilAddressChanges(ctx); err != nil || ctx.Err() != nil {
+			return err
 		}
-		s.log.Info("the metrics are served now", "address", s.addr)
+		s.httpServer.Store(nil)
+		_ = s.listen() // awaitPort reports a failure, and tries again.
 	}
-	return s.httpServer.Load().Run(ctx)
+	return nil
+}
+
+// awaitPort returns false if ctx ends before the server can listen.
+func (s *Server) awaitPort(ctx context.Context) bool {
+	failure := s.ListenFailure()
+	if failure == "" {
+		return true
+	}
+	s.log.Warn("no metrics: another program holds their port, or no interface has their address; trying again", "err", failure, "every", listenRetryInterval)
+	for s.listen() != nil {
+		if !task.Pause(ctx, listenRetryInterval) {
+			return false
+		}
+	}
+	s.log.Info("the metrics are served now", "address", *s.addr.Load())
+	return true
+}
+
+func (s *Server) serveUntilAddressChanges(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	g, ctx := errgroup.WithContext(ctx)
+	if server := s.httpServer.Load(); server != nil {
+		g.Go(func() error { return server.Run(ctx) })
+	}
+	task.Await(ctx, s.addrChanged)
+	stop()
+	return g.Wait()
 }
 
 // Ready is closed from the start of Run: the daemon's work does not depend on its
@@ -114,8 +167,11 @@ func (s *Server) Close() error {
 // LimitHitCounts returns how many connections were closed or refused because there were too many,
 // and how many requests had to wait. s may be nil.
 func (s *Server) LimitHitCounts() (connections, requests uint64) {
-	if s == nil || s.httpServer.Load() == nil {
+	if s == nil {
 		return 0, 0
 	}
-	return s.httpServer.Load().LimitHitCounts()
+	if server := s.httpServer.Load(); server != nil {
+		return server.LimitHitCounts()
+	}
+	return 0, 0
 }

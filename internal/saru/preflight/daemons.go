@@ -54,7 +54,7 @@ func loadDaemons(ctx context.Context, cfg *settings.Config) *daemonSet {
 				d.withoutFile = append(d.withoutFile, daemon)
 			}
 		case daemon == "syncd":
-			d.syncd, d.errByDaemon[daemon] = mirror.Load(path)
+			d.errByDaemon[daemon] = d.loadSyncd(path)
 		default:
 			d.errByDaemon[daemon] = d.loadCheckd(ctx, path)
 		}
@@ -78,7 +78,7 @@ func (d *daemonSet) loadCheckd(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	at := &firewall.Checkd{MetricsAddr: conf.MetricsAddr, Targets: checkdpreflight.ServerAddresses(&conf.Config)}
+	at := &firewall.Checkd{Targets: checkdpreflight.ServerAddresses(&conf.Config)}
 	if !conf.Cluster.IsAlone() {
 		if _, err = seal.LoadKeyring(conf.Cluster.KeyFile); err != nil {
 			return err
@@ -87,8 +87,22 @@ func (d *daemonSet) loadCheckd(ctx context.Context, path string) error {
 			return err
 		}
 	}
+	if at.MetricsAddr, err = conf.ResolveMetricsAddr(ctx); err != nil {
+		return err
+	}
 	at.Targets = slices.DeleteFunc(at.Targets, netip.Addr.IsLoopback)
 	d.checkd, d.checkdEndpoints = conf, at
+	return nil
+}
+
+func (d *daemonSet) loadSyncd(path string) (err error) {
+	if d.syncd, err = mirror.Load(path); err != nil {
+		return err
+	}
+	// checkSyncd reports an interface that is missing.
+	if place, err := d.syncd.LocateInterface(); err == nil {
+		d.syncd.MetricsAddr = d.syncd.ResolveMetricsAddr(place.Addr)
+	}
 	return nil
 }
 

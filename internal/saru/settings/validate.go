@@ -281,9 +281,7 @@ func (f *File) validateControl(s *Share) error {
 	if s.UnmatchedAddrs, err = parseUnmatched(f.Control.UnmatchedAddrs); err != nil {
 		return err
 	}
-	if s.MetricsAddr == BindAuto {
-		s.MetricsAddr = netip.AddrPortFrom(s.BindAddr.Addr(), netip.MustParseAddrPort(DefaultFile().Control.MetricsAddr).Port()).String()
-	}
+	s.MetricsAddr = metrics.ResolveAuto(s.MetricsAddr, s.BindAddr.Addr(), DefaultFile().Control.MetricsAddr)
 	at, err := netip.ParseAddrPort(s.MetricsAddr)
 	if err == nil && s.IsVIP(at.Addr()) {
 		return config.Invalidf("control.metrics = %q: is a virtual IP, which clients reach on any director; use this node's own", s.MetricsAddr)

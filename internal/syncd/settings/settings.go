@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/daemon/metrics"
 	"saru/internal/interdaemon/inherit"
 	"saru/internal/netif"
 	"saru/internal/seal"
@@ -50,7 +51,7 @@ type Settings struct {
 	ControlSocket string
 	// SaruSocket is the path of saru's control socket, or "" if syncd does not ask saru.
 	SaruSocket string
-	// MetricsAddr is the address of the metrics server, or "" for none.
+	// MetricsAddr is the address of the metrics server, metrics.Auto, or "" for none.
 	MetricsAddr string
 	// LogLevel is slog.LevelInfo or slog.LevelDebug.
 	LogLevel slog.Level
@@ -73,6 +74,11 @@ func (s *Settings) NodeName(addr netip.Addr) string {
 		return config.DefaultNodeName(s.Node, addr)
 	}
 	return s.Node
+}
+
+// ResolveMetricsAddr returns where the metrics are served, if peers reach this node at own.
+func (s *Settings) ResolveMetricsAddr(own netip.Addr) string {
+	return metrics.ResolveAuto(s.MetricsAddr, own, DefaultFile().Control.Metrics)
 }
 
 // LocateInterface returns the interface and address by which the peers are reached. Its error names
@@ -114,7 +120,6 @@ func KeysNeedingRestart(a, b *Settings) (keys []string) {
 		{"legacy", func(s *Settings) any { return s.Legacy }},
 		{"control.socket", func(s *Settings) any { return s.ControlSocket }},
 		{"control.saru", func(s *Settings) any { return s.SaruSocket }},
-		{"control.metrics", func(s *Settings) any { return s.MetricsAddr }},
 	} {
 		if !reflect.DeepEqual(x.of(a), x.of(b)) {
 			keys = append(keys, x.key)

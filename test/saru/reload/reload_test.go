@@ -115,7 +115,7 @@ func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {
 	d.CheckOutput("reload", 0, "^saru +reloaded: share.buckets is 256, was 128\nsyncd"+unchanged)
 	d.AwaitHealth(0, sarulab.DirectorsServe(1, 1))
 
-	d.Write("checkd", checkdFile+"metrics = ''\n")
+	d.Write("checkd", checkdFile+"[cluster]\nnode = 'other'\n")
 	d.CheckOutput("reload", 2, "checkd +REFUSED, and keeps its old configuration: .*restart checkd")
 	d.AwaitStatusText("checkd refused a reload")
 	d.EditOwnConfig("[share]", "[share]\nid = 2")
@@ -185,6 +185,26 @@ func TestReloadSaysThatCheckdWouldEnterOrLeaveTheCluster(t *testing.T) {
 	d.StartOther("checkd")
 	d.EditOwnConfig("['syncd'", "['syncd', 'checkd'")
 	d.CheckOutput("reload", 2, "checkd +REFUSED[^\n]*has started alone[^\n]*restart checkd")
+}
+
+func TestReloadMovesTheMetricsOfAllDaemons(t *testing.T) {
+	d := sarulab.NewDirectors(t, 1)[0]
+	d.SetJoin(d)
+	d.StartAll()
+	d.AwaitHealth(0, sarulab.DirectorsServe(1, 1))
+	for _, daemon := range []string{"saru", "syncd", "checkd"} {
+		d.Write(daemon, strings.Replace(d.Read(daemon), "[control]", "[control]\nmetrics = 'auto'", 1))
+	}
+	d.CheckOutput("reload", 0, `^saru +reloaded: control.metrics is auto, was [^;\n]*\nsyncd +reloaded: control.metrics has changed\ncheckd +reloaded: control.metrics has changed\n$`)
+	for daemon, port := range map[string]string{"checkd": ":9645", "saru": ":9646", "syncd": ":9647"} {
+		d.Eventually(daemon+" serves its metrics only at the director's address", func() string {
+			if sockets := d.RunIn(d.NS, "ss -Hltn sport = "+port); strings.Count(sockets, "\n") != 1 || !strings.Contains(sockets, d.ClusterAddr+port) {
+				return "it listens at " + sockets
+			}
+			return ""
+		})
+		d.Must(d.Sh("curl -fs --noproxy '*' http://" + d.ClusterAddr + port + "/metrics | grep -c ^" + daemon + "_"))
+	}
 }
 
 func TestReloadNamesTheShareOfAChange(t *testing.T) {
