@@ -152,10 +152,10 @@ func (p *Program) DaemonCommand(f *Flags) *cobra.Command {
 	run := &cobra.Command{
 		Use: "run", Short: "Run the daemon in the foreground (the default)", Args: NoArgs, RunE: root.RunE,
 		Long:    "Run the daemon in the foreground, as its service does. This is the default\ncommand.\n\n" + p.RunHelp,
-		Example: "  " + p.Name + " run --debug --log_facility -",
+		Example: "  " + p.Name + " run --debug",
 	}
 	for _, c := range []*cobra.Command{root, run} {
-		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages")
+		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages, on a terminal also to that terminal")
 		c.Flags().StringVar(&f.syslogFacility, "log_facility", defaultFacility(),
 			"where to log: a syslog `facility`, or - for the terminal (default: daemon, or - on a machine without syslog)")
 		if p.KeepFlagHelp != "" {
@@ -175,6 +175,11 @@ func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 		return err
 	}
 	defer flush()
+	if f.Debug && f.syslogFacility != "-" && hasSyslog() && IsTerminal(os.Stderr) {
+		terminal, flushTerminal := newTerminalLogger(os.Stderr, &f.LogLevel)
+		defer flushTerminal()
+		log = slog.New(slog.NewMultiHandler(log.Handler(), terminal.Handler()))
+	}
 	// Libraries such as net/http use the default logger, and must not block on the log's
 	// reader either.
 	SetDefaultLogger(log)
@@ -212,8 +217,13 @@ previous version until it is restarted.`,
 // defaultFacility returns "daemon", or "-" for the terminal if there is no syslog socket,
 // so that an error is one line on the terminal.
 func defaultFacility() string {
-	if _, err := os.Stat("/dev/log"); errors.Is(err, os.ErrNotExist) {
+	if !hasSyslog() {
 		return "-"
 	}
 	return "daemon"
+}
+
+func hasSyslog() bool {
+	_, err := os.Stat("/dev/log")
+	return !errors.Is(err, os.ErrNotExist)
 }
