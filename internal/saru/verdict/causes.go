@@ -2,9 +2,13 @@ package verdict
 
 import (
 	"slices"
+	"time"
 
 	"saru/internal/saru/fault"
 )
+
+// sameFailureTime is the longest usual time between two detectors' findings of one failure.
+const sameFailureTime = 15 * time.Second
 
 // dropConsequences leaves out the problems that follow from another one, because several
 // detectors often notice one failure. A problem gives way only to one that is at least as bad, so
@@ -41,6 +45,14 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 			return true
 		}
 		return failsClients && cause.Kind != p.Kind && cause.hasDirectorsOf(p)
+	case fault.SourceListener.String():
+		if p.Remedy == remedyForStoppedDatabase {
+			// Only this remedy warns of starting an outdated primary.
+			return false
+		}
+		// Nobody knows what a tracker watches, but one that fails together with the server probably watches that.
+		beganTogether := p.Since.Sub(cause.Since).Abs() <= sameFailureTime
+		return p.Level == Degraded && cause.hasSource(fault.SourceTracker) && cause.IsDegrading && cause.hasDirectorsOf(p) && beganTogether
 	case fault.SourceFilter.String():
 		return cause.hasSource(fault.SourceFilterReplacements) && cause.hasDirectorsOf(p)
 	}

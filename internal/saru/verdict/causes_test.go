@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"saru/internal/saru/fault"
 )
@@ -42,6 +43,15 @@ func TestConsequencesOfListedProblemAreLeftOut(t *testing.T) {
 			s.Members[probed].Probes = ProbeResult{IsUnanswered: true, Failure: "connections are refused"}
 		}
 	}
+	trackerFails := func(director int, earlier time.Duration) func(*Share) {
+		return func(s *Share) {
+			handOver(s, 1)
+			handOver(s, 2)
+			now := time.Now()
+			s.Members[1].Report.AddFaults([]fault.Fault{{Source: fault.SourceListener, FailsClients: true, Message: "no server listens", BeganAt: now}})
+			s.Members[director].Report.AddFaults([]fault.Fault{{Source: fault.SourceTracker, Harm: fault.HarmLasting, Message: "no process haproxy runs", BeganAt: now.Add(-earlier)}})
+		}
+	}
 	for name, c := range map[string]struct {
 		change func(*Share)
 		want   []string
@@ -53,6 +63,9 @@ func TestConsequencesOfListedProblemAreLeftOut(t *testing.T) {
 		"only probes show that clients fail": {deadService("[2001:db8::1]:80", false), []string{"services_unanswered", "services"}},
 		"a standby's server is down":         {serverDown(1), []string{"server_not_listening"}},
 		"and probes fail through another":    {serverDown(2), []string{"clients_unanswered", "server_not_listening"}},
+		"a tracker finds the same server":    {trackerFails(1, 2*time.Second), []string{"tracker"}},
+		"a tracker has failed long before":   {trackerFails(1, time.Hour), []string{"server_not_listening", "tracker"}},
+		"another director's tracker fails":   {trackerFails(2, 0), []string{"server_not_listening", "tracker"}},
 		"a link is down": {func(s *Share) {
 			handOver(s, 1)
 			setState(s, 1, stateJoining)
