@@ -21,6 +21,7 @@ import (
 
 func eventsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON, follow, all, verbose bool
+	var sinceText string
 	cmd := &cobra.Command{
 		Use: "events [DIRECTOR]", Short: "List failures, drains and restarts, and where the clients went",
 		Long: `List what happened to the cluster, one line for each change: first the cause,
@@ -28,11 +29,17 @@ then where the clients went. A failure is marked with "!".
 
 The lines sum up the last 1,000 events of each share, as this director or
 DIRECTOR has logged them since its start. --verbose and --json list these
-events. With --all, the exit status is 1 if a director does not answer.`,
+events. Older changes are in the log, which 'journalctl -u saru' shows.
+With --all, the exit status is 1 if a director does not answer.`,
 		Example: `  saru events d2
+  saru events --since 12h
   saru events --all --follow`,
 		Args: acceptAtMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			since, err := parseSince(sinceText, time.Now())
+			if err != nil {
+				return err
+			}
 			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
 				return err
@@ -41,10 +48,11 @@ events. With --all, the exit status is 1 if a director does not answer.`,
 			feed.OnlyLocal = feed.OnlyLocal && !all
 			switch {
 			case !verbose && !asJSON:
-				return printChanges(cmd, feed, follow)
-			case !feed.OnlyLocal:
-				return printEventFeed(cmd, &feed, follow, asJSON)
+				return printChanges(cmd, feed, since, follow)
+			case !feed.OnlyLocal || !since.IsZero() || hasSeveralShares(cmd.Context(), t):
+				return printEventFeed(cmd, &feed, since, follow, asJSON)
 			}
+			// A single log can be streamed, which spares a script the feed's delay.
 			return cli.PrintEvents(cmd, t.LocalDaemon, follow, asJSON, func() cli.Response { return new(eventlog.Event) })
 		},
 	}
@@ -52,22 +60,43 @@ events. With --all, the exit status is 1 if a director does not answer.`,
 	cmd.Flags().BoolVar(&verbose, "verbose", false, "print the protocol's events instead of one line for each change")
 	cmd.Flags().BoolVar(&follow, "follow", false, "keep printing new events")
 	cmd.Flags().BoolVar(&all, "all", false, "merge the events of all directors")
+	cmd.Flags().StringVar(&sinceText, "since", "", "begin at this `time`: an age such as 12h, or 03:00, 2026-01-31, yesterday")
 	return cmd
+}
+
+func hasSeveralShares(ctx context.Context, t targetDirector) bool {
+	st, err := t.Status(ctx, t.name)
+	return err == nil && len(st.Shares) > 1
+}
+
+// pointToOlderEvents tells a person where the changes are that the daemon does not have.
+func pointToOlderEvents(cmd *cobra.Command, events []api.Event, since time.Time) {
+	if len(events) == 0 || since.IsZero() && !cli.IsTerminal(cmd.OutOrStdout()) {
+		return
+	}
+	if first := events[0].Time; first.After(since) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "saru has the events since %s; for older ones run 'journalctl -u saru'\n", first.Local().Format(time.DateTime))
+	}
 }
 
 // printChanges prints one line for each change of the cluster. With follow, a line is printed
 // once its consequences are known.
-func printChanges(cmd *cobra.Command, feed api.EventFeed, follow bool) error {
+func printChanges(cmd *cobra.Command, feed api.EventFeed, since time.Time, follow bool) error {
 	history := api.EventHistory{Feed: feed}
 	var follower changes.Follower
 	var summary []changes.Change
 	printAll := func(all []changes.Change) (err error) {
 		for i := 0; i < len(all) && err == nil; i++ {
-			err = api.PrintChange(cmd.OutOrStdout(), all[i])
+			if !all[i].Time.Before(since) {
+				err = api.PrintChange(cmd.OutOrStdout(), all[i])
+			}
 		}
 		return err
 	}
 	err := pollEvents(cmd, follow, !feed.OnlyLocal, history.Update, func() error {
+		if summary == nil {
+			pointToOlderEvents(cmd, history.Events, since)
+		}
 		summary = history.Summarize()
 		return printAll(follower.Next(summary, time.Now()))
 	})
@@ -75,16 +104,18 @@ func printChanges(cmd *cobra.Command, feed api.EventFeed, follow bool) error {
 	return errors.Join(err, printAll(follower.Flush(summary)))
 }
 
-// printEventFeed prints the protocol's events of several directors.
-func printEventFeed(cmd *cobra.Command, feed *api.EventFeed, follow, asJSON bool) error {
+// printEventFeed prints the protocol's events of several directors or shares.
+func printEventFeed(cmd *cobra.Command, feed *api.EventFeed, since time.Time, follow, asJSON bool) error {
 	var events []api.Event
 	fetch := func(ctx context.Context) (missing []error, err error) {
 		events, missing, err = feed.Next(ctx)
 		return missing, err
 	}
-	return pollEvents(cmd, follow, true, fetch, func() (err error) {
+	return pollEvents(cmd, follow, !feed.OnlyLocal, fetch, func() (err error) {
 		for i := 0; i < len(events) && err == nil; i++ {
-			err = printDirectorEvent(cmd.OutOrStdout(), events[i], asJSON)
+			if !events[i].Time.Before(since) {
+				err = printDirectorEvent(cmd.OutOrStdout(), events[i], asJSON)
+			}
 		}
 		return err
 	})

@@ -48,7 +48,15 @@ belongs to one director. List each bucket's owner, and how many of its packets
 this director has accepted and dropped. Use it if the load is uneven.`,
 		Example: `  saru buckets`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return fetchAndPrint(cmd, f, "/buckets", new(api.BucketTable), asJSON)
+			local, err := resolveTargetDirector(cmd.Context(), f, nil)
+			if err != nil {
+				return err
+			}
+			table, err := local.Buckets(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return cli.PrintResponse(cmd.OutOrStdout(), table, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")

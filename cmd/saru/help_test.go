@@ -30,7 +30,7 @@ func TestWrongCommandLinesNameTheRemedy(t *testing.T) {
 		"status --colour":   "'saru status' has no option --colour; see 'saru status --help'",
 		"web --listen":      "--listen needs a value: write --listen PORT",
 		"explain 10.9.0.11": "too few arguments: write 'saru explain PROTOCOL CLIENT VIP', as in 'saru explain tcp ",
-		"move d2":           "as in 'saru move 1 d2'",
+		"move":              "as in 'saru move d2'",
 		"drain d1 d2":       "too many arguments: write 'saru drain [DIRECTOR]', as in 'saru drain d2'",
 		"routes":            "as in 'saru routes bird --as 65001'",
 		"weight":            "as in 'saru weight d2 200'",

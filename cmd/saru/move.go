@@ -20,15 +20,16 @@ import (
 // moveCommand returns 'saru move'.
 func moveCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use:   "move SHARE DIRECTOR",
+		Use:   "move [SHARE] DIRECTOR",
 		Short: "In mode single: fail a virtual IP over to a chosen director",
 		Long: `Move a share in mode single to a director, and wait until it has moved.
 
-SHARE is the share's id, or one of its addresses. The share stays pinned there,
-whatever share.prefer says, until that director fails or drains, or until the
-next move. In mode routed it moves the election of share.prefer, and with it a
-floating address. Run it on any director.`,
-		Example: `  saru move 1 d2
+SHARE is one of the share's addresses, or its id. Leave it out if there is only
+one share. The share stays pinned there, whatever share.prefer says, until that
+director fails or drains, or until the next move. In mode routed it moves the
+election of share.prefer, and with it a floating address. Run it on any
+director.`,
+		Example: `  saru move d2
   saru move 10.9.0.100 d2`,
 		Args: cli.ArgsAsInUse,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -38,7 +39,7 @@ floating address. Run it on any director.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveTimeout+cli.RequestTimeout)
 			defer cancel()
-			m, err := resolveMoveArgs(ctx, c, args[0], args[1])
+			m, err := resolveMoveArgs(ctx, c, args)
 			if err != nil {
 				return err
 			}
@@ -53,16 +54,22 @@ floating address. Run it on any director.`,
 	}
 }
 
-// resolveMoveArgs turns the arguments of 'saru move' into a request. share is a share's id or
-// one of its virtual addresses. director is a name, a host name or an address.
-func resolveMoveArgs(ctx context.Context, c *control.Client, share, director string) (m api.MoveRequest, err error) {
-	share = strings.TrimSpace(share)
-	if a, err := netip.ParseAddr(share); err == nil {
-		share = a.String() // An IPv6 address has many spellings.
-	}
+// resolveMoveArgs turns the arguments of 'saru move' into a request. The share is an id or a
+// virtual address. The director is a name, a host name or an address.
+func resolveMoveArgs(ctx context.Context, c *control.Client, args []string) (m api.MoveRequest, err error) {
 	var st api.Status
 	if err := c.Get(ctx, "/status", &st); err != nil {
 		return m, err
+	}
+	share, director := strings.TrimSpace(args[0]), args[len(args)-1]
+	if len(args) == 1 {
+		if len(st.Shares) > 1 {
+			return m, config.Invalidf("there are %d shares; write 'saru move SHARE DIRECTOR', with a virtual IP or an id that 'saru status' lists", len(st.Shares))
+		}
+		share = strconv.Itoa(st.Share.ID)
+	}
+	if a, err := netip.ParseAddr(share); err == nil {
+		share = a.String() // An IPv6 address has many spellings.
 	}
 	for _, s := range st.Shares {
 		if id, _ := strconv.Atoi(share); id != s.Share.ID && !slices.Contains(s.Share.VIPs, share) {

@@ -15,7 +15,8 @@ func rekeyCommand(f *cli.Flags) *cobra.Command {
 three rounds: all open the new key, all seal with it, none opens the old one.
 In each round it rewrites every node's cluster.key_file, runs 'saru reload'
 there, and verifies that all its daemons have the round's keys. Clients notice
-nothing. The key is never printed; 'saru status' shows its fingerprint.
+nothing. The key is never printed. 'saru status --verbose' shows its
+fingerprint.
 
 It changes nothing unless every node can be reached, runs 0.3.0 or later, and
 has valid files. After an interruption the cluster goes on working; run the

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,6 +16,7 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
 )
 
 func statusCommand(f *cli.Flags) *cobra.Command {
@@ -24,15 +26,16 @@ func statusCommand(f *cli.Flags) *cobra.Command {
 		Long: `Show whether clients are served, what is wrong, and which directors serve.
 
 The first line is the verdict on the whole cluster. Each problem follows with
-its effect, its cause and a remedy. The lines on the daemons and the last
-changes are those of this director, or of DIRECTOR, a name or an address.`,
+its effect, its cause and a remedy. Then come the virtual IPs, and each
+director's role, its part of the clients, its open TCP connections, and for how
+long it has been so. DIRECTOR, a name or an address, selects whose view it is.`,
 		Example: `  saru status d2
   saru status --watch
   saru status --all --json`,
 		Args: acceptAtMostOneDirector,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own verdict and daemons")
-	cmd.Flags().BoolVar(&verbose, "verbose", false, "also show buckets, master, quorum, lease, filter and paths")
+	cmd.Flags().BoolVar(&verbose, "verbose", false, "also show daemons, keys, trackers, buckets, quorum, lease and filter")
 	return cli.MakeWatchable(cmd, func(args []string) (cli.Query, error) {
 		t, err := resolveTargetDirector(cmd.Context(), f, args)
 		history := &api.EventHistory{Feed: t.newEventFeed()}
@@ -44,14 +47,30 @@ changes are those of this director, or of DIRECTOR, a name or an address.`,
 			}
 			st, err := t.Status(ctx, t.name)
 			screen := &api.StatusScreen{Status: st, IsVerbose: verbose, IsForScript: !cli.IsTerminal(cmd.OutOrStdout())}
-			if err == nil && !asJSON && !verbose {
+			if err != nil || asJSON {
+				return screen, err
+			}
+			screen.Directors = askDirectors(ctx, t.Client)
+			if !verbose && st.ClusterVerdict().Level != verdict.Healthy {
 				// If this fails, the screen makes do with the few events in the status.
 				_, _ = history.Update(ctx)
 				screen.Changes = history.Summarize()
 			}
-			return screen, err
+			return screen, nil
 		}, pointToCheckd(err, "explain", args)
 	})
+}
+
+// askDirectors returns the statuses of those directors that answer soon, with their connections.
+func askDirectors(ctx context.Context, c api.Client) []api.DirectorReport {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	c.CountsConns = true
+	cluster, err := c.ClusterStatus(ctx)
+	if err != nil {
+		return nil
+	}
+	return cluster.Directors
 }
 
 // healthCommand returns 'saru health', which is meant for monitoring and scripts.

@@ -101,14 +101,15 @@ func (d *dispatcher) metricsHandler() http.Handler {
 }
 
 // dispatchToShares passes a request to the shares that it concerns. A command goes to all
-// shares. A query for events or about a flow goes to the share that it names. Everything else
+// shares. A query for events or buckets, or about a flow, goes to the share that it names. Everything else
 // goes to own, the handler of the dispatcher's own share.
 func (d *dispatcher) dispatchToShares(own http.Handler, w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost && len(d.otherShares) > 0 && !strings.HasPrefix(r.URL.Path, "/directors/") {
 		d.postToAllShares(own, w, r)
 		return
 	}
-	if id, err := strconv.Atoi(r.URL.Query().Get("share")); err == nil && r.URL.Path == "/events" && id != d.ownShare.id {
+	namesShare := r.URL.Path == "/events" || r.URL.Path == "/buckets"
+	if id, err := strconv.Atoi(r.URL.Query().Get("share")); err == nil && namesShare && id != d.ownShare.id {
 		// A share that this node lacks has no events.
 		if sh := d.shareByID(id); sh != nil {
 			proxyToShare(w, r, sh)
@@ -191,6 +192,9 @@ func (d *dispatcher) addShareSummaries(ctx context.Context, st *api.Status) {
 
 func (d *dispatcher) serveStatus(w http.ResponseWriter, r *http.Request) {
 	st, err := d.status(r.Context())
+	if err == nil && r.URL.Query().Has("connections") {
+		st.OpenConns = d.process.countOpenConns(st)
+	}
 	writeResult(w, st, err)
 }
 

@@ -30,6 +30,7 @@ import (
 	"saru/internal/saru/programs/track"
 	"saru/internal/saru/routedmode"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict/changes"
 	"saru/internal/saru/verdict/reports"
 )
 
@@ -44,9 +45,11 @@ type runningShare struct {
 	// restartKeys names the reloaded changes that need a restart. It is nil before the first reload.
 	restartKeys atomic.Pointer[[]string]
 	addresses   addressChanges
+	roles       api.RoleHistory
+	// clusterOfEvents has what the summary of events needs, as of the last report. It is nil before the first.
+	clusterOfEvents atomic.Pointer[changes.Cluster]
 
-	// Every node has the following parts, even a witness. metricsServer is nil if
-	// control.metrics is empty.
+	// Every node has the following parts, even a witness.
 	mode           mode.Mode
 	metricsServer  *metrics.Server
 	heartbeatPaths []*transport.Path
@@ -119,10 +122,8 @@ func (rs *runningShare) newMode() mode.Mode {
 func (rs *runningShare) open(ctx context.Context) (err error) {
 	s := rs.live.Start
 	dispatcher := rs.process.newDispatcher(rs.share, rs)
-	if s.MetricsAddr != "" {
-		if rs.metricsServer, err = metrics.Listen(rs.log, s.MetricsAddr, dispatcher.metricsHandler()); err != nil {
-			return err
-		}
+	if rs.metricsServer, err = metrics.Listen(rs.log, s.MetricsAddr, dispatcher.metricsHandler()); err != nil {
+		return err
 	}
 	leaveCtx, err := rs.openModeAndEngine(ctx)
 	if err != nil {

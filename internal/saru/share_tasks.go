@@ -50,13 +50,14 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 func (rs *runningShare) tasksOfEveryNode(stop context.CancelCauseFunc) []task.Task {
 	all := []task.Task{
 		cancelOnExitTask{rs.engine, stop},
-		rs.gossip, rs.syncdMonitor, rs.pinger, rs.share.controlServer, rs.reconciler,
+		rs.gossip, rs.syncdMonitor, rs.pinger, rs.share.controlServer, rs.metricsServer, rs.reconciler,
 		task.Func{Name: "state to gossip", Do: rs.publishStateByGossip},
 		task.Func{Name: "other directors' requests", Do: rs.directors.Run},
 		task.Func{Name: "gossip check", Do: func(ctx context.Context) error {
 			return rs.lanWatcher.WatchGossip(ctx, rs.live.Start.BindAddr.Port(), rs.lacksGossipForLostAddr)
 		}},
 		task.Func{Name: "reports", Do: rs.exchangeReports},
+		task.Func{Name: "log of changes", Do: rs.logChanges},
 		task.Func{Name: "reload", Do: rs.handleReloads},
 		task.Func{Name: "address changes", Do: rs.applyReloadedAddresses},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
@@ -92,9 +93,6 @@ func (rs *runningShare) tasksOfEveryNode(stop context.CancelCauseFunc) []task.Ta
 		all = append(all, task.Func{Name: "the owner's network", Do: func(ctx context.Context) error {
 			return rs.floatingIPs.Run(ctx, rs.engine.SetFault)
 		}})
-	}
-	if rs.metricsServer != nil {
-		all = append(all, rs.metricsServer)
 	}
 	return append(all, rs.engine.HelperTasks()...)
 }

@@ -56,6 +56,7 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
 	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
 	st.Share.FastPath = rs.fastPath.Status()
+	rs.roles.AddTo(&st.Share, time.Now())
 	filter := rs.mode.AddCounters(st)
 	st.Verdict, err = rs.decideVerdict(ctx, st, snap, filter)
 	return st, err
@@ -89,9 +90,7 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	rs.mode.AddStatus(st)
 	st.AddressConflicts, st.AddressConflictCount = rs.lanWatcher.AddressConflicts.Recent(time.Now())
 	st.SyncdStatus = rs.syncdMonitor.Status()
-	if rs.metricsServer != nil {
-		st.MetricsListenError = rs.metricsServer.ListenFailure()
-	}
+	st.MetricsListenError = rs.metricsServer.ListenFailure()
 	st.Notify, st.RemoteRequestsRefused = rs.notifier.Status(), rs.directors.RefusedRequests()
 	return st, snap, nil
 }
@@ -125,6 +124,13 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 		}
 		if i == 0 {
 			ms.Addr, ms.Version = rs.live.Start.BindAddr.Addr().String(), rs.process.Version
+		}
+		if m.State == membership.Draining.String() {
+			if i == 0 {
+				ms.KeptConns = st.Share.KeptConns
+			} else if report := rs.reports.ReportOf(m.Name); report != nil {
+				ms.KeptConns = report.KeptConns
+			}
 		}
 		delete(gossiped, m.Name)
 		if i == 0 || !rs.share.isForgotten(ms) {

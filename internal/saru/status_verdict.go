@@ -51,6 +51,8 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 		if err != nil {
 			return nil // The engine fails to answer only when ctx has ended.
 		}
+		rs.roles.Observe(st, time.Now())
+		rs.clusterOfEvents.Store(new(st.DescribeCluster()))
 		s := api.NewVerdictInput(st)
 		own, err := rs.makeReport(ctx, st, s, nil)
 		if err != nil {
@@ -114,6 +116,7 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status, s *verdi
 		Settings: reports.ListSharedSettings(rs.live.LoadConfig(), rs.share.id, rs.checkdMonitor.ConfigDigest()),
 		Daemons:  rs.listExpectedDaemons(), DefaultRoutes: rs.share.hostNetwork.ListDefaultRoutes(),
 	}
+	own.KeptConns = st.Members[0].KeptConns
 	rs.mode.AddToReport(own, st)
 	own.AddFaults(faults)
 	own.SuspectTrackers = rs.process.trackers.ListSuspects(rs.share.id)

@@ -46,7 +46,11 @@ func TestRekeyKeepsConnectionsOfAllThreeDaemons(t *testing.T) {
 	}
 	for _, d := range f.lab.Directors {
 		for _, daemon := range daemons {
-			status := f.runOn(d.Node, f.cluster.Of(d).Command(daemon, "status")...)
+			command := f.cluster.Of(d).Command(daemon, "status")
+			if daemon == "saru" {
+				command = append(command, "--verbose")
+			}
+			status := f.runOn(d.Node, command...)
 			if !regexp.MustCompile(`key +`+newKey[1]+`; seed`).MatchString(status) || strings.Contains(status, "unknown_key") {
 				t.Errorf("%s on %s:\n%s", daemon, d.Name, status)
 			}

@@ -54,7 +54,7 @@ func TestAddressOfRunningKeepalivedIsNotAdopted(t *testing.T) {
 	s.runSections("Convert")
 	s.mustRun("d1", "systemctl start saru.target")
 	s.repeatUntil("d1", "saru status || true", "ip addr del")
-	s.repeatUntil("d1", "journalctl -u saru", "took 0-255")
+	s.repeatUntil("d1", "saru events --verbose", "took 0-255")
 	s.mustRun("d1", "systemctl stop saru.target")
 	s.runStep(step{Host: "d1", Command: "ip address", WantOutput: vip})
 }
@@ -94,7 +94,7 @@ func TestChangeoverOfCrossedInstancesMovesNoAddress(t *testing.T) {
 		{Host: "d1", Command: "saru health", WantOutput: "healthy", Repeat: true},
 	})
 	c.assertShortWaits(l)
-	s.runOnPair("[ $(journalctl -u saru | grep -c 'took 0-255') = 1 ]")
+	s.runOnPair("[ $(saru events --verbose | grep -c 'took 0-255') = 1 ]")
 }
 
 func TestChangeoverOfDatabaseKeepsItsPrimary(t *testing.T) {

@@ -148,7 +148,7 @@ func (s *site) assertSessionsResume(clients []*proxyClient) {
 // assertReloadsGoUnnoticed reloads both proxies five times, while the clients send one request after another.
 func (s *site) assertReloadsGoUnnoticed(clients []*proxyClient) {
 	countMoves := func() string {
-		return s.runStep(step{Host: "d1", Command: "journalctl -u saru | grep -c kind=moved"})
+		return s.runStep(step{Host: "d1", Command: "saru events --verbose | grep -c '  moved  '"})
 	}
 	movesBefore := countMoves()
 	// The reload only sends a signal. It has ended when another worker runs.

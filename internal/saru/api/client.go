@@ -19,7 +19,11 @@ const queryTimeout = 5 * time.Second
 
 // A Client sends requests to any director of the cluster, through the local daemon's control
 // socket. Its methods take the director's name, or "" for the local director.
-type Client struct{ LocalDaemon *control.Client }
+type Client struct {
+	LocalDaemon *control.Client
+	// CountsConns asks for Status.OpenConns too, which costs a busy director some time.
+	CountsConns bool
+}
 
 func routeToDirector(director, resource string) string {
 	if director == "" {
@@ -41,8 +45,12 @@ func explainMissingRoute(err error) error {
 func (c Client) Status(ctx context.Context, director string) (*Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
+	resource := "/status"
+	if c.CountsConns {
+		resource += "?connections=1"
+	}
 	var st Status
-	if err := c.LocalDaemon.Get(ctx, routeToDirector(director, "/status"), &st); err != nil {
+	if err := c.LocalDaemon.Get(ctx, routeToDirector(director, resource), &st); err != nil {
 		return nil, explainMissingRoute(err)
 	}
 	return &st, nil

@@ -45,8 +45,27 @@ func TestEventFeedContinuesWhenOneShareFails(t *testing.T) {
 			log.Serve(w, r)
 		}
 	}))
-	feed := EventFeed{Client: Client{control.NewClient(ln.Addr().String())}}
+	feed := EventFeed{Client: Client{LocalDaemon: control.NewClient(ln.Addr().String())}}
 	if events, missing, err := feed.Next(t.Context()); err != nil || len(missing) != 1 || len(events) != 2 || events[1].ShareID != 3 {
 		t.Errorf("events %v, missing %v, %v", events, missing, err)
+	}
+}
+
+// A daemon up to release 0.5.0 answers with its first share's table, whichever share is asked for.
+func TestBucketsOfOlderDaemonAreNotTakenForAnotherShares(t *testing.T) {
+	ln, err := net.Listen("unix", t.TempDir()+"/sock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	mux := http.NewServeMux()
+	mux.HandleFunc("/status", func(w http.ResponseWriter, _ *http.Request) {
+		control.WriteJSON(w, Status{Shares: []ShareSummary{{Share: ShareStatus{ID: 1}}, {Share: ShareStatus{ID: 2}}}})
+	})
+	mux.HandleFunc("/buckets", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, BucketTable{Node: "d1"}) })
+	go http.Serve(ln, mux)
+	table, err := Client{LocalDaemon: control.NewClient(ln.Addr().String())}.Buckets(t.Context())
+	if err != nil || table.Node != "d1" || len(table.OtherShares) > 0 {
+		t.Errorf("got %+v, %v; want one table", table, err)
 	}
 }

@@ -32,7 +32,7 @@ func TestTableCallsRunningForeignDirectorRejected(t *testing.T) {
 	st := healthyStatus()
 	st.Members[1].State = "left"
 	st.Verdict = &verdict.Verdict{Missing: []verdict.MissingNode{{Name: st.Members[1].Name, State: verdict.NodeRejected}}}
-	if nodes := st.ListNodes(&ShareSummary{Share: st.Share, Members: st.Members}); nodes[0].State != "rejected" {
-		t.Errorf("%+v", nodes[0])
+	if nodes := st.ListNodes(&ShareSummary{Share: st.Share, Members: st.Members}); nodes[1].State != "rejected" {
+		t.Errorf("%+v", nodes[1])
 	}
 }

@@ -79,12 +79,11 @@ func (st *Status) restartLines() (all []string) {
 	return all
 }
 
-// describeServers counts the real servers of the shares that have any.
+// describeServers counts the real servers of the shares that have any. It returns "" if checkd knows none.
 func (st *Status) describeServers() string {
 	var clauses []string
-	shares, usesIPVS := st.allShares(), false
+	shares := st.allShares()
 	for _, s := range shares {
-		usesIPVS = usesIPVS || s.Share.TrafficTarget != "local"
 		c := s.Daemons.Servers
 		if c == nil || s.Share.TrafficTarget == "local" {
 			continue
@@ -103,14 +102,6 @@ func (st *Status) describeServers() string {
 			text = fmt.Sprintf("share %d: %s", s.Share.ID, text)
 		}
 		clauses = append(clauses, text)
-	}
-	switch {
-	case !usesIPVS:
-		return "none: the directors answer clients themselves"
-	case len(clauses) == 0 && st.Daemons.CheckdState != DaemonRunning:
-		return "unknown without checkd"
-	case len(clauses) == 0:
-		return "none that checkd knows of"
 	}
 	return strings.Join(clauses, "; ")
 }

@@ -56,7 +56,7 @@ func (f *EventFeed) Next(ctx context.Context) (events []Event, missing []error, 
 	if f.OnlyLocal {
 		names = []string{local.Node}
 	}
-	f.cluster = local.describeCluster()
+	f.cluster = local.DescribeCluster()
 	if f.cursorByDirector == nil {
 		f.cursorByDirector = map[string]*eventCursor{}
 	}

@@ -44,7 +44,7 @@ type tableRow struct{ cells, notes []string }
 // addTable adds a table, without the columns in which all cells are empty. A cell that is too
 // wide for its column ends the line, and the row goes on below, as in the output of df.
 func (p *page) addTable(head []string, rows []tableRow) {
-	widths, _ := fitColumns(head, rows)
+	widths := fitColumns(head, rows)
 	for _, row := range append([]tableRow{{cells: head}}, rows...) {
 		line, start := "", 0
 		for i, cell := range row.cells {
@@ -72,15 +72,9 @@ func (p *page) addTable(head []string, rows []tableRow) {
 	}
 }
 
-// fitsPage reports whether each row of a table takes one line.
-func fitsPage(head []string, rows []tableRow) bool {
-	_, hasShrunk := fitColumns(head, rows)
-	return !hasShrunk
-}
-
 // fitColumns returns the columns' widths. While they exceed the page, the column with the widest
 // cell shrinks to its next widest. The head must fit the page.
-func fitColumns(head []string, rows []tableRow) (_ []int, hasShrunk bool) {
+func fitColumns(head []string, rows []tableRow) []int {
 	choices := make([][]int, len(head))
 	for i, title := range head {
 		for _, row := range rows {
@@ -106,9 +100,9 @@ func fitColumns(head []string, rows []tableRow) (_ []int, hasShrunk bool) {
 			}
 		}
 		if total <= pageWidth || widest < 0 {
-			return widths, hasShrunk
+			return widths
 		}
-		choices[widest], hasShrunk = choices[widest][:len(choices[widest])-1], true
+		choices[widest] = choices[widest][:len(choices[widest])-1]
 	}
 }
 

@@ -49,6 +49,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	st.writeTrackerMetrics(s)
 	st.writeRouteMetrics(s)
 	st.writeMemberMetrics(s)
+	st.writeRoleMetrics(s)
 	st.writeProbeMetrics(s)
 	st.writeGuardMetrics(s)
 	st.writeSpreadMetrics(s)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/printable"
 	"saru/internal/saru/verdict"
 	"saru/internal/saru/verdict/changes"
 )
@@ -17,6 +18,8 @@ type Node struct {
 	// ShortName lacks the address that a default name ends in.
 	ShortName string `json:"short_name"`
 	Addr      string `json:"addr"`
+	// Role is RoleActive, RoleStandby or RoleWitness. It is empty for a director that cannot take clients now.
+	Role string `json:"role,omitempty"`
 	// State is in an operator's words, such as "drained" or "stopped".
 	State string `json:"state"`
 	// StateReason is empty if a problem of the verdict names the node, and so explains it.
@@ -33,8 +36,7 @@ type Node struct {
 	member MemberStatus
 }
 
-// ListNodes returns the members of one of st's shares and the missing nodes. Those that are
-// missing come first, then those with a problem, and each group is sorted by name.
+// ListNodes returns the members of one of st's shares and the missing nodes, sorted by name.
 func (st *Status) ListNodes(share *ShareSummary) []Node {
 	v, shortNames := st.ClusterVerdict(), st.shortenNames()
 	nodes := []Node{}
@@ -45,6 +47,8 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 			n.State, n.IsMissing = "stopped", true
 		case m.State == "unreachable":
 			n.IsMissing = true
+		case m.KeptConns > 0:
+			n.State += ", " + printable.Count(m.KeptConns, "connection", "connections")
 		case m.State == "draining" && m.OpenBuckets == 0:
 			n.State = "drained"
 		}
@@ -77,28 +81,14 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 		if n.isNamedIn(v) {
 			n.StateReason = ""
 		}
+		n.Role = n.findRole(share)
 	}
-	slices.SortStableFunc(nodes, func(a, b Node) int {
-		return cmp.Or(cmp.Compare(a.rank(v), b.rank(v)), compareNames(a.ShortName, b.ShortName))
-	})
+	slices.SortStableFunc(nodes, func(a, b Node) int { return compareNames(a.ShortName, b.ShortName) })
 	return nodes
 }
 
 func (n *Node) isNamedIn(v *verdict.Verdict) bool {
 	return slices.ContainsFunc(v.Problems, func(p verdict.Problem) bool { return slices.Contains(p.Directors, n.Name) })
-}
-
-// rank is lower for the nodes that need attention.
-func (n *Node) rank(v *verdict.Verdict) int {
-	switch {
-	case n.IsMissing:
-		return 0
-	case n.State != "ready" || n.member.ProbeStatus.IsAtFault:
-		return 1
-	case n.isNamedIn(v):
-		return 2
-	}
-	return 3
 }
 
 // compareNames sorts d2 before d10.
@@ -146,12 +136,12 @@ func (st *Status) shortenNamesIn(text string) string {
 	return defaultNamePattern.ReplaceAllStringFunc(text, func(name string) string { return cmp.Or(short[name], name) })
 }
 
-// describeCluster returns what the summary of events needs to know.
-func (st *Status) describeCluster() changes.Cluster {
+// DescribeCluster returns what the summary of events needs to know.
+func (st *Status) DescribeCluster() changes.Cluster {
 	c := changes.Cluster{ShortNames: st.shortenNames()}
 	for _, s := range st.allShares() {
 		c.Shares = append(c.Shares, changes.Share{
-			ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted(), DealsAddresses: s.Share.dealsAddresses(),
+			ID: s.Share.ID, VIPs: s.Share.VIPs, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted(), DealsAddresses: s.Share.dealsAddresses(),
 		})
 	}
 	return c

@@ -81,10 +81,11 @@ func (s *ShareStatus) modeText(members []MemberStatus) string {
 	names := slices.Clone(s.PreferredOwners)
 	for i, name := range names {
 		host, _, _ := strings.Cut(name, ":")
-		if !slices.ContainsFunc(members, func(m MemberStatus) bool {
-			return membership.MatchesName(name, m.Name) || host == m.Addr
-		}) {
+		j := slices.IndexFunc(members, func(m MemberStatus) bool { return membership.MatchesName(name, m.Name) || host == m.Addr })
+		if j < 0 {
 			names[i] += " (no such member)"
+		} else {
+			names[i] = members[j].Name
 		}
 	}
 	text = fmt.Sprintf("%s; prefer %s; failback %v", text, strings.Join(names, ", "), *s.Failback)

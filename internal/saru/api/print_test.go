@@ -34,7 +34,7 @@ func TestStatusTextListsFaults(t *testing.T) {
 		change       func(*Status)
 		wantProblems int
 	}{
-		"d2 10.9.0.3 unreachable 0 % d1": {func(st *Status) { st.Members[1].State, st.Members[1].OpenBuckets = "unreachable", 0 }, 2},
+		"d2 - unreachable 0 %": {func(st *Status) { st.Members[1].State, st.Members[1].OpenBuckets = "unreachable", 0 }, 2},
 		"fenced: no carrier": {func(st *Status) {
 			st.State, st.StateReason, st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = "fenced", "no carrier on the share's interface", 0, 0
 		}, 2},
@@ -54,12 +54,17 @@ func TestStatusTextListsFaults(t *testing.T) {
 			st.Filter.PacketsToOwnMAC, st.Filter.LastSenderToOwnMAC = 3, "02:00:00:00:00:07"
 		}, 0},
 		"note 392 fragments were dropped by the rate limit share.fragments": {func(st *Status) { st.Filter.RateLimitedFragments = 392 }, 0},
-		"ready 1 % answered d2 10.9.0.3 ready 99 %":                         {func(st *Status) { st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = 1, 255 }, 0},
-		"d2 10.9.0.3 draining 50 %":                                         {func(st *Status) { st.Members[1].State = "draining" }, 1},
-		"syncd not used checkd gone":                                        {func(st *Status) { st.Daemons = DaemonsStatus{SyncdState: DaemonUnused, CheckdState: DaemonGone} }, 0},
-		"d3 drained; its 50 % went to d2": {func(st *Status) {
+		"d1 active ready 1 % d2 active ready 99 %":                          {func(st *Status) { st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = 1, 255 }, 0},
+		"d2 active draining 50 %":                                           {func(st *Status) { st.Members[1].State = "draining" }, 1},
+		"syncd waiting for its peers":                                       {func(st *Status) { st.Daemons.SyncdState, st.SyncdStatus = DaemonRunning, "waiting for its peers" }, 0},
+		"d2 - draining, 17 connections 0 %": {func(st *Status) {
+			loseMember(st, 1, "draining")
+			st.Members[1].KeptConns = 17
+		}, 1},
+		"d3 drained; its 50 % of 10.9.0.100 went to d2": {func(st *Status) {
+			st.PlannedMovesFrozen = true
 			st.RecentEvents = []eventlog.Event{{Time: time.Now(), Kind: "moved", FromNode: "d3", ToNode: "d2", BucketCount: 128, Reason: "d3 drains"}}
-		}, 0},
+		}, 1},
 	} {
 		st := healthyStatus()
 		c.change(st)

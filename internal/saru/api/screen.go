@@ -24,14 +24,17 @@ type StatusScreen struct {
 	// Changes lists the cluster's changes, oldest first. If it is empty, they are taken from the
 	// few events that the Status has.
 	Changes []changes.Change `json:"-"`
-	// IsVerbose adds the details of the protocol.
+	// Directors has what the directors say of themselves. Without it, the table has no connections,
+	// and only this director's time.
+	Directors []DirectorReport `json:"-"`
+	// IsVerbose adds the daemons, and the details of the protocol.
 	IsVerbose bool `json:"-"`
 	// IsForScript adds the phrase that the guides of 0.2.0 tell scripts to wait for.
 	IsForScript bool `json:"-"`
 }
 
-// Print writes the verdict, the directors, the daemons and the last changes. Only the first line
-// may exceed 80 columns, because scripts wait for its phrases.
+// Print writes the verdict, the virtual IPs and the directors, and after a problem the last changes.
+// Only the first line may exceed 80 columns, because scripts wait for its phrases.
 func (s *StatusScreen) Print(w io.Writer) error {
 	var p page
 	v, now := s.ClusterVerdict(), time.Now()
@@ -40,15 +43,15 @@ func (s *StatusScreen) Print(w io.Writer) error {
 		s.addProblem(&p, problem, now)
 	}
 	p.addLine("")
-	s.addDirectors(&p)
-	p.addLine("")
 	s.addOverview(&p)
 	if s.IsForScript && s.hasOneAcceptorForEachBucket() {
 		p.addField("buckets", "all %d buckets have an acceptor", s.Share.TotalBuckets)
 	}
+	p.addLine("")
+	s.addDirectors(&p, now)
 	if s.IsVerbose {
 		s.addProtocolDetails(&p, now)
-	} else {
+	} else if v.Level != verdict.Healthy {
 		s.addLastChanges(&p, now)
 	}
 	return p.writeTo(w)
@@ -94,141 +97,65 @@ func (st *Status) addProblem(p *page, problem verdict.Problem, now time.Time) {
 	}
 }
 
-// addDirectors adds a row for each node of the first share. What differs in another share goes
-// below the row.
-func (st *Status) addDirectors(p *page) {
-	shares := st.allShares()
-	nodesByShare := make([][]Node, len(shares))
-	head := []string{"DIRECTOR", "ADDRESS", "STATE"}
-	for i := range shares {
-		nodesByShare[i] = st.ListNodes(&shares[i])
-		if len(shares) == 1 && shares[0].Share.IsRouted() {
-			head = append(head, "ROUTE", "PACKETS/S")
-		} else if len(shares) == 1 {
-			head = append(head, "CLIENTS")
-		} else if i < maxShareColumns {
-			head = append(head, fmt.Sprint("SHARE ", shares[i].Share.ID))
-		}
-	}
-	var rows []tableRow
-	for _, n := range nodesByShare[0] {
-		row := tableRow{cells: []string{orDash(n.ShortName), n.Addr, n.State}}
-		probes := ""
-		for i, nodes := range nodesByShare {
-			in := Node{ClientPercent: "-"}
-			if j := slices.IndexFunc(nodes, func(o Node) bool { return o.Name == n.Name && (n.Name != "" || o.Addr == n.Addr) }); j >= 0 {
-				in = nodes[j]
-			}
-			if len(shares) == 1 && shares[0].Share.IsRouted() {
-				row.cells = append(row.cells, cmp.Or(in.Route, "witness"), in.formatPacketRate())
-			} else if i < maxShareColumns && in.Route != "" {
-				row.cells = append(row.cells, in.Route)
-			} else if i < maxShareColumns {
-				row.cells = append(row.cells, fmt.Sprintf("%7s", cmp.Or(in.ClientPercent, "witness")))
-			}
-			// The column has room for one share's result, and a failure matters most.
-			if p := &in.member.ProbeStatus; !in.IsMissing && len(p.ProbingDirectors) > 0 && (probes == "" || p.IsUnanswered()) {
-				probes = p.Result
-			}
-			if i == 0 && n.StateReason != "" {
-				row.notes = append(row.notes, n.StateReason)
-			} else if in.State != "" && in.State != n.State {
-				row.notes = append(row.notes, fmt.Sprintf("share %d: %s%s", shares[i].Share.ID, in.State, ReasonSuffix(in.StateReason)))
-			}
-		}
-		weight := ""
-		if !n.IsMissing && !n.IsWitness && st.hasUnequalWeights() && !st.IsOnlyRouted() {
-			weight = fmt.Sprintf("%6d", n.member.Weight)
-		}
-		row.cells = append(row.cells, weight, probes)
-		rows = append(rows, row)
-	}
-	head = append(head, "WEIGHT", "PROBES")
-	if !fitsPage(head, rows) {
-		// IPv6 addresses leave no room for the other columns.
-		for i := range rows {
-			if row := &rows[i]; row.cells[1] != "" {
-				row.notes, row.cells[1] = slices.Insert(row.notes, 0, row.cells[1]), ""
-			}
-		}
-	}
-	p.addTable(head, rows)
-}
-
-// hasUnequalWeights reports whether the weights explain the directors' parts.
-func (st *Status) hasUnequalWeights() bool {
-	weights := map[int]bool{}
-	for _, m := range st.Members {
-		if m.Role != "witness" && m.State == "ready" {
-			weights[m.Weight] = true
-		}
-	}
-	return len(weights) > 1
-}
-
 // addField adds a paragraph whose label is aligned with those of the other fields.
 func (p *page) addField(label, format string, args ...any) {
 	p.addParagraph(fmt.Sprintf("%-8s ", label), fmt.Sprintf(format, args...))
 }
 
-// addOverview adds a line for each share, for each daemon and for the real servers.
-func (st *Status) addOverview(p *page) {
-	p.addField("cluster", "%s, seen by %s", st.Cluster, st.shortenNamesIn(st.Node))
-	for i, s := range st.allShares() {
-		if !s.Share.IsConfigured() {
-			continue
+// addOverview adds the virtual IPs, and whatever else is in use and not as usual.
+func (s *StatusScreen) addOverview(p *page) {
+	for i, share := range s.allShares() {
+		if share.Share.IsConfigured() {
+			s.addShare(p, &share, i < maxShareColumns)
 		}
-		text := s.Share.describeAddresses()
-		if s.Share.Interface != "" || s.Share.OnlyElects || s.Share.IsRouted() {
-			text += "; mode " + cmp.Or(st.shortenNamesIn(s.Share.modeText(s.Members)), s.Share.Mode)
+	}
+	if text := s.describeServers(); text != "" {
+		p.addField("servers", "%s", text)
+	}
+	if s.IsVerbose {
+		s.addDaemons(p)
+	} else if s.Daemons.SyncdState == DaemonRunning && s.SyncdStatus != SyncdSyncedMessage {
+		p.addField("syncd", "%s", s.describeSyncd())
+	}
+	if s.Keys != nil && (s.IsVerbose || len(s.Keys.Opens) > 1) {
+		p.addField("key", "%v", s.Keys)
+	}
+	for _, t := range s.Trackers {
+		if s.IsVerbose || t.State != TrackerPassing && t.State != TrackerIdle {
+			p.addField("tracker", "%s", t.text())
 		}
-		if i >= maxShareColumns && s.Share.Owner == "" {
-			for _, n := range st.ListNodes(&s) {
-				if n.member.OpenBuckets > 0 {
-					text += "; " + n.ShortName + " " + n.ClientPercent
-				}
+	}
+	for _, text := range slices.Concat(s.restartLines(), s.packetLossLines(), s.throughputLines()) {
+		p.addField("note", "%s", text)
+	}
+}
+
+// addShare adds a share's virtual IPs and mode. Unless the table has a column for it, it also says who serves.
+func (s *StatusScreen) addShare(p *page, share *ShareSummary, hasColumn bool) {
+	text := share.Share.describeAddresses()
+	if share.Share.Interface != "" || share.Share.OnlyElects || share.Share.IsRouted() {
+		text += "; mode " + cmp.Or(s.shortenNamesIn(share.Share.modeText(share.Members)), share.Share.Mode)
+	}
+	if !hasColumn && share.Share.Owner == "" {
+		for _, n := range s.ListNodes(share) {
+			if n.member.OpenBuckets > 0 {
+				text += "; " + n.ShortName + " " + n.ClientPercent
 			}
 		}
-		p.addField(fmt.Sprint("share ", s.Share.ID), "%s", text)
-		if s.Share.Spread != nil {
-			st.addDeal(p, &s)
-		}
-		if s.Share.Route != nil {
-			p.addField("route", "%s", s.Share.Route.text())
-			st.addBGPPeers(p, &s)
-		}
-		if g := s.Share.findGuard(); g != nil && *g != (GuardStatus{}) {
-			p.addField("resets", "%s", g.text())
-		}
-		if f := s.Share.FastPath; f != nil {
-			p.addField("fast", "%s", f.text())
-		}
-		if s.Share.KeptConns > 0 {
-			p.addField("kept", "from before a move, %v", s.Share.kept())
-		}
-		if f := &s.Filter; f.BackendReason != "" {
-			p.addField("backend", "auto, using %s: %s", f.Backend, f.BackendReason)
-		}
 	}
-	switch {
-	case st.State == StateWaiting:
-		p.addField("saru", "waiting to start, version %s", st.Version)
-	case st.Role == "witness":
-		p.addField("saru", "running as a witness, which only votes; version %s", st.Version)
-	default:
-		p.addField("saru", "running, version %s", st.Version)
-		p.addField("syncd", "%s", st.describeSyncd())
-		p.addField("checkd", "%s", st.describeCheckd())
-		p.addField("servers", "%s", st.describeServers())
+	label := "address"
+	if len(s.Shares) > 1 || len(share.Share.VIPs) == 0 {
+		label = fmt.Sprint("share ", share.Share.ID)
 	}
-	if st.Keys != nil {
-		p.addField("key", "%v", st.Keys)
+	p.addField(label, "%s", text)
+	if share.Share.Spread != nil {
+		s.addDeal(p, share)
 	}
-	for _, t := range st.Trackers {
-		p.addField("tracker", "%s", t.text())
+	if share.Share.Route != nil {
+		s.addBGPPeers(p, share)
 	}
-	for _, text := range slices.Concat(st.restartLines(), st.packetLossLines(), st.throughputLines()) {
-		p.addField("note", "%s", text)
+	if s.IsVerbose {
+		share.addDataPath(p)
 	}
 }
 
@@ -239,7 +166,7 @@ func (s *StatusScreen) addLastChanges(p *page, now time.Time) {
 		for _, e := range s.RecentEvents {
 			events = append(events, Event{Director: s.Node, Event: e})
 		}
-		all = changes.Summarize(events, s.describeCluster())
+		all = changes.Summarize(events, s.DescribeCluster())
 	}
 	if len(all) == 0 {
 		return

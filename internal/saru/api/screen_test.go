@@ -117,11 +117,19 @@ func newClusterScreen(local *Status, isVerbose bool) *ClusterScreen {
 }
 
 var screenByName = map[string]func() printer{
-	"healthy": func() printer { return newClusterStatus(3, "d%d", "10.9.0.%d") },
+	"healthy": func() printer {
+		screen := &StatusScreen{Status: newClusterStatus(3, "d%d", "10.9.0.%d")}
+		for i, m := range screen.Members {
+			own := &Status{Node: m.Name, OpenConns: new(1200 - 50*i)}
+			own.Share.RoleAgeMS = Milliseconds(time.Duration(3-i) * time.Hour)
+			screen.Directors = append(screen.Directors, DirectorReport{Name: m.Name, Status: own})
+		}
+		return screen
+	},
 	"troubled": func() printer {
 		return &StatusScreen{Status: newTroubledStatus(), Changes: []changes.Change{
-			{Time: time.Now().Add(-time.Hour), Text: "d2 drained; its 25 % went to d1, d3 and d4"},
-			{Time: time.Now().Add(-95 * time.Second), Text: "d4 unreachable (no carrier on the share's interface); its 33 % went to d1 and d3", IsTrouble: true},
+			{Time: time.Now().Add(-time.Hour), Text: "d2 drained; its 25 % of 10.9.0.100 went to d1, d3 and d4"},
+			{Time: time.Now().Add(-95 * time.Second), Text: "d4 unreachable (no carrier on the share's interface); its 33 % of 10.9.0.100 went to d1 and d3", IsTrouble: true},
 		}}
 	},
 	"verbose": func() printer {
@@ -193,6 +201,8 @@ func TestScreensFitEightyColumnsAndLoseNothing(t *testing.T) {
 		st.RecentEvents = []eventlog.Event{{Time: time.Now().Add(-48 * time.Hour), Text: st.ReloadError}}
 		addShares(st, 1+random.IntN(5))
 		st.Verdict = st.ClusterVerdict()
+		st.OpenConns = new(random.IntN(1 << 24))
+		st.Members[1].KeptConns = random.IntN(2) * random.IntN(1<<24)
 		for _, screen := range []printer{st, &StatusScreen{Status: st, IsVerbose: true}, newClusterScreen(st, true)} {
 			first, rest, _ := strings.Cut(printScreen(t, screen), "\n")
 			if first != st.Verdict.Headline() {
@@ -206,7 +216,8 @@ func TestScreensFitEightyColumnsAndLoseNothing(t *testing.T) {
 			wanted := []string{st.ReloadError}
 			for _, m := range st.Members {
 				host, _, _ := strings.Cut(m.Name, "@")
-				if wanted = append(wanted, host); screen == printer(st) {
+				wanted = append(wanted, host)
+				if s, is := screen.(*StatusScreen); is && s.IsVerbose {
 					wanted = append(wanted, m.Addr)
 				}
 			}

@@ -73,6 +73,9 @@ type Status struct {
 	// IPVSConnections counts the connections that IPVS has scheduled on this director, for all
 	// shares. It is nil without IPVS.
 	IPVSConnections *uint64 `json:"ipvs_connections,omitempty"`
+	// OpenConns counts the established TCP connections that this director serves. It is nil unless the
+	// query has the parameter "connections". It is also nil for IPVS without syncd.
+	OpenConns *int `json:"open_connections,omitempty"`
 	// FindsInterfaces means that the daemon reads "auto" and networks in place of interfaces' names,
 	// as it does from 0.4.0 on.
 	FindsInterfaces bool `json:"finds_interfaces,omitempty"`
@@ -96,6 +99,9 @@ const StateUnknown = "unknown"
 // SyncdGoneMessage is Status.SyncdStatus after syncd has stopped answering.
 const SyncdGoneMessage = "no syncd answers any more: connections are not mirrored"
 
+// SyncdSyncedMessage is Status.SyncdStatus while syncd has all connections.
+const SyncdSyncedMessage = "synced"
+
 // QuorumStatus counts the voters that are heard, this one included, and those that are needed.
 type QuorumStatus struct {
 	Policy       string `json:"policy"`
@@ -116,6 +122,8 @@ type MemberStatus struct {
 	Version          string  `json:"version,omitempty"`
 	// MakesNoReports is true for a member of a release before 0.3, which expects no other node.
 	MakesNoReports bool `json:"no_reports,omitempty"`
+	// KeptConns counts the connections that a draining member still serves.
+	KeptConns int `json:"kept_connections,omitempty"`
 	// HasPoorLink is true if the member finds that its own link loses or delays packets.
 	HasPoorLink bool `json:"poor_link,omitempty"`
 	// Primary is "primary", "standby" or "second" if the share has a tracker with primary = true.
@@ -139,6 +147,12 @@ type ShareStatus struct {
 	TrafficTarget string   `json:"target"`
 	HashedField   string   `json:"sense"`
 
+	// RoleAgeMS is for how long this director has been active or standing by, in its present state.
+	RoleAgeMS float64 `json:"role_age_ms,omitempty"`
+	// Moves counts how often the set of active directors has changed since this one's start.
+	// Failovers counts those moves that a failure caused.
+	Moves     uint64 `json:"moves"`
+	Failovers uint64 `json:"failovers"`
 	// FastPath is nil unless share.fast_path is on.
 	FastPath *FastPathStatus `json:"fast_path,omitempty"`
 	// VIPsByInterface is set if the share has addresses on another interface than Interface.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"saru/internal/base/printable"
@@ -50,8 +51,11 @@ func (s *ShareSummary) addMembers(p *page) {
 			heard = "never"
 		}
 		row := tableRow{cells: []string{m.Name, m.State, fmt.Sprint(m.Weight), fmt.Sprint(m.OpenBuckets), heard, m.ProbeStatus.text()}}
+		if !strings.HasSuffix(m.Name, "@"+m.Addr) && m.Addr != "" {
+			row.notes = append(row.notes, "at "+m.Addr)
+		}
 		if m.StateReason != "" {
-			row.notes = []string{m.StateReason}
+			row.notes = append(row.notes, m.StateReason)
 		}
 		rows = append(rows, row)
 	}
@@ -68,4 +72,38 @@ func (s *ShareSummary) addFilter(p *page) {
 	p.addField("filter", "accepted %d, dropped %d, silenced %s; replaced %s",
 		f.AcceptedPackets, f.DroppedPackets, printable.Count(f.PacketsDroppedWithoutReset, "packet", "packets"),
 		printable.Count(f.TimesReplaced, "time", "times"))
+}
+
+// addDataPath adds what handles the share's packets on this director.
+func (s *ShareSummary) addDataPath(p *page) {
+	if s.Share.Route != nil {
+		p.addField("route", "%s", s.Share.Route.text())
+	}
+	if g := s.Share.findGuard(); g != nil && *g != (GuardStatus{}) {
+		p.addField("resets", "%s", g.text())
+	}
+	if f := s.Share.FastPath; f != nil {
+		p.addField("fast", "%s", f.text())
+	}
+	if s.Share.KeptConns > 0 {
+		p.addField("kept", "from before a move, %v", s.Share.kept())
+	}
+	if f := &s.Filter; f.BackendReason != "" {
+		p.addField("backend", "auto, using %s: %s", f.Backend, f.BackendReason)
+	}
+}
+
+// addDaemons adds the cluster's name, and a line for each daemon that this node has.
+func (st *Status) addDaemons(p *page) {
+	p.addField("cluster", "%s, seen by %s", st.Cluster, st.shortenNamesIn(st.Node))
+	switch {
+	case st.State == StateWaiting:
+		p.addField("saru", "waiting to start, version %s", st.Version)
+	case st.Role == "witness":
+		p.addField("saru", "running as a witness, which only votes; version %s", st.Version)
+	default:
+		p.addField("saru", "running, version %s", st.Version)
+		p.addField("syncd", "%s", st.describeSyncd())
+		p.addField("checkd", "%s", st.describeCheckd())
+	}
 }

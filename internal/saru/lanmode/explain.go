@@ -54,7 +54,7 @@ func (m *Mode) BucketStatus(ctx context.Context) (*api.BucketTable, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &api.BucketTable{Node: m.Settings.Start.NodeName, Buckets: make([]api.BucketStatus, len(counts))}
+	b := &api.BucketTable{Node: m.Settings.Start.NodeName, ShareID: m.Settings.Start.ID, Buckets: make([]api.BucketStatus, len(counts))}
 	err = m.Engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		s := c.Snapshot(now)
 		for i := range b.Buckets {

@@ -61,18 +61,13 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		listBPFSupport(l, cfg)
 		listIPVSSupport(l, cfg)
 	}
-	if s.HasLAN() {
-		listFloodTestResult(l, s, listAddressOwners(l, s, s.Interface, how))
-		for _, device := range s.Interfaces()[1:] {
-			listAddressOwners(l, s, device, how)
-		}
-	}
+	listLANTests(l, cfg.Shares, how)
 	errs := []error{services.CheckServersAreNoNextHops(cfg, configured)}
 	for _, share := range cfg.Shares {
 		errs = append(errs, checkNextHops(ctx, l, share, keys.HasOwnPeer))
 	}
-	if s.HasAddresses() {
-		listDroppingFirewallRules(l, s)
+	if slices.ContainsFunc(cfg.Shares, (*settings.Share).HasAddresses) {
+		listDroppingFirewallRules(l, slices.ContainsFunc(cfg.Shares, (*settings.Share).ForwardsReplies))
 	}
 	listStrictFilters(l, cfg)
 	errs = append(errs, checkRoutedServices(l, cfg, configured))
@@ -82,6 +77,29 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// listLANTests lists who answers for each share's addresses, and whether the switch floods frames. That
+// takes seconds, and is the same for all shares of an interface.
+func listLANTests(l *checklist.List, shares []*settings.Share, how inspection) {
+	type floodTest struct {
+		device        string
+		isOfBroadcast bool
+	}
+	isDone := map[floodTest]bool{}
+	for _, s := range shares {
+		if !s.HasLAN() {
+			continue
+		}
+		isServed := listAddressOwners(l, s, s.Interface, how)
+		if test := (floodTest{s.Interface, s.Mode.UsesOwnMAC()}); !isDone[test] {
+			isDone[test] = true
+			listFloodTestResult(l, s, isServed)
+		}
+		for _, device := range s.Interfaces()[1:] {
+			listAddressOwners(l, s, device, how)
+		}
+	}
 }
 
 func listShare(l *checklist.List, s *settings.Share) {
@@ -300,8 +318,8 @@ func groupByMAC(addrs []netip.Addr, macByAddr map[netip.Addr]net.HardwareAddr) (
 }
 
 // listDroppingFirewallRules lists firewall rules that drop the share's packets.
-func listDroppingFirewallRules(l *checklist.List, s *settings.Share) {
-	all, err := nft.Obstacles(settings.TablePrefix, s.ForwardsReplies())
+func listDroppingFirewallRules(l *checklist.List, forwardsReplies bool) {
+	all, err := nft.Obstacles(settings.TablePrefix, forwardsReplies)
 	switch {
 	case err != nil:
 		l.Notef("other rules", "not read: %v", err)

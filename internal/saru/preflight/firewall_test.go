@@ -95,7 +95,7 @@ func TestCheckNamesForwardChainThatDropsRepliesOfFullNAT(t *testing.T) {
 	for _, hasFullNAT := range []bool{false, true} {
 		var out strings.Builder
 		l := new(checklist.List)
-		listDroppingFirewallRules(l, &settings.Share{HasFullNAT: hasFullNAT})
+		listDroppingFirewallRules(l, (&settings.Share{HasFullNAT: hasFullNAT}).ForwardsReplies())
 		l.PrintAll(&out)
 		if strings.Contains(out.String(), "onward") != hasFullNAT {
 			t.Errorf("full NAT %t:\n%s", hasFullNAT, &out)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/base/printable"
 	"saru/internal/saru/fault"
 )
 
@@ -213,6 +214,9 @@ func (m *Member) findStateProblem() (p Problem, has bool) {
 		p.Remedy = fmt.Sprintf("run 'saru undrain %s' when the work is done", m.Name)
 		if m.hasClients() {
 			p.Cause = "is draining"
+		} else if m.Report != nil && m.Report.KeptConns > 0 {
+			p.Cause = "is draining, " + printable.Count(m.Report.KeptConns, "connection", "connections")
+			p.Remedy = "wait until they have ended; " + p.Remedy
 		}
 		return p, true
 	case stateDegraded:

@@ -28,7 +28,7 @@ const (
 )
 
 // A Report is what one director tells the others about itself, for one share. It holds only
-// what they cannot learn from heartbeats and probes, and nothing that changes by the second.
+// what they cannot learn from heartbeats and probes, and little that changes by the second.
 type Report struct {
 	// State is the director's state when it made the report, and StateReason explains it.
 	State       string `json:"state"`
@@ -50,6 +50,8 @@ type Report struct {
 	DefaultRoutes []string `json:"default_routes,omitempty"`
 	// UsedServices is sent by releases 0.4.0 and 0.5.0, and is ignored.
 	UsedServices []netip.AddrPort `json:"used_services,omitempty"`
+	// KeptConns counts the connections that a draining director still serves.
+	KeptConns int `json:"kept_connections,omitempty"`
 	// Route is set in mode routed.
 	Route *Route `json:"route,omitempty"`
 	// Spread is set in mode spread.
@@ -151,6 +153,7 @@ func ParseReport(encoded []byte) (*Report, error) {
 func (r *Report) Normalize() {
 	r.State = limitText(r.State, maxNameBytes)
 	r.StateReason = limitText(r.StateReason, maxTextBytes)
+	r.KeptConns = max(r.KeptConns, 0)
 	for i := range r.Problems {
 		p := &r.Problems[i]
 		p.Kind = limitText(p.Kind, maxNameBytes)

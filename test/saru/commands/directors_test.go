@@ -21,7 +21,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	l.Start()
 	d1, d3 := l.Nodes[0], l.Nodes[2]
 	feed := api.EventFeed{Client: d1.AwaitGossip("d2", "d3")}
-	d1.CheckOutput("status 10.9.0.4", 0, "seen by d3")
+	d1.CheckOutput("status --verbose 10.9.0.4", 0, "seen by d3")
 	d1.CheckOutput("drain d4", 2, "use one of d1, d2, d3")
 	d1.CheckOutput("weight D3 50", 0, "^d3 has weight 50\n$")
 	d1.CheckOutput("events d3 --verbose", 0, "share 2: the weight of this node is 50")
@@ -34,7 +34,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	d1.CheckOutput("unfreeze", 0, "resume")
 
 	d1.CheckOutput("drain d2", 0, "d2 is drained until 'saru undrain d2'")
-	d1.CheckOutput("status --all", 0, `d2 +drained +0 % +\w.*d1 +ready.*d3 +ready`)
+	d1.CheckOutput("status --all", 0, `d1 +ready.*d2 +drained +0 % +\w.*d3 +ready`)
 	d1.CheckOutput("status --all --verbose", 0, `d1 +2 +ready .*d2 +1 +draining +0 .*d2 +2 +draining +0 .*d3 +1 +ready`)
 	d1.CheckOutput("events --all --verbose", 0, `\[d3\] weight was requested.*\[d2\] drain was requested from "d1".*\[d1\] took`)
 
@@ -84,7 +84,7 @@ func TestRemoteRequestsInClusterWithOlderRelease(t *testing.T) {
 		}
 		d2.AwaitGossip("d1")
 		for from, to := range map[*sarulab.Node]string{d1: "d2", d2: "d1"} {
-			from.CheckOutput("status "+to, 0, "seen by "+to)
+			from.CheckOutput("status --verbose "+to, 0, "seen by "+to)
 			from.CheckOutput("weight "+to+" 50", 0, to+" has weight 50")
 			from.CheckOutput("events "+to, 0, "50")
 			from.CheckOutput("drain "+to, 0, to+" is drained")

@@ -52,10 +52,10 @@ func TestEachChangeIsOneEventAlsoWhenFollowed(t *testing.T) {
 	}
 	awaitLine("started")
 	d3.Kill()
-	awaitLine(`! d3 unreachable; its 3[34] % went to d1 and d2$`)
+	awaitLine(`! d3 unreachable; its 3[34] % of 10.9.0.100 went to d1 and d2$`)
 	l.Drain(d2)
-	awaitLine(`  d2 drained; its 50 % went to d1$`)
-	d1.CheckOutput("status", 0, `\nd3 +10.9.0.4 +unreachable +0 %\nd2 +10.9.0.3 +drained +0 %.*LAST CHANGES.*! d3 unreachable; its`)
+	awaitLine(`  d2 drained; its 50 % of 10.9.0.100 went to d1$`)
+	d1.CheckOutput("status", 0, `\nd1 +active +ready +100 % +0 +\d+ s\nd2 +- +drained +0 % +0 +\d+ m?s\nd3 +- +unreachable +0 % +\d+ m?s\n.*LAST CHANGES.*! d3 unreachable; its`)
 	d2.Signal(syscall.SIGTERM)
 	d2.Wait()
 	awaitLine(`  d2 stopped$`)
@@ -69,4 +69,17 @@ func TestEachChangeIsOneEventAlsoWhenFollowed(t *testing.T) {
 	}
 	d1.CheckOutput("events --verbose", 0, "from d3 to d1: d3 is unreachable")
 	d1.CheckOutput("events --json", 0, `"kind":"moved"`)
+	d1.CheckOutput("events --since 1h", 0, "journalctl -u saru.*d3 unreachable")
+	d1.CheckOutput("events --since 0s", 0, "^$")
+
+	// The log keeps the sentences beyond the daemon's end.
+	l.StopCleanly(d1)
+	for _, text := range []string{`level=WARN msg="d3 unreachable; its 3`, "d2 drained; its 50 % of 10.9.0.100 went to d1", "d2 stopped", "d1 stopped"} {
+		if count := d1.CountLogText(text); count != 1 {
+			t.Errorf("the log has %q %d times", text, count)
+		}
+	}
+	if d1.CountLogText("epoch") > 0 {
+		t.Error("the log speaks of epochs")
+	}
 }

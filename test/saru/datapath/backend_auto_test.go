@@ -64,7 +64,7 @@ func TestAutoBackendKeepsBPFWithOnlyTheUnitsCapabilities(t *testing.T) {
 	for _, n := range l.Nodes {
 		n.AwaitBackend("bpf", "allow it")
 	}
-	d1.AwaitStatusText("auto, using bpf")
+	d1.AwaitVerboseStatusText("auto, using bpf")
 	d1.CheckOutput("check --verbose", 0, "auto takes bpf for share 1")
 }
 
@@ -90,7 +90,7 @@ func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	crowded.AwaitBackend("nftables", neighbour)
 	crowded.AwaitLogText(neighbour)
 	unprivileged.AwaitBackend("nftables", "without CAP_BPF")
-	unprivileged.AwaitStatusText("auto, using nftables: operation not permitted without CAP_BPF")
+	unprivileged.AwaitVerboseStatusText("auto, using nftables: operation not permitted without CAP_BPF")
 	plain.AwaitExit("health", 0, "")
 
 	unprivileged.Kill()

@@ -176,7 +176,7 @@ func (f *fastPathLab) checkPacketsAreShown() {
 	if bytes := after.Share.FastPath.Bytes - before.Share.FastPath.Bytes; bytes != datagramSize*fast {
 		f.Errorf("%d packets of %d bytes count as %d bytes", fast, datagramSize, bytes)
 	}
-	f.CheckOutput("status", 0, `tc on eth0; [1-9]\d+ packets forwarded without IPVS`)
+	f.CheckOutput("status --verbose", 0, `tc on eth0; [1-9]\d+ packets forwarded without IPVS`)
 	_, page := f.GetFromMetricsPort("/metrics")
 	for _, name := range metricNames {
 		least := fast

@@ -12,6 +12,8 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"saru/internal/saru/api"
+	"saru/membership"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
 )
@@ -115,7 +117,7 @@ func TestNameServerOnOwnAddressGetsOneFailback(t *testing.T) {
 	d2.Start()
 	d2.Await(sarulab.IsServedBy("d2"))
 	d1.Start()
-	d1.AwaitLogText("took 0-255")
+	d1.AwaitStatus("d1 has taken the share", func(*api.Status) bool { return d1.CountEvents(membership.Opened) > 0 })
 	d2.AwaitHealth(1, sarulab.HasProblem("server_not_listening", "d1"))
 	d2.Await(sarulab.IsServedBy("d2"))
 	l.checkShareStaysAt(d2, 12*time.Second)

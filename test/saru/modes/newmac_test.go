@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/membership"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
 )
@@ -56,7 +57,7 @@ func checkNewMACMovesNothing(l *sarulab.Lab, n *sarulab.Node, mac string) {
 	l.Helper()
 	countChanges := func() (count int) {
 		for _, n := range l.Nodes {
-			count += n.CountLogText("kind=closed") + n.CountLogText("kind=state") + n.CountLogText("using mode")
+			count += n.CountEvents(membership.Closed) + n.CountEvents(membership.StateChanged) + n.CountLogText("using mode")
 		}
 		return count
 	}

@@ -3,12 +3,12 @@ package programs
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"syscall"
 	"testing"
 
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/membership"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
 )
@@ -45,7 +45,7 @@ keepalived = "sh -c 'echo $3 >DIR/NODE.role' sh"`)
 	l.StartEach()
 	d1.Await(sarulab.Prefers("10.9.0.3", "10.9.0.2"), sarulab.FailsBack)
 	l.CheckOwner(d2)
-	d1.AwaitStatusText("tracker alive is passing: grep exits with status 0")
+	d1.AwaitVerboseStatusText("tracker alive is passing: grep exits with status 0")
 
 	d2.WriteTrackedFile(".health", "sick")
 	l.CheckOwner(d1)
@@ -89,8 +89,8 @@ timeout = "1m"`)
 	d2.Await(sarulab.HasState("joining"), sarulab.HasTracker("slow", api.TrackerPending))
 	d2.WriteTrackedFile(".done", "")
 	d1.AwaitStatusText("tracker uplink fails: uplink does not exist")
-	if log, err := os.ReadFile(d2.Conf + ".log"); err != nil || regexp.MustCompile("kind=opened").Match(log) {
-		t.Fatalf("d2 has taken buckets: %v\n%s", err, log)
+	if d2.CountEvents(membership.Opened) > 0 {
+		t.Fatal("d2 has taken buckets")
 	}
 	l.Must(d2.Sh("ip link add uplink up type veth peer name cable"))
 	d1.AwaitStatusText("uplink has no carrier")

@@ -116,7 +116,7 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	reloadKeys(d2, next, old, seed)
 	reloadKeys(d1, next, seed)
 	reloadKeys(d2, next, seed)
-	d1.CheckOutput("status d2", 0, "key +[0-9a-f]{8}; seed [0-9a-f]{8}")
+	d1.CheckOutput("status --verbose d2", 0, "key +[0-9a-f]{8}; seed [0-9a-f]{8}")
 	d1.AwaitHealth(0, sarulab.DirectorsServe(2, 2))
 	check()
 	if !need.LongForm(t) {

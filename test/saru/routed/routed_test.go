@@ -66,8 +66,9 @@ func TestRoutedDirectorsServeAllAddressesAcrossSubnets(t *testing.T) {
 	}
 	// The few packets above may or may not be in the report at this moment.
 	for command, want := range map[string]string{
-		"status":          `(?s)ROUTE +PACKETS/S\nd1 +10.1.1.2 +ready +preferred +\d+\nd2 .*\nroute +ready; preferred, with [34] s of its lifetime left`,
-		"health --icinga": `^SARU OK - 2 of 2 directors serve(; no client's packets arrive)? \| directors=2;;;0;2\n$`,
+		"status":           `ROUTE +PACKETS/S.*\nd1 +active +ready +preferred +\d+ .*\nd2 `,
+		"status --verbose": `\nroute +ready; preferred, with [34] s of its lifetime left`,
+		"health --icinga":  `^SARU OK - 2 of 2 directors serve(; no client's packets arrive)? \| directors=2;;;0;2\n$`,
 		"explain tcp 10.1.100.2:4000 198.51.100.7:80": `the routers choose one of: d1.* d2\n`,
 	} {
 		if out, err := d1.Saru(strings.Fields(command)...); err != nil || !regexp.MustCompile(want).MatchString(out) {
@@ -478,7 +479,7 @@ func TestWitnessShowsRoutesOfDirectors(t *testing.T) {
 	witness.Await(sarulab.IsHealthy, sarulab.DirectorsServe(2, 2))
 	l.Must(witness.Command("drain", "d1"))
 	witness.Await(sarulab.HasLevel(verdict.Degraded), sarulab.DirectorsServe(1, 2))
-	if out, _ := witness.Saru("status"); !regexp.MustCompile(`d1 +10.1.1.2 +drained +last resort`).MatchString(out) {
+	if out, _ := witness.Saru("status"); !regexp.MustCompile(`d1 +\S+ +drained +last resort`).MatchString(out) {
 		t.Errorf("the witness shows:\n%s", out)
 	}
 }

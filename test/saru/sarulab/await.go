@@ -14,6 +14,7 @@ import (
 
 	"saru/internal/daemon/control"
 	"saru/internal/saru/api"
+	"saru/membership"
 )
 
 // Eventually waits until f returns "". After a minute it fails the test with f's last
@@ -114,6 +115,17 @@ func (l *Lab) IsEvenlyShared(open map[string]int) bool {
 // wording, such as a cause or a remedy. Tests of behaviour use await.
 func (n *Node) AwaitStatusText(text string) {
 	n.Helper()
+	n.awaitScreen(text, false)
+}
+
+// AwaitVerboseStatusText is like AwaitStatusText, for 'saru status --verbose'.
+func (n *Node) AwaitVerboseStatusText(text string) {
+	n.Helper()
+	n.awaitScreen(text, true)
+}
+
+func (n *Node) awaitScreen(text string, isVerbose bool) {
+	n.Helper()
 	n.Eventually(fmt.Sprintf("the status of %s has %q", n.Name, text), func() string {
 		st, err := n.Status()
 		if err != nil {
@@ -121,7 +133,8 @@ func (n *Node) AwaitStatusText(text string) {
 		}
 		st.RecentEvents = nil
 		var out strings.Builder
-		if n.Must(st.Print(&out)); strings.Contains(Unwrap(out.String()), Unwrap(text)) {
+		screen := api.StatusScreen{Status: st, IsVerbose: isVerbose}
+		if n.Must(screen.Print(&out)); strings.Contains(Unwrap(out.String()), Unwrap(text)) {
 			return ""
 		}
 		return out.String()
@@ -149,6 +162,20 @@ func (n *Node) CountLogText(text string) int {
 	b, err := os.ReadFile(n.Conf + ".log")
 	n.Must(err)
 	return strings.Count(string(b), text)
+}
+
+// CountEvents returns how many of the daemon's events since its start have a kind.
+func (n *Node) CountEvents(kind membership.EventKind) (count int) {
+	n.Helper()
+	feed := api.EventFeed{Client: api.Client{LocalDaemon: control.NewClient(n.Dir + "/" + n.Name + ".sock")}, OnlyLocal: true}
+	events, missing, err := feed.Next(n.Context())
+	n.Must(errors.Join(append(missing, err)...))
+	for _, e := range events {
+		if e.Kind == kind.String() {
+			count++
+		}
+	}
+	return count
 }
 
 // AwaitExit repeats a subcommand until it exits with status and prints text. A text is for tests

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/membership"
 	"saru/test/need"
 	"saru/test/saru/sarulab"
 )
@@ -81,7 +82,7 @@ func TestNewMACOfFurtherInterfaceIsAnnouncedAndMovesNothing(t *testing.T) {
 	l.AwaitNeighbourMAC(l.Far, sarulab.FarVIP4, mac)
 	l.CheckOwner(owner)
 	l.CheckNoConflicts()
-	if owner.CountLogText("kind=closed") > 0 {
+	if owner.CountEvents(membership.Closed) > 0 {
 		t.Error("the owner has closed")
 	}
 }

@@ -25,6 +25,8 @@ type SyncdPoll struct {
 	HearsNoPeer bool
 	// HearsPeer means that it has answered, and hears at least one.
 	HearsPeer bool
+	// ActiveConns counts the established connections whose last packet came to this director.
+	ActiveConns int
 }
 
 // LastPoll returns the result of the last poll.

@@ -152,6 +152,7 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 		poll.IsStopping = st.IsStopping
 		poll.HearsNoPeer = st.HearsNoPeer
 		poll.HearsPeer = st.countLivePeers() > 0
+		poll.ActiveConns = st.Connections.OwnedActive
 	}
 	m.lastPoll.Store(&poll)
 	isGone := m.isGone()
@@ -251,5 +252,5 @@ func (m *SyncdMonitor) decideJoinRule(st *syncdStatus, uptime time.Duration) (ru
 	case st.DegradedReason != "":
 		return fault.JoinAlways, "synced, and degraded: " + st.DegradedReason
 	}
-	return fault.JoinAlways, "synced"
+	return fault.JoinAlways, api.SyncdSyncedMessage
 }

@@ -25,6 +25,12 @@ var (
 	}
 )
 
+// summarizedKinds are the steps of the protocol that the log sums up in the sentences of 'saru events'.
+// Only a trouble among them is logged at once, in case the daemon does not live to say more.
+var summarizedKinds = []membership.EventKind{
+	membership.StateChanged, membership.MasterChanged, membership.Assigned, membership.Moved, membership.Opened, membership.Closed,
+}
+
 // toLogEvent converts an event of the protocol. degradedReason is why this node is degraded,
 // which the protocol does not know.
 func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
@@ -90,9 +96,7 @@ func (e *Engine) publishCoreChanges() {
 			// Only the other directors' presence matters then. This one's state is that of its route.
 			level = slog.LevelDebug
 		}
-		isOfBuckets := slices.Contains([]membership.EventKind{membership.Assigned, membership.Moved, membership.Opened, membership.Closed}, events[i].Kind)
-		if e.dealsAddresses && isOfBuckets && !events[i].Trouble() {
-			// The numbers of buckets mean nothing to an operator there. The mode logs the addresses.
+		if slices.Contains(summarizedKinds, events[i].Kind) && !events[i].Trouble() {
 			level = slog.LevelDebug
 		}
 		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)

@@ -128,7 +128,7 @@ func (f *Manager) Run(ctx context.Context, linkChanges <-chan struct{}, setFault
 func (f *Manager) update() Obstacle {
 	obstacle := FindConntrackObstacle()
 	if f.findFilterHook != nil && f.findFilterHook() == kernelpath.NoHook {
-		obstacle = Obstacle{Cause: "nftables filters the share", Remedy: "see the line 'backend' of 'saru status' for the reason"}
+		obstacle = Obstacle{Cause: "nftables filters the share", Remedy: "see the line 'backend' of 'saru status --verbose' for the reason"}
 	}
 	var targets []kernelpath.Target
 	var hooks map[string]string

@@ -29,6 +29,7 @@ type Cluster struct {
 // A Share has the number of buckets from which percentages are computed.
 type Share struct {
 	ID, TotalBuckets int
+	VIPs             []string
 	// IsRouted means that buckets move no clients. TotalBuckets is then 0, unless they elect an owner.
 	IsRouted bool
 	// DealsAddresses means that the number of buckets says nothing about clients, as in mode spread.
@@ -50,6 +51,11 @@ type Change struct {
 	Text string    `json:"text"`
 	// IsTrouble is set for a failure, and not for a planned change or a recovery.
 	IsTrouble bool `json:"trouble,omitempty"`
+
+	// IsNote is set for an event that is shown with its own text.
+	IsNote bool `json:"-"`
+	// LastStepAt is when clients last moved for the change. Without a move it is Time.
+	LastStepAt time.Time `json:"-"`
 
 	// sources identifies the change while further events make it grow.
 	sources  []source

@@ -36,8 +36,8 @@ func readRecording(t *testing.T, name string) (events []Event) {
 }
 
 var (
-	oneShare  = Cluster{Shares: []Share{{ID: 1, TotalBuckets: 256}}}
-	twoShares = Cluster{Shares: []Share{{ID: 1, TotalBuckets: 256}, {ID: 2, TotalBuckets: 256}}}
+	oneShare  = Cluster{Shares: []Share{{ID: 1, TotalBuckets: 256, VIPs: []string{"10.9.0.100"}}}}
+	twoShares = Cluster{Shares: []Share{{ID: 1, TotalBuckets: 256, VIPs: []string{"10.9.0.100"}}, {ID: 2, TotalBuckets: 256, VIPs: []string{"10.9.0.101"}}}}
 )
 
 // listTexts returns a line for each change. Trouble is marked with "!".
@@ -64,20 +64,20 @@ func onlyLogsOf(director string, events []Event) []Event {
 }
 
 const wholeCluster = `
-d1, d2 and d3 started; they got 100 %
-! d3 unreachable; its 33 % went to d1 and d2
-d3 started; it got 33 % from d1 and d2
-d2 drained at the request of d1; its 50 % went to d1
-d2 undrained at the request of d1; it got 50 % from d1
-! d3 unreachable (no carrier on the share's interface, or its filter is not usable); its 33 % went to d1 and d2
-d3 is back; it got 33 % from d1 and d2
-! d3 unreachable; its 33 % went to d1 and d2
+d1, d2 and d3 started; they got 10.9.0.100
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
+d3 started; it got 33 % of 10.9.0.100 from d1 and d2
+d2 drained at the request of d1; its 50 % of 10.9.0.100 went to d1
+d2 undrained at the request of d1; it got 50 % of 10.9.0.100 from d1
+! d3 unreachable (no carrier on the share's interface, or its filter is not usable); its 33 % of 10.9.0.100 went to d1 and d2
+d3 is back; it got 33 % of 10.9.0.100 from d1 and d2
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
 d3 is back
 ! two directors served the same clients while they did not hear each other
-d2 has weight 50 at the request of d1; 13 % went from d2 to d1 and d3
+d2 has weight 50 at the request of d1; 13 % of 10.9.0.100 went from d2 to d1 and d3
 planned moves are stopped
 planned moves resume
-d1 stopped; its 40 % went to d2 and d3`
+d1 stopped; its 40 % of 10.9.0.100 went to d2 and d3`
 
 func TestEachChangeOfTheClusterIsOneLine(t *testing.T) {
 	checkTexts(t, Summarize(readRecording(t, "one-share"), oneShare), wholeCluster)
@@ -97,57 +97,57 @@ func TestWordsOfEventsWithTypedFieldsDoNotMatter(t *testing.T) {
 
 func TestChangeOfSeveralSharesIsOneLine(t *testing.T) {
 	checkTexts(t, Summarize(readRecording(t, "two-shares"), twoShares), `
-d1, d2 and d3 started; they got 100 % of share 1; d1 got 100 % of share 2
-! d3 unreachable; its 33 % of share 1 went to d1 and d2
-d3 started; it got 33 % of share 1 from d1 and d2
-d2 drained at the request of d1; its 50 % of share 1 went to d1
-d2 undrained at the request of d1; it got 50 % of share 1 from d1
-! d3 unreachable (no carrier on the share's interface, or its filter is not usable); its 33 % of share 1 went to d1 and d2
-d3 is back; it got 33 % of share 1 from d1 and d2
-! d3 unreachable; its 33 % of share 1 went to d1 and d2
+d1, d2 and d3 started; they got 10.9.0.100; d1 got 10.9.0.101
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
+d3 started; it got 33 % of 10.9.0.100 from d1 and d2
+d2 drained at the request of d1; its 50 % of 10.9.0.100 went to d1
+d2 undrained at the request of d1; it got 50 % of 10.9.0.100 from d1
+! d3 unreachable (no carrier on the share's interface, or its filter is not usable); its 33 % of 10.9.0.100 went to d1 and d2
+d3 is back; it got 33 % of 10.9.0.100 from d1 and d2
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
 ! share 2: d2: ce:b2:69:f5:78:e0 claims 10.9.0.101 but is not a director of this cluster: remove the address from that host
 d3 is back
 ! two directors served the same clients while they did not hear each other
-d2 has weight 50 at the request of d1; 13 % of share 1 went from d2 to d1 and d3
+d2 has weight 50 at the request of d1; 13 % of 10.9.0.100 went from d2 to d1 and d3
 planned moves are stopped
 planned moves resume
-d1 stopped; its 40 % of share 1 went to d2 and d3; its 100 % of share 2 went to d3`)
+d1 stopped; its 40 % of 10.9.0.100 went to d2 and d3; 10.9.0.101 went to d3`)
 }
 
 func TestOneDirectorsLogIsEnough(t *testing.T) {
 	checkTexts(t, Summarize(onlyLogsOf("d2", readRecording(t, "one-share")), oneShare), `
 d1, d2 and d3 started
-! d3 unreachable; its 33 % went to d1 and d2
-d3 started; it got 33 % from d1 and d2
-d2 drained at the request of d1; its 50 % went to d1
-d2 undrained at the request of d1; it got 50 % from d1
-! d3 unreachable; its 33 % went to d1 and d2
-d3 is back; it got 33 % from d1 and d2
-! d3 unreachable; its 33 % went to d1 and d2
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
+d3 started; it got 33 % of 10.9.0.100 from d1 and d2
+d2 drained at the request of d1; its 50 % of 10.9.0.100 went to d1
+d2 undrained at the request of d1; it got 50 % of 10.9.0.100 from d1
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
+d3 is back; it got 33 % of 10.9.0.100 from d1 and d2
+! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2
 ! two directors served the same clients while they did not hear each other
 d3 is back
-d2 has weight 50 at the request of d1; 13 % went from d2 to d1 and d3
+d2 has weight 50 at the request of d1; 13 % of 10.9.0.100 went from d2 to d1 and d3
 planned moves are stopped
 planned moves resume
-d1 stopped; its 40 % went to d2 and d3`)
+d1 stopped; its 40 % of 10.9.0.100 went to d2 and d3`)
 }
 
 // A director that loses its link blames the link. One that keeps its link cannot know better
 // than to blame the others.
 func TestViewOfDirectorThatWasCutOff(t *testing.T) {
 	checkTexts(t, Summarize(onlyLogsOf("d3", readRecording(t, "one-share")), oneShare), `
-d3 started; it got 33 % from d1 and d2
-d2 drained; its 50 % went to d1
-d2 undrained; it got 50 % from d1
-! d3 cannot serve (no carrier on the share's interface, or its filter is not usable); its 33 % went to d1 and d2
-d3 is back; it got 33 % from d1 and d2
-! d1 and d2 unreachable; their 67 % went to d3
+d3 started; it got 33 % of 10.9.0.100 from d1 and d2
+d2 drained; its 50 % of 10.9.0.100 went to d1
+d2 undrained; it got 50 % of 10.9.0.100 from d1
+! d3 cannot serve (no carrier on the share's interface, or its filter is not usable); its 33 % of 10.9.0.100 went to d1 and d2
+d3 is back; it got 33 % of 10.9.0.100 from d1 and d2
+! d1 and d2 unreachable; their 67 % of 10.9.0.100 went to d3
 d1 and d2 are back
 ! two directors served the same clients while they did not hear each other
-d2 has weight 50; 13 % went from d2 to d1 and d3
+d2 has weight 50; 13 % of 10.9.0.100 went from d2 to d1 and d3
 planned moves are stopped
 planned moves resume
-d1 stopped; its 40 % went to d2 and d3`)
+d1 stopped; its 40 % of 10.9.0.100 went to d2 and d3`)
 }
 
 func TestClocksMayDifferBySeconds(t *testing.T) {
@@ -206,7 +206,7 @@ func TestRareChanges(t *testing.T) {
 			at(1, "d1", state("d2", "unreachable", "ready", "")), at(1, "d3", state("d2", "unreachable", "ready", "")),
 			at(2, "d1", state("d2", "ready", "unreachable", "")), at(2, "d3", state("d2", "ready", "unreachable", "")),
 		},
-		"! d2 degraded (IPVS is empty); its 50 % went to d1": {
+		"! d2 degraded (IPVS is empty); its 50 % of 10.9.0.100 went to d1": {
 			at(0, "d1", eventlog.Event{Kind: "clients", Node: "d2", Reason: "refused", Text: "clients get nothing through d2: ..."}),
 			at(1, "d2", eventlog.Event{Kind: "clients", Text: "d2 gives its share away"}),
 			at(1, "d2", state("d2", "ready", "degraded", "IPVS is empty")),
@@ -215,28 +215,28 @@ func TestRareChanges(t *testing.T) {
 		"! d2 unreachable": {
 			at(0, "d1", state("d2", "ready", "unreachable", "")), at(1, "d1", eventlog.Event{Kind: "clients", Node: "d2", Reason: "not answered"}),
 		},
-		"d2 and d3 started\n! d2 unreachable; its 50 % went to d1": {
+		"d2 and d3 started\n! d2 unreachable; its 50 % of 10.9.0.100 went to d1": {
 			at(0, "d1", state("d2", "", "joining", "")), at(1, "d1", move("d2", "d1", 256, "d2 has no share by the master's view")),
 			at(1, "d1", state("d3", "", "joining", "")), at(1, "d1", move("d2", "d3", 64, "d3 takes part")),
 			at(2, "d1", state("d2", "ready", "unreachable", "")), at(2, "d1", move("d2", "d1", 128, "d2 is unreachable")),
 		},
-		"d2 and d3 started\n! d3 unreachable; its 50 % went to d1": {
+		"d2 and d3 started\n! d3 unreachable; its 50 % of 10.9.0.100 went to d1": {
 			at(0, "d1", state("d2", "", "joining", "")), at(0, "d1", state("d3", "", "joining", "")),
 			at(1, "d1", move("d3", "d2", 256, "d3 had to close its share")), at(1, "d1", move("d2", "d3", 128, "d3 takes part")),
 			at(2, "d1", state("d3", "ready", "unreachable", "")), at(2, "d1", move("d3", "d1", 128, "d3 is unreachable")),
 		},
-		"d2 started\n! d2 cannot serve; its 50 % went to d1": {
+		"d2 started\n! d2 cannot serve; its 50 % of 10.9.0.100 went to d1": {
 			at(0, "d1", state("d2", "", "joining", "")),
 			at(1, "d1", move("d2", "d1", 128, "d2 had to close its share")), at(2, "d1", state("d2", "ready", "fenced", "")),
 		},
-		"d2 drained; its 50 % went to d1\nd2 stopped": {
+		"d2 drained; its 50 % of 10.9.0.100 went to d1\nd2 stopped": {
 			at(0, "d1", move("d2", "d1", 128, "d2 drains")), at(0, "d1", state("d2", "ready", "draining", "")), at(3, "d1", state("d2", "draining", "left", "")),
 		},
-		"move requested; 100 % went from d1 to d2\nmove requested; 100 % went from d2 to d3": {
+		"move requested; 10.9.0.100 went from d1 to d2\nmove requested; 10.9.0.100 went from d2 to d3": {
 			at(0, "d1", move("d1", "d2", 256, "on request")), at(0, "d2", move("d1", "d2", 256, "on request")),
 			at(1, "d1", move("d2", "d3", 256, "on request")), at(1, "d2", move("d2", "d3", 256, "on request")),
 		},
-		"! d1 unreachable\nd2: is the primary\nd1 is unreachable; 100 % went from d1 to d2": {
+		"! d1 unreachable\nd2: is the primary\nd1 is unreachable; 10.9.0.100 went from d1 to d2": {
 			at(0, "d2", state("d1", "ready", "unreachable", "")),
 			at(60, "d2", eventlog.Event{Kind: eventlog.KindPrimary, Text: "d2 is the primary"}), at(61, "d2", move("d1", "d2", 256, "d1 is unreachable")),
 		},

@@ -1,5 +1,5 @@
 // Package changes turns the directors' event logs into one line for each thing that happened
-// to the cluster, such as "d3 unreachable; its 33 % went to d1 and d2". It has no I/O and no clock.
+// to the cluster, such as "d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2". It has no I/O and no clock.
 //
 // Each director logs each step of the protocol for each share, by its own clock. Summarize
 // reduces that in three steps:

@@ -55,7 +55,7 @@ func TestFaultThatMovesClientsIsTheReasonInEveryLog(t *testing.T) {
 	s.log(60, problem("checkd does not answer", ""), "d1", "d2")
 	s.log(70, stateEvent("d2", "degraded", "ready", ""), "d1", "d2")
 	s.log(70, moveEvent("d1", "d2", 128, "d2 takes part"), "d1", "d2")
-	const want = "\n! d2 degraded (checkd does not answer); its 50 % went to d1\nd2 recovered; it got 50 % from d1"
+	const want = "\n! d2 degraded (checkd does not answer); its 50 % of 10.9.0.100 went to d1\nd2 recovered; it got 50 % of 10.9.0.100 from d1"
 	checkTexts(t, Summarize(s, oneShare), want)
 	checkTexts(t, Summarize(onlyLogsOf("d1", s), oneShare), want)
 }
@@ -74,7 +74,7 @@ func TestTrialIsNoRecovery(t *testing.T) {
 		s.log(second, stateEvent("d2", "degraded", "ready", ""), "d1", "d2", "witness")
 		s.log(second, moveEvent("d1", "d2", 3, "d2 takes part"), "d1", "d2")
 	}
-	const failure = "\n! d2 degraded (clients get nothing through it); its 50 % went to d1"
+	const failure = "\n! d2 degraded (clients get nothing through it); its 50 % of 10.9.0.100 went to d1"
 	fail(1, 128)
 	try(7)
 	checkTexts(t, Summarize(s, oneShare), failure)
@@ -84,7 +84,7 @@ func TestTrialIsNoRecovery(t *testing.T) {
 	s.log(45, eventlog.Event{Kind: "clients", Text: "d2 takes its whole share again"}, "d2")
 	s.log(45, moveEvent("d1", "d2", 125, "the weight of d2 is 100, was 1"), "d1", "d2")
 	s.log(46, eventlog.Event{Kind: "clients", Node: "d2"}, "d1", "d2")
-	checkTexts(t, Summarize(s, oneShare), failure+"\nd2 recovered; it got 50 % from d1")
+	checkTexts(t, Summarize(s, oneShare), failure+"\nd2 recovered; it got 50 % of 10.9.0.100 from d1")
 }
 
 func TestLineNamesOnlyTheDirectorsThatGotClients(t *testing.T) {
@@ -92,7 +92,7 @@ func TestLineNamesOnlyTheDirectorsThatGotClients(t *testing.T) {
 	s.log(0, stateEvent("d1", "", "joining", ""), "d1")
 	s.log(0, stateEvent("d2", "", "joining", ""), "d1")
 	s.log(1, moveEvent("", "d1", 256, ""), "d1")
-	checkTexts(t, Summarize(s, oneShare), "\nd1 and d2 started; d1 got 100 %")
+	checkTexts(t, Summarize(s, oneShare), "\nd1 and d2 started; d1 got 10.9.0.100")
 }
 
 func TestForgottenDirectorIsOneLineAndKeepsItsShortName(t *testing.T) {
@@ -124,7 +124,18 @@ func TestMoveToReturningDirectorIsNoPartOfEarlierDrain(t *testing.T) {
 	s.log(11, stateEvent("d1", "", "draining", ""), "d2")
 	s.log(11, moveEvent("d1", "d2", 256, "d1 drains"), "d1", "d2")
 	checkTexts(t, Summarize(s, oneShare), `
-d1 drained; its 50 % went to d2
-! d2 unreachable; its 100 % went to d1
-d2 started; it got 100 % from d1`)
+d1 drained; its 50 % of 10.9.0.100 went to d2
+! d2 unreachable; 10.9.0.100 went to d1
+d2 started; it got 10.9.0.100 from d1`)
+}
+
+func TestMoveJustBeforeAFailureIsNoPartOfIt(t *testing.T) {
+	var s script
+	s.log(0, stateEvent("d2", "", "joining", ""), "d2")
+	s.log(0, moveEvent("d3", "d2", 85, "to even the shares"), "d2")
+	s.log(1, stateEvent("d3", "ready", "unreachable", ""), "d2")
+	s.log(1, moveEvent("d3", "d2", 85, "d3 is unreachable"), "d2")
+	checkTexts(t, Summarize(s, oneShare), `
+d2 started; it got 33 % of 10.9.0.100 from d3
+! d3 unreachable; its 33 % of 10.9.0.100 went to d2`)
 }

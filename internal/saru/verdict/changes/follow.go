@@ -20,7 +20,10 @@ type source struct {
 
 // A Follower picks the changes to print from a summary that keeps growing. Its zero value is
 // ready. It remembers only the changes of the last summary.
-type Follower struct{ progressBySource map[source]progress }
+type Follower struct {
+	progressBySource map[source]progress
+	isHoldingBack    bool
+}
 
 // progress is what a Follower knows of one change.
 type progress struct {
@@ -36,11 +39,15 @@ func (f *Follower) Next(summary []Change, now time.Time) []Change {
 	return f.pick(summary, now, f.progressBySource == nil)
 }
 
+// IsHoldingBack reports whether Next will return a change once that has settled.
+func (f *Follower) IsHoldingBack() bool { return f.isHoldingBack }
+
 // Flush returns the changes that Next still holds back.
 func (f *Follower) Flush(summary []Change) []Change { return f.pick(summary, time.Time{}, true) }
 
 func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (settled []Change) {
 	next := map[source]progress{}
+	f.isHoldingBack = false
 	for _, c := range summary {
 		p := progress{text: c.Text, textChangedAt: now}
 		for _, s := range c.sources {
@@ -54,6 +61,7 @@ func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (set
 		hasNewMoves := c.hasMoves && !p.wasReturnedWithMoves
 		isNews := !p.wasReturned || hasNewMoves
 		hasSettled := isAllSettled || now.Sub(p.textChangedAt) >= c.settleTime
+		f.isHoldingBack = f.isHoldingBack || isNews && !hasSettled
 		if isNews && hasSettled {
 			settled = append(settled, c)
 			p.wasReturned = true

@@ -356,7 +356,10 @@ func (r *logReader) explainMove(e *Event) *observation {
 	}
 	takesPart := e.FromNode == "" || e.Code == eventlog.CodeTakesPart
 	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) && !takesPart {
-		return o
+		// Nobody foresees that a director becomes unreachable.
+		if o.cause != causeUnreachable || !o.beganAt.After(e.Time) {
+			return o
+		}
 	}
 	// A director that has failed before may have to wait for minutes until it gets clients.
 	o := r.findState(e, e.ToNode, cause.isArrival)

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"saru/internal/base/printable"
 )
 
 // phrasesByCause has the words that follow the name of one director, and of several.
@@ -27,6 +29,8 @@ var phrasesByCause = map[cause][2]string{
 func (c Cluster) describe(g group) Change {
 	moves := c.describeMoves(g)
 	change := Change{Time: g.beganAt(), Text: strings.Join(append([]string{c.describeCause(g)}, moves...), "; "), hasMoves: len(moves) > 0}
+	change.IsNote = g.cause() == causeNote && !change.hasMoves
+	change.LastStepAt = change.Time
 	change.settleTime = sameMoment
 	if g.cause() == causeDrained && !change.hasMoves {
 		change.settleTime = stopSettleTime
@@ -37,6 +41,11 @@ func (c Cluster) describe(g group) Change {
 	for _, o := range g {
 		change.IsTrouble = change.IsTrouble || o.isTrouble
 		change.sources = append(change.sources, source{o.log, o.subject, o.cause.family(), o.beganAt.UnixNano()})
+		for _, move := range o.moves {
+			if move.Time.After(change.LastStepAt) {
+				change.LastStepAt = move.Time
+			}
+		}
 		if o.isJoining && o.cause.isArrival() && !change.hasMoves {
 			change.settleTime = joinSettleTime
 		}
@@ -92,45 +101,72 @@ type transfer struct {
 	gainByNode map[string]int
 }
 
-// describeMoves returns a clause for each share in which the change moved clients, or one clause
-// if it is the same for all shares.
+// describeMoves returns a clause for each way in which the change moved clients. Shares whose
+// clients went the same way have one clause.
 func (c Cluster) describeMoves(g group) (clauses []string) {
 	transferByShare := g.sumMoves()
-	var withoutID []string
+	var ways []string
+	sharesByWay := map[string][]Share{}
+	transferByWay := map[string]transfer{}
 	for _, id := range slices.Sorted(maps.Keys(transferByShare)) {
 		t, share := transferByShare[id], c.findShare(id)
 		if share.DealsAddresses {
 			// The directors that have gained addresses log which.
 			continue
 		}
-		part := "clients"
-		if share.TotalBuckets > 0 {
-			part = FormatPercent(t.buckets, share.TotalBuckets)
+		way := c.describeTransfer(g, t, share.describePart(t), "")
+		if sharesByWay[way] == nil {
+			ways = append(ways, way)
 		}
-		withoutID = append(withoutID, c.describeTransfer(g, t, part+" of each share"))
-		if len(c.Shares) > 1 || id != 0 {
-			part += fmt.Sprint(" of share ", share.ID)
-		}
-		clauses = append(clauses, c.describeTransfer(g, t, part))
+		sharesByWay[way] = append(sharesByWay[way], share)
+		transferByWay[way] = t
 	}
-	if len(c.Shares) > 1 && len(clauses) == len(c.Shares) && len(slices.Compact(withoutID)) == 1 {
-		return withoutID[:1]
+	for _, way := range ways {
+		shares, t := sharesByWay[way], transferByWay[way]
+		clauses = append(clauses, c.describeTransfer(g, t, shares[0].describePart(t), nameShares(shares)))
 	}
 	return clauses
 }
 
-func (c Cluster) describeTransfer(g group, t transfer, part string) string {
-	its, it := "its", "it"
-	if len(g.subjects()) > 1 {
-		its, it = "their", "they"
+// describePart returns words such as "33 % of ", or "" if the whole share has moved.
+func (s Share) describePart(t transfer) string {
+	switch {
+	case s.TotalBuckets == 0:
+		return "clients of "
+	case t.buckets >= s.TotalBuckets:
+		return ""
 	}
+	return FormatPercent(t.buckets, s.TotalBuckets) + " of "
+}
+
+// nameShares lists the shares' virtual IPs. A share without one is named by its id.
+func nameShares(shares []Share) string {
+	var names []string
+	for _, s := range shares {
+		names = append(names, s.VIPs...)
+		if len(s.VIPs) == 0 {
+			names = append(names, fmt.Sprint("share ", max(s.ID, 1)))
+		}
+	}
+	return printable.JoinAbbreviated(names)
+}
+
+func (c Cluster) describeTransfer(g group, t transfer, part, shares string) string {
+	its, it := "its ", "it"
+	if len(g.subjects()) > 1 {
+		its, it = "their ", "they"
+	}
+	if part == "" {
+		its = ""
+	}
+	part += shares
 	from, to := "", " to "+c.listNames(t.takers)
 	if len(t.givers) > 0 {
 		from = " from " + c.listNames(t.givers)
 	}
 	switch {
 	case g.cause().isDeparture():
-		return its + " " + part + " went" + to
+		return its + part + " went" + to
 	case g.cause().isArrival():
 		// A standby or a witness may have arrived with the others.
 		if holders := slices.DeleteFunc(g.subjects(), func(s string) bool { return t.gainByNode[s] == 0 }); len(holders) > 0 && len(holders) < len(g.subjects()) {
