@@ -44,6 +44,20 @@ groups:
         annotations:
           summary: "Directors of {{ $labels.cluster }} serve the same buckets; look for a split of the LAN"
 
+      # Drains, restarts and failbacks are moves too.
+      - alert: SaruVirtualIPMoved
+        expr: max by (cluster, share, address) (increase(saru_moves_total{job!="witness"}[5m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "Clients of {{ $labels.address }} have moved to another director; 'saru events' says why"
+
+      # increase() extrapolates, so two failovers can give a little more than 2.
+      - alert: SaruVirtualIPKeepsMoving
+        expr: max by (cluster, share, address) (increase(saru_failovers_total{job!="witness"}[1h])) > 2.5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.address }} has failed over three times or more in an hour; see 'saru events --since 1h'"
+
       - alert: SaruMemberDown
         expr: min by (cluster, member) (saru_member_up) == 0
         for: 1m

@@ -102,19 +102,19 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	startServer(s.RealServers[2])
 	s.startSaru(s.directors[1], "d2", "")
 	s.startSaru(d3, "d3", "")
-	s.awaitScreen("status", "3 of 3 directors serve.*syncd +synced.*checkd +running.*servers +3 of 3 up")
+	s.awaitScreen("status --verbose", "3 of 3 directors serve.*servers +3 of 3 up.*syncd +synced.*checkd +running")
 	s.sendRequests(36 * time.Second)
 	if status := s.recordScene(filepath.Join(recording, "healthy"), address, token); !strings.HasPrefix(status, "healthy") {
 		t.Errorf("with all daemons and servers:\n%s", status)
 	}
 
 	s.must(errors.Join(d3.KillDaemon("saru"), d3.KillDaemon("checkd"), d3.KillDaemon("syncd")))
-	s.awaitScreen("events", "! d3 unreachable; its 33 % went to d1 and d2")
+	s.awaitScreen("events", "! d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2")
 	s.sendRequests(12 * time.Second)
 	s.recordScene(filepath.Join(recording, "director-down"), address, token)
 
 	s.must(d1.KillDaemon("checkd"))
-	s.awaitScreen("status", "checkd +gone")
+	s.awaitScreen("status --verbose", "checkd +gone")
 	s.recordScene(filepath.Join(recording, "checkd-gone"), address, token)
 }
 
@@ -122,7 +122,7 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 // seldom, since a new process costs a guest much.
 func (s *site) awaitScreen(command, pattern string) {
 	s.Helper()
-	s.Log(s.await(".*"+pattern+".*", func() string { time.Sleep(2 * time.Second); return s.runSaru(command) })[0])
+	s.Log(s.await(".*"+pattern+".*", func() string { time.Sleep(2 * time.Second); return s.runSaru(strings.Fields(command)...) })[0])
 }
 
 func (s *site) runSaru(args ...string) string {

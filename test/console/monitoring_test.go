@@ -13,6 +13,7 @@ import (
 
 	"saru/internal/daemon/metrics"
 	saru "saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	syncd "saru/internal/syncd/api"
 	"saru/test/need"
 	"saru/test/released"
@@ -48,16 +49,29 @@ func mustRun(t *testing.T, stdin string, argv ...string) string {
 
 type query struct{ Expr, LegendFormat string }
 
-func dashboardQueries(t *testing.T) (all []query) {
-	var dashboard struct{ Panels []struct{ Targets []query } }
+// A panel is a part of the dashboard. A collapsed row has panels of its own.
+type panel struct {
+	Title   string
+	Targets []query
+	Panels  []panel
+}
+
+func readDashboard(t *testing.T) (dashboard panel) {
 	if err := json.Unmarshal([]byte(readFile(t, monitoringDir+"dashboard.json")), &dashboard); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range dashboard.Panels {
-		all = append(all, p.Targets...)
+	return dashboard
+}
+
+func (p panel) listQueries() []query {
+	all := p.Targets
+	for _, inner := range p.Panels {
+		all = append(all, inner.listQueries()...)
 	}
 	return all
 }
+
+func dashboardQueries(t *testing.T) []query { return readDashboard(t).listQueries() }
 
 // Every metric in the reference's table of what to watch has an alert or a panel.
 func TestDocumentedMetricsAreWatched(t *testing.T) {
@@ -98,6 +112,8 @@ func TestWatchedMetricsExist(t *testing.T) {
 	for _, use := range uses {
 		// These labels come from prometheus.yml.
 		have := `job= job!="witness" kind!~"director_drained|frozen" instance= rank= cluster="$cluster"`
+		// The recorded cluster lacks this problem.
+		have += fmt.Sprintf(" kind=%q", verdict.KindClientsUnassigned)
 		requireLabels := func(list, suffix string) {
 			for label := range strings.SplitSeq(list, ", ") {
 				if !strings.Contains(have, label+suffix) {

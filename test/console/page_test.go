@@ -1,6 +1,7 @@
 package console
 
 import (
+	"fmt"
 	"net/http"
 	"path/filepath"
 	"testing"
@@ -59,7 +60,7 @@ func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
 	b.awaitText(".verdict", "the token is missing")
 	b.call("Page.navigate", jsonObject{"url": address + "#" + token})
 	b.awaitText(".verdict", "Healthy.*3 of 3 directors serve; probes are accepted through each")
-	b.awaitText(".share", `(d\d.*ready.*3\d %.*answered\s+[\d.,]+\s.*){3}`)
+	b.awaitText(".share", `(d\d.*active\s+ready.*3\d %\s+0\s+\d+ m?s\s+answered\s+[\d.,]+\s.*){3}`)
 
 	b.checkSyncdAndCheckdPanels()
 	b.screenshotOnAllScreens("two-shares")
@@ -75,8 +76,11 @@ func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
 }
 
 func (b *browser) checkSyncdAndCheckdPanels() {
-	b.awaitText("#mirror", "not used.*runs no syncd")
-	b.awaitText("#services", "not used.*runs no checkd")
+	b.await("^Last changes$", func() string {
+		return fmt.Sprint(b.eval("[...document.querySelectorAll('main > section h2')].filter((h) => h.offsetParent).map((h) => h.innerText).join()"))
+	})
+	b.awaitText("#changes", "started")
+	b.screenshot("proxies", "light", 1280)
 	for _, daemon := range []string{"syncd", "checkd"} {
 		b.serve(b.Directors[0].Node, "unix", socketPath(b.Directors[0], "recorded-"+daemon), http.FileServer(http.Dir(filepath.Join(b.recording, daemon))))
 	}
@@ -93,7 +97,7 @@ func (b *browser) checkSyncdAndCheckdPanels() {
 // that the focus survives the page's updates.
 func (b *browser) checkCancelledDialogs() {
 	b.pressAndConfirm("Move share 2 to d3", "d3 has share 2")
-	b.awaitText("#changes", "move requested; 100 % of share 2 went from d1 to d3")
+	b.awaitText("#changes", "move requested; 10.9.0.101 went from d1 to d3")
 	for _, key := range []string{"Escape", "Enter"} {
 		b.tabTo("Drain d1")
 		b.press("Enter")
@@ -117,19 +121,19 @@ func (b *browser) checkCommands() {
 	b.screenshot("phone-frozen", "dark", 360)
 	b.pressAndConfirm("Unfreeze planned moves", "Planned moves resume")
 	b.awaitText("#results .bad", "^$")
-	b.awaitText(".share tbody tr", `^d2.*drained`)
+	b.awaitText(".share tbody tr:nth-child(2)", `^d2.*drained`)
 	b.awaitText(".bar", `^d1 · 50 %\s+d3 · 50 %$`)
 	b.pressAndConfirm("Undrain d2", "d2 may take a share again")
 	b.awaitText(".bar", "d2 · 3")
-	b.awaitText("#changes", "d2 undrained at the request of d1; it got 33 % of share 1 from d1 and d3")
+	b.awaitText("#changes", "d2 undrained at the request of d1; it got 33 % of 10.9.0.100 from d1 and d3")
 }
 
 func (b *browser) checkDeadDirectorAndEscaping(saru *lab.Process) {
 	d3 := b.directors[2]
 	b.must(saru.Kill())
 	b.awaitText(".verdict", `Degraded.*2 of 3 directors serve.*Cause\s+d3 is unreachable\s+Remedy.*Since.*ago`)
-	b.awaitText(".share tbody tr", `^d3.*unreachable`)
-	b.awaitText("#changes .trouble", "d3 unreachable; its 33 % of share 1 went to d1 and d2; its 100 % of share 2 went to d1")
+	b.awaitText(".share tbody tr:nth-child(3)", `^d3.*unreachable`)
+	b.awaitText("#changes .trouble", "d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2; 10.9.0.101 went to d1")
 	b.screenshotOnAllScreens("two-shares-director-down")
 
 	const markup = "<i>d4</i>&amp;"

@@ -30,8 +30,8 @@ func TestPageShowsClusterWithAllDaemons(t *testing.T) {
 	b.screenshotOnAllScreens("healthy")
 
 	b.openScene("director-down", 8002)
-	b.awaitText(".share tbody tr", `^d3.*unreachable\s+0 %\s+–\s+–\s+–`)
-	b.awaitText("#changes li", `^[^\n]*\s+d3 unreachable; its 33 % went to d1 and d2$`)
+	b.awaitText(".share tbody tr:nth-child(3)", `^d3.*unreachable\s+0 %\s+–\s+\d+ s\s+–\s+–\s+–`)
+	b.awaitText("#changes li", `^[^\n]*\s+d3 unreachable; its 33 % of 10.9.0.100 went to d1 and d2$`)
 	b.screenshotOnAllScreens("director-down")
 
 	b.openScene("checkd-gone", 8003)
@@ -58,7 +58,7 @@ func (b *browser) openScene(name string, port int) {
 
 	status, err := os.ReadFile(filepath.Join(b.recording, name, "status.txt"))
 	b.must(err)
-	verdict, _, _ := strings.Cut(string(status), "\nDIRECTOR")
+	verdict, _, _ := strings.Cut(string(status), "\naddress ")
 	// The page has no colon after the level and no mark before a problem, and its own form of times.
 	verdict = regexp.MustCompile(`(?m)^! |^  since .*`).ReplaceAllString(strings.Replace(verdict, ":", "", 1), "")
 	words := strings.Fields(regexp.QuoteMeta(verdict))

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"net/url"
@@ -29,21 +30,28 @@ type clusterView struct {
 	Problems []api.ProblemText `json:"problems"`
 	// NodesByShare lists the nodes of each share, by the share's id.
 	NodesByShare map[int][]api.Node `json:"nodes"`
-	Traffic      trafficView        `json:"traffic"`
+	// ActivityByNode is by a node's name, or by the address of one that was never heard.
+	ActivityByNode map[string]api.Activity `json:"activity"`
+	Traffic        trafficView             `json:"traffic"`
 }
 
 func (c *Console) getCluster(r *http.Request) (any, error) {
-	cluster, err := c.Saru.ClusterStatus(r.Context())
+	client := c.Saru
+	client.CountsConns = true
+	cluster, err := client.ClusterStatus(r.Context())
 	if err != nil {
 		return nil, err
 	}
 	local := cluster.Directors[0].Status
-	view := clusterView{cluster, time.Now(), local.ClusterVerdict(), []api.ProblemText{}, map[int][]api.Node{}, c.traffic.view(time.Now())}
+	view := clusterView{cluster, time.Now(), local.ClusterVerdict(), []api.ProblemText{}, map[int][]api.Node{}, map[string]api.Activity{}, c.traffic.view(time.Now())}
 	for _, p := range view.Verdict.Problems {
 		view.Problems = append(view.Problems, local.DescribeProblem(p))
 	}
 	for _, share := range local.Shares {
 		view.NodesByShare[share.Share.ID] = local.ListNodes(&share)
+	}
+	for _, n := range view.NodesByShare[local.Share.ID] {
+		view.ActivityByNode[cmp.Or(n.Name, n.Addr)] = local.FindActivity(&n, cluster.Directors, view.Time)
 	}
 	return view, nil
 }

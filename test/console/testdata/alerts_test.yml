@@ -18,6 +18,27 @@ tests:
         expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
 
+  - name: an upgrade and two failovers are only reported as moves
+    interval: 15s
+    input_series:
+      - {series: 'saru_moves_total{instance="d1", address="10.9.0.100"}', values: 0x25 1 2 3 4 5 6 7 8x10}
+      - {series: 'saru_moves_total{instance="d2", address="10.9.0.100"}', values: 0x25 1 2 3 4 5 6 7 8x10}
+      - {series: 'saru_failovers_total{instance="d2", address="10.9.0.100"}', values: 0x30 1 1 2x10}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SaruVirtualIPMoved"}', value: 1}
+
+  - name: three failovers are flapping, also after the last one is old news
+    interval: 15s
+    input_series:
+      - {series: 'saru_moves_total{instance="d2", address="10.9.0.100"}', values: 0x3 1 2 3 4 5x35}
+      - {series: 'saru_failovers_total{instance="d2", address="10.9.0.100"}', values: 0x3 1 1 2 2 3x35}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SaruVirtualIPKeepsMoving"}', value: 1}
+
   - name: a stopped director calls once, however many report it
     interval: 1m
     input_series:

@@ -41,29 +41,33 @@ function age(time, now) {
   return seconds < 7200 ? `${Math.floor(seconds / 60)} min ago` : `${Math.floor(seconds / 3600)} h ago`;
 }
 
-function shareCard({ share, members, why }, { nodes: nodesByShare, directors, traffic }, isFirst) {
+function shareCard({ share, members, why }, { nodes: nodesByShare, directors, activity, traffic }, isFirst) {
   const nodes = nodesByShare[share.id];
-  // A director keeps its colour and its place in the bar when a failure moves its row up.
-  const byName = nodes.filter((n) => n.name).sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  const byName = nodes.filter((n) => n.name);
   const colourOf = (n) => n.name ? `c${byName.indexOf(n) % colours}` : "c5";
   const memberOf = (n) => members?.find((m) => m.name === n.name);
   const routed = share.mode === "routed";
   const packets = rateCells(traffic, share.id);
   const connections = isFirst && rateCells(traffic, 0); // IPVS counts them for all shares together
-  const rows = nodes.map((n) => {
-    const m = memberOf(n);
-    const report = directors.find((d) => d.name === n.name);
-    const notes = [n.name && n.addr, n.name && n.name === share.owner && "owner", n.witness && "witness"];
-    return [
-      [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), " ", detail(notes.filter(Boolean).join(" · "))],
-      [badge(n.state), " ", detail(n.why), isFirst && !n.missing && daemons(report), !n.missing && !n.witness && trackers(report, share)],
-      n.witness ? "–" : [n.percent, " ", !n.missing && !routed && detail([n.addresses, `weight ${m.weight}`].filter(Boolean).join(" · "))],
-      n.missing ? "–" : routed ? route(n, report, share) : probes(m.clients),
-      packets?.(n.name, colourOf(n)) ?? "–",
-      ...connections ? [connections(n.name, colourOf(n))] : [],
-      actions(n, share),
-    ];
-  });
+  const reportOf = (n) => directors.find((d) => d.name === n.name);
+  const activityOf = (n) => activity[n.name || n.addr] ?? {};
+  const weights = new Set(members?.filter((m) => m.state === "ready" && m.role !== "witness").map((m) => m.weight));
+  const weightOf = (n) => weights.size > 1 && n.state === "ready" && `weight ${memberOf(n).weight}`;
+  // The first columns are those of 'saru status'. One in which no director has a value is left out.
+  const columns = Object.entries({
+    "Director": (n) => [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), " ", detail(n.name && n.addr)],
+    "Role": (n) => [n.role ?? "–", " ", routed && n.name === share.owner && detail("owner")],
+    "State": (n) => [badge(n.state, toneOf(n.state.split(",")[0])), " ", detail(n.why),
+      isFirst && !n.missing && daemons(reportOf(n)), !n.missing && !n.witness && trackers(reportOf(n), share)],
+    "Clients": (n) => !n.witness && n.percent && [n.percent, " ", !routed && detail([n.addresses, weightOf(n)].filter(Boolean).join(" · "))],
+    "Connections": (n) => isFirst && activityOf(n).connections,
+    "For": (n) => isFirst && activityOf(n).for,
+    "Route": (n) => routed && !n.missing && route(n, reportOf(n), share),
+    "Probes": (n) => !routed && !n.missing && probes(memberOf(n).clients),
+    "Packets/s": (n) => packets?.(n.name, colourOf(n)),
+    "Connections/s": (n) => connections && connections(n.name, colourOf(n)),
+  }).filter(([, cell]) => nodes.some(cell));
+  const rows = nodes.map((n) => [...columns.map(([, cell]) => cell(n) || "–"), actions(n, share)]);
   // A routed share has no buckets. Its bar shows the packets, or else the directors that would get them.
   const rateOf = (n) => memberOf(n)?.route?.packets_per_second ?? 0;
   const best = ["preferred", "last resort"].find((kind) => nodes.some((n) => n.route === kind));
@@ -78,10 +82,10 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
     share.failback_waiting && `the failback to ${share.failback_waiting} is waiting`];
   return el("section.card.share",
     el("header",
-      el("h2", `Share ${share.id} `, el("code", share.addresses?.join(", "))),
+      el("h2", (Object.keys(nodesByShare).length > 1 || !share.addresses?.length) && `Share ${share.id} `, el("code", share.addresses?.join(", "))),
       detail(members ? facts.filter(Boolean).join(" · ") : why)),
     bar(byName.map((n) => ({ colour: colourOf(n), name: n.short_name, percent: n.percent, buckets: partOf(n) })), routed ? (byName.some(partOf) ? 0 : 1) : dealt?.length ?? share.buckets_total),
-    table(["Director", "State", "Clients", routed ? "Route" : "Probes", "Packets/s", ...connections ? ["Connections/s"] : [], ""], rows));
+    table([...columns.map(([title]) => title), ""], rows));
 }
 
 // daemons marks a director whose syncd or checkd is gone, or which does not answer the console.
@@ -101,13 +105,13 @@ function trackers(report, share) {
 // route shows which route a director announces, and for how long that would outlive its saru.
 function route({ route: kind }, report, share) {
   const own = report?.status?.shares.find((one) => one.share.id === share.id)?.share.route;
-  if (!kind || kind === "-") return "–";
+  if (!kind || kind === "-") return null;
   return [badge(kind, kind === "preferred" ? "good" : "plain"), " ",
     detail(own?.preferred && `lifetime ${Math.ceil(own.lifetime_left_ms / 1000)} s`), detail(own?.probe && `own probes ${own.probe}`)];
 }
 
 function probes({ view, by, fails }) {
-  return by?.length ? badge(view, fails ? "bad" : toneOf(view)) : "–";
+  return by?.length > 0 && badge(view, fails ? "bad" : toneOf(view));
 }
 
 function actions({ name: director, witness, missing, state }, share) {

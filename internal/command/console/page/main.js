@@ -26,13 +26,18 @@ const panels = {
 async function refresh(name) {
   const panel = panels[name];
   const turn = panel.turn = Symbol();
+  let isUnused = false;
   const content = await ask(`${name}?find=${encodeURIComponent(panel.find ?? "")}`).then(panel.draw).catch((error) => {
+    isUnused = stateByDaemon[panel.daemon] === "not used";
     if (name !== "cluster") return absence(panel.daemon, stateByDaemon[panel.daemon], error);
     stateByDaemon = {};
     document.title = "no answer · saru";
     return el("section.verdict.bad", el("h2", "no answer"), el("p", error.message));
   });
-  if (turn === panel.turn) update(document.getElementById(name), content);
+  if (turn !== panel.turn) return;
+  const element = document.getElementById(name);
+  update(element, content);
+  if (panel.daemon) element.closest("section").hidden = isUnused;
 }
 
 async function poll(name) {
@@ -55,4 +60,6 @@ for (const form of document.querySelectorAll("form[data-panel]")) {
   });
 }
 
-Object.keys(panels).filter((name) => panels[name].everyMS).forEach(poll);
+// The cluster comes first, because it tells which daemons are in use.
+await poll("cluster");
+Object.keys(panels).filter((name) => name !== "cluster" && panels[name].everyMS).forEach(poll);

@@ -71,7 +71,6 @@ export function changes(all) {
 // absence explains why syncd or checkd does not answer. state is what saru knows of the daemon.
 export function absence(daemon, state, error) {
   const loss = { syncd: "connections are not mirrored", checkd: "real servers are not checked" }[daemon];
-  if (state === "not used") return el("p.note", badge("not used"), ` This director runs no ${daemon}, and none is expected.`);
   if (state !== "gone") return el("p.note", error.message);
   return el("p.note.gone", badge("gone"), ` ${daemon} does not answer, so ${loss} on this director. Start it with `, el("code", `systemctl start ${daemon}`), ".");
 }
