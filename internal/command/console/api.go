@@ -44,7 +44,7 @@ func (c *Console) getCluster(r *http.Request) (any, error) {
 	}
 	local := cluster.Directors[0].Status
 	view := clusterView{cluster, time.Now(), local.ClusterVerdict(), []api.ProblemText{}, map[int][]api.Node{}, map[string]api.Activity{}, c.traffic.view(time.Now())}
-	for _, p := range view.Verdict.Problems {
+	for _, p := range view.Verdict.ProblemsByCause(local.Node) {
 		view.Problems = append(view.Problems, local.DescribeProblem(p))
 	}
 	for _, share := range local.Shares {

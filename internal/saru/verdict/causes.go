@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -55,6 +56,44 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 		return p.Level == Degraded && cause.hasSource(fault.SourceTracker) && cause.IsDegrading && cause.hasDirectorsOf(p) && beganTogether
 	case fault.SourceFilter.String():
 		return cause.hasSource(fault.SourceFilterReplacements) && cause.hasDirectorsOf(p)
+	}
+	return false
+}
+
+// ProblemsByCause returns the problems as a person should read them. One that knows only the effect on
+// clients gets the cause from another, which then goes. Programs need both kinds, so Problems keeps them.
+// self is the director that has made the verdict.
+func (v *Verdict) ProblemsByCause(self string) []Problem {
+	all := slices.Clone(v.Problems)
+	for _, effect := range v.Problems {
+		i := slices.IndexFunc(all, func(p Problem) bool { return p.Share == effect.Share && p.explains(&effect, self) })
+		j := slices.IndexFunc(all, func(p Problem) bool { return p.Kind == effect.Kind && p.Text() == effect.Text() })
+		if i < 0 || j < 0 {
+			continue
+		}
+		merged := all[i]
+		merged.Level = max(merged.Level, effect.Level)
+		merged.Effect = effect.Effect
+		merged.Remedy = cmp.Or(merged.Remedy, effect.Remedy)
+		all[j] = merged
+		all = slices.Delete(all, i, i+1)
+		if effect.Kind == KindClientsUnassigned {
+			// A node that is missed because of this director's own fault has no remedy.
+			all = slices.DeleteFunc(all, func(p Problem) bool { return p.Kind == KindDirectorMissing && p.Remedy == "" })
+		}
+	}
+	return all
+}
+
+// explains reports whether p is the reason for a problem that names only what happens to clients.
+func (p *Problem) explains(effect *Problem, self string) bool {
+	switch effect.Kind {
+	case KindClientsUnanswered:
+		return p.hasSource(fault.SourceListener) && len(effect.Directors) > 0 && p.hasDirectorsOf(effect)
+	case KindClientsUnassigned:
+		isOwn := slices.Equal(p.Directors, []string{self})
+		lacksMajority := effect.Cause == causeNoMajority && p.Kind == KindDirectorNotReady
+		return effect.Level == Degraded && isOwn && (p.hasSource(fault.SourceKernelState) || lacksMajority)
 	}
 	return false
 }

@@ -146,3 +146,30 @@ func TestHostsWithoutKeyCannotDisplaceFaultsFromReport(t *testing.T) {
 		t.Error("the report lacks the director's own fault")
 	}
 }
+
+func TestPersonReadsOneProblemForOneCause(t *testing.T) {
+	d1, both := []string{"d1"}, []string{"d1", "d2"}
+	refused := Problem{Kind: KindClientsUnanswered, Level: NotServed, Directors: d1, Effect: "clients get nothing", Cause: "refused"}
+	unknown := Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "not known", Cause: "nobody has taken over", Remedy: "ask the others"}
+	listener := func(directors []string) Problem {
+		return Problem{Kind: fault.SourceListener.String(), Level: NotServed, Directors: directors, Effect: "refused", Cause: "no server", Remedy: "start it"}
+	}
+	carrier := func(director string) Problem {
+		return Problem{Kind: fault.SourceKernelState.String(), Level: Degraded, Directors: []string{director}, Effect: "less redundancy", Cause: "no carrier"}
+	}
+	missing := Problem{Kind: KindDirectorMissing, Level: Degraded, Directors: []string{"d2"}, Effect: "less redundancy", Cause: "is unreachable"}
+	for want, problems := range map[string][]Problem{
+		"clients get nothing: no server":                                {refused, listener(both)},
+		"clients get nothing: refused; refused: no server":              {refused, listener([]string{"d2"})},
+		"not known: no carrier":                                         {unknown, carrier("d1"), missing},
+		"not known: nobody has taken over; less redundancy: no carrier": {unknown, carrier("d3")},
+	} {
+		var got []string
+		for _, p := range (&Verdict{Problems: problems}).ProblemsByCause("d1") {
+			got = append(got, p.Effect+": "+p.Cause)
+		}
+		if strings.Join(got, "; ") != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
