@@ -11,6 +11,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strings"
 	"sync"
@@ -104,6 +105,9 @@ func LoadKeyring(path string) (*Keyring, error) {
 	b, err := input.ReadFile(path, input.MaxKeyFileSize)
 	if errors.Is(err, input.ErrRefused) {
 		return nil, config.Invalidf("key_file: %v; name the file that 'saru keygen' wrote", err)
+	}
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it, and commands need sudo", path, unwrapPathError(err))
 	}
 	if err != nil {
 		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it", path, unwrapPathError(err))

@@ -155,7 +155,7 @@ func (p *Program) DaemonCommand(f *Flags) *cobra.Command {
 		Example: "  " + p.Name + " run --debug",
 	}
 	for _, c := range []*cobra.Command{root, run} {
-		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages, on a terminal also to that terminal")
+		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages, also to the terminal")
 		c.Flags().StringVar(&f.syslogFacility, "log_facility", defaultFacility(),
 			"where to log: a syslog `facility`, or - for the terminal (default: daemon, or - on a machine without syslog)")
 		if p.KeepFlagHelp != "" {
@@ -175,7 +175,7 @@ func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 		return err
 	}
 	defer flush()
-	if f.Debug && f.syslogFacility != "-" && hasSyslog() && IsTerminal(os.Stderr) {
+	if f.Debug && f.syslogFacility != "-" && hasSyslog() && !isJournal(os.Stderr) {
 		terminal, flushTerminal := newTerminalLogger(os.Stderr, &f.LogLevel)
 		defer flushTerminal()
 		log = slog.New(slog.NewMultiHandler(log.Handler(), terminal.Handler()))
