@@ -76,7 +76,7 @@ type process struct {
 	routeInterfaces advertise.Interfaces
 
 	handshakeSampler handshake.Sampler
-	localConns       localConnCounter
+	openConns        connCount
 }
 
 // Run serves all shares until ctx ends. Then it hands their buckets to the other directors and

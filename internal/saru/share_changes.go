@@ -1,12 +1,16 @@
 package saru
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"time"
 
+	"saru/internal/base/printable"
 	"saru/internal/base/task"
 	"saru/internal/daemon/eventlog"
+	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict/changes"
 )
 
@@ -55,6 +59,11 @@ func (rs *runningShare) logSettledChanges(settled []changes.Change) {
 		if c.IsTrouble {
 			level = slog.LevelWarn
 		}
-		rs.log.Log(context.Background(), level, c.Text, "kind", "change", "began", c.Time.Local().Format("15:04:05.000"))
+		rs.log.Log(context.Background(), level, c.Text, "kind", "change", "began", c.Time.Local().Format("15:04:05.000"), "address", rs.describeVIPs())
 	}
+}
+
+// describeVIPs names the share for the log.
+func (rs *runningShare) describeVIPs() string {
+	return cmp.Or(printable.JoinAbbreviated(settings.VIPTexts(rs.live.Load().VIPs)), fmt.Sprint("share ", rs.live.Start.ID))
 }

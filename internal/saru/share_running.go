@@ -154,6 +154,7 @@ func (rs *runningShare) openModeAndEngine(ctx context.Context) (leaveCtx context
 	rs.fastPath.Open()
 	c := engine.Config{
 		Log: rs.log, Events: &rs.events, HeartbeatPaths: []*transport.Path{udp}, UseRealtimePriority: true,
+		DescribeVIPs: rs.describeVIPs,
 		// Package foreign lets the director join. It runs wherever there is a share.
 		HoldsFirstJoin: s.HasShare(),
 		// The pinger and gossip are opened after the engine, so these cannot be method values.

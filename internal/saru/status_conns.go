@@ -9,75 +9,91 @@ import (
 	"saru/internal/kernel/rawsys"
 	"saru/internal/saru/api"
 	"saru/internal/saru/host/tcpconns"
-	"saru/internal/saru/settings"
 )
+
+// countRestFactor is the rest after a count, in units of its duration. A count makes the kernel walk
+// all sockets or real servers, and the console asks every second.
+const countRestFactor = 20
+
+// A connCount is the last result of countOpenConns. Its zero value is ready.
+type connCount struct {
+	mu         sync.Mutex
+	last       *int
+	restsUntil time.Time
+}
 
 // countOpenConns counts the established TCP connections that this director serves in all shares.
 // It returns nil if they are unknown.
 func (p *process) countOpenConns(st *api.Status) *int {
-	var local []*settings.Share
-	var usingIPVS *runningShare
-	for _, sh := range p.shares {
-		switch s := sh.settings(); {
-		case s.HasAddresses() && s.UsesIPVS:
-			usingIPVS = sh.loadRunningShare()
-		case s.HasAddresses():
-			local = append(local, s)
-		}
-	}
-	if usingIPVS == nil && len(local) == 0 {
-		return nil
-	}
-	count, err := p.localConns.count(local)
-	if err != nil {
-		return nil
-	}
-	if usingIPVS == nil {
-		return &count
-	}
-	// IPVS's own counts include the mirrored connections of the other directors.
-	poll := usingIPVS.syncdMonitor.LastPoll()
-	if !poll.IsAnswered {
-		return nil
-	}
-	// syncd counts an idle connection here until another director has seen a packet of it.
-	if st.HasClientsInIPVS() {
-		count += poll.ActiveConns
-	}
-	return &count
-}
-
-// countRestFactor is the rest after a count, in units of its duration. A count makes the kernel walk
-// all sockets, and the console asks every second.
-const countRestFactor = 20
-
-// A localConnCounter counts the connections of the servers on this director. Its zero value is ready,
-// and safe for concurrent use.
-type localConnCounter struct {
-	mu         sync.Mutex
-	last       int
-	restsUntil time.Time
-}
-
-func (c *localConnCounter) count(shares []*settings.Share) (int, error) {
+	c := &p.openConns
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	start := time.Now()
-	if len(shares) == 0 || start.Before(c.restsUntil) {
-		return c.last, nil
+	if start := time.Now(); start.After(c.restsUntil) {
+		c.last = nil
+		// The status does without the count if the kernel refuses.
+		_ = rawsys.RunWithoutRealTime(func() (err error) {
+			c.last, err = p.findConnSources(st).count(p)
+			return err
+		})
+		c.restsUntil = time.Now().Add(countRestFactor * time.Since(start))
 	}
+	return c.last
+}
+
+// connSources says where the open connections of a director are to be counted.
+type connSources struct {
+	hasAddresses bool
+	// localVIPs are served by programs on this director, and ipvsVIPs by its IPVS.
+	localVIPs, ipvsVIPs []netip.Prefix
+	// sharedIPVS is a share whose IPVS connections are divided among several directors, or nil.
+	sharedIPVS *runningShare
+}
+
+func (p *process) findConnSources(st *api.Status) (sources connSources) {
+	for _, summary := range st.Shares {
+		i := slices.IndexFunc(p.shares, func(sh *share) bool { return sh.id == summary.Share.ID })
+		s, active := p.shares[i].settings(), summary.ListActive()
+		sources.hasAddresses = sources.hasAddresses || s.HasAddresses()
+		switch {
+		case !s.HasAddresses():
+		case !slices.Contains(active, st.Node) && !s.KeepsLocalConns():
+			// Sockets that are left get no more packets.
+		case !s.UsesIPVS:
+			sources.localVIPs = append(sources.localVIPs, s.VIPs...)
+		case len(active) == 1:
+			sources.ipvsVIPs = append(sources.ipvsVIPs, s.VIPs...)
+		default:
+			sources.sharedIPVS = p.shares[i].loadRunningShare()
+		}
+	}
+	return sources
+}
+
+func (s connSources) count(p *process) (_ *int, err error) {
 	count := 0
-	err := rawsys.RunWithoutRealTime(func() error {
-		return tcpconns.VisitEstablished(func(_, service netip.AddrPort) {
-			if slices.ContainsFunc(shares, func(s *settings.Share) bool { return s.IsVIP(service.Addr()) }) {
+	switch {
+	case !s.hasAddresses:
+		return nil, nil
+	case s.sharedIPVS != nil:
+		// IPVS's own counts include the mirrored connections of the other directors. syncd counts a
+		// connection where its last packet came, so an idle one is missing after a move.
+		poll := s.sharedIPVS.syncdMonitor.LastPoll()
+		if !poll.IsAnswered {
+			return nil, nil
+		}
+		count = poll.ActiveConns
+	case len(s.ipvsVIPs) > 0:
+		count, err = p.host.ServiceReader.CountActiveConns(s.ipvsVIPs)
+	}
+	if err == nil && len(s.localVIPs) > 0 {
+		err = tcpconns.VisitEstablished(func(_, service netip.AddrPort) {
+			if slices.ContainsFunc(s.localVIPs, func(v netip.Prefix) bool { return v.Contains(service.Addr()) }) {
 				count++
 			}
 		})
-	})
-	if err != nil {
-		return 0, err
 	}
-	c.last = count
-	c.restsUntil = time.Now().Add(countRestFactor * time.Since(start))
-	return count, nil
+	if err != nil {
+		return nil, err
+	}
+	return &count, nil
 }

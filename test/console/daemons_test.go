@@ -82,6 +82,7 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	shows("connections?find=10.9.0.12", `^\[\]`)
 	shows("services", `"connections": [1-4]`)
 	shows("mirror", `"connections": 4,`)
+	s.awaitScreen("status", "d1 +active +ready +100 % +4 ")
 
 	var metrics string
 	for _, port := range []string{"9645", "9646", "9647"} {

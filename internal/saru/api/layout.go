@@ -29,6 +29,13 @@ func (p *page) addLine(text string) {
 	p.text.WriteString(strings.TrimRight(makePrintable(text), " ") + "\n")
 }
 
+// endParagraph adds an empty line, unless the last one is empty.
+func (p *page) endParagraph() {
+	if !strings.HasSuffix(p.text.String(), "\n\n") {
+		p.addLine("")
+	}
+}
+
 // addParagraph adds text after a label. Further lines are indented by the label's width.
 func (p *page) addParagraph(label, text string) {
 	indent := printable.CountColumns(label)

@@ -41,7 +41,7 @@ func (s *ShareSummary) hasClientsAt(m *MemberStatus) bool {
 	case m.State == "unreachable" || m.State == "left" || !s.knowsWhoHasClients():
 		return false
 	case s.Share.IsRouted():
-		return m.Route != nil && (m.Route.IsPreferred || m.Route.IsLastResort && !s.hasPreferredRoute())
+		return m.Route != nil && !m.Route.IsUnrouted && (m.Route.IsPreferred || m.Route.IsLastResort && !s.hasPreferredRoute())
 	case s.Share.Spread != nil:
 		return s.Share.Spread.describeAddressesOf(m.Name) != ""
 	}
@@ -49,14 +49,17 @@ func (s *ShareSummary) hasClientsAt(m *MemberStatus) bool {
 }
 
 func (s *ShareSummary) hasPreferredRoute() bool {
-	return slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Route != nil && m.Route.IsPreferred })
+	return slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Route != nil && m.Route.IsPreferred && !m.Route.IsUnrouted })
 }
 
-// HasClientsInIPVS reports whether new clients of any share come to this director's IPVS.
-func (st *Status) HasClientsInIPVS() bool {
-	return slices.ContainsFunc(st.allShares(), func(s ShareSummary) bool {
-		return s.Share.TrafficTarget == "ipvs" && len(s.Members) > 0 && s.hasClientsAt(&s.Members[0])
-	})
+// ListActive names the directors to which new clients of the share come.
+func (s *ShareSummary) ListActive() (names []string) {
+	for i := range s.Members {
+		if m := &s.Members[i]; s.hasClientsAt(m) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // A RoleHistory follows the roles in one share, by the statuses that it is shown. Its zero value is
@@ -75,12 +78,7 @@ type RoleHistory struct {
 // Observe notes the roles in st's own share. The statuses must come in the order in which they were taken.
 func (h *RoleHistory) Observe(st *Status, now time.Time) {
 	share := st.ShareSummary()
-	var active []string
-	for i := range st.Members {
-		if m := &st.Members[i]; share.hasClientsAt(m) {
-			active = append(active, m.Name)
-		}
-	}
+	active := share.ListActive()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if isActive := slices.Contains(active, st.Node); isActive != h.isActive || st.State != h.ownState {

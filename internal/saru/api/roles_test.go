@@ -1,8 +1,11 @@
 package api
 
 import (
+	"slices"
 	"testing"
 	"time"
+
+	"saru/internal/saru/verdict"
 )
 
 func TestRoleHistoryCountsMovesAndFailovers(t *testing.T) {
@@ -35,5 +38,15 @@ func TestRoleHistoryCountsMovesAndFailovers(t *testing.T) {
 		if s := st.Share; s.Moves != step.moves || s.Failovers != step.failovers || s.RoleAgeMS != float64(1000*step.secondsInOwnRole) {
 			t.Errorf("%s: %d moves, %d failovers, %v ms in the role; want %+v", step.what, s.Moves, s.Failovers, s.RoleAgeMS, step)
 		}
+	}
+}
+
+func TestDirectorWithoutBGPSessionIsNotActive(t *testing.T) {
+	st := healthyStatus()
+	st.Share.Mode = "routed"
+	st.Members[0].Route = &verdict.Route{IsPreferred: true, IsUnrouted: true}
+	st.Members[1].Route = &verdict.Route{IsLastResort: true}
+	if active := new(st.ShareSummary()).ListActive(); !slices.Equal(active, []string{"d2"}) {
+		t.Errorf("the active directors are %v", active)
 	}
 }

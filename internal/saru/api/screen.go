@@ -39,7 +39,7 @@ func (s *StatusScreen) Print(w io.Writer) error {
 	var p page
 	v, now := s.ClusterVerdict(), time.Now()
 	p.addLine(v.Headline())
-	for _, problem := range v.Problems {
+	for _, problem := range v.ProblemsByCause(s.Node) {
 		s.addProblem(&p, problem, now)
 	}
 	p.addLine("")
@@ -47,7 +47,7 @@ func (s *StatusScreen) Print(w io.Writer) error {
 	if s.IsForScript && s.hasOneAcceptorForEachBucket() {
 		p.addField("buckets", "all %d buckets have an acceptor", s.Share.TotalBuckets)
 	}
-	p.addLine("")
+	p.endParagraph()
 	s.addDirectors(&p, now)
 	if s.IsVerbose {
 		s.addProtocolDetails(&p, now)

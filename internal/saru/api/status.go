@@ -74,7 +74,7 @@ type Status struct {
 	// shares. It is nil without IPVS.
 	IPVSConnections *uint64 `json:"ipvs_connections,omitempty"`
 	// OpenConns counts the established TCP connections that this director serves. It is nil unless the
-	// query has the parameter "connections". It is also nil for IPVS without syncd.
+	// query has the parameter "connections". It is also nil if several directors share IPVS without syncd.
 	OpenConns *int `json:"open_connections,omitempty"`
 	// FindsInterfaces means that the daemon reads "auto" and networks in place of interfaces' names,
 	// as it does from 0.4.0 on.

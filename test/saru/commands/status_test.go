@@ -62,6 +62,8 @@ func TestMoveNeedsNoShareIfThereIsOne(t *testing.T) {
 	awaitScreen(d1, `\nd1 +active +ready +100 %[^\n]*\nd2 +standby +ready +0 %`)
 	d1.CheckOutput("move d2", 0, "d2 has share 1")
 	awaitScreen(d1, `\nd1 +standby +ready +0 %[^\n]*\nd2 +active +ready +100 %`)
+	d1.AwaitLogText("this director is no longer active for 10.9.0.100")
+	l.Nodes[1].AwaitLogText("this director is active for 10.9.0.100")
 	d1.AwaitLogText("move requested; 10.9.0.100 went from d1 to d2")
 }
 

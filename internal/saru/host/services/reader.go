@@ -116,6 +116,26 @@ func (r *Reader) HasNATServer(vips []netip.Prefix, counts func(netip.Addr) bool)
 	return false, nil
 }
 
+// CountActiveConns sums up the established connections of the services of vips, mirrored ones included.
+func (r *Reader) CountActiveConns(vips []netip.Prefix) (count int, err error) {
+	own, err := r.servicesOfVIPs(vips)
+	if err != nil {
+		return 0, err
+	}
+	var l Lister
+	defer l.Close()
+	for _, s := range own {
+		dests, err := l.ListRealServers(s)
+		if err != nil {
+			return 0, err
+		}
+		for _, d := range dests {
+			count += int(d.Active)
+		}
+	}
+	return count, nil
+}
+
 // A VirtualService is a virtual service in IPVS. Under LVS-NAT it includes its real servers'
 // ports.
 type VirtualService struct {

@@ -17,6 +17,7 @@ import (
 	"saru/internal/saru/lease/transport"
 	"saru/internal/seal"
 	"saru/membership"
+	"saru/partition"
 )
 
 // An Engine is the task that connects the protocol's state machine, membership.Core, to the
@@ -73,6 +74,10 @@ type Engine struct {
 	applier          *bucketApplier
 	// keeper is nil unless this director keeps its local connections when buckets move.
 	keeper *connKeeper
+	// loggedOpen has the buckets that are open according to the events so far.
+	loggedOpen partition.Set
+	// describeVIPs is Config.DescribeVIPs.
+	describeVIPs func() string
 	// dealsAddresses is set in mode spread. hasOpenBuckets is current only then.
 	dealsAddresses bool
 	hasOpenBuckets atomic.Bool

@@ -26,9 +26,33 @@ var (
 )
 
 // summarizedKinds are the steps of the protocol that the log sums up in the sentences of 'saru events'.
-// Only a trouble among them is logged at once, in case the daemon does not live to say more.
 var summarizedKinds = []membership.EventKind{
-	membership.StateChanged, membership.MasterChanged, membership.Assigned, membership.Moved, membership.Opened, membership.Closed,
+	membership.MasterChanged, membership.Assigned, membership.Moved, membership.Opened, membership.Closed, membership.Conflicted,
+}
+
+// logOwnRole logs at once that this director begins or ceases to accept clients. The modes routed
+// and spread log that themselves.
+func (e *Engine) logOwnRole(event *membership.Event) {
+	hadClients := !e.loggedOpen.Empty()
+	switch event.Kind {
+	case membership.Opened:
+		e.loggedOpen = e.loggedOpen.Union(event.Buckets)
+	case membership.Closed:
+		e.loggedOpen = e.loggedOpen.Minus(event.Buckets)
+	}
+	hasChanged := hadClients == e.loggedOpen.Empty()
+	modeLogsRole := e.dealsAddresses || e.packetsNeedNoLease && !e.isSingleMode
+	if !hasChanged || modeLogsRole || e.describeVIPs == nil {
+		return
+	}
+	switch {
+	case !hadClients:
+		e.log.Info("this director is active for "+e.describeVIPs(), "kind", "role")
+	case event.Trouble():
+		e.log.Warn("this director is no longer active for "+e.describeVIPs(), "kind", "role", "why", event.Why)
+	default:
+		e.log.Info("this director is no longer active for "+e.describeVIPs(), "kind", "role", "why", event.Why)
+	}
 }
 
 // toLogEvent converts an event of the protocol. degradedReason is why this node is degraded,
@@ -96,9 +120,11 @@ func (e *Engine) publishCoreChanges() {
 			// Only the other directors' presence matters then. This one's state is that of its route.
 			level = slog.LevelDebug
 		}
-		if slices.Contains(summarizedKinds, events[i].Kind) && !events[i].Trouble() {
+		// A member's trouble is logged at once, in case the daemon does not live to sum it up.
+		if slices.Contains(summarizedKinds, events[i].Kind) || events[i].Kind == membership.StateChanged && !events[i].Trouble() {
 			level = slog.LevelDebug
 		}
+		e.logOwnRole(&events[i])
 		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
 		e.events.Add(event)
 	}

@@ -40,6 +40,8 @@ type Config struct {
 	LinkChecker LinkChecker
 	// UseRealtimePriority makes Run give the whole process real-time priority.
 	UseRealtimePriority bool
+	// DescribeVIPs names the share in the log. Without it, the director's role is not logged.
+	DescribeVIPs func() string
 	// HoldsFirstJoin keeps the director out until HoldFirstJoin lets it join.
 	HoldsFirstJoin bool
 	// YieldsFirstJoin makes the director wait some seconds for an owner, if it hears another node.
@@ -76,6 +78,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	e.events = c.Events
 	e.revoker = newLeaseRevoker(s, c.HeartbeatPaths, c.RevocationToken)
 	e.onVIPsTaken = c.OnVIPsTaken
+	e.describeVIPs = c.DescribeVIPs
 	e.onOpenBucketsChanged = c.OnOpenBucketsChanged
 	e.onPingNeeded, e.onPunctualPeersChanged = c.OnPingNeeded, c.OnPunctualPeersChanged
 	e.packetsNeedNoLease = c.PacketsNeedNoLease

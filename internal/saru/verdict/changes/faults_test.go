@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -138,4 +139,28 @@ func TestMoveJustBeforeAFailureIsNoPartOfIt(t *testing.T) {
 	checkTexts(t, Summarize(s, oneShare), `
 d2 started; it got 33 % of 10.9.0.100 from d3
 ! d3 unreachable; its 33 % of 10.9.0.100 went to d2`)
+}
+
+func TestShortCutKeepsItsTakeover(t *testing.T) {
+	var s script
+	s.log(0, stateEvent("d1", "ready", "unreachable", ""), "d2")
+	s.log(0, moveEvent("d1", "d2", 256, "d1 is unreachable"), "d2")
+	s.log(0, eventlog.Event{Kind: "conflict", Node: "d1"}, "d2")
+	s[2].Time = s[2].Time.Add(300 * time.Millisecond)
+	if got := listTexts(Summarize(s, oneShare)); !strings.Contains(got, "d1 unreachable; 10.9.0.100 went to d2") {
+		t.Errorf("got%s", got)
+	}
+}
+
+func TestFollowerKeepsTheOrderOfADirectorsChanges(t *testing.T) {
+	var s script
+	s.log(0, stateEvent("d2", "ready", "draining", ""), "d1")
+	s.log(1, stateEvent("d2", "draining", "ready", ""), "d1")
+	var f Follower
+	f.Next(nil, time.Unix(0, 0))
+	var all []Change
+	for second := range int64(10) {
+		all = append(all, f.Next(Summarize(s, oneShare), time.Unix(1+second, 0))...)
+	}
+	checkTexts(t, all, "\nd2 drained\nd2 undrained")
 }

@@ -1,6 +1,9 @@
 package changes
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 const (
 	// stopSettleTime is for how long a drain without moves may still turn out to be a stop.
@@ -48,7 +51,7 @@ func (f *Follower) Flush(summary []Change) []Change { return f.pick(summary, tim
 func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (settled []Change) {
 	next := map[source]progress{}
 	f.isHoldingBack = false
-	for _, c := range summary {
+	for i, c := range summary {
 		p := progress{text: c.Text, textChangedAt: now}
 		for _, s := range c.sources {
 			old := f.progressBySource[s]
@@ -60,7 +63,8 @@ func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (set
 		}
 		hasNewMoves := c.hasMoves && !p.wasReturnedWithMoves
 		isNews := !p.wasReturned || hasNewMoves
-		hasSettled := isAllSettled || now.Sub(p.textChangedAt) >= c.settleTime
+		// A later change of the same director must not overtake this one.
+		hasSettled := isAllSettled || now.Sub(p.textChangedAt) >= c.settleTime || isNews && slices.ContainsFunc(summary[i+1:], c.sharesSubjectWith)
 		f.isHoldingBack = f.isHoldingBack || isNews && !hasSettled
 		if isNews && hasSettled {
 			settled = append(settled, c)
@@ -73,4 +77,10 @@ func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (set
 	}
 	f.progressBySource = next
 	return settled
+}
+
+func (c Change) sharesSubjectWith(other Change) bool {
+	return !other.IsNote && slices.ContainsFunc(c.sources, func(own source) bool {
+		return own.subject != "" && slices.ContainsFunc(other.sources, func(s source) bool { return s.subject == own.subject })
+	})
 }

@@ -297,7 +297,11 @@ func (r *logReader) readMoves() {
 		}
 	}
 	for _, e := range r.events {
-		if e.Kind == membership.Moved.String() && !slices.ContainsFunc(healedAt, func(t time.Time) bool { return isWithin(sameMoment/4, t, e.Time) }) {
+		isOwnTakeover := e.ToNode == r.id.director && e.Code == eventlog.CodeUnreachable
+		isPartOfHealing := func(t time.Time) bool {
+			return isWithin(sameMoment/4, t, e.Time) && (!isOwnTakeover || !e.Time.Before(t))
+		}
+		if e.Kind == membership.Moved.String() && !slices.ContainsFunc(healedAt, isPartOfHealing) {
 			o := r.explainMove(e)
 			o.moves = append(o.moves, e)
 		}

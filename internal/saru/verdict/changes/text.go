@@ -46,7 +46,9 @@ func (c Cluster) describe(g group) Change {
 				change.LastStepAt = move.Time
 			}
 		}
-		if o.isJoining && o.cause.isArrival() && !change.hasMoves {
+		share := c.findShare(o.log.shareID)
+		showsMoves := !share.DealsAddresses && (!share.IsRouted || share.TotalBuckets > 0)
+		if o.isJoining && o.cause.isArrival() && !change.hasMoves && showsMoves {
 			change.settleTime = joinSettleTime
 		}
 	}
