@@ -91,6 +91,9 @@ func (m *spreadMode) isOwn(a netip.Addr) bool {
 
 // isRouter reports whether a request comes from a default router. With IPv6 a router asks from its
 // link-local address, which a static default route need not name, so its MAC counts too.
+//
+// BUG(spread): If an IPv6 router has resolved a virtual IP while the directors were starting, a missing
+// route may be reported only after it has lost that entry, or by the count of clients.
 func (m *spreadMode) isRouter(sender netip.Addr, host [6]byte) bool {
 	port := m.common.linkChecker
 	if port.RoleOf(sender) == arp.Router {

@@ -234,6 +234,16 @@ func TestSpreadReportsMissingIPv6Route(t *testing.T) {
 	l.StartHealthy()
 	dealt := l.awaitDeal(6, l.Nodes...)
 	l.KeepCalling(l.client, sarulab.RemoteClient6, sarulab.VIP6, 80)
+	// The router's first solicitation may have come before any director answered, so it must ask again.
+	l.Eventually("the missing route is reported", func() string {
+		l.RunIn(l.Host, "ip -6 neigh flush to "+sarulab.VIP6)
+		time.Sleep(time.Second)
+		st, err := l.Nodes[0].Status()
+		if l.Must(err); st.Verdict.Level == verdict.Healthy {
+			return st.Verdict.Headline()
+		}
+		return ""
+	})
 	l.Nodes[0].Await(sarulab.HasLevel(verdict.Degraded), sarulab.HasProblem("routers", dealt[sarulab.VIP6]))
 	l.addRoutes(hops)
 	l.AwaitHealthEverywhere(verdict.Healthy)
