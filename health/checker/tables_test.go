@@ -133,6 +133,8 @@ func TestProgramAtACgroupLimitIsInconclusive(t *testing.T) {
 		{"false", ""},
 	} {
 		p := scriptCheck(strings.ReplaceAll(c.script, "'", `"`), health.Program{})
+		// The limit on memory evicts the programs, and the guest's clock runs on while the host reads them again.
+		p.Check.Timeout = 10 * time.Minute
 		if r := compileCheck(p.Check).run(t.Context(), p, h); r.Shortage != c.want || (r.Outcome == Failed) != (c.want == "") {
 			t.Errorf("%s: %+v", c.script, r)
 		}
