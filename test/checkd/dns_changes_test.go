@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"saru/internal/checkd/api"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -120,6 +121,7 @@ func TestDNSAlertsWhenAServiceIsWithdrawn(t *testing.T) {
 }
 
 func TestDNSChangeDoesNotDisturbSlowStartOverIPv6(t *testing.T) {
+	need.Variation(t)
 	if !inOwnNetwork(t) {
 		return
 	}

@@ -11,11 +11,13 @@ import (
 	"testing"
 
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 // Chromium is too slow for a guest, and this machine may lack IPVS. So the page gets the answers
 // that TestConsoleShowsRealSyncdAndCheckd recorded from three directors with all daemons.
 func TestPageShowsClusterWithAllDaemons(t *testing.T) {
+	need.Variation(t)
 	needBrowser(t)
 	s := newSite(t, lab.Topology{Directors: 1})
 	b := s.startBrowser()

@@ -9,6 +9,7 @@ import (
 )
 
 func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
+	need.Variation(t)
 	need.Packages(t, "nftables")
 	t.Parallel()
 	for name, addresses := range map[string]string{
