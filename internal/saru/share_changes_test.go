@@ -18,7 +18,7 @@ func TestLateMoveIsLoggedOnce(t *testing.T) {
 	for _, delay := range []time.Duration{time.Minute, 3 * time.Minute, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			rs := &runningShare{log: slog.New(slog.NewTextHandler(&log, nil)), live: &settings.Live{Start: &settings.Share{NodeName: "d1"}}}
+			rs := &runningShare{log: slog.New(slog.NewTextHandler(&log, nil)), live: settings.NewLive(&settings.Share{NodeName: "d1"}, nil)}
 			rs.clusterOfEvents.Store(&changes.Cluster{Shares: []changes.Share{{ID: 1, TotalBuckets: 256, VIPs: []string{"10.9.0.100"}}}})
 			ctx, stop := context.WithCancel(t.Context())
 			ended := make(chan error)

@@ -76,7 +76,7 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		}
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 		put("", "")
-		reloadAndWantLog("changed=[sync.key_file]")
+		reloadAndWantLog(`changed="[control.metrics sync.key_file]"`)
 		for _, bad := range []string{"1ms", "2s", "-1s"} {
 			put("max_delay = \""+bad+"\"\n", "")
 			reloadAndWantLog("sync.max_delay")
