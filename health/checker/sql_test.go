@@ -2,6 +2,7 @@ package checker
 
 import (
 	"bufio"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -172,4 +173,61 @@ func TestOracleRedirectsAreLimited(t *testing.T) {
 	if n := asked.Load(); n != 4 {
 		t.Errorf("the listener was asked %d times", n)
 	}
+}
+
+// The listeners accept, with a packet of type 2 whose length depends on the server's version. The check
+// must go on with the ordinary negotiation. Version 3.0.1 of the driver panics on the shorter packets.
+// With 23ai it tries a fast login, which is reported to fail from a process's second connection on.
+func TestOracleCheckNegotiatesWithOldAndNewServers(t *testing.T) {
+	needOracleDriver(t)
+	const (
+		acceptPacket, dataPacket = 2, 6
+		protocolNegotiation      = 1
+		offersFastLogin          = 0x10000000
+	)
+	for _, server := range []struct {
+		name            string
+		version, length uint16
+		flags           uint32
+	}{
+		{"11g", 314, 32, 0},
+		{"12c", 315, 41, 0},
+		{"19c", 318, 45, 0},
+		{"23ai", 319, 61, offersFastLogin},
+	} {
+		accept := make([]byte, 61)
+		binary.BigEndian.PutUint16(accept, server.length)
+		accept[4] = acceptPacket
+		binary.BigEndian.PutUint16(accept[8:], server.version)
+		binary.BigEndian.PutUint16(accept[20:], server.length) // the offset of the data, which is empty
+		for _, offset := range []int{12, 14, 34, 38} {
+			binary.BigEndian.PutUint16(accept[offset:], 8192) // the sizes of data units
+		}
+		binary.BigEndian.PutUint32(accept[41:], server.flags)
+		var negotiates atomic.Bool
+		listener := listen(t, func(conn net.Conn) {
+			request := bufio.NewReader(conn)
+			// The connect descriptor ends where its parentheses are balanced.
+			for descriptor := ""; !isWholeOracleDescriptor(descriptor); {
+				text, err := request.ReadString(')')
+				if err != nil {
+					return
+				}
+				descriptor += text
+			}
+			conn.Write(accept[:server.length])
+			// The message's type follows the packet's header and two bytes of flags.
+			next, err := request.Peek(11)
+			negotiates.Store(err == nil && next[4] == dataPacket && next[10] == protocolNegotiation)
+		})
+		r := Run(t.Context(), database("oracle", listener)(""))
+		if !negotiates.Load() {
+			t.Errorf("%s: the check did not negotiate the protocol, and ended with %q", server.name, r.Cause)
+		}
+	}
+}
+
+func isWholeOracleDescriptor(request string) bool {
+	_, rest, found := strings.Cut(request, "(DESCRIPTION=")
+	return found && strings.Count(rest, ")") > strings.Count(rest, "(")
 }
