@@ -9,7 +9,8 @@ import (
 	"net"
 	"strings"
 
-	ora "github.com/sijms/go-ora/v3"
+	// Version 3.0.1 cannot check Oracle 11g, 12c or 23ai: see TestOracleCheckNegotiatesWithOldAndNewServers.
+	ora "github.com/sijms/go-ora/v2"
 
 	"saru/health"
 )
