@@ -488,3 +488,50 @@ func TestBucketsOfPeerThatGaveWayAreNotGainedWithoutItsGrant(t *testing.T) {
 		t.Errorf("gained %s after the peer has closed them, want %s", gained, sent.Wanted())
 	}
 }
+
+// newPairWithDeafHolder returns an active/active pair in which the successor has taken the deaf holder's buckets.
+func newPairWithDeafHolder(t *testing.T, seed uint64, lease time.Duration) (w *world, holder, successor *simNode) {
+	t.Helper()
+	w = newWorld(seed, 2, faults{router: true, cuts: true, quickTicks: lease >= 10*simLease})
+	w.lease, w.interval, w.arm = lease, lease/6, lease/3
+	w.settle(t, 10*lease+w.randomDuration(4*time.Second, 5*time.Second))
+	holder, successor = w.nodes[seed%2], w.nodes[1-seed%2]
+	holder.inbound.loss = 1
+	w.run(w.now + 4*lease + 4*time.Second)
+	if !holder.core.link.isDeaf() || holder.kernel.open.Empty() || successor.kernel.open != w.allBuckets {
+		t.Fatalf("seed %d: the holder has %q, and its successor %q\n%s", seed, holder.kernel.open, successor.kernel.open, w.traceTail(12))
+	}
+	return w, holder, successor
+}
+
+// The successor has lost the router, so the holder can win the conflict although it was deaf.
+func TestDeafHolderStaysPausedUntilSuccessorHasClosed(t *testing.T) {
+	for seed := range uint64(8) {
+		w, holder, successor := newPairWithDeafHolder(t, seed, simLease)
+		successor.missesRouter = true
+		w.run(w.now + 4*w.lease + w.randomDuration(4*time.Second, 5*time.Second))
+		holder.inbound.loss = 0
+		if both := w.runMeasuringOverlap(3 * w.lease); both > 0 || len(w.failures) > 0 {
+			t.Errorf("seed %d: both accept for %v; %v", seed, both, w.failures)
+		}
+	}
+}
+
+// The successor turns deaf too, so both are paused when the LAN returns. The winner of their conflict must
+// not wait for its next tick.
+func TestPauseAfterDeafnessEndsWithTheConflict(t *testing.T) {
+	for seed := range uint64(8) {
+		w, holder, successor := newPairWithDeafHolder(t, seed, convertedLease)
+		successor.inbound.loss = 1
+		w.run(w.now + 4*w.lease + w.randomDuration(4*time.Second, 5*time.Second))
+		holder.inbound.loss, successor.inbound.loss = 0, 0
+		for end := w.now + w.lease; holder.core.stats.Conflicts+successor.core.stats.Conflicts == 0; w.run(w.now + time.Millisecond) {
+			if w.now > end {
+				t.Fatalf("seed %d: the directors notice no conflict", seed)
+			}
+		}
+		if gap := w.runMeasuringGaps(w.lease); gap > gapBound || len(w.failures) > 0 {
+			t.Errorf("seed %d: unserved for %v after the conflict began; %v", seed, gap, w.failures)
+		}
+	}
+}
