@@ -64,3 +64,16 @@ func TestOverlapAfterSplitEndsSoonUnderLongLease(t *testing.T) {
 		}
 	}
 }
+
+// The holder loses all its buckets, and gets some back only seconds later.
+func TestConflictEndsWhenLoserHasClosedEverything(t *testing.T) {
+	for seed := range uint64(4) {
+		w, holder, _ := newPairWithDeafHolder(t, seed, simLease)
+		holder.inbound.loss = 0
+		w.run(w.now + 30*time.Second)
+		stats := holder.core.stats
+		if counted := time.Duration(stats.ConflictMicros) * time.Microsecond; stats.Conflicts == 0 || counted > overlapBound {
+			t.Errorf("seed %d: a conflict over %d buckets is counted as %v", seed, stats.Conflicts, counted)
+		}
+	}
+}
