@@ -61,7 +61,11 @@ func (c *Core) resolveConflicts() {
 	if c.usesMajorityQuorum() {
 		return
 	}
-	if !c.holder.HasOpen() || c.holder.IsClosingAll() || c.hasShortLeaseExpired() {
+	if !c.holder.HasOpen() {
+		c.recordConflict(partition.Set{})
+		return
+	}
+	if c.holder.IsClosingAll() || c.hasShortLeaseExpired() {
 		return
 	}
 	var won, lost partition.Set
