@@ -9,7 +9,7 @@ import (
 	"net"
 	"strings"
 
-	// Version 3.0.1 cannot check Oracle 11g, 12c or 23ai: see TestOracleCheckNegotiatesWithOldAndNewServers.
+	// Version 3.0.1 cannot connect to Oracle 11g or 12c: see TestOracleCheckNegotiatesWithOldAndNewServers.
 	ora "github.com/sijms/go-ora/v2"
 
 	"saru/health"
