@@ -127,6 +127,9 @@ func (c *Core) recordConflict(both partition.Set) {
 
 // bucketsWonAgainst returns those buckets of both that this node keeps in a conflict with p.
 // The two sides decide by the same facts: their newest heartbeats.
+//
+// BUG(split): The facts differ while a new assignment is on its way. A master that loses by rank then closes
+// buckets that its own assignment takes from the peer, and nobody accepts them for some milliseconds.
 func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 	if p.heartbeat.State == Fenced {
 		return both
