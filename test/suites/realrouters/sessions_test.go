@@ -2,6 +2,7 @@ package realrouters
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -58,13 +59,7 @@ func TestEachFamilyNeedsItsSession(t *testing.T) {
 	s.stopSending()
 	s.awaitStatusText(s.d3, fmt.Sprintf("d1: %v is up, %v is up", s.d1.Gateway(), s.d1.Gateway6()))
 	s.awaitLevel(verdict.Healthy)
-	setIPv6Session := func(command string, directors ...*Director) {
-		for _, d := range directors {
-			_, err := d.Run(s.ctx, "birdc", command, "bgp2")
-			s.must(err)
-		}
-	}
-	setIPv6Session("disable", s.d1, s.d2)
+	s.setIPv6Session("disable", s.d1, s.d2)
 	for _, d := range []*Director{s.d1, s.d2} {
 		s.awaitStatusText(s.d3, fmt.Sprintf("%s: %v is up, %v is down", d.Name, d.Gateway(), d.Gateway6()))
 	}
@@ -76,8 +71,33 @@ func TestEachFamilyNeedsItsSession(t *testing.T) {
 	s.command(s.d3, "undrain")
 	s.command(s.d1, "drain")
 	s.command(s.d1, "undrain")
-	setIPv6Session("enable", s.d1, s.d2)
+	s.setIPv6Session("enable", s.d1, s.d2)
 	s.awaitLevel(verdict.Healthy)
+}
+
+// In a rolling reboot the next drain begins when a director has just returned, and its sessions open one by one.
+func TestDrainCountsSessionThatHasJustOpened(t *testing.T) {
+	need.Long(t)
+	s := newScene(t, Config{Daemon: lab.BIRD})
+	s.stopSending()
+	s.command(s.d2, "drain")
+	s.setIPv6Session("disable", s.d1)
+	s.must(s.d1.Saru().Terminate(waitTimeout))
+	s.must(s.d1.StartSaru())
+	s.awaitFit(http.StatusOK, s.d1)
+	s.awaitStatusText(s.d3, fmt.Sprintf("d1: %v is up", s.d1.Gateway()))
+	s.setIPv6Session("enable", s.d1)
+	s.awaitRoutes("d1 d3")
+	s.command(s.d3, "drain")
+}
+
+// setIPv6Session enables or disables the session of the directors' BIRD.
+func (s *scene) setIPv6Session(command string, directors ...*Director) {
+	s.t.Helper()
+	for _, d := range directors {
+		_, err := d.Run(s.ctx, "birdc", command, "bgp2")
+		s.must(err)
+	}
 }
 
 // One session carries both families.

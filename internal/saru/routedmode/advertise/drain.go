@@ -24,6 +24,8 @@ type Drain struct {
 	IsStopping bool
 	// TrustedUntil is how long a balancer may still send new clients, however silent they are now.
 	TrustedUntil time.Time
+	// OthersLackFamily means that no other ready director reports a BGP session for an address family of this one.
+	OthersLackFamily bool
 }
 
 // Progress is the result of Drain.Judge.
@@ -45,6 +47,9 @@ func (d Drain) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress 
 	isQuiet := now.Sub(lastPacketAt) >= d.Linger && lastPacketAt.Before(now)
 	switch {
 	case now.Before(d.TrustedUntil) && age < patience:
+		return DrainGoesOn
+	case d.OthersLackFamily && age < sessionReportDelay:
+		// A session that opened just before the drain may not have been reported yet.
 		return DrainGoesOn
 	case age >= d.Linger && isQuiet:
 		return DrainIsComplete

@@ -101,6 +101,15 @@ func TestDrainEndsLingerAfterLastPacket(t *testing.T) {
 	}
 }
 
+func TestDrainWaitsForLateReportOfSession(t *testing.T) {
+	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackFamily: true}
+	for now, want := range map[float64]Progress{7: DrainGoesOn, 8: DrainIsComplete} {
+		if got := d.Judge(at(now), at(-100), false); got != want {
+			t.Errorf("after %v s: %v, want %v", now, got, want)
+		}
+	}
+}
+
 func TestSilenceCountsOnlyAgainstManyClients(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Observation)
