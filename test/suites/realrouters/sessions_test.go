@@ -91,6 +91,27 @@ func TestDrainCountsSessionThatHasJustOpened(t *testing.T) {
 	s.command(s.d3, "drain")
 }
 
+// The cluster is healthy as soon as the returning director has its first session.
+func TestDrainCountsSessionThatOpensMeanwhile(t *testing.T) {
+	need.Long(t)
+	s := newScene(t, Config{Daemon: lab.BIRD})
+	s.command(s.d2, "drain")
+	s.setIPv6Session("disable", s.d1)
+	s.must(s.d1.Saru().Terminate(waitTimeout))
+	s.must(s.d1.StartSaru())
+	s.awaitFit(http.StatusOK, s.d1)
+	s.awaitStatusText(s.d3, fmt.Sprintf("d1: %v is up", s.d1.Gateway()))
+	drained := make(chan error, 1)
+	go func() {
+		_, err := s.d3.RunSaru(s.ctx, "drain")
+		drained <- err
+	}()
+	s.awaitFit(http.StatusServiceUnavailable, s.d3)
+	time.Sleep(5 * time.Second) // BIRD's default delay before it connects.
+	s.setIPv6Session("enable", s.d1)
+	s.must(<-drained)
+}
+
 // setIPv6Session enables or disables the session of the directors' BIRD.
 func (s *scene) setIPv6Session(command string, directors ...*Director) {
 	s.t.Helper()

@@ -44,14 +44,16 @@ const (
 func (d Drain) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress {
 	patience := d.choosePatience(isLastDirector)
 	age := now.Sub(d.BeganAt)
-	isQuiet := now.Sub(lastPacketAt) >= d.Linger && lastPacketAt.Before(now)
+	linger := d.Linger
+	if d.OthersLackFamily {
+		// The packets may have ended because of a session that has not been reported yet.
+		linger = max(linger, sessionReportDelay)
+	}
+	isQuiet := now.Sub(lastPacketAt) >= linger && lastPacketAt.Before(now)
 	switch {
 	case now.Before(d.TrustedUntil) && age < patience:
 		return DrainGoesOn
-	case d.OthersLackFamily && age < sessionReportDelay:
-		// A session that opened just before the drain may not have been reported yet.
-		return DrainGoesOn
-	case age >= d.Linger && isQuiet:
+	case age >= linger && isQuiet:
 		return DrainIsComplete
 	case lastPacketAt.Sub(d.BeganAt) >= patience:
 		return DrainIsStuck

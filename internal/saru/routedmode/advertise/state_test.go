@@ -110,6 +110,19 @@ func TestDrainWaitsForLateReportOfSession(t *testing.T) {
 	}
 }
 
+// A session that opens during the drain ends the packets before it is reported.
+func TestDrainWaitsForReportOfSessionThatEndedPackets(t *testing.T) {
+	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackFamily: true}
+	for _, tc := range []struct {
+		now, lastPacketAt float64
+		want              Progress
+	}{{8, 5, DrainGoesOn}, {12, 5, DrainGoesOn}, {13, 5, DrainIsComplete}, {30, 30, DrainIsStuck}} {
+		if got := d.Judge(at(tc.now), at(tc.lastPacketAt), false); got != tc.want {
+			t.Errorf("after %v s, with the last packet at %v s: %v, want %v", tc.now, tc.lastPacketAt, got, tc.want)
+		}
+	}
+}
+
 func TestSilenceCountsOnlyAgainstManyClients(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Observation)
