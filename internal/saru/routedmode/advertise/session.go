@@ -84,6 +84,9 @@ func (w *SessionWatch) notePeers(now time.Time) {
 }
 
 // Judge returns the state as of now. Call it each second.
+//
+// BUG(session): A further session that first opens after eagerSearchTime is found up to lazySearchInterval late.
+// If it is the only one of its family, the cluster counts as degraded for that long, and another director's drain fails.
 func (w *SessionWatch) Judge(now, lastPacketAt time.Time, othersSpeakBGP bool, sockets Sockets) SessionState {
 	if w.startedAt.IsZero() {
 		w.startedAt = now
