@@ -46,6 +46,35 @@ func TestRouteServerInAnotherSubnet(t *testing.T) {
 	checkRanksAndPowerCut(s)
 }
 
+// Without BFD the router would keep a dead director until the hold time ends.
+func TestFirewallRulesAdmitBFDInAnotherDirectorsSubnet(t *testing.T) {
+	need.Long(t)
+	const dropInput = `add table inet filter; add chain inet filter input { type filter hook input priority 0; policy drop; }
+		add rule inet filter input ct state established,related accept`
+	s := newScene(t, Config{Daemon: lab.BIRD, BFD: time.Second})
+	s.stopSending()
+	for _, d := range []*Director{s.d1, s.d2} {
+		_, err := d.Run(s.ctx, "nft", dropInput)
+		s.must(err)
+	}
+	awaitSessions := func(want int) {
+		s.must(s.Await(func() error {
+			got, err := s.d2.Speaker.CountBFDSessions(s.ctx)
+			if err == nil && got != want {
+				err = fmt.Errorf("d2 has %d BFD sessions, want %d", got, want)
+			}
+			return err
+		}))
+	}
+	awaitSessions(0)
+	rules, err := s.d1.RunSaru(s.ctx, "check", "--firewall", "nft")
+	s.must(err)
+	s.must(s.d2.WriteFile("rules.nft", rules))
+	_, err = s.d2.Run(s.ctx, "nft", "-f", s.d2.Path("rules.nft"))
+	s.must(err)
+	awaitSessions(2)
+}
+
 // With iBGP the path cannot be longer, so at BIRD the origin alone ranks the routes.
 func TestInternalPeers(t *testing.T) {
 	need.Long(t)

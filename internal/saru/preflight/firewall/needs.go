@@ -383,7 +383,7 @@ func (l *lister) addShare(s *settings.Share) {
 		l.add(Opening{Purpose: "balancer", Hook: Input, Ports: []Ports{onePort(tcp, s.FitPort)}, To: s.VIPs})
 	}
 	// With an election a program moves the address, and no router is involved.
-	if s.Mode.IsRouted() && !s.ElectsOwner() && !l.has("BGP and BFD") {
+	if s.Mode.IsRouted() && !s.ElectsOwner() && !l.has("BGP") {
 		l.addRouters()
 	}
 }
@@ -392,19 +392,22 @@ func (l *lister) has(purpose string) bool {
 	return slices.ContainsFunc(l.openings, func(o Opening) bool { return o.Purpose == purpose })
 }
 
-// addRouters opens BGP and BFD for the directly connected networks, since saru does not know the
+// addRouters opens BGP for the directly connected networks, since saru does not know the
 // routers. Link-local addresses count, because BGP may run over them. The director may open a
 // session to any host, such as a route server in another subnet, which is known from then on.
+//
+// BFD has no source, so that the rules also fit a director in another subnet. The routing daemon
+// refuses packets that have passed a router, by their TTL (RFC 5881).
 func (l *lister) addRouters() {
 	var neighbours []netip.Prefix
 	for _, addrs := range l.AddrsByInterface {
 		neighbours = append(neighbours, addrs...)
 	}
-	direct := []Ports{onePort(tcp, bgpPort), onePort(udp, bfdPort)}
+	bfd := []Ports{onePort(udp, bfdPort)}
 	multihop := []Ports{onePort(tcp, bgpPort), onePort(udp, multihopBFDPort)}
-	l.add(Opening{Purpose: "BGP and BFD", Hook: Input, Ports: direct, From: neighbours})
-	l.add(Opening{Purpose: "BGP and BFD", Hook: Output, Ports: direct, To: neighbours})
-	l.add(Opening{Purpose: "multihop BGP", Hook: Output, Ports: multihop})
+	l.add(Opening{Purpose: "BGP", Hook: Input, Ports: []Ports{onePort(tcp, bgpPort)}, From: neighbours})
+	l.add(Opening{Purpose: "BFD", Hook: Input, Ports: bfd})
+	l.add(Opening{Purpose: "BGP and BFD", Hook: Output, Ports: slices.Concat(multihop, bfd)})
 	distant := slices.DeleteFunc(slices.Clone(l.BGPPeers), func(a netip.Addr) bool {
 		return slices.ContainsFunc(neighbours, func(p netip.Prefix) bool { return p.Contains(a) })
 	})

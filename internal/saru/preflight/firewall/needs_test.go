@@ -68,7 +68,7 @@ func TestOpeningsFollowTheConfiguration(t *testing.T) {
 		"routed": {func(d *Director, s *settings.Share) {
 			s.Mode = settings.ModeRouted
 			addService(d, "10.9.0.100:80", "10.2.1.2:80", health.Tunneling)
-		}, []string{"TCP 179, UDP 3784 from 10.9.0.0/24, 192.168.6.0/24", "tunnel errors: ICMP\n", "!TCP 9", "!IGMP"}},
+		}, []string{"BGP: TCP 179 from 10.9.0.0/24, 192.168.6.0/24", "BFD: UDP 3784\n", "tunnel errors: ICMP\n", "!TCP 9", "!IGMP"}},
 		"next hops": {func(_ *Director, s *settings.Share) {
 			s.Mode = settings.ModeSpread
 			s.NextHops = []netip.Prefix{network("10.9.0.201/32")}
