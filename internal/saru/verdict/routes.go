@@ -45,6 +45,9 @@ func (p BGPPeer) String() string {
 // HasSessionFor reports whether a director with its own peers can announce the family of vip. all has the
 // peers of all directors. Only where none of those has that family does a session of the other carry it.
 // The exception is an unnumbered session (RFC 8950) of a director that has no other for IPv4.
+//
+// BUG(session): If the only director that has ever had a session of a family stops, the others'
+// sessions are taken to carry that family. Their warning ends, although the family has no route.
 func HasSessionFor(vip netip.Addr, own, all []BGPPeer) bool {
 	isOfFamily := func(p BGPPeer) bool { return p.Addr.Is4() == vip.Is4() }
 	needsFamily := slices.ContainsFunc(all, isOfFamily)
