@@ -88,12 +88,12 @@ func (m *Mode) awaitLastPacket(ctx context.Context) error {
 		isLast := state.HasLastResort && others.ready == 0
 		hasOnlySession := others.ready == 0 && others.unrouted > 0 && own.SpeaksBGP && !own.IsMissing
 		family := m.findFamilyOfOwnSessions(own, others)
-		d.OthersLackFamily = family != ""
+		d.OthersLackSession = hasOnlySession || family != ""
 		d.TrustedUntil = m.fitChecks.TrustedUntil()
 		switch progress := d.Judge(now, lastPacketAt, isLast); {
 		case progress == advertise.DrainIsComplete && hasOnlySession:
 			return errOthersUnrouted
-		case progress != advertise.DrainGoesOn && d.OthersLackFamily:
+		case progress != advertise.DrainGoesOn && family != "":
 			return fmt.Errorf("drained, but no other ready director has a BGP session for %s; repair their sessions, or run 'saru undrain'", family)
 		case progress == advertise.DrainIsComplete:
 			return nil

@@ -112,6 +112,26 @@ func TestDrainCountsSessionThatOpensMeanwhile(t *testing.T) {
 	s.must(<-drained)
 }
 
+// A restarted partner is fit before its routing daemon has connected.
+func TestStopInPairWaitsForPartnersFirstSession(t *testing.T) {
+	need.Long(t)
+	s := newScene(t, Config{Daemon: lab.BIRD})
+	s.must(s.d2.Saru().Terminate(waitTimeout))
+	s.must(s.d1.Saru().Terminate(waitTimeout))
+	_, err := s.d1.Run(s.ctx, "birdc", "disable", `"bgp*"`)
+	s.must(err)
+	s.must(s.d1.StartSaru())
+	s.awaitFit(http.StatusOK, s.d1)
+	s.withoutLoss(func() {
+		stopped := make(chan error, 1)
+		go func() { stopped <- s.d3.Saru().Terminate(waitTimeout) }()
+		time.Sleep(5 * time.Second) // BIRD's default delay before it connects.
+		_, err := s.d1.Run(s.ctx, "birdc", "enable", `"bgp*"`)
+		s.must(err)
+		s.must(<-stopped)
+	})
+}
+
 // setIPv6Session enables or disables the session of the directors' BIRD.
 func (s *scene) setIPv6Session(command string, directors ...*Director) {
 	s.t.Helper()

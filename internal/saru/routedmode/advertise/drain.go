@@ -24,8 +24,9 @@ type Drain struct {
 	IsStopping bool
 	// TrustedUntil is how long a balancer may still send new clients, however silent they are now.
 	TrustedUntil time.Time
-	// OthersLackFamily means that no other ready director reports a BGP session for an address family of this one.
-	OthersLackFamily bool
+	// OthersLackSession means that other directors are fit, but none reports a BGP session for an address
+	// family of this one. They may have just started, and be about to connect.
+	OthersLackSession bool
 }
 
 // Progress is the result of Drain.Judge.
@@ -45,7 +46,7 @@ func (d Drain) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress 
 	patience := d.choosePatience(isLastDirector)
 	age := now.Sub(d.BeganAt)
 	linger := d.Linger
-	if d.OthersLackFamily {
+	if d.OthersLackSession {
 		// The packets may have ended because of a session that has not been reported yet.
 		linger = max(linger, sessionReportDelay)
 	}
@@ -63,7 +64,7 @@ func (d Drain) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress 
 
 func (d Drain) choosePatience(isLastDirector bool) time.Duration {
 	switch {
-	case isLastDirector:
+	case isLastDirector && !d.OthersLackSession:
 		return lastDirectorPatience
 	case d.IsStopping:
 		return stopPatience

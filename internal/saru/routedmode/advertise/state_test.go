@@ -102,7 +102,7 @@ func TestDrainEndsLingerAfterLastPacket(t *testing.T) {
 }
 
 func TestDrainWaitsForLateReportOfSession(t *testing.T) {
-	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackFamily: true}
+	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackSession: true}
 	for now, want := range map[float64]Progress{7: DrainGoesOn, 8: DrainIsComplete} {
 		if got := d.Judge(at(now), at(-100), false); got != want {
 			t.Errorf("after %v s: %v, want %v", now, got, want)
@@ -112,13 +112,22 @@ func TestDrainWaitsForLateReportOfSession(t *testing.T) {
 
 // A session that opens during the drain ends the packets before it is reported.
 func TestDrainWaitsForReportOfSessionThatEndedPackets(t *testing.T) {
-	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackFamily: true}
+	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackSession: true}
 	for _, tc := range []struct {
 		now, lastPacketAt float64
 		want              Progress
 	}{{8, 5, DrainGoesOn}, {12, 5, DrainGoesOn}, {13, 5, DrainIsComplete}, {30, 30, DrainIsStuck}} {
 		if got := d.Judge(at(tc.now), at(tc.lastPacketAt), false); got != tc.want {
 			t.Errorf("after %v s, with the last packet at %v s: %v, want %v", tc.now, tc.lastPacketAt, got, tc.want)
+		}
+	}
+}
+
+func TestLastRoutedDirectorWaitsForPartnersSession(t *testing.T) {
+	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, IsStopping: true, OthersLackSession: true}
+	for now, want := range map[float64]Progress{9: DrainGoesOn, 10: DrainIsStuck} {
+		if got := d.Judge(at(now), at(now), true); got != want {
+			t.Errorf("after %v s: %v, want %v", now, got, want)
 		}
 	}
 }
