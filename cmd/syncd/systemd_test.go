@@ -174,7 +174,7 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	}
 
 	configuration("[filter]\nservices = [\"web\"]\n")
-	s.systemctl(true, "reload", "syncd")
+	s.systemctl(false, "reload", "syncd")
 	s.awaitStatus("the reload is refused", func(st *api.Status) bool { return st.ReloadError != "" })
 	configuration("[filter]\nservices = [\"10.9.0.100:80\"]\n")
 	s.systemctl(true, "reload", "syncd")
