@@ -220,6 +220,7 @@ func TestFullNATFlowsSurviveMaintenance(t *testing.T) {
 		return nil
 	})
 	restartStandby("syncd")
+	restartStandby("checkd")
 	s.awaitHealthy()
 	for _, d := range s.cluster {
 		for _, vip := range []netip.Addr{natVIP4, natVIP6} {
