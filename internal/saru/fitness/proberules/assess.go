@@ -131,6 +131,9 @@ func allOthersFail(name string, reports map[string]Report) (probed bool) {
 
 // combineViews combines all directors' probe results for the director called name. It is
 // Assess, except that it leaves AllDirectorsFail unset.
+//
+// BUG(probes): If all directors have just got their buckets, at a start or after ackAnswerLifetime without any,
+// no ACK probe has been answered. A silent director then keeps its share until its peer answers one, some seconds late.
 func combineViews(name string, reports map[string]Report) Assessment {
 	reportersOf := map[View][]string{}
 	otherReporters, ackAnswered := 0, false

@@ -184,6 +184,21 @@ func TestDirectorRegainsShareWhenFirewallBlocksProbesEverywhere(t *testing.T) {
 	check(t, w, "on all", slices.Equal(w.allowances(), repeated(FullShare, 3)))
 }
 
+// A director that has just got its buckets back answers no ACK probe, so its earlier answers must count.
+func TestSilentDirectorGivesWayAfterBothWereDrainedInTurn(t *testing.T) {
+	w := newWorld(1, 2)
+	w.afterWarmUp(func() {})
+	forEachNode(w, func(n *simNode) {
+		n.isDrained = true
+		w.run(8*time.Second, func() {})
+		n.isDrained = false
+		w.run(2*time.Second, func() {})
+	})
+	w.nodes[0].failure = mute
+	w.run(6*time.Second, func() {})
+	check(t, w, "the silent director gives way", slices.Equal(w.allowances(), []ShareAllowance{NoShare, FullShare}))
+}
+
 func dropACKsEverywhere(w *world) { forEachNode(w, func(n *simNode) { n.dropsACKs = true }) }
 
 func forEachNode(w *world, f func(n *simNode)) {

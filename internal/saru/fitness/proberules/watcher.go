@@ -224,6 +224,8 @@ func (sc *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Direct
 		*r = peerRecord{
 			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: services,
 			firewallDropsACKProbes: r.firewallDropsACKProbes, hasClosedPortReplied: r.hasClosedPortReplied,
+			// The director answers no ACK probe for some seconds after its return.
+			ackAnsweredAt: r.ackAnsweredAt,
 		}
 	}
 }

@@ -78,6 +78,7 @@ type simNode struct {
 	// dropsACKs means that the director's firewall drops packets of unknown
 	// connections.
 	dropsACKs bool
+	isDrained bool
 }
 
 type pendingOutcome struct {
@@ -210,7 +211,7 @@ func (w *world) assignBuckets() {
 	nobody := !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.breaker.Allowance() != NoShare })
 	for _, n := range w.nodes {
 		switch has := nobody || n.breaker.Allowance() != NoShare; {
-		case !has:
+		case !has || n.isDrained:
 			n.openSince = -1
 		case n.openSince < 0:
 			n.openSince = w.now
