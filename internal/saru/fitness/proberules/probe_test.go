@@ -123,6 +123,18 @@ func TestFailuresOutsideTheDirectorMoveNoShare(t *testing.T) {
 			w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = withoutServers }) })
 		},
 		"nobody answers": func(w *world) { w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = mute }) }) },
+		"nobody answers after drains": func(w *world) {
+			w.afterWarmUp(w.drainEachInTurn)
+			forEachNode(w, func(n *simNode) { n.failure = mute })
+		},
+		"the real servers die after drains": func(w *world) {
+			w.afterWarmUp(w.drainEachInTurn)
+			w.deadServerRate = 1
+		},
+		"new firewalls after drains": func(w *world) {
+			w.afterWarmUp(w.drainEachInTurn)
+			dropACKsEverywhere(w)
+		},
 		"no services on any": func(w *world) {
 			w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = withoutServices }) })
 		},
@@ -187,16 +199,19 @@ func TestDirectorRegainsShareWhenFirewallBlocksProbesEverywhere(t *testing.T) {
 // A director that has just got its buckets back answers no ACK probe, so its earlier answers must count.
 func TestSilentDirectorGivesWayAfterBothWereDrainedInTurn(t *testing.T) {
 	w := newWorld(1, 2)
-	w.afterWarmUp(func() {})
+	w.afterWarmUp(w.drainEachInTurn)
+	w.nodes[0].failure = mute
+	w.run(6*time.Second, func() {})
+	check(t, w, "the silent director gives way", slices.Equal(w.allowances(), []ShareAllowance{NoShare, FullShare}))
+}
+
+func (w *world) drainEachInTurn() {
 	forEachNode(w, func(n *simNode) {
 		n.isDrained = true
 		w.run(8*time.Second, func() {})
 		n.isDrained = false
 		w.run(2*time.Second, func() {})
 	})
-	w.nodes[0].failure = mute
-	w.run(6*time.Second, func() {})
-	check(t, w, "the silent director gives way", slices.Equal(w.allowances(), []ShareAllowance{NoShare, FullShare}))
 }
 
 func dropACKsEverywhere(w *world) { forEachNode(w, func(n *simNode) { n.dropsACKs = true }) }
