@@ -101,6 +101,31 @@ func TestServiceFailsOnlyIfKnownClientsFailAndNobodyIsServed(t *testing.T) {
 	}
 }
 
+// A failover in mode single waits for DoClientsFail. The round of the last served client, the owner's
+// decision and the move add up to two seconds, and the manual promises six.
+func TestFailingClientsConfirmProbesSoonerThanTheyRaiseAnAlarm(t *testing.T) {
+	const confirmAfter, alarmAfter = 4, 5
+	for name, c := range map[string]struct {
+		traffic  []Sample
+		areKnown bool
+	}{
+		"known clients": {calls(1, 10, Waiting), true},
+		"new clients":   {strangers(0, minFailuresOfStrangers, Waiting), false},
+	} {
+		s := newScene(Named)
+		s.play(calls(1, 5, Completed), c.traffic)
+		for round := 1; round <= 2*alarmAfter; round++ {
+			f := s.play(c.traffic)
+			if got := f.FactsByService[web].DoClientsFail; got != (round >= confirmAfter) {
+				t.Errorf("%s: %d s after the last served client, DoClientsFail is %v", name, round, got)
+			}
+			if got := isReported(f); got != (c.areKnown && round >= alarmAfter) {
+				t.Errorf("%s: %d s after the last served client, the alarm is %v", name, round, got)
+			}
+		}
+	}
+}
+
 func TestFailingClientsAreAnOutageUnlessProbesAreAccepted(t *testing.T) {
 	s := newScene(Named)
 	s.failForLong()

@@ -14,6 +14,9 @@ const (
 	// minFailureAge is how many rounds ago the first failure must be. A failover or a server's restart is
 	// over sooner.
 	minFailureAge = 2
+	// minFailureAgeBesideProbes is shorter, because a failover waits for it. It still spares a server that
+	// admits a client every four seconds.
+	minFailureAgeBesideProbes = 1
 	// minFailuresOfStrangers applies to addresses that were never served, because some always knock at
 	// a port that a firewall guards.
 	minFailuresOfStrangers = 20
@@ -31,8 +34,8 @@ type Facts struct {
 	ServedAt time.Time
 	// DoKnownClientsFail means that clients fail which were served before, and that nobody is served.
 	DoKnownClientsFail bool
-	// DoClientsFail also holds if those who come in vain are new. That is enough to confirm failed probes,
-	// and too little for an alarm.
+	// DoClientsFail holds a round earlier, and also if those who come in vain are new. That is enough to
+	// confirm failed probes, and too little for an alarm.
 	DoClientsFail bool
 }
 
@@ -86,23 +89,24 @@ func (r *serviceRecord) endRound() {
 		clear(r.failures[:])
 	}
 	var sum failures
-	hasLasted := false
+	firstFailureAge := 0
 	for age, f := range r.failures {
 		sum.all += f.all
 		sum.ofKnownClients += f.ofKnownClients
 		sum.knownClients |= f.knownClients
-		if f.all > 0 && age >= minFailureAge {
-			hasLasted = true
+		if f.all > 0 {
+			firstFailureAge = age
 		}
 	}
 	failing, known := bits.OnesCount64(sum.knownClients), len(r.servedAtByClient)
 	areSeveral := failing >= severalClients || 4*failing >= known
-	r.DoKnownClientsFail = hasLasted && areSeveral && sum.ofKnownClients >= minFailures
+	haveKnownClientsFailed := areSeveral && sum.ofKnownClients >= minFailures
+	r.DoKnownClientsFail = firstFailureAge >= minFailureAge && haveKnownClientsFailed
 	needed := minFailuresOfStrangers
 	if known == 0 && r.ServedAt.IsZero() {
 		needed = minFailures
 	}
-	r.DoClientsFail = r.DoKnownClientsFail || hasLasted && sum.all >= needed
+	r.DoClientsFail = firstFailureAge >= minFailureAgeBesideProbes && (haveKnownClientsFailed || sum.all >= needed)
 	if r.DoKnownClientsFail {
 		r.ServedAt = time.Time{}
 	}

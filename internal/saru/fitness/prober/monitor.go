@@ -320,7 +320,8 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 		m.diagnosedAt = m.now()
 	}
 	if m.settings.Mode.HasSingleOwner() {
-		return proberules.AssessInterval, m.updateOwnerState(ctx, reportSets)
+		err := m.updateOwnerState(ctx, reportSets)
+		return m.ownership.breaker.UpdateInterval(), err
 	}
 	m.reportServer(ctx, nil)
 	interval = proberules.AssessInterval

@@ -57,6 +57,8 @@ type SingleModeBreaker struct {
 	state OwnerState
 	// hasGivenWay means that the director has made its move in this outage.
 	hasGivenWay bool
+	// isAboutToGiveWay means that the move only waits for minFaultDuration.
+	isAboutToGiveWay bool
 	// wasOwnerAnswered is the last result of the probes through an owner.
 	wasOwnerAnswered bool
 	// wasFailureCommon means that the next owner has failed too.
@@ -67,7 +69,7 @@ type SingleModeBreaker struct {
 	hadShareAt, lastBlamelessAt, lastUnansweredAt time.Duration
 }
 
-// Update takes the latest facts, and returns the director's state. Call it twice a second or more often.
+// Update takes the latest facts, and returns the director's state. Call it as often as UpdateInterval says.
 // mustNotFailBack means that the share must be pinned to its owner before the state takes effect.
 func (b *SingleModeBreaker) Update(now time.Duration, in OwnerInput) (state OwnerState, mustNotFailBack bool) {
 	b.noteOwner(now, in)
@@ -95,8 +97,18 @@ func (b *SingleModeBreaker) Update(now time.Duration, in OwnerInput) (state Owne
 	case now-b.hadShareAt >= delayBeforeStandingByAgain:
 		b.state = OwnerUnproven
 	}
+	b.isAboutToGiveWay = in.ShouldTryStandby && !b.hasGivenWay
 	standsByUnrepaired := b.state == OwnerUnproven || b.state == OwnerFit && previous != OwnerFit
 	return b.state, standsByUnrepaired && !in.IsOwner
+}
+
+// UpdateInterval returns the longest time until the next Update. minFaultDuration may end just after an
+// Update, and the clients must not wait a whole further AssessInterval then.
+func (b *SingleModeBreaker) UpdateInterval() time.Duration {
+	if b.isAboutToGiveWay {
+		return UrgentAssessInterval
+	}
+	return AssessInterval
 }
 
 func (b *SingleModeBreaker) noteOwner(now time.Duration, in OwnerInput) {

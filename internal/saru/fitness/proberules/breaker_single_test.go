@@ -136,3 +136,24 @@ func TestOutageEndsWithoutProbes(t *testing.T) {
 		t.Errorf("without probes, the owner is %v two days after its last failure", state)
 	}
 }
+
+func TestFailingOwnerIsUpdatedOftenOnlyUntilItGivesWay(t *testing.T) {
+	var b SingleModeBreaker
+	now := time.Minute
+	b.Update(now, OwnerInput{IsOwner: true, IsOwnerAnswered: true})
+	if got := b.UpdateInterval(); got != AssessInterval {
+		t.Errorf("a sound owner is updated after %v", got)
+	}
+	began := now
+	// Timers are late by varying amounts, so an interval is often a little shorter than planned.
+	for state := OwnerFit; state == OwnerFit && now-began < time.Minute; {
+		now += b.UpdateInterval() - time.Millisecond
+		state, _ = b.Update(now, OwnerInput{IsOwner: true, ShouldTryStandby: true})
+	}
+	if took := now - began; took < minFaultDuration || took > minFaultDuration+UrgentAssessInterval {
+		t.Errorf("the owner gave way after %v, want %v", took, minFaultDuration)
+	}
+	if got := b.UpdateInterval(); got != AssessInterval {
+		t.Errorf("an owner that has given way is updated after %v", got)
+	}
+}
