@@ -26,6 +26,12 @@ type Capture struct {
 	// missed counts the frames that the kernel had no room for.
 	missed int
 
+	// readMu is held from the reading of a frame until it is recorded.
+	readMu sync.Mutex
+	// Each direction and each path has a replay window of its own.
+	openers [2][2]*seal.Opener
+	decoder membership.Decoder
+
 	Mu        sync.Mutex
 	id        membership.NodeID
 	SentAt    map[heartbeatID]time.Time
@@ -67,6 +73,9 @@ func (n *Node) StartCapture() *Capture {
 	c.Leases = map[heartbeatID]time.Duration{}
 	keys, err := seal.LoadKeyring(n.Dir + "/key")
 	n.Must(err)
+	for i := range c.openers {
+		c.openers[i] = [2]*seal.Opener{seal.NewOpener(keys, "heartbeat"), seal.NewOpener(keys, "heartbeat")}
+	}
 	filter, err := bpf.Assemble(heartbeatFilter)
 	n.Must(err)
 	var file *os.File
@@ -96,7 +105,7 @@ func (n *Node) StartCapture() *Capture {
 	}))
 	c.raw, err = file.SyscallConn()
 	n.Must(err)
-	n.GoUntilCleanup(func() { file.Close() }, func() { c.readPackets(keys) })
+	n.GoUntilCleanup(func() { file.Close() }, c.readPackets)
 	return c
 }
 
@@ -108,23 +117,30 @@ func sockFilters(raw []bpf.RawInstruction) *unix.SockFilter {
 	return &out[0]
 }
 
-// readPackets records packets until the socket is closed. Each direction and each path has a
-// replay window of its own.
-func (c *Capture) readPackets(keys *seal.Keyring) {
-	var openers [2][2]*seal.Opener
-	for i := range openers {
-		openers[i] = [2]*seal.Opener{seal.NewOpener(keys, "heartbeat"), seal.NewOpener(keys, "heartbeat")}
-	}
-	var decoder membership.Decoder
-	buf, oob := make([]byte, 4096), make([]byte, 128)
+// readPackets records packets until the socket is closed.
+func (c *Capture) readPackets() {
+	// The only error is the closing of the socket.
+	_ = c.raw.Read(func(fd uintptr) (isDone bool) {
+		c.readQueuedPackets(fd)
+		return false
+	})
+}
+
+// CatchUp returns when all frames that have passed the port so far are recorded. On a busy machine
+// the reader can lag by a second, and a heartbeat that it has yet to read would count as never sent.
+func (c *Capture) CatchUp() {
+	// A closed socket has nothing left to record.
+	_ = c.raw.Control(c.readQueuedPackets)
+}
+
+func (c *Capture) readQueuedPackets(fd uintptr) {
+	c.readMu.Lock()
+	defer c.readMu.Unlock()
+	var buf [4096]byte
+	var oob [128]byte
 	for {
-		var k, o int
-		var from unix.Sockaddr
-		var err error
-		if c.raw.Read(func(fd uintptr) bool {
-			k, o, _, from, err = unix.Recvmsg(int(fd), buf, oob, 0)
-			return err != unix.EAGAIN
-		}) != nil {
+		k, o, _, from, err := unix.Recvmsg(int(fd), buf[:], oob[:], 0)
+		if err == unix.EAGAIN {
 			return
 		}
 		link, ok := from.(*unix.SockaddrLinklayer)
@@ -140,12 +156,12 @@ func (c *Capture) readPackets(keys *seal.Keyring) {
 		if binary.BigEndian.Uint16(buf[12:]) == HeartbeatEtherType {
 			frame, sealed = 1, buf[14:k]
 		}
-		plain, _, _, err := openers[out][frame].Open(nil, sealed)
+		plain, _, _, err := c.openers[out][frame].Open(nil, sealed)
 		if err != nil {
 			// A test may send messages that do not open.
 			continue
 		}
-		if m, err := decoder.Decode(plain); err == nil {
+		if m, err := c.decoder.Decode(plain); err == nil {
 			c.recordMessage(m, at, sealed)
 		}
 	}

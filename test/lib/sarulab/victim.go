@@ -43,7 +43,9 @@ func (v *Victim) BeginFailure() {
 func (v *Victim) CheckLeaseBound(what string) {
 	v.Helper()
 	late := 0
-	for _, t := range v.Ledger.ArrivedAt(v.Name, v.FailureStart) {
+	arrivals := v.Ledger.ArrivedAt(v.Name, v.FailureStart)
+	v.Capture.CatchUp()
+	for _, t := range arrivals {
 		age := v.AgeAt(t)
 		v.OldestGrant = max(v.OldestGrant, age)
 		if !v.isLeaseOverdue(t, age) {

@@ -27,6 +27,7 @@ func newAutoLeaseLab(t *testing.T, directors int, share, timing string) *sarulab
 // newestLease returns the lease of the last heartbeat that was sent by time t, and when it was
 // sent.
 func newestLease(c *sarulab.Capture, t time.Time) (lease time.Duration, sent time.Time) {
+	c.CatchUp()
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	for b, at := range c.SentAt {
