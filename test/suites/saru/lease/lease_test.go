@@ -123,6 +123,8 @@ func writeBlocklistScript(l *sarulab.Lab, elements int) string {
 // is only logged.
 func TestNftablesReloadsDoNotExtendLease(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
+	// The reloads would also stall the daemons of other tests for longer than their leases.
+	need.Alone(t)
 	l := sarulab.New(t, 2, "")
 	l.Start()
 	stop := l.StartTraffic()
