@@ -334,6 +334,9 @@ func closeLater(d time.Duration) func(*connection) {
 
 // measureCPUPerConn returns the processor time of one connection in microseconds, beyond that
 // of an idle site.
+//
+// BUG(compare): /proc/stat rounds the idle time to 10 ms, so with 200 connections the machine's figure
+// can be wrong by 100 µs. A cheap method can then seem to cost less than no synchronisation.
 func (s *site) measureCPUPerConn(ctx context.Context, plan Plan) (machine, daemons float64, err error) {
 	// In this time the last connections are closed and announced.
 	const rest = 500 * time.Millisecond
