@@ -95,6 +95,15 @@ func TestTurnReadsSocketsAfterItsLastHeartbeat(t *testing.T) {
 	})
 }
 
+// The simulation in package membership proves handovers safe for frames that reach two directors
+// up to 9 ms apart (rule S4). It has its own configuration, so it cannot notice a shorter wait here.
+func TestTakerWaitsLongerThanSimulatedSkewOfFrames(t *testing.T) {
+	const simulatedSkew = 9 * time.Millisecond
+	if wait := newEnginePair(t).engines[0].coreConfig.Settle; wait <= simulatedSkew {
+		t.Errorf("a released bucket opens after %v, want more than %v", wait, simulatedSkew)
+	}
+}
+
 func TestRejoinAdoptsNewPlanHashAndKeepsWeightAndMACs(t *testing.T) {
 	e := newEnginePair(t).engines[0]
 	was := e.coreConfig
