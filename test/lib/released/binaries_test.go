@@ -9,8 +9,10 @@ import (
 
 // The cached programs run, and they are the released ones.
 func TestBinaries(t *testing.T) {
-	ForEach(t, func(t *testing.T, r Release) {
-		LongUnlessNewest(t, r)
+	append(List{V060}, releases...).ForEach(t, func(t *testing.T, r Release) {
+		if r != V060 {
+			LongUnlessNewest(t, r)
+		}
 		p := Binaries(t, r)
 		for _, program := range []string{p.Saru, p.Syncd, p.Checkd} {
 			if program == "" {

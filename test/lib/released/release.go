@@ -24,6 +24,7 @@ var (
 	V030 = Release{"0.3.0", "3ea2e26"}
 	V040 = Release{"0.4.0", "b8db15b5"}
 	V050 = Release{"0.5.0", "46f3de1e"}
+	V060 = Release{"0.6.0", "68cf3d7d"}
 
 	releases = List{V010, V020, V030, V040, V050}
 )
