@@ -6,19 +6,12 @@ import (
 	"net/netip"
 	"testing"
 	"time"
-
-	"saru/test/lib/released"
 )
 
-func TestMixedVersions(t *testing.T) { released.ForEach(t, testBesideRelease) }
-
-func testBesideRelease(t *testing.T, version released.Release) {
-	released.LongUnlessNewest(t, version)
-	r := simReleases[version]
-	if r == nil {
-		t.Fatalf("add the core of %s to simReleases", version.Version)
+func TestMixedVersions(t *testing.T) {
+	run := func(name string, test func(*testing.T, *release)) {
+		t.Run(name, func(t *testing.T) { test(t, newestRelease) })
 	}
-	run := func(name string, test func(*testing.T, *release)) { t.Run(name, func(t *testing.T) { test(t, r) }) }
 	run("drains and deaths", testDrainsAndDeaths)
 	run("a split LAN", testSplitLAN)
 	run("a death beside a cut", testDeathBesideACut)
@@ -26,26 +19,13 @@ func testBesideRelease(t *testing.T, version released.Release) {
 	run("slow moments and random faults", testRandomWorldsBesideRelease)
 	run("trackers", testTrackersBesideRelease)
 	run("an outage beside a missed ping node", testOutageAndPingLossBesideRelease)
-	if version == released.V010 {
-		t.Run("short leases", testReleaseJoinsShortLeases)
-		t.Run("a change of division", testChangeBeside010)
-	} else {
-		run("a change of division", testChangeBesideRelease)
-		run("a split in mode single", testSplitInSingleModeBesideRelease)
-	}
-	if version.Before(released.V030) {
-		run("other addresses", testAddressesWaitBesideRelease)
-	} else {
-		run("other addresses", testAddressesChangeBesideRelease)
-		run("the release's trackers", testTrackersOfRelease)
-		run("the standing after a split", testStandingBesideRelease)
-	}
-	if version.Before(released.V040) {
-		run("all paths", testAllPathsBesideRelease)
-	} else {
-		run("one path", testOnePathBesideRelease)
-		run("priorities", testPrioritiesBesideRelease)
-	}
+	run("a change of division", testChangeBesideRelease)
+	run("a split in mode single", testSplitInSingleModeBesideRelease)
+	run("other addresses", testAddressesChangeBesideRelease)
+	run("the release's trackers", testTrackersOfRelease)
+	run("the standing after a split", testStandingBesideRelease)
+	run("one path", testOnePathBesideRelease)
+	run("priorities", testPrioritiesBesideRelease)
 }
 
 // testDrainsAndDeaths runs clusters in which half of the nodes are of a release. The directors
@@ -105,21 +85,12 @@ func testRandomWorldsBesideRelease(t *testing.T, r *release) {
 		for _, name := range []string{"amnesia", "majority", "mmaster", "hung", "sleepy"} {
 			f := profiles[name]
 			f.release = r
-			// The adapters of released cores lack the input for a replaced table.
+			// The adapter of the released core lacks the input for a replaced table.
 			f.flush = false
 			if w := simulate(seed, f); len(w.failures) > 0 {
 				t.Errorf("%s, seed %d: %v\n%s", name, seed, w.failures, w.traceTail(20))
 			}
 		}
-	}
-}
-
-// A release before 0.4.0 sends no further heartbeat when an ack is lost, so all paths stay in use beside it.
-func testAllPathsBesideRelease(t *testing.T, r *release) {
-	w := newWorld(1, 3, faults{})
-	w.nodes[0].release = r
-	if got := w.measureOnePathFraction(t, 8*time.Second); got != 0 {
-		t.Errorf("%.3f of the messages take one path", got)
 	}
 }
 
@@ -134,7 +105,7 @@ func testOnePathBesideRelease(t *testing.T, r *release) {
 }
 
 // testBadLinkBesideRelease gives either director of a mixed pair a bad link, or cuts one way between
-// them. A release before 0.4.0 gives no notice of a takeover, so this version must wait for all its acks.
+// them.
 func testBadLinkBesideRelease(t *testing.T, r *release) {
 	faultByName := map[string]func(w *world, n *simNode){
 		"one-way cut": func(w *world, n *simNode) { w.loseFrom(1-n.index, n.index) },
@@ -193,24 +164,6 @@ func testSplitLAN(t *testing.T, r *release) {
 	}
 }
 
-// testReleaseJoinsShortLeases lets a director of 0.1.0 join three directors with short leases,
-// while one of these dies.
-func testReleaseJoinsShortLeases(t *testing.T) {
-	for seed := range uint64(4) {
-		w := newWorld(seed, 4, faults{adaptive: true, majority: seed%2 == 1})
-		w.run(time.Second)
-		old := w.nodes[3]
-		old.kill()
-		w.settle(t, 2*time.Second)
-		w.wantLease(t, "among themselves", shortLease(simLease, 0))
-		old.release = release010
-		old.start()
-		w.after(w.randomDuration(0, 2*simLease), w.nodes[0].kill)
-		w.settle(t, 2*time.Second)
-		w.wantLease(t, "beside the released version", simLease)
-	}
-}
-
 // wantEvenShares checks that each director has its part of the buckets.
 func (w *world) wantEvenShares(t *testing.T, when string) {
 	t.Helper()
@@ -248,40 +201,7 @@ func testDeathBesideACut(t *testing.T, r *release) {
 	}
 }
 
-// testChangeBeside010 checks that no change of division begins beside a director or witness of
-// 0.1.0. If such a director starts in the middle of a change, the others finish it or revert
-// it. Later it joins with the new division.
-func testChangeBeside010(t *testing.T) {
-	restart := func(n *simNode) { n.kill(); n.release = release010; n.start() }
-	for _, older := range []int{1, 2} {
-		w := settledWorld(t, 2, faults{changingServices: true, majority: true, witnesses: 1})
-		restart(w.nodes[older])
-		w.settle(t, 3*time.Second)
-		w.longestFlowGap = 0
-		w.setAllServices(1)
-		if w.settle(t, 2*time.Second); w.longestFlowGap > 0 || w.nodes[0].core.Division().Rigid != w.nodes[older].name {
-			t.Errorf("beside d%d flows were refused for %v: %+v", older, w.longestFlowGap, w.nodes[0].core.Division())
-		}
-	}
-	for name, f := range quorums {
-		for step := StepAble; step <= StepAsksNext; step++ {
-			w := settledWorld(t, 3, f)
-			w.setAllServices(1)
-			w.runUntilStep(w.nodes[0], step)
-			w.services[2] = 0
-			restart(w.nodes[2])
-			if w.settle(t, 3*time.Second); w.longestFlowGap > w.maxOutage() {
-				t.Errorf("%s, step %d: flows were refused for %v", name, step, w.longestFlowGap)
-			}
-			w.services[2] = w.nodes[0].core.cfg.Shape - firstShape
-			restart(w.nodes[2])
-			w.settle(t, 3*time.Second)
-			w.wantEvenShares(t, "after the change")
-		}
-	}
-}
-
-// testChangeBesideRelease checks that a node of 0.2.0 or later takes part in a change of
+// testChangeBesideRelease checks that a released node takes part in a change of
 // division, so that no flow is refused.
 func testChangeBesideRelease(t *testing.T, r *release) {
 	for name, f := range quorums {
@@ -304,29 +224,6 @@ func testChangeBesideRelease(t *testing.T, r *release) {
 			}
 		}
 	}
-}
-
-// testAddressesWaitBesideRelease checks that a change of addresses waits beside a director before
-// 0.3.0. A director that starts with other addresses stays out, and holds up no move.
-func testAddressesWaitBesideRelease(t *testing.T, r *release) {
-	w := settledWorld(t, 3, faults{changingAddresses: true})
-	a, b, older := w.nodes[0], w.nodes[1], w.nodes[2]
-	older.kill()
-	older.release = r
-	older.start()
-	w.settle(t, 5*time.Second)
-	w.wantEvenShares(t, "with the same addresses")
-	if got := a.core.NodeWithFixedAddresses(); got != older.name {
-		t.Errorf("a change waits for %q", got)
-	}
-	b.kill()
-	w.addresses[b.index] = 1
-	b.start()
-	w.settle(t, 5*time.Second)
-	w.wantBucketCounts(t, "after a start with other addresses", 8, 0, 8)
-	a.call(func(c *Core, now time.Duration) { c.Drain(now, true) })
-	w.settle(t, 5*time.Second)
-	w.wantBucketCounts(t, "after a drain", 0, 0, 16)
 }
 
 // testAddressesChangeBesideRelease checks that a released director goes on serving while the

@@ -7,8 +7,8 @@ import (
 	"saru/test/lib/released"
 )
 
-// Directors of this version and of each release are one cluster.
-func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
+// Directors of this version and of the newest release are one cluster.
+func TestClusterWorksWithReleasedNodes(t *testing.T) {
 	released.RunMixedVersionTest(t, "sim,released")
 }
 

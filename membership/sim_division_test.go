@@ -173,9 +173,7 @@ func (n *simNode) configureDivision(cfg *Config) {
 	}
 	k := &n.kernel
 	k.from, k.to, k.stage = cfg.Shape, cfg.Shape, partition.Prepared
-	if n.release == nil || n.release.changesDivision {
-		n.followServices(n.run)
-	}
+	n.followServices(n.run)
 }
 
 // followServices does the daemon's part: it prepares the division that the services require.

@@ -236,8 +236,6 @@ func (m *momentWatch) pauseSwitch() {
 	m.expectOldAssignment()
 	if !m.faults.majority {
 		m.untouched = m.directors
-		// Releases before 0.4.0 take a pause for a split.
-		m.faults.cuts = m.faults.release != nil
 	}
 	for range 4 {
 		pause := m.randomDuration(m.lease/2, longest*m.lease)
@@ -257,7 +255,6 @@ func (m *momentWatch) failSwitch() {
 	// A director that has stepped aside announces itself for three ticks.
 	m.maxGap = outage + spread + 5*m.nodes[0].interval
 	m.expectOldAssignment()
-	m.faults.cuts = m.faults.release != nil && !m.faults.majority
 	hasPingNodes, losesCarriers := m.chance(0.5), m.chance(0.3) && m.faults.release == nil
 	m.logf(m.nodes[0], "and all others are cut off for %v; ping nodes: %t, carriers lost: %t", outage, hasPingNodes, losesCarriers)
 	for _, n := range m.nodes {

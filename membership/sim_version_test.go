@@ -36,17 +36,15 @@ type dividingCore interface {
 	Entered(now time.Duration, token uint64)
 }
 
-// A linkCore is a simCore that checks its link and knows its paths, as versions from 0.4.0 on do.
+// A linkCore is a simCore that checks its link and knows its paths.
 type linkCore interface {
 	NoteLinkReply(now time.Duration)
 	IsReachedByFrames(id NodeID) bool
 }
 
-// A release is a released version that a node can run, see TestClusterWorksWithNodesOfOlderReleases.
+// A release is a released version that a node can run, see TestClusterWorksWithReleasedNodes.
 type release struct {
 	newCore func(cfg Config, now time.Duration) simCore
-	// changesDivision is set if the release's Core is a dividingCore.
-	changesDivision bool
 }
 
 func (n *simNode) dividingCore() dividingCore { return n.activeCore().(dividingCore) }

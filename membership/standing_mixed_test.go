@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// testSplitInSingleModeBesideRelease has a released director. One of 0.2.0 announces no standing.
+// testSplitInSingleModeBesideRelease has a released director.
 // Wherever it is, and whichever side has the clients, one owner remains at once.
 func testSplitInSingleModeBesideRelease(t *testing.T, r *release) {
 	for variant := range 36 {

@@ -16,27 +16,17 @@ func settledBesideRelease(t *testing.T, r *release, f faults) *world {
 	return w
 }
 
-// The released director is the master whenever d1 is not fit. Before 0.3.0 it knows no trackers.
+// The released director is the master whenever d1 is not fit.
 func testTrackersBesideRelease(t *testing.T, r *release) {
 	settledBesideRelease(t, r, faults{}).runFitnessSteps(t, "fail d1 d0, pass d1 d0+d1, close d1 d0, pass d1 d0+d1, close d1 d0, kill d0 -, pass d1 d1")
 	single := faults{single: true, preference: &Preference{[]string{"d1"}, true}, failbackDelay: simFailbackDelay}
-	if r != release010 {
-		// The released director has no priority, so a weight degrades.
-		settledBesideRelease(t, r, faults{single: true, preference: single.preference}).runFitnessSteps(t, "rank d1 d1, lose5 d1 d0, lose0 d1 d1")
-	}
-	switch r {
-	case release010:
-		// It has no mode single.
-	case release020:
-		// It ignores the delay.
-		settledBesideRelease(t, r, single).runFitnessSteps(t, "fail d1 d0, pass d1 d1, close d1 d0, pass d1 d1")
-	default:
-		w := settledBesideRelease(t, r, single)
-		w.settle(t, simFailbackDelay)
-		w.runFitnessSteps(t, "fail d1 d0, pass d1 d0")
-		w.settle(t, simFailbackDelay)
-		w.runFitnessSteps(t, "wait d1 d1")
-	}
+	// The released director has no priority, so a weight degrades.
+	settledBesideRelease(t, r, faults{single: true, preference: single.preference}).runFitnessSteps(t, "rank d1 d1, lose5 d1 d0, lose0 d1 d1")
+	w := settledBesideRelease(t, r, single)
+	w.settle(t, simFailbackDelay)
+	w.runFitnessSteps(t, "fail d1 d0, pass d1 d0")
+	w.settle(t, simFailbackDelay)
+	w.runFitnessSteps(t, "wait d1 d1")
 }
 
 // The director with fewer failing trackers serves, whichever version counts them.
@@ -80,13 +70,13 @@ func testPrioritiesBesideRelease(t *testing.T, r *release) {
 	}
 }
 
-// Releases up to 0.3.0 rank an outage above fewer ping nodes. All versions must still agree on
+// One director has an outage, and the other misses a ping node. Both versions must agree on
 // the master: two would answer each other's assignments for ever, and none would leave the share
 // where it is.
 func testOutageAndPingLossBesideRelease(t *testing.T, r *release) {
 	for released := range 2 {
 		for _, isOutageFirst := range []bool{false, true} {
-			w := newWorld(1, 2, faults{single: r != release010, preference: &Preference{[]string{"d0"}, true}})
+			w := newWorld(1, 2, faults{single: true, preference: &Preference{[]string{"d0"}, true}})
 			w.nodes[released].release = r
 			w.after(0, w.monitor)
 			w.settle(t, 20*simLease)

@@ -69,10 +69,10 @@ bench-bulk: suite #> how fast a kernel takes BULK=300000 connections, its table 
 
 # The table has the 2^20 buckets that the package sets.
 .PHONY: bench-scale
-bench-scale: suite #> memory at rest, and large tables, in a guest and natively (SIZES=30000,300000,1000000, ROWS=rest,join,delete, SYSTEMS=tree,0.4.0,kernel, MEMORY=4096)
+bench-scale: suite #> memory at rest, and large tables, in a guest and natively (SIZES=30000,300000,1000000, ROWS=rest,join,delete, SYSTEMS=tree,0.6.0,kernel, MEMORY=4096)
 	$(MEASURE) -timeout 4h -append ip_vs.conn_tab_bits=20 $(MEMORY:%=-memory %) \
 		-args '$(SIZES:%=-scale.sizes=%) $(ROWS:%=-scale.rows=%) $(SYSTEMS:%=-scale.systems=%)' ./test/measure/scale
-	$(if $(ROWS)$(PLAN),,GO=$(GO) test/scripts/bench-scale.sh $(if $(findstring 0.4.0,$(SYSTEMS)),b8db15b5))
+	$(if $(ROWS)$(PLAN),,GO=$(GO) test/scripts/bench-scale.sh $(if $(findstring 0.6.0,$(SYSTEMS)),68cf3d7d))
 
 .PHONY: bench-checkd
 bench-checkd: suite #> 37,298 servers into IPVS, and a failure into three tables; beside keepalived and ldirectord

@@ -23,7 +23,7 @@ deps: ## install the Debian packages of the tests and the measurements, as root
 	@test/scripts/install.sh $(PACKAGES)
 
 .PHONY: released
-released: ## build the programs of each release, in .cache/released
+released: ## build the programs of the newest release, in .cache/released
 	$(GO) test -count=1 -run '^TestBinaries$$' ./test/lib/released
 
 # One step after another, since apt allows one user at a time.

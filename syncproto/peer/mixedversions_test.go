@@ -13,16 +13,9 @@ import (
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
 	"saru/test/lib/released"
-	seal010 "saru/test/lib/released/v010/seal"
-	v010 "saru/test/lib/released/v010/syncproto/peer"
-	seal020 "saru/test/lib/released/v020/seal"
-	v020 "saru/test/lib/released/v020/syncproto/peer"
-	seal030 "saru/test/lib/released/v030/seal"
-	v030 "saru/test/lib/released/v030/syncproto/peer"
-	seal040 "saru/test/lib/released/v040/seal"
-	v040 "saru/test/lib/released/v040/syncproto/peer"
-	seal050 "saru/test/lib/released/v050/seal"
-	v050 "saru/test/lib/released/v050/syncproto/peer"
+	oldtable "saru/test/lib/released/newest/conntable"
+	oldseal "saru/test/lib/released/newest/inner/seal"
+	old "saru/test/lib/released/newest/syncproto/peer"
 )
 
 // anySession is a Session of any version.
@@ -30,7 +23,6 @@ type anySession interface {
 	Run(ctx context.Context) error
 	Joined() <-chan struct{}
 	SetSynced(synced bool)
-	Send(recs []conntable.Record)
 	CatchUp(ctx context.Context, name string) error
 	Drops(yield func(why string, n uint64))
 }
@@ -38,77 +30,58 @@ type anySession interface {
 // A mirror is a session and the table that it keeps equal.
 type mirror struct {
 	anySession
-	table *conntable.Table
-	clock *conntable.Clock
+	// add stores a record under a new version, and announces it if announce is set.
+	add          func(r conntable.Record, announce bool)
+	countRecords func() int
 	// port is the last client's port.
 	port uint16
 }
 
-func newMirror(t *testing.T, network *peertest.Network, i int, version string) *mirror {
-	t.Helper()
-	name := []string{"", "d1", "d2"}[i]
-	m := &mirror{table: conntable.New(1 << 16), clock: conntable.NewClock(conntable.NodeIDOf(name))}
-	deliver := func(recs []conntable.Record) {
-		for i := range recs {
-			m.table.Apply(&recs[i], conntable.ToKernel)
+func newTodaysMirror(t *testing.T, transport Transport, name string) *mirror {
+	table, clock := conntable.New(1<<16), conntable.NewClock(conntable.NodeIDOf(name))
+	s := NewSession(Config{
+		Node: name, Keys: parseKeys(t, keyA), Clock: clock, Transport: transport, Log: slog.New(slog.DiscardHandler),
+		Ranked: table.RankedCursor, Walk: table.Walk, Len: table.Len,
+		Deliver: func(recs []conntable.Record) {
+			for i := range recs {
+				table.Apply(&recs[i], conntable.ToKernel)
+			}
+		},
+	})
+	add := func(r conntable.Record, announce bool) {
+		r.Version = clock.Next()
+		table.Apply(&r, conntable.ToKernel)
+		if announce {
+			s.Send([]conntable.Record{r})
 		}
 	}
-	cfg := Config{
-		Node: name, Keys: parseKeys(t, keyA), Clock: m.clock, Transport: network.Node(i), Log: slog.New(slog.DiscardHandler),
-		Deliver: deliver, Ranked: m.table.RankedCursor, Walk: m.table.Walk, Len: m.table.Len,
+	return &mirror{anySession: s, add: add, countRecords: table.Len}
+}
+
+func newReleasedMirror(t *testing.T, transport Transport, name string) *mirror {
+	keys, err := oldseal.ParseKeyring([]byte(keyA))
+	if err != nil {
+		t.Fatal(err)
 	}
-	switch version {
-	case "0.1.0":
-		keys, err := seal010.ParseKeyring([]byte(keyA))
-		if err != nil {
-			t.Fatal(err)
+	table, clock := oldtable.New(1<<16), oldtable.NewClock(oldtable.NodeIDOf(name))
+	s := old.NewSession(old.Config{
+		Node: name, Keys: keys, Clock: clock, Transport: transport, Log: slog.New(slog.DiscardHandler),
+		Ranked: table.RankedCursor, Walk: table.Walk, Len: table.Len,
+		Deliver: func(recs []oldtable.Record) {
+			for i := range recs {
+				table.Apply(&recs[i], oldtable.ToKernel)
+			}
+		},
+	})
+	add := func(todays conntable.Record, announce bool) {
+		r := released.Convert[oldtable.Record](todays)
+		r.Version = clock.Next()
+		table.Apply(&r, oldtable.ToKernel)
+		if announce {
+			s.Send([]oldtable.Record{r})
 		}
-		m.anySession = v010.NewSession(v010.Config{
-			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
-			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
-		})
-	case "0.2.0":
-		keys, err := seal020.ParseKeyring([]byte(keyA))
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.anySession = v020.NewSession(v020.Config{
-			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
-			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
-		})
-	case "0.3.0":
-		keys, err := seal030.ParseKeyring([]byte(keyA))
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.anySession = v030.NewSession(v030.Config{
-			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
-			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
-		})
-	case "0.4.0":
-		keys, err := seal040.ParseKeyring([]byte(keyA))
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.anySession = v040.NewSession(v040.Config{
-			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
-			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
-		})
-	case "0.5.0":
-		keys, err := seal050.ParseKeyring([]byte(keyA))
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.anySession = v050.NewSession(v050.Config{
-			Node: cfg.Node, Keys: keys, Clock: cfg.Clock, Transport: cfg.Transport, Log: cfg.Log,
-			Deliver: cfg.Deliver, Ranked: cfg.Ranked, Walk: cfg.Walk, Len: cfg.Len,
-		})
-	case "today":
-		m.anySession = NewSession(cfg)
-	default:
-		t.Fatalf("add the session of %s here", version)
 	}
-	return m
+	return &mirror{anySession: s, add: add, countRecords: table.Len}
 }
 
 // addConnections adds n new connections to the table, and announces them if announce is set.
@@ -117,23 +90,18 @@ func (m *mirror) addConnections(n int, client string, announce bool) {
 		r := newRecord("10.1.0.1:1", 1)
 		m.port++
 		r.Client = netip.AddrPortFrom(netip.MustParseAddr(client), m.port)
-		r.Version = m.clock.Next()
-		m.table.Apply(&r, conntable.ToKernel)
-		if announce {
-			m.Send([]conntable.Record{r})
-		}
+		m.add(r, announce)
 	}
 }
 
 // A joiner gets the whole table from a node of the other version. Then each gets the other's
 // announcements, although a third of all datagrams is lost.
-func TestMixedVersions(t *testing.T) { released.ForEach(t, testMirrorBesideRelease) }
-
-func testMirrorBesideRelease(t *testing.T, r released.Release) {
-	for _, versions := range [][2]string{{r.Version, "today"}, {"today", r.Version}} {
+func TestMixedVersions(t *testing.T) {
+	newMirror := map[string]func(*testing.T, Transport, string) *mirror{"released": newReleasedMirror, "today": newTodaysMirror}
+	for _, versions := range [][2]string{{"released", "today"}, {"today", "released"}} {
 		synctest.Test(t, func(t *testing.T) {
 			network := peertest.New(1)
-			first, second := newMirror(t, network, 1, versions[0]), newMirror(t, network, 2, versions[1])
+			first, second := newMirror[versions[0]](t, network.Node(1), "d1"), newMirror[versions[1]](t, network.Node(2), "d2")
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 2)
 			go func() { ended <- first.Run(ctx) }()
@@ -144,7 +112,7 @@ func testMirrorBesideRelease(t *testing.T, r released.Release) {
 			go func() { ended <- second.Run(ctx) }()
 			<-second.Joined()
 			second.SetSynced(true)
-			if n := second.table.Len(); n != 3000 {
+			if n := second.countRecords(); n != 3000 {
 				t.Errorf("%v: the joiner has %d connections, want 3000", versions, n)
 			}
 
@@ -161,7 +129,7 @@ func testMirrorBesideRelease(t *testing.T, r released.Release) {
 				t.Error(err)
 			}
 			for _, m := range []*mirror{first, second} {
-				if n := m.table.Len(); n != 3400 {
+				if n := m.countRecords(); n != 3400 {
 					t.Errorf("%v: %d connections, want 3400", versions, n)
 				}
 				m.Drops(func(why string, n uint64) {

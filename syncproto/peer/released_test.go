@@ -73,8 +73,8 @@ func replayDatagrams(t *testing.T, release released.Release) {
 	})
 }
 
-// Nodes of this version and of each release work as one cluster.
-func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
+// Nodes of this version and of the newest release work as one cluster.
+func TestClusterWorksWithReleasedNodes(t *testing.T) {
 	released.RunMixedVersionTest(t, "released")
 }
 

@@ -97,8 +97,8 @@ func TestEveryTestIsInThePlanOfATarget(t *testing.T) {
 		for _, m := range testFunction.FindAllStringSubmatch(readFile(t, file), -1) {
 			test := m[1]
 			if test == "TestMixedVersions" {
-				// This test compiles and runs it, beside the code of the releases.
-				test = "TestClusterWorksWithNodesOfOlderReleases"
+				// This test compiles and runs it, beside the code of the newest release.
+				test = "TestClusterWorksWithReleasedNodes"
 			}
 			if !planned["saru/"+path.Dir(file)+" "+test] {
 				t.Errorf("%s: no target runs %s", file, m[1])

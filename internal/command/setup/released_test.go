@@ -89,6 +89,11 @@ func testReleasedConfigurations(t *testing.T, r released.Release) {
 					FullNAT: s.File.Share.FullNAT, FastPath: s.File.Share.FastPath, Unmatched: s.File.Control.UnmatchedAddrs, Timeout: s.Notify.Timeout,
 				})
 			}
+			if !r.Before(released.V060) {
+				note("saru", struct{ Services, NextHops, NonlocalBind, Local, Gather any }{
+					Services: s.File.Share.Services, NextHops: s.File.Share.NextHops, NonlocalBind: s.File.Share.NonlocalBind, Local: s.File.Share.LocalOn, Gather: s.File.Share.Gather,
+				})
+			}
 			if files[configdir.SyncdFile] == nil {
 				return nil
 			}
@@ -172,7 +177,7 @@ func TestReleasedFilesAreKeptByTheSameLine(t *testing.T) {
 	})
 }
 
-// The releases wrote probe_ports for this line.
+// The releases before 0.6.0 wrote probe_ports for this line.
 func TestReleasedFilesWithProbePortsAreKeptByTheSameLine(t *testing.T) {
 	t.Parallel()
 	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
@@ -276,10 +281,6 @@ func TestAddressWithAMisplacedPortOrProtocolIsStillTaken(t *testing.T) {
 
 func TestConversionsOfTheReleasedProgramAreKeptUntilAServerChanges(t *testing.T) {
 	need.Long(t)
-	released.Since(released.V030).ForEach(t, testConversionsAreKept)
-}
-
-func testConversionsAreKept(t *testing.T, r released.Release) {
 	const mail = "global_defs {\nnotification_email {\na@example.org\n}\nsmtp_server 127.0.0.1\n}\n"
 	const scripts = "vrrp_script a {\nscript /bin/true\nweight -80\n}\nvrrp_script b {\nscript /bin/false\nweight 5 reverse\n}\n"
 	head := mail + scripts + setuptest.FormatInstance("A", "10.9.0.100", "state MASTER\nsmtp_alert\ntrack_script {\na\nb\n}")
@@ -290,7 +291,7 @@ func testConversionsAreKept(t *testing.T, r released.Release) {
 		}
 		return text + "}\n"
 	}
-	saru := released.Binaries(t, r).Saru
+	saru := released.Binaries(t, released.Newest).Saru
 	for name, text := range map[string]string{
 		"weights":    head,
 		"sync group": head + setuptest.FormatInstance("B", "10.9.0.101", "track_script {\na weight 3\n}") + "vrrp_sync_group G {\ngroup {\nA\nB\n}\n}\n",
@@ -310,8 +311,8 @@ func testConversionsAreKept(t *testing.T, r released.Release) {
 				return c.Run(t.Context())
 			}
 			must(t, testnet.Within(ns, run))
-			// Only these cases have a checkd.toml. From 0.4.0 on, servers on the directors get the target "local".
-			if name == "pauses" || name == "directors" && r == released.V030 {
+			// Only this case has a checkd.toml. Servers on the directors get the target "local".
+			if name == "pauses" {
 				must(t, os.WriteFile(from, []byte(strings.Replace(text, "real_server 10.9.0.2", "real_server 10.9.0.4", 1)), 0o600))
 				if testnet.Within(ns, run) == nil {
 					t.Error("another real server is ignored")
@@ -321,15 +322,12 @@ func testConversionsAreKept(t *testing.T, r released.Release) {
 	}
 }
 
-func TestReleasedFileWithoutTolerantLeaseIsKept(t *testing.T) {
-	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
-		released.LongUnlessNewest(t, r)
-		ns := setuptest.NewReleasedMachine(t)
-		path := filepath.Join(t.TempDir(), configdir.SaruFile)
-		args := strings.Fields("init --mode single --target local --address 10.9.0.100:80 --peers 10.9.0.3 --config")
-		must(t, testnet.Within(ns, exec.Command(released.Binaries(t, r).Saru, append(args, path)...).Run))
-		line := request.Request{Mode: "single", Target: "local", VirtualAddrs: request.ListFlag{"10.9.0.100:80"}, Peers: request.ListFlag{"10.9.0.3"}}
-		c := setup.Command{Request: line, ConfigPath: path, Ignore: request.ListFlag{request.MistakeKey}, Out: io.Discard}
-		must(t, testnet.Within(ns, func() error { return c.Run(t.Context()) }))
-	})
+func TestReleasedFileOfAProxyPairIsKept(t *testing.T) {
+	ns := setuptest.NewReleasedMachine(t)
+	path := filepath.Join(t.TempDir(), configdir.SaruFile)
+	args := strings.Fields("init --mode single --target local --address 10.9.0.100:80 --peers 10.9.0.3 --config")
+	must(t, testnet.Within(ns, exec.Command(released.Binaries(t, released.Newest).Saru, append(args, path)...).Run))
+	line := request.Request{Mode: "single", Target: "local", VirtualAddrs: request.ListFlag{"10.9.0.100:80"}, Peers: request.ListFlag{"10.9.0.3"}}
+	c := setup.Command{Request: line, ConfigPath: path, Ignore: request.ListFlag{request.MistakeKey}, Out: io.Discard}
+	must(t, testnet.Within(ns, func() error { return c.Run(t.Context()) }))
 }

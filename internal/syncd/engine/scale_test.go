@@ -18,7 +18,7 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// 'make bench-scale' also compiles the files scale*_test.go with release 0.4.0, so they use
+// 'make bench-scale' also compiles the files scale*_test.go with the newest release, so they use
 // nothing that it lacks.
 
 var scaleSizes = []int{30_000, 300_000, 1_000_000, 4_000_000}

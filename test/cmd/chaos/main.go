@@ -1,7 +1,7 @@
 // Command chaos runs seeds of package chaos, as "make chaos" does.
 //
 //	chaos -variant native -first 1 -seeds 100
-//	chaos -variant guest -first 7 -seeds 1 -hosts plain -bin .cache/released/ab61ca1
+//	chaos -variant guest -first 7 -seeds 1 -hosts plain -bin .cache/released/68cf3d7d
 //	chaos -plan
 //
 // The exit status is 0 if every seed passed, 1 if not, and 2 for bad usage.

@@ -108,7 +108,7 @@ func (c Cluster) Prepare(ctx context.Context, flags request.Request) error {
 
 // Configure writes the file of saru or of syncd anew, from the template of Cluster.Prepare and the
 // edits of SetKeys. The file itself says who the director is and how it reaches the others, so that
-// it also fits 0.1.0, and a syncd without saru.
+// it also fits a syncd without saru.
 func (d *Director) Configure(daemon string, edits ...string) error {
 	own := fmt.Sprintf("[cluster]\nnode = %q\nbind = %q\njoin = %s", d.Name, d.Addr, List(d.Peers()))
 	if daemon == "syncd" {

@@ -35,14 +35,6 @@ func TestedBackendOfSeed(seed uint64) Backend {
 	return Backend(cmp.Or(os.Getenv(EnvBackend), usual))
 }
 
-// ForRelease returns the backend to use instead of b for version 0.2.0, which has no auto.
-func (b Backend) ForRelease() Backend {
-	if b == "auto" {
-		return "nftables"
-	}
-	return b
-}
-
 // InUse returns the backend that status names for b on a plain interface of this kernel.
 func (b Backend) InUse() Backend {
 	if b != "auto" {

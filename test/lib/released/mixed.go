@@ -1,89 +1,75 @@
 package released
 
 import (
-	"encoding/json"
+	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"saru/test/lib/need"
 )
 
-var internalImport = regexp.MustCompile(`"saru/(internal/[\w/]+)"`)
+// modulePath is the path under which tests import the newest release.
+const modulePath = "saru/test/lib/released/newest"
 
-// RunMixedVersionTest runs TestMixedVersions of the package that is being tested, with each release's
-// code of that package compiled beside it. tags are the build tags of that test. In the short form
-// its long cases are left out.
+// RunMixedVersionTest runs TestMixedVersions of the package that is being tested, with the newest
+// release's code compiled beside it. tags are the build tags of that test. In the short form its
+// long cases are left out.
 //
-// The copies exist only for the compiler. Version 0.2.0 of saru/membership is
-// saru/test/lib/released/v020/membership, and that of saru/internal/seal is
-// saru/test/lib/released/v020/seal. A copy imports its own release's internal packages,
-// which may have changed since, and today's public ones, which have stayed compatible.
+// The release becomes a module of its own, which exists only for this compilation. Its
+// saru/membership is saru/test/lib/released/newest/membership, and its saru/internal/seal is
+// saru/test/lib/released/newest/inner/seal. It imports nothing of today's code, so today's packages
+// may move and change their names. Only two things must hold: the release compiles with today's Go
+// and today's versions of the libraries, and the test's adapter translates between the two sets of types.
 func RunMixedVersionTest(t *testing.T, tags string) {
 	t.Helper()
-	here, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
+	module := cachedDir(t, Newest.Commit+"-module", func(dir string) { writeModule(t, checkout(t, Newest), dir) })
+	read := func(dir, name string) []byte {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return text
 	}
-	replace := map[string]string{}
-	for _, r := range releases {
-		c := overlayBuilder{t: t, release: r, checkoutDir: checkout(t, r), replace: replace, copied: map[string]bool{}}
-		c.copyPackage(strings.TrimPrefix(here, repoRoot(t)+"/"))
-	}
-	list, err := json.Marshal(struct{ Replace map[string]string }{replace})
-	overlay := filepath.Join(t.TempDir(), "overlay.json")
-	if err == nil {
-		err = os.WriteFile(overlay, list, 0o600)
-	}
-	if err != nil {
+	dir := t.TempDir()
+	mod := fmt.Appendf(read(repoRoot(t), "go.mod"), "require %s v0.0.0\nreplace %[1]s => %q\n", modulePath, module)
+	sum := append(read(repoRoot(t), "go.sum"), read(module, "go.sum")...)
+	if err := errors.Join(os.WriteFile(dir+"/go.mod", mod, 0o600), os.WriteFile(dir+"/go.sum", sum, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	short := fmt.Sprint("-short=", !need.LongForm(t))
-	out := runCommand(t, here, nil, "go", "test", short, "-vet=off", "-count=1", "-timeout=0", "-tags", tags, "-overlay", overlay, "-run", "^TestMixedVersions$", "-v", ".")
+	out := runCommand(t, ".", nil, "go", "test", short, "-vet=off", "-count=1", "-timeout=0", "-tags", tags,
+		"-mod=mod", "-modfile", dir+"/go.mod", "-run", "^TestMixedVersions$", "-v", ".")
 	if !strings.Contains(out, "--- PASS: TestMixedVersions ") {
 		t.Errorf("TestMixedVersions did not run:\n%s", out)
 	}
 }
 
-// An overlayBuilder adds packages of one release to an overlay of the go command.
-type overlayBuilder struct {
-	t       *testing.T
-	release Release
-	// checkoutDir has the release's files. The builder rewrites their imports.
-	checkoutDir string
-	// replace maps each path in the overlay to a file in checkoutDir.
-	replace map[string]string
-	copied  map[string]bool
-}
-
-// copyPackage adds the package in a folder of the release, and the internal packages that it
-// imports. It returns the folder of the copy, which is empty if the release has no such package.
-func (c *overlayBuilder) copyPackage(folder string) string {
-	place := filepath.Join("test/lib/released", "v"+strings.ReplaceAll(c.release.Version, ".", ""), strings.TrimPrefix(folder, "internal/"))
-	if c.copied[folder] {
-		return place
-	}
-	c.copied[folder] = true
-	// The pattern is well-formed.
-	files, _ := filepath.Glob(filepath.Join(c.checkoutDir, folder, "*.go"))
-	for _, file := range files {
-		if strings.HasSuffix(file, "_test.go") {
-			continue
+// writeModule copies a release's source, and gives it modulePath. The folder internal gets another
+// name, since nothing outside the module could import it.
+func writeModule(t *testing.T, source, dir string) {
+	t.Helper()
+	imports := strings.NewReplacer(`"saru/internal/`, `"`+modulePath+`/inner/`, `"saru/`, `"`+modulePath+`/`)
+	rewrite := func(path string, _ fs.DirEntry, err error) error {
+		isModFile := path == filepath.Join(dir, "go.mod")
+		if err != nil || !isModFile && filepath.Ext(path) != ".go" {
+			return err
 		}
-		code, err := os.ReadFile(file)
+		text, err := os.ReadFile(path)
 		if err != nil {
-			c.t.Fatal(err)
+			return err
 		}
-		code = internalImport.ReplaceAllFunc(code, func(quoted []byte) []byte {
-			return []byte(`"saru/` + c.copyPackage(string(internalImport.FindSubmatch(quoted)[1])) + `"`)
-		})
-		if err := os.WriteFile(file, code, 0o600); err != nil {
-			c.t.Fatal(err)
+		if isModFile {
+			return os.WriteFile(path, bytes.Replace(text, []byte("module saru"), []byte("module "+modulePath), 1), 0o644)
 		}
-		c.replace[filepath.Join(repoRoot(c.t), place, filepath.Base(file))] = file
+		return os.WriteFile(path, []byte(imports.Replace(string(text))), 0o644)
 	}
-	return place
+	err := errors.Join(os.CopyFS(dir, os.DirFS(source)), os.Rename(dir+"/internal", dir+"/inner"), filepath.WalkDir(dir, rewrite))
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -13,7 +13,7 @@ import (
 	"saru/test/lib/need"
 )
 
-// A Release is a commit whose interfaces all later versions keep. Commit has as many digits as the
+// A Release is a commit whose stored files all later versions read. Commit has as many digits as the
 // version of the release's own builds.
 type Release struct{ Version, Commit string }
 
@@ -29,6 +29,10 @@ var (
 	releases = List{V010, V020, V030, V040, V050}
 )
 
+// Newest is the one release that works in a cluster with today's programs, and whose manual still
+// holds. Tests run no other release, and read only the stored files of the others.
+var Newest = V060
+
 // Before reports whether r is older than another release.
 func (r Release) Before(other Release) bool {
 	return slices.Index(releases, r) < slices.Index(releases, other)
@@ -39,9 +43,6 @@ type List []Release
 
 // Since returns a release and all later ones. It is for something that older releases do not have.
 func Since(oldest Release) List { return releases[slices.Index(releases, oldest):] }
-
-// UpTo returns a release and all earlier ones. It is for a limit that later releases do not have.
-func UpTo(newest Release) List { return releases[:slices.Index(releases, newest)+1] }
 
 // ForEach runs a subtest for each release, the oldest first. Each is named after its version.
 func ForEach(t *testing.T, test func(*testing.T, Release)) {
@@ -54,24 +55,6 @@ func (l List) ForEach(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
 	for _, r := range l {
 		t.Run(r.Version, func(t *testing.T) { test(t, r) })
-	}
-}
-
-// LongUnlessNewest leaves the subtest of an older release to "make test-long". Expensive tests
-// call it, so that "make test-full" does not get slower with each release.
-func LongUnlessNewest(t *testing.T, r Release) {
-	t.Helper()
-	if r != releases[len(releases)-1] {
-		need.LongCase(t)
-	}
-}
-
-// VariationUnlessNewest keeps the subtest of an older release out of "make test-release". Long
-// tests call it if they build a site in a guest for each release.
-func VariationUnlessNewest(t *testing.T, r Release) {
-	t.Helper()
-	if r != releases[len(releases)-1] {
-		need.VariationCase(t)
 	}
 }
 
@@ -147,7 +130,7 @@ func repoRoot(t *testing.T) string {
 	return ""
 }
 
-// Programs are the paths of a release's programs. Version 0.1.0 has no checkd.
+// Programs are the paths of a release's programs.
 type Programs struct{ Saru, Syncd, Checkd string }
 
 // Binaries returns the programs of a release. It builds them once, below .cache/released.
@@ -157,15 +140,11 @@ func Binaries(t *testing.T, r Release) Programs {
 	dir := cachedDir(t, r.Commit, func(dir string) {
 		runCommand(t, checkout(t, r), releaseEnv, "go", "build", "-ldflags=-X main.version="+r.Commit, "-o", dir, "./cmd/...")
 	})
-	p := Programs{Saru: filepath.Join(dir, "saru"), Syncd: filepath.Join(dir, "syncd")}
-	if r != V010 {
-		p.Checkd = filepath.Join(dir, "checkd")
-	}
-	return p
+	return Programs{Saru: filepath.Join(dir, "saru"), Syncd: filepath.Join(dir, "syncd"), Checkd: filepath.Join(dir, "checkd")}
 }
 
 // DebianPackages returns a folder with what "make deb" of a release builds, uncompressed.
-// Like Binaries it builds them once. Version 0.1.0 has no such target.
+// Like Binaries it builds them once.
 func DebianPackages(t *testing.T, r Release) string {
 	t.Helper()
 	return cachedDir(t, r.Commit+"-deb", func(dir string) {
@@ -178,14 +157,7 @@ func DebianPackages(t *testing.T, r Release) string {
 func buildVersion(t *testing.T, r Release) string {
 	t.Helper()
 	git := func(args ...string) string { return strings.TrimSpace(runCommand(t, repoRoot(t), nil, "git", args...)) }
-	if r == V020 {
-		// Its builds took their number from a tag, and there was none.
-		return "0.0.0+" + git("rev-list", "--count", r.Commit) + ".g" + r.Commit
-	}
-	file := "internal/daemon/cli/VERSION"
-	if r == V030 {
-		file = "internal/buildinfo/VERSION"
-	}
+	const file = "internal/daemon/cli/VERSION"
 	// This is the rule of packaging/dist/version.sh. A commit that only moved the file did not write the number.
 	writers := git("log", "--follow", "-M100%", "--diff-filter=AM", "--format=%H", r.Commit, "--", file)
 	numbered, _, _ := strings.Cut(writers, "\n")

@@ -43,9 +43,6 @@ func (n *Node) useTestedBackend() kernel.Backend {
 		return ""
 	}
 	b := kernel.TestedBackend(n.T.Name())
-	if n.runsRelease {
-		b = b.ForRelease()
-	}
 	if otherModeThanFlood.Match(conf) || len(shareSection.FindAll(conf, 2)) > 1 { // XDP is for one share of mode flood
 		b = b.WithoutXDP()
 	}

@@ -37,8 +37,6 @@ type Node struct {
 
 	// Backend is the backend under test; see useTestedBackend.
 	Backend kernel.Backend
-	// runsRelease is true if the last start was that of a released saru.
-	runsRelease bool
 
 	// paused is true while SIGSTOP holds the daemon, which then answers no query.
 	paused bool
@@ -57,7 +55,6 @@ func (n *Node) Start() {
 // is a command that runs the daemon's command line, which is appended to it.
 func (n *Node) StartWith(env []string, wrapper ...string) {
 	n.Helper()
-	n.runsRelease = slices.ContainsFunc(wrapper, func(word string) bool { return strings.Contains(word, "/.cache/released/") })
 	n.Backend = n.useTestedBackend()
 	argv := append(wrapper, Program(n.T), "--config", n.Conf, "--log_facility", "-")
 	cmd := exec.Command(argv[0], argv[1:]...)

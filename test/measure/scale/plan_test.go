@@ -26,7 +26,7 @@ const allRows = "rest,proc,join,idle,new,active,restart,drain,delete"
 var (
 	sizesFlag   = flag.String("scale.sizes", "30000,300000,1000000", "numbers of connections")
 	rowsFlag    = flag.String("scale.rows", allRows, "what to measure")
-	systemsFlag = flag.String("scale.systems", "tree,kernel", "tree, kernel, or releases such as 0.4.0")
+	systemsFlag = flag.String("scale.systems", "tree,kernel", "tree, kernel, or the newest release's number")
 )
 
 func TestMeasureScale(t *testing.T) {

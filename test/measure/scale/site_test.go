@@ -82,12 +82,10 @@ func findPrograms(t *testing.T, sys system) string {
 	case kernelSync:
 		return ""
 	}
-	for _, r := range released.Since(released.V040) {
-		if r.Version == string(sys) {
-			return filepath.Dir(released.Binaries(t, r).Saru)
-		}
+	if string(sys) == released.Newest.Version {
+		return filepath.Dir(released.Binaries(t, released.Newest).Saru)
 	}
-	t.Fatalf("the system %q is unknown; choose among tree, kernel, and the releases from 0.4.0", sys)
+	t.Fatalf("the system %q is unknown; choose among tree, kernel and %s", sys, released.Newest.Version)
 	return ""
 }
 

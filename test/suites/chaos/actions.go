@@ -68,7 +68,8 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 	case move:
 		return command(untouched, "move", "1", s.clusterAddr(d).String())()
 	case drain:
-		return either(func() error { return command(d, d.drainArguments(ctx)...)() }, command(d, "undrain"))
+		// Our clients never end their local connections, so the drain must not wait for them.
+		return either(command(d, "drain", "--wait", "1s"), command(d, "undrain"))
 	case freeze:
 		return either(command(untouched, "freeze"), command(untouched, "unfreeze"))
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -69,16 +68,6 @@ func (d *director) runSaru(ctx context.Context, args ...string) (string, error) 
 func (d *director) feed(ctx context.Context, input string, argv ...string) error {
 	_, err := d.RunWith(ctx, lab.Options{Stdin: []byte(input), DrainTime: time.Minute}, argv...)
 	return err
-}
-
-// drainArguments returns a drain that does not wait for the local connections, which our clients
-// never end. Releases up to 0.3.0 lack the flag, and do not wait.
-func (d *director) drainArguments(ctx context.Context) []string {
-	// A saru that cannot print its help fails the drain too.
-	if help, _ := d.runSaru(ctx, "drain", "--help"); strings.Contains(help, "--wait") {
-		return []string{"drain", "--wait", "1s"}
-	}
-	return []string{"drain"}
 }
 
 // restartDaemons stops the daemons from the last to the first, and then starts them in order.

@@ -51,7 +51,7 @@ func (p *poller) close() {
 }
 
 // readHealth reads the metrics saru_health and saru_problem, which costs much less than a command.
-// It runs the command if they are not there, as in release 0.2.0.
+// It runs the command if they are not there.
 // It also returns saru_epoch from the same page, or 0.
 func (p *poller) readHealth(ctx context.Context) (level int, problems string, epoch uint64) {
 	page, err := p.readMetrics()

@@ -114,14 +114,14 @@ func TestAnsibleRoleLosesNoConnection(t *testing.T) {
 	}
 	upgrade(`sed -i '/^Version/s/$/+1/' /root/package/DEBIAN/control; dpkg-deb -Znone -b /root/package ../saru.deb`)
 
-	// A drain of 0.3.0 ends the connections of a server on the director, so this upgrade has no load.
+	// The downgrade has no drain, so it would end the connections of a server on the director.
 	load.stop()
-	sh(t, s.Home, `cp "$1"/saru_*.deb released.deb`, released.DebianPackages(t, released.V030))
+	sh(t, s.Home, `cp "$1"/saru_*.deb released.deb`, released.DebianPackages(t, released.Newest))
 	for _, d := range all {
-		s.mustRun(d, `dpkg -i released.deb; sed -i /^interface/s/auto/eth0/ /etc/saru/saru.toml; systemctl restart saru.target`)
+		s.mustRun(d, `dpkg -i released.deb; systemctl restart saru.target`)
 	}
 	s.repeatUntil("d1", "saru health", "3 of 3 directors serve")
-	upgrade(": the upgrade from 0.3.0")
+	upgrade(": the upgrade from the release")
 	s.awaitConnsTo(vip, all...)
 }
 

@@ -21,11 +21,8 @@ func distDir(t *testing.T) string {
 	return repoPath(t, "out/test-packages")
 }
 
-// packagedReleases are the releases that have a Debian package.
-var packagedReleases = released.Since(released.V020)
-
-// layerOf names the layer of the root "bookworm" in which a release's package is installed.
-func layerOf(r released.Release) string { return "bookworm@" + r.Version }
+// releasedLayer names the layer of the root "bookworm" in which the newest release's package is installed.
+var releasedLayer = "bookworm@" + released.Newest.Version
 
 // rootBelow returns the folder of the root on which a layer lies.
 func rootBelow(t *testing.T, layer string) string {
@@ -35,16 +32,14 @@ func rootBelow(t *testing.T, layer string) string {
 
 func TestDebianPackageInstallsUpgradesAndPurges(t *testing.T) {
 	dist := distDir(t)
-	for _, old := range packagedReleases {
-		shared := t.TempDir()
-		sh(t, repoPath(t, "."), `cp "$1"/saru_*_$3.deb "$2/new.deb"
+	shared := t.TempDir()
+	sh(t, repoPath(t, "."), `cp "$1"/saru_*_$3.deb "$2/new.deb"
 			cp "$4"/saru_*.deb "$2/old.deb"
-			cp test/suites/guides/testdata/lifecycle.sh "$2"`, dist, shared, runtime.GOARCH, released.DebianPackages(t, old))
-		for _, suite := range []string{"bookworm", "trixie"} {
-			t.Run(old.Version+"/"+suite, func(t *testing.T) {
-				sh(t, "/", `unshare --net "$@"`, machinelab.UnshareArgs(t, machinelab.DebianRoot(t, suite), shared, "./lifecycle.sh")...)
-			})
-		}
+			cp test/suites/guides/testdata/lifecycle.sh "$2"`, dist, shared, runtime.GOARCH, released.DebianPackages(t, released.Newest))
+	for _, suite := range []string{"bookworm", "trixie"} {
+		t.Run(suite, func(t *testing.T) {
+			sh(t, "/", `unshare --net "$@"`, machinelab.UnshareArgs(t, machinelab.DebianRoot(t, suite), shared, "./lifecycle.sh")...)
+		})
 	}
 }
 
@@ -52,15 +47,11 @@ func TestDebianPackageInstallsUpgradesAndPurges(t *testing.T) {
 func TestModulePackageUpgradesReleasedOne(t *testing.T) {
 	need.Frozen(t)
 	dist := distDir(t)
-	for _, old := range packagedReleases {
-		t.Run(old.Version, func(t *testing.T) {
-			sh(t, t.TempDir(), `version() { dpkg-deb --field "$1"/*-dkms_*.deb Version; }
+	sh(t, t.TempDir(), `version() { dpkg-deb --field "$1"/*-dkms_*.deb Version; }
 				dpkg-deb --extract "$1"/*-dkms_*.deb old
 				dpkg-deb --extract "$2"/*-dkms_*.deb new
 				diff -rq old/usr/src new/usr/src || dpkg --compare-versions "$(version "$1")" lt "$(version "$2")"`,
-				released.DebianPackages(t, old), dist)
-		})
-	}
+		released.DebianPackages(t, released.Newest), dist)
 }
 
 func TestPackagesPassLintian(t *testing.T) {
@@ -166,9 +157,7 @@ func TestPackageInstallsInDirectorsRoots(t *testing.T) {
 	for _, root := range []string{"bookworm", "bookworm-lvs", "bookworm-proxy", "bookworm-bird"} {
 		packageDirs[root] = repoPath(t, "out/test-guides")
 	}
-	for _, r := range packagedReleases {
-		packageDirs[layerOf(r)] = released.DebianPackages(t, r)
-	}
+	packageDirs[releasedLayer] = released.DebianPackages(t, released.Newest)
 	const commands = `touch /tmp/began; ` + machinelab.InstallCommand + `; mkdir layer
 		find /etc /usr /var/lib/dpkg -cnewer /tmp/began | tar -c --no-recursion -T - | tar -xC layer`
 	for layer, packageDir := range packageDirs {

@@ -26,7 +26,7 @@ func TestTargetControlsTheDaemonsOfADirector(t *testing.T) {
 					git show "$2:packaging/systemd/$daemon.service" >"$1/released/$daemon.service"
 				done
 				DESTDIR=$1/installed PREFIX=/usr BIN=$1/bin packaging/dist/install.sh
-				cp test/suites/guides/testdata/target.sh packaging/dist/deb/{postinst,prerm} "$1"`, shared, released.V020.Commit)
+				cp test/suites/guides/testdata/target.sh packaging/dist/deb/{postinst,prerm} "$1"`, shared, released.Newest.Commit)
 			sh(t, "/", `group=$(mktemp -d "$(findmnt -nfo TARGET -t cgroup2)/saru-test-XXXXXX")
 				trap 'find "$group" -type d -delete' EXIT
 				(echo $BASHPID >"$group/cgroup.procs" && exec timeout -s KILL 10m unshare --net --cgroup "$@") || true`,

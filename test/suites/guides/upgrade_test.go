@@ -9,30 +9,12 @@ import (
 	"saru/test/lib/released"
 )
 
-func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
-	need.Variation(t)
-	testRollingUpgrade(t, released.V020)
-}
-
-func TestRollingUpgradeFromV030LosesNoConnection(t *testing.T) {
-	need.Variation(t)
-	testRollingUpgrade(t, released.V030)
-}
-
-func TestRollingUpgradeFromV040LosesNoConnection(t *testing.T) {
-	need.Variation(t)
-	testRollingUpgrade(t, released.V040)
-}
-
 // For a release, test/suites/wholemachines makes the same upgrade.
-func TestRollingUpgradeFromV050LosesNoConnection(t *testing.T) {
+func TestRollingUpgradeFromReleaseLosesNoConnection(t *testing.T) {
 	need.Variation(t)
-	testRollingUpgrade(t, released.V050)
-}
-
-func testRollingUpgrade(t *testing.T, old released.Release) {
+	old := released.Newest
 	directors := []string{"d1", "d2", "d3"}
-	s, _ := newDirectRoutingSite(t, "docs/installing.md", layerOf(old), directors...)
+	s, _ := newDirectRoutingSite(t, "docs/installing.md", releasedLayer, directors...)
 	s.mustRun("d1", "saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 --peers 10.9.0.3,10.9.0.4 --start")
 	for _, addr := range []string{"10.9.0.3", "10.9.0.4"} {
 		s.mustRun("d1", "saru init --export | ssh "+addr+" saru init --import --start")

@@ -18,14 +18,9 @@ import (
 )
 
 // Under NAT saru divides answers by the ports of the real servers, which checkd deletes while
-// they are not in use. The checkd of 0.2.0 keeps them. No director may ask for another division.
+// they are not in use. No director may ask for another division.
 func TestDivisionStaysWhileNATServersFailAndReturn(t *testing.T) {
 	need.Long(t)
-	released.Since(released.V020).ForEach(t, testDivisionWhileNATServersFail)
-}
-
-func testDivisionWhileNATServersFail(t *testing.T, r released.Release) {
-	released.VariationUnlessNewest(t, r)
 	agrees := func(st api.Status) error {
 		if st.Share.DivisionBlockedReason != "" {
 			return errors.New(st.Share.DivisionBlockedReason)
@@ -71,7 +66,7 @@ fallback = "10.9.0.23:8083"`, healthPort))
 	}
 
 	m.setHealthy("r1", "r2")
-	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, r).Checkd, d2: current} {
+	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, released.Newest).Checkd, d2: current} {
 		start(d, checkd, hasServersUp(2))
 		f.startDaemon(d, "syncd", "")
 	}

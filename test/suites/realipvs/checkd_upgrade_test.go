@@ -17,15 +17,10 @@ import (
 
 // The checkds of a release are upgraded one after another. Orders and verdicts pass
 // between the versions, each alert goes out once, and each version's command line works with the
-// other's daemon. The check has an interface, which only version 0.2.0 counts in the digest.
+// other's daemon.
 func TestCheckdVersionsCooperateDuringRollingUpgrade(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)
-	released.Since(released.V020).ForEach(t, testCheckdRollingUpgrade)
-}
-
-func testCheckdRollingUpgrade(t *testing.T, r released.Release) {
-	released.VariationUnlessNewest(t, r)
 	f := newCheckedCluster(t, "checkd-upgrade", 3)
 	f.startServers()
 	alerts := f.writeFile("alerts", "")
@@ -64,7 +59,7 @@ listen = "10.9.0.100:%d"
 scheduler = "rr"
 check = "web"
 servers = "10.9.0.21-23"`, lab.Interface, alert, echoPort)+f.clusterSection())
-	old, current := released.Binaries(t, r).Checkd, f.checkd
+	old, current := released.Binaries(t, released.Newest).Checkd, f.checkd
 	f.checkd = old
 	for _, d := range f.lab.Directors {
 		f.startChecker(d, "checkd", config)
@@ -81,7 +76,7 @@ servers = "10.9.0.21-23"`, lab.Interface, alert, echoPort)+f.clusterSection())
 	f.awaitCheckd(d1, hasServersUp(2))
 	f.awaitAllWeights(echoPort, "[0 1 1]")
 	oneGroup()
-	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); err != nil || strings.Contains(out, "its checkd is version 0.2.0") != (r == released.V020) {
+	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); err != nil || strings.Contains(out, "its checkd is version") {
 		t.Errorf("drain --wait beside the released directors: %s, %v", out, err)
 	}
 	f.runOn(d1.Node, old, "enable", "10.9.0.21")

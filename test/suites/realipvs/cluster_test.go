@@ -379,19 +379,11 @@ func (s *ipvsCluster) syncdStatus(d *lab.Director) (st syncdapi.Status) {
 	return st
 }
 
-// isV010 reports whether a program is of version 0.1.0, which has no BPF.
-func isV010(program string) bool { return strings.Contains(program, released.V010.Commit) }
-
 // backendFor chooses the backend for the next start of d's saru.
 func (s *ipvsCluster) backendFor(d *lab.Director) lab.Backend {
 	b := cmp.Or(s.ownBackend, lab.TestedBackend(s.t.Name()))
-	switch {
-	case isV010(s.bin.Saru):
-		b = "nftables"
-	case strings.Contains(s.bin.Saru, released.V020.Commit) && b == "auto":
-		b = b.ForRelease()
 	// XDP works only in mode flood.
-	case strings.Contains(s.shareConfig, "mode"):
+	if strings.Contains(s.shareConfig, "mode") {
 		b = b.WithoutXDP()
 	}
 	s.backends[d.Name] = b
@@ -401,9 +393,6 @@ func (s *ipvsCluster) backendFor(d *lab.Director) lab.Backend {
 // sourceFor chooses the source for the next start of d's syncd.
 func (s *ipvsCluster) sourceFor(d *lab.Director) string {
 	source := syncdtest.Source()
-	if isV010(s.bin.Syncd) {
-		source = "daemon"
-	}
 	s.sources[d.Name] = source
 	return source
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // Three directors with one host name and one machine ID need no names in their files.
-// They get their default names in a rolling upgrade, beside directors of version
-// 0.1.0, and no flow is lost then or at a power cut. A director whose syncd is given
+// They get their default names in a rolling upgrade, beside released directors,
+// and no flow is lost then or at a power cut. A director whose syncd is given
 // the name of another takes no share.
 func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 	need.Long(t)
@@ -22,7 +22,7 @@ func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 		Services: []lab.Service{{Proto: "tcp", Port: echoPort}},
 	}, clusterOptions{manualStart: true})
 	current := s.bin
-	old := released.Binaries(t, released.V010)
+	old := released.Binaries(t, released.Newest)
 	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
 		s.startDirector(d)

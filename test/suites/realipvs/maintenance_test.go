@@ -52,18 +52,14 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 // old directors to new ones and from new ones to old ones.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 	need.Long(t)
-	// TestRollingUpgradeFromV050LosesNoConnection shows this with the packages.
+	// TestRollingUpgradeFromReleaseLosesNoConnection shows this with the packages.
 	need.Variation(t)
-	released.ForEach(t, testRollingUpgrade)
-}
-
-func testRollingUpgrade(t *testing.T, r released.Release) {
 	s := newIPVSCluster(t, lab.Topology{
 		Name: "upgrade", Directors: 3, RealServers: 2, Clients: 1,
 		Services: []lab.Service{{Proto: "tcp", Port: echoPort}},
 	}, clusterOptions{manualStart: true})
 	current := s.bin
-	old := released.Binaries(t, r)
+	old := released.Binaries(t, released.Newest)
 	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
 		s.startDirector(d)

@@ -12,11 +12,7 @@ import (
 func TestUpgradeKeepsInterfacesAndPrintedLines(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	released.Since(released.V030).ForEach(t, testUpgradeFrom)
-}
-
-func testUpgradeFrom(t *testing.T, r released.Release) {
-	old := released.Binaries(t, r)
+	old := released.Binaries(t, released.Newest)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.d1.BinDir = filepath.Dir(old.Saru)
 		s.restartSpeakerWithPrintedLines(s.d1)

@@ -69,7 +69,7 @@ func TestWholeMachinesKeepTheirConnections(t *testing.T) {
 		})
 	}
 	if slices.Contains(names, upgradeEvent) {
-		t.Run(upgradeEvent, func(t *testing.T) { testUpgrade(t, released.V050, current) })
+		t.Run(upgradeEvent, func(t *testing.T) { testUpgrade(t, released.Newest, current) })
 	}
 }
 

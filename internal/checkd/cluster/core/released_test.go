@@ -6,6 +6,6 @@ import (
 	"saru/test/lib/released"
 )
 
-func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
+func TestClusterWorksWithReleasedNodes(t *testing.T) {
 	released.RunMixedVersionTest(t, "released")
 }

@@ -41,7 +41,7 @@ sha256sum /etc/saru/* >/tmp/mine
 systemctl enable saru
 echo '# mine' >>$conffile
 
-# The conffile has changed since the releases, so dpkg asks about the edit. The option keeps the edited file.
+# If the conffile has changed since the release, dpkg asks about the edit. The option keeps the edited file.
 apt-get install -y -o Dpkg::Options::=--force-confold ./new.deb
 [ "$(saru version)" = "saru $version" ]
 [ "$(enabled saru) $(enabled syncd)" = "enabled disabled" ]

@@ -45,7 +45,7 @@ trap 'systemctl --no-pager status saru.target "saru-target-*" saru syncd checkd'
 set -Ex
 mkdir -p /run/saru /etc/saru
 
-: An installation of 0.2.0, whose services were enabled one by one, is upgraded.
+: A released installation, whose services were enabled one by one, is upgraded.
 configure saru syncd checkd
 expect "$up" systemctl enable --now checkd syncd saru
 cp -r installed/usr /

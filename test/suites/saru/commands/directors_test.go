@@ -64,39 +64,31 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	})
 }
 
-func TestRemoteRequestsInClusterWithOlderRelease(t *testing.T) {
+func TestRemoteRequestsInClusterWithRelease(t *testing.T) {
 	need.Long(t)
-	released.ForEach(t, func(t *testing.T, r released.Release) {
-		old := released.Binaries(t, r).Saru
-		l := sarulab.New(t, 2, "")
-		l.EditConfig(sarulab.Pace.Lease.String(), (3 * sarulab.Pace.Lease).String())
-		d1, d2 := l.Nodes[0], l.Nodes[1]
-		d1.Start()
-		d2.StartProgram(old)
-		l.AwaitBuckets("both share", l.SharedBy(2))
-		d1.AwaitGossip("d2")
-		if r == released.V010 {
-			d1.CheckOutput("drain d2", 1, "d2 runs saru .* run the command there, or upgrade it")
-			d2.CheckOutput("drain d1", 1, "restart it to finish the upgrade")
-			d2.CheckOutput("drain d2", 0, "this director is drained")
-			return
+	old := released.Binaries(t, released.Newest).Saru
+	l := sarulab.New(t, 2, "")
+	l.EditConfig(sarulab.Pace.Lease.String(), (3 * sarulab.Pace.Lease).String())
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
+	d2.StartProgram(old)
+	l.AwaitBuckets("both share", l.SharedBy(2))
+	d1.AwaitGossip("d2")
+	d2.AwaitGossip("d1")
+	for from, to := range map[*sarulab.Node]string{d1: "d2", d2: "d1"} {
+		from.CheckOutput("status --verbose "+to, 0, "seen by "+to)
+		from.CheckOutput("weight "+to+" 50", 0, to+" has weight 50")
+		from.CheckOutput("events "+to, 0, "50")
+		from.CheckOutput("drain "+to, 0, to+" is drained")
+		from.CheckOutput("undrain "+to, 0, to)
+		l.AwaitBuckets("both share again", l.SharedBy(2))
+	}
+	// The released command line understands today's daemon.
+	for _, command := range []string{"status", "status --all", "events --all", "buckets", "explain tcp 10.9.0.11:40000 10.9.0.100:80", "freeze", "unfreeze"} {
+		if out, err := exec.Command(old, append(strings.Fields(command), "--config", d1.Conf)...).CombinedOutput(); err != nil {
+			t.Errorf("saru %s: %v: %s", command, err, out)
 		}
-		d2.AwaitGossip("d1")
-		for from, to := range map[*sarulab.Node]string{d1: "d2", d2: "d1"} {
-			from.CheckOutput("status --verbose "+to, 0, "seen by "+to)
-			from.CheckOutput("weight "+to+" 50", 0, to+" has weight 50")
-			from.CheckOutput("events "+to, 0, "50")
-			from.CheckOutput("drain "+to, 0, to+" is drained")
-			from.CheckOutput("undrain "+to, 0, to)
-			l.AwaitBuckets("both share again", l.SharedBy(2))
-		}
-		// The released command line understands today's daemon.
-		for _, command := range []string{"status", "status --all", "events --all", "buckets", "explain tcp 10.9.0.11:40000 10.9.0.100:80", "freeze", "unfreeze"} {
-			if out, err := exec.Command(old, append(strings.Fields(command), "--config", d1.Conf)...).CombinedOutput(); err != nil {
-				t.Errorf("saru %s: %v: %s", command, err, out)
-			}
-		}
-	})
+	}
 }
 
 // Many operators query another director at once. All get an answer, although a member accepts

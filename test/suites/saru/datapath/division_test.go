@@ -11,17 +11,12 @@ import (
 	"saru/test/lib/sarulab"
 )
 
-// A new division closes the share beside a director of 0.1.0, but not beside one of 0.2.0, nor
+// A new division does not close the share beside a released director, nor
 // after the upgrade. A released director can still join afterwards.
-func TestDivisionChangesWhenPeerRunsOlderRelease(t *testing.T) {
+func TestDivisionChangesBesideRelease(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)
-	released.ForEach(t, testDivisionBesideReleased)
-}
-
-func testDivisionBesideReleased(t *testing.T, r released.Release) {
-	released.VariationUnlessNewest(t, r)
-	old := released.Binaries(t, r).Saru
+	old := released.Binaries(t, released.Newest).Saru
 	l := sarulab.New(t, 3, "")
 	l.EditConfig(`target = "local"`, `target = "ipvs"`)
 	d1, d3 := l.Nodes[0], l.Nodes[2]
@@ -68,16 +63,7 @@ func testDivisionBesideReleased(t *testing.T, r released.Release) {
 	startReleased()
 	undisturbed("at the start", 0)
 	addService()
-	if r == released.V010 {
-		// If the released director closes first, d1 no longer has to.
-		events := divided("beside the release")
-		before, _, switched := strings.Cut(events, switches)
-		if switched == strings.Contains(events, closes) || switched && !strings.Contains(before, "d3 is fenced") {
-			t.Fatalf("want d1 to close, or to switch after d3 has closed:\n%s", events)
-		}
-	} else {
-		undisturbed("beside the release", 1)
-	}
+	undisturbed("beside the release", 1)
 
 	stop()
 	d3.Start()

@@ -54,7 +54,7 @@ func TestFastPathInAutoModeWorksBesideRelease(t *testing.T) {
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	d2.EditOwnConfig(`fast_path = "tc"`, "")
 	d1.Start()
-	d2.StartRelease(released.V040)
+	d2.StartRelease(released.Newest)
 	l.AwaitBuckets("both share", l.SharedBy(2))
 	d1.Await(sarulab.UsesMode("flood"))
 	stop := l.StartClient("client", "br0", "10.9.0.1")
@@ -62,7 +62,7 @@ func TestFastPathInAutoModeWorksBesideRelease(t *testing.T) {
 	awaitFastPackets(d1, "tc")
 	began := time.Now()
 	checkFastPathCarriesMost(l, "flood", "tc", d1)
-	if s := l.LogTraffic("beside 0.4.0", began); s.Lost > 0 || len(s.By) != 2 {
+	if s := l.LogTraffic("beside the release", began); s.Lost > 0 || len(s.By) != 2 {
 		t.Errorf("both must serve without loss: %+v", s)
 	}
 	stop()

@@ -308,58 +308,24 @@ func TestProbesFindSilentDirectorWhileConnectionsAreKept(t *testing.T) {
 	l.CheckHeld("/")
 }
 
-// A release before 0.4.0 hands no packets on to a director that keeps connections. So none are kept
-// beside it: they would hang, and the drain would wait for them.
-func TestNoConnectionsAreKeptBesideEarlierRelease(t *testing.T) {
-	released.UpTo(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
-		if r.Before(released.V030) {
-			need.LongCase(t)
-		}
-		t.Parallel()
-		l := sarulab.NewKeptConnections(t, 2, "forward", "")
-		l.ServeOnAllInGo()
-		old, d2 := l.Nodes[0], l.Nodes[1]
-		old.StartRelease(r)
-		l.AwaitBuckets("the release serves", l.SharedBy(1))
-		d2.Start()
-		l.AwaitBuckets("both serve", l.IsEvenlyShared)
-		d2.AwaitGossip("d1")
-		// A release suppresses resets for a minute in buckets that return while they linger.
-		l.AwaitSettled()
-		for _, c := range l.Open(40) {
-			if c.Director == d2.Name {
-				l.Held = append(l.Held, c)
-			}
-		}
-		l.Must(d2.Command("drain", "--wait", "30s"))
-		if st, err := d2.Status(); err != nil || st.Share.KeptBuckets > 0 {
-			t.Errorf("d2 keeps %d buckets: %v", st.Share.KeptBuckets, err)
-		}
-		checkHeldAreReset(l)
-	})
-}
-
-// From 0.4.0 on, each version hands packets on to the other, so an upgrade ends no connection.
+// Each version hands packets on to the other, so an upgrade ends no connection.
 func TestConnectionsAreKeptBesideRelease(t *testing.T) {
-	released.Since(released.V040).ForEach(t, func(t *testing.T, r released.Release) {
-		released.LongUnlessNewest(t, r)
-		t.Parallel()
-		l := sarulab.NewKeptConnections(t, 2, "forward", "")
-		l.ServeOnAllInGo()
-		old, d2 := l.Nodes[0], l.Nodes[1]
-		old.StartRelease(r)
-		l.AwaitBuckets("the release serves", l.SharedBy(1))
-		d2.Start()
-		l.AwaitBuckets("both serve", l.IsEvenlyShared)
-		d2.AwaitGossip("d1")
-		old.AwaitGossip("d2")
-		l.Hold(old, d2)
-		for _, n := range []*sarulab.Node{d2, old} {
-			l.Must(n.Command("drain", "--wait", "0s"))
-			time.Sleep(sarulab.PastLingering)
-			l.CheckHeld("/")
-			l.Must(n.Command("undrain"))
-			l.AwaitBuckets("both serve again", l.IsEvenlyShared)
-		}
-	})
+	t.Parallel()
+	l := sarulab.NewKeptConnections(t, 2, "forward", "")
+	l.ServeOnAllInGo()
+	old, d2 := l.Nodes[0], l.Nodes[1]
+	old.StartRelease(released.Newest)
+	l.AwaitBuckets("the release serves", l.SharedBy(1))
+	d2.Start()
+	l.AwaitBuckets("both serve", l.IsEvenlyShared)
+	d2.AwaitGossip("d1")
+	old.AwaitGossip("d2")
+	l.Hold(old, d2)
+	for _, n := range []*sarulab.Node{d2, old} {
+		l.Must(n.Command("drain", "--wait", "0s"))
+		time.Sleep(sarulab.PastLingering)
+		l.CheckHeld("/")
+		l.Must(n.Command("undrain"))
+		l.AwaitBuckets("both serve again", l.IsEvenlyShared)
+	}
 }

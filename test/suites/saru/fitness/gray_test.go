@@ -328,20 +328,12 @@ func TestGrayFailureMovesOnlyAffectedShare(t *testing.T) {
 }
 
 // A released director is probed, and as the master it moves the share of a newer director at
-// fault. One of 0.1.0 reports nothing, and its silence counts against nobody.
-func TestGrayFailureMovesShareWhenMasterRunsOlderRelease(t *testing.T) {
+// fault.
+func TestGrayFailureMovesShareWhenMasterRunsRelease(t *testing.T) {
 	t.Parallel()
-	released.ForEach(t, testGrayFailureBesideReleased)
-}
-
-func testGrayFailureBesideReleased(t *testing.T, r released.Release) {
-	released.LongUnlessNewest(t, r)
-	t.Parallel()
-	saru := released.Binaries(t, r).Saru
+	saru := released.Binaries(t, released.Newest).Saru
 	s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{Directors: 3, NoProbePorts: true})
 	old, bad, third := s.Nodes[0], s.Nodes[1], s.Nodes[2]
-	// Release 0.1.0 has no backend bpf.
-	old.EditOwnConfig("[share]", "[share]\nbackend = 'nftables'")
 	old.StartProgram(saru)
 	s.AwaitBuckets("the old one serves", s.SharedBy(1))
 	bad.Start()
@@ -357,11 +349,8 @@ func testGrayFailureBesideReleased(t *testing.T, r released.Release) {
 		return s.IsEvenlyShared(open) && sarulab.IsAnswered(bad.ClientsOf(bad.Name)) && sarulab.IsAnswered(bad.ClientsOf(third.Name))
 	})
 	// Without probe_ports a director counts silence only after it has had an answer, and a
-	// verdict needs both reporting directors. One of 0.1.0 does not report.
+	// verdict needs both reporting directors.
 	witnesses := []string{old.Name, third.Name}
-	if r.Commit == released.V010.Commit {
-		witnesses = witnesses[1:]
-	}
 	s.AwaitBuckets("every reporting director has had an answer", func(map[string]int) bool {
 		c := bad.ClientsOf(bad.Name)
 		return sarulab.IsAnswered(c) && slices.Equal(c.ProbingDirectors, witnesses)

@@ -273,24 +273,20 @@ func TestLANThatDropsOnlyHeartbeatFramesIsNotSplit(t *testing.T) {
 	s.checkNeverGaveWay(s.Nodes)
 }
 
-// A released director reports no evidence. It must keep its share beside two that hear nobody.
-func TestDirectorOfOlderReleaseIsNotFencedByCutOffMajority(t *testing.T) {
+// A released director must keep its share beside two that hear nobody.
+func TestReleasedDirectorIsNotFencedByCutOffMajority(t *testing.T) {
 	need.Long(t)
-	released.ForEach(t, func(t *testing.T, r released.Release) {
-		t.Parallel()
-		saru := released.Binaries(t, r).Saru
-		s := newSplitLAN(t, splitOptions{mode: "flood", directors: 3, cutOff: 2, isHelped: true, isUDPOnly: true})
-		old := s.connected[0]
-		// Release 0.1.0 has no backend bpf.
-		old.EditOwnConfig("[share]", "[share]\nbackend = 'nftables'")
-		old.StartProgram(saru)
-		for _, n := range s.cutOff {
-			n.Start()
-		}
-		s.awaitAllReady()
-		s.cutUplink()
-		s.Eventually("all clients are served after the cut", s.findUnservedClient)
-	})
+	t.Parallel()
+	saru := released.Binaries(t, released.Newest).Saru
+	s := newSplitLAN(t, splitOptions{mode: "flood", directors: 3, cutOff: 2, isHelped: true, isUDPOnly: true})
+	old := s.connected[0]
+	old.StartProgram(saru)
+	for _, n := range s.cutOff {
+		n.Start()
+	}
+	s.awaitAllReady()
+	s.cutUplink()
+	s.Eventually("all clients are served after the cut", s.findUnservedClient)
 }
 
 func TestPulledCableIsNoSplitOfTheLAN(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 	"saru/test/lib/testnet"
 )
 
-// testdata/released/VERSION/guides has the commands of each release's README and guides, with the
+// testdata/released/VERSION/guides has the commands of the newest release's README and guides, with the
 // exit statuses that its programs give. Those for installing a package are left out. The lines are:
 //
 //	host NAME ETH0 [ETH1]   a machine, and its addresses on two LANs; "-" for none.
@@ -35,19 +35,18 @@ import (
 
 // Whoever has put a release's pages into a script can run it with today's programs. With RELEASE=1
 // the test runs the release's own programs instead, which shows that the statuses are theirs.
-func TestGuidesOfReleasesStillWork(t *testing.T) {
+func TestGuidesOfReleaseStillWork(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)
 	need.Prepared(t, "build")
 	need.Programs(t, "curl", "ipvsadm")
-	forEachGuide(t, func(t *testing.T, r released.Release, g *guide) {
-		released.VariationUnlessNewest(t, r)
+	forEachGuide(t, func(t *testing.T, g *guide) {
 		bin, err := filepath.Abs("../../../../bin")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if os.Getenv("RELEASE") != "" {
-			bin = filepath.Dir(released.Binaries(t, r).Saru)
+			bin = filepath.Dir(released.Binaries(t, released.Newest).Saru)
 		}
 		site := newGuideHosts(t, g.hosts, "", bin)
 		for _, s := range g.steps {
@@ -59,12 +58,11 @@ func TestGuidesOfReleasesStillWork(t *testing.T) {
 // This is the part that needs no IPVS: the first "saru init" of each page, as a dry run.
 func TestReleasedGuidesBeginWithAnInitThatSucceeds(t *testing.T) {
 	t.Parallel()
-	forEachGuide(t, func(t *testing.T, r released.Release, g *guide) {
+	forEachGuide(t, func(t *testing.T, g *guide) {
 		i := slices.IndexFunc(g.steps, func(s guideStep) bool { return strings.Contains(s.command, "saru init") })
 		if i < 0 {
 			return
 		}
-		released.LongUnlessNewest(t, r)
 		t.Parallel()
 		first := g.steps[i]
 		pipe, flags, _ := strings.Cut(first.command, "saru init")
@@ -101,16 +99,16 @@ type guideStep struct {
 
 var guideCommentPattern = regexp.MustCompile(`\s+# (says|repeat until) "(.*)"$`)
 
-func forEachGuide(t *testing.T, test func(*testing.T, released.Release, *guide)) {
-	released.ForEach(t, func(t *testing.T, r released.Release) {
-		pages, err := os.ReadDir(filepath.Join("testdata/released", r.Version, "guides"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, page := range pages {
-			t.Run(page.Name(), func(t *testing.T) { test(t, r, parseGuide(t, released.Lines(t, r.Version+"/guides/"+page.Name()))) })
-		}
-	})
+func forEachGuide(t *testing.T, test func(*testing.T, *guide)) {
+	pages, err := os.ReadDir(filepath.Join("testdata/released", released.Newest.Version, "guides"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range pages {
+		t.Run(page.Name(), func(t *testing.T) {
+			test(t, parseGuide(t, released.Lines(t, released.Newest.Version+"/guides/"+page.Name())))
+		})
+	}
 }
 
 func parseGuide(t *testing.T, lines []string) *guide {

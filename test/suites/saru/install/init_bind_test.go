@@ -103,13 +103,11 @@ func TestNonlocalBindChangesOnlyWhatTheFileAsksFor(t *testing.T) {
 }
 
 func TestReleasedProxyPairKeepsItsFilesAtTheSameLine(t *testing.T) {
-	released.Since(released.V040).ForEach(t, func(t *testing.T, r released.Release) {
-		l, d1, _ := sarulab.NewBlankPair(t)
-		l.Expect(d1, released.Binaries(t, r).Saru+strings.TrimPrefix(initProxyPair, "saru"), 0)
-		before := l.Read(d1, sarulab.ConfigFile)
-		l.Expect(d1, initProxyPair, 0)
-		if after := l.Read(d1, sarulab.ConfigFile); after != before {
-			t.Errorf("%s became\n%s", before, after)
-		}
-	})
+	l, d1, _ := sarulab.NewBlankPair(t)
+	l.Expect(d1, released.Binaries(t, released.Newest).Saru+strings.TrimPrefix(initProxyPair, "saru"), 0)
+	before := l.Read(d1, sarulab.ConfigFile)
+	l.Expect(d1, initProxyPair, 0)
+	if after := l.Read(d1, sarulab.ConfigFile); after != before {
+		t.Errorf("%s became\n%s", before, after)
+	}
 }

@@ -5,43 +5,21 @@ import (
 	"testing"
 
 	"saru/test/lib/cluster"
-	"saru/test/lib/need"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
 // The same flags and a copy of the key must give a director that fits the running one.
 func TestInitOnAFurtherDirectorTakesTheModeOfTheCluster(t *testing.T) {
 	const flags = "--address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3"
-	newPair := func(t *testing.T) (l sarulab.SSHHosts, d1, d2 *sarulab.Node) {
-		l, d1, d2, _ = sarulab.NewSSHHosts(t)
-		for _, n := range []*sarulab.Node{d1, d2} {
-			l.Must(os.Remove(l.Path(n, "/etc/saru/saru.toml")))
-		}
-		l.StartNameServers("tcp", ":80")
-		return l, d1, d2
+	l, d1, d2, _ := sarulab.NewSSHHosts(t)
+	for _, n := range []*sarulab.Node{d1, d2} {
+		l.Must(os.Remove(l.Path(n, "/etc/saru/saru.toml")))
 	}
-	t.Run("0.2.0", func(t *testing.T) {
-		need.LongCase(t)
-		old := released.Binaries(t, released.V020).Saru
-		l, d1, d2 := newPair(t)
-		l.Expect(d2, "saru init --dry_run "+flags, 0, `^mode += "auto"`, "add --mode flood")
-		l.Expect(d1, old+" init "+flags, 0)
-		startAfterInit(l, d1, old)
-		l.AwaitBuckets("one serves", l.SharedBy(1))
-		// The released checkd.toml has no path check, and checkds with differing checks share no results.
-		l.Expect(d2, "! saru init --dry_run --servers 10.9.0.21 "+flags+" | grep 'path = '", 0)
-		l.Expect(d2, "saru init "+flags, 0, "the mode is flood")
-		startAfterInit(l, d2, "saru")
-		l.AwaitBuckets("both serve", l.SharedBy(2))
-	})
-	t.Run("this version", func(t *testing.T) {
-		l, d1, d2 := newPair(t)
-		l.Expect(d1, "saru init "+flags, 0)
-		startAfterInit(l, d1, "saru")
-		l.AwaitBuckets("one serves", l.SharedBy(1))
-		l.Expect(d2, "saru init --dry_run "+flags, 0, `^mode += "auto"`)
-	})
+	l.StartNameServers("tcp", ":80")
+	l.Expect(d1, "saru init "+flags, 0)
+	startAfterInit(l, d1, "saru")
+	l.AwaitBuckets("one serves", l.SharedBy(1))
+	l.Expect(d2, "saru init --dry_run "+flags, 0, `^mode += "auto"`)
 }
 
 // startAfterInit starts a program on the files of init, with a lease that suits a loaded machine.

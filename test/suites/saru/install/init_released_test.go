@@ -24,38 +24,35 @@ func newInitHosts(t *testing.T) (l sarulab.SSHHosts, d1, d2, d3 *sarulab.Node) {
 	return l, d1, d2, d3
 }
 
-// In 0.2.0 the operator could run init on each director, and copy the key afterwards.
+// The operator can run init on each director, and copy the key afterwards.
 func TestInitBesideARunningDirectorSucceedsBeforeTheKeyIsCopied(t *testing.T) {
 	const flags = " init --address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3"
-	newPair := func(t *testing.T, r released.Release) (l sarulab.SSHHosts, d1, d2 *sarulab.Node) {
+	newPair := func(t *testing.T) (l sarulab.SSHHosts, d1, d2 *sarulab.Node) {
 		l, d1, d2, _ = newInitHosts(t)
-		l.Install(d1, "saru", `exec `+released.Binaries(t, r).Saru+` "$@"`)
+		l.Install(d1, "saru", `exec `+released.Binaries(t, released.Newest).Saru+` "$@"`)
 		l.Expect(d1, "saru"+flags, 0)
 		startAfterInit(l, d1, "saru")
 		l.AwaitBuckets("one serves", l.SharedBy(1))
 		return l, d1, d2
 	}
-	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
-		// The mode of the running director must be taken, or it would stay out.
-		t.Run("the key is copied", func(t *testing.T) {
-			need.LongCase(t)
-			l, d1, d2 := newPair(t, r)
-			l.Expect(d2, "saru"+flags, 0, `^wrote +/etc/saru/saru.toml`, "TO DO: 10.9.0.2 runs with another key")
-			l.Write(d2, "/etc/saru/cluster.key", l.Read(d1, "/etc/saru/cluster.key"))
-			startAfterInit(l, d2, "saru")
-			l.AwaitBuckets("both serve", l.SharedBy(2))
-			l.AwaitHealthy(d2, 2)
-		})
-		t.Run("the task is done", func(t *testing.T) {
-			released.LongUnlessNewest(t, r)
-			l, d1, d2 := newPair(t, r)
-			task := findAdvice(l, d2, "saru"+flags+" --start", "(?s)TO DO: .*?"+importCommandPattern+".*NOT STARTED")
-			if calls := l.Read(d2, "/run/systemctl"); calls != "enable saru.target\n" {
-				t.Fatalf("with its own key the director must not start; systemctl got %q", calls)
-			}
-			runImportCommand(l, d1, d2, task)
-			l.AwaitBuckets("both serve", l.SharedBy(2))
-		})
+	// The mode of the running director must be taken, or it would stay out.
+	t.Run("the key is copied", func(t *testing.T) {
+		need.LongCase(t)
+		l, d1, d2 := newPair(t)
+		l.Expect(d2, "saru"+flags, 0, `^wrote +/etc/saru/saru.toml`, "TO DO: 10.9.0.2 runs with another key")
+		l.Write(d2, "/etc/saru/cluster.key", l.Read(d1, "/etc/saru/cluster.key"))
+		startAfterInit(l, d2, "saru")
+		l.AwaitBuckets("both serve", l.SharedBy(2))
+		l.AwaitHealthy(d2, 2)
+	})
+	t.Run("the task is done", func(t *testing.T) {
+		l, d1, d2 := newPair(t)
+		task := findAdvice(l, d2, "saru"+flags+" --start", "(?s)TO DO: .*?"+importCommandPattern+".*NOT STARTED")
+		if calls := l.Read(d2, "/run/systemctl"); calls != "enable saru.target\n" {
+			t.Fatalf("with its own key the director must not start; systemctl got %q", calls)
+		}
+		runImportCommand(l, d1, d2, task)
+		l.AwaitBuckets("both serve", l.SharedBy(2))
 	})
 }
 
@@ -69,8 +66,8 @@ func TestInitServesRoutedAddressInAnotherInterfacesNetwork(t *testing.T) {
 	l.PlugInside(d2.NS, "eth1", "in2", "192.168.6.3")
 	l.RunIn(router.NS, "ip route add 192.168.6.100 dev eth0")
 
-	// The line gives the mode that it gave in 0.2.0, so the two directors are one cluster.
-	old := released.Binaries(t, released.V020).Saru
+	// The line gives the same mode in both versions, so the two directors are one cluster.
+	old := released.Binaries(t, released.Newest).Saru
 	l.Expect(d1, old+flags, 0)
 	l.Write(d2, "/etc/saru/cluster.key", l.Read(d1, "/etc/saru/cluster.key"))
 	l.Expect(d2, "saru"+flags, 0, `^wrote +/etc/saru/saru.toml`, "TO DO: 192.168.6.100 is in the network 192.168.6.0/24 of eth1")

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"saru/test/lib/need"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -78,12 +77,6 @@ func TestInitForceStopsOnlyAtANewWrongInterface(t *testing.T) {
 	l.Expect(d1, routedInit+" "+flags, 0, "on eth0; mode auto")
 	l.ExpectNoChange(d1, routedInit+" --address 192.168.6.101:80 --force", 2, "192.168.6.101 is in the network .*--ignore interface")
 
-	l.Expect(d2, released.Binaries(t, released.V020).Saru+strings.TrimPrefix(routedInit, "saru"), 0)
-	flags = findAdvice(l, d2, routedInit, `(--force) adds today's settings`)
-	l.Expect(d2, routedInit+" "+flags, 0, `^wrote +/etc/saru/saru.toml`, "on eth0; mode flood")
-
-	// Scripts of 0.3.0 rely on this status.
-	l.Must(os.RemoveAll(l.Path(d2, "/etc/saru")))
 	l.Expect(d2, routedInit+" --force", 2, "nothing was written: 192.168.6.100 is in the network")
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/test/lib/need"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -82,16 +81,6 @@ func TestAllDaemonsFindTheirInterfacesUnderNAT(t *testing.T) {
 	l.Expect(d1, `sed -i '/^\[check\./a interface = "192.168.6.0/24"' /etc/saru/checkd.toml`, 0)
 	l.Expect(d1, sarulab.ImportOnSecond, 0, "192.168.6.1 on ens4")
 	l.Expect(d2, "saru check --firewall nft", 0, `iifname "ens4"`, `iifname "ens3".*8848`, `192.168.6.0/24.*8849`)
-
-	l.Expect(d2, "rm -r /etc/saru && ip link set ens3 down && ip link set ens3 name eth0 up && ip link set ens4 down && ip link set ens4 name eth1 up", 0)
-	// Version 0.3.0 is the last one that needs the interfaces' names.
-	l.Install(d2, "saru", `exec `+released.Binaries(t, released.V030).Saru+` "$@"`)
-	l.Expect(d1, sarulab.ImportOnSecond, 0, "192.168.6.1 on eth1")
-	l.Edit(d1, "[timing]", "[timing]\nlease = '2s'")
-	l.Expect(d1, "saru push --ssh $ssh", 0)
-	l.RequireInConfig(d1, `interface = "auto"`)
-	l.RequireInConfig(d2, `interface = "eth0"`, `interface = "eth1"`, "2s")
-	l.Expect(d2, "grep interface /etc/saru/*d.toml", 0, `checkd.toml:interface = "eth1"`, "legacy.interface = 'eth0'")
 }
 
 // Such a pair worked with the files of 0.3.0.
@@ -163,26 +152,6 @@ func TestRunningShareKeepsInterfaceThatLosesItsAddress(t *testing.T) {
 	l.Expect(d1, "ip addr del 192.168.6.2/24 dev eth1", 0)
 	l.StopCleanly(d1)
 	l.Expect(d1, "! ip addr | grep 192.168.6.100", 0)
-}
-
-// A package's upgrade restarts nothing, so the program may be newer than the daemon.
-func TestDaemonOf030GetsNamesFromAnUpgradedProgram(t *testing.T) {
-	need.Long(t)
-	l, d1, d2 := sarulab.NewBlankPair(t)
-	old := released.Binaries(t, released.V030).Saru
-	l.Expect(d1, sarulab.FloodInit+" && saru init --export | $ssh 10.9.0.3 '"+old+" init --import'", 0)
-	// Configuration management repeats the import.
-	l.Expect(d1, sarulab.ImportOnSecond, 0, "^kept")
-	d2.StartWith(nil, l.Login(), d2.Addr, sarulab.RootPath+"exec "+old+" --log_facility -")
-	l.Eventually("d2 runs", func() string {
-		_, err := d2.Status()
-		return sarulab.ComplaintOf(err)
-	})
-	l.Edit(d1, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
-	l.Expect(d1, sarulab.PushLine, 0)
-	l.RequireInConfig(d2, `interface = "eth0"`, "10.9.0.101")
-	l.Expect(d2, "saru init --address 10.9.0.100 --peers 10.9.0.2 --force", 0)
-	l.RequireInConfig(d2, `interface = "eth0"`)
 }
 
 func TestImportTakesNoNamesThatLeadToOtherNetworks(t *testing.T) {

@@ -115,22 +115,18 @@ func TestDirectorRestartedWithNewKeyStaysOutUntilCorrected(t *testing.T) {
 	d3.AwaitExit("health", 0, "")
 }
 
-func TestForeignDirectorStaysOutBesideOlderRelease(t *testing.T) {
+func TestForeignDirectorStaysOutBesideRelease(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	released.ForEach(t, func(t *testing.T, r released.Release) {
-		t.Parallel()
-		saru := released.Binaries(t, r).Saru
-		l := sarulab.New(t, 2, "")
-		old, newcomer := l.Nodes[1], l.Nodes[0]
-		old.EditOwnConfig("[share]", "[share]\nbackend = 'nftables'")
-		old.StartProgram(saru)
-		l.AwaitBuckets("the older one serves", l.SharedBy(1))
-		useKeys(newcomer, seal.NewKey())
-		newcomer.Start()
-		checkStaysOut(newcomer, startDelayLimit+8*time.Second)
-		newcomer.Await(sarulab.HasProblem("foreign_cluster", newcomer.Name))
-	})
+	saru := released.Binaries(t, released.Newest).Saru
+	l := sarulab.New(t, 2, "")
+	old, newcomer := l.Nodes[1], l.Nodes[0]
+	old.StartProgram(saru)
+	l.AwaitBuckets("the older one serves", l.SharedBy(1))
+	useKeys(newcomer, seal.NewKey())
+	newcomer.Start()
+	checkStaysOut(newcomer, startDelayLimit+8*time.Second)
+	newcomer.Await(sarulab.HasProblem("foreign_cluster", newcomer.Name))
 }
 
 // This happens when 'saru init' is run on each director.

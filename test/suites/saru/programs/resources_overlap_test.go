@@ -104,14 +104,9 @@ func TestResourceStopThatTimesOutIsRepeated(t *testing.T) {
 	l.awaitCalls("d2 ended", "d1 runs")
 }
 
-// The heartbeats of version 0.2.0 have no claim. It asks and gossips instead.
 func TestResourcesDoNotOverlapBesideAReleasedDirector(t *testing.T) {
 	need.Long(t)
-	released.Since(released.V020).ForEach(t, testResourcesBesideRelease)
-}
-
-func testResourcesBesideRelease(t *testing.T, r released.Release) {
-	old := released.Binaries(t, r).Saru
+	old := released.Binaries(t, released.Newest).Saru
 	l := newUnitPair(t)
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	startOld := func() { d2.StartProgram(old) }

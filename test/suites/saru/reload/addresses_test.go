@@ -193,34 +193,28 @@ func TestAddressesThatCannotBeAppliedAreReportedUntilUndone(t *testing.T) {
 	}
 }
 
-// Beside a director before 0.3.0 a reload waits, until that director is restarted with the new list.
-func TestAddressChangeWaitsBesideOlderRelease(t *testing.T) {
+// A released director goes on serving beside a longer list of addresses, and then starts with that list.
+func TestAddressesChangeBesideRelease(t *testing.T) {
 	need.Long(t)
-	released.ForEach(t, func(t *testing.T, r released.Release) {
-		old := released.Binaries(t, r).Saru
-		l := sarulab.NewChangingAddresses(t, "")
-		d1, d2 := l.Nodes[0], l.Nodes[1]
-		startReleased := func() {
-			d2.StartProgram(old)
-			l.AwaitAnswers(2, sarulab.VIP4)
-		}
-		d1.Start()
-		startReleased()
-		const more = `["` + sarulab.VIP4 + `", "10.9.0.101"]`
-		l.ReloadAddresses(d1, more)
-		if r.Before(released.V030) {
-			d1.AwaitExit("health", 1, "d2 runs an older version, which cannot serve beside other addresses")
-		} else {
-			d1.AwaitExit("health", 1, "10.9.0.101")
-			d1.Await(sarulab.HasAddresses(sarulab.VIP4, "10.9.0.101"))
-		}
+	old := released.Binaries(t, released.Newest).Saru
+	l := sarulab.NewChangingAddresses(t, "")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	startReleased := func() {
+		d2.StartProgram(old)
 		l.AwaitAnswers(2, sarulab.VIP4)
-		d2.Signal(syscall.SIGTERM)
-		d2.Wait()
-		l.EditAddresses(d2, more)
-		startReleased()
-		l.AwaitAnswers(2, "10.9.0.101")
-	})
+	}
+	d1.Start()
+	startReleased()
+	const more = `["` + sarulab.VIP4 + `", "10.9.0.101"]`
+	l.ReloadAddresses(d1, more)
+	d1.AwaitExit("health", 1, "10.9.0.101")
+	d1.Await(sarulab.HasAddresses(sarulab.VIP4, "10.9.0.101"))
+	l.AwaitAnswers(2, sarulab.VIP4)
+	d2.Signal(syscall.SIGTERM)
+	d2.Wait()
+	l.EditAddresses(d2, more)
+	startReleased()
+	l.AwaitAnswers(2, "10.9.0.101")
 }
 
 // Under LVS-NAT every service is part of the division, so that a new address needs another.

@@ -138,19 +138,15 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	d1.AwaitStatusText("10.9.0.3 runs with another key")
 }
 
-// The released saru is restarted in each round, as 0.2.0 must be. A reload here notices if that
+// The released saru is restarted in each round. A reload here notices if that
 // was forgotten.
 func TestKeyChangesBesideRelease(t *testing.T) {
 	need.Long(t)
-	released.Since(released.V020).ForEach(t, testKeyChangesBesideRelease)
-}
-
-func testKeyChangesBesideRelease(t *testing.T, r released.Release) {
 	l, old := newKeyLab(t, 2)
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	next, seed := seal.NewKey(), "seed "+old
 	startRelease := func() {
-		d2.StartRelease(r)
+		d2.StartRelease(released.Newest)
 		l.AwaitBuckets("both share", l.SharedBy(2))
 		d1.AwaitGossip("d2")
 	}

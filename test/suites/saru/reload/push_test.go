@@ -9,7 +9,6 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/seal"
 	"saru/test/lib/need"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -166,21 +165,6 @@ touch /run/validated; exec %[1]s "$@"`, l.Login()))
 	if !strings.Contains(l.Read(d2, "/etc/saru/saru.toml"), "# second") {
 		t.Error("d2 has lost its edit")
 	}
-}
-
-func TestPushNamesDirectorOfOlderRelease(t *testing.T) {
-	need.Long(t)
-	l, d1, d2, _ := sarulab.NewSSHHosts(t)
-	l.Install(d2, "saru", `exec `+released.Binaries(t, released.V020).Saru+` "$@"`)
-	l.Edit(d1, "[share]", "# edited\n[share]")
-	l.ExpectNoChange(d1, sarulab.PushLine, 1, `^10.9.0.3  FAILED: its saru is 0.2.0 or older`, `by: saru push --ssh \S+ 10.9.0.2$`)
-	l.ExpectNoChange(d1, sarulab.PushLine+" 10.9.0.2", 0, `^left out: 10.9.0.3`)
-
-	l.StartDaemons(d2)
-	d2.Await(sarulab.HasState("ready"))
-	l.Install(d2, "saru.new", strings.TrimPrefix(l.Read(d1, "/usr/local/sbin/saru"), "#!/bin/sh\n"))
-	l.Must(os.Rename(l.Path(d2, "/usr/local/sbin/saru.new"), l.Path(d2, "/usr/local/sbin/saru")))
-	l.ExpectNoChange(d1, sarulab.PushLine, 1, `^10.9.0.3  FAILED: its running saru is 0.2.0 or older`)
 }
 
 func TestPushLeavesWitnessAloneAndExplainsRefusedReload(t *testing.T) {

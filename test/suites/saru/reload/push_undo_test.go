@@ -45,8 +45,7 @@ func expectUndo(l sarulab.SSHHosts, source *sarulab.Node, edit func(), patterns 
 		for _, n := range l.Nodes {
 			all += l.Read(n, sarulab.ConfigFile) + l.Read(n, "/etc/saru/.pushes")
 		}
-		// 0.3.0 writes this for an empty history.
-		return strings.ReplaceAll(all, "null\n", "")
+		return all
 	}
 	before := readAll()
 	edit()
@@ -71,10 +70,7 @@ func TestFirstPushOfLoneDirectorIsUndone(t *testing.T) {
 // release, or "" for today's.
 func forEachPushReceiver(t *testing.T, test func(t *testing.T, old string)) {
 	t.Run("today", func(t *testing.T) { test(t, "") })
-	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
-		released.LongUnlessNewest(t, r)
-		test(t, released.Binaries(t, r).Saru)
-	})
+	t.Run("released", func(t *testing.T) { test(t, released.Binaries(t, released.Newest).Saru) })
 }
 
 func TestPushIsUndoneWhenLaterDirectorFails(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 
 	"saru/internal/seal"
 	"saru/test/lib/need"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -129,26 +128,6 @@ func TestRekeyChangesTheKeyOfAllNodes(t *testing.T) {
 			t.Errorf("the key %s is in the output, a log or an argument", key)
 		}
 	}
-}
-
-func TestRekeyRefusesANodeOfAnOlderRelease(t *testing.T) {
-	need.Long(t)
-	l, _ := newKeyLab(t, 2)
-	d1, d2, release := l.Nodes[0], l.Nodes[1], released.Binaries(t, released.V020).Saru
-	installSaruForSSH(d2, release)
-	checkRekeyIsRefused(d1, "", "10.9.0.3: its saru is too old")
-
-	// The package was upgraded, and the daemon is still the old one.
-	d2.StartProgram(release)
-	l.Eventually("the old saru answers", func() string {
-		if _, err := d2.Status(); err != nil {
-			return err.Error()
-		}
-		return ""
-	})
-	exe := sarulab.Program(t)
-	installSaruForSSH(d2, exe)
-	checkRekeyIsRefused(d1, "", "10.9.0.3: saru runs a version before 0.3.0; restart it")
 }
 
 func TestRekeyKeepsACLOfKeyFile(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 	"saru/internal/interdaemon/inherit"
 	"saru/internal/saru/api"
 	"saru/test/lib/need"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -146,32 +145,6 @@ func TestReloadEndsTheWaitForAMistypedAddress(t *testing.T) {
 	d.SetJoin(d)
 	d.CheckOutput("reload", 0, "^saru +reloaded[^\n]*\nsyncd +reloaded[^\n]*\n$")
 	d.AwaitHealth(0, sarulab.DirectorsServe(1, 1))
-}
-
-// After an upgrade of the package, the old daemon runs until it is restarted.
-func TestReloadSignalsAReleasedSaru(t *testing.T) {
-	need.Long(t)
-	old, n := released.Binaries(t, released.V020).Saru, sarulab.New(t, 1, "").Nodes[0]
-	n.StartProgram(old)
-	n.AwaitBuckets("it serves", n.SharedBy(1))
-	n.EditOwnConfig("[share]", "weight = 7\n[share]")
-	n.AwaitExit("reload", 0, "saru    runs an older version and got SIGHUP")
-	n.Await(sarulab.HasWeight(1, n.Name, 7))
-	n.EditOwnConfig("[control]", "[control]\nexpect = []")
-	n.AwaitExit("reload", 2, `unknown key "control.expect"`)
-	n.CheckOutput(fmt.Sprint("reload --pid ", n.Cmd.Process.Pid), 2, `unknown key "control.expect"`)
-}
-
-// A saru of 0.2.0 that waits for its interface answers unknown routes with the reason of its wait.
-func TestReloadSignalsAReleasedSaruThatWaits(t *testing.T) {
-	need.Long(t)
-	old, n := released.Binaries(t, released.V020).Saru, sarulab.New(t, 1, "").Nodes[0]
-	n.EditOwnConfig(`"eth0"`, `"eth9"`)
-	n.StartProgram(old)
-	n.Await(func(st *api.Status) bool { return st.State == api.StateWaiting })
-	n.EditOwnConfig(`"eth9"`, `"eth0"`)
-	n.CheckOutput(fmt.Sprint("reload --pid ", n.Cmd.Process.Pid), 0, "SIGHUP")
-	n.AwaitBuckets("it serves", n.SharedBy(1))
 }
 
 // checkd cannot enter or leave a cluster while it runs, and says which of the two the files ask for.

@@ -39,13 +39,13 @@ func TestReloadAddsAndRemovesServiceWithoutAMove(t *testing.T) {
 	l.CheckOwner(d1)
 }
 
-// One line of 'saru init' gives these two files in the two versions.
+// An earlier 'saru init' wrote probe_ports for the line that now gives services.
 func TestDirectorWithServicesJoinsReleaseWithProbePorts(t *testing.T) {
 	t.Parallel()
 	l := sarulab.NewClientLAN(t, 2, "mode = 'single'\nprefer = ['d1']\n"+webService+"]")
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	d1.EditOwnConfig(webService, "probe_ports = [80")
-	d1.StartRelease(released.V050)
+	d1.StartRelease(released.Newest)
 	l.CheckOwner(d1)
 	d2.Start()
 	l.AwaitHealthEverywhere(verdict.Healthy, sarulab.HasStandby("d2"))

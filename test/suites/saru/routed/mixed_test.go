@@ -122,36 +122,31 @@ func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
 func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	// Version 0.1.0 has no mode single.
-	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
-		old, l := released.Binaries(t, r).Saru, sarulab.NewRoutedNetwork(t, 2, "")
-		d1, d2 := l.Nodes[0], l.Nodes[1]
-		d2.EditOwnConfig(routedShareKeys, singleShareKeys)
-		d2.StartProgram(old)
-		d2.AwaitStatus("serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 })
-		d1.Start()
-		d1.AwaitRoutes(sarulab.RoutedVIP, sarulab.RoutedVIP)
-		d1.Await(sarulab.HasProblem("director_not_ready", "d2"), sarulab.HasMember(1, "d2", func(m api.MemberStatus) bool { return m.State == "foreign" }))
-		d2.AwaitStatus("still serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 && len(st.Members) == 2 })
-	})
+	old, l := released.Binaries(t, released.Newest).Saru, sarulab.NewRoutedNetwork(t, 2, "")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d2.EditOwnConfig(routedShareKeys, singleShareKeys)
+	d2.StartProgram(old)
+	d2.AwaitStatus("serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 })
+	d1.Start()
+	d1.AwaitRoutes(sarulab.RoutedVIP, sarulab.RoutedVIP)
+	d1.Await(sarulab.HasProblem("director_not_ready", "d2"), sarulab.HasMember(1, "d2", func(m api.MemberStatus) bool { return m.State == "foreign" }))
+	d2.AwaitStatus("still serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 && len(st.Members) == 2 })
 }
 
 // A routed director of each version knows of the other's route, and can drain it.
 func TestRoutedClusterHasDirectorsOfTwoVersions(t *testing.T) {
 	need.Long(t)
-	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
-		l := sarulab.NewRoutedNetwork(t, 2, "")
-		d1, d2 := l.Nodes[0], l.Nodes[1]
-		d1.Start()
-		d2.StartRelease(r)
-		for from, to := range map[*sarulab.Node]*sarulab.Node{d1: d2, d2: d1} {
-			from.Await(sarulab.IsHealthy, sarulab.DirectorsServe(2, 2))
-			from.AwaitGossip(to.Name)
-			l.Must(from.Command("drain", to.Name))
-			to.AwaitRoutes("", sarulab.RoutedVIP)
-			from.Await(sarulab.DirectorsServe(1, 2))
-			l.Must(from.Command("undrain", to.Name))
-			to.AwaitRoutes(sarulab.RoutedVIP, sarulab.RoutedVIP)
-		}
-	})
+	l := sarulab.NewRoutedNetwork(t, 2, "")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	d1.Start()
+	d2.StartRelease(released.Newest)
+	for from, to := range map[*sarulab.Node]*sarulab.Node{d1: d2, d2: d1} {
+		from.Await(sarulab.IsHealthy, sarulab.DirectorsServe(2, 2))
+		from.AwaitGossip(to.Name)
+		l.Must(from.Command("drain", to.Name))
+		to.AwaitRoutes("", sarulab.RoutedVIP)
+		from.Await(sarulab.DirectorsServe(1, 2))
+		l.Must(from.Command("undrain", to.Name))
+		to.AwaitRoutes(sarulab.RoutedVIP, sarulab.RoutedVIP)
+	}
 }

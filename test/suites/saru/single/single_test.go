@@ -158,14 +158,9 @@ func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 	}
 }
 
-// A released witness votes, even one of 0.1.0, which knows neither mode single nor pins.
-func TestSingleModeFailsOverWithWitnessOfOlderRelease(t *testing.T) {
+func TestSingleModeFailsOverWithReleasedWitness(t *testing.T) {
 	need.Long(t)
-	released.ForEach(t, testSingleBesideReleasedWitness)
-}
-
-func testSingleBesideReleasedWitness(t *testing.T, r released.Release) {
-	old := released.Binaries(t, r).Saru
+	old := released.Binaries(t, released.Newest).Saru
 	l := sarulab.NewClientLAN(t, 3, "mode = 'single'\nprefer = ['d1']")
 	l.EditConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
 	d1, d2, witness := l.Nodes[0], l.Nodes[1], l.Nodes[2]
