@@ -14,7 +14,7 @@ func TestReleasedStateFilesAreReadable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for version, threshold := range map[string]string{"0.1.0": "0 0", "0.2.0": "3\t50", "0.3.0": "3\t50", "0.4.0": "3\t50", "0.5.0": "3\t50"} {
+	for version, threshold := range map[string]string{"0.1.0": "0 0", "0.2.0": "3\t50", "0.3.0": "3\t50", "0.4.0": "3\t50", "0.5.0": "3\t50", "0.6.0": "3\t50"} {
 		text, err := os.ReadFile(filepath.Join("testdata/released", version, "tap.json"))
 		if err != nil {
 			t.Fatal(err)

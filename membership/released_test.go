@@ -14,21 +14,22 @@ func TestClusterWorksWithReleasedNodes(t *testing.T) {
 
 // The heartbeats' exported fields are compared in internal/saru. These are the others.
 func TestReleasedHeartbeatsKeepTheirAppendedFields(t *testing.T) {
-	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
-		var all []string
-		for i, plain := range released.OpenDatagrams(t, r.Version+"/heartbeats", "heartbeat") {
-			m, err := Decode(plain)
-			if err != nil {
-				t.Fatalf("datagram %d: %v", i+1, err)
-			}
-			h := m.(*Heartbeat)
-			all = append(all, fmt.Sprintf("%02d has more flags %#x, the standing %d %d %d, and the addressless shapes %x %x %x",
-				i+1, h.moreFlags, h.standing.reachesPingNode, h.standing.clientRecency, h.standing.ownedSeconds,
-				h.addressless.current, h.addressless.base, h.addressless.next))
-			if p := h.priority; p != (priorityReport{}) {
-				all = append(all, fmt.Sprintf("%02d has the priority %d, %d failed weights, and failback %t", i+1, p.value, p.failedWeights, p.preempts))
-			}
+	var all []string
+	for i, plain := range released.OpenDatagrams(t, released.Newest.Version+"/heartbeats", "heartbeat") {
+		m, err := Decode(plain)
+		if err != nil {
+			t.Fatalf("datagram %d: %v", i+1, err)
 		}
-		released.CheckOffered(t, r.Version+"/contents", all)
-	})
+		h, isHeartbeat := m.(*Heartbeat)
+		if !isHeartbeat {
+			continue
+		}
+		all = append(all, fmt.Sprintf("%02d has more flags %#x, the standing %d %d %d, and the addressless shapes %x %x %x",
+			i+1, h.moreFlags, h.standing.reachesPingNode, h.standing.clientRecency, h.standing.ownedSeconds,
+			h.addressless.current, h.addressless.base, h.addressless.next))
+		if p := h.priority; p != (priorityReport{}) {
+			all = append(all, fmt.Sprintf("%02d has the priority %d, %d failed weights, and failback %t", i+1, p.value, p.failedWeights, p.preempts))
+		}
+	}
+	released.CheckOffered(t, released.Newest.Version+"/contents", all)
 }

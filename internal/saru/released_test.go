@@ -158,54 +158,31 @@ func recordedChanges(t *testing.T, dir string) (all []string, files int) {
 	return slices.Compact(all), len(paths)
 }
 
-// A sealed heartbeat of 0.1.0 can still be opened and decoded.
-func TestReleasedHeartbeat(t *testing.T) {
-	for _, plain := range released.OpenDatagrams(t, "0.1.0/heartbeats", transport.HeartbeatKeyPurpose) {
-		m, err := membership.Decode(plain)
-		if h, is := m.(*membership.Heartbeat); err != nil || !is || h.Name != "d1" || h.State != membership.Ready || !h.Open.Has(7) {
-			t.Errorf("%x is taken for %+v, %v", plain, m, err)
-		}
-	}
-}
-
-// The test data has one datagram of each size that a director of 0.2.0 sent to another: in
-// mode auto with an automatic lease and a drain, and then in mode single with a move.
-// That of 0.3.0 has one for each type, state and set of flags. Its directors also had a failing
-// tracker, resources and a witness, and their LAN was split. From 0.4.0 on they had priorities too.
+// The capture has datagrams from the release's simulation of directors, one for each type, state, flag and field.
 func TestReleasedMessages(t *testing.T) {
-	released.Since(released.V020).ForEach(t, testReleasedMessages)
-}
-
-func testReleasedMessages(t *testing.T, r released.Release) {
 	var all []string
-	for i, plain := range released.OpenDatagrams(t, r.Version+"/messages", transport.HeartbeatKeyPurpose) {
+	for i, plain := range released.OpenDatagrams(t, released.Newest.Version+"/messages", transport.HeartbeatKeyPurpose) {
 		m, err := membership.Decode(plain)
 		if err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
 		}
-		// The list has the released name of membership.Challenge, which is an alias now.
-		name := strings.Replace(fmt.Sprintf("%02d %T", i+1, m), "Challenge", "Probe", 1)
-		all = append(all, released.FieldValues(name, m)...)
+		all = append(all, released.FieldValues(fmt.Sprintf("%02d %T", i+1, m), m)...)
 	}
-	released.CheckOffered(t, r.Version+"/contents", all)
+	released.CheckOffered(t, released.Newest.Version+"/contents", all)
 }
 
 // A director sends this datagram when it was restored from a snapshot, or when the watchdog aborts it.
 func TestReleasedFinalDatagramRetiresItsSender(t *testing.T) {
-	released.Since(released.V050).ForEach(t, func(t *testing.T, r released.Release) {
-		opener := seal.NewOpener(released.Keyring(t), transport.HeartbeatKeyPurpose)
-		if _, _, _, err := opener.Open(nil, released.Datagrams(t, r.Version+"/final")[0]); !errors.Is(err, seal.ErrRetired) {
-			t.Errorf("got %v, want %v", err, seal.ErrRetired)
-		}
-	})
+	opener := seal.NewOpener(released.Keyring(t), transport.HeartbeatKeyPurpose)
+	if _, _, _, err := opener.Open(nil, released.Datagrams(t, released.Newest.Version+"/final")[0]); !errors.Is(err, seal.ErrRetired) {
+		t.Errorf("got %v, want %v", err, seal.ErrRetired)
+	}
 }
 
-func TestReleasedGossip(t *testing.T) { released.Since(released.V020).ForEach(t, testReleasedGossip) }
-
-func testReleasedGossip(t *testing.T, r released.Release) {
+func TestReleasedGossip(t *testing.T) {
 	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
 	rs := newRunningShare(newTestProcess(&settings.Share{ClusterName: "web", NodeName: "d2", BindAddr: to, Keys: released.Keyring(t), Lease: time.Second}).shares[0])
-	released.CheckAnswersPing(t, r.Version+"/ping", from, to, func() (io.Closer, error) {
+	released.CheckAnswersPing(t, released.Newest.Version+"/ping", from, to, func() (io.Closer, error) {
 		return gossip.Open(slog.New(slog.DiscardHandler), rs.gossipConfig(), nil)
 	})
 }

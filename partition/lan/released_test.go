@@ -19,6 +19,7 @@ func TestReleasedState(t *testing.T) {
 		"0.3.0": since030,
 		"0.4.0": since030,
 		"0.5.0": since030,
+		"0.6.0": {addresses, "eth0/arp_announce 0 2", "eth0/arp_ignore 0 3", "eth0/rp_filter 1 2"},
 	} {
 		text, err := os.ReadFile("testdata/released/" + version + "/saru.lan.json")
 		if err != nil {

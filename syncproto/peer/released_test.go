@@ -14,7 +14,7 @@ import (
 )
 
 // releasedRecords returns the records in the captured datagrams, one of each kind.
-func releasedRecords(r released.Release) []conntable.Record {
+func releasedRecords() []conntable.Record {
 	v4, v6, template, mixed, seq, gone := newRecord("10.1.0.1:40000", 1), newRecord("10.1.0.2:40000", 4), newRecord("10.1.0.3:0", 0), newRecord("10.1.0.4:40000", 1), newRecord("10.1.0.5:40000", 1), newRecord("10.1.0.1:40000", 1)
 	v6.Client, v6.Virtual, v6.Dest = netip.MustParseAddrPort("[2001:db8::7]:40000"), netip.MustParseAddrPort("[2001:db8::100]:80"), netip.MustParseAddrPort("[2001:db8::1]:80")
 	template.Template, template.Flags, template.FWMark = true, template.Flags|conntable.FlagTemplate, 5
@@ -23,9 +23,6 @@ func releasedRecords(r released.Release) []conntable.Record {
 	seq.Seq = &conntable.SeqPair{In: conntable.Seq{Init: 1, Delta: 2, Prev: 3}}
 	gone.Deleted = true
 	all := []conntable.Record{v4, v6, template, mixed, seq, gone}
-	if r.Before(released.V050) {
-		return all
-	}
 	fullNAT4, fullNAT6 := newRecord("10.1.0.6:40000", 1), v6
 	fullNAT4.Source = netip.MustParseAddrPort("192.168.6.1:50000")
 	fullNAT6.Client = netip.MustParseAddrPort("[2001:db8::8]:40000")
@@ -33,17 +30,15 @@ func releasedRecords(r released.Release) []conntable.Record {
 	return append(all, fullNAT4, fullNAT6)
 }
 
-// The datagrams of each release are understood. A capture has all that a session d1 sent to d2
+// The datagrams of the newest release are understood. A capture has all that a session d1 sent to d2
 // under keyA: d1 announced releasedRecords one by one, missed datagrams of d2, and waited
-// until both nodes had caught up. From 0.5.0 on, d1 then began to shed.
-func TestReleasedVersionsDatagramsAreUnderstood(t *testing.T) { released.ForEach(t, replayDatagrams) }
-
-func replayDatagrams(t *testing.T, release released.Release) {
+// until both nodes had caught up. Then d1 began to shed.
+func TestReleasedDatagramsAreUnderstood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, got := newTestSession(t, parseKeys(t, keyA), "d2", mutedNode{peertest.New(1).Node(2)})
 		// d1 waited as long before it sent the records.
 		time.Sleep(2 * DefaultStartPeriod)
-		for _, d := range released.Datagrams(t, release.Version+"/datagrams") {
+		for _, d := range released.Datagrams(t, released.Newest.Version+"/datagrams") {
 			s.handleDatagram(d, senderAddr, true)
 		}
 		for _, why := range []Drop{DropShort, DropSeal, DropKey, DropForged, DropVersion, DropType, DropMalformed, DropBadRecords} {
@@ -51,7 +46,7 @@ func replayDatagrams(t *testing.T, release released.Release) {
 				t.Errorf("%d dropped: %v", n, why)
 			}
 		}
-		want := releasedRecords(release)
+		want := releasedRecords()
 		if len(*got) != len(want) {
 			t.Fatalf("%d records came, want %d", len(*got), len(want))
 		}
@@ -66,8 +61,8 @@ func replayDatagrams(t *testing.T, release released.Release) {
 			t.Errorf("the sender is taken for %+v", p)
 		}
 		for _, p := range s.peers {
-			if want := !release.Before(released.V050); p.isShedding != want {
-				t.Errorf("the sender sheds: %t, want %t", p.isShedding, want)
+			if !p.isShedding {
+				t.Error("the sender does not shed")
 			}
 		}
 	})
@@ -103,8 +98,8 @@ func TestNewerPeerIsAcceptedButOtherRecordLayoutsAreDropped(t *testing.T) {
 	})
 }
 
-// Version 0.1.0 sends these version bytes, and chooses a layout by them.
-func TestMessageTypesKeepVersionBytesOfOlderReleases(t *testing.T) {
+// Released nodes send these version bytes, and choose a layout by them.
+func TestMessageTypesKeepReleasedVersionBytes(t *testing.T) {
 	for want, types := range map[uint8][]uint8{1: {2, 3, 4, 5, 6, 17, 19, 21, 22, 23}, 2: {1, 16, 18, 20}} {
 		for _, typ := range types {
 			var h header

@@ -16,7 +16,6 @@ import (
 	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
 	"saru/test/lib/fixture/vectors"
-	"saru/test/lib/released"
 )
 
 const testNode = conntable.NodeID(0x01020304)
@@ -322,7 +321,7 @@ func TestResendRingKeepsNewestDatagrams(t *testing.T) {
 }
 
 func FuzzRecords(f *testing.F) {
-	for _, r := range releasedRecords(released.V050) {
+	for _, r := range releasedRecords() {
 		b, clock := encode(f, r, r, newRecord("10.1.0.2:40001", 4))
 		f.Add(b, clock)
 		f.Add(b[:len(b)-1], clock)

@@ -1,9 +1,8 @@
-// Package released lets tests check that the interfaces of released versions still
-// exist.
+// Package released lets tests check that the newest release works beside today's programs,
+// that the names in its manual still exist, and that the stored files of all releases still open.
 //
-// What must hold: the lists in testdata/released only grow. With RELEASE=1 in its environment
-// a test adds new entries, and removes none. Every entry and every captured datagram comes
-// from the code of a released commit.
+// What must hold: every entry of a list in testdata/released, and every capture, comes from the
+// code of a released commit. With RELEASE=1 in its environment a test adds new entries, and removes none.
 package released
 
 import (
@@ -39,7 +38,7 @@ func CheckOffered(t *testing.T, list string, offered []string) {
 	for _, line := range Lines(t, list) {
 		// An optional field may become a mandatory one.
 		if !slices.Contains(offered, line) && !slices.Contains(offered, strings.TrimSuffix(line, optionalSuffix)) {
-			t.Errorf("%s/%s: a released version has %q; keep it, as another name of the new one if need be", listDir, list, line)
+			t.Errorf("%s/%s: a released version has %q; keep it if the manual shows it", listDir, list, line)
 		}
 	}
 }

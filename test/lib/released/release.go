@@ -26,7 +26,7 @@ var (
 	V050 = Release{"0.5.0", "46f3de1e"}
 	V060 = Release{"0.6.0", "68cf3d7d"}
 
-	releases = List{V010, V020, V030, V040, V050}
+	releases = List{V010, V020, V030, V040, V050, V060}
 )
 
 // Newest is the one release that works in a cluster with today's programs, and whose manual still

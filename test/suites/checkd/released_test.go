@@ -42,3 +42,19 @@ func testReleasedStateFile(t *testing.T, r released.Release) {
 	d.must(os.Remove(d.path("maintenance/web_2")))
 	d.awaitTable("1: 1=0 2=1 3=1; 2: 1=1 2=1 3=0; 9:")
 }
+
+// A released checkd gave the clients to server 1, and barred server 2 as a second primary. Server 1
+// has failed since, and the data of server 2 may be outdated.
+func TestReleasedSecondPrimaryStaysOut(t *testing.T) {
+	released.Since(released.V060).ForEach(t, func(t *testing.T, r released.Release) {
+		d := newDirector(t)
+		state, err := os.ReadFile("testdata/released/" + r.Version + "/primaries.state.json")
+		d.must(err)
+		d.write("c.state.json", string(state))
+		d.setPrimaries(2)
+		d.configure(databaseService("127.0.0.1-3"))
+		d.must(d.start())
+		d.awaitMoreRuns()
+		d.expectTable("1:")
+	})
+}

@@ -13,12 +13,10 @@ import (
 // The test data has one frame for each kind of request that a release's director makes. The
 // frames are not sealed, since the seal differs for each connection. Each request is still
 // handled and answered as it was.
-func TestReleasedRequests(t *testing.T) { released.Since(released.V020).ForEach(t, replayRequests) }
-
-func replayRequests(t *testing.T, release released.Release) {
+func TestReleasedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var all []string
-		for i, frame := range released.Lines(t, release.Version+"/requests") {
+		for i, frame := range released.Lines(t, released.Newest.Version+"/requests") {
 			d := newTestDirector(t, nil)
 			d.Handle = func(_ context.Context, r *Request) ([]byte, error) {
 				all = append(all, released.FieldValues(fmt.Sprint(i+1), r)...)
@@ -42,7 +40,7 @@ func replayRequests(t *testing.T, release released.Release) {
 			conn.Close()
 			d.serving.Wait()
 		}
-		released.CheckOffered(t, release.Version+"/contents", all)
+		released.CheckOffered(t, released.Newest.Version+"/contents", all)
 	})
 }
 

@@ -13,51 +13,44 @@ import (
 	"saru/test/lib/testnet"
 )
 
-// A director in mode auto sent these, for flooding and against it. From 0.5.0 on they tell of samples.
+// A director in mode auto sent these, for flooding and against it.
 func TestReleasedFloodVoteFormatIsStillRead(t *testing.T) {
-	released.Since(released.V020).ForEach(t, func(t *testing.T, r released.Release) {
-		var got []floodVote
-		for _, plain := range released.OpenDatagrams(t, r.Version+"/ballots", FloodVoteKeyPurpose) {
-			var b floodVote
-			if err := json.Unmarshal(plain, &b); err != nil {
-				t.Fatal(err)
-			}
-			got = append(got, b)
+	var got []floodVote
+	for _, plain := range released.OpenDatagrams(t, released.Newest.Version+"/ballots", FloodVoteKeyPurpose) {
+		var b floodVote
+		if err := json.Unmarshal(plain, &b); err != nil {
+			t.Fatal(err)
 		}
-		votes := []floodVote{{}, {ReceivesAllVotes: true}}
-		if !r.Before(released.V050) {
-			votes = []floodVote{
-				{AwaitsSamples: true},
-				{ReceivesAllVotes: true, WantsSamples: true, AwaitsSamples: true},
-				{ReceivesAllVotes: true, WantsSamples: true, FollowsSamples: true},
-			}
+		got = append(got, b)
+	}
+	votes := []floodVote{
+		{AwaitsSamples: true},
+		{ReceivesAllVotes: true, WantsSamples: true, AwaitsSamples: true},
+		{ReceivesAllVotes: true, WantsSamples: true, FollowsSamples: true},
+	}
+	for _, want := range votes {
+		want.ShareID = 1
+		want.From = "d1"
+		if !slices.Contains(got, want) {
+			t.Errorf("the ballots are read as %+v, without %+v", got, want)
 		}
-		for _, want := range votes {
-			want.ShareID = 1
-			want.From = "d1"
-			if !slices.Contains(got, want) {
-				t.Errorf("the ballots are read as %+v, without %+v", got, want)
-			}
-		}
-	})
+	}
 }
 
 // Two directors of the cluster "web" broadcast these on eth1, each while it was the owner.
 func TestReleasedOwnerMACsAreLearned(t *testing.T) {
-	released.Since(released.V030).ForEach(t, func(t *testing.T, r released.Release) {
-		var owners *OwnerMACs
-		released.ReplayFrames(t, r.Version+"/owner-macs", transport.NonHeartbeatEtherType, func() (err error) {
-			owners, err = OpenOwnerMACs(&settings.Share{
-				ClusterName: "web", ID: 1, Keys: released.Keyring(t), Interface: "eth0",
-				OwnerNetwork: &settings.OwnerNetwork{Addresses: []iproute.Address{{Device: "eth1"}}},
-			})
-			return err
+	var owners *OwnerMACs
+	released.ReplayFrames(t, released.Newest.Version+"/owner-macs", transport.NonHeartbeatEtherType, func() (err error) {
+		owners, err = OpenOwnerMACs(&settings.Share{
+			ClusterName: "web", ID: 1, Keys: released.Keyring(t), Interface: "eth0",
+			OwnerNetwork: &settings.OwnerNetwork{Addresses: []iproute.Address{{Device: "eth1"}}},
 		})
-		defer owners.Close()
-		for _, mac := range []net.HardwareAddr{{2, 0, 0, 0, 1, 1}, {2, 0, 0, 0, 1, 2}} {
-			testnet.Await(t, mac.String()+" is known as an owner's", func() bool { return owners.Has(mac) })
-		}
+		return err
 	})
+	defer owners.Close()
+	for _, mac := range []net.HardwareAddr{{2, 0, 0, 0, 1, 1}, {2, 0, 0, 0, 1, 2}} {
+		testnet.Await(t, mac.String()+" is known as an owner's", func() bool { return owners.Has(mac) })
+	}
 }
 
 // The captured votes lack the fields that only some hosts send.

@@ -13,19 +13,17 @@ import (
 func TestReleasedSamplesNameTheirSender(t *testing.T) {
 	sharedMAC := [6]byte{2, 0x73, 10, 9, 0, 100}
 	sender := [6]byte{2, 0, 0, 0, 0, 1}
-	released.Since(released.V050).ForEach(t, func(t *testing.T, r released.Release) {
-		var conn *SampleConn
-		released.ReplayWholeFrames(t, r.Version+"/samples", func() error {
-			port, err := new(Agents).Open(Config{Device: "eth1"})
-			if err != nil {
-				return err
-			}
-			t.Cleanup(func() { port.Close() })
-			conn, err = port.OpenSampleConn(sharedMAC)
+	var conn *SampleConn
+	released.ReplayWholeFrames(t, released.Newest.Version+"/samples", func() error {
+		port, err := new(Agents).Open(Config{Device: "eth1"})
+		if err != nil {
 			return err
-		})
-		defer conn.Close()
-		testnet.Await(t, "the ARP reply names its sender", func() bool { return slices.Contains(conn.ReadSenders(true), sender) })
-		testnet.Await(t, "the advertisement names its sender", func() bool { return slices.Contains(conn.ReadSenders(false), sender) })
+		}
+		t.Cleanup(func() { port.Close() })
+		conn, err = port.OpenSampleConn(sharedMAC)
+		return err
 	})
+	defer conn.Close()
+	testnet.Await(t, "the ARP reply names its sender", func() bool { return slices.Contains(conn.ReadSenders(true), sender) })
+	testnet.Await(t, "the advertisement names its sender", func() bool { return slices.Contains(conn.ReadSenders(false), sender) })
 }

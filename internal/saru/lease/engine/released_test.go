@@ -13,7 +13,7 @@ import (
 	"saru/test/lib/released"
 )
 
-// The texts of these errors are keys of engine.drops in the JSON status of commit 78f6e5f.
+// The texts of these errors are keys of engine.drops in the released JSON status.
 func TestReleasedDropReasonsKeepTheirText(t *testing.T) {
 	for err, key := range map[error]string{
 		seal.ErrTooShort:        "shorter than a sealed datagram",
@@ -34,22 +34,20 @@ func TestReleasedDropReasonsKeepTheirText(t *testing.T) {
 // A director revoked the lease that a silent peer had earned with the captured heartbeat. The peer's
 // filter obeys only if both versions compute the same token, and put it into the same frame.
 func TestReleasedRevocationIsUnchanged(t *testing.T) {
-	released.Since(released.V050).ForEach(t, func(t *testing.T, r released.Release) {
-		m, err := membership.Decode(released.OpenDatagrams(t, r.Version+"/revoked-heartbeat", transport.HeartbeatKeyPurpose)[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		heartbeat := m.(*membership.Heartbeat)
-		want := released.Datagrams(t, r.Version+"/revocation")[0]
-		share := settings.Share{Keys: released.Keyring(t), SharedMAC: want[:6], BindAddr: netip.MustParseAddrPort("10.9.0.2:7946")}
-		paths := []*transport.Path{{FD: -1, EthernetHeader: want[:transport.EthernetHeaderSize]}}
-		revoker := newLeaseRevoker(&share, paths, new(atomic.Uint32))
-		revoker.notePeerHeartbeat(0, heartbeat)
-		revoker.revokeEndedLeases(2*heartbeat.Lease, map[membership.NodeID]peerAddresses{
-			heartbeat.From: {udpAddr: netip.MustParseAddrPort("10.9.0.3:7947")},
-		})
-		if got := revoker.frames[heartbeat.From]; !bytes.Equal(got, want) {
-			t.Errorf("the frame is now\n%x, want\n%x", got, want)
-		}
+	m, err := membership.Decode(released.OpenDatagrams(t, released.Newest.Version+"/revoked-heartbeat", transport.HeartbeatKeyPurpose)[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	heartbeat := m.(*membership.Heartbeat)
+	want := released.Datagrams(t, released.Newest.Version+"/revocation")[0]
+	share := settings.Share{Keys: released.Keyring(t), SharedMAC: want[:6], BindAddr: netip.MustParseAddrPort("10.9.0.2:7946")}
+	paths := []*transport.Path{{FD: -1, EthernetHeader: want[:transport.EthernetHeaderSize]}}
+	revoker := newLeaseRevoker(&share, paths, new(atomic.Uint32))
+	revoker.notePeerHeartbeat(0, heartbeat)
+	revoker.revokeEndedLeases(2*heartbeat.Lease, map[membership.NodeID]peerAddresses{
+		heartbeat.From: {udpAddr: netip.MustParseAddrPort("10.9.0.3:7947")},
 	})
+	if got := revoker.frames[heartbeat.From]; !bytes.Equal(got, want) {
+		t.Errorf("the frame is now\n%x, want\n%x", got, want)
+	}
 }
