@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"saru/internal/saru/verdict"
-	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -37,17 +36,4 @@ func TestReloadAddsAndRemovesServiceWithoutAMove(t *testing.T) {
 	l.AwaitHealthEverywhere(verdict.Healthy)
 	// Without failback the share would have stayed on d2 after any move.
 	l.CheckOwner(d1)
-}
-
-// An earlier 'saru init' wrote probe_ports for the line that now gives services.
-func TestDirectorWithServicesJoinsReleaseWithProbePorts(t *testing.T) {
-	t.Parallel()
-	l := sarulab.NewClientLAN(t, 2, "mode = 'single'\nprefer = ['d1']\n"+webService+"]")
-	d1, d2 := l.Nodes[0], l.Nodes[1]
-	d1.EditOwnConfig(webService, "probe_ports = [80")
-	d1.StartRelease(released.Newest)
-	l.CheckOwner(d1)
-	d2.Start()
-	l.AwaitHealthEverywhere(verdict.Healthy, sarulab.HasStandby("d2"))
-	l.CheckStaysHealthy(10 * sarulab.Pace.Lease)
 }

@@ -121,7 +121,6 @@ func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
 
 func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
 	old, l := released.Binaries(t, released.Newest).Saru, sarulab.NewRoutedNetwork(t, 2, "")
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	d2.EditOwnConfig(routedShareKeys, singleShareKeys)
