@@ -11,7 +11,6 @@ import (
 
 func TestUpgradeKeepsInterfacesAndPrintedLines(t *testing.T) {
 	need.Long(t)
-	t.Parallel()
 	old := released.Binaries(t, released.Newest)
 	withEachDaemon(t, Config{}, func(s *scene) {
 		s.d1.BinDir = filepath.Dir(old.Saru)
