@@ -45,8 +45,10 @@ type State struct {
 	Readmitted map[Member]time.Time
 
 	// Primaries has the server that may have the clients of each service with HasOnePrimary.
+	// FormerPrimaries has the server that had them last, while there is no such server.
 	// SecondPrimaries has the servers that are refused although they pass.
 	Primaries       map[ServiceID]netip.AddrPort
+	FormerPrimaries map[ServiceID]netip.AddrPort
 	SecondPrimaries map[ServiceID][]netip.AddrPort
 
 	// hasAssumedStatus is true if Assume made this state. The entry of Forced that matches all

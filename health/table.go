@@ -46,6 +46,8 @@ type Row struct {
 	Status Status
 	// Configured is the server's weight in the configuration.
 	Configured uint32
+	// IsPrimary is true for the server that has the clients of a service with one primary, even if it is drained.
+	IsPrimary bool `json:",omitzero"`
 	// RefusesClients is true if a failed check shows that clients cannot connect either.
 	RefusesClients bool `json:",omitzero"`
 }

@@ -14,6 +14,7 @@
 package choice
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -29,6 +30,9 @@ const MaxServers = 16
 type Choice struct {
 	// Primary is the server that has the clients. It is invalid if there is none.
 	Primary netip.AddrPort `json:"primary,omitzero"`
+	// Former is the server that had the clients last, and still has their open connections. It is valid only
+	// while there is no Primary, and gives that server no advantage.
+	Former netip.AddrPort `json:"former,omitzero"`
 	// Barred has the servers that passed beside a primary, and have not failed since.
 	Barred []netip.AddrPort `json:"barred,omitempty"`
 }
@@ -57,12 +61,12 @@ func (s *Server) passesBeside(other *Server) bool {
 
 // Equal reports whether two choices are the same.
 func (c Choice) Equal(other Choice) bool {
-	return c.Primary == other.Primary && slices.Equal(c.Barred, other.Barred)
+	return c.Primary == other.Primary && c.Former == other.Former && slices.Equal(c.Barred, other.Barred)
 }
 
 // WithPrimary returns the choice after the operator has named the primary.
 func (c Choice) WithPrimary(server netip.AddrPort) Choice {
-	return Choice{server, slices.DeleteFunc(slices.Clone(c.Barred), func(a netip.AddrPort) bool { return a == server })}
+	return Choice{Primary: server, Barred: slices.DeleteFunc(slices.Clone(c.Barred), func(a netip.AddrPort) bool { return a == server })}
 }
 
 // Next returns the choice that follows from the servers' state. learnedAt is when this director
@@ -86,6 +90,9 @@ func (c Choice) Next(servers []Server, learnedAt time.Time) (next Choice) {
 		next.Primary = primary.Addr
 	} else {
 		next.Primary = findOnlyPassing(candidates, learnedAt)
+	}
+	if !next.Primary.IsValid() {
+		next.Former = cmp.Or(c.Primary, c.Former)
 	}
 	return next
 }

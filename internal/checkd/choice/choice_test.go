@@ -107,6 +107,7 @@ func TestChoiceFollowsTheModelThroughRandomChanges(t *testing.T) {
 	for seed := range uint64(50) {
 		s := newSite(seed)
 		primary := none
+		var latest netip.AddrPort
 		var isBarred [3]bool
 		for range 30 {
 			before := s.choice.Primary
@@ -114,6 +115,7 @@ func TestChoiceFollowsTheModelThroughRandomChanges(t *testing.T) {
 			case s.IntN(8) == 0 && s.isPrimary[i]:
 				s.choice = s.choice.WithPrimary(s.addrOf(i))
 				primary, isBarred[i] = i, false
+				latest = s.addrOf(i)
 			case s.isPrimary == [3]bool{} && s.IntN(2) == 0:
 				s.isPrimary[i], s.isPrimary[(i+1)%3] = true, true
 			default:
@@ -136,6 +138,9 @@ func TestChoiceFollowsTheModelThroughRandomChanges(t *testing.T) {
 			if len(eligible) == 1 {
 				primary = eligible[0]
 				want.Primary = s.addrOf(primary)
+				latest = want.Primary
+			} else {
+				want.Former = latest
 			}
 
 			s.settle(func() {
@@ -155,7 +160,7 @@ func TestOldRunsDoNotUndoAChoice(t *testing.T) {
 	s := newSite(1)
 	s.isPrimary[0] = true
 	s.settle(func() {})
-	learned := Choice{s.addrOf(1), []netip.AddrPort{s.addrOf(2)}}
+	learned := Choice{Primary: s.addrOf(1), Barred: []netip.AddrPort{s.addrOf(2)}}
 	if got := learned.Next(s.servers[:], s.now); !got.Equal(learned) {
 		t.Errorf("%+v became %+v", learned, got)
 	}

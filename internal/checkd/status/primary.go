@@ -23,7 +23,7 @@ func (rep *Reporter) findPrimaryProblem(e *health.Entry) *api.PrimaryProblem {
 		switch {
 		case row.Reason == health.SecondPrimary:
 			seconds = append(seconds, settings.FormatServer(row.Addr))
-		case !row.Absent && row.Reason != health.FallenBack:
+		case row.IsPrimary && !row.Absent:
 			primary = row.Addr
 		}
 	}

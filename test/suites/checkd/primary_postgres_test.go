@@ -125,10 +125,10 @@ cluster = { node = '%c', listen = '10.9.0.%d:PORT', peers = ['10.9.0.2', '10.9.0
 	b.expectTable("0: 22=1")
 
 	postgres("pg_ctl stop -m immediate -D 22")
-	awaitTables("0:")
+	awaitTables("0: 22=0")
 	a.stop()
 	b.awaitMoreRuns()
-	b.expectTable("0:")
+	b.expectTable("0: 22=0")
 	b.run("health", 2, "10.9.0.21:5432 gets no clients")
 	a.must(a.start())
 

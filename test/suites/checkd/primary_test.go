@@ -106,7 +106,7 @@ func TestOnePrimaryWithStandbysIsHealthy(t *testing.T) {
 }
 
 func TestServiceWithoutAPrimaryIsNotServed(t *testing.T) {
-	for fallback, table := range map[string]string{"": "1:", "fallback = '127.0.0.8 forward=nat'\n": "1: 8=1"} {
+	for fallback, table := range map[string]string{"": "1: 1=0", "fallback = '127.0.0.8 forward=nat'\n": "1: 8=1"} {
 		t.Run(table, func(t *testing.T) {
 			d := startDatabase(t, fallback)
 			d.setPrimaries()
@@ -137,13 +137,13 @@ func TestSecondPrimaryStaysOutThroughARestartAndAReload(t *testing.T) {
 	d.expectTable("1: 1=1")
 
 	d.setPrimaries(2)
-	d.awaitTable("1:")
+	d.awaitTable("1: 1=0")
 	d.stop()
 	d.must(d.start())
 	d.configure(databaseService("127.0.0.1-2"))
 	d.run("reload", 0)
 	d.awaitMoreRuns()
-	d.expectTable("1:")
+	d.expectTable("1: 1=0")
 	d.expectOneProblem("127.0.0.2 gets no clients, because it was a primary beside another")
 	d.run("health", 2)
 

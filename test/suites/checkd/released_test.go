@@ -55,6 +55,6 @@ func TestReleasedSecondPrimaryStaysOut(t *testing.T) {
 		d.configure(databaseService("127.0.0.1-3"))
 		d.must(d.start())
 		d.awaitMoreRuns()
-		d.expectTable("1:")
+		d.expectTable("1: 1=0")
 	})
 }

@@ -98,6 +98,7 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 		Quorate:  map[health.ServiceID]bool{},
 
 		Primaries:       map[health.ServiceID]netip.AddrPort{},
+		FormerPrimaries: map[health.ServiceID]netip.AddrPort{},
 		SecondPrimaries: map[health.ServiceID][]netip.AddrPort{},
 	}
 	c.unconfirmedFailures = health.LoneVerdicts{}

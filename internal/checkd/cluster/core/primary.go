@@ -21,6 +21,8 @@ const (
 	// adoptedChoiceSerial is the serial of a primary that only the kernel's table shows. It loses
 	// against any primary that a director has chosen.
 	adoptedChoiceSerial = 1
+	// adoptedFormerSerial is the same for a former primary, which also loses against an adopted primary.
+	adoptedFormerSerial = 0
 )
 
 // A SavedChoice is the choice of one service, as the daemon keeps it for its next run.
@@ -48,8 +50,18 @@ func serverID(server netip.AddrPort) string {
 	return string(id[:serverIDSize])
 }
 
+// formerPrimaryID takes the place of the primary's ID in a record. A director that does not know
+// such IDs rightly finds no primary there.
+func formerPrimaryID(server netip.AddrPort) string {
+	id := recordKey(kindQuorum, "former "+server.String()).ID
+	return string(id[:serverIDSize])
+}
+
 func newChoiceRecord(id health.ServiceID, c choice.Choice, serial uint64, now time.Time) record {
 	value := serverID(c.Primary)
+	if c.Former.IsValid() {
+		value = formerPrimaryID(c.Former)
+	}
 	for _, server := range c.Barred {
 		value += serverID(server)
 	}
@@ -63,6 +75,9 @@ func (c *Core) applyChoiceRecord(s *serviceState, r *record) bool {
 	}
 	var next choice.Choice
 	for _, server := range s.Servers {
+		if r.value[:serverIDSize] == formerPrimaryID(server.Addr) {
+			next.Former = server.Addr
+		}
 		for at := 0; at < len(r.value); at += serverIDSize {
 			switch {
 			case r.value[at:at+serverIDSize] != serverID(server.Addr):
@@ -101,14 +116,21 @@ func (c *Core) RestoreChoices(saved []SavedChoice, now time.Time) {
 }
 
 // adoptPrimaries leaves the clients with the one server that has them in the kernel, in each service
-// of which nothing else is known.
+// of which nothing else is known. If the kernel's only server has weight 0, it keeps its connections.
 func (c *Core) adoptPrimaries(now time.Time) {
+	hasWeight := func(m health.Member) bool { return c.state.Adopted[m] > 0 }
+	isInKernel := func(m health.Member) bool {
+		_, isAdopted := c.state.Adopted[m]
+		return isAdopted
+	}
 	for _, s := range c.services {
 		if !s.HasOnePrimary || c.store.records[s.quorumKey] != nil {
 			continue
 		}
-		if server, isOnly := s.findOnlyServer(func(m health.Member) bool { return c.state.Adopted[m] > 0 }); isOnly {
+		if server, isOnly := s.findOnlyServer(hasWeight); isOnly {
 			c.storeRecord(newChoiceRecord(s.ID, choice.Choice{Primary: server}, adoptedChoiceSerial, now))
+		} else if server, isOnly := s.findOnlyServer(isInKernel); isOnly {
+			c.storeRecord(newChoiceRecord(s.ID, choice.Choice{Former: server}, adoptedFormerSerial, now))
 		}
 	}
 }
@@ -150,6 +172,7 @@ func (c *Core) updateChoice(s *serviceState, now time.Time) {
 	}
 	s.choice.isJustLearned = false
 	c.state.Primaries[s.ID] = s.choice.Primary
+	c.state.FormerPrimaries[s.ID] = s.choice.Former
 	c.state.SecondPrimaries[s.ID] = s.choice.ListRefused(servers, c.isPrimaryForcedUp(s))
 }
 

@@ -96,6 +96,46 @@ func TestSwitchoverIsFollowedAndMakesNoSecondPrimary(t *testing.T) {
 	})
 }
 
+// expectOnlyInKernel wants one server in each table, or none for a negative index.
+func (w *world) expectOnlyInKernel(index int) {
+	w.Helper()
+	for _, d := range w.running() {
+		for i, row := range d.kernel[0].Rows {
+			if row.Absent == (i == index) {
+				w.Fatalf("at %v, %s has %v, want only the server %d", w.now, d.Name, d.kernel[0].Rows, index)
+			}
+		}
+	}
+}
+
+func TestOnlyTheLatestPrimaryKeepsItsConnectionsWhileNoServerPasses(t *testing.T) {
+	forEachDatabaseCluster(t, []int{1, 3}, func(w *world) {
+		for latest, weights := range []string{"[1 0]", "[0 1]"} {
+			w.setPrimaries(latest)
+			w.expectWeights(5*second, weights)
+			w.onTable = func(*director) { w.expectOnlyInKernel(latest) }
+			w.setPrimaries()
+			w.expectWeights(5*second, "[0 0]")
+			w.run(5 * second)
+
+			d := w.directors[0]
+			d.stop()
+			d.savedChoices = nil
+			w.start(d)
+			w.run(5 * second)
+			w.onTable = nil
+			if len(w.directors) > 1 {
+				w.reboot(d)
+				w.run(5 * second)
+			}
+			w.expectOnlyInKernel(latest)
+		}
+		w.giveOrder(w.directors[0], forceDown, health.Selector{Server: server(0, 1)})
+		w.run(second)
+		w.expectOnlyInKernel(-1)
+	})
+}
+
 func TestFullPrimaryKeepsItsClientsUntilItFails(t *testing.T) {
 	forEachDatabaseCluster(t, []int{1, 2, 3}, func(w *world) {
 		w.forbidOtherWeights("[1 0]", w.directors...)

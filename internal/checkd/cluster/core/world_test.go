@@ -176,7 +176,9 @@ func (w *world) configure(d *director) {
 	adopted := map[health.Member]uint32{}
 	for _, e := range d.kernel {
 		for _, row := range e.Rows {
-			adopted[health.Member{Service: e.ID, Server: row.Addr}] = row.Weight
+			if !row.Absent {
+				adopted[health.Member{Service: e.ID, Server: row.Addr}] = row.Weight
+			}
 		}
 	}
 	d.Configure(d.config, IdentifyConfig(d.config), adopted, w.clock(d))
