@@ -105,7 +105,7 @@ func (d *daemon) pathBesideSocket(suffix string) string {
 // runParts makes each part from those before it, and runs them until ctx ends or one fails.
 func (d *daemon) runParts(ctx context.Context, conf *loader.LoadedConfig, server task.Task, handler *control.LateBoundHandler) error {
 	log := d.events.Logger
-	kernel, natPortsFile, sysctlDir := d.Kernel, "", ""
+	kernel, natPortsFile := d.Kernel, ""
 	if kernel == nil {
 		client, err := preflight.DialIPVS()
 		if err != nil {
@@ -113,7 +113,7 @@ func (d *daemon) runParts(ctx context.Context, conf *loader.LoadedConfig, server
 		}
 		defer client.Close()
 		kernel = writer.System{Client: client}
-		natPortsFile, sysctlDir = natports.FilePath(natports.Dir, d.SocketPath), d.pathBesideSocket(".sysctls")
+		natPortsFile = natports.FilePath(natports.Dir, d.SocketPath)
 	}
 
 	// Two earlier parts call these, but only once they run.
@@ -144,7 +144,7 @@ func (d *daemon) runParts(ctx context.Context, conf *loader.LoadedConfig, server
 	defer node.Close()
 	alerts := alert.New(log, node)
 	keeper := table.NewKeeper(table.Parts{
-		Kernel: kernel, Node: node, State: d.state, Events: d.events, AfterWrite: alerts.Wake, NATPortsFile: natPortsFile, SysctlDir: sysctlDir,
+		Kernel: kernel, Node: node, State: d.state, Events: d.events, AfterWrite: alerts.Wake, NATPortsFile: natPortsFile,
 	})
 	config := &active.Holder{Resolver: d.Loader.Resolver}
 	drains := &maintenance.Watcher{Config: config, Node: node, State: d.state, Events: d.events}

@@ -119,7 +119,6 @@ remark for all that is left out. It covers the services and their checks;
 		RunE: func(c *cobra.Command, args []string) error {
 			converter := *l
 			converter.IsImporting = true
-			converter.KernelExpiresConnections = writer.System{}.IsSysctlOn(writer.SysctlExpireConnections)
 			r, err := loadConfig(c, &converter, args[0])
 			if err != nil {
 				return err

@@ -33,11 +33,11 @@ func hasChecks(s health.Service) bool {
 	return slices.ContainsFunc(s.Servers, func(server health.Server) bool { return len(server.Probes) > 0 })
 }
 
-// keepsUnusedServers reports whether a check can leave a server in IPVS with weight 0. Persistence,
-// UDP and SCTP make checkd delete the server, as the old programs did.
+// keepsUnusedServers reports whether a check can leave a server in IPVS with weight 0. UDP and
+// SCTP make checkd delete the server, as the old programs did.
 func keepsUnusedServers(s health.Service) bool {
 	mayCarryTCP := s.ID.Protocol == "tcp" || s.ID.Mark != 0
-	return mayCarryTCP && s.Persistent == 0 && hasChecks(s) && !s.EndsConnections
+	return mayCarryTCP && hasChecks(s) && !s.EndsConnections
 }
 
 func keepsFailedNATServer(s health.Service) bool {

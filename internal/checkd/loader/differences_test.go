@@ -22,7 +22,7 @@ func TestConversionNamesConnectionsThatStayOnAnUnusedServer(t *testing.T) {
 		{"TCP", "lb_kind DR\nsorry_server 127.0.0.1 3306", check, false, false},
 		{"TCP", "lb_kind NAT", "", false, false},
 		{"TCP", "lb_kind NAT\ninhibit_on_failure", check, false, false},
-		{"TCP", "lb_kind NAT\npersistence_timeout 1" + sorry, check, false, false},
+		{"TCP", "lb_kind NAT\npersistence_timeout 1" + sorry, check, true, true},
 		{"UDP", "lb_kind NAT" + sorry, check, false, false},
 	} {
 		text := fmt.Sprintf("virtual_server 10.9.0.100 3306 {\nprotocol %s\n%s\nreal_server 10.9.0.21 3306 {\n%s\n}\n}\n", c.protocol, c.service, c.server)
@@ -43,20 +43,18 @@ func TestConversionNamesConnectionsThatStayOnAnUnusedServer(t *testing.T) {
 func TestConversionEndsConnectionsWhereOldProgramDeletedServers(t *testing.T) {
 	const sorry = "\nsorry_server 10.9.0.22 3306"
 	for _, c := range []struct {
-		service             string
-		kernelExpires, want bool
+		service string
+		want    bool
 	}{
-		{"lb_kind NAT", false, true},
-		{"lb_kind DR" + sorry, false, true},
-		{"lb_kind DR", true, true},
-		{"lb_kind DR", false, false},
-		{"lb_kind DR\nsorry_server 127.0.0.1 3306", false, false},
-		{"lb_kind NAT\ninhibit_on_failure", true, false},
-		{"lb_kind DR\nsorry_server_inhibit" + sorry, true, false},
+		{"lb_kind NAT", true},
+		{"lb_kind DR" + sorry, true},
+		{"lb_kind DR", true},
+		{"lb_kind NAT\ninhibit_on_failure", false},
+		{"lb_kind DR\nsorry_server_inhibit" + sorry, false},
 	} {
 		text := fmt.Sprintf("virtual_server 10.9.0.100 3306 {\nprotocol TCP\n%s\nreal_server 10.9.0.21 3306 {\nTCP_CHECK {\n}\n}\n}\n", c.service)
 		for _, isImporting := range []bool{true, false} {
-			l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, IsImporting: isImporting, KernelExpiresConnections: c.kernelExpires}
+			l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, IsImporting: isImporting}
 			r, err := l.Load(t.Context(), "f")
 			if err != nil {
 				t.Fatal(err)

@@ -37,8 +37,6 @@ type Loader struct {
 	// IsImporting is true if another program's file is read to be written as TOML, by "checkd
 	// import". See settings.File.IsImporting.
 	IsImporting bool
-	// KernelExpiresConnections is the sysctl expire_nodest_conn, which matters only for an import.
-	KernelExpiresConnections bool
 	// ReplacesVRRP is true for "saru init". See settings.File.ReplacesVRRP.
 	ReplacesVRRP bool
 
@@ -107,7 +105,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	}
 	for _, s := range f.Services {
 		if f.IsImporting {
-			report.EndConnectionsAsBefore(s, l.KernelExpiresConnections)
+			report.EndConnectionsAsBefore(s)
 		}
 	}
 	f.FullNAT = inherit.Read(name).ListFullNATShares()

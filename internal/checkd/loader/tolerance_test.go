@@ -142,10 +142,10 @@ func TestChecksRetryAsUnderKeepalived(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := r.Probes[0].Check
-			// An import names the rule for a lone director.
+			// An import names the rule for a lone director, and end_connections.
 			wantRemarks := 0
 			if isImporting {
-				wantRemarks = 1
+				wantRemarks = 2
 			}
 			if got.Interval != 6*time.Second || got.RetryInterval != c.pause || got.Fall != c.fall || len(r.Remarks) != wantRemarks {
 				t.Errorf("%s: %+v, %q", c.checker, got, r.Remarks)

@@ -1,5 +1,5 @@
 // Package preflight compares checkd's configuration with this machine, for 'checkd check' and
-// 'saru check'. The daemon's status repeats some of its advice.
+// 'saru check'.
 package preflight
 
 import (
@@ -17,7 +17,6 @@ import (
 	"saru/internal/config"
 	"saru/internal/daemon/checklist"
 	"saru/internal/interdaemon/families"
-	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
 )
 
@@ -83,7 +82,7 @@ func CompareWithKernel(l *checklist.List, s *settings.Settings) error {
 	}
 	l.Detailf("IPVS", "yes: %s to adopt, %d to add, %s",
 		printable.Count(adopted, "service", "services"), len(s.Services)-adopted, printable.Count(w.ServiceCount()-adopted, "other", "others"))
-	for _, advice := range append(SysctlAdvice(&s.Config), shortage.NeighbourTableWarnings(ServerAddresses(&s.Config))...) {
+	for _, advice := range shortage.NeighbourTableWarnings(ServerAddresses(&s.Config)) {
 		l.Warnf("warning", "%s", advice)
 	}
 	return CheckFamilies(s.Services)
@@ -136,58 +135,6 @@ func describeChanges(have *writer.Service, want *health.Entry) (all []string) {
 	}
 	return all
 }
-
-// sysctlHazards are the ways in which a failure harms TCP connections more than it must.
-// checkd leaves these sysctls to the operator, because they act on the services of other
-// programs too.
-var sysctlHazards = []struct {
-	// sysctl ends the hazard when it is on.
-	sysctl  string
-	applies func(s *health.Service, removable bool) bool
-	text    string
-}{
-	{
-		writer.SysctlExpireTemplates,
-		func(s *health.Service, removable bool) bool { return s.Persistent > 0 && !removable },
-		"a failed server is deleted despite quiesce, so that its persistent clients move; " +
-			"to keep its connections set the sysctl net.ipv4.vs.expire_quiescent_template=1",
-	},
-	{
-		writer.SysctlExpireConnections,
-		func(_ *health.Service, removable bool) bool { return removable },
-		"connections to a failed server hang until they time out; set end_connections = true, or the sysctl net.ipv4.vs.expire_nodest_conn=1",
-	},
-}
-
-// SysctlAdvice returns a warning for each IPVS sysctl that is off although a service of c
-// would lose TCP connections needlessly without it. Each warning names the first such service.
-func SysctlAdvice(c *health.Config) []string { return sysctlAdvice(c, isSysctlOff) }
-
-func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []string) {
-	for _, h := range sysctlHazards {
-		for i := range c.Services {
-			s := &c.Services[i]
-			applies := func(r health.Server) bool {
-				wouldKeepClients := s.Persistent > 0 && !r.Quiesce
-				isDeletedAtFailure := r.Removable() || s.Scheduler == "dh" || wouldKeepClients
-				return len(r.Probes) > 0 && h.applies(s, isDeletedAtFailure)
-			}
-			// In these services checkd itself ends the connections of a failed server.
-			endsConnections := s.ID.Protocol == "udp" || s.ID.Protocol == "sctp" || s.HasOnePrimary || s.EndsConnections
-			if endsConnections || !slices.ContainsFunc(s.Servers, applies) {
-				continue
-			}
-			if isOff(h.sysctl) {
-				advice = append(advice, s.ID.Label()+": "+h.text)
-			}
-			break
-		}
-	}
-	return advice
-}
-
-// isSysctlOff is false without IPVS, when there is nothing to advise.
-func isSysctlOff(name string) bool { return sysctl.IsOff(sysctl.IPVS + name) }
 
 // ServerAddresses returns the real servers and the checks' targets, each once.
 func ServerAddresses(c *health.Config) []netip.Addr {

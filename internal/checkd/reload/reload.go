@@ -263,7 +263,7 @@ func (r *Reloader) apply(conf *loader.LoadedConfig) error {
 	}})
 	r.Events.Infof(eventlog.KindSettings, "loaded %s: %s, %s",
 		r.Source.path, printable.Count(len(conf.Services), "service", "services"), printable.Count(len(conf.Probes), "check", "checks"))
-	for _, remark := range slices.Concat(conf.Remarks, preflight.SysctlAdvice(&conf.Config), r.Shortages.NeighbourWarnings()) {
+	for _, remark := range slices.Concat(conf.Remarks, r.Shortages.NeighbourWarnings()) {
 		r.Events.Logger.Warn(remark)
 	}
 	return nil

@@ -166,9 +166,9 @@ type Service struct {
 	Alerts             []*Alert         `toml:"alert,omitempty"`
 
 	// These describe a service of another program. KeptConnections is true if that program has left a
-	// failed server or the idle fallback in IPVS. needsKeyToDelete is true if checkd would.
-	KeptConnections             bool `toml:"-"`
-	needsKeyToDelete, hasChecks bool
+	// failed server or the idle fallback in IPVS.
+	KeptConnections bool `toml:"-"`
+	hasChecks       bool
 }
 
 // AlertTimeout bounds one mail, or one run of an alert's program.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
-	"net/netip"
 	"slices"
 	"strings"
 	"unicode"
@@ -80,7 +79,6 @@ func (s *Service) AddServer(at FileLine, server Server) {
 		s.Quiesce = &server.Quiesce
 	}
 	s.KeptConnections = s.KeptConnections || server.Quiesce
-	s.needsKeyToDelete = s.needsKeyToDelete || server.ForwardingMethod == "nat"
 	s.hasChecks = s.hasChecks || len(server.Checks) > 0
 	words := []string{server.Address}
 	option := func(differs bool, name string, value any) {
@@ -103,16 +101,14 @@ func (s *Service) AddServer(at FileLine, server Server) {
 }
 
 // EndConnectionsAsBefore sets end_connections in a service whose old program has deleted failed servers
-// and the idle fallback. kernelExpires is the sysctl expire_nodest_conn. Without it the connections of a
-// deleted server have hung, as they do under quiesce = false, so only NAT and a fallback need the key.
-func (r *Report) EndConnectionsAsBefore(s *Service, kernelExpires bool) {
-	if s.KeptConnections || !s.hasChecks || s.Protocol == "udp" || !s.needsKeyToDelete && !kernelExpires {
+// and the idle fallback. Their connections then hung, which IPVS cannot do with checkd's sysctls, and
+// letting them continue could send writes to a former primary.
+func (r *Report) EndConnectionsAsBefore(s *Service) {
+	if s.KeptConnections || !s.hasChecks || s.Protocol == "udp" {
 		return
 	}
 	s.EndsConnections, s.Quiesce = true, nil
-	if !kernelExpires {
-		r.Remarkf(FileLine{File: s.Start.File}, "end_connections resets the connections of a failed server; without the sysctl expire_nodest_conn they used to hang")
-	}
+	r.Remarkf(FileLine{File: s.Start.File}, "end_connections resets the connections of a failed server, which used to hang; remove that key to let them continue")
 }
 
 // RemarkOnShellSyntax remarks on an imported command that seems to rely on a shell.
@@ -125,11 +121,6 @@ func (r *Report) RemarkOnShellSyntax(at FileLine, command string) {
 // SetFallback sets the fallback. Call it after AddServer.
 func (s *Service) SetFallback(at FileLine, address, forward string) {
 	s.Fallback = address
-	// Connections to the director itself have outlived the fallback's deletion.
-	host, _, _ := SplitPort(address)
-	if a, _ := netip.ParseAddr(host); !a.IsLoopback() && host != "localhost" {
-		s.needsKeyToDelete = true
-	}
 	if forward != s.ForwardingMethod {
 		s.Fallback += " forward=" + forward
 	}

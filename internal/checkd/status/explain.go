@@ -56,7 +56,7 @@ func (rep *Reporter) describeService(s *table.Service, withChecks bool) api.Serv
 			r.DNSName = firstDNSName(rep.Config.Load().DNSSourcesByServer[health.Member{Service: s.ID, Server: row.Addr}])
 			rep.addChecks(&r, configured.Probes, withChecks)
 			rep.addPathCheckRemedy(&r, configured.Probes)
-			r.StateCause = cmp.Or(rep.causeOtherThanChecks(s.ID, &r), r.StateCause) + drainCaveat(s, &r)
+			r.StateCause = cmp.Or(rep.causeOtherThanChecks(s.ID, &r), r.StateCause) + drainCaveat(&r)
 		} else {
 			r.ConfiguredWeight = s.Fallback.Weight
 		}
@@ -106,18 +106,12 @@ func (rep *Reporter) addChecks(r *api.Server, checks []*health.TargetCheck, with
 }
 
 // drainCaveat returns a text to append to a drained server's cause if the server has also
-// failed, or still gets persistent clients. r.StateCause must still be the one from the server's
-// checks.
-func drainCaveat(s *table.Service, r *api.Server) string {
-	switch {
-	case r.State != api.ServerDrained:
+// failed, and is deleted for that. r.StateCause must still be the one from the server's checks.
+func drainCaveat(r *api.Server) string {
+	if r.State != api.ServerDrained || r.InKernel || r.StateCause == "" {
 		return ""
-	case !r.InKernel && r.StateCause != "":
-		return "; it has also failed: " + r.StateCause
-	case r.InKernel && s.KeepsPersistentClients:
-		return "; its persistent clients can still connect"
 	}
-	return ""
+	return "; it has also failed: " + r.StateCause
 }
 
 // causeOtherThanChecks names the cause of a server's state if that is not its checks, or returns "".

@@ -19,7 +19,6 @@ import (
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/discovery"
-	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/results"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/settings/active"
@@ -77,7 +76,7 @@ func (rep *Reporter) Status(withServices bool) *api.Status {
 	st.Problems = append(st.Problems, serversWithoutBucketsProblem(&snap)...)
 	var nameProblems []string
 	st.DNSNames, nameProblems = rep.Discovery.Status()
-	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, preflight.SysctlAdvice(&rep.Config.Load().Config), rep.Results.Shortages.NeighbourWarnings())
+	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, rep.Results.Shortages.NeighbourWarnings())
 	st.Problems = slices.Concat(st.Problems, nameProblems, rep.Hosts.ListProblems(), rep.Results.Shortages.ListProblems(now))
 	var paths pathCheckProblems
 	for _, s := range snap.Services {

@@ -57,23 +57,14 @@ func (r *auditRotation) nextBatch(table health.Table) (first, count int) {
 func (k *Keeper) AuditEverySecond(ctx context.Context) error {
 	var turns auditRotation
 	return task.Every(ctx, time.Second, func() {
+		k.turnSysctlsOn()
 		for _, i := range k.servicesToAudit(&turns) {
 			// The lock is taken for each service, so a verdict waits for one service at most.
 			k.AuditService(i)
 		}
 		k.reportServersKeepingClients()
 		k.exchangeLeavingServers()
-		k.noticeEndOfDeploy()
 	})
-}
-
-// noticeEndOfDeploy is needed because a removed server leaves the kernel without a new table.
-func (k *Keeper) noticeEndOfDeploy() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.isDeploying {
-		k.followDeployLocked(false)
-	}
 }
 
 // reportServersKeepingClients tells the node which of the servers that this director misses keep

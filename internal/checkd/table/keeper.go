@@ -23,7 +23,6 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/daemon/eventlog"
 	"saru/internal/interdaemon/natports"
-	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
 )
 
@@ -35,9 +34,9 @@ type Parts struct {
 	Events *events.Log
 	// AfterWrite is called after each new table.
 	AfterWrite func()
-	// NATPortsFile is where saru finds the ports of the servers under NAT, and SysctlDir has the old
-	// values of changed sysctls. Both are empty for a table that is not this machine's.
-	NATPortsFile, SysctlDir string
+	// NATPortsFile is where saru finds the ports of the servers under NAT. It is empty for a table
+	// that is not this machine's.
+	NATPortsFile string
 }
 
 // A Keeper keeps the cluster's table in the kernel. It is a task.
@@ -57,11 +56,8 @@ type Keeper struct {
 	servicesToDelete []health.ServiceID
 	// kernelErrorByService has the kernel's last error for each service that has one.
 	kernelErrorByService map[health.ServiceID]string
-	sysctls              sysctl.Claims
-	// followsDrain is true from a drain until no server is drained or failed any more.
-	followsDrain bool
-	// isDeploying is true with followsDrain, and while a removed server is leaving.
-	isDeploying bool
+	// sysctlProblem says why the writer's sysctls cannot be set, or is "".
+	sysctlProblem string
 	// counters has only the counters that concern the kernel.
 	counters api.Counters
 }
@@ -71,20 +67,19 @@ var allServices health.ServiceID
 
 // NewKeeper returns a Keeper, which needs Configure before Run.
 func NewKeeper(p Parts) *Keeper {
-	return &Keeper{Parts: p, firstTableWritten: make(chan struct{}), writer: writer.New(p.Kernel), sysctls: sysctl.Claims{Dir: p.SysctlDir}}
+	return &Keeper{Parts: p, firstTableWritten: make(chan struct{}), writer: writer.New(p.Kernel)}
 }
 
 // Run writes every new table. The node must have the peers' verdicts.
 func (k *Keeper) Run(ctx context.Context) error {
+	k.turnSysctlsOn()
 	k.exchangeLeavingServers()
 	k.WriteChanges()
 	close(k.firstTableWritten)
 	for task.Await(ctx, k.Node.TableChanged()) {
 		k.WriteChanges()
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.sysctls.Release()
+	return nil
 }
 
 // Ready is closed when the first table is in the kernel.
@@ -187,7 +182,6 @@ func (k *Keeper) writeChangesLocked() {
 		}
 	}
 	k.deleteUnconfiguredServicesLocked()
-	k.followDeployLocked(old == nil)
 
 	// The kernel is up to date. Only now is there time for the log and the state file.
 	for _, v := range k.Node.TakeEvents() {
@@ -208,29 +202,18 @@ func (k *Keeper) writeChangesLocked() {
 	k.AfterWrite()
 }
 
-// followDeployLocked keeps expire_nodest_conn on during a deploy. Without it, a client that reuses a port
-// reaches its last server even at weight 0 (ip_vs_in_hook in ip_vs_core.c). The sysctl acts on all
-// services, so at other times it is the operator's.
-func (k *Keeper) followDeployLocked(isFirstTable bool) {
-	isOut := func(r health.Row) bool {
-		// A server may still be starting when its drain ends.
-		return r.Configured > 0 && (r.Reason == health.Drained || r.Reason == health.Failed && k.followsDrain)
+// turnSysctlsOn sets the writer's sysctls. A failure is a problem, but holds up no table.
+func (k *Keeper) turnSysctlsOn() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	problem := ""
+	if err := k.writer.TurnSysctlsOn(); err != nil {
+		problem = err.Error()
 	}
-	k.followsDrain = slices.ContainsFunc(k.table, func(e health.Entry) bool { return slices.ContainsFunc(e.Rows, isOut) })
-	isDeploying := k.followsDrain || slices.ContainsFunc(k.table, func(e health.Entry) bool { return k.writer.KeepsRemovedServer(&e) })
-	if k.sysctls.Dir == "" || isDeploying == k.isDeploying && !isFirstTable {
-		return
+	if problem != "" && problem != k.sysctlProblem {
+		k.Events.Warnf(eventlog.KindKernelState, "%s", problem)
 	}
-	k.isDeploying = isDeploying
-	var err error
-	if isDeploying {
-		err = k.sysctls.Set(sysctl.IPVS+writer.SysctlExpireConnections, "1")
-	} else {
-		err = k.sysctls.Release()
-	}
-	if err != nil {
-		k.Events.Warnf(eventlog.KindKernelState, "cannot switch the sysctl that keeps clients from a drained or removed server: %v", err)
-	}
+	k.sysctlProblem = problem
 }
 
 // hasSameRows reports whether two entries share one slice of rows. That means that the service

@@ -28,8 +28,6 @@ type Service struct {
 	Wanted      health.Entry
 	InKernel    writer.Service
 	KernelError string
-	// KeepsPersistentClients is true if known clients keep coming to a server of weight 0.
-	KeepsPersistentClients bool
 }
 
 // Snapshot copies the state.
@@ -42,11 +40,13 @@ func (k *Keeper) Snapshot() Snapshot {
 		if exists {
 			snap.ForeignServiceCount--
 		}
-		sticky := want.Persistent > 0 && !k.writer.ExpiresTemplates()
-		snap.Services[i] = Service{&k.config.Services[i], want, have, k.kernelErrorByService[want.ID], sticky}
+		snap.Services[i] = Service{&k.config.Services[i], want, have, k.kernelErrorByService[want.ID]}
 	}
 	for id, text := range k.kernelErrorByService {
 		snap.KernelErrors = append(snap.KernelErrors, FormatKernelError(id, text))
+	}
+	if k.sysctlProblem != "" {
+		snap.KernelErrors = append(snap.KernelErrors, k.sysctlProblem)
 	}
 	slices.Sort(snap.KernelErrors)
 	snap.TableError = k.kernelErrorByService[allServices]

@@ -33,7 +33,7 @@ func newDirector(t *testing.T) *director {
 		}
 		t.Cleanup(func() { c.Close() })
 		d.writer = New(System{c})
-		return System{}.SetSysctl(SysctlExpireConnections, true)
+		return d.writer.TurnSysctlsOn()
 	})
 	return d
 }

@@ -92,8 +92,6 @@ func compareByAddress(a, b Server) int { return a.Addr.Compare(b.Addr) }
 // diffConditions are all that a diff depends on besides the two tables.
 type diffConditions struct {
 	now time.Time
-	// expiresTemplates is true if the sysctl expire_quiescent_template is on.
-	expiresTemplates bool
 	// mayReorder is true if a server may be deleted and added again to change its place in the
 	// kernel's list, because it will keep its connections.
 	mayReorder bool
@@ -111,10 +109,6 @@ type serviceEdit struct {
 	// changes that delete a server only to add it again all come before it.
 	firstDeletionIndex            int
 	reordersServers, hasDeletions bool
-	// mustDropEntries is true if a deleted server may have flows, which must get another server, or
-	// has connections that must not resume if it returns. It is also true for a server that is no longer
-	// configured, because each of its entries would hang a client that uses the port again.
-	mustDropEntries bool
 
 	rules              serviceRules
 	mayReorder         bool
@@ -125,7 +119,7 @@ type serviceEdit struct {
 // diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
 func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *serviceEdit {
 	e := &serviceEdit{
-		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, want.HasOnePrimary, want.EndsConnections, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
+		rules: serviceRules{&want.Virtual, have.ID != want.ID, want.HasOnePrimary, want.EndsConnections, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
 		// The first slot is reserved for the change of the service itself. That change is
 		// computed last, but may have to be applied first.
 		changes:          append(changes, ipvs.Change{}),
@@ -148,8 +142,6 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 			e.keepLeavingServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
-			hasFlows := e.rules.mayHaveFlows() && s.flows != noFlows
-			e.mustDropEntries = e.mustDropEntries || !listed || hasFlows || e.rules.mustEndConnections(&row)
 		}
 	}
 	e.addServersLeavingOnPeers(&have, want, c)

@@ -7,15 +7,16 @@
 // What must hold:
 //
 //   - A server without a weight gets no clients, and no client is refused because of it.
-//     Persistent clients and flows stay only with a server that works: one that is drained, a
-//     backup that is leaving, or one that only this director misses. KeepsClients reports that.
+//     That needs the sysctls in host.go. Flows stay only with a server that works, and with a failed
+//     primary: KeepsClients reports that.
+//   - A server of weight 0 keeps its open connections, and a deleted one loses them.
 //   - Equal tables hash clients alike, whatever the kernel held before. Under sh with the flag
 //     sh-fallback, or after a backup was in use, that begins when the servers that must go have
 //     finished their connections.
 //   - Services and servers change in place, because connections hang on them. The exception
 //     is a server of sh, dh or mh, which is deleted and added again at once to put it in
 //     its place. It keeps its connections and templates.
-//   - Only the services that the caller names are touched, and a sysctl only for a moment.
+//   - Only the services that the caller names are touched. The sysctls act on all services.
 //   - A table that is already right causes no change, except that a Writer sets a server of
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers. It also
 //     sets a server again for some minutes after a change to direct routing (see method.go).

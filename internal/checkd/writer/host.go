@@ -1,9 +1,7 @@
 package writer
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
@@ -13,17 +11,20 @@ import (
 	"saru/ipvs"
 )
 
-// These are the sysctls below net.ipv4.vs that decide what becomes of a server's entries
-// (Documentation/networking/ipvs-sysctl.rst).
+// These sysctls below net.ipv4.vs are on for good, because without them weight 0 does not keep all new
+// connections from a server (Documentation/networking/ipvs-sysctl.rst).
 const (
-	SysctlExpireTemplates   = "expire_quiescent_template"
-	SysctlExpireConnections = "expire_nodest_conn"
+	// sysctlExpireTemplates gives a persistent client another server if its own has weight 0
+	// (ip_vs_check_template in ip_vs_conn.c).
+	sysctlExpireTemplates = "expire_quiescent_template"
+	// sysctlExpireConnections does so for a connection that reuses the port of an earlier one
+	// (ip_vs_in_hook in ip_vs_core.c). It also makes the kernel drop all entries of a deleted server.
+	sysctlExpireConnections = "expire_nodest_conn"
 )
 
 // A Host is the part of IPVS that netlink does not offer. A Kernel that is not a Host is taken
-// to have both sysctls off, and no flows.
+// to have no flows.
 type Host interface {
-	IsSysctlOn(sysctl string) bool
 	SetSysctl(sysctl string, on bool) error
 	Flows() (map[Flow]bool, error)
 }
@@ -38,12 +39,11 @@ type Flow struct {
 // System is the Kernel and Host of the calling thread's network namespace.
 type System struct{ *ipvs.Client }
 
-// IsSysctlOn reports whether a sysctl is on. One that cannot be read has its default, which is
-// off.
-func (System) IsSysctlOn(name string) bool { return sysctl.IsOn(sysctl.IPVS + name) }
-
-// SetSysctl turns a sysctl on or off.
+// SetSysctl turns a sysctl on or off, unless it has that value.
 func (System) SetSysctl(name string, on bool) error {
+	if sysctl.IsOn(sysctl.IPVS+name) == on {
+		return nil
+	}
 	value := "0"
 	if on {
 		value = "1"
@@ -77,54 +77,8 @@ func (System) Flows() (map[Flow]bool, error) {
 	return found, err
 }
 
-// An expirySysctl changes the sysctl expire_nodest_conn during one call of Writer.Set, and
-// restores it afterwards.
-//
-// BUG(sysctl): The sysctl can keep the wrong value if checkd is killed in between, or if a second checkd
-// changes it at the same time.
-type expirySysctl struct {
-	host                     Host
-	wasRead                  bool
-	wasOriginallyOn, isOnNow bool
-	// err is the first failure.
-	err error
-}
-
-// wasOn returns the operator's setting.
-func (s *expirySysctl) wasOn() bool {
-	if !s.wasRead {
-		s.wasRead, s.wasOriginallyOn = true, s.host.IsSysctlOn(SysctlExpireConnections)
-		s.isOnNow = s.wasOriginallyOn
-	}
-	return s.wasOriginallyOn
-}
-
-// set sets the sysctl, and reports whether it has that value now. purpose is used in the
-// error.
-func (s *expirySysctl) set(on bool, purpose string) bool {
-	s.wasOn()
-	if s.isOnNow == on {
-		return true
-	}
-	if err := s.host.SetSysctl(SysctlExpireConnections, on); err != nil {
-		s.err = cmp.Or(s.err, fmt.Errorf("cannot %s: %w; let checkd write that file", purpose, err))
-		return false
-	}
-	s.isOnNow = on
-	return true
-}
-
-// restore puts the operator's setting back, and returns the first failure.
-func (s *expirySysctl) restore() error {
-	if s.wasRead {
-		s.set(s.wasOriginallyOn, "restore a sysctl")
-	}
-	return s.err
-}
-
 // noHost stands in for the Host of a Kernel that has none.
 type noHost struct{}
 
-func (noHost) IsSysctlOn(string) bool        { return false }
 func (noHost) SetSysctl(string, bool) error  { return nil }
 func (noHost) Flows() (map[Flow]bool, error) { return nil, nil }

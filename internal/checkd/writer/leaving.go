@@ -34,15 +34,6 @@ func (w *Writer) LeavingServers() (servers []core.LeavingServer) {
 	return servers
 }
 
-// KeepsRemovedServer reports whether a server that the entry no longer has is still leaving.
-func (w *Writer) KeepsRemovedServer(e *health.Entry) bool {
-	have := w.services[e.ID]
-	return have.HasPendingChanges && slices.ContainsFunc(have.Servers, func(s Server) bool {
-		_, isListed := e.Row(s.Addr)
-		return !isListed
-	})
-}
-
 // SetServersLeavingOnPeers sets the leaving servers that have connections on other directors. Set
 // keeps them in the kernel too, because a director cannot take a connection over without its server.
 func (w *Writer) SetServersLeavingOnPeers(servers []core.LeavingServer) {

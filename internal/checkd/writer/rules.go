@@ -11,8 +11,6 @@ import (
 // its methods name are in the kernel's net/netfilter/ipvs.
 type serviceRules struct {
 	*health.Virtual
-	// expiresTemplates is true if the sysctl expire_quiescent_template is on.
-	expiresTemplates bool
 	// isNewService is true if the kernel lacks the service.
 	isNewService bool
 	// hasOnePrimary and endsConnections are those of the health.Entry.
@@ -43,13 +41,8 @@ func (r serviceRules) needsFlowScan() bool {
 	return r.ID.Mark != 0 && r.mayHaveFlows() && !r.hasHashingScheduler()
 }
 
-// keepsClientsAtWeightZero reports whether clients go on reaching a server of weight 0, through their
-// flows or their persistence templates (ip_vs_check_template in ip_vs_conn.c).
-func (r serviceRules) keepsClientsAtWeightZero() bool { return r.keepsFlows() || r.keepsTemplates() }
-
+// keepsFlows reports whether the service is known to have flows, which go on reaching a server of weight 0.
 func (r serviceRules) keepsFlows() bool { return r.mayHaveFlows() && !r.needsFlowScan() }
-
-func (r serviceRules) keepsTemplates() bool { return r.Persistent > 0 && !r.expiresTemplates }
 
 // belongsInKernel reports whether a row belongs in the kernel. s is the server there, or nil.
 func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
@@ -57,6 +50,9 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 	case row.Absent:
 		return false
 	case row.Weight > 0:
+		return true
+	// A failed primary keeps its connections and flows, which no other server could take.
+	case r.hasOnePrimary:
 		return true
 	// dh has no flag that makes it skip a server of weight 0.
 	case r.Scheduler == "dh":
@@ -71,12 +67,12 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 	case row.Reason == health.Missed:
 		return true
 	case row.Reason == health.Unchecked, row.Reason == health.Drained && row.Status == health.Unknown:
-		// Adding a server that was deleted for a failure would bring its templates back.
-		return s != nil || r.isNewService || !r.keepsClientsAtWeightZero()
+		// Adding a server that was deleted for a failure would let syncd bring its flows back.
+		return s != nil || r.isNewService || !r.keepsFlows()
 	case r.needsFlowScan() && (r.deletedForFlows[row.Addr] || s != nil && s.flows == someFlows):
 		return false
 	}
-	return !r.keepsClientsAtWeightZero()
+	return !r.keepsFlows()
 }
 
 // mayFinishConnections reports whether a server that must go may first finish its connections, with
@@ -91,13 +87,13 @@ func (r serviceRules) mayFinishConnections(s *Server, row *health.Row) bool {
 	}
 	why := row.Reason
 	// A backup leaves whenever a primary returns, so no operator can drain it first. Unlike the
-	// fallback, which has no verdict, it serves the clients that stay with it.
+	// fallback, which has no verdict, it serves the associations that stay with it.
 	if isWorkingBackup := why == health.Standby && row.Status == health.Up; isWorkingBackup && r.ID.Protocol != "udp" {
 		return r.Scheduler != "dh"
 	}
 	isDrainedButUp := why == health.Drained && row.Status == health.Up
 	works := why == "" || why == health.NoQuorum || why == health.Standby || isDrainedButUp
-	keepsClients := r.keepsClientsAtWeightZero() || s.flows == someFlows
+	keepsClients := r.keepsFlows() || s.flows == someFlows
 	refusesClients := r.Scheduler != "mh" && r.RefusesAtWeightZero()
 	return works && !keepsClients && !refusesClients
 }
@@ -122,7 +118,7 @@ func (r serviceRules) serverForKernel(row *health.Row) health.Real {
 	return real
 }
 
-// PreviewKernelEntry returns what a kernel with default sysctls holds for an entry.
+// PreviewKernelEntry returns what the kernel holds for an entry.
 func PreviewKernelEntry(want *health.Entry) health.Entry {
 	have := Service{Virtual: want.Virtual}
 	for _, row := range want.Rows {

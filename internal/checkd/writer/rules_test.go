@@ -18,19 +18,20 @@ import (
 // A modelHost adds to the model of IPVS what netlink does not show.
 type modelHost struct {
 	writertest.Kernel
-	on         map[string]bool
-	readOnly   bool
-	flows      map[Flow]bool
-	lastWeight map[netip.AddrPort]uint32
-	// flushed lists the servers that were deleted while SysctlExpireConnections was on.
+	on       map[string]bool
+	readOnly bool
+	// activeConns is the number of active connections that each server has.
+	activeConns uint32
+	flows       map[Flow]bool
+	lastWeight  map[netip.AddrPort]uint32
+	// flushed lists the servers that were deleted while sysctlExpireConnections was on.
 	flushed []netip.AddrPort
 }
 
 func newModelHost() *modelHost {
-	return &modelHost{on: map[string]bool{}, flows: map[Flow]bool{}, lastWeight: map[netip.AddrPort]uint32{}}
+	return &modelHost{on: map[string]bool{sysctlExpireConnections: true}, flows: map[Flow]bool{}, lastWeight: map[netip.AddrPort]uint32{}}
 }
 
-func (h *modelHost) IsSysctlOn(sysctl string) bool { return h.on[sysctl] }
 func (h *modelHost) Flows() (map[Flow]bool, error) { return h.flows, nil }
 
 func (h *modelHost) SetSysctl(sysctl string, on bool) error {
@@ -44,6 +45,7 @@ func (h *modelHost) SetSysctl(sysctl string, on bool) error {
 func (h *modelHost) Dests(s ipvs.Service) ([]ipvs.Dest, error) {
 	dests, err := h.Kernel.Dests(s)
 	for i := range dests {
+		dests[i].Active = h.activeConns
 		dests[i].Inactive = 1
 	}
 	return dests, err
@@ -53,7 +55,7 @@ func (h *modelHost) Apply(changes []ipvs.Change) (map[int]error, error) {
 	for _, c := range changes {
 		if c.Op == ipvs.AddDest || c.Op == ipvs.SetDest && c.Dest.Weight > 0 {
 			h.lastWeight[c.Dest.Addr] = c.Dest.Weight
-		} else if c.Op == ipvs.DeleteDest && h.on[SysctlExpireConnections] {
+		} else if c.Op == ipvs.DeleteDest && h.on[sysctlExpireConnections] {
 			h.flushed = append(h.flushed, c.Dest.Addr)
 		}
 	}
@@ -107,19 +109,18 @@ func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 		want string
 	}{
 		{tcp, "down", "stays"},
-		{tcp + "quiesce=false", "down", "deleted"},
+		{tcp + "quiesce=false", "down", "deleted flushed"},
 		{tcp + "forward='nat'; quiesce=false", "down", "stays"},
 		{tcp + "end_connections=true", "down", "deleted flushed"},
 		{tcp + "end_connections=true; forward='nat'", "down", "deleted flushed"},
 		{tcp + "end_connections=true", "drained", "stays"},
-		{tcp + persistent + "forward='nat'", "down", "deleted"},
-		{tcp + persistent, "down", "deleted"},
-		{tcp + persistent, "down " + SysctlExpireTemplates, "stays"},
+		{tcp + persistent + "forward='nat'", "down", "stays"},
+		{tcp + persistent, "down", "stays"},
 		{tcp + persistent, "drained", "stays"},
-		{tcp + persistent, "drained down", "deleted"},
+		{tcp + persistent, "drained down", "stays"},
 		{tcp + "scheduler='sh'", "down", "stays flagged"},
 		{tcp + "scheduler='mh'", "drained", "stays flagged"},
-		{tcp + "scheduler='dh'", "drained", "deleted"},
+		{tcp + "scheduler='dh'", "drained", "deleted flushed"},
 		{udp, "down", "deleted flushed"},
 		{udp, "drained", "stays"},
 		{udp + "one_packet=true", "down", "stays"},
@@ -131,7 +132,6 @@ func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 	} {
 		h, st, now := newModelHost(), stateWithFailed(), epoch
 		keys, w := "servers='10.1.0.1-2';"+c.keys, New(h)
-		h.on[SysctlExpireTemplates] = strings.Contains(c.scene, SysctlExpireTemplates)
 		if strings.Contains(c.scene, "flows") {
 			h.flows[Flow{Server: serverAt(1).Server.Addr()}] = true
 		}
@@ -151,7 +151,7 @@ func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 		if have.Flags != 0 {
 			got += " flagged"
 		}
-		if got != c.want || h.on[SysctlExpireConnections] || have.HasPendingChanges || have.DiffersFromLastWrite() {
+		if got != c.want || !h.on[sysctlExpireConnections] || have.HasPendingChanges || have.DiffersFromLastWrite() {
 			t.Errorf("%s, %s: %s, want %s; sysctls %v; %+v", c.keys, c.scene, got, c.want, h.on, have)
 		}
 		writeAndAudit(t, w, healthyEntry(t, keys), &now)
@@ -168,8 +168,6 @@ func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 		keys := fmt.Sprintf("scheduler='%s'; %s; quiesce=%s; %s; %s; fail_open=false;", pick("sh", "dh", "mh"),
 			pick("listen='10.0.0.1:80'", "listen='10.0.0.1:80'; protocol='udp'", "mark=1"), pick("true", "false"),
 			pick("", "persistent='1m'", "flags='flag-1'"), pick("", "fallback='10.1.0.4'", "fallback='10.1.0.4'; forward='nat'"))
-		expires := random.IntN(2) == 0
-		h.on[SysctlExpireConnections] = expires
 		service := ToService(healthyEntry(t, keys).Virtual)
 		foreign := []ipvs.Change{{Op: ipvs.AddService, Service: service}}
 		for _, n := range random.Perm(7) {
@@ -197,7 +195,7 @@ func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %s\nwith a history: %s\nafter a boot:   %s", seed, step, keys, a, b)
 			}
 			have, _ := w.Service(want.ID)
-			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.findServer(a) != nil }) || h.on[SysctlExpireConnections] != expires {
+			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.findServer(a) != nil }) || !h.on[sysctlExpireConnections] {
 				t.Fatalf("seed %d, step %d: flushed %v, which leaves %+v and %v", seed, step, h.flushed, have.Servers, h.on)
 			}
 		}
@@ -208,7 +206,6 @@ func TestServersAreReorderedOnlyIfTheyKeepTheirConnections(t *testing.T) {
 	const keys = "listen='10.0.0.1:80'; scheduler='sh'; quiesce=false; servers='10.1.0.1-3'"
 	h, now := newModelHost(), epoch
 	w := New(h)
-	h.on[SysctlExpireConnections] = true
 	set := func(st *health.State, inOrder bool, wantErr error) {
 		t.Helper()
 		want := entryInState(t, st, keys)
@@ -257,9 +254,25 @@ func TestFormerPrimaryLosesItsConnectionsAtOnce(t *testing.T) {
 				"listen='10.0.0.1:80'; primary=true; servers='10.1.0.%s'; fallback='10.1.0.9'; check='c'; %s; [check.c]; ping={}", step.servers, keys))
 			_, err := w.Set(want, epoch)
 			must(t, err)
-			if have, _ := w.Service(want.ID); len(have.Servers) != 1 || len(h.flushed) != i || h.on[SysctlExpireConnections] {
+			if have, _ := w.Service(want.ID); len(have.Servers) != 1 || len(h.flushed) != i || !h.on[sysctlExpireConnections] {
 				t.Errorf("%s, step %d: the kernel has %+v, and has dropped the entries of %v", keys, i, have.Servers, h.flushed)
 			}
+		}
+	}
+}
+
+func TestFailedPrimaryWithoutSuccessorStaysInEveryKindOfService(t *testing.T) {
+	for _, keys := range []string{"", "forward='nat'", "persistent='1m'", "scheduler='mh'", "scheduler='dh'", "protocol='sctp'", "end_connections=true"} {
+		keys = "listen='10.0.0.1:80'; primary=true; servers='10.1.0.1-2'; check='c';" + keys + "; [check.c]; ping={}"
+		h, now := newModelHost(), epoch
+		w, before := New(h), entryInState(t, stateWithFailed(2), keys)
+		writeAndAudit(t, w, before, &now)
+		st := health.Assume(health.Down)
+		st.FormerPrimaries = map[health.ServiceID]netip.AddrPort{before.ID: before.Rows[0].Addr}
+		writeAndAudit(t, w, entryInState(t, st, keys), &now)
+		have, _ := w.Service(before.ID)
+		if s, stays := have.Server(before.Rows[0].Addr); !stays || s.Weight > 0 || len(have.Servers) > 1 || len(h.flushed) > 0 {
+			t.Errorf("%s: the kernel has %+v, and has dropped the entries of %v", keys, have.Servers, h.flushed)
 		}
 	}
 }

@@ -34,6 +34,7 @@ func TestFallbackLosesItsConnectionsOnlyOnRequest(t *testing.T) {
 		"": "[]", "end_connections=true": "[10.1.0.1:80 10.1.0.9:80]", "end_connections=true; forward='nat'": "[10.1.0.1:80 10.1.0.9:80]",
 	} {
 		h, now := newModelHost(), epoch
+		h.activeConns = 1
 		w, keys := New(h), "listen='10.0.0.1:80'; servers='10.1.0.1'; fallback='10.1.0.9';"+key
 		for _, st := range []*health.State{stateWithFailed(), stateWithFailed(1), stateWithFailed()} {
 			writeAndAudit(t, w, entryInState(t, st, keys), &now)

@@ -3,6 +3,7 @@ package writer
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -34,8 +35,6 @@ type Writer struct {
 	// changeBuffer is reused by each Set.
 	changeBuffer []ipvs.Change
 
-	// expiresTemplates is the sysctl expire_quiescent_template at the last ReadServices.
-	expiresTemplates bool
 	// connFlushEndsAt is the time until which the kernel may be dropping the entries of deleted
 	// servers.
 	connFlushEndsAt time.Time
@@ -54,24 +53,31 @@ func New(k Kernel) *Writer {
 	if !is {
 		host = noHost{}
 	}
-	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsSysctlOn(SysctlExpireTemplates)}
+	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}}
 }
 
-// ExpiresTemplates reports whether weight 0 sends a server's persistent clients elsewhere.
-func (w *Writer) ExpiresTemplates() bool { return w.expiresTemplates }
+// TurnSysctlsOn gives the sysctls the values on which the Writer relies. Nothing restores them, because
+// they must keep clients from the servers of weight 0 for as long as the table stays in the kernel.
+func (w *Writer) TurnSysctlsOn() error {
+	if err := cmp.Or(w.host.SetSysctl(sysctlExpireConnections, true), w.host.SetSysctl(sysctlExpireTemplates, true)); err != nil {
+		return fmt.Errorf("cannot set the sysctls that keep new connections from failed and drained servers: %w", err)
+	}
+	return nil
+}
 
-// KeepsClients reports whether templates or flows bring clients to a server of the entry, although
-// the scheduler does not choose it.
+// KeepsClients reports whether a server of the entry has clients that depend on it, by templates or
+// flows, although the scheduler does not choose it.
 func (w *Writer) KeepsClients(e *health.Entry, server netip.AddrPort) bool {
 	have := w.services[e.ID]
 	s, _ := have.Server(server)
-	rules := serviceRules{Virtual: &e.Virtual, expiresTemplates: w.expiresTemplates && s.Weight == 0}
+	mayHaveFlows := serviceRules{Virtual: &e.Virtual}.keepsFlows() || s.flows == someFlows
 	// The other directors go on making entries for a missed server, so their present number says nothing.
+	// Its persistent clients get another server here, and keep their sessions only on another director.
 	if row, _ := e.Row(server); row.Reason == health.Missed {
-		return rules.keepsClientsAtWeightZero() || s.flows == someFlows || have.deletedForFlows[server]
+		return e.Persistent > 0 || mayHaveFlows || have.deletedForFlows[server]
 	}
-	hasFlows := (rules.keepsFlows() || s.flows == someFlows) && s.Connections(e.ID) > 0
-	return hasFlows || rules.keepsTemplates() && s.templates > 0
+	hasTemplates := e.Persistent > 0 && s.Weight > 0 && s.templates > 0
+	return hasTemplates || mayHaveFlows && s.Connections(e.ID) > 0
 }
 
 // Service returns a service as it was last read or written.
@@ -92,14 +98,14 @@ func (w *Writer) ReadServices() error {
 	if err != nil {
 		return err
 	}
-	services, expires := make(map[health.ServiceID]Service, len(listed)), w.host.IsSysctlOn(SysctlExpireTemplates)
+	services := make(map[health.ServiceID]Service, len(listed))
 	for _, l := range listed {
 		v := fromService(l)
 		s := w.services[v.ID]
-		s.Virtual, s.HasPendingChanges = v, s.HasPendingChanges || v.Persistent > 0 && expires != w.expiresTemplates
+		s.Virtual = v
 		services[v.ID] = s
 	}
-	w.services, w.expiresTemplates = services, expires
+	w.services = services
 	return nil
 }
 
@@ -176,20 +182,24 @@ func (w *Writer) serversWithFwmarkFlows() (map[netip.Addr]bool, error) {
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	have := w.services[want.ID]
 	want = keepPredecessors(&have, want)
-	c := diffConditions{now, w.expiresTemplates, !now.Before(w.connFlushEndsAt), w.leavingOnPeers[want.ID]}
+	c := diffConditions{now, !now.Before(w.connFlushEndsAt), w.leavingOnPeers[want.ID]}
 	e := diff(w.changeBuffer[:0], have, want, c)
 	w.changeBuffer = e.changes
 	if len(e.changes) == 0 {
 		w.services[want.ID] = e.resultingService
 		return 0, nil
 	}
-	expiry := expirySysctl{host: w.host}
-	defer func() { err = errors.Join(err, expiry.restore()) }()
-	if e.reordersServers && !expiry.set(false, "put the servers in the order that the other directors have") {
-		c.mayReorder = false
-		e = diff(w.changeBuffer[:0], have, want, c)
+	if e.reordersServers {
+		// The kernel would drop the entries of a server that is deleted only to be added again.
+		if sysctlErr := w.host.SetSysctl(sysctlExpireConnections, false); sysctlErr != nil {
+			defer func() {
+				err = errors.Join(err, fmt.Errorf("cannot put the servers in the order that the other directors have: %w", sysctlErr))
+			}()
+			c.mayReorder = false
+			e = diff(w.changeBuffer[:0], have, want, c)
+		}
 	}
-	refused, err := w.apply(e, &expiry, now)
+	refused, err := w.apply(e, now)
 	if err != nil {
 		return 0, err
 	}
@@ -209,18 +219,19 @@ func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	return made, errors.Join(refused[first], w.ReadServers(want.ID, now))
 }
 
-// apply makes the changes of a serviceEdit. Servers whose connections must end, or that may have flows,
-// are deleted with SysctlExpireConnections on. Otherwise the kernel would discard each flow's packets
-// until its entry timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
-func (w *Writer) apply(e *serviceEdit, expiry *expirySysctl, now time.Time) (map[int]error, error) {
-	if !e.hasDeletions {
+// apply makes the changes of a serviceEdit. It turns sysctlExpireConnections on after servers were
+// reordered, and before servers are deleted for good.
+func (w *Writer) apply(e *serviceEdit, now time.Time) (map[int]error, error) {
+	if !e.hasDeletions && !e.reordersServers {
 		return w.kernel.Apply(e.changes)
 	}
 	refused, err := w.kernel.Apply(e.changes[:e.firstDeletionIndex])
+	// The next call of TurnSysctlsOn tries again, and reports the error.
+	_ = w.host.SetSysctl(sysctlExpireConnections, true)
 	if err != nil {
 		return nil, err
 	}
-	if flush := e.mustDropEntries || expiry.wasOn(); flush && expiry.set(true, "end the connections and flows of deleted servers") {
+	if e.hasDeletions {
 		w.connFlushEndsAt = now.Add(connFlushDuration)
 	}
 	later, err := w.kernel.Apply(e.changes[e.firstDeletionIndex:])
@@ -237,8 +248,6 @@ func (w *Writer) Delete(id health.ServiceID) error {
 		return err
 	}
 	delete(w.services, id)
-	if w.host.IsSysctlOn(SysctlExpireConnections) {
-		w.connFlushEndsAt = time.Now().Add(connFlushDuration)
-	}
+	w.connFlushEndsAt = time.Now().Add(connFlushDuration)
 	return nil
 }

@@ -208,10 +208,10 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		{"", "", 0, 1, time.Second},
 		{"protocol='udp'", "", 0, 1, 0},
 		{"protocol='udp'; one_packet=true", "", 0, 1, MaxLeavingTime},
-		{"persistent='1m'", "", 1, 0, 0},
+		{"persistent='1m'", "", 1, 0, MaxLeavingTime},
 		{"", health.NoQuorum, 1, 0, MaxLeavingTime},
 		{"", health.Standby, 1, 0, MaxLeavingTime},
-		{"persistent='1m'", health.Standby, 1, 0, 0},
+		{"persistent='1m'", health.Standby, 1, 0, MaxLeavingTime},
 		{"", health.Failed, 1, 0, 0},
 		{"scheduler='sh'", "", 1, 0, 0},
 		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, MaxLeavingTime},
@@ -245,7 +245,7 @@ func TestServerThatIsLeavingOnAPeerIsAddedWhereItWouldHaveStayed(t *testing.T) {
 		{"scheduler='mh'", "", true},
 		{"", health.Failed, false},
 		{"scheduler='sh'", "", false},
-		{"persistent='1m'", "", false},
+		{"persistent='1m'", "", true},
 	} {
 		want := healthyEntry(t, "listen='10.0.0.1:80';"+c.keys)
 		server := health.Real{Addr: netip.MustParseAddrPort("10.1.0.1:80"), Forward: health.Tunneling, Tunnel: health.Tunnel{Type: "gue", Port: 6080}}

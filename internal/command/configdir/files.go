@@ -16,7 +16,6 @@ import (
 	"saru/internal/base/input"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/loader/keepalived"
-	"saru/internal/checkd/writer"
 	"saru/internal/config"
 	"saru/internal/interdaemon/inherit"
 	"saru/internal/saru/settings"
@@ -217,10 +216,7 @@ func NewLoader() loader.Loader {
 	// Without a host name, no name matches this machine.
 	host, _ := os.Hostname()
 	shortName, _, _ := strings.Cut(host, ".")
-	return loader.Loader{
-		Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortName, IsImporting: true,
-		KernelExpiresConnections: writer.System{}.IsSysctlOn(writer.SysctlExpireConnections),
-	}
+	return loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortName, IsImporting: true}
 }
 
 // HistoryFile is the file beside saru.toml in which 'saru push' records what it has pushed.

@@ -155,9 +155,6 @@ func TestReusedPortDoesNotReachServerDuringItsDeploy(t *testing.T) {
 	f.assertPortIsAnsweredBy("20001", "r1")
 	f.assertPortIsAnsweredBy("20002", "r1")
 	order("undrain", "10.9.0.22", "[1 1]")
-	if out := f.runOn(d.Node, "sysctl", "-n", "net.ipv4.vs.expire_nodest_conn"); out != "0\n" {
-		t.Errorf("after a deploy, expire_nodest_conn is %q", out)
-	}
 
 	order("drain", "10.9.0.21", "[0 1]")
 	f.assertPortIsAnsweredBy("20001", "r2")
@@ -188,7 +185,7 @@ func TestReusedPortDoesNotReachServerThatReloadHasRemoved(t *testing.T) {
 	f.assertPortIsAnsweredBy("20001", "r1")
 	f.assertPortIsAnsweredBy("20002", "r1")
 
-	// An open connection keeps the removed server in the kernel. A dead one does not prolong the deploy.
+	// An open connection keeps the removed server in the kernel.
 	var open net.Conn
 	f.must(f.lab.Clients[0].Do(func() (err error) {
 		open, err = net.Dial("tcp4", "10.9.0.100:80")
@@ -201,11 +198,8 @@ func TestReusedPortDoesNotReachServerThatReloadHasRemoved(t *testing.T) {
 	open.Close()
 	f.awaitAllWeights(80, "[1 0]")
 	f.assertPortIsAnsweredBy("20002", "r2")
-	if out := f.runOn(d.Node, "sh", "-c", "sleep 5; sysctl -n net.ipv4.vs.expire_nodest_conn"); out != "0\n" {
-		t.Errorf("after the removed server has gone, expire_nodest_conn is %q", out)
-	}
 
-	// A persistent service loses its server at once.
+	// A persistent client leaves a removed server too.
 	f.runOn(d.Node, f.checkd, "--config", writeConfig("servers = '10.9.0.21'\npersistent = '1m'"), "reload")
 	f.runOn(d.Node, "timeout", "60", "sh", "-c", "while ipvsadm -Ln | grep -q 10.9.0.22; do sleep 1; done")
 	f.awaitAllWeights(80, "[1]")

@@ -35,7 +35,7 @@ check.open = { connect = {}, port = %d, fall = 1 }
 [[service]]
 listen = "10.9.0.100:80"
 forward = "nat"
-quiesce = false
+end_connections = true
 persistent = "1m"
 check = "open"
 servers = ["10.9.0.21:8081", "10.9.0.22:8082"]

@@ -40,7 +40,7 @@ func TestCheckdLeavesNoClientOnAServerThatItsDirectorMisses(t *testing.T) {
 	step("the idle backup is missed", regulars, "r1", "r2")
 	repair()
 
-	// Only templates and flows lead to a drained server.
+	// Only flows lead to a drained server.
 	m.runOn(d1.Node, m.checkd, "drain", r1.Addr.String())
 	repair = m.blockChecks(d1, r1)
 	m.awaitCheckd(d1, isBlind)

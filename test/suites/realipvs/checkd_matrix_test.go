@@ -61,9 +61,8 @@ func allCombinations(schedulers string, forwards ...string) (all []matrixService
 
 // A checkerSettings is a health checker with its settings.
 type checkerSettings struct {
-	checker                      string
-	quiesce                      bool
-	expireConns, expireTemplates int
+	checker string
+	quiesce bool
 }
 
 func TestCheckdGivesClientsOnlyToWorkingServers(t *testing.T) {
@@ -79,12 +78,9 @@ func TestCheckdGivesClientsOnlyToWorkingServersInEveryCombination(t *testing.T) 
 		schedulers string
 		checkerSettings
 	}{
-		"reference":        {allSchedulers, checkerSettings{"keepalived", false, 1, 0}},
-		"deleting":         {allSchedulers, checkerSettings{"checkd", false, 0, 0}},
-		"quiescing":        {allSchedulers, checkerSettings{"checkd", true, 0, 0}},
-		"both sysctls":     {"wlc dh sh mh", checkerSettings{"checkd", true, 1, 1}},
-		"expire entries":   {"wlc sh", checkerSettings{"checkd", true, 1, 0}},
-		"expire templates": {"wlc sh", checkerSettings{"checkd", true, 0, 1}},
+		"reference": {allSchedulers, checkerSettings{"keepalived", false}},
+		"deleting":  {allSchedulers, checkerSettings{"checkd", false}},
+		"quiescing": {allSchedulers, checkerSettings{"checkd", true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.checker == "keepalived" {
@@ -145,9 +141,8 @@ func newMatrixWithDirectors(t *testing.T, directors int, services []matrixServic
 
 func (m *matrix) run(settings checkerSettings) {
 	d := m.lab.Directors[0]
-	sysctls := map[string]int{"expire_nodest_conn": settings.expireConns, "expire_quiescent_template": settings.expireTemplates}
-	for name, value := range sysctls {
-		m.must(d.Sysctl("net.ipv4.vs."+name, fmt.Sprint(value)))
+	if settings.checker == "keepalived" {
+		m.must(d.Sysctl("net.ipv4.vs.expire_nodest_conn", "1"))
 	}
 	regulars := m.newClients(0)
 	step := func(what string, clients []*matrixClient, servers ...string) {
@@ -175,11 +170,6 @@ func (m *matrix) run(settings checkerSettings) {
 		m.writeKeepalivedConf(settings.quiesce, only)
 		m.must(unix.Kill(checker.Pid(), unix.SIGHUP))
 		step("the file has only "+only, regulars, only)
-	}
-	for name, value := range sysctls {
-		if got := strings.TrimSpace(m.runOn(d.Node, "cat", "/proc/sys/net/ipv4/vs/"+name)); got != fmt.Sprint(value) {
-			m.t.Errorf("%s has changed to %s", name, got)
-		}
 	}
 }
 

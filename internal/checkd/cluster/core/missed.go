@@ -179,7 +179,8 @@ func (c *Core) handleMissedServers(s *serviceState, e *health.Entry) serverCount
 	if c.self.isBlind() && !c.canPeerTakeOver() && s.Scheduler != "fo" {
 		c.avoidLocallyFailingServers(s, e)
 		for i := range e.Rows {
-			if row := &e.Rows[i]; row.Reason == health.Missed {
+			if row := &e.Rows[i]; row.Reason == health.Missed && s.ID.Protocol != "tcp" {
+				// Only a deletion moves flows. It would also end the server's TCP connections.
 				row.Absent = c.keepsClients[health.Member{Service: s.ID, Server: row.Addr}]
 			}
 		}
