@@ -163,6 +163,8 @@ type Service struct {
 
 	// SlowStart is the time in which a returning server climbs to its full weight.
 	SlowStart time.Duration
+	// IsSchedulerForSlowStart is true if the file names no scheduler, and SlowStart has chosen it.
+	IsSchedulerForSlowStart bool `json:",omitzero"`
 	// ByLoad scales each server's weight by the load that the server reports (Load.Percent).
 	ByLoad bool
 

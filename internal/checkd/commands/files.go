@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -39,7 +40,7 @@ direct routing and behind tunnels answer for the virtual IP.`,
 		if err != nil {
 			return err
 		}
-		if err := r.Inherit(inherit.Read(f.ConfigPath)); err != nil {
+		if err := cmp.Or(r.SlowStartErr, r.Inherit(inherit.Read(f.ConfigPath))); err != nil {
 			return err
 		}
 		printWarnings(c, r.Remarks...)
@@ -64,6 +65,9 @@ func checkOffline(c *cobra.Command, l loader.Loader, path string) error {
 	r, err := loadConfig(c, &l, path)
 	if err != nil {
 		return err
+	}
+	if r.SlowStartErr != nil {
+		return r.SlowStartErr
 	}
 	printWarnings(c, slices.Concat(files.Remarks, r.Remarks)...)
 	return r.IncompleteErr

@@ -230,9 +230,12 @@ func (r *Reloader) awaitPeersAndApply(ctx context.Context, conf *loader.LoadedCo
 	if err := r.State.RefuseIncomplete(conf); err != nil {
 		return err
 	}
-	// A configuration that has such a server already must still take other changes.
+	// A configuration that has one of these two mistakes already must still take other changes.
 	if err := preflight.CheckFamilies(conf.Services); err != nil && preflight.CheckFamilies(r.Config.Load().Services) == nil {
 		return fmt.Errorf("%s: %w", r.Source.path, err)
+	}
+	if conf.SlowStartErr != nil && r.Config.Load().SlowStartErr == nil {
+		return conf.SlowStartErr
 	}
 	if err := r.Node.ReloadClusterSettings(ctx, conf.Cluster); err != nil {
 		return err

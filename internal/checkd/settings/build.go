@@ -47,6 +47,9 @@ type Settings struct {
 	DNSSourcesByServer map[health.Member][]DNSSource `json:"-"`
 	// UnusableEndpointReasons explains which endpoints of the DNSQueries are not servers, and why.
 	UnusableEndpointReasons []string
+	// SlowStartErr names the first service whose scheduler defeats its slow_start. Checks and reloads refuse
+	// such a file. A start runs it as it is written, because a stored file must not leave a director without services.
+	SlowStartErr error `json:"-"`
 	// builder is kept for WithDNSServers. It is nil without DNSQueries.
 	builder *builder
 }

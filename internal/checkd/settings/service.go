@@ -93,7 +93,7 @@ func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
 
 func (b *builder) buildVirtual(f *Service, id health.ServiceID) health.Virtual {
 	v := health.Virtual{
-		ID: id, Scheduler: cmp.Or(f.Scheduler, "wlc"), OnePacket: f.OnePacket, Engine: f.PersistenceEngine,
+		ID: id, Scheduler: f.chooseScheduler(), OnePacket: f.OnePacket, Engine: f.PersistenceEngine,
 		Persistent: b.validateDuration(&f.SectionOrigin, "persistent", f.PersistenceTimeout, 0),
 	}
 	if !moduleNamePattern.MatchString(v.Scheduler) {
@@ -120,6 +120,14 @@ func (b *builder) buildVirtual(f *Service, id health.ServiceID) health.Virtual {
 		v.Netmask = b.parseNetmask(f, id.IPv6)
 	}
 	return v
+}
+
+// chooseScheduler returns the scheduler that the service names, or its default.
+func (f *Service) chooseScheduler() string {
+	if valueOr(f.SlowStart, 0) > 0 {
+		return cmp.Or(f.Scheduler, "wrr")
+	}
+	return cmp.Or(f.Scheduler, "wlc")
 }
 
 // parseNetmask returns the invalid address for a mask of all ones, which is the default.
@@ -160,12 +168,15 @@ func (b *builder) setLoadWeightingAndSlowStart(f *Service, s *health.Service) {
 		s.SlowStart = 30 * time.Second
 	}
 	s.SlowStart = b.validateDuration(&f.SectionOrigin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
+	s.IsSchedulerForSlowStart = f.Scheduler == "" && s.Scheduler == "wrr"
 	if s.SlowStart > 0 && !s.Proportional() {
 		b.Errorf(f.KeyLine("slow_start"), "slow_start does not work with scheduler %s; use wrr", s.Scheduler)
 	} else if s.SlowStart > 0 && f.SlowStart != nil && s.Scheduler != "wrr" {
 		// The others even out the servers' connections, closed ones too. Using wrr only meanwhile would not
 		// do: IPVS refuses clients while a service changes its scheduler (ip_vs_edit_service in ip_vs_ctl.c).
-		b.Remarkf(f.KeyLine("slow_start"), `with scheduler %s a returning server gets all new connections despite its slow start; set scheduler = "wrr"`, s.Scheduler)
+		const text = `with scheduler %s a returning server gets all new connections despite slow_start; set scheduler = "wrr", or remove slow_start`
+		b.Remarkf(f.KeyLine("slow_start"), text, s.Scheduler)
+		b.result.SlowStartErr = cmp.Or(b.result.SlowStartErr, config.Invalidf("%v: "+text, f.KeyLine("slow_start"), s.Scheduler))
 	}
 	if most := math.MaxInt32 / int64(s.Scale()); heaviest > most {
 		b.Errorf(f.KeyLine("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)

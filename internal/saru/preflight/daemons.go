@@ -180,6 +180,9 @@ func (d *daemonSet) checkSyncd(l *checklist.List, isVerbose bool) error {
 }
 
 func (d *daemonSet) checkCheckd(l *checklist.List, isVerbose bool) error {
+	if err := d.checkd.SlowStartErr; err != nil {
+		return err
+	}
 	inherit.ListOrigins(l, d.checkd.Origins)
 	for _, remark := range d.checkd.Remarks {
 		l.Detailf("remark", "%s", remark)

@@ -96,12 +96,26 @@ func TestReplacedServersStayUntilSuccessorIsChecked(t *testing.T) {
 	d.awaitTable("1: 4=1")
 }
 
-func TestCheckNamesSchedulerThatDefeatsSlowStart(t *testing.T) {
+func TestSchedulerThatDefeatsSlowStartIsRefusedUnlessAStartFindsIt(t *testing.T) {
+	const refusal = `despite slow_start; set scheduler = "wrr"`
 	d := newDirector(t)
-	for scheduler, warns := range map[string]bool{"": true, "sed": true, "wrr": false} {
-		d.configure(webService(1, "127.0.0.1-3") + "slow_start = '30s'\nscheduler = '" + scheduler + "'\n")
-		if out := d.run("check --offline", 0); strings.Contains(out, `set scheduler = "wrr"`) != warns {
-			t.Errorf("with the scheduler %q: %s", scheduler, out)
+	configure := func(servers, keys string) { d.configure(webService(1, servers) + "slow_start = '1h'\n" + keys) }
+	configure("127.0.0.1", "")
+	d.run("check --offline", 0)
+	d.must(d.start())
+	d.run("status", 0, "wrr")
+	for _, scheduler := range []string{"wlc", "sed", "nq", "twos"} {
+		configure("127.0.0.1", "scheduler = '"+scheduler+"'")
+		for _, command := range []string{"check --offline", "check", "reload"} {
+			if out := d.run(command, 2, refusal); strings.Count(strings.TrimSpace(out), "\n") > 0 {
+				t.Errorf("%s says more than one line about %s:\n%s", command, scheduler, out)
+			}
 		}
 	}
+
+	d.stop()
+	d.must(d.start())
+	configure("127.0.0.1-2", "scheduler = 'twos'")
+	d.run("reload", 0)
+	d.run("status", 0, "twos", refusal)
 }

@@ -80,7 +80,7 @@ func TestRollingDeployAndBlueGreenSwitchFailNoRequest(t *testing.T) {
 	})
 	f.startServers()
 	writeConfig := func(servers string) string {
-		return f.writeFile("checkd.toml", fmt.Sprintf("check.web = { http = {} }\n[[service]]\nlisten = '10.9.0.100:80'\nservers = %q\ncheck = 'web'\nslow_start = '10s'\nscheduler = 'wrr'\n", servers)+f.clusterSection())
+		return f.writeFile("checkd.toml", fmt.Sprintf("check.web = { http = {} }\n[[service]]\nlisten = '10.9.0.100:80'\nservers = %q\ncheck = 'web'\nslow_start = '10s'\n", servers)+f.clusterSection())
 	}
 	config := writeConfig("10.9.0.21-24")
 	for _, d := range f.lab.Directors {
@@ -134,6 +134,33 @@ func TestRollingDeployAndBlueGreenSwitchFailNoRequest(t *testing.T) {
 	assertAnswersOnlyBy("the switch", append(blue, "r5", "r6")...)
 	time.Sleep(3 * time.Second)
 	assertAnswersOnlyBy("after the switch", "r5", "r6")
+}
+
+func TestSlowStartSparesAReturningServerByDefault(t *testing.T) {
+	f := newIPVSCluster(t, lab.Topology{Name: "slow", Directors: 1, RealServers: 2, Clients: 1}, clusterOptions{manualStart: true, modules: []string{"ip_vs_wrr"}})
+	f.serveEcho(echoPort)
+	d := f.lab.Directors[0]
+	f.runOn(d.Node, "ip", "address", "add", f.lab.Topology.VIP.String(), "dev", lab.Interface)
+	f.startChecker(d, "checkd", f.writeFile("checkd.toml", fmt.Sprintf(`
+check.health = { connect = {}, port = %d, rise = 1 }
+[[service]]
+listen = "10.9.0.100:%d"
+servers = ["10.9.0.21", "10.9.0.22 check=health"]
+slow_start = "1h"`, healthPort, echoPort)))
+	f.awaitAllWeights(echoPort, "[100 0]")
+	for range 40 {
+		f.openEcho()
+	}
+	(&matrix{ipvsCluster: f, closeHealthPort: map[string]func(){}}).setHealthy("r2")
+	f.awaitAllWeights(echoPort, "[100 10]")
+	for range 22 {
+		f.openEcho().Close()
+	}
+	table, err := d.ConnTable()
+	f.must(err)
+	if got := len(slices.DeleteFunc(table, func(c lab.Conn) bool { return c.Real.Addr() != f.lab.RealServers[1].Addr })); got > 3 {
+		t.Errorf("with a tenth of the other server's weight, r2 has got %d of 22 connections", got)
+	}
 }
 
 // Like a busy proxy, the client uses its port again while IPVS still has the port's entry.

@@ -98,7 +98,12 @@ func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]hea
 	var b []byte
 	for i := range config.Services {
 		s := &config.Services[i]
-		b = fmt.Appendln(b[:0], s.ID, s.Scheduler, uint8(s.Flags), s.OnePacket, int64(s.Persistent), s.Netmask.AsSlice(), s.Engine,
+		scheduler := s.Scheduler
+		if s.IsSchedulerForSlowStart {
+			// The same file must have the same digest on a director of 0.6.0, which uses wlc for it.
+			scheduler = "wlc"
+		}
+		b = fmt.Appendln(b[:0], s.ID, scheduler, uint8(s.Flags), s.OnePacket, int64(s.Persistent), s.Netmask.AsSlice(), s.Engine,
 			s.FailOpen, s.Quorum, s.Hysteresis, int64(s.SlowStart), s.ByLoad, len(s.Servers))
 		for _, server := range s.Servers {
 			b = append(appendRealServer(b, &server.Real), packFlags(server.Quiesce), byte(len(server.Probes)))
