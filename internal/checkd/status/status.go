@@ -85,6 +85,9 @@ func (rep *Reporter) Status(withServices bool) *api.Status {
 		if p := rep.findPrimaryProblem(&s.Wanted); p != nil {
 			st.Problems = append(st.Problems, p.String())
 		}
+		if withheld := s.InKernel.WithheldServers; len(withheld) > 0 {
+			st.Problems = append(st.Problems, fmt.Sprintf("%s: %v gets no clients until all directors have this service and port; see 'saru status' if this lasts", s.ID.Label(), withheld[0]))
+		}
 		st.Totals.Add(&v)
 		if withServices {
 			st.Services = append(st.Services, v)

@@ -101,6 +101,7 @@ func (k *Keeper) servicesToAudit(turns *auditRotation) (due []int) {
 		return nil
 	}
 	k.deleteUnconfiguredServicesLocked()
+	k.updateUndividedPortsLocked()
 	first, count := turns.nextBatch(k.table)
 	for n := range k.table {
 		i := (first + n) % len(k.table)

@@ -8,6 +8,7 @@ import (
 	"context"
 	"maps"
 	"net/netip"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"sync"
@@ -56,6 +57,8 @@ type Keeper struct {
 	servicesToDelete []health.ServiceID
 	// kernelErrorByService has the kernel's last error for each service that has one.
 	kernelErrorByService map[health.ServiceID]string
+	// undividedPorts are the configured ports under NAT that saru did not divide at the last look.
+	undividedPorts natports.Ports
 	// sysctlProblem says why the writer's sysctls cannot be set, or is "".
 	sysctlProblem string
 	// counters has only the counters that concern the kernel.
@@ -106,7 +109,9 @@ func (k *Keeper) Configure(s *settings.Settings) error {
 	}
 	k.servicesToDelete = slices.DeleteFunc(slices.Clone(k.State.Get().OwnedServices), func(id health.ServiceID) bool { return configured[id] })
 	k.saveOwnedServicesLocked()
+	k.undividedPorts = writer.NATPorts(c)
 	k.writeNATPortsFileLocked()
+	k.updateUndividedPortsLocked()
 	k.Node.Configure(c, adopted)
 	if running {
 		k.writeChangesLocked()
@@ -156,6 +161,14 @@ func (k *Keeper) writeNATPortsFileLocked() {
 	}
 	if err := natports.Write(k.NATPortsFile, writer.NATPorts(k.config)); err != nil {
 		k.Events.Warnf(eventlog.KindSettings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
+	}
+}
+
+// updateUndividedPortsLocked drops the ports that saru has begun to divide, and gives the rest to the writer.
+func (k *Keeper) updateUndividedPortsLocked() {
+	if k.NATPortsFile != "" && len(k.undividedPorts) > 0 {
+		k.undividedPorts = natports.FindUndivided(filepath.Dir(k.NATPortsFile), k.undividedPorts)
+		k.writer.SetUndividedPorts(k.undividedPorts)
 	}
 }
 

@@ -23,6 +23,9 @@ type Service struct {
 	// entry stays the same, such as deleting a server that is finishing its connections.
 	HasPendingChanges bool
 
+	// WithheldServers would have a weight, if all directors had their port under NAT.
+	WithheldServers []netip.AddrPort
+
 	// lastWritten is what the last Set wanted the kernel to have.
 	lastWritten health.Virtual
 

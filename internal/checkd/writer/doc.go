@@ -23,6 +23,7 @@
 //   - Within a service, weights rise before others fall, so it is never empty by accident. Servers
 //     that a reload replaces stay in use until their successors are checked.
 //     With one primary it is the other way round, and a server that must go loses its connections.
+//   - A server under NAT gets its first weight only when saru divides the answers from its port.
 //   - A working server that must go keeps its connections for up to MaxLeavingTime, where weight 0
 //     keeps new clients away and refuses none. Connections on other directors count too.
 //   - A change that the kernel refuses holds up no other.

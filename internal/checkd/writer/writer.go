@@ -14,6 +14,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/cluster/core"
+	"saru/internal/interdaemon/natports"
 	"saru/ipvs"
 )
 
@@ -40,6 +41,7 @@ type Writer struct {
 	connFlushEndsAt time.Time
 	// leavingOnPeers has the leaving servers that have connections on other directors.
 	leavingOnPeers map[health.ServiceID][]core.LeavingServer
+	undividedPorts natports.Ports
 }
 
 // connFlushDuration is the time that the kernel gets to drop the entries of deleted servers. It walks
@@ -181,6 +183,8 @@ func (w *Writer) serversWithFwmarkFlows() (map[netip.Addr]bool, error) {
 // made, and its first refusal.
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 	have := w.services[want.ID]
+	want, withheld := withholdWeights(&have, want, w.undividedPorts.ForService(ToService(want.Virtual)))
+	defer w.noteWithheldServers(want.ID, withheld)
 	want = keepPredecessors(&have, want)
 	c := diffConditions{now, !now.Before(w.connFlushEndsAt), w.leavingOnPeers[want.ID]}
 	e := diff(w.changeBuffer[:0], have, want, c)

@@ -1,9 +1,12 @@
-// Package natports passes the ports of real servers under LVS-NAT from checkd to saru.
+// Package natports passes the ports of real servers under LVS-NAT between checkd and saru.
 //
 // saru divides the servers' answers by their ports, and all directors must agree on that.
 // IPVS does not show the port of a failed server or of an idle fallback that checkd had
 // to delete. So checkd lists the configured ports in a file. Like the kernel's table, the
 // file outlasts both programs, and a reboot removes it.
+//
+// In turn, saru lists the ports on which all directors have agreed, for as long as it runs. Until a
+// port is among them, checkd gives its servers no clients (division.go).
 package natports
 
 import (
@@ -54,8 +57,16 @@ type servicePorts struct {
 // Ports has the real servers' ports of each virtual service.
 type Ports map[serviceKey][]uint16
 
-// Add adds a port to a service.
-func (p Ports) Add(s ipvs.Service, port uint16) { p.add(keyOf(s), port) }
+// Add adds a service, and ports to it.
+func (p Ports) Add(s ipvs.Service, ports ...uint16) {
+	k := keyOf(s)
+	if _, isListed := p[k]; !isListed {
+		p[k] = nil
+	}
+	for _, port := range ports {
+		p.add(k, port)
+	}
+}
 
 func (p Ports) add(k serviceKey, port uint16) {
 	if i, found := slices.BinarySearch(p[k], port); !found {
@@ -69,16 +80,36 @@ func (p Ports) ForService(s ipvs.Service) []uint16 { return p[keyOf(s)] }
 // Write replaces the file at path by one that lists p. If p is empty, it removes the file.
 func Write(path string, p Ports) error {
 	if len(p) == 0 {
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		return os.Remove(path)
+		return removeFile(path)
 	}
+	return replaceFile(path, p.list())
+}
+
+func (p Ports) list() []servicePorts {
 	items := make([]servicePorts, 0, len(p))
 	for k, ports := range p {
 		items = append(items, servicePorts{k, ports})
 	}
-	text, err := json.Marshal(items)
+	return items
+}
+
+func (p Ports) addList(items []servicePorts) {
+	for _, it := range items {
+		for _, port := range it.Ports {
+			p.add(it.serviceKey, port)
+		}
+	}
+}
+
+func removeFile(path string) error {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return os.Remove(path)
+}
+
+func replaceFile(path string, content any) error {
+	text, err := json.Marshal(content)
 	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
 		return err
 	}
@@ -95,17 +126,20 @@ func Write(path string, p Ports) error {
 // file, until the operator removes that file or the machine reboots.
 func Read(dir string) Ports {
 	all := Ports{}
+	for _, items := range readFiles[[]servicePorts](dir, fileSuffix) {
+		all.addList(items)
+	}
+	return all
+}
+
+// readFiles returns the content of each readable file in dir whose name has the suffix.
+func readFiles[T any](dir, suffix string) (all []T) {
 	// Glob fails only for an invalid pattern, or for a directory that is not ours.
-	paths, _ := input.Glob(filepath.Join(dir, "*"+fileSuffix))
+	paths, _ := input.Glob(filepath.Join(dir, "*"+suffix))
 	for _, path := range paths {
-		var items []servicePorts
-		if text, err := input.ReadFile(path, input.MaxFileSize); err != nil || json.Unmarshal(text, &items) != nil {
-			continue
-		}
-		for _, it := range items {
-			for _, port := range it.Ports {
-				all.add(it.serviceKey, port)
-			}
+		var content T
+		if text, err := input.ReadFile(path, input.MaxFileSize); err == nil && json.Unmarshal(text, &content) == nil {
+			all = append(all, content)
 		}
 	}
 	return all

@@ -98,6 +98,9 @@ type DivisionUpdater struct {
 	// end of a change.
 	cleanupFailure failedChange
 
+	// publishedPorts is what checkd was last told, or nil. Only Run uses it.
+	publishedPorts *dividedPorts
+
 	// reloadedGather is the share.gather of the last reload, or nil.
 	reloadedGather atomic.Pointer[settings.Gather]
 	// blockedReason explains why the division cannot be changed as the services require, or is
@@ -162,11 +165,13 @@ func (u *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *
 	u.askForDivisionToJoin = askForDivisionToJoin
 	u.planLoader = k
 	u.mu.Unlock()
+	defer u.publishDividedPorts(dividedPorts{})
 	for {
 		edited := changed()
 		if err := u.reconcile(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
+		u.publishDividedPorts(u.listDividedPorts())
 		select {
 		case <-ctx.Done():
 			return nil
