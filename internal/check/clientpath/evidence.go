@@ -79,10 +79,6 @@ func (r *checkRun) recordAnswer(a answer) {
 
 // mayComeFromAnotherHost reports whether an answer for the virtual address proves nothing about
 // the server.
-//
-// BUG(redirect): A healthy server that accepts the virtual address by a REDIRECT rule can fail the
-// check. It passes only if the service uses TCP and the server is at most one hop away. On the
-// director's LAN it must also reply from its own MAC.
 func (r *checkRun) mayComeFromAnotherHost(a answer) bool {
 	answersFirstHandshake := a.kind != answerEchoReply && a.echoedToken == r.randomToken
 	sendingMAC := r.serverSendingMAC.Load()

@@ -81,7 +81,7 @@ func TestAddPathCheckSkipsServersUnderNAT(t *testing.T) {
 	const servers = "servers = ['10.0.0.2', '10.0.0.3 forward=nat', '10.0.0.4 check=none forward=tun', '10.0.0.5 forward=dr check=path', '10.0.0.6 forward=nat check=none']|"
 	before := mustLoad(t, lines("check.path.connect = {}|"+service+"check = 'path'|"+servers+
 		"[[service]]|listen = '10.0.0.1:81'|forward = 'nat'|"+servers+"[[service]]|mark = 1|servers = '10.0.0.2'"))
-	if !before.File.AddPathCheck(false) || before.File.AddPathCheck(false) {
+	if !before.File.AddPathCheck(false, false) || before.File.AddPathCheck(false, false) {
 		t.Fatal("the check was not added exactly once")
 	}
 	text, err := before.File.EncodeTOML(nil)

@@ -150,7 +150,7 @@ func TestChecksRetryAsUnderKeepalived(t *testing.T) {
 			if got.Interval != 6*time.Second || got.RetryInterval != c.pause || got.Fall != c.fall || len(r.Remarks) != wantRemarks {
 				t.Errorf("%s: %+v, %q", c.checker, got, r.Remarks)
 			}
-			r.File.AddPathCheck(false)
+			r.File.AddPathCheck(false, true)
 			if fall := *r.File.Checks["path"].Fall; fall != c.pathFall {
 				t.Errorf("%s: the path check has fall = %d, want %d", c.checker, fall, c.pathFall)
 			}

@@ -83,8 +83,8 @@ func (b *builder) buildNATSourceCheck(c *definedCheck, server health.Real, id he
 
 // AddPathCheck gives a path check to all servers that can have one, and reports whether there
 // were any. It leaves a file alone that has such a check already. Servers under NAT get it only if
-// includesNAT is set.
-func (f *File) AddPathCheck(includesNAT bool) (added bool) {
+// includesNAT is set. With needsTCPPort, only they and the services on a TCP port get it.
+func (f *File) AddPathCheck(includesNAT, needsTCPPort bool) (added bool) {
 	for _, c := range f.Checks {
 		if c.Path != nil {
 			return false
@@ -95,7 +95,10 @@ func (f *File) AddPathCheck(includesNAT bool) (added bool) {
 		name += "_"
 	}
 	for _, s := range f.Services {
-		added = len(s.Marks) == 0 && s.addCheck(name, includesNAT) || added
+		if len(s.Marks) > 0 || needsTCPPort && s.ForwardingMethod != "nat" && !s.hasOnlyTCPPorts() {
+			continue
+		}
+		added = s.addCheck(name, includesNAT) || added
 	}
 	if added && f.Checks == nil {
 		f.Checks = map[string]*Check{}
@@ -104,6 +107,13 @@ func (f *File) AddPathCheck(includesNAT bool) (added bool) {
 		f.Checks[name] = f.newPathCheck()
 	}
 	return added
+}
+
+func (s *Service) hasOnlyTCPPorts() bool {
+	return cmp.Or(s.Protocol, "tcp") == "tcp" && !slices.ContainsFunc(s.Listen, func(listen string) bool {
+		_, port, _ := SplitPort(listen)
+		return port == 0
+	})
 }
 
 // newPathCheck returns a path check that runs each second. Beside imported checks it needs so many

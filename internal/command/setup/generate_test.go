@@ -47,6 +47,16 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 			"192.168.6.2 is both a director and a real server", "!path = {}",
 		}},
 		"converted servers get a path check": {disk: setuptest.FakeDisk{"k": setuptest.VRRPInstance + setuptest.VirtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
+		"converted UDP service gets no path check": {
+			disk: setuptest.FakeDisk{"k": setuptest.VRRPInstance + strings.Replace(setuptest.VirtualServer, "TCP", "UDP", 1)}, r: k, want: []string{"'udp'", "!path = {}"},
+		},
+		"converted service on all ports gets no path check": {
+			disk: setuptest.FakeDisk{"k": setuptest.VRRPInstance + strings.ReplaceAll(setuptest.VirtualServer, " 80 {", " 0 {\npersistence_timeout 60")}, r: k, want: []string{"persistent", "!path = {}"},
+		},
+		"converted server behind a router gets no path check": {
+			disk: setuptest.FakeDisk{"k": setuptest.VRRPInstance + strings.NewReplacer("DR", "TUN", "10.9.0.21", "172.30.0.21").Replace(setuptest.VirtualServer)}, r: k,
+			want: []string{"172.30.0.21 is behind a router", "!path = {}"},
+		},
 		"keepalived": {disk: setuptest.FakeDisk{"k": setuptest.VRRPInstance + "include more", "more": setuptest.VirtualServer}, r: flood, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, `id = 2 addresses = ["203.0.113.7"] interface = "eth2"`,
 			`[legacy] interface = "eth1" group = "224.0.0.81:8848" syncid = 51`, "k:19: in mode flood notify_master is a comment", `#master = "/bin/master"`, "10.9.0.21", "!secret",

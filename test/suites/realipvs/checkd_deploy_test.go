@@ -158,7 +158,7 @@ slow_start = "1h"`, healthPort, echoPort)))
 	}
 	table, err := d.ConnTable()
 	f.must(err)
-	if got := len(slices.DeleteFunc(table, func(c lab.Conn) bool { return c.Real.Addr() != f.lab.RealServers[1].Addr })); got > 3 {
+	if got := len(slices.DeleteFunc(table, func(c lab.Conn) bool { return c.Dest.Addr() != f.lab.RealServers[1].Addr })); got > 3 {
 		t.Errorf("with a tenth of the other server's weight, r2 has got %d of 22 connections", got)
 	}
 }

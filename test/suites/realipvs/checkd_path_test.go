@@ -2,10 +2,16 @@ package realipvs
 
 import (
 	"fmt"
+	"net"
+	"net/netip"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"golang.org/x/sys/unix"
+
+	"saru/test/lib/lab"
 	"saru/test/lib/need"
 )
 
@@ -75,4 +81,65 @@ servers = ["10.9.0.21-22", "10.9.0.23 forward=gre"]`, echoPort, checks)+f.cluste
 	talks.openFlows(f.lab.Clients[0], 6)
 	talks.awaitAllAnswered("all repaired")
 	f.awaitAllBucketsServed()
+}
+
+// Neither server has the virtual IP. r1 accepts its clients by REDIRECT rules, and r2 drops them.
+func TestConversionKeepsServerThatRedirectsTheVirtualIP(t *testing.T) {
+	modules := []string{"ip_vs_rr", "nft_chain_nat", "nft_redir"}
+	f := newIPVSCluster(t, lab.Topology{Name: "redirect", Directors: 1, RealServers: 2, Clients: 1}, clusterOptions{manualStart: true, modules: modules})
+	d, r1, vip := f.cluster[0], f.lab.RealServers[0], f.lab.Topology.VIP
+	for _, r := range f.lab.RealServers {
+		f.runOn(r, "ip", "address", "flush", "to", vip.String())
+	}
+	f.runOn(r1, "nft", fmt.Sprintf("add table ip nat; add chain ip nat pre { type nat hook prerouting priority dstnat; }; "+
+		"add rule ip nat pre ip daddr %v udp dport %d redirect; add rule ip nat pre ip daddr %[1]v tcp dport %[2]d redirect", vip, echoPort))
+	f.serveEcho(echoPort)
+	f.must(r1.Do(func() error {
+		_, err := (&matrix{ipvsCluster: f}).serveName("r1", unix.IPPROTO_UDP, netip.AddrPortFrom(r1.Addr, echoPort))
+		return err
+	}))
+	f.must(f.cluster.SetUp(t.Context(), "--from", f.writeFile("keepalived.conf", fmt.Sprintf(`
+vrrp_instance one {
+	interface eth0
+	virtual_router_id 7
+	virtual_ipaddress {
+		%v
+	}
+}
+virtual_server %[1]v %[2]d {
+	protocol UDP
+	lb_kind DR
+	real_server 10.9.0.21 %[2]d {
+	}
+}
+virtual_server %[1]v %[2]d {
+	protocol TCP
+	lb_kind DR
+	real_server 10.9.0.21 %[2]d {
+	}
+	real_server 10.9.0.22 %[2]d {
+	}
+}`, vip, echoPort))))
+	f.runOn(d.Node, "ip", "address", "add", vip.String(), "dev", lab.Interface)
+	f.must(d.StartAndAwait(t.Context(), "checkd"))
+
+	f.eventually("the path check has found r2", func() error {
+		out, err := d.Run(t.Context(), d.Command("checkd", "status")...)
+		if !strings.Contains(out, "10.9.0.22 fails the path check") {
+			return fmt.Errorf("%s: %v", out, err)
+		}
+		return nil
+	})
+	f.openEcho()
+	f.must(f.lab.Clients[0].Do(func() error {
+		c, err := net.Dial("udp4", netip.AddrPortFrom(vip, echoPort).String())
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		c.SetDeadline(time.Now().Add(silenceLimit))
+		fmt.Fprint(c, "?")
+		_, err = c.Read(make([]byte, 2))
+		return err
+	}))
 }

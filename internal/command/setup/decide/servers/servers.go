@@ -53,6 +53,10 @@ func RemoveDirectorSpecificCheckSources(c spec.Cluster) {
 }
 
 // AddPathCheck makes checkd test that the real servers answer for the virtual addresses.
+//
+// A conversion must take out no server that works. So it adds the check only for a TCP port of servers on
+// a director's LAN, where every such server answers. Elsewhere silence may mean that the server accepts
+// clients by a REDIRECT rule, or that a router drops its answers to the director.
 func AddPathCheck(c spec.Cluster) {
 	if c.IsTargetLocal() || c.FloodReason != "" {
 		return
@@ -65,9 +69,13 @@ func AddPathCheck(c spec.Cluster) {
 				c.Detailf(spec.InCheckdFile, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
 				return
 			}
+			if _, isNear := c.FindLAN(server.Addr.Addr()); c.IsConversion() && server.Forward != health.NAT && !isNear && server.Addr.Addr().IsGlobalUnicast() {
+				c.Detailf(spec.InCheckdFile, "there is no path check, because %v is behind a router; see checks-path.md", server.Addr.Addr())
+				return
+			}
 		}
 	}
-	isNewToOperator := c.Source.CheckdConfig.AddPathCheck(includesNAT) && c.IsConversion()
+	isNewToOperator := c.Source.CheckdConfig.AddPathCheck(includesNAT, c.IsConversion()) && c.IsConversion()
 	switch {
 	case isNewToOperator && includesNAT:
 		c.Remarkf(spec.InCheckdFile, "the path check is new: it takes out servers that cannot answer the virtual IP from which full NAT sends")
