@@ -19,6 +19,7 @@ type sampleConfig struct {
 	Share struct {
 		Buckets   int      `toml:"buckets"`
 		MAC       string   `toml:"mac"`
+		Mode      string   `toml:"mode"`
 		Addresses []string `toml:"addresses"`
 		Debug     bool     `toml:"debug"`
 	} `toml:"share"`

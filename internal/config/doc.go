@@ -8,6 +8,9 @@
 //
 //	errors.go       bad input, "not ready", and the exit status
 //	load.go         reading and decoding a file
+//	migrate.go      bringing a stored file of any release to today's spelling
+//	migration_rules.go  the table of those rules; add one here
+//	toml_sections.go    the sections and keys that the rules see
 //	toml_limits.go  the limits of TOML, checked before it is parsed
 //	toml_keys.go    one pass that finds unknown and repeated keys
 //	toml_batches.go decoding thousands of named sections in linear time

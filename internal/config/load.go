@@ -43,7 +43,7 @@ func ReadFile(path string) ([]byte, error) {
 // Peek decodes the keys that v has, and ignores all others. It reports whether it succeeded;
 // Parse explains why not.
 func Peek(text []byte, v any) bool {
-	text = NormalizeText(text)
+	text = Migrate(text).Text
 	return checkTOMLLimits("", text) == nil && !scanKeys(text, reflect.TypeFor[any]()).hasStopped() && toml.Unmarshal(text, v) == nil
 }
 
@@ -107,6 +107,8 @@ func Parse(name, text string, v any) error {
 			return Invalidf("%s:%d: a character of this line is not UTF-8; save the file in that encoding", name, n)
 		}
 	}
+	m := Migrate([]byte(text))
+	b = m.Text
 	keys := scanKeys(b, reflect.TypeOf(v))
 	if keys.distinctKeys > input.MaxDistinctKeys {
 		return Invalidf("%s has more than %s different keys; let services share their checks", name, input.FormatCount(input.MaxDistinctKeys))
@@ -118,47 +120,47 @@ func Parse(name, text string, v any) error {
 		part, err := keys.decode(part, v)
 		// The decoder gives no position for a value without quotes.
 		if value, is := errors.AsType[durationError](err); is && keys.badValueKey != "" {
-			return Invalidf("%s:%d: key %q: %s", name, lineAt(b, keys.badValueOffset), keys.badValueKey, printable.Shorten(value.Error()))
+			return Invalidf("%s:%d: key %q: %s", name, m.findFileLine(lineAt(b, keys.badValueOffset)), keys.badValueKey, printable.Shorten(value.Error()))
 		}
 		if err != nil {
-			return Invalidf("%s", printable.Shorten(explainDecodeError(name, string(part), v, err).Error()))
+			return Invalidf("%s", printable.Shorten(m.explainDecodeError(name, string(part), v, err).Error()))
 		}
 	}
 	if same := keys.sameKeys; same != nil {
 		return Invalidf("%s: %.100q and %.100q are the same key; remove one", name, same[0], same[1])
 	}
 	if d := keys.unitless; d != nil {
-		return Invalidf(`%s:%d: %s = %d has no unit; write "%[4]dms" or "%[4]ds"`, name, lineAt(b, d.offset), d.key, d.number)
+		return Invalidf(`%s:%d: %s = %d has no unit; write "%[4]dms" or "%[4]ds"`, name, m.findFileLine(lineAt(b, d.offset)), d.key, d.number)
 	}
 	return nil
 }
 
 // explainDecodeError turns an error of the TOML decoder into one that names the place and the
 // remedy.
-func explainDecodeError(path, text string, v any, err error) error {
+func (m Migration) explainDecodeError(path, text string, v any, err error) error {
 	var strict *toml.StrictMissingError
 	if errors.As(err, &strict) && len(strict.Errors) > 0 {
 		e := &strict.Errors[0]
 		row, col := e.Position()
 		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, enclosingKeysAt(text, row, col)...), ".")
-		return Invalidf("%s:%d: unknown key %q; %s", path, row, key, unknownKeyHint(key, v))
+		return Invalidf("%s:%d: unknown key %q; %s", path, m.findFileLine(row), key, unknownKeyHint(key, v))
 	}
 	if dec, ok := errors.AsType[*toml.DecodeError](err); ok {
 		row, col := dec.Position()
 		if lines := strings.Split(text, "\n"); len(dec.Key()) == 0 && row >= 1 && row <= len(lines) {
 			if hint := syntaxHint(lines[:row], strings.Contains(dec.Error(), "array"), v); hint != "" {
-				return Invalidf("%s:%d: %s", path, row, hint)
+				return Invalidf("%s:%d: %s", path, m.findFileLine(row), hint)
 			}
 		}
 		hint := strings.TrimPrefix(dec.Error(), "toml: ")
 		if len(dec.Key()) == 0 {
-			return Invalidf("%s:%d:%d: %s", path, row, col, rewordTypeError(hint, "", v))
+			return Invalidf("%s:%d:%d: %s", path, m.findFileLine(row), col, rewordTypeError(hint, "", v))
 		}
 		key := strings.Join(dec.Key(), ".")
 		if open := enclosingKeysAt(text, row, col); len(open) > 1 && strings.HasSuffix(key, open[0]) {
 			key += "." + strings.Join(open[1:], ".") // The decoder names only the outermost assignment.
 		}
-		return Invalidf("%s:%d:%d: key %q: %s", path, row, col, key, rewordTypeError(hint, key, v))
+		return Invalidf("%s:%d:%d: key %q: %s", path, m.findFileLine(row), col, key, rewordTypeError(hint, key, v))
 	}
 	return Invalidf("%s: %s", path, strings.TrimPrefix(err.Error(), "toml: "))
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"saru/internal/config"
 )
 
 // AddOfflineFlag gives a command "check [FILE]" the flag --offline, with which validate runs in place
@@ -24,6 +26,11 @@ root, key, network or other file. The exit status is 0, or 2 for a mistake.`
 		}
 		if err := validate(f.ConfigPath); err != nil {
 			return err
+		}
+		// validate has just read the file. One that came through a pipe is empty now, and gets no notes.
+		text, _ := config.ReadFile(f.ConfigPath)
+		for _, note := range config.Migrate(text).Notes {
+			fmt.Fprintln(cmd.OutOrStdout(), note)
 		}
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), f.ConfigPath, "is valid")
 		return err

@@ -14,6 +14,7 @@ import (
 
 	"saru/health"
 	"saru/internal/base/printable"
+	"saru/internal/config"
 	"saru/internal/daemon/checklist"
 	"saru/internal/kernel/capability"
 	"saru/internal/kernel/tablesize"
@@ -49,6 +50,9 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		if text != "" {
 			l.Warnf("saru", "%s", text)
 		}
+	}
+	for _, note := range config.Migrate(cfg.Text).Notes {
+		l.Notef("saru.toml", "%s", note)
 	}
 	listKeyLifetime(l, cfg)
 	adviseNonlocalBind(l, cfg.Shares)
