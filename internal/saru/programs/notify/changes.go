@@ -78,9 +78,7 @@ type statusTracker struct {
 // statusChange.
 func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 	c := statusChange{affectedMember: t.node, reason: e.Text}
-	// The list of buckets is in ascending order, so it contains bucket 0 exactly if it begins
-	// with "0".
-	hasFirst := strings.HasPrefix(e.Buckets, "0")
+	hasFirst := concernsBucketZero(e)
 	switch e.Kind {
 	case eventlog.KindDivisionChange:
 		t.isChangingDivision, t.bucketsRemovedReason = true, e.Text
@@ -127,6 +125,14 @@ func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 	}
 	return c
 }
+
+// showsSecondMaster reports whether an event shows that another director has the role MASTER too.
+func showsSecondMaster(e *eventlog.Event) bool {
+	return e.Kind == membership.Conflicted.String() && concernsBucketZero(e)
+}
+
+// concernsBucketZero relies on the ascending order of the list of buckets.
+func concernsBucketZero(e *eventlog.Event) bool { return strings.HasPrefix(e.Buckets, "0") }
 
 // mayLoseBucketsBy reports whether an event assigns this director's buckets to another, or
 // changes its state.

@@ -27,6 +27,8 @@ const (
 	reopenGracePeriod = 5 * time.Second
 	// oldRolePollInterval is how often a Notifier asks KeepsOldRole while that is true.
 	oldRolePollInterval = 50 * time.Millisecond
+	// minConflictSettleTime is how long a conflict takes to end, unless the lease is longer.
+	minConflictSettleTime = time.Second
 )
 
 // A Cluster lets a Notifier coordinate the resource scripts with the other directors.
@@ -79,6 +81,8 @@ type Notifier struct {
 	// rivalSignal gets a value when another director may have run notify.master, or when a reload
 	// has changed how this one does.
 	rivalSignal chan struct{}
+	// conflictSignal gets a value when another director has surely had the role MASTER since this one took it.
+	conflictSignal chan struct{}
 
 	// latestSettings has the settings of the last reload.
 	latestSettings  atomic.Pointer[settings.Share]
@@ -98,7 +102,7 @@ func New(log *slog.Logger, events *eventlog.Log, s *settings.Share, c Cluster, d
 	n := &Notifier{
 		log: log, events: events, startSettings: s, cluster: c, director: d, runCommand: program.Command.Run,
 		changeProgramQueue: make(chan statusChange, maxQueuedChanges), roleScriptQueue: make(chan statusChange, 1), resourceQueue: make(chan statusChange, 1), reloadSignal: make(chan struct{}, 1),
-		rivalSignal:       make(chan struct{}, 1),
+		rivalSignal: make(chan struct{}, 1), conflictSignal: make(chan struct{}, 1),
 		runCountByOutcome: map[string]uint64{outcomeSucceeded: 0, outcomeFailed: 0, outcomeDropped: 0}, errorByConfigKey: map[string]string{},
 	}
 	n.latestSettings.Store(s)
@@ -160,7 +164,9 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		hold   <-chan time.Time
 		// holdCause is the kind of the event that began the hold.
 		holdCause string
-		seq       uint64
+		// settled fires when a conflict is over. Its loser must not run notify.master again.
+		settled <-chan time.Time
+		seq     uint64
 	)
 	for ended := false; !ended; {
 		ended = ctx.Err() != nil
@@ -174,9 +180,13 @@ func (n *Notifier) followEvents(ctx context.Context) {
 				// That director may have been cut off rather than dead, and have taken the role.
 				task.Wake(n.rivalSignal)
 			}
+			if showsSecondMaster(&e) {
+				settled = time.After(max(n.startSettings.Lease, minConflictSettleTime))
+			}
 			seq = e.Seq
 			if c.role() != latest.role() {
 				latest = c
+				settled = nil
 			}
 			switch {
 			case e.Kind == eventlog.KindDivisionChange || e.Kind == eventlog.KindPacketFilter && hold == nil:
@@ -200,6 +210,8 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		select {
 		case <-more:
 		case <-delayed:
+		case <-settled:
+			task.Wake(n.conflictSignal)
 		case <-hold:
 			hold = nil
 		case <-ctx.Done():

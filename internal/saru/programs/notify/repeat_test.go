@@ -6,8 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/daemon/eventlog"
 	"saru/internal/daemon/program"
 	"saru/internal/saru/settings"
+	"saru/membership"
 )
 
 // recordMasterRuns returns a function that waits, and compares the seconds since the start at
@@ -88,5 +90,22 @@ func TestRepeatedScriptDoesNotExcuseAMissingServer(t *testing.T) {
 		}
 		m.events.Add(taken)
 		time.Sleep(3 * time.Second)
+	})
+}
+
+func TestWinnerOfAConflictRunsMasterScriptOnceMore(t *testing.T) {
+	conflict := eventlog.Event{Kind: membership.Conflicted.String(), Node: "d2", Buckets: "0-255"}
+	simulate(t, settings.Notify{ProgramByKey: roleScripts()}, func(m *fakeHost) {
+		expect := m.recordMasterRuns()
+		m.events.Add(taken)
+		expect(100*time.Second, 0)
+		m.events.Add(conflict)
+		expect(100*time.Second, 101)
+
+		// The loser closes a moment later, and its call could be the last one.
+		m.events.Add(conflict)
+		expect(100 * time.Millisecond)
+		m.events.Add(released)
+		expect(time.Hour)
 	})
 }

@@ -49,7 +49,7 @@ func (n *Notifier) runRoleScripts(ctx context.Context) {
 			}
 			if c.role() == roleMaster && reported == roleMaster {
 				// The queue has dropped a role in between, during which another director had this one.
-				task.Wake(n.rivalSignal)
+				task.Wake(n.conflictSignal)
 			}
 			if c.role() == reported || n.config().HasKeepalivedRoles && n.isSkippedByKeepalived(reported, c.role()) {
 				continue
@@ -60,9 +60,13 @@ func (n *Notifier) runRoleScripts(ctx context.Context) {
 			r.reportRole(ctx, c)
 		case <-n.rivalSignal:
 			r.repeats.noteRival(time.Now(), n.config().Timeout)
-			r.repeatMasterScript(ctx)
+			r.repeatIfConfigured(ctx)
+		case <-n.conflictSignal:
+			// That director's script may have claimed a floating IP.
+			r.repeats.noteRival(time.Now(), n.config().Timeout)
+			r.repeatMasterScript(ctx, "another director was MASTER")
 		case <-r.repeatTimer:
-			r.repeatMasterScript(ctx)
+			r.repeatIfConfigured(ctx)
 		}
 	}
 }
@@ -100,13 +104,19 @@ func (r *roleRunner) runRoleScript(ctx context.Context, c statusChange) {
 	}
 }
 
+func (r *roleRunner) repeatIfConfigured(ctx context.Context) {
+	if r.config().Repeat > 0 {
+		r.repeatMasterScript(ctx, "notify.repeat")
+	}
+}
+
 // repeatMasterScript runs notify.master again, unless this director is about to leave that role.
-func (r *roleRunner) repeatMasterScript(ctx context.Context) {
-	if r.role.role() != roleMaster || r.config().Repeat == 0 || r.isStopping() || len(r.roleScriptQueue) > 0 {
+func (r *roleRunner) repeatMasterScript(ctx context.Context, reason string) {
+	if r.role.role() != roleMaster || r.isStopping() || len(r.roleScriptQueue) > 0 {
 		return
 	}
 	c := r.role
-	c.eventName, c.reason = eventRepeat, "notify.repeat"
+	c.eventName, c.reason = eventRepeat, reason
 	r.runRoleScript(ctx, c)
 }
 
