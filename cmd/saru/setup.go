@@ -23,6 +23,10 @@ init asks for what the options leave open. Commas separate the values of a
 list. With --start it ends with a test of the virtual IPs, which takes up
 to 30 s and does not change the exit status.
 
+One director serves at a time (mode single) after a conversion, under NAT, and
+if the servers run on the directors. --mode asks for more, and for such servers
+--sticky does too. With other real servers all directors serve (mode auto).
+
 An existing key is kept, and so are the files that an earlier version wrote for
 the same options. If another file exists with different content, init writes
 nothing and exits with status 2.
@@ -31,6 +35,10 @@ nothing and exits with status 2.
 and keeps the old ones as NAME.old. This director keeps its node, bind, listen,
 weight and metrics address. With --import it also reloads the running daemons;
 changing their key needs --ignore key.
+
+Without --mode, --force keeps the mode of the present saru.toml. These get the
+default instead, with a note: a line with --from, another --target, a present
+mode routed, NAT in a mode that has none, and --sticky after mode single.
 
 Unless --ignore is given, init adds a TO DO if a virtual IP lies in the
 network of another interface, or if the other directors run with another key.
@@ -45,6 +53,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 		Example: `  saru init
   saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 \
       --peers 10.9.0.3 --start
+  saru init --sticky --address 10.9.0.100:443 --peers 10.9.0.3 --start
   saru init --mode spread --address 10.9.0.100:80 --servers 10.9.0.21 \
       --peers 10.9.0.3 --next_hops 10.9.0.201,10.9.0.202 --start
   saru init --routed --address 192.0.2.10:80 --servers 10.2.1.2 \
@@ -57,6 +66,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Ctrl-C must end a prompt.
 			c.ConfigPath = f.ConfigPath
+			c.IsNotSticky = cmd.Flags().Changed("sticky") && !c.IsSticky
 			c.In = cmd.InOrStdin()
 			c.Out = cmd.OutOrStdout()
 			return c.Run(cmd.Context())
@@ -72,13 +82,13 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.StringVar(&c.NATGateway, "gateway", "", "for LVS-NAT: the `address` of the real servers' default gateway, which the directors share; or \"none\" if those of --from have none")
 	flags.BoolVar(&c.HasFullNAT, "full_nat", false, "translate the clients' addresses too, so that the real servers need no setup; one director serves at a time")
 	flags.StringVar(&c.ClusterName, "name", "", "`name` of the cluster")
-	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single, spread or routed (default: single if --from or --full_nat needs it; else that of the present file; flood under NAT; else auto)")
+	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single, spread or routed (default: single with --from; else that of the present file, as said above; else single for NAT or without real servers; else auto)")
 	flags.Var(&c.NextHops, "next_hops", "for mode spread, which it implies: free addresses of the LAN, through which a router's route brings one virtual IP to all directors")
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
 	flags.StringVar(&c.PrimaryCheck, "primary_check", "", "for a database on the directors: the virtual IP goes to the one on which this `command` succeeds")
 	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
-	flags.BoolVar(&c.IsSticky, "sticky", false, "keep each client address on one director, as a proxy's rate limits and TLS sessions need (default: divide connections by the client's port)")
+	flags.BoolVar(&c.IsSticky, "sticky", false, "let all directors serve, and keep each client address on one; --sticky=false divides by the client's port (default: by address for servers on the directors, else by port)")
 	flags.StringVar(&c.FastPath, "fast_path", "", "let established flows bypass IPVS and the firewall, at this `hook`: tc or xdp (default: off)")
 	flags.Var(&c.Ignore, "ignore", `take the "interface" or the "key" as right, although it seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations; check and write nothing")

@@ -27,13 +27,29 @@ func (f Files) PeekShares() (*settings.ClusterSection, []settings.ShareSection) 
 	return &several.Cluster, several.Share
 }
 
-// ReadMode returns share.mode of the first share, even if other keys are wrong.
+// ReadMode returns share.mode of the first share, or its default.
 func (f Files) ReadMode() (mode string, hasShare bool) {
-	shares := config.PeekShares[struct{ Mode string }](f[SaruFile])
+	shares := f.PeekKindsOfShares()
 	if len(shares) == 0 {
 		return "", false
 	}
 	return shares[0].Mode, true
+}
+
+// PeekKindsOfShares returns the mode, the target and the sense of each share, even
+// if other keys are wrong.
+func (f Files) PeekKindsOfShares() (all []settings.ShareSection) {
+	type keys struct {
+		Mode, Target, Sense string
+		FullNAT             bool `toml:"full_nat"`
+		Inside              *settings.InsideSection
+	}
+	for _, k := range config.PeekShares[keys](f[SaruFile]) {
+		s := settings.ShareSection{Mode: k.Mode, TrafficTarget: k.Target, HashedField: k.Sense, FullNAT: k.FullNAT, Inside: k.Inside}
+		s.Mode = s.ChooseMode()
+		all = append(all, s)
+	}
+	return all
 }
 
 // Sections has the parts of saru.toml that may differ between the files of a pair.

@@ -153,7 +153,7 @@ func TestInitWarnsOnceOfGatewayLimits(t *testing.T) {
 		mode  string
 		isDry bool
 		want  int
-	}{{mode: "", isDry: true, want: 1}, {mode: "", isDry: false, want: 1}, {mode: "single", isDry: true, want: 0}} {
+	}{{mode: "flood", isDry: true, want: 1}, {mode: "flood", isDry: false, want: 1}, {mode: "", isDry: true, want: 0}} {
 		var out strings.Builder
 		r := request.Request{ConvertFrom: from, Peers: request.ListFlag{"10.9.0.2"}, NATGateway: "192.168.6.1", Mode: run.mode}
 		c := setup.Command{Request: r, ConfigPath: filepath.Join(t.TempDir(), configdir.SaruFile), DryRun: run.isDry, Out: &out}

@@ -16,7 +16,8 @@
 // What must hold:
 //
 //   - All directors get the same files, and a second run makes the same files again.
-//   - A conversion never turns one active server into two, unless --mode asks for it (decide/mode).
+//   - A conversion, NAT and a server on the directors get one active director, unless a flag, an answer
+//     or the present file asks for more (decide/mode).
 //   - Without --force no existing file is changed. If one is in the way, nothing is written.
 //   - A line that gave a working cluster in a release still succeeds. A likely mistake in it becomes
 //     a task, and the files that it wrote then are not in the way (write).

@@ -8,7 +8,6 @@ import (
 
 	"saru/internal/command/configdir"
 	"saru/internal/command/setup/decide"
-	"saru/internal/command/setup/decide/mode"
 	"saru/internal/command/setup/machine"
 	"saru/internal/command/setup/read"
 	"saru/internal/command/setup/render"
@@ -35,16 +34,17 @@ func Plan(ctx context.Context, m *machine.Machine, r request.Request, d *request
 
 // generate makes the files for the request, or keeps those that an earlier version has made for it.
 func (c *Command) generate(ctx context.Context, m *machine.Machine) (draft, error) {
+	c.WantsNewFiles = c.Force || c.DryRun
 	cluster, files, err := c.planFiles(ctx, m)
 	if err != nil {
 		return draft{}, err
 	}
 	// The dialog may have chosen a conversion.
 	c.ConvertFrom = cmp.Or(c.ConvertFrom, cluster.ConvertFrom)
-	if !c.Force && !c.DryRun {
+	if !c.WantsNewFiles {
 		if earlier, reason := write.FindEarlierFiles(ctx, c.Options, m, &c.Request, cluster, files); earlier != nil {
 			notes := spec.NewNotes(reason + "; --force adds today's settings, and --dry_run shows them")
-			return draft{files: earlier, remarks: append(notes, mode.WarnOfEarlierMode(cluster, earlier)...), cluster: cluster}, nil
+			return draft{files: earlier, remarks: notes, cluster: cluster}, nil
 		}
 	}
 	return draft{files: files, remarks: cluster.Source.SortedRemarks(), cluster: cluster}, nil
@@ -114,7 +114,7 @@ func findFloodReason(mistakes write.Mistakes, cfg *settings.Config) string {
 // chooseCorrectionFlags returns the flags with which a corrected line replaces files by those that
 // it gives on a new director. --force alone would keep a mode flood that only the mistake has caused.
 func (c *Command) chooseCorrectionFlags(ctx context.Context, m *machine.Machine, files configdir.Files, mistakes write.Mistakes) string {
-	if mode, _ := files.ReadMode(); mode != "" || c.Import || !mistakes.MayJoinOldCluster {
+	if mode, _ := files.ReadMode(); mode != settings.ModeFlood.String() || c.Import || !mistakes.MayJoinOldCluster {
 		return "--force"
 	}
 	r := c.Request

@@ -91,7 +91,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		"global effects": {disk: setuptest.FakeDisk{"k": "net_namespace a\nglobal_defs {\nvrrp_notify_fifo /f\nstartup_script /s\n}\n" + setuptest.VRRPInstance}, r: k, want: []string{
 			"k:1: TO DO: net_namespace", "k:3: TO DO: vrrp_notify_fifo", "k:4: TO DO: startup_script",
 		}},
-		"priorities":            {r: request.Request{VirtualAddrs: vip, Peers: peer, Mode: "single"}, want: []string{"set share.prefer"}},
+		"priorities":            {r: request.Request{VirtualAddrs: vip, Peers: peer, Mode: "single", Target: "ipvs"}, want: []string{"set share.prefer"}},
 		"services without IPVS": {disk: setuptest.FakeDisk{"k": setuptest.VRRPInstance + setuptest.VirtualServer}, r: request.Request{ConvertFrom: "k", Target: request.TargetLocal}, want: []string{"services are not taken"}},
 		"include in ha.cf":      {disk: setuptest.HeartbeatFiles("include more", setuptest.Resources), r: request.Request{ConvertFrom: "ha.cf"}, want: []string{"ha.cf:3: TO DO: include is not"}},
 		"masquerade":            {disk: setuptest.HeartbeatFiles("", ""), r: request.Request{ConvertFrom: "www.cf", Peers: peer, NATGateway: request.None}, want: []string{`["10.9.0.100"]`, "!inside"}},

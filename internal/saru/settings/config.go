@@ -126,7 +126,7 @@ func (f *File) validateOwnSections(earlier netif.Addrs) (*Config, error) {
 	if err := c.validateTrackers(); err != nil {
 		return nil, err
 	}
-	if err := c.resolveCommonRepeat(); err != nil {
+	if err := c.checkCommonRepeat(); err != nil {
 		return nil, err
 	}
 	if len(c.Shares) > 1 {

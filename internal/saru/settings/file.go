@@ -47,8 +47,8 @@ type File struct {
 	isOffline bool
 	// awaitsOwnAddress means that the sections may be another director's.
 	awaitsOwnAddress bool
-	// These tell timing.keep_connections and notify.repeat from defaults of the same values.
-	setsKeepConns, setsRepeat bool
+	// setsKeepConns tells timing.keep_connections from the default of the same value.
+	setsKeepConns bool
 }
 
 // A ClusterSection holds the keys of the section [cluster] of saru.toml.
@@ -95,16 +95,22 @@ type ShareSection struct {
 	ProbeMode             string          `toml:"probe"`
 	Services              []string        `toml:"services"`
 	ProbePorts            []int           `toml:"probe_ports"`
-	Inside                *struct {
-		Interface string   `toml:"interface"`
-		Address   string   `toml:"address"`
-		MAC       string   `toml:"mac"`
-		Networks  []string `toml:"networks"`
-	} `toml:"inside"`
-	Route  RouteSection   `toml:"route"`
-	Notify *NotifySection `toml:"notify"`
+	Inside                *InsideSection  `toml:"inside"`
+	Route                 RouteSection    `toml:"route"`
+	Notify                *NotifySection  `toml:"notify"`
 
 	Overrides []OverrideSection `toml:"override,omitempty"`
+
+	// hasDefaultMode is set if the file names no mode.
+	hasDefaultMode bool
+}
+
+// An InsideSection holds the keys of the section [share.inside] of saru.toml.
+type InsideSection struct {
+	Interface string   `toml:"interface"`
+	Address   string   `toml:"address"`
+	MAC       string   `toml:"mac"`
+	Networks  []string `toml:"networks"`
 }
 
 // A TimingSection holds the keys of the section [timing] of saru.toml.
@@ -151,7 +157,8 @@ const (
 	ProbeOff = "off"
 )
 
-// DefaultFile returns a configuration of defaults: a cluster of one.
+// DefaultFile returns a configuration of defaults: a cluster of one. ChooseMode and FailsBack have
+// the defaults that depend on other keys.
 func DefaultFile() File {
 	var f File
 	f.Cluster = ClusterSection{Name: "saru", Role: "director", Quorum: "lan", Weight: 100}
@@ -169,7 +176,7 @@ func DefaultFile() File {
 	f.Control.MetricsAddr = "127.0.0.1:9646"
 	f.Control.SyncdSocket = "/run/saru/syncd.sock"
 	f.Control.CheckdSocket = "/run/saru/checkd.sock"
-	f.Notify.Timeout, f.Notify.Repeat = config.Duration(defaultNotifyTimeout), new(config.Duration(defaultNotifyRepeat))
+	f.Notify.Timeout = config.Duration(defaultNotifyTimeout)
 	return f
 }
 
@@ -202,17 +209,18 @@ func (f *File) noteWrittenKeys(text []byte) {
 		Timing struct {
 			KeepConnsFor any `toml:"keep_connections"`
 		}
-		Notify struct{ Repeat any }
 	}
 	config.Peek(text, &keys)
 	f.setsKeepConns = keys.Timing.KeepConnsFor != nil
-	f.setsRepeat = keys.Notify.Repeat != nil
 }
 
 func parseFile(path string, text []byte) (File, error) {
 	f := DefaultFile()
 	if !config.HasArray(text, "share") {
-		return f, config.Parse(path, string(text), &f)
+		f.Share.Mode, f.Share.Failback = "", nil
+		err := config.Parse(path, string(text), &f)
+		f.Share.fillDependentDefaults()
+		return f, err
 	}
 	m := multiShareFile{Cluster: f.Cluster, Timing: f.Timing, Control: f.Control, Notify: f.Notify}
 	if err := config.Parse(path, string(text), &m); err != nil {
@@ -235,15 +243,14 @@ func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.MaxFragmentsPerSecond = cmp.Or(s.MaxFragmentsPerSecond, d.MaxFragmentsPerSecond)
 	s.HashedField = cmp.Or(s.HashedField, d.HashedField)
 	s.BucketMethod = cmp.Or(s.BucketMethod, d.BucketMethod)
-	s.Mode = cmp.Or(s.Mode, d.Mode)
 	s.Backend = cmp.Or(s.Backend, d.Backend)
 	s.FastPath = cmp.Or(s.FastPath, d.FastPath)
 	s.TrafficTarget = cmp.Or(s.TrafficTarget, d.TrafficTarget)
 	s.ProbeMode = cmp.Or(s.ProbeMode, d.ProbeMode)
-	s.Failback = cmp.Or(s.Failback, d.Failback)
 	s.Gather = cmp.Or(s.Gather, d.Gather)
 	s.LocalOn = cmp.Or(s.LocalOn, d.LocalOn)
 	s.Route.fillDefaults()
+	s.fillDependentDefaults()
 }
 
 // ReadControlSocketPath returns the control socket that the configuration at path names, even

@@ -11,7 +11,7 @@ func TestFullNATIsRefusedInOneLineWhereItCannotWork(t *testing.T) {
 	const onLAN = "addresses = ['10.9.0.100']; interface = 'none0'; "
 	for keys, want := range map[string]string{
 		routedKeys:                 `share.mode = "single"`,
-		onLAN:                      `share.mode = "single"`,
+		onLAN + "mode = 'flood'":   `share.mode = "single"`,
 		onLAN + "mode = 'auto'":    `share.mode = "single"`,
 		onLAN + "mode = 'forward'": `share.mode = "single"`,
 

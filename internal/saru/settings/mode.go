@@ -19,7 +19,7 @@ type Mode uint8
 // The values of share.mode. A new mode needs a constant and a row in modes. The comment of
 // package mode has the further steps.
 const (
-	// ModeFlood has the switches flood every frame to all directors. It is the default.
+	// ModeFlood has the switches flood every frame to all directors.
 	ModeFlood Mode = iota
 	// ModeForward has the master pass each frame on to the director that serves it.
 	ModeForward
@@ -145,11 +145,11 @@ func (f *File) validateMode(s *Share) (err error) {
 		if err := f.validateSingleOwner(s); err != nil {
 			return err
 		}
-	case s.Mode.IsRouted() && (!c.failsBack() || c.FailbackDelay != 0):
+	case s.Mode.IsRouted() && (!c.FailsBack() || c.FailbackDelay != 0):
 		return config.Invalidf("share.failback and share.failback_delay: in mode %q only share.prefer elects a director; set that, or remove the keys", s.Mode)
 	case len(c.PreferredOwners) > 0:
 		return config.Invalidf("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.PreferredOwners, s.Mode, ModeSingle)
-	case !c.failsBack():
+	case !c.FailsBack():
 		return config.Invalidf("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
 	case c.FailbackDelay != 0:
 		return config.Invalidf("share.failback_delay = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.FailbackDelay, s.Mode, ModeSingle)
@@ -182,8 +182,6 @@ func (s *ShareSection) validatePriorities(mode Mode) error {
 
 const maxFailbackDelay = 24 * time.Hour
 
-func (s *ShareSection) failsBack() bool { return s.Failback == nil || *s.Failback }
-
 // validateSingleOwner validates the keys of a share that one director serves at a time.
 func (f *File) validateSingleOwner(s *Share) error {
 	c := &f.Share
@@ -194,7 +192,7 @@ func (f *File) validateSingleOwner(s *Share) error {
 		return config.Invalidf("share.xdp = true: in mode %q no other director's packets arrive; remove the key", s.Mode)
 	case c.FailbackDelay < 0 || c.FailbackDelay.Std() > maxFailbackDelay:
 		return config.Invalidf("share.failback_delay = %q: use 0s to 24h", c.FailbackDelay)
-	case c.FailbackDelay != 0 && !c.failsBack():
+	case c.FailbackDelay != 0 && !c.FailsBack():
 		return config.Invalidf("share.failback_delay = %q: with share.failback = false there is no failback; remove one of the keys", c.FailbackDelay)
 	case len(c.PreferredOwners) > membership.MaxNodes:
 		return config.Invalidf("share.prefer names %d directors; a cluster has at most %d", len(c.PreferredOwners), membership.MaxNodes)
@@ -207,7 +205,7 @@ func (f *File) validateSingleOwner(s *Share) error {
 			return config.Invalidf("share.prefer names %q twice; remove one", name)
 		}
 	}
-	s.OwnerPreference = membership.Preference{Order: c.PreferredOwners, Failback: c.failsBack()}
+	s.OwnerPreference = membership.Preference{Order: c.PreferredOwners, Failback: c.FailsBack()}
 	s.FailbackDelay = c.FailbackDelay.Std()
 	return nil
 }

@@ -20,7 +20,9 @@ import (
 
 const (
 	defaultNotifyTimeout = 30 * time.Second
-	defaultNotifyRepeat  = time.Minute
+	// defaultRoutedRepeat is notify.repeat in mode routed. In mode single the default is never, because
+	// a script from keepalived may restart a server.
+	defaultRoutedRepeat = time.Minute
 )
 
 // A NotifySection is [notify], or a share's own [share.notify].
@@ -64,9 +66,7 @@ type Notify struct {
 	HasKeepalivedRoles bool
 	// Repeat is how often the elected director runs notify.master again, or 0 for never.
 	Repeat time.Duration
-	// ignoresRepeat is set if the file has a repeat that this share takes for never.
-	ignoresRepeat bool
-	Mail          Mail
+	Mail   Mail
 }
 
 func (f *File) validateNotify(s *Share) (err error) {
@@ -81,21 +81,19 @@ func (f *File) validateNotify(s *Share) (err error) {
 	if err = cmp.Or(err, f.checkUser(n.User)); err != nil {
 		return config.Invalidf("%s.%v", section, err)
 	}
-	repeat := time.Duration(*cmp.Or(n.Repeat, new(config.Duration(defaultNotifyRepeat))))
+	var repeat time.Duration
+	if n.Repeat != nil {
+		repeat = n.Repeat.Std()
+	} else if s.Mode.IsRouted() {
+		repeat = defaultRoutedRepeat
+	}
 	switch {
 	case repeat != 0 && (repeat < time.Second || repeat > 24*time.Hour):
 		return config.Invalidf("%s.repeat = %q: use 1s to 24h, or 0s for never", section, *n.Repeat)
-	case s.Mode.IsRouted() && s.ElectsOwner():
-		s.Notify.Repeat = repeat
-	case repeat == defaultNotifyRepeat:
-		// Copies of the reference file have this value. Their script may promote a database, and
-		// must not begin to repeat after an upgrade.
-		isWritten := n.Repeat != nil && (f.Share.Notify != nil || f.setsRepeat)
-		s.Notify.ignoresRepeat = isWritten && s.ElectsOwner()
 	case s.ElectsOwner():
 		s.Notify.Repeat = repeat
 	case f.Share.Notify != nil:
-		return refuseRepeat(section, *n.Repeat)
+		return n.refuseUnusedRepeat(section)
 	}
 	return nil
 }
@@ -169,15 +167,12 @@ func parseResource(word string) ([]string, error) {
 	return args, nil
 }
 
-// warnings names programs that are missing, unsafe or not repeated. None of that keeps a director from serving.
+// warnings names programs that are missing or unsafe. None of that keeps a director from serving.
 func (n *Notify) warnings() (all []string) {
 	for _, args := range slices.AppendSeq(slices.Clone(n.ResourceScripts), maps.Values(n.ProgramByKey)) {
 		if warning := programWarning(args[0]); warning != "" {
 			all = append(all, "notify: "+warning)
 		}
-	}
-	if n.ignoresRepeat && n.ProgramByKey["master"] != nil {
-		all = append(all, `notify.repeat: in mode single, 60 s means never; to repeat notify.master write "30s", and otherwise remove the key`)
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -194,23 +189,19 @@ func programWarning(name string) string {
 	return ""
 }
 
-// resolveCommonRepeat refuses a notify.repeat that applies to none of the shares. Beside a routed
-// share that uses the key, a share in mode single needs its own, so that released files keep their meaning.
-func (c *Config) resolveCommonRepeat() error {
-	repeat := c.File.Notify.Repeat
+// checkCommonRepeat refuses a notify.repeat that applies to none of the shares.
+func (c *Config) checkCommonRepeat() error {
 	usesIt := func(s *Share) bool { return s.ElectsOwner() && s.File.Share.Notify == nil }
-	isForRoutedShare := slices.ContainsFunc(c.Shares, func(s *Share) bool { return usesIt(s) && s.Mode.IsRouted() })
-	for _, s := range c.Shares {
-		if isForRoutedShare && usesIt(s) && !s.Mode.IsRouted() {
-			s.Notify.Repeat = 0
-		}
-	}
-	if repeat == nil || repeat.Std() == defaultNotifyRepeat || slices.ContainsFunc(c.Shares, usesIt) {
+	if slices.ContainsFunc(c.Shares, usesIt) {
 		return nil
 	}
-	return refuseRepeat("notify", *repeat)
+	return c.File.Notify.refuseUnusedRepeat("notify")
 }
 
-func refuseRepeat(section string, value config.Duration) error {
-	return config.Invalidf("%s.repeat = %q: only in mode single, or in mode routed with share.prefer; remove the key", section, value)
+// refuseUnusedRepeat accepts a default, as it does for the other keys that a mode does not use.
+func (n *NotifySection) refuseUnusedRepeat(section string) error {
+	if n.Repeat == nil || n.Repeat.Std() == defaultRoutedRepeat {
+		return nil
+	}
+	return config.Invalidf("%s.repeat = %q: only in mode single, or in mode routed with share.prefer; remove the key", section, *n.Repeat)
 }

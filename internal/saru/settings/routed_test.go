@@ -78,31 +78,3 @@ func TestWarningsFitModeRouted(t *testing.T) {
 		t.Errorf("routed directors forward without a quorum, but the warning is %q", got)
 	}
 }
-
-func TestModeSingleRepeatsTheMasterScriptOnlyOnRequest(t *testing.T) {
-	for _, section := range []string{"[notify]; ", "[share.notify]; "} {
-		for key, want := range map[string]time.Duration{"": 0, "repeat = '0s'": 0, "repeat = '60s'": 0, "repeat = '30s'": 30 * time.Second} {
-			c, err := readRouted(t, "[share]; mode = 'single'; local = 'owner'; interface = 'absent0'; addresses = []; "+section+"master = '/bin/true'; "+key)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := c.Shares[0].Notify.Repeat; got != want {
-				t.Errorf("%s%s gives %v, want %v", section, key, got, want)
-			}
-			if warnings := strings.Join(c.Shares[0].Warnings(), "\n"); strings.Contains(warnings, "notify.repeat") != strings.Contains(key, "60s") {
-				t.Errorf("%s%s gives the warnings %q", section, key, warnings)
-			}
-		}
-	}
-}
-
-func TestRepeatOfARoutedShareDoesNotSpreadToModeSingle(t *testing.T) {
-	const single = "[[share]]; id = 2; mode = 'single'; local = 'owner'; interface = 'absent0'; addresses = []; "
-	c, err := readRouted(t, "[[share]]; id = 1; "+routedKeys+"prefer = ['d1']; "+single+"[notify]; repeat = '5s'")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if routed, single := c.Shares[0].Notify.Repeat, c.Shares[1].Notify.Repeat; routed != 5*time.Second || single != 0 {
-		t.Errorf("the shares repeat after %v and %v", routed, single)
-	}
-}

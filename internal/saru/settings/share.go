@@ -151,6 +151,9 @@ func (s *Share) Warnings() (all []string) {
 	if warning := s.quorumWarning(); warning != "" && s.indexInConfig == 0 {
 		all = append(all, warning)
 	}
+	if warning := s.describeChangedDefaultMode(); warning != "" {
+		all = append(all, warning)
+	}
 	warnIfVRRP := func(key string, mac net.HardwareAddr) {
 		// 00:00:5e:00:01:ID for IPv4, 00:00:5e:00:02:ID for IPv6 (RFC 5798, section 7.3).
 		if bytes.HasPrefix(mac, []byte{0, 0, 0x5e, 0}) && (mac[4] == 1 || mac[4] == 2) {

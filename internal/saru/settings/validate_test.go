@@ -281,12 +281,17 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	var written File
+	config.Peek(text, &written)
 	written.noteWrittenKeys(text)
 	if written.setsKeepConns {
 		t.Error("timing.keep_connections is set, so it limits more than its default does")
 	}
 	whole := filepath.Join(t.TempDir(), "saru.toml")
-	if err := os.WriteFile(whole, []byte(strings.Replace(string(text), "# keep_connections", "keep_connections", 1)), 0o600); err != nil {
+	if written.Share.Mode != "" || written.Share.Failback != nil || written.Notify.Repeat != nil {
+		t.Error("a key is set whose default depends on other keys")
+	}
+	uncomment := strings.NewReplacer("# keep_connections", "keep_connections", "# mode ", "mode ", "# failback = true  ", "failback = true  ", "# repeat ", "repeat ")
+	if err := os.WriteFile(whole, []byte(uncomment.Replace(string(text))), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var f File
@@ -296,6 +301,7 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 	want := DefaultFile()
 	none := []string{}
 	want.Notify.MailRecipients = none
+	want.Notify.Repeat = new(config.Duration(defaultRoutedRepeat))
 	want.Share.Priorities = []int{}
 	want.Share.Services, want.Share.NextHops = none, none
 	want.Control.ExpectedDaemons, want.Control.UnmatchedAddrs = none, none

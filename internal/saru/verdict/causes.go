@@ -30,6 +30,9 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 		return isForeign && slices.ContainsFunc(missing, func(n MissingNode) bool { return n.Label() == p.Directors[0] && cause.isAbout(n.Addr) })
 	case fault.SourceRejectedPeer.String():
 		return isForeign && len(p.About) > 0 && cause.isAbout(p.About[0])
+	case fault.SourceAddressConflict.String():
+		// A director in another mode answers for the virtual IPs with a MAC that this one does not know.
+		return cause.Kind == KindSettingsDiffer && cause.isAbout(ModeSettingName)
 	case fault.SourceProbedServices.String():
 		// Probes are not merely blocked if another director's clients fail too.
 		isContradicted := cause.Kind == p.Kind && cause.Level > p.Level

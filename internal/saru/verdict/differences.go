@@ -11,6 +11,9 @@ const maxShownValueBytes = 60
 // CheckdSettingName names the Setting that stands for checkd's services and checks.
 const CheckdSettingName = "checkd's configuration"
 
+// ModeSettingName names the Setting of the mode.
+const ModeSettingName = "share.mode"
+
 // A Setting is a value that should be the same on all directors.
 type Setting struct {
 	// Name is the key, as in "share.prefer".
@@ -42,10 +45,16 @@ func (s *Share) findDifferences() (all []Problem) {
 	slices.Sort(settings)
 	for _, name := range slices.Compact(settings) {
 		if groups := describeValues(name, reporters); len(groups) > 1 && !slices.Contains(s.changingSettings, name) {
-			all = append(all, Problem{
+			p := Problem{
 				Kind: KindSettingsDiffer, Level: Degraded, Effect: "the directors do not act alike",
 				Cause: name + " differs: " + strings.Join(groups, "; "), Remedy: "make their files the same and reload; the log says if that takes a restart",
-			})
+			}
+			if name == ModeSettingName {
+				// Equal files that name no mode can still differ, because the default depends on the release.
+				p.About = []string{name}
+				p.Remedy = "write one share.mode into all files, and restart saru where that changes the mode; clients notice nothing if it is the serving directors' mode"
+			}
+			all = append(all, p)
 		}
 	}
 	slices.Sort(daemons)

@@ -105,6 +105,9 @@ func (s *site) start(ctx context.Context) error {
 	args := []string{"init", "--address", service, "--peers", peers}
 	if s.hasIPVS() {
 		args = append(args, "--servers", servers)
+	} else {
+		// The servers on the directors stand in for IPVS, and the clients have few addresses.
+		args = append(args, "--mode", "auto", "--sticky=false")
 	}
 	if _, err := s.runSaru(ctx, s.Directors[0], args...); err != nil {
 		return err

@@ -48,7 +48,8 @@ func NewTemplate(ctx context.Context, flags request.Request, keyFile string) (*T
 	var removals []string
 	if !flags.IsRouted {
 		flags.Mode = "flood"
-		removals = []string{DefaultsOnLAN, "share.mode =", "timing.lease ="}
+		flags.IsNotSticky = true
+		removals = []string{DefaultsOnLAN, "timing.lease ="}
 	}
 	files, err := writeInitFiles(ctx, flags, dir)
 	if err != nil {

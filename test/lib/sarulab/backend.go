@@ -37,6 +37,7 @@ func withoutTestedBackend(conf []byte) string { return string(testedBackendLine.
 // useTestedBackend puts the test's backend into each share that has a filter and names no backend.
 // It returns the backend that status must then name, or "" if it left the choice to the test.
 func (n *Node) useTestedBackend() kernel.Backend {
+	n.nameLabDefaults()
 	conf, err := os.ReadFile(n.Conf)
 	// Mode routed has no filter.
 	if err != nil || strings.Contains(string(conf), `mode = "routed"`) {

@@ -36,13 +36,45 @@ func (l *Lab) writeFiles(flags request.Request, listed []*Node, finish func(n *N
 	}
 	keyFile := filepath.Join(l.Dir, "key")
 	template := l.NewTemplate(flags, listed, keyFile)
+	// Tests write the mode into the text. Where they do not, nameLabDefaults does.
+	removeMode := "share.mode ="
+	if flags.IsRouted {
+		removeMode = ""
+	}
 	l.Must(os.WriteFile(keyFile, []byte(template.Key), 0o600))
 	for _, n := range l.Nodes {
 		n.Conf = filepath.Join(l.Dir, n.Name+".toml")
-		text := template.Text("saru",
+		text := template.Text("saru", removeMode,
 			fmt.Sprintf("[cluster]\nbind = %q\nnode = %q\nname = \"lab\"", n.Addr, n.Name),
 			fmt.Sprintf("control.socket = %q", l.Dir+"/"+n.Name+".sock"))
 		l.Must(os.WriteFile(n.Conf, []byte(finish(n, text)), 0o600))
+	}
+}
+
+var (
+	labDefaultLine     = regexp.MustCompile(`(?m)^.* # the lab's default\n`)
+	modeKeyPattern     = regexp.MustCompile(`(?m)^mode *=`)
+	failbackKeyPattern = regexp.MustCompile(`(?m)^failback *=`)
+)
+
+// nameLabDefaults gives each share the mode and the failback that it would have with IPVS, unless the
+// test names them. The servers on the lab's directors stand in for IPVS.
+func (n *Node) nameLabDefaults() {
+	conf, err := os.ReadFile(n.Conf)
+	if err != nil || n.HasOwnDefaults {
+		return
+	}
+	text := shareSection.ReplaceAllStringFunc(labDefaultLine.ReplaceAllString(string(conf), ""), func(section string) string {
+		if !failbackKeyPattern.MatchString(section) {
+			section = strings.Replace(section, "\n", "\nfailback = true # the lab's default\n", 1)
+		}
+		if !modeKeyPattern.MatchString(section) {
+			section = strings.Replace(section, "\n", "\nmode = \"flood\" # the lab's default\n", 1)
+		}
+		return section
+	})
+	if text != string(conf) {
+		n.Must(os.WriteFile(n.Conf, []byte(text), 0o600))
 	}
 }
 
@@ -60,6 +92,7 @@ func (l *Lab) ClusterKey() string {
 // exist yet.
 func (n *Node) WithoutFiles() *Node {
 	fresh := *n
+	fresh.HasOwnDefaults = true
 	fresh.Conf = filepath.Join(n.TempDir(), "etc", "saru.toml")
 	return &fresh
 }

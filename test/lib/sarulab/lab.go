@@ -132,7 +132,7 @@ func (l *Lab) EditConfig(old, text string) {
 	for _, n := range l.Nodes {
 		b, err := os.ReadFile(n.Conf)
 		l.Must(err)
-		conf := withoutTestedBackend(b)
+		conf := labDefaultLine.ReplaceAllString(withoutTestedBackend(b), "")
 		if !strings.Contains(conf, old) {
 			l.Fatalf("%q is not in the configuration", old)
 		}

@@ -40,6 +40,8 @@ type Node struct {
 
 	// paused is true while SIGSTOP holds the daemon, which then answers no query.
 	paused bool
+	// HasOwnDefaults leaves the mode and the failback to saru; see nameLabDefaults.
+	HasOwnDefaults bool
 	// wasPaused is true if SIGSTOP has held the daemon since its start, which explains late
 	// ticks.
 	wasPaused bool
@@ -91,6 +93,9 @@ func (n *Node) cleanUp() {
 
 // Saru runs a subcommand beside the daemon. It joins the lines that the command has wrapped.
 func (n *Node) Saru(args ...string) (string, error) {
+	if args[0] == "check" || args[0] == "reload" {
+		n.nameLabDefaults()
+	}
 	cmd := exec.Command(Program(n.T), append(args, "--config", n.Conf)...)
 	cmd.Env = append(os.Environ(), RunMainEnv+"=1")
 	out, err := netlab.Output(netlab.Bare(n.NS), cmd)

@@ -159,10 +159,7 @@ func (s *site) startKeepalived(ctx context.Context) error {
 }
 
 func (s *site) startSaru(ctx context.Context) error {
-	flags := []string{"--address", vip + ":443", "--target", "local"}
-	if s.mode != "auto" {
-		flags = append(flags, "--mode", s.mode)
-	}
+	flags := []string{"--address", vip + ":443", "--target", "local", "--mode", s.mode, "--sticky=false"}
 	if err := s.members.SetUp(ctx, flags...); err != nil {
 		return err
 	}

@@ -264,7 +264,7 @@ func (s *site) initArguments() ([]string, error) {
 		path, err := s.writeKeepalivedConf(s.directors[0])
 		return append(args, "--from", path), err
 	}
-	args = append(args, "--address", s.service().String(), "--mode", s.config.Mode)
+	args = append(args, "--address", s.service().String(), "--mode", s.config.Mode, "--sticky=false")
 	if s.config.HasNextHops {
 		args = append(args, "--next_hops", strings.Join(s.config.listNextHops(), ","))
 	}

@@ -22,6 +22,7 @@ target = "local"
 probe_ports = [80]
 mode = "single"
 prefer = ["d1"]
+failback = true
 [timing]
 lease = "2s"
 delay = "0s"`

@@ -19,7 +19,7 @@ func TestPairSurvivesKilledContainerInEachMode(t *testing.T) {
 	need.BPF(t)
 	for _, mode := range []string{"single", "flood", "forward", "auto"} {
 		t.Run(mode, func(t *testing.T) {
-			s := newPodmanHosts(t, lab.Topology{}, "--mode", mode)
+			s := newPodmanHosts(t, lab.Topology{}, "--mode", mode, "--sticky=false")
 			for _, h := range s.hosts {
 				serveEcho(t, h.Node)
 			}

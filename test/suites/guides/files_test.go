@@ -68,6 +68,7 @@ func TestEditsInTheGuidesGiveValidFiles(t *testing.T) {
 		"docs/guide-anycast.md": {"docs/guide-anycast.md", "d1", "10.1.1.2", []string{"A site with a name server"}},
 		"docs/guide-clouds.md":  {"docs/guide-routed.md", "d1", "10.1.1.2", []string{"Directors"}},
 		proxyGuide:              {proxyGuide, "d1", "10.9.0.2", []string{"A new pair"}},
+		keepalivedGuide:         {keepalivedGuide, "d1", "10.9.0.2", []string{"With virtual servers", "Convert"}},
 		databaseGuide:           {databaseGuide, "d1", "10.9.0.2", []string{"By hand"}},
 	} {
 		var edits []string

@@ -134,16 +134,26 @@ const (
 
 func TestChangeoverOfDirectRoutingKeepsConnections(t *testing.T) {
 	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
-	s.changeVirtualServerOver("", "Switch", "")
+	s.changeVirtualServerOver("", "Hand over", "")
+}
+
+const straightToActiveActive = "Converting straight to active/active"
+
+func TestConvertedPairLetsAllDirectorsServeAndKeepsConnections(t *testing.T) {
+	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
+	c := s.startKeepalived("With virtual servers", "")
+	c.goToSaru("Hand over", "")
+	s.runSections("Letting all directors serve")
+	s.assertConnsAlive(c.conns)
+	s.awaitConnsTo(vip, "r1", "r2")
 }
 
 func TestChangeoverWithSyncDaemonKeepsConnections(t *testing.T) {
 	need.Variation(t)
 	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
-	s.changeVirtualServerOver(addSyncDaemon, "Switch", "")
+	s.changeVirtualServerOver(addSyncDaemon, straightToActiveActive, "--mode forward")
 }
 
-// For a release, the tests without IPVS run "Hand over".
 func TestChangeoverOfNATKeepsConnections(t *testing.T) {
 	need.Variation(t)
 	s := newNATPair(t)
@@ -153,7 +163,7 @@ func TestChangeoverOfNATKeepsConnections(t *testing.T) {
 func TestChangeoverToActiveActiveNATKeepsConnections(t *testing.T) {
 	need.Variation(t)
 	s := newNATPair(t)
-	s.changeVirtualServerOver(changeToNAT, "Switch", "--gateway 192.168.6.1")
+	s.changeVirtualServerOver(changeToNAT, straightToActiveActive, "--mode flood --gateway 192.168.6.1")
 }
 
 func newNATPair(t *testing.T) *site {

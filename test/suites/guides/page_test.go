@@ -27,7 +27,7 @@ var testedSections = map[string][]string{
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance", "At a failure", "More throughput", "Changing to mode spread", "The router's route"},
 	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/keys.md":             {"Changing the key"},
-	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Switch", "Clean up", "Going back"},
+	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Clean up", "Letting all directors serve", "Converting straight to active/active", "Going back"},
 	"docs/guide-heartbeat.md":  {"From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
 	"docs/guide-database.md":   {"With Patroni", "A switchover with Patroni", "By hand", "A switchover by hand", "A failover by hand", "The old primary's return", "Two primaries", "Promoting from a notify script"},
 	"docs/guide-nat.md":        {"Full NAT", "NAT", "At a failure"},

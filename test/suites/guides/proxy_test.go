@@ -45,7 +45,7 @@ func newProxyPair(t *testing.T) *site {
 	return s
 }
 
-func TestGuideForNewProxyPairFailsOverAndBack(t *testing.T) {
+func TestGuideForNewProxyPairFailsOverAndStays(t *testing.T) {
 	s := newProxyPair(t)
 	s.page = proxyGuide
 	s.runSections("A new pair")
@@ -55,8 +55,11 @@ func TestGuideForNewProxyPairFailsOverAndBack(t *testing.T) {
 	s.assertReloadsGoUnnoticed(s.newProxyClients("http", 1))
 
 	s.runSections("At a failure")
-	s.awaitConnsTo(vip, "d2")
+	conns := s.awaitConnsTo(vip, "d2")
 	s.mustRun("d1", "systemctl start haproxy")
+	s.repeatUntil("d1", "saru health", "healthy: d2@10.9.0.3 has share 1; standby: d1")
+	s.assertConnsAlive(conns)
+	s.mustRun("d1", "saru move d1")
 	s.awaitConnsTo(vip, "d1")
 }
 

@@ -90,12 +90,14 @@ func newAmbientSites(t *testing.T, program string, c ambientCase) [2]*site {
 		first, second = "10.9.1.2", "10.9.1.3"
 	}
 	candidate := &saru{program: program, hasWitness: c.hasWitness}
-	candidate.initFlags = []string{"--address", fmt.Sprint(vip, ":", answerPort), "--target", "local", "--mode", c.mode, "--peers", second}
+	candidate.initFlags = []string{"--address", fmt.Sprint(vip, ":", answerPort), "--target", "local", "--mode", c.mode, "--sticky=false", "--peers", second}
 	if c.mode == "single" {
 		candidate.initFlags = append(candidate.initFlags, "--prefer", first)
+		// The control preempts too.
+		candidate.edits = []string{"share.failback = true"}
 	}
 	if c.hasDefaultLease {
-		candidate.edits = []string{"timing.lease ="}
+		candidate.edits = append(candidate.edits, "timing.lease =")
 	}
 	if c.mode == "spread" {
 		candidate.initFlags = append(candidate.initFlags, "--next_hops", strings.Join(nextHops, ","))

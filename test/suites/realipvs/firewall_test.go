@@ -28,7 +28,7 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 	need.Packages(t, "iptables")
 	for name, c := range map[string]struct{ flags, failure string }{
 		"direct": {"--servers 10.9.0.21,10.9.0.22", `FAILED: 1 of 2 real servers.* 10.9.0.22 lacks the virtual address`},
-		"NAT":    {"--servers 192.168.6.21,192.168.6.22 --gateway 192.168.6.1", ""},
+		"NAT":    {"--servers 192.168.6.21,192.168.6.22 --gateway 192.168.6.1 --mode flood", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "NAT" {

@@ -134,7 +134,7 @@ var keepalivedSections = []section{
 		namedIf(IfBelowThirty, "garp_master_refresh", refreshes),
 		harmless("garp_master_refresh_repeat", "it is an option of `garp_master_refresh`"),
 		named("garp_extra_if vmac_garp_intvl", refreshes),
-		converted("notify_master_rx_lower_pri", "[`repeat`](single.md#a-floating-ip-in-a-cloud) if it is the command of `notify_master`, and otherwise a TO DO"),
+		converted("notify_master_rx_lower_pri", "saru [runs `notify_master` again](notify.md#after-a-split-brain) after a split brain; another command gets a TO DO"),
 		named("notify_deleted", "saru has no such event; `notify.run` in saru.toml is called at every change"),
 	}},
 	{"vrrp_script", "vrrp_script", true, []row{

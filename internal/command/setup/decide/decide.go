@@ -40,12 +40,9 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 	shares.PlaceAddedAddrs(c)
 
 	// Does IPVS stay, or do the directors' own servers answer?
-	needs := new(mode.Needs)
 	alerts := servers.ListAlerts(src.CheckdConfig)
 	peers := resolvePeers(ctx, c, m)
-	needs.FindServicesOfOneDirector(c, m, peers)
-	if servers.TakeOver(c, m, peers, needs) {
-		c.DividesByClientAddr = slices.ContainsFunc(c.Services, servers.KeepsEachClientOnItsServer)
+	if servers.TakeOver(c, m, peers) {
 		c.Services = nil
 		c.Target = request.TargetLocal
 	}
@@ -55,10 +52,9 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 	servers.CompareWithPartners(c, alerts)
 
 	// Does one director serve at a time, and what ranks the directors then?
-	c.NATGateway = mode.ChooseGateway(c, d)
-	c.Mode = mode.ChooseForMasquerading(c)
-	c.Mode = mode.Choose(c, needs)
-	c.HadOneActiveServer = needs.HadOneActiveServer
+	if c.Mode, err = mode.Choose(c, d); err != nil {
+		return c, err
+	}
 	owner.ConvertWeights(c, m)
 	owner.CompareVRRPPriorities(c)
 
@@ -80,9 +76,8 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 	// Where do the packets go on a director, and how are the servers checked?
 	c.Target = servers.ChooseTarget(c)
 	servers.NoteOwnAddrAsOnlyServer(c)
-	if c.Mode, err = mode.ProposeSingle(c, d); err != nil {
-		return c, err
-	}
+	mode.RemarkOnLosses(c)
+	mode.NoteMasquerading(c)
 	mode.NoteCallsFromVirtualAddrs(c)
 	c.KeepsAddrsOffStandbys = mode.ChooseLocalOnOwner(c, m)
 	servers.RemoveDirectorSpecificCheckSources(c)
@@ -92,7 +87,6 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 
 	// Which director is preferred, and what does each run?
 	owner.RemarkOnResources(c)
-	owner.RemarkOnRepeats(c)
 	remarkOnUnusedLinks(c)
 	// The partners' shares must be merged by the same preferences as this director's, which the next step changes.
 	shares.AddPartnersForms(c, m)
@@ -104,6 +98,7 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 
 	// How are the clients divided, and how soon do they move?
 	c.Mode = mode.ChooseOnLAN(c, m)
+	mode.NoteChangeOfMode(c, r.Mode)
 	shares.RemarkOnThroughput(c)
 	shares.WarnOfRemovedNextHops(c)
 	servers.NoteDirectorsAsRealServers(c)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"saru/health"
 	"saru/internal/base/lists"
@@ -105,13 +106,18 @@ func applyServersFlag(ctx context.Context, src *spec.Source, m *machine.Machine,
 		if own := selectFamily(servers, v.Is6()); hasBothFamilies && len(own) > 0 {
 			servers = own
 		}
+		isFTP := v.Port == ftpPort && v.OtherProtocol == ""
 		i := slices.IndexFunc(src.CheckdConfig.Services, func(service *checks.Service) bool {
-			return service.Protocol == v.OtherProtocol && slices.Equal(service.Servers, servers)
+			isForFTP := service.PersistenceTimeout != 0
+			return service.Protocol == v.OtherProtocol && slices.Equal(service.Servers, servers) && isForFTP == isFTP
 		})
 		if i < 0 {
 			i, src.CheckdConfig.Services = len(src.CheckdConfig.Services), append(src.CheckdConfig.Services, newService(src, r, v.OtherProtocol, servers))
 		}
 		service := src.CheckdConfig.Services[i]
+		if isFTP {
+			keepFTPClientsOnTheirServer(service)
+		}
 		service.Listen = lists.AppendUnique(service.Listen, netip.AddrPortFrom(v.Addr, v.Port).String())
 	}
 	if err := src.BuildServices(ctx, m, &checks.Report{OmitsIgnoredPorts: true}); err != nil {
@@ -122,6 +128,19 @@ func applyServersFlag(ctx context.Context, src *spec.Source, m *machine.Machine,
 	}
 	explainIgnoredPorts(src, r)
 	return nil
+}
+
+const (
+	ftpPort        = 21
+	ftpPersistence = 5 * time.Minute
+)
+
+// keepFTPClientsOnTheirServer makes IPVS take the data connections too, which it does for a persistent service
+// on port 21. The kernel discards a mirrored template of such a service, so after a failover the next
+// director must find the same server by the client's address.
+func keepFTPClientsOnTheirServer(service *checks.Service) {
+	service.PersistenceTimeout = config.Duration(ftpPersistence)
+	service.Scheduler = "mh"
 }
 
 // selectFamily returns the servers of one address family. A name stands for both.

@@ -32,3 +32,10 @@ func TestServersThatCannotGetClientsAreNamed(t *testing.T) {
 	r.NATGateway = "192.168.6.1"
 	setuptest.CheckNewCluster(t, m, r, "!TO DO")
 }
+
+func TestFTPServiceKeepsEachClientOnItsServer(t *testing.T) {
+	r := setuptest.RequestFor("10.9.0.100:80 10.9.0.100:21 10.9.0.101:21 10.9.0.100:443", "10.9.0.21 10.9.0.22")
+	setuptest.CheckNewCluster(t, setuptest.NewMachine(nil), r,
+		"listen = ['10.9.0.100:80', '10.9.0.100:443'] check =",
+		"listen = ['10.9.0.100:21', '10.9.0.101:21'] scheduler = 'mh' persistent = '5m0s'")
+}

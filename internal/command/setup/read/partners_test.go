@@ -214,6 +214,7 @@ func TestAddedAddressIsOnEachDirectorsOwnInterface(t *testing.T) {
 	} {
 		r := setuptest.RequestFrom(t, "d1", "10.9.0.3=d2")
 		r.VirtualAddrs = strings.Fields(c.addrs)
+		r.Mode = c.mode
 		disk := setuptest.FakeDisk{"d1": c.text, "d2": cmp.Or(c.theirs, strings.ReplaceAll(c.text, "eth0", "ens4"))}
 		files, remarks, err := setuptest.GenerateFiles(t.Context(), setuptest.NewMachine(disk), r, nil, "/etc/saru")
 		must(t, err)

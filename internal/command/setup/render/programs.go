@@ -57,9 +57,6 @@ func renderNotifySection(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share,
 			}
 		}
 	}
-	if c.IsModeSingle() && s.RepeatsMasterScripts() {
-		t.WriteKey("repeat", spec.RepeatInterval)
-	}
 	t.WriteKey("user", user)
 	t.WriteKey("detach_after", detachScriptsAfter)
 	t.WriteKey("keepalived_roles", true)

@@ -45,12 +45,9 @@ func renderShare(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share) {
 	if c.IsModeSingle() && c.PrimaryCheck == "" {
 		t.WriteKey("prefer", s.Preferred)
 		t.WriteKey("priorities", fitPriorities(s))
-		t.WriteKey("failback", !s.NoFailback)
-		if s.FailbackDelay > 0 && !s.NoFailback {
-			t.WriteKey("failback_delay", s.FailbackDelay.String())
-		}
+		renderFailback(c, t, s)
 	}
-	if c.DividesByClientAddr && !c.IsModeSingle() {
+	if c.DividesByClientAddr && (c.IsSticky || c.IsTargetLocal() || s.LacksServices) {
 		t.WriteKey("sense", "src-addr")
 	}
 	if getsFullNAT(c, s) {
@@ -83,11 +80,27 @@ func renderRoutedShare(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share) {
 	t.WriteList("addresses", settings.VIPTexts(c.ListRoutedPrefixes(s)))
 	t.WriteKey("mode", c.Mode)
 	t.WriteKey("prefer", s.Preferred)
+	if c.ElectsOwner() && (c.IsTargetLocal() || s.NoFailback) {
+		renderFailback(c, t, s)
+	}
 	t.WriteKey("target", c.Target)
 	if c.IsTargetLocal() {
 		renderNamedServices(c, t, s)
 	}
 	renderFastPath(c, t, s)
+}
+
+// renderFailback writes the key even if it has the default, because directors of 0.6.0 have another one.
+// A converted pair keeps its old behaviour. A new server on the directors keeps its connections.
+func renderFailback(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share) {
+	failsBack := !s.NoFailback
+	if len(c.Source.Groups) == 0 {
+		failsBack = !c.IsTargetLocal()
+	}
+	t.WriteKey("failback", failsBack)
+	if failsBack && s.FailbackDelay > 0 {
+		t.WriteKey("failback_delay", s.FailbackDelay.String())
+	}
 }
 
 // formatOwnerAddrs returns share.addresses for local = "owner".

@@ -36,8 +36,9 @@ type Request struct {
 	PrimaryCheck string
 	// HasFullNAT is share.full_nat.
 	HasFullNAT bool
-	// IsSticky divides the clients by their addresses alone.
-	IsSticky bool
+	// IsSticky divides the clients by their addresses alone, and IsNotSticky, which is --sticky=false,
+	// by their ports. Without either the target decides.
+	IsSticky, IsNotSticky bool
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
 
@@ -50,6 +51,8 @@ type Request struct {
 	// FloodReason says why the mode is flood, although no flag asks for it. As in 0.2.0, there
 	// is no path check then.
 	FloodReason string
+	// WantsNewFiles is set by --force and --dry_run. Otherwise the files of an earlier run may stay.
+	WantsNewFiles bool
 	// IgnoresPresentMode chooses the mode as on a director without files.
 	IgnoresPresentMode bool
 }

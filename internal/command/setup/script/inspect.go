@@ -136,7 +136,27 @@ func (in Inspector) RemarkOnUseOfKeepalived(at checks.FileLine, scripts []Text, 
 // PrimaryTestPattern matches the usual ways to ask PostgreSQL, Patroni, Redis, MongoDB and MySQL for their role.
 var PrimaryTestPattern = regexp.MustCompile(`pg_is_in_recovery|:8008/(primary|master|leader|read-write)\b|role:master|\.ismaster\b|iswritableprimary|@@(global\.)?(super_)?read_only`)
 
-const NoteOnCheckForPrimary = "%s seems to pass only at the primary database, so saru would report each standby; if so, add primary = true to its [[track]]"
+// NoteCheckOfRole says what a tracker that asks for a database's role needs. words are its command, if it
+// has one. A script's arguments may choose a mode that passes on both hosts, and primary = true
+// would then keep the address from both.
+func (in Inspector) NoteCheckOfRole(at checks.FileLine, name string, words []string) {
+	if in.MayHaveModes(words) {
+		in.Remarkf(at, "%s asks for the database's role, and its arguments may say which roles pass; saru reports a standby on which it fails; see trackers.md", name)
+		return
+	}
+	in.Remarkf(at, "%s seems to pass only at the primary database, so saru would report each standby; if it fails on the replica, add primary = true to its [[track]]", name)
+}
+
+// MayHaveModes reports whether a command passes arguments to a script that has the question for the role.
+func (in Inspector) MayHaveModes(words []string) bool {
+	if len(words) == 0 || PrimaryTestPattern.MatchString(strings.ToLower(strings.Join(words, " "))) {
+		return false
+	}
+	if launcherPattern.MatchString(filepath.Base(words[0])) {
+		words = words[1:]
+	}
+	return len(words) > 1
+}
 
 // AsksForPrimary reports whether a command asks a database whether it is the primary.
 func (in Inspector) AsksForPrimary(words []string) bool {

@@ -42,9 +42,7 @@ type Cluster struct {
 	Shares []*Share
 	// Lease is the tolerance for a silent owner, or 0 for the default.
 	Lease time.Duration
-	// HadOneActiveServer is set if the server of one director had all clients of a service.
-	HadOneActiveServer bool
-	// DividesByClientAddr is set by --sticky, or if the old program kept each client with one director.
+	// DividesByClientAddr keeps each client address on one director.
 	DividesByClientAddr bool
 	// KeepsAddrsOffStandbys gives a new cluster local = "owner", and nonlocal_bind for the standbys' servers.
 	// For a conversion see IsLocalOnOwner.
@@ -111,6 +109,11 @@ func (c Cluster) ListOwnAddrsBesideGateway() []machine.Addr {
 	// Without a gateway the address is invalid.
 	gateway, _ := netip.ParseAddr(c.NATGateway)
 	return slices.DeleteFunc(slices.Clone(c.OwnAddrs), func(a machine.Addr) bool { return a.Addr() == gateway })
+}
+
+// HasOnlyLocalServers reports whether the target is local, or will be for lack of real servers.
+func (c Cluster) HasOnlyLocalServers() bool {
+	return c.IsTargetLocal() || c.Target == "" && len(c.Services) == 0
 }
 
 // ElectsOwner reports whether one director at a time has the role MASTER because it gets the clients.
@@ -240,18 +243,4 @@ func (s *Share) ListNamedServices() (all []settings.Service) {
 		}
 	}
 	return all
-}
-
-// RepeatInterval is how often the owner in mode single runs notify_master again, so that a provider's
-// floating address returns to it after a split. Only the old file can show that a repeat is harmless.
-const RepeatInterval = "30s"
-
-func (s *Share) ListMasterScripts() []RoleScript {
-	return slices.DeleteFunc(slices.Clone(s.Scripts), func(c RoleScript) bool { return c.Keyword != "notify_master" })
-}
-
-// RepeatsMasterScripts needs all scripts to be repeatable, because they become one command.
-func (s *Share) RepeatsMasterScripts() bool {
-	scripts := s.ListMasterScripts()
-	return len(scripts) > 0 && !slices.ContainsFunc(scripts, func(c RoleScript) bool { return !c.IsRepeatable })
 }

@@ -93,8 +93,6 @@ type RoleScript struct {
 	IsSyncGroup bool
 	// Priority is the instance's, or 0 for a sync group.
 	Priority int
-	// IsRepeatable is set for a notify_master that keepalived also ran on a director that stayed MASTER.
-	IsRepeatable bool
 }
 
 // A RoleMail is the mail that keepalived sent at a change of role.

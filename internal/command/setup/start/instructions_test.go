@@ -33,8 +33,9 @@ func TestStepsFitTheConvertedFile(t *testing.T) {
 		"addresses":                 {want: kill, unwanted: "notify_stop"},
 		"a stop script":             {lines: stopScript, want: "notify_stop", unwanted: "TO DO"},
 		"a virtual MAC":             {lines: "use_vmac\n" + stopScript, want: "TO DO", unwanted: kill},
-		"direct routing":            {rest: service, want: "systemctl start syncd", unwanted: "ipvsadm"},
-		"a sync daemon":             {lines: "lvs_sync_daemon_interface eth0", rest: service, want: "--stop-daemon", unwanted: kill},
+		"direct routing":            {rest: service, want: kill, unwanted: "ipvsadm"},
+		"all directors":             {rest: service, mode: "forward", want: "systemctl start syncd", unwanted: "ipvsadm"},
+		"a sync daemon":             {lines: "lvs_sync_daemon_interface eth0", rest: service, mode: "forward", want: "--stop-daemon", unwanted: kill},
 		"a script that is given up": {lines: stopScript, rest: service, mode: "auto", want: "TO DO", unwanted: kill},
 	} {
 		from := filepath.Join(t.TempDir(), "keepalived.conf")

@@ -44,10 +44,7 @@ func CompareWithOwnConfig(ctx context.Context, m *machine.Machine, imported conf
 		return nil
 	}
 	theirs = theirs.SelectDirector(own[0])
-	r := request.Request{ConvertFrom: machine.KeepalivedPath, Peers: theirs.Peers, Mode: theirs.Shares[0].Mode}
-	if r.Mode == "" {
-		r.Mode = settings.DefaultFile().Share.Mode
-	}
+	r := request.Request{ConvertFrom: machine.KeepalivedPath, Peers: theirs.Peers, Mode: theirs.Shares[0].ChooseMode()}
 	if r.Mode != settings.ModeSingle.String() {
 		// These modes have a gateway only in [share.inside].
 		r.NATGateway = request.None
@@ -244,7 +241,7 @@ func findWrongGuesses(c configdir.Sections, own spec.Cluster, sent []configdir.V
 		if last.HealthyPriority > first.HealthyPriority {
 			first, last = last, first
 		}
-		isSwitchedOff := s.Failback != nil && !*s.Failback
+		isSwitchedOff := !s.FailsBack()
 		failsBack := len(s.PreferredOwners) > 0 && !isSwitchedOff
 		// A guess switches the failback off only for nopreempt. Some notes advise the operator to do so.
 		isOperatorsChoice := isSwitchedOff && !sent[i].NoPreempt

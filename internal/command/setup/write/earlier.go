@@ -2,7 +2,6 @@ package write
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -124,7 +123,7 @@ func listRequestedValues(r *request.Request, f configdir.Files, listsServices bo
 			add("address", s.Inside.Address)
 		}
 		if r.Mode != "" || r.IsRouted || !r.IsConversion() {
-			add("mode", cmp.Or(s.Mode, settings.ModeFlood.String()))
+			add("mode", s.ChooseMode())
 		}
 		if !r.IsConversion() {
 			for _, port := range s.ProbePorts {
@@ -145,7 +144,7 @@ func listRequestedValues(r *request.Request, f configdir.Files, listsServices bo
 		if len(r.PreferredDirectors) > 0 {
 			add("prefer", s.PreferredOwners)
 		}
-		if r.IsSticky {
+		if r.IsSticky || r.IsNotSticky {
 			add("sense", s.HashedField)
 		}
 		add("fast_path", s.FastPath)

@@ -66,7 +66,7 @@ func TestFilesOfAnotherReleaseStayUntilTheInputsChange(t *testing.T) {
 	for _, change := range []func(*setup.Command){
 		func(*setup.Command) { editSource("0.21", "0.22") },
 		func(*setup.Command) { editSource("0.100", "0.101") },
-		func(c *setup.Command) { c.Mode = "single" },
+		func(c *setup.Command) { c.Mode = "forward" },
 		func(c *setup.Command) { c.Target = request.TargetLocal },
 		func(c *setup.Command) { c.ClusterName = "other" },
 		func(c *setup.Command) { c.Peers = request.ListFlag{"10.97.0.2"} },

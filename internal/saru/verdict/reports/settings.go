@@ -24,7 +24,7 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 		verdict.NewSetting("cluster.ping", formatSet(s.PingNodes)),
 		verdict.NewSetting("share.id", formatSet(shareIDs)),
 		verdict.NewSetting("share.addresses", formatSet(settings.VIPTexts(s.VIPs))),
-		verdict.NewSetting("share.mode", s.Mode.String()),
+		verdict.NewSetting(verdict.ModeSettingName, s.Mode.String()),
 		verdict.NewSetting("share.target", s.File.Share.TrafficTarget),
 		verdict.NewSetting("share.sense", s.HashedField.String()),
 		verdict.NewSetting("share.method", s.BucketMethod.String()),
@@ -57,7 +57,12 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 	}
 	// With priorities each director decides on its own failback, as [[share.override]] allows.
 	if s.ElectsOwner() && len(s.File.Share.Priorities) == 0 {
-		all = append(all, verdict.NewSetting("share.failback", fmt.Sprint(s.OwnerPreference.Failback)))
+		name := "share.failback"
+		if !s.UsesIPVS {
+			// The same file gives 0.6.0 another default, and that must not stop a rolling upgrade.
+			name += " (target local)"
+		}
+		all = append(all, verdict.NewSetting(name, fmt.Sprint(s.OwnerPreference.Failback)))
 	}
 	return all
 }

@@ -10,7 +10,7 @@ import (
 
 // The same flags and a copy of the key must give a director that fits the running one.
 func TestInitOnAFurtherDirectorTakesTheModeOfTheCluster(t *testing.T) {
-	const flags = "--address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3"
+	const flags = "--address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3 --sticky"
 	l, d1, d2, _ := sarulab.NewSSHHosts(t)
 	for _, n := range []*sarulab.Node{d1, d2} {
 		l.Must(os.Remove(l.Path(n, "/etc/saru/saru.toml")))

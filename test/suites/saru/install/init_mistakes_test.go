@@ -54,7 +54,7 @@ func TestInitNamesWrongKey(t *testing.T) {
 	d1, d2 := l.Nodes[0], l.Nodes[1].WithoutFiles()
 	d1.Start()
 	l.AwaitBuckets("one serves", l.SharedBy(1))
-	const flags = "--target local --peers 10.9.0.2 --address 10.9.0.100:80 "
+	const flags = "--target local --sticky --peers 10.9.0.2 --address 10.9.0.100:80 "
 	const remedy = `.*saru init --export \| ssh 10.9.0.3 'systemctl stop saru.target; saru init --import --force'`
 	checkInitStops(d2, flags+"--name lab --mode forward --force", "10.9.0.2 runs with another key"+remedy+".*--ignore key")
 	checkInitGoesOn(d2, flags+"--mode forward", "10.9.0.2 runs with another cluster.name"+remedy)

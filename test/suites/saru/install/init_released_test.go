@@ -26,7 +26,7 @@ func newInitHosts(t *testing.T) (l sarulab.SSHHosts, d1, d2, d3 *sarulab.Node) {
 
 // The operator can run init on each director, and copy the key afterwards.
 func TestInitBesideARunningDirectorSucceedsBeforeTheKeyIsCopied(t *testing.T) {
-	const flags = " init --address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3"
+	const flags = " init --address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3 --mode auto --sticky=false"
 	newPair := func(t *testing.T) (l sarulab.SSHHosts, d1, d2 *sarulab.Node) {
 		l, d1, d2, _ = newInitHosts(t)
 		l.Install(d1, "saru", `exec `+released.Binaries(t, released.Newest).Saru+` "$@"`)
@@ -59,7 +59,7 @@ func TestInitBesideARunningDirectorSucceedsBeforeTheKeyIsCopied(t *testing.T) {
 // A router sends the address to eth0, although it lies in the network of eth1.
 func TestInitServesRoutedAddressInAnotherInterfacesNetwork(t *testing.T) {
 	need.Long(t)
-	const flags = " init --address 192.168.6.100:80 --interface eth0 --peers 10.9.0.2,10.9.0.3"
+	const flags = " init --address 192.168.6.100:80 --interface eth0 --peers 10.9.0.2,10.9.0.3 --mode auto --sticky=false"
 	l, d1, d2, router := newInitHosts(t)
 	l.AddBridge("br1")
 	l.PlugInside(d1.NS, "eth1", "in1", "192.168.6.2")

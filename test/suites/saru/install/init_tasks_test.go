@@ -14,9 +14,9 @@ import (
 // The tests in this file do what the notes of init tell the operator to do.
 
 const (
-	plainInit = "saru init --address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3"
+	plainInit = "saru init --address 10.9.0.100:80 --peers 10.9.0.2,10.9.0.3 --sticky"
 	// routedInit needs newRoutedInitHosts.
-	routedInit = "saru init --address 192.168.6.100:80 --interface eth0 --peers 10.9.0.2,10.9.0.3"
+	routedInit = "saru init --address 192.168.6.100:80 --interface eth0 --peers 10.9.0.2,10.9.0.3 --sticky"
 
 	importCommandPattern = `running there: (saru init --export .*?--force(?: --start)?'?)`
 )

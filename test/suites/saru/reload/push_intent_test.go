@@ -15,7 +15,7 @@ import (
 func TestPushLeavesRemovedShareToRestart(t *testing.T) {
 	need.Long(t)
 	l, d1, d2, _ := sarulab.NewSSHHosts(t)
-	const second = "[[share]]\nid = 2\naddresses = ['10.9.0.102']\ninterface = 'eth0'\ntarget = 'local'\n"
+	const second = "[[share]]\nid = 2\naddresses = ['10.9.0.102']\ninterface = 'eth0'\nmode = 'flood'\ntarget = 'local'\n"
 	for _, n := range []*sarulab.Node{d1, d2} {
 		l.Edit(n, "[share]", "[[share]]")
 		appendToConfig(l, n, second)

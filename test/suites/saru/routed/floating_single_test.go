@@ -90,12 +90,12 @@ func TestFloatingAddressReturnsToTheSingleOwnerAfterASplit(t *testing.T) {
 	l.Script(l.SwitchNS, `nft 'table bridge cloud { chain pass { type filter hook forward priority 0; policy drop;
 		iifname host accept; oifname host accept; ether type ip accept; arp daddr ip 10.9.0.0/28 accept; }; }'`)
 	for _, n := range l.Nodes {
-		n.EditOwnConfig("[share]", fmt.Sprintf("[notify]\nmaster = '%s'\ntimeout = '10s'\nrepeat = '1h'\n[share]", l.formatClaim(n)))
+		n.EditOwnConfig("[share]", fmt.Sprintf("[notify]\nmaster = '%s'\ntimeout = '10s'\n[share]", l.formatClaim(n)))
 		l.RunIn(n.NS, "ip route add default via 10.9.0.9")
 	}
 	l.StartHealthy()
 	l.awaitAddressAt(1)
-	// This outlasts two ARP checks, and the repetition that follows d1's election.
+	// This outlasts two ARP checks.
 	l.CheckVerdictStays(20*time.Second, verdict.Healthy)
 
 	l.Script(l.SwitchNS, "nft insert rule bridge cloud pass iifname != host oifname != host ether type ip drop")

@@ -18,9 +18,8 @@ func TestStickyFlagIsAppliedOrMentioned(t *testing.T) {
 	vip, servers := request.ListFlag{"10.9.0.110:80"}, request.ListFlag{"10.9.0.21"}
 	instance := setuptest.FormatInstance("A", "10.9.0.110")
 	disk := setuptest.FakeDisk{
-		"pair":       instance,
-		"balanced":   instance + setuptest.FormatServiceOn("", "", "10.9.0.2", "10.9.0.3"),
-		"persistent": instance + setuptest.FormatServiceOn("persistence_timeout 9", "", "10.9.0.2", "10.9.0.3"),
+		"pair":     instance,
+		"balanced": instance + setuptest.FormatServiceOn("", "", "10.9.0.2", "10.9.0.3"),
 	}
 	for name, c := range map[string]struct {
 		r        request.Request
@@ -29,14 +28,13 @@ func TestStickyFlagIsAppliedOrMentioned(t *testing.T) {
 		// note is a part of the only note that names the flag, or "" if none may.
 		note string
 	}{
-		"proxies":                  {r: request.Request{VirtualAddrs: vip}, note: "add --sticky"},
+		"proxies":                  {r: request.Request{VirtualAddrs: vip, Mode: "forward"}, isByAddr: true},
+		"proxies behind a CDN":     {r: request.Request{VirtualAddrs: vip, Mode: "forward", IsNotSticky: true}},
 		"proxies with the flag":    {r: request.Request{VirtualAddrs: vip, IsSticky: true}, isByAddr: true},
-		"the dialog":               {answers: "10.9.0.110:80\n\nall\n", note: "add --sticky"},
+		"the dialog":               {answers: "10.9.0.110:80\n\nall\n", isByAddr: true},
 		"the dialog with the flag": {r: request.Request{IsSticky: true}, answers: "10.9.0.110:80\n\n\n", isByAddr: true},
-		"a converted pair":         {r: request.Request{ConvertFrom: "pair", Mode: "auto"}, note: "add --sticky"},
-		"a conversion with it":     {r: request.Request{ConvertFrom: "balanced", IsSticky: true}, isByAddr: true},
-		"converted IPVS":           {r: request.Request{ConvertFrom: "balanced"}, note: "add --sticky"},
-		"converted persistence":    {r: request.Request{ConvertFrom: "persistent"}, isByAddr: true, note: "as with --sticky"},
+		"a converted pair":         {r: request.Request{ConvertFrom: "pair", Mode: "auto"}, isByAddr: true},
+		"converted IPVS":           {r: request.Request{ConvertFrom: "balanced", Mode: "forward"}, isByAddr: true},
 		"real servers":             {r: request.Request{VirtualAddrs: vip, Servers: servers}},
 		"real servers with it":     {r: request.Request{VirtualAddrs: vip, Servers: servers, IsSticky: true}, isByAddr: true},
 		"mode single":              {r: request.Request{VirtualAddrs: vip, Mode: "single"}},
@@ -146,7 +144,7 @@ func TestCallsOfLocalServersFailOverOrAreNamed(t *testing.T) {
 		lacksARPFilter      bool
 	}{
 		"direct routing":           {request: request.Request{Servers: request.ListFlag{"10.9.0.21"}}},
-		"proxies on all":           {want: ownCalls},
+		"proxies on all":           {mode: "forward", want: ownCalls},
 		"a proxy on one":           {mode: "single", want: onOwner},
 		"the same again":           {mode: "single", present: "\n[share]\nmode = 'single'\nlocal = 'owner'", want: onOwner},
 		"an earlier file":          {mode: "single", present: "\n[share]\nmode = 'single'", want: ownCalls},

@@ -4,11 +4,14 @@ package mode
 
 import (
 	"cmp"
-	"net/netip"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"saru/internal/base/lists"
+	checks "saru/internal/checkd/settings"
+	"saru/internal/command/configdir"
 	"saru/internal/command/setup/machine"
 	"saru/internal/command/setup/request"
 	"saru/internal/command/setup/spec"
@@ -17,167 +20,180 @@ import (
 	"saru/membership"
 )
 
-// Choose chooses mode single if the old configuration needs one director at a time. If
-// --mode names another mode, it says what is lost.
-func Choose(c spec.Cluster, n *Needs) string {
-	n.findSingleOwnerNeeds(c)
-	if c.IsModeSingle() {
-		return c.Mode
+// Choose returns the mode, or "" if all directors serve and ChooseOnLAN is to say how. Only IPVS
+// with direct routing or tunnels does that unasked. A server on the directors may keep state that
+// its twin lacks, NAT would need flooding, and an old pair may have relied on its one active host.
+func Choose(c spec.Cluster, d *request.Dialog) (string, error) {
+	single := settings.ModeSingle.String()
+	if c.Mode != "" {
+		return c.Mode, nil
 	}
-	if len(n.all) > 0 && c.Mode == "" {
-		first := n.all[0]
-		addRemark := c.Detailf
-		if n.HadAllDirectorsServing || len(c.Source.Groups) == 0 {
-			// The standbys' servers had clients before, or the source shows no standby.
-			addRemark = c.Remarkf
+	present := findPresentMode(c)
+	mayAskForAll := !c.IsConversion() && !usesNAT(c)
+	switch {
+	case present == single && c.IsSticky && mayAskForAll:
+		return "", nil
+	case present != "":
+		if present != single && needsRequestForAll(c) {
+			c.Remarkf(spec.InSaruFile, "the mode stays %s, as in the present file, so all directors serve; for one at a time, as a database needs, add --mode single", present)
 		}
-		addRemark(first.at, "the mode is single, one director at a time, because %s", first.reason)
-		return settings.ModeSingle.String()
+		return present, nil
+	case !needsRequestForAll(c), c.IsSticky && mayAskForAll:
+		return "", nil
+	case mayAskForAll && d.HasAsked(request.AskServers):
+		return askWhoServes(d)
 	}
-	if len(c.Source.Groups) > 0 && c.Mode == "" {
-		c.Remarkf(c.Source.Groups[0].At, "all directors now serve at once, so none is preferred; for one at a time, as a database on the directors needs, use --mode single")
-	}
-	for _, need := range n.all {
-		c.Remarkf(need.at, "in mode %s %s; to keep that as it was, use --mode single", c.Mode, need.loss)
-	}
-	return c.Mode
+	return single, nil
 }
 
-// ProposeSingle asks an operator who has answered that there are no real servers. A line of
-// flags is never asked, and neither is a director whose file has another mode. --sticky is an answer.
-func ProposeSingle(c spec.Cluster, d *request.Dialog) (mode string, _ error) {
+// needsRequestForAll reports whether the default is mode single.
+func needsRequestForAll(c spec.Cluster) bool {
+	return c.IsConversion() || c.HasOnlyLocalServers() || usesNAT(c)
+}
+
+func usesNAT(c spec.Cluster) bool {
+	return !c.IsTargetLocal() && (c.HasGateway() || len(spec.ServersBehindNAT(c.Services...)) > 0)
+}
+
+// findPresentMode returns the mode of the present file if that describes the same kind of cluster, and
+// otherwise "". A director in another mode than the running ones would stay out.
+func findPresentMode(c spec.Cluster) string {
+	shares := c.Present.PeekKindsOfShares()
+	if len(shares) == 0 || c.IgnoresPresentMode {
+		return ""
+	}
+	mode, err := settings.ParseMode(shares[0].Mode)
+	usedIPVS := slices.ContainsFunc(shares, func(s settings.ShareSection) bool { return s.TrafficTarget != request.TargetLocal })
+	switch {
+	case err != nil, mode.IsRouted():
+		// The readers of the flags need to know of mode routed.
+		return ""
+	case usedIPVS == c.HasOnlyLocalServers():
+		return ""
+	case usesNAT(c) && (mode.ForwardsFrames() || mode.DealsAddresses()):
+		return ""
+	case c.IsConversion() && c.WantsNewFiles:
+		// The present mode may stem from a trial, or from an earlier release's guess.
+		return ""
+	}
+	return mode.String()
+}
+
+func askWhoServes(d *request.Dialog) (mode string, _ error) {
 	single := settings.ModeSingle.String()
-	if c.Mode != "" || c.IsSticky || !c.IsTargetLocal() || !d.HasAsked(request.AskServers) {
-		return c.Mode, nil
-	}
-	if present, isPresent := c.Present.ReadMode(); isPresent && present != single {
-		return c.Mode, nil
-	}
 	switch answer := d.Ask(request.AskMode, `Who serves: a "single" director at a time, as with keepalived, or "all"`, single); strings.ToLower(answer) {
-	case single:
+	case single, "":
 		return single, nil
-	case "all", "":
+	case "all":
 		return "", nil
 	default:
 		return "", request.Blame(config.Invalidf(`%q: answer "single" or "all"`, answer), request.AskMode)
 	}
 }
 
-// ChooseOnLAN chooses the mode in which all directors serve, unless --mode or the old
-// configuration has decided. Mode auto needs no more of the LAN than VRRP does, so a conversion
-// gets it too. An empty Mode is flood.
-func ChooseOnLAN(c spec.Cluster, m *machine.Machine) (chosen string) {
+// ChooseOnLAN chooses the mode in which all directors serve, unless Choose has decided.
+func ChooseOnLAN(c spec.Cluster, m *machine.Machine) string {
 	if c.Mode != "" {
 		return c.Mode
 	}
 	if c.FloodReason != "" {
 		c.Remarkf(spec.InSaruFile, "the mode is flood, %s; like the init of 0.2.0, this one adds no path check", c.FloodReason)
-		return ""
+		return settings.ModeFlood.String()
 	}
-	const needsFlooding = "the mode is flood, so the switch must flood frames to an unknown MAC to all directors"
-	present, isPresent := "", false
-	if !c.IgnoresPresentMode {
-		present, isPresent = c.Present.ReadMode()
+	if err := m.TryForwarding(); err != nil {
+		c.Remarkf(spec.InSaruFile, "the mode is flood, so the switch must flood frames to an unknown MAC to all directors; mode auto does not work on this kernel: %v", err)
+		return settings.ModeFlood.String()
 	}
-	switch mode := cmp.Or(present, settings.ModeFlood.String()); {
-	case isPresent && mode == settings.ModeFlood.String():
-		// A director in another mode than the running ones would stay out.
-		chosen = present
-	case len(spec.ServersBehindNAT(c.Services...)) > 0 || slices.ContainsFunc(c.Shares, func(s *spec.Share) bool { return s.NATInside != nil }):
-		c.Remarkf(spec.InSaruFile, "with NAT %s; if it does not, use --mode single", needsFlooding)
-	case mode == settings.ModeForward.String() || mode == settings.ModeAuto.String():
-		chosen = present
-	default:
-		if err := m.TryForwarding(); err != nil {
-			c.Remarkf(spec.InSaruFile, "%s; mode auto does not work on this kernel: %v", needsFlooding, err)
-		} else {
-			chosen = settings.ModeAuto.String()
+	return settings.ModeAuto.String()
+}
+
+// NoteChangeOfMode names a present mode that no flag has replaced, and that the new file lacks.
+func NoteChangeOfMode(c spec.Cluster, flag string) {
+	if present, isPresent := c.Present.ReadMode(); isPresent && flag == "" && present != c.Mode && !c.IgnoresPresentMode {
+		c.Remarkf(spec.InSaruFile, "the present file has mode %s, and the new one has %s; to keep it, add --mode %[1]s", present, c.Mode)
+	}
+}
+
+// RemarkOnLosses names what a converted pair loses if all directors serve.
+func RemarkOnLosses(c spec.Cluster) {
+	if c.IsModeSingle() {
+		return
+	}
+	addLoss := func(at checks.FileLine, format string, args ...any) {
+		c.Remarkf(at, "in mode %s %s; to keep that as it was, use --mode single", c.Mode, fmt.Sprintf(format, args...))
+	}
+	if len(c.Source.Groups) > 0 {
+		addLoss(c.Source.Groups[0].At, "a virtual IP leads to any director, so it is no gateway, and two databases on the directors would both take writes")
+	}
+	for _, g := range c.Source.ListGroupsOfAllDirectors() {
+		if spansInterfaces(c, g) {
+			addLoss(g.At, "the addresses of %s move apart, in one share for each interface", g.Name)
 		}
-	}
-	if isPresent && chosen != present {
-		c.Remarkf(spec.InSaruFile, "the present file has mode %s, and the new one has not; to keep it, add --mode %[1]s", present)
-	}
-	return chosen
-}
-
-// ChooseGateway returns the real servers' gateway as far as the mode depends on it: that of --gateway,
-// of the present file, or of an answer. Build may guess one later.
-func ChooseGateway(c spec.Cluster, d *request.Dialog) string {
-	servers := spec.ServersBehindNAT(c.Services...)
-	switch {
-	case c.NATGateway != "" || len(servers) == 0:
-	case c.Mode == "" && c.Source.HasVRRP():
-		return findPresentGateway(c)
-	case len(c.Source.Groups) == 0 && mayMasquerade(c) && c.GuessNATGateway(servers) == "":
-		return request.AskForGateway(d)
-	}
-	return c.NATGateway
-}
-
-// findPresentGateway returns the gateway of the present saru.toml, or "". Releases up to 0.3.0
-// guessed it from a keepalived.conf, and the same line must not change the mode of their clusters.
-func findPresentGateway(c spec.Cluster) string {
-	_, shares := c.Present.PeekShares()
-	for _, s := range shares {
-		if s.Inside == nil {
+		if len(g.Resources) > 0 {
+			addLoss(g.At, "the resources run on one director, while all directors get clients")
+		}
+		for _, route := range slices.Concat(g.Routes, g.Rules) {
+			addLoss(route.At, "virtual routes and rules are not taken")
+		}
+		if len(g.Addrs) == 0 {
+			addLoss(g.At, "%s, which has no address, follows the first share", g.Name)
+		}
+		if c.ElectsOwner() {
 			continue
 		}
-		if a, _ := netip.ParseAddr(s.Inside.Address); c.IsVirtualAddr(a) {
-			c.Remarkf(spec.InSaruFile, "%v stays the real servers' gateway, as in the present file; for one director at a time, add --mode single --force", a)
-			return a.String()
+		for _, script := range g.Scripts {
+			addLoss(script.At, "%s is a comment in %s, because a BACKUP serves clients too", script.Keyword, configdir.SaruFile)
 		}
 	}
-	return ""
 }
 
-// mayMasquerade reports whether servers are behind NAT, and no flag says how their replies return.
-func mayMasquerade(c spec.Cluster) bool {
-	return len(spec.ServersBehindNAT(c.Services...)) > 0 && !c.HasFullNAT && !c.IsTargetLocal() && !c.HasNoFilter()
-}
-
-// ChooseForMasquerading chooses mode single for NAT without a gateway. A real server then knows a
-// connection by one director's address, so each further director that serves would end connections.
-func ChooseForMasquerading(c spec.Cluster) string {
-	if c.Mode != "" || c.NATGateway != request.None || !mayMasquerade(c) {
-		return c.Mode
+// spansInterfaces reports whether a group has addresses on several interfaces. The real servers'
+// gateway does not count, because [share.inside] moves it with its share in any mode.
+func spansInterfaces(c spec.Cluster, g *spec.Group) bool {
+	var devices []string
+	for _, v := range g.Addrs {
+		if device := c.FindDevice(v); device != "" && v.String() != c.NATGateway {
+			devices = lists.AppendUnique(devices, device)
+		}
 	}
-	// A director in another mode than the running ones would stay out.
-	single := settings.ModeSingle.String()
-	if present, isPresent := c.Present.ReadMode(); isPresent && present != single && !c.IgnoresPresentMode {
-		return ""
-	}
-	c.Remarkf(spec.InSaruFile, "the mode is single, because the servers behind NAT have no shared gateway; if the directors masquerade the clients, "+
-		"a failover ends all connections unless you use --full_nat")
-	return single
+	return len(devices) > 1
 }
 
-// ChooseDivisionByClientAddr applies --sticky, or mentions it. By default a client's connections reach all
-// directors, so a proxy on each sees only a part of that client's requests and TLS sessions.
+// NoteMasquerading names the limit of NAT without a gateway. A real server then knows a connection by
+// one director's address.
+func NoteMasquerading(c spec.Cluster) {
+	if c.NATGateway == request.None && usesNAT(c) && !c.HasFullNAT && !c.HasNoFilter() {
+		c.Remarkf(spec.InSaruFile, "the servers behind NAT have no shared gateway; if the directors masquerade the clients, a failover ends all connections unless you use --full_nat")
+	}
+}
+
+// ChooseDivisionByClientAddr reports whether each client address stays on one director. A server on the
+// directors gets that unasked, because its rate limits, TLS sessions and FTP transfers need it.
 func ChooseDivisionByClientAddr(c spec.Cluster) bool {
 	const adviceForRouters = `the routers divide the clients; to keep each on one director, let them hash only addresses, and set share.sense = "src-addr"`
-	hasOwnServers := c.IsTargetLocal() || c.HadOneActiveServer || slices.ContainsFunc(c.Shares, func(s *spec.Share) bool { return s.LacksServices })
+	hasLocalServers := c.IsTargetLocal() || slices.ContainsFunc(c.Shares, func(s *spec.Share) bool { return s.LacksServices })
 	switch {
 	case c.IsSticky && c.IsModeSingle():
-		c.Remarkf(spec.InSaruFile, "--sticky changes nothing in mode single, where one director has all clients anyway")
+		c.Remarkf(spec.InSaruFile, "--sticky changes nothing in mode single, where one director has all clients anyway; --mode chooses another")
 	case c.IsSticky && c.IsModeRouted():
 		c.Taskf(spec.InSaruFile, "--sticky changes nothing in mode routed, where %s", adviceForRouters)
-	case c.IsModeSpread() && len(c.NextHops) == 0:
-		// One director has all clients of a virtual IP.
-		if c.IsSticky {
-			c.Remarkf(spec.InSaruFile, "--sticky changes nothing without --next_hops, since one director has all clients of a virtual IP")
-		}
+	case c.IsSticky && c.IsModeSpread() && len(c.NextHops) == 0:
+		c.Remarkf(spec.InSaruFile, "--sticky changes nothing without --next_hops, since one director has all clients of a virtual IP")
 	case c.IsSticky:
 		return true
-	case !hasOwnServers || c.ElectsOwner():
-		// No proxy shares its clients with another.
+	case !hasLocalServers, c.ElectsOwner(), c.IsNotSticky:
 	case c.IsModeRouted():
 		c.Remarkf(spec.InSaruFile, "--sticky is for a LAN; here %s", adviceForRouters)
-	case c.DividesByClientAddr:
-		c.Remarkf(spec.InSaruFile, "each client stays on one director, as before and as with --sticky")
+	case c.IsModeSpread() && len(c.NextHops) > 0:
+		c.Remarkf(spec.InSaruFile, "the router divides the clients; to keep each on one director, let it hash only addresses, and add --sticky")
+	case c.IsModeSpread():
+	case findPresentMode(c) == c.Mode:
+		// A director that divides otherwise than the running ones would stay out.
+		return slices.ContainsFunc(c.Present.PeekKindsOfShares(), func(s settings.ShareSection) bool { return s.HashedField == "src-addr" })
 	default:
-		c.Remarkf(spec.InSaruFile, "a client's connections reach all directors, which defeats a proxy's rate limits and TLS session cache; to keep each client on one, add --sticky")
+		return true
 	}
-	return c.DividesByClientAddr
+	return false
 }
 
 // ChooseLocalOnOwner reports whether only the owner gets the addresses, so that the programs of a
@@ -187,7 +203,9 @@ func ChooseLocalOnOwner(c spec.Cluster, m *machine.Machine) bool {
 	if !c.IsTargetLocal() || c.IsLocalOnOwner() || c.IsModeRouted() {
 		return false
 	}
-	hasAddrsOnStandbys := func(s settings.ShareSection) bool { return s.Mode == c.Mode && s.LocalOn != settings.LocalOnOwner }
+	hasAddrsOnStandbys := func(s settings.ShareSection) bool {
+		return s.ChooseMode() == c.Mode && s.LocalOn != settings.LocalOnOwner
+	}
 	const limit = "a director's calls of a virtual IP reach only its own server, even if that is down; "
 	switch {
 	case !c.IsModeSingle():

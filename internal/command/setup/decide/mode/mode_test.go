@@ -19,8 +19,8 @@ func TestDialogProposesModeSingleWithoutRealServers(t *testing.T) {
 	}{
 		"accepted":     {answers: first + "\n", mode: "single"},
 		"declined":     {answers: first + "both\nall\n", mode: "auto"},
-		"only flags":   {r: request.Request{VirtualAddrs: request.ListFlag{"10.9.0.100:80"}, Peers: request.ListFlag{"wendy"}}, answers: "\n", mode: "auto"},
-		"present file": {disk: setuptest.FakeDisk{"/saru.toml": "[share]\nmode = 'forward'"}, answers: first + "\n", mode: "forward"},
+		"only flags":   {r: request.Request{VirtualAddrs: request.ListFlag{"10.9.0.100:80"}, Peers: request.ListFlag{"wendy"}}, answers: "all\n", mode: "single"},
+		"present file": {disk: setuptest.FakeDisk{"/saru.toml": "[share]\nmode = 'forward'\ntarget = 'local'"}, answers: first + "\n", mode: "forward"},
 	} {
 		files, remarks, err := setuptest.GenerateFiles(t.Context(), setuptest.NewMachine(c.disk), c.r, setuptest.DialogWithAnswers(c.answers), "/")
 		must(t, err)
@@ -43,26 +43,51 @@ func TestProposedModeSingleGivesTheFileOfTheFlag(t *testing.T) {
 	}
 }
 
-func TestNewLANClusterGetsModeAutoWhereItWorks(t *testing.T) {
-	const auto, present = `mode = "auto"`, "/etc/saru/saru.toml"
-	r := setuptest.RequestFor("10.9.0.100:80", "10.9.0.21")
-	setuptest.CheckNewCluster(t, setuptest.NewMachine(nil), r, auto, "mac =", "# A persistent firewall mark")
-	setuptest.CheckNewCluster(t, setuptest.NewMachine(setuptest.FakeDisk{"k": setuptest.FormatInstance("A", "10.9.0.100") + setuptest.VirtualServer}), request.Request{ConvertFrom: "k"}, auto)
-	for text, want := range map[string]string{
-		"[share]\ninterface = 'eth0'":    "!mode",
-		"[[share]]\nid = 1\n[[share]]\n": "!mode",
-		"share.mode = 'flood'":           `mode = "flood"`,
-		"share.mode = 'forward'":         `mode = "forward"`,
-		"share.mode = 'single'":          "to keep it, add --mode single",
-		"# nothing yet":                  auto,
+func TestModeFollowsTheKindOfClusterAndThePresentFile(t *testing.T) {
+	direct, local := setuptest.RequestFor("10.9.0.100:80", "10.9.0.21"), setuptest.RequestFor("10.9.0.100:6379", "")
+	nat := setuptest.RequestFor("10.9.0.100:80", "192.168.6.21")
+	nat.NATGateway = "192.168.6.1"
+	converted := request.Request{ConvertFrom: "k"}
+	sticky := func(r request.Request) request.Request {
+		r.IsSticky = true
+		return r
+	}
+	const proxies, mac = "target = 'local'\n", "mac = '02:00:00:00:00:01'\n"
+	for _, c := range []struct {
+		r                    request.Request
+		present, mode, wants string
+	}{
+		{r: direct, mode: "auto", wants: "mac ="},
+		{r: local, mode: "single", wants: "failback = false"},
+		{r: nat, mode: "single", wants: "failback = true"},
+		{r: converted, mode: "single", wants: "failback = true"},
+		{r: sticky(local), mode: "auto", wants: "src-addr"},
+		{r: sticky(nat), mode: "single"},
+		{r: sticky(converted), mode: "single"},
+
+		{r: direct, present: "interface = 'eth0'", mode: "flood"},
+		{r: direct, present: "mode = 'forward'\nbuckets = 'wrong'", mode: "forward"},
+		{r: direct, present: "mode = 'single'", mode: "single"},
+		{r: direct, present: "mode = 'routed'", mode: "auto", wants: "add --mode routed"},
+		{r: direct, present: proxies, mode: "auto", wants: "add --mode single"},
+		{r: local, present: proxies + mac, mode: "flood", wants: "!src-addr"},
+		{r: local, present: proxies + "mode = 'auto'\nsense = 'src-addr'", mode: "auto", wants: "src-addr"},
+		{r: local, present: "mode = 'auto'", mode: "single", wants: "add --mode auto"},
+		{r: sticky(local), present: proxies + "mode = 'single'", mode: "auto"},
+		{r: nat, present: mac, mode: "flood", wants: "the mode stays flood"},
+		{r: nat, present: "mode = 'auto'", mode: "single"},
+		{r: converted, present: "mode = 'auto'", mode: "auto", wants: "the mode stays auto"},
+		{r: request.Request{ConvertFrom: "k", WantsNewFiles: true}, present: "mode = 'auto'", mode: "single", wants: "add --mode auto"},
 	} {
-		setuptest.CheckNewCluster(t, setuptest.NewMachine(setuptest.FakeDisk{present: text}), r, want)
+		disk := setuptest.FakeDisk{"k": setuptest.FormatInstance("A", "10.9.0.100") + setuptest.VirtualServer}
+		if c.present != "" {
+			disk["/etc/saru/saru.toml"] = "[share]\n" + c.present
+		}
+		setuptest.CheckNewCluster(t, setuptest.NewMachine(disk), c.r, `mode = "`+c.mode+`"`, c.wants)
 	}
 	old := setuptest.NewMachine(nil)
 	old.TryForwarding = func() error { return errors.New("no cls_bpf") }
-	setuptest.CheckNewCluster(t, old, r, "!mode =", "the mode is flood", "no cls_bpf")
-	r.NATGateway = "10.9.0.1"
-	setuptest.CheckNewCluster(t, setuptest.NewMachine(nil), r, "!mode =", "with NAT the mode is flood")
+	setuptest.CheckNewCluster(t, old, direct, `mode = "flood"`, "no cls_bpf")
 }
 
 func must(t testing.TB, err error) {

@@ -48,7 +48,7 @@ func ChoosePreferredDirectors(c spec.Cluster) error {
 			s.Preferred = own
 		case s.OwnRank == spec.RankLast:
 			s.Preferred = others
-		case len(c.Source.Groups) == 0:
+		case len(c.Source.Groups) == 0 && !c.IsTargetLocal():
 			c.Remarkf(spec.InSaruFile, "no director has priority; set share.prefer if one should")
 		}
 	}
@@ -162,27 +162,6 @@ func RemarkOnResources(c spec.Cluster) {
 		}
 		if spec.MustNotRunTwice(g.Resources) {
 			c.Taskf(g.At, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", configdir.SaruFile)
-		}
-	}
-}
-
-func RemarkOnRepeats(c spec.Cluster) {
-	for _, s := range c.Shares {
-		forAllRoles := slices.IndexFunc(s.Scripts, func(r spec.RoleScript) bool { return r.Keyword == "notify" })
-		switch scripts := s.ListMasterScripts(); {
-		case !c.IsModeSingle():
-		case s.RepeatsMasterScripts():
-			c.Remarkf(scripts[0].At, "the owner runs this script again after a split brain, and now also every %s, by share.notify.repeat", spec.RepeatInterval)
-		case slices.ContainsFunc(scripts, func(r spec.RoleScript) bool { return r.IsRepeatable }):
-			c.Taskf(scripts[0].At, "notify_master_rx_lower_pri is not taken, because saru would repeat each notify_master of this share; "+
-				"if that does no harm, set share.notify.repeat = %q", spec.RepeatInterval)
-		case !c.Source.HasUnicastPeers:
-			// Clouds carry no multicast.
-		case len(scripts) > 0:
-			c.Remarkf(scripts[0].At, "if this script claims a floating address, set share.notify.repeat = %q, so that the owner claims it again after a split brain", spec.RepeatInterval)
-		case forAllRoles >= 0:
-			c.Remarkf(s.Scripts[forAllRoles].At, "if this script claims a floating address, also call it from share.notify.master, and set share.notify.repeat = %q, "+
-				"so that the owner claims it again after a split brain", spec.RepeatInterval)
 		}
 	}
 }

@@ -64,27 +64,17 @@ func TestPrimaryCheckWritesAPairThatFollowsThePrimary(t *testing.T) {
 	}
 }
 
-func TestOnlyAScriptThatKeepalivedRepeatedIsRepeated(t *testing.T) {
-	const master, again = "notify_master /bin/claim\n", "notify_master_rx_lower_pri /bin/claim\n"
-	const group = "vrrp_sync_group G {\ngroup {\nA\n}\nnotify_master /bin/promote\n}\n"
-	const task = setuptest.TaskPrefix + "notify_master_rx_lower_pri"
-	for _, c := range []struct {
-		lines, rest, remark string
-		repeats             bool
-	}{
-		{lines: master + again, remark: "every 30s", repeats: true},
-		{lines: master},
-		{lines: master + "unicast_peer {\n10.9.0.3\n}", remark: "if this script claims"},
-		{lines: "notify /bin/claim\nunicast_peer {\n10.9.0.3\n}", remark: "if this script claims"},
-		{lines: "notify_backup /bin/demote\nunicast_peer {\n10.9.0.3\n}"},
-		{lines: again, remark: task},
-		{lines: again + "notify_master /bin/promote", remark: task},
-		{lines: master + again, rest: group, remark: task},
+// saru runs notify.master again after a split brain, as notify_master_rx_lower_pri did.
+func TestScriptAfterASplitNeedsATaskUnlessItIsNotifyMaster(t *testing.T) {
+	const again = "notify_master_rx_lower_pri /bin/claim\n"
+	for lines, needsTask := range map[string]bool{
+		again + "notify_master /bin/claim":   false,
+		again:                                true,
+		again + "notify_master /bin/promote": true,
 	} {
-		file, remarks := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{}, setuptest.FormatInstance("A", "10.9.0.110", c.lines)+c.rest)
-		namesKey := strings.Contains(remarks, "notify.repeat")
-		if strings.Contains(file, "\nrepeat ") != c.repeats || !strings.Contains(remarks, c.remark) || namesKey != (c.remark != "") {
-			t.Errorf("%+v gives\n%s\n%s", c, file, remarks)
+		file, remarks := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{}, setuptest.FormatInstance("A", "10.9.0.110", lines))
+		if strings.Contains(file, "\nrepeat ") || strings.Contains(remarks, setuptest.TaskPrefix+"notify_master_rx_lower_pri") != needsTask {
+			t.Errorf("%q gives\n%s\n%s", lines, file, remarks)
 		}
 	}
 }

@@ -264,7 +264,7 @@ func TestWeightsWithoutAllPrioritiesOrWithoutAnOwner(t *testing.T) {
 		t.Error(file)
 	}
 	service := setuptest.FormatServiceOn("", "", "10.9.0.21")
-	file, _ = setuptest.ConvertAll(t, format("priority 150")+service, format("priority 120")+service)
+	file, _ = setuptest.ConvertAllInMode(t, "forward", format("priority 150")+service, format("priority 120")+service)
 	if _, trackers := setuptest.ParseSaruTOML(t, file); trackers[0].Effect != settings.TrackDegrade || trackers[1].Effect != settings.TrackWarn {
 		t.Error(file)
 	}
@@ -285,13 +285,15 @@ func TestInexactWeightsAreNamed(t *testing.T) {
 	const script = "vrrp_script s {\nscript /bin/true\nweight 2\n}\n"
 	tracked := script + setuptest.FormatInstance("A", "10.9.0.100", "priority 150\ntrack_script {\ns\n}")
 	for want, text := range map[string]string{
-		"runs once for each":      tracked + setuptest.FormatInstance("B", "10.9.0.101", "track_script {\ns weight 9\n}"),
-		"gets clients even while": tracked + setuptest.VirtualServer,
-		"negative number":         "track_file f {\nfile /run/f\nweight -254\n}\n" + setuptest.FormatInstance("A", "10.9.0.100", "track_file {\nf\n}"),
+		"runs once for each": tracked + setuptest.FormatInstance("B", "10.9.0.101", "track_script {\ns weight 9\n}"),
+		"negative number":    "track_file f {\nfile /run/f\nweight -254\n}\n" + setuptest.FormatInstance("A", "10.9.0.100", "track_file {\nf\n}"),
 	} {
 		if _, remarks := setuptest.ConvertAll(t, text, strings.Replace(text, "150", "120", 1)); !strings.Contains(remarks, want) {
 			t.Errorf("want %q in\n%s", want, remarks)
 		}
+	}
+	if _, remarks := setuptest.ConvertAllInMode(t, "forward", tracked, strings.Replace(tracked, "150", "120", 1)); !strings.Contains(remarks, "gets clients even while") {
+		t.Error(remarks)
 	}
 }
 

@@ -3,7 +3,6 @@
 package servers
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -20,7 +19,6 @@ import (
 	"saru/internal/command/setup/spec"
 	"saru/internal/config"
 	"saru/internal/saru/preflight"
-	"saru/internal/saru/settings"
 )
 
 // ChooseTarget returns the target local if there are no real servers, unless --target says otherwise.
@@ -130,7 +128,7 @@ func NoteServersOffLAN(c spec.Cluster) {
 
 // NoteOwnAddrAsOnlyServer adds a task if IPVS stays, and its only real server exists on no other director.
 func NoteOwnAddrAsOnlyServer(c spec.Cluster) {
-	if !c.HadOneActiveServer || c.IsTargetLocal() {
+	if !c.IsConversion() || len(c.Servers) > 0 || c.IsTargetLocal() {
 		return
 	}
 	for _, s := range c.Services {
@@ -147,7 +145,7 @@ func NoteDirectorsAsRealServers(c spec.Cluster) {
 		return
 	}
 	directors := preflight.Directors{
-		Mode:   cmp.Or(c.Mode, settings.ModeFlood.String()),
+		Mode:   c.Mode,
 		Others: c.ListOtherDirectors(),
 	}
 	for _, a := range c.OwnAddrs {
@@ -232,6 +230,10 @@ func CompareWithPartners(c spec.Cluster, alerts []string) {
 		} else if len(d.missing) > 0 {
 			c.Taskf(at, "%s, which only %s has, is not taken; if clients should reach it, add it to %s", printable.JoinAbbreviated(d.missing), p.Host, configdir.CheckdFile)
 		}
+		if len(d.loneServers) > 0 {
+			c.Taskf(at, "%s, which had all clients of %s, is not taken; if each director had a server of its own, run init again with --target local --force",
+				printable.JoinAbbreviated(d.loneServers), p.Host)
+		}
 		if len(c.Services) > 0 && !slices.Equal(alerts, ListAlerts(p.Config.CheckdConfig)) {
 			d.changed = append(d.changed, "scripts or mail")
 		}
@@ -244,8 +246,9 @@ func CompareWithPartners(c spec.Cluster, alerts []string) {
 	}
 }
 
-// A serviceDiff has phrases for what a partner loses, and for what else changes there.
-type serviceDiff struct{ missing, changed []string }
+// A serviceDiff has phrases for what a partner loses, and for what else changes there. A lone server
+// may be a database, which must not get clients beside this director's.
+type serviceDiff struct{ missing, loneServers, changed []string }
 
 func diffServices(c spec.Cluster, own, theirs []health.Service) (d serviceDiff) {
 	ownByID := map[health.ServiceID]health.Service{}
@@ -295,7 +298,12 @@ func (d *serviceDiff) addService(own, theirs health.Service) {
 	for _, other := range theirs.Servers {
 		s, isCommon := ownByAddr[other.Addr]
 		if !isCommon {
-			d.missing = append(d.missing, "the server "+other.Addr.String()+" of "+own.ID.Label())
+			phrase := "the server " + other.Addr.String() + " of " + own.ID.Label()
+			if len(theirs.Servers) == 1 {
+				d.loneServers = append(d.loneServers, phrase)
+			} else {
+				d.missing = append(d.missing, phrase)
+			}
 			continue
 		}
 		delete(ownByAddr, s.Addr)

@@ -11,7 +11,6 @@ import (
 
 	"saru/health"
 	checks "saru/internal/checkd/settings"
-	"saru/internal/command/setup/decide/mode"
 	"saru/internal/command/setup/machine"
 	"saru/internal/command/setup/script"
 	"saru/internal/command/setup/spec"
@@ -25,7 +24,7 @@ import (
 // may balance over all directors. saru drops such packets, but can divide the clients itself.
 //
 // In both, the source loses its virtual servers, and its groups get trackers and ports instead.
-func TakeOver(c spec.Cluster, m *machine.Machine, peers []netip.Addr, n *mode.Needs) (isTakenOver bool) {
+func TakeOver(c spec.Cluster, m *machine.Machine, peers []netip.Addr) (isTakenOver bool) {
 	mayBeLocal := c.Target == "" || c.IsTargetLocal()
 	if len(c.Source.Groups) == 0 || len(c.Services) == 0 || !mayBeLocal || len(c.Servers) > 0 {
 		return false
@@ -37,36 +36,32 @@ func TakeOver(c spec.Cluster, m *machine.Machine, peers []netip.Addr, n *mode.Ne
 		c.Remarkf(at, "the only real server is this director itself, so each director now answers with its own, "+
 			"and hands over while that fails; the virtual server's %s", rest)
 	case !c.IsModeRouted() && balancesOverDirectors(c, peers):
-		// With --target local and no --mode, such a file has always given mode single.
-		n.HadAllDirectorsServing = c.Target == ""
-		n.FindNeedsOfAddrs(c, "")
-		c.Remarkf(at, "the real servers are the directors, so each now answers its own clients, "+
+		c.Remarkf(at, "the real servers are the directors, so a director that has clients now answers them itself, "+
 			"and hands them over soon after its port closes; the virtual server's scheduler, weights, %s", rest)
+		if c.Mode == "" {
+			c.Remarkf(at, "the servers of all directors had clients, and in mode single only one has; to use all, add --mode forward")
+		}
 	default:
 		return false
 	}
 	for _, service := range c.Services {
-		takeOverLocalService(c, m, at, service, n)
+		takeOverLocalService(c, m, at, service)
 	}
 	c.Source.CheckdConfig.Services = nil
 	return true
 }
 
-// KeepsEachClientOnItsServer reports whether a service balanced over servers by the client's address.
-func KeepsEachClientOnItsServer(s health.Service) bool {
-	return len(s.Servers) > 1 && (s.Persistent != 0 || s.Scheduler == "sh" || s.Scheduler == "mh")
-}
-
 // takeOverLocalService replaces a service's checks. A lone server gets trackers, which allow it the
 // same time for a restart. It is not named if only commands watch it, since saru waits only a few
 // seconds for their next run. One of several is always named, since its clients can go elsewhere.
-func takeOverLocalService(c spec.Cluster, m *machine.Machine, at checks.FileLine, service health.Service, n *mode.Needs) {
+func takeOverLocalService(c spec.Cluster, m *machine.Machine, at checks.FileLine, service health.Service) {
 	server := service.Servers[slices.IndexFunc(service.Servers, func(s health.Server) bool { return c.IsOwnAddr(s.Addr.Addr()) })]
 	if server.Forward == health.NAT {
 		c.Remarkf(at, "without NAT the server gets its clients at %v, so it must listen there or on all addresses", service.ID.Addr)
 	}
 	isBalanced := len(service.Servers) > 1
 	isNamed := isBalanced || len(server.Probes) == 0
+	in := script.Inspector{Source: c.Source, Machine: m}
 	var trackers []spec.Tracker
 	for _, p := range server.Probes {
 		testsOnlyPort := p.Check.Kind == "connect" && p.Target.Port() == service.ID.Addr.Port()
@@ -74,22 +69,19 @@ func takeOverLocalService(c spec.Cluster, m *machine.Machine, at checks.FileLine
 		if isBalanced && testsOnlyPort {
 			continue
 		}
-		asksForPrimary := checksForPrimary(c, m, p)
-		if asksForPrimary {
-			n.NeedOneActiveServer(at, "only the primary database passes the check of "+service.ID.Label())
-		}
+		asksForPrimary := checksForPrimary(in, p)
 		switch tracker, ok := convertOwnCheck(c, m, at, p); {
 		case ok:
 			switch {
 			case runsProgramsAtTakeover(c):
 				// The check may pass only after a program has promoted the standby, which a closed director never runs.
-				if asksForPrimary {
+				if asksForPrimary && !in.MayHaveModes(listCommandWords(p)) {
 					c.Remarkf(at, "%s seems to pass only at the primary database, but a replica can still take over; "+
 						"unless a script promotes it, add primary = true to the [[track]]", tracker.Name)
 				}
 			case asksForPrimary:
 				tracker.AddKey("effect", settings.TrackClose)
-				c.Remarkf(at, script.NoteOnCheckForPrimary, tracker.Name)
+				in.NoteCheckOfRole(at, tracker.Name, listCommandWords(p))
 			case isBalanced && hasOnlyOneService(c):
 				// The check may be all that kept clients from a replica, and closing stops no other service.
 				tracker.AddKey("effect", settings.TrackClose)
@@ -177,9 +169,23 @@ func isLocalService(c spec.Cluster, s health.Service) bool {
 		return false
 	}
 	server := s.Servers[0]
+	switch {
+	case !c.IsOwnAddr(server.Addr.Addr()):
+		return false
+	case server.Forward != health.NAT:
+		return true
+	}
 	// NAT may be there to reach a server that listens on another address. A script for the
-	// server's failure shows that the check is the purpose.
-	return c.IsOwnAddr(server.Addr.Addr()) && (server.Forward != health.NAT || server.Addr.Port() == s.ID.Addr.Port() && runsScriptAtServerFailure(c))
+	// server's failure shows that the check is the purpose, and so does a partner that has only itself.
+	return server.Addr.Port() == s.ID.Addr.Port() && (runsScriptAtServerFailure(c) || hasPartnerThatServesItself(c, s.ID))
+}
+
+func hasPartnerThatServesItself(c spec.Cluster, id health.ServiceID) bool {
+	return slices.ContainsFunc(c.Source.Partners, func(p spec.Partner) bool {
+		return slices.ContainsFunc(p.Config.Services, func(s health.Service) bool {
+			return s.ID == id && len(s.Servers) == 1 && s.Servers[0].Addr.Addr() == p.Addr
+		})
+	})
 }
 
 func runsScriptAtServerFailure(c spec.Cluster) bool {
@@ -231,15 +237,21 @@ func convertOwnCheck(c spec.Cluster, m *machine.Machine, at checks.FileLine, p *
 }
 
 // checksForPrimary reports whether a health check asks a database whether it is the primary.
-func checksForPrimary(c spec.Cluster, m *machine.Machine, p *health.TargetCheck) bool {
-	switch protocol := p.Check.Protocol.(type) {
-	case *health.Program:
-		words, _ := health.SplitCommand(protocol.Run) // A command that cannot be split has no words.
-		return script.Inspector{Source: c.Source, Machine: m}.AsksForPrimary(words)
-	case *health.HTTP:
-		return script.PrimaryTestPattern.MatchString(fmt.Sprintf(":%d%s", p.Target.Port(), protocol.Path))
+func checksForPrimary(in script.Inspector, p *health.TargetCheck) bool {
+	if h, isHTTP := p.Check.Protocol.(*health.HTTP); isHTTP {
+		return script.PrimaryTestPattern.MatchString(fmt.Sprintf(":%d%s", p.Target.Port(), h.Path))
 	}
-	return false
+	return in.AsksForPrimary(listCommandWords(p))
+}
+
+// listCommandWords returns nil unless a check runs a command that can be split.
+func listCommandWords(p *health.TargetCheck) []string {
+	program, isProgram := p.Check.Protocol.(*health.Program)
+	if !isProgram {
+		return nil
+	}
+	words, _ := health.SplitCommand(program.Run)
+	return words
 }
 
 // nameOnAllDirectors returns what stands for an own address in a file that all directors share.

@@ -43,8 +43,8 @@ func TestDirectorsThatAreTheRealServersAnswerThemselves(t *testing.T) {
 		options, check, other, want string
 		isLocal                     bool
 	}{
-		"balanced":         {options: "lb_algo rr", check: connect, other: "10.9.0.3", want: `mode      = "auto"`, isLocal: true},
-		"persistent":       {options: "persistence_timeout 50", check: connect, other: "10.9.0.3", want: `"src-addr"`, isLocal: true},
+		"balanced":         {options: "lb_algo rr", check: connect, other: "10.9.0.3", want: `"single"`, isLocal: true},
+		"persistent":       {options: "persistence_timeout 50", check: connect, other: "10.9.0.3", want: `"single"`, isLocal: true},
 		"one at a time":    {options: "lb_algo fo", check: connect, other: "10.9.0.3", want: `"single"`, isLocal: true},
 		"a program":        {options: "", check: "MISC_CHECK {\nmisc_path /bin/primary\n}", other: "10.9.0.3", want: "/bin/primary", isLocal: true},
 		"a page":           {options: "", check: "SSL_GET {\nurl {\npath /healthz\nstatus_code 200\n}\n}", other: "10.9.0.3", want: "https://127.0.0.1:80/healthz", isLocal: true},
@@ -87,8 +87,8 @@ func TestConvertedCheckKeepsClientsFromServersThatFailIt(t *testing.T) {
 		"only its own server":   {services: setuptest.FormatServiceOn("", page("/primary"), "10.9.0.2"), mode: "single", effects: "close,", isPrimary: true},
 		"a script for the role": {services: both("MISC_CHECK {\nmisc_path /opt/role\n}"), mode: "single", effects: "close,", isPrimary: true},
 		"beside a read service": {services: both(page("/primary")) + replicas, mode: "single", effects: "close,,", isPrimary: true},
-		"an unknown check":      {services: both(page("/up")), mode: "auto", effects: "close,", isPrimary: false},
-		"one of two services":   {services: both(page("/up")) + replicas, mode: "auto", effects: ",,", isPrimary: false},
+		"an unknown check":      {services: both(page("/up")), mode: "single", effects: "close,", isPrimary: false},
+		"one of two services":   {services: both(page("/up")) + replicas, mode: "single", effects: ",,", isPrimary: false},
 	} {
 		disk := setuptest.FakeDisk{"curl": "", "/opt/role": "#!/bin/sh\nmysql -Ne 'select @@read_only' | grep 0"}
 		file, remarks := setuptest.ConvertKeepalived(t, setuptest.NewMachine(disk), request.Request{}, setuptest.FormatInstance("A", "10.9.0.110", "state MASTER")+c.services)
@@ -123,5 +123,19 @@ func TestConvertedCheckDoesNotBlockATakeoverThatWorked(t *testing.T) {
 		if strings.Contains(remarks, "unless a script promotes") != (name == "a script promotes") {
 			t.Errorf("%s has the notes\n%s", name, remarks)
 		}
+	}
+}
+
+func TestTwoOwnDatabasesUnderNATNeverShareTheClients(t *testing.T) {
+	format := func(server string) string {
+		return setuptest.FormatInstance("A", "10.9.0.110") + setuptest.FormatServiceOn("lb_kind NAT", "TCP_CHECK {\n}", server)
+	}
+	file, remarks := setuptest.ConvertAll(t, format("10.9.0.2"), format("10.9.0.3"))
+	if !strings.Contains(file, `target    = "local"`) || strings.Contains(remarks, setuptest.TaskPrefix) {
+		t.Errorf("with each director as its own server:\n%s\n%s", file, remarks)
+	}
+	_, remarks = setuptest.ConvertAll(t, format("172.17.0.2"), format("172.17.0.3"))
+	if strings.Contains(remarks, "add it to") || !strings.Contains(remarks, setuptest.TaskPrefix+"the server 172.17.0.3:80") {
+		t.Errorf("with a container on each:\n%s", remarks)
 	}
 }

@@ -147,7 +147,7 @@ func (b *builder) mergeGatewayShare(address string, services []health.Service) {
 	})
 	// The share has services if it was merged for another gateway of its group.
 	if j >= 0 && !hasServices(&from.Group) {
-		b.Remarkf(from.At, "%s now moves with %s, because %v is taken for the real servers' gateway; if it is not, add --mode single --gateway none --force", from.Name, users[j].Name, gateway)
+		b.Remarkf(from.At, "%s now moves with %s, because %v is taken for the real servers' gateway; if it is not, add --gateway none --force", from.Name, users[j].Name, gateway)
 		absorb(&users[j].Group, &from.Group)
 		b.Shares = slices.Delete(b.Shares, i, i+1)
 	}

@@ -196,10 +196,10 @@ func TestNATWithoutGatewayGetsOneOwnerOrARefusal(t *testing.T) {
 		r              request.Request
 		dir, has, lack string
 	}{
-		"masquerading keepalived": {r: request.Request{ConvertFrom: "nat.conf", NATGateway: "none"}, has: single, lack: fullNAT},
+		"masquerading keepalived": {r: request.Request{ConvertFrom: "nat.conf", NATGateway: "none"}, has: single + "|masquerade", lack: fullNAT},
 		"masquerading ldirectord": {r: request.Request{ConvertFrom: "ldirectord.cf", NATGateway: "none"}, has: single},
 		"a cluster that floods":   {r: request.Request{ConvertFrom: "nat.conf", NATGateway: "none"}, dir: "/old", has: "mac =", lack: single},
-		"direct routing":          {r: request.Request{ConvertFrom: "dr.conf", NATGateway: "none"}, has: "mac =", lack: single},
+		"direct routing":          {r: request.Request{ConvertFrom: "dr.conf", NATGateway: "none"}, has: single, lack: "masquerade"},
 		"servers without gateway": {r: request.Request{VirtualAddrs: vip, Servers: near, NATGateway: "none"}, has: "get direct routing", lack: single},
 		"timeouts":                {r: request.Request{ConvertFrom: "nat.conf"}, has: `[timeouts] tcp = '2h0m0s' udp = '1m0s'|"soon" is not taken`, lack: "ipvsadm"},
 

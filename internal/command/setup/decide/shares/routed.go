@@ -49,6 +49,7 @@ func (b *builder) buildRoutedShare() error {
 	b.Shares = []*spec.Share{s}
 	for _, g := range b.Source.Groups {
 		b.attachGroup(g)
+		s.NoFailback = s.NoFailback || g.NoFailback && b.ElectsOwner()
 	}
 	remarkOnFloatingAddress(b.Cluster, s)
 	remarkOnRoutedServices(b.Cluster)
@@ -153,7 +154,7 @@ func RemarkOnThroughput(c spec.Cluster) {
 	case len(c.Directors) == 1:
 	case c.IsModeSpread():
 		if c.IsTargetLocal() {
-			c.Remarkf(spec.InSaruFile, "in mode spread the connections to a server on a director end whenever its address moves, also at a drain or a return; the default mode keeps them")
+			c.Remarkf(spec.InSaruFile, "in mode spread the connections to a server on a director end whenever its address moves, also at a drain or a return; mode forward keeps them")
 		}
 		for _, s := range c.Shares {
 			if text := cmp.Or(adviseNextHops(s, len(c.Directors), netip.Addr.Is4), adviseNextHops(s, len(c.Directors), netip.Addr.Is6)); text != "" {

@@ -146,7 +146,7 @@ func TestSpreadClusterIsSetUp(t *testing.T) {
 		"next hop is dropped":          {disk: present, r: withHops("10.9.0.201", "10.9.0.203"), want: []string{"TO DO: the new file lacks the next hops 10.9.0.202,"}},
 
 		"default mode":           {r: line(func(r *request.Request) { r.Mode = "" }), want: []string{`mode      = "auto"`, "use --mode spread"}},
-		"default mode for proxy": {r: line(func(r *request.Request) { r.Mode, r.Servers, r.Target = "", nil, "local" }), want: []string{`mode      = "auto"`, "!spread"}},
+		"default mode for proxy": {r: line(func(r *request.Request) { r.Mode, r.Servers, r.Target = "", nil, "local" }), want: []string{`mode      = "single"`, "!spread"}},
 		"default mode with NAT": {r: line(func(r *request.Request) {
 			r.Mode, r.Servers, r.NATGateway = "", request.ListFlag{"192.168.6.4"}, "192.168.6.1"
 		}), want: []string{"[share.inside]", "!spread"}},

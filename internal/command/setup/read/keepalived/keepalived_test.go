@@ -91,7 +91,7 @@ func TestUnknownPreferenceIsATaskUntilTheFlagSettlesIt(t *testing.T) {
 func TestAnotherModeNamesWhatIsLostAndKeepsTrackers(t *testing.T) {
 	text := strings.Replace(readKeepalivedSamples(t)["testdata/router"], "dev eth1", "dev eth1 label eth1:0", 1)
 	file, remarks := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{Mode: "flood"}, text)
-	for _, want := range []string{"virtual routes and rules are not taken", "notify_master is a comment", "of vrrp_sync_group GATE move apart", "no packets are routed", "without a label"} {
+	for _, want := range []string{"virtual routes and rules are not taken", "notify_master is a comment", "of vrrp_sync_group GATE move apart", "it is no gateway", "without a label"} {
 		if !strings.Contains(remarks, want) {
 			t.Errorf("want %q in\n%s", want, remarks)
 		}
@@ -232,7 +232,7 @@ func TestNoGuessedGatewayChoosesTheMode(t *testing.T) {
 		t.Error(fromBoth, fromOne)
 	}
 	// Up to 0.3.0 the line without --gateway gave this file, which must not be in its way.
-	present, _ := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{NATGateway: "192.168.6.1"}, text)
+	present, _ := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{Mode: "flood"}, text)
 	again, _ := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{"/etc/saru/saru.toml": present}), request.Request{}, text)
 	if again != present || !strings.Contains(present, "[share.inside]") {
 		t.Errorf("got\n%s\nwant\n%s", again, present)

@@ -40,8 +40,7 @@ func (c *converter) convertNotifications(from *vrrp.Group, g *spec.Group) (await
 		}
 		c.RemarkOnUseOfKeepalived(n.At, scripts, "; to give the addresses away, call 'saru drain'")
 		c.remarkOnShellSyntax(n.Command)
-		isRepeatable := slices.ContainsFunc(from.Instances, func(in *vrrp.Instance) bool { return isRepeatedBy(n, in) })
-		g.Scripts = append(g.Scripts, spec.RoleScript{At: n.At, Keyword: n.Keyword, Command: script.FormatCommand(n.Words), User: user, Instance: n.Owner, IsSyncGroup: n.IsOfSyncGroup, Priority: priority, IsRepeatable: isRepeatable})
+		g.Scripts = append(g.Scripts, spec.RoleScript{At: n.At, Keyword: n.Keyword, Command: script.FormatCommand(n.Words), User: user, Instance: n.Owner, IsSyncGroup: n.IsOfSyncGroup, Priority: priority})
 	}
 	return awaitsRepair
 }
@@ -188,7 +187,7 @@ func (c *converter) remarkOnScriptsAfterSplit(from *vrrp.Group) {
 		isTaken := slices.ContainsFunc(from.Notifications, func(n vrrp.Notification) bool { return isRepeatedBy(n, in) })
 		if len(in.AfterSplit.Words) > 0 && !isTaken {
 			c.Taskf(in.AfterSplit.At, "notify_master_rx_lower_pri is not taken, because it is not the command of notify_master; "+
-				"set share.notify.repeat = %q, and let share.notify.master call it when SARU_EVENT is repeat", spec.RepeatInterval)
+				"let share.notify.master call it when SARU_EVENT is repeat")
 		}
 	}
 }

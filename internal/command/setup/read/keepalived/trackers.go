@@ -92,7 +92,7 @@ func (c *converter) convertTracker(t vrrp.Tracker, from *vrrp.Group, g *spec.Gro
 	case t.Weight == 0:
 		tracker.AddEffect(t.IsReversed, settings.TrackClose)
 		if asksForPrimary {
-			c.Remarkf(t.At, script.NoteOnCheckForPrimary, t.Name)
+			c.NoteCheckOfRole(t.At, t.Name, t.Script.Words)
 		}
 	case stopsKeepalived:
 		// The stop moved the addresses, whatever the weight.
