@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -156,7 +157,8 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 // compareOwners is positive if director a keeps a bucket that b has open too, and negative if b
 // does. It is 0 if their assignments must decide.
 func (c *Core) compareOwners(a, b NodeID) int {
-	return cmp.Or(c.compareLinks(a, b), c.compareStandings(a, b), c.compareHosts(a, b), c.compareDegradation(a, b))
+	byTerms := primary.CompareClaims(c.primaryReportOf(a), c.primaryReportOf(b))
+	return cmp.Or(byTerms, c.compareLinks(a, b), c.compareStandings(a, b), c.compareHosts(a, b), c.compareDegradation(a, b))
 }
 
 // compareDegradation is positive if only director b is degraded, and negative if only a is. The

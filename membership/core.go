@@ -44,6 +44,7 @@ type Core struct {
 	lanSplit lanSplitState
 	paths    pathState
 	operator operatorState
+	primary  primaryState
 	fileChangeSlot
 
 	// peers are the other nodes, sorted by id.
@@ -142,6 +143,7 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	h.degraded = was.degraded
 	h.trackers = was.trackers
 	h.lacksConnections = was.lacksConnections
+	next.primary = c.primary
 	next.operator.drainRequested = c.operator.drainRequested
 	next.operator.freezeToggleCount = c.operator.freezeToggleCount
 	next.operator.pin = c.operator.pin

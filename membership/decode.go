@@ -161,10 +161,13 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 		hb.priority = r.readPriority()
 	}
 	if hb.Flags&flagPrimary != 0 {
-		hb.primary = r.readPrimary()
+		r.readPrimaryState(&hb.primary)
 	}
 	if hb.Flags&flagFile != 0 {
 		hb.file = r.readFileReport()
+	}
+	if hb.Flags&flagPrimary != 0 && r.Len() > 0 {
+		r.readTerm(&hb.primary)
 	}
 	return hb.Change.Step <= StepAsksBack
 }

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"saru/internal/claim"
-	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -186,7 +185,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.isIneligible(), FlagIneligible)
 	set(c.isCut() || c.health.noQuorum.isOn, FlagCut)
 	set(c.receivesFrames(), FlagFrames)
-	set(c.primaryStateOf(c.id) != primary.Untracked, flagPrimary)
+	set(c.FollowsPrimary(), flagPrimary)
 	set(c.hasFileReport(), flagFile)
 	return f
 }
@@ -256,7 +255,7 @@ func (h *Heartbeat) announcesChangeFrom(last *Heartbeat) bool {
 	switch {
 	case h.Open != last.Open, h.Want != last.Want, h.Rest != last.Rest:
 		return true
-	case h.State != last.State, h.priority != last.priority, h.primary.state != last.primary.state:
+	case h.State != last.State, h.priority != last.priority, h.primary.Report != last.primary.Report:
 		return true
 	case h.Flags&urgent != last.Flags&urgent, h.moreFlags != last.moreFlags:
 		return true

@@ -26,6 +26,7 @@ func TestMixedVersions(t *testing.T) {
 	run("the standing after a split", testStandingBesideRelease)
 	run("one path", testOnePathBesideRelease)
 	run("priorities", testPrioritiesBesideRelease)
+	run("a database's primary", testPrimaryBesideRelease)
 }
 
 // testDrainsAndDeaths runs clusters in which half of the nodes are of a release. The directors

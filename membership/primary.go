@@ -11,76 +11,157 @@ import (
 // This file lets the share follow a database's primary (rule M10). Package primary has the rule. A
 // director that may not serve by it is withdrawn, but not degraded, since that is a standby's normal state.
 
+// primaryState holds the rule, and what the Core keeps for it.
+type primaryState struct {
+	rule primary.Rule
+	// passedCheckBeganAt is when the tracker's last check began that passed.
+	passedCheckBeganAt time.Duration
+	// peerBuf is the buffer that mayServeAsPrimary reuses.
+	peerBuf []primary.Peer
+}
+
 // A primaryReport is what a director with such a tracker announces.
 type primaryReport struct {
-	state primary.State
+	primary.Report
 	// checkAgeMS is the time since the last check began that passed, rounded up.
 	checkAgeMS uint32
 }
 
-func (p primaryReport) append(b []byte) []byte {
-	return binary.BigEndian.AppendUint32(append(b, byte(p.state)), p.checkAgeMS)
+// The flags that follow the term on the wire.
+const (
+	termFlagHolder = 1 << iota
+	termFlagDemoted
+)
+
+func (p primaryReport) appendState(b []byte) []byte {
+	return binary.BigEndian.AppendUint32(append(b, byte(p.State)), p.checkAgeMS)
 }
 
-func (r *messageReader) readPrimary() primaryReport {
-	return primaryReport{primary.State(r.Uint8()), r.Uint32()}
+func (p primaryReport) appendTerm(b []byte) []byte {
+	var flags byte
+	if p.IsHolder {
+		flags |= termFlagHolder
+	}
+	if p.IsDemoted {
+		flags |= termFlagDemoted
+	}
+	return append(binary.BigEndian.AppendUint32(b, p.Term), flags)
+}
+
+func (r *messageReader) readPrimaryState(p *primaryReport) {
+	p.State = primary.State(r.Uint8())
+	p.checkAgeMS = r.Uint32()
+}
+
+func (r *messageReader) readTerm(p *primaryReport) {
+	p.HasTerm = true
+	p.Term = r.Uint32()
+	flags := r.Uint8()
+	p.IsHolder = flags&termFlagHolder != 0
+	p.IsDemoted = flags&termFlagDemoted != 0
+}
+
+// RestorePrimaryRecord continues with the record that an earlier process has stored. Call it before
+// any other input, so that the first heartbeat has the term.
+func (c *Core) RestorePrimaryRecord(record primary.Record) { c.primary.rule.Restore(record) }
+
+// PrimaryRecord returns what the director must store, if its tracker for the primary has a result.
+// The caller answers each change with NotePrimaryRecordStored.
+func (c *Core) PrimaryRecord() (record primary.Record, hasResult bool) {
+	return c.primary.rule.Record(), c.primaryStateOf(c.id) != primary.Untracked
+}
+
+// NotePrimaryRecordStored records that the attempt to store a result of PrimaryRecord has ended.
+func (c *Core) NotePrimaryRecordStored(now time.Duration, record primary.Record, hasSucceeded bool) {
+	c.beginInput(now)
+	c.primary.rule.NoteStored(record, hasSucceeded)
+	c.finishInput()
 }
 
 // SetPrimaryResult applies a result of the tracker that finds the primary. passedCheckBeganAt is when
 // its last check began that passed.
-func (c *Core) SetPrimaryResult(now time.Duration, result primary.State, passedCheckBeganAt time.Duration) {
+func (c *Core) SetPrimaryResult(now time.Duration, result primary.Result, passedCheckBeganAt time.Duration) {
 	c.beginInput(now)
-	t := &c.health.trackers
-	t.primaryRule.SetResult(now, result)
-	t.primaryCheckBeganAt = passedCheckBeganAt
+	c.primary.rule.SetResult(now, result)
+	c.primary.passedCheckBeganAt = passedCheckBeganAt
 	c.finishInput()
 }
 
+// ForgetPrimary ends rule M10, because the share no longer has such a tracker.
+func (c *Core) ForgetPrimary(now time.Duration) {
+	c.beginInput(now)
+	c.primary = primaryState{}
+	c.finishInput()
+}
+
+// FollowsPrimary reports whether rule M10 applies.
+func (c *Core) FollowsPrimary() bool { return c.primary.rule.Report() != primary.Report{} }
+
 func (c *Core) ownPrimaryReport() primaryReport {
-	t := &c.health.trackers
-	report := primaryReport{state: t.primaryRule.State()}
-	if report.state == primary.Primary {
-		report.checkAgeMS = uint32(min((c.now-t.primaryCheckBeganAt).Milliseconds()+1, math.MaxUint32))
+	report := primaryReport{Report: c.primary.rule.Report()}
+	if report.State == primary.Primary {
+		report.checkAgeMS = uint32(min((c.now-c.primary.passedCheckBeganAt).Milliseconds()+1, math.MaxUint32))
 	}
 	return report
 }
 
-func (c *Core) primaryStateOf(id NodeID) primary.State {
+func (c *Core) primaryReportOf(id NodeID) primary.Report {
 	if id == c.id {
-		return c.health.trackers.primaryRule.State()
+		return c.primary.rule.Report()
 	}
 	if p := c.peer(id); p != nil && p.isHeardDirector() {
-		return p.heartbeat.primary.state
+		return p.heartbeat.primary.Report
 	}
-	return primary.Untracked
+	return primary.Report{}
 }
+
+func (c *Core) primaryStateOf(id NodeID) primary.State { return c.primaryReportOf(id).State }
 
 // mayServeAsPrimary applies rule M10 to what this node knows now.
-//
-// BUG(primary): A pin counts as the operator's choice for as long as it lasts. If a pinned primary is cut
-// off, and saru restarts on the director that is promoted, nobody ends the pin. The share then returns to
-// the old primary when the split heals.
 func (c *Core) mayServeAsPrimary() bool {
-	var rivals primary.Rivals
+	if !c.FollowsPrimary() {
+		return true
+	}
+	s := primary.Situation{
+		Peers:    c.primary.peerBuf[:0],
+		HasShare: c.holder.HasOpen(),
+		CanServe: c.state.isActive() && c.hasQuorum() && !c.health.trackers.hasClosingFailure,
+	}
+	if pin := c.operator.pin; pin.Node == c.id {
+		s.MoveID = pin.Serial
+	}
 	for _, p := range c.peers {
-		if p.heartbeat.primary.state != primary.Primary || !p.isHeardDirector() || c.isReplay(p) {
+		if !p.isHeardDirector() || c.isReplay(p) {
 			continue
 		}
-		rivals.Exist = true
-		if !p.heartbeat.Open.Empty() {
+		report := p.heartbeat.primary
+		s.Peers = append(s.Peers, primary.Peer{
+			Report: report.Report, HasShare: !p.heartbeat.Open.Empty(), IsVerified: c.isVerifiedAlive(p),
 			// The peer's heartbeat is newer than the one that it echoes, however long it was on its way.
-			checkedAt := p.echoedHeartbeatSentAt - time.Duration(p.heartbeat.primary.checkAgeMS)*time.Millisecond
-			rivals.OwnerCheckedAt = max(rivals.OwnerCheckedAt, checkedAt)
-		}
+			CheckedAt: p.echoedHeartbeatSentAt - time.Duration(report.checkAgeMS)*time.Millisecond,
+		})
 	}
-	hasShare := c.holder.HasOpen()
-	return c.health.trackers.primaryRule.Decide(rivals, hasShare, c.operator.pin.Node == c.id)
+	c.primary.peerBuf = s.Peers
+	mayServe := c.primary.rule.Decide(c.now, s)
+	c.endPinOfPrimary()
+	return mayServe
 }
 
-// hasPinnedPrimaryYetToAnswer reports whether the pinned director is withdrawn only because it has not
-// heard of the pin.
-func (c *Core) hasPinnedPrimaryYetToAnswer() bool {
-	pin := c.operator.pin
-	p := c.peer(pin.Node)
-	return p != nil && c.primaryStateOf(p.id).Passes() && p.heartbeat.Pin != pin
+// endPinOfPrimary ends a pin as soon as its move is done or has become impossible. A pin only carries the
+// operator's choice to a director. One that lasted would count again after the next failover.
+func (c *Core) endPinOfPrimary() {
+	pinned := c.operator.pin.Node
+	isDone := pinned == c.id && c.holder.HasOpen()
+	if isDone || !c.primaryStateOf(pinned).Passes() {
+		c.setPin(0)
+	}
+}
+
+// standingOfPrimary returns the standing that makes version 0.6.0, which reads no term, decide a conflict
+// as package primary does. That version lets a ping node win, and then the later owner.
+func (c *Core) standingOfPrimary() standing {
+	if c.primary.rule.Record().Term > 0 {
+		return standing{reachesPingNode: math.MaxUint8}
+	}
+	return standing{ownedSeconds: math.MaxUint32}
 }

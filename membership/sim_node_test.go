@@ -27,6 +27,8 @@ type simNode struct {
 	releasedCore simCore
 	// release, if not nil, is the released version that the node runs from its next start on.
 	release *release
+	// onStart, if not nil, is called with each new Core, before any input.
+	onStart func()
 	// run changes at each start and kill. Scheduled events of another run are dropped.
 	run       int
 	up        bool
@@ -178,6 +180,9 @@ func (n *simNode) start() {
 	n.core, n.releasedCore = New(cfg, n.localTime()), nil
 	if n.release != nil {
 		n.releasedCore = n.release.newCore(cfg, n.localTime())
+	}
+	if n.onStart != nil {
+		n.onStart()
 	}
 	n.activeCore().SetGate(n.localTime(), n.w.chance(0.9) && !n.neverSynced, true)
 	n.activeCore().SetReach(n.localTime(), 1)

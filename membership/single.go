@@ -144,7 +144,8 @@ func (c *Core) awaitsOperatorChoices() bool {
 // expirePin ends the pin of a director that is no candidate. Otherwise the share would return
 // to that director whenever it recovers, perhaps weeks later.
 func (c *Core) expirePin(cs []candidate) {
-	if !isCandidate(cs, c.operator.pin.Node) && !c.hasPinnedPrimaryYetToAnswer() {
+	// A second primary becomes a candidate only after it has heard of the pin.
+	if pinned := c.operator.pin.Node; !isCandidate(cs, pinned) && !c.primaryStateOf(pinned).Passes() {
 		c.setPin(0)
 	}
 }

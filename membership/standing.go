@@ -5,8 +5,6 @@ import (
 	"math"
 	"slices"
 	"time"
-
-	"saru/internal/primary"
 )
 
 // When a split heals in mode single, two directors have the share. The one that served the
@@ -78,6 +76,10 @@ func (c *Core) updateStanding() {
 	if slices.ContainsFunc(c.peers, func(p *peer) bool { return c.isLiveDirector(p) && !p.heartbeat.Open.Empty() }) {
 		return
 	}
+	if c.FollowsPrimary() {
+		s.announced = c.standingOfPrimary()
+		return
+	}
 	s.announced = standing{ownedSeconds: uint32((c.now - s.lastWithoutShareAt) / time.Second)}
 	if s.reachesPingNode.isOn {
 		s.announced.reachesPingNode = 1
@@ -95,17 +97,6 @@ func (c *Core) compareStandings(a, b NodeID) int {
 	y, bHasOne := c.standingOf(b)
 	if !aHasOne || !bHasOne {
 		return 0
-	}
-	if c.primaryStateOf(a) == primary.Primary && c.primaryStateOf(b) == primary.Primary {
-		// The later owner was promoted to replace the earlier one. It counts only whether each has had
-		// clients, and not when: the last client of a paused machine seems recent after any pause.
-		//
-		// BUG(primary): An old primary that starts during a split is the later owner too. It wins unless
-		// only the promoted one has seen a client. After a pause, the old primary wins if the promoted one
-		// has seen no client yet, or has had the share for longer than the old one had it before the pause.
-		x.clientRecency = min(x.clientRecency, 1)
-		y.clientRecency = min(y.clientRecency, 1)
-		x.ownedSeconds, y.ownedSeconds = y.ownedSeconds, x.ownedSeconds
 	}
 	return x.compare(y)
 }

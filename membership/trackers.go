@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -19,17 +18,14 @@ const (
 	withdrawalHandoverTime = time.Second
 )
 
-// trackerState holds the last values of SetTrackerResults, SetTrackerWeights and SetPrimaryResult.
+// trackerState holds the last values of SetTrackerResults and SetTrackerWeights.
 type trackerState struct {
 	failedCount uint8
 	// hasClosingFailure is set while a tracker fails that forbids this director to serve.
 	hasClosingFailure bool
 	weights           TrackerWeights
 
-	primaryRule         primary.Rule
-	primaryCheckBeganAt time.Duration
-
-	// isWithdrawn is set while hasClosingFailure or primaryRule forbids this director to serve.
+	// isWithdrawn is set while hasClosingFailure or rule M10 forbids this director to serve.
 	isWithdrawn bool
 	withdrawnAt time.Duration
 }

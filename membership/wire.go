@@ -28,6 +28,7 @@ const (
 	prioritySize       = 2
 	primarySize        = 5
 	fileReportSize     = 10
+	termSize           = 5
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
@@ -308,7 +309,7 @@ type Heartbeat struct {
 	addressless addresslessShapes
 	// priority is sent only with moreFlagPriority.
 	priority priorityReport
-	// primary is sent only with flagPrimary.
+	// primary is sent only with flagPrimary. Its term has no flag, and stands at the end if there is one.
 	primary primaryReport
 	// file is sent only with flagFile.
 	file filechange.Report
@@ -469,10 +470,13 @@ func (h *Heartbeat) Append(b []byte) []byte {
 		}
 	}
 	if h.Flags&flagPrimary != 0 {
-		b = h.primary.append(b)
+		b = h.primary.appendState(b)
 	}
 	if h.Flags&flagFile != 0 {
 		b = appendFileReport(b, h.file)
+	}
+	if h.primary.HasTerm {
+		b = h.primary.appendTerm(b)
 	}
 	return b
 }
@@ -526,6 +530,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 	}
 	if h.Flags&flagFile != 0 {
 		size += fileReportSize
+	}
+	if h.primary.HasTerm {
+		size += termSize
 	}
 	return size
 }

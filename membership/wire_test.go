@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/base/bytereader"
 	"saru/internal/filechange"
+	"saru/internal/primary"
 	"saru/partition"
 )
 
@@ -188,7 +189,7 @@ func TestLargestMessagesFitOneFrame(t *testing.T) {
 	heartbeat := func(nodes int, open, want, rest partition.Set) *Heartbeat {
 		return &Heartbeat{
 			Words: MaxBuckets / 64, Name: strings.Repeat("x", MaxName), Heard: make([]Echo, nodes-1), Voters: make([]NodeID, nodes),
-			Open: open, Want: want, Rest: rest,
+			Open: open, Want: want, Rest: rest, primary: primaryReport{Report: primary.Report{HasTerm: true}},
 			Flags: FlagPin | FlagChange | flagMore | flagPrimary | flagFile, moreFlags: moreFlagMACs | moreFlagStanding | moreFlagLAN | moreFlagAddressless | moreFlagPriority,
 		}
 	}

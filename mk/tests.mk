@@ -56,6 +56,7 @@ test-machines: override ARGS += -machines.out $(abspath $(OUT))/machines $(if $(
 sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and in the end a table of all that failed
 	GOGC=2000 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines|TestOneDirectorsTroubleCostsOnlyItsOwnClients|TestSlowMomentClosesNoHolder|TestStallDuringDivisionChangeCostsOthersNoBucket)$$' -sim.seeds $(SEEDS) -timeout 0
 	SEEDS=$(SEEDS) GOGC=2000 $(GO) test -count=1 ./membership -run '^TestClusterWorksWithReleasedNodes$$' -timeout 0
+	GOGC=2000 $(GO) test ./membership -run '^TestRandomHistoriesLeaveTheShareWithTheNewestPrimary$$' -database.seeds $(SEEDS) -timeout 0
 	GOGC=2000 $(GO) test ./internal/saru/fitness/proberules -run '^TestRandomFailuresAlwaysLeaveOneDirectorServing$$' -seeds $(SEEDS) -timeout 0
 
 # SEEDS counts only if it is given: its default is that of the simulation.

@@ -14,6 +14,7 @@ x-common: &common
   volumes:
     - /etc/saru:/etc/saru:ro
     - /run/saru:/run/saru
+    - saru-state:/var/lib/saru
     - /proc/sys/net:/host/proc/sys/net
 
 services:
@@ -54,3 +55,6 @@ services:
     volumes:
       - /etc/saru:/etc/saru
       - /run/saru:/run/saru
+
+volumes:
+  saru-state:

@@ -63,6 +63,7 @@ func (rs *runningShare) tasksOfEveryNode(reconciler *desired.Reconciler, stop co
 		task.Func{Name: "address changes", Do: rs.applyReloadedAddresses},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
 		task.Func{Name: "trackers", Do: rs.trackers.Run},
+		task.Func{Name: "the primary's term", Do: rs.trackers.StoreRecords},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
 	if s := rs.live.Start; s.HasShare() {

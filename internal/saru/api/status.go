@@ -126,7 +126,7 @@ type MemberStatus struct {
 	KeptConns int `json:"kept_connections,omitempty"`
 	// HasPoorLink is true if the member finds that its own link loses or delays packets.
 	HasPoorLink bool `json:"poor_link,omitempty"`
-	// Primary is "primary", "standby" or "second" if the share has a tracker with primary = true.
+	// Primary is "primary", "standby", "second" or "waiting" if the share has a tracker with primary = true.
 	Primary string `json:"primary,omitempty"`
 
 	// Route is set in mode routed, once the member's report has arrived.

@@ -12,7 +12,8 @@ const (
 	TrackerPending = "pending"
 	TrackerPassing = "passing"
 	TrackerFailing = "failing"
-	// TrackerIdle is a tracker with owner_only or primary that fails on a standby, as it should.
+	// TrackerIdle is a tracker with owner_only or primary that fails on a standby, as it should. So is
+	// a positive weight that prefers the other host of a database pair.
 	TrackerIdle = "idle"
 )
 

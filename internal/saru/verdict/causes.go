@@ -39,7 +39,7 @@ func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
 		isMoreExact := isContradicted || cause.hasSource(fault.SourceServices)
 		return isMoreExact && cause.isAbout(p.About...)
 	case KindClientsUnassigned:
-		return cause.Level == NotServed && (cause.Kind == KindNoPrimary || cause.Kind == KindSecondPrimary)
+		return cause.Level == NotServed && slices.Contains([]string{KindNoPrimary, KindSecondPrimary, KindPrimaryWaits}, cause.Kind)
 	case KindClientsUnanswered:
 		// A problem that fails clients stays, because the summary begins with its effect.
 		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)

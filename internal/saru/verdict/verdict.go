@@ -174,6 +174,7 @@ const (
 	KindFrozen            = "frozen"
 	KindNoPrimary         = "no_primary"
 	KindSecondPrimary     = "second_primary"
+	KindPrimaryWaits      = "primary_waits"
 	// KindOther is for the faults of a daemon of an earlier release, which are only texts.
 	KindOther = "other"
 )

@@ -60,12 +60,15 @@ func (n *Node) StartWith(env []string, wrapper ...string) {
 	n.Backend = n.useTestedBackend()
 	argv := append(wrapper, Program(n.T), "--config", n.Conf, "--log_facility", "-")
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Env = append(append(os.Environ(), RunMainEnv+"=1"), env...)
+	cmd.Env = append(append(os.Environ(), RunMainEnv+"=1", "STATE_DIRECTORY="+n.StateDir()), env...)
 	daemon, err := netlab.Start(netlab.Bare(n.NS), n.Name, n.Conf+".log", cmd)
 	n.Must(err)
 	n.Cmd, n.daemon = cmd, daemon
 	n.paused, n.wasPaused = false, false
 }
+
+// StateDir returns the folder that stands for the node's /var/lib/saru.
+func (n *Node) StateDir() string { return n.Dir + "/" + n.Name + ".lib" }
 
 // Wait waits for the daemon's end and returns its exit status.
 func (n *Node) Wait() int {

@@ -23,6 +23,8 @@ type Listener struct {
 	Addr netip.Addr
 	// HasBacklog means that connections wait for the server to accept them.
 	HasBacklog bool
+	// Inode tells the socket from those that listened before it.
+	Inode uint32
 }
 
 // FindListener returns the socket that serves v at one of vips. It asks the kernel instead of
@@ -52,7 +54,7 @@ func FindListener(v settings.Service, vips []netip.Prefix) (found Listener, _ er
 				return
 			}
 			if addr := findServedAddr(m, vips); addr.IsValid() {
-				found = Listener{Addr: addr, HasBacklog: !v.IsUDP && hasBacklog(m)}
+				found = Listener{Addr: addr, HasBacklog: !v.IsUDP && hasBacklog(m), Inode: readInode(m)}
 			}
 		})
 		if err != nil {
@@ -84,6 +86,8 @@ func findServedAddr(m []byte, vips []netip.Prefix) netip.Addr {
 
 func hasBacklog(m []byte) bool { return binary.NativeEndian.Uint32(m[diagReceiveQueueOffset:]) > 0 }
 
+func readInode(m []byte) uint32 { return binary.NativeEndian.Uint32(m[diagInodeOffset:]) }
+
 // lookUpListener spares the usual case a walk through the kernel's table. It finds nothing after an
 // error, and no socket that is bound to an interface.
 func lookUpListener(at netip.AddrPort) (none Listener) {
@@ -114,5 +118,5 @@ func lookUpListener(at netip.AddrPort) (none Listener) {
 	if !isSocket || m[diagStateOffset] != unix.BPF_TCP_LISTEN {
 		return none
 	}
-	return Listener{Addr: at.Addr(), HasBacklog: hasBacklog(m)}
+	return Listener{Addr: at.Addr(), HasBacklog: hasBacklog(m), Inode: readInode(m)}
 }

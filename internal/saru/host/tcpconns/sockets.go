@@ -38,6 +38,23 @@ func VisitEstablished(visit func(client, service netip.AddrPort)) error {
 	return visitInStates(1<<unix.BPF_TCP_ESTABLISHED, visit)
 }
 
+// HasConnectionTo reports whether a socket of this host is connected to an end on another host that matches.
+func HasConnectionTo(matches func(remote netip.AddrPort) bool) (found bool, _ error) {
+	own, err := listOwnAddrs()
+	if err != nil {
+		return false, fmt.Errorf("list the addresses: %w", err)
+	}
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED, func(remote, _ netip.AddrPort) {
+			found = found || !own[remote.Addr()] && matches(remote)
+		})
+		if err != nil {
+			return false, fmt.Errorf("list the sockets: %w", err)
+		}
+	}
+	return found, nil
+}
+
 func visitInStates(socketStates uint32, visit func(client, service netip.AddrPort)) error {
 	own, err := listOwnAddrs()
 	if err != nil {

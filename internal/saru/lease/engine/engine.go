@@ -87,16 +87,17 @@ type Engine struct {
 
 	// Goroutines share these fields without a lock.
 
-	queuedCalls       chan func(now time.Duration)
-	wakeFD            int
-	poller            *poller
-	ready             chan struct{}
-	planSwitched      chan struct{}
-	lanEvidenceNeeded chan struct{}
-	isMaster          atomic.Bool
-	hasPoorLink       atomic.Bool
-	hearsNothing      atomic.Bool
-	wasRestored       atomic.Bool
+	queuedCalls          chan func(now time.Duration)
+	wakeFD               int
+	poller               *poller
+	ready                chan struct{}
+	planSwitched         chan struct{}
+	lanEvidenceNeeded    chan struct{}
+	primaryRecordChanged chan struct{}
+	isMaster             atomic.Bool
+	hasPoorLink          atomic.Bool
+	hearsNothing         atomic.Bool
+	wasRestored          atomic.Bool
 	// turnCount counts the turns of the engine's own goroutine.
 	turnCount atomic.Uint64
 	// backupTakeoverDeadline is when the backup threads take over if the engine has not run
@@ -141,6 +142,8 @@ type Engine struct {
 	lastArmedSeq uint64
 	// publishedStepCount is the result of Core.StepCount when the core's changes were last published.
 	publishedStepCount uint64
+	// publishedPrimaryRecord is the result of Core.PrimaryRecord in the last turn.
+	publishedPrimaryRecord PrimaryRecord
 	// neededLANEvidence is the result of Core.NeedsLANEvidence in the last turn.
 	neededLANEvidence bool
 	// nextDefenceAt is when DefendVIPs may ask for an announcement again.

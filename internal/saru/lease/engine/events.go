@@ -100,6 +100,7 @@ func (e *Engine) publishCoreChanges() {
 	e.publishHoldings()
 	e.hasPoorLink.Store(e.core.HasPoorLink())
 	e.publishNeedForLANEvidence()
+	e.publishPrimaryRecord()
 	if n := e.core.PunctualPeers(); n != e.punctualPeerCount && e.onPunctualPeersChanged != nil {
 		e.punctualPeerCount = n
 		e.onPunctualPeersChanged(n)

@@ -157,6 +157,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		ready: make(chan struct{}), shutdownCtx: leave, addrsByPeer: map[membership.NodeID]peerAddresses{},
 		events: &eventlog.Log{}, dropCountByError: map[error]uint64{},
 		rejectedPeers: newRejectedSenderList(), planSwitched: make(chan struct{}, 1), lanEvidenceNeeded: make(chan struct{}, 1),
+		primaryRecordChanged: make(chan struct{}, 1),
 	}
 	for _, id := range s.AllShareIDs {
 		e.allShareIDs = append(e.allShareIDs, uint16(id))

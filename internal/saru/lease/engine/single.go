@@ -82,6 +82,10 @@ func (e *Engine) directorAddrLookup(own netip.Addr) func(membership.NodeID) stri
 // otherwise take it by preference. It leaves a pin alone that is in force.
 func (e *Engine) PreventFailback(ctx context.Context) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) {
+		if e.core.FollowsPrimary() {
+			// Such a share never fails back, and a pin would vouch for the owner's data.
+			return
+		}
 		owner := e.core.Bucket(now, 0).Owner
 		if owner != "" && e.core.WouldFailBackFrom(owner) && e.core.Snapshot(now).Pinned == "" {
 			e.core.Pin(now, membership.ID(owner))
@@ -130,11 +134,12 @@ func (e *Engine) awaitMove(ctx context.Context, to membership.MemberInfo) error 
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
-		if snap.Pinned != to.Name {
-			return fmt.Errorf("the move was cancelled: %s has become less fit than another director, or a later move replaced it; see 'saru status'", to.Name)
-		}
+		// A primary ends the pin as soon as it has the share, so the share counts first.
 		if slices.ContainsFunc(snap.Members, func(m membership.MemberInfo) bool { return m.Node == to.Node && m.Open > 0 }) {
 			return nil
+		}
+		if snap.Pinned != to.Name {
+			return fmt.Errorf("the move was cancelled: %s has become less fit than another director, or a later move replaced it; see 'saru status'", to.Name)
 		}
 	}
 	return context.Cause(ctx)

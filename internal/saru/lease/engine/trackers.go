@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"saru/internal/filechange"
-	"saru/internal/primary"
 	"saru/internal/saru/fault"
 	"saru/membership"
 )
@@ -48,21 +47,6 @@ func (e *Engine) SetTrackerWeights(ctx context.Context, w membership.TrackerWeig
 		filechange.Of(e.core).Priorities.WeightsID = id
 		e.core.SetTrackerWeights(now, w)
 	})
-}
-
-// SetPrimaryResult applies a result of the tracker that finds the primary, and returns this director's
-// state. passedCheckBeganAt is when the tracker's last check began that passed.
-func (e *Engine) SetPrimaryResult(ctx context.Context, result primary.State, passedCheckBeganAt time.Time) (primary.State, error) {
-	return queryEngine(ctx, e, func(now time.Duration) primary.State {
-		e.core.SetPrimaryResult(now, result, now-time.Since(passedCheckBeganAt))
-		return e.core.Snapshot(now).Members[0].Primary
-	})
-}
-
-// StartAsSecondPrimary makes an engine that does not run yet go on as the second primary that an
-// earlier process was.
-func (e *Engine) StartAsSecondPrimary(ctx context.Context) {
-	e.queueCall(ctx, func(now time.Duration) { e.core.SetPrimaryResult(now, primary.Second, 0) })
 }
 
 // pendingTrackerReason names a tracker whose first result a starting director waits for, or

@@ -24,7 +24,9 @@
 //	state.go      rise and fall; no I/O
 //	shared.go     a failure that the other directors have too
 //	weight.go     what the trackers add to the priority
-//	primary.go    the tracker that finds the primary, and the file that marks a second one
+//	primary.go    passes the results of the tracker that finds the primary
+//	database.go   what the sockets show of that database
+//	record.go     the file with the primary's term
 //	run.go        the interval and the timeout
 //	command.go, process.go, file.go, interface.go, connect.go   the checks
 //	sandbox.go    what systemd's sandbox hides from a check

@@ -36,7 +36,7 @@ func (f *Follower) HoldJoin(ctx context.Context) {
 	if !f.Share.IsWitness {
 		faults, _ := f.Trackers.Faults(f.Share.ID)
 		f.Engine.SetTrackerFaults(ctx, faults)
-		f.restoreSecondPrimary(ctx)
+		f.restoreRecord(ctx)
 	}
 }
 

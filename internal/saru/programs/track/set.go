@@ -25,6 +25,7 @@ type Set struct {
 	mu        sync.Mutex
 	isStarted bool
 	trackers  []*tracker
+	shares    []*settings.Share
 	// fileWeightsID is the result of hashWeights.
 	fileWeightsID uint32
 	// isOwned says by share id whether this director is the owner.
@@ -92,6 +93,7 @@ func (s *Set) Configure(c *settings.Config) {
 		}
 	}
 	s.trackers = next
+	s.shares = c.Shares
 	s.announceChangeLocked()
 	task.Wake(s.updateRequests)
 }
@@ -111,7 +113,11 @@ func (s *Set) Run(ctx context.Context) error {
 			if s.isStarted && t.stop == nil {
 				ctx, stop := context.WithCancel(ctx)
 				t.stop = stop
-				running.Go(func() { repeatCheck(ctx, &t.config, s.newCheck(&t.config), func(r result) { s.record(t, r) }) })
+				check := s.newCheck(&t.config)
+				if t.config.IsPrimary {
+					check = s.watchDatabase(&t.config, check)
+				}
+				running.Go(func() { repeatCheck(ctx, &t.config, check, func(r result) { s.record(t, r) }) })
 			}
 		}
 		s.mu.Unlock()
@@ -133,7 +139,7 @@ func (s *Set) record(t *tracker, r result) {
 	case changed && r.passed:
 		s.log.Info("a tracker passes", "tracker", t.config.Name, "result", r.detail)
 	case changed && isIdle:
-		s.log.Info("a tracker is idle on this standby", "tracker", t.config.Name, "result", r.detail)
+		s.log.Info("a tracker is idle on this director", "tracker", t.config.Name, "result", r.detail)
 	case changed:
 		s.log.Warn("a tracker fails", "tracker", t.config.Name, "result", fault.Fault{Message: r.detail, Remedy: r.remedy}.Text())
 	}
@@ -167,9 +173,20 @@ func (t *tracker) failsOnlyForOwner() bool {
 	return t.config.IsOwnerOnly && t.state.phase == phaseFailing && !withdraws
 }
 
+// showsRoleLocked reports whether a tracker only withholds its positive weight from one host of a database
+// pair. Those hosts differ by design, so such a weight says which role an address prefers.
+func (s *Set) showsRoleLocked(t *tracker) bool {
+	isPreference := t.config.Weight > 0 && t.config.Kind == settings.TrackCommand
+	hasAnswered := t.state.phase == phaseFailing && !t.state.lastFailure.isInconclusive
+	return isPreference && hasAnswered && slices.ContainsFunc(s.trackers, func(o *tracker) bool { return o.config.IsPrimary })
+}
+
 func (s *Set) isIdleLocked(t *tracker) bool {
 	if t.config.IsPrimary {
 		return t.state.showsStandby(&t.config)
+	}
+	if s.showsRoleLocked(t) {
+		return true
 	}
 	for share, isOwned := range s.isOwned {
 		if isOwned && t.config.Concerns(share) {
@@ -191,7 +208,7 @@ func (s *Set) Faults(share int) (all []fault.Fault, changed <-chan struct{}) {
 	defer s.mu.Unlock()
 	var asConfigured []fault.Fault
 	for _, t := range s.trackers {
-		isIdle := !s.isOwned[share] && t.failsOnlyForOwner()
+		isIdle := !s.isOwned[share] && t.failsOnlyForOwner() || s.showsRoleLocked(t)
 		if t.config.Concerns(share) && !isIdle {
 			config := t.config
 			asConfigured = append(asConfigured, t.state.faults(&config)...)

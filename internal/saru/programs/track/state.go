@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"saru/internal/primary"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
@@ -24,6 +25,10 @@ type result struct {
 	// isInconclusive is set if the check timed out or could not run.
 	isInconclusive bool
 	beganAt        time.Time
+	// runBefore and runAfter are the database's runs around a check for the primary.
+	runBefore, runAfter primary.Run
+	// replicates is primary.Result.Replicates.
+	replicates bool
 }
 
 // An obstacle keeps a check from seeing its subject.
@@ -49,11 +54,9 @@ type state struct {
 	// passesToClear counts down from Rise after one more failure would have made the tracker fail.
 	// Another director may have seen that failure.
 	passesToClear int
-	// passedCheckBeganAt is when the last check began that passed.
-	passedCheckBeganAt time.Time
-	// last is the last result, and lastFailure the last one that did not pass.
-	last, lastFailure          result
-	passedChecks, failedChecks uint64
+	// last is the last result, lastPass the last one that passed, and lastFailure the last one that did not.
+	last, lastPass, lastFailure result
+	passedChecks, failedChecks  uint64
 	// isLastCurrent means that last is a result of the present settings.
 	isLastCurrent bool
 }
@@ -66,7 +69,7 @@ func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bo
 	needed := t.Rise
 	if r.passed {
 		s.passedChecks++
-		s.passedCheckBeganAt = r.beganAt
+		s.lastPass = r
 		s.passesToClear = max(0, s.passesToClear-1)
 	} else {
 		s.failedChecks++

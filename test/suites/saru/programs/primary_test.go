@@ -70,7 +70,7 @@ func TestShareFollowsThePrimaryAndItsStandbyIsHealthy(t *testing.T) {
 	awaitSoundPair(d1, d2)
 }
 
-func TestSecondPrimaryGetsTheShareOnlyByAMoveOrAfterAFailure(t *testing.T) {
+func TestSecondPrimaryGetsTheShareOnlyByAMoveOrAsAPromotedReplica(t *testing.T) {
 	t.Parallel()
 	l, d1, d2 := newPrimaryPair(t)
 	isSecond := func(name string) sarulab.StatusCondition {
@@ -105,6 +105,66 @@ func TestSecondPrimaryGetsTheShareOnlyByAMoveOrAfterAFailure(t *testing.T) {
 	setPrimary(d2, true)
 	d2.Start()
 	awaitSoundPair(d2, d1)
+}
+
+func TestOldPrimaryThatStartsFirstLosesToTheStoredTerm(t *testing.T) {
+	t.Parallel()
+	l, d1, d2 := newPrimaryPair(t)
+	d2.Kill()
+	setPrimary(d1, true)
+	d1.Await(sarulab.IsServedBy("d1"))
+	d1.Kill()
+	d2.Start()
+	d2.Await(sarulab.IsServedBy("d2"))
+	d1.Start()
+	for _, n := range l.Nodes {
+		n.AwaitHealth(verdict.Degraded, sarulab.IsServedBy("d1"), sarulab.HasProblem(verdict.KindSecondPrimary, "d1", "d2"))
+	}
+}
+
+func TestPrimaryWithADamagedRecordNeedsAMove(t *testing.T) {
+	t.Parallel()
+	l, d1, d2 := newPrimaryPair(t)
+	d1.Kill()
+	d2.Kill()
+	l.Must(os.WriteFile(d2.StateDir()+"/primary-1-d2.json", []byte("{"), 0o600))
+	d2.Start()
+	d2.AwaitHealth(verdict.NotServed, sarulab.HasState("ready"), sarulab.HasProblem(verdict.KindSecondPrimary, "d2"))
+	d2.CheckOutput("move 1 d2", 0, "d2")
+	d2.Kill()
+	d2.Start()
+	d2.Await(sarulab.IsServedBy("d2"))
+}
+
+func TestPrimaryThatCannotStoreItsTermServesAndIsReported(t *testing.T) {
+	t.Parallel()
+	l, d1, d2 := newPrimaryPair(t)
+	l.Must(os.RemoveAll(d1.StateDir()))
+	l.Must(os.WriteFile(d1.StateDir(), nil, 0o600))
+	setPrimary(d2, false)
+	setPrimary(d1, true)
+	d2.AwaitHealth(verdict.Degraded, sarulab.IsServedBy("d1"), sarulab.HasProblem("primary_term", "d1"))
+	l.Must(os.Remove(d1.StateDir()))
+	awaitSoundPair(d1, d2)
+}
+
+// Without a tracker for the primary, the same weight is keepalived's way to watch a server.
+func TestAbsentWeightIsNoFaultOnlyInADatabasePair(t *testing.T) {
+	t.Parallel()
+	l, d1, d2 := newPrimaryPair(t)
+	l.EditConfig("prefer = ", "priorities = [100]\nprefer = ")
+	for _, n := range l.Nodes {
+		n.AppendTrackerConfig("[[track]]\nname = 'role'\ncommand = 'sh DIR/NODE.check'\nweight = 10")
+		n.Signal(syscall.SIGHUP)
+	}
+	d1.Await(sarulab.HasTracker("role", api.TrackerIdle))
+	awaitSoundPair(d2, d1)
+	l.EditConfig("primary = true", "weight = 10")
+	for _, n := range l.Nodes {
+		n.Signal(syscall.SIGHUP)
+	}
+	d1.Await(sarulab.HasTracker("role", api.TrackerFailing))
+	d2.AwaitHealth(verdict.Degraded, sarulab.HasProblem("tracker", "d1"))
 }
 
 func TestStandbyWhoseCheckCannotRunIsReported(t *testing.T) {
