@@ -72,6 +72,8 @@ type Summary struct {
 	// SchedulerProblem describes the first service whose scheduler gives working servers no clients.
 	SchedulerProblem string `json:"scheduler_problem,omitempty"`
 
+	// SysctlProblem says why checkd cannot set its sysctls.
+	SysctlProblem string `json:"sysctl_problem,omitempty"`
 	// KernelError is the first error that keeps the kernel's table from being the wanted one.
 	KernelError string `json:"kernel_error,omitempty"`
 	// ReloadError is the first error of a refused reload.

@@ -29,6 +29,7 @@ func (rep *Reporter) Summarize(request api.SummaryRequest) *api.Summary {
 		UnreachableServersProblem: shared.UnreachableServersProblem, MissedServers: api.SampleAddrs(reach.MissedServers),
 		ReachesNoServer: reach.ReachesNoServer, IsAskingPeers: reach.IsInquiring, IsCutOff: reach.IsCutOff,
 		CheckingProblem: printable.Line(cmp.Or(first(rep.Results.Shortages.ListProblems(time.Now())), reach.UnrunnableCause), '?'),
+		SysctlProblem:   printable.Line(snap.SysctlProblem, '?'),
 		FileError:       rep.Files.Problem(),
 		ReloadError:     printable.Line(first(rep.Config.Load().Status.ReloadErrors), '?'),
 	}

@@ -16,6 +16,8 @@ type Snapshot struct {
 	KernelErrors []string
 	// TableError is the one of KernelErrors that concerns all services, or "".
 	TableError string
+	// SysctlProblem is the one of KernelErrors that says why the sysctls cannot be set, or "".
+	SysctlProblem string
 	// ForeignServiceCount counts the services of other programs.
 	ForeignServiceCount int
 	Counters            api.Counters
@@ -49,6 +51,7 @@ func (k *Keeper) Snapshot() Snapshot {
 		snap.KernelErrors = append(snap.KernelErrors, k.sysctlProblem)
 	}
 	slices.Sort(snap.KernelErrors)
+	snap.SysctlProblem = k.sysctlProblem
 	snap.TableError = k.kernelErrorByService[allServices]
 	return snap
 }

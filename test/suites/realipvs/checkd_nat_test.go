@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/verdict"
 	"saru/test/lib/lab"
 )
 
@@ -34,7 +33,7 @@ func TestNewPortUnderNATGetsClientsOnceAllDirectorsHaveIt(t *testing.T) {
 		f.startDirector(d)
 	}
 	d1, d2 := f.lab.Directors[0], f.lab.Directors[1]
-	f.awaitHealth("the start", waitTimeout, verdict.Healthy, isSynced)
+	f.awaitAllBucketsServed()
 
 	reload(d1)
 	time.Sleep(2 * time.Second)

@@ -128,6 +128,10 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 		Source: fault.SourceCheckdHealth, Subject: "reload", Impact: "checkd keeps its old configuration",
 		Message: "checkd refused a reload: " + s.ReloadError, Remedy: "correct the file and run 'saru reload'",
 	})
+	add(s.SysctlProblem != "", 0, fault.Fault{
+		Source: fault.SourceCheckdHealth, Subject: "sysctls", Impact: "a real server that fails may keep getting clients",
+		Message: "checkd " + s.SysctlProblem, Remedy: "let checkd write to /proc/sys/net/ipv4/vs",
+	})
 	add(s.CheckingProblem != "", retryDelay, fault.Fault{
 		Source: fault.SourceCheckdHealth, Subject: "checks", Impact: "a real server that fails may keep getting clients",
 		Message: "checkd cannot run some checks: " + s.CheckingProblem, Remedy: "see 'checkd status'",

@@ -92,6 +92,7 @@ func TestCheckdSummaryBecomesFaults(t *testing.T) {
 		{checkdapi.Summary{DrainedServers: one}, "real server a is drained", false},
 		{checkdapi.Summary{MisconfiguredServers: one, PathCheckCause: "lacks it"}, "a fails the path check: lacks it; 'checkd explain a'", false},
 		{checkdapi.Summary{SchedulerProblem: "2 get no clients"}, "2 get no clients", false},
+		{checkdapi.Summary{SysctlProblem: "cannot set the sysctls"}, "checkd cannot set the sysctls", false},
 		{checkdapi.Summary{FailedServices: one}, "clients of a get no answer", false},
 		{checkdapi.Summary{FallbackServices: one}, "get the fallback server", false},
 		{checkdapi.Summary{PrimaryProblems: []checkdapi.PrimaryProblem{{Service: "a", Message: "none", FailsClients: true}}}, "clients of a reach no primary", false},
