@@ -16,9 +16,10 @@ import (
 const identifyProcess = `cd ` + siteDir + ` && process=$(cut -d" " -f1,22 /proc/$$/stat)`
 
 // scripts are the programs that the cases' files name. The role scripts append lines for readInStartOrder.
+// They record changes of role. Unlike keepalived, saru also runs the script for MASTER again after a split brain.
 var scripts = map[string]string{
 	"check":  `test ! -e ` + siteDir + `/broken`,
-	"role":   identifyProcess + ` && echo "$process: $(date +%s%N) $2" >>journal && echo "$process: $2" >>"ran.role.$1"`,
+	"role":   `[ "$SARU_EVENT" != repeat ] || exit 0; ` + identifyProcess + ` && echo "$process: $(date +%s%N) $2" >>journal && echo "$process: $2" >>"ran.role.$1"`,
 	"notify": identifyProcess + ` && echo "$process: $1 $3" >>"ran.notify.$2"`,
 }
 
