@@ -33,7 +33,7 @@ func (s *ShareSection) hasLocalServer() bool { return s.TrafficTarget == "local"
 
 // fillDependentDefaults runs before the overrides are applied, so all directors get the same values.
 func (s *ShareSection) fillDependentDefaults() {
-	s.hasDefaultMode = s.Mode == ""
+	s.isSingleByDefault = s.Mode == "" && s.ChooseMode() == ModeSingle.String()
 	s.Mode = s.ChooseMode()
 	s.Failback = new(s.FailsBack())
 }
@@ -41,7 +41,7 @@ func (s *ShareSection) fillDependentDefaults() {
 // describeChangedDefaultMode returns advice if the share has another mode than its file gave up to
 // 0.6.0, and otherwise "". A director in the other mode stays out while one of 0.6.0 serves.
 func (s *Share) describeChangedDefaultMode() string {
-	if !s.File.Share.hasDefaultMode || s.Mode == ModeFlood || !s.HasAddresses() {
+	if !s.File.Share.isSingleByDefault || !s.HasAddresses() {
 		return ""
 	}
 	return `share.mode is not set, so the mode is single, while up to 0.6.0 it was flood; ` +

@@ -101,8 +101,8 @@ type ShareSection struct {
 
 	Overrides []OverrideSection `toml:"override,omitempty"`
 
-	// hasDefaultMode is set if the file names no mode.
-	hasDefaultMode bool
+	// isSingleByDefault is set if the share is in mode single without naming it.
+	isSingleByDefault bool
 }
 
 // An InsideSection holds the keys of the section [share.inside] of saru.toml.
