@@ -41,13 +41,14 @@ func TestShareFollowsThePrimary(t *testing.T) {
 		"a switch reboots":                "unplug d0 -, promote d1 d1, plug d0 cut d0 d0+d1, client d0 heal d0 d1",
 		"a move does not count again":     "move-here d0 d0, cut d0 d0, promote d1 d0+d1, restart d1 d0+d1, heal d0 d1",
 
-		"a second is no replacement":   "promote d1 d0, drain d0 d0, stop d0 -, start-as-primary d0 d0",
-		"a second that is demoted":     "promote d1 d0, demote d1 d0, demote d0 promote d1 d1",
-		"a second that restarts":       "promote d1 d0, stop d1 d0, stop d0 -, start-as-primary d1 -",
-		"a second stays so in a split": "promote d1 d0, cut d1 d0, heal d1 d0",
-		"a move to a second":           "promote d1 d0, move-there d0 d1, kill d1 -",
-		"a move while nobody serves":   "promote d1 d0, stop d0 -, move-there d0 d1",
-		"a move counts once":           "promote d1 d0, move-here d1 d1, demote d0 d1, demote d1 promote d0 d0, promote d1 d0",
+		"a second is no replacement":      "promote d1 d0, drain d0 d0, stop d0 -, start-as-primary d0 d0",
+		"a second that is demoted":        "promote d1 d0, demote d1 d0, demote d0 promote d1 d1",
+		"a second that restarts":          "promote d1 d0, stop d1 d0, stop d0 -, start-as-primary d1 -",
+		"a second stays so in a split":    "promote d1 d0, cut d1 d0, heal d1 d0",
+		"a move to a second":              "promote d1 d0, move-there d0 d1, kill d1 -",
+		"a move while nobody serves":      "promote d1 d0, stop d0 -, move-there d0 d1",
+		"a move vouches for no successor": "promote d1 d0, move-here d1 d1, power-off d1 -, new-machine d1 -",
+		"a move counts once":              "promote d1 d0, move-here d1 d1, demote d0 d1, demote d1 promote d0 d0, promote d1 d0",
 
 		"the demotion follows the promotion": "promote d1 d0, demote d0 d1, promote d0 d1, demote d1 d0",
 		"the demotion is much later":         "promote d1 d0, wait d0 d0, demote d0 -, promote d0 d0",
@@ -64,6 +65,9 @@ func TestShareFollowsThePrimary(t *testing.T) {
 		"a move decides between those":  "kill d0 kill d1 lose-record d0 lose-record d1 promote d1 -, start d0 start d1 -, move-here d0 d0",
 		"no disk on either":             "fill-disk d0 fill-disk d1 lose-record d0 lose-record d1 restart d0 restart d1 d0, restart d0 d0, " + failover + "boot d0 d1, restart d1 d1",
 
+		"the owner's tracker is removed and restored": "untrack d0 d0, track d0 d0",
+		"the tracker is added while a replica serves": "untrack d0 untrack d1 d1, track d0 d1, track d1 d0",
+
 		"no listener is seen": "unname d0 unname d1 d0, stop d0 start-as-primary d1 d1, stop d1 start-as-primary d0 d0, promote d1 start-as-primary d1 d0, stop d0 -",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -77,6 +81,23 @@ func TestShareFollowsThePrimary(t *testing.T) {
 func TestEqualTermsCloseBothPrimaries(t *testing.T) {
 	w, databases := newDatabaseWorld(7, 3, faults{cuts: true})
 	w.runDatabaseSteps(t, databases, "power-off d0 cut d1 -, promote d1 promote d2 d1+d2, heal d1 -, power-off d2 -, boot d2 -, move-here d2 d2")
+}
+
+// The old primary has the clients, the seniority and the lower name, and must still be the one that closes.
+func TestHealedSplitNeverClosesTheNewerPrimary(t *testing.T) {
+	for seed := range uint64(4) {
+		w, databases := newDatabaseWorld(seed, 2, faults{cuts: true})
+		w.runDatabaseSteps(t, databases, "cut d0 d0, promote d1 d0+d1, client d0 d0+d1")
+		databases[0].cutOff(false)
+		healedAt := w.now
+		for w.now < healedAt+simPrimarySettleTime {
+			w.run(w.now + time.Millisecond)
+			got := w.servingNames()
+			if isOverlapExcused := got == "d0+d1" && w.now < healedAt+w.lease; got != "d1" && !isOverlapExcused {
+				t.Fatalf("seed %d: %s serve %v after the repair\n%s", seed, got, w.now-healedAt, w.dump())
+			}
+		}
+	}
 }
 
 // A replica without a majority has served nobody, so its promotion must not count against the primary.

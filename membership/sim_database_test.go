@@ -28,6 +28,8 @@ type simDatabase struct {
 	recoveredAt time.Duration
 	// isUnnamed means that the share names no service, so that no listener is seen.
 	isUnnamed bool
+	// isUntracked means that a reload has removed the tracker.
+	isUntracked bool
 
 	// disk is nil without a stored record.
 	disk       *primary.Record
@@ -111,6 +113,12 @@ func (db *simDatabase) tell(f func(c trackingCore, now time.Duration)) {
 }
 
 func (db *simDatabase) checkOnce() {
+	if db.isUntracked {
+		db.disk = nil
+		db.written = nil
+		db.call((*Core).ForgetPrimary)
+		return
+	}
 	run := primary.Run{ID: db.reboots << 32}
 	if db.isRunning && !db.isUnnamed {
 		run = primary.Run{ID: run.ID + db.starts + 1, Listens: true}
@@ -194,6 +202,8 @@ var databaseActions = map[string]func(*simDatabase){
 	"start":      func(db *simDatabase) { db.start() },
 	"restart":    func(db *simDatabase) { db.kill(); db.start() },
 	"upgrade":    func(db *simDatabase) { db.kill(); db.release = nil; db.start() },
+	"untrack":    func(db *simDatabase) { db.isUntracked = true },
+	"track":      func(db *simDatabase) { db.isUntracked = false },
 	"drain":      func(db *simDatabase) { fitnessActions["drain"](db.simNode) },
 	"freeze":     func(db *simDatabase) { fitnessActions["freeze"](db.simNode) },
 	"outage":     func(db *simDatabase) { fitnessActions["outage"](db.simNode) },

@@ -96,8 +96,8 @@ func (s State) Passes() bool { return s == Primary || s == Second || s == Waitin
 // A Report is what a director announces.
 type Report struct {
 	State State
-	// HasTerm is not set for a director that cannot store a Record, or runs version 0.6.0. The other
-	// fields are zero then.
+	// HasTerm is not set for a director that has no such tracker, cannot store a Record, or runs
+	// version 0.6.0. The fields below are zero then.
 	HasTerm  bool
 	Term     uint32
 	IsHolder bool
@@ -119,7 +119,7 @@ func (p Peer) isPrimary() bool { return p.State == Primary }
 
 func (p Peer) serves() bool { return p.IsVerified && p.isPrimary() && p.HasShare }
 
-func (p Peer) servesWithoutTerm() bool { return p.serves() && !p.HasTerm }
+func (p Peer) servesWithoutTerm() bool { return p.IsVerified && p.HasShare && !p.HasTerm }
 
 // A Situation is what a director knows besides its tracker's result.
 type Situation struct {

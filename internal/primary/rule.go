@@ -123,9 +123,14 @@ func (r *Rule) learnTerms(s Situation) {
 			r.giveUpTerm(p.Term + 1)
 		}
 	}
+	owner := slices.IndexFunc(s.Peers, Peer.servesWithoutTerm)
 	hasBetterClaim := s.MoveID != 0 || s.HasShare && r.record.Term > 0
-	if slices.ContainsFunc(s.Peers, Peer.servesWithoutTerm) && !hasBetterClaim {
-		// That owner will start without a record, and any term would then count against it.
+	if owner < 0 || hasBetterClaim {
+		return
+	}
+	// That owner will begin without a record, and any term would then count against it.
+	r.record.Term = 0
+	if s.Peers[owner].isPrimary() {
 		r.giveUpTerm(0)
 	}
 }
