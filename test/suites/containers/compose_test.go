@@ -49,6 +49,8 @@ func readService(t *testing.T, name string) service {
 	var file struct {
 		Common   service `yaml:"x-common"`
 		Services map[string]service
+		// podman creates a named volume at its first use.
+		Volumes map[string]struct{}
 	}
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
