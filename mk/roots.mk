@@ -6,7 +6,7 @@ root-bookworm-proxy: IN_ROOT = haproxy openssl keepalived
 root-bookworm-bird: IN_ROOT = bird2
 root-bookworm-nft root-trixie-nft: IN_ROOT = nftables
 root-bookworm-ansible: IN_ROOT = ansible-core python3-apt needrestart
-root-bookworm-database: IN_ROOT = postgresql patroni python3-etcd etcd-server curl
+root-bookworm-database: IN_ROOT = postgresql patroni python3-etcd etcd-server etcd-client curl
 root-bookworm-machine: IN_ROOT = linux-image-amd64 e2fsprogs zstd udev ifupdown netbase nftables ipvsadm ethtool
 # test/lib/machinelab/disk.sh makes a smaller initrd than the kernel's package would.
 root-bookworm-machine: export INITRD = No

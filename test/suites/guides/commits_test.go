@@ -26,6 +26,8 @@ type ledger struct {
 	lastID  atomic.Int64
 	mu      sync.Mutex
 	commits []commit
+	// outdatedReads has a commit for each time that a client found it missing.
+	outdatedReads []commit
 }
 
 func (l *ledger) record(id, client string) {
@@ -43,6 +45,28 @@ func (l *ledger) listSince(start time.Time) (since []commit) {
 		}
 	}
 	return since
+}
+
+// checkLastCommit notes if a database lacks the last commit that any client has had acknowledged.
+func (l *ledger) checkLastCommit(ctx context.Context, client string, conn *pgconn.PgConn) {
+	all := l.listSince(time.Time{})
+	if len(all) == 0 {
+		return
+	}
+	id := all[len(all)-1].id
+	if result := conn.ExecParams(ctx, "SELECT id FROM orders WHERE id = "+id, nil, nil, nil, nil).Read(); result.Err == nil && len(result.Rows) == 0 {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.outdatedReads = append(l.outdatedReads, commit{id, client, time.Now()})
+	}
+}
+
+// takeOutdatedReads returns the outdated reads since the last call.
+func (l *ledger) takeOutdatedReads() (all []commit) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all, l.outdatedReads = l.outdatedReads, nil
+	return all
 }
 
 // connectToDatabase logs in through the virtual IP. The connection waits for a commit however long that
@@ -73,6 +97,7 @@ func (l *ledger) write(ctx context.Context, client string, from *machinelab.Mach
 		if err != nil {
 			continue
 		}
+		l.checkLastCommit(ctx, client, conn)
 		for ; ; time.Sleep(pause) {
 			id := fmt.Sprint(l.lastID.Add(1))
 			if err := conn.Exec(ctx, "INSERT INTO orders VALUES ("+id+")").Close(); err != nil {

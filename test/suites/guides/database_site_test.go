@@ -2,6 +2,8 @@ package guides
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +29,8 @@ type databasePair struct {
 	// primary and replica are the hosts that had these roles when the pair was last sound.
 	primary, replica string
 	ledger           ledger
+	// wasSplit is set if the present event has cut the primary and c1 off from the others.
+	wasSplit bool
 	// table has a line for each event.
 	table []string
 }
@@ -64,6 +68,7 @@ func (p *databasePair) pauseSwitch(d time.Duration) {
 
 // plugPrimaryInto moves the primary and the client c1 to a bridge. eth1 splits them from the other hosts.
 func (p *databasePair) plugPrimaryInto(bridge string) {
+	p.wasSplit = true
 	p.Switch.MustRun(fmt.Sprintf("ip link set %s-eth0 master %s; ip link set c1-eth0 master %[2]s", p.primary, bridge))
 }
 
@@ -76,6 +81,28 @@ func (p *databasePair) follow(titles ...string) {
 		st.WantOutput = roles.Replace(st.WantOutput)
 		p.Follow(st)
 	}
+}
+
+// listStepsBefore returns a host's steps of a section, up to the first step that has the given text.
+func (p *databasePair) listStepsBefore(host, section, end string) []step {
+	steps := readSteps(p.T, p.page, section)
+	steps = steps[:slices.IndexFunc(steps, func(st step) bool { return strings.Contains(st.Command, end) })]
+	return slices.DeleteFunc(steps, func(st step) bool { return st.Host != host || st.Command == machinelab.InstallCommand })
+}
+
+// installNewMachine boots a dead host with a new disk, and repeats the steps of listStepsBefore there.
+func (p *databasePair) installNewMachine(name, section, end string) {
+	must(p.T, os.RemoveAll(filepath.Join(p.Home, "disks", name)))
+	p.Machine(name).PowerOn()
+	for _, st := range p.listStepsBefore(name, section, end) {
+		p.RunStep(st)
+	}
+	p.mustRun(name, admitShop)
+}
+
+// assertNoAddress requires that a host stays without the virtual IP for longer than a start takes.
+func (p *databasePair) assertNoAddress(name string) {
+	p.mustRun(name, "for _ in $(seq 100); do if ip -o address | grep "+vip+"; then exit 1; fi; sleep 0.1; done")
 }
 
 // upgradeSaru runs the manual's commands for three active directors on the pair.
@@ -97,10 +124,13 @@ func (p *databasePair) isPrimary(name string) bool {
 	return out == "f"
 }
 
+// admitShop lets the clients log in after the next reload.
+const admitShop = "echo 'host all shop samenet scram-sha-256' >>/etc/postgresql/15/main/pg_hba.conf"
+
 // startClients makes the application's table, and lets the clients write until the test ends.
 func (p *databasePair) startClients() {
 	p.mustRun("d1", asPostgres("CREATE USER shop PASSWORD 'shop'; CREATE TABLE orders (id bigint); GRANT ALL ON orders TO shop"))
-	p.runOnPair("echo 'host all shop samenet scram-sha-256' >>/etc/postgresql/15/main/pg_hba.conf; " + asPostgres("SELECT pg_reload_conf()"))
+	p.runOnPair(admitShop + "; " + asPostgres("SELECT pg_reload_conf()"))
 	var writers sync.WaitGroup
 	for name := range databaseClients {
 		from := p.Machine(name)
@@ -108,7 +138,7 @@ func (p *databasePair) startClients() {
 	}
 	p.Cleanup(func() {
 		writers.Wait()
-		p.Logf("\n| event | commits acknowledged | lost | longest pause | from the promotion to the next commit |\n%s", strings.Join(p.table, "\n"))
+		p.Logf("\n| event | commits acknowledged | lost | hidden | longest pause | from the promotion to the next commit |\n%s", strings.Join(p.table, "\n"))
 	})
 	p.awaitCommits("c1", "c2")
 }
@@ -149,13 +179,16 @@ func (p *databasePair) readPromotionTime() time.Time {
 	return time.UnixMilli(int64(seconds * 1000))
 }
 
-// judge lets an event happen, adds its line to the table, and returns how many of all commits so far are lost.
-func (p *databasePair) judge(event string, happen func()) (lost int) {
+// judge lets an event happen, adds its line to the table, and returns how many of all commits so far are lost,
+// and how often a client missed one during the event. In a split nothing can tell c1's side of new commits.
+func (p *databasePair) judge(event string, happen func()) (lost, hidden int) {
 	p.Logf("event: %s", event)
 	start := time.Now()
 	oldPrimary := p.primary
+	p.wasSplit = false
 	happen()
 	p.awaitCommits("c1", "c2")
+	hidden = len(slices.DeleteFunc(p.ledger.takeOutdatedReads(), func(c commit) bool { return p.wasSplit && c.client == "c1" }))
 	commits := p.ledger.listSince(start)
 	lost, err := countLost(p.Context(), p.Machine("c2"), p.ledger.listSince(time.Time{}))
 	must(p.T, err)
@@ -164,15 +197,15 @@ func (p *databasePair) judge(event string, happen func()) (lost int) {
 		promoted := p.readPromotionTime()
 		resumed = fmt.Sprintf("%.1f s", p.ledger.listSince(promoted)[0].at.Sub(promoted).Seconds())
 	}
-	p.table = append(p.table, fmt.Sprintf("| %s | %d | %d | %.1f s | %s |", event, len(commits), lost, findLongestPause(start, commits).Seconds(), resumed))
-	return lost
+	p.table = append(p.table, fmt.Sprintf("| %s | %d | %d | %d | %.1f s | %s |", event, len(commits), lost, hidden, findLongestPause(start, commits).Seconds(), resumed))
+	return lost, hidden
 }
 
 // assertNoLoss requires that the pair becomes sound after an event, and has every commit.
 func (p *databasePair) assertNoLoss(event string, happen func()) {
 	p.Helper()
-	if lost := p.judge(event, func() { happen(); p.awaitSound() }); lost > 0 {
-		p.Fatalf("%s: %d acknowledged commits are lost", event, lost)
+	if lost, hidden := p.judge(event, func() { happen(); p.awaitSound() }); lost+hidden > 0 {
+		p.Fatalf("%s: %d acknowledged commits are lost, and clients missed one %d times", event, lost, hidden)
 	}
 }
 

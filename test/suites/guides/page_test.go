@@ -29,7 +29,7 @@ var testedSections = map[string][]string{
 	"docs/keys.md":             {"Changing the key"},
 	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Clean up", "Letting all directors serve", "Converting straight to active/active", "Going back"},
 	"docs/guide-heartbeat.md":  {"From heartbeat with resources", "From heartbeat with ldirectord", "Convert the load balancers", "Switch the load balancers"},
-	"docs/guide-database.md":   {"With Patroni", "A switchover with Patroni", "By hand", "A switchover by hand", "A failover by hand", "The old primary's return", "Two primaries", "Promoting from a notify script"},
+	"docs/guide-database.md":   {"With Patroni", "A switchover with Patroni", "By hand", "A switchover by hand", "A failover by hand", "The old primary's return", "Two primaries", "When only one host boots", "Replacing a dead host", "Replacing a dead host with Patroni", "An address for readers", "Promoting from a notify script"},
 	"docs/guide-nat.md":        {"Full NAT", "NAT", "At a failure"},
 	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "At a failure"},
 	"docs/guide-proxy.md":      {"A new pair", "At a failure", "An active/active pair"},
