@@ -85,6 +85,8 @@ servers = ["10.9.0.21-22", "10.9.0.23 forward=gre"]`, echoPort, checks)+f.cluste
 
 // Neither server has the virtual IP. r1 accepts its clients by REDIRECT rules, and r2 drops them.
 func TestConversionKeepsServerThatRedirectsTheVirtualIP(t *testing.T) {
+	// With a TCP rule for the same port, the path check's SYN would get an answer.
+	const udpPort = echoPort + 1
 	modules := []string{"ip_vs_rr", "nft_chain_nat", "nft_redir"}
 	f := newIPVSCluster(t, lab.Topology{Name: "redirect", Directors: 1, RealServers: 2, Clients: 1}, clusterOptions{manualStart: true, modules: modules})
 	d, r1, vip := f.cluster[0], f.lab.RealServers[0], f.lab.Topology.VIP
@@ -92,10 +94,10 @@ func TestConversionKeepsServerThatRedirectsTheVirtualIP(t *testing.T) {
 		f.runOn(r, "ip", "address", "flush", "to", vip.String())
 	}
 	f.runOn(r1, "nft", fmt.Sprintf("add table ip nat; add chain ip nat pre { type nat hook prerouting priority dstnat; }; "+
-		"add rule ip nat pre ip daddr %v udp dport %d redirect; add rule ip nat pre ip daddr %[1]v tcp dport %[2]d redirect", vip, echoPort))
+		"add rule ip nat pre ip daddr %v udp dport %d redirect; add rule ip nat pre ip daddr %[1]v tcp dport %[3]d redirect", vip, udpPort, echoPort))
 	f.serveEcho(echoPort)
 	f.must(r1.Do(func() error {
-		_, err := (&matrix{ipvsCluster: f}).serveName("r1", unix.IPPROTO_UDP, netip.AddrPortFrom(r1.Addr, echoPort))
+		_, err := (&matrix{ipvsCluster: f}).serveName("r1", unix.IPPROTO_UDP, netip.AddrPortFrom(r1.Addr, udpPort))
 		return err
 	}))
 	f.must(f.cluster.SetUp(t.Context(), "--from", f.writeFile("keepalived.conf", fmt.Sprintf(`
@@ -106,10 +108,10 @@ vrrp_instance one {
 		%v
 	}
 }
-virtual_server %[1]v %[2]d {
+virtual_server %[1]v %[3]d {
 	protocol UDP
 	lb_kind DR
-	real_server 10.9.0.21 %[2]d {
+	real_server 10.9.0.21 %[3]d {
 	}
 }
 virtual_server %[1]v %[2]d {
@@ -119,7 +121,7 @@ virtual_server %[1]v %[2]d {
 	}
 	real_server 10.9.0.22 %[2]d {
 	}
-}`, vip, echoPort))))
+}`, vip, echoPort, udpPort))))
 	f.runOn(d.Node, "ip", "address", "add", vip.String(), "dev", lab.Interface)
 	f.must(d.StartAndAwait(t.Context(), "checkd"))
 
@@ -132,7 +134,7 @@ virtual_server %[1]v %[2]d {
 	})
 	f.openEcho()
 	f.must(f.lab.Clients[0].Do(func() error {
-		c, err := net.Dial("udp4", netip.AddrPortFrom(vip, echoPort).String())
+		c, err := net.Dial("udp4", netip.AddrPortFrom(vip, udpPort).String())
 		if err != nil {
 			return err
 		}
