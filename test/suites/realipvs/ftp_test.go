@@ -2,7 +2,9 @@ package realipvs
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"testing"
 	"time"
@@ -76,4 +78,69 @@ func startTransfers(t *testing.T) (s *ipvsCluster, all []download, file []byte) 
 		return c.Proto == "TCP" && c.State == "ESTABLISHED" && c.Client.Port() != 0
 	})
 	return s, all, file
+}
+
+// A client's data connection must reach the server of its session, also through a director that has
+// no template for it. Each server sends its name, on port 21 and on a passive port.
+func TestFTPServiceOfInitKeepsEachClientsServerAfterAFailover(t *testing.T) {
+	need.Long(t)
+	const passivePort = 30000
+	s := newIPVSCluster(t, lab.Topology{Name: "ftpinit", Directors: 2, RealServers: 2, Clients: 8},
+		clusterOptions{manualStart: true, modules: []string{"ip_vs_mh"}})
+	for _, r := range s.lab.RealServers {
+		for _, port := range []uint16{ftpPort, passivePort} {
+			s.must(r.Do(func() error {
+				ln, err := net.Listen("tcp4", fmt.Sprint(":", port))
+				if err == nil {
+					s.serveConns(ln, func(c net.Conn) { io.WriteString(c, r.Name) })
+				}
+				return err
+			}))
+		}
+	}
+	s.must(s.cluster.SetUp(t.Context(), "--address", fmt.Sprint(s.lab.Topology.VIP, ":", ftpPort), "--servers", "10.9.0.21,10.9.0.22"))
+	for _, d := range s.lab.Directors {
+		for _, daemon := range []string{"syncd", "saru"} {
+			s.must(s.cluster.Of(d).Set(daemon, s.socketKeys(d, daemon)))
+		}
+		for _, daemon := range []string{"checkd", "syncd", "saru"} {
+			s.must(s.cluster.Of(d).StartDaemon(t.Context(), daemon))
+		}
+	}
+	s.awaitHealth("the start", waitTimeout, 0, allServe(2))
+
+	askName := func(client *lab.Node, port uint16) (name string) {
+		s.must(client.Do(func() error {
+			c, err := net.DialTimeout("tcp4", fmt.Sprint(s.lab.Topology.VIP, ":", port), waitTimeout)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			text, err := io.ReadAll(c)
+			name = string(text)
+			return err
+		}))
+		return name
+	}
+	clientsByServer := map[string][]*lab.Node{}
+	for _, client := range s.lab.Clients {
+		server := askName(client, ftpPort)
+		clientsByServer[server] = append(clientsByServer[server], client)
+	}
+	if len(clientsByServer) != 2 {
+		t.Fatalf("%d servers have clients", len(clientsByServer))
+	}
+	// In this order, a scheduler that balances cannot give the old servers by chance.
+	assertSameServers := func(when string) {
+		for want, clients := range clientsByServer {
+			for _, client := range clients {
+				if got := askName(client, passivePort); got != want {
+					t.Errorf("%s: %s has its session on %s, and its data connection on %s", when, client.Name, want, got)
+				}
+			}
+		}
+	}
+	assertSameServers("before the failover")
+	s.must(s.lab.Directors[0].PowerCut())
+	assertSameServers("after the failover")
 }
