@@ -141,11 +141,12 @@ const straightToActiveActive = "Converting straight to active/active"
 
 func TestConvertedPairLetsAllDirectorsServeAndKeepsConnections(t *testing.T) {
 	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
-	c := s.startKeepalived("With virtual servers", "")
+	c := s.startKeepalived("With virtual servers", addPersistence)
+	assertUnmoved := c.addPersistentClients()
 	c.goToSaru("Hand over", "")
 	s.runSections("Letting all directors serve")
 	s.assertConnsAlive(c.conns)
-	s.awaitConnsTo(vip, "r1", "r2")
+	assertUnmoved()
 }
 
 func TestChangeoverWithSyncDaemonKeepsConnections(t *testing.T) {
