@@ -24,6 +24,7 @@ func TestMixedVersions(t *testing.T) {
 	run("other addresses", testAddressesChangeBesideRelease)
 	run("the release's trackers", testTrackersOfRelease)
 	run("the standing after a split", testStandingBesideRelease)
+	run("the router in the standing", testRouterInStandingBesideRelease)
 	run("one path", testOnePathBesideRelease)
 	run("priorities", testPrioritiesBesideRelease)
 	run("a database's primary", testPrimaryBesideRelease)

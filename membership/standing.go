@@ -2,7 +2,6 @@ package membership
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 )
@@ -16,9 +15,13 @@ const (
 	// clientSilenceTolerance is for how long an owner counts as having clients after the last
 	// report of their packets. It covers the time between two reports.
 	clientSilenceTolerance = 2 * time.Second
-	// pingNodeReturnDelay is how long ping nodes must have answered before they count for the
-	// standing. They may answer a moment before the first heartbeat crosses a healed split.
+	// clientReportPeriod is the time that one report of clients' packets covers.
+	clientReportPeriod = time.Second
+	// pingNodeReturnDelay is how long ping nodes or the router must have answered before they count
+	// for the standing. They may answer a moment before the first heartbeat crosses a healed split.
 	pingNodeReturnDelay = time.Second
+	// reachableRecency is the lowest clientRecency of an owner that clients can reach.
+	reachableRecency = 1 << 15
 )
 
 // A standing is an owner's evidence that it serves clients. Its fields are in the order of
@@ -26,8 +29,9 @@ const (
 type standing struct {
 	// reachesPingNode is 1 if a ping node answers, and otherwise 0.
 	reachesPingNode uint8
-	// clientRecency is 65535 while clients' packets are admitted, and falls by one for each
-	// second without any, down to 1. It is 0 if none came since the share was opened.
+	// clientRecency is 32767 while clients' packets are admitted, and falls by one for each
+	// second without any, down to 1. It is 0 if none came since the share was opened. An owner
+	// that clients can reach adds reachableRecency, and so outranks any that is cut off from them.
 	clientRecency uint16
 	// ownedSeconds is for how long the share has been open.
 	ownedSeconds uint32
@@ -49,6 +53,12 @@ type standingState struct {
 	lastWithoutShareAt time.Duration
 	lastClientPacketAt time.Duration
 	reachesPingNode    debouncer
+	// lacksRouter is on while the link check gets no more answers, and lastWithRouterAt is the last tick
+	// at which it was off.
+	lacksRouter      debouncer
+	lastWithRouterAt time.Duration
+	// hasClientsWithoutRouter is set once clients have come although lacksRouter is on.
+	hasClientsWithoutRouter bool
 }
 
 // NoteClientPackets records that the filter has admitted packets since the caller last looked. A caller
@@ -68,6 +78,7 @@ func (c *Core) updateStanding() {
 	}
 	s := &c.standing
 	s.reachesPingNode.update(c.now, c.health.reachablePingNodes > 0, pingNodeReturnDelay, 0)
+	c.updateReachability()
 	if !c.holder.HasOpen() {
 		s.announced = standing{}
 		s.lastWithoutShareAt = c.now
@@ -86,7 +97,27 @@ func (c *Core) updateStanding() {
 	}
 	if s.lastClientPacketAt > s.lastWithoutShareAt {
 		silence := max(0, c.now-s.lastClientPacketAt-clientSilenceTolerance) / time.Second
-		s.announced.clientRecency = uint16(max(1, math.MaxUint16-silence))
+		s.announced.clientRecency = uint16(max(1, reachableRecency-1-silence))
+	}
+	if !s.lacksRouter.isOn || s.hasClientsWithoutRouter {
+		s.announced.clientRecency += reachableRecency
+	}
+}
+
+// updateReachability finds out whether clients can reach this node. The router's answer shows that,
+// and so do clients that come without it. Packets from before the router's loss show nothing, and
+// neither do those that the caller doubts: a standby's probes also reach an owner that is cut off.
+func (c *Core) updateReachability() {
+	s := &c.standing
+	hadRouter := c.link.lastReplyAt != longAgo
+	s.lacksRouter.update(c.now, hadRouter && c.hasLostHosts(), 0, pingNodeReturnDelay)
+	hasClientsNow := c.now-s.lastClientPacketAt <= clientSilenceTolerance
+	switch {
+	case !s.lacksRouter.isOn:
+		s.lastWithRouterAt = c.now
+		s.hasClientsWithoutRouter = false
+	case hasClientsNow && s.lastClientPacketAt > s.lastWithRouterAt+clientReportPeriod:
+		s.hasClientsWithoutRouter = true
 	}
 }
 

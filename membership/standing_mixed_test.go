@@ -51,3 +51,26 @@ func testStandingBesideRelease(t *testing.T, r *release) {
 		w.healAndWantOwner(t, reached)
 	}
 }
+
+// testRouterInStandingBesideRelease checks that the release accepts the rank which today's owner gives
+// itself for the router, and that a router which both sides reach favours neither version.
+func testRouterInStandingBesideRelease(t *testing.T, r *release) {
+	for variant := range 18 {
+		w := routerWorld(uint64(variant))
+		w.nodes[variant%3].release = r
+		owner, lone := splitBesideRouter(w)
+		served := []*simNode{owner, lone, lone}[variant/3%3]
+		if isOwnerCutOff := variant/3%3 == 2 && owner.release == nil; isOwnerCutOff {
+			w.setMissesRouter(true, lone)
+			w.runWithProbesAt(2*time.Second, owner)
+			lone.report(reportingCore.NoteClientPackets)
+			w.runWithProbesAt(8*time.Second, owner)
+		} else {
+			for range 6 {
+				w.run(w.now + time.Second)
+				served.report(reportingCore.NoteClientPackets)
+			}
+		}
+		w.healWithRouter(t, served)
+	}
+}

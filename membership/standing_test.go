@@ -116,8 +116,8 @@ func TestSuccessorKeepsShareAfterShortSilenceOfOwnersLink(t *testing.T) {
 	}
 }
 
-// Directors that start together on two sides of a split have equal standings. The share must then
-// stay with the one that wins their conflict by a later rule.
+// Directors that start together on two sides of a split, and both get clients, have equal standings.
+// The share must then stay with the one that wins their conflict by a later rule.
 func TestSideWithRouterKeepsShareBetweenEqualStandings(t *testing.T) {
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -131,6 +131,8 @@ func TestSideWithRouterKeepsShareBetweenEqualStandings(t *testing.T) {
 			// Standings count whole seconds, so the split ends when the later owner's count has just risen.
 			a, b := &served.core.standing.announced, &other.core.standing.announced
 			for w.now < time.Minute && min(a.ownedSeconds, b.ownedSeconds) < 18 {
+				served.call((*Core).NoteClientPackets)
+				other.call((*Core).NoteClientPackets)
 				w.run(w.now + simInterval)
 			}
 			if *a != *b {
@@ -309,5 +311,89 @@ func TestOwnerKeepsShareAfterSplitAroundWitness(t *testing.T) {
 				t.Errorf("frozen %v, seed %d: d%d served throughout the split, and then the buckets are %v; failures %v", frozen, seed, owner, counts, w.failures)
 			}
 		}
+	}
+}
+
+// splitBesideRouter cuts the owner and a standby off from the third director, which it returns with
+// the owner. Clients have reached the owner until then.
+func splitBesideRouter(w *world) (owner, lone *simNode) {
+	w.after(0, w.monitor)
+	todays := slices.DeleteFunc(slices.Clone(w.nodes), func(n *simNode) bool { return n.release != nil })
+	w.runWithClientsAt(6*time.Second, todays...)
+	i := slices.Index(w.bucketCounts(), simBuckets)
+	owner, lone = w.nodes[i], w.nodes[(i+1)%3]
+	w.cutOff(lone.index, i, (i+2)%3)
+	w.recordFaultChange()
+	return owner, lone
+}
+
+func routerWorld(seed uint64) *world {
+	return newWorld(seed, 3, faults{router: true, cuts: true, single: true, preference: &Preference{}})
+}
+
+// setMissesRouter applies to all directors but except, which may be nil.
+func (w *world) setMissesRouter(misses bool, except *simNode) {
+	for _, n := range w.nodes {
+		n.missesRouter = misses && n != except
+	}
+}
+
+// runWithProbesAt lets time pass, while the owner gets only its standby's probes.
+func (w *world) runWithProbesAt(d time.Duration, owner *simNode) {
+	for end := w.now + d; w.now < end; w.run(w.now + time.Second) {
+		owner.call(func(c *Core, now time.Duration) { c.NoteClientPackets(now - 3*time.Second) })
+	}
+}
+
+// healWithRouter lets the router answer a moment before the directors hear each other.
+func (w *world) healWithRouter(t *testing.T, wantedOwner *simNode) {
+	t.Helper()
+	w.setMissesRouter(false, nil)
+	w.run(w.now + w.randomDuration(0, 2*simLease))
+	w.healAndWantOwner(t, wantedOwner)
+}
+
+func TestSideWithRouterKeepsShareAfterShortOrQuietSplit(t *testing.T) {
+	for name, c := range map[string]struct{ withClients, quiet time.Duration }{
+		"short":               {time.Second, 0},
+		"the clients pause":   {2 * time.Second, 8 * time.Second},
+		"without any clients": {0, 8 * time.Second},
+	} {
+		for seed := range uint64(6) {
+			t.Run(fmt.Sprintf("%s, seed %d", name, seed), func(t *testing.T) {
+				w := routerWorld(seed)
+				owner, lone := splitBesideRouter(w)
+				w.setMissesRouter(true, lone)
+				w.runWithProbesAt(time.Second, owner)
+				w.runWithClientsAt(c.withClients, lone)
+				w.runWithProbesAt(c.quiet, owner)
+				w.healWithRouter(t, lone)
+			})
+		}
+	}
+}
+
+// The clients are on the LAN, and answer no link check.
+func TestSideWithClientsKeepsShareWithoutRouter(t *testing.T) {
+	for seed := range uint64(12) {
+		w := routerWorld(seed)
+		owner, lone := splitBesideRouter(w)
+		w.runWithClientsAt(2*time.Second, owner)
+		w.setMissesRouter(true, lone)
+		w.runWithClientsAt(6*time.Second, owner)
+		w.runWithProbesAt(time.Duration(seed%2)*8*time.Second, owner)
+		w.healWithRouter(t, owner)
+	}
+}
+
+func TestRouterThatAllHaveLostDecidesNoConflict(t *testing.T) {
+	for seed := range uint64(12) {
+		w := routerWorld(seed)
+		owner, lone := splitBesideRouter(w)
+		served := []*simNode{owner, lone}[seed%2]
+		w.runWithClientsAt(6*time.Second, served)
+		w.setMissesRouter(true, nil)
+		w.run(w.now + 8*time.Second)
+		w.healWithRouter(t, served)
 	}
 }

@@ -172,9 +172,6 @@ type ownerTraffic struct{ packets, handshakes uint64 }
 // judgeSince reports whether packets came in the second since earlier, and how old they shall count.
 // The filter also counts the probes of the other directors, which still reach an owner that was cut
 // off together with them.
-//
-// BUG(split): The wrong side of a split can keep the share if the other side's clients have paused for
-// more than doubtfulPacketAge, or if the split lasted less than 5 s. cluster.ping tells the sides apart.
 func (t ownerTraffic) judgeSince(earlier ownerTraffic, others []membership.MemberInfo) (age time.Duration, hasPackets bool) {
 	var probePackets uint64
 	for _, m := range others {
