@@ -32,7 +32,7 @@
 // # Packets that also need the table
 //
 // To real servers' packets under LVS-NAT the program only gives the accept tag. The table admits
-// them; see nft.Companion.
+// them; see nft.Companion. With Config.Local the same holds for the clients' packets.
 //
 // With Config.Own (mode forward) the program drops no frame to the interface's own MAC, since
 // nft.Forwarder comes later. So Stats.Foreign includes forwarded frames.

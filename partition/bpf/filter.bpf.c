@@ -422,7 +422,9 @@ INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 		bpf_skb_change_type(skb, PACKET_OTHERHOST);
 		return TC_ACT_UNSPEC;
 	}
-	if (skb->pkt_type != PACKET_HOST)
+	if (lan.local) /* So it does here. Without the table, this host would reset the others' connections. */
+		bpf_skb_change_type(skb, PACKET_OTHERHOST);
+	else if (skb->pkt_type != PACKET_HOST)
 		bpf_skb_change_type(skb, PACKET_HOST);
 	if (lan.is_last)
 		return TC_ACT_OK;

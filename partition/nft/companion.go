@@ -7,6 +7,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"saru/internal/kernel/nftable"
 	"saru/partition"
 )
 
@@ -21,12 +22,14 @@ import (
 // that marks every frame as PACKET_HOST, as a macvlan in mode passthru does.
 //
 // Real servers' packets must not leave untranslated. So they also need the netdev table to mark
-// them as PACKET_HOST, and stop when the table is removed.
+// them as PACKET_HOST, and stop when the table is removed. So do the clients' packets with Config.Local:
+// several directors admit those of a lingering bucket, and only the table keeps this host from
+// resetting the other directors' connections.
 type Companion interface {
 	// Pass returns the accept tag: the value of skb->priority that marks an admitted packet.
 	Pass() [4]byte
-	// Gone reports whether the table was removed, under LVS-NAT, where packets need
-	// it. Otherwise it returns false. It sends one datagram, as Arm does.
+	// Gone reports whether the table was removed, if packets need it: under LVS-NAT and with
+	// Config.Local. Otherwise it returns false. It sends one datagram, as Arm does.
 	Gone() bool
 
 	Settle(buckets *partition.Set, d time.Duration) error
@@ -68,7 +71,7 @@ type bpfCompanion struct{ *Filter }
 func (c bpfCompanion) Pass() [4]byte { return c.secrets.acceptTag }
 
 func (c bpfCompanion) Gone() bool {
-	if c.cfg.Inside == nil {
+	if c.cfg.Inside == nil && !c.cfg.Local {
 		return false
 	}
 	consumed, err := c.leaseRenewer.send(opArmLease, 0)
@@ -89,9 +92,25 @@ func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 		ingress, gate := t.insideAdmissionChains(cfg.Inside, s)
 		t.netdevChains = []chain{gate}
 		t.chains = slices.Concat(t.chains, t.leaseRenewalChains(cfg, s), t.untranslatedPacketChains(cfg), []chain{ingress})
+	case cfg.Local:
+		t.netdevChains = setPacketHostChains(cfg, s)
+		t.chains = slices.Concat(t.chains, t.leaseRenewalChains(cfg, s), []chain{t.dropInSavedCopyChain(cfg, s)})
 	case t.stageSet != nil:
 		t.chains = append(t.chains, t.leaseRenewalChains(cfg, s)...)
 	}
+}
+
+// dropInSavedCopyChain returns the chain that keeps a table from a saved ruleset from admitting
+// packets. Such a copy may have the right tag, but does not know the buckets that settle now.
+func (t *table) dropInSavedCopyChain(cfg *Config, s filterSecrets) chain {
+	hook := inetIngressHook
+	hasTag := matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...)
+	// leaseRenewalChains adds the set.
+	_, isOriginal := nftable.MatchOriginalTable(t.Table)
+	return chain{name: "ingress", hook: &hook, priority: ingressPriority, device: cfg.Interface, rules: []exprs{
+		rule(hasTag, isOriginal, accept()),
+		rule(hasTag, drop()),
+	}}
 }
 
 // dropUntaggedChains returns the chains of the input hook, which drop packets for a VIP unless they

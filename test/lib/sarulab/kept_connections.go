@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netns"
+	"golang.org/x/sync/errgroup"
 
 	"saru/internal/saru/settings"
 	"saru/membership"
@@ -161,6 +162,16 @@ func (l *KeptConnections) CheckHeld(path string) {
 	for _, c := range l.Held {
 		l.Must(c.Check(path))
 	}
+}
+
+// CheckHeldAtOnce is CheckHeld with all requests at the same moment.
+func (l *KeptConnections) CheckHeldAtOnce() {
+	l.Helper()
+	var requests errgroup.Group
+	for _, c := range l.Held {
+		requests.Go(func() error { return c.Check("/") })
+	}
+	l.Must(requests.Wait())
 }
 
 // Talk opens connections on which requests go on until the test ends, and fails it if one is lost.

@@ -31,9 +31,8 @@ type LocalConns interface {
 // A connKeeper lets a bucket that was handed over linger while local connections use it (rule
 // S7). It looks for connections only while some bucket lingers.
 //
-// BUG(linger): The connections of a lingering bucket can be reset if saru crashes, or if another
-// program flushes the nftables ruleset. They also depend on the gossip's port being open between the
-// directors.
+// BUG(linger): The connections of a lingering bucket can be reset if saru crashes. They also depend on
+// the gossip's port being open between the directors.
 type connKeeper struct {
 	engine *Engine
 	conns  LocalConns

@@ -3,6 +3,7 @@ package datapath
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -144,6 +145,45 @@ func TestDrainWaitsForKeptConnectionsAndCountsThem(t *testing.T) {
 				return fmt.Sprintf("%+v, %v", st.Filter, err)
 			}
 			return ""
+		})
+	}
+}
+
+// Debian's firewall reload begins with "flush ruleset". Each director gets the packets of the other's
+// connections, and needs its table to keep from resetting them.
+func TestFirewallReloadDuringDrainResetsNoConnection(t *testing.T) {
+	for _, c := range []struct {
+		mode, backend string
+		isLong        bool
+	}{
+		{"forward", "bpf", false},
+		{"flood", "bpf", true},
+		{"forward", "nftables", true},
+		{"flood", "nftables", true},
+	} {
+		t.Run(c.mode+" "+c.backend, func(t *testing.T) {
+			if c.isLong {
+				need.LongCase(t)
+			}
+			need.BPF(t)
+			t.Parallel()
+			l := sarulab.NewKeptConnections(t, 2, c.mode, fmt.Sprintf("backend = '%s'", c.backend))
+			l.ServeOnAllInGo()
+			d1, d2 := l.StartAndHold()
+			saved := filepath.Join(l.Dir, "saved")
+			for _, n := range l.Nodes {
+				l.Must(n.Sh("nft list ruleset >" + saved + n.Name))
+			}
+			l.Must(d1.Command("drain", "--wait", "0s"))
+			l.Hold(d2)
+			for _, n := range []*sarulab.Node{d2, d1} {
+				for _, load := range []string{"true", "cat " + saved + n.Name} {
+					t.Logf("%s: flush ruleset; %s", n.Name, load)
+					l.Must(n.Sh("{ echo flush ruleset; " + load + "; } >" + saved + " && nft -f " + saved))
+					l.CheckHeldAtOnce()
+				}
+			}
+			d1.AwaitShare("keeps its connections", func(s *api.ShareStatus) bool { return s.OpenBuckets == 0 && s.KeptConns == len(l.Held)/2 })
 		})
 	}
 }
