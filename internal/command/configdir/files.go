@@ -221,3 +221,7 @@ func NewLoader() loader.Loader {
 
 // HistoryFile is the file beside saru.toml in which 'saru push' records what it has pushed.
 const HistoryFile = ".pushes"
+
+// InputsFile is the file beside saru.toml in which 'saru init' records the digest of its inputs, and
+// then the Digest of its result.
+const InputsFile = ".inputs"

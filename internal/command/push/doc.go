@@ -20,8 +20,8 @@
 //   - The configuration never travels by the cluster's own protocols, since it names programs that
 //     run as root.
 //   - The key travels only in the write to a director that has none. A witness's file stays.
-//   - Without --force a push replaces neither a push that its source has missed, nor an edit that a
-//     director has got since its last push.
+//   - Without --force a push replaces neither a push that its source has missed, nor another
+//     director's own edit.
 //   - Only what has become worse counts against a change, so a push can repair a cluster.
 //   - Only failures count: a fact about a director, the operator's own checks, or a named service that
 //     is known to fail. Other warnings do not, and neither does what the edit cannot affect.

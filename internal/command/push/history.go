@@ -85,9 +85,28 @@ func (h history) knows(digest string) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Keys(h)), func(entry string) bool { return strings.HasSuffix(entry, " "+digest) })
 }
 
-// hasDigests is false before the first push, and while all pushes were between directors of 0.3.0.
-func (h history) hasDigests() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(h)), hasDigest)
+// hasPushes is false before the first push, and after an import.
+func (h history) hasPushes() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(h)), func(number time.Time) bool { return !number.IsZero() })
+}
+
+// RecordImport begins a new history with the files that are now in dir, so that the next push can
+// tell them from an edit.
+func RecordImport(dir string) error {
+	files, err := configdir.Read(dir)
+	if err != nil {
+		return err
+	}
+	h := history{}
+	h.addVersions(files.Digest())
+	return h.write(dir)
+}
+
+// readInitialDigests returns the digest of the files that 'saru init' wrote in dir, if it has recorded one.
+func readInitialDigests(dir string) []string {
+	record, _ := input.ReadFile(filepath.Join(dir, configdir.InputsFile), input.MaxFileSize)
+	digests := strings.Fields(string(record))
+	return digests[min(1, len(digests)):]
 }
 
 // listMissedBy returns the directors that have made a push which the source lacks. Of the numbered

@@ -36,7 +36,7 @@ type request struct {
 	OverwritesNewer bool    `json:"force,omitempty"`
 	// KeyFile is the digest of the source's cluster.key. 0.3.0 has the key itself among the files.
 	KeyFile *configdir.KeyDigest `json:"key_file,omitempty"`
-	// RecordsDigests is false for a source of 0.3.0. IsFirst means that the source had no history.
+	// RecordsDigests is false for a source of 0.3.0. IsFirst means that the source knows no earlier push.
 	RecordsDigests bool `json:"digests,omitempty"`
 	IsFirst        bool `json:"first,omitempty"`
 	// Pushed is the digest of the files that a restore takes back.

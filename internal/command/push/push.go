@@ -207,8 +207,8 @@ func (r *run) validateAll(ctx context.Context) {
 	r.directors = distinct
 }
 
-// refuseUnrecordedEdits protects the directors that cannot tell their own edits, because they have no
-// history or run 0.3.0. Their files may differ for good reasons, so only a clear case counts.
+// refuseUnrecordedEdits protects the directors that cannot tell their own edits, because they run
+// 0.6.0 without a history, or 0.3.0. Their files may differ for good reasons, so only a clear case counts.
 func (r *run) refuseUnrecordedEdits() {
 	inForce := r.source.listFilesInForce()
 	if r.Force || inForce.Digest() == r.source.files.Digest() {

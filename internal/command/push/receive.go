@@ -176,10 +176,8 @@ func (r *receiver) takeSnapshot(ctx context.Context, u *configdir.Update) {
 }
 
 // requireNoNewerFiles refuses to replace files from a push that the source has missed, as it does
-// while it is down, and files that were edited here since the last push.
-//
-// BUG(push): A cluster's first push has no history to compare with. It overwrites another director's
-// edit if the source has changed the same setting, or if that director has reloaded its edit.
+// while it is down, and files that were edited here. Files count as edited unless a push or an import
+// has brought them, or the source has had them too.
 func (r *receiver) requireNoNewerFiles(u *configdir.Update) error {
 	present := u.Present()
 	differing := slices.DeleteFunc(slices.Concat(u.Replaced, u.Removed), func(name string) bool { return name == configdir.KeyFile })
@@ -195,7 +193,7 @@ func (r *receiver) requireNoNewerFiles(u *configdir.Update) error {
 		// The source has imported these very files.
 	case len(missed) > 0:
 		err = fmt.Errorf("it has another %s, and a push from %s that this director has missed", names, strings.Join(missed, " and "))
-	case isAnyValid && r.request.RecordsDigests && own.hasDigests() && !isKnownToSource && !own.knows(digest):
+	case isAnyValid && r.request.RecordsDigests && !isKnownToSource && !own.knows(digest):
 		err = fmt.Errorf("it has another %s, and %s", names, ownEditText)
 	}
 	r.reply.HasNewerFiles = err != nil

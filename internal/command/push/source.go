@@ -72,13 +72,14 @@ func readSource(ctx context.Context, configPath string, oldConfig OldConfig) (*s
 	}
 	s.offer.KeyFile = digestKeyFile(files)
 	s.offer.RecordsDigests = true
-	s.offer.IsFirst = len(pushes) == 0
+	s.offer.IsFirst = !pushes.hasPushes()
 	// An earlier push may have failed at the converted partner, or have left it out.
 	s.offer.Priorities = oldConfig.ReadPriorities()
 	pushes.addPush(s.addr, files.Digest())
-	// The others may have got the files in force from elsewhere, as from Ansible.
+	// The others may have got the files in force, or those of init, from elsewhere, as from Ansible or scp.
 	inForce := s.listFilesInForce()
 	pushes.addVersions(s.offer.Files.Digest(), inForce.Digest(), inForce.WithInterfaceNames().Digest())
+	pushes.addVersions(readInitialDigests(dir)...)
 	s.offer.History = pushes
 	if s.offer.HasWrongInterface {
 		inForce[configdir.KeyFile] = s.key

@@ -55,7 +55,9 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	for _, damaged := range []string{"", "null", export[:len(export)-2], strings.Replace(export, configdir.SyncdFile, "../other", 1)} {
 		s.ExpectRefusal(1, imports(damaged), "whole output")
 	}
-	if out, err = s.Run(1, imports(export)); err != nil || !reflect.DeepEqual(s.Contents(), first) || !strings.Contains(out, "@10.97.0.2 ") {
+	out, err = s.Run(1, imports(export))
+	first[configdir.HistoryFile] = s.Contents()[configdir.HistoryFile]
+	if err != nil || !reflect.DeepEqual(s.Contents(), first) || !strings.Contains(out, "@10.97.0.2 ") {
 		t.Errorf("import: %v, files %q, output\n%s", err, s.Contents(), out)
 	}
 	must(t, os.WriteFile(filepath.Join(s.Dir, configdir.KeyFile), []byte("another"), 0o600))

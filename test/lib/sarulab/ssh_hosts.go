@@ -11,6 +11,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"saru/internal/command/configdir"
+	"saru/internal/command/push"
 )
 
 // SSHHosts is a lab whose directors have their own /etc, /run and /usr/local, and reach each other
@@ -30,7 +33,7 @@ exec nsenter --net="$root/net" unshare --mount sh -ec '
 	PATH=/usr/local/bin:/usr/bin:/bin exec sh -c "$1"' "$root" "$2"
 `
 
-// NewSSHHosts returns three machines. The first two have the files of one cluster.
+// NewSSHHosts returns three machines. The first two have imported the files of one cluster.
 func NewSSHHosts(t *testing.T) (_ SSHHosts, d1, d2, d3 *Node) {
 	t.Parallel()
 	l := SSHHosts{New(t, 3, "")}
@@ -48,9 +51,20 @@ func NewSSHHosts(t *testing.T) (_ SSHHosts, d1, d2, d3 *Node) {
 		if i < 2 {
 			l.Write(n, "/etc/saru/saru.toml", template.Text("saru", `timing.lease = "1s"`))
 			l.Write(n, "/etc/saru/cluster.key", template.Key)
+			l.RecordImport(n)
 		}
 	}
 	return l, l.Nodes[0], l.Nodes[1], l.Nodes[2]
+}
+
+// RecordImport makes a director's present files count as imported, and so as no edit of its own.
+func (l SSHHosts) RecordImport(n *Node) { l.Must(push.RecordImport(l.Path(n, "/etc/saru"))) }
+
+// ForgetPushes gives directors the state that 0.6.0 or another tool leaves before the first push.
+func (l SSHHosts) ForgetPushes(directors ...*Node) {
+	for _, n := range directors {
+		l.Must(os.RemoveAll(l.Path(n, "/etc/saru/"+configdir.HistoryFile)))
+	}
 }
 
 func (l SSHHosts) Login() string { return filepath.Join(l.Dir, "login") }

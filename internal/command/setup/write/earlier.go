@@ -26,7 +26,7 @@ import (
 // InputsFileName is the file beside saru.toml that has the digests of init's inputs and of its result.
 // They cannot be in saru.toml: directors with different inputs must get equal files, and a digest
 // that all users can read would let them guess a password of the old configuration.
-const InputsFileName = ".inputs"
+const InputsFileName = configdir.InputsFile
 
 func FormatInputsRecord(inputsDigest string, files configdir.Files) []byte {
 	return fmt.Appendf(nil, "%s %s\n", inputsDigest, files.Digest())

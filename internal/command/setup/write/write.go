@@ -5,7 +5,6 @@ package write
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	checks "saru/internal/checkd/settings"
 	"saru/internal/command/activate"
 	"saru/internal/command/configdir"
+	"saru/internal/command/push"
 	"saru/internal/command/setup/machine"
 	"saru/internal/command/setup/request"
 	"saru/internal/command/setup/spec"
@@ -38,6 +38,10 @@ func Files(ctx context.Context, o request.Options, m *machine.Machine, out reque
 		return err
 	}
 	recordInputs(o, inputsDigest, files)
+	if hasChanged := len(written) > 0 || o.Force && len(update.Removed) > 0; o.Import && !o.DryRun && hasChanged {
+		// Without the record, the next push only asks for --force.
+		_ = push.RecordImport(o.ConfigDir())
+	}
 	printFiles(o, out, files, written)
 	hasNewDropIn, err := activate.LiftSandbox(ctx, out, files, !o.DryRun && o.ConfigPath == settings.DefaultPath, out.IsBrief)
 	if hasNewDropIn && runsSaru {
@@ -79,10 +83,6 @@ func applyUpdate(o request.Options, out request.Printer, u *configdir.Update) (w
 			return nil, err
 		}
 		written = slices.Concat(u.Added, u.Replaced)
-		if o.Import && len(written)+len(u.Removed) > 0 {
-			// The history describes the replaced files. If it stays, the next push only asks for --force.
-			os.Remove(filepath.Join(o.ConfigDir(), configdir.HistoryFile))
-		}
 		for _, name := range slices.Concat(u.Replaced, u.Removed) {
 			out.PrintLabelled("saved", filepath.Join(o.ConfigDir(), name+configdir.OldSuffix))
 		}

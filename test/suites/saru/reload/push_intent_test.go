@@ -50,13 +50,45 @@ func TestFirstPushRefusesLostValueAndWrongInterface(t *testing.T) {
 	}
 	appendToConfig(l, d1, "# edited\n")
 	l.ExpectNoChange(d1, sarulab.PushLine, 1, "edit of its own", `^- saru.toml: timing.lease = "2s"`)
-	l.Edit(d1, `lease = "1s"`, `lease = "3s"`)
+	l.Edit(d2, `lease = "2s"`, `lease = "1s"`)
 	l.ExpectNoChange(d1, sarulab.PushLine+" --dry_run", 0)
 
 	l.Edit(d1, `"eth0"`, `"eth1"`)
 	l.ExpectNoChange(d1, sarulab.PushLine, 2, "do not arrive on eth1")
 	l.Expect(d1, sarulab.PushLine+" --no_undo", 0)
 	l.Expect(d1, sarulab.PushLine, 0)
+}
+
+// d2 has changed the setting that d1 then changes too, and has reloaded its edit.
+func TestFirstPushRefusesEditWithoutHistory(t *testing.T) {
+	l, d1, d2, _ := sarulab.NewSSHHosts(t)
+	l.ForgetPushes(d1, d2)
+	l.Edit(d2, `lease = "1s"`, `lease = "2s"`)
+	l.StartDaemons(d1, d2)
+	d1.Await(sarulab.HasAddresses("10.9.0.100"))
+	l.Edit(d1, `lease = "1s"`, `lease = "3s"`)
+	l.ExpectNoChange(d1, sarulab.PushLine, 1, "edit of its own", `^- saru.toml: timing.lease = "2s"`, "--force")
+	l.Edit(d2, `lease = "2s"`, `lease = "1s"`)
+	l.ExpectNoChange(d1, sarulab.PushLine+" --dry_run", 0, "^10.9.0.3  would write saru.toml")
+}
+
+// No daemon runs, so only what init has recorded tells the copied files from edited ones.
+func TestFirstPushAfterInitRefusesOnlyEdits(t *testing.T) {
+	for name, copyFiles := range map[string]string{
+		"import": "saru init --export | $ssh 10.9.0.3 '/usr/local/sbin/saru init --import' && rm /etc/saru/.inputs",
+		"copy":   "tar -C /etc -c saru/saru.toml saru/cluster.key | $ssh 10.9.0.3 'tar -C /etc -x'",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l, d1, d2 := sarulab.NewBlankPair(t)
+			l.Expect(d1, "saru init --address 10.9.0.100 --target local --peers 10.9.0.3 && "+copyFiles, 0)
+			appendToConfig(l, d1, "# edited\n")
+			copied := l.Read(d2, sarulab.ConfigFile)
+			appendToConfig(l, d2, awayTracker)
+			l.ExpectNoChange(d1, sarulab.PushLine, 1, "edit of its own", `^- saru.toml: track\[away\].file`)
+			l.Write(d2, sarulab.ConfigFile, copied)
+			l.Expect(d1, sarulab.PushLine, 0, "^10.9.0.3  wrote saru.toml")
+		})
+	}
 }
 
 func TestPushRefusesToLeaveReadyDirectorBehind(t *testing.T) {

@@ -158,6 +158,7 @@ func TestPushDoesNotOverwriteOneThatOvertakesIt(t *testing.T) {
 	l, d1, d2, _ := sarulab.NewSSHHosts(t)
 	l.Edit(d1, "[share]", "# first\n[share]")
 	l.Edit(d2, "[share]", "# second\n[share]")
+	l.RecordImport(d2)
 	// d2 begins a push of its own between the validation and the write.
 	l.Install(d1, "overtake", fmt.Sprintf(`[ ! -e /run/validated ] || %[1]s 10.9.0.3 '/usr/local/sbin/saru push 10.9.0.3' </dev/null >&2
 touch /run/validated; exec %[1]s "$@"`, l.Login()))

@@ -81,6 +81,7 @@ func TestPushIsUndoneWhenLaterDirectorFails(t *testing.T) {
 			l.Install(d2, "saru", `exec `+old+` "$@"`)
 		}
 		l.Edit(d2, "[share]", "weight = 100\n# written by hand\n[share]")
+		l.RecordImport(d2)
 		startPair(l, d1, d2)
 		l.Write(d2, "/etc/motd", "{ Welcome\n")
 		l.Write(d2, "/run/away", "1")
@@ -247,6 +248,7 @@ func TestPushUndoesWrongCheckAndKeepsRightOne(t *testing.T) {
 		// The comments show that each director gets its own files back.
 		l.Write(n, checkdFile, good+"# "+n.Name)
 		l.Write(n, syncdFile, "# "+n.Name)
+		l.RecordImport(n)
 		startOtherDaemons(l, n, checkdFile, syncdFile)
 	}
 	startPair(l, d1, d2)
