@@ -51,8 +51,8 @@ func (e *Engine) runInjector(ctx context.Context) error {
 // injectRefs gives the kernel the newest state of each entry in refs. It returns conns for reuse as
 // a buffer.
 func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
-	// An event that waits in the window may be newer than a queued record.
-	e.pollEvents()
+	// A pending event may be newer than a queued record.
+	e.readPendingEvents()
 	e.injectBuf = e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
 	return e.injectRecords(ctx, e.injectBuf, conns)
 }
@@ -65,7 +65,7 @@ func (e *Engine) injectBypassed(ctx context.Context, conns []conntable.Connectio
 		e.toKernel.wakeReader()
 	}
 	for recs := range slices.Chunk(e.injectBuf, injectBatchSize) {
-		e.pollEvents()
+		e.readPendingEvents()
 		recs = slices.DeleteFunc(recs, func(r conntable.Record) bool { return e.HasEntry(r.Key) || e.isServedHere(&r) })
 		conns = e.injectRecords(ctx, recs, conns[:0])
 	}
@@ -105,7 +105,7 @@ func (e *Engine) injectRecords(ctx context.Context, recs []conntable.Record, con
 		default:
 			e.traceInjected(r)
 			e.injectTranslation(r)
-			conns = appendForKernel(conns, r, r.Moved)
+			conns = appendForKernel(conns, r, e.mustReplaceServer(r))
 		}
 	}
 	if len(e.deleteBuf) > 0 && e.deleteFromKernel(e.deleteBuf...) != nil {

@@ -13,10 +13,6 @@ type mergeBuffer struct{ batch conntable.Batch }
 // mergePeerRecords merges records from a peer into the mirror, and queues them for the kernel.
 // Most are merged as a batch; those that may conflict with local state go to
 // mergeWithConflictChecks.
-//
-// BUG(reuse): Just after a drain, a stall or a split, the record of a client's previous connection can
-// arrive late. If the client has reused its source port meanwhile, that record can overwrite the new
-// entry in IPVS, and the client loses its new connection.
 func (e *Engine) mergePeerRecords(recs []conntable.Record) {
 	e.restoreSetAsideEntries(recs)
 	n, now := 0, e.clock.Now()
