@@ -33,6 +33,15 @@ const (
 	FlagBackupMask = FlagFwdMask | FlagNoOutput | FlagInactive | FlagSeqMask | FlagNoCPort | FlagTemplate
 )
 
+const (
+	// FlagEvictable marks a TCP connection under full NAT whose tracking entry is not assured, because
+	// the client has not completed its handshake. IPVS calls it established from the server's answer on.
+	// The flag is passed to peers, but not to the kernel.
+	FlagEvictable uint32 = 0x8000
+	// FlagPeerMask has the flags that are passed to peers.
+	FlagPeerMask = FlagBackupMask | FlagEvictable
+)
+
 // FlagRestored marks a connection that this node announced, and that its kernel may lack:
 // peers gave it back after a restart, or the kernel lost it. The flag exists only in this
 // node's Table, and is passed neither to the kernel nor to peers. The connection's next packet

@@ -93,7 +93,7 @@ func decodeGroupAttrs(c *reader, r *conntable.Record) (layout uint8) {
 }
 
 func setFlags(r *conntable.Record, flags uint16) {
-	r.Flags = uint32(flags) & conntable.FlagBackupMask
+	r.Flags = uint32(flags) & conntable.FlagPeerMask
 	r.Template = r.Flags&conntable.FlagTemplate != 0
 }
 

@@ -105,7 +105,7 @@ func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *record
 	g.state = uint8(r.State)
 	g.fwmark = r.FWMark
 	g.timeoutSeconds = uint32(min(r.Timeout/time.Second, maxTimeoutSeconds))
-	g.flags = uint16(r.Flags & conntable.FlagBackupMask &^ conntable.FlagTemplate)
+	g.flags = uint16(r.Flags & conntable.FlagPeerMask &^ conntable.FlagTemplate)
 	g.layoutFlags = 0
 	if r.Template {
 		g.flags |= uint16(conntable.FlagTemplate)

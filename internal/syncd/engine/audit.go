@@ -216,7 +216,8 @@ func (a *audit) compareEntry(k *source.Entry) {
 		}
 		return
 	}
-	if agreesWithRecord(k, &r) || !a.isTooOldToBeInFlight(&r, a.chunkStartVersion.Clock) || k.Remaining <= nearExpiry {
+	isUpToDate := agreesWithRecord(k, &r) && !a.engine.isNoLongerEvictable(&r)
+	if isUpToDate || !a.isTooOldToBeInFlight(&r, a.chunkStartVersion.Clock) || k.Remaining <= nearExpiry {
 		return
 	}
 	if a.sourceReportsExpiries && a.engine.window.isOpen() && !a.engine.isFromLocalKernel(&r) && a.wasUsedAfter(k, &r) {
@@ -302,7 +303,7 @@ func (a *audit) announceKernelChanges(k *source.Entry, r *conntable.Record) {
 	// The connection was deleted before its bucket moved here.
 	case r.Deleted && r.Version.Node != a.engine.selfID && !a.wasUsedAfter(k, r):
 		a.deleteKernelEntry(k)
-	case r.Deleted || k.Dest != r.Dest || k.State != r.State, a.engine.translations.hasMissedSource(r):
+	case r.Deleted || k.Dest != r.Dest || k.State != r.State, a.engine.translations.hasMissedSource(r), a.engine.isNoLongerEvictable(r):
 		a.announceEntry(k, r)
 	// The injection has given the template its whole timeout, and no client has used it.
 	case k.Template && r.Version.Node == survivorsNode:

@@ -53,11 +53,28 @@ func tupleOf(k *conntable.Key) conntrack.Tuple {
 	return conntrack.Tuple{Protocol: k.Protocol, From: k.Client, To: k.Virtual}
 }
 
-// readSource sets the Source of a connection that the local kernel has reported. t may be nil.
+// readSource sets the Source and FlagEvictable of a connection that the local kernel has reported.
+// t may be nil.
 func (t *translations) readSource(c *conntable.Connection) {
-	if t != nil {
-		c.Source = t.findSource(c)
+	if t == nil {
+		return
 	}
+	entry, isFound := t.findEntry(c)
+	c.Source = entry.Reply.To
+	c.Flags &^= conntable.FlagEvictable
+	if isFound && c.Protocol == source.TCP && entry.Status&conntrack.StatusAssured == 0 {
+		c.Flags |= conntable.FlagEvictable
+	}
+}
+
+// isNoLongerEvictable reports whether this director has announced r as evictable, and the translation
+// has since become assured or has gone. IPVS reports neither.
+func (e *Engine) isNoLongerEvictable(r *conntable.Record) bool {
+	if e.translations == nil || r.Flags&conntable.FlagEvictable == 0 || !e.isFromLocalKernel(r) {
+		return false
+	}
+	entry, isFound := e.translations.findEntry(&r.Connection)
+	return !isFound || entry.Status&conntrack.StatusAssured != 0
 }
 
 // hasMissedSource reports whether r lacks a source that the kernel has. A first packet is reported
@@ -67,14 +84,20 @@ func (t *translations) hasMissedSource(r *conntable.Record) bool {
 }
 
 func (t *translations) findSource(c *conntable.Connection) netip.AddrPort {
+	entry, _ := t.findEntry(c)
+	return entry.Reply.To
+}
+
+// findEntry returns the entry that translates the source of c, or a zero one.
+func (t *translations) findEntry(c *conntable.Connection) (_ conntrack.Entry, isFound bool) {
 	if c.Template || c.Flags&conntable.FlagFwdMask != conntable.FlagFwdMasq || c.Protocol != source.TCP && c.Protocol != source.UDP {
-		return netip.AddrPort{}
+		return conntrack.Entry{}, false
 	}
 	entry, err := t.table.Find(tupleOf(&c.Key))
 	if err != nil || entry.Status&conntrack.StatusSourceNAT == 0 || entry.Reply.From != c.Dest {
-		return netip.AddrPort{}
+		return conntrack.Entry{}, false
 	}
-	return entry.Reply.To
+	return entry, true
 }
 
 // injectTranslation gives the kernel the translation of r, or removes one that r's flow has lost.
@@ -84,7 +107,7 @@ func (e *Engine) injectTranslation(r *conntable.Record) {
 		return
 	}
 	if !r.Source.IsValid() {
-		if r.Protocol == source.UDP && e.isServedElsewhere(&r.Key) && t.findSource(&r.Connection).IsValid() {
+		if e.isServedElsewhere(&r.Key) && t.findSource(&r.Connection).IsValid() {
 			_ = t.table.Delete(tupleOf(&r.Key)) // It fails if the entry has just gone.
 		}
 		return
@@ -109,7 +132,8 @@ func (e *Engine) writeTranslation(r *conntable.Record) (err error) {
 		want.TCPState = conntrack.TCPTimeWait
 	}
 	// A copy must not take room that its original would give up.
-	if r.Protocol == source.TCP && r.State != source.TCPSynRecv && !hasEnded(&r.Connection) {
+	isOpenTCP := r.Protocol == source.TCP && r.State != source.TCPSynRecv && !hasEnded(&r.Connection)
+	if isOpenTCP && r.Flags&conntable.FlagEvictable == 0 {
 		want.Status = conntrack.StatusAssured
 	}
 	for range maxWriteAttempts {
@@ -170,7 +194,7 @@ func (e *Engine) watchTranslations(ctx context.Context) error {
 		case !e.lookUpTranslation(entry, &r):
 		case e.needsTranslation(&r):
 			e.translations.noteLoss(r.Key)
-		case entry.Status&conntrack.StatusAssured != 0 && entry.Timeout > 0:
+		case entry.Status&conntrack.StatusAssured != 0 && (entry.Timeout > 0 || isEstablishedTCP(&r)):
 			// The flow is alive. If IPVS was flushed, a new version would keep resolveExpiries from restoring it.
 		case e.mayLoseSource(&r):
 			e.announceLostSource(&r)
@@ -178,13 +202,20 @@ func (e *Engine) watchTranslations(ctx context.Context) error {
 	}, e.translations.noteUnknownLoss)
 }
 
-// mayLoseSource reports whether r is a UDP flow of this director that would outlast its translation.
+// isEstablishedTCP reports whether r's translation, once assured, lasts as long as its entry in IPVS.
+// saru sets the timeouts so.
+func isEstablishedTCP(r *conntable.Record) bool {
+	return r.Protocol == source.TCP && r.State == source.TCPEstablished
+}
+
+// mayLoseSource reports whether r is a connection of this director that would outlast its translation.
 func (e *Engine) mayLoseSource(r *conntable.Record) bool {
-	return r.Protocol == source.UDP && r.Source.IsValid() && !r.Deleted && r.Remaining > nearExpiry && e.isServedHere(r)
+	return r.Source.IsValid() && !r.Deleted && r.Remaining > nearExpiry && e.isServedHere(r)
 }
 
 // announceLostSource makes the peers' copies of a translation go with the original. Connection tracking
-// forgets an idle UDP flow long before IPVS does, and a standby would hold ten times as many.
+// forgets an idle UDP flow or a closed connection long before IPVS does, and a full table evicts
+// handshakes. A standby that kept them all would have no room for the open connections.
 func (e *Engine) announceLostSource(r *conntable.Record) {
 	e.translations.readSource(&r.Connection)
 	e.announceRefresh(r, e.clock.Now())
@@ -214,9 +245,12 @@ func (e *Engine) requeueLostTranslations() {
 	// The deletion of a real server removes its translations too.
 	e.readServices()
 	requeue := func(r *conntable.Record) bool {
+		// A flush of IPVS also loses events, and must cost no connection its source. The audit finds the
+		// evicted handshakes among the established connections.
+		mayBeOutdated := mayBeAllLost && !isEstablishedTCP(r) && e.mayLoseSource(r)
 		if e.needsTranslation(r) && t.findSource(&r.Connection) != r.Source {
 			e.restoreToKernel(r)
-		} else if mayBeAllLost && e.mayLoseSource(r) && t.findSource(&r.Connection) != r.Source {
+		} else if mayBeOutdated && t.findSource(&r.Connection) != r.Source {
 			e.announceLostSource(r)
 		}
 		return true

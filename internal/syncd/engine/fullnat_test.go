@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"sync"
@@ -105,13 +106,19 @@ func (d natDirector) settleWith(buckets partition.Set) {
 
 // addFlow puts a UDP flow into the mirror and the tracking table.
 func (d natDirector) addFlow(client int, status uint32) *conntable.Record {
-	r := &conntable.Record{Connection: tcp(client, 0, time.Hour), Remaining: time.Hour, Version: d.clock.Next()}
-	r.Protocol = source.UDP
+	c := tcp(client, 0, time.Hour)
+	c.Protocol = source.UDP
+	return d.addConn(c, status)
+}
+
+// addConn puts c into the mirror and the tracking table.
+func (d natDirector) addConn(c conntable.Connection, status uint32) *conntable.Record {
+	r := &conntable.Record{Connection: c, Remaining: time.Hour, Version: d.clock.Next()}
 	r.Flags &^= conntable.FlagFwdMask
-	r.Source = netip.AddrPortFrom(r.Virtual.Addr(), uint16(2000+client))
+	r.Source = netip.AddrPortFrom(r.Virtual.Addr(), r.Client.Port())
 	d.mirror.Apply(r, 0)
 	must(d.t, d.translations.table.CreateSourceNAT(&conntrack.Entry{
-		Original: tupleOf(&r.Key), Reply: conntrack.Tuple{Protocol: r.Protocol, From: r.Dest, To: r.Source}, Status: status, Timeout: time.Hour,
+		Original: tupleOf(&r.Key), Reply: conntrack.Tuple{Protocol: r.Protocol, From: r.Dest, To: r.Source}, Status: status, TCPState: conntrack.TCPEstablished, Timeout: time.Hour,
 	}))
 	return r
 }
@@ -138,14 +145,67 @@ func TestOnlyShortOrIdleFlowsLoseTheirSource(t *testing.T) {
 	}
 }
 
+// A full table evicts handshakes, and connection tracking forgets a closed connection sooner than IPVS.
+func TestCopyOfTranslationGoesWithOriginalInEveryState(t *testing.T) {
+	active, standby := newNATDirector(t), newNATDirector(t)
+	active.settleWith(partition.FullSet(sharePlan.Buckets))
+	standby.settleWith(partition.Set{})
+	var watcher sync.WaitGroup
+	watcher.Go(func() { _ = active.watchTranslations(t.Context()) })
+	t.Cleanup(watcher.Wait)
+	for i, state := range []uint16{source.TCPSynRecv, source.TCPEstablished, source.TCPFinWait, source.TCPTimeWait, source.TCPLastAck, source.TCPClose} {
+		r := active.addConn(tcp(i+1, state, time.Hour), 0)
+		standby.injectTranslation(r)
+		must(t, active.translations.table.Delete(tupleOf(&r.Key)))
+		testnet.Await(t, fmt.Sprint("a connection in state ", state, " loses its source"), func() bool { return !active.announcesSource(r) })
+		active.mirror.Lookup(r.Key, r)
+		standby.injectTranslation(r)
+		if _, err := standby.translations.table.Find(tupleOf(&r.Key)); err == nil {
+			t.Errorf("state %d: the copy outlives its original", state)
+		}
+	}
+}
+
+// Under NAT, IPVS calls a connection established as soon as the server has answered its SYN.
+func TestCopyIsAssuredOnlyOnceItsOriginalIs(t *testing.T) {
+	active, standby := newNATDirector(t), newNATDirector(t)
+	active.settleWith(partition.FullSet(sharePlan.Buckets))
+	standby.settleWith(partition.Set{})
+	for i, isCompleted := range []bool{true, false} {
+		r := active.addConn(tcp(i+1, established, time.Hour), 0)
+		copyIsAssured := func() bool {
+			active.translations.readSource(&r.Connection)
+			standby.injectTranslation(r)
+			entry, _ := standby.translations.table.Find(tupleOf(&r.Key))
+			return entry.Status&conntrack.StatusAssured != 0
+		}
+		if copyIsAssured() || active.isNoLongerEvictable(r) {
+			t.Error("a handshake counts as assured")
+		}
+		if table := active.translations.table; isCompleted {
+			must(t, table.Update(&conntrack.Entry{Original: tupleOf(&r.Key), Status: conntrack.StatusAssured, TCPState: conntrack.TCPEstablished, Timeout: time.Hour}))
+		} else {
+			must(t, table.Delete(tupleOf(&r.Key)))
+		}
+		if !active.isNoLongerEvictable(r) || copyIsAssured() != isCompleted {
+			t.Errorf("completed %t: the copy does not follow its original", isCompleted)
+		}
+	}
+}
+
 // The kernel removes idle flows in bursts, which can overflow the socket of its events.
 func TestSourcesAreLostEvenIfTheirEventsAre(t *testing.T) {
 	d := newNATDirector(t)
 	d.settleWith(partition.FullSet(sharePlan.Buckets))
 	live, idle := d.addFlow(1, 0), d.addFlow(2, 0)
+	flushed := d.addConn(tcp(3, established, time.Hour), conntrack.StatusAssured)
+	must(t, d.translations.table.Delete(tupleOf(&flushed.Key)))
 	must(t, d.translations.table.Delete(tupleOf(&idle.Key)))
 	d.translations.noteUnknownLoss()
 	d.requeueLostTranslations()
+	if !d.announcesSource(flushed) {
+		t.Error("a connection that syncd would restore has lost its source")
+	}
 	if !d.announcesSource(live) || d.announcesSource(idle) {
 		t.Errorf("the live flow has a source: %t; the idle one: %t", d.announcesSource(live), d.announcesSource(idle))
 	}

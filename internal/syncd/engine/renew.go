@@ -95,7 +95,7 @@ func (e *Engine) extendIfOrphaned(r *conntable.Record) {
 	}
 	r.Remaining = min(r.Remaining+unannounced, r.Timeout)
 	r.Version.Node = survivorsNode
-	r.Flags &= conntable.FlagBackupMask
+	r.Flags &= conntable.FlagPeerMask
 	e.announceAndInject(seen, r)
 }
 

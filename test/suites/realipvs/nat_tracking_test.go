@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -47,12 +48,49 @@ func (s *natPair) countTrackedDatagramFlows(d *cluster.Director) (count int) {
 	return count
 }
 
+// unansweredPort is the first source port of the handshakes that their client never completes.
+const unansweredPort = natFirstPort + 1000
+
+// sendUnansweredSYNs begins count handshakes, whose client ignores the answers.
+func (s *natPair) sendUnansweredSYNs(count int) {
+	s.t.Helper()
+	client := s.lab.Clients[0]
+	s.shell(client, "nft 'add table ip f; add chain ip f i { type filter hook input priority 0; }; add rule ip f i tcp dport %d-%d drop'", unansweredPort, unansweredPort+count-1)
+	for _, server := range s.lab.RealServers {
+		s.shell(server, "sysctl net.ipv4.tcp_synack_retries=1")
+	}
+	s.must(client.Do(func() error {
+		for i := range count {
+			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: unansweredPort + i}, Timeout: 50 * time.Millisecond}
+			if c, err := dialer.Dial("tcp", netip.AddrPortFrom(natVIP4, echoPort).String()); err == nil {
+				return errors.Join(errors.New("a handshake was completed"), c.Close())
+			}
+		}
+		return nil
+	}))
+}
+
+// awaitUnansweredSYNs waits until both directors track just count of those handshakes, and may evict them.
+func (s *natPair) awaitUnansweredSYNs(count int) {
+	s.t.Helper()
+	s.eventually("both directors track the same handshakes", func() error {
+		for _, d := range s.cluster {
+			out, err := d.Run(s.t.Context(), "cat", "/proc/net/nf_conntrack")
+			entries := regexp.MustCompile(fmt.Sprintf(`sport=%d\d dport=%d .*`, unansweredPort/10, echoPort)).FindAllString(out, -1)
+			if err != nil || len(entries) != count || strings.Contains(strings.Join(entries, " "), "ASSURED") {
+				return fmt.Errorf("%s has %q, want %d that are not assured: %v", d.Name, entries, count, err)
+			}
+		}
+		return nil
+	})
+}
+
 // The operator has lowered connection tracking's timeouts, and one server still has the virtual IPs
 // from direct routing.
 func TestFullNATKeepsTrackingInStepWithIPVS(t *testing.T) {
 	need.EveryKernel(t)
 	const shortTimeout = 8 * time.Second
-	s := newNATPair(t, fmt.Sprintf("sysctl net.netfilter.nf_conntrack_udp_timeout=%v net.netfilter.nf_conntrack_tcp_timeout_established=%[1]v", shortTimeout.Seconds()))
+	s := newNATPair(t, fmt.Sprintf("sysctl net.netfilter.nf_conntrack_udp_timeout=%v net.netfilter.nf_conntrack_tcp_timeout_established=%[1]v net.netfilter.nf_conntrack_tcp_timeout_syn_recv=%[1]v", shortTimeout.Seconds()))
 	wrong := s.lab.RealServers[0]
 	s.shell(wrong, "ip address add %v dev lo; ip address add %v dev lo nodad", natVIP4, natVIP6)
 	s.setUpFullNATOnOneLAN()
@@ -91,8 +129,11 @@ func TestFullNATKeepsTrackingInStepWithIPVS(t *testing.T) {
 		})
 	}
 	awaitCount(lastingDatagramFlows + 2*4*5)
+	s.sendUnansweredSYNs(5)
+	s.awaitUnansweredSYNs(5)
 	time.Sleep(shortTimeout)
 	awaitCount(lastingDatagramFlows)
+	s.awaitUnansweredSYNs(0)
 	s.assertFlowsLive("after a pause")
 	s.must(s.d1.PowerCut())
 	s.awaitOwner(s.d2)
