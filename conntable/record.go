@@ -35,7 +35,7 @@ const (
 
 const (
 	// FlagEvictable marks a TCP connection under full NAT whose tracking entry is not assured, because
-	// the client has not completed its handshake. IPVS calls it established from the server's answer on.
+	// the client has not completed its handshake. IPVS calls it established after any ACK, even a wrong one.
 	// The flag is passed to peers, but not to the kernel.
 	FlagEvictable uint32 = 0x8000
 	// FlagPeerMask has the flags that are passed to peers.

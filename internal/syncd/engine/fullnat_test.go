@@ -166,7 +166,7 @@ func TestCopyOfTranslationGoesWithOriginalInEveryState(t *testing.T) {
 	}
 }
 
-// Under NAT, IPVS calls a connection established as soon as the server has answered its SYN.
+// IPVS calls a connection established after any ACK. Connection tracking needs the right one.
 func TestCopyIsAssuredOnlyOnceItsOriginalIs(t *testing.T) {
 	active, standby := newNATDirector(t), newNATDirector(t)
 	active.settleWith(partition.FullSet(sharePlan.Buckets))
