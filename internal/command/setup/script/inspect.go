@@ -136,11 +136,14 @@ func (in Inspector) RemarkOnUseOfKeepalived(at checks.FileLine, scripts []Text, 
 // PrimaryTestPattern matches the usual ways to ask PostgreSQL, Patroni, Redis, MongoDB and MySQL for their role.
 var PrimaryTestPattern = regexp.MustCompile(`pg_is_in_recovery|:8008/(primary|master|leader|read-write)\b|role:master|\.ismaster\b|iswritableprimary|@@(global\.)?(super_)?read_only`)
 
+// primaryArgumentPattern matches an argument by which a script with several modes is asked for the primary alone.
+var primaryArgumentPattern = regexp.MustCompile(`(?i)^(--?|--?\w+=)?(writer?|master|primary|leader|rw|read-?write)$`)
+
 // NoteCheckOfRole says what a tracker that asks for a database's role needs. words are its command, if it
 // has one. A script's arguments may choose a mode that passes on both hosts, and primary = true
 // would then keep the address from both.
 func (in Inspector) NoteCheckOfRole(at checks.FileLine, name string, words []string) {
-	if in.MayHaveModes(words) {
+	if in.MayHaveModes(words) && !slices.ContainsFunc(words[1:], primaryArgumentPattern.MatchString) {
 		in.Remarkf(at, "%s asks for the database's role, and its arguments may say which roles pass; saru reports a standby on which it fails; see trackers.md", name)
 		return
 	}

@@ -72,14 +72,15 @@ func TestOnlyAWeightedScriptThatStopsKeepalivedGetsMoreTime(t *testing.T) {
 }
 
 // With primary = true on the check that passes on both hosts, nobody would have the readers' address.
-func TestScriptWithModesIsNotTakenForACheckOfThePrimary(t *testing.T) {
+func TestOnlyTheWritersModeOfAScriptIsTakenForACheckOfThePrimary(t *testing.T) {
 	disk := setuptest.FakeDisk{"/opt/role": "#!/bin/sh\ncase $1:$(mysql -Ne 'select @@global.read_only') in writer:0 | either:[01]) exit 0 ;; esac\nexit 1"}
 	const scripts = "vrrp_script writer {\nscript '/opt/role writer'\n}\nvrrp_script either {\nscript '/bin/sh /opt/role either'\n}\n"
 	writer := setuptest.FormatInstance("A", "10.9.0.110", "track_script {\nwriter\n}")
 	reader := setuptest.FormatInstance("B", "10.9.0.111", "track_script {\neither\n}")
-	for _, instances := range []string{writer + reader, reader} {
+	for instances, wantAdvice := range map[string]int{writer + reader: 1, reader: 0} {
 		_, remarks := setuptest.ConvertKeepalived(t, setuptest.NewMachine(disk), request.Request{}, scripts+instances)
-		if strings.Contains(remarks, "primary = true") || !strings.Contains(remarks, "either asks for the database's role") {
+		hasRightAdvice := strings.Count(remarks, "primary = true") == wantAdvice && strings.Count(remarks, "writer seems to pass only") == wantAdvice
+		if !hasRightAdvice || !strings.Contains(remarks, "either asks for the database's role") {
 			t.Error(remarks)
 		}
 	}
