@@ -33,12 +33,15 @@ func TestShareFollowsThePrimary(t *testing.T) {
 		"the primary reboots alone":       "power-off d1 d0, power-off d0 -, boot d0 d0",
 		"the new primary reboots alone":   failover + "power-off d1 -, boot d1 d1",
 		"both reboot":                     "power-off d0 power-off d1 -, boot d0 -, boot d1 d0",
+		"both are unplugged":              "unplug d0 unplug d1 -, plug d0 plug d1 d0",
+		"the primary is unplugged alone":  "power-off d1 d0, unplug d0 -, plug d0 d0",
 		"saru restarts alone":             "kill d0 kill d1 -, start d0 d0",
 		"a promotion during a split":      "cut d0 d0, promote d1 d0+d1, client d0 d0+d1, heal d0 d1, kill d1 -",
 		"a split without a promotion":     "cut d0 d0, heal d0 d0",
 		"the old primary boots in splits": "cut d0 d0, promote d1 d0+d1, power-off d0 d1, boot d0 d0+d1, client d0 heal d0 d1",
+		"the old primary is plugged in":   "unplug d0 -, promote d1 d1, power-off d1 -, plug d0 -, boot d1 d1",
 		"a boot into a split":             failover + "cut d0 boot d0 d1, heal d0 d1",
-		"a switch reboots":                "unplug d0 -, promote d1 d1, plug d0 cut d0 d0+d1, client d0 heal d0 d1",
+		"a switch reboots":                "unplug d0 -, promote d1 d1, plug d0 cut d0 d1, heal d0 d1",
 		"a move does not count again":     "move-here d0 d0, cut d0 d0, promote d1 d0+d1, restart d1 d0+d1, heal d0 d1",
 
 		"a second is no replacement":      "promote d1 d0, drain d0 d0, stop d0 -, start-as-primary d0 d0",
@@ -104,6 +107,11 @@ func TestHealedSplitNeverClosesTheNewerPrimary(t *testing.T) {
 func TestPromotionWithoutAMajorityBeginsNoTerm(t *testing.T) {
 	w, databases := newDatabaseWorld(7, 2, faults{cuts: true, majority: true, witnesses: 1})
 	w.runDatabaseSteps(t, databases, "cut d1 d0, promote d1 d0, heal d1 d0")
+}
+
+func TestWitnessDoesNotVouchForAnOldPrimary(t *testing.T) {
+	w, databases := newDatabaseWorld(7, 2, faults{cuts: true, majority: true, witnesses: 1})
+	w.runDatabaseSteps(t, databases, "cut d0 -, promote d1 d1, power-off d1 -, heal d0 -, boot d1 d1")
 }
 
 // The power fails as soon as the promoted primary has served a client.

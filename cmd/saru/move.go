@@ -28,7 +28,10 @@ SHARE is one of the share's addresses, or its id. Leave it out if there is only
 one share. The share stays pinned there, whatever share.prefer says, until that
 director fails or drains, or until the next move. In mode routed it moves the
 election of share.prefer, and with it a floating address. Run it on any
-director.`,
+director.
+
+A share that follows a database's primary is not pinned. The move declares that
+the director's database has the newest data.`,
 		Example: `  saru move d2
   saru move 10.9.0.100 d2`,
 		Args: cli.ArgsAsInUse,

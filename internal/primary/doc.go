@@ -28,8 +28,8 @@
 //   - A switchover makes no director Outdated, however late the old primary's tracker notices it. Only a
 //     check that began after this director's tracker had passed shows that there are two primaries.
 //   - An Outdated director stays so when the holder stops or dies, and when it reboots itself.
-//   - A holder whose database has restarted first hears the directors that it heard before, since one of
-//     them may have been promoted meanwhile.
+//   - A holder whose database has restarted, or that has been cut off without the share, first hears the
+//     directors that it heard before, since one of them may have been promoted meanwhile.
 //
 // Term 0 belongs to a director that has served before it met another one with a record. It thus loses
 // against every established pair, as a machine with a new disk must.

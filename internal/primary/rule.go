@@ -13,6 +13,9 @@ const (
 	// switchoverTime is how soon after a promotion the holder's demotion belongs to the same switchover.
 	// Redis Sentinel takes about ten seconds. Later the holder has stored too much that the other lacks.
 	switchoverTime = time.Minute
+	// replacementTime is how long a holder must have been without the share until it may have been
+	// replaced. Its partner's failure can close it for a moment, and must not make it wait.
+	replacementTime = 5 * time.Second
 )
 
 // A Rule follows one director. Its times are readings of one clock. The zero Rule is that of a New
@@ -29,8 +32,10 @@ type Rule struct {
 	resultSince time.Duration
 	// isPromoted is set while the tracker passes, with the same run with which this director was a Replica.
 	isPromoted bool
-	isWaiting  bool
-	isDemoted  bool
+	// lastServedAt is when this process last had the share, or 0.
+	lastServedAt time.Duration
+	isWaiting    bool
+	isDemoted    bool
 	// usedMoveID is the last move that has had its effect.
 	usedMoveID uint32
 }
@@ -144,6 +149,9 @@ func (r *Rule) giveUpTerm(next uint32) {
 }
 
 // judgeStandby finds out whether a director whose check fails is a replica.
+//
+// BUG(primary): A replica that restarts as a primary counts as promoted if it listens and fails its check
+// while it starts. Patroni's promotion right after a boot looks just the same, and must count.
 func (r *Rule) judgeStandby(now time.Duration, s Situation) {
 	hearsHolder := slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.serves() && p.Term == r.record.Term })
 	// A former primary also fails its check while it is down, recovers or shuts down. Without a listener
@@ -236,10 +244,15 @@ func (r *Rule) updateHolder(now time.Duration, s Situation) {
 	case s.HasShare:
 		// A primary that has served without a partner need not wait for that partner after a restart.
 		r.record.Partners = heard
+		r.lastServedAt = now
 		r.record.RunID = r.result.Run.ID
 	case heard == r.record.Partners:
 		r.record.RunID = r.result.Run.ID
 	default:
+		if r.lastServedAt != 0 && now-r.lastServedAt > replacementTime {
+			// Without its link or its majority the holder was as absent as in a reboot.
+			r.record.RunID = 0
+		}
 		r.isWaiting = r.result.Run.ID != r.record.RunID
 	}
 }

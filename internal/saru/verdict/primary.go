@@ -48,7 +48,7 @@ func (s *Share) findPrimaryProblems(mayOthersServe bool) []Problem {
 		p.Remedy = fmt.Sprintf("bring the other primary back; only if this one has the newest data, run 'saru move %d %s'", s.ID, seconds[0])
 	case len(waiting) > 0:
 		p.Kind = KindPrimaryWaits
-		p.Cause = "its database has restarted, and a director that it does not hear may have been promoted meanwhile"
+		p.Cause = "it has been away, and a director that it does not hear may have been promoted meanwhile"
 		p.Remedy = fmt.Sprintf("bring that director back; only if it has not been promoted, run 'saru move %d %s'", s.ID, waiting[0])
 	case len(primaries) == 0 && len(s.listMembersInState(primary.Standby)) > 0:
 		p.Kind = KindNoPrimary

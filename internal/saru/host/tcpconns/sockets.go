@@ -19,6 +19,7 @@ const (
 	diagLocalPortOffset, diagRemotePortOffset = 4, 6
 	diagLocalAddrOffset, diagRemoteAddrOffset = 8, 24
 	diagReceiveQueueOffset                    = 56
+	diagUIDOffset                             = 64
 	diagInodeOffset, diagMessageSize          = 68, 72
 )
 
@@ -38,15 +39,15 @@ func VisitEstablished(visit func(client, service netip.AddrPort)) error {
 	return visitInStates(1<<unix.BPF_TCP_ESTABLISHED, visit)
 }
 
-// HasConnectionTo reports whether a socket of this host is connected to an end on another host that matches.
-func HasConnectionTo(matches func(remote netip.AddrPort) bool) (found bool, _ error) {
+// HasConnectionTo reports whether a socket of a user is connected to a port of another host.
+func HasConnectionTo(port uint16, uid uint32) (found bool, _ error) {
 	own, err := listOwnAddrs()
 	if err != nil {
 		return false, fmt.Errorf("list the addresses: %w", err)
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED, func(remote, _ netip.AddrPort) {
-			found = found || !own[remote.Addr()] && matches(remote)
+		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED, func(remote, _ netip.AddrPort, owner uint32) {
+			found = found || remote.Port() == port && owner == uid && !own[remote.Addr()]
 		})
 		if err != nil {
 			return false, fmt.Errorf("list the sockets: %w", err)
@@ -66,7 +67,7 @@ func visitInStates(socketStates uint32, visit func(client, service netip.AddrPor
 		}
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		if err := visitSockets(family, socketStates, visitRemote); err != nil {
+		if err := visitSockets(family, socketStates, func(client, service netip.AddrPort, _ uint32) { visitRemote(client, service) }); err != nil {
 			return fmt.Errorf("list the sockets: %w", err)
 		}
 	}
@@ -87,7 +88,7 @@ func listOwnAddrs() (map[netip.Addr]bool, error) {
 	return own, err
 }
 
-func visitSockets(family byte, states uint32, visit func(client, service netip.AddrPort)) error {
+func visitSockets(family byte, states uint32, visit func(remote, local netip.AddrPort, uid uint32)) error {
 	request := make([]byte, diagRequestSize)
 	request[0], request[1] = family, unix.IPPROTO_TCP
 	binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], states)
@@ -106,6 +107,7 @@ func visitSockets(family byte, states uint32, visit func(client, service netip.A
 		visit(
 			toAddrPort(m[diagRemoteAddrOffset:][:addrSize], binary.BigEndian.Uint16(m[diagRemotePortOffset:])),
 			toAddrPort(m[diagLocalAddrOffset:][:addrSize], binary.BigEndian.Uint16(m[diagLocalPortOffset:])),
+			readUID(m),
 		)
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"hash/fnv"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -26,6 +25,8 @@ type databaseWatch struct {
 	bootID     string
 
 	run primary.Run
+	// uidByPort has the owner of the listener at each named port.
+	uidByPort map[uint16]uint32
 	// failingSince is when the present run began to fail its check. It is zero while the check passes.
 	failingSince time.Time
 	replicates   bool
@@ -54,6 +55,7 @@ func (s *Set) watchDatabase(t *settings.Tracker, check check) check {
 // so it changes nothing. The prober, which looks at the same sockets, reports the error.
 func (w *databaseWatch) findRun() primary.Run {
 	var inodes []uint32
+	uidByPort := map[uint16]uint32{}
 	for _, share := range w.listShares() {
 		for _, service := range share.NamedServices() {
 			listener, err := tcpconns.FindListener(service, share.VIPs)
@@ -62,9 +64,11 @@ func (w *databaseWatch) findRun() primary.Run {
 			}
 			if listener.Addr.IsValid() {
 				inodes = append(inodes, listener.Inode)
+				uidByPort[service.Port] = listener.UID
 			}
 		}
 	}
+	w.uidByPort = uidByPort
 	if run := identifyRun(w.bootID, inodes); run != w.run {
 		w.run = run
 		w.forgetFailures()
@@ -90,19 +94,16 @@ func (w *databaseWatch) judgeReplication(r result) bool {
 	return w.replicates
 }
 
-// callsOtherDatabase reports whether this host has a connection to a named port of another host, as a
-// replica has to its primary. Clients on this host call the virtual IP instead.
+// callsOtherDatabase reports whether the database's user has a connection to the database's port on
+// another host, as a replica has to its primary.
 func (w *databaseWatch) callsOtherDatabase() bool {
-	shares := w.listShares()
-	isDatabase := func(remote netip.AddrPort) bool {
-		hasPort := func(v settings.Service) bool { return v.Port == remote.Port() }
-		return slices.ContainsFunc(shares, func(s *settings.Share) bool {
-			return !s.IsVIP(remote.Addr()) && slices.ContainsFunc(s.NamedServices(), hasPort)
-		})
+	for port, uid := range w.uidByPort {
+		// After an error the next check looks again.
+		if found, _ := tcpconns.HasConnectionTo(port, uid); found {
+			return true
+		}
 	}
-	// After an error the next check looks again.
-	found, _ := tcpconns.HasConnectionTo(isDatabase)
-	return found
+	return false
 }
 
 // identifyRun names a run by its sockets. The kernel counts their inodes upwards, and anew after each boot.

@@ -81,7 +81,7 @@ func (f *Follower) logPrimaryChange(previous, state primary.State) {
 		e.IsTrouble = true
 		f.Trackers.log.Warn("this director "+e.Text, "share", f.Share.ID)
 	case state == primary.Waiting:
-		e.Text = "is a primary again, and waits to hear whether another director has been promoted meanwhile"
+		e.Text = "is a primary, and waits to hear whether another director has been promoted meanwhile"
 		f.Trackers.log.Info("this director "+e.Text, "share", f.Share.ID)
 	case previous == primary.Untracked:
 		// A start or a reload changes no database.

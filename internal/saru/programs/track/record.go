@@ -45,7 +45,12 @@ func (f *Follower) secondPrimaryMarkPath() string {
 	return fmt.Sprintf("%s.second-primary-%d", f.Share.ControlSocket, f.Share.ID)
 }
 
+// clusterID changes with the seed. The directors of a share without addresses hear each other while their
+// seeds differ, so the first to restart would begin anew beside the other's term. Such a share has no id.
 func (f *Follower) clusterID() string {
+	if f.Share.OnlyElects() {
+		return ""
+	}
 	return hex.EncodeToString(f.Share.Keys.DeriveSeed("primary record", 8))
 }
 
@@ -103,10 +108,12 @@ func (f *Follower) StoreRecords(ctx context.Context) error {
 		if err != nil {
 			return nil // The share is stopping.
 		}
-		if current.HasResult {
+		switch {
+		case current.HasResult:
 			err = f.writeRecord(current.Record)
 			f.Engine.NotePrimaryRecordStored(ctx, current.Record, err == nil)
-		} else {
+		case current.Record == primary.Record{}:
+			// A reload has removed the tracker. Any other record without a result is the one from the disk.
 			f.removeRecord()
 		}
 		retry = nil

@@ -174,24 +174,33 @@ func (t *tracker) failsOnlyForOwner() bool {
 }
 
 // showsRoleLocked reports whether a tracker only withholds its positive weight from one host of a database
-// pair. Those hosts differ by design, so such a weight says which role an address prefers.
-func (s *Set) showsRoleLocked(t *tracker) bool {
-	isPreference := t.config.Weight > 0 && t.config.Kind == settings.TrackCommand
+// pair. Those hosts differ by design, so such a weight says which role an address prefers. An owner without
+// any of its weights is reported, since no director then has the preferred role.
+func (s *Set) showsRoleLocked(t *tracker, share int) bool {
+	isPreference := func(o *tracker) bool {
+		return o.config.Weight > 0 && o.config.Kind == settings.TrackCommand && o.config.Concerns(share)
+	}
 	hasAnswered := t.state.phase == phaseFailing && !t.state.lastFailure.isInconclusive
-	return isPreference && hasAnswered && slices.ContainsFunc(s.trackers, func(o *tracker) bool { return o.config.IsPrimary })
+	if !isPreference(t) || !hasAnswered || !slices.ContainsFunc(s.trackers, func(o *tracker) bool { return o.config.IsPrimary }) {
+		return false
+	}
+	return !s.isOwned[share] || slices.ContainsFunc(s.trackers, func(o *tracker) bool { return isPreference(o) && o.state.phase == phasePassing })
 }
 
 func (s *Set) isIdleLocked(t *tracker) bool {
 	if t.config.IsPrimary {
 		return t.state.showsStandby(&t.config)
 	}
-	if s.showsRoleLocked(t) {
-		return true
-	}
+	showsRole := false
 	for share, isOwned := range s.isOwned {
-		if isOwned && t.config.Concerns(share) {
+		if s.showsRoleLocked(t, share) {
+			showsRole = true
+		} else if isOwned && t.config.Concerns(share) {
 			return false
 		}
+	}
+	if showsRole {
+		return true
 	}
 	// A former owner's server has stopped, however long the tracker takes to fall.
 	isFalling := t.state.phase != phaseFailing && t.state.contraryResults > 0
@@ -208,7 +217,7 @@ func (s *Set) Faults(share int) (all []fault.Fault, changed <-chan struct{}) {
 	defer s.mu.Unlock()
 	var asConfigured []fault.Fault
 	for _, t := range s.trackers {
-		isIdle := !s.isOwned[share] && t.failsOnlyForOwner() || s.showsRoleLocked(t)
+		isIdle := !s.isOwned[share] && t.failsOnlyForOwner() || s.showsRoleLocked(t, share)
 		if t.config.Concerns(share) && !isIdle {
 			config := t.config
 			asConfigured = append(asConfigured, t.state.faults(&config)...)

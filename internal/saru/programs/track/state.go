@@ -117,7 +117,7 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 		f.Harm = fault.HarmLasting
 		switch _, withdraws := s.weigh(t); {
 		case t.IsPrimary:
-			// The engine withdraws the director by Set.PrimaryResult.
+			// The engine withdraws the director by rule M10.
 			f.Harm = fault.HarmUnproven
 			f.Impact = "the virtual IP would not follow the primary there"
 		case t.Effect == settings.TrackClose, withdraws:

@@ -118,3 +118,12 @@ func TestReplicaThatRestartsWritableGetsNothing(t *testing.T) {
 	p.awaitWrite()
 	p.d2.Await(sarulab.IsServedBy("d1"))
 }
+
+// With a virtual IP, a new seed makes both directors begin without a record.
+func TestMasterKeepsTheAddressAfterAChangeOfTheSeed(t *testing.T) {
+	t.Parallel()
+	p := newRedisPair(t)
+	changeSeed(p.Lab, p.d1, p.d2)
+	awaitSoundPair(p.d1, p.d2)
+	p.awaitWrite()
+}

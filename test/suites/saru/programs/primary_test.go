@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
+	"saru/internal/seal"
 	"saru/test/lib/sarulab"
 )
 
@@ -122,6 +124,39 @@ func TestOldPrimaryThatStartsFirstLosesToTheStoredTerm(t *testing.T) {
 	}
 }
 
+func TestRecordOutlivesAStartWithoutAResult(t *testing.T) {
+	t.Parallel()
+	_, d1, d2 := newPrimaryPair(t)
+	d2.Kill()
+	d2.WriteTrackedFile(".check", "exec sleep 30")
+	d2.Start()
+	d2.Await(sarulab.HasTracker("database", api.TrackerPending))
+	time.Sleep(2 * sarulab.Pace.Lease)
+	d2.Kill()
+	setPrimary(d2, true)
+	d2.Start()
+	awaitSoundPair(d2, d1)
+}
+
+func TestPrimaryServesAfterAChangeOfTheSeed(t *testing.T) {
+	t.Parallel()
+	l, d1, d2 := newPrimaryPair(t)
+	changeSeed(l, d2, d1)
+	awaitSoundPair(d2, d1)
+}
+
+// changeSeed gives the directors a new seed, and restarts one after the other.
+func changeSeed(l *sarulab.Lab, order ...*sarulab.Node) {
+	cfg, err := settings.Read(order[0].Conf)
+	l.Must(err)
+	l.Must(os.WriteFile(cfg.File.Cluster.KeyFile, []byte(l.ClusterKey()+"\nseed "+seal.NewKey()+"\n"), 0o600))
+	for _, n := range order {
+		n.Kill()
+		n.Start()
+		time.Sleep(5 * sarulab.Pace.Lease)
+	}
+}
+
 func TestPrimaryWithADamagedRecordNeedsAMove(t *testing.T) {
 	t.Parallel()
 	l, d1, d2 := newPrimaryPair(t)
@@ -154,11 +189,18 @@ func TestAbsentWeightIsNoFaultOnlyInADatabasePair(t *testing.T) {
 	l, d1, d2 := newPrimaryPair(t)
 	l.EditConfig("prefer = ", "priorities = [100]\nprefer = ")
 	for _, n := range l.Nodes {
-		n.AppendTrackerConfig("[[track]]\nname = 'role'\ncommand = 'sh DIR/NODE.check'\nweight = 10")
+		n.WriteTrackedFile(".role-check", "test "+n.Name+" = d2")
+		n.AppendTrackerConfig("[[track]]\nname = 'role'\ncommand = 'sh DIR/NODE.role-check'\nweight = 10")
 		n.Signal(syscall.SIGHUP)
 	}
 	d1.Await(sarulab.HasTracker("role", api.TrackerIdle))
 	awaitSoundPair(d2, d1)
+	// No role explains a check that fails everywhere.
+	d2.WriteTrackedFile(".role-check", "exit 1")
+	d1.AwaitHealth(verdict.Degraded, sarulab.HasProblem("tracker", "d2"))
+	d2.WriteTrackedFile(".role-check", "exit 0")
+	awaitSoundPair(d2, d1)
+
 	l.EditConfig("primary = true", "weight = 10")
 	for _, n := range l.Nodes {
 		n.Signal(syscall.SIGHUP)
