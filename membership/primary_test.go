@@ -109,6 +109,19 @@ func TestPromotionWithoutAMajorityBeginsNoTerm(t *testing.T) {
 	w.runDatabaseSteps(t, databases, "cut d1 d0, promote d1 d0, heal d1 d0")
 }
 
+// The dead primary is still heard at the promotion, so the new term begins with a partner that never answers.
+func TestFormerPrimaryThatIsPromotedAgainDoesNotWait(t *testing.T) {
+	w, databases := newDatabaseWorld(7, 2, faults{cuts: true})
+	w.runDatabaseSteps(t, databases, "demote d0 promote d1 d1, stop d1 -")
+	databases[1].cutPower()
+	databases[0].isPrimary = true
+	databases[0].checkOnce()
+	w.run(w.now + simPrimarySettleTime)
+	if got := w.servingNames(); got != "d0" {
+		t.Fatalf("%s serve\n%s", got, w.dump())
+	}
+}
+
 func TestWitnessDoesNotVouchForAnOldPrimary(t *testing.T) {
 	w, databases := newDatabaseWorld(7, 2, faults{cuts: true, majority: true, witnesses: 1})
 	w.runDatabaseSteps(t, databases, "cut d0 -, promote d1 d1, power-off d1 -, heal d0 -, boot d1 d1")

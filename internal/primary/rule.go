@@ -32,7 +32,7 @@ type Rule struct {
 	resultSince time.Duration
 	// isPromoted is set while the tracker passes, with the same run with which this director was a Replica.
 	isPromoted bool
-	// lastServedAt is when this process last had the share, or 0.
+	// lastServedAt is when this process last had the share in the present term, or 0.
 	lastServedAt time.Duration
 	isWaiting    bool
 	isDemoted    bool
@@ -219,11 +219,16 @@ func (r *Rule) beginTerm(term uint32) {
 	r.record.Role = Holder
 	r.record.RunID = r.result.Run.ID
 	r.record.Partners = 0
+	r.lastServedAt = 0
 	r.isTermUnstored = true
 	r.isPromoted = false
 }
 
 // updateHolder keeps the facts that concern only the holder of the term.
+//
+// BUG(primary): A holder whose database has run on does not wait after a start of saru, so that saru can be
+// restarted freely. If a replica was promoted and switched off while saru was down, the holder serves
+// outdated data until that host is back.
 func (r *Rule) updateHolder(now time.Duration, s Situation) {
 	heard := 0
 	haveAllTerms := r.hasDisk

@@ -23,8 +23,9 @@ type Listener struct {
 	Addr netip.Addr
 	// HasBacklog means that connections wait for the server to accept them.
 	HasBacklog bool
-	// Inode tells the socket from those that listened before it. UID is its owner.
-	Inode, UID uint32
+	// Inode tells the socket from those that listened before it.
+	Inode uint32
+	Owner Owner
 }
 
 // FindListener returns the socket that serves v at one of vips. It asks the kernel instead of
@@ -54,7 +55,7 @@ func FindListener(v settings.Service, vips []netip.Prefix) (found Listener, _ er
 				return
 			}
 			if addr := findServedAddr(m, vips); addr.IsValid() {
-				found = Listener{Addr: addr, HasBacklog: !v.IsUDP && hasBacklog(m), Inode: readInode(m), UID: readUID(m)}
+				found = Listener{Addr: addr, HasBacklog: !v.IsUDP && hasBacklog(m), Inode: readInode(m), Owner: readOwner(m)}
 			}
 		})
 		if err != nil {
@@ -88,8 +89,6 @@ func hasBacklog(m []byte) bool { return binary.NativeEndian.Uint32(m[diagReceive
 
 func readInode(m []byte) uint32 { return binary.NativeEndian.Uint32(m[diagInodeOffset:]) }
 
-func readUID(m []byte) uint32 { return binary.NativeEndian.Uint32(m[diagUIDOffset:]) }
-
 // lookUpListener spares the usual case a walk through the kernel's table. It finds nothing after an
 // error, and no socket that is bound to an interface.
 func lookUpListener(at netip.AddrPort) (none Listener) {
@@ -120,5 +119,5 @@ func lookUpListener(at netip.AddrPort) (none Listener) {
 	if !isSocket || m[diagStateOffset] != unix.BPF_TCP_LISTEN {
 		return none
 	}
-	return Listener{Addr: at.Addr(), HasBacklog: hasBacklog(m), Inode: readInode(m), UID: readUID(m)}
+	return Listener{Addr: at.Addr(), HasBacklog: hasBacklog(m), Inode: readInode(m), Owner: readOwner(m)}
 }

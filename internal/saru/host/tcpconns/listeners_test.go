@@ -81,3 +81,27 @@ func TestListenerHasBacklogUntilServerAccepts(t *testing.T) {
 	defer accepted.Close()
 	check(false)
 }
+
+// The host's list of addresses lacks 127.0.0.77, so that address stands for another host.
+func TestConnectionCountsOnlyForItsOwner(t *testing.T) {
+	need.KernelOptions(t, "INET_DIAG")
+	socket, port := listen(t, "tcp4", "0.0.0.0:0")
+	defer socket.Close()
+	listener, err := FindListener(settings.Service{Addr: netip.MustParseAddr("127.0.0.1"), Port: port}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := listener.Owner
+	for _, to := range []string{"127.0.0.1", "127.0.0.77"} {
+		conn, err := net.Dial("tcp4", netip.AddrPortFrom(netip.MustParseAddr(to), port).String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for owner, want := range map[Owner]bool{own: to == "127.0.0.77", {own.uid + 1, own.cgroupID}: false, {own.uid, own.cgroupID + 1}: false} {
+			if got, err := HasConnectionTo(port, owner); err != nil || got != want {
+				t.Errorf("with a connection to %s, %+v has one: %t, %v", to, owner, got, err)
+			}
+		}
+	}
+}

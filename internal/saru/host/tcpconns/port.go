@@ -84,7 +84,7 @@ func isConnectionOfPort(port, local, remote uint16, isListenedOn map[uint16]bool
 // that listens at all addresses.
 func VisitListeners(visit func(local netip.AddrPort)) error {
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		if err := visitSockets(family, 1<<unix.BPF_TCP_LISTEN, func(_, local netip.AddrPort, _ uint32) { visit(local) }); err != nil {
+		if err := visitSockets(family, 1<<unix.BPF_TCP_LISTEN, func(_, local netip.AddrPort, _ Owner) { visit(local) }); err != nil {
 			return fmt.Errorf("list the sockets: %w", err)
 		}
 	}
@@ -105,7 +105,7 @@ func ListPeers(port uint16) (peers []netip.Addr, _ error) {
 		return nil, err
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED|1<<unix.BPF_TCP_SYN_SENT, func(remote, local netip.AddrPort, _ uint32) {
+		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED|1<<unix.BPF_TCP_SYN_SENT, func(remote, local netip.AddrPort, _ Owner) {
 			if isConnectionOfPort(port, local.Port(), remote.Port(), isListenedOn) {
 				peers = append(peers, remote.Addr())
 			}

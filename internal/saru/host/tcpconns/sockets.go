@@ -39,15 +39,33 @@ func VisitEstablished(visit func(client, service netip.AddrPort)) error {
 	return visitInStates(1<<unix.BPF_TCP_ESTABLISHED, visit)
 }
 
-// HasConnectionTo reports whether a socket of a user is connected to a port of another host.
-func HasConnectionTo(port uint16, uid uint32) (found bool, _ error) {
+// diagCgroupID is INET_DIAG_CGROUP_ID of linux/inet_diag.h.
+const diagCgroupID = 21
+
+// An Owner tells the sockets of one program from those of others.
+type Owner struct {
+	uid uint32
+	// cgroupID is 0 before Linux 5.8.
+	cgroupID uint64
+}
+
+func readOwner(m []byte) Owner {
+	owner := Owner{uid: binary.NativeEndian.Uint32(m[diagUIDOffset:])}
+	if id := nl.FindAttr(m[diagMessageSize:], diagCgroupID); len(id) == 8 {
+		owner.cgroupID = binary.NativeEndian.Uint64(id)
+	}
+	return owner
+}
+
+// HasConnectionTo reports whether a socket of an owner is connected to a port of another host.
+func HasConnectionTo(port uint16, of Owner) (found bool, _ error) {
 	own, err := listOwnAddrs()
 	if err != nil {
 		return false, fmt.Errorf("list the addresses: %w", err)
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED, func(remote, _ netip.AddrPort, owner uint32) {
-			found = found || remote.Port() == port && owner == uid && !own[remote.Addr()]
+		err := visitSockets(family, 1<<unix.BPF_TCP_ESTABLISHED, func(remote, _ netip.AddrPort, owner Owner) {
+			found = found || remote.Port() == port && owner == of && !own[remote.Addr()]
 		})
 		if err != nil {
 			return false, fmt.Errorf("list the sockets: %w", err)
@@ -67,7 +85,7 @@ func visitInStates(socketStates uint32, visit func(client, service netip.AddrPor
 		}
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		if err := visitSockets(family, socketStates, func(client, service netip.AddrPort, _ uint32) { visitRemote(client, service) }); err != nil {
+		if err := visitSockets(family, socketStates, func(client, service netip.AddrPort, _ Owner) { visitRemote(client, service) }); err != nil {
 			return fmt.Errorf("list the sockets: %w", err)
 		}
 	}
@@ -88,7 +106,7 @@ func listOwnAddrs() (map[netip.Addr]bool, error) {
 	return own, err
 }
 
-func visitSockets(family byte, states uint32, visit func(remote, local netip.AddrPort, uid uint32)) error {
+func visitSockets(family byte, states uint32, visit func(remote, local netip.AddrPort, owner Owner)) error {
 	request := make([]byte, diagRequestSize)
 	request[0], request[1] = family, unix.IPPROTO_TCP
 	binary.NativeEndian.PutUint32(request[diagRequestStatesOffset:], states)
@@ -107,7 +125,7 @@ func visitSockets(family byte, states uint32, visit func(remote, local netip.Add
 		visit(
 			toAddrPort(m[diagRemoteAddrOffset:][:addrSize], binary.BigEndian.Uint16(m[diagRemotePortOffset:])),
 			toAddrPort(m[diagLocalAddrOffset:][:addrSize], binary.BigEndian.Uint16(m[diagLocalPortOffset:])),
-			readUID(m),
+			readOwner(m),
 		)
 	})
 }

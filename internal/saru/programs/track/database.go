@@ -25,8 +25,8 @@ type databaseWatch struct {
 	bootID     string
 
 	run primary.Run
-	// uidByPort has the owner of the listener at each named port.
-	uidByPort map[uint16]uint32
+	// ownerByPort has the owner of the listener at each named port.
+	ownerByPort map[uint16]tcpconns.Owner
 	// failingSince is when the present run began to fail its check. It is zero while the check passes.
 	failingSince time.Time
 	replicates   bool
@@ -55,7 +55,7 @@ func (s *Set) watchDatabase(t *settings.Tracker, check check) check {
 // so it changes nothing. The prober, which looks at the same sockets, reports the error.
 func (w *databaseWatch) findRun() primary.Run {
 	var inodes []uint32
-	uidByPort := map[uint16]uint32{}
+	ownerByPort := map[uint16]tcpconns.Owner{}
 	for _, share := range w.listShares() {
 		for _, service := range share.NamedServices() {
 			listener, err := tcpconns.FindListener(service, share.VIPs)
@@ -64,11 +64,11 @@ func (w *databaseWatch) findRun() primary.Run {
 			}
 			if listener.Addr.IsValid() {
 				inodes = append(inodes, listener.Inode)
-				uidByPort[service.Port] = listener.UID
+				ownerByPort[service.Port] = listener.Owner
 			}
 		}
 	}
-	w.uidByPort = uidByPort
+	w.ownerByPort = ownerByPort
 	if run := identifyRun(w.bootID, inodes); run != w.run {
 		w.run = run
 		w.forgetFailures()
@@ -94,12 +94,12 @@ func (w *databaseWatch) judgeReplication(r result) bool {
 	return w.replicates
 }
 
-// callsOtherDatabase reports whether the database's user has a connection to the database's port on
-// another host, as a replica has to its primary.
+// callsOtherDatabase reports whether the database itself has a connection to its port on another host,
+// as a replica has to its primary. A pooler or a job on this host must not pass for that.
 func (w *databaseWatch) callsOtherDatabase() bool {
-	for port, uid := range w.uidByPort {
+	for port, owner := range w.ownerByPort {
 		// After an error the next check looks again.
-		if found, _ := tcpconns.HasConnectionTo(port, uid); found {
+		if found, _ := tcpconns.HasConnectionTo(port, owner); found {
 			return true
 		}
 	}
