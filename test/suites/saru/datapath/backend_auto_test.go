@@ -6,6 +6,8 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -97,8 +99,12 @@ func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	unprivileged.Start()
 	unprivileged.AwaitBackend("bpf", "allow it")
 	awaitAdmission(unprivileged)
-	if tables := l.RunIn(unprivileged.NS, "nft list tables"); strings.Contains(tables, "netdev") {
-		t.Errorf("a table of nftables is left:\n%s", tables)
+	listObjects := func(n *sarulab.Node) []string {
+		names := regexp.MustCompile(`(table \w+|chain|set|map) \S+ \{`).FindAllString(l.RunIn(n.NS, "nft --terse list ruleset"), -1)
+		return slices.Sorted(slices.Values(names))
+	}
+	if got, want := listObjects(unprivileged), listObjects(plain); !slices.Equal(got, want) || len(want) == 0 {
+		t.Errorf("after the backend nftables the ruleset has\n%s\nand without it\n%s", got, want)
 	}
 	unprivileged.Kill()
 	withoutBPF()
