@@ -140,6 +140,7 @@ func TestChangeoverOfDirectRoutingKeepsConnections(t *testing.T) {
 const straightToActiveActive = "Converting straight to active/active"
 
 func TestConvertedPairLetsAllDirectorsServeAndKeepsConnections(t *testing.T) {
+	need.Variation(t)
 	s, _ := newDirectRoutingSite(t, keepalivedGuide, "bookworm-lvs", "d1", "d2")
 	c := s.startKeepalived("With virtual servers", addPersistence)
 	assertUnmoved := c.addPersistentClients()

@@ -84,6 +84,7 @@ func startTransfers(t *testing.T) (s *ipvsCluster, all []download, file []byte) 
 // no template for it. Each server sends its name, on port 21 and on a passive port.
 func TestFTPServiceOfInitKeepsEachClientsServerAfterAFailover(t *testing.T) {
 	need.Long(t)
+	need.Variation(t)
 	const passivePort = 30000
 	s := newIPVSCluster(t, lab.Topology{Name: "ftpinit", Directors: 2, RealServers: 2, Clients: 8},
 		clusterOptions{manualStart: true, modules: []string{"ip_vs_mh"}})
