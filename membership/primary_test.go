@@ -54,6 +54,7 @@ func TestShareFollowsThePrimary(t *testing.T) {
 		"a move counts once":              "promote d1 d0, move-here d1 d1, demote d0 d1, demote d1 promote d0 d0, promote d1 d0",
 
 		"the demotion follows the promotion": "promote d1 d0, demote d0 d1, promote d0 d1, demote d1 d0",
+		"the demotion needs a restart":       "promote d1 d0, stop d0 -, rebuild d0 d1",
 		"the demotion is much later":         "promote d1 d0, wait d0 d0, demote d0 -, promote d0 d0",
 		"a busy primary is not demoted":      "promote d1 d0, refuse-briefly d0 d0",
 		"a replica restarts writable":        "start-as-primary d1 d0, demote d0 -, stop d0 -, power-off d0 -, promote d0 boot d0 d0",

@@ -101,7 +101,7 @@ type Report struct {
 	HasTerm  bool
 	Term     uint32
 	IsHolder bool
-	// IsDemoted means that a holder's database runs on, and has stopped being a primary.
+	// IsDemoted means that a holder's database runs, and is no longer a primary.
 	IsDemoted bool
 }
 

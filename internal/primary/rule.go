@@ -152,6 +152,9 @@ func (r *Rule) giveUpTerm(next uint32) {
 //
 // BUG(primary): A replica that restarts as a primary counts as promoted if it listens and fails its check
 // while it starts. Patroni's promotion right after a boot looks just the same, and must count.
+//
+// BUG(primary): If the share names no port, or only a pooler's, a stopped former primary counts as a replica.
+// Whoever starts that database while the holder is off has promoted it, and its old data gets the next term.
 func (r *Rule) judgeStandby(now time.Duration, s Situation) {
 	hearsHolder := slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.serves() && p.Term == r.record.Term })
 	// A former primary also fails its check while it is down, recovers or shuts down. Without a listener
@@ -245,7 +248,7 @@ func (r *Rule) updateHolder(now time.Duration, s Situation) {
 
 	switch {
 	case r.result.Outcome != Passes:
-		r.isDemoted = r.hasLongFailedWithoutRestart(now)
+		r.isDemoted = r.result.Replicates || r.hasLongFailedWithoutRestart(now)
 	case s.HasShare:
 		// A primary that has served without a partner need not wait for that partner after a restart.
 		r.record.Partners = heard

@@ -47,7 +47,7 @@ const (
 	SourceResourceScripts                      // A resource did not start, in mode single.
 	SourceTracker                              // A tracker fails, or has no result yet. The subject is its name.
 	SourceTrackerSetup                         // A tracker cannot see what it should watch. The subject is its name.
-	SourcePrimaryTerm                          // The term of a share that follows a primary cannot be stored.
+	SourcePrimaryTerm                          // The primary's term cannot be stored, or a standby could not begin one.
 	SourceNotifyPrograms                       // A program of [notify] failed. The subject is its key.
 	SourceSyncdState                           // A starting director waits for syncd.
 	SourceSyncd                                // syncd is gone, or lacks connections for long.

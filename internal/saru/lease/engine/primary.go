@@ -20,12 +20,18 @@ func (e *Engine) RestorePrimaryRecord(ctx context.Context, record primary.Record
 }
 
 // SetPrimaryResult applies a result of the tracker that finds the primary, and returns this director's
-// state. passedCheckBeganAt is when the tracker's last check began that passed.
-func (e *Engine) SetPrimaryResult(ctx context.Context, result primary.Result, passedCheckBeganAt time.Time) (primary.State, error) {
-	return queryEngine(ctx, e, func(now time.Duration) primary.State {
+// state and record. passedCheckBeganAt is when the tracker's last check began that passed.
+func (e *Engine) SetPrimaryResult(ctx context.Context, result primary.Result, passedCheckBeganAt time.Time) (primary.State, primary.Record, error) {
+	type answer struct {
+		state  primary.State
+		record primary.Record
+	}
+	a, err := queryEngine(ctx, e, func(now time.Duration) answer {
 		e.core.SetPrimaryResult(now, result, now-time.Since(passedCheckBeganAt))
-		return e.core.Snapshot(now).Members[0].Primary
+		record, _ := e.core.PrimaryRecord()
+		return answer{e.core.Snapshot(now).Members[0].Primary, record}
 	})
+	return a.state, a.record, err
 }
 
 // ForgetPrimary is for a share that has lost its tracker for the primary.

@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/daemon/eventlog"
 	"saru/internal/primary"
+	"saru/internal/saru/fault"
 )
 
 // A primaryFinding is what a share's tracker with primary = true has found.
@@ -62,15 +63,31 @@ func (f *Follower) passPrimaryResult(ctx context.Context) {
 		if f.primaryState != primary.Untracked {
 			f.primaryState = primary.Untracked
 			f.Engine.ForgetPrimary(ctx)
+			f.reportOutdatedStandby(ctx, false)
 		}
 		return
 	}
-	state, err := f.Engine.SetPrimaryResult(ctx, found.result, found.passedCheckBeganAt)
-	if err != nil || state == f.primaryState {
-		return // An error means that the share is stopping.
+	state, record, err := f.Engine.SetPrimaryResult(ctx, found.result, found.passedCheckBeganAt)
+	if err != nil {
+		return // The share is stopping.
 	}
-	f.logPrimaryChange(f.primaryState, state)
-	f.primaryState = state
+	f.reportOutdatedStandby(ctx, found.result.Outcome == primary.Fails && record.Role == primary.Outdated)
+	if state != f.primaryState {
+		f.logPrimaryChange(f.primaryState, state)
+		f.primaryState = state
+	}
+}
+
+// reportOutdatedStandby keeps a pair from being healthy while a promotion of this standby would not count.
+func (f *Follower) reportOutdatedStandby(ctx context.Context, isOutdated bool) {
+	problem := fault.Fault{Source: fault.SourcePrimaryTerm, Subject: "standby"}
+	if isOutdated {
+		problem.Harm = fault.HarmUnproven
+		problem.Impact = "the virtual IP would not follow a promotion there"
+		problem.Message = "its database may be out of date, and has not been seen to replicate from the primary"
+		problem.Remedy = "rebuild it as a replica; if it is one, name its own port in share.services"
+	}
+	f.Engine.SetFault(ctx, problem)
 }
 
 func (f *Follower) logPrimaryChange(previous, state primary.State) {

@@ -119,6 +119,22 @@ func TestReplicaThatRestartsWritableGetsNothing(t *testing.T) {
 	p.d2.Await(sarulab.IsServedBy("d1"))
 }
 
+func TestFormerMasterIsNoHealthyStandbyUntilItReplicates(t *testing.T) {
+	t.Parallel()
+	p := newRedisPair(t)
+	p.stopRedis(p.d1)
+	p.awaitAnswer(p.d2.NS, "OK", "replicaof", "no", "one")
+	p.awaitWrite()
+	p.startRedis(p.d1, "--replicaof", p.d2.Addr, "1")
+	p.d2.AwaitHealth(verdict.Degraded, sarulab.IsServedBy("d2"), sarulab.HasProblem("primary_term", "d1"))
+	p.awaitAnswer(p.d1.NS, "OK", "replicaof", p.d2.Addr, "6379")
+	awaitSoundPair(p.d2, p.d1)
+
+	p.stopRedis(p.d2)
+	p.awaitAnswer(p.d1.NS, "OK", "replicaof", "no", "one")
+	p.awaitWrite()
+}
+
 // With a virtual IP, a new seed makes both directors begin without a record.
 func TestMasterKeepsTheAddressAfterAChangeOfTheSeed(t *testing.T) {
 	t.Parallel()
