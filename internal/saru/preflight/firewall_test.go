@@ -47,6 +47,8 @@ func TestNftRulesThatAreLoadedAgainKeepOneJump(t *testing.T) {
 	const makeFirewall = `nft 'table ip mine { chain incoming { type filter hook input priority 0; policy drop; ip saddr 192.0.2.1 jump saru_bans; reject; }; chain saru_bans { drop; }; }'`
 	runShell(t, makeFirewall)
 	file := filepath.Join(t.TempDir(), "rules.nft")
+	// The namespace has its own network, but the host's /etc.
+	paths := strings.NewReplacer("FILE", file, "/etc/nftables.conf", file+".saved")
 	plan := new(firewall.Plan)
 	// The second file needs a jump that the first one lacks.
 	for _, hook := range []firewall.Hook{firewall.Input, firewall.Forward} {
@@ -64,7 +66,7 @@ func TestNftRulesThatAreLoadedAgainKeepOneJump(t *testing.T) {
 		var command string
 		for line := range strings.Lines(rules) {
 			if rest, isCommand := strings.CutPrefix(line, "#   "); isCommand {
-				command += strings.ReplaceAll(rest, "FILE", file)
+				command += paths.Replace(rest)
 			}
 		}
 		runShell(t, command)
