@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"saru/health"
 	"saru/internal/base/lists"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/command/configdir"
@@ -48,7 +49,14 @@ func Choose(c spec.Cluster, d *request.Dialog) (string, error) {
 
 // needsRequestForAll reports whether the default is mode single.
 func needsRequestForAll(c spec.Cluster) bool {
-	return c.IsConversion() || c.HasOnlyLocalServers() || usesNAT(c)
+	return c.IsConversion() || c.HasOnlyLocalServers() || hasLoopbackServer(c) || usesNAT(c)
+}
+
+// hasLoopbackServer reports whether IPVS leads each director's clients to a server on that director.
+func hasLoopbackServer(c spec.Cluster) bool {
+	return slices.ContainsFunc(c.Services, func(service health.Service) bool {
+		return slices.ContainsFunc(service.Servers, func(s health.Server) bool { return s.Addr.Addr().IsLoopback() })
+	})
 }
 
 func usesNAT(c spec.Cluster) bool {

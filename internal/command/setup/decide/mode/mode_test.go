@@ -59,6 +59,7 @@ func TestModeFollowsTheKindOfClusterAndThePresentFile(t *testing.T) {
 	}{
 		{r: direct, mode: "auto", wants: "mac ="},
 		{r: local, mode: "single", wants: "failback = false"},
+		{r: setuptest.RequestFor("10.9.0.100:5432", "127.0.0.1"), mode: "single", wants: "prefer"},
 		{r: nat, mode: "single", wants: "failback = true"},
 		{r: converted, mode: "single", wants: "failback = true"},
 		{r: sticky(local), mode: "auto", wants: "src-addr"},
