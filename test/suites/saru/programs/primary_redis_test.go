@@ -18,7 +18,7 @@ import (
 	"saru/test/lib/testnet"
 )
 
-// A redisPair is two directors with Redis and the manual's check. d1 begins as the master.
+// A redisPair is two directors with Redis and the plainest check. d1 begins as the master.
 type redisPair struct {
 	*sarulab.ClientLAN
 	d1, d2 *sarulab.Node
