@@ -191,15 +191,13 @@ func (s *Set) isIdleLocked(t *tracker) bool {
 	if t.config.IsPrimary {
 		return t.state.showsStandby(&t.config)
 	}
-	showsRole := false
 	for share, isOwned := range s.isOwned {
-		if s.showsRoleLocked(t, share) {
-			showsRole = true
-		} else if isOwned && t.config.Concerns(share) {
+		if isOwned && t.config.Concerns(share) && !s.showsRoleLocked(t, share) {
 			return false
 		}
 	}
-	if showsRole {
+	// A share that a reload has added does not run before the next start, and its trackers do.
+	if slices.ContainsFunc(s.shares, func(share *settings.Share) bool { return s.showsRoleLocked(t, share.ID) }) {
 		return true
 	}
 	// A former owner's server has stopped, however long the tracker takes to fall.
