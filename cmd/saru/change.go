@@ -29,7 +29,7 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 moved. IPVS connections go on if syncd runs. The drain lasts until
 'saru undrain' or a restart of that director's saru.
 
-With target "local" in modes flood, forward and auto, the director keeps its TCP
+With target "local" in modes forward and flood, the director keeps its TCP
 connections until they end or timing.keep_connections is over. The command waits
 for that too, and shows how many are left.
 

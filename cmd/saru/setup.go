@@ -25,7 +25,7 @@ to 30 s and does not change the exit status.
 
 One director serves at a time (mode single) after a conversion, under NAT, and
 if the servers run on the directors. --mode asks for more, and for such servers
---sticky does too. With other real servers all directors serve (mode auto).
+--sticky does too. With other real servers all directors serve (mode forward).
 
 An existing key is kept, and so are the files that an earlier version wrote for
 the same options. If another file exists with different content, init writes
@@ -82,7 +82,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.StringVar(&c.NATGateway, "gateway", "", "for LVS-NAT: the `address` of the real servers' default gateway, which the directors share; or \"none\" if those of --from have none")
 	flags.BoolVar(&c.HasFullNAT, "full_nat", false, "translate the clients' addresses too, so that the real servers need no setup; one director serves at a time")
 	flags.StringVar(&c.ClusterName, "name", "", "`name` of the cluster")
-	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single, spread or routed (default: single with --from; else that of the present file, as said above; else single for NAT or without real servers; else auto)")
+	flags.StringVar(&c.Mode, "mode", "", "the `mode`: forward, single, spread, routed or flood (default: single with --from; else that of the present file, as said above; else single for NAT or without real servers; else forward)")
 	flags.Var(&c.NextHops, "next_hops", "for mode spread, which it implies: free addresses of the LAN, through which a router's route brings one virtual IP to all directors")
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")

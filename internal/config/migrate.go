@@ -14,8 +14,8 @@ type rule struct {
 	section, key string
 	// applies is asked for each such section.
 	applies func(*section) bool
-	// value is TOML on one line. It replaces the key's value, or the key is added.
-	value string
+	// value returns TOML on one line. It replaces the key's value, or the key is added.
+	value func(*section) string
 	// reason completes "because".
 	reason string
 }
@@ -47,8 +47,9 @@ func applyRules(text []byte, rules []rule) Migration {
 			if r.section != s.path || !r.applies(s) {
 				continue
 			}
-			if e, ok := s.planAssignment(r.key, r.value); ok {
-				e.note = fmt.Sprintf("%s.%s is read as %s, because %s; write that into the file", r.section, r.key, r.value, r.reason)
+			value := r.value(s)
+			if e, ok := s.planAssignment(r.key, value); ok {
+				e.note = fmt.Sprintf("%s.%s is read as %s, because %s; write that into the file", r.section, r.key, value, r.reason)
 				edits = append(edits, e)
 			}
 		}

@@ -21,7 +21,7 @@ func TestShareWithSharedMACAndNoModeFloods(t *testing.T) {
 		"[share]\nxdp = true\nmac = 'm'":                                    {"flood"},
 		"[[share]]\nmac = 'm'\n[[share]]\nid = 2\n[[share]]\nmac = 'n'":     {"flood", "", "flood"},
 		"[[share]]\nid = 1\n[[share]]\nid = 2\n[share.inside]\nmac = 'm'":   {"", "flood"},
-		"[share]\nmac = 'm'\nMode = 'auto'":                                 {"auto"},
+		"[share]\nmac = 'm'\nMode = 'forward'":                              {"forward"},
 		"[share]\nmac = ''\nxdp = false":                                    {""},
 		"[share]\n# mac = 'm'\nrules = ['''\nmac = 'm'\n''']\n[x]\nmac = 1": {""},
 	} {
@@ -32,6 +32,20 @@ func TestShareWithSharedMACAndNoModeFloods(t *testing.T) {
 		m := Migrate([]byte(text))
 		if !slices.Equal(got, want) || len(m.Notes) != strings.Count(fmt.Sprint(want), "flood") {
 			t.Errorf("%q has the modes %q, want %q; the notes are %q", text, got, want, m.Notes)
+		}
+	}
+}
+
+func TestModeAutoIsForwardAndKeepsItsSharedMAC(t *testing.T) {
+	for text, want := range map[string]string{
+		"[share]\nmode = 'auto'":                                  "[{forward 02:00:5e:00:01:01}]",
+		"[share]\nmac = ''\nMode = \"auto\"\nid = 0x10":           "[{forward 02:00:5e:00:01:10}]",
+		"[share]\nmac = 'm'\nmode = 'auto'":                       "[{forward m}]",
+		"share = [{mode = 'auto', id = 200}, {mode = 'forward'}]": "[{forward 02:00:5e:00:01:c8} {forward }]",
+		"[share]\nbackend = 'auto'\ninterface = 'auto'":           "[{ }]",
+	} {
+		if got := fmt.Sprint(PeekShares[struct{ Mode, MAC string }]([]byte(text))); got != want {
+			t.Errorf("%q is read as %s, want %s", text, got, want)
 		}
 	}
 }
@@ -60,7 +74,7 @@ func TestErrorsAndNotesHaveTheLinesOfTheFile(t *testing.T) {
 }
 
 func TestRuleReplacesAValueInAnySection(t *testing.T) {
-	rules := []rule{{section: "service.alert", key: "on", value: `"new"`, applies: func(s *section) bool { return s.has("on") }}}
+	rules := []rule{{section: "service.alert", key: "on", value: always(`"new"`), applies: func(s *section) bool { return s.has("on") }}}
 	for _, old := range []string{`'old'`, `"o\u006cd"`, "true", "12", "1.5"} {
 		const format = "on = 1\n[[service]]\nalert.on = %s # x\n[[service]]\n[[service.alert]]\non = %[1]s\n"
 		if got := applyRules(fmt.Appendf(nil, format, old), rules); string(got.Text) != fmt.Sprintf(format, `"new"`) {
@@ -70,7 +84,7 @@ func TestRuleReplacesAValueInAnySection(t *testing.T) {
 }
 
 func FuzzMigrationKeepsTOMLValid(f *testing.F) {
-	for _, text := range []string{"[share]\nmac = 'm'", "share = [{inside.mac = 'm', id = 1}]", "share.xdp = true\n[share.mode]"} {
+	for _, text := range []string{"[share]\nmac = 'm'", "share = [{inside.mac = 'm', id = 1}]", "share.xdp = true\n[share.mode]", "share.mode = 'auto'"} {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -7,7 +7,7 @@
 // with lease/engine, which follows a heartbeat from the tick to the lease.
 //
 //	preflight/   can saru start on this machine? 'saru check'
-//	lanmode/     the modes on a LAN: flood, forward, auto, spread and single
+//	lanmode/     the modes on a LAN: flood, forward, spread and single
 //	routedmode/  mode routed, in which routers divide the clients
 //	mode/        what a mode must do, and what all modes have in common
 //	fitness/     all that observes whether this director can serve clients

@@ -89,7 +89,7 @@ func (l *LAN) onLinkNetworks() (announced, tooLarge []netip.Prefix, err error) {
 }
 
 func (l *LAN) sendGratuitousARP(op uint16, vip netip.Addr, own [6]byte) error {
-	p := arpPacket{op: op, senderMAC: l.advertisedMAC(), senderIP: vip, targetIP: vip}
+	p := arpPacket{op: op, senderMAC: l.vipMAC(), senderIP: vip, targetIP: vip}
 	if op == arpOpReply {
 		// A gratuitous reply repeats the MAC (RFC 5944 section 4.6).
 		p.targetMAC = p.senderMAC
@@ -99,7 +99,7 @@ func (l *LAN) sendGratuitousARP(op uint16, vip netip.Addr, own [6]byte) error {
 }
 
 func (l *LAN) sendUnsolicitedAdvertisement(flags byte, vip netip.Addr, own [6]byte) error {
-	p := ndPacket{icmpType: neighbourAdvertisement, flags: flags, src: vip, dst: allNodesGroup, target: vip, mac: l.advertisedMAC()}
+	p := ndPacket{icmpType: neighbourAdvertisement, flags: flags, src: vip, dst: allNodesGroup, target: vip, mac: l.vipMAC()}
 	var buf [ndFrameLen]byte
 	return l.writeFrame(l.ndSocket, p.appendFrame(buf[:0], multicastMAC(allNodesGroup), own))
 }

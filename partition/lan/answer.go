@@ -51,26 +51,7 @@ func isTemporarySendError(err error) bool {
 
 func (l *LAN) isVIP(a netip.Addr) bool { return l.vips.Load().index.Contains(a) }
 
-// advertisedMAC returns the MAC that hosts should send to.
-func (l *LAN) advertisedMAC() [6]byte {
-	if len(l.cfg.Flooded) == 6 && l.cfg.Floods() {
-		return [6]byte(l.cfg.Flooded)
-	}
-	return l.vipMAC()
-}
-
-// chooseAnswerMAC returns the MAC for the answer to sender's request for vip.
-func (l *LAN) chooseAnswerMAC(request []byte, sender, vip netip.Addr) [6]byte {
-	mac := l.advertisedMAC()
-	hasChoice := mac != l.vipMAC() && l.cfg.NeedsOwnMAC != nil && !sender.IsUnspecified()
-	if hasChoice && l.cfg.NeedsOwnMAC([6]byte(request[6:]), vip, [6]byte(request) == mac) {
-		return l.vipMAC()
-	}
-	return mac
-}
-
-// isOurMAC reports whether mac is one that this director gives out for the virtual addresses:
-// Config.MAC or Config.Flooded.
+// isOurMAC reports whether mac is Config.MAC or Config.Flooded. A director of 0.6.0 may name the latter.
 func (l *LAN) isOurMAC(mac [6]byte) bool {
 	return mac == l.vipMAC() || slices.Equal(mac[:], l.cfg.Flooded)
 }
@@ -110,7 +91,7 @@ func (l *LAN) answerARP(frame []byte) error {
 	if p.op != arpOpRequest || p.senderIP == p.targetIP || !l.isVIP(p.targetIP) || !isUnicast(p.senderMAC) || !l.shouldAnswer(frame, p.targetIP, p.senderIP) {
 		return nil
 	}
-	reply := arpPacket{op: arpOpReply, senderMAC: l.chooseAnswerMAC(frame, p.senderIP, p.targetIP), senderIP: p.targetIP, targetMAC: p.senderMAC, targetIP: p.senderIP}
+	reply := arpPacket{op: arpOpReply, senderMAC: l.vipMAC(), senderIP: p.targetIP, targetMAC: p.senderMAC, targetIP: p.senderIP}
 	if err := l.send(l.arpSocket, reply.appendFrame, p.senderMAC); err != nil {
 		return err
 	}
@@ -137,7 +118,7 @@ func (l *LAN) answerND(frame []byte) error {
 	if p.icmpType != neighbourSolicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(frame, p.target, p.src) {
 		return nil
 	}
-	reply := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagSolicited | l.advertisementFlags(), src: p.target, dst: p.src, target: p.target, mac: l.chooseAnswerMAC(frame, p.src, p.target)}
+	reply := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagSolicited | l.advertisementFlags(), src: p.target, dst: p.src, target: p.target, mac: l.vipMAC()}
 	to := p.mac
 	switch {
 	case p.src == unspecifiedIPv6: // duplicate address detection (RFC 4862 section 5.4.3)

@@ -15,8 +15,7 @@
 //     the operator had put on the loopback interface stays.
 //
 // With Config.Own there is no shared MAC. The LAN answers with the interface's own
-// MAC, and package forward handles the frames. Config.Flooded lets it change between
-// the two.
+// MAC, and package forward handles the frames.
 //
 // # IPv4
 //

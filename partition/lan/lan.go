@@ -40,15 +40,9 @@ type Config struct {
 	// that answers then receives all frames, and package forward passes them on.
 	Own bool
 
-	// Flooded is an optional shared MAC for use with Own. While Floods returns true, answers
-	// and announcements carry Flooded instead of MAC. The caller must make the interface
-	// receive frames for it.
+	// Flooded is an optional shared MAC for use with Own. The interface receives the frames for it,
+	// so that a host that still has it gets an answer to its unicast request. No answer names it.
 	Flooded net.HardwareAddr
-	Floods  func() bool
-	// NeedsOwnMAC, unless nil, is called before an answer would carry Flooded, except to a probe. If it
-	// returns true, that answer carries MAC. host is the source of the request's frame, and
-	// isToFlooded describes its destination.
-	NeedsOwnMAC func(host [6]byte, vip netip.Addr, isToFlooded bool) bool
 
 	// Speaks, unless nil, is called right before each answer or announcement is sent. If it
 	// returns false, the frame is dropped. The late check is needed because preparing a frame
@@ -172,7 +166,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if l.netlinkHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("lan: open a netlink socket: %w", err)
 	}
-	if l.arpSocket, err = openARPSocket(ifi, l.vipMAC(), cfg.VIPs...); err != nil {
+	if l.arpSocket, err = openARPSocket(ifi, l.joinedMAC(), cfg.VIPs...); err != nil {
 		return nil, fmt.Errorf("lan: join %v on %s: %w", cfg.MAC, cfg.Interface, err)
 	}
 	if l.netlinkDumpConn, err = nl.Dial(); err == nil {
@@ -208,6 +202,14 @@ func (l *LAN) vipMAC() [6]byte {
 		return l.ownMAC()
 	}
 	return [6]byte(l.cfg.MAC)
+}
+
+// joinedMAC returns the MAC whose frames arpSocket makes the interface receive.
+func (l *LAN) joinedMAC() [6]byte {
+	if l.cfg.Flooded != nil {
+		return [6]byte(l.cfg.Flooded)
+	}
+	return l.vipMAC()
 }
 
 // requiredSysctls returns the sysctls that the virtual addresses need.

@@ -104,7 +104,7 @@ func (p *conflictProber) readAnswers(ctx context.Context, socket *os.File, deadl
 		case err != nil:
 			return err
 		}
-		// Directors in mode auto send each other test answers, which do not show that requests are answered.
+		// Directors of 0.6.0 in mode auto send each other test answers, which do not show that requests are answered.
 		if to := [6]byte(buf); isUnicast(to) && to != p.ownMAC {
 			continue
 		}

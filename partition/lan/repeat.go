@@ -171,7 +171,7 @@ func (r *requestRepeater) recordNeighbour(p *ndPacket, frameSource [6]byte) {
 // request must not be repeated. The kernel would ignore a reply to a shared MAC.
 func (r *requestRepeater) chooseSender(target netip.Addr) (best netip.Addr) {
 	l := r.lan
-	if target.IsUnspecified() || l.isVIP(target) || l.advertisedMAC() != l.ownMAC() {
+	if target.IsUnspecified() || l.isVIP(target) || l.vipMAC() != l.ownMAC() {
 		return best
 	}
 	commonBits := -1

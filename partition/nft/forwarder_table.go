@@ -116,7 +116,7 @@ func (f *forwarderTable) addChains() {
 		t.chains = append(t.chains, chains...)
 	}
 	base := chain{name: forwarderBaseChain, hook: nftables.ChainHookIngress, priority: forwarderPriority, device: cfg.Interface}
-	// This rule comes first, because it ends the chain for all flooded frames of mode auto.
+	// This rule comes first, because it ends the chain for all flooded frames.
 	base.rules = []exprs{rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept())}
 	for i := range t.families {
 		base.rules = append(base.rules, t.families[i].vipRules(goTo("vip_"+t.families[i].name))...)

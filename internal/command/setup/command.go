@@ -117,13 +117,6 @@ func (c *Command) configure(ctx context.Context, m *machine.Machine) error {
 		}
 		return err
 	}
-	if c.isAutoByDefault(m, d.files) {
-		if c.FloodReason = findFloodReason(mistakes, cfg); c.FloodReason != "" {
-			if d, err = c.makeDraft(ctx, m); err != nil {
-				return err
-			}
-		}
-	}
 	if c.Import {
 		d.remarks = append(d.remarks, transfer.DescribeMissingReferences(ctx, d.files, m.Loader, c.ConfigDir(), cfg)...)
 	}
@@ -131,7 +124,7 @@ func (c *Command) configure(ctx context.Context, m *machine.Machine) error {
 	if err := write.Files(ctx, c.Options, m, out, d.files, d.update, d.cluster.InputsDigest); err != nil {
 		return err
 	}
-	remarks := append(d.remarks, mistakes.ListTasks(c.Import, c.chooseCorrectionFlags(ctx, m, d.files, mistakes))...)
+	remarks := append(d.remarks, mistakes.ListTasks(c.Import)...)
 	if c.IsConversion() || c.Import {
 		// The tasks come last, where they cannot scroll away.
 		defer out.PrintRemarks(spec.SelectRemarks(remarks, checks.RemarkTask))

@@ -62,7 +62,7 @@ func (r *ReloadResult) Text() string {
 }
 
 // ModeChangeAdvice is the procedure of docs/modes.md. Directors in different modes do not form a cluster.
-const ModeChangeAdvice = "unless the change is between auto and forward, stop saru on all directors but one, restart that one, then start the others"
+const ModeChangeAdvice = "to change the mode, stop saru on all directors but one, restart that one, then start the others"
 
 // ChangesMode reports whether one of restartKeys is the mode of a share.
 func ChangesMode(restartKeys []string) bool {

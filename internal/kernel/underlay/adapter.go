@@ -86,10 +86,6 @@ func Open(cfg Config) (_ *Adapter, err error) {
 	return a, nil
 }
 
-// HasTranslatingBridge reports whether IsIntact has found that a bridge translates a virtual
-// address, or presumably does. It never blocks.
-func (a *Adapter) HasTranslatingBridge() bool { return a.hasTranslated.Load() }
-
 // Follow adapts the rules after each change of the machine's interfaces, until ctx ends.
 func (a *Adapter) Follow(ctx context.Context, changes <-chan struct{}) error {
 	for {

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"strings"
 	"testing"
 )
 
@@ -24,26 +23,5 @@ func TestNoteOnStaleEntryEndsWithItsSender(t *testing.T) {
 	st.Filter.PacketsToOwnMAC = 3
 	if got := st.packetLossLines(); len(got) > 0 {
 		t.Errorf("the status blames a host that it cannot name: %q", got)
-	}
-}
-
-func TestStatusMentionsModeSpreadWhileIPVSForwards(t *testing.T) {
-	for name, c := range map[string]struct {
-		modeInUse, target string
-		bucketsOfOther    int
-		isMentioned       bool
-	}{
-		"forwarding":    {"forward", "ipvs", 1, true},
-		"flooding":      {"flood", "ipvs", 1, false},
-		"proxy":         {"forward", "local", 1, false},
-		"lone director": {"forward", "ipvs", 0, false},
-	} {
-		var st Status
-		st.Share = ShareStatus{VIPs: []string{"10.9.0.100"}, Mode: "auto", ModeInUse: c.modeInUse, TrafficTarget: c.target}
-		st.Members = []MemberStatus{{Name: "d1", OpenBuckets: 1}, {Name: "d2", OpenBuckets: c.bucketsOfOther}}
-		var out strings.Builder
-		if err := st.Print(&out); err != nil || strings.Contains(out.String(), "mode spread") != c.isMentioned {
-			t.Errorf("%s: %v\n%s", name, err, &out)
-		}
 	}
 }

@@ -31,23 +31,12 @@ func (st *Status) packetLossLines() (all []string) {
 	add(st.Filter.LastSenderToOwnMAC != "" && st.Share.Mode != "single", "%s to this node's own MAC, last from %s: that host has a stale ARP entry",
 		printable.Count(st.Filter.PacketsToOwnMAC, "packet came", "packets came"), st.Filter.LastSenderToOwnMAC)
 	add(st.Filter.BypassingPackets > 0, "%s dropped that came to a virtual IP by DNAT or by another interface with the same MAC; "+
-		"redirect to another address, give that interface its own MAC, or use mode flood", printable.Count(st.Filter.BypassingPackets, "packet was", "packets were"))
+		"redirect to another address, or give that interface its own MAC", printable.Count(st.Filter.BypassingPackets, "packet was", "packets were"))
 	add(st.Filter.QueueOverrunPackets > 0, "%s dropped because the queues were full",
 		printable.Count(st.Filter.QueueOverrunPackets, "packet was", "packets were"))
 	add(st.Filter.RateLimitedFragments > 0, "%s dropped by the rate limit share.fragments; raise it if they come from clients",
 		printable.Count(st.Filter.RateLimitedFragments, "fragment was", "fragments were"))
 	return all
-}
-
-// throughputLines mentions mode spread while IPVS forwards in mode auto. A lone director always does.
-func (st *Status) throughputLines() []string {
-	for _, s := range st.allShares() {
-		serving := slices.DeleteFunc(slices.Clone(s.Members), func(m MemberStatus) bool { return m.OpenBuckets == 0 })
-		if s.Share.ModeInUse == "forward" && s.Share.TrafficTarget != "local" && len(serving) > 1 {
-			return []string{"forwarding limits the throughput; without NAT, mode spread gives more"}
-		}
-	}
-	return nil
 }
 
 func (q *QuorumStatus) text() string {
@@ -57,12 +46,8 @@ func (q *QuorumStatus) text() string {
 	return fmt.Sprintf("%s, %d heard", q.Policy, q.VotersHeard)
 }
 
-// modeText describes the owner and the preference list in mode single, or whether mode auto
-// currently floods or forwards. It returns "" in other modes.
+// modeText describes the owner and the preference list in mode single. It returns "" in other modes.
 func (s *ShareStatus) modeText(members []MemberStatus) string {
-	if s.ModeInUse != "" {
-		return s.Mode + ", using " + s.ModeInUse + ReasonSuffix(s.NoFloodingReason)
-	}
 	if s.Failback == nil {
 		return ""
 	}

@@ -122,7 +122,7 @@ func (s *StatusScreen) addOverview(p *page) {
 			p.addField("tracker", "%s", t.text())
 		}
 	}
-	for _, text := range slices.Concat(s.restartLines(), s.packetLossLines(), s.throughputLines()) {
+	for _, text := range slices.Concat(s.restartLines(), s.packetLossLines()) {
 		p.addField("note", "%s", text)
 	}
 }

@@ -181,11 +181,6 @@ type ShareStatus struct {
 	// Spread is set in mode spread, on a director whose share runs.
 	Spread *SpreadStatus `json:"spread,omitempty"`
 
-	// ModeInUse is "flood" or "forward" in mode auto, and empty in other modes.
-	ModeInUse string `json:"using,omitempty"`
-	// NoFloodingReason is the reason why mode auto does not flood.
-	NoFloodingReason string `json:"using_why,omitempty"`
-
 	// Services lists the IPVS services whose packets are mapped to buckets differently from
 	// the share's default, such as persistent ones.
 	Services []ServiceStatus `json:"services"`

@@ -11,7 +11,7 @@ import (
 )
 
 // A delivery brings the clients' frames to the director that serves them. The modes flood,
-// forward, auto, single and spread each have one, in a file of that name.
+// forward, single and spread each have one, in a file of that name.
 type delivery interface {
 	// open installs the mode's rules in the kernel. It is called after the packet filter is
 	// installed, and before the virtual addresses, the engine and gossip exist.

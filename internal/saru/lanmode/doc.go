@@ -1,6 +1,6 @@
 // Package lanmode implements the modes in which directors take their clients from a LAN. Mode has what
 // they have in common. They differ in their delivery, which brings a frame to the director that serves
-// it: see flood.go, forward.go, auto.go, single.go and spread.go.
+// it: see flood.go, forward.go, single.go and spread.go.
 //
 // A virtual address is local only while a filter guards it, so the filter opens first and closes last.
 //

@@ -65,17 +65,12 @@ func (m *forwardMode) open() (deliveryHooks, error) {
 	return deliveryHooks{kernelRules: []desired.Object{rules}, onOpenBucketsChanged: m.setHoldings, wrapPlanLoader: m.wrapPlanLoader}, nil
 }
 
+// tasks returns the tasks that forward frames, and that test the master's forwarding.
 func (m *forwardMode) tasks() []task.Task {
-	return m.forwardingTasks(func() bool { return true })
-}
-
-// forwardingTasks returns the tasks that forward frames, and that test the master's forwarding
-// while isInUse returns true.
-func (m *forwardMode) forwardingTasks(isInUse func() bool) []task.Task {
 	common := m.common
 	check := &prober.ForwardingCheck{
 		Engine: common.Engine, Settings: common.Settings.Load, CommonVIPs: common.AddressLists.FindCommonVIPs, LosesOwnPackets: common.linkChecker.HasLostRequests,
-		IsWanted: func() bool { return common.Prober.IsProbing() && isInUse() },
+		IsWanted: common.Prober.IsProbing,
 	}
 	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}, task.Func{Name: "forwarding check", Do: check.Run}}
 }

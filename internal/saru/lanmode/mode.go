@@ -36,7 +36,7 @@ import (
 )
 
 // A Mode is the mode.Mode of the directors that take their clients from a LAN. It has what
-// the modes flood, forward, auto, single and spread have in common: the filter, the virtual
+// the modes flood, forward, single and spread have in common: the filter, the virtual
 // addresses and the checks of the LAN.
 type Mode struct {
 	mode.Base
@@ -82,7 +82,7 @@ type Mode struct {
 	hasHadBuckets      atomic.Bool
 	// restartRequests receives the reason why the share must restart.
 	restartRequests chan error
-	// revocationToken connects the engine to the filter. It is nil unless the mode may flood.
+	// revocationToken connects the engine to the filter. It is nil unless the share accepts the shared MAC.
 	revocationToken *atomic.Uint32
 }
 
@@ -92,12 +92,8 @@ func New(c mode.Config) *Mode {
 	switch name := m.Settings.Start.Mode; name {
 	case settings.ModeFlood:
 		m.delivery = &floodMode{common: m}
-		m.revocationToken = new(atomic.Uint32)
 	case settings.ModeForward:
 		m.delivery = newForwardMode(m)
-	case settings.ModeAuto:
-		m.delivery = &autoMode{forwardMode: newForwardMode(m)}
-		m.revocationToken = new(atomic.Uint32)
 	case settings.ModeSingle:
 		m.delivery = newSingleMode(m)
 	case settings.ModeSpread:
@@ -105,6 +101,9 @@ func New(c mode.Config) *Mode {
 		m.delivery = m.spread
 	default:
 		panic("mode " + name.String() + " has no implementation")
+	}
+	if m.Settings.Start.AcceptsSharedMAC() {
+		m.revocationToken = new(atomic.Uint32)
 	}
 	return m
 }

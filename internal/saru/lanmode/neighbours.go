@@ -18,7 +18,7 @@ func (m *Mode) openARPPorts() error {
 		c := m.ConfigureARP(device)
 		// Where a neighbour answers, the flooded frames of an unknown client may arrive too. The director
 		// must then close its buckets before its peers take them.
-		c.AsksNeighbours = m.Settings.Start.Mode.UsesSharedMAC()
+		c.AsksNeighbours = m.Settings.Start.AcceptsSharedMAC()
 		c.FindHosts = func() (map[arp.Role][]netip.Addr, []netip.Addr) {
 			byRole, directors := m.FindHostsByGossip()
 			m.addClientsAndPingNodes(byRole)

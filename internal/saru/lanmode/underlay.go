@@ -21,7 +21,7 @@ func (m *Mode) openUnderlay() (err error) {
 	c.OnUnsupported = func(err error) {
 		m.Log.Warn("this kernel cannot have saru's rules for bridges and bonds; avoid NAT under br_netfilter, balance-alb and balance-tlb", "err", err)
 	}
-	if s.Mode.UsesSharedMAC() {
+	if s.AcceptsSharedMAC() {
 		c.FloodedMACs = append(c.FloodedMACs, s.SharedMAC)
 	}
 	if inside := s.RealServerSide; inside != nil {

@@ -56,6 +56,9 @@ func (m *Mode) openLAN(device string, addresses []netip.Prefix, mac net.Hardware
 		Claimed:     m.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
+	if s.Mode.UsesOwnMAC() && s.AcceptsSharedMAC() {
+		c.Flooded = s.SharedMAC
+	}
 	// The real servers' gateway stays on lo of all directors.
 	c.CallerMakesVIPsLocal = m.FloatingIPs != nil && !c.Router
 	if s.UsesIPVS && !c.Router {
@@ -160,8 +163,7 @@ func (m *Mode) newAnnouncer(l *lan.LAN, c lan.Config) *arp.Announcer {
 		ListAddrs: func() []netip.Addr {
 			return slices.DeleteFunc(listAnnouncedAddrs(l, c.Own), func(a netip.Addr) bool { return !m.IsOwnAddress(a) })
 		},
-		IsOwner:        func() bool { return m.Engine.AnswersForVIPs() },
-		CountTakeovers: func() uint64 { return m.Engine.CountTakeovers() },
+		IsOwner: func() bool { return m.Engine.AnswersForVIPs() },
 		// Such a director has probably been replaced. Wherever its frames still arrive, they
 		// would draw hosts away from its successor.
 		MustWait:     func() bool { return m.Engine.HearsNothing() },

@@ -65,6 +65,9 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		listBPFSupport(l, cfg)
 		listIPVSSupport(l, cfg)
 	}
+	if slices.ContainsFunc(cfg.Shares, func(s *settings.Share) bool { return s.HasAddresses() && s.Mode.UsesSharedMAC() }) {
+		l.Notef("mode", "%s", settings.FloodingWarning)
+	}
 	listLANTests(l, cfg.Shares, how)
 	errs := []error{services.CheckServersAreNoNextHops(cfg, configured)}
 	for _, share := range cfg.Shares {
@@ -114,11 +117,7 @@ func listShare(l *checklist.List, s *settings.Share) {
 	label := fmt.Sprint("share ", s.ID)
 	l.Notef(label, "%s", describeShare(s))
 	if s.HasFilter() {
-		mac := s.MAC
-		if s.Mode.UsesSharedMAC() {
-			mac = s.SharedMAC
-		}
-		l.Detailf(label, "MAC %v, %d buckets by %v", mac, s.BucketCount, s.HashedField)
+		l.Detailf(label, "MAC %v, %d buckets by %v", s.MAC, s.BucketCount, s.HashedField)
 	}
 	if len(s.NextHops) > 0 {
 		l.Notef(label, "next hops %s", settings.JoinVIPs(s.NextHops))
@@ -293,7 +292,7 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string, how 
 		switch mac := found[a[0]]; {
 		case mac == nil:
 			l.Detailf("addresses", "%v: no other host on %s answers for %s", a, device, a.choose("it", "them"))
-		case s.Mode.UsesSharedMAC() && bytes.Equal(mac, s.SharedMAC):
+		case s.AcceptsSharedMAC() && bytes.Equal(mac, s.SharedMAC):
 			served = true
 			l.Detailf("addresses", "%v: served with the shared MAC already", a)
 		case s.Mode.HasSingleOwner():

@@ -120,7 +120,7 @@ func listFloodTestResult(l *checklist.List, s *settings.Share, served bool) {
 		l.Notef(label, "%s arrive on %s, but sealed with another key, or for another cluster; compare the contents of the key files", what, s.Interface)
 	case served && !s.Mode.UsesOwnMAC():
 		l.Warnf(label, "no flooding: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? "+
-			"Use share.mode = %q where it does not", what, s.Interface, settings.ModeAuto)
+			"Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)
 	case s.Mode.UsesOwnMAC():
 		add(label, "unknown: no host sends %s now", what)
 	default:

@@ -15,7 +15,7 @@ import (
 	"saru/partition/forward"
 )
 
-// TryForwarding returns an error if this kernel lacks what the modes forward and auto need. A user
+// TryForwarding returns an error if this kernel lacks what mode forward needs. A user
 // other than root cannot find out, and gets nil.
 func TryForwarding() error {
 	result := make(chan error)

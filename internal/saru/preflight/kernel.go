@@ -38,7 +38,7 @@ func CheckKernel(s *settings.Share) error {
 	if s.Mode.UsesOwnMAC() && s.HasFilter() && !filter.RunsWithoutRelabeler(s) {
 		err := forward.Probe()
 		if errors.Is(err, os.ErrPermission) {
-			err = fmt.Errorf("%w; without CAP_BPF on the host use mode flood, or mode single with one interface, no share.inside and backend auto or nftables", err)
+			err = fmt.Errorf("%w; without CAP_BPF on the host use mode single with one interface, no share.inside and backend auto or nftables", err)
 		}
 		if err != nil {
 			return config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)

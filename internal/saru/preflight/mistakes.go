@@ -11,7 +11,6 @@ import (
 	"saru/internal/daemon/control"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/api"
-	"saru/internal/saru/fitness/lanwatch"
 	"saru/internal/saru/host/ifcheck"
 	"saru/internal/saru/lease/foreign"
 	"saru/internal/saru/lease/transport"
@@ -166,7 +165,7 @@ func (k KeySurvey) DescribeWrongKey(wantsStart bool) string {
 }
 
 // hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. It listens at
-// the shared MAC, to which mode flood sends its heartbeats and mode auto its trials. The other
+// the shared MAC, to which mode flood sends its heartbeats. The other
 // modes send only broadcasts, as any cluster on the LAN may.
 func hearsOnlyForeignFrames(s *settings.Share) bool {
 	ifi, err := net.InterfaceByName(s.Interface)
@@ -175,7 +174,7 @@ func hearsOnlyForeignFrames(s *settings.Share) bool {
 	}
 	// A frame of one purpose looks foreign to the listeners of the others.
 	var listeners []*transport.FrameConn
-	for _, purpose := range []string{transport.HeartbeatKeyPurpose, lanwatch.FloodVoteKeyPurpose, floodTestKeyPurpose} {
+	for _, purpose := range []string{transport.HeartbeatKeyPurpose, floodTestKeyPurpose} {
 		frames, err := transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, purpose)
 		if err != nil {
 			// The test of flooding reports the error.
@@ -190,35 +189,4 @@ func hearsOnlyForeignFrames(s *settings.Share) bool {
 		refused += frames.ReadWaitingFrames(func([]byte) { hearsOwnKey = true })
 	}
 	return refused > 0 && !hearsOwnKey
-}
-
-// HearsFloodingDirector reports whether a director with the share's key runs in mode flood. Only
-// that mode sends heartbeats to the shared MAC.
-func HearsFloodingDirector(s *settings.Share) bool { return hearsHeartbeatsAtSharedMAC(s, false) }
-
-// HearsFloodingDirectorWithAnyKey is HearsFloodingDirector for a machine that lacks the cluster's key.
-// Any host can send such frames, so the result may only choose a default.
-func HearsFloodingDirectorWithAnyKey(s *settings.Share) bool {
-	return hearsHeartbeatsAtSharedMAC(s, true)
-}
-
-func hearsHeartbeatsAtSharedMAC(s *settings.Share, acceptsAnyKey bool) bool {
-	ifi, err := net.InterfaceByName(s.Interface)
-	if err != nil || !s.HasAddresses() || !s.Mode.UsesSharedMAC() {
-		return false
-	}
-	frames, err := transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, transport.HeartbeatKeyPurpose)
-	if err != nil {
-		// The test of flooding reports the error.
-		return false
-	}
-	defer frames.Close()
-	frames.SkipsFramesToOwnMAC = true
-	isHeard := false
-	for end := time.Now().Add(floodTestDuration); !isHeard && time.Now().Before(end); {
-		time.Sleep(floodTestInterval)
-		refused := frames.ReadWaitingFrames(func([]byte) { isHeard = true })
-		isHeard = isHeard || acceptsAnyKey && refused > 0
-	}
-	return isHeard
 }

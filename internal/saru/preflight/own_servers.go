@@ -37,8 +37,7 @@ func (d Directors) DescribeUseAsRealServers(services []health.Service) (text str
 		if len(d.Others) == 0 || admitsOthersClients && mayBeScheduledAlike {
 			continue
 		}
-		// Mode auto may flood.
-		losesConnections := d.Mode == settings.ModeForward.String() || d.Mode == settings.ModeAuto.String() && !mayBeScheduledAlike
+		losesConnections := d.Mode == settings.ModeForward.String()
 		own, isOwnBalanced := findServerAmong(s, d.Own)
 		other, isOtherBalanced := findServerAmong(s, d.Others)
 		switch {

@@ -14,15 +14,15 @@ func TestDirectorsAsRealServersAreRefusedOnlyIfConnectionsMustFail(t *testing.T)
 		change             func(*health.Service)
 		isNamed, isCertain bool
 	}{
-		"auto":              {"auto", func(*health.Service) {}, true, true},
+		"forward":           {"forward", func(*health.Service) {}, true, true},
 		"flood":             {"flood", func(*health.Service) {}, true, false},
 		"single":            {"single", func(*health.Service) {}, true, false},
 		"a mark":            {"flood", func(s *health.Service) { s.ID.Mark = 1 }, false, false},
-		"a mark in auto":    {"auto", func(s *health.Service) { s.ID.Mark = 1 }, true, false},
+		"a mark in forward": {"forward", func(s *health.Service) { s.ID.Mark = 1 }, true, true},
 		"a hash":            {"flood", func(s *health.Service) { s.Scheduler = "mh" }, false, false},
-		"a reserve":         {"auto", func(s *health.Service) { s.Servers[1].Tier = 1 }, true, false},
-		"perhaps a witness": {"auto", func(s *health.Service) { s.Servers = s.Servers[1:] }, true, false},
-		"each has itself":   {"auto", func(s *health.Service) { s.Servers = s.Servers[:1] }, false, false},
+		"a reserve":         {"forward", func(s *health.Service) { s.Servers[1].Tier = 1 }, true, false},
+		"perhaps a witness": {"forward", func(s *health.Service) { s.Servers = s.Servers[1:] }, true, false},
+		"each has itself":   {"forward", func(s *health.Service) { s.Servers = s.Servers[:1] }, false, false},
 		"NAT":               {"single", func(s *health.Service) { s.Servers[0].Forward, s.Servers[1].Forward = health.NAT, health.NAT }, false, false},
 	} {
 		s := health.Service{Scheduler: "wlc"}

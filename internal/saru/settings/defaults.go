@@ -1,6 +1,9 @@
 package settings
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // This file has the defaults that depend on other keys of a share.
 
@@ -13,7 +16,7 @@ func (s *ShareSection) ChooseMode() string {
 	case s.hasLocalServer(), s.Inside != nil, s.FullNAT:
 		return ModeSingle.String()
 	}
-	return ModeFlood.String()
+	return ModeForward.String()
 }
 
 // FailsBack returns share.failback, or its default. A move ends the connections to a server on the
@@ -33,7 +36,7 @@ func (s *ShareSection) hasLocalServer() bool { return s.TrafficTarget == "local"
 
 // fillDependentDefaults runs before the overrides are applied, so all directors get the same values.
 func (s *ShareSection) fillDependentDefaults() {
-	s.isSingleByDefault = s.Mode == "" && s.ChooseMode() == ModeSingle.String()
+	s.hasDefaultMode = s.Mode == ""
 	s.Mode = s.ChooseMode()
 	s.Failback = new(s.FailsBack())
 }
@@ -41,9 +44,9 @@ func (s *ShareSection) fillDependentDefaults() {
 // describeChangedDefaultMode returns advice if the share has another mode than its file gave up to
 // 0.6.0, and otherwise "". A director in the other mode stays out while one of 0.6.0 serves.
 func (s *Share) describeChangedDefaultMode() string {
-	if !s.File.Share.isSingleByDefault || !s.HasAddresses() {
+	if !s.File.Share.hasDefaultMode || !s.HasAddresses() {
 		return ""
 	}
-	return `share.mode is not set, so the mode is single, while up to 0.6.0 it was flood; ` +
-		`write mode = "flood" and restart saru if this cluster has run in that mode, and otherwise mode = "single"`
+	return fmt.Sprintf(`share.mode is not set, so the mode is %s, while up to 0.6.0 it was flood; `+
+		`write mode = "flood" and restart saru if this cluster has run in that mode, and otherwise mode = "%[1]s"`, s.Mode)
 }

@@ -24,7 +24,7 @@ func TestFastPathIsRefusedWhereItCannotWork(t *testing.T) {
 		routedKeys + "fast_path = 'on'":                   `"off", "tc" or "xdp"`,
 		routedKeys + "fast_path = true":                   `"off", "tc" or "xdp"`,
 		routedKeys + "fast_path = 'tc'; target = 'local'": "share.target",
-		onLAN + "mode = 'auto'; backend = 'nftables'":     "only with backend",
+		onLAN + "mode = 'forward'; backend = 'nftables'":  "only with backend",
 		onLAN + "mode = 'single'":                         "only with backend",
 	} {
 		if _, err := readRouted(t, "[share]; "+keys); err == nil || config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), want) {

@@ -101,8 +101,8 @@ type ShareSection struct {
 
 	Overrides []OverrideSection `toml:"override,omitempty"`
 
-	// isSingleByDefault is set if the share is in mode single without naming it.
-	isSingleByDefault bool
+	// hasDefaultMode is set if the share names no mode.
+	hasDefaultMode bool
 }
 
 // An InsideSection holds the keys of the section [share.inside] of saru.toml.
@@ -163,7 +163,7 @@ func DefaultFile() File {
 	var f File
 	f.Cluster = ClusterSection{Name: "saru", Role: "director", Quorum: "lan", Weight: 100}
 	f.Share = ShareSection{
-		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, FastPath: FastPathOff, TrafficTarget: "ipvs",
+		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeForward.String(), Backend: BackendNftables, FastPath: FastPathOff, TrafficTarget: "ipvs",
 		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,
 		Route: defaultRouteSection(),
 	}

@@ -12,7 +12,6 @@ func TestFullNATIsRefusedInOneLineWhereItCannotWork(t *testing.T) {
 	for keys, want := range map[string]string{
 		routedKeys:                 `share.mode = "single"`,
 		onLAN + "mode = 'flood'":   `share.mode = "single"`,
-		onLAN + "mode = 'auto'":    `share.mode = "single"`,
 		onLAN + "mode = 'forward'": `share.mode = "single"`,
 
 		onLAN + "mode = 'single'; target = 'local'":                         "share.target",

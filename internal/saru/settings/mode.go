@@ -23,8 +23,6 @@ const (
 	ModeFlood Mode = iota
 	// ModeForward has the master pass each frame on to the director that serves it.
 	ModeForward
-	// ModeAuto is ModeForward, but uses the shared MAC while the LAN floods.
-	ModeAuto
 	// ModeSingle has one director serve all clients.
 	ModeSingle
 	// ModeRouted has routers spread the flows, and every director forward what it gets.
@@ -40,7 +38,6 @@ var modeProperties = [...]struct {
 }{
 	ModeFlood:   {name: "flood", sharedMAC: true},
 	ModeForward: {name: "forward", ownMAC: true, forwards: true},
-	ModeAuto:    {name: "auto", ownMAC: true, sharedMAC: true, forwards: true},
 	ModeSingle:  {name: "single", ownMAC: true, relabels: true, singleOwner: true},
 	ModeRouted:  {name: "routed", routed: true},
 	ModeSpread:  {name: "spread", ownMAC: true, deals: true},
@@ -52,8 +49,8 @@ func (m Mode) String() string { return modeProperties[m].name }
 // Share.MAC then differs between directors.
 func (m Mode) UsesOwnMAC() bool { return modeProperties[m].ownMAC }
 
-// UsesSharedMAC reports whether clients' frames may be addressed to the shared MAC, which
-// the switches flood.
+// UsesSharedMAC reports whether clients are told to send to the shared MAC, which the switches
+// flood.
 func (m Mode) UsesSharedMAC() bool { return modeProperties[m].sharedMAC }
 
 // ForwardsFrames reports whether a director passes frames on to the director that serves them.
@@ -82,6 +79,9 @@ func (m Mode) NeedsOneLAN() bool {
 // AdviceForSeveralSubnets is the remedy if directors in such a mode are on different LANs.
 const AdviceForSeveralSubnets = `use share.mode = "routed", or connect them to one LAN`
 
+// FloodingWarning tells the operator what mode flood gives away.
+const FloodingWarning = "mode flood shows the clients' packets to every host of the VLAN; use it only where you trust them all"
+
 // ParseMode returns the mode with a name.
 func ParseMode(text string) (Mode, error) {
 	var names []string
@@ -108,6 +108,18 @@ func (s *Share) HasNoFilter() bool {
 
 // HasFilter reports whether a filter admits only the packets of this node's buckets.
 func (s *Share) HasFilter() bool { return s.HasAddresses() && !s.HasNoFilter() }
+
+// AcceptsSharedMAC reports whether the filter admits the flooded frames of this node's buckets.
+//
+// Mode forward never names a shared MAC. But a router that ignores gratuitous ARP keeps the one that
+// an earlier mode has named, for hours and across restarts of all directors. So a share in that mode
+// still accepts share.mac, or the default MAC if its file names no mode and has therefore flooded up to
+// 0.6.0. The router learns the master's MAC from the answer to its next request. Other shares are spared
+// the second MAC, which makes some interfaces promiscuous.
+func (s *Share) AcceptsSharedMAC() bool {
+	hasFormerMAC := s.File.Share.MAC != "" || s.File.Share.hasDefaultMode
+	return s.Mode.UsesSharedMAC() || s.Mode.ForwardsFrames() && hasFormerMAC
+}
 
 // MayUseBPF reports whether share.backend allows the BPF program.
 func (s *Share) MayUseBPF() bool { return s.Backend == BackendBPF || s.Backend == BackendAuto }
@@ -155,9 +167,7 @@ func (f *File) validateMode(s *Share) (err error) {
 		return config.Invalidf("share.failback_delay = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.FailbackDelay, s.Mode, ModeSingle)
 	}
 	switch {
-	case s.Mode == ModeAuto && s.Backend == BackendNfqueue:
-		return config.Invalidf("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendNftables, BackendBPF)
-	case !s.Mode.UsesSharedMAC() && c.MAC != "":
+	case !s.Mode.UsesSharedMAC() && !s.Mode.ForwardsFrames() && c.MAC != "":
 		return config.Invalidf("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
 	case s.Mode.ForwardsFrames() && s.UsesXDP:
 		return config.Invalidf("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
@@ -212,7 +222,7 @@ func (f *File) validateSingleOwner(s *Share) error {
 
 // validateMACs sets the MACs that the share's mode needs. ifi is the share's interface.
 func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
-	if s.Mode.UsesSharedMAC() || s.Mode.RewritesDestinationMAC() {
+	if s.AcceptsSharedMAC() || s.Mode.RewritesDestinationMAC() {
 		if err := checkInterfaceUsable("share.interface", ifi, !s.Mode.UsesOwnMAC()); err != nil {
 			return err
 		}

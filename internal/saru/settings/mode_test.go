@@ -14,8 +14,7 @@ func TestKeyThatDoesNotFitModeIsRefused(t *testing.T) {
 		"mode = 'auto'; mac = '02:00:00:00:00:01'":                                           "",
 		"mode = 'vrrp'":                                     `"single", "routed" or "spread"`,
 		"prefer = ['d1']":                                   "share.prefer",
-		"mode = 'auto'; failback = false":                   "share.failback",
-		"mode = 'auto'; backend = 'nfqueue'":                "share.backend",
+		"mode = 'forward'; failback = false":                "share.failback",
 		"mode = 'single'; prefer = ['d1', 'd1']":            "twice",
 		"mode = 'single'; prefer = ['d1, d2']":              "without spaces",
 		"mode = 'single'; mac = '02:00:00:00:00:01'":        "share.mac",
@@ -41,7 +40,7 @@ func TestOnlyCompatibleModesHaveSamePlanHash(t *testing.T) {
 		t.Error("mode single has the shape of another mode")
 	}
 	own := net.HardwareAddr{2, 0, 0, 0, 0, 1}
-	if single != shape(Share{Mode: ModeSingle, MAC: own}) || forward != shape(Share{Mode: ModeAuto, MAC: own}) {
-		t.Error("the shape depends on the own MAC, or on mode auto")
+	if single != shape(Share{Mode: ModeSingle, MAC: own}) || forward != shape(Share{Mode: ModeForward, MAC: own}) {
+		t.Error("the shape depends on the own MAC")
 	}
 }

@@ -78,8 +78,7 @@ func (s *Share) hashWithPlan(plan string) uint64 {
 	h := sha256.New()
 	mac := s.MAC.String()
 	if s.Mode.ForwardsFrames() {
-		// Hash a constant instead of the MAC, which differs between directors. Modes auto and
-		// forward use the same constant, since they can be mixed in a cluster.
+		// Hash a constant instead of the MAC, which differs between directors.
 		mac = "forward"
 	} else if s.Mode.UsesOwnMAC() {
 		mac = s.Mode.String()
@@ -134,7 +133,7 @@ func (s *Share) FilterConfig() nft.Config {
 		c.MAC = s.SharedMAC
 		c.Relabeled = true
 		c.FurtherInterfaces = s.FurtherInterfaces()
-	} else if s.Mode.UsesOwnMAC() && s.Mode.UsesSharedMAC() {
+	} else if s.Mode.UsesOwnMAC() && s.AcceptsSharedMAC() {
 		c.Flooded = s.SharedMAC
 	}
 	return c

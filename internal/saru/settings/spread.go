@@ -53,7 +53,7 @@ func (f *File) validateSpreadKeys(s *Share) error {
 	case !s.Mode.DealsAddresses():
 	case c.Inside != nil:
 		return config.Invalidf("share.inside: LVS-NAT does not work in mode %q, since a reply can reach a director before its connection does; "+
-			"use direct routing or a tunnel, or set share.mode = %q", s.Mode, ModeFlood)
+			"use direct routing or a tunnel, or set share.mode = %q", s.Mode, ModeSingle)
 	case c.XDP:
 		return config.Invalidf(`share.xdp = true: mode %q has no filter; remove the key, or use share.fast_path = "xdp"`, s.Mode)
 	case c.Backend != defaults.Backend && c.Backend != BackendAuto:

@@ -90,7 +90,7 @@ func TestResetDelayReachesTheFilter(t *testing.T) {
 
 // Connections move with IPVS, and stay behind in a moving bucket where several directors serve.
 func TestOnlySingleOwnerOfLocalConnectionsResetsAtOnce(t *testing.T) {
-	for _, mode := range []Mode{ModeFlood, ModeAuto, ModeForward, ModeSingle} {
+	for _, mode := range []Mode{ModeFlood, ModeForward, ModeSingle} {
 		for _, usesIPVS := range []bool{true, false} {
 			s, err := loadFirstShare(t, fullConfig)
 			if err != nil {

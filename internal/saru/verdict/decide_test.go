@@ -143,8 +143,8 @@ func TestVerdictNamesEffectCauseAndRemedy(t *testing.T) {
 			NotServed, 1, "50 % of the clients reach more than one director (d1, d2: ",
 		},
 		"files differ": {
-			func(s *Share) { s.Members[1].Report.Settings = []Setting{NewSetting("share.mode", "auto")} },
-			Degraded, 1, "3 of 3 directors serve; probes are accepted through each; the directors do not act alike (share.mode differs: flood on d1, d3; auto on d2)",
+			func(s *Share) { s.Members[1].Report.Settings = []Setting{NewModeSetting("forward")} },
+			Degraded, 1, "3 of 3 directors serve; probes are accepted through each; the directors do not act alike (share.mode differs: flood on d1, d3; forward on d2)",
 		},
 		"one director has no syncd": {
 			func(s *Share) { s.Members[2].Report.Daemons = nil },

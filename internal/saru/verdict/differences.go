@@ -30,6 +30,29 @@ func NewSetting(name, value string) Setting { return Setting{name, value, digest
 // NewOpaqueSetting returns a setting that is compared, and whose value is neither sent nor shown.
 func NewOpaqueSetting(name, value string) Setting { return Setting{name, "", digestOf([]byte(value))} }
 
+// forwardSettingName replaces ModeSettingName in a report of mode forward. A director of 0.6.0 calls
+// that mode "auto" or "forward", and would be degraded by the other name.
+const forwardSettingName = "share.mode (forward)"
+
+// NewModeSetting returns the setting of the mode.
+func NewModeSetting(mode string) Setting {
+	if mode == "forward" {
+		return NewSetting(forwardSettingName, mode)
+	}
+	return NewSetting(ModeSettingName, mode)
+}
+
+// listComparableSettings returns the report's settings, with one spelling for mode forward.
+func (r *Report) listComparableSettings() []Setting {
+	all := slices.Clone(r.Settings)
+	for i, s := range all {
+		if s.Name == forwardSettingName || s.Name == ModeSettingName && s.Value == "auto" {
+			all[i] = NewSetting(ModeSettingName, "forward")
+		}
+	}
+	return all
+}
+
 // findDifferences returns a problem for each setting in which directors differ, and for each
 // daemon that only some of them have. A setting that a report lacks is not compared with it, so
 // later releases can add settings.
@@ -37,7 +60,7 @@ func (s *Share) findDifferences() (all []Problem) {
 	reporters := s.listReportingDirectors()
 	var settings, daemons []string
 	for _, m := range reporters {
-		for _, setting := range m.Report.Settings {
+		for _, setting := range m.Report.listComparableSettings() {
 			settings = append(settings, setting.Name)
 		}
 		daemons = append(daemons, m.Report.Daemons...)
@@ -79,11 +102,12 @@ func (s *Share) listReportingDirectors() []Member {
 func describeValues(name string, reporters []Member) (groups []string) {
 	var digests []string
 	for _, m := range reporters {
-		i := slices.IndexFunc(m.Report.Settings, func(s Setting) bool { return s.Name == name })
+		settings := m.Report.listComparableSettings()
+		i := slices.IndexFunc(settings, func(s Setting) bool { return s.Name == name })
 		if i < 0 {
 			continue
 		}
-		setting := m.Report.Settings[i]
+		setting := settings[i]
 		if j := slices.Index(digests, setting.Digest); j >= 0 {
 			groups[j] += ", " + m.Name
 			continue

@@ -107,7 +107,7 @@ func (s *site) start(ctx context.Context) error {
 		args = append(args, "--servers", servers)
 	} else {
 		// The servers on the directors stand in for IPVS, and the clients have few addresses.
-		args = append(args, "--mode", "auto", "--sticky=false")
+		args = append(args, "--mode", "forward", "--sticky=false")
 	}
 	if _, err := s.runSaru(ctx, s.Directors[0], args...); err != nil {
 		return err

@@ -26,8 +26,6 @@ type Answer struct {
 	Reason string
 	// Buckets is a bitmap of the buckets in which the director takes new clients.
 	Buckets [32]byte
-	// IsForwarding means that mode auto has given flooding up, which halves its capacity.
-	IsForwarding bool
 }
 
 // findSoleHolder returns the role that has a bucket, or -1 if none or several do.

@@ -29,7 +29,7 @@ var shareSection = regexp.MustCompile(`(?m)^\[+share\]+\n(?:[^\[\n].*\n|\n)*`)
 
 var (
 	testedBackendLine  = regexp.MustCompile(`(?m)^.* # under test\n`)
-	otherModeThanFlood = regexp.MustCompile(`mode *= *.(forward|auto|single)`)
+	otherModeThanFlood = regexp.MustCompile(`mode *= *.(forward|single)`)
 )
 
 func withoutTestedBackend(conf []byte) string { return string(testedBackendLine.ReplaceAll(conf, nil)) }

@@ -33,8 +33,8 @@ type CalmPair struct {
 func NewCalmPair(t *testing.T, keys string) *CalmPair {
 	need.Native(t)
 	t.Parallel()
-	s := &CalmPair{BadLinkPair: NewBadLinkPair(t, "auto", "10.9.0.254"), bucketsByDirector: map[string]int{}}
-	s.EditConfig(`mode = "auto"`, keys)
+	s := &CalmPair{BadLinkPair: NewBadLinkPair(t, "forward", "10.9.0.254"), bucketsByDirector: map[string]int{}}
+	s.EditConfig(`mode = "forward"`, keys)
 	s.EditConfig(Pace.Lease.String(), (3 * Pace.Lease).String())
 	s.RunIn(s.Neighbour, "sysctl -qw net.ipv4.ip_forward=1")
 	for _, n := range s.Nodes {

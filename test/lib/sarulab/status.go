@@ -157,11 +157,6 @@ func AnswersClients(st *api.Status) bool {
 	})
 }
 
-// UsesMode holds if mode auto has chosen that mode.
-func UsesMode(mode string) StatusCondition {
-	return func(st *api.Status) bool { return st.Share.Mode == "auto" && st.Share.ModeInUse == mode }
-}
-
 // HasAddresses holds if the first share has at least those virtual addresses.
 func HasAddresses(vips ...string) StatusCondition {
 	return func(st *api.Status) bool {

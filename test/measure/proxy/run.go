@@ -11,7 +11,7 @@ import (
 )
 
 // The others are compared with the first.
-var systems = []system{{modeKeepalived, 2}, {"auto", 2}, {"auto", 3}, {"auto", 4}, {"forward", 2}, {"forward", 3}, {"forward", 4}}
+var systems = []system{{modeKeepalived, 2}, {"flood", 2}, {"flood", 3}, {"flood", 4}, {"forward", 2}, {"forward", 3}, {"forward", 4}}
 
 // A cell names a figure of the table.
 type cell struct {

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -207,8 +206,8 @@ func (s *site) checkShare(ctx context.Context, d *cluster.Director) error {
 	if even := share.TotalBuckets / s.directors; share.OpenBuckets < even || share.OpenBuckets > even+1 {
 		return fmt.Errorf("saru serves %d of %d buckets", share.OpenBuckets, share.TotalBuckets)
 	}
-	if share.Mode != s.mode || share.ModeInUse == "forward" {
-		return fmt.Errorf("saru is in mode %s, using %s", share.Mode, cmp.Or(share.ModeInUse, share.Mode))
+	if share.Mode != s.mode {
+		return fmt.Errorf("saru is in mode %s", share.Mode)
 	}
 	return nil
 }

@@ -406,7 +406,7 @@ func (ep *episode) expect(s Step, couldServe bool) expectation {
 			e.isIsolated[role] = e.isIsolated[role] || f.harmsLink() || f.staysOut()
 			e.isDeaf[role] = f.Kind == deaf || f.Kind == silentLink || f.Kind == noCarrier
 			e.mustGiveWay[role] = ep.mustGiveWay(f)
-			if f.Kind == congested && (ep.config.Mode == "flood" || ep.config.Mode == "auto") {
+			if f.Kind == congested && ep.config.Mode == "flood" {
 				e.mayHearNothing[role] = !ep.config.HasOwnNetwork && f == s
 				e.getsLateCopies[role] = ep.config.HasOwnNetwork
 			}

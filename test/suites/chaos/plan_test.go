@@ -58,7 +58,7 @@ func TestPlansCoverEveryKindOfStepAndSite(t *testing.T) {
 		}
 	})
 	want := []string{"flood nat", "single nat", "routed local", "routed tun", "routed gue", "converted local", "converted dr"}
-	for _, mode := range []string{"flood", "forward", "auto", "single", "spread"} {
+	for _, mode := range []string{"flood", "forward", "single", "spread"} {
 		want = append(want, mode+" local", mode+" dr", mode+" tun", "pair "+mode)
 	}
 	for _, info := range kindInfos {

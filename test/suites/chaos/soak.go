@@ -26,7 +26,7 @@ const (
 // Its three directors run all daemons. Those of d1 never end, so whatever they leak adds up.
 func NewSoak(seed uint64, duration time.Duration) Plan {
 	r := rand.New(rand.NewPCG(seed, uint64(len("soak"))))
-	p := Plan{Seed: seed, Config: Config{Variant: Guest, Mode: "auto", Forwarding: "dr"}, SoakDuration: duration}
+	p := Plan{Seed: seed, Config: Config{Variant: Guest, Mode: "forward", Forwarding: "dr"}, SoakDuration: duration}
 	if seed >= FirstSpreadSeed {
 		p.Config = chooseSpreadConfig(r, Guest, seed)
 	} else if seed >= FirstRoutedSeed {

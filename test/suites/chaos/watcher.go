@@ -172,7 +172,7 @@ func (s *site) readLeaseAndForwarder(ctx context.Context, d *director) (lease ti
 		return 0, nil, fmt.Errorf("status of %s: %w", d, err)
 	}
 	name, _, _ := strings.Cut(st.Master, "@")
-	if master := slices.IndexFunc(s.directors, func(d *director) bool { return d.Name == name }); cmp.Or(st.Share.ModeInUse, st.Share.Mode) == "forward" {
+	if master := slices.IndexFunc(s.directors, func(d *director) bool { return d.Name == name }); st.Share.Mode == "forward" {
 		forwarder = &master
 	}
 	return time.Duration(st.Share.LeaseMS * float64(time.Millisecond)), forwarder, nil

@@ -17,7 +17,7 @@ import (
 
 func TestPairSurvivesKilledContainerInEachMode(t *testing.T) {
 	need.BPF(t)
-	for _, mode := range []string{"single", "flood", "forward", "auto"} {
+	for _, mode := range []string{"single", "flood", "forward"} {
 		t.Run(mode, func(t *testing.T) {
 			s := newPodmanHosts(t, lab.Topology{}, "--mode", mode, "--sticky=false")
 			for _, h := range s.hosts {
@@ -91,7 +91,7 @@ func (h *host) awaitLevel(level verdict.Level) {
 
 func TestSaruNeedsEachCapabilityAndTheSysctls(t *testing.T) {
 	need.BPF(t)
-	h := newPodmanHosts(t, lab.Topology{}, "--mode", "auto").hosts[0]
+	h := newPodmanHosts(t, lab.Topology{}, "--mode", "forward").hosts[0]
 	fails := func() bool { return h.hasFailed("saru") }
 	lacksPriority := func() bool {
 		engine := h.status().Engine

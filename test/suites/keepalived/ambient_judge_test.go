@@ -25,8 +25,6 @@ type ambientCost struct {
 	// longestWait is the most time that an answer on a pool's connection has taken.
 	longestWait time.Duration
 	falseAlarms []ambient.Alarm
-	// hasEndedFlooding means that mode auto has changed to forwarding.
-	hasEndedFlooding bool
 	// unrest says why the site is not yet as it was before the event, or is empty.
 	unrest string
 }
@@ -78,9 +76,6 @@ func (m ambientMeasurement) judge(c ambientCase) (problems []string) {
 	}
 	if len(got.moves) > 0 && len(oracle.moves) == 0 && !isSplit && !m.justifiesMoves(c) {
 		add("clients moved %d times, and never under keepalived", len(got.moves))
-	}
-	if got.hasEndedFlooding && c.event.Kind.Traits().IsOverload {
-		add("mode auto ended flooding, although the LAN is as it was")
 	}
 	for i, name := range clientNames {
 		// One change and one back may differ by chance, because the last announcement wins.
@@ -321,7 +316,6 @@ func TestAmbientJudgeAllowsOnlyWhatKeepalivedDoesToo(t *testing.T) {
 		"an address leaves a paused proxy":  {ambient.MachinePauses, "spread", waits, resets, true},
 		"a reset without a reason to move":  {ambient.AllowList, "spread", nothing, resets, false},
 		"a paused owner loses the share":    {ambient.MachinePauses, "single", waits, moves, false},
-		"hung servers end flooding":         {ambient.OverloadServersHang, "auto", waits, ambientCost{hasEndedFlooding: true}, false},
 		"an outage without effect":          {ambient.SwitchPauses, "single", nothing, nothing, false},
 	} {
 		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru, lease: defaultLease}

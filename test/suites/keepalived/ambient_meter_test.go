@@ -229,7 +229,7 @@ func askSaru(ctx context.Context, daemon *lab.Process) ambient.Answer {
 		return ambient.Answer{Level: int(api.ClientsUnserved), Reason: err.Error()}
 	}
 	health := status.Health()
-	answer := ambient.Answer{Level: int(health.Level), Reason: health.Reason, IsForwarding: status.Share.ModeInUse == "forward"}
+	answer := ambient.Answer{Level: int(health.Level), Reason: health.Reason}
 	copy(answer.Buckets[:], served)
 	for i, bits := range moving {
 		answer.Buckets[i] &^= bits
@@ -251,7 +251,6 @@ func (m *ambientMeter) readAmbientCost(record ambient.Record) ambientCost {
 	polls := slices.Clone(m.polls)
 	m.mu.Unlock()
 	c := ambientCost{cost: m.readCost(), record: record, moves: ambient.FindMoves(polls)}
-	c.hasEndedFlooding = !polls[0].Answers[ambient.Owner].IsForwarding && slices.ContainsFunc(polls, func(p ambient.Poll) bool { return p.Answers[ambient.Owner].IsForwarding })
 	for i := range m.clients {
 		for _, at := range m.clients[i].listChanges() {
 			c.changes[i] = append(c.changes[i], at.Sub(m.began).Round(requestInterval))

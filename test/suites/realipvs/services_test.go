@@ -67,7 +67,6 @@ func TestServiceEditsUnderLoadBreakNoConnection(t *testing.T) {
 		{"gathered", "", []serviceEdit{{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", streamPorts}}},
 		{"block", "method = 'block'\nsense = 'src-port'", persistenceEdits[:1]},
 		{"forward", "mode = 'forward'", persistenceEdits[:1]},
-		{"auto", "mode = 'auto'", persistenceEdits[:1]},
 		// Mode single follows services only under NAT, and divides them by address anyway.
 		{"single", "mode = 'single'\nprefer = ['d1']\n" + insideConfig, []serviceEdit{{"add a netmask", "-E -u EDITED -s rr -p 60 -M 255.255.255.0", nil}}},
 	} {

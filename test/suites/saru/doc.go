@@ -6,7 +6,7 @@
 //	host      firewalls, bridges, init systems and repairs of kernel state
 //	install   saru init, saru check and the guides of the releases
 //	lease     the lease's bound, failovers, planned moves and quorum
-//	modes     modes flood, forward, auto and spread
+//	modes     modes flood, forward and spread
 //	programs  notify programs, resource scripts and trackers
 //	reload    reload, push, rekey and restarts of a share
 //	routed    mode routed and floating addresses

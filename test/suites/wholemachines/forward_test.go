@@ -11,14 +11,8 @@ import (
 	"saru/test/lib/machinelab"
 )
 
-// forwardThroughEachDirector changes to mode forward, and lets each card pass on uploads as that of the master.
+// forwardThroughEachDirector lets each card pass on uploads as that of the master.
 func forwardThroughEachDirector(t *testing.T, p *pair) {
-	for _, m := range p.machines() {
-		m.MustRun(`sed -i -e '/^mode /s/auto/forward/' -e '/^mac /d' /etc/saru/saru.toml`)
-		m.MustRun("systemctl restart saru")
-		// The pair is degraded while its modes differ.
-		p.awaitStatus(t, m, "two serving directors", func(s *api.Status) bool { return s.Verdict.ServingDirectors == 2 })
-	}
 	for _, m := range p.machines() {
 		// The restart makes the partner the master.
 		m.MustRun("systemctl restart saru")

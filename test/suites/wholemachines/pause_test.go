@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/api"
 	"saru/test/lib/machinelab"
 )
 
@@ -14,16 +13,9 @@ func pauseEachDirector(t *testing.T, p *pair) {
 	for _, length := range []time.Duration{2 * time.Second, 3 * time.Second} {
 		for _, m := range p.machines() {
 			p.awaitHealthy(t)
-			p.awaitFlooding(t)
 			p.connectDuringPause(t, m, length)
 		}
 	}
-}
-
-// awaitFlooding waits until mode auto floods. Only then does a director see its partner's clients.
-func (p *pair) awaitFlooding(t *testing.T) {
-	t.Helper()
-	p.awaitStatus(t, p.d1, "flooding", func(s *api.Status) bool { return s.Share.ModeInUse == "flood" })
 }
 
 // connectDuringPause stops a machine together with its clock, and opens 100 connections meanwhile.

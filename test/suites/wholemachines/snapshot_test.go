@@ -26,7 +26,6 @@ func restoreSnapshot(t *testing.T, p *pair) {
 	restored := p.d2
 	persistent := p.addPersistentService(t)
 	p.awaitHealthy(t)
-	p.awaitFlooding(t)
 	if persistent.countClientsOf(t, "r1") == 0 {
 		t.Fatal("r1 has no persistent clients")
 	}

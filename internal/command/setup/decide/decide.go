@@ -97,8 +97,11 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 	noteDirectorsOffLAN(c)
 
 	// How are the clients divided, and how soon do they move?
-	c.Mode = mode.ChooseOnLAN(c, m)
+	if c.Mode, err = mode.ChooseOnLAN(c, m); err != nil {
+		return c, err
+	}
 	mode.NoteChangeOfMode(c, r.Mode)
+	mode.WarnOfFlooding(c)
 	shares.RemarkOnThroughput(c)
 	shares.WarnOfRemovedNextHops(c)
 	servers.NoteDirectorsAsRealServers(c)

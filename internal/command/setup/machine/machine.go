@@ -51,7 +51,7 @@ type Machine struct {
 	RequireUser    func(name string) error
 	RunsKeepalived bool
 	IsShBash       bool
-	// TryForwarding returns an error if the kernel lacks what the modes forward and auto need.
+	// TryForwarding returns an error if the kernel lacks what mode forward needs.
 	TryForwarding func() error
 	// CanFilterARP reports whether the kernel has what local = "owner" needs.
 	CanFilterARP func() bool

@@ -210,7 +210,7 @@ func TestAddedAddressIsOnEachDirectorsOwnInterface(t *testing.T) {
 		{name: "replaced", text: plain, addrs: "10.9.0.111", mode: "single"},
 		{name: "VRRP on another link", text: strings.NewReplacer("eth0", "eth1", "110", "110 dev eth0").Replace(plain), addrs: "10.9.0.110 10.9.0.111", mode: "single"},
 		{name: "only the partner has VRRP on another link", text: plain, theirs: strings.NewReplacer("eth0", "ens5", "110", "110 dev ens4").Replace(plain), addrs: "10.9.0.110 10.9.0.111", mode: "single"},
-		{name: "services", text: plain + fmt.Sprintf(service, 110) + fmt.Sprintf(service, 111), addrs: "10.9.0.110 10.9.0.111", mode: "auto"},
+		{name: "services", text: plain + fmt.Sprintf(service, 110) + fmt.Sprintf(service, 111), addrs: "10.9.0.110 10.9.0.111", mode: "forward"},
 	} {
 		r := setuptest.RequestFrom(t, "d1", "10.9.0.3=d2")
 		r.VirtualAddrs = strings.Fields(c.addrs)

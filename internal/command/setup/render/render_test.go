@@ -18,7 +18,7 @@ import (
 )
 
 func TestLocalServicesAreNamedInEveryMode(t *testing.T) {
-	for _, mode := range []string{"flood", "forward", "auto", "single", "routed"} {
+	for _, mode := range []string{"flood", "forward", "single", "routed"} {
 		r := setuptest.RequestFor("10.9.0.100:80 10.9.0.101:3306/tcp [2001:db8::100]:514/UDP 10.9.0.100:80 10.9.0.100:99/sctp 10.9.0.102", "")
 		r.Mode = mode
 		if mode != "routed" {

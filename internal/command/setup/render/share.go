@@ -32,7 +32,7 @@ func renderShare(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share) {
 	} else {
 		t.WriteList("addresses", printable.Strings(s.DistinctAddrs()))
 		t.WriteKey("interface", s.Device)
-		t.WriteKey("mac", deriveMAC(c, s.Addrs[0].Addr))
+		t.WriteKey("mac", chooseMAC(c, s))
 		t.WriteKey("mode", c.Mode)
 		if len(s.NextHops) > 0 {
 			t.WriteList("next_hops", settings.VIPTexts(s.NextHops))
@@ -162,10 +162,24 @@ func fitPriorities(s *spec.Share) []int {
 	return append(slices.Repeat(s.Priorities[:1], min(len(s.Preferred), 1)), s.Priorities[len(s.Priorities)-1])
 }
 
+// chooseMAC returns share.mac. In mode forward that of the present file stays, because hosts may still have it.
+func chooseMAC(c spec.Cluster, s *spec.Share) string {
+	if c.Mode != settings.ModeForward.String() {
+		return deriveMAC(c, s.Addrs[0].Addr)
+	}
+	addrs := printable.Strings(s.DistinctAddrs())
+	for _, present := range c.Present.PeekSections().Shares {
+		if slices.ContainsFunc(present.Addresses, func(a string) bool { return slices.Contains(addrs, a) }) {
+			return present.MAC
+		}
+	}
+	return ""
+}
+
 // deriveMAC derives a locally administered MAC from an address, so that two clusters on one
 // LAN differ. It returns "" in the modes without a shared MAC.
 func deriveMAC(c spec.Cluster, a netip.Addr) string {
-	if c.Mode == settings.ModeForward.String() || c.IsModeSingle() || c.IsModeSpread() {
+	if c.Mode != settings.ModeFlood.String() {
 		return ""
 	}
 	mac := net.HardwareAddr{0x02, 's', 0, 0, 0, 0}

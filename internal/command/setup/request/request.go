@@ -48,13 +48,10 @@ type Request struct {
 	TrimmedAddrs []string
 	// InterfaceNetwork is the network that --interface has given in place of a name, or "".
 	InterfaceNetwork string
-	// FloodReason says why the mode is flood, although no flag asks for it. As in 0.2.0, there
-	// is no path check then.
-	FloodReason string
+	// formerMode is the value of --mode if that is an old spelling of Mode.
+	formerMode string
 	// WantsNewFiles is set by --force and --dry_run. Otherwise the files of an earlier run may stay.
 	WantsNewFiles bool
-	// IgnoresPresentMode chooses the mode as on a director without files.
-	IgnoresPresentMode bool
 }
 
 // A ListFlag is a flag's values. Commas or spaces separate them, and the flag may repeat.
@@ -136,7 +133,7 @@ func (r *Request) HasGateway() bool { return r.NATGateway != "" && r.NATGateway 
 func (r *Request) DigestInputs(sourceDigests map[string]bool) string {
 	inputs := []string{
 		r.VirtualAddrs.String(), r.Servers.String(), r.PreferredDirectors.String(),
-		r.Interface, r.NATGateway, r.ClusterName, r.Mode, r.Target, r.FastPath,
+		r.Interface, r.NATGateway, r.ClusterName, cmp.Or(r.formerMode, r.Mode), r.Target, r.FastPath,
 	}
 	if r.HasFullNAT {
 		inputs = append(inputs, "full_nat")
@@ -165,11 +162,21 @@ func (r *Request) Complete(m *machine.Machine) error {
 	return r.applyInterfaceFlag(m)
 }
 
+// migrateMode reads --mode as share.mode is read.
+func (r *Request) migrateMode() {
+	shares := config.PeekShares[struct{ Mode string }](fmt.Appendf(nil, "[share]\nmode = %q", r.Mode))
+	if len(shares) == 1 && shares[0].Mode != r.Mode {
+		r.formerMode = r.Mode
+		r.Mode = shares[0].Mode
+	}
+}
+
 // applyModeFlags validates --mode, on which the other flags depend. It turns --routed and
 // --next_hops into the mode, and refuses the flags that the modes routed and spread rule out.
 func (r *Request) applyModeFlags() error {
 	r.Mode = strings.ToLower(strings.TrimSpace(r.Mode))
 	if r.Mode != "" {
+		r.migrateMode()
 		if _, err := settings.ParseMode(r.Mode); err != nil {
 			return err
 		}
@@ -185,7 +192,7 @@ func (r *Request) applyModeFlags() error {
 	}
 	switch {
 	case r.IsModeSpread() && r.HasGateway():
-		return config.Invalidf("--gateway: LVS-NAT does not work in mode spread; leave the flag out for direct routing, or use --mode flood")
+		return config.Invalidf("--gateway: LVS-NAT does not work in mode spread; leave the flag out for direct routing, or use --mode single")
 	case !r.IsModeRouted():
 	case r.Interface != "":
 		return config.Invalidf("--interface: in mode routed clients' packets may come by any interface; leave the flag out")

@@ -36,7 +36,7 @@ func TestStepsFitTheConvertedFile(t *testing.T) {
 		"direct routing":            {rest: service, want: kill, unwanted: "ipvsadm"},
 		"all directors":             {rest: service, mode: "forward", want: "systemctl start syncd", unwanted: "ipvsadm"},
 		"a sync daemon":             {lines: "lvs_sync_daemon_interface eth0", rest: service, mode: "forward", want: "--stop-daemon", unwanted: kill},
-		"a script that is given up": {lines: stopScript, rest: service, mode: "auto", want: "TO DO", unwanted: kill},
+		"a script that is given up": {lines: stopScript, rest: service, mode: "forward", want: "TO DO", unwanted: kill},
 	} {
 		from := filepath.Join(t.TempDir(), "keepalived.conf")
 		must(t, os.WriteFile(from, []byte(setuptest.FormatInstance("A", "10.97.0.100", c.lines)+c.rest), 0o600))

@@ -134,9 +134,6 @@ type Mistakes struct {
 	trimmedAddrs []string
 	// newWrongInterface is a wrong interface that --force would write, and that saru.toml does not have yet.
 	newWrongInterface string
-	// MayJoinOldCluster means that the line has a mistake at which 0.3.0 stopped, and that no running
-	// director shows the cluster's mode. The other directors may then be from 0.2.0.
-	MayJoinOldCluster bool
 }
 
 // FindMistakes finds out whether the files name the wrong interface, and whether the other
@@ -154,16 +151,12 @@ func FindMistakes(ctx context.Context, o request.Options, files configdir.Files,
 		}
 		found.newWrongInterface = preflight.DescribeWrongInterface(ctx, cfg.Shares, accepted...)
 	}
-	isLineOf020 := found.wrongInterface != "" || len(trimmedAddrs) > 0
-	ignoresKey := slices.Contains(o.Ignore, request.MistakeKey)
-	if ignoresKey && !isLineOf020 {
+	if slices.Contains(o.Ignore, request.MistakeKey) {
 		return found
 	}
-	keys := surveyKeys(ctx, o, files, cfg.Shares[0])
-	if !ignoresKey && !keys.IsServing {
+	if keys := surveyKeys(ctx, o, files, cfg.Shares[0]); !keys.IsServing {
 		found.WrongKey = keys.DescribeWrongKey(o.StartDaemons)
 	}
-	found.MayJoinOldCluster = isLineOf020 && !keys.HasOwnPeer && found.WrongKey == ""
 	return found
 }
 
@@ -203,13 +196,12 @@ func (m Mistakes) Refuse() error {
 }
 
 // ListTasks returns a remark for each mistake. flags is what the corrected line needs besides.
-func (m Mistakes) ListTasks(isImport bool, flags string) (tasks []checks.Remark) {
+func (m Mistakes) ListTasks(isImport bool) (tasks []checks.Remark) {
 	for _, text := range m.trimmedAddrs {
-		tasks = append(tasks, spec.NewTaskf("--address", "of %s only the address is taken; to name a port, write it as in 10.9.0.100:80 or 10.9.0.100:53/udp, and add %s",
-			text, flags))
+		tasks = append(tasks, spec.NewTaskf("--address", "of %s only the address is taken; to name a port, write it as in 10.9.0.100:80 or 10.9.0.100:53/udp, and add --force", text))
 	}
 	if m.wrongInterface != "" {
-		how := "run init again with that --interface, and with " + flags
+		how := "run init again with that --interface, and with --force"
 		if isImport {
 			how = "edit this file"
 		}

@@ -1,5 +1,5 @@
 // Package lanwatch observes a share's LAN. It detects the LAN's faults and explains them to
-// the operator, finds out whether the LAN floods, and pings the ping nodes.
+// the operator, and pings the ping nodes.
 //
 // What must hold:
 //
@@ -16,8 +16,5 @@
 //	gossip.go     a member's heartbeats arrive, and its gossip does not
 //	subnets.go    another director is behind a router
 //	split.go      the LAN is split between the directors; evidence.go weighs who is heard
-//	trial.go      in mode auto, chooses between flood and forward; ballots.go counts the votes
-//	samples.go    in mode auto, the switch drops ARP that names the shared MAC
-//	askers.go     in mode auto, a host does not take the shared MAC
 //	ping.go       pings the nodes of cluster.ping
 package lanwatch

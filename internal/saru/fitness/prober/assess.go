@@ -15,7 +15,6 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 	reduced := map[string]bool{}
 	assessments = map[string]pathAssessment{}
 	own = make([]proberules.Assessment, len(m.paths))
-	failsOnlyThroughRouter := false
 	for i, p := range m.paths {
 		reports := map[string]proberules.Report{}
 		for name, set := range reportSets {
@@ -39,9 +38,6 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 			continue
 		}
 		raw := proberules.Assess(m.ownName, reports)
-		if p.isViaRouter && raw.IsAtFault && own[i-1].View == proberules.ViewServing {
-			failsOnlyThroughRouter = true
-		}
 		m.compareProbesWithClients(i, raw.View)
 		outranked := m.dropOutrankedViews(i, reportSets)
 		for _, name := range names {
@@ -56,7 +52,6 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		}
 		own[i] = excuseOverload(m.ownName, proberules.AssessByService(m.ownName, p.reportByDirector), reportSets)
 	}
-	m.failsOnlyThroughRouter.Store(failsOnlyThroughRouter)
 	return assessments, own
 }
 

@@ -136,9 +136,8 @@ type Monitor struct {
 	named  []settings.Service
 	server ownServer
 	// isOverloaded means that probes may be failing, and that a server or the conntrack table is full here.
-	isOverloaded           bool
-	serviceFaultBySubject  map[string]delayedFault
-	failsOnlyThroughRouter atomic.Bool
+	isOverloaded          bool
+	serviceFaultBySubject map[string]delayedFault
 	// failedServices words the services for which this director was last at fault, or is "" for all.
 	failedServices string
 	// excusedAt is when failed probes last had a reason not to count.

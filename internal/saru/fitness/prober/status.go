@@ -88,10 +88,6 @@ func (m *Monitor) Status() (found map[string]api.ProbeStatus, probes map[string]
 	return maps.Clone(m.statusByDirector), maps.Clone(m.outcomeCounts)
 }
 
-// FailsOnlyThroughRouter reports whether probes through this director fail by way of the router, and
-// succeed directly and through another director. So the switch does not flood routed frames to it.
-func (m *Monitor) FailsOnlyThroughRouter() bool { return m.failsOnlyThroughRouter.Load() }
-
 // updateStatuses updates the status of each director, and logs changes. It reports whether any
 // probes fail.
 func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSets map[string]reportSet) (failing bool) {

@@ -27,9 +27,6 @@ const (
 	// yet. It is keepalived's garp_master_delay. Further repeats would make clients alternate between
 	// the two owners of a split.
 	lateRepeatDelay = 5 * time.Second
-	// In mode auto a new master names its own MAC in the first ownMACAnnouncements, which have both
-	// forms. A host that does not take the shared MAC would otherwise keep the last master's.
-	ownMACAnnouncements = 2
 	// refreshInterval is the longest pause. Stale ARP entries could otherwise live for hours.
 	refreshInterval = 30 * time.Second
 	// freshTime is for how long an announcement makes the next one a mere repeat. One takeover
@@ -48,8 +45,6 @@ type AnnouncerConfig struct {
 	ListAddrs func() []netip.Addr
 	// IsOwner reports whether this director answers for the addresses. It is called before each frame.
 	IsOwner func() bool
-	// CountTakeovers returns how often this director has replaced a master. Only a LAN with Flooded needs it.
-	CountTakeovers func() uint64
 	// MustWait reports whether the announcements must be put off.
 	MustWait func() bool
 	// BeforeFrames is called before each batch of announcements.
@@ -73,9 +68,6 @@ type Announcer struct {
 	forwardsIPv6 bool
 	// mac is LAN.MAC, or the interface's new one.
 	mac [6]byte
-	// These are the results of CountTakeovers and LAN.Floods when the last series began.
-	takeovers  uint64
-	isFlooding bool
 }
 
 // A series is the schedule of one address.
@@ -83,10 +75,6 @@ type series struct {
 	addr      netip.Addr
 	sentCount int
 	dueAt     time.Duration
-	// ownMACsLeft is how many of the ownMACAnnouncements are still to be sent.
-	ownMACsLeft int
-	// lastMAC is the MAC that the last announcement named.
-	lastMAC [6]byte
 	// freshUntil is cleared by another host's claim.
 	freshUntil instant
 }
@@ -154,24 +142,13 @@ func (a *Announcer) startSeries(addrs []netip.Addr, restartsKnown bool) {
 		}
 	}
 	a.queue = nil
-	lastTakeovers := a.takeovers
-	wasFlooding := a.isFlooding
-	if a.config.LAN.Flooded != nil {
-		a.takeovers = a.config.CountTakeovers()
-		a.isFlooding = a.config.LAN.Floods()
-	}
 	lastMAC := a.mac
 	a.mac = a.nextMAC.get()
-	isOwnMACNew := a.takeovers != lastTakeovers || a.mac != lastMAC
-	isChanged := isOwnMACNew || a.isFlooding != wasFlooding
+	isChanged := a.mac != lastMAC
 	for _, addr := range addrs {
 		known, isKnown := a.seriesByAddr.LoadOrStore(addr, &series{addr: addr})
 		s := known.(*series)
-		if isOwnMACNew {
-			s.ownMACsLeft = ownMACAnnouncements
-		}
-		// The step from a new master's own MAC to the shared one is not urgent.
-		if isChanged && a.chooseMAC(s) != s.lastMAC {
+		if isChanged {
 			s.freshUntil.set(0)
 		}
 		if restartsKnown || !isKnown || isChanged {
@@ -255,7 +232,6 @@ func (s *series) isReplyNext() bool { return s.addr.Is4() && s.sentCount%2 == 1 
 // advance schedules the next announcement.
 func (s *series) advance(now time.Duration) {
 	s.sentCount++
-	s.ownMACsLeft = max(0, s.ownMACsLeft-1)
 	switch {
 	case s.sentCount < quickAnnouncements:
 		s.dueAt = now + quickInterval
@@ -287,8 +263,7 @@ func (a *Announcer) prepareFrames() {
 
 // send checks the ownership last, because preparing a frame may take longer than a lease.
 func (a *Announcer) send(s *series) error {
-	s.lastMAC = a.chooseMAC(s)
-	frame := a.makeFrame(s, s.lastMAC)
+	frame := a.makeFrame(s, a.mac)
 	// After its interface was down, the socket would report that once instead of sending.
 	_, _ = unix.GetsockoptInt(a.port.arpFD, unix.SOL_SOCKET, unix.SO_ERROR)
 	if !a.config.IsOwner() {
@@ -299,14 +274,6 @@ func (a *Announcer) send(s *series) error {
 	}
 	// The socket is bound to ARP, so the kernel must be told this frame's type.
 	return unix.Sendto(a.port.arpFD, frame, 0, &unix.SockaddrLinklayer{Ifindex: a.port.ifindex, Protocol: sock.NetworkOrder(unix.ETH_P_IPV6)})
-}
-
-func (a *Announcer) chooseMAC(s *series) [6]byte {
-	c := &a.config.LAN
-	if c.Flooded != nil && s.ownMACsLeft == 0 && c.Floods() {
-		return [6]byte(c.Flooded)
-	}
-	return a.mac
 }
 
 func (a *Announcer) makeFrame(s *series, mac [6]byte) []byte {

@@ -108,71 +108,14 @@ func TestNewMACIsAnnouncedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLAN(t, 0)
 		a := newAnnouncer(l.addPort())
-		a.config.CountTakeovers = func() uint64 { return 0 }
-		a.config.LAN.Flooded = []byte{2, 0, 0x5e, 0, 1, 1}
 		vips := []netip.Addr{addrOf(100), addrOf(101)}
-		for _, floods := range []bool{true, false} {
-			a.config.LAN.Floods = func() bool { return floods }
+		for _, mac := range [][6]byte{{2, 0, 0, 0, 0, 1}, {2, 0, 0, 0, 0, 2}} {
+			a.nextMAC.set(mac)
 			a.startSeries(vips, true)
 			a.sendDue()
-			if got := l.deliver(); len(got) != len(vips) {
-				t.Errorf("it floods: %t, and sent %v", floods, got)
+			if got := l.deliver(); len(got) != len(vips) || got[0].namedMAC != mac {
+				t.Errorf("sent %v for the MAC %x", got, mac)
 			}
 		}
 	})
-}
-
-// recordTakeover returns a new master's announcements of maxPacedAddrs addresses in its first 8 s.
-// The LAN floods for floodsFor, and zero stands for mode forward.
-func recordTakeover(t *testing.T, floodsFor time.Duration) (frames []sentFrame) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newTestLAN(t, 0)
-		a := newAnnouncer(l.addPort())
-		start := time.Now()
-		if floodsFor > 0 {
-			a.config.LAN.Flooded = []byte{2, 0, 0x5e, 0, 1, 1}
-			a.config.LAN.Floods = func() bool { return time.Since(start) < floodsFor }
-			a.config.CountTakeovers = func() uint64 { return 1 }
-		}
-		var vips []netip.Addr
-		for i := range maxPacedAddrs {
-			vips = append(vips, addrOf(100+i))
-		}
-		for age := time.Duration(0); age < 8*time.Second; age = time.Since(start) {
-			if age == 0 || age == secondSeriesAt {
-				a.startSeries(vips, true)
-			}
-			a.sendDue()
-			l.deliver()
-			time.Sleep(budgetRetryInterval)
-		}
-		frames = l.sent
-	})
-	return frames
-}
-
-// secondSeriesAt is when the master of recordTakeover notices that another director is gone.
-const secondSeriesAt = 500 * time.Millisecond
-
-// The last director stops flooding. A second burst with the same MAC could trip ARP inspection.
-func TestLastDirectorAnnouncesExactlyAsInModeForward(t *testing.T) {
-	got := recordTakeover(t, secondSeriesAt)
-	want := recordTakeover(t, 0)
-	if !slices.Equal(got, want) {
-		t.Errorf("the %d frames differ from the %d of mode forward", len(got), len(want))
-	}
-}
-
-func TestNewMasterNamesOwnMACAtOnceAndSharedMACSoon(t *testing.T) {
-	frames := recordTakeover(t, time.Hour)
-	if !slices.Equal(frames[:maxPacedAddrs], recordTakeover(t, 0)[:maxPacedAddrs]) {
-		t.Error("the first announcements differ from those of mode forward")
-	}
-	for _, first := range frames[:maxPacedAddrs] {
-		i := slices.IndexFunc(frames, func(f sentFrame) bool { return f.target == first.target && f.namedMAC != first.namedMAC })
-		if i < 0 || frames[i].at-first.at > 6*time.Second {
-			t.Fatalf("%v does not get the shared MAC in time", first.target)
-		}
-		t.Logf("%v gets the shared MAC after %v", first.target, frames[i].at-first.at)
-	}
 }

@@ -25,8 +25,7 @@ const (
 	//
 	// A port can still exceed this rate. A lasting bad link causes ten link checks a second, on top of
 	// the frames of a takeover or of checkd's path check. Beside a listed director with another key,
-	// each virtual IP is asked for three times in 0.6 s. In mode auto, each director behind the port
-	// sends one or two samples a second.
+	// each virtual IP is asked for three times in 0.6 s.
 	maxFramesPerSecond = 12
 	// reservedForTakeover is the number of addresses that can be announced at once within the budget.
 	reservedForTakeover = 5

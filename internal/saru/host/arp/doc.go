@@ -27,7 +27,6 @@
 //	linkcheck.go  the engine's calls (rule H10 of docs/internals/protocol.md)
 //	questions.go  the questions of the prober and of package lanwatch
 //	announce.go   the announcements
-//	samples.go    the answers with which mode auto tests the switch
 //
 // membership/link.go decides how often the link is checked, and what the answers mean.
 package arp

@@ -53,8 +53,6 @@ type Engine struct {
 	linkFDs       []int
 	isDirectorMAC func(mac [6]byte) bool
 
-	// takeovers is the result of CountTakeovers.
-	takeovers        atomic.Uint64
 	takeoverDetector takeoverDetector
 
 	// These are the callbacks of Config. Each may be nil.

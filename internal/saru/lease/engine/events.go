@@ -88,9 +88,6 @@ func (e *Engine) publishCoreChanges() {
 	e.hearsNothing.Store(e.core.HearsNothing())
 	hasTakenVIPs := e.updateAnswersForVIPs()
 	hasReplacedMaster := e.detectTakeover(len(events) > 0)
-	if hasReplacedMaster {
-		e.takeovers.Add(1)
-	}
 	// In mode spread the addresses do not follow the master.
 	hasNewAddresses := (hasTakenVIPs || hasReplacedMaster) && !e.dealsAddresses
 	needsAnnouncement := hasNewAddresses || e.AnswersForVIPs() && slices.ContainsFunc(events, e.callsForAnnouncement)

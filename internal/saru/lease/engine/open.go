@@ -34,7 +34,7 @@ type Config struct {
 	// Filter is nil on a node without a share.
 	Filter         Filter
 	HeartbeatPaths []*transport.Path
-	// RevocationToken is that of the filter's configuration. It is nil unless the mode may flood.
+	// RevocationToken is that of the filter's configuration. It is nil unless the share accepts the shared MAC.
 	RevocationToken *atomic.Uint32
 	// LinkChecker is nil on a node without a LAN.
 	LinkChecker LinkChecker

@@ -49,7 +49,3 @@ func (e *Engine) detectTakeover(hasEvents bool) bool {
 	}
 	return e.takeoverDetector.update(e.coreConfig.Node, snapshot.Master, serving)
 }
-
-// CountTakeovers returns how often this director has replaced a master that no longer serves.
-// It never blocks.
-func (e *Engine) CountTakeovers() uint64 { return e.takeovers.Load() }

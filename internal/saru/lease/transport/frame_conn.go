@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"errors"
 	"net"
 
 	"saru/internal/seal"
@@ -15,8 +14,6 @@ type FrameConn struct {
 	// SkipsFramesToOwnMAC makes ReadWaitingFrames skip the frames that are addressed to the
 	// interface's own MAC.
 	SkipsFramesToOwnMAC bool
-	// Duplicates counts the frames that were refused because they had arrived before.
-	Duplicates uint64
 
 	opener *seal.Opener
 	batch  Batch
@@ -50,9 +47,6 @@ func (c *FrameConn) ReadWaitingFrames(handle func(plain []byte)) (refused uint64
 			return
 		}
 		refused++
-		if errors.Is(err, seal.ErrReplay) {
-			c.Duplicates++
-		}
 	})
 	return refused
 }

@@ -24,7 +24,7 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 		verdict.NewSetting("cluster.ping", formatSet(s.PingNodes)),
 		verdict.NewSetting("share.id", formatSet(shareIDs)),
 		verdict.NewSetting("share.addresses", formatSet(settings.VIPTexts(s.VIPs))),
-		verdict.NewSetting(verdict.ModeSettingName, s.Mode.String()),
+		verdict.NewModeSetting(s.Mode.String()),
 		verdict.NewSetting("share.target", s.File.Share.TrafficTarget),
 		verdict.NewSetting("share.sense", s.HashedField.String()),
 		verdict.NewSetting("share.method", s.BucketMethod.String()),

@@ -12,7 +12,7 @@ import (
 
 // d1 has connections in its own buckets, and kept ones in those of d2.
 func TestProxysConnectionsSurvivePause(t *testing.T) {
-	for _, mode := range []string{"forward", "flood", "auto"} {
+	for _, mode := range []string{"forward", "flood"} {
 		t.Run(mode, func(t *testing.T) {
 			if mode != "forward" {
 				need.LongCase(t)

@@ -30,7 +30,7 @@ func TestProxysConnectionsSurvivePlannedMoves(t *testing.T) {
 		{"flood", "xdp", true},
 		{"flood", "nfqueue", true},
 		{"forward", "bpf", true},
-		{"auto", "auto", true},
+		{"forward", "auto", true},
 	} {
 		t.Run(c.mode+" "+c.backend, func(t *testing.T) {
 			if c.isLong {

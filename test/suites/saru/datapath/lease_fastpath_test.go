@@ -18,7 +18,7 @@ func TestFastPathForwardsOnlyWithinLease(t *testing.T) {
 	need.BPF(t)
 	need.Long(t)
 	need.Target(t, "bound")
-	for _, name := range []string{"flood/tc", "flood/xdp", "auto/tc", "auto/xdp"} {
+	for _, name := range []string{"flood/tc", "flood/xdp", "forward/tc", "forward/xdp"} {
 		t.Run(name, func(t *testing.T) {
 			if name != "flood/tc" {
 				// That case shows this in another mode, or on another hook.
@@ -27,9 +27,6 @@ func TestFastPathForwardsOnlyWithinLease(t *testing.T) {
 			mode, hook, _ := strings.Cut(name, "/")
 			l := newFastPathPair(t, mode, hook)
 			l.Start()
-			if mode == "auto" {
-				l.Nodes[1].Await(sarulab.UsesMode("flood"))
-			}
 			stop := l.StartClient("client", "br0", "10.9.0.1")
 			defer stop()
 			v := l.Nodes[1].AsVictim()

@@ -13,7 +13,6 @@ func TestDirectorsCallVirtualService(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	const single = "mode = 'single'\nprefer = ['d1']\n"
 	for name, options := range map[string]sarulab.ProbedOptions{
-		"auto":       {ShareKeys: "mode = 'auto'"},
 		"flood IPv6": {IPv6: true},
 		"forward":    {ShareKeys: "mode = 'forward'"},
 		"single":     {ShareKeys: single},
@@ -21,7 +20,7 @@ func TestDirectorsCallVirtualService(t *testing.T) {
 		"owner IPv6": {ShareKeys: single + "local = 'owner'", IPv6: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "auto" {
+			if name != "forward" {
 				need.LongCase(t)
 			}
 			options.Method = "-g"

@@ -33,7 +33,7 @@ func TestRouterThatDropsOnlyProbesIsNoOutageForIdleClient(t *testing.T) {
 
 func TestLongPauseOfLANClosesNoHolder(t *testing.T) {
 	t.Parallel()
-	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "auto": "mode = 'auto'\n"} {
+	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "forward": "mode = 'forward'\n"} {
 		t.Run(name, func(t *testing.T) {
 			s := sarulab.NewCalmPair(t, keys+sarulab.NamedPortKey)
 			s.KeepPool()
@@ -55,7 +55,7 @@ func TestAllowListMovesNothing(t *testing.T) {
 		"single":             {sarulab.SingleOwnerKeys + sarulab.NamedPortKey, true, false},
 		"single, no port":    {sarulab.SingleOwnerKeys, true, true},
 		"single, no clients": {sarulab.SingleOwnerKeys + sarulab.NamedPortKey, false, true},
-		"auto":               {"mode = 'auto'\n" + sarulab.NamedPortKey, true, true},
+		"forward":            {"mode = 'forward'\n" + sarulab.NamedPortKey, true, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.isLong {
@@ -76,7 +76,7 @@ func TestAllowListMovesNothing(t *testing.T) {
 func TestIdleClientBehindAllowListIsNoOutage(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "auto": "mode = 'auto'\n"} {
+	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "forward": "mode = 'forward'\n"} {
 		t.Run(name, func(t *testing.T) {
 			s := sarulab.NewCalmPair(t, keys+sarulab.NamedPortKey)
 			c := s.Connect()
@@ -114,7 +114,7 @@ func TestOwnerThatServesItsPoolKeepsShare(t *testing.T) {
 }
 
 func TestLimitThatOnlyProbesExceedIsNoOutage(t *testing.T) {
-	s := sarulab.NewCalmPair(t, "mode = 'auto'\n"+sarulab.NamedPortKey)
+	s := sarulab.NewCalmPair(t, "mode = 'forward'\n"+sarulab.NamedPortKey)
 	s.KeepCalling(s.Neighbour, "", sarulab.VIP4, sarulab.EchoPort)
 	s.AddRuleToAll("tcp dport 7 tcp flags syn ip saddr != 10.9.0.254 numgen inc mod 2 0 drop")
 	s.Watch(sarulab.ProbeVerdictTime, verdict.Degraded, s.Nodes...)

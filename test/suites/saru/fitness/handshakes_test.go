@@ -61,12 +61,12 @@ func checkUnansweredClientsAreReported(l *sarulab.Lab, begin, end string) {
 const misleadDefaultRoute, restoreDefaultRoute = "ip route replace default via 10.9.0.77", "ip route replace default via 10.9.0.9"
 
 func TestUnansweredClientsAreReportedWithoutKnownCause(t *testing.T) {
-	checkUnknownCause(t, unknownCause{"mode = 'auto'", sarulab.RemoteClient4, sarulab.VIP4, misleadDefaultRoute, restoreDefaultRoute})
+	checkUnknownCause(t, unknownCause{"mode = 'forward'", sarulab.RemoteClient4, sarulab.VIP4, misleadDefaultRoute, restoreDefaultRoute})
 }
 
 func TestUnansweredClientsOfLastDirectorAreAnOutage(t *testing.T) {
 	t.Parallel()
-	l := sarulab.NewRemoteClientLAN(t, 2, "mode = 'auto'")
+	l := sarulab.NewRemoteClientLAN(t, 2, "mode = 'forward'")
 	l.StartHealthy()
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	l.StopCleanly(d2)

@@ -92,7 +92,7 @@ func TestOwnerWithoutOwnAddressGivesShareAway(t *testing.T) {
 }
 
 func TestDirectorWithoutDefaultRouteGivesClientsAway(t *testing.T) {
-	checkHostLoss(t, hostLoss{"mode = 'auto'", "ip route del default", sarulab.AddDefaultRoute4, "default_route"}, 0)
+	checkHostLoss(t, hostLoss{"mode = 'forward'", "ip route del default", sarulab.AddDefaultRoute4, "default_route"}, 0)
 }
 
 // At 'networkctl reconfigure', systemd-networkd deletes an interface's address and adds it again.
@@ -154,7 +154,6 @@ func TestLossInHostNetworkMovesClientsInAllModes(t *testing.T) {
 	for name, c := range map[string]hostLoss{
 		"IPv6 address of an owner":   {sarulab.OwnerKeys, loseAddr6, restoreAddr6, "own_address"},
 		"address in mode single":     {"mode = 'single'\nprefer = ['d1']", loseAddr4, restoreAddr4, "own_address"},
-		"address in mode auto":       {"mode = 'auto'", loseAddr4, restoreAddr4, "own_address"},
 		"address in mode forward":    {"mode = 'forward'", loseAddr4, restoreAddr4, "own_address"},
 		"IPv6 address in mode flood": {"mode = 'flood'", loseAddr6, restoreAddr6, "own_address"},
 		"IPv6 route in mode flood":   {"mode = 'flood'", "ip -6 route del default", sarulab.AddDefaultRoute6, "default_route"},

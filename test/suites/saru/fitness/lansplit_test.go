@@ -165,7 +165,7 @@ func TestDirectorsThatHearClientsServeWhenLANSplits(t *testing.T) {
 		{"1 of 2, UDP", splitOptions{mode: "flood", directors: 2, cutOff: 1, isUDPOnly: true}, false},
 		{"1 of 2, UDP, server, forward", splitOptions{mode: "forward", directors: 2, cutOff: 1, isUDPOnly: true, hasServerBehind: true}, false},
 		{"1 of 2, UDP, server, single", splitOptions{mode: "single", directors: 2, cutOff: 1, isUDPOnly: true, hasServerBehind: true}, true},
-		{"2 of 3, server, auto", splitOptions{mode: "auto", directors: 3, cutOff: 2, hasServerBehind: true}, false},
+		{"2 of 3, server, forward", splitOptions{mode: "forward", directors: 3, cutOff: 2, hasServerBehind: true}, false},
 		{"2 of 3, IPv6", splitOptions{mode: "flood", directors: 3, cutOff: 2, isIPv6: true}, false},
 		{"1 of 2, IPv6, server, single", splitOptions{mode: "single", directors: 2, cutOff: 1, isIPv6: true, hasServerBehind: true}, false},
 		{"2 of 4, forward", splitOptions{mode: "forward", directors: 4, cutOff: 2}, false},

@@ -41,7 +41,9 @@ func checkLateServer(t *testing.T, mode, script string) {
 	d1.AwaitVerdict(verdict.Healthy)
 }
 
-func TestDirectorTakesNoClientsBeforeItsServerListens(t *testing.T) { checkLateServer(t, "auto", "") }
+func TestDirectorTakesNoClientsBeforeItsServerListens(t *testing.T) {
+	checkLateServer(t, "forward", "")
+}
 
 func TestLateServerKeepsClientsAwayInAllActiveModes(t *testing.T) {
 	need.Long(t)
@@ -49,29 +51,19 @@ func TestLateServerKeepsClientsAwayInAllActiveModes(t *testing.T) {
 	t.Run("forward with a script", func(t *testing.T) { checkLateServer(t, "forward", "[notify]\nmaster = 'true'") })
 }
 
-func TestServerThatEndsIsNotBlamedOnFlooding(t *testing.T) {
+func TestDirectorWhoseServerEndsStaysOutUntilItIsTheLast(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	l := sarulab.New(t, 2, "")
-	l.EditConfig("[timing]", "mode = 'auto'\nprobe_ports = [80]\n[timing]")
+	l.EditConfig("[timing]", "mode = 'forward'\nprobe_ports = [80]\n[timing]")
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	servers := l.StartNameServers("tcp4", ":80")
 	defer servers.Close()
 	l.Start()
-	findModeComplaint := func() string {
-		st, err := d1.Status()
-		l.Must(err)
-		return st.Share.NoFloodingReason
-	}
-	l.Eventually("the LAN floods", findModeComplaint)
 
 	servers.Stop(1)
 	l.AwaitBuckets("d1 has all", sarulab.ServedWithout(d2))
-	// A trial would begin within this time, and its clients would be refused.
-	for end := time.Now().Add(9 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if complaint := findModeComplaint(); complaint != "" {
-			t.Fatalf("flooding has ended: %s", complaint)
-		}
+	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if st, err := d2.Status(); err != nil || st.Share.OpenBuckets > 0 {
 			t.Fatalf("d2 has buckets, and no server (%v)", err)
 		}
@@ -141,7 +133,7 @@ func TestLastDirectorReportsItsDeadServer(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	l := sarulab.New(t, 1, "")
-	l.EditConfig("[timing]", "mode = 'auto'\nprobe_ports = [80]\n[timing]")
+	l.EditConfig("[timing]", "mode = 'forward'\nprobe_ports = [80]\n[timing]")
 	d1 := l.Nodes[0]
 	servers := l.StartNameServers("tcp4", ":80")
 	defer servers.Close()

@@ -16,7 +16,7 @@ import (
 // This file follows the rules of docs/failover.md.
 
 const (
-	activeKeys   = "mode = 'auto'\n"
+	activeKeys   = "mode = 'forward'\n"
 	webAndDNSKey = "services = ['" + sarulab.VIP4 + ":80', '" + sarulab.VIP4 + ":53/udp']\n"
 	twoPortsKey  = "services = ['" + sarulab.VIP4 + ":80', '" + sarulab.VIP4 + ":81']\n"
 )
@@ -73,7 +73,7 @@ func (p *pair) checkNobodyGivesWay(d time.Duration) {
 func forSingleAndActive(t *testing.T, test func(t *testing.T, keys string)) {
 	t.Parallel()
 	t.Run("single", func(t *testing.T) { test(t, sarulab.SingleOwnerKeys) })
-	t.Run("auto", func(t *testing.T) { test(t, activeKeys) })
+	t.Run("forward", func(t *testing.T) { test(t, activeKeys) })
 }
 
 func TestEachMissingListenerMovesClientsUnlessAllLackIt(t *testing.T) {
@@ -105,8 +105,8 @@ func TestEachMissingListenerMovesClientsUnlessAllLackIt(t *testing.T) {
 
 func TestTrackerGetsItsFallBeforeListenerCounts(t *testing.T) {
 	for name, c := range map[string]struct{ keys, check string }{
-		"single, connect": {sarulab.SingleOwnerKeys, "connect = '127.0.0.1:80'"},
-		"auto, command":   {activeKeys, `command = "sh -c 'ss -Hltn sport = :80 | grep -q .'"`},
+		"single, connect":  {sarulab.SingleOwnerKeys, "connect = '127.0.0.1:80'"},
+		"forward, command": {activeKeys, `command = "sh -c 'ss -Hltn sport = :80 | grep -q .'"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t, c.keys+"probe_ports = [80]\n", "[[track]]\ninterval = '500ms'\nfall = 22\n"+c.check)

@@ -230,7 +230,7 @@ func TestPrintedFirewallRulesSufficeForFirewalld(t *testing.T) {
 func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewallStarter) {
 	t.Parallel()
 	l := sarulab.New(t, 2, "")
-	l.EditConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'auto'\nprobe_ports = [80]")
+	l.EditConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'forward'\nprobe_ports = [80]")
 	for name, text := range map[string]string{
 		"syncd.toml": "sync = { peers = ['10.9.0.2', '10.9.0.4'], key_file = 'KEY' }\ncontrol.metrics = '10.9.0.2:9647'\nlegacy.interface = 'eth0'",
 		"checkd.toml": `cluster = { peers = ['10.9.0.2', '10.9.0.3', '10.9.0.4'], key_file = 'KEY' }

@@ -33,10 +33,10 @@ func TestOnlyModesThatForwardKeepLROOff(t *testing.T) {
 	}
 	l.StopCleanly(d1)
 
-	d1.EditOwnConfig("'flood'", "'auto'")
+	d1.EditOwnConfig("'flood'", "'forward'")
 	l.Start()
 	if on := findLRO(); on != "" {
-		t.Fatalf("mode auto serves with LRO on %s", on)
+		t.Fatalf("mode forward serves with LRO on %s", on)
 	}
 	enableLRO()
 	d1.AwaitLogText("(LRO) is on for eth0")
@@ -44,7 +44,7 @@ func TestOnlyModesThatForwardKeepLROOff(t *testing.T) {
 	l.StopCleanly(d1)
 
 	enableLRO()
-	d1.EditOwnConfig("'auto'", "'single'")
+	d1.EditOwnConfig("'forward'", "'single'")
 	d1.EditOwnConfig(`"local"`, `"ipvs"`)
 	d1.Start()
 	l.Eventually("LRO is off for IPVS", findLRO)

@@ -13,7 +13,7 @@ import (
 func TestDirectorReplacesSavedCopyOfItsTables(t *testing.T) {
 	need.Packages(t, "nftables")
 	t.Parallel()
-	for name, keys := range map[string]string{"single": "mode = 'single'\nlocal = 'owner'", "auto": "mode = 'auto'"} {
+	for name, keys := range map[string]string{"single": "mode = 'single'\nlocal = 'owner'", "forward": "mode = 'forward'"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := sarulab.NewClientLAN(t, 2, keys)

@@ -185,7 +185,7 @@ func TestPublishedPortIsServedOnceOnBridge(t *testing.T) {
 	need.BPF(t)
 	for i, name := range []string{
 		"flood-bpf", "forward-nftables", "flood-nftables", "flood-nfqueue", "forward-bpf", "forward-nfqueue",
-		"auto-nftables", "auto-bpf", "single-nftables", "single-bpf", "single-nfqueue",
+		"single-nftables", "single-bpf", "single-nfqueue",
 	} {
 		t.Run(name, func(t *testing.T) {
 			if i >= 2 {
@@ -199,16 +199,10 @@ func TestPublishedPortIsServedOnceOnBridge(t *testing.T) {
 			testnet.AddPort(t, testnet.Handle(t, d1.NS), "eth0", "guest", guest, "eth0")
 			testnet.LinkUp(t, testnet.Handle(t, guest), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
 			l.startHealthy()
-			if mode == "auto" {
-				d1.Await(sarulab.UsesMode("flood"))
-			}
 			l.checkServedOnce()
 
 			l.setBridgeNetfilter(1)
 			l.checkServedOnce()
-			if mode == "auto" {
-				d1.Await(sarulab.UsesMode("forward"))
-			}
 
 			saved := l.saveUnderlayTables(d1)
 			l.RunIn(d1.NS, "nft delete table bridge saru_underlay_1")
@@ -262,7 +256,7 @@ func TestFirstDatagramReachesContainerOnBridge(t *testing.T) {
 // A hypervisor starts its guests after saru. Its NAT rules do not concern the virtual addresses.
 func TestGuestsPacketsStayTrackedOnBridge(t *testing.T) {
 	need.Long(t)
-	l := newBridgedPort(t, "auto", "nftables")
+	l := newBridgedPort(t, "flood", "nftables")
 	for _, n := range l.Nodes {
 		l.Script(n.NS, `nft 'insert rule inet docker ports accept
 			add chain inet docker guests { type filter hook forward priority 0; }; add rule inet docker guests meta l4proto tcp ct state untracked drop'`)
@@ -276,7 +270,6 @@ func TestGuestsPacketsStayTrackedOnBridge(t *testing.T) {
 		testnet.AddPort(t, testnet.Handle(t, n.NS), "eth0", "guest", l.Client, "eth0")
 	}
 	testnet.LinkUp(t, testnet.Handle(t, l.Client), "eth0", "10.9.0.20/24", "2001:db8:9::20/64")
-	l.Nodes[0].Await(sarulab.UsesMode("flood"))
 	l.checkServedOnce()
 }
 
@@ -309,20 +302,21 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 		bond, above, mode, backend string
 		// isAggregated makes the switch's two ports a bond too.
 		isAggregated bool
+		isCommon     bool
 	}{
-		{bond: "balance-alb", above: "vlan", mode: "auto", backend: "bpf"},
+		{bond: "balance-alb", above: "vlan", mode: "flood", backend: "bpf", isCommon: true},
 		{bond: "balance-alb", above: "bridge", mode: "forward", backend: "nftables"},
 		{bond: "balance-alb", mode: "flood", backend: "nftables"},
 		{bond: "balance-alb", mode: "single", backend: "nftables"},
-		{bond: "balance-tlb", mode: "forward", backend: "bpf"},
-		{bond: "active-backup fail_over_mac active", mode: "auto", backend: "nftables"},
+		{bond: "balance-tlb", mode: "forward", backend: "bpf", isCommon: true},
+		{bond: "active-backup fail_over_mac active", mode: "forward", backend: "nftables", isCommon: true},
 		{bond: "active-backup", above: "bridge", mode: "flood", backend: "nftables"},
-		{bond: "balance-xor", mode: "auto", backend: "nftables"},
+		{bond: "balance-xor", mode: "forward", backend: "nftables", isCommon: true},
 		{bond: "balance-rr", mode: "forward", backend: "nftables", isAggregated: true},
-		{bond: "802.3ad", mode: "flood", backend: "nftables", isAggregated: true},
+		{bond: "802.3ad", mode: "flood", backend: "nftables", isAggregated: true, isCommon: true},
 	} {
 		t.Run(strings.Join(strings.Fields(c.bond+" "+c.above+" "+c.mode), "-"), func(t *testing.T) {
-			if c.mode != "auto" && c.bond != "802.3ad" && c.bond != "balance-tlb" {
+			if !c.isCommon {
 				// The other cases have the common kinds of bond, and both that need a program of saru.
 				need.VariationCase(t)
 			}
@@ -341,9 +335,6 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 					for port in $d ${d}b; do ip link set $port down; ip link set $port master lag$d; done; done`, kind)
 			}
 			l.startHealthy()
-			if c.mode == "auto" && c.bond != "balance-xor" {
-				d1.Await(sarulab.UsesMode("flood"))
-			}
 			l.checkServedOnce()
 			l.saveUnderlayTables(d1)
 
@@ -408,26 +399,13 @@ func TestNextHopsHaveMACOfBond(t *testing.T) {
 }
 
 // The switch delivers flooded frames twice, as to a bond whose ports it does not aggregate.
-func TestFloodingThatDuplicatesIsAvoidedOrReported(t *testing.T) {
+func TestFloodingThatDuplicatesIsReported(t *testing.T) {
 	need.Long(t)
-	for mode, want := range map[string]sarulab.StatusCondition{
-		"flood": func(st *api.Status) bool { return !sarulab.IsHealthy(st) },
-		"auto":  sarulab.UsesMode("forward"),
-	} {
-		t.Run(mode, func(t *testing.T) {
-			l := newPublishedPort(t, mode, "nftables")
-			l.startHealthy()
-			if mode == "auto" {
-				l.Nodes[0].Await(sarulab.UsesMode("flood"))
-			}
-			l.Script(l.SwitchNS, `nft 'add table netdev twice; add chain netdev twice c { type filter hook ingress devices = { d1, host } priority 0; }
-				add rule netdev twice c ether daddr & ff:ff:ff:00:00:00 == 02:00:5e:00:00:00 dup to d2'`)
-			for _, n := range l.Nodes {
-				n.Await(want)
-			}
-			if mode == "auto" {
-				l.checkServedOnce()
-			}
-		})
+	l := newPublishedPort(t, "flood", "nftables")
+	l.startHealthy()
+	l.Script(l.SwitchNS, `nft 'add table netdev twice; add chain netdev twice c { type filter hook ingress devices = { d1, host } priority 0; }
+		add rule netdev twice c ether daddr & ff:ff:ff:00:00:00 == 02:00:5e:00:00:00 dup to d2'`)
+	for _, n := range l.Nodes {
+		n.Await(func(st *api.Status) bool { return !sarulab.IsHealthy(st) })
 	}
 }

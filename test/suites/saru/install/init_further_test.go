@@ -19,7 +19,7 @@ func TestInitOnAFurtherDirectorTakesTheModeOfTheCluster(t *testing.T) {
 	l.Expect(d1, "saru init "+flags, 0)
 	startAfterInit(l, d1, "saru")
 	l.AwaitBuckets("one serves", l.SharedBy(1))
-	l.Expect(d2, "saru init --dry_run "+flags, 0, `^mode += "auto"`)
+	l.Expect(d2, "saru init --dry_run "+flags, 0, `^mode += "forward"`)
 }
 
 // startAfterInit starts a program on the files of init, with a lease that suits a loaded machine.

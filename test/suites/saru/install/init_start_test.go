@@ -36,7 +36,7 @@ echo $! >/run/pid
 	return sarulab.WrappedLinePattern.ReplaceAllString(string(out), " ")
 }
 
-// The switch does not flood, which mode auto must not need.
+// The switch does not flood, which mode forward must not need.
 func TestInitStartsDirectorsAndTestsARequest(t *testing.T) {
 	need.Quick(t)
 	t.Parallel()
@@ -50,7 +50,7 @@ func TestInitStartsDirectorsAndTestsARequest(t *testing.T) {
 			t.Fatalf("want %q in:\n%s", pattern, out)
 		}
 	}
-	const command = "saru init --address 10.9.0.100:80 --peers 10.9.0.3 --mode auto --sticky=false"
+	const command = "saru init --address 10.9.0.100:80 --peers 10.9.0.3 --mode forward --sticky=false"
 	check(runAsInstalled(d1, command), `enable --now saru.target.*saru push --start.*saru health\n  curl -I 'http://10.9.0.100:80/'\n$`)
 	check(runAsInstalled(d1, command+" --start; saru init --export | cat >../export"), `started +saru\n.*No request has gone through it yet.*saru push --start`)
 	check(runAsInstalled(d2, "saru init --import --start <../export"), `test +passed: connections to the virtual IP are answered through \S+, \S+\n`)

@@ -72,25 +72,11 @@ func TestInitKeyTaskWorksWithARoutedAddress(t *testing.T) {
 
 func TestInitForceStopsOnlyAtANewWrongInterface(t *testing.T) {
 	l, d1, d2 := newRoutedInitHosts(t)
-	l.Expect(d1, routedInit+" --dry_run", 0, "the mode is flood, which these flags gave in 0.2.0")
-	flags := findAdvice(l, d1, routedInit, `the mode is flood.*if it does not, add (--mode auto --force)`)
-	l.Expect(d1, routedInit+" "+flags, 0, "on eth0; mode auto")
+	l.Expect(d1, routedInit, 0, "on eth0; mode forward")
+	l.Expect(d1, routedInit+" --force", 0, "on eth0; mode forward")
 	l.ExpectNoChange(d1, routedInit+" --address 192.168.6.101:80 --force", 2, "192.168.6.101 is in the network .*--ignore interface")
 
 	l.Expect(d2, routedInit+" --force", 2, "nothing was written: 192.168.6.100 is in the network")
-}
-
-func TestInitKeepsModeAutoBesideDirectorsThatDoNotFlood(t *testing.T) {
-	l, d1, d2 := newRoutedInitHosts(t)
-	l.Expect(d1, routedInit+" --ignore interface", 0, "on eth0; mode auto")
-	startAfterInit(l, d1, "saru")
-	l.AwaitBuckets("one serves", l.SharedBy(1))
-	l.Write(d2, "/etc/saru/cluster.key", l.Read(d1, "/etc/saru/cluster.key"))
-	l.Expect(d2, routedInit+" --ignore key --dry_run", 0, `^mode += "auto"`)
-	l.Expect(d2, strings.Replace(routedInit, ":80", "/24:80", 1)+" --ignore interface --dry_run", 0, `^mode += "auto"`)
-	l.Expect(d2, routedInit, 0, "on eth0; mode auto")
-	startAfterInit(l, d2, "saru")
-	l.AwaitBuckets("both serve", l.SharedBy(2))
 }
 
 // newHostsWithStrayDirector returns a serving d1, and a d2 that runs with a key of its own, as it does
@@ -145,14 +131,13 @@ func TestRemedyOfAServingDirectorBringsItsKeyToAStrayOne(t *testing.T) {
 func TestInitTaskLeadsToTheFilesOfTheCorrectLine(t *testing.T) {
 	l, d1, d2 := newRoutedInitHosts(t)
 	const correctLine = plainInit + " --interface eth0"
-	l.Expect(d2, correctLine, 0, "on eth0; mode auto")
+	l.Expect(d2, correctLine, 0, "on eth0; mode forward")
 	for mistake, pattern := range map[string]string{
 		plainInit + " --interface eth1":                `TO DO: .*with that --interface, and with (.*?--force)`,
 		strings.Replace(plainInit, ":80", "/24:80", 1): `TO DO: .*only the address is taken.*and add (.*?--force)`,
 	} {
 		l.Must(os.RemoveAll(l.Path(d1, "/etc/saru")))
 		flags := findAdvice(l, d1, mistake, pattern)
-		findAdvice(l, d1, mistake, `--mode auto --force (\(all directors need the same mode\))`)
 		if again := findAdvice(l, d1, mistake, pattern); again != flags {
 			t.Errorf("%s advises %q, and then %q", mistake, flags, again)
 		}
@@ -161,5 +146,4 @@ func TestInitTaskLeadsToTheFilesOfTheCorrectLine(t *testing.T) {
 			t.Errorf("%s and its task give\n%s\nwant\n%s", mistake, got, want)
 		}
 	}
-	l.Expect(d1, plainInit+" --interface eth1 --mode flood --dry_run", 0, "that --interface, and with --force")
 }

@@ -51,7 +51,6 @@ func TestForeignDirectorStaysOutBesideListedCluster(t *testing.T) {
 	}{
 		"key in mode flood":   {"flood", "another key", "copy the file", newKey},
 		"key in mode forward": {"forward", "another key", "copy the file", newKey},
-		"key in mode auto":    {"auto", "another key", "copy the file", newKey},
 		"key in mode single":  {"single", "another key", "copy the file", newKey},
 		"key on a cluster network": {"flood", "another key", "copy the file", func(n *sarulab.Node) {
 			n.AddClusterNetwork()

@@ -13,9 +13,9 @@ func TestClientsAreServedWithoutGossip(t *testing.T) {
 	for _, c := range []struct {
 		mode       string
 		isFirewall bool
-	}{{"forward", true}, {"auto", false}, {"flood", true}, {"single", true}} {
+	}{{"forward", true}, {"forward", false}, {"flood", true}, {"single", true}} {
 		t.Run(c.mode, func(t *testing.T) {
-			if c.mode != "forward" {
+			if c.mode != "forward" || !c.isFirewall {
 				need.LongCase(t)
 			}
 			t.Parallel()
@@ -26,8 +26,6 @@ func TestClientsAreServedWithoutGossip(t *testing.T) {
 					"chain out { type filter hook output priority 0 ; th dport 7946 drop ; } ; }")
 			} else {
 				s.EditConfig("join = ", "# join = ")
-				// Mode auto forwards only where the switch does not flood.
-				s.RunIn(s.SwitchNS, "bridge link set dev d1 flood off")
 			}
 			if c.mode == "single" {
 				s.StartEach()

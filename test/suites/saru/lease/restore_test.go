@@ -21,7 +21,7 @@ import (
 // 'make test-machines' restores a real snapshot.
 func TestRestoredDirectorStartsAnew(t *testing.T) {
 	t.Parallel()
-	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "auto": "mode = 'auto'\n"} {
+	for name, keys := range map[string]string{"single": sarulab.SingleOwnerKeys, "forward": "mode = 'forward'\n"} {
 		t.Run(name, func(t *testing.T) {
 			stopped := filepath.Join(t.TempDir(), "stopped")
 			s := sarulab.NewCalmPair(t, keys+fmt.Sprintf("notify.stop = 'touch %s'\n", stopped)+sarulab.NamedPortKey)
@@ -108,8 +108,8 @@ func TestAbortedStandbyIsNotPromotedBesideAnAbortedOwner(t *testing.T) {
 	need.Native(t)
 	need.RealTime(t, "the default lease")
 	promotions := filepath.Join(t.TempDir(), "promotions")
-	s := sarulab.NewBadLinkPair(t, "auto", "10.9.0.254")
-	s.EditConfig(`mode = "auto"`, sarulab.SingleOwnerKeys+fmt.Sprintf("notify.master = 'touch %s'", promotions))
+	s := sarulab.NewBadLinkPair(t, "forward", "10.9.0.254")
+	s.EditConfig(`mode = "forward"`, sarulab.SingleOwnerKeys+fmt.Sprintf("notify.master = 'touch %s'", promotions))
 	for _, n := range s.Nodes {
 		n.StartNotifying()
 		n.Await(sarulab.HasState("ready"))

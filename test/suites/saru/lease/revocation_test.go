@@ -11,7 +11,7 @@ import (
 )
 
 func TestOnlySilentDirectorsLeaseIsRevoked(t *testing.T) {
-	s := sarulab.NewCalmPair(t, "mode = 'auto'\n"+sarulab.NamedPortKey)
+	s := sarulab.NewCalmPair(t, "mode = 'flood'\n"+sarulab.NamedPortKey)
 	s.RunIn(s.SwitchNS, fmt.Sprintf("nft add table bridge watch ; add chain bridge watch frames { type filter hook prerouting priority 0 ; } ; "+
 		"add rule bridge watch frames ip ttl %d ip length %d udp dport %d counter", revocation.TTL, revocation.PacketSize, sarulab.HeartbeatPort))
 	hasSeenRevocation := func() bool {

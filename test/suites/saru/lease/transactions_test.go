@@ -18,10 +18,10 @@ func TestSteadyDirectorLeavesRulesetToNft(t *testing.T) {
 	need.Native(t)
 	nfts := nfttest.DebianReleases(t)
 	t.Parallel()
-	for _, mode := range []string{"auto", "flood", "forward", "single"} {
+	for _, mode := range []string{"flood", "forward", "single"} {
 		for _, backend := range []string{"auto", "nftables"} {
 			t.Run(mode+"/"+backend, func(t *testing.T) {
-				if mode != "auto" {
+				if mode != "forward" {
 					need.LongCase(t)
 				}
 				t.Parallel()

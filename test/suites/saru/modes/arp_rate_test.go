@@ -103,7 +103,7 @@ func TestPairStaysBelowTheRateOfARPInspection(t *testing.T) {
 	for _, c := range []struct {
 		mode   string
 		shares int
-	}{{"single", 1}, {"auto", 1}, {"single", 5}} {
+	}{{"single", 1}, {"forward", 1}, {"single", 5}} {
 		t.Run(fmt.Sprintf("%s, %d shares", c.mode, c.shares), func(t *testing.T) {
 			s := sarulab.NewBadLinkPair(t, c.mode, "10.9.0.254")
 			ofFirstShare := len(vips) + 1 - c.shares

@@ -1,3 +1,3 @@
-// Package modes tests the active/active modes on a LAN, which are flood, forward, auto and spread, and how
+// Package modes tests the active/active modes on a LAN, which are flood, forward and spread, and how
 // they work with switches, ARP and IPv6 neighbour discovery.
 package modes

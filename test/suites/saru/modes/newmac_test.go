@@ -17,7 +17,6 @@ func TestNewMACIsAnnouncedAndMovesNothing(t *testing.T) {
 	for name, keys := range map[string]string{
 		"single":           "mode = 'single'",
 		"flood":            "mode = 'flood'",
-		"auto":             "mode = 'auto'",
 		"forward":          "mode = 'forward'",
 		"forward nftables": "mode = 'forward'\nbackend = 'nftables'",
 	} {
@@ -27,10 +26,6 @@ func TestNewMACIsAnnouncedAndMovesNothing(t *testing.T) {
 			s := &sarulab.BadLinkPair{Lab: l}
 			stopClient := s.Start()
 			defer stopClient()
-			if name == "auto" {
-				l.Nodes[0].AwaitLogText("using mode flood")
-				l.Nodes[1].AwaitLogText("using mode flood")
-			}
 			for i, n := range l.Nodes {
 				checkNewMACMovesNothing(l, n, fmt.Sprintf("02:00:00:00:77:0%d", i))
 			}

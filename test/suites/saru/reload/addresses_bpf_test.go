@@ -23,7 +23,7 @@ import (
 func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
-	l := &sarulab.ChangingAddresses{ClientLAN: sarulab.NewClientLAN(t, 2, "mode = 'auto'\nbackend = 'auto'"), ListByNode: map[*sarulab.Node]string{}}
+	l := &sarulab.ChangingAddresses{ClientLAN: sarulab.NewClientLAN(t, 2, "mode = 'forward'\nbackend = 'auto'"), ListByNode: map[*sarulab.Node]string{}}
 	l.EditConfig(fmt.Sprintf("[%q, %q]", sarulab.VIP4, sarulab.VIP6), sarulab.AddressesThatStay)
 	l.SetFlooding("on", l.Nodes...)
 	began := time.Now()
@@ -40,9 +40,6 @@ func TestAddressChangeUnderBPFKeepsLeasesOnOneProcessor(t *testing.T) {
 	loader.AwaitBackend("bpf", "")
 	partner.AwaitBackend("nftables", "")
 	l.AwaitBuckets("all share", l.SharedBy(2))
-	for _, n := range l.Nodes {
-		n.Await(sarulab.UsesMode("flood"))
-	}
 	defer l.StartTraffic()()
 	time.Sleep(time.Second)
 

@@ -66,7 +66,6 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 		{"flood", "nfqueue"},
 		{"forward", "nftables"},
 		{"forward", "bpf"},
-		{"auto", "nftables"},
 		{"single", "nftables"},
 		{"single", "bpf"},
 		{"single", "nfqueue"},

@@ -33,7 +33,7 @@ func TestStickyFlagIsAppliedOrMentioned(t *testing.T) {
 		"proxies with the flag":    {r: request.Request{VirtualAddrs: vip, IsSticky: true}, isByAddr: true},
 		"the dialog":               {answers: "10.9.0.110:80\n\nall\n", isByAddr: true},
 		"the dialog with the flag": {r: request.Request{IsSticky: true}, answers: "10.9.0.110:80\n\n\n", isByAddr: true},
-		"a converted pair":         {r: request.Request{ConvertFrom: "pair", Mode: "auto"}, isByAddr: true},
+		"a converted pair":         {r: request.Request{ConvertFrom: "pair", Mode: "forward"}, isByAddr: true},
 		"converted IPVS":           {r: request.Request{ConvertFrom: "balanced", Mode: "forward"}, isByAddr: true},
 		"real servers":             {r: request.Request{VirtualAddrs: vip, Servers: servers}},
 		"real servers with it":     {r: request.Request{VirtualAddrs: vip, Servers: servers, IsSticky: true}, isByAddr: true},
@@ -128,7 +128,7 @@ func TestConversionKeepsHeartbeatsDeadtime(t *testing.T) {
 }
 
 func TestOnlyLocalServersGetTolerantLease(t *testing.T) {
-	for _, c := range []struct{ mode, target, want string }{{mode: "single", target: "local", want: "3.4s"}, {mode: "single", target: "ipvs", want: ""}, {mode: "auto", target: "local", want: "3.4s"}, {mode: "auto", target: "ipvs", want: ""}} {
+	for _, c := range []struct{ mode, target, want string }{{mode: "single", target: "local", want: "3.4s"}, {mode: "single", target: "ipvs", want: ""}, {mode: "forward", target: "local", want: "3.4s"}, {mode: "forward", target: "ipvs", want: ""}} {
 		r := request.Request{VirtualAddrs: request.ListFlag{"10.9.0.110"}, Peers: request.ListFlag{"wendy"}, Mode: c.mode, Target: c.target}
 		if lease, remarks := convertLease(t, setuptest.FakeDisk{}, r); lease != c.want || (remarks == "") != (c.want == "") {
 			t.Errorf("%+v: the lease is %q, with the remarks %q", c, lease, remarks)

@@ -67,7 +67,7 @@ func usesNAT(c spec.Cluster) bool {
 // otherwise "". A director in another mode than the running ones would stay out.
 func findPresentMode(c spec.Cluster) string {
 	shares := c.Present.PeekKindsOfShares()
-	if len(shares) == 0 || c.IgnoresPresentMode {
+	if len(shares) == 0 {
 		return ""
 	}
 	mode, err := settings.ParseMode(shares[0].Mode)
@@ -100,24 +100,27 @@ func askWhoServes(d *request.Dialog) (mode string, _ error) {
 }
 
 // ChooseOnLAN chooses the mode in which all directors serve, unless Choose has decided.
-func ChooseOnLAN(c spec.Cluster, m *machine.Machine) string {
+func ChooseOnLAN(c spec.Cluster, m *machine.Machine) (string, error) {
 	if c.Mode != "" {
-		return c.Mode
+		return c.Mode, nil
 	}
-	if c.FloodReason != "" {
-		c.Remarkf(spec.InSaruFile, "the mode is flood, %s; like the init of 0.2.0, this one adds no path check", c.FloodReason)
-		return settings.ModeFlood.String()
-	}
+	// Another mode for this kernel alone would keep the director out of its cluster.
 	if err := m.TryForwarding(); err != nil {
-		c.Remarkf(spec.InSaruFile, "the mode is flood, so the switch must flood frames to an unknown MAC to all directors; mode auto does not work on this kernel: %v", err)
-		return settings.ModeFlood.String()
+		return "", config.Invalidf("mode forward does not work on this kernel: %v; add --mode single on all directors", err)
 	}
-	return settings.ModeAuto.String()
+	return settings.ModeForward.String(), nil
+}
+
+// WarnOfFlooding names what mode flood gives away.
+func WarnOfFlooding(c spec.Cluster) {
+	if c.Mode == settings.ModeFlood.String() {
+		c.Remarkf(spec.InSaruFile, "%s", settings.FloodingWarning)
+	}
 }
 
 // NoteChangeOfMode names a present mode that no flag has replaced, and that the new file lacks.
 func NoteChangeOfMode(c spec.Cluster, flag string) {
-	if present, isPresent := c.Present.ReadMode(); isPresent && flag == "" && present != c.Mode && !c.IgnoresPresentMode {
+	if present, isPresent := c.Present.ReadMode(); isPresent && flag == "" && present != c.Mode {
 		c.Remarkf(spec.InSaruFile, "the present file has mode %s, and the new one has %s; to keep it, add --mode %[1]s", present, c.Mode)
 	}
 }

@@ -38,7 +38,7 @@ func TestPrimaryCheckWritesAPairThatFollowsThePrimary(t *testing.T) {
 	}{
 		"alone":           {r: request.Request{}},
 		"what it implies": {r: request.Request{Mode: "single", Target: "local", ConvertFrom: "none"}},
-		"another mode":    {r: request.Request{Mode: "auto"}, refusal: "leave the mode out"},
+		"another mode":    {r: request.Request{Mode: "forward"}, refusal: "leave the mode out"},
 		"routed":          {r: request.Request{IsRouted: true}, refusal: "leave the mode out"},
 		"real servers":    {r: request.Request{Servers: request.ListFlag{"10.9.0.21"}}, refusal: "checkd.toml"},
 		"a preference":    {r: request.Request{PreferredDirectors: request.ListFlag{"d1"}}, refusal: "goes to the primary"},

@@ -56,7 +56,7 @@ func RemoveDirectorSpecificCheckSources(c spec.Cluster) {
 // a director's LAN, where every such server answers. Elsewhere silence may mean that the server accepts
 // clients by a REDIRECT rule, or that a router drops its answers to the director.
 func AddPathCheck(c spec.Cluster) {
-	if c.IsTargetLocal() || c.FloodReason != "" {
+	if c.IsTargetLocal() {
 		return
 	}
 	includesNAT := needsPathCheckUnderNAT(c)

@@ -161,7 +161,7 @@ func RemarkOnThroughput(c spec.Cluster) {
 				c.Remarkf(spec.InSaruFile, "%s", text)
 			}
 		}
-	case c.Mode == settings.ModeAuto.String() && !c.IsTargetLocal() && len(spec.ServersBehindNAT(c.Services...)) == 0:
+	case c.Mode == settings.ModeForward.String() && !c.IsTargetLocal() && len(spec.ServersBehindNAT(c.Services...)) == 0:
 		c.Remarkf(spec.InSaruFile, "for more throughput, use --mode spread")
 	}
 }

@@ -145,7 +145,7 @@ func TestSpreadClusterIsSetUp(t *testing.T) {
 		"next hops stay":               {disk: present, r: withHops(hops...), want: []string{"!TO DO"}},
 		"next hop is dropped":          {disk: present, r: withHops("10.9.0.201", "10.9.0.203"), want: []string{"TO DO: the new file lacks the next hops 10.9.0.202,"}},
 
-		"default mode":           {r: line(func(r *request.Request) { r.Mode = "" }), want: []string{`mode      = "auto"`, "use --mode spread"}},
+		"default mode":           {r: line(func(r *request.Request) { r.Mode = "" }), want: []string{`mode      = "forward"`, "use --mode spread"}},
 		"default mode for proxy": {r: line(func(r *request.Request) { r.Mode, r.Servers, r.Target = "", nil, "local" }), want: []string{`mode      = "single"`, "!spread"}},
 		"default mode with NAT": {r: line(func(r *request.Request) {
 			r.Mode, r.Servers, r.NATGateway = "", request.ListFlag{"192.168.6.4"}, "192.168.6.1"
@@ -157,7 +157,7 @@ func TestSpreadClusterIsSetUp(t *testing.T) {
 		"full NAT":             {r: line(func(r *request.Request) { r.HasFullNAT = true }), want: []string{"error: --full_nat: in mode spread"}},
 		"preference":           {r: line(func(r *request.Request) { r.PreferredDirectors = r.Peers }), want: []string{"error: --prefer"}},
 		"database":             {r: line(func(r *request.Request) { r.Servers, r.PrimaryCheck = nil, "/bin/true" }), want: []string{"error: --primary_check"}},
-		"another mode":         {r: line(func(r *request.Request) { r.Mode, r.NextHops = "auto", hops }), want: []string{"error: --next_hops: mode auto has none"}},
+		"another mode":         {r: line(func(r *request.Request) { r.Mode, r.NextHops = "forward", hops }), want: []string{"error: --next_hops: mode forward has none"}},
 		"routed":               {r: request.Request{IsRouted: true, NextHops: hops}, want: []string{"error: --next_hops: mode routed has none"}},
 		"next hop with a port": {r: withHops("10.9.0.201:80"), want: []string{`error: --next_hops "10.9.0.201:80"`}},
 		"real server":          {r: withHops("10.9.0.21"), want: []string{"error: --next_hops 10.9.0.21: is a real server"}},
