@@ -55,6 +55,7 @@ type interfaceAttachment struct {
 	// avoidsTCX is set if a program in clsact must run first: the Relabeler with Options.Late, or
 	// that of package underlay on a bridge. It is also set in mode single, where the lease may be
 	// long: the program then outlives a killed daemon, and serves until a standby may take over.
+	// In mode forward it must outlive the daemon to hand the other directors' frames on.
 	avoidsTCX bool
 }
 
@@ -69,7 +70,7 @@ func (a *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
 		return link.AttachTCX(link.TCXOptions{Program: prog, Interface: device.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})
 	})
 	if err == nil && !hadLink {
-		// A crash in mode single leaves a program in clsact, which would drop what this one admits.
+		// A crash may leave a program in clsact, which would drop what this one admits.
 		err = a.clsact.Detach()
 	}
 	// Kernels before Linux 6.6 have no tcx.

@@ -34,20 +34,23 @@
 // To real servers' packets under LVS-NAT the program only gives the accept tag. The table admits
 // them; see nft.Companion. With Config.Local the same holds for the clients' packets.
 //
-// With Config.Own (mode forward) the program drops no frame to the interface's own MAC, since
-// nft.Forwarder comes later. So Stats.Foreign includes forwarded frames.
+// # Handing on
+//
+// With Config.Own (mode forward) the programs also do all the work of nft.Forwarder, which is the
+// reference, by the routes of Filter.SetRoutes. So no packet passes that table. The programs decide a
+// packet first, and then send it or its copies to the other directors.
 //
 // # The fast path
 //
 // With Options.FastPath each program hands the packets that it admits to internal/kernel/fastpath,
 // which may send them straight to their real server. So the lease is checked for each of them too.
-// With Config.Own such packets pass neither nft.Forwarder nor the table.
 //
 // # Where things are
 //
 //	filter.bpf.c  the programs: holdings, lease, fragments, counters
 //	packet.h      the parser, as partition.ParsePacket
 //	plan.h        a packet's bucket, as partition.Divider.Decide
+//	hand_on.h     forwarding to other directors; routes.go fills its maps
 //	filter.go     Open, Apply, Verify, Reset, Replan, Close
 //	change.go     Prepare and Enter: new programs for two plans, and their stage
 //	lease.go      the lease behind Arm and Confirm, and its clock

@@ -20,6 +20,8 @@
  *
  * Newer kernels accept more, so try a change on Linux 6.1.
  */
+#include "hand_on.h"
+#include "maps.h"
 #include "packet.h"
 #include "plan.h"
 #include "../../internal/kernel/fastpath/forward.h"
@@ -27,7 +29,6 @@
 #include <linux/if_packet.h>
 #include <linux/pkt_cls.h>
 
-#define MAX_BUCKETS 4096
 #define VLAN_ID_MASK 0xfff
 
 /* Times are nanoseconds since the boot, suspends included. */
@@ -93,6 +94,7 @@ struct share {
 
 struct totals {
 	__u64 fates[FATES], bytes;
+	__u64 forwarded, copied; /* as nft.ForwarderStats */
 	struct { __u64 jiffy, time; } reading; /* the last one of the clock: see leased */
 };
 
@@ -108,30 +110,12 @@ struct refusal {
 	__u64 until, fate;
 };
 
-#define MAP(name, kind, entries, key_type, value_type, flags) \
-	struct {                                              \
-		__uint(type, BPF_MAP_TYPE_##kind);            \
-		__uint(max_entries, entries);                 \
-		__uint(map_flags, flags);                     \
-		__type(key, key_type);                        \
-		__type(value, value_type);                    \
-	} name SEC(".maps")
-
 MAP(share, ARRAY, 1, __u32, struct share, BPF_F_MMAPABLE);
 MAP(holdings, ARRAY, MAX_BUCKETS, __u32, __u64, BPF_F_MMAPABLE); /* enum holding; the daemon writes it */
 MAP(totals, PERCPU_ARRAY, 1, __u32, struct totals, 0);
 MAP(buckets, PERCPU_ARRAY, MAX_BUCKETS, __u32, struct bucket_counts, 0);
 MAP(superseded, LRU_HASH, 65536, struct flow, __u64, 0); /* until when */
 MAP(refused, LRU_HASH, 16384, struct datagram, struct refusal, 0);
-
-/* This key is in a map, where it needs no store to the stack. */
-__u32 zero;
-
-/* Returns the only element of an array. */
-INLINE void *element(void *array)
-{
-	return bpf_map_lookup_elem(array, &zero);
-}
 
 INLINE __u64 now(void)
 {
@@ -307,15 +291,15 @@ INLINE enum fate judge_flow(const struct share *s, struct packet *p, enum sender
 }
 
 /* Each fragment books an interval, at most a burst ahead. A race lets in one more for each CPU. */
-INLINE bool within_fragment_limit(struct share *s)
+INLINE bool within_fragment_limit(__u64 *next_fragment)
 {
 	__u64 t = now();
 
-	if (s->next_fragment > t + FRAGMENT_BURST)
+	if (*next_fragment > t + FRAGMENT_BURST)
 		return false;
-	if (s->next_fragment < t)
-		s->next_fragment = t;
-	__sync_fetch_and_add(&s->next_fragment, lan.fragment_interval);
+	if (*next_fragment < t)
+		*next_fragment = t;
+	__sync_fetch_and_add(next_fragment, lan.fragment_interval);
 	return true;
 }
 
@@ -336,7 +320,7 @@ INLINE enum fate judge_first_fragment(struct share *s, struct packet *p, enum se
 	struct datagram d = datagram_of(p);
 	enum fate fate = judge_flow(s, p, sender);
 
-	if (fate == ACCEPTED && !within_fragment_limit(s))
+	if (fate == ACCEPTED && !within_fragment_limit(&s->next_fragment))
 		fate = FLOOD;
 	if (fate == ACCEPTED) {
 		bpf_map_delete_elem(&refused, &d);
@@ -357,7 +341,7 @@ INLINE enum fate judge_later_fragment(struct share *s, const struct packet *p)
 		return r->fate;
 	if (!leased(s))
 		return LAPSED;
-	return within_fragment_limit(s) ? FRAGMENT : FLOOD;
+	return within_fragment_limit(&s->next_fragment) ? FRAGMENT : FLOOD;
 }
 
 /* Judges a packet to a shared MAC. */
@@ -374,14 +358,6 @@ GLOBAL enum fate judge(struct packet *p, enum sender sender)
 	return p->part == FIRST_FRAGMENT ? judge_first_fragment(s, p, sender) : judge_later_fragment(s, p);
 }
 
-/* Returns a MAC as a little-endian number. */
-INLINE __u64 mac(const void *bytes)
-{
-	const __u16 *part = bytes;
-
-	return part[0] | (__u64)part[1] << 16 | (__u64)part[2] << 32;
-}
-
 INLINE bool to_shared_mac(const struct ethhdr *eth)
 {
 	return mac(eth->h_dest) == lan.shared_mac || mac(eth->h_dest) == lan.second_mac;
@@ -396,21 +372,21 @@ INLINE bool is_for_relabeler(const struct __sk_buff *skb)
 	return lan.relabeling && skb->pkt_type == PACKET_HOST && !(skb->vlan_present && skb->vlan_tci & VLAN_ID_MASK);
 }
 
-/* Does nft.Forwarder need this frame to a shared MAC? The flooded ones of mode auto reach their director anyway. */
-INLINE bool is_for_forwarder(const void *frame, const void *end)
+/* Has only this director got the frame? One to the second MAC is flooded, and reaches its director anyway. */
+INLINE bool is_for_forwarding(const void *frame, const void *end)
 {
-	return lan.forwards && (frame + ETH_HLEN > end || mac(frame) == lan.shared_mac);
+	return lan.forwards && frame + ETH_HLEN <= end && mac(frame) == lan.shared_mac;
 }
 
 /*
  * Counts the fate of a frame to a shared MAC, and carries it out. Frames that we keep go
- * on to other programs, and so do those that nft.Forwarder needs.
+ * on to other programs.
  * An admitted frame always gets the pass, without which nft.Companion drops it.
  */
 INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 {
 	count(fate, skb->len - ETH_HLEN);
-	if (fate >= FOREIGN && lan.relabeling != AWAITS_RELABELER && !is_for_forwarder(START(skb), END(skb)))
+	if (fate >= FOREIGN && lan.relabeling != AWAITS_RELABELER)
 		return TC_ACT_SHOT;
 	if (fate != ACCEPTED && fate != FRAGMENT) {
 		if (lan.forwards)
@@ -454,11 +430,69 @@ INLINE int handle_other_mac(struct __sk_buff *skb, const struct ethhdr *eth)
 	return TC_ACT_UNSPEC;
 }
 
+/* May a client's frame be handed on? p has its IP header, which ends at the offset at. */
+GLOBAL int may_hand_on(struct __sk_buff *skb, __u64 at, struct packet *p)
+{
+	const void *frame = START(skb);
+
+	if (!p || !is_for_forwarding(frame, END(skb)))
+		return false;
+	if (!is_peer(mac(frame + ETH_ALEN)))
+		return true;
+	return p->part == WHOLE && p->flow.proto == IPPROTO_TCP && mark_if_probe(skb, at, p);
+}
+
+/*
+ * Returns the other directors that need a packet, which has this fate here. During a change of the plan
+ * its directors under both plans get it, and their filters decide. Every director gets a fragment.
+ */
+GLOBAL __u32 find_directors(struct packet *p, enum fate fate)
+{
+	struct peers *others = element(&peers);
+	__u32 set;
+
+	if (!p || !others || fate == MALFORMED || fate == DISCOVERY)
+		return 0;
+	if (p->part != WHOLE) {
+		if (now() >= others->routes_end)
+			return heir_of(p);
+		return within_fragment_limit(&others->next_fragment) ? others->all : 0;
+	}
+	set = directors_under(p, FROM, lan.local);
+	if (plan.differs)
+		set |= directors_under(p, TO, lan.local);
+	if (set || fate == ACCEPTED || now() < others->routes_end)
+		return set;
+	return heir_of(p);
+}
+
+/* Sends copies of a packet to the other directors that need it, and returns whether there are any. */
+GLOBAL int hand_on(struct __sk_buff *skb, struct packet *p, enum fate fate)
+{
+	struct totals *t;
+	__u32 set, copies;
+
+	if (!p || !(set = find_directors(p, fate)))
+		return false;
+	copies = send_copies(skb, set, lan.shared_mac);
+	if (!(t = element(&totals)))
+		return false;
+	if (p->part == WHOLE) {
+		t->forwarded += copies;
+		barrier(); /* or clang computes the offset */
+	} else {
+		t->copied += copies;
+	}
+	return copies != 0;
+}
+
 /* Handles any frame. p is zeroed memory to read it into. */
 GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 {
 	struct cursor c = { skb, ETH_HLEN, skb->len };
 	enum sender sender;
+	enum fate fate;
+	bool hands_on;
 
 	if (!p)
 		return TC_ACT_UNSPEC;
@@ -474,9 +508,15 @@ GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 	sender = sender_of(p, skb->ifindex);
 	if (sender == STRANGER)
 		return TC_ACT_UNSPEC;
-	if (!read_payload(skb, c.at, c.end, p))
-		return enforce(skb, p->part == WHOLE ? MALFORMED : PIECE, sender);
-	return enforce(skb, judge(p, sender), sender);
+	hands_on = lan.forwards && may_hand_on(skb, c.at, p);
+	if (read_payload(skb, c.at, c.end, p))
+		fate = judge(p, sender);
+	else
+		fate = p->part == WHOLE ? MALFORMED : PIECE;
+	/* A packet that has gone to its director does not count as dropped. */
+	if (hands_on && hand_on(skb, p, fate) && fate == FOREIGN && p->part == WHOLE)
+		return TC_ACT_SHOT;
+	return enforce(skb, fate, sender);
 }
 
 GLOBAL int handle(struct __sk_buff *skb)
@@ -593,6 +633,37 @@ INLINE struct frame frame_of(const struct __sk_buff *skb)
 	return (struct frame){ (void *)(long)skb->data, (void *)(long)skb->data_end, skb->len, skb->ifindex, .in_tc = true, .skb = skb };
 }
 
+INLINE void count_forwarded(void)
+{
+	struct totals *t = element(&totals);
+
+	if (t)
+		t->forwarded++;
+}
+
+/* Hands a frame on without a copy, if the set has one director. */
+GLOBAL int hand_on_in_tc(struct __sk_buff *skb, __u64 set)
+{
+	if (!lan.forwards || !address_to_owner(START(skb), END(skb), set, lan.shared_mac))
+		return UNDECIDED;
+	count_forwarded();
+	return send_back(skb);
+}
+
+/*
+ * The same in the driver.
+ *
+ * BUG(vlan): A card that strips VLAN tags hides them from XDP. A tagged frame for a virtual address
+ * then reaches its director without the tag.
+ */
+GLOBAL int hand_on_in_xdp(struct xdp_md *xdp, __u64 set)
+{
+	if (!lan.forwards || !address_to_owner(START(xdp), END(xdp), set, lan.shared_mac))
+		return XDP_PASS;
+	count_forwarded();
+	return XDP_TX;
+}
+
 INLINE int enforce_glance(struct __sk_buff *skb, struct glance g)
 {
 	enum holding holding;
@@ -604,11 +675,18 @@ INLINE int enforce_glance(struct __sk_buff *skb, struct glance g)
 	bucket = g.bucket;
 	if ((holding = holding_of(&bucket)) == IN_MOTION)
 		return UNDECIDED;
-	count_in_bucket(&bucket, g.class, holding);
-	if (holding != OWNED)
+	if (holding != OWNED) {
+		if (is_for_forwarding(START(skb), END(skb)))
+			return hand_on_in_tc(skb, directors_of(&bucket, g.class));
+		count_in_bucket(&bucket, g.class, NOT_HELD);
 		return enforce(skb, FOREIGN, g.sender);
+	}
+	/* Other directors may still have connections in our bucket. */
+	if (lan.forwards && lan.local && directors_of(&bucket, g.class))
+		return UNDECIDED;
 	if (!(s = element(&share)) || !leased(s))
-		return enforce(skb, LAPSED, g.sender);
+		return UNDECIDED;
+	count_in_bucket(&bucket, g.class, OWNED);
 	return enforce(skb, ACCEPTED, g.sender);
 }
 
@@ -652,10 +730,7 @@ INLINE int handle_if_undecided(struct __sk_buff *skb, int verdict)
 	return verdict == UNDECIDED ? handle(skb) : verdict;
 }
 
-/*
- * The fast path gets only the clients' admitted packets. Those that it forwards miss nft.Forwarder,
- * which at most would have sent a copy to a second director, in case IPVS here lacks the connection.
- */
+/* The fast path gets only the clients' admitted packets. */
 INLINE int forward_if_admitted(struct __sk_buff *skb, int verdict)
 {
 	int fast;
@@ -714,6 +789,7 @@ int saru_refuse(struct xdp_md *xdp)
  * Takes the place of saru_refuse if the fast path uses XDP. That gets the packets of our buckets
  * while the lease is live. In mode single they still have the interface's own MAC. Where directors
  * forward, a frame to the master's MAC must not count, since the master sends it here once more.
+ * The master also hands usual packets on from here.
  */
 SEC("xdp.frags")
 int saru_refuse_fast(struct xdp_md *xdp)
@@ -733,7 +809,9 @@ int saru_refuse_fast(struct xdp_md *xdp)
 		return XDP_PASS;
 	}
 	holding = holding_of(&bucket);
-	if (holding == NOT_HELD && to_shared_mac(f.data) && !is_for_forwarder(f.data, f.data_end))
+	if (holding == NOT_HELD && is_for_forwarding(f.data, f.data_end))
+		return hand_on_in_xdp(xdp, directors_of(&bucket, g.class));
+	if (holding == NOT_HELD && to_shared_mac(f.data))
 		return refuse(&bucket, g.class, length);
 	if (holding != OWNED || g.sender != CLIENT || !(s = element(&share)) || !leased(s))
 		return XDP_PASS;

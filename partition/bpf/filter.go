@@ -58,6 +58,7 @@ type Filter struct {
 	netns           string
 	cfg             nft.Config
 	planChangeStage stageTracker
+	routeWriter     routeWriter
 
 	// programsMu serialises everything that replaces or removes the programs. It is taken
 	// before mu.
@@ -87,7 +88,7 @@ type Filter struct {
 // Open attaches the programs with all buckets closed, and replaces programs that a crash left.
 // If it fails, it leaves nothing in the kernel.
 func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
-	// Only the fast path's XDP program leaves a Forwarder its frames.
+	// Only the fast path's XDP program hands frames on.
 	dropsAllForeignInXDP := o.XDP && !o.hasFastPathInXDP()
 	switch {
 	case cfg.Queues != nil:
@@ -114,6 +115,8 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 	if f.maps, err = newPersistentMaps(cfg.Plan.Buckets); err != nil {
 		return nil, err
 	}
+	f.routeWriter.peers = f.maps.shared.peers
+	f.routeWriter.routes = f.maps.shared.routeByBucket[:cfg.Plan.Buckets]
 	f.lease.deadline = &f.maps.shared.leaseEnd
 	f.lease.token, f.lease.revocation = cfg.RevocationToken, &f.maps.shared.revocation
 	if f.netlinkHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
@@ -226,7 +229,9 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	if f.options.Late {
 		place = lateClsactFilter
 	}
-	avoidsTCX := f.options.Late || f.cfg.Relabeled || device.Type() == "bridge"
+	// Beside another tool's program it matters more to run first, which only tcx allows.
+	forwardsAfterCrash := f.cfg.Own && checkNeighbours(f.netlinkHandle, device) == nil
+	avoidsTCX := f.options.Late || f.cfg.Relabeled || forwardsAfterCrash || device.Type() == "bridge"
 	f.attachmentByInterface[name] = &interfaceAttachment{device: device, clsact: place.FilterOn(f.netlinkHandle, device, f.cfg.ShareID), avoidsTCX: avoidsTCX}
 	return ifindex, err
 }
@@ -437,6 +442,7 @@ func (f *Filter) removePrograms() (err error) {
 		f.closeBuckets()
 		f.lease.close()
 		f.planChangeStage.close()
+		f.routeWriter.close()
 		err = f.maps.close()
 	}
 	for _, p := range f.attachmentByInterface {

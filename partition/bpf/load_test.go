@@ -63,7 +63,7 @@ func TestKernelAcceptsEveryFormWithFastPath(t *testing.T) {
 	for _, plans := range [][2]partition.Plan{{plain, plain}, {plain, withService}, {withService, withService}} {
 		change, err := partition.NewChangeFromPlans(plans[0], plans[1])
 		must(t, err)
-		for _, lan := range []cLAN{{}, {IsForwardMode: true}, {Relabeling: relabeled}, {Relabeling: awaitsRelabeler}} {
+		for _, lan := range []cLAN{{}, {IsForwardMode: true}, {IsForwardMode: true, IsLocal: true}, {Relabeling: relabeled}, {Relabeling: awaitsRelabeler}} {
 			o := Options{WithoutPerfmon: true, SkipsLaterPrograms: lan != cLAN{}, XDP: true, FastPath: path, ForwardsInXDP: true}
 			programs, err := loadPrograms(s, change, 0, lan, o)
 			must(t, err)

@@ -35,7 +35,7 @@ enum { TCP_SYN = 0x02, TCP_ACK = 0x10, SCTP_INIT = 1, ICMP_HLEN = 8 };
 
 /* Headers on the wire, up to the last field that we need. */
 struct ports { __be16 src, dst; };
-struct tcp { struct ports ports; __u8 skipped[9], flags, window[2]; };
+struct tcp { struct ports ports; __be32 seq; __u8 skipped[5], flags, window[2]; };
 struct sctp { __u8 common[12], chunk; };
 union transport { struct ports ports; struct tcp tcp; struct sctp sctp; };
 struct extension { __u8 next, length; };

@@ -29,6 +29,9 @@ type sharedMemory struct {
 	*cShare
 	// holdingByBucket is the map holdings.
 	holdingByBucket *[4096]atomic.Uint64
+	// peers and routeByBucket are the maps of hand_on.h.
+	peers         *cPeers
+	routeByBucket *[4096]cRoute
 }
 
 // cShare has the layout of struct share in filter.bpf.c.
@@ -55,6 +58,8 @@ type packetTotals struct {
 	ForeignBucketDrops, SupersedingOpens, SupersededFlowDrops, NoLeaseDrops, FragmentFloodDrops, ShortFragmentDrops, MalformedDrops, BroadcastDrops uint64
 
 	Bytes uint64
+
+	Forwarded, FragmentCopies uint64
 
 	// The program caches a reading of the clock here.
 	_ [2]uint64
@@ -115,36 +120,41 @@ func newPersistentMaps(buckets int) (*persistentMaps, error) {
 	s.spec.Maps = maps.Clone(spec.Maps)
 	s.spec.Maps["buckets"] = spec.Maps["buckets"].Copy()
 	s.spec.Maps["buckets"].MaxEntries = uint32(buckets)
-	for _, name := range []string{"share", "holdings", "totals", "buckets", "superseded", "refused"} {
+	for _, name := range []string{"share", "holdings", "totals", "buckets", "superseded", "refused", "peers", "routes"} {
 		if s.byName[name], err = ebpf.NewMap(s.spec.Maps[name]); err != nil {
 			return nil, errors.Join(fmt.Errorf("bpf: map %s: %w", name, err), s.close())
 		}
 	}
-	if s.shared.cShare, err = mapIntoMemory[cShare](s, "share"); err == nil {
-		s.shared.holdingByBucket, err = mapIntoMemory[[4096]atomic.Uint64](s, "holdings")
-	}
-	if err != nil {
+	if err := errors.Join(
+		mapIntoMemory(s, "share", &s.shared.cShare), mapIntoMemory(s, "holdings", &s.shared.holdingByBucket),
+		mapIntoMemory(s, "peers", &s.shared.peers), mapIntoMemory(s, "routes", &s.shared.routeByBucket),
+	); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
 	return s, nil
 }
 
-// mapIntoMemory returns the content of one of the maps, which stays valid until s is closed.
-func mapIntoMemory[T any](s *persistentMaps, name string) (content *T, err error) {
-	b, err := unix.Mmap(s.byName[name].FD(), 0, int(unsafe.Sizeof(*content)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+// mapIntoMemory points content at one of the maps, which stays valid until s is closed.
+func mapIntoMemory[T any](s *persistentMaps, name string, content **T) error {
+	b, err := unix.Mmap(s.byName[name].FD(), 0, int(unsafe.Sizeof(**content)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
-		return nil, fmt.Errorf("bpf: map %s into memory: %w", name, err)
+		return fmt.Errorf("bpf: map %s into memory: %w", name, err)
 	}
 	s.mappings = append(s.mappings, b)
-	return (*T)(unsafe.Pointer(&b[0])), nil
+	*content = (*T)(unsafe.Pointer(&b[0]))
+	return nil
+}
+
+func (p *persistentMaps) readPacketTotals() (perCPU []packetTotals, err error) {
+	if err := p.byName["totals"].Lookup(uint32(0), &perCPU); err != nil {
+		return nil, fmt.Errorf("bpf: read the counters: %w", err)
+	}
+	return perCPU, nil
 }
 
 // addPacketTotalsTo adds the program's counters to st.
 func (p *persistentMaps) addPacketTotalsTo(st *nft.Stats) error {
-	var perCPU []packetTotals
-	if err := p.byName["totals"].Lookup(uint32(0), &perCPU); err != nil {
-		return fmt.Errorf("bpf: read the counters: %w", err)
-	}
+	perCPU, err := p.readPacketTotals()
 	for _, t := range perCPU {
 		st.Accepted += t.Accepted
 		st.Fragments += t.FragmentsAdmitted
@@ -160,7 +170,7 @@ func (p *persistentMaps) addPacketTotalsTo(st *nft.Stats) error {
 		st.Broadcast += t.BroadcastDrops
 		st.Bytes += t.Bytes
 	}
-	return nil
+	return err
 }
 
 func (p *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {

@@ -25,5 +25,5 @@
 // alone which that filter has admitted:
 //
 //	nftables:               Fence: OTHERHOST ─► nft: Forwarder ─► nft: Filter ─► gate: HOST
-//	BPF:      filter: HOST ─► Fence: leaves it ─► nft: Forwarder
+//	BPF:      filter: forwards, or HOST ─► Fence: leaves it
 package forward

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -13,17 +15,34 @@ import (
 	"saru/partition/nft"
 )
 
-// A Forwarder combines a Fence with the nftables rules that forward frames.
-type Forwarder struct {
-	fence *Fence
-	rules *nft.Forwarder
+// A Program is a filter that forwards frames itself, as that of package bpf does.
+type Program interface {
+	SetRoutes(r nft.Routes, ttl time.Duration) error
+	CountForwarded() (nft.ForwarderStats, error)
 }
 
-// Open installs the Fence and the rules, without routes. cfg must equal that of the
-// share's Filter.
-func Open(cfg nft.Config) (_ *Forwarder, err error) {
-	f := &Forwarder{}
-	if f.rules, err = nft.OpenForwarder(cfg); err != nil {
+// A Forwarder combines a Fence with a Program or the nftables rules, which forward frames.
+type Forwarder struct {
+	fence *Fence
+	// rules are on standby while there is a program.
+	rules     *nft.Forwarder
+	routesTTL time.Duration
+
+	mu      sync.Mutex
+	program Program
+	// programStats are the last counts of a program that has gone, so that no counter falls.
+	programStats nft.ForwarderStats
+}
+
+// Open installs the Fence, and the rules if program is nil. There are no routes yet. cfg must equal
+// that of the share's Filter.
+func Open(cfg nft.Config, program Program) (_ *Forwarder, err error) {
+	f := &Forwarder{program: program, routesTTL: cfg.RoutesTTL()}
+	openRules := nft.OpenForwarder
+	if program != nil {
+		openRules = nft.OpenStandbyForwarder
+	}
+	if f.rules, err = openRules(cfg); err != nil {
 		return nil, err
 	}
 	if f.fence, err = OpenFence(cfg.Interface, cfg.ShareID, cfg.Plan.VIPs); err != nil {
@@ -32,8 +51,33 @@ func Open(cfg nft.Config) (_ *Forwarder, err error) {
 	return f, nil
 }
 
-// Set replaces the routes.
-func (f *Forwarder) Set(r nft.Routes) error { return f.rules.Set(r) }
+// Set replaces the routes. Call it several times per nft.RoutesTTL.
+func (f *Forwarder) Set(r nft.Routes) error {
+	return errors.Join(f.setProgramRoutes(r), f.rules.Set(r))
+}
+
+func (f *Forwarder) setProgramRoutes(r nft.Routes) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.program == nil {
+		return nil
+	}
+	return f.program.SetRoutes(r, f.routesTTL)
+}
+
+// ReplaceProgram installs the rules, which forward as soon as the Program is closed. Call it just before
+// that, when the Program admits nothing. Otherwise both would copy the admitted fragments. After an
+// error the next Set installs the rules.
+func (f *Forwarder) ReplaceProgram() error {
+	err := f.rules.Activate()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.program != nil {
+		f.programStats, _ = f.program.CountForwarded() // Counts that cannot be read are lost.
+		f.program = nil
+	}
+	return err
+}
 
 // Replan changes how flows are divided.
 func (f *Forwarder) Replan(p partition.Plan) error { return f.rules.Replan(p) }
@@ -54,7 +98,15 @@ func Probe() error {
 }
 
 // Stats returns the counters of forwarded frames.
-func (f *Forwarder) Stats() (nft.ForwarderStats, error) { return f.rules.Stats() }
+func (f *Forwarder) Stats() (nft.ForwarderStats, error) {
+	byRules, err := f.rules.Stats()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.program != nil {
+		return f.program.CountForwarded()
+	}
+	return nft.ForwarderStats{Forwarded: byRules.Forwarded + f.programStats.Forwarded, Copied: byRules.Copied + f.programStats.Copied}, err
+}
 
 // RepairFence reports whether the Fence was in place, and restores it if it was not. Without
 // the Fence only the nftables rules keep out other directors' packets.

@@ -29,7 +29,7 @@ func TestReconcileRestoresFenceAndRules(t *testing.T) {
 		f, err = Open(nft.Config{
 			Name: "saru", Interface: "eth0", MAC: eth0.Attrs().HardwareAddr, ShareID: 1, Fragments: 1000, Own: true, Lease: time.Second,
 			Plan: partition.Plan{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}},
-		})
+		}, nil)
 		return err
 	}))
 	must(t, f.Set(nft.Routes{All: []nft.MAC{{2, 2}}, Open: map[int]nft.MAC{7: {2, 2}}}))

@@ -303,7 +303,7 @@ func (h *host) openForwarder(b *testing.B, plan partition.Plan, all bool) {
 	}
 	h.openLeasedFilter(b, openNftables, cfg, share)
 	h.do(func() error {
-		f, err := forward.Open(cfg)
+		f, err := forward.Open(cfg, nil)
 		if err == nil {
 			b.Cleanup(func() { f.Close() })
 			err = f.Set(forward.RoutesOf(share, share, []forward.Director{{MAC: nft.MAC{2, 0, 0, 0, 0, 9}, Open: other, Rest: other}}))

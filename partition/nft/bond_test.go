@@ -2,16 +2,13 @@ package nft_test
 
 import (
 	"fmt"
-	"net"
 	"os/exec"
 	"testing"
 	"time"
 
 	"saru/internal/kernel/underlay"
 	"saru/partition"
-	"saru/partition/bpf"
 	"saru/partition/forward"
-	"saru/partition/nft"
 	"saru/test/lib/need"
 	"saru/test/lib/testnet"
 )
@@ -30,14 +27,24 @@ func (h *host) plugBond(sw *host, addr string) {
 	h.run("ping -c 1 -w 30 10.9.0.1")
 }
 
-// The BPF program admits a fragment before the Forwarder copies it. If a copy left with a port's MAC,
-// the peer would take it for a client's frame, and would send it back.
+// If a forwarded frame left with a port's MAC, the peer would take it for a client's frame, and would
+// send it back.
 func TestAdmittedFramesAreForwardedOnceOnBond(t *testing.T) {
 	need.Guest(t, need.CountedClock) // Not every machine's kernel has bonds.
 	need.Variation(t)
 	need.LinkType(t, "bond")
 	need.Modules(t, "sch_netem")
 	need.BPF(t)
+	for name, open := range map[string]backend{"nftables": openNftables, "bpf": openTC} {
+		t.Run(name, func(t *testing.T) {
+			openFilter = open
+			defer func() { openFilter = openNftables }()
+			testForwardedOnceOnBond(t)
+		})
+	}
+}
+
+func testForwardedOnceOnBond(t *testing.T) {
 	w := &network{t: t, sw: newHost(t, "switch"), client: newHost(t, "client")}
 	w.sw.run("ip link add br0 up type bridge")
 	w.client.plug(w.sw, "10.9.0.1/24")
@@ -48,26 +55,12 @@ func TestAdmittedFramesAreForwardedOnceOnBond(t *testing.T) {
 		d.plugBond(w.sw, fmt.Sprintf("10.9.0.%d/24", i+2))
 		d.run("ip addr add 10.9.0.100/32 dev lo")
 		d.serve()
-		d.ownMAC, _ = net.ParseMAC(d.mac("eth0"))
 		cfg := testConfig(time.Hour)
-		cfg.Own = true
-		cfg.MAC = d.ownMAC
 		if i == 1 {
 			d.owns = partition.FullSet(cfg.Plan.Buckets)
 		}
-		d.do(func() (err error) { d.filter, err = bpf.Open(cfg, bpf.Options{}); return err })
-		t.Cleanup(func() { d.filter.Close() })
-		d.do(func() error { return d.filter.Apply(nft.Desired{Open: d.owns, Rest: d.owns}) })
-		var adapter *underlay.Adapter
-		d.do(func() (err error) {
-			adapter, err = underlay.Open(underlay.Config{ShareID: cfg.ShareID, Interfaces: []string{"eth0"}, VIPs: cfg.Plan.VIPs})
-			return err
-		})
-		t.Cleanup(func() { adapter.Close() })
-		var forwarder *forward.Forwarder
-		d.do(func() (err error) { forwarder, err = forward.Open(cfg); return err })
-		t.Cleanup(func() { forwarder.Close() })
-		adapters = append(adapters, adapter)
+		forwarder := d.openForwarding(cfg)
+		adapters = append(adapters, d.openUnderlay(cfg))
 		forwarders = append(forwarders, forwarder)
 		w.directors = append(w.directors, d)
 	}
@@ -94,6 +87,20 @@ func TestAdmittedFramesAreForwardedOnceOnBond(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		if got := w.awaitCopies(sent, 0)[0]; got[0] != 0 || got[1] != 1 {
 			t.Errorf("with %s active, the directors got %v copies of the datagram, want one at the owner", port, got)
+		}
+	}
+
+	// A router sends a whole packet to the other director. The owner must see that director's MAC.
+	master := w.directors[0]
+	w.client.run("ip neigh replace 10.9.0.100 dev eth0 lladdr " + master.ownMAC.String())
+	owner.run("nft add table inet witness ; add chain inet witness input { type filter hook input priority 0 ; } ; " +
+		"add rule inet witness input ip daddr 10.9.0.100 ether saddr != " + master.ownMAC.String() + " drop")
+	for _, port := range bondPorts {
+		master.run("ip link set eth0 type bond active_slave " + port)
+		master.do(adapters[0].Restore)
+		w.client.run("ping -c 1 -w 30 10.9.0.2")
+		if got := w.awaitCopies([]uint32{w.send(40001, 64)}, 10*time.Second)[0]; got[0] != 0 || got[1] != 1 {
+			t.Errorf("with the master's %s active, the directors got %v copies of a whole datagram", port, got)
 		}
 	}
 }

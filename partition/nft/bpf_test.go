@@ -40,8 +40,19 @@ func TestBPFBackendPassesCommonTests(t *testing.T) {
 	declareCommonTests(t)
 	backend(openTC).runTests(t, commonTests...)
 	backend(openTC).runTests(t, TestOnlyRevocationOfLiveHeartbeatEndsLease)
-	backend(openTC).runTests(t, TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated, TestReplanClosesBucketsAndUsesNewPlan, TestArmAndConfirmDoNotAllocate, TestHeadersOutsideLinearPartOfSkbAreRead, TestFramesAreForwardedToOwner, TestDeadDirectorsKernelKeepsForwarding)
-	backend(openTC).runTests(t, TestNATVerdictsMatchReferenceDuringPlanChange, TestForwardingReachesOwnersDuringPlanChange, TestApplyDoesNotWaitForPrepare, TestResetReplanAndCloseWaitForPrepare)
+	backend(openTC).runTests(t, TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated, TestReplanClosesBucketsAndUsesNewPlan, TestArmAndConfirmDoNotAllocate, TestHeadersOutsideLinearPartOfSkbAreRead)
+	backend(openTC).runTests(t, TestNATVerdictsMatchReferenceDuringPlanChange, TestApplyDoesNotWaitForPrepare, TestResetReplanAndCloseWaitForPrepare)
+}
+
+// The BPF program forwards as the nftables rules do.
+func TestBPFBackendPassesForwardingTests(t *testing.T) {
+	need.BPF(t)
+	need.Kernel(t, need.Cluster)
+	declareCommonTests(t)
+	backend(openTC).runTests(t,
+		TestFramesAreForwardedToOwner, TestDeadDirectorsKernelKeepsForwarding, TestForwardingReachesOwnersDuringPlanChange,
+		TestStalledMasterForwardsFragmentsWhileItsLeaseHolds, TestFramesOfMovingBucketReachBothDirectors, TestFramesAreForwardedOnStackedInterfaces,
+		TestEachFrameLeavesOnlyForDirectorsThatNeedIt)
 }
 
 func TestXDPBackendPassesCommonTests(t *testing.T) {

@@ -34,7 +34,7 @@ import (
 //
 // The rules outlive the process. After its death the other directors have its buckets, but a
 // router with ECMP still sends their packets here. So if Set has not been called for
-// RoutesTTL, the frames that would go only to the Filter are also sent to one of the other
+// Config.RoutesTTL, the frames that would go only to the Filter are also sent to one of the other
 // directors. That director has forgotten this one by then, and forwards the frame as if it
 // came from a router.
 type Forwarder struct {
@@ -55,6 +55,9 @@ type Forwarder struct {
 	// isKernelInSync is set if the kernel is known to have the table with f.routes. Otherwise
 	// the next Set replaces the whole table.
 	isKernelInSync bool
+	// isOnStandby is set while the table is to be absent. It is written only while both rulesMu and
+	// mu are held.
+	isOnStandby bool
 
 	// verifiedGeneration is the generation number of the nftables ruleset in which the table
 	// was last found intact.
@@ -69,9 +72,13 @@ type Forwarder struct {
 // MaxPeers is how many other directors a Forwarder can know.
 const MaxPeers = 31
 
-// RoutesTTL is how long a Forwarder counts its process as alive after each Set. If it expires
-// while the process lives, whole packets are copied needlessly, and some fragments miss their director.
+// RoutesTTL is the least time for which a Forwarder counts its process as alive after each Set.
 const RoutesTTL = 1200 * time.Millisecond
+
+// RoutesTTL returns that time for this share. It outlasts the lease by three quarters of the least,
+// which allows for the time between two renewals. Until the lease has ended, the other directors
+// count this one as a director, and would not pass on the fragments that only one of them gets.
+func (c *Config) RoutesTTL() time.Duration { return max(RoutesTTL, c.Lease+RoutesTTL*3/4) }
 
 // A MAC is an Ethernet address.
 type MAC [6]byte
@@ -93,14 +100,57 @@ type Routes struct {
 	All []MAC
 }
 
+// Check returns an error if r has too many directors.
+func (r *Routes) Check() error {
+	if len(r.All) > MaxPeers {
+		return fmt.Errorf("nft: %d other directors: at most %d", len(r.All), MaxPeers)
+	}
+	return nil
+}
+
 func (r *Routes) equal(s *Routes) bool {
 	return maps.Equal(r.Open, s.Open) && maps.Equal(r.Rest, s.Rest) && maps.EqualFunc(r.AlsoRest, s.AlsoRest, slices.Equal) &&
 		r.Held == s.Held && slices.Equal(r.All, s.All)
 }
 
 // OpenForwarder installs a table that forwards nothing yet, and replaces one that a crash
-// left. It uses the fields Name, ShareID, Interface, MAC, Plan and Fragments of cfg.
-func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
+// left. It uses the fields Name, ShareID, Interface, MAC, Plan, Lease, Local and Fragments of cfg.
+func OpenForwarder(cfg Config) (*Forwarder, error) {
+	f, err := newForwarder(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.Activate(); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// OpenStandbyForwarder is OpenForwarder for a share whose BPF program forwards. It only removes the
+// table that a crash left. The Forwarder then follows the plans and the routes, without a table
+// until Activate.
+func OpenStandbyForwarder(cfg Config) (*Forwarder, error) {
+	f, err := newForwarder(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.removeTable(); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// Activate ends the standby, and installs the table. If that fails, the next Set tries again.
+func (f *Forwarder) Activate() error {
+	f.rulesMu.Lock()
+	defer f.rulesMu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.isOnStandby = false
+	return f.setRoutesLocked(f.routes)
+}
+
+func newForwarder(cfg Config) (_ *Forwarder, err error) {
 	cfg.Own = true
 	divider, err := cfg.check()
 	if err != nil {
@@ -109,7 +159,7 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 	if _, err := net.InterfaceByName(cfg.Interface); err != nil {
 		return nil, fmt.Errorf("nft: interface %q: %w", cfg.Interface, err)
 	}
-	f := &Forwarder{cfg: cfg}
+	f := &Forwarder{cfg: cfg, isOnStandby: true}
 	f.netns, _ = sysctl.NetNamespaceID()
 	if f.livenessSocket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
 		return nil, fmt.Errorf("nft: open a packet socket: %w", err)
@@ -121,9 +171,6 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 		}
 	}
 	if err := f.tamperDetector.open(); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	if err := f.Set(Routes{}); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -173,7 +220,7 @@ func (f *Forwarder) Prepare(from, to partition.Plan) error {
 		is, _ := f.isIntactLocked()
 		return is
 	}
-	edited := intact() && e.run() == nil && intact()
+	edited := !f.isOnStandby && intact() && e.run() == nil && intact()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.forwarderTable, f.isKernelInSync = next, f.isKernelInSync && edited
@@ -185,7 +232,7 @@ func (f *Forwarder) Prepare(from, to partition.Plan) error {
 // even if the routes have not changed. Such a call commits no transaction.
 func (f *Forwarder) Set(r Routes) error {
 	f.mu.Lock()
-	if !f.isKernelInSync {
+	if !f.isKernelInSync && !f.isOnStandby {
 		f.mu.Unlock()
 		f.rulesMu.Lock()
 		defer f.rulesMu.Unlock()
@@ -195,10 +242,14 @@ func (f *Forwarder) Set(r Routes) error {
 	return f.setRoutesLocked(r)
 }
 
-// setRoutesLocked is Set. The caller holds mu, and also rulesMu unless f.isKernelInSync is set.
+// setRoutesLocked is Set. The caller holds mu, and also rulesMu if the table may be replaced.
 func (f *Forwarder) setRoutesLocked(r Routes) error {
-	if len(r.All) > MaxPeers {
-		return fmt.Errorf("nft: %d other directors: at most %d", len(r.All), MaxPeers)
+	if err := r.Check(); err != nil {
+		return err
+	}
+	if f.isOnStandby {
+		f.routes = r
+		return nil
 	}
 	if f.isKernelInSync && r.equal(&f.routes) {
 		return f.renewLiveness()
@@ -243,6 +294,9 @@ func (f *Forwarder) Intact() (bool, error) {
 
 // isIntactLocked is Intact. The caller holds rulesMu, but not mu.
 func (f *Forwarder) isIntactLocked() (bool, error) {
+	if f.isOnStandby {
+		return true, nil
+	}
 	gen, err := nftable.ReadGeneration(f.editConn)
 	if err != nil {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
@@ -316,6 +370,9 @@ type ForwarderStats struct {
 func (f *Forwarder) Stats() (s ForwarderStats, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.isOnStandby {
+		return s, nil
+	}
 	objs, err := f.readConn.GetNamedObjects(f.table.Table)
 	if errors.Is(err, unix.ENOENT) || err == nil && len(objs) == 0 {
 		f.isKernelInSync = false
@@ -338,6 +395,15 @@ func (f *Forwarder) Stats() (s ForwarderStats, err error) {
 	return s, nil
 }
 
+func (f *Forwarder) removeTable() error {
+	f.writeConn.AddTable(f.table.Table)
+	f.writeConn.DelTable(f.table.Table)
+	if err := f.writeConn.Flush(); err != nil {
+		return fmt.Errorf("nft: remove table %s: %w", f.table.Name, err)
+	}
+	return nil
+}
+
 // Close removes the table. It may be called twice.
 func (f *Forwarder) Close() error {
 	f.rulesMu.Lock()
@@ -350,12 +416,7 @@ func (f *Forwarder) Close() error {
 	}
 	err := closeConn(&f.editConn)
 	if f.writeConn != nil {
-		f.writeConn.AddTable(f.table.Table)
-		f.writeConn.DelTable(f.table.Table)
-		if ferr := f.writeConn.Flush(); ferr != nil {
-			err = fmt.Errorf("nft: remove table %s: %w", f.table.Name, ferr)
-		}
-		err = errors.Join(err, closeConn(&f.writeConn))
+		err = errors.Join(err, f.removeTable(), closeConn(&f.writeConn))
 	}
 	if f.readConn != nil {
 		err = errors.Join(err, closeConn(&f.readConn), f.tamperDetector.close())

@@ -25,11 +25,11 @@ const livenessEtherType = 0x88b6
 func (c *Config) livenessMAC() []byte { return []byte{2, 's', 'a', 'r', 'u', byte(c.ShareID)} }
 
 // livenessElements returns the only element of the set "live".
-func livenessElements() []nftables.SetElement {
-	return []nftables.SetElement{{Key: nativeUint32(0), Timeout: RoutesTTL}}
+func (c *Config) livenessElements() []nftables.SetElement {
+	return []nftables.SetElement{{Key: nativeUint32(0), Timeout: c.RoutesTTL()}}
 }
 
-// matchRoutesExpired matches when Set has not been called for RoutesTTL.
+// matchRoutesExpired matches when Set has not been called for Config.RoutesTTL.
 func (f *forwarderTable) matchRoutesExpired() exprs {
 	return append(loadConstantKey(0), notInSet(f.liveness, keyReg))
 }
@@ -38,7 +38,7 @@ func (f *forwarderTable) matchRoutesExpired() exprs {
 func (f *forwarderTable) livenessChain() chain {
 	return chain{name: "renewal", hook: nftables.ChainHookIngress, priority: leaseChainPriority, device: "lo", rules: []exprs{rule(
 		matchMeta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, livenessEtherType)...), matchDstMAC(f.cfg.livenessMAC(), expr.CmpOpEq),
-		loadConstantKey(0), exprs{updateElement(f.liveness, keyReg, RoutesTTL)}, drop(),
+		loadConstantKey(0), exprs{updateElement(f.liveness, keyReg, f.cfg.RoutesTTL())}, drop(),
 	)}}
 }
 

@@ -270,7 +270,7 @@ func (f *forwarderTable) routeSets() []*nftables.Set {
 // variableSets returns the sets that Forwarder.Set rewrites, with their elements for the
 // routes r.
 func (f *forwarderTable) variableSets(r Routes) []setWithElements {
-	sets, elements := []setWithElements{{f.liveness, livenessElements()}}, f.routeElements(r)
+	sets, elements := []setWithElements{{f.liveness, f.cfg.livenessElements()}}, f.routeElements(r)
 	for _, s := range f.routeSets() {
 		sets = append(sets, setWithElements{s, elements[s]})
 	}

@@ -21,7 +21,7 @@ type delivery interface {
 	// addStatus fills in the mode's own fields, after the filter's counters.
 	addStatus(st *api.Status)
 	// close removes the mode's rules. It is called after the filter is gone, even if open failed.
-	close(isRestarting bool) error
+	close() error
 }
 
 // deliveryHooks connects a delivery to the other parts of its share. Every field is optional.
@@ -39,4 +39,7 @@ type deliveryHooks struct {
 	// wrapPlanLoader wraps the functions that load a new plan into the filter, so that they
 	// load it into the mode's rules too.
 	wrapPlanLoader func(services.PlanLoader) services.PlanLoader
+	// beforeFilterCloses is called at a stop, when the virtual addresses are gone. A share that restarts
+	// does not call it, since its interface is gone or its state is a snapshot's.
+	beforeFilterCloses func() error
 }

@@ -27,4 +27,4 @@ func (m *floodMode) tasks() []task.Task {
 
 func (*floodMode) addStatus(*api.Status) {}
 
-func (*floodMode) close(bool) error { return nil }
+func (*floodMode) close() error { return nil }

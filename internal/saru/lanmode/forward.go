@@ -16,6 +16,7 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/prober"
 	"saru/internal/saru/host/services"
+	"saru/internal/saru/lanmode/filter"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
@@ -34,7 +35,7 @@ type forwardMode struct {
 	forwarder *forward.Forwarder
 	// holdingsChanged wakes updateRoutes.
 	holdingsChanged chan struct{}
-	// macByDirector holds each director's last known MAC. close needs them after the engine has
+	// macByDirector holds each director's last known MAC. forwardForLastLease needs them after the engine has
 	// stopped.
 	macByDirector map[string]nft.MAC
 	// lastRoutes spares a mere renewal the computing of routes.
@@ -57,12 +58,24 @@ func newForwardMode(common *Mode) *forwardMode {
 }
 
 func (m *forwardMode) open() (deliveryHooks, error) {
-	rules, err := forward.Open(m.common.Settings.Load().FilterConfig())
+	var program forward.Program
+	if f := filter.AsBPF(m.common.filter); f != nil {
+		program = f
+	}
+	rules, err := forward.Open(m.common.Settings.Load().FilterConfig(), program)
 	if err != nil {
 		return deliveryHooks{}, config.ListenErrorf(err, "share.mode = %q: %w", settings.ModeForward, err)
 	}
 	m.forwarder = rules
-	return deliveryHooks{kernelRules: []desired.Object{rules}, onOpenBucketsChanged: m.setHoldings, wrapPlanLoader: m.wrapPlanLoader}, nil
+	filter.BeforeLeavingBPF(m.common.filter, func() {
+		if err := rules.ReplaceProgram(); err != nil {
+			m.common.Log.Error("cannot install the rules that forward packets to other directors", "err", err)
+		}
+	})
+	return deliveryHooks{
+		kernelRules: []desired.Object{rules}, onOpenBucketsChanged: m.setHoldings, wrapPlanLoader: m.wrapPlanLoader,
+		beforeFilterCloses: m.forwardForLastLease,
+	}, nil
 }
 
 // tasks returns the tasks that forward frames, and that test the master's forwarding.
@@ -86,19 +99,27 @@ func (m *forwardMode) addStatus(st *api.Status) {
 	}
 }
 
-// close forwards all frames to the other directors for one more lease, and then removes the
-// rules. Hosts on the LAN send to this director until they have heard of the next master.
-// A share that restarts does not wait, since its interface is gone or its routes are a snapshot's.
-func (m *forwardMode) close(isRestarting bool) error {
+// forwardForLastLease forwards all frames to the other directors for one more lease. Hosts on the
+// LAN send to this director until they have heard of the next master.
+func (m *forwardMode) forwardForLastLease() error {
+	all := m.copyHoldings()
+	if len(all) <= 1 {
+		return nil
+	}
+	err := m.forwarder.Set(m.routesFor(membership.Holding{}, all[1:]))
+	if f := filter.AsBPF(m.common.filter); f != nil {
+		// The program would not hand on a packet that it admits.
+		_ = f.Apply(nft.Desired{}) // It fails only if all buckets are closed already.
+	}
+	time.Sleep(m.common.Settings.Start.Lease)
+	return err
+}
+
+func (m *forwardMode) close() error {
 	if m.forwarder == nil {
 		return nil
 	}
-	var err error
-	if all := m.copyHoldings(); len(all) > 1 && !isRestarting {
-		err = m.forwarder.Set(m.routesFor(membership.Holding{}, all[1:]))
-		time.Sleep(m.common.Settings.Start.Lease)
-	}
-	return errors.Join(err, m.forwarder.Close())
+	return m.forwarder.Close()
 }
 
 // setHoldings records each director's buckets. It never blocks.

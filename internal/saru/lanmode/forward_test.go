@@ -36,11 +36,13 @@ func TestForwardingGoesOnForALeaseAtAStopButNotAtARestart(t *testing.T) {
 		m.setHoldings([]membership.Holding{{Name: "d1"}, {Name: "d2"}})
 		var began time.Time
 		err := testnet.Within(ns, func() (err error) {
-			if m.forwarder, err = forward.Open(config); err != nil {
+			if m.forwarder, err = forward.Open(config, nil); err != nil {
 				return err
 			}
+			m.common.delivery = m
+			m.common.deliveryHooks.beforeFilterCloses = m.forwardForLastLease
 			began = time.Now()
-			return m.close(isRestarting)
+			return m.common.Close(isRestarting)
 		})
 		if err != nil {
 			t.Fatal(err)

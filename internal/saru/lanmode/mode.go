@@ -413,10 +413,13 @@ func (m *Mode) Close(isRestarting bool) error {
 		for _, l := range m.openedLANs() {
 			errs = append(errs, l.Close())
 		}
+		if finish := m.deliveryHooks.beforeFilterCloses; finish != nil && !isRestarting {
+			errs = append(errs, finish())
+		}
 		if m.filter != nil {
 			errs = append(errs, m.filter.Close())
 		}
-		errs = append(errs, m.delivery.close(isRestarting), m.underlay.Close(), m.natSysctls.Release())
+		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.natSysctls.Release())
 	}
 	for _, port := range m.arpPortByDevice {
 		errs = append(errs, port.Close())

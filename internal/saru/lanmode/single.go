@@ -189,7 +189,7 @@ func (t ownerTraffic) judgeSince(earlier ownerTraffic, others []membership.Membe
 // which has no delivery, must show the owner too.
 func (*singleMode) addStatus(*api.Status) {}
 
-func (m *singleMode) close(bool) error {
+func (m *singleMode) close() error {
 	var errs []error
 	for _, r := range m.relabelers {
 		errs = append(errs, r.Close())

@@ -287,4 +287,4 @@ func (m *spreadMode) explainFlow(e *api.FlowExplanation, vip netip.Addr) {
 	e.LocalDirector.AdmitsNewFlows, e.LocalDirector.AdmitsEstablishedFlows = true, true
 }
 
-func (m *spreadMode) close(bool) error { return m.guard.Close() }
+func (m *spreadMode) close() error { return m.guard.Close() }

@@ -69,6 +69,8 @@ type autoBackend struct {
 	cfg nft.Config
 	// nextPlan is the second plan of the last Prepare, or nil.
 	nextPlan *partition.Plan
+	// beforeLeavingBPF is the function of BeforeLeavingBPF, or nil.
+	beforeLeavingBPF func()
 
 	// kernelMu keeps the calls that use netlink from a backend that is being closed.
 	kernelMu sync.RWMutex
@@ -146,6 +148,16 @@ func (a *autoBackend) noteFailure(err error) {
 	}
 }
 
+// BeforeLeavingBPF makes b call f if it changes from BPF to nftables. The program is then still
+// attached, and has no buckets.
+func BeforeLeavingBPF(b Backend, f func()) {
+	if a, is := b.(*autoBackend); is {
+		a.planMu.Lock()
+		defer a.planMu.Unlock()
+		a.beforeLeavingBPF = f
+	}
+}
+
 // changeToNftables replaces the failed BPF backend. The caller holds planMu.
 func (a *autoBackend) changeToNftables() error {
 	stage := a.holdStage()
@@ -154,6 +166,10 @@ func (a *autoBackend) changeToNftables() error {
 	defer a.kernelMu.Unlock()
 	if !a.isAbsent {
 		old := a.choice.Load().leasedBackend.(*bpf.Filter)
+		if a.beforeLeavingBPF != nil {
+			_ = old.Apply(nft.Desired{}) // It fails only if all buckets are closed already.
+			a.beforeLeavingBPF()
+		}
 		a.bpfStats, _ = old.Stats() // Counts that cannot be read are lost.
 		a.bpfBuckets, _ = old.Buckets()
 		if err := old.CloseButKeepTable(); err != nil {
