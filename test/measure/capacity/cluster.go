@@ -19,7 +19,6 @@ const (
 	KernelIPIP System = "kernel-ipip"
 	FloodBPF   System = "bpf"
 	FloodNft   System = "nftables"
-	Auto       System = "auto"
 	Forward    System = "forward"
 	Single     System = "single"
 	Spread     System = "spread"
@@ -27,7 +26,7 @@ const (
 )
 
 func (s System) usesTunnel() bool     { return s == Routed || s == PlainIPIP || s == KernelIPIP }
-func (s System) floods() bool         { return s == FloodBPF || s == FloodNft || s == Auto }
+func (s System) floods() bool         { return s == FloodBPF || s == FloodNft }
 func (s System) hasBuckets() bool     { return s.floods() || s == Forward }
 func (s System) usesKernelSync() bool { return s == Kernel || s == KernelIPIP }
 
@@ -119,7 +118,7 @@ func parseCluster(word string) (Cluster, error) {
 	var err error
 	c.Directors, err = strconv.Atoi(size)
 	if !c.System.hasDaemons() || err != nil || c.Directors < 1 || c.Directors > maxDirectors {
-		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, auto:N, forward:N, single:N, spread:N or routed:N with 1 to %d directors", maxDirectors)
+		return c, fmt.Errorf("give plain, plain-ipip, kernel, kernel-ipip, or bpf:N, nftables:N, forward:N, single:N, spread:N or routed:N with 1 to %d directors", maxDirectors)
 	}
 	for _, variant := range parts[1:] {
 		switch {

@@ -32,6 +32,11 @@ func (p Parts) plus(factor float64, q Parts) Parts {
 	}
 }
 
+// medianCost returns the cost with the median sum.
+func medianCost(all []Parts) Parts {
+	return slices.SortedFunc(slices.Values(all), func(a, b Parts) int { return cmp.Compare(a.sum(), b.sum()) })[len(all)/2]
+}
+
 // A usage tells what became of the processor's time, in microseconds.
 type usage struct {
 	elapsed, asleep float64

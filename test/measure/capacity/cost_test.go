@@ -15,6 +15,13 @@ func checkFigures(t *testing.T, figures map[string][2]float64) {
 	}
 }
 
+func TestOneDisturbedLoadDoesNotChangeControl(t *testing.T) {
+	usual := Parts{Packets: 207.9, Kernel: 1.5}
+	if got := medianCost([]Parts{{Packets: 207.8, Kernel: 14.6}, {Packets: 207.7, Kernel: 1.5}, usual}); got != usual {
+		t.Errorf("%+v, want %+v", got, usual)
+	}
+}
+
 // spend returns a usage in which the processor sleeps whenever nobody has it.
 func spend(elapsed, others, interrupts float64, director Parts) usage {
 	return usage{elapsed: elapsed, asleep: elapsed - others - interrupts - director.sum(), others: others, director: director}

@@ -242,10 +242,9 @@ func (s *site) readSyncd(ctx context.Context) (syncdState, error) {
 type shareStatus struct {
 	Epoch uint64
 	Share struct {
-		Total     int    `json:"buckets_total"`
-		Open      int    `json:"buckets"`
-		ModeInUse string `json:"using"`
-		Spread    saruapi.SpreadStatus
+		Total  int `json:"buckets_total"`
+		Open   int `json:"buckets"`
+		Spread saruapi.SpreadStatus
 	}
 	Filter struct{ Backend string }
 }
@@ -275,9 +274,6 @@ func (s *site) checkServing(ctx context.Context, d *director) (epoch uint64, err
 	}
 	if even := st.Share.Total / s.activeDirectors(); st.Share.Open < max(1, even) || st.Share.Open > even+1 || st.Filter.Backend != s.System.backend() {
 		return 0, fmt.Errorf("saru has %d of %d buckets, with backend %s", st.Share.Open, st.Share.Total, st.Filter.Backend)
-	}
-	if s.System == Auto && st.Share.ModeInUse != "flood" {
-		return 0, errors.New("saru does not use flooding")
 	}
 	return st.Epoch, nil
 }

@@ -73,7 +73,7 @@ func (c Cluster) guessRate(kind Kind, idleBusy float64) int {
 		perConn += packets * furtherShares * 2
 	}
 	if c.System == Forward {
-		perConn += peers * packets * (harnessPerPacket + plainPerPacket)
+		perConn += peers * packets * (harnessPerPacket + map[string]float64{"": 4, "tc": 4, "xdp": 2}[c.FastPath])
 	}
 	return fitRate(perConn/(1+peers), idleBusy)
 }

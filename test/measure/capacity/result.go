@@ -10,7 +10,7 @@ import (
 // A Result is what was measured on one cluster. Times are in microseconds.
 type Result struct {
 	Cluster
-	// Plain is the time for a connection of one plain director in the same guest.
+	// Plain is the time for a connection of one plain director in the same guest: the median of its loads.
 	Plain map[Kind]Parts `json:"plain"`
 	// Idle is the director's time in a second without clients.
 	Idle  Parts  `json:"idle_per_second"`

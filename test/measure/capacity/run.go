@@ -121,12 +121,16 @@ func (s *site) measurePlain(ctx context.Context, o Options, costs map[Kind]Parts
 		return err
 	}
 	for _, kind := range o.Kinds {
-		load, err := s.measureLoad(ctx, kind, plainPacketRate/len(scripts[kind]), nil)
-		if err != nil {
-			return err
+		var all []Parts
+		for range loadsPerCell {
+			load, err := s.measureLoad(ctx, kind, plainPacketRate/len(scripts[kind]), nil)
+			if err != nil {
+				return err
+			}
+			o.Say("plain: " + load.summarize(kind))
+			all = append(all, load.Cost)
 		}
-		o.Say("plain: " + load.summarize(kind))
-		costs[kind] = load.Cost
+		costs[kind] = medianCost(all)
 	}
 	return nil
 }

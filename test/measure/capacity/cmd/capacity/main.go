@@ -33,7 +33,7 @@ type options struct {
 func main() {
 	var o options
 	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel")
-	flag.StringVar(&o.clusters, "clusters", "plain,kernel,routed:1,routed:2,routed:4,routed:8,bpf:1,bpf:2,bpf:4,nftables:2",
+	flag.StringVar(&o.clusters, "clusters", "plain,kernel,forward:2,single:2,routed:1,routed:2,routed:4,routed:8,bpf:1,bpf:2,bpf:4,nftables:2",
 		"the systems, with their numbers of directors")
 	flag.StringVar(&o.kinds, "kinds", "short,slow,long", "the kinds of connection")
 	flag.StringVar(&o.rates, "rates", "max", "new connections a second, such as 100,max; max is the highest that the guest allows")
