@@ -95,7 +95,7 @@ struct share {
 struct totals {
 	__u64 fates[FATES], bytes;
 	__u64 forwarded, copied; /* as nft.ForwarderStats */
-	struct { __u64 jiffy, time; } reading; /* the last one of the clock: see leased */
+	struct { __u64 jiffy, time; } reading; /* the last one of the clock: see leased_by_clock_in */
 };
 
 struct bucket_counts {
@@ -130,14 +130,18 @@ INLINE __u64 now(void)
 			asm volatile("" : : "i"(i));       \
 		}
 
+INLINE void count_in(struct totals *t, enum fate fate, __u64 bytes)
+{
+	t->bytes += bytes;
+	INCREMENT(t->fates, FATES, fate)
+}
+
 INLINE void count(enum fate fate, __u64 bytes)
 {
 	struct totals *t = element(&totals);
 
-	if (!t)
-		return;
-	t->bytes += bytes;
-	INCREMENT(t->fates, FATES, fate)
+	if (t)
+		count_in(t, fate, bytes);
 }
 
 /* A bucket's number has 64 bits so that it fills a slot of the stack. Its first half is the key. */
@@ -165,18 +169,22 @@ INLINE enum holding holding_of(const __u64 *bucket)
  * Reading the clock is the dearest step of an admission. So while the lease's end is
  * far, each CPU reads it once a jiffy. The coarse clock would not count a suspend.
  */
-INLINE bool leased(const struct share *s)
+INLINE bool leased_by_clock_in(struct totals *t, const struct share *s)
 {
-	struct totals *t = element(&totals);
 	__u64 jiffy = bpf_jiffies64();
 
-	if (!t)
-		return false;
 	if (t->reading.jiffy == jiffy && t->reading.time + LONGEST_JIFFY < s->lease_end)
 		return t->reading.time >= s->revoked_until;
 	t->reading.jiffy = jiffy;
 	t->reading.time = now();
 	return t->reading.time < s->lease_end && t->reading.time >= s->revoked_until;
+}
+
+INLINE bool leased(const struct share *s)
+{
+	struct totals *t = element(&totals);
+
+	return t && leased_by_clock_in(t, s);
 }
 
 /* Suspends the lease if a frame of REVOCATION_SIZE has a live token. */
@@ -358,9 +366,14 @@ GLOBAL enum fate judge(struct packet *p, enum sender sender)
 	return p->part == FIRST_FRAGMENT ? judge_first_fragment(s, p, sender) : judge_later_fragment(s, p);
 }
 
-INLINE bool to_shared_mac(const struct ethhdr *eth)
+INLINE bool is_shared_mac(__u64 destination)
 {
-	return mac(eth->h_dest) == lan.shared_mac || mac(eth->h_dest) == lan.second_mac;
+	return destination == lan.shared_mac || destination == lan.second_mac;
+}
+
+INLINE bool to_shared_mac(const void *frame)
+{
+	return is_shared_mac(destination_of(frame));
 }
 
 /*
@@ -375,17 +388,15 @@ INLINE bool is_for_relabeler(const struct __sk_buff *skb)
 /* Has only this director got the frame? One to the second MAC is flooded, and reaches its director anyway. */
 INLINE bool is_for_forwarding(const void *frame, const void *end)
 {
-	return lan.forwards && frame + ETH_HLEN <= end && mac(frame) == lan.shared_mac;
+	return lan.forwards && frame + ETH_HLEN <= end && destination_of(frame) == lan.shared_mac;
 }
 
 /*
- * Counts the fate of a frame to a shared MAC, and carries it out. Frames that we keep go
- * on to other programs.
+ * Carries out the fate of a frame to a shared MAC. Frames that we keep go on to other programs.
  * An admitted frame always gets the pass, without which nft.Companion drops it.
  */
-INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
+INLINE int carry_out(struct __sk_buff *skb, enum fate fate, enum sender sender)
 {
-	count(fate, skb->len - ETH_HLEN);
 	if (fate >= FOREIGN && lan.relabeling != AWAITS_RELABELER)
 		return TC_ACT_SHOT;
 	if (fate != ACCEPTED && fate != FRAGMENT) {
@@ -407,6 +418,12 @@ INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
 	if (lan.forwards || lan.relabeling)
 		skb->cb[0] = ADMITTED_BY_FILTER;
 	return TC_ACT_UNSPEC;
+}
+
+INLINE int enforce(struct __sk_buff *skb, enum fate fate, enum sender sender)
+{
+	count(fate, skb->len - ETH_HLEN);
+	return carry_out(skb, fate, sender);
 }
 
 /*
@@ -437,7 +454,7 @@ GLOBAL int may_hand_on(struct __sk_buff *skb, __u64 at, struct packet *p)
 
 	if (!p || !is_for_forwarding(frame, END(skb)))
 		return false;
-	if (!is_peer(mac(frame + ETH_ALEN)))
+	if (!is_peer(source_of(frame)))
 		return true;
 	return p->part == WHOLE && p->flow.proto == IPPROTO_TCP && mark_if_probe(skb, at, p);
 }
@@ -499,7 +516,7 @@ GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 	c.header = &p->header;
 	if (!read_ip(&c, skb->protocol, p) || bpf_skb_load_bytes(skb, 0, &p->header.eth, ETH_HLEN))
 		return TC_ACT_UNSPEC;
-	if (!to_shared_mac(&p->header.eth)) {
+	if (!is_shared_mac(mac(p->header.eth.h_dest))) {
 		if (!to_vip(&p->flow))
 			return TC_ACT_UNSPEC;
 		if (!is_for_relabeler(skb))
@@ -593,6 +610,9 @@ INLINE struct glance glance_at_ip(const struct frame *f, __u8 version, bool is_p
 	if (c.at != ETH_HLEN + ip_length || !is_usual(&p) || !glance_at_transport(f, &c, ip + ip_length, &p))
 		return (struct glance){ UNUSUAL };
 	if (is_plain) {
+		/* The compiler needs far fewer steps for a division that it knows. This one is the default. */
+		if (plan.standard.from.sense == SRC_PORT && plan.standard.from.method == BY_HASH)
+			return (struct glance){ IN_BUCKET, p.class, CLIENT, bucket_of(&p.flow, &(struct division){ SRC_PORT, BY_HASH }) };
 		barrier(); /* Reading the addresses again keeps them off the stack. */
 		version == 4 ? set_ipv4(&p.flow, ip) : set_ipv6(&p.flow, ip);
 		return (struct glance){ IN_BUCKET, p.class, CLIENT, bucket_of(&p.flow, &plan.standard.from) };
@@ -641,10 +661,10 @@ INLINE void count_forwarded(void)
 		t->forwarded++;
 }
 
-/* Hands a frame on without a copy, if the set has one director. */
-GLOBAL int hand_on_in_tc(struct __sk_buff *skb, __u64 set)
+/* Hands a frame on without a copy, if it can. owner is the result of owner_of. */
+GLOBAL int hand_on_in_tc(struct __sk_buff *skb, __u64 owner)
 {
-	if (!lan.forwards || !address_to_owner(START(skb), END(skb), set, lan.shared_mac))
+	if (!lan.forwards || !address_to_owner(START(skb), END(skb), owner, lan.shared_mac))
 		return UNDECIDED;
 	count_forwarded();
 	return send_back(skb);
@@ -656,9 +676,9 @@ GLOBAL int hand_on_in_tc(struct __sk_buff *skb, __u64 set)
  * BUG(vlan): A card that strips VLAN tags hides them from XDP. A tagged frame for a virtual address
  * then reaches its director without the tag.
  */
-GLOBAL int hand_on_in_xdp(struct xdp_md *xdp, __u64 set)
+GLOBAL int hand_on_in_xdp(struct xdp_md *xdp, __u64 owner)
 {
-	if (!lan.forwards || !address_to_owner(START(xdp), END(xdp), set, lan.shared_mac))
+	if (!lan.forwards || !address_to_owner(START(xdp), END(xdp), owner, lan.shared_mac))
 		return XDP_PASS;
 	count_forwarded();
 	return XDP_TX;
@@ -667,6 +687,7 @@ GLOBAL int hand_on_in_xdp(struct xdp_md *xdp, __u64 set)
 INLINE int enforce_glance(struct __sk_buff *skb, struct glance g)
 {
 	enum holding holding;
+	struct totals *t;
 	struct share *s;
 	__u64 bucket;
 
@@ -677,17 +698,18 @@ INLINE int enforce_glance(struct __sk_buff *skb, struct glance g)
 		return UNDECIDED;
 	if (holding != OWNED) {
 		if (is_for_forwarding(START(skb), END(skb)))
-			return hand_on_in_tc(skb, directors_of(&bucket, g.class));
+			return hand_on_in_tc(skb, owner_of(&bucket));
 		count_in_bucket(&bucket, g.class, NOT_HELD);
 		return enforce(skb, FOREIGN, g.sender);
 	}
 	/* Other directors may still have connections in our bucket. */
-	if (lan.forwards && lan.local && directors_of(&bucket, g.class))
+	if (lan.forwards && lan.local && is_held_elsewhere(&bucket))
 		return UNDECIDED;
-	if (!(s = element(&share)) || !leased(s))
+	if (!(s = element(&share)) || !(t = element(&totals)) || !leased_by_clock_in(t, s))
 		return UNDECIDED;
+	count_in(t, ACCEPTED, (__u64)skb->len - ETH_HLEN);
 	count_in_bucket(&bucket, g.class, OWNED);
-	return enforce(skb, ACCEPTED, g.sender);
+	return carry_out(skb, ACCEPTED, g.sender);
 }
 
 /* A shortcut for handle. It does not call that, since both stacks together exceed 512 bytes. */
@@ -810,7 +832,7 @@ int saru_refuse_fast(struct xdp_md *xdp)
 	}
 	holding = holding_of(&bucket);
 	if (holding == NOT_HELD && is_for_forwarding(f.data, f.data_end))
-		return hand_on_in_xdp(xdp, directors_of(&bucket, g.class));
+		return hand_on_in_xdp(xdp, owner_of(&bucket));
 	if (holding == NOT_HELD && to_shared_mac(f.data))
 		return refuse(&bucket, g.class, length);
 	if (holding != OWNED || g.sender != CLIENT || !(s = element(&share)) || !leased(s))

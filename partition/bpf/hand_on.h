@@ -3,7 +3,7 @@
  * a frame, so no mistake can get a packet accepted twice. routes.go fills the maps.
  *
  * A frame of which one other director needs the only copy is readdressed in place, in tc or XDP:
- * see address_to_owner. Any other goes through handle, which copies it: see send_copies.
+ * see address_to_owner. Any other is copied in tc: see send_copies.
  */
 #pragma once
 
@@ -24,6 +24,7 @@ struct route {
 	__u32 open, rest; /* by the packet's class */
 	__u32 heir;       /* one director, for the time after peers.routes_end */
 	__u32 padding;
+	__u64 owner; /* the MAC of the director that needs all packets, if no other needs any; or 0 */
 };
 
 struct peers {
@@ -53,17 +54,28 @@ INLINE __u64 mac(const void *bytes)
 	return part[0] | (__u64)part[1] << 16 | (__u64)part[2] << 32;
 }
 
-INLINE void write_mac(void *bytes, __u64 number)
-{
-	__u16 *part = bytes;
+/* The next three take fewer steps. They rely on the frame's third byte being aligned (NET_IP_ALIGN). */
 
-	part[0] = number;
-	part[1] = number >> 16;
-	part[2] = number >> 32;
+INLINE __u64 destination_of(const void *frame)
+{
+	return *(const __u16 *)frame | (__u64)*(const __u32 *)(frame + 2) << 16;
+}
+
+INLINE __u64 source_of(const void *frame)
+{
+	return *(const __u32 *)(frame + 6) | (__u64)*(const __u16 *)(frame + 10) << 32;
+}
+
+INLINE void write_macs(void *frame, __u64 destination, __u64 source)
+{
+	*(__u16 *)frame = destination;
+	*(__u32 *)(frame + 2) = destination >> 16;
+	*(__u32 *)(frame + 6) = source;
+	*(__u16 *)(frame + 10) = source >> 32;
 }
 
 /* Is this another director's MAC? Its frames go no further, so that none loops. */
-GLOBAL int is_peer(__u64 source)
+INLINE bool is_peer(__u64 source)
 {
 	const struct peers *p = element(&peers);
 	__u64 all;
@@ -78,50 +90,31 @@ GLOBAL int is_peer(__u64 source)
 	return false;
 }
 
-/* Returns the directors that need a bucket's packets of one class. */
-INLINE __u32 directors_of(const __u64 *bucket, enum class class)
+/* Do other directors have connections in a bucket? */
+INLINE bool is_held_elsewhere(const __u64 *bucket)
 {
 	const struct route *r = bpf_map_lookup_elem(&routes, bucket);
 
-	if (!r)
-		return 0;
-	if (class != REST)
-		return r->open;
-	barrier_var(r); /* or clang computes the offset */
-	return r->rest;
+	return r && r->rest;
 }
 
-/* Returns the MAC of a set's only director, or 0. */
-INLINE __u64 mac_of_only(const struct peers *p, __u64 set)
+/* Returns route.owner. */
+INLINE __u64 owner_of(const __u64 *bucket)
 {
-	FOR_EACH_SLOT(i, set) {
-		if (set == 1ULL << i)
-			return *(volatile const __u64 *)&p->macs[i];
-	}
-	return 0;
+	const struct route *r = bpf_map_lookup_elem(&routes, bucket);
+
+	return r ? r->owner : 0;
 }
 
 /*
- * Addresses a frame from this director to the only one in a set. It changes nothing and returns false
- * if the set has another size, or if the frame comes from a director.
+ * Addresses a frame from this director to the result of owner_of. It changes nothing and returns false
+ * if there is no such director, or if the frame comes from a director.
  */
-INLINE bool address_to_owner(void *frame, const void *end, __u64 set, __u64 own_mac)
+INLINE bool address_to_owner(void *frame, const void *end, __u64 owner, __u64 own_mac)
 {
-	const struct peers *p = element(&peers);
-	__u64 source, owner, all;
-
-	if (!p || frame + ETH_HLEN > end)
+	if (!owner || frame + ETH_HLEN > end || is_peer(source_of(frame)))
 		return false;
-	source = mac(frame + ETH_ALEN);
-	all = p->all;
-	FOR_EACH_SLOT(i, all) {
-		if (p->macs[i] == source)
-			return false;
-	}
-	if (!(owner = mac_of_only(p, set)))
-		return false;
-	write_mac(frame, owner);
-	write_mac(frame + ETH_ALEN, own_mac);
+	write_macs(frame, owner, own_mac);
 	return true;
 }
 
@@ -142,8 +135,7 @@ INLINE bool set_macs(struct __sk_buff *skb, __u64 destination, __u64 source)
 
 	if (frame + ETH_HLEN > END(skb))
 		return false;
-	write_mac(frame, destination);
-	write_mac(frame + ETH_ALEN, source);
+	write_macs(frame, destination, source);
 	return true;
 }
 
@@ -166,7 +158,7 @@ GLOBAL int send_copies(struct __sk_buff *skb, __u64 set, __u64 own_mac)
 
 	if (!p || frame + ETH_HLEN > END(skb))
 		return 0;
-	source = mac(frame + ETH_ALEN);
+	source = source_of(frame);
 	bpf_skb_change_type(skb, PACKET_OTHERHOST); /* as in send_back */
 	FOR_EACH_SLOT(i, set) {
 		count += send_copy(skb, p->macs[i] * (set >> i & 1), own_mac);
@@ -197,7 +189,8 @@ GLOBAL int mark_if_probe(struct __sk_buff *skb, __u64 at, struct packet *p)
 /* Returns the directors that need a whole packet under one plan. is_local is nft.Config.Local. */
 GLOBAL __u32 directors_under(struct packet *p, enum side side, bool is_local)
 {
-	const struct route *r;
+	const volatile struct route *r;
+	__u32 open, rest;
 	__u64 bucket;
 
 	if (!p)
@@ -205,10 +198,12 @@ GLOBAL __u32 directors_under(struct packet *p, enum side side, bool is_local)
 	bucket = request_bucket(p, side);
 	if (!(r = bpf_map_lookup_elem(&routes, &bucket)))
 		return 0;
+	open = r->open;
+	rest = r->rest;
 	/* Each director that may have a connection needs the ICMP errors about it. */
 	if (is_local && p->quote.proto == IPPROTO_TCP)
-		return r->open | r->rest;
-	return directors_of(&bucket, p->class);
+		return open | rest;
+	return p->class == REST ? rest : open;
 }
 
 /* Returns the director that takes a packet for one whose daemon is gone. All fragments of a datagram get the same. */

@@ -10,10 +10,12 @@ import (
 	"saru/partition/nft"
 )
 
-// cRoute has the layout of struct route in hand_on.h. Each field has a bit for each slot of cPeers.macs.
+// cRoute has the layout of struct route in hand_on.h. The sets of directors have a bit for each
+// slot of cPeers.macs.
 type cRoute struct {
 	open, rest, heir atomic.Uint32
 	_                uint32
+	owner            atomic.Uint64
 }
 
 // cPeers has the layout of struct peers in hand_on.h.
@@ -83,8 +85,14 @@ func (w *routeWriter) store(r nft.Routes) {
 		if len(r.All) > 0 {
 			heir = bitByMAC[r.All[b%len(r.All)]]
 		}
+		open := bitOf(r.Open, b)
+		var owner uint64
+		if open != 0 && open == rest {
+			owner = macToNumber(r.Open[b])
+		}
 		w.routes[b].rest.Store(rest)
-		w.routes[b].open.Store(bitOf(r.Open, b))
+		w.routes[b].open.Store(open)
+		w.routes[b].owner.Store(owner)
 		w.routes[b].heir.Store(heir)
 	}
 }
@@ -94,7 +102,7 @@ func (w *routeWriter) store(r nft.Routes) {
 func (p *cPeers) assignSlots(macs []nft.MAC) map[nft.MAC]uint32 {
 	wanted := make([]uint64, len(macs))
 	for i, mac := range macs {
-		wanted[i] = binary.LittleEndian.Uint64(append(mac[:], 0, 0))
+		wanted[i] = macToNumber(mac)
 	}
 	var slots [nft.MaxPeers]uint64
 	for i := range slots {
@@ -119,6 +127,8 @@ func (p *cPeers) assignSlots(macs []nft.MAC) map[nft.MAC]uint32 {
 	p.all.Store(uint64(all))
 	return bitByMAC
 }
+
+func macToNumber(mac nft.MAC) uint64 { return binary.LittleEndian.Uint64(append(mac[:], 0, 0)) }
 
 func (w *routeWriter) close() {
 	w.mu.Lock()

@@ -13,7 +13,7 @@ import (
 func TestNftListsTheRulesetWithEveryMethod(t *testing.T) {
 	need.Packages(t, "nftables")
 	t.Parallel()
-	for _, share := range []string{"method = 'hash'", "method = 'block'", "method = 'block'\nsense = 'src-addr'\nmode = 'forward'"} {
+	for _, share := range []string{"method = 'hash'", "method = 'block'", "method = 'block'\nsense = 'src-addr'\nmode = 'forward'\nbackend = 'nftables'"} {
 		t.Run(strings.Join(strings.Fields(share), ""), func(t *testing.T) {
 			t.Parallel()
 			l := sarulab.New(t, 2, "")

@@ -25,6 +25,18 @@ func byBackend[T any](t *testing.T, rules, program T) T {
 	return rules
 }
 
+// setupForwardByRules is sarulab.SetupForward with the backend nftables. Only that has a table that forwards.
+const setupForwardByRules = "forward by rules"
+
+func newDamagedPair(t *testing.T, setup string) *sarulab.DamagedPair {
+	if setup != setupForwardByRules {
+		return sarulab.NewDamagedPair(t, setup)
+	}
+	s := sarulab.NewDamagedPair(t, sarulab.SetupForward)
+	s.EditConfig("[share]", "[share]\nbackend = 'nftables'")
+	return s
+}
+
 // A damage is a change to kernel state that saru has installed.
 type damage struct {
 	script string
@@ -89,10 +101,14 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 		sarulab.SetupForward: {
 			{"tc qdisc del dev eth0 clsact", "fence", fence},
 			{"tc filter del dev eth0 ingress", "fence", fence},
+			flushedNftObject("ruleset", byBackend(t, "gate", "mute")),
+		},
+		setupForwardByRules: {
+			{"tc qdisc del dev eth0 clsact", "fence", fence},
 			dormantTable("netdev saru_forward"),
 			flushedNftObject("map netdev saru_forward open", "elements"),
 			flushedNftObject("chain netdev saru_forward vip_ip", "goto"),
-			flushedNftObject("ruleset", byBackend(t, "gate", "mute")),
+			flushedNftObject("ruleset", "gate"),
 		},
 		sarulab.SetupNfqueue: {
 			flushedNftObject("chain inet saru input_ip", "lapsed"),
@@ -106,7 +122,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 		},
 	} {
 		t.Run(setup, func(t *testing.T) {
-			s := sarulab.NewDamagedPair(t, setup)
+			s := newDamagedPair(t, setup)
 			if setup == sarulab.SetupFlood {
 				s.EditConfig(`["10.9.0.100"]`, `["10.9.0.100", "10.9.0.128/30", "2001:db8:9::100"]`)
 				s.VIPs = append(s.VIPs, "10.9.0.129", "2001:db8:9::100")
@@ -116,7 +132,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			}
 			s.Start()
 			// The end of the first planned move would rewrite damaged routes.
-			if setup == sarulab.SetupForward {
+			if setup == setupForwardByRules {
 				s.AwaitScriptSuccess("nft list set netdev saru_forward foreign | grep -q elements")
 				s.AwaitScriptSuccess("! nft list map netdev saru_forward also_rest_0 | grep -q elements")
 			}
@@ -157,11 +173,11 @@ func TestUnrepairableKernelStateMovesShare(t *testing.T) {
 	}{
 		{"table", sarulab.SetupFlood, "the table saru is", seized("inet saru")},
 		{"gate", sarulab.SetupNfqueue, "the table saru is", seized("netdev saru")},
-		{"forwarder", sarulab.SetupForward, "the table saru_forward is", seized("netdev saru_forward")},
+		{"forwarder", setupForwardByRules, "the table saru_forward is", seized("netdev saru_forward")},
 		{"loopback", sarulab.SetupFlood, "127.0.0.1/8", script("ip addr flush dev lo", "ip addr add 127.0.0.1/8 dev lo")},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := sarulab.NewDamagedPair(t, c.setup)
+			s := newDamagedPair(t, c.setup)
 			// The lease of backend bpf does not need the loopback address.
 			if c.name == "loopback" {
 				s.EditConfig("[share]", "[share]\nbackend = 'nftables'")

@@ -16,8 +16,22 @@ import (
 // A router spreads flows over the directors, and cannot know that saru was killed on one of
 // them. The others serve the packets that it still sends there.
 func TestFramesToKilledDirectorAreStillForwarded(t *testing.T) {
-	l := sarulab.New(t, 3, "")
-	l.EditConfig("[share]", "[share]\nmode = \"forward\"")
+	withEachForwarder(t, 3, testFramesToKilledDirector)
+}
+
+// withEachForwarder runs a test on directors in mode forward that have not started yet: once with
+// BPF where the kernel allows it, and once with nftables.
+func withEachForwarder(t *testing.T, directors int, test func(*testing.T, *sarulab.Lab)) {
+	for _, backend := range []string{"auto", "nftables"} {
+		t.Run(backend, func(t *testing.T) {
+			l := sarulab.New(t, directors, "")
+			l.EditConfig("[share]", fmt.Sprintf("[share]\nmode = 'forward'\nbackend = %q", backend))
+			test(t, l)
+		})
+	}
+}
+
+func testFramesToKilledDirector(t *testing.T, l *sarulab.Lab) {
 	client, d2 := l.NewNS(), l.Nodes[1]
 	l.Plug(client, "br0", "client", "10.9.0.1")
 	l.Start()
@@ -44,9 +58,11 @@ func TestFramesToKilledDirectorAreStillForwarded(t *testing.T) {
 // datagram is accepted twice.
 func TestForwardModeKeepsServingDuringFailures(t *testing.T) {
 	need.Quick(t)
-	l := sarulab.New(t, 3, "")
+	withEachForwarder(t, 3, testServingDuringFailures)
+}
+
+func testServingDuringFailures(t *testing.T, l *sarulab.Lab) {
 	d1, d2, d3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
-	l.EditConfig("[share]", "[share]\nmode = \"forward\"")
 	d1.Start()
 	l.AwaitBuckets("one serves", l.SharedBy(1))
 	d2.Start()
@@ -168,9 +184,11 @@ func TestForwardModeKeepsServingDuringFailures(t *testing.T) {
 // The master advertises an IPv6 address with its own MAC. After its death the next master
 // does.
 func TestModeForwardMovesIPv6AddressToNextMaster(t *testing.T) {
+	withEachForwarder(t, 2, testIPv6AddressMoves)
+}
+
+func testIPv6AddressMoves(t *testing.T, l *sarulab.Lab) {
 	const vip, on = "2001:db8:9::100", "[2001:db8:9::100]:80"
-	l := sarulab.New(t, 2, "")
-	l.EditConfig("[share]", "[share]\nmode = \"forward\"")
 	l.EditConfig(`["10.9.0.100"]`, `["10.9.0.100", "`+vip+`"]`)
 	for i, n := range l.Nodes {
 		l.RunIn(n.NS, fmt.Sprintf("ip -6 addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2))
