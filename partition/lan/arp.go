@@ -61,9 +61,12 @@ func isUnicast(mac [6]byte) bool { return mac[0]&1 == 0 && mac != [6]byte{} }
 // interface receive frames for mac. If addresses are given, it receives only packets whose
 // sender or target is one of them.
 func openARPSocket(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.File, error) {
-	return sock.PacketSocket{
-		Ifindex: ifi.Index, EtherType: unix.ETH_P_ARP, Filter: arpFilter(ifi.Index, addrs), ReceiveBufferBytes: receiveBufferBytes, ExtraMAC: mac[:],
-	}.OpenFile("arp " + ifi.Name)
+	socket := sock.PacketSocket{Ifindex: ifi.Index, EtherType: unix.ETH_P_ARP, Filter: arpFilter(ifi.Index, addrs), ReceiveBufferBytes: receiveBufferBytes}
+	// Even its own MAC would make an interface without a unicast filter promiscuous (__dev_set_rx_mode in net/core/dev.c).
+	if !slices.Equal(mac[:], ifi.HardwareAddr) {
+		socket.ExtraMAC = mac[:]
+	}
+	return socket.OpenFile("arp " + ifi.Name)
 }
 
 // arpFilter returns a socket filter that accepts ARP packets about the addresses.
