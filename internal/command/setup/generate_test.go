@@ -28,7 +28,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		want []string
 	}{
 		"flags": {r: request.Request{VirtualAddrs: vip, Peers: peer, Servers: request.ListFlag{"10.9.0.21-22"}}, want: []string{
-			`join = ["10.9.0.2", "10.9.0.3"]`, `interface = "eth0" mac = "02:73:0a:09:00:64"`, "10.9.0.21-22", "connect", "!peers", "!target", "!inside",
+			`join = ["10.9.0.2", "10.9.0.3"]`, `interface = "eth0" mode = "forward"`, "10.9.0.21-22", "connect", "!peers", "!target", "!inside",
 			"[check.path] path = {}", "check = ['connect-1', 'path']", "!is new", `expect = ["syncd", "checkd"]`,
 		}},
 		"no servers":       {r: request.Request{VirtualAddrs: vip, Peers: peer}, want: []string{`target = "local" services = ["10.9.0.100:80"]`, "![sync]", "--target ipvs"}},

@@ -13,7 +13,7 @@ func TestModeAndFailbackFollowTheKindOfShare(t *testing.T) {
 		keys, mode string
 		failsBack  bool
 	}{
-		{"", "flood", true},
+		{"", "forward", true},
 		{"mode = 'single'", "single", true},
 		{"full_nat = true", "single", true},
 		{"[share.inside]\naddress = '192.168.6.1'", "single", true},

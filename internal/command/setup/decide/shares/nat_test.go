@@ -188,7 +188,7 @@ func TestNATWithoutGatewayGetsOneOwnerOrARefusal(t *testing.T) {
 		"ldirectord.cf": "virtual=10.9.0.110:80\n\treal=10.9.0.21:80 masq\n",
 
 		"/0.5.0/checkd.toml": "[check.connect-1]\nconnect = {}\n",
-		"/old/saru.toml":     "[share]\naddresses = ['10.9.0.110']\n",
+		"/old/saru.toml":     "[share]\naddresses = ['10.9.0.110']\nmode = 'flood'\n",
 	}
 	vip, near, inside := request.ListFlag{"10.9.0.110:80"}, request.ListFlag{"10.9.0.21"}, request.ListFlag{"192.168.6.21"}
 	const single, fullNAT = `mode = "single"`, "full_nat = true"
