@@ -118,21 +118,31 @@ func (c *HeldConn) Check(path string) error {
 	return nil
 }
 
+// OpenHeldConn connects from the calling thread's namespace, and makes one request.
+func OpenHeldConn(vip string) (*HeldConn, error) {
+	dialer := net.Dialer{Timeout: 3 * AnswerTimeout, KeepAlive: -1}
+	conn, err := dialer.Dial("tcp", net.JoinHostPort(vip, KeptPort))
+	if err != nil {
+		return nil, err
+	}
+	c := &HeldConn{Conn: conn}
+	if c.Director, err = c.ask("/"); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
 // Open opens count connections, half in each address family.
 func (l *KeptConnections) Open(count int) (conns []*HeldConn) {
 	l.Helper()
 	l.Must(InNamespace(l.Client, func() error {
 		for i := range count {
-			dialer := net.Dialer{Timeout: 3 * AnswerTimeout, KeepAlive: -1}
-			conn, err := dialer.Dial("tcp", net.JoinHostPort([]string{VIP4, VIP6}[i%2], KeptPort))
+			c, err := OpenHeldConn([]string{VIP4, VIP6}[i%2])
 			if err != nil {
 				return err
 			}
-			l.Cleanup(func() { conn.Close() })
-			c := &HeldConn{Conn: conn}
-			if c.Director, err = c.ask("/"); err != nil {
-				return err
-			}
+			l.Cleanup(func() { c.Close() })
 			conns = append(conns, c)
 		}
 		return nil

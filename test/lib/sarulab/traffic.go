@@ -47,6 +47,12 @@ func (l *Lab) StartClient(name, bridge, addr string) (stop func()) {
 	l.Helper()
 	ns := l.NewNS()
 	l.Plug(ns, bridge, name, addr)
+	return l.StartClientIn(ns)
+}
+
+// StartClientIn is StartClient for a host that is on the LAN already.
+func (l *Lab) StartClientIn(ns netns.NsHandle) (stop func()) {
+	l.Helper()
 	var flows []*net.UDPConn
 	l.Must(InNamespace(ns, func() (err error) {
 		flows, err = l.Ledger.Dial(netip.MustParseAddrPort("10.9.0.100:9000"))

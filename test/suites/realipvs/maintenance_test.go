@@ -1,6 +1,8 @@
 package realipvs
 
 import (
+	"errors"
+	"strings"
 	"testing"
 
 	"saru/test/lib/lab"
@@ -49,23 +51,36 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 
 // Three directors of a release are upgraded one after another
 // under load, and no connection is refused or lost. On the way, flows move from
-// old directors to new ones and from new ones to old ones.
+// old directors to new ones and from new ones to old ones. They flood in mode auto,
+// and one client keeps the shared MAC.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 	need.Long(t)
 	// TestRollingUpgradeFromReleaseLosesNoConnection shows this with the packages.
 	need.Variation(t)
+	const sharedMAC = "02:73:0a:09:00:64"
 	s := newIPVSCluster(t, lab.Topology{
-		Name: "upgrade", Directors: 3, RealServers: 2, Clients: 1,
+		Name: "upgrade", Directors: 3, RealServers: 2, Clients: 2,
 		Services: []lab.Service{{Proto: "tcp", Port: echoPort}},
-	}, clusterOptions{manualStart: true})
+	}, clusterOptions{manualStart: true, shareConfig: "mode = 'auto'\nmac = '" + sharedMAC + "'"})
 	current := s.bin
-	old := released.Binaries(t, released.Newest)
+	old := released.Binaries(t, released.V060)
 	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
 		s.startDirector(d)
 	}
 	s.awaitAllBucketsServed()
 	load := s.startLoad()
+	vip := s.lab.Topology.VIP.String()
+	isFlooding := func() bool { return strings.Contains(s.runOn(load.client, "ip", "neigh", "show", vip), sharedMAC) }
+	s.eventually("the release floods", func() error {
+		if !isFlooding() {
+			return errors.New("the client lacks the shared MAC")
+		}
+		return nil
+	})
+	stale := s.lab.Clients[1]
+	s.runOn(stale, "ip", "neigh", "replace", vip, "lladdr", sharedMAC, "dev", lab.Interface, "nud", "permanent")
+	load.long.openFlows(stale, initialFlows)
 
 	// The new programs are installed, but the old daemons still run.
 	s.bin = current
@@ -78,6 +93,10 @@ func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 		delete(s.outOfService, d.Name)
 		s.awaitAllBucketsServed()
 		load.assertFlowsAlive(d.Name + " is upgraded")
+		load.long.openFlows(stale, flowsPerStep)
+	}
+	if isFlooding() {
+		t.Error("the client still has the shared MAC")
 	}
 	load.finish("all are upgraded")
 }
