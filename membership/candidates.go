@@ -25,6 +25,8 @@ type candidate struct {
 	canGainBuckets bool
 	// lacksConnections is set if the connections of a bucket would end when the director gains it.
 	lacksConnections bool
+	// isUnforwarded is set if another director announces ForwardingFails.
+	isUnforwarded bool
 	// reachesPingNode is set if at least one ping node answers the director.
 	reachesPingNode bool
 
@@ -152,6 +154,7 @@ func (c *Core) peerCandidate(p *peer, rank fitnessRank) candidate {
 		missesSomeDirectors: p.hasFlag(FlagCut),
 		canGainBuckets:      c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
 		lacksConnections:    hb.moreFlags&moreFlagLacksConnections != 0,
+		isUnforwarded:       hb.forwarding == ForwardingFails,
 		reachesPingNode:     hb.Reach > 0,
 	}
 }

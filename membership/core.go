@@ -143,6 +143,7 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	h.degraded = was.degraded
 	h.trackers = was.trackers
 	h.lacksConnections = was.lacksConnections
+	h.forwarding = was.forwarding
 	next.primary = c.primary
 	next.operator.drainRequested = c.operator.drainRequested
 	next.operator.freezeToggleCount = c.operator.freezeToggleCount

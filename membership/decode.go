@@ -169,6 +169,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.Flags&flagPrimary != 0 && r.Len() > 0 {
 		r.readTerm(&hb.primary)
 	}
+	if hb.Flags&flagPrimary == 0 && r.Len() > 0 {
+		hb.forwarding = r.readForwarding()
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

@@ -54,6 +54,7 @@
 //	link.go, lateacks.go            directors with a bad link, and their peers (H10, H11)
 //	uplink.go                       a switch that has lost its uplink (H10)
 //	resign.go                       why such a director does not lead (M1)
+//	forwarding.go                   directors to which the master cannot forward (M11)
 //	paths.go                        one path for the messages of a steady cluster (H12)
 //	adaptive.go, adaptive_lan.go    short leases for punctual machines (B)
 //	receive.go, peer.go, proof.go   the other nodes, and the defence against replays

@@ -26,6 +26,8 @@ type healthState struct {
 	degradeRequested bool
 	// lacksConnections is the value of SetLacksConnections.
 	lacksConnections bool
+	// forwarding is the value of SetForwarding.
+	forwarding Forwarding
 	// degraded follows degradeRequested, with Config.Hysteresis.
 	degraded debouncer
 	trackers trackerState

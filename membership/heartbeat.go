@@ -125,6 +125,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	hb.priority = c.ownPriority()
 	hb.primary = c.ownPrimaryReport()
 	hb.file = c.ownFileReport()
+	hb.forwarding = c.health.forwarding
 	lease := c.longestLeaseOfOthers()
 	if lease > c.cfg.Lease {
 		hb.Longer = uint8(min(255, (lease+longerLeaseUnit-1)/longerLeaseUnit))

@@ -44,6 +44,8 @@ type masterState struct {
 	unevenLastNeededAt time.Duration
 	// passedOverDigest is digestPassedOver of the candidates in this node's last assignment.
 	passedOverDigest NodeID
+	// mustResign is set during Resign.
+	mustResign bool
 	// recoveryExpectedUntil is maxRecoverySpread after all directors were last degraded.
 	recoveryExpectedUntil time.Duration
 	// groups is set by SetBucketGroups, and assignedGroups is its value at this node's last assignment.
@@ -229,16 +231,17 @@ func (c *Core) assignIfMaster() {
 			// No director with a seat is left, so there is nothing to keep frozen.
 			cs = c.chooseCandidates()
 		case c.hasSameMembers(cs) && !c.hasStrandedBuckets(cs):
-			c.resignIfLossy(highest, cs)
+			c.resignIfDue(highest, cs)
 			return
 		}
 	}
 	c.expirePin(cs)
+	c.keepUnforwardedIfIndispensable(cs)
 	isUpToDate := issuedHere && c.isAssignmentUpToDate(cs)
 	mustRebalance := c.isRebalanceDue(cs)
 	switch {
 	case isUpToDate && !mustRebalance && !c.hasStrandedBuckets(cs):
-		c.resignIfLossy(highest, cs)
+		c.resignIfDue(highest, cs)
 	case c.hasContactToAssign():
 		owners := c.chooseOwners(cs, issuedHere)
 		c.master.passedOverDigest = digestPassedOver(cs)

@@ -49,18 +49,26 @@ func (c *Core) hasSkippedAck(p *peer) bool {
 	return false
 }
 
-// resignIfLossy issues the current assignment again with this master as the most junior, if it has
-// counted a loss. cs are that assignment's directors. In mode single the master carries no clients.
-func (c *Core) resignIfLossy(highest Epoch, cs []candidate) {
-	if c.cfg.Single || c.recentLosses() == 0 {
-		return
-	}
+// resignIfDue issues the current assignment again with this master as the most junior, if it has counted
+// a loss, or cannot forward to a better director. cs are that assignment's directors. In mode single the
+// master carries no clients.
+func (c *Core) resignIfDue(highest Epoch, cs []candidate) {
 	own := slices.IndexFunc(cs, func(s candidate) bool { return s.Node == c.id })
-	hasSuccessor := slices.ContainsFunc(cs[own+1:], func(s candidate) bool { return !s.missesSomeDirectors })
-	if own < 0 || !hasSuccessor || !c.hearsAllDirectors() {
+	if c.cfg.Single || own < 0 {
 		return
 	}
-	c.link.losses--
+	isLossy := c.recentLosses() > 0
+	isInTheWay := slices.ContainsFunc(cs, func(s candidate) bool { return s.isBetterAsMaster(&cs[own]) })
+	if !isLossy && !isInTheWay && !c.master.mustResign {
+		return
+	}
+	hasSuccessor := slices.ContainsFunc(cs[own+1:], func(s candidate) bool { return !s.missesSomeDirectors })
+	if !hasSuccessor || !c.hearsAllDirectors() {
+		return
+	}
+	if isLossy {
+		c.link.losses--
+	}
 	self := cs[own]
 	self.Since = noSeniority
 	cs = append(slices.Delete(cs, own, own+1), self)

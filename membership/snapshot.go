@@ -79,6 +79,8 @@ type MemberInfo struct {
 	Primary primary.State
 	// HasPoorLink is set if the node finds that its own link loses or delays packets.
 	HasPoorLink bool
+	// Forwarding is what a peer announces.
+	Forwarding Forwarding
 	// MissesThisNode is set if a peer has confirmed none of this node's heartbeats for a lease, and does not
 	// blame its own link. Nothing that this node sends may reach it.
 	MissesThisNode bool
@@ -158,6 +160,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 		m.RefusesBuckets = p.hasFlag(FlagGoing)
 		m.Primary = c.primaryStateOf(p.id)
 		m.HasPoorLink = p.hasPoorLink()
+		m.Forwarding = p.heartbeat.forwarding
 		m.MissesThisNode = m.Heard && c.isDeafForWholeLease(p) && !p.hasGivenWay() && !c.hasOfferedBuckets(p)
 		m.LAN = p.heartbeat.LAN
 		m.AreFramesMissing = p.areFramesMissing

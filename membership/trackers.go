@@ -117,12 +117,15 @@ func (c *Core) closeIfWithdrawn() {
 	}
 }
 
-// isPassedOver reports whether another candidate can serve the clients of c, and has fewer
-// failed trackers (rule M8). Such a director keeps its seat, so that versions without trackers
-// agree on the master.
+// isPassedOver reports whether c gets nothing forwarded (rule M11), or another candidate can serve the
+// clients of c, and has fewer failed trackers (rule M8). Such a director keeps its seat, so that all
+// versions agree on the master.
 func (c *candidate) isPassedOver(cs []candidate) bool {
+	if c.isUnforwarded {
+		return true
+	}
 	return c.failedTrackers > 0 && slices.ContainsFunc(cs, func(o candidate) bool {
-		canTakeOver := o.servesClients() && o.canGainBuckets && !o.isFallback
+		canTakeOver := o.servesClients() && o.canGainBuckets && !o.isFallback && !o.isUnforwarded
 		return canTakeOver && o.failedTrackers < c.failedTrackers
 	})
 }

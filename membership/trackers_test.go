@@ -29,6 +29,9 @@ var fitnessActions = map[string]func(*simNode){
 	"freeze":  onCore(func(c *Core, now time.Duration) { c.Freeze(now, true) }),
 	"pin":     onCore(func(c *Core, now time.Duration) { c.Pin(now, c.id) }),
 	"nodelay": onCore(func(c *Core, now time.Duration) { c.SetFailbackDelay(now, 0) }),
+
+	"unforwarded": onCore(func(c *Core, now time.Duration) { c.SetForwarding(now, ForwardingFails) }),
+	"forwarded":   onCore(func(c *Core, now time.Duration) { c.SetForwarding(now, ForwardingWorks) }),
 }
 
 // runFitnessSteps runs steps such as "fail d1 d0+d2": an action, its director, and the directors

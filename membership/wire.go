@@ -313,6 +313,9 @@ type Heartbeat struct {
 	primary primaryReport
 	// file is sent only with flagFile.
 	file filechange.Report
+	// forwarding has no flag, and stands at the end unless it is ForwardingUnknown. It is never sent with
+	// flagPrimary, which belongs to mode single.
+	forwarding Forwarding
 }
 
 // Claims returns what the heartbeat claims.
@@ -477,6 +480,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 	}
 	if h.primary.HasTerm {
 		b = h.primary.appendTerm(b)
+	}
+	if h.Flags&flagPrimary == 0 && h.forwarding != ForwardingUnknown {
+		b = append(b, byte(h.forwarding))
 	}
 	return b
 }

@@ -29,7 +29,7 @@ import (
 //	                                    else leave it to the Filter
 //
 // A frame that comes from a director is not forwarded again, so no frame loops. The one
-// exception, which is forwarded once, is ForwardingProbeSeq. Every director
+// exception, which goes back to its sender once, is ForwardingProbeSeq. Every director
 // gets a copy of a fragment, as it would from a switch that floods.
 //
 // The rules outlive the process. After its death the other directors have its buckets, but a

@@ -164,7 +164,8 @@ func (f *forwarderTable) familyChains(v *vipFamily, send exprs) []chain {
 	services := t.serviceDispatchRules(v, &v.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
 	})
-	fromDirector := chain{name: "from_director_" + v.name, rules: []exprs{rule(matchAndMarkForwardingProbe(), goTo("flow_"+v.name)), accept()}}
+	returnProbe := rule(matchAndMarkForwardingProbe(), exprs{loadPayload(linkHeader, macReg, 6, 6)}, send, drop())
+	fromDirector := chain{name: "from_director_" + v.name, rules: []exprs{returnProbe, accept()}}
 	rules := []exprs{rule(loadSrcMAC(), exprs{inSet(f.peerMACs, keyReg)}, goTo(fromDirector.name))}
 	rules = append(rules, v.unfragmentedRules(goTo("flow_"+v.name))...)
 	rules = append(rules, rule(v.matchFragment, goTo("pieces")), goTo("flow_"+v.name))
@@ -174,8 +175,8 @@ func (f *forwarderTable) familyChains(v *vipFamily, send exprs) []chain {
 }
 
 // ForwardingProbeSeq is the sequence number of the one kind of frame from a director that a
-// Forwarder forwards: a TCP segment to port 9 with only the flag RST. With it a director can
-// test whether it gets its clients' packets.
+// Forwarder forwards: a TCP segment to port 9 with only the flag RST. It goes back to its sender,
+// whatever its bucket, so that a director can test whether it would get its clients' packets.
 const ForwardingProbeSeq = 0x73617275
 
 // matchAndMarkForwardingProbe matches such a segment, and swaps the halves of its sequence

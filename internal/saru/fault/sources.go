@@ -97,7 +97,7 @@ var sources = [sourceCount]sourceEntry{
 	SourceDuplicates:         {"duplicates", ClassOther},
 	SourceLANSplit:           {"lan_split", ClassOther},
 	SourceSubnets:            {"subnets", ClassOther},
-	SourceForwarding:         {"forwarding", ClassOther},
+	SourceForwarding:         {"forwarding", ClassComparison},
 	SourceAddresses:          {"addresses", ClassFact},
 	SourceGossip:             {"gossip", ClassOther},
 	SourcePing:               {"ping", ClassOther},

@@ -83,7 +83,7 @@ func (m *forwardMode) tasks() []task.Task {
 	common := m.common
 	check := &prober.ForwardingCheck{
 		Engine: common.Engine, Settings: common.Settings.Load, CommonVIPs: common.AddressLists.FindCommonVIPs, LosesOwnPackets: common.linkChecker.HasLostRequests,
-		IsWanted: common.Prober.IsProbing,
+		Monitor: common.Prober, ReportOf: common.Reports.ReportOf,
 	}
 	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}, task.Func{Name: "forwarding check", Do: check.Run}}
 }

@@ -131,7 +131,7 @@ func (m *Member) hasNamedPoorLink() bool { return m.HasPoorLink && m.StateReason
 
 // hasFault reports whether the member has a fault of that source.
 func (m *Member) hasFault(source fault.Source) bool {
-	return m.Report != nil && slices.ContainsFunc(m.Report.Problems, func(p Problem) bool { return p.Kind == source.String() })
+	return m.Report != nil && m.Report.HasFault(source)
 }
 
 // listReportedProblems returns the problems of the member's report that nothing else explains.

@@ -79,6 +79,11 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 	}
 }
 
+// HasFault reports whether the director has a fault of that source.
+func (r *Report) HasFault(source fault.Source) bool {
+	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.hasSource(source) })
+}
+
 func (r *Report) isStateCausedBy(f fault.Fault) bool {
 	// A tracker with a weight only warns, but degrades while some director has no priority.
 	mayDegrade := f.Degrades() || f.Source == fault.SourceTracker

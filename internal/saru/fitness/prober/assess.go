@@ -9,10 +9,12 @@ import (
 )
 
 // assessAllDirectors returns the worst assessment of each director, and this director's own on each
-// path.
+// path without the router. Probes through the router only warn: they also depend on the router's ARP entry
+// and, in mode forward, on the master.
 func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessments map[string]pathAssessment, own []proberules.Assessment) {
 	names := slices.Sorted(maps.Keys(reportSets))
 	reduced := map[string]bool{}
+	failsDirectly := map[string]bool{}
 	assessments = map[string]pathAssessment{}
 	own = make([]proberules.Assessment, len(m.paths))
 	for i, p := range m.paths {
@@ -46,13 +48,30 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 				shown.Assessment = proberules.Assessment{View: proberules.ViewUnclear, Reporters: a.Reporters}
 				shown.isBlocked = a.View > proberules.ViewUnclear
 			}
+			// A closed port that a firewall hides is unclear for good.
+			isFailing := shown.View.IsFinal() || shown.View.IsFailing() && p.cluster.ExpectsSYNACK
+			if _, isOutranked := outranked[name]; isFailing && !isOutranked && !p.isViaRouter {
+				failsDirectly[name] = true
+			}
 			worst := worseOf(assessments[name], shown)
 			worst.hasReducedShare = reduced[name]
 			assessments[name] = worst
 		}
-		own[i] = excuseOverload(m.ownName, proberules.AssessByService(m.ownName, p.reportByDirector), reportSets)
+		if !p.isViaRouter {
+			own[i] = excuseOverload(m.ownName, proberules.AssessByService(m.ownName, p.reportByDirector), reportSets)
+		}
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failsDirectlyByDirector = failsDirectly
 	return assessments, own
+}
+
+// failsDirectProbes reports whether the probes through a director fail, whoever is to blame.
+func (m *Monitor) failsDirectProbes(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.failsDirectlyByDirector[name]
 }
 
 // excuseOverload ends the blame of an overloaded director, unless the one that answers has no overload.

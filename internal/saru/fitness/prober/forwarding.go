@@ -2,201 +2,201 @@ package prober
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"time"
 
-	"golang.org/x/net/bpf"
-	"golang.org/x/sys/unix"
-
 	"saru/internal/base/task"
-	"saru/internal/kernel/sock"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/lease/engine"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
 	"saru/membership"
 	"saru/partition"
-	"saru/partition/lan"
-	"saru/partition/nft"
 )
 
 const (
-	// forwardingCheckInterval is the time between two probes of the master's forwarding.
+	// forwardingCheckInterval is the time between two rounds of probes of the master's forwarding.
 	forwardingCheckInterval = time.Second
-	// lostForwardingProbesForFault is how many probes in a row must be lost at one master.
-	lostForwardingProbesForFault = 4
-	// lostForwardingProbesOnLossyLink replaces it while this director loses packets to other hosts too.
-	lostForwardingProbesOnLossyLink = 16
+	// firstRoundPollInterval is how often a starting director looks for another that it can test.
+	firstRoundPollInterval = 100 * time.Millisecond
+	// staleReportTime is for how long a report may still blame the previous master.
+	staleReportTime = 3 * time.Second
 )
 
-// A ForwardingCheck tests whether the master passes this director's clients on to it, in mode
-// forward. It sends the master a reset for one of this director's own buckets, which must come
-// back. The Monitor's probes cannot show that: they go to each director's own MAC, because a
-// master forwards no other frame of a director. Its fault moves no share, since a director without
-// buckets could not find out when the master works again.
+// A ForwardingCheck tests whether the master passes clients' packets on to this director, in mode
+// forward. It sends the master a reset for a virtual IP, which must come back. The Monitor's probes
+// cannot show that: they go to each director's own MAC, because a master forwards no other frame of
+// a director.
+//
+// While the test fails, this director takes no buckets unless it is the master (rule M11 of
+// docs/internals/protocol.md). The test needs no buckets, so the return costs no client.
 type ForwardingCheck struct {
 	Engine *engine.Engine
-	// Settings returns the settings with the share's current plan.
-	Settings func() *settings.Share
-	// CommonVIPs returns the addresses that all directors have.
-	CommonVIPs func(context.Context) []netip.Prefix
-	// IsWanted reports whether probes are on, and clients send to the master's own MAC.
-	IsWanted func() bool
-	// LosesOwnPackets is as in Config.
+	// Monitor has share.probe, and the results of the other probes.
+	Monitor *Monitor
+	// Settings, CommonVIPs, LosesOwnPackets and ReportOf are as in Config.
+	Settings        func() *settings.Share
+	CommonVIPs      func(context.Context) []netip.Prefix
 	LosesOwnPackets func() bool
+	ReportOf        func(name string) *verdict.Report
 
 	// vips is the last result of CommonVIPs.
 	vips []netip.Prefix
 	// divider was built from settings.
 	settings *settings.Share
 	divider  *partition.Divider
-	// lostProbes counts the probes in a row that the director called master has not returned.
-	master     string
-	lostProbes int
+
+	watch     proberules.ForwardingWatch
+	startedAt time.Time
+	// announced and reported are what the engine was told last.
+	announced membership.Forwarding
+	reported  fault.Fault
+	// lastLedByOtherAt is when this director was last seen not to be the master.
+	lastLedByOtherAt time.Time
 }
 
 // Run probes until ctx ends.
 func (c *ForwardingCheck) Run(ctx context.Context) error {
-	reported := ""
-	for task.AwaitNextPeriod(ctx, forwardingCheckInterval) {
+	c.startedAt = time.Now()
+	c.announce(ctx, membership.ForwardingFails)
+	hasResult := false
+	for ctx.Err() == nil {
 		snap, err := c.Engine.Snapshot(ctx)
 		if err != nil {
-			return nil // The call fails only when ctx has ended.
+			break // The call fails only when ctx has ended.
 		}
-		c.vips = c.CommonVIPs(ctx)
-		if f := c.recordOutcome(snap.Master, c.isProbeLost(&snap)); f.Message != reported {
-			reported = f.Message
-			c.Engine.SetFault(ctx, f)
+		master := findMasterToTest(&snap)
+		if master == nil && !hasResult {
+			task.Pause(ctx, firstRoundPollInterval)
+			continue
+		}
+		hasResult = true
+		if master != nil && c.testAndAct(ctx, &snap, master) != nil {
+			break
+		}
+		if master == nil || !c.watch.IsDoubted() {
+			task.AwaitNextPeriod(ctx, forwardingCheckInterval)
 		}
 	}
 	return nil
 }
 
-// recordOutcome counts a probe, and returns the fault. That has no message if there is none.
-func (c *ForwardingCheck) recordOutcome(master string, isLost bool) fault.Fault {
-	if !isLost || master != c.master {
-		c.master = master
-		c.lostProbes = 0
+// findMasterToTest returns the master, which may be this director, or nil. While all directors start, it
+// returns the first other one by name, so that the first assignment need not wait for a test.
+func findMasterToTest(snap *membership.Snapshot) (found *membership.MemberInfo) {
+	for i := range snap.Members {
+		m := &snap.Members[i]
+		isLikely := snap.Master == "" && i > 0 && m.Heard && m.State == membership.Joining.String() && m.Role == "director"
+		if m.Name == snap.Master && m.Name != "" || isLikely && (found == nil || m.Name < found.Name) {
+			found = m
+		}
 	}
-	if isLost {
-		c.lostProbes++
+	return found
+}
+
+// testAndAct makes one round. It fails only when ctx has ended.
+func (c *ForwardingCheck) testAndAct(ctx context.Context, snap *membership.Snapshot, master *membership.MemberInfo) error {
+	isMaster := master == &snap.Members[0]
+	round := proberules.ForwardingRound{
+		Master: master.Name, BeganAt: time.Since(c.startedAt), NeedsBuckets: !isMaster && master.Forwarding == membership.ForwardingUnknown,
 	}
+	if !c.Monitor.IsProbing() {
+		c.watch = proberules.ForwardingWatch{}
+	} else if !isMaster && master.MACs.Clients != [6]byte{} {
+		c.vips = c.CommonVIPs(ctx)
+		round.Result = c.sendRound(master.MACs.Clients, snap.Open, snap.Rest, round.NeedsBuckets)
+	}
+	round.EndedAt = time.Since(c.startedAt)
+	round.LosesOwnPackets = c.LosesOwnPackets()
+	if round.Result == proberules.RoundLost {
+		after, err := c.Engine.Snapshot(ctx)
+		if err != nil {
+			return err
+		}
+		if isLossExplained(&after, &round) {
+			round.Result = proberules.RoundUntested
+		}
+		snap = &after
+	}
+	c.watch.Add(round)
+
+	// A master that fails its own probes is blamed only by comparison with a director that has buckets.
+	isMasterReady := master.State == membership.Ready.String()
+	mayGiveWay := c.Monitor.mayGiveShareAway.Load() && !(isMasterReady && c.Monitor.failsDirectProbes(master.Name))
+	// One lost round is too little to move clients, and enough not to take any.
+	if mayGiveWay && (c.watch.IsBroken() || c.watch.IsDoubted() && snap.Assigned.Empty()) {
+		c.announce(ctx, membership.ForwardingFails)
+	} else {
+		c.announce(ctx, membership.ForwardingWorks)
+	}
+	if f := c.describeFault(snap.Members[0].Name, master.Name, mayGiveWay && round.NeedsBuckets && isMasterReady); f != c.reported {
+		c.reported = f
+		c.Engine.SetFault(ctx, f)
+	}
+	if !isMaster {
+		c.lastLedByOtherAt = time.Now()
+		return nil
+	}
+	return c.resignForRelease(ctx, snap.Members[1:])
+}
+
+// isLossExplained reports whether a lost round shows nothing about forwarding, because the master
+// may be dead, or a link is at fault. The protocol deals with those. after is the state at the round's end.
+func isLossExplained(after *membership.Snapshot, round *proberules.ForwardingRound) bool {
+	i := slices.IndexFunc(after.Members, func(m membership.MemberInfo) bool { return m.Name == round.Master })
+	if i < 0 || after.Master != round.Master && after.Master != "" {
+		return true
+	}
+	master := &after.Members[i]
+	wasSilent := !master.Heard || master.Silent >= (round.EndedAt-round.BeganAt)/2
+	isLinkAtFault := master.HasPoorLink || master.MissesThisNode || master.IsAcrossSplit || after.Members[0].HasPoorLink
+	hasLostBuckets := round.NeedsBuckets && after.Open.Empty()
+	return wasSilent || isLinkAtFault || hasLostBuckets
+}
+
+func (c *ForwardingCheck) announce(ctx context.Context, f membership.Forwarding) {
+	if f != c.announced {
+		c.announced = f
+		// The call fails only when ctx has ended.
+		_ = c.Engine.WithCore(ctx, func(core *membership.Core, now time.Duration) { core.SetForwarding(now, f) })
+	}
+}
+
+// describeFault returns the fault, which has no message if there is none. mustDegrade is for a master of
+// release 0.6.0, which takes buckets only from a director that is less fit than itself.
+func (c *ForwardingCheck) describeFault(self, master string, mustDegrade bool) fault.Fault {
 	f := fault.Fault{Source: fault.SourceForwarding}
-	needed := lostForwardingProbesForFault
-	if c.LosesOwnPackets() {
-		needed = lostForwardingProbesOnLossyLink
+	if !c.watch.IsBroken() {
+		return f
 	}
-	if c.lostProbes >= needed {
-		// A later loss of this director's own must not end the fault.
-		c.lostProbes = lostForwardingProbesOnLossyLink
-		f.Impact = "this director's clients get nothing"
-		f.FailsClients = true
-		f.Message = fmt.Sprintf("the master %s does not pass their packets on", master)
-		f.Remedy = fmt.Sprintf("check the log of %s and the switch's filters on its port, or drain %[1]s", master)
+	f.Impact = "the clients of " + self + " get nothing"
+	f.FailsClients = !c.watch.IsOnTrial()
+	f.Message = fmt.Sprintf("the master %s does not pass packets on to it", master)
+	f.Remedy = fmt.Sprintf("let the switch or hypervisor accept any source address from %s, and check the log of %[1]s", master)
+	switch {
+	case mustDegrade && c.watch.IsOnTrial():
+		f.Harm = fault.HarmPast
+	case mustDegrade:
+		f.Harm = fault.HarmTotal
 	}
 	return f
 }
 
-// isProbeLost sends a probe for each family if that is possible, and reports whether one does not
-// come back.
-func (c *ForwardingCheck) isProbeLost(snap *membership.Snapshot) bool {
-	i := slices.IndexFunc(snap.Members, func(m membership.MemberInfo) bool { return m.Name == snap.Master })
-	isMasterAPeer := i > 0
-	if !isMasterAPeer || snap.Open.Empty() {
-		return false
-	}
-	// A probe that this director's own link loses shows nothing about the master.
-	if snap.Members[0].HasPoorLink || !c.IsWanted() {
-		return false
-	}
-	// Masters of versions up to 0.2.0 announce no MAC, and do not forward these probes.
-	master := &snap.Members[i]
-	if master.MACs.Clients == [6]byte{} || master.IsAcrossSplit {
-		return false
-	}
-	if s := c.Settings(); s != c.settings {
-		c.settings = s
-		// The plan was validated when the share adopted it.
-		c.divider, _ = partition.NewDivider(s.Plan())
-	}
-	for _, is4 := range []bool{true, false} {
-		if s, ok := c.composeProbe(is4, snap.Open); ok {
-			s.dstMAC = master.MACs.Clients
-			// An error means that no probe was sent.
-			if isBack, err := sendAndAwaitReturn(c.settings.Interface, s, proberules.ReplyTimeout(c.settings.Lease)); err == nil && !isBack {
-				return true
-			}
+// resignForRelease gives up the lead if a director of release 0.6.0 gets nothing forwarded. That release
+// keeps its buckets, and can serve them only as the master.
+func (c *ForwardingCheck) resignForRelease(ctx context.Context, peers []membership.MemberInfo) error {
+	isUnforwarded := func(m membership.MemberInfo) bool {
+		if m.Forwarding != membership.ForwardingUnknown || m.Open == 0 {
+			return false
 		}
+		r := c.ReportOf(m.Name)
+		return r != nil && r.HasFault(fault.SourceForwarding)
 	}
-	return false
-}
-
-// composeProbe returns a probe that falls into one of the buckets. ok is false if there is none,
-// or if the kernel would log the probe when it comes back from this director's own address.
-func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set) (s segment, ok bool) {
-	i := slices.IndexFunc(c.vips, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 })
-	if i < 0 || c.divider == nil {
-		return s, false
+	if time.Since(c.lastLedByOtherAt) < staleReportTime || !c.Monitor.mayGiveShareAway.Load() || !slices.ContainsFunc(peers, isUnforwarded) {
+		return nil
 	}
-	if is4 && lan.LogsMartians(c.settings.Interface) {
-		return s, false
-	}
-	p := probePath{is4: is4, divider: c.divider}
-	p.sourceAddr = p.findSourceAddr(c.settings)
-	if !p.sourceAddr.IsValid() {
-		return s, false
-	}
-	to := netip.AddrPortFrom(c.vips[i].Addr(), discardPort)
-	port, _, ok := p.pickSourcePort(to, buckets, proberules.ACKProbe)
-	return segment{src: netip.AddrPortFrom(p.sourceAddr, port), dst: to, flags: flagRST, seq: nft.ForwardingProbeSeq, ack: rand.Uint32()}, ok
-}
-
-// sendAndAwaitReturn sends a segment, and reports whether it arrives here again in time. Its
-// random ack identifies it.
-func sendAndAwaitReturn(device string, s segment, timeout time.Duration) (isBack bool, err error) {
-	var b probeBatch
-	defer func() { err = errors.Join(err, b.close()) }()
-	if err := b.listen(device, s.dst.Addr()); err != nil {
-		return false, err
-	}
-	const tcpAckOffset = 8
-	ackOffset := uint32(ethernetHeaderSize + ipv6HeaderSize + tcpAckOffset)
-	if s.dst.Addr().Is4() {
-		ackOffset = ethernetHeaderSize + ipv4HeaderSize + tcpAckOffset
-	}
-	fd := int(b.fds[0].Fd)
-	// The filter of listen would let all clients' packets in.
-	err = sock.AttachFilter(fd,
-		bpf.LoadAbsolute{Off: ackOffset, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: s.ack, SkipTrue: 1},
-		bpf.RetConstant{Val: replyCaptureSize},
-		bpf.RetConstant{Val: 0})
-	s.srcMAC = b.ownMAC
-	if err != nil {
-		return false, err
-	}
-	if err := b.writeSegment(&s); err != nil {
-		return false, err
-	}
-	for until := time.Now().Add(timeout); ; {
-		n, _, err := unix.Recvfrom(fd, b.buf[:], unix.MSG_DONTWAIT)
-		switch left := time.Until(until); {
-		case err == nil:
-			if n >= int(ackOffset)+4 && binary.BigEndian.Uint32(b.buf[ackOffset:]) == s.ack {
-				return true, nil
-			}
-		case !errors.Is(err, unix.EAGAIN):
-			return false, err
-		case left <= 0:
-			return false, nil
-		default:
-			// An interrupted wait is repeated.
-			_, _ = unix.Poll(b.fds, int(left.Milliseconds())+1)
-		}
-	}
+	return c.Engine.WithCore(ctx, (*membership.Core).Resign)
 }

@@ -175,6 +175,8 @@ type Monitor struct {
 	directorsWithoutBindAddr []string
 	// statusByDirector has the result for each director.
 	statusByDirector map[string]api.ProbeStatus
+	// failsDirectlyByDirector is true where the probes fail without the router, and no client outranks them.
+	failsDirectlyByDirector map[string]bool
 	// failureLoggedByDirector has the directors whose present failure was logged.
 	failureLoggedByDirector map[string]bool
 	// outcomeCounts counts the probes by outcome.

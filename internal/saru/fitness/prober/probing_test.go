@@ -2,20 +2,15 @@ package prober
 
 import (
 	"context"
-	"net"
 	"net/netip"
-	"os/exec"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"saru/internal/saru/fitness/proberules"
-	"saru/internal/saru/host/arp"
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
-	"saru/partition/nft"
 	"saru/test/lib/need"
 	"saru/test/lib/testnet"
 )
@@ -92,88 +87,6 @@ func (e *standbyEngine) OpenBucketsByDirector(context.Context) ([]membership.Hol
 	return []membership.Holding{{Name: "d1", Open: e.owner.openNow}}, map[string][6]byte{"d1": e.owner.directorMAC}, false, nil
 }
 
-// A batch that has only probes through the router takes the whole timeout of a long lease. The next
-// one ends early, because a direct probe is accepted. Together they last long enough to convict.
-func TestRoutersOutageShowsWithinLongTimeout(t *testing.T) {
-	need.Kernel(t, need.Plain)
-	standby, owner := testnet.NewNamespace(t), testnet.NewNamespace(t)
-	testnet.AddVeth(t, testnet.Handle(t, standby), "eth0", owner, "eth0")
-	testnet.LinkUp(t, testnet.Handle(t, standby), "eth0", "10.9.0.2/24")
-	// The owner's namespace also answers ARP for the router.
-	testnet.LinkUp(t, testnet.Handle(t, owner), "eth0", "10.9.0.100/24", "10.9.0.252/32")
-	testnet.AwaitCarrier(t, testnet.Handle(t, standby), "eth0")
-	testnet.MustWithin(t, standby, exec.Command("ip", "route", "add", "default", "via", "10.9.0.252").Run)
-	var server net.Listener
-	testnet.MustWithin(t, owner, func() (err error) {
-		server, err = net.Listen("tcp4", ":80")
-		return err
-	})
-	defer server.Close()
-
-	s := &settings.Share{
-		NodeName: "d2", Interface: "eth0", Mode: settings.ModeSingle, Lease: 3400 * time.Millisecond,
-		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), ProbePorts: []uint16{80}, BucketCount: 256,
-	}
-	s.HashedField, _ = partition.ParseSense("src-port")
-	s.BucketMethod, _ = partition.ParseMethod("hash")
-	engine := &standbyEngine{}
-	m := NewMonitor(Config{Engine: engine, HasPoorLink: never, Settings: func() *settings.Share { return s }, FilterStats: func() (nft.Stats, error) { return nft.Stats{}, nil }})
-	m.settings = s
-	var port *arp.Port
-	testnet.MustWithin(t, standby, func() (err error) {
-		port, err = new(arp.Agents).Open(arp.Config{
-			Device: "eth0", IsVirtual: s.IsVIP, FindHosts: func() (map[arp.Role][]netip.Addr, []netip.Addr) { return nil, nil },
-		})
-		return err
-	})
-	t.Cleanup(func() { port.Close() })
-	testnet.MustWithin(t, standby, func() error { port.ListHosts(); return nil })
-	m.neighbours.port = port
-	var background sync.WaitGroup
-	t.Cleanup(background.Wait)
-	background.Go(func() {
-		if err := testnet.Within(standby, func() error { m.neighbours.run(t.Context()); return nil }); err != nil {
-			t.Error(err)
-		}
-	})
-	testnet.Await(t, "the router's answer", func() bool {
-		port.AskRouters(t.Context(), time.Second)
-		isAnswered, _ := port.ReadReply(func([6]byte) bool { return false })
-		return isAnswered
-	})
-	engine.owner.directorMAC = port.RouterMAC(true)
-	for b := range s.BucketCount {
-		engine.owner.openNow.Add(b)
-	}
-	engine.owner.openPerSecond = slices.Repeat([]partition.Set{engine.owner.openNow}, minBucketOpenSecondsForACK)
-	m.bucketHistoryByDirector["d1"] = &engine.owner
-	m.bucketHistoryByDirector["d2"] = &bucketHistory{}
-	direct, viaRouter := m.paths[0], m.paths[1]
-	// No host has this MAC, so the probes through the router are lost.
-	viaRouter.setRouter([6]byte{2, 5: 99})
-	viaRouter.isUsable = true
-
-	testnet.MustWithin(t, owner, exec.Command("ip", "addr", "del", "10.9.0.252/32", "dev", "eth0").Run)
-	testnet.MustWithin(t, standby, func() error {
-		for _, p := range m.paths {
-			p.named = s.NamedServices()
-			p.refreshTargets(s, nil, m.now(), true)
-			p.updateCluster(m.now(), m.bucketHistoryByDirector, nil)
-		}
-		for _, paths := range [][]*probePath{{viaRouter}, {direct, viaRouter}} {
-			m.paths = paths
-			m.sendDueProbes(t.Context())
-		}
-		return nil
-	})
-	if got := direct.scheduler.Report(m.now()).ViewByDirector["d1"]; got != proberules.ViewServing {
-		t.Errorf("directly the owner is %q", got)
-	}
-	if got := viaRouter.scheduler.Report(m.now()).ViewByDirector["d1"]; got.IsFailing() {
-		t.Errorf("through a router that is gone the owner is %q", got)
-	}
-}
-
 // Behind an uplink that sends nothing, a director hears the owner, and loses all its probes.
 func TestLostProbesShowNothingOfDirectorThatDoesNotHearThisNode(t *testing.T) {
 	need.Kernel(t, need.Plain)
@@ -217,3 +130,5 @@ func TestLostProbesShowNothingOfDirectorThatDoesNotHearThisNode(t *testing.T) {
 		}
 	}
 }
+
+func never() bool { return false }

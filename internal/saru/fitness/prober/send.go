@@ -115,14 +115,19 @@ func (b *probeBatch) listen(device string, to netip.Addr) error {
 	if b.stack != nil {
 		return b.listenOnAllInterfaces(to)
 	}
+	_, etherType := familyAndEtherTypeOf(to)
+	return b.openPacketSocket(device, etherType, tcpFilterFor(to, ethernetHeaderSize))
+}
+
+// openPacketSocket opens a socket for the frames of the device's LAN that pass a filter.
+func (b *probeBatch) openPacketSocket(device string, etherType uint16, filter []bpf.Instruction) error {
 	link, err := sock.QueryInterface(device, unix.SIOCGIFINDEX)
 	if err != nil {
 		return err
 	}
 	ifindex := int(link.Uint32())
 	b.linkAddr = unix.SockaddrLinklayer{Ifindex: ifindex, Halen: 6}
-	_, etherType := familyAndEtherTypeOf(to)
-	filter := append(sock.DropOtherVLANs(ifindex), tcpFilterFor(to, ethernetHeaderSize)...)
+	filter = append(sock.DropOtherVLANs(ifindex), filter...)
 	fd, err := sock.PacketSocket{Ifindex: ifindex, EtherType: etherType, Filter: filter, IgnoresOutgoing: true}.Open()
 	if err != nil {
 		return err
