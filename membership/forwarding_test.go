@@ -11,7 +11,7 @@ func TestDirectorThatGetsNothingForwardedHasBucketsOnlyAsTheMaster(t *testing.T)
 		"drain":                 bothCutOff + "drain d0 d1",
 		"unfit master":          bothCutOff + "degrade d0 d1",
 		"all degraded":          bothCutOff + "degrade d1 d0, degrade d2 d0, degrade d0 d0",
-		"master with outage":    bothCutOff + "degrade d1 d0, degrade d2 d0, outage d0 d1",
+		"master with outage":    bothCutOff + "degrade d1 d0, degrade d2 d0, unforwarded d0 d0, outage d0 d1",
 		"master with tracker":   bothCutOff + "fail2 d1 d0, degrade d2 d0, unforwarded d0 d0, fail d0 d2",
 	} {
 		t.Run(name, func(t *testing.T) {

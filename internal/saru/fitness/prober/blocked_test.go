@@ -49,11 +49,12 @@ func TestClientsOutrankProbesThroughOthersRouter(t *testing.T) {
 		})
 		m.settings = s
 		m.paths[0].targets = []probeTarget{{addr: service, expectsSYNACK: true}}
-		_, own := m.assessAllDirectors(reportSets)
-		for i, a := range own {
-			if a.IsAtFault == areClientsAnswered {
-				t.Errorf("%v: clients are answered: %v, at fault: %v", m.paths[i], areClientsAnswered, a.IsAtFault)
-			}
+		shown, own := m.assessAllDirectors(reportSets)
+		if shown["d1"].IsAtFault == areClientsAnswered || own[0].IsAtFault == areClientsAnswered {
+			t.Errorf("clients are answered: %v; the status has %+v, and the share follows %+v", areClientsAnswered, shown["d1"], own[0])
+		}
+		if own[1].IsAtFault {
+			t.Error("probes through the router would move the share")
 		}
 	}
 }

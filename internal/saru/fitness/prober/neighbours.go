@@ -19,7 +19,7 @@ type neighbourMonitor struct {
 	// mayHaveLostLAN means that other directors are alive, but none of their frames arrives, or
 	// that this director's frames may not arrive there.
 	mayHaveLostLAN atomic.Bool
-	// mayHaveLostRouter means that a probe through a router was late or lost since the last query.
+	// mayHaveLostRouter means that a probe through a router was lost since the last query.
 	mayHaveLostRouter atomic.Bool
 	// lanReach holds a proberules.LANReach.
 	lanReach atomic.Uint32

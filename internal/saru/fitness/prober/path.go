@@ -34,7 +34,7 @@ const (
 )
 
 // A probePath is one path by which clients arrive: by IPv4 or IPv6, from the LAN or through
-// its router. Directors are compared on each path separately.
+// its router. Directors are compared on each path separately, and only those without the router move clients.
 //
 // A switch that routes may flood a director's frames, but not the frames that it has routed.
 // So probes are also handed to the router. Not every router sends a packet back to the LAN
@@ -54,7 +54,7 @@ type probePath struct {
 	routerMAC [6]byte
 	// routerID is the proberules.Report.RouterID of the last router that was known, or 0.
 	routerID uint16
-	// isUsable means that failures on this path count against directors. The path through the
+	// isUsable means that failures on this path are reported. The path through the
 	// router becomes usable once a probe was answered on it.
 	isUsable bool
 	// testProbesSent counts the probes that were sent while the path was not usable.

@@ -47,11 +47,6 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 		// Clients wait for a reply that a queue delays, so it must count.
 		timeout = max(timeout, proberules.PoorLinkReplyTimeout)
 	}
-	if slices.ContainsFunc(attempts, func(a sentProbe) bool { return a.path.isViaRouter }) {
-		// After a long timeout, the next batch could convict a director before the router was asked.
-		doubt := time.AfterFunc(proberules.MinReplyTimeout, func() { m.neighbours.mayHaveLostRouter.Store(true) })
-		defer doubt.Stop()
-	}
 	replies, err := Send(m.settings.Interface, requests, timeout)
 	if err != nil {
 		m.log.Debug("cannot send probes", "err", err)
@@ -62,7 +57,7 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	for i := range replies {
 		a := &replies[i]
 		if p := attempts[i].path; p.isViaRouter && !a.WasReceived {
-			// The router's own failure must show before the probes blame a director for it.
+			// The router's own failure must not raise an alarm about a director.
 			m.neighbours.mayHaveLostRouter.Store(true)
 			isRouterGone := m.neighbours.port.RouterMAC(p.is4) == [6]byte{}
 			// A probe that the router handed back to this director counts as not sent, too.

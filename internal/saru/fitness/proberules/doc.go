@@ -13,7 +13,8 @@
 // What must hold:
 //
 //   - A director is at fault only if nobody gets a reply through it, two directors have
-//     tried where two could, and clients are answered through another director meanwhile.
+//     tried where two could, and a probe through another director has succeeded since
+//     the first failure.
 //   - So never are all directors at fault, whichever of them fail, and whichever of the
 //     paths between them.
 //   - A real server that is dead, slow or restarting puts no director at fault, and neither

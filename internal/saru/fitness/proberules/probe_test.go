@@ -368,6 +368,18 @@ func TestFailureOfAllDirectorsMovesNoneOfManyShares(t *testing.T) {
 	})
 }
 
+// The drained director gets no more probes, so its last answer is older than the failure.
+func TestSuccessFromBeforeTheFailureBlamesNobody(t *testing.T) {
+	for _, how := range []failure{mute, withoutServices, withoutServers} {
+		for n := 2; n <= 4; n++ {
+			w := newWorld(1, n)
+			w.afterWarmUp(func() { forEachNode(w, func(n *simNode) { n.failure = how }) })
+			w.nodes[0].isDrained = true
+			w.run(20*time.Second, func() { check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, n))) })
+		}
+	}
+}
+
 // A longer timeout must not let a view go stale before it becomes ViewSilent.
 func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
 	field := Cluster{Services: make([]Service, 1), ExpectsSYNACK: true, Directors: []Director{

@@ -161,7 +161,8 @@ type peerRecord struct {
 	// lastAnsweredService is the service that replied last. ACK probes go there.
 	lastAnsweredService int
 	// lastOutcomeAt is when a probe last had an outcome.
-	lastOutcomeAt time.Duration
+	lastOutcomeAt         time.Duration
+	lastAcceptedSYNSentAt time.Duration
 
 	// consecutiveTimeouts counts the probes in a row without a reply.
 	consecutiveTimeouts int
@@ -309,6 +310,7 @@ func (r *peerRecord) addAcceptedSYN() {
 	r.consecutiveFailedSYNs = 0
 	r.synsResetByDirector = 0
 	r.hasClosedPortReplied = !r.rules.expectsSYNACK
+	r.lastAcceptedSYNSentAt = r.batchSentAt
 	r.view = ViewServing
 }
 

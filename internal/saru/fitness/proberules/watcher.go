@@ -105,6 +105,8 @@ type Scheduler struct {
 	reports map[string]Report
 	// reported is the union of their results for the services.
 	reported ServiceResults
+	// doubtedAt is the result of noteDoubts.
+	doubtedAt map[viewKey]time.Duration
 	// hurryUntil is when the haste ends that a worse View has caused.
 	hurryUntil time.Duration
 }
@@ -322,9 +324,8 @@ func (sc *Scheduler) rulesFor(probed Director, c Cluster) viewRules {
 }
 
 // NoteReports takes the latest reports of all directors, including this one. When a View gets
-// worse or begins to recover, all directors are probed more often for a while. Otherwise, if all
-// failed at once, an outdated ViewServing of one would put the blame on the director that was
-// probed first.
+// worse or begins to recover, all directors are probed more often for a while, since only a
+// newer success shows that another director is better.
 func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
 	sc.reported = ServiceResults{ListID: sc.listID}
 	for by, report := range reports {
@@ -340,6 +341,7 @@ func (sc *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
 			sc.reported.Failing |= results.Failing & sc.allServices()
 		}
 	}
+	sc.noteDoubts(now, reports)
 	sc.reports = reports
 	sc.everAnswered |= sc.reported.Answered
 	var answeredAgain ServiceSet
@@ -436,7 +438,7 @@ func (sc *Scheduler) Report(now time.Duration) Report {
 	r := Report{ViewByDirector: map[string]View{}, Services: ServiceResults{ListID: sc.listID}}
 	for name, record := range sc.recordByDirector {
 		v := record.reportedView(now)
-		if v == ViewServing && sc.isUnfitForComparison(now, record) {
+		if v == ViewServing && (sc.isSuccessOutdated(name) || sc.isUnfitForComparison(now, record)) {
 			v = ViewDoubtful
 		}
 		if v != ViewUnknown {

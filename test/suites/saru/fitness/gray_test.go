@@ -29,8 +29,6 @@ type grayFault struct {
 	inject, repair func(s *sarulab.ProbedCluster, bad *sarulab.Node)
 	// wantStatus is a text that the director's status must show.
 	wantStatus string
-	// notMaster applies the fault to another director than the master, which also answers ARP.
-	notMaster bool
 	// isFoundWithoutProbes means that the director finds the fault by itself.
 	isFoundWithoutProbes bool
 }
@@ -86,16 +84,6 @@ var (
 			s.RunIn(s.SwitchNS, "ip link set "+bad.Name+" master br0")
 		},
 		wantStatus: "cut off from the clients' LAN", isFoundWithoutProbes: true,
-	}
-	// With routedToOne the switch floods the directors' frames, but sends the router's frames
-	// to the master alone.
-	routedToOne = grayFault{
-		inject: func(s *sarulab.ProbedCluster, bad *sarulab.Node) {
-			router := strings.Fields(s.RunIn(s.NeighbourNS, "ip -br link show eth0"))[2]
-			s.DropAtSwitch("egress", "ether saddr "+router+" ether daddr 02:00:5e:00:01:01", bad)
-		},
-		repair:     func(s *sarulab.ProbedCluster, _ *sarulab.Node) { s.StopDropping() },
-		wantStatus: "through the router), and answered through others", notMaster: true,
 	}
 	emptyIPVS = grayFault{
 		inject:     func(s *sarulab.ProbedCluster, bad *sarulab.Node) { s.RunIn(bad.NS, "ipvsadm -C") },
@@ -154,8 +142,6 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 		{"no server reached", noServerReached, sarulab.ProbedOptions{}, false},
 		{"lost VLAN", lostVLAN, sarulab.ProbedOptions{ClusterNetwork: true}, true},
 		{"lost VLAN, forward", lostVLAN, sarulab.ProbedOptions{ClusterNetwork: true, ShareKeys: sarulab.ForwardModeKey}, false},
-		{"routed to one", routedToOne, sarulab.ProbedOptions{Routed: true}, true},
-		{"routed to one, IPv6", routedToOne, sarulab.ProbedOptions{Routed: true, IPv6: true}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if !c.short {
@@ -164,9 +150,6 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 			t.Parallel()
 			s := sarulab.NewProbedCluster(t, c.plan)
 			bad, other := s.StartAndAwaitProbes()
-			if c.fault.notMaster {
-				bad = other
-			}
 			// With three directors the buckets move to more than one taker.
 			if c.plan.Directors > 2 {
 				for _, n := range s.Nodes {
@@ -236,6 +219,23 @@ func TestDirectorWithEmptyIPVSTakesNoShare(t *testing.T) {
 	s.RunIn(late.NS, "ipvsadm -a -t 10.9.0.100:80 -r 10.9.0.21 -g")
 	s.AwaitBuckets("both serve", s.IsEvenlyShared)
 	s.AwaitAllClientsServed()
+}
+
+// The switch floods the directors' frames, but sends the router's frames to the master alone.
+func TestProbesThroughTheRouterOnlyWarn(t *testing.T) {
+	t.Parallel()
+	s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{ShareKeys: `mode = "flood"`, Routed: true})
+	_, bad := s.StartAndAwaitProbes()
+	router := strings.Fields(s.RunIn(s.NeighbourNS, "ip -br link show eth0"))[2]
+	s.DropAtSwitch("egress", "ether saddr "+router+" ether daddr 02:00:5e:00:01:01", bad)
+	bad.AwaitStatusText("through the router), and answered through others")
+	// A fault moves the share within a second.
+	time.Sleep(3 * time.Second)
+	if bad.CountLogText("gives its share to other directors") > 0 {
+		t.Errorf("%s has given its share away", bad.Name)
+	}
+	s.StopDropping()
+	s.AwaitHealthEverywhere(verdict.Healthy)
 }
 
 // A fault of the switch that hits all directors is named with its cause. No director would

@@ -168,7 +168,7 @@ func TestClientsAreServedBehindFilterBesideRelease(t *testing.T) {
 			s.filterSources(s.Nodes...)
 			// The release keeps its clients, so it must first get the lead.
 			s.awaitServedWithin(2 * failedProbeTime)
-			today.AwaitLANFault(blameOf(old))
+			today.AwaitStatusText(blameOf(old))
 			s.checkServedFor(5 * time.Second)
 			s.StopDropping()
 			s.AwaitBuckets("both share again", s.IsEvenlyShared)
