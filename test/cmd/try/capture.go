@@ -35,7 +35,10 @@ func (s *site) captureForwarding(ctx context.Context, r *lab.Node, l *ledger) er
 		if _, err := socket.Read(frame); err != nil {
 			return fmt.Errorf("capture on %v: %w", r, err)
 		}
-		// The server also sees the frames that the switch floods, but those have the client's MAC.
+		// After a power cut the switch floods the frames for the dead director, also those that the master hands on.
+		if !bytes.HasPrefix(frame, r.MAC) {
+			continue
+		}
 		for _, d := range s.Directors {
 			if bytes.HasPrefix(frame[sourceMACOffset:], d.MAC) {
 				l.recordDirector(binary.BigEndian.Uint16(frame[sourcePortOffset:]), d.Name)

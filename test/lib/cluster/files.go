@@ -10,9 +10,18 @@ import (
 )
 
 // DefaultsOnLAN is an edit for Set. It removes the keys to which 'saru init' gives another value
-// than the default in mode flood. With timing.reset_delay, a connection would survive a mirror
+// than the default in mode forward. With timing.reset_delay, a connection would survive a mirror
 // that is seconds late.
 const DefaultsOnLAN = "share.mac =\nshare.backend =\nshare.gather =\ntiming.reset_delay ="
+
+// ChooseActiveMode returns the mode in which all directors serve a share with these keys. That is
+// the default for IPVS, except under LVS-NAT.
+func ChooseActiveMode(keys string) string {
+	if strings.Contains(keys, "[share.inside]") {
+		return "flood"
+	}
+	return "forward"
+}
 
 // Init runs 'saru init' with these flags, and returns what it printed.
 func (d *Director) Init(ctx context.Context, flags ...string) (string, error) {

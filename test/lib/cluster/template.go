@@ -34,7 +34,7 @@ var (
 )
 
 // NewTemplate runs the part of 'saru init' that makes, validates and writes the files and the key.
-// The caller must be in a director's network namespace. The mode is flood unless the flags say
+// The caller must be in a director's network namespace. The mode is forward unless the flags say
 // routed. The files name keyFile, which the caller writes.
 //
 // The command would go on to 'saru check', which listens to the LAN for seconds. It also sends
@@ -47,7 +47,7 @@ func NewTemplate(ctx context.Context, flags request.Request, keyFile string) (*T
 	defer os.RemoveAll(dir)
 	var removals []string
 	if !flags.IsRouted {
-		flags.Mode = "flood"
+		flags.Mode = "forward"
 		flags.IsNotSticky = true
 		removals = []string{DefaultsOnLAN, "timing.lease ="}
 	}

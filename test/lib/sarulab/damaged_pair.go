@@ -1,6 +1,7 @@
 package sarulab
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -42,10 +43,10 @@ func NewDamagedPair(t *testing.T, setup string) *DamagedPair {
 	l.AddClusterNetwork()
 	l.Plug(s.ClientNS, "br0", "client", "10.9.0.1")
 	switch setup {
-	case SetupForward:
-		l.EditConfig("[share]", "[share]\nmode = \"forward\"")
+	case SetupFlood, SetupForward:
+		l.EditConfig("[share]", fmt.Sprintf("[share]\nmode = %q", setup))
 	case SetupNfqueue:
-		l.EditConfig("[share]", "[share]\nbackend = \"nfqueue\"")
+		l.EditConfig("[share]", "[share]\nmode = \"flood\"\nbackend = \"nfqueue\"")
 	case SetupNAT:
 		l.EditConfig(`target = "local"`, "target = \"ipvs\"\n[share.inside]\ninterface = \"eth1\"\naddress = \"192.168.6.1\"\nnetworks = [\"192.168.6.0/24\"]")
 		server := l.NewNS()

@@ -57,8 +57,8 @@ var (
 	failbackKeyPattern = regexp.MustCompile(`(?m)^failback *=`)
 )
 
-// nameLabDefaults gives each share the mode and the failback that it would have with IPVS, unless the
-// test names them. The servers on the lab's directors stand in for IPVS.
+// nameLabDefaults gives each share a mode in which all directors are active, and the failback that it
+// would have with IPVS, unless the test names them. The servers on the lab's directors stand in for IPVS.
 func (n *Node) nameLabDefaults() {
 	conf, err := os.ReadFile(n.Conf)
 	if err != nil || n.HasOwnDefaults {
@@ -69,7 +69,7 @@ func (n *Node) nameLabDefaults() {
 			section = strings.Replace(section, "\n", "\nfailback = true # the lab's default\n", 1)
 		}
 		if !modeKeyPattern.MatchString(section) {
-			section = strings.Replace(section, "\n", "\nmode = \"flood\" # the lab's default\n", 1)
+			section = strings.Replace(section, "\n", fmt.Sprintf("\nmode = %q # the lab's default\n", cluster.ChooseActiveMode(string(conf))), 1)
 		}
 		return section
 	})

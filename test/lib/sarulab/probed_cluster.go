@@ -14,7 +14,7 @@ import (
 )
 
 // ProbedOptions describes a cluster for gray failures, in which a director is alive and its
-// clients get no answer. The zero value means two directors in mode flood that answer IPv4
+// clients get no answer. The zero value means two directors in mode forward that answer IPv4
 // clients themselves.
 type ProbedOptions struct {
 	Directors int

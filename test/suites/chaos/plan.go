@@ -258,7 +258,7 @@ func choose[T any](r *rand.Rand, options ...T) T { return options[r.IntN(len(opt
 
 func chooseConfig(r *rand.Rand, variant Variant) Config {
 	c := Config{Variant: variant, Forwarding: "local", HasOwnNetwork: r.IntN(2) == 0}
-	c.Mode = choose(r, "flood", "flood", "forward", "forward", "single", "single")
+	c.Mode = choose(r, "flood", "forward", "forward", "forward", "single", "single")
 	if variant == Guest {
 		c.Forwarding = choose(r, "dr", "tun")
 		// LVS-NAT works only in these modes.

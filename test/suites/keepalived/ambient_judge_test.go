@@ -18,7 +18,7 @@ type ambientCost struct {
 	record ambient.Record
 	moves  []time.Duration
 	// changes has, for each of clientNames, the times at which a new connection reached another
-	// director than before. It means nothing in mode auto, which spreads the connections.
+	// director than before. It means nothing in mode forward, which spreads the connections.
 	changes [2][]time.Duration
 	// ended describes the pools' connections that have ended or hang, although their director lives.
 	ended []string
@@ -311,8 +311,8 @@ func TestAmbientJudgeAllowsOnlyWhatKeepalivedDoesToo(t *testing.T) {
 		"both owners run a script":          {ambient.AllowList, "single", ownerScript, ownerScript, true},
 		"a standby's script is no excuse":   {ambient.AllowList, "single", standbyScript, ownerScript, false},
 		"a lasting warning":                 {ambient.AllowList, "single", nothing, ambientCost{unrest: "health is 1"}, false},
-		"new clients leave a paused proxy":  {ambient.MachinePauses, "auto", waits, moves, true},
-		"a paused proxy loses a connection": {ambient.MachinePauses, "auto", waits, resets, false},
+		"new clients leave a paused proxy":  {ambient.MachinePauses, "forward", waits, moves, true},
+		"a paused proxy loses a connection": {ambient.MachinePauses, "forward", waits, resets, false},
 		"an address leaves a paused proxy":  {ambient.MachinePauses, "spread", waits, resets, true},
 		"a reset without a reason to move":  {ambient.AllowList, "spread", nothing, resets, false},
 		"a paused owner loses the share":    {ambient.MachinePauses, "single", waits, moves, false},
@@ -362,20 +362,20 @@ func TestAmbientJudgeExcusesOnlyWhatTheLeaseRequires(t *testing.T) {
 		"a short pause closes the owner":            {ambient.SwitchPauses, 2 * s, pairWithWitness, waits, closes, false},
 		"a long pause promotes the standby":         {ambient.SwitchPauses, 5 * s, pairWithWitness, promotes, promotes, false},
 		"the owner's death promotes the standby":    {ambient.RouterDiesWithOwner, 20 * s, pairWithWitness, promotes, promotes, true},
-		"a stall within the lease moves clients":    {ambient.DaemonStallsOnce, 2 * s, autoPair, nothing, moves, false},
+		"a stall within the lease moves clients":    {ambient.DaemonStallsOnce, 2 * s, forwardPair, nothing, moves, false},
 		"clients change there and back":             {ambient.DirectorsSplit, 30 * s, singlePair, nothing, change(2), true},
 		"clients alternate":                         {ambient.DirectorsSplit, 30 * s, singlePair, change(2), change(6), false},
 		"the standby has the clients at the repair": {ambient.DirectorsSplit, 30 * s, singlePair, nothing, stepDown(1, 4*s, 41*s), true},
 		"the owner has them, and steps down":        {ambient.DirectorsSplit, 30 * s, singlePair, nothing, stepDown(1, 4*s, 20*s), false},
 		"the owner steps down twice":                {ambient.DirectorsSplit, 30 * s, singlePair, nothing, stepDown(2, 4*s, 41*s), false},
-		"a mute director costs a lease":             {ambient.TrunkDropsOutbound, 20 * s, autoPair, nothing, lose(2, 3*s), true},
-		"a mute director costs two leases":          {ambient.TrunkDropsOutbound, 20 * s, autoPair, nothing, lose(2, 7*s), false},
-		"a deaf director costs two leases":          {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, lose(2, 7*s), true},
-		"a deaf director costs three leases":        {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, lose(2, 10*s), false},
-		"it costs the owner's clients too":          {ambient.TrunkDropsInbound, 20 * s, autoPair, nothing, lose(1, 7*s), false},
+		"a mute director costs a lease":             {ambient.TrunkDropsOutbound, 20 * s, forwardPair, nothing, lose(2, 3*s), true},
+		"a mute director costs two leases":          {ambient.TrunkDropsOutbound, 20 * s, forwardPair, nothing, lose(2, 7*s), false},
+		"a deaf director costs two leases":          {ambient.TrunkDropsInbound, 20 * s, forwardPair, nothing, lose(2, 7*s), true},
+		"a deaf director costs three leases":        {ambient.TrunkDropsInbound, 20 * s, forwardPair, nothing, lose(2, 10*s), false},
+		"it costs the owner's clients too":          {ambient.TrunkDropsInbound, 20 * s, forwardPair, nothing, lose(1, 7*s), false},
 		"a cut of the standby costs a lease":        {ambient.TrunkDropsInbound, 20 * s, singlePair, nothing, lose(2, 3*s), false},
-		"a dead director costs a lease":             {ambient.StrangersWithoutStandby, 20 * s, autoPair, nothing, lose(2, 3*s), true},
-		"a dead director costs two leases":          {ambient.StrangersWithoutStandby, 20 * s, autoPair, nothing, lose(2, 7*s), false},
+		"a dead director costs a lease":             {ambient.StrangersWithoutStandby, 20 * s, forwardPair, nothing, lose(2, 3*s), true},
+		"a dead director costs two leases":          {ambient.StrangersWithoutStandby, 20 * s, forwardPair, nothing, lose(2, 7*s), false},
 		"a dead standby costs a lease":              {ambient.StrangersWithoutStandby, 20 * s, singlePair, nothing, lose(2, 3*s), false},
 	} {
 		m := ambientMeasurement{keepalived: c.keepalived, saru: c.saru, lease: 3400 * time.Millisecond}

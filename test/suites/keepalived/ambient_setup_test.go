@@ -34,13 +34,13 @@ type setup struct {
 }
 
 var (
-	singlePair      = setup{mode: "single"}
-	autoPair        = setup{mode: "auto"}
-	pairWithWitness = setup{mode: "single", hasWitness: true}
-	quickSinglePair = setup{mode: "single", hasDefaultLease: true}
-	quickAutoPair   = setup{mode: "auto", hasDefaultLease: true}
-	spreadPair      = setup{mode: "spread"}
-	quickSpreadPair = setup{mode: "spread", hasDefaultLease: true}
+	singlePair       = setup{mode: "single"}
+	forwardPair      = setup{mode: "forward"}
+	pairWithWitness  = setup{mode: "single", hasWitness: true}
+	quickSinglePair  = setup{mode: "single", hasDefaultLease: true}
+	quickForwardPair = setup{mode: "forward", hasDefaultLease: true}
+	spreadPair       = setup{mode: "spread"}
+	quickSpreadPair  = setup{mode: "spread", hasDefaultLease: true}
 )
 
 // nextHops take the far client to both directors in mode spread. The near one reaches only one.
@@ -60,20 +60,20 @@ func (s setup) String() string {
 func listSetups(kind ambient.Kind) []setup {
 	switch kind {
 	case ambient.QueuesFill, ambient.TrunkFlaps, ambient.PingNodeAdded:
-		return []setup{singlePair, autoPair, spreadPair, pairWithWitness, quickSinglePair, quickAutoPair, quickSpreadPair}
+		return []setup{singlePair, forwardPair, spreadPair, pairWithWitness, quickSinglePair, quickForwardPair, quickSpreadPair}
 	case ambient.DaemonStallsOften, ambient.DirectorsPause:
-		return []setup{singlePair, autoPair, spreadPair, pairWithWitness, quickAutoPair, quickSpreadPair}
+		return []setup{singlePair, forwardPair, spreadPair, pairWithWitness, quickForwardPair, quickSpreadPair}
 	case ambient.DirectorsSplit, ambient.VotersRestart:
-		// In mode auto both sides of a split accept each packet, and a daemon that stops has clients.
+		// In mode forward a daemon that stops has clients, and a split leaves open connections on the side that the router does not use.
 		// In mode spread the far client has connections on both sides, whose next hops they swap.
 		return []setup{singlePair, pairWithWitness}
 	case ambient.RouterDiesWithOwner, ambient.RouterDiesWithStandby, ambient.StrangersWithoutStandby,
 		ambient.SwitchPauses, ambient.SwitchRestarts, ambient.SwitchStutters, ambient.TrunkDropsInbound, ambient.TrunkDropsOutbound,
 		ambient.MachinePauses, ambient.DaemonStallsOnce,
 		ambient.FirewallsReload, ambient.OverloadConntrackFull, ambient.OwnerChangesMAC:
-		return []setup{singlePair, autoPair, spreadPair, pairWithWitness}
+		return []setup{singlePair, forwardPair, spreadPair, pairWithWitness}
 	}
-	return []setup{singlePair, autoPair, spreadPair}
+	return []setup{singlePair, forwardPair, spreadPair}
 }
 
 // newAmbientSites returns a usual pair of keepalived, and the case's setup for the same address.

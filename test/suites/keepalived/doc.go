@@ -28,7 +28,7 @@
 // daemon, and a lossy link loses the same requests.
 //
 // TestHealthyPairDoesNothing runs the events of package ambient on such sites. There saru has the files
-// of a new cluster in mode single or auto, and the clients also keep connections (pool_test.go).
+// of a new cluster in mode single, forward or spread, and the clients also keep connections (pool_test.go).
 // ambient_setup_test.go has the variants of those files, one with a witness. ambient_meter_test.go runs
 // an event, and ambient_judge_test.go has the rules and the table.
 //

@@ -7,18 +7,23 @@ import (
 	"regexp"
 	"strings"
 
+	"saru/test/lib/cluster"
 	"saru/test/lib/lab"
 )
 
 var modeLine = regexp.MustCompile(`mode = .(\w+)`)
 
+// mode returns the mode that the test names, or else the one in which all directors serve.
+func (s *ipvsCluster) mode() string {
+	if match := modeLine.FindStringSubmatch(s.shareConfig); match != nil {
+		return match[1]
+	}
+	return cluster.ChooseActiveMode(s.shareConfig)
+}
+
 // fastPathFor chooses the fast path for the next start of d's saru on a LAN, after backendFor.
 func (s *ipvsCluster) fastPathFor(d *lab.Director) lab.FastPath {
-	mode := "flood"
-	if match := modeLine.FindStringSubmatch(s.shareConfig); match != nil {
-		mode = match[1]
-	}
-	return s.fastPathInMode(d, mode)
+	return s.fastPathInMode(d, s.mode())
 }
 
 func (s *ipvsCluster) fastPathInMode(d *lab.Director, mode string) lab.FastPath {

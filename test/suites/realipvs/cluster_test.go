@@ -169,7 +169,7 @@ func (s *ipvsCluster) startDaemon(d *lab.Director, daemon, extraConfig string) {
 		if s.resetDelay != 0 { // The releases do not know the key.
 			keys += fmt.Sprintf("timing.reset_delay = %q\n", s.resetDelay)
 		}
-		keys += "[share]\n" + s.backendFor(d).ConfigLines()
+		keys += fmt.Sprintf("[share]\nmode = %q\n", s.mode()) + s.backendFor(d).ConfigLines()
 		keys += s.fastPathFor(d).ConfigLine() + s.shareConfig
 	}
 	s.must(s.cluster.Of(d).Configure(daemon, keys, s.socketKeys(d, daemon)+"metrics = ''\n"+extraConfig))
@@ -383,7 +383,7 @@ func (s *ipvsCluster) syncdStatus(d *lab.Director) (st syncdapi.Status) {
 func (s *ipvsCluster) backendFor(d *lab.Director) lab.Backend {
 	b := cmp.Or(s.ownBackend, lab.TestedBackend(s.t.Name()))
 	// XDP works only in mode flood.
-	if strings.Contains(s.shareConfig, "mode") {
+	if s.mode() != "flood" {
 		b = b.WithoutXDP()
 	}
 	s.backends[d.Name] = b

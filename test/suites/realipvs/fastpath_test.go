@@ -12,7 +12,7 @@ import (
 // In these tests downloads and streams of both families take the fast path, while d1 loses its
 // power and returns. On a LAN they are routed directly or by IPIP, and in mode routed by IPIP.
 
-func TestFastPathFlowsSurvivePowerCutInModeFlood(t *testing.T) {
+func TestFastPathFlowsSurvivePowerCutInModeForward(t *testing.T) {
 	forEachHook(t, func(t *testing.T, hook lab.FastPath) {
 		if hook == "tc" {
 			need.LongCase(t)
@@ -24,9 +24,21 @@ func TestFastPathFlowsSurvivePowerCutInModeFlood(t *testing.T) {
 	})
 }
 
+func TestFastPathFlowsSurvivePowerCutInModeFlood(t *testing.T) {
+	// TestFastPathFlowsSurvivePowerCutInModeForward shows this in another mode.
+	need.Variation(t)
+	need.Long(t)
+	forEachHook(t, func(t *testing.T, hook lab.FastPath) {
+		s, services := newTransferPair(t, hook, "mode = 'flood'")
+		s.awaitAllBucketsServed()
+		d1 := s.lab.Directors[0]
+		s.testFastPath(services, s.lab.Directors, func() { s.powerCut(d1) }, s.bootOneDirector)
+	})
+}
+
 func TestFastPathFlowsSurvivePowerCutInModeSingle(t *testing.T) {
 	need.Long(t)
-	// TestFastPathFlowsSurvivePowerCutInModeFlood shows this in another mode.
+	// TestFastPathFlowsSurvivePowerCutInModeForward shows this in another mode.
 	need.Variation(t)
 	forEachHook(t, func(t *testing.T, hook lab.FastPath) {
 		s, services := newTransferPair(t, hook, "mode = 'single'\nprefer = ['d1', 'd2']")
@@ -48,7 +60,7 @@ func TestFastPathFlowsSurvivePowerCutInModeSingle(t *testing.T) {
 
 func TestFastPathFlowsSurvivePowerCutInModeRouted(t *testing.T) {
 	need.Long(t)
-	// TestFastPathFlowsSurvivePowerCutInModeFlood shows this in another mode.
+	// TestFastPathFlowsSurvivePowerCutInModeForward shows this in another mode.
 	need.Variation(t)
 	forEachHook(t, func(t *testing.T, hook lab.FastPath) {
 		s := newRoutedCluster(t, routedOptions{

@@ -64,7 +64,7 @@ func TestRoutedTCPPassesNoChain(t *testing.T) {
 func TestFloodedPacketsPassOnlyTheChainThatFailsClosed(t *testing.T) {
 	need.Long(t)
 	s := newIPVSCluster(t, lab.Topology{Name: "hooks", Directors: 2, RealServers: 1, Clients: 1, Services: nameServices[:1]},
-		clusterOptions{ownBackend: "auto", resetDelay: settings.AdvisedTCPResetDelay})
+		clusterOptions{shareConfig: "mode = 'flood'", ownBackend: "auto", resetDelay: settings.AdvisedTCPResetDelay})
 	s.awaitAllBucketsServed()
 	for _, d := range s.lab.Directors {
 		s.eventually("one chain is in the way", func() error {

@@ -18,7 +18,7 @@ func TestRekeyKeepsConnectionsOfAllThreeDaemons(t *testing.T) {
 	f := newIPVSCluster(t, lab.Topology{Name: "rekey", Directors: 2, RealServers: 2, Clients: 1}, clusterOptions{manualStart: true, modules: []string{"ip_vs_rr"}})
 	f.startServers()
 	d1, d2, daemons := f.lab.Directors[0], f.lab.Directors[1], []string{"checkd", "syncd", "saru"}
-	f.must(f.cluster.SetUp(t.Context(), "--address", f.lab.Topology.VIP.String(), "--mode", "flood", "--target", "ipvs"))
+	f.must(f.cluster.SetUp(t.Context(), "--address", f.lab.Topology.VIP.String(), "--target", "ipvs"))
 	for _, d := range f.lab.Directors {
 		own := f.cluster.Of(d)
 		f.must(own.Set("saru", cluster.DefaultsOnLAN, f.socketKeys(d, "saru")+"expect = ['syncd', 'checkd']"))

@@ -35,7 +35,7 @@ type event struct {
 }
 
 // events share one pair, to save boots. The power cut changes d2's card, and only the last
-// two events change the files of "saru init".
+// event changes the files of "saru init".
 var events = []event{
 	{name: "pause", run: pauseEachDirector, card: machinelab.Virtio},
 	{name: "snapshot", run: restoreSnapshot, card: machinelab.Virtio, allowedNewLosses: 1},

@@ -12,7 +12,7 @@ import (
 func changeToSpread(t *testing.T, p *pair) {
 	for _, m := range p.machines() {
 		m.MustRun("systemctl stop saru")
-		m.MustRun(`sed -i -e '/^mac /d' -e '/^mode /c mode = "spread"\nnext_hops = ["10.9.0.101", "10.9.0.102"]' /etc/saru/saru.toml`)
+		m.MustRun(`sed -i '/^mode /c mode = "spread"\nnext_hops = ["10.9.0.101", "10.9.0.102"]' /etc/saru/saru.toml`)
 		// The power is cut before ext4 would write the edit by itself.
 		m.MustRun("sync")
 	}

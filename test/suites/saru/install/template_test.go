@@ -21,13 +21,13 @@ func TestTemplateIsTheFileOfInitWithoutItsAdvice(t *testing.T) {
 	l := sarulab.New(t, 1, "")
 	n := l.Nodes[0].WithoutFiles()
 	keyFile := filepath.Join(filepath.Dir(n.Conf), "cluster.key")
-	l.Must(n.Command("init", "--address", sarulab.VIP4, "--interface", "eth0", "--peers", n.Addr, "--mode", "flood", "--target", "ipvs", "--ignore", "key"))
+	l.Must(n.Command("init", "--address", sarulab.VIP4, "--interface", "eth0", "--peers", n.Addr, "--mode", "forward", "--target", "ipvs", "--ignore", "key"))
 	written, err := os.ReadFile(n.Conf)
 	l.Must(err)
 
 	want := settings.DefaultFile()
 	l.Must(config.Parse("want", fmt.Sprintf("cluster = { bind = 'auto', join = [%q], key_file = %q }\n"+
-		"share = { addresses = [%q], interface = 'eth0' }", n.Addr, keyFile, sarulab.VIP4), &want))
+		"share = { addresses = [%q], interface = 'eth0', mode = 'forward' }", n.Addr, keyFile, sarulab.VIP4), &want))
 	for source, text := range map[string]string{
 		"the command":  cluster.SetKeys(string(written), cluster.DefaultsOnLAN, "control.expect ="),
 		"the template": l.NewTemplate(request.Request{VirtualAddrs: []string{sarulab.VIP4}, Target: "ipvs"}, l.Nodes, keyFile).Text("saru"),
