@@ -11,7 +11,7 @@ import (
 	"saru/test/lib/lab"
 )
 
-var modeLine = regexp.MustCompile(`mode = .(\w+)`)
+var modeLine = regexp.MustCompile(`(?m)^mode += .(\w+)`)
 
 // mode returns the mode that the test names, or else the one in which all directors serve.
 func (s *ipvsCluster) mode() string {

@@ -9,7 +9,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"slices"
 	"testing"
 
 	"saru/test/lib/lab"
@@ -115,41 +114,4 @@ func (s *ipvsCluster) awaitOwner(owner *lab.Director) {
 		}
 		return nil
 	})
-}
-
-// On a switch that does not flood, the master forwards the other directors' packets to them.
-// Two of three directors lose their power, the master first, and no flow is lost.
-func TestModeForwardLosesNoFlowAtPowerCuts(t *testing.T) {
-	// TestForwardModeKeepsServingDuringFailures has this mode's failovers, and test/suites/wholemachines has it with IPVS.
-	need.Variation(t)
-	need.Long(t)
-	s := newIPVSCluster(t, lab.Topology{
-		Name: "forward", Directors: 3, RealServers: 2, Clients: 2, NoFlood: true,
-		Services: []lab.Service{{Proto: "tcp", Port: echoPort}},
-	}, clusterOptions{shareConfig: "mode = \"forward\""})
-	s.serveEcho(echoPort)
-	s.awaitAllBucketsServed()
-	k := s.newEchoFlows()
-	for _, c := range s.lab.Clients {
-		k.openFlows(c, 12)
-	}
-	k.awaitProgress("three directors")
-	for i := range 2 {
-		st := s.saruStatus(s.servingDirectors()[0])
-		at := slices.IndexFunc(s.lab.Directors, func(d *lab.Director) bool { return d.Name == st.Master })
-		if st.Share.Mode != "forward" || at < 0 {
-			t.Fatalf("mode %q, master %q", st.Share.Mode, st.Master)
-		}
-		d := s.lab.Directors[at]
-		if st := s.saruStatus(d); i == 0 && (st.Filter.ForwardedPackets == 0 || st.Filter.AcceptedPackets == 0) {
-			t.Errorf("the master handed on %d packets, and took %d", st.Filter.ForwardedPackets, st.Filter.AcceptedPackets)
-		}
-		s.awaitConnCount("all flows", 24*(i+1), func(c lab.Conn) bool { return c.State == "ESTABLISHED" })
-		s.powerCut(d)
-		k.awaitProgress("after the power cut of " + d.Name)
-		for _, c := range s.lab.Clients {
-			k.openFlows(c, 12)
-		}
-		k.awaitProgress("with new flows")
-	}
 }

@@ -192,9 +192,14 @@ func (s *ipvsCluster) serveUDP(port uint16, answer func(server string, datagram 
 func (s *ipvsCluster) serveEcho(port uint16) {
 	s.t.Helper()
 	for _, r := range s.lab.RealServers {
-		s.serveConns(labtest.Listen(s.t, r, "tcp4", fmt.Sprint(":", port)), func(c net.Conn) {
-			// It does not matter how the client ends the connection.
-			_, _ = io.Copy(c, c)
-		})
+		s.serveEchoOn(r, port)
 	}
+}
+
+func (s *ipvsCluster) serveEchoOn(n *lab.Node, port uint16) {
+	s.t.Helper()
+	s.serveConns(labtest.Listen(s.t, n, "tcp4", fmt.Sprint(":", port)), func(c net.Conn) {
+		// It does not matter how the client ends the connection.
+		_, _ = io.Copy(c, c)
+	})
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"saru/internal/saru/verdict"
 	"saru/test/lib/lab"
 	"saru/test/lib/need"
 )
@@ -39,48 +38,9 @@ func newSpreadCluster(t *testing.T, o routedOptions) spreadCluster {
 	s.runOn(s.client, "sh", "-ec", fmt.Sprintf(`sysctl -w net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0 net.ipv6.conf.eth0.accept_redirects=0
 		ip route add %v via %v; ip route add %v via %v`, s.lab.Topology.VIP, router.Addr, lab.VIP6, router.Addr6))
 
-	s.must(s.cluster.SetUp(s.ctx, "--mode", "spread", "--address", fmt.Sprint(s.lab.Topology.VIP, ",", lab.VIP6), "--target", "ipvs",
-		"--next_hops", strings.Join(slices.Concat(hops4, hops6), ",")))
-	for _, d := range s.lab.Directors {
-		own := s.cluster.Of(d)
-		s.must(own.Set("saru", "[share]\n"+s.fastPathInMode(d, "spread").ConfigLine(), s.socketKeys(d, "saru")+"expect = ['syncd', 'checkd']"))
-		s.must(own.Set("syncd", fmt.Sprintf("kernel.source = %q", s.sourceFor(d)), s.socketKeys(d, "syncd")))
-	}
-	s.writeCheckdConfig()
-	for _, d := range s.lab.Directors {
-		s.startDaemons(d)
-	}
-	s.awaitAllServe("the start")
+	s.startOnLAN("--mode", "spread", "--address", fmt.Sprint(s.lab.Topology.VIP, ",", lab.VIP6), "--target", "ipvs",
+		"--next_hops", strings.Join(slices.Concat(hops4, hops6), ","))
 	return s
-}
-
-func (s spreadCluster) startDaemons(d *lab.Director) {
-	for _, daemon := range []string{"checkd", "syncd", "saru"} {
-		s.startRoutedDaemon(d, daemon)
-	}
-}
-
-func (s spreadCluster) awaitAllServe(after string) {
-	s.t.Helper()
-	s.awaitHealth(after, waitTimeout, verdict.Healthy, allServe(s.directors))
-}
-
-// assertAllForward asserts that a request on every flow brings packets to each director.
-func (s spreadCluster) assertAllForward(when string, flows routedFlows) {
-	s.t.Helper()
-	before := map[*lab.Director]uint64{}
-	for _, d := range s.lab.Directors {
-		before[d] = s.saruStatus(d).Filter.AcceptedPackets
-	}
-	s.assertAlive(when, flows)
-	for d, count := range before {
-		s.await(d.Name+" has counted its part", func() error {
-			if got := s.saruStatus(d).Filter.AcceptedPackets - count; got < uint64(len(flows)/s.directors/2) {
-				return fmt.Errorf("%d packets for %d flows", got, len(flows))
-			}
-			return nil
-		})
-	}
 }
 
 // Each director returns with an empty kernel, and rr would choose other real servers.
@@ -98,14 +58,7 @@ func TestSpreadConnectionsSurviveTenPowerCuts(t *testing.T) {
 	s.assertAllForward("at the start", idle)
 	for cut := range 10 {
 		d := s.lab.Directors[cut%3]
-		stop := s.keepTalking(talking, 50*time.Millisecond)
-		// The cuts fall on different moments between two heartbeats.
-		time.Sleep(time.Duration(100+cut*11) * time.Millisecond)
-		s.must(d.CutLink())
-		time.Sleep(time.Second)
-		stop()
-		s.assertAlive("at the power cut of "+d.Name, talking)
-		s.must(d.PowerCut())
+		s.cutPowerWhileTalking(d, talking, cut)
 		if cut%2 == 1 {
 			s.assertAlive("after it", idle)
 		}
