@@ -119,6 +119,14 @@ func New(t *testing.T, directors int, extra string) *Lab {
 	return l
 }
 
+// NewFlooded is New for directors in mode flood.
+func NewFlooded(t *testing.T, directors int) *Lab {
+	t.Helper()
+	l := New(t, directors, "")
+	l.EditConfig("[share]", "[share]\n"+FloodModeKey)
+	return l
+}
+
 // Start starts all directors and waits until they share.
 func (l *Lab) Start() {
 	l.Helper()

@@ -185,6 +185,7 @@ func (l *Lab) StopDropping() { l.RunIn(l.SwitchNS, "nft delete table netdev swit
 
 const (
 	ForwardModeKey = `mode = "forward"`
+	FloodModeKey   = `mode = "flood"`
 	NfqueueKey     = `backend = "nfqueue"`
 )
 

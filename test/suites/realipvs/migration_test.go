@@ -20,13 +20,14 @@ import (
 // A pair of directors with keepalived, VRRP and the kernel's own sync migrates to saru and
 // syncd, and back, while two clients hold connections. One client learns new MAC addresses.
 // The other plays a router that keeps the first director's MAC throughout the migration.
+// That is hardest for mode flood, which announces another MAC.
 func TestMigrationFromKeepalivedAndBackLosesNoFlow(t *testing.T) {
 	need.Long(t)
 	need.Programs(t, "keepalived")
 	s := newIPVSCluster(t, lab.Topology{Name: "migration", Directors: 2, RealServers: 2, Clients: 2, Services: []lab.Service{
 		// This service only makes the lab load IPVS. keepalived adds the one that clients use.
 		{Proto: "tcp", Port: echoPort + 1},
-	}}, clusterOptions{manualStart: true})
+	}}, clusterOptions{manualStart: true, shareConfig: "mode = 'flood'"})
 	s.serveEcho(echoPort)
 	m := &migration{ipvsCluster: s, echoFlows: s.newEchoFlows()}
 	d1, d2 := s.lab.Directors[0], s.lab.Directors[1]

@@ -66,7 +66,7 @@ func TestServiceEditsUnderLoadBreakNoConnection(t *testing.T) {
 		{"nat", "gather = 'none'\n" + insideConfig, allEdits},
 		{"gathered", "", []serviceEdit{{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", streamPorts}}},
 		{"block", "method = 'block'\nsense = 'src-port'", persistenceEdits[:1]},
-		{"forward", "mode = 'forward'", persistenceEdits[:1]},
+		{"flood", "mode = 'flood'", persistenceEdits[:1]},
 		// Mode single follows services only under NAT, and divides them by address anyway.
 		{"single", "mode = 'single'\nprefer = ['d1']\n" + insideConfig, []serviceEdit{{"add a netmask", "-E -u EDITED -s rr -p 60 -M 255.255.255.0", nil}}},
 	} {
@@ -233,7 +233,7 @@ type editedServices struct {
 func newEditedServices(t *testing.T, options clusterOptions, mark int) *editedServices {
 	share := options.shareConfig
 	options.modules = []string{"ip_vs_pe_sip"}
-	topology := lab.Topology{Name: "edits", Directors: 3, RealServers: 2, Clients: 2, NoFlood: strings.Contains(share, "mode")}
+	topology := lab.Topology{Name: "edits", Directors: 3, RealServers: 2, Clients: 2, NoFlood: strings.Contains(share, "single")}
 	forward := lab.Gate
 	if strings.Contains(share, insideConfig) {
 		topology.Gateway, forward = insideGateway, lab.Masq

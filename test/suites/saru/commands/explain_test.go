@@ -14,7 +14,7 @@ import (
 // Every director names the same director for a flow, and that director really answers the
 // flow.
 func TestExplainNamesDirectorThatAnswers(t *testing.T) {
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	// Probes would disturb the buckets' packet counts.
 	l.EditConfig("[share]", "[share]\nprobe = \"off\"")
 	l.Start()

@@ -75,7 +75,7 @@ func TestAutoBackendKeepsBPFWithOnlyTheUnitsCapabilities(t *testing.T) {
 func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	l := sarulab.New(t, 3, "")
+	l := sarulab.NewFlooded(t, 3)
 	l.EditConfig("[share]", "[share]\nbackend = 'auto'")
 	plain, crowded, unprivileged := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	l.Must(sarulab.InNamespace(crowded.NS, func() error { return addForeignTCFilter(tcActUnspec) }))
@@ -185,7 +185,7 @@ func addForeignTCFilter(verdict int32) error {
 func TestAutoBackendChangesToNftablesWhenBPFFails(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	l.EditConfig("[share]", "[share]\nbackend = 'auto'\nxdp = true")
 	l.Start()
 	stop := l.StartTraffic()

@@ -22,7 +22,7 @@ import (
 func TestBPFAndNftablesDirectorsServeTogether(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	l := sarulab.New(t, 3, "")
+	l := sarulab.NewFlooded(t, 3)
 	rules, tc, xdp := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	rules.EditOwnConfig("[share]", "[share]\nbackend = 'nftables'")
 	tc.EditOwnConfig("[share]", "[share]\nbackend = 'bpf'")
@@ -55,7 +55,7 @@ func TestBPFAndNftablesDirectorsServeTogether(t *testing.T) {
 // If the backend cannot work, saru prints one line with the remedy and exits with status 2.
 func TestUnusableBPFBackendIsRefused(t *testing.T) {
 	need.BPF(t)
-	l := sarulab.New(t, 1, "")
+	l := sarulab.NewFlooded(t, 1)
 	d := l.Nodes[0]
 	refused := func(wantText string, by ...string) {
 		t.Helper()
@@ -75,7 +75,8 @@ func TestUnusableBPFBackendIsRefused(t *testing.T) {
 	refused("without CAP_BPF", "setpriv", "--bounding-set=-bpf,-sys_admin")
 	l.EditConfig("'bpf'", "'nftables'")
 	refused(`share.xdp = true: only with backend "bpf"`)
-	l.EditConfig("'nftables'", "'bpf'\nmode = 'forward'")
+	l.EditConfig("'nftables'", "'bpf'")
+	l.EditConfig(sarulab.FloodModeKey, sarulab.ForwardModeKey)
 	refused(`share.xdp = true: mode "forward" forwards`)
 }
 

@@ -132,16 +132,16 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 	}{
 		{"firewall", statefulFirewall, sarulab.ProbedOptions{Directors: 3}, true},
 		{"firewall, no TCP service known", statefulFirewall, sarulab.ProbedOptions{NoProbePorts: true}, false},
-		{"firewall, forward, IPv6, router", statefulFirewall, sarulab.ProbedOptions{ShareKeys: sarulab.ForwardModeKey, IPv6: true, Routed: true}, false},
+		{"firewall, flood, IPv6, router", statefulFirewall, sarulab.ProbedOptions{ShareKeys: sarulab.FloodModeKey, IPv6: true, Routed: true}, false},
 		{"stateless firewall", statelessFirewall, sarulab.ProbedOptions{}, true},
 		{"stateless firewall, three directors", statelessFirewall, sarulab.ProbedOptions{Directors: 3}, false},
 		{"firewall, gossip over TCP only", tcpOnlyFirewall, sarulab.ProbedOptions{}, false},
 		{"dead server", deadServer, sarulab.ProbedOptions{}, true},
 		{"dead server, nfqueue", deadServer, sarulab.ProbedOptions{ShareKeys: sarulab.NfqueueKey}, false},
-		{"no way back", noReturnRoute, sarulab.ProbedOptions{ShareKeys: sarulab.ForwardModeKey, Routed: true}, false},
+		{"no way back", noReturnRoute, sarulab.ProbedOptions{Routed: true}, false},
 		{"no server reached", noServerReached, sarulab.ProbedOptions{}, false},
 		{"lost VLAN", lostVLAN, sarulab.ProbedOptions{ClusterNetwork: true}, true},
-		{"lost VLAN, forward", lostVLAN, sarulab.ProbedOptions{ClusterNetwork: true, ShareKeys: sarulab.ForwardModeKey}, false},
+		{"lost VLAN, flood", lostVLAN, sarulab.ProbedOptions{ClusterNetwork: true, ShareKeys: sarulab.FloodModeKey}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if !c.short {
@@ -183,7 +183,7 @@ func TestProbesDetectGrayFailuresOfIPVS(t *testing.T) {
 		{"NAT", sarulab.ProbedOptions{Method: "-m"}},
 		{"NAT, IPv6", sarulab.ProbedOptions{Method: "-m", IPv6: true}},
 		{"direct routing, IPv6, nfqueue", sarulab.ProbedOptions{Method: "-g", IPv6: true, ShareKeys: sarulab.NfqueueKey}},
-		{"tunnel, forward", sarulab.ProbedOptions{Method: "-i", ShareKeys: sarulab.ForwardModeKey}},
+		{"tunnel, flood", sarulab.ProbedOptions{Method: "-i", ShareKeys: sarulab.FloodModeKey}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := sarulab.NewProbedCluster(t, c.plan)
@@ -248,7 +248,7 @@ func TestSwitchFaultAffectingAllDirectorsMovesNoShare(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{Routed: true})
+			s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{ShareKeys: sarulab.FloodModeKey, Routed: true})
 			s.StartAndAwaitProbes()
 			s.DropAtSwitch(c.hook, c.match, s.Nodes...)
 			s.RunIn(s.NeighbourNS, "ip neigh flush to 10.9.0.100")
@@ -276,7 +276,7 @@ func TestSwitchFaultAffectingAllDirectorsMovesNoShare(t *testing.T) {
 // to its own MAC, and serves them. Both directors name the address.
 func TestStaleVIPIsReportedWithoutBlamingMaster(t *testing.T) {
 	t.Parallel()
-	s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{Routed: true})
+	s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{ShareKeys: sarulab.FloodModeKey, Routed: true})
 	master, stale := s.StartAndAwaitProbes()
 	mac := strings.Fields(s.RunIn(stale.NS, "ip -br link show eth0"))[2]
 	hardware, err := net.ParseMAC(mac)

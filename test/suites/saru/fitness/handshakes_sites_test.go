@@ -37,7 +37,7 @@ func TestClientsAreEvidenceWithIPVS(t *testing.T) {
 	need.Variation(t)
 	for name, options := range map[string]sarulab.ProbedOptions{
 		"NAT, flood":           {Method: "-m"},
-		"tunnel, forward":      {Method: "-i", ShareKeys: sarulab.ForwardModeKey},
+		"tunnel, forward":      {Method: "-i"},
 		"direct, single, IPv6": {Method: "-g", IPv6: true, ShareKeys: "mode = 'single'\nprefer = ['d1']"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -182,7 +182,7 @@ func TestSourceHashingToDeadServerBlamesNeitherOfTwo(t *testing.T) {
 func TestHealthBeginsWithSwitchThatDoesNotFlood(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{})
+	s := sarulab.NewProbedCluster(t, sarulab.ProbedOptions{ShareKeys: sarulab.FloodModeKey})
 	s.DropAtSwitch("egress", "ether daddr 02:00:5e:00:01:01", s.Nodes...)
 	s.StartEach()
 	for _, n := range s.Nodes {

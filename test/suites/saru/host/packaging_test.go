@@ -40,8 +40,10 @@ func TestDaemonServesInSystemdUnitSandbox(t *testing.T) {
 	const key = "CapabilityBoundingSet"
 	unit, dropIn := sarulab.UnitValue(t, key), sarulab.SystemdValue(t, "saru-bpf.conf", key)
 	t.Run("nftables", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'nftables'", unit) })
-	t.Run("bpf", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit) })
-	t.Run("bpf with the drop-in", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
+	t.Run("bpf", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'", unit) })
+	t.Run("bpf with the drop-in", func(t *testing.T) {
+		testUnderUnitRestrictions(t, "mode = 'flood'\nbackend = 'bpf'\nxdp = true", unit+" "+dropIn)
+	})
 }
 
 func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {

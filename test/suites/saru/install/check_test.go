@@ -37,7 +37,7 @@ func TestCheckCoversTheDaemonsThatTheDirectorHas(t *testing.T) {
 
 func TestCheckPutsWarningsFirstAndFits80Columns(t *testing.T) {
 	t.Parallel()
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	l.EditConfig("[share]", "[share]\nmac = '00:00:5e:00:01:07'")
 	d := l.Nodes[0]
 	exe := sarulab.Program(t)

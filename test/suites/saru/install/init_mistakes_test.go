@@ -50,7 +50,6 @@ func TestInitNamesWrongInterface(t *testing.T) {
 func TestInitNamesWrongKey(t *testing.T) {
 	t.Parallel()
 	l := sarulab.New(t, 2, "")
-	l.EditConfig("[share]", "[share]\nmac = '02:73:0a:09:00:64'")
 	d1, d2 := l.Nodes[0], l.Nodes[1].WithoutFiles()
 	d1.Start()
 	l.AwaitBuckets("one serves", l.SharedBy(1))

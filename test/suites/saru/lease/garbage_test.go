@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math/rand/v2"
 	"net"
@@ -101,7 +102,7 @@ func invalidMessages(l *sarulab.Lab, good [][]byte) (all [][]byte) {
 	return all
 }
 
-// floodDirectors sends all messages to each director and to the shared MAC, over and over for
+// floodDirectors sends all messages to each director and as broadcast frames, over and over for
 // the given duration. It returns how many it sent.
 func floodDirectors(l *sarulab.Lab, all [][]byte, duration time.Duration) (sent int, err error) {
 	ifi, err := net.InterfaceByName("eth0")
@@ -119,7 +120,7 @@ func floodDirectors(l *sarulab.Lab, all [][]byte, duration time.Duration) (sent 
 	}
 	defer unix.Close(raw)
 	link := &unix.SockaddrLinklayer{Ifindex: ifi.Index, Halen: 6}
-	head := append(append([]byte(nil), sarulab.SharedMAC...), ifi.HardwareAddr...)
+	head := append(bytes.Repeat([]byte{0xff}, 6), ifi.HardwareAddr...)
 	head = binary.BigEndian.AppendUint16(head, sarulab.HeartbeatEtherType)
 	for end := time.Now().Add(duration); time.Now().Before(end); {
 		for _, b := range all {

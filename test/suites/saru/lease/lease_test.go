@@ -208,7 +208,7 @@ func TestFirewalledDirectorIsNotTakenForDead(t *testing.T) {
 // directors that no longer hear such frames give their shares to the one that does.
 func TestShareMovesWhenSwitchLearnsSharedMAC(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
-	l := sarulab.New(t, 3, "")
+	l := sarulab.NewFlooded(t, 3)
 	l.Start()
 	stop := l.StartTraffic()
 	defer stop()

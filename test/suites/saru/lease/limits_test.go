@@ -34,7 +34,7 @@ var limits = []struct {
 // Clients lose nothing, a new director takes its share, and the directors still notice a dead
 // one although they have few file descriptors.
 func TestUnauthenticatedFloodIsLimitedWithoutHarmingClients(t *testing.T) {
-	l := sarulab.New(t, 3, "")
+	l := sarulab.NewFlooded(t, 3)
 	start := func(n *sarulab.Node) { n.StartWith(nil, "prlimit", "--nofile=256:256") }
 	start(l.Nodes[0])
 	start(l.Nodes[1])

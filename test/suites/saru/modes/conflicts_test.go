@@ -122,7 +122,7 @@ func TestIncompatiblePeerIsReported(t *testing.T) {
 
 // A VRRP router on the LAN may use the same MAC.
 func TestSharedMACInVRRPRangeCausesWarning(t *testing.T) {
-	l := sarulab.New(t, 1, "")
+	l := sarulab.NewFlooded(t, 1)
 	d := l.Nodes[0]
 	l.EditConfig("[share]", "[share]\nmac = '00:00:5e:00:01:c9'")
 	if out, err := d.Saru("check"); err != nil || !strings.Contains(out, "VRRP router 201") {

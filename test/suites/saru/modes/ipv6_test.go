@@ -15,7 +15,7 @@ import (
 // explain' names is the one that answers.
 func TestIPv6AddressIsServedThroughSnoopingSwitch(t *testing.T) {
 	const vip, on = "2001:db8:9::100", "[2001:db8:9::100]:80"
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	l.EditConfig(`["10.9.0.100"]`, `["10.9.0.100", "`+vip+`"]`)
 	// The times are in hundredths of a second, so memberships end 2.5 s after the last report.
 	l.RunIn(l.SwitchNS, "ip link set br0 type bridge mcast_snooping 1 mcast_mld_version 2 mcast_query_interval 100 "+

@@ -15,7 +15,7 @@ import (
 // 'saru check' reports flooding as unknown while nobody sends. It reports yes when it hears
 // another check or a director, and no when a director serves and is not heard.
 func TestCheckReportsWhetherSwitchFloods(t *testing.T) {
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	checkPrints := func(n *sarulab.Node, want string) {
 		t.Helper()
@@ -90,7 +90,7 @@ func TestPrunedMulticastGroupIsReported(t *testing.T) {
 // fewer bytes than the others, and reports storm control.
 func TestStormControlIsReported(t *testing.T) {
 	need.Long(t)
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	l.Start()
 	stop := l.StartTraffic()
 	defer stop()
@@ -113,7 +113,7 @@ func TestStormControlIsReported(t *testing.T) {
 
 // The switch floods to no director, so no client is answered. Both directors report the cause.
 func TestMissingFloodingIsReported(t *testing.T) {
-	l := sarulab.New(t, 2, "")
+	l := sarulab.NewFlooded(t, 2)
 	for _, n := range l.Nodes {
 		l.RunIn(l.SwitchNS, "bridge link set dev "+n.Name+" flood off")
 	}
