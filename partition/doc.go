@@ -40,7 +40,8 @@
 //	backend nfqueue  user space finds the bucket   queue/reader.go         sendVerdicts
 //	                                               queue/share.go          shouldAccept
 //	backend bpf      one program does all steps    bpf/filter.bpf.c        saru_admit
-//	                 up to "for this host"
+//	                 up to "for this host", and    bpf/hand_on.h           address_to_owner
+//	                 forwards in mode forward
 //	LVS-NAT          replies are hashed mirrored   nft/inside.go           realServerDecisionChains
 //	fragments        decided after reassembly      nft/admit.go            inputChains
 //	services change  two plans decide together     nft/stage.go            verdictRules

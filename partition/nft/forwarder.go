@@ -75,10 +75,13 @@ const MaxPeers = 31
 // RoutesTTL is the least time for which a Forwarder counts its process as alive after each Set.
 const RoutesTTL = 1200 * time.Millisecond
 
-// RoutesTTL returns that time for this share. It outlasts the lease by three quarters of the least,
-// which allows for the time between two renewals. Until the lease has ended, the other directors
-// count this one as a director, and would not pass on the fragments that only one of them gets.
-func (c *Config) RoutesTTL() time.Duration { return max(RoutesTTL, c.Lease+RoutesTTL*3/4) }
+// RoutesTTL returns that time for this share. The other directors count this one as a director for a
+// little more than a lease after its last heartbeat. Until then they would not pass on the fragments
+// that only one of them gets, so the routes must last longer.
+func (c *Config) RoutesTTL() time.Duration {
+	const longestTimeBetweenRenewals = RoutesTTL * 3 / 4
+	return max(RoutesTTL, c.Lease+c.Lease/50+longestTimeBetweenRenewals)
+}
 
 // A MAC is an Ethernet address.
 type MAC [6]byte

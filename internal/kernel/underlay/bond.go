@@ -76,11 +76,9 @@ func assemblePortChoice(b bond, interfaces []device, vips *ebpf.Map) code {
 	}
 	return slices.Concat(
 		// What the host routes, as IPVS does, stays balanced. A forwarded frame differs from that by
-		// the packet type that the fence gave it. If the BPF filter has admitted it instead, it has the
-		// accept tag as its priority, which the input hook clears before IPVS.
+		// the packet type that the fence or the BPF filter gave it.
 		code{
 			loadField(skbIngressIndex), asm.JEq.Imm(asm.R0, 0, "unrouted"),
-			loadField(skbPriority), asm.JNE.Imm(asm.R0, 0, "unrouted"),
 			loadField(skbPacketType), asm.JNE.Imm(asm.R0, unix.PACKET_OTHERHOST, passLabel),
 		},
 		labeled("unrouted", jumpIfMAC(srcMACOffset, ownMACs, "own")),
