@@ -124,12 +124,29 @@ func (f *Forwarder) String() string { return "forwarding on " + f.fence.device }
 const (
 	stateInPlace       = "in place"
 	stateGoneOrChanged = "gone or changed"
+	// These two are for the rules, while there is a Program.
+	stateAbsent   = "absent"
+	stateLeftOver = "left over"
 )
 
 // Wanted returns the state in which the Fence and the rules are both in place. It implements
 // desired.Object.
 func (f *Forwarder) Wanted() desired.State {
-	return desired.State{f.fence.String(): stateInPlace, f.rules.String(): stateInPlace}
+	return desired.State{f.fence.String(): stateInPlace, f.rules.String(): f.describeRules(true)}
+}
+
+func (f *Forwarder) describeRules(isIntact bool) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.program == nil && isIntact:
+		return stateInPlace
+	case f.program == nil:
+		return stateGoneOrChanged
+	case isIntact:
+		return stateAbsent
+	}
+	return stateLeftOver
 }
 
 // Found reads from the kernel whether the Fence and the rules are in place. It implements
@@ -141,7 +158,7 @@ func (f *Forwarder) Found() (desired.State, error) {
 	}
 	rules, err := f.rules.Intact()
 	is := map[bool]string{true: stateInPlace, false: stateGoneOrChanged}
-	return desired.State{f.fence.String(): is[fence], f.rules.String(): is[rules]}, err
+	return desired.State{f.fence.String(): is[fence], f.rules.String(): f.describeRules(rules)}, err
 }
 
 // Restore installs the Fence and the rules again. It implements desired.Object.

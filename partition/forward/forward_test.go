@@ -16,11 +16,7 @@ import (
 	"saru/test/lib/testnet"
 )
 
-// If another program removes the Fence or the forwarding rules, Reconcile notices and restores
-// them.
-func TestReconcileRestoresFenceAndRules(t *testing.T) {
-	p := newHostPair(t)
-	var f *Forwarder
+func (p *hostPair) openForwarder(t *testing.T, program Program) (f *Forwarder) {
 	must(t, testnet.Within(p.director, func() error {
 		eth0, err := netlink.LinkByName("eth0")
 		if err != nil {
@@ -29,9 +25,17 @@ func TestReconcileRestoresFenceAndRules(t *testing.T) {
 		f, err = Open(nft.Config{
 			Name: "saru", Interface: "eth0", MAC: eth0.Attrs().HardwareAddr, ShareID: 1, Fragments: 1000, Own: true, Lease: time.Second,
 			Plan: partition.Plan{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}},
-		}, nil)
+		}, program)
 		return err
 	}))
+	return f
+}
+
+// If another program removes the Fence or the forwarding rules, Reconcile notices and restores
+// them.
+func TestReconcileRestoresFenceAndRules(t *testing.T) {
+	p := newHostPair(t)
+	f := p.openForwarder(t, nil)
 	must(t, f.Set(nft.Routes{All: []nft.MAC{{2, 2}}, Open: map[int]nft.MAC{7: {2, 2}}}))
 	for _, c := range []struct{ done, named string }{
 		{"true", ""},
@@ -50,6 +54,37 @@ func TestReconcileRestoresFenceAndRules(t *testing.T) {
 		}
 	}
 	must(t, testnet.Within(p.director, func() error { return errors.Join(f.Close(), f.Close()) }))
+}
+
+// idleProgram stands for the BPF filter, which the tests of package nft run.
+type idleProgram struct{}
+
+func (idleProgram) SetRoutes(nft.Routes, time.Duration) error   { return nil }
+func (idleProgram) CountForwarded() (nft.ForwarderStats, error) { return nft.ForwarderStats{}, nil }
+
+// A crash or a saved ruleset can leave a table whose old routes would take this director's packets away.
+func TestNoTableStaysBesideProgram(t *testing.T) {
+	p := newHostPair(t)
+	const addTable = "nft add table netdev saru_forward"
+	hasTable := func() bool { return strings.Contains(p.run(p.director, "nft list tables"), "saru_forward") }
+	p.run(p.director, addTable)
+	f := p.openForwarder(t, idleProgram{})
+	if hasTable() {
+		t.Error("a table from before the start stays")
+	}
+	for _, done := range []string{"true", addTable, "tc qdisc del dev eth0 clsact"} {
+		p.run(p.director, done)
+		look, err := desired.Reconcile(f)
+		must(t, err)
+		if hasTable() || len(look.RemainingDifferences) > 0 || (len(look.RepairedDifferences) == 0) != (done == "true") {
+			t.Errorf("%s: %+v; a table stays: %t", done, look, hasTable())
+		}
+	}
+	must(t, f.ReplaceProgram())
+	if look, err := desired.Reconcile(f); err != nil || !hasTable() || len(look.RepairedDifferences) > 0 {
+		t.Errorf("without the program: %+v, %v", look, err)
+	}
+	must(t, testnet.Within(p.director, f.Close))
 }
 
 var mac2, mac3 = nft.MAC{2, 2}, nft.MAC{2, 3}

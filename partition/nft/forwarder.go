@@ -137,7 +137,7 @@ func OpenStandbyForwarder(cfg Config) (*Forwarder, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.removeTable(); err != nil {
+	if err := f.removeTable(f.editConn); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -288,7 +288,8 @@ func (f *Forwarder) String() string {
 	return "the table " + f.table.Name
 }
 
-// Intact reports whether the table is as Set left it: its hook, rules and routes.
+// Intact reports whether the table is as Set left it: its hook, rules and routes. On standby the
+// table must be absent, although a saved ruleset can bring one back.
 func (f *Forwarder) Intact() (bool, error) {
 	f.rulesMu.Lock()
 	defer f.rulesMu.Unlock()
@@ -298,7 +299,11 @@ func (f *Forwarder) Intact() (bool, error) {
 // isIntactLocked is Intact. The caller holds rulesMu, but not mu.
 func (f *Forwarder) isIntactLocked() (bool, error) {
 	if f.isOnStandby {
-		return true, nil
+		_, err := f.editConn.ListTableOfFamily(f.table.Name, f.table.Family)
+		if errors.Is(err, unix.ENOENT) {
+			return true, nil
+		}
+		return false, err
 	}
 	gen, err := nftable.ReadGeneration(f.editConn)
 	if err != nil {
@@ -336,10 +341,13 @@ func valuesByKey(elements []nftables.SetElement) map[string]string {
 	return values
 }
 
-// Restore replaces the table by a new one with the routes of the last Set.
+// Restore replaces the table by a new one with the routes of the last Set. On standby it removes the table.
 func (f *Forwarder) Restore() error {
 	f.rulesMu.Lock()
 	defer f.rulesMu.Unlock()
+	if f.isOnStandby {
+		return f.removeTable(f.editConn)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.isKernelInSync = false
@@ -398,10 +406,10 @@ func (f *Forwarder) Stats() (s ForwarderStats, err error) {
 	return s, nil
 }
 
-func (f *Forwarder) removeTable() error {
-	f.writeConn.AddTable(f.table.Table)
-	f.writeConn.DelTable(f.table.Table)
-	if err := f.writeConn.Flush(); err != nil {
+func (f *Forwarder) removeTable(c *nftables.Conn) error {
+	c.AddTable(f.table.Table)
+	c.DelTable(f.table.Table)
+	if err := c.Flush(); err != nil {
 		return fmt.Errorf("nft: remove table %s: %w", f.table.Name, err)
 	}
 	return nil
@@ -419,7 +427,7 @@ func (f *Forwarder) Close() error {
 	}
 	err := closeConn(&f.editConn)
 	if f.writeConn != nil {
-		err = errors.Join(err, f.removeTable(), closeConn(&f.writeConn))
+		err = errors.Join(err, f.removeTable(f.writeConn), closeConn(&f.writeConn))
 	}
 	if f.readConn != nil {
 		err = errors.Join(err, closeConn(&f.readConn), f.tamperDetector.close())

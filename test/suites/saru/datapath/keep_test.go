@@ -24,12 +24,12 @@ func TestProxysConnectionsSurvivePlannedMoves(t *testing.T) {
 		mode, backend string
 		isLong        bool
 	}{
-		{"flood", "bpf", false},
+		{"forward", "bpf", false},
 		{"forward", "nftables", false},
 		{"flood", "nftables", true},
 		{"flood", "xdp", true},
 		{"flood", "nfqueue", true},
-		{"forward", "bpf", true},
+		{"flood", "bpf", true},
 		{"forward", "auto", true},
 	} {
 		t.Run(c.mode+" "+c.backend, func(t *testing.T) {
@@ -304,7 +304,7 @@ func TestContainersConnectionsSurvivePlannedMoves(t *testing.T) {
 // The first large answer after the move meets a narrow link, so its sender needs the router's
 // ICMP error.
 func TestKeptConnectionsLearnTheirPathMTU(t *testing.T) {
-	for _, c := range [][2]string{{"flood", "bpf"}, {"forward", "nftables"}} {
+	for _, c := range [][2]string{{"flood", "bpf"}, {"forward", "bpf"}, {"forward", "nftables"}} {
 		t.Run(c[0]+" "+c[1], func(t *testing.T) {
 			need.BPF(t)
 			t.Parallel()

@@ -305,11 +305,12 @@ func TestClientsAreServedOnceOnBond(t *testing.T) {
 		isCommon     bool
 	}{
 		{bond: "balance-alb", above: "vlan", mode: "flood", backend: "bpf", isCommon: true},
-		{bond: "balance-alb", above: "bridge", mode: "forward", backend: "nftables"},
+		{bond: "balance-alb", above: "bridge", mode: "forward", backend: "bpf"},
+		{bond: "balance-alb", above: "vlan", mode: "forward", backend: "nftables"},
 		{bond: "balance-alb", mode: "flood", backend: "nftables"},
 		{bond: "balance-alb", mode: "single", backend: "nftables"},
 		{bond: "balance-tlb", mode: "forward", backend: "bpf", isCommon: true},
-		{bond: "active-backup fail_over_mac active", mode: "forward", backend: "nftables", isCommon: true},
+		{bond: "active-backup fail_over_mac active", mode: "forward", backend: "bpf", isCommon: true},
 		{bond: "active-backup", above: "bridge", mode: "flood", backend: "nftables"},
 		{bond: "balance-xor", mode: "forward", backend: "nftables", isCommon: true},
 		{bond: "balance-rr", mode: "forward", backend: "nftables", isAggregated: true},
