@@ -447,16 +447,28 @@ INLINE int handle_other_mac(struct __sk_buff *skb, const struct ethhdr *eth)
 	return TC_ACT_UNSPEC;
 }
 
-/* May a client's frame be handed on? p has its IP header, which ends at the offset at. */
-GLOBAL int may_hand_on(struct __sk_buff *skb, __u64 at, struct packet *p)
+enum passage { STAYS, MAY_BE_HANDED_ON, RETURNS };
+
+/* Where may a frame go from here? p has its IP header, which ends at the offset at. */
+GLOBAL enum passage find_passage(struct __sk_buff *skb, __u64 at, struct packet *p)
 {
 	const void *frame = START(skb);
 
 	if (!p || !is_for_forwarding(frame, END(skb)))
-		return false;
+		return STAYS;
 	if (!is_peer(source_of(frame)))
-		return true;
-	return p->part == WHOLE && p->flow.proto == IPPROTO_TCP && mark_if_probe(skb, at, p);
+		return MAY_BE_HANDED_ON;
+	return p->part == WHOLE && p->flow.proto == IPPROTO_TCP && mark_if_probe(skb, at, p) ? RETURNS : STAYS;
+}
+
+/* A probe goes back to its sender, whatever its bucket. */
+GLOBAL int return_probe(struct __sk_buff *skb)
+{
+	const void *frame = START(skb);
+
+	if (frame + ETH_HLEN > END(skb) || !set_macs(skb, source_of(frame), lan.shared_mac))
+		return TC_ACT_SHOT;
+	return send_back(skb);
 }
 
 /*
@@ -509,7 +521,7 @@ GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 	struct cursor c = { skb, ETH_HLEN, skb->len };
 	enum sender sender;
 	enum fate fate;
-	bool hands_on;
+	enum passage passage;
 
 	if (!p)
 		return TC_ACT_UNSPEC;
@@ -525,13 +537,15 @@ GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 	sender = sender_of(p, skb->ifindex);
 	if (sender == STRANGER)
 		return TC_ACT_UNSPEC;
-	hands_on = lan.forwards && may_hand_on(skb, c.at, p);
+	passage = lan.forwards ? find_passage(skb, c.at, p) : STAYS;
+	if (passage == RETURNS)
+		return return_probe(skb);
 	if (read_payload(skb, c.at, c.end, p))
 		fate = judge(p, sender);
 	else
 		fate = p->part == WHOLE ? MALFORMED : PIECE;
 	/* A packet that has gone to its director does not count as dropped. */
-	if (hands_on && hand_on(skb, p, fate) && fate == FOREIGN && p->part == WHOLE)
+	if (passage == MAY_BE_HANDED_ON && hand_on(skb, p, fate) && fate == FOREIGN && p->part == WHOLE)
 		return TC_ACT_SHOT;
 	return enforce(skb, fate, sender);
 }
@@ -572,6 +586,8 @@ INLINE bool glance_at_transport(const struct frame *f, const struct cursor *c, c
 {
 	if (p->flow.proto == IPPROTO_TCP) {
 		if (!has(c, sizeof(h->tcp)) || !is_linear(f, h, sizeof(h->tcp)))
+			return false;
+		if (h->tcp.flags == PROBE_FLAGS && h->ports.dst == bpf_htons(PROBE_PORT))
 			return false;
 		p->class = class_of_tcp(&h->tcp);
 	} else if (p->flow.proto == IPPROTO_SCTP) {

@@ -89,6 +89,8 @@ func TestEachFrameLeavesOnlyForDirectorsThatNeedIt(t *testing.T) {
 			{name: "flooded", state: foreign, from: router, to: sharedMAC, packet: syn},
 			{name: "for another host", state: foreign, from: router, to: net.HardwareAddr{2, 0, 0, 0, 2, 0}, packet: syn},
 			{name: "probe", state: foreign, from: peer(2), packet: probe, leavesAs: returnedProbe, want: "2"},
+			{name: "probe in a third's bucket", state: foreign, from: peer(3), packet: probe, leavesAs: returnedProbe, want: "3"},
+			{name: "probe in our bucket", state: state{holding: nft.Desired{Open: ours, Rest: ours}, all: three}, from: peer(3), packet: probe, leavesAs: returnedProbe, want: "3"},
 			{name: "returned probe", state: foreign, from: peer(3), packet: returnedProbe},
 			{name: "ours", state: state{holding: nft.Desired{Open: ours, Rest: ours}, all: three}, from: router, packet: ack},
 			{name: "nobody's", state: state{all: three}, from: router, packet: ack},
