@@ -175,7 +175,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	}
 	set(c.refusesBuckets(), FlagGoing)
 	hasClosedToLeave := c.operator.leaveRequested && c.holder.IsClosingAll() && c.holder.IsKnownClosed()
-	set(hasClosedToLeave && !c.claimsResources(), FlagLeave)
+	set(hasClosedToLeave && !c.claimsResources() && !c.operator.isLeaveHeld, FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
 	set(c.cfg.Witness || c.cfg.Base != 0, FlagChange)
 	set(c.cfg.Adaptive, FlagAdaptive)

@@ -19,6 +19,8 @@ type operatorState struct {
 	pin               Pin
 	leaveRequested    bool
 	leaveRequestedAt  time.Duration
+	// isLeaveHeld is the value of HoldLeave.
+	isLeaveHeld bool
 	// leaveHeartbeatsSent counts the heartbeats that have announced the leave.
 	leaveHeartbeatsSent int
 	// resourcesClaimedSince is the number of the first heartbeat with this node's current claim on
@@ -192,6 +194,10 @@ func (c *Core) Leave(now time.Duration) {
 	}
 	c.finishInput()
 }
+
+// HoldLeave sets whether a Leave must not be announced yet. The share is given away and closed all the
+// same, and the node goes on hearing who has which bucket.
+func (c *Core) HoldLeave(on bool) { c.operator.isLeaveHeld = on }
 
 // HasLeft reports whether a Leave is complete: everything is closed, and a few heartbeats have
 // announced the leave.

@@ -36,6 +36,9 @@ for that too, and shows how many are left.
 With target "local" in modes single, spread and routed, a drain ends the
 connections to the director's own server, such as HAProxy or nginx.
 
+In modes forward, spread and routed the command also waits until the routers
+send no more clients to the director. It fails if they still do after 30 s.
+
 DIRECTOR is a name or an address; the default is this director. If moves are
 frozen or no other director is ready, the command fails, and the clients move
 as soon as they can. For a real server use 'checkd drain'.`,

@@ -56,11 +56,11 @@ func (p *process) findConnSources(st *api.Status) (sources connSources) {
 		sources.hasAddresses = sources.hasAddresses || s.HasAddresses()
 		switch {
 		case !s.HasAddresses():
-		case !slices.Contains(active, st.Node) && !s.KeepsLocalConns():
-			// Sockets that are left get no more packets.
+		case !slices.Contains(active, st.Node) && !s.KeepsLocalConns() && !s.HasNoFilter():
+			// Sockets that are left get no more packets. Without a filter they do, until the routers follow.
 		case !s.UsesIPVS:
 			sources.localVIPs = append(sources.localVIPs, s.VIPs...)
-		case len(active) == 1:
+		case len(active) == 1 && active[0] == st.Node:
 			sources.ipvsVIPs = append(sources.ipvsVIPs, s.VIPs...)
 		default:
 			sources.sharedIPVS = p.shares[i].loadRunningShare()

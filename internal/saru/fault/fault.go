@@ -54,6 +54,9 @@ const (
 	RemedyForBlockedProbes = "see whether the server is full, and let the firewalls admit the directors' own addresses to the services"
 )
 
+// ImpactOnAllClients is the Impact of a fault that leaves no client served.
+const ImpactOnAllClients = "clients get nothing"
+
 // IsActive reports whether f is a fault, rather than the end of one.
 func (f Fault) IsActive() bool { return f.Message != "" }
 
@@ -89,6 +92,10 @@ const (
 	JoinIfAlone                 // The director joins only if no other director serves.
 	JoinNever                   // The director waits until the fault is over.
 )
+
+// These subjects of SourceRouters are for packets that still come to a director that has given its clients
+// away, and for the clients that get nothing since that director has gone.
+const SubjectMisdirected, SubjectStranded = "misdirected", "stranded"
 
 // SubjectLackedServices is the subject of SourceServices for services that only another director has.
 const SubjectLackedServices = "lacked"

@@ -59,7 +59,7 @@ const (
 	SourceInterface                            // A virtual IP belongs to the network of another interface.
 	SourceForeignDirector                      // A director of cluster.join has another key, cluster.name or share.id.
 	SourceForeignCluster                       // This director stays out, because a foreign cluster serves the share.
-	SourceRouters                              // The clients' packets do not follow this director's route, in mode routed.
+	SourceRouters                              // The clients' packets do not follow the directors' routes or announcements.
 	SourceBGPSession                           // The routing daemon has no session, in mode routed.
 	SourceHandshakes                           // Clients' handshakes arrive, and are not completed.
 	SourceFastPath                             // The fast path is configured, and does not work everywhere.

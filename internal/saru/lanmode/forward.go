@@ -103,7 +103,8 @@ func (m *forwardMode) addStatus(st *api.Status) {
 // LAN send to this director until they have heard of the next master.
 func (m *forwardMode) forwardForLastLease() error {
 	all := m.copyHoldings()
-	if len(all) <= 1 {
+	// An orderly stop has already waited for the last packet.
+	if len(all) <= 1 || m.common.departure.isOver.Load() {
 		return nil
 	}
 	err := m.forwarder.Set(m.routesFor(membership.Holding{}, all[1:]))

@@ -51,10 +51,14 @@ type Mode struct {
 	delivery        delivery
 	deliveryHooks   deliveryHooks
 	// spread is the delivery in mode spread, and nil otherwise.
-	spread       *spreadMode
-	filter       filter.Backend
-	underlay     *underlay.Adapter
-	splitWatcher *lanwatch.SplitWatcher
+	spread *spreadMode
+	// departure is nil unless a drained director still handles the packets that come to it.
+	departure *departure
+	// stopRequested is closed when saru is asked to stop.
+	stopRequested <-chan struct{}
+	filter        filter.Backend
+	underlay      *underlay.Adapter
+	splitWatcher  *lanwatch.SplitWatcher
 	// arpPortByDevice has a port for each LAN. linkChecker is the one on share.interface.
 	arpPortByDevice map[string]*arp.Port
 	linkChecker     *arp.Port
@@ -94,11 +98,13 @@ func New(c mode.Config) *Mode {
 		m.delivery = &floodMode{common: m}
 	case settings.ModeForward:
 		m.delivery = newForwardMode(m)
+		m.departure = &departure{mode: m}
 	case settings.ModeSingle:
 		m.delivery = newSingleMode(m)
 	case settings.ModeSpread:
 		m.spread = newSpreadMode(m)
 		m.delivery = m.spread
+		m.departure = &departure{mode: m}
 	default:
 		panic("mode " + name.String() + " has no implementation")
 	}
@@ -121,6 +127,7 @@ func (m *Mode) Open(ctx context.Context, c *engine.Config) (context.Context, err
 			return nil, err
 		}
 	}
+	m.stopRequested = ctx.Done()
 	m.OpenMulticastHeartbeatPath(c)
 	if err := m.openFilterAndLANs(c); err != nil {
 		return nil, err
@@ -288,6 +295,9 @@ func (m *Mode) Tasks(_ context.Context, r *desired.Reconciler) []task.Task {
 	if m.ownerMACs != nil {
 		add("owner's MACs", func(ctx context.Context) error { return m.ownerMACs.Run(ctx, m.Engine.AnswersForVIPs) })
 	}
+	if m.departure != nil {
+		all = append(all, m.departure.tasks()...)
+	}
 	return append(all, m.delivery.tasks()...)
 }
 
@@ -320,7 +330,10 @@ func (m *Mode) planLoader() services.PlanLoader {
 // Drain gives this director's buckets to the others, unless the probes show that none would serve them.
 func (m *Mode) Drain(ctx context.Context) error {
 	probed, _ := m.Prober.Status()
-	return m.Engine.Drain(ctx, probed)
+	if m.departure == nil {
+		return m.Engine.Drain(ctx, probed)
+	}
+	return m.departure.drain(ctx, func() error { return m.Engine.Drain(ctx, probed) })
 }
 
 // SetFilteredVIPs loads vips into the filter and the other rules.
@@ -374,8 +387,11 @@ func (m *Mode) AddStatus(st *api.Status) {
 	}
 }
 
-// AddToReport adds what the other directors need in mode spread.
+// AddToReport adds what the other directors need in modes forward and spread.
 func (m *Mode) AddToReport(r *verdict.Report, _ *api.Status) {
+	if m.departure != nil {
+		r.Misdirected = m.departure.reported.Load()
+	}
 	if m.spread != nil {
 		r.Spread = m.spread.report()
 	}
@@ -409,6 +425,9 @@ func (m *Mode) AddCounters(st *api.Status) *fault.FilterReading {
 // unfiltered. The mode's rules go last.
 func (m *Mode) Close(isRestarting bool) error {
 	errs := []error{m.Base.Close(isRestarting)}
+	if m.departure != nil {
+		errs = append(errs, m.departure.stopError)
+	}
 	if !m.KeepsKernelState(isRestarting) {
 		for _, l := range m.openedLANs() {
 			errs = append(errs, l.Close())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/base/task"
+	"saru/internal/saru/mode/drain"
 	"saru/internal/saru/routedmode/advertise"
 )
 
@@ -25,6 +26,7 @@ var (
 	errLastDirector    = errors.New("drained, but packets still come: no other director is ready, so the routers go on using this one; make another one ready, or run 'saru undrain'")
 	errOthersUnrouted  = errors.New("drained, but no other ready director has a BGP session; start their routing daemons, or run 'saru undrain'")
 	errBalancerKeepsIt = errors.New("drained, but packets still come although /fit fails; the balancer may keep established connections on this director, see guide-clouds.md")
+	errNoOtherRoute    = errors.New("drained, but packets still come, and no other director gets any; " + remedyForMissingRoute)
 	errRoutersIgnoreIt = errors.New("drained, but packets still come; check that the routing daemon exports saru-last with a longer path ('saru routes'), and that the routers have a route to another director")
 )
 
@@ -73,7 +75,7 @@ func (m *Mode) finishDrain(ctx context.Context) error {
 }
 
 func (m *Mode) awaitLastPacket(ctx context.Context) error {
-	d := advertise.Drain{BeganAt: time.Now(), Linger: m.loadSettings().Linger, IsStopping: m.isStopping.Load()}
+	d := drain.Wait{BeganAt: time.Now(), Linger: m.loadSettings().Linger, IsStopping: m.isStopping.Load()}
 	for task.Pause(ctx, drainPollInterval) {
 		state := m.current.Load()
 		if state.State != advertise.Drained {
@@ -88,20 +90,25 @@ func (m *Mode) awaitLastPacket(ctx context.Context) error {
 		isLast := state.HasLastResort && others.ready == 0
 		hasOnlySession := others.ready == 0 && others.unrouted > 0 && own.SpeaksBGP && !own.IsMissing
 		family := m.findFamilyOfOwnSessions(own, others)
-		d.OthersLackSession = hasOnlySession || family != ""
+		d.SessionDelay = 0
+		if hasOnlySession || family != "" {
+			d.SessionDelay = advertise.SessionReportDelay
+		}
 		d.TrustedUntil = m.fitChecks.TrustedUntil()
 		switch progress := d.Judge(now, lastPacketAt, isLast); {
-		case progress == advertise.DrainIsComplete && hasOnlySession:
+		case progress == drain.IsComplete && hasOnlySession:
 			return errOthersUnrouted
-		case progress != advertise.DrainGoesOn && family != "":
+		case progress != drain.GoesOn && family != "":
 			return fmt.Errorf("drained, but no other ready director has a BGP session for %s; repair their sessions, or run 'saru undrain'", family)
-		case progress == advertise.DrainIsComplete:
+		case progress == drain.IsComplete:
 			return nil
-		case progress == advertise.DrainIsStuck && isLast:
+		case progress == drain.IsStuck && isLast:
 			return errLastDirector
-		case progress == advertise.DrainIsStuck && !own.SpeaksBGP && m.fitChecks.AreComing(now):
+		case progress == drain.IsStuck && !own.SpeaksBGP && m.fitChecks.AreComing(now):
 			return errBalancerKeepsIt
-		case progress == advertise.DrainIsStuck:
+		case progress == drain.IsStuck && others.ready > 0 && others.clients == 0:
+			return errNoOtherRoute
+		case progress == drain.IsStuck:
 			return errRoutersIgnoreIt
 		}
 	}
@@ -155,6 +162,10 @@ func (m *Mode) drainBeforeStop(ctx context.Context) {
 	}
 	if err != nil {
 		m.Log.Warn("stopping before the drain is complete", "why", err)
+	}
+	// The routers may still follow the withdrawal if they use another director. A last director has no choice.
+	if errors.Is(err, errNoOtherRoute) {
+		m.stopError = fmt.Errorf("clients may be cut off: %w", err)
 	}
 }
 

@@ -64,6 +64,10 @@ type Mode struct {
 	// drained, and leaveCluster is called.
 	stopRequested <-chan struct{}
 	leaveCluster  context.CancelFunc
+	// stopError is set if the stop has given up waiting for the routers.
+	stopError error
+	// isMisdirected is set while packets keep coming although the director is drained, and another is ready.
+	isMisdirected atomic.Bool
 	// guard is nil unless the share uses IPVS.
 	guard *guard.Keeper
 	// isOpen is set once the share has a place on the process's interfaces.
@@ -214,6 +218,7 @@ func (m *Mode) Tasks(ctx context.Context, r *desired.Reconciler) []task.Task {
 	return append(all,
 		task.Func{Name: "route", Do: m.keepRoute},
 		task.Func{Name: "clients' packets", Do: m.watchTraffic},
+		task.Func{Name: "stranded clients", Do: m.watchStrandedClients},
 		task.Func{Name: "handover", Do: m.handOverOnRequest},
 		task.Func{Name: "own probes", Do: m.probeSelf},
 		task.Func{Name: "stray addresses", Do: m.watchStrayAddresses},
@@ -242,7 +247,7 @@ func (m *Mode) Close(isRestarting bool) error {
 	if m.counter != nil {
 		err = errors.Join(err, m.counter.Close())
 	}
-	return errors.Join(err, m.guard.Close())
+	return errors.Join(err, m.guard.Close(), m.stopError)
 }
 
 // setIPVSFault passes on a report of services.WatchReadiness.

@@ -11,6 +11,7 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/host/tcpconns"
+	"saru/internal/saru/mode/drain"
 	"saru/internal/saru/mode/meter"
 	"saru/internal/saru/routedmode/advertise"
 	"saru/internal/saru/verdict"
@@ -55,6 +56,7 @@ func (m *Mode) watchTraffic(ctx context.Context) error {
 	var sessions advertise.SessionWatch
 	sockets := &tcpconns.PortWatcher{Port: advertise.BGPPort}
 	othersReady := 0
+	var flow drain.Flow
 	for reported := (fault.Fault{Source: fault.SourceRouters}); task.AwaitNextPeriod(ctx, time.Second); {
 		now, lastPacketAt, err := m.readTraffic()
 		state, others := m.current.Load(), m.surveyOthers(ctx)
@@ -63,6 +65,12 @@ func (m *Mode) watchTraffic(ctx context.Context) error {
 			othersReady = others.ready
 			task.Wake(m.handOverRequests)
 		}
+		if state.State != advertise.Drained || others.ready == 0 {
+			flow = drain.Flow{}
+		} else if lastPacketAt.After(state.since) {
+			flow.Note(lastPacketAt)
+		}
+		m.isMisdirected.Store(flow.IsLasting(now))
 		session := sessions.Judge(now, lastPacketAt, others.speakBGP, sockets)
 		m.reportSessions(ctx, sessionView{SessionState: session, peers: sessions.ListPeers(now)}, others, sessions.IsSettled(now))
 		f := fault.Fault{Source: fault.SourceRouters}
@@ -189,6 +197,9 @@ func (m *Mode) AddToReport(report *verdict.Report, st *api.Status) {
 	}
 	r.PacketsPerSecond, r.Clients = m.reported.packetsPerSecond, m.reported.clients
 	report.Route = &r
+	if m.isMisdirected.Load() {
+		report.Misdirected = &verdict.Misdirected{}
+	}
 }
 
 // AddCounters adds a fresh count of the packets.

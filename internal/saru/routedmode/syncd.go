@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/base/task"
 	"saru/internal/saru/host/services"
+	"saru/internal/saru/mode/drain"
 	"saru/internal/saru/routedmode/advertise"
 )
 
@@ -75,9 +76,9 @@ func (m *Mode) AwaitFlowsGone(ctx context.Context) {
 	for m.canOthersServeMirroredFlows(ctx) {
 		state := m.current.Load()
 		now, lastPacketAt, err := m.readTraffic()
-		d := advertise.Drain{BeganAt: state.since, Linger: m.loadSettings().Linger, IsStopping: true, TrustedUntil: m.fitChecks.TrustedUntil()}
+		d := drain.Wait{BeganAt: state.since, Linger: m.loadSettings().Linger, IsStopping: true, TrustedUntil: m.fitChecks.TrustedUntil()}
 		// A floating address stays with the elected director, whatever its route is.
-		isOver := state.State != advertise.Ready && d.Judge(now, lastPacketAt, m.Settings.Start.ElectsOwner()) != advertise.DrainGoesOn
+		isOver := state.State != advertise.Ready && d.Judge(now, lastPacketAt, m.Settings.Start.ElectsOwner()) != drain.GoesOn
 		if err != nil || isOver || !task.Pause(ctx, drainPollInterval) {
 			return
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	effectNoClientServed = "clients get nothing"
+	effectNoClientServed = fault.ImpactOnAllClients
 	effectSomeNotServed  = "some clients get nothing"
 	causeNoMajority      = "this node hears no majority of cluster.voters"
 	// These two end a summary. They claim no more, because a server that hangs accepts probes too.
@@ -257,6 +257,9 @@ func (s *Share) countDirectors(missing []MissingNode) (serving, expected int) {
 		if !n.IsWitness {
 			expected++
 		}
+	}
+	if slices.ContainsFunc(s.Members, func(m Member) bool { return !m.isMissing() && m.isBypassed() }) {
+		return 0, expected
 	}
 	return len(s.listServingMembers()), expected
 }

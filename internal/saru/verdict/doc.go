@@ -32,6 +32,7 @@
 //	directors.go    the problems of single directors, such as a missing one
 //	primary.go      a share that follows a database's primary, and finds none or several
 //	routes.go       which directors may get packets, in mode routed
+//	misdirected.go  the packets that still come to a director that has given its clients away
 //	hosts.go        other hosts that claim an address, or run with another key
 //	differences.go  compares the directors' daemons, and the settings that reports/settings.go lists
 //	recent.go       the changes that are still under way, and so are no fault yet

@@ -56,6 +56,8 @@ type Report struct {
 	Route *Route `json:"route,omitempty"`
 	// Spread is set in mode spread.
 	Spread *Spread `json:"spread,omitempty"`
+	// Misdirected is set while clients' packets keep coming to a director that has given its clients away.
+	Misdirected *Misdirected `json:"misdirected,omitempty"`
 }
 
 // AddFaults adds a problem for each fault that concerns the operator. r.State must be set.
@@ -191,6 +193,9 @@ func (r *Report) Normalize() {
 	}
 	if r.Spread != nil {
 		r.Spread.normalize()
+	}
+	if r.Misdirected != nil {
+		r.Misdirected.VIPs = limitList(r.Misdirected.VIPs)
 	}
 	r.Missing = limitList(r.Missing)
 	r.Settings = limitList(r.Settings)

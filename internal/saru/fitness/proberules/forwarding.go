@@ -43,8 +43,8 @@ type ForwardingWatch struct {
 	// lostRounds counts the rounds in a row that were lost, of which the first began at firstLossAt.
 	lostRounds              int
 	firstLossAt, lastLossAt time.Duration
-	isBroken         bool
-	isOnTrial        bool
+	isBroken                bool
+	isOnTrial               bool
 }
 
 // Add takes the next round. Another master than before begins without blame.

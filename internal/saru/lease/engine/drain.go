@@ -142,6 +142,21 @@ func hasJoined(m membership.MemberInfo) bool {
 	return m.State == membership.Ready.String() || m.State == membership.Degraded.String()
 }
 
+// HoldLeave sets whether an engine that is asked to stop keeps running once it has given the share away.
+// shutdownTimeout still bounds that. HoldLeave never blocks.
+func (e *Engine) HoldLeave(on bool) {
+	e.isLeaveHeld.Store(on)
+	e.wake()
+}
+
+// HasSuccessor reports whether another director can take the share, if only as a last resort.
+func HasSuccessor(s *membership.Snapshot) bool {
+	return slices.ContainsFunc(s.Members[1:], func(m membership.MemberInfo) bool {
+		isDrained := m.Heard && m.State == membership.Draining.String() && !m.RefusesBuckets
+		return canTakeShare(m) || isDrained
+	})
+}
+
 // StartDrained makes an engine that does not run yet start without taking a share.
 func (e *Engine) StartDrained() {
 	e.tryQueueCall(func(now time.Duration) { e.core.Drain(now, true) })

@@ -41,6 +41,8 @@ type Engine struct {
 	// tickInterval is the configured time between two ticks. Core.Interval differs under a short lease.
 	tickInterval time.Duration
 	startedAt    time.Time
+	// isLeaveHeld is the value of HoldLeave.
+	isLeaveHeld atomic.Bool
 	// shutdownCtx ends when the engine must give the share away and stop.
 	shutdownCtx   context.Context
 	wantsRealtime bool

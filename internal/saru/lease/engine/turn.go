@@ -73,6 +73,7 @@ func (e *Engine) withTurnLock(f func()) {
 // advanceShutdown starts to give the share away once shutdownCtx has ended. It reports whether the
 // share is gone or the time for leaving is up.
 func (e *Engine) advanceShutdown() (gone bool) {
+	e.core.HoldLeave(e.isLeaveHeld.Load())
 	if e.shutdownCtx.Err() != nil && e.shutdownDeadline == 0 {
 		e.shutdownDeadline = e.now() + shutdownTimeout
 		e.core.Leave(e.now())

@@ -20,7 +20,6 @@
 //
 //	state.go       the state as a function of the facts; no I/O
 //	cutoff.go      when a syncd that hears no peer is at fault; no I/O
-//	drain.go       when a drain is complete; no I/O. Its linger is in settings/routed.go
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
 //	session.go     which sessions the routing daemon has; no I/O
 //	rpfilter.go    finds a reverse path filter that drops the clients' packets

@@ -26,9 +26,9 @@ const (
 	peerSearchInterval = 3 * time.Second
 	// minSessionAge tells a peer from a stranger, whose connection a routing daemon closes at once.
 	minSessionAge = 2 * time.Second
-	// sessionReportDelay is how late the other directors may learn of a further session. The search
+	// SessionReportDelay is how late the other directors may learn of a further session. The search
 	// and the age are each judged once a second, and the report must travel.
-	sessionReportDelay = peerSearchInterval + minSessionAge + 3*time.Second
+	SessionReportDelay = peerSearchInterval + minSessionAge + 3*time.Second
 )
 
 // Sockets shows this machine's TCP sockets of BGPPort. *tcpconns.PortWatcher is one.

@@ -79,59 +79,6 @@ func at(seconds float64) time.Time {
 	return testStart.Add(time.Duration(seconds * float64(time.Second)))
 }
 
-func TestDrainEndsLingerAfterLastPacket(t *testing.T) {
-	for name, tc := range map[string]struct {
-		now, lastPacket    float64
-		isLast, isStopping bool
-		want               Progress
-	}{
-		"the routers need time even without packets": {now: 2, lastPacket: -100},
-		"no packet came":                   {now: 3, lastPacket: -100, want: DrainIsComplete},
-		"a packet came lately":             {now: 12, lastPacket: 10},
-		"the linger is over":               {now: 13, lastPacket: 10, want: DrainIsComplete},
-		"the routers never follow":         {now: 30, lastPacket: 30, want: DrainIsStuck},
-		"there is nowhere to go":           {now: 3, lastPacket: 3, isLast: true, want: DrainIsStuck},
-		"the last director has no clients": {now: 4, lastPacket: 1, isLast: true, want: DrainIsComplete},
-		"a stop waits less":                {now: 10, lastPacket: 10, isStopping: true, want: DrainIsStuck},
-	} {
-		d := Drain{BeganAt: at(0), Linger: 3 * time.Second, IsStopping: tc.isStopping}
-		if got := d.Judge(at(tc.now), at(tc.lastPacket), tc.isLast); got != tc.want {
-			t.Errorf("%s: %v, want %v", name, got, tc.want)
-		}
-	}
-}
-
-func TestDrainWaitsForLateReportOfSession(t *testing.T) {
-	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackSession: true}
-	for now, want := range map[float64]Progress{7: DrainGoesOn, 8: DrainIsComplete} {
-		if got := d.Judge(at(now), at(-100), false); got != want {
-			t.Errorf("after %v s: %v, want %v", now, got, want)
-		}
-	}
-}
-
-// A session that opens during the drain ends the packets before it is reported.
-func TestDrainWaitsForReportOfSessionThatEndedPackets(t *testing.T) {
-	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, OthersLackSession: true}
-	for _, tc := range []struct {
-		now, lastPacketAt float64
-		want              Progress
-	}{{8, 5, DrainGoesOn}, {12, 5, DrainGoesOn}, {13, 5, DrainIsComplete}, {30, 30, DrainIsStuck}} {
-		if got := d.Judge(at(tc.now), at(tc.lastPacketAt), false); got != tc.want {
-			t.Errorf("after %v s, with the last packet at %v s: %v, want %v", tc.now, tc.lastPacketAt, got, tc.want)
-		}
-	}
-}
-
-func TestLastRoutedDirectorWaitsForPartnersSession(t *testing.T) {
-	d := Drain{BeganAt: at(0), Linger: 3 * time.Second, IsStopping: true, OthersLackSession: true}
-	for now, want := range map[float64]Progress{9: DrainGoesOn, 10: DrainIsStuck} {
-		if got := d.Judge(at(now), at(now), true); got != want {
-			t.Errorf("after %v s: %v, want %v", now, got, want)
-		}
-	}
-}
-
 func TestSilenceCountsOnlyAgainstManyClients(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Observation)
