@@ -15,6 +15,7 @@ import (
 	"saru/internal/saru/lease/foreign"
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
+	"saru/partition/lan"
 )
 
 // This file finds mistakes with which saru starts, and serves nobody. The operator may know
@@ -119,8 +120,8 @@ func SurveyKeys(ctx context.Context, s *settings.Share) KeySurvey {
 		if doubt := found[0].DescribeDoubt(); doubt != "" {
 			k.WrongKeyCause += " (" + doubt + ")"
 		}
-	case hearsOnlyForeignFrames(s):
-		k.WrongKeyCause = fmt.Sprintf("a director with another key sends heartbeats to the shared MAC %v", s.SharedMAC)
+	case hearsOnlyForeignFrames(ctx, s):
+		k.WrongKeyCause = "a director with another key sends heartbeats on " + s.Interface
 	default:
 		return k
 	}
@@ -164,24 +165,42 @@ func (k KeySurvey) DescribeWrongKey(wantsStart bool) string {
 	return fmt.Sprintf("%s; if that director's files are the right ones, take them by running there: "+copyFiles, k.WrongKeyCause, k.ownAddr, flags)
 }
 
-// hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. It listens at
-// the shared MAC, to which mode flood sends its heartbeats. The other
-// modes send only broadcasts, as any cluster on the LAN may.
-func hearsOnlyForeignFrames(s *settings.Share) bool {
+// hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. Mode flood sends its
+// heartbeats to the shared MAC. Mode forward broadcasts them, as any cluster on the LAN may, so only
+// those of the host that answers for the first virtual address count.
+func hearsOnlyForeignFrames(ctx context.Context, s *settings.Share) bool {
 	ifi, err := net.InterfaceByName(s.Interface)
-	if err != nil || !s.HasAddresses() || !s.Mode.UsesSharedMAC() {
+	if err != nil || !s.HasAddresses() {
+		return false
+	}
+	var from, to net.HardwareAddr
+	switch {
+	case s.Mode.UsesSharedMAC():
+		to = s.SharedMAC
+	case s.Mode.ForwardsFrames():
+		vip := s.VIPs[0].Addr()
+		// The list of the addresses' owners reports the error.
+		macByAddr, _ := lan.Probe(ctx, s.Interface, []netip.Addr{vip}, chooseProbeTime(1))
+		from = macByAddr[vip]
+		to = transport.BroadcastMAC
+		if from == nil {
+			return false
+		}
+	default:
 		return false
 	}
 	// A frame of one purpose looks foreign to the listeners of the others.
 	var listeners []*transport.FrameConn
 	for _, purpose := range []string{transport.HeartbeatKeyPurpose, floodTestKeyPurpose} {
-		frames, err := transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, purpose)
+		frames, err := transport.OpenFrameConn(ifi, to, s.Keys, purpose)
 		if err != nil {
 			// The test of flooding reports the error.
 			return false
 		}
 		defer frames.Close()
-		frames.SkipsFramesToOwnMAC, listeners = true, append(listeners, frames)
+		frames.SkipsFramesToOwnMAC = true
+		frames.OnlyFrom = from
+		listeners = append(listeners, frames)
 	}
 	time.Sleep(foreignFrameWait)
 	refused, hearsOwnKey := uint64(0), false

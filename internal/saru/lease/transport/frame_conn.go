@@ -14,6 +14,8 @@ type FrameConn struct {
 	// SkipsFramesToOwnMAC makes ReadWaitingFrames skip the frames that are addressed to the
 	// interface's own MAC.
 	SkipsFramesToOwnMAC bool
+	// OnlyFrom, unless nil, makes it skip the frames of other senders.
+	OnlyFrom net.HardwareAddr
 
 	opener *seal.Opener
 	batch  Batch
@@ -39,6 +41,9 @@ func OpenFrameConn(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring,
 func (c *FrameConn) ReadWaitingFrames(handle func(plain []byte)) (refused uint64) {
 	c.ReadWaiting(&c.batch, func(d Datagram) {
 		if c.SkipsFramesToOwnMAC && !c.IsFlooded(d) {
+			return
+		}
+		if c.OnlyFrom != nil && [6]byte(c.OnlyFrom) != d.FromMAC {
 			return
 		}
 		plain, _, _, err := c.opener.Open(nil, d.Sealed)

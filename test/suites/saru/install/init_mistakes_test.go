@@ -65,6 +65,8 @@ func TestInitNamesWrongKey(t *testing.T) {
 
 	l.Must(d1.Sh("nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; }; add rule inet fw in tcp dport 7946 drop'"))
 	checkInitStops(d2, flags+"--name lab --force", "another key sends heartbeats"+remedy)
+	// The broadcasts of a cluster with another address are no evidence.
+	l.Nodes[1].WithoutFiles().CheckOutput("init "+strings.Replace(flags, ".100:", ".101:", 1)+"--name lab --force", 0, "wrote")
 	l.Must(d1.Sh("nft delete table inet fw"))
 	d2.CheckOutput("init "+flags+"--name lab --ignore key", 0, "wrote")
 	d2.CheckOutput("check", 0, "WARNING +10.9.0.2 runs with another key")
