@@ -1,6 +1,7 @@
 package modes
 
 import (
+	"net"
 	"strings"
 	"syscall"
 	"testing"
@@ -59,6 +60,18 @@ func (s staleRouter) checkOutageIsNamed() {
 	s.other.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(1, 2))
 }
 
+// checkConnectionIsCounted opens a connection to the target's port 7, and looks for it in the status.
+func (s staleRouter) checkConnectionIsCounted() {
+	s.Helper()
+	var c net.Conn
+	s.Must(sarulab.InNamespace(s.Client, func() (err error) {
+		c, err = net.DialTimeout("tcp", net.JoinHostPort(s.Addrs.VIP, "7"), time.Second)
+		return err
+	}))
+	defer c.Close()
+	s.target.AwaitExit("status --json", 0, `"open_connections": 1`)
+}
+
 func forEachStaleRouter(t *testing.T, short string, test func(s staleRouter)) {
 	for _, name := range []string{"forward", "spread", "forward-IPv6", "spread-IPv6"} {
 		t.Run(name, func(t *testing.T) {
@@ -74,12 +87,17 @@ func forEachStaleRouter(t *testing.T, short string, test func(s staleRouter)) {
 
 func TestDrainFailsWhileRouterStillSendsClients(t *testing.T) {
 	forEachStaleRouter(t, "spread", func(s staleRouter) {
-		out, err := s.target.Saru("drain")
+		server := s.Listen(s.target.NS, "tcp", ":7")
+		defer server.Close()
+		out, err := s.target.Saru("drain", "--wait", "0s")
 		if err == nil || !strings.Contains(out, s.routerMAC()) {
 			s.Fatalf("the drain does not name the router: %v, %s", err, out)
 		}
 		s.checkServed("through the drained director")
 		s.other.AwaitExit("health", 1, s.routerMAC())
+		if strings.Contains(s.ShareKeys, "spread") {
+			s.checkConnectionIsCounted()
+		}
 		s.target.SetLink(false)
 		s.checkOutageIsNamed()
 	})
