@@ -3,6 +3,7 @@ package prober
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"saru/internal/saru/fitness/proberules"
 	"saru/internal/saru/settings"
@@ -42,6 +43,7 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 		raw := proberules.Assess(m.ownName, reports)
 		m.compareProbesWithClients(i, raw.View)
 		outranked := m.dropOutrankedViews(i, reportSets)
+		maps.DeleteFunc(p.failingSince, func(name string, _ time.Duration) bool { return !slices.Contains(names, name) })
 		for _, name := range names {
 			shown := pathAssessment{Assessment: excuseOverload(name, proberules.Assess(name, p.reportByDirector), reportSets), path: p}
 			if a, is := outranked[name]; is {
@@ -52,6 +54,9 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 			isFailing := shown.View.IsFinal() || shown.View.IsFailing() && p.cluster.ExpectsSYNACK
 			if _, isOutranked := outranked[name]; isFailing && !isOutranked && !p.isViaRouter {
 				failsDirectly[name] = true
+			}
+			if p.isViaRouter && !p.hasFailedForLong(m.now(), name, shown.View, m.settings.Lease) {
+				shown.Assessment = proberules.Assessment{View: min(shown.View, proberules.ViewDoubtful), Reporters: shown.Reporters}
 			}
 			worst := worseOf(assessments[name], shown)
 			worst.hasReducedShare = reduced[name]

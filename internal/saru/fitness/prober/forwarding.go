@@ -102,6 +102,7 @@ func (c *ForwardingCheck) testAndAct(ctx context.Context, snap *membership.Snaps
 	isMaster := master == &snap.Members[0]
 	round := proberules.ForwardingRound{
 		Master: master.Name, BeganAt: time.Since(c.startedAt), NeedsBuckets: !isMaster && master.Forwarding == membership.ForwardingUnknown,
+		IsJoining: snap.State == membership.Joining,
 	}
 	if !c.Monitor.IsProbing() {
 		c.watch = proberules.ForwardingWatch{}
@@ -116,7 +117,7 @@ func (c *ForwardingCheck) testAndAct(ctx context.Context, snap *membership.Snaps
 		if err != nil {
 			return err
 		}
-		if isLossExplained(&after, &round) {
+		if !round.IsJoining && isLossExplained(&after, &round) {
 			round.Result = proberules.RoundUntested
 		}
 		snap = &after

@@ -57,6 +57,8 @@ type probePath struct {
 	// isUsable means that failures on this path are reported. The path through the
 	// router becomes usable once a probe was answered on it.
 	isUsable bool
+	// failingSince has the directors whose probes through the router fail.
+	failingSince map[string]time.Duration
 	// testProbesSent counts the probes that were sent while the path was not usable.
 	testProbesSent int
 	// testProbesPausedUntil is when the next test probes may be sent.
@@ -88,7 +90,7 @@ type probePath struct {
 }
 
 func newProbePath(node string, shares int, is4, routed bool) *probePath {
-	return &probePath{is4: is4, isViaRouter: routed, isUsable: !routed, scheduler: proberules.NewScheduler(node, max(1, shares)), resetTTLByDirector: map[string]uint8{}}
+	return &probePath{is4: is4, isViaRouter: routed, isUsable: !routed, scheduler: proberules.NewScheduler(node, max(1, shares)), resetTTLByDirector: map[string]uint8{}, failingSince: map[string]time.Duration{}}
 }
 
 func (p *probePath) String() string {

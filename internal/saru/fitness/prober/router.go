@@ -4,6 +4,7 @@ import (
 	"hash/crc32"
 	"maps"
 	"slices"
+	"time"
 
 	"saru/internal/saru/fitness/proberules"
 )
@@ -55,6 +56,22 @@ func (p *probePath) dropReportsOnOtherRouters(reports map[string]proberules.Repo
 			dropFailures(r)
 		}
 	}
+}
+
+// hasFailedForLong takes a director's view through the router, and reports whether it has been failing for
+// longer than a failover explains. In mode forward these probes all pass the master, so its death fails
+// them for a lease, and the directors notice the end at different moments.
+func (p *probePath) hasFailedForLong(now time.Duration, name string, v proberules.View, lease time.Duration) bool {
+	since, isKnown := p.failingSince[name]
+	switch {
+	case !v.IsFailing():
+		delete(p.failingSince, name)
+		return false
+	case !isKnown:
+		p.failingSince[name] = now
+		return false
+	}
+	return now-since >= lease+proberules.StaleViewTime+2*p.scheduler.ProbeInterval()
 }
 
 // isAnsweredThroughRouter reports whether the router has passed on probes that were answered.

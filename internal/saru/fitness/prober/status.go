@@ -114,9 +114,6 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 		if name == m.ownName {
 			status.HasIdleClients = areOwnClientsIdle
 		}
-		if assessment.path.isViaRouter && time.Since(status.ResultChangedAt) < proberules.ClientNewsTime {
-			status.HasIdleClients = true
-		}
 		m.statusByDirector[name] = status
 		failsLikeAll := status.IsUnanswered() && assessment.AllDirectorsFail
 		failsClients := status.IsAtFault || failsLikeAll

@@ -59,9 +59,6 @@ const (
 	// HealthCheckTime is how long an owner waits if its own kernel answers, and no real server does. By then
 	// the standby's health checks have found a failure of the servers.
 	HealthCheckTime = 30 * time.Second
-	// ClientNewsTime is how long a director takes to learn of failed probes, and to answer with news of
-	// its clients. If only probes through the router fail, its clients count as idle meanwhile.
-	ClientNewsTime = 4 * AssessInterval
 )
 
 // A director finds its own failure: by its listener on a LAN, and by probing itself in mode routed.

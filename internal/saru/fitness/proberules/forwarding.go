@@ -32,6 +32,8 @@ type ForwardingRound struct {
 	BeganAt, EndedAt time.Duration
 	// LosesOwnPackets is as in Cluster.
 	LosesOwnPackets bool
+	// IsJoining means that the director may not have sent heartbeats yet. The master returns no stranger's probes.
+	IsJoining bool
 	// NeedsBuckets means that the master returns only probes of the director's buckets, as release 0.6.0 does.
 	NeedsBuckets bool
 }
@@ -67,6 +69,11 @@ func (w *ForwardingWatch) Add(r ForwardingRound) {
 }
 
 func (w *ForwardingWatch) addLoss(r ForwardingRound) {
+	if r.IsJoining {
+		w.lostRounds = 1
+		w.firstLossAt = r.EndedAt
+		return
+	}
 	if w.lostRounds == 0 {
 		w.firstLossAt = r.BeganAt
 	}

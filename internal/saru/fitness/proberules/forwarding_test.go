@@ -37,6 +37,7 @@ func TestForwardingIsBrokenByLastingLossAndRecoversSlowly(t *testing.T) {
 		"a filter that goes":   {ForwardingRound{}, "rllrrrrrrrrrr", ".?BBBBBBBBBB."},
 		"a filter that flaps":  {ForwardingRound{}, "llrrrrrlrrrrr", "?BBBBBBBBBBBB"},
 		"an own lossy link":    {ForwardingRound{LosesOwnPackets: true}, "llllllll", "???????B"},
+		"a long start":         {ForwardingRound{IsJoining: true}, "lllllr", "?????."},
 		"no needless trial":    {ForwardingRound{}, "ll" + u29 + "u", "?B" + b29 + "B"},
 		"a trial that fails":   {ForwardingRound{NeedsBuckets: true}, "ll" + u29 + "uulu", "?B" + b29 + "TTBB"},
 		"a trial that is good": {ForwardingRound{NeedsBuckets: true}, "ll" + u29 + "ur", "?B" + b29 + "T."},

@@ -182,7 +182,15 @@ func TestDirectorKeepsItsClientsWhileSomeAreForwarded(t *testing.T) {
 	for _, n := range s.Nodes {
 		n.SetKeys(`timing.lease = "3.4s"`)
 	}
-	master, other := s.StartAndAwaitProbes()
+	master, other := s.Nodes[0], s.Nodes[1]
+	master.Start()
+	s.AwaitBuckets("one serves", s.SharedBy(1))
+	// The master hears nothing of a director that listens at its start.
+	other.Start()
+	s.AwaitBuckets("both share", s.IsEvenlyShared)
+	if other.CountLogText(blameOf(master)) > 0 {
+		t.Error("the master was blamed at the start")
+	}
 	checkShareStays := func(d time.Duration) {
 		t.Helper()
 		for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(sarulab.Pace.PollInterval) {
