@@ -57,6 +57,9 @@ const (
 // ImpactOnAllClients is the Impact of a fault that leaves no client served.
 const ImpactOnAllClients = "clients get nothing"
 
+// ImpactOfUnprovenRoute is the Impact where no client is known to reach any director.
+const ImpactOfUnprovenRoute = "all clients may get nothing"
+
 // IsActive reports whether f is a fault, rather than the end of one.
 func (f Fault) IsActive() bool { return f.Message != "" }
 

@@ -17,9 +17,9 @@ type Misdirected struct {
 	VIPs []netip.Addr `json:"addresses,omitempty"`
 }
 
-// isBypassed reports whether the member knows that the routers send all clients to a director that has gone.
+// isBypassed reports whether all clients went to a director that has gone, and none has reached the member since.
 func (m *Member) isBypassed() bool {
 	return m.Report != nil && slices.ContainsFunc(m.Report.Problems, func(p Problem) bool {
-		return p.hasSource(fault.SourceRouters) && p.Level == NotServed && p.Effect == fault.ImpactOnAllClients
+		return p.hasSource(fault.SourceRouters) && (p.Effect == fault.ImpactOnAllClients || p.Effect == fault.ImpactOfUnprovenRoute)
 	})
 }

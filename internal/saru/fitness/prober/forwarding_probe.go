@@ -22,6 +22,9 @@ import (
 const probesPerRound = 16
 
 // sendRound sends a probe of each family to the master's MAC. open and rest are this director's buckets.
+//
+// BUG(forwarding): With sense = "src-addr" all probes fall into one bucket. Beside a master of release 0.6.0,
+// a director tests nothing unless it has that bucket. So a trial may last until the master is upgraded.
 func (c *ForwardingCheck) sendRound(mac [6]byte, open, rest partition.Set, needsBuckets bool) proberules.RoundResult {
 	if s := c.Settings(); s != c.settings {
 		c.settings = s

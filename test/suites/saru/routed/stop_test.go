@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/test/lib/sarulab"
 )
@@ -40,5 +41,27 @@ func TestStopFailsWhileRouterHasNoOtherRoute(t *testing.T) {
 	d2.AwaitHealth(verdict.NotServed, sarulab.DirectorsServe(0, 2))
 	d2.AwaitRoutedProblem("import filter")
 	l.RouteTo(d2)
+	d2.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(1, 2))
+}
+
+// The clients pause during the stop, so only the past hints at the missing route.
+func TestDirectorThatNeverGotPacketsIsNotSaidToServeAlone(t *testing.T) {
+	l := sarulab.NewRoutedNetwork(t, 2, "")
+	d1, d2 := l.Nodes[0], l.Nodes[1]
+	l.RouteTo(d1)
+	l.StartReady()
+	d1.AcceptConnections()
+	d2.AcceptConnections()
+	l.Must(l.ConnectTo(sarulab.RoutedVIP))
+	d2.AwaitStatus("d1 reports its client", func(st *api.Status) bool { return st.Members[1].Route != nil && st.Members[1].Route.Clients > 0 })
+	time.Sleep(time.Second)
+	d1.Signal(syscall.SIGTERM)
+	if code := d1.Wait(); code != 0 {
+		t.Errorf("the stop ends with status %d", code)
+	}
+	d2.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(0, 2))
+	d2.AwaitRoutedProblem("import filter")
+	l.RouteTo(d2)
+	l.Must(l.ConnectTo(sarulab.RoutedVIP))
 	d2.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(1, 2))
 }
