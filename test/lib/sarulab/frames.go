@@ -55,6 +55,5 @@ func SendFrames(frame []byte, count int) error {
 
 // These match what libvirt's filter no-arp-mac-spoofing drops, and its equivalent for IPv6.
 const (
-	ARPWithSharedMAC           = "arp saddr ether 02:00:5e:00:01:01"
-	AdvertisementWithSharedMAC = "icmpv6 type nd-neighbor-advert @th,208,48 0x02005e000101"
+	ARPWithSharedMAC = "arp saddr ether 02:00:5e:00:01:01"
 )
