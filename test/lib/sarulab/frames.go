@@ -53,7 +53,5 @@ func SendFrames(frame []byte, count int) error {
 	return err
 }
 
-// These match what libvirt's filter no-arp-mac-spoofing drops, and its equivalent for IPv6.
-const (
-	ARPWithSharedMAC = "arp saddr ether 02:00:5e:00:01:01"
-)
+// ARPWithSharedMAC matches what libvirt's filter no-arp-mac-spoofing drops.
+const ARPWithSharedMAC = "arp saddr ether 02:00:5e:00:01:01"
