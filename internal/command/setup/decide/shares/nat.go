@@ -192,7 +192,7 @@ func (b *builder) attachNATInside(in *spec.NATInside) error {
 	case 1:
 		users[0].NATInside = in
 	default:
-		return config.Invalidf("the services on %s and on %s use NAT, and need a gateway each; use --mode flood --gateway none, then write [share.inside] for each", users[0].Device, users[1].Device)
+		return config.Invalidf("the services on %s and on %s use NAT, and need a gateway each; add --gateway none, then write [share.inside] for each", users[0].Device, users[1].Device)
 	}
 	return nil
 }
