@@ -117,7 +117,7 @@ func (s *Share) HasFilter() bool { return s.HasAddresses() && !s.HasNoFilter() }
 // 0.6.0. The router learns the master's MAC from the answer to its next request. Other shares are spared
 // the second MAC, which makes some interfaces promiscuous.
 func (s *Share) AcceptsSharedMAC() bool {
-	hasFormerMAC := s.File.Share.MAC != "" || s.File.Share.hasDefaultMode
+	hasFormerMAC := s.File.Share.MAC != "" || s.File.Share.hasDefaultMode && s.Backend != BackendNfqueue
 	return s.Mode.UsesSharedMAC() || s.Mode.ForwardsFrames() && hasFormerMAC
 }
 
@@ -169,6 +169,8 @@ func (f *File) validateMode(s *Share) (err error) {
 	switch {
 	case !s.Mode.UsesSharedMAC() && !s.Mode.ForwardsFrames() && c.MAC != "":
 		return config.Invalidf("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
+	case s.Mode.ForwardsFrames() && c.MAC != "" && s.Backend == BackendNfqueue:
+		return config.Invalidf("share.mac = %q: in mode %q, backend %q accepts only the interface's own address; remove the key", c.MAC, s.Mode, s.Backend)
 	case s.Mode.ForwardsFrames() && s.UsesXDP:
 		return config.Invalidf("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
 	case c.Inside != nil && (s.Mode.ForwardsFrames() || s.Backend == BackendNfqueue):

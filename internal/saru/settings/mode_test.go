@@ -12,6 +12,8 @@ func TestKeyThatDoesNotFitModeIsRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		"mode = 'single'; prefer = ['d1', 'lb@10.9.0.3']; failback = false; backend = 'bpf'": "",
 		"mode = 'auto'; mac = '02:00:00:00:00:01'":                                           "",
+		"mode = 'forward'; mac = '02:00:00:00:00:01'; backend = 'nfqueue'":                   "share.mac",
+		"backend = 'nfqueue'":                               "",
 		"mode = 'vrrp'":                                     `"single", "routed" or "spread"`,
 		"prefer = ['d1']":                                   "share.prefer",
 		"mode = 'forward'; failback = false":                "share.failback",

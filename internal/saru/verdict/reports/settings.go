@@ -43,8 +43,10 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 	if s.Mode.DealsAddresses() {
 		all = append(all, verdict.NewSetting("share.next_hops", formatSet(settings.VIPTexts(s.NextHops))))
 	}
-	if s.Mode.UsesSharedMAC() {
+	if s.AcceptsSharedMAC() {
 		all = append(all, verdict.NewSetting("share.mac", s.SharedMAC.String()))
+	} else if s.Mode.ForwardsFrames() {
+		all = append(all, verdict.NewSetting("share.mac", "none"))
 	}
 	// In mode routed an empty list means that there is no election, on which the directors must agree too.
 	if s.ElectsOwner() || s.Mode.IsRouted() {
