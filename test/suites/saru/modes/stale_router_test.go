@@ -1,6 +1,7 @@
 package modes
 
 import (
+	"fmt"
 	"net"
 	"strings"
 	"syscall"
@@ -69,7 +70,15 @@ func (s staleRouter) checkConnectionIsCounted() {
 		return err
 	}))
 	defer c.Close()
-	s.target.AwaitExit("status --json", 0, `"open_connections": 1`)
+	client := s.target.AwaitGossip()
+	client.CountsConns = true
+	s.EventuallyWithin(5*time.Second, "the connection is counted", func() string {
+		st, err := client.Status(s.Context(), "")
+		if err != nil || st.OpenConns == nil || *st.OpenConns == 0 {
+			return fmt.Sprintf("no connection is counted (%v)", err)
+		}
+		return ""
+	})
 }
 
 func forEachStaleRouter(t *testing.T, short string, test func(s staleRouter)) {
