@@ -87,7 +87,7 @@ func (w *routeWriter) store(r nft.Routes) {
 		}
 		open := bitOf(r.Open, b)
 		var owner uint64
-		if open != 0 && open == rest {
+		if open != 0 && open == rest && !r.AreWatched {
 			owner = macToNumber(r.Open[b])
 		}
 		w.routes[b].rest.Store(rest)

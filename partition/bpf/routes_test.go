@@ -38,6 +38,8 @@ func TestXDPHandsOnOnlyFramesThatNeedNoCopy(t *testing.T) {
 	toOwner := nft.Routes{Open: map[int]nft.MAC{0: owner}, Rest: map[int]nft.MAC{0: owner}, All: []nft.MAC{owner, other}}
 	toBoth := toOwner
 	toBoth.AlsoRest = map[int][]nft.MAC{0: {other}}
+	watched := toOwner
+	watched.AreWatched = true
 	const drop, pass, transmit = 1, 2, 3
 	for _, c := range []struct {
 		name     string
@@ -52,6 +54,7 @@ func TestXDPHandsOnOnlyFramesThatNeedNoCopy(t *testing.T) {
 		{"for another host", toOwner, nft.Desired{}, router, other, pass},
 		{"moving", toOwner, nft.Desired{Rest: partition.SetOf(0)}, router, own, pass},
 		{"for two directors", toBoth, nft.Desired{}, router, own, pass},
+		{"during a drain", watched, nft.Desired{}, router, own, pass},
 		{"without a route", nft.Routes{}, nft.Desired{}, router, own, pass},
 		{"ours before the routes say so", toOwner, allBucketsOpen, router, own, pass},
 	} {

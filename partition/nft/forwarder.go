@@ -101,6 +101,9 @@ type Routes struct {
 	Held partition.Set
 	// All lists the other directors' MACs, sorted. There are at most MaxPeers.
 	All []MAC
+	// AreWatched makes every frame reach the interface's packet sockets before it is forwarded. Only
+	// XDP would take it earlier.
+	AreWatched bool
 }
 
 // Check returns an error if r has too many directors.

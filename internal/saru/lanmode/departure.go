@@ -179,7 +179,7 @@ func (d *departure) beginLocked(ctx context.Context) error {
 
 func (d *departure) readLocked(ctx context.Context, now time.Time) error {
 	m := d.mode
-	// XDP takes its packets away before any socket sees them. In mode forward the master sends those.
+	// XDP takes its packets away before any socket sees them. In mode forward it takes only those that the master sends.
 	if n := m.FastPath.ReadStats().Packets; m.spread != nil && n != d.fastPathPackets {
 		d.fastPathPackets = n
 		d.senders.Note(now)

@@ -197,7 +197,10 @@ func (m *forwardMode) currentRoutes(ctx context.Context, refresh bool) nft.Route
 	if last := &m.lastRoutes; !slices.Equal(all, last.holdings) || !maps.Equal(m.macByDirector, last.macByDirector) {
 		*last = computedRoutes{m.routesFor(all[0], all[1:]), all, maps.Clone(m.macByDirector)}
 	}
-	return m.lastRoutes.routes
+	routes := m.lastRoutes.routes
+	// A drain or a stop looks for the packets that still come to a former master.
+	routes.AreWatched = !m.common.Engine.AnswersForVIPs()
+	return routes
 }
 
 // routesFor returns routes that keep the buckets of own here, and forward the others' buckets.

@@ -74,7 +74,9 @@ func TestOnlyModeFloodShowsClientsPacketsToOtherHosts(t *testing.T) {
 	for _, c := range []struct {
 		name, flags string
 		// edit changes the file that 'saru init' has written.
-		edit            string
+		edit string
+		// onServers undoes what the lab has set up for direct routing.
+		onServers       string
 		mode            string
 		isLocal, isLong bool
 	}{
@@ -82,8 +84,8 @@ func TestOnlyModeFloodShowsClientsPacketsToOtherHosts(t *testing.T) {
 		{name: "flood", flags: servers + " --mode flood", mode: "flood"},
 		{name: "stored auto", flags: servers, edit: "share.mode = 'auto'", mode: "forward", isLong: true},
 		{name: "no mode", flags: servers, edit: "share.mode =", mode: "forward", isLong: true},
-		{name: "NAT", flags: "--servers 192.168.6.21,192.168.6.22 --gateway 192.168.6.1", mode: "single", isLong: true},
-		{name: "full NAT", flags: servers + " --full_nat", mode: "single", isLong: true},
+		{name: "NAT", flags: "--servers 192.168.6.21,192.168.6.22 --gateway 192.168.6.1", onServers: "ip address flush dev eth0; ip route replace default via 192.168.6.1", mode: "single", isLong: true},
+		{name: "full NAT", flags: servers + " --full_nat", onServers: "ip address del 10.9.0.100/32 dev lo", mode: "single", isLong: true},
 		{name: "conversion", flags: "--from CONF", mode: "single", isLong: true},
 		{name: "proxy", mode: "single", isLocal: true, isLong: true},
 		{name: "sticky proxy", flags: "--sticky", mode: "forward", isLocal: true, isLong: true},
@@ -105,10 +107,8 @@ func TestOnlyModeFloodShowsClientsPacketsToOtherHosts(t *testing.T) {
 			} else {
 				s.serveEcho(echoPort)
 			}
-			if c.name == "NAT" {
-				for _, r := range s.lab.RealServers {
-					s.runOn(r, "sh", "-ec", "ip address flush dev eth0; ip route replace default via 192.168.6.1")
-				}
+			for _, r := range s.lab.RealServers {
+				s.runOn(r, "sh", "-ec", c.onServers)
 			}
 			conf := filepath.Join(s.dir, "keepalived.conf")
 			s.must(os.WriteFile(conf, fmt.Appendf(nil, bystandersKeepalivedConf, echoPort), 0o600))

@@ -2,6 +2,8 @@ package datapath
 
 import (
 	"fmt"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -37,6 +39,28 @@ func TestFastPathCarriesForwardedPackets(t *testing.T) {
 			stop()
 			l.CheckNoDuplicates()
 		})
+	}
+}
+
+// XDP would hand the packets on before the stopping director could see them.
+func TestStopSeesStaleARPEntryDespiteXDP(t *testing.T) {
+	need.IPVS(t, need.CountedClock)
+	need.BPF(t)
+	need.Long(t)
+	// TestStopServesOnAndFailsWhileRouterStillSendsClients shows this without the fast path.
+	need.Variation(t)
+	l := newFastPathPair(t, "forward", "xdp")
+	l.Start()
+	d1 := l.Nodes[0]
+	client := l.NewNS()
+	l.Plug(client, "br0", "client", "10.9.0.1")
+	mac := strings.Fields(l.RunIn(d1.NS, "ip -br link show eth0"))[2]
+	l.RunIn(client, "ip neigh replace "+sarulab.VIP4+" dev eth0 nud permanent lladdr "+mac)
+	defer l.StartClientIn(client)()
+	awaitFastPackets(d1, "xdp")
+	d1.Signal(syscall.SIGTERM)
+	if code := d1.Wait(); code != 1 || d1.CountLogText("still sends packets for "+sarulab.VIP4) == 0 {
+		t.Errorf("the stop ends with status %d, or its log does not name the sender", code)
 	}
 }
 
