@@ -61,10 +61,10 @@ func TestRoutedTCPPassesNoChain(t *testing.T) {
 	s.assertAlive("without chains", s.openFlows(s.lab.Clients[0], "tcp", 3, s.services(ipipPort)...))
 }
 
-func TestFloodedPacketsPassOnlyTheChainThatFailsClosed(t *testing.T) {
+func TestClientsPacketsPassOnlyTheChainThatFailsClosed(t *testing.T) {
 	need.Long(t)
 	s := newIPVSCluster(t, lab.Topology{Name: "hooks", Directors: 2, RealServers: 1, Clients: 1, Services: nameServices[:1]},
-		clusterOptions{shareConfig: "mode = 'flood'", ownBackend: "auto", resetDelay: settings.AdvisedTCPResetDelay})
+		clusterOptions{ownBackend: "auto", resetDelay: settings.AdvisedTCPResetDelay})
 	s.awaitAllBucketsServed()
 	for _, d := range s.lab.Directors {
 		s.eventually("one chain is in the way", func() error {

@@ -16,6 +16,8 @@ func TestFastPathCarriesForwardedPackets(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.BPF(t)
 	need.Long(t)
+	// TestFastPathFlowsSurvivePowerCutInModeForward shows this with TCP and syncd.
+	need.Variation(t)
 	for _, hook := range []string{"tc", "xdp"} {
 		t.Run(hook, func(t *testing.T) {
 			l := newFastPathPair(t, "forward", hook)
@@ -68,6 +70,8 @@ func TestFastPathInModeForwardWorksBesideRelease(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.BPF(t)
 	need.Long(t)
+	// TestFastPathFlowsSurvivePowerCutInModeForward shows this without the older release.
+	need.Variation(t)
 	l := newFastPathPair(t, "forward", "tc")
 	d1, d2 := l.Nodes[0], l.Nodes[1]
 	d2.EditOwnConfig(`fast_path = "tc"`, "")
