@@ -33,6 +33,9 @@ const (
 //
 // While the test fails, this director takes no buckets unless it is the master (rule M11 of
 // docs/internals/protocol.md). The test needs no buckets, so the return costs no client.
+//
+// BUG(forwarding): A filter that drops only the probe leaves all clients to the master. Forwarded clients
+// cannot disprove the test, because a director that starts, or has given its buckets away, gets none.
 type ForwardingCheck struct {
 	Engine *engine.Engine
 	// Monitor has share.probe, and the results of the other probes.
@@ -176,7 +179,7 @@ func (c *ForwardingCheck) describeFault(self, master string, mustDegrade bool) f
 	f.Impact = "the clients of " + self + " get nothing"
 	f.FailsClients = !c.watch.IsOnTrial()
 	f.Message = fmt.Sprintf("the master %s does not pass packets on to it", master)
-	f.Remedy = fmt.Sprintf("let the switch or hypervisor accept any source address from %s, and check the log of %[1]s", master)
+	f.Remedy = fmt.Sprintf("let the switch or hypervisor accept any source address from %s, and pass resets to TCP port %d between the directors; check the log of %[1]s", master, discardPort)
 	switch {
 	case mustDegrade && c.watch.IsOnTrial():
 		f.Harm = fault.HarmPast

@@ -97,6 +97,17 @@ func TestMasterThatCannotForwardServesAllClients(t *testing.T) {
 	}
 }
 
+func TestRemedyNamesPortOfDroppedProbe(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	s := newFilteringSwitch(t, sarulab.ProbedOptions{})
+	master, other := s.StartAndAwaitProbes()
+	s.DropAtSwitch("egress", "tcp dport 9 tcp flags == rst", master)
+	other.AwaitLANFault(blameOf(master))
+	other.AwaitStatusText("TCP port 9")
+	s.awaitServedWithin(time.Second)
+}
+
 // The cluster then works like VRRP: whoever gets the packets serves everybody.
 func TestClusterServesWhereAllPortsFilterSources(t *testing.T) {
 	s := newFilteringSwitch(t, sarulab.ProbedOptions{Directors: 3})
