@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,6 +26,8 @@ const (
 	quietTime = time.Second
 	// departurePollInterval is how often a drain or a stop looks for packets.
 	departurePollInterval = 50 * time.Millisecond
+	// reportFetchTime is how long the other directors may take to fetch a changed report.
+	reportFetchTime = 2 * time.Second
 
 	remedyForStaleEntry = "clear or correct that host's ARP or neighbour entry, and let it accept gratuitous ARP"
 )
@@ -44,6 +47,9 @@ type departure struct {
 	arrivals *drain.Arrivals
 	beganAt  time.Time
 	senders  drain.Senders
+	// faultMessage is that of the current fault. withdrawnAt is when reported last became nil.
+	faultMessage string
+	withdrawnAt  time.Time
 	// fastPathPackets is the fast path's count at the last look.
 	fastPathPackets uint64
 }
@@ -59,22 +65,24 @@ func (d *departure) tasks() []task.Task {
 
 // drain runs giveShareAway, and returns when that has ended and the clients' packets have too.
 func (d *departure) drain(ctx context.Context, giveShareAway func() error) error {
+	requestedAt := time.Now()
 	result := make(chan error, 1)
 	go func() { result <- giveShareAway() }()
 	// The silence begins to count while the buckets are still moving.
 	for len(result) == 0 && task.Pause(ctx, departurePollInterval) {
-		_, _, _ = d.look(ctx) // The next look reports a failure that lasts.
+		_, _, _ = d.look(ctx, requestedAt) // The next look reports a failure that lasts.
 	}
 	if err := <-result; err != nil {
 		return err
 	}
 	for {
-		switch progress, isLeaving, err := d.look(ctx); {
+		switch progress, isLeaving, err := d.look(ctx, requestedAt); {
 		case err != nil:
 			return fmt.Errorf("drained, but saru cannot tell whether packets still come: %w", err)
 		case !isLeaving:
 			return errors.New("the drain was cancelled by 'saru undrain'")
 		case progress == drain.IsComplete:
+			d.withdrawAlarm(ctx)
 			return nil
 		case progress == drain.IsStuck:
 			return fmt.Errorf("drained, but %s, so a shutdown would cut clients off; %s", d.describePackets(), remedyForStaleEntry)
@@ -94,25 +102,29 @@ func (d *departure) holdStop(ctx context.Context) error {
 		return nil
 	}
 	d.stopError = d.awaitLastPacketOfStop(ctx)
-	d.isOver.Store(ctx.Err() == nil)
 	d.mode.Engine.HoldLeave(false)
 	<-ctx.Done()
 	return nil
 }
 
 func (d *departure) awaitLastPacketOfStop(ctx context.Context) error {
-	for {
+	for requestedAt := time.Now(); ; {
 		snap, err := d.mode.Engine.Snapshot(ctx)
 		if err != nil || !engine.HasSuccessor(&snap) {
 			return nil // The packets have nowhere else to go.
 		}
-		switch progress, _, err := d.look(ctx); {
+		switch progress, _, err := d.look(ctx, requestedAt); {
 		case err != nil:
 			d.mode.Log.Warn("stopping without knowing whether packets still come", "err", err)
 			return nil
 		case progress == drain.IsComplete:
-			return nil
+			// The others go by the last report that they have fetched.
+			if withdrawnAt := d.withdrawAlarm(ctx); time.Since(withdrawnAt) >= reportFetchTime {
+				d.isOver.Store(true)
+				return nil
+			}
 		case progress == drain.IsStuck:
+			d.isOver.Store(true)
 			return fmt.Errorf("stopped although %s, so clients are cut off; %s", d.describePackets(), remedyForStaleEntry)
 		}
 		task.Pause(ctx, departurePollInterval)
@@ -122,28 +134,45 @@ func (d *departure) awaitLastPacketOfStop(ctx context.Context) error {
 // reportMisdirectedPackets keeps the fault and the report current, until ctx ends.
 func (d *departure) reportMisdirectedPackets(ctx context.Context) error {
 	defer d.end()
-	for shown := ""; task.AwaitNextPeriod(ctx, time.Second); {
-		_, _, _ = d.look(ctx) // A drain or a stop reports the error.
-		packets := d.findLastingPackets()
-		d.reported.Store(packets)
-		f := fault.Fault{Source: fault.SourceRouters, Subject: fault.SubjectMisdirected}
-		if packets != nil {
-			f.Impact = "its shutdown would cut clients off"
-			f.Message = "it is drained, but " + describeMisdirected(packets)
-			f.Remedy = remedyForStaleEntry
-		}
-		if f.Message != shown {
-			shown = f.Message
-			d.mode.Engine.SetFault(ctx, f)
-			d.mode.Reports.RequestRenewal()
-		}
+	for task.AwaitNextPeriod(ctx, time.Second) {
+		_, _, _ = d.look(ctx, time.Time{}) // A drain or a stop reports the error.
+		d.mu.Lock()
+		d.publishLocked(ctx)
+		d.mu.Unlock()
 	}
 	return nil
 }
 
+// withdrawAlarm forgets the packets once a drain or a stop is complete. It returns when the last alarm ended.
+func (d *departure) withdrawAlarm(ctx context.Context) time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.senders = drain.Senders{}
+	d.publishLocked(ctx)
+	return d.withdrawnAt
+}
+
+func (d *departure) publishLocked(ctx context.Context) {
+	f := fault.Fault{Source: fault.SourceRouters, Subject: fault.SubjectMisdirected}
+	if d.senders.IsLasting(time.Now()) {
+		packets := d.senders.Describe()
+		d.reported.Store(packets)
+		f.Impact = "its shutdown would cut clients off"
+		f.Message = "it is drained, but " + describeMisdirected(packets)
+		f.Remedy = remedyForStaleEntry
+	} else if d.reported.Swap(nil) != nil {
+		d.withdrawnAt = time.Now()
+	}
+	if f.Message != d.faultMessage {
+		d.faultMessage = f.Message
+		d.mode.Engine.SetFault(ctx, f)
+		d.mode.Reports.RequestRenewal()
+	}
+}
+
 // look reads the packets that have come, and returns the progress of the drain or stop. isLeaving is false
 // if there is neither.
-func (d *departure) look(ctx context.Context) (_ drain.Progress, isLeaving bool, err error) {
+func (d *departure) look(ctx context.Context, requestedAt time.Time) (_ drain.Progress, isLeaving bool, err error) {
 	e := d.mode.Engine
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -161,17 +190,13 @@ func (d *departure) look(ctx context.Context) (_ drain.Progress, isLeaving bool,
 	}
 	now := time.Now()
 	err = d.readLocked(ctx, now)
-	wait := drain.Wait{BeganAt: d.beganAt, Linger: quietTime, IsStopping: e.IsShuttingDown()}
+	wait := drain.Wait{BeganAt: d.beganAt, RequestedAt: requestedAt, Linger: quietTime, IsStopping: e.IsShuttingDown()}
 	return wait.Judge(now, d.senders.LastPacketAt(), false), true, err
 }
 
-func (d *departure) beginLocked(ctx context.Context) error {
+func (d *departure) beginLocked(ctx context.Context) (err error) {
 	m := d.mode
-	directors, err := m.Engine.MACsByDirector(ctx)
-	if err != nil {
-		return err
-	}
-	d.arrivals, err = drain.OpenArrivals(m.Settings.Start.Interface, m.Settings.VIPs(), slices.Collect(maps.Values(directors)))
+	d.arrivals, err = m.openClientArrivals(ctx, m.Settings.VIPs())
 	d.beganAt = time.Now()
 	d.fastPathPackets = m.FastPath.ReadStats().Packets
 	return err
@@ -185,6 +210,15 @@ func (d *departure) readLocked(ctx context.Context, now time.Time) error {
 		d.senders.Note(now)
 	}
 	return m.readClientPackets(ctx, now, d.arrivals, &d.senders)
+}
+
+// openClientArrivals watches the packets of all senders but the directors and the ignored ones.
+func (m *Mode) openClientArrivals(ctx context.Context, vips []netip.Prefix, ignored ...[6]byte) (*drain.Arrivals, error) {
+	directors, err := m.Engine.MACsByDirector(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return drain.OpenArrivals(m.Settings.Start.Interface, vips, slices.AppendSeq(ignored, maps.Values(directors)))
 }
 
 // readClientPackets adds the packets that have arrived to senders, apart from the directors' own.
@@ -204,16 +238,6 @@ func (m *Mode) readClientPackets(ctx context.Context, now time.Time, from *drain
 		}
 	}
 	return err
-}
-
-// findLastingPackets returns nil unless packets keep arriving.
-func (d *departure) findLastingPackets() *verdict.Misdirected {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !d.senders.IsLasting(time.Now()) {
-		return nil
-	}
-	return d.senders.Describe()
 }
 
 func (d *departure) describePackets() string {

@@ -73,10 +73,12 @@ func (m *Mode) restoreConnections(ctx context.Context) error {
 // AwaitFlowsGone waits until the routers have moved the flows away from a stopping syncd, or until it
 // is clear that they will not.
 func (m *Mode) AwaitFlowsGone(ctx context.Context) {
-	for m.canOthersServeMirroredFlows(ctx) {
+	for requestedAt := time.Now(); m.canOthersServeMirroredFlows(ctx); {
 		state := m.current.Load()
 		now, lastPacketAt, err := m.readTraffic()
-		d := drain.Wait{BeganAt: state.since, Linger: m.loadSettings().Linger, IsStopping: true, TrustedUntil: m.fitChecks.TrustedUntil()}
+		d := drain.Wait{
+			BeganAt: state.since, RequestedAt: requestedAt, Linger: m.loadSettings().Linger, IsStopping: true, TrustedUntil: m.fitChecks.TrustedUntil(),
+		}
 		// A floating address stays with the elected director, whatever its route is.
 		isOver := state.State != advertise.Ready && d.Judge(now, lastPacketAt, m.Settings.Start.ElectsOwner()) != drain.GoesOn
 		if err != nil || isOver || !task.Pause(ctx, drainPollInterval) {

@@ -106,4 +106,36 @@ func TestClientsAreStrandedOnlyWhileTheirDirectorIsGone(t *testing.T) {
 	check("when it has gone again", false, report, 1)
 	s.Forget("d1")
 	check("when its clients have come here", false, report, 0)
+	check("while it stops", true, report, 0)
+	check("when it has withdrawn the report just before it left", false, &verdict.Report{}, 0)
+}
+
+func TestPatienceCountsFromLatestRequest(t *testing.T) {
+	w := Wait{BeganAt: at(0), RequestedAt: at(60), Linger: time.Second, IsStopping: true}
+	for name, c := range map[string]struct {
+		now, lastPacket float64
+		want            Progress
+	}{
+		"after a completed drain": {60, 1, IsComplete},
+		"a stray packet":          {60, 59.5, GoesOn},
+		"a stale router at first": {69, 69, GoesOn},
+		"a stale router at last":  {70, 70, IsStuck},
+	} {
+		if got := w.Judge(at(c.now), at(c.lastPacket), false); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyAlarmAboutAllClientsLasts(t *testing.T) {
+	for name, c := range map[string]struct{ isRouter, hasOtherSenders, expires bool }{
+		"the only router": {isRouter: true},
+		"a second router": {isRouter: true, hasOtherSenders: true, expires: true},
+		"a host":          {expires: true},
+	} {
+		d := Departure{At: at(0), Misdirected: verdict.Misdirected{IsRouter: c.isRouter}, HasOtherSenders: c.hasOtherSenders}
+		if d.IsExpired(at(600)) || d.IsExpired(at(601)) != c.expires {
+			t.Errorf("%s: the alarm ends at the wrong time", name)
+		}
+	}
 }

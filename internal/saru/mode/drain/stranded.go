@@ -9,8 +9,12 @@ import (
 	"saru/membership"
 )
 
-// AlarmDelay is how long the routers may take to notice that a director has gone.
-const AlarmDelay = 3 * time.Second
+const (
+	// AlarmDelay is how long the routers may take to notice that a director has gone.
+	AlarmDelay = 3 * time.Second
+	// departureMemory is for how long a sender counts as cut off, unless it has all clients. It may never call again.
+	departureMemory = 10 * time.Minute
+)
 
 // A Departure is a director that has gone while clients' packets still came to it.
 type Departure struct {
@@ -18,6 +22,16 @@ type Departure struct {
 	verdict.Misdirected
 	// At is when the director was found gone. It is zero while the director is heard.
 	At time.Time
+	// HasOtherSenders means that packets of another sender have reached a director since.
+	HasOtherSenders bool
+}
+
+// IsOnlyRouter reports whether all clients seem to be behind the sender. A VPN gateway is a router too.
+func (d *Departure) IsOnlyRouter() bool { return d.IsRouter && !d.HasOtherSenders }
+
+// IsExpired reports whether the departure is no longer worth an alarm.
+func (d *Departure) IsExpired(now time.Time) bool {
+	return !d.IsOnlyRouter() && now.Sub(d.At) > departureMemory
 }
 
 // Stranded remembers what the other directors have last reported about misdirected packets. A director
@@ -46,6 +60,11 @@ func (s *Stranded) Update(now time.Time, peers []membership.MemberInfo, reportOf
 			continue
 		}
 		if d.At.IsZero() {
+			// The director's last report may have come since the previous call.
+			if r := reportOf(name); r != nil && r.Misdirected == nil {
+				s.Forget(name)
+				continue
+			}
 			d.At = now
 			s.departureByName[name] = d
 		}
@@ -60,7 +79,7 @@ func (s *Stranded) Add(d Departure) {
 	if s.departureByName == nil {
 		s.departureByName = map[string]Departure{}
 	}
-	if len(s.departureByName) < membership.MaxNodes {
+	if _, isKnown := s.departureByName[d.Director]; isKnown || len(s.departureByName) < membership.MaxNodes {
 		s.departureByName[d.Director] = d
 	}
 }

@@ -15,6 +15,9 @@ const (
 type Wait struct {
 	// BeganAt is when the routers were told.
 	BeganAt time.Time
+	// RequestedAt is when this drain or stop was asked for. If that is later than BeganAt, the patience
+	// counts from then, so that a stray packet does not fail a director that was drained long ago.
+	RequestedAt time.Time
 	// Linger is for how long no packet must have come.
 	Linger     time.Duration
 	IsStopping bool
@@ -49,7 +52,7 @@ func (w Wait) Judge(now, lastPacketAt time.Time, isLastDirector bool) Progress {
 		return GoesOn
 	case age >= linger && isQuiet:
 		return IsComplete
-	case lastPacketAt.Sub(w.BeganAt) >= patience:
+	case lastPacketAt.Sub(w.BeganAt) >= patience && lastPacketAt.Sub(w.RequestedAt) >= patience:
 		return IsStuck
 	}
 	return GoesOn

@@ -143,6 +143,70 @@ func TestDrainEndsWhenRouterAsksAgain(t *testing.T) {
 	s.other.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(1, 2))
 }
 
+func TestStopServesOnLongAfterDrainBegan(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	s := newStaleRouter(t, "forward", false)
+	drained := make(chan error, 1)
+	go func() { drained <- s.target.Command("drain", "--wait", "0s") }()
+	s.target.AwaitLANFault(s.routerMAC())
+	// The drain is then older than a stop's patience.
+	time.Sleep(8 * time.Second)
+	s.target.Signal(syscall.SIGTERM)
+	time.Sleep(4 * time.Second)
+	s.checkServed("during the stop")
+	s.askAgain()
+	if code := s.target.Wait(); code != 0 {
+		t.Errorf("the stop ends with status %d", code)
+	}
+	<-drained
+}
+
+// plugStaleSender adds a host that keeps calling the target's MAC from the address source.
+func (s staleRouter) plugStaleSender(source string) (unplug func()) {
+	host := s.NewNS()
+	s.Plug(host, "br0", "stale", "10.9.0.9")
+	s.RunIn(host, "ip addr replace "+source+"/32 dev eth0")
+	s.RunIn(host, "ip neigh add "+sarulab.VIP4+" dev eth0 lladdr "+s.target.MACOf("eth0"))
+	s.KeepCalling(host, source, sarulab.VIP4, 80)
+	return func() { s.RunIn(host, "ip link set eth0 down") }
+}
+
+func (s staleRouter) checkNoOutageIsReported(by *sarulab.Node) {
+	s.Helper()
+	by.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(1, 2))
+	for end := time.Now().Add(6 * time.Second); time.Now().Before(end); time.Sleep(sarulab.Pace.PollInterval) {
+		if st, err := by.Status(); err != nil || st.ClusterVerdict().Level == verdict.NotServed {
+			s.Fatalf("although no client is cut off: %v, %+v", err, st.ClusterVerdict())
+		}
+	}
+}
+
+func TestSuccessfulStopLeavesNoAlarm(t *testing.T) {
+	t.Parallel()
+	s := startCalledPair(t, "forward", false)
+	unplug := s.plugStaleSender("10.9.0.9")
+	s.target.Signal(syscall.SIGTERM)
+	s.other.AwaitStatusText("still sends packets")
+	// The other director looks at the reports once a second.
+	time.Sleep(time.Second)
+	unplug()
+	if code := s.target.Wait(); code != 0 {
+		t.Fatalf("the stop ends with status %d", code)
+	}
+	s.checkNoOutageIsReported(s.other)
+}
+
+func TestSecondRouterCutsOffOnlySomeClients(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	s := startCalledPair(t, "forward", false)
+	s.plugStaleSender("198.51.100.77")
+	s.target.SetLink(false)
+	s.other.AwaitExit("health", 2, "some clients of")
+	s.other.AwaitHealth(verdict.NotServed, sarulab.DirectorsServe(1, 2))
+}
+
 func TestFailoverWorksOnceRouterAsksAgain(t *testing.T) {
 	s := newStaleRouter(t, "forward", false)
 	s.target.SetLink(false)
@@ -178,12 +242,7 @@ func TestDrainAndStopAreQuickBehindRouterThatFollows(t *testing.T) {
 			s.AwaitHealthEverywhere(verdict.Healthy, sarulab.DirectorsServe(2, 2))
 			s.other.Kill()
 			s.other.SetLink(false)
-			s.target.AwaitHealth(verdict.Degraded, sarulab.DirectorsServe(1, 2))
-			for end := time.Now().Add(6 * time.Second); time.Now().Before(end); time.Sleep(sarulab.Pace.PollInterval) {
-				if st, err := s.target.Status(); err != nil || st.ClusterVerdict().Level == verdict.NotServed {
-					t.Fatalf("after a failover that the router has followed: %v, %+v", err, st.ClusterVerdict())
-				}
-			}
+			s.checkNoOutageIsReported(s.target)
 			checkQuick("last stop", func() { s.StopCleanly(s.target) })
 		})
 	}
