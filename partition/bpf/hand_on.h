@@ -169,7 +169,8 @@ GLOBAL int send_copies(struct __sk_buff *skb, __u64 set, __u64 own_mac)
 
 /*
  * Is the TCP header at this offset that of a probe, the one frame of a director that is handed on? Then the
- * halves of its sequence number are swapped. That keeps the checksum, and no director hands it on again.
+ * halves of its sequence number are swapped, and it gets nft.SourceOfReturnedProbe. That keeps the checksums,
+ * and no director hands it on again.
  */
 GLOBAL int mark_if_probe(struct __sk_buff *skb, __u64 at, struct packet *p)
 {
@@ -183,7 +184,14 @@ GLOBAL int mark_if_probe(struct __sk_buff *skb, __u64 at, struct packet *p)
 	if (h->ports.dst != bpf_htons(PROBE_PORT) || h->flags != PROBE_FLAGS || h->seq != bpf_htonl(PROBE_SEQ))
 		return false;
 	h->seq = bpf_htonl((__u32)PROBE_SEQ << 16 | PROBE_SEQ >> 16);
-	return bpf_skb_store_bytes(skb, at + offsetof(struct tcp, seq), &h->seq, sizeof(h->seq), 0) == 0;
+	if (bpf_skb_store_bytes(skb, at + offsetof(struct tcp, seq), &h->seq, sizeof(h->seq), 0))
+		return false;
+	/* The stack has no room for another word. */
+	at = ETH_HLEN + (p->flow.version == 4 ? offsetof(struct iphdr, saddr) : offsetof(struct ipv6hdr, saddr));
+	if (bpf_skb_load_bytes(skb, at, &h->seq, sizeof(h->seq)))
+		return false;
+	h->seq = h->seq << 16 | h->seq >> 16;
+	return bpf_skb_store_bytes(skb, at, &h->seq, sizeof(h->seq), 0) == 0;
 }
 
 /* Returns the directors that need a whole packet under one plan. is_local is nft.Config.Local. */

@@ -70,6 +70,8 @@ func TestEachFrameLeavesOnlyForDirectorsThatNeedIt(t *testing.T) {
 		connection := flow{proto: partition.TCP, port: 40001, v6: v6}
 		syn, ack := connection.packet(1, true), connection.packet(1, false)
 		probe, returnedProbe := composeProbe(connection, nft.ForwardingProbeSeq), composeProbe(connection, 0x72757361)
+		source := returnedProbe[map[bool]int{false: 12, true: 8}[v6]:]
+		copy(source, []byte{source[2], source[3], source[0], source[1]})
 		for _, c := range []struct {
 			name string
 			state

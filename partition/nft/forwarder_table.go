@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -164,7 +165,7 @@ func (f *forwarderTable) familyChains(v *vipFamily, send exprs) []chain {
 	services := t.serviceDispatchRules(v, &v.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
 	})
-	returnProbe := rule(matchAndMarkForwardingProbe(), exprs{loadPayload(linkHeader, macReg, 6, 6)}, send, drop())
+	returnProbe := rule(matchAndMarkForwardingProbe(v.ipFamily), exprs{loadPayload(linkHeader, macReg, 6, 6)}, send, drop())
 	fromDirector := chain{name: "from_director_" + v.name, rules: []exprs{returnProbe, accept()}}
 	rules := []exprs{rule(loadSrcMAC(), exprs{inSet(f.peerMACs, keyReg)}, goTo(fromDirector.name))}
 	rules = append(rules, v.unfragmentedRules(goTo("flow_"+v.name))...)
@@ -179,9 +180,19 @@ func (f *forwarderTable) familyChains(v *vipFamily, send exprs) []chain {
 // whatever its bucket, so that a director can test whether it would get its clients' packets.
 const ForwardingProbeSeq = 0x73617275
 
-// matchAndMarkForwardingProbe matches such a segment, and swaps the halves of its sequence
-// number. That keeps the checksum, and no other Forwarder matches the segment again.
-func matchAndMarkForwardingProbe() exprs {
+// SourceOfReturnedProbe returns the source address with which such a segment comes back. Its first two
+// 16-bit words are swapped, so that it is foreign to the LAN as a client's is, and meets the same filters.
+func SourceOfReturnedProbe(sender netip.Addr) netip.Addr {
+	b := sender.AsSlice()
+	copy(b, []byte{b[2], b[3], b[0], b[1]})
+	source, _ := netip.AddrFromSlice(b)
+	return source
+}
+
+// matchAndMarkForwardingProbe matches such a segment, gives it the SourceOfReturnedProbe, and swaps the
+// halves of its sequence number. That keeps the checksums, and no other Forwarder matches the segment again.
+func matchAndMarkForwardingProbe(f *ipFamily) exprs {
+	source := f.packetLayout.clientAddrOffset
 	const dstPortOffset, seqOffset, flagsOffset, discardPort, flagRST = 2, 4, 13, 9, 0x04
 	seq := binary.BigEndian.AppendUint32(nil, ForwardingProbeSeq)
 	return rule(
@@ -190,6 +201,9 @@ func matchAndMarkForwardingProbe() exprs {
 		exprs{
 			immediate(keyReg, seq[2], seq[3], seq[0], seq[1]),
 			&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: keyReg, Base: expr.PayloadBaseTransportHeader, Offset: seqOffset, Len: 4},
+			loadPayload(networkHeader, keyReg, source, 2), loadPayload(networkHeader, bucketReg, source+2, 2),
+			&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: bucketReg, Base: networkHeader, Offset: source, Len: 2},
+			&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: keyReg, Base: networkHeader, Offset: source + 2, Len: 2},
 		})
 }
 

@@ -136,7 +136,7 @@ func (c *ForwardingCheck) testAndAct(ctx context.Context, snap *membership.Snaps
 	} else {
 		c.announce(ctx, membership.ForwardingWorks)
 	}
-	if f := c.describeFault(snap.Members[0].Name, master.Name, mayGiveWay && round.NeedsBuckets && isMasterReady); f != c.reported {
+	if f := c.describeFault(snap, master.Name, mayGiveWay && round.NeedsBuckets && isMasterReady); f != c.reported {
 		c.reported = f
 		c.Engine.SetFault(ctx, f)
 	}
@@ -171,13 +171,14 @@ func (c *ForwardingCheck) announce(ctx context.Context, f membership.Forwarding)
 
 // describeFault returns the fault, which has no message if there is none. mustDegrade is for a master of
 // release 0.6.0, which takes buckets only from a director that is less fit than itself.
-func (c *ForwardingCheck) describeFault(self, master string, mustDegrade bool) fault.Fault {
+func (c *ForwardingCheck) describeFault(snap *membership.Snapshot, master string, mustDegrade bool) fault.Fault {
 	f := fault.Fault{Source: fault.SourceForwarding}
 	if !c.watch.IsBroken() {
 		return f
 	}
-	f.Impact = "the clients of " + self + " get nothing"
-	f.FailsClients = !c.watch.IsOnTrial()
+	f.Impact = "the clients of " + snap.Members[0].Name + " get nothing"
+	// After the repair, the buckets return sooner than the others fetch the next report.
+	f.FailsClients = !c.watch.IsOnTrial() && !snap.Open.Empty()
 	f.Message = fmt.Sprintf("the master %s does not pass packets on to it", master)
 	f.Remedy = fmt.Sprintf("let the switch or hypervisor accept any source address from %s, and pass resets to TCP port %d between the directors; check the log of %[1]s", master, discardPort)
 	switch {

@@ -40,11 +40,11 @@ func (c *ForwardingCheck) sendRound(mac [6]byte, open, rest partition.Set, needs
 		if !needsBuckets {
 			buckets = partition.FullSet(c.divider.Buckets).Minus(rest)
 		}
-		// The filter admits a probe of an own bucket, and the kernel then finds its own address as the source.
+		// The filter admits a probe of an own bucket, and the kernel may then find its source impossible.
 		if !is4 || !lan.LogsMartians(c.settings.Interface) {
 			buckets = buckets.Union(open)
 		}
-		s, ok := c.composeProbe(is4, buckets)
+		s, ok := c.composeProbe(is4, buckets, needsBuckets)
 		if !ok {
 			continue
 		}
@@ -61,20 +61,25 @@ func (c *ForwardingCheck) sendRound(mac [6]byte, open, rest partition.Set, needs
 	return result
 }
 
-// composeProbe returns a probe that falls into one of the buckets. ok is false if there is none.
-func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set) (s segment, ok bool) {
+// composeProbe returns a probe that comes back in one of the buckets. ok is false if there is none.
+// keepsSource is for a master of release 0.6.0.
+func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set, keepsSource bool) (s segment, ok bool) {
 	i := slices.IndexFunc(c.vips, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 })
 	if i < 0 || buckets.Empty() {
 		return s, false
 	}
 	p := probePath{is4: is4, divider: c.divider}
-	p.sourceAddr = p.findSourceAddr(c.settings)
-	if !p.sourceAddr.IsValid() {
+	from := p.findSourceAddr(c.settings)
+	if !from.IsValid() {
 		return s, false
+	}
+	p.sourceAddr = from
+	if !keepsSource {
+		p.sourceAddr = nft.SourceOfReturnedProbe(from)
 	}
 	to := netip.AddrPortFrom(c.vips[i].Addr(), discardPort)
 	port, _, ok := p.pickSourcePort(to, buckets, proberules.ACKProbe)
-	return segment{src: netip.AddrPortFrom(p.sourceAddr, port), dst: to, flags: flagRST, seq: nft.ForwardingProbeSeq, ack: rand.Uint32()}, ok
+	return segment{src: netip.AddrPortFrom(from, port), dst: to, flags: flagRST, seq: nft.ForwardingProbeSeq, ack: rand.Uint32()}, ok
 }
 
 // sendAndAwaitReturn sends a segment until it arrives here again, and reports whether it did in time.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/verdict"
 	"saru/test/lib/need"
 	"saru/test/lib/released"
@@ -95,6 +96,30 @@ func TestMasterThatCannotForwardServesAllClients(t *testing.T) {
 			s.awaitServedWithin(time.Second)
 		})
 	}
+}
+
+// The directors' own addresses pass this filter, so a probe must return with another source.
+func TestMasterBehindFilterForItsSubnetServesAllClients(t *testing.T) {
+	t.Parallel()
+	s := newFilteringSwitch(t, sarulab.ProbedOptions{Routed: true})
+	master, other := s.StartAndAwaitProbes()
+	s.DropAtSwitch("ingress", "ip saddr != 10.9.0.0/24", s.Nodes...)
+	s.awaitServedWithin(failedProbeTime)
+	other.AwaitLANFault(blameOf(master))
+	s.checkServedFor(2 * time.Second)
+	s.StopDropping()
+	s.Eventually("the cluster is healthy", func() string {
+		st, err := master.Status()
+		s.Must(err)
+		health := st.Health()
+		if health.Level == api.ClientsUnserved {
+			t.Fatalf("the repair raises an alarm: %s", health.Reason)
+		}
+		if !sarulab.IsHealthy(st) {
+			return health.Reason
+		}
+		return ""
+	})
 }
 
 func TestRemedyNamesPortOfDroppedProbe(t *testing.T) {
