@@ -36,6 +36,11 @@ const (
 //
 // BUG(forwarding): A filter that drops only the probe leaves all clients to the master. Forwarded clients
 // cannot disprove the test, because a director that starts, or has given its buckets away, gets none.
+//
+// BUG(forwarding): These need a filter on all directors' ports. A master that returns from a stall takes
+// buckets before it has tested its successor, and keeps them until the test has failed. A master that then
+// fails its own probes too is replaced only after up to 20 s. The connections that a drained master keeps for
+// its own server get no packets, and its drain still waits for them.
 type ForwardingCheck struct {
 	Engine *engine.Engine
 	// Monitor has share.probe, and the results of the other probes.
