@@ -43,10 +43,10 @@ func ListSharedSettings(cfg *settings.Config, shareID int, checkdDigest string) 
 	if s.Mode.DealsAddresses() {
 		all = append(all, verdict.NewSetting("share.next_hops", formatSet(settings.VIPTexts(s.NextHops))))
 	}
+	// In mode forward a director may lack the key: the line of 'saru init' that gave it to the others no longer does.
+	// If the router still has that MAC, the probes through the router warn.
 	if s.AcceptsSharedMAC() {
 		all = append(all, verdict.NewSetting("share.mac", s.SharedMAC.String()))
-	} else if s.Mode.ForwardsFrames() {
-		all = append(all, verdict.NewSetting("share.mac", "none"))
 	}
 	// In mode routed an empty list means that there is no election, on which the directors must agree too.
 	if s.ElectsOwner() || s.Mode.IsRouted() {

@@ -34,13 +34,13 @@ func TestRoutedDirectorReportsThatItElectsNobody(t *testing.T) {
 	}
 }
 
-// A director without the key ignores the frames of a router that still has that MAC.
 func TestForwardingDirectorsCompareTheMACThatTheyStillAccept(t *testing.T) {
 	s := &settings.Share{ID: 1, Mode: settings.ModeForward, SharedMAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}}
-	for key, want := range map[string]string{"": "none", "02:00:5E:00:01:01": "02:00:5e:00:01:01"} {
+	for key, want := range map[string]bool{"": false, "02:00:5E:00:01:01": true} {
 		s.File.Share.MAC = key
-		if all := ListSharedSettings(&settings.Config{Shares: []*settings.Share{s}}, s.ID, ""); !slices.Contains(all, verdict.NewSetting("share.mac", want)) {
-			t.Errorf("with mac = %q the report lacks %s: %v", key, want, all)
+		all := ListSharedSettings(&settings.Config{Shares: []*settings.Share{s}}, s.ID, "")
+		if got := slices.Contains(all, verdict.NewSetting("share.mac", "02:00:5e:00:01:01")); got != want {
+			t.Errorf("with mac = %q the report has the MAC: %t", key, got)
 		}
 	}
 }
