@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"saru/internal/command/setup/request"
 	labcluster "saru/test/lib/cluster"
 	"saru/test/lib/datagrams"
@@ -123,9 +125,9 @@ func (c *cluster) awaitServing(ctx context.Context) error {
 	return sleep(ctx, c.settleTime)
 }
 
-// cutPower cuts the power of the busiest director. It returns that director, and how long it took
-// until another director accepted one of its flows. It holds cutLock during the measurement, and
-// leaves the director off.
+// cutPower cuts the power of the director that gets the client's packets, which is the worst case.
+// It returns that director, and how long it took until another director accepted one of its flows. It
+// holds cutLock during the measurement, and leaves the director off.
 func (c *cluster) cutPower(ctx context.Context, cutLock *sync.Mutex) (*lab.Director, time.Duration, error) {
 	// The cut must fall anywhere between two of keepalived's advertisements.
 	if err := sleep(ctx, rand.N(time.Second)); err != nil {
@@ -135,7 +137,10 @@ func (c *cluster) cutPower(ctx context.Context, cutLock *sync.Mutex) (*lab.Direc
 	measured := sync.OnceFunc(cutLock.Unlock)
 	defer measured()
 	// With short timing, the address may have moved during the wait for the lock.
-	d := c.busiestDirector()
+	d, err := c.findReceivingDirector()
+	if err != nil {
+		return nil, 0, err
+	}
 	at := time.Now()
 	if err := d.CutLink(); err != nil {
 		return nil, 0, err
@@ -163,10 +168,19 @@ func (c *cluster) cutPower(ctx context.Context, cutLock *sync.Mutex) (*lab.Direc
 	}
 }
 
-// busiestDirector returns the director that accepts the most datagrams.
-func (c *cluster) busiestDirector() *lab.Director {
-	by := c.ledger.Between(time.Now().Add(-300*time.Millisecond), time.Now()).By
-	return slices.MaxFunc(c.lab.Directors, func(a, b *lab.Director) int { return by[a.Name] - by[b.Name] })
+// findReceivingDirector returns the director whose MAC the client has for the virtual IP.
+func (c *cluster) findReceivingDirector() (*lab.Director, error) {
+	var neighbours []netlink.Neigh
+	if err := c.lab.Clients[0].Do(func() (err error) { neighbours, err = netlink.NeighList(0, netlink.FAMILY_V4); return err }); err != nil {
+		return nil, err
+	}
+	for _, n := range neighbours {
+		i := slices.IndexFunc(c.lab.Directors, func(d *lab.Director) bool { return slices.Equal(d.MAC, n.HardwareAddr) })
+		if i >= 0 && n.IP.String() == vip {
+			return c.lab.Directors[i], nil
+		}
+	}
+	return nil, fmt.Errorf("%s: the client has no director's MAC for %s", c.Name, vip)
 }
 
 func (c *cluster) close() error {
