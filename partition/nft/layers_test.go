@@ -51,12 +51,12 @@ func newUnfilteredDirector(t *testing.T, commands ...string) *layeredDirector {
 	return d
 }
 
-// newLayeredDirector returns a director in mode auto or single, with all buckets and without a lease.
+// newLayeredDirector returns a director in mode forward or single, with all buckets and without a lease.
 func newLayeredDirector(t *testing.T, mode string, o bpf.Options, awaitsRelabeler *atomic.Bool) *layeredDirector {
 	d := newUnfilteredDirector(t)
 	ownMAC := d.clientsMACs[0]
 	cfg := testConfig(time.Hour)
-	if mode == "auto" {
+	if mode == "forward" {
 		cfg.Own = true
 		cfg.MAC = ownMAC
 		cfg.Flooded = sharedMAC
@@ -68,7 +68,7 @@ func newLayeredDirector(t *testing.T, mode string, o bpf.Options, awaitsRelabele
 	d.do(func() (err error) { d.program, err = bpf.Open(cfg, o); return err })
 	t.Cleanup(func() { d.program.Close() })
 	d.do(func() (err error) {
-		if mode == "auto" {
+		if mode == "forward" {
 			d.fence, err = forward.OpenFence("eth0", cfg.ShareID, cfg.Plan.VIPs)
 			return err
 		}
@@ -120,7 +120,7 @@ func (d *layeredDirector) checkCopies(when string, want int) {
 // table each prevent that on their own. Only the program admits a frame, and only under its lease.
 func TestFramesToOwnMACAreAdmittedOnlyByProgramWithLease(t *testing.T) {
 	need.BPF(t)
-	for _, mode := range []string{"auto", "single"} {
+	for _, mode := range []string{"forward", "single"} {
 		for _, o := range []bpf.Options{{}, {SkipsLaterPrograms: true}, {Late: true}} {
 			for _, removed := range [][]string{nil, {"fence"}, {"program"}, {"table"}, {"program", "fence"}, {"program", "table"}, {"fence", "table"}} {
 				d := newLayeredDirector(t, mode, o, nil)
@@ -191,7 +191,7 @@ func TestProgramLeftByCrashInModeSingleDoesNotStopAnotherMode(t *testing.T) {
 // Each chain with a hook costs every packet that passes the hook, also the packets of other shares.
 func TestTableBesideProgramHasOneChainOnPacketsWayIn(t *testing.T) {
 	need.BPF(t)
-	for _, mode := range []string{"auto", "single"} {
+	for _, mode := range []string{"forward", "single"} {
 		d := newLayeredDirector(t, mode, bpf.Options{}, nil)
 		var hooks []string
 		for _, m := range regexp.MustCompile(`hook (\w+)`).FindAllStringSubmatch(d.run("nft list ruleset"), -1) {

@@ -27,7 +27,7 @@ func TestDeadDirectorOnPassthruMacvlanAcceptsNothing(t *testing.T) {
 	client, server := netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("192.168.6.21")
 	secondMAC := net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x01, 0xcb}
 	flood := func(*host) nft.Config { return testConfig(lease) }
-	auto := func(d *host) nft.Config {
+	forward := func(d *host) nft.Config {
 		cfg := testConfig(lease)
 		cfg.MAC, _ = net.ParseMAC(d.mac("eth0"))
 		cfg.Own, cfg.Flooded = true, secondMAC
@@ -45,7 +45,7 @@ func TestDeadDirectorOnPassthruMacvlanAcceptsNothing(t *testing.T) {
 		from, to netip.Addr
 	}{
 		{"client", flood, sharedMAC, client, vip},
-		{"client in mode auto", auto, secondMAC, client, vip},
+		{"client in mode forward", forward, secondMAC, client, vip},
 		{"client under NAT", nat, sharedMAC, client, vip},
 		{"real server as a client", nat, insideMAC, server, vip},
 		{"real server", nat, insideMAC, server, client},

@@ -22,12 +22,12 @@ func TestSavedRulesetLoads(t *testing.T) {
 	many.VIPs = append(many.VIPs, netip.MustParsePrefix("10.77.0.0/24"))
 	many.Default.Sense = partition.SrcAddr | partition.DstAddr | partition.SrcPort | partition.DstPort
 	for name, edit := range map[string]func(*nft.Config){
-		"flood":  func(*nft.Config) {},
-		"single": func(c *nft.Config) { c.Relabeled = true },
-		"auto":   func(c *nft.Config) { c.Own, c.Flooded = true, sharedMAC },
-		"local":  func(c *nft.Config) { c.Own, c.Local, c.Plan = true, true, many },
-		"block":  func(c *nft.Config) { c.Own, c.Local, c.Plan.Default.Method = true, true, partition.ByBlock },
-		"NAT":    func(c *nft.Config) { *c = insideConfig() },
+		"flood":   func(*nft.Config) {},
+		"single":  func(c *nft.Config) { c.Relabeled = true },
+		"forward": func(c *nft.Config) { c.Own, c.Flooded = true, sharedMAC },
+		"local":   func(c *nft.Config) { c.Own, c.Local, c.Plan = true, true, many },
+		"block":   func(c *nft.Config) { c.Own, c.Local, c.Plan.Default.Method = true, true, partition.ByBlock },
+		"NAT":     func(c *nft.Config) { *c = insideConfig() },
 		"full NAT": func(c *nft.Config) {
 			c.Relabeled, c.Plan = true, many
 			c.NATSources = []nft.NATSource{
@@ -56,7 +56,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 			}
 			check := func(f editableTable) error {
 				var err error
-				if name == "auto" {
+				if name == "forward" {
 					err = f.Prepare(from, to)
 				}
 				return errors.Join(err, nfts.CheckRuleset("eth0", "eth1"), f.Close())

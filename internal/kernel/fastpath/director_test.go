@@ -78,9 +78,9 @@ func (s setup) String() string {
 }
 
 var (
-	autoSetups = []setup{{"auto", false}, {"auto", true}}
-	lanSetups  = append([]setup{{"flood", false}, {"flood", true}, {"single", false}, {"single", true}}, autoSetups...)
-	allSetups  = append([]setup{{"routed", false}, {"routed", true}}, lanSetups...)
+	forwardSetups = []setup{{"forward", false}, {"forward", true}}
+	lanSetups     = append([]setup{{"flood", false}, {"flood", true}, {"single", false}, {"single", true}}, forwardSetups...)
+	allSetups     = append([]setup{{"routed", false}, {"routed", true}}, lanSetups...)
 )
 
 // A director has IPVS and two taps. The kernel handles a frame to its end within the write to a tap.
@@ -274,7 +274,7 @@ func (d *director) openFilter(s setup, lease time.Duration) {
 	}
 	plan := partition.Plan{VIPs: vips, Buckets: 1, Default: partition.Division{Sense: partition.SrcPort}}
 	cfg := nft.Config{Name: "saru1", ShareID: 1, Interface: tapName(0), MAC: sharedMAC, Relabeled: isSingle, Plan: plan, Lease: lease}
-	if s.mode == "auto" {
+	if s.mode == "forward" {
 		cfg.MAC = hostMAC(0, directorHost)
 		cfg.Own = true
 		cfg.Flooded = sharedMAC

@@ -97,8 +97,8 @@ func TestEachPacketNeedsTheLeaseAndTheBucket(t *testing.T) {
 	})
 }
 
-func TestAutoModeForwardsAtBothMACsUntilRevocation(t *testing.T) {
-	forEachSetup(t, autoSetups, time.Hour, func(t *testing.T, d *director, s setup) {
+func TestModeForwardAcceptsAtBothMACsUntilRevocation(t *testing.T) {
+	forEachSetup(t, forwardSetups, time.Hour, func(t *testing.T, d *director, s setup) {
 		const token = 7
 		d.revocationToken.Store(token)
 		d.renewLease()

@@ -46,7 +46,7 @@ func addRealServer(n *sarulab.Node, name, addr string) {
 
 func newFloodedFastPathStream(t *testing.T) *fastPathStream {
 	l := sarulab.New(t, 1, "")
-	l.EditConfig(`target = "local"`, "backend = 'auto'\nfast_path = 'tc'")
+	l.EditConfig(`target = "local"`, "mode = 'flood'\nbackend = 'auto'\nfast_path = 'tc'")
 	f := &fastPathStream{Node: l.Nodes[0], service: fmt.Sprint(sarulab.VIP4, ":", sarulab.ServicePort), server: "10.9.0.21", method: "-g"}
 	f.programs = []string{"saru_learn"}
 	addRealServer(f.Node, realServerName, f.server)

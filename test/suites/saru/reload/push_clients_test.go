@@ -90,7 +90,7 @@ func TestPushAsksBeforeItRemovesNextHop(t *testing.T) {
 	need.Files(t, "/dev/ptmx", "/usr/bin/script")
 	l, d1, d2, _ := sarulab.NewSSHHosts(t)
 	for _, n := range []*sarulab.Node{d1, d2} {
-		l.Edit(n, `mode = "flood"`, "mode = 'spread'\nnext_hops = ['10.9.0.101', '10.9.0.102']")
+		l.Edit(n, `mode = "forward"`, "mode = 'spread'\nnext_hops = ['10.9.0.101', '10.9.0.102']")
 	}
 	startPair(l, d1, d2)
 	l.Edit(d1, "'10.9.0.102'", "'10.9.0.102', '10.9.0.103'")
