@@ -32,14 +32,13 @@ func TestForwardingGoesOnForALeaseAtAStopButNotAtARestart(t *testing.T) {
 		Plan: partition.Plan{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}},
 	}
 	for isRestarting, lease := range map[bool]time.Duration{false: time.Second, true: 30 * time.Second} {
-		m := newForwardMode(New(mode.Config{Settings: settings.NewLive(&settings.Share{Lease: lease}, nil)}))
+		m := New(mode.Config{Settings: settings.NewLive(&settings.Share{Mode: settings.ModeForward, Lease: lease}, nil)}).delivery.(*forwardMode)
 		m.setHoldings([]membership.Holding{{Name: "d1"}, {Name: "d2"}})
 		var began time.Time
 		err := testnet.Within(ns, func() (err error) {
 			if m.forwarder, err = forward.Open(config, nil); err != nil {
 				return err
 			}
-			m.common.delivery = m
 			m.common.deliveryHooks.beforeFilterCloses = m.forwardForLastLease
 			began = time.Now()
 			return m.common.Close(isRestarting)

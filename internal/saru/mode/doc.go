@@ -4,6 +4,7 @@
 // Base serves a node without a share, and Election a share without an address. The modes that take
 // clients are in the packages lanmode and routedmode. Both use these packages:
 //
+//	drain     decides when a director that leaves gets no more packets
 //	fastpath  forwards established flows in BPF, past IPVS
 //	guard     holds back resets of connections whose entries may be under way, where there is no filter
 //	meter     counts the clients' packets there
