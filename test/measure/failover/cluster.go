@@ -168,19 +168,21 @@ func (c *cluster) cutPower(ctx context.Context, cutLock *sync.Mutex) (*lab.Direc
 	}
 }
 
-// findReceivingDirector returns the director whose MAC the client has for the virtual IP.
+// findReceivingDirector returns the director whose MAC the client has for the virtual IP. If that
+// one has accepted nothing, as while keepalived has two masters, it returns the busiest.
 func (c *cluster) findReceivingDirector() (*lab.Director, error) {
 	var neighbours []netlink.Neigh
 	if err := c.lab.Clients[0].Do(func() (err error) { neighbours, err = netlink.NeighList(0, netlink.FAMILY_V4); return err }); err != nil {
 		return nil, err
 	}
+	by := c.ledger.Between(time.Now().Add(-300*time.Millisecond), time.Now()).By
 	for _, n := range neighbours {
 		i := slices.IndexFunc(c.lab.Directors, func(d *lab.Director) bool { return slices.Equal(d.MAC, n.HardwareAddr) })
-		if i >= 0 && n.IP.String() == vip {
+		if i >= 0 && n.IP.String() == vip && by[c.lab.Directors[i].Name] > 0 {
 			return c.lab.Directors[i], nil
 		}
 	}
-	return nil, fmt.Errorf("%s: the client has no director's MAC for %s", c.Name, vip)
+	return slices.MaxFunc(c.lab.Directors, func(a, b *lab.Director) int { return by[a.Name] - by[b.Name] }), nil
 }
 
 func (c *cluster) close() error {
