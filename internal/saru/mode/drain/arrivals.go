@@ -23,11 +23,16 @@ const (
 	maxFilteredVIPs = 200
 
 	// These are offsets in a frame.
-	receiverOffset, senderOffset, etherTypeOffset = 0, 6, 12
-	ipv4SourceOffset, ipv4DestinationOffset       = 26, 30
-	ipv6SourceOffset, ipv6DestinationOffset       = 22, 38
-	ipv6NextHeaderOffset, icmpv6TypeOffset        = 20, 54
-	icmpv6RouterSolicitation, icmpv6Redirect      = 133, 137
+	receiverOffset                           = 0
+	senderOffset                             = 6
+	etherTypeOffset                          = 12
+	ipv4SourceOffset                         = 26
+	ipv4DestinationOffset                    = 30
+	ipv6SourceOffset                         = 22
+	ipv6DestinationOffset                    = 38
+	ipv6NextHeaderOffset                     = 20
+	icmpv6TypeOffset                         = 54
+	icmpv6RouterSolicitation, icmpv6Redirect = 133, 137
 )
 
 // An Arrival is a packet that a host has sent to a director's own MAC, for a virtual IP.
