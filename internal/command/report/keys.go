@@ -19,7 +19,7 @@ var harmlessKeysByTable = map[string]string{
 	"control": "socket metrics syncd checkd saru debug expect unmatched",
 
 	"share": `id addresses interface sense method gather buckets mac mode prefer priorities failback failback_delay local routes rules
-		nonlocal_bind next_hops backend xdp fast_path full_nat target fragments probe services probe_ports`,
+		nonlocal_bind accept next_hops backend xdp fast_path full_nat target fragments probe services probe_ports`,
 	"share.inside": "interface address mac networks",
 	"share.route":  "hold linger last_resort",
 	"share.notify": harmlessNotifyKeys,

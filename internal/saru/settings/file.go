@@ -83,6 +83,7 @@ type ShareSection struct {
 	FailbackDelay         config.Duration `toml:"failback_delay"`
 	LocalOn               string          `toml:"local"`
 	NonlocalBind          bool            `toml:"nonlocal_bind"`
+	Accept                *bool           `toml:"accept"`
 	Routes                []string        `toml:"routes"`
 	Rules                 []string        `toml:"rules"`
 	NextHops              []string        `toml:"next_hops"`
@@ -165,7 +166,7 @@ func DefaultFile() File {
 	f.Share = ShareSection{
 		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeForward.String(), Backend: BackendNftables, FastPath: FastPathOff, TrafficTarget: "ipvs",
 		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,
-		Route: defaultRouteSection(),
+		Accept: new(true), Route: defaultRouteSection(),
 	}
 	f.Timing.Profile = "default"
 	f.Timing.Lease = LeaseDuration(defaultLease)
@@ -249,6 +250,7 @@ func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.ProbeMode = cmp.Or(s.ProbeMode, d.ProbeMode)
 	s.Gather = cmp.Or(s.Gather, d.Gather)
 	s.LocalOn = cmp.Or(s.LocalOn, d.LocalOn)
+	s.Accept = cmp.Or(s.Accept, d.Accept)
 	s.Route.fillDefaults()
 	s.fillDependentDefaults()
 }

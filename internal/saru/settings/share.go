@@ -138,6 +138,11 @@ type RealServerSide struct {
 // IsVIP reports whether a is one of the share's virtual addresses.
 func (s *Share) IsVIP(a netip.Addr) bool { return (&partition.Plan{VIPs: s.VIPs}).IsVIP(a) }
 
+// HidesOwnPorts reports whether share.accept closes the director's own ports at the virtual addresses.
+func (s *Share) HidesOwnPorts() bool {
+	return s.HasAddresses() && s.File.Share.Accept != nil && !*s.File.Share.Accept
+}
+
 // Role returns "director" or "witness".
 func (s *Share) Role() string {
 	if s.IsWitness {
