@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/md5"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -249,10 +250,12 @@ func (p *GRPC) Validate() error {
 	return cmp.Or(validateOneLine("service", p.Service), validateOneLine("host", p.Host), validateHeaders(p.Headers, true), p.TLS.validate())
 }
 
-// TLS has the TLS settings of a check. By default the server's certificate is not verified.
+// TLS has the TLS settings of a check.
 type TLS struct {
-	// Verify makes the check verify the certificate's chain, name and expiry.
-	Verify bool `toml:"verify,omitempty" json:",omitzero"`
+	// Verify, if true, makes the check fail unless the certificate's chain, name and dates are
+	// right. If it is false, any certificate will do. If it is nil, only a check that may send
+	// a secret verifies, and a server that cannot be verified gets nothing and does not fail.
+	Verify *bool `toml:"verify,omitempty" json:",omitzero"`
 	// Name is the server's name for SNI and for Verify.
 	Name string `toml:"server_name,omitempty" json:",omitzero"`
 	// CA is a file of authorities to trust instead of the system's.
@@ -264,13 +267,29 @@ type TLS struct {
 	ALPN string `toml:"alpn,omitempty" json:",omitzero"`
 }
 
+// RequiresVerification reports whether Verify is true. t may be nil.
+func (t *TLS) RequiresVerification() bool { return t != nil && t.Verify != nil && *t.Verify }
+
+// WaivesVerification reports whether Verify is false. t may be nil.
+func (t *TLS) WaivesVerification() bool { return t != nil && t.Verify != nil && !*t.Verify }
+
+// MarshalJSON leaves out a Verify that is false, as release 0.6.0 does. Directors share their
+// verdicts only if the same file gives them the same TargetCheckIDs.
+func (t TLS) MarshalJSON() ([]byte, error) {
+	type fields TLS
+	if t.WaivesVerification() {
+		t.Verify = nil
+	}
+	return json.Marshal(fields(t))
+}
+
 func (t *TLS) validate() error {
 	switch {
 	case t == nil:
 	case (t.Cert == "") != (t.Key == ""):
 		return errors.New("tls: give both cert_file and key_file, or neither")
-	case t.CA != "" && !t.Verify:
-		return errors.New("tls: ca_file needs verify = true")
+	case t.CA != "" && t.WaivesVerification():
+		return errors.New("tls: ca_file has no effect with verify = false; remove one of them")
 	case len(t.ALPN) > 255 || strings.ContainsAny(t.ALPN, ", "):
 		return errors.New(`tls: alpn takes the name of one protocol, such as "mqtt"`)
 	}

@@ -16,7 +16,7 @@ func TestGRPCWithEtcd(t *testing.T) {
 	etcd := serve(t, newCheck("grpc", ":2379", &health.GRPC{}), `exec etcd --data-dir /run/etcd --cert-file good.pem --key-file good.pem \
 		--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2381 --advertise-client-urls http://127.0.0.1:2379 \
 		--listen-peer-urls http://127.0.0.1:2380 --enable-grpc-gateway=false`)
-	secure := newCheck("grpc", ":2381", &health.GRPC{Host: "good.test", TLS: &health.TLS{Verify: true, CA: verifyingTLS("good").CA}})
+	secure := newCheck("grpc", ":2381", &health.GRPC{Host: "good.test", TLS: &health.TLS{Verify: new(true), CA: verifyingTLS("good").CA}})
 	expectPass(t, secure)
 	expectPass(t, newCheck("grpc", ":2381", &health.GRPC{TLS: &health.TLS{}, Headers: &[]string{"X-Test: a"}}))
 	expectFailure(t, newCheck("grpc", ":2379", &health.GRPC{Service: "shop.Cart"}), `^gRPC.*"NOT_FOUND: unknown service"`)

@@ -91,8 +91,8 @@ func TestHTTPSWithNginx(t *testing.T) {
 	expectPass(t, newCheck("https", ":443", &health.HTTP{Path: "/echo", Host: "www.test:8443", Expect: "sni=www.test "}))
 	expectPass(t, get(":443", &health.TLS{Name: "expired.test"}))
 	expectFailure(t, get(":443", verifyingTLS("expired")), "has expired")
-	expectFailure(t, get(":443", &health.TLS{Verify: true, CA: good, Name: "other.test"}), "not other.test")
-	expectFailure(t, get(":443", &health.TLS{Verify: true, Name: "good.test"}), "unknown authority")
+	expectFailure(t, get(":443", &health.TLS{Verify: new(true), CA: good, Name: "other.test"}), "not other.test")
+	expectFailure(t, get(":443", &health.TLS{Verify: new(true), Name: "good.test"}), "unknown authority")
 	expectFailure(t, get(":80", nil), "^TLS handshake")
 	expectPass(t, get(":444", &health.TLS{Cert: good, Key: good}))
 	expectFailure(t, get(":444", nil), "400")
@@ -103,10 +103,10 @@ func TestHTTPSWithNginx(t *testing.T) {
 	text, err := os.ReadFile(good)
 	must(t, err)
 	must(t, os.WriteFile(windows, []byte("\ufeff"+strings.ReplaceAll(string(text), "\n", "\r\n")), 0o600))
-	expectPass(t, get(":444", &health.TLS{Verify: true, Name: "good.test", CA: windows, Cert: windows, Key: windows}))
+	expectPass(t, get(":444", &health.TLS{Verify: new(true), Name: "good.test", CA: windows, Cert: windows, Key: windows}))
 
 	expectOutcome(t, get(":443", verifyingTLS("missing")), Inconclusive, "ca_file.*no such file")
-	expectOutcome(t, get(":443", &health.TLS{Verify: true, CA: site + "/nginx.conf"}), Inconclusive, "no certificate")
+	expectOutcome(t, get(":443", &health.TLS{Verify: new(true), CA: site + "/nginx.conf"}), Inconclusive, "no certificate")
 	nginx.testHangAndDeath(get(":443", verifyingTLS("good")))
 }
 

@@ -50,7 +50,7 @@ func TestMySQLServerGetsCredentialsOnlyIfItsTLSIsAccepted(t *testing.T) {
 			write("\x00\x00\x00\x02\x00\x00\x00")
 			read()
 		})
-		settings := &health.TLS{Verify: true, Name: c.name + ".test", CA: verifyingTLS(c.ca).CA, Cert: file, Key: file}
+		settings := &health.TLS{Verify: new(true), Name: c.name + ".test", CA: verifyingTLS(c.ca).CA, Cert: file, Key: file}
 		p := newCheck("mysql", port, &health.SQL{User: "ann", Password: password, Database: "shop", TLS: settings})
 		// The length of the password's hash follows the name.
 		want, outcome := "ann\x00\x14", Passed

@@ -59,7 +59,7 @@ func writeCertificate(t *testing.T, name string, expiry time.Time) {
 }
 
 func verifyingTLS(name string) *health.TLS {
-	return &health.TLS{Verify: true, Name: name + ".test", CA: filepath.Join(site, name+".pem")}
+	return &health.TLS{Verify: new(true), Name: name + ".test", CA: filepath.Join(site, name+".pem")}
 }
 
 // A server is a process group, and a check that it passes.

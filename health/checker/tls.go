@@ -36,7 +36,7 @@ func (t *tlsSettings) currentConfig() (*tls.Config, error) {
 		return nil, err
 	}
 	config = config.Clone()
-	if t.Verify && t.CA == "" {
+	if t.RequiresVerification() && t.CA == "" {
 		config.RootCAs, err = systemCACache.get(certificateCacheMaxAge, readSystemCAs)
 	}
 	return config, err
@@ -46,13 +46,13 @@ func (t *tlsSettings) currentConfig() (*tls.Config, error) {
 // session cache, because a resumed session would not show the server's certificate.
 func (t *tlsSettings) loadConfig() (*tls.Config, error) {
 	// Some servers renegotiate to ask for a client's certificate on certain paths.
-	c := &tls.Config{InsecureSkipVerify: !t.Verify, Renegotiation: tls.RenegotiateFreelyAsClient}
+	c := &tls.Config{InsecureSkipVerify: !t.RequiresVerification(), Renegotiation: tls.RenegotiateFreelyAsClient}
 	if t.ALPN != "" {
 		c.NextProtos = []string{t.ALPN}
 	}
 	// A check that does not verify the certificate only asks whether the server works, so it
 	// accepts old TLS versions and ciphers too.
-	if !t.Verify {
+	if !t.RequiresVerification() {
 		c.MinVersion = tls.VersionTLS10
 		c.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
 		for _, suite := range append(tls.CipherSuites(), tls.InsecureCipherSuites()...) {

@@ -65,7 +65,7 @@ func TestSystemCAsAreReloaded(t *testing.T) {
 	t.Setenv("SSL_CERT_DIR", t.TempDir())
 	aMinutePasses := func() { systemCACache.loadedAt = systemCACache.loadedAt.Add(-time.Minute) }
 	defer aMinutePasses()
-	verify := newCheck("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: true, Name: "good.test"}})
+	verify := newCheck("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: new(true), Name: "good.test"}})
 
 	aMinutePasses()
 	expectOutcome(t, verify, Inconclusive, "no certificate authorities")
