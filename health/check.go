@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -117,6 +118,10 @@ func (c *TargetCheckBuilder) ForTarget(target netip.AddrPort, service ServiceID)
 	return c.assignID(p)
 }
 
+// waiverRemover takes verify = false out of a check's JSON, because release 0.6.0 does not tell it from
+// a missing key. Directors share their verdicts only if the same file gives them the same IDs.
+var waiverRemover = strings.NewReplacer(`{"Verify":false,`, `{`, `{"Verify":false}`, `{}`)
+
 // assignID computes the ID of p, and returns p.
 func (c *TargetCheckBuilder) assignID(p *TargetCheck) (*TargetCheck, error) {
 	if c.parametersHash == nil {
@@ -124,7 +129,7 @@ func (c *TargetCheckBuilder) assignID(p *TargetCheck) (*TargetCheck, error) {
 		if err != nil {
 			return nil, fmt.Errorf("identify check %q: %w", c.Name, err)
 		}
-		c.parametersHash = new(sha256.Sum256(text))[:len(p.ID)]
+		c.parametersHash = new(sha256.Sum256([]byte(waiverRemover.Replace(string(text)))))[:len(p.ID)]
 	}
 	text := p.Target.AppendTo(append(make([]byte, 0, 64), c.parametersHash...))
 	if p.Service != (ServiceID{}) {

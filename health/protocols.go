@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/md5"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -272,16 +271,6 @@ func (t *TLS) RequiresVerification() bool { return t != nil && t.Verify != nil &
 
 // WaivesVerification reports whether Verify is false. t may be nil.
 func (t *TLS) WaivesVerification() bool { return t != nil && t.Verify != nil && !*t.Verify }
-
-// MarshalJSON leaves out a Verify that is false, as release 0.6.0 does. Directors share their
-// verdicts only if the same file gives them the same TargetCheckIDs.
-func (t TLS) MarshalJSON() ([]byte, error) {
-	type fields TLS
-	if t.WaivesVerification() {
-		t.Verify = nil
-	}
-	return json.Marshal(fields(t))
-}
 
 func (t *TLS) validate() error {
 	switch {

@@ -23,6 +23,8 @@ type compiledCheck struct {
 	// expectPattern is nil if the check expects nothing.
 	expectPattern *health.Pattern
 	tls           *tlsSettings
+	// maySendSecretOverTLS is true if the check verifies its server unless it sets verify.
+	maySendSecretOverTLS bool
 	// secretsToRedact are the texts that must not appear in Result.Cause.
 	secretsToRedact []string
 	// interfaceResolver finds an interface whose network had no address when the file was read.
@@ -48,6 +50,7 @@ func compileCheck(c *health.Check) *compiledCheck {
 	}
 	cc.interfaceResolver = new(netif.Resolver)
 	cc.clientSpeaksFirst = clientSpeaksFirst(c)
+	cc.maySendSecretOverTLS = checkspec.MaySendSecretOverTLS(c)
 	if checkspec.AllowsPlainConnects(c) {
 		cc.connectsBetweenFullChecks = c.Connects
 	}

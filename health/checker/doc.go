@@ -17,6 +17,8 @@
 //   - A fault of this machine, such as a lack of file descriptors, is Inconclusive. So is a
 //     timeout that a full table of the kernel or a late process explains, but no refusal.
 //     The evidence is read only after a failure, so it costs a passing run nothing.
+//   - A check that asks for TLS gives its secret only to a verified server, unless it sets
+//     verify = false. Without verify = true, any other server does not fail: see verify.go.
 //   - A cause is one short line of printable text without the check's secrets.
 //
 // Redis has no type of its own. Its dialogue is written as tcp.steps in checkd.toml, which steps.go runs.

@@ -95,6 +95,8 @@ var systemCABundlePaths = []string{
 
 const systemCADirectories = "/etc/ssl/certs:/etc/pki/tls/certs"
 
+var errNoSystemCAs = errors.New("this machine has no certificate authorities; install ca-certificates, or set ca_file")
+
 func readSystemCAs() (*x509.CertPool, error) {
 	pool, found := x509.NewCertPool(), false
 	var localErr error
@@ -127,7 +129,7 @@ func readSystemCAs() (*x509.CertPool, error) {
 		}
 	}
 	if localErr == nil && !found {
-		localErr = errors.New("this machine has no certificate authorities; install ca-certificates, or set ca_file")
+		localErr = errNoSystemCAs
 	}
 	return pool, localErr
 }

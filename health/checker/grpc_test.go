@@ -18,7 +18,7 @@ func TestGRPCWithEtcd(t *testing.T) {
 		--listen-peer-urls http://127.0.0.1:2380 --enable-grpc-gateway=false`)
 	secure := newCheck("grpc", ":2381", &health.GRPC{Host: "good.test", TLS: &health.TLS{Verify: new(true), CA: verifyingTLS("good").CA}})
 	expectPass(t, secure)
-	expectPass(t, newCheck("grpc", ":2381", &health.GRPC{TLS: &health.TLS{}, Headers: &[]string{"X-Test: a"}}))
+	expectPass(t, newCheck("grpc", ":2381", &health.GRPC{TLS: anyCertificate(), Headers: &[]string{"X-Test: a"}}))
 	expectFailure(t, newCheck("grpc", ":2379", &health.GRPC{Service: "shop.Cart"}), `^gRPC.*"NOT_FOUND: unknown service"`)
 	expectFailure(t, newCheck("grpc", ":2381", &health.GRPC{TLS: verifyingTLS("expired")}), "^TLS handshake")
 	expectFailure(t, newCheck("grpc", ":2381", &health.GRPC{}), ".")

@@ -15,9 +15,9 @@ func harmCases() map[string]harmCase {
 	check := remoteCheck
 	plain := new(health.Plain)
 	untrusted := verifyingTLS("expired")
-	mailbox := &health.Mailbox{User: "ann", Password: password}
-	upgradedMailbox := &health.Mailbox{User: "ann", Password: password, StartTLS: true}
-	wrongMailbox := &health.Mailbox{User: "ann", Password: wrongPassword, StartTLS: true}
+	mailbox := &health.Mailbox{User: "ann", Password: password, TLS: anyCertificate()}
+	upgradedMailbox := &health.Mailbox{User: "ann", Password: password, StartTLS: true, TLS: anyCertificate()}
+	wrongMailbox := &health.Mailbox{User: "ann", Password: wrongPassword, StartTLS: true, TLS: anyCertificate()}
 	sql := func(password string, tls *health.TLS) *health.SQL {
 		return &health.SQL{User: "ann", Password: password, Database: "shop", Query: "SELECT 1", TLS: tls}
 	}

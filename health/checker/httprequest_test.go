@@ -32,6 +32,7 @@ func TestCustomHTTPRequestsWithNginx(t *testing.T) {
 	}{{"http", ":8080", "1.1"}, {"https", ":8443", "1.1"}, {"http", ":8081", "2.0"}, {"https", ":8443", "2.0"}} {
 		request := func(p health.HTTP) *health.TargetCheck {
 			p.HTTP2 = way.version == "2.0"
+			p.TLS = anyCertificate()
 			return newCheck(way.kind, way.port, &p)
 		}
 		for _, p := range []health.HTTP{
@@ -60,7 +61,7 @@ func TestCustomHTTPRequestsWithNginx(t *testing.T) {
 	expectPass(t, newCheck("http", ":80", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
 	expectPass(t, newCheck("https", ":443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
 	expectPass(t, newCheck("https", ":443", &health.HTTP{
-		Path: "/insecure", Follow: true, User: "ann", Headers: &[]string{"X-Test: a"}, Body: "a", Expect: " x= login= length=0$",
+		Path: "/insecure", Follow: true, TLS: anyCertificate(), User: "ann", Headers: &[]string{"X-Test: a"}, Body: "a", Expect: " x= login= length=0$",
 	}))
 	expectFailure(t, newCheck("https", ":443", &health.HTTP{HTTP2: true}), "^TLS handshake.*(no application protocol|does not offer HTTP/2)")
 	expectFailure(t, newCheck("http", ":80", &health.HTTP{HTTP2: true}), "does not speak HTTP/2|reset|broken pipe")

@@ -3,7 +3,6 @@ package checker
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"net"
 	"sync/atomic"
 	"time"
@@ -68,7 +67,7 @@ func (g *mysqlTLSGuard) prepareLogin(_ context.Context, c *mysql.Config) error {
 	g.refusal = mysql.ErrNoTLS
 	c.TLS.InsecureSkipVerify = true
 	c.TLS.VerifyConnection = func(state tls.ConnectionState) error {
-		g.refusal = verifyCertificates(trusted.TLS, state.PeerCertificates)
+		g.refusal = verifyConnection(trusted.TLS, state)
 		if g.refusal == nil {
 			c.User, c.Passwd = trusted.User, trusted.Passwd
 			c.DBName = trusted.DBName
@@ -86,17 +85,13 @@ func (g *mysqlTLSGuard) prepareLogin(_ context.Context, c *mysql.Config) error {
 	return nil
 }
 
-// verifyCertificates judges a server's chain, which is never empty, as package tls would.
-func verifyCertificates(c *tls.Config, chain []*x509.Certificate) error {
+// verifyConnection judges a server as package tls would with the configuration c.
+func verifyConnection(c *tls.Config, state tls.ConnectionState) error {
+	if c.VerifyConnection != nil {
+		return c.VerifyConnection(state)
+	}
 	if c.InsecureSkipVerify {
 		return nil
 	}
-	options := x509.VerifyOptions{Roots: c.RootCAs, DNSName: c.ServerName, Intermediates: x509.NewCertPool()}
-	for _, certificate := range chain[1:] {
-		options.Intermediates.AddCert(certificate)
-	}
-	if _, err := chain[0].Verify(options); err != nil {
-		return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
-	}
-	return nil
+	return verifyChain(state.PeerCertificates, c.RootCAs, c.ServerName)
 }

@@ -20,7 +20,8 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	// Inconclusive means that this machine could not run the check. Such a run must not count.
+	// Inconclusive means that this machine could not run the check, or not all of it. Such a run
+	// must not count as a failure.
 	Inconclusive Outcome = iota
 	Passed
 	Failed
@@ -51,6 +52,11 @@ type Result struct {
 	// ServerIsFull is true if the run has failed because a database has refused the login for
 	// lack of a free connection.
 	ServerIsFull bool
+	// ServerIsUnverified is true if the server is alive, but the check has kept its secret from it
+	// because of its certificate or its version of TLS. The run is then Inconclusive.
+	// ServerIsVerified is true if the server has passed that test. Both are false for a check that
+	// has no secret, or that sets verify.
+	ServerIsUnverified, ServerIsVerified bool
 	// Requested is true if the run answers a call of Scheduler.RunNow, and began after that
 	// call.
 	Requested bool

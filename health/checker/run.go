@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -84,7 +85,9 @@ type session struct {
 	currentStep string
 	// hasConnected is true once a TCP connection has been made.
 	hasConnected bool
-	cleanups     []func()
+	// isServerVerified is atomic, because drivers do handshakes in goroutines of their own.
+	isServerVerified atomic.Bool
+	cleanups         []func()
 
 	// mayUseUDP is true once the closedPortTracker has allowed the run to send datagrams.
 	mayUseUDP bool
@@ -126,7 +129,8 @@ func (cc *compiledCheck) run(ctx context.Context, p *health.TargetCheck, h *runH
 		err = s.failIfServerWasSlow()
 	}
 	s.Outcome, s.Cause = s.classifyError(err)
-	s.Answered = s.hasTargetAnswered(err)
+	s.ServerIsVerified = s.isServerVerified.Load()
+	s.Answered = s.ServerIsUnverified || s.hasTargetAnswered(err)
 	s.CannotConnect = s.Outcome == Failed && s.isPortUnusable(err)
 	s.ServerIsFull = s.Outcome == Failed && isTooManyConnections(err)
 	h.add(s.Result)
@@ -167,6 +171,10 @@ func (s *session) classifyError(err error) (Outcome, string) {
 	}
 	if s.ctx.Err() != nil {
 		return Inconclusive, "the check was canceled"
+	}
+	if refusal, is := errors.AsType[unverifiedError](err); is {
+		s.ServerIsUnverified = true
+		return Inconclusive, sanitizeCause("the server is not verified: "+refusal.reason, s.secretsToRedact)
 	}
 	// Some drivers hide that they timed out. A refusal is an answer, however late it is read.
 	_, remembered := errors.AsType[cachedICMPError](err)

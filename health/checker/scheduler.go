@@ -208,7 +208,7 @@ func (s *Scheduler) runPending(e *jobState) {
 			s.reportResult(result)
 		}
 		s.mu.Lock()
-		e.planRetryLocked(result.Outcome)
+		e.planRetryLocked(&result)
 	}
 	e.isRunning = false
 	s.deleteIfUnusedLocked(e)
@@ -217,11 +217,11 @@ func (s *Scheduler) runPending(e *jobState) {
 
 // planRetryLocked replaces the next run, regular or requested, by a retry, if the check has a
 // RetryInterval and needs more failures to take its server out.
-func (e *jobState) planRetryLocked(outcome Outcome) {
-	if outcome == Passed {
+func (e *jobState) planRetryLocked(r *Result) {
+	if r.Outcome == Passed || r.ServerIsUnverified {
 		e.consecutiveFailures = 0
 	}
-	if outcome != Failed {
+	if r.Outcome != Failed {
 		return
 	}
 	e.consecutiveFailures++

@@ -62,6 +62,8 @@ func verifyingTLS(name string) *health.TLS {
 	return &health.TLS{Verify: new(true), Name: name + ".test", CA: filepath.Join(site, name+".pem")}
 }
 
+func anyCertificate() *health.TLS { return &health.TLS{Verify: new(false)} }
+
 // A server is a process group, and a check that it passes.
 type server struct {
 	t       *testing.T

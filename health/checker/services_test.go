@@ -47,7 +47,7 @@ func TestMailboxesWithDovecot(t *testing.T) {
 	var logins []*health.TargetCheck
 	for kind, port := range map[string]string{"pop": ":110", "pops": ":995", "imap": ":143", "imaps": ":993"} {
 		expectPass(t, newCheck(kind, port, &health.Mailbox{}))
-		logins = append(logins, newCheck(kind, port, &health.Mailbox{User: "ann", Password: password}))
+		logins = append(logins, newCheck(kind, port, &health.Mailbox{User: "ann", Password: password, TLS: anyCertificate()}))
 		if strings.HasSuffix(kind, "s") {
 			expectPass(t, newCheck(kind, port, &health.Mailbox{TLS: verifyingTLS("good")}))
 			expectFailure(t, newCheck(kind, port, &health.Mailbox{TLS: verifyingTLS("expired")}), "has expired")
@@ -60,7 +60,7 @@ func TestMailboxesWithDovecot(t *testing.T) {
 	}
 	expectFailure(t, newCheck("imap", ":110", &health.Mailbox{}), "^greeting")
 	expectFailure(t, newCheck("pop", ":143", &health.Mailbox{}), "^greeting")
-	expectPass(t, withProxy("v2", newCheck("imap", ":144", &health.Mailbox{User: "ann", Password: password, StartTLS: true})))
+	expectPass(t, withProxy("v2", newCheck("imap", ":144", &health.Mailbox{User: "ann", Password: password, StartTLS: true, TLS: anyCertificate()})))
 	expectFailure(t, newCheck("imap", ":144", &health.Mailbox{}), timeoutCause)
 	dovecot.testHangAndDeath(logins...)
 }
@@ -94,8 +94,10 @@ func TestFTPWithVsftpd(t *testing.T) {
 
 	// By default vsftpd refuses a data connection that does not resume the session.
 	const secure = start + "-ossl_enable=YES -oallow_anon_ssl=YES -oforce_anon_logins_ssl=YES -oforce_anon_data_ssl=YES "
-	protected := health.FTP{User: "ftp", PasswordFile: secretFile(t, password), Path: "nginx.conf", Expect: "daemon off", StartTLS: true}
+	protected := health.FTP{User: "ftp", PasswordFile: secretFile(t, password), Path: "nginx.conf", Expect: "daemon off", StartTLS: true, TLS: anyCertificate()}
 	serve(t, newCheck("ftp", ":990", &protected), secure+"-olisten_port=990 -orsa_cert_file=$PWD/expired.pem")
+	protected.TLS = &health.TLS{Name: "good.test", CA: site + "/good.pem"}
+	expectPass(t, newCheck("ftp", ":990", &protected))
 	protected.TLS = verifyingTLS("good")
 	serve(t, newCheck("ftp", ":991", &protected), secure+"-olisten_port=991 -orsa_cert_file=$PWD/good.pem")
 	expectPass(t, newCheck("ftp", ":991", &health.FTP{Path: "large", StartTLS: true}))
@@ -119,7 +121,7 @@ func TestLDAPWithSlapd(t *testing.T) {
 	expectFailure(t, search(health.LDAP{Expect: "other"}), "no match")
 	expectFailure(t, newCheck("ldaps", ":636", &health.LDAP{TLS: verifyingTLS("expired")}), "has expired")
 	expectFailure(t, search(health.LDAP{StartTLS: true, TLS: verifyingTLS("expired")}), "^TLS handshake.*has expired")
-	slapd.testHangAndDeath(newCheck("ldaps", ":636", &health.LDAP{}), search(health.LDAP{User: ann, PasswordFile: secretFile(t, password), Base: "o=test", StartTLS: true}))
+	slapd.testHangAndDeath(newCheck("ldaps", ":636", &health.LDAP{}), search(health.LDAP{User: ann, PasswordFile: secretFile(t, password), Base: "o=test", StartTLS: true, TLS: anyCertificate()}))
 }
 
 func TestDNSWithUnbound(t *testing.T) {

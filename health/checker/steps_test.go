@@ -60,7 +60,7 @@ func TestDialogueStepDoesNotSeeUnreadPartOfLastAnswer(t *testing.T) {
 	ping := health.Step{Send: "PING\r\n", ExpectHex: "2b504f4e47"}
 	serve(t, stepsCheckOf(":6379", nil, ping),
 		"exec redis-server --min-replicas-to-write 1 --tls-port 6380 --tls-cert-file good.pem --tls-key-file good.pem --tls-auth-clients no")
-	for port, tls := range map[string]*health.TLS{":6379": nil, ":6380": {}} {
+	for port, tls := range map[string]*health.TLS{":6379": nil, ":6380": anyCertificate()} {
 		expectFailure(t, stepsCheckOf(port, tls, info, write), "NOREPLICAS")
 		expectPass(t, stepsCheckOf(port, tls, info, ping, info, ping))
 	}

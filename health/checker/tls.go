@@ -50,8 +50,8 @@ func (t *tlsSettings) loadConfig() (*tls.Config, error) {
 	if t.ALPN != "" {
 		c.NextProtos = []string{t.ALPN}
 	}
-	// A check that does not verify the certificate only asks whether the server works, so it
-	// accepts old TLS versions and ciphers too.
+	// Without verify = true a check only asks whether the server works, so it accepts old TLS
+	// versions and ciphers too. addDefaultVerification protects its secrets.
 	if !t.RequiresVerification() {
 		c.MinVersion = tls.VersionTLS10
 		c.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
@@ -95,7 +95,10 @@ func (s *session) tlsConfig(host string) (*tls.Config, error) {
 		return nil, err
 	}
 	config.ServerName = cmp.Or(s.tls.Name, host, s.Probe.Target.Addr().WithZone("").String())
-	return config, nil
+	if s.verifiesByDefault() {
+		err = s.addDefaultVerification(config)
+	}
+	return config, err
 }
 
 // dialTCP connects to the target, with TLS if secure is set.

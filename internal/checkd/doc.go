@@ -74,11 +74,12 @@
 //	                             case in compiledCheck.compileProtocol there; stream.go has
 //	                             the helpers for protocols of text lines
 //
-// Four more places switch on the type. Their defaults suit a dialogue over TCP without
+// Five more places switch on the type. Their defaults suit a dialogue over TCP without
 // secret files:
 //
 //	it does not use TCP             UsesTCP in internal/check/checkspec
 //	it takes secrets from files     fillProtocol in internal/check/checkspec
+//	it can use TLS                  TLSOf and MaySendSecretOverTLS there
 //	it has a usual port             standardPortByCheckKind in settings/check.go
 //	some of its keys need others    reportIneffectiveKeys in settings/effect.go
 //

@@ -1,6 +1,6 @@
 // Package checkspec has what both the reader of the configuration and the checker must
-// know about a check: whether it uses TCP, how it tests a UDP port, and where its secrets go.
-// It does no I/O.
+// know about a check: whether it uses TCP, how it tests a UDP port, where its secrets go, and
+// whether it verifies its server for their sake. It does no I/O.
 package checkspec
 
 import "saru/health"

@@ -30,6 +30,8 @@ type Status struct {
 	Totals                    Totals          `json:"totals"`
 	Counters                  Counters        `json:"counters"`
 	Services                  []Service       `json:"services,omitempty"`
+	// UnverifiedServers get no secret from their checks, because their certificates cannot be verified.
+	UnverifiedServers Sample `json:"unverified_servers,omitzero"`
 	// Keys describes the keys in force. It is null without a cluster, and absent before release 0.3.
 	Keys *seal.Fingerprints `json:"keys"`
 }

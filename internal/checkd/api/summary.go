@@ -82,6 +82,10 @@ type Summary struct {
 	FileError string `json:"file_invalid,omitempty"`
 	// CheckingProblem explains why checks cannot run.
 	CheckingProblem string `json:"checking_problem,omitempty"`
+	// UnverifiedServers get no secret from their checks, because their certificates cannot be verified.
+	// UnverifiedCause explains the first such check.
+	UnverifiedServers Sample `json:"unverified_servers,omitzero"`
+	UnverifiedCause   string `json:"unverified_cause,omitempty"`
 	// NameProblem explains why the servers of a DNS name may be out of date.
 	NameProblem string `json:"name_problem,omitempty"`
 

@@ -13,6 +13,7 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/check/checkspec"
 	"saru/internal/check/clientpath"
 	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/settings"
@@ -147,6 +148,9 @@ func describeTarget(p *health.TargetCheck) string {
 }
 
 func printRemedy(out io.Writer, r *checker.Result) {
+	if r.ServerIsUnverified {
+		fmt.Fprintf(out, "%15sthe check has sent no secret; %s\n", "", checkspec.UnverifiedRemedy)
+	}
 	for i, line := range clientpath.Remedy(r.Probe, r.Cause) {
 		if i == 0 {
 			fmt.Fprintf(out, "%15s# on %v\n", "", r.Probe.Target.Addr())

@@ -54,6 +54,7 @@ func CompareWithKernel(l *checklist.List, s *settings.Settings) error {
 	l.Detailf("configuration", "good: %s, %s", printable.Count(len(s.Services), "service", "services"), printable.Count(len(s.Probes), "check", "checks"))
 	warnOfSecretFiles(l, s.Probes)
 	noteHarmfulChecks(l, s.Probes)
+	noteDefaultVerification(l, s.Probes)
 	c, err := DialIPVS()
 	if err != nil {
 		return err
@@ -99,6 +100,22 @@ func warnOfSecretFiles(l *checklist.List, checks []*health.TargetCheck) {
 		seen[p.Check.Name] = true
 		if _, err := checkspec.WithSecrets(p.Check, config.ReadSecret); err != nil {
 			l.Warnf("warning", "check %s cannot run: %v", p.Check.Name, err)
+		}
+	}
+}
+
+// noteDefaultVerification names the checks that verify their servers although they say nothing of
+// certificates.
+func noteDefaultVerification(l *checklist.List, checks []*health.TargetCheck) {
+	seen := map[string]bool{}
+	for _, p := range checks {
+		if seen[p.Check.Name] {
+			continue
+		}
+		seen[p.Check.Name] = true
+		t := checkspec.TLSOf(p.Check)
+		if hasOwnCA := t != nil && t.CA != ""; !hasOwnCA && checkspec.VerifiesByDefault(p.Check) {
+			l.Notef("advice", "check %s may send a secret, so it runs only where this machine's authorities verify the certificate; 'checkd check --probe' tries that", p.Check.Name)
 		}
 	}
 }

@@ -37,6 +37,9 @@ func (b *builder) reportIneffectiveKeys(c *health.Check, filled health.Protocol,
 	b.reportIneffectiveCommonKeys(c, f)
 	r := ineffectiveKeyReport{b.Report, c.Kind, f.KeyLine(c.Kind)}
 	r.remarkIf(checkspec.HasPlaceholderWithoutFiles(c), "a text has ${...}, which stays as it is; to fill in a secret, name its file in secret_files")
+	if t := checkspec.TLSOf(c); t != nil && t.CA != "" {
+		r.refuseIf(!t.RequiresVerification() && !checkspec.VerifiesByDefault(c), "tls: ca_file needs verify = true in a check without a secret")
+	}
 	switch p := c.Protocol.(type) {
 	case *health.HTTP:
 		r.checkHTTPKeys(filled.(*health.HTTP))

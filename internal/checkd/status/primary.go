@@ -7,6 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/base/printable"
+	"saru/internal/check/checkspec"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/settings"
 )
@@ -32,6 +33,9 @@ func (rep *Reporter) findPrimaryProblem(e *health.Entry) *api.PrimaryProblem {
 	others := printable.JoinAbbreviated(seconds)
 	isUnchecked := func(r health.Row) bool { return r.Reason == health.Unchecked }
 	switch {
+	case !primary.IsValid() && rep.hasUnverifiedServer(e):
+		p.Message = "no real server is known to be the primary, because the check cannot verify a certificate"
+		p.Remedy = checkspec.UnverifiedRemedy
 	case len(seconds) == 0 && (primary.IsValid() || slices.ContainsFunc(e.Rows, isUnchecked)):
 		return nil
 	case len(seconds) == 0:
@@ -51,6 +55,11 @@ func (rep *Reporter) findPrimaryProblem(e *health.Entry) *api.PrimaryProblem {
 		p.Remedy = fmt.Sprintf("rebuild %s as a standby; only if it has the newest data, %s", seconds[0], describeMove(seconds[0]))
 	}
 	return p
+}
+
+func (rep *Reporter) hasUnverifiedServer(e *health.Entry) bool {
+	unverified := rep.Node.Status().UnverifiedServers.Addrs
+	return slices.ContainsFunc(e.Rows, func(r health.Row) bool { return slices.Contains(unverified, r.Addr.Addr()) })
 }
 
 // describeMove names the commands that give a server the clients, and leave later switchovers to

@@ -73,6 +73,7 @@ func (rep *Reporter) Status(withServices bool) *api.Status {
 	// The list is cut short, because each service names its own failure too.
 	const maxFailures = 20
 	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), failedServerInUseProblem(&snap), snap.KernelErrors[:min(len(snap.KernelErrors), maxFailures)])
+	st.UnverifiedServers = api.SampleAddrs(shared.UnverifiedServers.Addrs)
 	st.Problems = append(st.Problems, serversWithoutBucketsProblem(&snap)...)
 	var nameProblems []string
 	st.DNSNames, nameProblems = rep.Discovery.Status()
@@ -122,7 +123,7 @@ func serversWithoutBucketsProblem(snap *table.Snapshot) []string {
 
 func clusterProblems(st *cluster.Status) (problems []string) {
 	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
-	for _, problem := range []string{st.UnreachableServersProblem, st.UnrunnableChecksProblem, st.LocalFailuresProblem} {
+	for _, problem := range []string{st.UnreachableServersProblem, st.UnrunnableChecksProblem, st.LocalFailuresProblem, st.UnverifiedServers.Describe()} {
 		if problem != "" {
 			add("%s", problem)
 		}

@@ -33,6 +33,8 @@ func (rep *Reporter) Summarize(request api.SummaryRequest) *api.Summary {
 		FileError:       rep.Files.Problem(),
 		ReloadError:     printable.Line(first(rep.Config.Load().Status.ReloadErrors), '?'),
 	}
+	s.UnverifiedServers = api.SampleAddrs(shared.UnverifiedServers.Addrs)
+	s.UnverifiedCause = shared.UnverifiedServers.FirstCause
 	_, nameProblems := rep.Discovery.Status()
 	s.NameProblem = printable.Line(first(append(nameProblems, rep.Hosts.ListProblems()...)), '?')
 

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"slices"
 
 	"saru/health"
@@ -115,21 +114,10 @@ func (r references) addCheckdFiles(loaded *loader.LoadedConfig) {
 			words, _ := health.SplitCommand(p.Run)
 			r.addProgram(words)
 		}
-		if tls := findTLS(check.Protocol); tls != nil {
+		if tls := checkspec.TLSOf(check); tls != nil {
 			r.addFile(tls.CA)
 			r.addFile(tls.Cert)
 			r.addFile(tls.Key)
 		}
 	}
-}
-
-// findTLS returns the field TLS of any protocol that has one.
-func findTLS(p health.Protocol) *health.TLS {
-	if v := reflect.Indirect(reflect.ValueOf(p)); v.Kind() == reflect.Struct {
-		if field := v.FieldByName("TLS"); field.IsValid() {
-			tls, _ := field.Interface().(*health.TLS)
-			return tls
-		}
-	}
-	return nil
 }

@@ -44,6 +44,7 @@ const (
 	SourceCheckdHealth                         // checkd reports a problem of its own.
 	SourceCheckdFiles                          // checkd has another configuration than the checkd of another director.
 	SourceCheckdPeers                          // checkd does not hear the checkd of another director.
+	SourceUnverifiedServers                    // checkd keeps the secrets of its checks from servers that it cannot verify.
 	SourceResourceScripts                      // A resource did not start, in mode single.
 	SourceTracker                              // A tracker fails, or has no result yet. The subject is its name.
 	SourceTrackerSetup                         // A tracker cannot see what it should watch. The subject is its name.
@@ -116,6 +117,7 @@ var sources = [sourceCount]sourceEntry{
 	SourceCheckdHealth:       {"checkd", ClassOther},
 	SourceCheckdFiles:        {"checkd_files", ClassOther},
 	SourceCheckdPeers:        {"checkd_peers", ClassOther},
+	SourceUnverifiedServers:  {"servers_unverified", ClassOther},
 	SourceResourceScripts:    {"resources", ClassFact},
 	SourceTracker:            {"tracker", ClassOrder},
 	SourceTrackerSetup:       {"tracker_setup", ClassOther},

@@ -102,8 +102,10 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 		SecondPrimaries: map[health.ServiceID][]netip.AddrPort{},
 	}
 	c.unconfirmedFailures = health.LoneVerdicts{}
+	oldTable := c.table
 	c.indexChecks(config.Probes)
 	c.indexServices(config.Services)
+	c.markServersOutOfUse(oldTable)
 	for _, r := range c.store.records {
 		if r.Kind < kindOrder && !c.applyRecord(r) {
 			c.store.remove(r)

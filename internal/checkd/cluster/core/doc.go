@@ -34,6 +34,7 @@
 //	loads.go        loads that agents and programs report
 //	endpoints.go    addresses of DNS names
 //	notes.go        alerts that were sent, and the starts of slow starts
+//	unverified.go   runs that keep their secret from a server that they cannot verify
 //	missed.go       checks that fail on this director alone
 //	unreachable.go  the quick proof that this director alone reaches no server
 //	yielding.go     when a majority that may have lost all servers yields to a pass

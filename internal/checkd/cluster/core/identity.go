@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"saru/health"
+	"saru/internal/check/checkspec"
 )
 
 // A ConfigIdentity holds the digests and check IDs by which directors refer to a configuration and
@@ -22,8 +23,9 @@ type ConfigIdentity struct {
 	// digestWithSources covers the checks' sources and interfaces, and digestWithoutSources
 	// leaves them out. The two are equal unless a check has a source or an interface.
 	digestWithSources, digestWithoutSources uint64
-	// retryDigest covers the checks' retry intervals, which version 0.3.0 lacks. It is never sent.
-	retryDigest uint64
+	// unsharedDigest covers what the checks' IDs leave out: retry intervals, and verify = false. It is
+	// never sent.
+	unsharedDigest uint64
 	// sharedIDByCheckID maps the ID of each check with a source or an interface to its shared ID.
 	sharedIDByCheckID map[health.TargetCheckID]health.TargetCheckID
 }
@@ -36,7 +38,10 @@ func IdentifyConfig(config *health.Config) ConfigIdentity {
 		ids = computeSharedIDs(config.Template.Probes)
 	}
 	for _, p := range cmp.Or(config.Template, config).Probes {
-		id.retryDigest += binary.BigEndian.Uint64(p.ID[:]) * uint64(p.Check.RetryInterval)
+		id.unsharedDigest += binary.BigEndian.Uint64(p.ID[:]) * uint64(p.Check.RetryInterval)
+		if checkspec.TLSOf(p.Check).WaivesVerification() {
+			id.unsharedDigest += binary.BigEndian.Uint64(p.ID[8:])
+		}
 	}
 	id.digestWithoutSources = id.digestWithSources
 	if len(ids) > 0 {
@@ -145,10 +150,10 @@ func (c *Core) currentDigest(id ConfigIdentity) uint64 {
 	return id.digestWithoutSources
 }
 
-// reloadDigest returns the digest that announces a reload. If only sources, interfaces or retry
-// intervals change, it is the current one with a bit flipped, so that the peers still read their files.
+// reloadDigest returns the digest that announces a reload. If only sources, interfaces or unshared
+// keys change, it is the current one with a bit flipped, so that the peers still read their files.
 func (c *Core) reloadDigest(id ConfigIdentity) uint64 {
-	hasChanged := id.digestWithSources != c.configIdentity.digestWithSources || id.retryDigest != c.configIdentity.retryDigest
+	hasChanged := id.digestWithSources != c.configIdentity.digestWithSources || id.unsharedDigest != c.configIdentity.unsharedDigest
 	if c.currentDigest(id) == c.self.Config && hasChanged {
 		return c.self.Config ^ 2
 	}

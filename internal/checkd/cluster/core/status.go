@@ -76,7 +76,8 @@ type Status struct {
 	// UnrunnableChecksProblem explains why checks cannot run on this director.
 	UnrunnableChecksProblem string `json:"unable,omitempty"`
 	// Shortage is the kind of shortage that UnrunnableChecksProblem names, or "".
-	Shortage string `json:"-"`
+	Shortage          string            `json:"-"`
+	UnverifiedServers UnverifiedServers `json:"-"`
 	// LocalFailuresProblem describes the checks that fail on this director alone.
 	LocalFailuresProblem string       `json:"missed,omitempty"`
 	Peers                []PeerStatus `json:"peers"`
@@ -102,9 +103,10 @@ func (c *Core) Status() Status {
 	st := Status{Node: c.Name, ConfigDigest: digest(c.self), UnreachableServersProblem: c.unreachableServersProblem, CheckCount: len(c.checks), Peers: []PeerStatus{}, Counters: c.counters}
 	st.DropsByReason = maps.Clone(st.DropsByReason)
 	st.UnrunnableChecksProblem = c.describeUnrunnableChecks()
-	if count, first := c.countChecks((*checkState).isUnrunnable); count > 0 {
+	if count, first := c.countChecks((*checkState).isUnrunnableByLocalFault); count > 0 {
 		st.Shortage = first.shortage
 	}
+	st.UnverifiedServers = c.findUnverifiedServers()
 	st.LocalFailuresProblem = c.describeChecksFailingOnlyHere()
 	st.ChecksRunHere, st.SilentPeers = len(c.checks), c.SilentPeerAddrs()
 	st.HeldBackFailures, _ = c.countChecks((*checkState).isFailureHeldBack)
@@ -166,7 +168,7 @@ func (c *Core) CheckingProblem(now time.Time) string {
 			return "failing servers stay in use: no peer, server or cluster.gateway answers, so this director may be cut off"
 		}
 	}
-	return cmp.Or(c.describeUnrunnableChecks(), c.describeChecksFailingOnlyHere())
+	return cmp.Or(c.describeUnrunnableChecks(), c.describeChecksFailingOnlyHere(), c.findUnverifiedServers().Describe())
 }
 
 // countChecks returns the number of checks that satisfy a condition, and the first of them.
@@ -182,7 +184,7 @@ func (c *Core) countChecks(holds func(*checkState) bool) (count int, first *chec
 // describeUnrunnableChecks describes the checks that this director is unable to run, or
 // returns "".
 func (c *Core) describeUnrunnableChecks() string {
-	if count, first := c.countChecks((*checkState).isUnrunnable); count > 0 {
+	if count, first := c.countChecks((*checkState).isUnrunnableByLocalFault); count > 0 {
 		return fmt.Sprintf("%s run on this director, so dead servers may stay in use; check %s: %s",
 			printable.Count(count, "check cannot", "checks cannot"), first.Check.Name, first.inconclusiveCause)
 	}

@@ -219,7 +219,7 @@ func (c *Core) Reachability() Reachability {
 		if p.failsOnlyHere {
 			r.MissedServers = append(r.MissedServers, p.Target.Addr())
 		}
-		if r.UnrunnableCause == "" && p.isUnrunnable() {
+		if r.UnrunnableCause == "" && p.isUnrunnableByLocalFault() {
 			r.UnrunnableCause = "check " + p.Check.Name + ": " + p.inconclusiveCause
 		}
 	}

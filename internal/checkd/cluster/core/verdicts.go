@@ -44,7 +44,11 @@ type CheckResult struct {
 	// CannotConnect is true if the check's port was closed or out of reach.
 	CannotConnect bool
 	// IsServerFull is true if the run has failed because a database had no free connection.
-	IsServerFull  bool
+	IsServerFull bool
+	// IsServerUnverified is true if the check has kept its secret from a server that is alive. Status
+	// is then Unknown. IsServerVerified is true if the server has shown that it may have the secret.
+	IsServerUnverified, IsServerVerified bool
+
 	Cause, Output string
 	ExitStatus    int
 	// Shortage is the kind of resource that this machine lacked, or "".
@@ -80,6 +84,7 @@ type checkState struct {
 	// didServerAnswer is true if the server sent something in the latest run.
 	didServerAnswer bool
 	symptoms        symptomCounts
+	verification    verification
 
 	// inconclusiveRuns counts the latest consecutive inconclusive runs.
 	inconclusiveRuns int
@@ -128,6 +133,9 @@ func IsLoopbackCheck(p *health.TargetCheck) bool { return p.Target.Addr().IsLoop
 // descriptors. The director then abstains from polls on s.
 func (s *checkState) isUnrunnable() bool { return s.inconclusiveRuns >= maxInconclusiveRuns }
 
+// isUnrunnableByLocalFault leaves out the checks that cannot verify their server, which have their own report.
+func (s *checkState) isUnrunnableByLocalFault() bool { return s.isUnrunnable() && !s.isUnverified() }
+
 func (s *checkState) verdictStatus() health.Status { return s.tracker.Verdict().Status }
 
 func (c *Core) hasUnconfirmedFailure(p *checkState) bool { return c.unconfirmedFailures[p.ID] > 0 }
@@ -137,9 +145,13 @@ func (s *checkState) isAgent() bool {
 	return is
 }
 
-// ReportResult handles the result of a run.
+// ReportResult handles the result of a run. It may change r.
 func (c *Core) ReportResult(r *CheckResult, now time.Time) {
-	p, passed := c.checksByID[r.CheckID], r.Status == health.Up
+	p := c.checksByID[r.CheckID]
+	if p != nil {
+		c.recordVerification(p, r)
+	}
+	passed := r.Status == health.Up
 	if r.DidServerAnswer && p != nil {
 		c.recordServerAnswer(p, r.StartedAt)
 	} else if passed && c.gatewayCheck != nil && r.CheckID == c.gatewayCheck.ID {
@@ -147,6 +159,9 @@ func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 	}
 	if p == nil {
 		return
+	}
+	if r.IsServerUnverified {
+		c.requestProblemWarning(now)
 	}
 	// A primary that is full has not said that its role has changed. A failure would reset all its
 	// sessions, and no other server could take them.

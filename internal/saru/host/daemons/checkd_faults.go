@@ -3,6 +3,7 @@ package daemons
 import (
 	"time"
 
+	"saru/internal/check/checkspec"
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/fault"
 )
@@ -135,6 +136,10 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	add(s.CheckingProblem != "", retryDelay, fault.Fault{
 		Source: fault.SourceCheckdHealth, Subject: "checks", Impact: "a real server that fails may keep getting clients",
 		Message: "checkd cannot run some checks: " + s.CheckingProblem, Remedy: "see 'checkd status'",
+	})
+	add(s.UnverifiedServers.Count > 0, 0, fault.Fault{
+		Source: fault.SourceUnverifiedServers, Impact: "a real server that answers wrongly may keep getting clients",
+		Message: servers(s.UnverifiedServers, "gets", "get") + " no secret from checkd; " + s.UnverifiedCause, Remedy: checkspec.UnverifiedRemedy,
 	})
 	add(s.NameProblem != "", retryDelay, fault.Fault{
 		Source: fault.SourceCheckdHealth, Subject: "names", Impact: "the list of real servers may be out of date",

@@ -46,7 +46,8 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 var eventKindByDaemonSource = map[fault.Source]string{
 	fault.SourceSyncd: eventlog.KindSyncd, fault.SourceSyncdPeers: eventlog.KindSyncd,
 	fault.SourceCheckd: eventlog.KindCheckd, fault.SourceCheckdState: eventlog.KindCheckd,
-	fault.SourceCheckdHealth: eventlog.KindCheckd, fault.SourceCheckdFiles: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
+	fault.SourceUnverifiedServers: eventlog.KindCheckd,
+	fault.SourceCheckdHealth:      eventlog.KindCheckd, fault.SourceCheckdFiles: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
 	fault.SourceServices: eventlog.KindClientService, fault.SourceRealServers: eventlog.KindClientService,
 	fault.SourceProbes: eventlog.KindClientService, fault.SourceRouters: eventlog.KindClientService,
 	fault.SourceBGPSession: eventlog.KindClientService, fault.SourceHandshakes: eventlog.KindClientService,
