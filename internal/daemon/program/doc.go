@@ -4,6 +4,8 @@
 // What must hold:
 //
 //   - No shell reads the arguments or the environment.
+//   - Root runs no file that another user can change or replace. That is checked at each start, for the
+//     files that the command line and "#!" name (files.go, ownership.go). What a script calls is its own affair.
 //   - The program does not inherit the daemon's environment, where NOTIFY_SOCKET
 //     would let it speak to systemd for the daemon.
 //   - It does not inherit the daemon's real-time class.

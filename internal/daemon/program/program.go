@@ -64,8 +64,8 @@ type Result struct {
 }
 
 // Run runs the program to its end. An exit status is not an error. An error says that
-// the program did not start, or was killed: by a signal, at its timeout (ErrTimeout), or
-// when ctx ended.
+// the program was refused (RefusedError), did not start, or was killed: by a signal, at its
+// timeout (ErrTimeout), or when ctx ended.
 func (c Command) Run(ctx context.Context) (Result, error) {
 	if c.Timeout > 0 {
 		var cancel context.CancelFunc
@@ -126,14 +126,19 @@ func (c Command) lookUpRequest() (spawn.Request, error) {
 	if err != nil {
 		return spawn.Request{}, err
 	}
-	args := c.Args
-	if c.ThroughShell {
-		args = slices.Concat(shellPrefix(c.KeepChildren), args)
-	}
 	// The Cmd only searches PATH, and drops repeated variables.
-	cmd := exec.Command(args[0], args[1:]...)
+	cmd := exec.Command(c.Args[0], c.Args[1:]...)
+	// PATH is searched once, so that the file that is checked is the one that runs.
+	c.Args = slices.Concat([]string{cmd.Path}, c.Args[1:])
+	if err := c.checkOwnershipAs(user); err != nil {
+		return spawn.Request{}, err
+	}
+	if c.ThroughShell {
+		args := slices.Concat(shellPrefix(c.KeepChildren), c.Args)
+		cmd = exec.Command(args[0], args[1:]...)
+	}
 	cmd.Env = c.environment()
-	return spawn.Request{Path: cmd.Path, Args: args, Env: cmd.Environ(), User: user}, cmd.Err
+	return spawn.Request{Path: cmd.Path, Args: cmd.Args, Env: cmd.Environ(), User: user}, cmd.Err
 }
 
 // environment returns the program's variables. If a name repeats, the last value counts.

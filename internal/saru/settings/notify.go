@@ -2,11 +2,11 @@ package settings
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -167,10 +167,15 @@ func parseResource(word string) ([]string, error) {
 	return args, nil
 }
 
+// ListPrograms returns the command lines of the resources and of all keys, in a fixed order.
+func (n *Notify) ListPrograms() [][]string {
+	return slices.Concat(n.ResourceScripts, slices.SortedFunc(maps.Values(n.ProgramByKey), slices.Compare))
+}
+
 // warnings names programs that are missing or unsafe. None of that keeps a director from serving.
 func (n *Notify) warnings() (all []string) {
-	for _, args := range slices.AppendSeq(slices.Clone(n.ResourceScripts), maps.Values(n.ProgramByKey)) {
-		if warning := programWarning(args[0]); warning != "" {
+	for _, args := range n.ListPrograms() {
+		if warning := programWarning(args, n.User); warning != "" {
 			all = append(all, "notify: "+warning)
 		}
 	}
@@ -179,12 +184,13 @@ func (n *Notify) warnings() (all []string) {
 }
 
 // programWarning says that a program is missing or unsafe, or returns "".
-func programWarning(name string) string {
-	path, _ := exec.LookPath(name)
-	if file, err := os.Stat(path); err != nil {
-		return fmt.Sprintf("%q is missing or not executable; install it, or run 'chmod +x'", program.NameForLog(name))
-	} else if file.Mode()&0o002 != 0 {
-		return fmt.Sprintf("every user can change %q; run 'chmod o-w'", path)
+func programWarning(args []string, user string) string {
+	name := program.NameForLog(args[0])
+	if _, err := exec.LookPath(args[0]); err != nil {
+		return fmt.Sprintf("%q is missing or not executable; install it, or run 'chmod +x'", name)
+	}
+	if err := (program.Command{Args: args, User: user}).CheckOwnership(context.Background()); err != nil {
+		return fmt.Sprintf("%q is %v", name, err)
 	}
 	return ""
 }

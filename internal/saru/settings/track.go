@@ -371,7 +371,7 @@ func (s *Share) trackerWarnings() (all []string) {
 		if t.Kind != TrackCommand {
 			continue
 		}
-		if warning := programWarning(t.Subject); warning != "" {
+		if warning := programWarning(append([]string{t.Subject}, t.Args...), t.User); warning != "" {
 			all = append(all, fmt.Sprintf("tracker %s: %s", t.Name, warning))
 		}
 	}

@@ -1,9 +1,12 @@
 package notify
 
 import (
+	"context"
 	"fmt"
+	"time"
 
 	"saru/internal/daemon/eventlog"
+	"saru/internal/daemon/program"
 	"saru/internal/saru/fault"
 )
 
@@ -35,6 +38,34 @@ func (n *Notifier) setFault(key string, err error) {
 	n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Fault: f.Source.String(), Text: f.Message, IsTrouble: true})
 }
 
+const (
+	// ownershipKey has the fault of a program that would be refused. The key "user" is one remedy.
+	ownershipKey = "user"
+	// ownershipInterval is how soon that fault follows a change of the files.
+	ownershipInterval = 5 * time.Second
+)
+
+// watchOwnership reports a program that would be refused, until ctx ends. A standby would otherwise
+// show that only when it takes over.
+func (n *Notifier) watchOwnership(ctx context.Context) {
+	for {
+		var refusal error
+		config := n.config()
+		for _, args := range config.ListPrograms() {
+			if err := (program.Command{Args: args, User: config.User}).CheckOwnership(ctx); err != nil {
+				refusal = fmt.Errorf("%s: %w", program.NameForLog(args[0]), err)
+				break
+			}
+		}
+		n.setFault(ownershipKey, refusal)
+		select {
+		case <-time.After(ownershipInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
 // A stopError is the failure of a resource's stop.
 type stopError struct{ error }
 
@@ -50,6 +81,9 @@ func describeFailure(key string, err error) (impact, remedy string) {
 		return "the resources do not run where the clients are", ""
 	case stopError:
 		return "no other director can start the resources", "stop the resource by hand, or raise notify.timeout if it is only slow"
+	}
+	if key == ownershipKey {
+		return "a failover would go without that program", ""
 	}
 	if key == "resources" {
 		return "a resource does not run", "repair the resource, or raise notify.timeout if it is only slow; its start is repeated"

@@ -51,6 +51,9 @@ func (n *Notifier) recordOutcome(r program.Result, err error, c statusChange, ar
 		err = fmt.Errorf("exit status %d", r.ExitStatus)
 	}
 	n.countOutcome(outcomeFailed)
+	if program.IsRefused(err) {
+		return unfinishedError{fmt.Errorf("%s: %w", name, err)}
+	}
 	// The shell names a program that it cannot find.
 	r.Output = bytes.ReplaceAll(r.Output, []byte(args[0]), []byte(program.NameForLog(args[0])))
 	text := err.Error() + api.ReasonSuffix(r.FirstLine())
@@ -64,6 +67,8 @@ func (n *Notifier) recordOutcome(r program.Result, err error, c statusChange, ar
 // An unfinishedError is the failure of a program that did not exit by itself: it was killed, or
 // could not be started.
 type unfinishedError struct{ error }
+
+func (e unfinishedError) Unwrap() error { return e.error }
 
 func isUnfinished(err error) bool { return errors.As(err, new(unfinishedError)) }
 

@@ -143,6 +143,7 @@ func (n *Notifier) Run(ctx context.Context) {
 	workers.Go(func() { n.runChangeProgram(backlog) })
 	workers.Go(func() { n.runRoleScripts(uncanceled) })
 	workers.Go(func() { n.manageResources(uncanceled) })
+	workers.Go(func() { n.watchOwnership(ctx) })
 	n.followEvents(ctx)
 	close(n.changeProgramQueue)
 	close(n.roleScriptQueue)

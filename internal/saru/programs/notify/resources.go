@@ -135,7 +135,8 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 		if g.hasPendingRoleOrReload() {
 			return nil
 		}
-		g.scriptsNeedingStop = max(g.scriptsNeedingStop, g.scriptsStarted+1)
+		neededStop := g.scriptsNeedingStop
+		g.scriptsNeedingStop = max(neededStop, g.scriptsStarted+1)
 		script := g.scripts[g.scriptsStarted]
 		if g.unfinishedStopAt == g.scriptsStarted+1 {
 			// Only a start keeps that stop from taking effect later.
@@ -144,6 +145,10 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 			continue
 		}
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
+			if program.IsRefused(err) {
+				// Nothing has run. The stop would be refused too, and keep all others from starting the resource.
+				g.scriptsNeedingStop = neededStop
+			}
 			if g.startSettings.ElectsOwner() {
 				g.setStartFailed(program.NameForLog(script[0]))
 			}

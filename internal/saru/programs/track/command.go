@@ -1,7 +1,9 @@
 package track
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -23,6 +25,12 @@ func checkCommand(ctx context.Context, t *settings.Tracker, box sandbox) result 
 		Args: append([]string{t.Subject}, t.Args...), User: t.User, Env: []string{"SARU_TRACKER=" + t.Name}, KeepChildren: true, ThroughShell: true,
 	}.Run(ctx)
 	r := result{passed: ran.ExitStatus == 0, detail: fmt.Sprintf("%s exits with status %d", name, ran.ExitStatus), remedy: "run the command by hand to see why"}
+	if refusal, isRefused := errors.AsType[*program.RefusedError](err); isRefused {
+		return result{
+			detail: name + " is " + refusal.Cause(), remedy: program.RefusalRemedy, isInconclusive: true, isRefused: true,
+			obstacle: cmp.Or(findHiddenPath(t, box), obstacle{"is " + refusal.Cause(), program.RefusalRemedy}),
+		}
+	}
 	switch {
 	case err != nil:
 		r.detail = fmt.Sprintf("%s: %v", name, err)
@@ -35,10 +43,14 @@ func checkCommand(ctx context.Context, t *settings.Tracker, box sandbox) result 
 	if box.isActive {
 		r.remedy = "run the command by hand; if it passes there, saru.service forbids something: " + dropInRemedy
 	}
-	for word := range strings.FieldsSeq(t.Subject + " " + strings.Join(t.Args, " ")) {
-		if o := box.obstacleFor(strings.TrimLeft(word, `'"<`)); o.cause != "" {
-			r.obstacle = o
-		}
-	}
+	r.obstacle = findHiddenPath(t, box)
 	return r
+}
+
+// findHiddenPath returns an obstacle if the command names a file that the sandbox hides.
+func findHiddenPath(t *settings.Tracker, box sandbox) (found obstacle) {
+	for word := range strings.FieldsSeq(t.Subject + " " + strings.Join(t.Args, " ")) {
+		found = cmp.Or(box.obstacleFor(strings.TrimLeft(word, `'"<`)), found)
+	}
+	return found
 }

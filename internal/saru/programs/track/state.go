@@ -24,7 +24,9 @@ type result struct {
 	obstacle obstacle
 	// isInconclusive is set if the check timed out or could not run.
 	isInconclusive bool
-	beganAt        time.Time
+	// isRefused is set if the command was not run, because another user can replace it.
+	isRefused bool
+	beganAt   time.Time
 	// runBefore and runAfter are the database's runs around a check for the primary.
 	runBefore, runAfter primary.Run
 	// replicates is primary.Result.Replicates.
@@ -65,6 +67,15 @@ type state struct {
 func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bool) {
 	s.last = r
 	s.isLastCurrent = true
+	// All directors may refuse the same program, so that is no failure. Only a pass shows a primary, though.
+	if r.isRefused && !t.IsPrimary {
+		s.contraryResults = 0
+		if s.phase == phasePending {
+			s.phase = phasePassing
+			s.since = now
+		}
+		return false
+	}
 	next := phasePassing
 	needed := t.Rise
 	if r.passed {
@@ -154,6 +165,9 @@ func (s *state) status(t *settings.Tracker) api.TrackerStatus {
 	switch {
 	case !s.isLastCurrent:
 		st.LastResult = api.TrackerPending
+	case s.last.isRefused && s.phase == phasePassing:
+		st.State = api.TrackerRefused
+		st.LastResult = api.TrackerRefused
 	case s.last.passed:
 		st.LastResult = api.TrackerPassing
 	default:
