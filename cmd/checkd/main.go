@@ -12,7 +12,6 @@ import (
 	"saru/internal/checkd/commands"
 	"saru/internal/checkd/loader"
 	"saru/internal/daemon/cli"
-	"saru/internal/daemon/program"
 )
 
 // version is set by the linker, or else by init.
@@ -21,14 +20,9 @@ var version string
 func init() { version = cli.Version(version) }
 
 func main() {
-	root := commands.NewRoot(version, &checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, LookUpUser: lookUpUser}})
+	root := commands.NewRoot(version, &checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, Host: loader.OSHost()}})
 	if filepath.Base(os.Args[0]) == "ldirectord" {
 		root.SetArgs(append([]string{"ldirectord"}, os.Args[1:]...))
 	}
 	os.Exit(cli.Main(root))
-}
-
-func lookUpUser(name string) error {
-	_, err := program.LookupCredential(name)
-	return err
 }

@@ -48,8 +48,9 @@ daemons. A director that serves already gets only a warning about the key.
 
 --from takes over a keepalived.conf, an ha.cf with its haresources, an
 ldirectord.cf or a mon.cf; the other options overrule it. Notes with TO DO need
-action. If the source has scripts, init also installs the drop-in
-saru-notify.conf, which lifts the sandbox of saru.service.`,
+action, and --start starts nothing while there is one. If the source has scripts
+that may fail in the sandbox of saru.service, init also installs the drop-in
+saru-notify.conf, which lifts that sandbox.`,
 		Example: `  saru init
   saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 \
       --peers 10.9.0.3 --start

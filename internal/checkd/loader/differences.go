@@ -20,13 +20,18 @@ func RemarkOnGeneralRules(f *settings.File, services []health.Service, at settin
 	if slices.ContainsFunc(services, keepsIdleFallback) {
 		report.Remarkf(at, "open connections now stay on the fallback when a real server returns; %s", remedy)
 	}
+	alerts := listAlerts(f)
+	if i := slices.IndexFunc(alerts, func(a *settings.Alert) bool { return a.Command != "" }); i >= 0 {
+		report.Remarkf(alerts[i].Start, "scripts like this one are now killed after %v; let a slow one work in the background", settings.AlertTimeout)
+	}
+}
+
+func listAlerts(f *settings.File) []*settings.Alert {
 	alerts := slices.Clone(f.Alerts)
 	for _, service := range f.Services {
 		alerts = append(alerts, service.Alerts...)
 	}
-	if i := slices.IndexFunc(alerts, func(a *settings.Alert) bool { return a.Command != "" }); i >= 0 {
-		report.Remarkf(alerts[i].Start, "scripts like this one are now killed after %v; let a slow one work in the background", settings.AlertTimeout)
-	}
+	return alerts
 }
 
 func hasChecks(s health.Service) bool {

@@ -20,13 +20,13 @@ import (
 	"saru/internal/interdaemon/inherit"
 )
 
-// A Loader reads configurations. All its I/O goes through Files, Resolver and LookUpUser, except
+// A Loader reads configurations. All its I/O goes through Files, Resolver and Host, except
 // that port names come from /etc/services, and the shares with full NAT from saru.toml.
 type Loader struct {
 	Files    keepalived.Files
 	Resolver names.Client
-	// LookUpUser returns an error unless a user exists. If it is nil, no remark depends on users.
-	LookUpUser func(name string) error
+	// Host is the machine that runs the programs. IsOffline leaves it unasked.
+	Host
 	// Format is one of the formats, or "" to detect it.
 	Format string
 	// KeepalivedID is keepalived's configuration id.
@@ -120,6 +120,9 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	if f.IsImporting && !f.ReplacesVRRP {
 		RemarkOnGeneralRules(f, r.Services, f.Start, &report)
 	}
+	if !f.ReplacesVRRP {
+		l.chooseHost().RemarkOnRefusedPrograms(&report, f)
+	}
 	r.FileRemarks = report.ListRemarks()
 	r.Remarks = printable.Strings(r.FileRemarks)
 	r.IncompleteErr = report.IncompleteErr()
@@ -145,8 +148,7 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 	case FormatLdirectord:
 		ldirectord.Read(f, name, text, report)
 	case FormatKeepalived:
-		keepalived.Read(f, name, text, l.KeepalivedID, l.Files, report)
-		l.remarkOnLostScriptUser(f, report)
+		keepalived.Read(f, name, text, l.KeepalivedID, l.Files, l.chooseHost().Host, report)
 	case FormatMon:
 		mon.Read(f, name, text, report)
 	default:
@@ -159,26 +161,11 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 	return f, nil
 }
 
-// remarkOnLostScriptUser names the scripts of a keepalived.conf that gain root's rights. The user is
-// not applied, because it would give the directors that have it other checks than the rest.
-func (l *Loader) remarkOnLostScriptUser(f *settings.File, report *settings.Report) {
-	const user = "keepalived_script"
-	if l.LookUpUser == nil || l.LookUpUser(user) != nil {
-		return
+func (l *Loader) chooseHost() Host {
+	if l.IsOffline {
+		return Host{}
 	}
-	const text = "checkd runs this script as root, and keepalived ran it as %s; if all directors have that user, add 'script_user %[1]s' to global_defs"
-	for _, check := range f.Checks {
-		if check.Program != nil && check.Program.User == "" {
-			report.Remarkf(check.Start, text, user)
-		}
-	}
-	for _, service := range f.Services {
-		for _, alert := range service.Alerts {
-			if alert.Command != "" && alert.User == "" {
-				report.Remarkf(alert.Start, text, user)
-			}
-		}
-	}
+	return l.Host
 }
 
 // OSFiles is the machine's file system.

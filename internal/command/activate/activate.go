@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -54,6 +55,12 @@ var dropIn []byte
 
 const DropInPath = "/etc/systemd/system/saru.service.d/saru-notify.conf"
 
+// privateUmask ends the drop-in unless it is for heartbeat's resources, which had the umask 022.
+const privateUmask = "# As under keepalived, other users cannot read the files that scripts create.\nUMask=0077\n"
+
+// resourcesPattern also matches the comment that a conversion writes in place of the key.
+var resourcesPattern = regexp.MustCompile(`(?m)^#?resources *=`)
+
 // WriteDropIn writes the drop-in below root, if the files ask for it and systemd runs. It leaves
 // an existing one alone, so an empty file keeps the sandbox.
 func WriteDropIn(f configdir.Files, root string) (wrote bool, _ error) {
@@ -70,7 +77,11 @@ func WriteDropIn(f configdir.Files, root string) (wrote bool, _ error) {
 	} else if err != nil {
 		return false, err
 	}
-	_, err = file.Write(dropIn)
+	text := string(dropIn)
+	if !resourcesPattern.Match(f[configdir.SaruFile]) {
+		text += privateUmask
+	}
+	_, err = file.WriteString(text)
 	if err = errors.Join(err, file.Close()); err != nil {
 		// The next run would take a part of the file for the operator's own.
 		return false, errors.Join(err, os.Remove(path))

@@ -26,7 +26,8 @@ func TestDropInIsInstalledOnlyForConvertedPrograms(t *testing.T) {
 	for statement, want := range map[string]bool{
 		"": false, "track_file {\nseen\n}": false, "track_file {\nhidden\n}": true, "track_script {\ns\n}": true, "notify /bin/n": true,
 		`notify "pidof haproxy"`: false, `notify "/bin/systemctl start nginx"`: false, `notify "/bin/curl -so /dev/null http://127.0.0.1/"`: false,
-		`notify "pidof haproxy" nobody`: true, `notify "/bin/killall -0 haproxy"`: true, `notify "/bin/curl -o /var/x http://127.0.0.1/"`: true,
+		`notify "pidof haproxy" nobody`: false, `notify "/bin/killall -0 haproxy"`: false, `notify "/bin/curl -o /var/x http://127.0.0.1/"`: true,
+		"notify_master pidof nobody\nnotify_backup pidof": true,
 	} {
 		text, _ := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{}, definitions+setuptest.FormatInstance("A", "10.9.0.110", statement))
 		files, root := configdir.Files{configdir.SaruFile: []byte(text)}, t.TempDir()
@@ -36,7 +37,7 @@ func TestDropInIsInstalledOnlyForConvertedPrograms(t *testing.T) {
 		must(t, os.MkdirAll(filepath.Join(root, "run/systemd/system"), 0o755))
 		_, err := activate.WriteDropIn(files, root)
 		must(t, err)
-		if got, _ := os.ReadFile(filepath.Join(root, activate.DropInPath)); bytes.Equal(got, packaged) != want {
+		if got, _ := os.ReadFile(filepath.Join(root, activate.DropInPath)); bytes.HasPrefix(got, packaged) != want || bytes.HasSuffix(got, []byte("\nUMask=0077\n")) != want {
 			t.Errorf("%q: the drop-in is %q", statement, got)
 		}
 		if wrote, err := activate.WriteDropIn(files, root); wrote || err != nil {
@@ -68,5 +69,18 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// heartbeat gave its resources the umask 022, which init scripts rely on.
+func TestDropInForResourcesKeepsTheUsualUmask(t *testing.T) {
+	files, _, err := setuptest.GenerateFiles(t.Context(), setuptest.NewMachine(setuptest.HeartbeatFiles("", "walter 10.9.0.100 db")), request.Request{ConvertFrom: "ha.cf"}, nil, "/")
+	must(t, err)
+	root := t.TempDir()
+	must(t, os.MkdirAll(filepath.Join(root, "run/systemd/system"), 0o755))
+	_, err = activate.WriteDropIn(files, root)
+	must(t, err)
+	if got, _ := os.ReadFile(filepath.Join(root, activate.DropInPath)); !bytes.Contains(got, []byte("UMask=0022")) || bytes.Contains(got, []byte("UMask=0077")) {
+		t.Errorf("the drop-in is %q", got)
 	}
 }

@@ -124,6 +124,7 @@ func (c *Command) configure(ctx context.Context, m *machine.Machine) error {
 	if err := write.Files(ctx, c.Options, m, out, d.files, d.update, d.cluster.InputsDigest); err != nil {
 		return err
 	}
+	hasOpenTasks := c.IsConversion() && len(spec.SelectRemarks(d.remarks, checks.RemarkTask)) > 0
 	remarks := append(d.remarks, mistakes.ListTasks(c.Import)...)
 	if c.IsConversion() || c.Import {
 		// The tasks come last, where they cannot scroll away.
@@ -133,7 +134,7 @@ func (c *Command) configure(ctx context.Context, m *machine.Machine) error {
 	out.PrintRemarks(remarks)
 	write.NoteLeftovers(c.Options, m, out, d.files)
 
-	s := start.Step{Options: c.Options, Out: out, Cluster: d.cluster, HasWrongKey: mistakes.WrongKey != ""}
+	s := start.Step{Options: c.Options, Out: out, Cluster: d.cluster, HasWrongKey: mistakes.WrongKey != "", HasOpenTasks: hasOpenTasks}
 	if err := s.Run(ctx, d.files, cfg, d.update); err != nil || c.Import {
 		return err
 	}

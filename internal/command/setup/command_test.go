@@ -138,7 +138,7 @@ func TestConversionIsBriefAndEndsWithItsTasks(t *testing.T) {
 func TestDryRunAnnouncesTheDropIn(t *testing.T) {
 	s := setuptest.NewSite(t)
 	from := filepath.Join(t.TempDir(), "keepalived.conf")
-	must(t, os.WriteFile(from, []byte("vrrp_instance A {\nnotify /bin/true\nvirtual_ipaddress {\n10.97.0.100\n}\n}\n"), 0o600))
+	must(t, os.WriteFile(from, []byte("vrrp_instance A {\nnotify /bin/ls\nvirtual_ipaddress {\n10.97.0.100\n}\n}\n"), 0o600))
 	out, err := s.Run(0, setup.Command{ConvertFrom: from, Peers: setuptest.UsualRequest.Peers, DryRun: true})
 	if must(t, err); !strings.Contains(out, "may need "+activate.DropInPath) || !strings.Contains(out, "removes the sandbox") {
 		t.Error(out)

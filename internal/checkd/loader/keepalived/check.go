@@ -34,7 +34,9 @@ func (r *reader) readChecks(real *Statement) (names []string) {
 				r.Remarkf(n.At, "a MISC_CHECK without misc_path is left out, as in keepalived")
 				continue
 			}
-			add(n, "program", r.readProgram(n))
+			if user, runs := r.decideScriptUser(n.LastChild("misc_path"), r.readUser(n.LastChild("user"), 0)); runs {
+				add(n, "program", r.readProgram(n, user))
+			}
 		case "DNS_CHECK":
 			add(n, "dns", &health.DNS{Name: r.readText(n.LastChild("name")), Type: strings.ToUpper(cmp.Or(r.readText(n.LastChild("type")), "SOA"))})
 		case "SMTP_CHECK":
@@ -200,13 +202,10 @@ func hexDigits(n *Statement) (digits string) {
 	return digits
 }
 
-func (r *reader) readProgram(n *Statement) *health.Program {
-	p := &health.Program{Convention: health.Keepalived, User: r.readUser(n.LastChild("user"), 0)}
-	if path := n.LastChild("misc_path"); path != nil {
-		p.Run = r.readText(path)
-		r.RemarkOnShellSyntax(path.At, p.Run)
-		r.remarkOnScriptSecurity(path, p.User)
-	}
+func (r *reader) readProgram(n *Statement, user string) *health.Program {
+	path := n.LastChild("misc_path")
+	p := &health.Program{Convention: health.Keepalived, Run: r.readText(path), User: user}
+	r.RemarkOnShellSyntax(path.At, p.Run)
 	if dynamic := n.LastChild("misc_dynamic"); dynamic != nil {
 		p.Load = true
 		r.Remarkf(dynamic.At, "misc_dynamic cannot exceed the server's weight; set that to the most that the program asks for")

@@ -13,8 +13,6 @@ import (
 // the arguments, which may be secret.
 type keywordWalker struct {
 	*reader
-	// inheritsStrict is true if a VRRP instance has no strict_mode.
-	inheritsStrict          bool
 	hasServices, hasScripts bool
 	canMail                 bool
 }
@@ -22,15 +20,7 @@ type keywordWalker struct {
 // remarkOnKeywords names the statements whose effect is lost, and those that keepalived ignores.
 // Call it after all else is read, because it looks at which statements were used.
 func (r *reader) remarkOnKeywords(root *Statement) {
-	w := &keywordWalker{reader: r, hasScripts: hasScripts(root)}
-	for _, n := range root.Children {
-		switch n.Name {
-		case "vrrp_instance":
-			w.inheritsStrict = w.inheritsStrict || n.peekChild("strict_mode") == nil
-		case "virtual_server":
-			w.hasServices = true
-		}
-	}
+	w := &keywordWalker{reader: r, hasScripts: hasScripts(root), hasServices: root.peekChild("virtual_server") != nil}
 	w.canMail = r.globalDefs.peekChild("smtp_server").Arg(0) != "" && !r.globalDefs.peekChild("notification_email").isEmpty()
 	w.walkBlock(root)
 }
@@ -131,8 +121,6 @@ func (w *keywordWalker) holds(c keywords.Condition, n *Statement) bool {
 		return number > 0 && number < 30
 	case keywords.IfNotEmpty:
 		return !n.isEmpty()
-	case keywords.IfStrict:
-		return !n.IsOff() && w.inheritsStrict
 	case keywords.IfMailed:
 		return w.canMail
 	case keywords.IfScripts:

@@ -18,16 +18,23 @@ type reader struct {
 	globalDefs, sslBlock *Statement
 	serverGroupsByName   map[string]*Statement
 	recipients           []string
+	host                 Host
+	scriptRules          ScriptRules
+	// rightsByScript is keyed by the program and the named user. Thousands of servers may have one script.
+	rightsByScript map[[2]string]ScriptRights
 }
 
 // Read adds the virtual servers of the file called name to f, and reports errors and
 // remarks. Lines that begin with "@" are compared with id.
-func Read(f *settings.File, name string, text []byte, id string, files Files, report *settings.Report) {
+func Read(f *settings.File, name string, text []byte, id string, files Files, host Host, report *settings.Report) {
 	root := Parse(name, text, id, files, report)
 	if root == nil {
 		return
 	}
-	r := &reader{Report: report, file: f, globalDefs: new(Statement), sslBlock: root.LastChild("SSL"), serverGroupsByName: map[string]*Statement{}}
+	r := &reader{
+		Report: report, file: f, globalDefs: new(Statement), sslBlock: root.LastChild("SSL"), serverGroupsByName: map[string]*Statement{},
+		host: host, scriptRules: ReadScriptRules(root), rightsByScript: map[[2]string]ScriptRights{},
+	}
 	for _, n := range root.ChildrenNamed("global_defs") {
 		r.globalDefs.Children = append(r.globalDefs.Children, n.Children...)
 	}
@@ -102,10 +109,11 @@ func (r *reader) readAlerts(virtual *Statement, reals []*Statement) (all []*sett
 		all = append(all, &settings.Alert{SectionOrigin: origin, Recipients: r.recipients, Server: server, Events: on})
 	}
 	run := func(n *Statement, server, on string) {
-		if n != nil {
+		if n == nil {
+			return
+		}
+		if user, runs := r.decideScriptUser(n, r.readUser(n, 1)); runs {
 			r.RemarkOnShellSyntax(n.At, n.Arg(0))
-			user := r.readUser(n, 1)
-			r.remarkOnScriptSecurity(n, user)
 			all = append(all, &settings.Alert{
 				Start: n.At, Command: n.Arg(0), CallingConvention: health.Keepalived,
 				User: user, Server: server, Events: []string{on},
@@ -139,14 +147,33 @@ func (r *reader) readAlerts(virtual *Statement, reals []*Statement) (all []*sett
 	return all
 }
 
-// remarkOnScriptSecurity names a script that keepalived may have refused to run. Only "saru init"
-// decides that, because it depends on the director's users and files. keepalived's
-// check_script_secure does not ask who can change the script of another user and group than root.
-func (r *reader) remarkOnScriptSecurity(n *Statement, user string) {
-	hasRootsRights := user == "" || slices.Contains(strings.Split(user, ":"), "root")
-	if hasRootsRights && !r.file.ReplacesVRRP && r.globalDefs.LastChild("enable_script_security") != nil {
-		r.Remarkf(n.At, "checkd runs this script even if enable_script_security made keepalived leave it out, and then as root; see that it is safe and works")
+// decideScriptUser returns the user of the script that n names. It reports false, with a task, if
+// keepalived has refused the script. One whose named user is unknown stays: it cannot run here, and
+// this director then follows the verdicts of those that have the user.
+func (r *reader) decideScriptUser(n *Statement, namedUser string) (user string, runs bool) {
+	words, err := health.SplitCommand(n.Arg(0))
+	if err != nil {
+		// The validation reports the line.
+		return namedUser, true
 	}
+	script := [2]string{words[0], namedUser}
+	rights, isKnown := r.rightsByScript[script]
+	if !isKnown {
+		rights = r.scriptRules.Decide(r.host, words[0], namedUser)
+		r.rightsByScript[script] = rights
+	}
+	if rights.Task != "" {
+		r.Taskf(n.At, "%s", rights.Task)
+	}
+	if rights.Refusal == "" || rights.IsNamedUserUnknown {
+		return rights.User, true
+	}
+	nextStep := "reload checkd"
+	if r.file.IsImporting {
+		nextStep = "convert again"
+	}
+	r.Taskf(n.At, "%s is not taken: %s; to run it, %s and %s", n.Name, rights.Refusal, rights.Remedy, nextStep)
+	return "", false
 }
 
 // readUser returns the user and group in the arguments of n from i on, or else the global ones.

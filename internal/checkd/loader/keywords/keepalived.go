@@ -10,7 +10,7 @@ const (
 	refreshes      = "the owner sends gratuitous ARP every 30 s; if a switch forgets the virtual IPs sooner, call arping from a timer"
 	pacedAnnounces = "saru has no setting for the pause between gratuitous ARP frames; check that your switches accept a burst of them"
 	becomesLease   = "[`timing.lease`](single.md#how-long-a-silent-owner-keeps-the-share) in mode single, up to 10 s; in the other modes the keyword gets a note"
-	dropsPackets   = "the owner accepts packets for the virtual IPs, while keepalived dropped them; to keep dropping them, add a firewall rule"
+	becomesAccept = "`share.accept = false` where keepalived dropped the packets; virtual servers are still served"
 	roleMail       = "[`notify.mail`](notify.md#mail) in saru.toml"
 	noPriorities   = "saru has no changing priority to report; `notify.run` in saru.toml is called when a director is degraded"
 	logsChanges    = "checkd logs changes of health, not each failed check; `checkd status` shows the last result"
@@ -39,7 +39,9 @@ var keepalivedSections = []section{
 	}},
 	{"global_defs", "global_defs", false, []row{
 		converted("notification_email[] notification_email_from smtp_server smtp_alert_checker", "`[mail]` and alerts in checkd.toml, and `[share.notify]` in saru.toml"),
-		converted("script_user", "`user` of scripts and trackers"),
+		converted("script_user", "`user` of all scripts, trackers, checks and alerts; the default is `keepalived_script` if that user exists"),
+		converted("enable_script_security", "a script that keepalived refused is left out, with a TO DO; the daemons [never run as root](notify.md#who-may-change-a-program) what others can change"),
+		converted("set_supplementary_groups", "a script always has its user's groups; without the keyword, a user with several groups gets a TO DO"),
 		harmless("router_id lvs_id", "a director is identified by its host name"),
 		harmless("smtp_connect_timeout", "checkd has its own timeout for mail"),
 		harmless("no_checker_emails", "checkd mails only changes of a server"),
@@ -59,9 +61,7 @@ var keepalivedSections = []section{
 			nftables_ipvs_priority nftables_ipvs_start_fwmark`, "they are options of another keyword, and that keyword gets a note"),
 		namedIf(IfMailed, "smtp_helo_name", "the mail server is greeted with the host name; allow that name there"),
 		namedIf(IfMailed, "no_email_faults", "the role FAULT is mailed like the others"),
-		namedIf(IfScripts, "enable_script_security", "a script still runs if it later becomes writable by other users; let only root write your scripts"),
-		namedIf(IfScripts, "umask", "scripts get the umask of the daemons; set `UMask=` in their units"),
-		harmless("set_supplementary_groups", "a script always has its user's groups"),
+		taskIf(IfScripts, "umask", "under systemd scripts get the umask 077; if others must read their files, call `umask` in the scripts"),
 		task("startup_script shutdown_script", "move it to `ExecStartPre=` or `ExecStopPost=` in the daemons' units"),
 		task("notify_fifo", "nothing writes to the FIFO; use `notify.run` in saru.toml and alerts in checkd.toml"),
 		taskIf(IfServices, "lvs_notify_fifo", "nothing writes to the FIFO; use an alert that runs a program"),
@@ -79,10 +79,11 @@ var keepalivedSections = []section{
 		converted("default_interface", "the interface for addresses that name no interface"),
 		harmless(`vrrp_version vrrp_mcast_group4 vrrp_mcast_group6 vrrp_check_unicast_src vrrp_skip_check_adv_addr
 			vrrp_lower_prio_no_advert vrrp_higher_prio_send_advert vrrp_owner_ignore_adverts v3_checksum_as_v2 log_unknown_vrids`, tunesProtocol),
-		harmless(`vrrp_iptables vrrp_ipsets nftables nftables_priority nftables_ifindex nftables_counters disable_local_igmp
-			vmac_prefix vmac_addr_prefix`, "they are options of `no_accept` and `use_vmac`, and those keywords get a note"),
+		harmless(`vrrp_ipsets nftables nftables_priority nftables_ifindex nftables_counters disable_local_igmp
+			vmac_prefix vmac_addr_prefix`, "they are options of `no_accept`, which is converted, and of `use_vmac`, which gets a note"),
+		converted("vrrp_iptables", "a TO DO beside `share.accept = false`, because your own rules may have let packets pass"),
 		namedIf(IfSyncOptions, "lvs_sync_daemon", "it becomes `[legacy]` in syncd.toml, but without `ttl` and `maxlen`; the old directors must be on one LAN with the new ones"),
-		namedIf(IfStrict, "vrrp_strict", dropsPackets),
+		converted("vrrp_strict", becomesAccept),
 		converted("smtp_alert smtp_alert_vrrp", roleMail),
 		namedIf(IfAboveZero, "vrrp_startup_delay vrrp_delay_after_boot", "saru starts without this wait; if the network needs it, add `ExecStartPre=sleep` to saru.service"),
 		converted("vrrp_down_timer_adverts", becomesLease),
@@ -120,15 +121,13 @@ var keepalivedSections = []section{
 		harmless(`version native_ipv6 mcast_src_ip mcast_dst_ip unicast_ttl unicast_fault_no_peer check_unicast_src
 			old_unicast_checksum v3_checksum_as_v2 skip_check_adv_addr lower_prio_no_advert higher_prio_send_advert
 			owner_ignore_adverts timer_expired_backup thread_timer_expired kernel_rx_buf_size vmac_xmit_base`, tunesProtocol),
-		harmless("accept", "the owner always accepts packets for the virtual IPs"),
+		converted("accept no_accept strict_mode", becomesAccept),
 		harmless("debug linkbeat_use_polling", tunesProcess),
 		named("use_vmac use_vmac_addr", "the virtual IPs get the owner's own MAC and stay on the parent interface; update static ARP entries, and rules that name the VMAC interface"),
 		named("use_ipvlan", "the virtual IPs stay on the parent interface; update rules that name the ipvlan interface"),
-		task("no_accept", dropsPackets),
-		namedIf(IfOn, "strict_mode", dropsPackets),
 		named("dont_track_primary", "a director whose interface has no carrier gives its share away; keep that interface connected"),
 		named("track_src_ip", "losing the source address causes no failover by itself; track a command that tests for the address"),
-		named("vrf", "the directors talk to each other outside this VRF; give --peers addresses that are reachable outside the VRF"),
+		task("vrf", "the directors talk to each other outside this VRF; give --peers addresses that are reachable outside the VRF"),
 		named("promote_secondaries", "set the sysctl `promote_secondaries` of the interface on each director"),
 		harmless("garp_master_delay garp_master_repeat garp_lower_prio_delay garp_lower_prio_repeat", announcements),
 		namedIf(IfBelowThirty, "garp_master_refresh", refreshes),
@@ -138,7 +137,7 @@ var keepalivedSections = []section{
 		named("notify_deleted", "saru has no such event; `notify.run` in saru.toml is called at every change"),
 	}},
 	{"vrrp_script", "vrrp_script", true, []row{
-		converted("script interval timeout rise fall user weight", "`command`, the keys of the same names, `effect` and `invert`"),
+		converted("script interval timeout rise fall user weight", "`command`, the keys of the same names, `effect` and `invert`; `killall -0 NAME` and `pgrep -x NAME` become `process`"),
 		named("init_fail", "a starting director waits for the first result, and one pass is then enough, whatever `rise` says"),
 	}},
 	{"vrrp_track_process", "vrrp_track_process", true, []row{

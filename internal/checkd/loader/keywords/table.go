@@ -53,7 +53,6 @@ const (
 	IfAboveZero   Condition = "if above 0"
 	IfBelowThirty Condition = "if from 1 to 29"
 	IfNotEmpty    Condition = "unless it is empty"
-	IfStrict      Condition = "unless all instances turn it off"
 	IfMailed      Condition = "if mail is set up"
 	IfScripts     Condition = "if the file has scripts"
 	IfServices    Condition = "if the file has virtual servers"

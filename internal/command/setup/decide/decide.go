@@ -93,6 +93,7 @@ func Cluster(ctx context.Context, m *machine.Machine, r request.Request, src *sp
 	if err := owner.ChoosePreferredDirectors(c); err != nil {
 		return c, err
 	}
+	shares.HideOwnPorts(c)
 	owner.NoteAssumptions(c)
 	noteDirectorsOffLAN(c)
 
@@ -261,9 +262,13 @@ func remarkOnUnusedLinks(c spec.Cluster) {
 	for _, a := range c.OwnAddrs {
 		isUsed[a.Device] = isUsed[a.Device] || slices.Contains(c.Directors, a.Addr())
 	}
+	addRemark := c.Remarkf
+	if c.Source.HasResourcesThatMustNotRunTwice() {
+		addRemark = c.Taskf
+	}
 	for _, link := range c.Source.HeartbeatLinks {
 		if !isUsed[link.Text] {
-			c.Remarkf(link.At, "the directors no longer talk over %s; if they should, name their addresses there with --peers", link.Text)
+			addRemark(link.At, "the directors no longer talk over %s; if they should, name their addresses there with --peers", link.Text)
 		}
 	}
 }

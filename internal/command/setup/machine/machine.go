@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -17,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"saru/health"
@@ -27,7 +25,6 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/command/configdir"
 	"saru/internal/config"
-	"saru/internal/daemon/program"
 	"saru/internal/kernel/claimfilter"
 	"saru/internal/kernel/nl"
 	"saru/internal/saru/preflight"
@@ -36,7 +33,7 @@ import (
 
 // A Machine is the director on which the files are made.
 type Machine struct {
-	// Loader has the machine's files, its resolver and its short host name.
+	// Loader has the machine's files, its users, its resolver and its short host name.
 	loader.Loader
 
 	Addresses     []Addr
@@ -47,10 +44,8 @@ type Machine struct {
 	// InterfacesWithoutMAC lists lo and the tunnels.
 	InterfacesWithoutMAC []string
 	FindProgram          func(name string) Program
-	// RequireUser returns an error unless "user" or "user:group" exists, or the name is "".
-	RequireUser    func(name string) error
-	RunsKeepalived bool
-	IsShBash       bool
+	RunsKeepalived       bool
+	IsShBash             bool
 	// TryForwarding returns an error if the kernel lacks what mode forward needs.
 	TryForwarding func() error
 	// CanFilterARP reports whether the kernel has what local = "owner" needs.
@@ -73,10 +68,7 @@ func Inspect() (*Machine, error) {
 	m.HasInterface = func(name string) bool {
 		return slices.ContainsFunc(interfaces, func(ifi net.Interface) bool { return ifi.Name == name })
 	}
-	m.RequireUser = func(name string) error {
-		_, err := program.LookupCredential(name)
-		return err
-	}
+	m.Host = loader.OSHost()
 	// Thousands of real servers may name one script.
 	programs := map[string]Program{}
 	m.FindProgram = func(name string) Program {
@@ -232,9 +224,7 @@ func ListServices(k writer.Kernel) (all []writer.Service, _ error) {
 type Program struct {
 	Path         string
 	IsExecutable bool
-	// IsOpenToOthers is true if a user other than root can change or replace the file.
-	IsOpenToOthers bool
-	IsBinary       bool
+	IsBinary     bool
 	// Text is empty if the file is binary or cannot be read.
 	Text string
 }
@@ -256,7 +246,7 @@ func FindProgramFile(name string) (p Program) {
 	if err != nil || !info.Mode().IsRegular() {
 		return p
 	}
-	p.IsExecutable, p.IsOpenToOthers = info.Mode()&0o111 != 0, isOpenToOthers(p.Path)
+	p.IsExecutable = info.Mode()&0o111 != 0
 	f, err := os.Open(p.Path)
 	if err != nil {
 		return p
@@ -269,24 +259,6 @@ func FindProgramFile(name string) (p Program) {
 		p.Text = string(text)
 	}
 	return p
-}
-
-// IsOpenToOthers applies the rule of enable_script_security to a file and the folders above it.
-func isOpenToOthers(path string) bool {
-	path, err := filepath.EvalSymlinks(path)
-	for ; err == nil && path != "/"; path = filepath.Dir(path) {
-		info, err := os.Stat(path)
-		if err != nil {
-			return false
-		}
-		owner := info.Sys().(*syscall.Stat_t)
-		isWritable := info.Mode()&0o002 != 0 || info.Mode()&0o020 != 0 && owner.Gid != 0
-		isStickyFolder := info.IsDir() && info.Mode()&fs.ModeSticky != 0
-		if owner.Uid != 0 || isWritable && !isStickyFolder {
-			return true
-		}
-	}
-	return false
 }
 
 // isKeepalivedRunning reports whether keepalived's file of process ids names a live process.

@@ -14,7 +14,6 @@ import (
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/command/configdir"
 	"saru/internal/command/setup/machine"
-	"saru/internal/command/setup/script"
 	"saru/internal/command/setup/spec"
 	"saru/internal/config"
 )
@@ -25,7 +24,7 @@ import (
 // Programs and users that this director's file names are taken to be the same everywhere. Any others
 // that this machine lacks are taken to exist there, and the import looks at them.
 func splitForPartners(m *machine.Machine) (here, elsewhere machine.Machine) {
-	isCommonProgram, isCommonUser := map[string]bool{}, map[string]bool{script.DefaultScriptUser: true}
+	isCommonProgram, isCommonUser := map[string]bool{}, map[string]bool{keepalived.DefaultScriptUser: true}
 	here, elsewhere = *m, *m
 	here.FindProgram = func(name string) machine.Program {
 		isCommonProgram[name] = true

@@ -150,16 +150,19 @@ func listJoinEntries(c spec.Cluster) (all []string) {
 // NeedsDropIn reports whether the shares run programs of the old setup, or watch files, that may
 // not work in the sandbox of saru.service.
 func needsDropIn(c spec.Cluster) bool {
-	scriptNeedsIt := func(r spec.RoleScript) bool {
-		words, err := settings.SplitCommandLine(r.Command)
-		return err != nil || !script.WorksInSandbox(words, r.User)
+	scriptsNeedIt := func(s *spec.Share) bool {
+		return slices.ContainsFunc(s.Scripts, func(r spec.RoleScript) bool {
+			words, err := settings.SplitCommandLine(r.Command)
+			// Scripts with different users are started by runuser, which needs PAM.
+			return err != nil || r.User != commonUser(s.Scripts) || !script.WorksInSandbox(words)
+		})
 	}
 	var forms []*spec.Share
 	for _, s := range c.Shares {
 		forms = append(forms, s.ListForms()...)
 	}
 	return slices.ContainsFunc(forms, func(s *spec.Share) bool {
-		return len(s.Resources) > 0 || c.ElectsOwner() && slices.ContainsFunc(s.Scripts, scriptNeedsIt) ||
+		return len(s.Resources) > 0 || c.ElectsOwner() && scriptsNeedIt(s) ||
 			slices.ContainsFunc(s.Trackers, func(t spec.Tracker) bool { return t.NeedsDropIn })
 	})
 }

@@ -66,6 +66,7 @@ func renderShare(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share) {
 		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
 		t.WriteKey("gather", settings.GatherMarks.String())
 	}
+	renderAccept(t, s)
 	renderFastPath(c, t, s)
 	if in := s.NATInside; in != nil {
 		t.WriteSectionHeader("[share.inside]")
@@ -87,7 +88,15 @@ func renderRoutedShare(c spec.Cluster, t *configdir.TOMLWriter, s *spec.Share) {
 	if c.IsTargetLocal() {
 		renderNamedServices(c, t, s)
 	}
+	renderAccept(t, s)
 	renderFastPath(c, t, s)
+}
+
+func renderAccept(t *configdir.TOMLWriter, s *spec.Share) {
+	if s.HidesOwnPorts {
+		t.WriteString("# As with no_accept or vrrp_strict, the directors' own ports do not answer at these addresses.\n")
+		t.WriteKey("accept", false)
+	}
 }
 
 // renderFailback writes the key even if it has the default, because directors of 0.6.0 have another one.

@@ -39,18 +39,6 @@ func FormatCommand(words []string) string {
 	return JoinWords(words)
 }
 
-// WorksInSandbox reports whether a command is known to work in the sandbox. We cannot know what a
-// script needs, and even 'killall -0' fails there.
-func WorksInSandbox(words []string, user string) bool {
-	namesFile := func(arg string) bool {
-		return strings.Contains(arg, "/") && arg != "/dev/null" && !strings.HasPrefix(arg, "http://") && !strings.HasPrefix(arg, "https://")
-	}
-	isSystemProgram := slices.Contains([]string{".", "/bin", "/sbin", "/usr/bin", "/usr/sbin"}, filepath.Dir(words[0]))
-	isKnown := isSystemProgram && slices.Contains([]string{"curl", "logger", "nc", "pgrep", "pidof", "systemctl"}, filepath.Base(words[0]))
-	onlyConnects := len(words) == 1 && strings.HasPrefix(words[0], "</dev/tcp/")
-	return user == "" && (isKnown || onlyConnects) && !slices.ContainsFunc(words[1:], namesFile)
-}
-
 // CombineScripts returns one command that runs all scripts of one keyword, because a share has
 // one command for each. The command itself runs as sectionUser.
 func CombineScripts(scripts []spec.RoleScript, sectionUser string) string {

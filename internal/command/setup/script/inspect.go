@@ -25,9 +25,6 @@ type Inspector struct {
 	Machine *machine.Machine
 }
 
-// DefaultScriptUser runs keepalived's scripts if it exists and the file names no user.
-const DefaultScriptUser = "keepalived_script"
-
 // A Text is the text of a script, or of a command line if path is "".
 type Text struct{ Path, Text string }
 
@@ -168,6 +165,7 @@ func (in Inspector) AsksForPrimary(words []string) bool {
 
 // InspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
 func (in Inspector) InspectServiceScripts() {
+	in.Machine.RemarkOnRefusedPrograms(&in.Report, in.CheckdConfig)
 	for _, check := range in.CheckdConfig.Checks {
 		if p := check.Program; p != nil && p.Convention == health.Keepalived {
 			in.InspectCheckProgram(check.Start, p)
@@ -176,7 +174,9 @@ func (in Inspector) InspectServiceScripts() {
 	for _, service := range in.CheckdConfig.Services {
 		for _, alert := range service.Alerts {
 			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
-				in.remarkOnRootsRights(alert.Start, alert.User, words[0])
+				if in.Machine.RequireUser(alert.User) != nil {
+					in.Taskf(alert.Start, "this script's user or group is unknown here, so it does not run; add the user on all directors, or remove the alert from the new files")
+				}
 				in.RequireProgram(alert.Start, words[0])
 				in.RemarkOnUseOfKeepalived(alert.Start, in.ReadScripts(alert.Start, words), "; to give the addresses away, call 'saru drain'")
 			}
@@ -201,22 +201,6 @@ func (in Inspector) InspectCheckProgram(at checks.FileLine, p *health.Program) {
 		if flaw := in.findFlaw(at, script); flaw.text != "" {
 			in.addFlawTask(at, script.Path, flaw)
 		}
-		in.remarkOnRootsRights(at, p.User, words[0])
-	}
-}
-
-// remarkOnRootsRights names a virtual server's script that keepalived did not run as root. The default
-// user is not written, because checkd would start on a director that lacks it, and fail each check there.
-func (in Inspector) remarkOnRootsRights(at checks.FileLine, user, name string) {
-	const task = "keepalived leaves such a script out, because %s; it now runs as root, so see that it is safe and works, or remove it from the new files"
-	switch {
-	case user == "" && in.Machine.RequireUser(DefaultScriptUser) == nil:
-		in.Remarkf(at, "this script now runs as root, and keepalived ran it as %s; if all directors have that user, add 'script_user %[1]s' to global_defs and convert again with --force", DefaultScriptUser)
-	case !in.HasScriptSecurity:
-	case user == "":
-		in.Taskf(at, task, "enable_script_security asks for script_user")
-	case (user == "root" || user == "root:root") && in.Machine.FindProgram(name).IsOpenToOthers:
-		in.Taskf(at, task, "users other than root can change it")
 	}
 }
 

@@ -37,7 +37,7 @@ func TestScriptInAShellLineIsRead(t *testing.T) {
 }
 
 // keepalived.conf(5) gives the scripts of virtual servers the same default user as all others.
-func TestServiceScriptsThatLoseTheDefaultUserAreNamed(t *testing.T) {
+func TestServiceScriptsKeepTheDefaultUser(t *testing.T) {
 	const check = "MISC_CHECK {\nmisc_path /bin/check\n"
 	for _, c := range []struct {
 		globals, server  string
@@ -56,10 +56,12 @@ func TestServiceScriptsThatLoseTheDefaultUserAreNamed(t *testing.T) {
 		}
 		service := strings.Replace(setuptest.VirtualServer, "10.9.0.21 80 {", "10.9.0.21 80 {\n"+c.server, 1)
 		text := "global_defs {\n" + c.globals + "\n}\n" + setuptest.FormatInstance("A", "10.9.0.100", "") + service
-		_, remarks := setuptest.ConvertKeepalived(t, m, request.Request{}, text)
-		if strings.Contains(remarks, "now runs as root") != c.isNamed {
-			t.Errorf("%+v gives\n%s", c, remarks)
+		m.Files.(setuptest.FakeDisk)["k"] = text
+		want := "!keepalived_script"
+		if c.isNamed {
+			want = "keepalived_script"
 		}
+		setuptest.CheckNewCluster(t, m, request.Request{ConvertFrom: "k"}, want, "[[service]]")
 	}
 }
 
@@ -68,12 +70,13 @@ func TestServiceScriptsThatKeepalivedLeftOutGetATask(t *testing.T) {
 	const security = "enable_script_security"
 	formatCheck := func(rest string) string { return "MISC_CHECK {\nmisc_path " + rest + "\n}" }
 	for _, c := range []struct{ globals, server, want string }{
-		{globals: security, server: formatCheck("/bin/check"), want: "asks for script_user"},
-		{globals: security, server: "notify_down /bin/down", want: "asks for script_user"},
+		{globals: security, server: formatCheck("/bin/check"), want: "set script_user"},
+		{globals: security, server: "notify_down /bin/down", want: "set script_user"},
 		{globals: security + "\nscript_user root", server: formatCheck("/home/check"), want: "users other than root can change"},
 		{globals: security, server: "notify_down /home/check root", want: "users other than root can change"},
 		{globals: "", server: formatCheck("/opt/missing"), want: "missing here or not executable"},
 		{globals: "", server: formatCheck("/bin/check\nuser stranger"), want: "user or group is unknown"},
+		{globals: "", server: "notify_down /bin/down stranger", want: "user or group is unknown"},
 		{globals: security + "\nscript_user root", server: formatCheck("/bin/check"), want: ""},
 		{globals: security, server: formatCheck("/home/check\nuser nobody"), want: ""},
 		{globals: "", server: formatCheck("/home/check") + "\nnotify_down /bin/down", want: ""},
@@ -87,7 +90,7 @@ func TestServiceScriptsThatKeepalivedLeftOutGetATask(t *testing.T) {
 		if strings.Contains(remarks, setuptest.TaskPrefix) != (c.want != "") || !strings.Contains(remarks, c.want) {
 			t.Errorf("%+v gives\n%s", c, remarks)
 		}
-		if _, remarks := setuptest.ConvertKeepalived(t, m, request.Request{Target: request.TargetLocal, Mode: "flood"}, text); strings.Contains(remarks, setuptest.TaskPrefix) {
+		if _, remarks := setuptest.ConvertKeepalived(t, m, request.Request{Target: request.TargetLocal, Mode: "flood"}, text); strings.Contains(remarks, setuptest.TaskPrefix) && !strings.Contains(c.globals, security) {
 			t.Errorf("%+v gives without its services\n%s", c, remarks)
 		}
 	}
@@ -113,10 +116,10 @@ func TestCheckProgramThatCannotStartGetsATask(t *testing.T) {
 // Of a director's own server only some checks become trackers, and the others no longer run.
 func TestOnlyCheckProgramsThatStillRunAreInspected(t *testing.T) {
 	for run, isTracker := range map[string]bool{"/bin/check": true, "/bin/check 10.9.0.2": false} {
-		text := "global_defs {\nenable_script_security\n}\n" + setuptest.FormatInstance("A", "10.9.0.100", "") +
+		text := "global_defs {\nscript_user stranger\n}\n" + setuptest.FormatInstance("A", "10.9.0.100", "") +
 			"virtual_server 10.9.0.100 80 {\nprotocol TCP\nlb_kind DR\nreal_server 10.9.0.2 80 {\nMISC_CHECK {\nmisc_path \"" + run + "\"\n}\n}\n}\n"
 		file, remarks := setuptest.ConvertKeepalived(t, setuptest.NewMachine(setuptest.FakeDisk{}), request.Request{}, text)
-		if strings.Contains(string(file), "/bin/check") != isTracker || strings.Contains(remarks, "now runs as root") != isTracker {
+		if strings.Contains(string(file), "/bin/check") != isTracker || strings.Contains(remarks, "user or group is unknown") != isTracker {
 			t.Errorf("%s gives\n%s\n%s", run, file, remarks)
 		}
 	}
@@ -153,7 +156,7 @@ func TestWordsAfterARedirectionAreNoShellCode(t *testing.T) {
 	if got, _ := setuptest.RunCommandLine(t, command); got != "[a b][$0][;][echo][c]" || !strings.Contains(remarks, "TO DO: the words after") {
 		t.Errorf("%s prints %q\n%s", command, got, remarks)
 	}
-	if script.WorksInSandbox([]string{"</dev/tcp/127.0.0.1/80", "killall", "-0", "haproxy"}, "") {
+	if script.WorksInSandbox([]string{"</dev/tcp/127.0.0.1/80", "killall", "-0", "haproxy"}) {
 		t.Error("a program after the redirection is taken to work in the sandbox")
 	}
 }

@@ -200,6 +200,8 @@ type Share struct {
 	OnPartners []*Share
 	// LacksServices is set if there are virtual services, but none for this share's addresses.
 	LacksServices bool
+	// HidesOwnPorts is share.accept = false.
+	HidesOwnPorts bool
 }
 
 // A NATInside describes the real servers' side of a share under LVS-NAT: the address that

@@ -44,10 +44,8 @@ type Source struct {
 	// ScriptTasks repeats the tasks about scripts that use keepalived.
 	ScriptTasks []checks.Remark
 	// ScriptPaths has the scripts on whose text the conversion depends.
-	ScriptPaths []string
-	// HasScriptSecurity is keepalived's enable_script_security.
-	HasScriptSecurity bool
-	HasUnicastPeers   bool
+	ScriptPaths     []string
+	HasUnicastPeers bool
 
 	CheckdConfig *checks.File
 	// Services are the validated services of CheckdConfig.
@@ -127,6 +125,10 @@ type SilenceTolerance struct {
 }
 
 func (src *Source) HasVRRP() bool { return len(src.Groups) > 0 && src.Groups[0].Leader != nil }
+
+func (src *Source) HasResourcesThatMustNotRunTwice() bool {
+	return slices.ContainsFunc(src.Groups, func(g *Group) bool { return MustNotRunTwice(g.Resources) })
+}
 
 // AddGroup adds a group, and its addresses to the virtual addresses.
 func (src *Source) AddGroup(g *Group) {

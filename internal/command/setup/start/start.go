@@ -34,6 +34,8 @@ type Step struct {
 	Cluster spec.Cluster
 	// HasWrongKey means that the other directors run with another key.
 	HasWrongKey bool
+	// HasOpenTasks means that a conversion differs from the old setup until the operator has acted.
+	HasOpenTasks bool
 }
 
 // Run does what the flags ask for once the files are in place, and prints the next steps. update is nil
@@ -115,6 +117,10 @@ func (s Step) checkAndStart(ctx context.Context, daemons []string) error {
 	}
 	if report.Err != nil && s.StartDaemons {
 		return fmt.Errorf("nothing was started: %w", report.Err)
+	}
+	// Configuration management runs the same line again after the operator has started the daemons.
+	if s.HasOpenTasks && s.StartDaemons && !slices.Contains(configdir.FindRunningDaemons(s.ConfigPath).Names(), "saru") {
+		return fmt.Errorf("nothing was started: act on each TO DO, and then run '%s'", activate.StartCommand)
 	}
 	if s.HasWrongKey {
 		// The next steps would start this director, or give its key to the others.

@@ -205,6 +205,10 @@ func listValues(c configdir.Sections) map[string][]string {
 		add("share.interface", s.Interface)
 		add("share.routes", s.Routes...)
 		add("share.rules", s.Rules...)
+		// The import may be stricter than this director's file.
+		if s.Accept != nil && !*s.Accept {
+			add("share.accept", "false")
+		}
 		if n := s.Notify; n != nil && n.KeepalivedCommand+n.MasterCommand+n.BackupCommand+n.FaultCommand+n.StopCommand != "" {
 			general := combinedPriorityPattern.ReplaceAllString(n.KeepalivedCommand, "")
 			add("share.notify", configdir.FormatValue([]string{general, n.MasterCommand, n.BackupCommand, n.FaultCommand, n.StopCommand, n.User}))

@@ -55,3 +55,20 @@ func TestInitStartsDirectorsAndTestsARequest(t *testing.T) {
 	check(runAsInstalled(d1, command+" --start; saru init --export | cat >../export"), `started +saru\n.*No request has gone through it yet.*saru push --start`)
 	check(runAsInstalled(d2, "saru init --import --start <../export"), `test +passed: connections to the virtual IP are answered through \S+, \S+\n`)
 }
+
+func TestConversionWithATaskStartsNothing(t *testing.T) {
+	t.Parallel()
+	l := sarulab.New(t, 1, "")
+	d1 := l.Nodes[0]
+	const convert = `printf 'global_defs {\n%s\n}\nvrrp_instance A {\ninterface eth0\nvirtual_ipaddress {\n10.9.0.100\n}\n}\n' "$keyword" >k.conf
+saru init --from k.conf --peers 10.9.0.2 --start --force 2>&1 || echo failed
+test -e /run/pid || echo stopped`
+	for _, c := range []struct{ keyword, want string }{
+		{"startup_script /etc/firewall", `TO DO: .*startup_script.*nothing was started: .*\nfailed\nstopped\n$`},
+		{"", `started +saru\n`},
+	} {
+		if out := runAsInstalled(d1, "keyword='"+c.keyword+"'\n"+convert); !regexp.MustCompile("(?s)" + c.want).MatchString(out) {
+			t.Fatalf("want %q in:\n%s", c.want, out)
+		}
+	}
+}

@@ -209,10 +209,11 @@ func convertOwnCheck(c spec.Cluster, m *machine.Machine, at checks.FileLine, p *
 		}
 		in := script.Inspector{Source: c.Source, Machine: m}
 		in.InspectCheckProgram(at, protocol)
+		m.RemarkOnRefusal(c.Report, at, words, protocol.User)
 		in.RemarkOnUseOfKeepalived(at, in.ReadScripts(at, words), "; to force a failover, exit with status 1")
 		tracker.AddKey("command", script.FormatCommand(words))
 		tracker.AddKey("user", protocol.User)
-		tracker.NeedsDropIn = !script.WorksInSandbox(words, protocol.User)
+		tracker.NeedsDropIn = !in.CheckWorksInSandbox(words)
 	case *health.HTTP:
 		words := buildCurlCommand(m, p, protocol)
 		if words == nil || !isOwn {

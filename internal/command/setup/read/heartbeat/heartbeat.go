@@ -47,7 +47,9 @@ type converter struct {
 	// firstPingLine is zero if there is no ping node.
 	firstPingLine checks.FileLine
 	runsIPFail    bool
-	counts        haCounts
+	// stonithLine is zero if heartbeat fenced no node.
+	stonithLine checks.FileLine
+	counts      haCounts
 	// serviceReport collects the errors and remarks about the services.
 	serviceReport checks.Report
 }
@@ -81,6 +83,11 @@ func Convert(ctx context.Context, src *spec.Source, m *machine.Machine, name str
 	}
 	for at, words := range h.splitStatements(src.AddrsFile, text) {
 		h.readResourceLine(at, words[0], words[1:])
+	}
+	if h.stonithLine.File != "" && src.HasResourcesThatMustNotRunTwice() {
+		h.Errorf(h.stonithLine, "%sstonith kept the resources from running twice, and saru cannot power a director off, so nothing is converted; "+
+			"leave them to heartbeat or Pacemaker, or, if their storage refuses a second writer, convert a copy of ha.cf without stonith", checks.TaskPrefix)
+		return src.Err()
 	}
 	// ldirectord often runs on both directors, and is no resource then.
 	if len(src.CheckdConfig.Services) == 0 {
@@ -191,6 +198,9 @@ func (h *converter) convertDirective(at checks.FileLine, directive string, args 
 		if !isOff(value) {
 			h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", machine.KernelTable)
 		}
+	case "stonith", "stonith_host":
+		h.stonithLine = at
+		h.Remarkf(at, "%s is not taken: a director that hangs is not powered off, and its lease keeps it from serving", directive)
 	case "deadtime":
 		h.readDeadtime(at, value)
 	case "include":

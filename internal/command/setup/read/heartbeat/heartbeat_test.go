@@ -41,9 +41,10 @@ func TestHeartbeatPairIsConverted(t *testing.T) {
 		"ipfail":                {cf: "deadtime 0.3\nping 10.9.0.254\nrespawn hacluster /usr/lib/heartbeat/ipfail -d", resources: address, want: []string{`ping = ["10.9.0.254"]`, "!ha.cf:"}},
 		"ping without ipfail":   {cf: "ping 10.9.0.254", resources: address, want: []string{"ha.cf:3: without ipfail"}},
 		"ping group":            {cf: "ping_group g 10.9.0.253 10.9.0.254\nrespawn a ipfail", resources: address, want: []string{`["10.9.0.253", "10.9.0.254"]`, "ha.cf:3: ping_group"}},
-		"include":               {cf: "include more.cf", resources: address, want: []string{"failback = false", "more.cf:2: TO DO: stonith_host", "!secret"}},
+		"include":               {cf: "include more.cf", resources: address, want: []string{"failback = false", "more.cf:2: stonith_host", "!secret"}},
 		"harmless":              {cf: "deadtime 0.3\nkeepalive 1\nbcast eth0\nautojoin none\ncrm no\nlogfacility none\nuse_logd no", resources: address, want: []string{"!ha.cf:"}},
 		"crossover cable":       {cf: "bcast eth0, eth1", resources: address, want: []string{"ha.cf:3: the directors no longer talk over eth1", "!over eth0"}},
+		"cable and resources":   {cf: "bcast eth0, eth1", resources: address + " db", want: []string{"ha.cf:3: TO DO: the directors no longer talk over eth1"}},
 		"second ucast":          {cf: "ucast eth0 10.9.0.3\nucast eth1 192.168.6.3", resources: address, want: []string{"ha.cf:4: the directors no longer talk over eth1"}},
 		"lost effects":          {cf: "deadping 30\nenv A=b\nlogfacility local0", resources: address, want: []string{"ha.cf:3: deadping", "ha.cf:4: env", "ha.cf:5: logfacility"}},
 		"unknown":               {cf: "dedtime 5", resources: address, want: []string{"ha.cf:3: dedtime is not taken"}},
@@ -134,5 +135,18 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestFencedResourcesAreNotConverted(t *testing.T) {
+	for _, line := range []string{"stonith apcmaster /etc/ha.d/apc.cf", "Stonith_Host * apc 10.9.0.9 admin secret"} {
+		for resource, stops := range map[string]bool{"Filesystem::/dev/sdb::/srv": true, "MailTo::root": false, "ldirectord::www": false} {
+			d := setuptest.HeartbeatFiles(line, "walter 10.9.0.100 192.168.6.1 "+resource)
+			files, _, err := setuptest.GenerateFiles(t.Context(), setuptest.NewMachine(d), request.Request{ConvertFrom: "ha.cf"}, nil, "/")
+			hasStopped := err != nil && files == nil && strings.Contains(err.Error(), "ha.cf:3: TO DO: stonith") && !strings.Contains(err.Error(), "secret")
+			if hasStopped != stops || !stops && err != nil {
+				t.Errorf("%s with %s gives %v", line, resource, err)
+			}
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	keepalivedconf "saru/internal/checkd/loader/keepalived"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/command/configdir"
 	"saru/internal/command/setup/machine"
@@ -34,6 +35,7 @@ const (
 // A converter turns keepalived's instances and sync groups into failover groups.
 type converter struct {
 	script.Inspector
+	scriptRules keepalivedconf.ScriptRules
 	// parentOf maps the interfaces that keepalived made to those below them.
 	parentOf map[string]string
 	// stopsKeepalived has the names of the check scripts that forced a failover in that way.
@@ -45,11 +47,10 @@ type converter struct {
 
 // Convert adds the groups, the peers and the sync daemon of a parsed file to src.
 func Convert(src *spec.Source, m *machine.Machine, file vrrp.Config) {
-	c := &converter{Source: src, Machine: m, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: vrrp.OwnerPriority}
+	c := &converter{Source: src, Machine: m, scriptRules: file.ScriptRules, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: vrrp.OwnerPriority}
 	src.Peers, src.SyncDaemon = file.Peers, file.SyncDaemon
 	src.OldProgram = spec.OldProgram{RunsVRRPOnHost: len(file.Groups) > 0 && m.RunsKeepalived, HasSyncDaemon: file.SyncDaemon.Interface != ""}
 	src.HasUnicastPeers = len(file.Peers) > 0
-	src.HasScriptSecurity = file.HasScriptSecurity
 	lines, parts := 0, 0
 	for _, from := range file.Groups {
 		leader := findLeadingInstance(from)

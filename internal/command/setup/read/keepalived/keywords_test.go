@@ -26,7 +26,8 @@ func TestLostStatementsGetOneNoteAndOthersNone(t *testing.T) {
 		usual := len(keepalivedNotes(t, "", "", rest))
 		for _, c := range []struct{ globals, instance, want string }{
 			{globals: "", instance: "use_vmac front0", want: "k:9: use_vmac is not taken"},
-			{globals: "", instance: "no_accept", want: "k:9: TO DO: no_accept is not taken"},
+			{globals: "", instance: "no_accept", want: ""},
+			{globals: "", instance: "vrf blue", want: "k:9: TO DO: vrf"},
 			{globals: "", instance: "advert_int soon", want: "k:9: advert_int"},
 			{globals: "", instance: "garp_master_refresh 5", want: "k:9: garp_master_refresh"},
 			{globals: "", instance: "track_bfd {|peer|}", want: "k:9: TO DO: track_bfd"},
@@ -34,7 +35,7 @@ func TestLostStatementsGetOneNoteAndOthersNone(t *testing.T) {
 			{globals: "", instance: "vrrp_strict", want: "k:9: vrrp_strict is not taken: keepalived ignores it too in vrrp_instance"},
 			{globals: "", instance: "@wendy debug", want: "k:9: @wendy is not taken"},
 			{globals: "", instance: "authentication {|auth_pas secret|}", want: "k:10: auth_pas is not taken"},
-			{globals: "vrrp_strict", instance: "", want: "k:2: vrrp_strict"},
+			{globals: "vrrp_strict", instance: "", want: ""},
 			{globals: "vrrp_startup_delay 5.5", instance: "", want: "k:2: vrrp_startup_delay"},
 			{globals: "lvs_timeouts tcp 60", instance: "", want: "k:2: lvs_timeouts is not taken"},
 			{globals: mail, instance: "smtp_alert", want: ""},

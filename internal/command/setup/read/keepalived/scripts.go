@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	keepalivedconf "saru/internal/checkd/loader/keepalived"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/command/configdir"
 	"saru/internal/command/setup/read/vrrp"
@@ -102,24 +103,18 @@ func (c *converter) convertCheckCommand(t *vrrp.Tracker) string {
 // findScriptUser returns the user of a command, or "" for root. It reports false, with a task,
 // if keepalived would refuse the command on this machine. In a container it may have run all the same.
 func (c *converter) findScriptUser(command vrrp.Command, what string) (user string, ok bool) {
-	user = command.User
-	if user == "" && (c.HasScriptSecurity || c.Machine.RequireUser(script.DefaultScriptUser) == nil) {
-		user = script.DefaultScriptUser
-	}
-	if user == "root" || user == "root:root" {
-		user = ""
-	}
 	if text := strings.Join(command.Words, " "); !utf8.ValidString(text) || strings.Contains(text, "\x00") {
 		c.Taskf(command.At, "%s is not taken: its command has bytes that TOML cannot hold; move it into a script", what)
 		return "", false
 	}
-	if err := c.Machine.RequireUser(user); err != nil {
-		cause, remedy := err.Error(), "add that user and convert again with --force"
-		if command.User == "" {
-			remedy = "set script_user, which enable_script_security asks for, and convert again with --force"
-		} else if strings.ContainsAny(command.Words[0], "“”„‘’") {
+	rights := c.scriptRules.Decide(c.Machine.Host.Host, command.Words[0], command.User)
+	if rights.Refusal != "" {
+		cause, remedy := rights.Refusal, rights.Remedy+" and convert again with --force"
+		switch {
+		case !rights.IsNamedUserUnknown:
+		case strings.ContainsAny(command.Words[0], "“”„‘’"):
 			cause, remedy = "its quotes are typographic", "use plain quotes and convert again with --force"
-		} else if strings.HasPrefix(what, "notify") {
+		case strings.HasPrefix(what, "notify"):
 			// The word may have been meant as an argument, such as a password.
 			cause = "its user or group is unknown"
 			remedy += ", or move the word after the command into its quotes if it is an argument"
@@ -127,11 +122,14 @@ func (c *converter) findScriptUser(command vrrp.Command, what string) (user stri
 		c.Taskf(command.At, "%s is not taken: %s; to run it, %s", what, cause, remedy)
 		return "", false
 	}
-	if p := c.Machine.FindProgram(command.Words[0]); c.HasScriptSecurity && user == "" && p.IsOpenToOthers {
-		c.Taskf(command.At, "%s is not taken: users other than root can change %s, which enable_script_security forbids; to run it, correct that and convert again with --force", what, p.Path)
-		return "", false
+	if rights.Task != "" {
+		c.Taskf(command.At, "%s", rights.Task)
 	}
-	return user, true
+	c.Machine.RemarkOnRefusal(&c.Report, command.At, command.Words, rights.User)
+	if keepalivedconf.IsRoot(rights.User) {
+		return "", true
+	}
+	return rights.User, true
 }
 
 var shellOperatorPattern = regexp.MustCompile("^(\\|\\|?|&&?|;|[12&]?>.*|<|\\$\\(.*|`.*)$")

@@ -16,9 +16,6 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// hiddenPathPattern matches the paths that PrivateTmp and ProtectHome hide from saru.service.
-var hiddenPathPattern = regexp.MustCompile(`^/*(tmp|var/tmp|home|root|run/user)/`)
-
 // noteOnStoppedServers is fixed, because only the operator knows what a script does.
 const noteOnStoppedServers = "if a notify script stops on a standby what a tracker watches, saru reports that standby, and may not fail back to it; " +
 	`give such a [[track]] owner_only = true, and effect = "warn" unless it has a weight`
@@ -78,7 +75,7 @@ func (c *converter) convertTracker(t vrrp.Tracker, from *vrrp.Group, g *spec.Gro
 		}
 		return
 	}
-	tracker.NeedsDropIn = tracker.IsScript && !script.WorksInSandbox(t.Script.Words, t.Script.User) || hiddenPathPattern.MatchString(t.Path)
+	tracker.NeedsDropIn = tracker.IsScript && !c.CheckWorksInSandbox(t.Script.Words) || script.IsHiddenBySandbox(t.Path)
 	stopsKeepalived := tracker.IsScript && c.isStoppingScript(&t)
 	asksForPrimary := tracker.IsScript && !t.IsReversed && c.AsksForPrimary(t.Script.Words)
 	if stopsKeepalived {
@@ -184,8 +181,12 @@ func (c *converter) writeScript(tracker *spec.Tracker, t *vrrp.Tracker, g *spec.
 		return false
 	}
 	t.Script.User = user
-	tracker.AddKey("command", c.convertCheckCommand(t))
-	tracker.AddKey("user", user)
+	if name := c.FindTestedProcess(t.Script.Words, user); name != "" {
+		tracker.AddKey("process", name)
+	} else {
+		tracker.AddKey("command", c.convertCheckCommand(t))
+		tracker.AddKey("user", user)
+	}
 	tracker.AddKey("interval", t.Interval.String())
 	if t.Weight != 0 && c.isStoppingScript(t) {
 		t.Timeout = max(t.Timeout, minStoppingScriptTimeout)

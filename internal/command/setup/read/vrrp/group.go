@@ -48,6 +48,7 @@ type Instance struct {
 	// NoPreempt and PreemptDelay are zero where keepalived clears them.
 	NoPreempt    bool
 	PreemptDelay time.Duration
+	AcceptMode   AcceptMode
 	// AfterSplit is notify_master_rx_lower_pri. It has no words if the instance lacks that.
 	AfterSplit Command
 
@@ -62,6 +63,20 @@ type Instance struct {
 
 	Addresses, ExcludedAddresses, Routes, Rules []Line
 }
+
+// An AcceptMode says whether the MASTER's own ports answered at an instance's addresses.
+type AcceptMode int
+
+// The modes.
+const (
+	Accepts AcceptMode = iota
+	// AcceptsAsOwner would be Drops with any other priority than 255.
+	AcceptsAsOwner
+	Drops
+	// MayDrop is Drops beside vrrp_iptables. The rules then stand in the operator's own chains, and early
+	// versions of keepalived added none if the keyword had no value.
+	MayDrop
+)
 
 // MasterDownInterval returns how long a backup of that priority waits for an advert before it becomes
 // MASTER. The skew is a part of a second in RFC 3768, and a part of the advert interval in RFC 5798.
@@ -188,7 +203,30 @@ func (r *groupReader) readInstance(n *keepalived.Statement) *Instance {
 	}
 	r.readPreemption(n, in)
 	r.readAdvertTiming(n, in)
+	in.AcceptMode = r.readAcceptMode(n, in)
 	return in
+}
+
+// readAcceptMode follows vrrp_complete_instance and vrrp_handle_accept_mode in keepalived's vrrp.c.
+func (r *groupReader) readAcceptMode(n *keepalived.Statement, in *Instance) AcceptMode {
+	drops := r.isStrict(n)
+	switch flag := n.LastChild("accept", "no_accept"); {
+	case flag == nil:
+	case flag.Name == "no_accept":
+		drops = true
+	// Strict mode overrules the keyword in version 2, which has no accept mode.
+	case in.isVersion3:
+		drops = false
+	}
+	switch {
+	case !drops:
+		return Accepts
+	case in.Priority == OwnerPriority:
+		return AcceptsAsOwner
+	case r.globalByName["vrrp_iptables"] != nil:
+		return MayDrop
+	}
+	return Drops
 }
 
 // readAdvertTiming reads the statements on which MasterDownInterval and FindMismatch depend.

@@ -21,9 +21,8 @@ type Config struct {
 	// Source is this director's entry of Peers if unicast_src_ip names it, or "".
 	Source string
 	// SyncDaemon has no Interface if there is no sync daemon.
-	SyncDaemon SyncDaemon
-	// HasScriptSecurity is enable_script_security.
-	HasScriptSecurity bool
+	SyncDaemon  SyncDaemon
+	ScriptRules keepalived.ScriptRules
 
 	// peersInterface is the interface of Peers.
 	peersInterface string
@@ -45,8 +44,8 @@ func Read(name string, text []byte, id string, files keepalived.Files, report *s
 		routerIDs[n.Arg(0)] = n.LastChild("virtual_router_id").Arg(0)
 	}
 	v.readSyncDaemon(root, routerIDs)
-	r := newGroupReader(root, report)
-	v.Groups, v.HasScriptSecurity = r.readGroups(), r.globalByName["enable_script_security"] != nil
+	v.Groups = newGroupReader(root, report).readGroups()
+	v.ScriptRules = keepalived.ReadScriptRules(root)
 	return v
 }
 
