@@ -35,11 +35,7 @@ func (c *Changes) openOwnCallsLocked() error {
 	if err != nil {
 		return err
 	}
-	guard, err := owncalls.OpenGuard()
-	if err != nil {
-		return errors.Join(err, routes.Close())
-	}
-	c.calls = &ownCalls{routes: routes, guard: guard}
+	c.calls = &ownCalls{routes: routes, guard: owncalls.NewGuard()}
 	return nil
 }
 
@@ -155,8 +151,12 @@ func (l *LAN) addCallRoutesTo(want map[netip.Addr]owncalls.Route, isAdopted map[
 		vip := a.Addr()
 		// Elsewhere a route would outlast saru, or hide another program's address from VIPsOnInterface.
 		mayHaveRoute := isSarus(a) || vip.Is4() && holder == loIndex
-		if source := chooseCallSource(own, vip); isVIP[vip] && mayHaveRoute && source.IsValid() {
-			want[vip] = owncalls.Route{LinkIndex: holder, Source: source}
+		route := owncalls.Route{LinkIndex: holder, Source: chooseCallSource(own, vip)}
+		if vip.Is4() && l.needsAcceptLocal() {
+			route.LinkIndex = l.ifindex
+		}
+		if isVIP[vip] && mayHaveRoute && route.Source.IsValid() {
+			want[vip] = route
 		}
 	}
 	return nil

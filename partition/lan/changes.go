@@ -8,10 +8,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/claimfilter"
+	"saru/internal/kernel/nftable"
 )
 
 // Changes records the addresses and routes of lo, the sysctls, and the nftables tables that a
@@ -30,6 +32,8 @@ type Changes struct {
 	claimFilter *claimfilter.Filter
 	// lacksARPFilter is set once the kernel has refused the filter's table for IPv4.
 	lacksARPFilter atomic.Bool
+	// sourceGuard stands in for the strict reverse path filters that were made loose.
+	sourceGuard *nftable.Keeper
 	// calls is nil until a LAN has Config.CallsFrom or Tidy runs, and again when no LAN is open.
 	calls *ownCalls
 	// areCallsOutdated is set if a LAN or an address may have changed since calls was updated.
@@ -89,7 +93,7 @@ func OpenChanges(file string, others ...string) (*Changes, error) {
 		}
 	}
 	damaged = slices.DeleteFunc(damaged, func(err error) bool { return err == nil })
-	return &Changes{state: s, Damaged: damaged}, nil
+	return &Changes{state: s, Damaged: damaged, sourceGuard: nftable.NewKeeper(nftables.TableFamilyIPv4, sourceGuardName)}, nil
 }
 
 // SaveError returns the error of the last attempt to write the state file, or nil. Changes
@@ -128,12 +132,12 @@ func (c *Changes) setSysctlsAndAddVIPsLocked(l *LAN) error {
 	if err := c.installClaimFilterLocked(l); err != nil {
 		return err
 	}
-	errs := []error{c.undoObsoleteARPSysctlsLocked()}
+	errs := []error{c.undoObsoleteARPSysctlsLocked(), c.followRPFilterLocked(l)}
 	for _, s := range l.requiredSysctls() {
 		errs = append(errs, c.state.setSysctl(s.key, s.value))
 	}
 	if l.hasIPv4VIPOnLo() {
-		errs = append(errs, c.state.loosenRPFilter(l.cfg.Interface), c.state.ignoreARPForHostScope(l.cfg.Interface))
+		errs = append(errs, c.state.ignoreARPForHostScope(l.cfg.Interface))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -197,7 +201,7 @@ func (c *Changes) undoUnneededLocked(h *netlink.Handle) (undone []string, err er
 	// The routes go first, since they keep an address local.
 	c.areCallsOutdated = true
 	c.updateOwnCallsLocked()
-	if err = errors.Join(err, serr, c.updateClaimFilterLocked()); len(c.state.Local)+len(c.state.Sysctls) == 0 {
+	if err = errors.Join(err, serr, c.updateRPFiltersLocked(), c.updateClaimFilterLocked()); len(c.state.Local)+len(c.state.Sysctls) == 0 {
 		err = errors.Join(err, c.state.removeFile())
 	} else if len(removed)+len(restored) > 0 {
 		c.state.save()
@@ -214,7 +218,10 @@ func (c *Changes) needsSysctl(key string) bool {
 		if key == acceptLocalPath(l.cfg.Interface) {
 			return l.needsAcceptLocal()
 		}
-		isForVIPsOnLo := key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") || key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore")
+		if key == rpFilterPath(l.cfg.Interface) {
+			return l.looseFilter != nil
+		}
+		isForVIPsOnLo := key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore")
 		return isForVIPsOnLo && l.hasIPv4VIPOnLo() || slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})
 }

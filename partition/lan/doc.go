@@ -53,6 +53,7 @@
 //	link.go         the interface's state and addresses
 //	changes.go      the kernel changes that Close undoes; state.go has their file
 //	local.go        addresses and routes on lo; sysctl.go has the sysctls
+//	rpfilter.go     a strict reverse path filter beside a default route on another interface
 //	calls.go        what the host's own calls of a virtual address need
 //	repair.go       repairs of what other programs changed
 //	memberships.go  repairs of the shared MAC's and the groups' memberships

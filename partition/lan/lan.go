@@ -121,6 +121,8 @@ type LAN struct {
 	multicastSocket groupSockets
 	// repeater repeats the kernel's requests from a virtual address.
 	repeater *requestRepeater
+	// looseFilter is nil unless the reverse path filter must be made loose. changes.mu guards it.
+	looseFilter *looseFilter
 	// forwardsIPv6 is the last known value of the interface's sysctl.
 	forwardsIPv6 atomic.Bool
 	ready        chan struct{}

@@ -158,7 +158,7 @@ func (c *Changes) removeUnneededVIPsFromLo(h *netlink.Handle) (removed []string,
 			continue
 		}
 		if vip.IsSingleIP() {
-			owncalls.PrepareAddrDeletion(h, vip.Addr(), loIndex)
+			owncalls.PrepareAddrDeletion(h, vip.Addr())
 			err = h.AddrDel(lo, loAddr(vip))
 		} else {
 			err = h.RouteDel(localRoute(lo, vip))

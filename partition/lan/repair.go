@@ -19,10 +19,10 @@ import (
 // These are the values that Wanted gives for a virtual address, for the sysctls rp_filter and
 // arp_ignore, and for the claim filter.
 const (
-	stateVIPOnLo           = "on lo"
-	stateRPFilterNotStrict = "loose, or off"
-	stateARPIgnoreSet      = "above 0"
-	stateFilterInPlace     = "in place"
+	stateVIPOnLo       = "on lo"
+	stateRPFilterFits  = "fit for the routes"
+	stateARPIgnoreSet  = "above 0"
+	stateFilterInPlace = "in place"
 )
 
 // A new IPv6 address becomes usable some milliseconds later, after a kernel worker has
@@ -40,7 +40,7 @@ func (l *LAN) Wanted() desired.State {
 		want[dottedSysctlName(s.key)] = s.value
 	}
 	if l.hasIPv4VIPOnLo() {
-		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = stateRPFilterNotStrict
+		want[dottedSysctlName(rpFilterPath(l.cfg.Interface))] = stateRPFilterFits
 	}
 	if l.needsARPIgnoreForHostScope() {
 		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "arp_ignore"))] = stateARPIgnoreSet
@@ -73,9 +73,12 @@ func (l *LAN) Found() (desired.State, error) {
 		if err := l.addClaimDefencesTo(found); err != nil {
 			return err
 		}
-		is, err := hasStrictRPFilter(l.cfg.Interface)
-		found[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = map[bool]string{true: "strict", false: stateRPFilterNotStrict}[is]
-		return err
+		// A new route is no damage, so the filter follows it here. Restore repeats a failure, and reports it.
+		found[dottedSysctlName(rpFilterPath(l.cfg.Interface))] = stateRPFilterFits
+		if l.changes.followRPFilter(l) != nil {
+			found[dottedSysctlName(rpFilterPath(l.cfg.Interface))] = "unfit"
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, err

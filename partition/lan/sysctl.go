@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"strconv"
 	"strings"
 
 	"saru/internal/kernel/sysctl"
@@ -86,41 +85,6 @@ func (s *undoState) isObsoleteARPSysctl(key string) bool {
 }
 
 func ipv4SysctlPath(where, name string) string { return "net/ipv4/conf/" + where + "/" + name }
-
-// The values of rp_filter (RFC 3704).
-const (
-	// In strict mode the route to the source must use the incoming interface.
-	rpFilterStrict = 1
-	// In loose mode any route to the source suffices.
-	rpFilterLoose = 2
-)
-
-// hasStrictRPFilter reports whether an interface has a strict reverse path filter.
-func hasStrictRPFilter(device string) (bool, error) {
-	effective := 0
-	for _, where := range []string{device, "all"} {
-		text, err := sysctl.Read(ipv4SysctlPath(where, "rp_filter"))
-		if errors.Is(err, fs.ErrNotExist) {
-			// The interface is missing at the moment.
-			return false, nil
-		}
-		n, nerr := strconv.Atoi(text)
-		if err = errors.Join(err, nerr); err != nil {
-			return false, fmt.Errorf("lan: sysctl: %w", err)
-		}
-		effective = max(effective, n)
-	}
-	return effective == rpFilterStrict, nil
-}
-
-// loosenRPFilter makes an interface's strict reverse path filter loose, since a director's
-// routes may be asymmetric. A disabled filter stays disabled.
-func (s *undoState) loosenRPFilter(device string) error {
-	if is, err := hasStrictRPFilter(device); err != nil || !is {
-		return err
-	}
-	return s.setSysctl(ipv4SysctlPath(device, "rp_filter"), strconv.Itoa(rpFilterLoose))
-}
 
 // LogsMartians reports whether the kernel logs every packet that arrives on an interface with
 // one of this host's addresses as its source. It does so if log_martians is set for "all" or

@@ -1,49 +1,10 @@
 package lan
 
 import (
-	"path/filepath"
-	"strings"
 	"testing"
 
-	"saru/internal/desired"
 	"saru/internal/kernel/sysctl"
 )
-
-// A strict reverse path filter is loose while the LAN is open, even if another program makes
-// it strict again. A disabled or loose filter is not touched.
-func TestStrictRPFilterIsLooseWhileOpen(t *testing.T) {
-	inNamespace(t, func(t *testing.T) {
-		for _, c := range []struct{ all, in, open string }{
-			{"0", "1", "2"}, {"1", "0", "2"}, {"1", "1", "2"}, {"0", "0", "0"}, {"2", "1", "1"}, {"1", "2", "2"},
-		} {
-			all, in := ipv4SysctlPath("all", "rp_filter"), ipv4SysctlPath("eth0", "rp_filter")
-			must(t, sysctl.Write(all, c.all))
-			must(t, sysctl.Write(in, c.in))
-			cfg := testConfig()
-			cfg.State = filepath.Join(t.TempDir(), "lan.json")
-			l, err := Open(cfg)
-			must(t, err)
-			if got, err := sysctl.Read(in); err != nil || got != c.open {
-				t.Errorf("all %s, eth0 %s: %s while it is open, want %s (%v)", c.all, c.in, got, c.open, err)
-			}
-			look, err := desired.Reconcile(l)
-			if must(t, err); len(look.RepairedDifferences)+len(look.RemainingDifferences) > 0 {
-				t.Errorf("all %s, eth0 %s: %+v", c.all, c.in, look)
-			}
-			if c.open == "2" && c.in != "2" {
-				must(t, sysctl.Write(in, "1"))
-				look, err := desired.Reconcile(l)
-				if must(t, err); len(look.RepairedDifferences) != 1 || !strings.Contains(look.RepairedDifferences[0], "net.ipv4.conf.eth0.rp_filter is strict") {
-					t.Errorf("all %s, eth0 %s: %+v", c.all, c.in, look)
-				}
-			}
-			must(t, l.Close())
-			if got, err := sysctl.Read(in); err != nil || got != c.in {
-				t.Errorf("all %s, eth0 %s: left %s (%v)", c.all, c.in, got, err)
-			}
-		}
-	})
-}
 
 // If real servers and clients are on one LAN, the director must not redirect either to the
 // other.

@@ -63,7 +63,7 @@ func (a Address) Delete(h *netlink.Handle) error {
 	if err != nil {
 		return ignoreAbsence(err)
 	}
-	owncalls.PrepareAddrDeletion(h, a.Prefix.Addr(), addr.LinkIndex)
+	owncalls.PrepareAddrDeletion(h, a.Prefix.Addr())
 	// With the first IPv4 address of a network the kernel deletes all others, unless this
 	// sysctl is set (__inet_del_ifa in net/ipv4/devinet.c).
 	key := "net/ipv4/conf/" + a.Device + "/promote_secondaries"

@@ -12,7 +12,9 @@
 // Package nfttest tests that with the nft of Debian 11, 12 and 13. The files are:
 //
 //	table.go       writing, checking and removing a table
-//	rule.go        conditions that rules share
+//	keeper.go      a table that comes and goes with the need for it
+//	rule.go        conditions and verdicts that rules share
+//	ipversion.go   those that differ between IPv4 and IPv6
 //	ranges.go      networks as the elements of an interval set
 //	standin.go     keys for which nft has no type
 //	dynamic.go     sets to which packets add elements

@@ -1,6 +1,12 @@
 package nftable
 
-import "github.com/google/nftables/expr"
+import (
+	"encoding/binary"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
 
 // A Rule is a rule, or a part of one.
 type Rule = []expr.Any
@@ -32,4 +38,38 @@ func MatchAnySocket() (alternatives []Rule) {
 		alternatives = append(alternatives, Rule{&expr.Socket{Key: expr.SocketKeyTransparent, Register: 1}, &expr.Cmp{Register: 1, Data: []byte{isTransparent}}})
 	}
 	return alternatives
+}
+
+// Accept ends a rule with that verdict.
+func Accept() Rule { return Rule{&expr.Verdict{Kind: expr.VerdictAccept}} }
+
+// Drop ends a rule with that verdict.
+func Drop() Rule { return Rule{&expr.Verdict{Kind: expr.VerdictDrop}} }
+
+// GoTo ends a rule by leaving the packet to another chain.
+func GoTo(chain string) Rule { return Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}} }
+
+// NewFilterChain returns a base chain that accepts what no rule drops.
+func NewFilterChain(name string, hook *nftables.ChainHook, priority nftables.ChainPriority, rules ...Rule) Chain {
+	return Chain{Chain: &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}, Rules: rules}
+}
+
+// NewRegularChain returns a chain that has no hook.
+func NewRegularChain(name string, rules ...Rule) Chain {
+	return Chain{Chain: &nftables.Chain{Name: name}, Rules: rules}
+}
+
+// PadName returns the name of an interface, or of its kind, as a rule compares it.
+func PadName(name string) []byte {
+	padded := make([]byte, unix.IFNAMSIZ)
+	copy(padded, name)
+	return padded
+}
+
+// MatchLocalSource matches the packets whose source is an address of this host.
+func MatchLocalSource() Rule {
+	return Rule{
+		&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Register: 1, Data: binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)},
+	}
 }

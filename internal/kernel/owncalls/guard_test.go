@@ -14,10 +14,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 	need.KernelOptions(t, "NFT_FIB_IPV4")
 	nfts := nfttest.DebianReleases(t)
 	err := testnet.Within(testnet.NewNamespace(t), func() error {
-		g, err := OpenGuard()
-		if err != nil {
-			return err
-		}
+		g := NewGuard()
 		return errors.Join(g.Set([]string{"eth0"}), nfts.CheckRuleset(), g.Close())
 	})
 	if err != nil {

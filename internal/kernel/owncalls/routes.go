@@ -22,7 +22,8 @@ const RouteProtocol = 204
 // are mixed, a call to a service with direct routing comes from the director's address on the NAT
 // network, and fails if the real server cannot reach that address.
 type Route struct {
-	// LinkIndex is the interface that has the called address.
+	// LinkIndex is the interface that has the called address. For IPv4 it can instead be the one on
+	// which the answers arrive, which then pass a strict reverse path filter.
 	LinkIndex int
 	Source    netip.Addr
 }
@@ -104,10 +105,11 @@ func (r *Routes) removeRoute(vip netip.Addr, route Route) error {
 
 // PrepareAddrDeletion removes the route of an IPv4 address. While that route keeps the address local,
 // the kernel leaves the routes that have it as their source (fib_del_ifaddr in net/ipv4/fib_frontend.c).
-func PrepareAddrDeletion(h *netlink.Handle, vip netip.Addr, linkIndex int) {
+func PrepareAddrDeletion(h *netlink.Handle, vip netip.Addr) {
+	const anyLink = 0
 	if vip.Is4() {
 		// Many addresses have no such route. Routes.Set retries after other failures, and reports them.
-		_ = h.RouteDel(describeRoute(vip, linkIndex, RouteProtocol))
+		_ = h.RouteDel(describeRoute(vip, anyLink, RouteProtocol))
 	}
 }
 
