@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"saru/health"
 	"saru/internal/saru/lease/transport"
@@ -66,7 +67,6 @@ func Openings(d *Director) []Opening {
 	for _, s := range d.Saru.Shares {
 		l.addShare(s)
 	}
-	l.addMetrics()
 	l.addBasics()
 	return slices.Concat(selectHook(l.openings, Input), selectHook(l.openings, Forward), selectHook(l.openings, Output))
 }
@@ -82,6 +82,9 @@ func Gaps(d *Director) (gaps []string) {
 	}
 	if d.Syncd != nil && len((&lister{Director: d}).syncdPeers()) == 0 {
 		gaps = append(gaps, "syncd's peers are not known; ask again when sync.interface has an address")
+	}
+	if ports := listExposedMetricsPorts(d); len(ports) > 0 {
+		gaps = append(gaps, "open the metrics (TCP "+strings.Join(ports, ", ")+") only to the hosts that read them, since they have no password")
 	}
 	if mayOmitNodes(d.Saru.Shares[0]) {
 		gaps = append(gaps, "if there are nodes that cluster.join does not list, add them; the rules shut them out")
@@ -196,12 +199,17 @@ func (l *lister) addSyncd() {
 	l.addBetweenNodes("syncd", ports, l.syncdPeers(), group)
 	l.add(Opening{Purpose: "syncd", Hook: Input, Interface: "lo", Ports: []Ports{onePort(udp, injectPort)}, IsUsual: true, IsAlwaysListed: true})
 	if old := l.Syncd.Legacy; old != nil {
-		// No file names the old directors.
 		l.usesMulticast = true
 		first := old.Group.Port()
-		for _, hook := range []Hook{Input, Output} {
-			l.add(Opening{Purpose: "legacy sync", Hook: hook, Interface: old.Interface, To: hostsOf(old.Group), Ports: []Ports{{udp, first, first + uint16(old.PortCount-1)}}})
+		o := Opening{Purpose: "legacy sync", Hook: Output, Interface: old.Interface, To: hostsOf(old.Group), Ports: []Ports{{udp, first, first + uint16(old.PortCount-1)}}}
+		l.add(o)
+		// No file names the old directors, but they are on that interface's network.
+		o.Hook = Input
+		o.From = l.networksOf(old.Interface, ipv6)
+		if old.Group.Addr().Is4() {
+			o.From = l.networksOf(old.Interface, ipv4)
 		}
+		l.add(o)
 	}
 	// Their other packets stay on lo.
 	l.add(Opening{Purpose: "sync threads", Hook: Output, Interface: TapInterface})
@@ -380,7 +388,7 @@ func (l *lister) addShare(s *settings.Share) {
 		l.add(Opening{Purpose: "NAT outbound", Hook: Forward, Interface: in.Interface, From: in.Networks})
 	}
 	if s.FitPort != 0 && len(l.BGPPeers) == 0 {
-		l.add(Opening{Purpose: "balancer", Hook: Input, Ports: []Ports{onePort(tcp, s.FitPort)}, To: s.VIPs})
+		l.addBalancer(s)
 	}
 	// With an election a program moves the address, and no router is involved.
 	if s.Mode.IsRouted() && !s.ElectsOwner() && !l.has("BGP") {
@@ -416,26 +424,38 @@ func (l *lister) addRouters() {
 	}
 }
 
-func (l *lister) addMetrics() {
+// listExposedMetricsPorts returns the ports of the metrics that listen beyond loopback.
+func listExposedMetricsPorts(d *Director) (ports []string) {
 	var addrs []string
-	for _, s := range l.Saru.Shares {
+	for _, s := range d.Saru.Shares {
 		addrs = append(addrs, s.MetricsAddr)
 	}
-	if l.Syncd != nil {
-		addrs = append(addrs, l.Syncd.MetricsAddr)
+	if d.Syncd != nil {
+		addrs = append(addrs, d.Syncd.MetricsAddr)
 	}
-	if l.Checkd != nil {
-		addrs = append(addrs, l.Checkd.MetricsAddr)
+	if d.Checkd != nil {
+		addrs = append(addrs, d.Checkd.MetricsAddr)
 	}
-	ports := portMap{}
 	for _, text := range addrs {
 		if at, err := netip.ParseAddrPort(text); err == nil && !at.Addr().IsLoopback() {
-			for _, a := range l.addrsOnAllNodes(at.Addr()) {
-				ports[a] = append(ports[a], onePort(tcp, at.Port()))
-			}
+			ports = append(ports, fmt.Sprint(at.Port()))
 		}
 	}
-	l.addGrouped(Opening{Purpose: "metrics", Hook: Input}, ports)
+	return ports
+}
+
+// azureProber is the source of the health checks of all Azure's load balancers.
+var azureProber = netip.MustParseAddr("168.63.129.16")
+
+// addBalancer opens /fit. At the virtual addresses its port has nothing else. At the director's own
+// address it also has the metrics, and so stays closed to the clients beyond the director's network.
+func (l *lister) addBalancer(s *settings.Share) {
+	fit := []Ports{onePort(tcp, s.FitPort)}
+	l.add(Opening{Purpose: "balancer", Hook: Input, Ports: fit, To: s.VIPs})
+	if at, err := netip.ParseAddrPort(s.MetricsAddr); err == nil && at.Port() == s.FitPort {
+		from := slices.Concat(l.AddrsByInterface[l.interfaceOf(at.Addr())], hosts(azureProber))
+		l.add(Opening{Purpose: "balancer", Hook: Input, Ports: fit, From: from, To: hosts(l.addrsOnAllNodes(at.Addr())...)})
+	}
 }
 
 // addrsOnAllNodes returns an address of this node. To the one in cluster.join it adds those of the

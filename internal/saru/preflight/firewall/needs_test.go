@@ -50,7 +50,7 @@ func TestOpeningsFollowTheConfiguration(t *testing.T) {
 			second := *s
 			second.BindAddr, second.MetricsAddr, s.MetricsAddr = at("10.9.0.2:7948"), "10.9.0.2:9648", "10.9.0.2:9646"
 			d.Saru.Shares = append(d.Saru.Shares, &second)
-		}, []string{"TCP 7946, TCP 7948, UDP 7946-7949 from", "metrics: TCP 9646, TCP 9648 to 10.9.0.2, 10.9.0.3"}},
+		}, []string{"TCP 7946, TCP 7948, UDP 7946-7949 from", "!9646", "!9648"}},
 		"single director":  {func(_ *Director, s *settings.Share) { s.BindAddr, s.JoinAddrs = at("127.0.0.1:7946"), nil }, []string{"!saru", "!IGMP"}},
 		"joined by others": {func(_ *Director, s *settings.Share) { s.JoinAddrs = nil }, []string{"UDP 7946-7947 from 10.9.0.0/24"}},
 		"own network for the cluster": {func(_ *Director, s *settings.Share) {
@@ -77,12 +77,15 @@ func TestOpeningsFollowTheConfiguration(t *testing.T) {
 			s.Mode = settings.ModeRouted
 			d.BGPPeers = []netip.Addr{netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("10.7.0.4")}
 		}, []string{"TCP 179, UDP 4784 from 10.7.0.4\n"}},
-		"balancer in front":     {func(_ *Director, s *settings.Share) { s.FitPort = 9646 }, []string{"TCP 9646 to 10.9.0.100"}},
+		"balancer in front": {func(_ *Director, s *settings.Share) {
+			s.FitPort = 9646
+			s.MetricsAddr = "10.9.0.2:9646"
+		}, []string{"TCP 9646 to 10.9.0.100", "TCP 9646 from 10.9.0.0/24, 168.63.129.16 to 10.9.0.2, 10.9.0.3", "!9646 to 10.9.0.2"}},
 		"multicast beside saru": {func(d *Director, _ *settings.Share) { d.Syncd = multicast("eth0") }, []string{"syncd: TCP 8849, UDP 8849 from 10.9.0.2, 10.9.0.3", "syncd: UDP 8848 on lo"}},
 		"multicast and legacy elsewhere": {func(d *Director, _ *settings.Share) {
 			d.Syncd = multicast("eth1")
 			d.Syncd.Legacy = &mirror.Legacy{Interface: "eth1", Group: at("224.0.0.81:8848"), PortCount: 4}
-		}, []string{"UDP 8849 from 192.168.6.0/24", "UDP 8848-8851 to 224.0.0.81 on eth1"}},
+		}, []string{"UDP 8849 from 192.168.6.0/24", "UDP 8848-8851 from 192.168.6.0/24 to 224.0.0.81 on eth1"}},
 		"NAT": {func(d *Director, s *settings.Share) {
 			s.RealServerSide = &settings.RealServerSide{Interface: "eth1", Networks: []netip.Prefix{network("192.168.6.0/24")}}
 			addService(d, "10.9.0.100:80", "192.168.6.21:8080", health.NAT)

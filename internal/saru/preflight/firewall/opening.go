@@ -47,7 +47,7 @@ type Opening struct {
 // splitAtBans returns the openings that come first in a chain, and those that follow the operator's bans.
 func splitAtBans(openings []Opening) (first, late []Opening) {
 	for _, o := range openings {
-		if o.Hook == Input && (o.Purpose == "clients" || o.Purpose == "metrics" || o.IsReply) {
+		if o.Hook == Input && (o.Purpose == "clients" || o.IsReply) {
 			late = append(late, o)
 		} else {
 			first = append(first, o)

@@ -111,7 +111,7 @@ var testSegments = []testSegment{
 	{"a reply under NAT, which is invalid", "10.9.0.21:8080", "198.51.100.7:1004", segmentSYNACK, true},
 	{"syncd", "10.9.0.4:1005", "10.9.0.2:8849", segmentSYN, true},
 	{"checkd", "10.9.0.4:1006", "10.9.0.2:7944", segmentSYN, true},
-	{"metrics", "10.9.0.50:1007", "10.9.0.2:9647", segmentSYN, true},
+	{"a stranger at the metrics", "10.9.0.50:1007", "10.9.0.2:9647", segmentSYN, false},
 	{"another port of a virtual IP", "10.9.0.50:1008", "10.9.0.101:23", segmentSYN, false},
 	{"a banned client", "10.9.0.66:1013", "10.9.0.101:443", segmentSYN, false},
 	{"a client that another chain bans", "10.9.0.67:1014", "10.9.0.101:443", segmentSYN, false},
