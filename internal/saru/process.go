@@ -22,6 +22,8 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/fitness/handshake"
 	"saru/internal/saru/host"
+	"saru/internal/saru/host/forwarding"
+	"saru/internal/saru/host/ownports"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lanmode"
 	"saru/internal/saru/lease/addrlist"
@@ -110,6 +112,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 func newProcess(cfg *settings.Config, o Options) *process {
 	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), trackers: track.NewSet(o.Log, cfg)}
 	p.host = &host.Machine{ServiceReader: services.NewReader(), SysctlClaimsDir: inherit.SysctlClaimsDir(cfg.ControlSocket), IsVIP: p.isVirtualAddress}
+	p.host.Forwarding = forwarding.NewKeeper(p.host.SysctlClaimsDir)
 	p.verdictChanges = make(chan struct{}, 1)
 	p.files = filewatch.New(o.Log, o.ConfigPath, p.validateFiles)
 	for _, s := range cfg.Shares {
@@ -203,7 +206,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 	return opened, nil
 }
 
-// releaseSysctls restores what share.nonlocal_bind has changed.
+// releaseSysctls restores the sysctls that outlast the shares.
 func (p *process) releaseSysctls() {
 	if p.KeepKernelState {
 		return
@@ -212,6 +215,10 @@ func (p *process) releaseSysctls() {
 		if err := sh.nonlocalBind.Release(); err != nil {
 			p.Log.Warn("cannot restore a sysctl", "err", err)
 		}
+	}
+	// A start that has failed has not got to the leftovers of a crash.
+	if err := p.host.Forwarding.RemoveLeftovers(); err != nil {
+		p.Log.Warn("cannot restore IP forwarding", "err", err)
 	}
 }
 
@@ -244,11 +251,12 @@ func (p *process) removeLeftoverKernelState(all []*settings.Share) {
 	host.RemoveUnrecordedFloatingIPs(p.Log, all)
 	onLAN, lanErr := lanmode.RemoveLeftovers(p.host.LANChanges, all)
 	routed, routedErr := routedmode.RemoveLeftovers(&p.routeInterfaces, all)
-	if removed := slices.Concat(onLAN, routed); len(removed) > 0 {
+	closedPorts, portsErr := ownports.RemoveLeftovers(all)
+	if removed := slices.Concat(onLAN, routed, closedPorts); len(removed) > 0 {
 		p.Log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack nftables, or the privileges to list its tables.
-	if err := errors.Join(lanErr, routedErr); err != nil && slices.ContainsFunc(all, (*settings.Share).HasAddresses) {
+	if err := errors.Join(lanErr, routedErr, portsErr, p.host.Forwarding.RemoveLeftovers()); err != nil && slices.ContainsFunc(all, (*settings.Share).HasAddresses) {
 		p.Log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }

@@ -167,6 +167,9 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	wasIncomplete := rs.addresses.isIncomplete
 	rs.addresses.isIncomplete = true
 	rs.share.recordHeldAddresses(prefix.Union(rs.share.heldAddresses.Load().VIPs, next.ListLANAddresses()))
+	if err := rs.ownPorts.Update(); err != nil {
+		return err
+	}
 	if len(added) > 0 {
 		// A reload may add the first address of a family. The reconciler reports a failure.
 		_ = rs.reconciler.WhilePaused(func() error { return rs.share.nonlocalBind.Claim(next) })

@@ -19,6 +19,7 @@ import (
 	"saru/internal/saru/fitness/prober"
 	"saru/internal/saru/host/daemons"
 	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/ownports"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lanmode"
 	"saru/internal/saru/lease/addrlist"
@@ -63,6 +64,8 @@ type runningShare struct {
 	fastPath *fastpath.Manager
 	// floatingIPs is nil unless the addresses are local on the owner only.
 	floatingIPs *floatingip.Keeper
+	// ownPorts is nil unless share.accept is false.
+	ownPorts *ownports.Keeper
 
 	// Only the modes on a LAN have these two parts. Any node may query them, since nil knows nothing.
 	prober          *prober.Monitor
@@ -93,6 +96,10 @@ func newRunningShare(sh *share) *runningShare {
 	sh.recordHeldAddresses(s.ListLANAddresses())
 	if s.OwnerNetwork != nil {
 		rs.floatingIPs = &floatingip.Keeper{Log: rs.log, Events: &rs.events, Registry: sh.process.host.FloatingIPs, Settings: rs.live.Load}
+	}
+	if s.HidesOwnPorts() {
+		listAddresses := func() []netip.Prefix { return sh.heldAddresses.Load().VIPs }
+		rs.ownPorts = ownports.NewKeeper(rs.live, listAddresses, sh.process.host.ServiceReader.Services)
 	}
 	rs.fastPath = fastpath.NewManager(rs.log, rs.live, sh.process.host.ServiceReader)
 	rs.mode = rs.newMode()
@@ -151,6 +158,9 @@ func (rs *runningShare) openModeAndEngine(ctx context.Context) (leaveCtx context
 	s := rs.live.Start
 	udp, err := transport.OpenUDP(s.BindAddr, s.Keys)
 	if err != nil {
+		return nil, err
+	}
+	if err := rs.ownPorts.Update(); err != nil {
 		return nil, err
 	}
 	rs.fastPath.Open()
@@ -247,6 +257,7 @@ func (rs *runningShare) close() error {
 		errs = append(errs, rs.gossip.Close())
 	}
 	errs = append(errs, rs.mode.Close(rs.share.isRestarting), rs.fastPath.Close())
+	errs = append(errs, rs.ownPorts.Close(rs.process.KeepKernelState && !rs.share.isRestarting))
 	if rs.pinger != nil {
 		errs = append(errs, rs.pinger.Close())
 	}

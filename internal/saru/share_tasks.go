@@ -91,6 +91,9 @@ func (rs *runningShare) tasksOfEveryNode(reconciler *desired.Reconciler, stop co
 			})
 		}})
 	}
+	if rs.ownPorts != nil {
+		all = append(all, task.Func{Name: "the director's own ports", Do: rs.ownPorts.Run})
+	}
 	if rs.floatingIPs != nil {
 		all = append(all, task.Func{Name: "the owner's network", Do: func(ctx context.Context) error {
 			return rs.floatingIPs.Run(ctx, rs.engine.SetFault)
@@ -147,6 +150,9 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []repair
 	all = append(all, rs.mode.KernelObjects(ctx)...)
 	if s.File.Share.NonlocalBind {
 		all = append(all, repair.Object{Object: &rs.share.nonlocalBind, HarmWhileBroken: fault.HarmUnproven})
+	}
+	if rs.ownPorts != nil {
+		all = append(all, repair.Object{Object: rs.ownPorts, HarmWhileBroken: fault.HarmUnproven, FaultsOnlyIfRepairRefused: true})
 	}
 	for _, p := range rs.heartbeatPaths {
 		if p.IsMulticast {

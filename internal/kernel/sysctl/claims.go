@@ -2,10 +2,10 @@ package sysctl
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -15,7 +15,7 @@ import (
 // a setting restores it.
 //
 // Each setting has a file in Dir, on which its users hold a shared lock. The file has the original
-// and the claimed value, or is empty if the operator has set that value. A crash ends the lock, so
+// and the claimed value, and perhaps markBesideIPForward. It is empty if the operator has set that value. A crash ends the lock, so
 // the next Release restores what the crashed process has left.
 //
 // Claims are not safe for concurrent use.
@@ -27,6 +27,9 @@ type Claims struct {
 // keySeparator stands for the slashes of a key in a file's name. No interface has it in its name.
 const keySeparator = ":"
 
+// markBesideIPForward records that the operator had turned off one interface's forwarding while ip_forward was on.
+const markBesideIPForward = "beside-ip-forward"
+
 // Set claims a key, and gives it a value without spaces. A further call restores that value.
 func (c *Claims) Set(key, value string) error {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
@@ -37,7 +40,7 @@ func (c *Claims) Set(key, value string) error {
 		return err
 	}
 	defer dir.Close()
-	path := filepath.Join(c.Dir, strings.ReplaceAll(key, "/", keySeparator))
+	path := filepath.Join(c.Dir, fileNameOf(key))
 	if c.lockByKey[key] == nil {
 		lock, err := openLocked(path, os.O_RDONLY|os.O_CREATE, unix.LOCK_SH)
 		if err != nil {
@@ -53,11 +56,14 @@ func (c *Claims) Set(key, value string) error {
 		return err
 	}
 	// A claim that changes its value keeps the operator's original.
-	saved, _ := os.ReadFile(path)
-	if original, claimed, _ := strings.Cut(string(saved), " "); claimed == old {
+	if original, isChanged := readOriginal(path); isChanged {
 		old = original
 	}
-	if err := os.WriteFile(path, []byte(old+" "+value), 0o600); err != nil {
+	record := old + " " + value
+	if isSetByIPForward(key) {
+		record += " " + markBesideIPForward
+	}
+	if err := os.WriteFile(path, []byte(record), 0o600); err != nil {
 		return err
 	}
 	return Write(key, value)
@@ -71,17 +77,49 @@ func (c *Claims) Release() error {
 		lock.Close()
 	}
 	c.lockByKey = nil
-	dir, err := openLocked(c.Dir, os.O_RDONLY, unix.LOCK_EX)
+	return restoreAllUnclaimed(c.Dir, "*")
+}
+
+// RestoreUnclaimed restores the settings that match a pattern, unless somebody claims them.
+func RestoreUnclaimed(dir, keyPattern string) error {
+	return restoreAllUnclaimed(dir, fileNameOf(keyPattern))
+}
+
+// ListChanged returns the keys that match a pattern, and have their value only because of a claim.
+// That may be the claim of a process that has crashed.
+func ListChanged(dir, keyPattern string) (keys []string) {
+	for _, path := range listFiles(dir, fileNameOf(keyPattern)) {
+		if _, isChanged := readOriginal(path); isChanged {
+			keys = append(keys, keyOf(path))
+		}
+	}
+	return keys
+}
+
+func fileNameOf(key string) string { return strings.ReplaceAll(key, "/", keySeparator) }
+
+func keyOf(path string) string { return strings.ReplaceAll(filepath.Base(path), keySeparator, "/") }
+
+func listFiles(dir, namePattern string) (paths []string) {
+	// A folder that cannot be read has no claims, and the patterns are valid.
+	names, _ := fs.Glob(os.DirFS(dir), namePattern)
+	for _, name := range names {
+		paths = append(paths, filepath.Join(dir, name))
+	}
+	return paths
+}
+
+func restoreAllUnclaimed(dir, namePattern string) error {
+	lock, err := openLocked(dir, os.O_RDONLY, unix.LOCK_EX)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
-	names, err := dir.Readdirnames(0)
-	for _, name := range names {
-		err = errors.Join(err, restoreIfUnclaimed(filepath.Join(c.Dir, name)))
+	defer lock.Close()
+	for _, path := range listFiles(dir, namePattern) {
+		err = errors.Join(err, restoreIfUnclaimed(path))
 	}
 	return err
 }
@@ -95,16 +133,23 @@ func restoreIfUnclaimed(path string) error {
 		return err
 	}
 	defer lock.Close()
-	key := strings.ReplaceAll(filepath.Base(path), keySeparator, "/")
-	var original, claimed string
-	_, err = fmt.Fscan(lock, &original, &claimed)
-	isOurValue := err == nil && strings.HasPrefix(filepath.Clean(key), "net/") && Value(key) == claimed
-	if isOurValue && !isSetByIPForward(key) {
-		if err := Write(key, original); err != nil {
+	if original, isChanged := readOriginal(path); isChanged {
+		if err := Write(keyOf(path), original); err != nil {
 			return err
 		}
 	}
 	return os.Remove(path)
+}
+
+// readOriginal reads the file of a claim. isChanged is false if the present value is not that claim's doing.
+func readOriginal(path string) (original string, isChanged bool) {
+	text, _ := os.ReadFile(path)
+	key := keyOf(path)
+	fields := strings.Fields(string(text))
+	if len(fields) < 2 || !strings.HasPrefix(filepath.Clean(key), "net/") || Value(key) != fields[1] {
+		return "", false
+	}
+	return fields[0], slices.Contains(fields, markBesideIPForward) || !isSetByIPForward(key)
 }
 
 // isSetByIPForward reports whether key is an interface's forwarding, which another program, such as

@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/saru/host/arp"
 	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/forwarding"
 	"saru/internal/saru/host/services"
 	"saru/partition/lan"
 )
@@ -18,6 +19,8 @@ type Machine struct {
 	LANChanges *lan.Changes
 	// SysctlClaimsDir records the sysctls that the shares and syncd need for NAT.
 	SysctlClaimsDir string
+	// Forwarding has the IP forwarding of NAT and full NAT.
+	Forwarding *forwarding.Keeper
 	// ARPAgents ask the hosts on each interface.
 	ARPAgents arp.Agents
 	// FloatingIPs records the addresses, routes and rules that this director has as an owner.

@@ -22,6 +22,7 @@ import (
 	"saru/internal/saru/fitness/prober"
 	"saru/internal/saru/host/arp"
 	"saru/internal/saru/host/floatingip"
+	"saru/internal/saru/host/forwarding"
 	"saru/internal/saru/host/services"
 	"saru/internal/saru/lanmode/filter"
 	"saru/internal/saru/lanmode/nat"
@@ -73,7 +74,7 @@ type Mode struct {
 	ownerMACs *lanwatch.OwnerMACs
 	// realServerLAN is nil except under LVS-NAT.
 	realServerLAN *lan.LAN
-	// natSysctls has no sources except under full NAT.
+	// natSysctls also holds the claims of nat.OwnRules.
 	natSysctls nat.Sysctls
 
 	// startedAt is when the share began to run, and so to listen to its peers.
@@ -121,9 +122,14 @@ func (m *Mode) Open(ctx context.Context, c *engine.Config) (context.Context, err
 		ipvs.AddShare(s)
 		m.DivisionUpdater = services.NewDivisionUpdater(m.Log, &m.Settings.InForce, ipvs.Services)
 	}
-	m.natSysctls = nat.Sysctls{Dir: m.Host.SysctlClaimsDir, Sources: s.ListNATSources()}
+	m.natSysctls = nat.Sysctls{Dir: m.Host.SysctlClaimsDir}
 	if s.HasFullNAT {
 		if err := m.natSysctls.Restore(); err != nil {
+			return nil, err
+		}
+	}
+	if s.ForwardsReplies() {
+		if err := m.Host.Forwarding.Claim(s.ID, forwarding.NeedOf(s)); err != nil {
 			return nil, err
 		}
 	}
@@ -438,7 +444,7 @@ func (m *Mode) Close(isRestarting bool) error {
 		if m.filter != nil {
 			errs = append(errs, m.filter.Close())
 		}
-		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.natSysctls.Release())
+		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.Host.Forwarding.Release(m.Settings.Start.ID), m.natSysctls.Release())
 	}
 	for _, port := range m.arpPortByDevice {
 		errs = append(errs, port.Close())

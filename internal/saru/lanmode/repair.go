@@ -44,6 +44,9 @@ func (m *Mode) KernelObjects(ctx context.Context) (all []repair.Object) {
 	if s.HasFullNAT {
 		add(&m.natSysctls, fault.HarmLasting)
 	}
+	if s.ForwardsReplies() {
+		all = append(all, repair.Object{Object: m.Host.Forwarding, HarmWhileBroken: fault.HarmLasting, FaultsOnlyIfRepairRefused: true})
+	}
 	if m.realServerLAN != nil {
 		add(&strayVIPCheck{m, m.realServerLAN, false}, fault.HarmUnproven)
 	}
@@ -151,13 +154,6 @@ func sysctlsRequiredBy(s *settings.Share) requiredSysctls {
 	want := desired.State{}
 	if s.UsesIPVS && s.HasAddresses() {
 		want["net.ipv4.vs.sloppy_tcp"], want["net.ipv4.vs.sloppy_sctp"] = "0", "0"
-	}
-	switch {
-	case s.RealServerSide == nil:
-	case s.RealServerSide.GatewayAddr.Is4():
-		want["net.ipv4.ip_forward"] = "1"
-	default:
-		want["net.ipv6.conf.all.forwarding"] = "1"
 	}
 	return requiredSysctls{want}
 }

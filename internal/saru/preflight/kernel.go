@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 
 	"saru/internal/config"
 	"saru/internal/kernel/capability"
@@ -119,9 +118,6 @@ func requireIPVS(s *settings.Share) error {
 	if err := requireSloppyModeOff(sysctl.Read); err != nil && !s.Mode.IsRouted() {
 		return err
 	}
-	if err := requireIPForwarding(s); err != nil {
-		return err
-	}
 	c, err := ipvs.Dial()
 	if errors.Is(err, ipvs.ErrNotSupported) {
 		return config.NotReadyf("share.target = \"ipvs\": this kernel has no IPVS; load ip_vs, or use \"local\" if the directors answer themselves")
@@ -141,25 +137,6 @@ func requireSloppyModeOff(readSysctl func(key string) (string, error)) error {
 		if v, err := readSysctl(sysctl.IPVS + name); err == nil && v != "0" {
 			return config.NotReadyf("net.ipv4.vs.%s = %s: a director that takes a share over would move established connections to other real servers; set it to 0", name, v)
 		}
-	}
-	return nil
-}
-
-// requireIPForwarding returns an error if the share uses LVS-NAT and IP forwarding is off.
-func requireIPForwarding(s *settings.Share) error {
-	if s.RealServerSide == nil {
-		return nil
-	}
-	key := "net/ipv4/ip_forward"
-	if s.RealServerSide.GatewayAddr.Is6() {
-		key = "net/ipv6/conf/all/forwarding"
-	}
-	value, err := sysctl.Read(key)
-	if err != nil {
-		return fmt.Errorf("share.inside: %w", err)
-	}
-	if value == "0" {
-		return config.NotReadyf("share.inside: %s = 0, so the kernel drops real servers' replies; set it to 1", strings.ReplaceAll(key, "/", "."))
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func NewDamagedPair(t *testing.T, setup string) *DamagedPair {
 		l.RunIn(server, "ip route add default via 192.168.6.1")
 		l.ServeHTTP(server, ":8080", "server")
 		for _, n := range l.Nodes {
-			l.Must(n.Sh("sysctl -qw net.ipv4.ip_forward=1; ipvsadm -A -t 10.9.0.100:80 -s rr; ipvsadm -a -t 10.9.0.100:80 -r 192.168.6.21:8080 -m"))
+			l.Must(n.Sh("ipvsadm -A -t 10.9.0.100:80 -s rr; ipvsadm -a -t 10.9.0.100:80 -r 192.168.6.21:8080 -m"))
 		}
 		return s
 	}

@@ -49,6 +49,9 @@ func (s *NATNetwork) addAddressCommand(addr, device string) string {
 	return "ip " + s.IPFlag + " addr replace " + addr + " dev " + device + nodad
 }
 
+// MakeRouter turns on IP forwarding, as an operator does who wants more than NAT.
+func (s *NATNetwork) MakeRouter(n *Node) { n.RunIn(n.NS, "sysctl -qw "+s.forwarding) }
+
 // Build makes the network, and starts no director.
 func (s *NATNetwork) Build(t *testing.T, directors int) (l *Lab, client netns.NsHandle, servers []netns.NsHandle) {
 	vip := s.HostPort(s.VIP, 80)
@@ -62,7 +65,7 @@ func (s *NATNetwork) Build(t *testing.T, directors int) (l *Lab, client netns.Ns
 		if s.IPFlag == "-6" {
 			l.RunIn(n.NS, s.addAddressCommand(fmt.Sprintf("2001:db8:9::%d/64", i+2), "eth0"))
 		}
-		l.RunIn(n.NS, "sysctl -qw "+s.forwarding)
+		l.RunIn(n.NS, "sysctl -qw net.ipv4.ip_forward=0")
 		l.RunIn(n.NS, "ipvsadm -A -t "+vip+" -s rr")
 		for server := 21; server <= 22; server++ {
 			l.RunIn(n.NS, fmt.Sprintf("ipvsadm -a -t %s -r %s -m", vip, s.HostPort(fmt.Sprintf(s.ServerFormat, server), 8080)))

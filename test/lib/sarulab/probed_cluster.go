@@ -110,7 +110,6 @@ func (s *ProbedCluster) addRealServer() {
 		for i, n := range s.Nodes {
 			s.PlugInside(n.NS, "eth1", n.Name+"-in", fmt.Sprint("192.168.6.", i+2))
 			s.RunIn(n.NS, a.addAddressCommand(fmt.Sprintf(a.directorFormat, i+2), "eth1"))
-			s.RunIn(n.NS, "sysctl -qw "+a.forwarding)
 		}
 		s.PlugInside(ns, "eth0", "server", "192.168.6.21")
 		s.RunIn(ns, a.addAddressCommand(fmt.Sprintf(a.directorFormat, 21), "eth0"))

@@ -152,7 +152,7 @@ func TestFullNATFlowsSurvivePowerCutsAndDrain(t *testing.T) {
 	if need.LongForm(t) {
 		addrsPerFamily, pairsOfCuts = 100, 2
 	}
-	s := newNATPair(t, "")
+	s := newNATPair(t, "sysctl net.ipv4.ip_forward=0")
 	const listSettings = `nft list ruleset; cd /proc/sys/net; grep . ipv[46]/conf/[ade]*/forwarding ipv6/conf/[ade]*/accept_ra ipv4/vs/conntrack netfilter/*tcp_*`
 	before := s.shell(s.d1.Node, listSettings)
 	s.setUpFullNAT()
@@ -194,6 +194,26 @@ func TestFullNATFlowsSurvivePowerCutsAndDrain(t *testing.T) {
 	if after := s.shell(s.d1.Node, listSettings); after != before {
 		t.Errorf("the settings were\n%s\nand are now\n%s", before, after)
 	}
+	s.checkLANsAreApart(s.d2)
+}
+
+// checkLANsAreApart checks that d routes a client to the servers' LAN only once the operator asks for that.
+func (s *natPair) checkLANsAreApart(d *cluster.Director) {
+	s.t.Helper()
+	client := s.lab.Clients[0]
+	s.shell(client, "ip route add 192.168.6.21 via %v", d.Addr)
+	callServer := func() error {
+		c, err := net.DialTimeout("tcp", fmt.Sprint("192.168.6.21:", echoPort), natReplyTimeout)
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	}
+	if client.Do(callServer) == nil {
+		s.t.Error("a client reaches the servers' LAN")
+	}
+	s.shell(d.Node, "sysctl net.ipv4.ip_forward=1")
+	s.eventually("the director is a router", func() error { return client.Do(callServer) })
 }
 
 func TestFullNATFlowsSurviveMaintenance(t *testing.T) {

@@ -7,16 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"saru/internal/desired"
 	"saru/internal/kernel/sysctl"
 	"saru/ipvs"
-	"saru/partition/nft"
 )
 
 const (
@@ -25,15 +22,10 @@ const (
 	keyLiberalTCP = "net/netfilter/nf_conntrack_tcp_be_liberal"
 	// keyTCPTimeout begins the keys of connection tracking's timeouts.
 	keyTCPTimeout = "net/netfilter/nf_conntrack_tcp_timeout_"
-	// keyIPv6Forwarding has no equivalent for one interface.
-	keyIPv6Forwarding = "net/ipv6/conf/all/forwarding"
 )
 
-// Sysctls are the settings of full NAT, as a desired.Object.
-type Sysctls struct {
-	sysctl.Claims
-	Sources []nft.NATSource
-}
+// Sysctls are the settings of full NAT besides those of package forwarding, as a desired.Object.
+type Sysctls struct{ sysctl.Claims }
 
 func (*Sysctls) String() string { return "the sysctls of full NAT" }
 
@@ -46,13 +38,6 @@ func (s *Sysctls) Wanted() desired.State {
 	seconds = max(seconds, int(readIPVSTimeout()/time.Second))
 	for _, state := range []string{"established", "unacknowledged", "max_retrans"} {
 		want[keyTCPTimeout+state] = strconv.Itoa(seconds)
-	}
-	for _, source := range s.Sources {
-		if source.Addr.Is4() {
-			want["net/ipv4/conf/"+source.Interface+"/forwarding"] = "1"
-		} else {
-			want[keyIPv6Forwarding] = "1"
-		}
 	}
 	return want
 }
@@ -74,9 +59,6 @@ func (s *Sysctls) Found() (desired.State, error) { return sysctl.ReadAll(s.Wante
 // Restore implements desired.Object.
 func (s *Sysctls) Restore() (err error) {
 	want := s.Wanted()
-	if want[keyIPv6Forwarding] != "" {
-		err = s.keepRouterAdvertisements()
-	}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		err = errors.Join(err, s.Set(key, want[key]))
 	}
@@ -84,19 +66,4 @@ func (s *Sysctls) Restore() (err error) {
 		return fmt.Errorf("set %v: %w", s, err)
 	}
 	return nil
-}
-
-// keepRouterAdvertisements must precede IPv6 forwarding, which deletes the learned default routes of
-// each interface unless its accept_ra is 2 (rt6_purge_dflt_routers in net/ipv6/route.c).
-func (s *Sysctls) keepRouterAdvertisements() (err error) {
-	const unlessForwarding, always = "1", "2"
-	paths, _ := filepath.Glob(sysctl.Path("net/ipv6/conf/*/accept_ra")) // The pattern is valid.
-	for _, path := range paths {
-		key := strings.TrimPrefix(path, sysctl.Path(""))
-		// Another share, or a run that has crashed, may have set the value already.
-		if value := sysctl.Value(key); value == always || value == unlessForwarding && sysctl.IsOff(keyIPv6Forwarding) {
-			err = errors.Join(err, s.Set(key, always))
-		}
-	}
-	return err
 }

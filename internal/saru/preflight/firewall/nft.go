@@ -20,7 +20,7 @@ const (
 const loadNftCommand = `awk '!/^(add|insert) rule/ || system("nft list chain "$3" "$4" "$5" 2>&1 | grep -qw "$NF)' FILE | nft -f -`
 
 // OwnTableNames matches the names of the daemons' tables. packaging/nftables/load-firewall has a copy.
-const OwnTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
+const OwnTableNames = `saru(-[0-9]+)?(_forward|_guard|_claims|_calls|_sources|_routing|_accept|-traffic|_underlay_[0-9]+)?|syncd([0-9]+|_defer)`
 
 // listOwnRulesCommand leaves out the daemons' tables, whose copies block the virtual IPs or may not load.
 const listOwnRulesCommand = `{ echo flush ruleset; nft list ruleset | sed -E '/^table \w+ (` + OwnTableNames + `) \{$/,/^\}/d'; }`

@@ -44,6 +44,7 @@ func testNATRouter(t *testing.T, s sarulab.NATNetwork, isSingle bool) {
 	echoDatagrams(l, servers[0], ":53")
 	echoDatagrams(l, servers[0], ":161")
 	for _, n := range l.Nodes {
+		s.MakeRouter(n)
 		l.Script(n.NS, operatorsNAT, s.NFTFamily, fmt.Sprintf(s.HostFormat, server), s.VIP)
 		l.Script(n.NS, "ipvsadm -A -u %[1]s -s rr --ops; ipvsadm -a -u %[1]s -r %s -m", s.HostPort(s.VIP, 53), s.HostPort(server, 53))
 	}

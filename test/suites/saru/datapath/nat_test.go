@@ -2,9 +2,11 @@ package datapath
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"saru/internal/saru/api"
 	"saru/test/lib/need"
@@ -64,6 +66,14 @@ func testNAT(t *testing.T, s *sarulab.NATNetwork) {
 	}
 	ask("three directors", 30000)
 	outward("three directors")
+	l.RunIn(client, "ip route add "+s.Inside+" via "+strings.TrimSuffix(s.VIP, "100")+"2")
+	l.ServeHTTP(servers[0], ":22", "private")
+	if sarulab.InNamespace(client, func() error {
+		_, err := net.DialTimeout(s.Network, s.HostPort(fmt.Sprintf(s.ServerFormat, 21), 22), time.Second)
+		return err
+	}) == nil {
+		t.Error("a client reaches a real server's private port")
+	}
 	if out := l.RunIn(servers[0], "ip neigh show "+s.Gateway); s.IPFlag == "-6" && !strings.Contains(out, "router") {
 		t.Errorf("the gateway does not say that it is a router: %s", out)
 	}

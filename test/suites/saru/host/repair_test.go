@@ -87,7 +87,6 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			changedSysctl("eth0.arp_ignore", "0", "3"),
 			flushedNftObject("set arp saru_claims vips", "10.9.0.100"),
 			changedSysctl("eth0.arp_announce", "0", "2"),
-			changedSysctl("eth0.rp_filter", "1", "2"),
 			deletedMAC("02:00:5e:00:01", "eth0"),
 			byBackend(t,
 				damage{"nft replace rule netdev saru gate handle 2 drop", "table", "! nft list table netdev saru | grep -q drop"},
@@ -117,6 +116,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 		sarulab.SetupNAT: {
 			deletedAddress("192.168.6.1/32"),
 			changedSysctl("eth1.arp_ignore", "0", "3"),
+			changedSysctl("eth1.forwarding", "0", "1"),
 			deletedMAC("02:00:5e:00:02", "eth1"),
 			flushedNftObject("chain inet saru ingress_inside", byBackend(t, "goto", "priority.set")),
 		},

@@ -94,7 +94,6 @@ func TestShareWaitsForIPVSPrerequisites(t *testing.T) {
 	const sysctl = "sysctl -q net.ipv4."
 	for _, c := range []lateResource{
 		{"inside", `"local"`, nat, sysctl + "ip_forward=1", addEth1Wired, "share.inside.interface", 1, 2},
-		{"forwarding", `"local"`, nat, addEth1Wired + sysctl + "ip_forward=0", sysctl + "ip_forward=1", "ip_forward = 0", 1, 2},
 		{"sloppy", `"local"`, `"ipvs"`, sysctl + "vs.sloppy_tcp=1", sysctl + "vs.sloppy_tcp=0", "sloppy_tcp = 1", 1, 2},
 	} {
 		t.Run(c.name, c.testWaitAndStart)
