@@ -77,10 +77,13 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
 	c.Keyring = ring
+	// The transport seals what is sent: see sealing.go.
+	c.GossipVerifyOutgoing = false
+	c.UDPBufferSize -= memberlistSealingOverhead
 	g.keys = s.Keys
 	g.keyPurpose = s.KeyPurpose
 	g.clusterName = s.Cluster
-	if g.transport, err = openTransport(s.Bind, g.isKnownAddr); err != nil {
+	if g.transport, err = openTransport(s.Bind, messageSealer{s.Keys, s.KeyPurpose, s.Cluster}, g.isKnownAddr); err != nil {
 		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindSettingName, s.Bind, err)
 	}
 	c.Transport = g.transport

@@ -165,7 +165,7 @@ func TestFormerMembersAreEvictedFromFullTable(t *testing.T) {
 func TestDatagramsFromMemberAddressAreLimited(t *testing.T) {
 	need.RealTime(t, "gossip over real sockets has timeouts")
 	bind := netip.MustParseAddrPort("127.0.0.1:0")
-	n, err := openTransport(bind, func(netip.Addr) bool { return true })
+	n, err := openTransport(bind, messageSealer{}, func(netip.Addr) bool { return true })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,7 +253,7 @@ func TestLastMetadataOfABurstIsKept(t *testing.T) {
 
 // memberlist would read 20 MiB from a connection before it tries a key.
 func TestBytesReadFromUnauthenticatedConnAreLimited(t *testing.T) {
-	n, err := openTransport(netip.MustParseAddrPort("127.0.0.1:0"), func(netip.Addr) bool { return false })
+	n, err := openTransport(netip.MustParseAddrPort("127.0.0.1:0"), messageSealer{}, func(netip.Addr) bool { return false })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,15 +2,11 @@ package gossip
 
 import (
 	"context"
-	"crypto/aes"
-	"crypto/cipher"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"io"
 	"net"
 	"net/netip"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -38,11 +34,6 @@ const (
 	identifyDialTimeout = 500 * time.Millisecond
 	identifyTimeout     = time.Second
 
-	// These are from memberlist's net.go and security.go. A sealed message on a stream is
-	// encryptMsg, its length in 4 bytes, the version, a nonce, the ciphertext and a tag.
-	memberlistEncryptMsg        = 10
-	memberlistEncryptionVersion = 1
-	memberlistHeaderSize        = 5
 	// memberlistUnknownMsg is a type of message that memberlist drops without an answer.
 	memberlistUnknownMsg = 200
 	// maxErrorReplySize bounds memberlist's answer to a message that it cannot open.
@@ -61,29 +52,29 @@ const (
 func Identify(ctx context.Context, from netip.Addr, to netip.AddrPort, cluster string, keys *seal.Keyring, purpose string) Identity {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	ownKeys := keys.Derive(purpose, 32)
-	switch reply, err := exchangeMessage(ctx, from, to, cluster, ownKeys[0]); {
+	own := messageSealer{keys, purpose, cluster}
+	switch reply, err := exchangeMessage(ctx, from, to, own); {
 	case err != nil:
 		return NoAnswer
 	case reply != nil:
 		return OtherKey
 	}
-	unknownKey := make([]byte, 32)
-	rand.Read(unknownKey)
-	switch reply, err := exchangeMessage(ctx, from, to, cluster, unknownKey); {
+	// A new key is always valid.
+	unknownKeys, _ := seal.ParseKeyring([]byte(seal.NewKey()))
+	switch reply, err := exchangeMessage(ctx, from, to, messageSealer{unknownKeys, purpose, cluster}); {
 	case err != nil:
 		return NoAnswer
 	case reply == nil:
 		return OtherCluster
-	case slices.ContainsFunc(ownKeys, func(key []byte) bool { return opensReply(key, reply, cluster) }):
+	case own.opensStreamMessage(reply):
 		return SameCluster
 	}
 	return OtherKey
 }
 
-// exchangeMessage sends a message without effect, sealed with key. It returns the sealed reply,
+// exchangeMessage sends a message without effect. It returns the sealed reply,
 // or nil if the other side closes the connection without one.
-func exchangeMessage(ctx context.Context, from netip.Addr, to netip.AddrPort, cluster string, key []byte) ([]byte, error) {
+func exchangeMessage(ctx context.Context, from netip.Addr, to netip.AddrPort, sealer messageSealer) ([]byte, error) {
 	d := net.Dialer{Timeout: identifyDialTimeout, LocalAddr: &net.TCPAddr{IP: from.AsSlice()}}
 	c, err := d.DialContext(ctx, "tcp", to.String())
 	if err != nil {
@@ -91,10 +82,7 @@ func exchangeMessage(ctx context.Context, from netip.Addr, to netip.AddrPort, cl
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	aead := newGossipAEAD(key)
-	header := binary.BigEndian.AppendUint32([]byte{memberlistEncryptMsg}, uint32(2+aead.Overhead()))
-	message := slices.Concat([]byte{memberlistFirstByte, byte(len(cluster))}, []byte(cluster), header, []byte{memberlistEncryptionVersion})
-	if _, err := c.Write(aead.Seal(message, nil, []byte{memberlistUnknownMsg}, append(header, cluster...))); err != nil {
+	if _, err := c.Write(append(sealer.labelHeader(), sealer.sealStreamMessage([]byte{memberlistUnknownMsg})...)); err != nil {
 		return nil, err
 	}
 	return readSealedReply(c)
@@ -120,25 +108,4 @@ func readSealedReply(r io.Reader) ([]byte, error) {
 		return nil, err
 	}
 	return reply, nil
-}
-
-func opensReply(key, reply []byte, cluster string) bool {
-	_, err := newGossipAEAD(key).Open(nil, nil, reply[memberlistHeaderSize+1:], slices.Concat(reply[:memberlistHeaderSize], []byte(cluster)))
-	return err == nil
-}
-
-// newGossipAEAD returns AES-GCM that puts a random nonce before the ciphertext, as memberlist
-// does.
-func newGossipAEAD(key []byte) cipher.AEAD {
-	block, err := aes.NewCipher(key)
-	if err != nil {
-		// This fails only for a key size that AES does not have.
-		panic("gossip: " + err.Error())
-	}
-	aead, err := cipher.NewGCMWithRandomNonce(block)
-	if err != nil {
-		// This fails only for a cipher that is not AES.
-		panic("gossip: " + err.Error())
-	}
-	return aead
 }

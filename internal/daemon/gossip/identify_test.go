@@ -63,10 +63,15 @@ func TestIdentifyTellsKeysAndClustersApart(t *testing.T) {
 
 // No reply may crash the reader, or pass for one of the cluster's.
 func FuzzSealedReply(f *testing.F) {
+	keys, err := seal.ParseKeyring([]byte(seal.NewKey()))
+	if err != nil {
+		f.Fatal(err)
+	}
+	sealer := messageSealer{keys: keys, cluster: "web"}
 	f.Add([]byte{memberlistEncryptMsg, 0, 0, 0, 1, 1})
 	f.Add([]byte("HTTP/1.1 400 Bad Request\r\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if reply, _ := readSealedReply(bytes.NewReader(b)); reply != nil && opensReply(make([]byte, 32), reply, "web") {
+		if reply, _ := readSealedReply(bytes.NewReader(b)); reply != nil && sealer.opensStreamMessage(reply) {
 			t.Errorf("%x opens", b)
 		}
 	})

@@ -42,9 +42,11 @@ const (
 	readBufferSize = 1 << 20
 )
 
-// A limitedTransport is a memberlist.Transport with limits on unauthenticated traffic.
+// A limitedTransport is a memberlist.Transport with limits on unauthenticated traffic. It seals
+// all that memberlist sends.
 type limitedTransport struct {
 	bindAddr netip.AddrPort
+	sealer   messageSealer
 	// isKnownAddr reports whether an address is that of a member or a seed.
 	isKnownAddr func(netip.Addr) bool
 	tcp         net.Listener
@@ -65,9 +67,9 @@ type limitedTransport struct {
 	memberDatagramLimit  limit.SenderLimiter
 }
 
-func openTransport(bind netip.AddrPort, known func(netip.Addr) bool) (*limitedTransport, error) {
+func openTransport(bind netip.AddrPort, sealer messageSealer, known func(netip.Addr) bool) (*limitedTransport, error) {
 	n := &limitedTransport{
-		bindAddr: bind, isKnownAddr: known, packets: make(chan *memberlist.Packet), gossipConns: make(chan net.Conn), requestConns: make(chan net.Conn),
+		bindAddr: bind, sealer: sealer, isKnownAddr: known, packets: make(chan *memberlist.Packet), gossipConns: make(chan net.Conn), requestConns: make(chan net.Conn),
 		connLimit:            limit.ConnLimiter{MaxFromUnknownHosts: maxConnsFromUnknownAddrs, MaxPerUnknownAddr: maxConnsPerUnknownAddr, MaxPerKnownAddr: maxConnsPerKnownAddr},
 		acceptLimit:          limit.RateLimiter{Interval: time.Second / acceptsPerSecond, Burst: maxConnsFromUnknownAddrs},
 		unknownDatagramLimit: limit.RateLimiter{Interval: time.Second / unknownAddrDatagramsPerSecond, Burst: unknownAddrDatagramsPerSecond},
@@ -184,7 +186,7 @@ func (t *limitedTransport) WriteTo(b []byte, to string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, fmt.Errorf("gossip to %q: %w", to, err)
 	}
-	_, err = t.udp.WriteToUDPAddrPort(b, at)
+	_, err = t.udp.WriteToUDPAddrPort(t.sealer.sealDatagram(b), at)
 	return time.Now(), err
 }
 
@@ -193,7 +195,11 @@ func (t *limitedTransport) PacketCh() <-chan *memberlist.Packet { return t.packe
 
 // DialTimeout connects to a member.
 func (t *limitedTransport) DialTimeout(to string, within time.Duration) (net.Conn, error) {
-	return net.DialTimeout("tcp", to, within)
+	c, err := net.DialTimeout("tcp", to, within)
+	if err != nil {
+		return nil, err
+	}
+	return sealingConn{c, t.sealer}, nil
 }
 
 // StreamCh delivers accepted connections.

@@ -54,13 +54,13 @@ func (t *limitedTransport) routeConn(c *limitedConn) {
 		c.Close()
 		return
 	}
-	to := t.requestConns
 	c.peeked = first
+	to, conn := t.requestConns, net.Conn(c)
 	if first[0] == memberlistFirstByte {
-		to = t.gossipConns
+		to, conn = t.gossipConns, sealingConn{c, t.sealer}
 	}
 	select {
-	case to <- c:
+	case to <- conn:
 	case <-ctx.Done():
 		c.Close()
 	}
