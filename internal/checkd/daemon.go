@@ -53,7 +53,7 @@ type Options struct {
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
 func Run(ctx context.Context, log *slog.Logger, o Options) error {
-	defer task.BeforeAbort(log, seal.RetireProcess)()
+	defer task.HandleAbort(log, nil)()
 	for {
 		err := runOnce(ctx, log, o)
 		if !errors.Is(err, seal.ErrRestored) {

@@ -89,7 +89,7 @@ type process struct {
 // interface is recreated. The other shares serve meanwhile.
 func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 	defer context.AfterFunc(ctx, func() { notifySystemd(o.Log, systemd.SdNotifyStopping) })()
-	defer task.BeforeAbort(o.Log, seal.RetireProcess)()
+	defer task.HandleAbort(o.Log, nil)()
 	// A SIGHUP during the start stays in the channel until the shares are open.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)

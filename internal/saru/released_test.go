@@ -28,7 +28,6 @@ import (
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
-	"saru/internal/seal"
 	"saru/membership"
 	"saru/test/lib/released"
 )
@@ -171,11 +170,11 @@ func TestReleasedMessages(t *testing.T) {
 	released.CheckOffered(t, released.Newest.Version+"/contents", all)
 }
 
-// A director sends this datagram when it was restored from a snapshot, or when the watchdog aborts it.
-func TestReleasedFinalDatagramRetiresItsSender(t *testing.T) {
-	opener := seal.NewOpener(released.Keyring(t), transport.HeartbeatKeyPurpose)
-	if _, _, _, err := opener.Open(nil, released.Datagrams(t, released.Newest.Version+"/final")[0]); !errors.Is(err, seal.ErrRetired) {
-		t.Errorf("got %v, want %v", err, seal.ErrRetired)
+// A director of 0.6.0 sends this datagram when it was restored from a snapshot, or when the watchdog aborts it.
+func TestReleasedFinalDatagramIsNoMessage(t *testing.T) {
+	plain := released.OpenDatagrams(t, released.Newest.Version+"/final", transport.HeartbeatKeyPurpose)[0]
+	if _, err := membership.Decode(plain); !errors.Is(err, membership.ErrTruncated) {
+		t.Errorf("got %v, want %v", err, membership.ErrTruncated)
 	}
 }
 

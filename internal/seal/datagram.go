@@ -1,8 +1,6 @@
 package seal
 
 import (
-	"crypto/aes"
-	"crypto/cipher"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -20,10 +18,6 @@ const (
 	BootIDOffset = 8
 	// Overhead is the number of bytes that sealing adds.
 	Overhead = HeaderSize + authTagSize
-
-	formatVersion = 1
-	authTagSize   = 16
-	nonceSize     = 12
 
 	// maxSenders bounds the replay windows that an Opener keeps. A cluster has at most 128
 	// nodes; the rest is room for their earlier runs.
@@ -53,61 +47,54 @@ type BootID [8]byte
 // concurrent use.
 type Sealer struct {
 	mu     sync.Mutex
-	aead   cipher.AEAD
+	cipher messageCipher
 	header [HeaderSize]byte
-	nonce  [nonceSize]byte
 	seq    uint64
 
 	keyring    *Keyring
 	keyPurpose string
-	// key is the key from which aead was derived.
+	// key is the key from which cipher was derived.
 	key *clusterKey
 }
 
 // NewSealer returns a Sealer with a new random boot ID.
 func NewSealer(kr *Keyring, purpose string) *Sealer {
 	s := &Sealer{keyring: kr, keyPurpose: purpose}
-	s.header[0] = formatVersion
 	rand.Read(s.header[8:16])
 	// The kernel's random numbers may repeat if one snapshot is restored twice.
 	boot := binary.BigEndian.Uint64(s.header[8:]) ^ uint64(time.Now().UnixNano())
 	binary.BigEndian.PutUint64(s.header[8:], boot)
-	s.useKey(kr.sealingKey())
 	return s
 }
 
 // useKey keeps the boot ID, so that receivers see no restart. It also keeps the sequence
-// number, so that no nonce repeats if an earlier key comes back.
-func (s *Sealer) useKey(k *clusterKey) {
+// number, since receivers keep their replay windows if an earlier key comes back.
+func (s *Sealer) useKey(k *clusterKey, f format) {
 	s.key = k
+	s.header[0] = byte(f)
 	binary.BigEndian.PutUint32(s.header[4:], k.id)
-	s.aead = newAEAD(deriveKey(k, s.header[8:16], s.keyPurpose, 32))
+	s.cipher = newCipher(f, k, s.header[8:16], s.keyPurpose)
 }
 
 // BootID returns the sender's boot ID, as receivers see it.
 func (s *Sealer) BootID() BootID { return BootID(s.header[8:16]) }
 
 // Seal appends the sealed plaintext to dst and returns the result and the
-// datagram's sequence number. dst must not overlap plaintext. With capacity
-// for Overhead more bytes it does not allocate, except for the first datagram after a change of
-// the keys.
+// datagram's sequence number. dst must not overlap plaintext.
 func (s *Sealer) Seal(dst, plaintext []byte) ([]byte, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.keyring.sealingKey(); k != s.key {
-		s.useKey(k)
+	k, f := s.keyring.sealingKey(), s.keyring.sealingFormat()
+	if k != s.key || f != format(s.header[0]) {
+		s.useKey(k, f)
 	}
-	if s.seq == finalSeq || isProcessRetired.Load() {
-		s.seq = finalSeq
-		// This nonce may repeat, because it always seals the same message.
-		plaintext = finalPlaintext
-	} else {
-		s.seq++
+	s.seq++
+	seqField := s.seq
+	if f == formatGCM {
+		seqField |= upgradedBit
 	}
-	binary.BigEndian.PutUint64(s.header[16:], s.seq)
-	binary.BigEndian.PutUint64(s.nonce[nonceSize-8:], s.seq)
-	dst = append(dst, s.header[:]...)
-	return s.aead.Seal(dst, s.nonce[:], plaintext, s.header[:]), s.seq
+	binary.BigEndian.PutUint64(s.header[16:], seqField)
+	return s.cipher.seal(append(dst, s.header[:]...), plaintext, s.header[:]), s.seq
 }
 
 // An Opener opens the datagrams of all senders for one purpose. It is safe
@@ -121,7 +108,6 @@ type Opener struct {
 	// openedDatagrams counts the datagrams that were decrypted and accepted. It serves as a
 	// logical clock, to find the sender that has been silent longest.
 	openedDatagrams uint64
-	nonce           [nonceSize]byte
 	ownSealers      []*Sealer
 	discardBuf      []byte
 }
@@ -134,8 +120,9 @@ type senderKey struct {
 // A senderState outlives the removal of its key. Otherwise recorded datagrams would open again if
 // that key came back.
 type senderState struct {
-	key           *clusterKey
-	aead          cipher.AEAD
+	key *clusterKey
+	// ciphers has one for each format, from its first use on.
+	ciphers       [formatSIV + 1]messageCipher
 	replayWindow  replayWindow
 	lastUsedOrder uint64
 	// newestDatagram is what ProofOfRestore returns from nextProofAt on.
@@ -144,7 +131,7 @@ type senderState struct {
 }
 
 // NewOpener returns an Opener for datagrams of one purpose. own are the caller's Sealers for that
-// purpose, which are retired if the machine was restored from a snapshot: see ErrRestored.
+// purpose, whose datagrams can show that the machine was restored: see ErrRestored.
 func NewOpener(kr *Keyring, purpose string, own ...*Sealer) *Opener {
 	return &Opener{
 		keyring: kr, keyPurpose: purpose, ownSealers: own, senders: map[senderKey]*senderState{},
@@ -168,7 +155,7 @@ func (o *Opener) SealingKeyOf(sender BootID) (fingerprint string) {
 
 // Open appends the plaintext of datagram to dst, and returns the result with the sender's boot
 // ID and sequence number. An error is one of this package's Err values; then nothing is
-// appended. For known senders, and with capacity in dst, Open does not allocate.
+// appended.
 func (o *Opener) Open(dst, datagram []byte) ([]byte, BootID, uint64, error) {
 	return o.OpenFrom(dst, datagram, netip.Addr{})
 }
@@ -180,10 +167,11 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 	if len(datagram) < Overhead {
 		return dst, BootID{}, 0, ErrTooShort
 	}
-	if datagram[0] != formatVersion || datagram[1]|datagram[2]|datagram[3] != 0 {
+	if !format(datagram[0]).isKnown() || datagram[1]|datagram[2]|datagram[3] != 0 {
 		return dst, BootID{}, 0, ErrVersion
 	}
-	sk, seq := parseHeader(datagram)
+	h := parseHeader(datagram)
+	sk, seq := h.sender, h.seq
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -197,11 +185,11 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 		if from.IsValid() && !o.newSenderLimiter.Allow(from, time.Now()) {
 			return dst, BootID{}, 0, ErrTooManySenders
 		}
-		s = newSenderState(k, sk.bootID, o.keyPurpose)
+		s = &senderState{key: k}
 	} else if !s.replayWindow.isFresh(seq) {
 		return dst, BootID{}, 0, ErrReplay
 	}
-	plain, err := o.decrypt(s, dst, datagram, seq)
+	plain, err := o.decrypt(s, h, dst, datagram)
 	if err != nil {
 		return dst, BootID{}, 0, ErrForged
 	}
@@ -214,26 +202,39 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 		o.addSender(sk, s)
 	}
 	s.keepIfNewest(datagram, seq)
-	if err := o.detectRestore(sk.bootID, seq); err != nil {
-		return dst, BootID{}, 0, err
+	if o.provesRestore(h) {
+		return dst, BootID{}, 0, ErrRestored
+	}
+	if h.isFromOldNode {
+		o.keyring.oldNodes.noteDatagram()
 	}
 	return plain, sk.bootID, seq, nil
 }
 
-func parseHeader(datagram []byte) (sk senderKey, seq uint64) {
-	sk = senderKey{binary.BigEndian.Uint32(datagram[4:]), BootID(datagram[8:16])}
-	return sk, binary.BigEndian.Uint64(datagram[16:])
+// A header is the clear part of a datagram.
+type header struct {
+	format        format
+	sender        senderKey
+	seq           uint64
+	isFromOldNode bool
 }
 
-func (o *Opener) decrypt(s *senderState, dst, datagram []byte, seq uint64) ([]byte, error) {
-	binary.BigEndian.PutUint64(o.nonce[nonceSize-8:], seq)
-	return s.aead.Open(dst, o.nonce[:], datagram[HeaderSize:], datagram[:HeaderSize])
+func parseHeader(datagram []byte) header {
+	f, seqField := format(datagram[0]), binary.BigEndian.Uint64(datagram[16:])
+	return header{
+		format:        f,
+		sender:        senderKey{binary.BigEndian.Uint32(datagram[4:]), BootID(datagram[8:16])},
+		seq:           seqField &^ upgradedBit,
+		isFromOldNode: f == formatGCM && seqField&upgradedBit == 0,
+	}
 }
 
-// newSenderState derives the cipher for a sender that was not seen before. It takes boot by
-// value, so that the caller's copy stays off the heap.
-func newSenderState(k *clusterKey, boot BootID, purpose string) *senderState {
-	return &senderState{key: k, aead: newAEAD(deriveKey(k, boot[:], purpose, 32))}
+// decrypt needs a header of a known format.
+func (o *Opener) decrypt(s *senderState, h header, dst, datagram []byte) ([]byte, error) {
+	if s.ciphers[h.format] == nil {
+		s.ciphers[h.format] = newCipher(h.format, s.key, datagram[8:16], o.keyPurpose)
+	}
+	return s.ciphers[h.format].open(dst, datagram[HeaderSize:], datagram[:HeaderSize])
 }
 
 // addSender remembers a sender whose first datagram opened. If there are too many senders, it
@@ -250,18 +251,4 @@ func (o *Opener) addSender(sk senderKey, s *senderState) {
 		delete(o.senders, oldest)
 	}
 	o.senders[sk] = s
-}
-
-func newAEAD(k []byte) cipher.AEAD {
-	block, err := aes.NewCipher(k)
-	if err != nil {
-		// This fails only for a key size that AES does not have.
-		panic("seal: " + err.Error())
-	}
-	aead, err := cipher.NewGCM(block)
-	if err != nil {
-		// This fails only for a cipher without 16-byte blocks.
-		panic("seal: " + err.Error())
-	}
-	return aead
 }

@@ -6,9 +6,9 @@
 // ...) never opens as one of another purpose.
 //
 // docs/internals/formats.md, section 1, draws the sealed datagrams and streams, and says what is derived
-// from a key and what a receiver refuses. No two Sealers ever share an AES key, since each has
-// a random boot ID. So the sequence number can be the nonce. Only a restored snapshot repeats it,
-// and restore.go ends that.
+// from a key and what a receiver refuses. The cipher is AES-SIV, so a machine that is restored from a
+// snapshot reveals nothing by repeating its sequence numbers. restore.go makes it start anew, and
+// upgrade.go has the format that nodes of 0.6.0 need.
 //
 // A keyring opens with every key and seals with the first, so keys can rotate without a gap. A
 // daemon has one Keyring for its whole run, and a reload calls Replace on it. Everything that was

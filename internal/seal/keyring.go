@@ -39,10 +39,10 @@ type clusterKey struct {
 // unless the key file has a seed line.
 //
 // A Keyring is safe for concurrent use. Replace changes the keys of every Sealer, Opener and
-// Stream that was made from it. Exported packages take a Keyring, so the names of its methods
-// must not change.
+// Stream that was made from it.
 type Keyring struct {
-	current atomic.Pointer[keySet]
+	current  atomic.Pointer[keySet]
+	oldNodes oldNodeTimer
 
 	// mu orders the calls of Replace and Subscribe.
 	mu          sync.Mutex
@@ -206,19 +206,19 @@ func (kr *Keyring) Derive(purpose string, size int) [][]byte {
 	set := kr.current.Load()
 	out := make([][]byte, len(set.keys))
 	for i := range set.keys {
-		out[i] = deriveKey(&set.keys[i], nil, purpose, size)
+		out[i] = deriveKey(&set.keys[i], nil, "saru v1 "+purpose, size)
 	}
 	return out
 }
 
 // DeriveSeed returns size bytes for a purpose from the seed. The result stays the same as long
-// as the seed does, whatever keys come and go.
+// as the seed does, whatever keys come and go. A former member knows it, so it must give no right.
 func (kr *Keyring) DeriveSeed(purpose string, size int) []byte {
-	return deriveKey(kr.current.Load().seed(), nil, purpose, size)
+	return deriveKey(kr.current.Load().seed(), nil, "saru v1 "+purpose, size)
 }
 
 func deriveKey(k *clusterKey, salt []byte, info string, size int) []byte {
-	b, err := hkdf.Key(sha256.New, k.secret[:], salt, "saru v1 "+info, size)
+	b, err := hkdf.Key(sha256.New, k.secret[:], salt, info, size)
 	if err != nil {
 		// This fails only for sizes over 8,160 bytes.
 		panic("seal: hkdf: " + err.Error())

@@ -12,7 +12,21 @@ import (
 type subscriber struct{ installKeys func() }
 
 // Clone returns a Keyring with the present keys of kr. The two change independently.
-func (kr *Keyring) Clone() *Keyring { return newKeyring(kr.current.Load()) }
+func (kr *Keyring) Clone() *Keyring {
+	clone := newKeyring(kr.current.Load())
+	clone.oldNodes.endsAt = kr.oldNodes.end()
+	return clone
+}
+
+// A Version changes with a Keyring's keys, and with the result of IsBesideOldNode. It is for those
+// who keep derived keys and cannot be called back. No Keyring has the zero Version.
+type Version struct {
+	keys   *keySet
+	format format
+}
+
+// Version returns the present Version.
+func (kr *Keyring) Version() Version { return Version{kr.current.Load(), kr.sealingFormat()} }
 
 // Equal reports whether both have the same keys in the same order, and the same seed.
 func (kr *Keyring) Equal(other *Keyring) bool {
@@ -70,6 +84,8 @@ type Fingerprints struct {
 	Seed  string   `json:"seed"`
 	// File is the path of the key file.
 	File string `json:"file,omitempty"`
+	// IsBesideOldNode is set while messages are sealed in the format of 0.6.0.
+	IsBesideOldNode bool `json:"old_format,omitempty"`
 }
 
 func (k *clusterKey) fingerprint() string { return fmt.Sprintf("%08x", k.id) }
@@ -77,7 +93,7 @@ func (k *clusterKey) fingerprint() string { return fmt.Sprintf("%08x", k.id) }
 // Fingerprints describes the present keys.
 func (kr *Keyring) Fingerprints() *Fingerprints {
 	set := kr.current.Load()
-	f := &Fingerprints{Seals: set.keys[0].fingerprint(), Seed: set.seed().fingerprint(), File: set.path}
+	f := &Fingerprints{Seals: set.keys[0].fingerprint(), Seed: set.seed().fingerprint(), File: set.path, IsBesideOldNode: kr.IsBesideOldNode()}
 	for i := range set.keys {
 		f.Opens = append(f.Opens, set.keys[i].fingerprint())
 	}
@@ -92,6 +108,9 @@ func (f *Fingerprints) String() string {
 	}
 	if f.Seed != f.Seals {
 		text += "; seed " + f.Seed
+	}
+	if f.IsBesideOldNode {
+		text += "; old format, for a node of 0.6.0"
 	}
 	return text
 }

@@ -20,38 +20,64 @@ func expectOpen(t *testing.T, o *Opener, datagram []byte, want error) {
 	}
 }
 
-func TestRestoredSenderRetiresItsBootIDs(t *testing.T) {
-	for _, age := range []int{2, 100, 10 * replayWindowSize} {
-		synctest.Test(t, func(t *testing.T) {
-			kr := mustKeyring(t, NewKey())
-			busy, idle, peer := NewSealer(kr, "p"), NewSealer(kr, "p"), NewOpener(kr, "p")
-			for range age {
-				expectOpen(t, peer, sealText(busy, "before"), nil)
+// With a repeated key stream, the ciphertexts would be equal wherever the messages are.
+func TestRestoredSenderRevealsNothing(t *testing.T) {
+	kr := mustKeyring(t, fixedKey(1))
+	sealer := NewSealer(kr, "p")
+	for name, sealAfterRestore := range map[string]func(text []byte) []byte{
+		"datagram": func(text []byte) []byte {
+			sealer.seq = 100
+			datagram, _ := sealer.Seal(nil, text)
+			return datagram[HeaderSize:]
+		},
+		"stream": func(text []byte) []byte {
+			var sent bytes.Buffer
+			if err := newStream(&sent, kr, kr.sealingKey(), kr.sealingFormat(), nil, "p", true).Write(text); err != nil {
+				t.Fatal(err)
 			}
-			// The same snapshot is restored twice.
-			for _, resultOfFinal := range []error{ErrRetired, ErrReplay} {
-				time.Sleep(time.Second)
-				busy.seq, idle.seq = 0, 0
-				repeated, unseen := sealText(busy, "after"), sealText(idle, "after")
-				expectOpen(t, peer, repeated, ErrReplay)
-				expectOpen(t, NewOpener(kr, "p", busy, idle), peer.ProofOfRestore(repeated), ErrRestored)
-
-				final := sealText(idle, "one")
-				if !bytes.Equal(final, sealText(idle, "other")) {
-					t.Error("one nonce has sealed two messages")
+			return sent.Bytes()[frameSizeField:]
+		},
+	} {
+		before := make([]byte, 1000)
+		for _, changed := range []int{0, 500, 999} {
+			after := bytes.Clone(before)
+			after[changed] = 1
+			a, b := sealAfterRestore(before), sealAfterRestore(after)
+			for at := range len(a) - 8 {
+				if bytes.Equal(a[at:][:8], b[at:][:8]) {
+					t.Fatalf("%s: two ciphertexts have the same 8 bytes at %d", name, at)
 				}
-				if len(final) < 46 {
-					t.Errorf("Ethernet would pad a datagram of %d bytes", len(final))
-				}
-				expectOpen(t, peer, final, resultOfFinal)
-				expectOpen(t, peer, sealText(busy, "one"), resultOfFinal)
-				expectOpen(t, peer, unseen, ErrReplay)
 			}
-		})
+		}
 	}
 }
 
-func TestReplaysNeverRetireASender(t *testing.T) {
+func TestRestoredSenderIsToldSo(t *testing.T) {
+	for _, isBesideOldNode := range []bool{false, true} {
+		for _, age := range []int{2, 100, 10 * replayWindowSize} {
+			synctest.Test(t, func(t *testing.T) {
+				kr := mustKeyring(t, NewKey())
+				if isBesideOldNode {
+					kr.oldNodes.noteDatagram()
+				}
+				busy, idle, peer := NewSealer(kr, "p"), NewSealer(kr, "p"), NewOpener(kr, "p")
+				for range age {
+					expectOpen(t, peer, sealText(busy, "before"), nil)
+				}
+				// The same snapshot is restored twice.
+				for range 2 {
+					time.Sleep(time.Second)
+					busy.seq = 0
+					repeated := sealText(busy, "after")
+					expectOpen(t, peer, repeated, ErrReplay)
+					expectOpen(t, NewOpener(kr, "p", idle, busy), peer.ProofOfRestore(repeated), ErrRestored)
+				}
+			})
+		}
+	}
+}
+
+func TestReplaysNeverProveARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kr, r := mustKeyring(t, NewKey()), rand.New(rand.NewPCG(1, 2))
 		sender, peer := NewSealer(kr, "p"), NewOpener(kr, "p")

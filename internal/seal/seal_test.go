@@ -184,7 +184,6 @@ func FuzzOpen(f *testing.F) {
 	s := NewSealer(kr, "p")
 	// The fuzzer runs this in several processes, which must seal the same.
 	copy(s.header[8:16], "one boot")
-	s.useKey(kr.sealingKey())
 	d, _ := s.Seal(nil, []byte("seed"))
 	f.Add(d)
 	f.Add(d[:HeaderSize])
@@ -204,14 +203,14 @@ func FuzzStream(f *testing.F) {
 	// The salt must be the same in all processes of the fuzzer.
 	salt := make([]byte, 64)
 	var sent bytes.Buffer
-	client := newStream(&sent, kr, kr.sealingKey(), salt, "p", true)
+	client := newStream(&sent, kr, kr.sealingKey(), formatSIV, salt, "p", true)
 	frames := []string{"first", "", "third"}
 	for _, frame := range frames {
 		if err := client.Write([]byte(frame)); err != nil {
 			f.Fatal(err)
 		}
 	}
-	hello := append([]byte{formatVersion, 0, 0, 0}, binary.BigEndian.AppendUint32(nil, kr.sealingKey().id)...)
+	hello := append([]byte{byte(formatSIV), 0, 0, 0}, binary.BigEndian.AppendUint32(nil, kr.sealingKey().id)...)
 	f.Add(sent.Bytes())
 	f.Add(append(append(hello, salt[:32]...), sent.Bytes()...))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -221,7 +220,7 @@ func FuzzStream(f *testing.F) {
 				io.Writer
 			}{bytes.NewReader(b), io.Discard}
 		}
-		s := newStream(conn(), kr, kr.sealingKey(), salt, "p", false)
+		s := newStream(conn(), kr, kr.sealingKey(), formatSIV, salt, "p", false)
 		for i := 0; ; i++ {
 			p, err := s.Read()
 			if err != nil {
@@ -266,24 +265,6 @@ func BenchmarkSealOpen(b *testing.B) {
 		if out, _, _, err = o.Open(out[:0], d); err != nil {
 			b.Fatal(err)
 		}
-	}
-}
-
-// A test checks this, because a benchmark would not fail.
-func TestSealOpenDoNotAllocate(t *testing.T) {
-	kr := mustKeyring(t, fixedKey(1))
-	s, o := NewSealer(kr, "p"), NewOpener(kr, "p")
-	plain, d, out := make([]byte, 1400), make([]byte, 0, 1500), make([]byte, 0, 1500)
-	step := func() {
-		d, _ = s.Seal(d[:0], plain)
-		var err error
-		if out, _, _, err = o.Open(out[:0], d); err != nil {
-			t.Fatal(err)
-		}
-	}
-	step()
-	if n := testing.AllocsPerRun(100, step); n != 0 {
-		t.Errorf("seal and open allocate %v times, want 0", n)
 	}
 }
 

@@ -1,7 +1,6 @@
 package seal
 
 import (
-	"crypto/cipher"
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
@@ -11,9 +10,15 @@ import (
 // MaxFrame is the largest plaintext of one frame of a Stream, in bytes.
 const MaxFrame = 64 << 10
 
-// clientHelloSize is the size of the client's first message: the version with padding, the key's ID
-// and a salt.
-const clientHelloSize = 4 + 4 + 32
+const (
+	// clientHelloSize is the size of the client's first message: the format with padding, the key's ID
+	// and a salt.
+	clientHelloSize = 4 + 4 + 32
+
+	// A frame's header is its size and its number. Only the size is sent.
+	frameSizeField  = 4
+	frameHeaderSize = frameSizeField + 8
+)
 
 // A Stream is a sealed connection of frames over a byte stream such as TCP.
 //
@@ -32,24 +37,25 @@ type Stream struct {
 
 // A directionCipher is the cipher state of one direction of a Stream.
 type directionCipher struct {
-	aead  cipher.AEAD
-	nonce [nonceSize]byte
-	seq   uint64
+	messageCipher
+	header [frameHeaderSize]byte
+	seq    uint64
 }
 
-func (c *directionCipher) nextNonce() []byte {
+func (c *directionCipher) nextHeader(sealedSize int) []byte {
 	c.seq++
-	binary.BigEndian.PutUint64(c.nonce[nonceSize-8:], c.seq)
-	return c.nonce[:]
+	binary.BigEndian.PutUint32(c.header[:], uint32(sealedSize))
+	binary.BigEndian.PutUint64(c.header[frameSizeField:], c.seq)
+	return c.header[:]
 }
 
 // Client opens a Stream as the side that connected. The caller sets deadlines.
 func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
-	k := kr.sealingKey()
+	k, f := kr.sealingKey(), kr.sealingFormat()
 	var salt [64]byte
 	rand.Read(salt[:32])
 	var hello [clientHelloSize]byte
-	hello[0] = formatVersion
+	hello[0] = byte(f)
 	binary.BigEndian.PutUint32(hello[4:], k.id)
 	copy(hello[8:], salt[:32])
 	if _, err := rw.Write(hello[:]); err != nil {
@@ -58,7 +64,7 @@ func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if _, err := io.ReadFull(rw, salt[32:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: the server closed at hello, as it does for a key it does not have: %w", err)
 	}
-	s := newStream(rw, kr, k, salt[:], purpose, true)
+	s := newStream(rw, kr, k, f, salt[:], purpose, true)
 	switch p, err := s.Read(); {
 	case err != nil:
 		return nil, fmt.Errorf("sealed stream: the server's first frame: %w", err)
@@ -75,7 +81,8 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if _, err := io.ReadFull(rw, hello[:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: hello: %w", err)
 	}
-	if hello[0] != formatVersion {
+	f := format(hello[0])
+	if !f.isKnown() {
 		return nil, ErrVersion
 	}
 	k := kr.current.Load().keyByID(binary.BigEndian.Uint32(hello[4:]))
@@ -88,18 +95,18 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if _, err := rw.Write(salt[32:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: hello: %w", err)
 	}
-	s := newStream(rw, kr, k, salt[:], purpose, false)
+	s := newStream(rw, kr, k, f, salt[:], purpose, false)
 	return s, s.Write(nil)
 }
 
-func newStream(rw io.ReadWriter, kr *Keyring, k *clusterKey, salt []byte, purpose string, client bool) *Stream {
+func newStream(rw io.ReadWriter, kr *Keyring, k *clusterKey, f format, salt []byte, purpose string, client bool) *Stream {
 	s := &Stream{rw: rw, keyring: kr, key: k}
-	c2s := newAEAD(deriveKey(k, salt, purpose+" client to server", 32))
-	s2c := newAEAD(deriveKey(k, salt, purpose+" server to client", 32))
+	c2s := newCipher(f, k, salt, purpose+" client to server")
+	s2c := newCipher(f, k, salt, purpose+" server to client")
 	if client {
-		s.writeCipher.aead, s.readCipher.aead = c2s, s2c
+		s.writeCipher.messageCipher, s.readCipher.messageCipher = c2s, s2c
 	} else {
-		s.writeCipher.aead, s.readCipher.aead = s2c, c2s
+		s.writeCipher.messageCipher, s.readCipher.messageCipher = s2c, c2s
 	}
 	return s
 }
@@ -112,17 +119,15 @@ func (s *Stream) Write(p []byte) error {
 	if !s.keyring.current.Load().has(s.key) {
 		return ErrUnknownKey
 	}
-	b := append(s.outBuf[:0], 0, 0, 0, 0)
-	binary.BigEndian.PutUint32(b, uint32(len(p)+authTagSize))
-	b = s.writeCipher.aead.Seal(b, s.writeCipher.nextNonce(), p, b[:4])
-	s.outBuf = b
-	_, err := s.rw.Write(b)
+	header := s.writeCipher.nextHeader(len(p) + authTagSize)
+	s.outBuf = s.writeCipher.seal(append(s.outBuf[:0], header[:frameSizeField]...), p, header)
+	_, err := s.rw.Write(s.outBuf)
 	return err
 }
 
 // Read returns the next frame's plaintext, valid until the next Read.
 func (s *Stream) Read() ([]byte, error) {
-	var head [4]byte
+	var head [frameSizeField]byte
 	if _, err := io.ReadFull(s.rw, head[:]); err != nil {
 		return nil, err
 	}
@@ -140,7 +145,7 @@ func (s *Stream) Read() ([]byte, error) {
 	if !s.keyring.current.Load().has(s.key) {
 		return nil, ErrUnknownKey
 	}
-	p, err := s.readCipher.aead.Open(s.plainBuf[:0], s.readCipher.nextNonce(), s.inBuf, head[:])
+	p, err := s.readCipher.open(s.plainBuf[:0], s.inBuf, s.readCipher.nextHeader(len(s.inBuf)))
 	if err != nil {
 		return nil, ErrForged
 	}

@@ -36,11 +36,9 @@ func TestSealingMatchesDocumentedVectors(t *testing.T) {
 	checkVector(t, "the hash seed", kr.DeriveSeed("hash seed", 4), v.Bytes("hash seed"))
 
 	purpose, boot := v.Text("datagram purpose"), v.Bytes("boot")
-	checkVector(t, "the datagrams' key", deriveKey(k, boot, purpose, 32), v.Bytes("datagram key"))
+	checkVector(t, "the datagrams' key", deriveKey(k, boot, "saru v2 "+purpose, 64), v.Bytes("datagram key"))
 	s := NewSealer(kr, purpose)
 	copy(s.header[8:16], boot)
-	// This derives the key for the new boot ID.
-	s.useKey(kr.sealingKey())
 	datagram, _ := s.Seal(nil, v.Bytes("records"))
 	checkVector(t, "the datagram", datagram, v.Bytes("datagram"))
 	plain, from, seq, err := NewOpener(kr, purpose).Open(nil, v.Bytes("datagram"))
@@ -56,8 +54,8 @@ func testStreamVectors(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 	k, purpose := kr.sealingKey(), v.Text("stream purpose")
 	salt := append(v.Bytes("client's random"), v.Bytes("server's random")...)
 	var c2s, s2c bytes.Buffer
-	client := newStream(duplex{&s2c, &c2s}, kr, k, salt, purpose, true)
-	server := newStream(duplex{&c2s, &s2c}, kr, k, salt, purpose, false)
+	client := newStream(duplex{&s2c, &c2s}, kr, k, formatSIV, salt, purpose, true)
+	server := newStream(duplex{&c2s, &s2c}, kr, k, formatSIV, salt, purpose, false)
 	if err := server.Write(nil); err != nil {
 		t.Fatal(err)
 	}
@@ -66,11 +64,8 @@ func testStreamVectors(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 	}
 	checkVector(t, "the server's frame", s2c.Bytes(), v.Bytes("server's frame"))
 	checkVector(t, "the client's frame", c2s.Bytes(), v.Bytes("client's frame"))
-	for name, h := range map[string]directionCipher{"client's key": client.writeCipher, "server's key": server.writeCipher} {
-		text := []byte("what both seal")
-		want := newAEAD(v.Bytes(name)).Seal(nil, make([]byte, nonceSize), text, nil)
-		checkVector(t, "what the "+name+" seals", h.aead.Seal(nil, make([]byte, nonceSize), text, nil), want)
-	}
+	checkVector(t, "the client's key", deriveKey(k, salt, "saru v2 "+purpose+" client to server", 64), v.Bytes("client's key"))
+	checkVector(t, "the server's key", deriveKey(k, salt, "saru v2 "+purpose+" server to client", 64), v.Bytes("server's key"))
 	testHelloVector(t, v, kr)
 }
 
@@ -94,7 +89,7 @@ func testHelloVector(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 		t.Fatal(err)
 	}
 	salt := append(random, answer.Next(32)...)
-	client := newStream(duplex{&answer, &answer}, kr, kr.sealingKey(), salt, purpose, true)
+	client := newStream(duplex{&answer, &answer}, kr, kr.sealingKey(), formatSIV, salt, purpose, true)
 	if first, err := client.Read(); err != nil || len(first) != 0 {
 		t.Errorf("the server answers with a frame of %x: %v", first, err)
 	}

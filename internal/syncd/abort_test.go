@@ -20,7 +20,7 @@ func TestWatchdogAbortsSyncdThatWasNotRestored(t *testing.T) {
 	if os.Getenv(envChild) != "" {
 		d := &daemon{engine: new(engine.Engine)}
 		d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
-		defer task.BeforeAbort(slog.Default(), d.prepareForAbort)()
+		defer task.HandleAbort(slog.Default(), d.prepareForAbort)()
 		must(t, syscall.Kill(os.Getpid(), syscall.SIGABRT))
 		time.Sleep(time.Minute)
 		return

@@ -59,7 +59,7 @@ type Options struct {
 func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (err error) {
 	d := &daemon{controlHandler: startupHandler{reloadCalls: make(chan reloadCall)}}
 	d.files = filewatch.New(log, o.ConfigPath, o.validateFiles)
-	defer task.BeforeAbort(log, d.prepareForAbort)()
+	defer task.HandleAbort(log, d.prepareForAbort)()
 	defer func() {
 		entriesAreGone := time.After(engine.DeletionTime)
 		err = errors.Join(err, d.close())

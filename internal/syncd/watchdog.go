@@ -8,7 +8,6 @@ import (
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
 	"saru/internal/base/task"
-	"saru/internal/seal"
 	"saru/internal/syncd/engine"
 )
 
@@ -50,7 +49,6 @@ func (d *daemon) prepareForAbort() {
 		// The process exits when the entries are gone.
 		select {}
 	}
-	seal.RetireProcess()
 }
 
 // A sendQueueSample holds the counts of the queue of updates to the peers at one moment. The

@@ -84,7 +84,7 @@ func dropForSealError(err error) Drop {
 		return DropReplay
 	case errors.Is(err, seal.ErrTooManySenders):
 		return DropUnknown
-	case errors.Is(err, seal.ErrRestored), errors.Is(err, seal.ErrRetired):
+	case errors.Is(err, seal.ErrRestored):
 		return DropOldBoot
 	}
 	return DropForged

@@ -11,6 +11,7 @@ import (
 	"saru/conntable"
 	"saru/internal/seal"
 	"saru/syncproto/peer/peertest"
+	"saru/test/lib/fixture/sealtest"
 )
 
 // garbageKinds returns generators of invalid datagrams, each with the Drops that may count it.
@@ -144,9 +145,12 @@ func TestNewSenderIsHeardDuringFloodFromOtherAddress(t *testing.T) {
 	})
 }
 
-// Invalid datagrams cause no allocation. The test's time stands still, so only the first 64
-// unknown boot IDs of an address are examined. Each of those allocates a key.
-func TestReceivingGarbageDoesNotAllocate(t *testing.T) {
+// Invalid datagrams cause no allocation, except in the cipher if they get that far. The test's time
+// stands still, so only the first 64 unknown boot IDs of an address are examined. Each of those
+// allocates a key.
+func TestReceivingGarbageAllocatesOnlyInTheCipher(t *testing.T) {
+	_, opening, refusing := sealtest.CountCipherAllocs(t)
+	allocsByKind := map[string]float64{"forged, of a peer's boot": refusing, "sealed noise of the later version": opening}
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", discardTransport{})
 		for _, kind := range garbageKinds(t, func(d []byte, from netip.AddrPort) { s.handleDatagram(d, from, true) }) {
@@ -162,7 +166,7 @@ func TestReceivingGarbageDoesNotAllocate(t *testing.T) {
 				}
 				many = many[size:]
 			})
-			if n != 0 {
+			if n != size*allocsByKind[kind.name] {
 				t.Errorf("%s: %v allocations by %d datagrams", kind.name, n, size)
 			}
 		}

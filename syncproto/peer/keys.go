@@ -82,6 +82,9 @@ func (s *Session) refusesSealingKey(ctx context.Context, t pullTarget, keys *sea
 	if keys.Fingerprints().Seals == s.keys.Fingerprints().Seals {
 		return false
 	}
-	_, err := s.requestServiceList(ctx, t, keys)
+	// The session's keyring knows which format the peers open.
+	trial := s.keys.Clone()
+	trial.Replace(keys)
+	_, err := s.requestServiceList(ctx, t, trial)
 	return errors.Is(err, io.EOF)
 }

@@ -116,6 +116,15 @@ func TestMixedVersions(t *testing.T) {
 				t.Errorf("%v: the joiner has %d connections, want 3000", versions, n)
 			}
 
+			// The release cannot open what today's node seals before it hears the release.
+			dropsOfStart := map[*mirror]uint64{}
+			old := map[string]*mirror{versions[0]: first, versions[1]: second}["released"]
+			old.Drops(func(why string, n uint64) {
+				if why == "seal_version" {
+					dropsOfStart[old] = n
+				}
+			})
+
 			network.SetLoss(0.3)
 			for range 10 {
 				first.addConnections(20, "10.1.0.2", true)
@@ -134,9 +143,13 @@ func TestMixedVersions(t *testing.T) {
 				}
 				m.Drops(func(why string, n uint64) {
 					switch why {
-					case "version", "type", "malformed", "bad_records", "forged", "unknown_key", "seal_version":
+					case "version", "type", "malformed", "bad_records", "forged", "unknown_key":
 						if n > 0 {
 							t.Errorf("%v: %d dropped: %s", versions, n, why)
+						}
+					case "seal_version":
+						if n > dropsOfStart[m] {
+							t.Errorf("%v: %d dropped after the join: %s", versions, n-dropsOfStart[m], why)
 						}
 					}
 				})

@@ -61,8 +61,6 @@ func (s *Session) handleRefusal(datagram []byte, from netip.AddrPort, why error)
 			s.sendUnicast([][]byte{proof}, from)
 		}
 	case seal.ErrRestored:
-		final, _ := s.sealer.Seal(nil, nil)
-		s.broadcast([][]byte{final}, true)
 		s.tasks.Go(func() error { return why })
 	}
 }

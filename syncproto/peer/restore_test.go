@@ -12,7 +12,7 @@ import (
 	"saru/test/lib/fixture/sealtest"
 )
 
-func TestRestoredSessionEndsAndIsRefusedForGood(t *testing.T) {
+func TestRestoredSessionEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kr, network := parseKeys(t, keyA), peertest.New(1)
 		good, _ := newTestSession(t, kr, "d1", network.Node(1))
@@ -25,10 +25,6 @@ func TestRestoredSessionEndsAndIsRefusedForGood(t *testing.T) {
 		defer cancel()
 		if err := restored.Run(ctx); !errors.Is(err, seal.ErrRestored) {
 			t.Fatalf("2 s after the restore, Run = %v", err)
-		}
-		time.Sleep(time.Second)
-		if _, _, _, err := good.opener.Open(nil, sealtest.SealFromFuture(t, keyA, sealPurposeDatagram, future)); err != seal.ErrReplay {
-			t.Errorf("a later datagram of the old boot ID: %v", err)
 		}
 	})
 }

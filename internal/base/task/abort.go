@@ -10,12 +10,13 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
 
-// BeforeAbort makes the SIGABRT of systemd's watchdog wait for prepare, until stop is called. Without
-// that watchdog it does nothing. If prepare hangs, systemd sends SIGKILL after TimeoutAbortSec.
+// HandleAbort handles the SIGABRT of systemd's watchdog, until stop is called. Without that watchdog
+// it does nothing. The abort waits for prepare, which may be nil. If prepare hangs, systemd sends
+// SIGKILL after TimeoutAbortSec.
 //
 // The watchdog also aborts a daemon that works, if the clock jumps after a pause or at a restored
 // snapshot. That daemon ends without stack traces and a core dump, which would only delay its restart.
-func BeforeAbort(log *slog.Logger, prepare func()) (stop func()) {
+func HandleAbort(log *slog.Logger, prepare func()) (stop func()) {
 	timeout, err := systemd.SdWatchdogEnabled(false)
 	if err != nil || timeout == 0 {
 		return func() {}
@@ -34,7 +35,9 @@ func BeforeAbort(log *slog.Logger, prepare func()) (stop func()) {
 			log.Warn("systemd's watchdog restarts this daemon, because it or its machine was paused")
 			lastSignal = syscall.SIGKILL
 		}
-		prepare()
+		if prepare != nil {
+			prepare()
+		}
 		signal.Stop(aborts)
 		_ = syscall.Kill(os.Getpid(), lastSignal) // A process may always signal itself.
 	}()

@@ -14,7 +14,7 @@ import (
 func TestAbortAfterAPauseNamesItInsteadOfDumpingStacks(t *testing.T) {
 	const envChild = "TASK_TEST_ABORT"
 	if os.Getenv(envChild) != "" {
-		defer BeforeAbort(slog.Default(), func() { slog.Info("prepared") })()
+		defer HandleAbort(slog.Default(), func() { slog.Info("prepared") })()
 		exec.Command("sh", "-c", "kill -STOP $PPID; sleep 1; kill -ABRT $PPID; kill -CONT $PPID").Run()
 		time.Sleep(time.Minute)
 		return

@@ -33,7 +33,7 @@ const (
 var dropReasonByError = map[error]string{
 	seal.ErrTooShort: "malformed", seal.ErrVersion: "version", seal.ErrUnknownKey: "unknown_key",
 	seal.ErrForged: "forged", seal.ErrReplay: "replay", seal.ErrTooManySenders: "sender_limit",
-	seal.ErrRestored: "stale", seal.ErrRetired: "stale",
+	seal.ErrRestored: "stale",
 }
 
 // A peerTransport is a Node's connection to the other directors.
@@ -160,15 +160,11 @@ func (t *peerTransport) receiveDatagrams(ctx context.Context) error {
 // under the Node's lock.
 func (t *peerTransport) handleRefusal(sealed []byte, from netip.AddrPort, why error) {
 	t.node.core.CountDrop(dropReasonByError[why])
-	switch why {
-	case seal.ErrReplay:
-		if proof := t.opener.ProofOfRestore(sealed); proof != nil {
-			t.sendSealed(from, proof)
-		}
-	case seal.ErrRestored:
-		for _, peer := range t.node.core.PeerAddrs() {
-			t.send(peer, nil)
-		}
+	if why != seal.ErrReplay {
+		return
+	}
+	if proof := t.opener.ProofOfRestore(sealed); proof != nil {
+		t.sendSealed(from, proof)
 	}
 }
 

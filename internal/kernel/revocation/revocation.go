@@ -6,8 +6,8 @@
 // frame stands in the queue before all those packets, and the paused director's filter obeys it.
 //
 // What must hold: a revocation has no effect on a director whose clock runs, even if it is replayed.
-// It names the token of one heartbeat. Only holders of the seed can compute that token, they reveal it
-// no sooner than a lease after the heartbeat, and the filter forgets it by then.
+// It names the token of one heartbeat. Only holders of the cluster's key can compute that token, they
+// reveal it no sooner than a lease after the heartbeat, and the filter forgets it by then.
 //
 // A revocation is a UDP datagram between the heartbeats' ports, which the hypervisor's firewall
 // allows anyway. It goes to the shared MAC, so no host's IP layer takes it.

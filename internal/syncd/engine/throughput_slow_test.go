@@ -10,6 +10,7 @@ import (
 	"saru/internal/interdaemon/ownership"
 	"saru/internal/syncd/source"
 	"saru/ipvs/usersync"
+	"saru/test/lib/fixture/sealtest"
 	"saru/test/lib/need"
 )
 
@@ -22,7 +23,9 @@ type slowConnPair struct {
 	ctx    context.Context
 	sender sender
 	peer   *sessionOnlyEngine
-	events [slowConnsPerBatch]usersync.Record
+	// datagrams counts those that the peer has received.
+	datagrams int
+	events    [slowConnsPerBatch]usersync.Record
 }
 
 func newSlowConnPair(tb testing.TB) *slowConnPair {
@@ -31,6 +34,7 @@ func newSlowConnPair(tb testing.TB) *slowConnPair {
 	from := netip.MustParseAddrPort("10.0.0.2:8849")
 	e := benchEngine("d2", 2*benchConns, newNullTransport(func(datagrams [][]byte) {
 		for _, d := range datagrams {
+			p.datagrams++
 			p.peer.deliver(d, from, true)
 		}
 	}))
@@ -102,7 +106,7 @@ func BenchmarkSlowConnections(b *testing.B) {
 	}
 }
 
-func TestSlowConnectionsAllocateNothing(t *testing.T) {
+func TestSlowConnectionsAllocateOnlyInTheCipher(t *testing.T) {
 	// The race detector makes a sync.Pool drop a quarter of what is put back, here the merge buffers.
 	need.NoRaceDetector(t)
 	p := newSlowConnPair(t)
@@ -110,7 +114,12 @@ func TestSlowConnectionsAllocateNothing(t *testing.T) {
 	for range 4096 / 2 {
 		p.runBatch(0)
 	}
-	if n := testing.AllocsPerRun(100, func() { p.runBatch(0) }); n > 0 {
-		t.Errorf("%v allocations for %d connections", n, slowConnsPerBatch)
+	const runs = 100
+	p.datagrams = 0
+	got := testing.AllocsPerRun(runs, func() { p.runBatch(0) })
+	sealing, opening, _ := sealtest.CountCipherAllocs(t)
+	// AllocsPerRun makes one run to warm up.
+	if want := float64(p.datagrams) / (1 + runs) * (sealing + opening); got > want {
+		t.Errorf("%v allocations for %d connections, want %v", got, slowConnsPerBatch, want)
 	}
 }

@@ -1,9 +1,9 @@
 package wholemachines
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
-	"math"
 	"net"
 	"os"
 	"slices"
@@ -29,9 +29,11 @@ type bootIDWatcher struct {
 	isSeen map[seal.BootID]bool
 	// renewedAt has the time at which each daemon's newest ID first appeared.
 	renewedAt map[string]time.Time
-	// hasRetired has the daemons that have sent the final datagram of their first ID.
-	hasRetired map[string]bool
-	firstIDs   map[string]seal.BootID
+	// firstBodies has the beginning of the ciphertext that first followed each header.
+	firstBodies map[[seal.HeaderSize]byte][]byte
+	// repeats counts the datagrams with an earlier one's header and another ciphertext, by daemon.
+	// leaks counts those among them whose ciphertext is partly the same.
+	repeats, leaks map[string]int
 }
 
 func (p *pair) watchBootIDs(t *testing.T, m *machinelab.VM) *bootIDWatcher {
@@ -52,10 +54,13 @@ func (p *pair) watchBootIDs(t *testing.T, m *machinelab.VM) *bootIDWatcher {
 		// The protocol is in the network's byte order.
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: port.Index, Protocol: unix.ETH_P_ALL << 8})
 	}))
-	w := &bootIDWatcher{isSeen: map[seal.BootID]bool{}, renewedAt: map[string]time.Time{}, hasRetired: map[string]bool{}, firstIDs: map[string]seal.BootID{}}
+	w := &bootIDWatcher{
+		isSeen: map[seal.BootID]bool{}, renewedAt: map[string]time.Time{},
+		firstBodies: map[[seal.HeaderSize]byte][]byte{}, repeats: map[string]int{}, leaks: map[string]int{},
+	}
 	var reader sync.WaitGroup
 	reader.Go(func() {
-		packet := make([]byte, 128)
+		packet := make([]byte, 256)
 		for {
 			size, err := socket.Read(packet)
 			if err != nil {
@@ -89,22 +94,41 @@ func (w *bootIDWatcher) notePacket(packet []byte) {
 		w.isSeen[id] = true
 		w.renewedAt[daemon] = time.Now()
 	}
-	if _, isKnown := w.firstIDs[daemon]; !isKnown {
-		w.firstIDs[daemon] = id
-	}
-	sequence := binary.BigEndian.Uint64(udp[udpHeaderSize+seal.BootIDOffset+len(id):])
-	if id == w.firstIDs[daemon] && sequence == math.MaxUint64 {
-		w.hasRetired[daemon] = true
+	if daemon != "" {
+		w.compareWithFirstUse(daemon, udp[udpHeaderSize:])
 	}
 }
 
-func (w *bootIDWatcher) assertFirstIDsAreRetired(t *testing.T) {
+// compareWithFirstUse looks for what a repeated key stream shows: the ciphertexts are equal wherever
+// the messages are, as in the sender's name.
+func (w *bootIDWatcher) compareWithFirstUse(daemon string, datagram []byte) {
+	header, body := [seal.HeaderSize]byte(datagram), datagram[seal.HeaderSize:]
+	first, isRepeat := w.firstBodies[header]
+	if !isRepeat {
+		w.firstBodies[header] = bytes.Clone(body)
+	}
+	if !isRepeat || bytes.Equal(first, body) {
+		return
+	}
+	w.repeats[daemon]++
+	const run = 4
+	for at := range min(len(first), len(body)) - run {
+		if bytes.Equal(first[at:][:run], body[at:][:run]) {
+			w.leaks[daemon]++
+			return
+		}
+	}
+}
+
+func (w *bootIDWatcher) assertRepeatsRevealNothing(t *testing.T) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, daemon := range daemonsByPort {
-		if !w.hasRetired[daemon] {
-			t.Errorf("%s has not retired its old boot ID", daemon)
-		}
+	t.Logf("different messages with one number: %v", w.repeats)
+	if len(w.repeats) == 0 {
+		t.Error("no daemon has repeated a number, so the test proves nothing")
+	}
+	if len(w.leaks) > 0 {
+		t.Errorf("messages with a repeated key stream: %v", w.leaks)
 	}
 }
 

@@ -73,8 +73,7 @@ func restoreSnapshot(t *testing.T, p *pair) {
 	restored.AwaitBoot()
 	p.awaitHealthy(t)
 	persistent.assertClientsAreAtR2(t, "after the restore")
-	// Otherwise the partner would accept the old counters again, once they have caught up.
-	wire.assertFirstIDsAreRetired(t)
+	wire.assertRepeatsRevealNothing(t)
 	if states := listOwnStates(t, good); !slices.Equal(states, oldStates) {
 		t.Errorf("%s had no fault, but changed its state:\nbefore %q\nafter  %q", good.Name, oldStates, states)
 	}

@@ -45,9 +45,6 @@ func newPeer(addr netip.AddrPort) *peer {
 	return &peer{addr: addr, hashSeed: hash64([]byte(addr.String()))}
 }
 
-// PeerAddrs returns the addresses at which peers may be.
-func (c *Core) PeerAddrs() []netip.AddrPort { return c.candidatePeerAddrs }
-
 // SetPeerAddrs sets the addresses at which other directors may run.
 func (c *Core) SetPeerAddrs(addrs []netip.AddrPort) {
 	c.candidatePeerAddrs = nil

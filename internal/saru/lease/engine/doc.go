@@ -6,7 +6,7 @@
 //   - One goroutine at a time drives the protocol. It never waits for netlink,
 //     gossip or another process.
 //   - The share is closed and read back before it is announced as closed.
-//   - A heartbeat allocates no memory.
+//   - A heartbeat allocates no memory, except in the cipher.
 //
 // # A heartbeat and its lease
 //

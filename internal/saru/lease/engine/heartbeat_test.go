@@ -12,6 +12,7 @@ import (
 	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/test/lib/fixture/sarutest"
+	"saru/test/lib/fixture/sealtest"
 	"saru/test/lib/need"
 )
 
@@ -73,17 +74,17 @@ func (p *enginePair) awaitServing(t testing.TB) {
 	t.Fatalf("two engines do not get on: %+v, %+v", p.engines[0].core.Snapshot(0), p.engines[1].core.Snapshot(0))
 }
 
-// Nothing on a heartbeat's path allocates: arming, sealing, sending, receiving, opening,
-// granting, answering and confirming.
-func TestHeartbeatsDoNotAllocate(t *testing.T) {
+// Arming, sending, receiving, granting, answering and confirming allocate nothing.
+func TestHeartbeatsAllocateOnlyInTheCipher(t *testing.T) {
 	need.NoRaceDetector(t)
 	p := newEnginePair(t)
 	p.awaitServing(t)
 	before := p.filters
 	const beats = 100
 	allocs := testing.AllocsPerRun(beats, p.exchangeHeartbeats)
-	if allocs != 0 {
-		t.Errorf("%v allocations a beat", allocs)
+	// A beat has two heartbeats and two acks.
+	if sealing, opening, _ := sealtest.CountCipherAllocs(t); allocs != 4*(sealing+opening) {
+		t.Errorf("%v allocations a beat, want %v", allocs, 4*(sealing+opening))
 	}
 	for i := range p.filters {
 		if armed, confirmed := p.filters[i].Armed-before[i].Armed, p.filters[i].Confirmed-before[i].Confirmed; armed < beats || confirmed < beats/2 {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"encoding/binary"
 	"net/netip"
 	"sync/atomic"
 	"testing"
@@ -42,12 +43,22 @@ func TestReleasedRevocationIsUnchanged(t *testing.T) {
 	want := released.Datagrams(t, released.Newest.Version+"/revocation")[0]
 	share := settings.Share{Keys: released.Keyring(t), SharedMAC: want[:6], BindAddr: netip.MustParseAddrPort("10.9.0.2:7946")}
 	paths := []*transport.Path{{FD: -1, EthernetHeader: want[:transport.EthernetHeaderSize]}}
+	sealed := released.Datagrams(t, released.Newest.Version+"/revoked-heartbeat")[0]
+	if _, _, _, err := seal.NewOpener(share.Keys, transport.HeartbeatKeyPurpose).Open(nil, sealed); err != nil {
+		t.Fatal(err)
+	}
+	// After a change of the key, only the seed gives the release's token.
+	share.Keys.Replace(parseKeys(t, seal.NewKey()+"\nseed "+released.Key))
 	revoker := newLeaseRevoker(&share, paths, new(atomic.Uint32))
 	revoker.notePeerHeartbeat(0, heartbeat)
 	revoker.revokeEndedLeases(2*heartbeat.Lease, map[membership.NodeID]peerAddresses{
 		heartbeat.From: {udpAddr: netip.MustParseAddrPort("10.9.0.3:7947")},
 	})
-	if got := revoker.frames[heartbeat.From]; !bytes.Equal(got, want) {
+	if got := revoker.frames[heartbeat.From][0]; !bytes.Equal(got, want) {
 		t.Errorf("the frame is now\n%x, want\n%x", got, want)
+	}
+	revoker.setOwnToken(heartbeat.Inc, heartbeat.N)
+	if got, want := revoker.ownToken.Load(), binary.BigEndian.Uint32(want[tokenOffset:]); got != want {
+		t.Errorf("this director obeys the token %x, and the release sends %x", got, want)
 	}
 }

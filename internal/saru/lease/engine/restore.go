@@ -18,21 +18,11 @@ func newOpener(keys *seal.Keyring, paths []*transport.Path) *seal.Opener {
 	return seal.NewOpener(keys, transport.HeartbeatKeyPurpose, own...)
 }
 
-// stopAfterRestore retires this run's boot IDs at the peers, and makes Run fail. Nothing is handed
-// over, since the buckets that the core remembers have long been another director's.
+// stopAfterRestore makes Run fail. Nothing is handed over, since the buckets that the core remembers
+// have long been another director's.
 func (e *Engine) stopAfterRestore() {
-	e.sendToAll(nil, false)
 	e.wasRestored.Store(true)
 	e.wake()
-}
-
-// haltIfAborted retires the boot IDs of an aborted daemon, and then blocks until the process dies.
-// Its peers may be aborted too, and it must not take their silence for a reason to serve.
-func (e *Engine) haltIfAborted() {
-	if seal.IsProcessRetired() {
-		e.sendToAll(nil, false)
-		select {}
-	}
 }
 
 // restoreReportGap is for how long a peer must send no old messages before it is reported again.

@@ -5,12 +5,14 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"saru/internal/kernel/revocation"
 	"saru/internal/saru/lease/transport"
 	"saru/internal/saru/settings"
+	"saru/internal/seal"
 	"saru/membership"
 )
 
@@ -27,18 +29,21 @@ const (
 // A revocation can come too late. A network card's other receive queues can run ahead of it. If the
 // hypervisor has dropped the frame, the peer accepts packets for up to revocationInterval after it
 // wakes. After a restore or a pause of more than 4 s, the peer then accepts packets until the next
-// heartbeat. The backend nfqueue and versions up to 0.4.0 ignore revocations.
+// heartbeat. The backend nfqueue ignores revocations.
 type leaseRevoker struct {
-	key       revocation.Key
-	path      *transport.Path
-	sharedMAC net.HardwareAddr
-	ownAddr   netip.AddrPort
+	keys *seal.Keyring
+	// cachedKeys is the result of tokenKeys at keysVersion.
+	cachedKeys  []revocation.Key
+	keysVersion seal.Version
+	path        *transport.Path
+	sharedMAC   net.HardwareAddr
+	ownAddr     netip.AddrPort
 	// ownToken is Config.RevocationToken.
 	ownToken *atomic.Uint32
 	// holders has the peers whose newest heartbeat had or claimed buckets, until their lease is revoked.
 	holders map[membership.NodeID]heldLease
 	// frames has the revocations that are sent again at nextSendAt, up to repeatUntil.
-	frames                  map[membership.NodeID][]byte
+	frames                  map[membership.NodeID][][]byte
 	nextSendAt, repeatUntil time.Duration
 }
 
@@ -51,19 +56,38 @@ func newLeaseRevoker(s *settings.Share, paths []*transport.Path, ownToken *atomi
 	for _, p := range paths {
 		if p.EthernetHeader != nil && ownToken != nil {
 			return &leaseRevoker{
-				key:  revocation.Key(s.Keys.DeriveSeed("lease revocation", len(revocation.Key{}))),
-				path: p, sharedMAC: s.SharedMAC, ownAddr: netip.AddrPortFrom(s.BindAddr.Addr(), s.BindAddr.Port()+1), ownToken: ownToken,
-				holders: map[membership.NodeID]heldLease{}, frames: map[membership.NodeID][]byte{},
+				keys: s.Keys, path: p, sharedMAC: s.SharedMAC, ownAddr: netip.AddrPortFrom(s.BindAddr.Addr(), s.BindAddr.Port()+1), ownToken: ownToken,
+				holders: map[membership.NodeID]heldLease{}, frames: map[membership.NodeID][][]byte{},
 			}
 		}
 	}
 	return nil
 }
 
+// tokenKeys returns the keys from which a peer may have derived its token. The first is this node's.
+// They follow the cluster's keys, so a former member can revoke nothing. 0.6.0 uses the seed.
+func (r *leaseRevoker) tokenKeys() []revocation.Key {
+	const purpose = "lease revocation"
+	if version := r.keys.Version(); version != r.keysVersion {
+		r.keysVersion = version
+		derived := r.keys.Derive(purpose, len(revocation.Key{}))
+		if r.keys.IsBesideOldNode() {
+			derived = slices.Insert(derived, 0, r.keys.DeriveSeed(purpose, len(revocation.Key{})))
+		}
+		r.cachedKeys = nil
+		for _, key := range derived {
+			if !slices.Contains(r.cachedKeys, revocation.Key(key)) {
+				r.cachedKeys = append(r.cachedKeys, revocation.Key(key))
+			}
+		}
+	}
+	return r.cachedKeys
+}
+
 // setOwnToken must be called before the filter arms heartbeat n.
 func (r *leaseRevoker) setOwnToken(incarnation, n uint64) {
 	if r != nil {
-		r.ownToken.Store(r.key.Token(incarnation, n))
+		r.ownToken.Store(r.tokenKeys()[0].Token(incarnation, n))
 	}
 }
 
@@ -94,7 +118,10 @@ func (r *leaseRevoker) revokeEndedLeases(now time.Duration, addrs map[membership
 		}
 		delete(r.holders, id)
 		to := cmp.Or(addrs[id].udpAddr, r.ownAddr)
-		r.frames[id] = revocation.BuildFrame(r.sharedMAC, r.path.EthernetHeader[6:12], r.ownAddr, to, r.key.Token(lease.incarnation, lease.heartbeat))
+		for _, key := range r.tokenKeys() {
+			token := key.Token(lease.incarnation, lease.heartbeat)
+			r.frames[id] = append(r.frames[id], revocation.BuildFrame(r.sharedMAC, r.path.EthernetHeader[6:12], r.ownAddr, to, token))
+		}
 		r.nextSendAt = now
 		r.repeatUntil = now + revocationPeriod
 	}
@@ -113,8 +140,10 @@ func (r *leaseRevoker) sendIfDue(now time.Duration) {
 	if now < r.dueAt() {
 		return
 	}
-	for _, frame := range r.frames {
-		r.path.SendUnsealed(frame)
+	for _, frames := range r.frames {
+		for _, frame := range frames {
+			r.path.SendUnsealed(frame)
+		}
 	}
 	r.nextSendAt = now + revocationInterval
 	if now >= r.repeatUntil {

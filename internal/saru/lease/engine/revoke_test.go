@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,17 +17,56 @@ import (
 	"saru/partition"
 )
 
-func TestOnlyEndedLeaseOfSilentHolderIsRevoked(t *testing.T) {
-	keys, err := seal.ParseKeyring([]byte(seal.NewKey()))
+// tokenOffset is the token's place in a revocation's frame.
+const tokenOffset = 42
+
+func parseKeys(t *testing.T, file string) *seal.Keyring {
+	keys, err := seal.ParseKeyring([]byte(file))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var s settings.Share
-	s.Keys = keys
-	s.SharedMAC = net.HardwareAddr{2, 0, 0, 0, 0, 1}
-	s.BindAddr = netip.MustParseAddrPort("10.9.0.2:7946")
+	return keys
+}
+
+func newTestRevoker(keys *seal.Keyring) *leaseRevoker {
+	s := settings.Share{Keys: keys, SharedMAC: net.HardwareAddr{2, 0, 0, 0, 0, 1}, BindAddr: netip.MustParseAddrPort("10.9.0.2:7946")}
 	paths := []*transport.Path{{FD: -1, EthernetHeader: make([]byte, transport.EthernetHeaderSize)}}
-	r, peer := newLeaseRevoker(&s, paths, new(atomic.Uint32)), newLeaseRevoker(&s, paths, new(atomic.Uint32))
+	return newLeaseRevoker(&s, paths, new(atomic.Uint32))
+}
+
+// The two members pass the rounds of docs/keys.md one after the other, while they run.
+func TestRevocationsFollowAChangeOfTheKey(t *testing.T) {
+	old, next := seal.NewKey()+"\n", seal.NewKey()+"\n"
+	a, b, former := newTestRevoker(parseKeys(t, old)), newTestRevoker(parseKeys(t, old)), newTestRevoker(parseKeys(t, old))
+	var n uint64
+	canRevoke := func(r, holder *leaseRevoker) bool {
+		n++
+		holder.setOwnToken(77, n)
+		r.notePeerHeartbeat(0, &membership.Heartbeat{From: 2, Inc: 77, N: n, Lease: time.Second, Open: partition.FullSet(8)})
+		r.revokeEndedLeases(2*time.Second, nil)
+		return slices.ContainsFunc(r.frames[2], func(frame []byte) bool {
+			return binary.BigEndian.Uint32(frame[tokenOffset:]) == holder.ownToken.Load()
+		})
+	}
+	if !canRevoke(former, a) {
+		t.Fatal("a member cannot revoke a lease")
+	}
+	for round, file := range []string{old + next, next + old, next} {
+		for _, r := range []*leaseRevoker{a, b} {
+			r.keys.Replace(parseKeys(t, file+"seed "+old))
+			if !canRevoke(a, b) || !canRevoke(b, a) {
+				t.Errorf("in round %d, one member cannot revoke the other's lease", round+1)
+			}
+		}
+	}
+	if canRevoke(former, a) {
+		t.Error("the old key still revokes a lease")
+	}
+}
+
+func TestOnlyEndedLeaseOfSilentHolderIsRevoked(t *testing.T) {
+	keys := parseKeys(t, seal.NewKey())
+	r, peer := newTestRevoker(keys), newTestRevoker(keys)
 	const peerID, incarnation, lease = 2, 77, time.Second
 	var now time.Duration
 	hear := func(n uint64, open partition.Set) {
@@ -48,7 +88,7 @@ func TestOnlyEndedLeaseOfSilentHolderIsRevoked(t *testing.T) {
 	takeOverAfter(lease, false)
 	takeOverAfter(time.Millisecond, true)
 	peer.setOwnToken(incarnation, 3)
-	if got := binary.BigEndian.Uint32(r.frames[peerID][42:]); got != peer.ownToken.Load() {
+	if got := binary.BigEndian.Uint32(r.frames[peerID][0][tokenOffset:]); got != peer.ownToken.Load() {
 		t.Errorf("the token is %x, and the peer's filter expects %x", got, peer.ownToken.Load())
 	}
 

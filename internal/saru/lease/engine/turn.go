@@ -92,7 +92,6 @@ func (e *Engine) advanceShutdown() (gone bool) {
 // takeTurn is one pass of the engine's loop. It runs the queued calls and reads the sockets
 // before it runs the timers that are due (rule H2 of docs/internals/protocol.md).
 func (e *Engine) takeTurn() {
-	e.haltIfAborted()
 	readable := e.poller.findReadable()
 	hasRunCalls := e.runQueuedCalls(&readable)
 	if hasRunCalls {

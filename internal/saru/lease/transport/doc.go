@@ -2,7 +2,7 @@
 //
 // What must hold:
 //
-//   - Sending and receiving never block, and allocate no memory.
+//   - Sending and receiving never block, and only the cipher allocates memory.
 //   - Everything sent is sealed. The caller opens what it receives.
 //   - One goroutine at a time sends and receives on a Path.
 //

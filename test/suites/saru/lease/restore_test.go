@@ -82,27 +82,6 @@ func sendFutureHeartbeatsTo(n *sarulab.Node, addr string) {
 	}
 }
 
-// systemd sends SIGABRT when the clock jumps at a restore, maybe before a peer has answered.
-func TestAbortedDirectorRetiresItsBootIDs(t *testing.T) {
-	s := sarulab.NewCalmPair(t, sarulab.SingleOwnerKeys+sarulab.NamedPortKey)
-	good, aborted := s.Nodes[0], s.Nodes[1]
-	hasSeenRetirement := func() bool {
-		st, err := good.Status()
-		s.Must(err)
-		return st.Engine.DroppedMessagesByReason[seal.ErrRetired.Error()] > 0
-	}
-	s.StopCleanly(aborted)
-	aborted.StartWith([]string{"WATCHDOG_USEC=30000000"})
-	s.AwaitSettled()
-	if hasSeenRetirement() {
-		t.Error("an ordinary restart has retired a boot ID")
-	}
-	aborted.Signal(syscall.SIGABRT)
-	aborted.Wait()
-	aborted.AwaitLogText("SIGABRT: abort")
-	testnet.Await(t, "the peer refuses the old boot IDs", hasSeenRetirement)
-}
-
 // Both watchdogs fire when the directors' common host was suspended.
 func TestAbortedStandbyIsNotPromotedBesideAnAbortedOwner(t *testing.T) {
 	need.Native(t)

@@ -39,11 +39,16 @@ func reloadKeys(n *sarulab.Node, lines ...string) {
 	n.Must(err)
 	n.CheckOutput("reload", 0, "the keys have changed")
 	n.Eventually(n.Name+" has the keys", func() string {
-		if st, err := n.Status(); err != nil || fmt.Sprint(st.Keys) != want.Fingerprints().String() || st.ReloadError != "" {
+		if st, err := n.Status(); err != nil || !hasKeys(st.Keys, want) || st.ReloadError != "" {
 			return fmt.Sprint(st.Keys, st.ReloadError, err)
 		}
 		return ""
 	})
+}
+
+func hasKeys(shown *seal.Fingerprints, keys *seal.Keyring) bool {
+	want := keys.Fingerprints()
+	return shown != nil && shown.Seals == want.Seals && slices.Equal(shown.Opens, want.Opens) && shown.Seed == want.Seed
 }
 
 // checkKeysAreRefused writes the key file, and checks that a reload refuses it for the reason.
