@@ -158,7 +158,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	d.engine.SetFilter(s.Filter)
 	d.engine.SetMaxDelay(s.MaxDelay)
 	d.listPeers(&s.UDP)
-	if err := d.openLegacy(log, s.Legacy); err != nil {
+	if err := d.openLegacy(log, s.Legacy, newLegacyMark(s, s.NodeName(place.Addr))); err != nil {
 		return err
 	}
 	if d.metricsServer, err = metrics.Listen(log, s.ResolveMetricsAddr(place.Addr), metrics.Handler("syncd", d.writeMetrics)); err != nil {
@@ -225,16 +225,15 @@ func (d *daemon) listPeers(cfg *peer.UDPConfig) {
 }
 
 // openLegacy joins directors that speak the kernel's own sync protocol.
-func (d *daemon) openLegacy(log *slog.Logger, s *settings.Legacy) (err error) {
+func (d *daemon) openLegacy(log *slog.Logger, s *settings.Legacy, mark legacyMark) error {
 	if s == nil {
 		return nil
 	}
 	d.legacyBridge = engine.NewLegacyBridge(d.engine, *s)
-	d.legacyLink, err = legacy.Open(legacy.Config{
+	d.legacyLink = legacy.New(legacy.Config{
 		Interface: s.Interface, Group: s.Group, Ports: s.PortCount, SyncID: s.SyncID, Version: s.ProtocolVersion, Log: log, Deliver: d.legacyBridge.Receive,
 	})
-	d.legacyBridge.SetLink(d.legacyLink)
-	return err
+	return d.legacyBridge.SetLink(d.legacyLink, mark)
 }
 
 func (d *daemon) close() error {

@@ -24,5 +24,8 @@ func TestMain(m *testing.M) {
 	if path := os.Getenv(envProcess); path != "" {
 		os.Exit(runChild(path, runProcess))
 	}
+	if path := os.Getenv(envFakeKernel); path != "" {
+		os.Exit(runChild(path, runOnFakeKernel))
+	}
 	goleak.VerifyTestMain(m)
 }

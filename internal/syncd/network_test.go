@@ -130,8 +130,8 @@ func TestDaemonStartsWhileLegacyLinkIsDown(t *testing.T) {
 				if _, err := s.LocateInterface(); err != nil {
 					return fmt.Errorf("syncd would wait: %w", err)
 				}
-				link, err := legacy.Open(legacy.Config{Interface: "old0", Group: legacy.DefaultGroup, Ports: 1})
-				if err != nil {
+				link := legacy.New(legacy.Config{Interface: "old0", Group: legacy.DefaultGroup, Ports: 1})
+				if err := link.Open(); err != nil {
 					return err
 				}
 				if down := link.Stats().Down; !strings.Contains(down, wantText) {

@@ -91,9 +91,9 @@ type Stats struct {
 // A Link exchanges connections with legacy directors, those that use the kernel's sync
 // protocol, over a multicast group. Send may be called from any goroutine.
 type Link struct {
-	cfg     Config
-	binding *netif.Binding[*sockets]
-	ready   chan struct{}
+	cfg Config
+	// binding is nil while the Link is closed.
+	binding atomic.Pointer[netif.Binding[*sockets]]
 
 	// This group of fields is used only while a received datagram is handled, one at a time.
 	dec kernelsync.Decoder
@@ -115,44 +115,41 @@ type Link struct {
 	pendingMsgs int
 }
 
-// Open joins the group. If the interface is down, Run joins it later.
-func Open(cfg Config) (*Link, error) {
-	bound, err := netif.Bind(netif.Spec{SettingName: "legacy.interface", InterfaceName: cfg.Interface, MulticastGroup: cfg.Group.Addr(), MayStartDown: true}, func(at netif.Location) (*sockets, error) {
-		return openSockets(at.Interface(), cfg.Group, cfg.Ports)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return newLink(cfg, bound), nil
-}
-
-func newLink(cfg Config, bound *netif.Binding[*sockets]) *Link {
-	l := &Link{
-		cfg: cfg, ready: make(chan struct{}), binding: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
-		sendMsgs: make([]ipv4.Message, sendBatchSize),
-	}
+// New returns a Link that is closed.
+func New(cfg Config) *Link {
+	l := &Link{cfg: cfg, dec: kernelsync.Decoder{SyncID: cfg.SyncID}, sendMsgs: make([]ipv4.Message, sendBatchSize)}
 	for i := range l.sendMsgs {
 		l.sendMsgs[i].Buffers = make([][]byte, 1)
 	}
 	return l
 }
 
-// Close leaves the group. Run must have returned.
-func (l *Link) Close() error { return l.binding.Close() }
+// Open joins the group. If the interface is down, Run joins it later. A Link may be opened again
+// after Close, and keeps its counters.
+func (l *Link) Open() error {
+	spec := netif.Spec{SettingName: "legacy.interface", InterfaceName: l.cfg.Interface, MulticastGroup: l.cfg.Group.Addr(), MayStartDown: true}
+	bound, err := netif.Bind(spec, func(at netif.Location) (*sockets, error) {
+		return openSockets(at.Interface(), l.cfg.Group, l.cfg.Ports)
+	})
+	l.binding.Store(bound)
+	return err
+}
 
-// Run receives from the group until ctx ends, and joins it again after an outage.
+// Close leaves the group and closes the sockets, if the Link is open. Run must have returned.
+func (l *Link) Close() error {
+	if bound := l.binding.Swap(nil); bound != nil {
+		return bound.Close()
+	}
+	return nil
+}
+
+// Run receives from the group until ctx ends, and joins it again after an outage. The Link must be open.
 func (l *Link) Run(ctx context.Context) error {
-	close(l.ready)
-	return l.binding.Run(ctx, l.cfg.Log, func(ctx context.Context, s *sockets) error {
+	return l.binding.Load().Run(ctx, l.cfg.Log, func(ctx context.Context, s *sockets) error {
 		defer context.AfterFunc(ctx, s.interrupt)()
 		return s.receive(func(msg []byte) { l.handleDatagram(msg, time.Now().Unix()) })
 	})
 }
-
-// Ready is closed when Run has begun.
-func (l *Link) Ready() <-chan struct{} { return l.ready }
-
-func (l *Link) String() string { return "legacy sync" }
 
 // handleDatagram decodes one datagram that arrived in the given second.
 func (l *Link) handleDatagram(msg []byte, second int64) {
@@ -190,8 +187,8 @@ func (l *Link) Stats() Stats {
 	st.Sent = l.datagramsSent.Load()
 	st.Untold = l.unencodableRecords.Load()
 	st.Failed = l.sendFailures.Load()
-	if l.binding != nil {
-		st.Down = l.binding.Problem()
+	if bound := l.binding.Load(); bound != nil {
+		st.Down = bound.Problem()
 	}
 	return st
 }
@@ -205,7 +202,11 @@ var errInterfaceDown = errors.New("legacy: the interface is unavailable")
 func (l *Link) Send(conns []conntable.Connection) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s, ok := l.binding.Sockets()
+	bound := l.binding.Load()
+	if bound == nil {
+		return 0, net.ErrClosed
+	}
+	s, ok := bound.Sockets()
 	if !ok {
 		return 0, errInterfaceDown
 	}

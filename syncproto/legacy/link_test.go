@@ -74,7 +74,7 @@ func message(t testing.TB, conns ...conntable.Connection) []byte {
 // linkWithoutSockets returns a Link without sockets, and the connections that it delivers.
 func linkWithoutSockets() (*Link, *[]conntable.Connection) {
 	var got []conntable.Connection
-	l := newLink(Config{SyncID: 7, Deliver: func(c *conntable.Connection) { got = append(got, *c) }, Log: slog.New(slog.DiscardHandler)}, nil)
+	l := New(Config{SyncID: 7, Deliver: func(c *conntable.Connection) { got = append(got, *c) }, Log: slog.New(slog.DiscardHandler)})
 	return l, &got
 }
 
@@ -223,8 +223,8 @@ func (w *wire) nextDatagram() []byte {
 func (w *wire) run(version int, deliver func(*conntable.Connection)) *Link {
 	t := w.t
 	t.Helper()
-	l, err := Open(Config{Interface: "lg0", Group: w.group, Ports: 2, SyncID: 7, Version: version, Log: slog.New(slog.DiscardHandler), Deliver: deliver})
-	must(t, err)
+	l := New(Config{Interface: "lg0", Group: w.group, Ports: 2, SyncID: 7, Version: version, Log: slog.New(slog.DiscardHandler), Deliver: deliver})
+	must(t, l.Open())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- l.Run(ctx) }()
@@ -342,7 +342,7 @@ func testRecovery(t *testing.T, group netip.AddrPort) {
 	w.unplug()
 	// The report of the earlier outage may still stand, and a report precedes the closing.
 	testnet.Await(t, "the loss is reported, and the sockets are closed", func() bool {
-		_, isOpen := l.binding.Sockets()
+		_, isOpen := l.binding.Load().Sockets()
 		return !isOpen && strings.Contains(l.Stats().Down, "does not exist")
 	})
 	if _, err := l.Send([]conntable.Connection{testConn(1)}); !errors.Is(err, errInterfaceDown) {
@@ -363,7 +363,7 @@ func testRecovery(t *testing.T, group netip.AddrPort) {
 // the start, and the group is joined when it comes up.
 func TestGroupIsJoinedWhenInterfaceComesUp(t *testing.T) {
 	w := newWire(t, DefaultGroup)
-	_, err := Open(Config{Interface: "nope0", Group: DefaultGroup, Ports: 1})
+	err := New(Config{Interface: "nope0", Group: DefaultGroup, Ports: 1}).Open()
 	if config.ExitStatus(err) != 1 || !strings.Contains(err.Error(), "does not exist") {
 		t.Errorf("%v, want an error that may pass and names the cause", err)
 	}

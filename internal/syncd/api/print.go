@@ -204,8 +204,17 @@ func (l *LegacyStatus) print(w io.Writer) {
 	if l == nil {
 		return
 	}
+	if l.IsClosed {
+		fmt.Fprintf(w, "  legacy       closed, because all directors have run syncd; for a new migration, remove %s and restart syncd\n", l.MarkFile)
+		return
+	}
 	fmt.Fprintf(w, "  legacy       on %s, syncid %d: %s received, %d of them new; %d sent, %d of them repeated\n",
 		l.Interface, l.SyncID, printable.Count(l.RecordsReceived, "record", "records"), l.RecordsMerged, l.RecordsSent, l.RecordsResent)
+	if l.ClosesByItself {
+		fmt.Fprintln(w, "               has no key, and closes when all directors run syncd")
+	} else {
+		fmt.Fprintln(w, "               has no key; no other director is listed, so remove [legacy] when all run syncd")
+	}
 	if l.DownReason != "" {
 		fmt.Fprintf(w, "  LEGACY SYNC IS CUT: %s\n", l.DownReason)
 	}

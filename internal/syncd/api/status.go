@@ -232,6 +232,11 @@ type DeferCounts struct {
 type LegacyStatus struct {
 	Interface string `json:"interface"`
 	SyncID    uint8  `json:"syncid"`
+	// IsClosed is true while syncd neither sends nor receives the protocol, because all listed directors
+	// have run syncd. MarkFile keeps that over a restart. ClosesByItself is false without a list of directors.
+	IsClosed       bool   `json:"closed"`
+	MarkFile       string `json:"mark_file,omitempty"`
+	ClosesByItself bool   `json:"closes_by_itself"`
 	// DownReason is why the link is down, or empty.
 	DownReason string `json:"down,omitempty"`
 	// RecordsReceived counts the records from legacy directors, and RecordsMerged those of

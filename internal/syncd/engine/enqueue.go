@@ -8,7 +8,7 @@ import (
 // localUpdateQueues returns the queues for changes that happen on this director: the one to
 // the peers, and the one to legacy directors if there are any.
 func (e *Engine) localUpdateQueues() conntable.Queue {
-	if e.toLegacy != nil {
+	if e.speaksLegacy() {
 		return conntable.ToPeers | conntable.ToLegacy
 	}
 	return conntable.ToPeers

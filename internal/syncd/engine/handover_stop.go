@@ -23,7 +23,7 @@ const (
 // The engine and its kernel must run until it returns.
 func (e *Engine) HandOverBeforeStop(ctx context.Context) {
 	e.isStopping.Store(true)
-	if live, _ := e.peerSession.LivePeerCounts(); !e.synced.Load() || live == 0 && e.toLegacy == nil {
+	if live, _ := e.peerSession.LivePeerCounts(); !e.synced.Load() || live == 0 && !e.speaksLegacy() {
 		return
 	}
 	giveUpAt := time.Now().Add(maxStopHandover)
@@ -32,7 +32,7 @@ func (e *Engine) HandOverBeforeStop(ctx context.Context) {
 	e.announceEverything()
 	e.awaitRoutedFlowsGone(sending)
 	err := e.sendHeldBackState(sending, giveUpAt, e.deadlineRounds.request())
-	if err == nil && e.toLegacy != nil {
+	if err == nil && e.speaksLegacy() {
 		err = e.toLegacy.waitFlushed(sending)
 	}
 	if err != nil || sending.Err() != nil {

@@ -2,8 +2,10 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,9 +20,19 @@ import (
 // A LegacyLink sends connections to directors that use the kernel's own sync protocol.
 // legacy.Link implements it.
 type LegacyLink interface {
-	task.Task
+	// Run may be called once after each Open, and must return before Close.
+	Open() error
+	Run(context.Context) error
+	Close() error
 	Send(conns []conntable.Connection) (int, error)
 	Stats() legacy.Stats
+}
+
+// A LegacyMark stores that all listed directors have run syncd. Its String tells the operator where.
+type LegacyMark interface {
+	fmt.Stringer
+	IsSet() bool
+	Set() error
 }
 
 // A LegacyBridge connects the mirror to legacy directors, which use the kernel's own sync
@@ -33,6 +45,8 @@ type LegacyLink interface {
 // Local updates go to the legacy directors at once, and are repeated periodically because the
 // legacy protocol does not repair losses. Each director sends only its own connections. Legacy
 // records are never sent back.
+//
+// The link is open only while it is needed: see legacyNeed.
 type LegacyBridge struct {
 	settings.Legacy
 	engine        *Engine
@@ -40,6 +54,12 @@ type LegacyBridge struct {
 	link          LegacyLink
 	localServices serviceAllowlist
 	ready         chan struct{}
+
+	mark   LegacyMark
+	need   legacyNeed
+	isOpen atomic.Bool
+	// hasFailedToReopen keeps the log to one line for each series of attempts.
+	hasFailedToReopen bool
 
 	// These counters count the received records that were merged, and those that were dropped.
 	recordsMerged, droppedOutdated, droppedRepetitions, droppedUnknownService, droppedInvalid, droppedMirrorFull, droppedServedHere atomic.Uint64
@@ -57,39 +77,101 @@ func NewLegacyBridge(e *Engine, s settings.Legacy) *LegacyBridge {
 	return b
 }
 
-// SetLink sets the transport. Call it before Run.
-func (b *LegacyBridge) SetLink(l LegacyLink) { b.link = l }
+// SetLink sets the transport, which is closed, and opens it unless the mark is set. Call it before Run.
+func (b *LegacyBridge) SetLink(l LegacyLink, mark LegacyMark) error {
+	b.link, b.mark = l, mark
+	b.need.hasMigrated = mark.IsSet()
+	if b.need.hasMigrated {
+		return nil
+	}
+	b.isOpen.Store(true)
+	return l.Open()
+}
 
-// Run receives and sends until ctx ends.
+// Run receives and sends whenever that is needed, until ctx ends.
 func (b *LegacyBridge) Run(ctx context.Context) error {
 	f := b.engine.startupScan
 	if !task.Await(ctx, f.mirroringMayStart) {
 		return nil
 	}
-	late := !f.isTableRead.Load()
-	if late {
+	if !f.isTableRead.Load() {
 		b.log.Info("legacy sync starts after the kernel's table has been read")
-		close(b.ready)
 	}
+	// The sockets are open, so what arrives from now on waits in them.
+	close(b.ready)
 	if !task.Await(ctx, f.done) {
 		return nil
 	}
+	for {
+		if b.isOpen.Load() {
+			if err := b.exchangeWhileNeeded(ctx); err != nil || ctx.Err() != nil {
+				return err
+			}
+			b.closeLink()
+		}
+		if !b.awaitNeed(ctx, true) {
+			return nil
+		}
+		b.reopenLink()
+	}
+}
+
+func (b *LegacyBridge) exchangeWhileNeeded(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return b.link.Run(ctx) })
 	g.Go(func() error { return b.runSender(ctx) })
-	if !late {
-		g.Go(func() error {
-			if task.Await(ctx, b.link.Ready()) {
-				close(b.ready)
-			}
-			return nil
-		})
-	}
+	b.awaitNeed(ctx, false)
+	stop()
 	return g.Wait()
 }
 
-// Ready is closed when records from legacy directors can be received. If the startup scan is
-// slow it is closed earlier, because a service manager does not wait for minutes.
+// awaitNeed waits until the need for the link is as wanted. It returns false if ctx ends first.
+func (b *LegacyBridge) awaitNeed(ctx context.Context, want bool) bool {
+	for task.AwaitNextPeriod(ctx, legacyNeedPollInterval) {
+		if !b.isOpen.Load() {
+			// An update may have been on its way into the queue when the link was closed.
+			b.discardQueued()
+		}
+		hadMigrated := b.need.hasMigrated
+		isNeeded := b.need.update(b.engine.hearsAllListedPeers(), b.engine.hasSaruSocket(), time.Now())
+		if b.need.hasMigrated && !hadMigrated {
+			if err := b.mark.Set(); err != nil {
+				b.log.Warn("cannot store that legacy sync is closed, so each start opens it until all directors are heard; remove [legacy]", "err", err)
+			}
+		}
+		if isNeeded == want {
+			return true
+		}
+	}
+	return false
+}
+
+func (b *LegacyBridge) closeLink() {
+	b.isOpen.Store(false)
+	if err := b.link.Close(); err != nil {
+		b.log.Warn("cannot close legacy sync properly", "err", err)
+	}
+	b.log.Info("legacy sync is closed, because the directors run syncd")
+}
+
+// reopenLink leaves the link closed after an error, and the next poll tries again.
+func (b *LegacyBridge) reopenLink() {
+	if err := b.link.Open(); err != nil {
+		if !b.hasFailedToReopen {
+			b.log.Warn("cannot open legacy sync again", "err", err)
+		}
+		b.hasFailedToReopen = true
+		return
+	}
+	b.hasFailedToReopen = false
+	b.isOpen.Store(true)
+	b.log.Warn("legacy sync is open again, for the way back to keepalived: saru was stopped here, and another director runs no syncd")
+}
+
+// Ready is closed when mirroring starts. That can be before a slow startup scan has ended, because a
+// service manager does not wait for minutes.
 func (b *LegacyBridge) Ready() <-chan struct{} { return b.ready }
 
 func (b *LegacyBridge) String() string { return "legacy bridge" }
@@ -128,6 +210,7 @@ func (b *LegacyBridge) Status() *api.LegacyStatus {
 	out := &api.LegacyStatus{
 		Interface: b.Interface, SyncID: b.SyncID, DownReason: st.Down, RecordsReceived: st.Heard, RecordsMerged: b.recordsMerged.Load(), RecordsSent: st.Told,
 		RecordsResent: b.connsResent.Load(), ResendPasses: b.resendPasses.Load(), DropsByReason: map[string]uint64{},
+		IsClosed: !b.isOpen.Load(), ClosesByItself: b.engine.hasListedPeers(), MarkFile: b.mark.String(),
 	}
 	b.forEachDropReason(func(why string, n uint64) {
 		if n > 0 {

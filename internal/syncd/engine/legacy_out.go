@@ -29,6 +29,7 @@ func (b *LegacyBridge) runSender(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			b.discard(rest)
 			return nil
 		case <-tick.C:
 		}
@@ -49,6 +50,17 @@ func (b *LegacyBridge) runSender(ctx context.Context) error {
 			b.log.Debug("cannot send to legacy directors", "err", err)
 		}
 	}
+}
+
+// discardQueued empties the queue of a link that is closed.
+func (b *LegacyBridge) discardQueued() { b.discard(b.engine.toLegacy.dequeueBatch(nil)) }
+
+func (b *LegacyBridge) discard(refs []conntable.Ref) {
+	var r conntable.Record
+	for _, ref := range refs {
+		b.engine.mirror.Take(ref, conntable.ToLegacy, &r)
+	}
+	b.engine.toLegacy.markDone(len(refs))
 }
 
 // appendQueued appends the connections of refs to conns.

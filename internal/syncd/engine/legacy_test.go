@@ -32,9 +32,18 @@ type fakeLegacyLink struct {
 
 func (l *fakeLegacyLink) Run(ctx context.Context) error { close(l.ready); <-ctx.Done(); return nil }
 
-func (l *fakeLegacyLink) Ready() <-chan struct{} { return l.ready }
+func (l *fakeLegacyLink) Open() error { return nil }
 
-func (l *fakeLegacyLink) String() string { return "fake legacy" }
+func (l *fakeLegacyLink) Close() error { return nil }
+
+// A noLegacyMark is never set.
+type noLegacyMark struct{}
+
+func (noLegacyMark) IsSet() bool { return false }
+
+func (noLegacyMark) Set() error { return nil }
+
+func (noLegacyMark) String() string { return "" }
 
 func (l *fakeLegacyLink) Stats() legacy.Stats { return legacy.Stats{} }
 
@@ -72,7 +81,9 @@ func startBridgedWithLimit(t *testing.T, network *peertest.Network, i int, k *so
 	n.SetKernel(k)
 	b := NewLegacyBridge(n.Engine, settings.Legacy{Interface: "eth0", SyncID: 7, ResendInterval: time.Minute})
 	link := &fakeLegacyLink{sent: map[conntable.Key][]conntable.Connection{}, ready: make(chan struct{})}
-	b.SetLink(link)
+	if err := b.SetLink(link, noLegacyMark{}); err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 2)
 	go func() { done <- n.Run(ctx) }()

@@ -20,7 +20,7 @@ func (e *Engine) noteAbandonedServers() {
 		return
 	}
 	// Legacy directors do not publish their services.
-	now, unsure := time.Now(), e.legacyBridge != nil || e.mayBeMissingPeer()
+	now, unsure := time.Now(), e.speaksLegacy() || e.mayBeMissingPeer()
 	abandoned := map[source.Target]bool{}
 	for t, d := range e.serviceWatch.deletedServers {
 		switch {

@@ -35,7 +35,7 @@ func (c *closedConns) noteLeftOut() {
 // Legacy directors take connections over without notice, so they get every record.
 func (e *Engine) mayLeaveOutClosedConns() bool {
 	k, ok := e.kernel.(source.WindowedKernel)
-	return ok && k.ReportsLatePackets() && e.window.maxDelay.Load() > 0 && e.deferral == nil && e.legacyBridge == nil
+	return ok && k.ReportsLatePackets() && e.window.maxDelay.Load() > 0 && e.deferral == nil && !e.speaksLegacy()
 }
 
 // leavesOutClosedConns reports whether comparisons must expect closed connections that the

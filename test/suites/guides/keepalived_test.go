@@ -187,6 +187,9 @@ func (s *site) changeVirtualServerOver(edits, section, initFlags string) {
 	for _, st := range c.listFittingSteps("Clean up") {
 		s.RunStep(st)
 	}
+	for _, host := range []string{"d1", "d2"} {
+		s.repeatUntil(host, "! grep -q legacy /etc/saru/syncd.toml || { ls /var/lib/saru/legacy-closed-* && syncd status | grep 'legacy *closed'; } && echo safe", "safe")
+	}
 	s.mustRun("d1", "saru drain")
 	s.assertConnsAlive(c.conns)
 	assertUnmoved()

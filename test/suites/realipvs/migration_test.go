@@ -58,9 +58,12 @@ func TestMigrationFromKeepalivedAndBackLosesNoFlow(t *testing.T) {
 	m.awaitVRRPMaster(d2)
 	m.awaitSyncThread(d1, "backup")
 	step("syncd tells the old director")
+	m.awaitLegacySync(d2, true)
 	m.configureKeepalived(d1, masterPriority, false)
 	m.stopSyncThread(d1)
 	m.startLegacySyncd(d1)
+	m.awaitLegacySync(d1, false)
+	m.awaitLegacySync(d2, false)
 	step("syncd on both")
 	s.startDaemon(d2, "saru", "")
 	s.startDaemon(d1, "saru", "")
@@ -84,6 +87,7 @@ func TestMigrationFromKeepalivedAndBackLosesNoFlow(t *testing.T) {
 	s.stopDaemon(d1, "syncd")
 	m.configureKeepalived(d1, masterPriority, true)
 	m.awaitSyncThread(d1, "backup")
+	m.awaitLegacySync(d2, true)
 	step("syncd tells the director that is the old one again")
 	m.configureKeepalived(d2, standbyPriority, false)
 	m.awaitVRRPMaster(d1)
@@ -173,12 +177,25 @@ func (m *migration) awaitSyncThread(d *lab.Director, role string) {
 // it is synced.
 func (m *migration) startLegacySyncd(d *lab.Director) {
 	m.t.Helper()
-	m.startDaemon(d, "syncd", "[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
+	peers := fmt.Sprintf("[sync]\npeers = [%q, %q]\n", m.lab.Directors[0].Addr, m.lab.Directors[1].Addr)
+	m.startDaemon(d, "syncd", peers+"[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
 	m.eventually("syncd of "+d.Name, func() error {
 		var st api.Status
 		err := control.NewClient(m.socketPath(d, "syncd")).Get(m.t.Context(), "/status", &st)
 		if err == nil && !st.Synced {
 			err = errors.New("not synced")
+		}
+		return err
+	})
+}
+
+// awaitLegacySync waits until a director's syncd has the socket of the kernel's protocol, or lacks it.
+func (m *migration) awaitLegacySync(d *lab.Director, isOpen bool) {
+	m.t.Helper()
+	m.eventually(fmt.Sprintf("%s's legacy sync is open: %t", d.Name, isOpen), func() error {
+		out, err := d.Run(m.t.Context(), "ss", "-Huln")
+		if err == nil && strings.Contains(out, "224.0.0.81%"+lab.Interface+":8848") != isOpen {
+			err = errors.New(out)
 		}
 		return err
 	})

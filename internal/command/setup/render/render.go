@@ -119,7 +119,7 @@ func renderSyncdTOML(c spec.Cluster) ([]byte, error) {
 		t.WriteKey("interface", old.Interface)
 		t.WriteKey("group", net.JoinHostPort(cmp.Or(old.MulticastGroup, "224.0.0.81"), cmp.Or(old.Port, "8848")))
 		t.WriteKey("syncid", id)
-		c.Remarkf(spec.InFile(configdir.SyncdFile), "[legacy] exchanges connections with the old directors, without a key; remove it when all run syncd")
+		c.Remarkf(spec.InFile(configdir.SyncdFile), "[legacy] exchanges connections with the old directors, without a key; syncd closes it when all run syncd")
 	}
 	return t.Bytes(), nil
 }

@@ -40,7 +40,8 @@ func (st *syncdStatus) hearsPeer(name string) bool {
 // sync daemon are no peers, so beside them only a silent peer counts.
 func (st *syncdStatus) missesDirector(others OtherDirectors) bool {
 	live := st.countLivePeers()
-	return live < others.Count && (st.Legacy == nil || live < len(st.Peers))
+	speaksLegacy := st.Legacy != nil && !st.Legacy.IsClosed
+	return live < others.Count && (!speaksLegacy || live < len(st.Peers))
 }
 
 // findSyncdFaults words syncd's status as faults. A silent peer counts only if syncd hears
