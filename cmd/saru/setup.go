@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/base/private"
 	"saru/internal/command/setup"
 	"saru/internal/daemon/cli"
 	"saru/internal/seal"
@@ -110,6 +111,7 @@ one, or to change the key by hand. All nodes need the same key, in a file that
 only root can read.`,
 		Example: `  saru keygen | install -m 600 /dev/stdin /etc/saru/new.key`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			private.RestrictOutput(cmd.OutOrStdout())
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), seal.NewKey())
 			return err
 		},

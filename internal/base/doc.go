@@ -8,5 +8,6 @@
 //	perlre      matches regular expressions as Perl does
 //	prefix      finds the longest network that contains an address
 //	printable   makes text safe and short enough for people to read
+//	private     keeps files that can hold a secret from other users
 //	task        runs a daemon's goroutines, and tells systemd of them
 package base

@@ -12,6 +12,7 @@ import (
 
 	"saru/health"
 	"saru/internal/base/input"
+	"saru/internal/base/private"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/writer"
@@ -131,6 +132,7 @@ remark for all that is left out. It covers the services and their checks;
 			if err != nil {
 				return err
 			}
+			private.RestrictOutput(c.OutOrStdout())
 			_, err = c.OutOrStdout().Write(text)
 			return err
 		},

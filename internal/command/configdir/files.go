@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"saru/internal/base/input"
+	"saru/internal/base/private"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/config"
@@ -176,30 +177,16 @@ func (o overlayFiles) ReadFile(path string) ([]byte, error) {
 	return o.Files.ReadFile(path)
 }
 
-const PrivateMode fs.FileMode = 0o600
-
-// Choose returns the mode of a new file.
-func (f Files) chooseMode(name string) fs.FileMode {
-	// Checks and commands may contain passwords. TOML has many spellings of a section, and
-	// a command in a comment is as secret, so any mention of notify or track counts.
-	text := bytes.ToLower(config.NormalizeText(f[name]))
-	text = bytes.ReplaceAll(text, []byte("conntrack"), nil)
-	if name == KeyFile || name == CheckdFile || bytes.Contains(text, []byte("notify")) || bytes.Contains(text, []byte("track")) {
-		return PrivateMode
-	}
-	return 0o644
-}
-
 // publish writes the files in stage, then links them into dir. Unlike a rename, a link
 // fails if somebody else has made the file meanwhile.
 func (f Files) publish(names []string, dir, stage string) error {
 	for _, name := range names {
-		file, err := os.Create(filepath.Join(stage, name))
+		file, err := os.OpenFile(filepath.Join(stage, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, private.Mode)
 		if err != nil {
 			return err
 		}
 		_, err = file.Write(f[name])
-		if err = errors.Join(err, file.Chmod(f.chooseMode(name)), file.Sync(), file.Close()); err != nil {
+		if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
 			return err
 		}
 	}

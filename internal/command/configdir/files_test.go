@@ -15,23 +15,16 @@ func TestConcurrentlyCreatedFileIsNotOverwritten(t *testing.T) {
 	}
 }
 
-// A command may contain a password, however the file spells the section.
-func TestFileWithCommandsIsPrivate(t *testing.T) {
-	for text, want := range map[string]os.FileMode{
-		"[share.notify]\nrun = 'true --token=hunter2'":      0o600,
-		"[notify]\nrun = 'true --token=hunter2'":            0o600,
-		"[ Notify ]\nrun = 'true --token=hunter2'":          0o600,
-		"[share]\nnotify.run = 'true --token=hunter2'":      0o600,
-		"# [notify]\n# run = 'true --token=hunter2'":        0o600,
-		"share = {notify = {run = 'true --token=hunter2'}}": 0o600,
-		"[[track]]\ncommand = 'true --token=hunter2'":       0o600,
-		"[share]\nid = 1": 0o644,
-	} {
-		dir := t.TempDir()
-		must(t, Files{SaruFile: []byte(text)}.publish([]string{SaruFile}, dir, t.TempDir()))
-		info, err := os.Stat(filepath.Join(dir, SaruFile))
-		if must(t, err); info.Mode() != want {
-			t.Errorf("%q has mode %v, want %v", text, info.Mode(), want)
+// Any file may get a password later, from an editor that keeps its mode.
+func TestNewFilesArePrivate(t *testing.T) {
+	dir, files := t.TempDir(), Files{SaruFile: []byte("# a"), SyncdFile: []byte("# b")}
+	must(t, files.publish(files.Names(), dir, t.TempDir()))
+	files[CheckdFile] = []byte("# c")
+	updateFolder(t, dir, files)
+	for _, name := range files.Names() {
+		info, err := os.Stat(filepath.Join(dir, name))
+		if must(t, err); info.Mode() != 0o600 {
+			t.Errorf("%s has mode %v", name, info.Mode())
 		}
 	}
 }

@@ -9,10 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
+	"github.com/google/renameio/v2"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/base/private"
 )
 
 // OldSuffix ends the name under which a replaced or removed file is kept.
@@ -71,6 +75,50 @@ func (u *Update) Apply() (err error) {
 	return nil
 }
 
+// Restrict hides the daemons' files in dir, and their copies, from other users. Like Apply, it
+// treats the target of a link as the daemon's file.
+func Restrict(dir string) error {
+	errs := []error{private.RestrictConfigFiles(filepath.Join(dir, SaruFile))}
+	for _, name := range []string{CheckdFile, SyncdFile, SaruFile} {
+		path := filepath.Join(dir, name)
+		if _, err := os.Readlink(path); err == nil {
+			errs = append(errs, private.RestrictFile(path))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// DescribeRestrictError returns the note for an error of Restrict, which stops no command.
+func DescribeRestrictError(err error) string {
+	return "other users can read a file that may hold secrets: " + strings.ReplaceAll(err.Error(), "\n", "; ")
+}
+
+// KeepCopies saves those earlier files that differ from the present ones, as Apply does when it
+// replaces a file. It is for the director on which the operator has edited them.
+func (u *Update) KeepCopies(earlier Files) error {
+	for name, text := range earlier {
+		if !bytes.Equal(text, u.present[name]) {
+			if err := replacePrivately(filepath.Join(u.dir, name+u.copySuffix), text); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// replacePrivately differs from renameio.WriteFile, which would keep the mode of an existing file.
+func replacePrivately(path string, text []byte) error {
+	file, err := renameio.NewPendingFile(path, renameio.WithTempDir(filepath.Dir(path)), renameio.WithPermissions(private.Mode))
+	if err != nil {
+		return err
+	}
+	defer file.Cleanup()
+	if _, err := file.Write(text); err != nil {
+		return err
+	}
+	return file.CloseAtomicallyReplace()
+}
+
 // ListCopies returns the paths under which Apply keeps the present files.
 func (u *Update) ListCopies() (paths []string) {
 	for _, name := range slices.Concat(u.Replaced, u.Removed) {
@@ -103,12 +151,12 @@ func (u *Update) stage() (all []stagedFile, _ error) {
 		return errors.Join(err, file.Chmod(mode), file.Sync(), file.Close())
 	}
 	for _, name := range slices.Concat(u.Replaced, u.Removed) {
-		if err := add(filepath.Join(u.dir, name+u.copySuffix), u.present[name], 0o600, nil); err != nil {
+		if err := add(filepath.Join(u.dir, name+u.copySuffix), u.present[name], private.Mode, nil); err != nil {
 			return all, err
 		}
 	}
 	for _, name := range u.Added {
-		if err := add(filepath.Join(u.dir, name), u.Files[name], u.Files.chooseMode(name), nil); err != nil {
+		if err := add(filepath.Join(u.dir, name), u.Files[name], private.Mode, nil); err != nil {
 			return all, err
 		}
 	}
@@ -125,18 +173,14 @@ func (u *Update) stage() (all []stagedFile, _ error) {
 		if !old.Mode().IsRegular() {
 			return all, fmt.Errorf("%s leads to %s, which is not a regular file; remove the link", filepath.Join(u.dir, name), final)
 		}
-		mode := old.Mode().Perm()
-		if name == KeyFile {
-			mode &= PrivateMode
-		} else if u.Files.chooseMode(name) == PrivateMode {
-			// The group is the operator's choice, but new passwords must not become public.
-			mode &^= 0o007
+		mode, uid := private.RestrictAccess(name, old)
+		if name == KeyFile && mode&^private.Mode != 0 {
+			// A key is not for the group either, through which a daemon may have read it.
+			mode &= private.Mode
+			uid = os.Geteuid()
 		}
 		owner, _ := old.Sys().(*syscall.Stat_t)
-		// Unlike checkd, saru and syncd lack the capability to read another user's private file.
-		if mode != old.Mode().Perm() && name != CheckdFile && os.Geteuid() == 0 {
-			owner.Uid = 0
-		}
+		owner.Uid = uint32(uid)
 		if err := add(final, u.Files[name], mode, owner); err != nil {
 			return all, err
 		}

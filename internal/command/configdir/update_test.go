@@ -54,7 +54,7 @@ func TestUpdateRespectsModesOwnersAndLinks(t *testing.T) {
 	if got := listContents(t, dir); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := listContents(t, elsewhere); !reflect.DeepEqual(got, map[string]string{"target": "664 # C", "bystander": "600 # d"}) {
+	if got := listContents(t, elsewhere); !reflect.DeepEqual(got, map[string]string{"target": "660 # C", "bystander": "600 # d"}) {
 		t.Errorf("beside the link's target: %q", got)
 	}
 	if info, err := os.Stat(checkd); err != nil || int(info.Sys().(*syscall.Stat_t).Gid) != group {

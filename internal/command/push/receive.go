@@ -270,6 +270,14 @@ func (r *receiver) write(ctx context.Context) error {
 		r.reply.Written, r.reply.Removed = nil, nil
 		return err
 	}
+	if r.request.isForSource {
+		if err := u.KeepCopies(readLoadedFiles(ctx, r.dir, u.Running)); err != nil {
+			r.reply.Notes = append(r.reply.Notes, "cannot keep the previous files: "+err.Error())
+		}
+	}
+	if err := configdir.Restrict(r.dir); err != nil {
+		r.reply.Notes = append(r.reply.Notes, configdir.DescribeRestrictError(err))
+	}
 	// The history follows the files, so that a crash cannot make old files count as new.
 	next := history{}
 	maps.Copy(next, r.request.History)

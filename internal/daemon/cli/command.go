@@ -16,6 +16,7 @@ import (
 
 	"saru/internal/base/input"
 	"saru/internal/base/printable"
+	"saru/internal/base/private"
 	"saru/internal/base/task"
 	"saru/internal/config"
 	"saru/internal/daemon/program"
@@ -186,6 +187,9 @@ func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 	// The log's reader may go away, and Go would then exit on SIGPIPE. Unlike a signal that
 	// is ignored, one that is caught has its usual effect on the programs that the daemon runs.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	if err := private.RestrictConfigFiles(f.ConfigPath); err != nil {
+		log.Warn("other users can read a file that may hold secrets; run 'chmod o=' on it", "err", err)
+	}
 	go program.ReapOrphans(ctx)
 	err = p.Run(ctx, log, f, func() {
 		log.Info("ready")

@@ -16,6 +16,7 @@ import (
 
 	"saru/internal/base/input"
 	"saru/internal/base/printable"
+	"saru/internal/base/private"
 	"saru/internal/checkd/loader"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/command/configdir"
@@ -28,6 +29,7 @@ import (
 
 // Export writes the files in dir for Import. The key is among them.
 func Export(w io.Writer, dir string, priorities []configdir.VRRPPriority) error {
+	private.RestrictOutput(w)
 	f, err := configdir.Read(dir)
 	if err != nil {
 		return err

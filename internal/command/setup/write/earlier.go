@@ -12,6 +12,7 @@ import (
 
 	"saru/health"
 	"saru/internal/base/input"
+	"saru/internal/base/private"
 	"saru/internal/command/configdir"
 	"saru/internal/command/setup/machine"
 	"saru/internal/command/setup/request"
@@ -44,7 +45,7 @@ func recordInputs(o request.Options, inputsDigest string, files configdir.Files)
 		return
 	}
 	// The folder may be read-only if it had all files already, and the daemons need no record.
-	_ = os.WriteFile(filepath.Join(o.ConfigDir(), InputsFileName), record, configdir.PrivateMode)
+	_ = os.WriteFile(filepath.Join(o.ConfigDir(), InputsFileName), record, private.Mode)
 }
 
 // FindEarlierFiles returns the folder's files, and the reason, if they stay in place of the different

@@ -37,6 +37,11 @@ func Files(ctx context.Context, o request.Options, m *machine.Machine, out reque
 	if err != nil {
 		return err
 	}
+	if !o.DryRun {
+		if err := configdir.Restrict(o.ConfigDir()); err != nil {
+			out.PrintLabelled("note", configdir.DescribeRestrictError(err))
+		}
+	}
 	recordInputs(o, inputsDigest, files)
 	if hasChanged := len(written) > 0 || o.Force && len(update.Removed) > 0; o.Import && !o.DryRun && hasChanged {
 		// Without the record, the next push only asks for --force.

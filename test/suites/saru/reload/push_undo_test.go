@@ -198,6 +198,22 @@ func TestPushKeepsFileReadableForTheService(t *testing.T) {
 	l.Expect(d2, "stat -c '%u:%g %a' "+sarulab.ConfigFile+" && saru check", 0, "^0:1500 640")
 }
 
+// The files are as 0.6.0 wrote them. The push changes only saru.toml, and then nothing.
+func TestPushHidesFilesOnEveryDirector(t *testing.T) {
+	l, d1, d2, _ := sarulab.NewSSHHosts(t)
+	const publish = "cd /etc/saru && cp saru.toml saru.toml.bak && chmod 644 saru.toml*"
+	const listPublic = "find /etc/saru -type f -perm /007 | wc -l"
+	appendToConfig(l, d1, "# hunter2\n")
+	for range 2 {
+		l.Expect(d1, publish, 0)
+		l.Expect(d2, publish, 0)
+		l.Expect(d1, sarulab.PushLine+" --dry_run && stat -c %a "+sarulab.ConfigFile, 0, "644")
+		l.Expect(d1, sarulab.PushLine, 0)
+		l.Expect(d1, listPublic, 0, "^0")
+		l.Expect(d2, listPublic, 0, "^0")
+	}
+}
+
 // A running saru keeps its sandbox, in which the converted scripts fail.
 func TestPushNamesTheRestartForANewDropIn(t *testing.T) {
 	const request = "# The programs below ran outside a sandbox, so 'saru init' installs the drop-in saru-notify.conf.\n"
