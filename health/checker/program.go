@@ -28,6 +28,7 @@ func (s *session) checkProgram(p *health.Program) error {
 	}
 	end, err := command.Run(s.ctx)
 	s.Status, s.Output = end.ExitStatus, string(end.Output)
+	s.ProgramIsRefused = program.IsRefused(err)
 	s.programCPUWait = end.RunQueueWait
 	message := cmp.Or(firstLine(string(end.Stderr)), firstLine(s.Output))
 	_, killed := errors.AsType[*exec.ExitError](err)

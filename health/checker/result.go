@@ -57,6 +57,9 @@ type Result struct {
 	// ServerIsVerified is true if the server has passed that test. Both are false for a check that
 	// has no secret, or that sets verify.
 	ServerIsUnverified, ServerIsVerified bool
+	// ProgramIsRefused is true if root has not run the check's program, because another user can
+	// replace it. The run is then Inconclusive.
+	ProgramIsRefused bool
 	// Requested is true if the run answers a call of Scheduler.RunNow, and began after that
 	// call.
 	Requested bool

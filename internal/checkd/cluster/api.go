@@ -33,7 +33,7 @@ func (n *Node) ReportResult(r checker.Result) {
 	n.core.ReportResult(&core.CheckResult{
 		CheckID: r.Probe.ID, Status: status, StartedAt: r.Start, WasRunOnDemand: r.Requested, DidServerAnswer: r.Answered,
 		CannotConnect: r.CannotConnect, IsServerFull: r.ServerIsFull, Cause: r.Cause, Output: r.Output, ExitStatus: r.Status, Shortage: r.Shortage,
-		IsServerUnverified: r.ServerIsUnverified, IsServerVerified: r.ServerIsVerified,
+		IsServerUnverified: r.ServerIsUnverified, IsServerVerified: r.ServerIsVerified, IsProgramRefused: r.ProgramIsRefused,
 	}, now)
 }
 

@@ -48,6 +48,8 @@ type CheckResult struct {
 	// IsServerUnverified is true if the check has kept its secret from a server that is alive. Status
 	// is then Unknown. IsServerVerified is true if the server has shown that it may have the secret.
 	IsServerUnverified, IsServerVerified bool
+	// IsProgramRefused is true if the check's program was not run as root. Status is then Unknown.
+	IsProgramRefused bool
 
 	Cause, Output string
 	ExitStatus    int
@@ -162,6 +164,12 @@ func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 	}
 	if r.IsServerUnverified {
 		c.requestProblemWarning(now)
+	}
+	// All directors may refuse the same program, and a reboot must not leave them without servers.
+	// Such a run shows no load, so passed stays false.
+	if r.IsProgramRefused && p.verdictStatus() == health.Unknown && c.doesUnverifiedRunPass(p) {
+		r.Status = health.Up
+		r.Cause = ""
 	}
 	// A primary that is full has not said that its role has changed. A failure would reset all its
 	// sessions, and no other server could take them.
