@@ -264,7 +264,12 @@ type TLS struct {
 	Key  string `toml:"key_file,omitempty" json:",omitzero"`
 	// ALPN is a protocol to offer, such as "mqtt".
 	ALPN string `toml:"alpn,omitempty" json:",omitzero"`
+	// IsImplied is true if the file has no such settings, and its reader has only set Verify to false.
+	IsImplied bool `toml:"-" json:"-"`
 }
+
+// IsZero keeps implied settings out of a check's ID, which is then the same as on a director of 0.6.0.
+func (t *TLS) IsZero() bool { return t == nil || t.IsImplied }
 
 // RequiresVerification reports whether Verify is true. t may be nil.
 func (t *TLS) RequiresVerification() bool { return t != nil && t.Verify != nil && *t.Verify }

@@ -34,7 +34,7 @@ func (f *File) EncodeTOML(remarks []string) ([]byte, error) {
 	if err := toml.NewEncoder(&b).Encode(f); err != nil {
 		return nil, fmt.Errorf("write TOML: %w", err)
 	}
-	return b.Bytes(), nil
+	return explainWaivers(b.Bytes()), nil
 }
 
 // recordOrigins fills in the origins of a decoded file. The decoder does not keep positions.

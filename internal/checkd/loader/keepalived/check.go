@@ -19,6 +19,7 @@ func (r *reader) readChecks(real *Statement) (names []string) {
 		}
 		add := func(block *Statement, kind string, p health.Protocol) {
 			c := r.readCommonOptions(block, n.Name)
+			r.file.WaiveVerification(kind, p)
 			c.SetProtocol(kind, p)
 			names = append(names, r.file.AddCheck(c))
 		}

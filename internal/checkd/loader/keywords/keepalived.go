@@ -10,7 +10,7 @@ const (
 	refreshes      = "the owner sends gratuitous ARP every 30 s; if a switch forgets the virtual IPs sooner, call arping from a timer"
 	pacedAnnounces = "saru has no setting for the pause between gratuitous ARP frames; check that your switches accept a burst of them"
 	becomesLease   = "[`timing.lease`](single.md#how-long-a-silent-owner-keeps-the-share) in mode single, up to 10 s; in the other modes the keyword gets a note"
-	becomesAccept = "`share.accept = false` where keepalived dropped the packets; virtual servers are still served"
+	becomesAccept  = "`share.accept = false` where keepalived dropped the packets; virtual servers are still served"
 	roleMail       = "[`notify.mail`](notify.md#mail) in saru.toml"
 	noPriorities   = "saru has no changing priority to report; `notify.run` in saru.toml is called when a director is degraded"
 	logsChanges    = "checkd logs changes of health, not each failed check; `checkd status` shows the last result"

@@ -82,6 +82,7 @@ func (c *checkBuilder) checksFor(address string, e requestReceive) []string {
 	if kind, protocol := c.protocol(e); protocol != nil {
 		check := &settings.Check{Start: c.virtualDirective.at, Port: v.port, ConnectOnlyRuns: c.connectOnlyRuns}
 		check.RecordKeyLine(kind, cmp.Or(c.directives["receive"], c.directives["checkcommand"], c.virtualDirective).at)
+		c.file.WaiveVerification(kind, protocol)
 		check.SetProtocol(kind, protocol)
 		check.SetTiming(c.interval(), c.timeout(kind), max(c.readNumber(c.ownOrGlobalDirective(c.virtualSection, "failurecount"), 1, 1000), 1))
 		names = []string{c.file.AddCheck(check)}
