@@ -149,7 +149,7 @@ func (l *LAN) addCallRoutesTo(want map[netip.Addr]owncalls.Route, isAdopted map[
 	})
 	for _, a := range held {
 		vip := a.Addr()
-		// Elsewhere a route would outlast saru, or hide another program's address from VIPsOnInterface.
+		// Elsewhere a route would outlast saru, or hide another program's address on an owner from VIPsOnInterface.
 		mayHaveRoute := isSarus(a) || vip.Is4() && holder == loIndex
 		route := owncalls.Route{LinkIndex: holder, Source: chooseCallSource(own, vip)}
 		if vip.Is4() && l.needsAcceptLocal() {

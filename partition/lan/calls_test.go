@@ -163,3 +163,17 @@ func TestOwnCallsReachAddressOfAnotherProgramOnceItIsAdopted(t *testing.T) {
 		}
 	})
 }
+
+func TestRouteOfOwnCallsHidesNoStrayAddress(t *testing.T) {
+	inNeighbourhood(t, func(n *neighbourhood) {
+		n.run(addOwnAddrs)
+		l := n.openWithCalls("")
+		defer l.Close()
+		for want, command := range []string{"true", "ip addr add 10.9.0.100 dev eth0"} {
+			n.run(command)
+			if strays, err := l.VIPsOnInterface(); len(strays) != want || err != nil {
+				t.Errorf("after %q the interface has %v: %v", command, strays, err)
+			}
+		}
+	})
+}

@@ -198,7 +198,7 @@ func linkStateOfSocket(fd int, device string) (string, error) {
 // That is a mistake: the kernel answers ARP requests and solicitations for them, so clients
 // send all packets to this director.
 func (l *LAN) VIPsOnInterface() ([]netip.Addr, error) {
-	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.ifindex, l.listPossiblyStrayVIPs())
+	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.netlinkDumpConn, l.ifindex, l.listPossiblyStrayVIPs())
 }
 
 // Addrs returns the addresses of the interface, each with the length of its subnet.
@@ -216,10 +216,19 @@ func VIPsOnInterface(device string, vips []netip.Prefix) ([]netip.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface %q: %w", device, err)
 	}
-	return findVIPsOnInterface(netlink.RouteGetWithOptions, ifi.Index, vips)
+	dumps, err := nl.Dial()
+	if err != nil {
+		return nil, fmt.Errorf("lan: %w", err)
+	}
+	defer dumps.Close()
+	return findVIPsOnInterface(netlink.RouteGetWithOptions, dumps, ifi.Index, vips)
 }
 
-func findVIPsOnInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, error), index int, vips []netip.Prefix) (all []netip.Addr, err error) {
+// A routeGetter asks the kernel as 'ip route get' does.
+type routeGetter func(net.IP, *netlink.RouteGetOptions) ([]netlink.Route, error)
+
+func findVIPsOnInterface(get routeGetter, dumps *nl.Conn, index int, vips []netip.Prefix) (all []netip.Addr, err error) {
+	var hidden []netip.Prefix
 	for _, v := range vips {
 		// Ask for the route through this interface, which ignores the addresses of lo.
 		routes, err := get(v.Addr().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, OifIndex: index})
@@ -227,10 +236,29 @@ func findVIPsOnInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.R
 			return nil, fmt.Errorf("lan: ask for %v: %w", v, err)
 		}
 		isLocal := err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
-		// The route for the host's own calls outlasts an owner's address for a moment.
-		if isLocal && v.IsSingleIP() && routes[0].Protocol != owncalls.RouteProtocol {
+		switch {
+		case !isLocal || !v.IsSingleIP():
+		case routes[0].Protocol == owncalls.RouteProtocol:
+			hidden = append(hidden, v)
+		default:
 			all = append(all, v.Addr())
 		}
+	}
+	// The route for the host's own calls goes before the kernel's, so only the lists of addresses can tell.
+	// An address that lo lacks is the owner's.
+	for _, holder := range []int{index, loIndex} {
+		if len(hidden) == 0 {
+			break
+		}
+		addrs, err := dumps.Addrs(holder)
+		if err != nil && !errors.Is(err, unix.ENODEV) {
+			return nil, fmt.Errorf("lan: list the addresses: %w", err)
+		}
+		isHeld := hostPrefixSet(addrs)
+		hidden = slices.DeleteFunc(hidden, func(v netip.Prefix) bool { return !isHeld[v] })
+	}
+	for _, v := range hidden {
+		all = append(all, v.Addr())
 	}
 	return all, nil
 }

@@ -27,6 +27,8 @@ const (
 // Without the ARP filter only sysctls can keep the kernel from claiming the addresses, and they
 // must then cover all interfaces. Both "all" and the interface are set, since the larger value
 // counts.
+//
+// BUG(lan): On such a kernel, an operator's stricter arp_ignore of 2 or 8 is 1 while saru runs.
 func ipv4Sysctls(device string, noRedirects, lacksARPFilter bool) (all []sysctlSetting) {
 	for _, where := range []string{"all", device} {
 		if lacksARPFilter {
