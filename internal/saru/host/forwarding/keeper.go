@@ -214,8 +214,11 @@ func keepRouterAdvertisements(claims *sysctl.Claims) (err error) {
 	paths, _ := filepath.Glob(sysctl.Path("net/ipv6/conf/*/accept_ra")) // The pattern is valid.
 	for _, path := range paths {
 		key := strings.TrimPrefix(path, sysctl.Path(""))
+		value := sysctl.Value(key)
+		// An interface that is a router's already ignores the advertisements, and must go on doing so.
+		acceptsNow := sysctl.IsOff(keyIPv6) && sysctl.IsOff(filepath.Dir(key)+"/forwarding")
 		// Another share, or a run that has crashed, may have set the value already.
-		if value := sysctl.Value(key); value == always || value == unlessForwarding && sysctl.IsOff(keyIPv6) {
+		if value == always || value == unlessForwarding && acceptsNow {
 			err = errors.Join(err, claims.Set(key, always))
 		}
 	}

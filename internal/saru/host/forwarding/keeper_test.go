@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -228,6 +229,20 @@ func TestOperatorsForwardingIsKept(t *testing.T) {
 		s.expectServerHidden("by an interface that the operator has exempted")
 		s.do(func() error { return s.keeper.Release(1) })
 		s.expectServerHidden("by that interface after saru")
+	})
+}
+
+func TestOnlyInterfacesThatLearnRoutesGoOnLearning(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		s.run("sysctl -qw net.ipv6.conf.eth0.accept_ra=1 net.ipv6.conf.eth1.accept_ra=1 net.ipv6.conf.eth1.forwarding=1")
+		s.claim(1, s.fullNATNeed())
+		want := []string{"2", "1"}
+		if s.is4 {
+			want = []string{"1", "1"}
+		}
+		if got := strings.Fields(s.run("sysctl -n net.ipv6.conf.eth0.accept_ra net.ipv6.conf.eth1.accept_ra")); !slices.Equal(got, want) {
+			s.Errorf("accept_ra is %v, want %v", got, want)
+		}
 	})
 }
 
