@@ -1,7 +1,6 @@
 package seal
 
 import (
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"net/netip"
@@ -60,10 +59,7 @@ type Sealer struct {
 // NewSealer returns a Sealer with a new random boot ID.
 func NewSealer(kr *Keyring, purpose string) *Sealer {
 	s := &Sealer{keyring: kr, keyPurpose: purpose}
-	rand.Read(s.header[8:16])
-	// The kernel's random numbers may repeat if one snapshot is restored twice.
-	boot := binary.BigEndian.Uint64(s.header[8:]) ^ uint64(time.Now().UnixNano())
-	binary.BigEndian.PutUint64(s.header[8:], boot)
+	drawUnique(s.header[8:16])
 	return s
 }
 
@@ -206,7 +202,7 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 		return dst, BootID{}, 0, ErrRestored
 	}
 	if h.isFromOldNode {
-		o.keyring.oldNodes.noteDatagram()
+		o.keyring.noteOldNode(k)
 	}
 	return plain, sk.bootID, seq, nil
 }

@@ -41,8 +41,8 @@ type clusterKey struct {
 // A Keyring is safe for concurrent use. Replace changes the keys of every Sealer, Opener and
 // Stream that was made from it.
 type Keyring struct {
-	current  atomic.Pointer[keySet]
-	oldNodes oldNodeTimer
+	current atomic.Pointer[keySet]
+	oldNode atomic.Pointer[oldNodeSighting]
 
 	// mu orders the calls of Replace and Subscribe.
 	mu          sync.Mutex

@@ -14,7 +14,7 @@ type subscriber struct{ installKeys func() }
 // Clone returns a Keyring with the present keys of kr. The two change independently.
 func (kr *Keyring) Clone() *Keyring {
 	clone := newKeyring(kr.current.Load())
-	clone.oldNodes.endsAt = kr.oldNodes.end()
+	clone.oldNode.Store(kr.oldNode.Load())
 	return clone
 }
 

@@ -2,6 +2,8 @@ package seal
 
 import (
 	"bytes"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"slices"
 	"time"
@@ -28,6 +30,13 @@ const proofInterval = 100 * time.Millisecond
 // ErrRestored means that the datagram proves this machine to be restored. The caller discards its
 // Sealers, and whatever it knows about its peers.
 var ErrRestored = errors.New("this machine was restored from a snapshot")
+
+// drawUnique fills at least 8 bytes with a value that no other run draws. It adds the time, because
+// the kernel's random numbers can repeat after a restore.
+func drawUnique(b []byte) {
+	rand.Read(b)
+	binary.BigEndian.PutUint64(b, binary.BigEndian.Uint64(b)^uint64(time.Now().UnixNano()))
+}
 
 // ProofOfRestore returns the datagram that must be sent back to the source of a refused one, or nil.
 func (o *Opener) ProofOfRestore(refused []byte) []byte {

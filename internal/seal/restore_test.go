@@ -2,8 +2,10 @@ package seal
 
 import (
 	"bytes"
+	"encoding/binary"
 	"math/rand/v2"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 )
@@ -52,13 +54,42 @@ func TestRestoredSenderRevealsNothing(t *testing.T) {
 	}
 }
 
+// A recorded stream can hold a command, such as a drain.
+func TestRestoredServerRefusesARecordedStream(t *testing.T) {
+	kr := mustKeyring(t, fixedKey(1))
+	hello := binary.BigEndian.AppendUint32([]byte{byte(formatSIV), 0, 0, 0}, kr.sealingKey().id)
+	recorded := append(hello, make([]byte, 32)...)
+	acceptAfterRestore := func(in *bytes.Buffer) (server *Stream, salt []byte) {
+		cryptotest.SetGlobalRandom(t, 1)
+		var answer bytes.Buffer
+		server, err := Server(duplex{in, &answer}, kr, "p")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return server, append(make([]byte, 32), answer.Next(32)...)
+	}
+	in := bytes.NewBuffer(bytes.Clone(recorded))
+	server, salt := acceptAfterRestore(in)
+	if err := newStream(in, kr, kr.sealingKey(), formatSIV, salt, "p", true).Write([]byte("drain")); err != nil {
+		t.Fatal(err)
+	}
+	recorded = append(recorded, in.Bytes()...)
+	if _, err := server.Read(); err != nil {
+		t.Fatal(err)
+	}
+	server, _ = acceptAfterRestore(bytes.NewBuffer(recorded))
+	if command, err := server.Read(); err != ErrForged {
+		t.Errorf("the replay opens to %q: %v", command, err)
+	}
+}
+
 func TestRestoredSenderIsToldSo(t *testing.T) {
 	for _, isBesideOldNode := range []bool{false, true} {
 		for _, age := range []int{2, 100, 10 * replayWindowSize} {
 			synctest.Test(t, func(t *testing.T) {
 				kr := mustKeyring(t, NewKey())
 				if isBesideOldNode {
-					kr.oldNodes.noteDatagram()
+					kr.noteOldNode(kr.sealingKey())
 				}
 				busy, idle, peer := NewSealer(kr, "p"), NewSealer(kr, "p"), NewOpener(kr, "p")
 				for range age {

@@ -1,7 +1,6 @@
 package seal
 
 import (
-	"crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -53,7 +52,7 @@ func (c *directionCipher) nextHeader(sealedSize int) []byte {
 func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	k, f := kr.sealingKey(), kr.sealingFormat()
 	var salt [64]byte
-	rand.Read(salt[:32])
+	drawUnique(salt[:32])
 	var hello [clientHelloSize]byte
 	hello[0] = byte(f)
 	binary.BigEndian.PutUint32(hello[4:], k.id)
@@ -91,7 +90,7 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	}
 	var salt [64]byte
 	copy(salt[:32], hello[8:])
-	rand.Read(salt[32:])
+	drawUnique(salt[32:])
 	if _, err := rw.Write(salt[32:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: hello: %w", err)
 	}

@@ -3,13 +3,18 @@ package seal
 import (
 	"crypto/aes"
 	"crypto/cipher"
-	"sync"
 	"time"
 )
 
 // A node of 0.6.0 opens only formatGCM, in which a repeated message number reveals the messages. For
 // the rolling upgrade, all that was made from a Keyring seals in that format while one of its Openers
 // hears such a node. Those nodes send to their peers unasked, so nobody has to begin with formatGCM.
+//
+// BUG(upgrade): A restart loses the replay windows, so a host that has recorded datagrams of 0.6.0 can
+// replay them and keep formatGCM in use. Only a change of the key ends that, and is the upgrade's last step.
+//
+// BUG(upgrade): Where the switch drops multicast, a syncd of 0.6.0 that starts after a minute without such
+// a node is not heard. It sends only to the group, and cannot open the unicast heartbeats of its peers.
 
 const (
 	// oldNodeLifetime is how long after its last datagram a node of 0.6.0 counts as present. It is far
@@ -22,28 +27,21 @@ const (
 	upgradedBit = 1 << 63
 )
 
-// An oldNodeTimer knows whether a node of 0.6.0 is present. The zero value has heard none.
-type oldNodeTimer struct {
-	mu     sync.Mutex
+// An oldNodeSighting says until when a node of 0.6.0 counts as present, and which key it has shown.
+type oldNodeSighting struct {
 	endsAt time.Time
+	key    *clusterKey
 }
 
-func (t *oldNodeTimer) noteDatagram() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.endsAt = time.Now().Add(oldNodeLifetime)
+func (kr *Keyring) noteOldNode(key *clusterKey) {
+	kr.oldNode.Store(&oldNodeSighting{time.Now().Add(oldNodeLifetime), key})
 }
 
-func (t *oldNodeTimer) end() time.Time {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.endsAt
-}
-
-// IsBesideOldNode reports whether a node of 0.6.0 has sent an authentic datagram in the last minute.
+// IsBesideOldNode reports whether a node of 0.6.0 has sent a datagram in the last minute, under a
+// key that still opens.
 func (kr *Keyring) IsBesideOldNode() bool {
-	end := kr.oldNodes.end()
-	return !end.IsZero() && time.Now().Before(end)
+	seen := kr.oldNode.Load()
+	return seen != nil && time.Now().Before(seen.endsAt) && kr.current.Load().has(seen.key)
 }
 
 func (kr *Keyring) sealingFormat() format {

@@ -91,6 +91,19 @@ func TestRefusedDatagramsDoNotBringTheOldFormatBack(t *testing.T) {
 	})
 }
 
+// A former member sends such a datagram just before it is shut out.
+func TestRemovedKeyDoesNotKeepTheOldFormat(t *testing.T) {
+	keys := mustKeyring(t, fixedKey(2), fixedKey(1))
+	expectOpen(t, NewOpener(keys, "p"), (&oldNode{keys: mustKeyring(t, fixedKey(1))}).seal(), nil)
+	if !keys.IsBesideOldNode() {
+		t.Error("the old node is not heard")
+	}
+	keys.Replace(mustKeyring(t, fixedKey(2)))
+	if keys.IsBesideOldNode() {
+		t.Error("the old format outlasts the key")
+	}
+}
+
 func TestStreamsHaveTheOldFormatOnlyBesideAnOldNode(t *testing.T) {
 	keys := mustKeyring(t, fixedKey(1))
 	formatOfHello := func(keys *Keyring) format {

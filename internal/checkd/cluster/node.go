@@ -80,7 +80,9 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	}
 	// The name is only a label, so an error does not matter.
 	host, _ := os.Hostname()
-	self := core.Options{Name: cmp.Or(o.Settings.Node, host), Incarnation: rand.Uint64() | 1, RunCheckNow: o.Checker.RunNow}
+	// A restored snapshot draws the same random numbers again.
+	incarnation := rand.Uint64() ^ uint64(time.Now().UnixNano())
+	self := core.Options{Name: cmp.Or(o.Settings.Node, host), Incarnation: incarnation | 1, RunCheckNow: o.Checker.RunNow}
 	if at.gossipAddr.IsValid() {
 		if n.transport, err = openPeerTransport(n, at); err != nil {
 			return nil, err

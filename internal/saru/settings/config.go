@@ -199,7 +199,7 @@ func (c *Config) ShareAtSamePosition(old *Share) (*Share, error) {
 }
 
 // GossipKeyLifetimeDays estimates after how many days a cluster of that size has used up its key.
-// memberlist seals the gossip of all nodes and shares with one AES-GCM key and random nonces,
+// The gossip of all nodes and shares is sealed with one AES-GCM key and pseudorandom nonces,
 // which is safe for 2^32 messages (crypto/cipher, NewGCMWithRandomNonce).
 func (c *Config) GossipKeyLifetimeDays(nodes int) int {
 	const pingAndAck = 2

@@ -66,6 +66,35 @@ func TestInvalidHeartbeatsAreCountedAndIgnored(t *testing.T) {
 	l.CheckNoDuplicates()
 }
 
+// Only such a forgery reaches the cipher, which allocates. The garbage collector must not stall the heartbeats.
+func TestFloodOfForgeriesCostsNoLease(t *testing.T) {
+	l := sarulab.New(t, 2, "")
+	l.Start()
+	var forgeries [][]byte
+	for _, sealed := range l.Nodes[1].StartCapture().CollectSealed(20) {
+		forged := make([]byte, 1400)
+		copy(forged, sealed[:seal.HeaderSize])
+		// This sequence number is far ahead.
+		forged[18] = 1
+		forgeries = append(forgeries, forged)
+	}
+	bad := l.NewNS()
+	l.Plug(bad, "br0", "bad", "10.9.0.66")
+	l.Must(sarulab.InNamespace(bad, func() error {
+		_, err := floodDirectors(l, forgeries, 5*time.Second)
+		return err
+	}))
+	for _, n := range l.Nodes {
+		st, err := n.Status()
+		l.Must(err)
+		forged, stats := st.Engine.DroppedMessagesByReason[seal.ErrForged.Error()], st.ProtocolStats
+		t.Logf("%s has refused %d forgeries", n.Name, forged)
+		if forged < 1000 || stats.Fences+stats.LostGrants > 0 {
+			t.Errorf("%s: %d forgeries, %d fences and %d lost grants", n.Name, forged, stats.Fences, stats.LostGrants)
+		}
+	}
+}
+
 // invalidMessages returns invalid messages of every kind, some of them made from the valid
 // messages in good.
 func invalidMessages(l *sarulab.Lab, good [][]byte) (all [][]byte) {
