@@ -63,6 +63,15 @@ expect "$down $up" systemctl restart saru.target
 expect "$down" systemctl stop saru.target
 expect "$up" boot
 
+: A start hides the files and their copies from other users, and leaves the target of a link alone.
+touch /etc/saru/saru.toml.old /etc/shared
+ln -s /etc/shared /etc/saru/checkd.toml.link
+chmod 644 /etc/saru/*
+chown nobody /etc/saru/s*.toml
+expect "$down $up" systemctl restart saru.target
+[ "$(stat -c '%U %a' /etc/saru/*.{toml,old} | uniq | xargs) $(stat -c %a /etc/shared)" = "root 640 644" ]
+rm /etc/saru/*.{old,link}
+
 : Each service works alone.
 expect "-syncd +syncd" systemctl restart syncd
 expect "-checkd" systemctl stop checkd

@@ -29,6 +29,7 @@ func TestPushReloadsAllDirectorsAndAddsOne(t *testing.T) {
 	l.ExpectNoChange(d1, sarulab.PushLine+" --dry_run", 0, `^10.9.0.3  would write saru.toml; keeps its own cluster.weight; would reload$`)
 	before := l.Read(d2, "/etc/saru/saru.toml")
 	l.Expect(d1, sarulab.PushLine, 0, `\A10.9.0.2  this director; .*share.addresses.*\n10.9.0.3  wrote saru.toml; .*share.addresses.*\n\z`, `^10.9.0.3 .*(?i:restart).*timing.delay`)
+	l.Expect(d1, "cd /etc/saru && stat -c %a saru.toml.old && ! grep -F 10.9.0.101 saru.toml.old", 0, "^600")
 	if l.Read(d2, "/etc/saru/saru.toml.old") != before || !strings.Contains(l.Read(d2, "/etc/saru/saru.toml"), "weight = 100") {
 		t.Errorf("d2 has lost its old file or its weight")
 	}
