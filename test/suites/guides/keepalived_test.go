@@ -197,3 +197,49 @@ func (s *site) changeVirtualServerOver(edits, section, initFlags string) {
 	c.goBack()
 	assertUnmoved()
 }
+
+// HAProxy's worker belongs to another user than the check, which may signal it only with CAP_KILL.
+func TestConvertedScriptsKeepTheirUserAndTheSandbox(t *testing.T) {
+	need.Variation(t)
+	s := newProxyPair(t)
+	s.mustRun("d1", `set -e
+printf 'global\n    user haproxy\n' >>/etc/haproxy/haproxy.cfg
+systemctl restart haproxy
+pgrep -u haproxy haproxy
+useradd --system keepalived_script
+printf '#!/bin/bash\n[ $(pgrep -c haproxy) -gt 0 ] && ps -o user:32= -p $$ | grep -q keepalived_script\n' >/usr/local/bin/check
+chmod 755 /usr/local/bin/check
+cat >/run/old.conf <<'END'
+global_defs {
+  enable_script_security
+}
+vrrp_script own {
+  script /usr/local/bin/check
+  timeout 30
+}
+vrrp_script worker {
+  script "/usr/bin/pkill -0 -u haproxy haproxy"
+  user root
+  timeout 30
+}
+vrrp_script name {
+  script "/usr/bin/pgrep -x haproxy"
+}
+vrrp_instance VI_1 {
+  interface eth0
+  virtual_ipaddress {
+    10.9.0.100/24
+  }
+  track_script {
+    own
+    worker
+    name
+  }
+}
+END
+saru init --from /run/old.conf --peers 10.9.0.2 --start
+test ! -e /etc/systemd/system/saru.service.d/saru-notify.conf
+grep -q 'NoNewPrivs:.1' /proc/$(systemctl show -P MainPID saru)/status`)
+	s.repeatUntil("d1", `echo "<$(saru status --json | grep -o '"last_result": *"passing"' | wc -l)>"`, "<3>")
+	s.awaitConnsTo(vip, "d1")
+}
