@@ -58,8 +58,8 @@ var (
 	interpreterPattern = regexp.MustCompile(`^(python|perl|ruby|php|node|lua|tclsh|expect)[\d.]*$`)
 	// shellTextOptionPattern matches -c, also beside other letters.
 	shellTextOptionPattern = regexp.MustCompile(`^-[a-z]*c[a-z]*$`)
-	// inlineCodeOptions make an interpreter read no script file.
-	inlineCodeOptions = strings.Fields("-c -e -E -m -r")
+	// optionValuePattern matches a word that may be an option's value, and is hardly code.
+	optionValuePattern = regexp.MustCompile(`^[\w.:=-]*$`)
 	// wrappers run the program that follows their own arguments.
 	wrappers = strings.Fields("busybox chrt env flock ionice nice nohup setsid stdbuf sudo taskset timeout")
 	// sudoUserPattern matches the option by which sudo gives root's rights up.
@@ -94,21 +94,22 @@ func (f *fileFinder) addCommand(words []string) {
 	case shellPattern.MatchString(name):
 		f.addShellArgs(args)
 	case interpreterPattern.MatchString(name):
-		f.addScript(args, inlineCodeOptions)
+		f.addScript(args)
 	case slices.Contains(wrappers, name):
 		f.addWrapped(name, args)
 	}
 }
 
-// addScript adds the first argument that names a file, unless one of the options comes first.
-func (f *fileFinder) addScript(args, endOptions []string) {
+// addScript adds the first argument that names a file. Behind code or a module, files are mere data.
+func (f *fileFinder) addScript(args []string) {
 	for _, arg := range args {
-		if slices.Contains(endOptions, arg) {
-			return
-		}
 		_, err := os.Lstat(f.makeAbsolute(arg))
-		if !strings.HasPrefix(arg, "-") && (err == nil || filepath.IsAbs(arg)) {
+		isOption := strings.HasPrefix(arg, "-")
+		switch {
+		case !isOption && (err == nil || filepath.IsAbs(arg)):
 			f.paths = append(f.paths, f.makeAbsolute(arg))
+			return
+		case arg == "-m", !isOption && !optionValuePattern.MatchString(arg):
 			return
 		}
 	}
@@ -117,7 +118,7 @@ func (f *fileFinder) addScript(args, endOptions []string) {
 func (f *fileFinder) addShellArgs(args []string) {
 	i := slices.IndexFunc(args, shellTextOptionPattern.MatchString)
 	if i < 0 || i == len(args)-1 || slices.ContainsFunc(args[:i], func(arg string) bool { return strings.Contains(arg, "/") }) {
-		f.addScript(args, nil)
+		f.addScript(args)
 		return
 	}
 	text, parameters := args[i+1], args[i+2:]
@@ -129,10 +130,10 @@ func (f *fileFinder) addShellArgs(args []string) {
 		case name == "cd" && len(rest) == 1:
 			f.dir = f.makeAbsolute(rest[0])
 		case name == ".", name == "source":
-			f.addScript(rest, nil)
+			f.addScript(rest)
 		// A conversion runs an edited copy of the script in $0 in this way.
 		case name == "eval" && strings.Contains(text, "$0"):
-			f.addScript(parameters[:min(1, len(parameters))], nil)
+			f.addScript(parameters[:min(1, len(parameters))])
 		case name == "$0":
 			f.addCommand(parameters)
 		case (name == "$1" || name == "$@") && len(parameters) > 1:
@@ -158,8 +159,12 @@ func (f *fileFinder) addWrapped(wrapper string, args []string) {
 	}
 }
 
-// findProgram returns "" for a name that is not in PATH, such as a builtin of the shell.
+// findProgram returns "" for a name that is not in PATH, such as a builtin of the shell, and for
+// one whose beginning only a shell knows, such as $HOME/check.
 func (f *fileFinder) findProgram(name string) string {
+	if strings.IndexAny(name, "$~<") == 0 {
+		return ""
+	}
 	if strings.Contains(name, "/") {
 		return f.makeAbsolute(name)
 	}

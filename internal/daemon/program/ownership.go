@@ -121,15 +121,19 @@ func hasACL(path string) bool {
 }
 
 // isEmptyStaffGroup recognizes the group that may write /usr/local on a Debian that was first installed
-// before version 10. Other groups without members are given to services and set-group-ID programs.
+// long ago. Other groups without members are given to services and set-group-ID programs.
 func isEmptyStaffGroup(gid uint32) bool {
 	groups, groupsErr := input.ReadFile("/etc/group", input.MaxFileSize)
 	users, usersErr := input.ReadFile("/etc/passwd", input.MaxFileSize)
+	return groupsErr == nil && usersErr == nil && isEmptyStaffGroupIn(string(groups), string(users), gid)
+}
+
+func isEmptyStaffGroupIn(groups, users string, gid uint32) bool {
 	id := strconv.FormatUint(uint64(gid), 10)
-	if groupsErr != nil || usersErr != nil || !strings.Contains("\n"+string(groups), "\nstaff:x:"+id+":\n") {
+	if !strings.Contains("\n"+groups, "\nstaff:x:"+id+":\n") {
 		return false
 	}
-	for line := range strings.Lines(string(users)) {
+	for line := range strings.Lines(users) {
 		// The fourth field is the user's primary group.
 		if fields := strings.Split(line, ":"); len(fields) > 3 && fields[3] == id {
 			return false

@@ -96,7 +96,7 @@ func TestScriptBehindAShellOrAWrapperIsRefusedToo(t *testing.T) {
 		{"check"},
 		{"/bin/sh", script},
 		{"sh", "-e", script, "-c", "x"},
-		{dir + "/python3", "-u", script},
+		{dir + "/python3", "-W", "ignore", "-E", script},
 		{"sh", "-c", script + " 'an argument' >/dev/null 2>&1"},
 		{"sh", "-ec", "true && A=1 exec '" + script + "'"},
 		{"sh", "-c", `if [ "$(check)" = ran ]; then :; fi`},
@@ -112,7 +112,7 @@ func TestScriptBehindAShellOrAWrapperIsRefusedToo(t *testing.T) {
 
 func TestAnotherUsersFileMayBeDataOrRunWithoutRootsRights(t *testing.T) {
 	need.Root(t)
-	dir := newScriptDir(t, "chown 4242 bin bin/check; printf '#!/bin/sh\\necho ran\\n' >sudo; chmod 755 sudo; cp sudo runuser")
+	dir := newScriptDir(t, "chown 4242 bin bin/check; printf '#!/bin/sh\\necho ran\\n' >sudo; chmod 755 sudo; cp sudo runuser; cp sudo perl")
 	script := dir + "/bin/check"
 	t.Chdir(dir + "/bin")
 	for _, c := range []Command{
@@ -120,6 +120,9 @@ func TestAnotherUsersFileMayBeDataOrRunWithoutRootsRights(t *testing.T) {
 		{Args: []string{"cat", script}},
 		{Args: []string{"sh", "-c", "echo ran; test -x " + script + " && cat <" + script + " > " + dir + "/bin/log 2>&1 # " + script}},
 		{Args: []string{"sh", "-c", `cat "$0"`, script}},
+		{Args: []string{"sh", "-c", "echo ran; $NOTHING/bin/true"}},
+		{Args: []string{dir + "/perl", "-lne", "exit !/ran/", script}},
+		{Args: []string{dir + "/perl", "-m", "json.tool", script}},
 		{Args: []string{"sh", dir + "/sudo", script}},
 		{Args: []string{dir + "/sudo", "-u", "nobody", script}},
 		{Args: []string{"sh", "-c", "exec " + dir + "/runuser -u nobody -- " + script}},
@@ -128,6 +131,23 @@ func TestAnotherUsersFileMayBeDataOrRunWithoutRootsRights(t *testing.T) {
 	}
 	expectOutcome(t, Command{Args: []string{script}, User: "root:1"}, dir, "bin")
 	expectOutcome(t, Command{Args: []string{dir + "/sudo", "-n", script}}, dir, "bin")
+}
+
+func TestOnlyAStaffGroupWithoutMembersIsTrusted(t *testing.T) {
+	const root = "root:x:0:0::/root:/bin/sh\n"
+	for _, c := range []struct {
+		groups, users string
+		want          bool
+	}{
+		{"root:x:0:\nstaff:x:50:\n", root, true},
+		{"staff:x:50:ann\n", root, false},
+		{"staff:x:50:\n", root + "ann:x:1000:50::/:/bin/sh\n", false},
+		{"staff:x:51:\nmail:x:50:\n", root, false},
+	} {
+		if isEmptyStaffGroupIn(c.groups, c.users, 50) != c.want {
+			t.Errorf("%+v", c)
+		}
+	}
 }
 
 func TestShellTextIsSplitIntoCommands(t *testing.T) {
