@@ -444,7 +444,10 @@ func (m *Mode) Close(isRestarting bool) error {
 		if m.filter != nil {
 			errs = append(errs, m.filter.Close())
 		}
-		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.Host.Forwarding.Release(m.Settings.Start.ID), m.natSysctls.Release())
+		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.natSysctls.Release())
+		if s := m.Settings.Start; s.ForwardsReplies() {
+			errs = append(errs, m.Host.Forwarding.Release(s.ID))
+		}
 	}
 	for _, port := range m.arpPortByDevice {
 		errs = append(errs, port.Close())
