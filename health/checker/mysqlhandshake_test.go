@@ -18,12 +18,17 @@ func TestMySQLServerGetsCredentialsOnlyIfItsTLSIsAccepted(t *testing.T) {
 	must(t, err)
 	for _, c := range []struct {
 		offersTLS       bool
+		verify          *bool
 		name, ca, cause string
+		outcome         Outcome
 	}{
-		{true, "good", "good", ""},
-		{true, "other", "good", "not other.test"},
-		{true, "good", "expired", "unknown authority"},
-		{false, "good", "good", "does not support TLS"},
+		{true, new(true), "good", "good", "", Passed},
+		{true, new(true), "other", "good", "not other.test", Failed},
+		{true, new(true), "good", "expired", "unknown authority", Failed},
+		{false, new(true), "good", "good", "does not support TLS", Failed},
+		{true, nil, "good", "good", "", Passed},
+		{true, nil, "other", "good", "not other.test", Inconclusive},
+		{false, nil, "good", "good", "does not support TLS", Failed},
 	} {
 		logins := make(chan string, 1)
 		port := listen(t, func(conn net.Conn) {
@@ -50,15 +55,15 @@ func TestMySQLServerGetsCredentialsOnlyIfItsTLSIsAccepted(t *testing.T) {
 			write("\x00\x00\x00\x02\x00\x00\x00")
 			read()
 		})
-		settings := &health.TLS{Verify: new(true), Name: c.name + ".test", CA: verifyingTLS(c.ca).CA, Cert: file, Key: file}
+		settings := &health.TLS{Verify: c.verify, Name: c.name + ".test", CA: verifyingTLS(c.ca).CA, Cert: file, Key: file}
 		p := newCheck("mysql", port, &health.SQL{User: "ann", Password: password, Database: "shop", TLS: settings})
 		// The length of the password's hash follows the name.
-		want, outcome := "ann\x00\x14", Passed
+		want := "ann\x00\x14"
 		if c.cause != "" {
-			want, outcome = mysqlPlaceholderUser+"\x00\x00", Failed
+			want = mysqlPlaceholderUser + "\x00\x00"
 		}
-		expectOutcome(t, p, outcome, c.cause)
-		login, isTrusted := <-logins, outcome == Passed
+		expectOutcome(t, p, c.outcome, c.cause)
+		login, isTrusted := <-logins, c.outcome == Passed
 		if !strings.Contains(login, want) || strings.HasSuffix(login, "a certificate") != isTrusted || strings.Contains(login, "shop") != isTrusted {
 			t.Errorf("%+v: the server got %q", c, login)
 		}

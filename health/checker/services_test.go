@@ -96,10 +96,12 @@ func TestFTPWithVsftpd(t *testing.T) {
 	const secure = start + "-ossl_enable=YES -oallow_anon_ssl=YES -oforce_anon_logins_ssl=YES -oforce_anon_data_ssl=YES "
 	protected := health.FTP{User: "ftp", PasswordFile: secretFile(t, password), Path: "nginx.conf", Expect: "daemon off", StartTLS: true, TLS: anyCertificate()}
 	serve(t, newCheck("ftp", ":990", &protected), secure+"-olisten_port=990 -orsa_cert_file=$PWD/expired.pem")
-	protected.TLS = &health.TLS{Name: "good.test", CA: site + "/good.pem"}
-	expectPass(t, newCheck("ftp", ":990", &protected))
 	protected.TLS = verifyingTLS("good")
 	serve(t, newCheck("ftp", ":991", &protected), secure+"-olisten_port=991 -orsa_cert_file=$PWD/good.pem")
+	byDefault := protected
+	byDefault.TLS = &health.TLS{Name: "good.test", CA: site + "/good.pem"}
+	expectPass(t, newCheck("ftp", ":991", &byDefault))
+	expectOutcome(t, newCheck("ftp", ":990", &byDefault), Inconclusive, "not verified")
 	expectPass(t, newCheck("ftp", ":991", &health.FTP{Path: "large", StartTLS: true}))
 	expectFailure(t, newCheck("ftp", ":991", file), "^login.*530")
 	expectFailure(t, newCheck("ftp", ":990", &protected), "^TLS handshake")

@@ -32,7 +32,6 @@ func testDatabase(t *testing.T, query func(string) *health.TargetCheck) {
 	}
 	expectPass(t, login(func(p *health.SQL) { p.TLS = anyCertificate() }))
 	expectOutcome(t, login(func(p *health.SQL) { p.TLS = &health.TLS{} }), Inconclusive, "not verified")
-	expectPass(t, login(func(p *health.SQL) { p.TLS = &health.TLS{Name: "good.test", CA: site + "/good.pem"} }))
 	expectPass(t, login(func(p *health.SQL) { p.Password, p.PasswordFile = "", secretFile(t, password) }))
 	expectFailure(t, login(func(p *health.SQL) { p.TLS = verifyingTLS("expired") }), "has expired")
 	expectFailure(t, login(func(p *health.SQL) { p.Password = wrongPassword }), "^login.*password")
