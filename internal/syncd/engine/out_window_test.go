@@ -257,8 +257,10 @@ func TestNoRecordIsDroppedWhereThatIsUnsafe(t *testing.T) {
 	for name, prepare := range map[string]func(*busyNode){
 		"a source that cannot tell": func(n *busyNode) { n.source.cannotTell = true },
 		"max_delay is 0":            func(n *busyNode) { n.SetMaxDelay(0) },
-		"legacy directors":          func(n *busyNode) { NewLegacyBridge(n.Engine, settings.Legacy{}).SetLink(new(fakeLegacyLink), noLegacyMark{}) },
-		"defer":                     func(*busyNode) {},
+		"legacy directors": func(n *busyNode) {
+			NewLegacyBridge(n.Engine, settings.Legacy{}).SetLink(new(fakeLegacyLink), noLegacyMark{})
+		},
+		"defer": func(*busyNode) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
