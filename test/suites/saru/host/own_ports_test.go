@@ -71,6 +71,7 @@ func TestAcceptFalseLeavesOnlyServicesAtVirtualIPs(t *testing.T) {
 	for name, keys := range map[string]string{
 		"owner":            single + "local = 'owner'" + services,
 		"forward":          "mode = 'forward'" + services,
+		"flood":            "mode = 'flood'\nbackend = 'nftables'" + services,
 		"spread":           "mode = 'spread'" + services,
 		"without services": single,
 	} {
@@ -80,6 +81,7 @@ func TestAcceptFalseLeavesOnlyServicesAtVirtualIPs(t *testing.T) {
 			}
 			l := sarulab.NewClientLAN(t, 2, "accept = false\n"+keys)
 			d1 := l.Nodes[0]
+			l.SetFlooding("on", l.Nodes...)
 			hostByVIP := map[string]string{sarulab.VIP4: "10.9.0.9", sarulab.VIP6: "2001:db8:9::9"}
 			for _, n := range l.Nodes {
 				l.RunIn(n.NS, "sysctl -qw net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1")
@@ -131,6 +133,22 @@ func TestAcceptFalseLeavesOnlyServicesAtVirtualIPs(t *testing.T) {
 				awaitTrue(l.Lab, "without the key all ports answer at "+vip, func() bool { return connects(l.Host, vip, "22") && getsEcho(l.Host, "", vip, "51820") })
 			}
 		})
+	}
+}
+
+func TestAcceptFalseLeavesServicesAndFitInModeRouted(t *testing.T) {
+	l := sarulab.NewRoutedNetwork(t, 1, "accept = false\nprobe_ports = [80]")
+	d1 := l.Nodes[0]
+	d1.SetKeys(`control.metrics = "auto"`)
+	l.ServeHTTP(d1.NS, ":80", "web")
+	l.ServeHTTP(d1.NS, ":22", "ssh")
+	l.StartReady()
+	l.RouteTo(d1)
+	for _, port := range []string{"80", "9646"} {
+		awaitTrue(l.Lab, "port "+port+" answers", func() bool { return connects(l.Client, sarulab.RoutedVIP, port) })
+	}
+	if connects(l.Client, sarulab.RoutedVIP, "22") || !connects(l.Client, d1.Addr, "22") {
+		t.Error("ssh must answer at the director's own address only")
 	}
 }
 
