@@ -65,11 +65,11 @@ func (s *site) run(script string) string { return testnet.RunScript(s.T, s.direc
 func (s *site) addHost(lan int, port, device string) testnet.Namespace {
 	ns := testnet.NewNamespace(s.T)
 	testnet.RunScript(s.T, ns, "sysctl -qw net.ipv6.conf.default.accept_dad=0")
-	s.run(fmt.Sprintf("ip link add %s up type veth peer name eth0 netns /proc/%d/fd/%d; ip addr add %v dev %s", port, os.Getpid(), int(ns), s.onLAN(lan, 1), device))
+	s.run(fmt.Sprintf("ip link add %s up type veth peer name eth0 netns /proc/%d/fd/%d; ip addr add %v dev %s nodad", port, os.Getpid(), int(ns), s.onLAN(lan, 1), device))
 	if port != device {
 		s.run("ip link set " + port + " master " + device)
 	}
-	testnet.RunScript(s.T, ns, fmt.Sprintf("ip link set eth0 up; ip addr add %v dev eth0; ip route add default via %v", s.onLAN(lan, 9), s.addr(lan, 1)))
+	testnet.RunScript(s.T, ns, fmt.Sprintf("ip link set eth0 up; ip addr add %v dev eth0 nodad; ip route add default via %v", s.onLAN(lan, 9), s.addr(lan, 1)))
 	s.expectAnswer("the gateway answers", ns, s.director, s.addr(lan, 1))
 	return ns
 }
@@ -269,8 +269,8 @@ func TestBridgedFramesPass(t *testing.T) {
 	need.KernelOptions(t, "BRIDGE_NETFILTER")
 	forEachVersion(t, func(s *site) {
 		s.run(fmt.Sprintf(`sysctl -qw net.bridge.bridge-nf-call-iptables=1 net.bridge.bridge-nf-call-ip6tables=1
-			ip addr flush dev eth0; ip link set eth0 master docker0; ip addr add %v dev docker0`, s.onLAN(clientLAN, 1)))
-		testnet.RunScript(s.T, s.container, fmt.Sprintf("ip addr add %v dev eth0", s.onLAN(clientLAN, 8)))
+			ip addr flush dev eth0; ip link set eth0 master docker0; ip addr add %v dev docker0 nodad`, s.onLAN(clientLAN, 1)))
+		testnet.RunScript(s.T, s.container, fmt.Sprintf("ip addr add %v dev eth0 nodad", s.onLAN(clientLAN, 8)))
 		testnet.RunScript(s.T, s.client, "ip neigh flush all")
 		share := s.natShare()
 		share.Interface = "docker0"
