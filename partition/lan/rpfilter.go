@@ -2,6 +2,7 @@ package lan
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/nftable"
 	"saru/internal/kernel/nl"
@@ -136,11 +138,15 @@ func describeSourceGuard(filters []looseFilter) (content nftable.Content) {
 	const afterMangle = -140
 	arrivals := nftable.NewFilterChain("prerouting", nftables.ChainHookPrerouting, afterMangle)
 	matchNoRoute := func(lookup expr.Fib) nftable.Rule { return matchRouteByArrival(lookup, expr.CmpOpEq) }
+	isToOtherHost := nftable.Rule{
+		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Register: 1, Data: binary.NativeEndian.AppendUint32(nil, unix.RTN_UNICAST)},
+	}
 	strays := nftable.NewRegularChain("strays",
 		// The kernel, or else package owncalls, decides these.
 		slices.Concat(nftable.MatchLocalSource(), nftable.Accept()),
 		// With br_netfilter the hook also sees the frames that a bridge passes to its guests.
-		slices.Concat(matchRouteByArrival(expr.Fib{FlagDADDR: true}, expr.CmpOpNeq), nftable.Accept()))
+		slices.Concat(isToOtherHost, matchRouteByArrival(expr.Fib{FlagDADDR: true}, expr.CmpOpNeq), nftable.Accept()))
 	for i, f := range filters {
 		arrives := nftable.MatchMeta(expr.MetaKeyIIFNAME, nftable.PadName(f.Device)...)
 		arrivals.Rules = append(arrivals.Rules, slices.Concat(

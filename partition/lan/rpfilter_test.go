@@ -108,6 +108,8 @@ func TestDefaultRouteOnOtherInterfaceAdmitsOnlyItsClients(t *testing.T) {
 			n.expectArrival(false, remoteSource, ownAddr)
 			n.expectArrival(false, privateSource, vip.String())
 			n.expectArrival(false, privateSource, ownAddr)
+			n.expectArrival(true, routerAddr4, "10.9.0.255")
+			n.expectArrival(false, privateSource, "10.9.0.255")
 		}
 		checkNothingIsLeft := func() {
 			n.Helper()
