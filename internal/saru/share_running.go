@@ -257,7 +257,9 @@ func (rs *runningShare) close() error {
 		errs = append(errs, rs.gossip.Close())
 	}
 	errs = append(errs, rs.mode.Close(rs.share.isRestarting), rs.fastPath.Close())
-	errs = append(errs, rs.ownPorts.Close(rs.process.KeepKernelState && !rs.share.isRestarting))
+	// A start that fails early leaves the addresses of a crashed run.
+	mayKeepAddresses := rs.engine == nil || rs.mode.KeepsKernelState(rs.share.isRestarting)
+	errs = append(errs, rs.ownPorts.Close(mayKeepAddresses))
 	if rs.pinger != nil {
 		errs = append(errs, rs.pinger.Close())
 	}

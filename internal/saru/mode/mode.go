@@ -48,6 +48,8 @@ type Lifecycle interface {
 	KernelObjects(ctx context.Context) []repair.Object
 	// Tasks returns the mode's tasks, which run until ctx ends. r repairs the kernel objects.
 	Tasks(ctx context.Context, r *desired.Reconciler) []task.Task
+	// KeepsKernelState reports whether Close leaves the virtual addresses in the kernel.
+	KeepsKernelState(isRestarting bool) bool
 	// Close removes the kernel state unless that is to be kept. It is called even if Open was not.
 	Close(isRestarting bool) error
 }

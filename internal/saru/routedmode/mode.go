@@ -229,14 +229,19 @@ func (m *Mode) Tasks(ctx context.Context, r *desired.Reconciler) []task.Task {
 		}})
 }
 
-// Close keeps the kernel state of a share that ends by an error, as a crash would. The same error
+// KeepsKernelState also holds for a share that ends by an error, as it would at a crash. The same error
 // may end saru on all directors. A restored snapshot has stale connections, so its route must go.
+func (m *Mode) KeepsKernelState(isRestarting bool) bool {
+	hasFailed := m.hasUndrainedRoute() && !isRestarting
+	return m.Base.KeepsKernelState(isRestarting) || hasFailed
+}
+
+// Close implements mode.Mode.
 func (m *Mode) Close(isRestarting bool) error {
 	if m.leaveCluster != nil {
 		m.leaveCluster()
 	}
-	hasFailed := m.hasUndrainedRoute() && !isRestarting
-	if m.KeepsKernelState(isRestarting) || hasFailed {
+	if m.KeepsKernelState(isRestarting) {
 		return nil
 	}
 	err := m.Base.Close(isRestarting)

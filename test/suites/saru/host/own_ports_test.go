@@ -150,6 +150,29 @@ func TestAcceptFalseLeavesServicesAndFitInModeRouted(t *testing.T) {
 	if connects(l.Client, sarulab.RoutedVIP, "22") || !connects(l.Client, d1.Addr, "22") {
 		t.Error("ssh must answer at the director's own address only")
 	}
+
+	// A start that fails leaves the virtual IP and its route in place.
+	d1.Kill()
+	// saru binds the first port after it has opened the mode, and the second before.
+	for _, port := range []string{"7946", "7947"} {
+		if port == "7946" {
+			l.Listen(d1.NS, "tcp", d1.Addr+":"+port)
+		} else {
+			l.Must(sarulab.InNamespace(d1.NS, func() error {
+				c, err := net.ListenPacket("udp", d1.Addr+":"+port)
+				if err == nil {
+					t.Cleanup(func() { c.Close() })
+				}
+				return err
+			}))
+		}
+		if d1.Start(); d1.Wait() == 0 {
+			t.Fatalf("saru has started although port %s is taken", port)
+		}
+		if connects(l.Client, sarulab.RoutedVIP, "22") || !connects(l.Client, sarulab.RoutedVIP, "80") {
+			t.Errorf("after a start has failed at port %s, only the service must answer at the virtual IP", port)
+		}
+	}
 }
 
 func TestAcceptFalseLeavesIPVSAndItsLocalServers(t *testing.T) {
