@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/saru/host"
+	"saru/internal/saru/host/forwarding"
 	"saru/internal/saru/mode"
 	"saru/internal/saru/settings"
 	"saru/membership"
@@ -31,8 +33,9 @@ func TestForwardingGoesOnForALeaseAtAStopButNotAtARestart(t *testing.T) {
 		Name: "saru", Interface: "eth0", MAC: eth0.Attrs().HardwareAddr, ShareID: 1, Fragments: 1000, Own: true, Lease: time.Second,
 		Plan: partition.Plan{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}},
 	}
+	machine := &host.Machine{Forwarding: forwarding.NewKeeper(t.TempDir())}
 	for isRestarting, lease := range map[bool]time.Duration{false: time.Second, true: 30 * time.Second} {
-		m := New(mode.Config{Settings: settings.NewLive(&settings.Share{Mode: settings.ModeForward, Lease: lease}, nil)}).delivery.(*forwardMode)
+		m := New(mode.Config{Host: machine, Settings: settings.NewLive(&settings.Share{Mode: settings.ModeForward, Lease: lease}, nil)}).delivery.(*forwardMode)
 		m.setHoldings([]membership.Holding{{Name: "d1"}, {Name: "d2"}})
 		var began time.Time
 		err := testnet.Within(ns, func() (err error) {

@@ -128,10 +128,8 @@ func (m *Mode) Open(ctx context.Context, c *engine.Config) (context.Context, err
 			return nil, err
 		}
 	}
-	if s.ForwardsReplies() {
-		if err := m.Host.Forwarding.Claim(s.ID, forwarding.NeedOf(s)); err != nil {
-			return nil, err
-		}
+	if err := m.Host.Forwarding.Claim(s.ID, forwarding.NeedOf(s)); err != nil {
+		return nil, err
 	}
 	m.stopRequested = ctx.Done()
 	m.OpenMulticastHeartbeatPath(c)
@@ -444,10 +442,7 @@ func (m *Mode) Close(isRestarting bool) error {
 		if m.filter != nil {
 			errs = append(errs, m.filter.Close())
 		}
-		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.natSysctls.Release())
-		if s := m.Settings.Start; s.ForwardsReplies() {
-			errs = append(errs, m.Host.Forwarding.Release(s.ID))
-		}
+		errs = append(errs, m.delivery.close(), m.underlay.Close(), m.natSysctls.Release(), m.Host.Forwarding.Release(m.Settings.Start.ID))
 	}
 	for _, port := range m.arpPortByDevice {
 		errs = append(errs, port.Close())

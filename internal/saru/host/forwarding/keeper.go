@@ -11,9 +11,11 @@ import (
 	"sync"
 
 	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
 
 	"saru/internal/desired"
 	"saru/internal/kernel/nftable"
+	"saru/internal/kernel/nl"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/settings"
 )
@@ -55,12 +57,40 @@ func NeedOf(s *settings.Share) (n Need) {
 	if in := s.RealServerSide; in != nil {
 		n.ServerInterface = in.Interface
 		n.ServerNetworks = in.Networks
-		// The answers to the real servers' own connections arrive on the clients' interfaces.
+		// The answers to the real servers' own connections arrive on the clients' interfaces, or on an uplink.
 		for _, device := range append(s.AllInterfaces(), in.Interface) {
 			add(device, in.GatewayAddr)
 		}
 	}
 	n.Interfaces = append(n.Interfaces, s.AllInterfaces()...)
+	return n
+}
+
+// These are addresses that only a default route covers (RFC 5737, RFC 9637).
+var remoteHosts = []netip.Addr{netip.MustParseAddr("203.0.113.255"), netip.MustParseAddr("3fff::1")}
+
+// findUplinks returns the interfaces of the default routes.
+func findUplinks() (names []string) {
+	for _, remote := range remoteHosts {
+		for _, index := range nl.FindRouteLinks(new(netlink.Handle), remote) {
+			// An interface that has just gone has taken its route along.
+			if link, err := netlink.LinkByIndex(index); err == nil {
+				names = append(names, link.Attrs().Name)
+			}
+		}
+	}
+	return names
+}
+
+// withUplinks returns a Need that also covers the interfaces of the default routes.
+func (n Need) withUplinks(uplinks []string) Need {
+	n.Interfaces = slices.Concat(n.Interfaces, uplinks)
+	if len(n.ServerNetworks) > 0 && n.ServerNetworks[0].Addr().Is4() {
+		n.Keys = slices.Clone(n.Keys)
+		for _, device := range uplinks {
+			n.Keys = append(n.Keys, keyIPv4(device))
+		}
+	}
 	return n
 }
 
@@ -72,6 +102,8 @@ type Keeper struct {
 	mu           sync.Mutex
 	table        *nftable.Keeper
 	claimByShare map[int]*claim
+	// uplinks is the last result of findUplinks.
+	uplinks []string
 }
 
 type claim struct {
@@ -84,11 +116,13 @@ func NewKeeper(dir string) *Keeper {
 	return &Keeper{dir: dir, table: nftable.NewKeeper(nftables.TableFamilyINet, tableName), claimByShare: map[int]*claim{}}
 }
 
-// Claim turns on what a share needs, until Release.
+// Claim turns on what a share needs, until Release. A share without NAT claims too, so that its
+// clients are not taken for containers.
 func (k *Keeper) Claim(share int, n Need) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.claimByShare[share] = &claim{n, sysctl.Claims{Dir: k.dir}}
+	k.uplinks = findUplinks()
 	return k.restoreLocked()
 }
 
@@ -132,6 +166,7 @@ func (k *Keeper) Wanted() desired.State {
 func (k *Keeper) Found() (desired.State, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.uplinks = findUplinks()
 	found := desired.State{}
 	for _, key := range k.listNeededKeysLocked() {
 		// A missing interface has a fault of its own.
@@ -169,7 +204,7 @@ func (k *Keeper) restoreLocked() (err error) {
 		if slices.Contains(c.Keys, keyIPv6) {
 			err = errors.Join(err, keepRouterAdvertisements(&c.sysctls))
 		}
-		for _, key := range c.Keys {
+		for _, key := range c.withUplinks(k.uplinks).Keys {
 			err = errors.Join(err, c.sysctls.Set(key, "1"))
 		}
 	}
@@ -181,7 +216,7 @@ func (k *Keeper) restoreLocked() (err error) {
 
 func (k *Keeper) listNeededKeysLocked() (keys []string) {
 	for _, c := range k.claimByShare {
-		keys = append(keys, c.Keys...)
+		keys = append(keys, c.withUplinks(k.uplinks).Keys...)
 	}
 	return keys
 }
@@ -194,7 +229,7 @@ func (k *Keeper) describeGuardLocked() (g guard) {
 	slices.Sort(g.Keys)
 	g.Keys = slices.Compact(g.Keys)
 	for _, share := range slices.Sorted(maps.Keys(k.claimByShare)) {
-		g.Needs = append(g.Needs, k.claimByShare[share].Need)
+		g.Needs = append(g.Needs, k.claimByShare[share].withUplinks(k.uplinks))
 	}
 	return g
 }

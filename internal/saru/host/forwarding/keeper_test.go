@@ -202,6 +202,34 @@ func TestClientsDoNotReachServersBehindNAT(t *testing.T) {
 	})
 }
 
+// The default route comes later than saru, as with DHCP.
+func TestServersCallOutThroughAThirdInterface(t *testing.T) {
+	for _, device := range []string{"eth2", "br2"} {
+		t.Run(device, func(t *testing.T) {
+			forEachVersion(t, func(s *site) {
+				const uplinkLAN = 4
+				s.run("ip link add br2 up type bridge")
+				router := s.addHost(uplinkLAN, "eth2", device)
+				s.claim(1, NeedOf(s.natShare()))
+				s.run(fmt.Sprint("ip route add default via ", s.addr(uplinkLAN, 9)))
+				s.reconcile()
+				s.expectAnswer("the server calls the router", s.server, router, s.addr(uplinkLAN, 9))
+				s.client = router
+				s.expectServerHidden("from the uplink")
+			})
+		})
+	}
+}
+
+func TestOtherSharesBridgeIsNoContainersBridge(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		s.claim(1, s.fullNATNeed())
+		s.claim(2, NeedOf(&settings.Share{Interface: "docker0"}))
+		s.client = s.container
+		s.expectServerHidden("from another share's LAN")
+	})
+}
+
 func TestForwardingOfCrashedRunEndsWithItsNeed(t *testing.T) {
 	forEachVersion(t, func(s *site) {
 		s.claim(1, s.fullNATNeed())
