@@ -36,6 +36,10 @@ func (s *session) checkPostgres(p *health.SQL) error {
 	s.currentStep = "login"
 	ctx := s.contextWithDeadline(s.deadline)
 	conn, err := pgconn.ConnectConfig(ctx, config)
+	// The driver's error has no type. It may be joined with a refusal of the attempt without TLS.
+	if err != nil && strings.Contains(err.Error(), "server requested password authentication") {
+		return unverifiedError{"it asks for the password in clear; give it scram-sha-256, or set tls in the check"}
+	}
 	if reply, is := errors.AsType[*pgconn.PgError](err); is {
 		return reply
 	} else if err != nil {
@@ -78,6 +82,8 @@ func (s *session) postgresConfig(p *health.SQL) (*pgconn.Config, error) {
 	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxBytesReadPerConn
 	if p.TLS == nil {
 		c.Fallbacks = []*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port}}
+		// Without tls no server is verified, so none gets the password itself.
+		c.RequireAuth = "!password"
 	}
 	c.TLSConfig, err = s.tlsConfig("")
 	return c, err

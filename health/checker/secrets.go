@@ -26,11 +26,9 @@ func sortLongestFirst(secrets []string) []string {
 	return slices.DeleteFunc(slices.Compact(secrets), func(secret string) bool { return secret == "" })
 }
 
-const secretNamePattern = `(?i)(?:auth|pass|pwd|secret|token|key|community|cookie)[\w-]*`
-
 var (
-	secretEnvVarPattern   = regexp.MustCompile(`^\w*` + secretNamePattern + `=(.+)`)
-	secretArgumentPattern = regexp.MustCompile(secretNamePattern + `"?[=: ]+([^&\r\n]+)`)
+	secretEnvVarPattern   = regexp.MustCompile(`^\w*` + checkspec.SecretNamePattern + `=(.+)`)
+	secretArgumentPattern = regexp.MustCompile(checkspec.SecretNamePattern + `"?[=: ]+([^&\r\n]+)`)
 
 	// userPasswordPattern matches the likes of "redis://ann:PASSWORD@host" and curl's "-u ann:PASSWORD".
 	userPasswordPattern = regexp.MustCompile(`://[^/:\s]*:(\S+)@|(?:^|\s)(?:-u ?|--user[ =])["']?[^:\s]+:([^\s"']+)`)

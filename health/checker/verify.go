@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 
 	"saru/internal/check/checkspec"
 )
@@ -22,8 +23,8 @@ func (s *session) verifiesByDefault() bool {
 }
 
 // addDefaultVerification makes the handshakes of a configuration that accepts any server end with
-// an unverifiedError, unless the server is the right one. The handshake still offers old versions,
-// so that a server which has no other can be told from a broken one.
+// an unverifiedError, unless the server is the right one. The handshake still offers old versions
+// and ciphers, so that a server which has no other can be told from a broken one.
 func (s *session) addDefaultVerification(config *tls.Config) error {
 	roots, name := config.RootCAs, config.ServerName
 	if roots == nil {
@@ -36,6 +37,9 @@ func (s *session) addDefaultVerification(config *tls.Config) error {
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if state.Version < tls.VersionTLS12 {
 			return unverifiedError{fmt.Sprintf("the server offers only %s", tls.VersionName(state.Version))}
+		}
+		if slices.ContainsFunc(tls.InsecureCipherSuites(), func(suite *tls.CipherSuite) bool { return suite.ID == state.CipherSuite }) {
+			return unverifiedError{fmt.Sprintf("the server chooses the weak cipher %s, which verify = true would not offer", tls.CipherSuiteName(state.CipherSuite))}
 		}
 		if err := verifyChain(state.PeerCertificates, roots, name); err != nil {
 			return unverifiedError{err.Error()}

@@ -19,15 +19,15 @@ type secretCheck struct {
 }
 
 func listSecretChecks(settings *health.TLS) []secretCheck {
-	headers := &[]string{"X-Site: " + password}
+	headers := &[]string{"X-Api-Key: " + password}
 	return []secretCheck{
 		{"https", &health.HTTP{User: "ann", Password: password, TLS: settings}, nil},
-		{"https", &health.HTTP{Path: "/?t=hunter2", TLS: settings}, nil},
+		{"https", &health.HTTP{Path: "/?token=abc", TLS: settings}, nil},
 		{"https", &health.HTTP{Headers: headers, HTTP2: true, TLS: settings}, nil},
 		{"http_proxy", &health.HTTP{Path: "https://ann:hunter2@good.test/", TLS: settings}, []string{"", "HTTP/1.1 200 OK\r\n\r\n"}},
 		{"grpc", &health.GRPC{Headers: headers, TLS: settings}, nil},
 		{"tcp", &health.TCP{Send: "AUTH hunter2\r\n", TLS: settings}, nil},
-		{"tcp", &health.TCP{Steps: &[]health.Step{{SendHex: "0102", Expect: "OK"}}, TLS: settings}, nil},
+		{"tcp", &health.TCP{Steps: &[]health.Step{{SendHex: "415554482078", Expect: "OK"}}, TLS: settings}, nil},
 		{"pops", &health.Mailbox{User: "ann", Password: password, TLS: settings}, nil},
 		{"imaps", &health.Mailbox{User: "ann", Password: password, TLS: settings}, nil},
 		{"pop", &health.Mailbox{User: "ann", Password: password, StartTLS: true, TLS: settings}, []string{"+OK\n", "+OK\n"}},
@@ -40,7 +40,7 @@ func listSecretChecks(settings *health.TLS) []secretCheck {
 }
 
 // runAgainstTLSServer also reports whether the server has got any data through TLS.
-func (c secretCheck) runAgainstTLSServer(t *testing.T, certificate string, maxVersion uint16) (r Result, hasSentData bool) {
+func (c secretCheck) runAgainstTLSServer(t *testing.T, certificate string, maxVersion uint16, suites ...uint16) (r Result, hasSentData bool) {
 	file := site + "/" + certificate + ".pem"
 	pair, err := tls.LoadX509KeyPair(file, file)
 	must(t, err)
@@ -53,7 +53,7 @@ func (c secretCheck) runAgainstTLSServer(t *testing.T, certificate string, maxVe
 			}
 			io.WriteString(conn, answer)
 		}
-		secure := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS10, MaxVersion: maxVersion, NextProtos: []string{alpnHTTP2}})
+		secure := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS10, MaxVersion: maxVersion, CipherSuites: suites, NextProtos: []string{alpnHTTP2}})
 		if greeting := map[string]string{"pops": "+OK\n", "imaps": "* OK\n"}[c.kind]; greeting != "" {
 			io.WriteString(secure, greeting)
 		}
@@ -98,9 +98,39 @@ func TestCheckWithoutSecretAcceptsAnyCertificate(t *testing.T) {
 		{"grpc", &health.GRPC{Service: "shop", TLS: &health.TLS{}}, nil},
 		{"tcp", &health.TCP{Send: "PING\r\n", TLS: &health.TLS{}}, nil},
 		{"imaps", &health.Mailbox{}, nil},
+		{"https", &health.HTTP{Path: "/replica?lag=16MB"}, nil},
 	} {
 		if r, hasSentData := check.runAgainstTLSServer(t, "expired", 0); !hasSentData || r.ServerIsUnverified {
 			t.Errorf("%s %+v: the server got data: %t; the result is %+v", check.kind, check.protocol, hasSentData, r)
 		}
+	}
+}
+
+func TestSecretDoesNotGoOverInsecureCipher(t *testing.T) {
+	newSite(t)
+	check := listSecretChecks(&health.TLS{Name: "good.test", CA: site + "/good.pem"})[0]
+	r, hasSentData := check.runAgainstTLSServer(t, "good", tls.VersionTLS12, tls.TLS_ECDHE_ECDSA_WITH_RC4_128_SHA, tls.TLS_ECDHE_RSA_WITH_RC4_128_SHA)
+	if hasSentData || !r.ServerIsUnverified {
+		t.Errorf("the server got data: %t; the result is %+v", hasSentData, r)
+	}
+}
+
+// The server declines TLS, and asks for the password in clear.
+func TestPostgresPasswordIsNotSentInClearToUnverifiedServer(t *testing.T) {
+	port := listen(t, func(conn net.Conn) {
+		conn.SetDeadline(time.Now().Add(longTimeout))
+		request := make([]byte, 1000)
+		const sslRequestSize = 8
+		if n, _ := conn.Read(request); n == sslRequestSize {
+			io.WriteString(conn, "N")
+			return
+		}
+		io.WriteString(conn, "R\x00\x00\x00\x08\x00\x00\x00\x03")
+		if n, _ := conn.Read(request); n > 0 && request[0] == 'p' {
+			t.Errorf("the server got %q", request[:n])
+		}
+	})
+	if r := Run(t.Context(), newCheck("pgsql", port, &health.SQL{User: "ann", Password: password})); !r.ServerIsUnverified {
+		t.Errorf("the result is %+v", r)
 	}
 }

@@ -1,12 +1,12 @@
 package checkspec
 
 import (
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
 	"saru/health"
+	"saru/internal/config"
 )
 
 // UnverifiedRemedy says what to do about a server whose certificate a check cannot verify.
@@ -42,9 +42,9 @@ func VerifiesByDefault(c *health.Check) bool {
 	return (t == nil || t.Verify == nil) && MaySendSecretOverTLS(c)
 }
 
-// MaySendSecretOverTLS reports whether a check asks for TLS, and sends a login or a text that may
-// hold a token. A token has no certain mark, so all of the operator's texts count but a few that
-// are known to be harmless. The secrets of c must not be filled in.
+// MaySendSecretOverTLS reports whether a check asks for TLS, and sends a login or a text that looks
+// like a secret. Other texts must not count, because a check that cannot verify stops checking.
+// The secrets of c must not be filled in.
 //
 // A check that may also go without TLS does not count, because a false server need not offer TLS.
 func MaySendSecretOverTLS(c *health.Check) bool {
@@ -52,7 +52,7 @@ func MaySendSecretOverTLS(c *health.Check) bool {
 	hasSecretFiles := c.SecretFiles != nil
 	switch p := c.Protocol.(type) {
 	case *health.TCP:
-		return p.TLS != nil && (mayStepBeSecret(health.Step{Send: p.Send}) || slices.ContainsFunc(SliceOrNil(p.Steps), mayStepBeSecret))
+		return p.TLS != nil && (mayTextBeSecret(p.Send) || slices.ContainsFunc(SliceOrNil(p.Steps), mayStepBeSecret))
 	case *health.HTTP:
 		if c.Kind == "http_proxy" {
 			// The keys user and password are the proxy's, and do not enter the tunnel.
@@ -60,7 +60,7 @@ func MaySendSecretOverTLS(c *health.Check) bool {
 		}
 		return hasImplicitTLS && (hasSecretFiles || p.User != "" || mayRequestBeSecret(p))
 	case *health.GRPC:
-		return p.TLS != nil && slices.ContainsFunc(SliceOrNil(p.Headers), mayHeaderBeSecret)
+		return p.TLS != nil && slices.ContainsFunc(SliceOrNil(p.Headers), mayTextBeSecret)
 	case *health.Mailbox:
 		return (hasImplicitTLS || p.StartTLS) && p.User != "" && (hasSecretFiles || p.Password+p.PasswordFile != "")
 	case *health.FTP:
@@ -73,39 +73,50 @@ func MaySendSecretOverTLS(c *health.Check) bool {
 	return false
 }
 
-var (
-	// harmlessTextPattern matches the commands that have no room for a secret.
-	harmlessTextPattern = regexp.MustCompile(`^(?i:PING|NOOP|QUIT|(?:GET|HEAD) [\w./-]+ HTTP/1\.[01])?\s*$`)
-	// harmlessQueryPattern matches a query of mere switches, such as "full=1&cached=false".
-	harmlessQueryPattern = regexp.MustCompile(`^(?:[a-zA-Z_-]+=(?:0|1|true|false)(?:&|$))*$`)
+// SecretNamePattern matches the end of a name that suggests a secret.
+const SecretNamePattern = `(?i)(?:auth|pass|pwd|secret|token|key|community|cookie)[\w-]*`
 
-	harmlessHeaderNames = strings.Fields(`accept accept-charset accept-encoding accept-language cache-control connection
-		content-type forwarded grpc-timeout origin pragma range user-agent x-forwarded-for x-forwarded-host x-forwarded-port
-		x-forwarded-proto x-real-ip`)
+var (
+	// secretMarkPattern matches a field with such a name, a command that logs in, and a URL with a login.
+	secretMarkPattern = regexp.MustCompile(`(?i)(?:` + SecretNamePattern + `|credentials?|session\w*|signature|\b(?:jwt|pw|sig))["']?\s*[=:>]|` +
+		`(?:^|\s)(?:AUTH\w*|LOGIN|PASS\w*|Bearer)\s|://[^/\s]*@`)
+	// switchPattern matches the value of a field that is no secret whatever its name, as in "passing=true".
+	switchPattern = regexp.MustCompile(`=(?:true|false)(?:&|$)`)
+	// longWordPattern matches what is a token if it has a digit.
+	longWordPattern = regexp.MustCompile(`[\w+-]{24,}|[[:alnum:]]{16,}`)
 )
 
+func hasSecretMark(text string) bool {
+	return secretPlaceholderPattern.MatchString(text) || secretMarkPattern.MatchString(switchPattern.ReplaceAllString(text, "&"))
+}
+
+func mayTextBeSecret(text string) bool {
+	hasDigit := func(word string) bool { return strings.ContainsAny(word, "0123456789") }
+	return hasSecretMark(text) || slices.ContainsFunc(longWordPattern.FindAllString(text, -1), hasDigit)
+}
+
 func mayStepBeSecret(step health.Step) bool {
-	return step.SendHex != "" || !harmlessTextPattern.MatchString(step.Send)
+	binary, _ := config.ParseHex(step.SendHex)
+	return mayTextBeSecret(step.Send + string(binary))
 }
 
-func mayHeaderBeSecret(line string) bool {
-	name, value, _ := strings.Cut(line, ":")
-	return secretPlaceholderPattern.MatchString(value) || !slices.Contains(harmlessHeaderNames, strings.ToLower(strings.TrimSpace(name)))
-}
-
-// mayRequestBeSecret looks at all of a request but the keys user and password.
+// mayRequestBeSecret looks at all of a request but the keys user and password. A long word before
+// the query is more often a file's name than a token.
 func mayRequestBeSecret(p *health.HTTP) bool {
-	return p.Body != "" || mayURLBeSecret(p.Path) || slices.ContainsFunc(SliceOrNil(p.Headers), mayHeaderBeSecret)
+	_, query, _ := strings.Cut(p.Path, "?")
+	return hasSecretMark(p.Path) || mayTextBeSecret(query) || mayTextBeSecret(p.Body) || slices.ContainsFunc(SliceOrNil(p.Headers), mayTextBeSecret)
 }
 
-func mayURLBeSecret(text string) bool {
-	if secretPlaceholderPattern.MatchString(text) {
-		return true
+// JudgesAnswer reports whether a check with TLS asks more of a server than to accept a request. Such
+// a check may be all that keeps clients from a replica.
+func JudgesAnswer(c *health.Check) bool {
+	switch p := c.Protocol.(type) {
+	case *health.SQL:
+		return p.Query != ""
+	case *health.HTTP:
+		return p.Expect+p.Reject != ""
+	case *health.TCP:
+		return p.Expect != "" || p.Steps != nil
 	}
-	if u, err := url.Parse(text); err == nil && u.User != nil {
-		return true
-	}
-	path, query, _ := strings.Cut(text, "?")
-	// A path may have parameters too, as in "/;jsessionid=1A2B".
-	return strings.Contains(path, "=") || !harmlessQueryPattern.MatchString(query)
+	return false
 }
