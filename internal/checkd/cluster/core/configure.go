@@ -105,7 +105,7 @@ func (c *Core) Configure(config *health.Config, id ConfigIdentity, adopted map[h
 	oldTable := c.table
 	c.indexChecks(config.Probes)
 	c.indexServices(config.Services)
-	c.markServersOutOfUse(oldTable)
+	c.doubtServersOutOfUse(oldTable)
 	for _, r := range c.store.records {
 		if r.Kind < kindOrder && !c.applyRecord(r) {
 			c.store.remove(r)

@@ -125,7 +125,7 @@ func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 			c.RunCheckNow(p.TargetCheck)
 		}
 		// An abstention has the same flag as a check that cannot run, which every release knows.
-		b.CannotRunCheck = b.Passed && c.abstainsFromReturn(p, now)
+		b.CannotRunCheck = p.isUnverified() || b.Passed && c.abstainsFromReturn(p, now)
 		b.Passed = p.lastResult == health.Up
 		if recent {
 			c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
@@ -137,6 +137,10 @@ func (c *Core) handlePollAnswer(from *peer, b Ballot, now time.Time) {
 	p := c.findCheck(b.Probe)
 	if p == nil {
 		return
+	}
+	// A peer that cannot verify the server abstains, but its pass does show that the server is alive.
+	if b.Passed && p.verification.hasFailedEarly && p.verdictStatus() != health.Down {
+		b.CannotRunCheck = false
 	}
 	c.handleInquiryAnswer(p, b, now)
 	if p.openPoll != nil && p.openPoll.round == b.Round {
@@ -173,6 +177,10 @@ func (c *Core) tallyPoll(v *poll, now time.Time) {
 	yes, no, awaited := c.countVotes(v, now)
 	yieldsToPass := no+awaited > 0 && p.doesFailureYieldToPass()
 	isVetoed := !v.proposesUp && (yieldsToPass || c.mayOlderReleaseUndoFailure(v, now))
+	// An unverified pass yields to any failure, which may rest on an answer.
+	//
+	// BUG(tls): So one director with a broken path keeps an unverified server from coming up.
+	isVetoed = isVetoed || v.proposesUp && p.isUnverified() && no+awaited > 0
 	isClose := yes <= no+awaited && no <= yes+awaited
 	winsTie := yes == no && isVoter && v.proposesUp && c.doesPassWinTie(p)
 	isOutvoted := yes <= no && !winsTie

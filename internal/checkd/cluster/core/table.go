@@ -62,7 +62,7 @@ func (c *Core) recomputeEntries(now time.Time) {
 		if s.HasOnePrimary {
 			c.updateChoice(s, now)
 		}
-		e := s.GuardedEntry(&c.state, c.unconfirmedFailures, now)
+		e := c.useUnverifiedAsLastResort(s, s.GuardedEntry(&c.state, c.unconfirmedFailures, now), now)
 		s.serversInUse = serverCount{}
 		if s.hasLocallyFailingCheck {
 			s.serversInUse = c.handleMissedServers(s, &e)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"saru/health"
 	"saru/internal/base/printable"
@@ -11,70 +12,91 @@ import (
 )
 
 // A check keeps its secret from a server whose certificate it cannot verify. Such a run shows that
-// the server is alive, and nothing more. It takes no server out, and it brings none back that is out
-// for a wrong answer, such as a replica.
+// the server is alive, and nothing more. It takes no server out, it has no vote against a director
+// that got an answer, and it brings no server back that is in doubt, such as a replica. Servers in
+// doubt get clients only while their service has no other.
 
 // A verification is what this director knows of the certificate of a check's server.
 type verification struct {
 	// failureCause is why the latest run could not verify the certificate, or "".
 	failureCause string
-	// failedRuns counts the latest failures in a row.
-	failedRuns int
-	// wasSeenDead is true if the server is out for a failure that came before its certificate.
-	wasSeenDead bool
-	// wasOutOfUse is true if the check began while the kernel used only other servers of the service.
-	wasOutOfUse bool
+	// hasFailedEarly is true if the latest run has failed before the server was verified.
+	hasFailedEarly bool
+	// isInDoubt is true if the server may answer wrongly: since it was last in use, it has done so,
+	// or it has been out for a reason that this director has not seen.
+	isInDoubt bool
 }
 
 func (s *checkState) isUnverified() bool { return s.verification.failureCause != "" }
 
+func (s *checkState) staysOutUnverified() bool {
+	return s.isUnverified() && s.verification.isInDoubt && s.verdictStatus() != health.Up && !s.findsPrimary()
+}
+
 // recordVerification notes what a run has shown of the certificate. It turns r into a pass if
 // the server is unverified, and may be used all the same.
 func (c *Core) recordVerification(p *checkState, r *CheckResult) {
-	v, isUp := &p.verification, p.verdictStatus() == health.Up
+	v, stayedOut := &p.verification, p.staysOutUnverified()
 	v.failureCause = ""
-	if r.Status == health.Down {
-		v.failedRuns++
-		v.wasSeenDead = !r.IsServerVerified && (isUp || v.wasSeenDead || v.failedRuns >= p.Check.Fall)
-		return
+	v.hasFailedEarly = r.Status == health.Down && !r.IsServerVerified
+	switch {
+	case r.Status == health.Down && r.IsServerVerified:
+		v.isInDoubt = true
+	case r.Status == health.Up, p.verdictStatus() == health.Up:
+		v.isInDoubt = false
+	case r.IsServerUnverified && p.lastResult == health.Up && p.consecutiveLostPolls >= maxLostPolls:
+		v.isInDoubt = true
 	}
-	v.failedRuns = 0
-	if isUp {
-		v.wasSeenDead = false
+	if r.IsServerUnverified {
+		v.failureCause = r.Cause
+		if c.doesUnverifiedRunPass(p) {
+			r.Status = health.Up
+			r.Cause = ""
+		} else {
+			// Single failures must not add up to a fall over the days.
+			p.tracker.ResetCounts()
+		}
 	}
-	if !r.IsServerUnverified {
-		return
-	}
-	v.failureCause = r.Cause
-	if c.doesUnverifiedRunPass(p) {
-		r.Status = health.Up
-		r.Cause = ""
-	} else {
-		// Single failures must not add up to a fall over the days.
-		p.tracker.ResetCounts()
+	if stayedOut || p.staysOutUnverified() {
+		for _, u := range p.dependentServers {
+			c.invalidateEntry(u.service)
+		}
 	}
 }
 
 func (c *Core) doesUnverifiedRunPass(p *checkState) bool {
-	switch {
-	case p.findsPrimary():
-		// Only the answer to the login tells a primary from a standby.
-		return false
-	case p.verdictStatus() == health.Up, p.verification.wasSeenDead:
-		return true
-	case p.verdictStatus() == health.Down:
-		return false
+	// A drain explains why the kernel had no weight for a server.
+	isExcused := func(u dependentServer) bool {
+		drained, forced := c.state.Orders(u.member())
+		return forced == health.Up || drained && p.verdictStatus() == health.Unknown
 	}
-	isDrained := func(u dependentServer) bool {
-		drained, _ := c.state.Orders(u.member())
-		return drained
-	}
-	return !p.verification.wasOutOfUse || slices.ContainsFunc(p.dependentServers, isDrained)
+	// Only the answer to the login tells a primary from a standby.
+	return !p.findsPrimary() && (!p.verification.isInDoubt || slices.ContainsFunc(p.dependentServers, isExcused))
 }
 
-// markServersOutOfUse finds the checks without a verdict whose servers an earlier run of checkd, or
-// an earlier check, has taken out. oldTable is the table before the configuration, and empty at the start.
-func (c *Core) markServersOutOfUse(oldTable health.Table) {
+// useUnverifiedAsLastResort returns the entry e of s, or, if that uses no server, one in which the
+// servers that stay out unverified count as up.
+func (c *Core) useUnverifiedAsLastResort(s *serviceState, e health.Entry, now time.Time) health.Entry {
+	if slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Weight > 0 && r.Reason != health.FallenBack }) {
+		return e
+	}
+	state := c.state
+	state.Verdicts = map[health.TargetCheckID]health.Verdict{}
+	for _, server := range s.Servers {
+		for _, p := range server.Probes {
+			state.Verdicts[p.ID] = c.state.Verdicts[p.ID]
+			if c.checksByID[p.ID].staysOutUnverified() {
+				state.Verdicts[p.ID] = health.Verdict{Status: health.Up}
+			}
+		}
+	}
+	return s.GuardedEntry(&state, c.unconfirmedFailures, now)
+}
+
+// doubtServersOutOfUse finds the checks without a verdict whose servers an earlier run of checkd, or an
+// earlier check, has taken out. Where the kernel shows nothing, it doubts the servers that may be replicas.
+// oldTable is the table before the configuration, and empty at the start.
+func (c *Core) doubtServersOutOfUse(oldTable health.Table) {
 	oldEntries := make(map[health.ServiceID]*health.Entry, len(oldTable))
 	for i := range oldTable {
 		oldEntries[oldTable[i].ID] = &oldTable[i]
@@ -87,17 +109,18 @@ func (c *Core) markServersOutOfUse(oldTable health.Table) {
 		return len(oldTable) > 0
 	}
 	for _, s := range c.services {
-		if !c.hadTrafficInKernel(s) {
-			continue
-		}
+		hadTraffic := c.hadTrafficInKernel(s)
 		for _, server := range s.Servers {
 			m := health.Member{Service: s.ID, Server: server.Addr}
-			// A backup is out of use however well it is.
-			if c.state.Adopted[m] > 0 || server.Tier > 0 || isNew(m) {
+			// A backup is out of use however well it is, and so is a server without weight.
+			if c.state.Adopted[m] > 0 || server.Tier > 0 || server.Weight == 0 || isNew(m) {
 				continue
 			}
 			for _, configured := range server.Probes {
-				c.checksByID[configured.ID].verification.wasOutOfUse = true
+				p := c.checksByID[configured.ID]
+				if p.verdictStatus() == health.Unknown && (hadTraffic || checkspec.JudgesAnswer(p.Check)) {
+					p.verification.isInDoubt = true
+				}
 			}
 		}
 	}
@@ -107,7 +130,8 @@ func (c *Core) markServersOutOfUse(oldTable health.Table) {
 type UnverifiedServers struct {
 	// Addrs has an address for each such check.
 	Addrs []netip.Addr
-	// FirstCause names the first such check, and says what is wrong with the certificate.
+	// FirstCause names the first such check, and says what is wrong with the certificate. It also
+	// names the first server that stays out.
 	FirstCause string
 }
 
@@ -120,6 +144,9 @@ func (c *Core) findUnverifiedServers() (found UnverifiedServers) {
 			found.FirstCause = fmt.Sprintf("check %s of %v: %s", p.Check.Name, p.Target.Addr(), p.verification.failureCause)
 		}
 		found.Addrs = append(found.Addrs, p.Target.Addr())
+	}
+	if count, first := c.countChecks((*checkState).staysOutUnverified); count > 0 {
+		found.FirstCause += fmt.Sprintf("; %v stays out because it cannot be verified, unless its service has no other server or you run 'checkd force up'", first.Target.Addr())
 	}
 	return found
 }

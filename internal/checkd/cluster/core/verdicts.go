@@ -347,6 +347,10 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 	}
 	if v.Status != p.verdictStatus() {
 		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown, p.mayFailNormally()})
+		// A peer that fails a server which is alive here may have got a wrong answer.
+		if v.Status == health.Down && !p.verification.hasFailedEarly {
+			p.verification.isInDoubt = true
+		}
 		p.resetPolls()
 		p.inquiry = inquiry{}
 		p.otherServerProof = otherServerProof{}

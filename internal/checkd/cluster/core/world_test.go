@@ -27,6 +27,8 @@ type world struct {
 	dead map[netip.AddrPort]bool
 	// full has the databases that refuse the check's login for lack of a free connection.
 	full []netip.AddrPort
+	// replicas has the servers that answer wrongly, once they are verified.
+	replicas []netip.AddrPort
 	// output is the output of every run of a check.
 	output    string
 	checkRuns int
@@ -54,6 +56,8 @@ type director struct {
 	frozen bool
 	// unable is true if the director cannot run checks.
 	unable bool
+	// cannotVerify is true if the director can verify no server's certificate.
+	cannotVerify bool
 	// failsReloads is true if the director's reloads fail at the last step.
 	failsReloads bool
 	misses       func(netip.AddrPort) bool
@@ -266,6 +270,10 @@ func (w *world) runCheck(d *director, p *health.TargetCheck, requested bool) {
 		r.Status, r.Cause, r.IsServerFull = health.Down, "too many clients", true
 	} else if w.dead[p.Target] {
 		r.Status, r.Cause = health.Down, "connection refused"
+	} else if d.cannotVerify {
+		r.Status, r.Cause, r.IsServerUnverified = health.Unknown, "unknown authority", true
+	} else if slices.Contains(w.replicas, p.Target) {
+		r.Status, r.Cause, r.IsServerVerified = health.Down, "status 503", true
 	}
 	isSilentPass := passesBySilence && r.Status == health.Up
 	r.DidServerAnswer = !d.unable && takes == time.Millisecond && !isSilentPass
