@@ -1,7 +1,6 @@
 package syncd
 
 import (
-	"cmp"
 	"fmt"
 	"net/url"
 	"os"
@@ -22,10 +21,8 @@ type legacyMark struct {
 }
 
 func newLegacyMark(s *settings.Settings, node string) legacyMark {
-	// systemd names the folder of StateDirectory in this variable.
-	dir := cmp.Or(os.Getenv("STATE_DIRECTORY"), "/var/lib/saru")
 	return legacyMark{
-		path: filepath.Join(dir, "legacy-closed-"+url.PathEscape(node)),
+		path: settings.LegacyMarkPrefix() + url.PathEscape(node),
 		text: fmt.Sprintf("%x %s\n", s.Keys.DeriveSeed("legacy mark", 8), s.ControlSocket),
 	}
 }

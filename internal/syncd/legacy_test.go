@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/syncd/settings"
 	"saru/test/lib/fixture/sourcetest"
+	"saru/test/lib/fixture/syncdtest"
 	"saru/test/lib/testnet"
 )
 
@@ -44,6 +45,12 @@ func newMigratingPair(t *testing.T) migratingPair {
 	return p
 }
 
+// holdVirtualIP does what keepalived does on its master.
+func (p migratingPair) holdVirtualIP(i int) {
+	p.run(i, "ip", "link", "add", "lan", "type", "veth")
+	p.run(i, "ip", "address", "add", syncdtest.VIP.Addr().String(), "dev", "lan")
+}
+
 // hasLegacyState reports whether the socket and the status agree that the protocol is open, or closed.
 func (p migratingPair) hasLegacyState(i int, isOpen bool) bool {
 	st := p.status(i)
@@ -74,9 +81,15 @@ func TestLegacySyncIsOpenOnlyForMigrationAndTheWayBack(t *testing.T) {
 	p.awaitLegacy(0, false)
 	p.awaitLegacy(1, false)
 
+	p.holdVirtualIP(0)
 	must(t, os.Remove(p.saruSocket))
 	p.expectLegacyStays(0, false, "while only saru is stopped")
 	p.stop(1)
+	p.awaitLegacy(0, true)
+	// This syncd has never seen saru.
+	p.stop(0)
+	p.start(0)
+	p.awaitSynced(0)
 	p.awaitLegacy(0, true)
 	p.start(1)
 	p.awaitLegacy(0, false)
@@ -90,10 +103,12 @@ func TestLegacySyncStaysClosedWhilePeerIsDown(t *testing.T) {
 	p.stop(1)
 	testnet.Await(t, "d1 misses d2", func() bool { return len(p.status(0).UnheardPeers) > 0 })
 	p.expectLegacyStays(0, false, "while d2 is down")
+	p.run(0, "ip", "address", "add", syncdtest.VIP.Addr().String(), "dev", "lo")
+	must(t, os.Remove(p.saruSocket))
+	p.expectLegacyStays(0, false, "while d2 is down and saru is stopped")
 
 	// After a reboot, syncd starts before saru.
 	p.stop(0)
-	must(t, os.Remove(p.saruSocket))
 	p.start(0)
 	p.awaitSynced(0)
 	p.expectLegacyStays(0, false, "after a restart while d2 is down")

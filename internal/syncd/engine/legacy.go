@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -46,7 +45,7 @@ type LegacyMark interface {
 // legacy protocol does not repair losses. Each director sends only its own connections. Legacy
 // records are never sent back.
 //
-// The link is open only while it is needed: see legacyNeed.
+// The link is open only while it is needed: see isLinkNeeded.
 type LegacyBridge struct {
 	settings.Legacy
 	engine        *Engine
@@ -55,9 +54,10 @@ type LegacyBridge struct {
 	localServices serviceAllowlist
 	ready         chan struct{}
 
-	mark   LegacyMark
-	need   legacyNeed
-	isOpen atomic.Bool
+	mark LegacyMark
+	// hasMigrated is true once all listed directors have run syncd together.
+	hasMigrated bool
+	isOpen      atomic.Bool
 	// hasFailedToReopen keeps the log to one line for each series of attempts.
 	hasFailedToReopen bool
 
@@ -80,8 +80,8 @@ func NewLegacyBridge(e *Engine, s settings.Legacy) *LegacyBridge {
 // SetLink sets the transport, which is closed, and opens it unless the mark is set. Call it before Run.
 func (b *LegacyBridge) SetLink(l LegacyLink, mark LegacyMark) error {
 	b.link, b.mark = l, mark
-	b.need.hasMigrated = mark.IsSet()
-	if b.need.hasMigrated {
+	b.hasMigrated = mark.IsSet()
+	if b.hasMigrated {
 		return nil
 	}
 	b.isOpen.Store(true)
@@ -134,14 +134,7 @@ func (b *LegacyBridge) awaitNeed(ctx context.Context, want bool) bool {
 			// An update may have been on its way into the queue when the link was closed.
 			b.discardQueued()
 		}
-		hadMigrated := b.need.hasMigrated
-		isNeeded := b.need.update(b.engine.hearsAllListedPeers(), b.engine.hasSaruSocket(), time.Now())
-		if b.need.hasMigrated && !hadMigrated {
-			if err := b.mark.Set(); err != nil {
-				b.log.Warn("cannot store that legacy sync is closed, so each start opens it until all directors are heard; remove [legacy]", "err", err)
-			}
-		}
-		if isNeeded == want {
+		if b.isLinkNeeded() == want {
 			return true
 		}
 	}
@@ -167,7 +160,7 @@ func (b *LegacyBridge) reopenLink() {
 	}
 	b.hasFailedToReopen = false
 	b.isOpen.Store(true)
-	b.log.Warn("legacy sync is open again, for the way back to keepalived: saru was stopped here, and another director runs no syncd")
+	b.log.Warn("legacy sync is open again, for the way back to keepalived: a virtual IP is here without saru, and another director runs no syncd")
 }
 
 // Ready is closed when mirroring starts. That can be before a slow startup scan has ended, because a

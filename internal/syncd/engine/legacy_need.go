@@ -3,49 +3,75 @@ package engine
 import (
 	"errors"
 	"io/fs"
+	"net"
+	"net/netip"
 	"os"
 	"time"
+
+	"saru/internal/syncd/source"
 )
 
-const (
-	// legacyNeedPollInterval is how often the bridge decides whether its link must be open.
-	legacyNeedPollInterval = 500 * time.Millisecond
-	// saruStopDelay tells a stop of saru from a restart.
-	saruStopDelay = 2 * time.Second
-)
+// legacyNeedPollInterval is how often the bridge decides whether its link must be open.
+const legacyNeedPollInterval = 500 * time.Millisecond
 
-// A legacyNeed decides when the kernel's protocol, which has no key, is spoken.
+// isLinkNeeded decides when the kernel's protocol, which has no key, is spoken.
 //
-//	open ── every listed director runs syncd ──▶ closed ◀──────────────────────────────┐
-//	                                               └─ saru was stopped here, and a ──▶ open while
-//	                                                  listed director's syncd is gone   both hold
+//	open ── every listed director runs syncd ──▶ closed ◀──────────────────────────────────┐
+//	                                               └─ a listed director's syncd is ──▶ open while
+//	                                                  gone, and a virtual IP is here   both hold
+//	                                                  without saru
 //
 // The second opening is the way back to keepalived. A silent peer alone opens nothing, because
 // whoever can forge the protocol may be able to silence a peer too.
-type legacyNeed struct {
-	// hasMigrated is true once all listed directors have run syncd together.
-	hasMigrated bool
-	// saruSeenAt is when saru's socket was last there, or zero if this syncd has never seen it.
-	saruSeenAt time.Time
+func (b *LegacyBridge) isLinkNeeded() bool {
+	e := b.engine
+	if !e.hearsAllListedPeers() {
+		return !b.hasMigrated || e.synced.Load() && !e.hasSaruSocket() && holdsVirtualIP(e.services.Load())
+	}
+	if !b.hasMigrated {
+		b.hasMigrated = true
+		if err := b.mark.Set(); err != nil {
+			b.log.Warn("cannot store that legacy sync is closed, so each start opens it until all directors are heard; remove [legacy]", "err", err)
+		}
+	}
+	return false
 }
 
-// update takes the present facts, and reports whether the link must be open.
-func (n *legacyNeed) update(doAllRunSyncd, hasSaruSocket bool, now time.Time) bool {
-	if hasSaruSocket {
-		n.saruSeenAt = now
-	}
-	if doAllRunSyncd {
-		n.hasMigrated = true
+// holdsVirtualIP reports whether a service's address is on an interface that can carry VRRP. On lo
+// and on dummy interfaces, which have no multicast, such addresses stay for good.
+func holdsVirtualIP(services *source.Services) bool {
+	if services == nil {
 		return false
 	}
-	wasSaruStopped := !n.saruSeenAt.IsZero() && now.Sub(n.saruSeenAt) >= saruStopDelay
-	return !n.hasMigrated || wasSaruStopped
+	held := map[netip.Addr]bool{}
+	// After an error the link stays closed, and the next poll tries again.
+	interfaces, _ := net.Interfaces()
+	for _, link := range interfaces {
+		if link.Flags&net.FlagMulticast == 0 {
+			continue
+		}
+		addrs, _ := link.Addrs()
+		for _, addr := range addrs {
+			prefix, _ := netip.ParsePrefix(addr.String())
+			held[prefix.Addr()] = prefix.IsValid()
+		}
+	}
+	for target := range services.Targets {
+		if held[target.Virtual.Addr()] {
+			return true
+		}
+	}
+	return false
 }
 
 // hearsAllListedPeers is false without a list, as with multicast.
 func (e *Engine) hearsAllListedPeers() bool {
+	// This comes first, because findUnheardPeers finds none before the engine is synced.
+	if !e.synced.Load() {
+		return false
+	}
 	unheard, _ := e.findUnheardPeers(e.listPeers())
-	return e.synced.Load() && e.hasListedPeers() && len(unheard) == 0
+	return e.hasListedPeers() && len(unheard) == 0
 }
 
 func (e *Engine) hasListedPeers() bool {

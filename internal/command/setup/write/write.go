@@ -5,6 +5,7 @@ package write
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
+	mirror "saru/internal/syncd/settings"
 )
 
 // Files puts the files and their drop-in into place, or prints them in a dry run. update is nil
@@ -40,6 +42,13 @@ func Files(ctx context.Context, o request.Options, m *machine.Machine, out reque
 	if !o.DryRun {
 		if err := configdir.Restrict(o.ConfigDir()); err != nil {
 			out.PrintLabelled("note", configdir.DescribeRestrictError(err))
+		}
+	}
+	if !o.DryRun && !runsSaru {
+		// The mark of an earlier migration would keep [legacy] closed during a new one.
+		marks, _ := filepath.Glob(mirror.LegacyMarkPrefix() + "*")
+		for _, mark := range marks {
+			os.Remove(mark)
 		}
 	}
 	recordInputs(o, inputsDigest, files)

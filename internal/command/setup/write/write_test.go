@@ -138,3 +138,19 @@ func must(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestConversionForgetsAnEarlierMigration(t *testing.T) {
+	s := setuptest.NewSite(t)
+	state := t.TempDir()
+	// A site's test is parallel, and so cannot use t.Setenv.
+	must(t, os.Setenv("STATE_DIRECTORY", state))
+	defer os.Unsetenv("STATE_DIRECTORY")
+	mark, from := filepath.Join(state, "legacy-closed-d1"), filepath.Join(state, "ldirectord.cf")
+	must(t, os.WriteFile(mark, nil, 0o600))
+	must(t, os.WriteFile(from, []byte("virtual=10.97.0.100:80\n\treal=10.97.0.21:80 gate\n\tchecktype=connect\n"), 0o600))
+	_, err := s.Run(0, setup.Command{ConvertFrom: from, Peers: request.ListFlag{"10.97.0.1"}})
+	must(t, err)
+	if _, err := os.Stat(mark); err == nil {
+		t.Error("the mark is still there")
+	}
+}
