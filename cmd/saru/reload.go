@@ -28,6 +28,7 @@ Other directors keep their configuration; 'saru push' changes all of them.`,
 	pid := cmd.Flags().Int("pid", 0, cli.PIDFlagHelp)
 	cmd.MarkFlagsMutuallyExclusive("json", "pid")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		cli.RestrictEditedFiles(cmd, f)
 		if cmd.Flags().Changed("pid") {
 			return cli.ReloadOneDaemon(cmd, func() (*control.Client, error) { return newControlClient(f) }, *pid)
 		}

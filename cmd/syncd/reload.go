@@ -19,6 +19,7 @@ daemons.`,
 	}
 	pid := cmd.Flags().Int("pid", 0, cli.PIDFlagHelp)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		cli.RestrictEditedFiles(cmd, f)
 		return cli.ReloadOneDaemon(cmd, func() (*control.Client, error) { return newControlClient(f) }, *pid)
 	}
 	return cmd

@@ -18,3 +18,13 @@ func TestRefusalFailsTheReloadOfAUnit(t *testing.T) {
 		}
 	}
 }
+
+// The daemons and their reload commands see /etc read-only.
+func TestReloadOfAUnitHidesTheFiles(t *testing.T) {
+	for _, daemon := range []string{"saru", "syncd", "checkd"} {
+		unit, err := os.ReadFile("../../packaging/systemd/" + daemon + ".service")
+		if err != nil || !regexp.MustCompile(`(?m)^ExecReload=-\+\S+ restrict-files$`).Match(unit) {
+			t.Errorf("%s.service hides no file at a reload: %v", daemon, err)
+		}
+	}
+}

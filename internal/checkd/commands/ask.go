@@ -166,6 +166,7 @@ when it changes. 'saru reload' reloads all three daemons.`,
 	}
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		cli.RestrictEditedFiles(c, d.Flags)
 		var now api.Configuration
 		if err := d.call(c.Context(), "/reload", struct{}{}, &now); err != nil {
 			return err

@@ -188,7 +188,7 @@ func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 	// is ignored, one that is caught has its usual effect on the programs that the daemon runs.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	if err := private.RestrictConfigFiles(f.ConfigPath); err != nil {
-		log.Warn("other users can read a file that may hold secrets; run 'chmod o=' on it", "err", err)
+		log.Warn(readableFileWarning, "err", err)
 	}
 	go program.ReapOrphans(ctx)
 	err = p.Run(ctx, log, f, func() {

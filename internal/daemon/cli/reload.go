@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/base/private"
 	"saru/internal/config"
 	"saru/internal/daemon/control"
 	"saru/internal/daemon/older"
@@ -13,6 +14,16 @@ import (
 
 // PIDFlagHelp describes the flag --pid of the commands that reload.
 const PIDFlagHelp = "for service managers: reload only this `process`, by SIGHUP if it does not have the control socket"
+
+// RestrictEditedFiles hides the configuration from other users before a reload, because an edit may
+// have added a secret.
+func RestrictEditedFiles(cmd *cobra.Command, f *Flags) {
+	if err := private.RestrictConfigFiles(f.ConfigPath); err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %v\n", readableFileWarning, err)
+	}
+}
+
+const readableFileWarning = "other users can read a file that may hold secrets; run 'chmod o=' on it"
 
 // ReloadOneDaemon reloads the daemon that connect leads to, and prints the result.
 //
