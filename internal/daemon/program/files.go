@@ -2,11 +2,14 @@ package program
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 )
@@ -33,7 +36,8 @@ func (c Command) checkOwnershipAs(user *syscall.Credential) error {
 	}
 	// Without a working folder no relative path can be run.
 	dir, _ := syscall.Getwd()
-	f := fileFinder{dir: dir, searchPath: c.searchPath()}
+	f := fileFinder{dir: dir, variables: map[string]string{}}
+	f.assign(c.environment()...)
 	f.addCommand(c.Args)
 	for _, path := range f.paths {
 		if err := checkPath(path); err != nil {
@@ -43,25 +47,21 @@ func (c Command) checkOwnershipAs(user *syscall.Credential) error {
 	return nil
 }
 
-// searchPath returns the program's PATH.
-func (c Command) searchPath() (path string) {
-	for _, v := range c.environment() {
-		if value, isPath := strings.CutPrefix(v, "PATH="); isPath {
-			path = value
-		}
-	}
-	return path
-}
-
 var (
 	shellPattern       = regexp.MustCompile(`^(a|ba|da|k|z)?sh$`)
 	interpreterPattern = regexp.MustCompile(`^(python|perl|ruby|php|node|lua|tclsh|expect)[\d.]*$`)
 	// shellTextOptionPattern matches -c, also beside other letters.
 	shellTextOptionPattern = regexp.MustCompile(`^-[a-z]*c[a-z]*$`)
+	// codeOptionPattern matches an interpreter's option for code or a module, as in "perl -ne" and "python -m".
+	codeOptionPattern = regexp.MustCompile(`^-([a-z]*[cem]|[a-z]+E)$`)
 	// optionValuePattern matches a word that may be an option's value, and is hardly code.
 	optionValuePattern = regexp.MustCompile(`^[\w.:=-]*$`)
 	// wrappers run the program that follows their own arguments.
-	wrappers = strings.Fields("busybox chrt env flock ionice nice nohup setsid stdbuf sudo taskset timeout")
+	wrappers = strings.Fields("busybox chrt env flock ionice nice nohup runuser setsid stdbuf su sudo taskset timeout")
+	// shellWrappers also take a shell's text behind -c.
+	shellWrappers = strings.Fields("flock runuser su")
+	// suValueOptionPattern matches the options of su and runuser whose value is no user.
+	suValueOptionPattern = regexp.MustCompile(`^(-[a-z]*[cgGsw]|--command|--group|--shell)$`)
 	// sudoUserPattern matches the option by which sudo gives root's rights up.
 	sudoUserPattern = regexp.MustCompile(`^(-[A-Za-z]*u|--user)`)
 )
@@ -69,7 +69,9 @@ var (
 // A fileFinder lists the files whose code a command line runs: the program, its interpreter, and what
 // the line hands to a shell, an interpreter or a wrapper. It does not look into scripts.
 type fileFinder struct {
-	dir, searchPath string
+	dir string
+	// variables has the environment, and what the command line has assigned so far.
+	variables map[string]string
 	// paths are absolute and not cleaned, because ".." may follow a link.
 	paths []string
 }
@@ -84,7 +86,7 @@ func (f *fileFinder) addCommand(words []string) {
 	}
 	// A script may name itself as its interpreter.
 	if !slices.Contains(f.paths, path) {
-		f.paths = append(f.paths, path)
+		f.addFiles(path)
 		line, _ := readFirstLine(path)
 		if interpreter, isScript := bytes.CutPrefix(line, []byte("#!")); isScript {
 			f.addCommand(strings.Fields(string(interpreter)))
@@ -94,22 +96,40 @@ func (f *fileFinder) addCommand(words []string) {
 	case shellPattern.MatchString(name):
 		f.addShellArgs(args)
 	case interpreterPattern.MatchString(name):
+		if i := slices.IndexFunc(args, codeOptionPattern.MatchString); i >= 0 {
+			args = args[:i]
+		}
 		f.addScript(args)
+	case strings.HasSuffix(name, "awk") && slices.Contains(args, "-f"):
+		f.addScript(args[slices.Index(args, "-f"):])
+	case name == "run-parts" && len(args) > 0:
+		f.addFiles(args[len(args)-1] + "/*")
+	case (name == "su" || name == "runuser") && namesOtherUser(args):
 	case slices.Contains(wrappers, name):
 		f.addWrapped(name, args)
 	}
 }
 
-// addScript adds the first argument that names a file. Behind code or a module, files are mere data.
+// addFiles adds a file, and all that it matches as a pattern.
+func (f *fileFinder) addFiles(pattern string) {
+	// A malformed pattern is a plain name.
+	matches, _ := filepath.Glob(f.makeAbsolute(pattern))
+	f.paths = append(append(f.paths, f.makeAbsolute(pattern)), matches...)
+}
+
+// addScript adds the first argument that names a file, and the folders of modules before it. Behind
+// code or a script, files are mere data.
 func (f *fileFinder) addScript(args []string) {
 	for _, arg := range args {
-		_, err := os.Lstat(f.makeAbsolute(arg))
-		isOption := strings.HasPrefix(arg, "-")
+		info, err := os.Stat(f.makeAbsolute(arg))
 		switch {
-		case !isOption && (err == nil || filepath.IsAbs(arg)):
-			f.paths = append(f.paths, f.makeAbsolute(arg))
+		case strings.HasPrefix(arg, "-"):
+		case err == nil && info.IsDir():
+			f.addFiles(arg)
+		case err == nil, filepath.IsAbs(arg):
+			f.addFiles(arg)
 			return
-		case arg == "-m", !isOption && !optionValuePattern.MatchString(arg):
+		case !optionValuePattern.MatchString(arg):
 			return
 		}
 	}
@@ -121,54 +141,113 @@ func (f *fileFinder) addShellArgs(args []string) {
 		f.addScript(args)
 		return
 	}
-	text, parameters := args[i+1], args[i+2:]
+	f.addShellText(args[i+1], args[i+2:])
+}
+
+// addShellText follows the text of "sh -c". parameters begins with $0.
+func (f *fileFinder) addShellText(text string, parameters []string) {
+	for i, value := range parameters {
+		f.variables[strconv.Itoa(i)] = value
+	}
 	for _, c := range SplitShellText(text) {
-		if len(c.Words) == 0 {
+		var words []string
+		for _, word := range c.Words {
+			switch {
+			case word == "$@" && len(parameters) > 0:
+				words = append(words, parameters[1:]...)
+			// A variable may hold a program with its arguments.
+			case len(words) == 0 && strings.HasPrefix(word, "$"):
+				words = strings.Fields(f.expand(word))
+			default:
+				words = append(words, f.expand(word))
+			}
+		}
+		before := maps.Clone(f.variables)
+		for _, assignment := range c.Assignments {
+			f.assign(f.expand(assignment))
+		}
+		if len(words) == 0 {
 			continue
 		}
-		switch name, rest := c.Words[0], c.Words[1:]; {
+		switch name, rest := words[0], words[1:]; {
 		case name == "cd" && len(rest) == 1:
 			f.dir = f.makeAbsolute(rest[0])
 		case name == ".", name == "source":
 			f.addScript(rest)
+		case name == "command":
+			f.addCommand(rest)
 		// A conversion runs an edited copy of the script in $0 in this way.
 		case name == "eval" && strings.Contains(text, "$0"):
 			f.addScript(parameters[:min(1, len(parameters))])
-		case name == "$0":
-			f.addCommand(parameters)
-		case (name == "$1" || name == "$@") && len(parameters) > 1:
-			f.addCommand(parameters[1:])
+		case c.Input != "" && shellPattern.MatchString(filepath.Base(name)) && !slices.ContainsFunc(rest, shellTextOptionPattern.MatchString):
+			f.addCommand(append(words, f.expand(c.Input)))
 		default:
-			f.addCommand(c.Words)
+			f.addCommand(words)
+		}
+		f.variables = before
+	}
+}
+
+// assign takes words such as NAME=value.
+func (f *fileFinder) assign(words ...string) {
+	for _, word := range words {
+		if name, value, isAssignment := strings.Cut(word, "="); isAssignment {
+			f.variables[name] = value
 		}
 	}
+}
+
+// expand replaces the variables that are known.
+func (f *fileFinder) expand(word string) string {
+	return os.Expand(word, func(name string) string { return cmp.Or(f.variables[name], "$"+name) })
 }
 
 // addWrapped takes the first argument that can name a program.
 func (f *fileFinder) addWrapped(wrapper string, args []string) {
 	for i, arg := range args {
-		isRootNamed := i+1 < len(args) && args[i+1] == "root"
-		if wrapper == "sudo" && sudoUserPattern.MatchString(arg) && !isRootNamed {
-			return
-		}
-		// flock's first path is its lock.
-		if isExecutable(f.findProgram(arg)) || filepath.IsAbs(arg) && wrapper != "flock" {
+		rest := args[i+1:]
+		_, err := os.Stat(arg)
+		// flock creates its lock.
+		isMissingProgram := filepath.IsAbs(arg) && err != nil && wrapper != "flock"
+		switch {
+		case isExecutable(f.findProgram(arg)), isMissingProgram:
 			f.addCommand(args[i:])
 			return
+		case len(rest) == 0:
+		case wrapper == "sudo" && sudoUserPattern.MatchString(arg) && rest[0] != "root":
+			return
+		case slices.Contains(shellWrappers, wrapper) && shellTextOptionPattern.MatchString(arg):
+			f.addShellText(rest[0], nil)
+			return
+		case wrapper == "env" && arg == "-C":
+			f.dir = f.makeAbsolute(rest[0])
+		default:
+			f.assign(arg)
 		}
 	}
+}
+
+// namesOtherUser reports whether su or runuser gives root's rights up.
+func namesOtherUser(args []string) bool {
+	for i, arg := range args {
+		isValue := i > 0 && suValueOptionPattern.MatchString(args[i-1])
+		if !strings.HasPrefix(arg, "-") && !isValue {
+			return arg != "root"
+		}
+	}
+	return false
 }
 
 // findProgram returns "" for a name that is not in PATH, such as a builtin of the shell, and for
 // one whose beginning only a shell knows, such as $HOME/check.
 func (f *fileFinder) findProgram(name string) string {
-	if strings.IndexAny(name, "$~<") == 0 {
+	if strings.IndexAny(name, "$~") == 0 {
 		return ""
 	}
 	if strings.Contains(name, "/") {
 		return f.makeAbsolute(name)
 	}
-	for _, dir := range filepath.SplitList(f.searchPath) {
+	for _, dir := range filepath.SplitList(f.variables["PATH"]) {
 		if path := f.makeAbsolute(filepath.Join(dir, name)); isExecutable(path) {
 			return path
 		}

@@ -110,9 +110,35 @@ func TestScriptBehindAShellOrAWrapperIsRefusedToo(t *testing.T) {
 	}
 }
 
+func TestScriptBehindAVariableOrAnOptionIsRefusedToo(t *testing.T) {
+	need.Root(t)
+	dir := newScriptDir(t, "chown 4242 bin/check; for p in perl awk su runuser flock run-parts; do cp /bin/true $p; done")
+	for _, text := range []string{
+		"PATH=DIR/bin:$PATH check",
+		"export PATH=DIR/bin:$PATH; check",
+		"env PATH=DIR/bin check",
+		"env -C DIR/bin ./check",
+		"D=DIR; ${D}/bin/check",
+		`C="DIR/bin/check -x"; $C`,
+		"command DIR/bin/check",
+		"sh -e <DIR/bin/check",
+		`for f in /bin/true DIR/bin/*; do "$f"; done`,
+		"case a in a) DIR/bin/check;; esac",
+		"DIR/flock DIR/lock -c 'true; DIR/bin/check'",
+		"DIR/perl -I /usr DIR/bin/check",
+		"DIR/run-parts DIR/bin",
+		"DIR/awk -v a=1 -f DIR/bin/check",
+		"DIR/su -c 'DIR/bin/check -x'",
+		"DIR/su - root -c 'DIR/bin/check -x'",
+		"DIR/runuser -u root -- DIR/bin/check",
+	} {
+		expectOutcome(t, Command{Args: []string{"sh", "-c", strings.ReplaceAll(text, "DIR", dir)}}, dir, "bin/check")
+	}
+}
+
 func TestAnotherUsersFileMayBeDataOrRunWithoutRootsRights(t *testing.T) {
 	need.Root(t)
-	dir := newScriptDir(t, "chown 4242 bin bin/check; printf '#!/bin/sh\\necho ran\\n' >sudo; chmod 755 sudo; cp sudo runuser; cp sudo perl")
+	dir := newScriptDir(t, "chown 4242 bin bin/check; printf '#!/bin/sh\\necho ran\\n' >sudo; chmod 755 sudo; for p in runuser su perl awk; do cp sudo $p; done")
 	script := dir + "/bin/check"
 	t.Chdir(dir + "/bin")
 	for _, c := range []Command{
@@ -122,6 +148,17 @@ func TestAnotherUsersFileMayBeDataOrRunWithoutRootsRights(t *testing.T) {
 		{Args: []string{"sh", "-c", `cat "$0"`, script}},
 		{Args: []string{"sh", "-c", "echo ran; $NOTHING/bin/true"}},
 		{Args: []string{dir + "/perl", "-lne", "exit !/ran/", script}},
+		{Args: []string{"sh", "-c", "grep $(echo ran) " + script}},
+		{Args: []string{"sh", "-c", "grep `echo ran` " + script}},
+		{Args: []string{"bash", "-c", "grep -f <(echo ran) " + script}},
+		{Args: []string{"sh", "-c", "command -v " + script + "; echo ran"}},
+		{Args: []string{"sh", "-c", "for f in " + dir + "/bin/*; do cat $f; done"}},
+		{Args: []string{"sh", "-c", "sh -c cat <" + script}},
+		{Args: []string{"env", "-C", dir + "/bin", "echo", "ran"}},
+		{Args: []string{dir + "/perl", "-ne", "print", script}},
+		{Args: []string{dir + "/awk", "/ran/", script}},
+		{Args: []string{dir + "/su", "-s", "/bin/sh", "-c", script, "nobody"}},
+		{Args: []string{dir + "/su", "-", "nobody", "-c", script}},
 		{Args: []string{dir + "/perl", "-m", "json.tool", script}},
 		{Args: []string{"sh", dir + "/sudo", script}},
 		{Args: []string{dir + "/sudo", "-u", "nobody", script}},
@@ -153,10 +190,10 @@ func TestOnlyAStaffGroupWithoutMembersIsTrusted(t *testing.T) {
 func TestShellTextIsSplitIntoCommands(t *testing.T) {
 	got := SplitShellText("#!/bin/sh\nif ! A='1 2' a \\\n \"b $(c d)\" 2>&1 >'/e f' | g#h; then i=`j`; fi # k\n")
 	want := []SimpleCommand{
+		{Words: []string{"a", "b $()"}, Assignments: []string{"A=1 2"}, Redirections: []string{"1", "/e f"}},
 		{Words: []string{"c", "d"}},
-		{Words: []string{"a", "b $(c d)"}, Assignments: []string{"A=1 2"}, Redirections: []string{"1", "/e f"}},
 		{Words: []string{"g#h"}},
-		{Assignments: []string{"i="}},
+		{Assignments: []string{"i=$()"}},
 		{Words: []string{"j"}},
 	}
 	if !reflect.DeepEqual(got, want) {

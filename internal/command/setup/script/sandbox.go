@@ -62,26 +62,16 @@ func (in Inspector) CheckWorksInSandbox(words []string) bool {
 }
 
 func shellTextWorksInSandbox(text string) bool {
-	// bash writes a here-document to a file.
-	if strings.Contains(text, "<<") {
-		return false
-	}
-	for _, c := range program.SplitShellText(text) {
+	commands := program.SplitShellText(text)
+	for _, c := range commands {
 		assignsFile := slices.ContainsFunc(c.Assignments, func(a string) bool { return namesFile(a) && !searchPathPattern.MatchString(a) })
 		opensFile := slices.ContainsFunc(c.Redirections, func(target string) bool { return !sandboxedRedirectionPattern.MatchString(target) })
-		switch {
-		case assignsFile, opensFile, slices.ContainsFunc(c.Words[min(len(c.Words), 1):], namesFile):
-			return false
-		// The rest of a test follows the substitution in it, as in: [ $(pgrep -c nginx) -eq 0 ].
-		case len(c.Words) == 0, testOperatorPattern.MatchString(c.Words[0]):
-		case !WorksInSandbox(c.Words):
+		if assignsFile || opensFile || len(c.Words) > 0 && !WorksInSandbox(c.Words) {
 			return false
 		}
 	}
-	return true
+	return len(commands) > 0
 }
-
-var testOperatorPattern = regexp.MustCompile(`^(-\w+|[!=]?=|\]\]?)$`)
 
 func namesFile(word string) bool {
 	return strings.Contains(pidFilePattern.ReplaceAllString(word, ""), "/") && !sandboxedPathPattern.MatchString(word)
