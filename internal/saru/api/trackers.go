@@ -15,8 +15,8 @@ const (
 	// TrackerIdle is a tracker with owner_only or primary that fails on a standby, as it should. So is
 	// a positive weight that prefers the other host of a database pair.
 	TrackerIdle = "idle"
-	// TrackerRefused is a command that is not run as root, because another user can replace it. It
-	// moves no clients.
+	// TrackerRefused is a command that has passed, and is no longer run as root because another user can
+	// replace it. It still counts as passing. A refused command without an earlier result is TrackerFailing.
 	TrackerRefused = "refused"
 )
 

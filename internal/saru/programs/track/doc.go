@@ -13,8 +13,8 @@
 //
 //   - Each tracker runs once in the process, however many shares it concerns.
 //   - A tracker has at most one check under way. A check that hangs fails at each interval.
-//   - A command that is refused, because another user can replace it, changes no state and is reported. Without
-//     an earlier result it counts as passing, unless it asks for the primary.
+//   - A command that is refused, because another user can replace it, is reported and keeps its earlier result.
+//     Without one it fails, but closes no director unless it asks for the primary.
 //   - A reload does not disturb an unchanged tracker, and a changed one keeps its state.
 //   - No text has a command's arguments or its output, which may hold secrets.
 //   - Nothing here blocks the engine: the shares fetch the faults when they have changed.

@@ -170,7 +170,7 @@ func (s *Set) DependsOnOwner() bool {
 // failsOnlyForOwner reports whether the tracker fails in a way that is no fault on a standby.
 func (t *tracker) failsOnlyForOwner() bool {
 	_, withdraws := t.state.weigh(&t.config)
-	return t.config.IsOwnerOnly && t.state.phase == phaseFailing && !withdraws
+	return t.config.IsOwnerOnly && t.state.phase == phaseFailing && !withdraws && !t.state.last.isRefused
 }
 
 // showsRoleLocked reports whether a tracker only withholds its positive weight from one host of a database

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )
 
@@ -77,6 +78,35 @@ func TestSharedFailureCountsBesideAnotherOne(t *testing.T) {
 		s.record(s.trackers[1], result{passed: !isFlagSet})
 		if faults, _ := s.Faults(1); faults[0].Degrades() != isFlagSet {
 			t.Errorf("the flag is set: %t, and the page's fault is %+v", isFlagSet, faults[0])
+		}
+	}
+}
+
+func TestRefusedTrackerRanksBelowAPassAndClosesNobody(t *testing.T) {
+	refused := result{isRefused: true, isInconclusive: true, obstacle: obstacle{cause: "is refused"}}
+	passed := result{passed: true}
+	for _, c := range []struct {
+		tracker settings.Tracker
+		results []result
+		effect  fault.Effect
+		points  int
+	}{
+		{settings.Tracker{Effect: settings.TrackClose}, []result{refused, refused}, fault.EffectFailTracker, 0},
+		{settings.Tracker{Effect: settings.TrackDegrade}, []result{refused}, fault.EffectFailTracker, 0},
+		{settings.Tracker{Effect: settings.TrackWarn, Weight: 50}, []result{refused}, fault.EffectWarn, 0},
+		{settings.Tracker{Effect: settings.TrackWarn, Weight: -50, IsOwnerOnly: true}, []result{refused}, fault.EffectWarn, -50},
+		{settings.Tracker{Effect: settings.TrackClose}, []result{refused, {}}, fault.EffectWithdraw, 0},
+		// A deployment reaches the running directors at different moments, and must move nothing.
+		{settings.Tracker{Effect: settings.TrackClose}, []result{passed, refused}, fault.EffectWarn, 0},
+		{settings.Tracker{Effect: settings.TrackWarn, Weight: 50}, []result{passed, refused}, fault.EffectWarn, 50},
+		{settings.Tracker{Effect: settings.TrackClose}, []result{{}, refused}, fault.EffectWithdraw, 0},
+	} {
+		s := newSetOf(slog.New(slog.DiscardHandler), []settings.Tracker{c.tracker})
+		for _, r := range c.results {
+			s.record(s.trackers[0], r)
+		}
+		if faults, _ := s.Faults(1); len(faults) == 0 || faults[0].Effect() != c.effect || s.Weights(1).Sum != c.points {
+			t.Errorf("%+v gives %+v and %+v", c, faults, s.Weights(1))
 		}
 	}
 }

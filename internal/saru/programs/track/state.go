@@ -67,13 +67,10 @@ type state struct {
 func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bool) {
 	s.last = r
 	s.isLastCurrent = true
-	// All directors may refuse the same program, so that is no failure. Only a pass shows a primary, though.
-	if r.isRefused && !t.IsPrimary {
+	// A deployment may reach all running directors, each at another moment, so an earlier result stands.
+	// Only a pass shows a primary, though.
+	if r.isRefused && !t.IsPrimary && s.phase != phasePending {
 		s.contraryResults = 0
-		if s.phase == phasePending {
-			s.phase = phasePassing
-			s.since = now
-		}
 		return false
 	}
 	next := phasePassing
@@ -131,6 +128,8 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 			// The engine withdraws the director by rule M10.
 			f.Harm = fault.HarmUnproven
 			f.Impact = "the virtual IP would not follow the primary there"
+		case t.Effect == settings.TrackClose && s.lastFailure.isRefused:
+			// All directors may refuse the same program, so this one only ranks below those that pass.
 		case t.Effect == settings.TrackClose, withdraws:
 			f.Harm = fault.HarmTotal
 			f.Impact = "a director takes no clients"

@@ -8,6 +8,7 @@ import (
 
 	"saru/internal/saru/api"
 	"saru/test/lib/need"
+	"saru/test/lib/released"
 	"saru/test/lib/sarulab"
 )
 
@@ -39,13 +40,34 @@ func TestRefusedTrackerKeepsTheShareUntilItRuns(t *testing.T) {
 	l.StartEach()
 	d2.Await(sarulab.IsServedBy("d1"))
 	d1.AwaitStatusText("tracker shop is not run as root")
-	d1.Await(sarulab.HasTracker("shop", api.TrackerRefused))
-	d2.AwaitHealth(1, sarulab.HasProblem("tracker_setup", "d2"))
+	d2.AwaitHealth(1, sarulab.HasProblem("tracker_setup", "d1", "d2"))
 	expectNoRun(t, ran)
 
 	l.Must(os.Chown(script, 0, 0))
-	d1.Await(sarulab.HasTracker("shop", api.TrackerFailing))
-	d2.Await(sarulab.HasTracker("shop", api.TrackerFailing))
+	d1.AwaitStatusText("exits with status 1")
+	d2.AwaitStatusText("exits with status 1")
+}
+
+// In an upgrade the standby is the first to refuse the script that asks for the primary.
+func TestReleasedDirectorWithAPassOutranksARefusedOne(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	old := released.Binaries(t, released.Newest).Saru
+	for name, key := range map[string]string{"close": "effect = 'close'", "weight": "weight = 50"} {
+		t.Run(name, func(t *testing.T) {
+			l := sarulab.New(t, 2, "")
+			l.EditConfig("[share]", "[share]\nmode = 'single'\nprefer = ['d1']\npriorities = [110, 100]")
+			d1, d2 := l.Nodes[0], l.Nodes[1]
+			refused, _ := writeOthersScript(l, "exit 1")
+			tracker := "[[track]]\nname = 'shop'\ntimeout = '1m'\n" + key + "\ncommand = "
+			d1.AppendTrackerConfig(tracker + "'" + refused + "'")
+			d2.AppendTrackerConfig(tracker + "'true'")
+			d1.Start()
+			d1.Await(sarulab.IsServedBy("d1"))
+			d2.StartProgram(old)
+			d1.Await(sarulab.IsServedBy("d2"))
+		})
+	}
 }
 
 // With invert, a refusal that counted as a failure of the command would make a primary.
