@@ -18,6 +18,7 @@
 //	resources.go  a worker starts and stops the resources, once no other director claims them
 //	claim.go      announces this director's claim, and waits for the others' to end
 //	status.go     interprets the "status" of a resource; pure
+//	mark.go       remembers across a restart which resources may be running
 //	launch.go     runs one program, and records its outcome
 //	faults.go     reports failures to the table of faults
 package notify

@@ -175,10 +175,15 @@ func (m *fakeHost) expectFaults(want ...string) {
 
 // simulate runs test beside a Notifier. The resource "leftover" runs from the start.
 func simulate(t *testing.T, n settings.Notify, test func(m *fakeHost)) {
+	simulateIn(t, t.TempDir(), n, test)
+}
+
+// simulateIn is simulate with a folder that stands for /run/saru.
+func simulateIn(t *testing.T, runDir string, n settings.Notify, test func(m *fakeHost)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &fakeHost{T: t, running: map[string]bool{"leftover": true}, stopping: make(chan struct{})}
 		n.Timeout = time.Second
-		share := &settings.Share{NodeName: "d1", Weight: 90, Notify: n}
+		share := &settings.Share{NodeName: "d1", Weight: 90, Notify: n, ControlSocket: runDir + "/saru.sock"}
 		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, share, m, newPlainDirector(share))
 		m.runCommand = m.runFakeProgram
 		m.director.RoleDelay = func() (d time.Duration) {

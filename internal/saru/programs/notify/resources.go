@@ -144,10 +144,12 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 		} else if g.queryStatus(ctx, c, script) == statusRunning {
 			continue
 		}
+		g.setRunningMark(script, true)
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
 			if program.IsRefused(err) {
 				// Nothing has run. The stop would be refused too, and keep all others from starting the resource.
 				g.scriptsNeedingStop = neededStop
+				g.setRunningMark(script, neededStop > g.scriptsStarted)
 			}
 			if g.startSettings.ElectsOwner() {
 				g.setStartFailed(program.NameForLog(script[0]))
@@ -171,6 +173,7 @@ func (g *resourceGroup) stop(ctx context.Context, c statusChange, keep int) erro
 		g.unfinishedStopAt = 0
 		switch err := g.runAndRecordOutcome(ctx, c, script, "stop"); {
 		case err == nil:
+			g.setRunningMark(script, false)
 		// The work may go on without the script, as a job of systemd does, and many scripts'
 		// status says "not running" meanwhile.
 		case isUnfinished(err):
@@ -189,6 +192,11 @@ func (g *resourceGroup) stop(ctx context.Context, c statusChange, keep int) erro
 func (g *resourceGroup) queryStatus(ctx context.Context, c statusChange, script []string) resourceStatus {
 	r, err := g.runProgram(ctx, c, script, "status")
 	status := parseStatus(r, err)
+	// A standby that never ran the resource must not keep the owner from starting it.
+	if program.IsRefused(err) && !g.hasRunningMark(script) {
+		return statusStopped
+	}
+	g.setRunningMark(script, status != statusStopped)
 	if status == statusUnknown {
 		g.log.Warn("notify: the status of a resource is unknown, so it may be running", "resource", program.NameForLog(script[0]), "exit", r.ExitStatus, "err", err)
 	}

@@ -40,10 +40,6 @@ var (
 
 // parseStatus interprets a run of "status". err is the error of program.Command.Run.
 func parseStatus(r program.Result, err error) resourceStatus {
-	// This is like a script that is not executable, below.
-	if program.IsRefused(err) {
-		return statusStopped
-	}
 	if err != nil {
 		return statusUnknown
 	}

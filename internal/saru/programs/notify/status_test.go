@@ -103,3 +103,40 @@ func TestResourceIsStartedAfterAKilledStop(t *testing.T) {
 		m.expect("app start", taken)
 	})
 }
+
+func (m *fakeHost) refusePrograms() {
+	m.runCommand = func(program.Command, context.Context) (program.Result, error) {
+		return program.Result{ExitStatus: -1}, &program.RefusedError{Path: "/app", Who: "user 1000"}
+	}
+}
+
+func TestRefusedResourceIsClaimedAfterARestartOnlyIfItMayRun(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		before func(m *fakeHost)
+		mayRun bool
+	}{
+		{"never started", func(*fakeHost) {}, false},
+		{"started", func(m *fakeHost) { m.expect("app start", taken) }, true},
+		{"stopped", func(m *fakeHost) { m.expect("app start", taken); m.expect("app stop", released) }, false},
+		{"start refused", func(m *fakeHost) { m.refusePrograms(); m.expect("", taken) }, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runDir := t.TempDir()
+			simulateIn(t, runDir, onlyResource("app"), func(m *fakeHost) {
+				c.before(m)
+				m.refusePrograms()
+				close(m.stopping)
+			})
+			simulateIn(t, runDir, settings.Notify{}, func(m *fakeHost) {
+				m.refusePrograms()
+				m.reload(onlyResource("app"))
+				time.Sleep(time.Hour)
+				if m.ClaimsResources() != c.mayRun {
+					m.Errorf("claims the resource: %t", m.ClaimsResources())
+				}
+				close(m.stopping)
+			})
+		})
+	}
+}
