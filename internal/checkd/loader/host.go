@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"saru/health"
 	"saru/internal/checkd/loader/keepalived"
@@ -37,6 +38,40 @@ func OSHost() Host {
 	}
 }
 
+// maxWaitForFile is how long a load waits for the disk that has a program.
+const maxWaitForFile = 2 * time.Second
+
+// limitWaiting returns a Host that finds nothing wrong with any file once a disk has stalled. A hung
+// mount then cannot block a start or a reload, and each run of a program tests its files anyway.
+func (h Host) limitWaiting() Host {
+	hasStalled := false
+	if inspect := h.InspectScript; inspect != nil {
+		h.InspectScript = func(name, user string) keepalived.ScriptAccess {
+			return callUnlessStalled(&hasStalled, func() keepalived.ScriptAccess { return inspect(name, user) })
+		}
+	}
+	if check := h.CheckOwnership; check != nil {
+		h.CheckOwnership = func(words []string, user string) error {
+			return callUnlessStalled(&hasStalled, func() error { return check(words, user) })
+		}
+	}
+	return h
+}
+
+func callUnlessStalled[T any](hasStalled *bool, f func() T) (result T) {
+	if *hasStalled {
+		return result
+	}
+	done := make(chan T, 1)
+	go func() { done <- f() }()
+	select {
+	case result = <-done:
+	case <-time.After(maxWaitForFile):
+		*hasStalled = true
+	}
+	return result
+}
+
 // RemarkOnRefusal adds a task if a daemon would not run a command as root.
 func (h Host) RemarkOnRefusal(report *settings.Report, at settings.FileLine, words []string, user string) {
 	if h.CheckOwnership == nil || len(words) == 0 {
@@ -47,9 +82,14 @@ func (h Host) RemarkOnRefusal(report *settings.Report, at settings.FileLine, wor
 	}
 }
 
-// RemarkOnRefusedPrograms does so for all checks and alerts of a file.
+// RemarkOnRefusedPrograms does so for each distinct command and user of a file's checks and alerts.
 func (h Host) RemarkOnRefusedPrograms(report *settings.Report, f *settings.File) {
+	isTested := map[[2]string]bool{}
 	remark := func(at settings.FileLine, line, user string) {
+		if isTested[[2]string{line, user}] {
+			return
+		}
+		isTested[[2]string{line, user}] = true
 		// The validation reports a line that cannot be split.
 		words, _ := health.SplitCommand(line)
 		h.RemarkOnRefusal(report, at, words, user)

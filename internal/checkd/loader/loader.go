@@ -82,7 +82,8 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	if format == "" && l.IsOffline {
 		format = FormatTOML
 	}
-	f, err := l.parse(name, format, text, &report)
+	host := l.chooseHost()
+	f, err := l.parse(name, format, text, host, &report)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +122,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 		RemarkOnGeneralRules(f, r.Services, f.Start, &report)
 	}
 	if !f.ReplacesVRRP {
-		l.chooseHost().RemarkOnRefusedPrograms(&report, f)
+		host.RemarkOnRefusedPrograms(&report, f)
 	}
 	r.FileRemarks = report.ListRemarks()
 	r.Remarks = printable.Strings(r.FileRemarks)
@@ -139,7 +140,7 @@ func (l *Loader) readNonEmpty(name string) ([]byte, error) {
 	return text, err
 }
 
-func (l *Loader) parse(name, format string, text []byte, report *settings.Report) (*settings.File, error) {
+func (l *Loader) parse(name, format string, text []byte, host Host, report *settings.Report) (*settings.File, error) {
 	report.DirectorIDs = l.DirectorIDs
 	f := &settings.File{Start: settings.FileLine{File: name}, IsImporting: l.IsImporting, ReplacesVRRP: l.ReplacesVRRP}
 	switch format {
@@ -148,7 +149,7 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 	case FormatLdirectord:
 		ldirectord.Read(f, name, text, report)
 	case FormatKeepalived:
-		keepalived.Read(f, name, text, l.KeepalivedID, l.Files, l.chooseHost().Host, report)
+		keepalived.Read(f, name, text, l.KeepalivedID, l.Files, host.Host, report)
 	case FormatMon:
 		mon.Read(f, name, text, report)
 	default:
@@ -165,7 +166,7 @@ func (l *Loader) chooseHost() Host {
 	if l.IsOffline {
 		return Host{}
 	}
-	return l.Host
+	return l.Host.limitWaiting()
 }
 
 // OSFiles is the machine's file system.

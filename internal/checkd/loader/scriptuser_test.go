@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
+	"time"
 
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/settings"
@@ -70,11 +72,16 @@ func TestAllScriptsKeepTheirUserOrStayLeftOut(t *testing.T) {
 		if c.script == "" {
 			c.script = "/check"
 		}
-		want := strings.Repeat(c.want+",", 4) + c.want
-		if c.want == leftOut {
-			want = ""
-		}
 		for _, l := range []Loader{{Host: host}, {Host: host, IsImporting: true}, {Host: host, IsImporting: true, ReplacesVRRP: true}} {
+			want := strings.Repeat(c.want+",", 4) + c.want
+			switch {
+			case c.want == leftOut && l.IsImporting:
+				want = ""
+			case c.want == leftOut:
+				// A daemon that dropped the check would give clients to dead servers.
+				named := strings.ReplaceAll(c.user, " ", ":")
+				want = strings.Repeat(named+",", 4) + named
+			}
 			users, remarks := loadScripts(t, l, c.globals, c.script, c.user)
 			if strings.Join(users, ",") != want || strings.Contains(remarks, settings.TaskPrefix) != (c.task != "") || !strings.Contains(remarks, c.task) {
 				t.Errorf("%+v gives the users %q, and\n%s", c, users, remarks)
@@ -114,9 +121,41 @@ func TestRightsOfRealFilesDecide(t *testing.T) {
 		if err := errors.Join(os.Chmod(dir, c.dirMode), os.Chmod(script, c.mode)); err != nil {
 			t.Fatal(err)
 		}
-		users, remarks := loadScripts(t, Loader{Host: OSHost()}, c.globals, script, c.user)
+		users, remarks := loadScripts(t, Loader{Host: OSHost(), IsImporting: true}, c.globals, script, c.user)
 		if len(users) > 0 != c.runs || strings.Contains(remarks, settings.TaskPrefix) != (c.task != "") || !strings.Contains(remarks, c.task) {
 			t.Errorf("%+v gives the users %q, and\n%s", c, users, remarks)
 		}
+	}
+}
+
+func TestHungDiskDoesNotBlockTheLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		host := Host{
+			RequireUser: func(string) error { return nil },
+			InspectScript: func(string, string) (a keepalived.ScriptAccess) {
+				time.Sleep(time.Hour)
+				return a
+			},
+			CheckOwnership: func([]string, string) error {
+				time.Sleep(time.Hour)
+				return nil
+			},
+		}
+		start := time.Now()
+		if users, _ := loadScripts(t, Loader{Host: host}, "", "/check", ""); len(users) != 5 || time.Since(start) > 3*time.Second {
+			t.Errorf("got the users %q after %v", users, time.Since(start))
+		}
+		time.Sleep(time.Hour)
+	})
+}
+
+func TestEachCommandIsTestedOnce(t *testing.T) {
+	calls := 0
+	host := Host{CheckOwnership: func([]string, string) error {
+		calls++
+		return nil
+	}}
+	if loadScripts(t, Loader{Host: host}, "", "/check", ""); calls != 1 {
+		t.Errorf("%d tests", calls)
 	}
 }

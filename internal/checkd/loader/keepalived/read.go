@@ -147,8 +147,9 @@ func (r *reader) readAlerts(virtual *Statement, reals []*Statement) (all []*sett
 	return all
 }
 
-// decideScriptUser returns the user of the script that n names. It reports false, with a task, if
-// keepalived has refused the script. One whose named user is unknown stays: it cannot run here, and
+// decideScriptUser returns the user of the script that n names. A conversion leaves out a script that
+// keepalived has refused. A daemon keeps it, because its server would otherwise count as up; package program
+// decides whether root may run it. A script whose named user is unknown always stays: it cannot run here, and
 // this director then follows the verdicts of those that have the user.
 func (r *reader) decideScriptUser(n *Statement, namedUser string) (user string, runs bool) {
 	words, err := health.SplitCommand(n.Arg(0))
@@ -168,11 +169,11 @@ func (r *reader) decideScriptUser(n *Statement, namedUser string) (user string, 
 	if rights.Refusal == "" || rights.IsNamedUserUnknown {
 		return rights.User, true
 	}
-	nextStep := "reload checkd"
-	if r.file.IsImporting {
-		nextStep = "convert again"
+	if !r.file.IsImporting {
+		r.Taskf(n.At, "keepalived would not run %s: %s; checkd tries it as %s until you %s and reload checkd", n.Name, rights.Refusal, cmp.Or(namedUser, "root"), rights.Remedy)
+		return namedUser, true
 	}
-	r.Taskf(n.At, "%s is not taken: %s; to run it, %s and %s", n.Name, rights.Refusal, rights.Remedy, nextStep)
+	r.Taskf(n.At, "%s is not taken: %s; to run it, %s and convert again", n.Name, rights.Refusal, rights.Remedy)
 	return "", false
 }
 

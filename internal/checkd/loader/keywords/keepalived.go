@@ -40,7 +40,7 @@ var keepalivedSections = []section{
 	{"global_defs", "global_defs", false, []row{
 		converted("notification_email[] notification_email_from smtp_server smtp_alert_checker", "`[mail]` and alerts in checkd.toml, and `[share.notify]` in saru.toml"),
 		converted("script_user", "`user` of all scripts, trackers, checks and alerts; the default is `keepalived_script` if that user exists"),
-		converted("enable_script_security", "a script that keepalived refused is left out, with a TO DO; the daemons [never run as root](notify.md#who-may-change-a-program) what others can change"),
+		converted("enable_script_security", "a conversion leaves out a script that keepalived refused, with a TO DO; the daemons [never run as root](notify.md#who-may-change-a-program) what others can change"),
 		converted("set_supplementary_groups", "a script always has its user's groups; without the keyword, a user with several groups gets a TO DO"),
 		harmless("router_id lvs_id", "a director is identified by its host name"),
 		harmless("smtp_connect_timeout", "checkd has its own timeout for mail"),
@@ -61,7 +61,7 @@ var keepalivedSections = []section{
 			nftables_ipvs_priority nftables_ipvs_start_fwmark`, "they are options of another keyword, and that keyword gets a note"),
 		namedIf(IfMailed, "smtp_helo_name", "the mail server is greeted with the host name; allow that name there"),
 		namedIf(IfMailed, "no_email_faults", "the role FAULT is mailed like the others"),
-		taskIf(IfScripts, "umask", "under systemd scripts get the umask 077; if others must read their files, call `umask` in the scripts"),
+		taskIf(IfScripts, "umask", "under systemd scripts get the umask 077, unless saru-notify.conf ends with another `UMask=`; if others must read their files, call `umask` in the scripts"),
 		task("startup_script shutdown_script", "move it to `ExecStartPre=` or `ExecStopPost=` in the daemons' units"),
 		task("notify_fifo", "nothing writes to the FIFO; use `notify.run` in saru.toml and alerts in checkd.toml"),
 		taskIf(IfServices, "lvs_notify_fifo", "nothing writes to the FIFO; use an alert that runs a program"),
