@@ -21,6 +21,7 @@ services:
   checkd:
     <<: *common
     command: [checkd, run]
+    # A check or an alert with a user also needs SETUID, SETGID and KILL, and an /etc/passwd with that user.
     cap_add: [NET_ADMIN, NET_RAW]
 
   syncd:

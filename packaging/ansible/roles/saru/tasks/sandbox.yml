@@ -11,6 +11,8 @@
       [ ! -e {{ saru_drop_in }} ] || [ -e {{ saru_backup }}/unsandboxed ] || exit 0
       touch {{ saru_backup }}/unsandboxed
       printf '%s\n' "$drop_in" >{{ saru_backup }}/drop-in
+      grep -Eq '^#?resources *=' /etc/saru/saru.toml ||
+        printf '%s\n' '# As under keepalived, other users cannot read the files that scripts create.' UMask=0077 >>{{ saru_backup }}/drop-in
       install -D -m 644 {{ saru_backup }}/drop-in {{ saru_drop_in }}
       systemctl daemon-reload
       echo lifted

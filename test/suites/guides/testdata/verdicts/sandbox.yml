@@ -17,7 +17,8 @@
     - ansible.builtin.shell: echo "{{ request }}" >>/etc/saru/saru.toml; cp /etc/saru/saru.toml {{ saru_backup }}
     - ansible.builtin.import_role: {name: saru, tasks_from: sandbox}
     - ansible.builtin.assert: {that: saru_sandbox is changed}
-    - ansible.builtin.shell: cmp {{ playbook_dir }}/roles/saru/files/saru-notify.conf {{ saru_drop_in }} && grep daemon-reload /run/commands
+    - ansible.builtin.shell: head -n -2 {{ saru_drop_in }} | cmp {{ playbook_dir }}/roles/saru/files/saru-notify.conf && grep daemon-reload /run/commands
+    - ansible.builtin.shell: tail -n 1 {{ saru_drop_in }} | grep -x UMask=0077
 
     - ansible.builtin.import_role: {name: saru, tasks_from: restore}
       ignore_errors: true
