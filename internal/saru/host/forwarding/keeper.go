@@ -11,11 +11,9 @@ import (
 	"sync"
 
 	"github.com/google/nftables"
-	"github.com/vishvananda/netlink"
 
 	"saru/internal/desired"
 	"saru/internal/kernel/nftable"
-	"saru/internal/kernel/nl"
 	"saru/internal/kernel/sysctl"
 	"saru/internal/saru/settings"
 )
@@ -57,40 +55,12 @@ func NeedOf(s *settings.Share) (n Need) {
 	if in := s.RealServerSide; in != nil {
 		n.ServerInterface = in.Interface
 		n.ServerNetworks = in.Networks
-		// The answers to the real servers' own connections arrive on the clients' interfaces, or on an uplink.
+		// The answers to the real servers' own connections arrive on the clients' interfaces: see also withLinks.
 		for _, device := range append(s.AllInterfaces(), in.Interface) {
 			add(device, in.GatewayAddr)
 		}
 	}
 	n.Interfaces = append(n.Interfaces, s.AllInterfaces()...)
-	return n
-}
-
-// These are addresses that only a default route covers (RFC 5737, RFC 9637).
-var remoteHosts = []netip.Addr{netip.MustParseAddr("203.0.113.255"), netip.MustParseAddr("3fff::1")}
-
-// findUplinks returns the interfaces of the default routes.
-func findUplinks() (names []string) {
-	for _, remote := range remoteHosts {
-		for _, index := range nl.FindRouteLinks(new(netlink.Handle), remote) {
-			// An interface that has just gone has taken its route along.
-			if link, err := netlink.LinkByIndex(index); err == nil {
-				names = append(names, link.Attrs().Name)
-			}
-		}
-	}
-	return names
-}
-
-// withUplinks returns a Need that also covers the interfaces of the default routes.
-func (n Need) withUplinks(uplinks []string) Need {
-	n.Interfaces = slices.Concat(n.Interfaces, uplinks)
-	if len(n.ServerNetworks) > 0 && n.ServerNetworks[0].Addr().Is4() {
-		n.Keys = slices.Clone(n.Keys)
-		for _, device := range uplinks {
-			n.Keys = append(n.Keys, keyIPv4(device))
-		}
-	}
 	return n
 }
 
@@ -102,8 +72,8 @@ type Keeper struct {
 	mu           sync.Mutex
 	table        *nftable.Keeper
 	claimByShare map[int]*claim
-	// uplinks is the last result of findUplinks.
-	uplinks []string
+	// links is as of the last Claim or Found.
+	links hostLinks
 }
 
 type claim struct {
@@ -122,7 +92,7 @@ func (k *Keeper) Claim(share int, n Need) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.claimByShare[share] = &claim{n, sysctl.Claims{Dir: k.dir}}
-	k.uplinks = findUplinks()
+	k.findLinksLocked()
 	return k.restoreLocked()
 }
 
@@ -166,7 +136,7 @@ func (k *Keeper) Wanted() desired.State {
 func (k *Keeper) Found() (desired.State, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.uplinks = findUplinks()
+	k.findLinksLocked()
 	found := desired.State{}
 	for _, key := range k.listNeededKeysLocked() {
 		// A missing interface has a fault of its own.
@@ -204,7 +174,7 @@ func (k *Keeper) restoreLocked() (err error) {
 		if slices.Contains(c.Keys, keyIPv6) {
 			err = errors.Join(err, keepRouterAdvertisements(&c.sysctls))
 		}
-		for _, key := range c.withUplinks(k.uplinks).Keys {
+		for _, key := range c.withLinks(k.links).Keys {
 			err = errors.Join(err, c.sysctls.Set(key, "1"))
 		}
 	}
@@ -214,9 +184,18 @@ func (k *Keeper) restoreLocked() (err error) {
 	return nil
 }
 
+func (k *Keeper) findLinksLocked() {
+	for _, c := range k.claimByShare {
+		if len(c.Keys) > 0 {
+			k.links = findHostLinks()
+			return
+		}
+	}
+}
+
 func (k *Keeper) listNeededKeysLocked() (keys []string) {
 	for _, c := range k.claimByShare {
-		keys = append(keys, c.withUplinks(k.uplinks).Keys...)
+		keys = append(keys, c.withLinks(k.links).Keys...)
 	}
 	return keys
 }
@@ -229,7 +208,7 @@ func (k *Keeper) describeGuardLocked() (g guard) {
 	slices.Sort(g.Keys)
 	g.Keys = slices.Compact(g.Keys)
 	for _, share := range slices.Sorted(maps.Keys(k.claimByShare)) {
-		g.Needs = append(g.Needs, k.claimByShare[share].withUplinks(k.uplinks))
+		g.Needs = append(g.Needs, k.claimByShare[share].withLinks(k.links))
 	}
 	return g
 }

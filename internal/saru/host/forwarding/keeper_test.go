@@ -221,6 +221,64 @@ func TestServersCallOutThroughAThirdInterface(t *testing.T) {
 	}
 }
 
+func TestServersCallIntoAnotherLANOfTheDirector(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		const officeLAN = 4
+		s.claim(1, NeedOf(s.natShare()))
+		office := s.addHost(officeLAN, "eth2", "eth2")
+		s.reconcile()
+		s.expectAnswer("the server calls the office", s.server, office, s.addr(officeLAN, 9))
+		s.client = office
+		s.expectServerHidden("from the office")
+		if s.is4 {
+			s.client = s.container
+			s.expectServerHidden("from a bridge that nobody else routes")
+		}
+	})
+}
+
+// The director that takes over has not seen the connection begin, and the server only receives.
+func TestServersDownloadSurvivesAFailover(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		s.run("sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
+		listen := func(ns testnet.Namespace) (l net.Listener, port uint16) {
+			testnet.MustWithin(s.T, ns, func() (err error) {
+				l, err = net.Listen("tcp", ":0")
+				return err
+			})
+			s.Cleanup(func() { l.Close() })
+			return l, l.Addr().(*net.TCPAddr).AddrPort().Port()
+		}
+		source, sourcePort := listen(s.client)
+		var download net.Conn
+		testnet.MustWithin(s.T, s.server, func() (err error) {
+			download, err = net.Dial("tcp", netip.AddrPortFrom(s.addr(clientLAN, 9), sourcePort).String())
+			return err
+		})
+		defer download.Close()
+		sender, err := source.Accept()
+		if err != nil {
+			s.Fatal(err)
+		}
+		defer sender.Close()
+
+		s.run("sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0")
+		s.claim(1, NeedOf(s.natShare()))
+		sender.Write([]byte{0})
+		download.SetReadDeadline(time.Now().Add(10 * time.Second))
+		if _, err := download.Read(make([]byte, 1)); err != nil {
+			s.Errorf("the download: %v", err)
+		}
+		_, privatePort := listen(s.server)
+		testnet.MustWithin(s.T, s.client, func() error {
+			if c, err := net.DialTimeout("tcp", netip.AddrPortFrom(s.addr(serverLAN, 9), privatePort).String(), 300*time.Millisecond); err == nil {
+				return errors.Join(errors.New("the client has connected to the server"), c.Close())
+			}
+			return nil
+		})
+	})
+}
+
 func TestOtherSharesBridgeIsNoContainersBridge(t *testing.T) {
 	forEachVersion(t, func(s *site) {
 		s.claim(1, s.fullNATNeed())
@@ -306,6 +364,18 @@ func TestBridgedFramesPass(t *testing.T) {
 		s.expectAnswer("a guest on the clients' LAN answers", s.client, s.container, s.addr(clientLAN, 8))
 		s.expectAnswer("the server calls the client", s.server, s.client, s.addr(clientLAN, 9))
 		s.expectServerHidden("from a bridge")
+	})
+}
+
+func TestFramesOfAnUnusedBridgePass(t *testing.T) {
+	need.KernelOptions(t, "BRIDGE_NETFILTER")
+	forEachVersion(t, func(s *site) {
+		s.run("sysctl -qw net.bridge.bridge-nf-call-iptables=1 net.bridge.bridge-nf-call-ip6tables=1")
+		guest := testnet.NewNamespace(s.T)
+		s.run(fmt.Sprintf("ip link add veth1 up master docker0 type veth peer name eth0 netns /proc/%d/fd/%d", os.Getpid(), int(guest)))
+		testnet.RunScript(s.T, guest, fmt.Sprintf("ip link set eth0 up; ip addr add %v dev eth0 nodad", s.onLAN(containerLAN, 8)))
+		s.claim(1, NeedOf(s.natShare()))
+		s.expectAnswer("one guest calls the other", s.container, guest, s.addr(containerLAN, 8))
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"saru/internal/kernel/conntrack"
 	"saru/internal/kernel/nftable"
@@ -45,6 +46,8 @@ func (g guard) describeTable() (content nftable.Content) {
 		content.Sets = append(content.Sets, servers)
 		arrives := matchArrival(n.ServerInterface)
 		forward.Rules = append(forward.Rules, slices.Concat(arrives, v.MatchAddrIn(v.SrcOffset, servers), nftable.Accept()))
+		// A director that takes over has not seen the servers' own connections begin. No such packet opens one.
+		forward.Rules = append(forward.Rules, slices.Concat(v.MatchAddrIn(v.DstOffset, servers), matchTCPAnswer(), nftable.Accept()))
 		// A router on the way to the real servers reports packets that are too large.
 		for _, icmpType := range v.ICMPErrorTypes {
 			forward.Rules = append(forward.Rules, slices.Concat(arrives, v.MatchICMP(icmpType), nftable.Accept()))
@@ -54,7 +57,7 @@ func (g guard) describeTable() (content nftable.Content) {
 	for _, key := range g.Keys {
 		isRelaxed := nftable.IPv6.Match()
 		if key != keyIPv6 {
-			isRelaxed = slices.Concat(nftable.IPv4.Match(), matchArrival(path.Base(path.Dir(key))))
+			isRelaxed = slices.Concat(nftable.IPv4.Match(), matchArrival(deviceOf(key)))
 		}
 		forward.Rules = append(forward.Rules, slices.Concat(isRelaxed, nftable.GoTo(others.Name)))
 	}
@@ -65,29 +68,50 @@ func (g guard) describeTable() (content nftable.Content) {
 // listRulesForOthers drops the packets that no share needs, except for those of containers and guests.
 // Their programs may start after saru, find IPv6 forwarding on, and leave no sign that they need it.
 func (g guard) listRulesForOthers() []nftable.Rule {
-	isFromBridge := nftable.MatchMeta(metaKeyIIFKind, nftable.PadName("bridge")...)
 	// A rule of this host forwards the port, as for a container.
 	rules := []nftable.Rule{slices.Concat(matchPortForward(), nftable.Accept())}
 	var devices []string
 	for _, n := range g.Needs {
 		devices = append(devices, n.Interfaces...)
 	}
+	for _, key := range g.Keys {
+		if key != keyIPv6 {
+			rules = append(rules, slices.Concat(matchBridged(deviceOf(key)), nftable.Accept()))
+		}
+	}
 	slices.Sort(devices)
 	for _, device := range slices.Compact(devices) {
-		// With br_netfilter the hook also sees the frames that stay in a bridge.
-		stays := nftable.MatchMeta(expr.MetaKeyOIFNAME, nftable.PadName(device)...)
-		rules = append(rules, slices.Concat(matchArrival(device), stays, isFromBridge, nftable.Accept()), slices.Concat(matchArrival(device), nftable.Drop()))
+		rules = append(rules, slices.Concat(matchBridged(device), nftable.Accept()), slices.Concat(matchArrival(device), nftable.Drop()))
 	}
-	return append(rules, slices.Concat(isFromBridge, nftable.Accept()), nftable.Drop())
+	return append(rules, slices.Concat(nftable.IPv6.Match(), matchFromBridge(), nftable.Accept()), nftable.Drop())
 }
 
 func matchArrival(device string) nftable.Rule {
 	return nftable.MatchMeta(expr.MetaKeyIIFNAME, nftable.PadName(device)...)
 }
 
+func matchFromBridge() nftable.Rule {
+	return nftable.MatchMeta(metaKeyIIFKind, nftable.PadName("bridge")...)
+}
+
+// matchBridged matches the frames that stay in a bridge, which the hook sees with br_netfilter.
+func matchBridged(device string) nftable.Rule {
+	return slices.Concat(matchArrival(device), nftable.MatchMeta(expr.MetaKeyOIFNAME, nftable.PadName(device)...), matchFromBridge())
+}
+
+// deviceOf is the inverse of keyIPv4.
+func deviceOf(key string) string { return path.Base(path.Dir(key)) }
+
 func matchReply() nftable.Rule {
 	const reply = 1
 	return nftable.Rule{&expr.Ct{Register: 1, Key: expr.CtKeyDIRECTION}, &expr.Cmp{Register: 1, Data: []byte{reply}}}
+}
+
+// matchTCPAnswer matches an ACK to one of the ports from which Linux connects by default.
+func matchTCPAnswer() nftable.Rule {
+	const portOffset, flagsOffset, highPorts, ack = 2, 13, 0x80, 0x10
+	return slices.Concat(nftable.MatchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_TCP),
+		nftable.MatchBytes(expr.PayloadBaseTransportHeader, portOffset, expr.CmpOpGte, highPorts, 0), nftable.MatchBits(flagsOffset, ack, ack))
 }
 
 func matchPortForward() nftable.Rule {
