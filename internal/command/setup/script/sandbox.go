@@ -99,8 +99,8 @@ func findShellLine(words []string) (text string, isShellLine bool) {
 var processTestPattern = regexp.MustCompile(`^(?:killall(?: -q)? (?:-0|-s ?0)(?: -q)? (\w[\w.-]{0,14})|(?:pgrep -x|pkill -0 -x|pkill -x -0) (\w[\w-]{0,14}))$`)
 
 // FindTestedProcess returns NAME if a check means the same as the tracker process = NAME, or else "".
-// user is "" for root.
-func (in Inspector) FindTestedProcess(words []string, user string) string {
+// The check's user does not matter: one who may not signal the process cannot have run the check.
+func (in Inspector) FindTestedProcess(words []string) string {
 	if text, isShellLine := findShellLine(words); isShellLine {
 		commands := program.SplitShellText(text)
 		if len(commands) != 1 || len(commands[0].Words) == 0 || strings.Contains(text, "!") || !shellTextWorksInSandbox(text) {
@@ -110,8 +110,8 @@ func (in Inspector) FindTestedProcess(words []string, user string) string {
 	}
 	tool := nameSystemProgram(words[0])
 	m := processTestPattern.FindStringSubmatch(JoinWords(append([]string{tool}, words[1:]...)))
-	// Another user cannot signal all processes. keepalived left out a check whose program is missing.
-	if m == nil || user != "" && tool != "pgrep" || !in.Machine.FindProgram(words[0]).IsExecutable {
+	// keepalived left out a check whose program is missing.
+	if m == nil || !in.Machine.FindProgram(words[0]).IsExecutable {
 		return ""
 	}
 	// A test for keepalived itself becomes one that always passes, or a task.

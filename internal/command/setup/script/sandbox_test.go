@@ -36,7 +36,7 @@ func TestCommonTrackersKeepTheSandbox(t *testing.T) {
 		{command: "/usr/bin/pgrep -x nginx", user: "nobody", process: "nginx"},
 		{command: "pkill -0 -x nginx", process: "nginx"},
 		// These mean something else than a process of just that name.
-		{command: "killall -0 haproxy", user: "nobody"},
+		{command: "killall -0 haproxy", user: "nobody", process: "haproxy"},
 		{command: "killall -0 haproxy nginx"},
 		{command: "killall -HUP haproxy"},
 		{command: "killall -0 a-name-of-many-letters"},

@@ -181,7 +181,7 @@ func (c *converter) writeScript(tracker *spec.Tracker, t *vrrp.Tracker, g *spec.
 		return false
 	}
 	t.Script.User = user
-	if name := c.FindTestedProcess(t.Script.Words, user); name != "" {
+	if name := c.FindTestedProcess(t.Script.Words); name != "" {
 		tracker.AddKey("process", name)
 	} else {
 		tracker.AddKey("command", c.convertCheckCommand(t))
