@@ -10,7 +10,7 @@ import (
 )
 
 // UnverifiedRemedy says what to do about a server whose certificate a check cannot verify.
-const UnverifiedRemedy = "repair the certificate, or set ca_file or server_name in the check's tls; verify = false there sends the secret to any server"
+const UnverifiedRemedy = "repair the certificate, or set verify = true with ca_file or server_name in the check's tls; verify = false there sends the secret to any server"
 
 // TLSOf returns the TLS settings of a check, or nil if it has none.
 func TLSOf(c *health.Check) *health.TLS {

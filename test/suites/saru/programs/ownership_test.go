@@ -121,7 +121,7 @@ user = "nobody"
 timeout = "1m"
 [[track]]
 name = "signal"
-command = "sh -c 'setpriv --reuid 4242 sleep 1 & until [ $(stat -c %u /proc/$!) = 4242 ]; do sleep .01; done; kill -0 $!'"
+command = "sh -c 'setpriv --reuid 4242 sleep 1 & for i in $(seq 90); do [ $(stat -c %u /proc/$!) = 4242 ] && break; sleep .01; done; [ $i -lt 90 ] && kill -0 $!'"
 timeout = "1m"`)
 	capabilities := strings.ReplaceAll(" "+strings.ToLower(sarulab.UnitValue(t, "CapabilityBoundingSet")), " cap_", ",+")
 	d1.StartNotifying("setpriv", "--no-new-privs", "--bounding-set", "-all"+capabilities)("READY=1")
