@@ -86,13 +86,15 @@ func TestLegacySyncIsOpenOnlyForMigrationAndTheWayBack(t *testing.T) {
 	p.expectLegacyStays(0, false, "while only saru is stopped")
 	p.stop(1)
 	p.awaitLegacy(0, true)
-	// This syncd has never seen saru.
+	p.start(1)
+	p.awaitLegacy(0, false)
+
+	// A syncd that has never seen saru is one beside keepalived's VRRP, whose peer reboots.
+	p.stop(1)
 	p.stop(0)
 	p.start(0)
 	p.awaitSynced(0)
-	p.awaitLegacy(0, true)
-	p.start(1)
-	p.awaitLegacy(0, false)
+	p.expectLegacyStays(0, false, "where saru has never run")
 }
 
 func TestLegacySyncStaysClosedWhilePeerIsDown(t *testing.T) {

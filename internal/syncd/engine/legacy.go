@@ -57,6 +57,8 @@ type LegacyBridge struct {
 	mark LegacyMark
 	// hasMigrated is true once all listed directors have run syncd together.
 	hasMigrated bool
+	// hasSeenSaru tells a way back from a pair that has kept keepalived's VRRP.
+	hasSeenSaru bool
 	isOpen      atomic.Bool
 	// hasFailedToReopen keeps the log to one line for each series of attempts.
 	hasFailedToReopen bool

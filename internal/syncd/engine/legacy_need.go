@@ -19,14 +19,17 @@ const legacyNeedPollInterval = 500 * time.Millisecond
 //	open ── every listed director runs syncd ──▶ closed ◀──────────────────────────────────┐
 //	                                               └─ a listed director's syncd is ──▶ open while
 //	                                                  gone, and a virtual IP is here   both hold
-//	                                                  without saru
+//	                                                  after saru's stop
 //
 // The second opening is the way back to keepalived. A silent peer alone opens nothing, because
 // whoever can forge the protocol may be able to silence a peer too.
 func (b *LegacyBridge) isLinkNeeded() bool {
 	e := b.engine
+	hasSaru := e.hasSaruSocket()
+	b.hasSeenSaru = b.hasSeenSaru || hasSaru
 	if !e.hearsAllListedPeers() {
-		return !b.hasMigrated || e.synced.Load() && !e.hasSaruSocket() && holdsVirtualIP(e.services.Load())
+		wasSaruStopped := b.hasSeenSaru && !hasSaru
+		return !b.hasMigrated || e.synced.Load() && wasSaruStopped && holdsVirtualIP(e.services.Load())
 	}
 	if !b.hasMigrated {
 		b.hasMigrated = true
