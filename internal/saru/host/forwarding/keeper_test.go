@@ -279,6 +279,23 @@ func TestServersDownloadSurvivesAFailover(t *testing.T) {
 	})
 }
 
+// The operator has added the server to checkd.toml alone.
+func TestServerOutsideTheListedNetworksReachesOnlyTheClients(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		share := s.natShare()
+		other := s.addr(serverLAN, 8)
+		share.RealServerSide.Networks = []netip.Prefix{netip.PrefixFrom(other, other.BitLen())}
+		s.claim(1, NeedOf(share))
+		if hasArrived, _ := s.exchange(s.server, s.client, s.addr(clientLAN, 9)); !hasArrived {
+			s.Error("the server's packet does not reach the client")
+		}
+		s.expectServerHidden("beside that server")
+		if hasArrived, _ := s.exchange(s.server, s.container, s.addr(containerLAN, 9)); hasArrived {
+			s.Error("the server reaches a third LAN")
+		}
+	})
+}
+
 func TestOtherSharesBridgeIsNoContainersBridge(t *testing.T) {
 	forEachVersion(t, func(s *site) {
 		s.claim(1, s.fullNATNeed())

@@ -46,6 +46,9 @@ func (g guard) describeTable() (content nftable.Content) {
 		content.Sets = append(content.Sets, servers)
 		arrives := matchArrival(n.ServerInterface)
 		forward.Rules = append(forward.Rules, slices.Concat(arrives, v.MatchAddrIn(v.SrcOffset, servers), nftable.Accept()))
+		for _, device := range n.ReplyInterfaces {
+			forward.Rules = append(forward.Rules, slices.Concat(v.Match(), arrives, matchDeparture(device), nftable.Accept()))
+		}
 		// A director that takes over has not seen the servers' own connections begin. No such packet opens one.
 		forward.Rules = append(forward.Rules, slices.Concat(v.MatchAddrIn(v.DstOffset, servers), matchTCPAnswer(), nftable.Accept()))
 		// A router on the way to the real servers reports packets that are too large.
@@ -90,13 +93,17 @@ func matchArrival(device string) nftable.Rule {
 	return nftable.MatchMeta(expr.MetaKeyIIFNAME, nftable.PadName(device)...)
 }
 
+func matchDeparture(device string) nftable.Rule {
+	return nftable.MatchMeta(expr.MetaKeyOIFNAME, nftable.PadName(device)...)
+}
+
 func matchFromBridge() nftable.Rule {
 	return nftable.MatchMeta(metaKeyIIFKind, nftable.PadName("bridge")...)
 }
 
 // matchBridged matches the frames that stay in a bridge, which the hook sees with br_netfilter.
 func matchBridged(device string) nftable.Rule {
-	return slices.Concat(matchArrival(device), nftable.MatchMeta(expr.MetaKeyOIFNAME, nftable.PadName(device)...), matchFromBridge())
+	return slices.Concat(matchArrival(device), matchDeparture(device), matchFromBridge())
 }
 
 // deviceOf is the inverse of keyIPv4.
