@@ -47,8 +47,8 @@ func TestReleasedRevocationIsUnchanged(t *testing.T) {
 	if _, _, _, err := seal.NewOpener(share.Keys, transport.HeartbeatKeyPurpose).Open(nil, sealed); err != nil {
 		t.Fatal(err)
 	}
-	// After a change of the key, only the seed gives the release's token.
-	share.Keys.Replace(parseKeys(t, seal.NewKey()+"\nseed "+released.Key))
+	// Once another key seals, only the seed gives the release's token.
+	share.Keys.Replace(parseKeys(t, seal.NewKey()+"\n"+released.Key+"\nseed "+released.Key))
 	revoker := newLeaseRevoker(&share, paths, new(atomic.Uint32))
 	revoker.notePeerHeartbeat(0, heartbeat)
 	revoker.revokeEndedLeases(2*heartbeat.Lease, map[membership.NodeID]peerAddresses{

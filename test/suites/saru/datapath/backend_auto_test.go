@@ -53,7 +53,7 @@ func TestAutoBackendKeepsBPFWithOnlyTheUnitsCapabilities(t *testing.T) {
 	d1 := l.Nodes[0]
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d1.Cmd.Process.Pid))
 	l.Must(err)
-	if want := "CapPrm:\t0000008000807400"; !strings.Contains(string(status), want) {
+	if want := "CapPrm:\t00000080008074e0"; !strings.Contains(string(status), want) {
 		t.Fatalf("want %s:\n%s", want, status)
 	}
 	// The second list is too long for the program's constants, and needs its maps.

@@ -240,7 +240,7 @@ func TestInitNamesTheRestartForANewDropIn(t *testing.T) {
 	l, d1, _, _ := sarulab.NewSSHHosts(t)
 	l.Install(d1, "systemctl", "true")
 	l.Write(d1, "/run/systemd/system/.keep", "")
-	l.Write(d1, "/etc/keepalived.conf", "vrrp_instance A {\nadvert_int 0.2\nnotify /bin/true\nvirtual_ipaddress {\n10.9.0.100\n}\n}\n")
+	l.Write(d1, "/etc/keepalived.conf", "vrrp_instance A {\nadvert_int 0.2\nnotify_master \"/bin/mkdir -p /run/master\"\nvirtual_ipaddress {\n10.9.0.100\n}\n}\n")
 	l.Expect(d1, convert+isQuiet+" && rm "+dropIn, 0)
 	l.StartDaemons(d1)
 	l.AwaitHealthy(d1, 1)
