@@ -82,20 +82,20 @@ var (
 		`(?:^|\s)(?:AUTH\w*|LOGIN|PASS\w*|Bearer)\s|://[^/\s]*@`)
 	// switchPattern matches the value of a field that is no secret whatever its name, as in "passing=true".
 	switchPattern = regexp.MustCompile(`=(?:true|false)(?:&|$)`)
-	// harmlessPattern matches ordinary words and headers that the other patterns would take for secrets.
-	harmlessPattern = regexp.MustCompile(`(?im)bypass|keywords?\b|authors?\b|^(?:Host|User-Agent):.*`)
+	// harmlessPattern matches ordinary words, and a Host header, that the other patterns would take for secrets.
+	harmlessPattern = regexp.MustCompile(`(?im)(?:\b|_)bypass|keywords?\b|authors?\b|^Host:[ \t]*[\w.:\[\]-]+`)
 	// longWordPattern matches what is a token if it has a digit.
 	longWordPattern = regexp.MustCompile(`[\w+-]{24,}|[[:alnum:]]{16,}`)
 )
 
 func hasSecretMark(text string) bool {
-	fields := switchPattern.ReplaceAllString(harmlessPattern.ReplaceAllString(text, " "), "&")
+	fields := switchPattern.ReplaceAllString(harmlessPattern.ReplaceAllString(text, "_"), "&")
 	return secretPlaceholderPattern.MatchString(text) || secretMarkPattern.MatchString(fields)
 }
 
 func mayTextBeSecret(text string) bool {
 	hasDigit := func(word string) bool { return strings.ContainsAny(word, "0123456789") }
-	longWords := longWordPattern.FindAllString(harmlessPattern.ReplaceAllString(text, " "), -1)
+	longWords := longWordPattern.FindAllString(harmlessPattern.ReplaceAllString(text, "_"), -1)
 	return hasSecretMark(text) || slices.ContainsFunc(longWords, hasDigit)
 }
 

@@ -18,6 +18,7 @@ func TestOnlyTextsWithTheMarkOfASecretCount(t *testing.T) {
 			"token=abc", "password=x", "a=1&key=b", "auth=b", "api_key=1234", "jsessionid=1A2B", `{"password": "x"}`, "<Password>x</Password>", "t=${token}",
 			"AUTH x\r\n", "*2\r\n$4\r\nauth\r\n$1\r\nx\r\n", "a1 LOGIN ann x\r\n", "USER ann\r\nPASS x\r\n", "Authorization: Basic eDp5", "Cookie: a=b",
 			"t=9f86d081884c7d65", "t=123e4567-e89b-12d3-a456-426614174000", "url=redis://ann:x@db", "bypass_token=x", "apikey=x",
+			"User-Agent: lb-9f86d081884c7d65", "host: db, password: x", "standbyPassword=x", "X-Auth-Bypass-Code: x",
 		},
 	} {
 		for _, text := range texts {
