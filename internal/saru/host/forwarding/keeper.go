@@ -37,9 +37,8 @@ type Need struct {
 	// Under NAT, the real servers in ServerNetworks have the director as their gateway on ServerInterface.
 	ServerInterface string
 	ServerNetworks  []netip.Prefix
-	// ReplyInterfaces are those to which any host on ServerInterface may send. checkd can have servers
-	// that ServerNetworks lacks.
-	ReplyInterfaces []string
+	// ClientInterfaces are those of the virtual addresses.
+	ClientInterfaces []string
 }
 
 // NeedOf returns a Need without keys unless the share has NAT or full NAT.
@@ -58,17 +57,13 @@ func NeedOf(s *settings.Share) (n Need) {
 	if in := s.RealServerSide; in != nil {
 		n.ServerInterface = in.Interface
 		n.ServerNetworks = in.Networks
-		n.ReplyInterfaces = s.AllInterfaces()
-		// If the servers are among the clients, those must not get into the share's other LANs.
-		if slices.Contains(n.ReplyInterfaces, in.Interface) {
-			n.ReplyInterfaces = []string{in.Interface}
-		}
 		// The answers to the real servers' own connections arrive on the clients' interfaces: see also withLinks.
 		for _, device := range append(s.AllInterfaces(), in.Interface) {
 			add(device, in.GatewayAddr)
 		}
 	}
-	n.Interfaces = append(n.Interfaces, s.AllInterfaces()...)
+	n.ClientInterfaces = s.AllInterfaces()
+	n.Interfaces = append(n.Interfaces, n.ClientInterfaces...)
 	return n
 }
 

@@ -296,6 +296,40 @@ func TestServerOutsideTheListedNetworksReachesOnlyTheClients(t *testing.T) {
 	})
 }
 
+func TestClientsDoNotReachServersOnTheirOwnLink(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		s.run("ip link add br0 up type bridge; ip addr flush dev eth0; ip addr flush dev eth1; ip link set eth0 master br0; ip link set eth1 master br0")
+		// The bridge is the switch, and the director has one arm in it.
+		s.run("ip link add arm up type veth peer name port; ip link set port up master br0")
+		s.run(fmt.Sprintf("ip addr add %v dev arm nodad; ip addr add %v dev arm nodad", s.onLAN(clientLAN, 1), s.onLAN(serverLAN, 1)))
+		s.run("sysctl -qw net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0 net.ipv4.conf.all.arp_ignore=1 || true")
+		// saru sends no redirects in this layout. They would show the client the direct way.
+		s.run("sysctl -qw net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.arm.send_redirects=0")
+		for _, ns := range []testnet.Namespace{s.client, s.server} {
+			testnet.RunScript(s.T, ns, "ip neigh flush all")
+		}
+		share := s.natShare()
+		share.Interface = "arm"
+		share.RealServerSide.Interface = "arm"
+		s.claim(1, NeedOf(share))
+		s.expectAnswer("the server calls the client", s.server, s.client, s.addr(clientLAN, 9))
+		s.expectServerHidden("on the same link")
+	})
+}
+
+func TestOtherSharesClientsDoNotPassForServers(t *testing.T) {
+	forEachVersion(t, func(s *site) {
+		share := s.natShare()
+		other := s.addr(serverLAN, 8)
+		share.RealServerSide.Networks = []netip.Prefix{netip.PrefixFrom(other, other.BitLen())}
+		s.claim(1, NeedOf(share))
+		s.claim(2, NeedOf(&settings.Share{Interface: "eth1"}))
+		if hasArrived, _ := s.exchange(s.server, s.client, s.addr(clientLAN, 9)); hasArrived {
+			s.Error("a client of the second share reaches the first share's LAN")
+		}
+	})
+}
+
 func TestOtherSharesBridgeIsNoContainersBridge(t *testing.T) {
 	forEachVersion(t, func(s *site) {
 		s.claim(1, s.fullNATNeed())

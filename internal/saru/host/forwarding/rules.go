@@ -46,8 +46,10 @@ func (g guard) describeTable() (content nftable.Content) {
 		content.Sets = append(content.Sets, servers)
 		arrives := matchArrival(n.ServerInterface)
 		forward.Rules = append(forward.Rules, slices.Concat(arrives, v.MatchAddrIn(v.SrcOffset, servers), nftable.Accept()))
-		for _, device := range n.ReplyInterfaces {
-			forward.Rules = append(forward.Rules, slices.Concat(v.Match(), arrives, matchDeparture(device), nftable.Accept()))
+		// checkd can have servers that ServerNetworks lacks.
+		isToOthers := slices.Concat(v.Match(), nftable.Rule{v.LoadAddr(v.DstOffset, 1), &expr.Lookup{SourceRegister: 1, SetName: servers.Name, Invert: true}})
+		for _, device := range g.listReplyInterfaces(n) {
+			forward.Rules = append(forward.Rules, slices.Concat(arrives, matchDeparture(device), isToOthers, nftable.Accept()))
 		}
 		// A director that takes over has not seen the servers' own connections begin. No such packet opens one.
 		forward.Rules = append(forward.Rules, slices.Concat(v.MatchAddrIn(v.DstOffset, servers), matchTCPAnswer(), nftable.Accept()))
@@ -66,6 +68,16 @@ func (g guard) describeTable() (content nftable.Content) {
 	}
 	content.Chains = []nftable.Chain{others, forward}
 	return content
+}
+
+// listReplyInterfaces returns the interfaces to which any host on the servers' interface may send. If
+// some share has clients there too, those must not get into another LAN.
+func (g guard) listReplyInterfaces(n Need) []string {
+	hasClientsThere := func(other Need) bool { return slices.Contains(other.ClientInterfaces, n.ServerInterface) }
+	if slices.ContainsFunc(g.Needs, hasClientsThere) {
+		return []string{n.ServerInterface}
+	}
+	return n.ClientInterfaces
 }
 
 // listRulesForOthers drops the packets that no share needs, except for those of containers and guests.
